@@ -79,10 +79,14 @@ func (l *Log) start(end uint64, marked bool) error {
 	return nil
 }
 
-// Found sees to it that the log has a file. Without an error one is there, durably.
+// Found makes sure that the log has at least one durable file.
 func (l *Log) Found() error {
 	l.mu.Lock()
 	first := l.segs.all[0]
+	sealed := first.sealed
 	l.mu.Unlock()
+	if sealed {
+		return nil
+	}
 	return l.makeReady(first)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -65,6 +66,9 @@ func (l *Log) makeReady(s *segment) error {
 	} else if have > 0 {
 		return f.resize(s, have, size)
 	}
+	if err := f.checkUnused(s.number); err != nil {
+		return fmt.Errorf("make segment %016x: %w", s.number, err)
+	}
 	sp, err := f.takeSpare(size)
 	if err != nil {
 		return err
@@ -86,6 +90,44 @@ func (l *Log) makeReady(s *segment) error {
 		return fmt.Errorf("make segment %016x: %w", s.number, err)
 	}
 	f.attach(s, sp)
+	return nil
+}
+
+// errSegmentInUse is returned instead of replacing a segment file that may hold records.
+var errSegmentInUse = errors.New("a file with this name already holds records and is not replaced; restart the node to recover it")
+
+// checkUnused returns an error unless the segment has no file, or a file with a valid header and no
+// batch, which a failed makeReady can leave behind. It guards the only rename to a segment's name,
+// and it asks the disk, so that no mistake in the log's bookkeeping can overwrite records. The caller
+// holds f.prep.
+func (f *files) checkUnused(number uint64) error {
+	file, err := f.fs.OpenFile(segmentName(number), false)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	size, err := file.Size()
+	if err != nil {
+		return err
+	}
+	header, err := readAll(file, 0, headerSize)
+	if err != nil {
+		return err
+	}
+	salt, damage := parseHeader(header, number)
+	if damage != "" {
+		return errSegmentInUse
+	}
+	sc := scan{window: window{file: file, size: size}, number: number, salt: salt}
+	if err := sc.run(); err != nil {
+		return err
+	}
+	if sc.batches > 0 {
+		return errSegmentInUse
+	}
 	return nil
 }
 

@@ -16,22 +16,39 @@ import (
 	"github.com/leveretmq/leveret/server"
 )
 
-// TestOlderData opens what the first release wrote (data format 1, values of metadata up to
-// 4), stopped and killed: all is there, in order, also after another start.
+// TestOlderData opens directories that the first release wrote (data format 1, metadata values up
+// to 4), stopped and killed. Each start changes the metadata and then reads every message back.
 func TestOlderData(t *testing.T) {
 	for _, how := range []string{"stopped", "killed"} {
 		t.Run(how, func(t *testing.T) {
 			dir := t.TempDir()
 			unpack(t, filepath.Join("testdata", "data-1", how+".tar.gz"), dir)
-			for range 2 {
-				checkOlderData(t, dir)
+			for start := range 3 {
+				checkOlderData(t, dir, start)
 			}
 		})
 	}
 }
 
-// checkOlderData starts a node, looks at all queues, and stops it.
-func checkOlderData(t *testing.T, dir string) {
+// declareDurable makes a durable metadata change through the default user.
+func declareDurable(t *testing.T, url, name string) {
+	t.Helper()
+	c, err := client.Dial(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ch, err := c.Channel()
+	if err == nil {
+		_, err = ch.QueueDeclare(name, true, false, false, false, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkOlderData starts a node, declares a queue, checks all old queues, and stops the node.
+func checkOlderData(t *testing.T, dir string, start int) {
 	s, err := server.Start(t.Context(), server.Options{DataDir: dir})
 	if err != nil {
 		t.Fatal(err)
@@ -41,6 +58,7 @@ func checkOlderData(t *testing.T, dir string) {
 			t.Error(err)
 		}
 	}()
+	declareDurable(t, s.URL(), fmt.Sprint("declared at start ", start))
 	c, err := client.Dial(strings.TrimSuffix(strings.Replace(s.URL(), "guest:guest", "api:s3cret", 1), "/") + "/shop")
 	if err != nil {
 		t.Fatal(err)

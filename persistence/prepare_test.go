@@ -1,0 +1,36 @@
+package persistence
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestRecoveredSegmentIsNeverReplaced(t *testing.T) {
+	fs := NewMemory()
+	l, w := open(t, Options{FS: fs})
+	for i := range uint64(100) {
+		w.publish([]uint64{1, i}, 0, "", 100)
+	}
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	l, _ = open(t, Options{FS: fs})
+	if err := l.Found(); err != nil {
+		t.Errorf("Found: %v", err)
+	}
+	// A caller that takes a recovered segment for a planned one must be refused.
+	if err := l.makeReady(&segment{number: 1, size: minSegment}); !errors.Is(err, errSegmentInUse) {
+		t.Errorf("makeReady returned %v, want errSegmentInUse", err)
+	}
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	l, w = open(t, Options{FS: fs})
+	defer l.Close()
+	if len(w.live) != 100 {
+		t.Fatalf("%d messages after a restart, want 100", len(w.live))
+	}
+	w.check(t)
+}
