@@ -3,7 +3,6 @@ package cluster
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,12 +20,13 @@ import (
 //     answered: so only one consumer ever gets that far;
 //   - what a channel has published comes in its order.
 type load struct {
-	t     testing.TB
-	queue string
-	urls  []string
-	began time.Time
-	stop  atomic.Bool
-	tasks sync.WaitGroup
+	t                    testing.TB
+	queue                string
+	urls                 []string
+	began                time.Time
+	stop                 atomic.Bool
+	drained              atomic.Bool // tells the consumers to stop
+	publisher, consumers sync.WaitGroup
 
 	mu       sync.Mutex // guards the following
 	messages []message  // by number
@@ -58,16 +58,16 @@ func newLoad(t testing.TB, queue string, urls []string) *load {
 		})
 		return declared
 	})
-	t.Cleanup(func() { l.stop.Store(true) })
-	l.tasks.Go(func() {
+	t.Cleanup(func() { l.stop.Store(true); l.drained.Store(true) })
+	l.publisher.Go(func() {
 		for !l.stop.Load() {
 			l.connected(l.publish)
 		}
 	})
 	for range 2 {
-		l.tasks.Go(func() {
-			for done := false; !done; {
-				l.connected(func(ch *amqp.Channel) { done = l.consume(ch) })
+		l.consumers.Go(func() {
+			for !l.drained.Load() {
+				l.connected(l.consume)
 			}
 		})
 	}
@@ -140,23 +140,23 @@ func (l *load) answer(number int, confirmed bool) {
 	l.fresh = make(chan struct{})
 }
 
-// consume takes messages until there is an error. It returns true when all is over and nothing comes any more.
-func (l *load) consume(ch *amqp.Channel) (done bool) {
+// consume takes messages until there is an error, or the queue is drained.
+func (l *load) consume(ch *amqp.Channel) {
 	if ch.Qos(window, 0, false) != nil {
-		return false
+		return
 	}
 	deliveries, err := ch.Consume(l.queue, "", false, false, false, false, nil)
 	if err != nil {
-		return false
+		return
 	}
 	var acked []hold
 	proved := time.Now()
-	last, came := map[int]int{}, time.Now() // the last number by the channel that has published
+	last := map[int]int{} // the last number by the channel that has published
 	for {
 		select {
 		case d, open := <-deliveries:
 			if !open {
-				return false
+				return
 			}
 			h := l.take(&d, last)
 			if rand.IntN(100) == 0 {
@@ -164,31 +164,20 @@ func (l *load) consume(ch *amqp.Channel) (done bool) {
 			} else if d.Ack(false) == nil { // after an error it comes again
 				acked = append(acked, h)
 			}
-			came = time.Now()
-		case <-time.After(quiet):
-			if l.stop.Load() && len(acked) == 0 && (l.complete() || time.Since(came) > patience) {
-				return true
+		case <-time.After(200 * time.Millisecond):
+			if l.drained.Load() && len(acked) == 0 {
+				return
 			}
 		}
 		if len(acked) >= 5*window || time.Since(proved) > time.Second && len(acked) > 0 {
 			proved = time.Now()
 			if _, err := ch.QueueDeclarePassive(l.queue, true, false, false, false, nil); err != nil {
-				return false
+				return
 			}
 			l.settled(acked)
 			acked = acked[:0]
 		}
 	}
-}
-
-// patience is how long messages may take that are held on a node which has gone.
-const patience = 20 * time.Second
-
-// complete says whether everything has come that was confirmed.
-func (l *load) complete() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return !slices.ContainsFunc(l.messages, func(m message) bool { return m.confirmed && !m.came })
 }
 
 // take notes a delivery.
@@ -241,11 +230,14 @@ func (l *load) goesOn() {
 	}
 }
 
-// end waits until the queue is empty, when stop is set, and returns how many messages were confirmed. excused says whether
+// end waits until one of the management APIs reports that the queue is empty, when stop is set, and returns how many messages were confirmed. excused says whether
 // there was a cut during a hold that was so long that the message was given to others.
-func (l *load) end(excused func(from, to time.Time) bool) (confirmed int) {
+func (l *load) end(apis []string, excused func(from, to time.Time) bool) (confirmed int) {
 	l.t.Helper()
-	l.tasks.Wait()
+	l.publisher.Wait()
+	err := awaitEmpty(l.queue, apis...)
+	l.drained.Store(true)
+	l.consumers.Wait()
 	lost := 0
 	for _, m := range l.messages {
 		if m.confirmed {
@@ -255,7 +247,9 @@ func (l *load) end(excused func(from, to time.Time) bool) (confirmed int) {
 			lost++
 		}
 	}
-	if lost > 0 {
+	if err != nil {
+		l.t.Error(err)
+	} else if lost > 0 {
 		l.t.Errorf("%s: %d messages were confirmed and are lost", l.queue, lost)
 	}
 	at := func(ms int32) time.Time { return l.began.Add(time.Duration(ms) * time.Millisecond) }

@@ -22,6 +22,7 @@ type fault struct {
 type faulty struct {
 	t      *testing.T
 	nodes  []*node
+	apis   []string                   // addresses of the management APIs
 	pauses map[string][]time.Duration // by fault: until the last queue had its next confirm
 	counts map[string]int
 	taken  [][2]time.Time // in which messages may have been taken from who held them
@@ -183,6 +184,9 @@ func TestFaults(t *testing.T) {
 	}
 	launch(t, nodes)
 	f := &faulty{t: t, nodes: nodes, pauses: map[string][]time.Duration{}, counts: map[string]int{}}
+	for _, n := range nodes {
+		f.apis = append(f.apis, n.api())
+	}
 	for i := range 4 {
 		f.loads = append(f.loads, newLoad(t, fmt.Sprint("load", i), urls))
 	}
@@ -211,7 +215,7 @@ func (f *faulty) report() {
 		l.stop.Store(true)
 	}
 	for _, l := range f.loads {
-		confirmed += l.end(f.excused)
+		confirmed += l.end(f.apis, f.excused)
 	}
 	f.t.Logf("%d messages were confirmed", confirmed)
 	for _, name := range slices.Sorted(maps.Keys(f.counts)) {

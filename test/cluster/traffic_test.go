@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -17,8 +18,12 @@ import (
 type traffic struct {
 	t     *testing.T
 	queue string
-	stop  atomic.Bool
-	tasks sync.WaitGroup
+	home  *node
+
+	stop      atomic.Bool   // tells the publisher to stop
+	drained   chan struct{} // closed to stop the consumer
+	publisher sync.WaitGroup
+	consumer  sync.WaitGroup
 
 	mu        sync.Mutex // guards the following
 	sent      int
@@ -37,15 +42,15 @@ const window = 100
 
 func newTraffic(t *testing.T, queue string, home, from, to *node) *traffic {
 	t.Helper()
-	r := &traffic{t: t, queue: queue, confirmed: map[int]bool{}}
+	r := &traffic{t: t, queue: queue, home: home, drained: make(chan struct{}), confirmed: map[int]bool{}}
 	home.open().Declare(queue, true, nil)
 	out, in := from.open(), to.open()
 	if err := out.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
 	in.Prefetch(window)
-	r.tasks.Go(func() { r.publish(out) })
-	r.tasks.Go(func() { r.consume(in) })
+	r.publisher.Go(func() { r.publish(out) })
+	r.consumer.Go(func() { r.consume(in) })
 	return r
 }
 
@@ -81,7 +86,7 @@ func (r *traffic) publish(ch *client.Channel) {
 	answers.Wait()
 }
 
-// consume takes messages until nothing comes any more. If its queue goes it consumes again.
+// consume takes messages until the queue is drained. If its queue goes it consumes again.
 func (r *traffic) consume(ch *client.Channel) {
 	for {
 		work, err := ch.Connection.Channel()
@@ -94,9 +99,13 @@ func (r *traffic) consume(ch *client.Channel) {
 			return
 		}
 		deliveries, err := work.Consume(r.queue, "", false, false, false, false, nil)
-		if code(err) == amqp.NotFound { // its node is away
-			time.Sleep(100 * time.Millisecond)
-			continue
+		if code(err) == amqp.NotFound { // its node is down
+			select {
+			case <-r.drained:
+				return
+			case <-time.After(100 * time.Millisecond):
+				continue
+			}
 		}
 		if err != nil {
 			r.t.Error("consume:", err)
@@ -112,12 +121,8 @@ func (r *traffic) consume(ch *client.Channel) {
 	}
 }
 
-// quiet is how long nothing has to come, when all publishes are over, until there is nothing left.
-const quiet = 3 * time.Second
-
 // take acknowledges what comes. It returns false when the consumer was cancelled.
 func (r *traffic) take(deliveries <-chan amqp.Delivery) (done bool) {
-	last := time.Now()
 	for {
 		select {
 		case d, open := <-deliveries:
@@ -134,11 +139,8 @@ func (r *traffic) take(deliveries <-chan amqp.Delivery) (done bool) {
 			if err := d.Ack(false); err != nil {
 				r.t.Error("ack:", err)
 			}
-			last = time.Now()
-		case <-time.After(quiet / 10):
-			if r.stop.Load() && time.Since(last) > quiet {
-				return true
-			}
+		case <-r.drained:
+			return true
 		}
 	}
 }
@@ -158,11 +160,19 @@ func (r *traffic) goesOn() {
 	})
 }
 
-// end stops the publisher and waits until the queue is empty.
+// end stops the publisher and waits until the queue reports that it is empty. The consumer records each message before it
+// acknowledges it, so a confirmed message without a record is then lost, and not merely late.
 func (r *traffic) end() {
 	r.t.Helper()
 	r.stop.Store(true)
-	r.tasks.Wait()
+	r.publisher.Wait()
+	err := awaitEmpty(r.queue, r.home.api())
+	close(r.drained)
+	r.consumer.Wait()
+	if err != nil {
+		r.t.Error(err)
+		return
+	}
 	seen := map[int]bool{}
 	for _, g := range r.got {
 		if seen[g.number] && !g.again {
@@ -179,6 +189,30 @@ func (r *traffic) end() {
 		r.t.Errorf("%s: nothing was confirmed", r.queue)
 	}
 	r.t.Logf("%s: %d sent, %d confirmed, %d came, the consumer was cancelled %d times", r.queue, r.sent, len(r.confirmed), len(r.got), r.cancelled)
+}
+
+// api is the address of the node's management API.
+func (n *node) api() string { return fmt.Sprint(forClients, n.number, ":15672") }
+
+// awaitEmpty polls the management APIs in turn until one reports that the queue is empty. It fails when the
+// queue has not become shorter for a minute; the queue is then stuck, which says nothing about loss.
+func awaitEmpty(queue string, apis ...string) error {
+	least, progress := -1, time.Now()
+	for i := 0; ; i++ {
+		count, err := client.Backlog(apis[i%len(apis)], queue)
+		switch {
+		case err == nil && count == 0:
+			return nil
+		case err == nil && (least < 0 || count < least):
+			least, progress = count, time.Now()
+		case time.Since(progress) < client.Patience:
+		case err != nil:
+			return fmt.Errorf("queue %q is unavailable: %w", queue, err)
+		default:
+			return fmt.Errorf("queue %q is stuck: it holds %d messages and does not deliver them", queue, count)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
 }
 
 // whole checks that each message has come once, in order, as if nothing had happened.

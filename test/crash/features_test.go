@@ -100,7 +100,8 @@ func TestFeaturesKill(t *testing.T) {
 		t.Log("another broker promises less")
 		return
 	}
-	broker := harness.Start(t)
+	api := "127.0.0.1:" + harness.FreePort(t)
+	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
 	c := client.Open(t, broker.URL())
 	all := features()
 	sent, confirmed := make([]int, len(all)), make([]map[int]bool, len(all))
@@ -125,7 +126,7 @@ func TestFeaturesKill(t *testing.T) {
 		broker.Start()
 	}
 	for i := range all {
-		t.Run(all[i].name, func(t *testing.T) { all[i].arrive(t, broker.URL(), sent[i], confirmed[i]) })
+		t.Run(all[i].name, func(t *testing.T) { all[i].arrive(t, broker.URL(), api, sent[i], confirmed[i]) })
 	}
 }
 
@@ -169,8 +170,16 @@ func (f *feature) write(t *testing.T, url string, sent *int, random *rand.Rand) 
 	return out
 }
 
+// pending asks the exchange or queue that the messages were published to how many it still holds.
+func (f *feature) pending(api string) (int, error) {
+	if exchange := f.route[0]; exchange != "" {
+		return client.Delayed(api, exchange)
+	}
+	return client.Backlog(api, f.route[1])
+}
+
 // arrive waits until everything confirmed has arrived, and checks what has.
-func (f *feature) arrive(t *testing.T, url string, sent int, confirmed map[int]bool) {
+func (f *feature) arrive(t *testing.T, url, api string, sent int, confirmed map[int]bool) {
 	t.Helper()
 	key := func(n int) string { return f.message(n, rand.New(rand.NewPCG(0, 0))).MessageId }
 	wanted := map[string]bool{}
@@ -180,7 +189,7 @@ func (f *feature) arrive(t *testing.T, url string, sent int, confirmed map[int]b
 	c := client.Open(t, url)
 	var arrived []amqp.Delivery
 	got := map[string]int{}
-	for end := time.Now().Add(client.Patience); ; {
+	for end, late := time.Now().Add(client.Patience), false; ; {
 		d, ok, err := c.Get(f.to, false)
 		if err != nil {
 			t.Fatal(err)
@@ -191,8 +200,13 @@ func (f *feature) arrive(t *testing.T, url string, sent int, confirmed map[int]b
 			delete(wanted, d.MessageId)
 			continue
 		}
-		if len(wanted) == 0 || time.Now().After(end) {
+		if len(wanted) == 0 || late {
 			break
+		}
+		if late = time.Now().After(end); late { // the queue is read once more after the source has answered
+			if count, err := f.pending(api); count > 0 || err != nil {
+				t.Fatalf("%d messages are stuck on their way to %s (error: %v)", count, f.to, err)
+			}
 		}
 		time.Sleep(10 * time.Millisecond)
 	}

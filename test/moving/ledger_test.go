@@ -60,7 +60,7 @@ func (l *ledger) await(kind string, want int) {
 		select {
 		case <-more:
 		case <-late:
-			l.t.Fatalf("%s: %d messages came, want %d: %v are missing", kind, came, want, l.missing(kind))
+			l.t.Fatalf("%s: timed out with %d of %d messages; still waiting for %v", kind, came, want, l.missing(kind))
 		}
 	}
 }

@@ -15,8 +15,8 @@ def open_channel():
 def receive(channel, queue, count, auto_ack=True):
     """Returns the next messages of a queue as (routing key, body), acknowledging each."""
     got = []
-    for method, _, body in channel.consume(queue, auto_ack=auto_ack, inactivity_timeout=10):
-        assert method, f"{len(got)} of {count} messages came"
+    for method, _, body in channel.consume(queue, auto_ack=auto_ack, inactivity_timeout=60):
+        assert method, f"timed out with {len(got)} of {count} messages"
         got.append((method.routing_key, body.decode()))
         if not auto_ack:
             channel.basic_ack(method.delivery_tag)
