@@ -218,6 +218,8 @@ func FuzzFrames(f *testing.F) {
 // FuzzGreeting: what is no greeting is refused, and what is one says the same when encoded again.
 func FuzzGreeting(f *testing.F) {
 	f.Add((&Greeting{Purpose: ForFrames, Cluster: "c", Name: "n", Address: "a:1", Number: 3, Incarnation: 4, Synced: 5}).encode())
+	longest := string(bytes.Repeat([]byte{'x'}, textMost))
+	f.Add((&Greeting{Purpose: ForFrames, Cluster: longest, Name: longest, Address: longest}).encode())
 	f.Add([]byte(magic + "\x01\x01\xff\xff"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, _, err := readGreeting(bytes.NewReader(b))

@@ -96,7 +96,8 @@ func parseGreeting(b []byte) (g Greeting, err error) {
 		if len(b) == 0 || len(b) < 1+int(b[0]) {
 			return g, errGreeting
 		}
-		*text, b = string(b[1:1+b[0]]), b[1+b[0]:]
+		end := 1 + int(b[0])
+		*text, b = string(b[1:end]), b[end:]
 	}
 	if len(b) >= 8 {
 		g.Life = binary.BigEndian.Uint64(b)
