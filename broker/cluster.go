@@ -24,6 +24,10 @@ type Cluster interface {
 	Gone(q *meta.Queue) bool
 	// Rests says whether a node is in maintenance: it shall serve no more queues.
 	Rests(node uint64) bool
+	// Upgraded reports whether every other member was last seen speaking protocol 2. Until then, no
+	// node may write shared state that release bb65c89 cannot read. The answer becomes false again
+	// while a new member has not connected yet, or when an older node joins.
+	Upgraded() bool
 	// Place sets the Home of a new queue, and the nodes of its Replicas if it shall have some. queues counts
 	// those that there are, by the nodes that serve them.
 	Place(q *meta.Queue, p Placement, queues func() map[uint64]int)

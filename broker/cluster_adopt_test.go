@@ -31,6 +31,7 @@ func (everywhere) Unreplicated(uint64) uint64                          { return 
 func (everywhere) Leader(*meta.Queue) (uint64, bool)                   { return 0, false }
 func (everywhere) Replicas(uint64) []ReplicaState                      { return nil }
 func (everywhere) Rests(uint64) bool                                   { return false }
+func (everywhere) Upgraded() bool                                      { return true }
 func (everywhere) Voters(uint64) []uint64                              { return nil }
 func (everywhere) HandOver(uint64, uint64)                             {}
 

@@ -156,6 +156,7 @@ func (elsewhere) Unreplicated(uint64) uint64                          { return 0
 func (elsewhere) Leader(*meta.Queue) (uint64, bool)                   { return 0, false }
 func (elsewhere) Replicas(uint64) []ReplicaState                      { return nil }
 func (elsewhere) Rests(uint64) bool                                   { return false }
+func (elsewhere) Upgraded() bool                                      { return true }
 func (elsewhere) Voters(uint64) []uint64                              { return nil }
 func (elsewhere) HandOver(uint64, uint64)                             {}
 

@@ -34,6 +34,7 @@ func (leaderless) Leader(*meta.Queue) (uint64, bool)        { return 0, false }
 // Replicas implements broker.Cluster.
 func (leaderless) Replicas(uint64) []broker.ReplicaState { return nil }
 func (leaderless) Rests(uint64) bool                     { return false }
+func (leaderless) Upgraded() bool                        { return true }
 func (leaderless) Voters(uint64) []uint64                { return []uint64{0, 1} }
 func (leaderless) HandOver(uint64, uint64)               {}
 func (leaderless) Place(q *meta.Queue, _ broker.Placement, _ func() map[uint64]int) {

@@ -112,6 +112,9 @@ func (l *looped) Replicas(uint64) []broker.ReplicaState { return nil }
 // Rests implements broker.Cluster.
 func (l *looped) Rests(uint64) bool { return false }
 
+// Upgraded implements broker.Cluster.
+func (l *looped) Upgraded() bool { return true }
+
 // Voters implements broker.Cluster.
 func (l *looped) Voters(uint64) []uint64 { return nil }
 

@@ -76,6 +76,7 @@ func (n *neighbour) Leader(*meta.Queue) (uint64, bool) { return 0, false }
 // Replicas implements broker.Cluster.
 func (n *neighbour) Replicas(uint64) []broker.ReplicaState { return nil }
 func (n *neighbour) Rests(uint64) bool                     { return false }
+func (n *neighbour) Upgraded() bool                        { return true }
 func (n *neighbour) Voters(uint64) []uint64                { return nil }
 func (n *neighbour) HandOver(uint64, uint64)               {}
 

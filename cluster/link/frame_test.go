@@ -226,6 +226,7 @@ func FuzzGreeting(f *testing.F) {
 		if err != nil {
 			return
 		}
+		g.Protocol = ProtocolHighest // encode always offers this node's own versions
 		if again, _, err := readGreeting(bytes.NewReader(g.encode())); err != nil || again != g {
 			t.Errorf("%+v became %+v, %v", g, again, err)
 		}

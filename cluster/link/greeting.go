@@ -12,10 +12,11 @@ import (
 	"net"
 )
 
-// The versions of the protocol between nodes that this one speaks. They cover what is in the frames, too.
+// The range of inter-node protocol versions that this node speaks. A version also covers the contents
+// of frames. Release bb65c89 speaks only version 1.
 const (
 	ProtocolLowest  = 1
-	ProtocolHighest = 1
+	ProtocolHighest = 2
 )
 
 // Purpose is what a connection is for.
@@ -39,6 +40,8 @@ type Greeting struct {
 	Incarnation uint64
 	Synced      uint64 // how old what it has on its disk is; less than it has told before: a part is lost
 	Life        uint64 // 0, or another number each time the node begins again because it had lost something
+	// Protocol is the highest version that both nodes speak. It is set only in a received greeting.
+	Protocol int
 }
 
 // A greeting on the wire. Up to the length it stays the same in all versions:
@@ -142,6 +145,7 @@ func readGreeting(r io.Reader) (g Greeting, raw []byte, err error) {
 			lowest, highest, ProtocolLowest, ProtocolHighest)
 	}
 	g, err = parseGreeting(raw[preambleLength:])
+	g.Protocol = int(min(raw[len(magic)+1], ProtocolHighest))
 	return g, raw, err
 }
 

@@ -257,7 +257,7 @@ func TestAdmit(t *testing.T) {
 		if g := c.(*Conn).Greeting; g.Cluster != "one" || g.Synced != 77 || g.Number != 1 || g.Incarnation != 1000 {
 			t.Errorf("a says %+v", g)
 		}
-		if want := (Greeting{Purpose: ForHTTP, Name: "x", Address: "x", Incarnation: 1000, Synced: 7, Life: 8}); seen != want {
+		if want := (Greeting{Purpose: ForHTTP, Name: "x", Address: "x", Incarnation: 1000, Synced: 7, Life: 8, Protocol: ProtocolHighest}); seen != want {
 			t.Errorf("x says %+v", seen)
 		}
 		_, err = x.DialGossip(t.Context(), "a")

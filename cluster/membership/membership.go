@@ -82,6 +82,7 @@ type directory struct {
 	numbers   map[uint64]*other
 	gone      map[uint64]bool // numbers of nodes that were forgotten
 	abandoned []string        // names of those that are to be forgotten; written before there is a broker
+	protocols map[uint64]int  // by node number: the last protocol version agreed with that node
 	rests     bool            // this node does, see Rest
 }
 
@@ -94,7 +95,7 @@ func Open(o Options) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.self, m.forgotten = kept.record, kept.forgotten
+	m.self, m.forgotten, m.protocols = kept.record, kept.forgotten, kept.protocols
 	m.disk.lost, m.disk.heard, m.disk.fresh = kept.lost, kept.ages, map[uint64]heard{}
 	m.disk.life.Store(kept.life)
 	incarnation, err := link.NextIncarnation(time.Now(), kept.incarnation, m.keepIncarnation)

@@ -25,6 +25,8 @@ type other struct {
 	queues  *cluster.Node // its queues for our clients, and ours for its clients
 	peer    atomic.Pointer[link.Peer]
 	life    atomic.Uint64 // see link.Greeting.Life
+	// protocol is the version of the latest session; see Protocol.
+	protocol atomic.Int32
 
 	// Membership.mu guards the following.
 	up     bool // there is a session
@@ -178,6 +180,7 @@ func (m *Membership) handle(from *link.Peer, kind byte, body []byte) {
 func (m *Membership) linked(p *link.Peer) {
 	g := p.Greeting()
 	o := m.node(uint64(g.Number), g.Name, g.Address)
+	m.noteProtocol(o, g.Protocol)
 	o.peer.Store(p)
 	o.life.Store(g.Life)
 	m.disk.hear(o.number, heard{g.Synced, g.Incarnation})

@@ -40,6 +40,7 @@ type kept struct {
 	lost        bool
 	forgotten   Forgotten
 	ages        map[uint64]heard
+	protocols   map[uint64]int
 	data        bool // there is more than what a first boot makes
 	nodes       []meta.Node
 }
@@ -49,7 +50,7 @@ var errRecord = &meta.Damage{What: "what this node has kept about its cluster", 
 func load(store persistence.Meta) (k kept, err error) {
 	state := meta.New()
 	state.Shared = true
-	k.ages = map[uint64]heard{}
+	k.ages, k.protocols = map[uint64]heard{}, map[uint64]int{}
 	err = store.Load(func(key, value []byte) error {
 		if len(key) == 0 || key[0] != 0 {
 			return state.Load(key, value)
@@ -82,6 +83,8 @@ func (k *kept) take(key, value []byte) error {
 		return errRecord
 	case len(key) == len(ageKey(0)) && key[1] == 'a' && len(value) == 16:
 		k.ages[binary.BigEndian.Uint64(key[2:])] = heard{binary.BigEndian.Uint64(value), binary.BigEndian.Uint64(value[8:])}
+	case len(key) == len(protocolKey(0)) && key[1] == 'p' && len(value) == 1:
+		k.protocols[binary.BigEndian.Uint64(key[2:])] = int(value[0])
 	}
 	return nil
 }
@@ -89,7 +92,7 @@ func (k *kept) take(key, value []byte) error {
 // Salvaged says whether a node whose metadata were damaged keeps one of its own keys. It does not keep how many changes of the cluster it has:
 // it takes all definitions from the others.
 func Salvaged(key, value []byte) bool {
-	k := kept{ages: map[uint64]heard{}}
+	k := kept{ages: map[uint64]heard{}, protocols: map[uint64]int{}}
 	return k.take(key, value) == nil && (k.cluster != "" || k.incarnation != 0 || k.life != 0 || k.lost || k.forgotten != "" || len(k.ages) > 0)
 }
 

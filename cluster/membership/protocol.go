@@ -1,0 +1,43 @@
+package membership
+
+import (
+	"encoding/binary"
+
+	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/persistence"
+)
+
+// protocolKey is where a node stores the protocol version that it last agreed with another node, so
+// that the answer of Upgraded survives a restart while that node is down.
+func protocolKey(number uint64) []byte { return binary.BigEndian.AppendUint64([]byte{0, 'p'}, number) }
+
+// Protocol returns the version agreed for the latest session, or 0 before the first session of this
+// process. See cluster.ProtocolOf.
+func (o *other) Protocol() int { return int(o.protocol.Load()) }
+
+// noteProtocol records the version of a new session, before any frame of that session is sent.
+func (m *Membership) noteProtocol(o *other, version int) {
+	o.protocol.Store(int32(version))
+	m.mu.Lock()
+	changed := m.protocols[o.number] != version
+	m.protocols[o.number] = version
+	m.mu.Unlock()
+	if !changed {
+		return
+	}
+	if err := m.o.Store.Commit([]persistence.Change{{Key: protocolKey(o.number), Value: []byte{byte(version)}}}); err != nil {
+		m.o.Logger.Warn("cannot store the protocol version of a cluster node", "node", o.name, "err", err)
+	}
+}
+
+// Upgraded implements broker.Cluster.
+func (m *Membership) Upgraded() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, o := range m.others {
+		if m.protocols[o.number] < cluster.Protocol2 {
+			return false
+		}
+	}
+	return true
+}
