@@ -26,6 +26,7 @@ type Options struct {
 	Host      string   // address to listen on; "" = 127.0.0.1
 	Arguments []string // further arguments of `leveret server`; not for an external broker
 	Under     []string // a command that runs the one behind its arguments; not for an external broker
+	Binary    string   // the program to run, such as one from Released; "" = the current source
 }
 
 // Broker is a broker process with its data directory and port, which stay the
@@ -38,6 +39,7 @@ type Broker struct {
 	port      string
 	arguments []string
 	under     []string
+	binary    string
 	log       *output
 	process   *process // the last one started
 	from      int      // where its output begins in log
@@ -68,7 +70,7 @@ func Prepare(t testing.TB, o Options) *Broker {
 	if o.Host == "" {
 		o.Host = "127.0.0.1"
 	}
-	b := &Broker{t: t, dir: o.Dir, host: o.Host, port: FreePort(t), arguments: o.Arguments, under: o.Under, log: newOutput()}
+	b := &Broker{t: t, dir: o.Dir, host: o.Host, port: FreePort(t), arguments: o.Arguments, under: o.Under, binary: o.Binary, log: newOutput()}
 	t.Cleanup(b.end)
 	return b
 }
@@ -154,6 +156,9 @@ func (b *Broker) Kill() {
 	}
 }
 
+// UseBinary selects the program for later starts; "" selects the current source.
+func (b *Broker) UseBinary(path string) { b.binary = path }
+
 // Restart is Stop and Start.
 func (b *Broker) Restart() {
 	b.t.Helper()
@@ -191,6 +196,9 @@ func (b *Broker) command(more []string) *exec.Cmd {
 	}
 	arguments := append([]string{"server", "--data-dir", b.dir, "--amqp", b.Address(), "--http", b.host + ":0", "--metrics", b.host + ":0"}, b.arguments...)
 	cmd := Command(b.t, append(arguments, more...)...)
+	if b.binary != "" {
+		cmd = exec.Command(b.binary, cmd.Args[1:]...)
+	}
 	if len(b.under) > 0 {
 		cmd = exec.Command(b.under[0], append(b.under[1:len(b.under):len(b.under)], cmd.Args...)...)
 	}

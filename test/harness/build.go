@@ -46,14 +46,11 @@ func build(root string) (string, error) {
 	if err := os.MkdirAll(bin, 0o755); err != nil {
 		return "", err
 	}
-	lock, err := os.OpenFile(filepath.Join(bin, ".lock"), os.O_CREATE|os.O_RDWR, 0o644)
+	lock, err := lockDir(bin)
 	if err != nil {
 		return "", err
 	}
 	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return "", fmt.Errorf("lock %s: %w", lock.Name(), err)
-	}
 	path := filepath.Join(bin, "leveret")
 	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "./cmd/leveret")
 	cmd.Dir = root
@@ -75,4 +72,16 @@ func moduleRoot() (string, error) {
 		return "", errors.New("the tests run outside the module")
 	}
 	return filepath.Dir(path), nil
+}
+
+// lockDir waits until no other test process builds in dir. Closing the result releases the lock.
+func lockDir(dir string) (*os.File, error) {
+	lock, err := os.OpenFile(filepath.Join(dir, ".lock"), os.O_CREATE|os.O_RDWR, 0o644)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", lock.Name(), err), lock.Close())
+	}
+	return lock, nil
 }
