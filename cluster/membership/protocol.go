@@ -35,7 +35,7 @@ func (m *Membership) Upgraded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, o := range m.others {
-		if m.protocols[o.number] < cluster.Protocol2 {
+		if !m.gone[o.number] && m.protocols[o.number] < cluster.Protocol2 {
 			return false
 		}
 	}
