@@ -188,7 +188,19 @@ func (b *Broker) ReturnsByTag() bool { return b.level.rules != queue.Rules43 }
 
 // routing gives what an exchange has to know to route.
 func (b *Broker) routing(x *meta.Exchange) exchange.Options {
-	return exchange.Options{Arguments: x.Arguments, Rand: b.random.next, FloatsApart: b.level.rules != queue.Rules310}
+	o := exchange.Options{Arguments: x.Arguments, Rand: b.random.next, FloatsApart: b.level.rules != queue.Rules310}
+	if b.opt.Cluster != nil {
+		o.Local = b.hostsQueue
+	}
+	return o
+}
+
+// hostsQueue reports whether this node hosts a queue or leads its replicas. The caller holds mu.
+func (b *Broker) hostsQueue(d exchange.Dest) bool {
+	if r := b.replicas[d.ID]; r != nil {
+		return r.led.Load() != nil
+	}
+	return b.byID[d.ID] != nil
 }
 
 // CancelsOverdue says what happens to a consumer that holds a delivery for too

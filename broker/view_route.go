@@ -65,7 +65,9 @@ func (b *Broker) fits(x *meta.Exchange, bd *meta.Binding, m exchange.Message) bo
 	if x.Name == "" {
 		return true
 	}
-	r, err := exchange.New(x.Kind, b.routing(x))
+	o := b.routing(x)
+	o.Local = nil // the destination below is a placeholder
+	r, err := exchange.New(x.Kind, o)
 	if err != nil {
 		return false
 	}

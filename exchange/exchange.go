@@ -34,6 +34,9 @@ type Message struct {
 	// Props is the whole encoded property list, as in wire.Header. Only
 	// x-consistent-hash reads it.
 	Props []byte
+	// Forwarded is true if the node that routes the message is not the publisher's
+	// node. x-local-random then chooses among all queues.
+	Forwarded bool
 }
 
 // Router holds the bindings of one exchange. It never changes and may be used
@@ -66,6 +69,9 @@ type Options struct {
 	// Rand returns 64 random bits and may be called by several goroutines at the
 	// same time. Only x-random and x-local-random use it.
 	Rand func() uint64
+	// Local reports whether this node hosts a destination. Route calls it, for
+	// x-local-random only. If it is nil, every destination is local.
+	Local func(Dest) bool
 	// FloatsApart: for the type headers, 1.0 is not 1 (RabbitMQ 3.13).
 	FloatsApart bool
 }
@@ -114,8 +120,10 @@ func New(kind string, o Options) (Router, error) {
 		return newConsistent(o.Arguments), nil
 	case modulusHash:
 		return modulus{new(picker)}, nil
-	case plainRandom, localRandom:
-		return random{new(picker), o.Rand}, nil
+	case plainRandom:
+		return random{new(picker), o.Rand, nil}, nil
+	case localRandom:
+		return random{new(picker), o.Rand, o.Local}, nil
 	case RecentHistory, Deduplication:
 		return uncached{fanout{}}, nil
 	case DelayedMessage:

@@ -24,11 +24,17 @@ func (p *picker) replace(all *set) *picker {
 // pick appends the destination of binding number n, modulo their count. As in
 // RabbitMQ, a destination with several bindings has several chances.
 func (p *picker) pick(n uint64, out []Dest) []Dest {
+	dests := p.list()
+	if len(dests) == 0 {
+		return out
+	}
+	return append(out, dests[n%uint64(len(dests))])
+}
+
+// list returns the destination of each binding. The result is read-only.
+func (p *picker) list() []Dest {
 	p.once.Do(func() {
 		p.all.visit(func(e *entry) { p.dests = append(p.dests, e.dest) })
 	})
-	if len(p.dests) == 0 {
-		return out
-	}
-	return append(out, p.dests[n%uint64(len(p.dests))])
+	return p.dests
 }

@@ -6,15 +6,31 @@ const (
 )
 
 // random routes to the destination of a random binding (RabbitMQ: x-random).
-// It also serves as x-local-random, which chooses among the queues of one node:
-// there is only one.
+// x-local-random chooses only among the queues that this node hosts, and routes
+// nowhere if there is none.
 type random struct {
 	*picker
-	rand func() uint64
+	rand  func() uint64
+	local func(Dest) bool // nil: every destination is a candidate
 }
 
-func (r random) Bind(b Binding) Router              { return random{r.with(b), r.rand} }
-func (r random) Unbind(b Binding) Router            { return random{r.without(b), r.rand} }
-func (r random) Route(_ Message, out []Dest) []Dest { return r.pick(r.rand(), out) }
-func (r random) KeyOnly() bool                      { return false }
-func (r random) PerKey() bool                       { return false }
+func (r random) Bind(b Binding) Router   { return random{r.with(b), r.rand, r.local} }
+func (r random) Unbind(b Binding) Router { return random{r.without(b), r.rand, r.local} }
+func (r random) KeyOnly() bool           { return false }
+func (r random) PerKey() bool            { return false }
+
+func (r random) Route(m Message, out []Dest) []Dest {
+	if r.local == nil || m.Forwarded {
+		return r.pick(r.rand(), out)
+	}
+	start := len(out) // the candidates are collected in out, to avoid an allocation
+	for _, d := range r.list() {
+		if r.local(d) {
+			out = append(out, d)
+		}
+	}
+	if n := uint64(len(out) - start); n > 0 {
+		out = append(out[:start], out[start+int(r.rand()%n)])
+	}
+	return out
+}
