@@ -46,6 +46,7 @@ type channel struct {
 	reply     replyConsumer
 	credit    credit
 	confirms  confirming
+	clearance broker.Clearance // authorization answers for an external user's next method
 
 	sending
 }

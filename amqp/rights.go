@@ -15,7 +15,7 @@ func (ch *channel) unasked(m wire.Method) (ask func(context.Context)) {
 	if err := ch.resolve(m); err != nil {
 		return nil // it comes again when m runs
 	}
-	return session.Unasked(m)
+	return session.Unasked(m, &ch.clearance)
 }
 
 // resolve fills in the queue's name where m has none.

@@ -33,7 +33,7 @@ type Options struct {
 	ChannelMax       uint16        // channels per connection; 0: 2047
 	FrameMax         uint32        // octets per frame; 0: 131072, at least 4096
 	Heartbeat        time.Duration // offered interval, whole seconds; 0: 60 s, negative: none
-	MaxMessageSize   uint64        // octets of one body; 0: the compatibility level's default
+	MaxMessageSize   uint64        // bytes of one body, also for the HTTP API; 0: the compatibility level's default
 	HandshakeTimeout time.Duration // of the AMQP handshake up to connection.open; 0: 10 s
 	TLSTimeout       time.Duration // of the TLS handshake, which comes before it; 0: 5 s
 	// SilentClose is how long the server waits before it closes the socket after a
@@ -125,6 +125,7 @@ func New(opt Options) *Server {
 		closed:    closedWires{counts: map[string]broker.WireCounts{}},
 	}
 	s.ending, s.end = context.WithCancel(context.Background())
+	opt.Broker.SetMaxMessageSize(opt.MaxMessageSize)
 	opt.Broker.OnAlarm(s.setAlarm)
 	return s
 }

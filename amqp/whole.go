@@ -1,6 +1,8 @@
 package amqp
 
 import (
+	"context"
+
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -18,23 +20,30 @@ func (ch *channel) free() bool {
 	return ch != nil && ch.state == channelOpen && !ch.park.on && !ch.asm.busy()
 }
 
+// takeMessage makes no checks of its own: Publisher.Publish makes them all. It leaves a message to
+// the frame-by-frame path if the message is malformed or has to wait for an authorization backend.
 func (c *conn) takeMessage() bool {
 	var m wire.Message
-	if !c.r.PeekMessage(&m) || len(m.Body) >= refSize || c.srv.alarm.Load() != nil {
+	if !c.r.PeekMessage(&m) || len(m.Body) >= refSize || m.Immediate || c.srv.alarm.Load() != nil {
 		return false
 	}
 	ch := c.channels.find(m.Channel)
-	if !ch.free() || len(ch.park.answers) > 0 {
+	var view wire.PropertyView
+	if !ch.free() || len(ch.park.answers) > 0 || view.Scan(m.Props) != nil {
 		return false
+	}
+	var err error
+	if c.session.Guest() {
+		var ask func(context.Context)
+		if ask, err = ch.publisher.Unasked(&m.Publish); ask != nil {
+			return false
+		}
 	}
 	c.r.Skip(m.Size)
 	c.turn.octets += m.Size
-	err := ch.mayBegin(&m.Publish)
 	if err == nil {
-		err = ch.maySend(uint64(len(m.Body)))
-	}
-	if err == nil {
-		err = ch.pass(&m.Publish, m.Props, m.Body, nil)
+		ch.touch()
+		err = ch.publisher.Publish(&m.Publish, m.Props, &view, m.Body, nil)
 	}
 	if err != nil {
 		c.fail(ch, classBasic, basicPublish, err)

@@ -64,7 +64,7 @@ func (s *script) write() []byte {
 func (s *script) publish(ch uint16) {
 	cc := wire.Properties{Headers: wire.Table{{Name: "CC", Value: []any{"q"}}}}
 	props := [][]byte{{0, 0}, {0x10, 0, 2}, {0x10, 0, 3}, {0x18, 0, 1, 5}, cc.Append(nil), {0x10, 0}, {0x01, 0, 1, 'x'}, {0x01, 0, 1, '9', '9'}}
-	m := wire.BasicPublish{Exchange: []string{"", "", "", "amq.fanout", "none"}[s.next(5)], RoutingKey: []string{"q", "q", "nowhere"}[s.next(3)]}
+	m := wire.BasicPublish{Exchange: []string{"", "", "", "amq.fanout", "none", "amq.topic", "amq.topic"}[s.next(7)], RoutingKey: []string{"q", "q", "nowhere"}[s.next(3)]}
 	m.Mandatory, m.Immediate = s.next(4) == 3, s.next(30) == 29
 	body := make([]byte, []int{5, 1, 300, 0, 20 << 10}[s.next(5)])
 	b := wire.AppendMethod(s.frames, ch, &m)
@@ -75,13 +75,17 @@ func (s *script) publish(ch uint16) {
 // outcome sends frames on a connection that holds five deliveries of q, and returns how
 // the server ends its channels and the connection, and what is in q then. A server that
 // closes the socket behind broken frames may take the last answer with it: ends is nil then.
-func outcome(t *testing.T, change func(net.Conn) net.Conn, frames []byte) (ends, messages []string) {
-	s := startServer(t, Options{CloseTimeout: 5 * time.Second, SilentClose: time.Millisecond, MaxMessageSize: 16 << 10})
+//
+// With a backend, the user is external and may publish to amq.topic only with the key q.
+func outcome(t *testing.T, backend *fakeBackend, change func(net.Conn) net.Conn, frames []byte) (ends, messages []string) {
+	s := startOver(t, Options{CloseTimeout: 5 * time.Second, SilentClose: time.Millisecond, MaxMessageSize: 16 << 10}, backend.install)
 	c := dialVia(t, s, change)
 	c.login(allCapabilities())
 	c.send(0, &wire.ConnectionTuneOk{ChannelMax: 10, FrameMax: frameMaxHere}, &wire.ConnectionOpen{VirtualHost: "/"})
 	want[*wire.ConnectionOpenOk](c)
 	c.channel(1).declare(1, "q")
+	c.send(1, &wire.QueueBind{Queue: "q", Exchange: "amq.topic", RoutingKey: "#"})
+	want[*wire.QueueBindOk](c)
 	for i := range 5 {
 		c.write(appendPublish(nil, 1, "q", []byte{'0' + byte(i)}))
 		c.send(1, &wire.BasicGet{Queue: "q"})
@@ -132,7 +136,8 @@ func drained(t *testing.T, s *Server) (messages []string) {
 	}
 }
 
-// FuzzWholeAndFrames: what is taken as a whole ends as it does frame by frame.
+// FuzzWholeAndFrames checks that the fast path and the frame-by-frame path have the same outcome, for
+// an internal user and for external users with a slow and an immediate backend.
 func FuzzWholeAndFrames(f *testing.F) {
 	for _, seed := range [][]byte{
 		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0},
@@ -143,16 +148,20 @@ func FuzzWholeAndFrames(f *testing.F) {
 		{0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0},
 		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 9, 3, 0, 3, 1, 2},
 		{9, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0},
+		{0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0, 5, 2, 0, 0, 0, 0, 0}, // a permitted routing key, then a forbidden one
 	} {
-		f.Add(seed)
+		f.Add(seed, uint8(0))
+		f.Add(seed, uint8(1))
+		f.Add(seed, uint8(2))
 	}
-	f.Fuzz(func(t *testing.T, ops []byte) {
+	f.Fuzz(func(t *testing.T, ops []byte, user uint8) {
 		if len(ops) > 200 {
 			return
 		}
 		frames := (&script{ops: ops}).write()
-		ends, messages := outcome(t, func(nc net.Conn) net.Conn { return nc }, frames)
-		wantEnds, wantMessages := outcome(t, func(nc net.Conn) net.Conn { return dripping{nc} }, frames)
+		backend := []*fakeBackend{nil, {t: t}, {t: t, atOnce: true}}[user%3]
+		ends, messages := outcome(t, backend, func(nc net.Conn) net.Conn { return nc }, frames)
+		wantEnds, wantMessages := outcome(t, backend, func(nc net.Conn) net.Conn { return dripping{nc} }, frames)
 		if ends != nil && wantEnds != nil && !slices.Equal(ends, wantEnds) {
 			t.Errorf("as a whole: %v\nframe by frame: %v", ends, wantEnds)
 		}

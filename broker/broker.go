@@ -121,6 +121,8 @@ type Broker struct {
 	telling   sync.Mutex   // held while queues are told what has changed, see alter; taken before mu
 	deletions sync.RWMutex // read-locked while a deleted queue is still in the topology; taken before mu
 
+	maxMessageSize atomic.Uint64 // bytes of one body
+
 	channels atomic.Int64
 	totals   totals
 	replies  replies
@@ -179,6 +181,7 @@ func Open(o Options) (*Broker, error) {
 	if b.level, err = levelOf(o.Compatibility); err != nil {
 		return nil, err
 	}
+	b.SetMaxMessageSize(b.level.defaults.MaxMessageSize)
 	if err := checkQueueType(o.VHosts.QueueType); err != nil {
 		return nil, err
 	}

@@ -154,6 +154,7 @@ func (a *redrives) start(r *redrive) (id uint64, err error) {
 	a.last = max(a.last+1, uint64(max(0, r.Started.UnixMilli()))) // the time makes it differ from the IDs before a restart
 	r.ID = a.last
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.s.opt.Context = r.ctx // the job outlives the request that opened its session
 	a.jobs = append(a.jobs, r)
 	a.moving++
 	a.wg.Go(r.run) // until it is done, cancelled, or the broker closes

@@ -40,8 +40,8 @@ type rights struct {
 	topics map[string]topicRight // by exchange; nil when the user has no topic permission
 
 	// Of a guest, in place of patterns.
-	answers *answers
-	unasked *[]Question // nil unless the session looks ahead
+	answers    *answers
+	collecting *Clearance // nil unless the session only collects the answers for a method
 }
 
 // topicRight limits the routing keys of one topic exchange. Only Write and Read
@@ -131,7 +131,7 @@ func (s *Session) may(r Right, kind, name string) error {
 		name = "amq.default"
 	}
 	if have := s.access.Load(); have != nil && have.answers != nil {
-		if have.answers.may(Question{VHost: s.vhost.name, Kind: kind, Name: name, Right: r.String()}, have.unasked) {
+		if s.allows(have, Question{VHost: s.vhost.name, Kind: kind, Name: name, Right: r.String()}) {
 			return nil
 		}
 	} else if have != nil {
@@ -143,6 +143,10 @@ func (s *Session) may(r Right, kind, name string) error {
 			s.tellLate(name)
 		}
 	}
+	return s.refusal(r, kind, name)
+}
+
+func (s *Session) refusal(r Right, kind, name string) error {
 	return wire.Errorf(wire.AccessRefused, "%saccess to %s '%s' in vhost '%s' refused for user '%s'",
 		s.b.level.nameOf(r), kind, name, s.vhost.name, s.opt.User.Name())
 }
@@ -162,18 +166,26 @@ func (s *Session) mayTopic(r Right, x *meta.Exchange, key string) error {
 	if x.Kind != "topic" {
 		return nil
 	}
-	return s.mayRoute(r, x.Name, key)
+	return s.mayUseKey(r, x.Name, key)
 }
 
-// mayRoute is mayTopic of a topic exchange, which need not exist. Without a topic
-// permission for the exchange, every key is allowed.
+// mayRoute is mayTopic for an exchange that need not exist yet. The caller applies the error
+// only if it then finds a topic exchange, so nil must never stand for "not checked".
 func (s *Session) mayRoute(r Right, exchange, key string) error {
+	if s.Guest() && s.isOtherThanTopic(exchange) { // the backend is not asked about such exchanges
+		return s.topicRefusal(r, exchange, key)
+	}
+	return s.mayUseKey(r, exchange, key)
+}
+
+// mayUseKey checks the topic permission. Without one for the exchange, every key is allowed.
+func (s *Session) mayUseKey(r Right, exchange, key string) error {
 	have := s.access.Load()
 	if have == nil || have.topics == nil && have.answers == nil {
 		return nil
 	}
 	if have.answers != nil {
-		if !s.isTopic(exchange) || have.answers.may(Question{VHost: s.vhost.name, Kind: "topic", Name: exchange, Right: r.String(), Key: key}, have.unasked) {
+		if s.allows(have, Question{VHost: s.vhost.name, Kind: "topic", Name: exchange, Right: r.String(), Key: key}) {
 			return nil
 		}
 	} else {
@@ -186,6 +198,10 @@ func (s *Session) mayRoute(r Right, exchange, key string) error {
 			s.tellLate(key)
 		}
 	}
+	return s.topicRefusal(r, exchange, key)
+}
+
+func (s *Session) topicRefusal(r Right, exchange, key string) error {
 	return wire.Errorf(wire.AccessRefused, "%saccess to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
 		s.b.level.nameOf(r), key, exchange, s.vhost.name, s.opt.User.Name())
 }

@@ -29,38 +29,27 @@ func (s *Session) Renew(ctx context.Context, secret string) error {
 		return wire.Errorf(wire.NotAllowed, "New secret was refused by one of the backends")
 	}
 	s.access.Store(noAnswers(s))
+	s.cleared.Store(nil)
 	return nil
 }
 
-// Unasked returns what has to be done, by whoever can wait, before a method of a guest runs. nil: nothing.
-func (s *Session) Unasked(m wire.Method) (ask func(context.Context)) {
+// Unasked prepares an external user's method m, so that m does not wait for the backend. If it
+// returns a function, the caller runs that on a goroutine that may wait, and then calls Unasked
+// again with the same m and c. If it returns nil, the caller runs m immediately.
+func (s *Session) Unasked(m wire.Method, c *Clearance) (ask func(context.Context)) {
 	if s.opt.User.authority.AtOnce() {
 		return nil
 	}
-	return s.lookAhead(func(ahead *Session) { ahead.need(m) })
-}
-
-// lookAhead runs checks in a session that only notes what is not known, if the authority cannot say it
-// at once.
-func (s *Session) lookAhead(checks func(ahead *Session)) (ask func(context.Context)) {
-	have := s.access.Load().answers
+	c.begin(s.access.Load().answers)
 	ahead := &Session{b: s.b, vhost: s.vhost, opt: s.opt, access: &access{}}
-	r := &rights{answers: have}
-	if !s.opt.User.authority.AtOnce() {
-		r.unasked = new([]Question)
+	ahead.access.Store(&rights{answers: c.cache, collecting: c})
+	ahead.need(m)
+	if ask = c.pending(); ask != nil {
+		return ask
 	}
-	ahead.access.Store(r)
-	checks(ahead)
-	if r.unasked == nil || len(*r.unasked) == 0 {
-		return nil
-	}
-	return func(ctx context.Context) {
-		for _, q := range *r.unasked {
-			if !have.ask(ctx, q) { // as in RabbitMQ, the others do not matter then
-				return
-			}
-		}
-	}
+	s.cleared.Store(&Clearance{verdicts: c.verdicts, queueName: c.queueName, until: s.b.Now().Add(clearedFor)})
+	*c = Clearance{}
+	return nil
 }
 
 // need runs the checks of a method. Their errors come when the method itself runs.
@@ -115,17 +104,18 @@ func (s *Session) needDeclare(m *wire.QueueDeclare) {
 	}
 	name, err := s.mayDeclare(&declare)
 	s.b.mu.RLock()
-	exists := s.vhost.queues[name] != nil
+	q := s.vhost.queues[name]
+	exists := q != nil && !s.b.forsaken(q)
 	s.b.mu.RUnlock()
 	if err == nil && !m.Passive && !exists {
 		_ = s.mayDeadLetter(name, m.Arguments)
 	}
 }
 
-// isTopic says whether there is a topic exchange of that name.
-func (s *Session) isTopic(exchange string) bool {
+// isOtherThanTopic reports whether the exchange exists and has another type than topic.
+func (s *Session) isOtherThanTopic(exchange string) bool {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
 	x := s.vhost.exchanges[exchange]
-	return x != nil && x.def.Kind == "topic"
+	return x != nil && x.def.Kind != "topic"
 }

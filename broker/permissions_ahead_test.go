@@ -56,8 +56,9 @@ func TestNothingIsAskedLate(t *testing.T) {
 			&wire.ExchangeUnbind{Source: "x", Destination: "y", RoutingKey: "l"}, &wire.QueuePurge{Queue: "q"}, &wire.BasicGet{Queue: "q"}, &wire.BasicConsume{Queue: "d"},
 			&wire.QueueDelete{Queue: "q"}, &wire.ExchangeDelete{Exchange: "y"}, &wire.QueueDelete{Queue: "no"},
 		} {
+			var c Clearance
 			for range 5 { // a refusal can lead to another question
-				ask := s.Unasked(m)
+				ask := s.Unasked(m, &c)
 				if ask == nil {
 					break
 				}

@@ -19,14 +19,14 @@ const (
 // answers are what the authority of a session's user has said. When they are dropped there are new
 // ones in their place, by which publishers notice it (see Publisher.Check).
 type answers struct {
-	s    *Session
-	used atomic.Bool // since the last look
+	s      *Session
+	used   atomic.Bool  // since the last look
+	asking atomic.Int32 // questions that the backend has not answered yet; they count as use
 
-	mu      sync.Mutex // guards what follows
-	known   map[Question]answer
-	begun   time.Time // of the first one
-	idle    int       // seconds
-	newName string    // for the next queue without one: the authority was asked about it
+	mu    sync.Mutex // guards what follows
+	known map[Question]answer
+	begun time.Time // of the first one
+	idle  int       // seconds
 }
 
 type answer struct {
@@ -46,16 +46,10 @@ func noAnswers(s *Session) *rights {
 	return &rights{topics: map[string]topicRight{}, answers: &answers{s: s, known: map[Question]answer{}}}
 }
 
-// may says whether the user has a right. A session that looks ahead notes what is not known in
-// unasked, and takes it for allowed.
-func (a *answers) may(q Question, unasked *[]Question) bool {
-	got, known := a.find(q)
-	switch {
-	case known:
-		return got
-	case unasked != nil:
-		*unasked = append(*unasked, q)
-		return true
+// may returns the cached answer, or waits for the backend.
+func (a *answers) may(q Question) bool {
+	if allowed, known := a.find(q); known {
+		return allowed
 	}
 	return a.ask(a.s.context(), q)
 }
@@ -81,6 +75,9 @@ func (a *answers) touch() {
 
 // ask asks the authority, and keeps the answer.
 func (a *answers) ask(ctx context.Context, q Question) bool {
+	a.asking.Add(1)
+	defer a.asking.Add(-1)
+	defer a.touch()
 	allowed := a.s.b.consult(ctx, a.s.opt.User, q)
 	now := a.s.b.Now()
 	a.mu.Lock()
@@ -103,7 +100,7 @@ func (a *answers) ask(ctx context.Context, q Question) bool {
 func (a *answers) look() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.idle++; a.used.Swap(false) {
+	if a.idle++; a.used.Swap(false) || a.asking.Load() > 0 {
 		a.idle = 0
 	}
 	if a.idle < answersIdle && a.s.b.Now().Sub(a.begun) < answersFor {
@@ -111,18 +108,4 @@ func (a *answers) look() {
 		return
 	}
 	a.s.access.Store(noAnswers(a.s))
-}
-
-// queueName returns the name for a queue without one. Looking ahead, it is the name that the declare
-// itself will get.
-func (a *answers) queueName(ahead bool, generate func(string) (string, error)) (name string, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if name = a.newName; name == "" {
-		name, err = generate("amq.gen-")
-	}
-	if a.newName = ""; ahead {
-		a.newName = name
-	}
-	return name, err
 }

@@ -1,56 +1,119 @@
 package broker
 
 import (
-	"bytes"
 	"context"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 )
 
-// passed is a publish of a guest for which all rights were there when it began. It stays allowed
-// until its last octet has come, and so are those like it while the answers are kept.
-type passed struct {
-	rights *rights // by which it passed; nil: there is none
-	x      *exchangeRef
-	key    []byte // of a topic exchange
+// Publish checks the permissions of every message itself. For an external user it may have to
+// wait for the backend. A caller that cannot wait calls Unasked first, which collects the answers.
+
+// permit holds the answers for an external user's latest publish.
+type permit struct {
+	Clearance
+	// begun is true from Unasked until Publish. The answers stay valid during that time, even
+	// if the cache is dropped while a large message is arriving.
+	begun bool
 }
 
-// is says whether a publish to x has passed.
-func (p *passed) is(x *exchangeRef) bool { return p.rights != nil && p.x == x }
-
-// like says whether this publish needs no other rights than the last.
-func (p *passed) like(pub *wire.Publish) bool {
-	return !p.x.gone.Load() && p.x.def.Name == string(pub.Exchange) && (p.x.def.Kind != "topic" || bytes.Equal(p.key, pub.RoutingKey))
+// find is Clearance.find without an allocation for the key. All questions of a publisher
+// are about write permission in the same virtual host.
+func (p *permit) find(kind, exchange string, key []byte) (allowed, known bool) {
+	for i := range p.verdicts {
+		if v := &p.verdicts[i]; v.Kind == kind && v.Name == exchange && v.Key == string(key) {
+			return v.allowed, true
+		}
+	}
+	return false, false
 }
 
-// Unasked is Session.Unasked for basic.publish.
-func (p *Publisher) Unasked(pub *wire.Publish) (ask func(context.Context)) {
-	have := p.s.access.Load()
-	if p.passed.rights == have && p.passed.like(pub) {
-		have.answers.touch()
+// covers reports whether the answers for the previous publish allow this one too.
+func (p *permit) covers(x *exchangeRef, key []byte) bool {
+	allowed, _ := p.find("exchange", x.permissionName(), nil)
+	if allowed && x.def.Kind == "topic" {
+		allowed, _ = p.find("topic", x.def.Name, key)
+	}
+	return allowed
+}
+
+// Unasked is Session.Unasked for an external user's basic.publish. After it has returned no
+// function, neither Check nor the next Publish waits for the backend. The error means that
+// the exchange was not found.
+func (p *Publisher) Unasked(pub *wire.Publish) (ask func(context.Context), err error) {
+	x := p.x
+	if x == nil || x.gone.Load() || x.def.Name != string(pub.Exchange) {
+		if x, err = p.s.findExchange(pub.Exchange); err != nil {
+			return nil, err
+		}
+	}
+	if p.permit == nil {
+		p.permit = new(permit)
+	}
+	c, cache := p.permit, p.s.access.Load().answers
+	if !c.retry && c.cache == cache && c.covers(x, pub.RoutingKey) {
+		cache.touch()
+		c.begun = true
+		return nil, nil
+	}
+	c.begin(cache)
+	if c.collect(p.question("exchange", x, nil)) && x.def.Kind == "topic" {
+		c.collect(p.question("topic", x, pub.RoutingKey))
+	}
+	ask = c.pending()
+	c.begun = ask == nil
+	return ask, nil
+}
+
+func (p *Publisher) question(kind string, x *exchangeRef, key []byte) Question {
+	return Question{VHost: p.s.vhost.name, Kind: kind, Name: x.permissionName(), Right: Write.String(), Key: string(key)}
+}
+
+// permissionName is the name under which permissions know the exchange.
+func (x *exchangeRef) permissionName() string {
+	if x.def.Name == "" {
+		return "amq.default"
+	}
+	return x.def.Name
+}
+
+// mayWrite checks the write permission on x.
+func (p *Publisher) mayWrite(x *exchangeRef) error {
+	if c := p.permit; c != nil && c.begun {
+		if allowed, known := c.find("exchange", x.permissionName(), nil); allowed {
+			return nil
+		} else if known {
+			return p.s.refusal(Write, "exchange", x.permissionName())
+		}
+	}
+	return p.s.may(Write, "exchange", x.def.Name)
+}
+
+// mayPublish checks what can differ between two messages to the exchange of the last Check: the
+// routing key, and for an external user also the write permission, whose answer expires.
+func (p *Publisher) mayPublish(key []byte) error {
+	x := p.x
+	if p.rights.answers == nil {
+		return p.s.mayTopic(Write, x.def, string(key))
+	}
+	err := p.mayWrite(x)
+	c := p.permit
+	begun := c != nil && c.begun
+	if begun {
+		c.begun = false
+	}
+	switch {
+	case err != nil || x.def.Kind != "topic":
+		return err
+	case !begun:
+		return p.s.mayTopic(Write, x.def, string(key))
+	}
+	switch allowed, known := c.find("topic", x.def.Name, key); {
+	case allowed:
 		return nil
+	case known:
+		return p.s.topicRefusal(Write, x.def.Name, string(key))
 	}
-	p.passed.rights = nil
-	p.s.b.mu.RLock()
-	x := p.s.vhost.exchanges[string(pub.Exchange)]
-	p.s.b.mu.RUnlock()
-	if x == nil {
-		return nil // Check says so
-	}
-	allowed := false
-	ask = p.s.lookAhead(func(ahead *Session) {
-		allowed = ahead.may(Write, "exchange", x.def.Name) == nil && ahead.mayTopic(Write, x.def, string(pub.RoutingKey)) == nil
-	})
-	if allowed && ask == nil {
-		p.passed = passed{have, x, append(p.passed.key[:0], pub.RoutingKey...)}
-	}
-	return ask
-}
-
-// mayTopic is Session.mayTopic for the exchange of the last Check.
-func (p *Publisher) mayTopic(key []byte) error {
-	if p.passed.rights != nil {
-		return nil
-	}
-	return p.s.mayTopic(Write, p.x.def, string(key))
+	// The exchange on which the message began was deleted, and a topic exchange has taken its name.
+	return wire.Errorf(wire.NotFound, "no exchange '%s' in vhost '%s'", x.def.Name, p.s.vhost.name)
 }

@@ -419,10 +419,7 @@ func (s *Session) queueName(m *wire.QueueDeclare) (string, error) {
 	if kind, _ := m.Arguments.Get("x-queue-type"); kind == "quorum" || kind == "stream" {
 		return "", wire.Errorf(wire.PreconditionFailed, "Cannot declare a server-named queue for type rabbit_%s_queue", kind)
 	}
-	if have := s.access.Load(); have != nil && have.answers != nil {
-		return have.answers.queueName(have.unasked != nil, s.b.generated)
-	}
-	return s.b.generated("amq.gen-")
+	return s.generatedQueueName()
 }
 
 // PurgeQueue is queue.purge. reply gets the number of messages removed;

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -37,6 +38,8 @@ type Session struct {
 	access *access
 	user   *presence // what the user has open
 	open   bool      // guarded by Broker.mu
+
+	cleared atomic.Pointer[Clearance] // of an external user's latest method; it no longer changes
 
 	mu    sync.Mutex // guards owned; taken after Broker.mu
 	owned map[*queueRef]bool

@@ -1,0 +1,215 @@
+package amqp
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker"
+)
+
+// fakeBackend accepts every login as an external user. It allows everything except writing to
+// amq.fanout and publishing with another topic routing key than q.
+type fakeBackend struct {
+	t      testing.TB
+	atOnce bool
+	clock  *steppedClock // nil: the wall clock
+	delay  time.Duration // that clock advances during each answer
+
+	mu      sync.Mutex // guards the following fields
+	asked   int
+	revoked bool // refuse all writes
+}
+
+// install configures a broker to use b, unless b is nil.
+func (b *fakeBackend) install(o *broker.Options) {
+	if b == nil {
+		return
+	}
+	if o.Logins = b; b.clock != nil {
+		o.Clock = b.clock
+	}
+}
+
+func (b *fakeBackend) Login(_ context.Context, a broker.Attempt) (*broker.User, error) {
+	return broker.Guest(a.User, nil, b), nil
+}
+
+func (b *fakeBackend) Allows(_ context.Context, q broker.Question) error {
+	if q.Kind == "" {
+		return nil
+	}
+	if !b.atOnce && !bytes.Contains(debug.Stack(), []byte("parkToAsk")) {
+		b.t.Errorf("the backend is asked %+v on the reader goroutine", q)
+	}
+	b.mu.Lock()
+	b.asked++
+	revoked, looping := b.revoked, b.delay > 0 && b.asked > 20
+	b.mu.Unlock()
+	if b.delay > 0 && !looping {
+		b.clock.advance(b.delay)
+	}
+	if q.Right == "write" && (revoked || q.Name == "amq.fanout" || q.Kind == "topic" && q.Key != "q") {
+		return errors.New("refused")
+	}
+	return nil
+}
+
+func (b *fakeBackend) AtOnce() bool                      { return b.atOnce }
+func (*fakeBackend) Until() time.Time                    { return time.Time{} }
+func (*fakeBackend) Renew(context.Context, string) error { return nil }
+func (*fakeBackend) Forget()                             {}
+func (*fakeBackend) Close()                              {}
+
+func (b *fakeBackend) revoke() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.revoked = true
+}
+
+// questions returns how often b was asked since the last call.
+func (b *fakeBackend) questions() (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n, b.asked = b.asked, 0
+	return n
+}
+
+// steppedClock advances only when a test tells it to.
+type steppedClock struct {
+	mu     sync.Mutex // guards the following fields
+	now    time.Time
+	timers []*steppedTimer
+}
+
+type steppedTimer struct {
+	at time.Time
+	f  func()
+}
+
+func newSteppedClock() *steppedClock { return &steppedClock{now: time.Now()} }
+
+func (c *steppedClock) Now() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.now
+}
+
+func (c *steppedClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := &steppedTimer{c.now.Add(d), f}
+	c.timers = append(c.timers, t)
+	return func() bool { return c.remove(t) }
+}
+
+func (c *steppedClock) remove(t *steppedTimer) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	before := len(c.timers)
+	c.timers = slices.DeleteFunc(c.timers, func(other *steppedTimer) bool { return other == t })
+	return len(c.timers) < before
+}
+
+// advance moves the clock in steps of a second, and runs the timers that are due.
+func (c *steppedClock) advance(d time.Duration) {
+	for range d / time.Second {
+		c.mu.Lock()
+		c.now = c.now.Add(time.Second)
+		now, timers := c.now, slices.Clone(c.timers)
+		c.mu.Unlock()
+		for _, t := range timers {
+			if !t.at.After(now) && c.remove(t) {
+				t.f()
+			}
+		}
+	}
+}
+
+// publishBehindHeartbeat sends a small message behind another frame, which selects the fast
+// path. It returns the reply code with which the channel is closed, or 0.
+func publishBehindHeartbeat(c *client, exchange, key string) uint16 {
+	c.t.Helper()
+	b := wire.AppendMethod(wire.AppendHeartbeat(nil), 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key})
+	b = wire.AppendBody(wire.AppendHeader(b, 1, 1, []byte{0, 0}), 1, []byte{'x'}, 131072)
+	c.write(wire.AppendMethod(b, 1, &wire.BasicQos{}))
+	_, m, err := c.receive()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if closed, ok := m.(*wire.ChannelClose); ok {
+		c.send(1, &wire.ChannelCloseOk{})
+		c.channel(1)
+		return closed.ReplyCode
+	}
+	return 0
+}
+
+func TestFastPathAuthorizesEveryPublish(t *testing.T) {
+	for _, atOnce := range []bool{false, true} {
+		backend := &fakeBackend{t: t, atOnce: atOnce, clock: newSteppedClock()}
+		c := dial(t, startOver(t, Options{}, backend.install)).open(0).channel(1)
+		expect := func(exchange, key string, code wire.Code) {
+			t.Helper()
+			if got := publishBehindHeartbeat(c, exchange, key); got != uint16(code) {
+				t.Errorf("atOnce=%v: publishing to %s with key %s ends with %d, want %d", atOnce, exchange, key, got, code)
+			}
+		}
+		expect("amq.topic", "q", 0)
+		expect("amq.topic", "other", wire.AccessRefused)
+		expect("amq.topic", "q", 0)
+		expect("amq.fanout", "q", wire.AccessRefused)
+		expect("amq.direct", "q", 0)
+		backend.revoke()
+		backend.clock.advance(3 * time.Second)
+		expect("amq.direct", "q", wire.AccessRefused)
+	}
+}
+
+// TestSlowBackendIsAskedOnce uses answers that take longer than the cache's idle time, and longer than its lifetime.
+func TestSlowBackendIsAskedOnce(t *testing.T) {
+	for _, delay := range []time.Duration{3 * time.Second, 2 * time.Minute} {
+		backend := &fakeBackend{t: t, clock: newSteppedClock(), delay: delay}
+		c := dial(t, startOver(t, Options{}, backend.install)).open(0).channel(1)
+		expect := func(method string, questions int) {
+			t.Helper()
+			if got := backend.questions(); got != questions {
+				t.Errorf("%s with %v per answer asks %d questions, want %d", method, delay, got, questions)
+			}
+		}
+		c.send(1, &wire.QueueDeclare{Arguments: wire.Table{{Name: "x-dead-letter-exchange", Value: "amq.direct"}}})
+		want[*wire.QueueDeclareOk](c)
+		expect("queue.declare", 3)
+		c.send(1, &wire.QueueBind{Exchange: "amq.topic", RoutingKey: "#"})
+		want[*wire.QueueBindOk](c)
+		expect("queue.bind", 3)
+		if code := publishBehindHeartbeat(c, "amq.topic", "q"); code != 0 {
+			t.Errorf("basic.publish ends with %d", code)
+		}
+		expect("basic.publish", 2)
+	}
+}
+
+// TestPublishOutlastsTheCache checks that a message stays authorized while its body arrives, and that the next one does not.
+func TestPublishOutlastsTheCache(t *testing.T) {
+	backend := &fakeBackend{t: t, clock: newSteppedClock()}
+	c := dial(t, startOver(t, Options{}, backend.install)).open(0).channel(1).channel(2)
+	publishBehindHeartbeat(c, "amq.topic", "q")
+	c.send(1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "q"})
+	c.send(2, &wire.BasicQos{})
+	want[*wire.BasicQosOk](c)
+	backend.revoke()
+	backend.clock.advance(3 * time.Second)
+	c.write(wire.AppendHeader(nil, 1, 0, []byte{0, 0}))
+	c.send(1, &wire.BasicQos{})
+	want[*wire.BasicQosOk](c)
+	if code := publishBehindHeartbeat(c, "amq.topic", "q"); code != uint16(wire.AccessRefused) {
+		t.Errorf("the next publish ends with %d, want 403", code)
+	}
+}
