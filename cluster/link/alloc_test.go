@@ -20,7 +20,7 @@ func TestFramesAllocateNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		bufs, _ := l.take(w.bufs, writeMost)
+		bufs, _ := l.take(w.bufs, cap(wire))
 		wire = wire[:0]
 		for _, b := range bufs {
 			wire = append(wire, b...)

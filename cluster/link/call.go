@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"errors"
+	"net"
 	"time"
 )
 
@@ -10,6 +11,9 @@ import (
 const (
 	callSoonest = 50 * time.Millisecond
 	callLatest  = time.Second
+	// redialLatest bounds the time between two calls that the network fails, so that a healed link
+	// carries traffic again within a second.
+	redialLatest = 500 * time.Millisecond
 )
 
 // call dials when there is no connection, or a silent one, until the peer ends.
@@ -19,12 +23,10 @@ func (p *Peer) call() {
 		address := p.lonely()
 		if address == "" {
 			wait = callSoonest
-			select {
-			case <-p.alone:
-			case <-p.ctx.Done():
-			}
+			p.idle()
 			continue
 		}
+		began := time.Now()
 		err := p.dial(address)
 		if err == nil {
 			last = ""
@@ -39,7 +41,11 @@ func (p *Peer) call() {
 			}
 			p.report(err)
 		}
-		pause(p.ctx, wait)
+		if _, network := errors.AsType[*net.OpError](err); network {
+			pause(p.ctx, max(callSoonest, min(wait, redialLatest)-time.Since(began)))
+		} else {
+			pause(p.ctx, wait)
+		}
 		wait = min(2*wait, callLatest)
 	}
 }
@@ -71,14 +77,26 @@ func (p *Peer) lonely() string {
 func (p *Peer) deaf() bool { return p.conn == nil || p.quiet.Load() >= silentTicks }
 
 func (p *Peer) dial(address string) error {
-	c, err := p.port.dial(p.ctx, address, ForFrames)
+	p.mu.Lock()
+	inSession := p.open != nil // then the owner must hear at once that the node has stopped
+	p.mu.Unlock()
+	c, err := p.dialPeer(p.ctx, address, ForFrames, inSession)
 	if err != nil {
 		return err
 	}
+	if err = p.adopt(c, func() bool { return p.lonely() != "" }); err == nil && c.via != "" {
+		p.port.o.Logger.Warn("cluster node not reachable directly; another node relays the traffic until the network between the two is fixed",
+			"node", p.name, "address", address, "relay", c.via)
+	}
+	return err
+}
+
+// adopt makes a dialled connection carry the session if it is still needed, and otherwise closes it.
+func (p *Peer) adopt(c *Conn, needed func() bool) (err error) {
 	switch {
 	case c.Greeting.Name != p.name:
 		err = refuse(ReasonWrongNode, "%s answers there", c.Greeting.Name)
-	case p.lonely() == "": // the other node was faster; from here on it may rely on this connection
+	case !needed(): // the other node was faster; from here on it may rely on this connection
 		err = errLate
 	default:
 		if err = p.port.admits(c.Greeting); err == nil {

@@ -36,6 +36,11 @@
 // all frames behind it, and two nodes could wait for each other. That is why frames of the class
 // Answer are never refused.
 //
+// # Routes
+//
+// A node that cannot connect to a peer asks the other peers to relay the connection (relay.go). The
+// session continues over the relay, and returns to the direct route when that works again.
+//
 // # Greetings
 //
 // Each connection begins with a greeting, in which both nodes prove that they have the secret of
@@ -52,7 +57,8 @@
 //
 // A port has one goroutine that accepts, one for each connection that greets, and one for each
 // address that packets go to. A peer has three: hear reads and makes the callbacks, speak writes,
-// call dials. All end with Port.Close. Locks are taken in this order: Port.mu, Peer.mu. No callback
+// call dials. A dial has one for each attempt, and a relayed connection one for each direction.
+// All end with Port.Close. Locks are taken in this order: Port.mu, Peer.mu. No callback
 // is called with one of them held, only the function given to Send is.
 //
 // # Files
@@ -64,7 +70,7 @@
 //	session.go    which connection is used, and which session it continues
 //	hear.go       reads, keeps the time, tells the owner
 //	speak.go      writes
-//	call.go       dials
+//	call.go       dials; route.go: concurrent attempts; relay.go: connections through a third node
 //	frame.go      frames on the wire; control.go: those of the links themselves
 //	lane.go       frames that wait or are under way
 //	listener.go   HTTP and gossip; packet.go: packets

@@ -24,14 +24,23 @@ type Conn struct {
 	net.Conn
 	Greeting Greeting // the other node's
 	mine     uint64   // the incarnation under which this node has greeted
+	via      string   // the node that relays a connection which this node has dialled; empty: none
 }
 
 // hangUp closes a connection at once: a TLS connection would first say so, and may wait.
 func hangUp(c net.Conn) {
-	if t, ok := c.(*tls.Conn); ok {
+	transport(c).Close() // what it had to say does not matter any more
+}
+
+// transport returns the connection below all TLS layers. A relayed connection has two of them.
+func transport(c net.Conn) net.Conn {
+	for {
+		t, ok := c.(*tls.Conn)
+		if !ok {
+			return c
+		}
 		c = t.NetConn()
 	}
-	c.Close() // what it had to say does not matter any more
 }
 
 // within runs f, which talks on raw and fails when that takes too long, or ctx ends.
@@ -58,8 +67,13 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose) (*Conn
 	if err != nil {
 		return nil, fmt.Errorf("call the node at %s: %w", address, err)
 	}
+	return p.greetOn(ctx, raw, address, purpose)
+}
+
+// greetOn greets on a new connection to the node at address, and closes the connection if that fails.
+func (p *Port) greetOn(ctx context.Context, raw net.Conn, address string, purpose Purpose) (*Conn, error) {
 	var c *Conn
-	err = within(ctx, raw, func() (err error) {
+	err := within(ctx, raw, func() (err error) {
 		c, err = p.greet(p.secureDialled(raw, address), purpose)
 		return err
 	})
@@ -149,7 +163,7 @@ func (p *Port) judge(self, g *Greeting) *Refusal {
 		return refuse(ReasonName, "two nodes have the name %s", g.Name)
 	case g.Cluster != "" && self.Cluster != "" && !member:
 		return refuse(ReasonCluster, "%s belongs to cluster %q, %s to %q", g.Name, g.Cluster, self.Name, self.Cluster)
-	case g.Purpose == ForFrames && !member:
+	case (g.Purpose == ForFrames || g.Purpose == ForRelay) && !member:
 		late := g
 		if g.Cluster != "" {
 			late = self

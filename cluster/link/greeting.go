@@ -28,6 +28,7 @@ const (
 	ForHTTP
 	ForGossip
 	ForPackets
+	ForRelay // since protocol 2, see relay.go
 )
 
 // Greeting is what a node says about itself at the beginning of each connection.

@@ -89,6 +89,7 @@ func (p *Peer) miss() bool {
 		p.finish(errSilent)
 		return false
 	case quiet >= silentTicks:
+		signal(p.alone) // also if the owner has been told: part of a frame may have come since
 		p.hush()
 	}
 	return true

@@ -79,18 +79,18 @@ func (l *lane) add(kind byte, encode func([]byte) []byte) error {
 	return nil
 }
 
-// divide makes pieces of a body that is too long for one frame. Each has memory of its own, so that
-// it is free when the piece has arrived.
+// divide makes pieces of a body that is too long for one frame. Each piece has a chunk of its own, which
+// is free when the piece has arrived. The pieces are small, because urgent frames pass only between them.
 func (l *lane) divide(kind byte, body []byte) {
 	for later := uint32(0); len(body) > 0; later = laterFlag {
 		size, part := len(body), later
-		if size > pieceSize {
-			size, part = pieceSize, later|moreFlag
+		if size > chunkSize-headLength {
+			size, part = chunkSize-headLength, later|moreFlag
 		}
-		framed := append(make([]byte, headLength, headLength+size), body[:size]...)
-		seal(framed, kind, l.id, part)
-		l.grow(&chunk{buf: framed})
-		l.end += uint64(len(framed))
+		c := l.grow(chunks.Get().(*chunk))
+		c.buf = append(c.buf[:headLength], body[:size]...)
+		seal(c.buf, kind, l.id, part)
+		l.end += uint64(len(c.buf))
 		l.last++
 		body = body[size:]
 	}

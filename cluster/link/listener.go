@@ -27,7 +27,13 @@ func (p *Port) DialGossip(ctx context.Context, address string) (net.Conn, error)
 }
 
 func (p *Port) dialFor(ctx context.Context, address string, purpose Purpose) (net.Conn, error) {
-	c, err := p.dial(ctx, address, purpose)
+	var c *Conn
+	var err error
+	if peer := p.peerAt(address); peer != nil {
+		c, err = peer.dialPeer(ctx, address, purpose, false)
+	} else {
+		c, err = p.dial(ctx, address, purpose)
+	}
 	if err != nil {
 		p.blame(address, err)
 		return nil, err // and no *Conn in the interface

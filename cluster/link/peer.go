@@ -117,15 +117,24 @@ func (p *Peer) Greeting() Greeting {
 // Between Over and Begun there is no session. So an owner that sends under the lock that its Over
 // takes never sends into the next session what belongs to the last.
 func (p *Peer) Send(kind byte, encode func(dst []byte) []byte) error {
-	wake, err := p.enqueue(kind, encode)
+	return p.send(p.port.classes[kind], kind, encode)
+}
+
+// SendUrgent is Send in the class Urgent, whatever the class of the kind is. The receiver cannot tell
+// the difference, so it works with every protocol version.
+func (p *Peer) SendUrgent(kind byte, encode func(dst []byte) []byte) error {
+	return p.send(Urgent, kind, encode)
+}
+
+func (p *Peer) send(class Class, kind byte, encode func([]byte) []byte) error {
+	wake, err := p.enqueue(class, kind, encode)
 	if wake {
 		signal(p.filled)
 	}
 	return err
 }
 
-func (p *Peer) enqueue(kind byte, encode func([]byte) []byte) (wake bool, err error) {
-	class := p.port.classes[kind]
+func (p *Peer) enqueue(class Class, kind byte, encode func([]byte) []byte) (wake bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.open

@@ -109,6 +109,7 @@ type Port struct {
 
 	incarnation atomic.Uint64
 	ids         atomic.Uint64 // of sessions and of connections in them
+	relayed     atomic.Int32  // connections that this node relays for others
 
 	mu      sync.Mutex // guards the following
 	cluster string
@@ -286,7 +287,7 @@ func (p *Port) welcome(raw net.Conn) {
 	}
 }
 
-// deliver returns when the connection has found its user. One for packets it reads itself.
+// deliver returns when the connection has found its user. It serves packet and relay connections itself.
 func (p *Port) deliver(c *Conn) error {
 	switch c.Greeting.Purpose {
 	case ForFrames:
@@ -301,6 +302,9 @@ func (p *Port) deliver(c *Conn) error {
 		return p.gossip.offer(c)
 	case ForPackets:
 		return p.receivePackets(c)
+	case ForRelay:
+		p.relay(c)
+		return nil
 	}
 	return fmt.Errorf("%s wants a connection for purpose %d, which this version does not know", c.Greeting.Name, c.Greeting.Purpose)
 }

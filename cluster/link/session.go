@@ -74,6 +74,7 @@ func (p *Peer) decides() bool { return p.port.o.Name < p.name }
 
 // agree finds out which session a new connection carries, and hands it to hear and speak.
 func (p *Peer) agree(c *Conn) error {
+	limitUnsent(c.Conn)
 	return within(p.ctx, c.Conn, func() error {
 		if p.decides() {
 			return p.decide(c)

@@ -116,8 +116,8 @@ func TestCut(t *testing.T) {
 		p.cut(false)
 		time.Sleep(3 * time.Second)
 		send(t, p.toB, 0, "new")
-		p.atA.expect(t, "silent 9s", "over 17s", "begun 21s")
-		p.atB.expect(t, "silent 9s", "over 17s", "begun 21s", "new 22s")
+		p.atA.expect(t, "silent 9s", "over 17s", "begun 19s")
+		p.atB.expect(t, "silent 9s", "over 17s", "begun 19s", "new 22s")
 	})
 }
 

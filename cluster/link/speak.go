@@ -7,7 +7,9 @@ import (
 
 const (
 	pingEvery = 500 * time.Millisecond
-	writeMost = 512 << 10 // octets in one write of each lane; then pings get between
+	// writeMost is how many bytes of each lane go into one write. Pings and urgent frames wait for the
+	// write in progress, so it must be short on a slow link too.
+	writeMost = 128 << 10
 )
 
 // speak writes what is queued, until the peer ends.
