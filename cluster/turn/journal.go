@@ -12,6 +12,7 @@ import (
 	"path"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -44,6 +45,7 @@ type Journal struct {
 	fsys    persistence.FS
 	name    string
 	woken   chan struct{}
+	closing chan struct{} // closed by Close; ends the wait for disk space
 	running sync.WaitGroup
 
 	// What follows belongs to run.
@@ -53,6 +55,9 @@ type Journal struct {
 	ahead  int64 // up to here there are zeros behind it
 	synced int64 // up to here it is durable
 	err    error // the first; nothing is written any more
+	// dirty holds the bytes from synced to end. A failed sync may drop them from the page cache, so a
+	// retry writes all of them again.
+	dirty []byte
 
 	durable atomic.Uint64 // see Synced
 
@@ -78,7 +83,7 @@ func OpenJournal(fsys persistence.FS, name string) (*Journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &Journal{fsys: fsys, name: name, file: f, woken: make(chan struct{}, 1)}
+	j := &Journal{fsys: fsys, name: name, file: f, woken: make(chan struct{}, 1), closing: make(chan struct{})}
 	if err = errors.Join(fsys.SyncDir(path.Dir(name)), j.read()); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -201,6 +206,7 @@ func (j *Journal) Close() error {
 	if closed {
 		return nil
 	}
+	close(j.closing)
 	j.wake()
 	j.running.Wait()
 	return j.file.Close()
@@ -235,32 +241,63 @@ func (j *Journal) run() {
 	}
 }
 
-// write writes several records at once, and syncs them if anybody waits for that.
-func (j *Journal) write(ws []write) error {
+// fullDiskRetry is the pause between two attempts to write to a full disk.
+const fullDiskRetry = time.Second
+
+// retryWhileFull repeats an idempotent step until the disk has room or the journal is closed. To Raft a
+// full disk then looks like a slow one: this node acknowledges nothing, and the other nodes continue.
+func (j *Journal) retryWhileFull(step func() error) error {
+	for {
+		err := step()
+		if !persistence.NoSpace(err) {
+			return err
+		}
+		select {
+		case <-time.After(fullDiskRetry):
+		case <-j.closing:
+			return err
+		}
+	}
+}
+
+// write appends the records of several calls at once, and syncs them if a caller waits for that.
+func (j *Journal) write(ws []write) (err error) {
 	if ws[0].replace {
 		return j.replace(ws[0].records)
 	}
-	var b []byte
-	waits := false
+	waits, from := false, len(j.dirty)
 	for _, w := range ws {
 		waits = waits || w.synced != nil
-		for _, r := range w.records {
-			if uint64(len(r)) > math.MaxUint32 {
-				return fmt.Errorf("a record of %d octets is too long for %s", len(r), j.name)
-			}
-			b = appendRecord(b, r, j.base+uint64(j.synced))
+		if j.dirty, err = j.appendRecords(j.dirty, w.records, j.base+uint64(j.synced)); err != nil {
+			return err
 		}
 	}
-	if _, err := j.file.WriteAt(b, j.end); err != nil {
+	j.end = j.synced + int64(len(j.dirty))
+	return j.retryWhileFull(func() error {
+		_, err := j.file.WriteAt(j.dirty[from:], j.synced+int64(from))
+		from = 0
+		if err != nil {
+			return err
+		}
+		j.writeAhead()
+		if !waits {
+			return nil
+		}
+		if err = j.file.Datasync(); err == nil {
+			j.synced, j.dirty = j.end, nil
+		}
 		return err
+	})
+}
+
+func (j *Journal) appendRecords(b []byte, records [][]byte, synced uint64) ([]byte, error) {
+	for _, r := range records {
+		if uint64(len(r)) > math.MaxUint32 {
+			return nil, fmt.Errorf("a record of %d bytes is too long for %s", len(r), j.name)
+		}
+		b = appendRecord(b, r, synced)
 	}
-	j.end += int64(len(b))
-	j.writeAhead()
-	if !waits {
-		return nil
-	}
-	j.synced = j.end
-	return j.file.Datasync()
+	return b, nil
 }
 
 // aheadSize is how many zeros there are behind the last record at most. A sync takes a third less if it does not also have to say
@@ -276,17 +313,22 @@ func (j *Journal) writeAhead() {
 
 // replace writes a new file, and gives it the name of the old one when all of it is synced.
 func (j *Journal) replace(records [][]byte) error {
-	f, err := j.fsys.OpenFile(j.name+newSuffix, true)
+	var f persistence.File
+	err := j.retryWhileFull(func() (err error) {
+		f, err = j.fsys.OpenFile(j.name+newSuffix, true)
+		return err
+	})
 	if err != nil {
 		return err
 	}
 	old := j.file
-	j.file, j.base, j.end, j.ahead, j.synced = f, j.base+uint64(j.end), 0, 0, 0
-	if err = j.write([]write{{records: records, synced: func(error) {}}}); err != nil {
-		return errors.Join(err, old.Close())
+	j.file, j.base, j.end, j.ahead, j.synced, j.dirty = f, j.base+uint64(j.end), 0, 0, 0, nil
+	err = j.write([]write{{records: records, synced: func(error) {}}})
+	if err == nil {
+		err = j.retryWhileFull(func() error { return j.fsys.Rename(j.name+newSuffix, j.name) })
 	}
-	if err = j.fsys.Rename(j.name+newSuffix, j.name); err == nil {
-		err = j.fsys.SyncDir(path.Dir(j.name))
+	if err == nil {
+		err = j.retryWhileFull(func() error { return j.fsys.SyncDir(path.Dir(j.name)) })
 	}
 	return errors.Join(err, old.Close())
 }
