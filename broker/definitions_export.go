@@ -161,7 +161,9 @@ func (b *Broker) Export() Definitions {
 		d.TopicPermissions = append(d.TopicPermissions, DefinedTopic{p.User, p.VHost, p.Exchange, p.Write, p.Read})
 	}
 	for _, p := range b.GlobalParameters() {
-		d.GlobalParameters = append(d.GlobalParameters, DefinedGlobal(p))
+		if p.Name != ImportedHashParameter {
+			d.GlobalParameters = append(d.GlobalParameters, DefinedGlobal(p))
+		}
 	}
 	b.export(&d, "")
 	return d

@@ -121,6 +121,19 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 	})
 }
 
+// ImportedHashParameter is the global parameter that holds the checksum of the definitions last
+// imported from the configuration. It describes this cluster's history, so exports and imports omit it.
+const ImportedHashParameter = "imported_definition_hash"
+
+// checkGlobalWritable refuses changes to the cluster ID, by which the nodes of a cluster recognize
+// each other.
+func (b *Broker) checkGlobalWritable(name string) error {
+	if name == clusterIDName && b.opt.Council != nil {
+		return &Error{Kind: Refused, Text: clusterIDName + " identifies the cluster to its nodes and cannot be changed; set cluster_name instead"}
+	}
+	return nil
+}
+
 // GlobalParameters lists the global parameters by name.
 func (b *Broker) GlobalParameters() []meta.GlobalParameter {
 	return listOf(b, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int { return strings.Compare(x.Name, y.Name) })
@@ -140,7 +153,7 @@ func (b *Broker) GlobalParameter(name string) (meta.GlobalParameter, error) {
 // PutGlobalParameter makes or changes a global parameter.
 func (b *Broker) PutGlobalParameter(ctx context.Context, p meta.GlobalParameter) (created bool, err error) {
 	err = b.administer(ctx, func() ([]meta.Change, error) {
-		if err := checkNames(p.Name); err != nil {
+		if err := cmp.Or(checkNames(p.Name), b.checkGlobalWritable(p.Name)); err != nil {
 			return nil, err
 		}
 		value, ok := canonicalJSON(p.Value)
@@ -157,6 +170,9 @@ func (b *Broker) PutGlobalParameter(ctx context.Context, p meta.GlobalParameter)
 // DeleteGlobalParameter removes a global parameter.
 func (b *Broker) DeleteGlobalParameter(ctx context.Context, name string) error {
 	return b.administer(ctx, func() ([]meta.Change, error) {
+		if err := b.checkGlobalWritable(name); err != nil {
+			return nil, err
+		}
 		if b.meta.GlobalParameters[name] == nil {
 			return nil, missing("not_found", name, "Global parameter '%s' does not exist", name)
 		}

@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -10,53 +11,80 @@ import (
 	"path/filepath"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 )
 
-// importDefinitions imports the files of Options.Definitions, and then what
-// Web.Definitions has.
+// definitionSource is the text of one definitions file or URL.
+type definitionSource struct {
+	name string
+	text []byte
+}
+
+// importDefinitions imports the files of Options.Definitions, and then the text at Web.Definitions.
 func (s *Server) importDefinitions(ctx context.Context) error {
-	if err := s.importFiles(ctx); err != nil || s.opt.Web.Definitions.URL == "" {
+	sources, err := s.readDefinitionSources(ctx)
+	if err != nil || len(sources) == 0 {
 		return err
 	}
-	text, err := s.opt.Web.Definitions.read(ctx)
-	if err != nil {
-		return fmt.Errorf("definitions could not be fetched: %w", err)
+	// The checksum is metadata, so it applies to the whole cluster.
+	hash := meta.GlobalParameter{Name: broker.ImportedHashParameter, Value: checksumOf(sources)}
+	if s.opt.SkipUnchangedDefinitions {
+		if last, err := s.broker.GlobalParameter(hash.Name); err == nil && bytes.Equal(last.Value, hash.Value) {
+			s.opt.Logger.Info("Skipping the import of definitions: they are unchanged since the last import")
+			return nil
+		}
 	}
-	return s.importText(ctx, s.opt.Web.Definitions.name(), text)
+	for _, source := range sources {
+		s.opt.Logger.Info("Applying definitions from " + source.name)
+		if _, err := s.broker.Import(ctx, source.text); err != nil {
+			return fmt.Errorf("definitions of %s: %w", source.name, err)
+		}
+		s.opt.Logger.Info("Successfully imported definitions from " + source.name)
+	}
+	if s.opt.SkipUnchangedDefinitions { // stored last, so that an interrupted import is repeated
+		_, err = s.broker.PutGlobalParameter(ctx, hash)
+	}
+	return err
 }
 
-// importText imports what came from somewhere.
-func (s *Server) importText(ctx context.Context, name string, text []byte) error {
-	s.opt.Logger.Info("Applying definitions from " + name)
-	if _, err := s.broker.Import(ctx, text); err != nil {
-		return fmt.Errorf("definitions of %s: %w", name, err)
+// checksumOf returns the SHA-256 of the texts as a JSON string. Names do not count, because nodes may
+// keep the same files in different places.
+func checksumOf(sources []definitionSource) []byte {
+	all := sha256.New()
+	for _, source := range sources {
+		one := sha256.Sum256(source.text)
+		all.Write(one[:])
 	}
-	s.opt.Logger.Info("Successfully imported definitions from " + name)
-	return nil
+	return fmt.Appendf(nil, `"%x"`, all.Sum(nil))
 }
 
-func (s *Server) importFiles(ctx context.Context) error {
-	if s.opt.Definitions == "" {
-		return nil
-	}
-	files, err := definitionFiles(s.opt.Definitions)
-	if err != nil {
-		return err
+// readDefinitionSources reads all configured definitions, in the order of import.
+func (s *Server) readDefinitionSources(ctx context.Context) (sources []definitionSource, err error) {
+	var files []string
+	if s.opt.Definitions != "" {
+		if files, err = definitionFiles(s.opt.Definitions); err != nil {
+			return nil, err
+		}
 	}
 	for _, name := range files {
 		text, err := readDefinitions(name)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if !isDefinitions(s.opt.Definitions, name, text) {
 			s.opt.Logger.Warn("file is left out: it has no definitions", "file", name)
 			continue
 		}
-		if err := s.importText(ctx, name, text); err != nil {
-			return err
-		}
+		sources = append(sources, definitionSource{name, text})
 	}
-	return nil
+	if remote := s.opt.Web.Definitions; remote.URL != "" {
+		text, err := remote.read(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("definitions could not be fetched: %w", err)
+		}
+		sources = append(sources, definitionSource{remote.name(), text})
+	}
+	return sources, nil
 }
 
 // isDefinitions tells definitions from other files in a directory, such as a README.

@@ -77,6 +77,9 @@ type Options struct {
 	// Definitions is a JSON file, or a directory with .json files, imported at each
 	// start and by Reload. FirstBoot has no effect then. Empty: none.
 	Definitions string
+	// SkipUnchangedDefinitions skips an import if this node or its cluster last imported the same
+	// contents, so that a restart does not revert changes made since then.
+	SkipUnchangedDefinitions bool
 	// LoopbackUsers can log in from this machine only; nil: guest.
 	LoopbackUsers []string
 	// Events is the virtual host with the exchange amq.rabbitmq.event, to which the

@@ -46,6 +46,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 			SendBuffer: o.Listen.SendBuffer, ReceiveBuffer: o.Listen.ReceiveBuffer, Proxy: o.Listen.ProxyProtocol, Linger: linger(o.Listen)},
 	}
 	so.Logins = o.Logins
+	so.SkipUnchangedDefinitions = o.SkipUnchangedDefinitions
 	so.ControlSocket, so.Cluster = controlSocket(o), cluster(o.Cluster, logger)
 	so.HTTP, so.Metrics = address(o.Management.Web), address(o.Prometheus)
 	so.Web = web(o)

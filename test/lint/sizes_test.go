@@ -15,7 +15,7 @@ const (
 	maxFunction  = 100
 	wideFunction = 60
 	maxFields    = 20
-	maxOptions   = 32
+	maxOptions   = 33
 	maxParams    = 5
 	maxMedian    = 12 // lines of the median function
 	maxLongShare = 2  // per cent of the functions may be wide

@@ -128,7 +128,9 @@ func firstBootKeys(o *Options) []key {
 		{name: "definitions.tls.crl_check", set: unsupported("revocation lists are read for clients only", "false")},
 		{name: "definitions.tls.cert", set: unsupported("name a PEM file in certfile")},
 		{name: "definitions.tls.cacerts.$name", set: unsupported("name a PEM file in cacertfile")},
-	}, ignored("definitions are read at each start, and what is there already is left alone", "definitions.skip_if_unchanged", "definitions.hashing.algorithm",
+		{name: "definitions.skip_if_unchanged", set: boolean(&o.SkipUnchangedDefinitions)},
+		{name: "definitions.hashing.algorithm", why: "the checksum of definitions is always SHA-256"},
+	}, ignored("definitions are fetched with Go's default TLS settings",
 		"definitions.tls.{fail_if_no_peer_cert,reuse_session,depth,dh,log_alert,secure_renegotiate,reuse_sessions,log_level}",
 		"definitions.tls.versions.$version", "definitions.tls.ciphers.$cipher")...)
 }

@@ -20,22 +20,23 @@ type Options struct {
 	PIDFile       string   // empty: none is written
 	Plugins       []string
 
-	Listen      Listen
-	TLS         TLS
-	Login       Login
-	Logins      login.Options // who says which users there are
-	FirstBoot   FirstBoot
-	VHosts      VHosts
-	Events      string // virtual host of amq.rabbitmq.event, with the plugin rabbitmq_event_exchange; empty: that of FirstBoot
-	Definitions string // a file, or a directory of files, imported at each start; empty: none
-	Remote      Remote
-	Limits      Limits
-	Alarms      Alarms
-	Log         Log
-	Management  Management
-	Prometheus  Web
-	Cluster     Cluster
-	Decoder     Decoder
+	Listen                   Listen
+	TLS                      TLS
+	Login                    Login
+	Logins                   login.Options // who says which users there are
+	FirstBoot                FirstBoot
+	VHosts                   VHosts
+	Events                   string // virtual host of amq.rabbitmq.event, with the plugin rabbitmq_event_exchange; empty: that of FirstBoot
+	Definitions              string // a file, or a directory of files, imported at each start; empty: none
+	SkipUnchangedDefinitions bool
+	Remote                   Remote
+	Limits                   Limits
+	Alarms                   Alarms
+	Log                      Log
+	Management               Management
+	Prometheus               Web
+	Cluster                  Cluster
+	Decoder                  Decoder
 
 	// Files are the configuration files that were read.
 	Files []string
