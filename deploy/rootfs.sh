@@ -3,7 +3,8 @@
 # static one, the image's shell.
 set -eu
 binary=$1 shell=$2 tree=$3
-mkdir -p "$tree/bin" "$tree/usr/local/bin" "$tree/etc/rabbitmq/conf.d" "$tree/var/lib/rabbitmq" "$tree/tmp"
+# A new volume takes its owner from the directory that it covers, so mnesia must exist.
+mkdir -p "$tree/bin" "$tree/usr/local/bin" "$tree/etc/rabbitmq/conf.d" "$tree/var/lib/rabbitmq/mnesia" "$tree/tmp"
 chmod 1777 "$tree/tmp"
 cp "$binary" "$tree/usr/local/bin/leveret"
 "$binary" names | while read -r name; do

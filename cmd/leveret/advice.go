@@ -55,7 +55,11 @@ func strangers(o config.Options) (warnings []string) {
 			others = append(others, e.Name())
 		}
 	}
-	beside, _ := filepath.Glob(filepath.Join(filepath.Dir(o.DataDir), "mnesia", "*")) // the pattern is good
+	mnesia := filepath.Dir(o.DataDir)
+	if filepath.Base(mnesia) != "mnesia" {
+		mnesia = filepath.Join(mnesia, "mnesia")
+	}
+	beside, _ := filepath.Glob(filepath.Join(mnesia, "*")) // the pattern is good
 	for _, dir := range append(beside, o.DataDir) {
 		if ofRabbitMQ(dir) {
 			return []string{dir + " has data of RabbitMQ's, which is left as it is: this node starts without those queues, users and messages. " +

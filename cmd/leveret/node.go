@@ -109,7 +109,7 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	for _, file := range o.Files {
 		n.logger.Info("config file(s) : " + file)
 	}
-	for _, w := range slices.Concat(o.Warnings, strangers(o)) {
+	for _, w := range slices.Concat(o.Warnings, strangers(o), dataDirWarnings(rabbitHome, o.DataDir)) {
 		n.logger.Warn(w)
 	}
 	n.options = o

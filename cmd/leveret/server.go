@@ -117,25 +117,6 @@ func configured(flags *pflag.FlagSet, environ []string, changed ...config.Settin
 	return o, err
 }
 
-// usualPIDFile returns the path where scripts expect the PID file of RabbitMQ.
-func usualPIDFile(o config.Options) string {
-	if o.DataDir == usualDataDir {
-		return "/var/lib/rabbitmq/mnesia/" + o.NodeName + ".pid"
-	}
-	return o.DataDir + ".pid"
-}
-
-// usualDataDir is the data directory of a node that runs in place of RabbitMQ.
-const usualDataDir = "/var/lib/rabbitmq/leveret"
-
-// asRabbitMQ sets the paths and the name that RabbitMQ has. Only the data is elsewhere: in
-// mnesia/NODE there may be RabbitMQ's own, and in a container the name of the node changes.
-func asRabbitMQ(src *config.Sources) {
-	src.Root = "/etc/rabbitmq"
-	src.Default.DataDir = usualDataDir
-	src.Default.NodeName = "rabbit"
-}
-
 // webFlag converts a flag with an address into the settings for IP address and port.
 func webFlag(src *config.Sources, prefix string, s config.Setting) error {
 	host, port, err := net.SplitHostPort(s.Value)

@@ -61,7 +61,7 @@ func TestLibraries(t *testing.T) {
 			if n := strings.Count(strings.Join(p.seen, "\n"), "Server startup complete"); n != 1 {
 				t.Errorf("the line comes %d times", n)
 			}
-			if err := os.RemoveAll(tree + "/var/lib/rabbitmq/leveret"); err != nil { // the next container has its own
+			if err := os.RemoveAll(tree + "/var/lib/rabbitmq/mnesia/leveret"); err != nil { // the next container has its own
 				t.Fatal(err)
 			}
 		})

@@ -46,7 +46,7 @@ var executions = []execution{ // read-only
 	{"rabbitmq-diagnostics check_port_connectivity", "Successfully connected to ports ", "", 0},
 	{"rabbitmq-diagnostics -q check_local_alarms", "reported no local alarms", "", 0},
 	{"rabbitmqctl node_health_check", "Health check passed", "", 0},
-	{"leveret doctor", "Looking at /var/lib/rabbitmq/leveret ...\nNode rabbit@%s is well.\n", "", 0},
+	{"leveret doctor", "Looking at /var/lib/rabbitmq/mnesia/leveret ...\nNode rabbit@%s is well.\n", "", 0},
 	{"rabbitmqctl await_startup", "", "", 0},
 	{"rabbitmqctl await_startup --timeout 5", "", "", 0},
 	{"rabbitmqctl wait --pid 1 --timeout 5", "Applications 'rabbit_and_plugins' are running on node 'rabbit@%s'\n", "", 0},
