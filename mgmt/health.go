@@ -59,6 +59,16 @@ func (c *call) serviceHealth() error {
 	return c.well()
 }
 
+// readinessHealth fails while a load balancer should send no clients to this node.
+func (c *call) readinessHealth() error {
+	if notReady := c.srv.opt.Node.NotReady; notReady != nil {
+		if reason := notReady(); reason != "" {
+			return c.ill(reason)
+		}
+	}
+	return c.serviceHealth()
+}
+
 // alarm is one that is on, in RabbitMQ's two wordings.
 type alarm struct{ atom, resource string }
 

@@ -52,6 +52,8 @@ type Node struct {
 	Listeners             func() []Listener
 	Resources             func() Resources
 	Draining              func() bool // in maintenance mode; nil: never
+	// NotReady returns why the node cannot serve clients, or "" if it can; nil: it always can.
+	NotReady func() string
 	// Backup writes what the node keeps to w; nil: it keeps nothing.
 	Backup func(ctx context.Context, w io.Writer) error
 }

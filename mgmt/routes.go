@@ -52,7 +52,7 @@ var routes = []route{ // read-only
 	{"GET", "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts/pattern/{pattern}", (*call).leaderHealth, anyTag},
 	{"GET", "/api/health/checks/metadata-store/initialized", (*call).well, anyTag},
 	{"GET", "/api/health/checks/metadata-store/initialized/with-data", (*call).well, anyTag},
-	{"GET", "/api/health/checks/ready-to-serve-clients", (*call).serviceHealth, nobody},
+	{"GET", "/api/health/checks/ready-to-serve-clients", (*call).readinessHealth, nobody},
 	{"GET", "/api/health/checks/is-in-service", (*call).serviceHealth, nobody},
 	{"GET", "/api/health/checks/below-node-connection-limit", (*call).connectionHealth, nobody},
 	{"GET", "/api/health/checks/reached-target-cluster-size", (*call).singleNode, anyTag},

@@ -33,6 +33,9 @@ type Cluster struct {
 	TLS *tls.Config
 	// Placement is where new queues are.
 	Placement broker.PlacementDefaults
+	// PauseMinority closes the AMQP listeners and connections while the node cannot reach a majority
+	// of the cluster, so that clients move to the majority.
+	PauseMinority bool
 }
 
 // define makes what the options say that there shall be. A node of a cluster that cannot change anything yet

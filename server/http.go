@@ -186,7 +186,7 @@ func (w *web) reload() error {
 func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.opt.Web.Plugins,
-		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load, Backup: s.Backup}
+		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load, NotReady: s.notReady, Backup: s.Backup}
 }
 
 // mgmtListeners describes all listeners for the management API.

@@ -10,7 +10,9 @@ import (
 // after the work on a machine.
 type maintenance struct {
 	listeners []*clientListener // AMQP, management API and metrics
+	amqp      []*clientListener // the AMQP listeners among them
 	draining  atomic.Bool
+	paused    atomic.Bool // see pauseInMinority
 }
 
 // SuspendListeners closes the ports for AMQP, the management API and the metrics, so
@@ -18,7 +20,7 @@ type maintenance struct {
 // socket goes on. RabbitMQ: rabbitmqctl suspend_listeners.
 func (s *Server) SuspendListeners() {
 	for _, l := range s.maintenance.listeners {
-		l.suspend()
+		l.suspend(byOperator)
 	}
 	s.opt.Logger.Warn("Suspended all listeners and will no longer accept client connections")
 }
@@ -28,7 +30,7 @@ func (s *Server) SuspendListeners() {
 func (s *Server) ResumeListeners(ctx context.Context) error {
 	var errs []error
 	for _, l := range s.maintenance.listeners {
-		errs = append(errs, l.resume(ctx))
+		errs = append(errs, l.resume(ctx, byOperator))
 	}
 	err := errors.Join(errs...)
 	if err == nil {

@@ -195,6 +195,9 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		return nil, errors.Join(err, s.release(ctx))
 	}
 	s.startWatch()
+	if s.member != nil && s.opt.Cluster.PauseMinority {
+		s.wg.Go(s.pauseInMinority) // ends at Shutdown
+	}
 	return s, nil
 }
 

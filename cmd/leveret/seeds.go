@@ -17,7 +17,7 @@ import (
 
 // cluster translates how the node finds others.
 func cluster(c config.Cluster, logger *slog.Logger) server.Cluster {
-	so := server.Cluster{Listen: c.Listen, Seeds: c.Seeds, Secret: []byte(c.Secret), Placement: broker.PlacementDefaults(c.Placement)}
+	so := server.Cluster{Listen: c.Listen, Seeds: c.Seeds, Secret: []byte(c.Secret), Placement: broker.PlacementDefaults(c.Placement), PauseMinority: c.PauseMinority}
 	so.TLS, _ = c.TLS.Config() // Load has reported the error
 	if c.Name != "" {
 		so.Find = seeker{name: c.Name, size: c.Size, port: config.ClusterPort, resolve: net.DefaultResolver.LookupNetIP, logger: logger}.find

@@ -28,6 +28,8 @@ type Cluster struct {
 	TLS        ClusterTLS
 	Formation  Formation
 	Placement  Placement
+	// PauseMinority is set by cluster_partition_handling = pause_minority.
+	PauseMinority bool
 }
 
 // Placement says where new queues are, as broker.PlacementDefaults does.
@@ -76,16 +78,24 @@ func clusterKeys(c *Cluster) []key {
 		{name: "cluster_formation.k8s.ordinal_start", set: integer(&f.Ordinal, 0, math.MaxInt32)},
 		{name: "cluster_formation.k8s.seed_node", set: nodes(&f.First)},
 		{name: "cluster_formation.target_cluster_size_hint", set: integer(&f.Size, 0, seedsMost)},
+		{name: "cluster_partition_handling", set: c.partitionHandling},
 		{name: "queue_leader_locator", set: oneOf(&c.Placement.LeaderLocator, "client-local", "balanced", "random", "least-leaders")},
 		{name: "queue_master_locator", set: oneOf(&c.Placement.MasterLocator, "min-masters", "client-local", "random")},
 		{name: "quorum_queue.initial_cluster_size", set: integer(&c.Placement.Replicas, 1, math.MaxInt32)},
 	}, ignored("a cluster does not need it here",
-		"cluster_partition_handling", "cluster_partition_handling.pause_if_all_down.recover", "cluster_partition_handling.pause_if_all_down.nodes.$name",
+		"cluster_partition_handling.pause_if_all_down.recover", "cluster_partition_handling.pause_if_all_down.nodes.$name",
 		"cluster_formation.{node_type,internal_lock_retries,lock_retry_limit}",
 		"cluster_formation.{lock_retry_timeout,discovery_retry_limit,discovery_retry_interval}",
 		"cluster_formation.randomized_startup_delay_range.{min,max}", "cluster_formation.registration.enabled",
 		"cluster_formation.{aws,consul,dns,etcd,k8s,proxy,node_cleanup}.*", "cluster_keepalive_interval", "net_ticktime", "delegate_count",
 		"mirroring_sync_batch_size", "mirroring_sync_max_throughput")...)
+}
+
+// partitionHandling accepts all of RabbitMQ's modes. Raft needs no healing, so only pause_minority
+// differs from the default.
+func (c *Cluster) partitionHandling(s Setting) error {
+	c.PauseMinority = s.Value == "pause_minority"
+	return s.among("ignore", "autoheal", "pause_minority", "pause_if_all_down")
 }
 
 func (c *Cluster) listen(s Setting) error {

@@ -1,0 +1,72 @@
+package server
+
+import (
+	"context"
+	"time"
+)
+
+// notReady returns why a load balancer should send no clients to this node, or "" if it may.
+func (s *Server) notReady() string {
+	switch {
+	case s.member == nil:
+		return ""
+	case !s.member.HasMajority():
+		return "this node cannot reach a majority of the cluster's nodes"
+	case s.maintenance.paused.Load():
+		return "this node is paused by cluster_partition_handling = pause_minority"
+	}
+	return ""
+}
+
+const (
+	majorityCheckInterval = 250 * time.Millisecond
+	// pauseAfterChecks is how many checks in a row must find no majority before the node pauses. The
+	// delay of 3 s keeps clients connected through a short network glitch.
+	pauseAfterChecks = 12
+)
+
+// pauseInMinority implements Cluster.PauseMinority until the node stops. Only the AMQP listeners
+// close, so that health checks and CLI tools can still report the cause.
+func (s *Server) pauseInMinority() {
+	ticker := time.NewTicker(majorityCheckInterval)
+	defer ticker.Stop()
+	for failed := 0; ; {
+		select {
+		case <-s.stopped:
+			return
+		case <-ticker.C:
+		}
+		if s.member.HasMajority() {
+			failed = 0
+			s.unpause(s.backup.ctx)
+		} else if failed++; failed >= pauseAfterChecks {
+			s.pause()
+		}
+	}
+}
+
+func (s *Server) pause() {
+	if !s.maintenance.paused.Swap(true) {
+		s.opt.Logger.Warn("Cluster minority status detected: closing AMQP listeners and connections until a majority of the nodes is reachable")
+		for _, l := range s.maintenance.amqp {
+			l.suspend(byMinority)
+		}
+	}
+	// This repeats at every check, because a connection may have been accepted just before the pause.
+	s.amqp.CloseConnections("Node is paused: it cannot reach a majority of the cluster")
+}
+
+// unpause reopens the AMQP listeners of a paused node. If that fails, the next check tries again.
+func (s *Server) unpause(ctx context.Context) {
+	if !s.maintenance.paused.Load() {
+		return
+	}
+	for _, l := range s.maintenance.amqp {
+		if err := l.resume(ctx, byMinority); err != nil {
+			s.opt.Logger.Error("cannot reopen an AMQP listener after a pause; free its port", "listener", l.addr.String(), "err", err)
+			return
+		}
+	}
+	s.maintenance.paused.Store(false)
+	s.opt.Logger.Info("a majority of the cluster is reachable again; accepting AMQP connections")
+}

@@ -1,0 +1,64 @@
+package cluster
+
+import (
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+func (n *node) isReady() bool {
+	_, err := n.ask(http.MethodGet, ":15672/api/health/checks/ready-to-serve-clients", "")
+	return err == nil
+}
+
+func (n *node) acceptsAMQP() bool {
+	c, err := net.DialTimeout("tcp", n.Address(), 5*time.Second)
+	if err == nil {
+		c.Close()
+	}
+	return err == nil
+}
+
+// A partitioned node fails its readiness check. With pause_minority it also closes its clients and
+// its AMQP port until the partition heals.
+func TestMinorityIsNotReadyAndPauses(t *testing.T) {
+	nodes := prepared(t, 135, 3, "")
+	pausing, other := nodes[2], nodes[1]
+	pausing.configure(among(135, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
+	launch(t, nodes)
+	for _, n := range nodes {
+		eventually(t, "the node is ready", n.isReady)
+	}
+	c, err := amqp.Dial(pausing.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	closed := c.NotifyClose(make(chan *amqp.Error, 1))
+
+	pausing.cut()
+	other.cut()
+	eventually(t, "both nodes fail the readiness check", func() bool { return !pausing.isReady() && !other.isReady() })
+	eventually(t, "the client is disconnected", c.IsClosed)
+	if e := <-closed; e == nil || e.Code != amqp.ConnectionForced {
+		t.Errorf("the connection closed with %v, want 320", e)
+	}
+	if pausing.acceptsAMQP() {
+		t.Error("the paused node accepts connections")
+	}
+	if !other.acceptsAMQP() {
+		t.Error("the node without pause_minority refuses connections")
+	}
+
+	pausing.mend()
+	other.mend()
+	for _, n := range nodes {
+		eventually(t, "the node is ready again", n.isReady)
+	}
+	if _, err := pausing.open().QueueDeclare("after the partition", true, false, false, false, nil); err != nil {
+		t.Error(err)
+	}
+}
