@@ -156,6 +156,8 @@ type topology struct {
 	begun    []*meta.Queue        // have their first replicas since this start, and the other nodes do not know
 	later    []func()             // what alter calls when mu is free
 	ends     []func()             // what waits for the commit of the present change, see atCommit
+
+	tombstones tombstones // recently deleted queues
 }
 
 // queueRef is a queue of the topology.

@@ -3,7 +3,6 @@ package broker
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -139,50 +138,6 @@ func (b *Broker) Home() Home { return Home{b} }
 
 // Served returns the queue with that id, nil if this node does not serve it.
 func (h Home) Served(id uint64) *queue.Queue { return h.b.served(id) }
-
-// Store commits a batch, and calls stored when what it has done is durable, with the tags of the
-// messages that a full queue has refused.
-//
-// It does not call stored if this node stops to lead the replicas of one of the queues before.
-func (h Home) Store(batch *queue.Batch, stored func(refused []uint32)) {
-	if parts := batch.Parts(h.b.log()); parts != nil {
-		h.storeParts(parts, stored)
-		return
-	}
-	pos := batch.Commit(h.b.log())
-	refused := slices.Clone(batch.Refused())
-	done := whenDurable(func() { stored(refused) })
-	if t := h.b.commits.reliedOn(nil); t > 0 { // without its queue a message would be lost in a crash
-		h.b.commits.whenStored(t, func() { h.b.commits.await(pos, func(error) { stored(refused) }) })
-		return
-	}
-	if pos == 0 || h.b.opt.Log.Notify(pos, done) {
-		done()
-	}
-}
-
-// storeParts is Store for batches with logs of their own.
-func (h Home) storeParts(parts []*queue.Batch, stored func(refused []uint32)) {
-	var refused []uint32
-	var left atomic.Int32
-	left.Store(int32(len(parts)) + 1)
-	land := func() {
-		if left.Add(-1) == 0 {
-			slices.Sort(refused)
-			stored(slices.Compact(refused))
-		}
-	}
-	relied := h.b.commits.reliedOn(nil)
-	for _, p := range parts {
-		log := p.Log()
-		pos := p.Commit(log)
-		refused = append(refused, p.Refused()...)
-		if pos == 0 || log.Notify(pos, whenDurable(land)) {
-			land()
-		}
-	}
-	h.b.commits.whenStored(relied, land)
-}
 
 // Purge removes the messages of a queue that are ready. reply gets their number.
 func (h Home) Purge(q *queue.Queue, reply func(messages int, err error)) { h.b.purge(q, reply) }

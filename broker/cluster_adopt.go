@@ -19,12 +19,21 @@ import (
 // exchange with another id is another one, even if it has the same name.
 //
 // After an error this node differs from the others.
-func (b *Broker) Adopt(cs []meta.Change) error { return b.adopt(cs, false) }
+func (b *Broker) Adopt(cs []meta.Change) error { return b.adopt(cs, logEntry) }
 
 // AdoptAll is Adopt of all that the other nodes have: what cs does not name is deleted.
-func (b *Broker) AdoptAll(cs []meta.Change) error { return b.adopt(cs, true) }
+func (b *Broker) AdoptAll(cs []meta.Change) error { return b.adopt(cs, snapshot) }
 
-func (b *Broker) adopt(cs []meta.Change, all bool) error {
+// changeSource says where adopted changes come from.
+type changeSource uint8
+
+const (
+	logEntry   changeSource = iota // a committed entry of the metadata log
+	snapshot                       // all committed definitions
+	rolledBack                     // the old values of this node's changes that were not committed in time
+)
+
+func (b *Broker) adopt(cs []meta.Change, source changeSource) error {
 	r, err := meta.Receive(cs)
 	if err != nil {
 		return err
@@ -32,11 +41,16 @@ func (b *Broker) adopt(cs []meta.Change, all bool) error {
 	b.foreseeAdopted(r)
 	a := adoption{b: b}
 	b.mu.Lock()
-	if all {
+	if source == snapshot {
 		r.Complete(b.meta)
 	}
 	err = a.run(r)
 	b.end()
+	if source == rolledBack { // the declarations may still be committed, so these queues are not known to be deleted
+		for _, q := range a.ended {
+			b.tombstones.remove(q.def.ID)
+		}
+	}
 	b.unlockAndTell()
 	return errors.Join(err, a.deleteQueues())
 }

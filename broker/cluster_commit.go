@@ -176,7 +176,7 @@ func (b *Broker) takeBack(why error) {
 		old = append(old, meta.Change{Key: []byte(key)})
 	}
 	if err == nil {
-		err = b.Adopt(old)
+		err = b.adopt(old, rolledBack)
 	}
 	if err != nil {
 		b.opt.Logger.Error("a change that the other nodes do not have could not be taken back", "err", err)

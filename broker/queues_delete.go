@@ -169,6 +169,7 @@ func (b *Broker) removeQueue(q *queueRef) (gone []*meta.Binding, cs []meta.Chang
 		delete(b.byID, q.def.ID)
 		delete(b.handles, q.def.ID)
 		delete(b.replicas, q.def.ID)
+		b.tombstones.add(q.def.ID)
 	})
 	v.gone.Add(1)
 	if q.owner != nil {

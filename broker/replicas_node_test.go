@@ -42,6 +42,12 @@ func (h patientHome) Served(id uint64) *queue.Queue {
 	return q
 }
 
+// Missing implements cluster.Home. The tests run on a fake clock, so nothing waits for a leader.
+func (h patientHome) Missing(id uint64) (deleted, expected bool) {
+	deleted, _ = h.Home.Missing(id)
+	return deleted, false
+}
+
 // Way implements Cluster.
 func (s *soloist) Way(q *meta.Queue) queue.Way {
 	if len(q.Replicas) == 0 {

@@ -85,7 +85,7 @@ func (k *client) handle(kind byte, p *parser) {
 		}
 		k.at.mu.Unlock()
 		if attached != nil && p.err() == nil {
-			attached(err)
+			attached(k.at.named(err))
 		}
 	case kindHeld:
 		if k.seat == nil {

@@ -16,7 +16,8 @@
 //
 // They see no difference to a queue of their own node. So:
 //
-//   - A publish is confirmed when the other node has stored it (queue.Flight).
+//   - A publish is confirmed when the other node has stored it (queue.Flight), or knows that its queue is
+//     deleted. If that node does not have the queue yet, the publish waits, and fails after 10 s.
 //   - A consumer without acknowledgements gets its messages as if it had them. They are settled when
 //     its socket has taken them, so none is lost on the way.
 //   - What a client's socket does not take waits in its node, at most 256 KiB for each consumer;
@@ -34,7 +35,7 @@
 // # Files
 //
 //	remote, client   the side of the client; reply: direct replies
-//	host, guest      the side of the queue
+//	host, guest      the side of the queue; host_post: batches; host_wait: queues that are not open yet
 //	line, seat       the side of the client for queues that move; keeper: the side of the queue
 //	node             both sides of one other node
 //	frames, codec    what travels between them

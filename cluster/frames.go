@@ -32,6 +32,9 @@ const (
 	kindReturn  // a guest comes back, and what it holds
 	kindClaimed // all have come back
 	kindHeld    // what a guest does not hold any more
+
+	// Since Protocol2, to the node that has the client.
+	kindFailed // replaces kindLanded when any message of the batch may be missing
 )
 
 // Gated says whether a frame of a KeeperHost has to wait for the append that its queue commits next.

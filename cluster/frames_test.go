@@ -62,9 +62,10 @@ type noQueues struct{}
 func (noQueues) Served(uint64) *queue.Queue  { return nil }
 func (noQueues) Reply([]byte, queue.Content) {}
 func (noQueues) Awaits(string) bool          { return false }
-func (noQueues) Store(b *queue.Batch, stored func([]uint32)) {
+func (noQueues) Missing(uint64) (bool, bool) { return true, false }
+func (noQueues) Store(b *queue.Batch, stored func([]uint32, bool)) {
 	b.Commit(nil)
-	stored(nil)
+	stored(nil, true)
 }
 func (noQueues) Purge(*queue.Queue, func(int, error))             {}
 func (noQueues) Drop(_ uint64, _, _ bool, reply func(int, error)) { reply(0, nil) }

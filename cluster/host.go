@@ -3,7 +3,6 @@ package cluster
 import (
 	"sync"
 
-	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -17,9 +16,12 @@ type Sender interface {
 type Home interface {
 	// Served returns the queue with that id, nil if this node does not serve it.
 	Served(id uint64) *queue.Queue
-	// Store commits a batch, and calls stored when what it has done is durable, with the tags of the
-	// messages that a full queue has refused.
-	Store(b *queue.Batch, stored func(refused []uint32))
+	// Missing explains why Served has returned nil. deleted reports that the queue is known to be deleted.
+	// expected reports that this node may serve it soon.
+	Missing(id uint64) (deleted, expected bool)
+	// Store commits a batch, and calls stored when its effects are durable, with the tags of the messages
+	// that a full queue has refused. If ok is false, any message of the batch may be missing.
+	Store(b *queue.Batch, stored func(refused []uint32, ok bool))
 	// Reply gives a direct reply to the channel with that name.
 	Reply(to []byte, c queue.Content)
 	// Awaits says whether a channel has that name.
@@ -33,11 +35,15 @@ type Home interface {
 // Host serves the clients of one other node at the queues of this one. Handle is called by one
 // goroutine at a time.
 type Host struct {
-	home    Home
-	keeper  Keeper // nil: the queues stay where they are
-	to      Sender
+	home   Home
+	keeper Keeper // nil: the queues stay where they are
+	to     Sender
+
+	inbox   inbox // its mutex also guards the following fields
+	session *session
 	batch   *queue.Batch
 	targets []*queue.Queue // of the message that is being read
+	worst   presence       // of the queues of the batch that is being read
 
 	mu      sync.Mutex // guards what follows; others use it only in waiting.attach
 	guests  map[uint32]*guest
@@ -50,18 +56,19 @@ type kinship struct{ guests int }
 
 // NewHost returns the host of the guests that come from the node behind to.
 func NewHost(home Home, to Sender) *Host {
-	return &Host{home: home, to: to, batch: queue.NewBatch(), guests: map[uint32]*guest{}, kin: map[uint32]*kinship{}, waiting: map[uint32]*arrival{}}
+	return &Host{home: home, to: to, session: &session{to: to}, batch: queue.NewBatch(),
+		guests: map[uint32]*guest{}, kin: map[uint32]*kinship{}, waiting: map[uint32]*arrival{}}
 }
 
-// Handle takes a frame. The error says that it was malformed.
-func (h *Host) Handle(kind byte, body []byte) error {
+// handle carries out a frame. It returns errOpening, or an error if the frame is malformed.
+func (h *Host) handle(kind byte, body []byte) error {
 	p := &parser{b: body}
 	switch kind {
 	case kindPost:
 		return h.post(p)
 	case kindAttach:
 		if a := p.arrival(); p.err() == nil {
-			h.attach(&a)
+			return h.attach(&a)
 		}
 	case kindReturn, kindClaimed:
 		if h.keeper == nil {
@@ -79,12 +86,12 @@ func (h *Host) Handle(kind byte, body []byte) error {
 	case kindGet:
 		h.get(p)
 	case kindAsk:
-		h.ask(p)
+		return h.ask(p)
 	case kindReply:
 		number, to, c := p.number(), p.octets(), p.content()
 		if p.err() == nil {
 			h.home.Reply(to, c)
-			h.landed(number, nil)
+			receipt{to: h.to, number: number}.send(nil, true)
 		}
 	case kindSeek:
 		a := answer{number: p.number()}
@@ -102,6 +109,11 @@ func (h *Host) Handle(kind byte, body []byte) error {
 
 // Close releases all guests: their node is gone.
 func (h *Host) Close() {
+	h.inbox.mu.Lock()
+	defer h.inbox.mu.Unlock()
+	h.inbox.reset()
+	h.session.end()
+	h.session = &session{to: h.to}
 	var all []*queue.Consumer
 	h.mu.Lock()
 	for _, g := range h.guests {
@@ -119,61 +131,6 @@ func (h *Host) guest(number uint64) *guest {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.guests[uint32(number)]
-}
-
-// post commits what the other node has for queues of this one.
-func (h *Host) post(p *parser) error {
-	number := p.number()
-	if h.keeper != nil && !p.broken && !h.keeper.Fresh(number) {
-		return h.again(number, p)
-	}
-	var ending []*guest
-	patient := false
-	for p.more() {
-		switch p.octet() {
-		case opPublish:
-			h.targets = h.targets[:0]
-			m := p.publish(h.target)
-			h.batch.Publish(m, h.targets)
-		case opSettle:
-			s := p.settlement()
-			if g := h.guest(uint64(s.guest)); g != nil && g.settle(h.batch, s) && g.left {
-				ending = append(ending, g)
-			}
-		case opPatient:
-			patient = true
-		default:
-			p.fail()
-		}
-	}
-	if p.broken {
-		h.batch = queue.NewBatch() // a half of what was meant would be worse than nothing
-		return errMalformed
-	}
-	if h.keeper != nil {
-		h.keeper.StorePost(number, h.batch, patient, func(refused []uint32) { h.landed(number, refused) })
-	} else {
-		h.home.Store(h.batch, func(refused []uint32) {
-			if number > 0 {
-				h.landed(number, refused)
-			}
-		})
-	}
-	for _, g := range ending {
-		h.forget(g)
-	}
-	return nil
-}
-
-func (h *Host) landed(number uint64, refused []uint32) {
-	_ = h.to.Send(kindLanded, func(dst []byte) []byte { return appendLanded(dst, number, refused) })
-}
-
-// target adds a queue to those of the message that is being read. One that is deleted takes nothing.
-func (h *Host) target(id uint64) {
-	if q := h.home.Served(id); q != nil {
-		h.targets = append(h.targets, q)
-	}
 }
 
 // forget drops a guest that was cancelled, when it holds nothing any more.
@@ -196,20 +153,31 @@ func (h *Host) remove(g *guest) {
 }
 
 // attach lets a guest come, as soon as it may.
-func (h *Host) attach(a *arrival) {
+func (h *Host) attach(a *arrival) error {
+	q, state := h.lookup(a.queue)
+	switch {
+	case state == pending:
+		return errOpening
+	case q == nil && a.getter: // its gets are answered, see get
+		return nil
+	case q == nil:
+		_ = h.to.Send(kindAttached, func(dst []byte) []byte { return appendAttached(dst, a.guest, state.err(a.queue)) })
+		return nil
+	}
 	if h.keeper != nil && !a.getter {
 		h.mu.Lock()
 		h.waiting[a.guest] = a
 		h.mu.Unlock()
-		if !h.keeper.Ready(func() { h.admit(a) }) {
-			return
+		if !h.keeper.Ready(func() { h.admit(q, a) }) {
+			return nil
 		}
 	}
-	h.admit(a)
+	h.admit(q, a)
+	return nil
 }
 
 // admit attaches a guest. If it had to wait, it may have gone.
-func (h *Host) admit(a *arrival) {
+func (h *Host) admit(q *queue.Queue, a *arrival) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.keeper != nil && !a.getter {
@@ -218,20 +186,19 @@ func (h *Host) admit(a *arrival) {
 		}
 		delete(h.waiting, a.guest)
 	}
-	g, err := h.attachLocked(a)
+	g, err := h.attachLocked(q, a)
 	if !a.getter {
 		_ = h.to.Send(kindAttached, func(dst []byte) []byte { return appendAttached(dst, g.number, err) })
 	}
 }
 
 // attachLocked attaches a guest; mu is held.
-func (h *Host) attachLocked(a *arrival) (*guest, error) {
-	q, err := h.home.Served(a.queue), error(nil)
-	g := &guest{host: h, number: a.guest, channel: a.channel}
+func (h *Host) attachLocked(q *queue.Queue, a *arrival) (g *guest, err error) {
+	g = &guest{host: h, number: a.guest, channel: a.channel}
 	g.room.Store(window)
 	switch {
 	case q == nil:
-		err = wire.Errorf(wire.NotFound, "no queue with the number %d on this node", a.queue)
+		err = deleted.err(a.queue)
 	case a.getter:
 		g.c = q.Getter()
 	default:
@@ -316,7 +283,7 @@ func (h *Host) taken(p *parser) {
 	if g.noAck && last > g.settled {
 		h.batch.Settle(g.c, g.settled+1, last)
 		g.settled = last
-		h.home.Store(h.batch, func([]uint32) {})
+		h.home.Store(h.batch, func([]uint32, bool) {})
 	}
 	if g.room.Add(room) > 0 {
 		g.c.Resume()
@@ -326,13 +293,22 @@ func (h *Host) taken(p *parser) {
 	}
 }
 
+// get answers every basic.get, also that of a getter which found no queue.
 func (h *Host) get(p *parser) {
-	g := h.guest(p.number())
-	if g == nil || p.err() != nil {
+	number := p.number()
+	if p.err() != nil {
+		return
+	}
+	g, to := h.guest(number), h.session
+	if g == nil {
+		if ProtocolOf(h.to) < Protocol2 { // such a node leaves the get unanswered when the getter is cancelled
+			_ = to.Send(kindGot, func(dst []byte) []byte { return appendGot(dst, uint32(number), nil, 0, false) })
+		}
+		(&guest{host: h, number: uint32(number)}).Cancelled()
 		return
 	}
 	g.c.Queue().Get(g.c, false, func(d queue.Delivery, remaining int, ok bool) {
-		_ = h.to.Send(kindGot, func(dst []byte) []byte {
+		_ = to.Send(kindGot, func(dst []byte) []byte {
 			if dst = appendGot(dst, g.number, &d, remaining, ok); ok {
 				dst = g.appendSeq(dst, d.ID)
 			}
@@ -341,21 +317,25 @@ func (h *Host) get(p *parser) {
 	})
 }
 
-func (h *Host) ask(p *parser) {
-	o := p.question()
+func (h *Host) ask(p *parser) error {
+	o, to := p.question(), h.session
 	if p.err() != nil {
-		return
+		return errMalformed
 	}
 	reply := func(messages, consumers int, err error) {
 		a := answer{o.number, messages, consumers, err}
-		_ = h.to.Send(kindAnswer, a.append)
+		_ = to.Send(kindAnswer, a.append)
 	}
-	q := h.home.Served(o.queue)
+	q, state := h.lookup(o.queue)
 	switch {
+	case state == pending:
+		return errOpening
+	case q == nil:
+		reply(0, 0, state.err(o.queue))
 	case o.request == queue.Drop:
 		h.home.Drop(o.queue, o.ifUnused, o.ifEmpty, func(n int, err error) { reply(n, 0, err) })
-	case q == nil || o.request == queue.Touch && !q.Touch():
-		reply(0, 0, wire.Errorf(wire.NotFound, "no queue with the number %d on this node", o.queue))
+	case o.request == queue.Touch && !q.Touch():
+		reply(0, 0, deleted.err(o.queue))
 	case o.request == queue.Touch && h.keeper != nil: // who is answered knows that what it did before is safe
 		messages, consumers := q.Declared()
 		h.keeper.Again(0, func([]uint32, bool) { reply(messages, consumers, nil) })
@@ -367,4 +347,5 @@ func (h *Host) ask(p *parser) {
 	default:
 		reply(0, 0, errMalformed)
 	}
+	return nil
 }

@@ -60,7 +60,7 @@ func (h *Host) comeBack(kind byte, p *parser) {
 	}
 	a.opt.Served = served
 	h.mu.Lock()
-	g, err := h.attachLocked(&a)
+	g, err := h.attachLocked(h.home.Served(a.queue), &a)
 	h.mu.Unlock()
 	var lost []uint64
 	if err == nil {
@@ -77,7 +77,7 @@ func (h *Host) comeBack(kind byte, p *parser) {
 
 // again answers a post that has come before. If the queue may have refused its messages, and nobody knows, they count
 // as refused: to publish one twice is better than to lose it.
-func (h *Host) again(number uint64, p *parser) error {
+func (h *Host) again(r receipt, p *parser) error {
 	var tags []uint32
 	for p.more() {
 		switch p.octet() {
@@ -101,11 +101,11 @@ func (h *Host) again(number uint64, p *parser) error {
 	if p.broken {
 		return errMalformed
 	}
-	h.keeper.Again(number, func(refused []uint32, known bool) {
+	h.keeper.Again(r.number, func(refused []uint32, known bool) {
 		if !known {
 			refused = tags
 		}
-		h.landed(number, refused)
+		r.send(refused, true)
 	})
 	return nil
 }

@@ -236,7 +236,7 @@ func (l *Line) Idle() bool {
 // error says that it was malformed.
 func (l *Line) Handle(index uint64, kind byte, body []byte) error {
 	l.index = index
-	if kind != kindLanded {
+	if kind != kindLanded && kind != kindFailed {
 		return l.way.Handle(kind, body)
 	}
 	p := &parser{b: body}
@@ -244,7 +244,11 @@ func (l *Line) Handle(index uint64, kind byte, body []byte) error {
 	if p.err() != nil {
 		return errMalformed
 	}
-	if o := l.land(number); o != nil {
+	switch o := l.land(number); {
+	case o == nil:
+	case kind == kindFailed:
+		o.flight.Lose(l)
+	default:
 		o.flight.Land(refused)
 	}
 	return nil

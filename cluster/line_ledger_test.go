@@ -203,8 +203,11 @@ type keeperSide struct {
 	n *clientNode
 }
 
-func (k *keeperSide) Served(uint64) *queue.Queue           { return k.q }
-func (k *keeperSide) Store(*queue.Batch, func([]uint32))   { k.w.t.Error("a batch without a number") }
+func (k *keeperSide) Served(uint64) *queue.Queue  { return k.q }
+func (k *keeperSide) Missing(uint64) (bool, bool) { return false, false }
+func (k *keeperSide) Store(*queue.Batch, func([]uint32, bool)) {
+	k.w.t.Error("a batch without a number")
+}
 func (k *keeperSide) Reply([]byte, queue.Content)          {}
 func (k *keeperSide) Awaits(string) bool                   { return false }
 func (k *keeperSide) Purge(*queue.Queue, func(int, error)) {}

@@ -222,7 +222,7 @@ func (k *steady) Fresh(post uint64) bool {
 	return fresh
 }
 func (k *steady) StorePost(_ uint64, b *queue.Batch, _ bool, stored func([]uint32)) {
-	k.Store(b, stored)
+	k.Store(b, func(refused []uint32, _ bool) { stored(refused) })
 }
 func (k *steady) Again(_ uint64, stored func([]uint32, bool)) { stored(nil, true) }
 func (k *steady) Claim(c *queue.Consumer, id, seq, _ uint64) bool {

@@ -14,7 +14,7 @@ func NewNode(name string, home Home, to Sender) *Node {
 
 // Kinds is the highest kind of frame. All have to arrive once and in order, and none may be refused:
 // publishers are held here before too much is under way.
-const Kinds = kindAnswer
+const Kinds = kindFailed
 
 // Handle takes a frame. The error says that it was malformed.
 func (n *Node) Handle(kind byte, body []byte) error {

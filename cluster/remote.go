@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -99,6 +100,14 @@ func (w *way) away() error {
 	}
 	return &wire.Error{Code: wire.NotFound, Cause: queue.ErrAway,
 		Text: fmt.Sprintf("home node '%s' of durable queue '%s' in vhost '%s' is down or inaccessible", w.node, w.name, w.vhost)}
+}
+
+// named replaces the home node's error for a queue that is not open, because that node may not know the queue's name.
+func (w *way) named(err error) error {
+	if w.line == nil && errors.Is(err, queue.ErrAway) {
+		return w.away()
+	}
+	return err
 }
 
 // Way returns the way to a queue.
@@ -343,6 +352,10 @@ func (r *Remote) Handle(kind byte, body []byte) error {
 	switch kind {
 	case kindLanded:
 		r.landed(p)
+	case kindFailed:
+		if f, ok := r.land(p.number()); ok {
+			f.Lose(r)
+		}
 	case kindAnswer:
 		a := p.answer()
 		r.mu.Lock()
@@ -350,7 +363,7 @@ func (r *Remote) Handle(kind byte, body []byte) error {
 		delete(r.asked, a.number)
 		r.mu.Unlock()
 		if ok && p.err() == nil {
-			q.reply(a.messages, a.consumers, a.err)
+			q.reply(a.messages, a.consumers, q.at.named(a.err))
 		}
 	case kindAttached, kindDeliver, kindGot, kindHeld:
 		r.mu.Lock()
@@ -396,7 +409,7 @@ func (r *Remote) told(p *parser) {
 	case what == toldOverdue:
 		k.c.Overdue(timeout)
 	case what == toldCancelled:
-		k.cancelled()
+		k.lose(k.at.away())
 	case what == toldHungry && !k.isGetter():
 		k.mu.Lock()
 		k.hungry = true

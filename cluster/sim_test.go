@@ -46,9 +46,10 @@ func (h oneQueue) Served(id uint64) *queue.Queue {
 	}
 	return nil
 }
-func (h oneQueue) Store(b *queue.Batch, stored func([]uint32)) {
+func (h oneQueue) Missing(uint64) (bool, bool) { return true, false }
+func (h oneQueue) Store(b *queue.Batch, stored func([]uint32, bool)) {
 	b.Commit(nil)
-	stored(slices.Clone(b.Refused()))
+	stored(slices.Clone(b.Refused()), true)
 }
 func (h oneQueue) Reply([]byte, queue.Content)                  {}
 func (h oneQueue) Awaits(string) bool                           { return false }

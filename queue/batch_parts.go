@@ -36,14 +36,22 @@ func (b *Batch) Parts(log Log) (parts []*Batch) {
 
 // Log is the log to which a batch that Parts has returned is to be committed; nil: there is none.
 func (b *Batch) Log() Log {
+	if q := b.Queue(); q != nil {
+		return q.opt.Log
+	}
+	return nil
+}
+
+// Queue returns the queue whose log Log returns, or nil.
+func (b *Batch) Queue() *Queue {
 	for i := range b.ops {
 		o := &b.ops[i]
 		if o.c != nil {
-			return o.c.q.opt.Log
+			return o.c.q
 		}
 		for _, q := range b.targets[o.to:o.end] {
 			if q.opt.Log != nil {
-				return q.opt.Log
+				return q
 			}
 		}
 	}

@@ -81,8 +81,11 @@ type home struct{ m *Membership }
 // Served implements cluster.Home.
 func (h home) Served(id uint64) *queue.Queue { return h.m.broker.Home().Served(id) }
 
+// Missing implements cluster.Home.
+func (h home) Missing(id uint64) (deleted, expected bool) { return h.m.broker.Home().Missing(id) }
+
 // Store implements cluster.Home.
-func (h home) Store(b *queue.Batch, stored func([]uint32)) { h.m.broker.Home().Store(b, stored) }
+func (h home) Store(b *queue.Batch, stored func([]uint32, bool)) { h.m.broker.Home().Store(b, stored) }
 
 // Purge implements cluster.Home.
 func (h home) Purge(q *queue.Queue, reply func(int, error)) { h.m.broker.Home().Purge(q, reply) }

@@ -263,10 +263,10 @@ func (k *keeper) Again(_ uint64, stored func(refused []uint32, known bool)) {
 }
 
 // Store implements cluster.Home.
-func (k *keeper) Store(b *queue.Batch, stored func(refused []uint32)) {
+func (k *keeper) Store(b *queue.Batch, stored func(refused []uint32, ok bool)) {
 	b.Commit(openLog{o: k.o})
 	refused := slices.Clone(b.Refused())
-	k.when(func() { stored(refused) })
+	k.when(func() { stored(refused, true) })
 }
 
 // when has f called when everything so far is committed.
@@ -283,6 +283,12 @@ func (k *keeper) Served(id uint64) *queue.Queue {
 	}
 	return k.o.q
 }
+
+// Missing implements cluster.Home. A keeper knows only its own queue.
+func (k *keeper) Missing(uint64) (deleted, expected bool) { return false, false }
+
+// Protocol returns the inter-node protocol version of the keeper's node; see cluster.ProtocolOf.
+func (k *keeper) Protocol() int { return cluster.ProtocolOf(k.o.r.n.sender(k.node)) }
 
 // Claim implements cluster.Keeper. The index is that of the entry that says that the message was sent: it is the
 // same on all nodes, and another one each time.

@@ -1,0 +1,123 @@
+package broker
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// tombstonesMost is the size of one generation of tombstones. A node remembers between one and two generations.
+const tombstonesMost = 1 << 15
+
+// tombstones holds the ids of queues whose deletion was committed recently. They are the evidence with which this
+// node confirms another node's publish to a queue that it does not have. Broker.mu guards them.
+type tombstones struct{ recent, older map[uint64]struct{} }
+
+func (t *tombstones) add(id uint64) {
+	if t.recent == nil || len(t.recent) >= tombstonesMost {
+		t.recent, t.older = map[uint64]struct{}{}, t.recent
+	}
+	t.recent[id] = struct{}{}
+}
+
+func (t *tombstones) remove(id uint64) {
+	delete(t.recent, id)
+	delete(t.older, id)
+}
+
+func (t *tombstones) has(id uint64) bool {
+	_, recent := t.recent[id]
+	_, older := t.older[id]
+	return recent || older
+}
+
+// Missing explains why Served has returned nil. deleted reports that the queue is known to be deleted. expected
+// reports that this node may serve it soon: the definition has not arrived, or the queue is being opened.
+func (h Home) Missing(id uint64) (deleted, expected bool) {
+	b := h.b
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	switch r := b.replicas[id]; {
+	case b.byID[id] != nil: // it has opened since
+		return false, true
+	case r != nil:
+		leader, known := b.opt.Cluster.Leader(r.ref.def)
+		return false, !known || leader == b.opt.Cluster.Number()
+	case b.handles[id] != nil: // another node is its home
+		return false, false
+	}
+	deleted = b.opt.Council == nil || b.tombstones.has(id) // without a metadata log no definition can be late
+	return deleted, !deleted
+}
+
+// Store commits a batch of another node, and calls stored when its effects are durable, with the tags of the
+// messages that a full queue has refused. If ok is false, any message of the batch may be missing.
+func (h Home) Store(batch *queue.Batch, stored func(refused []uint32, ok bool)) {
+	c := h.b.commits
+	relied := c.reliedOn(batch.Targets()) // a crash would lose a message whose queue definition is not stored
+	if parts := batch.Parts(h.b.log()); parts != nil {
+		h.storeParts(parts, relied, stored)
+		return
+	}
+	pos := batch.Commit(h.b.log())
+	refused := slices.Clone(batch.Refused())
+	if relied > 0 {
+		c.whenStored(relied, func() {
+			c.await(pos, func(err error) { stored(refused, err == nil && !c.isVoid(relied)) })
+		})
+		return
+	}
+	if done := whenDurable(func() { stored(refused, true) }); pos == 0 || h.b.opt.Log.Notify(pos, done) {
+		done()
+	}
+}
+
+// storeParts is Store for a batch whose queues have different logs.
+func (h Home) storeParts(parts []*queue.Batch, relied uint64, stored func(refused []uint32, ok bool)) {
+	var refused []uint32
+	var left atomic.Int32
+	var failed atomic.Bool
+	left.Store(int32(len(parts)) + 1)
+	finish := func(ok bool) {
+		if !ok {
+			failed.Store(true)
+		}
+		if left.Add(-1) == 0 {
+			slices.Sort(refused)
+			stored(slices.Compact(refused), !failed.Load())
+		}
+	}
+	for _, p := range parts {
+		q, log := p.Queue(), p.Log()
+		pos := p.Commit(log)
+		refused = append(refused, p.Refused()...)
+		if q != nil && tenureOf(q) != nil {
+			h.whenReplicated(q, pos, finish)
+		} else if pos == 0 || log.Notify(pos, whenDurable(func() { finish(true) })) {
+			finish(true)
+		}
+	}
+	h.b.commits.whenStored(relied, func() { finish(!h.b.commits.isVoid(relied)) })
+}
+
+// whenReplicated calls then with true when a majority of the replicas has what q has appended, or q is deleted,
+// and with false when this node loses the leadership first. Position 0 proves nothing here: a deposed leader's log
+// returns it for an append that it has dropped.
+func (h Home) whenReplicated(q *queue.Queue, pos uint64, then func(ok bool)) {
+	t, done := tenureOf(q), make(chan struct{})
+	if q.Options().Log.Notify(pos, whenDurable(func() { close(done) })) {
+		then(true)
+		return
+	}
+	h.b.host.aside(func() {
+		select {
+		case <-done:
+			then(true)
+		case <-t.over:
+			then(q.Deleted())
+		case <-h.b.closing:
+			then(false)
+		}
+	})
+}
