@@ -104,7 +104,7 @@ func (h *Host) lookup(id uint64) (*queue.Queue, presence) {
 	if q := h.home.Served(id); q != nil {
 		return q, served
 	}
-	return nil, deleted
+	return nil, h.absence(id)
 }
 
 // absence returns the reason why this node does not serve a queue; inbox.mu is held.
