@@ -25,15 +25,12 @@ type ldapServer struct {
 	authority        *servertest.Authority
 }
 
-// startLDAP starts a server that ends with the test; nil if none is installed. anonymous is what clients without a login may do.
+// startLDAP starts a server that ends with the test. anonymous is what clients without a login may do.
 func startLDAP(t *testing.T, anonymous string) *ldapServer {
 	t.Helper()
 	a := servertest.NewAuthority(t, "ca")
 	cert, key := a.Issue("ldap", x509.Certificate{DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	port, secure := harness.StartLDAP(t, harness.Directory{File: "testdata/ldap/directory.ldif", Anonymous: anonymous, CertFile: cert, KeyFile: key})
-	if port == "" {
-		return nil
-	}
 	return &ldapServer{portOf(t, "127.0.0.1:"+port), portOf(t, "127.0.0.1:"+secure), a}
 }
 
@@ -100,9 +97,6 @@ var directoryDiffers = map[string]bool{ // read-only
 // TestLDAPLogins: who gets in by which settings.
 func TestLDAPLogins(t *testing.T) {
 	s, open := startLDAP(t, "auth"), startLDAP(t, "read")
-	if s == nil {
-		return
-	}
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -152,9 +146,6 @@ type ldapQuery[T any] struct {
 // TestLDAPQueries: what they allow. Those that break RabbitMQ's connections, or have no sense, are refused when the node starts.
 func TestLDAPQueries(t *testing.T) {
 	s := startLDAP(t, "auth")
-	if s == nil {
-		return
-	}
 	common := fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, %s, {group_lookup_base, "ou=groups,dc=example,dc=org"}, `, s.port, usualPattern)
 	cases := recorded[struct {
 		VHosts    []ldapQuery[string]            `json:"vhost_access_query"`
@@ -265,9 +256,6 @@ func TestLDAPRefusedAtStart(t *testing.T) {
 // TestLDAPConnectionsAreReused, and those that the server has closed are replaced.
 func TestLDAPConnections(t *testing.T) {
 	s := startLDAP(t, "auth")
-	if s == nil {
-		return
-	}
 	proxy := newProxy(t, s.port)
 	l := s.logins(t, fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, %s`, portOf(t, proxy.listener.Addr().String()), usualPattern))
 	ann := login.Attempt{User: "ann", Password: "ann-pw"}

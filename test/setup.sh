@@ -72,6 +72,8 @@ if [ -n "$packages" ]; then
 fi
 
 test/prometheus.sh >/dev/null
+# RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
+test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
 for node in test/clients/node test/browser/types test/browser/axe; do
 	if [ ! -e $node/node_modules/.package-lock.json ] || [ $node/package-lock.json -nt $node/node_modules/.package-lock.json ]; then
 		echo "setup: npm ci in $node"

@@ -37,14 +37,13 @@ type Directory struct {
 	CertFile, KeyFile string // for TLS; empty: there is none
 }
 
-// StartLDAP starts OpenLDAP's server on loopback and returns its port, and that for TLS. Without one that is installed it
-// says how to get it, and returns "". The server is killed when the test ends.
+// StartLDAP starts OpenLDAP's server on loopback and returns its port, and that for TLS. It fails the test if
+// slapd is not installed. The server is killed when the test ends.
 func StartLDAP(t testing.TB, d Directory) (port, securePort string) {
 	t.Helper()
 	const slapd = "/usr/sbin/slapd"
 	if _, err := os.Stat(slapd); errors.Is(err, fs.ErrNotExist) {
-		t.Log("NOT RUN: there is no LDAP server. test/setup.sh installs one; or apt-get install slapd")
-		return "", ""
+		t.Fatal("slapd is missing: run test/setup.sh, or apt-get install slapd")
 	}
 	port, securePort = FreePort(t), FreePort(t)
 	dir, secure, urls := t.TempDir(), "", "ldap://127.0.0.1:"+port

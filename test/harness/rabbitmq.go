@@ -28,8 +28,8 @@ type RabbitOptions struct {
 }
 
 // StartRabbitMQ starts the RabbitMQ whose script RABBITMQ_SERVER names, else the one that
-// is installed, else the one that test/rabbitmq.sh has unpacked. Without any it says how
-// to get one, and returns nil. The node is killed when the test ends.
+// is installed, else the one that test/rabbitmq.sh has unpacked. Without any it fails
+// the test. The node is killed when the test ends.
 func StartRabbitMQ(t testing.TB, o RabbitOptions) *RabbitMQ {
 	t.Helper()
 	script, err := rabbitScript()
@@ -37,8 +37,7 @@ func StartRabbitMQ(t testing.TB, o RabbitOptions) *RabbitMQ {
 		t.Fatal(err)
 	}
 	if script == "" {
-		t.Log("NOT RUN: there is no RabbitMQ. test/rabbitmq.sh fetches one; or name a rabbitmq-server in RABBITMQ_SERVER")
-		return nil
+		t.Fatal("RabbitMQ is missing: run test/rabbitmq.sh, or set RABBITMQ_SERVER to the path of a rabbitmq-server")
 	}
 	dir, port := t.TempDir(), FreePort(t)
 	if o.ConfigFile == "" {

@@ -47,9 +47,6 @@ func TestLogins(t *testing.T) {
 		return
 	}
 	directory, _ := harness.StartLDAP(t, harness.Directory{File: "../../login/testdata/ldap/directory.ldif", Anonymous: "auth"})
-	if directory == "" {
-		return
-	}
 	service := httptest.NewServer(http.HandlerFunc(answer))
 	defer service.Close()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -60,9 +57,6 @@ func TestLogins(t *testing.T) {
 	for _, chain := range chains {
 		t.Run(chain.name, func(t *testing.T) { // both end with it
 			rabbit, ours := s.start(t, chain.file)
-			if rabbit == nil {
-				return
-			}
 			for _, v := range s.visitors(t) {
 				compare(t, chain.name, v, rabbit, ours)
 			}
@@ -132,9 +126,6 @@ func (s *surroundings) start(t *testing.T, chain string) (rabbit, ours *side) {
 	t.Setenv("RABBITMQ_ADVANCED_CONFIG_FILE", at("advanced.config"))
 	r := harness.StartRabbitMQ(t, harness.RabbitOptions{ConfigFile: at("rabbitmq.conf"),
 		Plugins: "rabbitmq_management,rabbitmq_auth_backend_http,rabbitmq_auth_backend_ldap,rabbitmq_auth_backend_oauth2"})
-	if r == nil {
-		return nil, nil
-	}
 	web := "127.0.0.1:" + harness.FreePort(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--config", at("rabbitmq.conf"), "--http", web}})
 	return &side{r.Address, api}, &side{broker.Address(), web}

@@ -20,9 +20,6 @@ func TestMoving(t *testing.T) {
 		return
 	}
 	rabbit := harness.StartRabbitMQ(t, harness.RabbitOptions{})
-	if rabbit == nil {
-		return
-	}
 	broker := harness.Start(t)
 	old, ours := "amqp://guest:guest@"+rabbit.Address, broker.URL()
 
