@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
@@ -18,6 +19,8 @@ var (
 	ErrLastReplica = errors.New("it is the last replica of the queue")
 	// ErrMajority says that those that would be left could not go on, or that the queue is unavailable already.
 	ErrMajority = errors.New("no majority of the other replicas can be reached: the queue would be unavailable")
+	// ErrRemovalPending says that the removal was accepted and is not committed yet.
+	ErrRemovalPending = errors.New("the removal is not complete: the remaining replicas are not in sync yet; keep the node running and repeat the command")
 )
 
 // member returns the number of a node.
@@ -30,22 +33,37 @@ func (b *Broker) member(name string) (number uint64, ok bool) {
 	return 0, false
 }
 
-// AddReplica has a quorum queue get a replica on a node, if it has none there. ErrNoNode says that there is no such node, that it cannot be
-// reached, or that the queue is not replicated.
+// ErrNoLeader says that AddReplica found no leader from which the new replica could copy the queue.
+var ErrNoLeader = errors.New("the queue has no leader: start a majority of its nodes, or delete the queue")
+
+// How long commands wait for the Raft group of a queue, and how often they look.
+const (
+	electionWait = 5 * time.Second
+	removalWait  = 50 * time.Second // below the 60 s after which proxies commonly end a request
+	memberPoll   = 20 * time.Millisecond
+)
+
+// AddReplica gives a quorum queue a replica on a node, if it has none there. ErrNoNode says that the node is
+// unknown or unreachable, or that the queue is not replicated.
 func (b *Broker) AddReplica(ctx context.Context, q *meta.Queue, node string) error {
 	number, ok := b.member(node)
 	if !ok || !b.isReplicated(q) || b.opt.Cluster.Gone(&meta.Queue{Home: number}) {
 		return ErrNoNode
 	}
+	if !b.poll(ctx, electionWait, func() bool { _, led := b.opt.Cluster.Leader(q); return led }) {
+		return ErrNoLeader
+	}
 	return b.choose(ctx, q.ID, func(rs []meta.Replica) ([]meta.Replica, error) {
-		if onNode(rs, number) >= 0 {
+		if at := onNode(rs, number); at >= 0 {
+			rs[at] = keep(rs[at])
 			return rs, nil
 		}
 		return append(rs, meta.Replica{Node: number, Later: true}), nil
 	})
 }
 
-// RemoveReplica takes the replica of a quorum queue from a node, if it has one there.
+// RemoveReplica starts to remove the replica of a quorum queue from a node, if it has one there. The node must
+// keep running until AwaitRemoval succeeds.
 func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) error {
 	number, ok := b.member(node)
 	if !ok || !b.isReplicated(q) {
@@ -53,19 +71,68 @@ func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) 
 	}
 	return b.choose(ctx, q.ID, func(rs []meta.Replica) ([]meta.Replica, error) {
 		at := onNode(rs, number)
-		switch {
-		case at < 0: // RabbitMQ: that is what was wanted
+		if at < 0 || onNode(staying(rs), number) < 0 { // RabbitMQ: that is what was wanted
 			return rs, nil
-		case len(rs) == 1:
-			return nil, ErrLastReplica
 		}
-		now := b.reached(rs) > len(rs)/2 // else nobody can let it go, and only its place here would be forgotten
-		rs = slices.Delete(rs, at, at+1)
-		if !now || b.reached(rs) <= len(rs)/2 {
+		now := b.reached(rs) > len(rs)/2 // else the group cannot commit the removal
+		rs = b.dismiss(rs, at)
+		switch left := staying(rs); {
+		case len(left) == 0:
+			return nil, ErrLastReplica
+		case !now || b.reached(left) <= len(left)/2:
 			return nil, ErrMajority
 		}
 		return rs, nil
 	})
+}
+
+// AwaitRemoval waits until the Raft groups of some queues have committed the removal of their replicas on a
+// node. After removalWait it returns ErrRemovalPending, and the removals continue in the background.
+func (b *Broker) AwaitRemoval(ctx context.Context, node string, queues ...uint64) error {
+	number, ok := b.member(node)
+	pending := slices.Clone(queues)
+	removed := func() bool {
+		for len(pending) > 0 && !b.isRemoving(ctx, pending[0], number) {
+			pending = pending[1:]
+		}
+		return len(pending) == 0
+	}
+	if ok && !b.poll(ctx, removalWait, removed) {
+		return ErrRemovalPending
+	}
+	return nil
+}
+
+// isRemoving reports whether a node still has a replica of a queue that it is to lose.
+func (b *Broker) isRemoving(ctx context.Context, id, node uint64) bool {
+	b.mu.RLock()
+	var replicas []meta.Replica
+	if r := b.replicas[id]; r != nil {
+		replicas = r.ref.def.Replicas
+	}
+	b.mu.RUnlock()
+	if at := onNode(replicas, node); at >= 0 {
+		return replicas[at].Leaving
+	}
+	return false
+}
+
+// poll waits until done returns true. It returns false after limit, or when ctx ends or the broker closes.
+func (b *Broker) poll(ctx context.Context, limit time.Duration, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	t := time.NewTicker(memberPoll)
+	defer t.Stop()
+	for !done() {
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return false
+		case <-b.closing:
+			return false
+		}
+	}
+	return true
 }
 
 func onNode(rs []meta.Replica, number uint64) int {
@@ -91,7 +158,7 @@ func (b *Broker) choose(ctx context.Context, id uint64, change func([]meta.Repli
 		}
 		before := r.ref.def.Replicas
 		replicas, err := change(slices.Clone(before))
-		if err != nil || len(replicas) == len(before) {
+		if err != nil || slices.Equal(replicas, before) {
 			return nil, err
 		}
 		for i := range replicas {
@@ -161,7 +228,7 @@ func (b *Broker) Rebalance(in func(q *meta.Queue) bool) {
 // leastLoaded returns the node that leads the fewest of those that have the queue, can be reached and do not rest.
 func (b *Broker) leastLoaded(q *meta.Queue, count map[uint64]int) (best uint64) {
 	least := -1
-	for _, r := range q.Replicas {
+	for _, r := range staying(q.Replicas) {
 		if n := count[r.Node]; (least < 0 || n < least) && b.reached([]meta.Replica{r}) > 0 && !b.opt.Cluster.Rests(r.Node) {
 			best, least = r.Node, n
 		}

@@ -18,6 +18,8 @@ type Placement struct {
 	Replicas int
 	// Nodes are the names of those that may have it; nil: all.
 	Nodes []string
+	// Exact says that surplus replicas, and replicas on other nodes than Nodes, are removed.
+	Exact bool
 }
 
 // PlacementDefaults is what counts for queues whose arguments and policies do not say where they shall be.
@@ -47,7 +49,7 @@ func (b *Broker) placement(def *meta.Queue, a *applied) Placement {
 		if kind == "quorum_queues" {
 			p.Replicas = b.groupSize(def.Arguments, policy)
 			if chosen(def.Replicas) {
-				p.Replicas = len(def.Replicas)
+				p.Replicas = len(staying(def.Replicas))
 			}
 		}
 		return p
@@ -55,6 +57,7 @@ func (b *Broker) placement(def *meta.Queue, a *applied) Placement {
 	p := Placement{Locator: cmp.Or(argument("x-queue-master-locator"), argument(leaderLocator), byPolicy("queue-master-locator"), o.MasterLocator, o.LeaderLocator)}
 	if !def.Exclusive {
 		p.mirror(policy)
+		p.Exact = p.Replicas > 0
 	}
 	return p
 }

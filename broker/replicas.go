@@ -193,55 +193,6 @@ func (b *Broker) served(id uint64) *queue.Queue {
 	return nil
 }
 
-// Replicate says on which nodes a replicated queue shall have replicas. Those that are there stay, and the
-// others get new ids.
-func (b *Broker) Replicate(ctx context.Context, id uint64, nodes []uint64) error {
-	if len(nodes) == 0 {
-		return invalid("a replicated queue needs a replica")
-	}
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		r := b.replicas[id]
-		if r == nil {
-			return nil, missingQueue()
-		}
-		// With fewer than before a node was forgotten, and there is none in its place. What an operator has said counts no more then: with
-		// the next node the queue gets as many replicas as others have, and does not keep the few for ever.
-		before := r.ref.def.Replicas
-		keeps := chosen(before) && len(nodes) >= len(before)
-		replicas := make([]meta.Replica, len(nodes))
-		for i, n := range nodes {
-			replicas[i] = meta.Replica{Node: n, Later: true}
-			if at := onNode(before, n); at >= 0 {
-				replicas[i] = before[at]
-			}
-			replicas[i].Chosen = keeps
-		}
-		cs := b.number(replicas)
-		return append(cs, b.replicateQueue(r.ref, replicas)...), nil
-	})
-}
-
-// ReplaceReplicas puts other replicas in the place of some that have lost what they had, on the same nodes. lost has their ids by those
-// of their queues.
-func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) error {
-	return b.administer(ctx, func() (cs []meta.Change, err error) {
-		for queue, id := range lost {
-			r := b.replicas[queue]
-			if r == nil {
-				continue
-			}
-			replicas := slices.Clone(r.ref.def.Replicas)
-			for i := range replicas {
-				if replicas[i].ID == id {
-					replicas[i] = meta.Replica{Node: replicas[i].Node, Later: true, Chosen: replicas[i].Chosen}
-				}
-			}
-			cs = append(append(cs, b.number(replicas)...), b.replicateQueue(r.ref, replicas)...)
-		}
-		return cs, nil
-	})
-}
-
 // RenewNode notes that a node begins again, under a new life, because it has lost a part of what it had. Its replicas take no part any more;
 // ReplaceReplicas puts others in their place, when others serve their queues.
 func (b *Broker) RenewNode(ctx context.Context, name string, life uint64) error {
@@ -333,7 +284,7 @@ func (b *Broker) Learning() []QueueRef {
 	}
 	self := b.opt.Cluster.Number()
 	return b.replicatedQueues(func(q *queueRef) bool {
-		return onNode(q.def.Replicas, self) >= 0 && !slices.Contains(b.opt.Cluster.Voters(q.def.ID), self)
+		return onNode(staying(q.def.Replicas), self) >= 0 && !slices.Contains(b.opt.Cluster.Voters(q.def.ID), self)
 	})
 }
 

@@ -244,7 +244,7 @@ func TestReplicasChange(t *testing.T) {
 	s := newPlatform(t)
 	s.quorum("q")
 	q := s.lead("q")
-	s.must(s.Replicate(t.Context(), q.ID(), []uint64{0, 3}))
+	s.must(s.Replicate(t.Context(), q.ID(), onNodes(0, 3)))
 	if s.served(q.ID()) != q {
 		t.Error("the queue was made again")
 	}
@@ -253,7 +253,7 @@ func TestReplicasChange(t *testing.T) {
 	if len(last) != 2 || last[0] != replicas[0][0] || last[1].Node != 3 || last[1].ID <= last[0].ID {
 		t.Errorf("the replicas are %v, and were %v", last, replicas[0])
 	}
-	if err := s.Replicate(t.Context(), 1<<40, nil); err == nil {
+	if err := s.Replicate(t.Context(), 1<<40, onNodes(0)); err == nil {
 		t.Error("a queue that does not exist has replicas")
 	}
 	s.Retire(q.ID(), q)
@@ -261,6 +261,11 @@ func TestReplicasChange(t *testing.T) {
 	if again, _ := s.heard(); !slices.Equal(again[len(again)-1], last) {
 		t.Errorf("after a restart the replicas are %v", again[len(again)-1])
 	}
+}
+
+// onNodes is a plan for Replicate.
+func onNodes(nodes ...uint64) func(*meta.Queue, Placement) []uint64 {
+	return func(*meta.Queue, Placement) []uint64 { return nodes }
 }
 
 // TestChosenNumber: a queue keeps the number of replicas that an operator has given it, unless a node is forgotten and there is no other one.
@@ -275,7 +280,7 @@ func TestChosenNumber(t *testing.T) {
 		nodes []uint64
 		want  int
 	}{{[]uint64{0, 3}, 2}, {[]uint64{0, 4}, 2}, {[]uint64{0}, quorumReplicas}, {[]uint64{0, 5}, quorumReplicas}} {
-		s.must(s.Replicate(t.Context(), q.ID(), c.nodes))
+		s.must(s.Replicate(t.Context(), q.ID(), onNodes(c.nodes...)))
 		if got := s.placement(&s.ReplicatedQueues()[0], nil).Replicas; got != c.want {
 			t.Errorf("on the nodes %v it shall have %d replicas, want %d", c.nodes, got, c.want)
 		}
@@ -380,7 +385,7 @@ func TestAdoptedReplicas(t *testing.T) {
 	q := s.lead("q")
 	s.send("q", "a")
 	s.expect("q", "a")
-	there.must(there.Replicate(t.Context(), q.ID(), []uint64{0, 1}))
+	there.must(there.Replicate(t.Context(), q.ID(), onNodes(0, 1)))
 	adopt()
 	s.expect("q", "a")
 	if told, _ := s.heard(); len(told) != 2 || len(told[1]) != 2 || s.served(q.ID()) != q {

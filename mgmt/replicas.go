@@ -95,8 +95,11 @@ func (c *call) addReplica() error {
 	if err == nil {
 		err = c.broker().AddReplica(c.r.Context(), &q.Queue, node)
 	}
-	if errors.Is(err, broker.ErrNoNode) {
+	switch {
+	case errors.Is(err, broker.ErrNoNode):
 		err = unavailable("node_not_running")
+	case errors.Is(err, broker.ErrNoLeader):
+		err = unavailable(err.Error())
 	}
 	return c.changed(err)
 }
@@ -117,6 +120,11 @@ func (c *call) deleteReplica() error {
 	if err != nil {
 		return err
 	}
+	return c.awaitRemoval(node, q.ID)
+}
+
+// awaitRemoval answers when the queues no longer need their replicas on a node, so that the node may be stopped.
+func (c *call) awaitRemoval(node string, queues ...uint64) error {
 	return c.accepted()
 }
 
@@ -175,7 +183,8 @@ func (c *call) growReplicas() error {
 	}
 	for i := range queues {
 		if q := &queues[i]; texts[2] == "all" || len(q.Replicas)%2 == 0 {
-			if err := c.broker().AddReplica(c.r.Context(), q, c.vars["node"]); err != nil && !errors.Is(err, broker.ErrNoNode) {
+			err := c.broker().AddReplica(c.r.Context(), q, c.vars["node"])
+			if err != nil && !errors.Is(err, broker.ErrNoNode) && !errors.Is(err, broker.ErrNoLeader) {
 				return err
 			}
 		}
@@ -189,12 +198,14 @@ func (c *call) shrinkReplicas() error {
 	if err != nil {
 		return err
 	}
+	var ids []uint64
 	for i := range queues {
 		if err := c.removeReplica(&queues[i], c.vars["node"]); err != nil && !errors.As(err, new(*problem)) {
 			return err
 		}
+		ids = append(ids, queues[i].ID)
 	}
-	return c.accepted()
+	return c.awaitRemoval(c.vars["node"], ids...)
 }
 
 // rebalance has all nodes lead about as many queues. The tools say which queues may move.

@@ -239,7 +239,7 @@ func (c *coder) replicas(rs *[]Replica) {
 	for i := range *rs {
 		c.number(&(*rs)[i].Node)
 		c.number(&(*rs)[i].ID)
-		c.flags(&(*rs)[i].Later, &(*rs)[i].Lost, &(*rs)[i].Chosen)
+		c.flags(&(*rs)[i].Later, &(*rs)[i].Lost, &(*rs)[i].Chosen, &(*rs)[i].Leaving, &(*rs)[i].Replace)
 	}
 }
 

@@ -60,6 +60,11 @@ type Replica struct {
 	Lost bool
 	// Chosen says that an operator has said on how many nodes the queue is.
 	Chosen bool
+	// Leaving says that the replica is being removed. It keeps running until its Raft group has committed
+	// the removal. Nodes of protocol 1 cannot read this field or the next.
+	Leaving bool
+	// Replace says that an empty replica on the same node takes the place of this leaving one.
+	Replace bool
 }
 
 // Node is a node of the cluster.

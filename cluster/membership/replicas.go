@@ -5,14 +5,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -40,11 +37,7 @@ func (q queues) Drop(id uint64, ifUnused, ifEmpty bool, reply func(int, error)) 
 
 // Replicated implements broker.Cluster.
 func (m *Membership) Replicated(q *meta.Queue, p broker.Placement) {
-	r := quorum.Queue{ID: q.ID, VHost: q.VHost, Name: q.Name, Home: q.Home, Size: p.Replicas, Among: p.Nodes}
-	for _, one := range q.Replicas {
-		r.Replicas = append(r.Replicas, quorum.Replica{Node: one.Node, ID: one.ID, Later: one.Later, Lost: one.Lost})
-	}
-	m.replicas.Replicate(r)
+	m.replicas.Replicate(quorumQueue(q, p))
 }
 
 // Unreplicated implements broker.Cluster.
@@ -97,14 +90,17 @@ func (m *Membership) besides(one uint64) (others []uint64) {
 	return others
 }
 
-// spread gives queues more replicas when there are more nodes than at their declaration, and others in place of those on nodes
-// that were forgotten. One node does that, the leader of the council.
+// spread does the periodic work on replicated queues: it moves, replaces and drops replicas.
 func (m *Membership) spread() {
 	t := time.NewTicker(spreadEvery)
 	defer t.Stop()
-	for count := 1; ; count++ {
+	for count := 0; ; {
 		select {
 		case <-t.C:
+			count++
+		case <-m.replicas.RemovalsReady():
+			m.completeRemovals()
+			continue
 		case <-m.stop:
 			return
 		}
@@ -119,22 +115,7 @@ func (m *Membership) spread() {
 		if err := m.broker.IntendReplicas(patience); err != nil {
 			m.o.Logger.Info("queues stay on this node alone for now", "err", err)
 		}
-		if m.council.Status().Leader != m.ownReplica() {
-			continue
-		}
-		for _, q := range m.replicas.Thin(m.isGone) {
-			nodes := m.nodesFor(&q)
-			if _, led := m.replicas.Leader(q.ID); len(nodes) == 0 || !led { // see outlive in package quorum: who is left has to know where the others were
-				continue
-			}
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			err := m.broker.Replicate(ctx, q.ID, nodes)
-			cancel()
-			if err != nil {
-				m.o.Logger.Info("a queue keeps the replicas that it has for now", "queue", q.Name, "vhost", q.VHost, "err", err)
-				break
-			}
-		}
+		m.reconcile()
 	}
 }
 
@@ -162,25 +143,6 @@ func (m *Membership) isGone(node uint64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.gone[node]
-}
-
-// nodesFor returns the nodes on which a queue shall have replicas; none: there is nothing to change.
-func (m *Membership) nodesFor(q *quorum.Queue) (nodes []uint64) {
-	for _, r := range q.Replicas {
-		if !m.isGone(r.Node) {
-			nodes = append(nodes, r.Node)
-		}
-	}
-	before := len(nodes)
-	for _, node := range m.among(m.besides(math.MaxUint64), &broker.Placement{Nodes: q.Among}) {
-		if len(nodes) < q.Size && !slices.Contains(nodes, node) {
-			nodes = append(nodes, node)
-		}
-	}
-	if len(nodes) == before && before == len(q.Replicas) {
-		return nil
-	}
-	return nodes
 }
 
 // replicasPath is where nodes ask each other for what a replica lacks.

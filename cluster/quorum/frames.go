@@ -148,7 +148,7 @@ func (n *Node) tellRemoved(node, id, replica uint64) {
 // removed forgets this node's replica of a queue, if it shall have none or another one.
 func (n *Node) removed(id, replica uint64) {
 	r := n.replica(id)
-	if r == nil || r.self != replica || r.isWanted() {
+	if r == nil || r.self != replica || r.isListed() {
 		return
 	}
 	r.remove() // before there can be another one

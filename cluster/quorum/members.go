@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,20 +17,26 @@ import (
 
 // know notes which replicas the queue shall have, and where.
 func (r *replica) know(q *Queue) {
-	r.wanted, r.lost = nil, nil
+	r.wanted, r.leaving, r.lost = nil, nil, nil
+	r.members[r.self] = r.n.o.Node // the definition may not list this replica
 	for _, other := range q.Replicas {
 		r.members[other.ID] = other.Node
-		r.wanted = append(r.wanted, other.ID)
+		if other.Leaving {
+			r.leaving = append(r.leaving, other.ID)
+		} else {
+			r.wanted = append(r.wanted, other.ID)
+		}
 		if other.Lost {
 			r.lost = append(r.lost, other.ID)
 		}
 	}
 }
 
-func (r *replica) isWanted() bool {
+// isListed reports whether the definition still has this replica.
+func (r *replica) isListed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Contains(r.wanted, r.self)
+	return slices.Contains(r.wanted, r.self) || slices.Contains(r.leaving, r.self)
 }
 
 // member says whether a replica is in the group.
@@ -66,13 +73,13 @@ func (r *replica) nextChange() (kind pb.ConfChangeType, id uint64, some bool) {
 		return 0, 0, false
 	}
 	for _, id := range slices.Concat(voters, learners) {
-		if r.isReplaced(id) {
+		if r.leavesFirst(id) {
 			return pb.ConfChangeRemoveNode, id, true
 		}
 	}
 	for _, id := range r.wanted {
 		switch {
-		case slices.Contains(voters, id):
+		case slices.Contains(voters, id), !r.mayReturn(id):
 		case slices.Contains(learners, id):
 			if r.keepsUp(id) {
 				return pb.ConfChangeAddNode, id, true
@@ -84,8 +91,8 @@ func (r *replica) nextChange() (kind pb.ConfChangeType, id uint64, some bool) {
 			return 0, 0, false
 		}
 	}
-	for _, id := range slices.Concat(voters, learners) {
-		if slices.Contains(r.wanted, id) {
+	for _, id := range voters {
+		if slices.Contains(r.wanted, id) || !r.canSpare(id) {
 			continue
 		}
 		if id == r.self { // who leads has to go last, and somebody else then removes it
@@ -95,6 +102,24 @@ func (r *replica) nextChange() (kind pb.ConfChangeType, id uint64, some bool) {
 		return pb.ConfChangeRemoveNode, id, true
 	}
 	return 0, 0, false
+}
+
+// leavesFirst reports whether a member is removed before new ones are added, because the group gains nothing
+// from it: it is being replaced, its node was forgotten, or it is an unwanted learner.
+func (r *replica) leavesFirst(id uint64) bool {
+	return r.isReplaced(id) || id != r.self && !r.mayReturn(id) || slices.Contains(r.conf.GetLearners(), id) && !slices.Contains(r.wanted, id)
+}
+
+// canSpare reports whether a majority of the other voters is reachable and in sync, so that the group
+// stays available when a voter is removed.
+func (r *replica) canSpare(id uint64) bool {
+	voters, inSync := r.conf.GetVoters(), 0
+	for _, other := range voters {
+		if other != id && (other == r.self || r.n.reaches(r.members[other]) && r.keepsUp(other)) {
+			inSync++
+		}
+	}
+	return inSync > (len(voters)-1)/2
 }
 
 // outlive has a replica go on alone when the nodes of all others were forgotten. Of two, each has all that was committed, so it is enough that the
@@ -126,7 +151,7 @@ func (r *replica) outlive() {
 // the members that this one has synced, and that another one has proposed. Of more it can whenever the queue has a replica elsewhere.
 func (r *replica) outdated(pair bool) bool {
 	if !pair {
-		return slices.ContainsFunc(r.wanted, r.mayReturn)
+		return slices.ContainsFunc(slices.Concat(r.wanted, r.leaving), r.mayReturn)
 	}
 	last, err := r.entries.LastIndex()
 	if err != nil || last <= r.applied {
@@ -160,7 +185,9 @@ func (r *replica) mayReturn(id uint64) bool {
 // isReplaced says whether the node of a replica shall have another one now. The old one goes first: often it answers no more, and as long as it
 // counts, the others can lose one less.
 func (r *replica) isReplaced(id uint64) bool {
-	return !slices.Contains(r.wanted, id) && slices.ContainsFunc(r.wanted, func(other uint64) bool { return r.members[other] == r.members[id] })
+	node, known := r.members[id] // after a restart, the node of an unlisted replica is unknown until it sends a message
+	return !slices.Contains(r.wanted, id) &&
+		(slices.Contains(r.lost, id) || known && slices.ContainsFunc(r.wanted, func(other uint64) bool { return r.members[other] == node }))
 }
 
 // keepsUpWithin is how many entries a learner may lack when it gets its vote.
@@ -302,12 +329,14 @@ func (n *Node) Voters(id uint64) (nodes []uint64) {
 	return nodes
 }
 
-// Thin lists the queues that have fewer replicas than they shall, or some on nodes that are gone.
-func (n *Node) Thin(gone func(node uint64) bool) (all []Queue) {
+// Unsettled lists the queues whose replicas may have to move: their number differs from the target, a policy
+// names their nodes, or one is on a forgotten node.
+func (n *Node) Unsettled(gone func(node uint64) bool) (all []Queue) {
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, q := range n.queues {
-		if len(q.Replicas) < q.Size || slices.ContainsFunc(q.Replicas, func(r Replica) bool { return gone(r.Node) }) {
+	queues := slices.Collect(maps.Values(n.queues))
+	n.mu.Unlock()
+	for _, q := range queues {
+		if len(q.Replicas) != q.Size || q.Among != nil || slices.ContainsFunc(q.Replicas, func(r Replica) bool { return r.Leaving || gone(r.Node) }) {
 			all = append(all, *q)
 		}
 	}

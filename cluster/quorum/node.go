@@ -53,6 +53,7 @@ type Queue struct {
 	Replicas    []Replica
 	Size        int      // how many there shall be
 	Among       []string // the names of the nodes that may have some; nil: all
+	Exact       bool     // surplus replicas, and replicas outside Among, are removed
 }
 
 // Replica is a replica of a queue. Nobody ever gets the ID of another one, nor the node again after it has lost
@@ -61,6 +62,7 @@ type Replica struct {
 	Node, ID uint64
 	Later    bool // it was added to the queue, and begins with nothing
 	Lost     bool // its node has lost a part of what it had: it takes no part any more, see Node.Lost
+	Leaving  bool // it runs until the group has committed its removal, see reconfigure.go
 }
 
 // The clock of the raft library ticks every 500 ms: an election begins after 2.5 to 5 s without a word of the
@@ -73,13 +75,14 @@ const (
 
 // Node is this node's part in all replicated queues.
 type Node struct {
-	o       Options
-	broker  Broker           // nil until Use
-	log     *persistence.Log // nil until Restore
-	self    *loopback
-	running sync.WaitGroup
-	stop    chan struct{}
-	woken   chan struct{}
+	o        Options
+	broker   Broker           // nil until Use
+	log      *persistence.Log // nil until Restore
+	self     *loopback
+	running  sync.WaitGroup
+	stop     chan struct{}
+	woken    chan struct{}
+	removals chan struct{} // see RemovalsReady
 
 	openings jobs // queues to serve and to retire
 	catchups jobs // replicas that are behind
@@ -102,6 +105,9 @@ type agenda struct {
 	listed   []*replica       // something is durable, or due
 	later    []*replica       // for the next beat: entries wait that nobody waits for
 	headless map[*replica]int // have lost their leaders: how often somebody has tried to lead
+	// reconfiguring has the ids of the queues whose members may differ from their definitions, each with the
+	// number of beats since the definition changed.
+	reconfiguring map[uint64]int
 }
 
 // other is another node, or this one.
@@ -119,7 +125,7 @@ func New(o Options) *Node {
 	}
 	n := &Node{o: o, stop: make(chan struct{}), woken: make(chan struct{}, 1), queues: map[uint64]*Queue{}, replicas: map[uint64]*replica{},
 		found: map[uint64]*found{}, lines: map[uint64]*line{}, others: map[uint64]*other{}}
-	n.headless = map[*replica]int{}
+	n.headless, n.reconfiguring, n.removals = map[*replica]int{}, map[uint64]int{}, make(chan struct{}, 1)
 	n.openings.init()
 	n.catchups.init()
 	n.self = newLoopback(func(kind byte, body []byte) error { return n.Handle(o.Node, kind, body) })
@@ -199,7 +205,6 @@ func (n *Node) Replicate(q Queue) {
 
 // make makes this node's replica of a queue, if it has one and there is none yet. It appends nothing to the log.
 func (n *Node) make(q *Queue, lost bool) {
-	i := slices.IndexFunc(q.Replicas, func(r Replica) bool { return r.Node == n.o.Node })
 	n.mu.Lock()
 	r, f := n.replicas[q.ID], n.found[q.ID]
 	n.mu.Unlock()
@@ -210,7 +215,8 @@ func (n *Node) make(q *Queue, lost bool) {
 		unheard = len(r.conf.GetVoters()) == 0
 		r.mu.Unlock()
 	}
-	if i < 0 || r != nil && r.self == q.Replicas[i].ID {
+	own, ok := n.ownReplica(q, f)
+	if !ok || r != nil && r.self == own.ID {
 		return
 	}
 	if r != nil && !r.stopped() && !unheard { // the group may need its vote to let it go, see removed
@@ -219,8 +225,8 @@ func (n *Node) make(q *Queue, lost bool) {
 	if r != nil { // it was replaced by another one, here too
 		r.remove()
 	}
-	next := n.replicaOf(q, q.Replicas[i], f)
-	if lost || q.Replicas[i].Lost {
+	next := n.replicaOf(q, own, f)
+	if lost || own.Lost {
 		next.fail(errLost)
 	}
 	n.mu.Lock()
@@ -232,7 +238,10 @@ func (n *Node) make(q *Queue, lost bool) {
 
 // enter lets the replica of a queue take part, if it does not yet.
 func (n *Node) enter(q *Queue) {
-	r := n.replica(q.ID)
+	n.mu.Lock()
+	r := n.replicas[q.ID]
+	n.reconfiguring[q.ID] = 0
+	n.mu.Unlock()
 	if r == nil || !r.start() {
 		return
 	}
@@ -369,6 +378,7 @@ func (n *Node) drive() {
 			}
 			n.seek()
 			n.hurry()
+			n.reconfigureAll()
 		}
 		n.mu.Lock()
 		listed := n.listed

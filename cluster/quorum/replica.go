@@ -48,7 +48,8 @@ type consensus struct {
 	confBytes []byte
 	members   map[uint64]uint64 // numbers of nodes, by the ids of their replicas
 	wanted    []uint64          // ids of the replicas that there shall be
-	lost      []uint64          // those of them that take no part any more
+	leaving   []uint64          // ids of the replicas that stay in the definition until the group has removed them
+	lost      []uint64          // wanted or leaving replicas that take no part any more
 	changing  uint64            // index of the last change of the members that this replica has proposed
 	leads     bool              // it leads, and has applied an entry of its own term
 	responses []response

@@ -1,0 +1,129 @@
+package broker
+
+import (
+	"context"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// A replica stays in the definition of its queue, marked as leaving, until its Raft group has committed
+// its removal. Until then the group may need its vote or its messages.
+
+// staying returns the replicas that the queue will have once all pending removals are complete.
+func staying(rs []meta.Replica) []meta.Replica {
+	return slices.DeleteFunc(slices.Clone(rs), func(r meta.Replica) bool { return r.Leaving && !r.Replace })
+}
+
+// keep cancels the removal of a replica. A lost replica cannot return, so it is replaced instead.
+func keep(r meta.Replica) meta.Replica {
+	r.Leaving = r.Leaving && r.Lost
+	r.Replace = r.Leaving
+	return r
+}
+
+// dismiss starts the removal of rs[at], and returns the changed slice. Nodes of protocol 1 cannot read
+// the mark, so the replica is dropped from the definition immediately while the cluster has such a node.
+func (b *Broker) dismiss(rs []meta.Replica, at int) []meta.Replica {
+	return slices.Delete(rs, at, at+1)
+}
+
+// successor returns the empty replica that replaces r on the same node. It has no id yet.
+func successor(r meta.Replica) meta.Replica {
+	return meta.Replica{Node: r.Node, Later: true, Chosen: r.Chosen}
+}
+
+// ReplaceReplicas replaces damaged replicas with empty ones on the same nodes. lost maps queue ids to
+// replica ids. The old replica stays listed until it is removed: if it is one of two, the other replica
+// has to know that it is lost in order to continue alone.
+func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) error {
+	return b.administer(ctx, func() (cs []meta.Change, err error) {
+		for queue, id := range lost {
+			r := b.replicas[queue]
+			if r == nil {
+				continue
+			}
+			replicas := slices.Clone(r.ref.def.Replicas)
+			for i := range replicas {
+				switch one := &replicas[i]; {
+				case one.ID != id || one.Leaving:
+				case b.opt.Cluster.Upgraded():
+					one.Lost, one.Leaving, one.Replace = true, true, true
+				default:
+					*one = successor(*one)
+				}
+			}
+			cs = append(append(cs, b.number(replicas)...), b.replicateQueue(r.ref, replicas)...)
+		}
+		return cs, nil
+	})
+}
+
+// CompleteRemovals drops leaving replicas from the definitions after their groups have committed their
+// removal. removed maps queue ids to replica ids.
+func (b *Broker) CompleteRemovals(ctx context.Context, removed map[uint64][]uint64) error {
+	return b.administer(ctx, func() (cs []meta.Change, err error) {
+		for queue, ids := range removed {
+			r := b.replicas[queue]
+			if r == nil {
+				continue
+			}
+			var replicas []meta.Replica
+			for _, one := range r.ref.def.Replicas {
+				switch {
+				case !one.Leaving || !slices.Contains(ids, one.ID):
+					replicas = append(replicas, one)
+				case one.Replace:
+					replicas = append(replicas, successor(one))
+				}
+			}
+			cs = append(append(cs, b.number(replicas)...), b.replicateQueue(r.ref, replicas)...)
+		}
+		return cs, nil
+	})
+}
+
+// Replicate moves the replicas of a queue to the nodes that plan returns; no nodes means no change. plan is
+// called with the topology locked, so that it cannot undo a concurrent command. It must not call the broker.
+func (b *Broker) Replicate(ctx context.Context, id uint64, plan func(*meta.Queue, Placement) (nodes []uint64)) error {
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		r := b.replicas[id]
+		if r == nil {
+			return nil, missingQueue()
+		}
+		nodes := plan(r.ref.def, b.placement(r.ref.def, r.ref.applied))
+		if len(nodes) == 0 {
+			return nil, nil
+		}
+		replicas := b.moveReplicas(r.ref.def.Replicas, nodes)
+		cs := b.number(replicas)
+		return append(cs, b.replicateQueue(r.ref, replicas)...), nil
+	})
+}
+
+// moveReplicas returns the replicas of a queue that belongs on nodes and now has before. mu is held.
+func (b *Broker) moveReplicas(before []meta.Replica, nodes []uint64) []meta.Replica {
+	replicas := slices.Clone(before)
+	for i, r := range slices.Backward(before) {
+		switch node := b.meta.Nodes[r.Node]; {
+		case slices.Contains(nodes, r.Node):
+			replicas[i] = keep(r)
+		case node == nil || node.Gone:
+			replicas = slices.Delete(replicas, i, i+1)
+		default:
+			replicas = b.dismiss(replicas, i)
+		}
+	}
+	for _, node := range nodes {
+		if onNode(replicas, node) < 0 {
+			replicas = append(replicas, meta.Replica{Node: node, Later: true})
+		}
+	}
+	// If a forgotten node has no substitute, the size that an operator chose no longer applies. Otherwise
+	// the queue would keep the reduced size when more nodes join.
+	keeps := chosen(before) && len(nodes) >= len(staying(before))
+	for i := range replicas {
+		replicas[i].Chosen = keeps
+	}
+	return replicas
+}

@@ -1,0 +1,134 @@
+package quorum
+
+import (
+	"maps"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// A replica leaves its queue in three steps:
+//
+//  1. The definition marks it as Leaving. It still runs and votes, also after a restart of its node.
+//  2. The leader commits its removal from the Raft configuration and reports it in Removals.
+//  3. The definition drops it. The replica asks the leader for confirmation and deletes its data.
+//
+// While a cluster has nodes of protocol 1, the definition cannot carry the mark and drops the replica
+// in step 1. A replica therefore keeps running when the definition does not list it, until a leader
+// confirms that the group has removed it.
+
+// reconfigureAll advances the groups whose Raft configuration differs from their definition. The driver
+// calls it at every beat, so a membership change does not wait for the slow clock of an idle group.
+func (n *Node) reconfigureAll() {
+	n.mu.Lock()
+	all := maps.Clone(n.reconfiguring)
+	n.mu.Unlock()
+	for id, beats := range all {
+		n.mu.Lock()
+		q, r := n.queues[id], n.replicas[id]
+		n.reconfiguring[id]++
+		n.mu.Unlock()
+		onTick := beats%beatsOfTick == 0
+		if beats >= inHaste && !onTick { // the change is waiting for a node or for a long copy
+			continue
+		}
+		if q == nil || r == nil || r.advance(q, onTick) {
+			n.mu.Lock()
+			if n.reconfiguring[id] > 0 { // else the definition has changed again meanwhile
+				delete(n.reconfiguring, id)
+			}
+			n.mu.Unlock()
+		}
+	}
+}
+
+// advance takes the next step toward the members in q, and reports whether nothing is left to do.
+func (r *replica) advance(q *Queue, onTick bool) (done bool) {
+	listed := q.lists(r.self)
+	if r.stopped() {
+		if !listed { // a stopped replica cannot ask, and the group cannot use its vote
+			r.n.removed(r.id, r.self)
+		}
+		return listed
+	}
+	r.with(func() {
+		if done = r.matchesDefinition(); done {
+			return
+		}
+		r.still = 0 // the leader retries a copy only after a heartbeat
+		if !listed && onTick {
+			r.askWhetherRemoved(q)
+		}
+		r.reform()
+		if len(r.removedReplicas()) > 0 {
+			select {
+			case r.n.removals <- struct{}{}:
+			default:
+			}
+		}
+	})
+	return done
+}
+
+// matchesDefinition reports whether exactly the wanted replicas vote and none is leaving. mu is held.
+func (r *replica) matchesDefinition() bool {
+	voters := r.conf.GetVoters()
+	return len(r.leaving)+len(r.conf.GetLearners()) == 0 && len(voters) == len(r.wanted) && slices.Contains(voters, r.self) &&
+		!slices.ContainsFunc(r.wanted, func(id uint64) bool { return !slices.Contains(voters, id) })
+}
+
+// askWhetherRemoved sends the listed replicas a message that Raft ignores, because no leader has term 1.
+// A leader answers it with KindRemoved if the sender is not a member. Every other receiver learns the
+// sender's node, which the definition no longer names. mu is held.
+func (r *replica) askWhetherRemoved(q *Queue) {
+	for _, other := range q.Replicas {
+		if other.Node != r.n.o.Node {
+			r.n.send(r, &pb.Message{Type: pb.MsgAppResp.Enum(), From: &r.self, To: &other.ID, Term: new(uint64(1))})
+		}
+	}
+}
+
+// removedReplicas returns the leaving replicas that are out of the Raft configuration. Only a leader
+// with no pending membership change can tell. mu is held.
+func (r *replica) removedReplicas() []uint64 {
+	if !r.leads || r.changing > r.applied {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(r.leaving), r.member)
+}
+
+// Removals returns, by queue id, the ids of the leaving replicas whose removal is committed in a group
+// that this node leads. The caller drops them from the definitions.
+func (n *Node) Removals() map[uint64][]uint64 {
+	n.mu.Lock()
+	ids := slices.Collect(maps.Keys(n.reconfiguring))
+	n.mu.Unlock()
+	all := map[uint64][]uint64{}
+	for _, id := range ids {
+		if r := n.replica(id); r != nil {
+			r.with(func() {
+				if removed := r.removedReplicas(); len(removed) > 0 {
+					all[id] = removed
+				}
+			})
+		}
+	}
+	return all
+}
+
+// RemovalsReady receives a value when Removals has something to return.
+func (n *Node) RemovalsReady() <-chan struct{} { return n.removals }
+
+// lists reports whether the definition has a replica, whether it is leaving or not.
+func (q *Queue) lists(id uint64) bool {
+	return slices.ContainsFunc(q.Replicas, func(r Replica) bool { return r.ID == id })
+}
+
+// ownReplica returns the replica of a queue that this node has to run. f is what the log had of the queue
+// at startup, or nil.
+func (n *Node) ownReplica(q *Queue, f *found) (own Replica, ok bool) {
+	if i := slices.IndexFunc(q.Replicas, func(r Replica) bool { return r.Node == n.o.Node }); i >= 0 {
+		return q.Replicas[i], true
+	}
+	return Replica{}, false
+}
