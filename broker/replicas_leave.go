@@ -25,6 +25,10 @@ func keep(r meta.Replica) meta.Replica {
 // dismiss starts the removal of rs[at], and returns the changed slice. Nodes of protocol 1 cannot read
 // the mark, so the replica is dropped from the definition immediately while the cluster has such a node.
 func (b *Broker) dismiss(rs []meta.Replica, at int) []meta.Replica {
+	if b.opt.Cluster.Upgraded() {
+		rs[at].Leaving, rs[at].Replace = true, false
+		return rs
+	}
 	return slices.Delete(rs, at, at+1)
 }
 

@@ -125,6 +125,9 @@ func (c *call) deleteReplica() error {
 
 // awaitRemoval answers when the queues no longer need their replicas on a node, so that the node may be stopped.
 func (c *call) awaitRemoval(node string, queues ...uint64) error {
+	if err := c.broker().AwaitRemoval(c.r.Context(), node, queues...); err != nil {
+		return unavailable(err.Error())
+	}
 	return c.accepted()
 }
 

@@ -130,5 +130,8 @@ func (n *Node) ownReplica(q *Queue, f *found) (own Replica, ok bool) {
 	if i := slices.IndexFunc(q.Replicas, func(r Replica) bool { return r.Node == n.o.Node }); i >= 0 {
 		return q.Replicas[i], true
 	}
+	if f != nil && f.at != 0 { // the group may still count this replica as a voter
+		return Replica{Node: n.o.Node, ID: f.head.replica}, true
+	}
 	return Replica{}, false
 }
