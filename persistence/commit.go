@@ -133,11 +133,13 @@ func (c *committer) takeLocked() {
 func (c *committer) commit(sync bool) bool {
 	l := c.log
 	worked := len(c.batches) > 0
+	l.timing.begin(time.Now())
 	err := c.writeAll()
-	if err == nil && sync && c.unsynced > 0 {
+	if sync = sync && err == nil && c.unsynced > 0; sync {
 		worked = true
 		err = c.sync(c.prev)
 	}
+	l.timing.end(time.Now(), sync, err)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.short = nil

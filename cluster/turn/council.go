@@ -242,7 +242,7 @@ func (c *Council) beat() {
 		c.promote()
 	}
 	c.hasten()
-	if c.leader == c.o.ID && len(c.unsynced) > 0 && time.Since(c.stuck) >= turnMost {
+	if c.leader == c.o.ID && len(c.unsynced) > 0 && time.Since(c.stuck) >= turnMost && c.overtaken() {
 		c.stuck = time.Now()
 		c.resign()
 	}
@@ -321,6 +321,14 @@ func (c *Council) synced(err error) {
 		responses := c.unsynced[0]
 		c.unsynced, c.stuck = c.unsynced[1:], time.Now()
 		c.respond(responses)
+	})
+}
+
+// overtaken tells whether another voter has applied more than this leader. That proves that a majority
+// can commit without this node's disk. When all disks are slow, a new leader would not help.
+func (c *Council) overtaken() bool {
+	return slices.ContainsFunc(c.conf.GetVoters(), func(id uint64) bool {
+		return id != c.o.ID && c.reaches(id) && c.peers[id].applied > c.applied
 	})
 }
 

@@ -74,7 +74,7 @@ func (c *Council) submit(ps []proposal) {
 		if c.leader == c.o.ID {
 			c.propose(p.entry)
 		} else if l := c.peers[c.leader]; l != nil && l.to != nil {
-			_ = l.to.Send(KindChanges, func(dst []byte) []byte { return append(dst, p.entry...) })
+			_ = SendUrgent(l.to, KindChanges, func(dst []byte) []byte { return append(dst, p.entry...) })
 		}
 	}
 }

@@ -20,8 +20,11 @@ const (
 // inboxMost bounds the frames that wait for the goroutine. A stuck one must not fill the memory.
 const inboxMost = 64 << 20
 
-// snapshotMost is how long a snapshot may be under way. Then the leader takes it for lost.
-const snapshotMost = 10 * time.Second
+// The leader takes a snapshot for lost after snapshotMost, plus the time that its bytes need at 1 Mbit/s.
+const (
+	snapshotMost     = 10 * time.Second
+	snapshotByteTime = 8 * time.Microsecond
+)
 
 // peer is a node, as this one knows it.
 type peer struct {
@@ -31,7 +34,7 @@ type peer struct {
 	asked    time.Time // since when it wants the turn
 	behind   bool      // nobody waits for it until it has caught up
 	caught   time.Time // when it did
-	snapshot time.Time // since when one is under way to it; zero: none
+	snapshot time.Time // when the one in flight should have arrived; zero: none
 }
 
 // standing is what a node says about itself.
@@ -188,7 +191,7 @@ func (c *Council) say(p *peer) {
 	}
 	p.told = c.peers[c.o.ID].standing
 	p.told.late = p.behind
-	_ = p.to.Send(KindStanding, p.told.append) // said again at the next tick
+	_ = SendUrgent(p.to, KindStanding, p.told.append) // said again at the next tick
 }
 
 // tick says it to all, as frames get lost.
@@ -213,11 +216,16 @@ func (c *Council) flush() {
 	}
 }
 
-// send passes on a message of the library.
+// send passes on a message of the library. Everything but snapshots overtakes the traffic of queues, so
+// that large messages on a slow link neither cause an election nor block declarations.
 func (c *Council) send(m *pb.Message) {
 	id := m.GetTo()
 	p := c.peers[id]
-	if p == nil || p.to == nil || p.to.Send(KindRaft, func(dst []byte) []byte {
+	send := SendUrgent
+	if m.GetType() == pb.MsgSnap {
+		send = Sender.Send
+	}
+	if p == nil || p.to == nil || send(p.to, KindRaft, func(dst []byte) []byte {
 		b, err := proto.MarshalOptions{}.MarshalAppend(dst, m)
 		if err != nil {
 			return dst // the library has made it, so it can be encoded
@@ -226,7 +234,7 @@ func (c *Council) send(m *pb.Message) {
 	}) != nil {
 		c.lost(id, m.GetType())
 	} else if m.GetType() == pb.MsgSnap {
-		p.snapshot = time.Now()
+		p.snapshot = time.Now().Add(time.Duration(len(m.GetSnapshot().GetData())) * snapshotByteTime)
 	}
 }
 

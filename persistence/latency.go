@@ -1,0 +1,89 @@
+package persistence
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	slowRound     = 500 * time.Millisecond // a write and sync that takes this long is slow
+	stallAfter    = 2 * time.Second        // total duration of consecutive slow rounds
+	latencyWindow = 10 * time.Second       // how long a finished round counts
+)
+
+// Latency says how the disk below a log responds.
+type Latency struct {
+	// Longest is the duration of the longest write and sync of about the last 10 s, including one that
+	// has not finished. A write that waits for free space has not finished.
+	Longest time.Duration
+	// Stalled means that the disk hangs or is very slow: the latest syncs took at least 500 ms each,
+	// and at least 2 s together. One fast sync clears it, and so do 10 s without a sync.
+	Stalled bool
+}
+
+// Latency returns the present state of the disk. It never waits for the disk.
+func (l *Log) Latency() Latency { return l.timing.at(time.Now()) }
+
+// roundTimer measures the rounds of the committer.
+type roundTimer struct {
+	mu        sync.Mutex    // guards what follows; taken last
+	began     time.Time     // of the round in progress; zero: none
+	noSpace   bool          // the round in progress has met a full disk
+	streak    time.Duration // total of the consecutive slow rounds that have finished
+	streakEnd time.Time
+	longest   time.Duration
+	longestAt time.Time
+}
+
+// begin starts a round, unless the previous one is being repeated.
+func (t *roundTimer) begin(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.began.IsZero() {
+		t.began = now
+	}
+}
+
+// end finishes a round. A fast round without a sync may not have touched the disk, so it proves nothing.
+func (t *roundTimer) end(now time.Time, synced bool, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if NoSpace(err) {
+		t.noSpace = true
+		return
+	}
+	took := now.Sub(t.began)
+	if t.noSpace { // the wait for free space says nothing about the speed of the disk
+		took = 0
+	}
+	if t.began.Sub(t.streakEnd) > latencyWindow || synced && took < slowRound {
+		t.streak = 0
+	}
+	if took >= slowRound {
+		t.streak, t.streakEnd = t.streak+took, now
+	}
+	if took >= t.longest || now.Sub(t.longestAt) > latencyWindow {
+		t.longest, t.longestAt = took, now
+	}
+	t.began, t.noSpace = time.Time{}, false
+}
+
+func (t *roundTimer) at(now time.Time) (l Latency) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var streak, running time.Duration
+	if now.Sub(t.streakEnd) <= latencyWindow {
+		streak = t.streak
+	}
+	if !t.began.IsZero() {
+		running = now.Sub(t.began)
+	}
+	if running >= slowRound {
+		streak += running
+	}
+	if l.Longest = running; now.Sub(t.longestAt) <= latencyWindow {
+		l.Longest = max(running, t.longest)
+	}
+	l.Stalled = streak >= stallAfter
+	return l
+}
