@@ -63,7 +63,7 @@ var rankOf = map[string]int{severe: 0, warning: 1, note: 2} // read-only
 
 // severityOf is that of each code; read-only.
 var severityOf = map[string]string{
-	"alarm": severe, "slow_consumer": severe, "consumer_socket_stalled": severe, "no_consumers": severe, "overflow_rejecting": severe,
+	"alarm": severe, "disk_stalled": severe, "slow_consumer": severe, "consumer_socket_stalled": severe, "no_consumers": severe, "overflow_rejecting": severe,
 	"requeue_loop": severe, "dead_letter_undeliverable": severe, "dead_letters": warning, "prefetch_full": warning, "sac_active_full": warning,
 	"overflow_dropping": warning, "rejects_all": warning, "unroutable": warning, "guest": warning, "certificate": warning, "nodes_away": warning, "paused": note,
 }

@@ -46,6 +46,10 @@ func (e *exam) alarms() (all []finding) {
 		f.key = string(a)
 		all = append(all, f)
 	}
+	if r.DiskStall > 0 {
+		all = append(all, ofAll("disk_stalled", fmt.Sprintf("the disk is stalled: a sync takes %v", r.DiskStall.Round(100*time.Millisecond)),
+			"check the volume of the data directory and its I/O limits", object{{"sync_time_ms", r.DiskStall.Milliseconds()}}))
+	}
 	return all
 }
 

@@ -82,7 +82,8 @@ type Resources struct {
 	MemoryUsed, MemoryLimit, DiskFree, DiskLimit int64 // octets; a limit of 0 is none
 	LogWrites, LogWritten, LogSyncs              int64 // of the message log since the start: writes, their octets, and syncs
 	LogSyncTime                                  time.Duration
-	FewFiles                                     bool // new AMQP clients are refused, since too few file descriptors are left
+	DiskStall                                    time.Duration // the recent sync time if the disk hangs or is very slow, else 0
+	FewFiles                                     bool          // new AMQP clients are refused, since too few file descriptors are left
 }
 
 func (n *Node) listeners() []Listener {

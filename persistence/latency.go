@@ -31,8 +31,13 @@ type roundTimer struct {
 	noSpace   bool          // the round in progress has met a full disk
 	streak    time.Duration // total of the consecutive slow rounds that have finished
 	streakEnd time.Time
-	longest   time.Duration
-	longestAt time.Time
+	// peaks has the longest round of each of the last seconds, at the index of that second.
+	peaks [latencyWindow/time.Second + 1]peak
+}
+
+type peak struct {
+	took  time.Duration
+	ended time.Time
 }
 
 // begin starts a round, unless the previous one is being repeated.
@@ -62,8 +67,8 @@ func (t *roundTimer) end(now time.Time, synced bool, err error) {
 	if took >= slowRound {
 		t.streak, t.streakEnd = t.streak+took, now
 	}
-	if took >= t.longest || now.Sub(t.longestAt) > latencyWindow {
-		t.longest, t.longestAt = took, now
+	if p := &t.peaks[uint64(now.Unix())%uint64(len(t.peaks))]; took >= p.took || now.Sub(p.ended) > time.Second {
+		*p = peak{took, now}
 	}
 	t.began, t.noSpace = time.Time{}, false
 }
@@ -81,8 +86,11 @@ func (t *roundTimer) at(now time.Time) (l Latency) {
 	if running >= slowRound {
 		streak += running
 	}
-	if l.Longest = running; now.Sub(t.longestAt) <= latencyWindow {
-		l.Longest = max(running, t.longest)
+	l.Longest = running
+	for _, p := range t.peaks {
+		if now.Sub(p.ended) <= latencyWindow {
+			l.Longest = max(l.Longest, p.took)
+		}
 	}
 	l.Stalled = streak >= stallAfter
 	return l

@@ -232,6 +232,7 @@ func (s *Server) resources() mgmt.Resources {
 		r.DiskFree, _ = persistence.DiskFree(s.opt.DataDir) // 0: not known
 		log := s.log.Stats()
 		r.LogWrites, r.LogWritten, r.LogSyncs, r.LogSyncTime = log.Writes, log.Written, log.Syncs, log.SyncTime
+		r.DiskStall = s.diskStall()
 	}
 	return r
 }

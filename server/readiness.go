@@ -2,12 +2,15 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"time"
 )
 
 // notReady returns why a load balancer should send no clients to this node, or "" if it may.
 func (s *Server) notReady() string {
-	switch {
+	switch stall := s.diskStall(); {
+	case stall >= hungDisk, stall > 0 && s.member != nil && s.member.HasFasterDisk(stall):
+		return fmt.Sprintf("the disk of this node is stalled: a sync takes %v", stall.Round(100*time.Millisecond))
 	case s.member == nil:
 		return ""
 	case !s.member.HasMajority():
@@ -16,6 +19,22 @@ func (s *Server) notReady() string {
 		return "this node is paused by cluster_partition_handling = pause_minority"
 	}
 	return ""
+}
+
+// hungDisk is the sync time from which a node is not ready even if no other node is faster. Below it, a
+// cluster whose disks are all slow keeps its clients.
+const hungDisk = 5 * time.Second
+
+// diskStall returns the recent sync time of a stalled disk, or 0. A full disk does not count: it raises
+// an alarm, and consumers must be able to connect to free space.
+func (s *Server) diskStall() time.Duration {
+	if s.log == nil || s.log.Full() {
+		return 0
+	}
+	if disk := s.log.Latency(); disk.Stalled {
+		return disk.Longest
+	}
+	return 0
 }
 
 const (

@@ -1,9 +1,7 @@
 package membership
 
 import (
-	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -108,6 +106,9 @@ func (m *Membership) spread() {
 		if count%keepAgesEvery == 0 {
 			m.keepAges()
 		}
+		if m.broker.OwnAlarms()[broker.MemoryAlarm] {
+			m.replicas.ReleaseMemory()
+		}
 		m.replaceLost()
 		if m.Rests(m.Number()) { // it may have been elected since
 			m.replicas.PassOn()
@@ -158,7 +159,7 @@ func (m *Membership) answerReplica(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	_, _ = w.Write(body) // who asks sees that it is not whole
+	writeResumable(w, r, body)
 }
 
 // definitions returns the index of the last change of definitions that this node has.
@@ -172,9 +173,6 @@ func (m *Membership) definitions() uint64 {
 	return c.Status().Applied
 }
 
-// askMost is how long another node may take for a piece of a queue.
-const askMost = 5 * time.Second
-
 // askReplica sends a request to another node.
 func (m *Membership) askReplica(node uint64, request []byte) ([]byte, error) {
 	m.mu.Lock()
@@ -183,21 +181,10 @@ func (m *Membership) askReplica(node uint64, request []byte) ([]byte, error) {
 	if o == nil {
 		return nil, broker.ErrNoNode
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), askMost)
-	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+replicasPath, bytes.NewReader(request))
-	if err != nil {
-		return nil, err
-	}
-	r.Host = o.name
-	answer, err := m.RoundTrip(r)
-	if err != nil {
-		return nil, err
-	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("node %s says: %s", o.name, bytes.TrimSpace(body))
-	}
-	return body, err
+	return (&transfer{via: m, node: o.name, path: replicasPath, request: request, stop: m.stop}).run()
+}
+
+// HasFasterDisk says whether a reachable node has a disk that is several times faster than latency.
+func (m *Membership) HasFasterDisk(latency time.Duration) bool {
+	return m.replicas.HasFasterPeer(latency)
 }

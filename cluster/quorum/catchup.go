@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"sort"
+	"time"
 
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -175,13 +176,29 @@ func (r *replica) catchUp(from uint64, m *pb.Message) {
 	if err == nil {
 		m.Snapshot = snapshot
 		r.with(func() { _ = r.node.Step(m) })
-	} else {
-		r.n.o.Logger.Debug("a replica could not catch up; it tries again", "queue", r.id, "from", from, "err", err)
+	} else if !r.n.closing() {
+		r.warnCatchUp(err)
 	}
 	r.mu.Lock()
 	r.catching = false
 	r.mu.Unlock()
 	r.n.report(from, r.id, r.self, err == nil)
+}
+
+// warnCatchUp logs a failed catch-up, at most once a minute: the leader has it repeated twice a second.
+func (r *replica) warnCatchUp(err error) {
+	r.mu.Lock()
+	due := r.broken == nil && time.Since(r.warned) >= time.Minute
+	if due {
+		r.warned = time.Now()
+	}
+	r.mu.Unlock()
+	r.n.mu.Lock()
+	q := r.n.queues[r.id]
+	r.n.mu.Unlock()
+	if due && q != nil {
+		r.n.o.Logger.Warn("queue replica cannot catch up with its leader; retrying", "queue", q.Name, "vhost", q.VHost, "err", err)
+	}
 }
 
 // report tells the leader of a queue what has become of a snapshot for a replica.
@@ -374,7 +391,7 @@ func (r *replica) leap(s *pb.Snapshot) {
 	rel := r.putHead(a, &h)
 	base := a.Commit()
 	r.enterCopies(base, w, attrs)
-	r.led.tip, r.applied, r.kept = v.tip, v.index, 0
+	r.led.tip, r.applied, r.kept = v.tip, v.index, retention{}
 	for _, o := range news {
 		r.led.put(o.x, v.marks[o.x])
 	}

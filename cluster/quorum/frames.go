@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/leveretmq/leveret/cluster/turn"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -22,8 +23,10 @@ const (
 	KindBehind                   // KindRaft for a replica that needs a snapshot: the leader waits for KindCaught
 	KindCaught                   // what has become of the snapshot
 	KindRemoved                  // a replica is not in its group any more
+	// KindDiskLatency reports the sync latency of a slow disk in milliseconds. It may get lost. Since protocol 2.
+	KindDiskLatency
 
-	KindLast = KindRemoved
+	KindLast = KindDiskLatency
 )
 
 // errOver says that a frame cannot arrive.
@@ -41,13 +44,21 @@ func (n *Node) send(r *replica, m *pb.Message) {
 		kind = KindBehind
 	}
 	if to := n.sender(r.members[m.GetTo()]); to != nil {
-		err = to.Send(kind, func(dst []byte) []byte {
+		encode := func(dst []byte) []byte {
 			dst, err := proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(dst, r.id), m)
 			if err != nil {
 				panic(err) // the library has made it
 			}
 			return dst
-		})
+		}
+		if isUrgent(m) {
+			err = turn.SendUrgent(to, kind, encode)
+		} else {
+			err = to.Send(kind, encode)
+		}
+	}
+	if err != nil && len(m.GetEntries()) > 0 { // the follower would reject the next appends, so do not send them
+		r.node.ReportUnreachable(m.GetTo())
 	}
 	if err != nil && kind == KindBehind { // the library repeats all others
 		r.node.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
@@ -77,6 +88,11 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 		ok, replica := r.octet() != 0, r.number()
 		if at := n.replica(id); at != nil && r.err() == nil {
 			at.caught(replica, ok)
+		}
+		return r.err()
+	case KindDiskLatency: // the only frame that is not about a queue
+		if r.err() == nil {
+			n.noteDisk(from, id)
 		}
 		return r.err()
 	case KindRemoved:

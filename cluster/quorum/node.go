@@ -116,6 +116,7 @@ type other struct {
 	run    uint64
 	silent bool // nothing comes from there at the moment
 	rests  bool // see Rest
+	disk   diskReport
 }
 
 // New returns a node that takes part when Start is called, behind Use and Restore.
@@ -411,6 +412,7 @@ func (n *Node) pause() bool {
 }
 
 func (n *Node) tick(now time.Time) {
+	n.watchDisk()
 	for _, r := range n.allReplicas() {
 		r.tick()
 	}

@@ -86,6 +86,7 @@ func (r *replica) proposed(es []*pb.Entry) bool {
 		for _, e := range es {
 			r.octets -= len(e.GetData())
 		}
+		clear(r.waiting[:len(es)]) // the array would keep their data alive after compaction
 		r.waiting = r.waiting[len(es):]
 		return true
 	}
@@ -114,6 +115,9 @@ func (r *replica) pass(m *pb.Message) {
 		if len(m.GetEntries()) == 0 && m.GetCommit() != r.changing {
 			r.commits[m.GetTo()] = m
 			return
+		}
+		if r.isLargeProbe(m) {
+			m.Entries = nil
 		}
 	}
 	r.n.send(r, m)

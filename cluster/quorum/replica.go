@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/leveretmq/leveret/cluster/turn"
 	"go.etcd.io/raft/v3"
@@ -41,7 +42,7 @@ type replica struct {
 type consensus struct {
 	node      *raft.RawNode
 	entries   *raft.MemoryStorage
-	kept      int // octets of the entries there that are applied
+	kept      retention // of the entries there that are applied
 	applied   uint64
 	hard      hard
 	conf      *pb.ConfState
@@ -53,7 +54,8 @@ type consensus struct {
 	changing  uint64            // index of the last change of the members that this replica has proposed
 	leads     bool              // it leads, and has applied an entry of its own term
 	responses []response
-	catching  bool // see catchUp
+	catching  bool      // see catchUp
+	warned    time.Time // when a failed catch-up was last logged
 }
 
 // response is what a replica says when all is durable that was appended before pos, and at it.
@@ -66,10 +68,6 @@ type response struct {
 const (
 	messageMost = 1 << 20 // octets of entries in one message
 	flightMost  = 8 << 20 // octets of entries on the way to one replica
-	keptMost    = 8 << 20 // octets of applied entries, for replicas that are a bit behind
-	keptByNode  = 64 << 20
-	keptLeast   = 64 << 10
-	keptEntries = 10_000
 )
 
 // start lets the replica take part. It returns false if it does already, or cannot.
@@ -274,7 +272,7 @@ func (r *replica) apply(es []*pb.Entry) {
 		}
 		r.drop(e.GetIndex())
 		r.applied = e.GetIndex()
-		r.kept += len(e.GetData())
+		r.kept.add(e)
 		if st := r.node.BasicStatus(); !r.leads && st.RaftState == raft.StateLeader && e.GetTerm() == st.GetTerm() {
 			r.leads, r.changing = true, 0 // what it had proposed before is applied or void
 		}
@@ -336,30 +334,13 @@ func (r *replica) reconfigure(e *pb.Entry) {
 
 func (r *replica) configured(c *pb.ConfState) { r.conf, r.confBytes = c, encodeConf(c) }
 
-// compact lets the library forget old entries.
-func (r *replica) compact() {
-	first, err := r.entries.FirstIndex()
-	if err != nil || r.applied < first || r.kept < keptLeast && r.applied-first < r.n.o.Entries {
-		return
-	}
-	if r.kept < min(keptMost, max(keptLeast, keptByNode/r.n.count())) && r.applied-first < r.n.o.Entries {
-		return
-	}
-	if _, err = r.entries.CreateSnapshot(r.applied, r.conf, nil); err == nil {
-		err = r.entries.Compact(first + (r.applied-first)/2)
-	}
-	if err != nil {
-		panic(err)
-	}
-	r.kept /= 2
-}
-
 // tick is the library's clock. If somebody has the replica just now it is told later.
 func (r *replica) tick() {
 	r.ticks = min(r.ticks+1, electionTicks/2)
 	if !r.mu.TryLock() {
 		return
 	}
+	r.compactIdle()
 	if r.skips() {
 		r.ticks = 0
 		r.mu.Unlock()

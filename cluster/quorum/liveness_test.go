@@ -1,0 +1,198 @@
+package quorum
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+func (w *world) cutAll() {
+	for _, l := range w.living() {
+		w.cut(l.id)
+	}
+}
+
+// proposeMessage has the leader replicate a message of a size, and its settlement.
+func (r *replica) proposeMessage(size int) {
+	r.with(func() {
+		seq := r.led.next
+		data := (&op{kind: opStore, x: seq, content: content{body: make([]byte, size)}}).append(source{}.append(nil))
+		_ = r.node.Propose((&op{kind: queue.FactSettle, x: seq, y: seq}).append(data))
+	})
+}
+
+// heldBytes returns the size of the entries that the largest Raft log of the world has in memory.
+func (w *world) heldBytes() (most int) {
+	for _, l := range w.living() {
+		r := l.node.replica(theQueue)
+		r.mu.Lock()
+		first, _ := r.entries.FirstIndex()
+		es, _ := r.entries.Entries(first, r.applied+1, 1<<62)
+		r.mu.Unlock()
+		size := 0
+		for _, e := range es {
+			size += len(e.GetData())
+		}
+		most = max(most, size)
+	}
+	return most
+}
+
+// TestLogMemoryIsBoundedInBytes: the newest entries are the large ones, so dropping half of the entries
+// does not drop half of the bytes.
+func TestLogMemoryIsBoundedInBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, r := three()
+		defer w.cutAll()
+		w.calm()
+		for i := range 60 {
+			r.proposeMessage([]int{10, 1 << 20}[i/40])
+			wait(50 * time.Millisecond)
+			if held := w.heldBytes(); held > keptMost {
+				t.Fatalf("a log holds %d bytes after entry %d", held, i)
+			}
+		}
+		wait(7 * time.Second)
+		if held := w.heldBytes(); held > keptIdle {
+			t.Errorf("an idle log holds %d bytes", held)
+		}
+		r.proposeMessage(1 << 20)
+		wait(2 * time.Second)
+		for _, l := range w.living() {
+			l.node.ReleaseMemory()
+		}
+		if held := w.heldBytes(); held > keptIdle {
+			t.Errorf("a log holds %d bytes during a memory alarm", held)
+		}
+	})
+}
+
+// slowSyncs makes each sync of a node take a time, until the result is called.
+func (l *life) slowSyncs(d time.Duration) (heal func()) {
+	healed := make(chan struct{})
+	l.fs.SetFault(func(_ int, op, _ string) error {
+		if op == "sync" {
+			select {
+			case <-time.After(d):
+			case <-healed:
+			}
+		}
+		return nil
+	})
+	return func() { close(healed) }
+}
+
+func (r *replica) termAndLeader() (term, leader uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	st := r.node.BasicStatus()
+	return st.GetTerm(), st.Lead
+}
+
+// proposeFor proposes an empty entry ten times a second, for a time.
+func (r *replica) proposeFor(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end); wait(100 * time.Millisecond) {
+		r.with(func() { _ = r.node.Propose(source{}.append(nil)) })
+	}
+}
+
+func TestLeaderLeavesStalledDisk(t *testing.T) {
+	for _, sync := range []time.Duration{time.Hour, 3 * time.Second, 700 * time.Millisecond} {
+		t.Run(sync.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, r := three()
+				defer w.cutAll()
+				w.calm()
+				defer w.at(r.n.o.Node).slowSyncs(sync)()
+				r.proposeFor(4 * time.Second)
+				if l := w.leader(); l == nil || l.id == r.n.o.Node {
+					t.Error("no other node serves the queue after 4 s")
+				}
+			})
+		})
+	}
+}
+
+// TestLeaderStaysWithoutFasterMajority: a transfer cannot help if every majority has a slow disk.
+func TestLeaderStaysWithoutFasterMajority(t *testing.T) {
+	for name, syncs := range map[string][3]time.Duration{
+		"all slow":       {3 * time.Second, 2300 * time.Millisecond, 1700 * time.Millisecond},
+		"all hung":       {time.Hour, time.Hour, time.Hour},
+		"two of three":   {3 * time.Second, 3 * time.Second, 0},
+		"near threshold": {600 * time.Millisecond, 400 * time.Millisecond, 400 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, r := three()
+				defer w.cutAll()
+				w.calm()
+				before, _ := r.termAndLeader()
+				for i, sync := range syncs {
+					defer w.at(1 + (r.n.o.Node-1+uint64(i))%3).slowSyncs(sync)()
+				}
+				r.proposeFor(time.Minute)
+				if term, leader := r.termAndLeader(); term != before || leader != r.self {
+					t.Errorf("the term went from %d to %d, and replica %d leads", before, term, leader)
+				}
+			})
+		})
+	}
+}
+
+// slowLink delays all frames but urgent ones as a link of 100 kB a second would.
+type slowLink struct {
+	*pipe
+	mu    sync.Mutex // guards what follows
+	free  time.Time  // when the frames so far have been transmitted
+	bytes int
+}
+
+func (s *slowLink) SendUrgent(kind byte, encode func([]byte) []byte) error {
+	return s.put(encode([]byte{kind}))
+}
+
+func (s *slowLink) Send(kind byte, encode func([]byte) []byte) error {
+	frame := encode([]byte{kind})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.free.Before(time.Now()) {
+		s.free = time.Now()
+	}
+	s.free, s.bytes = s.free.Add(time.Duration(len(frame))*10*time.Microsecond), s.bytes+len(frame)
+	time.AfterFunc(time.Until(s.free), func() { _ = s.put(frame) })
+	return nil
+}
+
+// TestSlowLinkCausesNoElection: a message needs 20 s to reach the followers. It is sent once, also to a
+// follower that the leader is probing.
+func TestSlowLinkCausesNoElection(t *testing.T) {
+	const size = 2_000_000
+	synctest.Test(t, func(t *testing.T) {
+		w, r := three()
+		defer w.cutAll()
+		w.calm()
+		wait(time.Second)
+		var links []*slowLink
+		r.n.mu.Lock()
+		for node, p := range w.at(r.n.o.Node).out {
+			links = append(links, &slowLink{pipe: p})
+			r.n.others[node].to = links[len(links)-1]
+		}
+		r.n.mu.Unlock()
+		before, _ := r.termAndLeader()
+		r.unreachable(links[0].to.id)
+		r.proposeMessage(size)
+		wait(30 * time.Second)
+		if term, leader := r.termAndLeader(); term != before || leader != r.self {
+			t.Errorf("the term went from %d to %d, and replica %d leads", before, term, leader)
+		}
+		for _, s := range links {
+			if applied := s.to.node.replica(theQueue).applied; applied != r.last.index || s.bytes > size*11/10 {
+				t.Errorf("node %d has applied %d of %d entries after %d bytes", s.to.id, applied, r.last.index, s.bytes)
+			}
+		}
+	})
+}
