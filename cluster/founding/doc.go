@@ -33,6 +33,10 @@
 // has at least two nodes, of which one at most may be silent. (Two kinds of cluster cannot object:
 // one that has lost the majority of its disks, and one that still consists of a single other node.)
 //
+// The seeds need not be all members. So a node that a member has dialled never bootstraps, unless an
+// operator orders it: it joins through that member. With fewer than three seeds, a node first waits
+// 3 s for such a call.
+//
 // What nodes say goes both ways: who asks says first what it is. So of two nodes that could found
 // at the same time, one hears of the other before it decides. model_test.go tries all orders, and more
 // of them with -thorough.

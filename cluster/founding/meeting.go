@@ -34,6 +34,9 @@ type Options struct {
 	Seeds  []string     // addresses HOST:PORT, in the order of the configuration
 	Data   bool         // the node is not empty
 	Logger *slog.Logger // nil: slog.Default
+	// Cluster is the id of the cluster that the node's disk belongs to, if any. The node answers as a
+	// member from the start, although its port joins the cluster only after recovery.
+	Cluster string
 	// Waiting is told for whom Decide waits, once a second; nil: nobody is.
 	Waiting func(why string)
 }
@@ -64,7 +67,14 @@ func Open(o Options) (*Meeting, error) {
 	if o.Data {
 		self.Stage = hasData
 	}
-	return &Meeting{port: o.Port, logger: o.Logger, waiting: o.Waiting, news: make(chan struct{}, 1), room: newRoom(self, time.Now())}, nil
+	if o.Cluster != "" {
+		self.Stage, self.Cluster = member, o.Cluster
+	}
+	r := newRoom(self, time.Now())
+	if len(o.Seeds) < seedsEnough {
+		r.listen = listenTime
+	}
+	return &Meeting{port: o.Port, logger: o.Logger, waiting: o.Waiting, news: make(chan struct{}, 1), room: r}, nil
 }
 
 // Decide asks the seeds until it is clear what this node does. That may take as long as other nodes
@@ -129,6 +139,9 @@ func (m *Meeting) update() {
 	self, g := &m.room.self, m.port.Greeting()
 	if self.Incarnation = g.Incarnation; g.Cluster != "" {
 		self.Stage, self.Cluster = member, g.Cluster
+	}
+	if c, ok := m.port.Caller(); ok {
+		m.room.caller = Decision{Cluster: c.Cluster, Node: c.Name, Address: c.Address}
 	}
 }
 

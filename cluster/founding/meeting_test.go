@@ -192,7 +192,8 @@ func TestFounding(t *testing.T) {
 		},
 		"alone": func(p *place) []*node {
 			a := p.start("a", "a", "", false)
-			p.expect(time.Second, "a: by a")
+			p.expect(2*time.Second, "")
+			p.expect(2*time.Second, "a: by a")
 			return []*node{a}
 		},
 		"one after the other": func(p *place) []*node {

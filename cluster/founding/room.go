@@ -15,6 +15,8 @@ type room struct {
 	began    time.Time
 	contacts []contact       // in the order of the list
 	words    map[string]word // by node: whoever has answered or asked
+	caller   Decision        // how to join through the last member that dialled this node; zero: none has
+	listen   time.Duration   // how long members get to dial this node before it bootstraps
 }
 
 // contact is a name of the list.

@@ -13,6 +13,14 @@ const (
 	silentMost = 1                // other nodes that need not answer an empty founder
 )
 
+const (
+	// seedsEnough is the length from which a seed list itself tells an emptied node about its cluster.
+	seedsEnough = 3
+	// listenTime is how long a node with a shorter list waits to be dialled. Members redial a lost
+	// node every second, and need up to 2 s to notice that its old connection is dead.
+	listenTime = 3 * time.Second
+)
+
 // Decision is what a node does.
 type Decision struct {
 	Found   bool   // it begins a cluster
@@ -34,6 +42,9 @@ func fails(format string, args ...any) verdict { return verdict{err: fmt.Errorf(
 // decide says what to do now. A node that founds is at that stage from then on.
 func (r *room) decide(now time.Time) verdict {
 	v := r.judge(now)
+	if v.Found && r.self.Stage < ordered && now.Sub(r.began) < r.listen {
+		return waits("members of an existing cluster to connect, at most %v", r.listen)
+	}
 	if v.Found {
 		r.self.Stage = founds
 	}
@@ -61,6 +72,10 @@ func (r *room) judge(now time.Time) verdict {
 		return waits("%s", &heard[founder])
 	case r.self.Stage == ordered:
 		return r.foundByOrder(heard)
+	case r.caller.Cluster != "" && r.data:
+		return fails("this node has data of its own, but %s of cluster %q expects a member at its address: mount the member's data directory, or reset this node, which deletes its data", r.caller.Node, r.caller.Cluster)
+	case r.caller.Cluster != "":
+		return verdict{Decision: r.caller}
 	case r.data:
 		return r.foundWithData(heard, now)
 	}

@@ -167,6 +167,7 @@ func (p *Port) judge(self, g *Greeting) *Refusal {
 		late := g
 		if g.Cluster != "" {
 			late = self
+			p.caller.Store(new(*g))
 		}
 		return refuse(ReasonEarly, "%s has not joined the cluster yet", late.Name)
 	case !member && p.o.Admit == nil:

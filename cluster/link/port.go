@@ -111,6 +111,8 @@ type Port struct {
 	ids         atomic.Uint64 // of sessions and of connections in them
 	relayed     atomic.Int32  // connections that this node relays for others
 
+	caller atomic.Pointer[Greeting] // see Caller
+
 	mu      sync.Mutex // guards the following
 	cluster string
 	number  uint32
