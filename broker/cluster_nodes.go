@@ -216,23 +216,32 @@ func (b *Broker) AddNode(ctx context.Context, name, address string) (number uint
 // ErrNoNode is returned for a node that the cluster does not have.
 var ErrNoNode = errors.New("there is no such node in the cluster")
 
-// DurableAt returns how many durable queues live on a node alone.
-func (b *Broker) DurableAt(number uint64) (n int) {
-	for _, q := range b.queuesAt(number) {
-		if q.def.Durable && !q.def.Exclusive {
-			n++
-		}
-	}
-	return n
+// RemovedNodes returns the nodes that were forgotten, by number.
+func (b *Broker) RemovedNodes() []meta.Node {
+	all := listOf(b, b.meta.Nodes, func(x, y meta.Node) int { return cmp.Compare(x.Number, y.Number) })
+	return slices.DeleteFunc(all, func(n meta.Node) bool { return !n.Gone })
 }
 
-// queuesAt lists the queues that live on a node alone.
+// RenameNode changes the name and address of a node. Other members know a node by its name, so it
+// must be the only one that runs.
+func (b *Broker) RenameNode(ctx context.Context, number uint64, name, address string) error {
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		if b.meta.Nodes[number] == nil {
+			return nil, ErrNoNode
+		}
+		node := *b.meta.Nodes[number]
+		node.Name, node.Address = name, address
+		return b.meta.PutNode(&node), nil
+	})
+}
+
+// queuesAt lists the queues that have their only copy on a node, replicated or not.
 func (b *Broker) queuesAt(number uint64) (all []*queueRef) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	for _, v := range b.vhosts {
 		for _, q := range v.queues {
-			if q.def.Home == number && !b.isReplicated(q.def) {
+			if on, others := b.meta.Copies(q.def, number); on && len(others) == 0 {
 				all = append(all, q)
 			}
 		}
@@ -240,8 +249,8 @@ func (b *Broker) queuesAt(number uint64) (all []*queueRef) {
 	return all
 }
 
-// ForgetNode takes a node out of the cluster for good, and deletes the queues that live there, as
-// RabbitMQ does. The node may not run any more.
+// ForgetNode permanently removes a stopped node from the cluster. It deletes the queues that have
+// their only copy there, as RabbitMQ does; LossesWithout lists them.
 func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 	nodes := b.Nodes()
 	at := slices.IndexFunc(nodes, func(n meta.Node) bool { return n.Name == name })

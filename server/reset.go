@@ -12,33 +12,73 @@ import (
 
 // Reset deletes a node's messages and metadata from the data directory dir, so that
 // the node's next start is like the first. Text logs are kept. It returns an error
-// while a node uses the directory.
+// while a node uses the directory. ResetLosses lists the queues that it deletes.
 func Reset(dir string) error {
 	lock, err := persistence.LockDir(dir)
 	if err != nil {
 		return err
 	}
+	_, standalone := os.Stat(filepath.Join(dir, "cluster"))
 	var errs []error
 	for _, name := range []string{"log", "stream", "cluster", "meta.db"} { // metadata last, because a log without it is refused
 		errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
 	}
-	return errors.Join(errors.Join(errs...), lock.Close())
+	if err = errors.Join(errs...); err == nil && standalone == nil {
+		err = writeForce(dir, membership.ForceReset)
+	}
+	return errors.Join(err, lock.Close())
 }
 
-// ForceStart has the next start of a stopped node go on with what is in its data directory, whatever the other nodes of its cluster have heard
-// of it. That is right when all of them were set back. It does nothing for a node that has never been in a cluster.
+// ForceStart makes the next start of a stopped node use the data in its directory, even if other
+// nodes have seen newer data of it. Call it for every node after all were restored from backups or
+// snapshots. It does nothing for a node that has never been in a cluster.
 func ForceStart(dir string) error {
 	return force(dir, "")
 }
 
-// ForceStartAlone has the next start of a stopped node go on without the others of its cluster, which are lost for good. It begins a cluster of
-// one with what is in its data directory; the queues that were on the other nodes alone are deleted. The others may not come back.
+// ForceStartAlone makes the next start of a stopped node continue as a single-node cluster, because
+// all other nodes are permanently lost. That start deletes the queues that ForceStartAloneLosses
+// lists. The other nodes may not come back with their data.
 func ForceStartAlone(dir string) error { return force(dir, membership.ForceAlone) }
 
 func force(dir, how string) error {
-	err := os.WriteFile(filepath.Join(dir, membership.ForceFile), []byte(how), 0o600)
-	if errors.Is(err, fs.ErrNotExist) { // the folder
-		return nil
+	if _, err := os.Stat(filepath.Join(dir, "cluster")); errors.Is(err, fs.ErrNotExist) { // a standalone node, or a restored backup
+		if member, err := readStopped(dir, membership.IsMember); err != nil || !member {
+			return err
+		}
 	}
-	return err
+	return writeForce(dir, how)
+}
+
+// writeForce durably writes membership.ForceFile.
+func writeForce(dir, how string) error {
+	name := filepath.Join(dir, membership.ForceFile)
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(how)
+	return errors.Join(err, f.Sync(), f.Close(), persistence.OS(dir).SyncDir("cluster"), persistence.OS(dir).SyncDir("."))
+}
+
+// readStopped calls read with the metadata of a stopped node. It returns the zero value if the
+// directory has no metadata.
+func readStopped[T any](dir string, read func(persistence.Meta) (T, error)) (result T, err error) {
+	name := filepath.Join(dir, "meta.db")
+	if _, err := os.Stat(name); errors.Is(err, fs.ErrNotExist) {
+		return result, nil
+	}
+	lock, err := persistence.LockDir(dir)
+	if err != nil {
+		return result, err
+	}
+	store, err := persistence.OpenMeta(name)
+	if err != nil {
+		return result, errors.Join(err, lock.Close())
+	}
+	result, err = read(store)
+	return result, errors.Join(err, store.Close(), lock.Close())
 }

@@ -30,7 +30,7 @@ func (m *Membership) openCouncil(b *broker.Broker) (err error) {
 	if err != nil {
 		return err
 	}
-	if m.disk.lost { // it takes all definitions from the others
+	if m.disk.needsSnapshot() { // it takes all definitions from the others
 		index = 0
 	}
 	m.mu.Lock()

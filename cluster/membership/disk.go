@@ -30,7 +30,8 @@ import (
 // disk is what this node knows about its own disk, and those of others.
 type disk struct {
 	lost  bool          // this node has lost something, and has not got it back
-	alone bool          // there is no other node, and the log of changes begins again
+	alone bool          // this node begins a new log of changes, as its only voter
+	empty bool          // after force_boot without a log of changes: another node has or begins the log
 	life  atomic.Uint64 // see link.Greeting.Life
 	age   atomic.Uint64 // see link.Greeting.Synced: what this run has begun with
 	told  uint64        // the last age that the others were told; used by spread
@@ -39,6 +40,9 @@ type disk struct {
 	heard map[uint64]heard // of other nodes, by their numbers
 	fresh map[uint64]heard // what is not stored yet
 }
+
+// needsSnapshot reports whether this node replaces its definitions with those of another node.
+func (d *disk) needsSnapshot() bool { return d.lost || d.empty }
 
 // heard is how old the disk of another node is, and in which run it has said so.
 type heard struct{ age, run uint64 }
@@ -78,13 +82,16 @@ func (m *Membership) Restore(ctx context.Context, log *persistence.Log) error {
 		if len(m.others) == 0 && index > 0 { // nobody could know better
 			m.disk.alone = alone || loss != "" || m.journal.Synced() == 0
 		} else if known, m.forgotten = m.askAge(ctx, age); m.forgotten != "" {
-			return m.noteForgotten(m.forgotten)
+			return errors.Join(m.noteForgotten(m.forgotten), m.removeForce())
 		} else if known > age {
 			loss = cmp.Or(loss, "other nodes have heard of a newer one")
 		}
 		m.disk.lost = loss != "" && !m.disk.alone && !forced
 	}
-	if m.disk.lost {
+	if err = m.agreeOnRecovery(ctx, forced, index); err == nil && !m.abandoning() {
+		err = m.removeForce()
+	}
+	if err == nil && m.disk.lost {
 		err = m.renew(ctx, loss)
 	}
 	if err == nil && (m.disk.lost || m.disk.alone) {
@@ -232,7 +239,7 @@ func (m *Membership) renewed(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	m.o.Logger.Warn("a node begins again, because it has lost a part of what it had", "node", g.Name)
-	answer := welcome{Cluster: b.ClusterID(), Nodes: b.Nodes()}
+	answer := welcome{Cluster: m.clusterID(), Nodes: b.Nodes()}
 	for _, n := range answer.Nodes {
 		if n.Name == g.Name {
 			answer.Number = n.Number

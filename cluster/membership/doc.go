@@ -19,7 +19,10 @@
 //	record      what the node keeps about its membership
 //	welcome     how nodes join, over HTTP
 //	forget      how they leave
-//	visit       the same for a node that is stopped
+//	losses      which queues a reset or a removal deletes
+//	name        a node that starts under another name
+//	alone       force_boot; recovery: force_boot after all nodes were restored from backups
+//	visit       joining and leaving for a node that is stopped
 //	council     definitions: the broker's side of package turn
 //	ask         requests that only another node can answer, over HTTP
 //	others      the other nodes, and what comes from them

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -41,51 +43,112 @@ func (m *Membership) Running(name string) bool {
 	return o != nil && o.up
 }
 
-// Forget takes a node that does not run out of the cluster, with the queues that live there.
+// Forget removes a stopped node from the cluster, and deletes the queues whose only copy is there.
 func (m *Membership) Forget(ctx context.Context, name string) error {
+	if _, err := m.Losses(name); err != nil {
+		return err
+	}
+	if err := m.outlive(ctx, name); err != nil {
+		return err
+	}
+	err := m.remove(ctx, name)
+	if err != nil && m.council.Status().Leader == 0 {
+		return fmt.Errorf("%w. Start the other nodes and try again. If a majority of the nodes is permanently lost, run stop_app, force_boot --alone and start_app on %s", err, m.o.Name)
+	}
+	return err
+}
+
+// Losses returns the queues that Forget would delete or endanger, or why it would refuse.
+func (m *Membership) Losses(name string) ([]broker.QueueLoss, error) {
 	if m.Running(name) {
-		return fmt.Errorf("RabbitMQ on node %s must be stopped with 'rabbitmqctl -n %[1]s stop_app' before it can be removed", name)
+		return nil, fmt.Errorf("RabbitMQ on node %s must be stopped with 'rabbitmqctl -n %[1]s stop_app' before it can be removed", name)
 	}
 	m.mu.Lock()
 	b := m.broker
 	m.mu.Unlock()
-	if err := b.ForgetNode(ctx, name); err != nil {
+	return b.LossesWithout(name)
+}
+
+// remove logs the queues that depend on a node, and then removes the node.
+func (m *Membership) remove(ctx context.Context, name string) error {
+	losses, err := m.broker.LossesWithout(name)
+	if err != nil {
+		return err
+	}
+	broker.LogLosses(m.o.Logger, name, losses)
+	if err := m.broker.ForgetNode(ctx, name); err != nil {
 		return err
 	}
 	m.o.Logger.Info("a node was removed from the cluster", "node", name)
 	return nil
 }
 
+// outlive lets this node change the metadata without the other node of a two-node cluster, which is
+// being removed. It does nothing in a larger cluster.
+func (m *Membership) outlive(ctx context.Context, name string) error {
+	nodes := m.broker.Nodes()
+	at := slices.IndexFunc(nodes, func(n meta.Node) bool { return n.Name == name })
+	if len(nodes) != 2 || at < 0 {
+		return nil
+	}
+	done := make(chan bool, 1)
+	m.council.Outlive(replica(nodes[at].Number, nodes[at].Life), func(ok bool) { done <- ok })
+	if !<-done {
+		return nil
+	}
+	for deadline := time.Now().Add(patience); m.council.Status().Leader != m.ownReplica() && time.Now().Before(deadline); {
+		select { // the election needs one sync; without a leader a change would be refused
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// memberOf returns the name under which this cluster knows the stopped node that sent a request. The
+// number in the node's data directory identifies it: its configured name may be another node's.
+func (m *Membership) memberOf(b *broker.Broker, r *http.Request) (name string, ok bool) {
+	number, err := strconv.ParseUint(r.URL.Query().Get("number"), 10, 64)
+	if err != nil || r.URL.Query().Get("cluster") != m.clusterID() {
+		return "", false
+	}
+	for _, n := range b.Nodes() {
+		if n.Number == number {
+			return n.Name, true
+		}
+	}
+	return "", false
+}
+
 // farewell lets a stopped node leave.
 func (m *Membership) farewell(w http.ResponseWriter, r *http.Request) {
-	g, b := m.asker(w, r)
+	_, b := m.asker(w, r)
 	if b == nil {
 		return
 	}
-	number, err := strconv.ParseUint(r.URL.Query().Get("number"), 10, 64)
-	if err != nil || !m.hasForgotten(r.URL.Query().Get("cluster"), number) { // else another node may have its name by now
-		err = m.Forget(r.Context(), g.Name)
-	}
-	if err != nil && !errors.Is(err, broker.ErrNoNode) {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+	if name, ok := m.memberOf(b, r); ok {
+		if err := m.Forget(r.Context(), name); err != nil && !errors.Is(err, broker.ErrNoNode) {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
 	}
 	_, _ = w.Write([]byte("{}")) // on an error it asks again
 }
 
-// replace forgets the member that had the name of an empty node. Its durable queues may still be on its
-// old disk, so an operator decides about them.
+// replace forgets the member that had the name of an empty node, unless a queue depends on that
+// member's data. The old disk may only be unmounted, so an operator decides about such a queue.
 func (m *Membership) replace(ctx context.Context, name string) error {
-	for _, n := range m.broker.Nodes() {
-		if n.Name != name {
-			continue
-		}
-		if left := m.broker.DurableAt(n.Number); left > 0 {
-			return fmt.Errorf("the cluster has a node %s with %d durable queues: bring its data back, or give them up with forget_cluster_node %s", name, left, name)
-		}
-		return m.Forget(ctx, name)
+	switch losses, err := m.Losses(name); {
+	case errors.Is(err, broker.ErrNoNode):
+		return nil
+	case err != nil:
+		return err
+	case len(losses) > 0:
+		return fmt.Errorf("the cluster has a node %s with %d durable queues, such as '%s' in vhost '%s': bring its data back, or give them up with forget_cluster_node %[1]s",
+			name, len(losses), losses[0].Name, losses[0].VHost)
 	}
-	return nil
+	return m.Forget(ctx, name)
 }
 
 // part ends the connection with a node that was forgotten.

@@ -9,9 +9,11 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cluster/founding"
 	"github.com/leveretmq/leveret/cluster/link"
@@ -74,6 +76,11 @@ type beginning struct {
 	found     bool          // this node begins the cluster
 	whole     chan struct{} // has a value when this node has got all definitions from another one
 	begun     chan struct{} // see Begun
+
+	force      string                        // see readForce
+	formerName string                        // not empty: the node was renamed, see adoptName
+	members    []meta.Node                   // as the disk has them
+	recovery   atomic.Pointer[recoveryState] // nil until Restore has examined the disk
 }
 
 // directory has the other nodes.
@@ -81,7 +88,7 @@ type directory struct {
 	others    map[string]*other // by name
 	numbers   map[uint64]*other
 	gone      map[uint64]bool // numbers of nodes that were forgotten
-	abandoned []string        // names of those that are to be forgotten; written before there is a broker
+	abandoned []string        // names of the nodes that force_boot --alone has yet to remove
 	protocols map[uint64]int  // by node number: the last protocol version agreed with that node
 	rests     bool            // this node does, see Rest
 }
@@ -95,6 +102,13 @@ func Open(o Options) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}
+	if m.force, err = readForce(o.FS); err != nil {
+		return nil, err
+	}
+	if err = kept.checkName(o.Name, m.force == ForceAlone); err != nil {
+		return nil, err
+	}
+	m.formerName, m.members = kept.formerName(o.Name), kept.members()
 	m.self, m.forgotten, m.protocols = kept.record, kept.forgotten, kept.protocols
 	m.disk.lost, m.disk.heard, m.disk.fresh = kept.lost, kept.ages, map[uint64]heard{}
 	m.disk.life.Store(kept.life)
@@ -115,9 +129,12 @@ func Open(o Options) (*Membership, error) {
 	if len(seeds) == 0 {
 		seeds = []string{o.Address}
 	}
-	m.meeting, err = founding.Open(founding.Options{Port: m.port, Seeds: seeds, Data: kept.data, Logger: o.Logger, Waiting: o.Waiting})
+	m.meeting, err = founding.Open(founding.Options{Port: m.port, Seeds: seeds, Data: kept.data, Cluster: kept.cluster, Logger: o.Logger, Waiting: o.Waiting})
 	if err != nil {
 		return nil, errors.Join(err, m.port.Close())
+	}
+	if m.force == ForceReset && len(o.Seeds) == 0 {
+		m.meeting.Found()
 	}
 	m.learn(kept.nodes)
 	m.serve()
@@ -148,7 +165,7 @@ func (m *Membership) find(ctx context.Context) error {
 	if m.found = d.Found; d.Found {
 		return nil
 	}
-	return m.ask(ctx, d.Address)
+	return m.ask(ctx, d.Cluster, d.Address)
 }
 
 // patience is how long a start waits for the other nodes of its cluster. After that it goes on with what
@@ -199,7 +216,7 @@ func (m *Membership) begin(ctx context.Context, b *broker.Broker) error {
 // catchUp waits for the definitions. A node that has none needs them all; one that has some gets the rest
 // before it has its turn.
 func (m *Membership) catchUp(ctx context.Context, b *broker.Broker) error {
-	if b.ClusterID() == "" || m.disk.lost {
+	if b.ClusterID() == "" || m.disk.needsSnapshot() {
 		select {
 		case <-m.whole:
 		case <-ctx.Done():
@@ -210,7 +227,10 @@ func (m *Membership) catchUp(ctx context.Context, b *broker.Broker) error {
 	defer cancel()
 	left := b.Leftover()
 	begin := func(ctx context.Context) error {
-		err := b.Begin(ctx, left)
+		err := m.adoptName(ctx)
+		if err == nil {
+			err = b.Begin(ctx, left)
+		}
 		if err == nil {
 			m.regained()
 			close(m.begun)

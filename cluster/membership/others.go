@@ -54,7 +54,7 @@ func (m *Membership) learn(nodes []meta.Node) {
 		switch {
 		case n.Gone:
 			m.part(n)
-		case n.Name != m.o.Name:
+		case !m.isSelf(n):
 			o := m.node(n.Number, n.Name, n.Address)
 			o.peer.Store(m.port.Peer(n.Name, n.Address))
 		}

@@ -43,6 +43,8 @@ type kept struct {
 	protocols   map[uint64]int
 	data        bool // there is more than what a first boot makes
 	nodes       []meta.Node
+	state       *meta.State // all definitions
+	followed    bool        // the definitions are complete up to a known change: not salvaged, nor yet to come
 }
 
 var errRecord = &meta.Damage{What: "what this node has kept about its cluster", Err: errors.New("value is damaged")} // read-only
@@ -57,7 +59,7 @@ func load(store persistence.Meta) (k kept, err error) {
 		}
 		return k.take(key, value)
 	})
-	k.data = !state.Untouched()
+	k.data, k.state = !state.Untouched(), state
 	for _, n := range state.Nodes {
 		k.nodes = append(k.nodes, *n)
 	}
@@ -73,6 +75,8 @@ func (k *kept) take(key, value []byte) error {
 			return errRecord
 		}
 		k.record = record{string(value[8:]), binary.BigEndian.Uint64(value)}
+	case string(key) == string(meta.FollowedKey()):
+		k.followed = true
 	case string(key) == string(lostKey()):
 		k.lost = true
 	case string(key) == string(forgottenKey()):
@@ -108,6 +112,14 @@ func followed(store persistence.Meta) (index uint64, err error) {
 		return nil
 	})
 	return index, err
+}
+
+// clusterID returns the id under which the members greet each other. Broker.ClusterID may differ:
+// older versions let an import of definitions overwrite it.
+func (m *Membership) clusterID() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.self.cluster
 }
 
 // keep notes to which cluster this node belongs, and by whom it can be reached.

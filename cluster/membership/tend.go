@@ -20,6 +20,9 @@ func (m *Membership) tend() {
 			return
 		}
 		s := m.council.Status()
+		if s.Leader == 0 && len(s.Voters) == 2 {
+			m.outliveRemoved(s.Voters)
+		}
 		if s.Leader != m.ownReplica() || len(busy) > 0 {
 			continue
 		}
@@ -40,6 +43,16 @@ func (m *Membership) tend() {
 		} else if id, ok := missing(there, wanted); ok {
 			busy <- struct{}{}
 			m.council.Remove(id, done)
+		}
+	}
+}
+
+// outliveRemoved completes the removal of one of two voters after a crash: the definitions may have
+// been stored before the council's new configuration.
+func (m *Membership) outliveRemoved(voters []uint64) {
+	for _, n := range m.broker.RemovedNodes() {
+		if id := replica(n.Number, n.Life); slices.Contains(voters, id) {
+			m.council.Outlive(id, func(bool) {})
 		}
 	}
 }

@@ -73,7 +73,7 @@ func Leave(ctx context.Context, o Options) error {
 	}
 	var errs []error
 	for _, n := range kept.nodes {
-		if n.Gone || n.Name == o.Name {
+		if n.Gone || n.Number == kept.number {
 			continue
 		}
 		_, err := request[struct{}](ctx, port, n.Address, farewellPath+kept.query())

@@ -39,6 +39,8 @@ func (m *Membership) serve() {
 	m.mux.HandleFunc("POST "+farewellPath, m.farewell)
 	m.mux.HandleFunc("POST "+renewPath, m.renewed)
 	m.mux.HandleFunc("POST "+agePath, m.tellHeard)
+	m.mux.HandleFunc("POST "+recoveryPath, m.tellRecovery)
+	m.mux.HandleFunc("POST "+lossesPath, m.tellLosses)
 	m.web = &http.Server{Handler: m.mux, ReadHeaderTimeout: 10 * time.Second,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if c, ok := c.(*link.Conn); ok {
@@ -53,9 +55,9 @@ func (m *Membership) serve() {
 func (m *Membership) asker(w http.ResponseWriter, r *http.Request) (link.Greeting, *broker.Broker) {
 	g, _ := r.Context().Value(greetingKey{}).(link.Greeting)
 	m.mu.Lock()
-	b, self := m.broker, m.self
+	b, self, open := m.broker, m.self, m.council != nil
 	m.mu.Unlock()
-	if b == nil || self.cluster == "" || g.Name == "" {
+	if !open || self.cluster == "" || g.Name == "" {
 		http.Error(w, "this node belongs to no cluster yet", http.StatusServiceUnavailable)
 		return g, nil
 	}
@@ -69,6 +71,10 @@ func (m *Membership) welcome(w http.ResponseWriter, r *http.Request) {
 	if b == nil {
 		return
 	}
+	if m.abandoning() {
+		http.Error(w, "this node is still removing the lost members after force_boot --alone", http.StatusServiceUnavailable)
+		return
+	}
 	err := m.replace(r.Context(), g.Name)
 	var number uint64
 	if err == nil {
@@ -79,15 +85,20 @@ func (m *Membership) welcome(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	m.o.Logger.Info("a node joins", "node", g.Name, "address", g.Address)
-	_ = json.NewEncoder(w).Encode(welcome{b.ClusterID(), number, b.Nodes()})
+	_ = json.NewEncoder(w).Encode(welcome{m.clusterID(), number, b.Nodes()})
 }
 
 // askEvery is how long a node waits before it asks again to join.
 const askEvery = time.Second
 
 // ask joins the cluster of the member at an address. Until that has a majority it goes on asking.
-func (m *Membership) ask(ctx context.Context, address string) error {
-	for {
+// Every other attempt goes to the member that dialled this node last, because the first one may have stopped.
+func (m *Membership) ask(ctx context.Context, cluster, first string) error {
+	for attempt := 0; ; attempt++ {
+		address := first
+		if g, ok := m.port.Caller(); ok && g.Cluster == cluster && attempt%2 == 1 {
+			address = g.Address
+		}
 		err := m.askOnce(ctx, address)
 		if err == nil {
 			return nil
@@ -110,6 +121,9 @@ func (m *Membership) askOnce(ctx context.Context, address string) error {
 	m.learn(got.Nodes)
 	return m.keep(record{got.Cluster, got.Number}, got.Nodes...)
 }
+
+// errOlderVersion is the error of a request that the other node's version does not know.
+var errOlderVersion = errors.New("the node runs an older version, which does not know this request")
 
 // request asks a member of a cluster for something. The error is what it says, if it refuses.
 func request[T any](ctx context.Context, port *link.Port, address, path string) (got T, err error) {
@@ -134,6 +148,8 @@ func request[T any](ctx context.Context, port *link.Port, address, path string) 
 	case http.StatusOK:
 	case http.StatusGone:
 		return got, Forgotten(said)
+	case http.StatusNotFound:
+		return got, errOlderVersion
 	default:
 		return got, errors.New(said)
 	}

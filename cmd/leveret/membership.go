@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/server"
 )
@@ -14,8 +15,33 @@ import (
 // moveMost is how long the other nodes have to agree when a node joins or leaves them.
 const moveMost = 20 * time.Second
 
+// resetLosses returns the queues that a reset of this stopped node deletes or endangers.
+func (n *node) resetLosses(ctx context.Context) ([]broker.QueueLoss, error) {
+	so := serverOptions(n.options, n.logger)
+	so.DataDir = n.dataDir
+	losses, err := server.ResetLosses(ctx, so)
+	for i := range losses {
+		if count, known := n.counts[losses[i].ID]; known {
+			losses[i].Messages = count
+		}
+	}
+	return losses, err
+}
+
+// logResetLosses logs what a reset is about to delete. Unreadable metadata must not prevent the reset.
+func (n *node) logResetLosses(ctx context.Context) {
+	losses, err := n.resetLosses(ctx)
+	if err != nil {
+		n.logger.Warn("cannot list the queues of this node; the reset deletes all of its messages", "err", err)
+	}
+	broker.LogLosses(n.logger, n.name, losses)
+}
+
 // move carries out an order by which a stopped node leaves a cluster, or joins one.
 func (n *node) move(ctx context.Context, o order) error {
+	if o.name != "join" {
+		n.logResetLosses(ctx)
+	}
 	ctx, done := context.WithTimeout(ctx, moveMost)
 	defer done()
 	if o.name == "force_reset" { // the other nodes may be gone for good

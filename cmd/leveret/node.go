@@ -42,6 +42,8 @@ type node struct {
 	// changed are settings made by the tools. They hold until the broker starts again.
 	changed               []config.Setting
 	name, dataDir, socket string
+	// counts has the message counts at the last stop_app, by queue id, for reset to report.
+	counts map[uint64]int
 	// exchange publishes the log to amq.rabbitmq.log; nil: it is not published.
 	exchange *broker.LogExchange
 }

@@ -46,13 +46,13 @@ const ordersMost = 64 << 10
 // ServeHTTP passes an order on and waits until it is carried out.
 func (o orders) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	given := order{name: strings.TrimPrefix(r.URL.Path, "/process/"), done: make(chan outcome, 1)}
-	if slices.Contains([]string{"settings", "set_env", "join", "forget"}, given.name) {
+	if slices.Contains([]string{"settings", "set_env", "join", "forget", "forget_losses"}, given.name) {
 		var all map[string]string
 		if err := json.NewDecoder(io.LimitReader(r.Body, ordersMost)).Decode(&all); err != nil {
 			refuse(w, http.StatusBadRequest, "", err)
 			return
 		}
-		if given.name == "join" || given.name == "forget" {
+		if given.name != "settings" && given.name != "set_env" {
 			given.node, all = all["node"], nil
 		}
 		for key, value := range all {
@@ -126,14 +126,22 @@ func (n *node) carryOut(ctx context.Context, o order) (any, error) {
 		return nil, nil
 	case "rotate_logs":
 		return nil, n.logs.Rotate()
-	case "reset", "force_reset", "join":
+	case "reset", "force_reset", "reset_losses", "join":
 		if n.server != nil {
 			return nil, errors.New(ctl.Running)
 		}
+		if o.name == "reset_losses" {
+			return n.resetLosses(ctx)
+		}
 		return nil, n.move(ctx, o)
 	}
+	return n.carryOutRunning(ctx, o)
+}
+
+// carryOutRunning carries out an order that needs the broker.
+func (n *node) carryOutRunning(ctx context.Context, o order) (any, error) {
 	switch {
-	case o.name == "forget" && n.options.Cluster.Listen == "":
+	case strings.HasPrefix(o.name, "forget") && n.options.Cluster.Listen == "":
 		return nil, errors.New(ctl.NoMember)
 	case n.server == nil:
 		return nil, errors.New(ctl.Stopped)
@@ -146,17 +154,24 @@ func (n *node) carryOut(ctx context.Context, o order) (any, error) {
 	case "drain":
 		n.server.Drain()
 	case "forget":
-		err := n.server.ForgetNode(ctx, o.node)
-		if errors.Is(err, broker.ErrNoNode) {
-			err = errors.New(ctl.NoMember)
-		}
-		return nil, err
+		return nil, noMember(n.server.ForgetNode(ctx, o.node))
+	case "forget_losses":
+		losses, err := n.server.ForgetNodeLosses(o.node)
+		return losses, noMember(err)
 	case "revive":
 		return nil, n.server.Revive(ctx)
 	default:
-		return nil, errors.New("there is no order " + o.name)
+		return nil, errors.New(ctl.UnknownOrder + o.name)
 	}
 	return nil, nil
+}
+
+// noMember gives broker.ErrNoNode RabbitMQ's text.
+func noMember(err error) error {
+	if errors.Is(err, broker.ErrNoNode) {
+		return errors.New(ctl.NoMember)
+	}
+	return err
 }
 
 // idle answers the command-line tools while the broker is stopped.
@@ -227,6 +242,7 @@ func (n *node) stopBroker() (err error) {
 	defer done()
 	if n.server != nil {
 		err = n.server.Shutdown(ctx)
+		n.counts = n.server.MessageCounts()
 	}
 	if err == nil {
 		n.server = nil
@@ -245,7 +261,7 @@ func (n *node) startBroker(ctx context.Context, answer chan<- outcome) error {
 	}
 	before := n.idle
 	_ = before.listener.Close() // the server listens there
-	n.idle, n.changed = nil, nil
+	n.idle, n.changed, n.counts = nil, nil, nil
 	n.logs.SetLevels(o.Log)
 	var lost error
 	if err = n.start(ctx, o); err != nil {

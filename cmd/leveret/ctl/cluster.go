@@ -3,7 +3,9 @@ package ctl
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,15 +23,17 @@ func clusterCommands() []command {
 			f.Bool("disc", false, "has no effect")
 		}},
 		{use: "update_cluster_nodes NODE", short: "Has no effect: nodes find each other", least: 1, most: 1, do: updateNodes},
-		{use: "forget_cluster_node NODE", short: "Remove a node that is gone for good from the cluster, with its queues", least: 1, most: 1, do: forgetNode,
+		{use: "forget_cluster_node NODE", short: "Remove a stopped or lost node from the cluster, and delete the queues that have their only copy on it", least: 1, most: 1, do: forgetNode,
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("offline", false, "is refused: only a node that runs can remove another one")
+				yesFlag(f)
 			}},
 		{use: "change_cluster_node_type disc|ram", short: "Make a node a disc node: every node is one", least: 1, most: 1, do: changeNodeType},
-		{use: "rename_cluster_node OLD NEW [OLD NEW ...]", short: "Rename a node: its name is in its configuration only", least: 2, most: anyNumber, do: renameNode},
-		{use: "force_boot", short: "Have a stopped node go on with what is on its disk, next time, whatever other nodes have heard of it", do: forceBoot,
+		{use: "rename_cluster_node OLD NEW [OLD NEW ...]", short: "Has no effect: set node_name; only a node without other cluster members can change its name", least: 2, most: anyNumber, do: renameNode},
+		{use: "force_boot", short: "Make a stopped node start with the data on its disk, after all nodes were restored from backups or snapshots", do: forceBoot,
 			flags: func(f *pflag.FlagSet) {
-				f.Bool("alone", false, "all other nodes of the cluster are lost for good: go on without them")
+				f.Bool("alone", false, "continue as a single-node cluster, because all other nodes are permanently lost; deletes the queues that have no copy on this node")
+				yesFlag(f)
 			}},
 		{use: "sync_queue QUEUE", short: "Wait until the mirrors of a classic queue have everything: they synchronise by themselves", least: 1, most: 1, do: syncQueue},
 		{use: "cancel_sync_queue QUEUE", short: "Has no effect: mirrors go on until they have everything", least: 1, most: 1, do: cancelSyncQueue},
@@ -151,6 +155,9 @@ func forgetNode(r *run) error {
 	if nodes, err := r.nodes(); err == nil && len(nodes) == 1 && r.args[0] == r.name {
 		return failed(exitRefused, "Error: "+r.name+" is the only node and cannot be removed.")
 	}
+	if err := r.confirmForget(r.args[0]); err != nil {
+		return err
+	}
 	_, err := r.order(http.MethodPost, "forget", Table{{"node", r.args[0]}})
 	return r.explainStranger(err, NoMember, r.args[0])
 }
@@ -205,7 +212,7 @@ func changeNodeType(r *run) error {
 	return nil
 }
 
-// renameNode changes nothing: what a node keeps does not have its name in it.
+// renameNode changes nothing: a node adopts its configured name at the start, if it has no other members.
 func renameNode(r *run) error {
 	if len(r.args)%2 != 0 {
 		return r.badArgument("Argument list should contain even number of nodes")
@@ -221,13 +228,22 @@ func renameNode(r *run) error {
 func forceBoot(r *run) error {
 	_, err := r.askName()
 	var silent *unreachable
-	if stopped(err) || errors.As(err, &silent) {
-		if alone, _ := r.cmd.Flags().GetBool("alone"); alone {
-			return server.ForceStartAlone(filepath.Dir(r.place.Socket))
-		}
-		return server.ForceStart(filepath.Dir(r.place.Socket))
+	if !stopped(err) && !errors.As(err, &silent) {
+		return either(err, &refusal{reason: Running})
 	}
-	return either(err, &refusal{reason: Running})
+	dir := filepath.Dir(r.place.Socket)
+	if _, err := os.Stat(filepath.Join(dir, "meta.db")); errors.Is(err, fs.ErrNotExist) {
+		fmt.Fprintf(r.errOut, "Warning: force_boot has no effect, because %s holds no node data; check --data-dir\n", dir)
+		return nil
+	}
+	if alone, _ := r.cmd.Flags().GetBool("alone"); !alone {
+		return server.ForceStart(dir)
+	}
+	losses, err := server.ForceStartAloneLosses(dir)
+	if err := r.confirmLosses("the next start deletes these queues, which have no copy on this node", losses, err); err != nil {
+		return err
+	}
+	return server.ForceStartAlone(dir)
 }
 
 // mirrored returns what is known of a queue and its mirrors.

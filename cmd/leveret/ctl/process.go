@@ -13,8 +13,8 @@ func processCommands() []command {
 	return []command{
 		{use: "stop_app", short: "Stop the broker, and keep its process for start_app", do: stopApp},
 		{use: "start_app", short: "Start a broker that stop_app has stopped", do: startApp},
-		{use: "reset", short: "Delete all that a stopped broker has kept: messages, definitions, users; nothing brings it back but a backup", do: reset},
-		{use: "force_reset", short: "Delete all that a stopped broker has kept, as reset does, and do not tell the other nodes of its cluster", do: forceReset},
+		{use: "reset", short: "Delete all that a stopped broker has kept: messages, definitions, users; nothing brings it back but a backup", do: reset, flags: yesFlag},
+		{use: "force_reset", short: "Delete all that a stopped broker has kept, as reset does, and do not tell the other nodes of its cluster", do: forceReset, flags: yesFlag},
 		{use: "set_vm_memory_high_watermark FRACTION|absolute SIZE", short: "Set how much memory may be used before publishing waits, until the next start",
 			least: 1, most: 2, do: setMemoryWatermark},
 		{use: "set_disk_free_limit SIZE|mem_relative FRACTION", short: "Set how much of the disk has to be free for publishing, until the next start",
@@ -58,12 +58,18 @@ func startApp(r *run) error {
 // reset has a node leave its cluster, too.
 func reset(r *run) error {
 	r.banner("Resetting node %s ...", r.nodeName())
+	if err := r.confirmReset(); err != nil {
+		return err
+	}
 	_, err := r.order(http.MethodPost, "reset", nil)
 	return err
 }
 
 func forceReset(r *run) error {
 	r.banner("Forcefully resetting node %s ...", r.nodeName())
+	if err := r.confirmReset(); err != nil {
+		return err
+	}
 	_, err := r.order(http.MethodPost, "force_reset", nil)
 	return err
 }

@@ -1,0 +1,91 @@
+package broker
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// QueueLoss is a queue whose messages depend on a node that an operator is about to reset or remove.
+type QueueLoss struct {
+	ID          uint64
+	VHost, Name string
+	// Messages is the number of messages in the queue, or -1 if that is not known.
+	Messages int
+	// AtRisk is false if the queue is deleted with the node. It is true if the queue has replicas on
+	// other nodes, but they are not known to hold all of its messages.
+	AtRisk bool
+}
+
+// LossOf returns the entry for a queue whose message count is not known.
+func LossOf(q *meta.Queue, atRisk bool) QueueLoss {
+	return QueueLoss{ID: q.ID, VHost: q.VHost, Name: q.Name, Messages: -1, AtRisk: atRisk}
+}
+
+// SortLosses sorts by virtual host and name, and returns its argument.
+func SortLosses(all []QueueLoss) []QueueLoss {
+	slices.SortFunc(all, func(x, y QueueLoss) int { return cmp.Or(cmp.Compare(x.VHost, y.VHost), cmp.Compare(x.Name, y.Name)) })
+	return all
+}
+
+// LogLosses logs one warning for each queue, before the node is reset or removed.
+func LogLosses(logger *slog.Logger, node string, all []QueueLoss) {
+	for _, q := range all {
+		event, messages := "deleting a queue that has its only copy on the node", any(q.Messages)
+		if q.AtRisk {
+			event = "deleting the node's replica of a queue whose other replicas may be down or incomplete"
+		}
+		if q.Messages < 0 {
+			messages = "unknown"
+		}
+		logger.Warn(event, "queue", q.Name, "vhost", q.VHost, "node", node, "messages", messages)
+	}
+}
+
+// LossesWithout returns the queues that ForgetNode would delete or endanger. It leaves out transient
+// and exclusive queues, which have ended with their node. The error is ErrNoNode.
+func (b *Broker) LossesWithout(node string) (all []QueueLoss, err error) {
+	number, ok := b.member(node)
+	if !ok {
+		return nil, ErrNoNode
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, q := range b.meta.Queues {
+		if on, others := b.meta.Copies(q, number); on && q.Keeps() && !b.survives(q, number, others) {
+			all = append(all, LossOf(q, len(others) > 0))
+		}
+	}
+	return SortLosses(all), nil
+}
+
+// survives reports whether the other replicas of a queue are known to hold all its confirmed messages.
+// A leader holds them, and so does either voter of two. mu is held.
+func (b *Broker) survives(q *meta.Queue, without uint64, others []meta.Replica) bool {
+	if len(others) == 0 {
+		return false
+	}
+	if leader, ok := b.opt.Cluster.Leader(q); ok && leader != without {
+		return true
+	}
+	if len(q.Replicas) != 2 || b.reached(others) == 0 {
+		return false
+	}
+	voters := b.opt.Cluster.Voters(q.ID)
+	return !others[0].Later || len(voters) == 2 && slices.Contains(voters, others[0].Node)
+}
+
+// MessageCounts returns the number of messages in each queue that this node serves, by queue id. It
+// may be called after Close.
+func (b *Broker) MessageCounts() map[uint64]int {
+	counts := map[uint64]int{}
+	for _, r := range b.QueueRefs(func(string) bool { return true }) {
+		if q := r.q.serving(); q != nil {
+			s := q.Stats()
+			counts[q.ID()] = s.Ready + s.Unacked + s.Leaving
+		}
+	}
+	return counts
+}

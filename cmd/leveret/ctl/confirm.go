@@ -1,0 +1,95 @@
+package ctl
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/server"
+	"github.com/spf13/pflag"
+	tty "golang.org/x/term"
+)
+
+// Commands that delete queues as a side effect list them on standard error first, even with --quiet.
+// They ask only on a terminal, so that scripts keep their effect, output and exit codes.
+
+func yesFlag(f *pflag.FlagSet) {
+	f.BoolP("yes", "y", false, "do not ask on a terminal before queues are deleted")
+}
+
+// confirmReset announces what reset or force_reset deletes.
+func (r *run) confirmReset() error {
+	losses, err := r.askLosses("reset_losses", nil)
+	if no, refused := errors.AsType[*refusal](err); err != nil && (!refused || no.reason == Running) {
+		return err // the reset would fail in the same way
+	}
+	return r.confirmLosses(r.command.name()+" deletes these queues, which have their only copy on "+r.nodeName(), losses, err)
+}
+
+// confirmForget announces what forget_cluster_node deletes.
+func (r *run) confirmForget(node string) error {
+	losses, err := r.askLosses("forget_losses", Table{{"node", node}})
+	if err != nil && !is(err, http.StatusNotFound) && !strings.HasPrefix(err.Error(), UnknownOrder) {
+		return r.explainStranger(err, NoMember, node) // the removal would fail in the same way
+	}
+	return r.confirmLosses("forget_cluster_node deletes these queues, which have their only copy on "+node, losses, err)
+}
+
+// UnknownOrder begins the answer of a node whose version does not know an order.
+const UnknownOrder = "there is no order "
+
+func (r *run) askLosses(order string, body Table) (losses []server.QueueLoss, err error) {
+	raw, err := r.order(http.MethodPost, order, body)
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(raw, &losses)
+	return losses, err
+}
+
+// confirmLosses prints the queues, or unlisted, the reason why they are not known. It returns an error
+// if the operator is asked and does not agree.
+func (r *run) confirmLosses(heading string, losses []server.QueueLoss, unlisted error) error {
+	if len(losses) == 0 && unlisted == nil {
+		return nil
+	}
+	if unlisted != nil {
+		fmt.Fprintf(r.errOut, "Warning: %s may delete queues and their messages, and cannot list them: %v\n", r.command.name(), unlisted)
+	}
+	r.printLosses(heading, losses, false)
+	r.printLosses("these queues lose a replica while their other replicas may be down or incomplete, so they may lose messages", losses, true)
+	if yes, _ := r.cmd.Flags().GetBool("yes"); yes || !isTerminal(r.in) || !isTerminal(r.errOut) {
+		return nil
+	}
+	fmt.Fprint(r.errOut, "Continue? [y/N] ")
+	answer, _ := bufio.NewReader(io.LimitReader(r.in, 1<<10)).ReadString('\n') // the end of the input means no
+	if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+		return failed(exitRefused, r.command.name()+" was cancelled; nothing was changed")
+	}
+	return nil
+}
+
+func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool) {
+	losses = slices.DeleteFunc(slices.Clone(losses), func(q server.QueueLoss) bool { return q.AtRisk != atRisk })
+	if len(losses) > 0 {
+		fmt.Fprintf(r.errOut, "Warning: %s:\n", heading)
+	}
+	for _, q := range losses {
+		count := fmt.Sprint("messages: ", q.Messages)
+		if q.Messages < 0 {
+			count = "messages: unknown"
+		}
+		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (%s)\n", q.Name, q.VHost, count)
+	}
+}
+
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && tty.IsTerminal(int(f.Fd()))
+}

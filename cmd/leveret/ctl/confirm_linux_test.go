@@ -1,0 +1,64 @@
+package ctl
+
+import (
+	"bytes"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestConfirmLosses: a command lists the queues that it deletes, and asks only on a terminal.
+func TestConfirmLosses(t *testing.T) {
+	const losses = `200 [{"VHost":"/","Name":"orders","Messages":7},{"VHost":"v","Name":"jobs","Messages":-1,"AtRisk":true}]`
+	for command, order := range map[string]string{"reset": "reset", "force_reset": "force_reset", "forget_cluster_node b@h": "forget"} {
+		for _, c := range []struct {
+			flags, typed string // nothing is typed without a terminal
+			acts         bool
+		}{{"-q", "", true}, {"-q", "y\n", true}, {"-q", "\n", false}, {"-q", "no\n", false}, {"--yes", "no\n", true}} {
+			n := &node{answers: map[string]string{"GET /api/overview": `200 {"node":"a@h"}`, "GET /api/nodes": "200 []",
+				"POST /process/reset_losses": losses, "POST /process/forget_losses": losses, "POST /process/" + order: "204 "}}
+			said, err := runTyping(t, n.serve(t), command+" "+c.flags, c.typed)
+			acted := slices.ContainsFunc(n.asked, func(s string) bool { return strings.HasPrefix(s+" ", "POST /process/"+order+" ") })
+			if acted != c.acts || (err == nil) != c.acts {
+				t.Errorf("%s %+v: %v, after %q", command, c, err, n.asked)
+			}
+			if !strings.Contains(said, `"orders" in vhost "/" (messages: 7)`) || !strings.Contains(said, `"jobs" in vhost "v" (messages: unknown)`) {
+				t.Errorf("%s %+v prints %q", command, c, said)
+			}
+		}
+	}
+}
+
+// runTyping runs a ctl command on a terminal with the typed input, or without a terminal if there is
+// none. It returns what the command has written to standard error.
+func runTyping(t *testing.T, dir, words, typed string) (string, error) {
+	t.Helper()
+	all := Commands(func(bool) Place { return Place{Socket: filepath.Join(dir, "ctl.sock")} })
+	c := all[0]
+	for _, one := range all {
+		if one.Name() == "ctl" {
+			c = one
+		}
+	}
+	c.SetArgs(strings.Fields(words))
+	c.SetOut(io.Discard)
+	var said bytes.Buffer
+	if typed == "" {
+		c.SetIn(strings.NewReader("no\n"))
+		c.SetErr(&said)
+		err := c.Execute()
+		return said.String(), err
+	}
+	person, program := terminal(t)
+	c.SetIn(program)
+	c.SetErr(program)
+	if _, err := person.WriteString(typed); err != nil {
+		t.Fatal(err)
+	}
+	err := c.Execute()
+	program.Close()
+	_, _ = io.Copy(&said, person) // ends with an error, because the other side is closed
+	return said.String(), err
+}

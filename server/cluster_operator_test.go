@@ -1,0 +1,209 @@
+package server_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	client "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/server"
+)
+
+// startPair starts a cluster of two nodes without seeds.
+func startPair(t *testing.T) (first, second server.Options, a, b *server.Server) {
+	t.Helper()
+	t.Parallel()
+	first, address := clusterNode(t, "a")
+	second, _ = clusterNode(t, "b")
+	a = start(t, first)
+	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+		t.Fatal(err)
+	}
+	return first, second, a, start(t, second)
+}
+
+// declareWith declares a durable queue through a node, and publishes count confirmed messages to it.
+func declareWith(t *testing.T, n *server.Server, name string, arguments client.Table, count int) {
+	t.Helper()
+	c, ch := clientOf(t, n)
+	defer c.Close()
+	_, err := ch.QueueDeclare(name, true, false, false, false, arguments)
+	if err = errors.Join(err, ch.Confirm(false)); err != nil {
+		t.Fatal(err)
+	}
+	for range count {
+		sent, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", name, true, false, client.Publishing{DeliveryMode: client.Persistent})
+		if err != nil || !sent.Wait() {
+			t.Fatal("the message was not confirmed", err)
+		}
+	}
+}
+
+// messagesIn returns the number of ready messages in a queue, or -1 if the queue does not exist.
+func messagesIn(t *testing.T, n *server.Server, name string) int {
+	t.Helper()
+	c, ch := clientOf(t, n)
+	defer c.Close()
+	q, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
+	if e, ok := errors.AsType[*client.Error](err); ok && strings.Contains(e.Reason, "no queue") {
+		return -1
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	return q.Messages
+}
+
+func quorumOf(size int) client.Table {
+	return client.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": size}
+}
+
+func expectLosses(t *testing.T, want string, losses []server.QueueLoss, err error) {
+	t.Helper()
+	var got []string
+	for _, q := range losses {
+		got = append(got, q.Name+map[bool]string{true: "?"}[q.AtRisk])
+	}
+	if strings.Join(got, " ") != want || err != nil {
+		t.Errorf("the losses are %v (%v), want %s", got, err, want)
+	}
+}
+
+// TestEmptiedNodeRejoins: the node that bootstrapped the cluster loses its disk. It has no seed but
+// itself, so only the other member's calls tell it about the cluster.
+func TestEmptiedNodeRejoins(t *testing.T) {
+	t.Parallel()
+	first, address := clusterNode(t, "a")
+	second, _ := clusterNode(t, "b")
+	first.Cluster.Seeds, second.Cluster.Seeds = []string{address}, []string{address}
+	a := start(t, first)
+	b := start(t, second)
+	declareWith(t, b, "q", quorumOf(2), 3)
+	awaitVote(t, b)
+	stop(t, a)
+	first.DataDir = t.TempDir()
+	a = start(t, first)
+	if got := members(t, first); len(got) != 2 {
+		t.Fatal("the emptied node has bootstrapped a second cluster:", got)
+	}
+	if got := messagesIn(t, a, "q"); got != 3 {
+		t.Errorf("the queue has %d messages", got)
+	}
+}
+
+// awaitVote waits until a node that has joined is a voter of the metadata Raft group.
+func awaitVote(t *testing.T, n *server.Server) {
+	t.Helper()
+	await(t, "the node votes", func() bool { return server.Votes(n) })
+}
+
+// TestResetNodeStaysOut: without seeds, a node that an operator has emptied does not rejoin by itself.
+func TestResetNodeStaysOut(t *testing.T) {
+	_, second, _, b := startPair(t)
+	stop(t, b)
+	if err := server.Reset(second.DataDir); err != nil {
+		t.Fatal(err)
+	}
+	start(t, second)
+	if got := members(t, second); len(got) != 1 {
+		t.Error("the node has rejoined:", got)
+	}
+}
+
+// TestLastReplica: an empty node does not replace the member with the only replica of a queue. Removing
+// that member lists the queue and deletes it.
+func TestLastReplica(t *testing.T) {
+	first, second, a, b := startPair(t)
+	declareWith(t, b, "single", quorumOf(1), 2)
+	declareWith(t, a, "elsewhere", nil, 1)
+	stop(t, b)
+	await(t, "the node is down", func() bool { _, err := a.ForgetNodeLosses(second.NodeName); return err == nil })
+	empty := second
+	empty.DataDir = t.TempDir()
+	if err := server.JoinCluster(t.Context(), empty, first.Cluster.Listen); err == nil || !strings.Contains(err.Error(), "'single'") {
+		t.Fatal("an empty node takes the place of the member:", err)
+	}
+	b = start(t, second)
+	if got := messagesIn(t, b, "single"); got != 2 {
+		t.Errorf("the queue has %d messages", got)
+	}
+	stop(t, b)
+	await(t, "the node is down", func() bool { _, err := a.ForgetNodeLosses(second.NodeName); return err == nil })
+	losses, err := server.ResetLosses(t.Context(), second)
+	expectLosses(t, "single", losses, err)
+	if got := b.MessageCounts()[losses[0].ID]; got != 2 {
+		t.Errorf("the stopped node has counted %d messages", got)
+	}
+	losses, err = a.ForgetNodeLosses(second.NodeName)
+	expectLosses(t, "single", losses, err)
+	if err := a.ForgetNode(t.Context(), second.NodeName); err != nil {
+		t.Fatal(err)
+	}
+	if single, elsewhere := messagesIn(t, a, "single"), messagesIn(t, a, "elsewhere"); single != -1 || elsewhere != 1 {
+		t.Errorf("the queues have %d and %d messages", single, elsewhere)
+	}
+}
+
+// TestLeavePair: one of two voters leaves by reset. The other continues, also after a restart.
+func TestLeavePair(t *testing.T) {
+	first, second, a, b := startPair(t)
+	declareWith(t, b, "q", quorumOf(2), 3)
+	awaitVote(t, b)
+	stop(t, a)
+	stop(t, b)
+	losses, err := server.ResetLosses(t.Context(), second)
+	expectLosses(t, "q?", losses, err) // nobody vouches for the other replica
+	a = start(t, first)
+	losses, err = server.ResetLosses(t.Context(), second)
+	expectLosses(t, "", losses, err)
+	if err := server.LeaveCluster(t.Context(), second); err != nil {
+		t.Fatal(err)
+	}
+	for round := range 2 {
+		declareWith(t, a, fmt.Sprint("new", round), nil, 1)
+		if got := messagesIn(t, a, "q"); got != 3 {
+			t.Errorf("the queue has %d messages", got)
+		}
+		stop(t, a)
+		a = start(t, first)
+	}
+}
+
+// TestRenamedNode: a member refuses another name and changes nothing. With force_boot --alone it adopts
+// the name, and from then on any other, and keeps its queues.
+func TestRenamedNode(t *testing.T) {
+	first, second, a, b := startPair(t)
+	declareWith(t, a, "classic", nil, 2)
+	declareWith(t, a, "single", quorumOf(1), 2)
+	declareWith(t, b, "lost", quorumOf(1), 1)
+	stop(t, b)
+	stop(t, a)
+	refused := func(name string) {
+		t.Helper()
+		first.NodeName = name
+		if _, err := server.Start(t.Context(), first); err == nil || !strings.Contains(err.Error(), "set node_name = a@127.0.0.1") {
+			t.Fatalf("as %s: %v", name, err)
+		}
+	}
+	refused("spare@127.0.0.1")
+	losses, err := server.ForceStartAloneLosses(first.DataDir)
+	expectLosses(t, "lost", losses, errors.Join(err, server.ForceStartAlone(first.DataDir)))
+	refused(second.NodeName)
+	for _, first.NodeName = range []string{"spare@127.0.0.1", "other@127.0.0.1"} {
+		a = start(t, first)
+		await(t, "force_boot is complete", func() bool {
+			_, err := os.Stat(first.DataDir + "/cluster/force")
+			return err != nil
+		})
+		if got := members(t, first); len(got) != 1 || !got[first.NodeName] {
+			t.Error("the members are", got)
+		}
+		if got := []int{messagesIn(t, a, "classic"), messagesIn(t, a, "single"), messagesIn(t, a, "lost")}; !slices.Equal(got, []int{2, 2, -1}) {
+			t.Error("the queues have", got)
+		}
+		stop(t, a)
+	}
+}

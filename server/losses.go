@@ -1,0 +1,48 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/cluster/membership"
+)
+
+// QueueLoss is a queue whose messages depend on a node that is about to be reset or removed.
+type QueueLoss = broker.QueueLoss
+
+// ResetLosses returns the queues that LeaveCluster and Reset would delete or endanger. The node must
+// be stopped. A cluster member asks the other members, and relies on its own definitions if it cannot
+// reach any. The message counts are not known: see Server.MessageCounts.
+func ResetLosses(ctx context.Context, o Options) ([]QueueLoss, error) {
+	own, err := readStopped(o.DataDir, membership.OwnLosses)
+	if err != nil {
+		return nil, err
+	}
+	if member, err := readStopped(o.DataDir, membership.IsMember); err != nil || !member {
+		return own, err
+	}
+	mo, end, err := outside(ctx, o)
+	if err != nil { // the node cannot ask, for example without the secret
+		return own, nil
+	}
+	current, err := membership.CorrectLosses(ctx, mo, own)
+	return current, errors.Join(err, end())
+}
+
+// ForceStartAloneLosses returns the queues that the start after ForceStartAlone would delete.
+func ForceStartAloneLosses(dir string) ([]QueueLoss, error) {
+	return readStopped(dir, membership.AloneLosses)
+}
+
+// ForgetNodeLosses returns the queues that ForgetNode would delete or endanger, or why it would refuse.
+func (s *Server) ForgetNodeLosses(name string) ([]QueueLoss, error) {
+	if s.member == nil {
+		return nil, broker.ErrNoNode
+	}
+	return s.member.Losses(name)
+}
+
+// MessageCounts returns the number of messages in each queue that this node serves, by QueueLoss.ID.
+// After Shutdown it returns the final counts.
+func (s *Server) MessageCounts() map[uint64]int { return s.broker.MessageCounts() }
