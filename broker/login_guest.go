@@ -60,6 +60,14 @@ func (u *User) Tagged(tags []string) *User {
 	return &with
 }
 
+// AuthenticatedExternally returns the user, marked as authenticated by an external backend. The
+// metadata cannot tell whether such a login is still valid, so IsStored is false.
+func (u *User) AuthenticatedExternally() *User {
+	with := *u
+	with.tagged = true
+	return &with
+}
+
 // MayEnter says whether a user may enter a virtual host. It may wait for the user's authority.
 func (b *Broker) MayEnter(ctx context.Context, u *User, vhost, from string) bool {
 	switch {

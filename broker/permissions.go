@@ -181,7 +181,10 @@ func (s *Session) mayRoute(r Right, exchange, key string) error {
 // mayUseKey checks the topic permission. Without one for the exchange, every key is allowed.
 func (s *Session) mayUseKey(r Right, exchange, key string) error {
 	have := s.access.Load()
-	if have == nil || have.topics == nil && have.answers == nil {
+	if have == nil {
+		return s.topicRefusal(r, exchange, key)
+	}
+	if have.topics == nil {
 		return nil
 	}
 	if have.answers != nil {

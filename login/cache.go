@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -27,8 +28,9 @@ type cacheBackend struct {
 	now  func() time.Time
 	salt []byte
 
-	mu    sync.Mutex // guards known
-	known map[[sha256.Size]byte]cached
+	mu     sync.Mutex // guards the following fields
+	known  map[[sha256.Size]byte]cached
+	clears uint64 // how often known was cleared
 }
 
 type cached struct {
@@ -74,12 +76,22 @@ func truth(b bool) string {
 	return ""
 }
 
-// Allows remembers an answer for all connections of the user.
-func (c *cacheBackend) Allows(ctx context.Context, e *Entry, q Question) error {
-	ask := func() (*User, error) { return nil, e.Note.(*User).Allows(ctx, q) }
-	parts := append([]string{"allows", e.Name, q.VHost, q.Kind, q.Name, q.Right, q.Key, q.From}, e.Tags...)
-	_, err := c.answer(ask, parts...)
-	return err
+// Allows caches an answer for all connections of the user. A backend that never waits is asked
+// each time: its answer can depend on the credential, and two tokens can have the same user name.
+func (c *cacheBackend) Allows(ctx context.Context, e *Entry, q Question) (err error) {
+	for i, v := range e.Note.(*User).answers {
+		ask := func() (*User, error) { return nil, v.backend.Allows(ctx, v.entry, q) }
+		if v.backend.AtOnce() {
+			_, err = ask()
+		} else {
+			key := []string{"allows", strconv.Itoa(i), v.entry.Name, q.VHost, q.Kind, q.Name, q.Right, q.Key, q.From}
+			_, err = c.answer(ask, append(key, v.entry.Tags...)...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // answer returns what is known of a question, or asks.
@@ -92,6 +104,7 @@ func (c *cacheBackend) answer(ask func() (*User, error), question ...string) (*U
 	key := [sha256.Size]byte(h.Sum(nil))
 	c.mu.Lock()
 	got, known := c.known[key]
+	clears := c.clears
 	c.mu.Unlock()
 	if known && c.now().Before(got.until) {
 		return got.user, got.err
@@ -102,16 +115,20 @@ func (c *cacheBackend) answer(ask func() (*User, error), question ...string) (*U
 		if u != nil && !u.Until.IsZero() && u.Until.Before(until) {
 			until = u.Until
 		}
-		c.keep(key, cached{u, err, until})
+		c.keep(key, cached{u, err, until}, clears)
 	}
 	return u, err
 }
 
-// keep makes room by forgetting what is old, or else any answer.
-func (c *cacheBackend) keep(key [sha256.Size]byte, a cached) {
+// keep stores an answer, unless the cache was cleared while the backend was being asked. It makes
+// room by dropping expired answers, or else arbitrary ones.
+func (c *cacheBackend) keep(key [sha256.Size]byte, a cached, clears uint64) {
 	now := c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.clears != clears {
+		return
+	}
 	looked := 0
 	for old, have := range c.known {
 		if len(c.known) >= cacheMost || now.After(have.until) {
@@ -129,4 +146,5 @@ func (c *cacheBackend) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.known)
+	c.clears++
 }

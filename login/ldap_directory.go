@@ -199,7 +199,7 @@ const groupsMost = 1000 // that a user is in, by other groups, too
 // nested says whether the user is in a group, or in a group that is in it, and so on.
 func (l *lookup) nested(group, attribute string, scope int) (bool, error) {
 	if l.groups == "" {
-		return false, nil
+		return false, errors.New("in_group_nested has no search base: set auth_ldap.group_lookup_base")
 	}
 	target, err := ldap.ParseDN(group)
 	if err != nil {
@@ -222,6 +222,9 @@ func (l *lookup) nested(group, attribute string, scope int) (bool, error) {
 				next = append(next, e.DN)
 			}
 		}
+	}
+	if len(next) > 0 {
+		return false, fmt.Errorf("in_group_nested gave up after %d groups", groupsMost)
 	}
 	return false, nil
 }

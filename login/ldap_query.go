@@ -1,6 +1,7 @@
 package login
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -31,11 +32,31 @@ type lookup struct {
 
 // CompileQuery reads a query such as {in_group, "cn=admins,dc=example,dc=org"}.
 func CompileQuery(term any) (*Query, error) {
+	if tooDeep(term, maxQueryDepth) {
+		return nil, fmt.Errorf("the query has more than %d levels of nested tuples and lists", maxQueryDepth)
+	}
 	c, err := compile(term)
 	if err != nil {
 		return nil, err
 	}
 	return &Query{c}, nil
+}
+
+// maxQueryDepth is the nesting that configuration files allow for any Erlang term.
+const maxQueryDepth = 32
+
+// tooDeep reports whether term has more than the given levels of tuples and lists.
+func tooDeep(term any, levels int) bool {
+	var elements []any
+	switch t := term.(type) {
+	case Tuple:
+		elements = t
+	case List:
+		elements = t
+	default:
+		return false
+	}
+	return levels == 0 || slices.ContainsFunc(elements, func(e any) bool { return tooDeep(e, levels-1) })
 }
 
 func constant(value bool) condition { return func(*lookup) (bool, error) { return value, nil } }
@@ -68,7 +89,8 @@ func compile(term any) (condition, error) {
 	return nil, fmt.Errorf("there is no query {%s, ...} with these arguments", name)
 }
 
-// compileLogic makes not, and, or. Within the last two a query without an answer is false.
+// compileLogic compiles not, and, or. An error means "unknown", and it is passed up unless another
+// operand decides the result. An error must never become false, because an enclosing not would grant access.
 func compileLogic(name Atom, arg any) (condition, error) {
 	if name == "not" {
 		c, err := compile(arg)
@@ -90,12 +112,15 @@ func compileLogic(name Atom, arg any) (condition, error) {
 		all = append(all, c)
 	}
 	return func(l *lookup) (bool, error) {
+		var unknown error
 		for _, c := range all {
-			if holds, err := c(l); (holds && err == nil) == (name == "or") {
-				return name == "or", nil
+			if holds, err := c(l); err != nil {
+				unknown = cmp.Or(unknown, err)
+			} else if holds == (name == "or") {
+				return holds, nil
 			}
 		}
-		return name == "and", nil
+		return name == "and" && unknown == nil, unknown
 	}, nil
 }
 

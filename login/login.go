@@ -44,7 +44,8 @@ type Backend interface {
 	Know(ctx context.Context, a *Attempt) (*Entry, error)
 	// Allows returns nil if the user may do it, and else why not.
 	Allows(ctx context.Context, e *Entry, q Question) error
-	// AtOnce says that Allows never waits.
+	// AtOnce says that Allows never waits. If it is false, the answers of Allows must depend on
+	// nothing in the Entry but Name and Tags: the cache shares them between logins.
 	AtOnce() bool
 }
 
@@ -69,6 +70,7 @@ type User struct {
 	Name    string
 	Tags    []string
 	Until   time.Time // when the login ends; zero: it does not
+	authn   Backend   // checked the credential
 	answers []voice
 }
 
@@ -100,6 +102,9 @@ func (u *User) Only(b Backend) *Entry {
 	}
 	return nil
 }
+
+// AuthenticatedBy reports whether b checked the user's credential.
+func (u *User) AuthenticatedBy(b Backend) bool { return u.authn == b }
 
 // step is one number of the chain.
 type step struct {
@@ -142,7 +147,7 @@ func (s *step) login(ctx context.Context, a Attempt) (*User, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &User{Name: first.Name, Tags: slices.Clone(first.Tags)}
+	u := &User{Name: first.Name, Tags: slices.Clone(first.Tags), authn: s.authn}
 	a.User = first.Name
 	if slices.Equal(s.authz, []Backend{s.authn}) {
 		u.answers = []voice{{s.authn, first}}

@@ -107,8 +107,10 @@ func (c *call) prove(name, password string) error {
 
 // enter makes the call that of a user: the events of what it changes name him.
 func (c *call) enter(user *broker.User) {
+	if c.user == nil || c.user.Name() != user.Name() { // an event stream enters again every second
+		c.r = c.r.WithContext(broker.Acting(c.r.Context(), user.Name()))
+	}
 	c.user = user
-	c.r = c.r.WithContext(broker.Acting(c.r.Context(), user.Name()))
 }
 
 // printable leaves out what would break a line of the log.

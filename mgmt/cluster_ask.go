@@ -23,6 +23,7 @@ const PeerPath = "/management/"
 const (
 	userHeader     = "Leveret-User"     // who asks, percent-encoded
 	operatorHeader = "Leveret-Operator" // it is the operator
+	clientHeader   = "Leveret-Client"   // the client's address, for the authorization backends; older nodes send none
 	partHeader     = "Leveret-Part"     // the answer is for a list of several nodes, see part
 )
 
@@ -82,6 +83,9 @@ func (s *Server) PeerHandler() http.Handler {
 		v := &visitor{user, r.Header.Get(operatorHeader) != "", r.Header.Get(guestHeader), r.Header.Get(partHeader) != ""}
 		r = r.WithContext(context.WithValue(ctx, visitorKey{}, v))
 		r.URL = u
+		if client := r.Header.Values(clientHeader); client != nil {
+			r.RemoteAddr = client[0]
+		}
 		s.api().ServeHTTP(w, r)
 	})
 }
@@ -108,6 +112,7 @@ func (c *call) request(ctx context.Context, method, path, query string, body io.
 	r, _ := http.NewRequestWithContext(ctx, method, "http://node", body) // fails for odd methods and URLs only
 	r.URL.Path, r.URL.RawPath, r.URL.RawQuery = PeerPath+path, PeerPath+url.PathEscape(path), query
 	r.Header.Set("Accept-Encoding", "identity")
+	r.Header.Set(clientHeader, c.r.RemoteAddr)
 	switch {
 	case c.user.IsOperator():
 		r.Header.Set(operatorHeader, "yes")

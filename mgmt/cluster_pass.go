@@ -1,10 +1,13 @@
 package mgmt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
+	"slices"
+	"strings"
 	"sync"
 )
 
@@ -63,13 +66,44 @@ func (r *route) atHome(c *call) error {
 	return err
 }
 
-// everywhere has all nodes do the same.
+// everywhere runs the request on all nodes. If a node does not confirm it, the response is 503
+// and names the node. The request has then still taken effect on the other nodes.
 func (r *route) everywhere(c *call) error {
+	skipped := c.srv.others()
+	c.askOthers(c.r.Context(), func(node string, resp *http.Response) {
+		if _ = resp.Body.Close(); resp.StatusCode < http.StatusMultipleChoices {
+			skipped = without(skipped, node)
+		}
+	})
+	if len(skipped) == 0 {
+		return r.handle(c)
+	}
+	out := c.w
+	c.w = &madeJSON{ResponseWriter: out} // holds back this node's 204
+	err := r.handle(c)
+	c.w = out
+	return cmp.Or(err, nodesSkipped("the request took effect on all nodes except", skipped))
+}
+
+// whereReachable runs the request on all nodes that answer. It is for requests that have nothing
+// to do on an unreachable node.
+func (r *route) whereReachable(c *call) error {
 	c.askOthers(c.r.Context(), func(_ string, resp *http.Response) { _ = resp.Body.Close() })
 	return r.handle(c)
 }
 
-// search finds the node that has the connection or the channel of the path.
+// nodesSkipped is the response to a request that needs all nodes, when some did not answer it.
+func nodesSkipped(outcome string, nodes []string) error {
+	return &problem{http.StatusServiceUnavailable, "node_unreachable",
+		outcome + " " + strings.Join(nodes, ", ") + ", which did not answer; repeat it when all nodes are reachable"}
+}
+
+func without(nodes []string, node string) []string {
+	return slices.DeleteFunc(nodes, func(other string) bool { return other == node })
+}
+
+// search finds the node that has the connection or the channel of the path. A DELETE fails with
+// 503 instead of 404 if a node did not answer, because clients take 404 for "already closed".
 func (r *route) search(c *call) error {
 	err := r.handle(c)
 	if p := new(problem); !errors.As(err, &p) || p.status != http.StatusNotFound {
@@ -78,15 +112,22 @@ func (r *route) search(c *call) error {
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	var found *http.Response
-	c.askOthers(ctx, func(_ string, resp *http.Response) {
+	skipped := c.srv.others()
+	c.askOthers(ctx, func(node string, resp *http.Response) {
+		if resp.StatusCode == http.StatusNotFound {
+			skipped = without(skipped, node)
+		}
 		if found != nil || resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusServiceUnavailable {
 			_ = resp.Body.Close()
 			return
 		}
 		found = resp
 	})
-	if found != nil {
+	switch {
+	case found != nil:
 		return c.relay(found)
+	case len(skipped) > 0 && r.method == http.MethodDelete:
+		return nodesSkipped("the request had no effect: the connection may be on", skipped)
 	}
 	return err
 }

@@ -35,9 +35,12 @@ type partRow struct {
 	json  []byte
 }
 
-// list answers with the rows of all nodes.
+// list answers with the rows of all nodes that answer. With all_nodes=true it fails if a node does not.
 func (r *route) list(c *call) error {
 	c.spread = &spread{whole: true, parts: c.askParts()}
+	if skipped := slices.DeleteFunc(c.srv.others(), c.spread.isFrom); len(skipped) > 0 && c.query.Get("all_nodes") == "true" {
+		return nodesSkipped("the request does not cover", skipped)
+	}
 	return r.handle(c)
 }
 

@@ -52,7 +52,9 @@ func (c *call) stream(listening *atomic.Int32, packed bool, run func(l *liveClie
 		l.pack = &packing{pool: &s.packers}
 	}
 	c.w.WriteHeader(http.StatusOK)
-	run(l)
+	if run(l); l.pack != nil && l.err == nil {
+		_, _ = c.w.Write(l.pack.part(nil, true)) // ends the gzip stream; the client may have gone
+	}
 	return nil
 }
 
@@ -69,10 +71,10 @@ type liveClient struct {
 // listen tells of each round until the client has gone, or has to: one whose login would not
 // be the same any more is told no more.
 func (l *liveClient) listen(tell func(*liveClient, *round)) {
-	login, b := l.c.credential(), &l.c.srv.board
+	valid, b := l.c.loginWatch(), &l.c.srv.board
 	tick := time.NewTicker(liveEvery)
 	defer tick.Stop()
-	for l.c.credential() == login {
+	for valid() {
 		if r := b.after(l.at); r != nil {
 			l.at = r
 			if tell(l, r); l.err != nil || l.out.Flush() != nil {
@@ -168,26 +170,35 @@ const (
 	liveMost  = 100 // clients at once
 )
 
-// credential is what a login was made of, which ends with its user, his password
-// or his tags, and with the page's session.
-func (c *call) credential() string {
-	if c.user.IsOperator() {
-		return ""
-	}
-	if c.web != nil && !c.broker().Now().Before(c.web.ends) {
-		return "nobody"
-	}
-	if !c.user.IsStored() {
-		if c.web != nil && !c.byCookie() {
-			return "nobody"
+// loginWatch returns a function that reports whether the login that opened an event stream is
+// still valid and has the same tags. A stream calls it before each event, and at least once a second.
+func (c *call) loginWatch() (valid func() bool) {
+	name, tags := c.user.Name(), c.user.Tags()
+	stored, _ := c.broker().User(name) // the zero value for other users
+	checked := c.broker().Now()
+	return func() bool {
+		now := c.broker().Now()
+		switch {
+		case c.user.IsOperator():
+			return true
+		case c.web != nil && !now.Before(c.web.ends):
+			return false
+		case c.user.IsStored():
+			u, err := c.broker().User(name)
+			return err == nil && u.PasswordHash == stored.PasswordHash && slices.Equal(u.Tags, stored.Tags)
+		case c.web != nil: // the session repeats the login, and refreshes its token
+			if !c.byCookie() {
+				return false
+			}
+		case loginDue(c.user, checked, now):
+			user, err := c.broker().Login(c.r.Context(), c.proof)
+			if err != nil {
+				return false
+			}
+			c.user, checked = user, now
 		}
-		return fmt.Sprint(c.user.Tags())
+		return c.user.Name() == name && slices.Equal(c.user.Tags(), tags)
 	}
-	u, err := c.broker().User(c.user.Name())
-	if err != nil {
-		return "nobody"
-	}
-	return fmt.Sprint(u.PasswordHash, u.Tags)
 }
 
 // liveQueue is what a client is told of a queue.

@@ -174,10 +174,10 @@ func (c *call) logs() error {
 
 // follow tells of each line until the client has gone, or has to.
 func (l *liveClient) follow(tail *LogTail, level slog.Level) {
-	login, next := l.c.credential(), tail.oldest()
+	valid, next := l.c.loginWatch(), tail.oldest()
 	tick := time.NewTicker(liveEvery)
 	defer tick.Stop()
-	for l.c.credential() == login {
+	for valid() {
 		events, after, lost, more := tail.after(next, level)
 		if next = after; lost > 0 {
 			l.say(append(appendObject([]byte("event: lost\ndata: "), object{{"lines", lost}}), "\n\n"...))

@@ -20,13 +20,19 @@ func (c *call) watch() error {
 	if c.query.Get("once") == "true" {
 		return c.answer(w.answer(c.srv.board.view(false)))
 	}
-	question := fmt.Sprint(c.user.IsOperator(), c.user.Name(), "\x00", c.query.Encode())
+	// Internal users with the same name and tags see the same. External users need not: their
+	// permissions can depend on the token and on the client's address.
+	shared := !c.user.IsGuest()
+	question := fmt.Sprintf("%t %q %q %s", c.user.IsOperator(), c.user.Name(), c.user.Tags(), c.query.Encode())
 	return c.listen(true, func(l *liveClient, _ *round) {
 		now := c.srv.board.view(false)
 		l.at = now.round // whoever is late is not told of what was
-		l.say(c.srv.board.answer(now.round, question, func() []byte {
-			return append(appendObject([]byte("event: watch\ndata: "), w.answer(now)), "\n\n"...)
-		}))
+		event := func() []byte { return append(appendObject([]byte("event: watch\ndata: "), w.answer(now)), "\n\n"...) }
+		if shared {
+			l.say(c.srv.board.answer(now.round, question, event))
+		} else {
+			l.say(event())
+		}
 	})
 }
 

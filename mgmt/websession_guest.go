@@ -22,10 +22,12 @@ type guestSessions struct {
 }
 
 type guestSession struct {
+	ends time.Time // never changes
+
+	busy    chan struct{} // a lock whose waiters can give up; it guards the following fields
 	user    *broker.User
 	attempt broker.Attempt
-	asked   time.Time // when the services last let him in
-	ends    time.Time
+	asked   time.Time // when the backends last accepted the login
 
 	way, refresh string // of the provider whose token it is; empty: it cannot be renewed
 }
@@ -48,7 +50,7 @@ func (g *guestSessions) begin(id string, s *guestSession, now time.Time) {
 			delete(g.byID, id)
 		}
 	}
-	s.asked = now
+	s.asked, s.busy = now, make(chan struct{}, 1)
 	g.byID[id] = s
 }
 
@@ -58,41 +60,61 @@ func (g *guestSessions) end(id string) {
 	delete(g.byID, id)
 }
 
-// find returns a session as it is now; nil: it has ended. Once a minute the services have to let its user in again.
+// loginDue reports whether a login that the backends accepted at the time checked has to be repeated.
+func loginDue(user *broker.User, checked, now time.Time) bool {
+	if expiry := user.Until(); !expiry.IsZero() && !now.Before(expiry) {
+		return true
+	}
+	return now.Sub(checked) >= guestFor
+}
+
+// find returns a copy of a session, or nil if the session has ended. It repeats the login once a
+// minute, and when the token has expired. All requests of the session wait for that login, so that
+// a client cannot avoid its result by cancelling the request that runs it.
 func (g *guestSessions) find(ctx context.Context, b *broker.Broker, id string) *guestSession {
-	now := b.Now()
-	g.mu.Lock()
-	s := g.byID[id]
-	if s == nil || now.After(s.ends) {
-		g.mu.Unlock()
+	s := g.get(id)
+	if s == nil {
 		return nil
 	}
-	late, found := now.Sub(s.asked) >= guestFor, *s
-	if late {
-		s.asked = now // the page's other requests need not wait
+	select {
+	case s.busy <- struct{}{}:
+		defer func() { <-s.busy }()
+	case <-ctx.Done():
+		return nil
 	}
-	g.mu.Unlock()
-	if !late {
+	now, found := b.Now(), *s
+	if g.get(id) != s || now.After(s.ends) {
+		return nil
+	}
+	if !loginDue(s.user, s.asked, now) {
 		return &found
 	}
-	if err := g.again(ctx, b, &found); err != nil {
+	err := g.again(ctx, b, &found)
+	s.attempt, s.refresh = found.attempt, found.refresh // the provider may accept a refresh token only once
+	if err != nil {
 		if ctx.Err() == nil {
 			g.end(id)
 		}
 		return nil
 	}
+	s.user, s.asked = found.user, now
+	return &found
+}
+
+func (g *guestSessions) get(id string) *guestSession {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	s.user, s.attempt, s.refresh = found.user, found.attempt, found.refresh
-	return &found
+	return g.byID[id]
 }
 
 // again logs the user of a session in once more, with a new token if the old one ends soon.
 func (g *guestSessions) again(ctx context.Context, b *broker.Broker, s *guestSession) (err error) {
 	if end := s.user.Until(); s.refresh != "" && !end.IsZero() && end.Sub(b.Now()) < tokenFor {
-		if s.attempt.Password, s.refresh, err = g.signOn.Refresh(ctx, s.way, s.refresh); err != nil {
+		token, refresh, err := g.signOn.Refresh(ctx, s.way, s.refresh)
+		if err != nil {
 			return err
 		}
+		s.attempt.Password, s.refresh = token, refresh
 	}
 	s.user, err = b.Login(ctx, s.attempt)
 	return err

@@ -62,7 +62,11 @@ func (l logins) Login(ctx context.Context, a broker.Attempt) (*broker.User, erro
 		return nil, err
 	}
 	if e := u.Only(l.own); e != nil { // his permissions are in the metadata, as ever
-		return e.Note.(*broker.User).Tagged(u.Tags), nil
+		stored := e.Note.(*broker.User).Tagged(u.Tags)
+		if !u.AuthenticatedBy(l.own) {
+			stored = stored.AuthenticatedExternally()
+		}
+		return stored, nil
 	}
 	asked := &authority{logins: l.Logins}
 	asked.user.Store(u)

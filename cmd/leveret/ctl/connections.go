@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"strings"
@@ -44,7 +45,7 @@ func closeConnection(r *run) error {
 
 func closeAll(r *run) error {
 	reason := r.args[0]
-	all, err := r.list("connections?columns=name,vhost")
+	all, incomplete, err := r.connectionsToClose()
 	if err != nil {
 		return err
 	}
@@ -58,23 +59,35 @@ func closeAll(r *run) error {
 	if err == nil {
 		r.result(fmt.Sprintf("Closed %d connections", closed))
 	}
-	return err
+	return cmp.Or(err, incomplete)
+}
+
+// connectionsToClose lists the connections of the reachable nodes. incomplete names the other
+// nodes; a command fails with it after it has closed what it can.
+func (r *run) connectionsToClose() (all []Table, incomplete, err error) {
+	const list = "connections?columns=name,vhost,user"
+	if all, err = r.list(list + "&all_nodes=true"); is(err, http.StatusServiceUnavailable) {
+		incomplete = err
+		all, err = r.list(list)
+	}
+	return all, incomplete, err
 }
 
 func closeAllOfUser(r *run) error {
 	r.banner("Closing connections of user %s, reason: %s...", r.args[0], r.args[1])
-	all, err := r.list("connections?columns=name,user")
+	all, incomplete, err := r.connectionsToClose()
 	if err != nil {
 		return err
 	}
 	_, err = r.closeWhere(all, r.args[1], func(c Table) bool { return c.text("user") == r.args[0] })
-	return err
+	return cmp.Or(err, incomplete)
 }
 
 // closeWhere closes those of all that matches picks, and returns how many were closed.
 func (r *run) closeWhere(all []Table, reason string, matches func(Table) bool) (closed int, err error) {
 	limit, _ := r.cmd.Flags().GetInt("limit")
 	delay, _ := r.cmd.Flags().GetInt("per-connection-delay")
+	var unreachable error
 	for _, c := range all {
 		if !matches(c) {
 			continue
@@ -83,7 +96,9 @@ func (r *run) closeWhere(all []Table, reason string, matches func(Table) bool) (
 			break
 		}
 		there, err := r.close(c.text("name"), reason)
-		if err != nil {
+		if is(err, http.StatusServiceUnavailable) { // the other connections may be on reachable nodes
+			unreachable = err
+		} else if err != nil {
 			return closed, err
 		}
 		if there {
@@ -91,7 +106,7 @@ func (r *run) closeWhere(all []Table, reason string, matches func(Table) bool) (
 			time.Sleep(time.Duration(max(delay, 0)) * time.Millisecond)
 		}
 	}
-	return closed, nil
+	return closed, unreachable
 }
 
 // printable replaces control characters, which an HTTP header cannot have.

@@ -1,0 +1,51 @@
+package login_test
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/login"
+)
+
+// TestBackendsInCluster checks that other nodes get the client's address, and that clearing the cache affects all nodes.
+// It needs a second loopback address, which only Linux has by default.
+func TestBackendsInCluster(t *testing.T) {
+	web := httpService(t, func(path string, form url.Values) (int, string) {
+		if path == "vhost" && form.Get("ip") != "127.0.0.1" {
+			return denyAll(path, form)
+		}
+		return loginAs("management")(path, form)
+	})
+	nodes := twoNodes(t, login.Options{Backends: append(only("internal"), only("cache")...), HTTP: web.options(), Cache: login.Cache{Of: only("http")[0], TTL: time.Hour}})
+	for i, n := range nodes {
+		account{"ann", "pw"}.must(t, n, "PUT", fmt.Sprint("queues/%2F/q", i), `{"durable": true}`)
+	}
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://ann:pw@"+nodes[0].HTTPAddr()+"/api/queues?columns=name", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	denied := &http.Transport{DisableKeepAlives: true, DialContext: (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}).DialContext}
+	resp, err := (&http.Client{Transport: denied}).Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if queues, _ := io.ReadAll(resp.Body); string(queues) != "[]" {
+		t.Errorf("a client from a denied address sees %s", queues)
+	}
+
+	web.answers(denyAll)
+	for status := 0; status != http.StatusNoContent; { // 503 if the machine is too busy for the other node to answer in time
+		status, _ = administrator.call(t, nodes[0], "DELETE", "leveret/logins", "")
+	}
+	for i, n := range nodes {
+		if status, _ := whoami(t, n, "ann", "pw"); status != http.StatusUnauthorized {
+			t.Errorf("a removed user on node %d after the cache was cleared: %d", i, status)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package login_test
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	ber "github.com/go-asn1-ber/asn1-ber"
+	"github.com/go-ldap/ldap/v3"
+
+	"github.com/leveretmq/leveret/login"
+)
+
+// mockDirectory starts an in-process LDAP server and returns its port. It accepts every bind, and answers
+// in_group queries with member. A search below cn=elsewhere ends with a referral.
+func mockDirectory(t *testing.T, member func(user, group string) bool) int {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var served sync.WaitGroup
+	t.Cleanup(func() { // runs after the clients, which are started later, have closed their connections
+		_ = l.Close()
+		served.Wait()
+	})
+	served.Go(func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			served.Go(func() { serveLDAP(c, member) })
+		}
+	})
+	return portOf(t, l.Addr().String())
+}
+
+func serveLDAP(c net.Conn, member func(user, group string) bool) {
+	defer c.Close()
+	for {
+		request, err := ber.ReadPacket(c)
+		if err != nil {
+			return
+		}
+		reply := func(operation ber.Tag, fields ...*ber.Packet) {
+			message, body := ber.NewSequence(""), ber.Encode(ber.ClassApplication, ber.TypeConstructed, operation, nil, "")
+			for _, f := range fields {
+				body.AppendChild(f)
+			}
+			message.AppendChild(request.Children[0]) // the message ID
+			message.AppendChild(body)
+			_, _ = c.Write(message.Bytes()) // the next read fails, too
+		}
+		text := func(s string) *ber.Packet {
+			return ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, s, "")
+		}
+		result := func(operation ber.Tag, code int) {
+			reply(operation, ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagEnumerated, code, ""), text(""), text(""))
+		}
+		switch op := request.Children[1]; op.Tag {
+		case ldap.ApplicationBindRequest:
+			result(ldap.ApplicationBindResponse, ldap.LDAPResultSuccess)
+		case ldap.ApplicationSearchRequest:
+			base, filter := op.Children[0].Data.String(), op.Children[6]
+			if base == "cn=elsewhere" {
+				result(ldap.ApplicationSearchResultDone, ldap.LDAPResultReferral)
+				continue
+			}
+			if member(filter.Children[1].Data.String(), strings.TrimPrefix(base, "cn=")) {
+				reply(ldap.ApplicationSearchResultEntry, text(base), ber.NewSequence(""))
+			}
+			result(ldap.ApplicationSearchResultDone, ldap.LDAPResultSuccess)
+		}
+	}
+}
+
+// TestLDAPErrorNeverGrants checks that a group that cannot be read counts only if another operand decides the query.
+func TestLDAPErrorNeverGrants(t *testing.T) {
+	port := mockDirectory(t, func(_, group string) bool { return group == "yes" })
+	operands := strings.NewReplacer("YES", `{in_group, "cn=yes"}`, "NO", `{in_group, "cn=no"}`, "ERROR", `{in_group, "cn=elsewhere"}`)
+	for query, want := range map[string]bool{
+		`{'not', ERROR}`:                          false,
+		`{'not', {'or', [NO]}}`:                   true,
+		`{'not', {'or', [ERROR]}}`:                false,
+		`{'not', {'or', [NO, ERROR, NO]}}`:        false,
+		`{'not', {'and', [YES, ERROR]}}`:          false,
+		`{'not', {'and', [ERROR, NO]}}`:           true,
+		`{'or', [ERROR, YES]}`:                    true,
+		`{'and', [ERROR, YES]}`:                   false,
+		`{'not', {'or', [{'and', [ERROR]}]}}`:     false,
+		`{'not', {in_group_nested, "cn=banned"}}`: false, // there is no group_lookup_base
+	} {
+		l := new(ldapServer).logins(t, fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, {vhost_access_query, %s}`, port, operands.Replace(query)))
+		u, err := l.Login(t.Context(), login.Attempt{User: "ann", Password: "pw"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := u.Allows(t.Context(), login.Question{VHost: "/"}); (err == nil) != want {
+			t.Errorf("%s: %v, want allowed=%t", query, err, want)
+		}
+	}
+}

@@ -1,0 +1,193 @@
+package login_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/server/servertest"
+)
+
+// account is a client of the HTTP API. Without a name, the password is a bearer token.
+type account struct{ name, password string }
+
+var administrator = account{"guest", "guest"} // read-only
+
+// send returns the response to a request. The caller closes its body.
+func (a account) send(t *testing.T, s *server.Server, method, path, body string) *http.Response {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.HTTPAddr()+"/api/"+path, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.SetBasicAuth(a.name, a.password); a.name == "" {
+		r.Header.Set("Authorization", "Bearer "+a.password)
+	}
+	r.Close = true
+	resp, err := (&http.Client{Timeout: time.Minute}).Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
+}
+
+func (a account) call(t *testing.T, s *server.Server, method, path, body string) (status int, answer string) {
+	t.Helper()
+	resp := a.send(t, s, method, path, body)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.StatusCode, string(text)
+}
+
+// must is call for a request that has to succeed.
+func (a account) must(t *testing.T, s *server.Server, method, path, body string) string {
+	t.Helper()
+	status, answer := a.call(t, s, method, path, body)
+	if status >= http.StatusMultipleChoices {
+		t.Fatalf("%s %s: %d %s", method, path, status, answer)
+	}
+	return answer
+}
+
+// events opens an event stream, and returns a function that reads the data of its next event; "" at the end.
+func (a account) events(t *testing.T, s *server.Server, path string) (next func() string) {
+	t.Helper()
+	resp := a.send(t, s, "GET", "leveret/"+path, "")
+	t.Cleanup(func() { _ = resp.Body.Close() })
+	if resp.StatusCode != http.StatusOK {
+		t.Fatalf("%s: %s", path, resp.Status)
+	}
+	lines := bufio.NewScanner(resp.Body)
+	return func() string {
+		for lines.Scan() {
+			if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
+				return data
+			}
+		}
+		if lines.Err() != nil {
+			t.Fatalf("%s does not end: %v", path, lines.Err())
+		}
+		return ""
+	}
+}
+
+// loginAs answers a login with the tags, and allows everything else.
+func loginAs(tags string) func(string, url.Values) (int, string) {
+	return func(path string, _ url.Values) (int, string) {
+		return http.StatusOK, "allow " + map[string]string{"user": tags}[path]
+	}
+}
+
+func denyAll(string, url.Values) (int, string) { return http.StatusOK, "deny" }
+
+// TestEventStreamsEndWithTheLogin covers an expired token, a removed user and a withdrawn tag.
+func TestEventStreamsEndWithTheLogin(t *testing.T) {
+	by := newIssuer(t)
+	for name, c := range map[string]struct {
+		backend login.Step
+		user    account
+		then    func(string, url.Values) (int, string)
+		after   time.Duration
+	}{
+		"expired token":            {only("oauth2")[0], account{"", by.token("ann", 50*time.Second, "tag:monitoring")}, denyAll, 50 * time.Second},
+		"removed user":             {only("http")[0], account{"ann", "pw"}, denyAll, time.Minute},
+		"withdrawn tag":            {only("http")[0], account{"ann", "pw"}, loginAs("management"), time.Minute},
+		"removed user, only authn": {login.Step{Authn: "http", Authz: []string{"internal"}}, account{"ann", "pw"}, denyAll, time.Minute},
+	} {
+		web, clock, o := httpService(t, loginAs("monitoring")), servertest.NewClock(time.Now()), by.options()
+		o.Backends, o.HTTP = []login.Step{c.backend}, web.options()
+		s := node(t, server.Options{Logins: o, Clock: clock, Definitions: internalUsers(t)})
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			streams := []func() string{c.user.events(t, s, "live"), c.user.events(t, s, "watch"), c.user.events(t, s, "logs")}
+			web.answers(c.then)
+			clock.Advance(c.after)
+			for _, next := range streams {
+				for next() != "" {
+				}
+			}
+		})
+	}
+}
+
+// TestSessionEndsWithItsToken checks that a web session does not wait for its next periodic login to notice the expiry.
+func TestSessionEndsWithItsToken(t *testing.T) {
+	by, clock := newIssuer(t), servertest.NewClock(time.Now())
+	p := newPage(t, node(t, server.Options{Logins: by.options(), Clock: clock}))
+	if status, _ := p.call("POST", "leveret/session", `{"username": "", "password": "`+by.token("ann", 30*time.Second, "tag:administrator")+`"}`); status != http.StatusOK {
+		t.Fatalf("login: %d", status)
+	}
+	clock.Advance(50 * time.Second)
+	if status, _ := p.call("GET", "users", ""); status != http.StatusUnauthorized {
+		t.Errorf("after the token has expired: %d", status)
+	}
+}
+
+// TestCancelledRequestDoesNotExtendSession cancels the request that repeats a removed user's login.
+func TestCancelledRequestDoesNotExtendSession(t *testing.T) {
+	web, clock := httpService(t, loginAs("management")), servertest.NewClock(time.Now())
+	s := node(t, server.Options{Logins: login.Options{Backends: only("http"), HTTP: web.options()}, Clock: clock})
+	p := newPage(t, s)
+	if status, _ := p.call("POST", "leveret/session", `{"username": "ann", "password": "pw"}`); status != http.StatusOK {
+		t.Fatalf("login: %d", status)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	web.answers(func(string, url.Values) (int, string) { cancel(); return -1, "" })
+	clock.Advance(time.Minute)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.HTTPAddr()+"/api/whoami", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp, err := (&http.Client{Jar: p.jar}).Do(r); err == nil {
+		_ = resp.Body.Close()
+		t.Fatalf("the cancelled request: %s", resp.Status)
+	}
+	web.answers(denyAll)
+	if status, _ := p.call("GET", "whoami", ""); status != http.StatusUnauthorized {
+		t.Errorf("the next request: %d", status)
+	}
+}
+
+// TestWatchIsNotSharedBetweenTokens uses two tokens with the same user name and tags.
+func TestWatchIsNotSharedBetweenTokens(t *testing.T) {
+	by := newIssuer(t)
+	s := node(t, server.Options{Logins: by.options()})
+	wide := account{"", by.token("ann", time.Hour, "tag:management", "configure:*/*")}
+	narrow := account{"", by.token("ann", time.Hour, "tag:management", "configure:other/*")}
+	wide.must(t, s, "PUT", "queues/%2F/payroll", "{}")
+	ofWide := wide.events(t, s, "watch")
+	for !strings.Contains(ofWide(), "payroll") {
+	}
+	if event := narrow.events(t, s, "watch")(); event == "" || strings.Contains(event, "payroll") {
+		t.Errorf("the token for another virtual host sees %q", event)
+	}
+}
+
+// twoNodes starts a cluster.
+func twoNodes(t *testing.T, o login.Options) []*server.Server {
+	t.Helper()
+	seeds := []string{freePort(t), freePort(t)}
+	nodes := make([]*server.Server, len(seeds))
+	var all sync.WaitGroup
+	for i := range nodes {
+		dir := t.TempDir()
+		all.Go(func() {
+			nodes[i] = node(t, server.Options{DataDir: dir, NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logins: o,
+				Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")}})
+		})
+	}
+	all.Wait()
+	return nodes
+}
