@@ -17,6 +17,17 @@ import (
 // administer runs change with mu held, and waits until the changes that it
 // returns are stored.
 func (b *Broker) administer(ctx context.Context, change func() ([]meta.Change, error)) error {
+	err := b.applyChange(ctx, change)
+	if err == nil && b.statesWanted.Swap(false) { // a policy has made exchanges delay messages
+		if err := b.reconcileStateQueues(ctx); err != nil {
+			b.opt.Logger.Warn("delayed messages are not replicated yet; retrying every second", "err", err)
+		}
+	}
+	return err
+}
+
+// applyChange is administer without the creation of state queues.
+func (b *Broker) applyChange(ctx context.Context, change func() ([]meta.Change, error)) error {
 	done := make(chan error, 1)
 	b.alter(actor(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
 		cs, err := change()

@@ -99,7 +99,22 @@ func (s *Session) changeBinding(bd *meta.Binding, change func(bd *meta.Binding, 
 		return
 	}
 	topic := s.mayRoute(Read, bd.Source, bd.Key)
-	s.change(reply, func() ([]meta.Change, error) { return change(bd, topic) })
+	var replay replayRequest
+	s.change(func(err error) {
+		if err != nil {
+			reply(err)
+			return
+		}
+		replay.send(func() { reply(nil) }) // all nodes route by the binding now, so the history leaves no gap
+	}, func() ([]meta.Change, error) {
+		r := s.vhost.replayFor(bd)
+		absent := r.state != nil && !s.b.meta.Has(bd)
+		cs, err := change(bd, topic)
+		if absent && s.b.meta.Has(bd) {
+			replay = r
+		}
+		return cs, err
+	})
 }
 
 // binding describes a binding to a queue in the session's virtual host.

@@ -158,6 +158,8 @@ type topology struct {
 	ends     []func()             // what waits for the commit of the present change, see atCommit
 
 	tombstones tombstones // recently deleted queues
+
+	statesWanted atomic.Bool // an exchange has started to delay messages and may lack its state queue; needs no lock
 }
 
 // queueRef is a queue of the topology.

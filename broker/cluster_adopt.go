@@ -103,7 +103,7 @@ func (a *adoption) remove(e meta.Edit) {
 		}
 	case *meta.Queue:
 		now, _ := e.Now.(*meta.Queue)
-		if q := a.b.vhosts[d.VHost].queues[d.Name]; q != nil && (now == nil || now.ID != d.ID || d.Alone() && !now.Alone()) {
+		if q := a.b.vhosts[d.VHost].queueOf(d); q != nil && (now == nil || now.ID != d.ID || d.Alone() && !now.Alone()) {
 			a.removeQueue(q) // other ways lead to it now
 		}
 	case *meta.Exchange:
@@ -209,7 +209,7 @@ func (a *adoption) put(d any) error {
 // putQueue makes a queue. Of one that exists only its replicas and whether it is paused can change.
 func (a *adoption) putQueue(d *meta.Queue) error {
 	b, v := a.b, a.b.vhosts[d.VHost]
-	if q := v.queues[d.Name]; q != nil {
+	if q := v.queueOf(d); q != nil {
 		b.pauseQueue(q, d.Paused)
 		if !d.Intends() || q.replicated == nil { // else this node has made the replica, and the others will hear of it
 			b.replicateQueue(q, d.Replicas)

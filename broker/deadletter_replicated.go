@@ -128,9 +128,9 @@ type addressee struct {
 
 // add publishes a dead letter.
 func (e *errand) add(w *queue.Chore) {
+	m, targets := e.t.b.letter(&e.found, e.q, w) // may set w.Keep
 	l := letter{Chore: *w}
 	l.Content = queue.Content{}
-	m, targets := e.t.b.letter(&e.found, e.q, w)
 	if m == nil {
 		l.Keep = false
 		e.letters = append(e.letters, l)

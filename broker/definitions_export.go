@@ -199,7 +199,7 @@ func (b *Broker) export(d *Definitions, only string) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	for _, q := range b.meta.Queues {
-		if (only == "" || q.VHost == only) && !q.Exclusive {
+		if (only == "" || q.VHost == only) && !q.Exclusive && !isStateQueue(q) {
 			args := q.Arguments
 			if _, given := args.Get("x-queue-type"); !given {
 				args = append(slices.Clip(args), wire.Field{Name: "x-queue-type", Value: "classic"}) // or a node with another default would change it

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -135,6 +136,10 @@ func (i *importer) lacksQueue(v *vhost, q *meta.Queue) bool {
 		}
 		return false
 	}
+	if strings.HasPrefix(q.Name, statePrefix) {
+		i.warn("queues", q.VHost, q.Name, "is skipped: the prefix '%s' is reserved for the state of exchanges", statePrefix)
+		return false
+	}
 	if err := i.b.checkNewQueue(q.VHost, q.Name, q.Arguments); err != nil {
 		i.warn("queues", q.VHost, q.Name, "is left out: %s", textOf(err))
 		return false
@@ -156,6 +161,9 @@ func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 	cs, added := i.b.meta.PutBinding(&bd)
 	if added {
 		i.b.addRoute(&bd)
+		if r := v.replayFor(&bd); r.state != nil {
+			i.b.atCommit(func() { r.send(func() {}) })
+		}
 	}
 	return cs
 }

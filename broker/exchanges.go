@@ -145,7 +145,8 @@ func (b *Broker) newExchange(def meta.Exchange) []meta.Change {
 	id, cs := b.meta.NextID()
 	def.ID, def.User = id, b.events.actor
 	b.addExchange(&def)
-	return append(cs, b.meta.PutExchange(&def)...)
+	cs = append(cs, b.meta.PutExchange(&def)...)
+	return append(cs, b.createStateQueues(b.exByID[id])...)
 }
 
 // knownType refuses an unknown exchange type. RabbitMQ checks it even when the
@@ -252,6 +253,7 @@ func (x *exchangeRef) name() meta.Name { return meta.Name{VHost: x.def.VHost, Na
 // last binding by that; mu is held.
 func (b *Broker) dropExchange(x *exchangeRef) []meta.Change {
 	gone, cs := b.removeExchange(x)
+	cs = append(cs, b.deleteStateQueues(x)...)
 	return append(cs, b.removeRoutes(gone, exchange.Dest{ID: x.def.ID, Exchange: true})...)
 }
 

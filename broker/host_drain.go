@@ -17,12 +17,16 @@ const drainSteps = 64
 // deletion, and messages that an exchange has kept on a shelf. host runs it.
 func (b *Broker) drain(q *queue.Queue) {
 	if t := tenureOf(q); t != nil {
+		t.stepLeader()
 		t.drain(q)
 		return
 	}
 	d := drainage{b: b, q: q, batch: queue.NewBatch()}
 	if d.x = b.shelfOf(q); d.x != nil {
 		d.delayed = d.x.delayed()
+		b.mu.RLock()
+		d.state = d.x.migrationTarget(delayedState)
+		b.mu.RUnlock()
 	}
 	for range drainSteps {
 		if b.strained(q.NextLetter()) {
@@ -57,6 +61,7 @@ type drainage struct {
 	q       *queue.Queue
 	x       *exchangeRef // when q is the shelf of an exchange; else nil
 	delayed *delayed     // when x delays messages: q has them
+	state   *queue.Queue // the state queue to which the delayed messages move; nil: they stay in q
 	batch   *queue.Batch
 	found   finder
 	crowded *queue.Flight // too much is under way to another node until this has landed
@@ -66,7 +71,7 @@ type drainage struct {
 // false when there was nothing to do.
 func (d *drainage) step(letters int) bool {
 	if d.delayed != nil {
-		d.delayed.reject(d.batch)
+		d.delayed.reject(d.batch, d.state != nil)
 		d.commit()
 	}
 	work := d.q.TakeChores(letters)
@@ -83,9 +88,12 @@ func (d *drainage) step(letters int) bool {
 func (d *drainage) do(w *queue.Chore) {
 	switch w.Kind {
 	case queue.Dead:
-		if d.delayed != nil {
+		switch {
+		case d.delayed != nil && d.state != nil && len(w.Done) == 0:
+			moveDelayed(d.batch, d.q, d.state, w)
+		case d.delayed != nil:
 			d.b.release(&d.found, d.batch, d.x, w)
-		} else {
+		default:
 			d.b.deadLetter(&d.found, d.batch, d.q, w)
 		}
 	case queue.Unused, queue.Expired:

@@ -173,7 +173,9 @@ func (b *Broker) changed(old, now any) {
 		was, _ := old.(*meta.VHost)
 		vhostChanged(was, d, now == nil, emit)
 	case *meta.Queue:
-		b.queueChanged(d, now == nil, emit)
+		if !isStateQueue(d) {
+			b.queueChanged(d, now == nil, emit)
+		}
 	default:
 		key, fields := described(d, now == nil)
 		emit(key, fields...)

@@ -18,6 +18,8 @@ type replicated struct {
 	expired atomic.Pointer[queue.Queue] // the one that is to be deleted if nobody uses it
 	ref     *queueRef                   // guarded by Broker.mu, like told
 	told    bool                        // the cluster knows the queue
+
+	lastShelf atomic.Pointer[shelf] // of a state queue: from this node's latest leadership
 }
 
 // serving returns the queue if this node serves it, else nil.
@@ -89,10 +91,14 @@ func (b *Broker) Serve(id uint64, log queue.Log) (*queue.Queue, error) {
 		return nil, missingQueue()
 	}
 	o, as := r.ref.Options(), r.ref.wish()
+	state, isState := stateKeyOf(r.ref.def)
 	o.ConsumerTimeout = max(b.opt.ConsumerTimeout, 0)
 	b.mu.RUnlock()
 	b.level.quorum.apply(&o)
 	t := newTenure(b, r, as)
+	if isState {
+		o, t.state = stateOptions(o), state
+	}
 	o.Log, o.Host, o.Gated, o.Durable = log, t, true, true // the replicas keep all, whatever a restart of a node means for the queue
 	q := queue.New(o)
 	return q, as.tell(q, wish{})
@@ -132,6 +138,7 @@ func (a *applied) all() map[string]any {
 // nil: the nodes themselves know it, see Node.Guests.
 func (b *Broker) Served(q *queue.Queue, guests func(node uint64) map[uint32]queue.Holding) {
 	t := tenureOf(q)
+	t.startLeader(q)
 	b.telling.Lock()
 	defer b.telling.Unlock()
 	b.mu.Lock()

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -15,6 +16,9 @@ type tenure struct {
 	as wish // how the queue was made
 
 	guests func(node uint64) map[uint32]queue.Holding // see Served; set before others find the queue
+
+	state  stateKey                    // which state queue this is; zero for an ordinary queue
+	leader atomic.Pointer[stateLeader] // the logic that runs on a state queue
 
 	// acting is held for reading while something is published for the queue, and for writing when the tenure
 	// ends. Then no queue is locked.
@@ -116,6 +120,9 @@ func (t *tenure) end(q *queue.Queue) {
 		return
 	}
 	close(t.over)
+	if l := t.stateLeader(); l != nil {
+		l.close()
+	}
 	t.b.host.Arm(q, time.Time{})
 	if busy {
 		t.b.host.outside.release()

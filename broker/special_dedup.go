@@ -40,6 +40,8 @@ type dedup struct {
 	seen  map[string]*seen
 	order list.List // of *seen, the oldest first
 	stale []uint64  // deliveries from the shelf whose keys are forgotten
+
+	migrating bool // keys are on their way to the state queue
 }
 
 // seen is a key that is remembered.
@@ -64,12 +66,18 @@ type mark struct {
 
 const forever = math.MaxInt64
 
-func (b *Broker) newDedup(def *meta.Exchange) (*dedup, error) {
+// newKeyCache returns an empty cache that is in memory only.
+func (b *Broker) newKeyCache(def *meta.Exchange) *dedup {
 	d := &dedup{seen: map[string]*seen{}}
 	d.time.begin(b.opt.Clock)
 	d.cond = sync.NewCond(&d.mu)
 	d.most = argument(def.Arguments, "x-cache-size")
 	d.ttl = queue.Milliseconds(argument(def.Arguments, dedupTTL))
+	return d
+}
+
+func (b *Broker) newDedup(def *meta.Exchange) (*dedup, error) {
+	d := b.newKeyCache(def)
 	if mode, _ := def.Arguments.Get("x-cache-persistence"); mode != "disk" || !def.Durable {
 		return d, nil
 	}
@@ -86,7 +94,10 @@ func argument(args wire.Table, name string) int64 {
 }
 
 // see drops a duplicate. It counts as routed.
-func (d *dedup) see(f *finder, _ *exchangeRef, m routed, _ queue.Message) bool {
+func (d *dedup) see(f *finder, x *exchangeRef, m routed, msg queue.Message) bool {
+	if state := x.stateQueue(dedupState); state != nil {
+		return d.sendToLeader(f, x, state.front, m, &msg)
+	}
 	if d.duplicate(f, m) {
 		f.effects.taken = true
 		return false
@@ -95,6 +106,8 @@ func (d *dedup) see(f *finder, _ *exchangeRef, m routed, _ queue.Message) bool {
 }
 
 func (d *dedup) data() *shelf { return d.shelf }
+
+func (d *dedup) kind() stateKind { return dedupState }
 
 func (d *dedup) sleptFor(t time.Duration) { d.time.slept.Add(int64(t)) }
 
@@ -123,7 +136,7 @@ func (d *dedup) duplicate(f *finder, m routed) bool {
 		return true
 	}
 	if d.shelf != nil {
-		f.effects.shelved = append(f.effects.shelved, shelved{d.note(e), d.shelf.Queue})
+		f.effects.shelved = append(f.effects.shelved, shelved{Message: d.note(e), on: d.shelf.Queue})
 		f.effects.removed = d.takeStale(f.effects.removed)
 	}
 	return false

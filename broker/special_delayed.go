@@ -29,6 +29,9 @@ const delayHeader = "x-delay"
 // neither loses nor doubles it. If a queue is on another node, the message stays
 // on the shelf until it is there, see queue.Batch.DeadIfTaken.
 //
+// In a cluster the messages wait in the exchange's state queue, whose leader runs a
+// second delayed on it, see delayedLeader.
+//
 // In memory, times are the wall clock's time at the start plus the time that has
 // passed since. So setting the clock makes no message early or late. A ticket has the
 // wall time by the present clock, because that goes on while the node is down.
@@ -46,6 +49,8 @@ type delayed struct {
 	due   due.Heap    // milliseconds since 1970, and the ids of deliveries from the shelf
 	stop  func() bool // stops the timer; nil when there is none
 	armed int64       // when the timer fires, in milliseconds since 1970
+
+	closed bool // no timer is set any more
 }
 
 func (b *Broker) newDelayed(def *meta.Exchange) (*delayed, error) {
@@ -100,10 +105,7 @@ func (x *exchangeRef) delayed() *delayed {
 
 func (d *delayed) data() *shelf { return d.shelf }
 
-func (d *delayed) view(v *ExchangeView) {
-	n := d.count()
-	v.Delayed = &n
-}
+func (d *delayed) kind() stateKind { return delayedState }
 
 // see keeps a message for later if it has a delay. It adds the message to the side
 // effects, for the shelf.
@@ -123,7 +125,11 @@ func (d *delayed) see(f *finder, x *exchangeRef, m routed, msg queue.Message) bo
 	now := d.now()
 	t := ticket{due: now + ms + d.set.Load(), more: m.more}
 	kept.Props = t.append(nil, negated(msg.Props, ms))
-	f.effects.shelved = append(f.effects.shelved, shelved{kept, d.shelf.Queue})
+	on := d.shelf.Queue
+	if state := x.stateQueue(delayedState); state != nil {
+		on = state.front
+	}
+	f.effects.shelved = append(f.effects.shelved, shelved{Message: kept, on: on})
 	return false
 }
 
@@ -169,7 +175,7 @@ func (s *delayedSink) Admit() bool { return true }
 
 // armLocked sets the timer to the earliest message.
 func (d *delayed) armLocked() {
-	if len(d.due) == 0 || d.stop != nil && d.armed <= d.due[0].At {
+	if d.closed || len(d.due) == 0 || d.stop != nil && d.armed <= d.due[0].At {
 		return
 	}
 	if d.stop != nil {
@@ -192,7 +198,7 @@ func (d *delayed) ring() {
 func (d *delayed) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.due = nil
+	d.due, d.closed = nil, true
 	if d.stop != nil {
 		d.stop()
 		d.stop = nil
@@ -209,8 +215,8 @@ func (d *delayed) count() int {
 // reject rejects the messages that are due from the shelf, at most drainAtOnce of
 // them. After a start it does nothing until the shelf has delivered all, to keep
 // the order: a message that comes last may be due first. That delivery sets the
-// timer again.
-func (d *delayed) reject(batch *queue.Batch) {
+// timer again. If all is true, every message counts as due.
+func (d *delayed) reject(batch *queue.Batch, all bool) {
 	if !d.loaded.Load() {
 		if !d.shelf.loaded() {
 			return
@@ -220,7 +226,7 @@ func (d *delayed) reject(batch *queue.Batch) {
 	now := d.passed()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for n := 0; n < drainAtOnce && len(d.due) > 0 && d.due[0].At <= now; n++ {
+	for n := 0; n < drainAtOnce && len(d.due) > 0 && (all || d.due[0].At <= now); n++ {
 		next := d.due.Pop()
 		batch.Discard(d.shelf.consumer, next.Seq, next.Seq)
 	}
@@ -231,56 +237,60 @@ func (d *delayed) reject(batch *queue.Batch) {
 // and its publish.
 func (b *Broker) release(f *finder, batch *queue.Batch, x *exchangeRef, w *queue.Chore) {
 	q := x.delayed().shelf.Queue
-	t, props, err := parseTicket(w.Content.Props)
-	view, viewErr := wire.ScanProperties(props)
-	if err = errors.Join(err, viewErr); err != nil {
-		b.opt.Logger.Error("delayed message is dropped", "vhost", x.def.VHost, "exchange", x.def.Name, "seq", w.Seq, "err", err)
+	m := b.routeDelayed(f, x, w, false)
+	if m == nil {
 		batch.Dead(q, w.Seq)
 		return
 	}
-	c := w.Content
-	c.Props = props
-	m := queue.Message{Content: c, Persistent: view.DeliveryMode == 2, Priority: view.Priority, TTL: -1, Again: true}
-	if view.Flags&wire.FlagExpiration != 0 {
-		m.TTL, _ = expiration(string(view.Expiration)) // checked when it was published
-	}
-	_, key := wire.SplitRoute(c.Route)
-	b.mu.RLock()
-	f.reset(b)
-	f.again = w.Again
-	f.route(x, routed{Message: exchange.Message{Key: key, Headers: view.Headers, Props: props}, more: t.more}, &m)
-	b.mu.RUnlock()
-	found := f.send(batch, &m, f.missing(f.queues, w.Done)) || len(w.Done) > 0
+	found := f.send(batch, m, f.missing(f.queues, w.Done)) || len(w.Done) > 0
 	if !found {
 		b.drops.Add(1)
 	}
 	batch.DeadIfTaken(q, w, found)
 }
 
+// routeDelayed routes a message that is due, and leaves its queues in f. It returns
+// nil if the message is corrupt. forwarded is exchange.Message.Forwarded.
+func (b *Broker) routeDelayed(f *finder, x *exchangeRef, w *queue.Chore, forwarded bool) *queue.Message {
+	t, props, err := parseTicket(w.Content.Props)
+	m, r, propsErr := restored(w.Content, props, t.more)
+	if err = errors.Join(err, propsErr); err != nil {
+		b.opt.Logger.Error("delayed message is dropped", "vhost", x.def.VHost, "exchange", x.def.Name, "seq", w.Seq, "err", err)
+		return nil
+	}
+	m.Again, r.Forwarded = true, forwarded
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	f.reset(b)
+	f.again = w.Again
+	f.route(x, r, &m)
+	return &m
+}
+
 // DelayedMessage is a message that waits in an exchange. Its ID is valid until
-// the node stops; messages published later have higher ones.
+// the node stops or the state queue elects a leader; messages published later have higher ones.
 type DelayedMessage struct {
 	ID  uint64
 	Due time.Time
 }
 
-// DelayedMessages lists the messages that wait in an exchange, at most limit of
-// them and the next one first. total is how many there are. The error is a
+// DelayedMessages lists the messages of an exchange that wait on this node, at most
+// limit of them and the next one first. total is how many there are. The error is a
 // *wire.Error 404 when there is no such exchange, or when it does not delay
 // messages.
 func (b *Broker) DelayedMessages(vhost, name string, limit int) (list []DelayedMessage, total int, err error) {
-	d, err := b.delayedOf(vhost, name)
-	if err != nil {
-		return nil, 0, err
+	places, err := b.delayedOf(vhost, name)
+	for _, d := range places {
+		d.mu.Lock()
+		all := slices.Clone(d.due)
+		d.mu.Unlock()
+		for n := 0; n < limit && len(all) > 0; n++ {
+			next := all.Pop()
+			list = append(list, DelayedMessage{next.Seq, time.UnixMilli(next.At + d.set.Load())})
+		}
 	}
-	d.mu.Lock()
-	all := slices.Clone(d.due)
-	d.mu.Unlock()
-	for len(list) < limit && len(all) > 0 {
-		next := all.Pop()
-		list = append(list, DelayedMessage{next.Seq, time.UnixMilli(next.At + d.set.Load())})
-	}
-	return list, d.count(), nil
+	slices.SortStableFunc(list, func(x, y DelayedMessage) int { return x.Due.Compare(y.Due) })
+	return list[:min(len(list), limit)], countDelayed(places), err
 }
 
 // CancelDelayed deletes a message that waits. The error is a *wire.Error 404 when
@@ -298,34 +308,47 @@ func (b *Broker) FireDelayed(vhost, name string, id uint64) error {
 // takeDelayed removes a message from the heap and ends its delivery from the
 // shelf.
 func (b *Broker) takeDelayed(vhost, name string, id uint64, end func(batch *queue.Batch, c *queue.Consumer, from, to uint64)) error {
-	d, err := b.delayedOf(vhost, name)
+	places, err := b.delayedOf(vhost, name)
 	if err != nil {
 		return err
 	}
+	for _, d := range places {
+		if !d.take(id) {
+			continue
+		}
+		batch := queue.NewBatch()
+		end(batch, d.shelf.consumer, id, id)
+		batch.Commit(nil) // to the queue's own log
+		if t := tenureOf(d.shelf.Queue); t != nil && !t.confirm(d.shelf.Queue) {
+			return wire.Errorf(wire.NotFound, "the state queue of exchange '%s' in vhost '%s' has lost its leader, so delayed message %d may still wait: "+
+				"list the delayed messages again", name, vhost, id)
+		}
+		return nil
+	}
+	return wire.Errorf(wire.NotFound, "no delayed message %d in exchange '%s' in vhost '%s'", id, name, vhost)
+}
+
+// take removes a message from the heap. It returns false if the message is not there.
+func (d *delayed) take(id uint64) bool {
 	d.mu.Lock()
+	defer d.mu.Unlock()
 	at := slices.IndexFunc(d.due, func(x due.Date) bool { return x.Seq == id })
 	if at >= 0 {
 		d.due.Remove(at)
 	}
-	d.mu.Unlock()
-	if at < 0 {
-		return wire.Errorf(wire.NotFound, "no delayed message %d in exchange '%s' in vhost '%s'", id, name, vhost)
-	}
-	batch := queue.NewBatch()
-	end(batch, d.shelf.consumer, id, id)
-	batch.Commit(b.log())
-	return nil
+	return at >= 0
 }
 
-func (b *Broker) delayedOf(vhost, name string) (*delayed, error) {
+// delayedOf is exchangeRef.delayedHere by name.
+func (b *Broker) delayedOf(vhost, name string) ([]*delayed, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	v := b.vhosts[vhost]
 	if v == nil || v.exchanges[name] == nil {
 		return nil, wire.Errorf(wire.NotFound, "no exchange '%s' in vhost '%s'", name, vhost)
 	}
-	if d := v.exchanges[name].delayed(); d != nil {
-		return d, nil
+	if places := v.exchanges[name].delayedHere(); places != nil {
+		return places, nil
 	}
 	return nil, wire.Errorf(wire.NotFound, "exchange '%s' in vhost '%s' does not delay messages", name, vhost)
 }
@@ -367,6 +390,7 @@ func (b *Broker) addDelayed(x *exchangeRef) *delayed {
 		return nil
 	}
 	x.setSpecials(append([]special{d}, x.specials()...))
+	b.statesWanted.Store(b.opt.Cluster != nil)
 	x.routes.Store(&routes{x.routes.Load().Router}) // a new value makes cached routes invalid
 	return d
 }

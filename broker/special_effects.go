@@ -1,6 +1,10 @@
 package broker
 
-import "github.com/leveretmq/leveret/queue"
+import (
+	"slices"
+
+	"github.com/leveretmq/leveret/queue"
+)
 
 // applySpecials shows a message to a special exchange before it is routed. It
 // returns false when the exchange keeps the message or drops it as a duplicate:
@@ -30,7 +34,8 @@ type sideEffects struct {
 // shelved is a message for a shelf.
 type shelved struct {
 	queue.Message
-	on *queue.Queue
+	on     *queue.Queue
+	always bool // it is stored even if the message is unroutable
 }
 
 // removed is a delivery of a shelf that is to be acknowledged.
@@ -61,9 +66,10 @@ func (f *finder) send(batch *queue.Batch, m *queue.Message, targets []*queue.Que
 	if !wanted {
 		dropMarks(s.marks[s.from:])
 		s.marks = s.marks[:s.from]
-		s.shelved = s.shelved[:0]
+		s.shelved = slices.DeleteFunc(s.shelved, func(x shelved) bool { return !x.always })
 	}
 	for _, x := range s.shelved {
+		x.Tag = m.Tag // if a state queue refuses its record, the message counts as refused
 		batch.Publish(x.Message, []*queue.Queue{x.on})
 	}
 	for _, x := range s.removed {

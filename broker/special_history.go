@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/exchange"
@@ -17,11 +18,12 @@ const (
 )
 
 // history keeps copies of the last messages of an x-recent-history exchange, for
-// queues that are bound later. They are in memory only: the plugin loses them at
-// a restart, too.
+// queues that are bound later. On a standalone node they are in memory only: the
+// plugin loses them at a restart, too.
 type history struct {
 	unconcerned
-	most int64 // messages
+	most      int64       // messages
+	migrating atomic.Bool // the messages are on their way to the state queue
 
 	mu   sync.Mutex // guards the following fields; taken after Broker.mu
 	last []kept     // a ring when it is full
@@ -33,6 +35,7 @@ type history struct {
 type kept struct {
 	queue.Message
 	more []string
+	id   uint64 // its delivery from the state queue; 0: it is only in memory
 }
 
 func newHistory(args wire.Table) *history {
@@ -43,17 +46,24 @@ func newHistory(args wire.Table) *history {
 	return h
 }
 
-func (h *history) see(_ *finder, _ *exchangeRef, m routed, msg queue.Message) bool {
-	h.keep(m, &msg)
+func (h *history) kind() stateKind { return historyState }
+
+// see keeps a copy of a message, unless a header forbids it.
+func (h *history) see(f *finder, x *exchangeRef, m routed, msg queue.Message) bool {
+	switch state := x.stateQueue(historyState); {
+	case noStore(m.Headers):
+	case state != nil:
+		e := envelope{again: msg.Again, more: m.more}
+		f.effects.shelved = append(f.effects.shelved, shelved{Message: e.wrap(msg.Content), on: state.front, always: true})
+	default:
+		h.keep(&msg, m.more, 0)
+	}
 	return true
 }
 
-// keep keeps a copy of a message, unless a header forbids it.
-func (h *history) keep(m routed, msg *queue.Message) {
-	if noStore(m.Headers) {
-		return
-	}
-	k := kept{*msg, m.more}
+// keep adds a copy of a message to the history. It returns the id of the message that makes room, or 0.
+func (h *history) keep(msg *queue.Message, more []string, id uint64) (evicted uint64) {
+	k := kept{*msg, more, id}
 	octets := slices.Concat(msg.Route, msg.Props)
 	k.Route, k.Props = octets[:len(msg.Route)], octets[len(msg.Route):]
 	k.Body, k.Shared = bytes.Clone(msg.Body), nil
@@ -61,10 +71,11 @@ func (h *history) keep(m routed, msg *queue.Message) {
 	defer h.mu.Unlock()
 	if int64(len(h.last)) < h.most {
 		h.last = append(h.last, k)
-		return
+		return 0
 	}
-	h.last[h.next] = k
+	evicted, h.last[h.next] = h.last[h.next].id, k
 	h.next = (h.next + 1) % len(h.last)
+	return evicted
 }
 
 // noStore says whether the header x-recent-history-no-store is true. Values that
@@ -94,16 +105,24 @@ func (h *history) messages() []kept {
 func (h *history) bound(b *Broker, d exchange.Dest) {
 	var f finder
 	batch := queue.NewBatch()
-	for _, k := range h.messages() {
+	f.replay(b, batch, h.messages(), d, false)
+	f.committed(batch.Commit(b.log()))
+}
+
+// replay adds the messages of a history to the batch, for one destination. forwarded
+// is exchange.Message.Forwarded. The caller holds Broker.mu.
+func (f *finder) replay(b *Broker, batch *queue.Batch, messages []kept, d exchange.Dest, forwarded bool) {
+	for _, k := range messages {
 		f.reset(b)
-		if d.Exchange {
-			f.route(b.exByID[d.ID], k.routed(), &k.Message)
-		} else {
+		if !d.Exchange {
 			f.add(f.queue(d.ID))
+		} else if x := b.exByID[d.ID]; x != nil {
+			m := k.routed()
+			m.Forwarded = forwarded
+			f.route(x, m, &k.Message)
 		}
 		f.send(batch, &k.Message, f.queues)
 	}
-	f.committed(batch.Commit(b.log()))
 }
 
 // routed is the message as exchanges see it.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -58,7 +59,7 @@ func TestHistoryKeepsTheLast(t *testing.T) {
 			h := newHistory(c.args)
 			for i := range c.n {
 				m, buffer := message("x", "k", fmt.Sprint(i), wire.Table{{Name: "a", Value: "b"}})
-				h.keep(routed{}, &m)
+				h.keep(&m, nil, 0)
 				clear(buffer)
 			}
 			if got := bodies(h); got != c.want {
@@ -83,7 +84,7 @@ func TestHistoryNoStore(t *testing.T) {
 			m, _ := message("x", "k", "m", wire.Table{{Name: "a", Value: int32(1)}, {Name: historyNoStore, Value: c.value}})
 			r := routed{}
 			r.Headers = headersOf(m)
-			if h.keep(r, &m); (bodies(h) == "m") != c.kept {
+			if h.see(nil, &exchangeRef{def: &meta.Exchange{}, vhost: newVHost("/")}, r, m); (bodies(h) == "m") != c.kept {
 				t.Fatalf("kept %q, want it kept: %t", bodies(h), c.kept)
 			}
 		})

@@ -19,6 +19,7 @@ type shelf struct {
 	*queue.Queue
 	consumer  *queue.Consumer
 	delivered atomic.Int64 // since the start; counted by the consumer's sink
+	firstID   uint64       // of a state queue: how many delivery ids earlier leaderships of this node have used
 }
 
 // loaded is true when everything that was on the shelf at the start is delivered.

@@ -40,5 +40,8 @@ func (b *Broker) Slept(d time.Duration) {
 	}
 	for _, q := range b.led() {
 		q.Slept(d)
+		if l := tenureOf(q).stateLeader(); l != nil {
+			l.sleptFor(d)
+		}
 	}
 }

@@ -22,6 +22,7 @@ type vhost struct {
 	name      string
 	exchanges map[string]*exchangeRef
 	queues    map[string]*queueRef
+	states    map[stateKey]*queueRef // the state queues of its exchanges; nil while there is none
 	sessions  map[*Session]bool
 	access    map[string]*access // by user
 	policies  *policies
@@ -279,7 +280,10 @@ func (v *vhost) open() error {
 }
 
 // dropVHost takes a virtual host without queues out of the topology; mu is held.
-func (b *Broker) dropVHost(v *vhost) []meta.Change {
+func (b *Broker) dropVHost(v *vhost) (cs []meta.Change) {
+	for _, q := range v.states {
+		cs = append(cs, b.deleteStateQueue(q)...)
+	}
 	for _, x := range v.exchanges {
 		x.gone.Store(true)
 		b.dropSpecials(x)
@@ -289,7 +293,7 @@ func (b *Broker) dropVHost(v *vhost) []meta.Change {
 	b.totals.retired.add(&gone)
 	v.gone.Add(1)
 	delete(b.vhosts, v.name)
-	return b.meta.DeleteVHost(v.name)
+	return append(cs, b.meta.DeleteVHost(v.name)...)
 }
 
 // closeAll has the connections of sessions closed. It does not wait for them.

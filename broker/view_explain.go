@@ -234,7 +234,10 @@ func behindHead(s *situation) (c Cause) {
 func delayedBefore(s *situation) (c Cause) {
 	names := wire.Table{}
 	for _, x := range s.delaying() {
-		if n := x.delayed().count(); n > 0 && len(names) < 20 {
+		s.b.mu.RLock()
+		places := x.delayedHere()
+		s.b.mu.RUnlock()
+		if n := countDelayed(places); n > 0 && len(names) < 20 {
 			names = append(names, wire.Field{Name: x.def.Name, Value: int64(n)})
 		}
 	}
@@ -251,7 +254,7 @@ func (s *situation) delaying() (list []*exchangeRef) {
 	defer s.b.mu.RUnlock()
 	leads := func(bd *meta.Binding) bool { return !bd.ToExchange && bd.Dest == s.name.Name }
 	for _, x := range s.b.exByID {
-		if x.def.VHost == s.name.VHost && x.delayed() != nil &&
+		if x.def.VHost == s.name.VHost && x.delayedHere() != nil &&
 			(x.def.Name == "" || slices.ContainsFunc(s.b.meta.From(x.name()), leads)) {
 			list = append(list, x)
 		}

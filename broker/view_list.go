@@ -192,17 +192,21 @@ type ExchangeView struct {
 	Delayed      *int    // messages that wait in it; nil when it does not delay messages
 	Deduplicated *uint64 // duplicates dropped since the start; nil when it does not look for them
 	specials     []special
+	delayed      []*delayed // see exchangeRef.delayedHere
 }
 
 // view gives everything but what special exchanges add; mu is held.
 func (x *exchangeRef) view() ExchangeView {
-	return ExchangeView{Exchange: *x.def, PublishCounts: x.counts.load(), PolicyView: x.applied.view(), specials: x.specials()}
+	return ExchangeView{Exchange: *x.def, PublishCounts: x.counts.load(), PolicyView: x.applied.view(), specials: x.specials(), delayed: x.delayedHere()}
 }
 
 // addSpecials adds the rest, which may take a queue's mutex.
 func (v *ExchangeView) addSpecials() {
 	for _, s := range v.specials {
 		s.view(v)
+	}
+	if v.delayed != nil {
+		v.Delayed = new(countDelayed(v.delayed))
 	}
 }
 

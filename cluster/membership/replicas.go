@@ -116,6 +116,9 @@ func (m *Membership) spread() {
 		if err := m.broker.IntendReplicas(patience); err != nil {
 			m.o.Logger.Info("queues stay on this node alone for now", "err", err)
 		}
+		if err := m.broker.ReplicateExchangeState(patience); err != nil {
+			m.o.Logger.Info("cannot replicate the state of exchanges yet; retrying", "err", err)
+		}
 		m.reconcile()
 	}
 }

@@ -1,0 +1,75 @@
+package broker
+
+import (
+	"time"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// delayedLeader is the stateLeader of an exchange that delays messages. It does on the state queue what a
+// standalone node does on its local queue.
+type delayedLeader struct {
+	*delayedSink
+	waiting *delayed // the same object
+}
+
+func (b *Broker) newDelayedLeader(s *shelf, wake func()) delayedLeader {
+	d := &delayed{shelf: s, wake: wake}
+	d.time.begin(b.opt.Clock)
+	return delayedLeader{(*delayedSink)(d), d}
+}
+
+func (l delayedLeader) step(batch *queue.Batch)  { l.waiting.reject(batch, false) }
+func (l delayedLeader) sleptFor(t time.Duration) { l.waiting.sleptFor(t) }
+func (l delayedLeader) close()                   { l.waiting.close() }
+
+// leadsDelayed returns the delayed messages in the exchange's state queue if this node is its leader, else nil.
+// The caller holds mu.
+func (x *exchangeRef) leadsDelayed() *delayed {
+	if ref := x.stateQueue(delayedState); ref != nil {
+		if q := ref.serving(); q != nil {
+			if l, ok := tenureOf(q).stateLeader().(delayedLeader); ok {
+				return l.waiting
+			}
+		}
+	}
+	return nil
+}
+
+// delayedHere returns the places on this node in which messages of the exchange wait. The result is nil only if the
+// exchange does not delay messages. The caller holds mu.
+func (x *exchangeRef) delayedHere() (all []*delayed) {
+	if x.stateQueue(delayedState) != nil { // it outlives the policy that made the exchange delay
+		all = []*delayed{}
+	}
+	if d := x.delayed(); d != nil {
+		all = append(all, d)
+	}
+	if d := x.leadsDelayed(); d != nil {
+		all = append(all, d)
+	}
+	return all
+}
+
+// countDelayed returns how many messages wait in these places. It takes the mutexes of their queues.
+func countDelayed(all []*delayed) (n int) {
+	for _, d := range all {
+		n += d.count()
+	}
+	return n
+}
+
+// migrate has Broker.drain move the messages of the local queue into the state queue, see moveDelayed.
+func (d *delayed) migrate(*Broker, *queue.Queue) {
+	if d.count() > 0 {
+		d.wake()
+	}
+}
+
+// moveDelayed adds to the batch the move of a message from the local queue into the state queue. The local copy
+// is removed only when a majority has synced the message.
+func moveDelayed(batch *queue.Batch, from, to *queue.Queue, w *queue.Chore) {
+	batch.Publish(queue.Message{Content: w.Content, Persistent: true, TTL: -1}, []*queue.Queue{to})
+	w.Keep = true
+	batch.DeadIfTaken(from, w, true)
+}

@@ -1,0 +1,140 @@
+package broker
+
+import (
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// In a cluster the publisher's node routes a message of a recent-history exchange as usual, and publishes a copy to
+// the exchange's state queue. The node that creates a binding publishes a replay request to the same queue. So the
+// request survives a failover, and the leader sees it after every message that was confirmed before the bind.
+
+// historyLeader is the stateLeader of a recent-history exchange.
+type historyLeader struct {
+	b       *Broker
+	shelf   *shelf
+	history *history
+	wake    func()
+
+	mu       sync.Mutex // guards the following fields; taken after the queue's mutex
+	obsolete []uint64   // deliveries that can be acknowledged
+	replays  []replay
+}
+
+// replay is a request for the history, with the history at the request's position in the queue.
+type replay struct {
+	id       uint64 // of its delivery
+	to       exchange.Dest
+	messages []kept
+}
+
+// Deliver implements queue.Sink.
+func (l *historyLeader) Deliver(ds []queue.Delivery) int {
+	l.mu.Lock()
+	for i := range ds {
+		d := &ds[i]
+		if to, ok := parseReplay(d.Props); ok {
+			l.replays = append(l.replays, replay{d.ID, to, l.history.messages()})
+		} else if id := l.keep(d); id != 0 {
+			l.obsolete = append(l.obsolete, id)
+		}
+	}
+	l.mu.Unlock()
+	l.wake()
+	return len(ds)
+}
+
+// keep adds a message to the history. It returns the delivery that is no longer needed, or 0.
+func (l *historyLeader) keep(d *queue.Delivery) (obsolete uint64) {
+	e, props, err := unwrap(d.Props)
+	if err != nil {
+		return d.ID
+	}
+	m, _, err := restored(d.Content, props, e.more)
+	if err != nil {
+		return d.ID
+	}
+	m.Again = e.again
+	return l.history.keep(&m, e.more, d.ID)
+}
+
+// step sends the history to new bindings and removes the messages that have left the history.
+func (l *historyLeader) step(batch *queue.Batch) {
+	l.mu.Lock()
+	obsolete, replays := l.obsolete, l.replays
+	l.obsolete, l.replays = nil, nil
+	l.mu.Unlock()
+	for _, r := range replays {
+		var f finder
+		out := queue.NewBatch()
+		l.b.mu.RLock()
+		f.replay(l.b, out, r.messages, r.to, true)
+		l.b.mu.RUnlock()
+		f.committed(out.Commit(l.b.log()))
+		obsolete = append(obsolete, r.id)
+	}
+	for _, id := range obsolete {
+		batch.Settle(l.shelf.consumer, id, id)
+	}
+}
+
+// Cancelled implements queue.Sink. It means that the exchange is deleted.
+func (l *historyLeader) Cancelled() {}
+
+// Admit implements queue.Sink.
+func (l *historyLeader) Admit() bool { return true }
+
+func (l *historyLeader) sleptFor(time.Duration) {}
+func (l *historyLeader) close()                 {}
+
+// replayRequest asks the leader of a state queue to send the history to a new binding. The zero value asks nothing.
+type replayRequest struct {
+	state *queue.Queue
+	to    exchange.Dest
+}
+
+// replayFor returns the request that a new binding needs. The caller holds mu.
+func (v *vhost) replayFor(bd *meta.Binding) replayRequest {
+	if x := v.exchanges[bd.Source]; x != nil && x.stateQueue(historyState) != nil {
+		if to, ok := v.dest(bd); ok {
+			return replayRequest{x.stateQueue(historyState).front, to}
+		}
+	}
+	return replayRequest{}
+}
+
+// send publishes the request, and calls done when it is stored or has timed out. The binding exists either way.
+func (r replayRequest) send(done func()) {
+	if r.state == nil {
+		done()
+		return
+	}
+	storeState(r.state, []queue.Message{replayRecord(r.to)}, func(bool) { done() })
+}
+
+// migrate moves the history of this node into the state queue.
+func (h *history) migrate(_ *Broker, to *queue.Queue) {
+	if h.migrating.Swap(true) {
+		return
+	}
+	var records []queue.Message
+	for _, k := range h.messages() {
+		records = append(records, (&envelope{again: k.Again, more: k.more}).wrap(k.Content))
+	}
+	if len(records) == 0 {
+		h.migrating.Store(false)
+		return
+	}
+	storeState(to, records, func(stored bool) {
+		if stored { // no message was added meanwhile: publishers use the state queue
+			h.mu.Lock()
+			h.last, h.next = nil, 0
+			h.mu.Unlock()
+		}
+		h.migrating.Store(false)
+	})
+}

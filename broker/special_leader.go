@@ -1,0 +1,123 @@
+package broker
+
+import (
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// The leader of a state queue is its only consumer, as an exchange is the only consumer of its local queue. It
+// receives every record, acknowledges the records that it no longer needs, and rejects the messages that it wants
+// forwarded. A rejected message takes the path of an at-least-once dead letter (deadletter_replicated.go), so it
+// stays in the state queue until its targets have stored it. A new leader rebuilds its memory from the records.
+
+// stateLeader is the logic of an exchange while this node leads the exchange's state queue. The methods of its
+// queue.Sink run under the queue's mutex.
+type stateLeader interface {
+	queue.Sink
+	// step adds the work that is due to a batch for the state queue. Only Broker.drain calls it.
+	step(batch *queue.Batch)
+	sleptFor(d time.Duration)
+	// close stops the timers when the leadership ends.
+	close()
+}
+
+// leaderIDs is the lowest delivery id of a state queue's leader. The ids of a node-local queue are lower.
+const leaderIDs = 1 << 39
+
+// stateOptions returns the options with which the leader runs a state queue. Records are not valid AMQP
+// properties, so the queue must have no feature that reads or adds a header.
+func stateOptions(o queue.Options) queue.Options {
+	o.Arguments, o.DeliveryLimit, o.DefaultPriority = queue.Arguments{}, 0, 0
+	o.Arguments.DeadLetterExchange = new("") // any value: a rejected record has to reach Broker.letter
+	return o
+}
+
+// startLeader starts the logic of the exchange if q is a state queue. The caller holds no lock.
+func (t *tenure) startLeader(q *queue.Queue) {
+	if t.state.kind == "" {
+		return
+	}
+	b, s := t.b, &shelf{Queue: q}
+	b.mu.RLock()
+	x := b.exByID[t.state.exchange]
+	b.mu.RUnlock()
+	if x == nil { // the queue is an orphan and will be deleted
+		return
+	}
+	leader := b.newStateLeader(t.state.kind, x.def, s, func() { t.Outside(q) })
+	if leader == nil {
+		return
+	}
+	c, err := q.Attach(queue.ConsumerOptions{Sink: leader, Unlogged: true})
+	if err != nil { // the queue is deleted
+		return
+	}
+	s.consumer = c
+	// The HTTP API cancels delayed messages by delivery id, so an id of an earlier leadership must not match.
+	if last := t.of.lastShelf.Swap(s); last != nil {
+		s.firstID = last.firstID + uint64(last.delivered.Load())
+	}
+	c.Continue(leaderIDs + s.firstID)
+	c.Start()
+	if t.leader.Store(&leader); t.ended() {
+		leader.close()
+	}
+}
+
+// newStateLeader returns the logic for a kind of state, or nil if this version does not know the kind. wake asks
+// for a call of step.
+func (b *Broker) newStateLeader(kind stateKind, def *meta.Exchange, s *shelf, wake func()) stateLeader {
+	switch kind {
+	case delayedState:
+		return b.newDelayedLeader(s, wake)
+	case dedupState:
+		return b.newDedupLeader(def, s, wake)
+	case historyState:
+		return &historyLeader{b: b, shelf: s, wake: wake, history: newHistory(def.Arguments)}
+	}
+	return nil
+}
+
+// stateLeader returns the logic that runs on a state queue, or nil for any other queue.
+func (t *tenure) stateLeader() stateLeader {
+	if l := t.leader.Load(); l != nil {
+		return *l
+	}
+	return nil
+}
+
+// stepLeader does the work that is due on a state queue.
+func (t *tenure) stepLeader() {
+	if l := t.stateLeader(); l != nil {
+		t.act(func() {
+			batch := queue.NewBatch()
+			l.step(batch)
+			batch.Commit(nil) // to the queue's own log
+		})
+	}
+}
+
+// forwarded is Broker.letter for a message that the leader of a state queue has rejected. It sets w.Keep, so that
+// the message waits for a full queue. A message that matches no binding is dropped.
+func (b *Broker) forwarded(f *finder, key stateKey, w *queue.Chore) (m *queue.Message, targets []*queue.Queue) {
+	b.mu.RLock()
+	x := b.exByID[key.exchange]
+	b.mu.RUnlock()
+	switch {
+	case x == nil:
+	case key.kind == delayedState:
+		m = b.routeDelayed(f, x, w, true)
+	case key.kind == dedupState:
+		m = b.routeUnique(f, x, w)
+	}
+	if m == nil {
+		return nil, nil
+	}
+	targets = f.missing(f.queues, w.Done)
+	// A queue with reject-publish-dlx dead-letters what it refuses, so each retry would add a dead letter.
+	w.Keep = len(targets) > 0 && !slices.ContainsFunc(targets, func(q *queue.Queue) bool { return q.Settings().Overflow == "reject-publish-dlx" })
+	return m, targets
+}

@@ -1,0 +1,103 @@
+package broker
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// The first byte of a record's properties says what the record is in the state queue of a deduplication or
+// recent-history exchange. A record without properties is a deduplication key. See docs/format.md.
+const (
+	recordMessage        = 1 // a message from a client
+	recordBrokerMessage  = 2 // a message that the broker has published, see queue.Message.Again
+	recordReplayQueue    = 3 // a request to send the history to a queue
+	recordReplayExchange = 4 // a request to send the history to an exchange
+)
+
+var errRecord = errors.New("the record in the state queue is corrupt")
+
+// envelope is what a state queue stores before the properties of a message.
+type envelope struct {
+	again   bool     // see queue.Message.Again
+	visited []uint64 // the exchanges that have already seen the message
+	more    []string // the routing keys of its CC and BCC headers
+}
+
+// wrap returns the record for a message. The record has its own reference to the body.
+func (e *envelope) wrap(c queue.Content) queue.Message {
+	b := make([]byte, 1, 16+len(c.Props))
+	if b[0] = recordMessage; e.again {
+		b[0] = recordBrokerMessage
+	}
+	b = binary.AppendUvarint(b, uint64(len(e.visited)))
+	for _, id := range e.visited {
+		b = binary.AppendUvarint(b, id)
+	}
+	c.Props = append(appendKeys(b, e.more), c.Props...)
+	if c.Shared != nil {
+		c.Shared.Retain()
+	}
+	return queue.Message{Content: c, Persistent: true, TTL: -1}
+}
+
+// unwrap reads the properties of a record that wrap has made.
+func unwrap(b []byte) (e envelope, props []byte, err error) {
+	if len(b) == 0 || b[0] != recordMessage && b[0] != recordBrokerMessage {
+		return e, nil, errRecord
+	}
+	e.again = b[0] == recordBrokerMessage
+	n, size := binary.Uvarint(b[1:])
+	if size <= 0 {
+		return e, nil, errRecord
+	}
+	for b = b[1+size:]; n > 0; n-- {
+		id, size := binary.Uvarint(b)
+		if size <= 0 {
+			return e, nil, errRecord
+		}
+		e.visited, b = append(e.visited, id), b[size:]
+	}
+	var ok bool
+	if e.more, props, ok = parseKeys(b); !ok {
+		return e, nil, errRecord
+	}
+	return e, props, nil
+}
+
+// restored returns a stored message with its own properties again, and the view that exchanges have of it.
+func restored(c queue.Content, props []byte, more []string) (queue.Message, routed, error) {
+	view, err := wire.ScanProperties(props)
+	if err != nil {
+		return queue.Message{}, routed{}, err
+	}
+	c.Props = props
+	m := queue.Message{Content: c, Persistent: view.DeliveryMode == 2, Priority: view.Priority, TTL: -1}
+	if view.Flags&wire.FlagExpiration != 0 {
+		m.TTL, _ = expiration(string(view.Expiration)) // checked when it was published
+	}
+	_, key := wire.SplitRoute(c.Route)
+	return m, routed{Message: exchange.Message{Key: key, Headers: view.Headers, Props: props}, more: more}, nil
+}
+
+// replayRecord returns the record that asks for the history to be sent to a destination.
+func replayRecord(d exchange.Dest) queue.Message {
+	kind := byte(recordReplayQueue)
+	if d.Exchange {
+		kind = recordReplayExchange
+	}
+	c := queue.Content{Route: wire.AppendRoute(nil, "", ""), Props: binary.AppendUvarint([]byte{kind}, d.ID)}
+	return queue.Message{Content: c, Persistent: true, TTL: -1}
+}
+
+// parseReplay reads the properties of a record that replayRecord has made. It returns false for any other record.
+func parseReplay(b []byte) (exchange.Dest, bool) {
+	if len(b) == 0 || b[0] != recordReplayQueue && b[0] != recordReplayExchange {
+		return exchange.Dest{}, false
+	}
+	id, size := binary.Uvarint(b[1:])
+	return exchange.Dest{ID: id, Exchange: b[0] == recordReplayExchange}, size > 0
+}

@@ -1,0 +1,249 @@
+package broker
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// In a cluster, a stateful exchange stores its state in a state queue: a quorum queue that clients cannot see or
+// use. Every node publishes to the state queue, and its leader runs the logic of the exchange (special_leader.go).
+// Membership changes, maintenance and the stop checks treat a state queue like any other replicated queue.
+//
+// An exchange without a state queue keeps its state on each node, as on a standalone node. That is the case while
+// a member speaks protocol 1. This file creates and deletes state queues, and moves node-local state into them.
+
+// stateKind says what a state queue stores. An exchange has at most one state queue of each kind.
+type stateKind string
+
+const (
+	delayedState stateKind = "delayed"
+	dedupState   stateKind = "deduplication"
+	historyState stateKind = "history"
+)
+
+var stateKinds = [...]stateKind{delayedState, dedupState, historyState} // read-only
+
+const (
+	// statePrefix begins the name of a state queue, which is amq.state.KIND.EXCHANGE.
+	statePrefix = "amq.state."
+	// stateArgument is the queue argument that holds the id of the exchange.
+	stateArgument = "x-exchange-id"
+)
+
+// stateKey identifies a state queue within its virtual host.
+type stateKey struct {
+	exchange uint64
+	kind     stateKind
+}
+
+// stateKeyOf returns the key of a state queue, or false for any other queue.
+func stateKeyOf(def *meta.Queue) (stateKey, bool) {
+	rest, ok := strings.CutPrefix(def.Name, statePrefix)
+	if !ok {
+		return stateKey{}, false
+	}
+	kind, _, _ := strings.Cut(rest, ".")
+	arg, _ := def.Arguments.Get(stateArgument)
+	id, ok := arg.(int64)
+	return stateKey{uint64(id), stateKind(kind)}, ok
+}
+
+func isStateQueue(def *meta.Queue) bool {
+	_, ok := stateKeyOf(def)
+	return ok
+}
+
+// queueOf returns the ordinary queue or state queue that has the place of def, or nil. The caller holds mu.
+func (v *vhost) queueOf(def *meta.Queue) *queueRef {
+	if key, ok := stateKeyOf(def); ok {
+		return v.states[key]
+	}
+	return v.queues[def.Name]
+}
+
+// putQueue adds an ordinary queue or a state queue. The caller holds mu.
+func (v *vhost) putQueue(q *queueRef) {
+	key, ok := stateKeyOf(q.def)
+	if !ok {
+		v.queues[q.def.Name] = q
+		v.order.Store(nil)
+		return
+	}
+	if v.states == nil {
+		v.states = map[stateKey]*queueRef{}
+	}
+	v.states[key] = q
+}
+
+// deleteQueue undoes putQueue. The caller holds mu.
+func (v *vhost) deleteQueue(q *queueRef) {
+	if key, ok := stateKeyOf(q.def); ok {
+		delete(v.states, key)
+		return
+	}
+	delete(v.queues, q.def.Name)
+	v.order.Store(nil)
+}
+
+// stateQueue returns a state queue of the exchange, or nil if that state is node-local. The caller holds mu.
+func (x *exchangeRef) stateQueue(kind stateKind) *queueRef {
+	return x.vhost.states[stateKey{x.def.ID, kind}]
+}
+
+// migrationTarget returns the handle of a state queue whose creation is committed, or nil. Node-local state must
+// not move earlier, because a rollback would delete it with the queue. The caller holds mu.
+func (x *exchangeRef) migrationTarget(kind stateKind) *queue.Queue {
+	if q := x.stateQueue(kind); q != nil && q.replicated != nil && q.replicated.told {
+		return q.front
+	}
+	return nil
+}
+
+// replicatesState reports whether state queues may be created.
+func (b *Broker) replicatesState() bool { return false }
+
+// createStateQueues creates the state queues that an exchange lacks. The caller holds mu and is changing the topology.
+func (b *Broker) createStateQueues(x *exchangeRef) (cs []meta.Change) {
+	if !x.isSpecial() || !b.replicatesState() {
+		return nil
+	}
+	for _, s := range x.specials() {
+		name := meta.Name{VHost: x.def.VHost, Name: statePrefix + string(s.kind()) + "." + x.def.Name}
+		if b.meta.Queues[name] != nil {
+			continue
+		}
+		def := &meta.Queue{VHost: name.VHost, Name: name.Name, Durable: true, User: internalUser,
+			Arguments: wire.Table{{Name: "x-queue-type", Value: "quorum"}, {Name: stateArgument, Value: int64(x.def.ID)}}}
+		var reserved []meta.Change
+		def.ID, reserved = b.meta.NextID()
+		b.opt.Cluster.Place(def, b.placement(def, nil), b.homes)
+		cs = append(append(cs, reserved...), b.number(def.Replicas)...)
+		if def.Alone() { // this kind of cluster replicates no queues
+			continue
+		}
+		if _, err := b.addQueue(def, nil); err != nil {
+			b.opt.Logger.Error("cannot replicate the state of an exchange; each node keeps its own", "vhost", def.VHost, "exchange", x.def.Name, "err", err)
+			continue
+		}
+		cs = append(cs, b.meta.PutQueue(def)...)
+	}
+	return cs
+}
+
+// deleteStateQueues deletes the state queues of an exchange. The caller holds mu and is changing the topology.
+func (b *Broker) deleteStateQueues(x *exchangeRef) (cs []meta.Change) {
+	for _, kind := range stateKinds {
+		if q := x.stateQueue(kind); q != nil {
+			cs = append(cs, b.deleteStateQueue(q)...)
+		}
+	}
+	return cs
+}
+
+// deleteStateQueue removes a state queue from the topology, and deletes its replicas when that is committed. It
+// needs no leader. The caller holds mu.
+func (b *Broker) deleteStateQueue(q *queueRef) []meta.Change {
+	_, cs := b.removeQueue(q)
+	b.atCommit(func() {
+		b.later = append(b.later, func() {
+			if _, pos := b.endQueues([]*queueRef{q}); pos > 0 {
+				b.commits.await(pos, func(error) {}) // the log records the deletion before the metadata does
+			}
+		})
+	})
+	return cs
+}
+
+// staleState returns up to atOnce exchanges that lack a state queue, and the state queues whose exchange is
+// deleted. A node of protocol 1 deletes an exchange without its state queues. The caller holds mu.
+func (b *Broker) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
+	for _, v := range b.vhosts {
+		for key, q := range v.states {
+			if x := b.exByID[key.exchange]; x == nil || x.gone.Load() {
+				orphans = append(orphans, q)
+			}
+		}
+	}
+	for _, x := range b.exByID {
+		for _, s := range x.specials() {
+			if len(lacking) < atOnce && !x.gone.Load() && x.stateQueue(s.kind()) == nil {
+				lacking = append(lacking, x)
+				break
+			}
+		}
+	}
+	return lacking, orphans
+}
+
+// reconcileStateQueues creates missing state queues and deletes orphaned ones.
+func (b *Broker) reconcileStateQueues(ctx context.Context) error {
+	for more := b.replicatesState(); more; {
+		b.mu.RLock()
+		lacking, orphans := b.staleState()
+		b.mu.RUnlock()
+		if len(lacking)+len(orphans) == 0 {
+			break
+		}
+		progress := make(chan bool, 1)
+		err := b.applyChange(ctx, func() (cs []meta.Change, _ error) {
+			before := len(b.replicas)
+			lacking, orphans := b.staleState() // another node may have been faster
+			for _, q := range orphans {
+				cs = append(cs, b.deleteStateQueue(q)...)
+			}
+			for _, x := range lacking {
+				cs = append(cs, b.createStateQueues(x)...)
+			}
+			progress <- len(b.replicas) > before
+			return cs, nil
+		})
+		if err != nil {
+			return err
+		}
+		more = <-progress
+	}
+	return nil
+}
+
+// ReplicateExchangeState gives stateful exchanges their state queues once all nodes are upgraded, and moves this
+// node's local state into them. The cluster calls it about once a second, so a failed attempt is repeated. It
+// waits for the metadata store for at most timeout.
+func (b *Broker) ReplicateExchangeState(timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	err := b.reconcileStateQueues(ctx)
+	type migration struct {
+		from special
+		to   *queue.Queue
+	}
+	var all []migration
+	b.mu.RLock()
+	for _, x := range b.exByID {
+		for _, s := range x.specials() {
+			if to := x.migrationTarget(s.kind()); to != nil {
+				all = append(all, migration{s, to})
+			}
+		}
+	}
+	b.mu.RUnlock()
+	for _, m := range all {
+		m.from.migrate(b, m.to)
+	}
+	return err
+}
+
+// storeState publishes records to a state queue. It calls done, on any goroutine, with true if a majority of the
+// replicas has synced all of them. Neither storeState nor done may block.
+func storeState(to *queue.Queue, records []queue.Message, done func(stored bool)) {
+	batch := queue.NewBatch()
+	for _, m := range records {
+		batch.Publish(m, []*queue.Queue{to})
+	}
+	batch.Commit(nil)
+	landed(batch.Flight(), func(refused, lost bool) { done(!refused && !lost) })
+}
