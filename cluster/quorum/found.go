@@ -17,6 +17,7 @@ type found struct {
 	entries map[uint64]*entry // by index
 	applied []*entry          // before a leap
 	facts   []op              // committed, of no entry
+	changes []memberChange    // membership entries that the newest head may not include, in order
 	index   uint64            // the last entry
 	base    [2]uint64         // index and term before the first entry
 	head    head              // the newest
@@ -120,6 +121,7 @@ func (f *found) headed(pos uint64, attr []byte) {
 		return
 	}
 	f.head, f.at = h, pos
+	f.trackChanges(&h)
 	switch h.kind {
 	case headEntry:
 		if old := f.entries[h.index]; old == nil || old.term != h.term { // else it was written again, see rewrite

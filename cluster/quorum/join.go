@@ -63,12 +63,12 @@ func (r *replica) resume(f *found) error {
 	if f.at == 0 {
 		return errors.New("the log has messages of the queue, and nothing that says what its replica has promised")
 	}
-	conf, err := parseConf(f.head.conf)
+	conf, replayed, err := f.members(f.head.conf, f.commit)
 	if err != nil {
 		return err
 	}
 	es, tail, err := f.waiting(r.n.read)
-	r.tail, r.applied = tail, f.commit
+	r.tail, r.applied, r.replayed = tail, f.commit, replayed
 	r.configured(conf)
 	r.last = lastEntry{f.index, f.termOf(f.index), f.at}
 	for _, w := range tail {

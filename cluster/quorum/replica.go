@@ -10,7 +10,6 @@ import (
 	"github.com/leveretmq/leveret/cluster/turn"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // replica is this node's part in the group of one queue. Its methods step the raft library on the goroutine
@@ -53,6 +52,7 @@ type consensus struct {
 	lost      []uint64          // wanted or leaving replicas that take no part any more
 	changing  uint64            // index of the last change of the members that this replica has proposed
 	leads     bool              // it leads, and has applied an entry of its own term
+	announced announced
 	responses []response
 	catching  bool      // see catchUp
 	warned    time.Time // when a failed catch-up was last logged
@@ -84,6 +84,9 @@ func (r *replica) start() bool {
 		}
 		if r.origin {
 			r.writeOrigin()
+		}
+		if r.replayed { // before trim releases the entries that were replayed
+			r.writeState()
 		}
 		r.repeat(r.again)
 		r.again = nil
@@ -310,20 +313,8 @@ func (r *replica) enter(e *pb.Entry, gone func(old record)) (again []op) {
 
 // reconfigure applies a change of the members.
 func (r *replica) reconfigure(e *pb.Entry) {
-	var change pb.ConfChangeI
-	var err error
-	if e.GetType() == pb.EntryConfChange {
-		c := &pb.ConfChange{}
-		change, err = c, proto.Unmarshal(e.GetData(), c)
-	} else {
-		c := &pb.ConfChangeV2{}
-		change, err = c, proto.Unmarshal(e.GetData(), c)
-	}
-	if err != nil {
-		panic(err)
-	}
 	before := slices.Concat(r.conf.GetVoters(), r.conf.GetLearners())
-	r.configured(r.node.ApplyConfChange(change))
+	r.applyMembers(e)
 	r.writeState()
 	for _, id := range before {
 		if r.leads && !r.member(id) && id != r.self {
@@ -354,6 +345,7 @@ func (r *replica) tick() {
 		r.drive()
 		r.outlive()
 		r.reform()
+		r.announceMembers()
 		r.yield()
 	})
 	r.mu.Unlock()

@@ -14,6 +14,8 @@ type shelf struct {
 	again  []op // until start: what has to be said again, see ledger.fact
 	stale  bool // until start: what is there is of an earlier replica
 	origin bool // until start: what is there was this node's alone
+
+	replayed bool // until start: the last head lacks committed membership changes, see voters.go
 }
 
 // lastEntry is the last entry in the log, and where the last append of the group is.

@@ -1,0 +1,185 @@
+package quorum
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// Replicas at the same applied index must have the same members: otherwise two majorities need not overlap. Two rules keep that true.
+//
+// A head stores the commit index beside the members as of the last applied entry, and a restart treats everything up to the commit index as
+// applied. So a restart replays the committed membership changes that the newest head does not include (found.members).
+//
+// The leader also writes its whole member list to the Raft log (announceMembers), and a replica that has another list adopts it (repairMembers).
+// That repairs replicas on which an earlier version skipped a change, and learners that did not see a forced removal (outlive).
+
+// memberChange is a decoded membership entry.
+type memberChange struct {
+	index uint64
+	kind  pb.ConfChangeType
+	id    uint64        // the replica that it changes; 0 in an announcement
+	all   *pb.ConfState // the members, if the entry is an announcement
+}
+
+func parseMemberChange(e *pb.Entry) (memberChange, error) {
+	if e.GetType() != pb.EntryConfChange {
+		return memberChange{}, fmt.Errorf("entry %d has the unsupported type %v", e.GetIndex(), e.GetType())
+	}
+	c := &pb.ConfChange{}
+	if err := proto.Unmarshal(e.GetData(), c); err != nil {
+		return memberChange{}, fmt.Errorf("decode the membership change in entry %d: %w", e.GetIndex(), err)
+	}
+	change := memberChange{index: e.GetIndex(), kind: c.GetType(), id: c.GetNodeId()}
+	if change.id != 0 {
+		return change, nil
+	}
+	var err error
+	if change.all, err = parseConf(c.GetContext()); err != nil || len(change.all.GetVoters()) == 0 {
+		return memberChange{}, fmt.Errorf("entry %d has an invalid member list", e.GetIndex())
+	}
+	return change, nil
+}
+
+// apply returns the members after the change, sorted as the Raft library sorts them. It does not modify before.
+func (c memberChange) apply(before *pb.ConfState) *pb.ConfState {
+	after := proto.CloneOf(before)
+	if c.all != nil {
+		after.Voters, after.Learners = c.all.GetVoters(), c.all.GetLearners()
+		return after
+	}
+	changed := func(id uint64) bool { return id == c.id }
+	after.Voters, after.Learners = slices.DeleteFunc(after.Voters, changed), slices.DeleteFunc(after.Learners, changed)
+	switch c.kind {
+	case pb.ConfChangeAddNode:
+		after.Voters = append(after.Voters, c.id)
+	case pb.ConfChangeAddLearnerNode:
+		after.Learners = append(after.Learners, c.id)
+	}
+	slices.Sort(after.Voters)
+	slices.Sort(after.Learners)
+	return after
+}
+
+// sameMembers ignores the order: the first member list of a queue is in the order of its definition.
+func sameMembers(a, b *pb.ConfState) bool {
+	return sameIDs(a.GetVoters(), b.GetVoters()) && sameIDs(a.GetLearners(), b.GetLearners())
+}
+
+func sameIDs(a, b []uint64) bool {
+	return len(a) == len(b) && !slices.ContainsFunc(a, func(id uint64) bool { return !slices.Contains(b, id) })
+}
+
+// trackChanges updates found.changes for the next head in the log, before found.headed has stored it.
+//
+// Replaying a change twice is harmless by itself, but it would undo a later forced removal. So changes are dropped as soon as a head includes them.
+func (f *found) trackChanges(h *head) {
+	switch old := f.entries[h.index]; {
+	case h.kind == headLeap:
+		f.changes = nil
+	case h.kind == headEntry && (old == nil || old.term != h.term):
+		f.changes = slices.DeleteFunc(f.changes, func(c memberChange) bool { return c.index >= h.index })
+		if len(h.change) == 0 {
+			return
+		}
+		c, err := parseMemberChange(entryOf(h, nil))
+		if err != nil {
+			f.err = err
+			return
+		}
+		f.changes = append(f.changes, c)
+	case h.kind == headState && len(f.changes) > 0:
+		if _, replayed, err := f.members(h.conf, h.commit); err == nil && !replayed {
+			f.changes = slices.DeleteFunc(f.changes, func(c memberChange) bool { return c.index <= h.commit })
+		}
+	}
+}
+
+// members returns the members at a committed index, given those that a head stores. replayed reports that they differ from the stored ones.
+func (f *found) members(stored []byte, commit uint64) (conf *pb.ConfState, replayed bool, err error) {
+	before, err := parseConf(stored)
+	if err != nil {
+		return nil, false, err
+	}
+	conf = before
+	for _, c := range f.changes {
+		if c.index <= commit {
+			conf = c.apply(conf)
+		}
+	}
+	return conf, !sameMembers(before, conf), nil
+}
+
+// announced identifies the last announcement of a leader.
+type announced struct {
+	term uint64
+	runs uint64 // see sumOfRuns
+	conf []byte
+}
+
+// sumOfRuns returns a number that changes when another node has restarted.
+func (n *Node) sumOfRuns() (sum uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, o := range n.others {
+		sum += o.run
+	}
+	return sum
+}
+
+// announceMembers proposes the member list once per term and member list, and again when a node has restarted: an earlier version ignores the
+// entry, and the node may have been upgraded. The leader waits until its members match the queue's definition, because its own list may be
+// the stale one; reform corrects that first. mu is held.
+func (r *replica) announceMembers() {
+	if !r.leads || r.changing > r.applied || len(r.wanted) < 2 || !sameMembers(r.conf, &pb.ConfState{Voters: r.wanted}) {
+		return
+	}
+	now := announced{r.hard.term, r.n.sumOfRuns(), r.confBytes}
+	if last := r.announced; now.term == last.term && now.runs == last.runs && bytes.Equal(now.conf, last.conf) {
+		return
+	}
+	if r.propose(true) {
+		r.drive()
+	}
+	if len(r.waiting) > 0 { // these entries are in the log already and must come first
+		return
+	}
+	// The Raft library ignores a change of replica 0, so this entry is a no-op for earlier versions.
+	if r.node.ProposeConfChange(&pb.ConfChange{Type: pb.ConfChangeUpdateNode.Enum(), Context: r.confBytes}) == nil {
+		r.drive()
+		r.changing, r.announced = r.last.index, now
+	}
+}
+
+// applyMembers applies a committed membership entry; mu is held.
+func (r *replica) applyMembers(e *pb.Entry) {
+	c, err := parseMemberChange(e)
+	switch {
+	case err != nil:
+		panic(err)
+	case c.all == nil:
+		r.changeMember(c.kind, c.id)
+	case !sameMembers(r.conf, c.all):
+		r.repairMembers(c.all)
+	}
+}
+
+func (r *replica) changeMember(kind pb.ConfChangeType, id uint64) {
+	r.configured(r.node.ApplyConfChange(&pb.ConfChange{Type: kind.Enum(), NodeId: &id}))
+}
+
+// repairMembers adopts the leader's member list. It adds before it removes, because the library rejects a group without voters.
+func (r *replica) repairMembers(all *pb.ConfState) {
+	r.n.o.Logger.Warn("queue replica had a stale member list; adopted the leader's list", "queue", r.id, "voters_before", r.conf.GetVoters(), "voters", all.GetVoters())
+	for _, id := range all.GetVoters() {
+		r.changeMember(pb.ConfChangeAddNode, id)
+	}
+	for _, id := range slices.Concat(r.conf.GetVoters(), r.conf.GetLearners()) {
+		if !slices.Contains(all.GetVoters(), id) { // an announcement has no learners
+			r.changeMember(pb.ConfChangeRemoveNode, id)
+		}
+	}
+}

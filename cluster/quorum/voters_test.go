@@ -1,0 +1,88 @@
+package quorum
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// receiveChange writes a membership entry that a leader has sent; mu is held.
+func (r *replica) receiveChange(index uint64, kind pb.ConfChangeType, id uint64) *pb.Entry {
+	data, err := proto.Marshal(&pb.ConfChange{Type: kind.Enum(), NodeId: &id})
+	e := &pb.Entry{Index: &index, Term: new(uint64(1)), Type: pb.EntryConfChange.Enum(), Data: data}
+	if err == nil {
+		err = r.entries.Append([]*pb.Entry{e})
+	}
+	if err != nil {
+		panic(err)
+	}
+	r.write(e)
+	return e
+}
+
+func (r *replica) expectMembers(t *testing.T, voters, learners []uint64) {
+	t.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !sameMembers(r.conf, &pb.ConfState{Voters: voters, Learners: learners}) {
+		t.Errorf("replica %d has the members %v, want voters %v and learners %v", r.self, r.conf, voters, learners)
+	}
+}
+
+// TestRestartReplaysMemberChanges: a follower crashes when membership changes are committed but not applied. The restart applies the committed
+// ones, and stores the result.
+func TestRestartReplaysMemberChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, r, _ := lonely()
+		r.mu.Lock()
+		r.hard = hard{term: 1, commit: 5}
+		r.receiveChange(2, pb.ConfChangeAddLearnerNode, 14)
+		r.receiveChange(3, pb.ConfChangeAddNode, 14)
+		r.receiveChange(4, pb.ConfChangeRemoveNode, 12)
+		r.receiveChange(5, pb.ConfChangeAddLearnerNode, 15)
+		r.receiveChange(6, pb.ConfChangeAddNode, 15)
+		r.mu.Unlock()
+		r = w.again()
+		r.expectMembers(t, []uint64{11, 13, 14}, []uint64{15})
+
+		// A forced removal is not in the Raft log. A replay of the change that added the voter must not undo it.
+		r.with(func() {
+			r.changeMember(pb.ConfChangeRemoveNode, 14)
+			r.writeState()
+		})
+		w.again().expectMembers(t, []uint64{11, 13}, []uint64{15})
+		w.cut(1)
+	})
+}
+
+// TestStaleMembersAreRepaired: an earlier version has left a follower, or the leader, with a member list that lacks a voter.
+func TestStaleMembersAreRepaired(t *testing.T) {
+	for _, onLeader := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, leader := three()
+			stale := leader
+			if !onLeader {
+				stale = w.at(1 + leader.n.o.Node%3).node.replica(theQueue)
+			}
+			missing := slices.DeleteFunc(w.voters(), func(id uint64) bool { return id == stale.self || id == leader.self })[0]
+			stale.with(func() {
+				if !onLeader { // a leader would lose its majority
+					stale.changeMember(pb.ConfChangeAddNode, 99)
+				}
+				stale.changeMember(pb.ConfChangeRemoveNode, missing)
+				stale.writeState()
+			})
+			wait(time.Second)
+			w.boot(stale.n.o.Node, w.cut(stale.n.o.Node))
+			wait(10 * time.Second)
+			for _, l := range w.living() {
+				l.node.replica(theQueue).expectMembers(t, w.voters(), nil)
+			}
+			w.end(t)
+		})
+	}
+}
