@@ -2,6 +2,8 @@ package quorum
 
 import (
 	"encoding/binary"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,7 +25,19 @@ type line struct {
 	name   name       // of the last opening that was heard of
 	open   bool
 	ended  bool // the queue is deleted
+	age    int  // ticks since the line was last opened or shut
 }
+
+// Openings are ordered by Raft term, so that a deposed leader cannot take a line from its successor. But terms can go back: the only replica of a
+// queue is restored from a backup, or a replica that missed some terms continues alone (outlive). So a line that is shut accepts any opening of its
+// last leader's node, and after forgetTicks any opening at all. This is safe, because a deposed leader commits nothing.
+//
+// A leader in turn waits at most claimTicks for the other nodes to report their unacknowledged deliveries. A node may not know the queue yet, or run
+// an earlier version that ignores the opening.
+const (
+	forgetTicks = 4 * electionTicks // 10 s: a deposed leader has stepped down by then
+	claimTicks  = 4 * electionTicks // 10 s: as long as the session with a silent node lasts
+)
 
 // Way returns the way to a replicated queue.
 func (n *Node) Way(id uint64, vhost, name string) queue.Way {
@@ -59,9 +73,9 @@ func (n *Node) lineFrame(from uint64, kind byte, id uint64, at name, r *reader) 
 	defer l.mu.Unlock()
 	switch {
 	case kind == KindServing:
-		if at.later(l.name) || at == l.name && !l.open {
+		if at.later(l.name) || from == l.server && !l.open {
 			l.shut()
-			l.name, l.server, l.open = at, from, true
+			l.name, l.server, l.open, l.age = at, from, true, 0
 			l.served.Store(from + 1)
 			l.to.Open(serverOf{l.n, from, id, at})
 		}
@@ -81,7 +95,7 @@ func (n *Node) lineFrame(from uint64, kind byte, id uint64, at name, r *reader) 
 // shut notes that the queue is not served any more; mu is held.
 func (l *line) shut() {
 	if l.open {
-		l.open = false
+		l.open, l.age = false, 0
 		l.served.Store(0)
 		l.to.Shut()
 	}
@@ -104,14 +118,35 @@ func (l *line) tick(now time.Time) {
 	l.to.Expire(now)
 	idle := l.to.Idle()
 	seek, over := !l.open && !idle && !l.ended, l.ended && idle
+	if l.age++; l.age == forgetTicks && !l.open && !l.ended {
+		l.name, seek = name{}, true
+	}
+	overdue, at := l.age == claimTicks && l.open && l.server == l.n.o.Node, l.name
 	l.mu.Unlock()
 	if seek {
 		l.seek()
+	}
+	if overdue {
+		l.n.openings.add(func() { l.n.endClaims(l.id, at) }) // it locks the queue, which the driver must not wait for
 	}
 	if over {
 		l.n.mu.Lock()
 		delete(l.n.lines, l.id)
 		l.n.mu.Unlock()
+	}
+}
+
+// endClaims makes an opening stop waiting for nodes that have not reported their unacknowledged deliveries. Those messages are requeued.
+func (n *Node) endClaims(id uint64, at name) {
+	o := n.serving(id)
+	if o == nil || o.name != at {
+		return
+	}
+	o.mu.Lock()
+	nodes := slices.Collect(maps.Keys(o.awaited))
+	o.mu.Unlock()
+	for _, node := range nodes {
+		o.told(node)
 	}
 }
 
