@@ -21,6 +21,14 @@ type transaction struct {
 // commit is one append to the log, which cannot hold more in one segment.
 const transactionMost int64 = 2 << 30
 
+// A transaction travels to another node, or to the replicas of a queue, in one frame of at most 1 GiB.
+const (
+	// remoteTransactionMost is how many bytes a transaction may publish to such queues.
+	remoteTransactionMost int64 = 1000 << 20
+	// remoteMessageOverhead and remoteTargetOverhead bound what a message and each of its queues add to the frame.
+	remoteMessageOverhead, remoteTargetOverhead = 64, 10
+)
+
 const (
 	// txOverhead is how many octets of memory a message takes beside its content, from the
 	// publish to the end of the commit (measured).
@@ -128,6 +136,12 @@ func (p *Publisher) resolve(m routed, msg *queue.Message) bool {
 // publishes are durable on all nodes. So a crash may undo acknowledgements, but loses no
 // message.
 func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
+	if p.exceedsRemote(remoteTransactionMost) {
+		p.Rollback()
+		reply(wire.Errorf(wire.PreconditionFailed, "transaction has more than %d bytes for replicated queues or queues on other nodes; "+
+			"commit after fewer messages", remoteTransactionMost))
+		return
+	}
 	for i := range p.tx.messages {
 		m := &p.tx.messages[i]
 		if p.x != m.x {
@@ -168,6 +182,22 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 			})
 		})
 	})
+}
+
+// exceedsRemote reports whether the transaction has more than limit bytes for queues that are replicated or on
+// other nodes. A message that is routed only at the commit counts as such.
+func (p *Publisher) exceedsRemote(limit int64) bool {
+	t := p.tx
+	if p.s.b.opt.Cluster == nil || t.octets+int64(len(t.messages)*remoteMessageOverhead+len(t.names)*remoteTargetOverhead) <= limit {
+		return false
+	}
+	var size int64
+	for i := range t.messages {
+		if m := &t.messages[i]; m.atCommit || slices.ContainsFunc(p.queuesNamed(t.names[m.from:m.to]), isAway) {
+			size += int64(len(m.Route) + len(m.Props) + len(m.Body) + remoteMessageOverhead + (m.to-m.from)*remoteTargetOverhead)
+		}
+	}
+	return size > limit
 }
 
 // acksApart returns the acknowledgements of the transaction if they have to wait for its publishes: another

@@ -20,6 +20,7 @@ type Line struct {
 	way   *way   // guards with its mu what follows index
 	index uint64 // of the frame that is being read; used by Handle only
 
+	largest int // the size limit of a letter; tests lower it
 	open    bool
 	clock   time.Duration      // what Expire has counted
 	ticked  time.Time          // the last Expire
@@ -38,7 +39,7 @@ func (closed) Send(byte, func([]byte) []byte) error { return errShut }
 
 // NewLine returns the line to a queue. It begins shut.
 func NewLine(id uint64, vhost, name string) *Line {
-	l := &Line{leaving: map[uint32]*client{}}
+	l := &Line{largest: letterMost, leaving: map[uint32]*client{}}
 	l.way = &way{NewRemote("", closed{}), id, vhost, name, l}
 	l.way.up = true
 	return l

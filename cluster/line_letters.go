@@ -20,7 +20,12 @@ type letter struct {
 
 func (o *letter) append(dst []byte) []byte { return append(dst, o.body...) }
 
-// post keeps and sends what a batch has for the queue.
+// letterMost is the size limit of one batch for a replicated queue. The batch travels in one frame and becomes one
+// Raft entry, which travels in one frame too. A frame holds 1 GiB; the rest is left for headers.
+const letterMost = 1<<30 - 8<<20
+
+// post keeps and sends what a batch has for the queue. A batch that is too large fails: the queue would take it
+// for a duplicate once a later batch had passed it.
 func (l *Line) post(p queue.Parcel, f *queue.Flight) {
 	l.way.mu.Lock()
 	if !l.way.up {
@@ -28,7 +33,6 @@ func (l *Line) post(p queue.Parcel, f *queue.Flight) {
 		f.Land(nil)
 		return
 	}
-	defer l.way.mu.Unlock()
 	o := l.letterLocked(f)
 	if p.Patient() {
 		o.body = append(o.body, opPatient)
@@ -37,7 +41,23 @@ func (l *Line) post(p queue.Parcel, f *queue.Flight) {
 		func(c *queue.Consumer, kind queue.Kind, from, to uint64) {
 			l.settleLocked(o, settlement{c.Number(), kind, from, to})
 		})
+	tooLarge := len(o.body) > l.largest
+	if tooLarge {
+		o.dropPublishes()
+	}
 	l.sendLocked(o)
+	l.way.mu.Unlock()
+	if tooLarge {
+		f.Lose(l)
+	}
+}
+
+// dropPublishes leaves only the settlements in a letter. The caller fails its flight.
+func (o *letter) dropPublishes() {
+	o.flight, o.body = nil, binary.AppendUvarint(nil, o.number)
+	for _, s := range o.settles {
+		o.body = s.append(o.body)
+	}
 }
 
 // settle posts one settlement, and nobody waits for it.
@@ -128,10 +148,7 @@ func (l *Line) loseLocked() (lost []*queue.Flight) {
 		}
 		lost = append(lost, o.flight)
 		before := len(o.body)
-		o.flight, o.body = nil, binary.AppendUvarint(nil, o.number)
-		for _, s := range o.settles {
-			o.body = s.append(o.body)
-		}
+		o.dropPublishes()
 		l.lightenLocked(before - len(o.body))
 	}
 	return lost
