@@ -10,7 +10,8 @@ import (
 )
 
 // During an alarm a connection's publishes are held, each channel's in its backlog. Everything
-// else is read and handled, until one backlog is full; then nothing more is read.
+// else is read and handled, until one backlog is full; then nothing more is read. Cluster
+// backpressure holds the publishes of single channels in the same way (see awaitFlow).
 //
 // What is held may be all that could end the alarm: the unacked messages of a client that
 // died behind its own publishes. So a held connection watches its client by the state of the
@@ -80,7 +81,7 @@ func (c *conn) awaitLast() error {
 	returned := false
 	err := c.awaitHeld(func() bool {
 		waits := c.hasBacklog()
-		if waits && !returned && c.blocked.Load() {
+		if waits && !returned && (c.blocked.Load() || c.turn.flow.Load() > 0) {
 			returned = true
 			c.returnDeliveries()
 		}

@@ -130,6 +130,8 @@ func (c *conn) view() broker.ConnectionView {
 	}
 	if c.blocked.Load() {
 		v.State = "blocked"
+	} else if c.turn.flow.Load() > 0 {
+		v.State = "flow"
 	}
 	if t, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
 		state := t.ConnectionState()

@@ -32,6 +32,7 @@ type answer struct {
 	ch            *channel
 	class, method uint16 // of the method, to be named in channel.close
 	noWait        bool   // the client wants no reply, but an error still closes the channel
+	flow          bool   // it stands for cluster backpressure, see awaitFlow
 
 	// Guarded by the mutex of the connection's socket.
 	given   bool        // m and err are set

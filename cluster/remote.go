@@ -25,8 +25,9 @@ type Remote struct {
 	clients  map[uint32]*client
 	channels map[any]*channel
 	posts    map[uint64]post
-	underway int           // octets of posts
-	room     chan struct{} // closed when underway has room again; nil: nobody waits
+	underway int      // octets of posts
+	replying int      // bytes of direct replies that have not landed; they are not part of underway
+	room     []func() // called when underway has room again
 	asked    map[uint64]asking
 }
 
@@ -42,6 +43,7 @@ type asking struct {
 type post struct {
 	*queue.Flight // nil: nobody wants to know
 	octets        int
+	reply         bool // it is a direct reply
 }
 
 // postsMost is how many octets of posts may be under way before publishers have to wait.
@@ -63,7 +65,7 @@ func NewRemote(name string, to Sender) *Remote {
 // forgetLocked begins with nothing under way.
 func (r *Remote) forgetLocked() {
 	r.clients, r.channels = map[uint32]*client{}, map[any]*channel{}
-	r.posts, r.asked, r.underway = map[uint64]post{}, map[uint64]asking{}, 0
+	r.posts, r.asked, r.underway, r.replying = map[uint64]post{}, map[uint64]asking{}, 0, 0
 	r.makeRoomLocked()
 }
 
@@ -150,7 +152,7 @@ func (r *Remote) send(kind byte, f *queue.Flight, encode func(dst []byte) []byte
 	r.last++
 	number, up := r.last, r.up
 	if up {
-		r.posts[number] = post{Flight: f}
+		r.posts[number] = post{Flight: f, reply: kind == kindReply}
 	}
 	r.mu.Unlock()
 	if !up {
@@ -175,8 +177,16 @@ func (r *Remote) send(kind byte, f *queue.Flight, encode func(dst []byte) []byte
 	if p, ok := r.posts[number]; ok { // else it has landed already
 		p.octets = octets
 		r.posts[number] = p
-		r.underway += octets
+		*r.budget(p) += octets
 	}
+}
+
+// budget returns the counter that a post is charged to; mu is held.
+func (r *Remote) budget(p post) *int {
+	if p.reply {
+		return &r.replying
+	}
+	return &r.underway
 }
 
 // land takes a post out of those under way.
@@ -185,17 +195,17 @@ func (r *Remote) land(number uint64) (p post, ok bool) {
 	defer r.mu.Unlock()
 	p, ok = r.posts[number]
 	delete(r.posts, number)
-	if r.underway -= p.octets; r.underway < postsMost {
+	if *r.budget(p) -= p.octets; r.underway < postsMost {
 		r.makeRoomLocked()
 	}
 	return p, ok
 }
 
 func (r *Remote) makeRoomLocked() {
-	if r.room != nil {
-		close(r.room)
-		r.room = nil
+	for _, f := range r.room {
+		f()
 	}
+	r.room = nil
 }
 
 // Crowded says that publishers have to wait.
@@ -205,19 +215,13 @@ func (r *Remote) Crowded() bool {
 	return r.underway >= postsMost
 }
 
-// AwaitRoom waits until less is under way. That is so at the latest when the session is over.
-func (w *way) AwaitRoom() {
-	w.mu.Lock()
-	if w.underway < postsMost {
-		w.mu.Unlock()
-		return
+// WhenRoom calls f when publishers may continue, at the latest when the session ends. mu is held meanwhile.
+func (r *Remote) WhenRoom(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.room = append(r.room, f); r.underway < postsMost {
+		r.makeRoomLocked()
 	}
-	if w.room == nil {
-		w.room = make(chan struct{})
-	}
-	room := w.room
-	w.mu.Unlock()
-	<-room
 }
 
 // Attach sends a consumer, or a getter.

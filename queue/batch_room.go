@@ -29,13 +29,31 @@ func (q *Queue) crowded() bool {
 	return false
 }
 
-// AwaitRoom returns when a queue that Batch.Crowded named has room again, or
-// after 5 ms.
-func (q *Queue) AwaitRoom() {
-	if q.way != nil {
-		q.way.AwaitRoom()
-		return
+// remoteRoomWait bounds the time that a publisher's connection waits for another node. A busy node makes room
+// well within it, and waiting costs less than to park the channel and copy its frames.
+const remoteRoomWait = 50 * time.Millisecond
+
+// AwaitRoom waits briefly until a queue that Batch.Crowded has named has room again. If it returns a Way, the
+// publisher must publish nothing more until that Way's WhenRoom calls back.
+func (q *Queue) AwaitRoom() (crowded Way) {
+	if q.way == nil {
+		q.awaitConsumers()
+		return nil
 	}
+	made := make(chan struct{})
+	q.way.WhenRoom(func() { close(made) })
+	timer := time.NewTimer(remoteRoomWait)
+	defer timer.Stop()
+	select {
+	case <-made:
+		return nil
+	case <-timer.C:
+		return q.way.Way
+	}
+}
+
+// awaitConsumers returns when a queue of this node has room again, or after roomWait.
+func (q *Queue) awaitConsumers() {
 	q.mu.Lock()
 	if !q.crowded() {
 		q.mu.Unlock()

@@ -28,10 +28,11 @@ type Way interface {
 	Tell(what Change, cs ...*Consumer)
 	// Get is Queue.Checkout.
 	Get(c *Consumer, noAck bool, done func(d Delivery, remaining int, ok bool), lost func(error))
-	// Crowded says that too much is under way to the node. Then the publisher calls AwaitRoom before
-	// it goes on.
+	// Crowded reports that too much is in flight to the peer. The publisher then has to wait for WhenRoom.
 	Crowded() bool
-	AwaitRoom()
+	// WhenRoom calls f once the way is not crowded, immediately if that is so now. The way may hold its
+	// lock meanwhile, so f must neither wait nor use a queue.
+	WhenRoom(f func())
 	// Ask is for the rest. An answer has the messages that are ready, or were removed, and the
 	// consumers.
 	Ask(r Request, ifUnused, ifEmpty bool, reply func(messages, consumers int, err error))

@@ -1,0 +1,46 @@
+package server
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+)
+
+// TestBackpressureParksOneChannel: while another node does not answer, only the channel that publishes to it waits.
+func TestBackpressureParksOneChannel(t *testing.T) {
+	for _, clientDies := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			a, _ := newNeighbours(t)
+			_, admin := a.client(t)
+			conn, flood := a.client(t)
+			other, err := conn.Channel()
+			must(t, err)
+			for _, name := range []string{"a.local", "b.stalled"} {
+				_, err := admin.QueueDeclare(name, true, false, false, false, nil)
+				must(t, err)
+			}
+			confirmed(t, admin, "", "a.local", amqp091.Publishing{Body: []byte("held")})
+			a.there.Mute()
+			must(t, flood.Publish("", "b.stalled", false, false, amqp091.Publishing{Body: make([]byte, 16<<20)}))
+			<-time.After(time.Second)
+			parked, err := flood.PublishWithDeferredConfirm("", "a.local", false, false, amqp091.Publishing{Body: []byte("parked")})
+			must(t, err)
+			if d, ok, err := other.Get("a.local", false); !ok || err != nil || d.MessageCount != 0 {
+				t.Fatalf("the other channel gets a message: %v, with %d more, error %v", ok, d.MessageCount, err)
+			}
+			if clientDies {
+				_ = conn.CloseDeadline(time.Now().Add(time.Second)) // connection.close-ok waits for the parked publish
+				synctest.Wait()
+				if d, ok, err := admin.Get("a.local", true); !ok || err != nil || !d.Redelivered {
+					t.Errorf("the delivery of the closed connection was not requeued: %v, %v", ok, err)
+				}
+			}
+			a.there.Break()
+			if !clientDies && !parked.Wait() {
+				t.Error("the parked publish was not confirmed")
+			}
+		})
+	}
+}
