@@ -33,9 +33,12 @@ func (r receipt) send(refused []uint32, ok bool) {
 func (h *Host) post(p *parser) error {
 	r := receipt{to: h.session, number: p.number()}
 	if h.keeper != nil && !p.broken && !h.keeper.Fresh(r.number) {
+		if h.keeper.Outdated() {
+			return h.reject(r, p)
+		}
 		return h.again(r, p)
 	}
-	ending, patient := h.fill(p, &r)
+	ending, patient := h.fill(p, &r, h.target)
 	if p.broken || h.worst == pending {
 		h.batch = queue.NewBatch() // a batch is applied completely or not at all
 		if p.broken {
@@ -55,16 +58,16 @@ func (h *Host) post(p *parser) error {
 	return nil
 }
 
-// fill reads the operations of a batch into h.batch, and sets h.worst. It returns the cancelled consumers whose
-// deliveries the batch settles, and whether the sender is patient.
-func (h *Host) fill(p *parser, r *receipt) (ending []*guest, patient bool) {
+// fill reads the operations of a batch into h.batch, and calls target for each queue of each message. It returns
+// the cancelled consumers whose deliveries the batch settles, and whether the sender is patient.
+func (h *Host) fill(p *parser, r *receipt, target func(id uint64)) (ending []*guest, patient bool) {
 	h.worst = served
 	listTags := ProtocolOf(h.to) < Protocol2
 	for p.more() {
 		switch p.octet() {
 		case opPublish:
 			h.targets = h.targets[:0]
-			m := p.publish(h.target)
+			m := p.publish(target)
 			h.batch.Publish(m, h.targets)
 			if listTags {
 				r.tags = append(r.tags, m.Tag)

@@ -11,6 +11,9 @@ type Keeper interface {
 	Home
 	// Fresh notes the number of a post and says whether the queue has not had it yet.
 	Fresh(post uint64) bool
+	// Outdated reports that the queue has had batches from a higher incarnation of this host's node. It then cannot
+	// tell a new batch from a duplicate.
+	Outdated() bool
 	// StorePost is Store. What the batch does and the number of the post are kept together. If the client is patient,
 	// settlements may be durable a little later.
 	StorePost(post uint64, b *queue.Batch, patient bool, stored func(refused []uint32))
@@ -73,6 +76,20 @@ func (h *Host) comeBack(kind byte, p *parser) {
 		}
 	}
 	_ = h.to.Send(kindHeld, func(dst []byte) []byte { return appendHeld(dst, a.guest, err, lost) })
+}
+
+// reject fails a batch of an outdated incarnation. Its settlements are applied, because repeating one does no harm.
+func (h *Host) reject(r receipt, p *parser) error {
+	ending, _ := h.fill(p, &r, func(uint64) {})
+	if p.broken {
+		h.batch = queue.NewBatch()
+		return errMalformed
+	}
+	h.home.Store(h.batch, func([]uint32, bool) { r.send(nil, false) })
+	for _, g := range ending {
+		h.forget(g)
+	}
+	return nil
 }
 
 // again answers a post that has come before. If the queue may have refused its messages, and nobody knows, they count

@@ -204,6 +204,7 @@ type keeperSide struct {
 }
 
 func (k *keeperSide) Served(uint64) *queue.Queue  { return k.q }
+func (k *keeperSide) Outdated() bool              { return false }
 func (k *keeperSide) Missing(uint64) (bool, bool) { return false, false }
 func (k *keeperSide) Store(*queue.Batch, func([]uint32, bool)) {
 	k.w.t.Error("a batch without a number")

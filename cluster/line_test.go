@@ -203,6 +203,7 @@ func (a *instantAppend) Commit() uint64 {
 
 // steady is the Keeper of a queue that stays here while sessions with its clients end and begin.
 type steady struct {
+	outdated bool
 	oneQueue
 	absent *queue.Consumer
 	last   uint64 // post; used by the host only, of which there is one at a time
@@ -228,6 +229,7 @@ func (k *steady) Again(_ uint64, stored func([]uint32, bool)) { stored(nil, true
 func (k *steady) Claim(c *queue.Consumer, id, seq, _ uint64) bool {
 	return k.Queue.Claim(c, id, seq, k.absent)
 }
+func (k *steady) Outdated() bool    { return k.outdated }
 func (k *steady) Claimed()          {}
 func (k *steady) Ready(func()) bool { return true }
 

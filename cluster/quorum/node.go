@@ -15,6 +15,11 @@ import (
 type Options struct {
 	Node uint64 // number of this node
 	Run  uint64 // of this node's run: higher than that of any before
+	// CurrentRun replaces Run if it is not nil: the incarnation of a running node can be raised.
+	CurrentRun func() uint64
+	// Outdated is called when a queue has stored batches from a higher incarnation of a node, known, than the node
+	// has now. It makes that node, which may be this one, raise its incarnation. It may be nil.
+	Outdated func(node, known uint64)
 	// Ask brings a request to another node's Answer, and waits for it.
 	Ask func(node uint64, request []byte) ([]byte, error)
 	// Definitions returns the index up to which this node has the definitions of queues. Who has older ones than a leader

@@ -140,17 +140,37 @@ func (o *opening) told(node uint64) {
 	}
 }
 
-// host returns the host of a node's clients.
+// host returns the host of a node's clients. If the queue knows a higher incarnation of that node than run, as
+// after a restore with an earlier clock, the node is made to raise its incarnation.
 func (o *opening) host(node, run uint64) *cluster.Host {
+	options := &o.r.n.o
+	if node == options.Node && options.CurrentRun != nil {
+		run = options.CurrentRun()
+	}
 	o.mu.Lock()
-	defer o.mu.Unlock()
 	k := o.hosts[node]
 	if k == nil {
-		k = &keeper{o: o, node: node, run: run}
+		k = &keeper{o: o, node: node}
 		k.host = cluster.NewKeeperHost(k, k)
 		o.hosts[node] = k
 	}
+	k.run = run
+	known := o.taken.runOf(node)
+	o.mu.Unlock()
+	if known > run && options.Outdated != nil {
+		options.Outdated(node, known)
+	}
 	return k.host
+}
+
+// runOf returns the highest incarnation of a node from which the queue has taken a batch, or 0.
+func (t *tip) runOf(node uint64) uint64 {
+	for _, p := range t.posts {
+		if p.node == node {
+			return p.run
+		}
+	}
+	return 0
 }
 
 // guests returns what the consumers of a node hold, by their numbers.
@@ -241,6 +261,13 @@ func (k *keeper) Fresh(post uint64) bool {
 	}
 	k.o.taken.take(s)
 	return true
+}
+
+// Outdated implements cluster.Keeper.
+func (k *keeper) Outdated() bool {
+	k.o.mu.Lock()
+	defer k.o.mu.Unlock()
+	return k.o.taken.runOf(k.node) > k.run
 }
 
 // StorePost implements cluster.Keeper. A post that changes nothing makes an entry all the same, with its number: it may
