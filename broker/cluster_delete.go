@@ -52,12 +52,58 @@ func (b *Broker) deleteShared(qs []*queueRef, by string, ifUnused, ifEmpty bool,
 
 // replaceForsaken takes a queue out of the topology whose name is wanted; mu is held. It returns false when
 // nobody may have the name. q may be nil.
-func (b *Broker) replaceForsaken(q *queueRef) (cs []meta.Change, taken bool) {
+//
+// With redeclare, auto-delete exchanges stay although they lose their last binding: a client that has failed over
+// has declared its exchange again, and is about to bind the new queue to it.
+func (b *Broker) replaceForsaken(q *queueRef, redeclare bool) (cs []meta.Change, taken bool) {
 	if q == nil || !b.forsaken(q) {
 		return nil, q != nil
 	}
-	gone, removed := b.removeQueue(q)
-	return append(removed, b.removeRoutes(gone, exchange.Dest{ID: q.def.ID})...), false
+	gone, cs := b.removeQueue(q)
+	b.totals.deleted.Add(1)
+	dest := exchange.Dest{ID: q.def.ID}
+	if !redeclare {
+		return append(cs, b.removeRoutes(gone, dest)...), false
+	}
+	for _, bd := range gone {
+		b.removeRoute(bd, dest)
+	}
+	return cs, false
+}
+
+// DeleteTransientQueues deletes the transient and exclusive queues of a node that is down, with their bindings and
+// auto-delete exchanges, and returns their names. It stops deleting if the node comes back.
+func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err error) {
+	var found []*queueRef
+	b.mu.RLock()
+	for _, v := range b.vhosts {
+		for _, q := range v.queues {
+			if q.def.Home == node && b.forsaken(q) {
+				found = append(found, q)
+			}
+		}
+	}
+	b.mu.RUnlock()
+	for some := range slices.Chunk(found, atOnce) {
+		var names []meta.Name
+		done := make(chan error, 1)
+		b.alter(internalUser, func(err error) { done <- err }, func() (_ uint64, cs []meta.Change, _ error) {
+			for _, q := range some {
+				if q.vhost.queues[q.def.Name] != q {
+					continue
+				}
+				if removed, stays := b.replaceForsaken(q, false); !stays {
+					cs, names = append(cs, removed...), append(names, meta.Name{VHost: q.def.VHost, Name: q.def.Name})
+				}
+			}
+			return 0, cs, nil
+		})
+		if err := <-done; err != nil {
+			return deleted, err
+		}
+		deleted = append(deleted, names...)
+	}
+	return deleted, nil
 }
 
 // refuseDeletions says why queues may not be deleted. Those that other nodes serve may: their conditions

@@ -121,3 +121,12 @@ func (h Home) whenReplicated(q *queue.Queue, pos uint64, then func(ok bool)) {
 		}
 	})
 }
+
+// storeDefinitionsFor waits until this node has stored the committed definitions, if a batch moves messages into
+// queues. In a cluster a declare is answered before that, and a start drops the records of a queue that it does not
+// know. A crash would then lose a dead letter or a redriven message, whose source is settled in the same append.
+func (b *Broker) storeDefinitionsFor(batch *queue.Batch) {
+	if b.opt.Council != nil && len(batch.Targets()) > 0 && b.commits.reliedOn(nil) > 0 {
+		b.commits.flush()
+	}
+}

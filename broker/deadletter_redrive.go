@@ -303,6 +303,7 @@ func (r *redrive) step() (more bool, err error) {
 		if r.opt.Nowhere {
 			r.batch.Commit(nil) // to the queue's own log
 		} else {
+			r.s.b.storeDefinitionsFor(r.batch)
 			r.batch.Commit(r.s.b.log())
 		}
 		for _, o := range r.batch.Moved() {

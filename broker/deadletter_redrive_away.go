@@ -53,6 +53,7 @@ func (r *redrive) sendAway(tally *RedriveJob) {
 // publish commits a batch, and waits until all queues have it. It returns the tags of messages that a full queue has
 // refused. The error says that this node does not serve the queue any more, or that its log has failed.
 func (r *redrive) publish(b *queue.Batch) (refused []uint32, f *queue.Flight, err error) {
+	r.s.b.storeDefinitionsFor(b)
 	pos := uint64(0)
 	commit := func() {
 		pos = b.Commit(r.s.b.log())
@@ -98,6 +99,7 @@ func (r *redrive) finishAway(refused []uint32, f *queue.Flight, sent []sending, 
 	if r.isApart() {
 		end.Commit(nil) // to the queue's own log
 	} else {
+		r.s.b.storeDefinitionsFor(end)
 		end.Commit(r.s.b.log())
 	}
 	for i, o := range end.Moved() {

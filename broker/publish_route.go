@@ -62,9 +62,8 @@ func (p *Publisher) lookup(m routed, msg *queue.Message) []*queue.Queue {
 	f.route(p.x, m, msg)
 	p.s.b.mu.RUnlock()
 	// Not cached: a route over several exchanges, because the bindings of each could
-	// change; a route without a queue, because any declare may add one; and one to a queue that may end with
-	// another node.
-	if len(m.more) > 0 || !routes.KeyOnly() || len(f.seen) > 1 || len(f.queues) == 0 || f.passing || p.x.isSpecial() {
+	// change, and a route without a queue, because any declare may add one.
+	if len(m.more) > 0 || !routes.KeyOnly() || len(f.seen) > 1 || len(f.queues) == 0 || p.x.isSpecial() {
 		return f.queues
 	}
 	if len(p.cache) >= cacheMax {
@@ -88,7 +87,6 @@ type finder struct {
 	skipSpecial bool                  // special exchanges only route: they neither keep nor drop the message
 	forClients  bool                  // the message is a client's, see queue
 	again       bool                  // the message was routed before, and not all its queues have got it
-	passing     bool                  // one of the queues ends with its node, which is another one
 }
 
 // queue returns where the messages for a queue go, nil if there is no such queue. What the node itself
@@ -96,32 +94,15 @@ type finder struct {
 func (f *finder) queue(id uint64) *queue.Queue {
 	if f.forClients || f.b.byID[id] == nil {
 		if h := f.b.handles[id]; h != nil {
-			return f.present(h)
+			return h
 		}
 	}
 	return f.b.byID[id]
 }
 
-// present returns the handle h, or nil if the queue has ended with its node.
-func (f *finder) present(h *queue.Queue) *queue.Queue {
-	o := h.Options()
-	if o.Durable && !o.Exclusive {
-		return h
-	}
-	q := f.b.vhosts[o.VHost].queues[o.Name]
-	if q == nil || q.replicated != nil {
-		return h
-	}
-	f.passing = true
-	if f.b.forsaken(q) {
-		return nil
-	}
-	return h
-}
-
 // reset prepares for the next message.
 func (f *finder) reset(b *Broker) {
-	f.b, f.seen, f.queues, f.has, f.passing = b, f.seen[:0], f.queues[:0], nil, false
+	f.b, f.seen, f.queues, f.has = b, f.seen[:0], f.queues[:0], nil
 }
 
 // reachesQueue says whether a message would find a queue by x now. mu is held.

@@ -268,7 +268,7 @@ func (s *Session) createQueue(name string, m *wire.QueueDeclare, reply func(Queu
 		}
 		reply(QueueInfo{Name: name}, err)
 	}, func() ([]meta.Change, error) {
-		replaced, again := s.b.replaceForsaken(s.vhost.queues[name])
+		replaced, again := s.b.replaceForsaken(s.vhost.queues[name], true)
 		if again {
 			return nil, errAgain
 		}

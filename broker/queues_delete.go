@@ -68,7 +68,7 @@ func (s *Session) deleteMissing(m *wire.QueueDelete, reply func(int, error)) {
 		}
 		reply(0, err)
 	}, func() ([]meta.Change, error) {
-		cs, taken := s.b.replaceForsaken(s.vhost.queues[m.Queue])
+		cs, taken := s.b.replaceForsaken(s.vhost.queues[m.Queue], false)
 		if taken {
 			return nil, errAgain
 		}

@@ -149,7 +149,8 @@ func (m *Membership) Meet(ctx context.Context) error {
 			return err
 		}
 	}
-	m.replicas = quorum.New(quorum.Options{Node: m.self.number, Run: m.run, Ask: m.askReplica, Definitions: m.definitions, Gone: m.isGone, Logger: m.o.Logger})
+	m.replicas = quorum.New(quorum.Options{Node: m.self.number, Run: m.run, CurrentRun: m.port.Incarnation, Outdated: m.outdated,
+		Ask: m.askReplica, Definitions: m.definitions, Gone: m.isGone, Logger: m.o.Logger})
 	return nil
 }
 
@@ -188,8 +189,9 @@ func (m *Membership) Join(ctx context.Context, b *broker.Broker) error {
 	if err := m.meetGossip(); err != nil {
 		return err
 	}
-	m.tasks.Go(m.tend)   // ends with Close
-	m.tasks.Go(m.spread) // ends with Close
+	m.tasks.Go(m.tend)      // ends with Close
+	m.tasks.Go(m.watchDown) // ends with Close
+	m.tasks.Go(m.spread)    // ends with Close
 	if m.found {
 		return nil
 	}

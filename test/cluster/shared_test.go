@@ -145,32 +145,26 @@ func TestExclusiveElsewhere(t *testing.T) {
 	}
 }
 
-// TestQueuesEndWithTheirNode: what a restart would end anyway is gone for the others at once. A publisher whose exchange
-// still leads to such a queue is not refused for it.
+// TestQueuesEndWithTheirNode: publishes to the transient and exclusive queues of a dead node are nacked until the
+// cluster has deleted these queues, with their bindings and auto-delete exchanges.
 func TestQueuesEndWithTheirNode(t *testing.T) {
 	nodes := start(t, 132, 3)
 	dies, stays := nodes[2].open(), nodes[0].open()
-	stays.Exchange("news", "fanout")
+	if err := stays.ExchangeDeclare("news", "fanout", false, true, false, false, nil); err != nil {
+		t.Fatal(err)
+	}
 	dies.Temporary("news", "")
 	dies.Declare("passing", false, nil)
 	nodes[2].Kill()
-	eventually(t, "the queue is gone", func() bool {
-		_, err := nodes[0].open().QueueDeclarePassive("passing", false, false, false, false, nil)
-		return code(err) == amqp.NotFound && strings.Contains(err.Error(), "no queue 'passing' in vhost '/'")
+	eventually(t, "a publish is confirmed", func() bool {
+		confirm, err := stays.PublishWithDeferredConfirm("", "passing", false, false, amqp.Publishing{})
+		return err == nil && confirm.Wait()
 	})
-	returned := stays.NotifyReturn(make(chan amqp.Return, 2))
-	stays.Publish("passing", amqp.Transient, "one") // what no queue takes is confirmed
-	confirm, err := stays.PublishWithDeferredConfirm("news", "", true, false, amqp.Publishing{Body: []byte("two")})
-	if err != nil || !confirm.Wait() {
-		t.Errorf("a publisher is refused: %v", err)
-	}
-	for _, want := range []string{"one", "two"} {
-		if r := <-returned; r.ReplyCode != amqp.NoRoute || string(r.Body) != want {
-			t.Errorf("%q was returned with %d", r.Body, r.ReplyCode)
-		}
-	}
-	if _, err := stays.QueueDelete("passing", false, false, false); err != nil {
-		t.Error(err)
+	eventually(t, "the auto-delete exchange is deleted", func() bool {
+		return code(nodes[1].open().ExchangeDeclarePassive("news", "fanout", false, true, false, false, nil)) == amqp.NotFound
+	})
+	if queues := string(nodes[0].get(":15672/api/queues?columns=name")); queues != "[]" {
+		t.Errorf("the queues are %s, want none", queues)
 	}
 }
 

@@ -1,0 +1,149 @@
+package broker
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// TestOnlyACommittedDeletionIsEvidence: a queue that this node does not have is expected unless its deletion was committed.
+func TestOnlyACommittedDeletionIsEvidence(t *testing.T) {
+	p := newPair(t)
+	c := p.first.client("guest", "/")
+	expect := func(when string, n *member, id uint64, wantDeleted bool) {
+		t.Helper()
+		if deleted, expected := n.Home().Missing(id); deleted != wantDeleted || expected == wantDeleted {
+			t.Errorf("%s: deleted %v, expected %v", when, deleted, expected)
+		}
+	}
+	p.first.must(c.declare(wire.QueueDeclare{Queue: "q", Durable: true}))
+	q, _ := p.first.Queue("/", "q")
+	expect("before the definition arrives", p.second, q.ID, false)
+	p.pass()
+	p.first.must(c.deleteQueue("q"))
+	p.pass()
+	expect("after its own deletion", p.first, q.ID, true)
+	expect("after another node's deletion", p.second, q.ID, true)
+
+	p.first.journal.refuse(errors.New("void"))
+	refused(t, c.declare(wire.QueueDeclare{Queue: "q", Durable: true}), wire.InternalError, "void")
+	expect("after a declaration was rolled back", p.first, p.first.meta.LastID(), false)
+}
+
+// TestStoreFailsWhenLeadershipIsLost: a batch is neither confirmed nor left without an answer.
+func TestStoreFailsWhenLeadershipIsLost(t *testing.T) {
+	s := newPlatform(t)
+	s.quorum("q")
+	log := &slowLog{}
+	log.asked.L = &log.mu
+	q := s.lead("q", func(l queue.Log) queue.Log { log.Log = l; return log })
+	batch, answer := queue.NewBatch(), make(chan bool, 1)
+	batch.Publish(queue.Message{Content: queue.Content{Route: wire.AppendRoute(nil, "", "q"), Props: []byte{0, 0}}, TTL: -1}, []*queue.Queue{q})
+	s.node.Home().Store(batch, func(_ []uint32, ok bool) { answer <- ok })
+	s.Retire(q.ID(), q)
+	if <-answer {
+		t.Error("the batch is confirmed although no majority has it")
+	}
+}
+
+// oneOther is a cluster in which node 1 is the home of all queues whose name begins with "far".
+type oneOther struct {
+	everywhere
+	remote *cluster.Remote // has no session
+	down   atomic.Bool
+}
+
+func (c *oneOther) Place(q *meta.Queue, _ Placement, _ func() map[uint64]int) {
+	if len(q.Name) >= 3 && q.Name[:3] == "far" {
+		q.Home = 1
+	}
+}
+
+func (c *oneOther) Serves(q *meta.Queue) bool { return q.Home == 0 }
+func (c *oneOther) Gone(q *meta.Queue) bool   { return q.Home == 1 && c.down.Load() }
+
+func (c *oneOther) Way(q *meta.Queue) queue.Way {
+	if c.Serves(q) {
+		return nil
+	}
+	return c.remote.Way(q.ID, q.VHost, q.Name)
+}
+
+func withOneOther(t *testing.T) (*member, *oneOther) {
+	other := &oneOther{remote: cluster.NewRemote("other", nil)}
+	return newMember(t, true, func(o *Options) { o.Cluster = other }), other
+}
+
+// acked publishes one message with a confirm and reports whether it was acknowledged.
+func acked(t *testing.T, c *client, exchange, key string) (ack bool) {
+	t.Helper()
+	p, ready := c.NewPublisher(9, nobodyReturns{}), make(chan struct{}, 8)
+	defer p.Close()
+	p.SelectConfirms(func() { ready <- struct{}{} })
+	if err := publishTo(p, exchange, key); err != nil {
+		t.Fatal(err)
+	}
+	p.Flush()
+	for answered := false; ; <-ready {
+		if p.Confirms().Take(func(_ uint64, _, ok bool) { answered, ack = true, ok }); answered {
+			return ack
+		}
+	}
+}
+
+// TestTransientQueuesOfAnUnreachableNode: such a queue exists, and publishes to it are nacked, until it is deleted.
+func TestTransientQueuesOfAnUnreachableNode(t *testing.T) {
+	n, other := withOneOther(t)
+	c := n.client("guest", "/")
+	for _, name := range []string{"far.a", "far.b"} {
+		n.must(c.declareExchange(wire.ExchangeDeclare{Exchange: name, Type: "fanout", AutoDelete: true}))
+		n.must(c.declare(wire.QueueDeclare{Queue: name}))
+		n.must(c.bind(name, name, ""))
+	}
+	n.must(c.declare(wire.QueueDeclare{Queue: "far.durable", Durable: true}))
+	if deleted, err := n.DeleteTransientQueues(1); len(deleted) > 0 || err != nil {
+		t.Fatalf("queues of a running node were deleted: %v, %v", deleted, err)
+	}
+	other.down.Store(true)
+	if acked(t, c, "far.a", "") || acked(t, c, "", "far.a") {
+		t.Error("a publish to an unreachable queue is confirmed")
+	}
+	n.must(c.declare(wire.QueueDeclare{Queue: "far.b", Durable: true})) // a client that has failed over
+	n.must(c.bind("far.b", "far.b", ""))
+	if deleted, err := n.DeleteTransientQueues(1); len(deleted) != 1 || deleted[0].Name != "far.a" || err != nil {
+		t.Fatalf("deleted %v, error %v; want far.a only", deleted, err)
+	}
+	if !acked(t, c, "", "far.a") {
+		t.Error("an unroutable publish is not confirmed")
+	}
+	refused(t, c.declareExchange(wire.ExchangeDeclare{Exchange: "far.a", Passive: true}), wire.NotFound, "no exchange 'far.a' in vhost '/'")
+}
+
+// TestRemoteTransactionLimit: a transaction that no inter-node frame can hold gets 406, and publishes nothing.
+func TestRemoteTransactionLimit(t *testing.T) {
+	n, _ := withOneOther(t)
+	c := n.client("guest", "/")
+	body := wire.NewBody(make([]byte, 1<<20))
+	for _, name := range []string{"near", "far"} {
+		n.must(c.declare(wire.QueueDeclare{Queue: name, Durable: true}))
+		p := c.NewPublisher(1, nobodyReturns{})
+		p.SelectTx()
+		pub := &wire.Publish{RoutingKey: []byte(name), Route: wire.AppendRoute(nil, "", name)}
+		for range remoteTransactionMost >> 20 {
+			n.must(p.Publish(pub, new(wire.Properties).Append(nil), &wire.PropertyView{}, body.Octets(), body.Retain()))
+		}
+		if exceeds := p.exceedsRemote(remoteTransactionMost); exceeds != (name == "far") {
+			t.Fatalf("queue %s: the limit applies: %v", name, exceeds)
+		}
+		if name == "far" {
+			refused(t, wait(func(reply func(error)) { p.Commit(func(*queue.Batch) {}, reply) }), wire.PreconditionFailed,
+				"transaction has more than 1048576000 bytes for replicated queues or queues on other nodes; commit after fewer messages")
+		}
+		p.Close()
+	}
+}
