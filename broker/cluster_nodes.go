@@ -216,12 +216,6 @@ func (b *Broker) AddNode(ctx context.Context, name, address string) (number uint
 // ErrNoNode is returned for a node that the cluster does not have.
 var ErrNoNode = errors.New("there is no such node in the cluster")
 
-// RemovedNodes returns the nodes that were forgotten, by number.
-func (b *Broker) RemovedNodes() []meta.Node {
-	all := listOf(b, b.meta.Nodes, func(x, y meta.Node) int { return cmp.Compare(x.Number, y.Number) })
-	return slices.DeleteFunc(all, func(n meta.Node) bool { return !n.Gone })
-}
-
 // RenameNode changes the name and address of a node. Other members know a node by its name, so it
 // must be the only one that runs.
 func (b *Broker) RenameNode(ctx context.Context, number uint64, name, address string) error {

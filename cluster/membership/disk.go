@@ -228,6 +228,9 @@ func (m *Membership) renewed(w http.ResponseWriter, r *http.Request) {
 	}
 	life, err := strconv.ParseUint(r.URL.Query().Get("life"), 10, 64)
 	if err == nil {
+		err = m.outlive(r.Context(), g.Name)
+	}
+	if err == nil {
 		err = b.RenewNode(r.Context(), g.Name, life)
 	}
 	switch {

@@ -84,7 +84,7 @@ func (m *Membership) remove(ctx context.Context, name string) error {
 }
 
 // outlive lets this node change the metadata without the other node of a two-node cluster, which is
-// being removed. It does nothing in a larger cluster.
+// being removed or has lost its data. It does nothing in a larger cluster.
 func (m *Membership) outlive(ctx context.Context, name string) error {
 	nodes := m.broker.Nodes()
 	at := slices.IndexFunc(nodes, func(n meta.Node) bool { return n.Name == name })

@@ -21,7 +21,10 @@ func (m *Membership) tend() {
 		}
 		s := m.council.Status()
 		if s.Leader == 0 && len(s.Voters) == 2 {
-			m.outliveRemoved(s.Voters)
+			// After a crash in outlive, the definitions may be stored without the council's new configuration.
+			if id, ok := missing(s.Voters, m.wantedReplicas()); ok {
+				m.council.Outlive(id, func(bool) {})
+			}
 		}
 		if s.Leader != m.ownReplica() || len(busy) > 0 {
 			continue
@@ -33,10 +36,7 @@ func (m *Membership) tend() {
 			<-busy
 		}
 		there := append(slices.Clone(s.Voters), s.Learners...)
-		var wanted []uint64
-		for _, n := range m.broker.Nodes() {
-			wanted = append(wanted, replica(n.Number, n.Life))
-		}
+		wanted := m.wantedReplicas()
 		if id, ok := missing(wanted, there); ok {
 			busy <- struct{}{}
 			m.council.AddLearner(id, done)
@@ -47,14 +47,12 @@ func (m *Membership) tend() {
 	}
 }
 
-// outliveRemoved completes the removal of one of two voters after a crash: the definitions may have
-// been stored before the council's new configuration.
-func (m *Membership) outliveRemoved(voters []uint64) {
-	for _, n := range m.broker.RemovedNodes() {
-		if id := replica(n.Number, n.Life); slices.Contains(voters, id) {
-			m.council.Outlive(id, func(bool) {})
-		}
+// wantedReplicas returns the council ids of the nodes in the definitions.
+func (m *Membership) wantedReplicas() (ids []uint64) {
+	for _, n := range m.broker.Nodes() {
+		ids = append(ids, replica(n.Number, n.Life))
 	}
+	return ids
 }
 
 // missing returns the first of some numbers that others do not have.

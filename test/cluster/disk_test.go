@@ -15,7 +15,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -305,14 +304,8 @@ func TestAllSetBack(t *testing.T) {
 	}
 	for _, n := range nodes {
 		n.Kill()
-		if out, err := harness.Command(t, "ctl", "--data-dir", n.Dir(), "force_boot").CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		n.Launch()
 	}
-	for _, n := range nodes {
-		n.Await()
-	}
+	follow(t, "cluster.md", "Restore all nodes from snapshots", "", nodes...)
 	whole(t, nodes, "work")
 	drain(nodes[0], "work", 100)
 }

@@ -88,10 +88,7 @@ func TestLastNode(t *testing.T) {
 	for _, n := range nodes[:2] {
 		n.remove("")
 	}
-	if out, err := harness.Command(t, "ctl", "--data-dir", nodes[2].Dir(), "force_boot", "--alone").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	nodes[2].Start()
+	follow(t, "cluster.md", "Recover when a majority is lost", "", nodes[2])
 	drain(nodes[2], "work", 100)
 	drain(nodes[2], "own", 10)
 	eventually(t, "the other nodes are forgotten, and their queues", func() bool {

@@ -1,0 +1,177 @@
+package cluster
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// These tests run the commands of the recovery procedures as the documentation prints them.
+
+// follow runs each command under a heading of a page on all the given nodes, and returns the output.
+// other is the NODE of the procedure.
+func follow(t *testing.T, page, heading, other string, nodes ...*node) (output string) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
+	_, section, found := strings.Cut(string(text), "\n### "+heading+"\n")
+	if err != nil || !found {
+		t.Fatalf("%s has no procedure %q: %v", page, heading, err)
+	}
+	section, _, _ = strings.Cut(section, "\n#")
+	for line := range strings.Lines(section) {
+		switch line = strings.TrimSpace(line); {
+		case strings.HasPrefix(line, "leveret server "):
+			for _, n := range nodes {
+				n.Launch()
+			}
+			for _, n := range nodes {
+				n.Await()
+			}
+		case strings.HasPrefix(line, "leveret "):
+			for _, n := range nodes {
+				said, err := n.run(strings.NewReplacer("DIR", n.Dir(), "FILE", n.backupFile(), "NODE", other).Replace(line))
+				if output += said; err != nil {
+					t.Fatalf("%s: %v: %s", line, err, said)
+				}
+			}
+		}
+	}
+	return output
+}
+
+func (n *node) backupFile() string { return n.file + ".backup" }
+
+func (n *node) backUp() {
+	n.t.Helper()
+	if said, err := n.tool("backup " + n.backupFile()); err != nil {
+		n.t.Fatal(err, said)
+	}
+}
+
+// loseDisks kills the nodes and deletes their data.
+func loseDisks(nodes ...*node) {
+	for _, n := range nodes {
+		n.Kill()
+		n.remove("")
+	}
+}
+
+// declareFilled declares a durable queue on the node, with count messages.
+func (n *node) declareFilled(queue string, arguments amqp.Table, count int) {
+	n.t.Helper()
+	ch := n.open()
+	ch.Declare(queue, true, arguments)
+	ch.Close()
+	fill(n, queue, 0, count)
+}
+
+// awaitVoters waits until all nodes vote in the metadata Raft group.
+func awaitVoters(t *testing.T, nodes []*node) {
+	t.Helper()
+	eventually(t, "all nodes vote", func() bool {
+		said, _ := nodes[0].ask("GET", ":15672/api/nodes", "")
+		return strings.Count(string(said), `"voter"`) == len(nodes)
+	})
+}
+
+func expectText(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing in:\n%s", part, text)
+		}
+	}
+}
+
+var quorumType = amqp.Table{"x-queue-type": "quorum"} // read-only
+
+// TestRestoreAllNodes: the backups are of different times, and the last one has the newest definitions.
+func TestRestoreAllNodes(t *testing.T) {
+	nodes := start(t, 63, 3)
+	nodes[0].declareFilled("work", quorumType, 50)
+	nodes[0].declareFilled("own", nil, 5)
+	nodes[0].backUp()
+	fill(nodes[1], "work", 50, 100)
+	whole(t, nodes, "work")
+	nodes[1].backUp()
+	nodes[2].declareFilled("late", nil, 5)
+	nodes[2].backUp()
+	loseDisks(nodes...)
+	follow(t, "backups.md", "Restore all nodes of a cluster", "", nodes...)
+	drain(nodes[0], "work", 100)
+	drain(nodes[1], "own", 5)
+	drain(nodes[0], "late", 5)
+	nodes[1].Restart()
+	nodes[1].declareFilled("new", quorumType, 5)
+}
+
+// TestRestoreAsNewCluster: one backup is all that is left, and new nodes join it.
+func TestRestoreAsNewCluster(t *testing.T) {
+	nodes := start(t, 66, 3)
+	nodes[0].declareFilled("lost", nil, 5)
+	nodes[1].declareFilled("work", quorumType, 50)
+	nodes[1].backUp()
+	loseDisks(nodes...)
+	said := follow(t, "backups.md", "Restore one backup as a new cluster", "", nodes[1])
+	expectText(t, said, `queue "lost" in vhost "/"`)
+	if strings.Contains(said, `"work"`) {
+		t.Error("a queue that survives is listed:", said)
+	}
+	for _, n := range []*node{nodes[0], nodes[2]} {
+		n.Start()
+	}
+	drain(nodes[0], "work", 50)
+	expectText(t, nodes[1].Output(), "deleting a queue that has its only copy on the node")
+}
+
+// TestRemoveLostNodeOfTwo: the survivor of a two-node cluster removes the other node, and serves again.
+func TestRemoveLostNodeOfTwo(t *testing.T) {
+	nodes := start(t, 73, 2)
+	nodes[0].declareFilled("work", quorumType, 50)
+	nodes[0].declareFilled("lost", nil, 5)
+	awaitVoters(t, nodes)
+	loseDisks(nodes[0])
+	eventually(t, "the node is down", func() bool {
+		return strings.Contains(string(nodes[1].get(":15672/api/nodes?columns=running")), "false")
+	})
+	expectText(t, follow(t, "cluster.md", "Remove a lost node", nodes[0].name(0), nodes[1]), `queue "lost" in vhost "/" (messages: unknown)`)
+	nodes[1].Kill()
+	nodes[1].Start()
+	nodes[1].declareFilled("lost", nil, 1)
+	drain(nodes[1], "work", 50)
+}
+
+// TestRestoreOneNodeOfTwo: the other node is no majority, but it has everything.
+func TestRestoreOneNodeOfTwo(t *testing.T) {
+	nodes := start(t, 75, 2)
+	nodes[0].declareFilled("work", quorumType, 50)
+	nodes[0].declareFilled("own", nil, 5)
+	nodes[0].backUp()
+	fill(nodes[1], "work", 50, 100)
+	awaitVoters(t, nodes)
+	loseDisks(nodes[0])
+	follow(t, "backups.md", "Restore a standalone node", "", nodes[0])
+	drain(nodes[0], "work", 100)
+	drain(nodes[1], "own", 5)
+}
+
+// TestRemoveRunningNode: reset names and counts what it deletes, and the node can be added again.
+func TestRemoveRunningNode(t *testing.T) {
+	nodes := start(t, 77, 3)
+	leaving := nodes[2]
+	leaving.declareFilled("work", quorumType, 50)
+	leaving.declareFilled("classic", nil, 3)
+	leaving.declareFilled("stream", amqp.Table{"x-queue-type": "stream"}, 4)
+	leaving.declareFilled("single", amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, 5)
+	said := follow(t, "cluster.md", "Remove a running node", "", leaving)
+	expectText(t, said, `"classic" in vhost "/" (messages: 3)`, `"stream" in vhost "/" (messages: 4)`, `"single" in vhost "/" (messages: 5)`)
+	eventually(t, "the node logs what it deletes", func() bool { return strings.Contains(leaving.Output(), "messages=5") })
+	follow(t, "cluster.md", "Add a node", nodes[0].name(0), leaving)
+	if _, exists := leaving.open().Ready("single"); exists {
+		t.Error("a queue has outlived its last replica")
+	}
+	drain(leaving, "work", 50)
+}
