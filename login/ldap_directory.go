@@ -224,7 +224,7 @@ func (l *lookup) nested(group, attribute string, scope int) (bool, error) {
 		}
 	}
 	if len(next) > 0 {
-		return false, fmt.Errorf("in_group_nested gave up after %d groups", groupsMost)
+		return false, fmt.Errorf("in_group_nested exceeded the limit of %d groups", groupsMost)
 	}
 	return false, nil
 }
