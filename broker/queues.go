@@ -117,11 +117,10 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 			return nil, err
 		}
 	}
-	if q.findPolicies() {
+	if !isStateQueue(def) && q.findPolicies() {
 		q.configure(q.applied)
 	}
-	q.vhost.queues[def.Name] = q
-	q.vhost.order.Store(nil)
+	q.vhost.putQueue(q)
 	if served != nil {
 		b.byID[def.ID] = served
 	}

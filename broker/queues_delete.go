@@ -152,6 +152,9 @@ func (b *Broker) dropQueue(q *queueRef, last *queue.Counters) []meta.Change {
 
 // retire keeps the last counters of a deleted queue; mu is held.
 func (b *Broker) retire(q *queueRef, last *queue.Counters) {
+	if isStateQueue(q.def) { // its records are not client traffic
+		return
+	}
 	sum := &q.vhost.retired
 	if b.vhosts[q.vhost.name] != q.vhost {
 		sum = &b.totals.retired.ByType
@@ -163,8 +166,7 @@ func (b *Broker) retire(q *queueRef, last *queue.Counters) {
 // deleted with it: their routes have to be removed.
 func (b *Broker) removeQueue(q *queueRef) (gone []*meta.Binding, cs []meta.Change) {
 	v := q.vhost
-	delete(v.queues, q.def.Name)
-	v.order.Store(nil)
+	v.deleteQueue(q)
 	b.atCommit(func() { // until then the log may ask for it, and it may come back
 		delete(b.byID, q.def.ID)
 		delete(b.handles, q.def.ID)

@@ -105,7 +105,7 @@ func (x *exchangeRef) migrationTarget(kind stateKind) *queue.Queue {
 }
 
 // replicatesState reports whether state queues may be created.
-func (b *Broker) replicatesState() bool { return false }
+func (b *Broker) replicatesState() bool { return b.opt.Cluster != nil && b.opt.Cluster.Upgraded() }
 
 // createStateQueues creates the state queues that an exchange lacks. The caller holds mu and is changing the topology.
 func (b *Broker) createStateQueues(x *exchangeRef) (cs []meta.Change) {

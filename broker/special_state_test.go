@@ -1,0 +1,334 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// upgradingCluster is a cluster with a node of protocol 1 until upgraded is set.
+type upgradingCluster struct {
+	Cluster
+	upgraded atomic.Bool
+}
+
+func (c *upgradingCluster) Upgraded() bool { return c.upgraded.Load() }
+
+// newUpgradingPlatform returns a node whose exchanges keep their state locally until upgrade is called.
+func newUpgradingPlatform(t *testing.T) (s *platform, upgrade func()) {
+	c := &upgradingCluster{}
+	s = newPlatform(t, func(o *Options) { c.Cluster, o.Cluster = o.Cluster, c })
+	return s, func() {
+		c.upgraded.Store(true)
+		s.must(s.reconcileStateQueues(t.Context()))
+	}
+}
+
+// stateful declares the exchange "x", and binds a new queue to it for each name.
+func (s *platform) stateful(kind string, args wire.Table, queues ...string) {
+	s.t.Helper()
+	s.must(s.c.declareExchange(wire.ExchangeDeclare{Exchange: "x", Type: kind, Durable: true, Arguments: args}))
+	for _, name := range queues {
+		s.bound(name)
+	}
+}
+
+func (s *platform) bound(name string, args ...any) {
+	s.t.Helper()
+	s.must(s.c.declare(wire.QueueDeclare{Queue: name, Arguments: evidence(args...)}))
+	s.must(s.c.bind(name, "x", ""))
+}
+
+// stateQueues returns the definitions of all state queues.
+func (s *platform) stateQueues() (all []meta.Queue) {
+	for _, def := range s.ReplicatedQueues() {
+		if isStateQueue(&def) {
+			all = append(all, def)
+		}
+	}
+	return all
+}
+
+// elect starts a new leadership of the only state queue, from what its replicas have.
+func (s *platform) elect() *queue.Queue {
+	s.t.Helper()
+	s.settled()
+	all := s.stateQueues()
+	if len(all) != 1 {
+		s.t.Fatalf("%d state queues, want 1", len(all))
+	}
+	id := all[0].ID
+	if old := s.served(id); old != nil {
+		s.Retire(id, old)
+	}
+	s.soloist.mu.Lock()
+	ledger := s.ledgers[id]
+	s.soloist.mu.Unlock()
+	q, err := s.Serve(id, ledger.Lead())
+	s.must(err)
+	ledger.Restore(q)
+	s.Served(q, nil)
+	s.settled()
+	return q
+}
+
+func (s *platform) pass(d time.Duration) {
+	s.settled()
+	s.clock.advance(d)
+	s.settled()
+}
+
+func (s *platform) expectDelayed(want int) {
+	s.t.Helper()
+	s.settled()
+	if got := waiting(s.Broker, "x"); got != want {
+		s.t.Errorf("%d messages are delayed, want %d", got, want)
+	}
+}
+
+var delayedFanout = evidence("x-delayed-type", "fanout") // read-only
+
+func TestDelayedMessagesSurviveFailover(t *testing.T) {
+	s := newPlatform(t, func(o *Options) { o.Compatibility = "4.3" }) // its quorum queues read priorities and add headers
+	s.stateful(exchange.DelayedMessage, delayedFanout)
+	s.must(s.c.declare(wire.QueueDeclare{Queue: "q", Durable: true}))
+	s.must(s.c.bind("q", "x", ""))
+	s.elect()
+	s.c.publish("x", "", "late", evidence("x-delay", int32(2000)))
+	s.c.publish("x", "", "early", evidence("x-delay", int32(1000)))
+	s.elect()
+	s.expectDelayed(2)
+	s.pass(999 * time.Millisecond)
+	s.expect("q", "")
+	s.pass(time.Millisecond)
+	s.expect("q", "early")
+	s.elect()
+	s.pass(time.Second)
+	s.expect("q", "early late")
+	s.elect()
+	s.expectDelayed(0)
+	s.expect("q", "early late")
+	if node, _ := s.Traffic(); node.Queues().Published != 2 {
+		t.Errorf("%d messages count as published to queues, want 2", node.Queues().Published)
+	}
+}
+
+func TestDueMessageWaitsForItsTarget(t *testing.T) {
+	s := newPlatform(t)
+	s.stateful(exchange.DelayedMessage, delayedFanout, "open")
+	s.bound("full", "x-max-length", int32(1), "x-overflow", "reject-publish")
+	s.elect()
+	s.send("full", "other")
+	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
+	s.pass(time.Second)
+	s.expect("full", "other")
+	_, err := s.c.purge("full")
+	s.must(err)
+	s.pass(time.Minute)
+	s.expect("full", "m")
+	s.expect("open", "m")
+}
+
+func TestDelayedMessageIDsOfAnEarlierLeaderAreInvalid(t *testing.T) {
+	s := newPlatform(t)
+	s.stateful(exchange.DelayedMessage, delayedFanout, "q")
+	s.elect()
+	for _, body := range []string{"a", "b", "c"} {
+		s.c.publish("x", "", body, evidence("x-delay", int32(1000)))
+	}
+	list := func() []DelayedMessage {
+		s.settled()
+		all, _, err := s.DelayedMessages("/", "x", 10)
+		s.must(err)
+		return all
+	}
+	before := list()
+	s.must(s.CancelDelayed("/", "x", before[0].ID))
+	s.elect()
+	for _, m := range before {
+		refused(t, s.CancelDelayed("/", "x", m.ID), wire.NotFound, fmt.Sprintf("no delayed message %d in exchange 'x' in vhost '/'", m.ID))
+	}
+	s.must(s.FireDelayed("/", "x", list()[1].ID))
+	s.expect("q", "c")
+	s.pass(time.Second)
+	s.expect("q", "c b")
+}
+
+func TestStateQueueIsHiddenAndDeletedWithItsExchange(t *testing.T) {
+	s := newPlatform(t)
+	s.stateful(exchange.DelayedMessage, delayedFanout)
+	state := s.elect()
+	name := state.Options().Name
+	if queues, _ := s.Count(func(string) bool { return true }); queues != 0 {
+		t.Errorf("%d queues are counted", queues)
+	}
+	if d := s.Export(); len(d.Queues) > 0 {
+		t.Errorf("the definitions have the queues %v", d.Queues)
+	}
+	refused(t, s.c.declare(wire.QueueDeclare{Queue: name, Passive: true}), wire.NotFound, "no queue 'amq.state.delayed.x' in vhost '/'")
+	s.send(name, "forged")
+	s.expectDelayed(0)
+	s.must(wait(func(reply func(error)) { s.c.DeleteExchange(&wire.ExchangeDelete{Exchange: "x"}, reply) }))
+	if !state.Deleted() || len(s.stateQueues()) > 0 {
+		t.Error("the state queue has outlived its exchange")
+	}
+	s.stateful(exchange.RecentHistory, nil)
+	state = s.elect()
+	s.c.Close()
+	s.must(s.DeleteVHost(t.Context(), "/"))
+	if !state.Deleted() || len(s.stateQueues()) > 0 {
+		t.Error("the state queue has outlived its virtual host")
+	}
+}
+
+func TestOrphanedStateQueueIsDeleted(t *testing.T) {
+	s := newPlatform(t)
+	s.stateful(exchange.DelayedMessage, delayedFanout)
+	s.must(s.administer(t.Context(), func() ([]meta.Change, error) { // as a node of protocol 1 does
+		_, cs := s.removeExchange(s.vhosts["/"].exchanges["x"])
+		return cs, nil
+	}))
+	s.must(s.ReplicateExchangeState(time.Minute))
+	if left := s.stateQueues(); len(left) > 0 {
+		t.Errorf("the state queues %v are left", left)
+	}
+}
+
+func TestDelayByPolicyIsReplicatedAtOnce(t *testing.T) {
+	s := newPlatform(t)
+	_, err := s.PutVHost(t.Context(), VHostOptions{Name: "/", Delayed: new(true)})
+	s.must(err)
+	s.must(s.c.declare(wire.QueueDeclare{Queue: "q"}))
+	state := s.elect()
+	s.c.publish("", "q", "m", evidence("x-delay", int32(1000)))
+	s.settled()
+	if _, held, _ := state.Counts(); held != 1 {
+		t.Errorf("the state queue has %d messages, want 1", held)
+	}
+	s.pass(time.Second)
+	s.expect("q", "m")
+}
+
+func TestLocalDelayedMessagesMigrate(t *testing.T) {
+	s, upgrade := newUpgradingPlatform(t)
+	s.stateful(exchange.DelayedMessage, delayedFanout, "q")
+	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
+	s.must(s.ReplicateExchangeState(time.Minute))
+	if len(s.stateQueues()) > 0 {
+		t.Fatal("a node of protocol 1 was sent a state queue")
+	}
+	upgrade()
+	s.elect()
+	s.must(s.ReplicateExchangeState(time.Minute))
+	s.expectDelayed(1)
+	if _, held, _ := s.elect().Counts(); held != 1 {
+		t.Errorf("the state queue has %d messages, want 1", held)
+	}
+	s.expect("q", "")
+	s.pass(time.Second)
+	s.expect("q", "m")
+}
+
+// keyed publishes messages to "x". The first letter of a body is its deduplication key.
+func (s *platform) keyed(bodies string, headers ...any) {
+	for _, body := range strings.Fields(bodies) {
+		s.c.publish("x", "", body, append(evidence(headers...), wire.Field{Name: dedupHeader, Value: body[:1]}))
+		s.settled()
+	}
+}
+
+func TestDeduplicationKeysSurviveFailover(t *testing.T) {
+	s := newPlatform(t)
+	s.stateful(exchange.Deduplication, evidence("x-cache-size", int32(2)))
+	s.elect()
+	s.keyed("a0") // unroutable, so it leaves no key
+	s.bound("q")
+	s.keyed("a1 a2")
+	s.keyed("b1", dedupTTL, int32(1000))
+	s.elect()
+	s.keyed("a3 b2")
+	s.expect("q", "a1 b1")
+	s.pass(time.Second)
+	s.keyed("b3 c1") // the key b has expired, and c evicts a
+	if _, held, _ := s.elect().Counts(); held != 2 {
+		t.Errorf("the state queue has %d records, want 2 keys", held)
+	}
+	s.keyed("c2 b4 a4")
+	s.expect("q", "a1 b1 b3 c1 a4")
+	if x, _ := s.Exchange("/", "x"); *x.Deduplicated != 5 {
+		t.Errorf("%d duplicates are counted, want 5", *x.Deduplicated)
+	}
+}
+
+func TestReplicatedDeduplicationVisitsEachExchangeOnce(t *testing.T) {
+	s := newPlatform(t)
+	s.stateful(exchange.Deduplication, evidence("x-cache-size", int32(10)), "q")
+	s.elect()
+	s.must(s.c.declare(wire.QueueDeclare{Queue: "front"}))
+	s.must(s.c.bind("front", "amq.fanout", ""))
+	for _, ends := range [][2]string{{"amq.fanout", "x"}, {"x", "amq.fanout"}} {
+		s.must(wait(func(reply func(error)) {
+			s.c.BindExchange(&wire.ExchangeBind{Source: ends[0], Destination: ends[1]}, reply)
+		}))
+	}
+	s.c.publish("amq.fanout", "", "m", evidence(dedupHeader, "k"))
+	s.expect("q", "m")
+	s.expect("front", "m")
+}
+
+func TestLocalDeduplicationKeysMigrate(t *testing.T) {
+	s, upgrade := newUpgradingPlatform(t)
+	s.stateful(exchange.Deduplication, evidence("x-cache-size", int32(10)), "q")
+	s.keyed("a1")
+	upgrade()
+	s.elect()
+	s.must(s.ReplicateExchangeState(time.Minute))
+	s.elect()
+	s.keyed("a2 b1")
+	s.expect("q", "a1 b1")
+}
+
+func TestHistorySurvivesFailover(t *testing.T) {
+	s, upgrade := newUpgradingPlatform(t)
+	s.stateful(exchange.RecentHistory, evidence(historyLength, int32(3)))
+	s.c.publish("x", "", "a", nil)
+	s.c.publish("x", "", "b", nil)
+	upgrade()
+	s.elect()
+	s.must(s.ReplicateExchangeState(time.Minute))
+	s.c.publish("x", "", "c", nil)
+	s.c.publish("x", "", "secret", evidence(historyNoStore, true))
+	s.c.publish("x", "", "d", nil)
+	if _, held, _ := s.elect().Counts(); held != 3 {
+		t.Errorf("the state queue has %d records, want 3", held)
+	}
+	s.bound("q")
+	s.expect("q", "b c d")
+	s.must(s.c.bind("q", "x", "")) // the binding exists
+	s.elect()
+	s.c.publish("x", "", "e", nil)
+	s.expect("q", "b c d e")
+}
+
+func FuzzStateRecord(f *testing.F) {
+	f.Add((&envelope{visited: []uint64{1, 1 << 63}, more: []string{strings.Repeat("k", 255)}}).wrap(queue.Content{Props: []byte{0, 0}}).Props)
+	f.Add(replayRecord(exchange.Dest{ID: 7, Exchange: true}).Props)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		_, isReplay := parseReplay(b)
+		e, props, err := unwrap(b)
+		if err != nil {
+			return
+		}
+		again, same, err := unwrap(e.wrap(queue.Content{Props: props}).Props)
+		if isReplay || err != nil || string(same) != string(props) || len(again.visited) != len(e.visited) || len(again.more) != len(e.more) {
+			t.Fatalf("%x is read as %+v, and then as %+v: %v", b, e, again, err)
+		}
+	})
+}

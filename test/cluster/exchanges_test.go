@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
+)
+
+// declareStateful declares the exchanges "later", "once" and "history". The first two are bound to quorum queues
+// of the same names.
+func declareStateful(t *testing.T, ch *client.Channel) {
+	t.Helper()
+	for _, err := range []error{
+		ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}),
+		ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false, amqp.Table{"x-cache-size": 100, "x-cache-persistence": "disk"}),
+		ch.ExchangeDeclare("history", "x-recent-history", true, false, false, false, amqp.Table{"x-recent-history-length": 3}),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	bindQuorum(t, ch, "later")
+	bindQuorum(t, ch, "once")
+}
+
+func bindQuorum(t *testing.T, ch *client.Channel, name string) {
+	t.Helper()
+	ch.Declare(name, true, amqp.Table{"x-queue-type": "quorum"})
+	if err := ch.QueueBind(name, "", name, false, nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// publishStateful sends one confirmed message to each exchange of declareStateful.
+func publishStateful(t *testing.T, ch *client.Channel, body, key string) {
+	t.Helper()
+	if err := ch.Confirm(false); err != nil {
+		t.Fatal(err)
+	}
+	for exchange, headers := range map[string]amqp.Table{"later": {"x-delay": 3_600_000}, "once": {"x-deduplication-header": key}, "history": nil} {
+		sent, err := ch.PublishWithDeferredConfirm(exchange, "", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Headers: headers, Body: []byte(body)})
+		if err != nil || !sent.Wait() {
+			t.Fatalf("%s has not confirmed %s: %v", exchange, body, err)
+		}
+	}
+}
+
+// delayedIDs waits until "later" lists count messages for which wanted is true, and returns their ids.
+func (n *node) delayedIDs(count int, wanted func(id int64) bool) (ids []int64) {
+	n.t.Helper()
+	eventually(n.t, fmt.Sprint(count, " delayed messages are listed"), func() bool {
+		var list struct {
+			Items []struct{ ID int64 }
+			Total int
+		}
+		body, err := n.ask(http.MethodGet, ":15672/api/leveret/exchanges/%2F/later/delayed", "")
+		if err != nil || json.Unmarshal(body, &list) != nil {
+			return false
+		}
+		ids = nil
+		for _, item := range list.Items {
+			if wanted(item.ID) {
+				ids = append(ids, item.ID)
+			}
+		}
+		return len(ids) == count && list.Total == count
+	})
+	return ids
+}
+
+// inStateQueue reports whether the id of a delayed message was given by the leader of a state queue.
+func inStateQueue(id int64) bool { return id&(1<<39) != 0 }
+
+// fireDelayed routes the count messages of "later" now.
+func (n *node) fireDelayed(count int) {
+	n.t.Helper()
+	for _, id := range n.delayedIDs(count, inStateQueue) {
+		if _, err := n.ask(http.MethodPost, fmt.Sprint(":15672/api/leveret/exchanges/%2F/later/delayed/", id), ""); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+}
+
+// receives waits for the last of the wanted bodies in a queue, and compares all bodies. A message that was being
+// forwarded during a failover may arrive twice.
+func receives(t *testing.T, ch *client.Channel, queue, want string) {
+	t.Helper()
+	var got []string
+	wanted := strings.Fields(want)
+	eventually(t, queue+" has received "+want, func() bool {
+		for _, d := range ch.Drain(queue) {
+			got = append(got, string(d.Body))
+		}
+		return slices.Contains(got, wanted[len(wanted)-1])
+	})
+	if got = slices.Compact(got); !slices.Equal(got, wanted) {
+		t.Errorf("%s has received %v, want %v", queue, got, wanted)
+	}
+}
+
+// TestExchangeStateSurvivesItsNode kills and forgets the node that declared the exchanges and leads their state.
+func TestExchangeStateSurvivesItsNode(t *testing.T) {
+	nodes := start(t, 182, 3)
+	declareStateful(t, nodes[2].open())
+	for i, n := range nodes {
+		publishStateful(t, n.open(), fmt.Sprint("m", i), "same")
+	}
+	nodes[2].forgetIn(nodes[0])
+	ch := nodes[1].open()
+	bindQuorum(t, ch, "history")
+	receives(t, ch, "history", "m0 m1 m2")
+	publishStateful(t, ch, "m3", "same")
+	publishStateful(t, ch, "m4", "other")
+	receives(t, ch, "once", "m0 m4")
+	nodes[0].fireDelayed(5)
+	receives(t, ch, "later", "m0 m1 m2 m3 m4")
+}
+
+// TestExchangeStateMigratesAfterUpgrade stores state on a released node, upgrades the nodes one by one, and then
+// kills that node.
+func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
+	nodes := prepared(t, 185, 3, "")
+	released := harness.Released(t, harness.Release2)
+	nodes[2].UseBinary(released)
+	launch(t, nodes)
+	declareStateful(t, nodes[0].open())
+	publishStateful(t, nodes[2].open(), "m0", "old")
+	publishStateful(t, nodes[0].open(), "m1", "mixed")
+	nodes[1].delayedIDs(2, func(id int64) bool { return !inStateQueue(id) })
+	nodes[2].UseBinary("")
+	nodes[2].Restart()
+	nodes[1].delayedIDs(2, inStateQueue)
+	nodes[2].Kill()
+	ch := nodes[1].open()
+	publishStateful(t, ch, "m2", "new")
+	nodes[0].fireDelayed(3)
+	receives(t, ch, "later", "m0 m1 m2")
+	receives(t, ch, "once", "m0 m1 m2")
+}
