@@ -3,6 +3,10 @@ GO ?= go
 FUZZTIME ?= 30s
 SOAK ?= 10m
 FOR ?= 1h
+KINDS ?=
+SEED ?= 0
+RATE ?= 300
+NODES ?= 3
 SEEDS ?= 1000
 # All but the suites that start the plain binary, or look at the sources.
 UNIT = $(shell $(GO) list ./... | grep -vE '/test/(browser|clients|cluster|crash|ctl|deploy|lint|moving|mutants|soak|systems)$$')
@@ -54,8 +58,8 @@ moving: ## from RabbitMQ and back by the steps of docs/moving.md, and logins com
 nodes: ## several nodes as one broker: processes that are frozen, cut off and killed
 	$(GO) test -count=1 -timeout 15m -parallel 4 -short ./test/cluster
 
-faults: ## an hour of nodes that are killed, frozen and cut off under load (FOR=1h)
-	$(GO) test -count=1 -timeout 0 -run 'TestFaults$$' -v ./test/cluster -for=$(FOR)
+faults: ## an hour of faults and operator commands on a cluster under load (FOR=1h; KINDS, SEED, RATE, NODES)
+	$(GO) test -count=1 -timeout 0 -run 'TestFaults$$' -v ./test/cluster -for=$(FOR) -kinds='$(KINDS)' -seed=$(SEED) -rate=$(RATE) -nodes=$(NODES)
 
 cuts: ## 200 seeds of the same simulation as in sim, and the quick ones of the mutants
 	$(GO) test -count=1 -timeout 10m -run PowerCuts ./cluster/quorum -seeds=200

@@ -27,6 +27,8 @@ javac                                       default-jdk-headless
 node                                        nodejs
 npm                                         npm
 chromium                                    chromium
+strace                                      strace
+/usr/sbin/tc                                iproute2
 qemu-arm-static                             qemu-user-static
 '
 # Wine runs Windows programs of its own machine's kind, and ours are for this one.

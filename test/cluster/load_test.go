@@ -1,8 +1,13 @@
 package cluster
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,136 +16,224 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// load is one replicated queue, with a publisher and two consumers that connect again, to any node. It knows the history of
-// each message, and what must not be in one:
+// load runs one workload: a publisher on every node, and two consumers that reconnect to random nodes. It records
+// the history of each message and checks these rules:
 //
-//   - what was confirmed comes;
-//   - only the first delivery has no mark;
-//   - nobody gets a message that another one holds, or has acknowledged. The ack counts when a later method on its channel was
-//     answered: so only one consumer ever gets that far;
-//   - what a channel has published comes in its order.
+//   - Every confirmed message is delivered intact, unless a command said that it deleted the message (see verify).
+//   - Only the first delivery of a message lacks the redelivered flag.
+//   - First deliveries keep the order of the channel that published them.
+//   - No consumer gets a message that another consumer has acknowledged. An acknowledgement counts once a later
+//     method on its channel was answered.
+//
+// Dead letters and delayed messages may be duplicated and reordered, so only the first rule applies to them.
+// The last rule applies to highly available queues.
 type load struct {
-	t                    testing.TB
-	queue                string
-	urls                 []string
-	began                time.Time
-	stop                 atomic.Bool
-	drained              atomic.Bool // tells the consumers to stop
-	publisher, consumers sync.WaitGroup
+	workload
+	t     testing.TB
+	urls  []string
+	rate  int // messages per second through all nodes; 0 is unlimited
+	began time.Time
 
-	mu       sync.Mutex // guards the following
-	messages []message  // by number
-	channels int        // that have published
-	twice    []hold     // of messages that two consumers have settled
-	fresh    chan struct{}
+	paused  atomic.Bool // publishers wait
+	backlog atomic.Bool // consumers disconnect, so that messages stay in the queue
+
+	mu          sync.Mutex // guards the following
+	messages    []message  // by number
+	channels    int        // counts the channels that have published
+	confirms    []int      // by node: one more than the highest number that was confirmed through it
+	undelivered int        // counts confirmed messages that are neither delivered nor excused
+	replayable  int        // messages below this number may be delivered again, because a backup was restored
+	twice       []hold     // pairs, for messages that two consumers have acknowledged
 }
 
-// message is what has happened to one.
+// message is the history of one message.
 type message struct {
+	node        int   // through which it was published
+	sent        int32 // milliseconds since the load began
+	confirmedAt int32
+
 	confirmed, came, unmarked bool
+	excused                   bool // a command said that it deleted the message
 	settled                   hold
 }
 
-// hold is the time in which a consumer had a message, up to the answer behind its ack, since the load began.
+// owed reports whether the broker still has to deliver the message.
+func (m *message) owed() bool { return m.confirmed && !m.came && !m.excused }
+
+// hold is the time from a delivery to the answer that proves its acknowledgement.
 type hold struct {
 	number   int32
-	from, to int32 // ms
+	from, to int32 // milliseconds since the load began
 }
 
-func newLoad(t testing.TB, queue string, urls []string) *load {
-	t.Helper()
-	l := &load{t: t, queue: queue, urls: urls, began: time.Now(), fresh: make(chan struct{})}
-	declared := false
-	eventually(t, "the queue is declared", func() bool {
-		l.connected(func(ch *amqp.Channel) {
-			_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1})
-			declared = err == nil
+// clock formats the times in the test's output.
+const clock = "15:04:05.000"
+
+// newLoad starts the clients of a workload whose queues exist. They run until ctx ends; f.clients waits for them.
+func newLoad(ctx context.Context, f *faulty, w workload) *load {
+	l := &load{workload: w, t: f.t, urls: f.urls, rate: f.rate, began: time.Now(), confirms: make([]int, len(f.urls))}
+	for node, url := range l.urls {
+		f.clients.Go(func() {
+			for pauseFor(ctx, 100*time.Millisecond) {
+				withChannel(ctx, url, func(ch *amqp.Channel) { l.publish(ctx, ch, node) })
+			}
 		})
-		return declared
-	})
-	t.Cleanup(func() { l.stop.Store(true); l.drained.Store(true) })
-	l.publisher.Go(func() {
-		for !l.stop.Load() {
-			l.connected(l.publish)
-		}
-	})
+	}
 	for range 2 {
-		l.consumers.Go(func() {
-			for !l.drained.Load() {
-				l.connected(l.consume)
+		f.clients.Go(func() {
+			for pauseFor(ctx, 100*time.Millisecond) {
+				if !l.backlog.Load() {
+					withChannel(ctx, l.urls[rand.IntN(len(l.urls))], l.consume)
+				}
 			}
 		})
 	}
 	return l
 }
 
-func (l *load) now() int32 { return int32(time.Since(l.began).Milliseconds()) }
+// pauseFor waits, and reports whether ctx is still active.
+func pauseFor(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
 
-// connected calls f with a channel of any node that answers.
-func (l *load) connected(f func(ch *amqp.Channel)) {
-	c, err := amqp.DialConfig(l.urls[rand.IntN(len(l.urls))], amqp.Config{Heartbeat: 5 * time.Second, Dial: amqp.DefaultDial(2 * time.Second)})
+// dialNode opens a connection that is dropped when ctx ends. This also interrupts calls that the node never answers.
+func dialNode(ctx context.Context, url string) (*amqp.Connection, error) {
+	return amqp.DialConfig(url, amqp.Config{Heartbeat: 10 * time.Second, Dial: func(network, address string) (net.Conn, error) {
+		c, err := amqp.DefaultDial(3*time.Second)(network, address)
+		if err == nil {
+			context.AfterFunc(ctx, func() { c.Close() })
+		}
+		return c, err
+	}})
+}
+
+// withChannel calls use with a channel on a new connection, if the node accepts one.
+func withChannel(ctx context.Context, url string, use func(ch *amqp.Channel)) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c, err := dialNode(ctx, url)
 	if err != nil {
-		time.Sleep(50 * time.Millisecond)
 		return
 	}
-	defer func() { _ = c.CloseDeadline(time.Now().Add(100 * time.Millisecond)) }() // a frozen node says no goodbye
-	ch, err := c.Channel()
-	if err == nil {
-		f(ch)
+	defer func() { _ = c.CloseDeadline(time.Now().Add(time.Second)) }() // a frozen node does not answer
+	if ch, err := c.Channel(); err == nil {
+		use(ch)
 	}
 }
 
-// publish publishes numbers until there is an error.
-func (l *load) publish(ch *amqp.Channel) {
-	if ch.Confirm(false) != nil {
+func (l *load) now() int32            { return int32(time.Since(l.began).Milliseconds()) }
+func (l *load) at(ms int32) time.Time { return l.began.Add(time.Duration(ms) * time.Millisecond) }
+
+// pace returns how many messages a publisher sends at a time, and how long it waits before each batch.
+func (l *load) pace() (batch int, interval time.Duration) {
+	switch {
+	case l.large && testing.Short():
+		return 1, 5*time.Second + rand.N(10*time.Second)
+	case l.large:
+		return 1, time.Second + rand.N(4*time.Second)
+	case l.rate == 0:
+		return window, 0
+	}
+	batch = min(max(l.rate/len(l.urls)/10, 2), window)
+	return batch, time.Second * time.Duration(batch*len(l.urls)) / time.Duration(l.rate)
+}
+
+// publish publishes batches until the channel fails. It never gives up on a confirm, because late confirms are
+// the ones most likely to be wrong.
+func (l *load) publish(ctx context.Context, ch *amqp.Channel, node int) {
+	if l.transactional && ch.Tx() != nil || !l.transactional && ch.Confirm(false) != nil {
 		return
 	}
 	l.mu.Lock()
 	l.channels++
 	channel := l.channels
 	l.mu.Unlock()
-	var numbers []int // by delivery tag
-	confirms, answered := ch.NotifyPublish(make(chan amqp.Confirmation, window)), 0
-	for {
-		for len(numbers)-answered >= window || l.stop.Load() || len(confirms) > 0 {
-			if len(numbers) == answered {
-				return
-			}
-			select {
-			case c, open := <-confirms:
-				if !open {
-					return
-				}
-				answered++
-				l.answer(numbers[c.DeliveryTag-1], c.Ack)
-			case <-time.After(3 * time.Second): // the node may be cut off from the others: another one may do better
-				return
-			}
+	for batch, _ := l.pace(); !ch.IsClosed(); {
+		numbers := l.reserve(batch, node)
+		if l.send(ch, channel, numbers) != nil {
+			return
 		}
-		l.mu.Lock()
-		number := len(l.messages)
-		l.messages = append(l.messages, message{})
-		l.mu.Unlock()
-		numbers = append(numbers, number)
-		body := fmt.Appendf(nil, "%d %d", channel, number)
-		if ch.Publish("", l.queue, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}) != nil {
+		_, interval := l.pace()
+		if len(numbers) == 0 {
+			interval = 100 * time.Millisecond
+		}
+		if !pauseFor(ctx, interval) {
 			return
 		}
 	}
 }
 
-func (l *load) answer(number int, confirmed bool) {
-	if !confirmed {
-		return
-	}
+// reserve returns the numbers of new messages, or none while publishers have to wait. The limit on undelivered
+// messages keeps a backlog from filling the nodes' disks.
+func (l *load) reserve(count, node int) (numbers []int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.messages[number].confirmed = true
-	close(l.fresh)
-	l.fresh = make(chan struct{})
+	if l.paused.Load() || l.undelivered >= 100_000 || l.large && l.undelivered >= 3 {
+		return nil
+	}
+	for range count {
+		numbers = append(numbers, len(l.messages))
+		l.messages = append(l.messages, message{node: node, sent: l.now()})
+	}
+	return numbers
 }
 
-// consume takes messages until there is an error, or the queue is drained.
+// send publishes a batch and records which messages the broker confirmed or committed.
+func (l *load) send(ch *amqp.Channel, channel int, numbers []int) (err error) {
+	var pending []*amqp.DeferredConfirmation
+	for _, number := range numbers {
+		m := amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: fmt.Sprint(channel, number), Body: l.body(number)}
+		if l.exchange != "" {
+			m.Headers = amqp.Table{"x-delay": rand.IntN(1500)}
+		}
+		c, err := ch.PublishWithDeferredConfirm(l.exchange, l.entrance(), false, false, m)
+		if err != nil {
+			break
+		}
+		pending = append(pending, c)
+	}
+	if l.transactional && len(numbers) > 0 {
+		err = ch.TxCommit()
+	}
+	for i, c := range pending {
+		if l.transactional && err == nil || !l.transactional && c.Wait() {
+			l.update(numbers[i], func(m *message) {
+				m.confirmed, m.confirmedAt = true, l.now()
+				l.confirms[m.node] = numbers[i] + 1
+			})
+		}
+	}
+	return err
+}
+
+// body returns the content of a message, which follows from its number.
+func (l *load) body(number int) []byte {
+	size := 16 << (number % 5)
+	if l.large {
+		size = []int{100 << 10, 1 << 20, 16 << 20, 300 << 10, 4 << 20, 800 << 10}[number%6]
+	}
+	return bytes.Repeat(fmt.Appendf(nil, "%15d ", number), size/16)
+}
+
+// update changes the history of a message under the mutex.
+func (l *load) update(number int, change func(m *message)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := &l.messages[number]
+	if m.owed() {
+		l.undelivered--
+	}
+	change(m)
+	if m.owed() {
+		l.undelivered++
+	}
+}
+
+// consume takes messages until the channel fails or a backlog is wanted.
 func (l *load) consume(ch *amqp.Channel) {
 	if ch.Qos(window, 0, false) != nil {
 		return
@@ -150,27 +243,25 @@ func (l *load) consume(ch *amqp.Channel) {
 		return
 	}
 	var acked []hold
-	proved := time.Now()
-	last := map[int]int{} // the last number by the channel that has published
-	for {
+	last := map[int]int{} // the last number, by the channel that published it
+	tick := time.NewTicker(250 * time.Millisecond)
+	defer tick.Stop()
+	for !l.backlog.Load() {
 		select {
 		case d, open := <-deliveries:
 			if !open {
 				return
 			}
-			h := l.take(&d, last)
+			h, known := l.take(&d, last)
 			if rand.IntN(100) == 0 {
-				_ = d.Nack(false, true)
-			} else if d.Ack(false) == nil { // after an error it comes again
+				_ = d.Nack(false, true) // an error closes deliveries
+			} else if d.Ack(false) == nil && known && l.available {
 				acked = append(acked, h)
 			}
-		case <-time.After(200 * time.Millisecond):
-			if l.drained.Load() && len(acked) == 0 {
-				return
+		case <-tick.C:
+			if len(acked) == 0 {
+				continue
 			}
-		}
-		if len(acked) >= 5*window || time.Since(proved) > time.Second && len(acked) > 0 {
-			proved = time.Now()
 			if _, err := ch.QueueDeclarePassive(l.queue, true, false, false, false, nil); err != nil {
 				return
 			}
@@ -180,30 +271,39 @@ func (l *load) consume(ch *amqp.Channel) {
 	}
 }
 
-// take notes a delivery.
-func (l *load) take(d *amqp.Delivery, last map[int]int) hold {
+// take records a delivery. It returns false for a message that nobody published.
+func (l *load) take(d *amqp.Delivery, last map[int]int) (hold, bool) {
 	var channel, number int
-	if _, err := fmt.Sscan(string(d.Body), &channel, &number); err != nil {
-		l.t.Errorf("%s: %q comes, which nobody has published", l.queue, d.Body)
-		return hold{}
+	if _, err := fmt.Sscan(d.MessageId, &channel, &number); err != nil || !bytes.Equal(d.Body, l.body(number)) {
+		l.t.Errorf("%s: message %q has a body that nobody published: %d bytes, %.40q", l.queue, d.MessageId, len(d.Body), d.Body)
+		return hold{}, false
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	m := &l.messages[number]
-	m.came = true
-	if !d.Redelivered {
+	l.update(number, func(m *message) {
+		m.came = true
+		if d.Redelivered || l.indirect() || number < l.replayable {
+			return
+		}
 		if m.unmarked {
-			l.t.Errorf("%s: message %d comes again, and is not marked", l.queue, number)
+			l.t.Errorf("%s: %s was delivered again without the redelivered flag", l.queue, l.describe(number))
+		} else if number < last[channel] {
+			l.t.Errorf("%s: %s was delivered after message %d of the same channel", l.queue, l.describe(number), last[channel])
 		}
-		if m.unmarked = true; number < last[channel] {
-			l.t.Errorf("%s: message %d comes behind %d of the same channel", l.queue, number, last[channel])
-		}
-		last[channel] = number
-	}
-	return hold{number: int32(number), from: l.now()}
+		m.unmarked, last[channel] = true, number
+	})
+	return hold{number: int32(number), from: l.now()}, true
 }
 
-// settled notes acks behind which a method was answered.
+// describe names a message so that it can be found in the schedule and in the logs. The caller holds the mutex.
+func (l *load) describe(number int) string {
+	m := l.messages[number]
+	text := fmt.Sprintf("message %d (published through n%d at %s", number, m.node, l.at(m.sent).Format(clock))
+	if m.confirmed {
+		text += ", confirmed at " + l.at(m.confirmedAt).Format(clock)
+	}
+	return text + ")"
+}
+
+// settled records acknowledgements after which a method was answered.
 func (l *load) settled(acked []hold) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -211,55 +311,39 @@ func (l *load) settled(acked []hold) {
 		h.to = l.now()
 		if m := &l.messages[h.number]; m.settled.to == 0 {
 			m.settled = h
-		} else {
+		} else if int(h.number) >= l.replayable {
 			l.twice = append(l.twice, m.settled, h)
 		}
 	}
 }
 
-// goesOn waits for the next confirm.
-func (l *load) goesOn() {
-	l.t.Helper()
+// progress returns how many messages were published, and a copy of confirms.
+func (l *load) progress() (published int, confirms []int) {
 	l.mu.Lock()
-	fresh := l.fresh
-	l.mu.Unlock()
-	select {
-	case <-fresh:
-	case <-time.After(time.Minute):
-		l.t.Fatalf("%s takes no messages any more", l.queue)
-	}
+	defer l.mu.Unlock()
+	return len(l.messages), slices.Clone(l.confirms)
 }
 
-// end waits until one of the management APIs reports that the queue is empty, when stop is set, and returns how many messages were confirmed. excused says whether
-// there was a cut during a hold that was so long that the message was given to others.
-func (l *load) end(apis []string, excused func(from, to time.Time) bool) (confirmed int) {
-	l.t.Helper()
-	l.publisher.Wait()
-	err := awaitEmpty(l.queue, apis...)
-	l.drained.Store(true)
-	l.consumers.Wait()
-	lost := 0
-	for _, m := range l.messages {
-		if m.confirmed {
-			confirmed++
-		}
-		if m.confirmed && !m.came {
-			lost++
-		}
-	}
-	if err != nil {
-		l.t.Error(err)
-	} else if lost > 0 {
-		l.t.Errorf("%s: %d messages were confirmed and are lost", l.queue, lost)
-	}
-	at := func(ms int32) time.Time { return l.began.Add(time.Duration(ms) * time.Millisecond) }
-	for i := 0; i < len(l.twice); i += 2 {
-		if a, b := l.twice[i], l.twice[i+1]; !excused(at(a.from), at(a.to)) && !excused(at(b.from), at(b.to)) {
-			l.t.Errorf("%s: message %d was acknowledged by one consumer from %v to %v, and by another one from %v to %v", l.queue, a.number,
-				at(a.from).Format(clock), at(a.to).Format(clock), at(b.from).Format(clock), at(b.to).Format(clock))
-		}
-	}
-	return confirmed
+// allowReplay accepts that messages are delivered again, from now until the next call of excuse.
+func (l *load) allowReplay() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.replayable = math.MaxInt
 }
 
-const clock = "15:04:05.000"
+// excuse accepts the loss of the messages published so far, except those that were confirmed before since.
+func (l *load) excuse(since time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.replayable = min(l.replayable, len(l.messages))
+	l.undelivered = 0
+	for i := range l.messages {
+		m := &l.messages[i]
+		if !m.confirmed || !l.at(m.confirmedAt+1).Before(since) {
+			m.excused = true
+		}
+		if m.owed() {
+			l.undelivered++
+		}
+	}
+}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -15,28 +14,30 @@ var (
 	hand      = flag.String("hand", "", "a command of the shell that does kill, start, freeze or thaw to the node with a number")
 )
 
-// faultsOfOthers puts the same loads on the queues of another broker, such as RabbitMQ, whose nodes are killed and frozen.
+// faultsOfOthers runs the quorum workload on another broker, such as RabbitMQ, and kills and freezes its nodes.
 func faultsOfOthers(t *testing.T) {
-	f := &faulty{t: t, apis: []string{*othersAPI}, pauses: map[string][]time.Duration{}, counts: map[string]int{}}
-	urls := strings.Fields(*others)
+	f := newFaulty(t, nil)
+	f.urls, f.apis, f.probes = strings.Fields(*others), []string{*othersAPI}, nil
+	var workloads []workload
 	for i := range 4 {
-		f.loads = append(f.loads, newLoad(t, fmt.Sprint("load", i), urls))
+		w := quorumWorkload(fmt.Sprint("load", i))
+		w.sampled = true
+		workloads = append(workloads, w)
 	}
+	f.begin(workloads)
 	for end := time.Now().Add(*faultsFor); time.Now().Before(end); {
-		f.goOn("between")
-		kind, back := "kill", "start"
-		if rand.IntN(2) == 0 {
-			kind, back = "freeze", "thaw"
-		}
-		node, began := rand.IntN(len(urls)), time.Now()
-		t.Log(began.Format(clock), kind, node)
-		for _, what := range []string{kind, back} {
-			if err := sh(fmt.Sprint(*hand, " ", what, " ", node)); err != nil {
-				t.Fatal(err)
+		actions := [][2]string{{"kill", "start"}, {"freeze", "thaw"}}[f.random.IntN(2)]
+		f.step(fault{name: actions[0], do: func(f *faulty) {
+			node := f.random.IntN(len(f.urls))
+			for i, action := range actions {
+				f.note("%s node %d", action, node)
+				if err := sh(fmt.Sprint(*hand, " ", action, " ", node)); err != nil {
+					t.Fatal(err)
+				}
+				if i == 0 {
+					f.goOnWithout([]int{node})
+				}
 			}
-			f.goOn(what)
-		}
-		f.count(kind, began)
+		}})
 	}
-	f.report()
 }

@@ -1,228 +1,298 @@
 package cluster
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 )
 
-var faultsFor = flag.Duration("for", 0, "how long TestFaults goes on; 0: once through all kinds")
+var (
+	faultsFor   = flag.Duration("for", 0, "how long TestFaults runs; 0 runs each kind once")
+	faultsSeed  = flag.Uint64("seed", 0, "seed of the schedule; 0 picks one")
+	faultsKinds = flag.String("kinds", "", "comma-separated kinds to run, such as kill,reset+crash; empty runs all")
+	faultsOmit  = flag.String("omit", "", "regular expression for the queues whose workloads do not run, such as large|delayed")
+	faultsRate  = flag.Int("rate", 30, "messages per second of each workload; 0 is unlimited")
+	faultsNodes = flag.Int("nodes", 3, "number of nodes in TestFaults, from 3 to 5")
+	faultsLogs  = flag.String("logs", "", "directory for the nodes' logs; by default, only a failed run keeps them, in a temporary directory")
+)
 
-// fault is what can happen to the nodes.
+// shortKinds are the kinds that run with -short, in about a minute.
+const shortKinds = "kill,freeze,one-way,partial,slow-disk,slow-link,full-disk,resize+crash,move,redeclare"
+
+// fault is one kind of step: a fault, or an operation that an administrator performs.
 type fault struct {
 	name string
-	do   func(f *faulty)
+	do   func(f *faulty) // removes its fault and restarts its nodes before it returns
+
+	connected bool // nodes stay connected to each other, so that no direct reply may be dropped
+	crash     bool // a node is killed during one of the operation's commands
 }
 
-// faulty is a cluster under load, and what happens to it.
+// faulty is a cluster under load. Its methods belong to the test's goroutine.
 type faulty struct {
-	t      *testing.T
-	nodes  []*node
-	apis   []string                   // addresses of the management APIs
-	pauses map[string][]time.Duration // by fault: until the last queue had its next confirm
-	counts map[string]int
-	taken  [][2]time.Time // in which messages may have been taken from who held them
-	loads  []*load
+	t       *testing.T
+	nodes   []*node  // empty when another broker is tested
+	urls    []string // by node
+	apis    []string // addresses of the management APIs
+	seed    uint64
+	rate    int
+	locator string // places the classic queues of probeNewQueues
+	probes  []probe
+	loads   []*load
+	clients sync.WaitGroup   // the loads' goroutines
+	binary  map[*node]string // of nodes that do not run the current build
+	heap    int64            // the largest heap of a node before the load began
+
+	stepState
+	steps  int
+	taken  [][2]time.Time             // outages during which the broker may have requeued unacknowledged messages
+	times  map[string][]time.Duration // by kind: how long each step took, with recovery and checks
+	pauses map[string][]time.Duration // by kind: from the fault until all highly available queues confirmed again
+	probed map[string]int             // by probe: how many messages it checked
 }
 
-var faults = []fault{ // read-only
-	{"a node is killed", func(f *faulty) {
-		n := f.any()
-		n.Kill()
-		f.goOn("kill")
-		n.Start()
-	}},
-	{"a node is frozen", func(f *faulty) {
-		n := f.any()
-		n.freeze()
-		f.goOn("freeze")
-		f.rest(rand.IntN(12))
-		n.thaw()
-	}},
-	{"a node is cut off", func(f *faulty) {
-		n := f.any()
-		n.cut()
-		f.goOn("cut")
-		f.rest(rand.IntN(12))
-		n.mend()
-	}},
-	{"a node is not heard for 10 s", func(f *faulty) { f.mute(f.any(), f.nodes, 10) }},
-	{"a node is not heard for 30 s", func(f *faulty) { f.mute(f.any(), f.nodes, 30) }},
-	{"a node hears nobody", func(f *faulty) {
-		deaf := f.any()
-		for _, n := range f.nodes {
-			defer n.hide(deaf)()
-		}
-		f.goOn("deaf")
-		f.rest(rand.IntN(12))
-	}},
-	{"two nodes do not reach each other", func(f *faulty) {
-		n := f.any()
-		other := f.besides(n)
-		defer n.hide(other)()
-		defer other.hide(n)()
-		f.goOn("part")
-		f.rest(rand.IntN(12))
-	}},
-	{"all nodes are killed", func(f *faulty) {
-		for _, n := range f.nodes {
-			n.Kill()
-		}
-		for _, n := range f.nodes {
-			n.Launch()
-		}
-		for _, n := range f.nodes {
-			n.Await()
-		}
-	}},
-	{"a node restarts", func(f *faulty) { f.any().Restart() }},
-	{"a node hands over to a frozen one", func(f *faulty) {
-		defer f.take(time.Now()) // who has just started has no session with a frozen node, and may lead
-		n := f.any()
-		other := f.besides(n)
-		other.freeze()
-		n.Restart()
-		f.goOn("frozen heir")
-		other.thaw()
-	}},
-	{"a disk is full", func(f *faulty) { f.fill(f.any()) }},
-	{"all disks are full", func(f *faulty) { f.fill(f.nodes...) }},
+// stepState is reset before each step.
+type stepState struct {
+	kind        string
+	random      *rand.Rand // depends only on the seed and the step's number
+	disconnects bool       // nodes may lose their connections to each other
+	crashDue    bool       // the next operation command is interrupted by a crash
+	crashed     *node
+	said        string               // output of the commands that may delete queues
+	rewound     map[string]time.Time // by queue: messages confirmed after this time were discarded by a restore
+	restored    *node                // the node that was restored from its backup
+	restoredAll bool
 }
 
-func (f *faulty) any() *node { return f.nodes[rand.IntN(len(f.nodes))] }
-
-// besides returns another node.
-func (f *faulty) besides(n *node) *node {
-	return f.nodes[(slices.Index(f.nodes, n)+1+rand.IntN(len(f.nodes)-1))%len(f.nodes)]
-}
-
-// rest lets a fault last. What takes longer than a few seconds is for long runs.
-func (f *faulty) rest(seconds int) {
-	if testing.Short() {
-		seconds = min(seconds, 2)
-	}
-	time.Sleep(time.Duration(seconds) * time.Second)
-}
-
-// mute has nothing arrive that a node sends to others.
-func (f *faulty) mute(n *node, others []*node, seconds int) {
-	for _, other := range others {
-		defer n.hide(other)()
-	}
-	f.goOn("mute")
-	f.rest(seconds)
-}
-
-// hide has nothing arrive that the node sends to another one, until mend is called.
-func (n *node) hide(other *node) (mend func()) {
-	if n == other {
-		return func() {}
-	}
-	at := fmt.Sprintf("nsenter -t %d -n ip neigh", n.keeper.Process.Pid)
-	n.do(fmt.Sprintf("%s replace %s%d lladdr 02:00:00:00:00:01 dev nodes nud permanent", at, forNodes, other.number))
-	return func() { n.do(fmt.Sprintf("%s del %s%d dev nodes", at, forNodes, other.number)) }
-}
-
-// fill leaves no room on disks for a while. Publishers have to wait, and nothing is lost.
-func (f *faulty) fill(nodes ...*node) {
-	for _, n := range nodes {
-		ballast := n.Dir() + "/ballast"
-		n.do(fmt.Sprintf("dd if=/dev/zero of=%s bs=1M 2>/dev/null || true", ballast))
-		defer n.do("rm " + ballast)
-	}
-	f.rest(3)
-}
-
-// small gives the node a small disk.
-func (n *node) small() {
-	n.do(fmt.Sprintf("mkdir -p %s; mount -t tmpfs -o size=256m tmpfs %s", n.Dir(), n.Dir()))
-	n.t.Cleanup(func() { n.do("umount -l " + n.Dir()) })
-}
-
-// goOn waits until each queue has confirmed another message, and notes how long that took.
-func (f *faulty) goOn(kind string) {
-	began := time.Now()
-	for _, l := range f.loads {
-		l.goesOn()
-	}
-	f.pauses[kind] = append(f.pauses[kind], time.Since(began))
-}
-
-// count notes a fault that is over.
-func (f *faulty) count(name string, began time.Time) {
-	if f.counts[name]++; time.Since(began) > 8*time.Second { // the sessions of nodes have ended
-		f.take(began)
-	}
-}
-
-// take notes that messages may have been taken from who held them, since some time.
-func (f *faulty) take(since time.Time) {
-	f.taken = append(f.taken, [2]time.Time{since, time.Now().Add(5 * time.Second)})
-}
-
-// excused says whether messages may have been taken from who held them in that time.
-func (f *faulty) excused(from, to time.Time) bool {
-	return slices.ContainsFunc(f.taken, func(s [2]time.Time) bool { return from.Before(s[1]) && to.After(s[0]) })
-}
-
-// TestFaults: nodes are killed, frozen and cut off, and their disks are full, while clients publish to replicated queues and
-// consume. What must not happen then is said at load.
+// TestFaults runs faults and operations in a seeded order under all workloads. After each step the cluster must
+// recover completely: see step. docs/architecture.md lists the kinds and the flags.
 func TestFaults(t *testing.T) {
 	if *others != "" {
 		faultsOfOthers(t)
 		return
 	}
-	nodes := prepared(t, 90, 3, "disk_free_limit.absolute = 10MB\n")
-	var urls []string
+	if *faultsNodes < 3 || *faultsNodes > 5 {
+		t.Fatalf("-nodes is %d, want 3, 4 or 5", *faultsNodes)
+	}
+	kinds := chosenKinds(t)
+	nodes := prepared(t, 204, *faultsNodes, "disk_free_limit.absolute = 10MB\n")
+	f := newFaulty(t, nodes)
 	for _, n := range nodes {
 		n.small()
-		urls = append(urls, n.URL())
 	}
 	launch(t, nodes)
-	f := &faulty{t: t, nodes: nodes, pauses: map[string][]time.Duration{}, counts: map[string]int{}}
-	for _, n := range nodes {
-		f.apis = append(f.apis, n.api())
-	}
-	for i := range 4 {
-		f.loads = append(f.loads, newLoad(t, fmt.Sprint("load", i), urls))
-	}
-	time.Sleep(11 * time.Second) // by now all nodes vote about definitions, so that they can lose any one
-	end := time.Now().Add(*faultsFor)
-	all := slices.Clone(faults)
-	for i := 0; i < len(all) || time.Now().Before(end); i++ {
-		if i > 0 && i%len(all) == 0 { // each time in another order
-			rand.Shuffle(len(all), func(i, k int) { all[i], all[k] = all[k], all[i] })
+	f.begin(chosenWorkloads(t))
+	order, end := rand.New(rand.NewPCG(f.seed, 0)), time.Now().Add(*faultsFor)
+	for i := 0; i < len(kinds) && *faultsFor == 0 || time.Now().Before(end); i++ {
+		if i%len(kinds) == 0 {
+			order.Shuffle(len(kinds), func(i, k int) { kinds[i], kinds[k] = kinds[k], kinds[i] })
 		}
-		one := all[i%len(all)]
-		f.goOn("between")
-		began := time.Now()
-		t.Log(began.Format(clock), one.name)
-		one.do(f)
-		f.count(one.name, began)
+		f.step(kinds[i%len(kinds)])
 	}
-	f.goOn("between")
-	f.report()
 }
 
-// report ends the loads and says what there was.
+// chosenKinds returns the kinds that the flags select.
+func chosenKinds(t *testing.T) (chosen []fault) {
+	all := slices.Concat(faults, operations)
+	for _, o := range operations {
+		all = append(all, fault{name: o.name + "+crash", do: o.do, crash: true})
+	}
+	names := *faultsKinds
+	if names == "" && !testing.Short() {
+		return all
+	} else if names == "" {
+		names = shortKinds
+	}
+	for name := range strings.SplitSeq(names, ",") {
+		i := slices.IndexFunc(all, func(k fault) bool { return k.name == name })
+		if i < 0 {
+			var valid []string
+			for _, k := range all {
+				valid = append(valid, k.name)
+			}
+			t.Fatalf("unknown kind %q; valid kinds: %s", name, strings.Join(valid, ", "))
+		}
+		chosen = append(chosen, all[i])
+	}
+	return chosen
+}
+
+// chosenWorkloads returns the workloads that -omit leaves.
+func chosenWorkloads(t *testing.T) []workload {
+	omit, err := regexp.Compile(*faultsOmit)
+	if err != nil {
+		t.Fatalf("-omit: %v", err)
+	}
+	return slices.DeleteFunc(allWorkloads(), func(w workload) bool { return *faultsOmit != "" && omit.MatchString(w.queue) })
+}
+
+// newFaulty prepares a run on nodes that have not started yet.
+func newFaulty(t *testing.T, nodes []*node) *faulty {
+	f := &faulty{t: t, nodes: nodes, seed: *faultsSeed, rate: *faultsRate, locator: "random",
+		probes: []probe{probeExclusive, probeReplies, probeNewQueues}, binary: map[*node]string{},
+		times: map[string][]time.Duration{}, pauses: map[string][]time.Duration{}, probed: map[string]int{}}
+	if f.seed == 0 {
+		f.seed = 1 + rand.Uint64N(1e6)
+	}
+	f.random = rand.New(rand.NewPCG(f.seed, 0))
+	for _, n := range nodes {
+		f.urls, f.apis = append(f.urls, n.URL()), append(f.apis, n.api())
+	}
+	t.Logf("seed %d", f.seed)
+	t.Cleanup(f.keepLogs)
+	return f
+}
+
+// begin declares the workloads through all nodes in turn and starts their clients, which run until the test ends.
+func (f *faulty) begin(workloads []workload) {
+	if len(f.nodes) > 0 {
+		f.await("all nodes vote", f.checkNodes)
+		f.command(f.nodes[0], "ctl", "set_policy", "mirrored", mirroredPattern, `{"ha-mode":"all"}`)
+		for _, n := range f.nodes {
+			f.heap = max(f.heap, f.heapOf(n))
+		}
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	f.t.Cleanup(func() {
+		stop()
+		f.clients.Wait()
+		f.report()
+	})
+	for i, w := range workloads {
+		f.await("declare "+w.queue, func() error { return f.use(ctx, i%len(f.urls), w.declare) })
+	}
+	if len(f.nodes) > 0 {
+		same(f.t, f.nodes)
+	}
+	for _, w := range workloads {
+		f.loads = append(f.loads, newLoad(ctx, f, w))
+	}
+	f.recover()
+}
+
+// step runs one fault or operation, and then requires that the cluster recovers: all nodes and replicas agree on
+// their members, every queue serves through every node, every confirmed message is delivered, and memory returns.
+// The first violation ends the test, so that the ends of the logs show its cause.
+func (f *faulty) step(k fault) {
+	f.steps++
+	f.stepState = stepState{kind: k.name, random: rand.New(rand.NewPCG(f.seed, uint64(f.steps))),
+		disconnects: !k.connected, crashDue: k.crash, rewound: map[string]time.Time{}}
+	began := time.Now()
+	f.t.Logf("%s step %d: %s", began.Format(clock), f.steps, k.name)
+	ctx, disconnect := context.WithCancel(f.t.Context())
+	defer disconnect()
+	running, stopProbes := context.WithCancel(ctx)
+	defer stopProbes()
+	var checks []func() error
+	for _, p := range f.probes {
+		checks = append(checks, p(ctx, running, f))
+	}
+	for _, l := range f.loads { // an empty queue has nothing to lose
+		l.backlog.Store(f.random.IntN(3) > 0)
+	}
+	time.Sleep(500 * time.Millisecond)
+
+	injected := time.Now()
+	k.do(f)
+	if time.Since(injected) > 8*time.Second { // inter-node connections may have timed out
+		f.take(injected)
+	}
+	f.recover()
+	stopProbes()
+	f.verify()
+	defer time.AfterFunc(3*time.Minute, disconnect).Stop() // interrupts a probe whose confirm never comes
+	for _, check := range checks {
+		if err := check(); err != nil {
+			f.t.Error(err)
+		}
+	}
+	if ctx.Err() != nil {
+		f.t.Error("a publish or declare of a probe was never answered")
+	}
+	for _, n := range f.nodes {
+		f.await("memory returns", func() error { return f.checkMemory(n) })
+	}
+	if f.t.Failed() {
+		f.t.FailNow()
+	}
+	f.times[k.name] = append(f.times[k.name], time.Since(began))
+}
+
+// note prints a detail of the schedule.
+func (f *faulty) note(format string, arguments ...any) {
+	f.t.Helper()
+	f.t.Logf("%s   %s", time.Now().Format(clock), fmt.Sprintf(format, arguments...))
+}
+
+// lossOf reports whether this step was allowed to discard messages of a queue, and from which time on. Only a
+// restore, or a command whose output names the queue, is allowed to.
+func (f *faulty) lossOf(queue string) (since time.Time, allowed bool) {
+	if regexp.MustCompile(`\b` + regexp.QuoteMeta(queue) + `\b`).MatchString(f.said) {
+		return time.Time{}, true
+	}
+	since, allowed = f.rewound[queue]
+	return since, allowed
+}
+
+// take records that the broker may have requeued unacknowledged messages since a time.
+func (f *faulty) take(since time.Time) {
+	f.taken = append(f.taken, [2]time.Time{since, time.Now().Add(5 * time.Second)})
+}
+
+// excused reports whether the broker may have requeued unacknowledged messages between two times.
+func (f *faulty) excused(from, to time.Time) bool {
+	return slices.ContainsFunc(f.taken, func(s [2]time.Time) bool { return from.Before(s[1]) && to.After(s[0]) })
+}
+
+// report prints the summary by kind and by workload.
 func (f *faulty) report() {
-	var confirmed int
-	for _, l := range f.loads { // all, so that none keeps the others' consumers busy
-		l.stop.Store(true)
+	lines := []string{fmt.Sprintf("summary of seed %d, %d steps", f.seed, f.steps)}
+	spread := func(all []time.Duration) string {
+		slices.Sort(all)
+		return fmt.Sprintf("median %4.1f s, max %4.1f s", all[len(all)/2].Seconds(), all[len(all)-1].Seconds())
+	}
+	for _, kind := range slices.Sorted(maps.Keys(f.times)) {
+		line := fmt.Sprintf("%-22s %4d passed; step: %s", kind, len(f.times[kind]), spread(f.times[kind]))
+		if pauses := f.pauses[kind]; len(pauses) > 0 {
+			line += "; next confirm: " + spread(pauses)
+		}
+		lines = append(lines, line)
 	}
 	for _, l := range f.loads {
-		confirmed += l.end(f.apis, f.excused)
+		lines = append(lines, l.summary())
 	}
-	f.t.Logf("%d messages were confirmed", confirmed)
-	for _, name := range slices.Sorted(maps.Keys(f.counts)) {
-		f.t.Logf("%4d times: %s", f.counts[name], name)
+	for _, name := range slices.Sorted(maps.Keys(f.probed)) {
+		lines = append(lines, fmt.Sprintf("%-16s %8d checked", name, f.probed[name]))
 	}
-	for _, kind := range slices.Sorted(maps.Keys(f.pauses)) {
-		p := slices.Sorted(slices.Values(f.pauses[kind]))
-		f.t.Logf("%s: the next confirm of all queues came after %v, at most %v", kind, p[len(p)/2], p[len(p)-1])
+	f.t.Log(strings.Join(lines, "\n"))
+}
+
+// keepLogs writes the nodes' complete logs to files if the test failed or -logs is set.
+func (f *faulty) keepLogs() {
+	if len(f.nodes) == 0 || !f.t.Failed() && *faultsLogs == "" {
+		return
 	}
+	dir := *faultsLogs
+	if dir == "" {
+		dir = filepath.Join(os.TempDir(), fmt.Sprintf("leveret-%s-%d", f.t.Name(), f.seed))
+	}
+	err := os.MkdirAll(dir, 0o755)
+	for i := 0; i < len(f.nodes) && err == nil; i++ {
+		err = os.WriteFile(filepath.Join(dir, fmt.Sprintf("n%d.log", i)), []byte(f.nodes[i].Output()), 0o644)
+	}
+	if err != nil {
+		f.t.Errorf("save the nodes' logs: %v", err)
+		return
+	}
+	f.t.Logf("the nodes' logs are in %s; -seed=%d repeats the schedule", dir, f.seed)
 }

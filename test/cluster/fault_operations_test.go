@@ -1,0 +1,421 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
+)
+
+// operations are the procedures of an administrator, run with the CLI tools. Each also runs as NAME+crash, in
+// which a node is killed during a command. Like an administrator, the test then repeats the command.
+var operations = []fault{ // read-only
+	{name: "resize", connected: true, do: (*faulty).resize},
+	{name: "move", do: (*faulty).move},
+	{name: "shrink", do: (*faulty).shrinkAndGrow},
+	{name: "rebalance", connected: true, do: func(f *faulty) { f.operate(f.any(), "queues", "rebalance", "all") }},
+	{name: "drain", do: (*faulty).drainAndRevive},
+	{name: "policy", connected: true, do: (*faulty).changePolicy},
+	{name: "redeclare", connected: true, do: func(f *faulty) {
+		f.operate(f.any(), "ctl", "delete_queue", redeclaredQueue)
+		f.said += redeclaredQueue + "\n"
+	}},
+	{name: "reset", do: (*faulty).resetAndRejoin},
+	{name: "forget", do: (*faulty).forgetAndRejoin},
+	{name: "replace-disk", do: (*faulty).replaceDisk},
+	{name: "restore", do: (*faulty).restoreOne},
+	{name: "restore-all", do: (*faulty).restoreAll},
+}
+
+// tool returns a command of the CLI tools for a node, from the same release as the node.
+func (f *faulty) tool(ctx context.Context, n *node, words []string) *exec.Cmd {
+	path := f.binary[n]
+	if path == "" {
+		path = harness.Command(f.t).Path
+	}
+	return exec.CommandContext(ctx, path, slices.Concat(words[:1], []string{"--data-dir", n.Dir()}, words[1:])...)
+}
+
+// execute runs a command once.
+func (f *faulty) execute(n *node, words ...string) (string, error) {
+	return f.executeDuring(func() {}, n, words)
+}
+
+// executeDuring runs a command, and calls meanwhile as soon as the command has started.
+func (f *faulty) executeDuring(meanwhile func(), n *node, words []string) (string, error) {
+	ctx, cancel := context.WithTimeout(f.t.Context(), 2*client.Patience)
+	defer cancel()
+	var out strings.Builder
+	cmd := f.tool(ctx, n, words)
+	cmd.Stdout, cmd.Stderr = &out, &out
+	err := cmd.Start()
+	if err == nil {
+		meanwhile()
+		err = cmd.Wait()
+	}
+	if err != nil {
+		err = fmt.Errorf("%s on %s: %w: %s", strings.Join(words, " "), f.nameOf(n), err, strings.TrimSpace(out.String()))
+	}
+	return out.String(), err
+}
+
+// command repeats a command until it succeeds.
+func (f *faulty) command(n *node, words ...string) {
+	f.t.Helper()
+	f.note("%s: %s", f.nameOf(n), strings.Join(words, " "))
+	f.await("the command succeeds", func() error {
+		_, err := f.execute(n, words...)
+		return err
+	})
+}
+
+// operate is command for the commands that a crash may interrupt.
+func (f *faulty) operate(n *node, words ...string) {
+	f.t.Helper()
+	f.await("the command succeeds", func() error { return f.attempt(n, words...) })
+}
+
+// alreadyDone has, by command, the error texts that mean that an interrupted attempt took effect.
+var alreadyDone = map[string][]string{ // read-only
+	"add_member":          {"already_member", "already a member"},
+	"delete_member":       {"not_member", "not a member"},
+	"delete_queue":        {"not found", "No such queue"},
+	"clear_policy":        {"does not exist", "not found"},
+	"forget_cluster_node": {"not_a_cluster_node", "not in the cluster", "not a member"},
+}
+
+// attempt runs a command once, with the step's crash if that is still due. It collects the output of commands
+// that delete queues, even if they fail.
+func (f *faulty) attempt(n *node, words ...string) error {
+	f.t.Helper()
+	f.note("%s: %s", f.nameOf(n), strings.Join(words, " "))
+	meanwhile := func() {}
+	if f.crashDue {
+		meanwhile = f.prepareCrash()
+	}
+	out, err := f.executeDuring(meanwhile, n, words)
+	if words[1] == "reset" || words[1] == "forget_cluster_node" {
+		f.note("%s", strings.TrimSpace(out))
+		f.said += out
+	}
+	if err == nil || f.crashed != nil && slices.ContainsFunc(alreadyDone[words[1]], func(s string) bool { return strings.Contains(out, s) }) {
+		return nil
+	}
+	summary, _, _ := strings.Cut(err.Error(), "\n\nDIAGNOSTICS")
+	f.note("%s", summary)
+	time.Sleep(time.Second)
+	return err
+}
+
+// prepareCrash picks a running node, and returns the function that kills and relaunches it after a random delay.
+// Half of the crashes happen on a slow disk, which makes it likely that the node dies between two writes.
+func (f *faulty) prepareCrash() (crash func()) {
+	f.t.Helper()
+	victim := f.oneOf(slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return !n.Alive() }))
+	f.crashDue, f.crashed = false, victim
+	delay, restore := time.Duration(10+f.random.IntN(100))*time.Millisecond, func() {}
+	if f.random.IntN(2) == 0 {
+		delay, restore = 10*delay, f.delaySyncs(victim, 150*time.Millisecond)
+	}
+	return func() {
+		time.Sleep(delay)
+		f.note("kill %s %v after the command began", f.nameOf(victim), delay)
+		victim.signal(syscall.SIGKILL)
+		restore()
+		victim.AwaitEnd()
+		victim.Launch()
+	}
+}
+
+// postponeCrash takes half of the crashes away from the first command of an operation, and reports whether it did.
+func (f *faulty) postponeCrash() bool {
+	later := f.crashDue && f.random.IntN(2) == 0
+	f.crashDue = f.crashDue && !later
+	return later
+}
+
+// awaitHolders waits until a queue is stored on exactly the given nodes.
+func (f *faulty) awaitHolders(queue string, want ...*node) {
+	f.t.Helper()
+	var names []string
+	for _, n := range want {
+		names = append(names, f.nameOf(n))
+	}
+	slices.Sort(names)
+	f.await(fmt.Sprintf("%s is on %v", queue, names), func() error {
+		got, err := f.checkReplicasAt(want[0], queue)
+		if err == nil && !slices.Equal(got, names) {
+			err = fmt.Errorf("it is on %v", got)
+		}
+		return err
+	})
+}
+
+// resize takes a quorum queue down to one replica, up to all nodes, and back to three replicas.
+func (f *faulty) resize() {
+	crashAt := -1
+	if f.crashDue {
+		crashAt = f.random.IntN(4)
+	}
+	holders, changes := f.holders(resizedQueue), 0
+	for _, size := range []int{1, len(f.nodes), 3} {
+		for ; len(holders) != size; changes++ {
+			f.crashDue = changes == crashAt
+			if len(holders) > size {
+				n := f.oneOf(holders)
+				f.operate(f.any(), "queues", "delete_member", resizedQueue, f.nameOf(n))
+				holders = slices.DeleteFunc(holders, func(h *node) bool { return h == n })
+			} else {
+				n := f.besides(holders...)
+				f.operate(f.any(), "queues", "add_member", resizedQueue, f.nameOf(n))
+				holders = append(holders, n)
+			}
+		}
+		f.awaitHolders(resizedQueue, holders...)
+		if slices.Contains(holders, f.crashed) {
+			f.checkAsLeader(f.crashed, resizedQueue, holders)
+		}
+	}
+}
+
+// checkAsLeader makes a node the leader by draining the others, and checks its Raft configuration. The management
+// API shows only the leader's configuration, so a follower with a stale one would otherwise go unnoticed.
+func (f *faulty) checkAsLeader(n *node, queue string, holders []*node) {
+	rest := slices.DeleteFunc(slices.Clone(f.nodes), func(other *node) bool { return other == n })
+	f.await("all nodes run", f.checkNodes)
+	f.crashed = nil // the node is checked once
+	f.await(f.nameOf(n)+" leads "+queue, func() error {
+		for _, other := range rest { // a drain hands over only to a replica that is in sync at that moment
+			f.command(other, "upgrade", "drain")
+		}
+		p, err := f.placement(n, queue)
+		if err == nil && p.Node != f.nameOf(n) {
+			err = fmt.Errorf("%s leads it", p.Node)
+		}
+		return err
+	})
+	f.awaitHolders(queue, holders...)
+	for _, other := range rest {
+		f.command(other, "upgrade", "revive")
+	}
+}
+
+// move moves the only replica of a quorum queue to another node, and restarts the old node immediately.
+func (f *faulty) move() {
+	from := f.holders(singleQueue)[0]
+	to := f.besides(from)
+	crashLater := f.postponeCrash()
+	f.operate(f.any(), "queues", "add_member", singleQueue, f.nameOf(to))
+	f.crashDue = crashLater
+	f.operate(f.any(), "queues", "delete_member", singleQueue, f.nameOf(from))
+	from.Await()
+	from.Restart()
+	f.awaitHolders(singleQueue, to)
+}
+
+// shrinkAndGrow removes all replicas from a node, restarts it, and gives it the replicas back. Both commands exit
+// with 0 even if they fail for some queues, so the test checks the result and repeats them.
+func (f *faulty) shrinkAndGrow() {
+	n := f.any()
+	var queues []string
+	for _, l := range f.loads {
+		for _, queue := range l.queues() {
+			if p, err := f.placement(n, queue); err == nil && len(p.Members) > 1 && slices.Contains(p.Members, f.nameOf(n)) {
+				queues = append(queues, queue)
+			}
+		}
+	}
+	until := func(member bool, words ...string) {
+		f.await(words[1]+" takes effect", func() error {
+			err := f.attempt(f.besides(n), words...)
+			for _, queue := range queues {
+				if p, failed := f.placement(n, queue); failed != nil || slices.Contains(p.Members, f.nameOf(n)) != member {
+					time.Sleep(time.Second)
+					return errors.Join(err, failed, fmt.Errorf("%s has the members %v", queue, p.Members))
+				}
+			}
+			return err
+		})
+	}
+	crashLater := f.postponeCrash()
+	until(false, "queues", "shrink", f.nameOf(n))
+	n.Await()
+	n.Restart()
+	f.crashDue = crashLater
+	until(true, "queues", "grow", f.nameOf(n), "all", "--queue-pattern", "^("+strings.Join(queues, "|")+")$")
+}
+
+func (f *faulty) drainAndRevive() {
+	n := f.any()
+	f.operate(n, "upgrade", "drain")
+	f.goOn(n)
+	f.command(n, "upgrade", "revive")
+}
+
+// changePolicy gives a live classic queue another ha-mode policy, or clears the policy.
+func (f *faulty) changePolicy() {
+	chosen := []*node{f.any()}
+	for range f.random.IntN(3) {
+		chosen = append(chosen, f.besides(chosen...))
+	}
+	definition := map[string]any{"ha-mode": "all"}
+	if f.random.IntN(3) == 0 {
+		chosen = f.nodes
+	} else {
+		var names []string
+		for _, n := range chosen {
+			names = append(names, f.nameOf(n))
+		}
+		definition = map[string]any{"ha-mode": "nodes", "ha-params": names}
+	}
+	text, err := json.Marshal(definition)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.operate(f.any(), "ctl", "set_policy", "changing", "^"+policyQueue+"$", string(text))
+	f.awaitHolders(policyQueue, chosen...)
+	if f.random.IntN(3) == 0 {
+		f.operate(f.any(), "ctl", "clear_policy", "changing")
+	}
+}
+
+func (f *faulty) resetAndRejoin() { f.resetNode(f.any()) }
+
+// resetNode resets a node, which then joins again through its seeds. A failure repeats the whole procedure,
+// because a node that crashed starts with its application running.
+func (f *faulty) resetNode(n *node) {
+	f.await("the node is reset", func() error {
+		if _, err := f.execute(n, "ctl", "stop_app"); err != nil {
+			return err
+		}
+		return f.attempt(n, "ctl", "reset")
+	})
+	f.command(n, "ctl", "start_app")
+}
+
+// forgetAndRejoin forgets a dead node. The node then returns with its data, is reset, and joins again.
+func (f *faulty) forgetAndRejoin() {
+	n := f.any()
+	n.Kill()
+	f.operate(f.besides(n), "ctl", "forget_cluster_node", f.nameOf(n))
+	if f.crashed != nil {
+		f.crashed.Await()
+	}
+	announced := f.said
+	n.Launch()
+	f.resetNode(n)
+	f.said = announced // the queues were deleted by forget_cluster_node, so its output must have named them
+}
+
+// replaceDisk starts a dead node with an empty data directory. If the node held the only copy of a queue, the
+// cluster refuses it until the administrator forgets the node.
+func (f *faulty) replaceDisk() {
+	n := f.any()
+	n.Kill()
+	f.wipe(n)
+	logged := len(n.Output())
+	n.Launch()
+	if f.crashDue {
+		f.prepareCrash()()
+	}
+	refused := false
+	f.await("the empty node joins or is refused", func() error {
+		out := n.Output()[logged:]
+		if refused = strings.Contains(out, "forget_cluster_node"); refused || strings.Contains(out, "Server startup complete") {
+			return nil
+		}
+		return errors.New("it has done neither")
+	})
+	if !refused {
+		return
+	}
+	if n.Alive() {
+		n.Kill()
+	}
+	f.operate(f.besides(n), "ctl", "forget_cluster_node", f.nameOf(n))
+	n.Start()
+}
+
+// wipe empties the data directory of a stopped node. The directory itself may be a mount point.
+func (f *faulty) wipe(n *node) { n.do("find " + n.Dir() + " -mindepth 1 -delete") }
+
+// nodeBackup is a backup file, which contains every message that was confirmed before began.
+type nodeBackup struct {
+	file  string
+	began time.Time
+}
+
+func (f *faulty) backUp(n *node) nodeBackup {
+	b := nodeBackup{filepath.Join(f.t.TempDir(), "backup"), time.Now()}
+	f.operate(n, "ctl", "backup", b.file)
+	if f.crashed != nil {
+		f.await("all nodes run", f.checkNodes)
+	}
+	return b
+}
+
+// expectRestore records that the queues with their only copy on a node are about to return to an earlier time.
+func (f *faulty) expectRestore(n *node, since time.Time) {
+	f.restored = n
+	for _, l := range f.loads {
+		for _, queue := range l.queues() {
+			if f.restoredAll || f.onlyOn(n, queue) {
+				f.rewound[queue] = since
+				l.allowReplay()
+			}
+		}
+	}
+}
+
+// restoreFrom replaces the data of a stopped node, and removes the backup.
+func (f *faulty) restoreFrom(n *node, b nodeBackup) {
+	f.wipe(n)
+	f.command(n, "ctl", "restore", b.file)
+	if err := os.Remove(b.file); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+// restoreOne restores one node from a backup that is a few seconds old. Replicated queues lose nothing.
+func (f *faulty) restoreOne() {
+	n := f.any()
+	crashLater := f.postponeCrash()
+	b := f.backUp(n)
+	f.rest(5)
+	f.expectRestore(n, b.began)
+	n.Kill()
+	f.restoreFrom(n, b)
+	n.Launch()
+	if crashLater {
+		f.prepareCrash()()
+	}
+}
+
+// restoreAll restores every node from its own backup. What was confirmed before the first backup must survive.
+func (f *faulty) restoreAll() {
+	var backups []nodeBackup
+	for _, n := range f.nodes {
+		backups = append(backups, f.backUp(n))
+	}
+	f.rest(3)
+	f.restoredAll = true
+	f.expectRestore(nil, backups[0].began)
+	for _, n := range f.nodes {
+		n.Kill()
+	}
+	for i, n := range f.nodes {
+		f.restoreFrom(n, backups[i])
+		f.command(n, "ctl", "force_boot")
+	}
+	f.startAll(f.nodes...)
+}

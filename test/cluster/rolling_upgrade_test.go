@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness"
+)
+
+// parkedCount is how many messages stay in each parked queue from before the upgrade until the test ends.
+const parkedCount = 200
+
+// TestRollingUpgrade replaces the nodes of a released cluster one at a time under all workloads. In each mixed
+// state, old and new nodes change definitions and restart. After the upgrade all nodes restart, one node is restored
+// from a backup that the release took, and the messages that the release stored are read back.
+func TestRollingUpgrade(t *testing.T) {
+	nodes := prepared(t, 210, 3, "")
+	release := harness.Released(t, harness.Release2)
+	f := newFaulty(t, nodes)
+	for _, n := range nodes {
+		n.small()
+		n.UseBinary(release)
+		f.binary[n] = release
+	}
+	launch(t, nodes)
+
+	// The release has known faults that this test must not provoke while old nodes run. It drops publishes to a
+	// queue that its host has not opened yet, and to exclusive queues of unreachable nodes. It drops direct replies
+	// when a link is busy.
+	f.locator, f.probes = "client-local", []probe{probeNewQueues}
+	f.begin(allWorkloads())
+	parked := f.park()
+	backup := f.backUp(nodes[2])
+	for i, end := range []func(*node){(*node).Stop, (*node).Kill, (*node).Stop} {
+		f.step(fault{name: fmt.Sprint("upgrade-n", i), do: func(f *faulty) {
+			end(nodes[i])
+			f.goOn(nodes[i])
+			nodes[i].UseBinary("")
+			delete(f.binary, nodes[i])
+			nodes[i].Start()
+		}})
+		if i < len(nodes)-1 {
+			f.useMixedCluster(nodes[i], nodes[i+1])
+		}
+	}
+
+	f.locator, f.probes = "random", []probe{probeExclusive, probeReplies, probeNewQueues}
+	f.step(fault{name: "kill-all", do: func(f *faulty) { f.killAndStart(nodes...) }})
+	f.step(fault{name: "restore-old-backup", do: func(f *faulty) {
+		defer f.pauseTimed()()
+		f.expectRestore(nodes[2], backup.began)
+		nodes[2].Stop()
+		f.restoreFrom(nodes[2], backup)
+		nodes[2].Start()
+	}})
+	for i, queue := range parked {
+		if count, _ := nodes[0].open().Ready(queue); count != parkedCount {
+			t.Fatalf("%s holds %d messages, want %d", queue, count, parkedCount)
+		}
+		drain(nodes[i%len(nodes)], queue, parkedCount)
+	}
+}
+
+// park declares a queue of each type on each node, fills them, and returns their names.
+func (f *faulty) park() (queues []string) {
+	for i, n := range f.nodes {
+		for _, kind := range []string{"classic", "mirrored", "quorum"} {
+			queue, arguments := fmt.Sprint("parked.", kind, i), amqp.Table(nil)
+			if kind == "quorum" {
+				arguments = quorumArguments(3)
+			}
+			ch := n.open()
+			ch.Declare(queue, true, arguments)
+			ch.Close()
+			fill(n, queue, 0, parkedCount)
+			queues = append(queues, queue)
+		}
+	}
+	return queues
+}
+
+// useMixedCluster changes definitions through an upgraded and an old node, and then restarts both. The restarts
+// make each version read back what the other version replicated to it.
+func (f *faulty) useMixedCluster(upgraded, old *node) {
+	f.probes = append(f.probes, probeExclusive, probeReplies)
+	f.step(fault{name: "mixed-definitions", do: func(f *faulty) {
+		for _, n := range []*node{upgraded, old} {
+			limit := 1e6 + 10*f.steps + slices.Index(f.nodes, n)
+			f.command(n, "ctl", "set_policy", "limit", `^load\.(quorum|classic)`, fmt.Sprintf(`{"max-length":%d}`, limit))
+			f.command(n, "ctl", "add_user", fmt.Sprint("user", limit), "password")
+		}
+		f.command(f.oneOf([]*node{upgraded, old}), "ctl", "delete_queue", redeclaredQueue)
+		f.said = redeclaredQueue
+		same(f.t, f.nodes)
+	}})
+	f.probes = f.probes[:1]
+	f.step(fault{name: "mixed-restarts", do: func(f *faulty) {
+		for _, n := range []*node{old, upgraded} {
+			n.Kill()
+			f.goOn(n)
+			n.Start()
+		}
+	}})
+}
