@@ -104,7 +104,7 @@ func awaitVote(t *testing.T, n *server.Server) {
 func TestResetNodeStaysOut(t *testing.T) {
 	_, second, _, b := startPair(t)
 	stop(t, b)
-	if err := server.Reset(second.DataDir); err != nil {
+	if err := errors.Join(server.Reset(second.DataDir), server.ForceStartAlone(second.DataDir)); err != nil { // force_boot has no effect on an empty node
 		t.Fatal(err)
 	}
 	start(t, second)

@@ -18,12 +18,12 @@ func Reset(dir string) error {
 	if err != nil {
 		return err
 	}
-	_, standalone := os.Stat(filepath.Join(dir, "cluster"))
+	_, statErr := os.Stat(filepath.Join(dir, "cluster"))
 	var errs []error
 	for _, name := range []string{"log", "stream", "cluster", "meta.db"} { // metadata last, because a log without it is refused
 		errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
 	}
-	if err = errors.Join(errs...); err == nil && standalone == nil {
+	if err = errors.Join(errs...); err == nil && statErr == nil { // the node was in a cluster
 		err = writeForce(dir, membership.ForceReset)
 	}
 	return errors.Join(err, lock.Close())
@@ -42,8 +42,11 @@ func ForceStart(dir string) error {
 func ForceStartAlone(dir string) error { return force(dir, membership.ForceAlone) }
 
 func force(dir, how string) error {
-	if _, err := os.Stat(filepath.Join(dir, "cluster")); errors.Is(err, fs.ErrNotExist) { // a standalone node, or a restored backup
-		if member, err := readStopped(dir, membership.IsMember); err != nil || !member {
+	if _, err := os.Stat(filepath.Join(dir, "cluster", "changes")); errors.Is(err, fs.ErrNotExist) { // a standalone node, or a restored backup
+		switch member, err := readStopped(dir, membership.IsMember); {
+		case Damaged(err): // the start reports that
+			return nil
+		case err != nil || !member:
 			return err
 		}
 	}

@@ -139,6 +139,9 @@ func (m *Membership) farewell(w http.ResponseWriter, r *http.Request) {
 // replace forgets the member that had the name of an empty node, unless a queue depends on that
 // member's data. The old disk may only be unmounted, so an operator decides about such a queue.
 func (m *Membership) replace(ctx context.Context, name string) error {
+	if m.Running(name) {
+		return fmt.Errorf("the cluster has a node %s, and it is running: give the new node another node_name", name)
+	}
 	switch losses, err := m.Losses(name); {
 	case errors.Is(err, broker.ErrNoNode):
 		return nil
