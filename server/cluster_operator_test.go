@@ -155,7 +155,7 @@ func TestLeavePair(t *testing.T) {
 	stop(t, a)
 	stop(t, b)
 	losses, err := server.ResetLosses(t.Context(), second)
-	expectLosses(t, "q?", losses, err) // nobody vouches for the other replica
+	expectLosses(t, "q?", losses, err) // no member answers for the other replica
 	a = start(t, first)
 	losses, err = server.ResetLosses(t.Context(), second)
 	expectLosses(t, "", losses, err)

@@ -21,7 +21,7 @@ func (m *Membership) tend() {
 		}
 		s := m.council.Status()
 		if s.Leader == 0 && len(s.Voters) == 2 {
-			// After a crash in outlive, the definitions may be stored without the council's new configuration.
+			// After a crash in outlive, the definitions may be stored without the new Raft configuration.
 			if id, ok := missing(s.Voters, m.wantedReplicas()); ok {
 				m.council.Outlive(id, func(bool) {})
 			}
@@ -47,7 +47,7 @@ func (m *Membership) tend() {
 	}
 }
 
-// wantedReplicas returns the council ids of the nodes in the definitions.
+// wantedReplicas returns the Raft ids of the nodes in the definitions.
 func (m *Membership) wantedReplicas() (ids []uint64) {
 	for _, n := range m.broker.Nodes() {
 		ids = append(ids, replica(n.Number, n.Life))

@@ -8,12 +8,12 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Outlive makes this node the only voter if the council has exactly two members, this node and the
+// Outlive makes this node the only voter if the Raft group has exactly two members, this node and the
 // voter other, which is permanently lost. done is told whether that happened.
 //
 // No change is lost: of two voters, each has synced every committed entry. The other one cannot commit
 // alone, so it does no harm if it is only partitioned. A snapshot stores the new configuration. After
-// a crash before that, the council has two voters again, and only this node can win an election.
+// a crash before that, the group has two voters again, and only this node can win an election.
 func (c *Council) Outlive(other uint64, done func(ok bool)) {
 	if !c.do(func() { done(c.outlive(other)) }) {
 		done(false)
