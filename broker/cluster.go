@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"slices"
 	"sync"
 
@@ -30,6 +31,11 @@ type Cluster interface {
 	// Place sets the Home of a new queue, and the nodes of its Replicas if it shall have some. queues counts
 	// those that there are, by the nodes that serve them.
 	Place(q *meta.Queue, p Placement, queues func() map[uint64]int)
+
+	// Survey asks all nodes which voters of their Raft groups are in sync. It waits for a few seconds at most.
+	Survey(ctx context.Context) Survey
+	// HasReplica asks a node whether it still runs a replica of a queue. No answer counts as yes.
+	HasReplica(node, id uint64) bool
 
 	// The following methods are about replicated queues. There is always a Way to one, also to a queue that this
 	// node serves. They must not wait, nor call the broker.

@@ -33,6 +33,8 @@ func (everywhere) Replicas(uint64) []ReplicaState                      { return 
 func (everywhere) Rests(uint64) bool                                   { return false }
 func (everywhere) Upgraded() bool                                      { return true }
 func (everywhere) Voters(uint64) []uint64                              { return nil }
+func (everywhere) Survey(context.Context) Survey                       { return Survey{} }
+func (everywhere) HasReplica(uint64, uint64) bool                      { return false }
 func (everywhere) HandOver(uint64, uint64)                             {}
 
 // journal is a council of one node, and its metadata store. It remembers all changes.

@@ -158,6 +158,8 @@ func (elsewhere) Replicas(uint64) []ReplicaState                      { return n
 func (elsewhere) Rests(uint64) bool                                   { return false }
 func (elsewhere) Upgraded() bool                                      { return true }
 func (elsewhere) Voters(uint64) []uint64                              { return nil }
+func (elsewhere) Survey(context.Context) Survey                       { return Survey{} }
+func (elsewhere) HasReplica(uint64, uint64) bool                      { return false }
 func (elsewhere) HandOver(uint64, uint64)                             {}
 
 // TestAdoptedDeletionsAreWhole: what leads to a deleted queue or exchange goes with it, named or not.

@@ -92,7 +92,7 @@ func (b *Broker) AwaitRemoval(ctx context.Context, node string, queues ...uint64
 	number, ok := b.member(node)
 	pending := slices.Clone(queues)
 	removed := func() bool {
-		for len(pending) > 0 && !b.isRemoving(ctx, pending[0], number) {
+		for len(pending) > 0 && !b.isRemoving(pending[0], number) {
 			pending = pending[1:]
 		}
 		return len(pending) == 0
@@ -104,7 +104,7 @@ func (b *Broker) AwaitRemoval(ctx context.Context, node string, queues ...uint64
 }
 
 // isRemoving reports whether a node still has a replica of a queue that it is to lose.
-func (b *Broker) isRemoving(ctx context.Context, id, node uint64) bool {
+func (b *Broker) isRemoving(id, node uint64) bool {
 	b.mu.RLock()
 	var replicas []meta.Replica
 	if r := b.replicas[id]; r != nil {
@@ -114,7 +114,9 @@ func (b *Broker) isRemoving(ctx context.Context, id, node uint64) bool {
 	if at := onNode(replicas, node); at >= 0 {
 		return replicas[at].Leaving
 	}
-	return false
+	// In a cluster with nodes of protocol 1 the definition drops the replica first, see dismiss.
+	c := b.opt.Cluster
+	return len(replicas) > 0 && !c.Upgraded() && !c.Gone(&meta.Queue{Home: node}) && c.HasReplica(node, id)
 }
 
 // poll waits until done returns true. It returns false after limit, or when ctx ends or the broker closes.

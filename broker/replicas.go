@@ -264,26 +264,6 @@ func (b *Broker) Standing() (leads, votes bool) {
 	return b.opt.Council.Standing()
 }
 
-// Critical returns the replicated queues that would have no majority without this node. Those that are here alone do not count.
-func (b *Broker) Critical() []QueueRef {
-	if b.opt.Cluster == nil {
-		return nil
-	}
-	self := b.opt.Cluster.Number()
-	return b.replicatedQueues(func(q *queueRef) bool {
-		here, others := false, 0
-		voters := b.opt.Cluster.Voters(q.def.ID) // the others have everything yet to learn
-		for _, node := range voters {
-			if node == self {
-				here = true
-			} else if !b.opt.Cluster.Gone(&meta.Queue{Home: node}) {
-				others++
-			}
-		}
-		return here && len(q.def.Replicas) > 1 && others <= len(voters)/2
-	})
-}
-
 // Learning returns the replicated queues whose replica on this node does not have everything yet, and so no vote.
 func (b *Broker) Learning() []QueueRef {
 	if b.opt.Cluster == nil {

@@ -3,13 +3,12 @@ package mgmt
 // votes says whether the other nodes could go on without this one: a majority has to be there to change
 // definitions, and one of the replicas of each queue.
 func (r *route) votes(c *call) error {
-	there, all := 0, len(c.srv.others())+1
-	c.askAll("/api/version", "", false, func(string, []byte) { there++ })
+	queues, metadata := c.broker().Critical(c.r.Context())
 	var found list
-	if there <= all/2 {
+	if metadata {
 		found = list{object{{"name", "rabbitmq_metadata"}, {"readable_name", "rabbitmq_metadata"}, {"type", "process"}, {"virtual_host", "(not applicable)"}}}
 	}
-	for _, ref := range c.broker().Critical() {
+	for _, ref := range queues {
 		found = append(found, replicatedQueue(ref))
 	}
 	if len(found) == 0 {
@@ -21,7 +20,8 @@ func (r *route) votes(c *call) error {
 // mirrors says whether the classic queues with mirrors could go on without this node.
 func (r *route) mirrors(c *call) error {
 	var found list
-	for _, ref := range c.broker().Critical() {
+	queues, _ := c.broker().Critical(c.r.Context())
+	for _, ref := range queues {
 		if _, _, kind := ref.Place(); kind == classic {
 			found = append(found, replicatedQueue(ref))
 		}

@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"context"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -36,6 +37,8 @@ func (leaderless) Replicas(uint64) []broker.ReplicaState { return nil }
 func (leaderless) Rests(uint64) bool                     { return false }
 func (leaderless) Upgraded() bool                        { return true }
 func (leaderless) Voters(uint64) []uint64                { return []uint64{0, 1} }
+func (leaderless) Survey(context.Context) broker.Survey  { return broker.Survey{} }
+func (leaderless) HasReplica(uint64, uint64) bool        { return false }
 func (leaderless) HandOver(uint64, uint64)               {}
 func (leaderless) Place(q *meta.Queue, _ broker.Placement, _ func() map[uint64]int) {
 	if kind, _ := q.Arguments.Get("x-queue-type"); kind == "quorum" {
@@ -91,6 +94,15 @@ func answerOf(t *testing.T, s *Server, method, path, body string) string {
 type learning struct {
 	leaderless
 	voters *[]uint64
+	queue  *uint64 // the id of the queue that Survey reports
+}
+
+// Survey implements broker.Cluster. The voter on node 3 lags.
+func (l learning) Survey(context.Context) broker.Survey {
+	s := broker.Survey{Queues: map[uint64]broker.Voting{}}
+	inSync := slices.DeleteFunc(slices.Clone(*l.voters), func(node uint64) bool { return node == 3 })
+	s.Queues[*l.queue] = broker.Voting{Voters: *l.voters, InSync: inSync}
+	return s
 }
 
 // Voters implements broker.Cluster.
@@ -102,7 +114,8 @@ func (learning) Gone(*meta.Queue) bool { return false }
 // TestLearning: a replica counts for the checks when it has everything.
 func TestLearning(t *testing.T) {
 	var voters []uint64
-	s, stop := overAt(t, keptMeta{}, wallClock{}, func(o *broker.Options) { o.Cluster = learning{voters: &voters} })
+	var id uint64
+	s, stop := overAt(t, keptMeta{}, wallClock{}, func(o *broker.Options) { o.Cluster = learning{voters: &voters, queue: &id} })
 	defer stop()
 	for _, name := range []string{"test", "other", "third"} {
 		if _, err := s.opt.Broker.AddNode(t.Context(), name, ""); err != nil {
@@ -111,11 +124,13 @@ func TestLearning(t *testing.T) {
 	}
 	s.opt.Peers = peers{"other": s, "third": s}
 	answerOf(t, s, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`)
+	id = s.opt.Broker.ReplicatedQueues()[0].ID
 	for _, c := range []struct {
 		voters             []uint64
 		learning, critical bool
 	}{
 		{nil, true, false}, {[]uint64{1}, true, false}, {[]uint64{0}, false, true}, {[]uint64{0, 1}, false, true}, {[]uint64{0, 1, 2}, false, false},
+		{[]uint64{0, 1, 3}, false, true},
 	} {
 		voters = c.voters
 		for path, found := range map[string]bool{"/api/leveret/checks/initial-sync": c.learning, "/api/health/checks/node-is-quorum-critical": c.critical} {

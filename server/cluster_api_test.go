@@ -114,7 +114,6 @@ func TestClusterLists(t *testing.T) {
 		"/api/consumers?columns=consumer_tag&sort=consumer_tag":         `[{"consumer_tag":"q0"},{"consumer_tag":"q1"},{"consumer_tag":"q2"}]`,
 		"/api/overview?columns=queue_totals.messages,object_totals":     `{"queue_totals":{"messages":6},"object_totals":{"connections":3,"exchanges":7,"queues":3,"channels":3,"consumers":3}}`,
 		"/api/vhosts?columns=name,messages,cluster_state":               `[{"name":"/","cluster_state":{"n0@127.0.0.1":"running","n1@127.0.0.1":"running","n2@127.0.0.1":"running"},"messages":6}]`,
-		"/api/health/checks/node-is-quorum-critical":                    `{"status":"ok"}`,
 	} {
 		for _, n := range nodes {
 			if got := string(ask(t, n, path)); got != want {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 
@@ -117,6 +118,12 @@ func (l *looped) Upgraded() bool { return true }
 
 // Voters implements broker.Cluster.
 func (l *looped) Voters(uint64) []uint64 { return nil }
+
+// Survey implements broker.Cluster.
+func (l *looped) Survey(context.Context) broker.Survey { return broker.Survey{} }
+
+// HasReplica implements broker.Cluster.
+func (l *looped) HasReplica(uint64, uint64) bool { return false }
 
 // HandOver implements broker.Cluster.
 func (l *looped) HandOver(uint64, uint64) {}

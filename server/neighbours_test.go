@@ -78,6 +78,8 @@ func (n *neighbour) Replicas(uint64) []broker.ReplicaState { return nil }
 func (n *neighbour) Rests(uint64) bool                     { return false }
 func (n *neighbour) Upgraded() bool                        { return true }
 func (n *neighbour) Voters(uint64) []uint64                { return nil }
+func (n *neighbour) Survey(context.Context) broker.Survey  { return broker.Survey{} }
+func (n *neighbour) HasReplica(uint64, uint64) bool        { return false }
 func (n *neighbour) HandOver(uint64, uint64)               {}
 
 // Load implements broker.Meta.

@@ -23,6 +23,7 @@ func (m *Membership) Owner(b *broker.Broker) persistence.Owner {
 func (m *Membership) Start() {
 	m.replicas.Start()
 	m.Handle(replicasPath, http.HandlerFunc(m.answerReplica))
+	m.Handle(surveyPath, http.HandlerFunc(m.answerSurvey))
 }
 
 // queues is the broker as package quorum sees it.

@@ -1,0 +1,71 @@
+package broker
+
+import (
+	"context"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// Survey is what the running nodes report about their Raft groups.
+type Survey struct {
+	Queues map[uint64]Voting // by queue id; a queue without a leader, or with one in Legacy, is missing
+	Legacy []uint64          // running nodes of protocol 1, which cannot report
+	// MetadataCritical says that the metadata group would lack an in-sync majority without this node.
+	MetadataCritical bool
+}
+
+// Voting is a leader's view of the Raft configuration of its queue.
+type Voting struct {
+	Term   uint64
+	Voters []uint64 // the node of each voter
+	InSync []uint64 // the nodes of the voters that are reachable and in sync
+}
+
+// Critical returns the queues that would become unavailable if this node stopped, and whether the definitions
+// would. Queues that are meant to be on this node alone do not count. It asks the leaders, which takes a few
+// seconds at most.
+func (b *Broker) Critical(ctx context.Context) (queues []QueueRef, metadata bool) {
+	if b.opt.Cluster == nil {
+		return nil, false
+	}
+	s, self := b.opt.Cluster.Survey(ctx), b.opt.Cluster.Number()
+	queues = b.replicatedQueues(func(q *queueRef) bool {
+		v := b.votingOf(q.def, &s)
+		if !slices.Contains(v.Voters, self) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 && !b.wantsMirrors(q) {
+			return false
+		}
+		others := slices.DeleteFunc(slices.Clone(v.InSync), func(node uint64) bool { return node == self })
+		return len(others) <= len(v.Voters)/2
+	})
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, v := range b.vhosts {
+		for _, q := range v.queues {
+			if q.def.Alone() && q.def.Home == self && b.wantsMirrors(q) {
+				queues = append(queues, QueueRef{b, q})
+			}
+		}
+	}
+	return queues, s.MetadataCritical
+}
+
+// wantsMirrors reports whether a policy gives a classic queue more than one replica. mu is held.
+func (b *Broker) wantsMirrors(q *queueRef) bool {
+	p := b.placement(q.def, q.applied)
+	return p.Exact && p.Replicas > 1
+}
+
+// votingOf returns the leader's report on a queue. Without a report, this node's replica supplies the voters, and
+// none counts as in sync unless the leader is too old to report.
+func (b *Broker) votingOf(q *meta.Queue, s *Survey) Voting {
+	v, ok := s.Queues[q.ID]
+	if ok {
+		return v
+	}
+	v.Voters = b.opt.Cluster.Voters(q.ID)
+	if leader, led := b.opt.Cluster.Leader(q); led && slices.Contains(s.Legacy, leader) {
+		v.InSync = slices.DeleteFunc(slices.Clone(v.Voters), func(node uint64) bool { return b.opt.Cluster.Gone(&meta.Queue{Home: node}) })
+	}
+	return v
+}

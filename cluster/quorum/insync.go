@@ -1,0 +1,82 @@
+package quorum
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+)
+
+// Voting is a leader's view of the Raft configuration of its queue.
+type Voting struct {
+	Term   uint64
+	Voters []uint64 // the node of each voter
+	InSync []uint64 // the nodes of the voters that are reachable and in sync
+}
+
+// Votings returns, by queue id, the voters of the queues that this node leads.
+//
+// A voter is in sync if it has stored everything that was committed when the call began. Under load every
+// follower trails a little, so the call waits for the reachable ones until ctx ends. A fixed number of
+// entries would not do as a measure, because an entry can have any size.
+func (n *Node) Votings(ctx context.Context) map[uint64]Voting {
+	all, committed := map[uint64]Voting{}, map[uint64]uint64{}
+	pending := n.allReplicas()
+	for {
+		pending = slices.DeleteFunc(pending, func(r *replica) bool {
+			done := true
+			delete(all, r.id)
+			r.with(func() {
+				if !r.leads {
+					return
+				}
+				if _, ok := committed[r.id]; !ok {
+					committed[r.id] = r.applied
+				}
+				all[r.id], done = r.voting(committed[r.id])
+			})
+			return done
+		})
+		if len(pending) == 0 || ctx.Err() != nil || !n.pause() {
+			return all
+		}
+	}
+}
+
+// voting returns the voters, and whether all reachable ones have stored the entries up to index. mu is held.
+func (r *replica) voting(index uint64) (v Voting, done bool) {
+	v.Term, done = r.hard.term, true
+	r.node.WithProgress(func(id uint64, kind raft.ProgressType, p tracker.Progress) {
+		if kind != raft.ProgressTypePeer {
+			return
+		}
+		node, known := r.members[id]
+		if !known {
+			node = unknownNode
+		}
+		v.Voters = append(v.Voters, node)
+		switch {
+		case !r.n.reaches(node) || slices.Contains(r.lost, id):
+		case id == r.self || p.RecentActive && p.State == tracker.StateReplicate && p.Match >= index:
+			v.InSync = append(v.InSync, node)
+		default:
+			r.still, done = 0, false // an idle group would send its next heartbeat too late
+		}
+	})
+	return v, done
+}
+
+// unknownNode stands for the node of a voter that the definition does not list and that has sent nothing yet.
+const unknownNode = 1<<32 - 1
+
+// HasReplica reports whether a node has a replica of a queue, listed in the definition or not. It asks for
+// zero messages, which nodes of protocol 1 answer too. An error counts as yes.
+func (n *Node) HasReplica(node, id uint64) bool {
+	if node == n.o.Node {
+		return n.replica(id) != nil
+	}
+	answer, err := n.o.Ask(node, binary.AppendUvarint(binary.AppendUvarint([]byte{askContents}, id), 0))
+	return err != nil || len(answer) > 0
+}
