@@ -32,10 +32,10 @@ func TestPlacement(t *testing.T) {
 		{evidence("x-queue-type", "quorum", "x-quorum-initial-group-size", int64(1), "x-quorum-target-group-size", int8(4)), `{"target-group-size":2}`, PlacementDefaults{}, Placement{Replicas: 4}},
 		{evidence("x-queue-type", "quorum"), `{"target-group-size":7}`, PlacementDefaults{}, Placement{Replicas: 7}},
 		{evidence("x-queue-type", "stream"), `{}`, set, Placement{Locator: "random"}},
-		{nil, `{"ha-mode":"all"}`, PlacementDefaults{}, Placement{Replicas: math.MaxInt32}},
-		{nil, `{"ha-mode":"exactly","ha-params":2}`, PlacementDefaults{}, Placement{Replicas: 3}},
-		{nil, `{"ha-mode":"exactly","ha-params":4}`, PlacementDefaults{}, Placement{Replicas: 4}},
-		{nil, `{"ha-mode":"nodes","ha-params":["a","b","a"]}`, PlacementDefaults{}, Placement{Replicas: 2, Nodes: []string{"a", "b"}}},
+		{nil, `{"ha-mode":"all"}`, PlacementDefaults{}, Placement{Replicas: math.MaxInt32, Exact: true}},
+		{nil, `{"ha-mode":"exactly","ha-params":2}`, PlacementDefaults{}, Placement{Replicas: 3, Exact: true}},
+		{nil, `{"ha-mode":"exactly","ha-params":4}`, PlacementDefaults{}, Placement{Replicas: 4, Exact: true}},
+		{nil, `{"ha-mode":"nodes","ha-params":["a","b","a"]}`, PlacementDefaults{}, Placement{Replicas: 2, Nodes: []string{"a", "b"}, Exact: true}},
 	} {
 		values, ok := decodeObject(json.RawMessage(c.policy))
 		if !ok {
