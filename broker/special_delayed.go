@@ -206,8 +206,12 @@ func (d *delayed) close() {
 }
 
 // count is how many messages wait. After a start it includes those that are not
-// read from the log yet.
+// read from the log yet, and in a state queue those that wait for their targets.
 func (d *delayed) count() int {
+	if tenureOf(d.shelf.Queue) != nil {
+		s := d.shelf.Stats()
+		return s.Ready + s.Unacked + s.Leaving
+	}
 	ready, held, _ := d.shelf.Counts()
 	return ready + held
 }

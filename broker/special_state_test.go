@@ -129,6 +129,7 @@ func TestDueMessageWaitsForItsTarget(t *testing.T) {
 	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
 	s.pass(time.Second)
 	s.expect("full", "other")
+	s.expectDelayed(1)
 	_, err := s.c.purge("full")
 	s.must(err)
 	s.pass(time.Minute)

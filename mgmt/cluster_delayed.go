@@ -5,9 +5,9 @@ import (
 	"strconv"
 )
 
-// A delayed message waits on the node that its publisher is connected to. Each node counts its own: the
-// bits of an id above shelfBits are the number of the node, 0 on one that is alone. Scripts can read such
-// an id without loss, as it is below 2^53.
+// A delayed message waits on the leader of its exchange's state queue, or on the publisher's node if the exchange
+// has no state queue yet. The bits of an id above shelfBits are the number of that node, which is 0 for a
+// standalone node. An id is below 2^53, so scripts can read it without loss.
 const shelfBits = 40
 
 // number is that of this node in the cluster.
