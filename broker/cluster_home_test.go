@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -146,4 +147,40 @@ func TestRemoteTransactionLimit(t *testing.T) {
 		}
 		p.Close()
 	}
+}
+
+// stalledMeta is a metadata store whose transactions wait while a test holds gate.
+type stalledMeta struct {
+	Meta
+	gate chan struct{}
+}
+
+func (m stalledMeta) Commit(cs []meta.Change) error {
+	m.gate <- struct{}{}
+	<-m.gate
+	return m.Meta.Commit(cs)
+}
+
+// TestDeadLetterWaitsForItsQueuesDefinition: a crash would lose a message that has moved to a queue that is not stored.
+func TestDeadLetterWaitsForItsQueuesDefinition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{}, 1)
+		n := newMember(t, true, func(o *Options) { o.Meta = stalledMeta{o.Meta, gate} })
+		c := n.client("guest", "/")
+		n.must(c.declare(wire.QueueDeclare{Queue: "q", Durable: true,
+			Arguments: evidence("x-max-length", int32(0), "x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")}))
+		n.stored()
+		gate <- struct{}{}
+		n.must(c.declare(wire.QueueDeclare{Queue: "dead", Durable: true}))
+		c.publish("", "q", "m", nil)
+		synctest.Wait()
+		if ready(t, c.Session, "dead") != 0 {
+			t.Error("the message has moved before the definition of its new queue is stored")
+		}
+		<-gate
+		synctest.Wait()
+		if ready(t, c.Session, "dead") != 1 {
+			t.Error("the message has not moved")
+		}
+	})
 }

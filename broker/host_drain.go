@@ -120,6 +120,7 @@ func (d *drainage) commit() {
 	if d.batch.Empty() {
 		return
 	}
+	d.b.storeDefinitionsFor(d.batch)
 	d.found.committed(d.batch.Commit(d.b.log()))
 	d.b.countDrops(d.batch.Refused())
 	if f := d.batch.Flight(); f != nil {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -72,7 +73,7 @@ func (b *Broker) ask(q *queue.Queue, what queue.Request, ifUnused, ifEmpty bool,
 		if answered.Load() {
 			return
 		}
-		q.Way().Ask(what, ifUnused, ifEmpty, func(messages, consumers int, err error) {
+		b.currentWay(q).Ask(what, ifUnused, ifEmpty, func(messages, consumers int, err error) {
 			if e := new(wire.Error); errors.As(err, &e) && e.Code == wire.NotFound && b.hasReplicas(q.ID()) {
 				b.opt.Clock.AfterFunc(leaderLook, try)
 			} else if !answered.Swap(true) {
@@ -82,6 +83,14 @@ func (b *Broker) ask(q *queue.Queue, what queue.Request, ifUnused, ifEmpty bool,
 		})
 	}
 	try()
+}
+
+// currentWay returns the way to the queue of the handle q. A queue gets a new handle when it becomes replicated, and
+// the old one leads only to its former home node.
+func (b *Broker) currentWay(q *queue.Queue) queue.Way {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return cmp.Or(b.handles[q.ID()], q).Way()
 }
 
 // deleteWithReplicas deletes a replicated queue. Its server need not do that, because there are no conditions, but it

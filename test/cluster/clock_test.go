@@ -1,8 +1,11 @@
-package server_test
+package cluster
 
 import (
 	"encoding/binary"
+	"fmt"
 	"log/slog"
+	"math/rand/v2"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,11 +23,13 @@ import (
 // The wrong clock is simulated by storing the incarnation that it would produce.
 // Right: what it confirms afterwards is in the quorum queue.
 func TestClockBehindAfterRestore(t *testing.T) {
+	t.Parallel()
 	t.Run("control", func(t *testing.T) { restoreAfterClockSkew(t, 0) })
 	t.Run("clock was one hour ahead", func(t *testing.T) { restoreAfterClockSkew(t, time.Hour) })
 }
 
 func restoreAfterClockSkew(t *testing.T, skew time.Duration) {
+	t.Parallel()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -103,4 +108,35 @@ func restoreAfterClockSkew(t *testing.T, skew time.Duration) {
 	for i := range nodes {
 		down(i)
 	}
+}
+
+// nodeNames are the names of the in-process nodes.
+var nodeNames = []string{"n0@127.0.0.1", "n1@127.0.0.1", "n2@127.0.0.1"} // read-only
+
+// freePorts returns addresses on this machine that nobody uses.
+func freePorts(t *testing.T, n int) (addresses []string) {
+	t.Helper()
+	for len(addresses) < n {
+		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(20000))) // the system gives clients higher ones
+		if err != nil {
+			continue
+		}
+		addresses = append(addresses, l.Addr().String())
+		defer l.Close()
+	}
+	return addresses
+}
+
+// clientOf opens a connection and a channel.
+func clientOf(t *testing.T, n *server.Server) (*client.Connection, *client.Channel) {
+	t.Helper()
+	c, err := client.Dial(n.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ch, err := c.Channel()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c, ch
 }
