@@ -165,7 +165,9 @@ func (c *Confirms) Take(emit func(tag uint64, multiple, ack bool)) {
 		c.emit(&c.runs[n-1], emit)
 	}
 	c.runs = c.runs[:copy(c.runs, c.runs[n:])]
-	more := len(c.runs) > 0 && !c.waiting
+	// Other nodes and the metadata store call Durable themselves. Waiting again for a position that is durable
+	// would call Take in a busy loop until they answer.
+	more := len(c.runs) > 0 && !c.waiting && c.runs[len(c.runs)-1].pos >= durable
 	c.mu.Unlock()
 	if more {
 		c.rewait()

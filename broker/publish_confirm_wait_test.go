@@ -1,0 +1,21 @@
+package broker
+
+import (
+	"testing"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// TestConfirmsWaitIdly: a publish is durable on this node and still waits for another one. Take must not ask to be called again, which would be
+// a busy loop.
+func TestConfirmsWaitIdly(t *testing.T) {
+	c, _ := window(t, &stepLog{synced: 200})
+	woken := make(chan struct{}, 1)
+	c.ready = func() { woken <- struct{}{} }
+	c.runs = []confirmRun{{last: 1, pos: 100, flight: &flight{Flight: &queue.Flight{}}}}
+	c.Take(func(uint64, bool, bool) { t.Error("the publish is answered") })
+	c.b.commits.flush()
+	if len(woken) > 0 {
+		t.Error("Take is called again although nothing has changed")
+	}
+}
