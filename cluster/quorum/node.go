@@ -25,6 +25,8 @@ type Options struct {
 	// Definitions returns the index up to which this node has the definitions of queues. Who has older ones than a leader
 	// had may not lead: with an old limit it would drop what was confirmed.
 	Definitions func() uint64
+	// AfterStored calls f, which does not wait, when the definitions that this node has now are durable. It may be nil.
+	AfterStored func(f func())
 	// Gone says whether a node was forgotten: it never comes back.
 	Gone func(node uint64) bool
 	// Entries is how many applied entries a replica keeps for others that are a bit behind; 0: 10,000.
@@ -235,6 +237,8 @@ func (n *Node) make(q *Queue, lost bool) {
 	if lost || own.Lost {
 		next.fail(errLost)
 	}
+	release := n.holdUntilDefined(next)
+	defer release()
 	n.mu.Lock()
 	if n.replicas[q.ID] == r { // else somebody was faster
 		n.replicas[q.ID] = next

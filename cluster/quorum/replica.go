@@ -74,7 +74,7 @@ const (
 func (r *replica) start() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.node != nil || r.broken != nil {
+	if r.node != nil || r.broken != nil || r.undefined {
 		return false
 	}
 	r.guard(func() {

@@ -15,7 +15,8 @@ type shelf struct {
 	stale  bool // until start: what is there is of an earlier replica
 	origin bool // until start: what is there was this node's alone
 
-	replayed bool // until start: the last head lacks committed membership changes, see voters.go
+	undefined bool // the node has not stored the definition of this replica yet, see definition.go
+	replayed  bool // until start: the last head lacks committed membership changes, see voters.go
 }
 
 // lastEntry is the last entry in the log, and where the last append of the group is.
