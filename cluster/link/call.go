@@ -79,12 +79,22 @@ func (p *Peer) deaf() bool { return p.conn == nil || p.quiet.Load() >= silentTic
 func (p *Peer) dial(address string) error {
 	p.mu.Lock()
 	inSession := p.open != nil // then the owner must hear at once that the node has stopped
+	silent, deaf := p.conn, p.deaf()
 	p.mu.Unlock()
+	if !deaf {
+		return errLate
+	}
 	c, err := p.dialPeer(p.ctx, address, ForFrames, inSession)
 	if err != nil {
 		return err
 	}
-	if err = p.adopt(c, func() bool { return p.lonely() != "" }); err == nil && c.via != "" {
+	// The silent connection is replaced even if it has spoken meanwhile: TCP may still be backing off on it.
+	needed := func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.conn == silent || p.deaf()
+	}
+	if err = p.adopt(c, needed); err == nil && c.via != "" {
 		p.port.o.Logger.Warn("cluster node not reachable directly; another node relays the traffic until the network between the two is fixed",
 			"node", p.name, "address", address, "relay", c.via)
 	}

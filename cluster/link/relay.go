@@ -21,11 +21,11 @@ import (
 // The relay connects only to members with which it has a live connection, at the address that it
 // knows for them. A route has at most one relay.
 const (
-	relayProtocol = 2           // the first protocol version with ForRelay; the target may be older
-	maxRelayed    = 1024        // connections that one node relays at a time
-	relayBuffer   = 32 << 10    // bytes for each direction of a relayed connection
-	relayTimeout  = time.Minute // for a receiver that accepts no bytes
-	directEvery   = time.Second // how often a node that uses a relay tries the direct route
+	relayProtocol       = 2           // the first protocol version with ForRelay; the target may be older
+	maxRelayed          = 1024        // connections that one node relays at a time
+	relayBuffer         = 32 << 10    // bytes for each direction of a relayed connection
+	relayTimeout        = time.Minute // for a receiver that accepts no bytes
+	directRetryInterval = time.Second // how often a node that uses a relay tries the direct route
 )
 
 var errNoRoute = errors.New("the relay cannot reach the node")
@@ -150,7 +150,7 @@ func (p *Peer) idle() {
 	p.mu.Unlock()
 	var due <-chan time.Time
 	if relayed {
-		timer := time.NewTimer(directEvery)
+		timer := time.NewTimer(directRetryInterval)
 		defer timer.Stop()
 		due = timer.C
 	}

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// attemptEvery is how often connect starts another attempt while earlier ones are unanswered. The
+// attemptInterval is how often connect starts another attempt while earlier ones are unanswered. The
 // kernel repeats an unanswered SYN only after 1 s and then 3 s, which is too late for a healed link.
-const attemptEvery = 250 * time.Millisecond
+const attemptInterval = 250 * time.Millisecond
 
 // route is the result of one attempt to reach a node: a connection without a greeting, or an error.
 type route struct {
@@ -37,7 +37,7 @@ func (p *Peer) dialPeer(ctx context.Context, address string, purpose Purpose, tr
 }
 
 // connect returns the first route that works within dialTime. The direct route has a head start of
-// attemptEvery. An error is always that of the direct route: a relay's failure says nothing about
+// attemptInterval. An error is always that of the direct route: a relay's failure says nothing about
 // the peer.
 func (p *Peer) connect(ctx context.Context, address string, trustRefusal bool) route {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
@@ -56,7 +56,7 @@ func (p *Peer) connect(ctx context.Context, address string, trustRefusal bool) r
 			a.start(func() route { return relay.relayTo(ctx, p.name) })
 		}
 	}
-	again := time.NewTicker(attemptEvery)
+	again := time.NewTicker(attemptInterval)
 	defer again.Stop()
 	var failure route
 	for a.start(direct); a.pending > 0; {
@@ -89,7 +89,7 @@ type attempts struct {
 
 func (a *attempts) start(try func() route) {
 	a.pending++
-	a.running.Go(func() { a.results <- try() }) // finish receives the result at the latest
+	a.running.Go(func() { a.results <- try() }) // ends with its dial, which finish cancels and waits for
 }
 
 // finish cancels the remaining attempts, waits for them and closes the connections that they made.
