@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // maxOpen bounds the files of sealed segments that stay open for readers.
@@ -29,6 +30,8 @@ type files struct {
 	prep  sync.Mutex    // held while a file is prepared or recycled, during I/O too; taken before mu
 	pool  spares        // guarded by prep
 	freed chan struct{} // has a token after a file was recycled
+
+	lastSpare atomic.Int64 // the latest result of spareBytes, for callers that cannot wait for prep
 
 	mu     sync.Mutex // guards what follows
 	idle   sync.Cond  // signalled when a segment has lost its last user

@@ -31,6 +31,7 @@ func (f *files) spareBytes() (n int64) {
 	for _, s := range f.pool.list {
 		n += s.size
 	}
+	f.lastSpare.Store(n)
 	return n
 }
 

@@ -201,6 +201,7 @@ func (m *Membership) linked(p *link.Peer) {
 func (m *Membership) silent(p *link.Peer) {
 	o := m.of(p)
 	m.set(&o.silent, true)
+	m.calls.CloseIdleConnections() // they may use the broken route; new ones find a relay
 	m.council.Link(o.replica(), nil)
 	m.replicas.Silent(o.number, true)
 }

@@ -47,6 +47,8 @@
 //	join      a replica begins or goes on; found: what a start finds in the log
 //	opening   this node serves the queue; log: its log; gate: what waits for a majority
 //	catchup   a replica that is too far behind
+//	compact   limits on applied entries in memory; flow: which messages overtake, and probes
+//	stall     a leader leaves a stalled disk
 //	jobs      functions for some goroutines
 //
 // This package is not part of Leveret's Go API; see package server.

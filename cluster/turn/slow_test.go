@@ -18,7 +18,7 @@ func TestLeaderStaysWhenAllDisksAreSlow(t *testing.T) {
 				l.propose(func(uint64, error) {})
 			}
 		})
-		time.Sleep(4 * time.Second)
+		<-time.After(4 * time.Second) // virtual time
 		for _, n := range w.nodes {
 			if leader := n.life.Load().council.Status().Leader; leader != l.id {
 				t.Errorf("node %d follows node %d, want %d", n.id, leader, l.id)

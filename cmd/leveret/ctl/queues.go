@@ -26,7 +26,7 @@ func queueCommands() []command {
 		command{use: "shrink NODE", short: "Take all replicas of quorum queues from a node, which need not run", least: 1, most: 1, do: shrink, flags: func(f *pflag.FlagSet) {
 			f.Bool("errors-only", false, "list errors only")
 		}},
-		command{use: "reclaim_quorum_memory QUEUE", short: "Has no effect: the log of a quorum queue keeps no memory", least: 1, most: 1, do: reclaimMemory},
+		command{use: "reclaim_quorum_memory QUEUE", short: "Has no effect: quorum queues release their Raft log memory automatically", least: 1, most: 1, do: reclaimMemory},
 		command{use: "rebalance all|classic|quorum|stream", short: "Have all nodes lead about as many replicated queues", least: 1, most: 1, do: rebalance, flags: patternFlags},
 		helpCommand, versionCommand)
 }
