@@ -131,6 +131,10 @@ func (q *Queue) delete(w *work) int {
 	return n
 }
 
+// Abandoned tells an auto-delete queue that it lost its last consumer before this node began to serve it. The
+// queue asks to be deleted if it is still unused.
+func (q *Queue) Abandoned() { q.locked(func(*work) { q.outside.unused = true }) }
+
 // Deleted says that the queue was deleted.
 func (q *Queue) Deleted() bool {
 	q.mu.Lock()

@@ -217,7 +217,9 @@ func (n *Node) serveFrame(from, id uint64, at name, body []byte) error {
 		}
 		return nil
 	}
-	return o.host(from, other.run).Handle(body[0], body[1:])
+	err := o.host(from, other.run).Handle(body[0], body[1:])
+	o.noteFirstConsumer()
+	return err
 }
 
 // loopback carries frames from this node to itself, as a link does to another.

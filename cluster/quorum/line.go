@@ -19,6 +19,7 @@ type line struct {
 
 	to     *cluster.Line
 	served atomic.Uint64 // the node that serves the queue, plus 1; 0: nobody does
+	seen   atomic.Bool   // the line has been open
 
 	mu     sync.Mutex // guards what follows, and is held while clients are told something
 	server uint64     // the node that serves the queue, if open is set
@@ -77,6 +78,7 @@ func (n *Node) lineFrame(from uint64, kind byte, id uint64, at name, r *reader) 
 			l.shut()
 			l.name, l.server, l.open, l.age = at, from, true, 0
 			l.served.Store(from + 1)
+			l.seen.Store(true)
 			l.to.Open(serverOf{l.n, from, id, at})
 		}
 	case at != l.name || !l.open: // of an earlier opening: the present one knows what this node has

@@ -19,19 +19,22 @@ type opening struct {
 	gate gate
 	// known is which definitions its entries say that this node has. If one of them is lost, the next opening says it.
 	known atomic.Uint64
+	// unused says that this is an auto-delete queue that waits for its first consumer.
+	unused atomic.Bool
 
 	// replica.mu guards the following.
 	q        *queue.Queue // nil until it is made
 	proposed uint64       // the last index of its entries
 	waiters  []waiter     // in the order of their indexes
 
-	mu      sync.Mutex // guards what follows
-	taken   tip        // posts that were carried out here or before
-	absent  *queue.Consumer
-	sent    map[uint64]uint64 // messages that the absent holds, with the index of the entry that says so
-	awaited map[uint64]bool   // nodes that have not told what their clients hold; nil: that is over
-	patient []func()          // what waits until all have
-	hosts   map[uint64]*keeper
+	mu       sync.Mutex // guards what follows
+	taken    tip        // posts that were carried out here or before
+	absent   *queue.Consumer
+	sent     map[uint64]uint64 // messages that the absent holds, with the index of the entry that says so
+	awaited  map[uint64]bool   // nodes that have not told what their clients hold; nil: that is over
+	patient  []func()          // what waits until all have
+	hosts    map[uint64]*keeper
+	failover bool // this node has seen an earlier opening since it started
 }
 
 // name says which opening it is: nobody else ever has the same.
@@ -109,6 +112,7 @@ func (o *opening) begin(absent *queue.Consumer) {
 	o.r.n.broker.Served(o.q, o.guests)
 	nodes := o.r.n.reached()
 	o.mu.Lock()
+	o.failover = o.r.n.wasServed(o.r.id)
 	o.absent, o.awaited = absent, map[uint64]bool{}
 	for _, node := range nodes {
 		o.awaited[node] = true
@@ -138,6 +142,7 @@ func (o *opening) told(node uint64) {
 	for _, f := range patient {
 		f()
 	}
+	o.checkAutoDelete()
 }
 
 // host returns the host of a node's clients. If the queue knows a higher incarnation of that node than run, as
