@@ -169,7 +169,19 @@ func (h Home) Drop(id uint64, ifUnused, ifEmpty bool, reply func(messages int, e
 	if r := ref.replicated; r != nil && ifUnused { // see refuseDeletions
 		r.expired.Store(q)
 	}
-	h.b.deleteQueues([]*queueRef{ref}, internalUser, ifUnused, ifEmpty, reply)
+	drop := func() { h.b.deleteQueues([]*queueRef{ref}, internalUser, ifUnused, ifEmpty, reply) }
+	t := tenureOf(q)
+	if t == nil || !ifUnused && !ifEmpty || q.MayDelete(ifUnused, ifEmpty) != nil {
+		drop()
+		return
+	}
+	h.b.host.aside(func() { // a deposed leader would check the conditions against stale contents
+		if t.confirm(q) {
+			drop()
+		} else {
+			reply(0, missingQueue())
+		}
+	})
 }
 
 func missingQueue() error { return wire.Errorf(wire.NotFound, "no such queue on this node") }

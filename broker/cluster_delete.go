@@ -106,14 +106,14 @@ func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err er
 	return deleted, nil
 }
 
-// refuseDeletions says why queues may not be deleted. Those that other nodes serve may: their conditions
-// were checked there.
+// refuseDeletions says why queues may not be deleted. A condition can be checked only while this node serves the
+// queue. Otherwise the queue counts as missing here, and the client's node asks the node that serves it now.
 func refuseDeletions(qs []*queueRef, ifUnused, ifEmpty bool) []error {
 	refusal := make([]error, len(qs))
 	for i, q := range qs {
 		s := q.serving()
-		if q.replicated != nil && ifUnused && (s == nil || s != q.replicated.expired.Load()) {
-			refusal[i] = missingQueue() // it has expired, but whoever leads it by now may see consumers
+		if s == nil && (ifUnused || ifEmpty) || ifUnused && q.replicated != nil && s != q.replicated.expired.Load() {
+			refusal[i] = missingQueue()
 		} else if s != nil {
 			refusal[i] = s.MayDelete(ifUnused, ifEmpty)
 		}

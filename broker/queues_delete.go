@@ -35,20 +35,15 @@ func (s *Session) DeleteQueue(m *wire.QueueDelete, reply func(int, error)) {
 		return
 	}
 	done := func(n int, err error) {
-		if isMissing(err) { // another client was first
+		if isMissing(err) { // another client was first, or the answer was lost with the queue
 			s.b.awaitDeletions()
-			s.deleteMissing(m, reply)
+			s.deleteMissing(m, func(again int, err error) { reply(max(n, again), err) })
 			return
 		}
 		reply(n, err)
 	}
 	if q.front.Way() != nil {
-		answer := func(n int, err error) { s.b.host.aside(func() { done(n, err) }) }
-		if q.replicated != nil && q.Options().Arguments.Type == "quorum" {
-			s.b.deleteWithReplicas(q, s.opt.User.Name(), answer)
-		} else {
-			s.b.ask(q.front, queue.Drop, m.IfUnused, m.IfEmpty, func(n, _ int, err error) { answer(n, err) })
-		}
+		s.b.deleteRemote(q, s.opt.User.Name(), m, done)
 		return
 	}
 	s.b.deleteQueues([]*queueRef{q}, s.opt.User.Name(), m.IfUnused, m.IfEmpty, done)

@@ -93,20 +93,6 @@ func (b *Broker) currentWay(q *queue.Queue) queue.Way {
 	return cmp.Or(b.handles[q.ID()], q).Way()
 }
 
-// deleteWithReplicas deletes a replicated queue. Its server need not do that, because there are no conditions, but it
-// knows how many messages are ready; without one the client is refused, as in RabbitMQ.
-func (b *Broker) deleteWithReplicas(q *queueRef, by string, reply func(ready int, err error)) {
-	b.ask(q.front, queue.Touch, false, false, func(ready, _ int, err error) {
-		if err != nil {
-			reply(0, err)
-			return
-		}
-		b.host.aside(func() { // it may have to wait
-			b.deleteQueues([]*queueRef{q}, by, false, false, func(_ int, err error) { reply(ready, err) })
-		})
-	})
-}
-
 // hasReplicas says whether there is a replicated queue of that id.
 func (b *Broker) hasReplicas(id uint64) bool {
 	b.mu.RLock()

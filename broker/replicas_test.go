@@ -182,7 +182,7 @@ func TestNoLeader(t *testing.T) {
 	s.quorum("q")
 	ask := func() chan error {
 		done := make(chan error, 1)
-		s.c.DeleteQueue(&wire.QueueDelete{Queue: "q"}, func(_ int, err error) { done <- err })
+		s.c.PurgeQueue(&wire.QueuePurge{Queue: "q"}, func(_ int, err error) { done <- err })
 		s.Loop.Settle()
 		return done
 	}
@@ -193,6 +193,17 @@ func TestNoLeader(t *testing.T) {
 	s.lead("q")
 	s.clock.advance(leaderLook)
 	s.must(<-found)
+}
+
+// TestDeleteWithoutLeader: a delete waits for a leader only briefly, and then succeeds without one.
+func TestDeleteWithoutLeader(t *testing.T) {
+	s := newPlatform(t)
+	s.quorum("q")
+	done := make(chan error, 1)
+	s.c.DeleteQueue(&wire.QueueDelete{Queue: "q"}, func(_ int, err error) { done <- err })
+	s.Loop.Settle()
+	s.clock.advance(countWait)
+	s.must(<-done)
 	if _, there := s.node.Queue("/", "q"); there {
 		t.Error("the queue is still there")
 	}

@@ -235,7 +235,7 @@ func (b *Broker) ProtectVHost(ctx context.Context, name string, protected bool) 
 func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
 	b.mu.Lock()
 	v := b.vhosts[name]
-	if v == nil || v.deleted {
+	if v == nil { // one that is marked as deleted is still there if an earlier call had no majority
 		b.mu.Unlock()
 		return missingVHost(name)
 	}
@@ -251,6 +251,9 @@ func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
 	for {
 		b.emptyVHost(ctx, v)
 		err := b.administer(ctx, func() ([]meta.Change, error) {
+			if b.vhosts[name] != v {
+				return nil, missingVHost(name) // a concurrent call was first
+			}
 			if len(v.queues) > 0 {
 				return nil, errAgain // by an import
 			}

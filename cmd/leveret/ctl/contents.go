@@ -62,6 +62,10 @@ func deleteQueue(r *run) error {
 	case err != nil:
 		return err
 	}
+	if q.get("messages") == nil {
+		r.message("Queue was successfully deleted. It was unavailable, so its number of messages is unknown")
+		return nil
+	}
 	r.message(fmt.Sprintf("Queue was successfully deleted with %v ready messages", q.get("messages")))
 	return nil
 }

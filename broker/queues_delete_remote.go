@@ -1,0 +1,73 @@
+package broker
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// An unconditional delete needs only the metadata group, so a queue can be deleted while its home node is down
+// or its replicas have no leader. Those nodes delete the messages when they learn of it. A conditional delete
+// needs the node that serves the queue, because only that node can check if-unused and if-empty.
+
+// countWait is how long an unconditional delete waits for a leader to report the number of messages. It covers
+// an ordinary failover.
+const countWait = 3 * time.Second
+
+// deleteRemote deletes a queue that clients reach through a handle. reply is called where it may wait. Its
+// count is the number of ready messages, or 0 if no node could tell; it is also set if the error is that the
+// queue is missing, because a replicated queue that is deleted can no longer answer.
+func (b *Broker) deleteRemote(q *queueRef, by string, m *wire.QueueDelete, reply func(int, error)) {
+	answer := func(n int, err error) { b.host.aside(func() { reply(n, err) }) }
+	conditional := m.IfUnused || m.IfEmpty
+	switch {
+	case q.replicated == nil:
+		b.ask(q.front, queue.Drop, m.IfUnused, m.IfEmpty, func(n, _ int, err error) {
+			if !conditional && b.opt.Council != nil && errors.Is(err, queue.ErrAway) {
+				b.deleteByMetadata(q, by, 0, err, answer)
+				return
+			}
+			answer(n, err)
+		})
+	case conditional:
+		b.ask(q.front, queue.Touch, false, false, func(ready, _ int, err error) {
+			if err != nil {
+				answer(0, err)
+				return
+			}
+			if m.IfEmpty {
+				ready = 0
+			}
+			b.ask(q.front, queue.Drop, m.IfUnused, m.IfEmpty, func(_, _ int, err error) { answer(ready, err) })
+		})
+	default:
+		var first sync.Once
+		proceed := func(ready int, err error) { first.Do(func() { b.deleteByMetadata(q, by, ready, err, answer) }) }
+		stop := b.opt.Clock.AfterFunc(countWait, func() {
+			if !b.closes() {
+				proceed(0, ErrNoLeader)
+			}
+		})
+		b.ask(q.front, queue.Touch, false, false, func(ready, _ int, err error) {
+			stop()
+			proceed(ready, err)
+		})
+	}
+}
+
+// deleteByMetadata deletes a queue without the help of the node that serves it. uncounted is the reason why the
+// number of ready messages is unknown, or nil.
+func (b *Broker) deleteByMetadata(q *queueRef, by string, ready int, uncounted error, reply func(int, error)) {
+	b.host.aside(func() {
+		b.deleteQueues([]*queueRef{q}, by, false, false, func(_ int, err error) {
+			if err == nil && uncounted != nil {
+				b.opt.Logger.Warn("deleted an unavailable queue; its nodes discard its messages when they return",
+					"vhost", q.def.VHost, "queue", q.def.Name, "user", by)
+			}
+			reply(ready, err)
+		})
+	})
+}
