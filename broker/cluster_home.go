@@ -7,15 +7,15 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// tombstonesMost is the size of one generation of tombstones. A node remembers between one and two generations.
-const tombstonesMost = 1 << 15
+// maxTombstones is the size of one generation of tombstones. A node remembers between one and two generations.
+const maxTombstones = 1 << 15
 
 // tombstones holds the ids of queues whose deletion was committed recently. They are the evidence with which this
 // node confirms another node's publish to a queue that it does not have. Broker.mu guards them.
 type tombstones struct{ recent, older map[uint64]struct{} }
 
 func (t *tombstones) add(id uint64) {
-	if t.recent == nil || len(t.recent) >= tombstonesMost {
+	if t.recent == nil || len(t.recent) >= maxTombstones {
 		t.recent, t.older = map[uint64]struct{}{}, t.recent
 	}
 	t.recent[id] = struct{}{}

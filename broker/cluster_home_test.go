@@ -135,10 +135,10 @@ func TestRemoteTransactionLimit(t *testing.T) {
 		p := c.NewPublisher(1, nobodyReturns{})
 		p.SelectTx()
 		pub := &wire.Publish{RoutingKey: []byte(name), Route: wire.AppendRoute(nil, "", name)}
-		for range remoteTransactionMost >> 20 {
+		for range maxRemoteTransaction >> 20 {
 			n.must(p.Publish(pub, new(wire.Properties).Append(nil), &wire.PropertyView{}, body.Octets(), body.Retain()))
 		}
-		if exceeds := p.exceedsRemote(remoteTransactionMost); exceeds != (name == "far") {
+		if exceeds := p.exceedsRemote(maxRemoteTransaction); exceeds != (name == "far") {
 			t.Fatalf("queue %s: the limit applies: %v", name, exceeds)
 		}
 		if name == "far" {

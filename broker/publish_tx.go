@@ -23,8 +23,8 @@ const transactionMost int64 = 2 << 30
 
 // A transaction travels to another node, or to the replicas of a queue, in one frame of at most 1 GiB.
 const (
-	// remoteTransactionMost is how many bytes a transaction may publish to such queues.
-	remoteTransactionMost int64 = 1000 << 20
+	// maxRemoteTransaction is how many bytes a transaction may publish to such queues.
+	maxRemoteTransaction int64 = 1000 << 20
 	// remoteMessageOverhead and remoteTargetOverhead bound what a message and each of its queues add to the frame.
 	remoteMessageOverhead, remoteTargetOverhead = 64, 10
 )
@@ -136,10 +136,10 @@ func (p *Publisher) resolve(m routed, msg *queue.Message) bool {
 // publishes are durable on all nodes. So a crash may undo acknowledgements, but loses no
 // message.
 func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
-	if p.exceedsRemote(remoteTransactionMost) {
+	if p.exceedsRemote(maxRemoteTransaction) {
 		p.Rollback()
 		reply(wire.Errorf(wire.PreconditionFailed, "transaction has more than %d bytes for replicated queues or queues on other nodes; "+
-			"commit after fewer messages", remoteTransactionMost))
+			"commit after fewer messages", maxRemoteTransaction))
 		return
 	}
 	for i := range p.tx.messages {

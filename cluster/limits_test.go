@@ -32,7 +32,7 @@ func TestDirectRepliesHaveTheirOwnBudget(t *testing.T) {
 	if !r.Crowded() {
 		t.Fatal("the publishes have not used up their budget")
 	}
-	half := queue.Content{Body: make([]byte, repliesMost/2)}
+	half := queue.Content{Body: make([]byte, maxReplyBytes/2)}
 	for range 3 {
 		r.Reply([]byte("to"), half)
 	}

@@ -39,7 +39,7 @@ func (closed) Send(byte, func([]byte) []byte) error { return errShut }
 
 // NewLine returns the line to a queue. It begins shut.
 func NewLine(id uint64, vhost, name string) *Line {
-	l := &Line{largest: letterMost, leaving: map[uint32]*client{}}
+	l := &Line{largest: maxBatchBytes, leaving: map[uint32]*client{}}
 	l.way = &way{NewRemote("", closed{}), id, vhost, name, l}
 	l.way.up = true
 	return l

@@ -20,9 +20,9 @@ type letter struct {
 
 func (o *letter) append(dst []byte) []byte { return append(dst, o.body...) }
 
-// letterMost is the size limit of one batch for a replicated queue. The batch travels in one frame and becomes one
+// maxBatchBytes is the size limit of one batch for a replicated queue. The batch travels in one frame and becomes one
 // Raft entry, which travels in one frame too. A frame holds 1 GiB; the rest is left for headers.
-const letterMost = 1<<30 - 8<<20
+const maxBatchBytes = 1<<30 - 8<<20
 
 // post keeps and sends what a batch has for the queue. A batch that is too large fails: the queue would take it
 // for a duplicate once a later batch had passed it.

@@ -6,15 +6,15 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// repliesMost is how many bytes of direct replies may be in flight to one node. Publishes have their own
+// maxReplyBytes is how many bytes of direct replies may be in flight to one node. Publishes have their own
 // budget, postsMost, so unrelated traffic never causes a reply to be dropped.
-const repliesMost = 16 << 20
+const maxReplyBytes = 16 << 20
 
 // Reply passes a direct reply on to a channel of the node. The reply is dropped if the node is down or
-// repliesMost is reached: as on one node, a responder never waits for the requester.
+// maxReplyBytes is reached: as on one node, a responder never waits for the requester.
 func (r *Remote) Reply(to []byte, c queue.Content) {
 	r.mu.Lock()
-	room := r.replying < repliesMost
+	room := r.replying < maxReplyBytes
 	r.mu.Unlock()
 	if room {
 		r.send(kindReply, nil, func(dst []byte) []byte { return appendContent(appendOctets(dst, to), &c) })

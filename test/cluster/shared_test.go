@@ -155,6 +155,7 @@ func TestQueuesEndWithTheirNode(t *testing.T) {
 	}
 	dies.Temporary("news", "")
 	dies.Declare("passing", false, nil)
+	stays.Publish("passing", amqp.Transient, "one") // also turns confirms on
 	nodes[2].Kill()
 	eventually(t, "a publish is confirmed", func() bool {
 		confirm, err := stays.PublishWithDeferredConfirm("", "passing", false, false, amqp.Publishing{})
