@@ -119,10 +119,9 @@ func TestLeaderLeavesStalledDisk(t *testing.T) {
 // TestLeaderStaysWithoutFasterMajority: a transfer cannot help if every majority has a slow disk.
 func TestLeaderStaysWithoutFasterMajority(t *testing.T) {
 	for name, syncs := range map[string][3]time.Duration{
-		"all slow":       {3 * time.Second, 2300 * time.Millisecond, 1700 * time.Millisecond},
-		"all hung":       {time.Hour, time.Hour, time.Hour},
-		"two of three":   {3 * time.Second, 3 * time.Second, 0},
-		"near threshold": {600 * time.Millisecond, 400 * time.Millisecond, 400 * time.Millisecond},
+		"all slow":     {3 * time.Second, 2300 * time.Millisecond, 1700 * time.Millisecond},
+		"all hung":     {time.Hour, time.Hour, time.Hour},
+		"two of three": {3 * time.Second, 3 * time.Second, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -140,6 +139,33 @@ func TestLeaderStaysWithoutFasterMajority(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestLeadershipDoesNotCircle: all disks are near the threshold. A round that begins a segment needs
+// several syncs, which can justify one transfer, but the leadership must then stay.
+func TestLeadershipDoesNotCircle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, r := three()
+		defer w.cutAll()
+		w.calm()
+		before, _ := r.termAndLeader()
+		for _, l := range w.living() {
+			sync := 400 * time.Millisecond
+			if l.id == r.n.o.Node {
+				sync = 600 * time.Millisecond
+			}
+			defer l.slowSyncs(sync)()
+		}
+		for range 120 {
+			if l := w.leader(); l != nil {
+				r = l.node.replica(theQueue)
+			}
+			r.proposeFor(time.Second)
+		}
+		if term, _ := r.termAndLeader(); term > before+1 {
+			t.Errorf("the term went from %d to %d", before, term)
+		}
+	})
 }
 
 // slowLink delays all frames but urgent ones as a link of 100 kB a second would.
