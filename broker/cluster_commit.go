@@ -207,9 +207,8 @@ func (b *Broker) Definitions() ([]meta.Change, error) {
 
 // Follow adopts changes of another node, which are committed at index, and has them stored.
 func (b *Broker) Follow(index uint64, cs []meta.Change) error {
-	err := b.Adopt(cs)
-	b.commits.follow(index, cs)
-	return err
+	defer b.commits.decide(b.commits.follow(cs), index)
+	return b.Adopt(cs)
 }
 
 // FollowAll is Follow of all that the cluster has: what cs does not name is deleted.
@@ -218,18 +217,18 @@ func (b *Broker) FollowAll(index uint64, cs []meta.Change) error {
 	if err != nil {
 		return err
 	}
-	err = b.AdoptAll(cs)
+	stored := slices.Clip(cs)
 	named := map[string]bool{}
 	for _, c := range cs {
 		named[string(c.Key)] = true
 	}
 	for _, c := range had {
 		if !named[string(c.Key)] {
-			cs = append(cs, meta.Change{Key: c.Key})
+			stored = append(stored, meta.Change{Key: c.Key})
 		}
 	}
-	b.commits.follow(index, cs)
-	return err
+	defer b.commits.decide(b.commits.follow(stored), index)
+	return b.AdoptAll(cs)
 }
 
 // propose gives a change its place among those that are to be stored.
@@ -324,14 +323,13 @@ func (c *committer) reliedOn(targets []*queue.Queue) uint64 {
 	return decided
 }
 
-// follow has changes of other nodes stored. They come when all of this node are decided.
-func (c *committer) follow(index uint64, cs []meta.Change) {
-	c.mu.Lock()
-	c.last++
-	c.pending.add(0, cs, nil, c.last)
-	c.pending.index = index
-	c.offer()
-	c.mu.Unlock()
+// follow gives the changes of another node a ticket before they are adopted. A publish can find a new queue
+// during the adoption, and its confirm must wait until the queue is stored. The caller passes the result to
+// decide. All changes of this node are decided by then.
+func (c *committer) follow(cs []meta.Change) *proposal {
+	p := &proposal{changes: cs, open: true, removes: true}
+	c.propose(p)
+	return p
 }
 
 // flush waits until all that is decided is stored, or cannot be.

@@ -1,0 +1,21 @@
+package broker
+
+import "testing"
+
+// TestConfirmsWaitForAdoptedChanges: clients can use the queues of another node's change while it is being adopted. Their confirms wait until
+// this node has stored it; after a crash the messages would have no queue.
+func TestConfirmsWaitForAdoptedChanges(t *testing.T) {
+	b := guestSession(t).b
+	b.commits.flush()
+	var ticket uint64
+	b.later = append(b.later, func() { ticket = b.commits.reliedOn(nil) }) // runs during the adoption
+	if err := b.Follow(7, nil); err != nil {
+		t.Fatal(err)
+	}
+	if ticket == 0 {
+		t.Error("a confirm does not wait for the change")
+	}
+	if b.commits.flush(); b.commits.done.Load() < ticket {
+		t.Error("the change is not stored")
+	}
+}
