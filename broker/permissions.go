@@ -184,7 +184,7 @@ func (s *Session) mayUseKey(r Right, exchange, key string) error {
 	if have == nil {
 		return s.topicRefusal(r, exchange, key)
 	}
-	if have.topics == nil {
+	if have.topics == nil && have.answers == nil {
 		return nil
 	}
 	if have.answers != nil {
