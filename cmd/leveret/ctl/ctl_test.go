@@ -22,6 +22,9 @@ func (n *node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	n.asked = append(n.asked, strings.TrimSpace(r.Method+" "+r.URL.EscapedPath()+" "+string(body)))
 	answer, ok := n.answers[r.Method+" "+r.URL.EscapedPath()]
+	if special, has := n.answers[r.Method+" "+r.URL.EscapedPath()+"?all_nodes"]; has && r.URL.Query().Has("all_nodes") {
+		answer, ok = special, true
+	}
 	if !ok && r.URL.Path == "/api/overview" {
 		answer, ok = `200 {"node":"n@h"}`, true
 	}
