@@ -81,7 +81,13 @@ func (b *Broker) survives(q *meta.Queue, without uint64, others []meta.Replica) 
 // may be called after Close.
 func (b *Broker) MessageCounts() map[uint64]int {
 	counts := map[uint64]int{}
-	for _, r := range b.QueueRefs(func(string) bool { return true }) {
+	refs := b.QueueRefs(func(string) bool { return true })
+	b.mu.RLock()
+	for _, q := range b.stateQueues() {
+		refs = append(refs, QueueRef{b, q})
+	}
+	b.mu.RUnlock()
+	for _, r := range refs {
 		if q := r.q.serving(); q != nil {
 			s := q.Stats()
 			counts[q.ID()] = s.Ready + s.Unacked + s.Leaving

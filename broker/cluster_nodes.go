@@ -260,5 +260,7 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 		}
 	}
 	gone.Gone = true
-	return b.administer(ctx, func() ([]meta.Change, error) { return b.meta.PutNode(&gone), nil })
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		return append(b.replaceStateQueuesAt(gone.Number), b.meta.PutNode(&gone)...), nil
+	})
 }

@@ -73,3 +73,19 @@ func moveDelayed(batch *queue.Batch, from, to *queue.Queue, w *queue.Chore) {
 	w.Keep = true
 	batch.DeadIfTaken(from, w, true)
 }
+
+// LocalDelayedMessages returns one entry for each exchange with delayed messages that only this node stores. It
+// may be called after Close.
+func (b *Broker) LocalDelayedMessages() (all []QueueLoss) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, x := range b.exByID {
+		if d := x.delayed(); d != nil {
+			s := d.shelf.Stats()
+			if n := s.Ready + s.Unacked + s.Leaving; n > 0 {
+				all = append(all, QueueLoss{ID: x.def.ID, VHost: x.def.VHost, Name: "delayed messages of exchange '" + x.def.Name + "'", Messages: n})
+			}
+		}
+	}
+	return SortLosses(all)
+}

@@ -2,6 +2,8 @@ package broker
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -159,14 +161,59 @@ func (b *Broker) deleteStateQueue(q *queueRef) []meta.Change {
 	return cs
 }
 
+// replaceStateQueuesAt replaces the state queues whose only copy is on a node with empty ones, so that their
+// exchanges keep working when that node is forgotten. The caller holds mu and is changing the topology.
+func (b *Broker) replaceStateQueuesAt(node uint64) (cs []meta.Change) {
+	for _, q := range b.stateQueues() {
+		if on, others := b.meta.Copies(q.def, node); !on || len(others) > 0 {
+			continue
+		}
+		cs = append(cs, b.deleteStateQueue(q)...)
+		if key, _ := stateKeyOf(q.def); b.exByID[key.exchange] != nil && !b.exByID[key.exchange].gone.Load() {
+			cs = append(cs, b.createStateQueues(b.exByID[key.exchange])...)
+		}
+	}
+	return cs
+}
+
+// stateQueues returns all state queues, in the order of their ids. The caller holds mu.
+func (b *Broker) stateQueues() (all []*queueRef) {
+	for _, v := range b.vhosts {
+		all = slices.AppendSeq(all, maps.Values(v.states))
+	}
+	slices.SortFunc(all, byID)
+	return all
+}
+
+// StateQueues returns the definitions of the hidden quorum queues that store the state of exchanges.
+func (b *Broker) StateQueues() (all []meta.Queue) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, q := range b.stateQueues() {
+		all = append(all, *q.def)
+	}
+	return all
+}
+
+// QueueOrState is Queue, but also finds a state queue. It is for commands that inspect or change replicas.
+func (b *Broker) QueueOrState(vhost, name string) (QueueView, bool) {
+	b.mu.RLock()
+	def := b.meta.Queues[meta.Name{VHost: vhost, Name: name}]
+	if def == nil || !isStateQueue(def) {
+		b.mu.RUnlock()
+		return b.Queue(vhost, name)
+	}
+	defer b.mu.RUnlock()
+	return QueueView{Queue: *def, queue: b.vhosts[vhost].queueOf(def).front}, true
+}
+
 // staleState returns up to atOnce exchanges that lack a state queue, and the state queues whose exchange is
 // deleted. A node of protocol 1 deletes an exchange without its state queues. The caller holds mu.
 func (b *Broker) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
-	for _, v := range b.vhosts {
-		for key, q := range v.states {
-			if x := b.exByID[key.exchange]; x == nil || x.gone.Load() {
-				orphans = append(orphans, q)
-			}
+	for _, q := range b.stateQueues() {
+		key, _ := stateKeyOf(q.def)
+		if x := b.exByID[key.exchange]; x == nil || x.gone.Load() {
+			orphans = append(orphans, q)
 		}
 	}
 	for _, x := range b.exByID {

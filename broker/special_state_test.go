@@ -46,21 +46,11 @@ func (s *platform) bound(name string, args ...any) {
 	s.must(s.c.bind(name, "x", ""))
 }
 
-// stateQueues returns the definitions of all state queues.
-func (s *platform) stateQueues() (all []meta.Queue) {
-	for _, def := range s.ReplicatedQueues() {
-		if isStateQueue(&def) {
-			all = append(all, def)
-		}
-	}
-	return all
-}
-
 // elect starts a new leadership of the only state queue, from what its replicas have.
 func (s *platform) elect() *queue.Queue {
 	s.t.Helper()
 	s.settled()
-	all := s.stateQueues()
+	all := s.StateQueues()
 	if len(all) != 1 {
 		s.t.Fatalf("%d state queues, want 1", len(all))
 	}
@@ -177,14 +167,14 @@ func TestStateQueueIsHiddenAndDeletedWithItsExchange(t *testing.T) {
 	s.send(name, "forged")
 	s.expectDelayed(0)
 	s.must(wait(func(reply func(error)) { s.c.DeleteExchange(&wire.ExchangeDelete{Exchange: "x"}, reply) }))
-	if !state.Deleted() || len(s.stateQueues()) > 0 {
+	if !state.Deleted() || len(s.StateQueues()) > 0 {
 		t.Error("the state queue has outlived its exchange")
 	}
 	s.stateful(exchange.RecentHistory, nil)
 	state = s.elect()
 	s.c.Close()
 	s.must(s.DeleteVHost(t.Context(), "/"))
-	if !state.Deleted() || len(s.stateQueues()) > 0 {
+	if !state.Deleted() || len(s.StateQueues()) > 0 {
 		t.Error("the state queue has outlived its virtual host")
 	}
 }
@@ -197,7 +187,7 @@ func TestOrphanedStateQueueIsDeleted(t *testing.T) {
 		return cs, nil
 	}))
 	s.must(s.ReplicateExchangeState(time.Minute))
-	if left := s.stateQueues(); len(left) > 0 {
+	if left := s.StateQueues(); len(left) > 0 {
 		t.Errorf("the state queues %v are left", left)
 	}
 }
@@ -222,13 +212,19 @@ func TestLocalDelayedMessagesMigrate(t *testing.T) {
 	s.stateful(exchange.DelayedMessage, delayedFanout, "q")
 	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
 	s.must(s.ReplicateExchangeState(time.Minute))
-	if len(s.stateQueues()) > 0 {
+	if len(s.StateQueues()) > 0 {
 		t.Fatal("a node of protocol 1 was sent a state queue")
+	}
+	if local := s.LocalDelayedMessages(); len(local) != 1 || local[0].Messages != 1 {
+		t.Errorf("a reset would report %+v, want one delayed message", local)
 	}
 	upgrade()
 	s.elect()
 	s.must(s.ReplicateExchangeState(time.Minute))
 	s.expectDelayed(1)
+	if local := s.LocalDelayedMessages(); len(local) > 0 {
+		t.Errorf("the node still stores %+v", local)
+	}
 	if _, held, _ := s.elect().Counts(); held != 1 {
 		t.Errorf("the state queue has %d messages, want 1", held)
 	}

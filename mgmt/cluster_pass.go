@@ -51,7 +51,11 @@ func (c *call) relay(resp *http.Response) error {
 
 // atHome has the node answer that serves the queue of the path.
 func (r *route) atHome(c *call) error {
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	find := c.broker().Queue
+	if strings.HasPrefix(r.path, "/api/queues/quorum/") {
+		find = c.broker().QueueOrState
+	}
+	q, ok := find(c.vhost(), c.vars["queue"])
 	if !ok {
 		return r.handle(c) // it says so
 	}

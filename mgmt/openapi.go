@@ -169,6 +169,7 @@ func ours() map[string]described {
 			answer: ofType("string"), kind: "text/event-stream"},
 		"GET attention": {query: "all:boolean", answer: arrayOf(typed("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
 			"evidence:object text:string fix:string"))},
+		"GET state-queues":        {answer: arrayOf(typed("vhost:string name:string type:string leader:string", field{"members", texts}, field{"online", texts}))},
 		"GET checks/initial-sync": {answer: typed("status:string")},
 		"POST policies/{vhost}/preview": {request: optional(typed("name:string pattern:string apply-to:string priority:integer definition:object")), status: "200",
 			answer: typed("queues:integer exchanges:integer", field{"names", texts}, field{"replaces", arrayOf(typed("name:string priority:integer count:integer"))})},

@@ -26,7 +26,7 @@ func (c *call) accepted() error {
 
 // quorum is the quorum queue of the path.
 func (c *call) quorum() (q broker.QueueView, err error) {
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().QueueOrState(c.vhost(), c.vars["queue"])
 	switch {
 	case !ok:
 		return q, missing()
@@ -36,6 +36,16 @@ func (c *call) quorum() (q broker.QueueView, err error) {
 		return q, unavailable("not_quorum_queue")
 	}
 	return q, nil
+}
+
+// stateQueues lists the hidden quorum queues that store the state of exchanges.
+func (c *call) stateQueues() error {
+	rows := list{}
+	for _, q := range c.broker().StateQueues() {
+		all, online := c.broker().MembersOf(&q)
+		rows = append(rows, object{{"vhost", q.VHost}, {"name", q.Name}, {"type", quorum}, {"leader", c.broker().HomeOf(&q)}, {"members", all}, {"online", online}})
+	}
+	return c.answer(rows)
 }
 
 // replicaNode is the node of the body.

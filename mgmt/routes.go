@@ -191,6 +191,7 @@ var routes = []route{ // read-only
 	{"DELETE", "/api/leveret/logins", (*call).forgetAnswers, admin},
 	{"GET", "/api/leveret/sign-on", (*call).waysToSignOn, nobody},
 	{"GET", "/api/leveret/watch", (*call).watch, anyTag | streams},
+	{"GET", "/api/leveret/state-queues", (*call).stateQueues, admin},
 	{"GET", "/api/leveret/attention", (*call).attention, anyTag},
 	{"GET", "/api/leveret/checks/initial-sync", (*call).syncHealth, anyTag},
 	{"GET", "/api/leveret/arguments", (*call).arguments, anyTag},

@@ -25,7 +25,7 @@ func (n *node) resetLosses(ctx context.Context) ([]broker.QueueLoss, error) {
 			losses[i].Messages = count
 		}
 	}
-	return losses, err
+	return append(losses, n.delayed...), err
 }
 
 // logResetLosses logs what a reset is about to delete. Unreadable metadata must not prevent the reset.
@@ -38,9 +38,14 @@ func (n *node) logResetLosses(ctx context.Context) {
 }
 
 // move carries out an order by which a stopped node leaves a cluster, or joins one.
-func (n *node) move(ctx context.Context, o order) error {
+func (n *node) move(ctx context.Context, o order) (err error) {
 	if o.name != "join" {
 		n.logResetLosses(ctx)
+		defer func() {
+			if err == nil {
+				n.delayed = nil
+			}
+		}()
 	}
 	ctx, done := context.WithTimeout(ctx, moveMost)
 	defer done()

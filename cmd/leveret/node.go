@@ -44,6 +44,8 @@ type node struct {
 	name, dataDir, socket string
 	// counts has the message counts at the last stop_app, by queue id, for reset to report.
 	counts map[uint64]int
+	// delayed has the delayed messages that only this node stored at the last stop_app.
+	delayed []server.QueueLoss
 	// exchange publishes the log to amq.rabbitmq.log; nil: it is not published.
 	exchange *broker.LogExchange
 }

@@ -242,7 +242,7 @@ func (n *node) stopBroker() (err error) {
 	defer done()
 	if n.server != nil {
 		err = n.server.Shutdown(ctx)
-		n.counts = n.server.MessageCounts()
+		n.counts, n.delayed = n.server.MessageCounts(), n.server.LocalDelayedMessages()
 	}
 	if err == nil {
 		n.server = nil
@@ -261,7 +261,7 @@ func (n *node) startBroker(ctx context.Context, answer chan<- outcome) error {
 	}
 	before := n.idle
 	_ = before.listener.Close() // the server listens there
-	n.idle, n.changed, n.counts = nil, nil, nil
+	n.idle, n.changed, n.counts, n.delayed = nil, nil, nil, nil
 	n.logs.SetLevels(o.Log)
 	var lost error
 	if err = n.start(ctx, o); err != nil {

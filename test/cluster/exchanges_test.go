@@ -145,3 +145,36 @@ func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
 	receives(t, ch, "later", "m0 m1 m2")
 	receives(t, ch, "once", "m0 m1 m2")
 }
+
+// TestStateQueuesFollowOperatorCommands shrinks a state queue to one replica, and then forgets that replica's node.
+func TestStateQueuesFollowOperatorCommands(t *testing.T) {
+	const state = "amq.state.delayed.later"
+	nodes := start(t, 188, 3)
+	ch := nodes[0].open()
+	if err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}); err != nil {
+		t.Fatal(err)
+	}
+	for i, n := range nodes[:2] {
+		said, err := nodes[1].run(fmt.Sprintf("leveret queues --data-dir %s shrink %s", nodes[1].Dir(), n.name(i)))
+		if want := fmt.Sprintf("%s\t%d\tok", state, 2-i); err != nil || !strings.Contains(said, want) {
+			t.Fatalf("shrink does not print %q: %v, %s", want, err, said)
+		}
+	}
+	nodes[0].whole(state, 1)
+	nodes[2].Kill()
+	eventually(t, "the node is forgotten", func() bool {
+		said, err := nodes[0].tool("forget_cluster_node " + nodes[2].name(2))
+		if err == nil && !strings.Contains(said, state) {
+			t.Errorf("forget_cluster_node does not name the state queue: %s", said)
+		}
+		return err == nil
+	})
+	if err := ch.Confirm(false); err != nil {
+		t.Fatal(err)
+	}
+	sent, err := ch.PublishWithDeferredConfirm("later", "", false, false, amqp.Publishing{Headers: amqp.Table{"x-delay": 3_600_000}})
+	if err != nil || !sent.Wait() {
+		t.Fatalf("the exchange accepts no message after the loss of its state: %v", err)
+	}
+	nodes[1].delayedIDs(1, inStateQueue)
+}

@@ -101,6 +101,19 @@ type placing struct {
 	method, action, node string
 }
 
+// queuesWithMembers lists all queues, including the hidden quorum queues that store the state of exchanges.
+func (r *run) queuesWithMembers() ([]Table, error) {
+	queues, err := r.list("queues?columns=vhost,name,type,members")
+	if err != nil {
+		return nil, err
+	}
+	hidden, err := r.list("leveret/state-queues")
+	if is(err, http.StatusNotFound) { // an earlier release has none
+		err = nil
+	}
+	return append(queues, hidden...), err
+}
+
 // placeReplicas does it, and lists what has become of each queue, as RabbitMQ does.
 func (r *run) placeReplicas(p *placing) error {
 	name, err := r.askName()
@@ -115,7 +128,7 @@ func (r *run) placeReplicas(p *placing) error {
 	if err != nil {
 		return r.badArgument(err.Error())
 	}
-	queues, err := r.list("queues?columns=vhost,name,type,members")
+	queues, err := r.queuesWithMembers()
 	if err != nil {
 		return err
 	}
