@@ -40,13 +40,7 @@ func (r *replica) inventory() (v inventory, err error) {
 	}
 	v = inventory{index: r.applied, conf: r.confBytes, marks: maps.Clone(r.led.marks), tip: r.led.tip}
 	v.term, _ = r.entries.Term(r.applied) // it is kept
-	r.led.each(func(seq uint64, _ record) {
-		if n := len(v.runs); n > 0 && v.runs[n-1].to+1 == seq {
-			v.runs[n-1].to = seq
-		} else {
-			v.runs = append(v.runs, run{seq, seq})
-		}
-	})
+	v.runs = r.led.runs()
 	return v, nil
 }
 
@@ -70,8 +64,12 @@ func (v *inventory) append(b []byte) []byte {
 
 func (r *reader) inventory() (v inventory) {
 	v = inventory{index: r.number(), term: r.number(), conf: r.octets(), tip: r.tip(), marks: map[uint64]mark{}}
-	for n := r.number(); n > 0 && !r.broken; n-- {
-		v.runs = append(v.runs, run{r.number(), r.number()})
+	for n, last := r.number(), uint64(0); n > 0 && !r.broken; n-- {
+		s := run{r.number(), r.number()}
+		if s.from <= last || s.to < s.from || s.to >= seqLimit {
+			r.fail()
+		}
+		v.runs, last = append(v.runs, s), s.to
 	}
 	for n := r.number(); n > 0 && !r.broken; n-- {
 		seq := r.number()
@@ -240,16 +238,15 @@ func (r *replica) fetch(from uint64) (*pb.Snapshot, error) {
 			if r.n.closing() {
 				return nil, errOver
 			}
-			done, data, err := r.contents(from, v.index, missing)
+			seqs := firstOf(missing, contentsMost)
+			done, data, err := r.contents(from, v.index, seqs)
 			if err != nil {
 				return nil, err
 			}
-			if done == len(missing) && len(data) < leapMost { // the rest comes with the leap
-				missing = nil
+			if missing = dropThrough(missing, seqs[done-1]); len(missing) == 0 && len(data) < leapMost { // the rest comes with the leap
 				octets = append(octets, data...)
 				break
 			}
-			missing = missing[done:]
 			if in, err := r.early(v.index, data); err != nil {
 				return nil, err
 			} else if !in {
@@ -267,7 +264,7 @@ func (r *replica) fetch(from uint64) (*pb.Snapshot, error) {
 // contents asks for messages of an inventory, and returns how many were looked at.
 func (r *replica) contents(from, index uint64, seqs []uint64) (done int, data []byte, err error) {
 	ask := binary.AppendUvarint(binary.AppendUvarint([]byte{askContents}, r.id), index)
-	for _, seq := range seqs[:min(len(seqs), 1<<14)] {
+	for _, seq := range seqs {
 		ask = binary.AppendUvarint(ask, seq)
 	}
 	if data, err = r.n.o.Ask(from, ask); err != nil {
@@ -275,14 +272,14 @@ func (r *replica) contents(from, index uint64, seqs []uint64) (done int, data []
 	}
 	in := reader{b: data}
 	done = int(in.number())
-	if in.broken || done == 0 || done > len(seqs) {
+	if in.broken || done <= 0 || done > len(seqs) {
 		return 0, nil, errMalformed
 	}
 	return done, in.b, nil
 }
 
 // difference ends what the leader's ledger has not, and returns what this one has not.
-func (r *replica) difference(v *inventory) (missing []uint64) {
+func (r *replica) difference(v *inventory) (missing []run) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.applied >= v.index {
@@ -291,14 +288,7 @@ func (r *replica) difference(v *inventory) (missing []uint64) {
 	a := r.n.log.Begin()
 	r.settleOthers(a, v)
 	r.last.pos = max(r.last.pos, a.Commit())
-	for _, s := range v.runs {
-		for seq := s.from; seq <= s.to; seq++ {
-			if r.led.find(seq).pos == 0 {
-				missing = append(missing, seq)
-			}
-		}
-	}
-	return missing
+	return subtract(v.runs, r.led.runs())
 }
 
 // settleOthers ends messages that the leader's ledger has not.

@@ -136,6 +136,9 @@ func (r *reader) ops(f func(o *op)) {
 		} else {
 			o.flags = r.octet()
 			o.attr, o.route, o.props, o.body = r.octets(), r.octets(), r.octets(), r.octets()
+			if o.x == 0 || o.x >= seqLimit { // a record with number 0 would be read as a head
+				r.fail()
+			}
 		}
 		if r.broken {
 			return

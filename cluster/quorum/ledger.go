@@ -159,12 +159,18 @@ func (l *ledger) delivered(o *op, index uint64, f func(seq uint64)) {
 	if o.kind == queue.FactSent {
 		to += o.y
 	}
-	for seq := o.x; seq <= to; seq++ {
-		if l.find(seq).pos == 0 || index < l.marks[seq].index { // a copy may know more than an old entry
-			continue
+	note := func(seq uint64, at record) {
+		if at.pos != 0 && seq >= o.x && seq <= to && index >= l.marks[seq].index { // a copy may know more than an old entry
+			l.marks[seq] = l.marks[seq].after(o, index)
+			f(seq)
 		}
-		l.marks[seq] = l.marks[seq].after(o, index)
-		f(seq)
+	}
+	if to >= seqLimit || to-o.x > uint64(len(l.blocks))*blockLen { // the range is longer than the ledger
+		l.each(note)
+		return
+	}
+	for seq := o.x; seq <= to; seq++ {
+		note(seq, l.find(seq))
 	}
 }
 

@@ -1,0 +1,66 @@
+package quorum
+
+// contentsMost is how many messages one catch-up request names.
+const contentsMost = 1 << 14
+
+// seqLimit is above every message number, including those of key records. It keeps loops over ranges from overflowing.
+const seqLimit = 1 << 63
+
+// runs returns the numbers of the living messages as ascending ranges.
+func (l *ledger) runs() (all []run) {
+	l.each(func(seq uint64, _ record) {
+		if n := len(all); n > 0 && all[n-1].to+1 == seq {
+			all[n-1].to = seq
+		} else {
+			all = append(all, run{seq, seq})
+		}
+	})
+	return all
+}
+
+// subtract returns the numbers in all that are not in have. Both are ascending. The cost depends on how many ranges there are and not on their
+// lengths, which another node has chosen.
+func subtract(all, have []run) (rest []run) {
+	for _, s := range all {
+		for len(have) > 0 && have[0].to < s.from {
+			have = have[1:]
+		}
+		for _, h := range have {
+			if h.from > s.to {
+				break
+			}
+			if h.from > s.from {
+				rest = append(rest, run{s.from, h.from - 1})
+			}
+			s.from = h.to + 1
+		}
+		if s.from <= s.to {
+			rest = append(rest, s)
+		}
+	}
+	return rest
+}
+
+// firstOf returns up to count numbers from the front of some ranges.
+func firstOf(all []run, count int) (front []uint64) {
+	for _, s := range all {
+		for seq := s.from; seq <= s.to; seq++ {
+			if len(front) == count {
+				return front
+			}
+			front = append(front, seq)
+		}
+	}
+	return front
+}
+
+// dropThrough removes the numbers up to last from some ranges, in place.
+func dropThrough(all []run, last uint64) []run {
+	for len(all) > 0 && all[0].to <= last {
+		all = all[1:]
+	}
+	if len(all) > 0 {
+		all[0].from = max(all[0].from, last+1)
+	}
+	return all
+}
