@@ -84,6 +84,7 @@ var alsoInTests = map[string][]string{ // read-only
 	"broker":             {"cluster", "internal/trial"},
 	"server":             {"server/servertest"},
 	"server/servertest":  {"server/servertest"},
+	"test/cluster":       {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
 }
 
 type allowed struct{ ours, third []string }
