@@ -34,8 +34,9 @@ func (d *dedup) sendToLeader(f *finder, x *exchangeRef, state *queue.Queue, m ro
 }
 
 // routeUnique routes a message that the leader has found to be no duplicate, and leaves its queues in f. It skips
-// the exchanges that the publisher's node has visited, because bindings may form a cycle.
-func (b *Broker) routeUnique(f *finder, x *exchangeRef, w *queue.Chore) *queue.Message {
+// the exchanges that the publisher's node has visited, because bindings may form a cycle. It returns false if
+// the record is corrupt.
+func (b *Broker) routeUnique(f *finder, x *exchangeRef, w *queue.Chore) (queue.Message, bool) {
 	e, props, err := unwrap(w.Content.Props)
 	var m queue.Message
 	var r routed
@@ -44,7 +45,7 @@ func (b *Broker) routeUnique(f *finder, x *exchangeRef, w *queue.Chore) *queue.M
 	}
 	if err != nil {
 		b.opt.Logger.Error("dropping an unreadable message of a deduplication exchange", "vhost", x.def.VHost, "exchange", x.def.Name, "seq", w.Seq, "err", err)
-		return nil
+		return m, false
 	}
 	m.Again, r.Forwarded = e.again, true
 	b.mu.RLock()
@@ -61,7 +62,7 @@ func (b *Broker) routeUnique(f *finder, x *exchangeRef, w *queue.Chore) *queue.M
 	for f.skipSpecial = false; next < len(f.seen); next++ {
 		f.step(f.seen[next], r, &m)
 	}
-	return &m
+	return m, true
 }
 
 // migrate moves the keys of this node into the state queue, one batch after the other.

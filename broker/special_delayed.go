@@ -241,12 +241,12 @@ func (d *delayed) reject(batch *queue.Batch, all bool) {
 // and its publish.
 func (b *Broker) release(f *finder, batch *queue.Batch, x *exchangeRef, w *queue.Chore) {
 	q := x.delayed().shelf.Queue
-	m := b.routeDelayed(f, x, w, false)
-	if m == nil {
+	m, ok := b.routeDelayed(f, x, w, false)
+	if !ok {
 		batch.Dead(q, w.Seq)
 		return
 	}
-	found := f.send(batch, m, f.missing(f.queues, w.Done)) || len(w.Done) > 0
+	found := f.send(batch, &m, f.missing(f.queues, w.Done)) || len(w.Done) > 0
 	if !found {
 		b.drops.Add(1)
 	}
@@ -254,13 +254,13 @@ func (b *Broker) release(f *finder, batch *queue.Batch, x *exchangeRef, w *queue
 }
 
 // routeDelayed routes a message that is due, and leaves its queues in f. It returns
-// nil if the message is corrupt. forwarded is exchange.Message.Forwarded.
-func (b *Broker) routeDelayed(f *finder, x *exchangeRef, w *queue.Chore, forwarded bool) *queue.Message {
+// false if the message is corrupt. forwarded is exchange.Message.Forwarded.
+func (b *Broker) routeDelayed(f *finder, x *exchangeRef, w *queue.Chore, forwarded bool) (queue.Message, bool) {
 	t, props, err := parseTicket(w.Content.Props)
 	m, r, propsErr := restored(w.Content, props, t.more)
 	if err = errors.Join(err, propsErr); err != nil {
 		b.opt.Logger.Error("delayed message is dropped", "vhost", x.def.VHost, "exchange", x.def.Name, "seq", w.Seq, "err", err)
-		return nil
+		return m, false
 	}
 	m.Again, r.Forwarded = true, forwarded
 	b.mu.RLock()
@@ -268,7 +268,7 @@ func (b *Broker) routeDelayed(f *finder, x *exchangeRef, w *queue.Chore, forward
 	f.reset(b)
 	f.again = w.Again
 	f.route(x, r, &m)
-	return &m
+	return m, true
 }
 
 // DelayedMessage is a message that waits in an exchange. Its ID is valid until

@@ -102,22 +102,24 @@ func (t *tenure) stepLeader() {
 
 // forwarded is Broker.letter for a message that the leader of a state queue has rejected. It sets w.Keep, so that
 // the message waits for a full queue. A message that matches no binding is dropped.
-func (b *Broker) forwarded(f *finder, key stateKey, w *queue.Chore) (m *queue.Message, targets []*queue.Queue) {
+func (b *Broker) forwarded(f *finder, key stateKey, w *queue.Chore) (*queue.Message, []*queue.Queue) {
 	b.mu.RLock()
 	x := b.exByID[key.exchange]
 	b.mu.RUnlock()
+	var m queue.Message
+	var ok bool
 	switch {
 	case x == nil:
 	case key.kind == delayedState:
-		m = b.routeDelayed(f, x, w, true)
+		m, ok = b.routeDelayed(f, x, w, true)
 	case key.kind == dedupState:
-		m = b.routeUnique(f, x, w)
+		m, ok = b.routeUnique(f, x, w)
 	}
-	if m == nil {
+	if !ok {
 		return nil, nil
 	}
-	targets = f.missing(f.queues, w.Done)
+	targets := f.missing(f.queues, w.Done)
 	// A queue with reject-publish-dlx dead-letters what it refuses, so each retry would add a dead letter.
 	w.Keep = len(targets) > 0 && !slices.ContainsFunc(targets, func(q *queue.Queue) bool { return q.Settings().Overflow == "reject-publish-dlx" })
-	return m, targets
+	return &m, targets
 }

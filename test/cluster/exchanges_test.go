@@ -106,6 +106,24 @@ func receives(t *testing.T, ch *client.Channel, queue, want string) {
 	}
 }
 
+// localRandomStaysLocal binds one queue on each node to an x-local-random exchange, and publishes through the first.
+func localRandomStaysLocal(t *testing.T, nodes []*node) {
+	t.Helper()
+	const count = 30
+	ch := nodes[0].open()
+	ch.Exchange("local", "x-local-random")
+	own := ch.Temporary("local", "")
+	for _, n := range nodes[1:] {
+		n.open().Temporary("local", "")
+	}
+	for range count {
+		ch.Send("local", "", amqp.Publishing{})
+	}
+	if got := len(ch.Drain(own)); got != count {
+		t.Errorf("%d of %d messages went to the queue on the publisher's node", got, count)
+	}
+}
+
 // TestExchangeStateSurvivesItsNode kills and forgets the node that declared the exchanges and leads their state.
 func TestExchangeStateSurvivesItsNode(t *testing.T) {
 	nodes := start(t, 182, 3)
@@ -113,6 +131,7 @@ func TestExchangeStateSurvivesItsNode(t *testing.T) {
 	for i, n := range nodes {
 		publishStateful(t, n.open(), fmt.Sprint("m", i), "same")
 	}
+	localRandomStaysLocal(t, nodes)
 	nodes[2].forgetIn(nodes[0])
 	ch := nodes[1].open()
 	bindQuorum(t, ch, "history")
