@@ -73,6 +73,8 @@ func (j *journal) Propose(cs []meta.Change, decided func(uint64, error)) {
 func (j *journal) Everywhere(_ uint64, f func()) { f() }
 
 // Standing implements Council.
+func (j *journal) HasMajority() bool { return true }
+
 func (j *journal) Standing() (leads, votes bool) { return true, true }
 
 // refuse makes all that is proposed void, for this reason; nil: no more.

@@ -25,6 +25,8 @@ func (d *hesitant) Turn(f func(error)) {
 }
 
 // Standing implements Council.
+func (d *hesitant) HasMajority() bool { return true }
+
 func (d *hesitant) Standing() (leads, votes bool) { return true, true }
 
 // Everywhere implements Council.

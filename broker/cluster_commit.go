@@ -27,6 +27,8 @@ type Council interface {
 	Everywhere(index uint64, f func())
 	// Standing says whether this node leads the council, and whether it votes: at first it only learns.
 	Standing() (leads, votes bool)
+	// HasMajority reports whether this node reaches a majority, and so learns of new definitions.
+	HasMajority() bool
 }
 
 // proposal is a change of this node, or what waits behind one to be stored.

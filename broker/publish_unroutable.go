@@ -84,3 +84,24 @@ func (b *Broker) ForgetUnroutable(vhost string) {
 		v.unroutables.mu.Unlock()
 	}
 }
+
+// noteUnroutable records a message that found no queue. A node without a majority may have missed the
+// declaration of the message's queue or binding, so it nacks the message instead of confirming it.
+func (p *Publisher) noteUnroutable(tag uint32, pub *wire.Publish, headers []byte) {
+	b := p.s.b
+	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, b.opt.Clock.Now())
+	if p.confirms != nil && b.opt.Council != nil && !b.opt.Council.HasMajority() {
+		p.unrouted = append(p.unrouted, tag)
+	}
+}
+
+// takeRefused returns the sorted tags of the last commit that get a nack.
+func (p *Publisher) takeRefused() []uint32 {
+	if p.unrouted == nil {
+		return p.batch.Refused()
+	}
+	tags := append(p.unrouted, p.batch.Refused()...)
+	p.unrouted = nil
+	slices.Sort(tags)
+	return slices.Compact(tags)
+}

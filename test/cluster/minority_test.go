@@ -52,6 +52,15 @@ func TestMinorityIsNotReadyAndPauses(t *testing.T) {
 	if !other.acceptsAMQP() {
 		t.Error("the node without pause_minority refuses connections")
 	}
+	// The node cannot know whether the majority has declared this queue in the meantime.
+	ch := other.open()
+	if err := ch.Confirm(false); err != nil {
+		t.Fatal(err)
+	}
+	confirm, err := ch.PublishWithDeferredConfirm("", "declared elsewhere", false, false, amqp.Publishing{})
+	if err != nil || confirm.Wait() {
+		t.Errorf("an unroutable message was confirmed without a majority (%v)", err)
+	}
 
 	pausing.mend()
 	other.mend()
