@@ -103,8 +103,8 @@ func (a *adoption) remove(e meta.Edit) {
 		}
 	case *meta.Queue:
 		now, _ := e.Now.(*meta.Queue)
-		if q := a.b.vhosts[d.VHost].queueOf(d); q != nil && (now == nil || now.ID != d.ID || d.Alone() && !now.Alone()) {
-			a.removeQueue(q) // other ways lead to it now
+		if q := a.b.vhosts[d.VHost].queueOf(d); q != nil && (now == nil || now.ID != d.ID) {
+			a.removeQueue(q)
 		}
 	case *meta.Exchange:
 		now, _ := e.Now.(*meta.Exchange)
@@ -210,6 +210,9 @@ func (a *adoption) put(d any) error {
 func (a *adoption) putQueue(d *meta.Queue) error {
 	b, v := a.b, a.b.vhosts[d.VHost]
 	if q := v.queueOf(d); q != nil {
+		if q.def.Alone() && !d.Alone() {
+			return a.replicate(q, d)
+		}
 		b.pauseQueue(q, d.Paused)
 		if !d.Intends() || q.replicated == nil { // else this node has made the replica, and the others will hear of it
 			b.replicateQueue(q, d.Replicas)

@@ -62,6 +62,10 @@ func (h Home) Store(batch *queue.Batch, stored func(refused []uint32, ok bool)) 
 	}
 	pos := batch.Commit(h.b.log())
 	refused := slices.Clone(batch.Refused())
+	if batch.Flight() != nil { // a queue was converted after the lookup, and has passed the messages on
+		stored(nil, false)
+		return
+	}
 	if relied > 0 {
 		c.whenStored(relied, func() {
 			c.await(pos, func(err error) { stored(refused, err == nil && !c.isVoid(relied)) })
@@ -92,7 +96,9 @@ func (h Home) storeParts(parts []*queue.Batch, relied uint64, stored func(refuse
 		q, log := p.Queue(), p.Log()
 		pos := p.Commit(log)
 		refused = append(refused, p.Refused()...)
-		if q != nil && tenureOf(q) != nil {
+		if p.Flight() != nil { // see Store
+			finish(false)
+		} else if q != nil && tenureOf(q) != nil {
 			h.whenReplicated(q, pos, finish)
 		} else if pos == 0 || log.Notify(pos, whenDurable(func() { finish(true) })) {
 			finish(true)

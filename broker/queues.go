@@ -441,6 +441,10 @@ func (s *Session) PurgeQueue(m *wire.QueuePurge, reply func(int, error)) {
 
 func (b *Broker) purge(q *queue.Queue, reply func(int, error)) {
 	n, pos := q.Purge()
+	if q.Way() != nil { // it was converted just now, perhaps before the purge
+		b.ask(q, queue.Purge, false, false, func(more, _ int, err error) { reply(n+more, err) })
+		return
+	}
 	if t := tenureOf(q); t != nil {
 		b.host.aside(func() {
 			if !t.confirm(q) && !q.Deleted() {

@@ -191,7 +191,7 @@ func (b *Broker) led() (all []*queue.Queue) {
 func (b *Broker) served(id uint64) *queue.Queue {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	if q := b.byID[id]; q != nil {
+	if q := b.byID[id]; q != nil && q.Way() == nil { // else it is being converted
 		return q
 	}
 	if r := b.replicas[id]; r != nil {

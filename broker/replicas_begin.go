@@ -7,11 +7,11 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
-// A queue that is at its home alone gets its first replica when the home starts: then nobody uses it. That replica has all messages
-// which the home has, and the id of the queue. Others follow.
+// A queue that is on its home node alone gets its first replica while it runs (replicas_convert.go), or when that node
+// starts. That replica has the queue's messages and the queue's id. More replicas follow.
 //
-// In a cluster all nodes hear before that it will be so. Until they hear that it is, their clients use the queue as before, which works
-// as long as there is one replica.
+// In a cluster the definition is marked first. Until a node learns that the replica exists, its clients use the queue as
+// before, which works as long as the home node leads.
 
 // beginReplicas gives queues their first replicas, before the log is read. The log changes when the metadata say so.
 func (b *Broker) beginReplicas() error {
@@ -24,7 +24,7 @@ func (b *Broker) beginReplicas() error {
 		case def.Intends() && def.Home == b.opt.Cluster.Number():
 			b.meta.BeginReplicas(def)
 			b.begun = append(b.begun, def)
-		case b.opt.Founding && b.shallReplicate(def, b.vhosts[def.VHost].policies.foresee(targetOf(def.Name, def.Arguments))):
+		case b.opt.Founding && def.Durable && b.shallReplicate(def, b.vhosts[def.VHost].policies.foresee(targetOf(def.Name, def.Arguments))):
 			cs = append(cs, b.meta.BeginReplicas(def)...)
 		}
 	}
@@ -36,7 +36,7 @@ func (b *Broker) beginReplicas() error {
 
 // shallReplicate says whether a queue that is at its home alone shall have replicas.
 func (b *Broker) shallReplicate(def *meta.Queue, a *applied) bool {
-	return len(def.Replicas) == 0 && def.Durable && !def.Exclusive && b.placement(def, a).Replicas > 0
+	return len(def.Replicas) == 0 && !def.Exclusive && b.placement(def, a).Replicas > 0
 }
 
 // tellBegun has the other nodes know which queues have their first replicas since this start.
@@ -58,14 +58,15 @@ func (b *Broker) tellBegun(ctx context.Context) error {
 	return err
 }
 
-// IntendReplicas has all nodes know which queues of this one get replicas at its next start: policies that are newer than a queue say that
-// it shall have some.
+// IntendReplicas marks the queues of this node that a newer policy gives replicas. While the cluster has nodes of
+// protocol 1, only durable queues are marked, and they get their replicas when this node restarts.
 func (b *Broker) IntendReplicas(patience time.Duration) error {
+	live := b.opt.Cluster.Upgraded()
 	b.mu.RLock()
 	var found []*queueRef
 	for _, v := range b.vhosts {
 		for _, q := range v.queues {
-			if len(q.def.Replicas) == 0 && q.def.Home == b.opt.Cluster.Number() && b.shallReplicate(q.def, q.applied) {
+			if len(q.def.Replicas) == 0 && q.def.Home == b.opt.Cluster.Number() && (live || q.def.Durable) && b.shallReplicate(q.def, q.applied) {
 				found = append(found, q)
 			}
 		}
@@ -84,8 +85,8 @@ func (b *Broker) IntendReplicas(patience time.Duration) error {
 		}
 		return cs, nil
 	})
-	if err == nil {
-		b.opt.Logger.Info("policies give replicas to queues of this node; they get them at its next start", "queues", len(found))
+	if err == nil && !live {
+		b.opt.Logger.Info("queues will be mirrored when all nodes are upgraded, or when this node restarts", "queues", len(found))
 	}
 	return err
 }

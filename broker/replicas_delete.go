@@ -13,6 +13,8 @@ func (b *Broker) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue
 	for i, q := range qs {
 		if q.replicated != nil {
 			pos = max(pos, b.deleteReplicated(q, &list[i], ifUnused, ifEmpty))
+		} else if q.def.Intends() && b.opt.Cluster != nil && !b.hasReplicas(q.def.ID) { // its conversion may have begun
+			pos = max(pos, b.opt.Cluster.Unreplicated(q.def.ID))
 		}
 	}
 	return list, pos

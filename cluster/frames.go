@@ -35,6 +35,10 @@ const (
 
 	// Since Protocol2, to the node that has the client.
 	kindFailed // replaces kindLanded when any message of the batch may be missing
+
+	// Since Protocol2, for a queue that becomes replicated; see redirect.go.
+	kindRedirect   // to the node that has the clients: what they hold
+	kindRedirected // the answer: the clients use their line now
 )
 
 // Gated says whether a frame of a KeeperHost has to wait for the append that its queue commits next.

@@ -22,6 +22,8 @@ type guest struct {
 	room atomic.Int64 // octets that Deliver may still take
 	full atomic.Bool  // it could not take all
 
+	frozen atomic.Bool // its client is moving to a line and gets nothing more from here, see Node.Redirect
+
 	credits atomic.Int64 // of its channel's prefetch, not used yet
 	hungry  atomic.Bool  // it has asked for one
 
@@ -33,7 +35,7 @@ type guest struct {
 // Deliver sends what there is room for.
 func (g *guest) Deliver(ds []queue.Delivery) int {
 	n := 0
-	for n < len(ds) {
+	for frozen := g.frozen.Load(); n < len(ds) && !frozen; {
 		if g.room.Load() <= 0 {
 			g.full.Store(true)
 			if g.room.Load() <= 0 { // else Host.taken may not have seen that it has to resume

@@ -39,11 +39,12 @@ type Host struct {
 	keeper Keeper // nil: the queues stay where they are
 	to     Sender
 
-	inbox   inbox // its mutex also guards the following fields
-	session *session
-	batch   *queue.Batch
-	targets []*queue.Queue // of the message that is being read
-	worst   presence       // of the queues of the batch that is being read
+	inbox     inbox // its mutex also guards the following fields
+	session   *session
+	batch     *queue.Batch
+	targets   []*queue.Queue    // of the message that is being read
+	redirects map[uint64]func() // by queue id: called when kindRedirected arrives
+	worst     presence          // of the queues of the batch that is being read
 
 	mu      sync.Mutex // guards what follows; others use it only in waiting.attach
 	guests  map[uint32]*guest
@@ -75,6 +76,8 @@ func (h *Host) handle(kind byte, body []byte) error {
 			return errMalformed
 		}
 		h.comeBack(kind, p)
+	case kindRedirected:
+		h.redirected(p.number())
 	case kindTell:
 		h.tell(p)
 	case kindTaken:
@@ -112,6 +115,7 @@ func (h *Host) Close() {
 	h.inbox.mu.Lock()
 	defer h.inbox.mu.Unlock()
 	h.inbox.reset()
+	defer h.endRedirects() // after the guests have returned what they hold
 	h.session.end()
 	h.session = &session{to: h.to}
 	var all []*queue.Consumer
@@ -196,6 +200,7 @@ func (h *Host) admit(q *queue.Queue, a *arrival) {
 func (h *Host) attachLocked(q *queue.Queue, a *arrival) (g *guest, err error) {
 	g = &guest{host: h, number: a.guest, channel: a.channel}
 	g.room.Store(window)
+	g.frozen.Store(h.keeper == nil && h.redirects[a.queue] != nil)
 	switch {
 	case q == nil:
 		err = deleted.err(a.queue)
@@ -307,7 +312,13 @@ func (h *Host) get(p *parser) {
 		(&guest{host: h, number: uint32(number)}).Cancelled()
 		return
 	}
+	if g.frozen.Load() { // the client's line repeats the get
+		return
+	}
 	g.c.Queue().Get(g.c, false, func(d queue.Delivery, remaining int, ok bool) {
+		if g.frozen.Load() { // the message had to be read from the disk first
+			return
+		}
 		_ = to.Send(kindGot, func(dst []byte) []byte {
 			if dst = appendGot(dst, g.number, &d, remaining, ok); ok {
 				dst = g.appendSeq(dst, d.ID)

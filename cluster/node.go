@@ -14,12 +14,15 @@ func NewNode(name string, home Home, to Sender) *Node {
 
 // Kinds is the highest kind of frame. All have to arrive once and in order, and none may be refused:
 // publishers are held here before too much is under way.
-const Kinds = kindFailed
+const Kinds = kindRedirected
 
 // Handle takes a frame. The error says that it was malformed.
 func (n *Node) Handle(kind byte, body []byte) error {
-	if kind < kindLanded {
+	switch {
+	case kind < kindLanded || kind == kindRedirected:
 		return n.host.Handle(kind, body)
+	case kind == kindRedirect:
+		return n.redirect(body)
 	}
 	return n.Remote.Handle(kind, body)
 }

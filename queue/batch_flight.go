@@ -43,7 +43,10 @@ func (p Parcel) Each(publish func(m *Message, to []*Queue), settle func(c *Consu
 // Patient says that nobody waits for the flight.
 func (p Parcel) Patient() bool { return p.b.patient }
 
-func (p Parcel) has(q *Queue) bool { return q.way != nil && q.way.Peer() == p.peer }
+func (p Parcel) has(q *Queue) bool {
+	w := q.way.Load()
+	return w != nil && w.Peer() == p.peer
+}
 
 // Flight is what the last Commit of a batch has sent to other nodes. It lands when all of them have
 // stored it.
@@ -94,7 +97,8 @@ func (f *Flight) Landed() (refused []uint32, lost, landed bool) {
 func (f *Flight) Missed(q *Queue) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Contains(f.lost, q.way.Peer())
+	w := q.way.Load()
+	return slices.Contains(f.lost, w.Peer()) || slices.Contains(f.lost, w.formerPeer)
 }
 
 // Then calls g when all is stored, on any goroutine; at once if it is.
@@ -116,19 +120,19 @@ func (b *Batch) Flight() *Flight { return b.flight }
 // Away says whether another node serves a queue that the batch concerns.
 func (b *Batch) Away() bool {
 	for i := range b.ops {
-		if c := b.ops[i].c; c != nil && c.q.way != nil {
+		if c := b.ops[i].c; c != nil && c.q.Way() != nil {
 			return true
 		}
 	}
-	return slices.ContainsFunc(b.targets, func(q *Queue) bool { return q.way != nil })
+	return slices.ContainsFunc(b.targets, func(q *Queue) bool { return q.Way() != nil })
 }
 
 // post sends what the batch has for queues elsewhere.
 func (b *Batch) post() {
 	var ways []Way
 	for _, q := range b.queues {
-		if q.way != nil && !slices.ContainsFunc(ways, func(w Way) bool { return w.Peer() == q.way.Peer() }) {
-			ways = append(ways, q.way)
+		if way := q.Way(); way != nil && !slices.ContainsFunc(ways, func(w Way) bool { return w.Peer() == way.Peer() }) {
+			ways = append(ways, way)
 		}
 	}
 	b.flight = &Flight{left: len(ways)}
@@ -136,9 +140,10 @@ func (b *Batch) post() {
 		w.Post(Parcel{b, w.Peer()}, b.flight)
 	}
 	for _, q := range b.queues {
-		if q.way != nil && q.way.Crowded() {
+		if way := q.Way(); way != nil && way.Crowded() {
 			b.crowded = q
 		}
+		q.leave() // see lock
 	}
 	if len(b.leaving) > 0 {
 		b.flight.Then(landing{b.flight, b.leaving}.end)

@@ -36,19 +36,20 @@ const remoteRoomWait = 50 * time.Millisecond
 // AwaitRoom waits briefly until a queue that Batch.Crowded has named has room again. If it returns a Way, the
 // publisher must publish nothing more until that Way's WhenRoom calls back.
 func (q *Queue) AwaitRoom() (crowded Way) {
-	if q.way == nil {
+	way := q.Way()
+	if way == nil {
 		q.awaitConsumers()
 		return nil
 	}
 	made := make(chan struct{})
-	q.way.WhenRoom(func() { close(made) })
+	way.WhenRoom(func() { close(made) })
 	timer := time.NewTimer(remoteRoomWait)
 	defer timer.Stop()
 	select {
 	case <-made:
 		return nil
 	case <-timer.C:
-		return q.way.Way
+		return way
 	}
 }
 

@@ -108,7 +108,6 @@ func (q *Queue) delete(w *work) int {
 	if q.logged {
 		w.append().Fact(FactTombstone, q.opt.ID, 0, 0)
 	}
-	q.absent = true
 	for _, c := range q.consumers {
 		if c != nil {
 			ended := c.ended || c.opt.Sink == nil
@@ -121,6 +120,13 @@ func (q *Queue) delete(w *work) int {
 	for _, g := range q.pages.gets {
 		g.done(Delivery{}, 0, false)
 	}
+	q.vacate()
+	return n
+}
+
+// vacate drops what the queue has in memory, after it was deleted or converted.
+func (q *Queue) vacate() {
+	q.absent = true
 	q.attached, q.pages, q.outside = attached{}, pages{asked: q.pages.asked}, outside{}
 	q.counters.Ended, q.counters.Taken = q.state.stuck.ended, q.state.stuck.taken // Stats still returns them
 	q.state = newState(config{TTL: -1}, &q.opt.Memory.blockPools, q.admit)
@@ -128,7 +134,6 @@ func (q *Queue) delete(w *work) int {
 	if q.armed != noDeadline {
 		q.opt.Host.Arm(q, time.Time{})
 	}
-	return n
 }
 
 // Abandoned tells an auto-delete queue that it lost its last consumer before this node began to serve it. The

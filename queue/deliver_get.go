@@ -30,8 +30,9 @@ func (q *Queue) Gettable() error {
 // Sink.Deliver, done is called under the queue's mutex and must not call the queue. If
 // the getter is released first, done is not called.
 func (q *Queue) Get(c *Consumer, noAck bool, done func(d Delivery, remaining int, ok bool)) {
-	if q.way != nil {
-		q.way.Get(c, noAck, done, func(error) { done(Delivery{}, 0, false) })
+	defer q.leave()
+	if way := q.enter(); way != nil {
+		way.Get(c, noAck, done, func(error) { done(Delivery{}, 0, false) })
 		return
 	}
 	q.locked(func(w *work) { q.get(w, &get{c: c, noAck: noAck, done: done}) })

@@ -72,9 +72,10 @@ const arenaDefault = 8 << 20
 // goroutine, except those of the recovery before Restored.
 type Queue struct {
 	opt    Options
-	logged bool                  // persistent messages go to the log
-	mark   atomic.Pointer[Batch] // the batch that has this queue on its list, see Batch.concern
-	way    *handle               // nil: this node serves the queue
+	logged bool                   // persistent messages go to the log
+	users  atomic.Int32           // calls between enter and leave; negative while the way changes under mu
+	mark   atomic.Pointer[Batch]  // the batch that has this queue on its list, see Batch.concern
+	way    atomic.Pointer[handle] // nil: this node serves the queue
 
 	mu sync.Mutex // guards what follows
 	timing
@@ -97,6 +98,7 @@ type traits struct {
 	nodeTimeout time.Duration // Options.ConsumerTimeout, or what has replaced it
 	counting    bool          // config.CountReturns
 	plain       bool          // see qualify
+	storesAll   bool          // see Persist
 	shows       bool          // consumers are told how often a message came back
 }
 
@@ -152,7 +154,7 @@ func (q *Queue) config() config {
 	c.CountReturns = c.Quorum || c.DeliveryLimit >= 0 || c.Retry != nil || c.TakeBack
 	q.shows = c.CountReturns
 	c.CountReturns = c.CountReturns || q.opt.Gated // who serves the queue next has to know who holds what
-	q.counting, q.plain = c.CountReturns, !c.Quorum && !c.Stream && c.Priorities == 0 && !c.Dedup.On && s.MaxLengthBytes == nil && !q.opt.Gated
+	q.counting, q.plain = c.CountReturns, !c.Quorum && !c.Stream && c.Priorities == 0 && !c.Dedup.On && s.MaxLengthBytes == nil && !q.opt.Gated && !q.storesAll
 	return c
 }
 

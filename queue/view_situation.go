@@ -98,7 +98,7 @@ func (q *Queue) situation(whole bool) Situation {
 func (c *Consumer) Holding() Holding {
 	c.q.mu.Lock()
 	defer c.q.mu.Unlock()
-	if c.q.way != nil {
+	if c.q.Way() != nil {
 		return Holding{Tag: c.opt.Tag, NoAck: c.opt.NoAck, Queue: c.q.opt.ID, Slot: c.slot, Away: true,
 			Active: !c.ended && !c.q.opt.Arguments.SingleActive}
 	}

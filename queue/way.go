@@ -69,7 +69,8 @@ func Elsewhere(o Options, w Way) *Queue {
 	if o.Memory == nil {
 		o.Memory = new(Memory)
 	}
-	q := &Queue{opt: o, way: &handle{w}, absent: true, timing: timing{o.Clock.Now(), noDeadline}}
+	q := &Queue{opt: o, absent: true, timing: timing{o.Clock.Now(), noDeadline}}
+	q.way.Store(&handle{Way: w})
 	q.settings, q.stream = o.Arguments.Settings, newStream(&o.Arguments)
 	q.state = newState(config{TTL: -1}, &o.Memory.blockPools, q.admit)
 	q.arena.init(o.Memory)
@@ -77,29 +78,36 @@ func Elsewhere(o Options, w Way) *Queue {
 }
 
 // handle is what a handle has and other queues do not.
-type handle struct{ Way }
+type handle struct {
+	Way
+	formerPeer any // the peer before Redirect, which batches in flight still name; nil: there was none
+}
 
 // Way returns the way to a queue that another node serves, else nil.
 func (q *Queue) Way() Way {
-	if q.way == nil {
-		return nil
+	if h := q.way.Load(); h != nil {
+		return h.Way
 	}
-	return q.way.Way
+	return nil
 }
 
 // AttachThen is Attach for any queue, and calls reply when the consumer is there. For a queue of
 // this node that is before it returns.
 func (q *Queue) AttachThen(o ConsumerOptions, reply func(*Consumer, error)) {
-	if q.way == nil {
-		reply(q.Attach(o))
+	way := q.enter()
+	if way == nil {
+		c, err := q.Attach(o)
+		q.leave() // reply may wait
+		reply(c, err)
 		return
 	}
+	defer q.leave()
 	c, err := q.newConsumer(o)
 	if err != nil {
 		reply(nil, err)
 		return
 	}
-	q.way.Attach(c, func(err error) {
+	way.Attach(c, func(err error) {
 		if err != nil {
 			c = nil
 		}
@@ -110,14 +118,17 @@ func (q *Queue) AttachThen(o ConsumerOptions, reply func(*Consumer, error)) {
 // Checkout is Get for any queue. If the node that serves it is gone, or goes before it has answered, lost is
 // called instead of done, and the getter is over.
 func (q *Queue) Checkout(c *Consumer, noAck bool, done func(d Delivery, remaining int, ok bool), lost func(error)) {
-	if q.way == nil {
+	defer q.leave()
+	way := q.enter()
+	if way == nil {
 		q.Get(c, noAck, done)
 		return
 	}
-	q.way.Get(c, noAck, done, lost)
+	way.Get(c, noAck, done, lost)
 }
 
 // tell passes on what happens to consumers of a handle. Those that have ended already are left out.
+// The caller has called enter.
 func (q *Queue) tell(kind Change, cs ...*Consumer) {
 	var there []*Consumer
 	q.mu.Lock()
@@ -136,20 +147,20 @@ func (q *Queue) tell(kind Change, cs ...*Consumer) {
 	}
 	q.mu.Unlock()
 	if len(there) > 0 {
-		q.way.Tell(kind, there...)
+		q.Way().Tell(kind, there...)
 	}
 }
 
 // releaseElsewhere releases the consumers of handles, which are sorted by their queues. It returns
 // the others.
 func releaseElsewhere(cs []*Consumer) (here []*Consumer) {
-	if !slices.ContainsFunc(cs, func(c *Consumer) bool { return c.q.way != nil }) {
+	if !slices.ContainsFunc(cs, func(c *Consumer) bool { return c.q.Way() != nil }) {
 		return cs
 	}
 	for len(cs) > 0 {
 		var of []*Consumer
 		of, cs = ofFirst(cs)
-		if q := of[0].q; q.way != nil {
+		if q := of[0].q; q.Way() != nil {
 			q.tell(Release, of...)
 		} else {
 			here = append(here, of...)

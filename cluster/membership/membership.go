@@ -189,9 +189,10 @@ func (m *Membership) Join(ctx context.Context, b *broker.Broker) error {
 	if err := m.meetGossip(); err != nil {
 		return err
 	}
-	m.tasks.Go(m.tend)      // ends with Close
-	m.tasks.Go(m.watchDown) // ends with Close
-	m.tasks.Go(m.spread)    // ends with Close
+	m.tasks.Go(m.tend)          // ends with Close
+	m.tasks.Go(m.watchDown)     // ends with Close
+	m.tasks.Go(m.convertQueues) // ends with Close
+	m.tasks.Go(m.spread)        // ends with Close
 	if m.found {
 		return nil
 	}

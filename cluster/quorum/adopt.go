@@ -3,6 +3,7 @@ package quorum
 import (
 	"math"
 
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -11,14 +12,14 @@ import (
 // that is committed. From then on it is a replica like any other.
 //
 // The metadata say first that the queue has this replica. So if the power fails before the origin is durable, the next
-// start does the same again.
+// start does the same again. convert.go writes the same origin for a queue that is running.
 
 // isOrigin says whether a replica is the one that has begun with what its node had. No other one ever has the id of
 // its queue.
 func (q *Queue) isOrigin(r Replica) bool { return r.ID == q.ID && !r.Later }
 
 // originIndex is the index up to which a new group has everything.
-const originIndex = 1
+const originIndex = cluster.OriginIndex
 
 // adopt puts what the log has of a queue without any head into the ledger.
 func (f *found) adopt() {

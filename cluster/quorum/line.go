@@ -41,7 +41,10 @@ const (
 )
 
 // Way returns the way to a replicated queue.
-func (n *Node) Way(id uint64, vhost, name string) queue.Way {
+func (n *Node) Way(id uint64, vhost, name string) queue.Way { return n.Line(id, vhost, name).Way() }
+
+// Line returns the line of this node's clients to a queue that is replicated or about to be.
+func (n *Node) Line(id uint64, vhost, name string) *cluster.Line {
 	n.mu.Lock()
 	l := n.lines[id]
 	if l == nil {
@@ -50,7 +53,7 @@ func (n *Node) Way(id uint64, vhost, name string) queue.Way {
 	}
 	n.mu.Unlock()
 	l.seek()
-	return l.to.Way()
+	return l.to
 }
 
 // seek asks all nodes who serves the queue.

@@ -82,19 +82,21 @@ const (
 
 // Node is this node's part in all replicated queues.
 type Node struct {
-	o        Options
-	broker   Broker           // nil until Use
-	log      *persistence.Log // nil until Restore
-	self     *loopback
-	running  sync.WaitGroup
-	stop     chan struct{}
-	woken    chan struct{}
-	removals chan struct{} // see RemovalsReady
+	o       Options
+	broker  Broker           // nil until Use
+	log     *persistence.Log // nil until Restore
+	self    *loopback
+	running sync.WaitGroup
+	stop    chan struct{}
+	woken   chan struct{}
 
 	openings jobs // queues to serve and to retire
 	catchups jobs // replicas that are behind
 
 	stamp stamp
+	// converting is held for reading while the log asks who needs a record, and for writing while a queue hands its
+	// records to a replica. It is taken before every other mutex.
+	converting sync.RWMutex
 
 	mu       sync.Mutex // guards what follows; taken last
 	queues   map[uint64]*Queue
@@ -115,6 +117,7 @@ type agenda struct {
 	// reconfiguring has the ids of the queues whose members may differ from their definitions, each with the
 	// number of beats since the definition changed.
 	reconfiguring map[uint64]int
+	removals      chan struct{} // see RemovalsReady; set once by New
 }
 
 // other is another node, or this one.

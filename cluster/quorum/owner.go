@@ -37,6 +37,8 @@ func (n *Node) Relocate(pos uint64, refs []uint64, move func([]uint64) uint64) {
 		n.stamp.relocate(pos, refs, move)
 		return
 	}
+	n.converting.RLock()
+	defer n.converting.RUnlock()
 	if len(refs) > 2 {
 		n.relocateShared(pos, refs, move)
 		return

@@ -162,8 +162,8 @@ func unused(t *testing.T, dies, stays *node) (check func()) {
 	}
 }
 
-// TestMirroredLater: a queue that is older than its policy gets mirrors when its home starts again, with what is in it. Clients of other
-// nodes can use it all the time.
+// TestMirroredLater: a queue that is older than its policy gets mirrors with its messages and bindings, also if its home
+// node restarts at some point of the conversion.
 func TestMirroredLater(t *testing.T) {
 	nodes := start(t, 149, 3)
 	ch := nodes[1].open()
@@ -180,10 +180,6 @@ func TestMirroredLater(t *testing.T) {
 	eventually(t, "the policy applies", func() bool { return nodes[1].shows("work").Policy == "all" })
 	other := nodes[0].open()
 	other.Publish("work", amqp.Persistent, bodies[100:200]...)
-	if got := nodes[0].shows("work"); len(got.Mirrors) != 0 {
-		t.Errorf("before the start the queue is shown as %+v", got)
-	}
-	eventually(t, "all nodes know that the queue will have mirrors", func() bool { return strings.Contains(nodes[1].Output(), "its next start") })
 	nodes[1].Restart()
 	other.Publish("work", amqp.Persistent, bodies[200:]...)
 	eventually(t, "the queue has mirrors", func() bool { return len(nodes[2].shows("work").Whole) == 2 })

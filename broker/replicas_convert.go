@@ -1,0 +1,155 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// A running queue gets its first replica in these steps:
+//
+//  1. IntendReplicas marks its definition. Once the mark is stored, a restart of the home node completes
+//     the conversion (beginReplicas), so a crash during the later steps does no harm.
+//  2. The queue writes its transient messages to the log.
+//  3. The cluster moves the clients, and makes the queue's records a replica.
+//  4. The definition lists that replica, first on this node and then on all. More replicas follow.
+
+// ConvertQueues takes the marked queues of this node through steps 2 to 4. convert is step 3; it returns false
+// if the queue was deleted or stop is closed. While the cluster has nodes of protocol 1, the queues wait.
+func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) bool) {
+	marked := b.markedQueues()
+	if len(marked) == 0 || b.storeMarks() != nil {
+		return
+	}
+	for q := range b.markedQueues() {
+		if !marked[q] { // its mark may not be stored yet
+			continue
+		}
+		o := q.Options()
+		switch err := b.persist(stop, q); {
+		case err == errStopped || !b.opt.Cluster.Upgraded():
+			return
+		case err != nil:
+			b.opt.Logger.Error("cannot mirror a queue because one of its messages is unreadable; purge the queue or restart the node",
+				"vhost", o.VHost, "queue", o.Name, "err", err)
+		case convert(q):
+			for !b.listFirstReplica(q) && b.wait(stop, discardAgain) {
+			}
+			b.opt.Logger.Info("queue is now replicated because of a policy", "vhost", o.VHost, "queue", o.Name)
+		}
+	}
+}
+
+// markedQueues returns the queues that this node serves and that can be converted now.
+func (b *Broker) markedQueues() map[*queue.Queue]bool {
+	if !b.opt.Cluster.Upgraded() {
+		return nil
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	all := map[*queue.Queue]bool{}
+	for _, def := range b.meta.Queues {
+		if q := b.byID[def.ID]; def.Intends() && q != nil {
+			all[q] = true
+		}
+	}
+	return all
+}
+
+// storeMarks waits until the definitions that this node has seen so far are committed and on its disk.
+func (b *Broker) storeMarks() error {
+	stored := make(chan error, 1)
+	b.commits.awaitAll(0, func(err error) { stored <- err })
+	return <-stored
+}
+
+var errStopped = errors.New("the node is stopping")
+
+// persist writes all transient messages of a queue to the log, as fast as the disk takes them.
+func (b *Broker) persist(stop <-chan struct{}, q *queue.Queue) (err error) {
+	for from := uint64(1); from != 0 && err == nil; {
+		var pause time.Duration
+		if b.strained(0) {
+			pause = strainPause
+		} else {
+			from, err = q.Persist(from)
+		}
+		if !b.wait(stop, pause) {
+			return errStopped
+		}
+	}
+	return err
+}
+
+// wait waits for d, and returns false if stop is closed.
+func (b *Broker) wait(stop <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-stop:
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// listFirstReplica is step 4. It returns false if it has to be repeated.
+func (b *Broker) listFirstReplica(converted *queue.Queue) bool {
+	o, counters := converted.Options(), converted.Stats().Counters
+	current := func() *queueRef {
+		if v := b.vhosts[o.VHost]; v != nil && v.queues[o.Name] != nil && v.queues[o.Name].def.ID == o.ID {
+			return v.queues[o.Name]
+		}
+		return nil
+	}
+	b.mu.Lock()
+	q, err := current(), error(nil)
+	if q != nil && q.replicated == nil {
+		def, events := *q.def, b.meta.Changed
+		def.Replicas = []meta.Replica{{Node: def.Home, ID: def.ID}}
+		b.retire(q, &counters)
+		b.meta.Changed = nil // clients must not hear of a deleted and a new queue
+		err = (&adoption{b: b}).replicate(q, &def)
+		b.meta.Changed = events
+		b.end()
+	}
+	undecided := q == nil && b.byID[o.ID] != nil // its deletion may still be rolled back
+	b.unlockAndTell()
+	if q == nil || err != nil {
+		return !undecided
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), leaderWait)
+	defer cancel()
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		if q := current(); q != nil {
+			return b.meta.Restate(q.def), nil
+		}
+		return nil, nil
+	}) == nil
+}
+
+// replicate replaces a queue that was on its home node alone with the replicated queue that def describes, and
+// keeps its bindings. Consumers stay at the old handle. mu is held.
+func (a *adoption) replicate(q *queueRef, def *meta.Queue) error {
+	bindings, _ := a.b.removeQueue(q)
+	a.removeRoutes(bindings, exchange.Dest{ID: def.ID})
+	a.ended = append(a.ended, q)
+	a.b.end()
+	if err := a.putQueue(def); err != nil {
+		return err
+	}
+	var err error
+	for _, binding := range bindings {
+		err = errors.Join(err, a.put(binding))
+	}
+	return err
+}
+
+// Handle returns what this node's clients use for a queue that another node serves, or nil.
+func (h Home) Handle(id uint64) *queue.Queue {
+	h.b.mu.RLock()
+	defer h.b.mu.RUnlock()
+	return h.b.handles[id]
+}

@@ -1,0 +1,73 @@
+package quorum
+
+import (
+	"math"
+
+	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// Convert makes a running queue the first replica of a new group, as adopt does at startup. The replica takes
+// over the records in the log, and the line takes over the consumers. The group starts when Replicate
+// announces it. Convert returns false if the queue cannot be converted now, see queue.Queue.Convert.
+func (n *Node) Convert(served *queue.Queue) bool {
+	o := served.Options()
+	own := Replica{Node: n.o.Node, ID: o.ID}
+	c := &conversion{r: n.replicaOf(&Queue{ID: o.ID, Replicas: []Replica{own}}, own, nil), line: n.Line(o.ID, o.VHost, o.Name)}
+	n.converting.Lock()
+	defer n.converting.Unlock()
+	return served.Convert(c.line.Way(), c)
+}
+
+// conversion implements queue.Successor. Its replica is not shared before Begin.
+type conversion struct {
+	r     *replica
+	line  *cluster.Line
+	facts *persistence.Append // nil: none is waiting
+	count int                 // of the facts so far
+}
+
+// factsPerAppend bounds the size of an append. If the node crashes before the origin is written, the next start
+// adopts the queue with the facts that are there.
+const factsPerAppend = 4096
+
+// Record implements queue.Successor.
+func (c *conversion) Record(seq, pos uint64, size uint32, attr []byte) {
+	c.r.led.store(seq, record{pos: pos, size: size}, attr)
+}
+
+// Fact implements queue.Successor. The fact goes to the log too, so that a restart arrives at the same ledger.
+func (c *conversion) Fact(kind uint8, x, y uint64) {
+	c.r.led.fact(&op{kind: kind, x: x, y: y}, originIndex, math.MaxUint64, nil)
+	if c.facts == nil {
+		c.facts = c.r.n.log.Begin()
+	}
+	c.facts.Fact(kind, c.r.id, x, y)
+	if c.count++; c.count%factsPerAppend == 0 {
+		c.flush()
+	}
+}
+
+func (c *conversion) flush() {
+	if c.facts != nil {
+		c.facts.Commit()
+		c.facts = nil
+	}
+}
+
+// Begin implements queue.Successor: it writes the origin, and from then on the log asks the replica about the records.
+func (c *conversion) Begin(next uint64) {
+	c.flush()
+	r := c.r
+	r.led.next = next
+	a, h := r.n.log.Begin(), r.headOf(headOrigin, r.led.tip)
+	rel := r.putHead(a, &h)
+	r.headed(a.Commit(), rel, 0)
+	r.n.mu.Lock()
+	defer r.n.mu.Unlock()
+	r.n.replicas[r.id] = r
+}
+
+// Consumer implements queue.Successor.
+func (c *conversion) Consumer(t queue.Transfer) { c.line.Adopt(t) }

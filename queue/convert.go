@@ -1,0 +1,302 @@
+package queue
+
+import (
+	"math"
+	"runtime"
+)
+
+// A queue that one node has for itself can become a replicated queue while clients use it. The Queue and
+// its Consumers stay the same objects, so callers do not have to look them up again: on the home node the queue
+// turns into a handle (Convert), and on the other nodes the handle gets another way (Redirect).
+
+// gateClosed is far enough below zero that callers who try to enter cannot make users positive.
+const gateClosed = math.MinInt32 / 2
+
+// enter returns the way, or nil if this node serves the queue. The answer stays true until leave. The caller
+// must not hold the queue's mutex.
+func (q *Queue) enter() *handle {
+	for q.users.Add(1) < 0 {
+		q.users.Add(-1)
+		q.AwaitPass()
+	}
+	return q.way.Load()
+}
+
+func (q *Queue) leave() { q.users.Add(-1) }
+
+// exclusively makes a pass during which no call is between enter and leave. It retries instead of blocking new
+// calls, because a call may enter a second time.
+func (q *Queue) exclusively(f func(w *work)) {
+	for q.mu.Lock(); !q.users.CompareAndSwap(0, gateClosed); q.mu.Lock() {
+		q.mu.Unlock()
+		runtime.Gosched()
+	}
+	q.pass(func(w *work) {
+		f(w)
+		q.users.Add(-gateClosed)
+	})
+}
+
+// Transfer is the state of a consumer or getter that moves to another way.
+type Transfer struct {
+	Consumer               *Consumer
+	Started, Shared, Ended bool
+	Active                 bool   // it is not waiting behind a single active consumer
+	Last                   uint64 // the id of the last delivery that its sink has taken
+	Held                   []Held
+}
+
+// Held is a delivery that is not settled.
+type Held struct{ ID, Seq uint64 }
+
+// transferOf returns what the consumer itself knows. The queue is locked.
+func transferOf(c *Consumer) Transfer {
+	return Transfer{Consumer: c, Started: c.started, Shared: c.shared.Load(), Ended: c.ended}
+}
+
+// Holds returns the state of a consumer at the queue that serves it.
+func (c *Consumer) Holds() Transfer {
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	return c.q.holds(c)
+}
+
+func (q *Queue) holds(c *Consumer) Transfer {
+	t := transferOf(c)
+	if c.gone || q.absent {
+		return t
+	}
+	h := q.state.holders[c.slot]
+	t.Last, t.Active = h.sent, h.level != nil && !h.passive
+	for id := h.first(1, h.sent); id != 0; id = h.first(id+1, h.sent) {
+		t.Held = append(t.Held, Held{id, h.seq(id)})
+	}
+	return t
+}
+
+// Park says that the consumer's client has moved to another way. The consumer keeps its deliveries until
+// Convert, which leaves it out.
+func (c *Consumer) Park() {
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	c.parked = true
+}
+
+// Redirect gives a handle another way. move is called first, while the handle is locked and nothing is being
+// passed to the old way. It moves the consumers; stateOf returns what the handle knows of one.
+func (q *Queue) Redirect(to Way, move func(stateOf func(*Consumer) Transfer)) {
+	q.exclusively(func(*work) {
+		move(transferOf)
+		if old := q.way.Load(); old.Peer() != to.Peer() {
+			q.way.Store(&handle{Way: to, formerPeer: old.Peer()})
+		}
+	})
+}
+
+// Successor takes over a queue in Convert. Its methods are called in the order given here, with the queue
+// locked, and must not call the queue.
+type Successor interface {
+	// Record takes over the queue's reference to a record in the log. attr is valid during the call.
+	Record(seq, pos uint64, size uint32, attr []byte)
+	// Fact takes a fact about a message that Record has announced; see the Fact constants.
+	Fact(kind uint8, x, y uint64)
+	// Begin says that the records and facts are complete, and which number the next message gets.
+	Begin(next uint64)
+	// Consumer takes over a consumer or getter, and enrols it in the way that Convert was given.
+	Consumer(t Transfer)
+}
+
+// Convert hands the messages and consumers of the queue to a successor, and makes the queue a handle with the
+// given way. Persist must have completed. It returns false and changes nothing if the queue is deleted, or if a
+// basic.get is waiting for the disk.
+//
+// A message whose dead letter is being published becomes ready again, as it does after a crash.
+func (q *Queue) Convert(way Way, to Successor) (converted bool) {
+	q.exclusively(func(w *work) {
+		if q.absent || len(q.pages.gets) > 0 {
+			return
+		}
+		q.time(w)
+		q.exportMessages(w, to)
+		q.exportKeys(w, to)
+		q.exportDeliveries(w, to)
+		to.Begin(q.state.index.tail)
+		for _, c := range q.consumers {
+			if c != nil {
+				q.exportConsumer(c, to)
+			}
+		}
+		q.keys = nil // the successor has their records
+		q.vacate()
+		q.way.Store(&handle{Way: way})
+		converted = true
+	})
+	return converted
+}
+
+// exportMessages hands over the records of the messages.
+func (q *Queue) exportMessages(w *work, to Successor) {
+	var attr []byte
+	for seq, e := q.state.index.nextLive(1); e != nil; seq, e = q.state.index.nextLive(seq + 1) {
+		if e.meta&markPersistent != 0 {
+			attr = q.attributeOf(w, seq, e).append(attr[:0])
+			to.Record(seq, e.loc, e.size, attr)
+		} else if inLog(e.loc) { // reject-publish-dlx has just refused it, and no queue stores such a message
+			w.append().Release(e.loc, e.size)
+		}
+	}
+}
+
+// attributeOf returns the attribute from which Restore rebuilds the entry of a message. w has read the clock.
+func (q *Queue) attributeOf(w *work, seq uint64, e *entry) *attribute {
+	a := attribute{priority: e.priority(), key: q.state.key(seq)}
+	if q.settings.MaxLengthBytes != nil {
+		a.head = int(e.meta >> headShift)
+	}
+	if d := q.state.index.deadline(seq, e); d != noDeadline {
+		a.deadline = q.stored(w.now, d)
+	}
+	if a.key != "" {
+		a.came = w.now.UnixMilli()
+		if s, ok := q.state.dedup.seen[a.key]; ok {
+			a.came = q.stored(w.now, s.at)
+		}
+	}
+	return &a
+}
+
+// exportKeys hands over the records of deduplication keys.
+func (q *Queue) exportKeys(w *work, to Successor) {
+	window := map[uint64]*sighting{}
+	if d := q.state.dedup; d != nil {
+		for i := range d.window.n {
+			window[d.window.at(i).seq] = d.window.at(i)
+		}
+	}
+	for i := range q.keys.count() {
+		k := q.keys.list.at(i)
+		if s := window[k.seq]; s != nil {
+			to.Record(trackBase+k.seq, k.loc, k.size, (&attribute{key: s.key, came: q.stored(w.now, s.at)}).append(nil))
+		} else {
+			w.append().Release(k.loc, k.size)
+		}
+	}
+}
+
+// exportDeliveries hands over which messages were delivered, requeued or dead-lettered, and which are unacknowledged.
+func (q *Queue) exportDeliveries(w *work, to Successor) {
+	s := q.state
+	if s.redeliveredBelow > 1 {
+		to.Fact(FactReturn, s.redeliveredBelow-1, 0)
+	}
+	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
+		if e.meta&markDelivered != 0 {
+			to.Fact(FactReturn, seq, 1)
+		}
+		if e.meta&markReturned != 0 {
+			q.appendReturn(factsTo{to: to}, w.now, seq)
+		}
+		if why := s.stuck.reasons[seq]; why != 0 {
+			to.Fact(FactDied, seq, uint64(why))
+		}
+	}
+	for _, d := range q.outside.dead {
+		to.Fact(FactDied, d.Seq, uint64(d.Reason))
+	}
+	for _, c := range q.consumers {
+		if c != nil {
+			for _, held := range q.holds(c).Held {
+				to.Fact(FactSent, held.Seq, 0)
+			}
+		}
+	}
+}
+
+// factsTo is an Append that takes only facts, for a successor.
+type factsTo struct {
+	Append
+	to Successor
+}
+
+// Fact implements Append.
+func (f factsTo) Fact(kind uint8, _, x, y uint64) { f.to.Fact(kind, x, y) }
+
+// exportConsumer hands over a consumer. Messages that its sink has not taken yet are ready again afterward,
+// so the channel gets back the credits that were taken for them.
+func (q *Queue) exportConsumer(c *Consumer, to Successor) {
+	if c.parked {
+		c.ended, c.gone = true, true
+		return
+	}
+	h := q.state.holders[c.slot]
+	if creditor, ok := c.opt.Sink.(Creditor); ok && h.shared.on && !c.ended {
+		for range h.shared.spare + int(h.last-h.sent) {
+			creditor.CreditBack()
+		}
+	}
+	to.Consumer(q.holds(c))
+}
+
+// Persist stores a part of the queue's transient messages as persistent ones, because replicas keep every
+// message in the log. From the first call on, the queue stores all new messages that way. The caller begins
+// with from 1, and calls again with next until that is 0. Persist may wait for the disk.
+func (q *Queue) Persist(from uint64) (next uint64, err error) {
+	if from == 1 {
+		q.configure(func() { q.logged, q.storesAll = true, true })
+	}
+	q.mu.Lock()
+	messages, reads, next := q.transients(from)
+	q.mu.Unlock()
+	if len(reads.of) > 0 {
+		q.readAll(messages, &reads)
+	}
+	q.locked(func(w *work) {
+		for i := range messages {
+			if m := &messages[i]; m.Kind == Corrupt {
+				err = m.Err
+			} else if e := q.state.index.entry(m.Seq); e != nil && m.Kind != 0 {
+				q.persist(w, m, e)
+			}
+			messages[i].Content.Shared.Release()
+		}
+	})
+	return next, err
+}
+
+// persistStep is how many messages one call of Persist looks at, at most.
+const persistStep = 4096
+
+// transients returns the next transient messages, with their contents if those are in memory.
+func (q *Queue) transients(from uint64) (messages []Chore, reads unreads, next uint64) {
+	seq, e := q.state.index.nextLive(from)
+	for n, bytes := 0, 0; e != nil; seq, e = q.state.index.nextLive(seq + 1) {
+		if n++; n > persistStep || bytes > outsideBytes {
+			return messages, reads, seq
+		}
+		if e.meta&markPersistent != 0 {
+			continue
+		}
+		m := Chore{Kind: Dead, Seq: seq} // readAll clears the kind if the message is gone by then
+		if bytes += int(e.size); !q.copyOut(e, &m) {
+			reads.of, reads.locs, reads.sizes = append(reads.of, len(messages)), append(reads.locs, e.loc), append(reads.sizes, e.size)
+			reads.bytes += int(e.size)
+		}
+		messages = append(messages, m)
+	}
+	return messages, reads, 0
+}
+
+// persist replaces the contents of a transient message with a persistent record.
+func (q *Queue) persist(w *work, m *Chore, e *entry) {
+	q.time(w)
+	a, c := q.opt.Log.Begin(), &m.Content
+	rel := a.Store([]uint64{q.opt.ID, m.Seq}, 0, q.attributeOf(w, m.Seq, e).append(nil), c.Route, c.storedProps(), c.Body)
+	if inArena(e.loc) {
+		q.arena.free(e.loc, e.size)
+	} else {
+		a.Release(e.loc, e.size)
+	}
+	q.live.add(-1, e.size, e.meta)
+	e.loc, e.meta = a.Commit()+rel, e.meta|markPersistent
+	q.live.add(1, e.size, e.meta)
+}
