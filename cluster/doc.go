@@ -37,6 +37,7 @@
 //	remote, client   the side of the client; reply: direct replies
 //	host, guest      the side of the queue; host_post: batches; host_wait: queues that are not open yet
 //	line, seat       the side of the client for queues that move; keeper: the side of the queue
+//	redirect         how clients move to a line when a queue becomes replicated
 //	node             both sides of one other node
 //	frames, codec    what travels between them
 //	loop             both sides in one node, for tests

@@ -33,6 +33,7 @@
 //	log                what the log has of a queue
 //	content            the octets of messages and where they are
 //	settings           arguments, and what they set
+//	convert            how a running queue becomes a replicated one
 //	stream             streams
 //	view               what people and metrics are shown
 //

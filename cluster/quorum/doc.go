@@ -32,7 +32,7 @@
 //
 // # Locks
 //
-// Queue, replica.mu, then the log's and Node.mu. opening.mu is taken before the queue. Whoever has something for a group steps the
+// Node.converting, Queue, replica.mu, then the log's and Node.mu. opening.mu is taken before the queue. Whoever has something for a group steps the
 // library on its own goroutine; what a publisher finds committed goes to the driver, because it holds the mutex of the queue.
 //
 // # Files
@@ -43,7 +43,9 @@
 //	ledger    what is committed
 //	entry     what an entry says; head: what is behind it in the log
 //	shelf     how entries get into the log; relocate: how they move there; owner: what the log asks
-//	adopt     a queue that its node had for itself becomes a group
+//	adopt     a queue that its node had for itself becomes a group; convert: while it runs
+//	members   which replicas a group has; reconfigure: how one leaves; insync: which voters are in sync
+//	autodelete  whether an auto-delete queue has had a consumer
 //	join      a replica begins or goes on; found: what a start finds in the log
 //	opening   this node serves the queue; log: its log; gate: what waits for a majority
 //	catchup   a replica that is too far behind
