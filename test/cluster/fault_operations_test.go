@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -94,6 +95,10 @@ var alreadyDone = map[string][]string{ // read-only
 	"forget_cluster_node": {"not_a_cluster_node", "not in the cluster", "not a member"},
 }
 
+// deletionWarning matches the list of queues that a command deletes. The list of queues that merely may lose
+// messages excuses nothing, because every crashed node returns with its data.
+var deletionWarning = regexp.MustCompile(`deletes these queues.*\n(?:  queue .*\n)+`)
+
 // attempt runs a command once, with the step's crash if that is still due. It collects the output of commands
 // that delete queues, even if they fail.
 func (f *faulty) attempt(n *node, words ...string) error {
@@ -105,8 +110,9 @@ func (f *faulty) attempt(n *node, words ...string) error {
 	}
 	out, err := f.executeDuring(meanwhile, n, words)
 	if words[1] == "reset" || words[1] == "forget_cluster_node" {
-		f.note("%s", strings.TrimSpace(out))
-		f.said += out
+		deleted := strings.Join(deletionWarning.FindAllString(out, -1), "")
+		f.note("announced deletions: %s", strings.Join(strings.Fields(deleted), " "))
+		f.said += deleted
 	}
 	if err == nil || f.crashed != nil && slices.ContainsFunc(alreadyDone[words[1]], func(s string) bool { return strings.Contains(out, s) }) {
 		return nil

@@ -85,6 +85,11 @@ func TestFaults(t *testing.T) {
 		t.Fatalf("-nodes is %d, want 3, 4 or 5", *faultsNodes)
 	}
 	kinds := chosenKinds(t)
+	if slices.ContainsFunc(kinds, func(k fault) bool { return strings.HasPrefix(k.name, "clock-") }) {
+		if _, err := steppableBinary(); err != nil { // a build during a step would starve the nodes
+			t.Fatalf("build the binary with an adjustable clock: %v", err)
+		}
+	}
 	nodes := prepared(t, 204, *faultsNodes, "disk_free_limit.absolute = 10MB\n")
 	f := newFaulty(t, nodes)
 	for _, n := range nodes {

@@ -50,7 +50,6 @@ func TestRollingUpgrade(t *testing.T) {
 	f.locator, f.probes = "random", []probe{probeExclusive, probeReplies, probeNewQueues}
 	f.step(fault{name: "kill-all", do: func(f *faulty) { f.killAndStart(nodes...) }})
 	f.step(fault{name: "restore-old-backup", do: func(f *faulty) {
-		defer f.pauseTimed()()
 		f.expectRestore(nodes[2], backup.began)
 		nodes[2].Stop()
 		f.restoreFrom(nodes[2], backup)
