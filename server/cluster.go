@@ -38,6 +38,23 @@ type Cluster struct {
 	PauseMinority bool
 }
 
+// join waits until the node has the cluster's definitions, or has failed. Nobody reads Err before Start returns,
+// and the other nodes may never send the definitions to a node that has failed.
+func (s *Server) join(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	joined := make(chan error, 1)
+	go func() { joined <- s.member.Join(ctx, s.broker) }() // ends with ctx, before join returns
+	select {
+	case err := <-joined:
+		return err
+	case err := <-s.failed:
+		cancel()
+		<-joined
+		return err
+	}
+}
+
 // define makes what the options say that there shall be. A node of a cluster that cannot change anything yet
 // serves clients all the same, and does that later: it may be the first of all that start again.
 func (s *Server) define(ctx context.Context) error {

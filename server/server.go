@@ -179,10 +179,19 @@ func newServer(o Options) *Server {
 // Start starts a node. When it returns, the node accepts AMQP connections. ctx limits
 // the time of the start; its end does not stop a running node.
 func Start(ctx context.Context, o Options) (*Server, error) {
+	for {
+		// A node that learns of stale data while it joins resynchronizes in its next attempt.
+		if s, err := startOnce(ctx, o); !Mends(err) || ctx.Err() != nil {
+			return s, err
+		}
+	}
+}
+
+func startOnce(ctx context.Context, o Options) (*Server, error) {
 	s := newServer(o)
 	err := advise(s.open(ctx))
 	if err == nil && s.member != nil {
-		err = s.member.Join(ctx, s.broker)
+		err = s.join(ctx)
 	}
 	if err == nil {
 		err = s.define(ctx)

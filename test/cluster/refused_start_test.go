@@ -1,0 +1,47 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/persistence"
+)
+
+// TestRefusedWhileStarting: a node that lost data starts while the others are down, so it cannot ask them for the
+// last timestamp of its disk. That timestamp is in the future, because the node's clock was once ahead. The others
+// refuse the node in the middle of its start. It must start over instead of waiting for them forever.
+func TestRefusedWhileStarting(t *testing.T) {
+	nodes := start(t, 213, 3)
+	f := newFaulty(t, nodes)
+	nodes[0].open().Declare("work", true, quorumArguments(3))
+	fill(nodes[0], "work", 0, 10)
+	f.await("all nodes vote", f.checkNodes)
+	for _, n := range nodes {
+		n.Stop()
+	}
+	for _, n := range nodes[1:] {
+		store, err := persistence.OpenMeta(filepath.Join(n.Dir(), "meta.db"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		heard := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(time.Hour).UnixMilli()))
+		change := persistence.Change{Key: binary.BigEndian.AppendUint64([]byte{0, 'a'}, 0), Value: binary.BigEndian.AppendUint64(heard, 1)}
+		if err := errors.Join(store.Commit([]persistence.Change{change}), store.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	nodes[0].remove("cluster")
+	nodes[0].Launch()
+	eventually(t, "the node waits for a majority", func() bool {
+		said, _ := nodes[0].tool("status")
+		return strings.Contains(said, "a majority of the other nodes")
+	})
+	f.startAll(nodes[1:]...)
+	nodes[0].Await()
+	whole(t, nodes, "work")
+	drain(nodes[0], "work", 10)
+}
