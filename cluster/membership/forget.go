@@ -177,6 +177,10 @@ func (m *Membership) admit(g link.Greeting) error {
 		return errors.New("who belongs to no cluster may only ask")
 	case g.Cluster == "":
 		return nil
+	case g.Purpose == link.ForFrames:
+		if err := m.checkProtocol(&g); err != nil {
+			return err
+		}
 	}
 	return m.disk.judge(&g)
 }

@@ -2,8 +2,10 @@ package membership
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/cluster/link"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -40,4 +42,16 @@ func (m *Membership) Upgraded() bool {
 		}
 	}
 	return true
+}
+
+// checkProtocol refuses a node of protocol 1 while the cluster has state queues. Such a node takes a state queue for an
+// ordinary queue: its clients and policies could remove the records, and as the leader it would forward no message.
+func (m *Membership) checkProtocol(g *link.Greeting) error {
+	m.mu.Lock()
+	b := m.broker
+	m.mu.Unlock()
+	if g.Protocol >= cluster.Protocol2 || b == nil || len(b.StateQueues()) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the cluster replicates the state of exchanges, which the version of %s does not support: upgrade that node", g.Name)
 }

@@ -75,7 +75,10 @@ func (m *Membership) welcome(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this node is still removing the lost members after force_boot --alone", http.StatusServiceUnavailable)
 		return
 	}
-	err := m.replace(r.Context(), g.Name)
+	err := m.checkProtocol(&g)
+	if err == nil {
+		err = m.replace(r.Context(), g.Name)
+	}
 	var number uint64
 	if err == nil {
 		number, err = b.AddNode(r.Context(), g.Name, g.Address)

@@ -1,0 +1,32 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/test/harness"
+)
+
+// TestDowngradedNodeIsRefusedWhileStateQueuesExist replaces the binary of one node with the release, which takes a
+// state queue for an ordinary queue. The node must not take part until the stateful exchanges are deleted.
+func TestDowngradedNodeIsRefusedWhileStateQueuesExist(t *testing.T) {
+	released := harness.Released(t, harness.Release2)
+	nodes := start(t, 196, 3)
+	ch := nodes[0].open()
+	declareStateful(t, ch)
+	publishStateful(t, ch, "m", "key")
+	nodes[0].delayedIDs(1, inStateQueue)
+	nodes[2].Stop()
+	nodes[2].UseBinary(released)
+	nodes[2].Launch()
+	eventually(t, "the downgraded node is told why it is refused", func() bool {
+		return strings.Contains(nodes[2].Output(), "the cluster replicates the state of exchanges")
+	})
+	for _, name := range []string{"later", "once", "history"} {
+		if err := ch.ExchangeDelete(name, false, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	nodes[2].Await()
+	same(t, nodes)
+}
