@@ -131,8 +131,10 @@ func (c *committer) enter(pos uint64, changes []meta.Change, reply func(error)) 
 		c.last++
 		c.pending.add(pos, changes, reply, c.last)
 	}
+	if !c.closed { // a callback of whenStored may enter during close; run takes its batch before it ends
+		c.rouse()
+	}
 	c.mu.Unlock()
-	c.rouse()
 	return true
 }
 

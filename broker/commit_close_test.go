@@ -1,0 +1,21 @@
+package broker
+
+import (
+	"testing"
+	"testing/synctest"
+)
+
+// Home.Store waits for a definition and then for the log. The definition may be stored only while the node stops.
+func TestWaiterContinuesDuringClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSlowMeta()
+		s := newSaver(m, nil)
+		s.put(0, "a")
+		<-m.started
+		s.whenStored(s.ticket(), func() { s.put(1, "") })
+		go s.close()
+		synctest.Wait()
+		m.answers <- nil
+		s.expect(t, "a:<nil>", ":<nil>")
+	})
+}
