@@ -31,7 +31,7 @@ import (
 type disk struct {
 	lost  bool          // this node has lost something, and has not got it back
 	alone bool          // this node begins a new log of changes, as its only voter
-	empty bool          // after force_boot without a log of changes: another node has or begins the log
+	empty bool          // after force_boot without a log of changes: another node begins the log
 	life  atomic.Uint64 // see link.Greeting.Life
 	age   atomic.Uint64 // see link.Greeting.Synced: what this run has begun with
 	told  uint64        // the last age that the others were told; used by spread

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"time"
@@ -16,6 +17,10 @@ import (
 // backups, no node can be elected. After force_boot they compare their definitions: the node with the
 // newest starts a new log, and the others join it as learners and take its snapshot. Every member must
 // answer, so all of them choose the same node.
+//
+// If another node still has its log, a forced node follows that log from the index of its own definitions. It
+// must not take that log's snapshot, which may be older: that would delete every queue declared since, with its
+// messages, before the later entries declare the queue again.
 
 // recoveryPath is where a node answers with its recoveryState.
 const recoveryPath = "/recovery"
@@ -25,7 +30,7 @@ type recoveryState struct {
 	Number  uint64
 	Forced  bool        // the operator has run force_boot
 	Intact  bool        // the node has a metadata Raft log that it may use
-	Index   uint64      // of the last change in its definitions
+	Index   uint64      // up to which its definitions are complete
 	Members []meta.Node // by number
 }
 
@@ -37,10 +42,16 @@ func (m *Membership) tellRecovery(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	state := *found
+	m.mu.Lock()
+	council := m.council
+	m.mu.Unlock()
 	select {
 	case <-m.begun:
 		state.Intact = true
 	default:
+	}
+	if council != nil {
+		state.Index = max(state.Index, council.Status().Applied)
 	}
 	_ = json.NewEncoder(w).Encode(state) // on an error the other node asks again
 }
@@ -82,7 +93,7 @@ func (m *Membership) askRecovery(ctx context.Context) (states map[uint64]recover
 		cancel()
 		switch {
 		case errors.Is(err, errOlderVersion): // that version never starts a new log, so it has one or waits for one
-			states[o.Number] = recoveryState{Number: o.Number, Intact: true}
+			states[o.Number] = recoveryState{Number: o.Number, Intact: true, Index: math.MaxUint64}
 		case err != nil:
 			absent = errors.Join(absent, fmt.Errorf("%s: %w", o.Name, err))
 		case state.Number == o.Number:
@@ -97,16 +108,18 @@ type recoveryStep int
 
 const (
 	startLog      recoveryStep = iota // it starts a new log from its own definitions
-	joinLog                           // it takes the log of another node, and keeps its queue replicas
+	joinLog                           // it takes the log that another node starts, and keeps its queue replicas
+	followLog                         // it keeps its definitions and replicas, and gets later changes from an existing log
 	resynchronize                     // a majority has lost nothing, so the node rebuilds its replicas from it
 )
 
 // plan chooses the step from the states of the other members. The error says what is missing.
 func (own *recoveryState) plan(others map[uint64]recoveryState) (recoveryStep, error) {
-	intact, unforced := 0, 0
+	intact, unforced, current := 0, 0, false
 	for _, s := range others {
 		if s.Intact {
 			intact++
+			current = current || s.Index >= own.Index
 		}
 		if s.Intact && !s.Forced {
 			unforced++
@@ -115,8 +128,10 @@ func (own *recoveryState) plan(others map[uint64]recoveryState) (recoveryStep, e
 	switch {
 	case 2*unforced > len(own.Members):
 		return resynchronize, nil
+	case current:
+		return followLog, nil
 	case intact > 0:
-		return joinLog, nil
+		return 0, errors.New("the running nodes have older definitions than this node; start the remaining nodes, or run force_boot --alone on this node and reset the others")
 	}
 	step := startLog
 	for _, n := range own.Members {
