@@ -5,11 +5,23 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness"
 )
 
 // TestKillAfterDeleteMember: when delete_member has returned, the queue no longer needs the node.
-func TestKillAfterDeleteMember(t *testing.T) {
-	nodes := start(t, 33, 2)
+func TestKillAfterDeleteMember(t *testing.T) { killAfterDeleteMember(t, start(t, 33, 2)) }
+
+// TestKillAfterDeleteMemberMixed: that also holds if the other node runs the previous release, which cannot read
+// the mark of a leaving replica.
+func TestKillAfterDeleteMemberMixed(t *testing.T) {
+	nodes := prepared(t, 53, 2, "")
+	nodes[1].UseBinary(harness.Released(t, harness.Release2))
+	launch(t, nodes)
+	killAfterDeleteMember(t, nodes)
+}
+
+func killAfterDeleteMember(t *testing.T, nodes []*node) {
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
 	fill(nodes[0], "work", 0, 100)
 	for _, command := range []string{"add_member work " + nodes[1].name(1), "delete_member work " + nodes[0].name(0)} {
