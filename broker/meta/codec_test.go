@@ -39,7 +39,7 @@ func definitions() []stored {
 		&GlobalParameter{"cluster_name", json.RawMessage(`"rabbit@host"`)},
 		&Exchange{ID: 1<<63 - 1, VHost: "v", Name: "x\xff", Kind: "topic", Durable: true, Internal: true, Arguments: everyType()},
 		&Queue{ID: 3, VHost: "v", Name: "q\xff", Durable: true, AutoDelete: true, Arguments: everyType()},
-		&Queue{ID: 4, VHost: "v", Name: "r", Durable: true, Home: 1, Replicas: []Replica{{1, 5, false, false, true}, {1 << 63, 1<<64 - 1, true, true, false}}},
+		&Queue{ID: 4, VHost: "v", Name: "r", Durable: true, Home: 1, Replicas: []Replica{{1, 5, false, false, true, true, false}, {1 << 63, 1<<64 - 1, true, true, false, false, true}}},
 		&Binding{VHost: "v", Source: "x", Dest: "q", Key: "\xff\x00.#", Arguments: everyType()},
 		&Binding{VHost: "v", Source: "x", Dest: "y", ToExchange: true},
 	}

@@ -1,0 +1,105 @@
+package quorum
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// TestConvertTakesOverRecords: a running queue that shares records with another one is converted. The message store
+// accounts for every record, its cleaner moves them, and a restart arrives at the same messages and deliveries.
+func TestConvertTakesOverRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, fs := newWorld(1), persistence.NewMemory()
+		definition := Queue{ID: theQueue, Replicas: []Replica{{Node: 1, ID: theQueue}}}
+		open := func(own *neighbour, run uint64, replicated ...Queue) *Node {
+			n := New(Options{Node: 1, Run: run, Definitions: w.definitions, Gone: w.isGone, Logger: quietly})
+			n.Use(&life{w: w, Owner: own})
+			for _, q := range replicated {
+				n.Replicate(q)
+			}
+			if err := own.open(fs, run, n); err != nil {
+				t.Fatal(err)
+			}
+			n.Restore(own.Log, false)
+			own.restored()
+			return n
+		}
+		own := newNeighbour("classic", theQueue, theOther)
+		n, q := open(own, 1), own.queues[theQueue]
+		fillForConversion(own)
+		for from := uint64(1); from != 0; {
+			var err error
+			if from, err = q.Persist(from); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !n.Convert(q) || q.Way() == nil {
+			t.Fatal("the queue was not converted")
+		}
+		want := contentsOf(t, n)
+		if len(want) != 38 || want[0] != "3: delivered true, unacknowledged true" || want[2] != "5: delivered false, unacknowledged false" {
+			t.Errorf("the replica has %q", want)
+		}
+		first := n.replica(theQueue).led.find(5).pos
+		churn(own)
+		if err := own.Audit(); err != nil || n.replica(theQueue).led.find(5).pos == first {
+			t.Errorf("the cleaner has not moved the records: %v", err)
+		}
+		if err := own.Close(); err != nil {
+			t.Fatal(err)
+		}
+		own = newNeighbour("classic", theOther)
+		if got := contentsOf(t, open(own, 2, definition)); !slices.Equal(got, want) {
+			t.Errorf("after a restart the replica has %q, want %q", got, want)
+		}
+		_ = own.Close()
+	})
+}
+
+// fillForConversion publishes 40 messages to both queues, every other one transient. A getter takes four and acknowledges two.
+func fillForConversion(own *neighbour) {
+	q, b := own.queues[theQueue], queue.NewBatch()
+	for i := range uint64(40) {
+		m := message(i+1, 100)
+		m.Persistent = i%2 == 0
+		b.Publish(m, slices.Collect(maps.Values(own.queues)))
+	}
+	b.Commit(own)
+	g := q.Getter()
+	for range 4 {
+		q.Get(g, false, func(queue.Delivery, int, bool) {})
+	}
+	b.Settle(g, 1, 2)
+	b.Commit(own)
+}
+
+// churn fills and purges the other queue, so that the cleaner reclaims the old segments.
+func churn(own *neighbour) {
+	other, b := own.queues[theOther], queue.NewBatch()
+	for range 200 {
+		b.Publish(message(1, 4000), []*queue.Queue{other})
+		b.Commit(own)
+		other.Purge()
+		wait(100 * time.Millisecond)
+	}
+}
+
+// contentsOf describes the messages of the replica, and checks that each record has the right body.
+func contentsOf(t *testing.T, n *Node) (all []string) {
+	t.Helper()
+	led := n.replica(theQueue).led
+	led.each(func(seq uint64, at record) {
+		if c, err := n.read(at.pos, at.size); err != nil || !slices.Equal(c.body, message(seq, 100).Body) {
+			t.Errorf("message %d has the wrong body: %v", seq, err)
+		}
+		all = append(all, fmt.Sprintf("%d: delivered %v, unacknowledged %v", seq, at.flags&queue.FlagDelivered != 0, led.marks[seq].sent))
+	})
+	return all
+}
