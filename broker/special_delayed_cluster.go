@@ -83,9 +83,26 @@ func (b *Broker) LocalDelayedMessages() (all []QueueLoss) {
 		if d := x.delayed(); d != nil {
 			s := d.shelf.Stats()
 			if n := s.Ready + s.Unacked + s.Leaving; n > 0 {
-				all = append(all, QueueLoss{ID: x.def.ID, VHost: x.def.VHost, Name: "delayed messages of exchange '" + x.def.Name + "'", Messages: n})
+				all = append(all, x.delayedLoss(n))
 			}
 		}
 	}
 	return SortLosses(all)
+}
+
+// UnreplicatedDelayedMessages returns one entry for each exchange that delays messages and has no state queue, as
+// during a rolling upgrade. Any node may have the only copy of some of those messages, so the count is not known.
+func (b *Broker) UnreplicatedDelayedMessages() (all []QueueLoss) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, x := range b.exByID {
+		if x.delayed() != nil && !x.gone.Load() && x.stateQueue(delayedState) == nil {
+			all = append(all, x.delayedLoss(-1))
+		}
+	}
+	return SortLosses(all)
+}
+
+func (x *exchangeRef) delayedLoss(messages int) QueueLoss {
+	return QueueLoss{ID: x.def.ID, VHost: x.def.VHost, Name: "delayed messages of exchange '" + x.def.Name + "'", Messages: messages}
 }

@@ -225,6 +225,9 @@ func TestLocalDelayedMessagesMigrate(t *testing.T) {
 	if local := s.LocalDelayedMessages(); len(local) > 0 {
 		t.Errorf("the node still stores %+v", local)
 	}
+	if named := s.UnreplicatedDelayedMessages(); len(named) > 0 {
+		t.Errorf("removing a node would report %+v", named)
+	}
 	if _, held, _ := s.elect().Counts(); held != 1 {
 		t.Errorf("the state queue has %d messages, want 1", held)
 	}

@@ -36,11 +36,16 @@ func ForceStartAloneLosses(dir string) ([]QueueLoss, error) {
 }
 
 // ForgetNodeLosses returns the queues that ForgetNode would delete or endanger, or why it would refuse.
+// During a rolling upgrade the list also names the exchanges whose delayed messages are not replicated.
 func (s *Server) ForgetNodeLosses(name string) ([]QueueLoss, error) {
 	if s.member == nil {
 		return nil, broker.ErrNoNode
 	}
-	return s.member.Losses(name)
+	losses, err := s.member.Losses(name)
+	if err != nil {
+		return nil, err
+	}
+	return append(losses, s.broker.UnreplicatedDelayedMessages()...), nil
 }
 
 // MessageCounts returns the number of messages in each queue that this node serves, by QueueLoss.ID.
