@@ -35,12 +35,11 @@ func TestFrozenNode(t *testing.T) {
 		}
 		b.opt.Peers = peers{"down": b.Server}
 		for path, want := range map[string]string{
-			"/api/nodes?columns=name,running":            `[{"name":"down","running":false},{"name":"frozen","running":false},{"name":"test","running":true}]`,
-			"/api/nodes/frozen?columns=running":          `{"running":false}`,
-			"/api/nodes/frozen/memory":                   `{"memory":"not_available"}`,
-			"/api/healthchecks/node/frozen":              `{"status":"failed","reason":"nodedown"}`,
-			"/api/health/checks/node-is-quorum-critical": `"name":"rabbitmq_metadata"`,
-			"/api/queues": `[]`,
+			"/api/nodes?columns=name,running":             `[{"name":"down","running":false},{"name":"frozen","running":false},{"name":"test","running":true}]`,
+			"/api/nodes/frozen?columns=running":           `{"running":false}`,
+			"/api/nodes/frozen/memory":                    `{"memory":"not_available"}`,
+			"/api/healthchecks/node/frozen":               `{"status":"failed","reason":"nodedown"}`,
+			"/api/queues":                                 `[]`,
 			"/api/overview?columns=queue_totals.messages": `{"queue_totals":{"messages":0}}`,
 			"/api/vhosts?columns=cluster_state":           `[{"cluster_state":{"test":"running"}}]`,
 			"/api/connections/nobody":                     `Not Found`,

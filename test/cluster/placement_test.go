@@ -93,7 +93,7 @@ func TestStatusEverywhere(t *testing.T) {
 		said, _ := nodes[0].ask(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "") // it refuses while it fails
 		return string(said)
 	}
-	if body := check(); !strings.Contains(body, `"readable_name":"queue 'work' in vhost '/'"`) {
+	if body := check(); !strings.Contains(body, `"readable_name":"queue 'work' in vhost '/'"`) || !strings.Contains(body, `"name":"rabbitmq_metadata"`) {
 		t.Errorf("two of three nodes are left, and the check says %s", body)
 	}
 	nodes[1].Start()
