@@ -54,7 +54,12 @@ func (s *Session) touchElsewhere(q *queueRef, m *wire.QueueDeclare, away func(er
 		case isMissing(err):
 			s.b.host.aside(func() { // it may have to wait
 				s.b.awaitDeletions()
-				s.declareQueue(q.def.Name, m, reply)
+				// The home node has applied the deletion, and this node has not. Asking again without a pause would be a busy loop.
+				if now, _ := s.declared(q.def.Name, m); now != q || s.b.opt.Council == nil {
+					s.declareQueue(q.def.Name, m, reply)
+				} else if !away(&wire.Error{Code: wire.NotFound, Cause: queue.ErrAway}) {
+					reply(QueueInfo{}, err)
+				}
 			})
 		case err == nil:
 			s.b.agree(0, func(err error) { reply(QueueInfo{q.def.Name, messages, consumers}, err) })
