@@ -61,15 +61,16 @@ nodes: ## several nodes as one broker: processes that are frozen, cut off and ki
 faults: ## an hour of faults and operator commands on a cluster under load (FOR=1h; KINDS, SEED, RATE, NODES)
 	$(GO) test -count=1 -timeout 0 -run 'TestFaults$$' -v ./test/cluster -for=$(FOR) -kinds='$(KINDS)' -seed=$(SEED) -rate=$(RATE) -nodes=$(NODES)
 
-cuts: ## 200 seeds of the same simulation as in sim, and the quick ones of the mutants
-	$(GO) test -count=1 -timeout 10m -run PowerCuts ./cluster/quorum -seeds=200
+cuts: ## 200 seeds of both simulations of sim, and the quick mutants
+	$(GO) test -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200
 	$(GO) test -count=1 -timeout 10m ./test/mutants
 
 mutants: ## break one rule of the cluster after the other: a test has to notice each
 	$(GO) test -count=1 -timeout 0 -v ./test/mutants -all
 
-sim: ## replicated queues in one process, whose nodes lose their power (SEEDS=1000)
-	$(GO) test -count=1 -timeout 0 -run PowerCuts -v ./cluster/quorum -seeds=$(SEEDS)
+SIM ?= PowerCuts|TestOperations
+sim: ## simulate power cuts, and operator commands under faults, in one process (SEEDS=1000, SIM=TestOperations)
+	$(GO) test -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)
 
 page: ## the management page: its types, and journeys through it in a browser
 	$(GO) test -count=1 -timeout 15m -parallel 4 ./test/browser

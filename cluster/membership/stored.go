@@ -1,7 +1,7 @@
 package membership
 
 // afterStored implements quorum.Options.AfterStored. The broker announces a queue while it applies the change, and passes the change to its
-// store afterwards. So the wait begins when the council has finished that step.
+// store afterwards. So the wait begins when the metadata Raft group has finished that step.
 func (m *Membership) afterStored(f func()) {
 	m.mu.Lock()
 	council, b := m.council, m.broker

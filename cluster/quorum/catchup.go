@@ -238,7 +238,7 @@ func (r *replica) fetch(from uint64) (*pb.Snapshot, error) {
 			if r.n.closing() {
 				return nil, errOver
 			}
-			seqs := firstOf(missing, contentsMost)
+			seqs := firstOf(missing, maxContentsRequest)
 			done, data, err := r.contents(from, v.index, seqs)
 			if err != nil {
 				return nil, err

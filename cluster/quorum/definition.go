@@ -4,7 +4,7 @@ package quorum
 // stored it, so a new replica must not write anything until then. After a crash its votes and entries would belong to no replica, and the
 // definition would arrive again and start the same replica empty, although the leader has counted its acknowledgements.
 
-// holdUntilDefined keeps a replica that was created on a running node from starting until its definition is durable. Nobody else has r yet.
+// holdUntilDefined keeps a replica that was created on a running node from starting until its definition is durable. r is not shared yet.
 // The caller calls release once the node lists r.
 func (n *Node) holdUntilDefined(r *replica) (release func()) {
 	n.mu.Lock()

@@ -45,10 +45,11 @@
 //	shelf     how entries get into the log; relocate: how they move there; owner: what the log asks
 //	adopt     a queue that its node had for itself becomes a group; convert: while it runs
 //	members   which replicas a group has; reconfigure: how one leaves; insync: which voters are in sync
+//	voters    replicas agree on the members; definition: a new replica waits until its definition is stored
 //	autodelete  whether an auto-delete queue has had a consumer
 //	join      a replica begins or goes on; found: what a start finds in the log
 //	opening   this node serves the queue; log: its log; gate: what waits for a majority
-//	catchup   a replica that is too far behind
+//	catchup   a replica that is too far behind; runs: ranges of message numbers
 //	compact   limits on applied entries in memory; flow: which messages overtake, and probes
 //	stall     a leader leaves a stalled disk
 //	jobs      functions for some goroutines

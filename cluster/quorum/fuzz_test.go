@@ -134,7 +134,7 @@ func FuzzFrames(f *testing.F) {
 // FuzzCatchUpRequest gives a leader the request of a replica that catches up.
 func FuzzCatchUpRequest(f *testing.F) {
 	addExtremes(func(b []byte) { f.Add(b) }, []byte{askInventory, theQueue}, []byte{askContents, theQueue, 1, 1, 2})
-	f.Add(append([]byte{askContents, theQueue, 1}, bytes.Repeat([]byte{1}, contentsMost)...))
+	f.Add(append([]byte{askContents, theQueue, 1}, bytes.Repeat([]byte{1}, maxContentsRequest)...))
 	f.Fuzz(func(t *testing.T, request []byte) {
 		onNode(t, true, func(r *replica) {
 			if answer, _ := r.n.Answer(request); len(answer) > 2*pieceMost {

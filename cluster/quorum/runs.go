@@ -1,7 +1,7 @@
 package quorum
 
-// contentsMost is how many messages one catch-up request names.
-const contentsMost = 1 << 14
+// maxContentsRequest is how many messages one catch-up request names.
+const maxContentsRequest = 1 << 14
 
 // seqLimit is above every message number, including those of key records. It keeps loops over ranges from overflowing.
 const seqLimit = 1 << 63

@@ -1,5 +1,5 @@
 package turn
 
-// AfterApply calls f on the council's goroutine, once the change that is being applied, if any, has been passed to the Owner in full. It may be
-// called from any goroutine and does not wait. f is never called if the council is closed.
+// AfterApply calls f on the group's goroutine, once the change that is being applied, if any, has been passed to the Owner in full. It may be
+// called from any goroutine and does not wait. f is never called after Close.
 func (c *Council) AfterApply(f func()) { c.do(f) }

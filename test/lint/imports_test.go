@@ -79,6 +79,7 @@ var alsoInTests = map[string][]string{ // read-only
 	"cluster/founding":   {"cluster/link/linktest"},
 	"cluster/member":     {"cluster/link/linktest"},
 	"cluster/membership": {"cluster/link/linktest"},
+	"cluster/quorum":     {"amqp", "broker", "broker/meta", "cluster/link/linktest", "cluster/membership"},
 	"amqp":               {"broker/meta"},
 	"login":              {"amqp", "server", "server/servertest", "cmd/leveret/config", "test/harness"},
 	"broker":             {"cluster", "internal/trial"},

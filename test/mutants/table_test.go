@@ -3,6 +3,9 @@ package mutants
 // cuts is the simulation of replicated queues whose nodes lose their power.
 var cuts = test{pkg: "cluster/quorum", run: "TestPowerCuts", arguments: []string{"-seeds=100"}}
 
+// operations is the simulation of whole nodes under an operator. It stops at the first violation.
+var operations = test{pkg: "cluster/quorum", run: "TestOperations", arguments: []string{"-seeds=1000"}}
+
 // rule is a test of one rule of replicated queues.
 func rule(name string) test { return test{pkg: "cluster/quorum", run: name} }
 
@@ -12,6 +15,24 @@ func quick(t test) test {
 }
 
 var mutants = []mutant{ // read-only
+	{"a restart skips committed membership changes", "cluster/quorum/join.go",
+		`f.members(f.head.conf, f.commit)`,
+		`f.members(f.head.conf, 0)`, quick(operations)},
+	{"a replica that is being removed does not restart", "cluster/quorum/reconfigure.go",
+		`r.Node == n.o.Node }); i >= 0 {
+		return q.Replicas[i], true
+	}
+	if f != nil && f.at != 0 {`,
+		`r.Node == n.o.Node && (!r.Leaving || r.Lost) }); i >= 0 {
+		return q.Replicas[i], true
+	}
+	if false {`, quick(operations)},
+	{"a queue that is not open yet counts as deleted", "cluster/host_wait.go",
+		`return nil, h.absence(id)`,
+		`return nil, deleted`, quick(operations)},
+	{"a new replica starts before its definition is stored", "cluster/quorum/definition.go",
+		`if !started || n.o.AfterStored == nil {`,
+		`if !started || true {`, rule("TestNewReplicaWaitsForItsDefinition")},
 	{"a replica answers before its log is synced", "cluster/quorum/replica.go",
 		`r.responses[0].pos < durable {`,
 		`(r.responses[0].pos < durable || true) {`, cuts},

@@ -1,0 +1,119 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// This file gives the operations simulation (package quorum_test) a view of the replicas. That simulation runs whole nodes, whose packages
+// import this one.
+
+// Seeds returns the range of seeds that the flags -seed and -seeds select.
+func Seeds() (from, count uint64) { return *first, *seeds }
+
+// KeepEntries lowers Options.Entries, so that replicas often need a snapshot. It is called before Restore.
+func (n *Node) KeepEntries(entries uint64) { n.o.Entries = entries }
+
+// Inspection is the state of one replica.
+type Inspection struct {
+	Queue, Replica   uint64
+	Applied, Last    uint64
+	Voters, Learners []uint64 // sorted
+	Tip              string   // what the next entry begins with
+	Leads, Catching  bool
+	Stopped          bool  // it takes no part
+	Fault            error // why it stopped, unless its node lost data or its queue was deleted
+	LogBytes         int   // of the Raft entries in memory
+}
+
+// Inspect returns the state of all replicas of this node.
+func (n *Node) Inspect() (all []Inspection) {
+	for _, r := range n.allReplicas() {
+		r.mu.Lock()
+		in := Inspection{Queue: r.id, Replica: r.self, Applied: r.applied, Last: r.last.index, Tip: fmt.Sprint(r.led.next, r.led.posts),
+			Voters: slices.Sorted(slices.Values(r.conf.GetVoters())), Learners: slices.Sorted(slices.Values(r.conf.GetLearners())),
+			Leads: r.leads, Catching: r.catching, Stopped: r.broken != nil, LogBytes: r.bytesInMemory()}
+		if !errors.Is(r.broken, errLost) && !errors.Is(r.broken, errDeleted) {
+			in.Fault = r.broken
+		}
+		r.mu.Unlock()
+		all = append(all, in)
+	}
+	return all
+}
+
+// bytesInMemory measures the entries, and does not rely on the replica's own count; mu is held.
+func (r *replica) bytesInMemory() (bytes int) {
+	if r.entries == nil {
+		return 0
+	}
+	from, _ := r.entries.FirstIndex() // MemoryStorage returns no error here
+	to, _ := r.entries.LastIndex()
+	es, _ := r.entries.Entries(from, to+1, math.MaxUint64) // an error means that there are none
+	for _, e := range es {
+		bytes += len(e.GetData())
+	}
+	return bytes
+}
+
+// IsChangingMembers reports whether some replica has a membership change that it has not applied.
+func (n *Node) IsChangingMembers() bool {
+	return slices.ContainsFunc(n.allReplicas(), func(r *replica) bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.node != nil && r.broken == nil && slices.ContainsFunc(r.unapplied(), func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
+	})
+}
+
+// MissedChange compares another node's replica with the Raft log that this node has in memory. It returns the index of the last membership
+// change up to the other's applied index if the other's members do not include it, else 0.
+func (n *Node) MissedChange(other Inspection) uint64 {
+	r := n.replica(other.Queue)
+	if r == nil {
+		return 0
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.broken != nil || r.applied < other.Applied {
+		return 0
+	}
+	from, _ := r.entries.FirstIndex() // MemoryStorage returns no error here
+	if from > other.Applied {
+		return 0
+	}
+	es, _ := r.entries.Entries(from, other.Applied+1, math.MaxUint64)
+	conf := &pb.ConfState{Voters: other.Voters, Learners: other.Learners}
+	for _, e := range slices.Backward(es) {
+		if c, err := parseMemberChange(e); err == nil {
+			if sameMembers(c.apply(conf), conf) {
+				break
+			}
+			return c.index
+		}
+	}
+	return 0
+}
+
+// Contents reads all messages of a replica from the message store, and describes them with their delivery state.
+func (n *Node) Contents(queue uint64) (string, error) {
+	r := n.replica(queue)
+	if r == nil {
+		return "", errDeleted
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var text strings.Builder
+	var errs []error
+	r.led.each(func(seq uint64, at record) {
+		c, err := n.read(at.pos, at.size)
+		errs = append(errs, err)
+		fmt.Fprintf(&text, "%d:%x%v ", seq, crc32.ChecksumIEEE(slices.Concat(c.route, c.props, c.body)), r.led.marks[seq])
+	})
+	return text.String(), errors.Join(errs...)
+}

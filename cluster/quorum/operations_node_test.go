@@ -1,0 +1,335 @@
+package quorum_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/membership"
+	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// disk is a node's data directory.
+type disk struct {
+	files *persistence.Memory
+	meta  *persistence.MemoryMeta
+}
+
+func emptyDisk() disk { return disk{persistence.NewMemory(), persistence.NewMemoryMeta()} }
+
+// machine is a host with a disk and a clock. A supervisor restarts its node, unless the operator keeps it off.
+type machine struct {
+	sim           *simulation
+	name, address string
+
+	syncTime    atomic.Int64 // how long an fsync takes
+	stalledTo   atomic.Int64 // no fsync ends before this Unix time in nanoseconds
+	full        atomic.Bool
+	clockStep   atomic.Int64           // offset of the wall clock
+	beforeWrite atomic.Pointer[func()] // is called before each write to the message store
+
+	mu      sync.Mutex // guards what follows
+	disk    disk
+	backup  *disk    // nil: there is none
+	process *process // nil: the node is down
+	off     bool     // the operator keeps the node down
+}
+
+// process is a node from one start to its stop or crash. It is assembled as package server does it, without HTTP and real sockets.
+type process struct {
+	*machine
+	disk    disk
+	ctx     context.Context // ends when the node stops or crashes
+	cancel  context.CancelFunc
+	ended   chan struct{} // closed when the node has released everything
+	ready   atomic.Bool   // it accepts clients; the fields below are set
+	crashed atomic.Bool
+	drained atomic.Bool
+	sockets sockets
+
+	member   *membership.Membership
+	broker   *broker.Broker
+	replicas *quorum.Node
+	log      *persistence.Log
+	amqp     *amqp.Server
+}
+
+// running returns the node if it accepts clients, else nil.
+func (m *machine) running() *process {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if p := m.process; p != nil && p.ready.Load() && p.ctx.Err() == nil {
+		return p
+	}
+	return nil
+}
+
+// start starts the node in the background, unless it runs or is kept off.
+func (m *machine) start() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.process != nil || m.off {
+		return
+	}
+	m.sim.note("%s starts", m.name)
+	p := &process{machine: m, disk: m.disk, ended: make(chan struct{})}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.disk.files.SetFault(func(_ int, op, name string) error { return p.access(op, name) })
+	p.sockets.listen(m)
+	m.process = p
+	m.sim.tasks.Go(p.run)
+}
+
+// keepOff tells the supervisor not to restart the node, or starts it again.
+func (m *machine) keepOff(off bool) {
+	m.mu.Lock()
+	m.off = off
+	m.mu.Unlock()
+	m.start()
+}
+
+// stop shuts the node down as SIGTERM does.
+func (m *machine) stop() {
+	m.mu.Lock()
+	p := m.process
+	m.mu.Unlock()
+	if p != nil {
+		m.sim.note("%s stops", m.name)
+		p.cancel()
+		<-p.ended
+	}
+}
+
+// crash cuts the power.
+func (m *machine) crash() {
+	m.mu.Lock()
+	p := m.process
+	m.mu.Unlock()
+	if p != nil {
+		m.sim.note("%s crashes", m.name)
+		p.powerOff()
+	}
+}
+
+// powerOff isolates the process, and leaves the machine with what a power cut keeps of the disk. The process winds down unobserved.
+func (p *process) powerOff() {
+	m := p.machine
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.process != p {
+		return
+	}
+	p.sockets.close() // first, so that no confirm leaves for an fsync that ends after the copy
+	p.crashed.Store(true)
+	m.disk, m.process = m.sim.copyOf(p.disk), nil
+	p.cancel()
+}
+
+// access applies the faults of the disk to one file operation.
+func (p *process) access(op, name string) error {
+	if op == "sync" {
+		p.awaitSync()
+	}
+	if f := p.beforeWrite.Load(); f != nil && op == "write" && strings.HasPrefix(name, "log/") && !p.crashed.Load() {
+		(*f)()
+	}
+	switch {
+	case p.crashed.Load():
+		return persistence.ErrPowerCut
+	case p.full.Load() && (op == "create" || op == "allocate" || op == "write" && strings.HasPrefix(name, "cluster/")): // segments are preallocated
+		return fmt.Errorf("%s %s: %w", op, name, syscall.ENOSPC)
+	}
+	return nil
+}
+
+func (p *process) awaitSync() {
+	delay := max(time.Duration(p.syncTime.Load()), time.Until(time.Unix(0, p.stalledTo.Load())))
+	// The message store prepares a segment under a mutex, and virtual time stands still while another goroutine waits for it.
+	if delay > 0 && !p.crashed.Load() && !bytes.Contains(debug.Stack(), []byte("persistence/prepare.go")) {
+		pause(delay)
+	}
+}
+
+func (p *process) run() {
+	defer close(p.ended)
+	err := p.open()
+	if err == nil {
+		p.ready.Store(true)
+		p.sim.note("%s is ready", p.name)
+		p.sim.clients.connect(p)
+		<-p.ctx.Done()
+	} else {
+		p.failed(err)
+	}
+	p.release()
+	p.powerOff()
+}
+
+// failed stops a node that cannot continue. Only a node that has found its data stale may do so; its supervisor restarts it.
+func (p *process) failed(err error) {
+	if p.ctx.Err() != nil {
+		return
+	}
+	p.cancel()
+	if p.sim.note("%s exits: %v", p.name, err); !errors.Is(err, membership.ErrLost) && !p.sim.replacing.Load() {
+		p.sim.violation("%s exits: %v", p.name, err)
+	}
+	p.sim.tasks.Go(func() {
+		<-p.ended
+		pause(time.Second)
+		p.start()
+	})
+}
+
+func (p *process) open() (err error) {
+	logger, store := slog.New(nodeLog{p}), metaStore{p.disk.meta, p}
+	if err = p.applyClockStep(); err != nil {
+		return err
+	}
+	p.member, err = membership.Open(membership.Options{Name: p.name, Address: p.address, Listener: &p.sockets, Dial: p.sockets.dial, Seeds: p.sim.seeds(),
+		Secret: []byte("secret"), Store: store, FS: p.disk.files, Logger: logger, Waiting: func(string) {}, Failed: p.failed})
+	if err != nil {
+		return err
+	}
+	if err = p.member.Meet(p.ctx); err != nil {
+		return err
+	}
+	log := &brokerLog{}
+	p.broker, err = broker.Open(broker.Options{Log: log, Meta: brokerMeta{store}, Cluster: p.member, Council: p.member, Founding: p.member.Founds(),
+		Clock: p.machine, Rand: rand.Reader, Logger: logger, NodeName: p.name, LoopbackUsers: []string{}, OnError: p.failed})
+	if err != nil {
+		return err
+	}
+	p.replicas = p.member.Owner(p.broker).(*quorum.Node)
+	p.replicas.KeepEntries(40)
+	p.log, err = persistence.Open(persistence.Options{FS: p.disk.files, Owner: p.replicas, Locked: true, SegmentSize: 64 << 10, CacheBytes: 64 << 10,
+		Incarnation: p.sim.starts.Add(1), Logger: logger, OnFull: func(full bool) { p.broker.SetAlarm(broker.DiskAlarm, full) },
+		OnError: func(err error) { p.failed(err); p.broker.Fail() }})
+	if err != nil {
+		return err
+	}
+	log.Log = p.log
+	if err = p.member.Restore(p.ctx, p.log); err != nil {
+		return err
+	}
+	p.sim.states.restarted(p)
+	p.broker.Restored(p.log.Clean())
+	p.member.Start()
+	if err = p.member.Join(p.ctx, p.broker); err == nil {
+		p.amqp = amqp.New(amqp.Options{Broker: p.broker, Logger: logger, Heartbeat: -1})
+	}
+	return err
+}
+
+func (p *process) release() {
+	if p.amqp != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		_ = p.amqp.Shutdown(ctx) // clients that are blocked do not answer
+		cancel()
+	}
+	if p.member != nil {
+		_ = p.member.Close() // fails after a crash
+	}
+	if p.broker != nil {
+		p.broker.Close()
+	}
+	if p.log != nil {
+		_ = p.log.Close() // fails after a crash
+	}
+}
+
+// applyClockStep stores the incarnation that a start with a clock that is ahead would choose: a bubble has only one time.Now.
+func (p *process) applyClockStep() error {
+	if p.clockStep.Load() <= 0 {
+		return nil
+	}
+	return p.disk.meta.Commit([]persistence.Change{{Key: []byte{0, 'i'}, Value: binary.BigEndian.AppendUint64(nil, uint64(p.Now().UnixMilli())<<20)}})
+}
+
+// Now implements queue.Clock.
+func (m *machine) Now() time.Time { return time.Now().Add(time.Duration(m.clockStep.Load())) }
+
+// AfterFunc implements queue.Clock.
+func (m *machine) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
+
+// metaStore is meta.db on the machine's disk.
+type metaStore struct {
+	*persistence.MemoryMeta
+	p *process
+}
+
+func (s metaStore) Commit(changes []persistence.Change) error {
+	if err := s.p.access("sync", "meta.db"); err != nil {
+		return err
+	}
+	return s.MemoryMeta.Commit(changes)
+}
+
+// brokerMeta hides the membership's keys from the broker.
+type brokerMeta struct{ store metaStore }
+
+func (m brokerMeta) Load(visit func(key, value []byte) error) error {
+	return m.store.Load(func(key, value []byte) error {
+		if key[0] == 0 {
+			return nil
+		}
+		return visit(key, value)
+	})
+}
+
+func (m brokerMeta) Commit(cs []meta.Change) error {
+	changes := make([]persistence.Change, len(cs))
+	for i, c := range cs {
+		changes[i] = persistence.Change{Key: c.Key, Value: c.Value}
+	}
+	return m.store.Commit(changes)
+}
+
+type brokerLog struct{ *persistence.Log }
+
+func (l *brokerLog) Begin() queue.Append { return l.Log.Begin() }
+
+// Hasten declines. It would hold a mutex during a slow fsync, and virtual time stands still while a goroutine waits for a mutex.
+func (l *brokerLog) Hasten(uint64) bool { return false }
+
+// nodeLog copies a node's warnings and errors to the trace.
+type nodeLog struct{ p *process }
+
+func (l nodeLog) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn && !l.p.crashed.Load()
+}
+func (l nodeLog) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l nodeLog) WithGroup(string) slog.Handler      { return l }
+func (l nodeLog) Handle(_ context.Context, r slog.Record) error {
+	text, id, repaired := r.Message, uint64(0), false
+	r.Attrs(func(a slog.Attr) bool {
+		text += " " + a.String()
+		repaired = repaired || a.Key == "voters_before"
+		if a.Key == "queue" && a.Value.Kind() == slog.KindUint64 {
+			id = a.Value.Uint64()
+		}
+		return true
+	})
+	if !strings.Contains(r.Message, " connection <") && r.Message != "gossip" { // clients and gossip report every fault
+		l.p.sim.note("%s logs: %s", l.p.name, text)
+	}
+	if repaired && !l.p.sim.states.mayDiffer(id) { // the repair is meant for data of earlier versions, and must not hide a new fault
+		l.p.sim.violation("%s had other members than its leader: %s", l.p.name, text)
+	}
+	return nil
+}
