@@ -123,7 +123,7 @@ func (s *Session) Disown() {
 
 // Shared says whether other nodes have to agree to what this session changes in the topology. Then that
 // is changed later, in the order of the calls.
-func (s *Session) Shared() bool { return s.b.opt.Council != nil }
+func (s *Session) Shared() bool { return s.b.opt.Council != nil || s.b.opt.Cluster != nil }
 
 // Behind is true when the log has fallen behind with what was published. A
 // connection should then call AwaitDisk before it reads more, or messages pile up
