@@ -28,7 +28,7 @@ const hidden = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getItem(
  */
 function target(f) {
 	if (f.code === 'guest') return link('users', 'guest')
-	if (['alarm', 'certificate', 'nodes_away'].includes(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
+	if (['alarm', 'disk_stalled', 'certificate', 'nodes_away'].includes(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'dead_letter_undeliverable' && f.evidence.exchange) return link('exchanges', f.vhost, f.evidence.exchange)
 	if (!f.queue) return exchangeOf(f) ? link('exchanges', f.vhost, exchangeOf(f)) + (f.evidence.routing_key ? '?key=' + encodeURIComponent(f.evidence.routing_key) : '') : '#/'
 	if (f.queues > 1) return `${link('queues')}?sort=ready&desc=1&show=${{ no_consumers: 'unconsumed', dead_letters: 'dead', paused: 'paused' }[f.code] ?? 'messages'}`

@@ -74,6 +74,10 @@ export const causes = {
 		title: 'Certificate ends', lead: 'A certificate ends soon.', advice: 'Replace it before clients refuse it.', act: 'See node',
 		say: e => `That of port ${e.port} ends in ${duration(e.ends_at - Date.now())}.`,
 	},
+	disk_stalled: {
+		title: 'Disk stalled', lead: 'The disk is stalled or very slow.', advice: 'Check the volume and its I/O limits.', act: 'See node',
+		say: e => `A sync takes ${duration(e.sync_time_ms)}.`,
+	},
 	nodes_away: {
 		title: 'Nodes away', lead: 'Nodes of the cluster do not answer.', advice: 'Start them, or look into their logs.', act: 'See nodes',
 		say: e => `${names(e.nodes)} ${e.nodes.length === 1 ? 'does' : 'do'} not answer${e.queues ? `, and ${counted(e.queues, 'queue')} ${e.queues === 1 ? 'waits' : 'wait'}` : ''}.${2 * e.nodes.length >= e.of ? ' Without most of the nodes nothing can be declared or changed.' : ''}`,
