@@ -41,6 +41,7 @@ func (n *Node) Regained() {
 		if r.broken == errLost {
 			r.broken = nil
 		}
+		r.restored.pending = true
 		r.mu.Unlock()
 		n.enter(q)
 	}

@@ -53,6 +53,7 @@ type consensus struct {
 	changing  uint64            // index of the last change of the members that this replica has proposed
 	leads     bool              // it leads, and has applied an entry of its own term
 	announced announced
+	restored  restoration
 	responses []response
 	catching  bool      // see catchUp
 	warned    time.Time // when a failed catch-up was last logged
@@ -344,6 +345,7 @@ func (r *replica) tick() {
 		r.tellCommits()
 		r.drive()
 		r.outlive()
+		r.takeOver()
 		r.reform()
 		r.announceMembers()
 		r.yield()
