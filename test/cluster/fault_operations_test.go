@@ -234,31 +234,44 @@ func (f *faulty) move() {
 func (f *faulty) shrinkAndGrow() {
 	n := f.any()
 	var queues []string
-	for _, l := range f.loads {
-		for _, queue := range l.queues() {
-			if p, err := f.placement(n, queue); err == nil && len(p.Members) > 1 && slices.Contains(p.Members, f.nameOf(n)) {
-				queues = append(queues, queue)
-			}
-		}
-	}
-	until := func(member bool, words ...string) {
+	f.await("the queues are listed", func() (err error) {
+		queues, err = f.replicasOn(n)
+		return err
+	})
+	until := func(want []string, words ...string) {
 		f.await(words[1]+" takes effect", func() error {
 			err := f.attempt(f.besides(n), words...)
-			for _, queue := range queues {
-				if p, failed := f.placement(n, queue); failed != nil || slices.Contains(p.Members, f.nameOf(n)) != member {
-					time.Sleep(time.Second)
-					return errors.Join(err, failed, fmt.Errorf("%s has the members %v", queue, p.Members))
-				}
+			if got, failed := f.replicasOn(n); failed != nil || !slices.Equal(got, want) {
+				time.Sleep(time.Second)
+				return errors.Join(err, failed, fmt.Errorf("%s has replicas of %v, want %v", f.nameOf(n), got, want))
 			}
 			return err
 		})
 	}
 	crashLater := f.postponeCrash()
-	until(false, "queues", "shrink", f.nameOf(n))
+	until(nil, "queues", "shrink", f.nameOf(n))
 	n.Await()
 	n.Restart()
 	f.crashDue = crashLater
-	until(true, "queues", "grow", f.nameOf(n), "all", "--queue-pattern", "^("+strings.Join(queues, "|")+")$")
+	until(queues, "queues", "grow", f.nameOf(n), "all", "--queue-pattern", "^("+strings.Join(queues, "|")+")$")
+}
+
+// replicasOn returns the sorted names of the workloads' quorum queues and state queues that have one of several
+// replicas on a node.
+func (f *faulty) replicasOn(n *node) (names []string, err error) {
+	for _, path := range []string{"queues?columns=name,members", "leveret/state-queues"} {
+		var queues []stateQueue
+		if err := f.query(n, path, &queues); err != nil {
+			return nil, err
+		}
+		for _, q := range queues {
+			if strings.Contains(q.Name, "load.") && len(q.Members) > 1 && slices.Contains(q.Members, f.nameOf(n)) {
+				names = append(names, q.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return names, nil
 }
 
 func (f *faulty) drainAndRevive() {

@@ -271,11 +271,11 @@ func (l *load) consume(ch *amqp.Channel) {
 	}
 }
 
-// take records a delivery. It returns false for a message that nobody published.
+// take records a delivery. It returns false for a message that was never published.
 func (l *load) take(d *amqp.Delivery, last map[int]int) (hold, bool) {
 	var channel, number int
 	if _, err := fmt.Sscan(d.MessageId, &channel, &number); err != nil || !bytes.Equal(d.Body, l.body(number)) {
-		l.t.Errorf("%s: message %q has a body that nobody published: %d bytes, %.40q", l.queue, d.MessageId, len(d.Body), d.Body)
+		l.t.Errorf("%s: message %q has a body that was never published: %d bytes, %.40q", l.queue, d.MessageId, len(d.Body), d.Body)
 		return hold{}, false
 	}
 	l.update(number, func(m *message) {

@@ -100,6 +100,9 @@ func (f *faulty) recover() {
 		for _, l := range f.loads {
 			f.await("the replicas of "+l.queue+" agree", func() error { return f.checkReplicas(l.queue, l.replicas) })
 		}
+		if len(f.binary) == 0 { // a released node has no state queues
+			f.await("the state queues are replicated", f.checkStateQueues)
+		}
 	}
 	for _, l := range f.loads {
 		l.backlog.Store(false)
@@ -298,6 +301,30 @@ func (f *faulty) checkReplicasAt(n *node, queue string) ([]string, error) {
 		}
 	}
 	return p.holders(), nil
+}
+
+// stateQueue is a hidden quorum queue that holds the state of an exchange, such as its delayed messages.
+type stateQueue struct {
+	Name    string   `json:"name"`
+	Leader  string   `json:"leader"`
+	Members []string `json:"members"`
+	Online  []string `json:"online"`
+}
+
+// checkStateQueues requires that all nodes report a leader and at least three online replicas for each state queue.
+func (f *faulty) checkStateQueues() error {
+	for _, n := range f.nodes {
+		var queues []stateQueue
+		if err := f.query(n, "leveret/state-queues", &queues); err != nil {
+			return err
+		}
+		for _, q := range queues {
+			if q.Leader == "" || len(q.Members) < 3 || len(q.Online) != len(q.Members) {
+				return fmt.Errorf("%s reports %+v", f.nameOf(n), q)
+			}
+		}
+	}
+	return nil
 }
 
 // heapAllowance is how much a node's heap may exceed its size before the load: 64 MiB of cached Raft entries, and

@@ -27,7 +27,7 @@ var (
 )
 
 // shortKinds are the kinds that run with -short, in about a minute.
-const shortKinds = "kill,freeze,one-way,partial,slow-disk,slow-link,full-disk,resize+crash,move,redeclare"
+const shortKinds = "kill,freeze,one-way,partial,stalled-disk,slow-link,full-disk,resize+crash,move,policy,redeclare,reset"
 
 // fault is one kind of step: a fault, or an operation that an administrator performs.
 type fault struct {
