@@ -145,7 +145,9 @@ func (n *Node) step(from, id uint64, in *reader) error {
 	}
 	r.with(func() {
 		if r.leads && !r.member(m.GetFrom()) {
-			n.tellRemoved(from, id, m.GetFrom())
+			if r.membersDurable() { // else the sender asks again
+				n.tellRemoved(from, id, m.GetFrom())
+			}
 			return
 		}
 		r.members[m.GetFrom()] = from

@@ -33,7 +33,7 @@ func (st *states) observe(p *process) {
 		if r.Fault != nil && !p.crashed.Load() {
 			st.sim.violation("the replica of queue %d on %s has stopped: %v", r.Queue, p.name, r.Fault)
 		}
-		if r.Stopped || r.Applied == 0 || p.crashed.Load() {
+		if r.Stopped || r.Applied <= 1 || p.crashed.Load() { // a crash can undo the origin of a converted queue, before any other replica has it
 			continue
 		}
 		at, now := position{r.Queue, r.Applied}, state{p.name, fmt.Sprint("voters ", r.Voters, ", learners ", r.Learners, ", tip ", r.Tip)}

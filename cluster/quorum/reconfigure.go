@@ -91,7 +91,7 @@ func (r *replica) askWhetherRemoved(q *Queue) {
 // removedReplicas returns the leaving replicas that are out of the Raft configuration. Only a leader
 // with no pending membership change can tell. mu is held.
 func (r *replica) removedReplicas() []uint64 {
-	if !r.leads || r.changing > r.applied {
+	if !r.leads || r.changing > r.applied || !r.membersDurable() {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(r.leaving), r.member)

@@ -317,9 +317,10 @@ func (r *replica) reconfigure(e *pb.Entry) {
 	before := slices.Concat(r.conf.GetVoters(), r.conf.GetLearners())
 	r.applyMembers(e)
 	r.writeState()
+	r.membersAt = r.last.pos
 	for _, id := range before {
 		if r.leads && !r.member(id) && id != r.self {
-			r.n.tellRemoved(r.members[id], r.id, id)
+			r.tellRemovedWhenDurable(id)
 		}
 	}
 }

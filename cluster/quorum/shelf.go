@@ -15,6 +15,8 @@ type shelf struct {
 	stale  bool // until start: what is there is of an earlier replica
 	origin bool // until start: what is there was this node's alone
 
+	membersAt uint64 // the position of the head that stored the last membership change, see membersDurable
+
 	undefined bool // the node has not stored the definition of this replica yet, see definition.go
 	replayed  bool // until start: the last head lacks committed membership changes, see voters.go
 }

@@ -167,6 +167,19 @@ func (r *replica) applyMembers(e *pb.Entry) {
 	}
 }
 
+// membersDurable reports whether a restart would find the present members. A leader reports a removal only then: if it is the survivor of two
+// replicas and restarts with both as voters, it needs the vote of the removed one, which must not have deleted its data. mu is held.
+func (r *replica) membersDurable() bool { return r.membersAt == 0 || r.membersAt < r.n.log.Durable() }
+
+// tellRemovedWhenDurable tells a replica of its removal as soon as membersDurable holds; mu is held.
+func (r *replica) tellRemovedWhenDurable(id uint64) {
+	node := r.members[id]
+	tell := func() { r.n.openings.add(func() { r.n.tellRemoved(node, r.id, id) }) }
+	if r.n.log.Notify(r.membersAt, durable(tell)) {
+		tell()
+	}
+}
+
 func (r *replica) changeMember(kind pb.ConfChangeType, id uint64) {
 	r.configured(r.node.ApplyConfChange(&pb.ConfChange{Type: kind.Enum(), NodeId: &id}))
 }

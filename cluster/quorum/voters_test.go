@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -85,4 +86,37 @@ func TestStaleMembersAreRepaired(t *testing.T) {
 			w.end(t)
 		})
 	}
+}
+
+// TestRemovalIsReportedWhenDurable: the survivor of two replicas has applied the other's removal but not synced it. A crash would make it need the
+// other's vote, so the definition must keep that replica.
+func TestRemovalIsReportedWhenDurable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(1)
+		w.queue.Replicas = w.queue.Replicas[:2]
+		w.boot(1, persistence.NewMemory())
+		w.boot(2, persistence.NewMemory())
+		wait(2 * time.Second)
+		w.calm()
+		wait(time.Second)
+		l, synced := w.at(1), make(chan struct{})
+		l.fs.SetFault(func(_ int, op, _ string) error {
+			if op == "sync" && len(l.node.Voters(theQueue)) == 1 {
+				<-synced
+			}
+			return nil
+		})
+		w.replicate(Replica{Node: 1, ID: 11}, Replica{Node: 2, ID: 12, Leaving: true})
+		wait(500 * time.Millisecond)
+		if voters, removals := l.node.Voters(theQueue), l.node.Removals(); len(voters) != 1 || len(removals) > 0 {
+			t.Errorf("before the sync: voters on nodes %v, removals %v", voters, removals)
+		}
+		close(synced)
+		wait(500 * time.Millisecond)
+		if len(l.node.Removals()) != 1 {
+			t.Error("the removal is not reported after the sync")
+		}
+		w.cut(1)
+		w.cut(2)
+	})
 }
