@@ -216,16 +216,25 @@ func (f *faulty) checkAsLeader(n *node, queue string, holders []*node) {
 	}
 }
 
-// move moves the only replica of a quorum queue to another node, and restarts the old node immediately.
+// move moves the only replica of a quorum queue to another node, and restarts or kills the old node immediately.
 func (f *faulty) move() {
 	from := f.holders(singleQueue)[0]
 	to := f.besides(from)
+	restore := func() {}
+	if !f.crashDue { // on a fast disk, the change is complete before a restart can interrupt it
+		restore = f.delaySyncs(to, time.Duration(100+f.random.IntN(600))*time.Millisecond)
+	}
 	crashLater := f.postponeCrash()
 	f.operate(f.any(), "queues", "add_member", singleQueue, f.nameOf(to))
 	f.crashDue = crashLater
 	f.operate(f.any(), "queues", "delete_member", singleQueue, f.nameOf(from))
 	from.Await()
-	from.Restart()
+	if f.random.IntN(2) == 0 {
+		from.Restart()
+	} else {
+		f.killAndStart(from)
+	}
+	restore()
 	f.awaitHolders(singleQueue, to)
 }
 
