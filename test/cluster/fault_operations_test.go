@@ -392,6 +392,11 @@ func (f *faulty) backUp(n *node) nodeBackup {
 	return b
 }
 
+// maxTransit bounds the time from the publish of a dead letter or delayed message to its arrival in the
+// target queue. The backups of several nodes are not simultaneous, so a message that moves between two
+// queues meanwhile can be in none of them (docs/backups.md).
+const maxTransit = 3 * time.Second
+
 // expectRestore records that the queues with their only copy on a node are about to return to an earlier time.
 func (f *faulty) expectRestore(n *node, since time.Time) {
 	f.restored = n
@@ -399,6 +404,9 @@ func (f *faulty) expectRestore(n *node, since time.Time) {
 		for _, queue := range l.queues() {
 			if f.restoredAll || f.onlyOn(n, queue) {
 				f.rewound[queue] = since
+				if f.restoredAll && (l.source != "" || l.exchange != "") {
+					f.rewound[queue] = since.Add(-maxTransit)
+				}
 				l.allowReplay()
 			}
 		}
