@@ -187,6 +187,16 @@ func (p *Peer) fill(c *conn, in *input) error {
 	}
 }
 
+// forgetFailedDial discards a dial failure from before the peer spoke again. Otherwise the peer would
+// be reported as silent once more when its old connection is replaced.
+func (p *Peer) forgetFailedDial() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.trouble == failed {
+		p.trouble = calm
+	}
+}
+
 // handle takes one frame.
 func (p *Peer) handle(c *conn, f frame, loose *[laneNumbered]assembly) error {
 	if p.session == nil {
@@ -194,6 +204,7 @@ func (p *Peer) handle(c *conn, f frame, loose *[laneNumbered]assembly) error {
 	}
 	if p.silent {
 		p.silent = false
+		p.forgetFailedDial()
 		p.port.o.Back(p)
 	}
 	var a *assembly
