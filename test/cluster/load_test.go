@@ -285,7 +285,9 @@ func (l *load) take(d *amqp.Delivery, last map[int]int) (hold, bool) {
 		}
 		if m.unmarked {
 			l.t.Errorf("%s: %s was delivered again without the redelivered flag", l.queue, l.describe(number))
-		} else if number < last[channel] {
+		} else if number < last[channel] && !l.large {
+			// A large message can wait, unsent, behind the full window of one consumer while others get later
+			// messages. If that consumer is lost, the message arrives late, and rightly without the flag.
 			l.t.Errorf("%s: %s was delivered after message %d of the same channel", l.queue, l.describe(number), last[channel])
 		}
 		m.unmarked, last[channel] = true, number
