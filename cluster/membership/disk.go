@@ -101,6 +101,9 @@ func (m *Membership) Restore(ctx context.Context, log *persistence.Log) error {
 		return err
 	}
 	m.replicas.Restore(log, m.disk.lost)
+	if forced {
+		m.replicas.Forced()
+	}
 	if m.disk.lost || forced {
 		m.disk.age.Store(m.replicas.Stamp(known, m.journal.Synced()))
 	}

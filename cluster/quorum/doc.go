@@ -52,6 +52,7 @@
 //	catchup   a replica that is too far behind; runs: ranges of message numbers
 //	compact   limits on applied entries in memory; flow: which messages overtake, and probes
 //	stall     a leader leaves a stalled disk
+//	forced    the first election after all nodes were restored
 //	jobs      functions for some goroutines
 //
 // This package is not part of Leveret's Go API; see package server.

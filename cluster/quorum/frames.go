@@ -151,7 +151,11 @@ func (n *Node) step(from, id uint64, in *reader) error {
 			return
 		}
 		r.members[m.GetFrom()] = from
-		_ = r.node.Step(m) // what it refuses is repeated
+		if r.contradicts(m) {
+			r.fail(errDiverged)
+		} else if !r.awaitsVoters(m) {
+			_ = r.node.Step(m) // what it refuses is repeated
+		}
 	})
 	return nil
 }

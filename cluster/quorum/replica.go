@@ -347,6 +347,7 @@ func (r *replica) tick() {
 		r.drive()
 		r.outlive()
 		r.takeOver()
+		r.tickUnanimity()
 		r.reform()
 		r.announceMembers()
 		r.yield()

@@ -14,10 +14,11 @@ import (
 // replica that the definition no longer lists may still lead, and has the newer data.
 const restoredTicks = 2 * electionTicks
 
-// restoration is the state of an only replica between Regained and its election.
+// restoration is the state of a restored replica until its group has a leader.
 type restoration struct {
-	pending    bool
-	leaderless int // ticks
+	pending    bool // it is the only replica; see Regained
+	leaderless int  // ticks
+	unanimity  unanimity
 }
 
 // takeOver is called at each tick with mu held.

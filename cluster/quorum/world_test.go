@@ -21,6 +21,7 @@ import (
 
 // world is three nodes in one process, each with a disk whose power can fail, and what is between them.
 type world struct {
+	forced  bool // nodes start as after force_boot; set while none runs
 	queue   Queue
 	kind    string // its type
 	history *history
@@ -149,6 +150,9 @@ func (w *world) start(id uint64, fs *persistence.Memory, lost bool) {
 		w.fail("node %d has told the age %d, and comes back with %d", id, told, age)
 	}
 	l.node.Restore(l.log, lost)
+	if w.forced {
+		l.node.Forced()
+	}
 	own.restored()
 	l.node.Start()
 	w.mu.Lock()

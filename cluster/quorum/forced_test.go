@@ -1,0 +1,81 @@
+package quorum
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/persistence"
+)
+
+// staggeredBackups stops three nodes and returns backups of which that of node 3 is the newest, with its commit index.
+func staggeredBackups() (w *world, backups map[uint64]*persistence.Memory, commit uint64) {
+	w, _ = three()
+	backups = map[uint64]*persistence.Memory{1: w.at(1).fs.Crash(w.rng), 2: w.at(2).fs.Crash(w.rng)}
+	wait(2 * time.Second)
+	newest := w.at(3).node.replica(theQueue)
+	newest.mu.Lock()
+	commit = newest.hard.commit
+	newest.mu.Unlock()
+	wait(time.Second)
+	w.calm()
+	w.cut(1)
+	w.cut(2)
+	backups[3] = w.cut(3)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	clear(w.ages)
+	w.forced = true
+	return w, backups, commit
+}
+
+func (w *world) restore(backups map[uint64]*persistence.Memory, nodes ...uint64) {
+	for _, id := range nodes {
+		w.boot(id, backups[id])
+		w.at(id).quiet()
+	}
+}
+
+func (w *world) stopAll() {
+	for _, l := range w.living() {
+		w.cut(l.id)
+	}
+}
+
+func TestNewestBackupWinsTheElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, backups, commit := staggeredBackups()
+		defer w.stopAll()
+		w.restore(backups, 1, 2)
+		if wait(20 * time.Second); w.leader() != nil {
+			t.Error("the older replicas elected a leader without the newest one")
+		}
+		w.restore(backups, 3)
+		wait(10 * time.Second)
+		if w.leader() == nil || w.settled() == nil {
+			t.Fatalf("the replicas do not agree: %q", w.wrong)
+		}
+		oldest := w.at(1).node.replica(theQueue)
+		oldest.mu.Lock()
+		defer oldest.mu.Unlock()
+		if oldest.applied < commit {
+			t.Errorf("the group has applied %d entries, and the newest backup had committed %d", oldest.applied, commit)
+		}
+	})
+}
+
+func TestLateReplicaWithNewerBackupIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, backups, _ := staggeredBackups()
+		defer w.stopAll()
+		w.restore(backups, 1, 2)
+		if wait(70 * time.Second); w.leader() == nil {
+			t.Fatal("a majority still waits for the missing replica")
+		}
+		w.restore(backups, 3)
+		wait(20 * time.Second)
+		if len(w.at(3).node.Lost()) != 1 {
+			t.Error("the replica whose committed entries the leader lacks is not replaced")
+		}
+	})
+}
