@@ -56,7 +56,10 @@ func TestMembers(t *testing.T) {
 		return strings.Contains(s, `"voter"`) && !strings.Contains(s, "n2@")
 	})
 	nodes[1].Kill()
-	critical(0, `queue 'q1' in vhost '/'`) // it knows that the second node is gone
+	critical(0, `queue 'q1' in vhost '/'`)
+	eventually(t, "the first node knows that the second one is down", func() bool {
+		return strings.Contains(string(nodes[0].get(":15692/metrics")), "unreachable_cluster_peers_count 1")
+	})
 	replicas(http.MethodDelete, "q0", "delete", 0, "no majority of the other replicas can be reached")
 	replicas(http.MethodDelete, "q0", "delete", 1, "no majority") // it has to agree, or to be forgotten
 	nodes[1].Start()
