@@ -159,8 +159,10 @@ func (m *Membership) part(n meta.Node) {
 	m.mu.Lock()
 	o := m.numbers[n.Number]
 	m.gone[n.Number] = true
+	// Peers are kept by name. If a new node of that name has connected already, the peer is now its peer.
+	succeeded := o != nil && m.others[o.name] != o && m.others[o.name].number > o.number
 	m.mu.Unlock()
-	if o == nil {
+	if o == nil || succeeded {
 		return
 	}
 	if p := o.peer.Load(); p != nil {
