@@ -151,6 +151,7 @@ func (n *Node) step(from, id uint64, in *reader) error {
 			return
 		}
 		r.members[m.GetFrom()] = from
+		r.deferToLastVoter(m)
 		if r.contradicts(m) {
 			r.fail(errDiverged)
 		} else if !r.awaitsVoters(m) {
