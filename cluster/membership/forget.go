@@ -160,7 +160,7 @@ func (m *Membership) part(n meta.Node) {
 	o := m.numbers[n.Number]
 	m.gone[n.Number] = true
 	// Peers are kept by name. If a new node of that name has connected already, the peer is now its peer.
-	succeeded := o != nil && m.others[o.name] != o && m.others[o.name].number > o.number
+	succeeded := o != nil && m.others[o.name] != nil && m.others[o.name].number > o.number
 	m.mu.Unlock()
 	if o == nil || succeeded {
 		return
