@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,7 +12,8 @@ import (
 // staggeredBackups stops three nodes and returns backups of which that of node 3 is the newest, with its commit index.
 func staggeredBackups() (w *world, backups map[uint64]*persistence.Memory, commit uint64) {
 	w, _ = three()
-	backups = map[uint64]*persistence.Memory{1: w.at(1).fs.Crash(w.rng), 2: w.at(2).fs.Crash(w.rng)}
+	rng := rand.New(rand.NewPCG(1, 1)) // the running clients use w.rng
+	backups = map[uint64]*persistence.Memory{1: w.at(1).fs.Crash(rng), 2: w.at(2).fs.Crash(rng)}
 	wait(2 * time.Second)
 	newest := w.at(3).node.replica(theQueue)
 	newest.mu.Lock()
