@@ -182,7 +182,7 @@ func (p *process) run() {
 
 // failed stops a node that cannot continue. Only a node that has found its data stale may do so; its supervisor restarts it.
 func (p *process) failed(err error) {
-	if p.ctx.Err() != nil {
+	if p.ctx.Err() != nil || errors.Is(err, persistence.ErrPowerCut) { // the simulation is crashing this node, and restarts it
 		return
 	}
 	p.cancel()
