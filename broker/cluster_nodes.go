@@ -79,7 +79,7 @@ func (b *Broker) UnreachableNodes() (nodes int) {
 		return 0
 	}
 	for _, n := range b.Nodes() {
-		if b.opt.Cluster.IsHomeDown(&meta.Queue{Home: n.ID}) {
+		if !b.isOnline(n.ID) {
 			nodes++
 		}
 	}
@@ -159,7 +159,7 @@ func (b *Broker) MembersOf(q *meta.Queue) (all, online []string) {
 	for _, r := range q.Replicas {
 		name := b.nodeName(r.Node)
 		all = append(all, name)
-		if !b.opt.Cluster.IsHomeDown(&meta.Queue{Home: r.Node}) {
+		if b.isOnline(r.Node) {
 			online = append(online, name)
 		}
 	}

@@ -1,10 +1,14 @@
 package broker
 
 import (
+	"cmp"
+	"context"
+	"maps"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -84,4 +88,59 @@ func (b *Broker) DeadLetterQueues(vhost string) map[string][]string {
 		}
 	}
 	return from
+}
+
+// DeadLetterSample says where the oldest messages of a dead-letter queue came from. Routes cannot
+// tell that, because many queues may share one dead-letter exchange.
+type DeadLetterSample struct {
+	Sources  []string // the queues that dead-lettered the messages, most frequent first
+	Messages int      // the number of messages examined
+
+	// oldest and ready identify the state of the queue that was sampled. ready is capped at
+	// maxDeadLetterSample.
+	oldest uint64
+	ready  int
+}
+
+const maxDeadLetterSample = 100
+
+// SampleDeadLetters brings s up to date. It reads messages, possibly from disk, only if the oldest
+// messages of the queue have changed.
+func (r QueueRef) SampleDeadLetters(v *QueueView, s *DeadLetterSample) {
+	if q := r.q.localQueue(); q != nil {
+		s.update(q, &v.Stats)
+	}
+}
+
+func (s *DeadLetterSample) update(q *queue.Queue, stats *queue.Stats) {
+	ready := min(stats.Ready, maxDeadLetterSample)
+	if s.oldest == stats.Oldest && s.ready == ready {
+		return
+	}
+	// Browse limits its own duration, and returns the messages that it read before an error.
+	page, _ := q.Browse(context.Background(), queue.BrowseOptions{State: queue.StateReady, Limit: ready})
+	counts := map[string]int{}
+	for i := range page.Items {
+		if name, ok := lastDeathQueue(page.Items[i].Props); ok {
+			counts[name]++
+		}
+	}
+	sources := slices.SortedFunc(maps.Keys(counts), func(x, y string) int {
+		return cmp.Or(cmp.Compare(counts[y], counts[x]), cmp.Compare(x, y))
+	})
+	*s = DeadLetterSample{sources, len(page.Items), stats.Oldest, ready}
+}
+
+// lastDeathQueue returns the queue that most recently dead-lettered the message with the given
+// encoded properties.
+func lastDeathQueue(props []byte) (name string, ok bool) {
+	p, err := message.ParseProperties(props)
+	header, _ := p.Headers.Get("x-death")
+	deaths, _ := header.(message.Array)
+	if err != nil || len(deaths) == 0 {
+		return "", false
+	}
+	last, _ := deaths[0].(message.Table)
+	name, ok = stringField(last, "queue")
+	return name, ok && len(name) <= maxNameBytes // a publisher can set the header too
 }

@@ -62,10 +62,12 @@ var allChecks = []func(d *diagnosis) Finding{
 	findExpiredBehindHead,
 	findDelayedInExchange,
 	findRetryWaiting,
+	findLongDelivery,
 }
 
 // DiagnoseQueue returns the reasons why the messages of a queue are not being delivered. ok is
-// false if the queue does not exist. It determines rates.DeadLetterSources itself.
+// false if the queue does not exist. It determines the dead-letter fields of rates itself. For a
+// queue that this node neither hosts nor leads, it reports only why the queue is unavailable.
 func (b *Broker) DiagnoseQueue(vhost, name string, rates QueueRates) (list []Finding, ok bool) {
 	b.mu.RLock()
 	v := b.vhosts[vhost]
@@ -73,13 +75,27 @@ func (b *Broker) DiagnoseQueue(vhost, name string, rates QueueRates) (list []Fin
 		b.mu.RUnlock()
 		return nil, false
 	}
-	q := v.queues[name].localOrProxy()
+	ref := QueueRef{b, v.queues[name]}
 	b.mu.RUnlock()
+	h := ref.Health()
+	q := ref.q.localQueue()
+	if q == nil && h.Replicas == 0 { // the caller could not reach the queue's node
+		h.Availability = Down
+	}
+	if f := h.Finding(); f.Code != "" {
+		list = append(list, f)
+	}
+	if q == nil {
+		return list, true
+	}
 	d := &diagnosis{q.Diagnostics(), rates, b, q, meta.Name{VHost: vhost, Name: name}}
 	if d.lacksConsumers() {
 		d.DeadLetterSources = b.DeadLetterQueues(vhost)[name]
+		if d.DeadLetterSources != nil {
+			d.DeadLetterSample.update(q, &d.Stats)
+		}
 	}
-	return d.run(allChecks), true
+	return append(list, d.run(allChecks)...), true
 }
 
 func (d *diagnosis) run(checks []func(*diagnosis) Finding) (list []Finding) {
@@ -372,20 +388,56 @@ func findAlarm(d *diagnosis) (f Finding) {
 	return f
 }
 
-func findSlowConsumer(d *diagnosis) (f Finding) {
-	matches := func(cs *queue.ConsumerStatus) bool {
-		return cs.Unacked > 0 && !cs.OldestDeliveredAt.IsZero() && d.Now.Sub(cs.OldestDeliveredAt) >= minUnackedTime
+// isOverdue reports whether a consumer has used up half of its consumer timeout on one delivery.
+// The timeout is the application's own statement of how long a job may take, so a consumer without
+// a timeout is never overdue.
+func (d *diagnosis) isOverdue(cs *queue.ConsumerStatus) bool {
+	return cs.Timeout > 0 && d.deliveryAge(cs) >= max(cs.Timeout/2, minUnackedTime)
+}
+
+// deliveryAge returns for how long a consumer's oldest delivery has been unacknowledged at least.
+func (d *diagnosis) deliveryAge(cs *queue.ConsumerStatus) time.Duration {
+	if cs.Unacked == 0 || cs.OldestDeliveredAt.IsZero() {
+		return 0
 	}
+	return d.Now.Sub(cs.OldestDeliveredAt)
+}
+
+// deliveryFinding returns a finding about the consumers for which matches returns true, with the
+// age of their oldest delivery appended to text.
+func (d *diagnosis) deliveryFinding(code, text, fix string, matches func(*queue.ConsumerStatus) bool) Finding {
 	var consumers []queue.ConsumerStatus
 	for i := range d.ConsumerStatuses {
 		if matches(&d.ConsumerStatuses[i]) {
 			consumers = append(consumers, d.ConsumerStatuses[i])
 		}
 	}
-	if len(consumers) == 0 {
-		return f
+	if consumers == nil {
+		return Finding{}
 	}
-	return Finding{"slow_consumer", oldestDelivery(consumers), "a consumer is slow to acknowledge a delivery",
-		evidence("consumers", consumerTags(consumers, anyConsumer)),
-		"check what the consumer is doing; a lower prefetch limit leaves more messages for other consumers", nil}
+	slices.SortStableFunc(consumers, func(x, y queue.ConsumerStatus) int {
+		return x.OldestDeliveredAt.Compare(y.OldestDeliveredAt)
+	})
+	oldest := &consumers[0]
+	age := d.deliveryAge(oldest)
+	text += fmt.Sprintf(": a delivery has been unacknowledged for at least %v", age.Truncate(time.Second))
+	if oldest.Timeout > 0 {
+		text += fmt.Sprintf(", and the consumer timeout is %v", oldest.Timeout)
+	}
+	return Finding{code, oldest.OldestDeliveredAt, text,
+		d.evidenceWithRates("consumers", consumerTags(consumers, anyConsumer), "held", oldest.Unacked,
+			"age_ms", age.Milliseconds(), "timeout_ms", oldest.Timeout.Milliseconds()), fix, consumers}
+}
+
+func findSlowConsumer(d *diagnosis) Finding {
+	return d.deliveryFinding("slow_consumer", "a consumer is approaching its timeout",
+		"if the job takes this long, raise the consumer timeout; close the connection only if the consumer is hung, "+
+			"because its messages are then delivered and processed again", d.isOverdue)
+}
+
+// findLongDelivery explains an unacknowledged message that is no reason for concern yet.
+func findLongDelivery(d *diagnosis) Finding {
+	return d.deliveryFinding("long_running_delivery", "a consumer is still processing a message",
+		"no action is needed if jobs take this long; a lower prefetch limit leaves more messages for other consumers",
+		func(cs *queue.ConsumerStatus) bool { return d.deliveryAge(cs) >= minUnackedTime && !d.isOverdue(cs) })
 }

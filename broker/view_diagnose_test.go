@@ -153,6 +153,18 @@ func TestDiagnoseQueue(t *testing.T) {
 			func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "q") }},
 		{"alarm", func(s *diagnosisRig) { s.queue(); s.SetAlarm(DiskAlarm, true) }, func(s *diagnosisRig) { s.queue() }},
 		{"slow_consumer", func(s *diagnosisRig) {
+			s.queue("x-consumer-timeout", 7_200_000)
+			s.consume(9, largePrefetch)
+			s.publish(1)
+			s.clock.advance(61 * time.Minute)
+		},
+			func(s *diagnosisRig) {
+				s.queue("x-consumer-timeout", 7_200_000)
+				s.consume(9, largePrefetch)
+				s.publish(1)
+				s.clock.advance(59 * time.Minute)
+			}},
+		{"long_running_delivery", func(s *diagnosisRig) {
 			s.queue()
 			s.consume(9, largePrefetch)
 			s.publish(1)

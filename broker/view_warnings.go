@@ -2,6 +2,8 @@ package broker
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -12,10 +14,10 @@ import (
 // QueueRates holds observations of a queue over time, which the queue does not keep itself. A zero
 // value means unknown.
 type QueueRates struct {
-	In, Out, Growth    float64   // messages per second; Growth is the change in ready messages
-	Oldest             time.Time // when the oldest message was published
-	OldestUnackedSince time.Time // since when the same message has been the oldest unacknowledged one
-	DeadLetterSources  []string  // the queues that dead-letter to this queue
+	In, Out, Growth   float64   // messages per second; Growth is the change in ready messages
+	Oldest            time.Time // when the oldest message was published
+	DeadLetterSources []string  // the queues whose dead letters are routed to this queue
+	DeadLetterSample  DeadLetterSample
 }
 
 // Thresholds from which a finding is worth a warning, because it is unlikely to resolve itself
@@ -23,18 +25,20 @@ type QueueRates struct {
 const (
 	warnWaitTime       = 30 * time.Second // expected wait of a new message
 	warnStallTime      = 10 * time.Second // time for which a consumer's socket has been stalled
-	warnUnackedTime    = time.Minute      // time for which the oldest delivery has been unacknowledged
 	warnUnconsumedTime = time.Minute      // time for which a message has waited without a consumer
-	warnBacklog        = 1000             // ready messages without a consumer
 	warnRejects        = 20               // consecutive rejections by one consumer
 )
+
+// LargeBacklog is the number of ready messages from which a queue without consumers is a problem
+// even if it does not grow.
+const LargeBacklog = 1000
 
 // warningChecks lists the checks for problems that need an operator's attention; compare allChecks.
 // A paused queue uses pausedWarningChecks, because the other findings would only be consequences of
 // the pause.
 var (
 	warningChecks = []func(d *diagnosis) Finding{
-		findStuckConsumer,
+		findSlowConsumer,
 		findLongStall,
 		findUnconsumedBacklog,
 		findDeadLetters,
@@ -69,7 +73,7 @@ func (r QueueRef) Findings(v *QueueView, rates QueueRates) []Finding {
 func findUnconsumedBacklog(d *diagnosis) (f Finding) {
 	waits := !d.QueueRates.Oldest.IsZero() && d.Now.Sub(d.QueueRates.Oldest) >= warnUnconsumedTime &&
 		d.Now.Sub(d.NoConsumersSince) >= warnUnconsumedTime
-	if d.q.Options().Arguments.Type == "stream" || d.Growth <= 0 && d.Ready < warnBacklog && !waits {
+	if d.q.Options().Arguments.Type == "stream" || d.Growth <= 0 && d.Ready < LargeBacklog && !waits {
 		return f
 	}
 	return findNoConsumers(d)
@@ -84,41 +88,28 @@ func findLongStall(d *diagnosis) (f Finding) {
 	return f
 }
 
-// findStuckConsumer is findSlowConsumer for a consumer that has left the same message
-// unacknowledged for warnUnackedTime. A consumer that requeues the message and receives it again is
-// not stuck.
-func findStuckConsumer(d *diagnosis) (f Finding) {
-	if d.OldestUnacked == 0 || d.OldestUnackedSince.IsZero() || d.Now.Sub(d.OldestUnackedSince) < warnUnackedTime {
-		return f
-	}
-	matches := func(cs *queue.ConsumerStatus) bool {
-		return cs.OldestSeq == d.OldestUnacked && !cs.OldestDeliveredAt.IsZero() &&
-			d.Now.Sub(cs.OldestDeliveredAt) >= minUnackedTime
-	}
-	for _, cs := range d.ConsumerStatuses {
-		if matches(&cs) {
-			return Finding{"slow_consumer", d.OldestUnackedSince,
-				"a consumer appears stuck: it has not acknowledged a message for at least a minute",
-				d.evidenceWithRates("consumers", consumerTags(d.ConsumerStatuses, matches), "held", cs.Unacked),
-				"if the consumer is hung, close its connection; its messages are requeued immediately",
-				[]queue.ConsumerStatus{cs}}
-		}
-	}
-	return f // the message was taken by basic.get, or its consumer has been cancelled since
-}
-
 // findDeadLetters reports the messages in a dead-letter queue. Such a queue is not expected to have
 // consumers; operators inspect its messages and redrive them.
 func findDeadLetters(d *diagnosis) (f Finding) {
 	if !d.lacksConsumers() || d.DeadLetterSources == nil {
 		return f
 	}
-	var from message.Array
-	for _, name := range d.DeadLetterSources[:min(len(d.DeadLetterSources), 20)] {
-		from = append(from, name)
+	sample, text := &d.DeadLetterSample, "the queue holds dead-lettered messages"
+	if n := len(sample.Sources); n > 0 {
+		if sample.Messages < d.Ready {
+			text += fmt.Sprintf("; the oldest %d are", sample.Messages)
+		}
+		var quoted []string
+		for _, name := range sample.Sources[:min(n, 3)] {
+			quoted = append(quoted, strconv.Quote(name))
+		}
+		text += " from " + strings.Join(quoted, ", ")
+		if n > 3 {
+			text += fmt.Sprintf(" and %d more queues", n-3)
+		}
 	}
-	return Finding{"dead_letters", d.QueueRates.Oldest, "the queue holds dead-lettered messages",
-		d.evidenceWithRates("from", from),
+	return Finding{"dead_letters", d.QueueRates.Oldest, text,
+		d.evidenceWithRates("from", nameArray(sample.Sources), "sampled", sample.Messages),
 		"check why the messages were dead-lettered, fix the cause, then redrive them", nil}
 }
 

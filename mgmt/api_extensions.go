@@ -68,14 +68,19 @@ func (c *request) explain() error {
 	if err := c.checkQueueAccess(broker.Read); err != nil {
 		return err
 	}
-	found, ok := c.broker().DiagnoseQueue(c.vhost(), c.vars["queue"], c.queueRates(c.vars["queue"]))
+	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	if !ok {
+		return notFound()
+	}
+	rates := c.queueRates(&q)
+	found, ok := c.broker().DiagnoseQueue(q.VHost, q.Name, rates)
 	if !ok {
 		return notFound()
 	}
 	list := make([]object, 0, len(found))
 	for _, x := range found {
 		list = append(list, object{{"code", x.Code}, {"since", unixMillisOrNull(x.Since)}, {"text", x.Text},
-			{"evidence", x.Evidence}, {"fix", x.Fix}})
+			{"evidence", x.Evidence}, {"fix", x.Fix}, {"severity", severityOf(&x, q.Type(), q.Ready, &rates)}})
 	}
 	return c.respond(object{{"causes", list}})
 }

@@ -204,7 +204,7 @@ func extensionSpecs() map[string]operationSpec {
 			response: objectSchema("next:integer? scanned:integer",
 				field{"items", arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? exchange:string routing_key:string redelivered:boolean "+
 					"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string?", field{"properties", anySchema()}))})},
-		"GET " + queue + "/explain": {response: objectSchema("", field{"causes", arraySchema(objectSchema("code:string since:integer? text:string evidence:object fix:string"))})},
+		"GET " + queue + "/explain": {response: objectSchema("", field{"causes", arraySchema(objectSchema("severity:string code:string since:integer? text:string evidence:object fix:string"))})},
 		"PUT " + queue + "/pause":   {status: "204"},
 		"PUT " + queue + "/resume":  {status: "204"},
 		"GET " + queue + "/redrive": {response: arraySchema(job)},

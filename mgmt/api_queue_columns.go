@@ -27,11 +27,12 @@ type rowCache struct {
 	channels  []*broker.ChannelView
 	clients   map[consumerKey]consumerClient // the clients of the browsed queue; loaded on first use
 	peerRows  map[string]any                 // other nodes' responses for the queue, by node; loaded on first use
-	// view and stats belong to the current row. Only one row is loaded at a time.
+	// view, stats and health belong to the current row. Only one row is loaded at a time.
 	view         broker.QueueView
 	stats        seriesView
 	hasStats     bool
-	headReadTime time.Duration // total time spent reading head message timestamps
+	health       broker.QueueHealth // unknown if its Availability is empty
+	headReadTime time.Duration      // total time spent reading head message timestamps
 }
 
 // resourceName identifies a queue or exchange by virtual host and name.
@@ -62,7 +63,7 @@ func consumersByQueue(channels []*broker.ChannelView) map[resourceName][]*broker
 
 // load reads the queue's state into the shared view, which invalidates the previously loaded row.
 func (q *queueRow) load() {
-	q.cache.hasStats = false
+	q.cache.hasStats, q.cache.health.Availability = false, ""
 	if q.ref != (broker.QueueRef{}) {
 		q.ref.View(&q.cache.view)
 		q.QueueView = &q.cache.view
@@ -216,7 +217,7 @@ var queueBasicColumns = []column[*queueRow]{
 	{"exclusive", func(q *queueRow) any { return q.Exclusive }},
 	{"arguments", func(q *queueRow) any { return q.arguments() }},
 	{"node", func(q *queueRow) any { return q.node() }},
-	{"state", func(q *queueRow) any { return q.state() }},
+	{"state", func(q *queueRow) any { return queueState(q.health(), q.Type(), q.Stats.Paused) }},
 	{"internal", func(*queueRow) any { return false }},       // RabbitMQ 4: whether the node created the queue
 	{"internal_owner", func(*queueRow) any { return false }}, // RabbitMQ 4: the owner of an internal queue
 }
@@ -232,12 +233,12 @@ var queueTotalColumns = []column[*queueRow]{
 }
 
 // queueReplicaColumns show which nodes have the queue, and its policy.
-var queueReplicaColumns = []column[*queueRow]{
+var queueReplicaColumns = slices.Concat(queueHealthColumns, []column[*queueRow]{
 	{"leader", func(q *queueRow) any { return q.forTypes(q.node(), quorum, stream) }},
 	{"members", func(q *queueRow) any { return q.members(false) }},
 	{"online", func(q *queueRow) any { return q.members(true) }},
 	{"policy", func(q *queueRow) any { return orNull(q.Policy) }},
-}
+})
 
 var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueReplicaColumns, []column[*queueRow]{
 	{"messages_details", func(q *queueRow) any { return q.lengthDetails(statReady, statUnacked) }},
@@ -428,15 +429,4 @@ func (c *request) deliveryStats(ch *broker.ChannelView, queue string) statsObjec
 	d := ch.Deliveries[queue]
 	p := c.seriesView(deliverySeries(ch, queue), deliveryVector(&d))
 	return p.stats(p.opts.messages, deliverStats)
-}
-
-// state returns the queue's state. "paused" is LavinMQ's term, and the other values are RabbitMQ's.
-func (q *queueRow) state() string {
-	if q.down {
-		return "down"
-	}
-	if q.Stats.Paused {
-		return "paused"
-	}
-	return "running"
 }

@@ -27,8 +27,12 @@ func (c *request) queues() error {
 // listQueues is respondPage for queues. In a cluster each node lists the queues that it hosts, and
 // the coordinator lists those of unreachable nodes as down.
 func listQueues(c *request, columns []column[*queueRow], all []*queueRow) error {
+	wanted, err := c.availabilityFilter()
+	if err != nil {
+		return err
+	}
 	if c.clusterList == nil {
-		return respondPage(c, columns, all)
+		return respondPage(c, columns, filterByAvailability(all, wanted))
 	}
 	var local, down []*queueRow
 	for _, q := range all {
@@ -40,8 +44,12 @@ func listQueues(c *request, columns []column[*queueRow], all []*queueRow) error 
 			down = append(down, q)
 		}
 	}
-	addExtraRows(c, downQueueColumns, down)
-	return respondPage(c, columns, local)
+	if c.clusterList.filtered = wanted != nil; c.clusterList.filtered && !slices.Contains(wanted, broker.Available) {
+		// A node of an earlier release ignores the filter, and its queues count as available.
+		c.clusterList.parts = slices.DeleteFunc(c.clusterList.parts, func(p *listPart) bool { return !p.filtered })
+	}
+	addExtraRows(c, downQueueColumns, filterByAvailability(down, wanted))
+	return respondPage(c, columns, filterByAvailability(local, wanted))
 }
 
 // queuesDetailed lists queues with the fields that otherwise only a single queue has (RabbitMQ 4).

@@ -46,7 +46,7 @@ func (leaderlessCluster) Place(q *meta.Queue, _ broker.Placement, _ func() map[u
 	}
 }
 
-// TestLeaderlessQueueIsReportedDown checks that a queue without a leader has the state "down" and
+// TestLeaderlessQueueIsReportedDown checks that a queue without a leader is reported as down and
 // fails the health check.
 func TestLeaderlessQueueIsReportedDown(t *testing.T) {
 	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
@@ -74,8 +74,16 @@ func TestLeaderlessQueueIsReportedDown(t *testing.T) {
 	do("GET", check+"vhost/%2F/pattern/%5Eq", "", failed)
 	do("GET", check+"vhost/%2F/pattern/%5Ec", "", `{"status":"ok"}`)
 	do("GET", check+"vhost/%2F/pattern/(", "", "invalid_pattern")
-	do("GET", "/api/queues?columns=name,state", "", `[{"name":"classic","state":"running"},{"name":"q","state":"down"}]`)
-	do("GET", "/api/queues/%2F/q?columns=name,state", "", `"state":"down"`)
+	do("GET", "/api/queues?columns=name,state", "", `[{"name":"classic","state":"running"},{"name":"q","state":"minority"}]`)
+	do("GET", "/api/queues/%2F/q?columns=name,state", "", `"state":"minority"`)
+	do("GET", "/api/queues?columns=name,availability,replicas,replicas_online&availability=degraded,down", "",
+		`[{"name":"q","availability":"down","replicas":2,"replicas_online":1}]`)
+	do("GET", "/api/queues?columns=name&availability=ok&page=1", "", `"items":[{"name":"classic"}]`)
+	do("GET", "/api/queues?availability=sick", "", "must be ok, degraded or down")
+	do("GET", "/api/leveret/queues/%2F/q/explain", "", `lost its quorum`)
+	do("GET", "/api/leveret/attention", "", `"severity":"bad","code":"no_quorum","vhost":"/","queue":"q"`)
+	do("GET", "/api/leveret/watch?once=true&show=down", "", `"found":1,`)
+	do("GET", "/api/leveret/watch?once=true&show=degraded", "", `"found":0,`)
 	do("GET", "/api/queues/%2F/q/bindings", "", `"destination":"q"`)
 	do("GET", "/api/queues/quorum/%2F/q/status", "", "no_leader")
 	q, _ := s.opt.Broker.Queue("/", "q")

@@ -6,10 +6,40 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
 )
 
 // Findings are reported for the cluster as a whole. Each node diagnoses its own queues. The node
-// that collects the findings adds one for the peers that did not respond to it.
+// that collects the findings adds those for the peers that did not respond to it, and for the queues
+// that have no leader.
+
+// outageFindings returns the findings that no node can report about itself.
+func (c *request) outageFindings(unreachable []string, vhost string) list {
+	all := c.unreachableNodesFinding(unreachable, vhost)
+	since := cmp.Or(c.srv.feed.unreachableSince(len(unreachable) > 0), c.broker().Now())
+	var down []*finding
+	for _, ref := range c.downQueues(unreachable) {
+		h := ref.Health()
+		if h.Replicas == 0 || h.Availability != broker.Down {
+			continue // the finding about the nodes counts the queue
+		}
+		in, name, _ := ref.Identity()
+		found := h.Finding()
+		f := &finding{findingKey: findingKey{code: found.Code, queue: resourceName{in, name}},
+			severity: severityByCode[found.Code], messages: -1, text: found.Text, fix: found.Fix, since: since}
+		for _, x := range found.Evidence {
+			f.evidence = append(f.evidence, field{x.Name, x.Value})
+		}
+		down = append(down, f)
+	}
+	slices.SortFunc(down, compareFindings)
+	visible, _ := c.visibleFindings(down, vhost)
+	for _, o := range visible {
+		all = append(all, materialize(o))
+	}
+	return all
+}
 
 // unreachableSince records whether any peer is unreachable, and returns when requests first noticed
 // the current outage. It returns the zero time if there is no outage.
@@ -42,8 +72,7 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 	f := nodeFinding("nodes_away",
 		fmt.Sprintf("%d of %d cluster nodes are unreachable: %s", len(unreachable), all, strings.Join(unreachable, ", ")),
 		"start each unreachable node. If it is running, check both nodes' logs for connection errors. "+
-			"If it is permanently lost, run `leveret ctl forget_cluster_node NODE`; "+
-			"this deletes the queues that exist only on that node",
+			broker.ForgetNodeAdvice,
 		object{{"nodes", unreachable}, {"of", all}, {"queues", queues}})
 	f.since = since
 	if queues > 0 {
@@ -128,5 +157,5 @@ func (c *request) clusterFindings(own []object) any {
 		found = append(found, remote...)
 		missing = slices.DeleteFunc(missing, func(node string) bool { return node == t.node })
 	}
-	return groupFindings(append(found, c.unreachableNodesFinding(missing, "")...))
+	return groupFindings(append(found, c.outageFindings(missing, "")...))
 }

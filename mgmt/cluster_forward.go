@@ -65,8 +65,12 @@ func (r *route) forwardToLeader(c *request) error {
 		return r.handle(c)
 	}
 	err := c.forward(leader)
-	if err != nil && r.path == "/api/queues/{vhost}/{queue}" {
+	switch {
+	case err == nil:
+	case r.path == "/api/queues/{vhost}/{queue}":
 		return respondRow(c, downQueueColumns, &queueRow{QueueView: &q, cache: c.newRowCache(), down: true})
+	case r.path == "/api/leveret/queues/{vhost}/{queue}/explain": // any node knows why the queue is down
+		return r.handle(c)
 	}
 	return err
 }

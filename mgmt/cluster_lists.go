@@ -19,6 +19,7 @@ type clusterList struct {
 	coordinator bool        // this node merges the list; otherwise it sends its part to the caller
 	parts       []*listPart // the parts of other nodes
 	extra       []func(p *page) *listPart
+	filtered    bool // the rows are filtered by availability
 }
 
 // listPart holds one node's rows of a list, in sorted order.
@@ -26,6 +27,7 @@ type listPart struct {
 	node           string
 	total, matched int // all rows of the node, and those that match the filter
 	rows           []partRow
+	filtered       bool // the node has filtered the rows by availability
 }
 
 // partRow is a row encoded as JSON, with its sort key.
@@ -72,7 +74,7 @@ func addExtraRows[T any](c *request, columns []column[T], rows []T) {
 
 // localPart filters, sorts and encodes this node's rows. p is nil if the request is not paginated.
 func localPart[T any](c *request, columns []column[T], all []T, p *page) *listPart {
-	out := &listPart{node: c.srv.nodeName(), total: len(all)}
+	out := &listPart{node: c.srv.nodeName(), total: len(all), filtered: c.clusterList.filtered}
 	if p != nil && p.name != "" {
 		all = filterByName(columns, all, p.matches)
 	}
@@ -195,7 +197,10 @@ func (p *listPart) writeRows(js *jsonStream, rows []partRow) bool {
 // A part is sent as lines of JSON: a partHeaderLine, and then for each row a rowHeader and the row
 // itself. The JSON field names are part of the protocol between nodes.
 
-type partHeaderLine struct{ Total, Found int }
+type partHeaderLine struct {
+	Total, Found int
+	Filtered     bool `json:",omitempty"`
+}
 
 type rowHeader struct {
 	Rank   int    `json:"r,omitempty"`
@@ -209,7 +214,7 @@ func (p *listPart) encode(js *jsonStream) {
 		b, _ := json.Marshal(v) // cannot fail for these types
 		js.b = append(append(js.b, b...), '\n')
 	}
-	line(partHeaderLine{p.total, p.matched})
+	line(partHeaderLine{p.total, p.matched, p.filtered})
 	for i := range p.rows {
 		r := &p.rows[i]
 		line(rowHeader{r.key.rank, math.Float64bits(r.key.number), r.key.text, r.tieBreak})
@@ -225,7 +230,7 @@ func decodePart(node string, b []byte) (*listPart, error) {
 	if err := json.Unmarshal(line, &head); err != nil {
 		return nil, err
 	}
-	p := &listPart{node: node, total: head.Total, matched: head.Found}
+	p := &listPart{node: node, total: head.Total, matched: head.Found, filtered: head.Filtered}
 	for len(b) > 0 {
 		var h rowHeader
 		line, b, _ = bytes.Cut(b, []byte("\n"))

@@ -19,10 +19,22 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 	query.Set("once", "true")
 	query.Del("from")
 	query.Set("limit", strconv.Itoa(w.from+w.limit))
+	// A node of an earlier release would refuse these values of "show". It ignores the other
+	// parameter instead, and its rows, which have no availability, are dropped below.
+	show := query.Get("show")
+	byAvailability := show == string(broker.Degraded) || show == string(broker.Down)
+	if query.Del(availabilityParameter); byAvailability {
+		query.Del("show")
+		query.Set(availabilityParameter, show)
+	}
 	responses := map[string]object{}
 	c.queryPeers("/api/leveret/watch", query.Encode(), false, func(node string, body []byte) {
 		v, err := parseJSON(body)
 		if o, ok := v.(object); ok && err == nil {
+			if byAvailability && member(member(o, "counts"), show) == nil {
+				o.set("rows", list{})
+				o.set("found", int64(0))
+			}
 			responses[node] = o
 		}
 	})
@@ -39,7 +51,7 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 	from := min(w.from, len(rows))
 	all.set("rows", rows[from:min(from+w.limit, len(rows))])
 	findings, _ := member(all, "findings").(list)
-	findings = groupFindings(append(findings, c.unreachableNodesFinding(missing, w.vhost)...))
+	findings = groupFindings(append(findings, c.outageFindings(missing, w.vhost)...))
 	all.set("findings", findings[:min(len(findings), maxWatchFindings)])
 	all.set("problems", countProblems(findings))
 	found, _ := member(all, "found").(int64)
@@ -101,12 +113,18 @@ func (c *request) withDownQueues(rows []feedRow, missing []string) []feedRow {
 	if len(down) == 0 {
 		return rows
 	}
+	code := "no_quorum"
+	if len(missing) > 0 {
+		code = "nodes_away"
+	}
 	rows = slices.Clone(rows)
 	var q broker.QueueView // reused, because there may be very many queues
 	for _, ref := range down {
 		ref.View(&q)
+		h := ref.Health()
+		h.Availability = broker.Down
 		rows = append(rows, feedRow{resourceName: resourceName{q.VHost, q.Name}, id: q.ID, kind: q.Type(),
-			policy: q.Policy, queueHealth: queueHealth{severityBad, "nodes_away"}, down: true, downNode: ref.Leader()})
+			policy: q.Policy, queueHealth: queueHealth{severityBad, code}, replicas: h, down: true})
 	}
 	slices.SortFunc(rows, func(x, y feedRow) int { return x.compare(y.resourceName) })
 	return rows

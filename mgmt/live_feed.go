@@ -40,11 +40,12 @@ type feedRow struct {
 	paused bool
 	queueRates
 	queueHealth
-	deadLetterSources []string // the queues that dead-letter into this one
+	deadLetterSources []string                 // the queues that dead-letter into this one
+	deadLetterSample  *broker.DeadLetterSample // nil until it is needed; only scans use it
 	window            *rateWindow
+	replicas          broker.QueueHealth
 
-	down     bool   // no reachable node hosts the queue
-	downNode string // the unreachable host; empty if the queue has no leader
+	down bool // no reachable node hosts the queue, so its counts are unknown
 }
 
 // scan holds the changes that one pass over the queues found. Scans form a linked list, which each
@@ -149,7 +150,8 @@ func (f *liveFeed) scanQueues() {
 	for _, ref := range refs {
 		ref.View(&q)
 		row := feedRow{resourceName: resourceName{q.VHost, q.Name}, queueCounts: countsOf(&q), id: q.ID,
-			oldest: q.Oldest, kind: q.Type(), policy: q.Policy, bytes: q.Bytes, paused: q.Stats.Paused}
+			oldest: q.Oldest, kind: q.Type(), policy: q.Policy, bytes: q.Bytes, paused: q.Stats.Paused,
+			replicas: f.broker.HealthOf(&q.Queue)}
 		for len(before) > 0 && before[0].compare(row.resourceName) < 0 {
 			r.vhost(before[0].vhost).addRemoved(before[0].resourceName)
 			before = before[1:]

@@ -45,7 +45,7 @@ type queueHealth struct{ severity, code string }
 type finding struct {
 	findingKey
 	severity            string
-	messages            int
+	messages            int // negative if unknown
 	evidence            object
 	remoteClients       *remoteClients // nil if the evidence already names all clients
 	text, fix           string
@@ -68,7 +68,10 @@ var severityRank = map[string]int{severityBad: 0, severityWarn: 1, severityNote:
 var severityByCode = map[string]string{
 	"alarm":                     severityBad,
 	"disk_stalled":              severityBad,
-	"slow_consumer":             severityBad,
+	"no_quorum":                 severityBad,
+	"node_down":                 severityBad,
+	"under_replicated":          severityWarn,
+	"slow_consumer":             severityWarn,
 	"consumer_socket_stalled":   severityBad,
 	"no_consumers":              severityBad,
 	"overflow_rejecting":        severityBad,
@@ -86,9 +89,24 @@ var severityByCode = map[string]string{
 	"paused":                    severityNote,
 }
 
+// severityOf returns the severity of a finding about a queue of the given type.
+func severityOf(c *broker.Finding, kind string, ready int, rates *broker.QueueRates) string {
+	switch {
+	case c.Code == "dead_letters" && rates.In > 0:
+		return severityBad
+	case c.Code == "no_consumers" && (kind == stream || rates.Growth <= 0 && ready < broker.LargeBacklog):
+		return severityNote
+	}
+	return cmp.Or(severityByCode[c.Code], severityNote)
+}
+
+// immediateCodes are the queue findings that are shown and cleared without delay, because they
+// describe a state and not a trend.
+var immediateCodes = []string{"paused", "no_quorum", "under_replicated"}
+
 // rootCauses are the codes that rank above a queue's other findings of equal severity, because
 // those findings follow from them.
-var rootCauses = []string{"slow_consumer", "consumer_socket_stalled", "no_consumers"}
+var rootCauses = []string{"no_quorum", "slow_consumer", "consumer_socket_stalled", "no_consumers"}
 
 // compareQueueFindings orders the findings of one queue, most urgent first.
 func compareQueueFindings(x, y *finding) int {
@@ -102,9 +120,9 @@ func compareQueueFindings(x, y *finding) int {
 		cmp.Compare(x.code, y.code))
 }
 
-// scopeRank puts findings about whole nodes before findings about queues, which may be their
+// scopeRank puts findings about whole nodes and lost quorums before the findings that may be their
 // consequences. A higher rank comes first.
-var scopeRank = map[string]int{"nodes_away": 2, "alarm": 1}
+var scopeRank = map[string]int{"nodes_away": 3, "alarm": 2, "no_quorum": 1}
 
 // compareFindings orders findings for display: by severity, scope and number of messages.
 func compareFindings(x, y *finding) int {
@@ -129,9 +147,10 @@ type diagnosis struct {
 	*findingSet
 	now               time.Time
 	due               bool
-	cold              bool   // there is no recent diagnosis, so findings skip findingDelay
-	pauseChanged      bool   // a queue was paused or resumed since the previous scan
-	vhost             string // the virtual host that deadLetterSources describes
+	cold              bool          // there is no recent diagnosis, so findings skip findingDelay
+	stateChanged      bool          // a queue was paused or resumed, or its availability changed, since the previous scan
+	samplingTime      time.Duration // spent on reading dead letters
+	vhost             string        // the virtual host that deadLetterSources describes
 	deadLetterSources map[string][]string
 	consumers         map[resourceName][]*broker.ConsumerView // loaded on first use
 }
@@ -153,9 +172,12 @@ func (d *diagnoser) begin(set *findingSet) *diagnosis {
 func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, prev *feedRow) {
 	if prev != nil && prev.id == row.id {
 		row.window, row.deadLetterSources = prev.window, prev.deadLetterSources
-		d.pauseChanged = d.pauseChanged || row.paused != prev.paused
+		row.deadLetterSample = prev.deadLetterSample
+		d.stateChanged = d.stateChanged || row.paused != prev.paused ||
+			row.replicas.Availability != prev.replicas.Availability
 	} else {
 		row.window = &rateWindow{}
+		d.stateChanged = d.stateChanged || row.replicas.Availability != broker.Available
 		if t, ok := d.samples.counterSampleBefore(row.id, d.now); ok {
 			row.window.add(t)
 		}
@@ -170,20 +192,37 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 	}
 	row.deadLetterSources = d.deadLetterSources[row.name]
 	f := broker.QueueRates{In: row.in, Out: row.out, Growth: row.growth, DeadLetterSources: row.deadLetterSources}
-	f.Oldest, f.OldestUnackedSince = d.samples.ages.oldestTimes(row.id, v.Oldest, v.OldestUnacked, d.now)
+	f.Oldest, _ = d.samples.ages.oldestTimes(row.id, v.Oldest, 0, d.now)
+	if row.deadLetterSources != nil && row.ready > 0 && row.consumers == 0 {
+		f.DeadLetterSample = d.sampleDeadLetters(ref, v, row)
+	}
+	if c := row.replicas.Finding(); c.Code != "" {
+		d.record(d.queueFinding(&c, row, &f))
+	}
 	for _, c := range ref.Findings(v, f) {
-		d.record(d.queueFinding(&c, row))
+		d.record(d.queueFinding(&c, row, &f))
 	}
 }
 
-// queueFinding converts a finding of the broker into one of the API.
-func (d *diagnosis) queueFinding(c *broker.Finding, q *feedRow) finding {
-	f := finding{findingKey: findingKey{code: c.Code, queue: q.resourceName}, severity: severityByCode[c.Code],
-		messages: q.ready + q.unacked + q.delayed, immediate: c.Code == "paused", since: c.Since, fix: c.Fix}
-	if c.Code == "dead_letters" && q.in > 0 {
-		f.severity = severityBad
+// sampleDeadLetters returns the sources of the messages in a dead-letter queue. One diagnosis reads
+// messages for headReadBudget at most, and leaves the remaining queues to the next ones.
+func (d *diagnosis) sampleDeadLetters(ref broker.QueueRef, v *broker.QueueView, row *feedRow) broker.DeadLetterSample {
+	if row.deadLetterSample == nil {
+		row.deadLetterSample = &broker.DeadLetterSample{}
 	}
-	f.text = c.Text
+	if d.samplingTime < headReadBudget {
+		started := time.Now()
+		ref.SampleDeadLetters(v, row.deadLetterSample)
+		d.samplingTime += time.Since(started)
+	}
+	return *row.deadLetterSample
+}
+
+// queueFinding converts a finding of the broker into one of the API.
+func (d *diagnosis) queueFinding(c *broker.Finding, q *feedRow, rates *broker.QueueRates) finding {
+	f := finding{findingKey: findingKey{code: c.Code, queue: q.resourceName}, messages: q.messages(),
+		severity: severityOf(c, q.kind, q.ready, rates), immediate: slices.Contains(immediateCodes, c.Code),
+		since: c.Since, text: c.Text, fix: c.Fix}
 	if x, ok := c.Evidence.Get("exchange"); ok {
 		f.text += fmt.Sprintf(" (%q)", x)
 	}
@@ -258,7 +297,7 @@ func (d *diagnosis) finish(rows []feedRow) {
 			d.record(f)
 		}
 		d.publish(rows)
-	} else if d.pauseChanged {
+	} else if d.stateChanged {
 		d.checkedAt = d.now.Add(-diagnoseInterval) // make a diagnosis due at the next scan
 	}
 	for i := range rows {

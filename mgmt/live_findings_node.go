@@ -170,7 +170,10 @@ const groupSeparator = " queues, the fullest is "
 
 func (f *finding) object(queues int, evidence object) object {
 	text := f.text
-	if queues > 0 {
+	switch {
+	case queues > 0 && f.messages < 0:
+		text = fmt.Sprintf("queue %q in virtual host %q: %s", f.queue.name, f.queue.vhost, text)
+	case queues > 0:
 		text = fmt.Sprintf("queue %q in virtual host %q, %d messages: %s", f.queue.name,
 			f.queue.vhost, f.messages, text)
 	}

@@ -88,15 +88,16 @@ func TestFindingsAppearAfterTheirDelay(t *testing.T) {
 		want  string
 	}{
 		{"no consumers for 30 s", func(ts *testServer) { ts.publish("q", 1) }, 30 * time.Second, "[]"},
-		{"no consumers for a minute", func(ts *testServer) { ts.publish("q", 1) }, 66 * time.Second, "[bad no_consumers q]"},
-		{"no ack for 50 s", func(ts *testServer) {
+		{"no consumers for a minute", func(ts *testServer) { ts.publish("q", 1) }, 66 * time.Second, "[note no_consumers q]"},
+		{"a long job", func(ts *testServer) {
 			ts.consume("q", queue.ConsumerOptions{Prefetch: 1, Tag: "k"})
 			ts.publish("q", 1)
-		}, 50 * time.Second, "[]"},
-		{"no ack for a minute", func(ts *testServer) {
+		}, 14 * time.Minute, "[]"},
+		{"no ack for half of the consumer timeout", func(ts *testServer) {
+			ts.do("PUT", "/api/policies/%2F/p", `{"pattern":"q","definition":{"consumer-timeout":120000}}`)
 			ts.consume("q", queue.ConsumerOptions{Prefetch: 1, Tag: "k"})
 			ts.publish("q", 1)
-		}, 66 * time.Second, "[bad slow_consumer q]"},
+		}, 66 * time.Second, "[warn slow_consumer q]"},
 		{"prefetch limit reached", func(ts *testServer) {
 			ts.consume("q", queue.ConsumerOptions{Prefetch: 1, Tag: "k"})
 			ts.publish("q", 2)
@@ -121,7 +122,7 @@ func TestFindingsAppearAfterTheirDelay(t *testing.T) {
 		{"no consumers, next to a delay queue", func(ts *testServer) {
 			ts.do("PUT", "/api/queues/%2F/wait", `{"arguments":{"x-message-ttl":60000,"x-dead-letter-exchange":"","x-dead-letter-routing-key":"q"}}`)
 			ts.publish("q", 1)
-		}, 66 * time.Second, "[bad no_consumers q]"},
+		}, 66 * time.Second, "[note no_consumers q]"},
 		{"a full queue", func(ts *testServer) {
 			ts.do("PUT", "/api/queues/%2F/full", `{"arguments":{"x-max-length":1}}`)
 			ts.publish("full", 2)

@@ -62,20 +62,16 @@ func round1(f float64) float64 { return math.Round(f*10) / 10 }
 
 // queueRates returns the rates and message ages of a queue in the path's virtual host, as far as
 // they are known.
-func (c *request) queueRates(queue string) (f broker.QueueRates) {
-	q, ok := c.broker().Queue(c.vhost(), queue)
-	if !ok {
-		return f
-	}
+func (c *request) queueRates(q *broker.QueueView) (f broker.QueueRates) {
 	now := c.broker().Now()
 	if t, ok := c.srv.samples.counterSampleBefore(q.ID, now); ok {
 		r := rateWindow{}
 		r.add(t)
-		r.add(counterSampleOf(&q, now))
+		r.add(counterSampleOf(q, now))
 		p := r.rates()
 		f.In, f.Out, f.Growth = p.in, p.out, p.growth
 	}
-	f.Oldest, f.OldestUnackedSince = c.srv.samples.ages.oldestTimes(q.ID, q.Oldest, q.OldestUnacked, now)
+	f.Oldest, _ = c.srv.samples.ages.oldestTimes(q.ID, q.Oldest, 0, now)
 	return f
 }
 

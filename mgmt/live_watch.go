@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
@@ -71,6 +72,8 @@ var watchFilters = []watchFilter{
 	}},
 	{"dead", func(q *feedRow) bool { return q.messages() > 0 && q.deadLetterSources != nil }},
 	{"paused", func(q *feedRow) bool { return q.paused }},
+	{"degraded", func(q *feedRow) bool { return q.replicas.Availability == broker.Degraded }},
+	{"down", func(q *feedRow) bool { return q.replicas.Availability == broker.Down }},
 }
 
 // watchOrders are the values of the query parameter "sort". Equal rows stay sorted by virtual host
@@ -101,9 +104,12 @@ func (h *queueHealth) weight() int {
 func (c *request) newWatcher() (*watcher, error) {
 	w := &watcher{c: c, vhost: c.query.Get("vhost"), name: strings.ToLower(c.query.Get("name"))}
 	kind := cmp.Or(c.query.Get("show"), "all")
+	if c.peer != nil {
+		kind = cmp.Or(c.query.Get(availabilityParameter), kind) // see clusterResponse
+	}
 	i := slices.IndexFunc(watchFilters, func(s watchFilter) bool { return s.name == kind })
 	if i < 0 {
-		return nil, badField("show", "must be all, messages, growing, unconsumed, dead or paused")
+		return nil, badField("show", "must be all, messages, growing, unconsumed, dead, paused, degraded or down")
 	}
 	w.filter = watchFilters[i].matches
 	by := cmp.Or(c.query.Get("sort"), "name")
@@ -232,13 +238,7 @@ func (w *watcher) countClients() (connections, channels int) {
 
 // row formats a queue for the watch response.
 func (w *watcher) row(q *feedRow) object {
-	state := "running"
-	switch {
-	case q.down:
-		state = "down"
-	case q.paused:
-		state = "paused"
-	}
+	state := queueState(&q.replicas, q.kind, q.paused)
 	var age any
 	if q.oldest > 0 {
 		age = int64(1000 * w.c.srv.samples.ages.age(q.id, q.oldest, w.c.broker().Now().UnixMilli()))
@@ -247,7 +247,11 @@ func (w *watcher) row(q *feedRow) object {
 		{"severity", q.severity}, {"code", q.code},
 		{"ready", q.ready}, {"unacked", q.unacked}, {"delayed", q.delayed}, {"consumers", q.consumers}, {"in", q.in},
 		{"out", q.out}, {"ack", q.ack}, {"growth", q.growth}, {"oldest_age_ms", age},
-		{"policy", q.policy}, {"message_bytes", q.bytes}, {"node", w.nodeOf(q)}}
+		{"policy", q.policy}, {"message_bytes", q.bytes}, {"node", w.nodeOf(q)},
+		{"availability", string(q.replicas.Availability)}}
+	if h := &q.replicas; h.Replicas > 0 {
+		o = append(o, field{"replicas", h.Replicas}, field{"replicas_online", h.Online})
+	}
 	if q.down { // the values are unknown
 		for _, name := range []string{"ready", "unacked", "delayed", "consumers", "in", "out", "ack",
 			"growth", "message_bytes"} {
@@ -260,7 +264,7 @@ func (w *watcher) row(q *feedRow) object {
 // nodeOf returns the node that hosts a queue, or that hosted it before it became unreachable.
 func (w *watcher) nodeOf(q *feedRow) string {
 	if q.down {
-		return q.downNode
+		return q.replicas.Leader
 	}
 	return w.c.srv.nodeName()
 }

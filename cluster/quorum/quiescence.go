@@ -52,3 +52,14 @@ func (r *replica) unquiesce() {
 	defer r.mu.Unlock()
 	r.quietTicks = 0
 }
+
+// reachesMajority reports whether a majority of the voters is on reachable nodes. r.mu must be held.
+func (r *replica) reachesMajority() bool {
+	reachable := 0
+	for _, id := range r.conf.GetVoters() {
+		if id == r.self || r.n.isReachable(r.nodeOf[id]) {
+			reachable++
+		}
+	}
+	return 2*reachable > len(r.conf.GetVoters())
+}

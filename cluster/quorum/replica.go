@@ -402,6 +402,9 @@ func (r *replica) reportUnreachable(node uint64) (wasLeader bool) {
 				r.raw.ReportSnapshot(id, raft.SnapshotFailure) // a snapshot in flight would never get a result
 			}
 		}
+		if r.isLeader && !r.reachesMajority() {
+			r.quietTicks = 0 // Raft makes the leader step down, which would take ten times as long
+		}
 		lead := r.raw.BasicStatus().Lead
 		wasLeader = lead != 0 && r.nodeOf[lead] == node
 	})

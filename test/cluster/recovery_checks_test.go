@@ -253,7 +253,7 @@ func (f *faultRun) replicaNodes(queue string) (nodes []*node) {
 func (f *faultRun) isOnlyOn(n *node, queue string) bool {
 	var p queuePlacement
 	f.await("queue "+queue+" is up", func() (err error) {
-		if p, err = f.placement(n, queue); err == nil && p.State == "down" {
+		if p, err = f.placement(n, queue); err == nil && (p.State == "down" || p.State == "minority") {
 			err = errors.New("it is down")
 		}
 		return err
@@ -286,7 +286,7 @@ func (f *faultRun) checkReplicasAt(n *node, queue string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.State == "down" || len(p.InSync) != len(p.Mirrors) {
+	if p.State == "down" || p.State == "minority" || len(p.InSync) != len(p.Mirrors) {
 		return nil, fmt.Errorf("%s reports %+v", f.nameOf(n), p)
 	}
 	if p.Type != "quorum" {

@@ -71,7 +71,8 @@ func (d *diagnosis) addNodeFindings() error {
 		return err
 	}
 	for _, f := range all {
-		if code := f.text("code"); code != "alarm" {
+		// A note is no problem, except that a paused queue needs an operator to resume it.
+		if code := f.text("code"); code != "alarm" && (f.text("severity") != "note" || code == "paused") {
 			d.addFinding(code, f.text("fix"), "%s", f.text("text"))
 		}
 	}

@@ -213,7 +213,8 @@ func (r *run) filterQueues(rows []Table) ([]Table, error) {
 	}
 	name, err := r.fetchName()
 	return slices.DeleteFunc(rows, func(q Table) bool {
-		return online != offline && online == (q.text("state") == "down") || local && q.text("node") != name
+		down := q.text("state") == "down" || q.text("state") == "minority"
+		return online != offline && online == down || local && q.text("node") != name
 	}), err
 }
 

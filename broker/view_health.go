@@ -1,0 +1,229 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+)
+
+// A node judges the health of a queue from the nodes that it can reach, without asking the queue's
+// leader. The judgement therefore exists when there is no leader, and does not depend on traffic.
+
+// Availability says whether a queue works. The values are part of the HTTP API.
+type Availability string
+
+// The values of Availability.
+const (
+	Available Availability = "ok"
+	Degraded  Availability = "degraded" // it works, but with fewer replicas than it should have
+	Down      Availability = "down"     // it has no leader or no majority, or its only node is down
+)
+
+// QueueHealth is this node's judgement of a queue.
+type QueueHealth struct {
+	QuorumState
+	Availability Availability
+	// Replicas is the number of replicas that the queue should have, and Online is the number of
+	// reachable voters among them. Both are 0 for an unreplicated queue.
+	Replicas, Online int
+	Offline          []string // the unreachable nodes that have a replica
+	Syncing          []string // the reachable nodes whose replica does not vote yet
+}
+
+// QuorumState is the part of QueueHealth that decides whether a queue works.
+type QuorumState struct {
+	Leader   string // the node that leads or hosts the queue; empty if there is no leader
+	Minority bool   // at most half of the voters are reachable
+}
+
+// FailureDetector is implemented by a Cluster that notices an unresponsive node before it declares
+// the node down.
+type FailureDetector interface {
+	// IsResponsive reports whether a node is this node, or has sent something in the last seconds.
+	IsResponsive(node uint64) bool
+}
+
+// isOnline reports whether a cluster node is reachable.
+func (b *Broker) isOnline(node uint64) bool {
+	if d, ok := b.opt.Cluster.(FailureDetector); ok {
+		return d.IsResponsive(node)
+	}
+	return !b.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
+}
+
+// Health returns the health of the queue.
+func (r QueueRef) Health() QueueHealth {
+	if r.b.opt.Cluster == nil {
+		return r.b.HealthOf(nil)
+	}
+	r.b.mu.RLock()
+	def := *r.q.def
+	r.b.mu.RUnlock()
+	return r.b.HealthOf(&def)
+}
+
+// HealthOf returns the health of a queue. q must be a copy of its definition, and is not used on a
+// standalone node.
+func (b *Broker) HealthOf(q *meta.Queue) QueueHealth {
+	if b.opt.Cluster == nil {
+		return QueueHealth{QuorumState: QuorumState{Leader: b.opt.NodeName}, Availability: Available}
+	}
+	h := QueueHealth{QuorumState: QuorumState{Leader: b.LeaderOf(q)}, Availability: Available}
+	if q.Unreplicated() {
+		if !b.isOnline(q.Home) {
+			h.Availability = Down
+		}
+		return h
+	}
+	h.Minority = b.isMinority(q.ID, q.Replicas)
+	var voters []uint64 // nil if every replica has voted from the start, or this node cannot know
+	if slices.ContainsFunc(q.Replicas, func(r meta.Replica) bool { return r.Added }) {
+		voters = b.opt.Cluster.Voters(q.ID)
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, r := range q.Replicas {
+		switch {
+		case r.Leaving && !r.Replace:
+			continue
+		case !b.isOnline(r.Node):
+			h.Offline = append(h.Offline, b.nodeName(r.Node))
+		case r.Lost || voters != nil && !slices.Contains(voters, r.Node):
+			h.Syncing = append(h.Syncing, b.nodeName(r.Node))
+		default:
+			h.Online++
+		}
+		h.Replicas++
+	}
+	switch h.Replicas = max(h.Replicas, b.targetReplicas(q)); {
+	case h.Leader == "" || h.Minority:
+		h.Availability = Down
+	case h.Online < h.Replicas:
+		h.Availability = Degraded
+	}
+	return h
+}
+
+// targetReplicas returns the number of replicas that a queue's arguments and policies ask for, as
+// far as the cluster has nodes for them. mu must be held.
+func (b *Broker) targetReplicas(q *meta.Queue) int {
+	r := b.replicas[q.ID]
+	if r == nil {
+		return 0
+	}
+	p, nodes := b.placement(q, r.ref.applied), 0
+	for _, n := range b.meta.Nodes {
+		if !n.Forgotten && (p.Nodes == nil || slices.Contains(p.Nodes, n.Name)) {
+			nodes++
+		}
+	}
+	return min(p.Replicas, nodes)
+}
+
+// isMinority reports whether at most half of the voters of a queue are reachable. A node without a
+// replica does not know the voters, and assumes that all replicas vote. mu must not be held.
+func (b *Broker) isMinority(id uint64, replicas []meta.Replica) bool {
+	unusable := func(r meta.Replica) bool { return r.Lost || !b.isOnline(r.Node) }
+	if !slices.ContainsFunc(replicas, unusable) {
+		return false
+	}
+	voters, usable, all := b.opt.Cluster.Voters(id), 0, 0
+	for _, r := range replicas {
+		if voters != nil && !slices.Contains(voters, r.Node) {
+			continue
+		}
+		if all++; !unusable(r) {
+			usable++
+		}
+	}
+	return 2*usable <= max(all, len(voters))
+}
+
+// ReplicatedQueue is a replicated queue with its QuorumState.
+type ReplicatedQueue struct {
+	ID          uint64
+	VHost, Name string
+	QuorumState
+	replicas []meta.Replica
+}
+
+// AppendReplicated appends all replicated queues to dst, in no particular order. It is cheap enough
+// to be called every second.
+func (b *Broker) AppendReplicated(dst []ReplicatedQueue) []ReplicatedQueue {
+	from := len(dst)
+	b.mu.RLock()
+	for id, r := range b.replicas {
+		if def := r.ref.def; r.announced {
+			dst = append(dst, ReplicatedQueue{id, def.VHost, def.Name,
+				QuorumState{Leader: b.leaderNameLocked(def)}, def.Replicas})
+		}
+	}
+	b.mu.RUnlock()
+	for i := from; i < len(dst); i++ {
+		dst[i].Minority = b.isMinority(dst[i].ID, dst[i].replicas)
+	}
+	return dst
+}
+
+// ClusterQueueRefs returns the queues whose health depends on other nodes, in the virtual hosts for
+// which in returns true: all queues of a cluster, including the state queues of exchanges. The
+// result is empty on a standalone node.
+func (b *Broker) ClusterQueueRefs(in func(vhost string) bool) []QueueRef {
+	if b.opt.Cluster == nil {
+		return nil
+	}
+	states := b.filterReplicated(func(q *queueRef) bool { return isStateQueue(q.def) && in(q.vhost.name) })
+	return append(b.QueueRefs(in), states...)
+}
+
+// HasMetadataQuorum reports whether this node reaches a majority of the metadata Raft group. It is
+// true on a standalone node.
+func (b *Broker) HasMetadataQuorum() bool {
+	return b.opt.MetadataLog == nil || b.opt.MetadataLog.HasMajority()
+}
+
+// ForgetNodeAdvice is the advice for a node that will not come back. It says what the command
+// deletes, because operators follow advice without reading the manual.
+const ForgetNodeAdvice = "If a node is permanently lost, run `leveret ctl forget_cluster_node NODE`; " +
+	"this deletes the queues that exist only on that node, with their messages"
+
+// Finding describes the health as a problem. It returns the zero Finding for an available queue.
+func (h *QueueHealth) Finding() Finding {
+	switch {
+	case h.Availability == Available:
+		return Finding{}
+	case h.Replicas == 0:
+		return Finding{Code: "node_down", Text: "the queue is not replicated, and its node " + h.Leader + " is down",
+			Evidence: evidence("node", h.Leader), Fix: "start the node. " + ForgetNodeAdvice}
+	}
+	f := Finding{Code: "no_quorum", Fix: "start the nodes that are down, or restore the network between the nodes",
+		Evidence: evidence("replicas", h.Replicas, "replicas_online", h.Online,
+			"offline", nameArray(h.Offline), "syncing", nameArray(h.Syncing))}
+	counts := fmt.Sprintf("%d of %d replicas are online", h.Online, h.Replicas)
+	if h.Offline != nil {
+		counts += "; down: " + strings.Join(h.Offline, ", ")
+	}
+	if h.Syncing != nil {
+		counts += "; synchronizing: " + strings.Join(h.Syncing, ", ")
+	}
+	switch {
+	case h.Minority:
+		f.Text = "the queue has lost its quorum, so it neither confirms nor delivers messages: " + counts
+	case h.Availability == Down:
+		f.Text = "the queue has no leader, so it neither confirms nor delivers messages: " + counts
+		f.Fix = "an election takes a few seconds; if the queue stays without a leader, check the logs of its nodes"
+	default:
+		f.Code, f.Text = "under_replicated", "the queue is degraded: "+counts
+		if h.Offline == nil {
+			f.Fix = "wait until the replicas are in sync, and do not stop another node before; " +
+				"if a replica is missing, add one with `leveret queues add_member`"
+		}
+	}
+	return f
+}
+
+// nameArray is stringArray for at most 20 names.
+func nameArray(names []string) message.Array { return stringArray(names[:min(len(names), 20)]) }
