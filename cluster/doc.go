@@ -34,6 +34,8 @@
 //
 //	node.go          Node, its options, startup and shutdown
 //	stored_state.go  what a node stores about its own membership
+//	port.go          the inter-node port of a process; standby.go responds on it without a Node
+//	target.go        connecting to a node that an operator has named
 //	peers.go         the other nodes, their sessions and incoming frames
 //	peer_http.go     HTTP requests between nodes on behalf of other packages
 //	join.go          joining a cluster; offline.go joins and leaves for a stopped node

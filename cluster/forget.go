@@ -230,15 +230,8 @@ func (n *Node) rejoinAdvice(name string) string {
 // checkForgotten is called when a peer refuses this node as forgotten. It asks all peers, and stops
 // the node unless one of them still knows it as a member.
 func (n *Node) checkForgotten() {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := n.untilClosed()
 	defer cancel()
-	n.tasks.Go(func() { // ends when checkForgotten returns
-		select {
-		case <-n.stop:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
 	if _, forgotten := n.queryDiskGeneration(ctx, math.MaxUint64); forgotten != "" {
 		n.opt.OnFailure(n.saveForgotten(forgotten))
 	}

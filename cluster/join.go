@@ -42,14 +42,19 @@ func (n *Node) startHTTPServer() {
 	n.mux.HandleFunc("POST "+diskGenerationPath, n.handleGenerationQuery)
 	n.mux.HandleFunc("POST "+recoveryPath, n.handleRecovery)
 	n.mux.HandleFunc("POST "+lossesPath, n.handleLosses)
-	n.httpServer = &http.Server{Handler: n.mux, ReadHeaderTimeout: 10 * time.Second,
+	n.httpServer = newHTTPServer(n.mux)
+	n.tasks.Go(func() { _ = n.httpServer.Serve(n.transport.HTTP()) }) // ends at Close
+}
+
+// newHTTPServer returns a server whose requests carry the caller's handshake under helloKey.
+func newHTTPServer(h http.Handler) *http.Server {
+	return &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if c, ok := c.(*transport.Conn); ok {
 				return context.WithValue(ctx, helloKey{}, c.Hello)
 			}
 			return ctx
 		}}
-	n.tasks.Go(func() { _ = n.httpServer.Serve(n.transport.HTTP()) }) // ends at Close
 }
 
 // beginRequest returns the caller's handshake and the broker. If this node is not a member yet, it
@@ -59,7 +64,7 @@ func (n *Node) beginRequest(w http.ResponseWriter, r *http.Request) (transport.H
 	n.mu.Lock()
 	b, self, open := n.broker, n.self, n.group != nil
 	n.mu.Unlock()
-	if !open || self.clusterID == "" || hello.Name == "" {
+	if !open || self.clusterID == "" || n.bootstraps && n.transport.Hello().ClusterID == "" || hello.Name == "" {
 		http.Error(w, "this node is not a member of a cluster yet", http.StatusServiceUnavailable)
 		return hello, nil
 	}
@@ -131,6 +136,16 @@ func (n *Node) requestJoin(ctx context.Context, address string) error {
 // errOlderVersion is returned for an endpoint that the other node's version does not have.
 var errOlderVersion = errors.New("the node runs an older version, which does not support this request")
 
+// notReadyError is the response of a node that is still starting.
+type notReadyError string
+
+func (e notReadyError) Error() string { return string(e) }
+
+// refusedError is the response of a node that has refused a request.
+type refusedError string
+
+func (e refusedError) Error() string { return string(e) }
+
 // callMember sends a POST request to a member and decodes its JSON response. If the member refuses,
 // the error is the member's own text, as a ForgottenError if this node was removed.
 func callMember[T any](ctx context.Context, tr *transport.Transport, address, path string) (got T, err error) {
@@ -158,6 +173,10 @@ func callMember[T any](ctx context.Context, tr *transport.Transport, address, pa
 		return got, ForgottenError(text)
 	case http.StatusNotFound:
 		return got, errOlderVersion
+	case http.StatusServiceUnavailable:
+		return got, notReadyError(text)
+	case http.StatusConflict:
+		return got, refusedError(text)
 	default:
 		return got, errors.New(text)
 	}

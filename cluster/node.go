@@ -37,6 +37,10 @@ type Options struct {
 	FS     persistence.FS   // holds the metadata Raft log and ForceFile
 	Dir    string           // the data directory; used only in messages to operators
 	Logger *slog.Logger
+	// ServeCLI is set by Port.Attach; see transport.Options.
+	ServeCLI func(*transport.Conn) error
+	// Promoted makes a node without seeds bootstrap a cluster without waiting for other nodes.
+	Promoted bool
 	// AvoidLocalPlacement places new queues on another node. It is for tests.
 	AvoidLocalPlacement bool
 	// OnWaiting is called while startup is blocked, with a description of what it waits for.
@@ -129,7 +133,7 @@ func Open(o Options) (*Node, error) {
 		Incarnation: incarnation, StoreIncarnation: n.saveIncarnation,
 		Secret: o.Secret, Listener: o.Listener, Dial: o.Dial, TLS: o.TLS, Admit: n.admit, Classes: deliveryClasses(),
 		Handle: n.handleFrame, OnUp: n.onPeerUp, OnSuspect: n.onPeerSuspect, OnRecover: n.onPeerRecover,
-		OnDown: n.onPeerDown, Logger: o.Logger,
+		OnDown: n.onPeerDown, ServeCLI: o.ServeCLI, Logger: o.Logger,
 		DiskGeneration: n.disk.startGeneration.Load, StorageEpoch: n.disk.storageEpoch.Load, OnRefused: n.onRefused})
 	if err != nil {
 		return nil, err
@@ -144,7 +148,7 @@ func Open(o Options) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.transport.Close())
 	}
-	if n.force == ForceReset && len(o.Seeds) == 0 {
+	if (n.force == ForceReset || o.Promoted) && len(o.Seeds) == 0 {
 		n.discovery.ForceBootstrap()
 	}
 	n.updatePeers(stored.nodes)
@@ -211,7 +215,30 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 	if n.bootstraps {
 		return nil
 	}
+	if len(n.opt.Seeds) > 0 {
+		n.tasks.Go(n.checkSeeds)
+	}
 	return n.catchUp(ctx, b)
+}
+
+// checkSeeds warns about seeds of another cluster. It ends at Close at the latest.
+func (n *Node) checkSeeds() {
+	ctx, cancel := n.untilClosed()
+	defer cancel()
+	n.discovery.CheckSeeds(ctx)
+}
+
+// untilClosed returns a context that Close cancels. The caller must call cancel.
+func (n *Node) untilClosed() (ctx context.Context, cancel context.CancelFunc) {
+	ctx, cancel = context.WithCancel(context.Background())
+	n.tasks.Go(func() { // ends when ctx is canceled
+		select {
+		case <-n.stop:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
 }
 
 // bootstrapCluster creates a new cluster with this node as its only member.
@@ -236,6 +263,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 // applied all changes. If that fails, it keeps trying in the background.
 func (n *Node) catchUp(ctx context.Context, b *broker.Broker) error {
 	if b.ClusterID() == "" || n.disk.needsSnapshot() {
+		n.opt.OnWaiting("the definitions from the other nodes")
 		select {
 		case <-n.snapshotApplied:
 		case <-ctx.Done():

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // This file changes the membership of a stopped node. Its transport only sends requests, and
@@ -20,32 +22,130 @@ var (
 	ErrHasData      = errors.New("the node has data of its own, which joining would discard; to join, run reset first, which deletes that data")
 )
 
-// JoinOffline makes a stopped, empty node a member of the cluster of the node at address.
-func JoinOffline(ctx context.Context, o Options, address string) error {
+// Membership is the place in a cluster that a stopped node has been given, but has not stored yet.
+type Membership struct {
+	granted joinResponse
+	// NeedsReset is true if the node's data directory must be emptied before Store.
+	NeedsReset bool
+}
+
+// Store makes the node with the given metadata store a member.
+func (m *Membership) Store(store persistence.Meta) error {
+	return identity{m.granted.ClusterID, m.granted.NodeID}.store(store, m.granted.Nodes)
+}
+
+// JoinOffline asks the target to add a stopped node to its cluster. The node must have no data,
+// unless discard is true, and must not have other members. JoinOffline returns nil and no error if
+// the two nodes are already in the same cluster, because that succeeds in RabbitMQ.
+func JoinOffline(ctx context.Context, o Options, t Target, discard bool) (*Membership, error) {
 	stored, err := loadState(o.Store)
+	others := slices.DeleteFunc(slices.Clone(stored.nodes),
+		func(n meta.Node) bool { return n.Forgotten || n.ID == stored.nodeID })
+	known := slices.IndexFunc(others, func(n meta.Node) bool {
+		return n.Name == t.Name || slices.Contains(t.Addresses, n.Address) && t.isNamed(n.Name)
+	})
 	switch {
 	case err != nil:
 	case stored.forgotten != "":
 		err = stored.forgotten
-	case slices.ContainsFunc(stored.nodes, func(n meta.Node) bool { return n.Address == address && !n.Forgotten }):
-		return checkStillMember(ctx, o, stored, address) // as in RabbitMQ, joining one's own cluster succeeds
-	case stored.clusterID != "":
-		err = ErrOtherCluster
-	case stored.hasData:
+	case known >= 0:
+		return nil, checkStillMember(ctx, o, stored, others[known].Address)
+	case len(others) > 0:
+		return nil, checkSameCluster(ctx, o, stored, t)
+	case stored.hasData && !discard:
 		err = ErrHasData
 	}
 	if err != nil {
-		return errors.Join(err, o.Listener.Close())
+		return nil, errors.Join(err, o.Listener.Close())
 	}
+	tr, err := openOfflineTransport(o, stored)
+	if err != nil {
+		return nil, err
+	}
+	got, err := requestMembership(ctx, tr, t)
+	if err = errors.Join(err, tr.Close()); err != nil {
+		return nil, err
+	}
+	return &Membership{granted: got, NeedsReset: stored.hasData || stored.clusterID != ""}, nil
+}
+
+// locate returns the address and the handshake of the target. It sends no request.
+func (t Target) locate(ctx context.Context, tr *transport.Transport) (found string, hello transport.Hello, err error) {
+	c, err := t.dial(func(address string) (*transport.Conn, error) {
+		found = address
+		c, err := tr.DialHTTP(ctx, "tcp", address)
+		conn, _ := c.(*transport.Conn) // nil after an error
+		return conn, err
+	})
+	if err != nil {
+		return "", hello, err
+	}
+	_ = c.Close() // nothing was sent
+	return found, c.Hello, nil
+}
+
+const (
+	joinRetryInterval = 200 * time.Millisecond
+	// maxInterruptedJoins limits the retries after broken connections. A target that restarts its
+	// broker breaks a connection once, but a target with other TLS settings breaks all of them.
+	maxInterruptedJoins = 3
+)
+
+// requestMembership asks the target to add this node. It waits for a target that is starting, as a
+// standalone node does after the first request.
+func requestMembership(ctx context.Context, tr *transport.Transport, t Target) (got joinResponse, err error) {
+	for interrupted := 0; ; {
+		var address string
+		if address, _, err = t.locate(ctx, tr); err == nil {
+			got, err = callMember[joinResponse](ctx, tr, address, joinPath)
+		}
+		_, starting := errors.AsType[notReadyError](err)
+		_, refused := errors.AsType[refusedError](err)
+		if !starting {
+			interrupted++
+		}
+		if err == nil || refused || isDialError(err) || transport.IsWrongSecret(err) ||
+			interrupted > maxInterruptedJoins {
+			return got, err
+		}
+		select {
+		case <-time.After(joinRetryInterval):
+		case <-ctx.Done():
+			return got, fmt.Errorf("the other node was not ready in time; check its log, and run join_cluster again: %w", err)
+		}
+	}
+}
+
+// checkSameCluster returns ErrOtherCluster unless the target is a member of this node's cluster. It
+// may be a member under another host name, or may have joined since this node stopped.
+func checkSameCluster(ctx context.Context, o Options, stored storedState, t Target) error {
 	tr, err := openOfflineTransport(o, stored)
 	if err != nil {
 		return err
 	}
-	got, err := callMember[joinResponse](ctx, tr, address, joinPath)
-	if err == nil {
-		err = identity{got.ClusterID, got.NodeID}.store(o.Store, got.Nodes)
+	address, hello, err := t.locate(ctx, tr)
+	if err != nil || hello.ClusterID != stored.clusterID {
+		return errors.Join(ErrOtherCluster, tr.Close())
 	}
-	return errors.Join(err, tr.Close())
+	return errors.Join(askIfForgotten(ctx, tr, stored, address), tr.Close())
+}
+
+// KeepStoredPort returns address with the port that the cluster has stored for this node. It returns
+// address itself for a node that is not a member.
+func KeepStoredPort(store persistence.Meta, address string) (string, error) {
+	stored, err := loadState(store)
+	if err != nil {
+		return "", err
+	}
+	own := stored.definitions.Nodes[stored.nodeID]
+	if stored.clusterID == "" || own == nil {
+		return address, nil
+	}
+	host, _, err := net.SplitHostPort(address)
+	if _, port, splitErr := net.SplitHostPort(own.Address); err == nil && splitErr == nil {
+		address = net.JoinHostPort(host, port)
+	}
+	return address, err
 }
 
 // checkStillMember returns a ForgottenError if the member at address reports that this node was
@@ -55,11 +155,15 @@ func checkStillMember(ctx context.Context, o Options, stored storedState, addres
 	if err != nil {
 		return err
 	}
-	_, err = callMember[uint64](ctx, tr, address, diskGenerationPath+stored.query())
+	return errors.Join(askIfForgotten(ctx, tr, stored, address), tr.Close())
+}
+
+func askIfForgotten(ctx context.Context, tr *transport.Transport, stored storedState, address string) error {
+	_, err := callMember[uint64](ctx, tr, address, diskGenerationPath+stored.query())
 	if forgotten, ok := errors.AsType[ForgottenError](err); ok {
-		return errors.Join(forgotten, tr.Close())
+		return forgotten
 	}
-	return tr.Close() // the member may be down; the next start asks again
+	return nil // the member may be down; the next start asks again
 }
 
 // LeaveOffline asks the other members to remove a stopped node from the cluster permanently. It

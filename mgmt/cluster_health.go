@@ -63,6 +63,3 @@ func (r *route) respondForDownNode(c *request, node string, err error) error {
 	}
 	return err
 }
-
-// checkClusterSize always passes, because no target cluster size is configured.
-func (r *route) checkClusterSize(c *request) error { return c.respondHealthy() }

@@ -55,7 +55,7 @@ var routes = []route{
 	{"GET", "/api/health/checks/ready-to-serve-clients", (*request).readinessHealth, accessPublic, nil},
 	{"GET", "/api/health/checks/is-in-service", (*request).serviceHealth, accessPublic, nil},
 	{"GET", "/api/health/checks/below-node-connection-limit", (*request).connectionHealth, accessPublic, nil},
-	{"GET", "/api/health/checks/reached-target-cluster-size", (*request).singleNodeHealth, accessAnyTag, (*route).checkClusterSize},
+	{"GET", "/api/health/checks/reached-target-cluster-size", (*request).clusterSizeHealth, accessPublic, nil},
 
 	{"GET", "/api/whoami", (*request).whoami, accessAnyTag, nil},
 	{"GET", "/api/auth", (*request).authMethods, accessPublic, nil},

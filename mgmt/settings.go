@@ -29,6 +29,9 @@ type Settings struct {
 	Retention   Retention
 	// Effective is the effective configuration, which administrators can view.
 	Effective []Configured
+	// TargetClusterSize is the number of running nodes that the health check
+	// reached-target-cluster-size requires.
+	TargetClusterSize int
 	// Process handles requests below /process/ on the control socket, with which the CLI tools
 	// manage the process that runs the node. It may be nil.
 	Process      http.Handler

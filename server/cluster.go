@@ -18,8 +18,19 @@ import (
 // value configures a standalone node. A cluster node needs Options.DataDir and a Secret.
 type Cluster struct {
 	// Listen is the address for inter-node connections. Empty means a standalone node, unless the
-	// data directory already belongs to a cluster; the node then listens on port 25672.
+	// data directory already belongs to a cluster or there are Seeds or Find; the node then uses
+	// DefaultListen.
 	Listen string
+	// DefaultListen is the inter-node address of a node without Listen. Empty means port 25672 on
+	// all interfaces. A member of a cluster uses only its host, and keeps the port with which it
+	// joined.
+	DefaultListen string
+	// Port, if not nil, keeps the inter-node port open for a standalone node that has a Secret, and
+	// after Shutdown.
+	Port *Port
+	// Promoted is set for the start that follows [Server.Promote]. That start does not import the
+	// configured definitions again, because it would revert the changes made since the last import.
+	Promoted bool
 	// Seeds lists the inter-node addresses of the nodes that form the cluster, including this one.
 	// All of these nodes must have the same list. With no seeds, this node bootstraps a cluster
 	// that other nodes can join.
@@ -70,7 +81,10 @@ func (s *Server) waitForJoin(ctx context.Context) error {
 // whole cluster was stopped.
 func (s *Server) applyDefinitions(ctx context.Context) error {
 	apply := func(ctx context.Context) error {
-		err := s.importDefinitions(ctx)
+		var err error
+		if !s.opt.Cluster.Promoted {
+			err = s.importDefinitions(ctx)
+		}
 		if err == nil {
 			err = s.storeClusterName(ctx)
 		}
@@ -122,10 +136,13 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 	case err != nil && isMember:
 		return fmt.Errorf("%s belongs to a cluster node; restore its cluster.secret setting, "+
 			"or start with an empty data directory: %w", s.opt.DataDir, err)
-	case c.Listen == "" || err != nil:
+	case err != nil:
 		return err
+	case c.Listen == "":
+		s.openStandby(ctx)
+		return nil
 	}
-	nodeOpts, err := s.listenForPeers(ctx)
+	nodeOpts, err := s.listenForPeers(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -140,52 +157,72 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 		return errors.Join(err, nodeOpts.Listener.Close())
 	}
 	o.Cluster, o.MetadataLog, o.Placement = s.clusterNode, s.clusterNode, c.Placement
-	err = s.clusterNode.Discover(ctx)
+	if err = s.clusterNode.Discover(ctx); err == nil {
+		c.Waiting("its stored data to be loaded")
+	}
 	o.Bootstrap = s.clusterNode.Bootstraps()
 	return err
 }
 
 // listenForPeers opens the inter-node listener and returns the options of the cluster node that
-// will use it.
-func (s *Server) listenForPeers(ctx context.Context) (o cluster.Options, err error) {
+// will use it. A stopped node passes false for accept.
+func (s *Server) listenForPeers(ctx context.Context, accept bool) (o cluster.Options, err error) {
 	c := s.opt.Cluster
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Listen)
-	if err != nil {
-		return o, &ListenError{protocolClustering, err}
-	}
-	_, port, _ := net.SplitHostPort(l.Addr().String()) // cannot fail: it is a TCP address
-	_, host, _ := strings.Cut(s.opt.NodeName, "@")
 	dir, err := filepath.Abs(s.opt.DataDir)
 	if err != nil {
-		return o, errors.Join(err, l.Close())
+		return o, err
 	}
-	return cluster.Options{Name: s.opt.NodeName, Address: net.JoinHostPort(cmp.Or(host, "localhost"), port),
-		Listener: l, Seeds: c.Seeds, Secret: c.Secret, TLS: c.TLS, Store: s.meta, FS: s.opt.Trial.FS, Dir: dir,
-		Logger: s.opt.Logger, OnWaiting: s.opt.Cluster.Waiting, OnFailure: s.fail,
-		AvoidLocalPlacement: s.opt.Trial.Shun}, nil
+	o = cluster.Options{Name: s.opt.NodeName, Seeds: c.Seeds, Secret: c.Secret, TLS: c.TLS, Store: s.meta,
+		FS: s.opt.Trial.FS, Dir: dir, Logger: s.opt.Logger, OnWaiting: c.Waiting, OnFailure: s.fail,
+		Promoted: s.promoted, AvoidLocalPlacement: s.opt.Trial.Shun}
+	if err = s.openPort(ctx, &o, accept); err != nil {
+		return o, err
+	}
+	_, port, _ := net.SplitHostPort(o.Listener.Addr().String()) // cannot fail: it is a TCP address
+	_, host, _ := strings.Cut(s.opt.NodeName, "@")
+	o.Address = net.JoinHostPort(cmp.Or(host, "localhost"), port)
+	return o, nil
 }
 
 // protocolClustering is RabbitMQ's name for the inter-node protocol.
 const protocolClustering = "clustering"
 
-// defaultClusterAddr uses RabbitMQ's inter-node port. A cluster member listens on it if
-// Cluster.Listen is empty.
+// defaultClusterAddr uses RabbitMQ's inter-node port.
 const defaultClusterAddr = "[::]:25672"
+
+func (c *Cluster) defaultListen() string { return cmp.Or(c.DefaultListen, defaultClusterAddr) }
+
+// formation holds what decideClustering has found.
+type formation struct {
+	configuredListen string // Cluster.Listen as the caller passed it
+	promoted         bool   // see promotedFile
+}
+
+// decideClustering sets Cluster.Listen if the node must run as a cluster node although no address
+// is configured.
+func (s *Server) decideClustering(isMember bool) (err error) {
+	c := &s.opt.Cluster
+	s.configuredListen = c.Listen
+	if s.promoted, err = s.wasPromoted(); isMember || s.promoted || len(c.Seeds) > 0 || c.Find != nil {
+		c.Listen = cmp.Or(c.Listen, c.defaultListen())
+	}
+	return err
+}
 
 // openOffline opens the metadata and the inter-node listener of a stopped node, so that the node
 // can send requests to cluster members. The caller must call the returned function to release the
 // data directory.
 func openOffline(ctx context.Context, o Options) (cluster.Options, func() error, error) {
-	o.Cluster.Listen = cmp.Or(o.Cluster.Listen, defaultClusterAddr)
 	s := newServer(o)
-	if err := s.opt.checkCluster(); err != nil {
+	o.Cluster.Listen = cmp.Or(o.Cluster.Listen, defaultClusterAddr)
+	if err := o.checkCluster(); err != nil {
 		return cluster.Options{}, nil, err
 	}
 	cleanup := func() error { return s.release(ctx) }
 	_, err := s.openStore()
 	if err == nil {
 		var nodeOpts cluster.Options
-		if nodeOpts, err = s.listenForPeers(ctx); err == nil {
+		if nodeOpts, err = s.listenForPeers(ctx, false); err == nil {
 			return nodeOpts, cleanup, nil
 		}
 	}
@@ -196,17 +233,44 @@ func openOffline(ctx context.Context, o Options) (cluster.Options, func() error,
 // is that node's inter-node address. The joining node must have no data; see [Reset]. It receives
 // the cluster's state from the other members at its next start.
 func JoinCluster(ctx context.Context, o Options, address string) error {
+	return JoinNode(ctx, o, Target{Addresses: []string{address}}, false)
+}
+
+// JoinNode is like [JoinCluster], but also checks the other node's name. If discard is true, a node
+// with data may join too: its data is deleted once the cluster has accepted the node.
+func JoinNode(ctx context.Context, o Options, t Target, discard bool) error {
 	nodeOpts, cleanup, err := openOffline(ctx, o)
 	if err != nil {
 		return err
 	}
-	return errors.Join(cluster.JoinOffline(ctx, nodeOpts, address), cleanup())
+	m, err := cluster.JoinOffline(ctx, nodeOpts, cluster.Target(t), discard)
+	if err != nil || m == nil {
+		return errors.Join(err, cleanup())
+	}
+	if !m.NeedsReset {
+		return errors.Join(m.Store(nodeOpts.Store), cleanup())
+	}
+	// After a crash from here on, the next join replaces the member that never started.
+	if err = cleanup(); err == nil {
+		err = Reset(o.DataDir)
+	}
+	if err != nil {
+		return err
+	}
+	s := newServer(o)
+	if _, err = s.openStore(); err == nil {
+		err = m.Store(s.meta)
+	}
+	return errors.Join(err, s.release(ctx))
 }
 
 // LeaveCluster asks the other members to remove the stopped node that o describes from their
 // cluster. This deletes the queues that exist only on that node; [ResetLosses] lists them. Call
 // [Reset] afterwards. LeaveCluster does nothing for a node that belongs to no cluster.
 func LeaveCluster(ctx context.Context, o Options) error {
+	if member, err := readStoppedMeta(o.DataDir, cluster.IsMember); err == nil && !member {
+		return nil // and needs no free port
+	}
 	nodeOpts, cleanup, err := openOffline(ctx, o)
 	if err != nil {
 		return err

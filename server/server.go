@@ -182,7 +182,8 @@ func (o Options) withDefaults() Options {
 
 // Server is a running node. Create one with [Start], and stop it with [Server.Shutdown].
 type Server struct {
-	opt         Options
+	opt Options
+	formation
 	lock        io.Closer
 	meta        persistence.Meta
 	log         *persistence.Log
@@ -392,9 +393,8 @@ func (s *Server) openStore() (state startupState, err error) {
 			state, err = s.openMeta()
 		}
 	}
-	// A member needs no configured port, because RabbitMQ nodes join a cluster without one.
-	if state.isMember {
-		s.opt.Cluster.Listen = cmp.Or(s.opt.Cluster.Listen, defaultClusterAddr)
+	if err == nil {
+		err = s.decideClustering(state.isMember)
 	}
 	return state, err
 }

@@ -51,6 +51,7 @@
 //	view.go          what a node has learned
 //	rules.go         the decision, without clock, goroutines or locks
 //	discovery.go     polling the seeds and answering requests
+//	seeds.go         seeds that are standalone nodes, or members of another cluster
 //
 // This package is not part of Leveret's Go API; see package server.
 package bootstrap

@@ -47,8 +47,8 @@
 //
 // Each connection starts with a handshake in which both nodes send a Hello and prove that they know
 // the cluster secret. The Hello names the connection's Purpose: frames, HTTP, gossip streams,
-// packets or relaying. Transport.HTTP and Transport.Gossip accept HTTP and gossip connections, and
-// DialHTTP and DialGossip open them. Packets are one-way and may be lost.
+// packets, relaying or a CLI tool. Transport.HTTP and Transport.Gossip accept HTTP and gossip
+// connections, and DialHTTP and DialGossip open them. Packets are one-way and may be lost.
 //
 // A node that has not joined a cluster sends an empty cluster ID. Options.Admit decides for which
 // purposes such a node may connect.
@@ -82,6 +82,7 @@
 //	frame.go           wire format of frames; control.go has the transport's own frames
 //	send_queue.go      frames that are unsent or unacknowledged
 //	listener.go        HTTP and gossip connections
+//	cli.go             connections of CLI tools
 //	packet.go          packets
 //	transporttest/     an in-memory network for tests
 //

@@ -164,6 +164,10 @@ func (t *Transport) serverHandshake(nc net.Conn) (*Conn, error) {
 func (t *Transport) checkHello(self, hello *Hello) *Refusal {
 	member := hello.ClusterID != "" && hello.ClusterID == self.ClusterID
 	switch {
+	case hello.Purpose == ForCLI && t.opts.ServeCLI == nil:
+		return refuse(ReasonNotAllowed, "%s does not accept CLI tools", self.Name)
+	case hello.Purpose == ForCLI: // a tool is not a node, so the rest of its Hello means nothing
+		return nil
 	case hello.Name == self.Name && hello.Incarnation == self.Incarnation:
 		return refuse(ReasonSelfDial, "%s connected to itself", hello.Name)
 	case hello.Name == self.Name:

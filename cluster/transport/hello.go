@@ -29,6 +29,7 @@ const (
 	ForGossip
 	ForPackets
 	ForRelay // since protocol 2, see relay.go
+	ForCLI   // since protocol 2, see cli.go
 )
 
 // Hello is the description of itself that a node sends at the start of each connection.

@@ -40,6 +40,9 @@ type Options struct {
 	Admit func(hello Hello) error
 	// OnRefused is called when another node's Admit has refused this node with a custom Reason.
 	OnRefused func(r *Refusal)
+	// ServeCLI takes over the connection of a CLI tool that knows the secret, unless it returns an
+	// error. It must not block. If it is nil, CLI tools are refused.
+	ServeCLI func(c *Conn) error
 
 	Classes        map[byte]DeliveryClass // by frame kind; the default is Bounded
 	MaxQueuedBytes int                    // per peer and lane; the default is 64 MiB
@@ -65,9 +68,7 @@ func (o *Options) validateAndSetDefaults() error {
 		return errors.New("the transport requires a listener")
 	}
 	if o.Dial == nil {
-		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", address)
-		}
+		o.Dial = dialTCP
 	}
 	if o.StoreIncarnation == nil {
 		o.StoreIncarnation = func(uint64) error { return nil }
@@ -310,6 +311,8 @@ func (t *Transport) dispatch(c *Conn) error {
 		return t.gossip.offer(c)
 	case ForPackets:
 		return t.receivePackets(c)
+	case ForCLI:
+		return t.opts.ServeCLI(c)
 	case ForRelay:
 		t.relay(c)
 		return nil

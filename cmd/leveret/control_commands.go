@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -96,6 +97,9 @@ func (n *node) handleCommand(ctx context.Context, cmd controlCommand) error {
 			n.notice("broker stopped by stop_app; run start_app to start it again")
 			return n.stopBroker()
 		}
+	case "shutdown":
+		cmd.done <- controlResult{}
+		n.terminate()
 	case "start":
 		if n.stoppedStub != nil {
 			return n.startBroker(ctx, cmd.done)
@@ -127,6 +131,8 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 	case "environment":
 		return map[string]any{"applications": n.options.Applications(),
 			"variables": config.Variables(os.Environ())}, nil
+	case "config_file":
+		return n.configFile(), nil
 	case "force_gc":
 		debug.FreeOSMemory()
 		return nil, nil
@@ -144,10 +150,13 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 	return n.runBrokerCommand(ctx, cmd)
 }
 
+// configFile returns the absolute path of the first configuration file, or "".
+func (n *node) configFile() string { return cmp.Or(absolutePaths(n.options.Files)...) }
+
 // runBrokerCommand runs a command that needs a running broker.
 func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, error) {
 	switch {
-	case strings.HasPrefix(cmd.name, "forget") && n.options.Cluster.Listen == "":
+	case strings.HasPrefix(cmd.name, "forget") && n.server == nil && !n.wasClustered:
 		return nil, errors.New(ctl.ReasonNotMember)
 	case n.server == nil:
 		return nil, errors.New(ctl.ReasonStopped)
@@ -189,23 +198,29 @@ type controlStub struct {
 }
 
 // startControlStub starts serving the control socket. With a non-empty waitReason, the stub rejects
-// every request except stop, which calls abort to interrupt startup.
+// the requests that need the event loop, and stop calls abort to interrupt startup.
 func (n *node) startControlStub(waitReason string, abort context.CancelCauseFunc) (*controlStub, error) {
 	l, err := server.ControlSocket(n.socket, n.logger)
 	if err != nil {
 		return nil, err
 	}
-	stub := &controlStub{listener: l}
+	stub, configFile := &controlStub{listener: l}, n.configFile()
 	stub.waitReason.Store(waitReason)
 	stub.http = &http.Server{ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(n.logger.Handler(),
 		slog.LevelDebug), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if reason := stub.waitReason.Load().(string); reason != "" { // the event loop is not reading commands
-			if r.URL.Path == "/process/stop" {
+			switch r.URL.Path {
+			case "/process/stop":
 				abort(errStartAborted)
 				w.WriteHeader(http.StatusNoContent)
-				return
+			case "/process/config_file":
+				_ = json.NewEncoder(w).Encode(configFile) // an error means that the client disconnected
+			case "/process/shutdown":
+				n.terminate()
+				w.WriteHeader(http.StatusNoContent)
+			default:
+				writeError(w, http.StatusServiceUnavailable, n.name, errors.New(ctl.ReasonWaiting+reason))
 			}
-			writeError(w, http.StatusServiceUnavailable, n.name, errors.New(ctl.ReasonWaiting+reason))
 			return
 		}
 		if strings.HasPrefix(r.URL.Path, "/process/") {
@@ -251,7 +266,9 @@ func (s *controlStub) close() {
 func (n *node) stopBroker() (err error) {
 	ctx, done := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer done()
+	n.joins.setState(true, nil)
 	if n.server != nil {
+		n.wasClustered = n.server.Clustered()
 		err = n.server.Shutdown(ctx)
 		n.messageCounts, n.delayed = n.server.MessageCounts(), n.server.LocalDelayedMessages()
 	}

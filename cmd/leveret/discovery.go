@@ -17,11 +17,11 @@ import (
 
 // clusterOptions translates the cluster configuration.
 func clusterOptions(c config.Cluster, logger *slog.Logger) server.Cluster {
-	so := server.Cluster{Listen: c.Listen, Seeds: c.Seeds, Secret: []byte(c.Secret),
+	so := server.Cluster{Listen: c.Listen, DefaultListen: c.DefaultListen, Seeds: c.Seeds, Secret: []byte(c.Secret),
 		Placement: broker.PlacementDefaults(c.Placement), PauseMinority: c.PauseMinority}
 	so.TLS, _ = c.TLS.Config() // config.Load has reported any error
 	if c.DNSName != "" {
-		so.Find = dnsDiscovery{name: c.DNSName, size: c.Size, port: config.ClusterPort,
+		so.Find = dnsDiscovery{name: c.DNSName, size: c.Size, port: c.PeerPort(),
 			resolve: net.DefaultResolver.LookupNetIP, logger: logger}.find
 	}
 	return so

@@ -2,11 +2,14 @@ package main
 
 import (
 	"cmp"
+	"net"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/server"
 )
 
 // controlSocket returns the path of the Unix socket for the command-line tools.
@@ -23,13 +26,30 @@ func nodeName(o config.Options) string {
 
 // locateNode tells the CLI tools where to find the node that this environment configures. It
 // ignores configuration errors, which the server and the doctor report.
-func locateNode(asRabbit bool) ctl.NodeLocation {
-	o, _ := loadWithoutFlags("", asRabbit)
-	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o),
+func locateNode(asRabbit bool) ctl.NodeLocation { return locateWithConfig("", asRabbit) }
+
+func locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
+	o, _ := loadWithoutFlags(file, asRabbit)
+	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
+		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
+		WithConfig: func(file string) ctl.NodeLocation { return locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool) ctl.Config {
 			o, err := loadWithoutFlags(file, asRabbit)
 			return ctl.Config{Err: err, Warnings: o.Warnings}
 		}}
+}
+
+// targetNode resolves NAME@HOST or HOST, each with an optional port. The result has no addresses if
+// node is invalid.
+func targetNode(c config.Cluster, node string) server.Target {
+	t := server.Target{Addresses: c.Addresses(node)}
+	if name, rest, named := strings.Cut(node, "@"); named {
+		if host, _, err := net.SplitHostPort(rest); err == nil {
+			rest = host
+		}
+		t.Name = name + "@" + rest
+	}
+	return t
 }
 
 // loadWithoutFlags loads the configuration that a node started without flags would use. An empty

@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/server"
 )
 
-// membershipChangeTimeout is how long the other nodes have to agree to a join or leave.
-const membershipChangeTimeout = 20 * time.Second
+// membershipChangeTimeout is how long the other nodes have to agree to a join or leave. It includes
+// the restart of a standalone node, and is below the default timeout of the CLI tools.
+const membershipChangeTimeout = 50 * time.Second
 
 // resetLosses returns the queues that a reset of this stopped node deletes or endangers.
 func (n *node) resetLosses(ctx context.Context) ([]broker.QueueLoss, error) {
-	so := serverOptions(n.options, n.logger)
+	so := n.serverOptions(n.options)
 	so.DataDir = n.dataDir
 	losses, err := server.ResetLosses(ctx, so)
 	for i := range losses {
@@ -56,15 +56,15 @@ func (n *node) changeMembership(ctx context.Context, cmd controlCommand) (err er
 	if err != nil {
 		return err
 	}
-	so := serverOptions(c, n.logger)
+	so := n.serverOptions(c)
 	if cmd.name == "join" {
-		address, ok := config.NodeAddress(cmd.node)
-		if !ok {
+		target := targetNode(c.Cluster, cmd.node)
+		if target.Addresses == nil {
 			return fmt.Errorf("invalid node name %q: expected NAME@HOST, such as rabbit@host1", cmd.node)
 		}
-		err := server.JoinCluster(ctx, so, address)
+		err := server.JoinNode(ctx, so, target, false)
 		if opErr := (*net.OpError)(nil); errors.As(err, &opErr) && opErr.Op == "dial" {
-			return fmt.Errorf("%w; if the node uses another cluster port, run join_cluster NODE:PORT", err)
+			return fmt.Errorf("%w; check that the node is running and has the same Erlang cookie or cluster.secret; if it uses another inter-node port, run join_cluster NODE:PORT", err)
 		}
 		return err
 	}

@@ -32,12 +32,17 @@ type node struct {
 	// changed settings override all other sources.
 	configure func(changed ...config.Setting) (config.Options, error)
 
-	logs        *logs.Logs
-	logger      *slog.Logger
-	server      *server.Server // nil while the broker is stopped
-	stoppedStub *controlStub   // serves the control socket while the broker is stopped
-	startupStub *controlStub   // serves the control socket while startup waits for other nodes
-	commands    controlQueue
+	logs         *logs.Logs
+	logger       *slog.Logger
+	server       *server.Server // nil while the broker is stopped
+	stoppedStub  *controlStub   // serves the control socket while the broker is stopped
+	startupStub  *controlStub   // serves the control socket while startup waits for other nodes
+	commands     controlQueue
+	port         *server.Port // the inter-node port; open only if the node has a secret
+	joins        joinRequests
+	promoted     bool   // the broker is restarting as the first node of a cluster
+	wasClustered bool   // the broker was a cluster node when it last stopped
+	terminate    func() // has the effect of SIGTERM
 	// options is the configuration in effect.
 	options config.Options
 	// overrides are the settings made by the CLI tools. They last until the broker starts again.
@@ -80,6 +85,9 @@ func (n *node) run(ctx context.Context) error {
 	}
 	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer cancel()
+	n.terminate, n.joins.pending = cancel, make(chan string, 1)
+	n.port = server.NewPort(n.socket, func(node string) error { return n.joins.request(n.name, node) }, n.logger)
+	defer n.port.Close()
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
@@ -119,7 +127,8 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 		n.logger.Warn(w)
 	}
 	n.options = o
-	so := serverOptions(o, n.logger)
+	n.joins.setState(false, nil)
+	so := n.serverOptions(o)
 	waiting, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	so.Cluster.Waiting = func(reason string) { n.setWaitReason(reason, abort) }
@@ -144,6 +153,13 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	return nil
 }
 
+// serverOptions translates o, and adds the process's inter-node port.
+func (n *node) serverOptions(o config.Options) server.Options {
+	so := serverOptions(o, n.logger)
+	so.Cluster.Port, so.Cluster.Promoted = n.port, n.promoted
+	return so
+}
+
 // eventLoop handles signals, control commands and broker failures until the process must exit. It
 // returns the fatal error, or nil after a shutdown signal.
 func (n *node) eventLoop(ctx context.Context, hangup <-chan os.Signal) error {
@@ -165,6 +181,10 @@ func (n *node) eventLoop(ctx context.Context, hangup <-chan os.Signal) error {
 			}
 		case cmd := <-n.commands:
 			if err := n.handleCommand(ctx, cmd); err != nil {
+				return err
+			}
+		case joining := <-n.joins.pending:
+			if err := n.stopBrokerOn(n.promote(ctx, joining)); err != nil && !errors.Is(err, context.Canceled) {
 				return err
 			}
 		case <-hangup:

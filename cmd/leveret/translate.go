@@ -74,6 +74,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	so.ControlSocket, so.Cluster = controlSocket(o), clusterOptions(o.Cluster, logger)
 	so.HTTP, so.Metrics = plainAddress(o.Management.Web), plainAddress(o.Prometheus)
 	so.Web = webOptions(o)
+	so.Web.API.TargetClusterSize = o.Cluster.Formation.Size
 	so.Web.ConfigFiles, so.Web.Plugins = absolutePaths(o.Files), o.Plugins
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
 	if slices.Contains(o.Plugins, "rabbitmq_event_exchange") {

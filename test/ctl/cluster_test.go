@@ -1,6 +1,10 @@
 package ctl
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/leveretmq/leveret/test/harness"
+)
 
 // TestClusterCommands checks the cluster commands against the responses of a standalone RabbitMQ
 // 3.10.8 node. TestReplay covers further responses.
@@ -44,11 +48,11 @@ func TestClusterCommands(t *testing.T) {
 // TestJoinUnreachableNode checks that the error explains how to give a port. Nodes connect to port
 // 25672 unless the node name includes another, which is easy to forget.
 func TestJoinUnreachableNode(t *testing.T) {
-	cli := startNode(t, "cluster.secret = s")
+	cli := startNode(t, "cluster.secret = s\ndistribution.listener.port_range.min = "+harness.FreePort(t))
 	cli.expect(t, []toolCase{
 		{"rabbitmqctl -q stop_app", "", "", 0},
 		{"rabbitmqctl -q join_cluster rabbit@127.0.0.1:1", "", "Error:\nthe node has data of its own, which joining would discard; to join, run reset first", 69},
 		{"rabbitmqctl -q reset", "", "", 0},
-		{"rabbitmqctl -q join_cluster rabbit@127.0.0.1:1", "", "Error:\nconnect to the node at 127.0.0.1:1: dial tcp 127.0.0.1:1: connect: connection refused; if the node uses another cluster port, run join_cluster NODE:PORT", 69},
+		{"rabbitmqctl -q join_cluster rabbit@127.0.0.1:1", "", "Error:\nconnect to the node at 127.0.0.1:1: dial tcp 127.0.0.1:1: connect: connection refused; check that the node is running and has the same Erlang cookie or cluster.secret; if it uses another inter-node port, run join_cluster NODE:PORT", 69},
 	})
 }

@@ -15,10 +15,14 @@ import (
 	"strings"
 )
 
-// Cluster configures how the node finds its peers. If Listen is empty, the node is standalone.
+// Cluster configures how the node finds its peers. If it has no Listen, Seeds or DNSName, the node
+// is standalone until it joins a cluster or another node joins it.
 type Cluster struct {
 	Listen string   // HOST:PORT for inter-node connections
 	Seeds  []string // HOST:PORT of each seed node
+	// DefaultListen applies if Listen is empty. It comes from RabbitMQ's distribution settings.
+	DefaultListen string
+	distribution  distribution
 	// DNSName resolves to the addresses of all nodes. If set, it replaces Seeds, and is looked up
 	// until it has Size addresses.
 	DNSName    string
@@ -66,7 +70,7 @@ var discoveryBackends = map[string]string{
 // clusterKeys returns the keys for cluster formation and queue placement.
 func clusterKeys(c *Cluster) []key {
 	f := &c.Formation
-	return append([]key{
+	return slices.Concat(c.distribution.keys(), []key{
 		{name: "cluster.listen", set: c.listen},
 		{name: "cluster.seeds.$n", set: seeds(&c.Seeds)},
 		{name: "cluster.secret", set: nonEmptyString(&c.Secret)},
@@ -93,7 +97,7 @@ func clusterKeys(c *Cluster) []key {
 		"cluster_formation.randomized_startup_delay_range.{min,max}", "cluster_formation.registration.enabled",
 		"cluster_formation.{aws,consul,dns,etcd,k8s,proxy,node_cleanup}.*", "cluster_keepalive_interval",
 		"net_ticktime", "delegate_count",
-		"mirroring_sync_batch_size", "mirroring_sync_max_throughput")...)
+		"mirroring_sync_batch_size", "mirroring_sync_max_throughput"))
 }
 
 // partitionHandling accepts all of RabbitMQ's modes. Raft recovers from partitions by itself, so
@@ -196,24 +200,39 @@ func (l *loader) finishCluster() {
 			"secret; set RABBITMQ_ERLANG_COOKIE or cluster.secret to the same value on all nodes")
 		c.Seeds, c.DNSName, hasPeers = nil, "", false
 	}
-	if hasPeers {
-		c.Listen = cmp.Or(c.Listen, net.JoinHostPort("::", ClusterPort))
+	l.finishPort(hasPeers)
+	if reason != "cluster.seeds" {
+		c.usePeerPort()
 	}
-	if c.Listen == "" {
-		if c.Secret == "" && l.hasKeyWithPrefix("cluster.") { // a secret alone is useful: it enables join_cluster
-			l.warn("cluster.* is ignored: neither cluster.seeds nor cluster.listen is set")
-		}
+	if c.Listen == "" && !hasPeers {
+		l.finishStandalone()
 		return
 	}
-	if _, port, _ := net.SplitHostPort(c.Listen); port != "0" &&
-		slices.Contains(slices.Concat(l.options.Listen.TCP, l.options.Listen.TLS), c.Listen) {
-		l.fail(fmt.Errorf("cluster.listen: %s is already used by an AMQP listener", c.Listen))
+	listen := cmp.Or(c.Listen, c.DefaultListen)
+	if c.Port() != "0" && slices.Contains(slices.Concat(l.options.Listen.TCP, l.options.Listen.TLS), listen) {
+		l.fail(fmt.Errorf("cluster.listen: %s is already used by an AMQP listener", listen))
 	}
 	if err := c.TLS.check(); err != nil {
 		l.fail(err)
 	} else if host := l.host(); c.TLS.lacksHost(host) {
 		l.warn("cluster.tls.certfile: %s is not valid for this node's host %s, so other nodes cannot "+
 			"connect to this node and will report it as down", c.TLS.CertFile, host)
+	}
+}
+
+// finishStandalone checks the cluster settings of a node that has neither peers nor cluster.listen.
+// The node can serve clients without its inter-node port, so nothing here is an error.
+func (l *loader) finishStandalone() {
+	c := &l.options.Cluster
+	if c.Secret == "" {
+		if l.hasKeyWithPrefix("cluster.") {
+			l.warn("cluster.* is ignored: neither cluster.seeds nor cluster.listen is set")
+		}
+		return
+	}
+	if err := c.TLS.check(); err != nil { // never fall back to a port without TLS
+		l.warn("the inter-node port stays closed until the cluster.tls.* settings are corrected: %v", err)
+		c.Secret = ""
 	}
 }
 
@@ -280,7 +299,7 @@ func (l *loader) seedsFromPodName() {
 }
 
 // finishSecret determines the cluster secret. It uses cluster.secret or cluster.secret_file, then
-// RABBITMQ_ERLANG_COOKIE, then $HOME/.erlang.cookie.
+// RABBITMQ_ERLANG_COOKIE, then $HOME/.erlang.cookie, then the Erlang argument -setcookie.
 func (l *loader) finishSecret() {
 	c := &l.options.Cluster
 	if c.SecretFile != "" {
@@ -312,4 +331,5 @@ func (l *loader) finishSecret() {
 			l.fail(fmt.Errorf("cannot read the Erlang cookie to use as the cluster secret: %w", err))
 		}
 	}
+	c.Secret = cmp.Or(c.Secret, l.argumentCookie())
 }

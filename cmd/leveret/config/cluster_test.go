@@ -39,6 +39,14 @@ const (
 	cookie     = "RABBITMQ_ERLANG_COOKIE=biscuit"
 )
 
+// listenAddress returns the inter-node address of a node that starts as a cluster node, or "".
+func listenAddress(c Cluster) string {
+	if c.Listen == "" && len(c.Seeds) > 0 {
+		return c.DefaultListen
+	}
+	return c.Listen
+}
+
 func TestSeeds(t *testing.T) {
 	k8s := "cluster_formation.peer_discovery_backend = k8s\n"
 	cases := []struct {
@@ -72,7 +80,7 @@ func TestSeeds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			o, err := loadCluster(t, c.text, c.environ...)
 			if got := strings.Join(o.Cluster.Seeds, " "); err != "" || got != c.seeds ||
-				o.Cluster.Listen != c.listen || len(o.Warnings) != c.warnings {
+				listenAddress(o.Cluster) != c.listen || len(o.Warnings) != c.warnings {
 				t.Errorf("seeds %q, port %q, error %q, warnings %q", got, o.Cluster.Listen, err, o.Warnings)
 			}
 			shown := func(s Setting) bool { return slices.Contains([]string{"s", "hush", "biscuit"}, s.Value) }

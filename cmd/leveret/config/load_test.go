@@ -369,8 +369,8 @@ func TestEnvironment(t *testing.T) {
 			""},
 		{"no such file", "CONFIG_FILE=@/none", func(o Options) any { return o.Warnings },
 			[]string{"environment variable RABBITMQ_CONFIG_FILE is ignored: @/none does not exist"}, ""},
-		{"no effect", "DIST_PORT=25672", func(o Options) any { return o.Warnings },
-			[]string{"environment variable RABBITMQ_DIST_PORT is ignored: it does not apply to Leveret"}, ""},
+		{"no effect", "HIPE_COMPILE=1", func(o Options) any { return o.Warnings },
+			[]string{"environment variable RABBITMQ_HIPE_COMPILE is ignored: it does not apply to Leveret"}, ""},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

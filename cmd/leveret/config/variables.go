@@ -36,7 +36,7 @@ var overridingVariables = []variable{
 }
 
 // ignoredVariables do not apply to Leveret. Each causes a warning.
-var ignoredVariables = []string{"DIST_PORT", "HIPE_COMPILE", "IO_THREAD_POOL_SIZE"}
+var ignoredVariables = []string{"HIPE_COMPILE", "IO_THREAD_POOL_SIZE"}
 
 // rabbitVariables returns the non-empty RABBITMQ_* variables, keyed by name without the prefix.
 // Unknown names are not an error, because other programs may use them.

@@ -75,7 +75,7 @@ func certificates(r *run) error {
 		if p := l.text("protocol"); p != "amqp/ssl" && !strings.HasPrefix(p, "https") {
 			continue
 		}
-		chain, err := servedCertificates(l)
+		chain, err := r.servedCertificates(l)
 		if err != nil {
 			return failed(exitUnavailable, fmt.Sprintf("port %v: %v", l.get("port"), err))
 		}
@@ -88,7 +88,7 @@ func certificates(r *run) error {
 
 // servedCertificates connects to a listener and returns its certificate chain as PEM. It succeeds
 // even if the chain is invalid or the listener requires a client certificate.
-func servedCertificates(listener Table) (string, error) {
+func (r *run) servedCertificates(listener Table) (string, error) {
 	var chain strings.Builder
 	o := &tls.Config{InsecureSkipVerify: true,
 		VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
@@ -97,7 +97,7 @@ func servedCertificates(listener Table) (string, error) {
 			}
 			return nil
 		}}
-	c, err := dial(strings.Trim(listener.text("interface"), "[]"), fmt.Sprint(listener.get("port")))
+	c, err := r.dialListener(strings.Trim(listener.text("interface"), "[]"), fmt.Sprint(listener.get("port")))
 	if err != nil {
 		return "", err
 	}

@@ -33,7 +33,9 @@ func clusterCommands() []command {
 			use:   "join_cluster NODE",
 			short: "Join this node to the cluster of NODE",
 			long: "This node must be empty, and its broker must be stopped with stop_app. Run start_app " +
-				"afterwards. If NODE does not use the default cluster port 25672, write NODE:PORT.",
+				"afterwards. Both nodes need the same Erlang cookie or cluster.secret. A standalone NODE " +
+				"restarts its broker once to become the first node of the cluster. If NODE uses neither " +
+				"port 25672 nor this node's inter-node port, write NODE:PORT.",
 			example: "join_cluster rabbit@host1",
 			minArgs: 1, maxArgs: 1, do: joinCluster,
 			flags: func(f *pflag.FlagSet) {
@@ -306,6 +308,9 @@ func renameNode(r *run) error {
 // forceBoot makes a node start after all nodes were restored to older data. A standalone node never
 // waits, so it does not need this.
 func forceBoot(r *run) error {
+	if r.remote != nil {
+		return r.needsLocalNode()
+	}
 	_, err := r.fetchName()
 	var unreachable *unreachableError
 	if !isBrokerStopped(err) && !errors.As(err, &unreachable) {

@@ -150,7 +150,7 @@ func offlineFlag(f *pflag.FlagSet) {
 // runningStatus reports whether the broker is running, and returns RabbitMQ's message for that.
 func (r *run) runningStatus() (bool, string, error) {
 	_, err := r.fetchName()
-	if isBrokerStopped(err) {
+	if isBrokerStopped(err) || isStarting(err) {
 		return false, "RabbitMQ on node " + r.nodeName() +
 			" is not running or has not fully booted yet (check with is_booting)", nil
 	}
@@ -182,12 +182,15 @@ func isRunning(r *run) error {
 
 func isBooting(r *run) error {
 	r.banner("Asking node %s for its boot status ...", r.nodeName())
-	if _, err := r.fetchName(); err != nil && !isBrokerStopped(err) {
-		return err
-	}
+	_, err := r.fetchName()
 	text := "RabbitMQ on node " + r.nodeName() +
 		" is fully booted (check with is_running), stopped or has not started booting yet"
-	r.printValue(Table{{"message", text}, {"result", false}}, text)
+	if isStarting(err) {
+		text = "RabbitMQ on node " + r.nodeName() + " is booting"
+	} else if err != nil && !isBrokerStopped(err) {
+		return err
+	}
+	r.printValue(Table{{"message", text}, {"result", isStarting(err)}}, text)
 	return nil
 }
 
@@ -205,7 +208,7 @@ func checkConnectivity(r *run) error {
 	var ports, bad []string
 	for _, l := range f.listeners() {
 		port := fmt.Sprint(l.get("port"))
-		c, err := dial(cmp.Or(address, strings.Trim(l.text("interface"), "[]")), port)
+		c, err := r.dialListener(cmp.Or(address, strings.Trim(l.text("interface"), "[]")), port)
 		if err != nil {
 			bad = append(bad, listenerLine(l))
 			continue
@@ -223,12 +226,17 @@ func checkConnectivity(r *run) error {
 	return nil
 }
 
-// dial connects to a listener on this machine. For a wildcard address it tries the loopback
-// addresses. It does not resolve localhost, because a scratch image has no /etc/hosts.
-func dial(host, port string) (net.Conn, error) {
+// dialListener connects to a listener of the node. For a wildcard address it uses the host of a
+// remote node, or else the loopback addresses. It does not resolve localhost, because a scratch
+// image has no /etc/hosts.
+func (r *run) dialListener(host, port string) (net.Conn, error) {
 	hosts := []string{host}
 	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 		hosts = []string{"127.0.0.1", "::1"}
+		if r.remote != nil {
+			remoteHost, _, _ := net.SplitHostPort(r.remote.Addresses[0]) // the address is canonical
+			hosts = []string{remoteHost}
+		}
 	}
 	var errs []error
 	for _, host := range hosts {

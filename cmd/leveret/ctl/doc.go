@@ -3,8 +3,9 @@
 // match RabbitMQ's, because scripts depend on them.
 //
 // The tools are clients of a node's management API, which they reach through the control socket in
-// the data directory or through a URL. Commands for the process itself, such as stop_app, work only
-// through the socket (process.go).
+// the data directory or through a URL. The inter-node port of another node leads to that node's
+// socket (remote.go). Commands for the process itself, such as stop_app, work only through the
+// socket (process.go).
 //
 // A tool is a list of commands (command.go). Each invocation creates a run (run.go), which holds
 // the flags and the API client (api.go) and prints the result (format.go). exit.go maps errors to

@@ -71,13 +71,17 @@ func doctor(r *run) error {
 		return d.report()
 	case err != nil && !down:
 		return err
+	case down && r.remote != nil && !unreachable.isStarting():
+		d.addFinding("not_running", remoteAdvice, "node %s does not respond: %v", r.fullName(), err)
+	case down && r.remote != nil:
+		d.addFinding("not_answering", startPeersAdvice, "%v", err)
 	case down && r.uri != "":
 		d.addFinding("not_running", "start the node, or correct --uri", "no node responds at %s: %v", r.api.base, err)
 	default:
 		d.checkConfig()
 	}
 	switch {
-	case down && r.uri == "":
+	case down && r.isLocal():
 		d.checkOffline(unreachable)
 	case !down:
 		if err := d.checkOnline(); err != nil {
@@ -89,7 +93,7 @@ func doctor(r *run) error {
 
 // checkConfig checks the configuration of a node on this machine.
 func (d *diagnosis) checkConfig() {
-	if d.uri != "" || d.location.Config == nil {
+	if !d.isLocal() || d.location.Config == nil {
 		return
 	}
 	file, _ := d.cmd.Flags().GetString("config")

@@ -56,6 +56,9 @@ func (r *run) evaluateConstant(asked string, f *nodeInfo) (string, error) {
 	case "rabbit:is_running()", "rabbit:is_booted(node())", "rabbit_nodes:is_running(node(),rabbit)",
 		"lists:keymember(rabbit,1,application:which_applications())":
 		return "true", nil // the node has responded
+	case "rabbit_nodes:reached_target_cluster_size()":
+		missed, err := r.missedTargetSize()
+		return strconv.FormatBool(missed == nil), err
 	case "ssl:clear_pem_cache()": // the node reloads renewed certificates by itself
 		return "ok", nil
 	case "rabbit:alarms()", "rabbit_alarm:get_alarms()":

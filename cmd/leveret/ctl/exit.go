@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"errors"
 	"fmt"
 	"html"
 	"net/http"
@@ -153,6 +154,12 @@ func isBrokerStopped(err error) bool {
 	return ok && e.reason == ReasonStopped
 }
 
+// isStarting reports whether the node responded that its startup is not complete.
+func isStarting(err error) bool {
+	e, ok := errors.AsType[*unreachableError](err)
+	return ok && e.isStarting()
+}
+
 // wrongState returns the error for a command that needs the broker in another state.
 func (r *run) wrongState(needed, verb string) error {
 	program := "leveret ctl"
@@ -168,12 +175,20 @@ func (r *run) wrongState(needed, verb string) error {
 // unreachableExit returns RabbitMQ's error for a node that does not respond.
 func (r *run) unreachableExit(reason *unreachableError) error {
 	name := r.nodeName()
+	route := "socket: " + absolute(r.location.Socket)
+	if r.remote != nil {
+		route = "inter-node port: " + strings.Join(r.remote.Addresses, ", ")
+	}
 	switch {
+	case reason.isStarting(): // as in RabbitMQ, the broker does not count as running until it has booted
+		return r.command.usageError(r.tool, r.args,
+			"Error: this command requires the 'rabbit' app to be running on the target node.\n"+
+				capitalize(reason.Error())+"\n"+capitalize(startPeersAdvice)+".")
 	case r.uri != "":
 		return failed(exitUnavailable, reason.Error())
 	case r.command.name() == "ping":
 		text := fmt.Sprintf("Failed to connect and authenticate to %s in %d ms", name, r.timeout().Milliseconds())
-		if r.node == "" { // with --node, print exactly RabbitMQ's text
+		if r.node == "" || r.remote != nil { // otherwise print exactly RabbitMQ's text
 			text += "\n" + reason.Error()
 		}
 		return failed(exitUnavailable, text)
@@ -186,8 +201,8 @@ DIAGNOSTICS
 attempted to contact: [%[1]s]
 
 %[1]s:
-  * socket: %[2]s
+  * %[2]s
   * %[3]v
   * suggestion: %[4]s
-`, name, absolute(r.location.Socket), reason, r.connectionAdvice(reason))}
+`, name, route, reason, r.connectionAdvice(reason))}
 }

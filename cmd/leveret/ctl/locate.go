@@ -14,7 +14,7 @@ const systemdDataDir = "/var/lib/leveret"
 // otherDataDir returns another common data directory that appears to have a control socket, or "".
 // asRabbitMQ is the value of --as-rabbitmq that applies to the node there.
 func (r *run) otherDataDir() (dir string, asRabbitMQ bool) {
-	if r.uri != "" || r.dataDir != "" {
+	if !r.isLocal() || r.dataDir != "" {
 		return "", r.asRabbitMQ
 	}
 	if other := r.find(!r.asRabbitMQ).Socket; other != r.location.Socket && mayExist(other) {
@@ -45,12 +45,15 @@ const startPeersAdvice = "start the missing nodes, or abort startup with stop_ap
 
 // connectionAdvice suggests how to reach a local node that did not respond.
 func (r *run) connectionAdvice(reason *unreachableError) string {
-	if reason.isStarting() {
-		return startPeersAdvice
-	}
 	if errors.Is(reason, errOtherNode) {
-		return "omit --node (-n) to use the running node; for another node, pass --data-dir DIR or " +
-			"--uri http://USER:PASSWORD@HOST:15672"
+		return "omit --node (-n) to use the running node; for another node, " + cookieAdvice +
+			", or pass --data-dir DIR or --uri http://USER:PASSWORD@HOST:15672"
+	}
+	if errors.Is(reason, errNoCookie) {
+		return cookieAdvice + ", or pass --uri http://USER:PASSWORD@HOST:15672"
+	}
+	if r.remote != nil {
+		return remoteAdvice
 	}
 	if errors.Is(reason, fs.ErrPermission) {
 		return "run the command as root or as the node's user; other users cannot open the control socket"

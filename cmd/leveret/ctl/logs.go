@@ -51,6 +51,9 @@ func (r *run) logOutputs() ([]string, error) {
 // logFile returns the path of the node's log file. It fails if the node logs only to its console,
 // which the tool cannot read.
 func (r *run) logFile() (string, error) {
+	if r.remote != nil {
+		return "", r.needsLocalNode()
+	}
 	all, err := r.logOutputs()
 	if err == nil && (len(all) == 0 || strings.HasPrefix(all[0], "<")) {
 		err = failed(exitUnavailable,

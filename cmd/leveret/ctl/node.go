@@ -24,13 +24,14 @@ func ctlCommands() []command {
 		},
 		{
 			use:   "await_startup",
-			short: "Fail unless the node has finished starting; to wait for a starting node, use wait",
+			short: "Wait until a node that is booting has started; fail if its process does not respond",
+			long:  "The default timeout of this command is 300 seconds.",
 			do:    awaitStartup,
 		},
 		{
 			use:     "stop",
-			short:   "Stop the node on this machine and wait for its process to exit",
-			long:    "The command sends SIGTERM to the node. It works only on Linux, and not with --uri.",
+			short:   "Stop the node and wait for its process to exit",
+			long:    "A node on this machine receives SIGTERM, which works only on Linux. The command does not work with --uri.",
 			example: "stop",
 			maxArgs: 1, do: stop,
 			flags: func(f *pflag.FlagSet) {
@@ -39,7 +40,7 @@ func ctlCommands() []command {
 		},
 		{
 			use:   "shutdown",
-			short: "Stop the node on this machine; like stop, but waiting is optional",
+			short: "Stop the node; like stop, but waiting is optional",
 			flags: shutdownFlags,
 			do:    stop,
 		},
@@ -62,7 +63,7 @@ func ctlCommands() []command {
 			use:   "eval EXPRESSION",
 			short: "Evaluate one of the Erlang expressions that health checks and provisioning tools use",
 			long: "Leveret has no Erlang runtime. It recognizes fixed expressions for the node's name, " +
-				"state, version, alarms, log and data locations, the cluster's name and members, password " +
+				"state, version, alarms, log and data locations, the cluster's name, members and target size, password " +
 				"checks and application:get_env. application:set_env can change consumer_timeout, " +
 				"vm_memory_high_watermark and disk_free_limit until the next start. Any other " +
 				"expression fails with exit code 64.",
@@ -108,7 +109,7 @@ func (r *run) pingBanner() {
 
 func ping(r *run) error {
 	r.pingBanner()
-	if _, err := r.fetchName(); err != nil && !isBrokerStopped(err) {
+	if _, err := r.fetchName(); err != nil && !isBrokerStopped(err) && !isStarting(err) {
 		return err
 	}
 	r.printMessage("Ping succeeded")
@@ -132,12 +133,29 @@ func version(r *run) error {
 	return nil
 }
 
-// awaitStartup does not wait. The broker serves the socket only after it has started, and
-// RabbitMQ's command also fails immediately if there is no process.
+// awaitStartup waits for a node that is booting. Like RabbitMQ's command, it fails immediately if
+// there is no process.
 func awaitStartup(r *run) error {
 	_, err := r.fetchName()
-	return err
+	if !isStarting(err) {
+		return err
+	}
+	if !r.cmd.Flags().Changed("timeout") {
+		r.timeoutSeconds = 300 // RabbitMQ's default
+	}
+	answered := time.Now()
+	timeoutErr := r.await(func() bool {
+		if _, err = r.fetchName(); isStarting(err) {
+			answered = time.Now()
+		}
+		_, unreachable := errors.AsType[*unreachableError](err)
+		return !unreachable || time.Since(answered) > socketHandover
+	})
+	return firstError(timeoutErr, err)
 }
+
+// socketHandover is how long the control socket may be closed at the end of a node's startup.
+const socketHandover = 5 * time.Second
 
 // pollInterval is how often await checks its condition.
 const pollInterval = 20 * time.Millisecond
@@ -157,6 +175,9 @@ func stop(r *run) error {
 	case down, err != nil && unreachable == nil && !isBrokerStopped(err):
 		return err
 	}
+	if r.remote != nil {
+		return r.stopRemote(name)
+	}
 	pid, err := peerPID(r.location.Socket)
 	if err != nil {
 		return failed(exitSoftware, err.Error())
@@ -173,11 +194,16 @@ func stop(r *run) error {
 	if err != nil {
 		return failed(exitSoftware, err.Error())
 	}
+	return r.awaitExit(func() bool { return p.Signal(syscall.Signal(0)) != nil })
+}
+
+// awaitExit waits until exited returns true, unless the flags of shutdown forbid that.
+func (r *run) awaitExit(exited func() bool) error {
 	wait, err := r.cmd.Flags().GetBool("wait")
 	if noWait, _ := r.cmd.Flags().GetBool("no-wait"); err == nil && (noWait || !wait) {
 		return nil
 	}
-	return r.await(func() bool { return p.Signal(syscall.Signal(0)) != nil })
+	return r.await(exited)
 }
 
 // await polls done until it returns true or the timeout expires.

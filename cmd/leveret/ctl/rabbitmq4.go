@@ -13,7 +13,7 @@ import (
 var (
 	targetSizeCommand = command{
 		use:   "has_reached_target_cluster_size",
-		short: "Fail unless the cluster has reached its target size; in Leveret, one node is enough",
+		short: "Fail if fewer nodes are running than cluster_formation.target_cluster_size_hint",
 		do:    checkTargetSize,
 	}
 	initialSyncCommand = command{
@@ -49,11 +49,30 @@ func recentDiagnosticsCommands() []command {
 
 func checkTargetSize(r *run) error {
 	r.banner("Checking if target cluster size has been reached on node %s ...", r.nodeName())
-	_, err := r.api.call(http.MethodGet, "health/checks/reached-target-cluster-size", nil)
+	missed, err := r.missedTargetSize()
+	if missed != nil {
+		text := fmt.Sprintf("Target cluster size on node %s has not been reached: %v of %v nodes are online",
+			r.nodeName(), missed.get("online"), missed.get("target"))
+		return r.checkFailed(failed(exitUnavailable, text), Pair{"message", text},
+			Pair{"online", missed.get("online")}, Pair{"target", missed.get("target")})
+	}
 	if err == nil {
 		r.printPassed("Target cluster size has been reached on node " + r.nodeName())
 	}
 	return err
+}
+
+// missedTargetSize returns the response of the failed size check, or nil if the check passed or
+// did not run.
+func (r *run) missedTargetSize() (Table, error) {
+	_, err := r.api.call(http.MethodGet, "health/checks/reached-target-cluster-size", nil)
+	if hasStatus(err, http.StatusServiceUnavailable) {
+		parsed, _ := Parse(err.(*apiError).raw)
+		if t, _ := parsed.(Table); t.get("target") != nil {
+			return t, nil
+		}
+	}
+	return nil, err
 }
 
 func checkInitialSync(r *run) error {

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"cmp"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -14,12 +15,22 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // NodeLocation tells the tools where to find a node on this machine.
 type NodeLocation struct {
 	Socket string // path of the control socket in its data directory
 	Node   string // the node's configured name
+	// Secret is the configured Erlang cookie or cluster secret, or "".
+	Secret string
+	// TLS loads the configuration for inter-node TLS, which may be nil. Target resolves the name
+	// of another node. Both are nil if other nodes cannot be reached.
+	TLS    func() (*tls.Config, error)
+	Target func(node string) server.Target
+	// WithConfig returns the location for another configuration file. It may be nil.
+	WithConfig func(file string) NodeLocation
 	// Config loads the given configuration file, or the default one if file is empty. It may be
 	// nil.
 	Config func(file string, asRabbitMQ bool) Config
@@ -28,19 +39,21 @@ type NodeLocation struct {
 // settings holds the flags that all commands share.
 type settings struct {
 	find                                            func(asRabbitMQ bool) NodeLocation
-	node, vhost, formatter, uri, dataDir            string
+	node, vhost, formatter, uri, dataDir, cookie    string
 	quiet, silent, noHeaders, longNames, asRabbitMQ bool
 	timeoutSeconds                                  float64
 }
 
 func (s *settings) flags(f *pflag.FlagSet) {
-	f.StringVarP(&s.node, "node", "n", "", "expected node name; the command fails if the node has another name")
+	f.StringVarP(&s.node, "node", "n", "", "target `NODE` as NAME@HOST or NAME@HOST:PORT; another node is reached through its inter-node port")
+	f.StringVar(&s.cookie, "erlang-cookie", "",
+		"`SECRET` for reaching another node; the default is this environment's Erlang cookie or cluster.secret")
 	f.StringVarP(&s.vhost, "vhost", "p", "/", "virtual host")
 	f.StringVar(&s.formatter, "formatter", "table", "output format: table, json, csv or pretty_table")
 	f.BoolVarP(&s.quiet, "quiet", "q", false, "suppress informational messages")
 	f.BoolVarP(&s.silent, "silent", "s", false, "suppress informational messages and table headers")
 	f.BoolVar(&s.noHeaders, "no-table-headers", false, "omit table headers")
-	f.BoolVarP(&s.longNames, "longnames", "l", false, "no effect: nodes are not located by name")
+	f.BoolVarP(&s.longNames, "longnames", "l", false, "no effect: short and long host names both work")
 	f.Float64VarP(&s.timeoutSeconds, "timeout", "t", 60, "timeout in seconds; 0 or infinity means no timeout")
 	f.StringVar(&s.uri, "uri", "",
 		"management API `URL` to use instead of the control socket, such as http://user:password@host:15672")
@@ -81,7 +94,8 @@ type run struct {
 	out, errOut io.Writer
 	location    NodeLocation
 	api         *apiClient
-	name        string // the node's name, once known
+	name        string         // the node's name, once known
+	remote      *server.Target // not nil if api uses the inter-node port of another node
 }
 
 // formatters are RabbitMQ's output formats, except erlang.
@@ -106,8 +120,8 @@ func (k *command) run(r *run) error {
 	if r.api, err = newAPIClient(r.uri, r.location.Socket, r.timeout()); err != nil {
 		return err
 	}
-	defer r.api.http.CloseIdleConnections()
-	if err := r.checkNode(); err != nil {
+	defer func() { r.api.http.CloseIdleConnections() }()
+	if err := r.selectNode(); err != nil {
 		return err
 	}
 	if err := k.do(r); err != nil {
@@ -145,28 +159,11 @@ func (r *run) checkNames() error {
 	return nil
 }
 
-// checkNode returns an error if the node's name differs from --node. A name without a host matches
-// any host.
-func (r *run) checkNode() error {
-	if r.node == "" || r.needsNoNode() {
-		return nil
-	}
-	name, _ := r.fetchName()
-	if short, _, _ := strings.Cut(name, "@"); name == "" || r.node == name || r.node == short || r.fullName() == name {
-		return nil
-	}
-	r.name = r.fullName()
-	if r.command.name() == "ping" {
-		r.pingBanner()
-	}
-	return r.unreachableExit(&unreachableError{fmt.Errorf("%w %s", errOtherNode, name)})
-}
-
 // errOtherNode means that a node responded, but not the one that --node names.
 var errOtherNode = errors.New("the node running here is named")
 
 func (r *run) needsNoNode() bool {
-	return slices.Contains([]string{"version", "help", "hash_password", "restore", "force_boot", "rename_cluster_node",
+	return slices.Contains([]string{"version", "help", "hash_password", "restore", "rename_cluster_node",
 		"encode", "decode", "encrypt_conf_value", "decrypt_conf_value", "list_ciphers", "list_hashes"},
 		r.command.name())
 }

@@ -1,0 +1,88 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+
+	"github.com/leveretmq/leveret/cluster/bootstrap"
+	"github.com/leveretmq/leveret/cluster/transport"
+)
+
+// standby responds on a Port while no Node uses it. It has no timers, dials no node and stores
+// nothing. It belongs to no cluster, so it refuses the sessions of members, and they treat this
+// node as down just as if the port were closed.
+type standby struct {
+	port      *Port
+	opt       Options
+	transport *transport.Transport
+	http      *http.Server
+	serving   sync.WaitGroup
+}
+
+func openStandby(p *Port, l net.Listener, o Options) (*standby, error) {
+	s := &standby{port: p, opt: o}
+	var err error
+	s.transport, err = transport.Open(transport.Options{Name: o.Name, Secret: o.Secret, TLS: o.TLS, Listener: l,
+		Admit: admitHTTP, ServeCLI: p.serveCLI, Logger: p.opt.Logger})
+	if err != nil {
+		return nil, err
+	}
+	s.http = newHTTPServer(s)
+	requests := s.transport.HTTP()
+	s.serving.Go(func() { _ = s.http.Serve(requests) }) // ends at close
+	return s, nil
+}
+
+// admitHTTP admits only the HTTP requests of nodes that do not present themselves as members.
+func admitHTTP(hello transport.Hello) error {
+	if hello.Purpose != transport.ForHTTP || hello.ClusterID != "" {
+		return &transport.Refusal{Reason: transport.ReasonNotJoined, Text: "the node is stopped or belongs to no cluster"}
+	}
+	return nil
+}
+
+// matches reports whether s authenticates connections as o demands. TLS configurations cannot be
+// compared, so they never match.
+func (s *standby) matches(o Options) bool {
+	return s.opt.Name == o.Name && bytes.Equal(s.opt.Secret, o.Secret) && s.opt.TLS == nil && o.TLS == nil
+}
+
+// ServeHTTP reports a request to join to the Port's owner. It responds to everything else as a node
+// does that is not a member yet.
+func (s *standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if s.wantsToJoin(r) {
+		hello, _ := r.Context().Value(helloKey{}).(transport.Hello)
+		if err := s.port.opt.OnJoin(hello.Name); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
+		http.Error(w, s.opt.Name+" is still starting its cluster; try again in a moment", http.StatusServiceUnavailable)
+		return
+	}
+	http.Error(w, "this node is not a member of a cluster yet", http.StatusServiceUnavailable)
+}
+
+// wantsToJoin reports whether r comes from join_cluster, or from an empty node whose first seed is
+// this node. Peer discovery must not start a second cluster, so it has no effect on a node that an
+// existing cluster has dialed as one of its members.
+func (s *standby) wantsToJoin(r *http.Request) bool {
+	if r.Method != http.MethodPost {
+		return false
+	}
+	_, expected := s.transport.LastDialingMember()
+	return r.URL.Path == joinPath || r.URL.Path == bootstrap.Path && !expected && bootstrap.AwaitsFirstSeed(r)
+}
+
+// close stops s, which may be nil.
+func (s *standby) close() {
+	if s == nil {
+		return
+	}
+	if err := errors.Join(s.http.Close(), s.transport.Close()); err != nil {
+		s.port.opt.Logger.Debug("cannot close the standby of the inter-node port", "err", err)
+	}
+	s.serving.Wait()
+}

@@ -1,0 +1,106 @@
+package config
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+)
+
+// distribution holds RabbitMQ's settings for the inter-node port. Earlier releases ignored them, so
+// an invalid value causes only a warning.
+type distribution struct{ port, ip Setting }
+
+// keys returns the distribution.listener keys. Leveret needs one port, and uses the first of the range.
+func (d *distribution) keys() []key {
+	keep := func(at *Setting) setter { return func(s Setting) error { *at = s; return nil } }
+	return []key{
+		{name: "distribution.listener.port_range.min", set: keep(&d.port)},
+		{name: "distribution.listener.interface", set: keep(&d.ip)},
+	}
+}
+
+// distPortOffset is the distance between RABBITMQ_NODE_PORT and RabbitMQ's default inter-node port.
+const distPortOffset = 20000
+
+// finishPort sets Cluster.DefaultListen. Nodes that find each other through peer discovery must use
+// the same port, so for them the port does not follow RABBITMQ_NODE_PORT.
+func (l *loader) finishPort(hasPeers bool) {
+	c := &l.options.Cluster
+	port, ip := ClusterPort, "::"
+	if n, ok := parsePort(l.environ["NODE_PORT"]); ok && !hasPeers && n+distPortOffset <= 65535 {
+		port = strconv.Itoa(n + distPortOffset)
+	}
+	for _, s := range []Setting{{Key: "environment variable RABBITMQ_DIST_PORT", Value: l.environ["DIST_PORT"]},
+		c.distribution.port} {
+		if n, ok := parsePort(s.Value); ok {
+			port = strconv.Itoa(n)
+		} else if s.Value != "" {
+			l.warn("%s is ignored: %q is not a port from 1 to 65535", s.Key, s.Value)
+		}
+	}
+	if s := c.distribution.ip; s.Value != "" {
+		if _, err := netip.ParseAddr(s.Value); err == nil || s.Value == "localhost" {
+			ip = s.Value
+		} else { // the operator wants to restrict the port, so do not open it to all networks
+			l.warn("%s: %q is not an IP address; correct it, or set cluster.listen", s.Key, s.Value)
+			if !hasPeers {
+				ip = "127.0.0.1"
+			}
+		}
+	}
+	c.DefaultListen = net.JoinHostPort(ip, port)
+}
+
+func parsePort(text string) (int, bool) {
+	n, err := strconv.ParseUint(text, 10, 16)
+	return int(n), err == nil && n != 0
+}
+
+// Port returns the configured inter-node port.
+func (c *Cluster) Port() string {
+	_, port, _ := net.SplitHostPort(cmp.Or(c.Listen, c.DefaultListen)) // empty if the configuration is invalid
+	return cmp.Or(port, ClusterPort)
+}
+
+// PeerPort returns the port of nodes that peer discovery finds.
+func (c *Cluster) PeerPort() string {
+	_, port, _ := net.SplitHostPort(c.DefaultListen) // empty if the configuration is invalid
+	return cmp.Or(port, ClusterPort)
+}
+
+// usePeerPort replaces the default port in seeds that come from RabbitMQ's node names.
+func (c *Cluster) usePeerPort() {
+	for i, seed := range c.Seeds {
+		if host, port, _ := net.SplitHostPort(seed); port == ClusterPort { // seeds are canonical
+			c.Seeds[i] = net.JoinHostPort(host, c.PeerPort())
+		}
+	}
+}
+
+// Addresses returns the addresses at which the node with the given name may listen, or nil if the
+// name is invalid. Leveret has no port mapper, so a name without a port stands for the default port
+// and for this node's own port.
+func (c *Cluster) Addresses(node string) []string {
+	address, ok := NodeAddress(node)
+	if !ok {
+		return nil
+	}
+	host, _, _ := net.SplitHostPort(address) // the address is canonical
+	if withPort, _ := NodeAddress(node + ":1"); withPort != net.JoinHostPort(host, "1") || c.Port() == "0" {
+		return []string{address}
+	}
+	return slices.Compact([]string{address, net.JoinHostPort(host, c.Port())})
+}
+
+// argumentCookie returns the cookie of the Erlang argument -setcookie, or "".
+func (l *loader) argumentCookie() string {
+	for _, name := range []string{"SERVER_ADDITIONAL_ERL_ARGS", "SERVER_START_ARGS", "CTL_ERL_ARGS"} {
+		words := shellWords(l.environ[name])
+		if at := slices.Index(words, "-setcookie"); at >= 0 && at+1 < len(words) {
+			return words[at+1]
+		}
+	}
+	return ""
+}

@@ -1,0 +1,83 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+
+	"github.com/leveretmq/leveret/cluster"
+)
+
+// Port is an inter-node port that outlives the nodes that a program starts with it; see
+// Cluster.Port. While the node is standalone or stopped, the port still authenticates other nodes
+// and CLI tools with the cluster secret. Use a Port with one node at a time.
+type Port struct{ port *cluster.Port }
+
+// NewPort returns a Port that the next [Start] opens.
+//
+// The connections of CLI tools are forwarded to the Unix socket controlSocket. onJoin is called
+// when another node asks to join while this node is standalone or stopped, and must not block. It
+// either returns the reason for a refusal, or returns nil and arranges for [Server.Promote].
+func NewPort(controlSocket string, onJoin func(node string) error, logger *slog.Logger) *Port {
+	return &Port{cluster.NewPort(cluster.PortOptions{ControlSocket: controlSocket, OnJoin: onJoin, Logger: logger})}
+}
+
+// Close closes the port. Shut the node down first.
+func (p *Port) Close() { p.port.Close() }
+
+// Target identifies another node.
+type Target struct {
+	// Name is the node's name, such as rabbit@host1. Empty accepts any node.
+	Name string
+	// Addresses lists the possible addresses of its inter-node port. They are tried in order.
+	Addresses []string
+}
+
+// DialControl connects to the control socket of another node through its [Port]. secret and config
+// correspond to Cluster.Secret and Cluster.TLS. The secret is never sent.
+func DialControl(ctx context.Context, t Target, secret []byte, config *tls.Config) (net.Conn, error) {
+	return cluster.DialCLI(ctx, cluster.Target(t), secret, config)
+}
+
+// openStandby opens Cluster.Port for a standalone node that has a secret. The node does not need the
+// port to serve clients, so a failure is only logged.
+func (s *Server) openStandby(ctx context.Context) {
+	c := s.opt.Cluster
+	switch {
+	case c.Port == nil:
+	case len(c.Secret) == 0 || s.opt.DataDir == "":
+		c.Port.port.Release()
+	default:
+		o := cluster.Options{Name: s.opt.NodeName, Secret: c.Secret, TLS: c.TLS}
+		if err := c.Port.port.Open(ctx, c.defaultListen(), o); err != nil {
+			s.opt.Logger.Warn("cannot open the inter-node port, so other nodes cannot join this node and remote CLI tools cannot reach it; "+
+				"free the port, or set RABBITMQ_DIST_PORT or distribution.listener.port_range.min", "err", err)
+			return
+		}
+		s.opt.Logger.Info("this node is standalone, and accepts joins and CLI tools that have its secret on the inter-node port",
+			"address", c.Port.port.Addr().String())
+	}
+}
+
+// openPort opens the inter-node port for a cluster node, and stores its listener in o. A stopped
+// node passes false for accept.
+func (s *Server) openPort(ctx context.Context, o *cluster.Options, accept bool) (err error) {
+	c := s.opt.Cluster
+	address := s.configuredListen
+	if address == "" {
+		// The other members dial the port with which this node joined, whatever the default is now.
+		if address, err = cluster.KeepStoredPort(s.meta, c.defaultListen()); err != nil {
+			return err
+		}
+	}
+	if c.Port == nil {
+		o.Listener, err = new(net.ListenConfig).Listen(ctx, "tcp", address)
+	} else if err = c.Port.port.Open(ctx, address, *o); err == nil {
+		c.Port.port.Attach(o, accept)
+	}
+	if err != nil {
+		return &ListenError{protocolClustering, err}
+	}
+	return nil
+}
