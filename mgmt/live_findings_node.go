@@ -20,6 +20,7 @@ const (
 func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.alarmFindings()...)
 	all = append(all, d.certificateFindings()...)
+	all = append(all, d.configFindings()...)
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}

@@ -53,6 +53,7 @@ type Node struct {
 	DataDir               string
 	ConfigFiles, LogFiles []string
 	Plugins               []string // the RabbitMQ plugins to report as enabled
+	ConfigProblems        []ConfigProblem
 	Mechanisms            []string // the enabled SASL mechanisms
 	Listeners             func() []Listener
 	Resources             func() Resources

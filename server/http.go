@@ -31,6 +31,8 @@ type Web struct {
 	// ConfigFiles, LogFiles and Plugins are reported by the management API and have no other
 	// effect. Plugins names the RabbitMQ plugins whose features the node provides.
 	ConfigFiles, LogFiles, Plugins []string
+	// ConfigProblems are reported as findings by the management API, and so by `leveret doctor`.
+	ConfigProblems []mgmt.ConfigProblem
 	// Definitions is a URL whose definitions are imported after those of Options.Definitions, and
 	// under the same rules.
 	Definitions RemoteDefinitions
@@ -197,7 +199,7 @@ func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.opt.Web.Plugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
-		NotReady: s.notReadyReason, Backup: s.Backup}
+		NotReady: s.notReadyReason, Backup: s.Backup, ConfigProblems: s.opt.Web.ConfigProblems}
 }
 
 // mgmtListeners describes all listeners for the management API.

@@ -35,7 +35,7 @@ func locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 		WithConfig: func(file string) ctl.NodeLocation { return locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool) ctl.Config {
 			o, err := loadWithoutFlags(file, asRabbit)
-			return ctl.Config{Err: err, Warnings: o.Warnings}
+			return ctl.Config{Err: err, Warnings: o.ActionableWarnings(), Problems: o.Problems}
 		}}
 }
 

@@ -23,6 +23,7 @@ import (
 )
 
 //go:generate go test -pgo=off -run ^TestCLIReference$ . -update
+//go:generate go test -pgo=off -run ^TestIgnoredSettingsPage$ . -update
 
 func main() {
 	root := rootCommand()

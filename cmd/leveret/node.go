@@ -126,6 +126,9 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	for _, w := range slices.Concat(o.Warnings, foreignDataWarnings(o), dataDirWarnings(rabbitHome, o.DataDir)) {
 		n.logger.Warn(w)
 	}
+	for _, p := range o.Problems {
+		n.logger.Error(p.String())
+	}
 	n.options = o
 	n.joins.setState(false, nil)
 	so := n.serverOptions(o)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/cli-reference.md")
+var update = flag.Bool("update", false, "rewrite the generated pages in docs")
 
 const referencePath = "../../docs/cli-reference.md"
 

@@ -76,6 +76,9 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	so.Web = webOptions(o)
 	so.Web.API.TargetClusterSize = o.Cluster.Formation.Size
 	so.Web.ConfigFiles, so.Web.Plugins = absolutePaths(o.Files), o.Plugins
+	for _, p := range o.Problems {
+		so.Web.ConfigProblems = append(so.Web.ConfigProblems, mgmt.ConfigProblem(p))
+	}
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
 	if slices.Contains(o.Plugins, "rabbitmq_event_exchange") {
 		so.Events = cmp.Or(o.EventVHost, o.FirstBoot.VHost)

@@ -120,7 +120,7 @@ func cacheKeys(c *login.Cache) []key {
 		{name: "auth_cache.cached_backend.authz.$m", set: authz}, // a list, from advanced.config
 		{name: "auth_cache.cache_ttl", set: authTimeout(&c.TTL)},
 		{name: "auth_cache.cache_refusals", set: boolean(&c.Refusals)},
-		{name: "auth_cache.cache_module", ignoreReason: "Leveret has only one cache implementation"},
+		{name: "auth_cache.cache_module", class: Internal, ignoreReason: "Leveret has only one cache implementation"},
 	}
 }
 
@@ -133,7 +133,7 @@ func httpAuthKeys(h *login.HTTP) []key {
 		{name: "auth_http.topic_path", set: nonEmptyString(&h.TopicPath)},
 		{name: "auth_http.request_timeout", set: authTimeout(&h.RequestTimeout)},
 		{name: "auth_http.connection_timeout", set: authTimeout(&h.ConnectTimeout)},
-		{name: "auth_http.authorization_failure_disclosure",
+		{name: "auth_http.authorization_failure_disclosure", class: Missing,
 			ignoreReason: "the reason for a denial is written only to the log"},
 	}, clientTLSKeys("auth_http.ssl_options", &h.TLS)...)
 }
@@ -176,8 +176,9 @@ func clientTLSKeys(prefix string, t *login.TLS) []key {
 		{name: p + "password", set: anyString(&t.Password)},
 		{name: p + "versions.$version", set: limited(limits.version)},
 		{name: p + "ciphers.$cipher", set: limited(limits.cipher)},
-		{name: p + "fail_if_no_peer_cert", ignoreReason: "a TLS server always presents a certificate"},
-		{name: p + "depth", ignoreReason: "Go's TLS library controls this"},
+		{name: p + "fail_if_no_peer_cert", class: Internal, ignoreReason: "a TLS server always presents a certificate"},
+		{name: p + "depth", class: Protection, fix: "trust only the issuing CA in cacertfile and remove the setting",
+			ignoreReason: "the length of the server's certificate chain is not limited"},
 		{name: p + "crl_check", set: unsupported("revocation lists are not checked for auth backend servers", "false")},
 	}
 	for _, k := range tlsKeys(prefix, new(TLS)) { // the remaining keys are handled as for listeners

@@ -120,7 +120,7 @@ func providerKeys(prefix string, of func(Setting) *login.Provider) []key {
 		{name: prefix + "authorization_endpoint", set: at(func(p *login.Provider) *string { return &p.Authorization })},
 		{name: prefix + "token_endpoint", set: at(func(p *login.Provider) *string { return &p.Token })},
 		{name: prefix + "end_session_endpoint",
-			ignoreReason: "logging out ends only the management UI session, not the identity provider's"},
+			class: Missing, ignoreReason: "logging out ends only the management UI session, not the identity provider's"},
 		{name: prefix + "discovery_endpoint_path",
 			set: set(func(p *login.Provider) setter { return nonEmptyString(&p.DiscoveryPath) })},
 		{name: prefix + "discovery_endpoint_params.$name",

@@ -32,15 +32,15 @@ func uiClientKeys(prefix string, of func(Setting) *login.PageClient) []key {
 		{name: prefix + "oauth_token_endpoint_params.$name",
 			set: set(func(c *login.PageClient) setter { return mapEntry(&c.TokenParameters) })},
 		{name: prefix + "oauth_response_type",
-			ignoreReason: "the management UI always uses the authorization code flow"},
+			class: Internal, ignoreReason: "the management UI always uses the authorization code flow"},
 	}
 	if prefix != "management." {
 		all = append(all, one("label", func(c *login.PageClient) *string { return &c.Label }),
 			key{name: prefix + "oauth_initiated_logon_type",
-				ignoreReason: "management.oauth_initiated_logon_type applies to all resource servers"},
-			key{name: prefix + "id", ignoreReason: "the name in the key identifies the resource server"},
+				class: Missing, ignoreReason: "management.oauth_initiated_logon_type applies to all resource servers"},
+			key{name: prefix + "id", class: Missing, ignoreReason: "the name in the key identifies the resource server"},
 			key{name: prefix + "oauth_end_session_endpoint",
-				ignoreReason: "logging out ends only the management UI session"})
+				class: Missing, ignoreReason: "logging out ends only the management UI session"})
 	}
 	return all
 }

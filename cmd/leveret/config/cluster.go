@@ -89,15 +89,7 @@ func clusterKeys(c *Cluster) []key {
 			set: oneOf(&c.Placement.LeaderLocator, "client-local", "balanced", "random", "least-leaders")},
 		{name: "queue_master_locator", set: oneOf(&c.Placement.MasterLocator, "min-masters", "client-local", "random")},
 		{name: "quorum_queue.initial_cluster_size", set: integer(&c.Placement.Replicas, 1, math.MaxInt32)},
-	}, ignored("Leveret's clustering does not need it",
-		"cluster_partition_handling.pause_if_all_down.recover",
-		"cluster_partition_handling.pause_if_all_down.nodes.$name",
-		"cluster_formation.{node_type,internal_lock_retries,lock_retry_limit}",
-		"cluster_formation.{lock_retry_timeout,discovery_retry_limit,discovery_retry_interval}",
-		"cluster_formation.randomized_startup_delay_range.{min,max}", "cluster_formation.registration.enabled",
-		"cluster_formation.{aws,consul,dns,etcd,k8s,proxy,node_cleanup}.*", "cluster_keepalive_interval",
-		"net_ticktime", "delegate_count",
-		"mirroring_sync_batch_size", "mirroring_sync_max_throughput"))
+	})
 }
 
 // partitionHandling accepts all of RabbitMQ's modes. Raft recovers from partitions by itself, so
@@ -257,8 +249,9 @@ func (l *loader) applyFormation() {
 	backend, known := discoveryBackends[f.Backend]
 	switch {
 	case !known:
-		l.warn("cluster_formation.peer_discovery_backend: %s is not supported, so the node runs standalone; "+
-			"use classic_config, dns or k8s, or list the nodes in cluster.seeds", f.Backend)
+		l.problem(l.origin("cluster_formation.peer_discovery_backend"), "cluster_formation.peer_discovery_backend = "+
+			f.Backend+" is ignored: the node does not discover its peers, so its queues may not be replicated",
+			"use classic_config, dns or k8s, or list the nodes in cluster.seeds")
 	case backend == "classic":
 		c.Seeds = f.Nodes
 	case backend == "k8s":

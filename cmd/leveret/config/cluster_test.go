@@ -80,7 +80,7 @@ func TestSeeds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			o, err := loadCluster(t, c.text, c.environ...)
 			if got := strings.Join(o.Cluster.Seeds, " "); err != "" || got != c.seeds ||
-				listenAddress(o.Cluster) != c.listen || len(o.Warnings) != c.warnings {
+				listenAddress(o.Cluster) != c.listen || len(o.Warnings)+len(o.Problems) != c.warnings {
 				t.Errorf("seeds %q, port %q, error %q, warnings %q", got, o.Cluster.Listen, err, o.Warnings)
 			}
 			shown := func(s Setting) bool { return slices.Contains([]string{"s", "hush", "biscuit"}, s.Value) }

@@ -70,12 +70,19 @@ func report(o Options, err error, out io.Writer) error {
 	for _, w := range o.Warnings {
 		fmt.Fprintln(out, "warning:", w)
 	}
+	for _, p := range o.Problems {
+		fmt.Fprintln(out, "error:", p)
+	}
 	for _, file := range o.Files {
 		fmt.Fprintln(out, "read:", file)
 	}
 	if err != nil {
 		fmt.Fprintln(out, err)
 		return errors.New("the configuration is invalid")
+	}
+	if len(o.Problems) > 0 {
+		fmt.Fprintln(out, "a node would start, but it would log the errors above and fail `leveret doctor`")
+		return nil
 	}
 	fmt.Fprintln(out, "the configuration is valid")
 	return nil

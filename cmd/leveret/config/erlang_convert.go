@@ -53,7 +53,7 @@ func (l *loader) readErlangFile(name string) []Setting {
 		case !ok || !isList:
 			l.fail(fmt.Errorf("%s: must be a list of {application, [settings]}", name))
 		case !known:
-			l.warn("%s: settings of application %s are ignored: Leveret does not have that application", name, key)
+			l.ignoreApplication(name, key, settings)
 		default:
 			c.convertAll(prefix, settings)
 		}

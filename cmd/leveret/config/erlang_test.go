@@ -223,7 +223,7 @@ func TestErlangTermErrors(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		`[{rabbit, [{default_pass, "x"}, "y"]}].`:                                      "F: (a string instead of a {key, value} tuple) is ignored: unknown key",
-		"[{rabbit, [{ssl_options, [{partial_chain, fun 'my.module' : chain / 1}]}]}].": "F: ssl_options.partial_chain is ignored: Go's TLS library controls this",
+		"[{rabbit, [{ssl_options, [{partial_chain, fun 'my.module' : chain / 1}]}]}].": "F: ssl_options.partial_chain is ignored: Leveret cannot run Erlang functions; every certificate in cacertfile is a trust anchor",
 		"[{rabbit, [{heartbeta, 30}]}].":                                               "F: heartbeta is ignored: unknown key; did you mean heartbeat?",
 	} {
 		file := filepath.Join(writeFiles(t, map[string]string{"x.config": text}), "x.config")

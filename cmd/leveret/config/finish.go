@@ -72,7 +72,7 @@ func (l *loader) finishFeatures() {
 		case "management_metrics_collection":
 			l.options.Management.DisableStats = true
 		default:
-			l.warn("deprecated_features.permit.%s = false is ignored: Leveret does not have that feature", name)
+			l.note("deprecated_features.permit.%s = false is ignored: Leveret does not have that feature", name)
 		}
 	}
 }

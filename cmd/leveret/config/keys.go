@@ -2,26 +2,22 @@ package config
 
 import (
 	"math"
+	"slices"
 
 	"github.com/leveretmq/leveret/internal/sealed"
 )
 
 // key describes one key of rabbitmq.conf.
 type key struct {
-	name         string // $x matches any one word, and * all remaining words
-	set          setter // nil if the key is ignored
-	ignoreReason string // shown in the warning about an ignored key
-}
+	name    string // $x matches any one word, and * all remaining words
+	set     setter // nil if the key is ignored
+	lenient bool   // see the function lenient
 
-// ignored returns RabbitMQ keys that are accepted with a warning. A name may list alternatives in
-// braces, such as {a,b}.
-func ignored(reason string, names ...string) (keys []key) {
-	for _, name := range names {
-		for _, each := range expandBraces(name) {
-			keys = append(keys, key{name: each, ignoreReason: reason})
-		}
-	}
-	return keys
+	// The other fields describe an ignored key. See the functions internal, missing and protection.
+	class        Class
+	ignoreReason string
+	fix          string
+	harmless     []string
 }
 
 // keys returns every valid configuration key. The setters store their values in o.
@@ -46,8 +42,7 @@ func keys(o *Options) (all []key) {
 		oauth2Keys(&o.Auth.OAuth2),
 		ldapKeys(&o.Auth.LDAP),
 		uiLoginKeys(&o.Auth.Page),
-		erlangKeys(),
-		pluginKeys(),
+		ignoredKeys(),
 	} {
 		all = append(all, group...)
 	}
@@ -56,7 +51,7 @@ func keys(o *Options) (all []key) {
 
 func listenKeys(o *Options) []key {
 	l := &o.Listen
-	return append([]key{
+	return []key{
 		{name: "listeners.tcp", set: emptyList(&l.TCP)},
 		{name: "listeners.tcp.$name", set: listener(&l.TCP)},
 		{name: "listeners.ssl", set: emptyList(&l.TLS)},
@@ -71,11 +66,7 @@ func listenKeys(o *Options) []key {
 		{name: "tcp_listen_options.linger.timeout", set: integer(&l.LingerTimeout, 0, math.MaxInt32)},
 		{name: "proxy_protocol", set: boolean(&l.ProxyProtocol)},
 		{name: "proxy_protocol_trusted.$name", set: network(&l.Proxies)},
-	}, ignored("the operating system and the Go runtime control this",
-		"tcp_listen_options",
-		"tcp_listen_options.{backlog,buffer,delay_send,dontroute,exit_on_close,fd,high_msgq_watermark,high_watermark}",
-		"tcp_listen_options.{low_msgq_watermark,low_watermark,port,priority,send_timeout,send_timeout_close,tos}",
-		"num_acceptors.{ssl,tcp}", "listeners.startup_delay", "socket_writer.gc_threshold", "reverse_dns_lookups")...)
+	}
 }
 
 func tlsKeys(prefix string, t *TLS) []key {
@@ -99,10 +90,9 @@ func tlsKeys(prefix string, t *TLS) []key {
 		{name: p + "cacerts.$name", set: unsupported("set cacertfile to a PEM file instead")},
 		{name: p + "psk_identity", set: unsupported("use certificates instead of pre-shared keys")},
 		{name: p + "verify_fun", set: unsupported("Leveret cannot run Erlang functions")},
-	}, ignored("Go's TLS library controls this",
-		prefix, p+"{client_renegotiation,dh,dhfile,honor_cipher_order,honor_ecc_order,log_level,log_alert,reuse_session,reuse_sessions}",
-		p+"supported_groups.$index",
-		p+"{partial_chain,sni_fun,sni_hosts,secure_renegotiate,bypass_pem_cache,hostname_verification,sni}")...)
+	}, slices.Concat(ignoredTLSKeys(prefix),
+		protection("Go's default key exchange groups are allowed", "remove the setting", nil, p+"supported_groups.$index"),
+		protection("clients can resume TLS sessions", "remove the setting", []string{"true"}, p+"reuse_sessions"))...)
 }
 
 func loginKeys(o *Options) []key {
@@ -127,7 +117,7 @@ func loginKeys(o *Options) []key {
 
 func firstBootKeys(o *Options) []key {
 	f := &o.FirstBoot
-	return append([]key{
+	return []key{
 		{name: "default_user", set: nonEmptyString(&f.User)},
 		{name: "default_pass", set: anyString(&f.Password)},
 		{name: "default_vhost", set: nonEmptyString(&f.VHost)},
@@ -153,15 +143,12 @@ func firstBootKeys(o *Options) []key {
 		{name: "definitions.tls.cert", set: unsupported("set certfile to a PEM file instead")},
 		{name: "definitions.tls.cacerts.$name", set: unsupported("set cacertfile to a PEM file instead")},
 		{name: "definitions.skip_if_unchanged", set: boolean(&o.SkipUnchangedDefinitions)},
-		{name: "definitions.hashing.algorithm", ignoreReason: "the checksum of definitions is always SHA-256"},
-	}, ignored("definitions are fetched with Go's default TLS settings",
-		"definitions.tls.{fail_if_no_peer_cert,reuse_session,depth,dh,log_alert,secure_renegotiate,reuse_sessions,log_level}",
-		"definitions.tls.versions.$version", "definitions.tls.ciphers.$cipher")...)
+	}
 }
 
 func limitKeys(o *Options) []key {
 	l := &o.Limits
-	return append([]key{
+	return []key{
 		{name: "heartbeat", set: seconds(&l.Heartbeat)},
 		{name: "frame_max", set: frameSize(&l.FrameMax)},
 		{name: "channel_max", set: integer(&l.ChannelMax, 0, math.MaxUint16)},
@@ -177,27 +164,23 @@ func limitKeys(o *Options) []key {
 		{name: "cluster_queue_limit", set: limitOrUnlimited(&l.Queues)},
 		{name: "cluster_exchange_limit", set: limitOrUnlimited(&l.Exchanges)},
 		{name: "runtime_parameters.limits.$component", set: l.parameters},
-	}, ignored("Leveret does not have this limit", "initial_frame_max", "consumer_disconnected_timeout",
-		"consumer_timeout_response", "channel_tx_message_max",
-		"runtime_parameters.global.{max_name_length,max_value_size}", "link_max_per_session",
-		"session_max_per_connection")...)
+	}
 }
 
 func alarmKeys(o *Options) []key {
 	a := &o.Alarms
-	return append([]key{
+	return []key{
 		{name: "vm_memory_high_watermark.relative", set: ratio(&a.MemoryRelative)},
 		{name: "vm_memory_high_watermark.absolute", set: size(&a.MemoryAbsolute)},
 		{name: "vm_memory_high_watermark_paging_ratio", set: ratio(&a.PagingRatio)},
 		{name: "total_memory_available_override_value", set: size(&a.MemoryTotal)},
 		{name: "disk_free_limit.relative", set: ratio(&a.DiskRelative)},
 		{name: "disk_free_limit.absolute", set: size(&a.DiskAbsolute)},
-	}, ignored("the Go runtime measures memory and collects garbage", "memory_monitor_interval",
-		"vm_memory_calculation_strategy", "background_gc_enabled", "background_gc_target_interval")...)
+	}
 }
 
 func nodeKeys(o *Options) []key {
-	return append([]key{
+	return []key{
 		{name: "node_name", set: nonEmptyString(&o.NodeName)},
 		{name: "data_dir", set: nonEmptyString(&o.DataDir)},
 		{name: "pid_file", set: nonEmptyString(&o.PIDFile)},
@@ -215,11 +198,7 @@ func nodeKeys(o *Options) []key {
 		{name: "collect_statistics_interval", set: milliseconds(&o.Management.Interval)},
 		{name: "queue_types.$type.enabled", set: o.enable},
 		{name: "exchange_types.local_random.enabled", set: o.enable},
-		{name: "prevent_startup_if_node_was_reset",
-			ignoreReason: "a node never treats a data directory that has lost its metadata as new"},
-	}, ignored("Leveret has no equivalent", "product.name", "motd_file", "cluster_tags.$tag", "node_tags.$tag",
-		"event_exchange.protocol", "credentials_obfuscation.{cipher,enabled,hash,iterations}",
-		"collect_statistics", "message_interceptors.$stage.$name.$key")...)
+	}
 }
 
 func logKeys(l *Log) []key {
@@ -243,24 +222,6 @@ func logKeys(l *Log) []key {
 	for _, category := range []string{"connection", "channel", "queue", "mirroring", "federation", "upgrade", "ra",
 		"user"} {
 		all = append(all, key{name: "log." + category + ".level", set: l.category})
-	}
-	all = append(all, ignored("the format of log lines is fixed",
-		"log.{console,file,exchange,syslog}.formatter.{time_format,level_format,single_line}",
-		"log.{console,file,exchange,syslog}.formatter.plaintext.format",
-		"log.{console,file,exchange,syslog}.formatter.json.{field_map,verbosity_map}",
-		"log.console.use_colors",
-		"log.console.color_esc_seqs.{debug,info,notice,warning,error,critical,alert,emergency}",
-		"log.error_logger_format_depth", "log.summarize_process_state")...)
-	all = append(all,
-		ignored("Leveret logs only to the console, one file and, as plain text, amq.rabbitmq.log",
-			"log.{journald,syslog}", "log.{exchange,journald,syslog}.level", "log.exchange.formatter",
-			"log.syslog.formatter",
-			"log.journald.fields", "log.syslog.{identity,facility,multiline_mode,ip,host,port,transport,protocol}",
-			"log.default.rotation.{date,compress,size,count}",
-			"log.{connection,channel,mirroring,queue,federation,upgrade,ra,user}.file",
-			"log.{connection,channel,mirroring,queue,federation,upgrade,ra,user}.rotation.{date,compress,size,count}")...)
-	for _, k := range tlsKeys("log.syslog.ssl_options", new(TLS)) {
-		all = append(all, key{name: k.name, ignoreReason: "Leveret does not log to syslog"})
 	}
 	return all
 }
@@ -297,11 +258,7 @@ func managementKeys(m *Management) []key {
 			set: unsupported("RabbitMQ 3.11 replaced it; set management.oauth_enabled, "+
 				"management.oauth_client_id and management.oauth_provider_url", "false")},
 	}...)
-	all = append(all, oldListenerKeys(&m.Web)...)
-	all = append(all, ignored("only RabbitMQ's management UI uses it", "management.credential_encryption_secret")...)
-	return append(all, ignored("Leveret has no equivalent", "management.http_log_dir", "management.db_cache_multiplier",
-		"management.{uaa_client_id,uaa_location,delegate_count}", "http_dispatch.access_log_dir",
-		"management_agent.filter_aggregated_queue_metrics_pattern")...)
+	return append(all, oldListenerKeys(&m.Web)...)
 }
 
 // webKeys returns the keys of an HTTP listener.
@@ -319,12 +276,8 @@ func webKeys(prefix string, w *Web) []key {
 			key{name: "prometheus.path", set: nonEmptyString(&w.Path)},
 			key{name: "prometheus.return_per_object_metrics", set: boolean(&w.PerObject)},
 			key{name: "prometheus.authentication.enabled", set: boolean(&w.Authenticate)})
-		all = append(all, ignored("aggregated metrics always include all queues",
-			"prometheus.filter_aggregated_queue_metrics_pattern")...)
 	}
-	all = append(all, tlsKeys(prefix+".ssl", &w.TLS)...)
-	return append(all, ignored("the HTTP server uses built-in settings", prefix+".ssl.backlog",
-		prefix+".{tcp,ssl}.{compress,idle_timeout,inactivity_timeout,request_timeout,shutdown_timeout,max_keepalive}")...)
+	return append(all, tlsKeys(prefix+".ssl", &w.TLS)...)
 }
 
 // oldListenerKeys returns the keys that older RabbitMQ versions had instead of management.tcp and
@@ -335,35 +288,5 @@ func oldListenerKeys(w *Web) []key {
 		{name: "management.listener.ip", set: ip(&w.IP)},
 		{name: "management.listener.ssl", set: w.oldTLS},
 	}
-	all = append(all, tlsKeys("management.listener.ssl_opts", &w.TLS)...)
-	return append(all, ignored("the HTTP server uses built-in settings",
-		"management.listener.server.{compress,idle_timeout,inactivity_timeout,request_timeout,shutdown_timeout,max_keepalive}")...)
-}
-
-// erlangKeys returns the keys for RabbitMQ internals that Leveret does not have.
-func erlangKeys() []key {
-	return ignored("it tunes a RabbitMQ component that Leveret does not have",
-		"erlang.$name", "sole_connection.{tick_interval,leader_wait_retry_timeout,default_timeout}", "hipe_compile",
-		"ssl_allow_poodle_attack", "default_worker_pool_size", "mnesia_table_loading_retry_{timeout,limit}",
-		"message_store_shutdown_timeout", "queue_index_embed_msgs_below", "vhost_restart_strategy",
-		"classic_queue.default_version",
-		"distribution.listener.port_range.{min,max}", "distribution.listener.interface",
-		"sysmon_handler.thresholds.{busy_processes,busy_ports}",
-		"sysmon_handler.triggers.process.{garbage_collection,long_scheduled_execution,heap_size}",
-		"sysmon_handler.triggers.{port,distribution_port}",
-		"raft.{segment_max_entries,wal_max_size_bytes,wal_max_entries,wal_hibernate_after,wal_max_batch_size,snapshot_chunk_size,data_dir}",
-		"raft.adaptive_failure_detector.{detection_threshold,heartbeat_interval,poll_interval,scaling_factor}",
-		"metadata_store.khepri.{default_timeout,snapshot_interval}",
-		"quorum_queue.{compute_checksums,commands_soft_limit,compress_mem_tables,max_append_entries_rpc_batch_size}",
-		"quorum_queue.{segment_compute_checksums,segment_max_entries,segment_max_size_bytes,snapshot_chunk_size}",
-		"quorum_queue.{wal_compute_checksums,wal_max_batch_size,wal_max_entries,wal_max_size_bytes}",
-		"quorum_queue.continuous_membership_reconciliation.{auto_remove,enabled,interval,target_group_size,trigger_interval}",
-		"quorum_queue.property_equivalence.relaxed_checks_on_redeclaration")
-}
-
-// pluginKeys returns the keys of plugins that Leveret does not have.
-func pluginKeys() []key {
-	return ignored("Leveret does not have this plugin", "amqp10_client.*", "amqp1_0.*", "amqp_client.*",
-		"aws.*", "federation.*", "mqtt.*", "shovel.*", "stomp.*", "stream.*", "tracing.*", "trust_store.*",
-		"web_mqtt.*", "web_stomp.*")
+	return append(all, tlsKeys("management.listener.ssl_opts", &w.TLS)...)
 }

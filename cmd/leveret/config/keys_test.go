@@ -39,6 +39,9 @@ func TestKeyTableIsConsistent(t *testing.T) {
 		if (k.set == nil) != (k.ignoreReason != "") {
 			t.Errorf("%s must have either a setter or an ignore reason", k.name)
 		}
+		if (k.set == nil) != (k.class != 0) || (k.class == Protection) != (k.fix != "") {
+			t.Errorf("%s needs a class if it is ignored, and a fix if the class is Protection", k.name)
+		}
 		if strings.ContainsAny(k.name, "{} ") {
 			t.Errorf("invalid key name %q", k.name)
 		}

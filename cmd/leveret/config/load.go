@@ -256,7 +256,9 @@ func (l *loader) set(t keyTable, s Setting) {
 	case !known:
 		l.fail(fmt.Errorf("%s: unknown key %s%s", s.Origin, s.Key, t.hint(s.Key)))
 	case k.set == nil:
-		l.warn("%s: %s is ignored: %s", s.Origin, s.Key, k.ignoreReason)
+		l.ignore(k, s)
+	case k.lenient && s.Value == unrepresentable:
+		l.reject(k, s, s.errorf("must be a string or a number"))
 	default:
 		err := l.options.Decoder.decrypt(&s)
 		if err == nil {
@@ -268,8 +270,8 @@ func (l *loader) set(t keyTable, s Setting) {
 			l.fail(s.errorf("must be a string"))
 		case errors.As(err, &out):
 			l.warn("%s: %s is ignored: %s", s.Origin, s.Key, out)
-		default:
-			l.fail(err)
+		case err != nil:
+			l.reject(k, s, err)
 		}
 	}
 }
@@ -292,6 +294,8 @@ func (l *loader) finish() {
 	l.finishAuth()
 	l.finishPasswords()
 	l.finishFeatures()
+	l.checkPlugins()
+	l.checkVariables()
 	l.finishLog()
 	for _, t := range []*TLS{&o.TLS, &o.Management.Web.TLS, &o.Prometheus.TLS} {
 		t.KeyFile = cmp.Or(t.KeyFile, t.CertFile) // as in Erlang, one file may hold both

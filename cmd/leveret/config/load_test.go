@@ -245,8 +245,8 @@ func TestIgnoredSettings(t *testing.T) {
 		t.Fatalf("%v, %q", err, o.Warnings)
 	}
 	for n, want := range []string{
-		"rabbitmq.conf:4: hipe_compile is ignored: it tunes a RabbitMQ component that Leveret does not have",
-		"rabbitmq.conf:2: mqtt.default_user is ignored: Leveret does not have this plugin",
+		"rabbitmq.conf:4: hipe_compile is ignored: it tunes Erlang's processes, garbage collector or compiler",
+		"rabbitmq.conf:2: mqtt.default_user is ignored: Leveret does not support MQTT",
 		"deprecated_features.permit.ram_node_type = false is ignored: Leveret does not have that feature",
 	} {
 		if !strings.HasSuffix(o.Warnings[n], want) {
@@ -278,7 +278,7 @@ func TestSourcePrecedence(t *testing.T) {
 		o.NodeName, o.Log.Level, o.Log.Categories["connection"], o.Listen.TCP, o.Plugins}
 	want := []any{13 * time.Second, uint16(14), uint64(11 << 10), "env", "env", "env@file", "debug", "error",
 		[]string{"127.0.0.1:5673"}, []string{"rabbitmq_management", "rabbitmq_stream"}}
-	if !reflect.DeepEqual(got, want) || len(o.Warnings) > 0 {
+	if !reflect.DeepEqual(got, want) || len(o.Warnings) != 1 { // about rabbitmq_stream
 		t.Errorf("got  %v\nwant %v\nwarnings %q", got, want, o.Warnings)
 	}
 	if want := []string{dir + "/rabbitmq.conf", dir + "/conf.d/10-a.conf", dir + "/conf.d/20-b.conf",
@@ -369,8 +369,8 @@ func TestEnvironment(t *testing.T) {
 			""},
 		{"no such file", "CONFIG_FILE=@/none", func(o Options) any { return o.Warnings },
 			[]string{"environment variable RABBITMQ_CONFIG_FILE is ignored: @/none does not exist"}, ""},
-		{"no effect", "HIPE_COMPILE=1", func(o Options) any { return o.Warnings },
-			[]string{"environment variable RABBITMQ_HIPE_COMPILE is ignored: it does not apply to Leveret"}, ""},
+		{"no effect", "IO_THREAD_POOL_SIZE=64", func(o Options) any { return o.Warnings },
+			[]string{"environment: RABBITMQ_IO_THREAD_POOL_SIZE is ignored: it tunes the Erlang VM"}, ""},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

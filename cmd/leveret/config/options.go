@@ -44,6 +44,9 @@ type Options struct {
 	Settings []Setting
 	// Warnings describe settings that are ignored or probably wrong.
 	Warnings []string
+	harmless []string // the Warnings about settings of class Internal
+	// Problems are the settings that the node logs as errors, but starts with.
+	Problems []Problem
 }
 
 // Listen configures the AMQP listeners.

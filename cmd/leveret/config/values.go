@@ -34,10 +34,10 @@ func anyString(at *string) setter {
 // regexpString accepts a regular expression.
 func regexpString(at *string) setter {
 	return func(s Setting) error {
-		*at = s.Value
 		if _, err := regexp.Compile(s.Value); err != nil {
 			return s.errorf("must be a regular expression: %v", err)
 		}
+		*at = s.Value
 		return nil
 	}
 }
@@ -75,14 +75,26 @@ func alternatives(words []string) string {
 }
 
 func oneOf(at *string, words ...string) setter {
-	return func(s Setting) error { *at = s.Value; return s.checkOneOf(words...) }
+	return func(s Setting) error {
+		err := s.checkOneOf(words...)
+		if err == nil {
+			*at = s.Value
+		}
+		return err
+	}
 }
 
 func boolean(at *bool) setter { return boolChoice(at, "true", "false") }
 
 // boolChoice accepts the word yes for true and the word no for false.
 func boolChoice(at *bool, yes, no string) setter {
-	return func(s Setting) error { *at = s.Value == yes; return s.checkOneOf(yes, no) }
+	return func(s Setting) error {
+		err := s.checkOneOf(yes, no)
+		if err == nil {
+			*at = s.Value == yes
+		}
+		return err
+	}
 }
 
 type number interface {
@@ -220,10 +232,10 @@ func listener(at *[]string) setter {
 
 func ip(at *string) setter {
 	return func(s Setting) error {
-		*at = s.Value
 		if _, err := netip.ParseAddr(s.Value); err != nil && s.Value != "localhost" {
 			return s.errorf("must be an IP address")
 		}
+		*at = s.Value
 		return nil
 	}
 }

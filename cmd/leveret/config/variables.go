@@ -35,9 +35,6 @@ var overridingVariables = []variable{
 	{"MANAGEMENT_SSL_DEPTH", "management.ssl.depth"},
 }
 
-// ignoredVariables do not apply to Leveret. Each causes a warning.
-var ignoredVariables = []string{"HIPE_COMPILE", "IO_THREAD_POOL_SIZE"}
-
 // rabbitVariables returns the non-empty RABBITMQ_* variables, keyed by name without the prefix.
 // Unknown names are not an error, because other programs may use them.
 func rabbitVariables(environ []string) map[string]string {
@@ -65,14 +62,8 @@ func (l *loader) fromEnvironment() (late []Setting) {
 			late = append(late, variableSetting(v.name, v.key, value))
 		}
 	}
-	late = slices.Concat(late, l.logVariables(), l.secretVariables(), l.dataDirVariables(), l.imageVariables(),
+	return slices.Concat(late, l.logVariables(), l.secretVariables(), l.dataDirVariables(), l.imageVariables(),
 		l.argumentVariables())
-	for _, name := range ignoredVariables {
-		if _, ok := l.environ[name]; ok {
-			l.warn("environment variable RABBITMQ_%s is ignored: it does not apply to Leveret", name)
-		}
-	}
-	return late
 }
 
 // listenVariables returns the listener set by RABBITMQ_NODE_IP_ADDRESS and RABBITMQ_NODE_PORT. The
@@ -203,7 +194,7 @@ func (l *loader) argumentVariables() (all []Setting) {
 		}
 		all = append(all, l.dropUnknown(c.settings)...)
 		if others {
-			l.warn("environment variable RABBITMQ_%s: Erlang VM arguments are ignored", name)
+			l.note("environment variable RABBITMQ_%s: Erlang VM arguments are ignored", name)
 		}
 	}
 	return all

@@ -41,8 +41,7 @@ func vhostKeys(v *VHosts) []key {
 		all = append(all, key{name: "default_policies.operator.$name." + name,
 			set: v.policy(func(p *VHostPolicy) setter { return p.define(read) })})
 	}
-	return append(all, ignored("default operator policies do not set mirroring or the queue version",
-		"default_policies.operator.$name.classic_queues.{ha_mode,ha_params,ha_sync_mode,queue_version}")...)
+	return all
 }
 
 // lastEntry returns the element with the given name, appending it if it is new. It checks only the

@@ -4,16 +4,20 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/config"
 )
 
 // Config is the result of loading a node's configuration, for the doctor to report.
 type Config struct {
 	Err      error // nil if the configuration is valid
 	Warnings []string
+	Problems []config.Problem
 }
 
 // finding is a problem that the doctor has found.
@@ -111,7 +115,7 @@ func (d *diagnosis) checkConfig() {
 	}
 	for _, w := range d.config.Warnings {
 		d.addFinding("configuration_warning",
-			"correct or remove the setting; docs/configuration.md lists the supported keys", "%s", singleLine(w))
+			"correct or remove the setting; docs/ignored-settings.md lists the settings without effect", "%s", singleLine(w))
 	}
 }
 
@@ -124,8 +128,22 @@ func (d *diagnosis) checkOnline() error {
 	return d.addNodeFindings()
 }
 
+// addConfigProblems adds the problems in the configuration files, except those that the running
+// node has already reported.
+func (d *diagnosis) addConfigProblems() {
+	for _, p := range d.config.Problems {
+		text := singleLine(p.Text)
+		if d.info == nil || !slices.ContainsFunc(d.findings, func(f finding) bool {
+			return strings.HasPrefix(f.text, "node "+d.nodeName()+": ") && strings.HasSuffix(singleLine(f.text), text)
+		}) {
+			d.addFinding("configuration_error", p.Fix, "%s: %s", p.Origin, text)
+		}
+	}
+}
+
 // report prints the findings, and returns exit code 1 if there are any.
 func (d *diagnosis) report() error {
+	d.addConfigProblems()
 	if d.formatter == "json" {
 		all := []any{}
 		for _, f := range d.findings {

@@ -155,7 +155,7 @@ func TestDoctorConfiguration(t *testing.T) {
 	dir := n.serve(t)
 	c := doctorCommand(func(bool) NodeLocation {
 		return NodeLocation{Socket: filepath.Join(dir, "ctl.sock"), Node: "n@h", Config: func(string, bool) Config {
-			return Config{errors.New("line 1:\n bad"), []string{"a is accepted"}}
+			return Config{Err: errors.New("line 1:\n bad"), Warnings: []string{"a is accepted"}}
 		}}
 	})
 	var out strings.Builder

@@ -8,26 +8,9 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/config"
 )
-
-// builtInPlugins are the RabbitMQ plugins whose features are always on in Leveret.
-var builtInPlugins = []string{
-	"rabbitmq_auth_backend_cache", "rabbitmq_auth_backend_http", "rabbitmq_auth_backend_ldap",
-	"rabbitmq_auth_backend_oauth2", "rabbitmq_auth_mechanism_ssl", "rabbitmq_consistent_hash_exchange",
-	"rabbitmq_delayed_message_exchange", "rabbitmq_management", "rabbitmq_management_agent",
-	"rabbitmq_message_deduplication", "rabbitmq_peer_discovery_common", "rabbitmq_peer_discovery_k8s",
-	"rabbitmq_prometheus", "rabbitmq_random_exchange", "rabbitmq_recent_history_exchange", "rabbitmq_web_dispatch",
-}
-
-// configurablePlugins are the plugins whose features are on if enabled_plugins lists them.
-var configurablePlugins = []string{"rabbitmq_event_exchange"}
-
-// otherPlugins are the RabbitMQ plugins that can be enabled without any effect.
-var otherPlugins = strings.Fields(`rabbitmq_amqp1_0 rabbitmq_federation rabbitmq_federation_management
-	rabbitmq_jms_topic_exchange rabbitmq_mqtt rabbitmq_peer_discovery_aws rabbitmq_peer_discovery_consul
-	rabbitmq_peer_discovery_etcd rabbitmq_sharding rabbitmq_shovel rabbitmq_shovel_management rabbitmq_stomp
-	rabbitmq_stream rabbitmq_stream_management rabbitmq_top rabbitmq_tracing rabbitmq_trust_store rabbitmq_web_mqtt
-	rabbitmq_web_mqtt_examples rabbitmq_web_stomp rabbitmq_web_stomp_examples`)
 
 func pluginCommands() []command {
 	offline := func(f *pflag.FlagSet) {
@@ -78,7 +61,10 @@ func pluginListFlags(f *pflag.FlagSet) {
 }
 
 func knownPlugins() []string {
-	all := slices.Concat(builtInPlugins, configurablePlugins, otherPlugins)
+	all := slices.Concat(config.BuiltInPlugins, config.ConfigurablePlugins)
+	for _, p := range config.IgnoredPlugins() {
+		all = append(all, p.Name)
+	}
 	slices.Sort(all)
 	return all
 }
@@ -88,8 +74,8 @@ func enabledIn(f *nodeInfo) func(name string) bool {
 	named, _ := f.node.get("enabled_plugins").([]any)
 	configured := toStrings(named)
 	return func(name string) bool {
-		return slices.Contains(builtInPlugins, name) ||
-			slices.Contains(configurablePlugins, name) && slices.Contains(configured, name)
+		return slices.Contains(config.BuiltInPlugins, name) ||
+			slices.Contains(config.ConfigurablePlugins, name) && slices.Contains(configured, name)
 	}
 }
 
@@ -207,10 +193,10 @@ func enablePlugins(r *run) error {
 	}
 	for _, plugin := range names {
 		switch {
-		case slices.Contains(configurablePlugins, plugin):
+		case slices.Contains(config.ConfigurablePlugins, plugin):
 			fmt.Fprintf(r.errOut,
 				"Warning: to enable %s, add it to enabled_plugins in the configuration and restart the node\n", plugin)
-		case !slices.Contains(builtInPlugins, plugin):
+		case !slices.Contains(config.BuiltInPlugins, plugin):
 			fmt.Fprintf(r.errOut, "Warning: %s is not part of Leveret, so enabling it has no effect\n", plugin)
 		}
 	}
@@ -226,7 +212,7 @@ func disablePlugins(r *run) error {
 	}
 	var left []string
 	for _, plugin := range names {
-		if slices.Contains(builtInPlugins, plugin) {
+		if slices.Contains(config.BuiltInPlugins, plugin) {
 			left = append(left, plugin)
 			fmt.Fprintf(r.errOut, "Warning: %s is built in and cannot be disabled\n", plugin)
 		}

@@ -1,0 +1,173 @@
+package config
+
+import "slices"
+
+// This file lists the RabbitMQ keys that Leveret accepts and ignores. After a change, run
+// "go generate ./cmd/leveret" to update docs/ignored-settings.md.
+
+// ignoredKeys returns the ignored keys, except those of TLS and of the authentication backends.
+func ignoredKeys() []key {
+	return slices.Concat(ignoredListenerKeys(), ignoredNodeKeys(), ignoredStorageKeys(), ignoredClusterKeys(),
+		ignoredLogKeys(), ignoredWebKeys(), ignoredPluginKeys(), pendingKeys())
+}
+
+func ignoredListenerKeys() []key {
+	return slices.Concat(
+		internal("it tunes Erlang's socket driver", "tcp_listen_options",
+			"tcp_listen_options.{buffer,delay_send,exit_on_close,fd,port}",
+			"tcp_listen_options.{high_msgq_watermark,high_watermark,low_msgq_watermark,low_watermark}"),
+		internal("it tunes Erlang's processes, garbage collector or compiler", "num_acceptors.{ssl,tcp}",
+			"socket_writer.gc_threshold", "background_gc_enabled", "background_gc_target_interval", "erlang.$name",
+			"hipe_compile", "default_worker_pool_size", "delegate_count", "management.delegate_count"),
+		internal("Leveret never accepts SSL 3.0", "ssl_allow_poodle_attack"),
+	)
+}
+
+// ignoredTLSKeys returns the ignored keys below the prefix of a TLS listener or client.
+func ignoredTLSKeys(prefix string) []key {
+	p := prefix + "."
+	return slices.Concat(
+		internal("TLS is off unless a listener or a client uses it", prefix),
+		internal("Leveret never renegotiates a TLS session", p+"{client_renegotiation,secure_renegotiate}"),
+		internal("Leveret uses only elliptic-curve key exchange, which needs no Diffie-Hellman parameters",
+			p+"{dh,dhfile}"),
+		internal("the server always selects the cipher suite and the curve, by Go's order of preference",
+			p+"{honor_cipher_order,honor_ecc_order}"),
+		internal("it tunes Erlang's TLS library", p+"{log_level,log_alert,reuse_session,bypass_pem_cache}"),
+		internal("only a TLS client uses it", p+"{hostname_verification,sni}"),
+		missing("Leveret cannot run Erlang functions; every certificate in cacertfile is a trust anchor",
+			p+"partial_chain"),
+		protection("all host names get the same certificate and the same client verification",
+			"use one certificate for all host names, set the strictest verification for the whole listener, and "+
+				"remove the setting", nil, p+"{sni_fun,sni_hosts}"),
+	)
+}
+
+func ignoredNodeKeys() []key {
+	return slices.Concat(
+		internal("Leveret measures the memory of its process in one way, at a fixed interval",
+			"memory_monitor_interval", "vm_memory_calculation_strategy"),
+		internal("Leveret always collects statistics; management.disable_stats omits them from the HTTP API",
+			"collect_statistics"),
+		internal("it hides credentials in Erlang's crash reports, and Leveret logs no process state",
+			"credentials_obfuscation.{cipher,enabled,hash,iterations}"),
+		internal("it tunes the monitoring of the Erlang VM", "sysmon_handler.thresholds.{busy_processes,busy_ports}",
+			"sysmon_handler.triggers.process.{garbage_collection,long_scheduled_execution,heap_size}",
+			"sysmon_handler.triggers.{port,distribution_port}"),
+		internal("a node never treats a data directory that has lost its metadata as new",
+			"prevent_startup_if_node_was_reset"),
+		internal("the checksum of definitions is always SHA-256", "definitions.hashing.algorithm"),
+		internal("only a TLS server uses it", "definitions.tls.fail_if_no_peer_cert"),
+		internal("it tunes Erlang's TLS library", "definitions.tls.{reuse_session,log_alert,log_level}"),
+		internal("Leveret never renegotiates a TLS session", "definitions.tls.secure_renegotiate"),
+		internal("Leveret uses only elliptic-curve key exchange, which needs no Diffie-Hellman parameters",
+			"definitions.tls.dh"),
+		internal("each download of definitions uses a new TLS session", "definitions.tls.reuse_sessions"),
+	)
+}
+
+func ignoredStorageKeys() []key {
+	return slices.Concat(
+		internal("it tunes RabbitMQ's message store, and Leveret has its own storage format",
+			"message_store_shutdown_timeout", "queue_index_embed_msgs_below", "vhost_restart_strategy",
+			"classic_queue.default_version", "default_policies.operator.$name.classic_queues.queue_version"),
+		internal("it tunes Mnesia or Khepri, and Leveret has its own metadata store",
+			"mnesia_table_loading_retry_{timeout,limit}", "metadata_store.khepri.{default_timeout,snapshot_interval}"),
+		internal("it tunes Ra, and Leveret has its own Raft log",
+			"raft.{segment_max_entries,wal_max_size_bytes,wal_max_entries,wal_hibernate_after,wal_max_batch_size}",
+			"raft.snapshot_chunk_size",
+			"raft.adaptive_failure_detector.{detection_threshold,heartbeat_interval,poll_interval,scaling_factor}",
+			"quorum_queue.{commands_soft_limit,compress_mem_tables,max_append_entries_rpc_batch_size}",
+			"quorum_queue.{segment_max_entries,segment_max_size_bytes,snapshot_chunk_size}",
+			"quorum_queue.{wal_max_batch_size,wal_max_entries,wal_max_size_bytes}"),
+		internal("Leveret always checksums its log",
+			"quorum_queue.{compute_checksums,segment_compute_checksums,wal_compute_checksums}"),
+		missing("all queues share one log in the data directory; set data_dir to move it", "raft.data_dir"),
+	)
+}
+
+func ignoredClusterKeys() []key {
+	const f = "cluster_formation."
+	return slices.Concat(
+		internal("every node stores the metadata on disk", f+"node_type"),
+		internal("the seeds agree on one cluster without a lock or a random delay",
+			f+"{internal_lock_retries,lock_retry_limit,lock_retry_timeout}",
+			f+"randomized_startup_delay_range.{min,max}"),
+		internal("a new node keeps trying to reach its seeds, and never gives up to form a cluster of its own",
+			f+"{discovery_retry_limit,discovery_retry_interval}"),
+		internal("the supported discovery backends need no registration", f+"registration.enabled"),
+		internal("Leveret derives the peers from the pod's name and does not call the Kubernetes API", f+"k8s.*"),
+		internal("DNS discovery uses only the host name", f+"dns.*"),
+		missing("Leveret has no AWS, Consul or etcd peer discovery; use classic_config, dns or k8s",
+			f+"{aws,consul,etcd,proxy}.*"),
+		internal("Leveret detects an unreachable node with its own heartbeats, within seconds", "net_ticktime",
+			"cluster_keepalive_interval"),
+		internal("it tunes the synchronization of RabbitMQ's mirrors, and Leveret replicates with Raft",
+			"mirroring_sync_batch_size", "mirroring_sync_max_throughput"),
+	)
+}
+
+func ignoredLogKeys() []key {
+	return internal("it shortens Erlang's crash reports", "log.error_logger_format_depth",
+		"log.summarize_process_state")
+}
+
+func ignoredWebKeys() []key {
+	return slices.Concat(
+		internal("it tunes the cache of RabbitMQ's statistics database", "management.db_cache_multiplier"),
+		internal("the management UI keeps a session cookie in the browser, never the password",
+			"management.credential_encryption_secret"),
+		missing("RabbitMQ 3.11 replaced it with management.oauth_client_id and management.oauth_provider_url",
+			"management.{uaa_client_id,uaa_location}"),
+	)
+}
+
+func ignoredPluginKeys() []key {
+	return slices.Concat(
+		missing(noAMQP10, "amqp1_0.*", "amqp10_client.*", "link_max_per_session", "session_max_per_connection",
+			"sole_connection.{tick_interval,leader_wait_retry_timeout,default_timeout}"),
+		missing(noMQTT, "mqtt.*", "web_mqtt.*"),
+		missing(noSTOMP, "stomp.*", "web_stomp.*"),
+		missing(noStreamProtocol, "stream.*"),
+		missing(noShovel, "shovel.*", "federation.*", "amqp_client.*"),
+		missing("Leveret does not call AWS services", "aws.*"),
+		missing(noTracing, "tracing.*"),
+		protection(noTrustStore, trustStoreFix, nil, "trust_store.*"),
+	)
+}
+
+// pendingKeys returns the keys of features that Leveret lacks in the core of the broker.
+func pendingKeys() []key {
+	const categories = "log.{connection,channel,mirroring,queue,federation,upgrade,ra,user}"
+	const web = "{management.tcp,management.ssl,management.listener.server,prometheus.tcp,prometheus.ssl}"
+	return slices.Concat(
+		protection("the inter-node port listens on the address in cluster.listen, by default on all interfaces",
+			"set cluster.listen", []string{"0.0.0.0", "::"}, "distribution.listener.interface"),
+		missing("cluster.listen sets the inter-node port", "distribution.listener.port_range.{min,max}"),
+
+		missing("Leveret does not add or remove replicas by itself",
+			"quorum_queue.continuous_membership_reconciliation.{auto_remove,enabled,interval,target_group_size,trigger_interval}"),
+
+		missing("Leveret does not have this feature",
+			"tcp_listen_options.{backlog,dontroute,priority,send_timeout,send_timeout_close,tos}",
+			"listeners.startup_delay", "reverse_dns_lookups", "product.name", "motd_file", "cluster_tags.$tag",
+			"node_tags.$tag", "event_exchange.protocol", "message_interceptors.$stage.$name.$key",
+			"consumer_disconnected_timeout", "consumer_timeout_response",
+			"quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
+			"default_policies.operator.$name.classic_queues.{ha_mode,ha_params,ha_sync_mode}",
+			"cluster_partition_handling.pause_if_all_down.{recover,nodes.$name}", "cluster_formation.node_cleanup.*",
+			"log.{console,file,exchange,syslog}.formatter.{time_format,level_format,single_line,plaintext.format}",
+			"log.{console,file,exchange,syslog}.formatter.json.{field_map,verbosity_map}", "log.console.use_colors",
+			"log.console.color_esc_seqs.{debug,info,notice,warning,error,critical,alert,emergency}",
+			"log.{journald,syslog}", "log.{exchange,journald,syslog}.level", "log.{exchange,syslog}.formatter",
+			"log.journald.fields", "log.syslog.{identity,facility,multiline_mode,ip,host,port,transport,protocol}",
+			"log.syslog.ssl_options", "log.syslog.ssl_options.*", "log.default.rotation.{date,compress,size,count}",
+			categories+".file", categories+".rotation.{date,compress,size,count}",
+			"management.http_log_dir", "http_dispatch.access_log_dir", "{management,prometheus}.ssl.backlog",
+			"{management_agent,prometheus}.filter_aggregated_queue_metrics_pattern",
+			web+".{compress,idle_timeout,inactivity_timeout,request_timeout,shutdown_timeout,max_keepalive}"),
+		protection("Leveret does not enforce this limit", "remove the setting", nil, "initial_frame_max",
+			"channel_tx_message_max", "runtime_parameters.global.{max_name_length,max_value_size}",
+			"definitions.tls.{depth,versions.$version,ciphers.$cipher}"),
+	)
+}

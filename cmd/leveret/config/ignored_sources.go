@@ -1,0 +1,136 @@
+package config
+
+import (
+	"slices"
+	"strings"
+)
+
+// This file reports the ignored plugins, Erlang applications and environment variables.
+
+// The reasons that a plugin shares with its keys.
+const (
+	noAMQP10         = "Leveret does not support AMQP 1.0"
+	noMQTT           = "Leveret does not support MQTT"
+	noSTOMP          = "Leveret does not support STOMP"
+	noStreamProtocol = "Leveret does not support the stream protocol; clients use streams over AMQP 0-9-1"
+	noShovel         = "Leveret has no shovel or federation, so no messages are forwarded between brokers"
+	noTracing        = "Leveret does not write trace files"
+	noTrustStore     = "Leveret has no trust store, so it accepts every client certificate that cacertfile verifies"
+	trustStoreFix    = "list only the trusted certificates in ssl_options.cacertfile, set ssl_options.verify = " +
+		"verify_peer and ssl_options.fail_if_no_peer_cert = true, and remove the setting"
+)
+
+// BuiltInPlugins are the RabbitMQ plugins whose features are always on in Leveret.
+var BuiltInPlugins = []string{
+	"rabbitmq_auth_backend_cache", "rabbitmq_auth_backend_http", "rabbitmq_auth_backend_ldap",
+	"rabbitmq_auth_backend_oauth2", "rabbitmq_auth_mechanism_ssl", "rabbitmq_consistent_hash_exchange",
+	"rabbitmq_delayed_message_exchange", "rabbitmq_management", "rabbitmq_management_agent",
+	"rabbitmq_message_deduplication", "rabbitmq_peer_discovery_common", "rabbitmq_peer_discovery_k8s",
+	"rabbitmq_prometheus", "rabbitmq_random_exchange", "rabbitmq_recent_history_exchange", "rabbitmq_web_dispatch",
+}
+
+// ConfigurablePlugins are the plugins whose features are on if enabled_plugins lists them.
+var ConfigurablePlugins = []string{"rabbitmq_event_exchange"}
+
+// ignoredPlugins returns the other plugins that come with RabbitMQ.
+func ignoredPlugins() []key {
+	return slices.Concat(
+		internal("it lists Erlang processes", "rabbitmq_top"),
+		missing(noAMQP10, "rabbitmq_amqp1_0"),
+		missing(noMQTT, "rabbitmq_{mqtt,web_mqtt,web_mqtt_examples}"),
+		missing(noSTOMP, "rabbitmq_{stomp,web_stomp,web_stomp_examples}"),
+		missing(noStreamProtocol, "rabbitmq_{stream,stream_management}"),
+		missing(noShovel, "rabbitmq_{federation,federation_management,shovel,shovel_management}"),
+		missing("Leveret does not have this exchange type", "rabbitmq_{jms_topic_exchange,sharding}"),
+		missing("Leveret has no AWS, Consul or etcd peer discovery; use classic_config, dns or k8s",
+			"rabbitmq_peer_discovery_{aws,consul,etcd}"),
+		missing(noTracing, "rabbitmq_tracing"),
+		protection(noTrustStore, trustStoreFix, nil, "rabbitmq_trust_store"),
+	)
+}
+
+// ignoredPlugin describes a plugin or Erlang application that Leveret does not have.
+func ignoredPlugin(name string) key {
+	for _, k := range ignoredPlugins() {
+		if k.name == name {
+			return k
+		}
+	}
+	return key{class: Missing, ignoreReason: "Leveret does not have it, and cannot load Erlang code"}
+}
+
+// checkPlugins reports the enabled plugins that Leveret does not have.
+func (l *loader) checkPlugins() {
+	for _, name := range l.options.Plugins {
+		if !slices.Contains(BuiltInPlugins, name) && !slices.Contains(ConfigurablePlugins, name) {
+			l.ignore(ignoredPlugin(name), Setting{Key: "plugin " + name, Origin: l.origin("enabled_plugins")})
+		}
+	}
+}
+
+// origin returns where the setting in effect for key was made.
+func (l *loader) origin(key string) string {
+	for _, s := range l.options.Settings {
+		if s.Key == key {
+			return s.Origin
+		}
+	}
+	return "configuration"
+}
+
+// erlangApplications are the parts of Erlang and of RabbitMQ's internals that advanced.config can
+// tune.
+var erlangApplications = []string{"aten", "kernel", "khepri", "lager", "mnesia", "os_mon", "osiris", "ra", "ranch",
+	"sasl", "sysmon_handler"}
+
+// ignoreApplication reports the settings of an Erlang application that Leveret does not have.
+func (l *loader) ignoreApplication(file, name string, settings list) {
+	k := ignoredPlugin(name)
+	switch {
+	case slices.Contains(erlangApplications, name):
+		k = key{class: Internal, ignoreReason: "it tunes Erlang or a RabbitMQ component that Leveret does not have"}
+	case name == "ssl":
+		k = key{class: Protection, ignoreReason: "its limits on TLS versions and cipher suites do not apply",
+			fix: "set versions and ciphers for each listener, as in ssl_options.versions.1, and remove the setting"}
+	}
+	l.ignore(k, Setting{Key: "application " + name, Origin: file})
+	for _, s := range settings {
+		if option, _, _ := pair(s); name == "kernel" && option == "inet_dist_use_interface" {
+			l.problem(file, "inet_dist_use_interface is ignored: it does not restrict the inter-node port",
+				"set cluster.listen to IP:PORT and remove the setting")
+		}
+	}
+}
+
+// ignoredVariables returns the environment variables that RabbitMQ reads and Leveret does not.
+func ignoredVariables() []key {
+	return slices.Concat(
+		internal("it tunes the Erlang VM", "RABBITMQ_{HIPE_COMPILE,IO_THREAD_POOL_SIZE,DISTRIBUTION_BUFFER_SIZE}",
+			"RABBITMQ_{SCHEDULER_BIND_TYPE,MAX_NUMBER_OF_PROCESSES,MAX_NUMBER_OF_ATOMS,SERVER_ERL_ARGS}",
+			"RABBITMQ_{SERVER_CODE_PATH,BOOT_MODULE,ALLOW_INPUT,DBG}"),
+		internal("Leveret's features are built in, and it loads no plugin files",
+			"RABBITMQ_{PLUGINS_DIR,PLUGINS_EXPAND_DIR}"),
+		internal("Leveret has no feature flags to enable", "RABBITMQ_{FEATURE_FLAGS,FEATURE_FLAGS_FILE}"),
+		missing("all queues and streams are stored in the data directory; set RABBITMQ_MNESIA_DIR to move it",
+			"RABBITMQ_{QUORUM_DIR,STREAM_DIR}"),
+		missing("cluster.listen sets the inter-node port", "RABBITMQ_DIST_PORT"),
+	)
+}
+
+// checkVariables reports the ignored environment variables. It must run after the keys are applied.
+func (l *loader) checkVariables() {
+	for _, k := range ignoredVariables() {
+		if _, ok := l.environ[strings.TrimPrefix(k.name, "RABBITMQ_")]; ok {
+			l.ignore(k, Setting{Key: k.name, Origin: "environment"})
+		}
+	}
+	for _, name := range []string{"SERVER_ERL_ARGS", "SERVER_START_ARGS", "SERVER_ADDITIONAL_ERL_ARGS"} {
+		words := shellWords(l.environ[name])
+		n := slices.Index(words, "-proto_dist") + 1
+		if n > 0 && n < len(words) && strings.HasSuffix(words[n], "_tls") && l.options.Cluster.TLS.CertFile == "" {
+			l.problem(variableSetting(name, "", "").Origin,
+				"-proto_dist "+words[n]+" is ignored: traffic between nodes is not encrypted",
+				"set cluster.tls.certfile, cluster.tls.keyfile and cluster.tls.cacertfile on all nodes")
+		}
+	}
+}
