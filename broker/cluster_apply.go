@@ -222,7 +222,7 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 		if d.ConversionPending() && q.replicated != nil {
 			// This node has created the first replica, which cannot be undone. Any further replicas
 			// were not committed.
-			replicas = []meta.Replica{{Node: d.Home, ID: d.ID}}
+			replicas = d.FirstReplica()
 		}
 		b.setReplicas(q, replicas)
 		return nil

@@ -132,6 +132,9 @@ func (b *Broker) leaderNameLocked(q *meta.Queue) string {
 		}
 		leader, ok := b.opt.Cluster.Leader(q)
 		if !ok {
+			leader, ok = b.downHost(q)
+		}
+		if !ok {
 			return ""
 		}
 		nodeID = leader

@@ -228,6 +228,7 @@ func (b *Broker) SetStorageEpoch(ctx context.Context, name string, epoch uint64)
 // it continues with its remaining data, because no other replica could have more. mu must be held.
 func (b *Broker) markReplicasLost(node uint64) (cs []meta.Change) {
 	for _, r := range b.replicas {
+		cs = append(cs, b.abortMoveFromLostNode(r.ref, node)...)
 		replicas := slices.Clone(r.ref.def.Replicas)
 		if len(replicas) == 1 {
 			continue

@@ -174,6 +174,9 @@ func (b *Broker) setReplicasByOperator(
 		if err != nil || slices.Equal(replicas, before) {
 			return nil, err
 		}
+		if r.ref.def.Moving() {
+			return nil, ErrMoving
+		}
 		for i := range replicas {
 			replicas[i].SetByOperator = true
 		}

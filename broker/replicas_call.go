@@ -66,6 +66,10 @@ func (b *Broker) callQueue(
 		q.Remote().Call(request, ifUnused, ifEmpty, reply)
 		return
 	}
+	if err := b.hostDownError(q.ID()); err != nil {
+		reply(0, 0, err)
+		return
+	}
 	var replied atomic.Bool
 	stop := b.opt.Clock.AfterFunc(leaderTimeout, func() {
 		if !replied.Swap(true) {

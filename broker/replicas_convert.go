@@ -37,12 +37,14 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 		case err == errStopped || !b.opt.Cluster.Upgraded():
 			return
 		case err != nil:
-			b.opt.Logger.Error("cannot mirror a queue because one of its messages is unreadable; purge the queue or restart the node",
+			b.opt.Logger.Error("cannot mirror or move a queue because one of its messages is unreadable; purge the queue or restart the node",
 				"vhost", o.VHost, "queue", o.Name, "err", err)
 		case convert(q):
 			for !b.recordFirstReplica(q) && b.sleep(stop, retryInterval) {
 			}
-			b.opt.Logger.Info("queue is now replicated because of a policy", "vhost", o.VHost, "queue", o.Name)
+			if now, ok := b.Queue(o.VHost, o.Name); ok && now.Effective["ha-mode"] != nil { // otherwise it is moving
+				b.opt.Logger.Info("queue is now replicated because of a policy", "vhost", o.VHost, "queue", o.Name)
+			}
 		}
 	}
 }
@@ -112,7 +114,7 @@ func (b *Broker) recordFirstReplica(converted *queue.Queue) bool {
 	q, err := current(), error(nil)
 	if q != nil && q.replicated == nil {
 		def, events := *q.def, b.meta.OnChange
-		def.Replicas = []meta.Replica{{Node: def.Home, ID: def.ID}}
+		def.Replicas = def.FirstReplica()
 		b.retainCounters(q, &counters)
 		b.meta.OnChange = nil // do not publish queue.deleted and queue.created events
 		err = (&changeApplier{b: b}).replicate(q, &def)

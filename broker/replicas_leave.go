@@ -55,7 +55,7 @@ func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) er
 				switch one := &replicas[i]; {
 				case one.ID != id || one.Leaving:
 				case b.opt.Cluster.Upgraded():
-					one.Lost, one.Leaving, one.Replace = true, true, true
+					one.Lost, one.Leaving, one.Replace = true, true, !one.Moving
 				default:
 					*one = replacementReplica(*one)
 				}
@@ -84,6 +84,7 @@ func (b *Broker) CompleteRemovals(ctx context.Context, removed map[uint64][]uint
 					replicas = append(replicas, replacementReplica(one))
 				}
 			}
+			b.logCompletedMove(r.ref.def, replicas)
 			cs = append(append(cs, b.assignReplicaIDs(replicas)...), b.setReplicas(r.ref, replicas)...)
 		}
 		return cs, nil
@@ -100,6 +101,9 @@ func (b *Broker) PlaceReplicas(
 		r := b.replicas[id]
 		if r == nil {
 			return nil, queueNotOnNode()
+		}
+		if b.isMoveInProgress(r.ref.def) {
+			return nil, nil
 		}
 		nodes := plan(r.ref.def, b.placement(r.ref.def, r.ref.applied))
 		if len(nodes) == 0 {
@@ -135,6 +139,7 @@ func (b *Broker) moveReplicas(before []meta.Replica, nodes []uint64) []meta.Repl
 	setByOperator := isSetByOperator(before) && len(nodes) >= len(remainingReplicas(before))
 	for i := range replicas {
 		replicas[i].SetByOperator = setByOperator
+		replicas[i].Moving, replicas[i].MoveTo = false, 0 // see isMoveInProgress
 	}
 	return replicas
 }

@@ -223,6 +223,12 @@ func (s *Session) ConsumeAsync(name string, o queue.ConsumerOptions, reply func(
 			reply(nil, err)
 			return
 		}
+		if err := s.b.hostDownError(q.ID()); err != nil {
+			if !retry(err) {
+				reply(nil, err)
+			}
+			return
+		}
 		q.AttachAsync(o, func(c *queue.Consumer, err error) {
 			if err == nil {
 				s.consumerCreated(c)

@@ -212,6 +212,7 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 	n.tasks.Go(n.downNodeLoop)
 	n.tasks.Go(n.conversionLoop)
 	n.tasks.Go(n.replicaLoop)
+	n.tasks.Go(n.moveLoop)
 	if n.bootstraps {
 		return nil
 	}

@@ -212,6 +212,10 @@ func extensionSpecs() map[string]operationSpec {
 			response: objectSchema("id:integer")},
 		"GET " + queue + "/redrive/{job}":    {response: job},
 		"DELETE " + queue + "/redrive/{job}": {},
+
+		"GET " + queue + "/move":    {response: objectSchema("node:string? moving_to:string? phase:string? messages:integer? messages_copied:integer?")},
+		"POST " + queue + "/move":   {request: objectSchema("node:string"), status: "202"},
+		"DELETE " + queue + "/move": {},
 	}
 }
 

@@ -170,10 +170,11 @@ func (q *queueRow) mirrors(state int) any {
 }
 
 // isMirrored reports whether the queue has mirror fields. On a standalone node, a queue with an
-// ha-mode policy counts as mirrored, with an empty list of mirrors.
+// ha-mode policy counts as mirrored, with an empty list of mirrors. A queue that has a
+// replica only because it was moved does not.
 func (q *queueRow) isMirrored() bool {
 	_, wanted := q.Effective["ha-mode"]
-	return q.is(classic) && (!q.Unreplicated() || wanted && !q.Exclusive && q.cache.c.srv.isStandalone())
+	return q.is(classic) && (!q.SingleCopy() || wanted && !q.Exclusive && (!q.Unreplicated() || q.cache.c.srv.isStandalone()))
 }
 
 // recoverable returns recoverable_slaves. As in RabbitMQ, it is null for a classic queue that is
@@ -237,6 +238,7 @@ var queueReplicaColumns = slices.Concat(queueHealthColumns, []column[*queueRow]{
 	{"leader", func(q *queueRow) any { return q.forTypes(q.node(), quorum, stream) }},
 	{"members", func(q *queueRow) any { return q.members(false) }},
 	{"online", func(q *queueRow) any { return q.members(true) }},
+	{"moving_to", func(q *queueRow) any { return q.movingTo() }}, // Leveret extension
 	{"policy", func(q *queueRow) any { return orNull(q.Policy) }},
 })
 

@@ -117,7 +117,7 @@ func (c *request) addReplica() error {
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
 		err = unavailable("node_not_running")
-	case errors.Is(err, broker.ErrNoLeader):
+	case errors.Is(err, broker.ErrNoLeader), errors.Is(err, broker.ErrMoving):
 		err = unavailable(err.Error())
 	}
 	return c.respondChange(err)
@@ -160,7 +160,7 @@ func (c *request) removeReplica(q *meta.Queue, node string) error {
 		return nil
 	case errors.Is(err, broker.ErrLastReplica):
 		return unavailable("last_node")
-	case errors.Is(err, broker.ErrMajority):
+	case errors.Is(err, broker.ErrMajority), errors.Is(err, broker.ErrMoving):
 		return unavailable(err.Error())
 	}
 	return err
@@ -209,7 +209,8 @@ func (c *request) growReplicas() error {
 	for i := range queues {
 		if q := &queues[i]; texts[2] == "all" || len(q.Replicas)%2 == 0 {
 			err := c.broker().AddReplica(c.r.Context(), q, c.vars["node"])
-			if err != nil && !errors.Is(err, broker.ErrNoNode) && !errors.Is(err, broker.ErrNoLeader) {
+			if err != nil && !errors.Is(err, broker.ErrNoNode) && !errors.Is(err, broker.ErrNoLeader) &&
+				!errors.Is(err, broker.ErrMoving) {
 				return err
 			}
 		}

@@ -31,6 +31,8 @@ func (c *request) checkRestrictions(path string) error {
 	case c.user.IsOperator():
 	case o.OperatorPolicies && path == "/api/operator-policies/{vhost}/{name}":
 		return errOperatorPolicies
+	case o.Replicas && path == movePath && c.r.Method != http.MethodGet:
+		return notAllowed("Broker settings disallow replica operations, including queue moves; run `leveret queues move` on a node instead.")
 	case o.Replicas && strings.Contains(path, "/replicas/"):
 		return notAllowed("Broker settings disallow quorum queue replica operations.")
 	}

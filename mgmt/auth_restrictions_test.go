@@ -49,6 +49,8 @@ func TestRestrictions(t *testing.T) {
 		{"PUT", "/api/policies/%2F/p", `{"pattern":"","definition":{"max-length":6}}`, "201"},
 		{"POST", "/api/queues/quorum/%2F/q/replicas/add", `{"node":"test"}`, replicas},
 		{"DELETE", "/api/queues/quorum/replicas/on/test/shrink", "", replicas},
+		{"POST", "/api/leveret/queues/%2F/q/move", `{"node":"test"}`, "405"},
+		{"DELETE", "/api/leveret/queues/%2F/q/move", "", "405"},
 	} {
 		code, body := do(c.method, c.path, c.body)
 		if got := strings.TrimSpace(string(appendJSON(nil, code)) + " " + body); !strings.HasPrefix(got, c.want) {

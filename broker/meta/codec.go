@@ -236,9 +236,12 @@ func (c *coder) replicas(rs *[]Replica) {
 		*rs = append([]Replica(nil), make([]Replica, n)...) // nil if n is 0
 	}
 	for i := range *rs {
-		c.uvarint(&(*rs)[i].Node)
-		c.uvarint(&(*rs)[i].ID)
-		c.flags(&(*rs)[i].Added, &(*rs)[i].Lost, &(*rs)[i].SetByOperator, &(*rs)[i].Leaving, &(*rs)[i].Replace)
+		r := &(*rs)[i]
+		c.uvarint(&r.Node)
+		c.uvarint(&r.ID)
+		if c.flags(&r.Added, &r.Lost, &r.SetByOperator, &r.Leaving, &r.Replace, &r.Moving); r.Moving {
+			c.uvarint(&r.MoveTo)
+		}
 	}
 }
 

@@ -42,8 +42,8 @@ func sampleDefinitions() []definition {
 			Internal: true, Arguments: allFieldTypes()},
 		&Queue{ID: 3, VHost: "v", Name: "q\xff", Durable: true, AutoDelete: true, Arguments: allFieldTypes()},
 		&Queue{ID: 4, VHost: "v", Name: "r", Durable: true, Home: 1,
-			Replicas: []Replica{{1, 5, false, false, true, true, false},
-				{1 << 63, 1<<64 - 1, true, true, false, false, true}}},
+			Replicas: []Replica{{1, 5, false, false, true, true, false, false, 0},
+				{1 << 63, 1<<64 - 1, true, true, false, false, true, false, 0}}},
 		&Binding{VHost: "v", Source: "x", Dest: "q", Key: "\xff\x00.#", Arguments: allFieldTypes()},
 		&Binding{VHost: "v", Source: "x", Dest: "y", ToExchange: true},
 	}

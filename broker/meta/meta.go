@@ -69,6 +69,10 @@ type Replica struct {
 	Leaving bool
 	// Replace is true if an empty replica on the same node will replace this leaving one.
 	Replace bool
+	// Moving is true on the source of a move to the node MoveTo; see Queue.Move. Nodes of protocol 1
+	// cannot read these fields either.
+	Moving bool
+	MoveTo uint64
 }
 
 // Node is a node of the cluster.
@@ -285,7 +289,7 @@ func (s *State) MarkForConversion(q *Queue) []Change {
 
 // CompleteConversion records that q has its first replica, on its home node.
 func (s *State) CompleteConversion(q *Queue) []Change {
-	return s.ReplicateQueue(q, []Replica{{Node: q.Home, ID: q.ID}})
+	return s.ReplicateQueue(q, q.FirstReplica())
 }
 
 // QueueChanges returns the changes that put the current definitions of q and its bindings.

@@ -126,6 +126,11 @@ func (s *simulation) unsettled() string {
 	if voters < len(nodes)-1+len(nodes)%2 { // the metadata Raft group has an odd number of voters
 		return fmt.Sprintf("%d nodes vote on metadata", voters)
 	}
+	for _, name := range workQueues() {
+		if q, known := nodes[0].broker.Queue("/", name); known && q.Moving() {
+			return fmt.Sprintf("queue %s is moving: %+v", name, q.Replicas)
+		}
+	}
 	return unsettledQueue(nodes, defined)
 }
 

@@ -31,6 +31,7 @@ func operations() []operation {
 		{"grow", (*simulation).grow, false},
 		{"shrink and restart", (*simulation).shrink, false},
 		{"move a replica and restart", (*simulation).move, false},
+		{"move a queue", (*simulation).moveQueue, false},
 		{"drain and restart", (*simulation).drain, false},
 		{"change the mirroring policy", (*simulation).changePolicy, false},
 		{"delete and redeclare a queue", (*simulation).redeclare, false},
@@ -138,6 +139,34 @@ func (s *simulation) move(m *machine) {
 			s.restart(from)
 			return
 		}
+	}
+}
+
+// moveQueue moves a queue with a single copy to m. Meanwhile it may cancel the move, restart a node,
+// or keep m down until the source gives up.
+func (s *simulation) moveQueue(m *machine) {
+	queue := pick(s, []string{classicQueue, smallQueue})
+	if s.random(2) == 0 {
+		s.slowDisk(m, 4*time.Second)
+	}
+	if !s.onQueue("move "+queue+" "+m.name, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
+		return p.broker.StartMove(ctx, q, m.name, "operator")
+	}) {
+		return
+	}
+	pause(s.upTo(3 * time.Second))
+	switch s.random(4) {
+	case 0:
+		s.onQueue("cancel_move "+queue, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
+			return p.broker.CancelMove(ctx, q, "operator")
+		})
+	case 1:
+		s.restart(pick(s, s.machines))
+	case 2:
+		m.keepOff(true)
+		m.crash()
+		pause(s.upTo(20 * time.Second))
+		m.keepOff(false)
 	}
 }
 

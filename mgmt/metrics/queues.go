@@ -96,6 +96,7 @@ func (x *scrape) queueMetrics() []queueMetric {
 	return slices.Concat(queueConsumers, queueSizes, streamSegments, []queueMetric{
 		{"queue_consumer_capacity", gauge, "Fraction of the last minute in which the queue had no ready messages; 0 without consumers", use},
 		{"queue_consumer_utilisation", gauge, "Same as consumer capacity", use},
+		queueMoving,
 	})
 }
 

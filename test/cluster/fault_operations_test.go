@@ -23,6 +23,7 @@ import (
 var operations = []fault{ // read-only
 	{name: "resize", connected: true, do: (*faultRun).resize},
 	{name: "move", do: (*faultRun).move},
+	{name: "move-queue", connected: true, do: (*faultRun).moveQueue},
 	{name: "shrink", do: (*faultRun).shrinkAndGrow},
 	{name: "rebalance", connected: true, do: func(f *faultRun) { f.retryOperation(f.randomNode(), "queues", "rebalance", "all") }},
 	{name: "drain", do: (*faultRun).drainAndRevive},
@@ -238,6 +239,15 @@ func (f *faultRun) move() {
 	}
 	restore()
 	f.awaitReplicaNodes(singleQueue, to)
+}
+
+// moveQueue moves a classic queue or a quorum queue with one replica to another node. A crash may abort the move,
+// and the repeated command then starts a new one.
+func (f *faultRun) moveQueue() {
+	queue := []string{movedQueue, singleQueue}[f.random.IntN(2)]
+	to := f.randomNodeExcept(f.replicaNodes(queue)[0])
+	f.retryOperation(f.randomNode(), "queues", "move", queue, f.nameOf(to))
+	f.awaitReplicaNodes(queue, to)
 }
 
 // shrinkAndGrow removes all replicas from a node, restarts it, and gives it the replicas back. Both commands exit

@@ -30,6 +30,7 @@ type workload struct {
 const (
 	resizedQueue    = "load.resized"    // gains and loses replicas
 	singleQueue     = "load.single"     // has one replica, which moves between nodes
+	movedQueue      = "load.moved"      // a classic queue that moves between nodes
 	policyQueue     = "load.policy"     // a classic queue whose ha-mode policy changes
 	redeclaredQueue = "load.redeclared" // is deleted and declared again
 )
@@ -56,6 +57,7 @@ func allWorkloads() []workload {
 		{queue: "load.classic1"},
 		{queue: "load.classic2"},
 		{queue: policyQueue},
+		{queue: movedQueue},
 		{queue: singleQueue, arguments: quorumArguments(1)},
 		{queue: resizedQueue, arguments: replicated, replicas: 3},
 		{queue: redeclaredQueue, arguments: replicated, replicas: 3},

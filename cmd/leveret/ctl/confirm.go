@@ -64,6 +64,9 @@ func (r *run) confirmLosses(heading string, losses []server.QueueLoss, listErr e
 			r.command.name(), listErr)
 	}
 	r.printLosses(heading, losses, false)
+	if strings.HasSuffix(r.command.name(), "reset") && slices.ContainsFunc(losses, isDeleted) {
+		fmt.Fprintln(r.errOut, "To keep a queue, run `leveret ctl start_app` and `leveret upgrade drain --move-queues` first. Streams cannot be moved.")
+	}
 	r.printLosses("these queues lose a replica while their other replicas may be down or incomplete, so "+
 		"they may lose messages", losses, true)
 	if yes, _ := r.cmd.Flags().GetBool("yes"); yes || !isTerminal(r.in) || !isTerminal(r.errOut) {
@@ -90,6 +93,8 @@ func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool
 		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (%s)\n", q.Name, q.VHost, count)
 	}
 }
+
+func isDeleted(q server.QueueLoss) bool { return !q.AtRisk }
 
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)

@@ -46,17 +46,7 @@ func upgradeCommands() []command {
 					"no synchronised mirror came online for at least some classic mirrored queues")
 			},
 		},
-		{
-			use:   "drain",
-			short: "Put the node into maintenance mode",
-			long: "The node closes its listeners and all client connections, and transfers the leadership " +
-				"of its queues to other nodes. Run revive to undo this.",
-			example: "drain",
-			do: func(r *run) error {
-				return r.runMaintenance("drain",
-					"Will put node %s into maintenance mode. The node will no longer serve any client traffic!")
-			},
-		},
+		drainCommand,
 		{use: "revive", short: "Take the node out of maintenance mode", example: "revive", do: func(r *run) error {
 			return r.runMaintenance("revive",
 				"Will put node %s back into regular operating mode. The node will again serve client "+

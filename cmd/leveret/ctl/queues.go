@@ -14,7 +14,7 @@ import (
 // queueCommands returns the commands of rabbitmq-queues.
 func queueCommands() []command {
 	return append(criticalityCommands(),
-		quorumStatusCommand, streamStatusCommand, initialSyncCommand,
+		quorumStatusCommand, streamStatusCommand, initialSyncCommand, moveCommand, cancelMoveCommand,
 		command{
 			use:   "peek QUEUE POSITION",
 			short: "Show a ready message without consuming it",

@@ -1,0 +1,257 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// An operator moves the only copy of a queue to another node through its Raft group:
+//
+//  1. StartMove records the target in the source's replica. An unreplicated queue is marked for
+//     conversion, and so gets that replica (replicas_convert.go).
+//  2. The source adds a replica on the target, which catches up as a learner and becomes a voter.
+//  3. The source transfers the leadership to the target.
+//  4. The target marks the source as leaving. The removal (replicas_leave.go) ends the move.
+//
+// AdvanceMoves derives steps 2 to 4 from the definition, so a move resumes after any restart.
+//
+// Invariant: before step 4 is committed, no leader proposes to remove the source, so the source has
+// every committed message. A cancellation can therefore mark the target as lost, which lets the
+// source continue alone even if the target is a voter and is down. The metadata write lock orders
+// step 4 and the cancellation, and each excludes the other.
+
+// MoveError is a refusal to start or cancel a move. Nothing has changed.
+type MoveError struct {
+	// Temporary is false if the request can never succeed for this queue and node name.
+	Temporary bool
+	Text      string // names the cause and the next step
+}
+
+// Error returns the text.
+func (e *MoveError) Error() string { return e.Text }
+
+// MoveRefused returns a temporary MoveError for a queue.
+func MoveRefused(q *meta.Queue, format string, values ...any) *MoveError {
+	return &MoveError{true, fmt.Sprintf("cannot move queue '%s' in vhost '%s': ", q.Name, q.VHost) +
+		fmt.Sprintf(format, values...)}
+}
+
+func moveImpossible(q *meta.Queue, format string, values ...any) error {
+	err := MoveRefused(q, format, values...)
+	err.Temporary = false
+	return err
+}
+
+// Results of CheckMove and StartMove for a request that needs no change.
+var (
+	ErrAlreadyThere  = errors.New("the queue is already on that node")
+	ErrAlreadyMoving = errors.New("the queue is already moving to that node")
+)
+
+// ErrMoving means that the replicas of a queue cannot be changed, because the queue is moving.
+var ErrMoving = errors.New("the queue is moving to another node; wait for the move, or cancel it")
+
+// findQueue returns the current state of the queue that q is a copy of. mu must be held.
+func (b *Broker) findQueue(q *meta.Queue) (*queueRef, error) {
+	if v := b.vhosts[q.VHost]; v != nil && v.queueOf(q) != nil {
+		return v.queueOf(q), nil
+	}
+	return nil, queueNotOnNode()
+}
+
+// CheckMove returns the error that StartMove would return now.
+func (b *Broker) CheckMove(q *meta.Queue, node string) error {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	ref, err := b.findQueue(q)
+	if err == nil {
+		_, err = b.moveTarget(ref, node)
+	}
+	return err
+}
+
+// moveTarget returns the ID of the named node if the queue can move there. mu must be held.
+func (b *Broker) moveTarget(q *queueRef, node string) (to uint64, err error) {
+	def := q.def
+	if b.opt.MetadataLog == nil {
+		return 0, moveImpossible(def, "this node is not in a cluster; join a cluster first")
+	}
+	if err := b.checkMovable(q); err != nil {
+		return 0, err
+	}
+	known, c := false, b.opt.Cluster
+	for _, n := range b.meta.Nodes {
+		if n.Name == node && !n.Forgotten {
+			to, known = n.ID, true
+		}
+	}
+	switch m, moving := def.Move(); {
+	case !known:
+		err = moveImpossible(def, "node %.255q is not a member of the cluster; `leveret ctl cluster_status` lists the members", node)
+	case moving && m.To == to:
+		err = ErrAlreadyMoving
+	case moving:
+		err = MoveRefused(def, "it is already moving to %s; wait for that move, or cancel it", b.nodeName(m.To))
+	case def.Host() == to:
+		err = ErrAlreadyThere
+	case b.isNodeDown(def.Host()):
+		err = MoveRefused(def, "its node %s is down; start that node first", b.nodeName(def.Host()))
+	case b.isNodeDown(to):
+		err = MoveRefused(def, "node %s is down; start it, or choose another node", node)
+	case !c.Upgraded():
+		err = MoveRefused(def, "a cluster node runs an older release, or has not connected since it joined; finish the rolling upgrade first")
+	case c.InMaintenance(to):
+		err = MoveRefused(def, "node %s is in maintenance mode; run `leveret upgrade revive` on it, or choose another node", node)
+	case len(def.Replicas) > 1 || def.Replicas != nil && def.Replicas[0].Lost:
+		err = MoveRefused(def, "an earlier replica is still being removed; try again in a few seconds")
+	}
+	return to, err
+}
+
+// checkMovable refuses the kinds of queues that cannot move. mu must be held.
+func (b *Broker) checkMovable(q *queueRef) error {
+	def := q.def
+	switch p := b.placement(def, q.applied); {
+	case def.Exclusive:
+		return moveImpossible(def, "an exclusive queue stays on the node of its connection; connect its client to another node")
+	case !def.Durable:
+		return moveImpossible(def, "only durable queues can move; delete this transient queue and declare it through another node")
+	case queueTarget(def.Name, def.Arguments).kind == "streams":
+		return moveImpossible(def, "streams cannot move; declare a new stream on the other node, and switch its clients to it")
+	case def.Moving():
+	case p.Exact && (p.Replicas > 1 || p.Nodes != nil):
+		return moveImpossible(def, "a mirroring policy places it; change ha-mode and ha-params in that policy instead")
+	case !def.SingleCopy():
+		return moveImpossible(def, "it has several replicas and fails over by itself; "+
+			"to place them, use add_member and delete_member for a quorum queue, or an ha-mode policy for a classic queue")
+	}
+	return nil
+}
+
+func (b *Broker) isNodeDown(node uint64) bool {
+	return b.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
+}
+
+// StartMove starts to move a queue with a single copy to another node. The caller checks that the
+// node has room for it. by is the acting user.
+func (b *Broker) StartMove(ctx context.Context, q *meta.Queue, node, by string) error {
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		ref, err := b.findQueue(q)
+		if err != nil {
+			return nil, err
+		}
+		to, err := b.moveTarget(ref, node)
+		if err != nil {
+			return nil, err
+		}
+		source := meta.Replica{Node: ref.def.Home, ID: ref.def.ID, Added: true} // see meta.Queue.ConversionPending
+		if len(ref.def.Replicas) > 0 {
+			source = ref.def.Replicas[0]
+		}
+		source.Moving, source.MoveTo = true, to
+		b.logMove("queue move started", ref.def, meta.Move{From: source.Node, To: to}, "user", by)
+		return b.setReplicas(ref, []meta.Replica{source}), nil
+	})
+}
+
+// CancelMove cancels the move of a queue, which stays on its node. by is the acting user.
+func (b *Broker) CancelMove(ctx context.Context, q *meta.Queue, by string) error {
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		ref, err := b.findQueue(q)
+		if err != nil {
+			return nil, err
+		}
+		switch m, moving := ref.def.Move(); {
+		case !moving:
+			return nil, &MoveError{true, fmt.Sprintf("queue '%s' in vhost '%s' is not moving; there is nothing to cancel", q.Name, q.VHost)}
+		case m.Phase == meta.MoveSwitching:
+			return nil, &MoveError{true, fmt.Sprintf("it is too late to cancel the move of queue '%s' in vhost '%s': node %s has taken over; "+
+				"keep both nodes running until the move ends, and then move the queue back", q.Name, q.VHost, b.nodeName(m.To))}
+		default:
+			b.logMove("queue move cancelled", ref.def, m, "user", by)
+			return b.setReplicas(ref, withoutMove(ref.def.Replicas, m)), nil
+		}
+	})
+}
+
+// withoutMove returns the replicas of a queue after the cancellation of its move.
+func withoutMove(before []meta.Replica, m meta.Move) []meta.Replica {
+	rs := slices.Clone(before)
+	for i := range rs {
+		if rs[i].Moving, rs[i].MoveTo = false, 0; rs[i].Node == m.To {
+			rs[i].Lost, rs[i].Leaving, rs[i].Replace = true, true, false
+		}
+	}
+	return rs
+}
+
+// logMove logs an event of a move when the current change commits. mu must be held.
+func (b *Broker) logMove(event string, q *meta.Queue, m meta.Move, more ...any) {
+	attrs := append([]any{"vhost", q.VHost, "queue", q.Name, "from", b.nodeName(m.From), "to", b.nodeName(m.To)}, more...)
+	b.onCommit(func() { b.opt.Logger.Info(event, attrs...) })
+}
+
+// MovingTo returns the name of the node to which a queue is moving, or "".
+func (b *Broker) MovingTo(q *meta.Queue) string {
+	m, moving := q.Move()
+	if !moving {
+		return ""
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.nodeName(m.To)
+}
+
+// HostOf returns the name of the node of a queue with a single copy, even while the queue is not
+// running. For any other queue it returns the leader, like LeaderOf.
+func (b *Broker) HostOf(q *meta.Queue) string {
+	if b.opt.MetadataLog == nil || !q.SingleCopy() {
+		return b.LeaderOf(q)
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.nodeName(q.Host())
+}
+
+// CanForwardMove reports whether the node that runs a queue is reachable and knows how to move it.
+func (b *Broker) CanForwardMove(q *meta.Queue) bool {
+	return b.opt.MetadataLog != nil && b.opt.Cluster.Upgraded() && q.SingleCopy() && !q.Moving() &&
+		!b.isNodeDown(q.Host()) && b.LeaderOf(q) != ""
+}
+
+// MovingQueues returns the queues that are moving and that this node hosts or leads.
+func (b *Broker) MovingQueues() (all []QueueView) {
+	var refs []QueueRef
+	b.mu.RLock()
+	for _, v := range b.vhosts {
+		for _, q := range v.queues {
+			if q.def.Moving() && q.localQueue() != nil {
+				refs = append(refs, QueueRef{b, q})
+			}
+		}
+	}
+	b.mu.RUnlock()
+	all = make([]QueueView, len(refs))
+	for i, ref := range refs {
+		ref.View(&all[i])
+	}
+	return all
+}
+
+// replicaSizer is implemented by a Cluster that can report the progress of a copy.
+type replicaSizer interface {
+	// ReplicaMessages returns the number of messages in this node's replica of a queue.
+	ReplicaMessages(id uint64) int
+}
+
+// ReplicaMessages returns the number of messages that this node's replica of a queue has so far.
+func (b *Broker) ReplicaMessages(id uint64) int {
+	if c, ok := b.opt.Cluster.(replicaSizer); ok {
+		return c.ReplicaMessages(id)
+	}
+	return 0
+}

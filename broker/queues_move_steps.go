@@ -1,0 +1,157 @@
+package broker
+
+import (
+	"context"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// AdvanceMoves takes the next step of each move from or to this node, and reports whether there is
+// such a move; see queues_move.go. unfit returns why a node should not get a queue, or "". It is
+// called with the topology locked, and must not call the broker.
+func (b *Broker) AdvanceMoves(ctx context.Context, unfit func(node uint64) string) (active bool, err error) {
+	var due []uint64
+	transfers, self := map[uint64]uint64{}, b.opt.Cluster.NodeID()
+	b.mu.RLock()
+	for id, r := range b.replicas {
+		m, moving := r.ref.def.Move()
+		if !moving || m.From != self && m.To != self {
+			continue
+		}
+		active = true
+		if replicas, _ := b.nextMoveStep(r, unfit); replicas != nil {
+			due = append(due, id)
+		} else if m.From == self && m.Phase == meta.MoveCopying {
+			transfers[id] = m.To
+		}
+	}
+	b.mu.RUnlock()
+	for id, to := range transfers {
+		b.opt.Cluster.TransferLeadership(id, to) // does nothing until the target is a voter
+	}
+	if len(due) == 0 {
+		return active, nil
+	}
+	return true, b.administer(ctx, func() (cs []meta.Change, _ error) {
+		for _, id := range due {
+			if r := b.replicas[id]; r != nil {
+				cs = append(cs, b.takeMoveStep(r, unfit)...)
+			}
+		}
+		return cs, nil
+	})
+}
+
+// takeMoveStep changes the definition as nextMoveStep decides. mu must be held.
+func (b *Broker) takeMoveStep(r *replicatedQueue, unfit func(node uint64) string) []meta.Change {
+	replicas, abortReason := b.nextMoveStep(r, unfit)
+	if replicas == nil {
+		return nil
+	}
+	if abortReason != "" {
+		b.logAbortedMove(r.ref.def, abortReason)
+	}
+	cs := b.assignReplicaIDs(replicas)
+	return append(cs, b.setReplicas(r.ref, replicas)...)
+}
+
+// logAbortedMove logs, when the current change commits, why a move was given up. mu must be held.
+func (b *Broker) logAbortedMove(q *meta.Queue, reason string) {
+	m, _ := q.Move()
+	from, to := b.nodeName(m.From), b.nodeName(m.To)
+	b.onCommit(func() {
+		b.opt.Logger.Warn("queue move aborted; the queue stays on its node; fix the cause and move it again",
+			"vhost", q.VHost, "queue", q.Name, "from", from, "to", to, "reason", reason)
+	})
+}
+
+// nextMoveStep returns the replicas that this node must give a moving queue now, or nil. abortReason
+// is set if they end the move. mu must be held.
+func (b *Broker) nextMoveStep(
+	r *replicatedQueue, unfit func(node uint64) string,
+) (replicas []meta.Replica, abortReason string) {
+	def, self := r.ref.def, b.opt.Cluster.NodeID()
+	m, moving := def.Move()
+	if !moving || m.Phase == meta.MoveSwitching {
+		return nil, ""
+	}
+	if m.From == self {
+		if abortReason = unfit(m.To); slices.ContainsFunc(def.Replicas, func(r meta.Replica) bool { return r.Lost }) {
+			abortReason = "the target node has lost data"
+		}
+		if abortReason != "" {
+			return withoutMove(def.Replicas, m), abortReason
+		}
+	}
+	switch {
+	case r.leaderQueue.Load() == nil:
+	case m.From == self && m.Phase == meta.MovePreparing:
+		source := def.Replicas[0]
+		replicas = []meta.Replica{source, {Node: m.To, Added: true, SetByOperator: source.SetByOperator}}
+	case m.To == self && m.Phase == meta.MoveCopying:
+		replicas = slices.Clone(def.Replicas)
+		replicas[replicaIndex(replicas, m.From)].Leaving = true
+	}
+	return replicas, ""
+}
+
+// logCompletedMove logs the end of a move if after, the new replica list of q, lacks its source. mu
+// must be held.
+func (b *Broker) logCompletedMove(q *meta.Queue, after []meta.Replica) {
+	if m, moving := q.Move(); moving && replicaIndex(after, m.From) < 0 {
+		b.logMove("queue move completed", q, m)
+	}
+}
+
+// abortMoveFromLostNode ends a move whose source has lost data. The target may be a learner, which
+// can never lead. The source therefore becomes the only replica again and continues with its
+// remaining data, as it would have without the move. mu must be held.
+func (b *Broker) abortMoveFromLostNode(q *queueRef, node uint64) []meta.Change {
+	m, moving := q.def.Move()
+	if !moving || m.From != node || m.Phase != meta.MoveCopying {
+		return nil
+	}
+	b.logAbortedMove(q.def, "the source node has lost data")
+	return b.setReplicas(q, withoutMove(q.def.Replicas, m)[:1])
+}
+
+// isMoveInProgress reports whether a move owns the replica list of q. If the target was forgotten
+// after it took over, the move cannot end, and the ordinary replacement of replicas applies. mu must
+// be held.
+func (b *Broker) isMoveInProgress(q *meta.Queue) bool {
+	m, moving := q.Move()
+	target := b.meta.Nodes[m.To]
+	return moving && (m.Phase != meta.MoveSwitching || target != nil && !target.Forgotten)
+}
+
+// downHost returns the node of a classic queue with a single copy, if that node is down. A moved
+// queue has a Raft group, but is reported like an unreplicated queue. mu must be held.
+func (b *Broker) downHost(q *meta.Queue) (node uint64, down bool) {
+	if !q.SingleCopy() || queueTarget(q.Name, q.Arguments).kind != "classic_queues" {
+		return 0, false
+	}
+	return q.Host(), b.isNodeDown(q.Host())
+}
+
+// hostDownError returns the error of an unreplicated queue whose node is down, if downHost holds for
+// the replicated queue with that id. Otherwise it returns nil.
+func (b *Broker) hostDownError(id uint64) error {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	r := b.replicas[id]
+	if r == nil {
+		return nil
+	}
+	def := r.ref.def
+	node, down := b.downHost(def)
+	if _, led := b.opt.Cluster.Leader(def); !down || led || !def.Durable {
+		return nil
+	}
+	err := message.Errorf(message.NotFound, "home node '%s' of durable queue '%s' in vhost '%s' is down or inaccessible",
+		b.nodeName(node), def.Name, def.VHost)
+	err.Cause = queue.ErrNodeDown
+	return err
+}

@@ -1,0 +1,183 @@
+package ctl
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+var drainCommand = command{
+	use:   "drain",
+	short: "Put the node into maintenance mode",
+	long: "The node closes its listeners and all client connections, and transfers the leadership " +
+		"of its queues to other nodes. Run revive to undo this. In a cluster, the command then lists the " +
+		"durable queues that exist only on this node, and on a terminal it offers to move them. It waits " +
+		"for the moves with no limit unless you set --timeout. Streams cannot be moved.",
+	example: "drain --move-queues",
+	flags: func(f *pflag.FlagSet) {
+		f.Bool("move-queues", false, "move the unreplicated durable queues to other nodes; --move-queues=false does not ask")
+	},
+	do: drain,
+}
+
+// drain enters maintenance mode first, so that the node gets no new queues while it moves the others.
+func drain(r *run) error {
+	deadline := r.moveDeadline()
+	err := r.runMaintenance("drain",
+		"Will put node %s into maintenance mode. The node will no longer serve any client traffic!")
+	if err != nil {
+		return err
+	}
+	move, _ := r.cmd.Flags().GetBool("move-queues")
+	plan, err := r.planDrain()
+	switch {
+	case err != nil && move:
+		return err
+	case err != nil: // the node is drained, and scripts rely on the exit code
+		fmt.Fprintf(r.errOut, "Warning: cannot list the queues that exist only on this node: %v\n", err)
+		return nil
+	}
+	plan.print(r)
+	switch {
+	case len(plan.movable) == 0:
+		return nil
+	case !move && !r.cmd.Flags().Changed("move-queues") && isTerminal(r.in) && isTerminal(r.errOut):
+		move = r.askToMove()
+		deadline = r.moveDeadline()
+	}
+	if !move {
+		fmt.Fprintln(r.errOut, "To keep them available, run `leveret upgrade drain --move-queues`, or `leveret queues move QUEUE NODE`.")
+		return nil
+	}
+	return plan.moveAll(r, deadline)
+}
+
+func (r *run) askToMove() bool {
+	fmt.Fprint(r.errOut, "A moved classic queue writes all messages to disk, including transient ones.\n"+
+		"Move the queues to other nodes now? [y/N] ")
+	answer, _ := bufio.NewReader(io.LimitReader(r.in, 1<<10)).ReadString('\n') // end of input means no
+	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer)))
+}
+
+// drainPlan has the durable queues that exist only on a drained node, and the nodes that can take them.
+type drainPlan struct {
+	movable, streams []Table
+	targets          []string
+	load             map[string]int // queues by node, including those that are moving there
+}
+
+// planDrain returns an empty plan on a standalone node, whose queues have nowhere to go.
+func (r *run) planDrain() (*drainPlan, error) {
+	p := &drainPlan{load: map[string]int{}}
+	nodes, err := r.list("nodes?columns=name,running,being_drained")
+	if err != nil || len(nodes) < 2 {
+		return p, err
+	}
+	for _, n := range nodes {
+		if n.get("running") == true && n.get("being_drained") != true {
+			p.targets = append(p.targets, n.text("name"))
+		}
+	}
+	queues, err := r.list("queues?columns=vhost,name,type,node,durable,exclusive,members,recoverable_slaves,moving_to,messages")
+	self := r.nodeName()
+	for _, q := range queues {
+		p.load[cmp.Or(q.text("moving_to"), q.text("node"))]++
+		members, _ := q.get("members").([]any)
+		mirrors, _ := q.get("recoverable_slaves").([]any)
+		switch {
+		case q.text("node") != self || q.get("durable") != true || q.get("exclusive") == true:
+		case q.text("type") == "stream":
+			p.streams = append(p.streams, q)
+		case q.text("moving_to") != "" || len(members) < 2 && len(mirrors) == 0:
+			p.movable = append(p.movable, q)
+		}
+	}
+	return p, err
+}
+
+// maxListedQueues limits each list that drain prints.
+const maxListedQueues = 50
+
+func (p *drainPlan) print(r *run) {
+	list := func(heading string, queues []Table) {
+		if len(queues) > 0 {
+			fmt.Fprintf(r.errOut, "Warning: "+heading+":\n", r.nodeName())
+		}
+		for _, q := range queues[:min(len(queues), maxListedQueues)] {
+			fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"),
+				cmp.Or(q.get("messages"), any("unknown")))
+		}
+		if more := len(queues) - maxListedQueues; more > 0 {
+			fmt.Fprintf(r.errOut, "  and %d more\n", more)
+		}
+	}
+	list("these streams cannot be moved, and will be unavailable while %s is down", p.streams)
+	list("these queues exist only on %s, and will be unavailable while it is down", p.movable)
+}
+
+// concurrentMoves is how many queues drain moves at a time.
+const concurrentMoves = 32
+
+// moveAll moves each queue to the node with the fewest queues that accepts it. One queue that cannot
+// move does not stop the others.
+func (p *drainPlan) moveAll(r *run, deadline time.Time) error {
+	left := len(p.movable)
+	for batch := range slices.Chunk(p.movable, concurrentMoves) {
+		if isPast(deadline) {
+			return &Exit{exitTimeout, fmt.Sprintf("Error: timed out with %d queues still on this node; repeat the command to move them", left)}
+		}
+		var started []*queueMove
+		for _, q := range batch {
+			switch m, err := p.start(r, q); {
+			case err == nil:
+				started = append(started, m)
+			case hasStatus(err, http.StatusNotFound): // the queue was deleted in the meantime
+				left--
+			default:
+				fmt.Fprintf(r.errOut, "Error: %v\n", err)
+			}
+		}
+		for _, m := range started {
+			err := m.await(r, deadline)
+			if exit, ok := errors.AsType[*Exit](err); ok && exit.Code == exitTimeout {
+				return err
+			} else if err != nil {
+				fmt.Fprintln(r.errOut, err)
+			} else {
+				left--
+			}
+		}
+	}
+	if left > 0 {
+		return failed(exitUnavailable, fmt.Sprintf("%d of %d queues were not moved. The node is in maintenance mode; "+
+			"fix the causes above and repeat the command, or run `leveret upgrade revive`", left, len(p.movable)))
+	}
+	return nil
+}
+
+// start starts the move of a queue, unless it is moving already.
+func (p *drainPlan) start(r *run, q Table) (m *queueMove, err error) {
+	m = &queueMove{vhost: q.text("vhost"), name: q.text("name"), to: q.text("moving_to")}
+	if m.to != "" {
+		return m, nil
+	}
+	err = fmt.Errorf("cannot move %s: no other node is running outside maintenance mode; start or revive one", m)
+	slices.SortFunc(p.targets, func(x, y string) int { return cmp.Or(cmp.Compare(p.load[x], p.load[y]), cmp.Compare(x, y)) })
+	for _, m.to = range p.targets {
+		if err = m.start(r); !hasStatus(err, http.StatusConflict) { // after a conflict, another node may have room
+			break
+		}
+	}
+	if err == nil {
+		p.load[m.to]++
+	}
+	return m, err
+}
