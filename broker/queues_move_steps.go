@@ -127,10 +127,36 @@ func (b *Broker) isMoveInProgress(q *meta.Queue) bool {
 	return moving && (m.Phase != meta.MoveSwitching || target != nil && !target.Forgotten)
 }
 
-// downHost returns the node of a classic queue with a single copy, if that node is down. A moved
-// queue has a Raft group, but is reported like an unreplicated queue. mu must be held.
+// isSingleClassic reports whether q is a classic queue with a single copy. Such a queue has a Raft
+// group once it was moved, but is still reported like an unreplicated queue.
+func isSingleClassic(q *meta.Queue) bool {
+	return q.SingleCopy() && queueTarget(q.Name, q.Arguments).kind == "classic_queues"
+}
+
+// singleCopyHealth corrects the health h of a Raft group whose queue should have a single copy. The
+// target of a move does not make it degraded, and a classic queue has no replica counts unless they
+// explain why it is down. mu must be held.
+func (b *Broker) singleCopyHealth(q *meta.Queue, h QueueHealth) QueueHealth {
+	if !q.SingleCopy() || b.targetReplicas(q) > 1 {
+		return h
+	}
+	if h.Availability == Degraded {
+		h = QueueHealth{QuorumState: h.QuorumState, Availability: Available, Replicas: 1, Online: 1}
+	}
+	switch {
+	case !isSingleClassic(q):
+	case !b.isOnline(q.Host()):
+		return QueueHealth{QuorumState: QuorumState{Leader: b.nodeName(q.Host())}, Availability: Down}
+	case h.Availability == Available:
+		h.Replicas, h.Online = 0, 0
+	}
+	return h
+}
+
+// downHost returns the node of a queue for which isSingleClassic holds, if that node is down. mu
+// must be held.
 func (b *Broker) downHost(q *meta.Queue) (node uint64, down bool) {
-	if !q.SingleCopy() || queueTarget(q.Name, q.Arguments).kind != "classic_queues" {
+	if !isSingleClassic(q) {
 		return 0, false
 	}
 	return q.Host(), b.isNodeDown(q.Host())

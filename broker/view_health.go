@@ -104,7 +104,7 @@ func (b *Broker) HealthOf(q *meta.Queue) QueueHealth {
 	case h.Online < h.Replicas:
 		h.Availability = Degraded
 	}
-	return h
+	return b.singleCopyHealth(q, h)
 }
 
 // targetReplicas returns the number of replicas that a queue's arguments and policies ask for, as
@@ -150,13 +150,13 @@ type ReplicatedQueue struct {
 	replicas []meta.Replica
 }
 
-// AppendReplicated appends all replicated queues to dst, in no particular order. It is cheap enough
-// to be called every second.
+// AppendReplicated appends all replicated queues to dst, in no particular order. It omits classic
+// queues with a single copy, which count as unreplicated. It is cheap enough to be called every second.
 func (b *Broker) AppendReplicated(dst []ReplicatedQueue) []ReplicatedQueue {
 	from := len(dst)
 	b.mu.RLock()
 	for id, r := range b.replicas {
-		if def := r.ref.def; r.announced {
+		if def := r.ref.def; r.announced && !isSingleClassic(def) {
 			dst = append(dst, ReplicatedQueue{id, def.VHost, def.Name,
 				QuorumState{Leader: b.leaderNameLocked(def)}, def.Replicas})
 		}

@@ -48,6 +48,7 @@
 //	replicas.go      connects the broker to package quorum
 //	placement.go     chooses the nodes for a new queue; reconcile.go moves replicas later
 //	convert.go       turns a running queue into a replicated one
+//	move.go          drives the moves of queues between nodes
 //	transfer.go      resumable downloads for replicas that catch up
 //	survey.go        checks whether stopping this node would cost a quorum
 //	down.go          deletes the transient queues of nodes that are down

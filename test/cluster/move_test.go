@@ -103,6 +103,9 @@ func TestMoveRunningQueue(t *testing.T) {
 	if s := nodes[1].queueInfo("held"); s.Node != home.name(0) || s.Mirrors != nil || s.Recoverable != nil || s.Members != nil {
 		t.Errorf("the moved queue is shown as %+v", s)
 	}
+	if row := string(home.get(":15672/api/queues/%2f/held?columns=availability,replicas,moving_to")); strings.TrimSpace(row) != `{"availability":"ok"}` {
+		t.Errorf("the moved queue is shown as %s", row)
+	}
 	if now := fmt.Sprint(home.definitions()); now != definitions {
 		t.Errorf("the exported definitions changed from %s to %s", definitions, now)
 	}

@@ -172,8 +172,8 @@ func TestRestoreOneNodeOfTwo(t *testing.T) {
 	consumeRange(nodes[1], "own", 5)
 }
 
-// TestRemoveRunningNode checks that reset lists and counts what it deletes, and that the node can
-// be added again.
+// TestRemoveRunningNode checks that the procedure keeps the queues that can move, that reset lists
+// and counts what it deletes, and that the node can be added again.
 func TestRemoveRunningNode(t *testing.T) {
 	nodes := startCluster(t, 77, 3)
 	leaving := nodes[2]
@@ -182,11 +182,13 @@ func TestRemoveRunningNode(t *testing.T) {
 	leaving.declareFilled("stream", amqp.Table{"x-queue-type": "stream"}, 4)
 	leaving.declareFilled("single", amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, 5)
 	output := follow(t, "clustering.md", "Remove a running node", "", leaving)
-	expectText(t, output, `"classic" in vhost "/" (messages: 3)`, `"stream" in vhost "/" (messages: 4)`, `"single" in vhost "/" (messages: 5)`)
-	eventually(t, "the node logs what it deletes", func() bool { return strings.Contains(leaving.Output(), "messages=5") })
+	expectText(t, output, "only copy on "+leaving.name(2)+":\n  queue \"stream\" in vhost \"/\" (messages: 4)\nTo keep a queue")
+	eventually(t, "the node logs what it deletes", func() bool { return strings.Contains(leaving.Output(), "messages=4") })
 	follow(t, "clustering.md", "Add a node", nodes[0].name(0), leaving)
-	if _, exists := leaving.open().Ready("single"); exists {
-		t.Error("a queue has outlived its last replica")
+	if _, exists := leaving.open().Ready("stream"); exists {
+		t.Error("a stream has outlived its node")
 	}
+	consumeRange(leaving, "classic", 3)
+	consumeRange(leaving, "single", 5)
 	consumeRange(leaving, "work", 50)
 }
