@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -77,7 +78,7 @@ func (b *Broker) CanAccessVHost(ctx context.Context, u *User, vhost, clientIP st
 	case u.operator:
 		return true
 	case u.authorizer != nil:
-		return b.authorizeExternal(ctx, u, AccessRequest{VHost: vhost, ClientIP: clientIP})
+		return b.authorizeExternal(ctx, u, AccessRequest{VHost: vhost, ClientIP: clientIP}) == nil
 	}
 	_, err := b.Permission(vhost, u.Name())
 	return err == nil
@@ -101,13 +102,34 @@ func (b *Broker) HasPermission(user string, q AccessRequest) bool {
 	return found || !limited
 }
 
-// authorizeExternal calls the user's Authorizer. The reason for a denial is logged, but not sent to
-// the client.
-func (b *Broker) authorizeExternal(ctx context.Context, u *User, q AccessRequest) bool {
+// authorizeExternal calls the user's Authorizer, and logs the reason for a denial.
+func (b *Broker) authorizeExternal(ctx context.Context, u *User, q AccessRequest) error {
 	err := u.authorizer.Authorize(ctx, q)
 	if err != nil {
 		b.opt.Logger.Info("access refused", "user", u.Name(), "vhost", q.VHost,
 			"kind", q.Kind, "name", q.Name, "right", q.Permission, "err", err)
 	}
-	return err == nil
+	return err
+}
+
+// disclosedError is a denial by an Authorizer whose reason the client may see. The reasons of all
+// other denials are only logged.
+type disclosedError interface {
+	error
+	ClientReason() string
+}
+
+// disclosedReason returns the text to append to the reply that refuses q, or "".
+func (s *Session) disclosedReason(q AccessRequest) string {
+	perms := s.access.Load()
+	if perms == nil || perms.cache == nil {
+		return ""
+	}
+	q.VHost = s.vhost.name
+	perms.cache.mu.Lock()
+	defer perms.cache.mu.Unlock()
+	if denial, ok := errors.AsType[disclosedError](perms.cache.entries[q].denial); ok {
+		return " " + denial.ClientReason()
+	}
+	return ""
 }

@@ -149,8 +149,9 @@ func (s *Session) checkAccess(r Access, kind, name string) error {
 }
 
 func (s *Session) accessRefused(r Access, kind, name string) error {
-	return message.Errorf(message.AccessRefused, "%saccess to %s '%s' in vhost '%s' refused for user '%s'",
-		s.b.compat.refusalPrefix(r), kind, name, s.vhost.name, s.opt.User.Name())
+	return message.Errorf(message.AccessRefused, "%saccess to %s '%s' in vhost '%s' refused for user '%s'%s",
+		s.b.compat.refusalPrefix(r), kind, name, s.vhost.name, s.opt.User.Name(),
+		s.disclosedReason(AccessRequest{Kind: kind, Name: name, Permission: r.String()}))
 }
 
 // checkPassiveAccess checks the permission for a passive declare. RabbitMQ 4.3.0 required
@@ -214,8 +215,9 @@ func (s *Session) checkRoutingKey(r Access, exchange, key string) error {
 
 func (s *Session) topicAccessRefused(r Access, exchange, key string) error {
 	return message.Errorf(message.AccessRefused,
-		"%saccess to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
-		s.b.compat.refusalPrefix(r), key, exchange, s.vhost.name, s.opt.User.Name())
+		"%saccess to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'%s",
+		s.b.compat.refusalPrefix(r), key, exchange, s.vhost.name, s.opt.User.Name(),
+		s.disclosedReason(AccessRequest{Kind: "topic", Name: exchange, Permission: r.String(), Key: key}))
 }
 
 // logPatternTimeout logs why a permission denied a name that its pattern may seem to allow.

@@ -31,7 +31,7 @@ type authzCache struct {
 }
 
 type cachedDecision struct {
-	allowed   bool
+	denial    error     // nil if the request is allowed
 	expiresAt time.Time // applies only to a denial
 }
 
@@ -63,10 +63,10 @@ func (a *authzCache) find(q AccessRequest) (allowed, known bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	got, known := a.entries[q]
-	if known && !got.allowed && a.s.b.Now().After(got.expiresAt) {
+	if known && got.denial != nil && a.s.b.Now().After(got.expiresAt) {
 		return false, false
 	}
-	return got.allowed, known
+	return known && got.denial == nil, known
 }
 
 // touch marks the cache as used, which postpones its idle expiry.
@@ -81,7 +81,7 @@ func (a *authzCache) fetch(ctx context.Context, q AccessRequest) bool {
 	a.inFlight.Add(1)
 	defer a.inFlight.Add(-1)
 	defer a.touch()
-	allowed := a.s.b.authorizeExternal(ctx, a.s.opt.User, q)
+	denial := a.s.b.authorizeExternal(ctx, a.s.opt.User, q)
 	now := a.s.b.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -95,8 +95,8 @@ func (a *authzCache) fetch(ctx context.Context, q AccessRequest) bool {
 		}
 		delete(a.entries, old)
 	}
-	a.entries[q] = cachedDecision{allowed: allowed, expiresAt: now.Add(denialTTL)}
-	return allowed
+	a.entries[q] = cachedDecision{denial: denial, expiresAt: now.Add(denialTTL)}
+	return denial == nil
 }
 
 // expire drops the cache if it is too old or has been idle for too long. It runs once a second.

@@ -40,7 +40,7 @@ func (s *Session) Renew(ctx context.Context, secret string) error {
 // returns a function, the caller runs that function on a goroutine that may block, and then calls
 // Preauthorize again with the same m and c. If it returns nil, the caller runs m immediately.
 func (s *Session) Preauthorize(m Request, c *Preauthorization) (fetch func(context.Context)) {
-	if s.opt.User.authorizer.NonBlocking() {
+	if !s.IsExternalUser() || s.opt.User.authorizer.NonBlocking() {
 		return nil
 	}
 	c.begin(s.access.Load().cache)

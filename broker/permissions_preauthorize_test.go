@@ -108,3 +108,17 @@ func TestPreauthorizeCoversEveryAccessRequest(t *testing.T) {
 		s.Close()
 	}
 }
+
+// A front end may preauthorize without checking which kind of user it serves.
+func TestPreauthorizeInternalUser(t *testing.T) {
+	n := newNode(t, func(*Options) {})
+	s, err := n.OpenSession(SessionOptions{User: Operator(), VHost: "/"})
+	n.must(err)
+	defer s.Close()
+	if s.Preauthorize(&QueueDeclare{Queue: "q"}, new(Preauthorization)) != nil {
+		t.Error("a method of an internal user waits for a backend")
+	}
+	if fetch, err := (&Publisher{s: s}).Preauthorize(&message.Publish{}); fetch != nil || err != nil {
+		t.Errorf("a publish of an internal user waits for a backend, or fails: %v", err)
+	}
+}

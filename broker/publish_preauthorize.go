@@ -42,6 +42,9 @@ func (p *publishPreauthorization) covers(x *exchangeRef, key []byte) bool {
 // nil function, neither Check nor the next Publish waits for the backend. An error means that the
 // exchange was not found.
 func (p *Publisher) Preauthorize(pub *message.Publish) (fetch func(context.Context), err error) {
+	if !p.s.IsExternalUser() {
+		return nil, nil
+	}
 	x := p.x
 	if x == nil || x.deleted.Load() || x.def.Name != string(pub.Exchange) {
 		if x, err = p.s.findExchange(pub.Exchange); err != nil {
