@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 )
@@ -16,6 +17,16 @@ type Dependencies struct {
 	// TLS builds a client TLS configuration, reading the files that the options name.
 	TLS func(TLS) (*tls.Config, error)
 	Now func() time.Time
+	// Logger receives events that belong to no single login, such as the failure of a server. nil
+	// discards them.
+	Logger *slog.Logger
+}
+
+func (d *Dependencies) logger() *slog.Logger {
+	if d.Logger == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	return d.Logger
 }
 
 // Chain authenticates users against the configured backends, in order.
@@ -93,7 +104,7 @@ func (l *Chain) newBackend(name string, o *Options, node *Dependencies) (Backend
 		l.closers = append(l.closers, h.client.CloseIdleConnections)
 		return h, nil
 	case "ldap":
-		b, err := newLDAP(o.LDAP, node.TLS)
+		b, err := newLDAP(o.LDAP, node)
 		if err != nil {
 			return nil, err
 		}

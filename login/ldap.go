@@ -3,7 +3,6 @@ package login
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,7 +14,8 @@ import (
 
 // LDAP configures the ldap backend (auth_ldap.*).
 type LDAP struct {
-	// Servers lists the host names or addresses to try, in order. At least one is required.
+	// Servers lists the host names or addresses to try, in order. A server that has failed is tried
+	// last until it responds again. At least one is required.
 	Servers []string
 	// Port is the port of all servers. 0 means 389.
 	Port int
@@ -45,6 +45,8 @@ type LDAP struct {
 	IdleTimeout time.Duration
 	// PoolSize is the maximum number of idle connections. 0 means 64.
 	PoolSize int
+	// Log logs every bind and search with its result, but no passwords (log).
+	Log bool
 
 	// VHost, Resource and Topic decide on access to virtual hosts, to queues and exchanges, and to
 	// topic routing keys. A nil query allows everything.
@@ -78,19 +80,18 @@ type ldapBackend struct {
 	pool *ldapPool
 }
 
-func newLDAP(o LDAP, config func(TLS) (*tls.Config, error)) (*ldapBackend, error) {
+func newLDAP(o LDAP, node *Dependencies) (*ldapBackend, error) {
 	if len(o.Servers) == 0 {
 		return nil, errors.New("no server is configured: set auth_ldap.servers")
 	}
-	limitResponseSize()
-	tlsConfig, err := config(o.TLS)
+	tlsConfig, err := node.TLS(o.TLS)
 	if err != nil {
 		return nil, err
 	}
 	o.Port, o.PoolSize = cmp.Or(o.Port, 389), cmp.Or(o.PoolSize, 64)
 	o.Timeout, o.IdleTimeout = cmp.Or(o.Timeout, 15*time.Second), cmp.Or(o.IdleTimeout, 5*time.Minute)
 	o.UserDN, o.GroupBase = cmp.Or(o.UserDN, "${username}"), cmp.Or(o.GroupBase, o.LookupBase)
-	return &ldapBackend{o, &ldapPool{opt: o, tlsConfig: tlsConfig}}, nil
+	return &ldapBackend{o, newLDAPPool(o, tlsConfig, node)}, nil
 }
 
 // NonBlocking reports whether there are no access queries, in which case every request is allowed.
@@ -110,6 +111,9 @@ func (b *ldapBackend) Login(ctx context.Context, a *Attempt) (*Identity, error) 
 	if a.User == "" || a.Password == "" && !a.Preauthenticated {
 		return nil, fmt.Errorf("%w: empty user name or password", ErrRefused)
 	}
+	if strings.Contains(a.User, "\x00") { // a server might read only the part before it
+		return nil, fmt.Errorf("%w: the user name contains a NUL character", ErrRefused)
+	}
 	m := &ldapUser{vars: variableMap{"username": a.User}}
 	if domain, user, ok := strings.Cut(a.User, `\`); ok && !strings.Contains(user, `\`) {
 		m.vars["ad_domain"], m.vars["ad_user"] = domain, user
@@ -119,15 +123,18 @@ func (b *ldapBackend) Login(ctx context.Context, a *Attempt) (*Identity, error) 
 	if err := b.authenticate(ctx, m, a); err != nil {
 		return nil, err
 	}
-	e := &Identity{Name: a.User, BackendData: m}
-	return e, b.runQueries(ctx, m, m.vars, func(l *queryContext) error {
+	tags, err := runQueries(ctx, b, m, m.vars, func(l *queryContext) (tags []string, _ error) {
 		for _, t := range b.opt.Tags {
 			if matched, err := t.If.eval(l); matched && err == nil { // a failed query grants no tag
-				e.Tags = append(e.Tags, t.Tag)
+				tags = append(tags, t.Tag)
 			}
 		}
-		return nil
+		return tags, nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return &Identity{Name: a.User, Tags: tags, BackendData: m}, nil
 }
 
 // Lookup is the same as Login: the LDAP server must accept the user as well.
@@ -137,10 +144,10 @@ func (b *ldapBackend) Lookup(ctx context.Context, a *Attempt) (*Identity, error)
 
 // authenticate determines the user's DN and checks the password, if there is one.
 func (b *ldapBackend) authenticate(ctx context.Context, m *ldapUser, a *Attempt) error {
-	dn := b.userDN(m)
+	dn := m.vars.expandName(b.opt.UserDN)
 	bindAs := dn
 	if b.opt.UserBind != "" {
-		bindAs = m.vars.expandDN(b.opt.UserBind)
+		bindAs = m.vars.expandName(b.opt.UserBind)
 	}
 	if !a.Preauthenticated {
 		m.creds = &credentials{bindAs, a.Password}
@@ -161,39 +168,42 @@ func (b *ldapBackend) authenticate(ctx context.Context, m *ldapUser, a *Attempt)
 	if m.creds == nil {
 		return nil
 	}
-	return b.pool.withConn(ctx, Bind{user: m.creds}, func(*ldapConn) error { return nil })
+	_, err := withConn(ctx, b.pool, Bind{user: m.creds}, func(*ldapConn) (bool, error) { return true, nil })
+	return err
 }
 
-// userDN expands the UserDN pattern. If the pattern is just ${username}, the name is used without
-// escaping, so that users can log in with a full DN or an Active Directory name.
-func (b *ldapBackend) userDN(m *ldapUser) string {
-	if b.opt.UserDN == "${username}" {
-		return m.vars["username"]
+// expandName expands the pattern of a user's DN or bind name. A pattern without "=" is not a DN, so
+// Active Directory names such as CORP\ann and ann@corp.example are inserted as typed. A value with
+// "=" could turn such a pattern into a DN, and is escaped. The pattern ${username} has no structure
+// to protect, so users can log in with a full DN there.
+func (v variableMap) expandName(pattern string) string {
+	switch {
+	case pattern == "${username}":
+		return v["username"]
+	case strings.Contains(pattern+v["username"], "="):
+		return v.expandDN(pattern)
 	}
-	return m.vars.expandDN(b.opt.UserDN)
+	return v.expand(pattern, func(_, value string) string { return value })
 }
 
 // findUserDN searches for the user's entry and returns its DN.
-func (b *ldapBackend) findUserDN(ctx context.Context, bind Bind, m *ldapUser, typed string) (dn string, err error) {
+func (b *ldapBackend) findUserDN(ctx context.Context, bind Bind, m *ldapUser, typed string) (string, error) {
 	wanted := m.vars.expand(b.opt.UserDN, func(_, value string) string { return value })
 	filter := "(" + b.opt.LookupAttribute + "=" + ldap.EscapeFilter(wanted) + ")"
-	err = b.pool.withConn(ctx, bind, func(d *ldapConn) error {
+	return withConn(ctx, b.pool, bind, func(d *ldapConn) (string, error) {
 		found, err := d.search(b.opt.LookupBase, ldap.ScopeWholeSubtree, filter, 2, noAttributes)
 		switch {
 		case ldap.IsErrorWithCode(err, ldap.LDAPResultSizeLimitExceeded), len(found) > 1:
-			return fmt.Errorf("%w: the user name matches several LDAP entries", ErrRefused)
+			return "", fmt.Errorf("%w: the user name matches several LDAP entries", ErrRefused)
 		case err != nil:
-			return err
+			return "", err
 		case len(found) == 1:
-			dn = found[0].DN
+			return found[0].DN, nil
 		case bind.user != nil: // the bind as the user succeeded, so use that name
-			dn = typed
-		default:
-			return fmt.Errorf("%w: the user name matches no LDAP entry", ErrRefused)
+			return typed, nil
 		}
-		return nil
+		return "", fmt.Errorf("%w: the user name matches no LDAP entry", ErrRefused)
 	})
-	return dn, err
 }
 
 // forUser resolves b for one user: the zero Bind gets that user's credentials.
@@ -209,14 +219,14 @@ func (b Bind) forUser(m *ldapUser) (Bind, error) {
 }
 
 // runQueries calls f with a connection that is bound as OtherBind.
-func (b *ldapBackend) runQueries(
-	ctx context.Context, m *ldapUser, vars variableMap, f func(*queryContext) error,
-) error {
+func runQueries[T any](
+	ctx context.Context, b *ldapBackend, m *ldapUser, vars variableMap, f func(*queryContext) (T, error),
+) (none T, _ error) {
 	bind, err := b.opt.OtherBind.forUser(m)
 	if err != nil {
-		return err
+		return none, err
 	}
-	return b.pool.withConn(ctx, bind, func(d *ldapConn) error { return f(&queryContext{d, vars}) })
+	return withConn(ctx, b.pool, bind, func(d *ldapConn) (T, error) { return f(&queryContext{d, vars}) })
 }
 
 // Authorize evaluates the query that applies to the kind of request.
@@ -237,14 +247,15 @@ func (b *ldapBackend) Authorize(ctx context.Context, e *Identity, q AccessReques
 	if query == nil {
 		return nil
 	}
-	return b.runQueries(ctx, m, vars, func(l *queryContext) error {
+	matched, err := runQueries(ctx, b, m, vars, func(l *queryContext) (bool, error) {
 		matched, err := query.eval(l)
 		if err != nil {
-			return fmt.Errorf("cannot evaluate the LDAP query: %w", err)
+			return false, fmt.Errorf("cannot evaluate the LDAP query: %w", err)
 		}
-		if !matched {
-			return fmt.Errorf("%w by the LDAP query", ErrRefused)
-		}
-		return nil
+		return matched, nil
 	})
+	if err == nil && !matched {
+		return fmt.Errorf("%w by the LDAP query", ErrRefused)
+	}
+	return err
 }

@@ -3,11 +3,10 @@ package login
 import (
 	"context"
 	"crypto/tls"
-	"errors"
-	"fmt"
+	"log/slog"
 	"net"
+	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,223 +14,133 @@ import (
 	"github.com/go-ldap/ldap/v3"
 )
 
-// ldapConn is a connection to one of the LDAP servers. Only one goroutine uses it at a time.
-type ldapConn struct {
-	*ldap.Conn
-	groupBase string    // search base for nested groups
-	bound     Bind      // identity of the current bind
-	idleSince time.Time // when it was returned to the pool
-	reused    bool
-}
-
-// ldapPool is a pool of idle LDAP connections. It does not limit the connections in use.
+// ldapPool holds the idle LDAP connections, and knows which servers are down. It does not limit the
+// connections in use.
 type ldapPool struct {
 	opt       LDAP
 	tlsConfig *tls.Config
+	log       *slog.Logger
+	now       func() time.Time
+	dialTCP   func(ctx context.Context, network, address string) (net.Conn, error)
+	servers   []*ldapServer // in the configured order
 
-	mu     sync.Mutex // guards the fields below
-	idle   []*ldapConn
-	closed bool
+	ctx    context.Context // for probes; close cancels it while it holds mu
+	stop   context.CancelFunc
+	probes sync.WaitGroup
+
+	mu   sync.Mutex // guards idle, and the state of the servers
+	idle []*ldapConn
+}
+
+// ldapServer is one of the configured servers.
+type ldapServer struct {
+	host      string
+	down      bool
+	nextProbe time.Time // applies only while the server is down
 }
 
 // limitResponseSize caps the size of an LDAP response, because the BER decoder allocates whatever
 // length the server announces.
 var limitResponseSize = sync.OnceFunc(func() { ber.MaxPacketLengthBytes = 4 << 20 })
 
-// withConn calls f with a connection that is bound as b. If a pooled connection turns out to be
-// closed, withConn retries with another. The configured timeout covers all attempts.
-func (p *ldapPool) withConn(ctx context.Context, b Bind, f func(*ldapConn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, p.opt.Timeout)
-	defer cancel()
-	for {
-		c, err := p.get(ctx)
-		if err != nil {
-			return err
-		}
-		stop := context.AfterFunc(ctx, func() { _ = c.Conn.Close() }) // interrupts f
-		if err = c.bind(b); err == nil {
-			err = f(c)
-		}
-		broken := !stop() || c.IsClosing() || ldap.IsErrorWithCode(err, ldap.ErrorNetwork)
-		if !broken {
-			p.put(c)
-			return err
-		}
-		_ = c.Conn.Close()
-		if ctx.Err() != nil {
-			return fmt.Errorf("the LDAP server did not respond in time: %w", context.Cause(ctx))
-		}
-		if !c.reused {
-			return err
-		}
+func newLDAPPool(o LDAP, tlsConfig *tls.Config, node *Dependencies) *ldapPool {
+	limitResponseSize()
+	p := &ldapPool{opt: o, tlsConfig: tlsConfig, log: node.logger(), now: node.Now,
+		dialTCP: new(net.Dialer).DialContext}
+	for _, host := range o.Servers {
+		p.servers = append(p.servers, &ldapServer{host: host})
 	}
+	p.ctx, p.stop = context.WithCancel(context.Background())
+	return p
 }
 
-// get returns an idle connection, or dials the servers in order.
-func (p *ldapPool) get(ctx context.Context) (*ldapConn, error) {
+// takeIdle removes and returns the most recently used connection to s, or nil if there is none.
+func (p *ldapPool) takeIdle(s *ldapServer) *ldapConn {
+	p.closeIdle(func(c *ldapConn) bool { return time.Since(c.idleSince) >= p.opt.IdleTimeout || c.IsClosing() })
 	p.mu.Lock()
-	for n := len(p.idle) - 1; n >= 0; n-- {
-		c := p.idle[n]
-		p.idle = p.idle[:n]
-		if time.Since(c.idleSince) < p.opt.IdleTimeout && !c.IsClosing() {
-			c.reused = true
-			p.mu.Unlock()
-			return c, nil
+	defer p.mu.Unlock()
+	for n, c := range slices.Backward(p.idle) {
+		if c.server == s {
+			p.idle = slices.Delete(p.idle, n, n+1)
+			return c
 		}
-		defer c.Conn.Close()
 	}
-	p.mu.Unlock()
-	var errs []error
-	for _, host := range p.opt.Servers {
-		conn, err := p.dial(ctx, host)
-		if err == nil {
-			return &ldapConn{Conn: conn, groupBase: p.opt.GroupBase}, nil
-		}
-		errs = append(errs, fmt.Errorf("%s: %w", host, err))
-	}
-	return nil, errors.Join(errs...)
+	return nil
 }
 
-func (p *ldapPool) dial(ctx context.Context, host string) (*ldap.Conn, error) {
-	nc, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(p.opt.Port)))
+// closeIdle closes the idle connections that match.
+func (p *ldapPool) closeIdle(match func(*ldapConn) bool) {
+	var removed []*ldapConn
+	p.mu.Lock()
+	p.idle = slices.DeleteFunc(p.idle, func(c *ldapConn) bool {
+		remove := match(c)
+		if remove {
+			removed = append(removed, c)
+		}
+		return remove
+	})
+	p.mu.Unlock()
+	for _, c := range removed {
+		c.close()
+	}
+}
+
+func (p *ldapPool) dial(ctx context.Context, s *ldapServer) (*ldapConn, error) {
+	socket, err := p.dialTCP(ctx, "tcp", net.JoinHostPort(s.host, strconv.Itoa(p.opt.Port)))
 	if err != nil {
 		return nil, err
 	}
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })() // interrupts a TLS handshake
 	tlsConfig := p.tlsConfig.Clone()
 	if tlsConfig.ServerName == "" {
-		tlsConfig.ServerName = host
+		tlsConfig.ServerName = s.host
 	}
+	stream := socket
 	if p.opt.Secure {
-		t := tls.Client(nc, tlsConfig)
-		if err := t.HandshakeContext(ctx); err != nil {
-			_ = nc.Close()
+		t := tls.Client(socket, tlsConfig)
+		if err := t.Handshake(); err != nil {
+			_ = socket.Close()
 			return nil, err
 		}
-		nc = t
+		stream = t
 	}
-	c := ldap.NewConn(nc, p.opt.Secure)
+	c := &ldapConn{Conn: ldap.NewConn(stream, p.opt.Secure), socket: socket, server: s, groupBase: p.opt.GroupBase}
+	if p.opt.Log {
+		c.trace = p.log
+	}
 	c.Start()
 	if p.opt.StartTLS {
-		defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
 		if err := c.StartTLS(tlsConfig); err != nil {
-			_ = c.Close()
+			c.close()
 			return nil, err
 		}
 	}
 	return c, nil
 }
 
-// put returns a connection to the pool, or closes it if the pool does not keep it.
+// put returns a connection to the pool, or closes it if the pool does not keep it. A full pool
+// drops its oldest connection, which may lead to a server that is no longer in use.
 func (p *ldapPool) put(c *ldapConn) {
 	p.mu.Lock()
-	keep := !p.closed && p.opt.IdleTimeout > 0 && len(p.idle) < p.opt.PoolSize
-	if keep {
-		c.idleSince = time.Now()
-		p.idle = append(p.idle, c)
+	surplus := c
+	if c.failure == nil && p.ctx.Err() == nil && p.opt.IdleTimeout > 0 {
+		c.idleSince, surplus = time.Now(), nil
+		if p.idle = append(p.idle, c); len(p.idle) > p.opt.PoolSize {
+			surplus = p.idle[0]
+			p.idle = slices.Delete(p.idle, 0, 1)
+		}
 	}
 	p.mu.Unlock()
-	if !keep {
-		_ = c.Conn.Close()
+	if surplus != nil {
+		surplus.close()
 	}
 }
 
+// close ends the probes and closes the idle connections.
 func (p *ldapPool) close() {
 	p.mu.Lock()
-	idle := p.idle
-	p.idle, p.closed = nil, true
+	p.stop()
 	p.mu.Unlock()
-	for _, c := range idle {
-		_ = c.Conn.Close()
-	}
-}
-
-// bind authenticates the connection as b. A bind as a user is never skipped, because it checks that
-// user's password.
-func (c *ldapConn) bind(b Bind) error {
-	if b.user == nil && c.bound == b {
-		return nil
-	}
-	c.bound = Bind{DN: "?"} // identity unknown; forces the next bind
-	var err error
-	switch {
-	case b.user != nil:
-		err = c.Bind(b.user.name, b.user.password)
-	case b.Anonymous:
-		err = c.UnauthenticatedBind("")
-	default:
-		err = c.Bind(b.DN, b.Password)
-	}
-	if err == nil && b.user == nil {
-		c.bound = b
-	}
-	if ldap.IsErrorAnyOf(err, ldap.LDAPResultInvalidCredentials, ldap.LDAPResultInvalidDNSyntax,
-		ldap.LDAPResultNoSuchObject, ldap.ErrorEmptyPassword) {
-		return fmt.Errorf("%w by the LDAP server: %w", ErrRefused, err)
-	}
-	return err
-}
-
-// search returns the entries that match filter. More than limit matches are an error.
-func (c *ldapConn) search(
-	base string, scope int, filter string, limit int, attributes ...string,
-) ([]*ldap.Entry, error) {
-	req := ldap.NewSearchRequest(base, scope, ldap.NeverDerefAliases, limit, 0, false, filter, attributes, nil)
-	r, err := c.Search(req)
-	if err != nil {
-		return nil, err
-	}
-	return r.Entries, nil
-}
-
-const noAttributes = "1.1" // requests no attributes; see RFC 4511
-
-// entryMatches reports whether the entry dn matches filter. A missing entry is an error.
-func (c *ldapConn) entryMatches(dn, filter string) (bool, error) {
-	found, err := c.search(dn, ldap.ScopeBaseObject, filter, 1, noAttributes)
-	return len(found) > 0, err
-}
-
-// attribute returns the values of an attribute. The case of name must match the server's.
-func (c *ldapConn) attribute(dn, name string) ([]string, error) {
-	found, err := c.search(dn, ldap.ScopeBaseObject, "(objectClass=*)", 1, name)
-	if err != nil || len(found) == 0 {
-		return nil, err
-	}
-	return found[0].GetAttributeValues(name), nil
-}
-
-const maxNestedGroups = 1000 // limit on a user's direct and indirect groups
-
-// inNestedGroup reports whether the user is a member of group, directly or through other groups.
-func (l *queryContext) inNestedGroup(group, attribute string, scope int) (bool, error) {
-	if l.groupBase == "" {
-		return false, errors.New("in_group_nested has no search base: set auth_ldap.group_lookup_base")
-	}
-	target, err := ldap.ParseDN(group)
-	if err != nil {
-		return false, err
-	}
-	seen, next := map[string]bool{}, []string{l.vars["user_dn"]}
-	for len(next) > 0 && len(seen) < maxNestedGroups {
-		filter := "(" + attribute + "=" + ldap.EscapeFilter(next[0]) + ")"
-		found, err := l.search(l.groupBase, scope, filter, maxNestedGroups, noAttributes)
-		if err != nil {
-			return false, err
-		}
-		next = next[1:]
-		for _, e := range found {
-			dn, err := ldap.ParseDN(e.DN)
-			if err == nil && dn.EqualFold(target) {
-				return true, nil
-			}
-			if key := strings.ToLower(e.DN); !seen[key] {
-				seen[key] = true
-				next = append(next, e.DN)
-			}
-		}
-	}
-	if len(next) > 0 {
-		return false, fmt.Errorf("in_group_nested exceeded the limit of %d groups", maxNestedGroups)
-	}
-	return false, nil
+	p.probes.Wait()
+	p.closeIdle(func(*ldapConn) bool { return true })
 }
