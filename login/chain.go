@@ -115,6 +115,9 @@ func (l *Chain) newBackend(name string, o *Options, node *Dependencies) (Backend
 		if err != nil {
 			return nil, err
 		}
+		for _, k := range b.keyrings {
+			k.log = node.logger()
+		}
 		l.closers = append(l.closers, b.close)
 		return b, nil
 	case "cache":

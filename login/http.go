@@ -170,7 +170,12 @@ func (h *httpBackend) query(ctx context.Context, path string, p parameters) (ext
 		return slices.Clip(words[1:]), nil
 	case len(words) > 0 && strings.EqualFold(words[0], "deny"):
 		if len(words) > 1 {
-			return nil, fmt.Errorf("%w by the HTTP service: %.200q", ErrRefused, strings.Join(words[1:], " "))
+			reason := strings.Join(words[1:], " ")
+			err := fmt.Errorf("%w by the HTTP service: %.200q", ErrRefused, reason)
+			if h.opt.DiscloseReasons {
+				err = disclosedRefusal{refusal{err}, fmt.Sprintf("%.200s", strings.ToValidUTF8(reason, "?"))}
+			}
+			return nil, err
 		}
 		return nil, fmt.Errorf("%w by the HTTP service", ErrRefused)
 	}
@@ -183,4 +188,15 @@ func withoutURL(err error) error {
 		return e.Err
 	}
 	return err
+}
+
+// disclosedRefusal is a refusal whose reason the client may see.
+type disclosedRefusal struct {
+	refusal
+	reason string
+}
+
+// ClientReason returns what RabbitMQ appends to the reply text of the refusal.
+func (d disclosedRefusal) ClientReason() string {
+	return "by backend rabbit_auth_backend_http: " + d.reason
 }

@@ -78,10 +78,11 @@ func (r *Resource) prefix() string {
 // and Keys is required.
 type Provider struct {
 	// Issuer is the provider's URL, used for OpenID Connect discovery. If it is set, a token's iss
-	// claim must be this URL, the discovered issuer, or one of OtherNames.
+	// claim must be this URL, the discovered issuer, the form that UAA or the same Entra ID tenant
+	// gives either of them, or one of OtherNames.
 	Issuer string
-	// OtherNames lists more accepted values of iss. Many providers put the URL by which the browser
-	// reached them into the token.
+	// OtherNames lists more accepted values of iss (additional_issuers). Many providers put the URL
+	// by which the client reached them into the token.
 	OtherNames []string
 	// KeysURL is the URL of the provider's JWKS (jwks_uri). It overrides discovery.
 	KeysURL string
@@ -104,6 +105,9 @@ type Provider struct {
 	Authorization string
 	// Token is the URL of the token endpoint, for the management UI. It overrides discovery.
 	Token string
+	// EndSession is the URL to which the management UI sends the browser at logout
+	// (end_session_endpoint). It overrides discovery.
+	EndSession string
 	// TLS configures HTTPS requests to the provider.
 	TLS TLS
 }
@@ -228,8 +232,9 @@ func (b *oauth2Backend) Login(ctx context.Context, a *Attempt) (*Identity, error
 	if err != nil {
 		return nil, err
 	}
-	if issuer, _ := c.stringClaim("iss"); !r.keys.acceptsIssuer(issuer) {
-		return nil, fmt.Errorf("%w: the token has the wrong issuer %.200q (iss)", ErrRefused, issuer)
+	if issuer, _ := c.stringClaim("iss"); !r.keys.acceptsIssuer(ctx, issuer) {
+		return nil, fmt.Errorf("%w: the token has the wrong issuer %.200q (iss); if you trust that issuer, add it to "+
+			"auth_oauth2.additional_issuers", ErrRefused, issuer)
 	}
 	e := &Identity{Name: c.userName(r.Names)}
 	if e.ExpiresAt, err = c.expiry(b.now(), r.Endless != nil && *r.Endless); err != nil {
@@ -281,13 +286,23 @@ func (b *oauth2Backend) resourceFor(token string) (*resource, error) {
 	if s, ok := c["aud"].(string); ok { // a single audience may contain spaces
 		audiences = append(audiences, s)
 	}
+	var unchecked []*resource // those that accept any audience
 	for _, r := range b.resources {
-		anyAudience := r.AnyAudience != nil && *r.AnyAudience
-		if anyAudience || slices.Contains(audiences, r.ID) || r.ID == "" && c["aud"] != nil {
+		if slices.Contains(audiences, r.ID) {
 			return r, nil
 		}
+		if r.AnyAudience != nil && *r.AnyAudience || r.ID == "" && c["aud"] != nil {
+			unchecked = append(unchecked, r)
+		}
 	}
-	return nil, fmt.Errorf("%w: the token has the wrong audience %.200q (aud)", ErrRefused, audiences)
+	switch len(unchecked) {
+	case 0:
+		return nil, fmt.Errorf("%w: the token has the wrong audience %.200q (aud)", ErrRefused, audiences)
+	case 1:
+		return unchecked[0], nil
+	}
+	return nil, fmt.Errorf("%w: the token's audience %.200q (aud) names no resource server, and several have "+
+		"verify_aud = false; set that for only one", ErrRefused, audiences)
 }
 
 // verify checks the token's signature and returns its payload. If the check fails, verify retries

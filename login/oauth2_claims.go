@@ -34,18 +34,33 @@ func stringList(value any) (all []string) {
 	return all
 }
 
-// lookupPath returns a claim by its name, or by a path such as realm_access.roles.
-func (c claims) lookupPath(path string) any {
+// lookupPath returns a claim by its name, or the values at a path such as realm_access.roles.
+func (c claims) lookupPath(path string) []any {
 	if v, ok := c[path]; ok {
-		return v
+		return []any{v}
 	}
-	var value any = map[string]any(c)
-	for _, name := range strings.Split(path, ".") {
-		inner, _ := value.(map[string]any)
-		value = inner[name]
-	}
-	return value
+	return appendValuesAt(nil, map[string]any(c), strings.Split(path, "."))
 }
+
+// appendValuesAt appends the values at path below value. The path continues in every element of a
+// list.
+func appendValuesAt(all []any, value any, path []string) []any {
+	if len(path) == 0 {
+		return append(all, value)
+	}
+	switch v := value.(type) {
+	case map[string]any:
+		return appendValuesAt(all, v[path[0]], path[1:])
+	case []any:
+		for _, each := range v {
+			all = appendValuesAt(all, each, path)
+		}
+	}
+	return all
+}
+
+// keycloakScopesPath leads to the scopes in Keycloak's requesting party tokens.
+const keycloakScopesPath = "authorization.permissions.scopes"
 
 const maxClockSkew = time.Minute // tolerated for nbf, but not for exp
 
@@ -85,21 +100,14 @@ func parseNumericDate(value any) (time.Time, bool) {
 // its prefix.
 func (c claims) scopes(r *Resource) (all []string) {
 	given := stringList(c["scope"])
-	for _, path := range strings.Fields(r.MoreScopes) {
-		more := c.lookupPath(path)
-		if byServer, ok := more.(map[string]any); ok {
+	for _, path := range append(strings.Fields(r.MoreScopes), keycloakScopesPath) {
+		for _, more := range c.lookupPath(path) {
+			given = append(given, stringList(more)...)
+			byServer, _ := more.(map[string]any)
 			for _, s := range stringList(byServer[r.ID]) {
 				given = append(given, r.prefix()+s)
 			}
-			continue
 		}
-		given = append(given, stringList(more)...)
-	}
-	authorization, _ := c["authorization"].(map[string]any) // Keycloak
-	permissions, _ := authorization["permissions"].([]any)
-	for _, p := range permissions {
-		one, _ := p.(map[string]any)
-		given = append(given, stringList(one["scopes"])...)
 	}
 	for _, s := range given[:len(given):len(given)] {
 		given = append(given, r.Aliases[s]...)
@@ -128,7 +136,7 @@ func (c claims) richAuthzScopes(r *Resource) (all []string) {
 				case !ok:
 				case slices.Contains([]string{"configure", "write", "read"}, action):
 					all = append(all, action+":"+where)
-				default:
+				case slices.Contains([]string{"administrator", "monitoring", "management", "policymaker"}, action):
 					all = append(all, "tag:"+action)
 				}
 			}
@@ -138,9 +146,11 @@ func (c claims) richAuthzScopes(r *Resource) (all []string) {
 }
 
 // parseLocation converts cluster:ID/vhost:V/queue:Q/routing-key:K into V/Q/K. An omitted part
-// becomes *. ok is true only if ID matches the resource server.
+// becomes *, and other parts are ignored, as in RabbitMQ. ok is true only if ID matches the resource
+// server, and the location does not name both a queue and a different exchange.
 func (r *Resource) parseLocation(text string) (where string, ok bool) {
-	vhost, name, key := "*", "*", "*"
+	vhost, key := "*", "*"
+	var names []string
 	for _, part := range strings.Split(text, "/") {
 		kind, value, _ := strings.Cut(part, ":")
 		switch kind {
@@ -150,12 +160,13 @@ func (r *Resource) parseLocation(text string) (where string, ok bool) {
 		case "vhost":
 			vhost = value
 		case "queue", "exchange":
-			name = value
+			names = append(names, value)
 		case "routing-key":
 			key = value
-		default:
-			return "", false
 		}
 	}
-	return vhost + "/" + name + "/" + key, ok
+	if names = slices.Compact(names); len(names) == 0 {
+		names = []string{"*"}
+	}
+	return vhost + "/" + names[0] + "/" + key, ok && len(names) == 1
 }

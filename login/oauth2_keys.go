@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net/http"
 	"net/url"
@@ -29,26 +30,59 @@ type keyring struct {
 	opt    Provider
 	client *http.Client
 	now    func() time.Time
+	log    *slog.Logger
 	static map[string]*jose.JSONWebKey
 
 	ctx  context.Context // for fetches; cancelled by close
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	mu        sync.Mutex                  // guards the fields below
-	fetched   map[string]*jose.JSONWebKey // by key ID
-	issuer    string                      // issuer from the discovery document
-	fetchedAt time.Time                   // start of the last fetch, even if it failed
-	fetchDone chan struct{}               // non-nil while a fetch is in flight; closed when it ends
-	err       error                       // result of the last fetch
+	discovering  chan struct{} // a lock whose waiters can give up; it guards discoveredAt
+	discoveredAt time.Time     // end of the last discovery that only looked for the issuer
+
+	mu        sync.Mutex // guards the fields below
+	fetched   keySet
+	issuer    string    // issuer from the discovery document
+	fetchedAt time.Time // start of the last fetch, even if it failed
+	running   *keyFetch // nil unless a fetch is in flight
+	err       error     // result of the last fetch
+}
+
+// keySet is the content of a JWKS, by key ID.
+type keySet struct {
+	keys    map[string]*jose.JSONWebKey
+	skipped map[string]error // why a published key cannot verify tokens
+}
+
+// keyFetch is a fetch in flight.
+type keyFetch struct {
+	done chan struct{} // closed when the fetch ends
+	// Until this wall-clock time, logins with a known key wait for the fetch too. It is zero if
+	// the previous keys are recent.
+	waitUntil time.Time
 }
 
 const (
-	minKeyFetchInterval      = 10 * time.Second // rate limit for fetches that unknown keys trigger
-	keyRefreshInterval       = 5 * time.Minute  // so that withdrawn keys stop being accepted
+	minKeyFetchInterval = 10 * time.Second // rate limit for unknown keys, and for retries
+	keyRefreshInterval  = 4 * time.Minute  // shorter than maxKeyAge, so that logins on a busy node never wait
+	maxKeyAge           = 5 * time.Minute  // older keys may have been withdrawn, so logins wait for a fetch
+	maxStaleKeyWait     = 3 * time.Second  // after this, the provider counts as down and the old keys apply
+
 	providerTimeout          = 10 * time.Second
 	maxProviderResponseBytes = 1 << 20
+	maxProviderRedirects     = 3
 )
+
+// checkProviderRedirect lets a GET request follow redirects within its scheme, host and port. Any
+// other target would be trusted with the signing keys, or receive the client secret.
+func checkProviderRedirect(next *http.Request, via []*http.Request) error {
+	first := via[0]
+	if first.Method != http.MethodGet || len(via) > maxProviderRedirects ||
+		next.URL.Scheme != first.URL.Scheme || !strings.EqualFold(next.URL.Host, first.URL.Host) {
+		return http.ErrUseLastResponse
+	}
+	return nil
+}
 
 func newKeyring(p Provider, config func(TLS) (*tls.Config, error), now func() time.Time) (*keyring, error) {
 	tlsConfig, err := config(p.TLS)
@@ -59,9 +93,10 @@ func newKeyring(p Provider, config func(TLS) (*tls.Config, error), now func() ti
 		Transport: &http.Transport{
 			TLSClientConfig: tlsConfig, ForceAttemptHTTP2: true, IdleConnTimeout: time.Minute,
 		},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		CheckRedirect: checkProviderRedirect,
 	}
-	k := &keyring{opt: p, client: client, now: now, static: map[string]*jose.JSONWebKey{}}
+	k := &keyring{opt: p, client: client, now: now, log: slog.New(slog.DiscardHandler),
+		static: map[string]*jose.JSONWebKey{}, discovering: make(chan struct{}, 1)}
 	for id, text := range p.Keys {
 		key, err := parseKey(text)
 		if err != nil {
@@ -113,90 +148,133 @@ func parseKey(text string) (any, error) {
 }
 
 // find returns the key with ID kid. If the key is unknown or refresh is set, find waits for a fetch
-// of the provider's keys. Concurrent callers share one fetch, and fetches start at most every 10 s.
-// Otherwise find never blocks.
+// of the provider's keys. It waits briefly if the keys are older than maxKeyAge, and otherwise never
+// blocks. Concurrent callers share one fetch.
 func (k *keyring) find(ctx context.Context, kid string, refresh bool) (*jose.JSONWebKey, error) {
 	if key := k.static[kid]; key != nil {
 		return key, nil
 	}
 	k.mu.Lock()
-	key, age := k.fetched[kid], k.now().Sub(k.fetchedAt)
-	fetches := k.opt.KeysURL != "" || k.opt.Issuer != ""
-	if fetches && k.fetchDone == nil && k.ctx.Err() == nil &&
-		(k.fetchedAt.IsZero() || age >= keyRefreshInterval || age >= minKeyFetchInterval && (key == nil || refresh)) {
-		done := make(chan struct{})
-		k.fetchDone, k.fetchedAt = done, k.now()
-		k.wg.Go(func() { k.fetch(done) }) // ends within providerTimeout, or on close
-	}
-	running := k.fetchDone
+	key := k.fetched.keys[kid]
+	needsFetch := key == nil || refresh
+	k.startFetchIfDue(needsFetch)
+	running := k.running
 	k.mu.Unlock()
-	if key != nil && !refresh {
-		return key, nil
-	}
 	if running != nil {
+		var giveUp <-chan time.Time
+		if !needsFetch {
+			giveUp = time.After(time.Until(running.waitUntil))
+		}
 		select {
-		case <-running:
+		case <-running.done:
+		case <-giveUp:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if key = k.fetched[kid]; key == nil {
-		return nil, errors.Join(fmt.Errorf("%w: the token is signed by an unknown key, %.100q", ErrRefused, kid), k.err)
+	if key = k.fetched.keys[kid]; key != nil {
+		return key, nil
 	}
-	return key, nil
+	if why := k.fetched.skipped[kid]; why != nil {
+		return nil, fmt.Errorf("%w: the provider's key %.100q is unusable: %w", ErrRefused, kid, why)
+	}
+	return nil, errors.Join(fmt.Errorf("%w: the token is signed by an unknown key, %.100q", ErrRefused, kid), k.err)
 }
 
-// fetch refreshes the provider's keys. If that fails, the previous keys stay valid.
-func (k *keyring) fetch(done chan struct{}) {
+// startFetchIfDue starts a fetch if the keys are old. If urgent is set or the last fetch failed,
+// only the rate limit applies. mu must be held.
+func (k *keyring) startFetchIfDue(urgent bool) {
+	age, interval := k.now().Sub(k.fetchedAt), keyRefreshInterval
+	if urgent || k.err != nil {
+		interval = minKeyFetchInterval
+	}
+	if k.opt.KeysURL == "" && k.opt.Issuer == "" || k.running != nil || k.ctx.Err() != nil || age < interval {
+		return
+	}
+	f := &keyFetch{done: make(chan struct{})}
+	if age >= maxKeyAge {
+		f.waitUntil = time.Now().Add(maxStaleKeyWait)
+	}
+	k.running, k.fetchedAt = f, k.now()
+	k.wg.Go(func() { k.fetch(f) }) // ends within providerTimeout, or on close
+}
+
+// fetch refreshes the provider's keys. If that fails, the previous keys stay valid, so that an
+// outage of the provider does not lock out clients with valid tokens.
+func (k *keyring) fetch(f *keyFetch) {
 	ctx, cancel := context.WithTimeout(k.ctx, providerTimeout)
 	defer cancel()
-	issuer, keys, err := k.fetchKeySet(ctx)
+	issuer, set, err := k.fetchKeySet(ctx)
 	k.mu.Lock()
-	defer k.mu.Unlock()
+	firstFailure := err != nil && k.err == nil && len(k.fetched.keys) > 0 && k.ctx.Err() == nil
 	if k.err = err; err == nil {
-		k.fetched, k.issuer = keys, issuer
+		k.fetched, k.issuer = set, cmp.Or(issuer, k.issuer)
 	}
-	k.fetchDone = nil
-	close(done)
+	k.running = nil
+	k.mu.Unlock()
+	if firstFailure {
+		k.log.Warn("cannot refresh the OAuth 2.0 signing keys; the previous keys stay valid until the "+
+			"identity provider responds", "err", err)
+	}
+	close(f.done)
 }
 
-func (k *keyring) fetchKeySet(ctx context.Context) (issuer string, keys map[string]*jose.JSONWebKey, err error) {
+func (k *keyring) fetchKeySet(ctx context.Context) (issuer string, set keySet, err error) {
 	from := k.opt.KeysURL
 	if from == "" {
 		d, err := discover(ctx, k.client, &k.opt)
 		if err != nil {
-			return "", nil, err
+			return "", set, err
 		}
 		from, issuer = d.KeysURL, d.Issuer
 	}
-	var set struct{ Keys []json.RawMessage }
-	if err := fetchJSON(ctx, k.client, from, &set); err != nil {
-		return "", nil, fmt.Errorf("fetch the signing keys of the identity provider: %w", err)
+	var document struct{ Keys []any }
+	if err := fetchJSON(ctx, k.client, from, &document); err != nil {
+		return "", set, fmt.Errorf("fetch the signing keys of the identity provider: %w", err)
 	}
-	keys = map[string]*jose.JSONWebKey{}
-	for _, raw := range set.Keys {
-		var key jose.JSONWebKey
-		// Skip keys of unsupported types, and keys that cannot verify a token.
-		if key.UnmarshalJSON(raw) != nil || key.KeyID == "" || key.Use == "enc" || !key.Valid() {
+	set = keySet{map[string]*jose.JSONWebKey{}, map[string]error{}}
+	for _, each := range document.Keys {
+		fields, _ := each.(map[string]any)
+		kid, _ := fields["kid"].(string)
+		if kid == "" {
 			continue
 		}
-		keys[key.KeyID] = &key
+		if key, err := parseJWK(fields); err != nil {
+			set.skipped[kid] = err
+		} else {
+			set.keys[kid] = key
+		}
 	}
-	return issuer, keys, nil
+	return issuer, set, nil
 }
 
-// acceptsIssuer reports whether issuer identifies the provider. Without a configured issuer, it
-// accepts any.
-func (k *keyring) acceptsIssuer(issuer string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	names := append([]string{k.opt.Issuer, k.issuer}, k.opt.OtherNames...)
-	return k.opt.Issuer == "" || slices.ContainsFunc(names, func(name string) bool {
-		return name != "" && strings.TrimSuffix(issuer, "/") == strings.TrimSuffix(name, "/")
-	})
+// parseJWK parses a published key. It drops the certificate fields, which verification does not
+// use, and accepts numbers with base64 padding, because go-jose rejects keys that providers publish.
+func parseJWK(fields map[string]any) (*jose.JSONWebKey, error) {
+	for _, name := range []string{"x5c", "x5t", "x5t#S256", "x5u"} {
+		delete(fields, name)
+	}
+	for _, name := range []string{"n", "e", "x", "y"} {
+		if number, ok := fields[name].(string); ok {
+			fields[name] = toRawURLBase64.Replace(number)
+		}
+	}
+	text, _ := json.Marshal(fields) // cannot fail: the fields came from JSON
+	key := new(jose.JSONWebKey)
+	switch err := key.UnmarshalJSON(text); {
+	case err != nil:
+		return nil, err
+	case key.Use == "enc":
+		return nil, errors.New("it is published for encryption")
+	case !key.Valid():
+		return nil, errors.New("it is not a valid public key")
+	}
+	return key, nil
 }
+
+var toRawURLBase64 = strings.NewReplacer("=", "", "+", "-", "/", "_")
 
 // close cancels a fetch in flight and waits for it to end.
 func (k *keyring) close() {
@@ -212,6 +290,7 @@ type discovery struct {
 
 	Authorization string `json:"authorization_endpoint"`
 	Token         string `json:"token_endpoint"`
+	EndSession    string `json:"end_session_endpoint"`
 }
 
 func discover(ctx context.Context, client *http.Client, p *Provider) (d discovery, err error) {

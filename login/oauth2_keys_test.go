@@ -111,7 +111,7 @@ func keySteps(t *testing.T, keys signers, server *keyServer) []keyStep {
 		{name: "keys of unknown kind", fresh: true, prepare: responding(http.StatusOK, `{"keys": [{"kty": "new", "kid": "rsa1"}, 7, null]}`), signer: rsa, alg: rs, kid: rsa, requests: 1},
 		{name: "endless", fresh: true, prepare: responding(http.StatusOK, `{"keys": [`+strings.Repeat(`{"kty": "new"},`, 100_000)), signer: rsa, alg: rs, kid: rsa, requests: 1},
 		{name: "answer: a key without kid", fresh: true, prepare: publishing(one, func(k *jose.JSONWebKey) { k.KeyID = "" }), signer: rsa, alg: rs, kid: rsa, requests: 1},
-		{name: "answer: redirect loop", fresh: true, prepare: responding(http.StatusFound, ""), signer: rsa, alg: rs, kid: rsa, requests: 1, deviation: "redirects are not followed"},
+		{name: "answer: redirect loop", fresh: true, prepare: responding(http.StatusFound, ""), signer: rsa, alg: rs, kid: rsa, requests: 1 + maxProviderRedirects, deviation: "fewer redirects are followed"},
 		{name: "answer: closed", fresh: true, prepare: func() { server.setHandler(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }) }, signer: rsa, alg: rs, kid: rsa, requests: 1},
 		{name: "three thousand keys", fresh: true, prepare: responding(http.StatusOK, keys.largeKeySet(t, 3000)), signer: rsa, alg: rs, kid: rsa, allowed: true, requests: 1},
 		{name: "ten thousand keys", fresh: true, prepare: responding(http.StatusOK, keys.largeKeySet(t, 10_000)), signer: rsa, alg: rs, kid: rsa, requests: 1},

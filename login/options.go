@@ -44,6 +44,9 @@ type HTTP struct {
 	// RequestTimeout limits a whole request, and ConnectTimeout each of the TCP connect and the TLS
 	// handshake. 0 means 15 s.
 	RequestTimeout, ConnectTimeout time.Duration
+	// DiscloseReasons passes the text after "deny" to an AMQP client that is refused a queue, an
+	// exchange or a routing key (authorization_failure_disclosure).
+	DiscloseReasons bool
 	// TLS applies to https:// URLs.
 	TLS TLS
 }
@@ -61,6 +64,8 @@ type TLS struct {
 	NoVerify bool
 	// AnyHost verifies the certificate chain but not the host name (hostname_verification = none).
 	AnyHost bool
+	// Depth is the maximum number of intermediate CAs in the server's chain. nil means no limit.
+	Depth *int
 	// ServerName is the name to send with SNI and to expect in the certificate. Empty means the
 	// host that is dialled.
 	ServerName string

@@ -7,14 +7,13 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
 // Page configures single sign-on for the management UI (management.oauth_*). The UI redirects the
@@ -41,7 +40,7 @@ type PageClient struct {
 	ID, Secret string
 	// Scopes lists the scopes to request, separated by spaces. Empty means "openid profile".
 	Scopes string
-	// Label is the text of the login button. Empty means the name of the resource server.
+	// Label is the text of the login button. Empty means the ID of the resource server.
 	Label string
 	// Issuer is the provider's URL as browsers reach it (oauth_provider_url). Empty means the
 	// Issuer of the Provider in OAuth2.
@@ -49,6 +48,17 @@ type PageClient struct {
 	// MetadataURL is the URL of the provider's discovery document, if that is not at the standard
 	// location.
 	MetadataURL string
+	// EndSession, if set, replaces the EndSession of the Provider in OAuth2.
+	EndSession string
+
+	// The following three fields apply only to the entries of Page.Clients.
+
+	// ResourceID is the ID of the resource server (id). Empty means the name of the entry.
+	ResourceID string
+	// Disabled hides the login button of the resource server (disabled).
+	Disabled bool
+	// IdPInitiated, if not nil, replaces Page.Portal (oauth_initiated_logon_type).
+	IdPInitiated *bool
 
 	// AuthorizationParameters and TokenParameters are extra parameters for requests to the
 	// authorization endpoint and the token endpoint.
@@ -57,15 +67,19 @@ type PageClient struct {
 
 // WebLogin obtains tokens for users of the management UI.
 type WebLogin struct {
-	clients map[string]*pageClient
-	names   []string
-	opt     Page
+	clients   []*pageClient // sorted by name
+	passwords bool
 }
 
+// pageClient is a PageClient with its defaults applied.
 type pageClient struct {
 	PageClient
+	name     string
 	provider Provider
 	client   *http.Client
+	// sendsOrigin is true if the provider is believed to know the client as a single-page
+	// application; see requestToken.
+	sendsOrigin atomic.Bool
 }
 
 // NewWebLogin returns the WebLogin that o describes, or nil if single sign-on is disabled.
@@ -76,76 +90,97 @@ func NewWebLogin(o Options, config func(TLS) (*tls.Config, error)) (*WebLogin, e
 	if !o.acceptsTokens() {
 		return nil, errors.New("no auth backend of the management API accepts tokens: add oauth2 to auth_backends")
 	}
-	p := &WebLogin{clients: map[string]*pageClient{}, opt: o.Page}
-	var lastErr error
-	for _, name := range o.loginResourceNames() {
-		c := o.Page.Clients[name]
-		one, err := o.pageClient(name, c, config)
+	p := &WebLogin{passwords: o.Page.Passwords}
+	lastErr := errors.New("every resource server is disabled in management.oauth_resource_servers")
+	for _, b := range o.OAuth2.loginButtons(&o.Page) {
+		if b.client.Disabled {
+			continue
+		}
+		one, err := o.pageClient(b, config)
 		switch {
 		case err == nil:
-			p.clients[name], p.names = one, append(p.names, name)
-		case c != nil:
+			p.clients = append(p.clients, one)
+		case b.explicit:
 			return nil, err
 		default: // this resource server is not meant for browsers
 			lastErr = err
 		}
 	}
-	if len(p.names) == 0 {
+	if len(p.clients) == 0 {
 		return nil, lastErr
 	}
 	return p, nil
 }
 
-// loginResourceNames returns the names of the resource servers. As in RabbitMQ, each can get a
-// login button.
-func (o *Options) loginResourceNames() []string {
-	all := map[string]bool{}
-	for name := range o.Page.Clients {
-		all[name] = true
-	}
-	for name := range o.OAuth2.Resources {
-		all[name] = true
-	}
-	if o.OAuth2.ID != "" || len(all) == 0 {
-		all[o.OAuth2.ID] = true
-	}
-	return slices.Sorted(maps.Keys(all))
+// loginButton pairs a resource server with the management UI's client for it.
+type loginButton struct {
+	name, resourceID string
+	providerName     string     // key in OAuth2.Providers; empty for the top-level provider
+	client           PageClient // with defaults applied
+	explicit         bool       // Page.Clients has an entry for the resource server
 }
 
-func (o *Options) pageClient(name string, c *PageClient, config func(TLS) (*tls.Config, error)) (*pageClient, error) {
-	if c == nil {
-		c = new(PageClient)
-		if name == o.OAuth2.ID { // the default client, including its label
-			c = &o.Page.PageClient
+// loginButtons returns a button for each resource server, sorted by name. An entry of Page.Clients
+// belongs to the resource server with its ID, because the two lists may be numbered differently, or
+// else to the one with its name.
+func (o *OAuth2) loginButtons(p *Page) (all []*loginButton) {
+	add := func(name, id, provider string, c PageClient) *loginButton {
+		b := &loginButton{name: name, resourceID: id, providerName: cmp.Or(provider, o.DefaultProvider),
+			client: p.withDefaults(&c)}
+		all = append(all, b)
+		return b
+	}
+	if o.ID != "" || len(o.Resources)+len(p.Clients) == 0 {
+		add(o.ID, o.ID, o.ProviderName, PageClient{Label: p.Label})
+	}
+	for name, r := range o.Resources {
+		add(name, cmp.Or(r.ID, name), r.ProviderName, PageClient{})
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.Clients)) {
+		c := p.Clients[name]
+		id := cmp.Or(c.ResourceID, name)
+		n := slices.IndexFunc(all, func(b *loginButton) bool { return b.resourceID == id })
+		if n < 0 {
+			n = slices.IndexFunc(all, func(b *loginButton) bool { return b.name == name })
 		}
+		if n < 0 {
+			n = len(all)
+			add(name, id, "", *c)
+		}
+		all[n].client, all[n].explicit = p.withDefaults(c), true
 	}
-	full := o.Page.withDefaults(c)
-	full.Label = cmp.Or(full.Label, name, "the identity provider")
-	provider, named := o.OAuth2.Provider, o.OAuth2.DefaultProvider
-	if r := o.OAuth2.Resources[name]; r != nil {
-		named = cmp.Or(r.ProviderName, named)
+	slices.SortFunc(all, func(x, y *loginButton) int { return strings.Compare(x.name, y.name) })
+	return all
+}
+
+func (o *Options) pageClient(b *loginButton, config func(TLS) (*tls.Config, error)) (*pageClient, error) {
+	c := &pageClient{PageClient: b.client, name: b.name, provider: o.OAuth2.Provider}
+	c.Label = cmp.Or(c.Label, b.resourceID, "the identity provider")
+	if other := o.OAuth2.Providers[b.providerName]; other != nil {
+		c.provider = *other
 	}
-	if other := o.OAuth2.Providers[named]; other != nil {
-		provider = *other
-	}
-	provider.Issuer = cmp.Or(full.Issuer, provider.Issuer)
-	if o.Page.Portal && full.Issuer == "" {
+	c.provider.Issuer = cmp.Or(c.Issuer, c.provider.Issuer)
+	c.provider.EndSession = cmp.Or(c.EndSession, c.provider.EndSession)
+	if *c.IdPInitiated && c.Issuer == "" {
 		return nil, errors.New("IdP-initiated login requires management.oauth_provider_url")
 	}
-	hasEndpoints := provider.Authorization != "" && provider.Token != ""
-	if !o.Page.Portal && (full.ID == "" || provider.Issuer == "" && full.MetadataURL == "" && !hasEndpoints) {
-		return nil, fmt.Errorf("management UI login with %s requires management.oauth_client_id and an issuer", full.Label)
+	hasEndpoints := c.provider.Authorization != "" && c.provider.Token != ""
+	if !*c.IdPInitiated && (c.ID == "" || c.provider.Issuer == "" && c.MetadataURL == "" && !hasEndpoints) {
+		return nil, fmt.Errorf("management UI login with %s requires management.oauth_client_id and an issuer", c.Label)
 	}
-	tlsConfig, err := config(provider.TLS)
+	tlsConfig, err := config(c.provider.TLS)
 	if err != nil {
 		return nil, err
 	}
-	client := &http.Client{
+	c.client = &http.Client{
 		Transport:     &http.Transport{TLSClientConfig: tlsConfig, DisableKeepAlives: true},
 		Timeout:       providerTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		CheckRedirect: checkProviderRedirect,
 	}
-	return &pageClient{full, provider, client}, nil
+	isEntra := entraTenant(c.provider.Issuer) != "" ||
+		strings.HasPrefix(c.provider.Issuer, "https://login.microsoftonline.com/")
+	c.sendsOrigin.Store(isEntra && c.Secret == "")
+	return c, nil
 }
 
 // acceptsTokens reports whether a backend of the management API authenticates tokens.
@@ -162,24 +197,16 @@ func (o *Options) acceptsTokens() bool {
 // withBrowserIssuers returns a copy of o in which each provider also accepts, as an issuer, the
 // URLs by which browsers reach it.
 func (o OAuth2) withBrowserIssuers(p *Page) OAuth2 {
-	add := func(of *Provider, c *PageClient) {
-		if c.Issuer != "" {
-			of.OtherNames = append(slices.Clip(of.OtherNames), c.Issuer)
-		}
-	}
-	add(&o.Provider, &p.PageClient)
 	all := map[string]*Provider{}
 	for name, provider := range o.Providers {
-		known := *provider
-		all[name] = &known
+		copied := *provider
+		all[name] = &copied
 	}
 	o.Providers = all
-	for name, c := range p.Clients {
-		of := &o.Provider
-		if r := o.Resources[name]; r != nil && all[cmp.Or(r.ProviderName, o.DefaultProvider)] != nil {
-			of = all[cmp.Or(r.ProviderName, o.DefaultProvider)]
+	for _, b := range o.loginButtons(p) {
+		if of := cmp.Or(all[b.providerName], &o.Provider); b.client.Issuer != "" {
+			of.OtherNames = append(slices.Clip(of.OtherNames), b.client.Issuer)
 		}
-		add(of, c)
 	}
 	return o
 }
@@ -193,6 +220,9 @@ func (o *Page) withDefaults(c *PageClient) PageClient {
 		Label:                   c.Label,
 		Issuer:                  cmp.Or(c.Issuer, o.Issuer),
 		MetadataURL:             cmp.Or(c.MetadataURL, o.MetadataURL),
+		EndSession:              cmp.Or(c.EndSession, o.EndSession),
+		Disabled:                c.Disabled,
+		IdPInitiated:            cmp.Or(c.IdPInitiated, &o.Portal),
 		AuthorizationParameters: firstNonNil(c.AuthorizationParameters, o.AuthorizationParameters),
 		TokenParameters:         firstNonNil(c.TokenParameters, o.TokenParameters),
 	}
@@ -206,27 +236,38 @@ func firstNonNil(a, b map[string]string) map[string]string {
 }
 
 // AllowsPasswords reports whether the UI also offers the password form.
-func (p *WebLogin) AllowsPasswords() bool { return p.opt.Passwords }
+func (p *WebLogin) AllowsPasswords() bool { return p.passwords }
 
-// IsIdPInitiated reports whether logins start at the identity provider.
-func (p *WebLogin) IsIdPInitiated() bool { return p.opt.Portal }
+// IsIdPInitiated reports whether the logins for any resource server start at the identity provider.
+func (p *WebLogin) IsIdPInitiated() bool {
+	return slices.ContainsFunc(p.clients, func(c *pageClient) bool { return *c.IdPInitiated })
+}
 
 // Providers returns the name and label of each login button.
 func (p *WebLogin) Providers() (all [][2]string) {
-	for _, name := range p.names {
-		all = append(all, [2]string{name, p.clients[name].Label})
+	for _, c := range p.clients {
+		all = append(all, [2]string{c.name, c.Label})
 	}
 	return all
+}
+
+func (p *WebLogin) find(name string) (*pageClient, error) {
+	for _, c := range p.clients {
+		if c.name == name {
+			return c, nil
+		}
+	}
+	return nil, fmt.Errorf("no single sign-on is configured for %.100q", name)
 }
 
 // Begin returns the provider's login URL, which later redirects the browser to redirectURI with a
 // code and state. It also returns the PKCE verifier that Finish needs.
 func (p *WebLogin) Begin(ctx context.Context, name, redirectURI, state string) (address, verifier string, err error) {
-	c := p.clients[name]
-	if c == nil {
-		return "", "", fmt.Errorf("no single sign-on is configured for %.100q", name)
+	c, err := p.find(name)
+	if err != nil {
+		return "", "", err
 	}
-	if p.opt.Portal {
+	if *c.IdPInitiated {
 		return c.Issuer, "", nil
 	}
 	d, err := c.discover(ctx)
@@ -237,17 +278,22 @@ func (p *WebLogin) Begin(ctx context.Context, name, redirectURI, state string) (
 	sum := sha256.Sum256([]byte(verifier))
 	params := parameters{{"response_type", "code"}, {"client_id", c.ID}, {"redirect_uri", redirectURI}, {"scope", c.Scopes}, {"state", state},
 		{"code_challenge", base64.RawURLEncoding.EncodeToString(sum[:])}, {"code_challenge_method", "S256"}}
-	separator := "?"
-	if strings.Contains(d.Authorization, "?") {
-		separator = "&"
-	}
-	address = d.Authorization + separator + params.encode()
+	address = withQuery(d.Authorization, params)
 	if len(c.AuthorizationParameters) > 0 {
 		address += "&" + encodeMap(c.AuthorizationParameters)
 	}
 	return address, verifier, nil
 }
 
+// withQuery appends parameters to a URL that may already have some.
+func withQuery(address string, params parameters) string {
+	if strings.Contains(address, "?") {
+		return address + "&" + params.encode()
+	}
+	return address + "?" + params.encode()
+}
+
+// discover returns the provider's endpoints. Configured endpoints replace discovered ones.
 func (c *pageClient) discover(ctx context.Context) (d discovery, err error) {
 	if c.provider.Authorization == "" || c.provider.Token == "" {
 		if c.MetadataURL != "" {
@@ -257,64 +303,9 @@ func (c *pageClient) discover(ctx context.Context) (d discovery, err error) {
 		}
 	}
 	d.Authorization, d.Token = cmp.Or(c.provider.Authorization, d.Authorization), cmp.Or(c.provider.Token, d.Token)
+	d.EndSession = cmp.Or(c.provider.EndSession, d.EndSession)
 	if err == nil && (!strings.HasPrefix(d.Authorization, "http") || d.Token == "") {
 		err = errors.New("the identity provider has no valid authorization and token endpoints")
 	}
 	return d, err
-}
-
-// Finish exchanges an authorization code for an access token and a refresh token, which may be
-// empty.
-func (p *WebLogin) Finish(
-	ctx context.Context, name, redirectURI, code, verifier string,
-) (token, refresh string, err error) {
-	return p.requestToken(ctx, name, parameters{{"grant_type", "authorization_code"}, {"code", code}, {"redirect_uri", redirectURI}, {"code_verifier", verifier}})
-}
-
-// Refresh returns a new access token, and the refresh token to use next time.
-func (p *WebLogin) Refresh(ctx context.Context, name, refresh string) (token, next string, err error) {
-	token, next, err = p.requestToken(ctx, name, parameters{{"grant_type", "refresh_token"}, {"refresh_token", refresh}})
-	return token, cmp.Or(next, refresh), err
-}
-
-func (p *WebLogin) requestToken(
-	ctx context.Context, name string, params parameters,
-) (token, refresh string, err error) {
-	c := p.clients[name]
-	if c == nil {
-		return "", "", fmt.Errorf("no single sign-on is configured for %.100q", name)
-	}
-	d, err := c.discover(ctx)
-	if err != nil {
-		return "", "", err
-	}
-	params.add("client_id", c.ID)
-	if c.Secret != "" {
-		params.add("client_secret", c.Secret)
-	}
-	body := params.encode()
-	if len(c.TokenParameters) > 0 {
-		body += "&" + encodeMap(c.TokenParameters)
-	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, d.Token, strings.NewReader(body))
-	if err != nil {
-		return "", "", err
-	}
-	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	r.Header.Set("Accept", "application/json")
-	resp, err := c.client.Do(r)
-	if err != nil {
-		return "", "", withoutURL(err)
-	}
-	defer resp.Body.Close()
-	var result struct {
-		Token   string `json:"access_token"`
-		Refresh string `json:"refresh_token"`
-		Error   string `json:"error"`
-	}
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxProviderResponseBytes)).Decode(&result)
-	if err != nil || result.Token == "" {
-		return "", "", fmt.Errorf("the identity provider returned no token: %d %.100q", resp.StatusCode, result.Error)
-	}
-	return result.Token, result.Refresh, nil
 }

@@ -174,7 +174,7 @@ func extensionSpecs() map[string]operationSpec {
 		"GET session":       {response: session},
 		"DELETE session":    {},
 		"DELETE logins":     {},
-		"GET sign-on":       {response: objectSchema("passwords:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
+		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
 		"GET watch": {query: "vhost:string name:string show:string sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +

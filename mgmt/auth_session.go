@@ -137,7 +137,7 @@ func (c *request) sessionToken(expiresAt time.Time) (string, error) {
 func (c *request) setCookie(token string, seconds int) {
 	http.SetCookie(c.w, &http.Cookie{Name: "leveret-" + c.broker().LoginTokenRealm(), Value: token,
 		Path: c.srv.opt.API.Prefix() + "/api", MaxAge: seconds,
-		HttpOnly: true, Secure: c.r.TLS != nil, SameSite: http.SameSiteStrictMode})
+		HttpOnly: true, Secure: c.isHTTPS(), SameSite: http.SameSiteStrictMode})
 }
 
 // getSession responds with the current user and that user's permissions, for the management UI.
@@ -168,18 +168,27 @@ func (c *request) getSession() error {
 		{"permissions", permissions}, {"vhosts", vhosts}, {"nodes", len(c.srv.peerNames()) + 1}})
 }
 
-// endSession logs out of the management UI. The CSRF check keeps other sites from doing so.
+// endSession logs out of the management UI. The CSRF check keeps other sites from doing so. With
+// the query provider=true, the response has the URL that also ends the login at the identity
+// provider, if there is one.
 func (c *request) endSession() error {
 	if c.r.Header.Get("Authorization") == "" && c.loginWithCookie() {
 		if err := c.checkCSRF(); err != nil {
 			return err
 		}
 	}
+	var logoutURL string
 	for _, k := range c.sessionCookies() {
+		if s := c.srv.externalSessions.get(k.Value); s != nil && s.provider != nil && c.web != nil {
+			logoutURL = s.provider.LogoutURL(c.browserURL("/"))
+		}
 		c.srv.externalSessions.remove(k.Value)
 	}
 	if len(c.sessionCookies()) > 0 {
 		c.setCookie("", -1)
+	}
+	if logoutURL != "" && c.query.Get("provider") == "true" {
+		return c.respond(object{{"logout_url", logoutURL}})
 	}
 	return c.respondNoContent()
 }

@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"sync"
 	"time"
@@ -17,20 +19,19 @@ import (
 // credentials, and the cookie holds only a session ID. Such sessions are valid only on this node,
 // and are lost when it stops.
 type externalSessionStore struct {
-	signOn SingleSignOn
-	mu     sync.Mutex // guards byID
-	byID   map[string]*externalSession
+	log  *slog.Logger
+	mu   sync.Mutex // guards byID
+	byID map[string]*externalSession
 }
 
 type externalSession struct {
-	expiresAt time.Time // immutable
+	expiresAt time.Time       // immutable
+	provider  ProviderSession // immutable; nil unless the login used the authorization code flow
 
 	lock      chan struct{} // a lock whose waiters can give up; it guards the following fields
 	user      *broker.User
 	attempt   broker.LoginAttempt
 	checkedAt time.Time // when the backends last accepted the login
-
-	provider, refreshToken string // for renewing the token; empty if it cannot be renewed
 }
 
 const (
@@ -92,10 +93,12 @@ func (st *externalSessionStore) find(ctx context.Context, b *broker.Broker, id s
 		return &found
 	}
 	err := st.relogin(ctx, b, &found)
-	s.attempt, s.refreshToken = found.attempt, found.refreshToken // the provider may accept a refresh token only once
+	s.attempt = found.attempt // keeps a refreshed token, even if the request was cancelled afterwards
 	if err != nil {
 		if ctx.Err() == nil {
 			st.remove(id)
+			st.log.Info("management session ended because its login could not be repeated",
+				"user", s.user.Name(), "err", err)
 		}
 		return nil
 	}
@@ -111,12 +114,13 @@ func (st *externalSessionStore) get(id string) *externalSession {
 
 // relogin repeats the login of a session. It first refreshes the token if that expires soon.
 func (st *externalSessionStore) relogin(ctx context.Context, b *broker.Broker, s *externalSession) (err error) {
-	if end := s.user.ExpiresAt(); s.refreshToken != "" && !end.IsZero() && end.Sub(b.Now()) < tokenRefreshMargin {
-		token, refresh, err := st.signOn.Refresh(ctx, s.provider, s.refreshToken)
+	end := s.user.ExpiresAt()
+	if s.provider != nil && s.provider.CanRefresh() && !end.IsZero() && end.Sub(b.Now()) < tokenRefreshMargin {
+		token, err := s.provider.Refresh(ctx)
 		if err != nil {
-			return err
+			return fmt.Errorf("refresh the token: %w", err)
 		}
-		s.attempt.Password, s.refreshToken = token, refresh
+		s.attempt.Password = token
 	}
 	s.user, err = b.Login(ctx, s.attempt)
 	return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -13,7 +14,7 @@ import (
 
 // SingleSignOn obtains tokens for browsers from identity providers, using the OAuth 2.0
 // authorization code flow with PKCE. The tokens stay in this node's sessions, and the management UI
-// never sees them.
+// never sees an access token.
 type SingleSignOn interface {
 	// Providers returns the names and labels of the providers to choose from.
 	Providers() [][2]string
@@ -25,8 +26,17 @@ type SingleSignOn interface {
 	// Begin returns the URL of the provider's login page, and the PKCE verifier that Finish needs
 	// together with the authorization code. back is the callback URL.
 	Begin(ctx context.Context, provider, back, state string) (address, verifier string, err error)
-	Finish(ctx context.Context, provider, back, code, verifier string) (token, refresh string, err error)
-	Refresh(ctx context.Context, provider, refresh string) (token, next string, err error)
+	Finish(ctx context.Context, provider, back, code, verifier string) (token string, _ ProviderSession, _ error)
+}
+
+// ProviderSession is a browser's login at an identity provider. Calls of CanRefresh and Refresh must
+// not overlap.
+type ProviderSession interface {
+	CanRefresh() bool
+	// Refresh returns a new access token.
+	Refresh(ctx context.Context) (token string, err error)
+	// LogoutURL returns the URL that ends the login and then sends the browser to returnTo, or "".
+	LogoutURL(returnTo string) string
 }
 
 // signOnCallbackPath is where providers redirect browsers after the login. It is RabbitMQ's path,
@@ -40,14 +50,14 @@ const (
 
 // signOnOptions lists the login methods that the management UI should offer.
 func (c *request) signOnOptions() error {
-	providers, passwords := list{}, !c.srv.opt.API.NoPasswords
+	providers, passwords, idpInitiated := list{}, !c.srv.opt.API.NoPasswords, false
 	if s := c.srv.opt.SignOn; s != nil {
-		passwords = passwords && s.AllowsPasswords()
+		passwords, idpInitiated = passwords && s.AllowsPasswords(), s.IsIdPInitiated()
 		for _, w := range s.Providers() {
 			providers = append(providers, object{{"name", w[0]}, {"label", w[1]}})
 		}
 	}
-	return c.respond(object{{"passwords", passwords}, {"ways", providers}})
+	return c.respond(object{{"passwords", passwords}, {"ways", providers}, {"idp_initiated", idpInitiated}})
 }
 
 // beginSignOn redirects a browser to a provider's login page. A cookie stores the state and the
@@ -86,15 +96,14 @@ func (s *Server) finishSignOn(w http.ResponseWriter, r *http.Request) {
 		c.signOnFailed(errSignOnNotStarted)
 		return
 	case given.Get("code") == "":
-		c.signOnFailed(badRequest("the identity provider returned no authorization code: " +
-			strings.Map(dropUnprintable, cmp.Or(given.Get("error"), "no error given"))))
+		c.signOnFailed(fmt.Errorf("the identity provider returned no authorization code: %.100q %.500q",
+			given.Get("error"), given.Get("error_description")))
 		return
 	}
-	provider := saved.Get("way")
-	token, refresh, err := s.opt.SignOn.Finish(r.Context(), provider, c.signOnCallbackURL(), given.Get("code"),
+	token, provider, err := s.opt.SignOn.Finish(r.Context(), saved.Get("way"), c.signOnCallbackURL(), given.Get("code"),
 		saved.Get("verifier"))
 	if err == nil {
-		err = c.beginTokenSession(provider, token, refresh)
+		err = c.beginTokenSession(token, provider)
 	}
 	if err != nil {
 		c.signOnFailed(err)
@@ -111,7 +120,7 @@ func (s *Server) idpInitiatedLogin(w http.ResponseWriter, r *http.Request) {
 		c.fail(notFound())
 		return
 	}
-	if err := c.beginTokenSession("", r.PostFormValue("access_token"), ""); err != nil {
+	if err := c.beginTokenSession(r.PostFormValue("access_token"), nil); err != nil {
 		c.signOnFailed(err)
 		return
 	}
@@ -120,8 +129,8 @@ func (s *Server) idpInitiatedLogin(w http.ResponseWriter, r *http.Request) {
 
 var errSignOnNotStarted = badRequest("the login was not started in this browser, or it has expired")
 
-// beginTokenSession logs in with a token and starts a management UI session.
-func (c *request) beginTokenSession(provider, token, refresh string) error {
+// beginTokenSession logs in with a token and starts a management UI session. provider may be nil.
+func (c *request) beginTokenSession(token string, provider ProviderSession) error {
 	if err := c.authenticate("", token); err != nil {
 		return err
 	}
@@ -134,27 +143,44 @@ func (c *request) beginTokenSession(provider, token, refresh string) error {
 	now, ttl := c.broker().Now(), cmp.Or(c.srv.opt.API.SessionFor, defaultSessionTTL)
 	id := rand.Text()
 	c.srv.externalSessions.add(id, &externalSession{user: c.user, attempt: c.attempt, expiresAt: now.Add(ttl),
-		provider: provider, refreshToken: refresh}, now)
+		provider: provider}, now)
 	c.setCookie(id, int(ttl/time.Second))
 	return nil
 }
 
-// signOnCallbackURL returns the callback URL as the browser sees this node. It honours
-// X-Forwarded-Proto from a reverse proxy.
-func (c *request) signOnCallbackURL() string {
+// isHTTPS reports whether the browser uses HTTPS, possibly to a proxy that terminates TLS. In a list
+// of proxies, the first is the one that the browser reached. The headers need no trust, because a
+// client that forges them affects only its own cookies and redirects.
+func (c *request) isHTTPS() bool {
+	first := func(header string) string {
+		value, _, _ := strings.Cut(c.r.Header.Get(header), ",")
+		return strings.ToLower(strings.TrimSpace(value))
+	}
+	for pair := range strings.SplitSeq(first("Forwarded"), ";") {
+		if pair = strings.TrimSpace(pair); pair == "proto=https" || pair == `proto="https"` {
+			return true
+		}
+	}
+	return c.r.TLS != nil || first("X-Forwarded-Proto") == "https"
+}
+
+// browserURL returns the URL of a path as the browser sees this node.
+func (c *request) browserURL(path string) string {
 	scheme := "http"
-	if c.r.TLS != nil || strings.EqualFold(c.r.Header.Get("X-Forwarded-Proto"), "https") {
+	if c.isHTTPS() {
 		scheme = "https"
 	}
-	return scheme + "://" + c.r.Host + c.srv.opt.API.Prefix() + signOnCallbackPath
+	return scheme + "://" + c.r.Host + c.srv.opt.API.Prefix() + path
 }
+
+func (c *request) signOnCallbackURL() string { return c.browserURL(signOnCallbackPath) }
 
 // setSignOnCookie sets the cookie for a sign-on in progress. Unlike the session cookie it is
 // SameSite=Lax, so that the browser sends it when the provider redirects back.
 func (c *request) setSignOnCookie(value string, ttl time.Duration) {
 	http.SetCookie(c.w, &http.Cookie{Name: signOnCookie, Value: url.QueryEscape(value),
 		Path: c.srv.opt.API.Prefix() + "/", MaxAge: int(ttl / time.Second),
-		HttpOnly: true, Secure: strings.HasPrefix(c.signOnCallbackURL(), "https:"), SameSite: http.SameSiteLaxMode})
+		HttpOnly: true, Secure: c.isHTTPS(), SameSite: http.SameSiteLaxMode})
 }
 
 // signOnFailed logs the reason and redirects to the management UI, which shows a generic failure.

@@ -55,7 +55,7 @@ func New(opt Options) *Server {
 		opt.Log = new(LogTail)
 	}
 	s := &Server{opt: opt, endpoints: groupByPath(routes), limiter: newRenderLimiter(runtime.GOMAXPROCS(0))}
-	s.externalSessions.signOn = opt.SignOn
+	s.externalSessions.log = s.opt.Logger
 	s.samples = newSampler(&s.opt.API)
 	s.samples.broker, s.samples.conns, s.samples.usage, s.samples.afterSample = opt.Broker, opt.Clients,
 		s.resourceUsage, s.feed.resetIfIdle

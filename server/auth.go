@@ -22,7 +22,8 @@ func (s *Server) openAuth() (broker.AuthProvider, error) {
 		return nil, nil
 	}
 	internal := internalBackend{s}
-	l, err := login.New(s.opt.Logins, login.Dependencies{Internal: internal, TLS: clientTLS, Now: s.opt.Clock.Now})
+	l, err := login.New(s.opt.Logins, login.Dependencies{Internal: internal, TLS: clientTLS, Now: s.opt.Clock.Now,
+		Logger: s.opt.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +40,21 @@ func (s *Server) singleSignOn() mgmt.SingleSignOn {
 	if webLogin == nil {
 		return nil
 	}
-	return webLogin
+	return webSignOn{webLogin}
+}
+
+// webSignOn adapts login.WebLogin to mgmt.SingleSignOn.
+type webSignOn struct{ *login.WebLogin }
+
+// Finish exchanges an authorization code for an access token.
+func (w webSignOn) Finish(
+	ctx context.Context, provider, back, code, verifier string,
+) (string, mgmt.ProviderSession, error) {
+	token, session, err := w.WebLogin.Finish(ctx, provider, back, code, verifier)
+	if err != nil {
+		return "", nil, err
+	}
+	return token, session, nil
 }
 
 // authProvider implements broker.AuthProvider with a chain of auth backends.
@@ -145,9 +160,9 @@ func clientTLS(o login.TLS) (*tls.Config, error) {
 			return nil, fmt.Errorf("TLS CA certificates: %w", err)
 		}
 	}
-	if o.AnyHost && !o.NoVerify {
-		c.InsecureSkipVerify, c.VerifyConnection = true, func(s tls.ConnectionState) error {
-			return verifyChain(s, c.RootCAs)
+	if !o.NoVerify && (o.AnyHost || o.Depth != nil) {
+		c.InsecureSkipVerify, c.VerifyConnection = o.AnyHost, func(s tls.ConnectionState) error {
+			return verifyChain(s, c.RootCAs, o.Depth)
 		}
 	}
 	if o.CertFile == "" {
@@ -161,12 +176,21 @@ func clientTLS(o login.TLS) (*tls.Config, error) {
 	return c, nil
 }
 
-// verifyChain verifies a server's certificate chain without checking its host name.
-func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {
+// verifyChain verifies a server's certificate chain without checking its host name. If depth is not
+// nil, the chain may have at most that many intermediate CAs.
+func verifyChain(s tls.ConnectionState, roots *x509.CertPool, depth *int) error {
 	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, c := range s.PeerCertificates[1:] {
 		o.Intermediates.AddCert(c)
 	}
-	_, err := s.PeerCertificates[0].Verify(o)
-	return err
+	chains, err := s.PeerCertificates[0].Verify(o)
+	if err != nil || depth == nil {
+		return err
+	}
+	for _, chain := range chains {
+		if len(chain)-2 <= *depth { // neither the server's certificate nor the root counts
+			return nil
+		}
+	}
+	return fmt.Errorf("the server's certificate chain has more than %d intermediate CAs; raise the TLS option depth", *depth)
 }

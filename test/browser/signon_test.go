@@ -53,10 +53,15 @@ func identityProvider(t *testing.T) *httptest.Server {
 	m.HandleFunc("/token", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]string{"access_token": adminToken(t)})
 	})
+	m.HandleFunc("/logout", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		_, _ = w.Write([]byte(`<!doctype html><title>Provider</title><link rel="icon" href="data:,">Goodbye, Ann`))
+	})
 	return s
 }
 
-// TestSingleSignOn checks the redirect to an identity provider and back to the requested page.
+// TestSingleSignOn checks the redirect to an identity provider and back to the requested page, and
+// the logout at the provider, while passwords are disabled.
 func TestSingleSignOn(t *testing.T) {
 	provider := identityProvider(t)
 	n := start(t)
@@ -65,12 +70,17 @@ func TestSingleSignOn(t *testing.T) {
 		{Authn: "oauth2", Authz: []string{"oauth2"}}},
 		OAuth2: login.OAuth2{Resource: login.Resource{ID: "mq"},
 			Provider: login.Provider{DefaultKey: "k", Keys: map[string]string{"k": login.SharedSecret + signOnSecret},
-				Authorization: provider.URL + "/auth", Token: provider.URL + "/token"}},
-		Page: login.Page{On: true, PageClient: login.PageClient{ID: "page", Label: "the farm"}}}
+				Authorization: provider.URL + "/auth", Token: provider.URL + "/token",
+				EndSession: provider.URL + "/logout"}},
+		Page: login.Page{On: true, Passwords: true, PageClient: login.PageClient{ID: "page", Label: "the farm"}}}
+	n.options.Web.API.NoPasswords = true
 	n.startServer()
 	p := openTab(t, n.uiURL()+"?sign-on=failed#/queues")
 	p.allowError("status of 401")
 	p.see("Single sign-on failed.")
+	if eval[bool](p, "document.querySelector('input[type=password]') !== null") {
+		t.Error("the login page has a password form")
+	}
 	p.click("Log in with the farm")
 	p.see("I am Ann")
 	p.click("I am Ann")
@@ -80,4 +90,7 @@ func TestSingleSignOn(t *testing.T) {
 	}
 	p.do(chromedp.Reload())
 	p.see("No queues yet.") // still logged in
+	p.click("User menu")
+	p.click("Log out")
+	p.see("Goodbye, Ann")
 }

@@ -192,10 +192,10 @@ func TestLoginButtons(t *testing.T) {
 	const providers = "auth_oauth2.oauth_providers.a.issuer = https://a.example\nauth_oauth2.oauth_providers.b.jwks_uri = https://b.example/keys\n"
 	for file, want := range map[string]string{
 		issuer:          "mq",
-		issuer + others: "dev mq prod",
-		issuer + others + "management.oauth_resource_servers.prod.label = Production": "dev mq Production",
+		issuer + others: "dev-mq mq prod-mq",
+		issuer + others + "management.oauth_resource_servers.prod.label = Production": "dev-mq mq Production",
 		// b is only for applications
-		others + providers + "auth_oauth2.default_oauth_provider = a\nauth_oauth2.resource_servers.dev.oauth_provider_id = b": "mq prod",
+		others + providers + "auth_oauth2.default_oauth_provider = a\nauth_oauth2.resource_servers.dev.oauth_provider_id = b": "mq prod-mq",
 	} {
 		p, err := login.NewWebLogin(mustParseConfig(t, "rabbitmq.conf", page+file), loadTLSConfig)
 		if err != nil {

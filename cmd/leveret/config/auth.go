@@ -133,8 +133,7 @@ func httpAuthKeys(h *login.HTTP) []key {
 		{name: "auth_http.topic_path", set: nonEmptyString(&h.TopicPath)},
 		{name: "auth_http.request_timeout", set: authTimeout(&h.RequestTimeout)},
 		{name: "auth_http.connection_timeout", set: authTimeout(&h.ConnectTimeout)},
-		{name: "auth_http.authorization_failure_disclosure", class: Missing,
-			ignoreReason: "the reason for a denial is written only to the log"},
+		{name: "auth_http.authorization_failure_disclosure", lenient: true, set: boolean(&h.DiscloseReasons)},
 	}, clientTLSKeys("auth_http.ssl_options", &h.TLS)...)
 }
 
@@ -177,8 +176,8 @@ func clientTLSKeys(prefix string, t *login.TLS) []key {
 		{name: p + "versions.$version", set: limited(limits.version)},
 		{name: p + "ciphers.$cipher", set: limited(limits.cipher)},
 		{name: p + "fail_if_no_peer_cert", class: Internal, ignoreReason: "a TLS server always presents a certificate"},
-		{name: p + "depth", class: Protection, fix: "trust only the issuing CA in cacertfile and remove the setting",
-			ignoreReason: "the length of the server's certificate chain is not limited"},
+		{name: p + "depth", lenient: true, set: optional(&t.Depth, func(at *int) setter { return integer(at, 0, 255) })},
+		{name: p + "reuse_sessions", class: Internal, ignoreReason: "sessions with auth backends are never resumed"},
 		{name: p + "crl_check", set: unsupported("revocation lists are not checked for auth backend servers", "false")},
 	}
 	for _, k := range tlsKeys(prefix, new(TLS)) { // the remaining keys are handled as for listeners
@@ -190,8 +189,22 @@ func clientTLSKeys(prefix string, t *login.TLS) []key {
 	return all
 }
 
-// serverName accepts the host name to expect in the service's certificate. It ignores the values
-// disable and none, which turn off SNI in RabbitMQ.
+// optional stores a pointer to the value that parse accepts, for settings whose zero value differs
+// from their default.
+func optional[T any](at **T, parse func(*T) setter) setter {
+	return func(s Setting) error {
+		value := new(T)
+		err := parse(value)(s)
+		if err == nil {
+			*at = value
+		}
+		return err
+	}
+}
+
+// serverName accepts the host name to expect in the service's certificate. The values disable and
+// none turn off SNI in RabbitMQ, and with it the host name check. They change nothing here, so that
+// only hostname_verification can weaken the verification.
 func serverName(t *login.TLS) setter {
 	return func(s Setting) error {
 		if s.Value == "disable" || s.Value == "none" {

@@ -31,9 +31,12 @@ func ldapKeys(l *login.LDAP) []key {
 		{name: p + "queries.resource_access", set: query(&l.Resource)},
 		{name: p + "queries.topic_access", set: query(&l.Topic)},
 		{name: p + "queries.tags", set: tagQueries(&l.Tags)},
-		{name: p + "log", class: Internal,
-			ignoreReason: "refused logins are always logged with their reason, and passwords never"},
-		{name: p + "pool_size", class: Internal, ignoreReason: "LDAP connections are opened on demand"},
+		{name: p + "log", lenient: true, set: func(s Setting) error {
+			err := s.checkOneOf("false", "true", "network", "network_unsafe")
+			l.Log = err == nil && s.Value != "false"
+			return err
+		}},
+		{name: p + "pool_size", lenient: true, set: integer(&l.PoolSize, 1, math.MaxInt32)}, // from advanced.config
 	}
 	for name, at := range map[string]*login.Bind{"dn_lookup_bind": &l.LookupBind, "other_bind": &l.OtherBind} {
 		all = append(all, key{name: p + name, set: bindMode(at)},

@@ -119,8 +119,10 @@ func providerKeys(prefix string, of func(Setting) *login.Provider) []key {
 		{name: prefix + "jwks_uri", set: keysURL},
 		{name: prefix + "authorization_endpoint", set: at(func(p *login.Provider) *string { return &p.Authorization })},
 		{name: prefix + "token_endpoint", set: at(func(p *login.Provider) *string { return &p.Token })},
-		{name: prefix + "end_session_endpoint",
-			class: Missing, ignoreReason: "logging out ends only the management UI session, not the identity provider's"},
+		{name: prefix + "end_session_endpoint", lenient: true,
+			set: set(func(p *login.Provider) setter { return browserURL(&p.EndSession) })},
+		{name: prefix + "additional_issuers.$n",
+			set: set(func(p *login.Provider) setter { return stringList(&p.OtherNames) })},
 		{name: prefix + "discovery_endpoint_path",
 			set: set(func(p *login.Provider) setter { return nonEmptyString(&p.DiscoveryPath) })},
 		{name: prefix + "discovery_endpoint_params.$name",
@@ -167,6 +169,17 @@ func secureURL(at *string) setter {
 			return s.errorf("must be an https:// URL, because an attacker who can alter the responses could " +
 				"log in as any user")
 		}
+		return nil
+	}
+}
+
+// browserURL accepts a URL to which the management UI can send a browser.
+func browserURL(at *string) setter {
+	return func(s Setting) error {
+		if u, err := url.Parse(s.Value); err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+			return s.errorf("must be an https:// or http:// URL")
+		}
+		*at = s.Value
 		return nil
 	}
 }

@@ -146,7 +146,7 @@ auth_ldap.queries.tags = '''
 	want := login.LDAP{Servers: []string{"a.example", "b.example"},
 		UserDN:     "cn=${username},ou=people,dc=example,dc=org",
 		LookupBind: login.Bind{DN: "cn=reader", Password: "x"}, OtherBind: login.Bind{Anonymous: true},
-		Timeout: 2 * time.Second, IdleTimeout: -1}
+		Timeout: 2 * time.Second, IdleTimeout: -1, Log: true}
 	if !reflect.DeepEqual(l, want) {
 		t.Errorf("%+v\nwant %+v", l, want)
 	}
@@ -165,5 +165,22 @@ management.oauth_resource_servers.prod.label = Production`)
 		Clients: map[string]*login.PageClient{"prod": {Label: "Production"}}}
 	if err != nil || !reflect.DeepEqual(o.Auth.Page, want) {
 		t.Errorf("%+v, %v\nwant %+v", o.Auth.Page, err, want)
+	}
+}
+
+// Earlier releases ignored these keys, so an invalid value must not prevent a start.
+func TestInvalidValuesOfFormerlyIgnoredAuthKeys(t *testing.T) {
+	for _, line := range []string{
+		"auth_ldap.log = yes", "auth_ldap.pool_size = 0", "auth_ldap.ssl_options.depth = -1",
+		"auth_oauth2.oauth_providers.p.https.depth = deep", "auth_http.authorization_failure_disclosure = on",
+		"auth_oauth2.end_session_endpoint = javascript:alert(1)",
+		"management.oauth_resource_servers.1.oauth_initiated_logon_type = portal",
+		"management.oauth_resource_servers.1.oauth_end_session_endpoint = /logout",
+	} {
+		key, _, _ := strings.Cut(line, " = ")
+		o, err := load(t, line)
+		if err != nil || len(o.Problems) != 1 || !strings.Contains(o.Problems[0].Text, key) {
+			t.Errorf("%s: %v, problems %v", line, err, o.Problems)
+		}
 	}
 }

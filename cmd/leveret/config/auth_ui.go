@@ -34,13 +34,16 @@ func uiClientKeys(prefix string, of func(Setting) *login.PageClient) []key {
 		{name: prefix + "oauth_response_type",
 			class: Internal, ignoreReason: "the management UI always uses the authorization code flow"},
 	}
-	if prefix != "management." {
-		all = append(all, one("label", func(c *login.PageClient) *string { return &c.Label }),
-			key{name: prefix + "oauth_initiated_logon_type",
-				class: Missing, ignoreReason: "management.oauth_initiated_logon_type applies to all resource servers"},
-			key{name: prefix + "id", class: Missing, ignoreReason: "the name in the key identifies the resource server"},
-			key{name: prefix + "oauth_end_session_endpoint",
-				class: Missing, ignoreReason: "logging out ends only the management UI session"})
+	if prefix == "management." {
+		return all
 	}
-	return all
+	logonType := func(at *bool) setter { return boolChoice(at, "idp_initiated", "sp_initiated") }
+	all = append(all, one("label", func(c *login.PageClient) *string { return &c.Label }),
+		key{name: prefix + "disabled", set: set(func(c *login.PageClient) setter { return boolean(&c.Disabled) })})
+	return append(all, lenient(
+		one("id", func(c *login.PageClient) *string { return &c.ResourceID }),
+		key{name: prefix + "oauth_initiated_logon_type",
+			set: set(func(c *login.PageClient) setter { return optional(&c.IdPInitiated, logonType) })},
+		key{name: prefix + "oauth_end_session_endpoint",
+			set: set(func(c *login.PageClient) setter { return browserURL(&c.EndSession) })})...)
 }

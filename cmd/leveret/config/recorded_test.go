@@ -20,8 +20,8 @@ var knownDifferences = map[string]struct{ settings, refused, because string }{
 		settings: `[{rabbitmq_auth_backend_http,[{ssl_options,[{verify,verify_peer}]}]}]`},
 	"auth_ldap.servers.1 = a.example": {because: "RabbitMQ reverses the servers and tries the last one first",
 		settings: `[{rabbitmq_auth_backend_ldap,[{dn_lookup_base,"dc=example,dc=org"},{dn_lookup_attribute,"uid"},{user_dn_pattern,"cn=${username},ou=people,dc=example,dc=org"},
-			{timeout,2000},{port,389},{servers,["a.example","b.example"]},{dn_lookup_bind,{"cn=reader,dc=example,dc=org","x"}},{other_bind,anon}]}]`},
-	"auth_ldap.log = yes": {settings: `[]`, because: "the key has no effect, whatever its value"},
+			{timeout,2000},{port,389},{servers,["a.example","b.example"]},{dn_lookup_bind,{"cn=reader,dc=example,dc=org","x"}},{other_bind,anon},{log,network_unsafe}]}]`},
+	"auth_ldap.log = yes": {settings: `[]`, because: "earlier releases started with any value"},
 	"auth_ldap.queries.tags = [{administrator,{constant,true}}]": {because: "a key since 4.2.1",
 		settings: `[{rabbitmq_auth_backend_ldap,[{tag_queries,[{administrator,{constant,true}}]}]}]`},
 	"auth_oauth2.resource_server_id = mq": {because: "RabbitMQ reverses the algorithms and has already read the key file",
@@ -37,7 +37,7 @@ var knownDifferences = map[string]struct{ settings, refused, because string }{
 
 // matchesDefault lists the lines that only restate the default.
 var matchesDefault = map[string]bool{
-	"auth_backends.1.authz = internal": true, "auth_ldap.other_bind = as_user": true, "auth_ldap.log = true": true, "auth_ldap.log = yes": true,
+	"auth_backends.1.authz = internal": true, "auth_ldap.other_bind = as_user": true, "auth_ldap.log = yes": true,
 	"auth_http.ssl_options.verify = verify_peer": true,
 }
 

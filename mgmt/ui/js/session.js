@@ -37,7 +37,8 @@ export async function startSession() {
 	if (signOnResult)
 		history.replaceState(null, '', location.pathname + (sessionStorage.getItem(returnUrlKey) ?? location.hash))
 	sessionStorage.removeItem(returnUrlKey)
-	if (signOnResult === 'done' || localStorage.getItem(nodeStorageKey)) {
+	// With IdP-initiated login, a proxy may add the token to every request, so that no session is needed.
+	if (signOnResult === 'done' || localStorage.getItem(nodeStorageKey) || (await loginMethods()).idp_initiated) {
 		try {
 			return setSession(await request('GET', 'leveret/session', undefined, { noRetry: true }))
 		} catch (err) {
@@ -66,13 +67,18 @@ sessionHooks.renew = async () => {
 }
 
 export async function logout() {
-	await request('DELETE', 'leveret/session', undefined, { noRetry: true }).catch(err => {
+	const result = await request('DELETE', 'leveret/session?provider=true', undefined, { noRetry: true }).catch(err => {
 		if (err.status !== 401) throw err
 	})
 	localStorage.removeItem(nodeStorageKey)
+	if (result?.logout_url) return location.assign(result.logout_url)
 	location.hash = '#/'
 	location.reload()
 }
+
+/** Returns the login methods that the node offers. */
+const loginMethods = () =>
+	request('GET', 'leveret/sign-on', undefined, { noRetry: true }).catch(() => ({ passwords: true, ways: [] }))
 
 /** @type {Promise<void> | null} */
 let pendingLogin = null
@@ -82,9 +88,8 @@ let pendingLogin = null
  * @param {boolean} [failed] whether single sign-on has just failed
  */
 export function login(failed = false) {
-	return (pendingLogin ??= request('GET', 'leveret/sign-on', undefined, { noRetry: true })
-		.catch(() => ({ passwords: true, ways: [] }))
-		.then(loginMethods => showLoginDialog(loginMethods, failed))
+	return (pendingLogin ??= loginMethods()
+		.then(offered => showLoginDialog(offered, failed))
 		.finally(() => {
 			pendingLogin = null
 		}))
@@ -149,6 +154,11 @@ function showLoginDialog({ passwords, ways: providers }, failed) {
 			),
 		)
 		if (failed) setChildren(errorText, 'Single sign-on failed. See the node’s log for the reason.')
+		else if (!passwords && !providers.length)
+			setChildren(
+				errorText,
+				'No login method is available: management.disable_basic_auth is set, and single sign-on is not configured.',
+			)
 		const dialog = h('dialog.login-dialog', { 'aria-label': 'Log in' }, form)
 		dialog.addEventListener('cancel', e => e.preventDefault())
 		form.addEventListener('submit', async e => {
