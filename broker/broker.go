@@ -130,6 +130,7 @@ type Broker struct {
 	totals             totals
 	replies            directReplies
 	alarms             alarms
+	rebalanced         rebalanceCounts
 	random             random
 	events             events
 	droppedDeadLetters atomic.Uint64 // dead letters that no queue accepted
@@ -158,6 +159,7 @@ type topology struct {
 	exchangesByID   map[uint64]*exchangeRef
 	users           map[string]*userUsage // users with open sessions, by name
 	connectionCount int                   // open sessions that have a connection
+	admissions      admissions            // connections and channels that wait for the counts of other nodes
 	lastImport      ImportReport          // report of the last import
 	// convertedAtStartup lists the queues that got their first replica at this startup, until the
 	// other nodes are told.

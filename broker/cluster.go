@@ -86,7 +86,7 @@ func (b *Broker) placeQueue(def *meta.Queue) []meta.Change {
 		return nil
 	}
 	applied := b.vhosts[def.VHost].policies.prematch(queueTarget(def.Name, def.Arguments))
-	b.opt.Cluster.Place(def, b.placement(def, applied), b.queuesPerNode)
+	b.place(def, applied)
 	return b.assignReplicaIDs(def.Replicas)
 }
 

@@ -55,6 +55,7 @@ func (s *Session) unregister() {
 		return
 	}
 	s.open = false
+	s.releaseChannel()
 	name := s.opt.User.Name()
 	if !s.opt.User.operator && !s.IsExternalUser() {
 		s.vhost.releaseAccess(name)
@@ -75,19 +76,34 @@ func (b *Broker) checkConnectionLimits(v *vhost, user string) error {
 	if limit := b.opt.Limits.Connections; limit > 0 && b.connectionCount >= limit {
 		return message.Errorf(message.NotAllowed, "connection refused: node connection limit (%d) is reached", limit)
 	}
-	if limit, ok := b.meta.VHosts[v.name].Limits.Of("max-connections"); ok && int64(len(v.sessions)) >= limit {
-		return message.Errorf(message.NotAllowed,
-			"access to vhost '%s' refused for user '%s': connection limit (%d) is reached", v.name, user, limit)
-	}
-	have := 0
+	used := Usage{VHostConnections: int64(len(v.sessions))}
 	if p := b.users[user]; p != nil {
-		have = len(p.sessions)
+		used.UserConnections = int64(len(p.sessions))
 	}
-	if limit, ok := b.userLimit(user, "max-connections"); ok && int64(have) >= limit {
+	return b.checkSharedLimits(v.name, user, used)
+}
+
+// checkSharedLimits refuses a connection if the used connections have reached the limit of the
+// virtual host or the user. mu must be held.
+func (b *Broker) checkSharedLimits(vhost, user string, used Usage) error {
+	if limit, ok := b.vhostLimit(vhost, "max-connections"); ok && used.VHostConnections >= limit {
+		return message.Errorf(message.NotAllowed,
+			"access to vhost '%s' refused for user '%s': connection limit (%d) is reached", vhost, user, limit)
+	}
+	if limit, ok := b.userLimit(user, "max-connections"); ok && used.UserConnections >= limit {
 		return message.Errorf(message.NotAllowed,
 			"connection refused for user '%s': user connection limit (%d) is reached", user, limit)
 	}
 	return nil
+}
+
+// vhostLimit returns the named limit of a virtual host, or false if it is not set. mu must be held.
+func (b *Broker) vhostLimit(vhost, name string) (int64, bool) {
+	v := b.meta.VHosts[vhost]
+	if v == nil { // the virtual host was deleted, and its sessions are being closed
+		return 0, false
+	}
+	return v.Limits.Of(name)
 }
 
 // userLimit returns the named limit of a user, or false if it is not set. mu must be held.
@@ -101,7 +117,7 @@ func (b *Broker) userLimit(user, name string) (int64, bool) {
 
 // CheckChannelLimit refuses a new channel if the node or the user has reached its limit. As in
 // RabbitMQ, the error closes the connection. A channel counts from NewPublisher until
-// Publisher.Close.
+// Publisher.Close. In a cluster, the call waits for the other nodes if the user has a limit.
 func (s *Session) CheckChannelLimit() error {
 	if limit := s.b.opt.Limits.Channels; limit > 0 && s.b.channels.Load() >= int64(limit) {
 		return message.Errorf(message.NotAllowed,
@@ -111,7 +127,11 @@ func (s *Session) CheckChannelLimit() error {
 	s.b.mu.RLock()
 	limit, ok := s.b.userLimit(s.opt.User.Name(), "max-channels")
 	s.b.mu.RUnlock()
-	if ok && s.usage.channels.Load() >= limit {
+	if !ok {
+		return nil
+	}
+	peers, clustered := s.b.opt.Cluster.(UsageCounter)
+	if s.usage.channels.Load() >= limit || clustered && s.opt.Close != nil && !s.reserveChannel(peers, limit) {
 		return message.Errorf(message.NotAllowed,
 			"number of channels opened for user '%s' has reached the maximum allowed user limit of (%d)",
 			s.opt.User.Name(), limit)
@@ -121,7 +141,9 @@ func (s *Session) CheckChannelLimit() error {
 
 // countChannel adds n to the open channels of the user and the node.
 func (s *Session) countChannel(n int64) {
-	s.usage.channels.Add(n)
+	if n < 0 || !s.channelReserved.Swap(false) {
+		s.usage.channels.Add(n)
+	}
 	s.b.channels.Add(n)
 }
 

@@ -21,6 +21,11 @@ type Placement struct {
 	Nodes []string
 	// If Exact is set, surplus replicas and replicas outside Nodes are removed.
 	Exact bool
+	// TargetSize is the size that an argument or policy sets for the membership reconciliation of a
+	// quorum queue, or 0.
+	TargetSize int
+	// ReplicaLoad is Broker.ReplicaLoad for Cluster.Place, which runs with the topology locked.
+	ReplicaLoad func() map[uint64]int
 }
 
 // PlacementDefaults applies to queues whose arguments and policies do not specify a placement.
@@ -49,7 +54,7 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 		// The order of precedence is RabbitMQ's.
 		p := Placement{Locator: cmp.Or(byPolicy("queue-leader-locator"), argument(leaderLocatorArg), o.LeaderLocator)}
 		if kind == "quorum_queues" {
-			p.Replicas = b.groupSize(def.Arguments, policy)
+			p.Replicas, p.TargetSize = b.groupSize(def.Arguments, policy)
 			if isSetByOperator(def.Replicas) {
 				p.Replicas = len(remainingReplicas(def.Replicas))
 			}
@@ -65,16 +70,23 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 	return p
 }
 
-// groupSize returns the target number of replicas for a quorum queue.
-func (b *Broker) groupSize(args message.Table, policy map[string]any) int {
+// groupSize returns the number of replicas for a quorum queue, and its Placement.TargetSize.
+func (b *Broker) groupSize(args message.Table, policy map[string]any) (replicas, targetSize int) {
 	count := func(v any) int {
 		n, _ := message.Int(v)
 		return int(min(max(n, 0), math.MaxInt32))
 	}
 	initial, _ := args.Get("x-quorum-initial-group-size")
 	target, _ := args.Get("x-quorum-target-group-size")
-	return max(cmp.Or(count(initial), b.opt.Placement.Replicas, defaultQuorumReplicas),
-		count(target), count(policy["target-group-size"]))
+	targetSize = max(count(target), count(policy["target-group-size"]))
+	return max(cmp.Or(count(initial), b.opt.Placement.Replicas, defaultQuorumReplicas), targetSize), targetSize
+}
+
+// place sets the nodes of a new queue under the policies a. mu must be held.
+func (b *Broker) place(def *meta.Queue, a *appliedPolicies) {
+	p := b.placement(def, a)
+	p.ReplicaLoad = b.replicaLoad
+	b.opt.Cluster.Place(def, p, b.queuesPerNode)
 }
 
 // applyMirrorPolicy converts the ha-* keys of a policy to a placement. RabbitMQ 3.10 mirrors such

@@ -56,7 +56,7 @@ func (b *Broker) AddReplica(ctx context.Context, q *meta.Queue, node string) err
 	if !b.poll(ctx, electionTimeout, func() bool { _, led := b.opt.Cluster.Leader(q); return led }) {
 		return ErrNoLeader
 	}
-	return b.setReplicasByOperator(ctx, q.ID, func(rs []meta.Replica) ([]meta.Replica, error) {
+	return b.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {
 		if at := replicaIndex(rs, nodeID); at >= 0 {
 			rs[at] = cancelRemoval(rs[at])
 			return rs, nil
@@ -72,7 +72,7 @@ func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) 
 	if !ok || !b.isReplicated(q) {
 		return ErrNoNode
 	}
-	return b.setReplicasByOperator(ctx, q.ID, func(rs []meta.Replica) ([]meta.Replica, error) {
+	return b.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {
 		at := replicaIndex(rs, nodeID)
 		// As in RabbitMQ, removing a replica that does not exist succeeds.
 		if at < 0 || replicaIndex(remainingReplicas(rs), nodeID) < 0 {
@@ -159,10 +159,10 @@ func (b *Broker) countReachable(rs []meta.Replica) (n int) {
 	return n
 }
 
-// setReplicasByOperator applies an operator's change to the replicas of a queue, and marks them as
-// SetByOperator.
+// setReplicasByOperator applies an operator's change to the replica of a queue on a node. It marks
+// the queue's replicas as SetByOperator, and records whether the node was shrunk.
 func (b *Broker) setReplicasByOperator(
-	ctx context.Context, id uint64, change func([]meta.Replica) ([]meta.Replica, error),
+	ctx context.Context, id, node uint64, change func([]meta.Replica) ([]meta.Replica, error),
 ) error {
 	return b.administer(ctx, func() ([]meta.Change, error) {
 		r := b.replicas[id]
@@ -180,7 +180,8 @@ func (b *Broker) setReplicasByOperator(
 		for i := range replicas {
 			replicas[i].SetByOperator = true
 		}
-		cs := b.assignReplicaIDs(replicas)
+		removed := replicaIndex(remainingReplicas(replicas), node) < 0
+		cs := append(b.assignReplicaIDs(replicas), b.markShrunk(node, removed)...)
 		return append(cs, b.setReplicas(r.ref, replicas)...), nil
 	})
 }

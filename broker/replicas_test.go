@@ -286,7 +286,7 @@ func TestOperatorReplicaCountIsKept(t *testing.T) {
 	s := newReplicaRig(t)
 	s.quorum("q")
 	q := s.lead("q")
-	s.must(s.setReplicasByOperator(t.Context(), q.ID(), func(rs []meta.Replica) ([]meta.Replica, error) {
+	s.must(s.setReplicasByOperator(t.Context(), q.ID(), 3, func(rs []meta.Replica) ([]meta.Replica, error) {
 		return append(rs, meta.Replica{Node: 3, Added: true}), nil
 	}))
 	for _, c := range []struct {

@@ -39,6 +39,8 @@ type Session struct {
 	usage  *userUsage // the user's open sessions and channels
 	open   bool       // guarded by Broker.mu
 
+	channelReserved atomic.Bool // usage counts a channel that is about to open; see reserveChannel
+
 	// preauthorized holds the decisions for an external user's latest method. The value is
 	// immutable.
 	preauthorized atomic.Pointer[Preauthorization]
@@ -50,7 +52,8 @@ type Session struct {
 // OpenSession opens a session for a user in a virtual host. Errors are *message.Error 530, in
 // RabbitMQ's wording.
 //
-// For an external user, it first asks the authorization backend, which may block.
+// For an external user, it first asks the authorization backend, which may block. In a cluster, it
+// also waits for the other nodes if the user or the virtual host has a connection limit.
 func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 	s := &Session{b: b, opt: o, owned: map[*queueRef]bool{}}
 	refused := o.User.authorizer != nil && b.hasVHost(o.VHost) &&
@@ -77,6 +80,9 @@ func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 			o.VHost, o.User.Name())
 	}
 	s.register()
+	if err := s.admitToCluster(); err != nil {
+		return nil, err
+	}
 	s.connectionEvent("connection.created")
 	return s, nil
 }

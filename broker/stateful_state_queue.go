@@ -131,7 +131,7 @@ func (b *Broker) createStateQueues(x *exchangeRef) (cs []meta.Change) {
 				{Name: stateArgument, Value: int64(x.def.ID)}}}
 		var reserved []meta.Change
 		def.ID, reserved = b.meta.NextID()
-		b.opt.Cluster.Place(def, b.placement(def, nil), b.queuesPerNode)
+		b.place(def, nil)
 		cs = append(append(cs, reserved...), b.assignReplicaIDs(def.Replicas)...)
 		if def.Unreplicated() { // this kind of cluster replicates no queues
 			continue

@@ -63,7 +63,8 @@ type Node struct {
 	wal           *metalog.WAL
 	replicas      *quorum.Node // the replicated queues; nil until Discover has returned
 	startupState
-	disk diskState
+	disk  diskState
+	usage usageQueries
 
 	mu                sync.Mutex // guards the fields below; acquired after Broker.mu
 	self              identity   // the zero value until the node belongs to a cluster

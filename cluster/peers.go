@@ -199,6 +199,8 @@ func (n *Node) handleFrame(from *transport.Peer, kind byte, body []byte) {
 		n.handleAlarms(p, body)
 	case kind == kindDiskGeneration:
 		n.handleGeneration(p, body)
+	case kind == kindUsageQuery, kind == kindUsage:
+		err = n.handleUsage(p, kind, body)
 	case kind >= quorum.KindRaft:
 		err = n.replicas.Handle(p.id, kind, body)
 	default:

@@ -14,7 +14,7 @@ import (
 // Place implements broker.Cluster. An exclusive queue stays on the node of its connection.
 func (n *Node) Place(q *meta.Queue, p broker.Placement, queues func() map[uint64]int) {
 	q.Home = n.chooseHome(q, &p, queues)
-	n.placeReplicas(q, &p, queues)
+	n.placeReplicas(q, &p)
 }
 
 // chooseHome chooses the home node of a new queue among the nodes that are up. It avoids nodes in

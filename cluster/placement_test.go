@@ -38,6 +38,7 @@ func TestPlace(t *testing.T) {
 		{"unknown names", broker.Placement{Replicas: 1, Nodes: []string{"x@y"}}, false, []uint64{0}},
 	} {
 		q := meta.Queue{Exclusive: c.exclusive}
+		c.ReplicaLoad = queues
 		n.Place(&q, c.Placement, queues)
 		got := []uint64{q.Home}
 		for _, r := range q.Replicas {

@@ -25,16 +25,26 @@ func quorumQueue(q *meta.Queue, p broker.Placement) quorum.Queue {
 // reconcile moves replicas to the nodes that the arguments and policies of their queues require,
 // and off forgotten nodes.
 func (n *Node) reconcile() {
+	var load map[uint64]int // nil until a queue has to change
 	for _, q := range n.replicas.NeedsPlacement(n.isForgotten) {
 		leader, hasLeader := n.replicas.Leader(q.ID)
 		// Without a leader the definition must not change: a surviving replica needs it to find out
 		// that the others are permanently lost.
-		if !hasLeader || !n.shouldReconcile(&q, leader) || n.desiredNodes(&q, leader) == nil {
+		if !hasLeader || !n.shouldReconcile(&q, leader) || n.desiredNodes(&q, leader, nil) == nil {
 			continue
+		}
+		if load == nil {
+			load = n.broker.ReplicaLoad()
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 		err := n.broker.PlaceReplicas(ctx, q.ID, func(def *meta.Queue, placement broker.Placement) []uint64 {
-			return n.desiredNodes(new(quorumQueue(def, placement)), leader)
+			nodes := n.desiredNodes(new(quorumQueue(def, placement)), leader, load)
+			for _, node := range nodes {
+				if !slices.ContainsFunc(def.Replicas, func(r meta.Replica) bool { return r.Node == node }) {
+					load[node]++
+				}
+			}
+			return nodes
 		})
 		cancel()
 		if err != nil {
@@ -61,8 +71,8 @@ func (n *Node) shouldReconcile(q *quorum.Queue, leader uint64) bool {
 }
 
 // desiredNodes returns the nodes on which a queue should have replicas, or nil if nothing has to
-// change.
-func (n *Node) desiredNodes(q *quorum.Queue, leader uint64) []uint64 {
+// change. New replicas go to the nodes with the lowest load; see broker.Broker.ReplicaLoad.
+func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int) []uint64 {
 	var nodes, leaving []uint64
 	forgotten := false
 	for _, r := range q.Replicas {
@@ -89,7 +99,8 @@ func (n *Node) desiredNodes(q *quorum.Queue, leader uint64) []uint64 {
 	}
 	candidates := n.allowedNodes(running, allowed)
 	slices.SortStableFunc(candidates, func(x, y uint64) int { // cancel a removal only as a last resort
-		return trueFirst(!slices.Contains(leaving, x), !slices.Contains(leaving, y))
+		return cmp.Or(trueFirst(!slices.Contains(leaving, x), !slices.Contains(leaving, y)),
+			cmp.Compare(load[x], load[y]))
 	})
 	for _, node := range candidates {
 		if len(nodes) < q.TargetReplicas && !slices.Contains(nodes, node) {

@@ -17,6 +17,7 @@ func TestDesiredNodes(t *testing.T) {
 		p := &peer{id: uint64(i + 1), name: name, up: i < 2}
 		n.peersByName[name], n.peersByID[p.id], n.protocols[p.id] = p, p, remote.Protocol2
 	}
+	load := map[uint64]int{0: 9, 2: 3}
 	on := func(nodes ...uint64) (rs []quorum.Replica) {
 		for _, node := range nodes {
 			rs = append(rs, quorum.Replica{Node: node})
@@ -28,6 +29,7 @@ func TestDesiredNodes(t *testing.T) {
 		want  []uint64
 	}{
 		"grow":                       {quorum.Queue{Replicas: on(1), TargetReplicas: 3}, []uint64{0, 1, 2}},
+		"grow on the emptiest node":  {quorum.Queue{Replicas: on(1), TargetReplicas: 2}, []uint64{1, 2}},
 		"a quorum queue keeps extra": {quorum.Queue{Replicas: on(0, 1, 2), TargetReplicas: 1}, nil},
 		"exactly keeps the leader":   {quorum.Queue{Replicas: on(0, 1, 2), TargetReplicas: 1, Exact: true}, []uint64{1}},
 		"exactly drops a down node":  {quorum.Queue{Replicas: on(3, 0, 1, 2), TargetReplicas: 3, Exact: true}, []uint64{0, 1, 2}},
@@ -37,7 +39,7 @@ func TestDesiredNodes(t *testing.T) {
 		"leaving":                    {quorum.Queue{Replicas: append(on(1), quorum.Replica{Leaving: true}), TargetReplicas: 1}, nil},
 		"its successor is forgotten": {quorum.Queue{Replicas: append(on(4), quorum.Replica{Node: 1, Leaving: true}), TargetReplicas: 1, Exact: true, AllowedNodes: []string{"n@4"}}, []uint64{1}},
 	} {
-		if got := slices.Sorted(slices.Values(n.desiredNodes(&c.queue, 1))); !slices.Equal(got, c.want) {
+		if got := slices.Sorted(slices.Values(n.desiredNodes(&c.queue, 1, load))); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

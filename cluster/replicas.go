@@ -62,15 +62,15 @@ func (n *Node) Replicas(id uint64) (all []broker.ReplicaState) {
 func (n *Node) Voters(id uint64) []uint64 { return n.replicas.Voters(id) }
 
 // placeReplicas assigns the replicas of a new queue: one on its home node, and the others on the
-// allowed nodes that are up and host the fewest queues.
-func (n *Node) placeReplicas(q *meta.Queue, p *broker.Placement, queues func() map[uint64]int) {
+// allowed nodes that are up and store the fewest queues.
+func (n *Node) placeReplicas(q *meta.Queue, p *broker.Placement) {
 	if p.Replicas == 0 {
 		return
 	}
 	q.Replicas = []meta.Replica{{Node: q.Home}}
 	others := n.allowedNodes(n.upNodesExcept(q.Home), p)
 	if len(others) >= p.Replicas { // otherwise every node gets a replica
-		others = sortByQueueCount(others, queues)[:p.Replicas-1]
+		others = sortByQueueCount(others, p.ReplicaLoad)[:p.Replicas-1]
 	}
 	for _, nodeID := range others {
 		q.Replicas = append(q.Replicas, meta.Replica{Node: nodeID})

@@ -53,6 +53,8 @@ type Cluster struct {
 	// PauseMinority closes the AMQP listeners and connections while the node cannot reach a majority
 	// of the cluster, so that clients move to the majority.
 	PauseMinority bool
+	// Balancing configures how the cluster spreads queue leaders and replicas.
+	Balancing Balancing
 }
 
 // waitForJoin blocks until the node has received the cluster's definitions, or has failed. It
@@ -83,7 +85,7 @@ func (s *Server) applyDefinitions(ctx context.Context) error {
 	apply := func(ctx context.Context) error {
 		var err error
 		if !s.opt.Cluster.Promoted {
-			err = s.importDefinitions(ctx)
+			err = s.importAtStartup(ctx)
 		}
 		if err == nil {
 			err = s.storeClusterName(ctx)

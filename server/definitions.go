@@ -23,17 +23,9 @@ type definitionSource struct {
 // importDefinitions imports the files of Options.Definitions, and then the document at
 // Web.Definitions.
 func (s *Server) importDefinitions(ctx context.Context) error {
-	sources, err := s.readDefinitionSources(ctx)
+	sources, err := s.changedDefinitionSources(ctx)
 	if err != nil || len(sources) == 0 {
 		return err
-	}
-	// The checksum is stored as a global parameter, so it applies to the whole cluster.
-	hash := meta.GlobalParameter{Name: broker.ImportedHashParameter, Value: checksumOf(sources)}
-	if s.opt.SkipUnchangedDefinitions {
-		if last, err := s.broker.GlobalParameter(hash.Name); err == nil && bytes.Equal(last.Value, hash.Value) {
-			s.opt.Logger.Info("Skipping the import of definitions: they are unchanged since the last import")
-			return nil
-		}
 	}
 	for _, source := range sources {
 		s.opt.Logger.Info("Applying definitions from " + source.name)
@@ -42,8 +34,31 @@ func (s *Server) importDefinitions(ctx context.Context) error {
 		}
 		s.opt.Logger.Info("Successfully imported definitions from " + source.name)
 	}
-	if s.opt.SkipUnchangedDefinitions { // stored last, so that an interrupted import is repeated
-		_, err = s.broker.PutGlobalParameter(ctx, hash)
+	return s.storeChecksum(ctx, sources)
+}
+
+// changedDefinitionSources returns the definitions to import: all that are configured, or none if
+// Options.SkipUnchangedDefinitions applies.
+func (s *Server) changedDefinitionSources(ctx context.Context) ([]definitionSource, error) {
+	sources, err := s.readDefinitionSources(ctx)
+	if err != nil || len(sources) == 0 || !s.opt.SkipUnchangedDefinitions {
+		return sources, err
+	}
+	last, err := s.broker.GlobalParameter(broker.ImportedHashParameter)
+	if err == nil && bytes.Equal(last.Value, checksumOf(sources)) {
+		s.opt.Logger.Info("Skipping the import of definitions: they are unchanged since the last import")
+		return nil, nil
+	}
+	return sources, nil
+}
+
+// storeChecksum records an import for Options.SkipUnchangedDefinitions. The checksum is a global
+// parameter, so it applies to the whole cluster. It is stored last, so that an interrupted import is
+// repeated.
+func (s *Server) storeChecksum(ctx context.Context, sources []definitionSource) (err error) {
+	if s.opt.SkipUnchangedDefinitions {
+		_, err = s.broker.PutGlobalParameter(ctx,
+			meta.GlobalParameter{Name: broker.ImportedHashParameter, Value: checksumOf(sources)})
 	}
 	return err
 }

@@ -243,6 +243,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		return nil, errors.Join(err, s.release(ctx))
 	}
 	s.startMonitor()
+	s.startBalancing()
 	if s.clusterNode != nil && s.opt.Cluster.PauseMinority {
 		s.wg.Go(s.pauseInMinority) // exits at shutdown
 	}

@@ -228,6 +228,7 @@
 // Membership and data loss:
 //
 //	members.go          membership changes and leadership transfer
+//	handover.go         leadership transfer without redeliveries
 //	reconfigure.go      the steps by which a replica leaves, with last_voter.go
 //	voters.go           keeping the member lists of all replicas equal
 //	definition.go       delaying a new replica until its definition is durable

@@ -27,9 +27,11 @@ const (
 	// KindDiskLatency reports the fsync latency of a slow disk in milliseconds. It may be lost. It
 	// was added in protocol 2.
 	KindDiskLatency
+	KindFlush   // protocol 2: asks for KindFlushed; see handover.go
+	KindFlushed // protocol 2: the sender has processed all frames before KindFlush
 
 	// KindLast is the highest kind that Handle accepts.
-	KindLast = KindDiskLatency
+	KindLast = KindFlushed
 )
 
 // errUndeliverable means that a frame was not sent and never will be.
@@ -121,6 +123,8 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 		if l := n.activeLeadership(id); l != nil {
 			n.announceLeader(l, []uint64{from})
 		}
+	case KindFlush, KindFlushed:
+		return n.handleFlush(from, kind, id, ep, r)
 	case KindToLeader:
 		return n.handleClientFrame(from, id, ep, r.Rest())
 	case KindLeader, KindLeaderGone, KindFromLeader:

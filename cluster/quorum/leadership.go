@@ -30,6 +30,8 @@ type leadership struct {
 	q         *queue.Queue   // nil until restore
 	lastIndex uint64         // index of the last entry that the queue has appended
 	waiters   []commitWaiter // in index order
+	handover  *handover      // not nil while HandOver holds back proposals
+	handovers uint64         // how many handovers have begun
 
 	// mu guards the fields below. It is taken before the queue's mutex.
 	mu sync.Mutex

@@ -64,6 +64,9 @@ func (r *replica) propose(now bool) bool {
 	if len(r.staged) == 0 || !now && r.stagedBytes < maxStagedBytes && (!r.urgent || r.mustWaitForRound()) {
 		return false
 	}
+	if r.lead != nil && r.lead.handover != nil {
+		return false
+	}
 	if st := r.raw.BasicStatus(); st.RaftState != raft.StateLeader || st.GetTerm() != r.staged[0].GetTerm() {
 		return false
 	}

@@ -79,6 +79,11 @@ func (x *scrape) node(endpoint string) {
 func (x *scrape) peers() {
 	x.family("unreachable_cluster_peers_count", gauge, "Cluster nodes that this node cannot reach")
 	x.sample("unreachable_cluster_peers_count", "", float64(x.src.Broker.UnreachableNodes()))
+	transfers, moves := x.src.Broker.RebalanceSteps()
+	x.family("rebalancing_leader_transfers_total", counter, "Queue leaders that automatic rebalancing has transferred from this node")
+	x.sample("rebalancing_leader_transfers_total", "", float64(transfers))
+	x.family("rebalancing_replica_moves_total", counter, "Replica moves that automatic rebalancing has started for queues that this node led")
+	x.sample("rebalancing_replica_moves_total", "", float64(moves))
 }
 
 func (x *scrape) alarms() {

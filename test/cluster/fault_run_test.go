@@ -91,7 +91,8 @@ func TestFaults(t *testing.T) {
 			t.Fatalf("build the binary with an adjustable clock: %v", err)
 		}
 	}
-	nodes := prepareCluster(t, 204, *faultsNodes, "disk_free_limit.absolute = 10MB\n")
+	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
+	nodes := prepareCluster(t, 204, *faultsNodes, "disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {
 		n.mountSmallDisk()

@@ -29,7 +29,7 @@ func (n *node) acceptsAMQP() bool {
 // pause_minority, the node also closes its client connections and its AMQP port until the partition
 // heals.
 func TestMinorityIsNotReadyAndPauses(t *testing.T) {
-	nodes := prepareCluster(t, 135, 3, "")
+	nodes := prepareCluster(t, 135, 3, fixedLeaders)
 	pausing, other := nodes[2], nodes[1]
 	pausing.configure(clusterConfig(135, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
 	launchCluster(t, nodes)

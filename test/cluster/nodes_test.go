@@ -27,6 +27,10 @@ type node struct {
 	configFile string
 }
 
+// fixedLeaders is the configuration for tests that rely on leaders staying where they are, however
+// slowly the test runs. Earlier releases reject the key.
+const fixedLeaders = "queue_leader_rebalancing = false\n"
+
 // startCluster starts a cluster of count nodes, and marks the test as parallel. first is the last
 // byte of the first node's addresses; the ranges of different tests must not overlap. The cluster
 // has formed when startCluster returns.
@@ -39,7 +43,7 @@ func startCluster(t *testing.T, first, count int) []*node {
 // node.
 func startClusterWith(t *testing.T, first, count int, extraConfig string) []*node {
 	t.Helper()
-	nodes := prepareCluster(t, first, count, extraConfig)
+	nodes := prepareCluster(t, first, count, fixedLeaders+extraConfig)
 	launchCluster(t, nodes)
 	return nodes
 }

@@ -15,6 +15,7 @@ var table = map[string]allowed{
 	"message":                         {},
 	"amqp/wire":                       {ours: []string{"message"}},
 	"amqp/wire/internal/gen":          {},
+	"cluster/balance":                 {},
 	"cluster/internal/codec":          {},
 	"cluster/internal/framing":        {},
 	"cluster/internal/raftutil":       {third: []string{"go.etcd.io/raft/v3"}},
@@ -40,7 +41,7 @@ var table = map[string]allowed{
 	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"cluster":        {ours: []string{"broker", "broker/meta", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
+	"cluster":        {ours: []string{"broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
 	"frontend":       {ours: []string{"message", "queue", "broker"}, third: []string{"golang.org/x/sys"}},
 	"amqp":           {ours: []string{"amqp/wire", "frontend", "message", "queue", "broker"}},
 	// The test protocol. It must not import amqp or amqp/wire.

@@ -32,6 +32,7 @@ type Cluster struct {
 	TLS        ClusterTLS
 	Formation  Formation
 	Placement  Placement
+	Balancing  Balancing
 	// PauseMinority is set by cluster_partition_handling = pause_minority.
 	PauseMinority bool
 }

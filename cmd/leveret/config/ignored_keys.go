@@ -145,9 +145,6 @@ func pendingKeys() []key {
 			"set cluster.listen", []string{"0.0.0.0", "::"}, "distribution.listener.interface"),
 		missing("cluster.listen sets the inter-node port", "distribution.listener.port_range.{min,max}"),
 
-		missing("Leveret does not add or remove replicas by itself",
-			"quorum_queue.continuous_membership_reconciliation.{auto_remove,enabled,interval,target_group_size,trigger_interval}"),
-
 		missing("Leveret does not have this feature",
 			"tcp_listen_options.{backlog,dontroute,priority,send_timeout,send_timeout_close,tos}",
 			"listeners.startup_delay", "reverse_dns_lookups", "product.name", "motd_file", "cluster_tags.$tag",

@@ -35,6 +35,7 @@ func keys(o *Options) (all []key) {
 		managementKeys(&o.Management),
 		webKeys("prometheus", &o.Prometheus),
 		clusterKeys(&o.Cluster),
+		balancingKeys(&o.Cluster.Balancing),
 		backendKeys("auth_backends.", &o.Auth.Backends),
 		backendKeys("http_dispatch.auth_backends.", &o.Auth.Web),
 		httpAuthKeys(&o.Auth.HTTP),

@@ -1,0 +1,138 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// This file implements RabbitMQ's continuous membership reconciliation. Without it, reconcile.go
+// already keeps each queue at its configured size and replaces the replicas on forgotten nodes. With
+// it, quorum queues also grow to a target size for the whole cluster, and grow back after an
+// operator has removed replicas.
+
+// MembershipOptions holds the quorum_queue.continuous_membership_reconciliation settings.
+type MembershipOptions struct {
+	TargetGroupSize int           // applies unless a queue's argument or policy asks for more
+	Interval        time.Duration // between two runs; 0 means one hour
+	TriggerInterval time.Duration // from a trigger to the next run; 0 means 10 s
+}
+
+// membershipSchedule decides when reconciliation runs. The triggers are RabbitMQ's: a node comes up
+// or goes down, a quorum queue is declared, or a policy changes a target size. Removing a replica is
+// not a trigger, so an operator has until the next run to stop a node after shrink.
+type membershipSchedule struct {
+	opt     MembershipOptions
+	due     time.Time
+	running []uint64       // sorted node IDs, at the last check
+	targets map[uint64]int // by queue ID, at the last check
+}
+
+// isDue notes the triggers since the last call, and reports whether a run is due. A further trigger
+// does not postpone a run, so a steady stream of declarations cannot prevent it.
+func (s *membershipSchedule) isDue(now time.Time, running []uint64, targets map[uint64]int) bool {
+	triggered := !slices.Equal(running, s.running)
+	for id, target := range targets {
+		before, known := s.targets[id]
+		triggered = triggered || !known || before != target
+	}
+	s.running, s.targets = running, targets
+	if soon := now.Add(s.opt.TriggerInterval); triggered && (s.due.IsZero() || soon.Before(s.due)) {
+		s.due = soon
+	}
+	return !now.Before(s.due)
+}
+
+// finishRun schedules the next run. unfinished reports that the run changed or postponed something.
+func (s *membershipSchedule) finishRun(now time.Time, unfinished bool) {
+	if s.due = now.Add(s.opt.Interval); unfinished {
+		s.due = now.Add(min(s.opt.Interval, s.opt.TriggerInterval))
+	}
+}
+
+// ReconcileMembership grows the quorum queues that this node leads to their target size, until ctx is
+// cancelled. It may be called after Join has returned.
+func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
+	o.Interval, o.TriggerInterval = cmp.Or(o.Interval, time.Hour), cmp.Or(o.TriggerInterval, 10*time.Second)
+	schedule := membershipSchedule{opt: o}
+	for {
+		layouts, targets := n.broker.QueueLayouts(), map[uint64]int{}
+		for _, l := range layouts {
+			if l.Quorum {
+				targets[l.ID] = max(l.TargetSize, o.TargetGroupSize)
+			}
+		}
+		running := slices.Sorted(slices.Values(n.upNodesExcept(math.MaxUint64)))
+		if schedule.isDue(time.Now(), running, targets) {
+			unfinished := n.growQueues(ctx, layouts, targets)
+			schedule.finishRun(time.Now(), unfinished)
+		}
+		select {
+		case <-time.After(replicaLoopInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// growQueues is one run of ReconcileMembership. It reports whether a queue is below its target size
+// and could grow, because its leader may change before that happens.
+func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, targets map[uint64]int) (unfinished bool) {
+	load, running := n.broker.ReplicaLoad(), n.upNodesExcept(math.MaxUint64)
+	available := slices.DeleteFunc(slices.Clone(running), n.InMaintenance)
+	for _, l := range layouts {
+		added := nodesToAdd(l.Nodes, targets[l.ID], running, available, load)
+		if len(added) == 0 {
+			continue
+		}
+		unfinished = true
+		q, leads := n.broker.LedQueue(l.ID)
+		if !leads || !n.Upgraded() || n.InMaintenance(n.NodeID()) {
+			continue
+		}
+		changed := false
+		change, cancel := context.WithTimeout(ctx, metadataTimeout)
+		err := n.broker.PlaceReplicas(change, l.ID, func(def *meta.Queue, p broker.Placement) []uint64 {
+			if now := broker.LayoutOf(def, p); now.Reconfiguring || !slices.Equal(now.Nodes, l.Nodes) {
+				return nil
+			}
+			changed = true
+			return slices.Concat(l.Nodes, added)
+		})
+		cancel()
+		if err != nil {
+			n.opt.Logger.Info("membership reconciliation cannot add replicas to a queue; will retry",
+				"vhost", q.VHost, "queue", q.Name, "err", err)
+			return true
+		}
+		if changed {
+			n.opt.Logger.Info("membership reconciliation added replicas to a queue", "vhost", q.VHost,
+				"queue", q.Name, "replicas", len(l.Nodes)+len(added), "target_group_size", targets[l.ID])
+			for _, node := range added {
+				load[node]++
+			}
+		}
+	}
+	return unfinished
+}
+
+// nodesToAdd returns the available nodes on which a queue with replicas on members gets further
+// replicas. As in RabbitMQ, all members must be running, and the last available node is not used to
+// make an odd size even, because that would tolerate no further failure.
+func nodesToAdd(members []uint64, target int, running, available []uint64, load map[uint64]int) (added []uint64) {
+	isDown := func(node uint64) bool { return !slices.Contains(running, node) }
+	if len(members) >= target || slices.ContainsFunc(members, isDown) {
+		return nil
+	}
+	free := slices.DeleteFunc(slices.Clone(available), func(node uint64) bool { return slices.Contains(members, node) })
+	free = sortByQueueCount(free, func() map[uint64]int { return load })
+	for size := len(members); size < target && len(free) > size%2; size++ {
+		added, free = append(added, free[0]), free[1:]
+	}
+	return added
+}

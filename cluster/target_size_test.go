@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestNodesToAdd(t *testing.T) {
+	type ids = []uint64
+	running, load := ids{0, 1, 2, 3, 4}, map[uint64]int{1: 9}
+	for name, c := range map[string]struct {
+		members, available ids
+		target             int
+		want               ids
+	}{
+		"the emptiest nodes":      {ids{0}, running, 3, ids{2, 3}},
+		"an even target":          {ids{0}, running, 2, ids{2}},
+		"large enough":            {ids{0, 1, 2}, running, 2, nil},
+		"even to odd":             {ids{0, 1}, ids{0, 1, 2}, 5, ids{2}},
+		"not odd to even":         {ids{0, 1, 2}, ids{0, 1, 2, 3}, 5, nil},
+		"a member is not running": {ids{0, 7}, running, 3, nil},
+	} {
+		if got := nodesToAdd(c.members, c.target, running, c.available, load); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A run follows each trigger after TriggerInterval, and otherwise the last run after Interval.
+func TestMembershipSchedule(t *testing.T) {
+	s := membershipSchedule{opt: MembershipOptions{Interval: 100 * time.Second, TriggerInterval: 10 * time.Second}}
+	running, targets := []uint64{0}, map[uint64]int{}
+	var runs []int
+	for second := range 300 {
+		switch second {
+		case 120:
+			running = []uint64{0, 1}
+		case 140, 145: // a declaration, and then a policy
+			targets = map[uint64]int{1: second}
+		case 170: // a deletion is no trigger
+			targets = map[uint64]int{}
+		}
+		if now := time.Unix(int64(second), 0); s.isDue(now, running, targets) {
+			runs = append(runs, second)
+			s.finishRun(now, second == 250)
+		}
+	}
+	if want := []int{10, 110, 130, 150, 250, 260}; !slices.Equal(runs, want) {
+		t.Errorf("reconciliation ran after %v seconds, want %v", runs, want)
+	}
+}

@@ -1,0 +1,49 @@
+package config
+
+import "time"
+
+// Balancing holds the settings that spread queue leaders and replicas. A zero field selects the
+// default of server.Balancing.
+type Balancing struct {
+	Disabled       bool // queue_leader_rebalancing is false
+	Delay          time.Duration
+	Reconciliation Reconciliation
+}
+
+// Reconciliation holds the continuous_membership_reconciliation keys. It mirrors
+// server.Reconciliation.
+type Reconciliation struct {
+	Enabled                   bool
+	TargetGroupSize           int
+	Interval, TriggerInterval time.Duration
+}
+
+// balancingKeys returns the keys for leader rebalancing and membership reconciliation.
+func balancingKeys(b *Balancing) []key {
+	const prefix = "quorum_queue.continuous_membership_reconciliation."
+	r := &b.Reconciliation
+	return append([]key{
+		{name: "queue_leader_rebalancing", set: boolChoice(&b.Disabled, "false", "true")},
+		{name: "queue_leader_rebalancing_delay", set: millisecondsBetween(&b.Delay, 2*time.Second, 24*time.Hour)},
+	}, lenient(
+		key{name: prefix + "enabled", set: boolean(&r.Enabled)},
+		key{name: prefix + "target_group_size", set: integer(&r.TargetGroupSize, 1, maxSeeds)},
+		key{name: prefix + "interval", set: millisecondsBetween(&r.Interval, time.Millisecond, century)},
+		key{name: prefix + "trigger_interval", set: millisecondsBetween(&r.TriggerInterval, time.Millisecond, century)},
+		// auto_remove removes the replicas on nodes that have left the cluster. Removing a node always
+		// does that, as forget_cluster_node does in RabbitMQ, so both values hold already.
+		key{name: prefix + "auto_remove", set: boolean(new(bool))},
+	)...)
+}
+
+// millisecondsBetween accepts a number of milliseconds in a range, and stores no other value.
+func millisecondsBetween(at *time.Duration, shortest, longest time.Duration) setter {
+	return func(s Setting) error {
+		var n int64
+		err := integer(&n, shortest.Milliseconds(), longest.Milliseconds())(s)
+		if err == nil {
+			*at = time.Duration(n) * time.Millisecond
+		}
+		return err
+	}
+}
