@@ -21,7 +21,7 @@ type closeRequests struct {
 	cancels  []cancelRequest
 }
 
-// cancelRequest is an operator's request to cancel a consumer.
+// cancelRequest is a request to cancel a consumer, from an operator or after a failover.
 type cancelRequest struct {
 	k      *consumer
 	reason string
@@ -108,16 +108,25 @@ func (c *conn) CancelConsumer(number uint16, tag, reason string) (found bool) {
 	for _, ch := range c.channels.list() {
 		if k := ch.findConsumer(tag); ch.id == number && k != nil {
 			found = true
-			c.requests.mu.Lock()
-			c.requests.cancels = append(c.requests.cancels, cancelRequest{k, reason})
-			c.requests.mu.Unlock()
-			c.in.Wake()
+			k.requestCancel(reason)
 		}
 	}
 	return found
 }
 
-// handleCancelRequests cancels consumers at an operator's request. A client that does not
+// FailedOver implements queue.FailoverWatcher for a consumer with x-cancel-on-ha-failover.
+func (k *consumer) FailedOver() { k.requestCancel("the queue failed over to another node") }
+
+// requestCancel asks the reader to cancel k. Any goroutine may call it.
+func (k *consumer) requestCancel(reason string) {
+	c := k.ch.conn
+	c.requests.mu.Lock()
+	c.requests.cancels = append(c.requests.cancels, cancelRequest{k, reason})
+	c.requests.mu.Unlock()
+	c.in.Wake()
+}
+
+// handleCancelRequests cancels the consumers of the recorded requests. A client that does not
 // understand basic.cancel would wait for messages forever, so its channel is closed instead.
 func (c *conn) handleCancelRequests() {
 	for _, u := range c.requests.takeCancels() {

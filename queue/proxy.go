@@ -228,6 +228,23 @@ func (c *Consumer) CompleteGet(f func()) {
 	}
 }
 
+// FailoverWatcher is implemented by a Sink that wants to know when another node becomes the leader
+// of its queue. FailedOver is called with the queue's mutex held.
+type FailoverWatcher interface{ FailedOver() }
+
+// NotifyFailover tells a proxy's consumer that another node has become the leader, if the consumer
+// asked for that with x-cancel-on-ha-failover.
+func (c *Consumer) NotifyFailover() {
+	if v, _ := c.opt.Arguments.Get("x-cancel-on-ha-failover"); v != true {
+		return
+	}
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	if s, ok := c.opt.Sink.(FailoverWatcher); ok && !c.cancelled {
+		s.FailedOver()
+	}
+}
+
 // NotifyCancelled tells a proxy's consumer that the server has cancelled it.
 func (c *Consumer) NotifyCancelled() {
 	c.q.mu.Lock()

@@ -89,6 +89,9 @@ func (n *Node) handleLeaderFrame(from uint64, kind byte, id uint64, ep epoch, r 
 	case kind == KindLeader:
 		if ep.after(t.epoch) || from == t.leaderNode && !t.connected {
 			t.disconnect()
+			if t.seenLeader.Load() && from != t.leaderNode {
+				t.client.LeaderMoved()
+			}
 			t.epoch, t.leaderNode, t.connected, t.ticks = ep, from, true, 0
 			t.leaderPlusOne.Store(from + 1)
 			t.seenLeader.Store(true)

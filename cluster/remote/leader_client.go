@@ -138,6 +138,18 @@ func (l *LeaderClient) Disconnect() {
 	}
 }
 
+// LeaderMoved tells the attached consumers that the next leader is on another node than the last.
+func (l *LeaderClient) LeaderMoved() {
+	rq := l.remote
+	rq.mu.Lock()
+	attached := slices.DeleteFunc(slices.Collect(maps.Values(rq.consumers)),
+		func(cp *consumerProxy) bool { return cp.onAttached != nil })
+	rq.mu.Unlock()
+	for _, cp := range attached {
+		cp.consumer.NotifyFailover()
+	}
+}
+
 // QueueDeleted reports that the queue is deleted. It cancels the consumers and confirms the pending
 // publishes, whose messages are discarded with the queue. A pending delete request may still get
 // its response through Handle; Disconnect or Expire fails it otherwise.
