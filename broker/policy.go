@@ -333,6 +333,9 @@ func (b *Broker) applyToQueues(v *vhost, qs []*queueRef) {
 	prematchAll(b, v, qs)
 	b.mu.Lock()
 	qs = slices.DeleteFunc(qs, func(q *queueRef) bool { return !q.findPolicies() })
+	for _, q := range qs {
+		b.logMissingProtections(q)
+	}
 	b.mu.Unlock()
 	for _, q := range qs {
 		q.configure(q.applied)

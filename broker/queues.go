@@ -130,6 +130,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	if !isStateQueue(def) && q.findPolicies() {
 		q.configure(q.applied)
 	}
+	b.logMissingProtections(q)
 	q.vhost.putQueue(q)
 	if local != nil {
 		b.queuesByID[def.ID] = local

@@ -26,6 +26,8 @@ type vhost struct {
 	sessions  map[*Session]bool
 	access    map[string]*sharedPermissions // by user
 	policies  *policySet
+	// loggedProtections lists the keys that logMissingProtections has reported.
+	loggedProtections []string
 	// changedPolicies lists the old and new policy of each change since the last
 	// applyChangedPolicies. Either may be nil.
 	changedPolicies [][2]*policy

@@ -21,6 +21,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.alarmFindings()...)
 	all = append(all, d.certificateFindings()...)
 	all = append(all, d.configFindings()...)
+	all = append(all, d.missingProtectionFindings()...)
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}

@@ -82,7 +82,7 @@ var declareArguments = []argument{
 	{"x-single-active-consumer", Classic | Quorum, boolValue,
 		"Delivers to one consumer at a time, and fails over to another when that consumer leaves."},
 	queueTypeArgument,
-	{"x-quorum-initial-group-size", Quorum, countValue(1), ""},
+	{"x-quorum-initial-group-size", Quorum, countValue(1), "Number of replicas in a cluster. Default: 3."},
 	{"x-max-age", Stream, valueSpec{kind: "age", check: checkAge},
 		"Retention period of the stream, such as 7D. The units are Y, M, D, h, m and s."},
 	// ParseArguments enforces the maximum segment size.
@@ -90,10 +90,12 @@ var declareArguments = []argument{
 		"Size of a stream segment in bytes. Retention removes whole segments. Default: 500 MB."},
 	{"x-initial-cluster-size", Stream, countValue(1), ""},
 	{"x-queue-leader-locator", Quorum | Stream,
-		oneOf("invalid_queue_locator_arg", "client-local", "random", "least-leaders", "balanced"), ""},
+		oneOf("invalid_queue_locator_arg", "client-local", "random", "least-leaders", "balanced"),
+		"Selects the cluster node on which the queue starts: the client's node, any node, or the least loaded one."},
 	// checkLocator validates the master locator.
 	{"x-queue-master-locator", Classic, valueSpec{kind: "choice",
-		choices: []string{"min-masters", "client-local", "random"}}, ""},
+		choices: []string{"min-masters", "client-local", "random"}},
+		"Selects the cluster node that hosts the queue: the least loaded one, the client's node, or any node."},
 	// RabbitMQ does not validate the delivery limit.
 	{"x-delivery-limit", Quorum, valueSpec{kind: "count", max: math.MaxInt64},
 		"Maximum number of redeliveries before a message is dead-lettered or dropped."},

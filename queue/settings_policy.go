@@ -19,7 +19,7 @@ type PolicyKey struct {
 	// ErrorText is RabbitMQ's error text for an invalid value. It is printed after the value.
 	ErrorText string
 	// merge applies the policy's value to settings that were initialized from the queue's
-	// arguments. If merge is nil, the key is accepted but has no effect on queues.
+	// arguments. If merge is nil, package broker applies the key, or IgnoredKeys lists it.
 	merge func(s *Settings, v any)
 }
 
@@ -83,6 +83,12 @@ var policyKeys = []PolicyKey{
 	{"stream-max-segment-size-bytes", Stream, false, isSegmentSize, "is not a valid segment size", mergeSegmentBytes},
 	{"target-group-size", Quorum, true, isPositive, "is not a valid target group size", nil},
 }
+
+// ChangesSettings reports whether the key changes the Settings of a queue.
+func (k *PolicyKey) ChangesSettings() bool { return k.merge != nil }
+
+// PolicyKeys returns all policy keys. The caller must not modify them.
+func PolicyKeys() []PolicyKey { return policyKeys }
 
 // FindPolicyKey returns the policy key with the given name, or nil if it is unknown.
 func FindPolicyKey(name string) *PolicyKey {

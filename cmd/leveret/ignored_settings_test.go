@@ -41,6 +41,8 @@ var ignoredSections = []struct {
 	{"advanced.config", ignoredApplicationsSection},
 	{"Environment variables", ignoredVariablesSection},
 	{"Plugins", ignoredPluginsSection},
+	{"Policy keys and queue arguments", ignoredQueueKeysSection},
+	{"Commands and flags", ignoredCommandsSection},
 }
 
 // TestIgnoredSettingsPage checks that docs/ignored-settings.md matches the code. With -update, it

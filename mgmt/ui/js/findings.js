@@ -52,6 +52,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
  * @returns {string} the URL that the finding's button opens
  */
 function actionUrl(f) {
+	if (f.code === 'missing_protection') return link('policies')
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'nodes_away'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

@@ -156,6 +156,13 @@ export const findingTexts = {
 		action: 'Change password',
 		describe: () => 'guest has the default password and can log in from other hosts.',
 	},
+	missing_protection: {
+		title: 'Setting has no effect',
+		headline: 'A queue lacks a protection that it asks for.',
+		advice: 'Change the policy or the queue argument.',
+		action: 'View policies',
+		describe: e => `${e.key} has no effect on ${e.queue}${e.queues > 1 ? ` and ${e.queues - 1} more` : ''}.`,
+	},
 	certificate: {
 		title: 'Certificate expiry',
 		headline: 'A TLS certificate expires soon.',
