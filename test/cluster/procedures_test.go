@@ -23,13 +23,7 @@ func follow(t *testing.T, page, heading, other string, nodes ...*node) (output s
 func followInOrder(t *testing.T, page, heading, other string, all, first []*node) (output string) {
 	t.Helper()
 	nodes, starting := all, first
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
-	_, section, found := strings.Cut(string(text), "\n### "+heading+"\n")
-	if err != nil || !found {
-		t.Fatalf("%s has no procedure %q: %v", page, heading, err)
-	}
-	section, _, _ = strings.Cut(section, "\n#")
-	for line := range strings.Lines(section) {
+	for line := range strings.Lines(docSection(t, page, "### "+heading)) {
 		switch line = strings.TrimSpace(line); {
 		case strings.HasPrefix(line, "leveret server "):
 			for _, n := range starting {
@@ -52,6 +46,18 @@ func followInOrder(t *testing.T, page, heading, other string, all, first []*node
 		}
 	}
 	return output
+}
+
+// docSection returns the text of a page between a heading, given with its # signs, and the next heading.
+func docSection(t *testing.T, page, heading string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
+	_, section, found := strings.Cut(string(text), "\n"+heading+"\n")
+	if err != nil || !found {
+		t.Fatalf("%s has no section %q: %v", page, heading, err)
+	}
+	section, _, _ = strings.Cut(section, "\n##")
+	return section
 }
 
 func (n *node) backupFile() string { return n.configFile + ".backup" }
