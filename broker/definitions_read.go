@@ -163,7 +163,7 @@ func (i *importer) readGlobal(item json.RawMessage) error {
 	if err := checkNames(p.Name); err != nil {
 		return err
 	}
-	if p.Name == ImportedHashParameter || i.b.checkGlobalWritable(p.Name) != nil {
+	if p.Name == meta.ImportedHashParameter || i.b.checkGlobalWritable(p.Name) != nil {
 		return nil // the value describes the broker that exported it
 	}
 	value, _ := canonicalJSON(p.Value)

@@ -122,11 +122,6 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 	})
 }
 
-// ImportedHashParameter is the global parameter that holds the checksum of the definitions last
-// imported from the configuration. It describes this cluster's history, so exports and imports omit
-// it.
-const ImportedHashParameter = "imported_definition_hash"
-
 // checkGlobalWritable refuses changes to the cluster ID, by which the nodes of a cluster recognize
 // each other.
 func (b *Broker) checkGlobalWritable(name string) error {

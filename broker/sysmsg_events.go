@@ -41,6 +41,9 @@ func (b *Broker) EnableEvents(vhost string) error {
 	return nil
 }
 
+// DisableEvents stops publishing events. The exchange and its bindings stay.
+func (b *Broker) DisableEvents() { b.events.vhost.Store(nil) }
+
 // ensureTopicExchange creates an internal, durable topic exchange unless an exchange of that name
 // exists. It returns once the exchange is stored.
 func (b *Broker) ensureTopicExchange(vhost, name string) error {

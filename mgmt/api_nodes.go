@@ -113,7 +113,7 @@ var nodeColumns = append([]column[*nodeRow]{
 	{"raft_state", func(n *nodeRow) any { return n.raftRole().state }}, // Leveret extension, like the next field
 	{"raft_membership", func(n *nodeRow) any { return n.raftRole().membership }},
 	{"message_sizes", func(n *nodeRow) any { return n.messageSizes() }}, // Leveret extension
-	{"enabled_plugins", func(n *nodeRow) any { return n.s.opt.Node.Plugins }},
+	{"enabled_plugins", func(n *nodeRow) any { return n.s.opt.Node.plugins() }},
 	{"exchange_types", func(*nodeRow) any { return exchangeTypes() }},
 	{"auth_mechanisms", func(n *nodeRow) any { return n.mechanisms() }},
 	{"applications", func(n *nodeRow) any { return n.applications() }},

@@ -52,7 +52,7 @@ type Node struct {
 	Started               time.Time
 	DataDir               string
 	ConfigFiles, LogFiles []string
-	Plugins               []string // the RabbitMQ plugins to report as enabled
+	Plugins               func() []string // the RabbitMQ plugins to report as enabled; nil means none
 	ConfigProblems        []ConfigProblem
 	Mechanisms            []string // the enabled SASL mechanisms
 	Listeners             func() []Listener
@@ -63,6 +63,13 @@ type Node struct {
 	NotReady func() string
 	// Backup writes the node's data to w. It is nil if the node has no persistent storage.
 	Backup func(ctx context.Context, w io.Writer) error
+}
+
+func (n *Node) plugins() []string {
+	if n.Plugins == nil {
+		return nil
+	}
+	return n.Plugins()
 }
 
 // Listener is an address that the node accepts connections on.

@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -44,7 +43,7 @@ func (s *Server) changedDefinitionSources(ctx context.Context) ([]definitionSour
 	if err != nil || len(sources) == 0 || !s.opt.SkipUnchangedDefinitions {
 		return sources, err
 	}
-	last, err := s.broker.GlobalParameter(broker.ImportedHashParameter)
+	last, err := s.broker.GlobalParameter(meta.ImportedHashParameter)
 	if err == nil && bytes.Equal(last.Value, checksumOf(sources)) {
 		s.opt.Logger.Info("Skipping the import of definitions: they are unchanged since the last import")
 		return nil, nil
@@ -58,20 +57,18 @@ func (s *Server) changedDefinitionSources(ctx context.Context) ([]definitionSour
 func (s *Server) storeChecksum(ctx context.Context, sources []definitionSource) (err error) {
 	if s.opt.SkipUnchangedDefinitions {
 		_, err = s.broker.PutGlobalParameter(ctx,
-			meta.GlobalParameter{Name: broker.ImportedHashParameter, Value: checksumOf(sources)})
+			meta.GlobalParameter{Name: meta.ImportedHashParameter, Value: checksumOf(sources)})
 	}
 	return err
 }
 
-// checksumOf returns a SHA-256 checksum of the sources' contents, as a JSON string. It ignores
-// their names, because nodes may keep the same files at different paths.
+// checksumOf returns the checksum of the sources' contents, as a JSON string.
 func checksumOf(sources []definitionSource) []byte {
-	total := sha256.New()
+	var files [][]byte
 	for _, source := range sources {
-		sum := sha256.Sum256(source.data)
-		total.Write(sum[:])
+		files = append(files, source.data)
 	}
-	return fmt.Appendf(nil, `"%x"`, total.Sum(nil))
+	return fmt.Appendf(nil, "%q", meta.DefinitionsChecksum(files...))
 }
 
 // readDefinitionSources reads all configured definitions, in import order.

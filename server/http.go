@@ -197,7 +197,7 @@ func (w *webServer) reload() error {
 // mgmtNode describes the node for the management API.
 func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
-		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.opt.Web.Plugins,
+		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.enabledPlugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
 		NotReady: s.notReadyReason, Backup: s.Backup, ConfigProblems: s.opt.Web.ConfigProblems}
 }

@@ -39,6 +39,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
@@ -184,6 +185,7 @@ func (o Options) withDefaults() Options {
 type Server struct {
 	opt Options
 	formation
+	plugins     atomic.Pointer[[]string] // set by SetPlugins; nil means Options.Web.Plugins
 	lock        io.Closer
 	meta        persistence.Meta
 	log         *persistence.Log
@@ -479,11 +481,7 @@ func (s *Server) storeClusterName(ctx context.Context) error {
 // enablePublishing enables the event exchange and the log exchange if they are configured. An
 // error, such as a missing virtual host, is only logged, because the node works without them.
 func (s *Server) enablePublishing() {
-	if vhost := s.opt.Events; vhost != "" {
-		if err := s.broker.EnableEvents(vhost); err != nil {
-			s.opt.Logger.Warn("cannot publish events to amq.rabbitmq.event", "err", err)
-		}
-	}
+	s.publishEvents(s.opt.Events)
 	if s.opt.LogExchange != nil {
 		if err := s.broker.PublishLog(s.opt.LogExchange, cmp.Or(s.opt.FirstBoot.VHost, "/")); err != nil {
 			s.opt.Logger.Warn("cannot publish the log to amq.rabbitmq.log", "err", err)

@@ -302,7 +302,7 @@ func (n *node) startBroker(ctx context.Context, result chan<- controlResult) err
 }
 
 // runtimeSettings are the keys that the CLI tools can change on a running node.
-var runtimeSettings = []string{
+var runtimeSettings = []string{"enabled_plugins",
 	"vm_memory_high_watermark.relative", "vm_memory_high_watermark.absolute", "disk_free_limit.relative",
 	"disk_free_limit.absolute",
 	"log.level", "log.console.level", "log.file.level", "consumer_timeout",
@@ -324,14 +324,19 @@ func (n *node) overrideSettings(settings []config.Setting) error {
 	return err
 }
 
-// applyRuntimeOptions applies the log levels, the watermarks and the consumer timeout of o.
+// applyRuntimeOptions applies the log levels, the watermarks, the consumer timeout and the plugins of o.
 func (n *node) applyRuntimeOptions(o config.Options) {
 	n.options.Log, n.options.Alarms, n.options.Limits.ConsumerTimeout = o.Log, o.Alarms, o.Limits.ConsumerTimeout
+	pluginsChanged := !slices.Equal(n.options.Plugins, o.Plugins)
+	n.options.Plugins = o.Plugins
 	n.logs.SetLevels(o.Log)
 	if n.server != nil {
 		marks := watermarks(o.Alarms, o.Compatibility, server.MemoryTotal())
 		setGoMemoryLimit(marks.Memory)
 		n.server.SetWatermarks(marks)
 		n.server.SetConsumerTimeout(o.Limits.ConsumerTimeout)
+		if pluginsChanged {
+			n.server.SetPlugins(o.Plugins, eventVHost(o))
+		}
 	}
 }

@@ -80,9 +80,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 		so.Web.ConfigProblems = append(so.Web.ConfigProblems, mgmt.ConfigProblem(p))
 	}
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
-	if slices.Contains(o.Plugins, "rabbitmq_event_exchange") {
-		so.Events = cmp.Or(o.EventVHost, o.FirstBoot.VHost)
-	}
+	so.Events = eventVHost(o)
 	for _, addr := range o.Listen.TCP {
 		so.Listeners = append(so.Listeners, server.Listener{Addr: addr})
 	}
@@ -264,4 +262,12 @@ func vhostDefaults(v config.VHosts) (d broker.VHostDefaults) {
 			Queues: cmp.Or(p.QueuePattern, ".*"), ApplyTo: cmp.Or(p.ApplyTo, "all"), Definition: definition})
 	}
 	return d
+}
+
+// eventVHost returns the virtual host of amq.rabbitmq.event, or "" if that plugin is disabled.
+func eventVHost(o config.Options) string {
+	if !slices.Contains(o.Plugins, "rabbitmq_event_exchange") {
+		return ""
+	}
+	return cmp.Or(o.EventVHost, o.FirstBoot.VHost)
 }

@@ -34,6 +34,69 @@ func TestDefinitionsRoundTrip(t *testing.T) {
 	}
 }
 
+// TestImportSkipsUnchangedDefinitions checks that a repeated import does not bring back a user that
+// was deleted since the first one, unless the file has changed.
+func TestImportSkipsUnchangedDefinitions(t *testing.T) {
+	cli := startNode(t)
+	file := t.TempDir() + "/defs.json"
+	write := func(tags string) {
+		if err := os.WriteFile(file, []byte(`{"users":[{"name":"former","password":"x","tags":"`+tags+`"}]}`), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	command := "rabbitmqctl import_definitions --skip-if-unchanged " + file
+	write("administrator")
+	cli.expect(t, []toolCase{
+		{command, "Importing", "", 0},
+		{"rabbitmqctl -q delete_user former", "", "", 0},
+		{command, "were skipped", "", 0},
+		{"rabbitmqctl -q authenticate_user former x", "", "Error:", 65},
+	})
+	write("monitoring")
+	cli.expect(t, []toolCase{{command, "Importing", "", 0}, {"rabbitmqctl -q authenticate_user former x", "Success", "", 0}})
+}
+
+// TestEnablePluginOnRunningNode switches the event exchange on and off without a restart.
+func TestEnablePluginOnRunningNode(t *testing.T) {
+	cli := startNode(t)
+	cli.expect(t, []toolCase{
+		{"rabbitmq-plugins -q is_enabled rabbitmq_event_exchange", "", "Error:", 69},
+		{"rabbitmq-plugins -q enable rabbitmq_event_exchange", "been enabled:\n  rabbitmq_event_exchange\n", "Warning: the change lasts until", 0},
+		{"rabbitmq-plugins -q is_enabled rabbitmq_event_exchange", "is enabled", "", 0},
+	})
+	ch := client.Open(t, cli.node.URL())
+	events := ch.Deliveries(ch.Temporary("amq.rabbitmq.event", "user.created"), true)
+	cli.expect(t, []toolCase{
+		{"rabbitmq-plugins -q set rabbitmq_management", "been changed:\n  rabbitmq_event_exchange\n", "Warning:", 0},
+		{"rabbitmqctl -q add_user unseen x", "", "", 0},
+		{"rabbitmq-plugins -q enable rabbitmq_event_exchange", "been enabled", "Warning:", 0},
+		{"rabbitmqctl -q add_user seen x", "", "", 0},
+	})
+	if name := client.Take(t, events, 1)[0].Headers["name"]; name != "seen" {
+		t.Errorf("the first event is for the user %v, who was added while the plugin was disabled", name)
+	}
+}
+
+// TestEnablePluginOffline changes the enabled_plugins file without a node, as a Dockerfile does.
+func TestEnablePluginOffline(t *testing.T) {
+	file := t.TempDir() + "/enabled_plugins"
+	if err := os.WriteFile(file, []byte("[rabbitmq_management].\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ command, want string }{
+		{"enable --offline rabbitmq_event_exchange", "[rabbitmq_management,rabbitmq_event_exchange].\n"},
+		{"is_enabled --offline rabbitmq_event_exchange", "[rabbitmq_management,rabbitmq_event_exchange].\n"},
+		{"disable rabbitmq_event_exchange", "[rabbitmq_management].\n"},
+	} {
+		cmd := harness.Command(t, append([]string{"plugins"}, strings.Fields(c.command)...)...)
+		cmd.Dir, cmd.Env = t.TempDir(), []string{"RABBITMQ_ENABLED_PLUGINS_FILE=" + file}
+		output, err := cmd.CombinedOutput()
+		if got, _ := os.ReadFile(file); err != nil || string(got) != c.want {
+			t.Errorf("%s: %v: %s\nthe file has %q, want %q", c.command, err, output, got, c.want)
+		}
+	}
+}
+
 // TestQueueCommands covers the queue commands that scripts use, including in a virtual host in
 // which no user has permissions.
 func TestQueueCommands(t *testing.T) {

@@ -110,6 +110,10 @@ func (l *loader) readPlugins(root string) {
 			"[rabbitmq_management]."))
 		return
 	}
+	if _, overridden := l.environ["ENABLED_PLUGINS"]; !overridden &&
+		!slices.ContainsFunc(l.settings, func(s Setting) bool { return s.Key == "enabled_plugins" }) {
+		l.options.PluginsFile = name
+	}
 	if len(names) > 0 {
 		l.settings = append(l.settings, Setting{Key: "enabled_plugins", Value: strings.Join(names, ","), Origin: name})
 	}

@@ -26,6 +26,7 @@ type Options struct {
 	Auth                     login.Options // authentication and authorization backends
 	FirstBoot                FirstBoot
 	VHosts                   VHosts
+	PluginsFile              string // where `rabbitmq-plugins` stores Plugins; "" if another source overrides that file
 	EventVHost               string // virtual host of amq.rabbitmq.event; "" means FirstBoot.VHost
 	Definitions              string // file or directory imported at every start; may be empty
 	SkipUnchangedDefinitions bool

@@ -39,8 +39,8 @@ func clusterCommands() []command {
 			example: "join_cluster rabbit@host1",
 			minArgs: 1, maxArgs: 1, do: joinCluster,
 			flags: func(f *pflag.FlagSet) {
-				f.Bool("ram", false, "no effect; accepted for compatibility")
-				f.Bool("disc", false, "no effect; accepted for compatibility")
+				f.Bool("ram", false, "no effect: every node stores the definitions on disk")
+				f.Bool("disc", false, "no effect: every node stores the definitions on disk")
 			},
 		},
 		{

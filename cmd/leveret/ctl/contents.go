@@ -51,7 +51,8 @@ func contentCommands() []command {
 			maxArgs: 1, do: importDefinitions,
 			flags: func(f *pflag.FlagSet) {
 				definitionsFlags(f)
-				f.Bool("skip-if-unchanged", false, "no effect: importing the same definitions again changes nothing")
+				f.Bool("skip-if-unchanged", false,
+					"skip the import if the last import with this option or definitions.skip_if_unchanged had the same content")
 			},
 		},
 	}
@@ -142,8 +143,29 @@ func importDefinitions(r *run) error {
 	if problem := meta.DescribeJSONError(text); problem != "" {
 		return failed(exitUnavailable, badJSON+", "+problem)
 	}
+	if skip, _ := r.cmd.Flags().GetBool("skip-if-unchanged"); skip {
+		return r.importIfChanged(text)
+	}
 	_, err = r.api.call(http.MethodPost, "definitions", json.RawMessage(text))
 	return validationError(err)
+}
+
+// importIfChanged imports definitions unless the cluster has recorded their checksum. Repeating an
+// import would undo the changes that operators have made since.
+func (r *run) importIfChanged(text []byte) error {
+	where, checksum := path("global-parameters", meta.ImportedHashParameter), meta.DefinitionsChecksum(text)
+	last, err := r.object(http.MethodGet, where, nil)
+	switch {
+	case err != nil && !hasStatus(err, http.StatusNotFound):
+		return err
+	case last.text("value") == checksum:
+		r.banner("The definitions are unchanged since the last import, so they were skipped")
+		return nil
+	}
+	if _, err := r.api.call(http.MethodPost, "definitions", json.RawMessage(text)); err != nil {
+		return validationError(err)
+	}
+	return r.put(where, Table{{"value", checksum}}) // stored last, so that an interrupted import is repeated
 }
 
 func (r *run) readDefinitions() ([]byte, error) {

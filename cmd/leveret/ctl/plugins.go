@@ -14,8 +14,8 @@ import (
 
 func pluginCommands() []command {
 	offline := func(f *pflag.FlagSet) {
-		f.Bool("offline", false, "no effect: no file is written")
-		f.Bool("online", false, "no effect: no plugin is started or stopped")
+		f.Bool("offline", false, "change only the enabled_plugins file, and not the running node")
+		f.Bool("online", false, "fail if the node is not running")
 		f.Bool("all", false, "select all known plugins")
 	}
 	return []command{
@@ -28,26 +28,31 @@ func pluginCommands() []command {
 		},
 		{
 			use:   "enable PLUGIN ...",
-			short: "No effect: accept known plugin names; built-in plugins are always on",
-			long: "The command exists so that provisioning scripts keep working. It warns about plugins " +
-				"that Leveret does not have, and exits with code 70 for unknown names.",
-			example: "enable rabbitmq_management",
+			short: "Enable plugins",
+			long: "Only rabbitmq_event_exchange can be switched; Leveret's other plugins are built in and always on. " +
+				"The command warns about plugins that Leveret does not have, and exits with code 70 for unknown names.",
+			example: "enable rabbitmq_event_exchange",
 			maxArgs: unlimitedArgs, flags: offline, do: enablePlugins,
 		},
 		{
 			use:     "set PLUGIN ...",
-			short:   "No effect: accept known plugin names, like enable",
-			maxArgs: unlimitedArgs, flags: offline, do: enablePlugins,
+			short:   "Enable the given plugins and disable all others; built-in plugins stay on",
+			maxArgs: unlimitedArgs, flags: offline, do: setPlugins,
 		},
 		{
 			use:     "disable PLUGIN ...",
-			short:   "No effect: accept any plugin names; built-in plugins stay on",
+			short:   "Disable plugins; built-in plugins stay on",
 			maxArgs: unlimitedArgs, flags: offline, do: disablePlugins,
 		},
 		{
 			use:     "is_enabled PLUGIN ...",
 			short:   "Fail unless all given plugins are built in or enabled in the configuration",
-			minArgs: 1, maxArgs: unlimitedArgs, flags: offline, do: isEnabled,
+			minArgs: 1, maxArgs: unlimitedArgs, do: isEnabled,
+			flags: func(f *pflag.FlagSet) {
+				f.Bool("offline", false, "check the configuration instead of the running node")
+				f.Bool("online", false, "no effect: the running node is checked by default")
+				f.Bool("all", false, "no effect: only the given plugins are checked")
+			},
 		},
 		helpCommand, versionCommand,
 	}
@@ -55,7 +60,7 @@ func pluginCommands() []command {
 
 func pluginListFlags(f *pflag.FlagSet) {
 	f.BoolP("minimal", "m", false, "print only the plugin names")
-	f.BoolP("verbose", "v", false, "no effect; accepted for compatibility")
+	f.BoolP("verbose", "v", false, "also print whether each plugin is built in, optional or not supported")
 	f.BoolP("enabled", "e", false, "list only enabled plugins")
 	f.BoolP("implicitly-enabled", "E", false, "same as --enabled")
 }
@@ -91,7 +96,7 @@ func listPlugins(r *run) error {
 	}
 	f, err := r.nodeInfo()
 	if _, off := err.(*unreachableError); off {
-		f = &nodeInfo{}
+		f = r.configuredNode()
 	} else if err != nil {
 		return err
 	}
@@ -162,8 +167,23 @@ func (r *run) printPluginTable(names []string, on func(string) bool, version str
 		if !on(name) {
 			mark = "  "
 		}
-		fmt.Fprintf(r.out, "[%s] %-*s %s\n", mark, widths, name, version)
+		if verbose, _ := r.cmd.Flags().GetBool("verbose"); verbose {
+			fmt.Fprintf(r.out, "[%s] %s\n     Version:     \t%s\n     Dependencies:\t[]\n     Description: \t%s\n",
+				mark, name, version, describePlugin(name))
+		} else {
+			fmt.Fprintf(r.out, "[%s] %-*s %s\n", mark, widths, name, version)
+		}
 	}
+}
+
+func describePlugin(name string) string {
+	switch {
+	case slices.Contains(config.BuiltInPlugins, name):
+		return "Built into Leveret and always enabled"
+	case slices.Contains(config.ConfigurablePlugins, name):
+		return "Built into Leveret; can be enabled and disabled"
+	}
+	return "Not supported by Leveret"
 }
 
 // unknownPlugins returns an error if any name is not a RabbitMQ plugin.
@@ -181,74 +201,20 @@ func unknownPlugins(names []string) error {
 	return failed(exitSoftware, "{:plugins_not_found, ["+strings.Join(unknown, ", ")+"]}")
 }
 
-// enablePlugins changes nothing and needs no node. It accepts every RabbitMQ plugin so that scripts
-// keep working, and warns about those that have no effect.
-func enablePlugins(r *run) error {
-	names, err := r.namedPlugins("Enabling")
-	if err == nil {
-		err = unknownPlugins(names)
+// configuredNode describes the node by its configuration, for commands that work without it.
+func (r *run) configuredNode() *nodeInfo {
+	var plugins []any
+	for _, name := range r.location.Plugins {
+		plugins = append(plugins, name)
 	}
-	if err != nil {
-		return err
-	}
-	for _, plugin := range names {
-		switch {
-		case slices.Contains(config.ConfigurablePlugins, plugin):
-			fmt.Fprintf(r.errOut,
-				"Warning: to enable %s, add it to enabled_plugins in the configuration and restart the node\n", plugin)
-		case !slices.Contains(config.BuiltInPlugins, plugin):
-			fmt.Fprintf(r.errOut, "Warning: %s is not part of Leveret, so enabling it has no effect\n", plugin)
-		}
-	}
-	r.reportUnchanged("enabled", names)
-	return nil
-}
-
-// disablePlugins changes nothing. Like RabbitMQ, it accepts unknown names.
-func disablePlugins(r *run) error {
-	names, err := r.namedPlugins("Disabling")
-	if err != nil {
-		return err
-	}
-	var left []string
-	for _, plugin := range names {
-		if slices.Contains(config.BuiltInPlugins, plugin) {
-			left = append(left, plugin)
-			fmt.Fprintf(r.errOut, "Warning: %s is built in and cannot be disabled\n", plugin)
-		}
-	}
-	r.reportUnchanged("disabled", left)
-	return nil
-}
-
-// namedPlugins returns the plugins selected by the arguments or --all, and prints the banner.
-func (r *run) namedPlugins(doing string) ([]string, error) {
-	names := r.args
-	if all, _ := r.cmd.Flags().GetBool("all"); all {
-		names = knownPlugins()
-	}
-	if len(names) == 0 {
-		return nil, r.command.argumentError(r.tool, r.args, "not enough arguments.")
-	}
-	r.banner("%s plugins on node %s:\n%s", doing, r.nodeName(), strings.Join(names, "\n"))
-	return names, nil
-}
-
-// reportUnchanged prints the closing lines of enable and disable.
-func (r *run) reportUnchanged(done string, names []string) {
-	if r.formatter == "json" {
-		r.printValue(Table{{"set", []any{}}, {done, []any{}}}, "")
-		return
-	}
-	fmt.Fprintln(r.out, "The following plugins have been configured:")
-	for _, name := range names {
-		fmt.Fprintln(r.out, "  "+name)
-	}
-	fmt.Fprintf(r.out, "Applying plugin configuration to %s...\nPlugin configuration unchanged.\n", r.nodeName())
+	return &nodeInfo{node: Table{{"enabled_plugins", plugins}}}
 }
 
 func isEnabled(r *run) error {
-	f, err := r.nodeInfo()
+	f, err := r.configuredNode(), error(nil)
+	if offline, _ := r.cmd.Flags().GetBool("offline"); !offline {
+		f, err = r.nodeInfo()
+	}
 	if _, off := err.(*unreachableError); off {
 		return r.command.argumentError(r.tool, r.args, "this command requires the target node to be running.")
 	} else if err != nil {
@@ -270,7 +236,7 @@ func isEnabled(r *run) error {
 	if len(r.args) > 1 {
 		what, verb, other = "plugins", "are", "are not"
 	}
-	r.banner("Asking node %s if %s %s %s enabled...", f.overview.text("node"), what, strings.Join(r.args, ", "), verb)
+	r.banner("Asking node %s if %s %s %s enabled...", r.nodeName(), what, strings.Join(r.args, ", "), verb)
 	if off != nil {
 		return failed(exitUnavailable,
 			fmt.Sprintf("%s %s %s enabled on node %s. Enabled plugins and dependencies: %s", capitalize(what),

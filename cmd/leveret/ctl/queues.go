@@ -71,7 +71,21 @@ func queueCommands() []command {
 }
 
 func membershipFlag(f *pflag.FlagSet) {
-	f.String("membership", "promotable", "no effect: a new replica becomes a voter when it has caught up")
+	f.String("membership", "promotable",
+		"promotable or voter; with either, the new replica becomes a voter when it has caught up")
+}
+
+// checkMembership refuses a --membership that Leveret cannot honour. Adding a voter instead of a
+// non-voter would change the queue's majority.
+func (r *run) checkMembership() error {
+	switch membership, _ := r.cmd.Flags().GetString("membership"); membership {
+	case "promotable", "voter":
+		return nil
+	case "non_voter":
+		return r.badArgument("replicas that never vote are not supported; omit --membership to add a voter")
+	default:
+		return r.badArgument("voter status '" + membership + "' is not recognised; use promotable or voter")
+	}
 }
 
 func patternFlags(f *pflag.FlagSet) {
@@ -116,6 +130,9 @@ func replicaError(err error, what string) error {
 }
 
 func addMember(r *run) error {
+	if err := r.checkMembership(); err != nil {
+		return err
+	}
 	r.banner("Adding a replica for queue %s on node %s...", r.args[0], r.args[1])
 	_, err := r.api.call(http.MethodPost, path("queues", "quorum", r.vhost, r.args[0], "replicas", "add"),
 		Table{{"node", r.args[1]}})
@@ -212,6 +229,9 @@ func (r *run) changeReplicas(p *replicaChange) error {
 }
 
 func grow(r *run) error {
+	if err := r.checkMembership(); err != nil {
+		return err
+	}
 	node, strategy := r.args[0], r.args[1]
 	if strategy != "all" && strategy != "even" {
 		return r.badArgument("valid strategies are all or even")

@@ -31,6 +31,10 @@ type NodeLocation struct {
 	Target func(node string) server.Target
 	// WithConfig returns the location for another configuration file. It may be nil.
 	WithConfig func(file string) NodeLocation
+	// Plugins are the plugins that the configuration enables. PluginsFile is the enabled_plugins file
+	// that decides this list, or "" if there is none.
+	Plugins     []string
+	PluginsFile string
 	// Config loads the given configuration file, or the default one if file is empty. It may be
 	// nil.
 	Config func(file string, asRabbitMQ bool) Config

@@ -128,6 +128,9 @@ func TestTools(t *testing.T) {
 		{"plugins -q list -m ^rabbitmq_(event|top)", "rabbitmq_event_exchange\nrabbitmq_top\n", 0, ""},
 		{"plugins -q list -m -e ^rabbitmq_(event|top)", "rabbitmq_event_exchange\n", 0, ""},
 		{"plugins -s list ^rabbitmq_(event|top)", "[E*] rabbitmq_event_exchange 3.13.7\n[  ] rabbitmq_top            3.13.7\n", 0, ""},
+		{"plugins -s list -v ^rabbitmq_top", "[  ] rabbitmq_top\n     Version:     \t3.13.7\n     Dependencies:\t[]\n     Description: \tNot supported by Leveret\n", 0, ""},
+		{"queues -q add_member q n@h --membership non_voter", "", 65, "Error (argument validation): Bad argument: replicas that never vote"},
+		{"queues -q grow n@h all --membership nonsense", "", 65, "Error (argument validation): Bad argument: voter status"},
 		{"plugins -q list (", "", 64, "Error (argument validation): error parsing regexp"},
 		{"plugins -q is_enabled rabbitmq_management rabbitmq_event_exchange", "Plugins rabbitmq_management, rabbitmq_event_exchange are enabled on node n@h\n", 0, ""},
 		{"plugins -q list -m -e backend_(http|ldap)|k8s",
@@ -154,7 +157,7 @@ func TestTools(t *testing.T) {
 		{"ctl eval )", "", 64, "Error: unsupported expression"},
 		{"ctl eval 1+1.", "", 64, "Error: unsupported expression"},
 		{"plugins -q disable rabbitmq_shovel", "The following plugins have been configured:\nApplying plugin configuration to n@h...\nPlugin configuration unchanged.\n", 0, ""},
-		{"plugins -q set rabbitmq_management", "The following plugins have been configured:\n  rabbitmq_management\nApplying plugin configuration to n@h...\nPlugin configuration unchanged.\n", 0, ""},
+		{"plugins -q set --offline rabbitmq_management", "The following plugins have been configured:\n  rabbitmq_management\nApplying plugin configuration to n@h...\nPlugin configuration unchanged.\n", 0, ""},
 		{"plugins -q enable", "", 64, "Error (argument validation): not enough arguments."},
 	} {
 		got, exit := execute(t, dir, "", strings.Fields(c.words)...)
