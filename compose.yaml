@@ -1,4 +1,6 @@
-# `docker compose up` starts a broker on the standard ports, with the user and password "leveret".
+# `docker compose up` starts a broker for development, with the user and password "leveret". Because
+# that password is public, the ports are published only to this machine.
+# deploy/compose/compose.yaml starts a three-node cluster.
 services:
   leveret:
     build: .
@@ -7,9 +9,9 @@ services:
       RABBITMQ_DEFAULT_USER: leveret
       RABBITMQ_DEFAULT_PASS: leveret
     ports:
-      - "5672:5672"
-      - "15672:15672"
-      - "15692:15692"
+      - "127.0.0.1:5672:5672"
+      - "127.0.0.1:15672:15672"
+      - "127.0.0.1:15692:15692"
     volumes:
       - data:/var/lib/rabbitmq
     restart: unless-stopped

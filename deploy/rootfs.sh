@@ -1,23 +1,52 @@
 #!/bin/sh
 # Usage: rootfs.sh BINARY BUSYBOX TREE
-# Builds the container image's root file system in TREE. BUSYBOX is a static busybox binary,
-# which becomes the image's shell.
+# Builds the container image's root file system in TREE. BUSYBOX is the binary of Debian's busybox-static,
+# which becomes the image's shell. The script also needs Go and Debian's ca-certificates.
 set -eu
-binary=$1 shell=$2 tree=$3
-# A new volume inherits the owner of its mount point, so mnesia must exist.
-mkdir -p "$tree/bin" "$tree/usr/local/bin" "$tree/etc/rabbitmq/conf.d" "$tree/var/lib/rabbitmq/mnesia" "$tree/tmp"
-chmod 1777 "$tree/tmp"
-cp "$binary" "$tree/usr/local/bin/leveret"
+umask 022
+binary=$1 shell=$2 tree=$3 here=$(dirname "$0")
+doc=$tree/usr/share/doc
+mkdir -p "$tree/bin" "$tree/usr/local/bin" "$tree/opt/rabbitmq" "$tree/root" "$tree/etc/ssl/certs" \
+	"$doc/leveret" "$doc/busybox" "$doc/ca-certificates" "$tree/usr/share/common-licenses"
+# As in RabbitMQ's image, any user ID can write to these directories. A new volume inherits the mode of
+# its mount point, so mnesia must exist.
+for directory in etc/rabbitmq etc/rabbitmq/conf.d var/lib/rabbitmq var/lib/rabbitmq/mnesia var/log/rabbitmq tmp; do
+	mkdir -p "$tree/$directory"
+	chmod 1777 "$tree/$directory"
+done
+
+install -m 755 "$binary" "$tree/usr/local/bin/leveret"
 "$binary" names | while read -r name; do
 	ln -sf leveret "$tree/usr/local/bin/$name"
 done
-cp "$shell" "$tree/bin/busybox"
-"$shell" --list | grep -vx busybox | while read -r name; do
+install -m 755 "$shell" "$tree/bin/busybox"
+"$shell" --list | grep -vx -e busybox -e bash | while read -r name; do
 	ln -sf busybox "$tree/bin/$name"
 done
-cp "$(dirname "$0")/10-defaults.conf" "$tree/etc/rabbitmq/conf.d/10-defaults.conf"
+install -m 755 "$here/image/bash" "$tree/bin"
+install -m 755 "$here/image/docker-entrypoint.sh" "$here/image/gosu" "$tree/usr/local/bin"
+ln -sf gosu "$tree/usr/local/bin/su-exec"
+# Scripts use absolute paths such as /usr/bin/env and /opt/rabbitmq/sbin/rabbitmqctl.
+ln -sfn ../bin "$tree/usr/bin"
+ln -sfn ../../usr/local/bin "$tree/opt/rabbitmq/sbin"
+
+install -m 644 "$here/image/10-defaults.conf" "$tree/etc/rabbitmq/conf.d"
 echo '[].' >"$tree/etc/rabbitmq/enabled_plugins"
-# Scripts for RabbitMQ's image often call bash, but most of them work with sh.
-rm -f "$tree/bin/bash" # writing through a symbolic link would overwrite busybox
-printf '#!/bin/sh\nexec /bin/sh "$@"\n' >"$tree/bin/bash"
-chmod 755 "$tree/bin/bash"
+printf '%s\n' root:x:0:0::/root:/bin/sh rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh >"$tree/etc/passwd"
+printf '%s\n' root:x:0: rabbitmq:x:999: >"$tree/etc/group"
+echo 'Because this file exists, leveret switches from root to the user rabbitmq.' >"$tree/etc/leveret-image"
+# The build machine's own bundle is not used, because it may contain private CAs.
+printf '%s\n' /usr/share/ca-certificates/mozilla/*.crt | LC_ALL=C sort |
+	xargs -d '\n' awk 1 >"$tree/etc/ssl/certs/ca-certificates.crt"
+
+install -m 644 "$here/../LICENSE" "$doc/leveret/copyright"
+"$here/licenses.sh" "$binary" >"$doc/leveret/THIRD_PARTY_LICENSES.txt"
+for licence in GPL-2 LGPL-2.1 MPL-2.0; do
+	install -m 644 "/usr/share/common-licenses/$licence" "$tree/usr/share/common-licenses"
+done
+install -m 644 /usr/share/doc/ca-certificates/copyright "$doc/ca-certificates"
+install -m 644 /usr/share/doc/busybox-static/copyright "$doc/busybox"
+{
+	cat "$here/image/busybox-source.txt"
+	dpkg-query -W -f '${source:Package} (= ${source:Version}), ${Built-Using}\n' busybox-static
+} >"$doc/busybox/SOURCE"

@@ -26,8 +26,12 @@ import (
 //go:generate go test -pgo=off -run ^TestIgnoredSettingsPage$ . -update
 
 func main() {
+	args := rootArgs(os.Args)
+	if err := dropRootInImage(args); err != nil {
+		os.Exit(printError(err))
+	}
 	root := rootCommand()
-	root.SetArgs(rootArgs(os.Args))
+	root.SetArgs(args)
 	if err := root.Execute(); err != nil {
 		os.Exit(printError(err))
 	}

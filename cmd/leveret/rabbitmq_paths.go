@@ -2,7 +2,9 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -27,13 +29,21 @@ func dataDirs(home string) (current, legacy string) {
 	return home + "/mnesia/leveret", home + "/leveret"
 }
 
-// defaultDataDir returns the legacy directory if only that one exists, and otherwise the current one.
+// defaultDataDir returns the legacy directory if only that one exists or only that one holds data, and
+// otherwise the current one.
 func defaultDataDir(home string) string {
 	current, legacy := dataDirs(home)
-	if !exists(current) && exists(legacy) {
+	if !exists(current) && exists(legacy) || !holdsData(current) && holdsData(legacy) {
 		return legacy
 	}
 	return current
+}
+
+// holdsData reports whether a node has stored data in dir. A directory that this user cannot read counts
+// too, so that the node fails to start instead of starting empty somewhere else.
+func holdsData(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, "meta.db"))
+	return err == nil || errors.Is(err, fs.ErrPermission)
 }
 
 func exists(path string) bool {
@@ -45,7 +55,7 @@ func exists(path string) bool {
 func dataDirWarnings(home, dir string) []string {
 	current, legacy := dataDirs(home)
 	switch {
-	case dir == current && exists(filepath.Join(legacy, "meta.db")):
+	case dir == current && holdsData(legacy):
 		return []string{fmt.Sprintf("this node uses %s and ignores the data in %s; to use that data "+
 			"instead, stop the node and set RABBITMQ_MNESIA_DIR=%[2]s", current, legacy)}
 	case dir == legacy && isMountPoint(filepath.Dir(current)):

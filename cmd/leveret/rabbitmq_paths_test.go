@@ -19,7 +19,8 @@ func TestDefaultDataDir(t *testing.T) {
 		"beside RabbitMQ's data":   {[]string{"mnesia/rabbit@vm/schema.DAT"}, "mnesia/leveret", "contains RabbitMQ data"},
 		"data of an older release": {[]string{"leveret/meta.db", "leveret/format", "mnesia/rabbit@vm.pid"}, "leveret", ""},
 		"volume at the old path":   {[]string{"leveret/lost+found"}, "leveret", ""},
-		"data in both":             {[]string{"leveret/meta.db", "mnesia/leveret/format"}, "mnesia/leveret", "ignores the data in"},
+		"no data in the new one":   {[]string{"leveret/meta.db", "leveret/format", "mnesia/leveret/lock"}, "leveret", ""},
+		"data in both":             {[]string{"leveret/meta.db", "mnesia/leveret/meta.db", "mnesia/leveret/format"}, "mnesia/leveret", "ignores the data in"},
 	} {
 		home := t.TempDir()
 		for _, file := range c.files {

@@ -36,8 +36,19 @@ func (d *dist) archive(platform, binaryPath string) error {
 		return err
 	}
 	all := tree{name + "/" + filepath.Base(binaryPath): {contents: binary, mode: 0o755}}
-	from := map[string]string{"LICENSE": "LICENSE", "README.md": "README.md",
-		"leveret.conf": "deploy/package/leveret.conf"}
+	documents, err := d.documents()
+	if err != nil {
+		return err
+	}
+	for file, e := range documents {
+		all[name+"/"+file] = e
+	}
+	licenses, err := d.licenses(binaryPath)
+	if err != nil {
+		return err
+	}
+	all[name+"/"+licensesFile] = entry{contents: licenses, mode: 0o644}
+	from := map[string]string{"LICENSE": "LICENSE", "leveret.conf": "deploy/package/leveret.conf"}
 	if strings.HasPrefix(platform, "linux/") {
 		from["leveret.service"] = "deploy/leveret.service"
 	}

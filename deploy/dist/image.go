@@ -21,11 +21,15 @@ func (d *dist) image(binaryPath string) error {
 	if out, err := d.command("deploy/rootfs.sh", binaryPath, d.busybox, root).Output(); err != nil {
 		return fmt.Errorf("rootfs.sh: %w\n%s", err, out)
 	}
-	layer, err := buildLayer(root, d.time)
+	dockerfile, err := os.ReadFile(filepath.Join(d.root, "Dockerfile"))
 	if err != nil {
 		return err
 	}
-	config, err := d.imageConfig(layer)
+	layer, err := buildLayer(root, dockerfile, d.time)
+	if err != nil {
+		return err
+	}
+	config, err := d.imageConfig(dockerfile, layer)
 	if err != nil {
 		return err
 	}
@@ -49,7 +53,13 @@ func (d *dist) image(binaryPath string) error {
 // imageUID is the user and group ID in the image. It must match the Dockerfile.
 const imageUID = 999
 
-func buildLayer(root string, at time.Time) ([]byte, error) {
+// buildLayer packs the tree at root. Its files belong to root, except for the directories that the
+// Dockerfile gives to imageUID.
+func buildLayer(root string, dockerfile []byte, at time.Time) ([]byte, error) {
+	chown := regexp.MustCompile(fmt.Sprintf(`(?m)^RUN chown -R %d:%[1]d (.+)$`, imageUID)).FindSubmatch(dockerfile)
+	if chown == nil {
+		return nil, fmt.Errorf("the Dockerfile has no line that gives directories to user %d", imageUID)
+	}
 	all := tree{}
 	err := filepath.WalkDir(root, func(path string, f fs.DirEntry, err error) error {
 		if err != nil || path == root {
@@ -60,7 +70,12 @@ func buildLayer(root string, at time.Time) ([]byte, error) {
 			return err
 		}
 		name := filepath.ToSlash(strings.TrimPrefix(path, root+string(filepath.Separator)))
-		e := entry{mode: info.Mode(), owner: imageUID}
+		e := entry{mode: info.Mode()}
+		for _, dir := range strings.Fields(string(chown[1])) {
+			if strings.HasPrefix("/rootfs/"+name+"/", dir+"/") {
+				e.owner = imageUID
+			}
+		}
 		switch {
 		case f.IsDir():
 			name += "/"
@@ -80,20 +95,14 @@ func buildLayer(root string, at time.Time) ([]byte, error) {
 
 // imageConfig derives the image's runtime configuration from the last stage of the Dockerfile, so
 // that it is defined in one place.
-func (d *dist) imageConfig(layer []byte) ([]byte, error) {
-	text, err := os.ReadFile(filepath.Join(d.root, "Dockerfile"))
-	if err != nil {
-		return nil, err
-	}
-	last := text[bytes.LastIndex(text, []byte("\nFROM ")):]
+func (d *dist) imageConfig(dockerfile, layer []byte) ([]byte, error) {
+	last := dockerfile[bytes.LastIndex(dockerfile, []byte("\nFROM ")):]
 	run := map[string]any{}
 	for _, m := range regexp.MustCompile(`(?m)^([A-Z]+) (.+)$`).FindAllStringSubmatch(string(last), -1) {
 		words, set := strings.Fields(m[2]), map[string]struct{}{}
 		switch m[1] {
 		case "ENV":
 			run["Env"] = words
-		case "USER":
-			run["User"] = m[2]
 		case "STOPSIGNAL":
 			run["StopSignal"] = m[2]
 		case "VOLUME":
@@ -104,12 +113,15 @@ func (d *dist) imageConfig(layer []byte) ([]byte, error) {
 				set[port+"/tcp"] = struct{}{}
 			}
 			run["ExposedPorts"] = set
-		case "CMD":
+		case "CMD", "ENTRYPOINT":
 			var command []string
 			if err := json.Unmarshal([]byte(m[2]), &command); err != nil {
-				return nil, fmt.Errorf("CMD of the Dockerfile: %w", err)
+				return nil, fmt.Errorf("%s of the Dockerfile: %w", m[1], err)
 			}
-			run["Cmd"] = command
+			run[m[1][:1]+strings.ToLower(m[1][1:])] = command
+		case "FROM", "COPY": // the layer holds the result
+		default:
+			return nil, fmt.Errorf("the instruction %s in the Dockerfile's last stage is not supported", m[1])
 		}
 	}
 	return json.Marshal(map[string]any{

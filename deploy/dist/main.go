@@ -30,7 +30,7 @@ func main() {
 	platforms := flag.String("systems",
 		"linux/amd64,linux/arm64,linux/arm,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64",
 		"comma-separated GOOS/GOARCH pairs to build for")
-	flag.StringVar(&d.busybox, "busybox", "/bin/busybox", "path of a static busybox binary, used as the image's shell")
+	flag.StringVar(&d.busybox, "busybox", "/bin/busybox", "binary of Debian's busybox-static, used as the image's shell")
 	flag.Parse()
 	if err := d.run(strings.Split(*platforms, ",")); err != nil {
 		fmt.Fprintln(os.Stderr, "dist:", err)

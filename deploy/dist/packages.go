@@ -101,7 +101,16 @@ func (d *dist) scripts(format string) nfpm.Scripts {
 
 // contents lists the files of the main package. An upgrade keeps a modified configuration file.
 func (d *dist) contents(binaryPath string) (files.Contents, error) {
+	licenses, err := d.licenses(binaryPath)
+	if err != nil {
+		return nil, err
+	}
+	licensesPath := filepath.Join(filepath.Dir(binaryPath), licensesFile)
+	if err := os.WriteFile(licensesPath, licenses, 0o644); err != nil {
+		return nil, err
+	}
 	all := files.Contents{
+		{Source: licensesPath, Destination: "/usr/share/doc/leveret/" + licensesFile, FileInfo: regularFileInfo()},
 		{Source: binaryPath, Destination: "/usr/bin/leveret", FileInfo: &files.ContentFileInfo{Mode: 0o755}},
 		{Source: filepath.Join(d.root, "deploy/leveret.service"),
 			Destination: "/usr/lib/systemd/system/leveret.service", FileInfo: regularFileInfo()},

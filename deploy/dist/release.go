@@ -13,14 +13,19 @@ import (
 	"time"
 )
 
-// manifests writes the Kubernetes manifest, with the image tag set to this version.
+// manifests writes the Kubernetes manifests, with the image tag set to this version.
 func (d *dist) manifests() error {
-	text, err := os.ReadFile(filepath.Join(d.root, "deploy", "kubernetes", "leveret.yaml"))
-	if err != nil {
-		return err
+	for from, to := range map[string]string{"leveret.yaml": "kubernetes", "cluster.yaml": "kubernetes_cluster"} {
+		text, err := os.ReadFile(filepath.Join(d.root, "deploy", "kubernetes", from))
+		if err != nil {
+			return err
+		}
+		tagged := strings.ReplaceAll(string(text), "image: leveret\n", "image: leveret:"+d.version+"\n")
+		if err := d.write("leveret_"+d.version+"_"+to+".yaml", []byte(tagged)); err != nil {
+			return err
+		}
 	}
-	return d.write("leveret_"+d.version+"_kubernetes.yaml",
-		[]byte(strings.ReplaceAll(string(text), "image: leveret\n", "image: leveret:"+d.version+"\n")))
+	return nil
 }
 
 // describeRelease writes the release notes and the software bill of materials (SBOM).

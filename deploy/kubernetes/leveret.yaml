@@ -1,13 +1,8 @@
 # A single node with a persistent volume. Before you apply this file, push the image to a registry
-# that your cluster can pull from, and change the password in the Secret below.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: leveret
-stringData:
-  username: leveret
-  password: leveret
----
+# that your cluster can pull from, and create the Secret:
+#
+#   kubectl create secret generic leveret --from-literal=username=leveret \
+#     --from-literal=password="$(openssl rand -hex 16)"
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +21,7 @@ metadata:
   name: leveret
 spec:
   serviceName: leveret
-  replicas: 1 # further replicas would be independent brokers, not a cluster
+  replicas: 1 # further replicas would be independent brokers; use cluster.yaml for a cluster
   selector:
     matchLabels: {app: leveret}
   template:
