@@ -32,7 +32,8 @@ type ImportWarning struct {
 }
 
 // Import creates the objects that definitions describe. It accepts the output of Export and of
-// RabbitMQ 3.10 to 4.3. If any definition is invalid, it creates nothing and returns an *Error.
+// RabbitMQ 3.10 to 4.3. If any definition is invalid, it creates nothing and returns an *Error,
+// wrapped in a *DefinitionError if one item is the cause.
 //
 // Existing objects are updated, except for queues and exchanges, which stay unchanged. Unknown
 // parameters, policy keys and exchange types are stored, included in later exports, and reported as
@@ -61,7 +62,7 @@ func (b *Broker) LastImport() ImportReport {
 func (b *Broker) newImporter(only string) importer {
 	return importer{b: b, onlyVHost: only, vhostNames: map[string]string{}, lastProgress: b.opt.Clock.Now(),
 		vhosts: map[string]meta.VHost{}, newVHosts: map[string]bool{}, users: map[string]meta.User{},
-		added:  map[string]int{},
+		added: map[string]int{}, firstUse: map[string]definitionItem{},
 		report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{}}}
 }
 
@@ -126,6 +127,9 @@ type importer struct {
 	checks       []func() error    // checks that need mu, in the order of the definitions
 	vhostNames   map[string]string // interned names of the virtual hosts in the definitions
 
+	current  definitionItem            // the item that is being read
+	firstUse map[string]definitionItem // the first item in each virtual host, for errors
+
 	vhosts      map[string]meta.VHost
 	newVHosts   map[string]bool
 	users       map[string]meta.User
@@ -181,7 +185,7 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 			if err := cmp.Or(ctx.Err(), d.Decode(&item)); err != nil {
 				return err
 			}
-			if err := s.read(i, item); err != nil {
+			if err := i.readItem(definitionItem{s.name, i.report.Imported[s.name], item}, s.read); err != nil {
 				return err
 			}
 			i.report.Imported[s.name]++
@@ -228,7 +232,7 @@ func (i *importer) check() error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(i.vhostNames)) {
 		if err := i.checkVHost(name); err != nil {
-			return err
+			return i.locate(i.firstUse[name], err)
 		}
 	}
 	i.setDefaultTypes()
@@ -295,7 +299,7 @@ func (i *importer) setVHost(vhost *string) {
 	known, ok := i.vhostNames[*vhost]
 	if !ok {
 		known = *vhost
-		i.vhostNames[known] = known
+		i.vhostNames[known], i.firstUse[known] = known, i.current
 	}
 	*vhost = known // share one string instead of keeping a copy for each queue
 }

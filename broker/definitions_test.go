@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"os"
 	"reflect"
@@ -230,8 +231,8 @@ func TestImportIsAllOrNothing(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			_, err := n.Import(t.Context(), json.RawMessage(c.text))
-			if err == nil || !strings.HasPrefix(err.Error(), c.want) || kindOf(t, err) == 0 ||
-				err.(*Error).Code != c.code {
+			if e, ok := errors.AsType[*Error](err); !ok || !strings.HasPrefix(e.Text, c.want) || e.Kind == 0 ||
+				e.Code != c.code {
 				t.Fatal(err)
 			}
 			if after := exported(t, n.Export()); after != before {

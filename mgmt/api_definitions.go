@@ -156,7 +156,7 @@ func (c *request) importContext() context.Context {
 func (c *request) respondImport(err error) error {
 	var e *broker.Error
 	if errors.As(err, &e) && e.Kind == broker.NotFound && e.Code != "" {
-		return badRequest(list{e.Code, e.Subject})
+		return errors.Join(badRequest(list{e.Code, e.Subject}), err) // err may have a location
 	}
 	return c.respondChange(err)
 }

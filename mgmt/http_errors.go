@@ -148,6 +148,10 @@ func (c *request) fail(err error) {
 	if m := new(fieldError); errors.As(err, &m) {
 		name, text = m.field, m.text
 	}
+	if d, ok := errors.AsType[*broker.DefinitionError](err); ok {
+		o = append(o, field{"location", d.Location})
+		text = explainDefinitionError(d, name, text)
+	}
 	if name != "" {
 		o = append(o, field{"field", name})
 	}

@@ -5,6 +5,7 @@ import (
 	"html"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 )
 
@@ -52,6 +53,15 @@ func explainReason(reason any) (name, text string) {
 		}
 	}
 	return "", strings.Trim(string(appendJSON(nil, reason)), `"`)
+}
+
+// explainDefinitionError returns the whole explanation for an invalid item of an import. name and text
+// are the results of explainReason.
+func explainDefinitionError(d *broker.DefinitionError, name, text string) string {
+	if name != "" && !strings.HasPrefix(text, name) {
+		text = name + " " + text
+	}
+	return d.Location + ": " + text
 }
 
 func explainStringReason(reason string) (name, text string) {

@@ -203,15 +203,22 @@ func responseError(res *http.Response, path string, raw []byte) error {
 	return failed("Received response %s for path %s", res.Status, path)
 }
 
-// errorReason returns the reason field of an error response, or "".
+// errorReason returns the reason field of an error response, or "". For a failed import, it adds the
+// location of the invalid definition.
 func errorReason(raw []byte) string {
-	var body struct{ Reason json.RawMessage }
+	var body struct {
+		Reason   json.RawMessage
+		Location string
+	}
 	if json.Unmarshal(raw, &body) != nil {
 		return ""
 	}
 	var text string
 	if json.Unmarshal(body.Reason, &text) != nil {
-		return string(body.Reason)
+		text = string(body.Reason)
+	}
+	if body.Location != "" {
+		text += "\nThe invalid definition is " + body.Location
 	}
 	return text
 }

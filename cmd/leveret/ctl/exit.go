@@ -87,7 +87,11 @@ func validationError(err error) error {
 	if !ok || e.status != http.StatusBadRequest {
 		return err
 	}
-	return failed(exitUnavailable, html.UnescapeString(e.Error()))
+	text := html.UnescapeString(e.Error())
+	if location := e.field("location"); location != "" { // of an invalid item in imported definitions
+		text += "\nThe invalid definition is " + location
+	}
+	return failed(exitUnavailable, text)
 }
 
 // firstError returns first, or second if first is nil.
