@@ -3,7 +3,6 @@ package deploy
 import (
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -19,7 +18,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness"
 )
 
-// imageUID is the numeric ID of the image's user, which has no entry in /etc/passwd.
+// imageUID is the numeric ID of the image's user, rabbitmq.
 const imageUID = 999
 
 // buildImageTree builds the root file system that the Dockerfile copies into the image, and returns
@@ -33,12 +32,19 @@ func buildImageTree(t *testing.T) string {
 	return tree
 }
 
+// chownImageTree runs the Dockerfile's chown command on tree.
+func chownImageTree(t *testing.T, tree string) {
+	t.Helper()
+	chown := regexp.MustCompile(`(?m)^RUN (chown .*)$`).FindStringSubmatch(readFile(t, "../../Dockerfile"))
+	runCommand(t, strings.Fields(strings.ReplaceAll(chown[1], "/rootfs", tree))...)
+}
+
 // containerCommand returns the image's command, chrooted into tree and running as the image's user.
 // It uses a user namespace where that is allowed, and otherwise requires root. If ownNetwork is
 // set, the command gets its own network namespace and can use the default ports.
 func containerCommand(t *testing.T, tree string, ownNetwork bool, environ ...string) *exec.Cmd {
 	t.Helper()
-	cmd := exec.Command("/usr/local/bin/" + dockerfileCommand(t))
+	cmd := exec.Command("/usr/local/bin/" + dockerfileWord(t, "CMD"))
 	cmd.Dir = "/"
 	cmd.Env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/var/lib/rabbitmq"}, environ...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: tree,
@@ -87,25 +93,25 @@ func dockerfileValues(t *testing.T, instruction string) (values []string) {
 	return values
 }
 
-// dockerfileCommand returns the Dockerfile's CMD.
-func dockerfileCommand(t *testing.T) string {
+// dockerfileWord returns the Dockerfile's CMD or ENTRYPOINT.
+func dockerfileWord(t *testing.T, instruction string) string {
 	t.Helper()
-	m := regexp.MustCompile(`^\["([a-z-]+)"\]$`).FindStringSubmatch(strings.Join(dockerfileValues(t, "CMD"), ""))
+	m := regexp.MustCompile(`^\["([a-z.-]+)"\]$`).FindStringSubmatch(strings.Join(dockerfileValues(t, instruction), ""))
 	if m == nil {
-		t.Fatal("the Dockerfile has no single-word CMD")
+		t.Fatal("the Dockerfile has no single-word " + instruction)
 	}
 	return m[1]
 }
 
-// TestDockerfile checks that the image holds only the prepared tree (a shell and the binary), does
-// not run as root, and has RabbitMQ's ports and volume.
+// TestDockerfile checks that the image holds only the prepared tree (a shell and the binary), and
+// has RabbitMQ's ports and volume.
 func TestDockerfile(t *testing.T) {
 	for instruction, want := range map[string]string{
 		"FROM":       "scratch",
-		"COPY":       fmt.Sprintf("--from=build --chown=%d:%d /rootfs /", imageUID, imageUID),
-		"USER":       fmt.Sprintf("%d:%d", imageUID, imageUID),
+		"COPY":       "--from=build /rootfs /",
+		"USER":       "",
 		"VOLUME":     "/var/lib/rabbitmq",
-		"EXPOSE":     "5671 5672 15671 15672 15691 15692",
+		"EXPOSE":     "5671 5672 15671 15672 15691 15692 25672",
 		"CMD":        `["rabbitmq-server"]`,
 		"ENV":        "PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq",
 		"STOPSIGNAL": "SIGTERM",
@@ -124,12 +130,12 @@ func TestCompose(t *testing.T) {
 		t.Fatal(err)
 	}
 	exposed := strings.Fields(strings.Join(dockerfileValues(t, "EXPOSE"), " "))
-	for _, m := range regexp.MustCompile(`- "(\d+):(\d+)"`).FindAllStringSubmatch(string(text), -1) {
+	for _, m := range regexp.MustCompile(`- "127.0.0.1:(\d+):(\d+)"`).FindAllStringSubmatch(string(text), -1) {
 		if m[1] != m[2] || !strings.Contains(" "+strings.Join(exposed, " ")+" ", " "+m[2]+" ") {
 			t.Errorf("port %s is mapped to %s; the image exposes %q", m[1], m[2], exposed)
 		}
 	}
-	for _, want := range []string{"build: .", ":" + strings.Join(dockerfileValues(t, "VOLUME"), ""), "RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS", "stop_grace_period: 15s"} {
+	for _, want := range []string{"build: .", `"127.0.0.1:5672:5672"`, ":" + strings.Join(dockerfileValues(t, "VOLUME"), ""), "RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS", "stop_grace_period: 15s"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%q is missing", want)
 		}

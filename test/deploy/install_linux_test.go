@@ -37,6 +37,7 @@ func TestInstallPage(t *testing.T) {
 		t.Fatalf("the page lacks an installation method or the verification step; found %q", methods)
 	}
 	files := buildDistribution(t)
+	t.Run("contents", func(t *testing.T) { testArtifacts(t, files) })
 	t.Run("package lifecycle", func(t *testing.T) { testPackageLifecycle(t, files) })
 	for name, commands := range methods {
 		if why := skippedMethods[name]; why != "" {
