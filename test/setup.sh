@@ -24,6 +24,8 @@ javac                                       default-jdk-headless
 /usr/share/java/slf4j-nop.jar               libslf4j-java
 /usr/sbin/slapd                             slapd
 /bin/busybox                                busybox-static
+/usr/share/ca-certificates/mozilla          ca-certificates
+/usr/sbin/haproxy                           haproxy
 node                                        nodejs
 npm                                         npm
 chromium                                    chromium
