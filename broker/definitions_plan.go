@@ -19,6 +19,8 @@ type ImportPlan struct {
 	Same    int           `json:"same"`
 	Unknown []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
 	More    int           `json:"more"`    // number of items that did not fit in the lists
+	// Policies holds all new and changed policies, for Broker.PolicyImpact.
+	Policies []meta.Policy `json:"-"`
 }
 
 // PlannedItem is one definition in a plan. Text is a detail that distinguishes it from others of
@@ -111,11 +113,13 @@ func (p *planner) planSettings() {
 		planDefinition(p, PlannedItem{Kind: "user", Name: name, Text: strings.Join(u.Tags, ", ")}, m.Users[name], &u)
 	}
 	for _, x := range p.permissions {
-		planDefinition(p, PlannedItem{Kind: "permission", VHost: x.VHost, Name: x.User},
+		planDefinition(p, PlannedItem{Kind: "permission", VHost: x.VHost, Name: x.User,
+			Text: "configure " + x.Configure + ", write " + x.Write + ", read " + x.Read},
 			m.Permissions[[2]string{x.User, x.VHost}], &x)
 	}
 	for _, x := range p.topics {
-		planDefinition(p, PlannedItem{Kind: "topic_permission", VHost: x.VHost, Name: x.User, Text: x.Exchange},
+		planDefinition(p, PlannedItem{Kind: "topic_permission", VHost: x.VHost, Name: x.User,
+			Text: x.Exchange + ": write " + x.Write + ", read " + x.Read},
 			m.TopicPermissions[[3]string{x.User, x.VHost, x.Exchange}], &x)
 	}
 	for _, x := range p.parameters {
@@ -128,6 +132,9 @@ func (p *planner) planSettings() {
 	for _, x := range p.policies {
 		planDefinition(p, PlannedItem{Kind: componentOf(x.PolicyName), VHost: x.VHost, Name: x.Name, Text: x.Pattern},
 			m.Policies[x.PolicyName], &x)
+		if old := m.Policies[x.PolicyName]; old == nil || !meta.Equal(old, &x) {
+			p.plan.Policies = append(p.plan.Policies, x)
+		}
 	}
 }
 

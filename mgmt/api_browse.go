@@ -47,7 +47,12 @@ func (c *request) browse() error {
 	now, items, cache := c.broker().Now(), make([]object, 0, len(p.Items)), c.newRowCache()
 	for i := range p.Items {
 		m := &p.Items[i]
-		items = append(items, append(browsedMessageObject(m, now), cache.unackedFields(q, m, now)...))
+		var minAge any
+		if seconds := c.srv.samples.ages.age(q.ID(), m.Seq, now.UnixMilli()); seconds > 0 && !isStream {
+			minAge = int64(1000 * seconds)
+		}
+		items = append(items, slices.Concat(browsedMessageObject(m, now), cache.unackedFields(q, m, now),
+			object{{"min_age_ms", minAge}, {"checksum", messageChecksum(m)}}))
 	}
 	response := object{{"items", items}, {"next", nil}, {"scanned", p.Scanned}}
 	switch {

@@ -138,7 +138,14 @@ func (c *request) respondImportPlan(raw json.RawMessage) error {
 	if err != nil {
 		return c.respondImport(err)
 	}
-	text, err := json.Marshal(p)
+	impact, err := c.importImpact(p.Policies)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(struct {
+		broker.ImportPlan
+		Impact json.RawMessage `json:"impact"`
+	}{p, appendJSON(nil, impact)})
 	if err != nil {
 		return err
 	}

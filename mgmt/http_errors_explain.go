@@ -32,6 +32,7 @@ var (
 	argumentErrorPattern = lazyregexp.New(`^(invalid|inequivalent) arg '([\w.-]+)' for .* in vhost '`)
 	atomPattern          = lazyregexp.New(`^[\[{]*([a-z_]+)(?:,([\w.-]+))?`)
 	unknownKeyPattern    = lazyregexp.New(`^\[\{<<"([^"]*)">>.* are not recognised policy settings$`)
+	binaryPattern        = lazyregexp.New(`<<(".*?")>>`) // a string in Erlang's notation
 	policyFieldPattern   = lazyregexp.New(`^(pattern|priority|apply-to|definition)\b`)
 )
 
@@ -70,7 +71,7 @@ func explainStringReason(reason string) (name, text string) {
 		if m := unknownKeyPattern().FindStringSubmatch(rest); m != nil {
 			return "definition." + m[1], "is not a policy setting"
 		}
-		return policyFieldPattern().FindString(rest), rest
+		return policyFieldPattern().FindString(rest), binaryPattern().ReplaceAllString(rest, "$1")
 	}
 	if m := argumentErrorPattern().FindStringSubmatch(reason); m != nil {
 		name := m[2]

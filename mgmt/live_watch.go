@@ -44,7 +44,8 @@ func (c *request) watch() error {
 // watcher holds the parameters of one watch request.
 type watcher struct {
 	c           *request
-	vhost, name string // filters; empty matches all, and name is a lowercase substring
+	vhost       string // a filter; empty matches all
+	nameFilter  func() *page
 	filter      func(q *feedRow) bool
 	order       func(x, y *feedRow) int
 	from, limit int
@@ -102,7 +103,11 @@ func (h *queueHealth) weight() int {
 
 // newWatcher parses the query.
 func (c *request) newWatcher() (*watcher, error) {
-	w := &watcher{c: c, vhost: c.query.Get("vhost"), name: strings.ToLower(c.query.Get("name"))}
+	w := &watcher{c: c, vhost: c.query.Get("vhost")}
+	var err error
+	if w.nameFilter, err = c.watchNameFilter(); err != nil {
+		return nil, err
+	}
 	kind := cmp.Or(c.query.Get("show"), "all")
 	if c.peer != nil {
 		kind = cmp.Or(c.query.Get(availabilityParameter), kind) // see clusterResponse
@@ -185,7 +190,7 @@ const maxWatchFindings = 12
 // selectRows returns the queues that pass the filters, sorted. It also returns the totals over all
 // visible queues, and the number of matches for each of watchFilters.
 func (w *watcher) selectRows(all []feedRow) (rows []*feedRow, sums, counts object) {
-	canSee := w.c.vhostFilter()
+	canSee, names := w.c.vhostFilter(), w.nameFilter()
 	n := make([]int, len(watchFilters))
 	var sum queueCounts
 	var rates queueRates
@@ -202,7 +207,7 @@ func (w *watcher) selectRows(all []feedRow) (rows []*feedRow, sums, counts objec
 		queues++
 		sum.add(&q.queueCounts)
 		rates.add(&q.queueRates)
-		if w.name != "" && !strings.Contains(strings.ToLower(q.name), w.name) {
+		if names.name != "" && !names.matches(q.name) {
 			continue
 		}
 		for k := range watchFilters {

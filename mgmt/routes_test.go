@@ -10,13 +10,6 @@ import (
 	"testing"
 )
 
-// accessNames are the names of the access levels in the documentation.
-var accessNames = map[accessLevel]string{
-	accessPublic: "none", accessAnyTag: "any tag", accessMonitor: "monitoring", accessAdmin: "administrator",
-	accessDownload: "administrator", accessVHost: "virtual host",
-	accessVHostOrMonitor: "virtual host, or monitoring", accessPolicymaker: "policymaker",
-}
-
 // TestRoutesAreDocumented checks that the table in the documentation matches the route table.
 func TestRoutesAreDocumented(t *testing.T) {
 	raw, err := os.ReadFile("../docs/http-api.md")

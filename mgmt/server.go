@@ -125,6 +125,8 @@ func (s *Server) router() http.Handler {
 	for _, e := range s.endpoints {
 		m.Handle(e.path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { e.serve(s.newRequest(w, r)) }))
 	}
+	m.Path("/api/").HandlerFunc(s.serveReference)
+	m.Path("/api/index.html").HandlerFunc(s.serveReference)
 	m.PathPrefix("/cli").HandlerFunc(s.serveCLI)
 	m.Path("/sign-on").HandlerFunc(s.beginSignOn)
 	m.Path(signOnCallbackPath).HandlerFunc(s.finishSignOn)

@@ -1,0 +1,102 @@
+package broker
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// QueueImpact describes what a change of policies would do to one queue.
+type QueueImpact struct {
+	Name string
+	Node string // hosts or leads the queue; "" if it has no leader
+	// Policy and OperatorPolicy are the names of the policies that would apply, or "".
+	Policy, OperatorPolicy string
+	StricterKeys           []string // see queue.Settings.StricterKeys
+	DeadLetters            bool     // the queue would have a dead-letter exchange
+	ReplicasChange         bool     // a key that sets the replicas would change
+	// Counted reports whether the following fields are set. Only Node can count messages.
+	Counted  bool
+	Messages int // ready and unacknowledged
+	Surplus  int // messages that the queue would remove immediately
+}
+
+// PolicyImpact returns the queues of a virtual host whose effective policy would change if the
+// policies in set were set and those in remove were deleted. The result is sorted by name. It
+// changes nothing, and ignores invalid values in a definition.
+func (b *Broker) PolicyImpact(vhost string, set []meta.Policy, remove []meta.PolicyName) ([]QueueImpact, error) {
+	b.mu.RLock()
+	v := b.vhosts[vhost]
+	if v == nil {
+		b.mu.RUnlock()
+		return nil, vhostNotFound(vhost)
+	}
+	current, queues := v.policies, slices.Collect(maps.Values(v.queues))
+	b.mu.RUnlock()
+	proposed, checker := current, b.newPolicyCostChecker()
+	for i := range set {
+		def := &set[i]
+		for _, problem := range []string{b.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
+			if problem != "" {
+				return nil, invalidf("Validation failed\n\n%s\n", problem)
+			}
+		}
+		if err := checker.check(def); err != nil {
+			return nil, err
+		}
+		proposed, _ = proposed.withPolicy(def.PolicyName, b.compilePolicy(def))
+	}
+	for _, n := range remove {
+		proposed, _ = proposed.withPolicy(n, nil)
+	}
+	var all []QueueImpact
+	for _, q := range queues { // mu is not held, because patterns may be slow to match
+		before, after := current.match(q.target()), proposed.match(q.target())
+		if before == after {
+			continue
+		}
+		if old, now := mergePolicies(before), mergePolicies(after); !reflect.DeepEqual(old, now) {
+			impact := b.queueImpact(q, old, now)
+			impact.Policy, impact.OperatorPolicy = after[0].name(), after[1].name()
+			all = append(all, impact)
+		}
+	}
+	slices.SortFunc(all, func(x, y QueueImpact) int { return strings.Compare(x.Name, y.Name) })
+	return all, nil
+}
+
+// match returns the policy and the operator policy that apply to t. Unlike find, it caches nothing.
+func (ps *policySet) match(t policyTarget) [2]*policy {
+	return [2]*policy{firstMatch(ps.ordinary, t), firstMatch(ps.operator, t)}
+}
+
+// name returns the name of a policy, or "" if p is nil.
+func (p *policy) name() string {
+	if p == nil {
+		return ""
+	}
+	return p.def.Name
+}
+
+// queueImpact compares the settings of a queue under two effective policy definitions.
+func (b *Broker) queueImpact(q *queueRef, old, now map[string]any) QueueImpact {
+	args := q.Options().Arguments
+	before, after := args.WithPolicy(old), args.WithPolicy(now)
+	b.mu.RLock()
+	impact, local := QueueImpact{Name: q.def.Name, Node: b.opt.NodeName}, q.localQueue()
+	if b.opt.Cluster != nil {
+		impact.Node = b.leaderNameLocked(q.def)
+	}
+	b.mu.RUnlock()
+	impact.StricterKeys, impact.DeadLetters = after.StricterKeys(&before), after.DeadLetterExchange != nil
+	impact.ReplicasChange = slices.ContainsFunc([]string{"ha-mode", "ha-params", "target-group-size"},
+		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
+	if local != nil {
+		ready, unacked, _ := local.Counts()
+		impact.Counted, impact.Messages, impact.Surplus = true, ready+unacked, local.Surplus(&after, b.Now())
+	}
+	return impact
+}

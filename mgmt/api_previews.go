@@ -1,0 +1,211 @@
+package mgmt
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// The endpoints in this file tell a form what a change would do, before the user submits it.
+
+// vhostDefaults responds with the queue type that a declare without x-queue-type gets. The virtual
+// host's own default_queue_type omits the node's default at the compatibility levels before 4.3.
+func (c *request) vhostDefaults() error {
+	if err := c.checkVHost(); err != nil {
+		return err
+	}
+	return c.respond(object{{"queue_type", c.broker().DefaultQueueType(c.vhost())}})
+}
+
+// previewPermission counts the queues and exchanges that a permission pattern matches.
+func (c *request) previewPermission() error {
+	b, err := c.readObjectInVHost("pattern")
+	if err != nil {
+		return err
+	}
+	pattern, err := b.getString("pattern")
+	if err != nil {
+		return err
+	}
+	m, err := c.broker().PreviewPermission(c.vhost(), pattern)
+	if err != nil {
+		return err
+	}
+	return c.respond(object{{"queues", m.Queues}, {"exchanges", m.Exchanges}, {"names", m.Names}})
+}
+
+// policyChange is one entry of a request for the impact of policies.
+type policyChange struct {
+	Name       string          `json:"name"`
+	Operator   bool            `json:"operator"`
+	Delete     bool            `json:"delete"`
+	Pattern    string          `json:"pattern"`
+	ApplyTo    string          `json:"apply-to"`
+	Priority   int64           `json:"priority"`
+	Definition json.RawMessage `json:"definition"`
+}
+
+// impactCounts are the message counts that a node reports to the coordinator for one queue.
+type impactCounts struct{ Messages, Surplus int }
+
+const (
+	maxPolicyChanges = 1000 // in one request
+	maxImpactQueues  = 20   // listed in one response
+)
+
+// policyImpact shows what setting and deleting policies would do to the messages in the queues.
+func (c *request) policyImpact() error {
+	b, err := c.readObjectInVHost("changes")
+	if err != nil {
+		return err
+	}
+	var changes []policyChange
+	if json.Unmarshal(b["changes"], &changes) != nil || len(changes) > maxPolicyChanges {
+		return badField("changes", "must be a list of at most 1000 policies, each with a name")
+	}
+	queues, err := c.impactOf(c.vhost(), changes)
+	if err != nil {
+		return err
+	}
+	if c.peer == nil {
+		return c.respond(impactObject(c.vhost(), queues))
+	}
+	counts := object{}
+	for _, q := range queues {
+		if q.Counted {
+			counts = append(counts, field{q.Name, object{{"messages", q.Messages}, {"surplus", q.Surplus}}})
+		}
+	}
+	return c.respond(counts)
+}
+
+// impactOf returns the queues that the changes affect. Unless a peer sent the request, it asks the
+// other nodes for the counts of their queues.
+func (c *request) impactOf(vhost string, changes []policyChange) ([]broker.QueueImpact, error) {
+	var set []meta.Policy
+	var remove []meta.PolicyName
+	for _, p := range changes {
+		name := meta.PolicyName{Operator: p.Operator, VHost: vhost, Name: p.Name}
+		if p.Delete {
+			remove = append(remove, name)
+			continue
+		}
+		set = append(set, meta.Policy{PolicyName: name, Pattern: p.Pattern, ApplyTo: cmp.Or(p.ApplyTo, "all"),
+			Priority: p.Priority, Definition: p.Definition})
+	}
+	queues, err := c.broker().PolicyImpact(vhost, set, remove)
+	if err == nil && c.peer == nil && !c.srv.isStandalone() {
+		c.countRemoteQueues(vhost, changes, queues)
+	}
+	return queues, err
+}
+
+// countRemoteQueues fills in the counts of the queues on other nodes. A queue stays uncounted if
+// its node is unreachable, or runs a release without this endpoint.
+func (c *request) countRemoteQueues(vhost string, changes []policyChange, queues []broker.QueueImpact) {
+	byNode := map[string][]*broker.QueueImpact{}
+	for i := range queues {
+		if q := &queues[i]; !q.Counted {
+			byNode[q.Node] = append(byNode[q.Node], q)
+		}
+	}
+	body, _ := json.Marshal(map[string]any{"changes": changes}) // cannot fail: the definitions are valid JSON
+	path := "/api/leveret/policies/" + url.PathEscape(vhost) + "/impact"
+	ctx, cancel := context.WithTimeout(c.r.Context(), peerQueryTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, node := range c.srv.peerNames() {
+		if byNode[node] == nil {
+			continue
+		}
+		all.Go(func() {
+			var counts map[string]impactCounts
+			raw, err := c.fetchFromPeer(node, c.newPeerRequest(ctx, http.MethodPost, path, "", bytes.NewReader(body)))
+			if err != nil || json.Unmarshal(raw, &counts) != nil {
+				return
+			}
+			for _, q := range byNode[node] {
+				n, ok := counts[q.Name]
+				q.Counted, q.Messages, q.Surplus = ok, n.Messages, n.Surplus
+			}
+		})
+	}
+	all.Wait()
+}
+
+// impactObject sums up the affected queues, and lists those that would lose the most messages.
+func impactObject(vhost string, queues []broker.QueueImpact) object {
+	var dropped, deadLettered, uncounted, replicas int
+	type total struct{ queues, messages int }
+	byKey, byPolicy, byOperatorPolicy := map[string]total{}, map[string]int{}, map[string]int{}
+	for _, q := range queues {
+		if q.DeadLetters {
+			deadLettered += q.Surplus
+		} else {
+			dropped += q.Surplus
+		}
+		if !q.Counted && len(q.StricterKeys) > 0 {
+			uncounted++
+		}
+		if q.ReplicasChange {
+			replicas++
+		}
+		for _, key := range q.StricterKeys {
+			byKey[key] = total{byKey[key].queues + 1, byKey[key].messages + q.Messages}
+		}
+		byPolicy[q.Policy]++
+		byOperatorPolicy[q.OperatorPolicy]++
+	}
+	stricter, losing := []object{}, []object{}
+	for _, key := range slices.Sorted(maps.Keys(byKey)) {
+		stricter = append(stricter,
+			object{{"key", key}, {"queues", byKey[key].queues}, {"messages", byKey[key].messages}})
+	}
+	slices.SortStableFunc(queues, func(x, y broker.QueueImpact) int { return cmp.Compare(y.Surplus, x.Surplus) })
+	for _, q := range queues[:min(len(queues), maxImpactQueues)] {
+		if q.Surplus > 0 {
+			losing = append(losing, object{{"name", q.Name}, {"messages", q.Messages}, {"removed", q.Surplus}})
+		}
+	}
+	return object{{"vhost", vhost}, {"queues", len(queues)}, {"dropped", dropped}, {"dead_lettered", deadLettered},
+		{"uncounted", uncounted}, {"replica_changes", replicas}, {"stricter", stricter}, {"losing", losing},
+		{"policies", queueCountsByName(byPolicy)}, {"operator_policies", queueCountsByName(byOperatorPolicy)}}
+}
+
+func queueCountsByName(counts map[string]int) []object {
+	all := []object{}
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		all = append(all, object{{"name", name}, {"queues", counts[name]}})
+	}
+	return all
+}
+
+// importImpact returns the impact of an import's policies, for each existing virtual host in which
+// they affect a queue.
+func (c *request) importImpact(policies []meta.Policy) ([]object, error) {
+	byVHost := map[string][]policyChange{}
+	for _, p := range policies {
+		byVHost[p.VHost] = append(byVHost[p.VHost], policyChange{Name: p.Name, Operator: p.Operator,
+			Pattern: p.Pattern, ApplyTo: p.ApplyTo, Priority: p.Priority, Definition: p.Definition})
+	}
+	all := []object{}
+	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
+		queues, err := c.impactOf(vhost, byVHost[vhost])
+		if err != nil && !isNotFound(err) {
+			return nil, err
+		}
+		if len(queues) > 0 {
+			all = append(all, impactObject(vhost, queues))
+		}
+	}
+	return all, nil
+}

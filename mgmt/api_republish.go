@@ -1,0 +1,228 @@
+package mgmt
+
+import (
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"net/http"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// republish publishes a copy of a message that is in a queue, with the edits in the request. The
+// node makes the copy, because JSON cannot represent the types of AMQP headers. Everything that the
+// request does not mention stays identical, byte for byte.
+func (c *request) republish() error {
+	b, err := c.readObjectInVHost("seq")
+	if err != nil {
+		return err
+	}
+	s, err := c.openConnectionSession()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	original, err := c.findMessage(s, b)
+	if err != nil {
+		return err
+	}
+	m, err := editMessage(&original.Content, b)
+	if err != nil {
+		return err
+	}
+	routed, err := c.publishConfirmed(s, m)
+	if err != nil {
+		return err
+	}
+	return c.respond(object{{"routed", routed}})
+}
+
+// findMessage reads the message that a republish request names. It requires the read permission.
+func (c *request) findMessage(s *broker.Session, b jsonBody) (*queue.BrowsedMessage, error) {
+	seq, err := b.getInt("seq")
+	if err != nil || seq < 1 {
+		return nil, badField("seq", "must be the seq of a browsed message")
+	}
+	checksum, err := b.getString("checksum")
+	if err != nil {
+		return nil, err
+	}
+	q, err := s.LocalQueue(c.vars["queue"], broker.Read)
+	if err != nil {
+		return nil, fromAMQPError(err)
+	}
+	page, err := q.Browse(c.r.Context(),
+		queue.BrowseOptions{After: uint64(seq) - 1, Until: uint64(seq), Limit: 1, Truncate: -1})
+	if err != nil {
+		return nil, fromAMQPError(err)
+	}
+	if len(page.Items) == 0 || page.Items[0].Seq != uint64(seq) ||
+		checksum != "" && checksum != messageChecksum(&page.Items[0]) {
+		return nil, &apiError{http.StatusNotFound, "message_not_found",
+			fmt.Sprintf("message %d is no longer in queue %s; nothing was published", seq, c.vars["queue"])}
+	}
+	return &page.Items[0], nil
+}
+
+// messageChecksum identifies the contents of a message, because a queue that was declared again
+// reuses sequence numbers. It returns nil if the body is truncated.
+func messageChecksum(m *queue.BrowsedMessage) any {
+	if len(m.Body) < m.BodyBytes {
+		return nil
+	}
+	var sum uint32
+	for _, part := range [][]byte{m.Route, m.Props, m.Body} {
+		sum = crc32.Update(sum, crc32.IEEETable, part)
+	}
+	return fmt.Sprintf("%08x", sum)
+}
+
+// editMessage applies the edits of a republish request to a message.
+func editMessage(original *queue.Content, b jsonBody) (m publishRequest, err error) {
+	exchange, key := message.SplitRoute(original.Route)
+	m = publishRequest{exchange: string(exchange), key: string(key), payload: original.Body}
+	for name, to := range map[string]*string{"exchange": &m.exchange, "routing_key": &m.key} {
+		if b[name] == nil {
+			continue
+		}
+		if *to, err = b.getString(name); err != nil {
+			return m, err
+		}
+		if len(*to) > maxNameBytes {
+			return m, badField(name, "is longer than 255 bytes")
+		}
+	}
+	if m.exchange == "amq.default" {
+		m.exchange = ""
+	}
+	if b["payload"] != nil {
+		if b["payload_encoding"] == nil {
+			return m, badField("payload_encoding", "must be string or base64 if payload is set")
+		}
+		if m.payload, err = decodePayload(b); err != nil {
+			return m, err
+		}
+	}
+	m.properties, err = editProperties(original.Props, b)
+	return m, err
+}
+
+// parseEdits reads a member that maps names to new values. The value null removes the name.
+func parseEdits(b jsonBody, member string) (set jsonBody, removed []string, err error) {
+	if b[member] != nil && json.Unmarshal(b[member], &set) != nil {
+		return nil, nil, badField(member, "must be an object")
+	}
+	for name, value := range set {
+		if string(value) == "null" {
+			removed = append(removed, name)
+			delete(set, name)
+		}
+	}
+	return set, removed, nil
+}
+
+// editProperties applies the members "properties" and "headers" to encoded properties. The headers
+// are never decoded, because some field types do not encode to the same bytes again.
+func editProperties(props []byte, b jsonBody) ([]byte, error) {
+	set, removed, err := parseEdits(b, "properties")
+	if err != nil {
+		return nil, err
+	}
+	view, err := message.ScanProperties(props)
+	if err != nil {
+		return nil, fromAMQPErrorWithCode(err)
+	}
+	headers, err := editHeaders(view.Headers, b)
+	if err != nil {
+		return nil, err
+	}
+	p, err := message.ParseProperties(withHeaders(props, nil))
+	edits, editErr := parseProperties(set)
+	if err := cmp.Or(editErr, fromAMQPErrorWithCode(err)); err != nil {
+		return nil, err
+	}
+	flags := map[string]uint16{"delivery_mode": message.FlagDeliveryMode, "priority": message.FlagPriority,
+		"timestamp": message.FlagTimestamp}
+	for _, t := range stringProperties {
+		if flags[t.name] = t.flag; edits.Has(t.flag) {
+			*t.field(&p) = *t.field(&edits)
+		}
+	}
+	for name := range set {
+		if flags[name] == 0 {
+			return nil, badField("properties."+name, "is not a property that can be edited")
+		}
+	}
+	if edits.Has(message.FlagDeliveryMode) {
+		p.DeliveryMode = edits.DeliveryMode
+	}
+	if edits.Has(message.FlagPriority) {
+		p.Priority = edits.Priority
+	}
+	if edits.Has(message.FlagTimestamp) {
+		p.Timestamp = edits.Timestamp
+	}
+	p.Flags |= edits.Flags
+	for _, name := range removed {
+		p.Flags &^= flags[name]
+	}
+	if len(headers) > 0 {
+		p.Flags |= message.FlagHeaders
+	}
+	return withHeaders(p.Append(nil), headers), nil
+}
+
+// editHeaders applies the member "headers" to the encoded fields of a table. A changed header keeps
+// its position, and new headers come last.
+func editHeaders(fields []byte, b jsonBody) (out []byte, err error) {
+	set, removed, err := parseEdits(b, "headers")
+	if err != nil || len(set)+len(removed) == 0 {
+		return fields, err
+	}
+	var table message.Table
+	if len(set) > 0 {
+		if table, err = broker.ParseTable("headers", set.json()); err != nil {
+			return nil, err
+		}
+	}
+	pending := map[string][]byte{} // the encoded replacement of each edited header, until it is written
+	for _, name := range removed {
+		pending[name] = nil
+	}
+	for _, f := range table {
+		pending[f.Name] = message.AppendTable(nil, message.Table{f})[4:] // without the table's length
+	}
+	err = message.ScanTable(fields, func(name []byte, kind byte, value []byte) bool {
+		if replacement, isEdited := pending[string(name)]; isEdited {
+			out, pending[string(name)] = append(out, replacement...), nil
+		} else {
+			out = append(append(message.AppendShortString(out, string(name)), kind), value...)
+		}
+		return true
+	})
+	for _, f := range table {
+		out = append(out, pending[f.Name]...)
+	}
+	return out, fromAMQPErrorWithCode(err)
+}
+
+// withHeaders returns a copy of valid encoded properties in which fields replaces the contents of
+// the headers table. Properties without headers are returned unchanged.
+func withHeaders(props, fields []byte) []byte {
+	flags, at := binary.BigEndian.Uint16(props), 2
+	if flags&message.FlagHeaders == 0 {
+		return props
+	}
+	for _, shortString := range []uint16{message.FlagContentType, message.FlagContentEncoding} {
+		if flags&shortString != 0 {
+			at += 1 + int(props[at])
+		}
+	}
+	end := at + 4 + int(binary.BigEndian.Uint32(props[at:]))
+	return slices.Concat(props[:at], binary.BigEndian.AppendUint32(nil, uint32(len(fields))), fields, props[end:])
+}

@@ -1,0 +1,97 @@
+package queue
+
+import (
+	"math"
+	"time"
+)
+
+// Surplus returns the number of messages that Configure(s) would remove at the time now, because
+// they exceed a length limit or the retention of a stream. It changes nothing. For a limit in
+// bytes it assumes that messages leave oldest first, so the result for a priority queue is an
+// estimate.
+func (q *Queue) Surplus(s *Settings, now time.Time) int {
+	if q.stream != nil {
+		return q.streamSurplus(s, now)
+	}
+	l := s.limit()
+	if l == nil || l.Overflow != DropHead {
+		return 0
+	}
+	q.mu.Lock()
+	ready, bytes := q.state.ready, q.state.readyBytes
+	q.mu.Unlock()
+	n := 0
+	for after, more := uint64(0), true; more && bytes > l.Bytes; {
+		q.mu.Lock() // released between steps, so that a long queue keeps delivering
+		for range maxAnnotateStep {
+			seq, e := q.state.index.nextLive(after + 1)
+			if more = e != nil; !more || bytes <= l.Bytes {
+				break
+			}
+			if after = seq; e.meta&statusMask == statusReady {
+				n, bytes = n+1, bytes-e.bodySize()
+			}
+		}
+		q.mu.Unlock()
+	}
+	return int(max(int64(n), int64(ready)-l.Length))
+}
+
+// streamSurplus implements Surplus for a stream, which removes whole segments and keeps the newest.
+func (q *Queue) streamSurplus(s *Settings, now time.Time) int {
+	before := int64(math.MinInt64)
+	if s.MaxAge > 0 {
+		before = now.UnixMilli() - s.MaxAge.Milliseconds()
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	segments := &q.stream.segments
+	kept, bytes := 0, segments.bytes
+	for ; kept < segments.list.n-1; kept++ {
+		oldest := segments.list.at(kept)
+		if (s.MaxLengthBytes == nil || bytes <= *s.MaxLengthBytes) && oldest.newest >= before {
+			break
+		}
+		bytes -= oldest.bytes
+	}
+	if kept == 0 {
+		return 0
+	}
+	return int(segments.list.at(kept).first - segments.first())
+}
+
+// StricterKeys returns the policy keys whose values in s can remove messages that the settings old
+// keep, now or later.
+func (s *Settings) StricterKeys(old *Settings) (keys []string) {
+	drops := s.Overflow == "" || s.Overflow == "drop-head"
+	dropped := old.Overflow == "" || old.Overflow == "drop-head"
+	retried := old.Retry.active() != nil
+	for _, k := range []struct {
+		name       string
+		isStricter bool
+	}{
+		{"max-length", drops && isLowerLimit(s.MaxLength, old.MaxLength)},
+		{"max-length-bytes", drops && isLowerLimit(s.MaxLengthBytes, old.MaxLengthBytes)},
+		{"overflow", drops && !dropped && s.limit() != nil},
+		{"message-ttl", s.HasTTL && (!old.HasTTL || s.TTL < old.TTL)},
+		{"expires", s.Expires > 0 && (old.Expires == 0 || s.Expires < old.Expires)},
+		{"max-age", s.MaxAge > 0 && (old.MaxAge == 0 || s.MaxAge < old.MaxAge)},
+		// Without a delivery limit, a default may apply: the node's, or that of delayed retry.
+		{"delivery-limit", isLowerLimit(s.DeliveryLimit, old.DeliveryLimit) ||
+			s.DeliveryLimit == nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||
+				s.Retry.active() != nil && !retried)},
+		{"message-deduplication", s.Dedup.Enabled && !old.Dedup.Enabled},
+		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},
+		{"dead-letter-strategy", s.DeadLetterStrategy != "at-least-once" && old.DeadLetterStrategy == "at-least-once"},
+	} {
+		if k.isStricter {
+			keys = append(keys, k.name)
+		}
+	}
+	return keys
+}
+
+// isLowerLimit reports whether limit is stricter than old. Nil and negative values mean no limit.
+func isLowerLimit(limit, old *int64) bool {
+	return limit != nil && *limit >= 0 && (old == nil || *old < 0 || *limit < *old)
+}

@@ -1,0 +1,112 @@
+package management
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// fill publishes count messages of ten bytes to a queue.
+func (b *node) fill(t *testing.T, queue string, count int) {
+	t.Helper()
+	for range count {
+		b.must(t, "POST", "/api/exchanges/%2F/amq.default/publish",
+			`{"routing_key":"`+queue+`","properties":{},"payload":"0123456789","payload_encoding":"string"}`)
+	}
+}
+
+// TestPolicyImpactPredictsRemovals compares each preview with what the change then removes.
+func TestPolicyImpactPredictsRemovals(t *testing.T) {
+	b := startNode(t)
+	for i, c := range []struct {
+		arguments, definition string
+		operator              bool
+		want                  string // dropped, dead-lettered, and the stricter keys
+	}{
+		{``, `"max-length":3`, false, "7 0 [max-length]"},
+		{`"x-queue-type":"quorum"`, `"max-length":4`, true, "6 0 [max-length]"},
+		{``, `"max-length-bytes":25`, false, "8 0 [max-length-bytes]"},
+		{`"x-dead-letter-exchange":"amq.fanout"`, `"max-length":9`, false, "0 1 [max-length]"},
+		{`"x-overflow":"reject-publish"`, `"max-length":3`, false, "0 0 []"},
+		{``, `"message-ttl":1,"expires":3600000`, false, "0 0 [expires message-ttl]"},
+		{`"x-queue-type":"stream","x-stream-max-segment-size-bytes":1`, `"max-length-bytes":1`, false,
+			"9 0 [max-length-bytes]"},
+	} {
+		name := fmt.Sprint("q", i)
+		b.must(t, "PUT", "/api/queues/%2F/"+name, `{"durable":true,"arguments":{`+c.arguments+`}}`)
+		b.fill(t, name, 10)
+		policy := fmt.Sprintf(`{"name":%q,"operator":%t,"pattern":"^%[1]s$","definition":{%[3]s}}`,
+			name, c.operator, c.definition)
+		v := b.must(t, "POST", "/api/leveret/policies/%2F/impact", `{"changes":[`+policy+`]}`)
+		keys := []any{}
+		for _, s := range v["stricter"].([]any) {
+			keys = append(keys, s.(map[string]any)["key"])
+		}
+		if got := fmt.Sprint(v["dropped"], v["dead_lettered"], keys); got != c.want {
+			t.Errorf("%s: the preview is %s, want %s", policy, got, c.want)
+		}
+		b.must(t, "PUT", map[bool]string{false: "/api/policies/%2F/", true: "/api/operator-policies/%2F/"}[c.operator]+name,
+			policy)
+		left := b.must(t, "GET", "/api/queues/%2F/"+name, "")["messages_ready"]
+		if want := 10 - v["dropped"].(float64) - v["dead_lettered"].(float64); left != want {
+			t.Errorf("%s: %v messages are left, want %v", policy, left, want)
+		}
+	}
+	for _, body := range []string{`{}`, `{"changes":1}`, `{"changes":[{"name":"p","pattern":"("}]}`} {
+		b.checkStatus(t, "POST", "/api/leveret/policies/%2F/impact", "guest", body, http.StatusBadRequest)
+	}
+}
+
+// TestRepublishChecksAccess checks that a copy needs the permissions of a browse and of a publish.
+func TestRepublishChecksAccess(t *testing.T) {
+	b := startNode(t)
+	const path = "/api/leveret/queues/%2F/q/republish"
+	b.must(t, "PUT", "/api/queues/%2F/q", "")
+	b.fill(t, "q", 1)
+	b.addLimitedUser(t)
+	for _, c := range []struct {
+		write, read, body string
+		want              int
+	}{
+		{".*", "^$", `{"seq":1}`, http.StatusUnauthorized},
+		{"^$", ".*", `{"seq":1}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"properties":{"user_id":"guest"}}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"properties":{"colour":"red"}}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":0}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"checksum":"other"}`, http.StatusNotFound},
+		{".*", ".*", `{"seq":2}`, http.StatusNotFound},
+		{".*", ".*", `{"seq":1}`, http.StatusOK},
+	} {
+		b.must(t, "PUT", "/api/permissions/%2F/limited",
+			fmt.Sprintf(`{"configure":"","write":%q,"read":%q}`, c.write, c.read))
+		b.checkStatus(t, "POST", path, "limited", c.body, c.want)
+	}
+	b.must(t, "POST", path, `{"seq":2}`)
+	if got := b.must(t, "GET", "/api/queues/%2F/q", "")["messages"]; got != 3.0 {
+		t.Errorf("the queue has %v messages, want 3", got)
+	}
+}
+
+func TestFormHints(t *testing.T) {
+	b := startNode(t)
+	b.must(t, "PUT", "/api/vhosts/shop", `{"default_queue_type":"quorum"}`)
+	if v := b.must(t, "GET", "/api/leveret/vhosts/shop/defaults", ""); v["queue_type"] != "quorum" {
+		t.Error(v)
+	}
+	const preview = "/api/leveret/permissions/%2F/preview"
+	if v := b.must(t, "POST", preview, `{"pattern":"default"}`); fmt.Sprint(v) != "map[exchanges:1 names:[amq.default] queues:0]" {
+		t.Error(v)
+	}
+	b.checkStatus(t, "POST", preview, "guest", `{"pattern":"("}`, http.StatusBadRequest)
+}
+
+func TestReferencePage(t *testing.T) {
+	b := startNode(t)
+	for _, path := range []string{"/api/", "/api/index.html"} {
+		a, err := b.request(t.Context(), http.MethodGet, path, "", nil, nil)
+		if err != nil || a.status != http.StatusOK || !strings.Contains(string(a.body), "/api/queues/{vhost}/{queue}") {
+			t.Errorf("%s: status %d, %v", path, a.status, err)
+		}
+	}
+}
