@@ -15,13 +15,16 @@ import (
 func TestAssetsAreSafe(t *testing.T) {
 	unsafe := regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|` +
 		`new Function|style=|href="/|src="/|https?://`)
+	// The browser loads neither the name of the SVG namespace nor the links to the manual.
+	notLoaded := strings.NewReplacer("http://www.w3.org/2000/svg", "",
+		"const manualUrl = 'https://github.com/leveretmq/leveret/blob/main/docs/'", "")
 	createsNodes := regexp.MustCompile(`createElement|createTextNode`)
 	for name, f := range assets() {
 		if f.mediaType == "" {
 			t.Errorf("%s: its extension has no media type", name)
 		}
 		for i, line := range strings.Split(string(f.plain), "\n") {
-			if found := unsafe.FindString(strings.ReplaceAll(line, "http://www.w3.org/2000/svg", "")); found != "" {
+			if found := unsafe.FindString(notLoaded.Replace(line)); found != "" {
 				t.Errorf("%s:%d: %s", name, i+1, found)
 			}
 			if found := createsNodes.FindString(line); found != "" && name != "ui/js/dom.js" {

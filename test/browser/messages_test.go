@@ -97,7 +97,9 @@ func TestStuckConsumer(t *testing.T) {
 	p.see("Close…")
 	p.see("payment-worker-1")
 	p.navigate("#/")
-	p.click("Close connection…")
+	p.click("View consumer")
+	p.see("the consumer timeout is 30 min.")
+	p.click("Close connection payment-worker-1…")
 	p.click("Close connection")
 	p.see("Closed connection payment-worker-1.")
 	if got := client.Bodies(client.Take(t, healthy, 10)); got != "a* b* c* d* e* f* g* h* i* j*" {

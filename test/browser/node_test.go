@@ -123,6 +123,18 @@ func (n *node) callAPI(method, path, body string) string {
 	return string(text)
 }
 
+// awaitAPI waits until the response to a GET contains text.
+func (n *node) awaitAPI(path, text string) {
+	n.t.Helper()
+	ticker := time.NewTicker(50 * time.Millisecond)
+	defer ticker.Stop()
+	for deadline := time.Now().Add(waitTimeout); !strings.Contains(n.callAPI("GET", path, ""), text); <-ticker.C {
+		if time.Now().After(deadline) {
+			n.t.Fatalf("waited for %s in %s", text, path)
+		}
+	}
+}
+
 // awaitSlowConsumer advances the clock until the broker reports a slow consumer. The broker must
 // see the same message unacknowledged both before and after a step of the clock.
 func (n *node) awaitSlowConsumer(queue string) {
@@ -135,7 +147,7 @@ func (n *node) awaitSlowConsumer(queue string) {
 		if time.Now().After(deadline) {
 			n.t.Fatalf("the broker did not report the consumer of %s as slow", queue)
 		}
-		n.clock.advance(time.Minute)
+		n.clock.advance(10 * time.Minute) // a consumer is slow after half of the consumer timeout
 	}
 }
 

@@ -44,6 +44,8 @@ func shopViews() []view {
 		{"map", "#/map", nil},
 		{"connections", "#/connections", nil},
 		{"connection", "", func(p *page) { p.click("payment-worker-1"); p.see("Client properties") }},
+		{"channels", "#/channels", nil},
+		{"exchange-charts", "#/exchanges/%2F/orders/charts", nil},
 		{"users", "#/users", nil},
 		{"user", "#/users/shop-api", nil},
 		{"vhosts", "#/vhosts", nil},
@@ -60,6 +62,15 @@ func shopViews() []view {
 		{"add-queue", "#/queues", clickAll("Add queue", "Advanced settings")},
 		{"add-exchange", "#/exchanges", clickAll("Add exchange")},
 		{"add-policy", "#/policies", clickAll("Add policy")},
+		{"policy-drops", "#/policies", func(p *page) {
+			p.click("Add policy")
+			p.fill("Pattern (regex)", "^emails")
+			p.fill("Max length", "1000")
+			p.see("200 messages will be dropped")
+		}},
+		{"republish", "#/queues/%2F/emails.send", func(p *page) { p.click("Republish"); p.see("Will be routed") }},
+		{"topic-permissions", "#/users/shop-api", clickAll("Set topic permissions")},
+		{"help", "#/queues", clickAll("Help")},
 		{"add-user", "#/users", clickAll("Add user")},
 		{"publish", "#/queues/%2F/orders.invoice", clickAll("Publish")},
 		{"redrive", "#/queues/%2F/orders.invoice.failed?redrive=1", func(p *page) {
@@ -185,7 +196,7 @@ func longNameViews(t *testing.T) (*page, []view) {
 	n.consume(name, name, 1)
 	var all []view
 	for _, hash := range []string{"", "queues", "queues/%2F/" + at, "queues/%2F/" + at + "/unacked",
-		"queues/%2F/" + at + "/settings", "exchanges", "exchanges/%2F/" + at, "map", "connections", "users",
+		"queues/%2F/" + at + "/settings", "exchanges", "exchanges/%2F/" + at, "map", "connections", "channels", "users",
 		"users/" + at, "vhosts", "vhosts/" + at, "policies", "limits", "definitions"} {
 		all = append(all, view{"long-" + cmp.Or(strings.NewReplacer(at, "name", "/%2F/", "-", "/", "-").Replace(hash),
 			"overview"), "#/" + hash, nil})

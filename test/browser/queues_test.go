@@ -23,8 +23,7 @@ func TestDeclareQueue(t *testing.T) {
 	p.click("Add queue")
 	p.fill("Name", "orders.export")
 	p.fill("Max length", "-5")
-	p.click("reject-publish")
-	p.allowError("status of 400")
+	p.selectOption("Overflow", "reject-publish")
 	p.click("Add queue")
 	p.seeAtField("Max length", "negative")
 	if input := eval[string](p, `field("Name").value`); input != "orders.export" {

@@ -54,7 +54,7 @@ func (p *page) screenshotViews(dir string, views []view) {
 // screenshot captures the current page at each width and in both color schemes.
 func (p *page) screenshot(dir string, v view) {
 	p.t.Helper()
-	for _, width := range []int64{360, 1280, 1920} {
+	for _, width := range []int64{375, 1280, 1920} {
 		for _, colorScheme := range []string{"light", "dark"} {
 			p.emulate(width, colorScheme)
 			eval[int](p, "await new Promise(done => setTimeout(done, 150, 1))") // lets the page render again

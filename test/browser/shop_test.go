@@ -51,6 +51,7 @@ func startShop(t *testing.T) *node {
 		`{"pattern":"^orders","definition":{"max-length":1000000},"apply-to":"queues"}`)
 	n.callAPI("PUT", "vhost-limits/billing/max-connections", `{"value":100}`)
 	n.addUser("shop-api", "", "^$", "^(orders|events)$", ".*")
+	n.callAPI("PUT", "topic-permissions/%2F/shop-api", `{"exchange":"orders","write":"^order","read":"^$"}`)
 
 	n.publishOrders("payments.capture", 30)
 	client.Take(t, n.consume("payment-worker-1", "payments.capture", 20), 20) // never acknowledged

@@ -1,8 +1,10 @@
 // The HTTP API client.
+import { parseJson, stringifyJson } from './json.js'
 
 /**
- * noRetry fails instead of prompting for a login or renewing the session.
- * @typedef {{signal?: AbortSignal, noRetry?: boolean, headers?: Record<string, string>}} RequestOptions
+ * noRetry fails instead of prompting for a login or renewing the session. asText returns the response unparsed.
+ * @typedef {{signal?: AbortSignal, noRetry?: boolean, asText?: boolean, headers?: Record<string, string>}}
+ *   RequestOptions
  */
 
 /** An error response from the API, or a request that received no response. */
@@ -56,11 +58,12 @@ export function apiPath(strings, ...names) {
  * login and retries.
  * @param {string} method
  * @param {string} path relative to api/
- * @param {any} [body]
+ * @param {any} [body] a Blob is sent unchanged, and any other value as JSON
  * @param {RequestOptions} [options]
  * @returns {Promise<any>}
  */
-export async function request(method, path, body, { signal, noRetry, headers: extraHeaders } = {}) {
+export async function request(method, path, body, options = {}) {
+	const { signal, noRetry, asText, headers: extraHeaders } = options
 	/** @type {Record<string, string>} */
 	// Without the token, a 401 response would open the browser's own password prompt.
 	const headers = { accept: 'application/json', 'x-csrf-token': sessionHooks.csrf, ...extraHeaders }
@@ -72,10 +75,10 @@ export async function request(method, path, body, { signal, noRetry, headers: ex
 			method,
 			headers,
 			signal,
-			body: body === undefined ? undefined : JSON.stringify(body),
+			body: body === undefined || body instanceof Blob ? body : stringifyJson(body),
 		})
 		const raw = await response.text()
-		result = raw ? JSON.parse(raw) : { created: response.status === 201 }
+		result = asText && response.ok ? raw : raw ? parseJson(raw) : { created: response.status === 201 }
 	} catch (err) {
 		if (signal?.aborted) throw err
 		if (!response) throw new ApiError(0, { reason: unreachableMessage })
@@ -85,11 +88,11 @@ export async function request(method, path, body, { signal, noRetry, headers: ex
 	// As in RabbitMQ, not_authorized means an expired session, and not_authorised means a missing permission.
 	if (response.status === 401 && result.error === 'not_authorized' && !noRetry) {
 		await sessionHooks.login()
-		return request(method, path, body, { signal, headers: extraHeaders })
+		return request(method, path, body, options)
 	}
 	if (result.error === 'csrf' && !noRetry) {
 		await sessionHooks.renew()
-		return request(method, path, body, { signal, headers: extraHeaders, noRetry: true })
+		return request(method, path, body, { ...options, noRetry: true })
 	}
 	throw new ApiError(response.status, result)
 }

@@ -11,6 +11,8 @@ import { settingLabels } from './settings.js'
  *   for: 'queue' | 'exchange',
  *   kind: 'count' | 'duration' | 'octets' | 'age' | 'text' | 'flag' | 'choice',
  *   choices?: string[],
+ *   least?: number | null,
+ *   most?: number | null,
  *   effect?: boolean,
  *   text: string,
  * }} Argument
@@ -24,6 +26,13 @@ const defaults = /** @type {Record<string, string>} */ ({
 	'delayed-retry-type': 'all',
 })
 
+/** Help for the arguments that place a queue and its replicas in a cluster. */
+const placementHelp = /** @type {Record<string, string>} */ ({
+	'x-quorum-initial-group-size': 'Number of replicas in a cluster. Default: 3, unless the node sets another.',
+	'x-queue-leader-locator': 'Selects the node on which the queue starts.',
+	'x-queue-master-locator': 'Selects the node that hosts the queue.',
+})
+
 /** @type {Promise<Argument[]> | null} */
 let cachedArguments = null
 
@@ -33,7 +42,9 @@ let cachedArguments = null
  */
 export const loadArguments = () =>
 	(cachedArguments ??= get('leveret/arguments')
-		.then(all => all.filter((/** @type {Argument} */ a) => a.effect !== false))
+		.then((/** @type {Argument[]} */ all) =>
+			all.flatMap(a => (a.effect ? a : placementHelp[a.name] ? { ...a, text: placementHelp[a.name] } : [])),
+		)
 		.catch(err => {
 			cachedArguments = null
 			throw err
@@ -64,6 +75,8 @@ export function argumentField(a, name, value) {
 		value,
 		label: settingLabels[key] ?? label[0].toUpperCase() + label.slice(1),
 		help: a.text,
+		min: key === 'delivery-limit' ? -1 : (a.least ?? undefined), // -1 means no limit
+		max: a.most ?? undefined,
 		...fieldsByKind[a.kind],
 		...(a.kind === 'choice'
 			? {

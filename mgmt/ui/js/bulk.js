@@ -6,6 +6,7 @@ import { h, setChildren } from './dom.js'
 import { formatCount, pluralize } from './format.js'
 import { forEachConcurrently, runBulkJob, runRedrive } from './jobs.js'
 import { fetchAllRows, live } from './live.js'
+import { describeOverflow } from './move.js'
 import { runAction } from './notifications.js'
 
 /** @typedef {import('./live.js').Row} Row */
@@ -38,7 +39,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 	}
 	/** @param {'Purge' | 'Delete'} verb */
 	async function confirmDestructive(verb) {
-		const all = /** @type {any[]} */ (await get('queues?columns=vhost,name,state,messages'))
+		const all = /** @type {any[]} */ (await get('queues?columns=vhost,name,state,messages,messages_delayed'))
 		const { messages: n, unknownNote } = countMessages(
 			all.filter(q => selected.has(JSON.stringify([q.vhost, q.name]))),
 		)
@@ -108,6 +109,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 					await new Promise(done => setTimeout(done, 250))
 					let movable = 0
 					let skipped = 0
+					const targets = /** @type {NonNullable<import('./jobs.js').Job['targets']>} */ ([])
 					await forEachConcurrently(
 						selectedQueues().filter(q => v.destination !== 'to' || q.name !== v.target),
 						signal,
@@ -118,12 +120,19 @@ export function bulkActions(selected, filter, rows, redraw) {
 								{ to: destinationOf(v), dry_run: true },
 								signal,
 							).catch(() => null)
+							for (const t of job?.targets ?? []) {
+								const known = targets.find(o => o.vhost === t.vhost && o.queue === t.queue)
+								if (known) known.messages += t.messages
+								else targets.push(t)
+							}
 							movable += job?.moved ?? 0
 							skipped += job ? job.unroutable + job.refused : 0
 						},
 					)
+					const overflow = await describeOverflow(targets, signal)
 					if (signal.aborted) return
 					d.setStatus(
+						overflow,
 						`${pluralize(movable, 'message')} will be moved` +
 							(skipped ? `; ${formatCount(skipped)} will be skipped (unroutable or rejected)` : '') +
 							'.',
@@ -157,6 +166,23 @@ export function bulkActions(selected, filter, rows, redraw) {
 		for (const q of await fetchAllRows(filter())) selected.add(JSON.stringify([q.vhost, q.name]))
 		redraw(true)
 	}
+	/**
+	 * Pauses or resumes the selected queues, except for streams, which cannot be paused.
+	 * @param {'pause' | 'resume'} verb
+	 */
+	async function setPaused(verb) {
+		const targets = /** @type {Row[]} */ (await get('queues?columns=vhost,name,type')).filter(q =>
+			selected.has(JSON.stringify([q.vhost, q.name])),
+		)
+		const streams = targets.filter(q => q.type === 'stream').length
+		runBulkJob(
+			verb === 'pause' ? 'Paused' : 'Resumed',
+			targets.filter(q => q.type !== 'stream'),
+			q => request('PUT', apiPath`leveret/queues/${q.vhost}/${q.name}/${verb}`),
+			streams ? () => `Skipped ${pluralize(streams, 'stream')}; streams cannot be paused.` : undefined,
+		)
+		redraw()
+	}
 	const selectAllButton = h('button.plain', { onclick: () => runAction(selectAllMatching) })
 
 	const element = h(
@@ -165,17 +191,9 @@ export function bulkActions(selected, filter, rows, redraw) {
 		summary,
 		selectAllButton,
 		h('span.gap'),
-		h(
-			'button',
-			{ onclick: () => run('Paused', q => request('PUT', apiPath`leveret/queues/${q.vhost}/${q.name}/pause`)) },
-			'Pause',
-		),
+		h('button', { onclick: () => setPaused('pause') }, 'Pause'),
+		h('button', { onclick: () => setPaused('resume') }, 'Resume'),
 		h('button', { onclick: showBulkMoveDialog }, 'Move messages…'),
-		h(
-			'button',
-			{ onclick: () => run('Resumed', q => request('PUT', apiPath`leveret/queues/${q.vhost}/${q.name}/resume`)) },
-			'Resume',
-		),
 		h('button.danger', { onclick: () => confirmDestructive('Purge') }, 'Purge…'),
 		h('button.danger', { onclick: () => confirmDestructive('Delete') }, 'Delete…'),
 		h('button.plain', { onclick: () => redraw() }, 'Clear selection'),

@@ -1,4 +1,4 @@
-// A time series chart of up to three lines, with a cursor that shows the values of one sample.
+// A time series chart of several lines, with a cursor that shows the values of one sample.
 import { h, setChildren, setText, svg, syncChildren } from './dom.js'
 import { formatCount, formatRate, formatTime } from './format.js'
 

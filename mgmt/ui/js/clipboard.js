@@ -1,4 +1,5 @@
 // Copies links, message bodies and curl commands to the clipboard.
+import { stringifyJson } from './json.js'
 import { notify } from './notifications.js'
 import { session } from './session.js'
 
@@ -30,7 +31,7 @@ export function copyAsCurl(path, body) {
 	const quote = (/** @type {string} */ s) => `'${s.replaceAll("'", `'\\''`)}'`
 	return copy(
 		`curl -u ${quote(session.name)} -X PUT ${quote(new URL('api/' + path, document.baseURI).href)} -H ` +
-			`content-type:application/json -d ${quote(JSON.stringify(body))}`,
+			`content-type:application/json -d ${quote(stringifyJson(body))}`,
 		'Copied. curl will prompt for the password.',
 	)
 }

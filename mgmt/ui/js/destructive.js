@@ -4,24 +4,24 @@ import { showDialog } from './dialog.js'
 import { h } from './dom.js'
 import { formatList, pluralize } from './format.js'
 import { notify } from './notifications.js'
-import { downReason } from './status.js'
+import { downReason, isDown } from './status.js'
 
 /**
  * Throws if the queue is down, because its contents are unknown and the action would fail.
  * @param {any} q
  */
 function throwIfDown(q) {
-	if (q.state === 'down') throw new ApiError(0, { reason: downReason(q) })
+	if (isDown(q)) throw new ApiError(0, { reason: downReason(q) })
 }
 
 /**
  * Returns the total number of messages in the queues, and a note on the queues whose count is unknown.
- * @param {{state: string, messages?: number}[]} queues
+ * @param {{state: string, messages?: number, messages_delayed?: number}[]} queues
  */
 export function countMessages(queues) {
-	const downCount = queues.filter(q => q.state === 'down').length
+	const downCount = queues.filter(isDown).length
 	return {
-		messages: queues.reduce((sum, q) => sum + (q.messages ?? 0), 0),
+		messages: queues.reduce((sum, q) => sum + (q.messages ?? 0) + (q.messages_delayed ?? 0), 0),
 		unknownNote: downCount ? ` The message count of ${pluralize(downCount, 'unavailable queue')} is unknown.` : '',
 	}
 }
@@ -77,7 +77,7 @@ export async function confirmDeleteQueue(vhost, queue) {
 		get(apiPath`queues/${vhost}/${queue}/bindings`),
 	])
 	throwIfDown(q)
-	const n = q.messages
+	const n = countMessages([q]).messages
 	const consumerNames = (q.consumer_details ?? []).map((/** @type {any} */ c) => c.client_name || c.consumer_tag)
 	const bindingCount = bindings.filter((/** @type {any} */ b) => b.source).length
 	const done = await showDialog({
@@ -102,6 +102,45 @@ export async function confirmDeleteQueue(vhost, queue) {
 		},
 	})
 	if (done) location.hash = '#/queues'
+}
+
+/**
+ * Reviews closing connections or cancelling a consumer. It warns about the exclusive and auto-delete queues that the
+ * node would delete.
+ * @param {string} vhost "" means all virtual hosts
+ * @param {(connection: string, channel?: string, tag?: string) => boolean} isLeaving selects the connections that close,
+ *   and the consumers that end
+ * @param {AbortSignal} signal
+ * @returns {Promise<import('./dialog.js').Review>}
+ */
+export async function reviewDeletedQueues(vhost, isLeaving, signal) {
+	const scope = vhost && apiPath`/${vhost}`
+	/** @type {any[][]} */
+	const [queues, consumers] = await Promise.all([
+		get(`queues${scope}?columns=vhost,name,state,messages,auto_delete,consumers,owner_pid_details.name`, {
+			signal,
+		}),
+		get(`consumers${scope}?columns=queue,consumer_tag,channel_details`, { signal }),
+	])
+	const leaving = Map.groupBy(
+		consumers.filter(c => isLeaving(c.channel_details.connection_name, c.channel_details.name, c.consumer_tag)),
+		c => JSON.stringify([c.queue.vhost, c.queue.name]),
+	)
+	const deleted = queues.filter(
+		q =>
+			(q.owner_pid_details?.name && isLeaving(q.owner_pid_details.name)) ||
+			(q.auto_delete && (leaving.get(JSON.stringify([q.vhost, q.name]))?.length ?? -1) >= q.consumers),
+	)
+	if (!deleted.length) return {}
+	const names = deleted.map(q => q.name)
+	return {
+		content: h(
+			'b.error',
+			`${pluralize(names.length, 'exclusive or auto-delete queue')} with ` +
+				`${pluralize(countMessages(deleted).messages, 'message')} will be deleted: ${formatList(names)}.`,
+		),
+		key: String(names.length),
+	}
 }
 
 /**
@@ -136,6 +175,7 @@ export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unac
 			others === 0 && h('p', h('b', 'This is the only consumer of the queue.'), ' New messages will accumulate.'),
 			h('p', 'The client is notified. Many applications do not resubscribe until they are restarted.'),
 		],
+		review: (_, signal) => reviewDeletedQueues(vhost, (__, ch, t) => ch === channel && t === tag, signal),
 		async onSubmit() {
 			await request('DELETE', apiPath`leveret/consumers/${vhost}/${channel}/${tag}`)
 			notify(`Cancelled consumer ${client}.`)
@@ -145,17 +185,22 @@ export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unac
 
 /**
  * Closes a connection after a confirmation, which requeues its unacknowledged messages.
+ * @param {string} vhost
  * @param {string} connection
  * @param {string} client the client-provided name
  * @param {string} [detail]
  */
-export function confirmCloseConnection(connection, client, detail = '') {
+export function confirmCloseConnection(vhost, connection, client, detail = '') {
 	return showDialog({
 		title: `Close connection ${client}?`,
 		danger: true,
 		confirm: 'Close connection',
-		body: h('p', `${detail} Unacknowledged messages will be requeued. Most clients reconnect automatically.`),
+		body: h(
+			'p',
+			`${detail} Unacknowledged messages will be requeued and processed again. Most clients reconnect automatically.`,
+		),
 		fields: [{ name: 'reason', label: 'Reason', value: 'Closed via management UI', help: 'Sent to the client.' }],
+		review: (_, signal) => reviewDeletedQueues(vhost, name => name === connection, signal),
 		async onSubmit({ reason }) {
 			// Header values are bytes, so send UTF-8.
 			await request('DELETE', apiPath`connections/${connection}`, undefined, {

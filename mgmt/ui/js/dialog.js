@@ -6,9 +6,22 @@ import { isReachable } from './live.js'
 
 /** @typedef {ReturnType<typeof createForm>} Form */
 /**
+ * What submitting a form would do. content is shown above the buttons, confirm and danger change the submit button, and
+ * blocked disables it. key identifies consequences that the user must see first: a submit that finds another key than
+ * the one on screen only shows the review. data is for onSubmit.
+ * @typedef {{
+ *   content?: import('./dom.js').Child,
+ *   confirm?: string,
+ *   danger?: boolean,
+ *   blocked?: boolean,
+ *   key?: string,
+ *   data?: any,
+ * }} Review
+ */
+/**
  * confirm labels the submit button, and cancelLabel the cancel button where "Cancel" would be ambiguous. confirmText is
  * a text that the user must type first. onSubmit may return false to keep the dialog open. A dangerous submit button
- * never has the initial focus.
+ * never has the initial focus. review runs when the dialog opens, after each edit, and again before onSubmit.
  * @typedef {{
  *   title: string,
  *   body?: any,
@@ -20,7 +33,8 @@ import { isReachable } from './live.js'
  *   footer?: any,
  *   wide?: boolean,
  *   onOpen?: (f: Form, d: DialogHandle) => void,
- *   onSubmit: (values: Record<string, any>, d: DialogHandle) => any,
+ *   review?: (values: Record<string, any>, signal: AbortSignal, f: Form) => Promise<Review>,
+ *   onSubmit: (values: Record<string, any>, d: DialogHandle, review: Review) => any,
  * }} DialogOptions
  */
 /**
@@ -31,6 +45,53 @@ import { isReachable } from './live.js'
  *   signal: AbortSignal,
  * }} DialogHandle
  */
+
+/**
+ * Keeps the review of a dialog up to date while the user edits. It returns the function to call before a submit, which
+ * resolves to the current review, or to null if the user must see that review first.
+ * @param {DialogOptions} options
+ * @param {Form} form
+ * @param {DialogHandle} d
+ * @returns {(values: Record<string, any>) => Promise<Review | null>}
+ */
+function startReviews({ review, confirm }, form, d) {
+	if (!review) return async () => ({})
+	let pending = new AbortController()
+	let shown = /** @type {Review} */ ({})
+	const show = (/** @type {Review} */ r) => {
+		shown = r
+		d.setStatus(r.content)
+		d.confirm(r.confirm ?? confirm, !r.blocked, r.danger)
+	}
+	const restart = () => {
+		pending.abort()
+		pending = new AbortController()
+		return AbortSignal.any([pending.signal, d.signal])
+	}
+	const update = async (/** @type {number} */ delay) => {
+		const signal = restart()
+		if (form.invalidField()) return show({})
+		show({ content: shown.content && 'Checking…' })
+		await new Promise(done => setTimeout(done, delay))
+		if (signal.aborted) return
+		const r = await review(form.values(), signal, form).catch(err => ({ content: h('p.error', err.message) }))
+		if (!signal.aborted) show(r)
+	}
+	form.element.addEventListener('input', () => update(200))
+	update(0)
+	return async values => {
+		const seen = shown.key
+		const signal = restart()
+		const r = await review(values, signal, form).catch(err => {
+			if (signal.aborted) return null // the user has edited the form, or closed it
+			show({})
+			throw err
+		})
+		if (!r || signal.aborted) return null
+		show(r)
+		return r.blocked || (r.key && r.key !== seen) ? null : r
+	}
+}
 
 /**
  * Opens a dialog. The promise resolves to true if the dialog was submitted, and to false if it was cancelled.
@@ -51,13 +112,16 @@ export function showDialog(options) {
 						spellcheck: 'false',
 						'aria-label': 'Confirmation',
 					})
-		const status = h('div.result', { role: 'status' })
+		const status = h('div.result', { role: 'status', tabindex: 0 })
 		const errorText = h('p.error', { role: 'alert' })
 		const button = h('button.primary', { type: 'submit' }, options.confirm)
 		if (options.danger) button.classList.add('danger')
+		// The second half of a double click must not confirm a review that the first half has opened.
+		if (options.review) button.addEventListener('click', e => e.detail > 1 && e.preventDefault())
 		let enabled = true
+		let isSubmitting = false
 		const updateButton = () => {
-			button.disabled = !enabled || (!!confirmInput && confirmInput.value !== options.confirmText)
+			button.disabled = isSubmitting || !enabled || (!!confirmInput && confirmInput.value !== options.confirmText)
 		}
 		const cancel = h('button', { type: 'button', onclick: () => close(false) }, options.cancelLabel ?? 'Cancel')
 		const formElement = h(
@@ -72,9 +136,7 @@ export function showDialog(options) {
 					h('span', 'To confirm, type ', h('b.code', /** @type {string} */ (options.confirmText))),
 					confirmInput,
 				),
-			status,
-			errorText,
-			h('footer', options.footer, h('span.gap'), cancel, button),
+			h('div.dialog-end', status, errorText, h('footer', options.footer, h('span.gap'), cancel, button)),
 		)
 		const dialog = h('dialog', { 'aria-label': options.title }, formElement)
 		cancel.hidden = options.confirm === 'Close'
@@ -106,22 +168,30 @@ export function showDialog(options) {
 			for (const f of options.fields ?? [])
 				if (f.required && !String(form.byName[f.name].get() ?? ''))
 					return void form.showFieldError(f.name, 'This field is required.')
-			button.disabled = true
+			const invalid = form.invalidField()
+			if (invalid) return void form.showFieldError(invalid.name, invalid.problem())
+			isSubmitting = true
+			updateButton()
 			try {
 				if (!(await isReachable())) setChildren(errorText, 'The node is unreachable. Nothing was changed.')
-				else if ((await options.onSubmit(form.values(), handle)) !== false) return close(true)
+				else {
+					const values = form.values()
+					const review = await reviewBeforeSubmit(values)
+					if (review && (await options.onSubmit(values, handle, review)) !== false) return close(true)
+				}
 			} catch (err) {
 				if (!(err instanceof ApiError)) {
 					setChildren(
 						errorText,
 						'Unexpected error in the management UI. See the browser console for details.',
 					)
-					updateButton()
 					throw err
 				}
 				if (!err.field || !form.showFieldError(err.field, err.message)) setChildren(errorText, err.message)
+			} finally {
+				isSubmitting = false
+				updateButton()
 			}
-			updateButton()
 		})
 		confirmInput?.addEventListener('input', updateButton)
 		dialog.addEventListener('cancel', e => {
@@ -135,5 +205,6 @@ export function showDialog(options) {
 		if (options.fields?.length) form.byName[options.fields[0].name].focus()
 		else (confirmInput ?? (options.danger ? cancel : button)).focus()
 		options.onOpen?.(form, handle)
+		const reviewBeforeSubmit = startReviews(options, form, handle)
 	})
 }

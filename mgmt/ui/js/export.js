@@ -1,4 +1,5 @@
 // Exports lists as CSV or JSON.
+import { stringifyJson } from './json.js'
 import { downloadFile, runAction } from './notifications.js'
 
 /** Matches a value that a spreadsheet would evaluate as a formula. */
@@ -7,7 +8,7 @@ const formulaPrefix = /^[=+\-@\t\r\n\uff1d\uff0b\uff0d\uff20]/
 /** @param {any} v */
 function csvCell(v) {
 	if (typeof v === 'number') return String(v)
-	const s = typeof v === 'string' ? v : v === undefined || v === null ? '' : JSON.stringify(v)
+	const s = typeof v === 'string' ? v : v === undefined || v === null ? '' : stringifyJson(v)
 	return /[",;\n\r\t]/.test(s) || formulaPrefix.test(s)
 		? `"${(formulaPrefix.test(s) ? "'" + s : s).replaceAll('"', '""')}"`
 		: s
@@ -34,6 +35,6 @@ export const exportMenuItems = (name, rows) => [
 	},
 	{
 		text: 'Export as JSON',
-		onSelect: () => void runAction(async () => downloadFile(name + '.json', JSON.stringify(await rows(), null, 2))),
+		onSelect: () => void runAction(async () => downloadFile(name + '.json', stringifyJson(await rows(), 2))),
 	},
 ]

@@ -30,6 +30,15 @@ const nodeOf = f =>
 				? f.evidence.nodes[0]
 				: ''
 
+/** The filter of the queue list that shows the queues of a grouped finding. */
+const listFilters = /** @type {Record<string, string>} */ ({
+	no_consumers: 'unconsumed',
+	dead_letters: 'dead',
+	paused: 'paused',
+	under_replicated: 'degraded',
+	no_quorum: 'down',
+})
+
 const maxRows = 12
 const storageKey = 'leveret.hidden'
 
@@ -63,14 +72,10 @@ function actionUrl(f) {
 			? link('exchanges', f.vhost, exchangeOf(f)) +
 					(f.evidence.routing_key ? '?key=' + encodeURIComponent(f.evidence.routing_key) : '')
 			: '#/'
-	if (f.queues > 1)
-		return (
-			`${link('queues')}?sort=ready&desc=1&show=` +
-			`${{ no_consumers: 'unconsumed', dead_letters: 'dead', paused: 'paused' }[f.code] ?? 'messages'}`
-		)
+	if (f.queues > 1) return `${link('queues')}?sort=ready&desc=1&show=` + (listFilters[f.code] ?? 'messages')
 	return (
 		link('queues', f.vhost, f.queue) +
-		({ slow_consumer: '/unacked?close=1', consumer_socket_stalled: '/unacked?close=1', dead_letters: '?redrive=1' }[
+		({ slow_consumer: '/unacked', consumer_socket_stalled: '/unacked?close=1', dead_letters: '?redrive=1' }[
 			f.code
 		] ?? '')
 	)

@@ -6,7 +6,7 @@ import { menu } from './menu.js'
 import { describeBacklog, hasTrend } from './status.js'
 
 /** @typedef {import('./live.js').Row} Row */
-/** @typedef {{source: string, routing_key: string, properties_key: string, arguments: Record<string, any>}} Binding */
+/** @typedef {import('./dialogs/bind.js').Binding} Binding */
 /**
  * @typedef {{
  *   consumer_tag: string,

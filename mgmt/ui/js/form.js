@@ -1,9 +1,12 @@
 // Form fields with a label, help text and validation error.
 import { h, setAttr, setChildren } from './dom.js'
+import { formatCount } from './format.js'
+import { parseJson } from './json.js'
 
 /**
  * name is the field's name in the API; an API error that names the field is shown beside it. key is shown below the
- * label. An advanced field is collapsed under "Advanced settings".
+ * label. An advanced field is collapsed under "Advanced settings". min and max limit a number, which can be negative
+ * only if min is. hint returns the help text for the current value.
  * @typedef {{
  *   name: string,
  *   label: string,
@@ -19,6 +22,9 @@ import { h, setAttr, setChildren } from './dom.js'
  *   code?: boolean,
  *   advanced?: boolean,
  *   rows?: number,
+ *   min?: number,
+ *   max?: number,
+ *   hint?: (value: string) => string,
  * }} FieldSpec
  */
 /**
@@ -27,6 +33,7 @@ import { h, setAttr, setChildren } from './dom.js'
  *   element: HTMLElement,
  *   get: () => any,
  *   set: (v: any) => void,
+ *   problem: () => string,
  *   setError: (text: string) => void,
  *   help: (text: string | Node) => void,
  *   show: (visible: boolean) => void,
@@ -65,6 +72,21 @@ export function radioGroup(label, options, value = options[0][0], onChange) {
 }
 
 /**
+ * Returns what is wrong with the text of a number field, or "". It refuses separators, because 100.000 and 100,000 mean
+ * different numbers in different countries.
+ * @param {string} text
+ * @param {{min?: number, max?: number}} range
+ */
+export function numberProblem(text, { min = 0, max = Infinity }) {
+	if (text === '') return ''
+	if (!/^-?\d+$/.test(text)) return 'Enter a whole number in digits only, without separators or units.'
+	if (min >= 0 && text[0] === '-') return 'The number must not be negative.'
+	if (+text < min) return `The minimum is ${formatCount(min)}.`
+	if (+text > max) return `The maximum is ${formatCount(max)}.`
+	return BigInt.asIntN(64, BigInt(text)) === BigInt(text) ? '' : 'The number is too large.'
+}
+
+/**
  * @param {FieldSpec} spec
  * @returns {Field}
  */
@@ -80,9 +102,14 @@ export function createField(spec) {
 	let input
 	/** @type {HTMLElement} */
 	let control
+	const showHint = () => spec.hint && setChildren(help, spec.hint(input.value))
+	// The initial value comes from the node, so it is accepted even if it is out of range.
+	const problem = () =>
+		spec.kind === 'number' && input.value !== String(spec.value) ? numberProblem(input.value.trim(), spec) : ''
 	let get = () => input.value
 	let set = (/** @type {any} */ v) => {
-		input.value = v ?? ''
+		input.value = String(v ?? '')
+		showHint()
 	}
 	switch (spec.kind) {
 		case 'select':
@@ -120,15 +147,18 @@ export function createField(spec) {
 			input = h('input', {
 				...commonProps,
 				type: spec.kind === 'password' ? 'password' : 'text',
-				inputmode: spec.kind === 'number' ? 'numeric' : null,
+				// The numeric keyboard of a phone has no minus sign.
+				inputmode: spec.kind === 'number' && (spec.min ?? 0) >= 0 ? 'numeric' : null,
 				placeholder: spec.placeholder,
 				autocomplete: spec.kind === 'password' ? 'new-password' : 'off',
 				spellcheck: 'false',
 				list: spec.suggestions && id + '-list',
 			})
 			if (spec.kind === 'number')
-				get = () =>
-					input.value.trim() === '' ? undefined : Number.isFinite(+input.value) ? +input.value : input.value
+				get = () => {
+					const text = input.value.trim()
+					return /^-?\d+$/.test(text) ? parseJson(String(BigInt(text))) : text || undefined
+				}
 			if (spec.code) input.classList.add('code')
 			control =
 				spec.unit || spec.suggestions
@@ -151,7 +181,10 @@ export function createField(spec) {
 		spec.kind === 'check' ? h('span', key) : h('label', { for: id }, spec.label, key),
 		h('div', control, help, errorText),
 	)
-	input.addEventListener('input', () => setError(''))
+	input.addEventListener('input', () => {
+		setError(problem())
+		showHint()
+	})
 	const setError = (/** @type {string} */ text) => {
 		setChildren(errorText, text)
 		setAttr(input, 'aria-invalid', text ? 'true' : null)
@@ -162,6 +195,7 @@ export function createField(spec) {
 		element,
 		get,
 		set,
+		problem,
 		setError,
 		help: text => setChildren(help, text),
 		show: visible => {
@@ -197,6 +231,8 @@ export function createForm(specs) {
 			all.filter(f => !advanced.includes(f)).map(f => f.element),
 			advancedSection,
 		),
+		/** Returns the first visible field whose input is invalid. */
+		invalidField: () => all.find(f => !f.element.hidden && f.problem()),
 		values: () => Object.fromEntries(all.map(f => [f.name, f.get()])),
 		/**
 		 * Shows an error at the named field. It returns false if the form has no such field.

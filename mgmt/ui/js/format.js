@@ -1,12 +1,18 @@
 // Formats numbers, times and sizes for display.
+import { LargeInteger, stringifyJson } from './json.js'
 
 const integerFormat = new Intl.NumberFormat('en')
 
 /** Shown for an unknown value, such as the length of a queue whose node is down. */
 const unknown = '–'
 
-/** @param {number} n */
-export const formatCount = n => (Number.isFinite(n) ? integerFormat.format(Math.round(n)) : unknown)
+/** @param {number | LargeInteger} n */
+export const formatCount = n =>
+	n instanceof LargeInteger
+		? integerFormat.format(BigInt(n.digits))
+		: Number.isFinite(n)
+			? integerFormat.format(Math.round(n))
+			: unknown
 
 /**
  * Formats a count with its noun: "1 queue", "1,240 queues".
@@ -71,5 +77,4 @@ export function formatList(names, max = 3) {
  * Formats the value of an argument or a header.
  * @param {any} v
  */
-export const formatValue = v =>
-	typeof v === 'string' ? v : typeof v === 'number' && Number.isInteger(v) ? String(v) : JSON.stringify(v)
+export const formatValue = v => (typeof v === 'string' ? v : stringifyJson(v))

@@ -47,10 +47,12 @@ export function toHistory(stats, names, range, perSecond) {
 	/** @type {import('./chart.js').Point[]} */
 	const points = []
 	times.forEach((at, i) => {
-		if (!perSecond) return points.push({ at, values: lists.map(l => l[i].sample) })
+		if (!perSecond) return points.push({ at, values: lists.map(l => l[i]?.sample ?? null) })
 		if (!i) return
 		const before = times[i - 1]
-		const values = lists.map(l => Math.max(0, ((l[i].sample - l[i - 1].sample) / (at - before)) * 1000))
+		const values = lists.map(l =>
+			l[i] ? Math.max(0, ((l[i].sample - l[i - 1].sample) / (at - before)) * 1000) : null,
+		)
 		// The rate is the average over the whole gap.
 		if (at - before > 2 * step) points.push({ at: before + step, values })
 		points.push({ at, values })

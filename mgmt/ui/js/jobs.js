@@ -86,7 +86,7 @@ export async function runRedrive(vhost, queue, params, signal, onProgress) {
  * @param {string} initialText
  * @param {() => void} stop
  */
-function progressNotification(initialText, stop) {
+export function progressNotification(initialText, stop) {
 	const message = h('span', initialText)
 	const button = h('button.small', { onclick: stop }, 'Stop')
 	const notification = h(

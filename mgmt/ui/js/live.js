@@ -1,5 +1,6 @@
 // Live statistics from the node. Each browser tab has one event stream, which is closed while the tab is hidden.
 import { ApiError, get, sessionHooks } from './api.js'
+import { parseJson } from './json.js'
 
 /**
  * @typedef {{
@@ -22,6 +23,9 @@ import { ApiError, get, sessionHooks } from './api.js'
  *   policy?: string,
  *   oldest_age_ms?: number | null,
  *   node?: string,
+ *   availability?: string,
+ *   replicas?: number,
+ *   replicas_online?: number,
  * }} Row
  */
 /**
@@ -182,7 +186,7 @@ export async function readEvents(body, signal, listener) {
 		if (done || signal.aborted) return
 		const lines = (partialLine + value).split('\n')
 		partialLine = /** @type {string} */ (lines.pop())
-		for (const line of lines) if (line.startsWith('data:')) listener(JSON.parse(line.slice(5)))
+		for (const line of lines) if (line.startsWith('data:')) listener(parseJson(line.slice(5)))
 	}
 }
 

@@ -2,10 +2,12 @@
 import { h, setChildren } from './dom.js'
 
 /**
- * disabled is the reason why the item is unavailable; a phoneOnly item appears only on narrow screens.
+ * disabled is the reason why the item is unavailable; a phoneOnly item appears only on narrow screens. An item with
+ * href is a link that opens in a new tab.
  * @typedef {{
  *   text: string,
- *   onSelect: () => void,
+ *   onSelect?: () => void,
+ *   href?: string,
  *   checked?: boolean,
  *   danger?: boolean,
  *   disabled?: string,
@@ -27,6 +29,7 @@ export function menu({ label, name, plain }, items) {
 		{ type: 'button', popovertarget: id, 'aria-haspopup': 'menu', 'aria-label': name ?? null, title: name ?? null },
 		label,
 	)
+	const entries = () => /** @type {HTMLElement[]} */ ([...list.querySelectorAll('button, a')])
 	if (plain) button.classList.add('plain')
 	list.addEventListener('beforetoggle', e => {
 		if (/** @type {ToggleEvent} */ (e).newState !== 'open') return
@@ -42,6 +45,12 @@ export function menu({ label, name, plain }, items) {
 			items().map(item => {
 				if (!item) return null
 				if (typeof item === 'string') return h('p', item)
+				if (item.href)
+					return h(
+						'a.button',
+						{ role: 'menuitem', href: item.href, target: '_blank', onclick: () => list.hidePopover() },
+						item.text,
+					)
 				const b = h(
 					'button.plain',
 					{
@@ -58,7 +67,7 @@ export function menu({ label, name, plain }, items) {
 				if (item.phoneOnly) b.classList.add('phone-only')
 				b.addEventListener('click', () => {
 					list.hidePopover()
-					item.onSelect()
+					item.onSelect?.()
 				})
 				return b
 			}),
@@ -69,10 +78,10 @@ export function menu({ label, name, plain }, items) {
 		const menuRect = list.getBoundingClientRect()
 		if (menuRect.bottom > innerHeight - 8) list.style.top = `${Math.max(8, innerHeight - menuRect.height - 8)}px`
 		if (menuRect.left < 8) Object.assign(list.style, { left: '8px', right: 'auto' })
-		list.querySelector('button')?.focus()
+		entries()[0]?.focus()
 	})
 	list.addEventListener('keydown', e => {
-		const all = [...list.querySelectorAll('button')]
+		const all = entries()
 		const i = all.indexOf(/** @type {any} */ (document.activeElement))
 		const to = { ArrowDown: i + 1, ArrowUp: i - 1, Home: 0, End: all.length - 1 }[e.key]
 		if (to === undefined) return

@@ -1,7 +1,9 @@
 // The message browser. It shows a snapshot of a queue without consuming or requeueing messages.
 import { ApiError, apiPath, get } from './api.js'
 import { copy, copyDisabledReason } from './clipboard.js'
+import { showRepublishDialog } from './dialogs/republish.js'
 import { h, setAttr, setChildren } from './dom.js'
+import { numberProblem } from './form.js'
 import {
 	formatCount,
 	formatDateTime,
@@ -14,7 +16,6 @@ import {
 import { menu } from './menu.js'
 import { confirmDeleteMessage, showMoveDialog } from './move.js'
 import { payloadBytes, payloadView } from './payload.js'
-import { showPublishDialog } from './publish.js'
 
 /**
  * @typedef {{
@@ -22,6 +23,8 @@ import { showPublishDialog } from './publish.js'
  *   offset?: number | null,
  *   state: string,
  *   age_ms: number | null,
+ *   min_age_ms?: number | null,
+ *   checksum?: string | null,
  *   exchange: string,
  *   routing_key: string,
  *   redelivered: boolean,
@@ -50,6 +53,19 @@ const positionOf = m => m.offset ?? m.seq
 /** @param {Message} m */
 const lastDeath = m => m.properties.headers?.['x-death']?.[0]
 
+/**
+ * Formats the age of a message. Without a timestamp, the node knows only a lower bound.
+ * @param {Message} m
+ */
+const formatAge = m =>
+	m.age_ms !== null ? formatDuration(m.age_ms) : m.min_age_ms ? `≥ ${formatDuration(m.min_age_ms)}` : '–'
+
+/**
+ * Formats the timestamp property. It also shows the number, because some publishers do not use seconds.
+ * @param {number} seconds
+ */
+const formatTimestamp = seconds => (seconds < 1e11 ? `${formatDateTime(seconds * 1000)} (${seconds})` : `${seconds}`)
+
 /** Creates the controls that select the start position in a stream. */
 function startPositionControls() {
 	const mode = h(
@@ -72,6 +88,7 @@ function startPositionControls() {
 	syncFields()
 	return {
 		fields: [mode, offset, time],
+		problem: () => (mode.value === 'offset' ? numberProblem(offset.value.trim(), {}) : ''),
 		newest: () => mode.value === 'last',
 		/** @returns {[string, string]} */
 		get: () =>
@@ -137,6 +154,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 		if (append && next !== null) q.set('after', String(next))
 		else if (start) q.set(...start.get())
 		try {
+			if (start?.problem()) throw new ApiError(0, { reason: start.problem() })
 			const response = await get(apiPath`leveret/queues/${vhost}/${queue}/messages` + '?' + q, { signal })
 			if (requestId !== lastRequestId) return
 			all = append ? [...all, ...response.items] : response.items
@@ -161,7 +179,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 				? ['Consumer', m => m.client_name ?? m.consumer?.tag ?? m.consumer_tag ?? '', 'key']
 				: state === 'delayed'
 					? ['Due', m => (m.due_at ? formatTime(m.due_at) : '')]
-					: ['Age', m => (m.age_ms === null ? '' : formatDuration(m.age_ms))],
+					: all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
 			isUnacked && ['Duration', m => (m.held_ms === undefined ? '' : formatDuration(m.held_ms))],
 			hasDeadLetters
 				? [
@@ -250,7 +268,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 			).catch(() => null)
 			if (full?.items[0]?.seq === m.seq) Object.assign(m, full.items[0])
 		}
-		const snapshot = JSON.stringify({ ...m, age_ms: 0, held_ms: 0 })
+		const snapshot = JSON.stringify({ ...m, age_ms: 0, min_age_ms: 0, held_ms: 0 })
 		if (selected !== i || renderedMessage === snapshot) return // rendering again would close an open menu
 		renderedMessage = snapshot
 		setChildren(detail, renderDetails(m))
@@ -258,9 +276,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 
 	/** @param {Message} m */
 	function renderDetails(m) {
-		// The oldest x-death entry has the original exchange and routing key.
 		const death = lastDeath(m)
-		const first = m.properties.headers?.['x-death']?.at?.(-1)
 		const p = m.properties
 		const { headers = {}, ...rest } = p
 		const details = /** @type {[string, string][]} */ (
@@ -270,7 +286,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 				...Object.entries(rest).map(([k, v]) => [
 					k.replaceAll('_', ' '),
 					k === 'timestamp'
-						? formatDateTime(v * 1000)
+						? formatTimestamp(v)
 						: k === 'delivery_mode'
 							? v === 2
 								? 'persistent'
@@ -285,18 +301,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 			payloadView(
 				m,
 				!copyDisabledReason && h('button.small', { onclick: () => copy(m.payload) }, 'Copy'),
-				h(
-					'button.small',
-					{
-						onclick: () =>
-							showPublishDialog(vhost, {
-								exchange: first?.exchange ?? m.exchange,
-								key: first?.['routing-keys']?.[0] ?? m.routing_key,
-								message: m,
-							}),
-					},
-					'Republish',
-				),
+				h('button.small', { onclick: () => showRepublishDialog(vhost, queue, m) }, 'Republish'),
 				state === 'ready' &&
 					menu({ label: '⋯', name: 'Message actions', plain: true }, () => messageMenuItems(m)).element,
 			),

@@ -43,6 +43,34 @@ function describeDryRun(job, vhost, pastTense) {
 }
 
 /**
+ * Warns about the destinations whose length limit would drop messages to make space.
+ * @param {{vhost: string, queue: string, messages: number}[]} targets
+ * @param {AbortSignal} signal
+ */
+export async function describeOverflow(targets, signal) {
+	const columns = '?columns=messages_ready,arguments,effective_policy_definition'
+	return Promise.all(
+		targets.slice(0, 20).map(async t => {
+			// The user may not be allowed to see the destination.
+			const q = await get(apiPath`queues/${t.vhost}/${t.queue}` + columns, { signal }).catch(() => ({}))
+			const valuesOf = (/** @type {string} */ key) =>
+				[q.arguments?.['x-' + key], q.effective_policy_definition?.[key]].filter(v => v !== undefined)
+			if ((valuesOf('overflow')[0] ?? 'drop-head') !== 'drop-head') return null
+			const surplus = q.messages_ready + t.messages - Math.min(...valuesOf('max-length'))
+			if (surplus > 0)
+				return h(
+					'p',
+					h('b.error', `${t.queue} will exceed max-length and remove ${pluralize(surplus, 'message')}.`),
+				)
+			return (
+				valuesOf('max-length-bytes').length > 0 &&
+				h('p', `${t.queue} removes its oldest messages if it exceeds max-length-bytes.`)
+			)
+		}),
+	)
+}
+
+/**
  * Opens the dialog that moves messages. isDeadLetter marks a dead-letter queue, and from lists its source queues. only
  * restricts the job to these sequence numbers, and mode preselects moving or copying.
  * @param {string} vhost
@@ -89,8 +117,8 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 			},
 			{ name: 'target', label: 'Queue', suggestions: otherQueues },
 			{ name: 'text', label: 'Body text filter', placeholder: 'all messages' },
-			{ name: 'limit', label: 'Limit', kind: 'number', placeholder: 'all', unit: 'messages' },
-			{ name: 'rate', label: 'Rate limit', kind: 'number', placeholder: 'unlimited', unit: 'messages/s' },
+			{ name: 'limit', label: 'Limit', kind: 'number', min: 1, placeholder: 'all', unit: 'messages' },
+			{ name: 'rate', label: 'Rate limit', kind: 'number', min: 1, placeholder: 'unlimited', unit: 'messages/s' },
 			{ name: 'copy', label: 'Copy the messages and keep the originals', kind: 'check', value: mode === 'copy' },
 		],
 		onOpen(f, d) {
@@ -106,7 +134,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 				f.byName.target.show(v.destination === 'to')
 				if (!only) f.byName.copy.show(!isDelete)
 				d.confirm(`${verb} ${only ? subject : 'messages'}`, false, isDelete)
-				if (v.destination === 'to' && !v.target) return d.setStatus()
+				if ((v.destination === 'to' && !v.target) || f.invalidField()) return d.setStatus()
 				const progressText = isDelete ? 'Counting messages' : 'Checking destinations'
 				d.setStatus(progressText, ' …')
 				const progress = h('span')
@@ -137,9 +165,11 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 							if (!progress.isConnected) d.setStatus(progress, skip)
 						},
 					)
+					const overflow = await describeOverflow(job.targets ?? [], signal)
 					if (signal.aborted) return
 					expected = job.moved
 					d.setStatus(
+						overflow,
 						...(only && !expected && !describeSkipped(job)
 							? ['The message is no longer in the queue.']
 							: describeDryRun(job, vhost, pastTense)),
@@ -154,6 +184,9 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 				clearTimeout(timer)
 			})
 			f.element.addEventListener('input', () => {
+				// The preview on screen no longer describes the form.
+				preview.abort()
+				d.confirm('Checking…', false)
 				clearTimeout(timer)
 				timer = setTimeout(updatePreview, 250)
 			})

@@ -1,5 +1,6 @@
 // The top navigation bar: tabs, search, virtual host selector, live update status and user menu.
 import { firstAdminPath } from './admin.js'
+import { get } from './api.js'
 import { showDialog } from './dialog.js'
 import { h, setAttr, setChildren, setText, svg } from './dom.js'
 import { formatTime } from './format.js'
@@ -30,6 +31,38 @@ function savePreferences(change) {
 	}
 	dispatchEvent(new Event('resize')) // makes tables measure their row height again
 }
+
+const manualUrl = 'https://github.com/leveretmq/leveret/blob/main/docs/'
+
+/** The page of the manual for each section of the UI, with its title. */
+const manualPages = /** @type {Record<string, [string, string]>} */ ({
+	'': ['troubleshooting', 'Troubleshooting'],
+	queues: ['queues', 'Queues'],
+	exchanges: ['exchanges', 'Exchanges'],
+	map: ['exchanges', 'Exchanges'],
+	connections: ['consumers', 'Consumers'],
+	channels: ['consumers', 'Consumers'],
+	users: ['access-control', 'Access control'],
+	vhosts: ['access-control', 'Access control'],
+	policies: ['policies', 'Policies'],
+	limits: ['limits', 'Limits'],
+	definitions: ['backup-and-recovery', 'Backup and recovery'],
+	logs: ['logging', 'Logging'],
+	nodes: ['clustering', 'Clustering'],
+	config: ['configuration', 'Configuration'],
+})
+
+const helpMenu = () =>
+	menu({ label: 'Help', plain: true }, () => {
+		const topic = manualPages[location.hash.slice(2).split(/[/?]/)[0]]
+		return [
+			'Documentation',
+			Array.isArray(topic) && { text: topic[1], href: `${manualUrl}${topic[0]}.md` },
+			{ text: 'Management UI', href: manualUrl + 'management-ui.md' },
+			{ text: 'HTTP API', href: 'api/index.html' },
+			{ text: 'Command line', href: manualUrl + 'cli.md' },
+		]
+	})
 
 /** @param {HTMLElement} header */
 export function renderNavbar(header) {
@@ -80,11 +113,20 @@ export function renderNavbar(header) {
 		{ text: 'Show shortcuts…', onSelect: showShortcuts },
 		{ text: 'Log out', onSelect: logout },
 	])
+	const clusterName = h('small')
 	const outageBanner = h('p.outage', { role: 'alert', hidden: true })
 	const updateThemeLabel = () =>
 		setAttr(themeButton, 'title', `Theme: ${themeLabels[preferences.theme]}`) ??
 		setAttr(themeButton, 'aria-label', `Theme: ${themeLabels[preferences.theme]}`)
 	const updateSession = () => {
+		// The header works without the name, and the outage banner reports an unreachable node.
+		get('cluster-name', { noRetry: true }).then(
+			({ name }) => {
+				setText(clusterName, name)
+				setAttr(clusterName, 'title', `Cluster name: ${name}`)
+			},
+			() => {},
+		)
 		const all = session.vhosts
 		setChildren(
 			vhostSelect,
@@ -125,15 +167,16 @@ export function renderNavbar(header) {
 			'div.bar',
 			h(
 				'a.brand',
-				{ href: '#/', 'aria-label': 'Leveret, overview' },
+				{ href: '#/', title: 'Overview' },
 				h('span.hare', { 'aria-hidden': 'true' }),
-				h('b', 'Leveret'),
+				h('span', h('b', 'Leveret'), ' ', clusterName),
 			),
 			h('nav', { 'aria-label': 'Pages' }, links),
 			searchBox(),
 			h('label.vhost-select', 'vhost', vhostSelect),
 			liveButton,
 			themeButton,
+			helpMenu().element,
 			userMenu.element,
 		),
 		outageBanner,

@@ -1,12 +1,13 @@
 // A list that is polled from the API, and sorted and filtered in the browser.
-import { h, setText } from './dom.js'
+import { setText } from './dom.js'
 import { exportMenuItems } from './export.js'
 import { updateQuery } from './location.js'
 import { menu } from './menu.js'
+import { nameFilter } from './name-filter.js'
 import { virtualTable } from './table.js'
 
 /**
- * load fetches the rows, matches applies the filter text, and value returns the sort key of a column.
+ * load fetches the rows, searchTexts returns what the filter searches, and value the sort key of a column.
  * @template R
  * @typedef {{
  *   label: string,
@@ -15,7 +16,7 @@ import { virtualTable } from './table.js'
  *   columns: (import('./table.js').Column<R> | false)[],
  *   key: (row: R) => string,
  *   value: (row: R, column: string) => string | number,
- *   matches: (row: R, filterText: string) => boolean,
+ *   searchTexts: (row: R) => string[],
  *   arrange?: (rows: R[]) => R[],
  *   sort: string,
  *   descending?: boolean,
@@ -32,29 +33,19 @@ import { virtualTable } from './table.js'
  */
 export function polledList(source, query, signal) {
 	let all = /** @type {R[]} */ ([])
-	let filterText = query.get('name') ?? ''
 	let timer = 0
 	const sortOrder = {
 		sort: query.get('sort') ?? source.sort,
 		descending: query.has('sort') ? query.has('desc') : !!source.descending,
 	}
-	const field = h('input', {
-		type: 'search',
-		placeholder: 'Filter',
-		'aria-label': `Filter ${source.label.toLowerCase()}`,
-		value: filterText,
-		spellcheck: 'false',
-		oninput: () => {
-			filterText = field.value
-			updateQuery({ name: filterText })
-			grid.reset()
-			render()
-		},
+	const filter = nameFilter(`Filter ${source.label.toLowerCase()}`, 'Filter', query, () => {
+		grid.reset()
+		render()
 	})
 	const grid = virtualTable({
 		...source,
 		...sortOrder,
-		empty: () => (filterText ? 'Nothing matches this filter.' : source.empty()),
+		empty: () => (filter.state.text ? 'Nothing matches this filter.' : source.empty()),
 		onSort(sort, descending) {
 			Object.assign(sortOrder, { sort, descending })
 			updateQuery({ sort, desc: descending ? 1 : undefined })
@@ -62,7 +53,19 @@ export function polledList(source, query, signal) {
 			render()
 		},
 	})
-	const filteredRows = () => (filterText ? all.filter(r => source.matches(r, filterText.toLowerCase())) : [...all])
+	function filteredRows() {
+		const { text, isRegex } = filter.state
+		let matches = (/** @type {string} */ s) => s.toLowerCase().includes(text.toLowerCase())
+		try {
+			const pattern = isRegex && new RegExp(text, 'i')
+			if (pattern) matches = s => pattern.test(s)
+			filter.setInvalid(false)
+		} catch {
+			filter.setInvalid(true)
+			return []
+		}
+		return all.filter(r => source.searchTexts(r).some(matches))
+	}
 	const moreMenu = menu({ label: '⋯', name: 'Export list', plain: true }, () =>
 		exportMenuItems(source.label.toLowerCase(), () => /** @type {any[]} */ (filteredRows())),
 	)
@@ -94,5 +97,5 @@ export function polledList(source, query, signal) {
 	}
 	signal.addEventListener('abort', () => clearTimeout(timer))
 	load()
-	return { field, element: grid.element, menu: moreMenu.element, load, render }
+	return { field: filter.element, element: grid.element, menu: moreMenu.element, load, render }
 }

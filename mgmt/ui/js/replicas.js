@@ -22,7 +22,8 @@ function replicasOf(q) {
  */
 export function isDegraded(q) {
 	const { all, down } = replicasOf(q)
-	return all.length > 1 && down.length > 0
+	// A node of an older release does not report availability.
+	return q.availability ? q.availability === 'degraded' : all.length > 1 && down.length > 0
 }
 
 /**
@@ -42,9 +43,10 @@ export function describeReplicas(q) {
 			? [' ', statusBadge('bad', 'down')]
 			: n !== q.node && !!inSync && !inSync.includes(n) && [' ', statusBadge('note', 'not in sync')],
 	]
+	const online = q.replicas_online ?? all.length - down.length
 	if (!followers.length) return [q.node && h('span', 'Node: ', node(q.node))]
 	return [
-		h('span', `${all.length - down.length} of ${pluralize(all.length, 'replica')} online`),
+		h('span', `${online} of ${pluralize(q.replicas ?? all.length, 'replica')} online`),
 		q.node && h('span', 'Leader: ', node(q.node)),
 		h(
 			'span',

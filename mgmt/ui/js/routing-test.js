@@ -1,8 +1,8 @@
 // The "Test routing" form. It shows the queues that a message would reach while the user types.
 import { apiPath, request } from './api.js'
+import { parsePairs } from './dialogs/pairs.js'
 import { h, setChildren } from './dom.js'
 import { formatList, pluralize } from './format.js'
-import { parsePairs } from './publish.js'
 
 /**
  * @typedef {{

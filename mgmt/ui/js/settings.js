@@ -24,6 +24,11 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	'queue-leader-locator': 'Leader locator',
 	'stream-max-segment-size-bytes': 'Segment size',
 	'cache-ttl': 'Cache TTL',
+	'queue-master-locator': 'Node locator',
+	'quorum-initial-group-size': 'Initial group size',
+	'target-group-size': 'Target group size',
+	'ha-mode': 'Mirroring mode',
+	'ha-params': 'Mirroring parameters',
 })
 
 /** Keys whose values are in milliseconds. */

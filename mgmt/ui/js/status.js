@@ -13,17 +13,20 @@ import { formatCount, formatDuration, formatList, formatRate, formatSize, plural
  *   type?: string,
  *   consumers?: number,
  *   node?: string,
+ *   availability?: string,
+ *   replicas?: number,
  * }} Row
  */
 /**
  * title is the status label. headline and advice appear on a queue's page. describe and action supply the text and the
- * button of a row on the overview.
+ * button of a row on the overview. With hasDetail, the queue's page shows the text of describe too.
  * @typedef {{
  *   title: string,
  *   headline: string,
  *   advice: string,
  *   describe: (e: Record<string, any>) => string,
  *   action: string,
+ *   hasDetail?: boolean,
  * }} FindingText
  */
 
@@ -33,6 +36,20 @@ const consumerNames = (/** @type {Record<string, any>} */ e) =>
 const estimatedWait = (/** @type {Record<string, any>} */ e) =>
 	`Estimated wait: ${formatDuration((e.ready / e.out) * 1000)} (${formatRate(e.in)}/s in, ${formatRate(e.out)}` +
 	'/s out).'
+
+/** @param {Record<string, any>} e */
+const describeDelivery = e =>
+	e.age_ms === undefined
+		? ''
+		: ` The oldest delivery has been unacknowledged for ${formatDuration(e.age_ms)}; ` +
+			(e.timeout_ms
+				? `the consumer timeout is ${formatDuration(e.timeout_ms)}.`
+				: 'there is no consumer timeout.')
+/** @param {Record<string, any>} e */
+const describeOnline = e =>
+	`${e.replicas_online} of ${pluralize(e.replicas, 'replica')} online.` +
+	(e.offline?.length ? ` Down: ${formatList(e.offline)}.` : '') +
+	(e.syncing?.length ? ` Synchronizing: ${formatList(e.syncing)}.` : '')
 
 /** @type {Record<string, FindingText>} */
 export const findingTexts = {
@@ -49,13 +66,30 @@ export const findingTexts = {
 	slow_consumer: {
 		title: 'Slow consumer',
 		headline: 'A consumer is slow to acknowledge a message.',
-		action: 'Close connection…',
+		action: 'View consumer',
+		hasDetail: true,
 		advice:
-			'If the consumer is hung, close its connection. Its unacknowledged messages are then requeued and ' +
-			'delivered again.',
+			'If the job needs this long, raise the consumer timeout. If the consumer is hung, close its connection; ' +
+			'its unacknowledged messages are then requeued, and their jobs run again.',
 		describe: e =>
 			`${consumerNames(e)} has ${pluralize(e.held ?? e.unacked, 'unacknowledged message')}; ` +
-			`${formatCount(e.ready)} ready.`,
+			`${formatCount(e.ready)} ready.${describeDelivery(e)}`,
+	},
+	under_replicated: {
+		title: 'Degraded',
+		headline: 'The queue works, but some of its replicas are missing.',
+		advice: 'Start the nodes that are down. The queue becomes unavailable if it loses its majority.',
+		action: 'View queue',
+		hasDetail: true,
+		describe: describeOnline,
+	},
+	no_quorum: {
+		title: 'No quorum',
+		headline: 'A majority of the queue’s replicas is down or unreachable.',
+		advice: 'Start the nodes that are down, or fix the network.',
+		action: 'View queue',
+		hasDetail: true,
+		describe: describeOnline,
 	},
 	consumer_socket_stalled: {
 		title: 'Consumer stalled',
@@ -101,12 +135,8 @@ export const findingTexts = {
 		action: 'Redrive',
 		describe: e =>
 			`${pluralize(e.ready, 'dead-lettered message')}` +
-			(e.from?.length > 1
-				? `. Possible sources: ${formatList(e.from, 2)}`
-				: e.from?.length
-					? ` from ${e.from[0]}`
-					: '') +
-			'.',
+			(e.from?.length > 1 ? ` from ${formatList(e.from, 2)}` : e.from?.length ? ` from ${e.from[0]}` : '') +
+			(e.from?.length && e.sampled < e.ready ? ` (sources of the oldest ${formatCount(e.sampled)}).` : '.'),
 	},
 	prefetch_full: {
 		title: 'Backlog',
@@ -196,6 +226,14 @@ export const findingTexts = {
 		describe: e => `${readyMessages(e.ready)}; delivery is paused.`,
 	},
 	// The remaining codes appear only on a queue's page.
+	long_running_delivery: {
+		title: 'Long-running job',
+		headline: 'A consumer has not acknowledged a message yet.',
+		advice: 'This is normal for a long job.',
+		action: '',
+		hasDetail: true,
+		describe: e => describeDelivery(e).trim(),
+	},
 	delayed: {
 		title: 'Delayed',
 		headline: 'Delayed messages are waiting in an exchange.',
@@ -241,24 +279,33 @@ export const findingTexts = {
 }
 
 /**
+ * Reports whether a queue is unavailable.
+ * @param {{state?: string, availability?: string}} q
+ */
+export const isDown = q => q.availability === 'down' || q.state === 'down' || q.state === 'minority'
+
+const isReplicated = (/** @type {Row} */ q) => (q.replicas ?? 0) > 1
+
+/**
  * Returns the severity and label of a queue's state.
  * @param {Row} q
  * @returns {[string, string]}
  */
 export function queueStatus(q) {
-	if (q.state === 'down') return ['bad', q.node ? 'Node down' : 'No leader']
+	if (isDown(q)) return ['bad', isReplicated(q) ? 'No quorum' : q.node ? 'Node down' : 'No leader']
 	const finding = q.code && findingTexts[q.code]
 	if (finding && q.severity) return [q.severity, finding.title]
+	if (q.availability === 'degraded') return ['warn', 'Degraded']
 	if (q.state === 'paused') return ['note', 'Paused']
 	return q.in || q.out || q.consumers ? ['ok', 'Running'] : ['idle', 'Idle']
 }
 
 /**
  * Explains why a queue is unavailable.
- * @param {{name: string, node?: string}} q
+ * @param {Row} q
  */
 export const downReason = q =>
-	q.node
+	q.node && !isReplicated(q)
 		? `${q.name} is on node ${q.node}, which is down. The queue is unavailable until that node is back.`
 		: `${q.name} has no leader. The queue is unavailable until a majority of its replicas is online.`
 
@@ -290,7 +337,7 @@ export const hasTrend = q => Math.abs(q.growth) >= Math.max(0.1, q.in / 50)
 export function describeBacklog(q) {
 	const ready = q.ready ?? 0
 	const out = q.out ?? 0
-	if (q.state === 'down') return 'unavailable'
+	if (isDown(q)) return 'unavailable'
 	if (q.type === 'stream') return 'retained for replay'
 	if (q.state === 'paused') return 'delivery paused'
 	if (!ready) return 'no backlog'

@@ -243,6 +243,21 @@ export function linkCell(td, label, href) {
 }
 
 /**
+ * Returns a column that shows a string field of each row, with the full text as a tooltip.
+ * @param {string} name
+ * @param {string} header
+ * @returns {Column<any>}
+ */
+export const textColumn = (name, header) => ({
+	name,
+	header,
+	render(td, row) {
+		setText(td, row[name] ?? '')
+		setAttr(td, 'title', row[name])
+	},
+})
+
+/**
  * Renders a number in a cell. Zero is dimmed.
  * @param {HTMLElement} td
  * @param {string} label

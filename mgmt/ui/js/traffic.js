@@ -1,4 +1,4 @@
-// The charts of queue length and message rates, for the overview or for one queue.
+// The charts of queue length and message rates, for the overview, a queue or an exchange.
 import { get } from './api.js'
 import { chart } from './chart.js'
 import { h } from './dom.js'
@@ -7,12 +7,35 @@ import { formatCount, formatDuration } from './format.js'
 import { pollSamples, ranges, toHistory } from './history.js'
 
 /**
- * @param {AbortSignal} signal
- * @param {{path: string, lengths: 'queue_totals' | 'self'}} [of]
+ * A chart, and the function that updates it from a response of the API.
+ * @typedef {{element: HTMLElement, show: (response: any, range: import('./history.js').Range) => void}} Panel
  */
-export function trafficCharts(signal, { path, lengths: lengthsField } = { path: 'overview', lengths: 'queue_totals' }) {
+
+/**
+ * @param {Record<string, import('./chart.js').Series>} series by the name of the counter in message_stats
+ * @returns {Panel}
+ */
+function rateChart(series) {
+	const { element, show } = chart('Messages /s', Object.values(series))
+	const names = Object.keys(series)
+	return {
+		element,
+		show: ({ message_stats: stats }, range) =>
+			show({
+				...toHistory(stats, names, range, true),
+				...(stats ? {} : { note: 'No rates: there was no traffic yet, or management.rates_mode is none.' }),
+				now: names.map(n => stats?.[n + '_details']?.rate ?? 0),
+			}),
+	}
+}
+
+/**
+ * Renders the charts of one queue, or of all queues.
+ * @param {AbortSignal} signal
+ * @param {string} [path]
+ */
+export function trafficCharts(signal, path = 'overview') {
 	const isOverview = path === 'overview'
-	let range = ranges[1]
 	const lengths = chart(
 		'Queued messages',
 		[
@@ -21,30 +44,54 @@ export function trafficCharts(signal, { path, lengths: lengthsField } = { path: 
 		],
 		formatCount,
 	)
-	const rates = chart('Messages /s', [
-		{ name: 'published', color: 'in' },
-		{ name: 'delivered', color: 'out', dash: '6 3' },
-		{ name: 'acked', color: 'ack', dash: '2 2' },
+	return chartSection(signal, path, [
+		{
+			element: lengths.element,
+			show(response, range) {
+				const totals = isOverview ? response.queue_totals : response
+				lengths.show({
+					...toHistory(totals, ['messages_ready', 'messages_unacknowledged'], range),
+					now: [totals?.messages_ready ?? 0, totals?.messages_unacknowledged ?? 0],
+				})
+			},
+		},
+		rateChart({
+			publish: { name: 'published', color: 'in' },
+			...(isOverview ? { confirm: { name: 'confirmed', color: 'confirmed', dash: '1 4' } } : {}),
+			deliver_get: { name: 'delivered', color: 'out', dash: '6 3' },
+			ack: { name: 'acked', color: 'ack', dash: '2 2' },
+			redeliver: { name: 'redelivered', color: 'unacked', dash: '8 3 2 3' },
+		}),
 	])
+}
+
+/**
+ * Renders the message rates of an exchange.
+ * @param {AbortSignal} signal
+ * @param {string} path
+ */
+export const exchangeChart = (signal, path) =>
+	chartSection(signal, path, [
+		rateChart({
+			publish_in: { name: 'published', color: 'in' },
+			publish_out: { name: 'routed to queues', color: 'out', dash: '6 3' },
+		}),
+	])
+
+/**
+ * Renders charts with a selector for their time range, and polls the path for samples.
+ * @param {AbortSignal} signal
+ * @param {string} path
+ * @param {Panel[]} panels
+ */
+function chartSection(signal, path, panels) {
+	const isOverview = path === 'overview'
+	let range = ranges[1]
 	const reload = pollSamples(
 		path,
 		() => range,
 		signal,
-		response => {
-			const totals = lengthsField === 'self' ? response : response.queue_totals
-			const rateOf = (/** @type {string} */ n) => response.message_stats?.[n + '_details']?.rate ?? 0
-			lengths.show({
-				...toHistory(totals, ['messages_ready', 'messages_unacknowledged'], range),
-				now: [totals?.messages_ready ?? 0, totals?.messages_unacknowledged ?? 0],
-			})
-			rates.show({
-				...toHistory(response.message_stats, ['publish', 'deliver_get', 'ack'], range, true),
-				...(response.message_stats
-					? {}
-					: { note: 'Message rates are disabled on this node (management.rates_mode).' }),
-				now: ['publish', 'deliver_get', 'ack'].map(rateOf),
-			})
-		},
+		response => panels.forEach(p => p.show(response, range)),
 	)
 	const rangeSelector = radioGroup(
 		'Time range',
@@ -73,6 +120,9 @@ export function trafficCharts(signal, { path, lengths: lengthsField } = { path: 
 	return h(
 		'section',
 		h('header.between', h('h2', 'Traffic'), retentionNote, rangeSelector),
-		h('div.charts', lengths.element, rates.element),
+		h(
+			'div.charts',
+			panels.map(p => p.element),
+		),
 	)
 }

@@ -49,6 +49,7 @@ export default async function page(main, { args: [requestedName], signal }) {
 					{
 						onclick: () =>
 							confirmCloseConnection(
+								c.vhost,
 								name,
 								client,
 								unacked ? `The connection has ${pluralize(unacked, 'unacknowledged message')}.` : '',
@@ -99,7 +100,7 @@ export default async function page(main, { args: [requestedName], signal }) {
 						h('dt', consumer.replaceAll('_', ' ')),
 						h(
 							'dd',
-							typeof v === 'object'
+							v && typeof v === 'object'
 								? Object.keys(v)
 										.filter(n => v[n] === true)
 										.join(', ') || formatValue(v)

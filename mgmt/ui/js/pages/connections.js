@@ -6,7 +6,7 @@ import { live, watch } from '../live.js'
 import { link, scope } from '../location.js'
 import { polledList } from '../polled-list.js'
 import { session } from '../session.js'
-import { linkCell, numberCell } from '../table.js'
+import { linkCell, numberCell, textColumn } from '../table.js'
 
 /**
  * @typedef {{
@@ -22,13 +22,16 @@ import { linkCell, numberCell } from '../table.js'
  *   library: string,
  *   since: number,
  *   node: string,
+ *   peer: string,
+ *   tls: string,
  *   group?: Connection[],
  * }} Connection
  */
 
 const columns =
 	'name,node,user_provided_name,user,vhost,state,channels,connected_at,client_properties.product,' +
-	'client_properties.version,client_properties.platform,recv_oct_details.rate,send_oct_details.rate'
+	'client_properties.version,client_properties.platform,recv_oct_details.rate,send_oct_details.rate,' +
+	'peer_host,peer_port,ssl,ssl_protocol'
 
 /**
  * @param {AbortSignal} signal
@@ -60,6 +63,8 @@ async function loadConnections(signal) {
 			library: [c.client_properties?.product, c.client_properties?.version].filter(Boolean).join(' '),
 			since: c.connected_at,
 			node: c.node,
+			peer: `${String(c.peer_host).includes(':') ? `[${c.peer_host}]` : c.peer_host}:${c.peer_port}`,
+			tls: c.ssl ? String(c.ssl_protocol).replace(/^tlsv/i, '') : 'no',
 		}))
 }
 
@@ -77,7 +82,7 @@ const slowConsumers = () =>
  */
 export function connectionStatus(c) {
 	if (c.state === 'blocked' || c.state === 'blocking') return ['bad', 'Blocked by alarm']
-	if (slowConsumers().has(c.name) || (c.client && slowConsumers().has(c.client))) return ['bad', 'Slow consumer']
+	if (slowConsumers().has(c.name) || (c.client && slowConsumers().has(c.client))) return ['warn', 'Slow consumer']
 	return c.state === 'flow' ? ['warn', 'Flow control'] : ['ok', 'Running']
 }
 
@@ -99,8 +104,13 @@ export default function page(main, { query, signal }) {
 			const sum = (/** @type {'channels' | 'unacked' | 'in' | 'out'} */ field) =>
 				all.reduce((n, c) => n + c[field], 0)
 			const worst = all.find(c => connectionStatus(c)[0] !== 'ok') ?? all[0]
+			const distinct = (/** @type {(c: Connection) => string} */ of) =>
+				[...new Set(all.map(of))].sort().join(', ')
 			const groupRow = {
 				...worst,
+				node: distinct(c => c.node),
+				peer: distinct(c => c.peer.replace(/:\d+$/, '')),
+				tls: distinct(c => c.tls),
 				name: key,
 				channels: sum('channels'),
 				unacked: sum('unacked'),
@@ -151,7 +161,7 @@ export default function page(main, { query, signal }) {
 					: column === 'state'
 						? connectionStatus(c)[1]
 						: /** @type {any} */ (c)[column],
-			matches: (c, filterText) => `${c.client}\n${c.name}\n${c.user}`.toLowerCase().includes(filterText),
+			searchTexts: c => [c.client, c.name, c.user].filter(Boolean),
 			onLoad(all) {
 				setText(
 					subtitle,
@@ -161,28 +171,16 @@ export default function page(main, { query, signal }) {
 			},
 			empty: () => 'No connections.',
 			columns: [
-				{ name: 'client', header: 'Client', showOnPhone: true, width: '26%', render: renderName },
-				{
-					name: 'user',
-					header: 'User',
-					render: (td, c) => {
-						setText(td, c.user)
-						setAttr(td, 'title', c.user)
-					},
-				},
-				showVhost && {
-					name: 'vhost',
-					header: 'Virtual host',
-					render: (td, c) => {
-						setText(td, c.vhost)
-						setAttr(td, 'title', c.vhost)
-					},
-				},
+				{ name: 'client', header: 'Client', showOnPhone: true, width: '16%', render: renderName },
+				{ ...textColumn('peer', 'Peer address'), width: '13%' },
+				{ ...textColumn('tls', 'TLS'), width: '56px', title: 'TLS version' },
+				textColumn('user', 'User'),
+				showVhost && textColumn('vhost', 'Virtual host'),
 				{
 					name: 'state',
 					header: 'State',
 					showOnPhone: true,
-					width: '164px',
+					width: '148px',
 					render: (td, c) =>
 						updateBadge(
 							td.firstElementChild ?? td.appendChild(statusBadge('idle', '')),
@@ -214,29 +212,8 @@ export default function page(main, { query, signal }) {
 					num: true,
 					render: (td, c) => numberCell(td, `${formatSize(Math.round(c.out))}/s`),
 				},
-				{
-					name: 'library',
-					header: 'Library',
-					wideOnly: true,
-					width: '11%',
-					render: (td, c) => {
-						setText(td, c.library)
-						setAttr(td, 'title', c.library)
-					},
-				},
-				session.nodes > 1 && {
-					name: 'node',
-					header: 'Node',
-					wideOnly: true,
-					width: '14%',
-					render: (td, c) => {
-						const nodeNames = [...new Set((c.group ?? [c]).map(groupRow => groupRow.node))]
-							.sort()
-							.join(', ')
-						setText(td, nodeNames)
-						setAttr(td, 'title', nodeNames)
-					},
-				},
+				{ ...textColumn('library', 'Library'), wideOnly: true },
+				session.nodes > 1 && { ...textColumn('node', 'Node'), wideOnly: true },
 				{
 					name: 'since',
 					header: 'Uptime',
@@ -255,7 +232,11 @@ export default function page(main, { query, signal }) {
 	watch({ limit: 1 })
 	main.classList.add('filled')
 	main.append(
-		h('header.title', h('div', h('h1', 'Connections'), subtitle), h('div.actions', connectionList.menu)),
+		h(
+			'header.title',
+			h('div', h('h1', 'Connections'), subtitle),
+			h('div.actions', h('a.button', { href: '#/channels' }, 'Show channels'), connectionList.menu),
+		),
 		h('div.filters', connectionList.field),
 		connectionList.element,
 	)

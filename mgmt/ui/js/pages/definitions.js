@@ -1,9 +1,11 @@
 // The Definitions page: export, and import with a preview.
 import { adminLayout, pageHeader } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
+import { describeImpact, impactKey, removedBy } from '../dialogs/policy-impact.js'
 import { h, setChildren } from '../dom.js'
 import { formatCount, formatValue, pluralize } from '../format.js'
 import { downloadFile, notify, runAction } from '../notifications.js'
+import { formatJson } from '../payload.js'
 import { refreshSession, session } from '../session.js'
 
 /**
@@ -17,7 +19,14 @@ import { refreshSession, session } from '../session.js'
  */
 /**
  * more counts the changes omitted from the lists.
- * @typedef {{new: PlanItem[], changed: PlanItem[], same: number, unknown: PlanItem[], more?: number}} ImportPlan
+ * @typedef {{
+ *   new: PlanItem[],
+ *   changed: PlanItem[],
+ *   same: number,
+ *   unknown: PlanItem[],
+ *   more?: number,
+ *   impact: import('../dialogs/policy-impact.js').Impact[],
+ * }} ImportPlan
  */
 
 /**
@@ -52,6 +61,9 @@ const changeItems = (sign, items) =>
 const formatChange = v =>
 	v === null || v === undefined || v === '' ? 'none' : typeof v === 'number' ? formatCount(v) : formatValue(v)
 
+/** Identifies the consequences of an import, so that the import can stop if they differ from the preview. */
+const planKey = (/** @type {ImportPlan} */ plan) => JSON.stringify([plan.new, plan.changed, plan.impact.map(impactKey)])
+
 /** @type {import('../location.js').Page} */
 export default function page(main) {
 	const body = adminLayout(main, 'definitions')
@@ -64,8 +76,14 @@ export default function page(main) {
 	)
 	const exportDefinitions = () =>
 		runAction(async () => {
-			const all = await get(vhost.value ? apiPath`definitions/${vhost.value.slice(1)}` : 'definitions')
-			downloadFile(`${session.node}-${new Date().toISOString().slice(0, 10)}.json`, JSON.stringify(all, null, 2))
+			// The text is indented without being parsed, so that every number stays as the node wrote it.
+			const path = vhost.value ? apiPath`definitions/${vhost.value.slice(1)}` : 'definitions'
+			const tokens = formatJson(await get(path, { asText: true }))
+			if (!tokens) throw new Error('The download was interrupted. Try again.')
+			downloadFile(
+				`${session.node}-${new Date().toISOString().slice(0, 10)}.json`,
+				tokens.map(t => t[1]).join(''),
+			)
 		})
 	const file = h('input', {
 		type: 'file',
@@ -77,9 +95,11 @@ export default function page(main) {
 		onchange: async () => {
 			const selectedFile = file.files?.[0]
 			if (!selectedFile) return
+			// The node gets a snapshot of the file's bytes, so that the import is exactly what the preview describes.
+			const contents = new Blob([await selectedFile.arrayBuffer()])
 			let definitions
 			try {
-				definitions = JSON.parse(await selectedFile.text())
+				definitions = JSON.parse(await contents.text())
 				if (definitions?.constructor !== Object) throw new Error('expected a JSON object.')
 			} catch (err) {
 				return setChildren(
@@ -105,20 +125,28 @@ export default function page(main) {
 						session.vhosts.map(v => h('option', { value: v }, v)),
 					)
 				: null
-			const preview = async () => {
+			/** @param {string} [notice] */
+			const preview = async notice => {
 				const path = vhostSelect ? apiPath`definitions/${vhostSelect.value}` : 'definitions'
-				const plan = /** @type {ImportPlan} */ (await request('POST', path + '?dry_run=true', definitions))
+				/** @returns {Promise<ImportPlan>} */
+				const loadPlan = () => request('POST', path + '?dry_run=true', contents)
+				const plan = await loadPlan()
+				const removed = plan.impact.reduce((sum, i) => sum + removedBy(i), 0)
 				const omitted = plan.more ?? 0
 				const n = plan.new.length + plan.changed.length + omitted
-				const errorText = h('p.error', { role: 'alert' })
+				const errorText = h('p.error', { role: 'alert' }, notice)
 				const importButton = h(
-					'button.primary',
+					removed ? 'button.primary.danger' : 'button.primary',
 					{
 						disabled: !n,
 						onclick: async () => {
 							importButton.disabled = true
 							try {
-								await request('POST', path, definitions)
+								if (planKey(await loadPlan()) !== planKey(plan))
+									return await preview(
+										'Nothing was imported, because the preview was out of date. Check it again.',
+									)
+								await request('POST', path, contents)
 								await refreshSession()
 								setChildren(result, h('p', h('b', `Imported ${pluralize(n, 'change')}.`)))
 								notify(`Imported ${pluralize(n, 'change')}.`)
@@ -128,7 +156,9 @@ export default function page(main) {
 							}
 						},
 					},
-					n ? `Import ${pluralize(n, 'change')}` : 'Nothing to import',
+					n
+						? `Import ${pluralize(n, 'change')}${removed ? ` and remove ${pluralize(removed, 'message')}` : ''}`
+						: 'Nothing to import',
 				)
 				setChildren(
 					result,
@@ -150,6 +180,13 @@ export default function page(main) {
 						changeItems('+', plan.new),
 						changeItems('?', plan.unknown),
 						omitted > 0 && h('li', `and ${formatCount(omitted)} more`),
+					),
+					plan.impact.map(i =>
+						h(
+							'div.impact',
+							h('p', h('b', `The policies change ${pluralize(i.queues, 'queue')} in ${i.vhost}.`)),
+							describeImpact(i),
+						),
 					),
 					errorText,
 					importButton,

@@ -1,31 +1,24 @@
 // The page of one exchange: its publish rate, its bindings and the routing test.
+import { staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
-import { showBindDialog } from '../bind.js'
+import { showBindDialog, unbind } from '../dialogs/bind.js'
 import { copyLinkItem } from '../clipboard.js'
 import { showDialog as question } from '../dialog.js'
 import { h, setChildren, setText, svg, syncChildren } from '../dom.js'
-import { formatCount, formatDateTime, formatDuration, formatRate, pluralize } from '../format.js'
+import { formatCount, formatDateTime, formatDuration, formatRate, formatValue, pluralize } from '../format.js'
 import { poll, watch } from '../live.js'
 import { link } from '../location.js'
 import { menu } from '../menu.js'
 import { notify, runAction } from '../notifications.js'
-import { showPublishDialog } from '../publish.js'
+import { showPublishDialog } from '../dialogs/publish.js'
 import { routeTest } from '../routing-test.js'
 import { hasPermission } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { createTabs } from '../tabs.js'
+import { exchangeChart } from '../traffic.js'
 import { typeDescriptions } from './exchanges.js'
 
-/**
- * @typedef {{
- *   source: string,
- *   destination: string,
- *   destination_type: string,
- *   routing_key: string,
- *   properties_key: string,
- *   arguments: Record<string, any>,
- * }} Binding
- */
+/** @typedef {import('../dialogs/bind.js').Binding} Binding */
 
 const maxBindings = 200 // the filter finds the bindings beyond this limit
 
@@ -47,20 +40,24 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		oninput: () => render(),
 	})
 	let bindings = /** @type {Binding[]} */ ([])
+	let incoming = /** @type {Binding[]} */ ([]) // the bindings from other exchanges to this one
+	const incomingSection = h('section.subsection')
 	let routeResult = /** @type {import('../routing-test.js').RouteResult | null} */ (null)
 	const queueStats = /** @type {Map<string, any>} */ (new Map())
 
-	const remove = () =>
-		question({
+	const remove = async () => {
+		const delayed = (await get(path + '?columns=messages_delayed')).messages_delayed ?? 0
+		const count = bindings.length + incoming.length
+		await question({
 			title: `Delete ${name}?`,
 			danger: true,
-			confirm: 'Delete exchange',
-			confirmText: bindings.length ? name : undefined,
+			confirm: delayed ? `Delete exchange and ${pluralize(delayed, 'message')}` : 'Delete exchange',
+			confirmText: count || delayed ? name : undefined,
 			body: h(
 				'p',
-				bindings.length
-					? `${pluralize(bindings.length, 'binding')} will be removed. Publishing to this exchange will fail.`
-					: 'Publishing to this exchange will fail.',
+				delayed > 0 && `${pluralize(delayed, 'delayed message')} will be deleted. `,
+				count > 0 && `${pluralize(count, 'binding')} will be removed. `,
+				'Publishing to this exchange will fail.',
 			),
 			async onSubmit() {
 				await request('DELETE', path)
@@ -68,6 +65,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				location.hash = '#/exchanges'
 			},
 		})
+	}
 	const moreMenu = menu({ label: '⋯', name: 'More actions', plain: true }, () => [
 		copyLinkItem,
 		isNamed &&
@@ -75,22 +73,6 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			hasPermission('configure', vhost, name) && { text: 'Delete…', danger: true, onSelect: remove },
 	])
 	const bindHere = (/** @type {string} */ key = '') => showBindDialog({ vhost, exchange: name, key }, reload)
-
-	/** @param {Binding} b */
-	async function unbind(b) {
-		const kind = b.destination_type === 'queue' ? 'q' : 'e'
-		const bindingPath = apiPath`bindings/${vhost}/e/${b.source}/${kind}/${b.destination}`
-		const undo = () =>
-			request('POST', bindingPath, { routing_key: b.routing_key, arguments: b.arguments }).then(reload)
-		if (
-			await runAction(
-				() => request('DELETE', `${bindingPath}/${encodeURIComponent(b.properties_key)}`),
-				`Unbound ${b.source} → ${b.destination}.`,
-				undo,
-			)
-		)
-			reload()
-	}
 
 	/**
 	 * Reports whether the last routing test matched a binding.
@@ -151,7 +133,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 					h('span.num'),
 					mayBind
 						? menu({ label: '⋯', name: `Actions for binding to ${b.destination}`, plain: true }, () => [
-								{ text: 'Unbind', onSelect: () => unbind(b) },
+								{ text: 'Unbind', onSelect: () => unbind(vhost, b, reload) },
 							]).element
 						: h('span'),
 				),
@@ -180,12 +162,17 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	}
 
 	async function reload() {
-		const [current, all, unroutable] = await Promise.all([
+		const [current, all, sources, unroutable] = await Promise.all([
 			get(path, { signal }),
 			isNamed ? get(`${path}/bindings/source`, { signal }) : [],
+			isNamed ? get(`${path}/bindings/destination`, { signal }) : [],
 			get(apiPath`leveret/unroutable/${vhost}`, { signal }).catch(() => []),
 		])
 		bindings = all
+		// Rendering again would close an open menu.
+		if (JSON.stringify(sources) !== JSON.stringify(incoming))
+			setChildren(incomingSection, incomingBindings(vhost, sources, reload))
+		incoming = sources
 		setText(publishRate, formatRate(current.message_stats?.publish_in_details?.rate ?? 0))
 		const targets = [
 			...new Set(bindings.filter(b => b.destination_type === 'queue').map(b => b.destination)),
@@ -266,6 +253,12 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 					hasPermission('write', vhost, name) &&
 					h('button.primary', { onclick: () => showPublishDialog(vhost, { exchange: x.name }) }, 'Publish'),
 				mayBind && h('button', { onclick: () => bindHere() }, 'Bind queue'),
+				mayBind &&
+					h(
+						'button',
+						{ onclick: () => showBindDialog({ vhost, exchange: name, toExchange: true }, reload) },
+						'Bind exchange',
+					),
 				moreMenu.element,
 			),
 		),
@@ -287,16 +280,17 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	if (isNamed)
 		main.append(
 			createTabs(link('exchanges', vhost, name), tab, signal, [
-				{ name: 'bindings', label: 'Bindings', render: () => bindingsTab },
+				{ name: 'bindings', label: 'Bindings', render: () => h('div', bindingsTab, incomingSection) },
 				x.messages_delayed !== undefined && {
 					name: 'delayed',
 					label: 'Delayed',
 					render: s => delayedMessages(vhost, name, s),
 				},
+				{ name: 'charts', label: 'Charts', render: s => exchangeChart(s, path) },
 				{ name: 'settings', label: 'Settings', render: () => settingsTable(x) },
 			]).element,
 		)
-	else main.append(bindingsTab)
+	else main.append(bindingsTab, h('div.subsection', exchangeChart(signal, path)))
 	watch({ limit: 1 })
 	await reload()
 	poll(signal, () =>
@@ -306,6 +300,32 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		}),
 	)
 }
+
+/**
+ * Renders the bindings through which an exchange receives messages from other exchanges.
+ * @param {string} vhost
+ * @param {Binding[]} all
+ * @param {() => any} onChange
+ */
+const incomingBindings = (vhost, all, onChange) =>
+	all.length > 0 && [
+		h('h2', 'Bindings from other exchanges'),
+		staticTable(
+			['Source', 'Routing key', 'Arguments', ''],
+			all
+				.slice(0, maxBindings)
+				.map(b => [
+					h('a', { href: link('exchanges', vhost, b.source) }, b.source),
+					h('span.code', b.routing_key),
+					h('span.code', Object.keys(b.arguments).length > 0 && formatValue(b.arguments)),
+					hasPermission('write', vhost, b.destination) &&
+						menu({ label: '⋯', name: `Actions for binding from ${b.source}`, plain: true }, () => [
+							{ text: 'Unbind', onSelect: () => unbind(vhost, b, onChange) },
+						]).element,
+				]),
+		),
+		all.length > maxBindings && h('p.muted', `and ${formatCount(all.length - maxBindings)} more`),
+	]
 
 /**
  * Renders the delayed messages of an exchange.

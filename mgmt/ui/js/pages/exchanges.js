@@ -1,8 +1,9 @@
 // The exchange list and the "Add exchange" dialog.
-import { defaultVhost } from '../add-queue.js'
+import { defaultVhost } from '../dialogs/add-queue.js'
 import { apiPath, get, request } from '../api.js'
 import { argumentField, filledValues, loadArguments } from '../arguments.js'
 import { showDialog } from '../dialog.js'
+import { otherArgumentsField, withPairs } from '../dialogs/pairs.js'
 import { h, setAttr, setText } from '../dom.js'
 import { formatRate, pluralize } from '../format.js'
 import { link, scope } from '../location.js'
@@ -69,6 +70,7 @@ export async function showAddExchangeDialog() {
 						? { options: a.choices }
 						: {}),
 			})),
+			otherArgumentsField(),
 			{
 				name: 'internal',
 				label: 'Internal (only other exchanges can route to it)',
@@ -97,7 +99,7 @@ export async function showAddExchangeDialog() {
 				durable: !v.transient,
 				internal: v.internal,
 				auto_delete: false,
-				arguments: args,
+				arguments: withPairs(args, v.otherArguments, 'otherArguments'),
 			})
 			notify(created ? `Added ${v.name}.` : `${v.name} already exists with the same settings.`)
 			location.hash = link('exchanges', v.vhost, v.name)
@@ -127,7 +129,7 @@ export default function page(main, { query, signal }) {
 				column === 'in' || column === 'out'
 					? rateOf(x, column) + (x.name.startsWith('amq.') ? -1 : 0)
 					: (/** @type {any} */ (x)[column] ?? ''),
-			matches: (x, filterText) => x.name.toLowerCase().includes(filterText),
+			searchTexts: x => [x.name],
 			onLoad(all) {
 				setText(subtitle, `${pluralize(all.length, 'exchange')}${scope.vhost ? ` in ${scope.vhost}` : ''}`)
 			},

@@ -2,10 +2,11 @@
 import { adminLayout, pageHeader, staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
 import { showDialog } from '../dialog.js'
+import { reviewSetting, saveSetting } from '../dialogs/changes.js'
 import { h } from '../dom.js'
 import { formatCount } from '../format.js'
 import { link, pageReloader } from '../location.js'
-import { notify, runAction } from '../notifications.js'
+import { runAction } from '../notifications.js'
 
 /** @type {import('../location.js').Page} */
 export default async function page(main, { signal }) {
@@ -31,6 +32,21 @@ const limitsByKind = { user: ['max-connections', 'max-channels'], vhost: ['max-c
 /**
  * @param {OwnerKind} kind
  * @param {string} name
+ * @param {string} limit
+ * @returns {import('../dialogs/changes.js').Setting}
+ */
+const limitSetting = (kind, name, limit) => ({
+	description: `the ${limit} limit of ${name}`,
+	async read(signal) {
+		const value = (await get(apiPath`${kind}-limits/${name}`, { signal }))[0]?.value[limit]
+		return value === undefined ? undefined : { value }
+	},
+	write: body => request(body ? 'PUT' : 'DELETE', apiPath`${kind}-limits/${name}/${limit}`, body),
+})
+
+/**
+ * @param {OwnerKind} kind
+ * @param {string} name
  * @param {() => void} onChange
  */
 const addLimit = (kind, name, onChange) =>
@@ -47,36 +63,18 @@ const addLimit = (kind, name, onChange) =>
 				help: '0 refuses all new ones. Existing ones are not affected.',
 			},
 		],
-		async onSubmit(v) {
-			const path = apiPath`${kind}-limits/${name}/${v.limit}`
-			const old = (await get(apiPath`${kind}-limits/${name}`))[0]?.value[v.limit]
-			await request('PUT', path, { value: v.value })
-			notify(`Set ${v.limit} of ${name} to ${v.value}.`, {
-				undo: () =>
-					(old === undefined ? request('DELETE', path) : request('PUT', path, { value: old })).then(onChange),
-			})
-			onChange()
-		},
+		review: async ({ limit, value }, signal) =>
+			value === undefined ? {} : reviewSetting(limitSetting(kind, name, limit), undefined, { value }, signal),
+		onSubmit: ({ limit, value }) =>
+			saveSetting(limitSetting(kind, name, limit), { value }, `Set ${limit} of ${name} to ${value}.`, onChange),
 	})
 
 /**
- * @param {OwnerKind} kind
- * @param {string} name
- * @param {string} limit
- * @param {number} value
+ * @param {import('../dialogs/changes.js').Setting} setting
  * @param {() => void} onChange
  */
-async function removeLimit(kind, name, limit, value, onChange) {
-	const path = apiPath`${kind}-limits/${name}/${limit}`
-	if (
-		await runAction(
-			() => request('DELETE', path),
-			`Removed the ${limit} limit of ${name}.`,
-			() => request('PUT', path, { value }).then(onChange),
-		)
-	)
-		onChange()
-}
+const removeLimit = (setting, onChange) =>
+	runAction(() => saveSetting(setting, undefined, `Removed ${setting.description}.`, onChange))
 
 /**
  * Renders the limits of one user or virtual host, or of all if name is undefined.
@@ -106,7 +104,11 @@ export async function limitsSection(kind, name, onChange) {
 				h('a', { href: link(kind + 's', r.of) }, r.of),
 				r.limit,
 				formatCount(r.value),
-				h('button.small', { onclick: () => removeLimit(kind, r.of, r.limit, r.value, onChange) }, 'Remove'),
+				h(
+					'button.small',
+					{ onclick: () => removeLimit(limitSetting(kind, r.of, r.limit), onChange) },
+					'Remove',
+				),
 			]),
 			name === undefined
 				? `No limits. To add one, open the page of a ${kind === 'user' ? 'user' : 'virtual host'}.`

@@ -1,5 +1,5 @@
 // The topology map: exchanges on the left, queues on the right, and bindings as lines between them.
-import { defaultVhost } from '../add-queue.js'
+import { defaultVhost } from '../dialogs/add-queue.js'
 import { apiPath, get } from '../api.js'
 import { h, setChildren, svg } from '../dom.js'
 import { formatCount, formatRate, pluralize } from '../format.js'

@@ -1,5 +1,5 @@
 // The Overview page: a health summary, the findings, charts and the longest queues.
-import { showAddQueueDialog } from '../add-queue.js'
+import { showAddQueueDialog } from '../dialogs/add-queue.js'
 import { apiPath, get } from '../api.js'
 import { h, setChildren, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
 import { findingList } from '../findings.js'

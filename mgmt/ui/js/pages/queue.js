@@ -1,23 +1,25 @@
 // The page of one queue: its flow diagram, messages, charts and settings.
 import { apiPath, get, request } from '../api.js'
-import { showBindDialog } from '../bind.js'
+import { showBindDialog, unbind } from '../dialogs/bind.js'
 import { copyAsCurl, copyDisabledReason, copyLinkItem } from '../clipboard.js'
 import { confirmCancelConsumer, confirmCloseConnection, confirmDeleteQueue, confirmPurge } from '../destructive.js'
+import { isMovable, showMoveQueueDialog, trackQueueMove } from '../dialogs/move-queue.js'
 import { h, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
 import { flowDiagram } from '../flow.js'
 import { pluralize } from '../format.js'
 import { trackRunningJobs } from '../jobs.js'
+import { stringifyJson } from '../json.js'
 import { live, onUpdate, poll, watch } from '../live.js'
 import { link } from '../location.js'
 import { menu } from '../menu.js'
 import { messageBrowser } from '../messages.js'
 import { showMoveDialog } from '../move.js'
 import { downloadFile, runAction } from '../notifications.js'
-import { showPublishDialog } from '../publish.js'
+import { showPublishDialog } from '../dialogs/publish.js'
 import { describeReplicas, isDegraded } from '../replicas.js'
-import { hasPermission } from '../session.js'
+import { hasPermission, isAdmin } from '../session.js'
 import { settingsTable } from '../settings.js'
-import { downReason, findingTexts, queueStatus } from '../status.js'
+import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
 
@@ -58,10 +60,15 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		{ onclick: () => showMoveDialog(vhost, name, { isDeadLetter: isDeadLetterQueue(), from: deadLetterSources }) },
 		'Move messages',
 	)
-	const publishButton = h('button.primary', { onclick: () => showPublishDialog(vhost, { key: name }) }, 'Publish')
+	const publishButton = h(
+		'button.primary',
+		{ onclick: () => showPublishDialog(vhost, { routing_key: name }) },
+		'Publish',
+	)
 	const declaration = () => ({ durable: q.durable, auto_delete: q.auto_delete, arguments: q.arguments })
 	const moreMenu = menu({ label: '⋯', name: 'More actions', plain: true }, () => [
 		mayWrite && { text: 'Bind to exchange…', onSelect: () => showBindDialog({ vhost, queue: name }, reload) },
+		isMovable(q) && { text: 'Move to another node…', onSelect: () => showMoveQueueDialog(q, refresh) },
 		copyLinkItem,
 		{
 			text: 'Copy as curl',
@@ -77,7 +84,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 						.map((/** @type {any} */ { properties_key, ...b }) => b)
 					downloadFile(
 						`${name}.json`,
-						JSON.stringify({ queues: [{ name, vhost, ...declaration() }], bindings }, null, 2),
+						stringifyJson({ queues: [{ name, vhost, ...declaration() }], bindings }, 2),
 					)
 				}),
 		},
@@ -92,9 +99,12 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			},
 		mayConfigure && { text: 'Delete…', danger: true, onSelect: () => confirmDeleteQueue(vhost, name) },
 	])
+	/** Reloads the page's details after a background job, unless the user has left the page. */
+	const refresh = () => signal.aborted || reload().catch(() => {})
 	const isDeadLetterQueue = () => deadLetterSources.length > 0 || row?.code === 'dead_letters'
 	const close = (/** @type {import('../flow.js').Consumer} */ c) =>
 		confirmCloseConnection(
+			vhost,
 			c.channel_details.connection_name,
 			c.client_name || c.consumer_tag,
 			c.messages_unacknowledged
@@ -121,19 +131,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		vhost,
 		name,
 		mayBind: mayWrite,
-		async unbind(b) {
-			const bindingPath = apiPath`bindings/${vhost}/e/${b.source}/q/${name}`
-			const undo = () =>
-				request('POST', bindingPath, { routing_key: b.routing_key, arguments: b.arguments }).then(reload)
-			if (
-				await runAction(
-					() => request('DELETE', `${bindingPath}/${encodeURIComponent(b.properties_key)}`),
-					`Unbound ${b.source} → ${b.routing_key || name}.`,
-					undo,
-				)
-			)
-				reload()
-		},
+		unbind: b => unbind(vhost, b, reload),
 		close,
 		cancel: c =>
 			confirmCancelConsumer({
@@ -175,7 +173,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				'div.actions',
 				mayWrite && publishButton,
 				mayRead && !isStream && moveButton,
-				mayConfigure && pauseButton,
+				mayConfigure && !isStream && pauseButton,
 				moreMenu.element,
 			),
 		),
@@ -183,8 +181,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		diagram.element,
 	)
 
-	const renderCharts = (/** @type {AbortSignal} */ s) =>
-		trafficCharts(s, { path: apiPath`queues/${vhost}/${name}`, lengths: 'self' })
+	const renderCharts = (/** @type {AbortSignal} */ s) => trafficCharts(s, apiPath`queues/${vhost}/${name}`)
 	const tabs = createTabs(link('queues', vhost, name), tab, signal, [
 		mayRead && {
 			name: 'messages',
@@ -220,6 +217,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			mayRead ? get(`${path}/explain`, { signal }).catch(() => ({ causes: [] })) : { causes: [] },
 		])
 		q = current
+		if (q.moving_to && isAdmin()) trackQueueMove(vhost, name, q.moving_to, refresh)
 		deadLetterSources.splice(
 			0,
 			9,
@@ -252,7 +250,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			bindings: explicitBindings.length ? explicitBindings : bindings,
 			from: deadLetterSources,
 			deadLetter: ownRoute ? { exchange: ownRoute.exchange, targets } : null,
-			consumersKnown: q.state !== 'down',
+			consumersKnown: !isDown(q),
 			consumers: (q.consumer_details ?? []).map((/** @type {any} */ c) => ({
 				...c,
 				rate: rates.get(c.channel_details.name),
@@ -263,6 +261,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			[
 				features,
 				q.policy && `policy ${q.policy}`,
+				q.moving_to && `moving to ${q.moving_to}`,
 				deadLetterSources.length && `dead-letter queue for ${deadLetterSources.join(', ')}`,
 			]
 				.filter(Boolean)
@@ -273,9 +272,9 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		renderBanners(explanation.causes)
 	}
 
-	/** @param {{code: string}[]} found */
+	/** @param {{code: string, severity?: string, evidence: Record<string, any>}[]} found */
 	function renderBanners(found) {
-		const down = q.state === 'down' ? downReason(q) : ''
+		const down = isDown(q) ? downReason(q) : ''
 		const all = down ? [] : [...new Set([row?.code, ...found.map(c => c.code)])]
 		const hasSlowConsumer = all.includes('slow_consumer')
 		const codes = /** @type {string[]} */ (
@@ -289,11 +288,16 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		)
 		const findings = (live.last?.findings ?? []).filter(f => f.vhost === vhost && f.queue === name)
 		const severity = (/** @type {string} */ code) =>
-			code === row?.code ? row.severity : (findings.find(f => f.code === code)?.severity ?? 'note')
+			[...found, ...findings].find(c => c.code === code)?.severity ?? (code === row?.code ? row.severity : 'note')
+		/** Returns what was measured, for the findings whose headline does not say it. */
+		const detail = (/** @type {string} */ code) => {
+			const cause = found.find(c => c.code === code)
+			return cause && findingTexts[code].hasDetail ? findingTexts[code].describe(cause.evidence) + ' ' : ''
+		}
 		codes.sort(
 			(a, b) => ['bad', 'warn', 'note'].indexOf(severity(a)) - ['bad', 'warn', 'note'].indexOf(severity(b)),
 		)
-		const key = down + codes.map(c => c + severity(c)).join()
+		const key = down + codes.map(c => c + severity(c) + detail(c)).join()
 		if (banners.dataset.key === key) return
 		banners.dataset.key = key
 		setChildren(
@@ -303,7 +307,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				h(
 					'p.banner',
 					{ 'data-state': severity(c) },
-					h('span', h('b', findingTexts[c].headline), ' ', findingTexts[c].advice),
+					h('span', h('b', findingTexts[c].headline), ' ', detail(c), findingTexts[c].advice),
 					remedyButton(c),
 				),
 			),
@@ -331,11 +335,11 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		}
 		// The queue was declared again, perhaps with other settings.
 		if (deleted) return void dispatchEvent(new Event('hashchange'))
-		const previousState = row?.state
+		const previousState = row && row.state + row.availability
 		row = w.queue
 		// For example, its node went down or came back.
-		if (previousState && previousState !== row.state) reload().catch(() => {})
-		pauseButton.disabled = moveButton.disabled = row.state === 'down' // the banner explains why
+		if (previousState && previousState !== row.state + row.availability) reload().catch(() => {})
+		pauseButton.disabled = moveButton.disabled = isDown(row) // the banner explains why
 		const [severity, label] = queueStatus(row)
 		if ((severity === 'ok' || severity === 'idle') && isDegraded(q)) updateBadge(state, 'warn', 'Degraded')
 		else updateBadge(state, severity, label)

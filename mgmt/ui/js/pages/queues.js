@@ -1,5 +1,6 @@
 // The queue list. The node sorts and filters it, and sends only the visible rows.
-import { showAddQueueDialog } from '../add-queue.js'
+import { showAddQueueDialog } from '../dialogs/add-queue.js'
+import { ApiError, get } from '../api.js'
 import { bulkActions } from '../bulk.js'
 import { h, setAttr, setText, statusBadge, updateBadge } from '../dom.js'
 import { exportMenuItems } from '../export.js'
@@ -7,6 +8,7 @@ import { formatCount, formatDuration, formatRate, formatSize, pluralize } from '
 import { fetchAllRows, live, onUpdate, watch } from '../live.js'
 import { link, scope, updateQuery } from '../location.js'
 import { menu } from '../menu.js'
+import { nameFilter } from '../name-filter.js'
 import { session } from '../session.js'
 import { hasTrend, queueStatus } from '../status.js'
 import { linkCell, numberCell, virtualTable } from '../table.js'
@@ -20,6 +22,10 @@ const filters = [
 	['unconsumed', 'No consumers'],
 	['dead', 'Dead letters'],
 	['paused', 'Paused'],
+]
+const clusterFilters = [
+	['degraded', 'Degraded'],
+	['down', 'Down'],
 ]
 
 /**
@@ -96,6 +102,23 @@ const nodeColumn = {
 }
 
 /**
+ * Shown only in a cluster.
+ * @type {import('../table.js').Column<Row>}
+ */
+const replicasColumn = {
+	name: 'replicas',
+	header: 'Replicas',
+	title: 'Replicas that are online and in sync',
+	num: true,
+	unsortable: true,
+	width: '80px',
+	render: (td, q) => {
+		setText(td, q.replicas ? `${formatCount(q.replicas_online ?? NaN)} of ${q.replicas}` : '')
+		td.classList.toggle('warning', q.availability === 'degraded')
+	},
+}
+
+/**
  * Columns that the user can turn on.
  * @type {import('../table.js').Column<Row>[]}
  */
@@ -144,9 +167,10 @@ const storageKey = 'leveret.columns'
 const enabledColumns = /** @type {Set<string>} */ (new Set(JSON.parse(localStorage.getItem(storageKey) ?? '[]')))
 
 /** @type {import('../location.js').Page} */
-export default function page(main, { query, signal }) {
+export default async function page(main, { query, signal }) {
 	const params = {
-		name: query.get('name') ?? '',
+		name: '',
+		use_regex: '',
 		show: query.get('show') ?? 'all',
 		sort: query.get('sort') ?? 'name',
 		desc: query.get('desc') ? 1 : undefined,
@@ -156,13 +180,26 @@ export default function page(main, { query, signal }) {
 	const selected = /** @type {Set<string>} */ (new Set())
 	const subtitle = h('p.lead')
 	const updateWatch = () => watch({ ...params, vhost: scope.vhost })
-	const field = h('input', {
-		type: 'search',
-		placeholder: 'Filter by name',
-		'aria-label': 'Filter by name',
-		value: params.name,
-		spellcheck: 'false',
+	let timer = 0
+	const filter = nameFilter('Filter by name', 'Filter by name', query, () => {
+		clearTimeout(timer)
+		timer = setTimeout(async () => (await readNameFilter()) && applyFilters(), 200)
 	})
+	/** Copies the name filter to params, unless the node refuses its regular expression or the user has typed again. */
+	async function readNameFilter() {
+		const { text, isRegex } = filter.state
+		const next = { name: text, use_regex: isRegex && text ? 'true' : '' }
+		const isValid =
+			!next.use_regex ||
+			(await get('leveret/watch?once=true&limit=0&' + new URLSearchParams(next), { signal }).then(
+				() => true,
+				err => !(err instanceof ApiError && err.status === 400),
+			))
+		if (signal.aborted || text !== filter.state.text || isRegex !== filter.state.isRegex) return false
+		filter.setInvalid(!isValid)
+		if (isValid) Object.assign(params, next)
+		return isValid
+	}
 	const bulkBar = bulkActions(
 		selected,
 		() => ({ ...params, vhost: scope.vhost }),
@@ -175,8 +212,9 @@ export default function page(main, { query, signal }) {
 	const list = virtualTable({
 		label: 'Queues',
 		columns: [
-			...(session.nodes > 1 ? [{ ...first, width: '22%' }] : [first]),
+			...(session.nodes > 1 ? [{ ...first, width: '18%' }] : [first]),
 			...(scope.vhost || session.vhosts.length < 2 ? columns.filter(c => c.name !== 'vhost') : columns),
+			session.nodes > 1 && replicasColumn,
 			session.nodes > 1 && nodeColumn,
 			...optionalColumns.filter(c => enabledColumns.has(c.name)),
 		],
@@ -200,7 +238,7 @@ export default function page(main, { query, signal }) {
 				? 'No queues match this filter.'
 				: 'No queues yet. Declare one from an application, or add one here.',
 	})
-	const chips = filters.map(([show, label]) =>
+	const chips = [...filters, ...(session.nodes > 1 ? clusterFilters : [])].map(([show, label]) =>
 		h(
 			'button.chip',
 			{
@@ -219,7 +257,6 @@ export default function page(main, { query, signal }) {
 	function applyFilters() {
 		params.from = 0
 		updateQuery({
-			name: params.name,
 			show: params.show === 'all' ? '' : params.show,
 			sort: params.sort === 'name' ? '' : params.sort,
 			desc: params.desc,
@@ -235,21 +272,18 @@ export default function page(main, { query, signal }) {
 		if (live.last) show(live.last)
 	}
 
-	let timer = 0
-	field.addEventListener('input', () => {
-		clearTimeout(timer)
-		timer = setTimeout(() => {
-			params.name = field.value
-			applyFilters()
-		}, 200)
-	})
 	signal.addEventListener('abort', () => clearTimeout(timer))
 
 	/** @param {import('../live.js').LiveUpdate} w */
 	function show(w) {
 		setText(
 			subtitle,
-			`${pluralize(w.counts.all, 'queue')}${params.name ? ` with “${params.name}” in the name` : ''}` +
+			`${pluralize(w.counts.all, 'queue')}` +
+				(!params.name
+					? ''
+					: params.use_regex
+						? ` matching ${params.name}`
+						: ` with “${params.name}” in the name`) +
 				(scope.vhost ? ` in ${scope.vhost}` : ''),
 		)
 		for (const c of chips)
@@ -287,11 +321,13 @@ export default function page(main, { query, signal }) {
 				moreMenu.element,
 			),
 		),
-		h('div.filters', field, chips),
+		h('div.filters', filter.element, chips),
 		list.element,
 		bulkBar.element,
 	)
 	updateChips()
+	await readNameFilter()
+	if (signal.aborted) return
 	updateWatch()
 	onUpdate(signal, show)
 }

@@ -1,12 +1,14 @@
 // The user list and the page of one user.
 import { adminLayout, pageHeader, staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
+import { reviewDeletedQueues } from '../destructive.js'
 import { showDialog } from '../dialog.js'
+import { changeList } from '../dialogs/changes.js'
 import { h } from '../dom.js'
 import { pluralize } from '../format.js'
 import { link, pageReloader } from '../location.js'
 import { notify } from '../notifications.js'
-import { permissionsSection } from '../permissions.js'
+import { permissionsSections } from '../dialogs/permissions.js'
 import { session } from '../session.js'
 import { limitsSection } from './limits.js'
 
@@ -23,17 +25,25 @@ const tags = /** @type {[string, string][]} */ ([
 const describeTags = userTags => tags.findLast(([t]) => t && userTags.includes(t))?.[1] ?? tags[0][1]
 
 /**
- * Returns the field that selects a user's tag. Saving it keeps any custom tags.
- * @param {string[]} userTags
- * @returns {import('../form.js').FieldSpec}
+ * Returns the review that refuses a name that is in use, because the API would replace the existing object.
+ * @param {'user' | 'vhost'} kind
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<import('../dialog.js').Review | null>}
  */
-const tagField = userTags => ({
-	name: 'tags',
-	label: 'Tag',
-	kind: 'select',
-	options: tags,
-	value: tags.findLast(([t]) => userTags.includes(t))?.[0] ?? '',
-})
+export async function refuseExisting(kind, name, signal) {
+	const all = /** @type {{name: string}[]} */ (name ? await get(`${kind}s?columns=name`, { signal }) : [])
+	if (!all.some(o => o.name === name)) return null
+	return {
+		content: [
+			h('b.error', `The ${kind === 'user' ? 'user' : 'virtual host'} ${name} already exists.`),
+			' Choose another name, or ',
+			h('a', { href: link(kind + 's', name) }, 'open its page'),
+			' to change it.',
+		],
+		blocked: true,
+	}
+}
 
 async function showAddUserDialog() {
 	await showDialog({
@@ -42,7 +52,7 @@ async function showAddUserDialog() {
 		fields: [
 			{ name: 'name', label: 'Username', required: true },
 			{ name: 'password', label: 'Password', kind: 'password', required: true },
-			tagField([]),
+			{ name: 'tags', label: 'Tag', kind: 'select', options: tags },
 			{
 				name: 'vhost',
 				label: 'Virtual host',
@@ -51,22 +61,60 @@ async function showAddUserDialog() {
 				help: 'The user gets full configure, write and read permissions (.*) in this virtual host.',
 			},
 		],
+		review: async (v, signal) => (await refuseExisting('user', v.name, signal)) ?? {},
 		async onSubmit(v) {
-			const { created } = await request('PUT', apiPath`users/${v.name}`, { password: v.password, tags: v.tags })
+			await request('PUT', apiPath`users/${v.name}`, { password: v.password, tags: v.tags })
 			if (v.vhost)
 				await request('PUT', apiPath`permissions/${v.vhost}/${v.name}`, {
 					configure: '.*',
 					write: '.*',
 					read: '.*',
 				})
-			notify(
-				created
-					? `Added ${v.name}.`
-					: `${v.name} already existed. Updated its password and tags` +
-							(v.vhost ? `, and granted full permissions in ${v.vhost}` : '') +
-							'.',
-			)
+			notify(`Added ${v.name}.`)
 			location.hash = link('users', v.name)
+		},
+	})
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} initial the user's tags
+ * @param {() => void} onChange
+ */
+function showTagsDialog(name, initial, onChange) {
+	const path = apiPath`users/${name}`
+	const known = tags.slice(1)
+	const custom = initial.filter(t => !known.some(([k]) => k === t))
+	/** @returns {string[]} */
+	const selected = (/** @type {Record<string, any>} */ v) => [
+		...known.map(([t]) => t).filter(t => v[t]),
+		...(v.otherTags === custom.join(', ') ? custom : v.otherTags.split(/[\s,]+/).filter(Boolean)),
+	]
+	return showDialog({
+		title: `Change the tags of ${name}`,
+		confirm: 'Save',
+		fields: [
+			...known.map(([t, label]) => ({
+				name: t,
+				label,
+				kind: /** @type {const} */ ('check'),
+				value: initial.includes(t),
+			})),
+			{ name: 'otherTags', label: 'Other tags', value: custom.join(', '), help: 'Separated by commas.' },
+		],
+		async review(v, signal) {
+			const user = await get(path, { signal })
+			const [before, after] = [user.tags, selected(v)].map(all => all.toSorted().join(', ') || undefined)
+			return {
+				content: before !== after && changeList({ tags: before }, { tags: after }),
+				key: String(user.tags) === String(initial) ? '' : `changed to ${before}`,
+				data: user,
+			}
+		},
+		async onSubmit(v, _, { data: { password_hash, hashing_algorithm } }) {
+			await request('PUT', path, { password_hash, hashing_algorithm, tags: selected(v) })
+			notify(`Saved the tags of ${name}.`)
+			onChange()
 		},
 	})
 }
@@ -124,26 +172,12 @@ async function userPage(body, name, signal) {
 				},
 			],
 			async onSubmit(v) {
-				await request('PUT', path, { password: v.password, tags: user.tags.join(',') })
+				// The API replaces the tags too, and they may have changed since the page was loaded.
+				await request('PUT', path, { password: v.password, tags: (await get(path)).tags })
 				notify('Changed the password.')
 			},
 		})
-	const changeTags = () =>
-		showDialog({
-			title: `Change the tags of ${name}`,
-			confirm: 'Save',
-			fields: [tagField(user.tags)],
-			async onSubmit(v) {
-				const customTags = user.tags.filter((/** @type {string} */ t) => !tags.some(([known]) => known === t))
-				await request('PUT', path, {
-					password_hash: user.password_hash,
-					hashing_algorithm: user.hashing_algorithm,
-					tags: [v.tags, ...customTags].filter(Boolean).join(','),
-				})
-				notify(`Saved the tags of ${name}.`)
-				redraw()
-			},
-		})
+	const changeTags = () => showTagsDialog(name, user.tags, redraw)
 	const remove = async () => {
 		const connections = await get(apiPath`connections/username/${name}` + '?columns=name')
 		await showDialog({
@@ -156,7 +190,12 @@ async function userPage(body, name, signal) {
 				connections.length
 					? `${pluralize(connections.length, 'connection')} will be closed.`
 					: 'The user has no open connections.',
+				' Its permissions and limits will be deleted.',
 			),
+			async review(_, signal) {
+				const names = new Set(connections.map((/** @type {any} */ c) => c.name))
+				return names.size ? reviewDeletedQueues('', connection => names.has(connection), signal) : {}
+			},
 			async onSubmit() {
 				await request('DELETE', path)
 				notify(`Deleted ${name}.`)
@@ -173,7 +212,7 @@ async function userPage(body, name, signal) {
 			h('button', { onclick: changeTags }, 'Change tags'),
 			name !== session.name && h('button.danger', { onclick: remove }, 'Delete…'),
 		),
-		await permissionsSection({ user: name }, redraw),
+		...(await permissionsSections({ user: name }, signal, redraw)),
 		await limitsSection('user', name, redraw),
 	)
 }

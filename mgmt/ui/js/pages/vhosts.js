@@ -7,12 +7,14 @@ import { h } from '../dom.js'
 import { formatCount, pluralize } from '../format.js'
 import { link, pageReloader, scope } from '../location.js'
 import { notify } from '../notifications.js'
-import { permissionsSection } from '../permissions.js'
+import { permissionsSections } from '../dialogs/permissions.js'
 import { refreshSession } from '../session.js'
 import { limitsSection } from './limits.js'
+import { refuseExisting } from './users.js'
 
 const queueTypeOptions = /** @type {[string, string][]} */ ([
-	['undefined', 'classic (default)'],
+	['undefined', 'not set (classic, unless the node sets another)'],
+	['classic', 'classic'],
 	['quorum', 'quorum'],
 	['stream', 'stream'],
 ])
@@ -21,6 +23,7 @@ const protectionField = 'protected_from_deletion'
 /** @param {any} [v] the virtual host to edit; omit it to add one */
 async function showVhostDialog(v) {
 	let name = v?.name
+	let initial = /** @type {Record<string, any>} */ ({})
 	return showDialog({
 		title: v ? `Edit ${v.name}` : 'Add virtual host',
 		confirm: v ? 'Save' : 'Add virtual host',
@@ -29,7 +32,7 @@ async function showVhostDialog(v) {
 			: h(
 					'p.muted',
 					'A virtual host has its own queues, exchanges and permissions. Clients select one when they ' +
-						'connect.',
+						'connect. You get full permissions in the new virtual host.',
 				),
 		fields: [
 			{ name: 'name', label: 'Name', required: true, value: v?.name },
@@ -44,14 +47,19 @@ async function showVhostDialog(v) {
 			},
 		],
 		onOpen(f) {
+			initial = f.values()
 			f.byName.name.show(!v)
 		},
+		review: async (values, signal) => (!v && (await refuseExisting('vhost', values.name, signal))) || {},
 		async onSubmit(values) {
-			name = values.name
-			await request('PUT', apiPath`vhosts/${name}`, {
-				description: values.description,
-				tags: (v?.tags ?? []).join(','),
-				...(values.type === 'undefined' && !v ? {} : { default_queue_type: values.type }),
+			name = v?.name ?? values.name
+			const path = apiPath`vhosts/${name}`
+			// The API clears an omitted description or tag list, so send the current values of unedited fields.
+			const current = v ? await get(path + '?columns=description,tags') : {}
+			await request('PUT', path, {
+				description: values.description === initial.description ? current.description : values.description,
+				tags: current.tags,
+				default_queue_type: values.type === initial.type ? undefined : values.type,
 			})
 			await refreshSession()
 			notify(v ? `Saved ${name}.` : `Added ${name}.`)
@@ -97,7 +105,7 @@ async function vhostPage(body, name, signal) {
 	const isProtected = v[protectionField] === true || v.metadata?.[protectionField] === true
 	const remove = async () => {
 		const [queues, connections] = await Promise.all([
-			get(apiPath`queues/${name}` + '?columns=state,messages'),
+			get(apiPath`queues/${name}` + '?columns=state,messages,messages_delayed'),
 			get(apiPath`vhosts/${name}/connections` + '?columns=name'),
 		])
 		const { messages: n, unknownNote } = countMessages(queues)
@@ -146,7 +154,7 @@ async function vhostPage(body, name, signal) {
 				'Delete…',
 			),
 		),
-		await permissionsSection({ vhost: name }, redraw),
+		...(await permissionsSections({ vhost: name }, signal, redraw)),
 		await limitsSection('vhost', name, redraw),
 	)
 }

@@ -1,23 +1,23 @@
 // The "Add queue" dialog. It can also declare and bind a dead-letter queue.
-import { apiPath, get, request } from './api.js'
-import { argumentField, filledValues, loadArguments } from './arguments.js'
-import { copyAsCurl, copyDisabledReason } from './clipboard.js'
-import { showDialog } from './dialog.js'
-import { h } from './dom.js'
-import { formatList } from './format.js'
-import { link, scope } from './location.js'
-import { notify } from './notifications.js'
-import { session } from './session.js'
+import { apiPath, get, request } from '../api.js'
+import { argumentField, filledValues, loadArguments } from '../arguments.js'
+import { copyAsCurl, copyDisabledReason } from '../clipboard.js'
+import { showDialog } from '../dialog.js'
+import { h } from '../dom.js'
+import { formatList } from '../format.js'
+import { link, scope } from '../location.js'
+import { notify } from '../notifications.js'
+import { session } from '../session.js'
+import { formatPairs, otherArgumentsField, withPairs } from './pairs.js'
 
 /** The arguments that are shown outside "Advanced settings", with overrides for their fields. */
-const basicArguments = /** @type {Record<string, Partial<import('./form.js').FieldSpec>>} */ ({
+const basicArguments = /** @type {Record<string, Partial<import('../form.js').FieldSpec>>} */ ({
 	'x-dead-letter-exchange': { kind: 'select', options: [['', 'None (discard dead letters)']] },
 	'x-dead-letter-routing-key': { code: true, placeholder: 'original routing key' },
 	'x-max-length': { unit: 'messages' },
 	'x-overflow': {
-		kind: 'choice',
 		help:
-			'drop-head (default) drops the oldest message. The others reject new messages; reject-publish-dlx also ' +
+			'drop-head drops the oldest message. The others reject new messages; reject-publish-dlx also ' +
 			'dead-letters them.',
 	},
 	'x-max-age': { help: 'A number followed by Y, M, D, h, m or s.' },
@@ -26,21 +26,26 @@ const basicArguments = /** @type {Record<string, Partial<import('./form.js').Fie
 /** Returns the virtual host to preselect in a form. */
 export const defaultVhost = () => scope.vhost || session.permissions[0]?.vhost || session.vhosts[0] || '/'
 
+/** Returns the type of a queue that an application declares in the virtual host without x-queue-type. */
+const loadDefaultType = async (/** @type {string} */ vhost) =>
+	/** @type {string} */ ((await get(apiPath`leveret/vhosts/${vhost}/defaults`)).queue_type)
+
 export async function showAddQueueDialog() {
 	const vhosts = session.vhosts.filter(v => session.permissions.some(p => p.vhost === v))
+	if (!vhosts.length) return notify('You have no permissions in any virtual host.', { error: true })
+	const initialVhost = vhosts.includes(defaultVhost()) ? defaultVhost() : vhosts[0]
+	const initialType = await loadDefaultType(initialVhost)
 	const all = (await loadArguments()).filter(a => a.for === 'queue' && a.name !== 'x-queue-type')
-	const spec = (/** @type {import('./arguments.js').Argument} */ a) => ({
+	const spec = (/** @type {import('../arguments.js').Argument} */ a) => ({
 		...argumentField(a, a.name),
 		...(basicArguments[a.name] ? { help: '', ...basicArguments[a.name] } : { advanced: true }),
-		...(a.name === 'x-overflow'
-			? { options: (a.choices ?? []).map(c => /** @type {[string, string]} */ ([c, c])) }
-			: {}),
 	})
 	const basicFields = Object.keys(basicArguments)
 		.flatMap(name => all.filter(a => a.name === name))
 		.map(spec)
 	const advancedFields = all.filter(a => !basicArguments[a.name]).map(spec)
 	let values = () => /** @type {Record<string, any>} */ ({})
+	let vhostLoaded = Promise.resolve() // resolves when the form shows the defaults of the selected virtual host
 	const copy = () => {
 		const { path, body } = buildRequest(values(), all)
 		return copyAsCurl(path, body)
@@ -52,12 +57,14 @@ export async function showAddQueueDialog() {
 		footer: !copyDisabledReason && h('button.plain', { type: 'button', onclick: copy }, 'Copy as curl'),
 		fields: [
 			{ name: 'name', label: 'Name', required: true, placeholder: 'orders.export' },
-			{ name: 'vhost', label: 'Virtual host', kind: 'select', options: vhosts, value: defaultVhost() },
+			{ name: 'vhost', label: 'Virtual host', kind: 'select', options: vhosts, value: initialVhost },
 			{
 				name: 'x-queue-type',
 				label: 'Type',
 				key: 'x-queue-type',
 				kind: 'choice',
+				value: initialType,
+				help: describeDefaultType(initialType),
 				options: [
 					['classic', 'Classic'],
 					['quorum', 'Quorum'],
@@ -68,11 +75,13 @@ export async function showAddQueueDialog() {
 			{ name: 'addDeadLetterQueue', label: '', kind: 'check' },
 			...basicFields.slice(2),
 			...advancedFields,
+			otherArgumentsField(),
 			{ name: 'transient', label: 'Transient (deleted when the node restarts)', kind: 'check', advanced: true },
 		],
 		onOpen(f, d) {
 			const { byName } = f
 			values = f.values
+			const notifyEdit = () => f.element.dispatchEvent(new Event('input'))
 			const syncFields = () => {
 				const type = byName['x-queue-type'].get()
 				for (const a of all) byName[a.name].show(a.types.includes(type))
@@ -122,16 +131,33 @@ export async function showAddQueueDialog() {
 						: 'No queue is bound to receive these dead letters yet.',
 				)
 				byName.addDeadLetterQueue.set(!queues.length)
+				notifyEdit()
 			}
 			// The preview is only a hint.
 			byName['x-dead-letter-exchange'].element.addEventListener('change', () => {
 				previewDeadLetters().catch(() => {})
 			})
 			f.element.addEventListener('input', syncFields)
-			byName.vhost.element.addEventListener('change', loadExchanges)
+			let isTypeChosen = false
+			byName['x-queue-type'].element.addEventListener('input', () => {
+				isTypeChosen = true
+			})
+			byName.vhost.element.addEventListener('change', () => {
+				const vhost = byName.vhost.get()
+				vhostLoaded = Promise.all([loadDefaultType(vhost), loadExchanges()]).then(([type]) => {
+					if (vhost !== byName.vhost.get()) return
+					if (!isTypeChosen) byName['x-queue-type'].set(type)
+					byName['x-queue-type'].help(describeDefaultType(type))
+					notifyEdit()
+				})
+			})
 			byName.vhost.show(vhosts.length > 1)
 			syncFields()
 			loadExchanges().catch(() => {})
+		},
+		async review(v) {
+			await vhostLoaded // if this changes the type, the dialog discards the review and does not submit
+			return reviewQueue(v, all)
 		},
 		async onSubmit(v) {
 			const { path, body } = buildRequest(v, all)
@@ -156,6 +182,35 @@ export async function showAddQueueDialog() {
 	})
 }
 
+/** @param {string} type */
+const describeDefaultType = type => `The default in this virtual host is ${type}.`
+
+/**
+ * Lists the arguments that the queue will get, and the dead-letter queue.
+ * @param {Record<string, any>} v
+ * @param {import('../arguments.js').Argument[]} all
+ * @returns {import('../dialog.js').Review}
+ */
+function reviewQueue(v, all) {
+	const args = buildRequest(v, all).body.arguments
+	const { 'x-dead-letter-exchange': exchange, 'x-dead-letter-routing-key': key } = args
+	const addsQueue = v.addDeadLetterQueue && exchange !== undefined
+	return {
+		content: [
+			h('p', 'Arguments: ', h('span.code', formatPairs(args).replaceAll('\n', ', '))),
+			addsQueue &&
+				h(
+					'p',
+					exchange
+						? `Also adds the queue ${v.name}.failed, and binds it to ${exchange} with the routing key ${key}.`
+						: `Also adds the queue ${key}.`,
+				),
+		],
+		// The user has not typed the routing key, and may not have set the checkbox.
+		key: addsQueue ? JSON.stringify([exchange, key]) : '',
+	}
+}
+
 /**
  * Reports whether a length limit is set, so that x-overflow applies.
  * @param {Record<string, any>} v
@@ -167,7 +222,7 @@ const hasLengthLimit = (v, type) =>
 /**
  * Builds the request that declares the queue.
  * @param {Record<string, any>} v the form's values
- * @param {import('./arguments.js').Argument[]} all
+ * @param {import('../arguments.js').Argument[]} all
  */
 function buildRequest(v, all) {
 	const type = v['x-queue-type']
@@ -188,7 +243,7 @@ function buildRequest(v, all) {
 		body: {
 			durable: !(v.transient && type === 'classic'),
 			auto_delete: false,
-			arguments: /** @type {Record<string, any>} */ ({ 'x-queue-type': type, ...args }),
+			arguments: withPairs({ 'x-queue-type': type, ...args }, v.otherArguments, 'otherArguments'),
 		},
 	}
 }

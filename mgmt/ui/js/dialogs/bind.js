@@ -1,0 +1,127 @@
+// Adds and removes bindings, from a queue's page or an exchange's.
+import { apiPath, get, request } from '../api.js'
+import { showDialog } from '../dialog.js'
+import { h } from '../dom.js'
+import { notify, runAction } from '../notifications.js'
+import { formatPairs, pairsHelp, parsePairs } from './pairs.js'
+
+/**
+ * @typedef {{
+ *   source: string,
+ *   destination: string,
+ *   destination_type: string,
+ *   routing_key: string,
+ *   properties_key: string,
+ *   arguments: Record<string, any>,
+ * }} Binding
+ */
+
+/**
+ * Opens the dialog. It asks for the end of the binding that the caller does not supply.
+ * @param {{vhost: string, queue?: string, exchange?: string, key?: string, toExchange?: boolean}} given toExchange
+ *   makes the destination an exchange
+ * @param {() => any} onChange
+ */
+export async function showBindDialog({ vhost, queue, exchange, key = '', toExchange }, onChange) {
+	const asksForQueue = queue === undefined && !toExchange
+	const list = apiPath`${asksForQueue ? 'queues' : 'exchanges'}/${vhost}` + '?page=1&page_size=500&columns=name'
+	const { items = [] } = await get(list).catch(() => ({}))
+	await showDialog({
+		title:
+			queue === undefined
+				? `Bind ${toExchange ? 'an exchange' : 'a queue'} to ${exchange}`
+				: `Bind ${queue} to an exchange`,
+		confirm: 'Bind',
+		fields: [
+			{
+				name: 'other',
+				label: asksForQueue ? 'Queue' : toExchange ? 'Destination exchange' : 'Exchange',
+				required: true,
+				suggestions: items.map((/** @type {any} */ x) => x.name).filter(Boolean),
+				help: toExchange ? `Receives the matching messages from ${exchange}, and routes them again.` : '',
+			},
+			{
+				name: 'routing_key',
+				label: 'Routing key',
+				value: key,
+				code: true,
+				help: 'In a topic exchange, * matches one word and # matches zero or more words.',
+			},
+			{
+				name: 'arguments',
+				label: 'Arguments',
+				kind: 'area',
+				rows: 3,
+				placeholder: 'name = value',
+				help: `A headers exchange matches these against the message headers. ${pairsHelp}`,
+				advanced: true,
+			},
+		],
+		async onSubmit(v) {
+			const destination = queue ?? v.other
+			const source = exchange ?? v.other
+			const body = { routing_key: v.routing_key, arguments: parsePairs(v.arguments, 'arguments') }
+			const path = apiPath`bindings/${vhost}/e/${source}/${toExchange ? 'e' : 'q'}/${destination}`
+			const bindingKeys = async () => /** @type {Binding[]} */ (await get(path)).map(b => b.properties_key)
+			// The POST below reports any error more precisely.
+			const keysBefore = await bindingKeys().catch(() => /** @type {string[]} */ ([]))
+			await request('POST', path, body)
+			const newKeys = (await bindingKeys()).filter(k => !keysBefore.includes(k))
+			// Unbinding would delete an auto-delete exchange.
+			const isReversible = newKeys.length === 1 && !(await loadSource(vhost, source)).auto_delete
+			const name = `${source} → ${destination}`
+			notify(newKeys.length ? `Bound ${name}.` : `The binding ${name} already exists.`, {
+				undo: isReversible ? () => request('DELETE', path + apiPath`/${newKeys[0]}`).then(onChange) : undefined,
+			})
+			onChange()
+		},
+	})
+}
+
+/**
+ * @param {string} vhost
+ * @param {string} name
+ * @returns {Promise<{type: string, auto_delete: boolean}>}
+ */
+const loadSource = (vhost, name) => get(apiPath`exchanges/${vhost}/${name}` + '?columns=type,auto_delete')
+
+/**
+ * Removes a binding and offers Undo. If adding the binding again would not restore it exactly, it asks first instead:
+ * JSON does not carry the AMQP types of arguments, and some exchange types keep state for each binding.
+ * @param {string} vhost
+ * @param {Binding} b
+ * @param {() => any} onChange
+ */
+export const unbind = (vhost, b, onChange) =>
+	runAction(async () => {
+		const path = apiPath`bindings/${vhost}/e/${b.source}/${b.destination_type[0]}/${b.destination}`
+		const name = `${b.source} → ${b.destination}`
+		const remove = async (/** @type {(() => Promise<any>) | undefined} */ undo) => {
+			await request('DELETE', `${path}/${encodeURIComponent(b.properties_key)}`)
+			notify(`Unbound ${name}.`, { undo })
+			onChange()
+		}
+		const source = await loadSource(vhost, b.source)
+		const hasArguments = Object.keys(b.arguments).length > 0
+		if (!source.auto_delete && !source.type.startsWith('x-') && !hasArguments && !b.routing_key.includes('\ufffd'))
+			return remove(() => request('POST', path, { routing_key: b.routing_key, arguments: {} }).then(onChange))
+		await showDialog({
+			title: `Unbind ${name}?`,
+			danger: true,
+			confirm: 'Unbind',
+			body: [
+				b.routing_key && h('p', 'Routing key: ', h('span.code', b.routing_key)),
+				hasArguments &&
+					h(
+						'ul.code',
+						formatPairs(b.arguments)
+							.split('\n')
+							.map(line => h('li', line)),
+					),
+				source.auto_delete &&
+					h('p', h('b', `${b.source} is auto-delete: it is deleted with its last binding.`)),
+				h('p', 'This cannot be undone.'),
+			],
+			onSubmit: () => remove(undefined),
+		})
+	})

@@ -1,0 +1,97 @@
+// Describes what a change of policies would do to the messages in the queues.
+import { h } from '../dom.js'
+import { formatCount, formatList, pluralize } from '../format.js'
+
+/**
+ * @typedef {{
+ *   vhost: string,
+ *   queues: number,
+ *   dropped: number,
+ *   dead_lettered: number,
+ *   uncounted: number,
+ *   replica_changes: number,
+ *   stricter: {key: string, queues: number, messages: number}[],
+ *   losing: {name: string, messages: number, removed: number}[],
+ *   policies: {name: string, queues: number}[],
+ *   operator_policies: {name: string, queues: number}[],
+ * }} Impact
+ */
+
+/** The consequence of each key that becomes stricter. The arguments are formatted counts. */
+const consequences = /** @type {Record<string, (queues: string, messages: string) => string>} */ ({
+	'max-length': q => `${q} will remove the oldest messages over the limit.`,
+	'max-length-bytes': q => `${q} will remove the oldest messages over the limit.`,
+	overflow: q => `${q} will remove the oldest messages when full, instead of rejecting new ones.`,
+	'message-ttl': q => `new messages in ${q} will expire. Existing messages keep their expiry time.`,
+	expires: (q, m) => `${q} with ${m} will be deleted if unused for this long.`,
+	'max-age': q => `${q} will delete older segments.`,
+	'delivery-limit': q => `${q} will remove messages that are redelivered too often.`,
+	'message-deduplication': q => `${q} will reject duplicates.`,
+	'dead-letter-exchange': q => `${q} will drop dead letters instead of routing them.`,
+	'dead-letter-strategy': q => `${q} will drop dead letters that no queue accepts.`,
+})
+
+/** Returns the number of messages that the change removes immediately. */
+export const removedBy = (/** @type {Impact} */ i) => i.dropped + i.dead_lettered
+
+/** Reports whether the change can have an effect that restoring the policy does not reverse. */
+export const isIrreversible = (/** @type {Impact} */ i) =>
+	removedBy(i) > 0 || i.stricter.length > 0 || i.replica_changes > 0
+
+/** Identifies the kinds of consequences. It omits message counts, which keep changing in a busy queue. */
+export const impactKey = (/** @type {Impact} */ i) =>
+	isIrreversible(i)
+		? JSON.stringify([i.dropped > 0, i.dead_lettered > 0, i.uncounted, i.stricter.map(s => [s.key, s.queues])])
+		: ''
+
+/** @param {Impact} i */
+export function describeImpact(i) {
+	const removals = [
+		i.dropped > 0 && `${pluralize(i.dropped, 'message')} will be dropped`,
+		i.dead_lettered > 0 && `${pluralize(i.dead_lettered, 'message')} will be dead-lettered`,
+	].filter(Boolean)
+	const listed = i.losing.slice(0, 5)
+	const rest = removedBy(i) - listed.reduce((sum, q) => sum + q.removed, 0)
+	return [
+		removals.length > 0 &&
+			h(
+				'p',
+				h('b.error', `${removals.join(' and ')} immediately:`),
+				' ',
+				listed.map(q => `${formatCount(q.removed)} of ${formatCount(q.messages)} in ${q.name}`).join(', '),
+				rest > 0 ? `, and ${formatCount(rest)} in other queues.` : '.',
+			),
+		i.uncounted > 0 &&
+			h(
+				'p',
+				h(
+					'b.error',
+					`The messages in ${pluralize(i.uncounted, 'queue')} could not be counted and may be dropped.`,
+				),
+				' A node is unreachable or runs an older release.',
+			),
+		i.stricter.map(s =>
+			h(
+				'p',
+				h('span.code', s.key),
+				`: ${consequences[s.key](pluralize(s.queues, 'queue'), pluralize(s.messages, 'message'))}`,
+			),
+		),
+		i.replica_changes > 0 &&
+			h('p', `The replica settings of ${pluralize(i.replica_changes, 'queue')} will change.`),
+	]
+}
+
+/**
+ * Names the policies that take over the queues that a policy leaves.
+ * @param {Impact} i
+ * @param {{name: string, operator?: boolean}} p
+ */
+export function describeTakeover(i, p) {
+	const kind = p.operator ? 'operator policy' : 'policy'
+	const others = (p.operator ? i.operator_policies : i.policies).filter(o => !o.name || o.name !== p.name)
+	const parts = others.map(
+		o => `${pluralize(o.queues, 'queue')} will have ${o.name ? `${kind} ${o.name}` : `no ${kind}`}`,
+	)
+	return parts.length > 0 && h('p', `${formatList(parts, 5)}.`)
+}

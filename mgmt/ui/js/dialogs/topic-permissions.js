@@ -1,0 +1,125 @@
+// The table and form for topic permissions, which restrict the routing keys that a user can use on a topic exchange.
+import { staticTable } from '../admin.js'
+import { apiPath, get, request } from '../api.js'
+import { showDialog } from '../dialog.js'
+import { h } from '../dom.js'
+import { link } from '../location.js'
+import { menu } from '../menu.js'
+import { reviewSetting, saveSetting } from './changes.js'
+
+/** @typedef {{user: string, vhost: string, exchange: string, write: string, read: string}} TopicPermission */
+
+const patternsOf = (/** @type {Record<string, any>} */ { write, read }) => ({ write, read })
+
+/**
+ * @param {TopicPermission} p
+ * @returns {import('./changes.js').Setting}
+ */
+const topicSetting = ({ user, vhost, exchange }) => ({
+	description: `the topic permissions of ${user} for ${exchange} in ${vhost}`,
+	async read(signal) {
+		const all = /** @type {TopicPermission[]} */ (await get(apiPath`users/${user}/topic-permissions`, { signal }))
+		return all.filter(p => p.vhost === vhost && p.exchange === exchange).map(patternsOf)[0]
+	},
+	write: value =>
+		value
+			? request('PUT', apiPath`topic-permissions/${vhost}/${user}`, { exchange, ...value })
+			: request('DELETE', apiPath`topic-permissions/${vhost}/${user}/${exchange}`),
+})
+
+/**
+ * @param {Partial<TopicPermission>} given
+ * @param {string[]} candidates the users or virtual hosts to offer
+ * @param {() => void} onChange
+ */
+function showTopicDialog(given, candidates, onChange) {
+	const isEdit = given.exchange !== undefined
+	const settingOf = (/** @type {Record<string, any>} */ v) =>
+		topicSetting({ user: v.other, vhost: v.other, exchange: v.exchange, ...given, ...patternsOf(v) })
+	return showDialog({
+		title: isEdit ? `Topic permissions of ${given.user} for ${given.exchange}` : 'Set topic permissions',
+		confirm: 'Save',
+		fields: [
+			{
+				name: 'other',
+				label: given.user === undefined ? 'User' : 'Virtual host',
+				kind: 'select',
+				options: candidates,
+			},
+			{
+				name: 'exchange',
+				label: 'Topic exchange',
+				required: !isEdit,
+				value: given.exchange,
+				placeholder: 'amq.topic',
+			},
+			{
+				name: 'write',
+				label: 'Write (regex)',
+				value: given.write ?? '.*',
+				code: true,
+				help: 'The routing keys that the user can publish with. {username} and {vhost} are replaced.',
+			},
+			{
+				name: 'read',
+				label: 'Read (regex)',
+				value: given.read ?? '.*',
+				code: true,
+				help: 'The routing keys that the user can bind with.',
+			},
+		],
+		onOpen(f) {
+			f.byName.other.show(!isEdit)
+			f.byName.exchange.show(!isEdit)
+		},
+		review: (v, signal) =>
+			reviewSetting(settingOf(v), isEdit ? patternsOf(given) : undefined, patternsOf(v), signal),
+		onSubmit: v => saveSetting(settingOf(v), patternsOf(v), `Saved ${settingOf(v).description}.`, onChange),
+	})
+}
+
+/**
+ * Asks first, because removing a topic permission allows more than before.
+ * @param {TopicPermission} p
+ * @param {() => void} onChange
+ */
+const confirmRemove = (p, onChange) =>
+	showDialog({
+		title: 'Remove topic permissions?',
+		danger: true,
+		confirm: 'Allow all routing keys',
+		body: h('p', `${p.user} will be able to publish and bind with any routing key on ${p.exchange} in ${p.vhost}.`),
+		onSubmit: () => saveSetting(topicSetting(p), undefined, `Removed ${topicSetting(p).description}.`, onChange),
+	})
+
+/**
+ * @param {{user?: string, vhost?: string}} owner
+ * @param {TopicPermission[]} all
+ * @param {string[]} candidates all users, or all virtual hosts
+ * @param {() => void} onChange
+ */
+export function topicPermissionsSection(owner, all, candidates, onChange) {
+	const subjectKind = owner.user === undefined ? 'user' : 'vhost'
+	return h(
+		'section.subsection',
+		h(
+			'header.between',
+			h('h2', 'Topic permissions'),
+			h('button', { onclick: () => showTopicDialog(owner, candidates, onChange) }, 'Set topic permissions'),
+		),
+		staticTable(
+			[subjectKind === 'user' ? 'User' : 'Virtual host', 'Exchange', 'Write', 'Read', ''],
+			all.map(p => [
+				h('a', { href: link(subjectKind + 's', p[subjectKind]) }, p[subjectKind]),
+				p.exchange,
+				h('span.code', p.write || '^$'),
+				h('span.code', p.read || '^$'),
+				menu({ label: '⋯', name: `Actions for ${p[subjectKind]} on ${p.exchange}`, plain: true }, () => [
+					{ text: 'Edit…', onSelect: () => showTopicDialog(p, [p[subjectKind]], onChange) },
+					{ text: 'Remove…', danger: true, onSelect: () => confirmRemove(p, onChange) },
+				]).element,
+			]),
+			'No topic permissions. All routing keys are allowed.',
+		),
+	)
+}
