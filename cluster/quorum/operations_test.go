@@ -126,6 +126,11 @@ func (s *simulation) run(formed *sync.Map) {
 	for i := 0; i < steps && !s.failed(); i++ {
 		s.step()
 	}
+	s.finish()
+}
+
+// finish checks the cluster once its faults have ended, and stops it.
+func (s *simulation) finish() {
 	s.await(healTimeout, func() string { return strings.Repeat("a fault is active", int(s.faults.Load())) })
 	s.clients.stopped.Store(true)
 	s.verify()
