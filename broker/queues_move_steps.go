@@ -9,33 +9,38 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// AdvanceMoves takes the next step of each move from or to this node, and reports whether there is
-// such a move; see queues_move.go. unfit returns why a node should not get a queue, or "". It is
-// called with the topology locked, and must not call the broker.
-func (b *Broker) AdvanceMoves(ctx context.Context, unfit func(node uint64) string) (active bool, err error) {
+// ActiveMoves describes the moves from and to this node.
+type ActiveMoves struct {
+	Count int
+	// Handovers has the target nodes, by queue id, to which the caller must transfer the leadership
+	// once they are in sync.
+	Handovers map[uint64]uint64
+}
+
+// AdvanceMoves records the next step of each move from or to this node; see queues_move.go. unfit
+// returns why a node should not get a queue, or "". It is called with the topology locked, and must
+// not call the broker.
+func (b *Broker) AdvanceMoves(ctx context.Context, unfit func(node uint64) string) (ActiveMoves, error) {
 	var due []uint64
-	transfers, self := map[uint64]uint64{}, b.opt.Cluster.NodeID()
+	active, self := ActiveMoves{Handovers: map[uint64]uint64{}}, b.opt.Cluster.NodeID()
 	b.mu.RLock()
 	for id, r := range b.replicas {
 		m, moving := r.ref.def.Move()
 		if !moving || m.From != self && m.To != self {
 			continue
 		}
-		active = true
+		active.Count++
 		if replicas, _ := b.nextMoveStep(r, unfit); replicas != nil {
 			due = append(due, id)
 		} else if m.From == self && m.Phase == meta.MoveCopying {
-			transfers[id] = m.To
+			active.Handovers[id] = m.To
 		}
 	}
 	b.mu.RUnlock()
-	for id, to := range transfers {
-		b.opt.Cluster.TransferLeadership(id, to) // does nothing until the target is a voter
-	}
 	if len(due) == 0 {
 		return active, nil
 	}
-	return true, b.administer(ctx, func() (cs []meta.Change, _ error) {
+	return active, b.administer(ctx, func() (cs []meta.Change, _ error) {
 		for _, id := range due {
 			if r := b.replicas[id]; r != nil {
 				cs = append(cs, b.takeMoveStep(r, unfit)...)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 )
 
@@ -33,12 +34,31 @@ func (n *Node) moveLoop() {
 			return unfit[node]
 		})
 		cancel()
+		n.handOver(active.Handovers)
 		if interval = replicaLoopInterval; err != nil {
 			n.opt.Logger.Info("cannot record the next step of a queue move; retrying", "err", err)
-		} else if active {
+		} else if active.Count > 0 {
 			interval = activeMoveInterval
 		}
 	}
+}
+
+// handOver transfers the leadership of moving queues to those of their targets that are in sync.
+// targets is keyed by queue ID.
+func (n *Node) handOver(targets map[uint64]uint64) {
+	var transfers sync.WaitGroup
+	for id, to := range targets {
+		if n.replicas.CheckInSync(id) != nil {
+			continue
+		}
+		transfers.Go(func() {
+			// A queue that never stops dead-lettering refuses every handover, and must move nevertheless.
+			if n.replicas.HandOver(id, to) != nil {
+				n.replicas.TransferLeadership(id, to)
+			}
+		})
+	}
+	transfers.Wait()
 }
 
 // unfitMoveTargets returns, by node ID, why moves to other nodes must be aborted. It updates

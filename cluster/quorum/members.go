@@ -19,7 +19,7 @@ import (
 // setDefinition records which replicas the queue should have, and on which nodes. r.mu must be
 // held.
 func (r *replica) setDefinition(q *Queue) {
-	r.wanted, r.leaving, r.lost = nil, nil, nil
+	r.wanted, r.leaving, r.lost, r.moving = nil, nil, nil, q.Moving
 	r.nodeOf[r.self] = r.n.opts.NodeID // the definition may not list this replica
 	for _, other := range q.Replicas {
 		r.nodeOf[other.ID] = other.Node
@@ -277,7 +277,7 @@ func (n *Node) TransferAll() (inProgress bool) {
 	maintenance := n.inMaintenance(n.opts.NodeID)
 	for _, r := range n.allReplicas() {
 		r.withRaft(func() {
-			if r.raw.BasicStatus().RaftState != raft.StateLeader {
+			if r.raw.BasicStatus().RaftState != raft.StateLeader || r.moving { // a move does its own handover
 				return
 			}
 			if _, transfereeInMaintenance := r.transferee(); !maintenance || !transfereeInMaintenance {

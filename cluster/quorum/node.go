@@ -73,6 +73,7 @@ type Queue struct {
 	TargetReplicas int      // the desired number of replicas
 	AllowedNodes   []string // the names of the nodes that may have replicas; nil means all
 	Exact          bool     // surplus replicas, and replicas outside AllowedNodes, are removed
+	Moving         bool     // its only copy is moving to another node, and the second replica may be given up
 }
 
 // Replica is one replica in a definition. ID is its Raft ID and is never reused, not even by the

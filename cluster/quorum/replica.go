@@ -58,6 +58,7 @@ type raftState struct {
 	wanted             []uint64          // the replicas that the definition wants as voters
 	leaving            []uint64          // the replicas that stay in the definition until the group has removed them
 	lost               []uint64          // wanted or leaving replicas that have lost data
+	moving             bool              // see Queue.Moving
 	pendingConfIndex   uint64            // index of the last membership change that this replica proposed
 	isLeader           bool              // it is the Raft leader and has applied an entry of its own term
 	announced          announcement

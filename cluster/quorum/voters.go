@@ -143,9 +143,10 @@ func (n *Node) sumOfIncarnations() (sum uint64) {
 // announceMembers proposes the member list once per term and member list, and again when a node has
 // restarted: an earlier version ignores the entry, and the node may have been upgraded. The leader
 // waits until its members match the queue's definition, because its own list may be the stale one;
-// reconcileMembers corrects that first. r.mu must be held.
+// reconcileMembers corrects that first. A moving queue announces nothing, because an entry that is
+// pending when the move is aborted would add the target again. r.mu must be held.
 func (r *replica) announceMembers() {
-	if !r.isLeader || r.pendingConfIndex > r.applied || len(r.wanted) < 2 ||
+	if !r.isLeader || r.pendingConfIndex > r.applied || len(r.wanted) < 2 || r.moving ||
 		!sameMembers(r.conf, &pb.ConfState{Voters: r.wanted}) {
 		return
 	}

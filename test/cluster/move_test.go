@@ -216,7 +216,7 @@ func TestMoveRefusals(t *testing.T) {
 		"quorum": "several replicas", "mirrored": "mirroring policy", "exclusive": "an exclusive queue", "missing": "was not found"} {
 		refused("move "+queue+" "+to, cause)
 	}
-	refused("move work nobody@nowhere", "not a member of the cluster")
+	refused("move work missing@host", "not a member of the cluster")
 	refused("cancel_move work", "is not moving")
 	for _, alarm := range []string{"disk", "memory"} {
 		target.put("leveret/alarms/"+alarm, "")
