@@ -94,7 +94,7 @@ func (b *Broker) FinishRestore(clean bool) {
 	queues, exchanges := slices.Collect(maps.Values(b.queuesByID)), slices.Collect(maps.Values(b.exchangesByID))
 	b.mu.RUnlock()
 	for _, q := range queues {
-		if o := q.Options(); o.Durable && !o.Exclusive {
+		if !q.Options().Exclusive { // a transient queue can have records too; see cluster_promote.go
 			q.FinishRestore(clean)
 		}
 	}

@@ -11,6 +11,7 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 		}
 		return
 	}
+	q.logged = q.logged || q.opt.Log != nil // a transient queue with records from Persist needs a tombstone
 	x := &q.state.index
 	if e := x.entry(index); e != nil {
 		e.loc = pos

@@ -23,7 +23,10 @@ func NewPort(controlSocket string, onJoin func(node string) error, logger *slog.
 	return &Port{cluster.NewPort(cluster.PortOptions{ControlSocket: controlSocket, OnJoin: onJoin, Logger: logger})}
 }
 
-// Close closes the port. Shut the node down first.
+// Release closes the port until the next [Start]. Shut the node down first.
+func (p *Port) Release() { p.port.Release() }
+
+// Close closes the port permanently. Shut the node down first.
 func (p *Port) Close() { p.port.Close() }
 
 // Target identifies another node.

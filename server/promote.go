@@ -2,12 +2,15 @@ package server
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -20,19 +23,47 @@ const promotedFile = "cluster/first"
 func (s *Server) Clustered() bool { return s.clusterNode != nil }
 
 // Promote shuts a standalone node down so that its next [Start] makes it the first node of a new
-// cluster, with all its data. That start should set Cluster.Promoted. If Promote returns an error
-// that matches [ErrNotPromoted], the node is unchanged and still running.
+// cluster. That start should set Cluster.Promoted. Unlike Shutdown, Promote keeps transient queues,
+// exchanges and messages. If the error matches [ErrNotPromoted], the node is still running.
 func (s *Server) Promote(ctx context.Context) error {
-	if err := s.markPromoted(); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, promoteTimeout)
+	defer cancel()
+	err := s.checkPromotable()
+	if err == nil { // the backlog is written while clients are still being served
+		err = s.broker.PersistTransientMessages(ctx.Done())
+	}
+	if err == nil {
+		err = s.markPromoted()
+	}
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotPromoted, err)
 	}
-	return s.Shutdown(ctx)
+	// A cancellation must not lose messages from here on.
+	stopping, done := context.WithTimeout(context.WithoutCancel(ctx), promoteStopTimeout)
+	defer done()
+	_ = s.frontends.Shutdown(stopping)                                         // an error means that connections were aborted
+	if err := s.broker.PersistTransientMessages(stopping.Done()); err != nil { // of queues declared meanwhile
+		s.opt.Logger.Error("transient messages are lost while the node becomes the first node of a cluster", "err", err)
+	}
+	if err := s.Shutdown(stopping); err != nil {
+		return err
+	}
+	_, err = readStoppedMeta(s.opt.DataDir, func(store persistence.Meta) (struct{}, error) {
+		adapter := &metaAdapter{Meta: store, logger: s.opt.Logger, stop: stopping.Done(), storeTransient: true}
+		return struct{}{}, adapter.Commit(s.broker.TransientDefinitions())
+	})
+	return err
 }
+
+const (
+	promoteTimeout     = 2 * time.Minute  // for writing transient messages while the node is running
+	promoteStopTimeout = 30 * time.Second // for the shutdown that follows
+)
 
 // ErrNotPromoted is the error of [Server.Promote] for a node that remains standalone.
 var ErrNotPromoted = errors.New("the node cannot start a cluster")
 
-func (s *Server) markPromoted() error {
+func (s *Server) checkPromotable() error {
 	switch {
 	case s.clusterNode != nil || s.opt.DataDir == "":
 		return errors.New("it is not a standalone node with a data directory")
@@ -41,6 +72,10 @@ func (s *Server) markPromoted() error {
 	case s.log.Full():
 		return errors.New("its disk is full; free disk space on it")
 	}
+	return nil
+}
+
+func (s *Server) markPromoted() error {
 	name, fsys := filepath.Join(s.opt.DataDir, promotedFile), persistence.OS(s.opt.DataDir)
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
@@ -59,4 +94,11 @@ func (s *Server) wasPromoted() (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// DefinitionsDigest returns a hash of the stored definitions of the running node. Equal hashes mean
+// that no user, queue or other definition has changed.
+func (s *Server) DefinitionsDigest() ([sha256.Size]byte, error) {
+	cs, err := s.broker.Definitions()
+	return sha256.Sum256(meta.AppendChanges(nil, cs)), err
 }

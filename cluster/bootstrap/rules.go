@@ -184,9 +184,17 @@ func (v *view) decideEmpty(observed []observation, now time.Time) result {
 	if alone || v.hasMajority(now) {
 		return result{Decision: Decision{Bootstrap: true}}
 	}
-	return waitFor("a majority of the seeds to have no data and the same seed list, and for all but %d to respond",
+	res := waitFor("a majority of the seeds to have no data and the same seed list, and for all but %d to respond",
 		maxUnreachableSeeds)
+	if len(observed) == 0 {
+		res.waitingFor += aloneAdvice
+	}
+	return res
 }
+
+// aloneAdvice is added to the reason for waiting if the first seed has seen no other node.
+const aloneAdvice = " (this node starts alone if no other seed's name resolves for 60 s; for a single " +
+	"Kubernetes pod, set cluster_formation.target_cluster_size_hint = 1)"
 
 // hasMajority reports whether a majority of the seeds have responded with the same seed list, and
 // any unreachable seed has had gracePeriod to respond. Two seeds that lead to the same node count

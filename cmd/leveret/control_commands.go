@@ -268,7 +268,7 @@ func (n *node) stopBroker() (err error) {
 	defer done()
 	n.joins.setState(true, nil)
 	if n.server != nil {
-		n.wasClustered = n.server.Clustered()
+		n.wasClustered, n.bootData.unchanged = n.server.Clustered(), n.bootData.sameDefinitions(n.server)
 		err = n.server.Shutdown(ctx)
 		n.messageCounts, n.delayed = n.server.MessageCounts(), n.server.LocalDelayedMessages()
 	}

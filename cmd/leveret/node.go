@@ -52,7 +52,8 @@ type node struct {
 	// report.
 	messageCounts map[uint64]int
 	// delayed lists the delayed messages that only this node stored at the last stop_app.
-	delayed []server.QueueLoss
+	delayed  []server.QueueLoss
+	bootData bootData
 	// logExchange publishes the log to amq.rabbitmq.log. It is nil unless log.exchange is set.
 	logExchange *broker.LogExchange
 }
@@ -137,11 +138,16 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	so.Cluster.Waiting = func(reason string) { n.setWaitReason(reason, abort) }
 	so.LogExchange, so.Web.LogFiles, so.Web.API.Process = n.logExchange, n.logs.Files(), n.commands
 	setGoMemoryLimit(so.Watermarks.Memory)
+	first := importsFirst(o)
+	n.bootData.unchanged = false
 	s, err := server.Start(waiting, so)
 	if n.server = s; context.Cause(waiting) == errStartAborted {
 		return errStartAborted // even if it has just become ready; stopBrokerOn stops it
 	} else if err != nil {
 		return withListenerHint(err)
+	}
+	if first {
+		n.bootData.started(s)
 	}
 	fmt.Fprintf(out, " completed with %d plugins.\n", len(o.Plugins))
 	done := fmt.Sprintf("Server startup complete; %d plugins started.", len(o.Plugins))
@@ -160,6 +166,10 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 func (n *node) serverOptions(o config.Options) server.Options {
 	so := serverOptions(o, n.logger)
 	so.Cluster.Port, so.Cluster.Promoted = n.port, n.promoted
+	if o.Cluster.NoStandby {
+		n.port.Release()
+		so.Cluster.Port = nil
+	}
 	return so
 }
 

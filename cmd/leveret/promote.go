@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
+	"time"
 
+	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -42,6 +45,9 @@ func (j *joinRequests) setState(stopped bool, failure error) {
 	j.stopped, j.failure = stopped, failure
 }
 
+// commandGrace is the time for CLI commands that began before the restart marker to finish.
+const commandGrace = 500 * time.Millisecond
+
 // promote restarts a standalone broker as the first node of a cluster, so that the node named
 // joining can join. A returned error is fatal, unless stopBrokerOn handles it.
 func (n *node) promote(ctx context.Context, joining string) error {
@@ -50,10 +56,20 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	}
 	n.logger.Warn("another node is joining; restarting the broker as the first node of a cluster, which disconnects its clients once",
 		"node", joining)
+	marker := ctl.RestartMarker(n.socket)
+	_ = os.WriteFile(marker, nil, 0o600) // without the marker, the CLI tools fail instead of waiting
+	defer os.Remove(marker)
+	time.Sleep(commandGrace)
+	stopRefusing := n.refuseCommands()
 	err := n.server.Promote(ctx)
+	stopRefusing()
 	if errors.Is(err, server.ErrNotPromoted) {
 		n.logger.Error("refused a node's request to join; the broker was not restarted", "node", joining, "err", err)
 		n.joins.setState(false, err)
+		select {
+		case <-n.joins.pending: // a repetition of the refused request
+		default:
+		}
 		return nil
 	}
 	if n.server = nil; err != nil {
@@ -62,4 +78,25 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	n.promoted = true
 	defer func() { n.promoted = false }()
 	return n.start(ctx, n.options)
+}
+
+// refuseCommands fails control commands until stop is called. The broker's shutdown waits for the
+// requests in flight, so they must not wait for the event loop that is running that shutdown.
+func (n *node) refuseCommands() (stop func()) {
+	done := make(chan struct{})
+	var refusing sync.WaitGroup
+	refusing.Go(func() {
+		for {
+			select {
+			case cmd := <-n.commands:
+				cmd.done <- controlResult{err: errors.New("the broker is restarting as the first node of a cluster; run the command again")}
+			case <-done:
+				return
+			}
+		}
+	})
+	return func() {
+		close(done)
+		refusing.Wait()
+	}
 }

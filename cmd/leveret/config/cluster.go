@@ -23,6 +23,8 @@ type Cluster struct {
 	// DefaultListen applies if Listen is empty. It comes from RabbitMQ's distribution settings.
 	DefaultListen string
 	distribution  distribution
+	// NoStandby keeps the inter-node port of a standalone node closed although it has a secret.
+	NoStandby bool
 	// DNSName resolves to the addresses of all nodes. If set, it replaces Seeds, and is looked up
 	// until it has Size addresses.
 	DNSName    string
@@ -194,9 +196,7 @@ func (l *loader) finishCluster() {
 		c.Seeds, c.DNSName, hasPeers = nil, "", false
 	}
 	l.finishPort(hasPeers)
-	if reason != "cluster.seeds" {
-		c.usePeerPort()
-	}
+	c.usePeerPort()
 	if c.Listen == "" && !hasPeers {
 		l.finishStandalone()
 		return
@@ -225,7 +225,11 @@ func (l *loader) finishStandalone() {
 	}
 	if err := c.TLS.check(); err != nil { // never fall back to a port without TLS
 		l.warn("the inter-node port stays closed until the cluster.tls.* settings are corrected: %v", err)
-		c.Secret = ""
+		c.NoStandby = true
+	} else if c.TLS.CertFile == "" && strings.HasSuffix(l.erlangArgument("-proto_dist"), "_tls") {
+		l.warn("the inter-node port stays closed while the node is standalone, because -proto_dist asks for TLS; " +
+			"set cluster.tls.certfile, keyfile and cacertfile")
+		c.NoStandby = true
 	}
 }
 
@@ -325,5 +329,5 @@ func (l *loader) finishSecret() {
 			l.fail(fmt.Errorf("cannot read the Erlang cookie to use as the cluster secret: %w", err))
 		}
 	}
-	c.Secret = cmp.Or(c.Secret, l.argumentCookie())
+	c.Secret = cmp.Or(c.Secret, l.erlangArgument("-setcookie"))
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // distribution holds RabbitMQ's settings for the inter-node port. Earlier releases ignored them, so
@@ -29,6 +30,13 @@ const distPortOffset = 20000
 func (l *loader) finishPort(hasPeers bool) {
 	c := &l.options.Cluster
 	port, ip := ClusterPort, "::"
+	if c.Listen != "" { // it takes precedence
+		if host, _, _ := net.SplitHostPort(c.Listen); host == ip && c.distribution.ip.Value != "" {
+			l.warn("distribution.listener.interface is ignored: cluster.listen takes precedence; write it as IP:PORT")
+		}
+		c.DefaultListen = net.JoinHostPort(ip, port)
+		return
+	}
 	if n, ok := parsePort(l.environ["NODE_PORT"]); ok && !hasPeers && n+distPortOffset <= 65535 {
 		port = strconv.Itoa(n + distPortOffset)
 	}
@@ -70,7 +78,8 @@ func (c *Cluster) PeerPort() string {
 	return cmp.Or(port, ClusterPort)
 }
 
-// usePeerPort replaces the default port in seeds that come from RabbitMQ's node names.
+// usePeerPort replaces the default port in the seeds, because all nodes are assumed to share
+// the distribution settings.
 func (c *Cluster) usePeerPort() {
 	for i, seed := range c.Seeds {
 		if host, port, _ := net.SplitHostPort(seed); port == ClusterPort { // seeds are canonical
@@ -88,17 +97,17 @@ func (c *Cluster) Addresses(node string) []string {
 		return nil
 	}
 	host, _, _ := net.SplitHostPort(address) // the address is canonical
-	if withPort, _ := NodeAddress(node + ":1"); withPort != net.JoinHostPort(host, "1") || c.Port() == "0" {
+	if _, _, err := net.SplitHostPort(node[strings.IndexByte(node, '@')+1:]); err == nil || c.Port() == "0" {
 		return []string{address}
 	}
 	return slices.Compact([]string{address, net.JoinHostPort(host, c.Port())})
 }
 
-// argumentCookie returns the cookie of the Erlang argument -setcookie, or "".
-func (l *loader) argumentCookie() string {
+// erlangArgument returns the value of an Erlang argument such as -setcookie, or "".
+func (l *loader) erlangArgument(flag string) string {
 	for _, name := range []string{"SERVER_ADDITIONAL_ERL_ARGS", "SERVER_START_ARGS", "CTL_ERL_ARGS"} {
 		words := shellWords(l.environ[name])
-		if at := slices.Index(words, "-setcookie"); at >= 0 && at+1 < len(words) {
+		if at := slices.Index(words, flag); at >= 0 && at+1 < len(words) {
 			return words[at+1]
 		}
 	}

@@ -51,6 +51,7 @@ func ignoredNodeKeys() []key {
 			"collect_statistics"),
 		internal("it hides credentials in Erlang's crash reports, and Leveret logs no process state",
 			"credentials_obfuscation.{cipher,enabled,hash,iterations}"),
+		internal("Leveret needs one inter-node port, and uses port_range.min", "distribution.listener.port_range.max"),
 		internal("it tunes the monitoring of the Erlang VM", "sysmon_handler.thresholds.{busy_processes,busy_ports}",
 			"sysmon_handler.triggers.process.{garbage_collection,long_scheduled_execution,heap_size}",
 			"sysmon_handler.triggers.{port,distribution_port}"),
@@ -141,9 +142,6 @@ func pendingKeys() []key {
 	const categories = "log.{connection,channel,mirroring,queue,federation,upgrade,ra,user}"
 	const web = "{management.tcp,management.ssl,management.listener.server,prometheus.tcp,prometheus.ssl}"
 	return slices.Concat(
-		protection("the inter-node port listens on the address in cluster.listen, by default on all interfaces",
-			"set cluster.listen", []string{"0.0.0.0", "::"}, "distribution.listener.interface"),
-		missing("cluster.listen sets the inter-node port", "distribution.listener.port_range.{min,max}"),
 
 		missing("Leveret does not have this feature",
 			"tcp_listen_options.{backlog,dontroute,priority,send_timeout,send_timeout_close,tos}",

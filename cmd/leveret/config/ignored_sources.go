@@ -113,7 +113,6 @@ func ignoredVariables() []key {
 		internal("Leveret has no feature flags to enable", "RABBITMQ_{FEATURE_FLAGS,FEATURE_FLAGS_FILE}"),
 		missing("all queues and streams are stored in the data directory; set RABBITMQ_MNESIA_DIR to move it",
 			"RABBITMQ_{QUORUM_DIR,STREAM_DIR}"),
-		missing("cluster.listen sets the inter-node port", "RABBITMQ_DIST_PORT"),
 	)
 }
 

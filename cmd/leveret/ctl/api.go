@@ -28,8 +28,7 @@ func newAPIClient(uri, socket string, limit time.Duration) (*apiClient, error) {
 	a := &apiClient{base: "http://node", http: &http.Client{Timeout: limit}}
 	if uri == "" {
 		a.http.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			var d net.Dialer
-			return d.DialContext(ctx, "unix", socket)
+			return dialSocket(ctx, socket)
 		}}
 		return a, nil
 	}

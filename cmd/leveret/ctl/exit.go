@@ -187,7 +187,7 @@ func (r *run) unreachableExit(reason *unreachableError) error {
 	case reason.isStarting(): // as in RabbitMQ, the broker does not count as running until it has booted
 		return r.command.usageError(r.tool, r.args,
 			"Error: this command requires the 'rabbit' app to be running on the target node.\n"+
-				capitalize(reason.Error())+"\n"+capitalize(startPeersAdvice)+".")
+				capitalize(reason.Error())+"\nSuggestion: "+startPeersAdvice)
 	case r.uri != "":
 		return failed(exitUnavailable, reason.Error())
 	case r.command.name() == "ping":

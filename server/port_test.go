@@ -1,0 +1,105 @@
+package server_test
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"net"
+	"net/http"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/server"
+)
+
+// newPort returns options for a standalone node whose Port fails the test at a join.
+func newPort(t *testing.T, secret string) server.Options {
+	t.Helper()
+	dir := t.TempDir()
+	o := server.Options{DataDir: dir, NodeName: "a@127.0.0.1", ControlSocket: filepath.Join(dir, "s")}
+	port := server.NewPort(o.ControlSocket, func(node string) error {
+		t.Errorf("%s was taken for a joining node", node)
+		return nil
+	}, slog.New(slog.DiscardHandler))
+	t.Cleanup(port.Close)
+	o.Cluster = server.Cluster{Port: port, DefaultListen: freePorts(t, 1)[0], Secret: []byte(secret)}
+	return o
+}
+
+func TestNoSecretOpensNoPort(t *testing.T) {
+	o := newPort(t, "")
+	start(t, o)
+	if c, err := net.Dial("tcp", o.Cluster.DefaultListen); err == nil {
+		c.Close()
+		t.Error("the inter-node port is open")
+	}
+}
+
+// TestControlThroughTLSPort checks that a tool needs both the secret and a certificate, and that it
+// cannot join through its connection.
+func TestControlThroughTLSPort(t *testing.T) {
+	o := newPort(t, "secret")
+	o.Cluster.TLS = clusterTLS(t)
+	start(t, o)
+	target := server.Target{Name: o.NodeName, Addresses: []string{o.Cluster.DefaultListen}}
+	if _, err := server.DialControl(t.Context(), target, o.Cluster.Secret, nil); err == nil {
+		t.Error("connected without TLS")
+	}
+	if _, err := server.DialControl(t.Context(), target, []byte("wrong"), o.Cluster.TLS); err == nil {
+		t.Error("connected with a wrong secret")
+	}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return server.DialControl(ctx, target, o.Cluster.Secret, o.Cluster.TLS)
+		}}}
+	for request, want := range map[[2]string]int{{"GET", "/api/users"}: 200, {"POST", "/join"}: 404} {
+		r, _ := http.NewRequest(request[0], "http://node"+request[1], nil)
+		response, err := client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if response.Body.Close(); response.StatusCode != want {
+			t.Errorf("%s: %s", request, response.Status)
+		}
+	}
+}
+
+// TestPromotionSurvivesRestart starts a promoted node as a new process would, without
+// Cluster.Promoted.
+func TestPromotionSurvivesRestart(t *testing.T) {
+	o := newPort(t, "secret")
+	standalone := start(t, o)
+	if standalone.Clustered() {
+		t.Fatal("a secret alone started a cluster")
+	}
+	if err := standalone.Promote(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if !start(t, o).Clustered() {
+		t.Error("the node is standalone")
+	}
+}
+
+// clusterTLS returns a configuration whose certificate is valid for both ends on 127.0.0.1.
+func clusterTLS(t *testing.T) *tls.Config {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	self := &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, NotAfter: time.Now().Add(time.Hour)}
+	der, err := x509.CreateCertificate(rand.Reader, self, self, public, private)
+	if err == nil {
+		self, err = x509.ParseCertificate(der)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(self)
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}}
+}

@@ -1,0 +1,315 @@
+package cluster
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
+)
+
+const bootstrapped = "bootstrapped a new cluster"
+
+// TestJoinWithCookieOnly lets two nodes join a standalone node at the same time, and a fourth join
+// through one of them. The first node must keep everything that RabbitMQ would keep.
+func TestJoinWithCookieOnly(t *testing.T) {
+	all := prepareContainers(t, 1, 4, "")
+	first := all[0]
+	startContainers(all...)
+	ch := client.Open(t, first.URL())
+	ch.Declare("quorum", true, amqp.Table{"x-queue-type": "quorum"})
+	ch.Declare("durable", true, nil)
+	ch.Declare("transient", false, nil)
+	if err := ch.ExchangeDeclare("fan", "fanout", false, false, false, false, nil); err != nil {
+		t.Fatal(err)
+	}
+	queues := []string{"quorum", "durable", "transient"}
+	for _, q := range queues {
+		if err := ch.QueueBind(q, "", "fan", false, nil); err != nil {
+			t.Fatal(err)
+		}
+		ch.Publish(q, amqp.Transient, "a", "b")
+		ch.Publish(q, amqp.Persistent, "c")
+		client.Take(t, ch.Deliveries(q, false), 3) // unacknowledged when the broker restarts
+	}
+	ch.Temporary("fan", "")
+	if strings.Contains(first.Output(), bootstrapped) {
+		t.Fatal("the node started a cluster before the first join")
+	}
+
+	var joining sync.WaitGroup
+	for _, c := range all[1:3] {
+		joining.Go(func() { c.run("stop_app", "join_cluster rabbit@mq-0", "start_app") })
+	}
+	for i := 0; !t.Failed() && !strings.Contains(first.Output(), bootstrapped); i++ {
+		first.run(fmt.Sprint("add_vhost v", i)) // a provisioning script must not notice the restart
+	}
+	joining.Wait()
+	all[3].run("stop_app", "reset", "join_cluster rabbit@mq-1", "start_app")
+	awaitMembers(t, all...)
+	ch = client.Open(t, all[3].URL())
+	ch.Send("fan", "", amqp.Publishing{Body: []byte("d")})
+	for _, q := range queues {
+		if got := client.Bodies(client.Take(t, ch.Deliveries(q, true), 4)); got != "a* b* c* d" {
+			t.Errorf("%s has %q", q, got)
+		}
+	}
+
+	// An entrypoint runs the same commands at every start.
+	all[1].run("stop_app", "join_cluster rabbit@mq-0", "join_cluster mq-2", "start_app")
+	all[3].run("stop_app", "reset", "join_cluster rabbit@mq-0", "start_app")
+	for range 2 { // the first restart deletes the transient queue, and the second must find no trace of it
+		first.Restart()
+		awaitMembers(t, all...)
+		eventually(t, "the transient queue is deleted", func() bool {
+			_, exists := client.Open(t, first.URL()).Ready("transient")
+			return !exists
+		})
+	}
+	if log := first.Output(); strings.Count(log, bootstrapped) != 1 || strings.Contains(log, "orphan") {
+		t.Error("the first node bootstrapped again, or found orphaned records")
+	}
+}
+
+// TestPromotionKeepsDelayedMessages covers the messages that an exchange holds.
+func TestPromotionKeepsDelayedMessages(t *testing.T) {
+	all := prepareContainers(t, 2, 2, "")
+	startContainers(all...)
+	ch := client.Open(t, all[0].URL())
+	exchanges := map[string]bool{"durable": true, "transient": false}
+	for name, durable := range exchanges {
+		if err := ch.ExchangeDeclare(name, "x-delayed-message", durable, false, false, false,
+			amqp.Table{"x-delayed-type": "fanout"}); err != nil {
+			t.Fatal(err)
+		}
+		ch.Send(name, "", amqp.Publishing{Headers: amqp.Table{"x-delay": 3_600_000}})
+	}
+	all[1].run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+	for name := range exchanges {
+		eventually(t, name+" has its message", func() bool {
+			count, _ := client.Delayed(all[0].ip+":15672", name)
+			return count == 1
+		})
+	}
+}
+
+// TestRefusedJoinChangesNothing checks that no refused request disturbs a standalone node's clients.
+func TestRefusedJoinChangesNothing(t *testing.T) {
+	all := prepareContainers(t, 3, 3, "")
+	first, second := all[0], all[1]
+	second.configure("cluster.secret = wrong\n")
+	startContainers(first, second)
+	ch := client.Open(t, first.URL())
+	client.Open(t, second.URL()).Declare("mine", true, nil)
+	garbage, err := net.Dial("tcp", first.ip+":25672")
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(garbage, "POST /join HTTP/1.1\r\nHost: mq-0\r\n\r\n")
+	garbage.Close()
+
+	second.run("stop_app")
+	second.expect("ctl join_cluster rabbit@mq-0", 69, "run reset first")
+	second.run("reset")
+	second.expect("ctl join_cluster rabbit@mq-0", 69, "use the same Erlang cookie or cluster.secret")
+	second.configure("")
+	second.expect("ctl join_cluster hare@mq-0", 69, "is named rabbit@mq-0, not hare@mq-0")
+	second.expect("ctl join_cluster rabbit@mq-2", 69, "check that the node is running")
+	second.run("-n rabbit@mq-0 status")
+	ch.Declare("still connected", true, nil)
+
+	first.expect("upgrade drain", 0, "")
+	second.expect("ctl join_cluster rabbit@mq-0", 69, "maintenance mode")
+	first.run("stop_app")
+	second.expect("ctl join_cluster rabbit@mq-0", 69, "the broker on rabbit@mq-0 is stopped")
+	first.run("start_app")
+	if strings.Contains(first.Output(), bootstrapped) {
+		t.Error("a refused join started a cluster")
+	}
+}
+
+// TestJoinVariants lets nodes join a standalone node through peer discovery, as a single-node
+// cluster, and with the definitions of their first start.
+func TestJoinVariants(t *testing.T) {
+	definitions := filepath.Join(t.TempDir(), "definitions.json")
+	if err := os.WriteFile(definitions, []byte(`{"vhosts":[{"name":"/"}],
+		"users":[{"name":"app","password":"old","tags":""}],
+		"queues":[{"name":"q","vhost":"/","durable":true,"auto_delete":false,"arguments":{}}]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	all := prepareContainers(t, 4, 5, "load_definitions = "+definitions+"\n")
+	all[1].configure("cluster_formation.classic_config.nodes.1 = rabbit@mq-0\n")
+	all[2].configure("cluster.listen = " + all[2].ip + ":25673\n")
+	startContainers(all[0], all[2], all[3], all[4])
+	all[0].run("change_password app new")
+	all[1].Start()
+	all[0].run("authenticate_user app new") // the promotion has not imported the file again
+	all[2].run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+	all[3].run("stop_app", "join_cluster rabbit@mq-2:25673", "start_app")
+	all[4].run("add_user own password", "stop_app")
+	all[4].expect("ctl join_cluster rabbit@mq-0", 69, "the node has data of its own")
+	awaitMembers(t, all[:4]...)
+	all[0].run("-n rabbit@mq-2 ping") // the local node knows the port
+
+	// A member keeps the port at which the other members dial it.
+	all[3].configure("distribution.listener.port_range.min = 25999\n")
+	all[3].Restart()
+	all[3].expect("diagnostics check_port_listener 25672", 0, "")
+}
+
+// TestStandaloneInterNodePort checks that a busy port is only a warning, and that the port follows
+// RabbitMQ's setting.
+func TestStandaloneInterNodePort(t *testing.T) {
+	all := prepareContainers(t, 5, 2, "distribution.listener.port_range.min = 25680\n")
+	busy, err := net.Listen("tcp", all[0].ip+":25680")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+	startContainers(all...)
+	all[0].awaitLog("cannot open the inter-node port")
+	all[0].run("stop_app", "reset")
+	busy.Close()
+	all[0].run("join_cluster rabbit@mq-1", "start_app")
+	awaitMembers(t, all...)
+}
+
+// TestToolsReachAnotherNode runs the tools in a container whose own node is not running.
+func TestToolsReachAnotherNode(t *testing.T) {
+	all := prepareContainers(t, 6, 3, "")
+	peer, tools, waiting := all[0], all[1], all[2]
+	tools.expect("ctl -n rabbit@mq-0 ping", 69, "connection refused")
+	waiting.configure("cluster.seeds.1 = mq-1\ncluster.seeds.2 = mq-2\n")
+	waiting.Launch()
+	peer.Start()
+	backup := filepath.Join(t.TempDir(), "backup")
+	for _, c := range []struct {
+		line string
+		code int
+		says string
+	}{
+		{"ctl await_startup", 0, ""},
+		{"ctl add_vhost remote", 0, ""},
+		{"ctl list_vhosts", 0, "remote"},
+		{"diagnostics check_port_connectivity", 0, "Successfully connected"},
+		{"ctl backup " + backup, 0, ""},
+		{"ctl status --erlang-cookie wrong", 69, "use the same Erlang cookie"},
+		{"diagnostics log_tail", 64, "run it on the machine of rabbit@mq-0"},
+		{"ctl force_boot", 64, "run it on the machine of rabbit@mq-0"},
+		{"ctl stop_app", 0, ""},
+		{"ctl ping", 0, "Ping succeeded"},
+		{"ctl status", 64, "requires the 'rabbit' app to be running"},
+		{"ctl start_app", 0, ""},
+		{"ctl eval length(rabbit_nodes:list_members()).", 0, "1"},
+		{"ctl stop", 0, "Stopping and halting node rabbit@mq-0"},
+	} {
+		tools.expect(c.line+" -n rabbit@mq-0", c.code, c.says)
+	}
+	peer.AwaitEnd()
+	if _, err := os.Stat(backup); err != nil || strings.Contains(peer.Output(), bootstrapped) {
+		t.Errorf("the backup is missing (%v), or a tool was taken for a joining node", err)
+	}
+
+	eventually(t, "the waiting node responds", func() bool { return waiting.tool("ctl ping").Run() == nil })
+	for _, from := range []*container{waiting, tools} {
+		from.expect("diagnostics -n rabbit@mq-2 ping", 0, "Ping succeeded")
+		from.expect("diagnostics -n rabbit@mq-2 is_booting", 0, "is booting")
+		from.expect("diagnostics -n rabbit@mq-2 is_running", 0, "has not fully booted")
+		from.expect("diagnostics -n rabbit@mq-2 check_running", 69, "has not fully booted")
+		from.expect("diagnostics -n rabbit@mq-2 status", 64, "it is waiting for: mq-1:25672")
+	}
+	tools.expect("ctl -n rabbit@mq-2 await_startup -t 1", 75, "timed out")
+	tools.expect("ctl -n hare@mq-2 status", 69, "is named rabbit@mq-2")
+	tools.run("-n rabbit@mq-2 shutdown")
+	waiting.AwaitEnd()
+}
+
+// TestToolsAndOlderNode checks the error for a node that has no CLI connections.
+func TestToolsAndOlderNode(t *testing.T) {
+	all := prepareContainers(t, 7, 2, "")
+	all[0].configure("cluster.listen = " + all[0].ip + ":25672\n")
+	all[0].UseBinary(harness.Released(t, harness.Release2))
+	all[0].Start()
+	all[1].expect("ctl -n rabbit@mq-0 status", 69, "it may run an older version")
+	all[1].Start()
+	all[1].run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+	awaitMembers(t, all...)
+}
+
+// TestOperatorScalesCluster uses the settings and probes of RabbitMQ's cluster operator, which does
+// not restart the existing pods when it adds new ones.
+func TestOperatorScalesCluster(t *testing.T) {
+	all := prepareContainers(t, 8, 5, "")
+	scaleTo := func(size int) {
+		for _, c := range all {
+			c.configure(fmt.Sprintf(`queue_master_locator = min-masters
+cluster_partition_handling = pause_minority
+cluster_formation.peer_discovery_backend = rabbit_peer_discovery_k8s
+cluster_formation.k8s.host = kubernetes.default
+cluster_formation.k8s.address_type = hostname
+cluster_formation.target_cluster_size_hint = %d
+cluster_name = mq
+`, size))
+		}
+	}
+	awaitProbe := func(pods ...*container) {
+		for _, c := range pods {
+			eventually(t, c.name+" passes its startup probe", func() bool {
+				status, _ := c.probe("reached-target-cluster-size")
+				return status == http.StatusOK
+			})
+			c.expect("ctl eval rabbit_nodes:reached_target_cluster_size().", 0, "true\n")
+		}
+	}
+	scaleTo(1)
+	all[0].Start()
+	awaitProbe(all[0])
+	ch := client.Open(t, all[0].URL())
+	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum"})
+	ch.Publish("q", amqp.Persistent, "a")
+
+	scaleTo(3)
+	all[1].Start()
+	eventually(t, "the probe counts two of three nodes", func() bool {
+		status, body := all[1].probe("reached-target-cluster-size")
+		return status == http.StatusServiceUnavailable && strings.Contains(body, "2 of 3 nodes are online")
+	})
+	all[1].expect("ctl eval rabbit_nodes:reached_target_cluster_size().", 0, "false\n")
+	all[1].expect("upgrade has_reached_target_cluster_size", 69, "has not been reached: 2 of 3 nodes are online")
+	all[2].Start()
+	awaitProbe(all[:3]...)
+
+	scaleTo(5)
+	startContainers(all[3:]...)
+	awaitProbe(all...)
+	awaitMembers(t, all...)
+	for _, line := range []string{"ctl enable_feature_flag all", "queues rebalance all",
+		"plugins set rabbitmq_peer_discovery_k8s rabbitmq_prometheus rabbitmq_management"} {
+		all[0].expect(line, 0, "")
+	}
+	ch.Publish("q", amqp.Persistent, "b") // scaling has not disconnected the client
+	client.Take(t, client.Open(t, all[4].URL()).Deliveries("q", true), 2)
+	for _, hook := range []string{"await_online_quorum_plus_one", "await_online_synchronized_mirror", "drain"} {
+		all[4].expect("upgrade -t 60 "+hook, 0, "")
+	}
+}
+
+// TestSeedsOfAnotherClusterAreLogged gives a member the seeds of another cluster.
+func TestSeedsOfAnotherClusterAreLogged(t *testing.T) {
+	all := prepareContainers(t, 9, 2, "")
+	for i, c := range all {
+		c.configure(fmt.Sprintf("cluster.seeds.1 = mq-%d\n", i))
+	}
+	startContainers(all...)
+	all[1].configure("cluster.seeds.1 = mq-0\ncluster.seeds.2 = mq-1\n")
+	all[1].Restart()
+	all[1].awaitLog("the seeds are ignored because this node's data belongs to a different cluster")
+}
