@@ -78,7 +78,8 @@ func TestAuthorizationFailureDisclosure(t *testing.T) {
 				err = ch.ExchangeBind("amq.fanout", "key", "amq.topic", false, nil)
 			}
 			want := "refused for user 'ann' by backend rabbit_auth_backend_http: ask the " + kind + " team"
-			if err == nil || strings.Contains(err.Error(), want) != disclose || strings.Contains(err.Error(), "team") != disclose {
+			if err == nil || strings.Contains(err.Error(), want) != disclose ||
+				strings.Contains(err.Error(), "team") != disclose {
 				t.Errorf("disclosure %t: %v", disclose, err)
 			}
 		}
@@ -96,7 +97,8 @@ func TestBackendCertificateDepth(t *testing.T) {
 	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "allow management")
 	}))
-	service.TLS, service.Config.ErrorLog = &tls.Config{Certificates: []tls.Certificate{cert}}, log.New(io.Discard, "", 0)
+	service.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
+	service.Config.ErrorLog = log.New(io.Discard, "", 0)
 	service.StartTLS()
 	defer service.Close()
 	for depth, want := range []int{http.StatusUnauthorized, http.StatusOK} {

@@ -215,7 +215,8 @@ func TestEntraClientTypes(t *testing.T) {
 		{"forbidden", "s", entraConf + "management.oauth_client_secret = s", "no no"},
 		{"required", "", entraConf + "management.oauth_provider_url = IDP/tenant", "no yes yes"},
 	} {
-		p, clock := &openIDProvider{claims: entraClaims, origin: c.origin, secret: c.secret}, servertest.NewClock(time.Now())
+		p := &openIDProvider{claims: entraClaims, origin: c.origin, secret: c.secret}
+		clock := servertest.NewClock(time.Now())
 		s := p.start(t, c.conf, server.Options{Clock: clock})
 		ui, _ := p.signOn(t, s)
 		clock.Advance(59 * time.Minute)
