@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -92,6 +93,11 @@ func TestImageUsers(t *testing.T) {
 				t.Errorf("root in a container of user %s: %v\n%s", user, err, out)
 			}
 			c.remove(syscall.SIGTERM)
+		}
+		out, err := exec.Command("timeout", "60", "setpriv", "--bounding-set=-setuid", "chroot",
+			e.create(containerSpec{}).root, "/usr/local/bin/rabbitmq-server").CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "cannot switch from root to user 999") {
+			t.Errorf("a broker that cannot give up root must not start: %v\n%s", err, out)
 		}
 		// Root runs the image's programs, so the broker's user must not be able to replace them.
 		if files := runCommand(t, "find", e.image, "!", "-user", "0", "!", "-path", "*/rabbitmq*"); files != "" {
