@@ -101,11 +101,12 @@ func (b *Broker) propose(
 	by string, reply func(error), change func() (uint64, []meta.Change, error), deleteContents func() uint64,
 ) {
 	b.mu.Lock()
-	b.events.actor = by
 	created := span{from: b.meta.LastID() + 1}
-	pos, cs, changeErr := change()
+	pos, cs, logAudit, changeErr := b.runChange(by, change)
 	created.to = b.meta.LastID()
-	b.events.actor = ""
+	if logAudit != nil {
+		b.onCommit(func() { b.afterUnlock = append(b.afterUnlock, logAudit) })
+	}
 	respond := func(err error) { reply(cmp.Or(err, changeErr)) }
 	if len(cs) == 0 {
 		b.runCommitHooks()

@@ -27,10 +27,17 @@ func (b *Broker) updateTopology(by string, reply func(error), change func() (pos
 		return
 	}
 	b.mu.Lock()
-	b.events.actor = by
-	pos, cs, err := change()
-	b.events.actor = ""
-	waits := err == nil && b.commits.enqueue(pos, cs, reply)
+	pos, cs, logAudit, err := b.runChange(by, change)
+	stored := reply
+	if logAudit != nil {
+		stored = func(err error) {
+			if err == nil {
+				logAudit()
+			}
+			reply(err)
+		}
+	}
+	waits := err == nil && b.commits.enqueue(pos, cs, stored)
 	b.unlockAndNotify()
 	if !waits {
 		reply(err)

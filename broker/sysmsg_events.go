@@ -29,6 +29,7 @@ type events struct {
 	vhost     atomic.Pointer[string] // nil while events are disabled
 	consumers sync.Map               // consumers for which consumer.created was published
 	actor     string                 // the user who makes the current topology change; guarded by Broker.mu
+	audit     auditLines             // of the current topology change; guarded by Broker.mu
 }
 
 // EnableEvents starts publishing events to the event exchange of a virtual host, and creates the
@@ -81,8 +82,8 @@ func (b *Broker) eventsEnabled() bool { return b.events.vhost.Load() != nil }
 // actorKey is the context key of WithActor.
 type actorKey struct{}
 
-// WithActor returns a context whose changes are attributed to user in events. Without it, they are
-// attributed to the node itself.
+// WithActor returns a context whose changes are attributed to user in events and in the audit log.
+// Without it, they are attributed to the node itself.
 func WithActor(ctx context.Context, user string) context.Context {
 	return context.WithValue(ctx, actorKey{}, user)
 }
@@ -156,9 +157,10 @@ func (b *Broker) loginEvent(user string, err error) {
 	}
 }
 
-// definitionChanged publishes the events of a changed definition. old is nil for a new definition,
-// and now is nil for a deleted one. meta.State calls it with mu held.
+// definitionChanged records a changed definition for the audit log, and publishes its events. old
+// is nil for a new definition, and now is nil for a deleted one. meta.State calls it with mu held.
 func (b *Broker) definitionChanged(old, now any) {
+	b.events.audit.record(old, now)
 	if !b.eventsEnabled() {
 		return
 	}

@@ -214,6 +214,7 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 	n.tasks.Go(n.conversionLoop)
 	n.tasks.Go(n.replicaLoop)
 	n.tasks.Go(n.moveLoop)
+	n.tasks.Go(n.healthLogLoop)
 	if n.bootstraps {
 		return nil
 	}

@@ -6,9 +6,9 @@
 // metrics, because the library gathers all samples in memory first, and a node may have very many
 // queues. Package mgmt handles the HTTP side: paths, login and compression.
 //
-// Most families are rows in the tables of queues.go, clients.go, node.go and totals.go. To add one,
-// add a row, and name a new table in the Write methods or detailedFamilies below. The package also
-// exports the derived values that the HTTP API must report identically; see derived.go.
+// Most families are rows in the tables of queues.go, replicas.go, clients.go, node.go and totals.go.
+// To add one, add a row, and name a new table in the Write methods or detailedFamilies below. The
+// package also exports the derived values that the HTTP API must report identically; see derived.go.
 //
 // This package is not part of Leveret's Go API; see package server.
 package metrics
@@ -136,6 +136,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.eachQueue(slices.Concat(queueCoarse, x.queueMetrics(), queuePublishes, exchangeToQueue,
 		queueDeliveries, x.queueAges()))
 	x.queueInfo()
+	x.queueHealth()
 	x.exchanges()
 	writeEach(&x.textWriter, channelGauges, x.eachChannel())
 	writeEach(&x.textWriter, channelPublishes, x.channelPublishes())
@@ -145,7 +146,8 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.totals(&node)
 }
 
-// detailedFamilies are the families that /metrics/detailed offers, under RabbitMQ's names.
+// detailedFamilies are the families that /metrics/detailed offers. All but
+// queue_replica_metrics are RabbitMQ's.
 var detailedFamilies = []struct {
 	name  string
 	write func(*scrape)
@@ -153,6 +155,7 @@ var detailedFamilies = []struct {
 	{"queue_coarse_metrics", func(x *scrape) { x.eachQueue(queueCoarse) }},
 	{"queue_metrics", func(x *scrape) { x.eachQueue(slices.Concat(x.queueMetrics(), x.queueAges())) }},
 	{queueConsumerCount, func(x *scrape) { x.eachQueue(queueConsumers) }},
+	{"queue_replica_metrics", (*scrape).queueHealth},
 	{"queue_delivery_metrics", func(x *scrape) { x.eachQueue(queueDeliveries) }},
 	{"queue_exchange_metrics", func(x *scrape) { x.eachQueue(exchangeToQueue) }},
 	{"connection_coarse_metrics", func(x *scrape) { writeEach(&x.textWriter, connectionBytes, x.eachConnection()) }},

@@ -72,6 +72,7 @@ func (x *scrape) node(endpoint string) {
 	writeSingle(&x.textWriter, nodePersister, u)
 	x.logins()
 	x.peers()
+	x.clusterHealth()
 	x.identity(endpoint)
 }
 

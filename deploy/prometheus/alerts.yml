@@ -1,0 +1,156 @@
+# Alert rules for Leveret. They need the two scrape jobs of prometheus.yml.
+#
+# Rules about the cluster or a queue aggregate "without (instance)", so that they fire once and
+# continue across a leader change. If your targets have more labels that differ between nodes, such
+# as pod, add them to those lists.
+groups:
+  - name: leveret-cluster
+    rules:
+      - alert: LeveretNodeDown
+        expr: up{job="leveret"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} is down or in maintenance mode"
+          next_step: "Start the node, or read its log if it is running. `leveret upgrade revive` ends maintenance mode."
+
+      - alert: LeveretPeerUnreachable
+        expr: max without (instance) (rabbitmq_unreachable_cluster_peers_count) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node cannot reach {{ $value }} of the other cluster nodes"
+          next_step: "Run `leveret ctl cluster_status`. If all nodes are running, check the network between them."
+
+      - alert: LeveretMetadataQuorumLost
+        expr: rabbitmq_metadata_has_quorum == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot reach a majority, so declarations and other changes fail there"
+          next_step: "Start the nodes that are down, or restore the network between the nodes."
+
+      - alert: LeveretQueueQuorumLost
+        expr: max without (instance) (rabbitmq_queues_without_quorum) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicated queues have no quorum or no leader, as seen from at least one node"
+          next_step: >-
+            Start the nodes that are down, or restore the network between the nodes.
+            GET /api/queues?availability=down lists the queues.
+
+      - alert: LeveretQueueNodeDown
+        expr: max without (instance) (rabbitmq_queues_on_down_nodes) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} unreplicated queues are unavailable because their node is down"
+          next_step: "Start the node. GET /api/queues?availability=down lists the queues."
+
+      - alert: LeveretQueueUnderReplicated
+        expr: max without (instance) (rabbitmq_queues_under_replicated) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} queues have fewer replicas online than they should have"
+          next_step: >-
+            Start the nodes that are down, and stop no other node until the replicas are in sync.
+            GET /api/queues?availability=degraded lists the queues.
+
+  - name: leveret-resources
+    rules:
+      - alert: LeveretMemoryAlarm
+        expr: rabbitmq_alarms_memory_used_watermark == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A memory alarm on {{ $labels.instance }} blocks all publishers"
+          next_step: "Let consumers drain the longest queues, or raise vm_memory_high_watermark."
+
+      - alert: LeveretDiskAlarm
+        expr: rabbitmq_alarms_free_disk_space_watermark == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk alarm on {{ $labels.instance }} blocks all publishers"
+          next_step: "Free space on the volume of the data directory, enlarge it, or let consumers drain the longest queues."
+
+      - alert: LeveretFileDescriptorAlarm
+        expr: rabbitmq_alarms_file_descriptor_limit == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} refuses new connections for lack of file descriptors"
+          next_step: "Look for a connection leak with `leveret ctl list_connections`, or raise the open file limit."
+
+      - alert: LeveretMemoryHigh
+        expr: rabbitmq_process_resident_memory_bytes > 0.8 * (rabbitmq_resident_memory_limit_bytes > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} uses more than 80% of its memory watermark"
+          next_step: "Run `leveret diagnostics memory_breakdown`, and let consumers drain the longest queues."
+
+      - alert: LeveretDiskFullWithinFourHours
+        expr: >-
+          predict_linear(rabbitmq_disk_space_available_bytes[1h], 4 * 3600)
+          < rabbitmq_disk_space_available_limit_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "At the current rate, free space on {{ $labels.instance }} is below its limit within four hours"
+          next_step: "Enlarge the volume, let consumers drain the longest queues, or shorten the retention of streams."
+
+      - alert: LeveretFileDescriptorsHigh
+        expr: rabbitmq_process_open_fds > 0.8 * (rabbitmq_process_max_fds > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} uses more than 80% of its file descriptors"
+          next_step: "Look for a connection leak with `leveret ctl list_connections`, or raise the open file limit."
+
+      - alert: LeveretSlowFsync
+        expr: rate(rabbitmq_io_sync_time_seconds_total[5m]) / rate(rabbitmq_io_sync_ops_total[5m]) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }}, which delays confirms"
+          next_step: "Check the volume of the data directory and its I/O limits."
+
+  - name: leveret-queues
+    rules:
+      # Streams are exempt from the next two rules, because consuming does not remove their messages.
+      - alert: LeveretQueueWithoutConsumers
+        expr: >-
+          max without (instance) (rabbitmq_detailed_queue_messages_ready) > 0
+          and max without (instance) (rabbitmq_detailed_queue_consumers) == 0
+          unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has {{ $value }} messages but no consumers"
+          next_step: "Start the consuming application. If this is a dead-letter queue, fix the cause and redrive the messages."
+
+      - alert: LeveretQueueBacklogGrowing
+        expr: >-
+          max without (instance) (rabbitmq_detailed_queue_messages_ready) > 1000
+          and max without (instance) (rabbitmq_detailed_queue_messages_ready)
+            > max without (instance) (rabbitmq_detailed_queue_messages_ready offset 5m)
+          unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backlog of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has grown to {{ $value }} messages"
+          next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+
+      - alert: LeveretUnroutableMessagesDropped
+        expr: increase(rabbitmq_global_messages_unroutable_dropped_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} dropped messages that matched no binding"
+          next_step: "Run `leveret doctor` for the exchange and routing key, then bind a queue or set an alternate exchange."
+
+      - alert: LeveretDeadLettersDropped
+        expr: increase(rabbitmq_global_messages_dead_letters_dropped_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} dropped dead letters that no queue accepted"
+          next_step: "Run `leveret doctor` for the source queue, then bind a queue to its dead-letter exchange."

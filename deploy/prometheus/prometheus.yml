@@ -1,0 +1,22 @@
+# Prometheus configuration for a Leveret cluster. List every node as a target of both jobs.
+# alerts.yml relies on the job name "leveret" and on the families of the second job.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  - job_name: leveret
+    metrics_path: /metrics
+    static_configs:
+      - targets: &nodes ["host1:15692", "host2:15692", "host3:15692"]
+
+  # This job has up to eight series per queue.
+  - job_name: leveret-queues
+    metrics_path: /metrics/detailed
+    params:
+      family: [queue_coarse_metrics, queue_consumer_count, queue_replica_metrics]
+    static_configs:
+      - targets: *nodes
