@@ -1,0 +1,150 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// awaitResponse waits until the response to a GET request contains all parts.
+func (n *node) awaitResponse(portAndPath string, parts ...string) {
+	n.t.Helper()
+	var body []byte
+	defer func() {
+		if n.t.Failed() {
+			n.t.Logf("last response of %s: %.2000s", portAndPath, body)
+		}
+	}()
+	eventually(n.t, portAndPath+" has "+strings.Join(parts, " and "), func() bool {
+		body, _ = n.request("GET", portAndPath, "")
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(string(body), part) })
+	})
+}
+
+// awaitLogLine waits until one line of the node's log contains all parts.
+func (n *node) awaitLogLine(parts ...string) {
+	n.t.Helper()
+	eventually(n.t, "a log line has "+strings.Join(parts, " and "), func() bool {
+		return slices.ContainsFunc(strings.Split(n.Output(), "\n"), func(line string) bool {
+			return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) })
+		})
+	})
+}
+
+func (n *node) runCtl(words string) {
+	n.t.Helper()
+	if output, err := n.ctl(words); err != nil {
+		n.t.Fatalf("%s: %v: %s", words, err, output)
+	}
+}
+
+// TestOperatorsSeeFailures takes a cluster through real failures. It checks what the log, the HTTP
+// API, the doctor and the shipped alert rules say about each.
+func TestOperatorsSeeFailures(t *testing.T) {
+	nodes := startCluster(t, 220, 3)
+	first, second, third := nodes[0], nodes[1], nodes[2]
+	awaitVoters(t, nodes)
+	third.declareFilled("invoices", amqp.Table{"x-queue-type": "quorum"}, 0)
+	third.declareFilled("unreplicated", nil, 0)
+	first.declareFilled("events", amqp.Table{"x-queue-type": "stream"}, 3)
+	first.declareFilled("jobs", nil, 0)
+	for _, n := range nodes {
+		n.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 0", "rabbitmq_queues_without_quorum 0")
+	}
+	alerts := newAlertTests(t, nodes)
+	alerts.expect("healthy")
+	checkAuditLog(t, nodes)
+	provokeLoadAlerts(first, alerts)
+
+	const queues = ":15672/api/queues?columns=name,state,replicas,replicas_online&availability="
+	const health = ":15692/metrics/detailed?family=queue_replica_metrics"
+	third.Kill()
+	first.awaitLogLine("queue leader changed", "queue=invoices vhost=/", "previous_leader="+third.name(2))
+	first.awaitResponse(queues+"degraded", `[{"name":"invoices","state":"running","replicas":3,"replicas_online":2}]`)
+	first.awaitResponse(queues+"down", `[{"name":"unreplicated","state":"down"}]`)
+	first.awaitResponse(":15672/api/leveret/watch?once=true&show=degraded", `"found":1,`, `"code":"under_replicated"`)
+	first.awaitResponse(":15672/api/leveret/queues/%2F/unreplicated/explain", "node_down", "this deletes the queues")
+	second.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 1")
+	output, _ := first.runCommand("leveret doctor --data-dir " + first.Dir())
+	expectText(t, output, `under_replicated: queue "invoices"`, "2 of 3 replicas", "this deletes the queues")
+	alerts.expect("one node down", "NodeDown", "PeerUnreachable", "QueueNodeDown", "QueueUnderReplicated")
+
+	second.Kill()
+	first.awaitResponse(queues+"down", `{"name":"invoices","state":"minority","replicas":3,"replicas_online":1}`)
+	first.awaitResponse(health, `queue_available{vhost="/",queue="invoices"} 0`,
+		`queue_replicas_online{vhost="/",queue="invoices"} 1`, `queue_available{vhost="/",queue="unreplicated"} 0`,
+		`queue_available{vhost="/",queue="jobs"} 1`)
+	first.awaitLogLine("[warning]", "queue lost its quorum", "queue=invoices vhost=/")
+	first.awaitLogLine("[warning]", "metadata Raft group lost its quorum")
+	output, _ = first.runCommand("leveret doctor --data-dir " + first.Dir())
+	expectText(t, output, `no_quorum: queue "invoices"`, "1 of 3 replicas")
+	alerts.expect("two nodes down", "NodeDown", "PeerUnreachable", "QueueNodeDown", "QueueQuorumLost",
+		"MetadataQuorumLost")
+
+	second.Start()
+	third.Start()
+	first.awaitLogLine("queue has a quorum and a leader again", "queue=invoices")
+	first.awaitLogLine("metadata Raft group has a quorum and a leader again")
+	for _, n := range nodes {
+		n.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 0", "rabbitmq_queues_without_quorum 0",
+			"rabbitmq_unreachable_cluster_peers_count 0", "rabbitmq_metadata_has_quorum 1")
+	}
+	alerts.expect("recovered")
+	alerts.run()
+}
+
+// checkAuditLog checks that a change is logged once in the cluster, with the acting user.
+func checkAuditLog(t *testing.T, nodes []*node) {
+	nodes[1].put("users/by-http", `{"password":"hunter2","tags":""}`)
+	nodes[2].runCtl("add_user by-cli hunter2")
+	if _, err := nodes[0].request("POST", ":15672/api/definitions", `{"vhosts":[{"name":"imported"}]}`); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := nodes[0].request("POST", ":15672/api/users/bulk-delete", `{"users":["by-http"]}`); err != nil {
+		t.Fatal(err)
+	}
+	for line, n := range map[string]*node{
+		"Created user 'by-http' by=guest":                        nodes[1],
+		"Created user 'by-cli' by=rmq-cli":                       nodes[2],
+		"Adding vhost 'imported' without a description by=guest": nodes[0],
+		"Deleted user 'by-http' by=guest":                        nodes[0],
+	} {
+		n.awaitLogLine(line)
+		all := nodes[0].Output() + nodes[1].Output() + nodes[2].Output()
+		if strings.Count(all, line) != 1 || strings.Contains(all, "hunter2") {
+			t.Errorf("want %q once, and no password:\n%s", line, all)
+		}
+	}
+}
+
+// provokeLoadAlerts causes alarms and backlogs on n, and ends them again.
+func provokeLoadAlerts(n *node, alerts *alertTests) {
+	ch := n.open()
+	ch.Publish("jobs", amqp.Transient, "one")
+	alerts.expect("no consumer", "QueueWithoutConsumers jobs")
+
+	ch.Prefetch(1)
+	ch.Deliveries("jobs", false)
+	batch := slices.Repeat([]string{"job"}, 300)
+	alerts.expectOver("growing backlog", func() map[string]string {
+		ch.Publish("jobs", amqp.Transient, batch...)
+		return alerts.scrape()
+	}, "QueueBacklogGrowing jobs")
+	alerts.expect("steady backlog")
+
+	n.runCtl("set_vm_memory_high_watermark absolute 1MB")
+	n.awaitResponse(":15692/metrics", "rabbitmq_alarms_memory_used_watermark 1")
+	alerts.expect("memory alarm", "MemoryAlarm", "MemoryHigh")
+	n.runCtl("set_vm_memory_high_watermark 0.4")
+	n.runCtl("set_disk_free_limit 1000000GB")
+	n.awaitResponse(":15692/metrics", "rabbitmq_alarms_free_disk_space_watermark 1",
+		"rabbitmq_alarms_memory_used_watermark 0")
+	alerts.expect("disk alarm", "DiskAlarm", "DiskFullWithinFourHours")
+	n.runCtl("set_disk_free_limit 1MB")
+	n.awaitResponse(":15692/metrics", "rabbitmq_alarms_free_disk_space_watermark 0")
+	ch.Close()
+	n.runCtl("delete_queue jobs")
+	n.declareFilled("jobs", nil, 0)
+}
