@@ -31,7 +31,7 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 	c.queryPeers("/api/leveret/watch", query.Encode(), false, func(node string, body []byte) {
 		v, err := parseJSON(body)
 		if o, ok := v.(object); ok && err == nil {
-			if byAvailability && member(member(o, "counts"), show) == nil {
+			if _, knows := member(member(o, "counts"), show).(int64); byAvailability && !knows {
 				o.set("rows", list{})
 				o.set("found", int64(0))
 			}

@@ -100,7 +100,7 @@ func (n *Node) reportAwaited(id uint64, nodes []uint64) {
 	for _, node := range nodes {
 		names = append(names, n.opts.NodeName(node))
 	}
-	n.opts.Logger.Warn("queue is down after force_boot, because nodes that may have newer messages are unreachable; start them, or run forget_cluster_node if they are permanently lost",
+	n.opts.Logger.Warn("queue is down after force_boot, because nodes that may have newer messages are unreachable; start them, or if they are permanently lost, run forget_cluster_node, which gives up those messages and deletes the queues that exist only on those nodes",
 		"vhost", q.VHost, "queue", q.Name, "nodes", strings.Join(names, ","))
 }
 
