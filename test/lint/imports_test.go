@@ -70,7 +70,7 @@ var table = map[string]allowed{
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
 	"test/crash":          {ours: []string{"test/harness", "test/harness/client"}, third: []string{"golang.org/x/sys"}},
 	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}},
-	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client"}},
+	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client", "broker"}, third: []string{"go.yaml.in/yaml/v3", "golang.org/x/net/dns/dnsmessage"}},
 	"test/harness":        {},
 	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/mutants":        {},
