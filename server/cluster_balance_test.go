@@ -18,6 +18,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -214,6 +215,16 @@ func TestLeadersSpreadWithoutRedeliveries(t *testing.T) {
 	for i := range options {
 		options[i].Cluster.Seeds = options[i].Cluster.Seeds[:3]
 	}
+	// The followers of the first node sync faster than it does. A plain Raft transfer would therefore
+	// commit deliveries that this node has not sent yet, and they would be redelivered.
+	slowDisk := persistence.NewMemoryFS()
+	slowDisk.SetFault(func(_ int, op, _ string) error {
+		if op == "sync" {
+			<-time.After(40 * time.Millisecond)
+		}
+		return nil
+	})
+	options[0].Trial.FS = slowDisk
 	nodes := startTogether(t, options[:3])
 	nodes[2].Drain() // nothing moves before the load has started
 	changeByAPI(t, nodes[0], "PUT", "/api/policies/%2F/ha", `{"pattern":"^q1$","definition":{"ha-mode":"exactly","ha-params":3}}`)
