@@ -101,5 +101,6 @@ func clusterTLS(t *testing.T) *tls.Config {
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(self)
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}}
+	cert := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}
+	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}}
 }

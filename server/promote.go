@@ -41,8 +41,9 @@ func (s *Server) Promote(ctx context.Context) error {
 	// A cancellation must not lose messages from here on.
 	stopping, done := context.WithTimeout(context.WithoutCancel(ctx), promoteStopTimeout)
 	defer done()
-	_ = s.frontends.Shutdown(stopping)                                         // an error means that connections were aborted
-	if err := s.broker.PersistTransientMessages(stopping.Done()); err != nil { // of queues declared meanwhile
+	_ = s.frontends.Shutdown(stopping) // an error means that connections were aborted
+	// Clients may have declared more queues during the first pass.
+	if err := s.broker.PersistTransientMessages(stopping.Done()); err != nil {
 		s.opt.Logger.Error("transient messages are lost while the node becomes the first node of a cluster", "err", err)
 	}
 	if err := s.Shutdown(stopping); err != nil {

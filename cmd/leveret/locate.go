@@ -30,7 +30,8 @@ func locateNode(asRabbit bool) ctl.NodeLocation { return locateWithConfig("", as
 
 func locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 	o, _ := loadWithoutFlags(file, asRabbit)
-	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
+	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o),
+		Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
 		Plugins: o.Plugins, PluginsFile: o.PluginsFile,
 		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
 		WithConfig: func(file string) ctl.NodeLocation { return locateWithConfig(file, asRabbit) },

@@ -50,6 +50,7 @@ func TestClusterCommands(t *testing.T) {
 func TestJoinUnreachableNode(t *testing.T) {
 	cli := startNode(t, "cluster.secret = s\ndistribution.listener.port_range.min = "+harness.FreePort(t))
 	cli.expect(t, []toolCase{
+		{"rabbitmqctl -q add_vhost own", "", "", 0}, // the imported definitions alone would not prevent a join
 		{"rabbitmqctl -q stop_app", "", "", 0},
 		{"rabbitmqctl -q join_cluster rabbit@127.0.0.1:1", "", "Error:\nthe node has data of its own, which joining would discard; to join, run reset first", 69},
 		{"rabbitmqctl -q reset", "", "", 0},
