@@ -64,7 +64,8 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 		return nil
 	}
 	all, queues, canSee := len(c.srv.peerNames())+1, 0, c.vhostFilter()
-	for _, ref := range c.broker().QueueRefs(func(in string) bool { return canSee(in) && (vhost == "" || in == vhost) }) {
+	selected := func(in string) bool { return canSee(in) && (vhost == "" || in == vhost) }
+	for _, ref := range c.broker().QueueRefs(selected) {
 		if h := ref.Health(); h.Availability == broker.Down || slices.Contains(unreachable, h.Leader) {
 			queues++
 		}

@@ -148,7 +148,7 @@ type diagnosis struct {
 	now               time.Time
 	due               bool
 	cold              bool          // there is no recent diagnosis, so findings skip findingDelay
-	stateChanged      bool          // a queue was paused or resumed, or its availability changed, since the previous scan
+	stateChanged      bool          // a queue's availability or pause changed since the previous scan
 	samplingTime      time.Duration // spent on reading dead letters
 	vhost             string        // the virtual host that deadLetterSources describes
 	deadLetterSources map[string][]string
