@@ -93,7 +93,7 @@ func (c *conn) handleConsumerTimeouts() {
 		ch := o.k.ch
 		switch {
 		case c.channels.open[ch.id] != ch || ch.state != channelOpen:
-		case !o.k.isGetter && c.peer.can.cancelNotify && c.srv.opt.Broker.CancelsTimedOutConsumers():
+		case !o.k.isGetter && c.peer.can.cancelNotify && c.srv.opt.ConsumerTimeoutResponse == notifyConsumer:
 			ch.cancelByServer(o.k, func(k *queue.Consumer) { c.session.Release(k) })
 		default:
 			c.fail(ch, 0, 0, message.Errorf(message.PreconditionFailed, "delivery acknowledgement on channel %d timed out. "+

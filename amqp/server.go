@@ -43,6 +43,14 @@ type Options struct {
 	// CloseTimeout is how long the server waits for the client's close-ok, and for the client to
 	// close the socket after the server's close-ok. 0 means 5 s.
 	CloseTimeout time.Duration
+	// InitialFrameMax limits the bytes of a frame before frame_max is negotiated. 0 means 8192.
+	InitialFrameMax uint32
+	// ConsumerTimeoutResponse is what happens to a consumer that exceeds the consumer timeout:
+	// "notify_consumer" cancels it if its client supports that, and "close_channel" closes its
+	// channel. Empty means the default of the compatibility level.
+	ConsumerTimeoutResponse string
+	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
+	ReverseDNS bool
 }
 
 // Anonymous is the user that the mechanism ANONYMOUS logs in as. The zero value is guest with the
@@ -56,6 +64,9 @@ type Anonymous struct {
 // mechanism EXTERNAL.
 type CertificateName = frontend.CertificateName
 
+// notifyConsumer is a value of Options.ConsumerTimeoutResponse.
+const notifyConsumer = "notify_consumer"
+
 // defaults replaces zero values.
 func (o *Options) defaults() {
 	setDefault(&o.ChannelMax, 2047)
@@ -66,6 +77,10 @@ func (o *Options) defaults() {
 	setDefault(&o.TLSTimeout, 5*time.Second)
 	setDefault(&o.SilentClose, 3*time.Second)
 	setDefault(&o.CloseTimeout, 5*time.Second)
+	setDefault(&o.InitialFrameMax, wire.InitialFrameMax)
+	if o.Broker.CancelsTimedOutConsumers() {
+		setDefault(&o.ConsumerTimeoutResponse, notifyConsumer)
+	}
 	o.FrameMax = max(o.FrameMax, wire.FrameMinSize)
 	o.Heartbeat = max(o.Heartbeat, 0)
 	if o.Logger == nil {

@@ -167,6 +167,10 @@ func (i *importer) readGlobal(item json.RawMessage) error {
 		return nil // the value describes the broker that exported it
 	}
 	value, _ := canonicalJSON(p.Value)
+	if err := i.b.opt.Rules.checkGlobal(p.Name, value); err != nil {
+		i.warn("global_parameters", "", p.Name, "skipped: %v", err)
+		return nil
+	}
 	i.globals = append(i.globals, meta.GlobalParameter{Name: p.Name, Value: value})
 	return nil
 }

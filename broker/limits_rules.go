@@ -10,7 +10,8 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Rules holds the restrictions that the operator has configured. The zero value restricts nothing.
+// Rules holds the rules for clients that the operator has configured. The zero value restricts and
+// changes nothing.
 type Rules struct {
 	// Passwords must have at least PasswordLength bytes, and must match the regular expression
 	// PasswordPattern unless it is empty. As in RabbitMQ, passwords that are supplied as hashes are
@@ -27,6 +28,16 @@ type Rules struct {
 	// Parameters limits the number of runtime parameters for each component, such as policy,
 	// operator_policy or shovel.
 	Parameters map[string]int
+	// GlobalNameLength and GlobalValueSize limit the name and the JSON value of a global parameter,
+	// in bytes. 0 means no limit.
+	GlobalNameLength, GlobalValueSize int
+	// TxMessages limits the publishes in one transaction. 0 means no limit.
+	TxMessages int
+	// RelaxedRedeclare lets a client declare an existing quorum queue as a classic queue, so that
+	// applications keep working after their queues were migrated.
+	RelaxedRedeclare bool
+	// Interceptors change every published message.
+	Interceptors Interceptors
 }
 
 // prepare compiles PasswordPattern.
@@ -102,6 +113,27 @@ func (b *Broker) checkNewParameter(component string, pending int) error {
 		return nil
 	}
 	return invalidf("Validation failed\n\ncomponent %s is limited to %d\n", component, limit)
+}
+
+// checkGlobal refuses a global parameter that exceeds a limit. The parameters that a node stores at
+// startup are exempt, so that a low limit cannot prevent startup.
+func (r *Rules) checkGlobal(name string, value []byte) error {
+	switch {
+	case slices.Contains([]string{"cluster_name", "cluster_tags", clusterIDName, ImportedHashParameter}, name):
+	case r.GlobalNameLength > 0 && len(name) > r.GlobalNameLength:
+		return invalidf("the name of a global parameter has %d bytes, but runtime_parameters.global.max_name_length "+
+			"is %d; use a shorter name", len(name), r.GlobalNameLength)
+	case r.GlobalValueSize > 0 && len(value) > r.GlobalValueSize:
+		return invalidf("the value of a global parameter has %d bytes, but runtime_parameters.global.max_value_size "+
+			"is %d; use a smaller value", len(value), r.GlobalValueSize)
+	}
+	return nil
+}
+
+// relaxesRedeclare reports whether RelaxedRedeclare applies to a declare of q with args.
+func (r *Rules) relaxesRedeclare(q *queueRef, args message.Table) bool {
+	kind, _ := args.Get("x-queue-type")
+	return r.RelaxedRedeclare && isString(kind) && kind == "classic" && q.Options().Arguments.Type == "quorum"
 }
 
 func boolToInt(matches bool) int {

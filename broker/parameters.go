@@ -159,6 +159,9 @@ func (b *Broker) PutGlobalParameter(ctx context.Context, p meta.GlobalParameter)
 		if !ok {
 			return nil, false, invalidf("value is not valid JSON")
 		}
+		if err := b.opt.Rules.checkGlobal(p.Name, value); err != nil {
+			return nil, false, err
+		}
 		p.Value = value
 		created := b.meta.GlobalParameters[p.Name] == nil
 		return b.meta.PutGlobalParameter(&p), created, nil

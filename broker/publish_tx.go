@@ -68,6 +68,15 @@ func (p *Publisher) SelectTx() {
 	}
 }
 
+// growTx is grow for the publisher's transaction, with the limit Rules.TxMessages.
+func (p *Publisher) growTx(size int) error {
+	if limit := p.s.b.opt.Rules.TxMessages; limit > 0 && len(p.tx.messages) >= limit {
+		return message.Errorf(message.PreconditionFailed,
+			"transaction has more than %d messages (channel_tx_message_max); commit after fewer messages", limit)
+	}
+	return p.tx.grow(size, &p.s.b.alarms.budgets.Transactions)
+}
+
 // grow accounts for a message of size bytes. It returns an error if the transaction exceeds a
 // limit.
 func (t *transaction) grow(size int, budget *Budget) error {

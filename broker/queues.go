@@ -402,6 +402,9 @@ func (s *Session) checkEquivalent(q *queueRef, m *QueueDeclare) error {
 	if m.Exclusive != q.def.Exclusive {
 		return lockedError(q)
 	}
+	if s.b.opt.Rules.relaxesRedeclare(q, m.Arguments) {
+		return q.Options().Arguments.CheckRelaxed(q.def.VHost, q.def.Name, m.Arguments)
+	}
 	durable := m.Durable
 	if q.def.Exclusive { // RabbitMQ does not compare durable for an exclusive queue
 		durable = q.def.Durable

@@ -3,6 +3,7 @@ package broker
 import (
 	"bytes"
 	"context"
+	"io"
 	"log/slog"
 	"sync/atomic"
 
@@ -20,6 +21,9 @@ type LogExchange struct {
 	next slog.Handler
 	with func(slog.Handler) slog.Handler // adds the attributes and groups of this handler
 	to   *atomic.Pointer[logTarget]
+	// format returns the handler that writes a message body to w.
+	format func(w io.Writer) slog.Handler
+	filter slog.Handler // selects the records to publish
 }
 
 // logTarget is the broker and virtual host to which log lines are published.
@@ -30,7 +34,16 @@ type logTarget struct {
 
 // NewLogExchange returns a handler that passes records to next.
 func NewLogExchange(next slog.Handler) *LogExchange {
-	return &LogExchange{next, func(h slog.Handler) slog.Handler { return h }, new(atomic.Pointer[logTarget])}
+	l := NewFormattedLogExchange(next, func(w io.Writer) slog.Handler { return slog.NewTextHandler(w, nil) })
+	l.filter = next
+	return l
+}
+
+// NewFormattedLogExchange is like NewLogExchange, but the handlers that format returns select the
+// records to publish and write their message bodies.
+func NewFormattedLogExchange(next slog.Handler, format func(io.Writer) slog.Handler) *LogExchange {
+	return &LogExchange{next, func(h slog.Handler) slog.Handler { return h }, new(atomic.Pointer[logTarget]), format,
+		format(io.Discard)}
 }
 
 // PublishLog starts publishing the records of l to the log exchange of a virtual host, and creates
@@ -45,7 +58,7 @@ func (b *Broker) PublishLog(l *LogExchange, vhost string) error {
 
 // Enabled implements slog.Handler.
 func (l *LogExchange) Enabled(ctx context.Context, level slog.Level) bool {
-	return l.next.Enabled(ctx, level)
+	return l.next.Enabled(ctx, level) || l.filter.Enabled(ctx, level)
 }
 
 // WithAttrs implements slog.Handler.
@@ -53,7 +66,7 @@ func (l *LogExchange) WithAttrs(attrs []slog.Attr) slog.Handler {
 	with := l.with
 	return &LogExchange{l.next.WithAttrs(attrs), func(h slog.Handler) slog.Handler {
 		return with(h).WithAttrs(attrs)
-	}, l.to}
+	}, l.to, l.format, l.filter.WithAttrs(attrs)}
 }
 
 // WithGroup implements slog.Handler.
@@ -61,21 +74,23 @@ func (l *LogExchange) WithGroup(name string) slog.Handler {
 	with := l.with
 	return &LogExchange{l.next.WithGroup(name), func(h slog.Handler) slog.Handler {
 		return with(h).WithGroup(name)
-	}, l.to}
+	}, l.to, l.format, l.filter.WithGroup(name)}
 }
 
 // Handle implements slog.Handler.
 func (l *LogExchange) Handle(ctx context.Context, r slog.Record) error {
-	if to := l.to.Load(); to != nil {
+	if to := l.to.Load(); to != nil && l.filter.Enabled(ctx, r.Level) {
 		l.publish(ctx, to, r)
+	}
+	if !l.next.Enabled(ctx, r.Level) {
+		return nil
 	}
 	return l.next.Handle(ctx, r)
 }
 
 func (l *LogExchange) publish(ctx context.Context, to *logTarget, r slog.Record) {
 	var line bytes.Buffer
-	text := slog.NewTextHandler(&line, &slog.HandlerOptions{Level: slog.LevelDebug - 100})
-	if err := l.with(text).Handle(ctx, r); err != nil {
+	if err := l.with(l.format(&line)).Handle(ctx, r); err != nil {
 		return // writing to a buffer never fails
 	}
 	to.b.events.enqueue(systemMessage{vhost: to.vhost, exchange: logExchange,

@@ -19,6 +19,7 @@ type ConnectionView struct {
 	User, VHost string
 	State       string // running, or blocked while an alarm blocks publishers
 	Peer, Local net.Addr
+	PeerHost    string // the client's name in reverse DNS; empty if it is not known
 	Since       time.Time
 	Mechanism   string
 	Properties  message.Table // the client properties

@@ -1,8 +1,10 @@
 package frontend
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -47,8 +49,9 @@ type Conn struct {
 	since    time.Time // when the connection was accepted
 	read     readProgress
 
-	// Other goroutines may read user and vhost once listed is true, because they no longer change.
+	// Other goroutines may read the next three once listed is true, because they no longer change.
 	user, vhost string
+	peerHost    string
 	listed      atomic.Bool // between MarkOpen and MarkClosed
 }
 
@@ -78,6 +81,23 @@ func (c *Conn) Writer() *Writer { return c.out }
 func (c *Conn) isLoopback() bool {
 	a, ok := c.nc.RemoteAddr().(*net.TCPAddr)
 	return !ok || a.IP.IsLoopback()
+}
+
+// reverseDNSTimeout limits how long a slow name server can delay a new connection.
+const reverseDNSTimeout = 2 * time.Second
+
+// LookUpPeer finds the client's host name by reverse DNS, for ConnectionView.PeerHost. The reader
+// must call it before MarkOpen.
+func (c *Conn) LookUpPeer() {
+	a, ok := c.nc.RemoteAddr().(*net.TCPAddr)
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.acceptor.ctx, reverseDNSTimeout)
+	defer cancel()
+	if names, _ := net.DefaultResolver.LookupAddr(ctx, a.IP.String()); len(names) > 0 { // else the address is shown
+		c.peerHost = strings.TrimSuffix(names[0], ".")
+	}
 }
 
 func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
@@ -156,7 +176,7 @@ func (c *Conn) traffic() broker.WireCounts {
 func (c *Conn) view() *broker.ConnectionView {
 	v := &broker.ConnectionView{
 		Name: c.name, Protocol: c.acceptor.opt.Protocol, User: c.user, VHost: c.vhost, State: "running",
-		Peer: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Since: c.since, Wire: c.traffic(),
+		Peer: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Since: c.since, Wire: c.traffic(), PeerHost: c.peerHost,
 	}
 	if t, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
 		state := t.ConnectionState()

@@ -50,13 +50,13 @@ var channelDetailsColumns = slices.Concat(channelColumns, []column[*channelRow]{
 })
 
 func connectionDetails(c *broker.ConnectionView) object {
-	host, port := hostPort(c.Peer)
+	host, port := peerHostPort(c)
 	return object{{"name", c.Name}, {"peer_host", host}, {"peer_port", port}}
 }
 
 // channelDetails identifies a channel inside another object, such as a consumer.
 func channelDetails(ch *broker.ChannelView, node string) object {
-	host, port := hostPort(ch.Connection.Peer)
+	host, port := peerHostPort(ch.Connection)
 	return object{{"connection_name", ch.Connection.Name}, {"name", metrics.ChannelName(ch)}, {"node", node},
 		{"number", int(ch.Number)}, {"peer_host", host}, {"peer_port", port}, {"user", ch.Connection.User}}
 }

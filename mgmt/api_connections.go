@@ -29,7 +29,7 @@ var connectionColumns = []column[*connectionRow]{
 	{"type", func(*connectionRow) any { return "network" }},
 	{"protocol", func(c *connectionRow) any { return c.Protocol }},
 	{"auth_mechanism", func(c *connectionRow) any { return c.Mechanism }},
-	{"peer_host", func(c *connectionRow) any { host, _ := hostPort(c.Peer); return host }},
+	{"peer_host", func(c *connectionRow) any { host, _ := peerHostPort(&c.ConnectionView); return host }},
 	{"peer_port", func(c *connectionRow) any { _, port := hostPort(c.Peer); return port }},
 	{"host", func(c *connectionRow) any { host, _ := hostPort(c.Local); return host }},
 	{"port", func(c *connectionRow) any { _, port := hostPort(c.Local); return port }},
@@ -245,4 +245,13 @@ func hostPort(a net.Addr) (host string, port int) {
 		return t.IP.String(), t.Port
 	}
 	return "", 0
+}
+
+// peerHostPort returns the client's host name, or else its address, and its port.
+func peerHostPort(c *broker.ConnectionView) (host, port any) {
+	host, port = hostPort(c.Peer)
+	if c.PeerHost != "" {
+		host = c.PeerHost
+	}
+	return host, port
 }

@@ -16,6 +16,7 @@ import (
 // memory-breakdown. Like RabbitMQ's Prometheus plugin, it requires no login by default.
 func (s *Server) MetricsHandler() http.Handler {
 	e := metrics.NewExporter(s.metricsSources())
+	e.Exclude = s.opt.Metrics.Exclude
 	perObject := func(w io.Writer, r *http.Request) {
 		e.WritePerObject(w)
 		e.WriteProcess(w, r)
@@ -60,6 +61,9 @@ func (s *Server) metricsSources() metrics.Sources {
 
 // ServeMetrics serves Prometheus scrapes on l until Shutdown. It closes l.
 func (s *Server) ServeMetrics(l net.Listener) error { return serve(s.metrics, l) }
+
+// ServeSecureMetrics is ServeMetrics for a listener that accepts TLS connections.
+func (s *Server) ServeSecureMetrics(l net.Listener) error { return serve(s.secureMetrics, l) }
 
 // serveScrape checks the login if one is required, and streams the output of write, compressed if
 // the scraper accepts that.

@@ -2,7 +2,10 @@ package mgmt
 
 import (
 	"bytes"
+	"cmp"
+	"maps"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -73,13 +76,13 @@ func (c *request) identity() object {
 			{"detailed", kept.detailed.reportedAges}}},
 		{"exchange_types", exchangeTypes()},
 		{"product_version", v},
-		{"product_name", "RabbitMQ"},
+		{"product_name", cmp.Or(c.srv.opt.API.ProductName, "RabbitMQ")},
 		{"rabbitmq_version", v},
 		{"leveret_version", broker.Version},
 		{"compatibility", c.broker().CompatibilityLevel()},
 		{"cluster_name", c.srv.clusterName()},
 		{"cluster_tags", c.clusterTags()},
-		{"node_tags", object{}},
+		{"node_tags", c.nodeTags()},
 		{"default_queue_type", c.broker().DefaultQueueType("")},
 		{"is_op_policy_updating_enabled", !c.srv.opt.API.Restrictions.OperatorPolicies},
 		{"erlang_version", runtimeVersion()},
@@ -97,6 +100,14 @@ func (c *request) clusterTags() any {
 		return p.Value
 	}
 	return object{}
+}
+
+func (c *request) nodeTags() object {
+	all, tags := object{}, c.srv.opt.API.NodeTags
+	for _, name := range slices.Sorted(maps.Keys(tags)) {
+		all = append(all, field{name, tags[name]})
+	}
+	return all
 }
 
 // These strings stand in for RabbitMQ's Erlang and OpenSSL versions.

@@ -17,22 +17,22 @@ import (
 
 // Server serves the management API, the management UI and the Prometheus metrics.
 type Server struct {
-	opt              Options
-	endpoints        []*endpoint
-	api              func() http.Handler // returns the router, which is built on first use
-	peerRequests     sync.RWMutex        // read-locked during each request from another node
-	http             *http.Server
-	metrics          *http.Server
-	control          *http.Server
-	logins           loginCounters
-	externalSessions externalSessionStore
-	feed             liveFeed
-	samples          *sampler
-	compressors      sync.Pool          // of *flate.Writer
-	limiter          *renderLimiter     // limits concurrent rendering of long responses
-	shutdownCtx      context.Context    // cancelled by Shutdown
-	stop             context.CancelFunc // cancels shutdownCtx
-	wg               sync.WaitGroup
+	opt                    Options
+	endpoints              []*endpoint
+	api                    func() http.Handler // returns the router, which is built on first use
+	peerRequests           sync.RWMutex        // read-locked during each request from another node
+	http, https            *http.Server
+	metrics, secureMetrics *http.Server
+	control                *http.Server
+	logins                 loginCounters
+	externalSessions       externalSessionStore
+	feed                   liveFeed
+	samples                *sampler
+	compressors            sync.Pool          // of *flate.Writer
+	limiter                *renderLimiter     // limits concurrent rendering of long responses
+	shutdownCtx            context.Context    // cancelled by Shutdown
+	stop                   context.CancelFunc // cancels shutdownCtx
+	wg                     sync.WaitGroup
 }
 
 // The limits of a request. A client that is slower or sends more is disconnected.
@@ -66,12 +66,14 @@ func New(opt Options) *Server {
 	// clients.
 	s.api = sync.OnceValue(s.router)
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.api().ServeHTTP(w, r) })
-	s.http = s.newHTTPServer(opt.API.withPrefix(h))
+	public := opt.API.withAccessLog(opt.API.withPrefix(h))
+	s.http, s.https = s.newTunedServer(public, opt.API.HTTP), s.newTunedServer(public, opt.API.HTTPS)
 	s.control = s.newHTTPServer(opt.API.withProcessHandler(h))
 	s.control.BaseContext = func(net.Listener) context.Context {
 		return context.WithValue(context.Background(), controlKey{}, true)
 	}
-	s.metrics = s.newHTTPServer(s.MetricsHandler())
+	scrapes := s.MetricsHandler()
+	s.metrics, s.secureMetrics = s.newTunedServer(scrapes, opt.Metrics.HTTP), s.newTunedServer(scrapes, opt.Metrics.HTTPS)
 	return s
 }
 
@@ -89,6 +91,9 @@ func (s *Server) Handler() http.Handler { return s.http.Handler }
 
 // Serve serves the API on l until Shutdown. It closes l.
 func (s *Server) Serve(l net.Listener) error { return serve(s.http, l) }
+
+// ServeHTTPS is Serve for a listener that accepts TLS connections.
+func (s *Server) ServeHTTPS(l net.Listener) error { return serve(s.https, l) }
 
 // ServeControl is Serve for the operator's control socket. Any client that can connect to l has
 // full access: no login is required, although credentials are still checked if a request has them.
@@ -109,11 +114,14 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	defer s.wg.Wait()
 	s.peerRequests.Lock() // waits for peer requests in flight
 	defer s.peerRequests.Unlock()
-	err := errors.Join(s.http.Shutdown(ctx), s.metrics.Shutdown(ctx), s.control.Shutdown(ctx))
-	if err != nil {
-		_, _, _ = s.http.Close(), s.metrics.Close(), s.control.Close() // abort the remaining requests
+	var all error
+	for _, h := range []*http.Server{s.http, s.https, s.metrics, s.secureMetrics, s.control} {
+		if err := h.Shutdown(ctx); err != nil {
+			all = errors.Join(all, err)
+			_ = h.Close() // abort the remaining requests
+		}
 	}
-	return err
+	return all
 }
 
 // router returns the handler for the route table, the sign-on paths and the management UI.
@@ -123,7 +131,11 @@ func (s *Server) router() http.Handler {
 		s.newRequest(w, r).fail(notFound())
 	})
 	for _, e := range s.endpoints {
-		m.Handle(e.path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { e.serve(s.newRequest(w, r)) }))
+		m.HandleFunc(e.path, func(w http.ResponseWriter, r *http.Request) {
+			c := s.newRequest(w, r)
+			defer func() { logUser(w, c.user) }()
+			e.serve(c)
+		})
 	}
 	m.Path("/api/").HandlerFunc(s.serveReference)
 	m.Path("/api/index.html").HandlerFunc(s.serveReference)

@@ -1,8 +1,10 @@
 package mgmt
 
 import (
+	"io"
 	"net/http"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,6 +41,13 @@ type Settings struct {
 	// NoPasswords disables login with a user name and password.
 	NoPasswords bool
 	SessionFor  time.Duration // lifetime of a management UI session; 0 means 8 hours
+	// HTTP and HTTPS tune the two listeners.
+	HTTP, HTTPS ListenerSettings
+	// AccessLog, if not nil, receives one line for each request. It must be safe for concurrent use.
+	AccessLog io.Writer
+	// ProductName and NodeTags appear in the overview. An empty name means RabbitMQ.
+	ProductName string
+	NodeTags    map[string]string
 }
 
 // Restrictions disable parts of the API. The CLI tools on the node's machine can still change
@@ -57,6 +66,10 @@ type MetricsSettings struct {
 	Path      string // empty means /metrics
 	PerObject bool   // Path returns per-object metrics instead of aggregated ones
 	Login     bool   // require a user with the monitoring or administrator tag
+	// HTTP and HTTPS tune the two listeners.
+	HTTP, HTTPS ListenerSettings
+	// Exclude, if not nil, matches the names of the queues that the aggregated queue metrics omit.
+	Exclude *regexp.Regexp
 }
 
 // ratesMode returns RabbitMQ's rates_mode. It is never "detailed", because publishes are not

@@ -13,8 +13,18 @@ import (
 // queue type does not support, and treats a missing x-queue-type as classic. received need not be
 // valid, because RabbitMQ compares before it validates.
 func (a Arguments) CheckEquivalent(vhost, name string, received message.Table) error {
-	qn := queueName{vhost, name}
-	for _, key := range a.comparedKeys() {
+	return a.compare(queueName{vhost, name}, received, a.comparedKeys())
+}
+
+// CheckRelaxed is CheckEquivalent for a quorum queue that is redeclared as a classic queue. It
+// compares only the arguments that RabbitMQ compares in that case.
+func (a Arguments) CheckRelaxed(vhost, name string, received message.Table) error {
+	return a.compare(queueName{vhost, name}, received, []string{"x-dead-letter-exchange", "x-dead-letter-routing-key",
+		"x-expires", "x-max-length", "x-max-length-bytes", "x-single-active-consumer", "x-message-ttl"})
+}
+
+func (a Arguments) compare(qn queueName, received message.Table, keys []string) error {
+	for _, key := range keys {
 		current, hasCurrent := a.Table.Get(key)
 		given, hasGiven := received.Get(key)
 		if key == "x-queue-type" && (!hasCurrent || !hasGiven) && (hasCurrent || hasGiven) &&

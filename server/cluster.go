@@ -55,6 +55,9 @@ type Cluster struct {
 	PauseMinority bool
 	// Balancing configures how the cluster spreads queue leaders and replicas.
 	Balancing Balancing
+	// PauseIfAllDown pauses the node like PauseMinority, but while it can reach none of the named
+	// nodes. Names that are not members of the cluster do not count.
+	PauseIfAllDown []string
 }
 
 // waitForJoin blocks until the node has received the cluster's definitions, or has failed. It

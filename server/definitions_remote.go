@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"time"
@@ -28,6 +29,9 @@ type RemoteDefinitions struct {
 	// Unverified disables verification of the server's certificate, so anyone who can intercept the
 	// request can supply the definitions.
 	Unverified bool
+	// Limits, if not nil, restricts the connection by its fields MinVersion, MaxVersion, Ciphers,
+	// Groups and Depth. Its other fields are not used.
+	Limits *TLS
 }
 
 // remoteDefinitionsTimeout limits the time to fetch definitions. The value is RabbitMQ's.
@@ -71,20 +75,14 @@ func (r RemoteDefinitions) fetch(ctx context.Context) ([]byte, error) {
 }
 
 func (r RemoteDefinitions) tlsConfig() (*tls.Config, error) {
-	c := &tls.Config{InsecureSkipVerify: r.Unverified}
-	if r.CAFile != "" {
-		pool, err := loadCertPool(r.CAFile)
-		if err != nil {
-			return nil, fmt.Errorf("CA certificates for the definitions URL: %w", err)
-		}
-		c.RootCAs = pool
+	o := TLS{Depth: math.MaxUint8}
+	if r.Limits != nil {
+		o = *r.Limits
 	}
-	if r.CertFile != "" {
-		cert, err := TLS{CertFile: r.CertFile, KeyFile: r.KeyFile, Password: r.Password}.certificate()
-		if err != nil {
-			return nil, fmt.Errorf("client certificate for the definitions URL: %w", err)
-		}
-		c.Certificates = []tls.Certificate{cert}
+	o.CAFile, o.CertFile, o.KeyFile, o.Password, o.VerifyPeer = r.CAFile, r.CertFile, r.KeyFile, r.Password, !r.Unverified
+	c, err := o.ClientConfig()
+	if err != nil {
+		return nil, fmt.Errorf("TLS for the definitions URL: %w", err)
 	}
 	return c, nil
 }

@@ -48,7 +48,8 @@ func TestRemoteDefinitions(t *testing.T) {
 		t.Errorf("guest: %v, want 403", err)
 	}
 
-	unknown, absent, anonymous := good, good, good
+	unknown, absent, anonymous, outdated := good, good, good, good
+	outdated.Limits = &server.TLS{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}
 	unknown.CAFile = ""
 	absent.URL = "https://alice:s3cret@" + strings.TrimPrefix(web.URL, "https://") + "/none"
 	anonymous.CertFile = ""
@@ -56,6 +57,7 @@ func TestRemoteDefinitions(t *testing.T) {
 		"definitions.tls.cacertfile": unknown,
 		"/none returned 404":         absent,
 		"/shop returned 404":         anonymous,
+		"protocol version":           outdated,
 	} {
 		o := server.Options{Web: server.Web{Definitions: r}}
 		if s, err := server.Start(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) ||

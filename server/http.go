@@ -177,8 +177,13 @@ func (l *webListener) url() string {
 }
 
 func (l *webListener) serve(m *mgmt.Server) error {
-	if l.protocol == protocolMetrics || l.protocol == protocolMetricsTLS {
+	switch l.protocol {
+	case protocolMetrics:
 		return m.ServeMetrics(l)
+	case protocolMetricsTLS:
+		return m.ServeSecureMetrics(l)
+	case protocolHTTPS:
+		return m.ServeHTTPS(l)
 	}
 	return m.Serve(l)
 }

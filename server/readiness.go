@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -17,7 +18,7 @@ func (s *Server) notReadyReason() string {
 	case !s.clusterNode.HasMajority():
 		return "this node cannot reach a majority of the cluster's nodes"
 	case s.maintenance.paused.Load():
-		return "this node is paused by cluster_partition_handling = pause_minority"
+		return "this node is paused by cluster_partition_handling"
 	}
 	return ""
 }
@@ -45,8 +46,8 @@ const (
 	pauseAfterChecks = 12
 )
 
-// pauseInMinority implements Cluster.PauseMinority until the node stops. Only the AMQP listeners
-// close, so that health checks and CLI tools can still report the cause.
+// pauseInMinority implements Cluster.PauseMinority and Cluster.PauseIfAllDown until the node stops.
+// Only the AMQP listeners close, so that health checks and CLI tools can still report the cause.
 func (s *Server) pauseInMinority() {
 	ticker := time.NewTicker(majorityCheckInterval)
 	defer ticker.Stop()
@@ -56,24 +57,44 @@ func (s *Server) pauseInMinority() {
 			return
 		case <-ticker.C:
 		}
-		if s.clusterNode.HasMajority() {
+		if unreachable := s.pauseCause(); unreachable == "" {
 			failed = 0
 			s.unpause(s.backup.ctx)
 		} else if failed++; failed >= pauseAfterChecks {
-			s.pause()
+			s.pause(unreachable)
 		}
 	}
 }
 
-func (s *Server) pause() {
+// pauseCause returns what the node cannot reach if it must pause, and otherwise "".
+func (s *Server) pauseCause() string {
+	if s.opt.Cluster.PauseMinority && !s.clusterNode.HasMajority() {
+		return "a majority of the cluster"
+	}
+	listed, cause := s.opt.Cluster.PauseIfAllDown, ""
+	if slices.Contains(listed, s.opt.NodeName) {
+		return ""
+	}
+	for _, p := range s.clusterNode.Peers() {
+		if slices.Contains(listed, p.Name) {
+			if p.Up {
+				return ""
+			}
+			cause = "a node listed in pause_if_all_down"
+		}
+	}
+	return cause
+}
+
+func (s *Server) pause(unreachable string) {
 	if !s.maintenance.paused.Swap(true) {
-		s.opt.Logger.Warn("Cluster minority status detected: closing AMQP listeners and connections until a majority of the nodes is reachable")
+		s.opt.Logger.Warn("Cluster minority status detected: closing AMQP listeners and connections until " + unreachable + " is reachable")
 		for _, l := range s.maintenance.amqp {
 			l.suspend(suspendedInMinority)
 		}
 	}
 	// This repeats at every check, because a connection may have been accepted just before the pause.
-	s.frontends.CloseConnections("Node is paused: it cannot reach a majority of the cluster")
+	s.frontends.CloseConnections("Node is paused: it cannot reach " + unreachable)
 }
 
 // unpause reopens the AMQP listeners of a paused node. If that fails, the next check tries again.
@@ -89,5 +110,5 @@ func (s *Server) unpause(ctx context.Context) {
 		}
 	}
 	s.maintenance.paused.Store(false)
-	s.opt.Logger.Info("a majority of the cluster is reachable again; accepting AMQP connections")
+	s.opt.Logger.Info("the cluster is reachable again; accepting AMQP connections")
 }

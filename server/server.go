@@ -96,6 +96,10 @@ type Options struct {
 	// ClusterName is reported to clients and stored in the metadata. Empty means the stored name,
 	// or NodeName if none is stored.
 	ClusterName string
+	// ClusterTags, if not nil, replaces the global parameter cluster_tags at every start.
+	ClusterTags map[string]string
+	// StartupDelay is how long Start waits before it opens the listeners for clients.
+	StartupDelay time.Duration
 	// FirstBoot describes the virtual host and users that a node creates when it starts with no
 	// data.
 	FirstBoot broker.FirstBoot
@@ -246,7 +250,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 	}
 	s.startMonitor()
 	s.startBalancing()
-	if s.clusterNode != nil && s.opt.Cluster.PauseMinority {
+	if s.clusterNode != nil && (s.opt.Cluster.PauseMinority || s.opt.Cluster.PauseIfAllDown != nil) {
 		s.wg.Go(s.pauseInMinority) // exits at shutdown
 	}
 	return s, nil
@@ -465,16 +469,22 @@ func (s *Server) URL() string {
 	return scheme + "://guest:guest@" + s.Addr() + "/"
 }
 
-// storeClusterName stores Options.ClusterName in the metadata, if it is set.
+// storeClusterName stores Options.ClusterName and Options.ClusterTags in the metadata, if they are set.
 func (s *Server) storeClusterName(ctx context.Context) error {
-	if s.opt.ClusterName == "" {
-		return nil
-	}
-	value, err := json.Marshal(s.opt.ClusterName)
-	if err != nil {
+	store := func(name string, v any) error {
+		value, err := json.Marshal(v)
+		if err == nil {
+			_, err = s.broker.PutGlobalParameter(ctx, meta.GlobalParameter{Name: name, Value: value})
+		}
 		return err
 	}
-	_, err = s.broker.PutGlobalParameter(ctx, meta.GlobalParameter{Name: "cluster_name", Value: value})
+	var err error
+	if s.opt.ClusterName != "" {
+		err = store("cluster_name", s.opt.ClusterName)
+	}
+	if err == nil && s.opt.ClusterTags != nil {
+		err = store("cluster_tags", s.opt.ClusterTags)
+	}
 	return err
 }
 

@@ -50,6 +50,10 @@ type TLS struct {
 	// RevocationFetch is the timeout for downloading a CRL from a certificate's distribution point
 	// when no file covers the certificate. 0 disables downloads.
 	RevocationFetch time.Duration
+	// Groups lists the allowed key exchange groups. Nil selects the defaults of crypto/tls.
+	Groups []tls.CurveID
+	// NoResumption requires a full handshake for every connection.
+	NoResumption bool
 }
 
 // config reads the files and returns the configuration for crypto/tls.
@@ -59,7 +63,10 @@ func (o TLS) config() (*tls.Config, error) {
 		return nil, fmt.Errorf("TLS certificate: %w", err)
 	}
 	c := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: o.MinVersion, MaxVersion: o.MaxVersion,
-		CipherSuites: o.Ciphers}
+		CipherSuites: o.Ciphers, CurvePreferences: o.Groups, SessionTicketsDisabled: o.NoResumption}
+	if !slices.Contains([]string{"", "false", "true", "peer", "best_effort"}, o.Revocation) {
+		return nil, fmt.Errorf(`TLS.Revocation is %q: it must be "false", "true", "peer" or "best_effort"`, o.Revocation)
+	}
 	if !o.VerifyPeer {
 		return c, nil
 	}
@@ -155,7 +162,7 @@ func loadCertPool(name string) (*x509.CertPool, error) {
 	return p, nil
 }
 
-// checkDepth rejects a client certificate if all of its verified chains are longer than Depth
+// checkDepth rejects the peer's certificate if all of its verified chains are longer than Depth
 // allows.
 func (o TLS) checkDepth(s tls.ConnectionState) error {
 	for _, chain := range s.VerifiedChains {
@@ -166,7 +173,7 @@ func (o TLS) checkDepth(s tls.ConnectionState) error {
 	if len(s.VerifiedChains) == 0 {
 		return nil // the client sent no certificate and none is required
 	}
-	return fmt.Errorf("client certificate chain has more than %d intermediate certificates", o.Depth)
+	return fmt.Errorf("certificate chain has more than %d intermediate certificates", o.Depth)
 }
 
 // reloadableTLS is a listener's TLS configuration. It is reloaded when its files change, and each

@@ -85,7 +85,7 @@ func ignoredTable(t *testing.T, settings []config.Ignored) string {
 			row += ". " + sentence(s.Fix)
 		}
 		if s.Harmless != nil {
-			row += ". Not an error with the value ´" + strings.Join(s.Harmless, "´ or ´") + "´"
+			row += ". Not needed with the value ´" + strings.Join(s.Harmless, "´ or ´") + "´"
 		}
 		if names[row] == nil {
 			rows = append(rows, row)
@@ -184,8 +184,12 @@ func exampleTable(t *testing.T, name string, examples ...string) string {
 }
 
 func ignoredValuesSection(t *testing.T) string {
-	return "These keys work, except with some values.\n\n" + exampleTable(t, "rabbitmq.conf",
+	return "These keys work, except with some values. For some keys, an invalid value is reported like an ignored\n" +
+		"protection and the default applies; for all others, it prevents startup.\n\n" + exampleTable(t, "rabbitmq.conf",
 		"cluster_formation.peer_discovery_backend = consul",
+		"cluster_partition_handling = pause_if_all_down",
+		"ssl_options.supported_groups.1 = ffdhe2048",
+		"channel_tx_message_max = many",
 		"auth_mechanisms.1 = RABBIT-CR-DEMO\nauth_mechanisms.2 = PLAIN",
 		"auth_mechanisms.1 = ANONYMOUS\nauth_mechanisms.2 = PLAIN",
 		"ssl_options.ciphers.1 = DHE-RSA-AES256-SHA\nssl_options.ciphers.2 = ECDHE-RSA-AES256-GCM-SHA384",

@@ -71,7 +71,7 @@ func (n *node) run(ctx context.Context) error {
 	n.logger = n.logs.Logger()
 	n.commands, n.name, n.dataDir, n.socket = make(controlQueue), nodeName(o), o.DataDir, controlSocket(o)
 	if o.Log.Exchange {
-		n.logExchange = broker.NewLogExchange(n.logger.Handler())
+		n.logExchange = broker.NewFormattedLogExchange(n.logger.Handler(), n.logs.ExchangeHandler)
 		n.logger = slog.New(n.logExchange)
 	}
 	if o.PIDFile != "" {
@@ -121,22 +121,25 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	out := n.logs.Stdout()
 	fmt.Fprintf(out, "\n  ##  ##      Leveret %s, compatible with RabbitMQ\n  Starting broker...\n", broker.Version)
 	n.logger.Info("Starting RabbitMQ-compatible Leveret " + versionText())
+	n.logMOTD(o.Tuning.MOTDFile)
 	for _, file := range o.Files {
 		n.logger.Info("config file(s) : " + file)
 	}
 	for _, w := range slices.Concat(o.Warnings, foreignDataWarnings(o), dataDirWarnings(rabbitHome, o.DataDir)) {
 		n.logger.Warn(w)
 	}
+	n.options = o
+	o.Problems = slices.Concat(o.Problems, n.logs.Problems())
 	for _, p := range o.Problems {
 		n.logger.Error(p.String())
 	}
-	n.options = o
 	n.joins.setState(false, nil)
 	so := n.serverOptions(o)
 	waiting, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	so.Cluster.Waiting = func(reason string) { n.setWaitReason(reason, abort) }
 	so.LogExchange, so.Web.LogFiles, so.Web.API.Process = n.logExchange, n.logs.Files(), n.commands
+	so.Web.API.AccessLog = n.logs.AccessLog()
 	setGoMemoryLimit(so.Watermarks.Memory)
 	first := importsFirst(o)
 	n.bootData.unchanged = false

@@ -90,6 +90,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	if len(so.Listeners) == 0 {
 		so.AMQP = "none"
 	}
+	applyTuning(&so, o.Tuning)
 	return so
 }
 
@@ -127,6 +128,7 @@ func webOptions(o config.Options) server.Web {
 			KeyFile:    r.TLS.KeyFile,
 			Password:   r.TLS.Password,
 			Unverified: !r.TLS.VerifyPeer,
+			Limits:     (*server.TLS)(r.Limits),
 		},
 		HTTPS:              listenAddress(m.Web.TLSIP, m.Web.TLSPort),
 		HTTPSCertificate:   server.TLS(m.Web.TLS),

@@ -16,6 +16,7 @@ package metrics
 import (
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"time"
 
@@ -68,6 +69,9 @@ type Resources struct {
 // Its Write methods call the writer once per line, so the writer should be buffered. They ignore
 // write errors, which the caller gets when it flushes the buffer.
 type Exporter struct {
+	// Exclude, if not nil, matches the names of the queues that the aggregated queue metrics omit.
+	Exclude *regexp.Regexp
+
 	src     Sources
 	process http.Handler // the client library's collectors
 }
@@ -79,7 +83,7 @@ func NewExporter(src Sources) *Exporter {
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
-	return &Exporter{src, promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})}
+	return &Exporter{src: src, process: promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})}
 }
 
 // scrape writes one metrics response. It covers the queues, channels and connections that existed
@@ -112,6 +116,12 @@ func allVHosts(string) bool { return true }
 func (e *Exporter) WriteAggregated(w io.Writer) {
 	x := e.newScrape(w)
 	x.collect(allVHosts)
+	if e.Exclude != nil {
+		x.queues = slices.DeleteFunc(x.queues, func(q broker.QueueRef) bool {
+			_, name, _ := q.Identity()
+			return e.Exclude.MatchString(name)
+		})
+	}
 	x.node("aggregated")
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics()))
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())

@@ -26,12 +26,16 @@ func (n *node) acceptsAMQP() bool {
 }
 
 // TestMinorityIsNotReadyAndPauses checks that a partitioned node fails its readiness check. With
-// pause_minority, the node also closes its client connections and its AMQP port until the partition
-// heals.
+// pause_minority or pause_if_all_down, the node also closes its client connections and its AMQP port
+// until the partition heals.
 func TestMinorityIsNotReadyAndPauses(t *testing.T) {
 	nodes := prepareCluster(t, 135, 3, fixedLeaders)
 	pausing, other := nodes[2], nodes[1]
 	pausing.configure(clusterConfig(135, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
+	for i := range 2 { // both list the node other, which therefore never pauses
+		nodes[i].configure(clusterConfig(135, i, 3, "secret") + "cluster_partition_handling = pause_if_all_down\n" +
+			"cluster_partition_handling.pause_if_all_down.nodes.1 = n1@" + nodeSubnet + "136\n")
+	}
 	launchCluster(t, nodes)
 	for _, n := range nodes {
 		eventually(t, "the node is ready", n.isReady)
@@ -54,6 +58,7 @@ func TestMinorityIsNotReadyAndPauses(t *testing.T) {
 	if pausing.acceptsAMQP() {
 		t.Error("the paused node accepts connections")
 	}
+	eventually(t, "the node that reaches no listed node pauses", func() bool { return !nodes[0].acceptsAMQP() })
 	if !other.acceptsAMQP() {
 		t.Error("the node without pause_minority refuses connections")
 	}

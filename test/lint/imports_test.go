@@ -58,7 +58,7 @@ var table = map[string]allowed{
 	"cmd/leveret/admin":  {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/config": {ours: []string{"internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/ctl":    {ours: []string{"internal/lazyregexp", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
-	"cmd/leveret/logs":   {ours: []string{"cmd/leveret/config"}, third: []string{"golang.org/x/sys"}},
+	"cmd/leveret/logs":   {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
 	"cmd/leveret/bench":  {ours: []string{"amqp/wire", "message", "exchange"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"deploy/dist":        {third: []string{"github.com/goreleaser/nfpm/v2"}}, // a module of its own
 	"examples/gotest":    {ours: []string{"server/servertest"}},

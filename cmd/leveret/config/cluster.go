@@ -96,7 +96,7 @@ func clusterKeys(c *Cluster) []key {
 }
 
 // partitionHandling accepts all of RabbitMQ's modes. Raft recovers from partitions by itself, so
-// only pause_minority changes the behaviour.
+// autoheal is the same as ignore. See finishTuning for pause_if_all_down.
 func (c *Cluster) partitionHandling(s Setting) error {
 	c.PauseMinority = s.Value == "pause_minority"
 	return s.checkOneOf("ignore", "autoheal", "pause_minority", "pause_if_all_down")

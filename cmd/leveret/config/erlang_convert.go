@@ -128,6 +128,15 @@ var confNames = map[string]string{
 	"log.categories":                    "log", "log.console.enabled": "log.console", "log.exchange.enabled": "log.exchange",
 	"log.file.file": "log.file", "log.file.date": "log.file.rotation.date",
 	"log.file.size": "log.file.rotation.size", "log.file.count": "log.file.rotation.count",
+
+	"log.syslog.enabled": "log.syslog", "log.journald.enabled": "log.journald", "product_name": "product.name",
+	"management.tcp.cowboy_opts": "management.tcp", "management.ssl.cowboy_opts": "management.ssl",
+	"prometheus.tcp.cowboy_opts": "prometheus.tcp", "prometheus.ssl.cowboy_opts": "prometheus.ssl",
+
+	"quorum_relaxed_checks_on_redeclaration": "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
+
+	"incoming_message_interceptors.set_header_timestamp":    "message_interceptors.incoming.set_header_timestamp.overwrite",
+	"incoming_message_interceptors.set_header_routing_node": "message_interceptors.incoming.set_header_routing_node.overwrite",
 }
 
 // termConverter converts the Erlang terms of one source into settings.

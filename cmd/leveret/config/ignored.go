@@ -48,6 +48,14 @@ func protection(consequence, fix string, harmless []string, names ...string) []k
 	return expandKeys(key{class: Protection, ignoreReason: consequence, fix: fix, harmless: harmless}, names)
 }
 
+// harmlessWith adds to keys the values that ask for what Leveret always does.
+func harmlessWith(keys []key, values ...string) []key {
+	for n := range keys {
+		keys[n].harmless = values
+	}
+	return keys
+}
+
 func expandKeys(k key, names []string) (all []key) {
 	for _, name := range names {
 		for _, k.name = range expandBraces(name) {
@@ -113,7 +121,7 @@ type Ignored struct {
 	Class    Class
 	Reason   string   // for class Protection, the consequence
 	Fix      string   // only for class Protection
-	Harmless []string // the values that ask for no protection
+	Harmless []string // the values that ask for what Leveret always does
 }
 
 // IgnoredKeys returns the ignored keys of rabbitmq.conf.

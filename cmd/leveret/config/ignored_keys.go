@@ -8,7 +8,7 @@ import "slices"
 // ignoredKeys returns the ignored keys, except those of TLS and of the authentication backends.
 func ignoredKeys() []key {
 	return slices.Concat(ignoredListenerKeys(), ignoredNodeKeys(), ignoredStorageKeys(), ignoredClusterKeys(),
-		ignoredLogKeys(), ignoredWebKeys(), ignoredPluginKeys(), pendingKeys())
+		ignoredLogKeys(), ignoredWebKeys(), ignoredPluginKeys())
 }
 
 func ignoredListenerKeys() []key {
@@ -19,6 +19,9 @@ func ignoredListenerKeys() []key {
 		internal("it tunes Erlang's processes, garbage collector or compiler", "num_acceptors.{ssl,tcp}",
 			"socket_writer.gc_threshold", "background_gc_enabled", "background_gc_target_interval", "erlang.$name",
 			"hipe_compile", "default_worker_pool_size", "delegate_count", "management.delegate_count"),
+		internal("every listener has the largest backlog that the operating system allows",
+			"{tcp_listen_options,management.ssl,prometheus.ssl}.backlog"),
+		internal("a connection is always closed after a send timeout", "tcp_listen_options.send_timeout_close"),
 		internal("Leveret never accepts SSL 3.0", "ssl_allow_poodle_attack"),
 	)
 }
@@ -51,19 +54,21 @@ func ignoredNodeKeys() []key {
 			"collect_statistics"),
 		internal("it hides credentials in Erlang's crash reports, and Leveret logs no process state",
 			"credentials_obfuscation.{cipher,enabled,hash,iterations}"),
-		internal("Leveret needs one inter-node port, and uses port_range.min", "distribution.listener.port_range.max"),
 		internal("it tunes the monitoring of the Erlang VM", "sysmon_handler.thresholds.{busy_processes,busy_ports}",
 			"sysmon_handler.triggers.process.{garbage_collection,long_scheduled_execution,heap_size}",
 			"sysmon_handler.triggers.{port,distribution_port}"),
 		internal("a node never treats a data directory that has lost its metadata as new",
 			"prevent_startup_if_node_was_reset"),
+		harmlessWith(missing("events have the format of AMQP 0-9-1", "event_exchange.protocol"), "amqp_0_9_1"),
+		missing("Leveret has only the interceptors incoming.set_header_timestamp and incoming.set_header_routing_node",
+			"message_interceptors.$stage.$name.$key"),
 		internal("the checksum of definitions is always SHA-256", "definitions.hashing.algorithm"),
 		internal("only a TLS server uses it", "definitions.tls.fail_if_no_peer_cert"),
 		internal("it tunes Erlang's TLS library", "definitions.tls.{reuse_session,log_alert,log_level}"),
 		internal("Leveret never renegotiates a TLS session", "definitions.tls.secure_renegotiate"),
 		internal("Leveret uses only elliptic-curve key exchange, which needs no Diffie-Hellman parameters",
 			"definitions.tls.dh"),
-		internal("each download of definitions uses a new TLS session", "definitions.tls.reuse_sessions"),
+		internal("each connection uses a new TLS session", "definitions.tls.reuse_sessions"),
 	)
 }
 
@@ -83,6 +88,11 @@ func ignoredStorageKeys() []key {
 			"quorum_queue.{wal_max_batch_size,wal_max_entries,wal_max_size_bytes}"),
 		internal("Leveret always checksums its log",
 			"quorum_queue.{compute_checksums,segment_compute_checksums,wal_compute_checksums}"),
+		protection("the queues of new virtual hosts are not mirrored by default",
+			"set default_queue_type = quorum or create a policy with ha-mode, and remove the setting", nil,
+			"default_policies.operator.$name.classic_queues.{ha_mode,ha_params}"),
+		internal("a new replica always synchronizes by itself",
+			"default_policies.operator.$name.classic_queues.ha_sync_mode"),
 		missing("all queues share one log in the data directory; set data_dir to move it", "raft.data_dir"),
 	)
 }
@@ -101,8 +111,15 @@ func ignoredClusterKeys() []key {
 		internal("DNS discovery uses only the host name", f+"dns.*"),
 		missing("Leveret has no AWS, Consul or etcd peer discovery; use classic_config, dns or k8s",
 			f+"{aws,consul,etcd,proxy}.*"),
-		internal("Leveret detects an unreachable node with its own heartbeats, within seconds", "net_ticktime",
+		internal("Leveret has its own failure detector, which declares a node down within about 15 s", "net_ticktime",
 			"cluster_keepalive_interval"),
+		internal("a partition heals by itself, without restarting a node",
+			"cluster_partition_handling.pause_if_all_down.recover"),
+		internal("Leveret does not look for nodes to remove", f+"node_cleanup.interval"),
+		harmlessWith(missing("Leveret never removes a node by itself, because that deletes the queues that exist only "+
+			"there; run forget_cluster_node", f+"node_cleanup.*"), "true"),
+		missing("the unacknowledged messages of consumers on an unreachable node are always redelivered after 10 s",
+			"consumer_disconnected_timeout"),
 		internal("it tunes the synchronization of RabbitMQ's mirrors, and Leveret replicates with Raft",
 			"mirroring_sync_batch_size", "mirroring_sync_max_throughput"),
 	)
@@ -115,6 +132,10 @@ func ignoredLogKeys() []key {
 
 func ignoredWebKeys() []key {
 	return slices.Concat(
+		internal("it tunes the processes of Erlang's HTTP server",
+			"{management.tcp,management.ssl,management.listener.server,prometheus.tcp,prometheus.ssl}.shutdown_timeout"),
+		missing("the message totals in the HTTP API include all queues",
+			"management_agent.filter_aggregated_queue_metrics_pattern"),
 		internal("it tunes the cache of RabbitMQ's statistics database", "management.db_cache_multiplier"),
 		internal("the management UI keeps a session cookie in the browser, never the password",
 			"management.credential_encryption_secret"),
@@ -134,35 +155,5 @@ func ignoredPluginKeys() []key {
 		missing("Leveret does not call AWS services", "aws.*"),
 		missing(noTracing, "tracing.*"),
 		protection(noTrustStore, trustStoreFix, nil, "trust_store.*"),
-	)
-}
-
-// pendingKeys returns the keys of features that Leveret lacks in the core of the broker.
-func pendingKeys() []key {
-	const categories = "log.{connection,channel,mirroring,queue,federation,upgrade,ra,user}"
-	const web = "{management.tcp,management.ssl,management.listener.server,prometheus.tcp,prometheus.ssl}"
-	return slices.Concat(
-
-		missing("Leveret does not have this feature",
-			"tcp_listen_options.{backlog,dontroute,priority,send_timeout,send_timeout_close,tos}",
-			"listeners.startup_delay", "reverse_dns_lookups", "product.name", "motd_file", "cluster_tags.$tag",
-			"node_tags.$tag", "event_exchange.protocol", "message_interceptors.$stage.$name.$key",
-			"consumer_disconnected_timeout", "consumer_timeout_response",
-			"quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
-			"default_policies.operator.$name.classic_queues.{ha_mode,ha_params,ha_sync_mode}",
-			"cluster_partition_handling.pause_if_all_down.{recover,nodes.$name}", "cluster_formation.node_cleanup.*",
-			"log.{console,file,exchange,syslog}.formatter.{time_format,level_format,single_line,plaintext.format}",
-			"log.{console,file,exchange,syslog}.formatter.json.{field_map,verbosity_map}", "log.console.use_colors",
-			"log.console.color_esc_seqs.{debug,info,notice,warning,error,critical,alert,emergency}",
-			"log.{journald,syslog}", "log.{exchange,journald,syslog}.level", "log.{exchange,syslog}.formatter",
-			"log.journald.fields", "log.syslog.{identity,facility,multiline_mode,ip,host,port,transport,protocol}",
-			"log.syslog.ssl_options", "log.syslog.ssl_options.*", "log.default.rotation.{date,compress,size,count}",
-			categories+".file", categories+".rotation.{date,compress,size,count}",
-			"management.http_log_dir", "http_dispatch.access_log_dir", "{management,prometheus}.ssl.backlog",
-			"{management_agent,prometheus}.filter_aggregated_queue_metrics_pattern",
-			web+".{compress,idle_timeout,inactivity_timeout,request_timeout,shutdown_timeout,max_keepalive}"),
-		protection("Leveret does not enforce this limit", "remove the setting", nil, "initial_frame_max",
-			"channel_tx_message_max", "runtime_parameters.global.{max_name_length,max_value_size}",
-			"definitions.tls.{depth,versions.$version,ciphers.$cipher}"),
 	)
 }

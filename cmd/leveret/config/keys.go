@@ -24,7 +24,7 @@ type key struct {
 func keys(o *Options) (all []key) {
 	for _, group := range [][]key{
 		listenKeys(o),
-		tlsKeys("ssl_options", &o.TLS),
+		allTLSKeys("ssl_options", &o.TLS),
 		loginKeys(o),
 		firstBootKeys(o),
 		vhostKeys(&o.VHosts),
@@ -32,6 +32,8 @@ func keys(o *Options) (all []key) {
 		alarmKeys(o),
 		nodeKeys(o),
 		logKeys(&o.Log),
+		logOutputKeys(&o.Log),
+		tuningKeys(&o.Tuning),
 		managementKeys(&o.Management),
 		webKeys("prometheus", &o.Prometheus),
 		clusterKeys(&o.Cluster),
@@ -70,7 +72,7 @@ func listenKeys(o *Options) []key {
 	}
 }
 
-func tlsKeys(prefix string, t *TLS) []key {
+func commonTLSKeys(prefix string, t *TLS) []key {
 	p := prefix + "."
 	return append([]key{
 		{name: p + "certfile", set: nonEmptyString(&t.CertFile)},
@@ -91,9 +93,22 @@ func tlsKeys(prefix string, t *TLS) []key {
 		{name: p + "cacerts.$name", set: unsupported("set cacertfile to a PEM file instead")},
 		{name: p + "psk_identity", set: unsupported("use certificates instead of pre-shared keys")},
 		{name: p + "verify_fun", set: unsupported("Leveret cannot run Erlang functions")},
-	}, slices.Concat(ignoredTLSKeys(prefix),
-		protection("Go's default key exchange groups are allowed", "remove the setting", nil, p+"supported_groups.$index"),
-		protection("clients can resume TLS sessions", "remove the setting", []string{"true"}, p+"reuse_sessions"))...)
+	}, ignoredTLSKeys(prefix)...)
+}
+
+// tlsKeys returns the keys for a TLS client whose key exchange groups cannot be restricted.
+func tlsKeys(prefix string, t *TLS) []key {
+	return slices.Concat(commonTLSKeys(prefix, t),
+		internal("each connection uses a new TLS session", prefix+".reuse_sessions"),
+		protection("Go's default key exchange groups are allowed", "restrict the groups on the server and remove "+
+			"the setting", nil, prefix+".supported_groups.$index"))
+}
+
+// allTLSKeys returns the keys for every field of t.
+func allTLSKeys(prefix string, t *TLS) []key {
+	return append(commonTLSKeys(prefix, t), lenient(
+		key{name: prefix + ".supported_groups.$index", set: t.group},
+		key{name: prefix + ".reuse_sessions", set: boolChoice(&t.NoResumption, "false", "true")})...)
 }
 
 func loginKeys(o *Options) []key {
@@ -139,6 +154,12 @@ func firstBootKeys(o *Options) []key {
 		{name: "definitions.tls.certfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.CertFile)},
 		{name: "definitions.tls.keyfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.KeyFile)},
 		{name: "definitions.tls.password", set: anyString(&o.RemoteDefinitions.TLS.Password)},
+		{name: "definitions.tls.depth", lenient: true,
+			set: func(s Setting) error { return integer(&o.RemoteDefinitions.limits().Depth, 0, 255)(s) }},
+		{name: "definitions.tls.versions.$version", lenient: true,
+			set: func(s Setting) error { return o.RemoteDefinitions.limits().version(s) }},
+		{name: "definitions.tls.ciphers.$cipher", lenient: true,
+			set: func(s Setting) error { return o.RemoteDefinitions.limits().cipher(s) }},
 		{name: "definitions.tls.crl_check",
 			set: unsupported("certificate revocation lists are checked only for client certificates", "false")},
 		{name: "definitions.tls.cert", set: unsupported("set certfile to a PEM file instead")},
@@ -215,13 +236,9 @@ func logKeys(l *Log) []key {
 		{name: "log.file", set: nonEmptyString(&l.FileName)},
 		{name: "log.file.level", set: level(&l.File.Level)},
 		{name: "log.file.formatter", set: boolChoice(&l.File.JSON, "json", "plaintext")},
-		{name: "log.file.rotation.size", set: integer(&l.Rotation.Size, 0, math.MaxInt64)},
-		{name: "log.file.rotation.count", set: integer(&l.Rotation.Keep, 0, math.MaxInt32)},
-		{name: "log.file.rotation.date", set: l.Rotation.date},
-		{name: "log.file.rotation.compress", set: boolean(&l.Rotation.Compress)},
 	}
-	for _, category := range []string{"connection", "channel", "queue", "mirroring", "federation", "upgrade", "ra",
-		"user"} {
+	all = append(all, rotationKeys("log.file", func() *Rotation { return &l.Rotation })...)
+	for _, category := range logCategories {
 		all = append(all, key{name: "log." + category + ".level", set: l.category})
 	}
 	return all
@@ -278,7 +295,7 @@ func webKeys(prefix string, w *Web) []key {
 			key{name: "prometheus.return_per_object_metrics", set: boolean(&w.PerObject)},
 			key{name: "prometheus.authentication.enabled", set: boolean(&w.Authenticate)})
 	}
-	return append(all, tlsKeys(prefix+".ssl", &w.TLS)...)
+	return append(all, allTLSKeys(prefix+".ssl", &w.TLS)...)
 }
 
 // oldListenerKeys returns the keys that older RabbitMQ versions had instead of management.tcp and
@@ -289,5 +306,5 @@ func oldListenerKeys(w *Web) []key {
 		{name: "management.listener.ip", set: ip(&w.IP)},
 		{name: "management.listener.ssl", set: w.oldTLS},
 	}
-	return append(all, tlsKeys("management.listener.ssl_opts", &w.TLS)...)
+	return append(all, allTLSKeys("management.listener.ssl_opts", &w.TLS)...)
 }

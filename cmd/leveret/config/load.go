@@ -79,7 +79,8 @@ func Default() Options {
 		Log: Log{
 			Categories: map[string]string{},
 			Console:    Output{Enabled: true},
-			Rotation:   Rotation{Size: 10 << 20, Keep: 5},
+			Rotation:   defaultRotation,
+			LogOutputs: defaultLogOutputs(),
 		},
 		Management: Management{
 			Web:        Web{Port: portUnset, TLSPort: portUnset, TLS: TLS{Depth: 10}},
@@ -150,7 +151,7 @@ func (l *loader) readFile(name string) {
 		settings = l.readConf(name)
 	}
 	for _, s := range settings {
-		if strings.HasPrefix(s.Key, "listeners.") {
+		if strings.HasPrefix(s.Key, "listeners.") && s.Key != "listeners.startup_delay" {
 			l.drop(variableListener)
 		}
 		l.settings = append(l.settings, s)
@@ -297,6 +298,8 @@ func (l *loader) finish() {
 	l.checkPlugins()
 	l.checkVariables()
 	l.finishLog()
+	l.finishLogOutputs()
+	l.finishTuning()
 	for _, t := range []*TLS{&o.TLS, &o.Management.Web.TLS, &o.Prometheus.TLS} {
 		t.KeyFile = cmp.Or(t.KeyFile, t.CertFile) // as in Erlang, one file may hold both
 	}

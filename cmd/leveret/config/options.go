@@ -1,6 +1,7 @@
 package config
 
 import (
+	"crypto/tls"
 	"net/netip"
 	"time"
 
@@ -38,6 +39,7 @@ type Options struct {
 	Prometheus               Web
 	Cluster                  Cluster
 	Decoder                  Decoder
+	Tuning                   Tuning
 
 	// Files are the configuration files that were read.
 	Files []string
@@ -77,6 +79,8 @@ type TLS struct {
 	Revocation                string // crl_check: false (or ""), true, peer or best_effort
 	RevocationDirs            []string
 	RevocationFetch           time.Duration // timeout for fetching a CRL; 0 disables fetching
+	Groups                    []tls.CurveID // for the key exchange; nil means Go's defaults
+	NoResumption              bool          // reuse_sessions is false
 }
 
 // Login configures how users log in.
@@ -100,7 +104,8 @@ type Login struct {
 type RemoteDefinitions struct {
 	Enabled bool // definitions.import_backend is https
 	URL     string
-	TLS     TLS // client-side TLS settings
+	TLS     TLS  // client-side TLS settings
+	Limits  *TLS // the allowed versions, cipher suites and depth; nil if none is set
 }
 
 // Passwords configures the validation of new passwords.
@@ -190,13 +195,15 @@ type Log struct {
 	FileName   string // relative to Dir unless absolute; "" means no file
 	Rotation   Rotation
 	Exchange   bool // publish to amq.rabbitmq.log
+	LogOutputs
 }
 
-// Output configures the console or the log file.
+// Output configures one log output.
 type Output struct {
 	Enabled bool
 	Level   string // "" means Log.Level
 	JSON    bool
+	Format
 }
 
 // Rotation configures when the log file is rotated and how many old files are kept.

@@ -92,8 +92,17 @@ func clusterStatus(r *run) error {
 	}
 	if isRabbitMQ4(f.overview) {
 		basics = append(basics, fmt.Sprintf("Total CPU cores available cluster-wide: %d", v.totalCores))
-		tags, cores = statusSection("Cluster Tags"), statusSection("CPU Cores", v.cores...)
-		object = append(object, Pair{"cluster_tags", []any{}}, Pair{"cpu_cores", v.coresJSON})
+		var lines []string
+		values, _ := f.overview.get("cluster_tags").(Table)
+		for _, tag := range values {
+			lines = append(lines, tag.Name+": "+values.text(tag.Name))
+		}
+		var tagsJSON any = []any{} // RabbitMQ prints no tags as a list
+		if len(values) > 0 {
+			tagsJSON = values
+		}
+		tags, cores = statusSection("Cluster Tags", lines...), statusSection("CPU Cores", v.cores...)
+		object = append(object, Pair{"cluster_tags", tagsJSON}, Pair{"cpu_cores", v.coresJSON})
 	}
 	r.printValue(object, statusSection("Basics", basics...)+tags+statusSection("Disk Nodes",
 		all...)+statusSection("Running Nodes", v.running...)+

@@ -13,7 +13,7 @@ type nodeInfo struct{ overview, node Table }
 
 // overviewFields are the fields of the overview that commands use.
 const overviewFields = "node,cluster_name,product_name,product_version,erlang_version,erlang_full_version,rabbitmq_version," +
-	"release_series_support_status,listeners,object_totals,leveret_version"
+	"release_series_support_status,listeners,object_totals,leveret_version,cluster_tags"
 
 func (r *run) nodeInfo() (*nodeInfo, error) {
 	o, err := r.object(http.MethodGet, "overview?columns="+overviewFields, nil)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/cmd/leveret/config"
 )
 
 // asyncWriter writes to an output that may be slow, stalled or closed, such as an unread pipe or a
@@ -14,6 +16,7 @@ import (
 // counted, and a notice replaces them as soon as the output accepts data again.
 type asyncWriter struct {
 	w             io.Writer
+	closer        io.Closer                             // closes w; nil if w stays open
 	droppedNotice func(lines int, reason string) []byte // formats the notice
 
 	mu      sync.Mutex // guards the fields below
@@ -215,7 +218,7 @@ func (a *asyncWriter) progress() uint64 {
 // Print writes text to w and gives up if w is stalled. Use it for messages before the log is opened
 // or after it is closed.
 func Print(w io.Writer, text string) {
-	a := newAsyncWriter(w, format{}.droppedNotice)
+	a := newAsyncWriter(w, newFormatter(config.Output{}).droppedNotice)
 	_, _ = io.WriteString(a, text)                     // never fails
 	_ = a.flushThen(func() error { return nil }, true) // there is nowhere to report an error
 }

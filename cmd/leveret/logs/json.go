@@ -4,27 +4,51 @@ import (
 	"bytes"
 	"encoding/json"
 	"log/slog"
+	"slices"
 	"strings"
 )
 
-// appendJSON appends the record as a JSON object: RabbitMQ's five fields, then the attributes.
-func (l record) appendJSON(b []byte) []byte {
-	domain := "rabbitmq"
-	if l.domain != "" {
-		domain += "." + l.domain
-	}
-	b = append(b, '{')
-	for _, f := range []struct{ name, value string }{
-		{"time", l.time.Format(timeLayout)}, {"level", levelName(l.level)}, {"msg", l.text}, {"domain", domain},
-		{"pid", l.pid},
-	} {
-		b = appendField(b, f.name, f.value)
+// jsonField is one member of a JSON record.
+type jsonField struct {
+	name  string
+	value any
+}
+
+// appendJSON appends the record as a JSON object. By default, it has RabbitMQ's five fields and then
+// the attributes.
+func (f *format) appendJSON(b []byte, l record) []byte {
+	fields := []jsonField{{"time", f.timestamp(l.time)}, {"level", f.level(l)}, {"msg", f.oneLine(l.text)},
+		{"domain", l.fullDomain()}, {"pid", l.pid}}
+	for _, name := range []string{levelName(l.level), "*"} {
+		if n, ok := f.Verbosity[name]; ok {
+			fields = append(fields, jsonField{"verbosity", n})
+			break
+		}
 	}
 	for _, a := range l.attrs {
-		b = appendField(b, a.Key, jsonValue(a.Value.Resolve()))
+		fields = append(fields, jsonField{a.Key, jsonValue(a.Value.Resolve())})
 	}
-	b[len(b)-1] = '}'
-	return append(b, '\n')
+	b = append(b, '{')
+	for _, field := range f.mapFields(fields) {
+		b = appendField(b, field.name, field.value)
+	}
+	return append(bytes.TrimSuffix(b, []byte(",")), "}\n"...)
+}
+
+// mapFields applies the field map. The listed fields come first, in the order of the map.
+func (f *format) mapFields(rest []jsonField) (mapped []jsonField) {
+	for _, m := range f.FieldMap {
+		if n := slices.IndexFunc(rest, func(field jsonField) bool { return field.name == m[0] }); n >= 0 {
+			if m[1] != "-" {
+				mapped = append(mapped, jsonField{m[1], rest[n].value})
+			}
+			rest = slices.Delete(rest, n, n+1)
+		}
+	}
+	if slices.Contains(f.FieldMap, [2]string{"*", "-"}) {
+		return mapped
+	}
+	return append(mapped, rest...)
 }
 
 // appendField appends "name":value and a comma.

@@ -45,13 +45,14 @@ func levelName(l slog.Level) string {
 
 // levels holds the minimum levels to log. It is immutable; SetLevels replaces it.
 type levels struct {
-	outputs    [2]string         // indexed by consoleOutput and fileOutput; "" means unset
-	categories map[string]string // by domain
-	general    string            // for all other domains; "" means unset
+	outputs    [outputCount]string // "" means unset
+	categories map[string]string   // by domain
+	general    string              // for all other domains; "" means unset
 }
 
 func newLevels(o config.Log) *levels {
-	return &levels{outputs: [2]string{consoleOutput: o.Console.Level, fileOutput: o.File.Level},
+	return &levels{outputs: [outputCount]string{consoleOutput: o.Console.Level, fileOutput: o.File.Level,
+		exchangeOutput: o.ExchangeOutput.Level, syslogOutput: o.Syslog.Level, journalOutput: o.Journald.Level},
 		categories: o.Categories, general: o.Level}
 }
 

@@ -107,8 +107,8 @@ func TestRotationByTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.file.now = func() time.Time { return now }
-	l.file.next = o.Log.Rotation.Schedule.Next(now) // Open used the real clock
+	l.files[0].now = func() time.Time { return now }
+	l.files[0].next = o.Log.Rotation.Schedule.Next(now) // Open used the real clock
 	log := l.Logger()
 	log.Info("today")
 	flush(t, l)

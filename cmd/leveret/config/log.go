@@ -1,0 +1,245 @@
+package config
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// LogOutputs configures the log outputs other than the console and the main file.
+type LogOutputs struct {
+	CategoryFiles  map[string]*CategoryFile // by category
+	ExchangeOutput Output                   // the level and format for amq.rabbitmq.log
+	Syslog         Syslog
+	Journald       Journald
+	AccessDir      string // directory of the HTTP access log; "" disables it
+}
+
+// CategoryFile is a file that receives the lines of one category, instead of all other outputs.
+type CategoryFile struct {
+	Name     string // relative to Log.Dir unless absolute; "" means no file
+	Rotation Rotation
+}
+
+// Format holds the formatter options of an output. The zero value is RabbitMQ's default format.
+type Format struct {
+	TimeFormat  string // rfc3339_space, rfc3339_T, epoch_usecs, epoch_secs or lager_default
+	LevelFormat string // lc, uc, lc3, uc3, lc4 or uc4
+	SingleLine  bool
+	Template    string         // plain text, with variables such as $msg
+	FieldMap    [][2]string    // JSON: the old and new name of each field; "-" drops it, and "*" is all others
+	Verbosity   map[string]int // JSON: the field verbosity, by level or "*"
+	Colors      bool
+	Escapes     map[string]string // terminal escape sequences, by level
+}
+
+// Syslog configures the syslog output.
+type Syslog struct {
+	Output
+	Host      string
+	Port      int
+	Transport string // udp, tcp, tls or ssl
+	RFC5424   bool   // use that format instead of RFC 3164
+	Identity  string
+	Facility  int
+	Multiline bool // send a record of several lines as one message
+	TLS       TLS
+}
+
+// Journald configures the output to systemd's journal.
+type Journald struct {
+	Output
+	Socket string
+	Fields string // as in log.journald.fields
+}
+
+// defaultRotation is the rotation of a log file if none is configured.
+var defaultRotation = Rotation{Size: 10 << 20, Keep: 5}
+
+func defaultLogOutputs() LogOutputs {
+	return LogOutputs{
+		Syslog: Syslog{Host: "localhost", Port: 514, Transport: "udp", Identity: "rabbit",
+			Facility: slices.Index(facilities, "daemon"), TLS: TLS{VerifyPeer: true, Depth: 10}},
+		Journald: Journald{Socket: "/run/systemd/journal/socket",
+			Fields: `SYSLOG_IDENTIFIER="rabbitmq-server" syslog_timestamp syslog_pid priority ERL_PID=pid`},
+	}
+}
+
+var (
+	logLevels     = []string{"debug", "info", "notice", "warning", "error", "critical", "alert", "emergency"}
+	logCategories = []string{"connection", "channel", "queue", "mirroring", "federation", "upgrade", "ra", "user"}
+	// facilities are the syslog facilities, in the order of their numbers (RFC 5424, section 6.2.1).
+	facilities = strings.Fields(`kern user mail daemon auth syslog lpr news uucp cron authpriv ftp ntp audit alert
+		clock local0 local1 local2 local3 local4 local5 local6 local7`)
+)
+
+// logOutputKeys returns the keys of the formatters and of LogOutputs.
+func logOutputKeys(l *Log) []key {
+	all := slices.Concat([]key{
+		{name: "log.exchange.level", set: level(&l.ExchangeOutput.Level)},
+		{name: "log.exchange.formatter", set: boolChoice(&l.ExchangeOutput.JSON, "json", "plaintext")},
+		{name: "log.journald", set: boolean(&l.Journald.Enabled)},
+		{name: "log.journald.level", set: level(&l.Journald.Level)},
+		{name: "log.journald.fields", set: nonEmptyString(&l.Journald.Fields)},
+		{name: "log.console.use_colors", set: flag(&l.Console.Colors)},
+		{name: "management.http_log_dir", set: nonEmptyString(&l.AccessDir)},
+		{name: "http_dispatch.access_log_dir", set: nonEmptyString(&l.AccessDir)},
+	},
+		formatKeys("log.console", &l.Console.Format), formatKeys("log.file", &l.File.Format),
+		formatKeys("log.exchange", &l.ExchangeOutput.Format), syslogKeys(&l.Syslog),
+		rotationKeys("log.default", func() *Rotation { return &l.Rotation }))
+	for _, name := range logLevels {
+		all = append(all, key{name: "log.console.color_esc_seqs." + name, set: l.Console.escape})
+	}
+	for _, category := range logCategories {
+		file := func() *CategoryFile { return l.categoryFile(category) }
+		all = append(all, key{name: "log." + category + ".file", set: func(s Setting) error {
+			if s.Value == "false" {
+				return nil
+			}
+			return nonEmptyString(&file().Name)(s)
+		}})
+		all = append(all, rotationKeys("log."+category, func() *Rotation { return &file().Rotation })...)
+	}
+	return lenient(all...)
+}
+
+func (l *Log) categoryFile(category string) *CategoryFile {
+	if l.CategoryFiles == nil {
+		l.CategoryFiles = map[string]*CategoryFile{}
+	}
+	if l.CategoryFiles[category] == nil {
+		l.CategoryFiles[category] = &CategoryFile{Rotation: defaultRotation}
+	}
+	return l.CategoryFiles[category]
+}
+
+// rotationKeys returns the keys for the rotation of a file. It calls r only if a key is set.
+func rotationKeys(prefix string, r func() *Rotation) []key {
+	p := prefix + ".rotation."
+	return []key{
+		{name: p + "size", set: func(s Setting) error { return integer(&r().Size, 0, math.MaxInt64)(s) }},
+		{name: p + "count", set: func(s Setting) error { return integer(&r().Keep, 0, math.MaxInt32)(s) }},
+		{name: p + "date", set: func(s Setting) error { return r().date(s) }},
+		{name: p + "compress", set: func(s Setting) error { return boolean(&r().Compress)(s) }},
+	}
+}
+
+func formatKeys(prefix string, f *Format) []key {
+	p := prefix + ".formatter."
+	return []key{
+		{name: p + "time_format",
+			set: oneOf(&f.TimeFormat, "rfc3339_space", "rfc3339_T", "epoch_usecs", "epoch_secs", "lager_default")},
+		{name: p + "level_format", set: oneOf(&f.LevelFormat, "lc", "uc", "lc3", "uc3", "lc4", "uc4")},
+		{name: p + "single_line", set: flag(&f.SingleLine)},
+		{name: p + "plaintext.format", set: nonEmptyString(&f.Template)},
+		{name: p + "json.field_map", set: f.fieldMap},
+		{name: p + "json.verbosity_map", set: f.verbosityMap},
+	}
+}
+
+// flag accepts on and off, and also true and false.
+func flag(at *bool) setter {
+	return func(s Setting) error {
+		if boolean(at)(s) == nil {
+			return nil
+		}
+		return boolChoice(at, "on", "off")(s)
+	}
+}
+
+// fieldMap accepts words of the forms NAME, NAME:NEW, NAME:- and *:-.
+func (f *Format) fieldMap(s Setting) error {
+	var all [][2]string
+	for word := range strings.FieldsSeq(s.Value) {
+		from, to, renamed := strings.Cut(word, ":")
+		if !renamed {
+			to = from
+		}
+		if from == "" || to == "" || from == "*" && to != "-" {
+			return s.errorf("must be a list such as: time:ts level msg pid:- *:-")
+		}
+		all = append(all, [2]string{from, to})
+	}
+	f.FieldMap = all
+	return nil
+}
+
+// verbosityMap accepts words of the forms LEVEL:NUMBER and *:NUMBER.
+func (f *Format) verbosityMap(s Setting) error {
+	all := map[string]int{}
+	for word := range strings.FieldsSeq(s.Value) {
+		name, number, _ := strings.Cut(word, ":")
+		n, err := strconv.Atoi(number)
+		if err != nil || name != "*" && !slices.Contains(logLevels, name) {
+			return s.errorf("must be a list such as: debug:2 info:1 *:0")
+		}
+		all[name] = n
+	}
+	f.Verbosity = all
+	return nil
+}
+
+// escape sets the color of one level. As in RabbitMQ, \e and \033 stand for the escape character.
+func (f *Format) escape(s Setting) error {
+	if f.Escapes == nil {
+		f.Escapes = map[string]string{}
+	}
+	f.Escapes[s.lastWord()] = strings.NewReplacer(`\e`, "\x1b", `\033`, "\x1b").Replace(s.Value)
+	return nil
+}
+
+func syslogKeys(y *Syslog) []key {
+	const p = "log.syslog"
+	return slices.Concat([]key{
+		{name: p, set: boolean(&y.Enabled)},
+		{name: p + ".level", set: level(&y.Level)},
+		{name: p + ".formatter", set: boolChoice(&y.JSON, "json", "plaintext")},
+		{name: p + ".host", set: nonEmptyString(&y.Host)},
+		{name: p + ".ip", set: ip(&y.Host)}, // sorts after host, and so takes precedence as in RabbitMQ
+		{name: p + ".port", set: integer(&y.Port, 1, math.MaxUint16)},
+		{name: p + ".transport", set: oneOf(&y.Transport, "udp", "tcp", "tls", "ssl")},
+		{name: p + ".protocol", set: boolChoice(&y.RFC5424, "rfc5424", "rfc3164")},
+		{name: p + ".identity", set: nonEmptyString(&y.Identity)},
+		{name: p + ".facility", set: y.facility},
+		{name: p + ".multiline_mode", set: boolean(&y.Multiline)},
+	}, formatKeys(p, &y.Format), syslogTLSKeys(p+".ssl_options", &y.TLS))
+}
+
+func (y *Syslog) facility(s Setting) error {
+	if s.Value == "kernel" {
+		s.Value = "kern"
+	}
+	err := s.checkOneOf(facilities...)
+	if err == nil {
+		y.Facility = slices.Index(facilities, s.Value)
+	}
+	return err
+}
+
+// syslogTLSKeys returns the keys of a TLS listener, with those that differ for a client replaced.
+func syslogTLSKeys(prefix string, t *TLS) []key {
+	p := prefix + "."
+	own := slices.Concat(
+		internal("only a TLS server uses it", p+"fail_if_no_peer_cert"),
+		missing("the certificate of the syslog server must be valid for log.syslog.host",
+			p+"{hostname_verification,sni}"),
+		protection("the certificate of the syslog server is not checked against revocation lists",
+			"trust only a dedicated CA in cacertfile and remove the setting", []string{"false"},
+			p+"{crl_check,crl_sources.$index,crl_sources.$index.timeout,crl_sources.$index.path}"))
+	return append(slices.DeleteFunc(allTLSKeys(prefix, t), func(k key) bool {
+		return slices.ContainsFunc(own, func(o key) bool { return o.name == k.name })
+	}), own...)
+}
+
+// finishLogOutputs disables the console if its lines would reach the journal a second time.
+func (l *loader) finishLogOutputs() {
+	o := &l.options.Log
+	o.Syslog.TLS.KeyFile = cmp.Or(o.Syslog.TLS.KeyFile, o.Syslog.TLS.CertFile)
+	toJournal := slices.ContainsFunc(l.variables, func(v string) bool { return strings.HasPrefix(v, "JOURNAL_STREAM=") })
+	if o.Journald.Enabled && toJournal && !l.hasNonZero("log.console") {
+		o.Console.Enabled = false
+	}
+}

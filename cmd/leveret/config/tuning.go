@@ -1,0 +1,198 @@
+package config
+
+import (
+	"crypto/tls"
+	"math"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file has the optional behaviour of a node. Earlier releases ignored all these keys, so they
+// are lenient.
+
+// Tuning holds optional behaviour. The zero value enables none of it.
+type Tuning struct {
+	RelaxedRedeclare bool // a classic declare matches a quorum queue
+	// StampTime and StampNode enable RabbitMQ's incoming message interceptors. The value is their
+	// option overwrite: "true", "false", or "" if the interceptor is off.
+	StampTime, StampNode string
+
+	TxMessages                        int // per transaction; 0 means no limit
+	GlobalNameLength, GlobalValueSize int // of a global parameter, in bytes; 0 means no limit
+	InitialFrameMax                   uint64
+	ConsumerTimeoutResponse           string
+	ReverseDNS                        bool
+	StartupDelay                      time.Duration
+
+	SendTimeout   time.Duration
+	TOS, Priority int
+	DontRoute     bool
+
+	ProductName, MOTDFile string
+	ClusterTags, NodeTags map[string]string
+
+	PauseIfAllDown []string // node names
+	MetricsFilter  *regexp.Regexp
+
+	HTTP, HTTPS, Metrics, SecureMetrics HTTPTuning
+}
+
+// HTTPTuning configures one HTTP listener. It must stay convertible to mgmt.ListenerSettings.
+type HTTPTuning struct {
+	RequestTimeout, IdleTimeout, InactivityTimeout time.Duration
+	MaxRequests                                    int
+	NoCompression                                  bool
+}
+
+// maxInitialFrameMax limits the memory that a client can make the node allocate before it logs in.
+const maxInitialFrameMax = 1 << 20
+
+func tuningKeys(t *Tuning) []key {
+	const incoming = "message_interceptors.incoming."
+	return lenient(slices.Concat([]key{
+		{name: "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration", set: boolean(&t.RelaxedRedeclare)},
+		{name: incoming + "set_header_timestamp.overwrite", set: oneOf(&t.StampTime, "true", "false")},
+		{name: incoming + "set_header_routing_node.overwrite", set: oneOf(&t.StampNode, "true", "false")},
+		{name: "channel_tx_message_max", set: limitOrUnlimited(&t.TxMessages)},
+		{name: "runtime_parameters.global.max_name_length", set: limitOrUnlimited(&t.GlobalNameLength)},
+		{name: "runtime_parameters.global.max_value_size", set: limitOrUnlimited(&t.GlobalValueSize)},
+		{name: "initial_frame_max", set: t.initialFrameMax},
+		{name: "consumer_timeout_response", set: oneOf(&t.ConsumerTimeoutResponse, "notify_consumer", "close_channel")},
+		{name: "reverse_dns_lookups", set: boolean(&t.ReverseDNS)},
+		{name: "listeners.startup_delay", set: seconds(&t.StartupDelay)},
+		{name: "tcp_listen_options.send_timeout", set: linuxOnly(milliseconds(&t.SendTimeout))},
+		{name: "tcp_listen_options.tos", set: linuxOnly(integer(&t.TOS, 0, math.MaxUint8))},
+		{name: "tcp_listen_options.priority", set: linuxOnly(integer(&t.Priority, 0, 6))},
+		{name: "tcp_listen_options.dontroute", set: linuxOnly(boolean(&t.DontRoute))},
+		{name: "product.name", set: nonEmptyString(&t.ProductName)},
+		{name: "motd_file", set: nonEmptyString(&t.MOTDFile)},
+		{name: "cluster_tags.$tag", set: mapEntry(&t.ClusterTags)},
+		{name: "node_tags.$tag", set: mapEntry(&t.NodeTags)},
+		{name: "cluster_partition_handling.pause_if_all_down.nodes.$name", set: stringList(&t.PauseIfAllDown)},
+		{name: "prometheus.filter_aggregated_queue_metrics_pattern", set: t.metricsFilter},
+	}, httpKeys("management.tcp", &t.HTTP), httpKeys("management.ssl", &t.HTTPS),
+		httpKeys("management.listener.server", &t.HTTP, &t.HTTPS),
+		httpKeys("prometheus.tcp", &t.Metrics), httpKeys("prometheus.ssl", &t.SecureMetrics))...)
+}
+
+// httpKeys returns the keys that tune HTTP listeners. Each key sets all of the listeners.
+func httpKeys(prefix string, listeners ...*HTTPTuning) []key {
+	each := func(name string, field func(*HTTPTuning) setter) key {
+		return key{name: prefix + "." + name, set: func(s Setting) (err error) {
+			for _, h := range listeners {
+				err = field(h)(s)
+			}
+			return err
+		}}
+	}
+	return []key{
+		each("request_timeout", func(h *HTTPTuning) setter { return httpTimeout(&h.RequestTimeout) }),
+		each("idle_timeout", func(h *HTTPTuning) setter { return httpTimeout(&h.IdleTimeout) }),
+		each("inactivity_timeout", func(h *HTTPTuning) setter { return httpTimeout(&h.InactivityTimeout) }),
+		each("max_keepalive", func(h *HTTPTuning) setter { return limitOrUnlimited(&h.MaxRequests) }),
+		each("compress", func(h *HTTPTuning) setter { return boolChoice(&h.NoCompression, "false", "true") }),
+	}
+}
+
+// httpTimeout accepts milliseconds or infinity. It never stores 0, which selects the default.
+func httpTimeout(at *time.Duration) setter {
+	return func(s Setting) error {
+		err := milliseconds(at)(s)
+		if err == nil && *at == 0 {
+			*at = century
+		}
+		return err
+	}
+}
+
+// linuxOnly skips a setting on other systems.
+func linuxOnly(set setter) setter {
+	if runtime.GOOS != "linux" {
+		return func(Setting) error { return skippedValue("it is supported only on Linux") }
+	}
+	return set
+}
+
+func (t *Tuning) initialFrameMax(s Setting) error {
+	var n uint64
+	if frameSize(&n)(s) != nil || n < 4096 || n > maxInitialFrameMax {
+		return s.errorf("must be a size from 4096 to %d bytes", maxInitialFrameMax)
+	}
+	t.InitialFrameMax = n
+	return nil
+}
+
+func (t *Tuning) metricsFilter(s Setting) (err error) {
+	if t.MetricsFilter, err = regexp.Compile(s.Value); err != nil {
+		return s.errorf("must be a regular expression: %v", err)
+	}
+	return nil
+}
+
+// keyExchangeGroups maps Erlang's names to the groups that Go supports.
+var keyExchangeGroups = map[string]tls.CurveID{"x25519": tls.X25519, "secp256r1": tls.CurveP256,
+	"secp384r1": tls.CurveP384, "secp521r1": tls.CurveP521, "x25519mlkem768": tls.X25519MLKEM768,
+	"secp256r1mlkem768": tls.SecP256r1MLKEM768, "secp384r1mlkem1024": tls.SecP384r1MLKEM1024}
+
+// group appends a key exchange group, and skips one that Go does not support.
+func (t *TLS) group(s Setting) error {
+	id, ok := keyExchangeGroups[strings.ToLower(s.Value)]
+	if !ok {
+		return skippedValue("key exchange group " + s.Value + " is not supported")
+	}
+	t.Groups = append(t.Groups, id)
+	return nil
+}
+
+// limits returns r.Limits, which it creates on first use.
+func (r *RemoteDefinitions) limits() *TLS {
+	if r.Limits == nil {
+		r.Limits = &TLS{Depth: math.MaxUint8}
+	}
+	return r.Limits
+}
+
+// finishTuning checks the settings that depend on others.
+func (l *loader) finishTuning() {
+	o := l.options
+	const mode = "cluster_partition_handling"
+	pauses := slices.ContainsFunc(o.Settings, func(s Setting) bool { return s.Key == mode && s.Value == "pause_if_all_down" })
+	switch nodes := &o.Tuning.PauseIfAllDown; {
+	case pauses && len(*nodes) == 0:
+		l.problem(l.origin(mode), mode+" = pause_if_all_down is ignored: no nodes are listed, so the node never pauses",
+			"set "+mode+".pause_if_all_down.nodes.1 to a node name")
+	case !pauses && len(*nodes) > 0:
+		*nodes = nil
+		l.warn("%s.pause_if_all_down.nodes is ignored: it requires %s = pause_if_all_down", mode, mode)
+	}
+	l.checkLimitsApply(".supported_groups.", "key exchange group", func(name string) bool {
+		return keyExchangeGroups[strings.ToLower(name)] != 0
+	}, "")
+	isSuite := func(name string) bool { return new(TLS).cipher(Setting{Value: name}) == nil }
+	l.checkLimitsApply(".ciphers.", "cipher suite", isSuite, "definitions.tls")
+	l.checkLimitsApply(".ciphers.", "cipher suite", isSuite, "log.syslog")
+}
+
+// checkLimitsApply reports each list below prefix, such as PREFIX.ciphers.N, of which no element is
+// supported. Such a list is empty, and so allows all defaults.
+func (l *loader) checkLimitsApply(list, what string, supported func(string) bool, prefix string) {
+	usable := map[string]bool{}
+	var first []Setting
+	for _, s := range l.options.Settings {
+		if owner, _, found := strings.Cut(s.Key, list); found && strings.HasPrefix(s.Key, prefix) {
+			if _, seen := usable[owner]; !seen {
+				first = append(first, Setting{Key: owner, Origin: s.Origin})
+			}
+			usable[owner] = usable[owner] || supported(s.Value)
+		}
+	}
+	for _, s := range first {
+		if !usable[s.Key] {
+			l.problem(s.Origin, s.Key+strings.TrimSuffix(list, ".")+" is ignored: no listed "+what+
+				" is supported, so Go's defaults are allowed", "list a supported "+what)
+		}
+	}
+}

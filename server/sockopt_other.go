@@ -1,0 +1,8 @@
+//go:build !linux
+
+package server
+
+import "net"
+
+// setSystemOptions does nothing, because these options are supported only on Linux.
+func (*Sockets) setSystemOptions(*net.TCPConn) {}
