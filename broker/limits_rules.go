@@ -115,11 +115,12 @@ func (b *Broker) checkNewParameter(component string, pending int) error {
 	return invalidf("Validation failed\n\ncomponent %s is limited to %d\n", component, limit)
 }
 
-// checkGlobal refuses a global parameter that exceeds a limit. The parameters that a node stores at
-// startup are exempt, so that a low limit cannot prevent startup.
+// checkGlobal refuses a global parameter that exceeds a limit. The parameters that a node stores by
+// itself are exempt, so that a low limit cannot prevent startup.
 func (r *Rules) checkGlobal(name string, value []byte) error {
+	own := []string{"cluster_name", "cluster_tags", clusterIDName, meta.ImportedHashParameter, shrunkNodesParameter}
 	switch {
-	case slices.Contains([]string{"cluster_name", "cluster_tags", clusterIDName, ImportedHashParameter}, name):
+	case slices.Contains(own, name):
 	case r.GlobalNameLength > 0 && len(name) > r.GlobalNameLength:
 		return invalidf("the name of a global parameter has %d bytes, but runtime_parameters.global.max_name_length "+
 			"is %d; use a shorter name", len(name), r.GlobalNameLength)

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,4 +48,22 @@ func TestAccessLog(t *testing.T) {
 			t.Errorf("got %s", line)
 		}
 	}
+}
+
+// TestConfigProblemsInCluster checks that a node reports the configuration problems of its peers.
+func TestConfigProblemsInCluster(t *testing.T) {
+	t.Parallel()
+	first, address := clusterNodeOptions(t, "a")
+	second, _ := clusterNodeOptions(t, "b")
+	first.Web.ConfigProblems = []mgmt.ConfigProblem{{Origin: "file:1", Text: "key is ignored", Fix: "remove it"}}
+	start(t, first)
+	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+		t.Fatal(err)
+	}
+	b := start(t, second)
+	type finding struct{ Code, Text, Fix string }
+	await(t, "the second node reports the problem of the first", func() bool {
+		return slices.Contains(getJSON[[]finding](t, b, "/api/leveret/attention?all=true"),
+			finding{"configuration_error", "node a@127.0.0.1: file:1: key is ignored", "remove it; then restart the node"})
+	})
 }

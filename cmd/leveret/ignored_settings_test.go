@@ -190,6 +190,7 @@ func ignoredValuesSection(t *testing.T) string {
 		"cluster_partition_handling = pause_if_all_down",
 		"ssl_options.supported_groups.1 = ffdhe2048",
 		"channel_tx_message_max = many",
+		"distribution.listener.interface = eth0",
 		"auth_mechanisms.1 = RABBIT-CR-DEMO\nauth_mechanisms.2 = PLAIN",
 		"auth_mechanisms.1 = ANONYMOUS\nauth_mechanisms.2 = PLAIN",
 		"ssl_options.ciphers.1 = DHE-RSA-AES256-SHA\nssl_options.ciphers.2 = ECDHE-RSA-AES256-GCM-SHA384",
@@ -203,6 +204,7 @@ func ignoredApplicationsSection(t *testing.T) string {
 	return "A setting that has a key in ´rabbitmq.conf´ is treated like that key, and the application of a " +
 		"[plugin](#plugins) like\nthat plugin.\n\n" + exampleTable(t, "advanced.config",
 		"[{kernel, [{inet_dist_use_interface, {10,0,0,1}}]}].",
+		"[{kernel, [{inet_dist_listen_min, 35672}]}].",
 		"[{ssl, [{versions, ['tlsv1.3']}]}].",
 		"[{rabbit, [{any_other_key, 1}]}].",
 		"[{any_other_application, [{key, 1}]}].",

@@ -52,7 +52,8 @@ func (l *loader) finishPort(hasPeers bool) {
 		if _, err := netip.ParseAddr(s.Value); err == nil || s.Value == "localhost" {
 			ip = s.Value
 		} else { // the operator wants to restrict the port, so do not open it to all networks
-			l.warn("%s: %q is not an IP address; correct it, or set cluster.listen", s.Key, s.Value)
+			l.problem(s.Origin, s.Key+" is ignored: "+strconv.Quote(s.Value)+" is not an IP address",
+				"correct it, or set cluster.listen")
 			if !hasPeers {
 				ip = "127.0.0.1"
 			}

@@ -108,6 +108,8 @@ func ignoredClusterKeys() []key {
 			f+"{discovery_retry_limit,discovery_retry_interval}"),
 		internal("the supported discovery backends need no registration", f+"registration.enabled"),
 		internal("Leveret derives the peers from the pod's name and does not call the Kubernetes API", f+"k8s.*"),
+		internal("a node needs one inter-node port, and uses the first of the range",
+			"distribution.listener.port_range.max"),
 		internal("DNS discovery uses only the host name", f+"dns.*"),
 		missing("Leveret has no AWS, Consul or etcd peer discovery; use classic_config, dns or k8s",
 			f+"{aws,consul,etcd,proxy}.*"),

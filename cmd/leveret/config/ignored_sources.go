@@ -95,10 +95,21 @@ func (l *loader) ignoreApplication(file, name string, settings list) {
 	}
 	l.ignore(k, Setting{Key: "application " + name, Origin: file})
 	for _, s := range settings {
-		if option, _, _ := pair(s); name == "kernel" && option == "inet_dist_use_interface" {
-			l.problem(file, "inet_dist_use_interface is ignored: it does not restrict the inter-node port",
-				"set cluster.listen to IP:PORT and remove the setting")
+		if option, _, ok := pair(s); ok && name == "kernel" {
+			l.checkKernelOption(file, option)
 		}
+	}
+}
+
+// checkKernelOption reports an option of Erlang's kernel that sets the address of the inter-node
+// port. It does nothing for any other word.
+func (l *loader) checkKernelOption(origin, option string) {
+	switch option {
+	case "inet_dist_use_interface":
+		l.problem(origin, option+" is ignored: it does not restrict the inter-node port",
+			"set distribution.listener.interface and remove the setting")
+	case "inet_dist_listen_min":
+		l.warn("%s: %s is ignored: set distribution.listener.port_range.min instead", origin, option)
 	}
 }
 
@@ -125,6 +136,9 @@ func (l *loader) checkVariables() {
 	}
 	for _, name := range []string{"SERVER_ERL_ARGS", "SERVER_START_ARGS", "SERVER_ADDITIONAL_ERL_ARGS"} {
 		words := shellWords(l.environ[name])
+		for _, word := range words {
+			l.checkKernelOption(variableSetting(name, "", "").Origin, word)
+		}
 		n := slices.Index(words, "-proto_dist") + 1
 		if n > 0 && n < len(words) && strings.HasSuffix(words[n], "_tls") && l.options.Cluster.TLS.CertFile == "" {
 			l.problem(variableSetting(name, "", "").Origin,

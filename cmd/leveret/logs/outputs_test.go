@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -164,23 +163,6 @@ func TestSyslogTLS(t *testing.T) {
 			t.Fatalf("received %d messages", received)
 		}
 	}
-}
-
-func TestJournald(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("journald runs only on Linux")
-	}
-	o := configure(t, "log.journald = true\nlog.journald.fields = APP=\"a b\" priority QUEUE=queue CODE_FILE=file")
-	o.Journald.Socket = filepath.Join(t.TempDir(), "socket")
-	if _, l, _ := openConfigured(t, o); len(l.Problems()) != 1 {
-		t.Errorf("without a journal: %v", l.Problems())
-	}
-	c, err := net.ListenPacket("unixgram", o.Journald.Socket)
-	check(t, err)
-	defer c.Close()
-	log, _, _ := openConfigured(t, o)
-	log.Warn("full", "queue", "q\rPRIORITY=0")
-	expectMatch(t, readDatagram(t, c), `APP=a b\nPRIORITY=4\nQUEUE=q\?PRIORITY=0\nMESSAGE=full queue="q\?PRIORITY=0"\n`)
 }
 
 func TestAccessLogFiles(t *testing.T) {

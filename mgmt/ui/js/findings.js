@@ -63,7 +63,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
 function actionUrl(f) {
 	if (f.code === 'missing_protection') return link('policies')
 	if (f.code === 'guest') return link('users', 'guest')
-	if (['alarm', 'disk_stalled', 'certificate', 'nodes_away'].includes(f.code))
+	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'dead_letter_undeliverable' && f.evidence.exchange)
 		return link('exchanges', f.vhost, f.evidence.exchange)

@@ -193,6 +193,13 @@ export const findingTexts = {
 		action: 'View policies',
 		describe: e => `${e.key} has no effect on ${e.queue}${e.queues > 1 ? ` and ${e.queues - 1} more` : ''}.`,
 	},
+	configuration_error: {
+		title: 'Setting not in effect',
+		headline: 'A node runs without a configured setting.',
+		advice: 'Run leveret doctor for the fix.',
+		action: 'View node',
+		describe: () => null, // the server's text names the setting
+	},
 	certificate: {
 		title: 'Certificate expiry',
 		headline: 'A TLS certificate expires soon.',
