@@ -73,7 +73,8 @@ func New(opt Options) *Server {
 		return context.WithValue(context.Background(), controlKey{}, true)
 	}
 	scrapes := s.MetricsHandler()
-	s.metrics, s.secureMetrics = s.newTunedServer(scrapes, opt.Metrics.HTTP), s.newTunedServer(scrapes, opt.Metrics.HTTPS)
+	s.metrics = s.newTunedServer(scrapes, opt.Metrics.HTTP)
+	s.secureMetrics = s.newTunedServer(scrapes, opt.Metrics.HTTPS)
 	return s
 }
 

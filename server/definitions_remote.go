@@ -79,7 +79,8 @@ func (r RemoteDefinitions) tlsConfig() (*tls.Config, error) {
 	if r.Limits != nil {
 		o = *r.Limits
 	}
-	o.CAFile, o.CertFile, o.KeyFile, o.Password, o.VerifyPeer = r.CAFile, r.CertFile, r.KeyFile, r.Password, !r.Unverified
+	o.CAFile, o.CertFile, o.KeyFile, o.Password = r.CAFile, r.CertFile, r.KeyFile, r.Password
+	o.VerifyPeer = !r.Unverified
 	c, err := o.ClientConfig()
 	if err != nil {
 		return nil, fmt.Errorf("TLS for the definitions URL: %w", err)

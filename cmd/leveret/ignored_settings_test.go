@@ -187,6 +187,7 @@ func ignoredValuesSection(t *testing.T) string {
 	return "These keys work, except with some values. For some keys, an invalid value is reported like an ignored\n" +
 		"protection and the default applies; for all others, it prevents startup.\n\n" + exampleTable(t, "rabbitmq.conf",
 		"cluster_formation.peer_discovery_backend = consul",
+		"cluster_formation.classic_config.nodes.1 = rabbit@host1",
 		"cluster_partition_handling = pause_if_all_down",
 		"ssl_options.supported_groups.1 = ffdhe2048",
 		"channel_tx_message_max = many",

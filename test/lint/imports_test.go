@@ -99,6 +99,8 @@ var alsoInTests = map[string][]string{
 	"broker":            {"cluster/remote", "internal/trial"},
 	"server":            {"amqp/wire", "server/servertest"},
 	"server/servertest": {"server/servertest"},
+	"cmd/leveret":       {"queue", "server/servertest"},
+	"cmd/leveret/logs":  {"server/servertest"},
 	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
 }
 

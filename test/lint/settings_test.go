@@ -114,7 +114,7 @@ func (r fieldReads) key(field types.Object) string {
 // collect adds the reads in a file. Assigning to a field, appending to it and passing its address to
 // a setter are not reads. Converting a struct to another type reads all its fields.
 func (r fieldReads) collect(f *ast.File, info *types.Info) {
-	written := map[ast.Expr]bool{}
+	written, returned := map[ast.Expr]bool{}, map[ast.Expr]bool{}
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.AssignStmt:
@@ -124,8 +124,12 @@ func (r fieldReads) collect(f *ast.File, info *types.Info) {
 				}
 				written[target] = true
 			}
+		case *ast.ReturnStmt: // the caller may read through a returned address
+			for _, result := range n.Results {
+				returned[result] = true
+			}
 		case *ast.UnaryExpr:
-			written[n.X] = n.Op == token.AND && f.Name.Name == path.Base(configPackage)
+			written[n.X] = n.Op == token.AND && !returned[n] && f.Name.Name == path.Base(configPackage)
 		case *ast.CallExpr:
 			if id, ok := n.Fun.(*ast.Ident); ok && id.Name == "append" {
 				written[n.Args[0]] = true

@@ -191,8 +191,9 @@ func (l *loader) finishCluster() {
 		l.fail(fmt.Errorf("cluster.secret is missing: %s requires it; set cluster.secret or "+
 			"cluster.secret_file to the same secret on all nodes", reason))
 	default:
-		l.warn("cluster_formation.* is ignored and the node runs standalone: clustering requires a shared " +
-			"secret; set RABBITMQ_ERLANG_COOKIE or cluster.secret to the same value on all nodes")
+		l.problem(l.origin("cluster_formation.peer_discovery_backend"), "cluster_formation.* is ignored and the "+
+			"node runs standalone: clustering requires a shared secret",
+			"set RABBITMQ_ERLANG_COOKIE or cluster.secret to the same value on all nodes")
 		c.Seeds, c.DNSName, hasPeers = nil, "", false
 	}
 	l.finishPort(hasPeers)

@@ -25,7 +25,7 @@ func TestInterNodePort(t *testing.T) {
 	} {
 		o, err := loadCluster(t, c.text, cookie, c.variable)
 		if err != "" || o.Cluster.DefaultListen != c.listen || strings.Join(o.Cluster.Seeds, " ") != c.seeds ||
-			len(o.Warnings) != c.warnings {
+			len(o.Warnings)+len(o.Problems) != c.warnings {
 			t.Errorf("%q, %s: %s %q, error %q, warnings %q", c.text, c.variable, o.Cluster.DefaultListen,
 				o.Cluster.Seeds, err, o.Warnings)
 		}

@@ -31,7 +31,7 @@ const advanced = `%% a comment
    {hipe_compile, true}
  ]},
  {rabbitmq_management, [{listener, [{port, 15673}, {ip, "127.0.0.1"}]}, {rates_mode, none}]},
- {kernel, [{inet_dist_listen_min, 1}]}
+ {kernel, [{net_ticktime, 1}]}
 ].
 `
 

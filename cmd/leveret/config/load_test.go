@@ -360,7 +360,7 @@ func TestEnvironment(t *testing.T) {
 			}, []any{"error", "info", uint64(2 << 30), "none", 0}, ""},
 		{"argument overrides the file", `SERVER_ADDITIONAL_ERL_ARGS=-rabbit|heartbeat|7|+P|100 CONFIG_FILE=@/classic`,
 			func(o Options) any { return o.Limits.Heartbeat }, 7 * time.Second, ""},
-		{"Erlang VM arguments", `SERVER_START_ARGS=-kernel|inet_dist_listen_min|25672`,
+		{"Erlang VM arguments", `SERVER_START_ARGS=-kernel|net_ticktime|60`,
 			func(o Options) any { return o.Warnings },
 			[]string{"environment variable RABBITMQ_SERVER_START_ARGS: Erlang VM arguments are ignored"}, ""},
 		{"plugins", "ENABLED_PLUGINS=rabbitmq_management,rabbitmq_shovel", func(o Options) any { return o.Plugins },
