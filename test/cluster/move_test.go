@@ -68,7 +68,7 @@ func (n *node) mustRun(name, words string) string {
 // TestMoveRunningQueue moves queues there and back under load. No message may be nacked, lost,
 // duplicated or reordered, and consumers keep their subscriptions and unacknowledged messages.
 func TestMoveRunningQueue(t *testing.T) {
-	nodes := startCluster(t, 13, 3)
+	nodes := startCluster(t, 82, 3)
 	home := nodes[0]
 	home.open().Declare("held", true, nil)
 	home.open().Publish("held", amqp.Transient, "a", "b", "c", "d")
@@ -118,7 +118,7 @@ func TestMoveRunningQueue(t *testing.T) {
 // TestMoveSurvivesKill kills the source or the target in each phase. The move ends on one of the two
 // nodes, with every message.
 func TestMoveSurvivesKill(t *testing.T) {
-	nodes := startCluster(t, 16, 3)
+	nodes := startCluster(t, 93, 3)
 	observer, phases := nodes[2], []string{"preparing", "copying", "switching", ""}
 	for step, phase := range phases[:3] {
 		for victim := range 2 {

@@ -1,0 +1,42 @@
+package ctl
+
+import (
+	"errors"
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// TestDrainAsksOnTerminal checks that drain moves a queue only after a yes. The node refuses the
+// move, so the exit code shows whether drain tried it.
+func TestDrainAsksOnTerminal(t *testing.T) {
+	n := &fakeNode{responses: map[string]string{
+		"GET /api/overview":                   `200 {"node":"n@h"}`,
+		"POST /process/drain":                 `204 `,
+		"GET /api/nodes":                      `200 [{"name":"n@h","running":true,"being_drained":true},{"name":"m@h","running":true}]`,
+		"GET /api/queues":                     `200 [{"vhost":"/","name":"q","type":"classic","node":"n@h","durable":true,"messages":1}]`,
+		"POST /api/leveret/queues/%2F/q/move": `409 {"reason":"node m@h has a disk alarm"}`,
+	}}
+	socket := filepath.Join(n.serve(t), "ctl.sock")
+	for answer, tries := range map[string]bool{"y\n": true, "\n": false} {
+		master, program := terminal(t)
+		if _, err := master.WriteString(answer); err != nil {
+			t.Fatal(err)
+		}
+		root := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
+		root.AddCommand(Commands(func(bool) NodeLocation { return NodeLocation{Socket: socket} })...)
+		root.SetIn(program)
+		root.SetErr(program)
+		root.SetOut(io.Discard)
+		root.SetArgs([]string{"upgrade", "drain"})
+		err := root.Execute()
+		exit, failed := errors.AsType[*Exit](err)
+		if (err != nil) != tries || tries && (!failed || exit.Code != exitUnavailable ||
+			!strings.Contains(exit.Text, "1 of 1 queues were not moved")) {
+			t.Errorf("answer %q: %v", answer, err)
+		}
+	}
+}
