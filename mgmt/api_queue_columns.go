@@ -174,7 +174,8 @@ func (q *queueRow) mirrors(state int) any {
 // replica only because it was moved does not.
 func (q *queueRow) isMirrored() bool {
 	_, wanted := q.Effective["ha-mode"]
-	return q.is(classic) && (!q.SingleCopy() || wanted && !q.Exclusive && (!q.Unreplicated() || q.cache.c.srv.isStandalone()))
+	wanted = wanted && !q.Exclusive && (!q.Unreplicated() || q.cache.c.srv.isStandalone())
+	return q.is(classic) && (wanted || !q.SingleCopy())
 }
 
 // recoverable returns recoverable_slaves. As in RabbitMQ, it is null for a classic queue that is

@@ -19,6 +19,7 @@ type moveStatus struct {
 	Node     string
 	MovingTo string `json:"moving_to"`
 	Phase    string
+	Copied   int `json:"messages_copied"`
 }
 
 func movePath(queue string) string { return ":15672/api/leveret/queues/%2f/" + queue + "/move" }
@@ -100,7 +101,8 @@ func TestMoveRunningQueue(t *testing.T) {
 	}
 
 	// A moved queue looks like any other unreplicated queue.
-	if s := nodes[1].queueInfo("held"); s.Node != home.name(0) || s.Mirrors != nil || s.Recoverable != nil || s.Members != nil {
+	s := nodes[1].queueInfo("held")
+	if s.Node != home.name(0) || s.Mirrors != nil || s.Recoverable != nil || s.Members != nil {
 		t.Errorf("the moved queue is shown as %+v", s)
 	}
 	if row := string(home.get(":15672/api/queues/%2f/held?columns=availability,replicas,moving_to")); strings.TrimSpace(row) != `{"availability":"ok"}` {
@@ -126,11 +128,14 @@ func TestMoveSurvivesKill(t *testing.T) {
 			nodes[0].declareFilled(queue, nil, 500)
 			observer.startMove(queue, nodes[1].name(1))
 			for deadline := time.Now().Add(client.Timeout); ; { // without a pause, because the phases are short
-				if now := observer.moveStatus(queue).Phase; slices.Index(phases, now) >= step {
-					t.Logf("killing node %d in phase %q of %s", victim, now, queue)
+				if now := observer.moveStatus(queue); slices.Index(phases, now.Phase) >= step {
+					t.Logf("killing node %d during the move of %s: %+v", victim, queue, now)
+					if now.Phase == "switching" && now.Copied != 500 {
+						t.Errorf("the target took over with %d of 500 messages", now.Copied)
+					}
 					break
 				} else if time.Now().After(deadline) {
-					t.Fatalf("the move of %s stays in phase %s", queue, now)
+					t.Fatalf("the move of %s stays in phase %s", queue, now.Phase)
 				}
 			}
 			nodes[victim].Kill()

@@ -170,7 +170,9 @@ func (p *drainPlan) start(r *run, q Table) (m *queueMove, err error) {
 		return m, nil
 	}
 	err = fmt.Errorf("cannot move %s: no other node is running outside maintenance mode; start or revive one", m)
-	slices.SortFunc(p.targets, func(x, y string) int { return cmp.Or(cmp.Compare(p.load[x], p.load[y]), cmp.Compare(x, y)) })
+	slices.SortFunc(p.targets, func(x, y string) int {
+		return cmp.Or(cmp.Compare(p.load[x], p.load[y]), cmp.Compare(x, y))
+	})
 	for _, m.to = range p.targets {
 		if err = m.start(r); !hasStatus(err, http.StatusConflict) { // after a conflict, another node may have room
 			break

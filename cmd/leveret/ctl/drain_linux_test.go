@@ -18,7 +18,7 @@ func TestDrainAsksOnTerminal(t *testing.T) {
 		"POST /process/drain":                 `204 `,
 		"GET /api/nodes":                      `200 [{"name":"n@h","running":true,"being_drained":true},{"name":"m@h","running":true}]`,
 		"GET /api/queues":                     `200 [{"vhost":"/","name":"q","type":"classic","node":"n@h","durable":true,"messages":1}]`,
-		"POST /api/leveret/queues/%2F/q/move": `409 {"reason":"node m@h has a disk alarm"}`,
+		"POST /api/leveret/queues/%2F/q/move": `400 {"reason":"a mirroring policy places it"}`,
 	}}
 	socket := filepath.Join(n.serve(t), "ctl.sock")
 	for answer, tries := range map[string]bool{"y\n": true, "\n": false} {
