@@ -83,6 +83,13 @@ export const findingTexts = {
 		hasDetail: true,
 		describe: describeOnline,
 	},
+	node_down: {
+		title: 'Node down',
+		headline: 'The queue is not replicated, and its node is down.',
+		advice: 'Start the node.',
+		action: '',
+		describe: e => `${e.node} is down.`,
+	},
 	no_quorum: {
 		title: 'No quorum',
 		headline: 'A majority of the queue’s replicas is down or unreachable.',
