@@ -72,7 +72,10 @@ type Bind struct {
 }
 
 // credentials are the name and password that a user binds with.
-type credentials struct{ name, password string }
+type credentials struct {
+	name, password string
+	verified       bool // a server has accepted them; set before the login returns
+}
 
 // ldapBackend implements the ldap backend.
 type ldapBackend struct {
@@ -150,7 +153,7 @@ func (b *ldapBackend) authenticate(ctx context.Context, m *ldapUser, a *Attempt)
 		bindAs = m.vars.expandName(b.opt.UserBind)
 	}
 	if !a.Preauthenticated {
-		m.creds = &credentials{bindAs, a.Password}
+		m.creds = &credentials{name: bindAs, password: a.Password}
 	}
 	if b.opt.LookupAttribute != "" {
 		bind, err := b.opt.LookupBind.forUser(m)
@@ -169,6 +172,7 @@ func (b *ldapBackend) authenticate(ctx context.Context, m *ldapUser, a *Attempt)
 		return nil
 	}
 	_, err := withConn(ctx, b.pool, Bind{user: m.creds}, func(*ldapConn) (bool, error) { return true, nil })
+	m.creds.verified = err == nil
 	return err
 }
 

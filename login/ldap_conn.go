@@ -20,7 +20,7 @@ type ldapConn struct {
 	trace     *slog.Logger // logs every request; nil unless LDAP.Log is set
 	groupBase string       // search base for nested groups
 	bound     Bind         // identity of the current bind
-	idleSince time.Time    // when it was returned to the pool
+	idleSince time.Time    // when it was returned to the pool; zero for a new connection
 
 	onResponse func() // called after each response
 	failure    error  // why the connection is unusable; a query may have ignored this error
@@ -39,10 +39,12 @@ func (c *ldapConn) use(ctx context.Context, onResponse, f func()) {
 
 var errNoResponse = errors.New("the LDAP server did not respond in time")
 
-// finishRequest records the outcome of a request.
+// finishRequest records the outcome of a request. go-ldap reports a failed write as a plain error,
+// possibly before it notices that the connection is closed.
 func (c *ldapConn) finishRequest(err error) {
+	_, hasCode := errors.AsType[*ldap.Error](err)
 	switch {
-	case err != nil && c.IsClosing(),
+	case err != nil && (!hasCode || c.IsClosing()),
 		ldap.IsErrorAnyOf(err, ldap.ErrorNetwork, ldap.LDAPResultBusy, ldap.LDAPResultUnavailable):
 		c.failure = err
 	default:
@@ -106,6 +108,10 @@ func (c *ldapConn) search(
 }
 
 const noAttributes = "1.1" // requests no attributes; see RFC 4511
+
+// ping searches for the root entry, and sets c.failure if the server does not respond. A refusal is a
+// response too.
+func (c *ldapConn) ping() { _, _ = c.entryMatches("", "(objectClass=*)") }
 
 // entryMatches reports whether the entry dn matches filter. A missing entry is an error.
 func (c *ldapConn) entryMatches(dn, filter string) (bool, error) {

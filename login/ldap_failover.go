@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/go-ldap/ldap/v3"
 )
 
 // A server that drops packets looks the same as a slow one. The pool therefore does not abandon a
 // request that gets no response. It repeats the request on the next connection, and uses the first
 // result. A slow server keeps the whole timeout, and a dead one costs only the failover delay.
+// An unverified password is repeated later than other requests; see passwordGate.
 
 const (
 	maxFailoverDelay  = 2 * time.Second  // without any response, before the next connection is tried
@@ -40,7 +39,8 @@ func (p *ldapPool) failoverDelay() time.Duration {
 
 // withConn calls f with a connection that is bound as b, and fails over if the server does not
 // respond. f may run several times, also concurrently, so it must have no effect but its result.
-func withConn[T any](ctx context.Context, p *ldapPool, b Bind, f func(*ldapConn) (T, error)) (none T, _ error) {
+func withConn[T any](ctx context.Context, p *ldapPool, b Bind, f func(*ldapConn) (T, error)) (T, error) {
+	var none T
 	if err := context.Cause(ctx); err != nil {
 		return none, fmt.Errorf("%w: %w", errNoResponse, err)
 	}
@@ -48,7 +48,7 @@ func withConn[T any](ctx context.Context, p *ldapPool, b Bind, f func(*ldapConn)
 	defer attempts.Wait()
 	ctx, cancel := context.WithTimeout(ctx, p.opt.Timeout)
 	defer cancel()
-	targets, start := p.targets(), time.Now()
+	targets, start, gate := p.targets(), time.Now(), p.newPasswordGate()
 	outcomes := make(chan ldapOutcome[T], len(targets))
 	failures := make([]error, 0, len(targets)) // by started target; nil until it fails or stalls
 	stalled := time.NewTimer(p.failoverDelay())
@@ -60,7 +60,12 @@ func withConn[T any](ctx context.Context, p *ldapPool, b Bind, f func(*ldapConn)
 			failures, running = append(failures, nil), running+1
 			postpone()
 			attempts.Go(func() {
-				o := attempt(ctx, p, targets[n], b, postpone, f)
+				o := attempt(ctx, p, targets[n], postpone, func(c *ldapConn) (T, error) {
+					if err := gate.bind(ctx, c, b); err != nil {
+						return none, err
+					}
+					return f(c)
+				})
 				o.target = n
 				outcomes <- o
 			})
@@ -93,7 +98,7 @@ func withConn[T any](ctx context.Context, p *ldapPool, b Bind, f func(*ldapConn)
 
 // attempt runs a request on one target. It returns soon after ctx has ended.
 func attempt[T any](
-	ctx context.Context, p *ldapPool, t ldapTarget, b Bind, onResponse func(), f func(*ldapConn) (T, error),
+	ctx context.Context, p *ldapPool, t ldapTarget, onResponse func(), f func(*ldapConn) (T, error),
 ) (o ldapOutcome[T]) {
 	c := t.pooled
 	if c == nil {
@@ -101,11 +106,7 @@ func attempt[T any](
 			return o
 		}
 	}
-	c.use(ctx, onResponse, func() {
-		if o.err = c.bind(b); o.err == nil {
-			o.value, o.err = f(c)
-		}
-	})
+	c.use(ctx, onResponse, func() { o.value, o.err = f(c) })
 	o.failure = c.failure
 	p.put(c)
 	return o
@@ -136,8 +137,7 @@ func (p *ldapPool) targets() []ldapTarget {
 	return all
 }
 
-// probe marks a server as up if it responds to a search for its root entry, even with a refusal.
-// No login waits for a probe.
+// probe marks a server as up if it responds. No login waits for a probe.
 func (p *ldapPool) probe(s *ldapServer) {
 	ctx, cancel := context.WithTimeout(p.ctx, maxFailoverDelay)
 	defer cancel()
@@ -146,7 +146,7 @@ func (p *ldapPool) probe(s *ldapServer) {
 		return
 	}
 	defer c.close()
-	c.use(ctx, func() {}, func() { _, _ = c.search("", ldap.ScopeBaseObject, "(objectClass=*)", 1, noAttributes) })
+	c.use(ctx, func() {}, c.ping)
 	if c.failure == nil {
 		p.markUp(s)
 	}

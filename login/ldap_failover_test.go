@@ -26,6 +26,8 @@ const (
 	droppingSYNs  serverFault = "drops SYNs"
 	hanging       serverFault = "accepts connections and hangs"
 	hangingSearch serverFault = "hangs in searches"
+	hangingBind   serverFault = "hangs in binds"
+	slowBind      serverFault = "takes 4.5 s for a bind"
 	unavailable   serverFault = "responds with unavailable"
 	slow          serverFault = "takes 4 s for a response"
 )
@@ -102,12 +104,15 @@ func (n *ldapNetwork) serve(c net.Conn, host string, generation int) {
 		case fault == refusing:
 			return
 		case current != generation, fault == droppingSYNs, fault == hanging,
+			fault == hangingBind && op.Tag == ldap.ApplicationBindRequest,
 			fault == hangingSearch && op.Tag == ldap.ApplicationSearchRequest:
 			continue
 		case fault == unavailable:
 			code = ldap.LDAPResultUnavailable
 		case fault == slow:
 			time.Sleep(4 * time.Second)
+		case fault == slowBind && op.Tag == ldap.ApplicationBindRequest:
+			time.Sleep(4500 * time.Millisecond)
 		}
 		text := ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, "", "")
 		reply := func(tag ber.Tag, fields ...*ber.Packet) {
@@ -159,7 +164,7 @@ func TestLDAPFailover(t *testing.T) {
 					n.mustLogin()
 				}
 				n.set("a", fault)
-				if took, host := n.mustLogin(); took > 2*maxFailoverDelay || host != "b" {
+				if took, host := n.mustLogin(); took > maxFailoverDelay+5*time.Second || host != "b" {
 					t.Errorf("a %s: the first login took %v on %s", fault, took, host)
 				}
 				for range 3 {
@@ -249,6 +254,63 @@ func TestLDAPRefusalCausesNoFailover(t *testing.T) {
 		if log := n.log.String(); !strings.Contains(log, `msg="LDAP bind" server=a name=ann`) ||
 			!strings.Contains(log, `msg="LDAP search" server=a base="cn=admins"`) || strings.Contains(log, "s3cret") {
 			t.Errorf("log:\n%s", log)
+		}
+	})
+}
+
+// Slow servers get a wrong password only once, too.
+func TestSlowLDAPServersGetWrongPasswordOnce(t *testing.T) {
+	for _, fault := range []serverFault{slow, slowBind} {
+		for _, pooled := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				n := newLDAPNetwork(t, LDAP{})
+				if pooled {
+					n.mustLogin()
+				}
+				before := len(n.binds)
+				n.set("a", fault)
+				n.set("b", fault)
+				_, err := n.backend.Login(t.Context(), &Attempt{User: "ann", Password: "wrong"})
+				n.backend.pool.close()
+				n.served.Wait()
+				if binds := n.binds[before:]; !errors.Is(err, ErrRefused) || len(binds) != 1 {
+					t.Errorf("%s, pooled %v: %v, binds %q", fault, pooled, err, binds)
+				}
+			})
+		}
+	}
+}
+
+func TestLDAPFailoverFromHangingBind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newLDAPNetwork(t, LDAP{})
+		n.mustLogin()
+		n.set("a", hangingBind)
+		for _, want := range []time.Duration{5 * time.Second, 0} {
+			if took, host := n.mustLogin(); took != want || host != "b" {
+				t.Errorf("the login took %v on %s, want %v on b", took, host, want)
+			}
+		}
+	})
+}
+
+// unwritableConn is a connection whose reset only the writer has noticed.
+type unwritableConn struct{ net.Conn }
+
+func (unwritableConn) Write([]byte) (int, error) { return 0, syscall.EPIPE }
+
+func TestLDAPFailoverAfterFailedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newLDAPNetwork(t, LDAP{})
+		n.backend.pool.dialTCP = func(ctx context.Context, network, address string) (net.Conn, error) {
+			c, err := n.dial(ctx, network, address)
+			if strings.HasPrefix(address, "a:") {
+				c = unwritableConn{c}
+			}
+			return c, err
+		}
+		if took, host := n.mustLogin(); took != 0 || host != "b" {
+			t.Errorf("the login took %v on %s", took, host)
 		}
 	})
 }
