@@ -1,6 +1,7 @@
 package login
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,7 +47,10 @@ func (p *mockProvider) RoundTrip(r *http.Request) (*http.Response, error) {
 	} else {
 		(*p.jwks.Load())(w, r)
 	}
-	return w.Result(), r.Context().Err()
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return w.Result(), nil
 }
 
 func (p *mockProvider) serveKeys(f http.HandlerFunc) { p.jwks.Store(&f) }
@@ -106,6 +110,36 @@ func TestAcceptedIssuers(t *testing.T) {
 				t.Errorf("%+v, jwks_uri %q, %d static keys: %v", c, p.KeysURL, len(p.Keys), err)
 			}
 		}
+	}
+}
+
+// The login URL of one tenant is not an issuer for the resource servers of another.
+func TestBrowserIssuerStaysWithItsProvider(t *testing.T) {
+	o := OAuth2{
+		Resource:  Resource{ID: "mq"},
+		Resources: map[string]*Resource{"partner": {ProviderName: "other"}},
+		Providers: map[string]*Provider{"other": {}},
+	}
+	for _, clients := range []map[string]*PageClient{nil, {"partner": {Disabled: true}}} {
+		got := o.withBrowserIssuers(&Page{PageClient: PageClient{Issuer: "https://id.example/t1"}, Clients: clients})
+		if other := got.Providers["other"].OtherNames; len(got.OtherNames) != 1 || other != nil {
+			t.Errorf("the default provider accepts %q, and the other one %q", got.OtherNames, other)
+		}
+	}
+}
+
+func TestCancelledLoginDoesNotDelayIssuerDiscovery(t *testing.T) {
+	o := withKeysURL
+	o.Issuer = "https://internal.example"
+	p := newMockProvider(t, newSigners(t), o)
+	p.issuer = "https://public.example"
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 50 { // a cancelled call may also give up before the discovery
+		p.backend.keyrings[""].acceptsIssuer(ctx, p.issuer)
+	}
+	if _, err := p.login(map[string]any{"iss": p.issuer}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -60,9 +60,12 @@ func (k *keyring) discoveredIssuer(ctx context.Context) string {
 	if issuer != "" || k.now().Sub(k.discoveredAt) < minKeyFetchInterval {
 		return issuer
 	}
-	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
+	limited, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
-	d, err := discover(ctx, k.client, &k.opt)
+	d, err := discover(limited, k.client, &k.opt)
+	if ctx.Err() != nil { // the client has left, which must not delay the next login's discovery
+		return ""
+	}
 	k.discoveredAt = k.now()
 	if err != nil {
 		k.log.Warn("cannot look up the identity provider's issuer for a token with another iss claim", "err", err)

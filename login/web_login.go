@@ -195,7 +195,8 @@ func (o *Options) acceptsTokens() bool {
 }
 
 // withBrowserIssuers returns a copy of o in which each provider also accepts, as an issuer, the
-// URLs by which browsers reach it.
+// URLs by which browsers reach it. The top-level URL belongs to the default provider, and to another
+// one only through an enabled entry of p.Clients, because tenants can share their signing keys.
 func (o OAuth2) withBrowserIssuers(p *Page) OAuth2 {
 	all := map[string]*Provider{}
 	for name, provider := range o.Providers {
@@ -204,7 +205,8 @@ func (o OAuth2) withBrowserIssuers(p *Page) OAuth2 {
 	}
 	o.Providers = all
 	for _, b := range o.loginButtons(p) {
-		if of := cmp.Or(all[b.providerName], &o.Provider); b.client.Issuer != "" {
+		applies := b.providerName == o.DefaultProvider || b.explicit && !b.client.Disabled
+		if of := cmp.Or(all[b.providerName], &o.Provider); applies && b.client.Issuer != "" {
 			of.OtherNames = append(slices.Clip(of.OtherNames), b.client.Issuer)
 		}
 	}
