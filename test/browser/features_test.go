@@ -92,8 +92,9 @@ func TestHeaderAndOverview(t *testing.T) {
 		t.Error("the Admin tab is out of sight at 375 px")
 	}
 	p.emulate(1280, "light")
+	n.awaitAPI("leveret/queues/%2F/jobs/messages", `"min_age_ms":\d`)
 	p.navigate("#/queues/%2F/jobs")
-	await[bool](p, "the age of the message", `pageText().includes("≥ ") || button(scope, "Refresh").click()`)
+	p.see("≥ ")
 	p.click("Help")
 	p.do(chromedp.Navigate(await[string](p, "the link to the API", `button(scope, "HTTP API").href`)))
 	p.see("/api/queues/{vhost}/{queue}")

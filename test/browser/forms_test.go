@@ -169,7 +169,7 @@ func TestPolicyReplacementAndUndo(t *testing.T) {
 	n.Ready("orders")
 	p.click("Undo") // the old limit now drops a message, so Undo asks first
 	p.click("Save and remove 1 message")
-	p.see("max-length: 1")
+	p.wantNoUndo("Saved p.")
 	n.wantAPI("policies", before)
 }
 

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -123,32 +124,26 @@ func (n *node) callAPI(method, path, body string) string {
 	return string(text)
 }
 
-// awaitAPI waits until the response to a GET contains text.
-func (n *node) awaitAPI(path, text string) {
+// awaitAPI waits until the response to a GET matches a regular expression.
+func (n *node) awaitAPI(path, pattern string) {
 	n.t.Helper()
+	want := regexp.MustCompile(pattern)
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
-	for deadline := time.Now().Add(waitTimeout); !strings.Contains(n.callAPI("GET", path, ""), text); <-ticker.C {
+	for deadline := time.Now().Add(waitTimeout); !want.MatchString(n.callAPI("GET", path, "")); <-ticker.C {
 		if time.Now().After(deadline) {
-			n.t.Fatalf("waited for %s in %s", text, path)
+			n.t.Fatalf("waited for %s in %s", pattern, path)
 		}
 	}
 }
 
-// awaitSlowConsumer advances the clock until the broker reports a slow consumer. The broker must
-// see the same message unacknowledged both before and after a step of the clock.
+// awaitSlowConsumer ages the oldest delivery of a queue until the broker reports a slow consumer. The
+// step is more than half of the default consumer timeout, but does not reach it.
 func (n *node) awaitSlowConsumer(queue string) {
 	n.t.Helper()
-	ticker := time.NewTicker(500 * time.Millisecond)
-	defer ticker.Stop()
-	// The broker scans once a second.
-	for deadline := time.Now().Add(waitTimeout); !strings.Contains(n.callAPI("GET", "leveret/attention", ""),
-		`"slow_consumer"`); <-ticker.C {
-		if time.Now().After(deadline) {
-			n.t.Fatalf("the broker did not report the consumer of %s as slow", queue)
-		}
-		n.clock.advance(10 * time.Minute) // a consumer is slow after half of the consumer timeout
-	}
+	n.awaitAPI("queues/%2F/"+queue, `"oldest_delivery_at":1`) // the broker has noted the time of the delivery
+	n.clock.advance(16 * time.Minute)
+	n.awaitAPI("leveret/attention", `"slow_consumer"`)
 }
 
 // addUser creates a user with permissions in the default virtual host. The password equals the

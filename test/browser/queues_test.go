@@ -158,7 +158,7 @@ func TestRabbitMQLinksWork(t *testing.T) {
 	for _, c := range []struct{ hash, heading string }{
 		{"#/", "No problems found"}, {"#/queues", "Queues"}, {"#/exchanges/%2F/amq.topic", "amq.topic"},
 		{"#/exchanges/%2F/amq.default", "(default)"}, {"#/connections", "Connections"}, {connection, "worker"},
-		{"#/channels", "Connections"}, {strings.Replace(connection, "connections", "channels", 1) + "%20(1)",
+		{"#/channels", "Channels"}, {strings.Replace(connection, "connections", "channels", 1) + "%20(1)",
 			"worker"}, {"#/users/guest", "guest"}, {"#/vhosts/%2F", "/"},
 		{"#/policies/%2F/short%2Fterm", "short/term"}, {"#/queues/%2F/orders%2Feu%20100%25", "orders/eu 100%"},
 		{"#/feature-flags", "Feature flags"}, {"#/limits", "Limits"},

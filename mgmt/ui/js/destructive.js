@@ -108,8 +108,8 @@ export async function confirmDeleteQueue(vhost, queue) {
  * Reviews closing connections or cancelling a consumer. It warns about the exclusive and auto-delete queues that the
  * node would delete.
  * @param {string} vhost "" means all virtual hosts
- * @param {(connection: string, channel?: string, tag?: string) => boolean} isLeaving selects the connections that close,
- *   and the consumers that end
+ * @param {(connection: string, channel?: string, tag?: string) => boolean} isLeaving selects the connections that
+ *   close, and the consumers that end
  * @param {AbortSignal} signal
  * @returns {Promise<import('./dialog.js').Review>}
  */

@@ -124,6 +124,7 @@ export function showDialog(options) {
 			button.disabled = isSubmitting || !enabled || (!!confirmInput && confirmInput.value !== options.confirmText)
 		}
 		const cancel = h('button', { type: 'button', onclick: () => close(false) }, options.cancelLabel ?? 'Cancel')
+		const end = h('div.dialog-end', status, errorText, h('footer', options.footer, h('span.gap'), cancel, button))
 		const formElement = h(
 			'form',
 			{ novalidate: true },
@@ -136,7 +137,7 @@ export function showDialog(options) {
 					h('span', 'To confirm, type ', h('b.code', /** @type {string} */ (options.confirmText))),
 					confirmInput,
 				),
-			h('div.dialog-end', status, errorText, h('footer', options.footer, h('span.gap'), cancel, button)),
+			end,
 		)
 		const dialog = h('dialog', { 'aria-label': options.title }, formElement)
 		cancel.hidden = options.confirm === 'Close'
@@ -144,7 +145,12 @@ export function showDialog(options) {
 
 		/** @type {DialogHandle} */
 		const handle = {
-			setStatus: (...children) => setChildren(status, ...children),
+			setStatus(...children) {
+				setChildren(status, ...children)
+				// The status floats over a long form, and must not cover the field that the user is editing.
+				dialog.style.scrollPaddingBottom = `${end.offsetHeight + 8}px`
+				form.element.querySelector('input:focus, select:focus')?.scrollIntoView({ block: 'nearest' })
+			},
 			confirm(label, canSubmit = true, danger = options.danger) {
 				setChildren(button, label)
 				button.classList.toggle('danger', !!danger)

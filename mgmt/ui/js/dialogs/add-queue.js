@@ -46,7 +46,7 @@ export async function showAddQueueDialog() {
 	const advancedFields = all.filter(a => !basicArguments[a.name]).map(spec)
 	let values = () => /** @type {Record<string, any>} */ ({})
 	let vhostLoaded = Promise.resolve() // resolves when the form shows the defaults of the selected virtual host
-	const copy = () => {
+	const copy = async () => {
 		const { path, body } = buildRequest(values(), all)
 		return copyAsCurl(path, body)
 	}

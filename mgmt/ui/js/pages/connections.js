@@ -171,11 +171,11 @@ export default function page(main, { query, signal }) {
 			},
 			empty: () => 'No connections.',
 			columns: [
-				{ name: 'client', header: 'Client', showOnPhone: true, width: '16%', render: renderName },
-				{ ...textColumn('peer', 'Peer address'), width: '13%' },
+				{ name: 'client', header: 'Client', showOnPhone: true, width: '14%', render: renderName },
+				{ ...textColumn('peer', 'Peer address'), width: '12%' },
 				{ ...textColumn('tls', 'TLS'), width: '56px', title: 'TLS version' },
 				textColumn('user', 'User'),
-				showVhost && textColumn('vhost', 'Virtual host'),
+				showVhost && { ...textColumn('vhost', 'Virtual host'), width: '96px' },
 				{
 					name: 'state',
 					header: 'State',
@@ -212,8 +212,9 @@ export default function page(main, { query, signal }) {
 					num: true,
 					render: (td, c) => numberCell(td, `${formatSize(Math.round(c.out))}/s`),
 				},
-				{ ...textColumn('library', 'Library'), wideOnly: true },
-				session.nodes > 1 && { ...textColumn('node', 'Node'), wideOnly: true },
+				// There is no space for both; the connection's page shows the library too.
+				session.nodes < 2 && { ...textColumn('library', 'Library'), wideOnly: true, width: '10%' },
+				session.nodes > 1 && { ...textColumn('node', 'Node'), wideOnly: true, width: '10%' },
 				{
 					name: 'since',
 					header: 'Uptime',

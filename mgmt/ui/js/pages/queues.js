@@ -50,6 +50,7 @@ const [first, ...columns] = [
 	{
 		name: 'vhost',
 		header: 'Virtual host',
+		width: '96px',
 		unsortable: true,
 		render: (td, q) => {
 			setText(td, q.vhost)
@@ -94,7 +95,7 @@ const nodeColumn = {
 	name: 'node',
 	header: 'Node',
 	wideOnly: true,
-	width: '12%',
+	width: '10%',
 	render: (td, q) => {
 		setText(td, q.node ?? '')
 		setAttr(td, 'title', q.node ?? null)
@@ -106,12 +107,12 @@ const nodeColumn = {
  * @type {import('../table.js').Column<Row>}
  */
 const replicasColumn = {
-	name: 'replicas',
+	name: 'replicas_online',
 	header: 'Replicas',
 	title: 'Replicas that are online and in sync',
 	num: true,
 	unsortable: true,
-	width: '80px',
+	width: '72px',
 	render: (td, q) => {
 		setText(td, q.replicas ? `${formatCount(q.replicas_online ?? NaN)} of ${q.replicas}` : '')
 		td.classList.toggle('warning', q.availability === 'degraded')
@@ -212,7 +213,7 @@ export default async function page(main, { query, signal }) {
 	const list = virtualTable({
 		label: 'Queues',
 		columns: [
-			...(session.nodes > 1 ? [{ ...first, width: '18%' }] : [first]),
+			...(session.nodes > 1 ? [{ ...first, width: '16%' }] : [first]),
 			...(scope.vhost || session.vhosts.length < 2 ? columns.filter(c => c.name !== 'vhost') : columns),
 			session.nodes > 1 && replicasColumn,
 			session.nodes > 1 && nodeColumn,
