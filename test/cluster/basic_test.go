@@ -15,7 +15,7 @@ import (
 // TestDefinitionsAreVisibleOnAllNodes checks that a queue that was declared through one node can be
 // used through the other nodes immediately.
 func TestDefinitionsAreVisibleOnAllNodes(t *testing.T) {
-	nodes := startCluster(t, 10, 3)
+	nodes := startCluster(t, 3)
 	a, b, c := nodes[0].open(), nodes[1].open(), nodes[2].open()
 	for i := range 20 {
 		q := fmt.Sprint("q", i)
@@ -61,7 +61,7 @@ func declareConcurrently(t *testing.T, nodes []*node) {
 // the home node of a durable queue is down, and that the queue has every message when the node
 // returns.
 func TestClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
-	nodes := startCluster(t, 20, 3)
+	nodes := startCluster(t, 3)
 	home, here := nodes[1], nodes[0].open()
 	home.open().Declare("work", true, nil)
 	var bodies []string
@@ -91,7 +91,7 @@ func TestClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
 	}
 	ch := nodes[0].open()
 	_, err = ch.QueuePurge("work", false)
-	want := fmt.Sprintf("NOT_FOUND - home node 'n1@%s21' of durable queue 'work' in vhost '/' is down or inaccessible", nodeSubnet)
+	want := fmt.Sprintf("NOT_FOUND - home node '%s' of durable queue 'work' in vhost '/' is down or inaccessible", nodes[1].name(1))
 	if e, ok := err.(*amqp.Error); !ok || e.Code != amqp.NotFound || e.Reason != want {
 		t.Errorf("purge: %v, want %s", err, want)
 	}
@@ -121,7 +121,7 @@ func TestClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
 // TestExclusiveQueueNameIsFreedWhenItsNodeDies checks that a client whose node has died can declare
 // its exclusive queue again through another node.
 func TestExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
-	nodes := startCluster(t, 30, 3)
+	nodes := startCluster(t, 3)
 	ch, err := amqp.Dial(nodes[2].URL())
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
 // queues of a dead node are nacked until the cluster has deleted these queues, with their bindings
 // and auto-delete exchanges.
 func TestTransientQueuesAreDeletedWithTheirNode(t *testing.T) {
-	nodes := startCluster(t, 132, 3)
+	nodes := startCluster(t, 3)
 	doomed, survivor := nodes[2].open(), nodes[0].open()
 	if err := survivor.ExchangeDeclare("news", "fanout", false, true, false, false, nil); err != nil {
 		t.Fatal(err)
@@ -180,7 +180,7 @@ func TestTransientQueuesAreDeletedWithTheirNode(t *testing.T) {
 // TestNodeServesLocalQueuesWithoutMajority kills all nodes and starts one. It must serve its
 // classic queues before the other nodes return.
 func TestNodeServesLocalQueuesWithoutMajority(t *testing.T) {
-	nodes := startCluster(t, 40, 3)
+	nodes := startCluster(t, 3)
 	nodes[1].open().Declare("work", true, nil)
 	nodes[1].open().Publish("work", amqp.Persistent, "kept")
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group
@@ -200,7 +200,7 @@ func TestNodeServesLocalQueuesWithoutMajority(t *testing.T) {
 // TestListsAgree checks that every node reports the same queues and consumers, wherever the queues
 // and their clients are.
 func TestListsAgree(t *testing.T) {
-	nodes := startCluster(t, 110, 3)
+	nodes := startCluster(t, 3)
 	home, near, far := nodes[0].open(), nodes[1].open(), nodes[2].open()
 	single := amqp.Table{"x-single-active-consumer": true}
 	home.Declare("shared", true, nil)

@@ -19,7 +19,7 @@ import (
 // while nodes are frozen, partitioned and killed. The history must be linearizable: each operation
 // appears to take effect at one instant between its request and its response.
 func TestDefinitionsAreLinearizable(t *testing.T) {
-	nodes := startCluster(t, 200, 3)
+	nodes := startCluster(t, 3)
 	p := &scenario{began: time.Now()}
 	p.nextPhase()
 	callers := make([]*historyClient, 9)

@@ -12,7 +12,7 @@ import (
 // again, but cannot be deleted with if-empty. It also checks that a mirrored auto-delete queue is
 // deleted when it loses its leader and its only consumer together.
 func TestDeleteUnavailableQueues(t *testing.T) {
-	nodes := startCluster(t, 35, 3)
+	nodes := startCluster(t, 3)
 	lost, survivor := nodes[2], nodes[0]
 	survivor.put("vhosts/other", "")
 	survivor.put("permissions/other/guest", `{"configure":".*","write":".*","read":".*"}`)

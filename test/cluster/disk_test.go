@@ -93,7 +93,7 @@ func consumeRange(n *node, queue string, count int) {
 // the node that lacks the newest messages, it would form a majority. It must therefore not vote,
 // and must resynchronize from the node that has these messages.
 func TestStaleNodeResynchronizes(t *testing.T) {
-	nodes := startCluster(t, 120, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	publishRange(nodes[0], "work", 0, 100)
 	nodes[2].Stop()
@@ -275,7 +275,7 @@ func (n *node) startOrSalvage() {
 // TestCorruptNodeResynchronizes corrupts the files of one node in several ways. Each time, its
 // replicas must return to being in sync, and no confirmed message may be lost.
 func TestCorruptNodeResynchronizes(t *testing.T) {
-	nodes := startCluster(t, 123, 3)
+	nodes := startCluster(t, 3)
 	victim := nodes[2]
 	victim.open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group
@@ -305,7 +305,7 @@ func TestCorruptNodeResynchronizes(t *testing.T) {
 // times. The stale nodes wait, and do not vote, until the operator declares with force_boot that no
 // newer data exists.
 func TestRestoreAllNodesFromSnapshots(t *testing.T) {
-	nodes := startCluster(t, 129, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group
 	var copies []string

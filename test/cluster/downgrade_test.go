@@ -12,7 +12,7 @@ import (
 // the node until the stateful exchanges are deleted.
 func TestDowngradedNodeIsRefusedWhileStateQueuesExist(t *testing.T) {
 	released := harness.Released(t, harness.Release2)
-	nodes := prepareCluster(t, 196, 3, "")
+	nodes := prepareCluster(t, 3, "")
 	launchCluster(t, nodes)
 	ch := nodes[0].open()
 	declareStateful(t, ch)

@@ -129,7 +129,7 @@ func checkLocalRandom(t *testing.T, nodes []*node) {
 
 // TestExchangeStateSurvivesItsNode kills and forgets the node that declared the exchanges and leads their state.
 func TestExchangeStateSurvivesItsNode(t *testing.T) {
-	nodes := startCluster(t, 182, 3)
+	nodes := startCluster(t, 3)
 	declareStateful(t, nodes[2].open())
 	for i, n := range nodes {
 		publishStateful(t, n.open(), fmt.Sprint("m", i), "same")
@@ -149,7 +149,7 @@ func TestExchangeStateSurvivesItsNode(t *testing.T) {
 // TestExchangeStateMigratesAfterUpgrade stores state on a released node, upgrades the nodes one by one, and then
 // kills that node.
 func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
-	nodes := prepareCluster(t, 185, 3, "")
+	nodes := prepareCluster(t, 3, "")
 	released := harness.Released(t, harness.Release2)
 	nodes[2].UseBinary(released)
 	launchCluster(t, nodes)
@@ -171,7 +171,7 @@ func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
 // TestStateQueuesFollowOperatorCommands shrinks a state queue to one replica, and then forgets that replica's node.
 func TestStateQueuesFollowOperatorCommands(t *testing.T) {
 	const state = "amq.state.delayed.later"
-	nodes := startCluster(t, 188, 3)
+	nodes := startCluster(t, 3)
 	ch := nodes[0].open()
 	if err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}); err != nil {
 		t.Fatal(err)

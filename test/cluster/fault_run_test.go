@@ -92,7 +92,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
-	nodes := prepareCluster(t, 204, *faultsNodes, "disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
+	nodes := prepareCluster(t, *faultsNodes, "disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {
 		n.mountSmallDisk()

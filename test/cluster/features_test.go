@@ -199,7 +199,7 @@ func expectBodies(t *testing.T, ch *client.Channel, queue, want string) {
 // TestQueueFeaturesSurviveFailover checks that each feature of quorum queues keeps its state and
 // its behaviour when the leader is killed.
 func TestQueueFeaturesSurviveFailover(t *testing.T) {
-	nodes := startClusterWith(t, 160, 3, "compatibility = 4.3\n")
+	nodes := startClusterWith(t, 3, "compatibility = 4.3\n")
 	home := nodes[0].open()
 	checks := make([]func(*testing.T), len(features))
 	var all sync.WaitGroup

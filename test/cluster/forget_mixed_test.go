@@ -12,7 +12,7 @@ import (
 // that were published to it, so the command must warn.
 func TestForgetNamesUnreplicatedDelayedMessages(t *testing.T) {
 	released := harness.Released(t, harness.Release2)
-	nodes := prepareCluster(t, 193, 3, "")
+	nodes := prepareCluster(t, 3, "")
 	nodes[2].UseBinary(released)
 	launchCluster(t, nodes)
 	declareStateful(t, nodes[0].open())

@@ -14,16 +14,19 @@ import (
 // duplicate name, and that the node logs the reason. Neither such nodes nor garbage on the
 // inter-node port may disturb the cluster.
 func TestInvalidNodesCannotJoin(t *testing.T) {
-	nodes := startCluster(t, 80, 2)
+	t.Parallel()
+	first := reserveAddresses(3)
+	nodes := []*node{prepareNode(t, first, 0, 2, "secret", ""), prepareNode(t, first, 1, 2, "secret", "")}
+	launchCluster(t, nodes)
 	ch := nodes[0].open()
 	ch.Declare("q", true, nil)
 	t.Run("garbage", func(t *testing.T) { sendGarbage(t, nodes[0]) })
 	for _, c := range []struct{ name, secret, extraConfig, says string }{
 		{"another secret", "wrong", "", "does not have this cluster's secret"},
-		{"a name that is taken", "secret", fmt.Sprintf("node_name = n0@%s80\n", nodeSubnet), fmt.Sprintf("the cluster has a node n0@%s80", nodeSubnet)},
+		{"a name that is taken", "secret", "node_name = " + nodes[0].name(0) + "\n", "the cluster has a node " + nodes[0].name(0)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			n := prepareNode(t, 80, 2, 2, c.secret, c.extraConfig)
+			n := prepareNode(t, first, 2, 2, c.secret, c.extraConfig)
 			n.Launch()
 			eventually(t, "the node logs why it is refused", func() bool { return strings.Contains(n.Output(), c.says) })
 			if strings.Contains(n.Output(), "bootstrapped a new cluster") {

@@ -116,7 +116,7 @@ func (o *orderedTraffic) finish(n *node) {
 // changing the policy. No message may be lost, duplicated or reordered, no consumer may be
 // cancelled, and deliveries from before the change can still be settled.
 func TestMirrorRunningQueue(t *testing.T) {
-	nodes := startCluster(t, 43, 3)
+	nodes := startCluster(t, 3)
 	home := nodes[0]
 	home.open().Declare("held", false, nil)
 	home.open().Publish("held", amqp.Transient, "a", "b", "c", "d", "e", "f", "g", "h")
@@ -163,7 +163,7 @@ func TestMirrorRunningQueue(t *testing.T) {
 // crash, including the transient messages that were in memory or spilled to disk, their priorities,
 // and their redelivered flags.
 func TestConvertedQueueRestarts(t *testing.T) {
-	n := startCluster(t, 47, 2)[0]
+	n := startCluster(t, 2)[0]
 	ch := n.open()
 	ch.Declare("work", true, amqp.Table{"x-max-priority": 5})
 	padding := strings.Repeat(".", 1<<20) // twelve of these do not fit in the queue's memory

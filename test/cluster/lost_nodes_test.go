@@ -14,7 +14,7 @@ import (
 // TestForgetOneOfTwoReplicas permanently loses one of the two nodes that store a queue. Once that
 // node is forgotten, the queue must continue on the other node, and gain a replica on the third.
 func TestForgetOneOfTwoReplicas(t *testing.T) {
-	nodes := startCluster(t, 225, 3)
+	nodes := startCluster(t, 3)
 	ch := nodes[1].open()
 	ch.Declare("pair", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2})
 	ch.Close()
@@ -39,7 +39,7 @@ func TestForgetOneOfTwoReplicas(t *testing.T) {
 // TestForgetOneOfTwoReplicasWhileBothAreDown forgets one of a queue's two nodes while the other is
 // down too. When the other node returns, the queue must continue there with its messages.
 func TestForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
-	nodes := startCluster(t, 170, 5)
+	nodes := startCluster(t, 5)
 	ch := nodes[0].open()
 	ch.Declare("pair", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2})
 	ch.Close()
@@ -73,7 +73,7 @@ func TestForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
 // procedure, the third node must continue alone with all confirmed messages, and new nodes can join
 // it.
 func TestRecoverFromLossOfMajority(t *testing.T) {
-	nodes := startCluster(t, 228, 3)
+	nodes := startCluster(t, 3)
 	first, third := nodes[0].open(), nodes[2].open()
 	first.Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	first.Declare("lost", true, nil)

@@ -15,7 +15,7 @@ import (
 // counter above 2^55 and then lost the logs of newer replicated queues at each startup. This
 // version must read those logs, and its own queues must survive a restart too.
 func TestUpgradeOfQueuesWithMarkedIDs(t *testing.T) {
-	nodes := prepareCluster(t, 90, 3, "")
+	nodes := prepareCluster(t, 3, "")
 	restart := func(binary string, stopped func(n *node)) {
 		for _, n := range nodes {
 			n.Kill()

@@ -13,7 +13,7 @@ import (
 // TestReplicaManagementAPI adds and removes replicas of quorum queues, and rebalances their
 // leaders, through the management API.
 func TestReplicaManagementAPI(t *testing.T) {
-	nodes := startCluster(t, 126, 3)
+	nodes := startCluster(t, 3)
 	ch := nodes[0].open()
 	for i := range 6 {
 		ch.Declare(fmt.Sprint("q", i), true, amqp.Table{"x-queue-type": "quorum"})
@@ -21,7 +21,7 @@ func TestReplicaManagementAPI(t *testing.T) {
 	publishRange(nodes[0], "q0", 0, 100)
 	replicas := func(method, queue, action string, node int, want string) {
 		t.Helper()
-		_, err := nodes[0].request(method, ":15672/api/queues/quorum/%2F/"+queue+"/replicas/"+action, fmt.Sprintf(`{"node":"n%d@%s%d"}`, node, nodeSubnet, 126+node))
+		_, err := nodes[0].request(method, ":15672/api/queues/quorum/%2F/"+queue+"/replicas/"+action, fmt.Sprintf(`{"node":%q}`, nodes[node].name(node)))
 		if got := fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s %s on node %d: %s, want %s", action, queue, node, got, want)
 		}
@@ -67,12 +67,12 @@ func TestReplicaManagementAPI(t *testing.T) {
 	replicas(http.MethodDelete, "q0", "delete", 1, "the queue would lose its quorum")
 	nodes[1].Start()
 	eventually(t, "the replica of the second node can be removed", func() bool {
-		_, err := nodes[0].request(http.MethodDelete, ":15672/api/queues/quorum/%2F/q0/replicas/delete", fmt.Sprintf(`{"node":"n1@%s127"}`, nodeSubnet))
+		_, err := nodes[0].request(http.MethodDelete, ":15672/api/queues/quorum/%2F/q0/replicas/delete", fmt.Sprintf(`{"node":%q}`, nodes[1].name(1)))
 		return err == nil
 	})
 	replicas(http.MethodDelete, "q0", "delete", 0, "last_node")
 	for _, i := range []int{1, 2} {
-		if _, err := nodes[0].request(http.MethodPost, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/n%d@%s%d/grow", i, nodeSubnet, 126+i), `{"vhost_pattern":".*","queue_pattern":"^q0$","strategy":"all"}`); err != nil {
+		if _, err := nodes[0].request(http.MethodPost, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/%s/grow", nodes[i].name(i)), `{"vhost_pattern":".*","queue_pattern":"^q0$","strategy":"all"}`); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -81,7 +81,7 @@ func TestReplicaManagementAPI(t *testing.T) {
 
 	nodes[2].Kill()
 	eventually(t, "the replicas of a dead node can be removed", func() bool {
-		_, err := nodes[0].request(http.MethodDelete, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/n2@%s128/shrink", nodeSubnet), "")
+		_, err := nodes[0].request(http.MethodDelete, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/%s/shrink", nodes[2].name(2)), "")
 		return err == nil && !strings.Contains(string(nodes[0].get(":15672/api/queues?columns=members")), "n2@")
 	})
 	nodes[2].Start()
@@ -90,12 +90,12 @@ func TestReplicaManagementAPI(t *testing.T) {
 // TestStatusNamesAwaitedNodes checks that the status command names the nodes that a starting node
 // waits for.
 func TestStatusNamesAwaitedNodes(t *testing.T) {
-	nodes := prepareCluster(t, 249, 3, "")
+	nodes := prepareCluster(t, 3, "")
 	nodes[0].Launch()
 	eventually(t, "status names the missing nodes", func() bool {
 		output, err := nodes[0].ctl("status")
 		return err != nil && strings.Contains(output, "it is waiting for: ") &&
-			strings.Contains(output, fmt.Sprint(nodeSubnet, "250:25672 is unreachable")) &&
+			strings.Contains(output, fmt.Sprint(nodeSubnet, nodes[1].number, ":25672 is unreachable")) &&
 			strings.Contains(output, "start the missing nodes")
 	})
 	nodes[1].Launch()

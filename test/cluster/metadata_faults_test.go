@@ -13,7 +13,7 @@ import (
 // and on the others declare and delete queues. In the end all nodes must have the same definitions,
 // and the queues on the other nodes must have delivered every message exactly once.
 func TestFaultsDuringMetadataChanges(t *testing.T) {
-	nodes := startCluster(t, 70, 3)
+	nodes := startCluster(t, 3)
 	all := startTraffic(t, nodes[:2])
 	r := rand.New(rand.NewPCG(1, uint64(time.Now().UnixNano())))
 	rounds := 4

@@ -29,12 +29,12 @@ func (n *node) acceptsAMQP() bool {
 // pause_minority or pause_if_all_down, the node also closes its client connections and its AMQP port
 // until the partition heals.
 func TestMinorityIsNotReadyAndPauses(t *testing.T) {
-	nodes := prepareCluster(t, 135, 3, fixedLeaders)
+	nodes := prepareCluster(t, 3, fixedLeaders)
 	pausing, other := nodes[2], nodes[1]
-	pausing.configure(clusterConfig(135, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
+	pausing.configure(clusterConfig(nodes[0].number, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
 	for i := range 2 { // both list the node other, which therefore never pauses
-		nodes[i].configure(clusterConfig(135, i, 3, "secret") + "cluster_partition_handling = pause_if_all_down\n" +
-			"cluster_partition_handling.pause_if_all_down.nodes.1 = n1@" + nodeSubnet + "136\n")
+		nodes[i].configure(clusterConfig(nodes[0].number, i, 3, "secret") + "cluster_partition_handling = pause_if_all_down\n" +
+			"cluster_partition_handling.pause_if_all_down.nodes.1 = " + other.name(1) + "\n")
 	}
 	launchCluster(t, nodes)
 	for _, n := range nodes {

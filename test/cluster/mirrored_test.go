@@ -52,7 +52,7 @@ func (n *node) name(i int) string { return fmt.Sprintf("n%d@%s%d", i, nodeSubnet
 // TestMirroredQueuesSurviveFailover checks that ha-mode policies replicate classic queues, and that
 // these queues keep their classic behaviour and survive the loss of a node.
 func TestMirroredQueuesSurviveFailover(t *testing.T) {
-	nodes := startCluster(t, 146, 3)
+	nodes := startCluster(t, 3)
 	names := make([]string, 3)
 	for i, n := range nodes {
 		names[i] = n.name(i)
@@ -175,7 +175,7 @@ func declareShortLivedMirrors(t *testing.T, doomed, survivor *node) (check func(
 // TestPolicyMirrorsExistingQueue checks that a queue that is older than its policy gains mirrors
 // and keeps its messages and bindings, even if its home node restarts during the conversion.
 func TestPolicyMirrorsExistingQueue(t *testing.T) {
-	nodes := startCluster(t, 149, 3)
+	nodes := startCluster(t, 3)
 	ch := nodes[1].open()
 	ch.Declare("work", true, nil)
 	if err := ch.QueueBind("work", "key", "amq.direct", false, nil); err != nil {

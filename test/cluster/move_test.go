@@ -69,7 +69,7 @@ func (n *node) mustRun(name, words string) string {
 // TestMoveRunningQueue moves queues there and back under load. No message may be nacked, lost,
 // duplicated or reordered, and consumers keep their subscriptions and unacknowledged messages.
 func TestMoveRunningQueue(t *testing.T) {
-	nodes := startCluster(t, 82, 3)
+	nodes := startCluster(t, 3)
 	home := nodes[0]
 	home.open().Declare("held", true, nil)
 	home.open().Publish("held", amqp.Transient, "a", "b", "c", "d")
@@ -120,7 +120,7 @@ func TestMoveRunningQueue(t *testing.T) {
 // TestMoveSurvivesKill kills the source or the target in each phase. The move ends on one of the two
 // nodes, with every message.
 func TestMoveSurvivesKill(t *testing.T) {
-	nodes := startCluster(t, 93, 3)
+	nodes := startCluster(t, 3)
 	observer, phases := nodes[2], []string{"preparing", "copying", "switching", ""}
 	for step, phase := range phases[:3] {
 		for victim := range 2 {
@@ -152,7 +152,7 @@ func TestMoveSurvivesKill(t *testing.T) {
 // TestMoveIsAborted checks that the queue stays on its node and keeps working if the operator
 // cancels the move, or the target gets an alarm or stays down.
 func TestMoveIsAborted(t *testing.T) {
-	nodes := startCluster(t, 23, 3)
+	nodes := startCluster(t, 3)
 	source, target, to := nodes[0], nodes[1], nodes[1].name(1)
 	awaitVoters(t, nodes)
 	source.declareFilled("work", nil, 100)
@@ -197,7 +197,7 @@ func TestMoveIsAborted(t *testing.T) {
 
 // TestMoveRefusals checks that each refusal names its cause and changes nothing.
 func TestMoveRefusals(t *testing.T) {
-	nodes := startCluster(t, 26, 3)
+	nodes := startCluster(t, 3)
 	home, target, to := nodes[0], nodes[1], nodes[1].name(1)
 	awaitVoters(t, nodes)
 	home.declareFilled("work", nil, 10)
@@ -244,7 +244,7 @@ func TestMoveRefusals(t *testing.T) {
 }
 
 func TestMoveRefusedDuringUpgrade(t *testing.T) {
-	nodes := prepareCluster(t, 38, 2, "")
+	nodes := prepareCluster(t, 2, "")
 	nodes[1].UseBinary(harness.Released(t, harness.Release2))
 	launchCluster(t, nodes)
 	for i, n := range nodes {
@@ -258,7 +258,7 @@ func TestMoveRefusedDuringUpgrade(t *testing.T) {
 // TestDrainMovesQueues empties a node with drain, and then checks the moved queues across a crash
 // and a restore of their new node.
 func TestDrainMovesQueues(t *testing.T) {
-	nodes := startCluster(t, 55, 3)
+	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[0].declareFilled("classic", nil, 50)
 	nodes[0].declareFilled("single", quorumArguments(1), 50)

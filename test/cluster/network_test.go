@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -62,6 +63,23 @@ func sh(script string) error {
 		return fmt.Errorf("%s: %w: %s", strings.TrimSpace(script), err, out)
 	}
 	return nil
+}
+
+var (
+	addressMu   sync.Mutex // guards nextAddress
+	nextAddress = 2        // 1 belongs to the bridges
+)
+
+// reserveAddresses returns the first of count consecutive numbers for newNamespace. Numbers are
+// reused only after all others were used, by when their tests have long ended.
+func reserveAddresses(count int) (first int) {
+	addressMu.Lock()
+	defer addressMu.Unlock()
+	if nextAddress+count > 255 {
+		nextAddress = 2
+	}
+	first, nextAddress = nextAddress, nextAddress+count
+	return first
 }
 
 // namespace is the network namespace of one node.

@@ -31,29 +31,28 @@ type node struct {
 // slowly the test runs. Earlier releases reject the key.
 const fixedLeaders = "queue_leader_rebalancing = false\n"
 
-// startCluster starts a cluster of count nodes, and marks the test as parallel. first is the last
-// byte of the first node's addresses; the ranges of different tests must not overlap. The cluster
-// has formed when startCluster returns.
-func startCluster(t *testing.T, first, count int) []*node {
+// startCluster starts a cluster of count nodes, and marks the test as parallel. The cluster has
+// formed when startCluster returns.
+func startCluster(t *testing.T, count int) []*node {
 	t.Helper()
-	return startClusterWith(t, first, count, "")
+	return startClusterWith(t, count, "")
 }
 
 // startClusterWith is like startCluster, and appends extraConfig to the configuration of every
 // node.
-func startClusterWith(t *testing.T, first, count int, extraConfig string) []*node {
+func startClusterWith(t *testing.T, count int, extraConfig string) []*node {
 	t.Helper()
-	nodes := prepareCluster(t, first, count, fixedLeaders+extraConfig)
+	nodes := prepareCluster(t, count, fixedLeaders+extraConfig)
 	launchCluster(t, nodes)
 	return nodes
 }
 
 // prepareCluster configures the nodes of a cluster without starting them, and marks the test as
 // parallel.
-func prepareCluster(t *testing.T, first, count int, extraConfig string) []*node {
+func prepareCluster(t *testing.T, count int, extraConfig string) []*node {
 	t.Helper()
 	t.Parallel()
-	nodes := make([]*node, count)
+	nodes, first := make([]*node, count), reserveAddresses(count)
 	for i := range nodes {
 		nodes[i] = prepareNode(t, first, i, count, "secret", extraConfig)
 	}
@@ -77,8 +76,8 @@ func launchCluster(t *testing.T, nodes []*node) {
 	})
 }
 
-// prepareNode configures node i of a cluster without starting it. It appends extraConfig to the
-// configuration.
+// prepareNode configures node i of a cluster without starting it. first comes from reserveAddresses.
+// It appends extraConfig to the configuration.
 func prepareNode(t testing.TB, first, i, count int, secret, extraConfig string) *node {
 	t.Helper()
 	n := prepareStandalone(t, first+i, i)

@@ -43,7 +43,7 @@ func (n *node) runCtl(words string) {
 // TestOperatorsSeeFailures takes a cluster through real failures. It checks what the log, the HTTP
 // API, the doctor and the shipped alert rules say about each.
 func TestOperatorsSeeFailures(t *testing.T) {
-	nodes := startCluster(t, 220, 3)
+	nodes := startCluster(t, 3)
 	first, second, third := nodes[0], nodes[1], nodes[2]
 	awaitVoters(t, nodes)
 	third.declareFilled("invoices", amqp.Table{"x-queue-type": "quorum"}, 0)

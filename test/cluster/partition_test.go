@@ -19,7 +19,7 @@ func startTraffic(t *testing.T, nodes []*node) (all []*traffic) {
 // TestShortPartitionOnlyPausesClients partitions a node for 5 s under load. The inter-node sessions
 // resume afterwards, so clients see only a pause.
 func TestShortPartitionOnlyPausesClients(t *testing.T) {
-	nodes := startCluster(t, 50, 3)
+	nodes := startCluster(t, 3)
 	all := startTraffic(t, nodes)
 	time.Sleep(time.Second)
 	nodes[1].partition()
@@ -40,7 +40,7 @@ func TestLongPartitionLosesNothing(t *testing.T) {
 	if testing.Short() {
 		long = 12 * time.Second
 	}
-	nodes := startCluster(t, 60, 3)
+	nodes := startCluster(t, 3)
 	all := startTraffic(t, nodes)
 	time.Sleep(time.Second)
 	nodes[1].partition()

@@ -14,7 +14,7 @@ import (
 // TestQueueLocators checks how arguments, policies and settings choose the node that hosts a new
 // queue, and the number of its replicas.
 func TestQueueLocators(t *testing.T) {
-	nodes := startClusterWith(t, 152, 3, "queue_master_locator = min-masters\nquorum_queue.initial_cluster_size = 2\n")
+	nodes := startClusterWith(t, 3, "queue_master_locator = min-masters\nquorum_queue.initial_cluster_size = 2\n")
 	nodes[0].put("policies/%2f/near", `{"pattern":"^near","definition":{"queue-master-locator":"client-local"}}`)
 	nodes[0].put("policies/%2f/spread", `{"pattern":"^spread","definition":{"queue-leader-locator":"balanced","target-group-size":3}}`)
 	ch := nodes[0].open()
@@ -58,7 +58,7 @@ func TestQueueLocators(t *testing.T) {
 // TestNodesAgreeOnQueueStatus checks that all nodes report the same leader and replicas for a
 // queue, also after a failover and while a node is down.
 func TestNodesAgreeOnQueueStatus(t *testing.T) {
-	nodes := startCluster(t, 155, 3)
+	nodes := startCluster(t, 3)
 	var names []string
 	for i, n := range nodes {
 		names = append(names, n.name(i))

@@ -49,7 +49,7 @@ func (n *node) runProcedure(page, heading, password string) (output string) {
 // TestRollingUpgradeProcedure restarts each node by the documented steps, and checks that no message
 // is lost. TestRollingUpgrade covers the change of version.
 func TestRollingUpgradeProcedure(t *testing.T) {
-	nodes := startCluster(t, 96, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[1].declareFilled("own", nil, 5)
 	for _, n := range nodes {
@@ -69,7 +69,7 @@ func TestRollingUpgradeProcedure(t *testing.T) {
 // restore of a standalone node.
 func TestStandaloneProcedures(t *testing.T) {
 	t.Parallel()
-	n := prepareStandalone(t, 86, 0)
+	n := prepareStandalone(t, reserveAddresses(1), 0)
 	n.Start()
 	n.declareFilled("work", nil, 50)
 	expectText(t, n.runProcedure("upgrading.md", "Upgrade a standalone node", ""), "work\t50")
@@ -87,7 +87,7 @@ func TestStandaloneProcedures(t *testing.T) {
 func TestAccessControlProcedures(t *testing.T) {
 	t.Parallel()
 	const page = "access-control.md"
-	n := prepareStandalone(t, 87, 0)
+	n := prepareStandalone(t, reserveAddresses(1), 0)
 	n.Start()
 	expectText(t, n.runProcedure(page, "Create an administrator", "secret"), "admin\t[administrator]")
 	n.runProcedure(page, "Create a user with permissions", "old")

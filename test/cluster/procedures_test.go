@@ -109,7 +109,7 @@ var quorumType = amqp.Table{"x-queue-type": "quorum"}
 // TestRestoreAllNodes restores backups that were taken at different times. The last backup has the
 // newest definitions.
 func TestRestoreAllNodes(t *testing.T) {
-	nodes := startCluster(t, 63, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[0].declareFilled("own", nil, 5)
 	nodes[0].backUp()
@@ -129,7 +129,7 @@ func TestRestoreAllNodes(t *testing.T) {
 
 // TestRestoreAsNewCluster restores the only remaining backup, and joins new nodes to that node.
 func TestRestoreAsNewCluster(t *testing.T) {
-	nodes := startCluster(t, 66, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].declareFilled("lost", nil, 5)
 	nodes[1].declareFilled("work", quorumType, 50)
 	nodes[1].backUp()
@@ -149,7 +149,7 @@ func TestRestoreAsNewCluster(t *testing.T) {
 // TestRemoveLostNodeOfTwo checks that the survivor of a two-node cluster can remove the lost node
 // and become available again.
 func TestRemoveLostNodeOfTwo(t *testing.T) {
-	nodes := startCluster(t, 73, 2)
+	nodes := startCluster(t, 2)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[0].declareFilled("lost", nil, 5)
 	awaitVoters(t, nodes)
@@ -166,7 +166,7 @@ func TestRemoveLostNodeOfTwo(t *testing.T) {
 // TestRestoreOneNodeOfTwo restores one node of a two-node cluster. The other node is not a
 // majority, but it has all the data.
 func TestRestoreOneNodeOfTwo(t *testing.T) {
-	nodes := startCluster(t, 75, 2)
+	nodes := startCluster(t, 2)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[0].declareFilled("own", nil, 5)
 	nodes[0].backUp()
@@ -181,7 +181,7 @@ func TestRestoreOneNodeOfTwo(t *testing.T) {
 // TestRemoveRunningNode checks that the procedure keeps the queues that can move, that reset lists
 // and counts what it deletes, and that the node can be added again.
 func TestRemoveRunningNode(t *testing.T) {
-	nodes := startCluster(t, 77, 3)
+	nodes := startCluster(t, 3)
 	leaving := nodes[2]
 	leaving.declareFilled("work", quorumType, 50)
 	leaving.declareFilled("classic", nil, 3)

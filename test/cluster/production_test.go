@@ -40,8 +40,8 @@ type production struct {
 // upgrades them by the manual's rolling upgrade while clients publish and consume through HAProxy. It
 // then runs the checklist's checks and kills a node. No confirmed message may be lost.
 func TestProductionProcedures(t *testing.T) {
-	nodes := prepareCluster(t, 3, 3, "")
-	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: newNamespace(t, 6),
+	nodes := prepareCluster(t, 3, "")
+	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: newNamespace(t, reserveAddresses(1)),
 		release: harness.Released(t, harness.Release2)}
 	p.writeCertificate()
 	for i, n := range nodes {

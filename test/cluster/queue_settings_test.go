@@ -12,7 +12,7 @@ import (
 // TestCancelOnFailover checks that a failover cancels exactly the consumers that ask for it with
 // x-cancel-on-ha-failover, and that they can still acknowledge their messages.
 func TestCancelOnFailover(t *testing.T) {
-	nodes := startCluster(t, 13, 3)
+	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[1].put("policies/%2f/all", `{"pattern":"^work","definition":{"ha-mode":"all"}}`)
 	nodes[1].declareFilled("work", nil, 1)
@@ -41,7 +41,7 @@ func TestCancelOnFailover(t *testing.T) {
 // TestMissingProtections checks that a queue argument or policy key that asks for a protection
 // in vain is logged as an error and fails the doctor.
 func TestMissingProtections(t *testing.T) {
-	nodes := startCluster(t, 16, 2)
+	nodes := startCluster(t, 2)
 	ch := nodes[0].open()
 	ch.Declare("events", true, amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 3})
 	ch.Declare("orders", true, quorumType)

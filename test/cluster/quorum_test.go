@@ -12,7 +12,7 @@ import (
 // TestLeaderFailoverIsTransparent kills the leader of a quorum queue. Clients on other nodes must
 // keep their channels, consumers and unacknowledged deliveries, and see no redelivery.
 func TestLeaderFailoverIsTransparent(t *testing.T) {
-	nodes := startCluster(t, 100, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	here, worker := nodes[1].open(), nodes[2].open()
 	worker.Prefetch(10)

@@ -16,7 +16,7 @@ import (
 // node's clock was once ahead. The other nodes refuse the node in the middle of its startup. It
 // must restart instead of waiting for them forever.
 func TestRefusedWhileStarting(t *testing.T) {
-	nodes := startCluster(t, 213, 3)
+	nodes := startCluster(t, 3)
 	f := newFaultRun(t, nodes)
 	nodes[0].open().Declare("work", true, quorumArguments(3))
 	publishRange(nodes[0], "work", 0, 10)

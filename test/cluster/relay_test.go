@@ -12,7 +12,7 @@ import (
 // reach node 2. Clients of both nodes must be able to declare queues and to use the queues of the
 // other node, whether replicated or not.
 func TestOneBrokenLink(t *testing.T) {
-	nodes := startCluster(t, 103, 3)
+	nodes := startCluster(t, 3)
 	a, b := nodes[0].open(), nodes[1].open()
 	a.Declare("quorum", true, amqp.Table{"x-queue-type": "quorum"})
 	nodes[0].awaitVoterCount("quorum", 3)

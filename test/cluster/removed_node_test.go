@@ -17,7 +17,7 @@ import (
 // it must refuse clients, and the commands in its log must join it again. Before that, force_boot
 // --alone starts it as a single-node cluster, so that its messages can be recovered.
 func TestRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
-	nodes := startCluster(t, 240, 3)
+	nodes := startCluster(t, 3)
 	removed := nodes[2]
 	ch := removed.open()
 	ch.Declare("alone", true, nil)
@@ -43,9 +43,9 @@ func TestRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
 // and one that is forgotten while it runs behind a partition. Both must disconnect their clients as
 // soon as they learn that they were removed.
 func TestRemovedNodeStopsServingWhenItFindsOut(t *testing.T) {
-	for i, name := range []string{"started", "running"} {
+	for _, name := range []string{"started", "running"} {
 		t.Run(name, func(t *testing.T) {
-			nodes := startCluster(t, 243+3*i, 3)
+			nodes := startCluster(t, 3)
 			removed := nodes[2]
 			if name == "started" {
 				removed.killAndForget(nodes[1])
@@ -73,7 +73,7 @@ func TestRemovedNodeStopsServingWhenItFindsOut(t *testing.T) {
 // TestMistakenForceBootDoesNotStopOtherNodes runs force_boot --alone on one node while the others
 // are running. The others must keep serving when that node reports them as removed.
 func TestMistakenForceBootDoesNotStopOtherNodes(t *testing.T) {
-	nodes := startCluster(t, 252, 3)
+	nodes := startCluster(t, 3)
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group
 	forced := nodes[0]
 	forced.Kill()

@@ -17,7 +17,7 @@ const parkedCount = 200
 // state, old and new nodes change definitions and restart. After the upgrade all nodes restart, one node is restored
 // from a backup that the release took, and the messages that the release stored are read back.
 func TestRollingUpgrade(t *testing.T) {
-	nodes := prepareCluster(t, 210, 3, "")
+	nodes := prepareCluster(t, 3, "")
 	release := harness.Released(t, harness.Release2)
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {

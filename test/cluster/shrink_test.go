@@ -11,12 +11,12 @@ import (
 
 // TestKillAfterDeleteMember checks that the queue no longer needs a node once delete_member has
 // returned.
-func TestKillAfterDeleteMember(t *testing.T) { killAfterDeleteMember(t, startCluster(t, 33, 2)) }
+func TestKillAfterDeleteMember(t *testing.T) { killAfterDeleteMember(t, startCluster(t, 2)) }
 
 // TestKillAfterDeleteMemberMixed checks the same when the other node runs the previous build,
 // which cannot read the flag of a leaving replica.
 func TestKillAfterDeleteMemberMixed(t *testing.T) {
-	nodes := prepareCluster(t, 53, 2, "")
+	nodes := prepareCluster(t, 2, "")
 	nodes[1].UseBinary(harness.Released(t, harness.Release2))
 	launchCluster(t, nodes)
 	killAfterDeleteMember(t, nodes)

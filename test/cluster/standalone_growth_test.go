@@ -14,9 +14,10 @@ import (
 
 // growStandalone forms a cluster from a standalone node and two empty nodes. It first calls before,
 // which uses the standalone node and must stop it.
-func growStandalone(t *testing.T, first int, before func(n *node)) []*node {
+func growStandalone(t *testing.T, before func(n *node)) []*node {
 	t.Helper()
 	t.Parallel()
+	first := reserveAddresses(3)
 	nodes := []*node{prepareStandalone(t, first, 0)}
 	nodes[0].Start()
 	before(nodes[0])
@@ -62,7 +63,7 @@ func TestStandaloneNodeGrowsIntoCluster(t *testing.T) {
 	for i, end := range []func(*node){(*node).Kill, (*node).Stop} {
 		t.Run([]string{"killed", "stopped"}[i], func(t *testing.T) {
 			var left []string
-			nodes := growStandalone(t, 140+3*i, func(n *node) {
+			nodes := growStandalone(t, func(n *node) {
 				left = fillQueues(n)
 				end(n)
 			})
@@ -90,14 +91,14 @@ func TestStandaloneNodeGrowsIntoCluster(t *testing.T) {
 // second node joins, the queue must gain a replica while clients use it.
 func TestSingleReplicaQueueGrowsWhenNodeJoins(t *testing.T) {
 	t.Parallel()
-	first := prepareNode(t, 158, 0, 1, "secret", "")
+	first := prepareNode(t, reserveAddresses(2), 0, 1, "secret", "")
 	first.Start()
 	ch := first.open()
 	ch.Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	deliveries := ch.Deliveries("work", false)
 	ch.Publish("work", amqp.Persistent, "a", "b")
 	held := client.Take(t, deliveries, 2)
-	second := prepareNode(t, 158, 1, 2, "secret", "")
+	second := prepareNode(t, first.number, 1, 2, "secret", "")
 	second.Start()
 	second.awaitVoterCount("work", 2)
 	if got := second.queueInfo("work"); len(got.Online) != 2 || got.Leader != first.name(0) {

@@ -27,7 +27,7 @@ type consumerRow struct {
 // a replicated queue, before and after a change of leader. The consumers are on the leader, on a
 // follower and on a node without a replica.
 func TestEveryNodeReportsUnackedMessages(t *testing.T) {
-	nodes := startCluster(t, 233, 3)
+	nodes := startCluster(t, 3)
 	nodes[0].put("policies/%2f/two", `{"pattern":"^mirrored","definition":{"ha-mode":"exactly","ha-params":2}}`)
 	home, quorum := nodes[0].open(), amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2}
 	home.Declare("mirrored", true, nil)
