@@ -76,7 +76,7 @@ var table = map[string]allowed{
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
 	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
-	"test/lint":           {},
+	"test/lint":           {ours: []string{"queue"}},
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
 	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
