@@ -120,10 +120,6 @@ func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Sett
 	}
 	src.Flags = append(src.Flags, overrides...)
 	o, err := config.Load(src)
-	if len(o.Files) == 0 && exists("leveret.conf") { // the sample in a release archive
-		o.Warnings = append(o.Warnings, "leveret.conf in the working directory is not read; "+
-			"to use it, start the node with --config leveret.conf")
-	}
 	o.Salvage, _ = flags.GetBool("salvage") // cannot fail for a defined bool flag
 	if rabbitPaths && o.PIDFile == "" {
 		o.PIDFile = defaultPIDFile(o)

@@ -4,7 +4,6 @@ import (
 	"debug/buildinfo"
 	"encoding/json"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -56,19 +55,31 @@ func testArchive(t *testing.T, dir string) {
 			}
 		}
 	}
-	sample := readFile(t, dir+"/leveret.conf")
-	writeFile(t, dir, "leveret.conf", strings.ReplaceAll(sample, "#default_", "default_"))
-	check := regexp.MustCompile("`(leveret config check.*)FILE`").FindStringSubmatch(sample)[1] + "leveret.conf"
+	sample := strings.ReplaceAll(readFile(t, dir+"/leveret.conf"), "#default_", "default_")
+	writeFile(t, dir, "leveret.conf", sample+"data_dir = "+dir+"/elsewhere\n")
 	start := regexp.MustCompile(`(?m)^leveret server .*`).FindString(readFile(t, dir+"/docs/install.md"))
+	// The commands run in another directory, through a link. The tools find the node only if they read data_dir.
 	out := runCommand(t, "unshare", "--net", "--pid", "--fork", "--mount-proc", "sh", "-ec",
-		`cd "$0"; PATH=$PWD:$PATH:/usr/sbin; ip link set lo up; `+check+"; "+start+"; leveret ctl list_users", dir)
-	if !strings.Contains(out, "admin\t[administrator]") || strings.Contains(out, "guest") {
-		t.Errorf("the node did not read the sample configuration:\n%s", out)
+		`cd "$1"; ln -s "$0/leveret" .; PATH=$PWD:$PATH:/usr/sbin; ip link set lo up; leveret config check; `+start+`
+		leveret ctl list_users; grep -h 'config file' "$0"/elsewhere/logs/*
+		echo 'heartbeta = 5' >>"$0/leveret.conf"; leveret doctor || true`, dir, t.TempDir())
+	for _, want := range []string{"read: " + dir + "/leveret.conf", "admin\t[administrator]",
+		"config file(s) : " + dir + "/leveret.conf", "unknown key heartbeta"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is missing in\n%s", want, out)
+		}
 	}
-	unread := exec.Command("./leveret", "server", "--data-dir", t.TempDir(),
-		"--amqp", "127.0.0.1:0", "--http", ":0", "--metrics", ":0")
-	unread.Dir = dir
-	startProcess(t, unread).await("leveret.conf in the working directory is not read")
+	// The sample is invalid by now, so these checks pass only if they do not read it.
+	writeFile(t, dir, "other.conf", "")
+	for _, command := range []string{
+		"./leveret config check --config other.conf",
+		"RABBITMQ_CONFIG_FILE=other.conf ./leveret config check",
+		"RABBITMQ_CONFIG_FILES=other.conf ./leveret config check",
+		"! ./leveret config check --as-rabbitmq | grep heartbeta",
+		"chmod +t .; ./leveret config check | grep 'leveret.conf is ignored'",
+	} {
+		runCommand(t, "sh", "-ec", `cd "$0"; `+command, dir)
+	}
 }
 
 // testImageFile compares the image of `make dist` with the one that the Dockerfile describes.
@@ -82,7 +93,7 @@ func testImageFile(t *testing.T, dir string) {
 		t.Errorf("the layer has\n%s\nbut the Dockerfile builds\n%s", got, want)
 	}
 	if text := readFile(t, tree+"/usr/share/doc/busybox/SOURCE"); !strings.Contains(text, "busybox (= ") {
-		t.Errorf("the source offer does not name BusyBox's version:\n%s", text)
+		t.Errorf("the source notice does not name BusyBox's version:\n%s", text)
 	}
 	var manifests []struct{ Config string }
 	var image struct {

@@ -16,7 +16,8 @@ Settings are read from these sources. Later sources override earlier ones:
 
   1. the defaults
   2. RABBITMQ_NODE_PORT and RABBITMQ_NODE_IP_ADDRESS
-  3. the configuration file (--config or RABBITMQ_CONFIG_FILE)
+  3. the configuration file (--config or RABBITMQ_CONFIG_FILE); if no file is
+     named at all, leveret.conf in the binary's directory
   4. the files in conf.d, in alphabetical order (RABBITMQ_CONFIG_FILES)
   5. advanced.config (RABBITMQ_ADVANCED_CONFIG_FILE)
   6. all other RABBITMQ_* environment variables

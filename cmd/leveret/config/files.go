@@ -24,7 +24,7 @@ func (l *loader) readFiles(src Sources) {
 	}
 }
 
-// mainFile returns the path of rabbitmq.conf or the older rabbitmq.config, or "" if there is none.
+// mainFile returns the path of the main configuration file, or "" if there is none.
 // A missing RABBITMQ_CONFIG_FILE is only a warning, because RabbitMQ starts in that case too.
 func (l *loader) mainFile(src Sources) string {
 	name, named := l.environ["CONFIG_FILE"]
@@ -32,7 +32,7 @@ func (l *loader) mainFile(src Sources) string {
 	case src.File != "":
 		return src.File
 	case !named && src.Root == "":
-		return ""
+		return l.archiveFile()
 	case !named:
 		name = filepath.Join(src.Root, "rabbitmq.conf")
 	}

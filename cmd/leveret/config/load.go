@@ -21,7 +21,7 @@ type Sources struct {
 	// RABBITMQ_CONFIG_FILE or the file in Root.
 	File string
 	// Root is the default directory for rabbitmq.conf, conf.d, advanced.config and enabled_plugins.
-	// If it is empty, there are no default files.
+	// If it is empty, the only default file is leveret.conf beside the binary.
 	Root string
 	// Environ is the environment in the form of os.Environ.
 	Environ []string
