@@ -6,10 +6,11 @@ set -eu
 modules=$(go version -m "$1" | awk '$1 == "dep" { print $2 }')
 [ -n "$modules" ] || { echo "licenses.sh: $1 lists no Go modules" >&2; exit 1; }
 cd "$(dirname "$0")/.."
+export GOWORK=off
 
-# section TITLE DIRECTORY DEPTH prints the licence files in the first DEPTH levels of DIRECTORY.
+# section TITLE DIRECTORY prints the licence files below DIRECTORY.
 section() {
-	files=$(find -H "$2" -maxdepth "$3" -type f ! -name '*.go' ! -path '*/testdata/*' \( -iname 'licen[cs]e*' \
+	files=$(find -H "$2" -type f ! -name '*.go' ! -path '*/testdata/*' \( -iname 'licen[cs]e*' \
 		-o -iname 'copying*' -o -iname 'copyright*' -o -iname 'notice*' -o -name PATENTS -o -name ATTRIB \) |
 		LC_ALL=C sort)
 	[ -n "$files" ] || { echo "licenses.sh: $1 has no licence file in '$2'" >&2; exit 1; }
@@ -22,9 +23,10 @@ section() {
 
 echo 'The leveret binary contains the Go runtime and the unmodified Go modules below.'
 echo 'To get the source code of a module, run: go mod download -json MODULE@VERSION'
-section Go "$(go env GOROOT)" 1
+# Homebrew and Linux distributions move Go's licence files out of GOROOT. golang.org/x/sys has the same files.
+section Go "$(go list -m -f '{{.Dir}}' golang.org/x/sys)"
 # shellcheck disable=SC2086 # one argument for each module
 list=$(go list -m -f '{{.Path}}@{{.Version}} {{.Dir}}' $modules)
 printf '%s\n' "$list" | while read -r module directory; do
-	section "$module" "$directory" 99
+	section "$module" "$directory"
 done

@@ -1,10 +1,18 @@
 #!/bin/sh
 # Usage: rootfs.sh BINARY BUSYBOX TREE
 # Builds the container image's root file system in TREE. BUSYBOX is the binary of Debian's busybox-static,
-# which becomes the image's shell. The script also needs Go and Debian's ca-certificates.
+# which becomes the image's shell. The script also needs Go and Debian's ca-certificates. It exits with code 69
+# on a machine that lacks these packages.
 set -eu
 umask 022
 binary=$1 shell=$2 tree=$3 here=$(dirname "$0")
+# The licence notices describe these packages, so another BusyBox will not do.
+status=$(dpkg-query -W -f '${db:Status-Status} ' busybox-static ca-certificates 2>/dev/null) || true
+if [ "$status" != 'installed installed ' ] || ! cmp -s "$shell" /bin/busybox; then
+	echo "rootfs.sh: the image needs Debian or Ubuntu, with /bin/busybox from busybox-static and with" \
+		"ca-certificates; install both packages, or build the image with 'docker build .'" >&2
+	exit 69
+fi
 doc=$tree/usr/share/doc
 mkdir -p "$tree/bin" "$tree/usr/local/bin" "$tree/opt/rabbitmq" "$tree/root" "$tree/etc/ssl/certs" \
 	"$doc/leveret" "$doc/busybox" "$doc/ca-certificates" "$tree/usr/share/common-licenses"
@@ -48,5 +56,6 @@ install -m 644 /usr/share/doc/ca-certificates/copyright "$doc/ca-certificates"
 install -m 644 /usr/share/doc/busybox-static/copyright "$doc/busybox"
 {
 	cat "$here/image/busybox-source.txt"
-	dpkg-query -W -f '${source:Package} (= ${source:Version}), ${Built-Using}\n' busybox-static
+	sed -n 's/^PRETTY_NAME="\(.*\)"$/Distribution: \1/p' /etc/os-release
+	dpkg-query -W -f 'Source package: ${source:Package} (= ${source:Version})\nBuilt using: ${Built-Using}\n' busybox-static
 } >"$doc/busybox/SOURCE"

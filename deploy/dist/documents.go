@@ -16,7 +16,7 @@ const licensesFile = "THIRD_PARTY_LICENSES.txt"
 func (d *dist) licenses(binaryPath string) ([]byte, error) {
 	text, err := d.command("sh", "deploy/licenses.sh", binaryPath).Output()
 	if err != nil {
-		return nil, fmt.Errorf("licenses.sh: %w", err)
+		return nil, fmt.Errorf("deploy/licenses.sh, which needs sh, awk and find: %w", err)
 	}
 	return text, nil
 }

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -14,11 +16,19 @@ import (
 	"time"
 )
 
+// exitUnavailable is the exit code of rootfs.sh on a machine that cannot build the image.
+const exitUnavailable = 69
+
 // image writes a container image for `docker load`, with the same files and configuration that the
-// Dockerfile produces.
+// Dockerfile produces. On a machine that lacks the image's Debian packages, only a release fails.
 func (d *dist) image(binaryPath string) error {
 	root := filepath.Join(d.work, "rootfs")
-	if out, err := d.command("deploy/rootfs.sh", binaryPath, d.busybox, root).Output(); err != nil {
+	out, err := d.command("deploy/rootfs.sh", binaryPath, "/bin/busybox", root).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitUnavailable && !d.release {
+		fmt.Fprintln(os.Stderr, "dist: warning: the image is not built; all other files are")
+		return nil
+	}
+	if err != nil {
 		return fmt.Errorf("rootfs.sh: %w\n%s", err, out)
 	}
 	dockerfile, err := os.ReadFile(filepath.Join(d.root, "Dockerfile"))

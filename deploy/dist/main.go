@@ -1,6 +1,6 @@
 // Command dist builds Leveret's release artifacts from a checkout: archives, Debian and RPM
-// packages, the container image and the Kubernetes manifest. The build is reproducible: one commit
-// always yields byte-identical files.
+// packages, the container image and the Kubernetes manifests. The build is reproducible: one commit
+// yields byte-identical files with the same Go version and Debian packages.
 //
 // It is a separate module, so that the broker's module does not depend on packaging libraries.
 package main
@@ -30,7 +30,6 @@ func main() {
 	platforms := flag.String("systems",
 		"linux/amd64,linux/arm64,linux/arm,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64",
 		"comma-separated GOOS/GOARCH pairs to build for")
-	flag.StringVar(&d.busybox, "busybox", "/bin/busybox", "binary of Debian's busybox-static, used as the image's shell")
 	flag.Parse()
 	if err := d.run(strings.Split(*platforms, ",")); err != nil {
 		fmt.Fprintln(os.Stderr, "dist:", err)
@@ -40,8 +39,8 @@ func main() {
 
 // dist holds the flags and the state of one invocation.
 type dist struct {
-	root, out, version, busybox string
-	release                     bool
+	root, out, version string
+	release            bool
 
 	work      string    // temporary directory
 	commit    bool      // the sources are a git checkout

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -49,5 +50,21 @@ func TestRelease(t *testing.T) {
 	writeFile(t, checkout, "/LICENSE", "another")
 	if printed, err := release("changed"); err == nil || !strings.Contains(printed, "changes that are not in the commit") {
 		t.Errorf("release with uncommitted changes: %v, %s", err, printed)
+	}
+}
+
+// TestDistOnOtherHosts builds on a machine without dpkg, whose Go has no licence file in GOROOT.
+func TestDistOnOtherHosts(t *testing.T) {
+	harness.Command(t) // fill the build cache
+	tools, out := t.TempDir(), t.TempDir()
+	runCommand(t, "sh", "-ec", `cd "$0"; mkdir goroot; ln -s "$(go env GOROOT)"/* goroot; rm -f goroot/LICENSE goroot/PATENTS
+		printf '#!/bin/sh\nexit 127\n' >dpkg-query; chmod +x dpkg-query`, tools)
+	printed := runCommand(t, "env", "PATH="+tools+":"+os.Getenv("PATH"), "GOROOT="+tools+"/goroot",
+		"go", "run", "-C", "../../deploy/dist", "-trimpath", ".", "-out", out, "-systems", "linux/"+runtime.GOARCH)
+	if !strings.Contains(printed, "docker build") || !strings.Contains(printed, "the image is not built") {
+		t.Errorf("the output does not explain the missing image:\n%s", printed)
+	}
+	if sums := readFile(t, out+"/SHA256SUMS"); strings.Contains(sums, "_image_") || !strings.Contains(sums, ".deb\n") {
+		t.Errorf("the files are:\n%s", sums)
 	}
 }
