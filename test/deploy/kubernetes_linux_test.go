@@ -1,7 +1,11 @@
 package deploy
 
 import (
+	"errors"
 	"net/http"
+	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,7 +25,8 @@ func TestKubernetesSingleNode(t *testing.T) {
 	})
 }
 
-// TestKubernetesCluster takes the StatefulSet through a rolling update, a crash and the loss of its majority.
+// TestKubernetesCluster takes the StatefulSet through a rolling update, a crash, the loss of its majority
+// and a restart of all pods.
 func TestKubernetesCluster(t *testing.T) {
 	withEngine(t, func(e *engine) {
 		k := newKubelet(e, "../../deploy/kubernetes/cluster.yaml", podSecret)
@@ -48,6 +53,19 @@ func TestKubernetesCluster(t *testing.T) {
 			t.Error("Kubernetes would restart a pod that only lacks a majority")
 		}
 		k.start(1, 2)
+		tr.awaitConfirms()
+
+		// All pods are deleted. The hooks that wait for a quorum must give up, here after a shortened timeout.
+		hook := slices.Clone(probes.Lifecycle.PreStop.Exec.Command)
+		hook[len(hook)-1] = regexp.MustCompile(`-t \d+`).ReplaceAllString(hook[len(hook)-1], "-t 1")
+		for n := range 3 {
+			out, err := k.pods[n].try(k.pods[n].user, hook...)
+			if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && (!ok || !exit.Exited()) {
+				t.Fatalf("the pre-stop hook of pod %d did not end: %v\n%s", n, err, out)
+			}
+			k.pods[n].remove(syscall.SIGTERM)
+		}
+		k.start(0, 1, 2)
 		tr.requireNoLoss()
 	})
 }
