@@ -32,7 +32,7 @@ func dropRootInImage(args []string) error {
 	uid, gid := imageUID, imageUID
 	if len(args) > 0 && args[0] == "server" {
 		chownHome(rabbitHome, func(owner int) bool { return owner != imageUID })
-	} else if dir := (syscall.Stat_t{}); syscall.Lstat(defaultDataDir(rabbitHome), &dir) == nil && dir.Uid != 0 {
+	} else if dir := statDataDir(); dir.Uid != 0 {
 		uid, gid = int(dir.Uid), cmp.Or(int(dir.Gid), imageUID)
 	} else { // a restore may be the first command on a new volume
 		chownHome(rabbitHome, func(owner int) bool { return owner == 0 })
@@ -43,6 +43,13 @@ func dropRootInImage(args []string) error {
 			uid, err, gid)
 	}
 	return nil
+}
+
+// statDataDir returns the status of the configured data directory, or zeros if it does not exist.
+func statDataDir() (dir syscall.Stat_t) {
+	o, _ := loadWithoutFlags("", true) // the server and the doctor report configuration errors
+	_ = syscall.Stat(o.DataDir, &dir)
+	return dir
 }
 
 // setIDs changes the user and group of all threads permanently. It keeps the supplementary groups other
@@ -66,7 +73,8 @@ func setIDs(uid, gid int) error {
 }
 
 // chownHome gives the files below home to imageUID if selected accepts their owner. It skips RabbitMQ's
-// own data, and never follows a link out of home.
+// own data. It follows no symbolic link, and skips files with several hard links, because either could
+// change a file outside home.
 //
 // It ignores errors: read-only mounts and some network file systems refuse chown but are still usable,
 // and startup names any file that is not.
@@ -80,14 +88,15 @@ func chownHome(home string, selected func(owner int) bool) {
 		if err != nil {
 			return nil
 		}
-		if path.Dir(name) == "mnesia" && entry.Name() != "leveret" && path.Ext(name) != ".pid" &&
-			!exists(path.Join(home, name, "format")) {
-			if entry.IsDir() {
-				return fs.SkipDir
-			}
+		if dir := path.Join(home, name); entry.IsDir() && path.Dir(name) == "mnesia" &&
+			hasRabbitMQData(dir) && !holdsData(dir) {
+			return fs.SkipDir
+		}
+		info, err := root.Lstat(name)
+		if err != nil {
 			return nil
 		}
-		if info, err := root.Lstat(name); err == nil && selected(int(info.Sys().(*syscall.Stat_t).Uid)) {
+		if stat := info.Sys().(*syscall.Stat_t); selected(int(stat.Uid)) && (info.IsDir() || stat.Nlink == 1) {
 			_ = root.Lchown(name, imageUID, -1)
 		}
 		return nil

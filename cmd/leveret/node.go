@@ -79,10 +79,14 @@ func (n *node) run(ctx context.Context) error {
 		if err == nil {
 			err = os.WriteFile(o.PIDFile, fmt.Appendln(nil, os.Getpid()), 0o644)
 		}
-		if err != nil {
+		switch {
+		case err == nil:
+			defer os.Remove(o.PIDFile)
+		case o.PIDFile == defaultPIDFile(o): // the parent of a mounted data directory is often not writable
+			n.logger.Warn("cannot write the PID file; if a script needs it, set RABBITMQ_PID_FILE", "err", err)
+		default:
 			return err
 		}
-		defer os.Remove(o.PIDFile)
 	}
 	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer cancel()

@@ -78,6 +78,28 @@ func TestImageVolumes(t *testing.T) {
 	})
 }
 
+// TestImageDataDirectory sets RABBITMQ_MNESIA_DIR to mounts that the image does not prepare.
+func TestImageDataDirectory(t *testing.T) {
+	withEngine(t, func(e *engine) {
+		volume, outside := e.volume(), e.volume()+"/file"
+		runCommand(t, "sh", "-ec", "mkdir -p $0/mnesia/node; touch $1; chown 1234 $1; ln $1 $0/link", volume, outside)
+		c := e.create(containerSpec{mounts: map[string]string{home: volume},
+			environ: []string{"RABBITMQ_MNESIA_DIR=" + home + "/mnesia/node"}}).start().started()
+		c.remove(syscall.SIGTERM)
+		if owner := runCommand(t, "stat", "-c", "%u", outside); owner != "1234\n" {
+			t.Errorf("a file outside the volume now belongs to %s", owner)
+		}
+
+		volume = e.volume()
+		runCommand(t, "chown", "1000:1000", volume)
+		c = e.create(containerSpec{user: "1000:1000", mounts: map[string]string{"/data": volume},
+			environ: []string{"RABBITMQ_MNESIA_DIR=/data"}}).start().started()
+		if out, err := c.try("0:0", "rabbitmqctl", "list_users"); err != nil {
+			t.Errorf("root cannot use the CLI tools: %v\n%s", err, out)
+		}
+	})
+}
+
 // TestImageUsers runs as user: rabbitmq, with --user, and with an ID as OpenShift assigns it.
 func TestImageUsers(t *testing.T) {
 	withEngine(t, func(e *engine) {
