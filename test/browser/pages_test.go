@@ -86,7 +86,7 @@ func shopViews() []view {
 // showView opens a view and waits until it is rendered.
 func (p *page) showView(v view) {
 	p.t.Helper()
-	p.do(chromedp.Evaluate[chromedp.Void]("document.querySelectorAll('dialog').forEach(d => d.close()); document.querySelector('h1')?.setAttribute('data-old', '')"))
+	p.do(chromedp.Evaluate[chromedp.Void]("document.querySelectorAll('dialog').forEach(d => d.close()); document.querySelector(':popover-open')?.hidePopover(); document.querySelector('h1')?.setAttribute('data-old', '')"))
 	p.do(chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, 0, 0)) // clears any hover state
 	if v.hash != "" {
 		if eval[string](p, "location.hash") == v.hash {
