@@ -24,7 +24,7 @@ import { formatCount, formatDuration, formatList, formatRate, formatSize, plural
  *   title: string,
  *   headline: string,
  *   advice: string,
- *   describe: (e: Record<string, any>) => string,
+ *   describe: (e: Record<string, any>) => string | null,
  *   action: string,
  *   hasDetail?: boolean,
  * }} FindingText

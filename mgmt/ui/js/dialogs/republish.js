@@ -7,7 +7,7 @@ import { payloadBytes } from '../payload.js'
 import { formatPairs, parsePairs } from './pairs.js'
 import { describeRoute, messageFields, propertyNames, propertyValue, showPublishDialog } from './publish.js'
 
-/** @typedef {import('../messages.js').Message} Message */
+/** @typedef {import('../pages/messages.js').Message} Message */
 
 /**
  * Returns the body as the form shows it. A text area changes all line endings to LF, so a body with CRLF is converted

@@ -1,9 +1,9 @@
 // The message browser. It shows a snapshot of a queue without consuming or requeueing messages.
-import { ApiError, apiPath, get } from './api.js'
-import { copy, copyDisabledReason } from './clipboard.js'
-import { showRepublishDialog } from './dialogs/republish.js'
-import { h, setAttr, setChildren } from './dom.js'
-import { numberProblem } from './form.js'
+import { ApiError, apiPath, get } from '../api.js'
+import { copy, copyDisabledReason } from '../clipboard.js'
+import { showRepublishDialog } from '../dialogs/republish.js'
+import { h, setAttr, setChildren } from '../dom.js'
+import { numberProblem } from '../form.js'
 import {
 	formatCount,
 	formatDateTime,
@@ -12,10 +12,10 @@ import {
 	formatTime,
 	formatValue,
 	pluralize,
-} from './format.js'
-import { menu } from './menu.js'
-import { confirmDeleteMessage, showMoveDialog } from './move.js'
-import { payloadBytes, payloadView } from './payload.js'
+} from '../format.js'
+import { menu } from '../menu.js'
+import { confirmDeleteMessage, showMoveDialog } from '../move.js'
+import { payloadBytes, payloadView } from '../payload.js'
 
 /**
  * @typedef {{
