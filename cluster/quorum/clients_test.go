@@ -21,6 +21,8 @@ type history struct {
 	messages     map[uint64]*messageHistory
 	next         uint64
 	deliveries   int
+	refusals     int         // publishes that the queue has refused
+	failovers    int         // notifications of consumers with x-cancel-on-ha-failover
 	disconnected []*testNode // two nodes without a session; a leader on one requeues the other's deliveries
 }
 
@@ -164,6 +166,14 @@ func (r *consumer) Deliver(ds []queue.Delivery) int {
 // Cancelled implements queue.Sink.
 func (r *consumer) Cancelled() { r.node.tc.fail("a consumer on node %d was cancelled", r.node.id) }
 
+// FailedOver implements queue.FailoverWatcher.
+func (r *consumer) FailedOver() {
+	h := r.node.tc.history
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.failovers++
+}
+
 // Admit implements queue.Sink.
 func (r *consumer) Admit() bool { return true }
 
@@ -210,7 +220,8 @@ func newMessage(n uint64, size int) queue.Message {
 func (tn *testNode) runClient(q *queue.Queue) {
 	attached := make(chan *queue.Consumer, 1)
 	r := &consumer{node: tn, unacked: map[uint64]ack{}}
-	q.AttachAsync(queue.ConsumerOptions{Sink: r, Prefetch: 20}, func(c *queue.Consumer, err error) {
+	options := queue.ConsumerOptions{Sink: r, Prefetch: 20, Arguments: tn.tc.consumerArgs}
+	q.AttachAsync(options, func(c *queue.Consumer, err error) {
 		// waiting for a leader may time out
 		if err != nil && !tn.crashed.Load() && !errors.Is(err, queue.ErrNodeDown) {
 			tn.tc.fail("node %d: attaching a consumer failed: %v", tn.id, err)
@@ -255,9 +266,13 @@ func (tn *testNode) runClient(q *queue.Queue) {
 
 // onWriteDone records the outcome of a batch.
 func (h *history) onWriteDone(at *testNode, f *queue.PendingWrite, sent []uint64, acked []ack) {
-	if _, lost, _ := f.Result(); !lost {
+	refused, lost, _ := f.Result()
+	if !lost {
 		h.confirm(at, sent, acked)
 	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.refusals += len(refused)
 }
 
 // confirm records that publishes and acks are committed.

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"go.etcd.io/raft/v3"
@@ -22,25 +23,28 @@ import (
 // testCluster is up to three nodes in one process, with one replicated queue, in-memory disks that
 // can lose power, and an in-memory network.
 type testCluster struct {
-	forced        bool // nodes start as after force_boot; set it while none is running
-	queue         Queue
-	kind          string // the queue type
-	history       *history
-	lag           time.Duration            // the maximum delay of a Raft message
-	loss          atomic.Int64             // lost Raft messages, per thousand
-	staleMetadata atomic.Bool              // all nodes have outdated definitions
-	forgotten     atomic.Uint64            // the ID of the forgotten node
-	standalone    func() *standaloneBroker // if not nil, creates the unreplicated queues of a starting node
-	mu            sync.Mutex               // guards the fields below
-	rng           *rand.Rand
-	nodes         map[uint64]*testNode
-	incarnations  uint64
-	instant       time.Time
-	frames        int               // frames handled at the virtual time instant
-	trace         []string          // events, for the failure report
-	generations   map[uint64]uint64 // the disk generation that each node has reported
-	allowedError  string            // prefix of the error that nodes may log
-	violations    []string
+	forced         bool // nodes start as after force_boot; set it while none is running
+	queue          Queue
+	kind           string        // the queue type
+	arguments      message.Table // of the leader's queue
+	consumerArgs   message.Table
+	history        *history
+	lag            time.Duration            // the maximum delay of a Raft message
+	loss           atomic.Int64             // lost Raft messages, per thousand
+	dropTimeoutNow atomic.Bool              // the Raft message that completes a leadership transfer is lost
+	staleMetadata  atomic.Bool              // all nodes have outdated definitions
+	forgotten      atomic.Uint64            // the ID of the forgotten node
+	standalone     func() *standaloneBroker // if not nil, creates the unreplicated queues of a starting node
+	mu             sync.Mutex               // guards the fields below
+	rng            *rand.Rand
+	nodes          map[uint64]*testNode
+	incarnations   uint64
+	instant        time.Time
+	frames         int               // frames handled at the virtual time instant
+	trace          []string          // events, for the failure report
+	generations    map[uint64]uint64 // the disk generation that each node has reported
+	allowedError   string            // prefix of the error that nodes may log
+	violations     []string
 }
 
 // testNode is one incarnation of a node, from its start to its crash. It implements Broker.
@@ -284,7 +288,7 @@ func (tn *testNode) fetch(node uint64, request []byte) ([]byte, error) {
 
 // OpenLeaderQueue implements Broker.
 func (tn *testNode) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error) {
-	args, err := queue.ParseArguments("/", "work", nil)
+	args, err := queue.ParseArguments("/", "work", tn.tc.arguments)
 	args.Type = tn.tc.kind
 	tn.tc.note("node %d opens the queue", tn.id)
 	return queue.New(queue.Options{ID: id, VHost: "/", Name: "work", Durable: true,
@@ -324,7 +328,7 @@ func (p *pipe) Send(kind byte, encode func([]byte) []byte) error {
 		return p.put(frame)
 	}
 	tc := p.from.tc
-	if int64(tc.random(1000)) < tc.loss.Load() {
+	if int64(tc.random(1000)) < tc.loss.Load() || tc.dropTimeoutNow.Load() && isTimeoutNow(frame) {
 		return nil
 	}
 	if tc.lag == 0 {

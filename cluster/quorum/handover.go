@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/cluster/remote"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 )
@@ -17,7 +18,9 @@ import (
 //
 //  1. The leader stops proposing. The queue keeps running, but its further entries stay staged.
 //  2. It waits until all proposed entries are applied, their deliveries have left the commit
-//     barrier, and the successor has stored the entries.
+//     barrier, and the successor has stored the entries. It then sends the acknowledgements that
+//     wait behind staged deliveries. The next leader would nack a resent batch if the queue can
+//     reject publishes, because it cannot know the outcome.
 //  3. It sends KindFlush to each node with clients. The frame follows the deliveries, so the
 //     response proves that the node can claim them.
 //  4. It transfers the leadership. The staged entries are discarded: no client has seen their
@@ -155,10 +158,12 @@ func (l *leadership) quiesceClients(h *handover) error {
 	if deadLettering {
 		return errDeadLettering
 	}
+	l.barrier.sendBatchAcks()
 	l.flushClients(h)
 	if !await(func() bool { return len(h.unflushed) == 0 }) {
 		return errSlowHandover
 	}
+	l.barrier.sendBatchAcks() // a batch can commit before its handler has asked for the callback
 	return nil
 }
 
@@ -192,6 +197,7 @@ func (n *Node) handleFlush(from uint64, kind byte, id uint64, ep epoch, in *read
 		return errMalformed
 	}
 	if kind == KindFlush {
+		n.expectHandover(id, ep)
 		n.sendFlush(KindFlushed, from, id, ep, number)
 	} else if r := n.replica(id); r != nil {
 		r.mu.Lock()
@@ -201,6 +207,27 @@ func (n *Node) handleFlush(from uint64, kind byte, id uint64, ep epoch, in *read
 		}
 	}
 	return nil
+}
+
+// expectHandover records that the leadership ep of queue id is about to hand over.
+func (n *Node) expectHandover(id uint64, ep epoch) {
+	n.mu.Lock()
+	t := n.trackers[id]
+	n.mu.Unlock()
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.epoch == ep {
+		t.handoverDeadline = time.Now().Add(maxHandoverPause + transferTimeout)
+	}
+}
+
+// wasHandedOver reports whether the last leader has left through a handover, as opposed to a
+// failover that may redeliver messages. t.mu must be held.
+func (t *leaderTracker) wasHandedOver() bool {
+	return time.Now().Before(t.handoverDeadline) && t.n.isReachable(t.leaderNode)
 }
 
 // pollUntil calls done until it returns true. It returns false at the deadline, or when the node
@@ -244,4 +271,18 @@ func (b *commitBarrier) hasSent(index uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.frames) == 0 || b.frames[0].index > index
+}
+
+// sendBatchAcks sends the held acknowledgements of batches. Their batches are committed, and the
+// deliveries that they overtake belong to later entries.
+func (b *commitBarrier) sendBatchAcks() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.frames = slices.DeleteFunc(b.frames, func(f heldFrame) bool {
+		isAck := remote.IsBatchAck(f.frame[0])
+		if isAck {
+			_ = f.send() // fails only if the session has ended; the node then resends the batch
+		}
+		return isAck
+	})
 }

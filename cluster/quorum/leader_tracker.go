@@ -29,6 +29,9 @@ type leaderTracker struct {
 	connected  bool
 	deleted    bool // the queue was deleted
 	ticks      int  // since the last connect or disconnect
+	// handoverDeadline is the end of the time in which a new leader results from a handover that the
+	// current one has announced.
+	handoverDeadline time.Time
 }
 
 // Epochs are ordered by Raft term, so that a deposed leader cannot take clients away from its
@@ -89,9 +92,10 @@ func (n *Node) handleLeaderFrame(from uint64, kind byte, id uint64, ep epoch, r 
 	case kind == KindLeader:
 		if ep.after(t.epoch) || from == t.leaderNode && !t.connected {
 			t.disconnect()
-			if t.seenLeader.Load() && from != t.leaderNode {
-				t.client.LeaderMoved()
+			if t.seenLeader.Load() && from != t.leaderNode && !t.wasHandedOver() {
+				t.client.NotifyFailover()
 			}
+			t.handoverDeadline = time.Time{}
 			t.epoch, t.leaderNode, t.connected, t.ticks = ep, from, true, 0
 			t.leaderPlusOne.Store(from + 1)
 			t.seenLeader.Store(true)

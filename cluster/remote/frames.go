@@ -45,6 +45,9 @@ const (
 // next append is committed.
 func NeedsCommit(kind byte) bool { return kind == msgDeliver || kind == msgGetResult }
 
+// IsBatchAck reports whether a frame acknowledges a batch.
+func IsBatchAck(kind byte) bool { return kind == msgBatchAck }
+
 // Events in a msgNotify frame.
 const (
 	eventCancelled = iota + 1

@@ -138,8 +138,8 @@ func (l *LeaderClient) Disconnect() {
 	}
 }
 
-// LeaderMoved tells the attached consumers that the next leader is on another node than the last.
-func (l *LeaderClient) LeaderMoved() {
+// NotifyFailover tells the attached consumers that the queue has failed over to another node.
+func (l *LeaderClient) NotifyFailover() {
 	rq := l.remote
 	rq.mu.Lock()
 	attached := slices.DeleteFunc(slices.Collect(maps.Values(rq.consumers)),
