@@ -67,29 +67,23 @@ func (b *Broker) newImporter(only string) importer {
 }
 
 func (b *Broker) importAll(ctx context.Context, only string, definitions json.RawMessage) (ImportReport, error) {
-	i, err := b.beginImport(ctx, only, definitions)
-	if err != nil {
-		return ImportReport{}, err
-	}
-	return i.finish(ctx)
-}
-
-// beginImport runs steps 1 and 2 of an importer.
-func (b *Broker) beginImport(ctx context.Context, only string, definitions json.RawMessage) (*importer, error) {
 	i := b.newImporter(only)
 	if err := i.read(ctx, definitions); err != nil {
-		return nil, err
+		return ImportReport{}, err
 	}
 	defaults := map[string]VHostDefaults{}
 	for name := range i.vhostNames {
 		defaults[name] = b.opt.VHosts.forVHost(name)
 	}
-	return &i, b.administer(ctx, func() ([]meta.Change, error) {
+	if err := b.administer(ctx, func() ([]meta.Change, error) {
 		if err := i.check(); err != nil {
 			return nil, err
 		}
 		return i.apply(defaults), nil
-	})
+	}); err != nil {
+		return ImportReport{}, err
+	}
+	return i.finish(ctx)
 }
 
 // MaxDefinitionsBytes is the maximum size of one import. It is enough for half a million queues.

@@ -17,8 +17,8 @@ type Balancing struct {
 	// means 30 s, and the minimum is 2 s.
 	LeaderRebalancingDelay time.Duration
 	// TargetClusterSize is the expected number of nodes, as in
-	// cluster_formation.target_cluster_size_hint. The queues of Options.Definitions are created when
-	// that many nodes are running, or when none has joined for a minute. 0 means unknown.
+	// cluster_formation.target_cluster_size_hint. If a new cluster has queues in Options.Definitions,
+	// Start waits until that many nodes are running, or none has started for 30 s. 0 means unknown.
 	TargetClusterSize int
 	// Reconciliation configures continuous membership reconciliation.
 	Reconciliation Reconciliation

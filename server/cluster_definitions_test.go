@@ -1,10 +1,13 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/leveretmq/leveret/server"
@@ -54,20 +57,60 @@ func TestDefinitionsAreSpreadAtFirstStart(t *testing.T) {
 	}
 }
 
-// The first node becomes ready without the second, as an ordered StatefulSet requires. It creates
-// the queues when the second node has joined, even if that node has no definitions to load.
+// A node that served clients before it has its queues would confirm their publishes and drop them.
+// So it starts with all queues when the second node has joined, even if that node has no definitions.
 func TestDefinitionsWaitForTheHintedNodes(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	options := seededOptions(t, 2, server.Balancing{DisableLeaderRebalancing: true, TargetClusterSize: 2})
 	options[0].Cluster.Seeds, options[1].Cluster.Seeds = nil, nil
-	first := start(t, withDefinitions(t, options[:1])[0])
-	if queues := placedQueues(t, first); len(queues) > 0 {
-		t.Fatalf("the first node has created %v without waiting for the second", queues)
+	var waiting atomic.Bool
+	options[0].Cluster.Waiting = func(why string) { waiting.Store(strings.Contains(why, "2 cluster nodes")) }
+	withDefinitions(t, options[:1])
+
+	// A node that stops while it waits has imported nothing, and waits again.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	interrupted := options[0]
+	interrupted.Cluster.Waiting = func(why string) {
+		if strings.Contains(why, "2 cluster nodes") {
+			cancel()
+		}
 	}
+	if n, err := server.Start(ctx, interrupted); err == nil {
+		stop(t, n)
+		t.Fatal("the first node has started without waiting for the second")
+	}
+
+	var first *server.Server
+	var starting sync.WaitGroup
+	defer starting.Wait()
+	starting.Go(func() { first = start(t, options[0]) })
+	await(t, "the first node waits", waiting.Load)
 	if err := server.JoinCluster(t.Context(), options[1], options[0].Cluster.Listen); err != nil {
 		t.Fatal(err)
 	}
 	start(t, options[1])
+	if starting.Wait(); t.Failed() {
+		t.FailNow()
+	}
+	if queues := placedQueues(t, first); len(queues) != 6 {
+		t.Errorf("the first node serves clients with the queues %v, want six", queues)
+	}
 	awaitSpreadDefinitions(t, first, 3)
+}
+
+// A cluster does not wait forever for a missing node, and does not wait again after a restart.
+func TestDefinitionsAreImportedWithoutAMissingNode(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	options := withDefinitions(t, seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true}))
+	nodes := startTogether(t, options[:2])
+	awaitSpreadDefinitions(t, nodes[0], 6)
+	stop(t, nodes[1])
+	options[1].Cluster.Waiting = func(why string) {
+		if strings.Contains(why, "cluster nodes to run") {
+			t.Errorf("the restarted node waits for %s", why)
+		}
+	}
+	start(t, options[1])
 }

@@ -23,8 +23,16 @@ type definitionSource struct {
 // Web.Definitions.
 func (s *Server) importDefinitions(ctx context.Context) error {
 	sources, err := s.changedDefinitionSources(ctx)
-	if err != nil || len(sources) == 0 {
+	if err != nil {
 		return err
+	}
+	return s.importSources(ctx, sources)
+}
+
+// importSources imports the result of changedDefinitionSources.
+func (s *Server) importSources(ctx context.Context, sources []definitionSource) error {
+	if len(sources) == 0 {
+		return nil
 	}
 	for _, source := range sources {
 		s.opt.Logger.Info("Applying definitions from " + source.name)
