@@ -160,7 +160,7 @@ func (b *Broker) Export() Definitions {
 		d.TopicPermissions = append(d.TopicPermissions, DefinedTopic{p.User, p.VHost, p.Exchange, p.Write, p.Read})
 	}
 	for _, p := range b.GlobalParameters() {
-		if p.Name != meta.ImportedHashParameter && p.Name != shrunkNodesParameter {
+		if p.Name != meta.ImportedHashParameter {
 			d.GlobalParameters = append(d.GlobalParameters, DefinedGlobal(p))
 		}
 	}

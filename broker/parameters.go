@@ -123,8 +123,11 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 }
 
 // checkGlobalWritable refuses changes to the cluster ID, by which the nodes of a cluster recognize
-// each other.
+// each other, and to shrunkNodesParameter.
 func (b *Broker) checkGlobalWritable(name string) error {
+	if name == shrunkNodesParameter {
+		return &Error{Kind: Refused, Text: "the name " + name + " is reserved for the state of the cluster; use another name"}
+	}
 	if name == clusterIDName && b.opt.MetadataLog != nil {
 		return &Error{Kind: Refused,
 			Text: clusterIDName + " identifies the cluster to its nodes and cannot be changed; set cluster_name instead"}
@@ -134,16 +137,17 @@ func (b *Broker) checkGlobalWritable(name string) error {
 
 // GlobalParameters lists the global parameters by name.
 func (b *Broker) GlobalParameters() []meta.GlobalParameter {
-	return sortedCopies(b, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
+	all := sortedCopies(b, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
 		return strings.Compare(x.Name, y.Name)
 	})
+	return slices.DeleteFunc(all, func(p meta.GlobalParameter) bool { return isShrunkNodes(&p) })
 }
 
 // GlobalParameter returns one global parameter, or a NotFound *Error.
 func (b *Broker) GlobalParameter(name string) (meta.GlobalParameter, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	if p := b.meta.GlobalParameters[name]; p != nil {
+	if p := b.meta.GlobalParameters[name]; p != nil && !isShrunkNodes(p) {
 		return *p, nil
 	}
 	return meta.GlobalParameter{}, notFoundError("not_found", name, "Global parameter '%s' does not exist", name)

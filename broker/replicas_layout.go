@@ -125,9 +125,14 @@ func (b *Broker) replicaLoad() map[uint64]int {
 
 // shrunkNodesParameter is the global parameter that lists the IDs of the nodes from which an operator
 // has removed a replica, and to which none has been added since. It is a parameter, and not a flag
-// of the node, so that nodes of protocol 1 can store it. It is not exported, because node IDs mean
-// nothing in another cluster.
+// of the node, so that nodes of protocol 1 can store it. Users can neither see nor change it.
 const shrunkNodesParameter = "shrunk_cluster_nodes"
+
+// isShrunkNodes reports whether a definition is shrunkNodesParameter.
+func isShrunkNodes(definition any) bool {
+	p, ok := definition.(*meta.GlobalParameter)
+	return ok && p.Name == shrunkNodesParameter
+}
 
 // ShrunkNodes returns the IDs of the nodes to which automatic rebalancing must not move replicas.
 func (b *Broker) ShrunkNodes() map[uint64]bool {
@@ -145,7 +150,7 @@ func (b *Broker) shrunkNodes() map[uint64]bool {
 	return nodes
 }
 
-// shrunkNodeIDs decodes shrunkNodesParameter. An administrator can overwrite the parameter, and an
+// shrunkNodeIDs decodes shrunkNodesParameter. A node of protocol 1 lets users overwrite it, so an
 // invalid value counts as an empty list. mu must be held.
 func (b *Broker) shrunkNodeIDs() (ids []uint64) {
 	if p := b.meta.GlobalParameters[shrunkNodesParameter]; p == nil || json.Unmarshal(p.Value, &ids) != nil {

@@ -28,3 +28,26 @@ func TestLayoutOf(t *testing.T) {
 		}
 	}
 }
+
+// The list of shrunk nodes is stored as a global parameter, but is not one for users.
+func TestShrunkNodesAreHidden(t *testing.T) {
+	n, ctx := newNode(t), t.Context()
+	n.must(n.administer(ctx, func() ([]meta.Change, error) {
+		cs := n.markShrunk(7, true)
+		if len(n.events.audit) > 0 {
+			t.Errorf("the audit log has %q", n.events.audit)
+		}
+		return cs, nil
+	}))
+	if _, err := n.GlobalParameter(shrunkNodesParameter); kindOf(t, err) != NotFound || len(n.GlobalParameters()) != 1 {
+		t.Errorf("the parameter is visible: %v", n.GlobalParameters())
+	}
+	_, err := n.PutGlobalParameter(ctx, meta.GlobalParameter{Name: shrunkNodesParameter, Value: []byte("[1]")})
+	if kindOf(t, err) != Refused || kindOf(t, n.DeleteGlobalParameter(ctx, shrunkNodesParameter)) != Refused {
+		t.Error("a change of the parameter was not refused")
+	}
+	_, err = n.Import(ctx, []byte(`{"global_parameters":[{"name":"shrunk_cluster_nodes","value":[1]}]}`))
+	if shrunk := n.ShrunkNodes(); err != nil || len(shrunk) != 1 || !shrunk[7] {
+		t.Errorf("after an import, the shrunk nodes are %v; error: %v", shrunk, err)
+	}
+}
