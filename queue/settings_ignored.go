@@ -66,14 +66,17 @@ type MissingProtection struct {
 // definition lacks. clustered is true if the cluster has more than one node; otherwise RabbitMQ
 // could not replicate a queue or lose a node either.
 func (a *Arguments) MissingProtections(policy map[string]any, clustered bool) (all []MissingProtection) {
+	// The policy takes precedence, because an operator cannot change the arguments of a queue.
 	requested := func(key string) int64 {
-		n, _ := policy[key].(int64)
-		return max(n, intOrZero(a.Table, "x-"+key))
+		if n, ok := policy[key].(int64); ok {
+			return n
+		}
+		return intOrZero(a.Table, "x-"+key)
 	}
 	if a.Type == "stream" && clustered && requested(clusterSizeKey) > 1 {
 		all = append(all, MissingProtection{clusterSizeKey,
 			"the stream is not replicated, so it is unavailable while its node is down and is lost with that node's disk",
-			"use a quorum queue, or back up the node and set initial-cluster-size to 1"})
+			"use a quorum queue, or back up the node and set initial-cluster-size to 1 in a policy"})
 	}
 	if a.Type != "quorum" {
 		return all
@@ -81,7 +84,7 @@ func (a *Arguments) MissingProtections(policy map[string]any, clustered bool) (a
 	if clustered && requested(disconnectedTimeoutKey) > disconnectedTimeout.Milliseconds() {
 		all = append(all, MissingProtection{disconnectedTimeoutKey,
 			"the messages of a consumer on an unreachable node are redelivered after 10 s, which is earlier than requested",
-			"make the consumers idempotent, and remove consumer-disconnected-timeout"})
+			"make the consumers idempotent, and set consumer-disconnected-timeout to 10000 in a policy"})
 	}
 	if s := a.WithPolicy(policy); s.DeadLetterStrategy == "at-least-once" && s.Overflow != "reject-publish" {
 		all = append(all, MissingProtection{"dead-letter-strategy",
