@@ -93,7 +93,7 @@ func (c *conn) logLoginRefused(user string, reason error) {
 // method that failed.
 func (c *conn) logChannelError(ch *channel, operation string, e *message.Error) {
 	text := fmt.Sprintf("Channel error on connection %s, channel %d:\noperation %s caused a channel exception %s: %s",
-		c.peer.label(c.peer.loginLabels()...), ch.id, operation, strings.ToLower(e.Code.Name()), e.Text)
+		c.peer.label(c.peer.loginLabels()...), ch.id, operation, strings.ToLower(e.Code.Name()), printable(e.Text))
 	c.log.With("domain", "channel").Error(text, cause(e)...)
 }
 
@@ -102,7 +102,7 @@ func (c *conn) logChannelError(ch *channel, operation string, e *message.Error) 
 func (c *conn) logError(ch *channel, operation string, e *message.Error) {
 	if c.state != running {
 		label := c.peer.label(append(c.peer.loginLabels(), "state: opening")...)
-		c.log.Error(fmt.Sprintf("Error on AMQP connection %s:\n%s", label, e.Text), cause(e)...)
+		c.log.Error(fmt.Sprintf("Error on AMQP connection %s:\n%s", label, printable(e.Text)), cause(e)...)
 		return
 	}
 	var number uint16

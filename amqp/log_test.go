@@ -86,16 +86,16 @@ ERROR closing AMQP connection PID (pipe -> pipe):
 SYNTAX_ERROR - PLAIN response is malformed`},
 		{"no such vhost", func(c *client) {
 			c.login(allCapabilities())
-			c.send(0, &wire.ConnectionTuneOk{ChannelMax: 2047, FrameMax: 131072}, &wire.ConnectionOpen{VirtualHost: "nov"})
+			c.send(0, &wire.ConnectionTuneOk{ChannelMax: 2047, FrameMax: 131072}, &wire.ConnectionOpen{VirtualHost: "n\nv"})
 			want[*wire.ConnectionClose](c)
 			c.send(0, &wire.ConnectionCloseOk{})
 		}, `INFO accepting AMQP connection PID (pipe -> pipe)
 ERROR Error on AMQP connection PID (pipe -> pipe, user: 'guest', state: opening):
-vhost nov not found
+vhost n?v not found
 INFO closing AMQP connection PID (pipe -> pipe, vhost: 'none', user: 'guest')`},
 		{"channel and connection error", func(c *client) {
 			c.open(0).channel(1)
-			c.send(1, &wire.QueueDeclare{Queue: "nope", Passive: true})
+			c.send(1, &wire.BasicGet{Queue: "no\x1bpe"})
 			want[*wire.ChannelClose](c)
 			c.send(1, &wire.ChannelCloseOk{})
 			c.send(7, &wire.QueueDeclare{Queue: "q"})
@@ -104,7 +104,7 @@ INFO closing AMQP connection PID (pipe -> pipe, vhost: 'none', user: 'guest')`},
 		}, `INFO accepting AMQP connection PID (pipe -> pipe)
 INFO connection PID (pipe -> pipe): user 'guest' authenticated and granted access to vhost '/'
 ERROR Channel error on connection PID (pipe -> pipe, vhost: '/', user: 'guest'), channel 1:
-operation queue.declare caused a channel exception not_found: no queue 'nope' in vhost '/'
+operation basic.get caused a channel exception not_found: no queue 'no?pe' in vhost '/'
 ERROR Error on AMQP connection PID (pipe -> pipe, vhost: '/', user: 'guest', state: running), channel 0:
  operation queue.declare caused a connection exception channel_error: "expected 'channel.open'"
 INFO closing AMQP connection PID (pipe -> pipe, vhost: '/', user: 'guest')`},

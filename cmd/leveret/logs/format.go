@@ -138,7 +138,8 @@ func (f *format) oneLine(text string) string {
 func (f *format) appendText(b []byte, l record) []byte {
 	text := l.text
 	for _, a := range l.attrs {
-		value := a.Value.Resolve().String()
+		// A value may contain a client's text, which must not be able to start a line of its own.
+		value := strings.ReplaceAll(a.Value.Resolve().String(), "\n", `\n`)
 		if a.Key == "err" {
 			text += ": " + value
 			continue
@@ -170,7 +171,7 @@ func (f *format) appendText(b []byte, l record) []byte {
 
 // quoteIfNeeded quotes a value that is empty or contains a delimiter.
 func quoteIfNeeded(value string) string {
-	if value != "" && !strings.ContainsAny(value, " \"=\n") {
+	if value != "" && !strings.ContainsAny(value, ` "=`) {
 		return value
 	}
 	return `"` + strings.ReplaceAll(value, `"`, `\"`) + `"`

@@ -74,6 +74,8 @@ func TestLines(t *testing.T) {
 		{func() { log.Log(t.Context(), slog.LevelError+4, "critical") }, "[critical] <0.1.0> critical\n"},
 		{func() { log.Info("bell\a escape\x1b[31m tab\t\r") }, "[info] <0.1.0> bell? escape?[31m tab\t?\n"},
 		{func() { log.Info("quotes", "a", `x"y`) }, "[info] <0.1.0> quotes a=\"x\\\"y\"\n"},
+		{func() { log.Info("forged", "name", "a\nDeleted", "err", "b\nCreated") },
+			`[info] <0.1.0> forged name=a\nDeleted: b\nCreated` + "\n"},
 		{func() { log.Debug("not seen") }, ""},
 	} {
 		c.emit()
