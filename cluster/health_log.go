@@ -68,10 +68,10 @@ func (c healthChange) attrs(first ...any) []any {
 
 // groupHealth is what the log has said about one Raft group.
 type groupHealth struct {
-	leader   string // the last known leader
-	badPolls int    // consecutive polls in which the group was unavailable
-	outage   bool   // the current outage has been logged
-	seenAt   int    // the last poll that included the group
+	leader   string       // the last known leader
+	badPolls int          // consecutive polls in which the group was unavailable
+	outage   *healthEvent // the last line about the current outage; nil if there is none
+	seenAt   int          // the last poll that included the group
 }
 
 // update records the result of a poll. It returns the change to log, whose event may be nil.
@@ -80,10 +80,10 @@ func (g *groupHealth) update(s broker.QuorumState) (c healthChange) {
 		if g.leader != s.Leader && g.leader != "" {
 			c = healthChange{leaderChanged, s.Leader, g.leader}
 		}
-		if g.outage {
+		if g.outage != nil {
 			c.healthEvent, c.leader = quorumRegained, s.Leader
 		}
-		g.leader, g.badPolls, g.outage = s.Leader, 0, false
+		g.leader, g.badPolls, g.outage = s.Leader, 0, nil
 		return c
 	}
 	event, limit := leaderMissing, leaderlessPolls
@@ -93,8 +93,9 @@ func (g *groupHealth) update(s broker.QuorumState) (c healthChange) {
 	if g.leader == "" {
 		limit = startupPolls
 	}
-	if g.badPolls++; g.badPolls >= limit && !g.outage {
-		c.healthEvent, g.outage = event, true
+	// A group without a leader can go on to lose its quorum, which needs a different remedy.
+	if g.badPolls++; g.badPolls >= limit && g.outage != event && g.outage != quorumLost {
+		c.healthEvent, g.outage = event, event
 	}
 	return c
 }

@@ -52,6 +52,7 @@ func TestHealthLogReportsEachChangeOnce(t *testing.T) {
 		{30, minority, none, nil},
 		{3, b, a, []string{"metadata Raft group has a quorum", `again" queue=q\x0a vhost=shop leader=a previous_leader=b`}},
 		{30, b, none, []string{"queue has no leader"}},
+		{30, b, broker.QuorumState{Minority: true}, []string{"queue lost its quorum"}},
 	} {
 		lines := r.run(step.polls, step.metadata, step.queue, "q\n")
 		if len(lines) != len(step.want) {
