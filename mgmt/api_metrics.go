@@ -16,7 +16,6 @@ import (
 // memory-breakdown. Like RabbitMQ's Prometheus plugin, it requires no login by default.
 func (s *Server) MetricsHandler() http.Handler {
 	e := metrics.NewExporter(s.metricsSources())
-	e.Exclude = s.opt.Metrics.Exclude
 	perObject := func(w io.Writer, r *http.Request) {
 		e.WritePerObject(w)
 		e.WriteProcess(w, r)

@@ -22,7 +22,8 @@ type ListenerSettings struct {
 	// IdleTimeout limits a pause in the body of a request. By default, the whole request must arrive
 	// within a minute.
 	IdleTimeout time.Duration
-	// InactivityTimeout limits the time from the headers of a request to the end of its response.
+	// InactivityTimeout limits a pause in a response. By default, the whole response must be sent
+	// within five minutes.
 	InactivityTimeout time.Duration
 	MaxRequests       int // per connection
 	NoCompression     bool
@@ -40,7 +41,7 @@ func (s *Server) newTunedServer(next http.Handler, o ListenerSettings) *http.Ser
 	h.ReadHeaderTimeout = cmp.Or(o.RequestTimeout, h.ReadHeaderTimeout)
 	h.IdleTimeout = cmp.Or(o.RequestTimeout, h.IdleTimeout)
 	h.ReadTimeout = cmp.Or(o.IdleTimeout, h.ReadTimeout)
-	h.WriteTimeout = cmp.Or(o.InactivityTimeout, h.WriteTimeout)
+	h.WriteTimeout = max(o.InactivityTimeout, h.WriteTimeout) // applies until the first write
 	h.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
 		return context.WithValue(ctx, requestCountKey{}, new(atomic.Int64))
 	}
@@ -56,10 +57,38 @@ func (s *Server) newTunedServer(next http.Handler, o ListenerSettings) *http.Ser
 			r = r.WithContext(r.Context()) // package http inspects the body of the original request
 			r.Body = &idleBody{r.Body, http.NewResponseController(w), o.IdleTimeout, false}
 		}
+		if o.InactivityTimeout > 0 {
+			w = &idleResponse{ResponseWriter: w, conn: http.NewResponseController(w), timeout: o.InactivityTimeout}
+		}
 		next.ServeHTTP(w, r)
 	})
 	return h
 }
+
+// idleResponse is a response that extends the write deadline whenever the handler writes.
+type idleResponse struct {
+	http.ResponseWriter
+	conn        *http.ResponseController
+	timeout     time.Duration
+	ownDeadline atomic.Bool // the handler sets the deadlines, as for event streams and backups
+}
+
+// Write implements http.ResponseWriter.
+func (w *idleResponse) Write(b []byte) (int, error) {
+	if !w.ownDeadline.Load() {
+		_ = w.conn.SetWriteDeadline(time.Now().Add(w.timeout)) // if this fails, so does the write
+	}
+	return w.ResponseWriter.Write(b)
+}
+
+// SetWriteDeadline is called by an http.ResponseController.
+func (w *idleResponse) SetWriteDeadline(t time.Time) error {
+	w.ownDeadline.Store(true)
+	return w.conn.SetWriteDeadline(t)
+}
+
+// Unwrap lets an http.ResponseController reach the connection.
+func (w *idleResponse) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // idleBody is a request body that extends the read deadline whenever the handler reads.
 type idleBody struct {
@@ -110,21 +139,30 @@ func logUser(w http.ResponseWriter, user *broker.User) {
 	}
 }
 
-// withAccessLog writes a line in the combined log format for each request. As in RabbitMQ, the line
-// omits the query, which may contain a token.
+// withoutSecrets returns a path or URL without the parts that may hold a password or a token.
+func withoutSecrets(address string) string {
+	const passwordFollows = "/hash_password/"
+	address, _, _ = strings.Cut(address, "?")
+	if before, _, found := strings.Cut(address, passwordFollows); found {
+		return before + passwordFollows + "..."
+	}
+	return address
+}
+
+// withAccessLog writes a line in the combined log format for each request.
 func (s *Settings) withAccessLog(next http.Handler) http.Handler {
 	if s.AccessLog == nil {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		logged := &loggedResponse{ResponseWriter: w, user: "-", status: http.StatusOK}
-		request := r.Method + " " + r.URL.EscapedPath() + " " + r.Proto
+		request := r.Method + " " + withoutSecrets(r.URL.EscapedPath()) + " " + r.Proto
 		defer func() { // also if the handler aborts the response
 			host, _, _ := net.SplitHostPort(r.RemoteAddr)
 			user := strconv.Quote(logged.user)
 			fmt.Fprintf(s.AccessLog, "%s - %s [%s] %q %d %d %q %q\n", host,
 				strings.ReplaceAll(user[1:len(user)-1], " ", `\x20`), time.Now().Format("02/Jan/2006:15:04:05 -0700"),
-				request, logged.status, logged.length, r.Referer(), r.UserAgent())
+				request, logged.status, logged.length, withoutSecrets(r.Referer()), r.UserAgent())
 		}()
 		next.ServeHTTP(logged, r)
 	})

@@ -4,7 +4,6 @@ import (
 	"io"
 	"net/http"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,8 +67,6 @@ type MetricsSettings struct {
 	Login     bool   // require a user with the monitoring or administrator tag
 	// HTTP and HTTPS tune the two listeners.
 	HTTP, HTTPS ListenerSettings
-	// Exclude, if not nil, matches the names of the queues that the aggregated queue metrics omit.
-	Exclude *regexp.Regexp
 }
 
 // ratesMode returns RabbitMQ's rates_mode. It is never "detailed", because publishes are not

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/leveretmq/leveret/mgmt"
@@ -14,10 +13,11 @@ import (
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
+// TestUnknownRevocationMode checks that options with which an earlier release started stay valid.
 func TestUnknownRevocationMode(t *testing.T) {
 	o := server.Options{Listeners: []server.Listener{{TLS: true}}, TLS: server.TLS{Revocation: "yes"}}
 	o.TLS.CertFile, o.TLS.KeyFile = servertest.NewAuthority(t, "ca").Issue("server", x509.Certificate{})
-	if err := server.Check(t.Context(), o); err == nil || !strings.Contains(err.Error(), `Revocation is "yes"`) {
+	if err := server.Check(t.Context(), o); err != nil {
 		t.Error(err)
 	}
 }
@@ -30,21 +30,26 @@ func (c lineChannel) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestAccessLog checks that a line names only an authenticated user, omits the query, and quotes
-// the client's text.
+// TestAccessLog checks that a line names only an authenticated user, omits passwords and queries,
+// and quotes the client's text.
 func TestAccessLog(t *testing.T) {
 	lines := make(lineChannel, 1)
 	s := start(t, server.Options{HTTP: "127.0.0.1:0", Web: server.Web{API: mgmt.Settings{AccessLog: lines}}})
-	for password, want := range map[string]string{"guest": `guest \[.*\] "GET /api/whoami HTTP/1.1" 200`,
-		"wrong": `- \[.*\] "GET /api/whoami HTTP/1.1" 401`} {
-		r, _ := http.NewRequest("GET", "http://guest:"+password+"@"+s.HTTPAddr()+"/api/whoami?token=x", nil)
+	for _, c := range []struct{ password, path, want string }{
+		{"guest", "whoami?token=x", `guest \[.*\] "GET /api/whoami HTTP/1.1" 200`},
+		{"wrong", "whoami", `- \[.*\] "GET /api/whoami HTTP/1.1" 401`},
+		{"guest", "auth/hash_password/x", `guest \[.*\] "GET /api/auth/hash_password/\.\.\. HTTP/1.1" 200`},
+	} {
+		r, _ := http.NewRequest("GET", "http://guest:"+c.password+"@"+s.HTTPAddr()+"/api/"+c.path, nil)
+		r.Header.Set("Referer", "/page?code=x")
 		r.Header.Set("User-Agent", `a" "b`)
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
 		resp.Body.Close()
-		if line := <-lines; !regexp.MustCompile(`^127.0.0.1 - ` + want + ` [1-9]\d+ "" "a\\" \\"b"\n$`).Match(line) {
+		want := regexp.MustCompile(`^127.0.0.1 - ` + c.want + ` [1-9]\d+ "/page" "a\\" \\"b"\n$`)
+		if line := <-lines; !want.Match(line) {
 			t.Errorf("got %s", line)
 		}
 	}

@@ -43,6 +43,8 @@ type TLS struct {
 	//   - "true" checks the whole chain, and rejects a certificate that no valid CRL covers.
 	//   - "peer" is like "true", but checks only the client's own certificate.
 	//   - "best_effort" is like "true", but accepts a certificate that no valid CRL covers.
+	//
+	// Any other value is the same as "true".
 	Revocation string
 	// RevocationDirs lists directories that contain CRLs as PEM or DER files. The files may be
 	// replaced while the node runs.
@@ -50,7 +52,8 @@ type TLS struct {
 	// RevocationFetch is the timeout for downloading a CRL from a certificate's distribution point
 	// when no file covers the certificate. 0 disables downloads.
 	RevocationFetch time.Duration
-	// Groups lists the allowed key exchange groups. Nil selects the defaults of crypto/tls.
+	// Groups lists the allowed key exchange groups. Nil selects the defaults of crypto/tls. As in
+	// RabbitMQ, a listener applies the list only to TLS 1.3.
 	Groups []tls.CurveID
 	// NoResumption requires a full handshake for every connection.
 	NoResumption bool
@@ -64,9 +67,6 @@ func (o TLS) config() (*tls.Config, error) {
 	}
 	c := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: o.MinVersion, MaxVersion: o.MaxVersion,
 		CipherSuites: o.Ciphers, CurvePreferences: o.Groups, SessionTicketsDisabled: o.NoResumption}
-	if !slices.Contains([]string{"", "false", "true", "peer", "best_effort"}, o.Revocation) {
-		return nil, fmt.Errorf(`TLS.Revocation is %q: it must be "false", "true", "peer" or "best_effort"`, o.Revocation)
-	}
 	if !o.VerifyPeer {
 		return c, nil
 	}
@@ -223,11 +223,17 @@ func (r *reloadableTLS) latest() *tls.Config {
 
 // config returns a configuration for tls.NewListener.
 func (r *reloadableTLS) config() *tls.Config {
-	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		if c := r.latest(); c != nil {
-			return c, nil
+	return &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		c := r.latest()
+		if c == nil {
+			return nil, errors.New("no certificate")
 		}
-		return nil, errors.New("no certificate")
+		allowsTLS13 := c.MaxVersion == 0 || c.MaxVersion >= tls.VersionTLS13
+		if c.CurvePreferences != nil && !(allowsTLS13 && slices.Contains(hello.SupportedVersions, tls.VersionTLS13)) {
+			c = c.Clone()
+			c.CurvePreferences = nil // see TLS.Groups; some groups do not even exist before TLS 1.3
+		}
+		return c, nil
 	}}
 }
 

@@ -28,7 +28,6 @@ func applyTuning(so *server.Options, t config.Tuning) {
 	api.ProductName, api.NodeTags = t.ProductName, t.NodeTags
 	api.HTTP, api.HTTPS = mgmt.ListenerSettings(t.HTTP), mgmt.ListenerSettings(t.HTTPS)
 	metrics.HTTP, metrics.HTTPS = mgmt.ListenerSettings(t.Metrics), mgmt.ListenerSettings(t.SecureMetrics)
-	metrics.Exclude = t.MetricsFilter
 
 	so.ClusterTags, so.StartupDelay, so.Cluster.PauseIfAllDown = t.ClusterTags, t.StartupDelay, t.PauseIfAllDown
 }

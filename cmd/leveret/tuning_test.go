@@ -209,19 +209,6 @@ func TestTagsAndHostNames(t *testing.T) {
 	}
 }
 
-func TestMetricsFilter(t *testing.T) {
-	n := startTuned(t, "prometheus.filter_aggregated_queue_metrics_pattern = ^tmp")
-	ch := n.channel()
-	for _, name := range []string{"tmp.1", "orders"} {
-		_, err := ch.QueueDeclare(name, true, false, false, false, nil)
-		n.check(errors.Join(err, ch.Publish("", name, false, false, amqp.Publishing{})))
-	}
-	_, err := ch.QueueDeclarePassive("orders", true, false, false, false, nil) // follows the publishes
-	n.check(err)
-	n.expect("GET", n.MetricsAddr()+"/metrics", "", "\nrabbitmq_queue_messages 1\n")
-	n.expect("GET", n.MetricsAddr()+"/metrics/per-object", "", `queue="tmp.1"`)
-}
-
 func TestHTTPListenerSettings(t *testing.T) {
 	n := startTuned(t, "prometheus.tcp.compress = false\nprometheus.tcp.max_keepalive = 2\n"+
 		"management.tcp.idle_timeout = 50")
@@ -251,15 +238,22 @@ func TestTLSGroupsAndResumption(t *testing.T) {
 	cert, key := a.Issue("server", x509.Certificate{})
 	for _, reuse := range []bool{true, false} {
 		n := startTuned(t, fmt.Sprintf("listeners.ssl.1 = 127.0.0.1:0\nssl_options.certfile = %s\nssl_options.keyfile = %s\n"+
-			"ssl_options.supported_groups.1 = secp384r1\nssl_options.reuse_sessions = %t", cert, key, reuse))
-		// TLS 1.2 sends the session ticket within the handshake.
+			"ssl_options.supported_groups.1 = secp384r1mlkem1024\n"+
+			"ssl_options.reuse_sessions = %t", cert, key, reuse))
+		c, err := tls.Dial("tcp", n.Addrs()[1], &tls.Config{RootCAs: a.Pool()})
+		n.check(err)
+		if group := c.ConnectionState().CurveID; group != tls.SecP384r1MLKEM1024 {
+			t.Errorf("TLS 1.3 used %v", group)
+		}
+		_ = c.Close()
+		// TLS 1.2 does not have that group, and sends the session ticket within the handshake.
 		o := &tls.Config{RootCAs: a.Pool(), ClientSessionCache: tls.NewLRUClientSessionCache(1),
 			MaxVersion: tls.VersionTLS12}
 		for _, resumes := range []bool{false, reuse} {
 			c, err := tls.Dial("tcp", n.Addrs()[1], o)
 			n.check(err)
-			if s := c.ConnectionState(); s.DidResume != resumes || !resumes && s.CurveID != tls.CurveP384 {
-				t.Errorf("reuse_sessions %t: resumed %t with %v", reuse, s.DidResume, s.CurveID)
+			if s := c.ConnectionState(); s.DidResume != resumes {
+				t.Errorf("reuse_sessions %t: resumed %t", reuse, s.DidResume)
 			}
 			_ = c.Close()
 		}

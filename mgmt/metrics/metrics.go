@@ -16,7 +16,6 @@ package metrics
 import (
 	"io"
 	"net/http"
-	"regexp"
 	"slices"
 	"time"
 
@@ -69,9 +68,6 @@ type Resources struct {
 // Its Write methods call the writer once per line, so the writer should be buffered. They ignore
 // write errors, which the caller gets when it flushes the buffer.
 type Exporter struct {
-	// Exclude, if not nil, matches the names of the queues that the aggregated queue metrics omit.
-	Exclude *regexp.Regexp
-
 	src     Sources
 	process http.Handler // the client library's collectors
 }
@@ -116,12 +112,6 @@ func allVHosts(string) bool { return true }
 func (e *Exporter) WriteAggregated(w io.Writer) {
 	x := e.newScrape(w)
 	x.collect(allVHosts)
-	if e.Exclude != nil {
-		x.queues = slices.DeleteFunc(x.queues, func(q broker.QueueRef) bool {
-			_, name, _ := q.Identity()
-			return e.Exclude.MatchString(name)
-		})
-	}
 	x.node("aggregated")
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics()))
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())

@@ -138,6 +138,8 @@ func ignoredWebKeys() []key {
 			"{management.tcp,management.ssl,management.listener.server,prometheus.tcp,prometheus.ssl}.shutdown_timeout"),
 		missing("the message totals in the HTTP API include all queues",
 			"management_agent.filter_aggregated_queue_metrics_pattern"),
+		internal("the aggregated metrics include all queues, as they do in RabbitMQ",
+			"prometheus.filter_aggregated_queue_metrics_pattern"),
 		internal("it tunes the cache of RabbitMQ's statistics database", "management.db_cache_multiplier"),
 		internal("the management UI keeps a session cookie in the browser, never the password",
 			"management.credential_encryption_secret"),

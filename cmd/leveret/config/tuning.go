@@ -3,7 +3,6 @@ package config
 import (
 	"crypto/tls"
 	"math"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -35,7 +34,6 @@ type Tuning struct {
 	ClusterTags, NodeTags map[string]string
 
 	PauseIfAllDown []string // node names
-	MetricsFilter  *regexp.Regexp
 
 	HTTP, HTTPS, Metrics, SecureMetrics HTTPTuning
 }
@@ -72,7 +70,6 @@ func tuningKeys(t *Tuning) []key {
 		{name: "cluster_tags.$tag", set: mapEntry(&t.ClusterTags)},
 		{name: "node_tags.$tag", set: mapEntry(&t.NodeTags)},
 		{name: "cluster_partition_handling.pause_if_all_down.nodes.$name", set: stringList(&t.PauseIfAllDown)},
-		{name: "prometheus.filter_aggregated_queue_metrics_pattern", set: t.metricsFilter},
 	}, httpKeys("management.tcp", &t.HTTP), httpKeys("management.ssl", &t.HTTPS),
 		httpKeys("management.listener.server", &t.HTTP, &t.HTTPS),
 		httpKeys("prometheus.tcp", &t.Metrics), httpKeys("prometheus.ssl", &t.SecureMetrics))...)
@@ -122,13 +119,6 @@ func (t *Tuning) initialFrameMax(s Setting) error {
 		return s.errorf("must be a size from 4096 to %d bytes", maxInitialFrameMax)
 	}
 	t.InitialFrameMax = n
-	return nil
-}
-
-func (t *Tuning) metricsFilter(s Setting) (err error) {
-	if t.MetricsFilter, err = regexp.Compile(s.Value); err != nil {
-		return s.errorf("must be a regular expression: %v", err)
-	}
 	return nil
 }
 
