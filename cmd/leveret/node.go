@@ -61,6 +61,9 @@ type node struct {
 // run runs the node until SIGTERM, SIGINT or a fatal error.
 func (n *node) run(ctx context.Context) error {
 	o, err := n.configure()
+	if err == nil {
+		err = checkNoOtherNode(o)
+	}
 	if err != nil {
 		return err
 	}
