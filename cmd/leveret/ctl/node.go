@@ -194,7 +194,7 @@ func stop(r *run) error {
 	if err != nil {
 		return failed(exitSoftware, err.Error())
 	}
-	return r.awaitExit(func() bool { return p.Signal(syscall.Signal(0)) != nil })
+	return r.awaitExit(func() bool { return p.Signal(syscall.Signal(0)) != nil || isZombie(pid) })
 }
 
 // awaitExit waits until exited returns true, unless the flags of shutdown forbid that.
@@ -260,7 +260,14 @@ func isAlive(pid int) bool {
 	if err == nil {
 		err = p.Signal(syscall.Signal(0))
 	}
-	return err == nil || errors.Is(err, os.ErrPermission)
+	return (err == nil || errors.Is(err, os.ErrPermission)) && !isZombie(pid)
+}
+
+// isZombie reports whether all threads of a Linux process have exited, but its parent has not waited
+// for it. A zombie still accepts signals, and PID 1 of a container may never wait for it.
+func isZombie(pid int) bool {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	return strings.Contains(string(status), "\nState:\tZ") && strings.Contains(string(status), "\nThreads:\t1\n")
 }
 
 // readPID returns the number in a PID file, or 0 if there is none yet.
