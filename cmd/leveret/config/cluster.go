@@ -330,5 +330,10 @@ func (l *loader) finishSecret() {
 			l.fail(fmt.Errorf("cannot read the Erlang cookie to use as the cluster secret: %w", err))
 		}
 	}
-	c.Secret = cmp.Or(c.Secret, l.erlangArgument("-setcookie"))
+	argument := l.erlangArgument("-setcookie")
+	if c.Secret = cmp.Or(c.Secret, argument); argument != "" && argument != c.Secret {
+		// Erlang prefers the argument, but members of an earlier release read only the file.
+		l.warn("-setcookie is ignored, because $HOME/.erlang.cookie contains a different Erlang cookie; " +
+			"to use the argument, delete the file or set RABBITMQ_ERLANG_COOKIE on all nodes")
+	}
 }
