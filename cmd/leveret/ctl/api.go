@@ -20,12 +20,15 @@ type apiClient struct {
 	user *url.Userinfo // nil for the control socket, which needs no login
 }
 
+// nodeBase is the placeholder URL of requests through the control socket or the inter-node port.
+const nodeBase = "http://node"
+
 // maxResponseBytes limits how much of a response is read.
 const maxResponseBytes = 1 << 30
 
 // newAPIClient returns a client for the API at uri, or at the Unix socket if uri is empty.
 func newAPIClient(uri, socket string, limit time.Duration) (*apiClient, error) {
-	a := &apiClient{base: "http://node", http: &http.Client{Timeout: limit}}
+	a := &apiClient{base: nodeBase, http: &http.Client{Timeout: limit}}
 	if uri == "" {
 		a.http.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialSocket(ctx, socket)
@@ -111,6 +114,9 @@ func (a *apiClient) request(method, path string, content io.Reader, user *url.Us
 
 func (a *apiClient) send(req *http.Request) (json.RawMessage, error) {
 	res, err := a.http.Do(req)
+	if failure, ok := err.(*url.Error); ok && a.base == nodeBase {
+		err = failure.Err // the user gave no URL, and a long one hides the cause
+	}
 	if err != nil {
 		return nil, &unreachableError{err}
 	}

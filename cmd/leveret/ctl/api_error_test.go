@@ -1,0 +1,18 @@
+package ctl
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestConnectionErrorOmitsPlaceholderURL(t *testing.T) {
+	api, err := newAPIClient("", filepath.Join(t.TempDir(), "none"), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := api.call(http.MethodGet, "overview", nil); err == nil || !strings.HasPrefix(err.Error(), "dial unix") {
+		t.Errorf("got %v, want only the cause", err)
+	}
+}
