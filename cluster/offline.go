@@ -34,10 +34,10 @@ func (m *Membership) Store(store persistence.Meta) error {
 	return identity{m.granted.ClusterID, m.granted.NodeID}.store(store, m.granted.Nodes)
 }
 
-// JoinOffline asks the target to add a stopped node to its cluster. The node must have no data,
-// unless discard is true, and must not have other members. JoinOffline returns nil and no error if
-// the two nodes are already in the same cluster, because that succeeds in RabbitMQ.
-func JoinOffline(ctx context.Context, o Options, t Target, discard bool) (*Membership, error) {
+// JoinOffline asks the target to add a stopped node to its cluster. The node must not have other
+// members, and disposable must accept its definitions. JoinOffline returns nil and no error if the
+// two nodes are already in the same cluster, because that succeeds in RabbitMQ.
+func JoinOffline(ctx context.Context, o Options, t Target, disposable func(*meta.State) bool) (*Membership, error) {
 	stored, err := loadState(o.Store)
 	others := slices.DeleteFunc(slices.Clone(stored.nodes),
 		func(n meta.Node) bool { return n.Forgotten || n.ID == stored.nodeID })
@@ -52,7 +52,7 @@ func JoinOffline(ctx context.Context, o Options, t Target, discard bool) (*Membe
 		return nil, checkStillMember(ctx, o, stored, others[known].Address)
 	case len(others) > 0:
 		return nil, checkSameCluster(ctx, o, stored, t)
-	case stored.hasData && !discard:
+	case !disposable(stored.definitions):
 		err = ErrHasData
 	}
 	if err != nil {
@@ -116,18 +116,22 @@ func requestMembership(ctx context.Context, tr *transport.Transport, t Target) (
 	}
 }
 
-// checkSameCluster returns ErrOtherCluster unless the target is a member of this node's cluster. It
-// may be a member under another host name, or may have joined since this node stopped.
+// checkSameCluster returns an error unless the target is a member of this node's cluster. It may be
+// a member under another host name, or may have joined since this node stopped.
 func checkSameCluster(ctx context.Context, o Options, stored storedState, t Target) error {
 	tr, err := openOfflineTransport(o, stored)
 	if err != nil {
 		return err
 	}
 	address, hello, err := t.locate(ctx, tr)
-	if err != nil || hello.ClusterID != stored.clusterID {
-		return errors.Join(ErrOtherCluster, tr.Close())
+	switch {
+	case err != nil: // the target's cluster is unknown, so do not advise a reset
+	case hello.ClusterID != stored.clusterID:
+		err = ErrOtherCluster
+	default:
+		err = askIfForgotten(ctx, tr, stored, address)
 	}
-	return errors.Join(askIfForgotten(ctx, tr, stored, address), tr.Close())
+	return errors.Join(err, tr.Close())
 }
 
 // KeepStoredPort returns address with the port that the cluster has stored for this node. It returns

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
 )
 
@@ -248,7 +249,9 @@ func JoinNode(ctx context.Context, o Options, t Target, discard bool) error {
 	if err != nil {
 		return err
 	}
-	m, err := cluster.JoinOffline(ctx, nodeOpts, cluster.Target(t), discard)
+	m, err := cluster.JoinOffline(ctx, nodeOpts, cluster.Target(t), func(definitions *meta.State) bool {
+		return discard || broker.IsFirstBootState(definitions, o.withDefaults().FirstBoot)
+	})
 	if err != nil || m == nil {
 		return errors.Join(err, cleanup())
 	}

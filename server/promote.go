@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -28,10 +29,10 @@ func (s *Server) Clustered() bool { return s.clusterNode != nil }
 func (s *Server) Promote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, promoteTimeout)
 	defer cancel()
-	err := s.checkPromotable()
-	if err == nil { // the backlog is written while clients are still being served
-		err = s.broker.PersistTransientMessages(ctx.Done())
+	if err := s.CheckPromote(); err != nil {
+		return err
 	}
+	err := s.broker.PersistTransientMessages(ctx.Done()) // while clients are still being served
 	if err == nil {
 		err = s.markPromoted()
 	}
@@ -39,9 +40,9 @@ func (s *Server) Promote(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrNotPromoted, err)
 	}
 	// A cancellation must not lose messages from here on.
+	s.disconnectClients(context.WithoutCancel(ctx))
 	stopping, done := context.WithTimeout(context.WithoutCancel(ctx), promoteStopTimeout)
 	defer done()
-	_ = s.frontends.Shutdown(stopping) // an error means that connections were aborted
 	// Clients may have declared more queues during the first pass.
 	if err := s.broker.PersistTransientMessages(stopping.Done()); err != nil {
 		s.opt.Logger.Error("transient messages are lost while the node becomes the first node of a cluster", "err", err)
@@ -56,24 +57,42 @@ func (s *Server) Promote(ctx context.Context) error {
 	return err
 }
 
+// disconnectClients closes the HTTP and AMQP connections, and aborts those that do not finish in
+// time. A stalled client must not make the shutdown fail, because the node has to start again.
+func (s *Server) disconnectClients(ctx context.Context) {
+	s.backup.cancel() // first, because web.close waits for a running backup request
+	for _, shutdown := range []func(context.Context) error{s.web.close, s.frontends.Shutdown} {
+		grace, done := context.WithTimeout(ctx, promoteClientGrace)
+		_ = shutdown(grace) // an error means that connections were aborted
+		done()
+	}
+}
+
 const (
 	promoteTimeout     = 2 * time.Minute  // for writing transient messages while the node is running
+	promoteClientGrace = 3 * time.Second  // for the clients of each protocol to disconnect
 	promoteStopTimeout = 30 * time.Second // for the shutdown that follows
 )
 
 // ErrNotPromoted is the error of [Server.Promote] for a node that remains standalone.
 var ErrNotPromoted = errors.New("the node cannot start a cluster")
 
-func (s *Server) checkPromotable() error {
+// CheckPromote returns the reason why [Server.Promote] would refuse now, or nil. It changes nothing.
+func (s *Server) CheckPromote() error {
+	var reason string
 	switch {
 	case s.clusterNode != nil || s.opt.DataDir == "":
-		return errors.New("it is not a standalone node with a data directory")
+		reason = "it is not a standalone node with a data directory"
 	case s.maintenance.draining.Load():
-		return errors.New("it is in maintenance mode; run rabbitmq-upgrade revive on it")
+		reason = "it is in maintenance mode; run rabbitmq-upgrade revive on it"
+	case slices.ContainsFunc(s.maintenance.listeners, (*clientListener).isSuspended): // a restart reopens them
+		reason = "its listeners are suspended; run resume_listeners on it"
 	case s.log.Full():
-		return errors.New("its disk is full; free disk space on it")
+		reason = "its disk is full; free disk space on it"
+	default:
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: %s", ErrNotPromoted, reason)
 }
 
 func (s *Server) markPromoted() error {

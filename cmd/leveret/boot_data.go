@@ -1,8 +1,10 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"path/filepath"
+	"slices"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/server"
@@ -13,7 +15,7 @@ import (
 // that share a configuration with load_definitions depend on that.
 type bootData struct {
 	digest    *[sha256.Size]byte // of the definitions after the first start; nil if not tracked
-	unchanged bool               // at the last stop_app, the node had no other data
+	unchanged bool               // at the last stop_app, the node had no other definitions
 }
 
 // importsFirst reports whether a start with o is the first one, imports definitions, and may be
@@ -39,12 +41,12 @@ func (d *bootData) sameDefinitions(s *server.Server) bool {
 	return err == nil && digest == *d.digest
 }
 
-// hasMessages reports whether the broker had messages at the last stop_app.
-func (n *node) hasMessages() bool {
-	for _, count := range n.messageCounts {
-		if count > 0 {
-			return true
-		}
+// hasOnlyBootData reports whether the stopped node has the definitions of its first start, and no
+// messages. A replicated queue that had no leader has an unknown length, and counts as data.
+func (n *node) hasOnlyBootData(ctx context.Context) bool {
+	if !n.bootData.unchanged {
+		return false
 	}
-	return len(n.delayed) > 0
+	losses, err := n.resetLosses(ctx)
+	return err == nil && !slices.ContainsFunc(losses, func(l server.QueueLoss) bool { return l.Messages != 0 })
 }

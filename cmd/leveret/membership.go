@@ -62,7 +62,7 @@ func (n *node) changeMembership(ctx context.Context, cmd controlCommand) (err er
 		if target.Addresses == nil {
 			return fmt.Errorf("invalid node name %q: expected NAME@HOST, such as rabbit@host1", cmd.node)
 		}
-		err := server.JoinNode(ctx, so, target, n.bootData.unchanged && !n.hasMessages())
+		err := server.JoinNode(ctx, so, target, n.hasOnlyBootData(ctx))
 		if opErr := (*net.OpError)(nil); errors.As(err, &opErr) && opErr.Op == "dial" {
 			return fmt.Errorf("%w; check that the node is running and has the same Erlang cookie or cluster.secret; if it uses another inter-node port, run join_cluster NODE:PORT", err)
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
 	"github.com/leveretmq/leveret/server"
 )
@@ -94,6 +95,7 @@ func (n *node) run(ctx context.Context) error {
 	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer cancel()
 	n.terminate, n.joins.pending = cancel, make(chan string, 1)
+	_ = os.Remove(ctl.RestartMarker(n.socket)) // exists only after a crash, and would stall the CLI tools
 	n.port = server.NewPort(n.socket, func(node string) error { return n.joins.request(n.name, node) }, n.logger)
 	defer n.port.Close()
 	hangup := make(chan os.Signal, 1)

@@ -54,6 +54,10 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	if n.server == nil || n.server.Clustered() {
 		return nil
 	}
+	if err := n.server.CheckPromote(); err != nil {
+		n.refuseJoin(joining, err)
+		return nil
+	}
 	n.logger.Warn("another node is joining; restarting the broker as the first node of a cluster, which disconnects its clients once",
 		"node", joining)
 	marker := ctl.RestartMarker(n.socket)
@@ -64,12 +68,7 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	err := n.server.Promote(ctx)
 	stopRefusing()
 	if errors.Is(err, server.ErrNotPromoted) {
-		n.logger.Error("refused a node's request to join; the broker was not restarted", "node", joining, "err", err)
-		n.joins.setState(false, err)
-		select {
-		case <-n.joins.pending: // a repetition of the refused request
-		default:
-		}
+		n.refuseJoin(joining, err)
 		return nil
 	}
 	if n.server = nil; err != nil {
@@ -78,6 +77,16 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	n.promoted = true
 	defer func() { n.promoted = false }()
 	return n.start(ctx, n.options)
+}
+
+// refuseJoin makes err the response to the joining node's next request.
+func (n *node) refuseJoin(joining string, err error) {
+	n.logger.Error("refused a node's request to join; the broker was not restarted", "node", joining, "err", err)
+	n.joins.setState(false, err)
+	select {
+	case <-n.joins.pending: // a repetition of the refused request
+	default:
+	}
 }
 
 // refuseCommands fails control commands until stop is called. The broker's shutdown waits for the

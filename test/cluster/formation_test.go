@@ -16,7 +16,11 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-const bootstrapped = "bootstrapped a new cluster"
+// Log lines of the first node of a cluster.
+const (
+	promoting    = "restarting the broker as the first node of a cluster"
+	bootstrapped = "bootstrapped a new cluster"
+)
 
 // TestJoinWithCookieOnly lets two nodes join a standalone node at the same time, and a fourth join
 // through one of them. The first node must keep everything that RabbitMQ would keep.
@@ -126,14 +130,92 @@ func TestRefusedJoinChangesNothing(t *testing.T) {
 	second.run("-n rabbit@mq-0 status")
 	ch.Declare("still connected", true, nil)
 
+	first.run("suspend_listeners")
+	second.expect("ctl join_cluster rabbit@mq-0", 69, "run resume_listeners")
 	first.expect("upgrade drain", 0, "")
 	second.expect("ctl join_cluster rabbit@mq-0", 69, "maintenance mode")
 	first.run("stop_app")
 	second.expect("ctl join_cluster rabbit@mq-0", 69, "the broker on rabbit@mq-0 is stopped")
 	first.run("start_app")
-	if strings.Contains(first.Output(), bootstrapped) {
-		t.Error("a refused join started a cluster")
+	if log := first.Output(); strings.Contains(log, bootstrapped) || strings.Contains(log, promoting) {
+		t.Error("a refused join began to start a cluster")
 	}
+}
+
+// TestJoinDiscardsNoData gives each joining node one kind of data that is easy to overlook.
+func TestJoinDiscardsNoData(t *testing.T) {
+	definitions := filepath.Join(t.TempDir(), "definitions.json")
+	if err := os.WriteFile(definitions, []byte(`{"vhosts":[{"name":"/"}],
+		"users":[{"name":"guest","password":"guest","tags":""}],
+		"permissions":[{"user":"guest","vhost":"/","configure":".*","write":".*","read":".*"}],
+		"queues":[{"name":"quorum","vhost":"/","durable":true,"arguments":{"x-queue-type":"quorum"}},
+			{"name":"stream","vhost":"/","durable":true,"arguments":{"x-queue-type":"stream"}}]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	all := prepareContainers(t, 10, 8, "")
+	imports := "load_definitions = " + definitions + "\n"
+	all[4].configure(imports + "cluster.listen = " + all[4].ip + ":25672\n")
+	for _, c := range all[5:] {
+		c.configure(imports)
+	}
+	startContainers(all...)
+	all[1].run("change_password guest new")
+	all[2].run("add_user admin guest", "delete_user guest")
+	all[3].run("add_vhost own", "delete_vhost /")
+	for i, q := range []string{"quorum", "quorum", "stream"} {
+		client.Open(t, all[4+i].URL()).Publish(q, amqp.Persistent, "a")
+	}
+	for _, c := range all[1:7] {
+		c.run("stop_app")
+		c.expect("ctl join_cluster rabbit@mq-0", 69, "the node has data of its own")
+	}
+	all[7].run("stop_app", "join_cluster rabbit@mq-0")                                    // its queues are empty
+	all[7].expect("ctl join_cluster rabbit@mq-1:1", 69, "check that the node is running") // and not "run reset"
+}
+
+// TestPromotionWithStalledClient keeps an HTTP request unfinished during the first join.
+func TestPromotionWithStalledClient(t *testing.T) {
+	all := prepareContainers(t, 11, 2, "")
+	startContainers(all...)
+	stalled, err := net.Dial("tcp", all[0].ip+":15672")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stalled.Close()
+	fmt.Fprint(stalled, "POST /api/definitions HTTP/1.1\r\nHost: mq-0\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n"+
+		"Content-Type: application/json\r\nContent-Length: 100\r\n\r\n{")
+	all[1].run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+	awaitMembers(t, all...)
+}
+
+// TestCrashDuringPromotion kills the first node while it restarts its broker for the first join.
+func TestCrashDuringPromotion(t *testing.T) {
+	all := prepareContainers(t, 12, 2, "")
+	startContainers(all...)
+	ch := client.Open(t, all[0].URL())
+	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum"})
+	ch.Publish("q", amqp.Persistent, "a")
+	stalled, err := net.Dial("tcp", all[0].ip+":15672") // prolongs the restart
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stalled.Close()
+	all[1].run("stop_app")
+	var joining sync.WaitGroup
+	joining.Go(func() { _ = all[1].tool("ctl join_cluster rabbit@mq-0").Run() }) // it may or may not succeed
+	eventually(t, "the promotion is recorded", func() bool {
+		_, err := os.Stat(filepath.Join(all[0].Dir(), "cluster", "first"))
+		return err == nil
+	})
+	all[0].Kill()
+	joining.Wait()
+	all[0].Start()
+	if _, err := os.Stat(filepath.Join(all[0].Dir(), "ctl.sock.restarting")); err == nil {
+		t.Error("the restart marker has survived, so the CLI tools would wait")
+	}
+	all[1].run("join_cluster rabbit@mq-0", "start_app")
+	awaitMembers(t, all...)
+	client.Take(t, client.Open(t, all[1].URL()).Deliveries("q", true), 1)
 }
 
 // TestJoinVariants lets nodes join a standalone node through peer discovery, as a single-node
@@ -204,7 +286,10 @@ func TestToolsReachAnotherNode(t *testing.T) {
 		{"ctl status --erlang-cookie wrong", 69, "use the same Erlang cookie"},
 		{"diagnostics log_tail", 64, "run it on the machine of rabbit@mq-0"},
 		{"ctl force_boot", 64, "run it on the machine of rabbit@mq-0"},
+		{"plugins enable rabbitmq_event_exchange", 0, "the change lasts until the node restarts"},
 		{"ctl stop_app", 0, ""},
+		{"plugins disable rabbitmq_event_exchange", 69, "cannot change the plugins of rabbit@mq-0"},
+		{"plugins enable rabbitmq_management", 0, "unchanged"},
 		{"ctl ping", 0, "Ping succeeded"},
 		{"ctl status", 64, "requires the 'rabbit' app to be running"},
 		{"ctl start_app", 0, ""},

@@ -110,13 +110,19 @@ func (r *run) switchPlugins(done string, configured []string, on pluginChoice) e
 		}
 	}
 	file := r.location.PluginsFile
-	if r.uri != "" || r.dataDir != "" || r.node != "" && r.fullName() != r.location.Node {
-		file = "" // the file belongs to the node that this environment configures
+	if r.mayBeOtherNode() {
+		file = ""
 	}
 	after, switched := on.applyTo(r.location.Plugins)
+	if node == nil && r.mayBeOtherNode() && r.namesConfigurablePlugin() {
+		return failed(exitUnavailable, "cannot change the plugins of "+r.nodeName()+", because its broker was not "+
+			"reached and its enabled_plugins file is unknown; start the broker and run the command without "+
+			"--offline, or set enabled_plugins in the node's configuration")
+	}
 	if file != "" && switched != nil {
 		if err := os.WriteFile(file, []byte("["+strings.Join(after, ",")+"].\n"), 0o644); err != nil {
-			return failed(exitSoftware, "cannot write the list of enabled plugins: "+err.Error())
+			return failed(exitSoftware, "cannot write the list of enabled plugins: "+err.Error()+
+				"; make the file writable for the node's user, or add or remove the plugin where the file comes from")
 		}
 	}
 	if node != nil {
@@ -138,6 +144,16 @@ func (r *run) switchPlugins(done string, configured []string, on pluginChoice) e
 	}
 	r.reportPlugins(done, configured, switched, node != nil)
 	return nil
+}
+
+// mayBeOtherNode reports whether the command may address another node than the one that this
+// environment configures.
+func (r *run) mayBeOtherNode() bool {
+	return !r.isLocal() || r.dataDir != "" || r.node != "" && r.fullName() != r.location.Node
+}
+
+func (r *run) namesConfigurablePlugin() bool {
+	return slices.ContainsFunc(config.ConfigurablePlugins, func(p string) bool { return slices.Contains(r.args, p) })
 }
 
 // reportPlugins prints the closing lines of enable, disable and set.
