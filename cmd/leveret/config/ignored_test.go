@@ -10,6 +10,8 @@ func TestClasses(t *testing.T) {
 	for text, want := range map[string][3]int{ // warnings, those that fail the doctor, and problems
 		"hipe_compile = true":                                  {1, 0, 0},
 		"mqtt.vhost = /":                                       {1, 1, 0},
+		"cluster_partition_handling = pause":                   {0, 0, 1},
+		"definitions.skip_if_unchanged = yes":                  {0, 0, 1},
 		"trust_store.directory = /certs":                       {0, 0, 1},
 		"enabled_plugins = rabbitmq_management":                {0, 0, 0},
 		"enabled_plugins = rabbitmq_top, rabbitmq_shovel, own": {3, 2, 0},

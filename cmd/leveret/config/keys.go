@@ -164,7 +164,7 @@ func firstBootKeys(o *Options) []key {
 			set: unsupported("certificate revocation lists are checked only for client certificates", "false")},
 		{name: "definitions.tls.cert", set: unsupported("set certfile to a PEM file instead")},
 		{name: "definitions.tls.cacerts.$name", set: unsupported("set cacertfile to a PEM file instead")},
-		{name: "definitions.skip_if_unchanged", set: boolean(&o.SkipUnchangedDefinitions)},
+		{name: "definitions.skip_if_unchanged", lenient: true, set: boolean(&o.SkipUnchangedDefinitions)},
 	}
 }
 
