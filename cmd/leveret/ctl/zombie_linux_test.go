@@ -3,8 +3,8 @@ package ctl
 import (
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
-	"time"
 )
 
 // TestZombieIsNotAlive covers a node whose parent does not wait for it, such as `tail -f` as PID 1.
@@ -14,10 +14,14 @@ func TestZombieIsNotAlive(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = child.Wait() }()
-	for limit := time.Now().Add(30 * time.Second); isAlive(child.Process.Pid); time.Sleep(pollInterval) {
-		if time.Now().After(limit) {
-			t.Fatal("a process that has exited counts as alive")
-		}
+	// WNOWAIT waits for the exit, but leaves the zombie.
+	const byPID = 1
+	if _, _, errno := syscall.Syscall6(syscall.SYS_WAITID, byPID, uintptr(child.Process.Pid), 0,
+		syscall.WEXITED|syscall.WNOWAIT, 0, 0); errno != 0 {
+		t.Fatal(errno)
+	}
+	if isAlive(child.Process.Pid) {
+		t.Error("a process that has exited counts as alive")
 	}
 	if !isAlive(os.Getpid()) {
 		t.Error("a running process does not count as alive")
