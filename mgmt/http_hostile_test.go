@@ -85,6 +85,8 @@ var validBodies = map[string]string{
 	"queues/{vhost}/{queue}":       `{"durable":true,"arguments":{"x-queue-type":"classic","x-max-priority":5,"x-message-ttl":1000}}`,
 	"get":                          `{"count":5,"ackmode":"reject_requeue_true","encoding":"auto","truncate":50}`,
 	"actions":                      `{"action":"sync"}`, "{kind}/{destination}": `{"routing_key":"k","arguments":{"x-match":"all","a":1}}`,
+	"move": `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
+	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
 	"definitions": `{"users":[{"name":"m","password_hash":"","tags":[]}],"vhosts":[{"name":"v"}],"permissions":[{"user":"m","vhost":"v","configure":"","write":"","read":""}],` +
@@ -154,6 +156,10 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/enable"), strings.HasSuffix(r.path, "/{id}"),
 			strings.HasSuffix(r.path, "/start/{node}"), strings.HasSuffix(r.path, "login"),
 			strings.Contains(r.path, "/replicas/"):
+		case strings.HasSuffix(r.path, "/move") || strings.HasSuffix(r.path, "/republish"):
+			if strings.Contains(w.Body.String(), "key_missing") { // there is no other node, and no message
+				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
+			}
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 		}

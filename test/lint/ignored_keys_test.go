@@ -36,7 +36,9 @@ func sourceText(t *testing.T, dir string) string {
 func TestQueueKeysTakeEffectOrAreListed(t *testing.T) {
 	broker := sourceText(t, "broker")
 	listed := func(name string) bool {
-		return slices.ContainsFunc(queue.IgnoredKeys(), func(k queue.IgnoredKey) bool { return k.Policy == name || k.Argument == name })
+		return slices.ContainsFunc(queue.IgnoredKeys(), func(k queue.IgnoredKey) bool {
+			return k.Policy == name || k.Argument == name
+		})
 	}
 	for _, k := range queue.PolicyKeys() {
 		switch {
