@@ -73,11 +73,16 @@ func (r *run) confirmLosses(heading string, losses []server.QueueLoss, listErr e
 		return nil
 	}
 	fmt.Fprint(r.errOut, "Continue? [y/N] ")
-	answer, _ := bufio.NewReader(io.LimitReader(r.in, 1<<10)).ReadString('\n') // end of input means no
-	if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+	if !readYes(r.in) {
 		return failed(exitUnavailable, r.command.name()+" was cancelled; nothing was changed")
 	}
 	return nil
+}
+
+// readYes reads the answer to a question. The end of the input means no.
+func readYes(in io.Reader) bool {
+	answer, _ := bufio.NewReader(io.LimitReader(in, 1<<10)).ReadString('\n')
+	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer)))
 }
 
 func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool) {

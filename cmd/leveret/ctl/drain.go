@@ -1,14 +1,11 @@
 package ctl
 
 import (
-	"bufio"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -49,7 +46,7 @@ func drain(r *run) error {
 	switch {
 	case len(plan.movable) == 0:
 		return nil
-	case !move && !r.cmd.Flags().Changed("move-queues") && isTerminal(r.in) && isTerminal(r.errOut):
+	case !move && !r.cmd.Flags().Changed("move-queues") && isTerminal(r.errOut) && isForegroundTerminal(r.in):
 		move = r.askToMove()
 		deadline = r.moveDeadline()
 	}
@@ -60,11 +57,24 @@ func drain(r *run) error {
 	return plan.moveAll(r, deadline)
 }
 
+// maxAnswerWait limits how long drain waits for an answer. Scripts often have a terminal that nobody
+// watches, for example under `ssh -t`, Ansible or `docker compose exec`.
+const maxAnswerWait = 30 * time.Second
+
+// askToMove returns false unless the operator agrees in time.
 func (r *run) askToMove() bool {
-	fmt.Fprint(r.errOut, "A moved classic queue writes all messages to disk, including transient ones.\n"+
-		"Move the queues to other nodes now? [y/N] ")
-	answer, _ := bufio.NewReader(io.LimitReader(r.in, 1<<10)).ReadString('\n') // end of input means no
-	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer)))
+	wait := min(cmp.Or(r.timeout(), maxAnswerWait), maxAnswerWait)
+	fmt.Fprintf(r.errOut, "A moved classic queue writes all messages to disk, including transient ones.\n"+
+		"Move the queues to other nodes now? No answer within %v means no. [y/N] ", wait)
+	answer := make(chan bool, 1)
+	go func() { answer <- readYes(r.in) }() // a read from a terminal cannot be cancelled; it ends with the process
+	select {
+	case yes := <-answer:
+		return yes
+	case <-time.After(wait):
+		fmt.Fprintln(r.errOut)
+		return false
+	}
 }
 
 // drainPlan has the durable queues that exist only on a drained node, and the nodes that can take them.

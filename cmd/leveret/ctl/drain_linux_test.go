@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestDrainAsksOnTerminal checks that drain moves a queue only after a yes. The node refuses the
-// move, so the exit code shows whether drain tried it.
+// TestDrainAsksOnTerminal checks that drain moves a queue only after a yes, and does not wait
+// forever for an answer. The node refuses the move, so the exit code shows whether drain tried it.
 func TestDrainAsksOnTerminal(t *testing.T) {
 	n := &fakeNode{responses: map[string]string{
 		"GET /api/overview":                   `200 {"node":"n@h"}`,
@@ -21,7 +21,7 @@ func TestDrainAsksOnTerminal(t *testing.T) {
 		"POST /api/leveret/queues/%2F/q/move": `400 {"reason":"a mirroring policy places it"}`,
 	}}
 	socket := filepath.Join(n.serve(t), "ctl.sock")
-	for answer, tries := range map[string]bool{"y\n": true, "\n": false} {
+	for answer, tries := range map[string]bool{"y\n": true, "\n": false, "": false} {
 		master, program := terminal(t)
 		if _, err := master.WriteString(answer); err != nil {
 			t.Fatal(err)
@@ -31,7 +31,9 @@ func TestDrainAsksOnTerminal(t *testing.T) {
 		root.SetIn(program)
 		root.SetErr(program)
 		root.SetOut(io.Discard)
-		root.SetArgs([]string{"upgrade", "drain"})
+		if root.SetArgs([]string{"upgrade", "drain"}); answer == "" {
+			root.SetArgs([]string{"upgrade", "drain", "--timeout", "2"})
+		}
 		err := root.Execute()
 		exit, failed := errors.AsType[*Exit](err)
 		if (err != nil) != tries || tries && (!failed || exit.Code != exitUnavailable ||
