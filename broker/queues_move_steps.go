@@ -113,14 +113,24 @@ func (b *Broker) logCompletedMove(q *meta.Queue, after []meta.Replica) {
 
 // abortMoveFromLostNode ends a move whose source has lost data. The target may be a learner, which
 // can never lead. The source therefore becomes the only replica again and continues with its
-// remaining data, as it would have without the move. mu must be held.
+// remaining data, as it would have without the move. That also applies if the move was cancelled
+// while the source was down: the target is then still listed, and is marked as lost. mu must be held.
 func (b *Broker) abortMoveFromLostNode(q *queueRef, node uint64) []meta.Change {
-	m, moving := q.def.Move()
-	if !moving || m.From != node || m.Phase != meta.MoveCopying {
+	rs := q.def.Replicas
+	if m, moving := q.def.Move(); moving && m.From == node && m.Phase == meta.MoveCopying {
+		b.logAbortedMove(q.def, "the source node has lost data")
+		rs = withoutMove(rs, m)
+	}
+	if !isAfterCancelledMove(rs) || rs[0].Node != node {
 		return nil
 	}
-	b.logAbortedMove(q.def, "the source node has lost data")
-	return b.setReplicas(q, withoutMove(q.def.Replicas, m)[:1])
+	return b.setReplicas(q, slices.Clone(rs[:1]))
+}
+
+// isAfterCancelledMove reports whether rs has the form that withoutMove returns: the first replica
+// is the only usable one, so it must not be marked as lost too.
+func isAfterCancelledMove(rs []meta.Replica) bool {
+	return len(rs) == 2 && !rs[0].Lost && !rs[0].Leaving && rs[1].Lost && rs[1].Leaving && !rs[1].Replace
 }
 
 // isMoveInProgress reports whether a move owns the replica list of q. If the target was forgotten

@@ -18,6 +18,7 @@ type replicatedQueue struct {
 	expiring    atomic.Pointer[queue.Queue] // the leader queue that is to be deleted if it is unused
 	ref         *queueRef                   // guarded by Broker.mu
 	announced   bool                        // the Cluster is told of the queue; guarded by Broker.mu
+	committed   []meta.Replica              // the replicas without undecided changes; guarded by Broker.mu
 
 	lastBacking atomic.Pointer[backingQueue] // for a state queue, from this node's latest leadership
 }
@@ -62,14 +63,16 @@ func (b *Broker) trackReplicas(q *queueRef) {
 	if r.ref = q; q.replicated == nil { // set only once, because it is read without mu
 		q.replicated = r
 	}
+	replicas := q.def.Replicas
 	b.onCommit(func() {
-		r.announced = true
+		r.announced, r.committed = true, replicas
 		b.afterUnlock = append(b.afterUnlock, func() { b.announceReplicated(id) })
 	})
 }
 
 // announceReplicated passes the current definition and placement of a replicated queue to the
-// Cluster. It does nothing for any other queue.
+// Cluster. It does nothing for any other queue. It passes only committed replicas, because a Raft
+// group cannot undo the removal of a replica when the change is rolled back.
 func (b *Broker) announceReplicated(id uint64) {
 	b.mu.RLock()
 	r := b.replicas[id]
@@ -77,7 +80,9 @@ func (b *Broker) announceReplicated(id uint64) {
 		b.mu.RUnlock()
 		return
 	}
-	def, p := *r.ref.def, b.placement(r.ref.def, r.ref.applied)
+	def := *r.ref.def
+	def.Replicas = r.committed
+	p := b.placement(&def, r.ref.applied)
 	b.mu.RUnlock()
 	b.opt.Cluster.UpdateReplicatedQueue(&def, p)
 }

@@ -47,7 +47,7 @@ func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) er
 	return b.administer(ctx, func() (cs []meta.Change, err error) {
 		for queue, id := range lost {
 			r := b.replicas[queue]
-			if r == nil {
+			if r == nil || isAfterCancelledMove(r.ref.def.Replicas) { // the leader that the caller saw was given up
 				continue
 			}
 			replicas := slices.Clone(r.ref.def.Replicas)

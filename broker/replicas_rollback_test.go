@@ -41,3 +41,54 @@ func TestRollbackDuringConversion(t *testing.T) {
 	s.must(s.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1, 2)))
 	check("after the retry", 3)
 }
+
+// observedLog calls beforePropose while a change is applied locally but undecided.
+type observedLog struct {
+	*fakeMetadataLog
+	beforePropose func()
+}
+
+// Propose implements MetadataLog.
+func (l *observedLog) Propose(cs []meta.Change, decided func(uint64, error)) {
+	l.beforePropose()
+	l.fakeMetadataLog.Propose(cs, decided)
+}
+
+// A policy change, or the commit of an earlier change, announces a queue while a change of its
+// replicas is undecided. If the Raft group acted on the last step of a move, and the move were then
+// cancelled, the queue would have no usable replica.
+func TestUndecidedReplicasAreNotAnnounced(t *testing.T) {
+	j := &observedLog{&fakeMetadataLog{memoryMeta: &memoryMeta{kv: map[string][]byte{}}}, func() {}}
+	s := newReplicaRig(t, func(o *Options) { o.Meta, o.MetadataLog = j, j })
+	s.must(s.InitCluster(t.Context(), nil))
+	s.c = s.node.client("guest", "/")
+	s.quorum("q")
+	id := s.ReplicatedQueues()[0].ID
+	j.beforePropose = func() { s.announceReplicated(id) }
+	j.failProposals(errors.New("no majority"))
+	if s.PlaceReplicas(t.Context(), id, onNodes(0, 1)) == nil {
+		t.Fatal("a change was committed without a majority")
+	}
+	updated, _ := s.notifications()
+	if slices.ContainsFunc(updated, func(rs []meta.Replica) bool { return len(rs) != 1 }) {
+		t.Errorf("the Raft group was given uncommitted replicas: %v", updated)
+	}
+}
+
+// The corrupt source of a move asks to be replaced, because the target leads, and the move is
+// cancelled first. The source is then the only replica that can lead.
+func TestSourceOfCancelledMoveIsNotReplaced(t *testing.T) {
+	j := &fakeMetadataLog{memoryMeta: &memoryMeta{kv: map[string][]byte{}}}
+	s := newReplicaRig(t, func(o *Options) { o.Meta, o.MetadataLog = j, j })
+	s.must(s.InitCluster(t.Context(), nil))
+	s.c = s.node.client("guest", "/")
+	s.quorum("q")
+	q := s.vhosts["/"].queues["q"]
+	source := q.def.Replicas[0]
+	cancelled := withoutMove([]meta.Replica{source, {Node: 1, ID: source.ID + 1, Added: true}}, meta.Move{To: 1})
+	s.must(s.administer(t.Context(), func() ([]meta.Change, error) { return s.setReplicas(q, cancelled), nil }))
+	s.must(s.ReplaceReplicas(t.Context(), map[uint64]uint64{q.ID(): source.ID}))
+	if now := s.ReplicatedQueues()[0].Replicas; now[0] != source {
+		t.Errorf("the queue has the replicas %+v", now)
+	}
+}
