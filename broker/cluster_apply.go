@@ -215,6 +215,9 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 	b, v := a.b, a.b.vhosts[d.VHost]
 	if q := v.queueOf(d); q != nil {
 		if q.def.Unreplicated() && !d.Unreplicated() {
+			if q.localQueue() != nil {
+				return a.replicateRestored(q, d)
+			}
 			return a.replicate(q, d)
 		}
 		b.pauseQueue(q, d.Paused)

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -42,7 +43,7 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 		case convert(q):
 			for !b.recordFirstReplica(q) && b.sleep(stop, retryInterval) {
 			}
-			if now, ok := b.Queue(o.VHost, o.Name); ok && now.Effective["ha-mode"] != nil { // otherwise it is moving
+			if now, ok := b.Queue(o.VHost, o.Name); ok && now.Effective["ha-mode"] != nil { // else moved or restored
 				b.opt.Logger.Info("queue is now replicated because of a policy", "vhost", o.VHost, "queue", o.Name)
 			}
 		}
@@ -151,6 +152,33 @@ func (a *changeApplier) replicate(q *queueRef, def *meta.Queue) error {
 		err = errors.Join(err, a.put(binding))
 	}
 	return err
+}
+
+// replicateRestored is replicate for a queue that this node hosts. Only the home node converts a
+// queue, so this node's data is from a backup that predates the conversion. If the converted queue
+// is still the only replica, the backup has all messages that are left, and the queue is converted
+// again. Otherwise the replicas in def supersede it. mu must be held.
+func (a *changeApplier) replicateRestored(q *queueRef, def *meta.Queue) error {
+	b, restored := a.b, q.Queue
+	if def.Durable && len(def.Replicas) == 1 && def.Replicas[0].ID == def.ID {
+		mark := def.Replicas[0]
+		mark.Added = true // only in memory: with the stored definition, a restart adopts the messages
+		b.pauseQueue(q, def.Paused)
+		b.setReplicas(q, []meta.Replica{mark})
+		return nil
+	}
+	var nodes []string
+	for _, r := range def.Replicas {
+		nodes = append(nodes, b.nodeName(r.Node))
+	}
+	b.afterUnlock = append(b.afterUnlock, func() { // runs before deleteQueues
+		if s := restored.Stats(); s.Ready+s.Delayed > 0 {
+			b.opt.Logger.Warn("discarding the restored messages of a queue that was moved or mirrored after the backup; "+
+				"if the queue now lacks them, restore the backup as a separate cluster and publish them again",
+				"vhost", def.VHost, "queue", def.Name, "messages", s.Ready+s.Delayed, "replicas", strings.Join(nodes, ","))
+		}
+	})
+	return a.replicate(q, def)
 }
 
 // Proxy returns this node's proxy for a queue, or nil.

@@ -227,10 +227,10 @@ func (n *Node) peerAddresses() (all []string) {
 	return all
 }
 
-// finishResync records that a node that lost data has all definitions again, and therefore knows
-// which replicas it should have.
+// finishResync records that a node that lost data, or was restored together with a node that has a
+// newer backup, has all definitions again, and therefore knows which replicas it should have.
 func (n *Node) finishResync() {
-	if !n.disk.dataLost {
+	if !n.disk.needsSnapshot() {
 		return
 	}
 	n.replicas.MarkResynchronized()

@@ -42,7 +42,7 @@ func (r *replica) tickRestored() {
 	if r.restored.leaderless++; r.restored.leaderless < restoredTimeoutTicks || sameMembers(r.conf, alone) {
 		return
 	}
-	r.n.opts.Logger.Warn("the only replica of a queue was restored from an older state of its group; it continues alone with the messages it has", "queue", r.id)
+	r.logRestored()
 	if r.applied == 0 {
 		r.bootstrap(alone)
 		return // Raft campaigns when the snapshot is durable and the election timeout has passed
@@ -54,6 +54,18 @@ func (r *replica) tickRestored() {
 		}
 	}
 	r.writeState()
+}
+
+// logRestored tells the operator which queue lacks messages. r.mu must be held.
+func (r *replica) logRestored() {
+	r.n.mu.Lock()
+	q := r.n.queues[r.id]
+	r.n.mu.Unlock()
+	if q != nil {
+		r.n.opts.Logger.Warn("this node's data predates the move of a queue or a change of its replicas; the queue "+
+			"continues with only the messages on this node, and a backup of a former node may have the others",
+			"vhost", q.VHost, "queue", q.Name, "messages", r.state.liveRecords())
+	}
 }
 
 // bootstrap gives a replica that never received a snapshot one of its own, with the messages that
