@@ -57,8 +57,8 @@ func drain(r *run) error {
 	return plan.moveAll(r, deadline)
 }
 
-// maxAnswerWait limits how long drain waits for an answer. Scripts often have a terminal that nobody
-// watches, for example under `ssh -t`, Ansible or `docker compose exec`.
+// maxAnswerWait limits how long drain waits for an answer. Scripts often have an unattended
+// terminal, for example under `ssh -t`, Ansible or `docker compose exec`.
 const maxAnswerWait = 30 * time.Second
 
 // askToMove returns false unless the operator agrees in time.
