@@ -29,6 +29,21 @@ func TestTopicPermissions(t *testing.T) {
 	n.wantAPI("topic-permissions", "[]")
 }
 
+// TestRemovingUnnamedTopicPermissionKeepsOthers uses the empty exchange name, for which the API has
+// no path of its own.
+func TestRemovingUnnamedTopicPermissionKeepsOthers(t *testing.T) {
+	n := start(t)
+	n.addUser("shop", "", ".*", ".*", ".*")
+	n.callAPI("PUT", "topic-permissions/%2F/shop", `{"exchange":"","write":"^a","read":"^a"}`)
+	n.callAPI("PUT", "topic-permissions/%2F/shop", `{"exchange":"amq.topic","write":"^eu","read":"^eu"}`)
+	p := n.openUI("#/users/shop")
+	p.click("Actions for / on the default exchange")
+	p.click("Remove…")
+	p.click("Allow all routing keys")
+	p.see("Nothing was removed.")
+	n.wantAPI("topic-permissions", `"write":"^eu"`)
+}
+
 func TestExchangeToExchangeBinding(t *testing.T) {
 	n := start(t)
 	p := n.openUI("#/exchanges/%2F/amq.headers")

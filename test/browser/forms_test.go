@@ -267,6 +267,10 @@ func TestIndirectLossesAreShown(t *testing.T) {
 	p.click("Move messages")
 	p.fill("Queue", "small")
 	p.see("small will exceed max-length and remove 2 messages.")
+	eval[bool](p, `(real => !!(window.fetch = (url, o) => String(url).includes("effective_policy_definition") ?
+		Promise.reject(new TypeError()) : real(url, o)))(window.fetch)`)
+	p.fill("Limit", "2")
+	p.see("The length limit of small could not be checked.")
 	p.navigate("#/connections")
 	p.click("owner")
 	p.click("Close…")

@@ -51,8 +51,9 @@ export async function describeOverflow(targets, signal) {
 	const columns = '?columns=messages_ready,arguments,effective_policy_definition'
 	return Promise.all(
 		targets.slice(0, 20).map(async t => {
-			// The user may not be allowed to see the destination.
 			const q = await get(apiPath`queues/${t.vhost}/${t.queue}` + columns, { signal }).catch(() => ({}))
+			if (!Number.isFinite(q.messages_ready))
+				return h('p', h('b.error', `The length limit of ${t.queue} could not be checked.`))
 			const valuesOf = (/** @type {string} */ key) =>
 				[q.arguments?.['x-' + key], q.effective_policy_definition?.[key]].filter(v => v !== undefined)
 			if ((valuesOf('overflow')[0] ?? 'drop-head') !== 'drop-head') return null

@@ -117,8 +117,12 @@ export async function showRepublishDialog(vhost, queue, m) {
 					d.close()
 					showPublishDialog(vhost, v)
 				}
+				const cause =
+					err.error === 'message_not_found'
+						? 'The original is no longer available.'
+						: 'The queue was deleted, or its node runs an older release.'
 				d.setStatus(
-					h('p', h('b.error', 'The original is no longer available. Nothing was published.')),
+					h('p', h('b.error', `${cause} Nothing was published.`)),
 					h('p', 'You can publish the text of this form, but header types and line endings may differ.'),
 					h('button.small', { type: 'button', onclick: publishAsNew }, 'Edit as new message'),
 				)

@@ -1,6 +1,6 @@
 // The table and form for topic permissions, which restrict the routing keys that a user can use on a topic exchange.
 import { staticTable } from '../admin.js'
-import { apiPath, get, request } from '../api.js'
+import { ApiError, apiPath, get, request } from '../api.js'
 import { showDialog } from '../dialog.js'
 import { h } from '../dom.js'
 import { link } from '../location.js'
@@ -10,21 +10,30 @@ import { reviewSetting, saveSetting } from './changes.js'
 /** @typedef {{user: string, vhost: string, exchange: string, write: string, read: string}} TopicPermission */
 
 const patternsOf = (/** @type {Record<string, any>} */ { write, read }) => ({ write, read })
+const exchangeLabel = (/** @type {string=} */ name) => name || 'the default exchange'
 
 /**
  * @param {TopicPermission} p
  * @returns {import('./changes.js').Setting}
  */
 const topicSetting = ({ user, vhost, exchange }) => ({
-	description: `the topic permissions of ${user} for ${exchange} in ${vhost}`,
+	description: `the topic permissions of ${user} for ${exchangeLabel(exchange)} in ${vhost}`,
 	async read(signal) {
 		const all = /** @type {TopicPermission[]} */ (await get(apiPath`users/${user}/topic-permissions`, { signal }))
 		return all.filter(p => p.vhost === vhost && p.exchange === exchange).map(patternsOf)[0]
 	},
-	write: value =>
-		value
-			? request('PUT', apiPath`topic-permissions/${vhost}/${user}`, { exchange, ...value })
-			: request('DELETE', apiPath`topic-permissions/${vhost}/${user}/${exchange}`),
+	async write(value) {
+		const path = apiPath`topic-permissions/${vhost}/${user}`
+		if (value) return request('PUT', path, { exchange, ...value })
+		// With an empty exchange name, the path names all topic permissions of the user in the virtual host.
+		if (exchange === '' && (await get(path)).length > 1)
+			throw new ApiError(0, {
+				reason:
+					'Nothing was removed. A topic permission without an exchange name can be removed only after the ' +
+					`other topic permissions of ${user} in ${vhost}.`,
+			})
+		return request('DELETE', path + apiPath`/${exchange}`)
+	},
 })
 
 /**
@@ -37,7 +46,9 @@ function showTopicDialog(given, candidates, onChange) {
 	const settingOf = (/** @type {Record<string, any>} */ v) =>
 		topicSetting({ user: v.other, vhost: v.other, exchange: v.exchange, ...given, ...patternsOf(v) })
 	return showDialog({
-		title: isEdit ? `Topic permissions of ${given.user} for ${given.exchange}` : 'Set topic permissions',
+		title: isEdit
+			? `Topic permissions of ${given.user} for ${exchangeLabel(given.exchange)}`
+			: 'Set topic permissions',
 		confirm: 'Save',
 		fields: [
 			{
@@ -88,7 +99,11 @@ const confirmRemove = (p, onChange) =>
 		title: 'Remove topic permissions?',
 		danger: true,
 		confirm: 'Allow all routing keys',
-		body: h('p', `${p.user} will be able to publish and bind with any routing key on ${p.exchange} in ${p.vhost}.`),
+		body: h(
+			'p',
+			`${p.user} will be able to publish and bind with any routing key on ${exchangeLabel(p.exchange)} ` +
+				`in ${p.vhost}.`,
+		),
 		onSubmit: () => saveSetting(topicSetting(p), undefined, `Removed ${topicSetting(p).description}.`, onChange),
 	})
 
@@ -114,10 +129,13 @@ export function topicPermissionsSection(owner, all, candidates, onChange) {
 				p.exchange,
 				h('span.code', p.write || '^$'),
 				h('span.code', p.read || '^$'),
-				menu({ label: '⋯', name: `Actions for ${p[subjectKind]} on ${p.exchange}`, plain: true }, () => [
-					{ text: 'Edit…', onSelect: () => showTopicDialog(p, [p[subjectKind]], onChange) },
-					{ text: 'Remove…', danger: true, onSelect: () => confirmRemove(p, onChange) },
-				]).element,
+				menu(
+					{ label: '⋯', name: `Actions for ${p[subjectKind]} on ${exchangeLabel(p.exchange)}`, plain: true },
+					() => [
+						{ text: 'Edit…', onSelect: () => showTopicDialog(p, [p[subjectKind]], onChange) },
+						{ text: 'Remove…', danger: true, onSelect: () => confirmRemove(p, onChange) },
+					],
+				).element,
 			]),
 			'No topic permissions. All routing keys are allowed.',
 		),
