@@ -31,6 +31,8 @@ type PlannedItem struct {
 	Name    string          `json:"name"`
 	Text    string          `json:"text"`
 	Changes []PlannedChange `json:"changes"`
+	// Patterns lists the regular expressions of a permission or topic permission.
+	Patterns string `json:"patterns,omitempty"`
 }
 
 // PlannedChange is a field whose value would change. From or To is null if the field is unset.
@@ -114,12 +116,12 @@ func (p *planner) planSettings() {
 	}
 	for _, x := range p.permissions {
 		planDefinition(p, PlannedItem{Kind: "permission", VHost: x.VHost, Name: x.User,
-			Text: "configure " + x.Configure + ", write " + x.Write + ", read " + x.Read},
+			Patterns: "configure " + x.Configure + ", write " + x.Write + ", read " + x.Read},
 			m.Permissions[[2]string{x.User, x.VHost}], &x)
 	}
 	for _, x := range p.topics {
 		planDefinition(p, PlannedItem{Kind: "topic_permission", VHost: x.VHost, Name: x.User,
-			Text: x.Exchange + ": write " + x.Write + ", read " + x.Read},
+			Text: x.Exchange, Patterns: "write " + x.Write + ", read " + x.Read},
 			m.TopicPermissions[[3]string{x.User, x.VHost, x.Exchange}], &x)
 	}
 	for _, x := range p.parameters {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"maps"
 	"reflect"
 	"slices"
@@ -16,7 +17,7 @@ type QueueImpact struct {
 	// Policy and OperatorPolicy are the names of the policies that would apply, or "".
 	Policy, OperatorPolicy string
 	StricterKeys           []string // see queue.Settings.StricterKeys
-	DeadLetters            bool     // the queue would have a dead-letter exchange
+	DeadLetters            bool     // the queue would have a dead-letter exchange that leads somewhere
 	ReplicasChange         bool     // a key that sets the replicas would change
 	// Counted reports whether the following fields are set. Only Node can count messages.
 	Counted  bool
@@ -26,8 +27,11 @@ type QueueImpact struct {
 
 // PolicyImpact returns the queues of a virtual host whose effective policy would change if the
 // policies in set were set and those in remove were deleted. The result is sorted by name. It
-// changes nothing, and ignores invalid values in a definition.
-func (b *Broker) PolicyImpact(vhost string, set []meta.Policy, remove []meta.PolicyName) ([]QueueImpact, error) {
+// changes nothing, and ignores invalid values in a definition. It stops when ctx ends, because the
+// work grows with the number of policies times the number of queues.
+func (b *Broker) PolicyImpact(
+	ctx context.Context, vhost string, set []meta.Policy, remove []meta.PolicyName,
+) ([]QueueImpact, error) {
 	b.mu.RLock()
 	v := b.vhosts[vhost]
 	if v == nil {
@@ -38,6 +42,9 @@ func (b *Broker) PolicyImpact(vhost string, set []meta.Policy, remove []meta.Pol
 	b.mu.RUnlock()
 	proposed, checker := current, b.newPolicyCostChecker()
 	for i := range set {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		def := &set[i]
 		for _, problem := range []string{b.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
 			if problem != "" {
@@ -53,13 +60,17 @@ func (b *Broker) PolicyImpact(vhost string, set []meta.Policy, remove []meta.Pol
 		proposed, _ = proposed.withPolicy(n, nil)
 	}
 	var all []QueueImpact
-	for _, q := range queues { // mu is not held, because patterns may be slow to match
+	hasTargets := map[string]bool{} // by dead-letter exchange, which many queues may share
+	for _, q := range queues {      // mu is not held, because patterns may be slow to match
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		before, after := current.match(q.target()), proposed.match(q.target())
 		if before == after {
 			continue
 		}
 		if old, now := mergePolicies(before), mergePolicies(after); !reflect.DeepEqual(old, now) {
-			impact := b.queueImpact(q, old, now)
+			impact := b.queueImpact(q, old, now, hasTargets)
 			impact.Policy, impact.OperatorPolicy = after[0].name(), after[1].name()
 			all = append(all, impact)
 		}
@@ -81,8 +92,9 @@ func (p *policy) name() string {
 	return p.def.Name
 }
 
-// queueImpact compares the settings of a queue under two effective policy definitions.
-func (b *Broker) queueImpact(q *queueRef, old, now map[string]any) QueueImpact {
+// queueImpact compares the settings of a queue under two effective policy definitions. hasTargets
+// caches the results of exchangeHasTargets.
+func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets map[string]bool) QueueImpact {
 	args := q.Options().Arguments
 	before, after := args.WithPolicy(old), args.WithPolicy(now)
 	b.mu.RLock()
@@ -91,7 +103,13 @@ func (b *Broker) queueImpact(q *queueRef, old, now map[string]any) QueueImpact {
 		impact.Node = b.leaderNameLocked(q.def)
 	}
 	b.mu.RUnlock()
-	impact.StricterKeys, impact.DeadLetters = after.StricterKeys(&before), after.DeadLetterExchange != nil
+	impact.StricterKeys = after.StricterKeys(&before)
+	if x := after.DeadLetterExchange; x != nil && args.Type != "stream" {
+		if _, known := hasTargets[*x]; !known {
+			hasTargets[*x] = b.exchangeHasTargets(meta.Name{VHost: q.def.VHost, Name: *x})
+		}
+		impact.DeadLetters = hasTargets[*x]
+	}
 	impact.ReplicasChange = slices.ContainsFunc([]string{"ha-mode", "ha-params", "target-group-size"},
 		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
 	if local != nil {
@@ -99,4 +117,15 @@ func (b *Broker) queueImpact(q *queueRef, old, now map[string]any) QueueImpact {
 		impact.Counted, impact.Messages, impact.Surplus = true, ready+unacked, local.Surplus(&after, b.Now())
 	}
 	return impact
+}
+
+// exchangeHasTargets reports whether an exchange exists and can route any message. If it cannot, it
+// drops the dead letters that it receives.
+func (b *Broker) exchangeHasTargets(n meta.Name) bool {
+	b.mu.RLock()
+	v := b.vhosts[n.VHost]
+	exists := v != nil && v.exchanges[n.Name] != nil
+	hasAlternate := exists && v.exchanges[n.Name].alternate != ""
+	b.mu.RUnlock()
+	return exists && (n.Name == "" || hasAlternate || len(b.BindingsFrom(n)) > 0)
 }

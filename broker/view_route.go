@@ -12,11 +12,11 @@ import (
 type RouteTrace struct {
 	Queues    []string       // sorted
 	Exchanges []string       // the exchanges that it would pass through, in order
-	Via       []meta.Binding // the matching bindings to the queues
+	Via       []meta.Binding // the bindings to the queues that match the routing key
 }
 
 // TraceRoute routes a test message without publishing it. It returns false if the exchange does not
-// exist. It ignores message delays and deduplication.
+// exist. It follows the CC and BCC headers, but ignores message delays and deduplication.
 func (b *Broker) TraceRoute(vhost, source, key string, headers message.Table) (t RouteTrace, ok bool) {
 	m := exchange.Message{Key: []byte(key)}
 	if len(headers) > 0 {
@@ -50,9 +50,10 @@ func (t *RouteTrace) follow(b *Broker, source meta.Name, m exchange.Message) (pa
 	if v == nil || v.exchanges[source.Name] == nil {
 		return nil, false
 	}
+	cc, _ := parseCC(m.Headers) // a publish reports an invalid header
 	rt := router{skipStateful: true}
 	rt.reset(b)
-	rt.route(v.exchanges[source.Name], routingInput{Message: m}, nil)
+	rt.route(v.exchanges[source.Name], routingInput{Message: m, extraKeys: cc.keys}, nil)
 	for _, q := range rt.queues {
 		t.Queues = append(t.Queues, q.Options().Name)
 	}

@@ -70,7 +70,12 @@ func (c *request) policyImpact() error {
 	}
 	var changes []policyChange
 	if json.Unmarshal(b["changes"], &changes) != nil || len(changes) > maxPolicyChanges {
-		return badField("changes", "must be a list of at most 1000 policies, each with a name")
+		return badField("changes", "must be a list of at most 1000 policies")
+	}
+	for _, p := range changes { // a definition that is ignored would appear to remove nothing
+		if p.Definition != nil && json.Unmarshal(p.Definition, new(jsonBody)) != nil {
+			return badField("changes", "must have an object as the definition of each policy")
+		}
 	}
 	queues, err := c.impactOf(c.vhost(), changes)
 	if err != nil {
@@ -102,7 +107,7 @@ func (c *request) impactOf(vhost string, changes []policyChange) ([]broker.Queue
 		set = append(set, meta.Policy{PolicyName: name, Pattern: p.Pattern, ApplyTo: cmp.Or(p.ApplyTo, "all"),
 			Priority: p.Priority, Definition: p.Definition})
 	}
-	queues, err := c.broker().PolicyImpact(vhost, set, remove)
+	queues, err := c.broker().PolicyImpact(c.r.Context(), vhost, set, remove)
 	if err == nil && c.peer == nil && !c.srv.isStandalone() {
 		c.countRemoteQueues(vhost, changes, queues)
 	}

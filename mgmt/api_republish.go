@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -153,7 +154,7 @@ func editProperties(props []byte, b jsonBody) ([]byte, error) {
 			*t.field(&p) = *t.field(&edits)
 		}
 	}
-	for name := range set {
+	for _, name := range slices.AppendSeq(removed, maps.Keys(set)) {
 		if flags[name] == 0 {
 			return nil, badField("properties."+name, "is not a property that can be edited")
 		}

@@ -134,9 +134,7 @@ func (q *Queue) deriveConfig() config {
 		DeliveryLimit: -1, Rules43: rules43, Retry: s.Retry.active(),
 		Dedup: s.Dedup, ConsumerTimeout: int64(q.nodeTimeout),
 	}
-	// Without reject-publish, RabbitMQ falls back to at-most-once.
-	c.AtLeastOnce = c.Quorum && c.DeadLetter && s.Overflow == "reject-publish" &&
-		s.DeadLetterStrategy == "at-least-once"
+	c.AtLeastOnce = c.Quorum && c.DeadLetter && s.asksForAtLeastOnce()
 	if s.HasTTL {
 		c.TTL = int64(s.TTL)
 	}
@@ -163,6 +161,12 @@ func (q *Queue) deriveConfig() config {
 	q.plain = !c.Quorum && !c.Stream && c.MaxPriority == 0 && !c.Dedup.Enabled && s.MaxLengthBytes == nil &&
 		!q.opt.Replicated && !q.persistAll
 	return c
+}
+
+// asksForAtLeastOnce reports whether the settings select at-least-once dead-lettering. Without
+// reject-publish, RabbitMQ falls back to at-most-once.
+func (s *Settings) asksForAtLeastOnce() bool {
+	return s.DeadLetterStrategy == "at-least-once" && s.Overflow == "reject-publish"
 }
 
 // isQuorum reports whether the queue has quorum queue semantics. Such a queue is stored like any

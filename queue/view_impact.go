@@ -82,7 +82,7 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 				s.Retry.active() != nil && !retried)},
 		{"message-deduplication", s.Dedup.Enabled && !old.Dedup.Enabled},
 		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},
-		{"dead-letter-strategy", s.DeadLetterStrategy != "at-least-once" && old.DeadLetterStrategy == "at-least-once"},
+		{"dead-letter-strategy", !s.asksForAtLeastOnce() && old.asksForAtLeastOnce()},
 	} {
 		if k.isStricter {
 			keys = append(keys, k.name)

@@ -19,6 +19,8 @@ func (b *node) fill(t *testing.T, queue string, count int) {
 // TestPolicyImpactPredictsRemovals compares each preview with what the change then removes.
 func TestPolicyImpactPredictsRemovals(t *testing.T) {
 	b := startNode(t)
+	b.must(t, "PUT", "/api/queues/%2F/dead", "")
+	b.must(t, "POST", "/api/bindings/%2F/e/amq.fanout/q/dead", "{}")
 	for i, c := range []struct {
 		arguments, definition string
 		operator              bool
@@ -28,6 +30,8 @@ func TestPolicyImpactPredictsRemovals(t *testing.T) {
 		{`"x-queue-type":"quorum"`, `"max-length":4`, true, "6 0 [max-length]"},
 		{``, `"max-length-bytes":25`, false, "8 0 [max-length-bytes]"},
 		{`"x-dead-letter-exchange":"amq.fanout"`, `"max-length":9`, false, "0 1 [max-length]"},
+		{`"x-dead-letter-exchange":"missing"`, `"max-length":9`, false, "1 0 [max-length]"},
+		{`"x-dead-letter-exchange":"amq.direct"`, `"max-length":9`, false, "1 0 [max-length]"},
 		{`"x-overflow":"reject-publish"`, `"max-length":3`, false, "0 0 []"},
 		{``, `"message-ttl":1,"expires":3600000`, false, "0 0 [expires message-ttl]"},
 		{`"x-queue-type":"stream","x-stream-max-segment-size-bytes":1`, `"max-length-bytes":1`, false,
@@ -53,7 +57,8 @@ func TestPolicyImpactPredictsRemovals(t *testing.T) {
 			t.Errorf("%s: %v messages are left, want %v", policy, left, want)
 		}
 	}
-	for _, body := range []string{`{}`, `{"changes":1}`, `{"changes":[{"name":"p","pattern":"("}]}`} {
+	for _, body := range []string{`{}`, `{"changes":1}`, `{"changes":[{"name":"p","pattern":"("}]}`,
+		`{"changes":[{"name":"p","definition":[["max-length",1]]}]}`} {
 		b.checkStatus(t, "POST", "/api/leveret/policies/%2F/impact", "guest", body, http.StatusBadRequest)
 	}
 }
@@ -65,6 +70,8 @@ func TestRepublishChecksAccess(t *testing.T) {
 	b.must(t, "PUT", "/api/queues/%2F/q", "")
 	b.fill(t, "q", 1)
 	b.addLimitedUser(t)
+	b.must(t, "PUT", "/api/exchanges/%2F/internal", `{"type":"fanout","internal":true}`)
+	b.must(t, "PUT", "/api/topic-permissions/%2F/limited", `{"exchange":"amq.topic","write":"^eu","read":""}`)
 	for _, c := range []struct {
 		write, read, body string
 		want              int
@@ -73,6 +80,12 @@ func TestRepublishChecksAccess(t *testing.T) {
 		{"^$", ".*", `{"seq":1}`, http.StatusBadRequest},
 		{".*", ".*", `{"seq":1,"properties":{"user_id":"guest"}}`, http.StatusBadRequest},
 		{".*", ".*", `{"seq":1,"properties":{"colour":"red"}}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"properties":{"headers":null}}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"exchange":"internal"}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"exchange":"amq.topic","routing_key":"us"}`, http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"exchange":"amq.topic","routing_key":"eu","headers":{"CC":["us"]}}`,
+			http.StatusBadRequest},
+		{".*", ".*", `{"seq":1,"exchange":"amq.topic","routing_key":"eu"}`, http.StatusOK},
 		{".*", ".*", `{"seq":0}`, http.StatusBadRequest},
 		{".*", ".*", `{"seq":1,"checksum":"other"}`, http.StatusNotFound},
 		{".*", ".*", `{"seq":2}`, http.StatusNotFound},
@@ -85,6 +98,40 @@ func TestRepublishChecksAccess(t *testing.T) {
 	b.must(t, "POST", path, `{"seq":2}`)
 	if got := b.must(t, "GET", "/api/queues/%2F/q", "")["messages"]; got != 3.0 {
 		t.Errorf("the queue has %v messages, want 3", got)
+	}
+}
+
+// TestPolicyImpactShowsFallbackToAtMostOnce removes the overflow setting that at-least-once needs.
+func TestPolicyImpactShowsFallbackToAtMostOnce(t *testing.T) {
+	b := startNode(t)
+	b.must(t, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum",
+		"x-dead-letter-exchange":"amq.fanout","x-dead-letter-strategy":"at-least-once"}}`)
+	b.must(t, "PUT", "/api/policies/%2F/p", `{"pattern":"q","definition":{"overflow":"reject-publish"}}`)
+	v := b.must(t, "POST", "/api/leveret/policies/%2F/impact", `{"changes":[{"name":"p","delete":true}]}`)
+	if got := fmt.Sprint(v["stricter"]); got != "[map[key:dead-letter-strategy messages:0 queues:1]]" {
+		t.Error(got)
+	}
+}
+
+func TestRoutePreviewFollowsCC(t *testing.T) {
+	b := startNode(t)
+	for _, name := range []string{"a", "b", "c"} {
+		b.must(t, "PUT", "/api/queues/%2F/"+name, "")
+	}
+	v := b.must(t, "POST", "/api/leveret/exchanges/%2F/amq.default/route",
+		`{"routing_key":"a","headers":{"CC":["b"],"BCC":["c"]}}`)
+	if got := fmt.Sprint(v["queues"]); got != "[a b c]" {
+		t.Error(got)
+	}
+}
+
+func TestDryRunListsTopicPermission(t *testing.T) {
+	b := startNode(t)
+	v := b.must(t, "POST", "/api/definitions?dry_run=true",
+		`{"topic_permissions":[{"user":"guest","vhost":"/","exchange":"amq.topic","write":"^a","read":"^b"}]}`)
+	if item := v["new"].([]any)[0].(map[string]any); item["text"] != "amq.topic" ||
+		item["patterns"] != "write ^a, read ^b" {
+		t.Error(item)
 	}
 }
 

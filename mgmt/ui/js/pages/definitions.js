@@ -14,6 +14,7 @@ import { refreshSession, session } from '../session.js'
  *   vhost?: string,
  *   name: string,
  *   text?: string,
+ *   patterns?: string,
  *   changes?: {field: string, from: any, to: any}[],
  * }} PlanItem
  */
@@ -45,7 +46,10 @@ const changeItems = (sign, items) =>
 				`${i.kind.replaceAll('_', ' ')} `,
 				h('b', i.name),
 				i.vhost && i.vhost !== i.name && ` in ${i.vhost}`,
-				i.text && !i.changes?.length && `${sign === '?' ? ': ' : ', '}${i.text}`,
+				i.text &&
+					(i.patterns || !i.changes?.length) && // the text of a topic permission is its exchange
+					`${sign === '?' ? ': ' : ', '}${i.text}`,
+				i.patterns && !i.changes?.length && `: ${i.patterns}`,
 				i.changes?.map(
 					(c, n) =>
 						(n ? ', ' : ': ') +
