@@ -422,7 +422,7 @@ func TestLearnersArePromoted(t *testing.T) {
 			})
 			voters := []int{2, 3, 3, 5, 5}[id-2]
 			time.Sleep(9 * time.Second)
-			if n := len(w.leader().group.Status().Voters); n >= int(id) {
+			if n := len(w.leader().group.Status().Voters); (n >= int(id)) != (id == 3) { // the third voter does not wait
 				t.Errorf("%d of %d nodes are voters before the promotion delay", n, id)
 			}
 			time.Sleep(3 * time.Second)

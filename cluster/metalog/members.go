@@ -52,7 +52,7 @@ const maxVoters = 5
 const promotionDelay = 10 * time.Second
 
 // AddLearner adds a node that receives the log but does not vote. The leader promotes it once it
-// has kept up for 10 s, if the group needs another voter.
+// has kept up for 10 s, if the group needs another voter. The third voter does not wait.
 //
 // Like Remove, AddLearner works only on the leader, and only while no other membership change is in
 // flight. After ErrNoMajority the change may still commit; check Status.
@@ -98,8 +98,12 @@ func (g *Group) maybePromoteLearner() {
 	if g.leader != g.opt.ID || voters >= want {
 		return
 	}
+	delay := promotionDelay
+	if voters == 2 { // two voters tolerate no failure, so even an unreliable third one helps
+		delay = 0
+	}
 	for _, id := range learners {
-		if g.isReachable(id) && !g.peers[id].lagging && time.Since(g.peers[id].caughtUpAt) >= promotionDelay {
+		if g.isReachable(id) && !g.peers[id].lagging && time.Since(g.peers[id].caughtUpAt) >= delay {
 			// A failure is retried at the next tick.
 			_ = g.proposeConfChange(confChange{pb.ConfChangeAddNode, id, time.Now(), func(error) {}})
 			return
