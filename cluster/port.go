@@ -41,6 +41,9 @@ type Port struct {
 
 	mu                sync.Mutex // guards the fields below
 	toNode, toStandby *portListener
+	standalone        bool      // the broker runs without a Node; see SetStandalone
+	dialedBy          string    // the member that last dialed the standalone node
+	dialedAt          time.Time // when it did
 }
 
 // maxCLIConnections limits the concurrent connections of CLI tools through one Port.
@@ -114,6 +117,7 @@ func (p *Port) Addr() net.Addr {
 // Accept, and returns the port to the standby when it is closed. The transport of a stopped node
 // only sends requests, so with accept set to false the standby keeps the port.
 func (p *Port) Attach(o *Options, accept bool) {
+	p.SetStandalone(false)
 	l := p.newListener()
 	if accept {
 		l.onAccept = sync.OnceFunc(func() {

@@ -58,6 +58,7 @@ func (s *Server) openStandby(ctx context.Context) {
 				"free the port, or set RABBITMQ_DIST_PORT or distribution.listener.port_range.min", "err", err)
 			return
 		}
+		c.Port.port.SetStandalone(true)
 		s.opt.Logger.Info("this node is standalone, and accepts joins and CLI tools that have its secret on the inter-node port",
 			"address", c.Port.port.Addr().String())
 	}

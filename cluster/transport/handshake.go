@@ -180,6 +180,9 @@ func (t *Transport) checkHello(self, hello *Hello) *Refusal {
 		if hello.ClusterID != "" {
 			unjoined = self
 			t.lastDialingMember.Store(new(*hello))
+			if t.opts.OnDialingMember != nil {
+				t.opts.OnDialingMember(*hello)
+			}
 		}
 		return refuse(ReasonNotJoined, "%s has not joined the cluster yet", unjoined.Name)
 	case !member && t.opts.Admit == nil:

@@ -40,6 +40,8 @@ type Options struct {
 	Admit func(hello Hello) error
 	// OnRefused is called when another node's Admit has refused this node with a custom Reason.
 	OnRefused func(r *Refusal)
+	// OnDialingMember, if set, is called with each new value of LastDialingMember. It must not block.
+	OnDialingMember func(member Hello)
 	// ServeCLI takes over the connection of a CLI tool that knows the secret, unless it returns an
 	// error. It must not block. If it is nil, CLI tools are refused.
 	ServeCLI func(c *Conn) error

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -397,4 +398,33 @@ func TestSeedsOfAnotherClusterAreLogged(t *testing.T) {
 	all[1].configure("cluster.seeds.1 = mq-0\ncluster.seeds.2 = mq-1\n")
 	all[1].Restart()
 	all[1].awaitLog("the seeds are ignored because this node's data belongs to a different cluster")
+}
+
+// TestMemberWithoutDataIsNotReady recreates the first container of a cluster without its volume. It
+// starts standalone, so a load balancer must not use it until it has joined again.
+func TestMemberWithoutDataIsNotReady(t *testing.T) {
+	all := prepareContainers(t, 40, 3, "")
+	startContainers(all...)
+	for _, c := range all[1:] {
+		c.run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+	}
+	wiped := all[0]
+	eventually(t, "the cluster can lose its first node", func() bool {
+		return wiped.tool("queues check_if_node_is_quorum_critical").Run() == nil
+	})
+	wiped.Kill()
+	if err := errors.Join(os.RemoveAll(wiped.Dir()), os.Mkdir(wiped.Dir(), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	wiped.Start()
+	wiped.awaitLog("expects it to be a member")
+	if status, body := wiped.probe("ready-to-serve-clients"); status != http.StatusServiceUnavailable {
+		t.Errorf("the readiness check responds with %d %s", status, body)
+	}
+	wiped.run("stop_app", "join_cluster rabbit@mq-1", "start_app")
+	awaitMembers(t, all...)
+	eventually(t, "the node is ready", func() bool {
+		status, _ := wiped.probe("ready-to-serve-clients")
+		return status == http.StatusOK
+	})
 }
