@@ -9,8 +9,10 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
+	"io"
 	"math/big"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -56,6 +58,7 @@ func TestProductionProcedures(t *testing.T) {
 	p.run(0, "leveret ctl --data-dir DIR add_user shop password")
 	p.run(0, "leveret ctl --data-dir DIR set_permissions shop ^shop ^(shop|amq.default) ^shop")
 	p.startClients()
+	p.awaitVoters()
 
 	for i, n := range nodes { // "Before you upgrade"
 		p.run(i, "leveret ctl --data-dir DIR backup "+n.backupFile())
@@ -132,7 +135,7 @@ func (p *production) startHAProxy() {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	replacements := []string{"5672", "5671",
+	replacements := []string{"5672", "5671", "parse-resolv-conf", "nameserver unused 127.0.0.1:53",
 		"default-server ", "default-server check-ssl ca-file " + filepath.Join(p.dir, "ca.pem") + " "}
 	for k, n := range p.nodes {
 		replacements = append(replacements, fmt.Sprintf("rabbit%d:", k+1), fmt.Sprint(nodeSubnet, n.number, ":"))
@@ -180,6 +183,20 @@ func (p *production) startClients() {
 		p.loads = append(p.loads, newLoad(ctx, f, w))
 	}
 	p.awaitConfirms(p.loads)
+}
+
+// awaitVoters waits until the new cluster can tolerate the loss of a node.
+func (p *production) awaitVoters() {
+	url := "http://admin:replace-with-a-long-random-string@" + p.nodes[0].api() + "/api/nodes"
+	eventually(p.t, "all nodes vote", func() bool {
+		response, err := http.Get(url)
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+		body, _ := io.ReadAll(response.Body)
+		return strings.Count(string(body), `"voter"`) == len(p.nodes)
+	})
 }
 
 // follow runs the commands of a procedure on node i. Starting the node upgrades it.

@@ -71,7 +71,8 @@ func serveLDAP(c net.Conn, member func(user, group string) bool) {
 				result(ldap.ApplicationSearchResultDone, ldap.LDAPResultReferral)
 				continue
 			}
-			if member(filter.Children[1].Data.String(), strings.TrimPrefix(base, "cn=")) {
+			// A search of the root entry only checks that the connection works.
+			if base != "" && member(filter.Children[1].Data.String(), strings.TrimPrefix(base, "cn=")) {
 				reply(ldap.ApplicationSearchResultEntry, text(base), ber.NewSequence(""))
 			}
 			result(ldap.ApplicationSearchResultDone, ldap.LDAPResultSuccess)
