@@ -165,7 +165,7 @@ func (b *Broker) markShrunk(node uint64, shrunk bool) []meta.Change {
 	switch {
 	case slices.Contains(ids, node) == shrunk:
 		return nil
-	case !b.opt.Cluster.Upgraded(): // a node of protocol 1 would list and export the parameter
+	case b.opt.Cluster != nil && !b.opt.Cluster.Upgraded(): // a node of protocol 1 would export the parameter
 		return nil
 	case shrunk:
 		ids = append(ids, node)

@@ -422,7 +422,8 @@ func TestLearnersArePromoted(t *testing.T) {
 			})
 			voters := []int{2, 3, 3, 5, 5}[id-2]
 			time.Sleep(9 * time.Second)
-			if n := len(w.leader().group.Status().Voters); (n >= int(id)) != (id == 3) { // the third voter does not wait
+			// Only the third voter does not wait.
+			if n := len(w.leader().group.Status().Voters); (n >= int(id)) != (id == 3) {
 				t.Errorf("%d of %d nodes are voters before the promotion delay", n, id)
 			}
 			time.Sleep(3 * time.Second)
