@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -101,6 +102,12 @@ func (p *page) login(user, password string) {
 	p.t.Helper()
 	p.fill("Username", user)
 	p.fill("Password", password)
+	// If an earlier test's broker had the same port, the UI has just tried that test's session.
+	p.mu.Lock()
+	p.errors = slices.DeleteFunc(p.errors, func(problem string) bool {
+		return strings.Contains(problem, "status of 401") && strings.HasSuffix(problem, "/api/leveret/session")
+	})
+	p.mu.Unlock()
 	p.click("Log in")
 }
 
