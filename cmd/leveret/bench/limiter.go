@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// clock lets tests of the limiter run without waiting.
+// clock lets tests of the limiter and the watcher run without waiting.
 type clock interface {
 	Now() time.Time
 	// Sleep returns early with the context's error.

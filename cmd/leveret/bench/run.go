@@ -177,7 +177,7 @@ func (f *flow) run(ctx context.Context, s stage) (phase, error) {
 		return phase{}, err
 	}
 	f.startStage(c, m, stop)
-	w := &watcher{flow: f, group: c, meter: m, stage: s, from: from}
+	w := &watcher{flow: f, group: c, meter: m, clock: wallClock{}, stage: s, from: from}
 	to, err := w.watch(ctx)
 	cancel()
 	if err == nil {

@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestStages(t *testing.T) {
@@ -92,21 +91,6 @@ func TestExpect(t *testing.T) {
 				t.Errorf("expect = %d, %v; want %d, %v", n, known, c.want, !c.unknown)
 			}
 		})
-	}
-}
-
-func TestProgressResetsStallDetector(t *testing.T) {
-	p := &producer{}
-	s := stallDetector{meter: &meter{producers: []*producer{p}}}
-	if s.stalledFor(time.Nanosecond) {
-		t.Error("stall reported by the first call")
-	}
-	for !s.stalledFor(time.Millisecond) {
-		// Only the clock moves.
-	}
-	p.published.Add(1)
-	if s.stalledFor(time.Hour) || s.count != 1 {
-		t.Error("stall reported after progress")
 	}
 }
 

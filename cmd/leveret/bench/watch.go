@@ -12,6 +12,7 @@ type watcher struct {
 	flow        *flow
 	group       *connGroup
 	meter       *meter
+	clock       clock // measures stalls
 	stage       stage
 	from        *sample // the start of the measured period
 	interrupted bool    // if set, simulated work is not waited for
@@ -30,7 +31,7 @@ func (w *watcher) watch(ctx context.Context) (*sample, error) {
 	defer poll.Stop()
 	end, warm := timer(length.Time), timer(length.Warmup)
 	began, shown := w.from.at, w.from
-	for detector := (stallDetector{meter: w.meter}); ; {
+	for detector := (stallDetector{meter: w.meter, clock: w.clock}); ; {
 		select {
 		case <-w.group.ctx.Done():
 			return nil, context.Cause(w.group.ctx)
@@ -50,7 +51,7 @@ func (w *watcher) watch(ctx context.Context) (*sample, error) {
 				return w.meter.sample()
 			}
 		case <-second.C:
-			if w.mayStall() && detector.stalledFor(w.grace()) {
+			if w.mayStall() && detector.idle() >= w.grace() {
 				if w.allSent() {
 					return w.meter.sample() // the verifier will report the missing deliveries
 				}
@@ -115,16 +116,17 @@ func (w *watcher) finished() bool {
 func (w *watcher) waitForOutstanding() error {
 	poll := time.NewTicker(pollInterval)
 	defer poll.Stop()
-	for detector := (stallDetector{meter: w.meter}); !w.finished(); {
+	for detector := (stallDetector{meter: w.meter, clock: w.clock}); !w.finished(); {
 		select {
 		case <-w.group.ctx.Done():
 			return context.Cause(w.group.ctx)
 		case <-poll.C:
 		}
-		switch {
-		case w.allSent() && detector.stalledFor(w.deliveryTimeout()):
+		// Both cases must use one reading: the two timeouts are usually equal.
+		switch idle := detector.idle(); {
+		case w.allSent() && idle >= w.deliveryTimeout():
 			return nil
-		case detector.stalledFor(w.grace()):
+		case idle >= w.grace():
 			return w.stallError()
 		}
 	}
@@ -155,15 +157,16 @@ func (w *watcher) stallError() error {
 // A stallDetector measures how long the counters have been unchanged.
 type stallDetector struct {
 	meter *meter
+	clock clock
 	count uint64    // the last progressCount
 	since time.Time // when it last changed
 }
 
-// stalledFor reports whether the counters have been unchanged for at least d.
-func (s *stallDetector) stalledFor(d time.Duration) bool {
-	now := time.Now()
+// idle returns how long the counters have been unchanged.
+func (s *stallDetector) idle() time.Duration {
+	now := s.clock.Now()
 	if n := s.meter.progressCount(); n != s.count || s.since.IsZero() {
 		s.count, s.since = n, now
 	}
-	return now.Sub(s.since) >= d
+	return now.Sub(s.since)
 }
