@@ -148,7 +148,13 @@ func (r *replica) forceSingleVoter() {
 	}) || r.mayBeOutdated(pair) {
 		return
 	}
-	r.n.opts.Logger.Warn("all other replicas of the queue are permanently lost; continuing with the messages of this replica", "queue", r.id)
+	if pair {
+		r.n.opts.Logger.Warn("removed the other replica of the queue without its vote, because its move was aborted, "+
+			"it lost data or its node was forgotten; this replica has every committed message", "queue", r.id)
+	} else {
+		r.n.opts.Logger.Warn("all other replicas of the queue are permanently lost; continuing with the messages of "+
+			"this replica", "queue", r.id)
+	}
 	for _, id := range slices.Clone(voters) {
 		if id != r.self {
 			r.setConf(r.raw.ApplyConfChange(&pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: &id}))

@@ -22,12 +22,20 @@ type states struct {
 	mu        sync.Mutex // guards the fields below
 	seen      map[position]state
 	small     map[uint64]bool // queues that had at most two voters
+	moved     map[uint64]bool // queues for which a move was requested
 	discarded bool            // the data of some node was discarded
 }
 
 type position struct{ queue, applied uint64 }
 
-type state struct{ node, value string }
+type state struct {
+	node string
+	quorum.Inspection
+}
+
+func (s state) String() string {
+	return fmt.Sprint("voters ", s.Voters, ", learners ", s.Learners, ", watermarks ", s.Watermarks)
+}
 
 // observe compares the replicas of a node with all earlier observations.
 func (st *states) observe(p *process) {
@@ -39,15 +47,15 @@ func (st *states) observe(p *process) {
 		if r.Stopped || r.Applied <= 1 || p.crashed.Load() {
 			continue
 		}
-		at, now := position{r.Queue, r.Applied},
-			state{p.name, fmt.Sprint("voters ", r.Voters, ", learners ", r.Learners, ", watermarks ", r.Watermarks)}
+		at, now := position{r.Queue, r.Applied}, state{p.name, r}
 		st.mu.Lock()
 		before, known := st.seen[at]
 		st.seen[at], st.small[r.Queue] = now, st.small[r.Queue] || len(r.Voters) <= 2
 		st.mu.Unlock()
-		if known && before.value != now.value && !st.mayDiffer(r.Queue) {
+		if known && before.String() != now.String() && !st.mayDiffer(r.Queue) &&
+			!st.droppedMoveTarget(before, now) && !st.droppedMoveTarget(now, before) {
 			st.sim.violation("at index %d of queue %d, %s had %s, and %s has %s", r.Applied,
-				r.Queue, before.node, before.value, now.node, now.value)
+				r.Queue, before.node, before, now.node, now)
 		}
 	}
 }
@@ -57,12 +65,36 @@ func (st *states) observe(p *process) {
 func (st *states) restarted(p *process) {
 	st.observe(p)
 	for _, r := range p.replicas.Inspect() {
+		if st.isAloneAfterMove(r) {
+			continue
+		}
 		for _, other := range st.sim.running() {
 			if index := other.replicas.MissedChange(r); index != 0 && !r.Stopped && !st.mayDiffer(r.Queue) {
 				st.sim.violation("%s restarts with %+v, without the membership change at index %d", p.name, r, index)
 			}
 		}
 	}
+}
+
+// recordMove must be called before a move of the queue is requested.
+func (st *states) recordMove(queue uint64) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.moved[queue] = true
+}
+
+// isAloneAfterMove reports whether r may be the source of an aborted move, which removes the target
+// without a Raft entry.
+func (st *states) isAloneAfterMove(r quorum.Inspection) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.moved[r.Queue] && slices.Equal(r.Voters, []uint64{r.Replica}) && len(r.Learners) == 0
+}
+
+// droppedMoveTarget reports whether alone differs from pair only by the target of an aborted move.
+func (st *states) droppedMoveTarget(pair, alone state) bool {
+	return st.isAloneAfterMove(alone.Inspection) && len(pair.Voters) == 2 && len(pair.Learners) == 0 &&
+		slices.Contains(pair.Voters, alone.Replica) && pair.Watermarks == alone.Watermarks
 }
 
 func (st *states) discard() {

@@ -51,6 +51,7 @@ func (s *simulation) planMove(queue string) *scenarioMove {
 // startUntil starts the move, and returns as soon as it has reached a state.
 func (m *scenarioMove) startUntil(reached func(*scenarioMove) bool) {
 	m.onQueue("move", m.queue, func(ctx context.Context, p *process, q *meta.Queue) error {
+		m.states.recordMove(q.ID)
 		return p.broker.StartMove(ctx, q, m.target.name, "operator")
 	})
 	for deadline := time.Now().Add(healTimeout); !reached(m); pause(time.Millisecond) {
@@ -217,5 +218,28 @@ func TestRestoreFromBeforeMove(t *testing.T) {
 		m.expectLogged(m.source, "discarding the restored messages", "queue=idle", "messages=1")
 		m.expectLogged(m.target, "predates the move", "queue=idle", "messages=0")
 		s.clients.record(func() { s.clients.restoredAt[m.id] = len(s.clients.messages) })
+	})
+}
+
+// TestIdleMoveLosesTarget aborts the move of an idle queue. The source then changes its voters
+// without a Raft entry, so it has two configurations at one applied index.
+func TestIdleMoveLosesTarget(t *testing.T) {
+	runScenario(t, "crashes", &sync.Map{}, func(s *simulation) {
+		m, _ := s.backUpBeforeMove()
+		source := m.source.running()
+		m.startUntil(func(*scenarioMove) bool { return len(source.replicas.Voters(m.id)) == 2 })
+		m.target.keepOff(true)
+		m.target.crash()
+		s.states.observe(source)
+		m.cancel()
+		m.stallDisk(m.source, time.Second) // delays the next entry, so that observe sees the same index
+		for deadline := time.Now().Add(healTimeout); len(source.replicas.Voters(m.id)) == 2 &&
+			time.Now().Before(deadline); {
+			pause(time.Millisecond)
+		}
+		s.states.observe(source)
+		m.expectOn(m.source, 25*time.Second)
+		m.expectLogged(m.source, "has every committed message")
+		m.target.keepOff(false)
 	})
 }

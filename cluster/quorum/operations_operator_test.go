@@ -150,6 +150,7 @@ func (s *simulation) moveQueue(m *machine) {
 		s.slowDisk(m, 4*time.Second)
 	}
 	if !s.onQueue("move "+queue+" "+m.name, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
+		s.states.recordMove(q.ID)
 		return p.broker.StartMove(ctx, q, m.name, "operator")
 	}) {
 		return

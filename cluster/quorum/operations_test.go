@@ -81,7 +81,7 @@ type simulation struct {
 func newSimulation(seed uint64) *simulation {
 	s := &simulation{plan: rand.New(rand.NewPCG(seed, 1)), rng: rand.New(rand.NewPCG(seed, 2))}
 	s.clients = clients{sim: s, declared: map[uint64]string{}, deleted: map[uint64]bool{}, restoredAt: map[uint64]int{}}
-	s.states = states{sim: s, seen: map[position]state{}, small: map[uint64]bool{}}
+	s.states = states{sim: s, seen: map[position]state{}, small: map[uint64]bool{}, moved: map[uint64]bool{}}
 	latency := time.Duration(max(0, s.plan.IntN(4)-1)) * time.Millisecond
 	s.network = transporttest.New(func() time.Duration { return latency })
 	for i := range []int{3, 3, 3, 3, 3, 4, 4, 5}[s.plan.IntN(8)] {
