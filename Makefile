@@ -69,8 +69,9 @@ disks: ## full disks on tmpfs, xfs and btrfs (as root)
 logins: ## the authentication backends, including a real OpenLDAP server, with the race detector
 	$(SUITE) -race -timeout 10m ./login
 
-clients: ## real client libraries, the examples, the CLI tools, and the packages and image
-	$(SUITE) -timeout 15m ./clients ./ctl ./deploy
+clients: ## real client libraries, the examples, the CLI tools, and the packages and image (as root)
+	$(SUITE) -timeout 15m -exec $(CURDIR)/test/loopback-only.sh ./clients
+	$(SUITE) -timeout 15m ./ctl ./deploy
 
 migration: ## migrate from RabbitMQ and back by the manual's steps, and compare logins with it
 	$(SUITE) -v -timeout 10m ./migration
