@@ -18,6 +18,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
@@ -28,7 +29,7 @@ const rebalancingDelay = 2 * time.Second
 // seededOptions returns the options of count nodes that form a cluster.
 func seededOptions(t *testing.T, count int, b server.Balancing) []server.Options {
 	t.Helper()
-	seeds, all := freePorts(t, count), make([]server.Options, count)
+	seeds, all := testport.Addresses(t, count), make([]server.Options, count)
 	for i := range all {
 		all[i] = server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
 			HTTP: "127.0.0.1:0", Metrics: "127.0.0.1:0",

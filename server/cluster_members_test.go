@@ -13,6 +13,7 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -20,7 +21,7 @@ import (
 // address.
 func clusterNodeOptions(t *testing.T, name string) (server.Options, string) {
 	t.Helper()
-	ports := freePorts(t, 2)
+	ports := testport.Addresses(t, 2)
 	return server.Options{DataDir: t.TempDir(), NodeName: name + "@127.0.0.1", HTTP: ports[1],
 		Logger:  slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", name),
 		Cluster: server.Cluster{Listen: ports[0], Secret: []byte("secret")}}, ports[0]

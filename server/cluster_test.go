@@ -4,30 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"net"
 	"strings"
 	"testing"
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 )
-
-// freePorts returns n unused loopback addresses.
-func freePorts(t *testing.T, n int) (addresses []string) {
-	t.Helper()
-	for len(addresses) < n {
-		// Stay below the ephemeral range, from which the kernel assigns client ports.
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(20000)))
-		if err != nil {
-			continue
-		}
-		addresses = append(addresses, l.Addr().String())
-		defer l.Close()
-	}
-	return addresses
-}
 
 // nodeNames are the names of the nodes that startCluster starts.
 var nodeNames = []string{"n0@127.0.0.1", "n1@127.0.0.1", "n2@127.0.0.1"}
@@ -35,7 +19,7 @@ var nodeNames = []string{"n0@127.0.0.1", "n1@127.0.0.1", "n2@127.0.0.1"}
 // startCluster starts nodes that have the same list of seeds.
 func startCluster(t *testing.T, n int) []*server.Server {
 	t.Helper()
-	seeds := freePorts(t, n)
+	seeds := testport.Addresses(t, n)
 	nodes := make([]*server.Server, n)
 	done := make(chan int)
 	for i := range nodes {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -26,7 +27,7 @@ func newPort(t *testing.T, secret string) server.Options {
 		return nil
 	}, slog.New(slog.DiscardHandler))
 	t.Cleanup(port.Close)
-	o.Cluster = server.Cluster{Port: port, DefaultListen: freePorts(t, 1)[0], Secret: []byte(secret)}
+	o.Cluster = server.Cluster{Port: port, DefaultListen: testport.Addresses(t, 1)[0], Secret: []byte(secret)}
 	return o
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -25,7 +26,7 @@ type adminNode struct {
 
 func startAdmin(t *testing.T, program string) *adminNode {
 	t.Helper()
-	port := harness.FreePort(t)
+	port := testport.Reserve(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", "127.0.0.1:" + port}})
 	return &adminNode{Broker: broker, program: program, port: port, dir: t.TempDir()}
 }

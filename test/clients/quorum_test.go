@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -60,12 +60,12 @@ func startCluster(t testing.TB) *testCluster {
 	c := &testCluster{t: t}
 	var seeds []string
 	for range c.nodes {
-		seeds = append(seeds, "127.0.0.1:"+harness.FreePort(t))
+		seeds = append(seeds, "127.0.0.1:"+testport.Reserve(t))
 	}
 	started := make(chan error)
 	for i := range c.nodes {
 		o := &c.options[i]
-		*o = server.Options{DataDir: t.TempDir(), AMQP: "127.0.0.1:" + harness.FreePort(t), HTTP: "127.0.0.1:0",
+		*o = server.Options{DataDir: t.TempDir(), AMQP: "127.0.0.1:" + testport.Reserve(t), HTTP: "127.0.0.1:0",
 			NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
 			Cluster:  server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
 			Trial:    trial.Options{Shun: i == 0}}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -55,7 +56,7 @@ func runGoSuite(t *testing.T, url string) {
 // concurrently.
 func TestGoClientRecovery(t *testing.T) {
 	t.Parallel()
-	api := harness.FreePort(t)
+	api := testport.Reserve(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", "127.0.0.1:" + api}})
 	dir := copyGoClient(t)
 	replaceAPIPort(t, api, filepath.Join(dir, "recovery_test.go"), filepath.Join(dir, "internal", "utils", "http.go"))

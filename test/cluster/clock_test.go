@@ -2,10 +2,7 @@ package cluster
 
 import (
 	"encoding/binary"
-	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +12,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
@@ -37,7 +35,7 @@ func restoreAfterClockSkew(t *testing.T, skew time.Duration) {
 			t.Fatal(err)
 		}
 	}
-	seeds, root, nodes := freePorts(t, 3), t.TempDir(), make([]*server.Server, 3)
+	seeds, root, nodes := testport.Addresses(t, 3), t.TempDir(), make([]*server.Server, 3)
 	up := func(i int) {
 		var err error
 		nodes[i], err = server.Start(t.Context(),
@@ -119,21 +117,6 @@ func restoreAfterClockSkew(t *testing.T, skew time.Duration) {
 
 // inProcessNames are the names of the nodes that run inside the test process.
 var inProcessNames = []string{"n0@127.0.0.1", "n1@127.0.0.1", "n2@127.0.0.1"} // read-only
-
-// freePorts returns n loopback addresses with unused ports.
-func freePorts(t *testing.T, n int) (addresses []string) {
-	t.Helper()
-	for len(addresses) < n {
-		// below the range of ephemeral ports
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(20000)))
-		if err != nil {
-			continue
-		}
-		addresses = append(addresses, l.Addr().String())
-		defer l.Close()
-	}
-	return addresses
-}
 
 // openInProcess opens a connection and a channel to an in-process node.
 func openInProcess(t *testing.T, n *server.Server) (*client.Connection, *client.Channel) {

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
-	"github.com/leveretmq/leveret/test/harness"
 )
 
 // TestTwoNodes replays the recorded scenarios against a real two-node cluster. Clients connect to
@@ -34,7 +34,7 @@ func TestTwoNodes(t *testing.T) {
 // startTwoNodes starts a two-node cluster and returns the node that hosts no queues.
 func startTwoNodes(t *testing.T, level string) broker {
 	t.Helper()
-	seeds := []string{"127.0.0.1:" + harness.FreePort(t), "127.0.0.1:" + harness.FreePort(t)}
+	seeds := []string{"127.0.0.1:" + testport.Reserve(t), "127.0.0.1:" + testport.Reserve(t)}
 	started := make(chan error)
 	var nodes [2]*server.Server
 	for i := range nodes {

@@ -20,6 +20,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -86,7 +87,7 @@ func startSecretsNode(t *testing.T) *secretsNode {
 		"auth_oauth2.resource_server_id = mq", "management.oauth_enabled = true", "management.oauth_client_id = page", "management.oauth_client_secret = " + k.newSecret("page"),
 		"management.oauth_disable_basic_auth = false", "",
 	}, "\n"))
-	k.api, k.metrics = "127.0.0.1:"+harness.FreePort(t), "127.0.0.1:"+harness.FreePort(t)
+	k.api, k.metrics = "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t)
 	k.node = harness.StartWith(t, harness.Options{Arguments: []string{"--config",
 		filepath.Join(dir, "rabbitmq.conf"), "--http", k.api, "--metrics", k.metrics}})
 	for _, name := range []string{"rabbitmqctl", "rabbitmq-diagnostics"} {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server/servertest"
-	"github.com/leveretmq/leveret/test/harness"
 )
 
 // containerLibrary describes how a Testcontainers library sets up the image: the files that it
@@ -47,7 +47,7 @@ func TestContainerLibraries(t *testing.T) {
 	tree := buildImageTree(t)
 	for _, l := range containerLibraries {
 		t.Run(l.name, func(t *testing.T) {
-			port := harness.FreePort(t)
+			port := testport.Reserve(t)
 			writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = 0\nprometheus.tcp.port = 0\n")
 			for name, text := range l.files {
 				writeFile(t, tree, "/etc/rabbitmq/"+name, text)

@@ -14,6 +14,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -148,7 +149,7 @@ func TestImage(t *testing.T) {
 	tree := buildImageTree(t)
 	// the default ports may be in use
 	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = 0\nprometheus.tcp.port = 0\n")
-	port := harness.FreePort(t)
+	port := testport.Reserve(t)
 	environ := []string{"RABBITMQ_NODE_PORT=" + port, "RABBITMQ_DEFAULT_USER=alice", "RABBITMQ_DEFAULT_PASS=s3cret", "RABBITMQ_DEFAULT_VHOST=shop"}
 	p := startProcess(t, containerCommand(t, tree, false, environ...))
 	p.await("config file(s) : /etc/rabbitmq/conf.d/10-defaults.conf")

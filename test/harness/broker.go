@@ -2,15 +2,15 @@ package harness
 
 import (
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testport"
 )
 
 const (
@@ -70,7 +70,7 @@ func Prepare(t testing.TB, o Options) *Broker {
 		o.Host = "127.0.0.1"
 	}
 	b := &Broker{
-		t: t, dir: o.Dir, host: o.Host, port: FreePort(t),
+		t: t, dir: o.Dir, host: o.Host, port: testport.Reserve(t),
 		arguments: o.Arguments, prefix: o.Under, binary: o.Binary, log: newOutput(),
 	}
 	t.Cleanup(b.cleanup)
@@ -267,22 +267,4 @@ func (b *Broker) cleanup() {
 	if b.t.Failed() {
 		b.t.Logf("output of the broker on %s:\n%s", b.Address(), b.log.tail(logLines))
 	}
-}
-
-// FreePort returns an unused port below the range of ephemeral ports. With an ephemeral port, a
-// client that reconnects while the broker is down could be assigned the broker's port, or even
-// connect to itself.
-func FreePort(t testing.TB) string {
-	t.Helper()
-	for range 200 {
-		port := strconv.Itoa(10000 + rand.IntN(20000))
-		l, err := net.Listen("tcp", ":"+port)
-		if err != nil {
-			continue
-		}
-		l.Close()
-		return port
-	}
-	t.Fatal("no free port found in 200 tries")
-	return ""
 }

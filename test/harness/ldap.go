@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testport"
 )
 
 // slapdConfig is the configuration template for OpenLDAP's server. Every user may read everything
@@ -46,7 +48,7 @@ func StartLDAP(t testing.TB, d Directory) (port, securePort string) {
 	if _, err := os.Stat(slapd); errors.Is(err, fs.ErrNotExist) {
 		t.Fatal("slapd is missing: run test/setup.sh, or apt-get install slapd")
 	}
-	port, securePort = FreePort(t), FreePort(t)
+	port, securePort = testport.Reserve(t), testport.Reserve(t)
 	dir, secure, urls := t.TempDir(), "", "ldap://127.0.0.1:"+port
 	if d.CertFile != "" {
 		secure = fmt.Sprintf("TLSCertificateFile %s\nTLSCertificateKeyFile %s\nTLSVerifyClient never", d.CertFile, d.KeyFile)

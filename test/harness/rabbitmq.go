@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testport"
 )
 
 // RabbitMQ is a RabbitMQ node on loopback, with its own data directory, node name and epmd.
@@ -38,7 +40,7 @@ func StartRabbitMQ(t testing.TB, o RabbitOptions) *RabbitMQ {
 	if script == "" {
 		t.Fatal("RabbitMQ is missing: run test/rabbitmq.sh, or set RABBITMQ_SERVER to the path of a rabbitmq-server")
 	}
-	dir, port := t.TempDir(), FreePort(t)
+	dir, port := t.TempDir(), testport.Reserve(t)
 	if o.ConfigFile == "" {
 		o.ConfigFile = filepath.Join(dir, "rabbitmq.conf")
 	}
@@ -47,9 +49,9 @@ func StartRabbitMQ(t testing.TB, o RabbitOptions) *RabbitMQ {
 	}
 	r := &RabbitMQ{Address: "127.0.0.1:" + port, log: newOutput()}
 	r.Environment = append(environment(), "PATH="+filepath.Dir(script)+":"+os.Getenv("PATH"), "HOME="+dir,
-		"ERL_EPMD_PORT="+FreePort(t), "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_CRASH_DUMP_SECONDS=0",
+		"ERL_EPMD_PORT="+testport.Reserve(t), "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_CRASH_DUMP_SECONDS=0",
 		"RABBITMQ_NODENAME=test"+port+"@localhost", "RABBITMQ_NODE_PORT="+port, "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
-		"RABBITMQ_DIST_PORT="+FreePort(t), "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+		"RABBITMQ_DIST_PORT="+testport.Reserve(t), "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
 		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "data"), "RABBITMQ_LOG_BASE="+filepath.Join(dir, "log"),
 		"RABBITMQ_PID_FILE="+filepath.Join(dir, "pid"), "RABBITMQ_ENABLED_PLUGINS_FILE="+filepath.Join(dir, "plugins"),
 		"RABBITMQ_CONF_ENV_FILE=/dev/null", "RABBITMQ_CONFIG_FILE="+strings.TrimSuffix(o.ConfigFile, ".conf"),

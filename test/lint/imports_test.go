@@ -23,6 +23,7 @@ var table = map[string]allowed{
 	"cluster/transport/transporttest": {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
+	"internal/testport":               {},
 	"queue/due":                       {},
 	"persistence":                     {third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	// layer 1
@@ -71,7 +72,7 @@ var table = map[string]allowed{
 	"test/crash":          {ours: []string{"test/harness", "test/harness/client"}, third: []string{"golang.org/x/sys"}},
 	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}},
 	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client", "broker"}, third: []string{"go.yaml.in/yaml/v3", "golang.org/x/net/dns/dnsmessage"}},
-	"test/harness":        {},
+	"test/harness":        {ours: []string{"internal/testport"}},
 	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
@@ -83,7 +84,7 @@ var table = map[string]allowed{
 }
 
 // inTests lists what the tests of every package may also import.
-var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak"}
+var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport"}
 
 // alsoInTests lists which of our packages the tests of one package may also import.
 var alsoInTests = map[string][]string{
@@ -137,14 +138,17 @@ func TestImportsFollowTable(t *testing.T) {
 }
 
 func (a allowed) allows(f *file, name string) bool {
+	under := func(prefix string) bool { return name == prefix || strings.HasPrefix(name, prefix+"/") }
+	if f.test && slices.ContainsFunc(inTests, under) {
+		return true
+	}
 	if ours, ok := strings.CutPrefix(name, module+"/"); ok {
 		return slices.Contains(a.ours, ours) || f.test && (slices.Contains(alsoInTests[f.pkg], ours) || ours == f.pkg)
 	}
 	if !strings.Contains(strings.SplitN(name, "/", 2)[0], ".") {
 		return name != "C" // the standard library, and no cgo: the binary is static
 	}
-	under := func(prefix string) bool { return name == prefix || strings.HasPrefix(name, prefix+"/") }
-	return slices.ContainsFunc(a.third, under) || f.test && slices.ContainsFunc(inTests, under)
+	return slices.ContainsFunc(a.third, under)
 }
 
 func TestImportTableHasNoCycle(t *testing.T) {

@@ -3,13 +3,12 @@ package login_test
 import (
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/url"
 	"sync"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -24,7 +23,7 @@ func TestExternalUserSeesAllNodes(t *testing.T) {
 		}
 		return http.StatusOK, "allow"
 	})
-	seeds := []string{freePort(t), freePort(t)}
+	seeds := testport.Addresses(t, 2)
 	nodes := make([]*server.Server, len(seeds))
 	var all sync.WaitGroup
 	for i := range nodes {
@@ -57,19 +56,6 @@ func TestExternalUserSeesAllNodes(t *testing.T) {
 		if err := json.NewDecoder(resp.Body).Decode(&rows); err != nil || len(rows) != 2 ||
 			rows[0].Node == rows[1].Node {
 			t.Errorf("%s: %v, %v, want one row from each node", path, rows, err)
-		}
-	}
-}
-
-// freePort returns a local address with no listener.
-func freePort(t *testing.T) string {
-	t.Helper()
-	for {
-		// Stay below the range of ephemeral ports.
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(20000)))
-		if err == nil {
-			defer l.Close()
-			return l.Addr().String()
 		}
 	}
 }

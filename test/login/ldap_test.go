@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
@@ -108,7 +109,8 @@ func TestLDAPLogins(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	ports := map[string]int{"the ldaps port": s.securePort, "a closed port": portOf(t, freePort(t)), "a silent server": portOf(t, silent.Addr().String()),
+	ports := map[string]int{"the ldaps port": s.securePort, "a closed port": portOf(t, testport.Addresses(t, 1)[0]),
+		"a silent server":                   portOf(t, silent.Addr().String()),
 		"a server that lets anonymous read": open.port}
 	other := servertest.NewAuthority(t, "other")
 	for _, c := range loadRecorded[struct{ Cases []ldapLogin }](t, "ldap/logins.json").Cases {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -181,7 +182,7 @@ func TestWatchIsNotSharedBetweenTokens(t *testing.T) {
 // twoNodes starts a cluster.
 func twoNodes(t *testing.T, o login.Options) []*server.Server {
 	t.Helper()
-	seeds := []string{freePort(t), freePort(t)}
+	seeds := testport.Addresses(t, 2)
 	nodes := make([]*server.Server, len(seeds))
 	var all sync.WaitGroup
 	for i := range nodes {

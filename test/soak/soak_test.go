@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -18,7 +19,7 @@ func TestSoak(t *testing.T) {
 		return
 	}
 	length, seed := settings(t)
-	api, metrics := "127.0.0.1:"+harness.FreePort(t), "127.0.0.1:"+harness.FreePort(t)
+	api, metrics := "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--metrics", metrics, "--log-level", "error"}})
 	begun := time.Now()
 	var first usage

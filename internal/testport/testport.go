@@ -1,0 +1,51 @@
+// Package testport reserves TCP ports for tests that must know a port before a broker listens on it.
+//
+// This package is not part of Leveret's Go API; see package server.
+package testport
+
+import (
+	"math/rand/v2"
+	"net"
+	"strconv"
+	"testing"
+)
+
+// Reserve returns an unused TCP port that no other call, in any process, returns before t ends.
+//
+// The port is below the ephemeral range. Otherwise a client that reconnects while the broker is down
+// could be assigned the broker's port, or even connect to itself.
+func Reserve(t testing.TB) string {
+	t.Helper()
+	for range 200 {
+		if port := strconv.Itoa(10000 + rand.IntN(20000)); tryReserve(t, port) {
+			return port
+		}
+	}
+	t.Fatal("no free port found in 200 tries")
+	return ""
+}
+
+// Addresses returns n loopback addresses with ports from Reserve.
+func Addresses(t testing.TB, n int) (addresses []string) {
+	t.Helper()
+	for range n {
+		addresses = append(addresses, "127.0.0.1:"+Reserve(t))
+	}
+	return addresses
+}
+
+// tryReserve uses the UDP port of the same number as a lock, which leaves the TCP port to the broker.
+func tryReserve(t testing.TB, port string) bool {
+	lock, err := net.ListenPacket("udp", "127.0.0.1:"+port)
+	if err != nil {
+		return false
+	}
+	l, err := net.Listen("tcp", ":"+port)
+	if err != nil {
+		lock.Close()
+		return false
+	}
+	l.Close()
+	t.Cleanup(func() { lock.Close() })
+	return true
+}
