@@ -48,7 +48,20 @@ func TestGoClientSuite(t *testing.T) {
 
 func runGoSuite(t *testing.T, url string) {
 	t.Helper()
-	runSuite(t, copyGoClient(t), goSuitePasses, "AMQP_URL="+url+"/", "-tags", "integration", "-skip", strings.Join(goSuiteSkipped, "|"), ".")
+	dir := copyGoClient(t)
+	extendWaits(t, filepath.Join(dir, "integration_test.go"))
+	runSuite(t, dir, goSuitePasses, "AMQP_URL="+url+"/", "-tags", "integration", "-skip", strings.Join(goSuiteSkipped, "|"), ".")
+}
+
+// extendWaits gives the broker ten seconds wherever the suite fails after a short wait, which a busy
+// machine can exceed. Waits that check that nothing arrives stay as they are.
+func extendWaits(t *testing.T, file string) {
+	t.Helper()
+	replaceInFile(t, file, `(case <-time\.After\()\d+ \* time\.Millisecond(\):\s+t\.(Fatal|Error))`,
+		"${1}10 * time.Second${2}")
+	// TestDeclareArgsRejectToDeadLetterQueue polls ten times, without waiting for its own basic.reject.
+	replaceInFile(t, file, `for i := 0; i < 10; i\+\+ (\{\s+d, got, err := ch\.Get\(dlq)`,
+		"for end := time.Now().Add(10 * time.Second); time.Now().Before(end); ${1}")
 }
 
 // TestGoClientRecovery runs amqp091-go's recovery tests, which find and close their connections
@@ -59,7 +72,8 @@ func TestGoClientRecovery(t *testing.T) {
 	api := testport.Reserve(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", "127.0.0.1:" + api}})
 	dir := copyGoClient(t)
-	replaceAPIPort(t, api, filepath.Join(dir, "recovery_test.go"), filepath.Join(dir, "internal", "utils", "http.go"))
+	replaceInFile(t, filepath.Join(dir, "recovery_test.go"), "15672", api)
+	replaceInFile(t, filepath.Join(dir, "internal", "utils", "http.go"), "15672", api)
 	run := func(name string, arguments ...string) string {
 		cmd := exec.Command(name, arguments...)
 		cmd.Dir = dir
@@ -82,17 +96,16 @@ func TestGoClientRecovery(t *testing.T) {
 	running.Wait()
 }
 
-// replaceAPIPort replaces the default management API port with port in the given source files.
-func replaceAPIPort(t *testing.T, port string, files ...string) {
+// replaceInFile replaces all matches of pattern in a source file, and fails if there is none.
+func replaceInFile(t *testing.T, name, pattern, replacement string) {
 	t.Helper()
-	for _, name := range files {
-		text, err := os.ReadFile(name)
-		if err != nil || !bytes.Contains(text, []byte("15672")) {
-			t.Fatalf("%s does not contain port 15672: %v", name, err)
-		}
-		if err := os.WriteFile(name, bytes.ReplaceAll(text, []byte("15672"), []byte(port)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	re := regexp.MustCompile(pattern)
+	text, err := os.ReadFile(name)
+	if err != nil || !re.Match(text) {
+		t.Fatalf("%s does not match %s: %v", name, pattern, err)
+	}
+	if err := os.WriteFile(name, re.ReplaceAll(text, []byte(replacement)), 0o600); err != nil {
+		t.Fatal(err)
 	}
 }
 
