@@ -78,12 +78,12 @@ func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) 
 		if at < 0 || replicaIndex(remainingReplicas(rs), nodeID) < 0 {
 			return rs, nil
 		}
-		hasQuorum := b.countReachable(rs) > len(rs)/2 // otherwise the group cannot commit the removal
+		hasQuorum := b.countOnline(rs) > len(rs)/2 // otherwise the group cannot commit the removal
 		rs = b.startRemoval(rs, at)
 		switch left := remainingReplicas(rs); {
 		case len(left) == 0:
 			return nil, ErrLastReplica
-		case !hasQuorum || b.countReachable(left) <= len(left)/2:
+		case !hasQuorum || b.countOnline(left) <= len(left)/2:
 			return nil, ErrMajority
 		}
 		return rs, nil
@@ -157,6 +157,13 @@ func (b *Broker) countReachable(rs []meta.Replica) (n int) {
 		}
 	}
 	return n
+}
+
+// countOnline is like countReachable, but also leaves out nodes that have stopped responding and are
+// not yet declared down. It therefore agrees with what operators see in health checks and metrics.
+func (b *Broker) countOnline(rs []meta.Replica) int {
+	online := slices.DeleteFunc(slices.Clone(rs), func(r meta.Replica) bool { return !b.isOnline(r.Node) })
+	return b.countReachable(online)
 }
 
 // setReplicasByOperator applies an operator's change to the replica of a queue on a node. It marks

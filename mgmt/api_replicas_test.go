@@ -2,6 +2,7 @@ package mgmt
 
 import (
 	"context"
+	"errors"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -216,5 +217,32 @@ func TestStandaloneNodeHasNoMirrors(t *testing.T) {
 			"/api/queues/%2F/"+queue+"?columns=slave_nodes,synchronised_slave_nodes,recoverable_slaves", ""); got != want {
 			t.Errorf("%s: got %s, want %s", queue, got, want)
 		}
+	}
+}
+
+// unresponsivePeerCluster is a cluster of two nodes whose second node has stopped responding, but is
+// not yet declared down.
+type unresponsivePeerCluster struct{ unbalancedCluster }
+
+func (unresponsivePeerCluster) IsResponsive(node uint64) bool { return node == 0 }
+
+// TestRemovalDoesNotRelyOnUnresponsiveNode checks that a replica is not removed if the remaining one
+// is on a node that the metrics and health checks report as unreachable.
+func TestRemovalDoesNotRelyOnUnresponsiveNode(t *testing.T) {
+	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+		o.Cluster = unresponsivePeerCluster{unbalancedCluster{
+			catchingUpCluster: catchingUpCluster{voters: &[]uint64{0, 1}, queue: new(uint64)}}}
+	})
+	defer stop()
+	b := s.opt.Broker
+	for _, name := range []string{"test", "other"} {
+		if _, err := b.AddNode(t.Context(), name, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.opt.Peers = fakePeers{"other": s}
+	requestAsGuest(t, s, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`)
+	if err := b.RemoveReplica(t.Context(), &b.ReplicatedQueues()[0], "test"); !errors.Is(err, broker.ErrMajority) {
+		t.Errorf("RemoveReplica = %v, want %v", err, broker.ErrMajority)
 	}
 }
