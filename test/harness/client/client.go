@@ -26,6 +26,13 @@ type Channel struct {
 	t          testing.TB
 }
 
+// isConnectionLost reports whether err means that the connection was already gone. If a test has
+// killed the broker, the client may only find out when it closes the connection.
+func isConnectionLost(err error) bool {
+	var e *amqp.Error // the library reports socket errors as frame errors of its own
+	return errors.Is(err, amqp.ErrClosed) || errors.As(err, &e) && !e.Server && e.Code == amqp.FrameError
+}
+
 // Open opens a connection and a channel, both closed when the test ends.
 func Open(t testing.TB, url string) *Channel {
 	t.Helper()
@@ -34,7 +41,7 @@ func Open(t testing.TB, url string) *Channel {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := connection.Close(); err != nil && !errors.Is(err, amqp.ErrClosed) {
+		if err := connection.Close(); err != nil && !isConnectionLost(err) {
 			t.Errorf("close: %v", err)
 		}
 	})
