@@ -37,6 +37,8 @@ type load struct {
 	paused  atomic.Bool // publishers wait
 	backlog atomic.Bool // consumers disconnect, so that messages stay in the queue
 
+	consumerEnded atomic.Int32 // when a consumer last ended, in milliseconds since the load began; 0 if none has
+
 	mu          sync.Mutex       // guards the following
 	messages    []messageHistory // by number
 	channels    int              // counts the channels that have published
@@ -245,6 +247,7 @@ func (l *load) consume(ch *amqp.Channel) {
 	if err != nil {
 		return
 	}
+	defer func() { l.consumerEnded.Store(l.now()) }()
 	var acked []ackSpan
 	last := map[int]int{} // the last number, by the channel that published it
 	tick := time.NewTicker(250 * time.Millisecond)
@@ -289,7 +292,7 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 		}
 		if m.seenUnflagged {
 			l.t.Errorf("%s: %s was delivered again without the redelivered flag", l.queue, l.describe(number))
-		} else if number < last[channel] && !l.large {
+		} else if number < last[channel] && !l.large && !l.mayHaveWaitedForLostConsumer(m) {
 			// A large message can wait, unsent, behind the full window of one consumer while other
 			// consumers get later messages. If that consumer is lost, the message arrives late, and
 			// correctly lacks the flag.
@@ -298,6 +301,15 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 		m.seenUnflagged, last[channel] = true, number
 	})
 	return ackSpan{number: int32(number), from: l.now()}, true
+}
+
+// mayHaveWaitedForLostConsumer reports whether a consumer ended after m was published, or just before.
+// Until the queue's node notices that a consumer's node is down, it assigns messages to that consumer
+// and cannot send them. They then reach another consumer late, and correctly lack the flag.
+func (l *load) mayHaveWaitedForLostConsumer(m *messageHistory) bool {
+	const detectionMillis = 1000 // a killed node is down as soon as it refuses a connection
+	ended := l.consumerEnded.Load()
+	return ended != 0 && ended+detectionMillis >= m.sent
 }
 
 // describe names a message so that it can be found in the schedule and in the logs. The caller holds the mutex.
