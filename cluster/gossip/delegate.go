@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,7 +21,6 @@ import (
 // encodeMeta returns this node's memberlist metadata: lowest protocol version u8, highest version
 // u8, node ID u32, cluster ID as a u8 length and a string, and the address. It checks the size
 // because memberlist panics above 512 bytes.
-
 func encodeMeta(self *transport.Hello) ([]byte, error) {
 	b := binary.BigEndian.AppendUint32([]byte{transport.MinProtocol, transport.MaxProtocol}, self.NodeID)
 	b = append(append(b, byte(len(self.ClusterID))), self.ClusterID...)
@@ -66,6 +67,7 @@ type delegate struct {
 
 	mu      sync.Mutex // guards the following
 	changes []change
+	live    map[string]Member     // by memberName
 	lost    map[string]lostMember // by name
 }
 
@@ -96,7 +98,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// recordChange queues a membership change for notifyLoop and updates the lost members.
+// recordChange queues a membership change for notifyLoop and updates the live and lost members.
 func (d *delegate) recordChange(n *memberlist.Node, alive bool) {
 	m, _, err := parseMember(n.Name, n.Meta)
 	if err != nil {
@@ -105,8 +107,10 @@ func (d *delegate) recordChange(n *memberlist.Node, alive bool) {
 	d.mu.Lock()
 	d.changes = append(d.changes, change{m, alive})
 	if alive {
+		d.live[n.Name] = m
 		delete(d.lost, m.Name)
 	} else {
+		delete(d.live, n.Name)
 		d.lost[m.Name] = lostMember{m.Address, time.Now()}
 	}
 	d.mu.Unlock()
@@ -136,6 +140,15 @@ func (d *delegate) notifyLoop(ctx context.Context, onChange func(Member, bool)) 
 			onChange(c.member, c.alive)
 		}
 	}
+}
+
+// liveMembers returns the members that have joined and not left, in no order. It replaces
+// Memberlist.Members, which returns pointers to nodes that memberlist keeps changing under its own
+// lock: a node may be read only inside a callback.
+func (d *delegate) liveMembers() []Member {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Values(d.live))
 }
 
 // lostAddresses returns the addresses, by name, of the members lost within lostRetention. It

@@ -92,7 +92,7 @@ func Open(o Options) (*Members, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	m := &Members{stop: stop, transport: newTransport(ctx, o.Transport)}
 	m.delegate = &delegate{clusterID: self.ClusterID, meta: meta, transport: m.transport,
-		changed: make(chan struct{}, 1), lost: map[string]lostMember{}}
+		changed: make(chan struct{}, 1), live: map[string]Member{}, lost: map[string]lostMember{}}
 	m.tasks.Go(func() { m.delegate.notifyLoop(ctx, o.OnChange) }) // all four goroutines exit on Close
 	m.tasks.Go(m.transport.packetLoop)
 	m.tasks.Go(m.transport.acceptLoop)
@@ -153,13 +153,7 @@ func (m *Members) Join(addresses ...string) error {
 // List returns the live members, including this node, sorted by name. For a node that has restarted
 // it returns only the latest incarnation.
 func (m *Members) List() []Member {
-	var list []Member
-	for _, n := range m.list.Members() {
-		// NotifyAlive rejects nodes that do not parse
-		if member, _, err := parseMember(n.Name, n.Meta); err == nil {
-			list = append(list, member)
-		}
-	}
+	list := m.delegate.liveMembers()
 	slices.SortFunc(list, func(a, b Member) int {
 		if a.Name != b.Name {
 			return strings.Compare(a.Name, b.Name)

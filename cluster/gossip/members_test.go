@@ -152,6 +152,25 @@ func TestMembersRejoinAfterPartition(t *testing.T) {
 	})
 }
 
+// memberlist updates its nodes in place for every alive message. The race detector fails this test
+// if List reads those nodes.
+func TestListDuringAliveMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := start(t, transporttest.New(nil), "one", "a", 1, "a")
+		defer a.close()
+		for range 100 {
+			var both sync.WaitGroup
+			both.Go(func() {
+				if err := a.members.Announce(); err != nil {
+					t.Error(err)
+				}
+			})
+			both.Go(func() { a.expectMembers(t, "a1@a") })
+			both.Wait()
+		}
+	})
+}
+
 // Nodes of different clusters do not add each other.
 func TestOtherClusterIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
