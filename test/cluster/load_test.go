@@ -305,8 +305,12 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 
 // mayHaveWaitedForLostConsumer reports whether a consumer ended after m was published, or just before.
 // Until the queue's node notices that a consumer's node is down, it assigns messages to that consumer
-// and cannot send them. They then reach another consumer late, and correctly lack the flag.
+// and cannot send them. They then reach another consumer late, and correctly lack the flag. A single
+// active consumer has no such excuse: its successor starts only after those messages were requeued.
 func (l *load) mayHaveWaitedForLostConsumer(m *messageHistory) bool {
+	if l.arguments[singleActiveConsumer] == true {
+		return false
+	}
 	const detectionMillis = 1000 // a killed node is down as soon as it refuses a connection
 	ended := l.consumerEnded.Load()
 	return ended != 0 && ended+detectionMillis >= m.sent

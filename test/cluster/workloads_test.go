@@ -38,6 +38,9 @@ const (
 // mirroredPattern matches the classic queues that a policy mirrors to all nodes.
 const mirroredPattern = `\.mirrored`
 
+// singleActiveConsumer is the argument of the queues whose order is checked without exception.
+const singleActiveConsumer = "x-single-active-consumer"
+
 func quorumArguments(replicas int) amqp.Table {
 	return amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1, "x-quorum-initial-group-size": replicas}
 }
@@ -53,6 +56,9 @@ func allWorkloads() []workload {
 	return []workload{
 		quorumWorkload("load.quorum"),
 		{queue: "load.mirrored", replicas: 3, available: true},
+		{queue: "load.ordered.quorum", replicas: 3, available: true, arguments: amqp.Table{
+			singleActiveConsumer: true, "x-queue-type": "quorum", "x-delivery-limit": -1}},
+		{queue: "load.ordered.classic", arguments: amqp.Table{singleActiveConsumer: true}},
 		{queue: "load.classic0"},
 		{queue: "load.classic1"},
 		{queue: "load.classic2"},
