@@ -46,6 +46,7 @@ func TestProductionProcedures(t *testing.T) {
 	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: newNamespace(t, reserveAddresses(1)),
 		release: harness.Released(t, harness.Release2)}
 	p.writeCertificate()
+	p.writeFile(filepath.Join(p.dir, "cluster.secret"), "a long random string\n")
 	for i, n := range nodes {
 		p.configure(i)
 		n.UseBinary(p.release)
@@ -91,7 +92,6 @@ func (p *production) configure(i int) {
 	for k, n := range p.nodes {
 		replacements = append(replacements, fmt.Sprint("host", k+1), fmt.Sprint(nodeSubnet, n.number))
 	}
-	p.writeFile(filepath.Join(p.dir, "cluster.secret"), "a long random string\n")
 	p.writeFile(p.nodes[i].configFile, strings.NewReplacer(replacements...).Replace(example))
 }
 
