@@ -21,7 +21,8 @@ import (
 //
 //   - Every confirmed message is delivered intact, unless a command said that it deleted the message (see verify).
 //   - Only the first delivery of a message lacks the redelivered flag.
-//   - First deliveries keep the order of the channel that published them.
+//   - First deliveries keep the order of the channel that published them. With competing consumers, large
+//     messages are exempt, as are messages that were waiting when a consumer was lost.
 //   - No consumer gets a message that another consumer has acknowledged. An acknowledgement counts once a later
 //     method on its channel was answered.
 //
@@ -305,8 +306,8 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 
 // mayHaveWaitedForLostConsumer reports whether a consumer ended after m was published, or just before.
 // Until the queue's node notices that a consumer's node is down, it assigns messages to that consumer
-// and cannot send them. They then reach another consumer late, and correctly lack the flag. A single
-// active consumer has no such excuse: its successor starts only after those messages were requeued.
+// and cannot send them. They then reach another consumer late, and correctly lack the flag. This does not
+// apply to a single active consumer, whose successor starts only after those messages were requeued.
 func (l *load) mayHaveWaitedForLostConsumer(m *messageHistory) bool {
 	if l.arguments[singleActiveConsumer] == true {
 		return false
