@@ -25,6 +25,7 @@ var table = map[string]allowed{
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
 	"internal/testport":               {},
 	"queue/due":                       {},
+	"stream":                          {},
 	"persistence":                     {third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	// layer 1
 	"cluster/bootstrap": {ours: []string{"cluster/transport"}},
