@@ -29,6 +29,7 @@ type ConnectionView struct {
 	Channels    int
 	Wire        WireCounts
 	TLS         *tls.ConnectionState // nil without TLS
+	Stream      *StreamClientsView   // nil unless Protocol is StreamProtocol
 }
 
 // WireCounts counts what a socket has transferred.

@@ -14,6 +14,7 @@ type Churn struct{ QueuesDeclared, QueuesCreated, QueuesDeleted uint64 }
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
 	sizes                      messageSizes
+	stream                     StreamCounters
 	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
 }
 

@@ -1,0 +1,104 @@
+package streamproto
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+)
+
+// Address is where clients reach a node.
+type Address struct {
+	Host string
+	Port int
+}
+
+// Options configures a Server. A zero value means RabbitMQ's default.
+type Options struct {
+	Broker *broker.Broker // required; it also sets max_message_size
+	Logger *slog.Logger   // nil means slog.Default
+
+	// Mechanisms are the SASL mechanisms, in the order in which clients see them. Names other than
+	// PLAIN, EXTERNAL and ANONYMOUS are ignored, so the result of amqp.Server.Mechanisms will do. nil
+	// means PLAIN, and also ANONYMOUS if the broker's compatibility level enables it by default.
+	Mechanisms []string
+	// AnonymousUser and AnonymousPassword are the credentials of ANONYMOUS; empty means guest.
+	AnonymousUser, AnonymousPassword string
+	CertificateName                  frontend.CertificateName // how EXTERNAL finds the user name
+
+	// Advertised and AdvertisedTLS are the addresses of this node that clients are told on plain and
+	// on TLS connections. An empty host or a port of 0 stands for that of the socket on which the
+	// client has connected.
+	Advertised, AdvertisedTLS Address
+	// NodeAddress returns the advertised address of another cluster node, for a plain or a TLS
+	// connection. It must not block. If it is nil or returns false, the server advertises its own
+	// address for that node, because any node serves any stream.
+	NodeAddress func(node string, tls bool) (Address, bool)
+
+	// FrameMax is the frame size that the server proposes. 0 means 1 MiB, and a negative value
+	// proposes no limit.
+	FrameMax int
+	// Heartbeat is the interval that the server proposes, in whole seconds. 0 means 60 s, and a
+	// negative value proposes no heartbeats.
+	Heartbeat        time.Duration
+	HandshakeTimeout time.Duration // for the handshake up to Open; 0 means 10 s
+	TLSTimeout       time.Duration // for the TLS handshake, which precedes it; 0 means 5 s
+	// SilentClose is how long the server keeps the socket open after a refused login, which slows
+	// down password guessing. 0 means 3 s.
+	SilentClose time.Duration
+	// CloseTimeout is how long the server waits for the client's response to Close. 0 means 5 s.
+	CloseTimeout time.Duration
+	// RequestTimeout is how long a client has to respond to ConsumerUpdate. 0 means 60 s.
+	RequestTimeout time.Duration
+	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
+	ReverseDNS bool
+}
+
+// defaults replaces zero values.
+func (o *Options) defaults() {
+	o.Logger = cmp.Or(o.Logger, slog.Default())
+	o.FrameMax = max(cmp.Or(o.FrameMax, 1<<20), 0)
+	o.Heartbeat = max(cmp.Or(o.Heartbeat, 60*time.Second), 0)
+	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 10*time.Second)
+	o.TLSTimeout = cmp.Or(o.TLSTimeout, 5*time.Second)
+	o.SilentClose = cmp.Or(o.SilentClose, 3*time.Second)
+	o.CloseTimeout = cmp.Or(o.CloseTimeout, 5*time.Second)
+	o.RequestTimeout = cmp.Or(o.RequestTimeout, 60*time.Second)
+	o.AnonymousUser, o.AnonymousPassword = cmp.Or(o.AnonymousUser, "guest"), cmp.Or(o.AnonymousPassword, "guest")
+	if o.Mechanisms == nil {
+		o.Mechanisms = []string{"PLAIN"}
+		if o.Broker.AllowsAnonymous() {
+			o.Mechanisms = append(o.Mechanisms, "ANONYMOUS")
+		}
+	}
+	o.Mechanisms = slices.DeleteFunc(slices.Clone(o.Mechanisms), func(m string) bool {
+		return m != "PLAIN" && m != "EXTERNAL" && m != "ANONYMOUS"
+	})
+}
+
+// Server serves stream protocol connections. The embedded Acceptor provides Serve and Shutdown.
+type Server struct {
+	*frontend.Acceptor
+	opt      Options
+	auth     frontend.Authenticator
+	counters *broker.StreamCounters
+}
+
+// New returns a Server for opt.Broker.
+func New(opt Options) *Server {
+	opt.defaults()
+	s := &Server{opt: opt, counters: opt.Broker.StreamCounters(), auth: frontend.Authenticator{
+		Mechanisms: opt.Mechanisms, CertificateName: opt.CertificateName,
+		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword,
+	}}
+	s.counters.Enabled.Store(true)
+	s.Acceptor = frontend.NewAcceptor(frontend.Options{
+		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.StreamProtocol, Label: "stream",
+		CloseTimeout: opt.CloseTimeout,
+		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
+	})
+	return s
+}
