@@ -51,7 +51,7 @@ func (b *Broker) UnprotectedQueues() []UnprotectedQueues {
 // missingProtections returns the protections that a queue lacks. mu must be held.
 func (b *Broker) missingProtections(q *queueRef) []queue.MissingProtection {
 	args := q.Options().Arguments
-	return args.MissingProtections(q.applied.settings(), len(b.meta.Nodes) > 1)
+	return args.MissingProtections(q.applied.settings(), len(b.meta.Nodes) > 1, len(q.def.Replicas) > 0)
 }
 
 // logMissingProtections logs each missing protection of a queue, unless it has logged the same

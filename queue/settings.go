@@ -30,7 +30,10 @@ type Settings struct {
 	TimeoutAction        string         // consumer-timeout-action; "return" requeues, "" ends the consumer
 	MaxAge               time.Duration  // max-age of a stream; 0 means no limit
 	SegmentBytes         *int64         // stream-max-segment-size-bytes; nil means 500 MB
+	SegmentAge           time.Duration  // stream-max-segment-age; 0 means no limit
 }
+
+const segmentAgeArgument = "x-stream-max-segment-age"
 
 // readSettings extracts the settings from a validated argument table.
 func readSettings(t message.Table) (s Settings) {
@@ -52,9 +55,7 @@ func readSettings(t message.Table) (s Settings) {
 	s.DeliveryLimit = optionalInt(t, "x-delivery-limit")
 	s.Retry, s.Dedup = readRetry(t), readDedup(t)
 	s.SegmentBytes = optionalInt(t, segmentArgument)
-	if v, ok := t.Get("x-max-age"); ok {
-		s.MaxAge, _ = parseAge(v.(string))
-	}
+	s.MaxAge, s.SegmentAge = ageOrZero(t, "x-max-age"), ageOrZero(t, segmentAgeArgument)
 	anywhere, _ := t.Get("x-expire-anywhere")
 	s.ExpireAnywhere = anywhere == true
 	if ms := consumerTimeoutArg(t); ms != nil {
@@ -125,6 +126,14 @@ func intOrZero(t message.Table, key string) int64 {
 	v, _ := t.Get(key)
 	n, _ := message.Int(v)
 	return n
+}
+
+// ageOrZero returns an argument in the format of x-max-age, or 0 if it is absent.
+func ageOrZero(t message.Table, key string) time.Duration {
+	v, _ := t.Get(key)
+	text, _ := v.(string)
+	d, _ := parseAge(text)
+	return d
 }
 
 // consumerTimeoutArg returns x-consumer-timeout in milliseconds, or nil if it is absent. Invalid

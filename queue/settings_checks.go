@@ -88,7 +88,7 @@ var declareArguments = []argument{
 	// ParseArguments enforces the maximum segment size.
 	{segmentArgument, Stream, valueSpec{kind: "octets", max: maxSegmentBytes, check: bytesValue.check},
 		"Size of a stream segment in bytes. Retention removes whole segments. Default: 500 MB."},
-	{"x-initial-cluster-size", Stream, countValue(1), ""},
+	{"x-initial-cluster-size", Stream, countValue(1), "Number of replicas of the stream in a cluster. Default: 3."},
 	{"x-queue-leader-locator", Quorum | Stream,
 		oneOf("invalid_queue_locator_arg", "client-local", "random", "least-leaders", "balanced"),
 		"Selects the cluster node on which the queue starts: the client's node, any node, or the least loaded one."},
@@ -125,6 +125,8 @@ var declareArguments = []argument{
 		"How long to remember a deduplication key after its message was published."},
 	{dedupHeader, Classic | Quorum, valueSpec{kind: "text", check: checkString},
 		"Header that contains the deduplication key. Default: x-deduplication-header."},
+	{segmentAgeArgument, Stream, valueSpec{kind: "age", check: checkSegmentAge},
+		"Age at which a stream segment is closed even if it is not full, such as 1h. By default, only its size counts."},
 }
 
 var (
@@ -211,6 +213,13 @@ func checkAge(v any, _ message.Table) string {
 		return "invalid_max_age"
 	}
 	return ""
+}
+
+func checkSegmentAge(v any, t message.Table) string {
+	if is[string](v) && !isAge(v) {
+		return `"expected a positive number followed by Y, M, D, h, m or s, such as 1h"`
+	}
+	return checkString(v, t)
 }
 
 // oneOf accepts the given strings and reports the atom reason for any other string.

@@ -34,8 +34,6 @@ func IgnoredKeys() []IgnoredKey {
 		{Policy: "ha-promote-on-shutdown", Unneeded: true, Reason: reasonPromotion},
 		{Policy: "ha-sync-batch-size", Unneeded: true, Reason: reasonMirrorSync},
 		{Policy: "ha-sync-mode", Unneeded: true, Reason: reasonMirrorSync},
-		{Policy: clusterSizeKey, Argument: "x-" + clusterSizeKey, Protection: true,
-			Reason: "a stream is stored on one node"},
 		{Policy: "max-in-memory-bytes", Argument: "x-max-in-memory-bytes", Unneeded: true, Reason: reasonAlwaysLazy},
 		{Policy: "max-in-memory-length", Argument: "x-max-in-memory-length", Unneeded: true, Reason: reasonAlwaysLazy},
 		{Policy: "queue-mode", Argument: "x-queue-mode", Unneeded: true, Reason: reasonAlwaysLazy},
@@ -64,8 +62,8 @@ type MissingProtection struct {
 
 // MissingProtections returns the protections that a queue with arguments a and the given policy
 // definition lacks. clustered is true if the cluster has more than one node; otherwise RabbitMQ
-// could not replicate a queue or lose a node either.
-func (a *Arguments) MissingProtections(policy map[string]any, clustered bool) (all []MissingProtection) {
+// could not replicate a queue or lose a node either. replicated is true if the queue has a Raft group.
+func (a *Arguments) MissingProtections(policy map[string]any, clustered, replicated bool) (all []MissingProtection) {
 	// The policy takes precedence, because an operator cannot change the arguments of a queue.
 	requested := func(key string) int64 {
 		if n, ok := policy[key].(int64); ok {
@@ -73,10 +71,10 @@ func (a *Arguments) MissingProtections(policy map[string]any, clustered bool) (a
 		}
 		return intOrZero(a.Table, "x-"+key)
 	}
-	if a.Type == "stream" && clustered && requested(clusterSizeKey) > 1 {
+	if a.Type == "stream" && clustered && !replicated && requested(clusterSizeKey) > 1 {
 		all = append(all, MissingProtection{clusterSizeKey,
 			"the stream is not replicated, so it is unavailable while its node is down and is lost with that node's disk",
-			"use a quorum queue, or back up the node and set initial-cluster-size to 1 in a policy"})
+			"add replicas with `rabbitmq-streams add_replica`, or set initial-cluster-size to 1 in a policy"})
 	}
 	if a.Type != "quorum" {
 		return all

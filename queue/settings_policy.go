@@ -80,6 +80,7 @@ var policyKeys = []PolicyKey{
 	{"queue-mode", Classic, false, isOneOf("default", "lazy"), "is not a valid queue-mode value", nil},
 	{"queue-version", AllTypes, true, isVersion, "is not a valid queue-version value", nil},
 	{"stream-filter-size-bytes", Stream, false, isFilterSize, "is not a valid filter size. Valid range is 16-255", nil},
+	{"stream-max-segment-age", Stream, false, isAge, "is not a valid segment age", mergeSegmentAge},
 	{"stream-max-segment-size-bytes", Stream, false, isSegmentSize, "is not a valid segment size", mergeSegmentBytes},
 	{"target-group-size", Quorum, true, isPositive, "is not a valid target group size", nil},
 }
@@ -256,6 +257,13 @@ func mergeSegmentBytes(s *Settings, v any) {
 	if s.SegmentBytes == nil {
 		n := v.(int64)
 		s.SegmentBytes = &n
+	}
+}
+
+// mergeSegmentAge sets the segment age, unless an argument has set it.
+func mergeSegmentAge(s *Settings, v any) {
+	if s.SegmentAge == 0 {
+		s.SegmentAge, _ = parseAge(v.(string))
 	}
 }
 

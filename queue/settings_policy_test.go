@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestPolicyKeysAreSorted(t *testing.T) {
@@ -33,5 +34,28 @@ func TestZeroJitterArgumentOverridesPolicy(t *testing.T) {
 	a := Arguments{Table: args, Settings: readSettings(args)}
 	if s := a.WithPolicy(map[string]any{"delayed-retry-jitter": int64(10)}); s.Retry.Jitter != 0 {
 		t.Errorf("the jitter is %d, want 0", s.Retry.Jitter)
+	}
+}
+
+func TestSegmentAge(t *testing.T) {
+	policy := map[string]any{"stream-max-segment-age": "10m"}
+	a, err := ParseArguments("v", "n", table("x-queue-type", "stream"))
+	if err != nil || a.SegmentAge != 0 || a.WithPolicy(policy).SegmentAge != 10*time.Minute {
+		t.Errorf("without the argument: got %v, and %v with a policy (%v)", a.SegmentAge, a.WithPolicy(policy).SegmentAge, err)
+	}
+	a, err = ParseArguments("v", "n", table("x-queue-type", "stream", segmentAgeArgument, "1h"))
+	if got := a.WithPolicy(policy).SegmentAge; err != nil || got != time.Hour {
+		t.Errorf("got %v (%v), want the argument's 1h", got, err)
+	}
+	for _, v := range []any{"", "5", "0s", "-1h", "1w", int64(60)} {
+		if _, err := ParseArguments("v", "n", table("x-queue-type", "stream", segmentAgeArgument, v)); err == nil {
+			t.Errorf("the argument accepts %#v", v)
+		}
+		if FindPolicyKey("stream-max-segment-age").Valid(v) {
+			t.Errorf("the policy key accepts %#v", v)
+		}
+	}
+	if _, err := ParseArguments("v", "n", table(segmentAgeArgument, "1h")); err == nil {
+		t.Error("a classic queue accepts the argument")
 	}
 }
