@@ -60,4 +60,9 @@ tool honnef.co/go/tools/cmd/staticcheck
 
 require github.com/leveretmq/leveret v0.0.0
 
+require (
+	github.com/klauspost/compress v1.20.1 // indirect
+	github.com/pierrec/lz4/v4 v4.2.0 // indirect
+)
+
 replace github.com/leveretmq/leveret => ../

@@ -26,6 +26,7 @@ var table = map[string]allowed{
 	"internal/testport":               {},
 	"queue/due":                       {},
 	"stream":                          {},
+	"stream/entries":                  {third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
 	"persistence":                     {third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	// layer 1
 	"cluster/bootstrap": {ours: []string{"cluster/transport"}},
