@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/persistence"
@@ -46,14 +47,15 @@ func Check(ctx context.Context, o Options) error {
 	return errors.Join(err, startErr, s.release(ctx))
 }
 
-// checkCertificates loads the certificates of all TLS listeners.
+// checkCertificates loads the certificates of the TLS listeners without which the node does not start.
 func (o Options) checkCertificates() error {
 	var all []TLS
-	for _, l := range o.Listeners {
-		if l.TLS {
-			all = append(all, o.TLS)
-			break
-		}
+	usesTLS := func(l Listener) bool { return l.TLS }
+	if slices.ContainsFunc(o.Listeners, usesTLS) {
+		all = append(all, o.TLS)
+	}
+	if !o.Stream.Disabled && !o.Stream.Optional && slices.ContainsFunc(o.Stream.Listeners, usesTLS) {
+		all = append(all, o.streamTLS())
 	}
 	if o.Web.HTTPS != "" {
 		all = append(all, o.Web.HTTPSCertificate)

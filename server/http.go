@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -67,9 +68,8 @@ const (
 	protocolMetricsTLS = "https/prometheus"
 )
 
-// listenHTTP opens the configured listeners for the management API, the Prometheus endpoint and the
-// control socket, and starts serving them.
-func (s *Server) listenHTTP(ctx context.Context) error {
+// bindHTTP opens the configured listeners for the management API and the Prometheus endpoint.
+func (s *Server) bindHTTP(ctx context.Context) error {
 	o := &s.opt
 	for _, l := range []struct {
 		addr, protocol string
@@ -85,13 +85,19 @@ func (s *Server) listenHTTP(ctx context.Context) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// serveHTTP opens the control socket, and starts serving it and the listeners that bindHTTP has opened.
+func (s *Server) serveHTTP() {
+	o := &s.opt
 	var err error
 	if s.web.control, err = openControl(o.ControlSocket, o.Logger); err != nil {
 		// The path may be too long, for example. The node works without the socket.
 		s.opt.Logger.Warn("CLI tools must connect with --uri: " + err.Error())
 	}
 	if len(s.web.listeners) == 0 && s.web.control == nil && s.clusterNode == nil {
-		return nil
+		return
 	}
 	m := mgmt.Options{Broker: s.broker, Clients: s.frontends, Node: s.mgmtNode(), API: o.Web.API,
 		Metrics: o.Web.Metrics,
@@ -122,7 +128,6 @@ func (s *Server) listenHTTP(ctx context.Context) error {
 			}
 		})
 	}
-	return nil
 }
 
 // openWebListener opens a listener on addr that allows maxConns concurrent connections and uses TLS
@@ -204,7 +209,8 @@ func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.enabledPlugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
-		NotReady: s.notReadyReason, Backup: s.Backup, ConfigProblems: s.opt.Web.ConfigProblems}
+		NotReady: s.notReadyReason, Backup: s.Backup,
+		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.stream.problems)}
 }
 
 // mgmtListeners describes all listeners for the management API.
@@ -217,6 +223,7 @@ func (s *Server) mgmtListeners() []mgmt.Listener {
 		}
 		all = append(all, shown)
 	}
+	all = append(all, s.stream.mgmtListeners()...)
 	if s.clusterNode != nil {
 		all = append(all, mgmt.Listener{Protocol: protocolClustering, Addr: s.clusterNode.Addr()})
 	}

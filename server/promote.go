@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -57,7 +56,7 @@ func (s *Server) Promote(ctx context.Context) error {
 	return err
 }
 
-// disconnectClients closes the HTTP and AMQP connections, and aborts those that do not finish in
+// disconnectClients closes the connections of all protocols, and aborts those that do not finish in
 // time. A stalled client must not make the shutdown fail, because the node has to start again.
 func (s *Server) disconnectClients(ctx context.Context) {
 	s.backup.cancel() // first, because web.close waits for a running backup request
@@ -85,7 +84,7 @@ func (s *Server) CheckPromote() error {
 		reason = "it is not a standalone node with a data directory"
 	case s.maintenance.draining.Load():
 		reason = "it is in maintenance mode; run rabbitmq-upgrade revive on it"
-	case slices.ContainsFunc(s.maintenance.listeners, (*clientListener).isSuspended): // a restart reopens them
+	case s.maintenance.isSuspended(): // a restart reopens them
 		reason = "its listeners are suspended; run resume_listeners on it"
 	case s.log.Full():
 		reason = "its disk is full; free disk space on it"

@@ -49,7 +49,7 @@ const (
 )
 
 // pauseInMinority implements Cluster.PauseMinority and Cluster.PauseIfAllDown until the node stops.
-// Only the AMQP listeners close, so that health checks and CLI tools can still report the cause.
+// The HTTP listeners stay open, so that health checks and CLI tools can still report the cause.
 func (s *Server) pauseInMinority() {
 	ticker := time.NewTicker(majorityCheckInterval)
 	defer ticker.Stop()
@@ -91,25 +91,20 @@ func (s *Server) pauseCause() string {
 func (s *Server) pause(unreachable string) {
 	if !s.maintenance.paused.Swap(true) {
 		s.opt.Logger.Warn("Cluster minority status detected: closing AMQP listeners and connections until " + unreachable + " is reachable")
-		for _, l := range s.maintenance.amqp {
-			l.suspend(suspendedInMinority)
-		}
+		s.maintenance.suspend(suspendedInMinority)
 	}
 	// This repeats at every check, because a connection may have been accepted just before the pause.
 	s.frontends.CloseConnections("Node is paused: it cannot reach " + unreachable)
 }
 
-// unpause reopens the AMQP listeners of a paused node. If that fails, the next check tries again.
+// unpause reopens the listeners of a paused node. If that fails, the next check tries again.
 func (s *Server) unpause(ctx context.Context) {
 	if !s.maintenance.paused.Load() {
 		return
 	}
-	for _, l := range s.maintenance.amqp {
-		if err := l.resume(ctx, suspendedInMinority); err != nil {
-			s.opt.Logger.Error("cannot reopen an AMQP listener after a pause; free its port",
-				"listener", l.addr.String(), "err", err)
-			return
-		}
+	if err := s.maintenance.resume(ctx, suspendedInMinority); err != nil {
+		s.opt.Logger.Error("cannot reopen a listener after a pause; free its port", "err", err)
+		return
 	}
 	s.maintenance.paused.Store(false)
 	s.opt.Logger.Info("the cluster is reachable again; accepting AMQP connections")

@@ -1,6 +1,7 @@
 // Package server runs a Leveret node, a RabbitMQ-compatible message broker, inside a Go program. It
 // wires together the message store and the metadata store, the broker, the AMQP listeners, the
-// management API and, optionally, clustering. Any number of nodes can run in one process.
+// management API and, optionally, the stream protocol and clustering. Any number of nodes can run in
+// one process.
 //
 // [Start] starts a node, and [Server.Shutdown] stops it:
 //
@@ -75,6 +76,9 @@ type Options struct {
 	Proxies []netip.Prefix
 	// Protocol holds the limits and timeouts of AMQP. Start overwrites its Broker and Logger.
 	Protocol amqp.Options
+	// Stream configures the RabbitMQ stream protocol. With the zero value, streams are available only
+	// over AMQP.
+	Stream Stream
 	// HTTP is the address of the management API and UI. Empty disables the listener.
 	HTTP string
 	// Metrics is the address of the Prometheus endpoint. Empty disables the listener.
@@ -202,6 +206,7 @@ type Server struct {
 	amqp        *amqp.Server
 	listeners   []net.Listener // in the order of opt.Listeners
 	certs       reloadableTLS  // shared by the AMQP listeners
+	stream      streamServer
 	web         webServer
 	maintenance maintenance
 	monitor     resourceMonitor
@@ -516,6 +521,7 @@ func (s *Server) release(ctx context.Context) error {
 	for _, l := range s.listeners {
 		_ = l.Close() // amqp.Shutdown has closed only those that were served
 	}
+	s.stopStream()
 	s.wg.Wait()
 	s.backup.stop()
 	if s.loopback != nil {

@@ -255,8 +255,10 @@ func (o TLS) fileVersions() (all tlsFileVersions) {
 // changes nothing.
 func (s *Server) Reload(ctx context.Context) error {
 	err := s.importDefinitions(ctx)
-	if s.certs.current.Load() != nil {
-		err = errors.Join(s.certs.load(), err)
+	for _, certs := range []*reloadableTLS{&s.certs, &s.stream.certs} {
+		if certs.current.Load() != nil {
+			err = errors.Join(certs.load(), err)
+		}
 	}
 	return errors.Join(s.web.reload(), err)
 }

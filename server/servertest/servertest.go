@@ -36,6 +36,9 @@ type Options struct {
 	HTTP string
 	// Metrics is the address of the Prometheus endpoint. Empty disables the listener.
 	Metrics string
+	// Stream is the address for the RabbitMQ stream protocol, such as "127.0.0.1:0". Empty disables the
+	// listener. Clients connect to [server.Server.StreamURL].
+	Stream string
 	// Clock is a fake clock for the broker. Nil means the system clock.
 	Clock *Clock
 	// Trial holds hooks for Leveret's own tests. Leave it unset.
@@ -52,6 +55,9 @@ func Start(t testing.TB, o ...Options) *server.Server {
 	}
 	so := server.Options{DataDir: opt.Dir, Compatibility: opt.Compatibility, HTTP: opt.HTTP, Metrics: opt.Metrics,
 		NodeName: opt.NodeName, Trial: opt.Trial}
+	if opt.Stream != "" {
+		so.Stream.Listeners = []server.Listener{{Addr: opt.Stream}}
+	}
 	if opt.Clock != nil {
 		so.Clock = opt.Clock
 	}
