@@ -116,7 +116,7 @@ func (n *node) handleCommand(ctx context.Context, cmd controlCommand) error {
 func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) {
 	switch cmd.name {
 	case "settings":
-		return nil, n.overrideSettings(cmd.settings)
+		return nil, n.overrideSettings(ctx, cmd.settings)
 	case "set_env": // each key is "APPLICATION KEY", and each value an Erlang term
 		var all []config.Setting
 		for _, s := range cmd.settings {
@@ -127,7 +127,7 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 			}
 			all = append(all, settings...)
 		}
-		return nil, n.overrideSettings(all)
+		return nil, n.overrideSettings(ctx, all)
 	case "environment":
 		return map[string]any{"applications": n.options.Applications(),
 			"variables": config.Variables(os.Environ())}, nil
@@ -309,7 +309,7 @@ var runtimeSettings = []string{"enabled_plugins",
 }
 
 // overrideSettings applies settings until the broker starts again.
-func (n *node) overrideSettings(settings []config.Setting) error {
+func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) error {
 	for _, s := range settings {
 		if !slices.Contains(runtimeSettings, s.Key) {
 			return errors.New(s.Key + " cannot be changed at runtime; set it in the configuration and restart the node")
@@ -319,15 +319,17 @@ func (n *node) overrideSettings(settings []config.Setting) error {
 	o, err := n.configure(overrides...)
 	if err == nil {
 		n.overrides = overrides
-		n.applyRuntimeOptions(o)
+		err = n.applyRuntimeOptions(ctx, o)
 	}
 	return err
 }
 
 // applyRuntimeOptions applies the log levels, the watermarks, the consumer timeout and the plugins of o.
-func (n *node) applyRuntimeOptions(o config.Options) {
+// An error means that a plugin is enabled, but one of its listeners could not open.
+func (n *node) applyRuntimeOptions(ctx context.Context, o config.Options) error {
 	n.options.Log, n.options.Alarms, n.options.Limits.ConsumerTimeout = o.Log, o.Alarms, o.Limits.ConsumerTimeout
 	pluginsChanged := !slices.Equal(n.options.Plugins, o.Plugins)
+	hadStream := config.PluginEnabled(n.options.Plugins, config.StreamPlugin)
 	n.options.Plugins = o.Plugins
 	n.logs.SetLevels(o.Log)
 	if n.server != nil {
@@ -338,5 +340,12 @@ func (n *node) applyRuntimeOptions(o config.Options) {
 		if pluginsChanged {
 			n.server.SetPlugins(o.Plugins, eventVHost(o))
 		}
+		switch hasStream := config.PluginEnabled(o.Plugins, config.StreamPlugin); {
+		case hasStream && !hadStream:
+			return withListenerHint(n.server.EnableStream(ctx))
+		case hadStream && !hasStream:
+			n.server.DisableStream()
+		}
 	}
+	return nil
 }

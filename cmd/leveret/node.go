@@ -253,9 +253,9 @@ func (n *node) restartBroker(ctx context.Context) error {
 func (n *node) reload(ctx context.Context) {
 	o, err := n.configure(n.overrides...)
 	if err == nil {
-		n.applyRuntimeOptions(o)
+		err = n.applyRuntimeOptions(ctx, o)
 		if n.server != nil {
-			err = n.server.Reload(ctx)
+			err = errors.Join(err, n.server.Reload(ctx))
 		}
 	}
 	if err != nil {

@@ -19,6 +19,7 @@ var listenerSettings = map[string]string{
 	"http": "--http or management.tcp.port", "https": "management.ssl.port",
 	"http/prometheus": "--metrics or prometheus.tcp.port", "https/prometheus": "prometheus.ssl.port",
 	"clustering": "cluster.listen",
+	"stream":     "stream.listeners.tcp", "stream/ssl": "stream.listeners.ssl",
 }
 
 // withListenerHint extends a listen error with the setting that changes the address. It returns

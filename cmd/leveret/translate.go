@@ -25,11 +25,22 @@ import (
 const noTimeout = 365 * 24 * time.Hour
 
 // linger returns the value for server.Sockets.Linger.
-func linger(l config.Listen) int {
-	if !l.Linger {
+func linger(on bool, seconds int) int {
+	if !on {
 		return -1
 	}
-	return l.LingerTimeout
+	return seconds
+}
+
+// listeners returns the listeners without TLS, followed by those with TLS.
+func listeners(plain, secure []string) (all []server.Listener) {
+	for _, addr := range plain {
+		all = append(all, server.Listener{Addr: addr})
+	}
+	for _, addr := range secure {
+		all = append(all, server.Listener{Addr: addr, TLS: true})
+	}
+	return all
 }
 
 // serverOptions translates the configuration into options for the server.
@@ -66,7 +77,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 			SendBuffer:    o.Listen.SendBuffer,
 			ReceiveBuffer: o.Listen.ReceiveBuffer,
 			Proxy:         o.Listen.ProxyProtocol,
-			Linger:        linger(o.Listen),
+			Linger:        linger(o.Listen.Linger, o.Listen.LingerTimeout),
 		},
 	}
 	so.Logins = o.Auth
@@ -81,12 +92,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	}
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
 	so.Events = eventVHost(o)
-	for _, addr := range o.Listen.TCP {
-		so.Listeners = append(so.Listeners, server.Listener{Addr: addr})
-	}
-	for _, addr := range o.Listen.TLS {
-		so.Listeners = append(so.Listeners, server.Listener{Addr: addr, TLS: true})
-	}
+	so.Listeners, so.Stream = listeners(o.Listen.TCP, o.Listen.TLS), streamOptions(o)
 	if len(so.Listeners) == 0 {
 		so.AMQP = "none"
 	}

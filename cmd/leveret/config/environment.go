@@ -24,6 +24,7 @@ func (o *Options) Applications() map[string]Values {
 		"rabbitmq_prometheus": {"path": p.Path, "return_per_object_metrics": p.PerObject,
 			"tcp_config": Values{"ip": p.IP, "port": p.Port},
 			"ssl_config": p.TLS.values(p.TLSIP, p.TLSPort)},
+		StreamPlugin: o.Stream.values(),
 	}
 }
 

@@ -17,6 +17,7 @@ var applications = map[string]string{
 	"rabbitmq_management":        "management.",
 	"rabbitmq_management_agent":  "management_agent.",
 	"rabbitmq_prometheus":        "prometheus.",
+	StreamPlugin:                 "stream.",
 	"rabbitmq_auth_backend_http": "auth_http.", "rabbitmq_auth_backend_cache": "auth_cache.",
 	"rabbitmq_auth_backend_oauth2": "auth_oauth2.",
 	"rabbitmq_auth_backend_ldap":   "auth_ldap.",
@@ -133,6 +134,8 @@ var confNames = map[string]string{
 	"management.tcp.cowboy_opts": "management.tcp", "management.ssl.cowboy_opts": "management.ssl",
 	"prometheus.tcp.cowboy_opts": "prometheus.tcp", "prometheus.ssl.cowboy_opts": "prometheus.ssl",
 
+	"stream.num_tcp_acceptors": "stream.num_acceptors.tcp", "stream.num_ssl_acceptors": "stream.num_acceptors.ssl",
+
 	"quorum_relaxed_checks_on_redeclaration": "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
 
 	"incoming_message_interceptors.set_header_timestamp":    "message_interceptors.incoming.set_header_timestamp.overwrite",
@@ -200,8 +203,8 @@ func (c *termConverter) convert(prefix, key string, value any) {
 			c.addNonEmpty(name, "infinity")
 		}
 		return
-	case prefix == "" && (key == "tcp_listeners" || key == "ssl_listeners"):
-		c.listeners("listeners."+strings.TrimSuffix(key, "_listeners"), value)
+	case (prefix == "" || prefix == "stream.") && (key == "tcp_listeners" || key == "ssl_listeners"):
+		c.listeners(prefix+"listeners."+strings.TrimSuffix(key, "_listeners"), value)
 		return
 	case prefix == "" && (key == "vm_memory_high_watermark" || key == "disk_free_limit"):
 		c.limit(key, value)
@@ -254,7 +257,7 @@ func (c *termConverter) convertTagged(name string, value any) bool {
 	tag, inner, _ := pair(value)
 	text, _ := scalar(inner)
 	switch {
-	case name == "tcp_listen_options.linger":
+	case name == "tcp_listen_options.linger", name == "stream.tcp_listen_options.linger":
 		c.addNonEmpty(name+".on", tag)
 		c.addNonEmpty(name+".timeout", text)
 	case tag == "pem", tag == "pem_file":

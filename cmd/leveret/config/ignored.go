@@ -111,8 +111,11 @@ func (l *loader) reject(k key, s Setting, err error) {
 		l.fail(err)
 		return
 	}
-	cause := strings.TrimPrefix(err.Error(), s.errorf("").Error())
-	l.problem(s.Origin, s.Key+" is invalid, so the default applies: "+cause, "correct or remove the setting")
+	cause, consequence := strings.TrimPrefix(err.Error(), s.errorf("").Error()), "the default applies"
+	if isStreamListenerKey(s.Key) {
+		consequence = "the listener stays closed"
+	}
+	l.problem(s.Origin, s.Key+" is invalid, so "+consequence+": "+cause, "correct or remove the setting")
 }
 
 // Ignored describes a setting that Leveret accepts and ignores.

@@ -154,7 +154,6 @@ func ignoredPluginKeys() []key {
 			"sole_connection.{tick_interval,leader_wait_retry_timeout,default_timeout}"),
 		missing(noMQTT, "mqtt.*", "web_mqtt.*"),
 		missing(noSTOMP, "stomp.*", "web_stomp.*"),
-		missing(noStreamProtocol, "stream.*"),
 		missing(noShovel, "shovel.*", "federation.*", "amqp_client.*"),
 		missing("Leveret does not call AWS services", "aws.*"),
 		missing(noTracing, "tracing.*"),

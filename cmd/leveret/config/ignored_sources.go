@@ -9,14 +9,13 @@ import (
 
 // The reasons that a plugin shares with its keys.
 const (
-	noAMQP10         = "Leveret does not support AMQP 1.0"
-	noMQTT           = "Leveret does not support MQTT"
-	noSTOMP          = "Leveret does not support STOMP"
-	noStreamProtocol = "Leveret does not support the stream protocol; clients use streams over AMQP 0-9-1"
-	noShovel         = "Leveret has no shovel or federation, so no messages are forwarded between brokers"
-	noTracing        = "Leveret does not write trace files"
-	noTrustStore     = "Leveret has no trust store, so it accepts every client certificate that cacertfile verifies"
-	trustStoreFix    = "list only the trusted certificates in ssl_options.cacertfile, set ssl_options.verify = " +
+	noAMQP10      = "Leveret does not support AMQP 1.0"
+	noMQTT        = "Leveret does not support MQTT"
+	noSTOMP       = "Leveret does not support STOMP"
+	noShovel      = "Leveret has no shovel or federation, so no messages are forwarded between brokers"
+	noTracing     = "Leveret does not write trace files"
+	noTrustStore  = "Leveret has no trust store, so it accepts every client certificate that cacertfile verifies"
+	trustStoreFix = "list only the trusted certificates in ssl_options.cacertfile, set ssl_options.verify = " +
 		"verify_peer and ssl_options.fail_if_no_peer_cert = true, and remove the setting"
 )
 
@@ -30,7 +29,7 @@ var BuiltInPlugins = []string{
 }
 
 // ConfigurablePlugins are the plugins whose features are on if enabled_plugins lists them.
-var ConfigurablePlugins = []string{"rabbitmq_event_exchange"}
+var ConfigurablePlugins = []string{"rabbitmq_event_exchange", StreamPlugin, StreamManagementPlugin}
 
 // ignoredPlugins returns the other plugins that come with RabbitMQ.
 func ignoredPlugins() []key {
@@ -39,7 +38,6 @@ func ignoredPlugins() []key {
 		missing(noAMQP10, "rabbitmq_amqp1_0"),
 		missing(noMQTT, "rabbitmq_{mqtt,web_mqtt,web_mqtt_examples}"),
 		missing(noSTOMP, "rabbitmq_{stomp,web_stomp,web_stomp_examples}"),
-		missing(noStreamProtocol, "rabbitmq_{stream,stream_management}"),
 		missing(noShovel, "rabbitmq_{federation,federation_management,shovel,shovel_management}"),
 		missing("Leveret does not have this exchange type", "rabbitmq_{jms_topic_exchange,sharding}"),
 		missing("Leveret has no AWS, Consul or etcd peer discovery; use classic_config, dns or k8s",

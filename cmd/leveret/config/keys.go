@@ -24,6 +24,7 @@ type key struct {
 func keys(o *Options) (all []key) {
 	for _, group := range [][]key{
 		listenKeys(o),
+		streamKeys(&o.Stream),
 		allTLSKeys("ssl_options", &o.TLS),
 		loginKeys(o),
 		firstBootKeys(o),

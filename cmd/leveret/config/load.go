@@ -50,6 +50,7 @@ func Default() Options {
 			KeepAlive:        true,
 			Linger:           true,
 		},
+		Stream:            defaultStream(),
 		TLS:               TLS{Depth: 10},
 		RemoteDefinitions: RemoteDefinitions{TLS: TLS{VerifyPeer: true}},
 		FirstBoot: FirstBoot{
@@ -333,8 +334,9 @@ func (l *loader) finish() {
 		l.warn("no AMQP listener is configured: only the management API and the metrics are reachable")
 	}
 	l.checkPorts()
+	l.finishStream()
 	l.finishCluster()
-	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol {
+	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol && !o.Stream.ProxyProtocol {
 		l.fail(errors.New("proxy_protocol_trusted requires proxy_protocol = true"))
 	}
 }

@@ -22,6 +22,7 @@ type Options struct {
 	Plugins        []string
 
 	Listen                   Listen
+	Stream                   Stream
 	TLS                      TLS
 	Login                    Login
 	Auth                     login.Options // authentication and authorization backends

@@ -72,7 +72,7 @@ func certificates(r *run) error {
 	var lines []string
 	all := []any{}
 	for _, l := range f.listeners() {
-		if p := l.text("protocol"); p != "amqp/ssl" && !strings.HasPrefix(p, "https") {
+		if p := l.text("protocol"); !strings.HasSuffix(p, "/ssl") && !strings.HasPrefix(p, "https") {
 			continue
 		}
 		chain, err := r.servedCertificates(l)

@@ -298,6 +298,7 @@ func checkPort(r *run) error {
 var protocolAliases = map[string]string{
 	"amqp091": "amqp", "amqp0.9.1": "amqp", "amqp0-9-1": "amqp", "amqp10": "amqp", "amqps": "amqp/ssl",
 	"amqp+ssl": "amqp/ssl", "prometheus": "http/prometheus",
+	"streams": "stream", "stream+ssl": "stream/ssl", "stream+tls": "stream/ssl", "streams+ssl": "stream/ssl",
 }
 
 func checkProtocol(r *run) error {

@@ -29,9 +29,10 @@ func pluginCommands() []command {
 		{
 			use:   "enable PLUGIN ...",
 			short: "Enable plugins",
-			long: "Only rabbitmq_event_exchange can be switched; Leveret's other plugins are built in and always on. " +
+			long: "Only rabbitmq_event_exchange, rabbitmq_stream and rabbitmq_stream_management can be switched; " +
+				"Leveret's other plugins are built in and always on. " +
 				"The command warns about plugins that Leveret does not have, and exits with code 70 for unknown names.",
-			example: "enable rabbitmq_event_exchange",
+			example: "enable rabbitmq_stream",
 			maxArgs: unlimitedArgs, flags: offline, do: enablePlugins,
 		},
 		{
@@ -80,7 +81,7 @@ func enabledIn(f *nodeInfo) func(name string) bool {
 	configured := toStrings(named)
 	return func(name string) bool {
 		return slices.Contains(config.BuiltInPlugins, name) ||
-			slices.Contains(config.ConfigurablePlugins, name) && slices.Contains(configured, name)
+			slices.Contains(config.ConfigurablePlugins, name) && config.PluginEnabled(configured, name)
 	}
 }
 

@@ -54,7 +54,10 @@ func disablePlugins(r *run) error {
 		}
 	}
 	return r.switchPlugins("disabled", left, func(plugin string, wasOn bool) bool {
-		return wasOn && !slices.Contains(names, plugin)
+		// As in RabbitMQ, disabling a plugin also disables the plugins that depend on it.
+		return wasOn && !slices.ContainsFunc(names, func(name string) bool {
+			return config.PluginEnabled([]string{plugin}, name)
+		})
 	})
 }
 

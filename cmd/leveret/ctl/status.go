@@ -38,6 +38,7 @@ var purposes = map[string]string{
 	"clustering": "inter-node and CLI tool communication", "https": "HTTP API over TLS (HTTPS)",
 	"http/prometheus":  "Prometheus exporter API over HTTP",
 	"https/prometheus": "Prometheus exporter API over TLS (HTTPS)",
+	"stream":           "stream", "stream/ssl": "stream/ssl",
 }
 
 // listeners returns the node's listeners in the form of RabbitMQ's tools.
