@@ -8,7 +8,11 @@ services:
     environment:
       RABBITMQ_DEFAULT_USER: leveret
       RABBITMQ_DEFAULT_PASS: leveret
+      RABBITMQ_ENABLED_PLUGINS: rabbitmq_stream
+      # Stream clients reconnect to this host, and the container's own name does not resolve outside.
+      RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS: -rabbitmq_stream advertised_host localhost
     ports:
+      - "127.0.0.1:5552:5552"
       - "127.0.0.1:5672:5672"
       - "127.0.0.1:15672:15672"
       - "127.0.0.1:15692:15692"

@@ -10,6 +10,8 @@ x-node: &node
     RABBITMQ_DEFAULT_USER: ${LEVERET_USER:-admin}
     RABBITMQ_DEFAULT_PASS: ${LEVERET_PASSWORD:?set it to the password of the first user}
     RABBITMQ_ERLANG_COOKIE: ${LEVERET_COOKIE:?set it to a long random string}
+    RABBITMQ_ENABLED_PLUGINS: rabbitmq_stream
+    LEVERET_HOST: ${LEVERET_HOST:-localhost} # the name by which stream clients reach HAProxy
   healthcheck:
     test: [CMD, rabbitmq-diagnostics, -q, check_running]
     interval: 5s
@@ -44,6 +46,7 @@ services:
   haproxy:
     image: haproxy:lts
     ports:
+      - "5552:5552"
       - "5672:5672"
       - "15672:15672"
     volumes:

@@ -33,7 +33,7 @@ func (d *dist) packages(arch, binaryPath string) error {
 	}
 	for _, format := range []string{"deb", "rpm"} {
 		info := d.info("leveret", arch, contents)
-		info.Description = "RabbitMQ-compatible message broker\nSupports AMQP 0-9-1, queues, exchanges, streams, the management API and Prometheus metrics."
+		info.Description = "RabbitMQ-compatible message broker\nSupports AMQP 0-9-1, the stream protocol, queues, exchanges, streams, the management API and Prometheus metrics."
 		info.Scripts = d.scripts(format)
 		info.Depends = []string{"/usr/sbin/useradd"}
 		if format == "deb" {

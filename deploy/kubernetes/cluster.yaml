@@ -12,6 +12,9 @@ data:
     # Each pod derives the names of its peers from its own name, without the Kubernetes API.
     cluster_formation.peer_discovery_backend = k8s
     cluster_formation.target_cluster_size_hint = 3
+    # Stream clients find the pods by their DNS names. For clients outside Kubernetes, set
+    # stream.advertised_host to the name of a load balancer.
+    enabled_plugins = rabbitmq_stream
 ---
 # Clients connect to this Service, which selects only pods that are ready.
 apiVersion: v1
@@ -23,6 +26,7 @@ spec:
   selector: {app: leveret}
   ports:
     - {name: amqp, port: 5672}
+    - {name: stream, port: 5552}
     - {name: management, port: 15672}
 ---
 # The headless Service gives each pod its DNS name. The nodes must find each other before they are ready.
@@ -99,6 +103,7 @@ spec:
               valueFrom: {secretKeyRef: {name: leveret, key: password}}
           ports:
             - {name: amqp, containerPort: 5672}
+            - {name: stream, containerPort: 5552}
             - {name: management, containerPort: 15672}
             - {name: metrics, containerPort: 15692}
             - {name: clustering, containerPort: 25672}

@@ -12,6 +12,7 @@ spec:
   selector: {app: leveret}
   ports:
     - {name: amqp, port: 5672}
+    - {name: stream, port: 5552}
     - {name: management, port: 15672}
     - {name: metrics, port: 15692}
 ---
@@ -43,8 +44,15 @@ spec:
               valueFrom: {secretKeyRef: {name: leveret, key: username}}
             - name: RABBITMQ_DEFAULT_PASS
               valueFrom: {secretKeyRef: {name: leveret, key: password}}
+            - name: RABBITMQ_ENABLED_PLUGINS
+              value: rabbitmq_stream
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS # directs stream clients to the Service
+              value: -rabbitmq_stream advertised_host leveret.$(POD_NAMESPACE)
           ports:
             - {name: amqp, containerPort: 5672}
+            - {name: stream, containerPort: 5552}
             - {name: management, containerPort: 15672}
             - {name: metrics, containerPort: 15692}
           startupProbe: # recovering a large backlog can take minutes
