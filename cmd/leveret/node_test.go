@@ -106,7 +106,8 @@ func TestStopWhileWaiting(t *testing.T) {
 // TestBootLines checks that the startup lines appear in RabbitMQ's order, and that the node accepts
 // clients after the last one.
 func TestBootLines(t *testing.T) {
-	r := startNode(t, ephemeralPorts+"hipe_compile = false\nenabled_plugins = rabbitmq_management, rabbitmq_stream")
+	r := startNode(t, ephemeralPorts+"hipe_compile = false\nenabled_plugins = rabbitmq_management, rabbitmq_stream\n"+
+		"stream.listeners.tcp.1 = 127.0.0.1:0")
 	var addr string
 	for _, want := range []string{
 		"  Starting broker...",
@@ -115,6 +116,7 @@ func TestBootLines(t *testing.T) {
 		"[warning] <0.1.0> " + r.file + ":4: hipe_compile is ignored",
 		"[info] <0.1.0> Ready to start client connection listeners",
 		"[info] <0.1.0> started TCP listener on 127.0.0.1:",
+		"[info] <0.1.0> started Stream TCP listener on 127.0.0.1:",
 		" completed with 2 plugins.",
 		"[info] <0.1.0> Server startup complete; 2 plugins started.",
 		"[info] <0.1.0>  * rabbitmq_management",

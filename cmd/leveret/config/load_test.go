@@ -278,7 +278,7 @@ func TestSourcePrecedence(t *testing.T) {
 		o.NodeName, o.Log.Level, o.Log.Categories["connection"], o.Listen.TCP, o.Plugins}
 	want := []any{13 * time.Second, uint16(14), uint64(11 << 10), "env", "env", "env@file", "debug", "error",
 		[]string{"127.0.0.1:5673"}, []string{"rabbitmq_management", "rabbitmq_stream"}}
-	if !reflect.DeepEqual(got, want) || len(o.Warnings) != 1 { // about rabbitmq_stream
+	if !reflect.DeepEqual(got, want) || len(o.Warnings) != 1 { // the stream port is more open than the AMQP port
 		t.Errorf("got  %v\nwant %v\nwarnings %q", got, want, o.Warnings)
 	}
 	if want := []string{dir + "/rabbitmq.conf", dir + "/conf.d/10-a.conf", dir + "/conf.d/20-b.conf",
