@@ -57,7 +57,11 @@ func connectionDetails(c *broker.ConnectionView) object {
 // channelDetails identifies a channel inside another object, such as a consumer.
 func channelDetails(ch *broker.ChannelView, node string) object {
 	host, port := peerHostPort(ch.Connection)
-	return object{{"connection_name", ch.Connection.Name}, {"name", metrics.ChannelName(ch)}, {"node", node},
+	name := "" // a stream protocol consumer has no channel
+	if ch.Number != 0 {
+		name = metrics.ChannelName(ch)
+	}
+	return object{{"connection_name", ch.Connection.Name}, {"name", name}, {"node", node},
 		{"number", int(ch.Number)}, {"peer_host", host}, {"peer_port", port}, {"user", ch.Connection.User}}
 }
 
@@ -79,7 +83,7 @@ func (ch *channelRow) idleSince() any {
 func (ch *channelRow) consumerDetails() []object {
 	all := []object{}
 	for i := range ch.Consumers {
-		all = append(all, asObject(consumerColumns, &consumerRow{&ch.Consumers[i], ch.c.srv}))
+		all = append(all, asObject(consumerColumns, &consumerRow{ConsumerView: &ch.Consumers[i], srv: ch.c.srv}))
 	}
 	return all
 }
@@ -134,7 +138,8 @@ func (c *request) getChannel() error {
 // consumerRow is a row in a list of consumers.
 type consumerRow struct {
 	*broker.ConsumerView
-	srv *Server
+	srv          *Server
+	subscription *broker.StreamConsumerView // nil unless the consumer uses the stream protocol
 }
 
 var consumerColumns = []column[*consumerRow]{
@@ -176,7 +181,7 @@ func (k *consumerRow) status() string {
 	return "up"
 }
 
-// consumers lists the consumers of all channels that the user may see. As in RabbitMQ, any user may
+// consumers lists the consumers of all protocols that the user may see. As in RabbitMQ, any user may
 // request the list of a virtual host, and gets the visible part of it.
 func (c *request) consumers() error {
 	if err := c.checkVHost(); err != nil {
@@ -185,8 +190,11 @@ func (c *request) consumers() error {
 	var all []*consumerRow
 	for _, ch := range c.channelRows() {
 		for i := range ch.Consumers {
-			all = append(all, &consumerRow{&ch.Consumers[i], c.srv})
+			all = append(all, &consumerRow{ConsumerView: &ch.Consumers[i], srv: c.srv})
 		}
+	}
+	for _, k := range c.streamConsumerRows(c.streamConnectionRows()) {
+		all = append(all, k.asConsumer())
 	}
 	return respondRows(c, consumerColumns, all)
 }

@@ -22,7 +22,7 @@ func (c *request) openAPI() error {
 	return c.respond(object{
 		{"openapi", "3.1.0"},
 		{"info", object{{"title", "Leveret's management API"}, {"version", broker.Version},
-			{"description", "The HTTP API of RabbitMQ's management plugin, with Leveret extensions below /api/leveret. All lists accept the query parameters sort, sort_reverse and columns. Lists of queues, exchanges, connections, channels and virtual hosts also accept page, page_size, name and use_regex. With samples=kept, statistics samples have the timestamps at which they were taken instead of evenly spaced ones."}}},
+			{"description", "The HTTP API of RabbitMQ's management plugin, with Leveret extensions below /api/leveret. All lists accept the query parameters sort, sort_reverse and columns. Lists of queues, exchanges, connections, channels and virtual hosts, and those below /api/stream, also accept page, page_size, name and use_regex. With samples=kept, statistics samples have the timestamps at which they were taken instead of evenly spaced ones."}}},
 		{"security", list{object{{"basic", list{}}}}},
 		{"paths", paths},
 		{"components", object{
@@ -65,6 +65,9 @@ var defaultSuccessStatuses = map[string][]string{
 func (r *route) successStatuses() []string {
 	if strings.Contains(r.path, "/replicas/") && r.method == http.MethodDelete {
 		return []string{"202"}
+	}
+	if strings.Contains(r.path, "/super-streams/") && r.method == http.MethodPut {
+		return []string{"204"}
 	}
 	return defaultSuccessStatuses[r.method]
 }
@@ -147,6 +150,9 @@ func anySchema() object { return object{} }
 func specFor(method, path string) (d operationSpec, ok bool) {
 	rest, ok := strings.CutPrefix(path, "/api/leveret/")
 	if !ok {
+		if rest, ok := strings.CutPrefix(path, "/api/stream/"); ok {
+			d = streamSpecs()[method+" "+rest]
+		}
 		if method == http.MethodPost && strings.HasPrefix(path, "/api/definitions") {
 			d.query = "dry_run:boolean"
 		}
@@ -227,6 +233,22 @@ func extensionSpecs() map[string]operationSpec {
 		"GET " + queue + "/move":    {response: objectSchema("node:string? moving_to:string? phase:string? messages:integer? messages_copied:integer?")},
 		"POST " + queue + "/move":   {request: objectSchema("node:string"), status: "202"},
 		"DELETE " + queue + "/move": {},
+	}
+}
+
+// streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.
+func streamSpecs() map[string]operationSpec {
+	stringList := arraySchema(typeSchema("string"))
+	superStream := objectSchema("name:string vhost:string", field{"partitions", arraySchema(objectSchema(
+		"name:string binding_key:string leader:string? availability:string", field{"members", stringList}, field{"online", stringList}))})
+	numbers := object{{"type", "object"}, {"additionalProperties", typeSchema("integer")}}
+	return map[string]operationSpec{
+		"GET super-streams":                {response: arraySchema(superStream)},
+		"GET super-streams/{vhost}":        {response: arraySchema(superStream)},
+		"GET super-streams/{vhost}/{name}": {response: superStream},
+		"PUT super-streams/{vhost}/{name}": {request: withoutRequired(objectSchema("partitions:integer binding-keys:string arguments:object"))},
+		"GET {vhost}/{queue}/tracking": {query: "type:string",
+			response: withoutRequired(objectSchema("", field{"offsets", numbers}, field{"writers", numbers}))},
 	}
 }
 

@@ -171,17 +171,20 @@ func (c *request) objectTotals(all bool) object {
 		in = func(string) bool { return true }
 	}
 	queues, exchanges := c.broker().Count(in)
-	connections := 0
+	connections, consumers := 0, 0
 	for _, v := range c.srv.opt.Clients.Connections() {
 		if c.canSeeUser(v.User) {
 			connections++
+		}
+		if v.Stream != nil { // only monitoring users get this count, and they see all connections
+			consumers += len(v.Stream.Consumers)
 		}
 	}
 	o := object{{"connections", connections}, {"exchanges", exchanges}, {"queues", queues}}
 	if !all {
 		return o
 	}
-	channels, consumers := 0, 0
+	channels := 0
 	for _, ch := range c.srv.opt.Clients.Channels() {
 		if c.canSeeUser(ch.Connection.User) {
 			channels++

@@ -406,7 +406,7 @@ func (q *queueRow) backingQueueStatus() object {
 func (q *queueRow) consumerDetails() []object {
 	all := []object{}
 	for _, k := range q.consumers() {
-		all = append(all, asObject(consumerColumns, &consumerRow{k, q.cache.c.srv}))
+		all = append(all, asObject(consumerColumns, &consumerRow{ConsumerView: k, srv: q.cache.c.srv}))
 	}
 	return append(all, q.remoteRows("consumer_details")...)
 }

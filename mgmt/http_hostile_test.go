@@ -85,7 +85,8 @@ var validBodies = map[string]string{
 	"queues/{vhost}/{queue}":       `{"durable":true,"arguments":{"x-queue-type":"classic","x-max-priority":5,"x-message-ttl":1000}}`,
 	"get":                          `{"count":5,"ackmode":"reject_requeue_true","encoding":"auto","truncate":50}`,
 	"actions":                      `{"action":"sync"}`, "{kind}/{destination}": `{"routing_key":"k","arguments":{"x-match":"all","a":1}}`,
-	"move": `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
+	"super-streams/{vhost}/{name}": `{"binding-keys":"a, b","arguments":{"max-age":"1h","x-max-length-bytes":"9000"}}`,
+	"move":                         `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
 	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
@@ -148,6 +149,8 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		switch {
 		case strings.Contains(r.path, "vhost-limits"):
 			name = "max-queues"
+		case strings.Contains(r.path, "super-streams"):
+			name = "s" // the exchange n exists
 		case strings.Contains(r.path, "user-limits"):
 			continue // the path needs two different names
 		}
@@ -187,6 +190,7 @@ func TestHostileBodies(t *testing.T) {
 		"deep value":   `{"value":` + deep("[", "]", 9_990) + `,"arguments":` + deep("[", "]", 9_990) + `,"definition":{"max-length":` + deep("[", "]", 9_000) + `},"pattern":""}`,
 		"huge number":  `{"value":1` + strings.Repeat("0", 100_000) + `,"tags":1e999999,"count":1e400,"durable":9e99,"priority":-1e500,"name":123456789012345678901234567890}`,
 		"the same key": `{` + strings.Repeat(`"password":"x","tags":"","value":1,"pattern":"a","name":"n",`, 4000) + `"z":1}`,
+		"partitions":   `{"partitions":9000000000}`, "binding keys": `{"binding-keys":"` + strings.Repeat("k,", 100_000) + `"}`,
 		"many keys": func() string {
 			var b strings.Builder
 			for n := range 4000 {

@@ -1,0 +1,171 @@
+package mgmt
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+)
+
+// superStreamRow is a row in a list of super streams.
+type superStreamRow struct {
+	broker.SuperStreamView
+	b *broker.Broker
+}
+
+var superStreamColumns = []column[superStreamRow]{
+	{"name", func(s superStreamRow) any { return s.Name }},
+	{"vhost", func(s superStreamRow) any { return s.VHost }},
+	{"partitions", func(s superStreamRow) any { return s.partitions() }},
+}
+
+// partitions describes the partitions with the fields of a queue that every node knows.
+func (s superStreamRow) partitions() []object {
+	all := []object{}
+	for _, p := range s.Partitions {
+		q, exists := s.b.Queue(s.VHost, p.Stream)
+		if !exists {
+			continue
+		}
+		members, online := s.b.MembersOf(&q.Queue)
+		all = append(all, object{{"name", p.Stream}, {"binding_key", p.BindingKey},
+			{"leader", orNull(s.b.LeaderOf(&q.Queue))}, {"members", members}, {"online", online},
+			{"availability", string(s.b.HealthOf(&q.Queue).Availability)}})
+	}
+	return all
+}
+
+func (c *request) superStreams() error {
+	if err := c.checkVHost(); err != nil {
+		return err
+	}
+	var all []superStreamRow
+	inScope := c.listScope()
+	for _, v := range c.broker().VHosts() {
+		if inScope(v.Name) {
+			for _, s := range c.broker().SuperStreams(v.Name) {
+				all = append(all, superStreamRow{s, c.broker()})
+			}
+		}
+	}
+	return respondPage(c, superStreamColumns, all)
+}
+
+func (c *request) getSuperStream() error {
+	s, exists := c.broker().SuperStream(c.vhost(), c.vars["name"])
+	if !exists {
+		return notFound()
+	}
+	return respondRow(c, superStreamColumns, superStreamRow{s, c.broker()})
+}
+
+// putSuperStream creates a super stream. As in RabbitMQ, it responds with 204, and refuses a name
+// that is in use.
+func (c *request) putSuperStream() error {
+	b, err := c.readObjectInVHost()
+	if err != nil {
+		return err
+	}
+	keys, err := bindingKeys(b)
+	if err != nil {
+		return err
+	}
+	args, err := b.getTable("arguments")
+	if err != nil {
+		return err
+	}
+	if args, err = partitionArguments(args); err != nil {
+		return err
+	}
+	name := c.vars["name"]
+	if len(name) > maxNameBytes { // checked here, because each partition repeats the name
+		return badField("name", "must not be longer than 255 bytes")
+	}
+	partitions := make([]string, len(keys))
+	for i, key := range keys {
+		partitions[i] = name + "-" + key
+	}
+	err = c.changeTopology(func(s *broker.Session, reply func(error)) {
+		reply(s.CreateSuperStream(name, partitions, keys, args))
+	})
+	if errors.Is(err, broker.ErrSuperStreamExists) {
+		return badRequest(err.Error())
+	}
+	return c.respondChange(err)
+}
+
+// bindingKeys returns the keys of a new super stream, which the body gives as a number of
+// partitions or as a comma-separated string.
+func bindingKeys(b jsonBody) (keys []string, err error) {
+	_, numbered := b["partitions"]
+	raw, keyed := b["binding-keys"]
+	switch {
+	case numbered && keyed:
+		return nil, badRequest("Specify partitions or binding keys, not both")
+	case !numbered && !keyed:
+		return nil, badRequest("Must specify partitions or binding keys")
+	case numbered:
+		n, err := b.getInt("partitions")
+		if err != nil || n < 1 || n > broker.MaxPartitions {
+			return nil, badField("partitions", fmt.Sprintf("must be a number from 1 to %d", broker.MaxPartitions))
+		}
+		for i := range int(n) {
+			keys = append(keys, strconv.Itoa(i))
+		}
+		return keys, nil
+	}
+	invalid := badField("binding-keys", fmt.Sprintf("must be 1 to %d keys, separated by commas", broker.MaxPartitions))
+	var text string
+	if json.Unmarshal(raw, &text) != nil {
+		return nil, invalid
+	}
+	for key := range strings.SplitSeq(text, ",") {
+		if key = strings.TrimSpace(key); key == "" {
+			continue
+		}
+		if keys = append(keys, key); len(keys) > broker.MaxPartitions {
+			return nil, invalid
+		}
+	}
+	if len(keys) == 0 {
+		return nil, invalid
+	}
+	return keys, nil
+}
+
+// numericPartitionArguments may be given as strings, as in the stream protocol.
+var numericPartitionArguments = []string{"x-max-length-bytes", "x-stream-max-segment-size-bytes",
+	"x-initial-cluster-size", "x-stream-filter-size-bytes"}
+
+// partitionArguments converts the arguments of a super stream to queue arguments. RabbitMQ expects
+// the names without the prefix "x-", and ignores all others. Leveret accepts both forms, so that a
+// retention limit is never dropped silently.
+func partitionArguments(given message.Table) (args message.Table, err error) {
+	seen := map[string]bool{}
+	for _, f := range given {
+		if !strings.HasPrefix(f.Name, "x-") {
+			f.Name = "x-" + f.Name
+		}
+		if seen[f.Name] || len(f.Name) > maxNameBytes {
+			return nil, badField("arguments", fmt.Sprintf("has a duplicate or overlong name: %.60s", f.Name))
+		}
+		if text, ok := f.Value.(string); ok && slices.Contains(numericPartitionArguments, f.Name) {
+			if f.Value, err = strconv.ParseInt(text, 10, 64); err != nil {
+				return nil, badField("arguments", "must have a number for "+f.Name)
+			}
+		}
+		seen[f.Name], args = true, append(args, f)
+	}
+	return args, nil
+}
+
+func (c *request) deleteSuperStream() error {
+	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) {
+		reply(s.DeleteSuperStream(c.vars["name"]))
+	}))
+}
