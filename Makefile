@@ -10,6 +10,8 @@ NODES ?= 3
 SEEDS ?= 1000
 SIM ?= PowerCuts|TestOperations
 AGAINST ?= bb65c89
+ROUNDS ?= 3
+SCALE ?= 1
 
 # The PGO profile is for the released binary. With it, the tests would compile everything twice.
 TEST = $(GO) test -pgo=off
@@ -116,6 +118,11 @@ bench: build ## benchmark Leveret against RabbitMQ 4.2.5 and against the commit 
 	$(GO) build -C test -o ../bin/bench ./bench
 	bin/bench -rabbitmq "$$(test/rabbitmq4.sh)" -against '$(AGAINST)' -rows '$(ROWS)'
 
+bench-streams: build ## benchmark the stream protocol against RabbitMQ, as root (ROWS, ROUNDS, SCALE, RABBITMQ=no)
+	$(GO) build -C test -o ../bin/bench ./bench
+	test/loopback-only.sh bin/bench -streams -rows '$(ROWS)' -runs $(ROUNDS) -scale $(SCALE) -against '$(AGAINST)' \
+		$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$(test/rabbitmq4.sh)")
+
 profile: build ## regenerate the profile for profile-guided optimization
 	test/profile.sh
 
@@ -137,5 +144,5 @@ clean: ## remove build output
 
 .NOTPARALLEL:
 .PHONY: help build run cluster test lint test-race test-e2e ci setup allocs conformance oracle disks logins clients \
-	migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench profile screenshots generate \
-	dist release clean
+	migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
+	generate dist release clean

@@ -28,7 +28,21 @@ type product struct {
 }
 
 // ports are the ports that a broker listens on; 0 means disabled.
-type ports struct{ amqp, http, metrics int }
+type ports struct{ amqp, http, metrics, stream int }
+
+// listeners selects the ports that a broker opens.
+type listeners int
+
+const (
+	amqpOnly    listeners = iota
+	withWeb               // also the management API and the metrics
+	withStreams           // also the stream protocol
+)
+
+// streamListener returns the configuration of a stream protocol listener, for both brokers.
+func streamListener(port int) string {
+	return "stream.listeners.tcp.1 = " + address(port) + "\nstream.advertised_host = localhost\n"
+}
 
 // leveret returns the product for a build of Leveret.
 func leveret(name, binary string) *product {
@@ -85,15 +99,18 @@ func freePort() (int, error) {
 }
 
 // newBroker starts a product on an empty directory.
-func newBroker(ctx context.Context, p *product, scratch string, web bool) (*broker, error) {
+func newBroker(ctx context.Context, p *product, scratch string, with listeners) (*broker, error) {
 	dir, err := os.MkdirTemp(scratch, "broker-")
 	if err != nil {
 		return nil, err
 	}
 	b := &broker{product: p, dir: dir}
-	free := []*int{&b.amqp, &b.http, &b.metrics}
-	if !web {
-		free = free[:1]
+	free := []*int{&b.amqp}
+	switch with {
+	case withWeb:
+		free = append(free, &b.http, &b.metrics)
+	case withStreams:
+		free = append(free, &b.stream)
 	}
 	for _, port := range free {
 		if *port, err = freePort(); err != nil {
@@ -135,10 +152,10 @@ func (b *broker) start(ctx context.Context) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// await waits until the broker responds on its AMQP port.
+// await waits until the broker responds on its AMQP port, and has opened its stream protocol port.
 func (b *broker) await(ctx context.Context, until time.Time) error {
 	for {
-		if acceptsAMQP(address(b.amqp)) {
+		if acceptsAMQP(address(b.amqp)) && (b.stream == 0 || acceptsTCP(address(b.stream))) {
 			return nil
 		}
 		select {
@@ -152,6 +169,11 @@ func (b *broker) await(ctx context.Context, until time.Time) error {
 			return fmt.Errorf("did not accept AMQP within %v", startTimeout)
 		}
 	}
+}
+
+func acceptsTCP(addr string) bool {
+	c, err := net.DialTimeout("tcp", addr, time.Second)
+	return err == nil && c.Close() == nil
 }
 
 // acceptsAMQP reports whether a broker replies to the protocol header with a method frame.

@@ -37,33 +37,38 @@ func clusterRows() []row {
 	return rows
 }
 
-// cluster is the brokers of a three-node cluster.
-type cluster [3]*broker
+// cluster is the brokers of a three-node cluster, or one standalone broker.
+type cluster []*broker
 
 // onCluster wraps a measurement so that it runs on a new three-node cluster of the broker's build.
-func onCluster(measure func(context.Context, *runner, *cluster) ([]metric, error)) measureFunc {
+func onCluster(measure func(context.Context, *runner, cluster) ([]metric, error)) measureFunc {
 	return func(ctx context.Context, r *runner, b *broker) ([]metric, error) {
-		n, err := startCluster(ctx, b.product, r.scratch)
+		n, err := startCluster(ctx, b.product, r.scratch, amqpOnly)
 		var fs []metric
 		if err == nil {
 			fs, err = measure(ctx, r, n)
 		}
-		for _, b := range n {
-			if b != nil {
-				err = errors.Join(err, b.stop(), b.remove())
-			}
-		}
-		return fs, err
+		return fs, errors.Join(err, n.close())
 	}
 }
 
+// close stops the brokers and deletes their directories.
+func (n cluster) close() (err error) {
+	for _, b := range n {
+		if b != nil {
+			err = errors.Join(err, b.stop(), b.remove())
+		}
+	}
+	return err
+}
+
 // startCluster starts the nodes concurrently, because none accepts clients before a majority is up.
-func startCluster(ctx context.Context, p *product, scratch string) (*cluster, error) {
+func startCluster(ctx context.Context, p *product, scratch string, with listeners) (cluster, error) {
 	productsOf := leveretCluster
 	if p.isRabbitMQ {
 		productsOf = rabbitCluster
 	}
-	n := &cluster{}
+	n := make(cluster, 3)
 	products, err := productsOf(p.binary)
 	if err != nil {
 		return n, err
@@ -71,7 +76,7 @@ func startCluster(ctx context.Context, p *product, scratch string) (*cluster, er
 	var errs [3]error
 	var all sync.WaitGroup
 	for i := range products {
-		all.Go(func() { n[i], errs[i] = newBroker(ctx, products[i], scratch, false) })
+		all.Go(func() { n[i], errs[i] = newBroker(ctx, products[i], scratch, with) })
 	}
 	all.Wait()
 	return n, errors.Join(errs[:]...)
@@ -89,16 +94,19 @@ func leveretCluster(binary string) (nodes [3]*product, err error) {
 	}
 	for i, port := range clusterPorts {
 		config := fmt.Sprintf("node_name = n%d@127.0.0.1\ncluster.listen = %s\n", i, address(port))
-		nodes[i] = clusterNode(binary, config+"cluster.secret = for this machine only\n"+seeds)
+		nodes[i] = configuredNode(binary, config+"cluster.secret = for this machine only\n"+seeds)
 	}
 	return nodes, nil
 }
 
-// clusterNode returns the product for one node of a cluster.
-func clusterNode(binary, config string) *product {
+// configuredNode returns the product for a Leveret node with a configuration file.
+func configuredNode(binary, config string) *product {
 	return &product{name: "a node", binary: binary, command: func(dir string, p ports) (*exec.Cmd, func(), error) {
 		file := filepath.Join(dir, "leveret.conf")
 		config := fmt.Sprintf("%slisteners.tcp.1 = %s\nmanagement.tcp.port = 0\nprometheus.tcp.port = 0\n", config, address(p.amqp))
+		if p.stream > 0 {
+			config += "enabled_plugins = rabbitmq_stream\n" + streamListener(p.stream)
+		}
 		return exec.Command(binary, "server", "--config", file, "--data-dir", filepath.Join(dir, "data"),
 			"--log-level", "warn"), nil, os.WriteFile(file, []byte(config), 0o600)
 	}}
@@ -106,7 +114,7 @@ func clusterNode(binary, config string) *product {
 
 // cpu returns the CPU time that each node's process group has used. RabbitMQ's Erlang VM is a child
 // of its server script.
-func (n *cluster) cpu() (all [3]time.Duration, err error) {
+func (n cluster) cpu() (all [3]time.Duration, err error) {
 	names, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil || len(names) == 0 {
 		return all, errors.New("measuring the CPU time of a cluster needs Linux's /proc")
@@ -135,7 +143,7 @@ func (n *cluster) cpu() (all [3]time.Duration, err error) {
 
 // load runs the load generator against node at. It returns the result and each node's CPU time per
 // message, in µs.
-func (n *cluster) load(ctx context.Context, r *runner, at int, args ...string) (p phase, each [3]float64, err error) {
+func (n cluster) load(ctx context.Context, r *runner, at int, args ...string) (p phase, each [3]float64, err error) {
 	before, err := n.cpu()
 	if err != nil {
 		return p, each, err
@@ -152,14 +160,14 @@ func (n *cluster) load(ctx context.Context, r *runner, at int, args ...string) (
 	return p, each, err
 }
 
-func replicated(args ...string) func(context.Context, *runner, *cluster) ([]metric, error) {
-	return func(ctx context.Context, r *runner, n *cluster) ([]metric, error) {
+func replicated(args ...string) func(context.Context, *runner, cluster) ([]metric, error) {
+	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		p, each, err := n.load(ctx, r, 0, append([]string{"--time", r.duration.String()}, args...)...)
 		return []metric{{"", perSecond, p.Rate}, {"", micros, each[0] + each[1] + each[2]}}, err
 	}
 }
 
-func replicatedLatency(ctx context.Context, r *runner, n *cluster) ([]metric, error) {
+func replicatedLatency(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	p, _, err := n.load(ctx, r, 0, "--time", r.duration.String(), "--persistent", "--confirm", "1000", "--qos", "1000", "--rate", "2000", "--queue-args", "x-queue-type=quorum")
 	if err != nil {
 		return nil, err
@@ -171,7 +179,7 @@ func replicatedLatency(ctx context.Context, r *runner, n *cluster) ([]metric, er
 }
 
 // remoteClients measures clients on the node that hosts a queue, and then clients on another node.
-func remoteClients(ctx context.Context, r *runner, n *cluster) ([]metric, error) {
+func remoteClients(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	args := []string{"--time", r.duration.String(), "--persistent", "--confirm", "1000", "--qos", "1000", "--keep"}
 	_, local, err := n.load(ctx, r, 0, args...)
 	if err != nil {
@@ -182,7 +190,7 @@ func remoteClients(ctx context.Context, r *runner, n *cluster) ([]metric, error)
 		{"both", times, (remote[0] + remote[1]) / local[0]}}, err
 }
 
-func clusterDeclares(ctx context.Context, r *runner, n *cluster) ([]metric, error) {
+func clusterDeclares(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	one, _, err := n.load(ctx, r, 0, "--declares", strconv.Itoa(r.scaled(3000)), "--durable", "yes")
 	if err != nil {
 		return nil, err
@@ -193,7 +201,7 @@ func clusterDeclares(ctx context.Context, r *runner, n *cluster) ([]metric, erro
 
 // idleReplicated measures the CPU usage of idle quorum queues, after their Raft groups have
 // quiesced.
-func idleReplicated(ctx context.Context, r *runner, n *cluster) ([]metric, error) {
+func idleReplicated(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	const quiesceTime, span = 30 * time.Second, 20 * time.Second
 	if _, _, err := n.load(ctx, r, 0, "--declares", "1000", "--durable", "yes", "--keep", "--queue-args", "x-queue-type=quorum"); err != nil {
 		return nil, err

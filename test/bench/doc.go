@@ -5,6 +5,7 @@
 //	go build -C test -o ../bin/bench ./bench
 //	bin/bench                          # every row, with bin/leveret
 //	bin/bench -rows transient,fanout   # selected rows
+//	bin/bench -streams                 # the stream protocol, in a table of its own
 //	bin/bench -target old=/tmp/leveret # another build of Leveret
 //
 // `leveret bench` generates the load. Each row is measured several times. The brokers alternate,

@@ -28,7 +28,7 @@ func main() {
 type settings struct {
 	rows, generator, rabbit, scratch string
 	against                          string // commit to compare with; empty means none
-	noRabbit, list, strict           bool
+	noRabbit, list, strict, streams  bool
 	targets                          targets
 	duration                         time.Duration
 	runs                             int
@@ -56,6 +56,7 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&s.rows, "rows", "", "rows to measure, comma-separated (default: all)")
+	f.BoolVar(&s.streams, "streams", false, "measure the rows for the stream protocol instead; see -streams -list")
 	f.BoolVar(&s.list, "list", false, "list the rows")
 	f.Var(&s.targets, "target", "Leveret build to measure, as name=path; may be repeated (default ours=bin/leveret)")
 	f.StringVar(&s.against, "against", "", "commit to build and compare with the first target; adds a column of ratios")
@@ -109,6 +110,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	}
 	if err != nil {
 		return err
+	}
+	if s.streams {
+		return runStreams(ctx, s, out, progress)
 	}
 	if s.list {
 		for _, w := range rows() {

@@ -199,7 +199,7 @@ func TestKillAndStartAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := newBroker(t.Context(), leveret("ours", self), t.TempDir(), false)
+	b, err := newBroker(t.Context(), leveret("ours", self), t.TempDir(), amqpOnly)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,6 +69,10 @@ func (n rabbitNode) command(dir string, p ports) (*exec.Cmd, func(), error) {
 		n.config += fmt.Sprintf("management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %d\n", p.http)
 		n.config += fmt.Sprintf("prometheus.tcp.ip = 127.0.0.1\nprometheus.tcp.port = %d\n", p.metrics)
 	}
+	if p.stream > 0 {
+		plugins = "[rabbitmq_stream]."
+		n.config += streamListener(p.stream)
+	}
 	stopEpmd := func() {
 		epmd := filepath.Join(filepath.Dir(n.script), "epmd") // test/rabbitmq4.sh links it there
 		if _, err := os.Stat(epmd); err != nil {

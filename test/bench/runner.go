@@ -163,7 +163,11 @@ func (r *runner) broker(ctx context.Context, w row, p *product) (*broker, error)
 	if err := r.drop(p); err != nil {
 		return nil, err
 	}
-	b, err := newBroker(ctx, p, r.scratch, w.web)
+	with := amqpOnly
+	if w.web {
+		with = withWeb
+	}
+	b, err := newBroker(ctx, p, r.scratch, with)
 	if err != nil {
 		return nil, err
 	}

@@ -66,7 +66,7 @@ var table = map[string]allowed{
 	"deploy/dist":        {third: []string{"github.com/goreleaser/nfpm/v2"}}, // a module of its own
 	"examples/gotest":    {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
-	"test/bench":          {ours: []string{"server/servertest"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
+	"test/bench":          {ours: []string{"server/servertest", "test/streamload"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/browser":        {ours: []string{"login", "server", "test/harness/client"}, third: []string{"github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client"}, third: []string{"github.com/anishathalye/porcupine"}},
@@ -80,6 +80,7 @@ var table = map[string]allowed{
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
 	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue"}},
+	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
 	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
