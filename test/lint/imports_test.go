@@ -13,6 +13,8 @@ import (
 var table = map[string]allowed{
 	// layer 0
 	"message":                         {},
+	"message/amqp10":                  {},
+	"message/convert":                 {ours: []string{"message", "message/amqp10"}},
 	"amqp/wire":                       {ours: []string{"message"}},
 	"amqp/wire/internal/gen":          {},
 	"cluster/balance":                 {},

@@ -1,0 +1,158 @@
+package amqp10
+
+import (
+	"encoding/binary"
+	"errors"
+)
+
+// MaxNesting is the number of lists, maps and arrays that may enclose a value. It keeps hostile
+// input from exhausting the stack.
+const MaxNesting = 128
+
+// ErrTooDeep is the error for a value that exceeds MaxNesting.
+var ErrTooDeep = errors.New("AMQP 1.0 value is nested more than 128 levels deep")
+
+// The errors are constants because a stream may consist of messages that are not AMQP 1.0, and
+// reading it should not allocate.
+var (
+	errTruncated  = errors.New("AMQP 1.0 value extends beyond the end of its data")
+	errCode       = errors.New("AMQP 1.0 value has an unknown format code")
+	errDescriptor = errors.New("AMQP 1.0 descriptor is neither a ulong nor a symbol")
+	errCount      = errors.New("AMQP 1.0 list, map or array has a count that does not match its size")
+	errOddMap     = errors.New("AMQP 1.0 map has a key without a value")
+)
+
+// Cut validates the first value of b, including everything nested in it, and returns it with the
+// bytes that follow it. It takes time in proportion to the size of the value.
+func Cut(b []byte) (v Value, rest []byte, err error) {
+	if rest, err = v.cut(b); err == nil {
+		err = v.validate(0)
+	}
+	if err != nil {
+		return Value{}, nil, err
+	}
+	return v, rest, nil
+}
+
+// cut reads the first value of b into v, which must be zero. It does not look at nested values.
+func (v *Value) cut(b []byte) (rest []byte, err error) {
+	if b, err = v.cutConstructor(b); err != nil {
+		return nil, err
+	}
+	v.data, rest, err = cutData(v.code, b)
+	return rest, err
+}
+
+// cutConstructor reads the descriptors and the format code at the start of b into v.
+func (v *Value) cutConstructor(b []byte) (rest []byte, err error) {
+	for len(b) > 1 && b[0] == codeDescribed {
+		// The specification reserves descriptors of other types.
+		if t := types[b[1]]; t != Ulong && t != Symbol {
+			return nil, errDescriptor
+		}
+		if _, rest, err = cutData(b[1], b[2:]); err != nil {
+			return nil, err
+		}
+		if v.descriptor == nil {
+			v.descriptor = b[1 : len(b)-len(rest)]
+		}
+		b = rest
+	}
+	if len(b) == 0 || b[0] == codeDescribed {
+		return nil, errTruncated
+	}
+	if v.code = b[0]; types[v.code] == Null && v.code != codeNull {
+		return nil, errCode
+	}
+	return b[1:], nil
+}
+
+// cutData splits b, which follows a known format code, after the data of that value.
+func cutData(code byte, b []byte) (data, rest []byte, err error) {
+	var size uint32
+	if code < codeBinary8 {
+		size = 1 << (code>>4 - 4) >> 1 // 0, 1, 2, 4, 8 or 16
+	} else if size, b, err = cutSize(code, b); err != nil {
+		return nil, nil, err
+	}
+	if uint(size) > uint(len(b)) {
+		return nil, nil, errTruncated
+	}
+	return b[:size:size], b[size:], nil
+}
+
+// cutSize reads a size or a count, which has 8 or 32 bits depending on the format code.
+func cutSize(code byte, b []byte) (n uint32, rest []byte, err error) {
+	switch {
+	case code&wide == 0 && len(b) >= 1:
+		return uint32(b[0]), b[1:], nil
+	case code&wide != 0 && len(b) >= 4:
+		return binary.BigEndian.Uint32(b), b[4:], nil
+	}
+	return 0, nil, errTruncated
+}
+
+// elements reads the count of a compound value, and the constructor of an array.
+func (v *Value) elements() (e Elements, err error) {
+	if v.code < codeList8 {
+		return e, nil
+	}
+	count, data, err := cutSize(v.code, v.data)
+	if err != nil {
+		return Elements{}, err
+	}
+	// Some encoders omit the constructor of an empty array.
+	if v.Type() == Array && len(data) > 0 {
+		if data, err = e.shared.cutConstructor(data); err != nil {
+			return Elements{}, err
+		}
+	}
+	// This also refuses arrays whose elements take no bytes, because ten bytes could otherwise stand
+	// for four billion elements.
+	if uint(count) > uint(len(data)) {
+		return Elements{}, errCount
+	}
+	e.left, e.data = int(count), data
+	return e, nil
+}
+
+// next reads the next element into v, which must be zero.
+func (e *Elements) next(v *Value) (err error) {
+	e.left--
+	if e.shared.code == 0 {
+		e.data, err = v.cut(e.data)
+		return err
+	}
+	*v = e.shared
+	v.data, e.data, err = cutData(v.code, e.data)
+	return err
+}
+
+// validate checks the values nested in v. depth is the number of compound values that enclose v.
+func (v *Value) validate(depth int) error {
+	if v.code < codeList8 {
+		return nil
+	}
+	e, err := v.elements()
+	switch {
+	case err != nil:
+		return err
+	case e.left > 0 && depth >= MaxNesting:
+		return ErrTooDeep
+	case e.left%2 != 0 && v.Type() == Map:
+		return errOddMap
+	}
+	for e.left > 0 {
+		var element Value
+		if err := e.next(&element); err != nil {
+			return err
+		}
+		if err := element.validate(depth + 1); err != nil {
+			return err
+		}
+	}
+	if len(e.data) > 0 {
+		return errCount
+	}
+	return nil
+}

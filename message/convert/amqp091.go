@@ -1,0 +1,226 @@
+package convert
+
+import (
+	"encoding/binary"
+	"math"
+	"strconv"
+
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/amqp10"
+)
+
+// maxPropertiesSize limits converted properties. A content header cannot be split, so it must fit
+// the default frame_max. The reserve is for the frame's own 20 bytes, and for the headers that the
+// broker adds on delivery.
+const maxPropertiesSize = 128<<10 - 1024
+
+// AppendAMQP091 converts a message that a stream protocol client published to the named stream. It
+// returns the route as message.AppendRoute encodes it, the properties of a content header, and the
+// body. All three point into out, which extends dst, or into encoded.
+//
+// If encoded is not an AMQP 1.0 message, or if its properties would exceed a frame of the default
+// size, then all of encoded becomes the body of a message without properties. props always pass
+// message.ScanProperties, and the two lowest bits of their flags are clear.
+func AppendAMQP091(dst, encoded []byte, stream string) (out, route, props, body []byte) {
+	var m amqp10.Message
+	if m.Parse(encoded) != nil {
+		return appendOpaque(dst, encoded, stream)
+	}
+	var a annotations
+	a.parse(m.MessageAnnotations)
+	out = appendShortString(dst, a.exchange)
+	if a.routingKey != nil {
+		out = appendShortString(out, a.routingKey)
+	} else {
+		out = message.AppendShortString(out, stream)
+	}
+	propsStart := len(out)
+	out = appendProperties091(out, &m, &a)
+	propsEnd := len(out)
+	switch {
+	case propsEnd-propsStart > maxPropertiesSize:
+		return appendOpaque(out[:len(dst)], encoded, stream)
+	case m.DataSections < m.BodySections:
+		body = encoded[m.BodyStart:m.FooterEnd:m.FooterEnd]
+	case m.DataSections > 1:
+		out = m.AppendData(out, encoded)
+		body = out[propsEnd:len(out):len(out)]
+	default:
+		body = m.Data
+	}
+	return out, out[len(dst):propsStart:propsStart], out[propsStart:propsEnd:propsEnd], body
+}
+
+// appendOpaque is AppendAMQP091 for bytes that become the body unchanged.
+func appendOpaque(dst, encoded []byte, stream string) (out, route, props, body []byte) {
+	out = message.AppendUint16(message.AppendRoute(dst, "", stream), 0)
+	end := len(out)
+	return out, out[len(dst) : end-2 : end-2], out[end-2 : end : end], encoded
+}
+
+// annotations holds the message annotations that stand for the route or for a property.
+type annotations struct {
+	exchange, routingKey   []byte // nil if absent
+	typ, expiration        []byte // nil if absent
+	deliveryMode, priority optionalByte
+}
+
+type optionalByte struct {
+	value uint8
+	ok    bool
+}
+
+func ubyte(v amqp10.Value) optionalByte {
+	t := v.Type()
+	return optionalByte{uint8(v.Uint()), t >= amqp10.Ubyte && t <= amqp10.Ulong && v.Uint() <= math.MaxUint8}
+}
+
+func (a *annotations) parse(section amqp10.Value) {
+	for e := section.Elements(); e.Len() > 0; {
+		key, value := e.Next(), e.Next()
+		switch string(text(key)) {
+		case exchangeAnnotation:
+			if value.Type() == amqp10.String {
+				a.exchange = shortText(value)
+			}
+		case routingKeyAnnotation:
+			if value.Type() == amqp10.String {
+				a.routingKey = shortText(value)
+			}
+		case typeAnnotation:
+			a.typ = shortText(value)
+		case "x-basic-expiration":
+			a.expiration = shortText(value)
+		case "x-basic-delivery-mode":
+			a.deliveryMode = ubyte(value)
+		case "x-basic-priority":
+			a.priority = ubyte(value)
+		}
+	}
+}
+
+// text returns the contents of a string, a symbol or a binary, and nil for other types. Clients do
+// not agree on these: the JavaScript client, for example, writes annotation keys as strings.
+func text(v amqp10.Value) []byte {
+	if t := v.Type(); t != amqp10.String && t != amqp10.Symbol && t != amqp10.Binary {
+		return nil
+	}
+	return v.Bytes()
+}
+
+// shortText is like text, but also returns nil if the contents do not fit a short string.
+func shortText(v amqp10.Value) []byte {
+	if s := text(v); len(s) <= maxShortString {
+		return s
+	}
+	return nil
+}
+
+func appendShortString(dst, s []byte) []byte { return append(append(dst, byte(len(s))), s...) }
+
+// propertyWriter appends properties. The caller adds them in the order of their flags.
+type propertyWriter struct{ flags uint16 }
+
+// shortString appends s unless it is nil or too long.
+func (w *propertyWriter) shortString(dst []byte, flag uint16, s []byte) []byte {
+	if s == nil || len(s) > maxShortString {
+		return dst
+	}
+	w.flags |= flag
+	return appendShortString(dst, s)
+}
+
+func (w *propertyWriter) uint8(dst []byte, flag uint16, b optionalByte) []byte {
+	if !b.ok {
+		return dst
+	}
+	w.flags |= flag
+	return append(dst, b.value)
+}
+
+// id appends a message ID or a correlation ID, unless needsHeader reports true for it.
+func (w *propertyWriter) id(dst []byte, flag uint16, id amqp10.Value) []byte {
+	var buf [48]byte
+	switch id.Type() {
+	case amqp10.String, amqp10.Symbol:
+		return w.shortString(dst, flag, id.Bytes())
+	case amqp10.UUID:
+		return w.shortString(dst, flag, appendURN(buf[:0], id.Bytes()))
+	case amqp10.Ubyte, amqp10.Ushort, amqp10.Uint, amqp10.Ulong:
+		return w.shortString(dst, flag, strconv.AppendUint(buf[:0], id.Uint(), 10))
+	case amqp10.Byte, amqp10.Short, amqp10.Int, amqp10.Long:
+		return w.shortString(dst, flag, strconv.AppendInt(buf[:0], id.Int(), 10))
+	}
+	return dst
+}
+
+// needsHeader reports whether a message ID or a correlation ID has no form as a short string.
+func needsHeader(id amqp10.Value) bool {
+	return id.Type() == amqp10.Binary || len(text(id)) > maxShortString
+}
+
+func (w *propertyWriter) replyTo(dst, address []byte) []byte {
+	if hasPrefix(address, queuePrefix) {
+		var buf [maxShortString]byte
+		return w.shortString(dst, message.FlagReplyTo, appendUnescaped(buf[:0], address[len(queuePrefix):]))
+	}
+	return w.shortString(dst, message.FlagReplyTo, address)
+}
+
+// appendProperties091 appends the property flags and the property list.
+func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
+	start := len(dst)
+	dst = append(dst, 0, 0)
+	isEncoded := m.DataSections < m.BodySections
+	if !isEncoded && m.Header.Type() == amqp10.Null && m.MessageAnnotations.Type() == amqp10.Null &&
+		m.Properties.Type() == amqp10.Null && m.ApplicationProperties.Type() == amqp10.Null {
+		return dst // most messages of the stream protocol
+	}
+	var h [amqp10.HeaderTTL + 1]amqp10.Value
+	var p [amqp10.PropertyGroupID + 1]amqp10.Value
+	m.Header.Fields(h[:])
+	m.Properties.Fields(p[:])
+
+	// The header section takes precedence over the annotations.
+	deliveryMode, priority, expiration, typ := a.deliveryMode, a.priority, a.expiration, a.typ
+	if durable := h[amqp10.HeaderDurable]; durable.Bool() {
+		deliveryMode = optionalByte{2, true}
+	} else if durable.Type() == amqp10.Bool {
+		deliveryMode = optionalByte{1, true}
+	}
+	if b := ubyte(h[amqp10.HeaderPriority]); b.ok {
+		priority = b
+	}
+	if ttl := h[amqp10.HeaderTTL]; ttl.Type() == amqp10.Uint {
+		var buf [10]byte
+		expiration = strconv.AppendUint(buf[:0], ttl.Uint(), 10)
+	}
+	if isEncoded {
+		typ = []byte(encodedType)
+	}
+
+	var w propertyWriter
+	dst = w.shortString(dst, message.FlagContentType, text(p[amqp10.PropertyContentType]))
+	dst = w.shortString(dst, message.FlagContentEncoding, text(p[amqp10.PropertyContentEncoding]))
+	headersStart := len(dst)
+	if dst = appendHeaders(dst, m, p[amqp10.PropertyMessageID], p[amqp10.PropertyCorrelationID]); len(dst) > headersStart {
+		w.flags |= message.FlagHeaders
+	}
+	dst = w.uint8(dst, message.FlagDeliveryMode, deliveryMode)
+	dst = w.uint8(dst, message.FlagPriority, priority)
+	dst = w.id(dst, message.FlagCorrelationID, p[amqp10.PropertyCorrelationID])
+	dst = w.replyTo(dst, text(p[amqp10.PropertyReplyTo]))
+	dst = w.shortString(dst, message.FlagExpiration, expiration)
+	dst = w.id(dst, message.FlagMessageID, p[amqp10.PropertyMessageID])
+	if created := p[amqp10.PropertyCreationTime]; created.Type() == amqp10.Timestamp {
+		w.flags |= message.FlagTimestamp
+		dst = message.AppendUint64(dst, uint64(created.Int()/1000))
+	}
+	dst = w.shortString(dst, message.FlagType, typ)
+	if user := text(p[amqp10.PropertyUserID]); isText(user) {
+		dst = w.shortString(dst, message.FlagUserID, user)
+	}
+	dst = w.shortString(dst, message.FlagAppID, text(p[amqp10.PropertyGroupID]))
+	binary.BigEndian.PutUint16(dst[start:], w.flags)
+	return dst
+}

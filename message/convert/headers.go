@@ -1,0 +1,216 @@
+package convert
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/amqp10"
+)
+
+// offsetHeader is set by the stream on delivery, so a publisher's value is dropped.
+const offsetHeader = "x-stream-offset"
+
+// appendHeaders appends the headers table of m, or nothing if it would be empty. As in RabbitMQ, the
+// headers are sorted by name and the first of two with the same name wins.
+func appendHeaders(dst []byte, m *amqp10.Message, messageID, correlationID amqp10.Value) []byte {
+	start := len(dst)
+	dst = append(dst, 0, 0, 0, 0)
+	for e := m.MessageAnnotations.Elements(); e.Len() > 0; {
+		key, value := e.Next(), e.Next()
+		dst = appendAnnotation(dst, shortText(key), value)
+	}
+	dst = appendIDHeader(dst, "x-correlation-id", correlationID)
+	dst = appendIDHeader(dst, "x-message-id", messageID)
+	for e := m.ApplicationProperties.Elements(); e.Len() > 0; {
+		key, value := e.Next(), e.Next()
+		if key.Type() == amqp10.String && string(key.Bytes()) != offsetHeader {
+			dst = appendField(dst, shortText(key), value)
+		}
+	}
+	if len(dst) == start+4 {
+		return dst[:start]
+	}
+	return endSized(sortFields(dst, start+4), start)
+}
+
+// sortFields sorts the fields from dst[start] on by name, and keeps the first field of each name.
+func sortFields(dst []byte, start int) []byte {
+	type span struct{ start, end int }
+	spans := make([]span, 0, 32)
+	for rest := dst[start:]; len(rest) > 0; {
+		at := len(dst) - len(rest)
+		_, _, rest = cutField(rest)
+		spans = append(spans, span{at, len(dst) - len(rest)})
+	}
+	name := func(s span) []byte { return dst[s.start+1:][:dst[s.start]] }
+	slices.SortStableFunc(spans, func(a, b span) int { return bytes.Compare(name(a), name(b)) })
+	end := len(dst)
+	for i, s := range spans {
+		if i == 0 || !bytes.Equal(name(s), name(spans[i-1])) {
+			dst = append(dst, dst[s.start:s.end]...)
+		}
+	}
+	return append(dst[:start], dst[end:]...)
+}
+
+// endSized sets the 32-bit length at dst[at] to the number of bytes that follow it.
+func endSized(dst []byte, at int) []byte {
+	binary.BigEndian.PutUint32(dst[at:], uint32(len(dst)-at-4))
+	return dst
+}
+
+// appendAnnotation appends the header that a message annotation becomes, if any.
+func appendAnnotation(dst, key []byte, value amqp10.Value) []byte {
+	switch string(key) {
+	case ccAnnotation:
+		return appendField(dst, []byte(ccHeader), value)
+	case "x-opt-deaths":
+		return appendDeaths(dst, value)
+	case "x-opt-rabbitmq-received-time":
+		if value.Type() == amqp10.Timestamp {
+			return message.AppendUint64(appendName(dst, "timestamp_in_ms", 'l'), uint64(value.Int()))
+		}
+	case exchangeAnnotation, routingKeyAnnotation, offsetHeader, "x-death":
+		return dst
+	}
+	if !hasPrefix(key, "x-") || hasPrefix(key, "x-basic-") {
+		return dst
+	}
+	return appendField(dst, key, value)
+}
+
+func appendIDHeader(dst []byte, name string, id amqp10.Value) []byte {
+	switch {
+	case !needsHeader(id):
+		return dst
+	case id.Type() == amqp10.Binary:
+		return appendLongString(appendName(dst, name, 'x'), id.Bytes())
+	}
+	return appendLongString(appendName(dst, name, 'S'), id.Bytes())
+}
+
+// appendDeaths converts the dead-letter history that RabbitMQ gives to AMQP 1.0 consumers.
+func appendDeaths(dst []byte, deaths amqp10.Value) []byte {
+	if deaths.Type() != amqp10.Array {
+		return dst
+	}
+	dst = append(appendName(dst, "x-death", 'A'), 0, 0, 0, 0)
+	start := len(dst) - 4
+	for e := deaths.Elements(); e.Len() > 0; {
+		if death := e.Next(); death.Type() == amqp10.Map {
+			dst = appendDeath(dst, death)
+		}
+	}
+	return endSized(dst, start)
+}
+
+func appendDeath(dst []byte, death amqp10.Value) []byte {
+	dst = append(dst, 'F', 0, 0, 0, 0)
+	start := len(dst) - 4
+	for e := death.Elements(); e.Len() > 0; {
+		key, value := e.Next(), e.Next()
+		switch name := text(key); string(name) {
+		case "count", "reason", "queue", "exchange", "routing-keys":
+			dst = appendField(dst, name, value)
+		case "first-time":
+			dst = appendField(dst, []byte("time"), value)
+		case "ttl":
+			var buf [20]byte
+			dst = appendLongString(appendName(dst, "original-expiration", 'S'), strconv.AppendUint(buf[:0], value.Uint(), 10))
+		}
+	}
+	return endSized(dst, start)
+}
+
+// appendName appends the name and the type letter of a field.
+func appendName(dst []byte, name string, typ byte) []byte {
+	return append(message.AppendShortString(dst, name), typ)
+}
+
+func appendLongString(dst, s []byte) []byte {
+	return append(message.AppendUint32(dst, uint32(len(s))), s...)
+}
+
+// appendField appends a field of a table, unless name is nil or the value has no equivalent.
+func appendField(dst, name []byte, v amqp10.Value) []byte {
+	if name == nil || !hasEquivalent(v) {
+		return dst
+	}
+	return appendValue091(appendShortString(dst, name), v)
+}
+
+// hasEquivalent reports whether v can be a field value. RabbitMQ closes a connection that publishes
+// NaN or infinity in a header, so a consumer could not forward these.
+func hasEquivalent(v amqp10.Value) bool {
+	f := v.Float()
+	return v.Type() != amqp10.Decimal && !math.IsNaN(f) && !math.IsInf(f, 0)
+}
+
+// appendValue091 appends a field value with its type letter. It ignores a descriptor. Package amqp10
+// has limited the nesting to what package message accepts.
+func appendValue091(dst []byte, v amqp10.Value) []byte {
+	var buf [48]byte
+	switch v.Type() {
+	case amqp10.Bool:
+		return message.AppendBits(append(dst, 't'), v.Bool())
+	case amqp10.Ubyte:
+		return append(dst, 'B', byte(v.Uint()))
+	case amqp10.Ushort:
+		return message.AppendUint16(append(dst, 'u'), uint16(v.Uint()))
+	case amqp10.Uint:
+		return message.AppendUint32(append(dst, 'i'), uint32(v.Uint()))
+	case amqp10.Ulong:
+		return message.AppendUint64(append(dst, 'l'), v.Uint())
+	case amqp10.Byte:
+		return append(dst, 'b', byte(v.Int()))
+	case amqp10.Short:
+		return message.AppendUint16(append(dst, 's'), uint16(v.Int()))
+	case amqp10.Int:
+		return message.AppendUint32(append(dst, 'I'), uint32(v.Int()))
+	case amqp10.Long:
+		return message.AppendUint64(append(dst, 'l'), uint64(v.Int()))
+	case amqp10.Float:
+		return message.AppendUint32(append(dst, 'f'), math.Float32bits(float32(v.Float())))
+	case amqp10.Double:
+		return message.AppendUint64(append(dst, 'd'), math.Float64bits(v.Float()))
+	case amqp10.Timestamp:
+		return message.AppendUint64(append(dst, 'T'), uint64(v.Int()/1000))
+	case amqp10.Char:
+		return appendLongString(append(dst, 'S'), utf8.AppendRune(buf[:0], rune(v.Uint())))
+	case amqp10.UUID:
+		return appendLongString(append(dst, 'S'), appendURN(buf[:0], v.Bytes()))
+	case amqp10.Binary, amqp10.String, amqp10.Symbol:
+		return appendLongString(append(dst, 'S'), v.Bytes())
+	case amqp10.List, amqp10.Array:
+		return appendArray091(append(dst, 'A'), v)
+	case amqp10.Map:
+		return appendTable091(append(dst, 'F'), v)
+	}
+	return append(dst, 'V')
+}
+
+func appendArray091(dst []byte, list amqp10.Value) []byte {
+	start := len(dst)
+	dst = append(dst, 0, 0, 0, 0)
+	for e := list.Elements(); e.Len() > 0; {
+		if v := e.Next(); hasEquivalent(v) {
+			dst = appendValue091(dst, v)
+		}
+	}
+	return endSized(dst, start)
+}
+
+func appendTable091(dst []byte, m amqp10.Value) []byte {
+	start := len(dst)
+	dst = append(dst, 0, 0, 0, 0)
+	for e := m.Elements(); e.Len() > 0; {
+		key, value := e.Next(), e.Next()
+		dst = appendField(dst, shortText(key), value)
+	}
+	return endSized(dst, start)
+}
