@@ -21,6 +21,7 @@ const (
 	sourceMonitor alarmSources = 1 << iota // the resource is low; see SetAlarm
 	sourceManual                           // see ForceAlarm
 	sourcePeer                             // another cluster node has raised the alarm
+	sourceStreams                          // see SetStreamsBlocked
 )
 
 // alarms holds the conditions that currently block publishers.

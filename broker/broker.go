@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Log is the node's shared message log. It extends queue.Log with the methods that the broker
@@ -47,12 +48,6 @@ type Meta interface {
 	Commit([]meta.Change) error
 }
 
-// Streams opens the archives of streams.
-type Streams interface {
-	// Open opens the archive of the queue with the given id, and creates it if necessary.
-	Open(id uint64) (queue.StreamArchive, error)
-}
-
 // Options configures a Broker.
 type Options struct {
 	// Log is nil for a broker that keeps everything in memory. It must be ready for use when
@@ -68,9 +63,11 @@ type Options struct {
 	Bootstrap bool
 	// Placement holds the defaults for choosing the nodes of new queues in a cluster.
 	Placement PlacementDefaults
-	// Streams is nil if streams keep all their messages in the log.
-	Streams Streams
-	Clock   queue.Clock
+	// Streams is nil if streams keep all their messages in memory.
+	Streams *stream.Stores
+	// StreamCluster is nil on a standalone node.
+	StreamCluster StreamCluster
+	Clock         queue.Clock
 	// Rand is the source of generated names and salts.
 	Rand   io.Reader
 	Logger *slog.Logger
@@ -167,6 +164,10 @@ type topology struct {
 	afterUnlock        []func() // callbacks that unlockAndNotify runs after it releases mu
 	commitHooks        []func() // callbacks that wait for the current change to commit; see onCommit
 
+	// streamRemovals has a channel for each stream, which is closed when its removal is committed. It
+	// outlives a queueRef whose removal is rolled back.
+	streamRemovals map[uint64]chan struct{}
+
 	tombstones tombstones // recently deleted queues
 	// orphans maps the id of each unknown queue in the log to its highest sequence number at
 	// startup.
@@ -186,6 +187,7 @@ type queueRef struct {
 	def          *meta.Queue
 	owner        *Session         // the session that owns an exclusive queue
 	replicated   *replicatedQueue // nil if the queue has no replicas
+	removed      chan struct{}    // for a stream; see topology.streamRemovals
 }
 
 // Open loads the metadata and creates the exchanges and queues that it describes. If there is a
@@ -194,7 +196,8 @@ type queueRef struct {
 func Open(o Options) (*Broker, error) {
 	b := &Broker{opt: o, alarms: alarms{raised: map[Alarm]alarmSources{}}, closing: make(chan struct{})}
 	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, users: map[string]*userUsage{},
-		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{}}
+		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{},
+		streamRemovals: map[uint64]chan struct{}{}}
 	b.meta.Clustered, b.replies.cluster = o.MetadataLog != nil, o.Cluster
 	var err error
 	if b.compat, err = parseCompatLevel(o.Compatibility); err != nil {

@@ -60,6 +60,14 @@ func (pb PeerBackend) MissingReason(id uint64) (deleted, expected bool) {
 // missing.
 func (pb PeerBackend) Store(batch *queue.Batch, stored func(refused []uint32, ok bool)) {
 	c := pb.b.commits
+	if streams := pb.b.opt.Streams; streams.Backlogged() { // slow the other node down
+		ack := stored
+		stored = func(refused []uint32, ok bool) {
+			if !streams.AfterBacklog(func() { ack(refused, ok) }) {
+				ack(refused, ok)
+			}
+		}
+	}
 	// A crash would lose a message whose queue definition is not stored yet.
 	dependency := c.dependencyTicket(batch.Targets())
 	if parts := batch.SplitByLog(pb.b.log()); parts != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Placement describes on which cluster nodes a queue should be.
@@ -24,6 +25,8 @@ type Placement struct {
 	// TargetSize is the size that an argument or policy sets for the membership reconciliation of a
 	// quorum queue, or 0.
 	TargetSize int
+	// Stream holds the segment limits of a stream, and is nil for other queues.
+	Stream *stream.Limits
 	// ReplicaLoad is Broker.ReplicaLoad for Cluster.Place, which runs with the topology locked.
 	ReplicaLoad func() map[uint64]int
 }
@@ -55,9 +58,11 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 		p := Placement{Locator: cmp.Or(byPolicy("queue-leader-locator"), argument(leaderLocatorArg), o.LeaderLocator)}
 		if kind == "quorum_queues" {
 			p.Replicas, p.TargetSize = b.groupSize(def.Arguments, policy)
-			if isSetByOperator(def.Replicas) {
-				p.Replicas = len(remainingReplicas(def.Replicas))
-			}
+		} else {
+			p.placeStream(def, policy)
+		}
+		if p.Replicas > 0 && isSetByOperator(def.Replicas) {
+			p.Replicas = len(remainingReplicas(def.Replicas))
 		}
 		return p
 	}
@@ -70,22 +75,49 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 	return p
 }
 
+// defaultStreamReplicas is the number of replicas of a new stream in a cluster that is large enough.
+const defaultStreamReplicas = 3
+
+// placeStream completes the placement of a stream. An unreplicated stream stays so until an operator
+// adds a replica, because copying it may take hours.
+func (p *Placement) placeStream(def *meta.Queue, policy map[string]any) {
+	if args, err := argumentsOf(def); err == nil { // otherwise the queue is about to be refused
+		settings := args.WithPolicy(policy)
+		p.Stream = new(settings.StreamLimits())
+	}
+	if len(def.Replicas) > 0 {
+		p.Replicas = streamReplicas(def.Arguments, policy)
+	}
+}
+
+// streamReplicas returns the number of replicas that a stream's arguments or policy ask for.
+func streamReplicas(args message.Table, policy map[string]any) int {
+	initial, _ := args.Get("x-initial-cluster-size")
+	return cmp.Or(replicaCount(initial), replicaCount(policy["initial-cluster-size"]), defaultStreamReplicas)
+}
+
+// replicaCount returns the value of an argument or policy key, or 0 if it is not a positive number.
+func replicaCount(v any) int {
+	n, _ := message.Int(v)
+	return int(min(max(n, 0), math.MaxInt32))
+}
+
 // groupSize returns the number of replicas for a quorum queue, and its Placement.TargetSize.
 func (b *Broker) groupSize(args message.Table, policy map[string]any) (replicas, targetSize int) {
-	count := func(v any) int {
-		n, _ := message.Int(v)
-		return int(min(max(n, 0), math.MaxInt32))
-	}
 	initial, _ := args.Get("x-quorum-initial-group-size")
 	target, _ := args.Get("x-quorum-target-group-size")
-	targetSize = max(count(target), count(policy["target-group-size"]))
-	return max(cmp.Or(count(initial), b.opt.Placement.Replicas, defaultQuorumReplicas), targetSize), targetSize
+	targetSize = max(replicaCount(target), replicaCount(policy["target-group-size"]))
+	return max(cmp.Or(replicaCount(initial), b.opt.Placement.Replicas, defaultQuorumReplicas), targetSize),
+		targetSize
 }
 
 // place sets the nodes of a new queue under the policies a. mu must be held.
 func (b *Broker) place(def *meta.Queue, a *appliedPolicies) {
 	p := b.placement(def, a)
 	p.ReplicaLoad = b.replicaLoad
+	if p.Stream != nil && b.opt.Cluster.Upgraded() { // a node of protocol 1 cannot run the replica of a stream
+		p.Replicas = streamReplicas(def.Arguments, a.settings())
+	}
 	b.opt.Cluster.Place(def, p, b.queuesPerNode)
 }
 

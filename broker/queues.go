@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // QueueInfo is the content of queue.declare-ok. Messages counts the ready messages.
@@ -120,6 +121,12 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	q := &queueRef{Queue: local, clientQueue: b.newClientQueue(local, o, def),
 		vhost: b.vhosts[def.VHost], def: def, owner: owner}
+	if args.Type == "stream" {
+		if b.streamRemovals[def.ID] == nil {
+			b.streamRemovals[def.ID] = make(chan struct{})
+		}
+		q.removed = b.streamRemovals[def.ID]
+	}
 	if local == nil {
 		q.Queue = q.clientQueue
 	} else if def.Paused {
@@ -146,7 +153,7 @@ func (b *Broker) newLocalQueue(o queue.Options) (*queue.Queue, error) {
 	o.Log = b.log()
 	if o.Arguments.Type == "stream" && b.opt.Streams != nil {
 		var err error
-		if o.Archive, err = b.opt.Streams.Open(o.ID); err != nil {
+		if o.Stream, err = b.opt.Streams.Open(o.ID, stream.Name{VHost: o.VHost, Stream: o.Name}, false); err != nil {
 			return nil, err
 		}
 	}

@@ -170,6 +170,10 @@ func (b *Broker) removeQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Ch
 		delete(b.proxies, q.def.ID)
 		delete(b.replicas, q.def.ID)
 		b.tombstones.add(q.def.ID)
+		if removed := b.streamRemovals[q.def.ID]; removed != nil {
+			delete(b.streamRemovals, q.def.ID)
+			close(removed)
+		}
 	})
 	v.deletedQueues.Add(1)
 	if q.owner != nil {

@@ -166,7 +166,7 @@ func (b *Broker) ActivateLeaderQueue(
 		return
 	}
 	if config.applyTo(q, ls.config) != nil {
-		return // only streams fail here, and they have no replicas
+		return // only pausing a stream fails, and PauseQueue refuses that
 	}
 	if o := q.Options(); o.ConsumerTimeout != timeout {
 		o.ConsumerTimeout = timeout

@@ -75,9 +75,6 @@ func (ls *leaderScheduler) SchedulePageIn(q *queue.Queue) {
 	ls.forward(func() { ls.deferred.pageIn = true }, func(s *scheduler) { s.SchedulePageIn(q) })
 }
 
-// ScheduleArchive implements queue.Scheduler. Only streams call it, and they have no replicas.
-func (ls *leaderScheduler) ScheduleArchive(*queue.Queue) {}
-
 // forward passes a request to the node's scheduler, or records it if the queue is still being
 // restored.
 func (ls *leaderScheduler) forward(record func(), schedule func(*scheduler)) {
@@ -124,6 +121,7 @@ func (ls *leaderScheduler) end(q *queue.Queue) {
 		return
 	}
 	close(ls.done)
+	q.EndLeadership()
 	if l := ls.stateLeader(); l != nil {
 		l.close()
 	}

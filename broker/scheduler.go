@@ -18,7 +18,7 @@ type scheduler struct {
 	b  *Broker
 	wg sync.WaitGroup
 
-	tasks, pages, archives worklist
+	tasks, pages worklist
 
 	mu        sync.Mutex // guards the following fields
 	timers    timers
@@ -32,9 +32,7 @@ func newScheduler(b *Broker) *scheduler {
 	s := &scheduler{b: b, byQueue: map[*queue.Queue]*timer{}}
 	s.tasks.init()
 	s.pages.init()
-	s.archives.init()
 	s.wg.Go(func() { s.tasks.run(b.runTasks) })
-	s.wg.Go(func() { s.archives.run((*queue.Queue).Archive) })
 	for range pageWorkers {
 		s.wg.Go(func() { s.pages.run((*queue.Queue).PageIn) })
 	}
@@ -46,9 +44,6 @@ func (s *scheduler) ScheduleTasks(q *queue.Queue) { s.tasks.push(q) }
 
 // SchedulePageIn records that q needs message bodies from disk.
 func (s *scheduler) SchedulePageIn(q *queue.Queue) { s.pages.push(q) }
-
-// ScheduleArchive records that the stream q has messages to copy to its archive.
-func (s *scheduler) ScheduleArchive(q *queue.Queue) { s.archives.push(q) }
 
 // ScheduleTick sets the time of q's next Tick, replacing any earlier setting. A zero time cancels
 // it.
@@ -117,7 +112,6 @@ func (h *scheduler) close() (started bool) {
 	h.mu.Unlock()
 	h.tasks.close()
 	h.pages.close()
-	h.archives.close()
 	h.wg.Wait()
 	return started
 }

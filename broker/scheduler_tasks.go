@@ -104,10 +104,6 @@ func (tr *taskRunner) runTask(task *queue.Task) {
 			return
 		}
 		tr.b.discardUnused(tr.q)
-	case queue.TaskReportArchiveError:
-		o := tr.q.Options()
-		tr.b.opt.Logger.Error("cannot archive stream messages; they stay in the message store",
-			"vhost", o.VHost, "queue", o.Name, "err", task.Err)
 	case queue.TaskReportCorrupt:
 		o := tr.q.Options()
 		tr.b.opt.Logger.Error("cannot read a message from disk; it will not be delivered",

@@ -15,7 +15,6 @@ type expiryRecorder struct{ names []string }
 func (h *expiryRecorder) ScheduleTasks(q *queue.Queue)         { h.names = append(h.names, q.Options().Name) }
 func (h *expiryRecorder) ScheduleTick(*queue.Queue, time.Time) {}
 func (h *expiryRecorder) SchedulePageIn(*queue.Queue)          {}
-func (h *expiryRecorder) ScheduleArchive(*queue.Queue)         {}
 
 func (h *expiryRecorder) take() string {
 	defer func() { h.names = nil }()

@@ -135,12 +135,19 @@ func (s *Session) DeleteExclusiveQueues() {
 // are applied asynchronously, in the order of the calls.
 func (s *Session) Clustered() bool { return s.b.opt.MetadataLog != nil || s.b.opt.Cluster != nil }
 
-// DiskBacklogged reports whether the log has fallen behind the publishers. A connection should then
-// call WaitForDisk before it reads more, or messages pile up in memory.
-func (s *Session) DiskBacklogged() bool { return s.b.opt.Log != nil && s.b.opt.Log.Backlogged() }
+// DiskBacklogged reports whether the log or the segment files of streams have fallen behind the
+// publishers. A connection should then call WaitForDisk before it reads more, or messages pile up in
+// memory.
+func (s *Session) DiskBacklogged() bool {
+	return s.b.opt.Log != nil && s.b.opt.Log.Backlogged() || s.b.opt.Streams.Backlogged()
+}
 
-// WaitForDisk waits until the log has caught up, or until it receives from stop.
+// WaitForDisk waits until the disk has caught up, or until it receives from stop.
 func (s *Session) WaitForDisk(stop <-chan struct{}) {
+	if s.b.opt.Streams.Backlogged() { // wait for one thing only, because stop may deliver a single value
+		s.b.opt.Streams.Wait(stop)
+		return
+	}
 	_ = s.b.opt.Log.Wait(0, stop) // an error means that the log has failed, which stops the node
 }
 

@@ -19,8 +19,10 @@ import (
 	"github.com/leveretmq/leveret/cluster/metalog"
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/cluster/remotestream"
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Options configures Open and the functions that act for a stopped node.
@@ -37,6 +39,8 @@ type Options struct {
 	FS     persistence.FS   // holds the metadata Raft log and ForceFile
 	Dir    string           // the data directory; used only in messages to operators
 	Logger *slog.Logger
+	// Streams holds the segment files of the node's replicas.
+	Streams *stream.Stores
 	// ServeCLI is set by Port.Attach; see transport.Options.
 	ServeCLI func(*transport.Conn) error
 	// Promoted makes a node without seeds bootstrap a cluster without waiting for other nodes.
@@ -169,7 +173,7 @@ func (n *Node) Discover(ctx context.Context) error {
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, AfterStored: n.afterStored,
-		IsForgotten: n.isForgotten, NodeName: n.nodeName, Logger: n.opt.Logger})
+		IsForgotten: n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
 	return nil
 }
 
@@ -372,7 +376,8 @@ func (n *Node) Close() error {
 func deliveryClasses() map[byte]transport.DeliveryClass {
 	all := map[byte]transport.DeliveryClass{metalog.KindRaft: transport.Lossy,
 		metalog.KindStatus: transport.Lossy, metalog.KindProposal: transport.Lossy,
-		kindAlarms: transport.Reliable, kindDiskGeneration: transport.Reliable}
+		kindAlarms: transport.Reliable, kindDiskGeneration: transport.Reliable,
+		remotestream.KindRequest: transport.Reliable, remotestream.KindResponse: transport.Reliable}
 	for kind := range byte(remote.MaxFrameKind + 1) {
 		all[kind] = transport.Reliable
 	}

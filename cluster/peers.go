@@ -1,15 +1,16 @@
 package cluster
 
 import (
-	"github.com/leveretmq/leveret/broker"
 	"maps"
 	"slices"
 	"sync/atomic"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/gossip"
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/cluster/remotestream"
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -24,6 +25,7 @@ type peer struct {
 	name         string
 	address      string
 	queues       *remote.Peer // queue RPC in both directions
+	streams      *remotestream.Peer
 	conn         atomic.Pointer[transport.Peer]
 	storageEpoch atomic.Uint64 // see transport.Hello.StorageEpoch
 	// protocol is the version of the latest session; see Protocol.
@@ -71,7 +73,7 @@ func (n *Node) ensurePeer(nodeID uint64, name, address string) *peer {
 	p := n.peersByID[nodeID]
 	if p == nil || p.name != name {
 		p = &peer{id: nodeID, name: name}
-		p.queues = remote.NewPeer(name, peerBackend{n}, p)
+		p.queues, p.streams = remote.NewPeer(name, peerBackend{n}, p), remotestream.NewPeer(peerBackend{n}, p)
 	}
 	n.peersByName[name], n.peersByID[nodeID] = p, p
 	p.address = address
@@ -201,6 +203,8 @@ func (n *Node) handleFrame(from *transport.Peer, kind byte, body []byte) {
 		n.handleGeneration(p, body)
 	case kind == kindUsageQuery, kind == kindUsage:
 		err = n.handleUsage(p, kind, body)
+	case kind == remotestream.KindRequest, kind == remotestream.KindResponse:
+		err = p.streams.Handle(kind, body)
 	case kind >= quorum.KindRaft:
 		err = n.replicas.Handle(p.id, kind, body)
 	default:
@@ -222,6 +226,9 @@ func (n *Node) onPeerUp(conn *transport.Peer) {
 	n.setFlag(&p.up, true)
 	n.setFlag(&p.suspect, false)
 	p.queues.OnUp()
+	if hello.Protocol >= remote.Protocol2 {
+		p.streams.OnUp()
+	}
 	n.replicas.OnPeerUp(p.id, hello.Incarnation, p)
 	n.group.SetSender(p.raftID(), p)
 	n.sendAlarms(p)
@@ -236,6 +243,7 @@ func (n *Node) onPeerSuspect(conn *transport.Peer) {
 	n.httpTransport.CloseIdleConnections() // they may use the broken route; new ones find a relay
 	n.group.SetSender(p.raftID(), nil)
 	n.replicas.SetPeerSuspect(p.id, true)
+	p.streams.SetSuspect(true)
 }
 
 // onPeerRecover is called when a suspect node responds again.
@@ -244,6 +252,7 @@ func (n *Node) onPeerRecover(conn *transport.Peer) {
 	n.setFlag(&p.suspect, false)
 	n.group.SetSender(p.raftID(), p)
 	n.replicas.SetPeerSuspect(p.id, false)
+	p.streams.SetSuspect(p.Protocol() < remote.Protocol2)
 }
 
 // onPeerDown is called when a session has ended and cannot be resumed.
@@ -252,6 +261,7 @@ func (n *Node) onPeerDown(conn *transport.Peer) {
 	n.setFlag(&p.up, false)
 	n.group.SetSender(p.raftID(), nil)
 	p.queues.OnDown()
+	p.streams.OnDown()
 	n.replicas.OnPeerDown(p.id)
 	n.handleAlarms(p, []byte{0})
 	n.savePeerGenerations()
@@ -269,6 +279,7 @@ func (n *Node) setFlag(flag *bool, value bool) {
 func (n *Node) markPeersDown() {
 	for _, p := range n.peerList() {
 		p.queues.OnDown()
+		p.streams.Close()
 	}
 }
 

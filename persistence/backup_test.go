@@ -167,12 +167,12 @@ func TestBackupPinsStreamFiles(t *testing.T) {
 	l, _ := open(t, Options{FS: fs})
 	defer l.Close()
 	s := newTestStore(t, fs, l)
-	stream, err := s.Streams.Open(7)
+	stream, err := s.Streams.Open(7, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for n := range uint64(3) {
-		if err := stream.Append(1+2*n, true, []int64{5, 6}, []uint32{3, 4}, []byte("onetwo!")); err != nil {
+		if err := appendMessages(stream, 1+2*n, true, []int64{5, 6}, []uint32{3, 4}, []byte("onetwo!")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -185,7 +185,11 @@ func TestBackupPinsStreamFiles(t *testing.T) {
 		if err := s.Backup(t.Context(), io.Discard); !errors.Is(err, ErrBackupInProgress) {
 			t.Errorf("a second backup at the same time: %v", err)
 		}
-		if err := stream.Trim(5); err != nil {
+		if err := stream.Trim(4); err != nil {
+			t.Error(err)
+		}
+		// The backup must not have messages that are newer than its log.
+		if err := appendMessages(stream, 7, false, []int64{7}, []uint32{5}, []byte("three")); err != nil {
 			t.Error(err)
 		}
 	}}
@@ -200,13 +204,12 @@ func TestBackupPinsStreamFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := copied.Open(7)
+	again, err := copied.Open(7, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	files := 0
-	if next := again.Segments(func(uint64, int64, int64) { files++ }); next != 7 || files != 3 {
-		t.Errorf("%d files up to %d", files, next)
+	if firsts, next := fileStarts(again); next != 7 || len(firsts) != 3 {
+		t.Errorf("files from %v up to %d", firsts, next)
 	}
 }
 

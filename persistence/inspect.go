@@ -46,7 +46,7 @@ func inspectStreams(fsys FS) error {
 		return err
 	}
 	for _, id := range streams.Unopened() {
-		if _, err := streams.Open(id); err != nil {
+		if _, err := streams.Open(id, false); err != nil {
 			return err
 		}
 	}

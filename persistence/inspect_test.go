@@ -72,7 +72,7 @@ func inspectStream(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	for first := range uint64(2) {
-		if err := s.Append(first+1, true, []int64{5}, []uint32{3}, []byte("one")); err != nil {
+		if err := appendMessages(s, first+1, true, []int64{5}, []uint32{3}, []byte("one")); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 )
 
 // A backup is crash-consistent: it holds the metadata at one point in time, the log as far as it
@@ -18,9 +19,10 @@ import (
 //     that end has its queue.
 //   - A deleted queue's tombstone is synced before the queue leaves the metadata, so if the queue
 //     is missing, its tombstone is before that end.
-//   - Stream files are copied last. As after a crash, they may duplicate messages in the copy of
-//     the log, but none is missing, because a message reaches a stream file before it is cut from
-//     the log.
+//   - The sizes of the stream files are taken at that point too, while no append to them is in
+//     progress. As after a crash, the files may duplicate messages in the copy of the log. None is
+//     missing, because a message reaches a stream file before it is released from the log, and none
+//     is newer than the log, which would contradict the other replicas of a restored cluster.
 
 // Store combines the three stores of a node.
 type Store struct {
@@ -43,10 +45,16 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	}
 	defer release()
 	var parts []extent
+	s.Streams.appendMu.Lock()
+	files, listErr := s.Streams.list()
 	meta, err := s.Meta.Snapshot(func() { parts = s.Log.pin() })
+	s.Streams.appendMu.Unlock()
 	defer s.Log.unpin(0) // in case of an error before the last segment
 	if err != nil {
 		return fmt.Errorf("copy metadata: %w", err)
+	}
+	if listErr != nil {
+		return listErr
 	}
 	b := newBackupWriter(ctx, w)
 	if err := b.begin(); err != nil {
@@ -61,8 +69,10 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 		}
 		s.Log.unpin(e.seg.number + 1)
 	}
-	if err := s.Streams.copyTo(b); err != nil {
-		return err
+	for _, f := range files {
+		if err := s.Streams.copyFile(b, f); err != nil {
+			return err
+		}
 	}
 	return b.end()
 }
@@ -134,33 +144,44 @@ func (s *Streams) pin() (release func(), err error) {
 	}, nil
 }
 
-// copyTo copies every stream file in its current state. A concurrent append may be copied in part,
-// and then looks like a torn write at the end of the stream's newest file.
-func (s *Streams) copyTo(b *backupWriter) error {
+// listedFile is a stream file with its size at the time of a backup.
+type listedFile struct {
+	name string
+	size int64
+}
+
+// list returns the stream files. s.appendMu must be held.
+func (s *Streams) list() (files []listedFile, err error) {
 	names, err := s.fs.ReadDir(streamDir)
 	if err != nil {
-		return fmt.Errorf("list %s: %w", streamDir, err)
+		return nil, fmt.Errorf("list %s: %w", streamDir, err)
 	}
 	for _, name := range names {
 		if _, _, ok := parseStreamName(name); !ok {
 			continue
 		}
-		if err := s.copyFile(b, streamDir+"/"+name); err != nil {
-			return err
+		f := listedFile{name: streamDir + "/" + name}
+		file, err := s.fs.OpenFile(f.name, false)
+		if errors.Is(err, fs.ErrNotExist) { // its removal began before the backup
+			continue
 		}
+		if err == nil {
+			f.size, err = file.Size()
+			err = errors.Join(err, file.Close())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("open %s: %w", f.name, err)
+		}
+		files = append(files, f)
 	}
-	return nil
+	return files, nil
 }
 
-func (s *Streams) copyFile(b *backupWriter, name string) error {
-	file, err := s.fs.OpenFile(name, false)
+func (s *Streams) copyFile(b *backupWriter, f listedFile) error {
+	file, err := s.fs.OpenFile(f.name, false)
 	if err != nil {
-		return fmt.Errorf("open %s: %w", name, err)
+		return fmt.Errorf("open %s: %w", f.name, err)
 	}
 	defer file.Close()
-	size, err := file.Size()
-	if err != nil {
-		return fmt.Errorf("open %s: %w", name, err)
-	}
-	return b.writeFile(name, size, io.NewSectionReader(file, 0, size))
+	return b.writeFile(f.name, f.size, io.NewSectionReader(file, 0, f.size))
 }

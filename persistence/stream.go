@@ -10,17 +10,23 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
 const streamDir = "stream"
 
-// Streams manages the files of all streams of a node. The newest messages of a stream are in the
-// Log. Older messages move to the stream's own files, so that neither the log nor memory grows with
-// the stream. A file is open only for the duration of one call.
+// Streams manages the files of all streams of a node, and implements stream.Directory. The newest
+// messages of a stream are in the Log. Older messages move to the stream's own files, so that neither
+// the log nor memory grows with the stream. A file is open only for the duration of one call.
 type Streams struct {
 	fs      FS
 	salvage bool
 	logger  *slog.Logger
+
+	// appendMu is held for reading during an append, and for writing while a backup records the
+	// sizes of the files. It is taken before mu.
+	appendMu sync.RWMutex
 
 	mu               sync.Mutex          // guards the fields below
 	unopened         map[uint64][]uint64 // for each unopened stream, the first message number of each file
@@ -54,6 +60,39 @@ func (s *Streams) Unopened() (ids []uint64) {
 	}
 	slices.Sort(ids)
 	return ids
+}
+
+// Remove implements stream.Directory.
+func (s *Streams) Remove(id uint64) error {
+	all, err := s.fs.ReadDir(streamDir)
+	if err != nil {
+		return fmt.Errorf("list %s: %w", streamDir, err)
+	}
+	var names []string
+	for _, name := range all {
+		if owner, _, ok := parseStreamName(name); ok && owner == id {
+			names = append(names, streamDir+"/"+name)
+		}
+	}
+	s.mu.Lock()
+	delete(s.unopened, id)
+	s.mu.Unlock()
+	return s.remove(names)
+}
+
+// takeDeferredRemovals returns the files of a stream that were to be deleted after the running
+// backup, and makes them the caller's responsibility.
+func (s *Streams) takeDeferredRemovals(id uint64) (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.deferredRemovals = slices.DeleteFunc(s.deferredRemovals, func(name string) bool {
+		owner, _, _ := parseStreamName(strings.TrimPrefix(name, streamDir+"/"))
+		if owner == id {
+			names = append(names, name)
+		}
+		return owner == id
+	})
+	return names
 }
 
 // remove deletes files, or defers that until a running backup has finished.
@@ -96,26 +135,27 @@ func parseStreamName(name string) (id, first uint64, ok bool) {
 	return id, first, err1 == nil && err2 == nil
 }
 
-// Stream is the part of one stream that is stored in files. Messages are numbered from 1. Only one
-// goroutine at a time may call Append and Trim; any number of goroutines may read.
+// Stream is the part of one stream that is stored in files, and implements stream.Files. Inside the
+// files, and so in this package, a message's number is its offset plus 1.
 type Stream struct {
 	streams *Streams
 	id      uint64
 	failed  *streamFile // file that the last append failed to write; used only by Append
+	trimmed []string    // files that the last Trim failed to delete; used only by Trim
 
 	mu     sync.Mutex    // guards the fields below
 	files  []*streamFile // oldest first
-	next   uint64        // number of the next message
-	loaded *streamFile   // the one sealed file whose chunk table is cached
+	loaded []*streamFile // the sealed files whose chunk tables are cached, oldest entry first
 }
 
 // streamFile describes one file of a stream. Stream.mu guards it.
 type streamFile struct {
 	first, next uint64     // the file holds the message numbers in [first, next)
 	size        int64      // size of the header and chunks; 0 means not yet created
+	oldest      int64      // timestamp of the first message; 0 for a file that was sealed at startup
 	newest      int64      // timestamp of the last message, in Unix milliseconds
 	sealed      bool       // the file ends with its chunk table and is immutable
-	chunks      []chunkRef // for a sealed file, set only while it is Stream.loaded
+	chunks      []chunkRef // for a sealed file, set only while it is in Stream.loaded
 }
 
 // chunkRef is an entry of a file's chunk table.
@@ -125,28 +165,30 @@ type chunkRef struct {
 	at     int64
 }
 
-// Segments visits the files, oldest first, with the number of the first message, the size in bytes
-// and the timestamp of the last message. It returns the number of the next message, which is 1 for
-// an empty stream.
-func (s *Stream) Segments(visit func(first uint64, size, newest int64)) (next uint64) {
+// Segments implements stream.Files.
+func (s *Stream) Segments() (all []stream.Segment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.files {
-		visit(f.first, f.size, f.newest)
+		all = append(all, stream.Segment{Start: f.first - 1, End: f.next - 1, Bytes: f.size,
+			Oldest: f.oldest, Newest: f.newest})
 	}
-	return s.next
+	return all
 }
 
-// Trim deletes the files whose messages are all numbered below first.
-func (s *Stream) Trim(first uint64) error {
+// Trim implements stream.Files.
+func (s *Stream) Trim(start uint64) error {
 	s.mu.Lock()
-	var names []string // oldest first, so that a crash leaves no gap
-	for len(s.files) > 0 && s.files[0].next <= first {
-		names = append(names, streamName(s.id, s.files[0].first))
+	for len(s.files) > 0 && s.files[0].next-1 <= start { // oldest first, so that a crash leaves no gap
+		s.trimmed = append(s.trimmed, streamName(s.id, s.files[0].first))
 		s.files = s.files[1:]
 	}
 	s.mu.Unlock()
-	return s.streams.remove(names)
+	if err := s.streams.remove(s.trimmed); err != nil {
+		return err
+	}
+	s.trimmed = nil
+	return nil
 }
 
 // findLocked returns the file that holds message seq, or else the first file after it, or nil if

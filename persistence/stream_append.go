@@ -1,26 +1,28 @@
 package persistence
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
-// Append adds messages numbered from first and returns once they are durable. For each message, ms
-// holds its timestamp in Unix milliseconds and size its length in payload. A size of 0 marks a lost
-// message. Append starts a new file if begin is set or if there is a gap in the numbers. After an
-// error none of the messages is stored, and Append may be called again with the same or later
-// messages.
-func (s *Stream) Append(first uint64, begin bool, ms []int64, size []uint32, payload []byte) error {
-	if len(ms) == 0 {
+// Append implements stream.Files. After an error, it may be called again with the same or later
+// chunks.
+func (s *Stream) Append(chunks []stream.Chunk, begin bool) error {
+	if len(chunks) == 0 {
 		return nil
 	}
+	s.streams.appendMu.RLock()
+	defer s.streams.appendMu.RUnlock()
+	first := chunks[0].Offset + 1
 	if err := s.rollBackFailedAppend(); err != nil {
 		return err
 	}
 	f := s.last()
 	if f != nil && first < f.next {
-		return fmt.Errorf("append to %s: message %d already exists", streamName(s.id, f.first), first)
+		return fmt.Errorf("append to %s: offset %d already exists", streamName(s.id, f.first), first-1)
 	}
 	if f == nil || f.sealed || begin || first > f.next {
 		if err := s.seal(f); err != nil {
@@ -29,9 +31,9 @@ func (s *Stream) Append(first uint64, begin bool, ms []int64, size []uint32, pay
 		f = &streamFile{first: first, next: first}
 	}
 	// Readers must not see the new chunks before they are durable.
-	added := streamFile{first: f.first, size: f.size, next: f.next}
+	added := streamFile{first: f.first, size: f.size, next: f.next, oldest: f.oldest}
 	err := s.write(f, func(put func([]byte) error) error {
-		return added.writeChunks(put, s.id, messageBatch{first, ms, size, payload})
+		return added.writeChunks(put, s.id, chunks)
 	})
 	if err != nil {
 		return fmt.Errorf("append to %s: %w", streamName(s.id, f.first), err)
@@ -42,7 +44,7 @@ func (s *Stream) Append(first uint64, begin bool, ms []int64, size []uint32, pay
 		s.files = append(s.files, f)
 	}
 	f.chunks = append(f.chunks, added.chunks...)
-	f.size, f.next, f.newest, s.next = added.size, added.next, added.newest, added.next
+	f.size, f.next, f.oldest, f.newest = added.size, added.next, added.oldest, added.newest
 	return nil
 }
 
@@ -60,7 +62,7 @@ func (s *Stream) rollBackFailedAppend() error {
 	} else { // even during a backup, whose copy would look corrupt too
 		err = s.streams.removeNow([]string{streamName(s.id, f.first)})
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // retention may have deleted the file since
 		return fmt.Errorf("roll back a failed append to %s: %w", streamName(s.id, f.first), err)
 	}
 	s.failed = nil
@@ -86,68 +88,28 @@ func (s *Stream) last() *streamFile {
 	return s.files[len(s.files)-1]
 }
 
-// messageBatch holds the messages of one Append, or of one chunk.
-type messageBatch struct {
-	first   uint64
-	ms      []int64
-	size    []uint32
-	payload []byte
-}
-
-// cutChunk removes and returns the messages of the next chunk.
-func (m *messageBatch) cutChunk() messageBatch {
-	n, numBytes := 0, 0
-	for n < len(m.size) && (n == 0 || numBytes+int(m.size[n]) <= maxChunkPayload) {
-		numBytes += int(m.size[n])
-		n++
-	}
-	c := messageBatch{m.first, m.ms[:n], m.size[:n], m.payload[:numBytes]}
-	*m = messageBatch{m.first + uint64(n), m.ms[n:], m.size[n:], m.payload[numBytes:]}
-	return c
-}
-
-// writeChunks writes messages as chunks and records the chunks in f. It writes each chunk right
-// after encoding it, while the chunk is still in the CPU cache.
-func (f *streamFile) writeChunks(write func([]byte) error, id uint64, m messageBatch) error {
+// writeChunks writes chunks with their headers, and records them in f.
+func (f *streamFile) writeChunks(write func([]byte) error, id uint64, chunks []stream.Chunk) error {
 	if f.size == 0 {
 		if err := write(appendStreamHeader(nil, id, f.first)); err != nil {
 			return err
 		}
 		f.size = streamHeaderSize
 	}
-	var buf []byte
-	begin := f.size
-	for len(m.ms) > 0 {
-		c := m.cutChunk()
-		if buf == nil {
-			buf = make([]byte, 0, chunkHeaderSize+len(c.ms)*messagePrefixSize+len(c.payload))
-		}
-		buf = f.encodeChunk(buf[:0], c, uint32(f.size-begin))
-		if err := write(buf); err != nil {
+	begin, header := f.size, make([]byte, 0, chunkHeaderSize)
+	for i := range chunks {
+		in := &chunks[i]
+		c := streamChunk{first: in.Offset + 1, count: uint32(in.End - in.Offset), oldest: in.Oldest, newest: in.Newest,
+			length: uint32(len(in.Data)), sum: checksum(in.Data), back: uint32(f.size - begin)}
+		if err := write(c.append(header)); err != nil {
 			return err
 		}
+		if err := write(in.Data); err != nil {
+			return err
+		}
+		f.add(&c)
 	}
 	return nil
-}
-
-// encodeChunk encodes a chunk into buf, which must be empty, and records it in f. back is the
-// distance in bytes to the first chunk of the same append.
-func (f *streamFile) encodeChunk(buf []byte, m messageBatch, back uint32) []byte {
-	buf = append(buf, make([]byte, chunkHeaderSize)...)
-	for i, n := range m.size {
-		buf = binary.LittleEndian.AppendUint32(buf, n)
-		buf = binary.LittleEndian.AppendUint64(buf, uint64(m.ms[i]))
-		buf = append(buf, m.payload[:n]...)
-		m.payload = m.payload[n:]
-	}
-	content := buf[chunkHeaderSize:]
-	c := streamChunk{
-		first: m.first, count: uint32(len(m.size)), oldest: m.ms[0], newest: m.ms[len(m.ms)-1],
-		length: uint32(len(content)), sum: checksum(content), back: back,
-	}
-	c.append(buf[:0])
-	f.add(&c)
-	return buf
 }
 
 // write appends the bytes that fill produces to the file of f, and makes them durable. It creates

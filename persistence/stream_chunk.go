@@ -6,19 +6,18 @@ import (
 )
 
 // A stream file consists of a header, chunks of messages and, once the file is sealed, a chunk
-// table and a trailer. docs/storage-format.md specifies the encoding.
+// table and a trailer. Package stream encodes the body of a chunk.
+// docs/storage-format.md specifies the encoding.
 
 const (
-	streamMagic       = "LvrtStrm"
-	streamVersion     = 1
-	streamHeaderSize  = 32
-	chunkMagic        = 0x6b6e6843 // "Chnk"
-	chunkHeaderSize   = 48
-	messagePrefixSize = 12        // length and timestamp before each message
-	maxChunkPayload   = 256 << 10 // a larger message gets a chunk of its own
-	sealMagic         = "LvrtSeal"
-	sealEntrySize     = 24 // size of one entry of the chunk table
-	sealTrailerSize   = 40
+	streamMagic      = "LvrtStrm"
+	streamVersion    = 1
+	streamHeaderSize = 32
+	chunkMagic       = 0x6b6e6843 // "Chnk"
+	chunkHeaderSize  = 48
+	sealMagic        = "LvrtSeal"
+	sealEntrySize    = 24 // size of one entry of the chunk table
+	sealTrailerSize  = 40
 )
 
 func appendStreamHeader(dst []byte, id, first uint64) []byte {
@@ -72,34 +71,11 @@ func (c *streamChunk) parse(b []byte, remaining int64) bool {
 	c.length = binary.LittleEndian.Uint32(b[32:])
 	c.sum = binary.LittleEndian.Uint32(b[36:])
 	c.back = binary.LittleEndian.Uint32(b[40:])
-	return c.count > 0 && c.next() > c.first &&
-		int64(c.length) <= remaining && int64(c.count)*messagePrefixSize <= int64(c.length)
+	return c.count > 0 && c.first > 0 && c.next() > c.first && c.length > 0 && int64(c.length) <= remaining
 }
 
 // next returns the number of the first message after the chunk.
 func (c *streamChunk) next() uint64 { return c.first + uint64(c.count) }
-
-// visitMessages visits the messages in b, the body of the chunk. It returns false if b is corrupt.
-// An empty payload marks a message that was lost before it reached the file.
-func (c *streamChunk) visitMessages(b []byte, visit func(seq uint64, ms int64, payload []byte)) bool {
-	if len(b) != int(c.length) || checksum(b) != c.sum {
-		return false
-	}
-	for seq := c.first; seq < c.next(); seq++ {
-		if len(b) < messagePrefixSize {
-			return false
-		}
-		size := binary.LittleEndian.Uint32(b)
-		ms := int64(binary.LittleEndian.Uint64(b[4:]))
-		b = b[messagePrefixSize:]
-		if int64(size) > int64(len(b)) {
-			return false
-		}
-		visit(seq, ms, b[:size:size])
-		b = b[size:]
-	}
-	return len(b) == 0
-}
 
 // appendSeal appends the chunk table and the trailer that end a sealed file.
 func appendSeal(dst []byte, f *streamFile) []byte {

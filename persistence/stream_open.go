@@ -5,16 +5,22 @@ import (
 	"fmt"
 	"log/slog"
 	"sort"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
-// Open recovers one stream from its files. It truncates an append that a crash has torn, and
-// returns a *CorruptionError for any other corruption.
-func (s *Streams) Open(id uint64) (*Stream, error) {
+// Open implements stream.Directory. It truncates an append that a crash has torn, and returns a
+// *CorruptionError for any other corruption.
+func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
+	// New files may get the names of these, so their removal cannot wait. The backup then fails.
+	if err := s.removeNow(s.takeDeferredRemovals(id)); err != nil {
+		return nil, err
+	}
 	s.mu.Lock()
 	firsts := s.unopened[id]
 	delete(s.unopened, id)
 	s.mu.Unlock()
-	t := &Stream{streams: s, id: id, next: 1}
+	t := &Stream{streams: s, id: id}
 	for i, first := range firsts {
 		next := uint64(0)
 		if i+1 < len(firsts) {
@@ -22,7 +28,7 @@ func (s *Streams) Open(id uint64) (*Stream, error) {
 		}
 		f, err := t.load(first, next)
 		var corruption *CorruptionError
-		if errors.As(err, &corruption) && s.salvage {
+		if errors.As(err, &corruption) && (s.salvage || salvage) {
 			err = t.salvage(f, corruption)
 		}
 		if err != nil {
@@ -30,7 +36,6 @@ func (s *Streams) Open(id uint64) (*Stream, error) {
 		}
 		if f.next > f.first { // otherwise the file was empty or unreadable and has been removed
 			t.files = append(t.files, f)
-			t.next = f.next
 		}
 	}
 	return t, nil
@@ -135,6 +140,7 @@ func (s *Stream) scanChunks(f *streamFile, file File, size int64) (lastAppend in
 // truncateTornAppend verifies the chunks of the last append, any of which a crash may have torn,
 // and truncates the file at the first corrupt one. It deletes a file that has no chunks left.
 func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) error {
+	var buf []byte
 	n := len(f.chunks)
 	i := sort.Search(n, func(i int) bool { return f.chunks[i].at >= lastAppend })
 	for ; i < len(f.chunks); i++ {
@@ -142,7 +148,7 @@ func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) 
 		if i+1 < n {
 			c.end = f.chunks[i+1].at
 		}
-		err := s.readChunk(f, c, nil, func(uint64, int64, []byte) {})
+		_, err := s.readChunk(f, c, &buf)
 		if corruption := (*CorruptionError)(nil); errors.As(err, &corruption) {
 			f.drop(i)
 		} else if err != nil {
@@ -160,6 +166,9 @@ func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) 
 
 // add records a chunk at the end of the file.
 func (f *streamFile) add(c *streamChunk) {
+	if f.size == streamHeaderSize {
+		f.oldest = c.oldest
+	}
 	f.chunks = append(f.chunks, chunkRef{c.first, c.newest, f.size})
 	f.size += chunkHeaderSize + int64(c.length)
 	f.next, f.newest = c.next(), c.newest

@@ -3,78 +3,65 @@ package persistence
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 	"sort"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
-// Read visits messages in order, from number from to the end of its chunk (about 256 KiB). A
-// payload is valid only during the call, and is empty if the message was lost. scratch is used as
-// the buffer if it is large enough. next is the number of the first message not visited. For
-// corrupt messages, the error is a *CorruptionError and next is the first message after them. After
-// any other error, next equals from and a retry may succeed.
-func (s *Stream) Read(
-	from uint64, scratch []byte, visit func(seq uint64, ms int64, payload []byte),
-) (next uint64, err error) {
+// Read implements stream.Files. The error for corrupt messages is a *CorruptionError.
+func (s *Stream) Read(offset uint64, buf *[]byte) (stream.Page, error) {
+	seq := offset + 1
 	s.mu.Lock()
-	f := s.findLocked(from)
+	f := s.findLocked(seq)
 	s.mu.Unlock()
 	if f == nil {
-		return from, nil
+		return stream.Page{}, nil
 	}
 	c, err := s.locate(f, func(refs []chunkRef) int {
-		return sort.Search(len(refs), func(i int) bool { return refs[i].first > from }) - 1
+		return sort.Search(len(refs), func(i int) bool { return refs[i].first > seq }) - 1
 	})
-	if err == nil {
-		err = s.readChunk(f, c, scratch, func(seq uint64, ms int64, payload []byte) {
-			if seq >= from {
-				visit(seq, ms, payload)
-			}
-		})
+	if err != nil {
+		return stream.Page{Offset: offset, End: c.next - 1}, err
 	}
-	var corruption *CorruptionError
-	if err != nil && !errors.As(err, &corruption) {
-		return from, err
+	p, err := s.readChunk(f, c, buf)
+	if err == nil && p.End <= offset && c.next > seq { // data format 2 allowed a gap between the chunks of a file
+		return s.Read(c.next-1, buf)
 	}
-	return c.next, err
+	if err != nil {
+		p = stream.Page{Offset: offset, End: c.next - 1}
+	}
+	return p, err
 }
 
-// SeqAtTime returns the number of the first message with a timestamp of at least ms, in Unix
-// milliseconds. If there is none, it returns the number of the next message.
-func (s *Stream) SeqAtTime(ms int64) (seq uint64, err error) {
+// ChunkAtTime implements stream.Files. After a corruption it returns the start of the file.
+func (s *Stream) ChunkAtTime(ms int64) (offset uint64, found bool, err error) {
 	s.mu.Lock()
-	next := s.next
 	i := sort.Search(len(s.files), func(i int) bool { return s.files[i].newest >= ms })
 	if i == len(s.files) {
 		s.mu.Unlock()
-		return next, nil
+		return 0, false, nil
 	}
 	f := s.files[i]
 	s.mu.Unlock()
 	c, err := s.locate(f, func(refs []chunkRef) int {
 		return sort.Search(len(refs), func(i int) bool { return refs[i].newest >= ms })
 	})
-	if err != nil {
-		return f.first, err
-	}
-	seq = c.next
-	err = s.readChunk(f, c, nil, func(n uint64, arrivedAt int64, _ []byte) {
-		if arrivedAt >= ms {
-			seq = min(seq, n)
-		}
-	})
-	return seq, err
+	return c.first - 1, true, err
 }
 
-// chunkSpan is the byte range of a chunk in its file, and the number of the message after the
-// chunk.
+// chunkSpan is the byte range of a chunk in its file. first is the number of its first message, and
+// next that of the following chunk.
 type chunkSpan struct {
-	at, end int64
-	next    uint64
+	at, end     int64
+	first, next uint64
 }
 
 // locate returns the span of the chunk that the function which selects from the chunk table of f.
 func (s *Stream) locate(f *streamFile, which func(refs []chunkRef) int) (chunkSpan, error) {
 	s.mu.Lock()
-	refs, c := f.chunks, chunkSpan{end: f.size, next: f.next}
+	refs, c := f.chunks, chunkSpan{end: f.size, first: f.first, next: f.next}
 	s.mu.Unlock()
 	if len(refs) == 0 {
 		var err error
@@ -83,20 +70,38 @@ func (s *Stream) locate(f *streamFile, which func(refs []chunkRef) int) (chunkSp
 		}
 	}
 	i := min(max(which(refs), 0), len(refs)-1)
-	c.at = refs[i].at
+	c.at, c.first = refs[i].at, refs[i].first
 	if i+1 < len(refs) {
 		c.end, c.next = refs[i+1].at, refs[i+1].first
 	}
 	return c, nil
 }
 
-// loadChunks reads and caches the chunk table of a sealed file, evicting the table cached before.
-// If the table is corrupt, loadChunks rebuilds it from the chunk headers.
-func (s *Stream) loadChunks(f *streamFile) ([]chunkRef, error) {
+// maxLoadedTables limits the cached chunk tables of one stream. Readers that are spread over more
+// sealed files than this read a table for each chunk.
+const maxLoadedTables = 16
+
+// openForRead opens a file. A missing file is a corruption; the caller knows whether retention has
+// deleted it.
+func (s *Stream) openForRead(f *streamFile) (File, error) {
 	name := streamName(s.id, f.first)
 	file, err := s.streams.fs.OpenFile(name, false)
-	if err != nil {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, s.corruptionError(f, 0, "the file is missing")
+	case err != nil:
 		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	return file, nil
+}
+
+// loadChunks reads and caches the chunk table of a sealed file. If the table is corrupt, loadChunks
+// rebuilds it from the chunk headers.
+func (s *Stream) loadChunks(f *streamFile) ([]chunkRef, error) {
+	name := streamName(s.id, f.first)
+	file, err := s.openForRead(f)
+	if err != nil {
+		return nil, err
 	}
 	defer file.Close()
 	size, err := file.Size()
@@ -106,7 +111,7 @@ func (s *Stream) loadChunks(f *streamFile) ([]chunkRef, error) {
 	refs := f.readTable(file, size)
 	if refs == nil {
 		walked := &streamFile{first: f.first, next: f.first}
-		if _, err := s.scanChunks(walked, file, f.size); err != nil {
+		if _, err := s.scanChunks(walked, file, min(f.size, size)); err != nil {
 			return nil, err
 		}
 		if refs = walked.chunks; walked.next != f.next {
@@ -115,10 +120,13 @@ func (s *Stream) loadChunks(f *streamFile) ([]chunkRef, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.loaded != nil && s.loaded != f {
-		s.loaded.chunks = nil
+	if f.chunks = refs; !slices.Contains(s.loaded, f) {
+		s.loaded = append(s.loaded, f)
 	}
-	f.chunks, s.loaded = refs, f
+	if len(s.loaded) > maxLoadedTables {
+		s.loaded[0].chunks = nil
+		s.loaded = slices.Delete(s.loaded, 0, 1)
+	}
 	return refs, nil
 }
 
@@ -136,29 +144,22 @@ func (f *streamFile) readTable(file File, size int64) []chunkRef {
 	return seal.parseChunks(table, f.size)
 }
 
-// readChunk reads and verifies one chunk, and visits its messages.
-func (s *Stream) readChunk(
-	f *streamFile, span chunkSpan, scratch []byte, visit func(seq uint64, ms int64, payload []byte),
-) error {
-	name := streamName(s.id, f.first)
-	file, err := s.streams.fs.OpenFile(name, false)
+// readChunk reads one chunk into *buf and verifies it.
+func (s *Stream) readChunk(f *streamFile, span chunkSpan, buf *[]byte) (stream.Page, error) {
+	file, err := s.openForRead(f)
 	if err != nil {
-		return fmt.Errorf("read %s: %w", name, err)
+		return stream.Page{}, err
 	}
 	defer file.Close()
-	b := scratch[:0]
-	if n := int(span.end - span.at); n <= cap(b) {
-		b = b[:n]
-	} else {
-		b = make([]byte, n)
-	}
-	if _, err := file.ReadAt(b, span.at); err != nil {
-		return fmt.Errorf("read %s: %w", name, err)
+	b := slices.Grow((*buf)[:0], int(span.end-span.at))[:span.end-span.at]
+	*buf = b
+	n, err := readSome(file, b, span.at)
+	if err != nil {
+		return stream.Page{}, fmt.Errorf("read %s: %w", streamName(s.id, f.first), err)
 	}
 	var c streamChunk
-	if len(b) < chunkHeaderSize || !c.parse(b, int64(len(b))-chunkHeaderSize) ||
-		!c.visitMessages(b[chunkHeaderSize:chunkHeaderSize+int(c.length)], visit) {
-		return s.corruptionError(f, span.at, "a chunk of messages is corrupt")
+	if !c.parse(b[:n], int64(n)-chunkHeaderSize) || checksum(b[chunkHeaderSize:][:c.length]) != c.sum {
+		return stream.Page{}, s.corruptionError(f, span.at, "a chunk of messages is corrupt")
 	}
-	return nil
+	return stream.Page{Offset: c.first - 1, End: c.next() - 1, Data: b[chunkHeaderSize:][:c.length]}, nil
 }

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +11,8 @@ import (
 	"os"
 	"slices"
 	"testing"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
 // streamTest holds a stream and its expected contents.
@@ -42,7 +45,51 @@ func openStream(fsys FS, salvage bool) (*Stream, error) {
 	if err != nil {
 		return nil, err
 	}
-	return all.Open(7)
+	files, err := all.Open(7, false)
+	if err != nil {
+		return nil, err
+	}
+	return files.(*Stream), nil
+}
+
+// messagePrefixSize is the size of the length and the timestamp before each message of a chunk.
+const messagePrefixSize = 12
+
+// appendMessages appends messages from the number first on, in chunks of up to 256 KiB.
+func appendMessages(s stream.Files, first uint64, begin bool, ms []int64, sizes []uint32, payloads []byte) error {
+	var chunks []stream.Chunk
+	for i, size := range sizes {
+		offset := first - 1 + uint64(i)
+		if i == 0 || len(chunks[len(chunks)-1].Data)+int(size) > 256<<10 {
+			chunks = append(chunks, stream.Chunk{Page: stream.Page{Offset: offset}, Oldest: ms[i]})
+		}
+		c := &chunks[len(chunks)-1]
+		c.Data = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(c.Data, size), uint64(ms[i]))
+		c.Data, payloads = append(c.Data, payloads[:size]...), payloads[size:]
+		c.End, c.Newest = offset+1, ms[i]
+	}
+	return s.Append(chunks, begin)
+}
+
+// readMessages visits the messages from the number from to the end of its chunk. next is the number of
+// the first message that it neither visited nor found corrupt.
+func readMessages(s stream.Files, from uint64, visit func(seq uint64, ms int64, payload []byte)) (next uint64, err error) {
+	p, err := s.Read(from-1, new([]byte))
+	for b := range p.Batches() {
+		if b.Offset+1 >= from {
+			visit(b.Offset+1, b.Time, b.Data)
+		}
+	}
+	return max(p.End+1, from), err
+}
+
+// fileStarts returns the number of the first message of each file, and that of the next message.
+func fileStarts(s stream.Files) (firsts []uint64, next uint64) {
+	next = 1
+	for _, g := range s.Segments() {
+		firsts, next = append(firsts, g.Start+1), g.End+1
+	}
+	return firsts, next
 }
 
 // append adds n messages of the given size. The timestamp of each is 1000 times its number.
@@ -57,7 +104,7 @@ func (x *streamTest) append(n, size int, begin bool) error {
 		ms, sizes, all = append(ms, int64(x.next)*1000), append(sizes, uint32(size)), append(all, p...)
 		x.next++
 	}
-	err := x.s.Append(first, begin, ms, sizes, all)
+	err := appendMessages(x.s, first, begin, ms, sizes, all)
 	if err != nil {
 		x.next = first
 	}
@@ -76,7 +123,7 @@ func (x *streamTest) check(s *Stream, from uint64) {
 	x.t.Helper()
 	seq := from
 	for seq < x.next {
-		next, err := s.Read(seq, nil, func(n uint64, ms int64, payload []byte) {
+		next, err := readMessages(s, seq, func(n uint64, ms int64, payload []byte) {
 			if n != seq || ms != x.times[n] || !bytes.Equal(payload, x.payloads[n]) {
 				x.t.Fatalf("message %d at %d, want %d", n, ms, seq)
 			}
@@ -86,7 +133,7 @@ func (x *streamTest) check(s *Stream, from uint64) {
 			x.t.Fatalf("read from %d: next %d, %v", seq, next, err)
 		}
 	}
-	if next, err := s.Read(x.next, nil, func(uint64, int64, []byte) { x.t.Fatal("visited a message after the last") }); next != x.next || err != nil {
+	if next, err := readMessages(s, x.next, func(uint64, int64, []byte) { x.t.Fatal("visited a message after the last") }); next != x.next || err != nil {
 		x.t.Fatal(next, err)
 	}
 }
@@ -104,18 +151,19 @@ func TestStreamRoundTrip(t *testing.T) {
 		}
 		for _, seq := range []uint64{1, 2, 3, 4, 999, 2003, 2004, 2010} {
 			for _, ms := range []int64{int64(seq)*1000 - 500, int64(seq) * 1000} {
-				if got, err := x.s.SeqAtTime(ms); got != seq || err != nil {
-					t.Fatalf("SeqAtTime(%d): %d, %v", ms, got, err)
+				offset, found, err := x.s.ChunkAtTime(ms)
+				p, _ := x.s.Read(offset, new([]byte))
+				if !found || err != nil || p.Offset != offset || seq <= p.Offset || seq > p.End {
+					t.Fatalf("ChunkAtTime(%d): %d to %d, %v", ms, offset, p.End, err)
 				}
 			}
 		}
-		if got, err := x.s.SeqAtTime(1 << 60); got != x.next || err != nil {
-			t.Fatal(got, err)
+		if _, found, err := x.s.ChunkAtTime(1 << 60); found || err != nil {
+			t.Fatal(found, err)
 		}
-		var firsts []uint64
-		next := x.s.Segments(func(first uint64, size, newest int64) { firsts = append(firsts, first, uint64(newest)) })
-		if fmt.Sprint(firsts, next) != "[1 2003000 2004 2010000] 2011" {
-			t.Fatal(firsts, next)
+		if all := x.s.Segments(); len(all) != 2 || all[0].Newest != 2003000 || all[1].Start != 2003 ||
+			all[1].End != 2010 || all[1].Oldest != 2004000 || all[1].Newest != 2010000 {
+			t.Fatalf("%+v", all)
 		}
 		x.s = x.open()
 	}
@@ -137,7 +185,7 @@ func TestStreamTrim(t *testing.T) {
 		first uint64
 		files int
 	}{{10, 4}, {11, 3}, {30, 2}, {31, 1}, {40, 1}, {^uint64(0), 0}} {
-		if err := x.s.Trim(c.first); err != nil {
+		if err := x.s.Trim(c.first - 1); err != nil {
 			t.Fatal(err)
 		}
 		names, _ := x.fs.ReadDir(streamDir)
@@ -158,7 +206,7 @@ func TestStreamGap(t *testing.T) {
 	x.mustAppend(10, 10, false)
 	for range 2 {
 		var got []uint64
-		_, err := x.s.Read(11, nil, func(seq uint64, _ int64, _ []byte) { got = append(got, seq) })
+		_, err := readMessages(x.s, 11, func(seq uint64, _ int64, _ []byte) { got = append(got, seq) })
 		if err != nil || len(got) != 10 || got[0] != 21 {
 			t.Fatal(got, err)
 		}
@@ -196,7 +244,7 @@ func TestStreamPowerCut(t *testing.T) {
 			y.payloads, y.times = maps.Clone(x.payloads), maps.Clone(x.times)
 			y.fs = x.fs.Crash(rand.New(rand.NewPCG(seed, uint64(cut))))
 			y.s = y.open()
-			y.next = y.s.Segments(func(uint64, int64, int64) {})
+			_, y.next = fileStarts(y.s)
 			if y.next < confirmed {
 				t.Fatalf("cut at %d, seed %d: the stream ends at %d, want %d at least", cut, seed, y.next, confirmed)
 			}
@@ -263,7 +311,7 @@ func TestStreamFirstAppendTorn(t *testing.T) {
 	x.mustAppend(10, 100, true)
 	flipBit(t, x.fs, streamName(7, 11), streamHeaderSize+chunkHeaderSize)
 	x.s = x.open()
-	if next, err := x.s.Read(11, nil, nil); next != 11 || err != nil {
+	if next, err := readMessages(x.s, 11, nil); next != 11 || err != nil {
 		t.Fatal(next, err)
 	}
 	x.next = 31
@@ -318,9 +366,7 @@ func TestStreamSalvage(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				var firsts []uint64
-				s.Segments(func(first uint64, _, _ int64) { firsts = append(firsts, first) })
-				if !slices.Equal(firsts, tt.want) {
+				if firsts, _ := fileStarts(s); !slices.Equal(firsts, tt.want) {
 					t.Errorf("files begin with messages %v, want %v", firsts, tt.want)
 				}
 				x.check(s, 31)
@@ -329,15 +375,15 @@ func TestStreamSalvage(t *testing.T) {
 	}
 }
 
-// At most one sealed file's chunk table is in memory, whatever is read and trimmed.
-func TestStreamCachesOneChunkTable(t *testing.T) {
+// Few chunk tables of sealed files are in memory, whatever is read and trimmed.
+func TestStreamCachesFewChunkTables(t *testing.T) {
 	x := newStreamTest(t)
-	for range 10 {
+	for range 40 {
 		x.mustAppend(10, 100, true)
 	}
 	for first := uint64(1); first < 60; first += 10 {
 		x.check(x.s, first+10)
-		if err := x.s.Trim(first + 10); err != nil {
+		if err := x.s.Trim(first + 9); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -347,7 +393,7 @@ func TestStreamCachesOneChunkTable(t *testing.T) {
 			loaded++
 		}
 	}
-	if loaded > 1 {
+	if loaded > maxLoadedTables {
 		t.Errorf("the chunks of %d sealed files are in memory", loaded)
 	}
 }
@@ -377,7 +423,7 @@ func TestStreamCorruption(t *testing.T) {
 	x.check(x.open(), 1)
 	flip(1000)
 	s := x.open()
-	next, err := s.Read(1, nil, func(uint64, int64, []byte) { t.Fatal("visited a message of a corrupt chunk") })
+	next, err := readMessages(s, 1, func(uint64, int64, []byte) { t.Fatal("visited a message of a corrupt chunk") })
 	var corruption *CorruptionError
 	if !errors.As(err, &corruption) || corruption.File != name || corruption.Offset != streamHeaderSize ||
 		next < 2 || next > 2000 {
@@ -385,7 +431,7 @@ func TestStreamCorruption(t *testing.T) {
 	}
 	x.check(s, next)
 	flip(streamHeaderSize + 2) // the chunk header
-	if next, err = x.open().Read(1, nil, nil); !errors.As(err, &corruption) || next != 2001 {
+	if next, err = readMessages(x.open(), 1, nil); !errors.As(err, &corruption) || next != 2001 {
 		t.Fatal(next, err) // the chunk table is corrupt too
 	}
 	flip(0)
@@ -407,9 +453,9 @@ func TestStreamsLeftUnopened(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, id := range []uint64{3, 1, 2} {
-		s, err := all.Open(id)
+		s, err := all.Open(id, false)
 		if err == nil {
-			err = s.Append(1, true, []int64{5}, []uint32{1}, []byte("x"))
+			err = appendMessages(s, 1, true, []int64{5}, []uint32{1}, []byte("x"))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -418,14 +464,14 @@ func TestStreamsLeftUnopened(t *testing.T) {
 	if all, err = OpenStreams(fsys, false, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
-	s, err := all.Open(2)
+	s, err := all.Open(2, false)
 	if err != nil || fmt.Sprint(all.Unopened()) != "[1 3]" {
 		t.Fatal(all.Unopened(), err)
 	}
 	if err := s.Trim(^uint64(0)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Read(1, nil, nil); err != nil {
+	if _, err := readMessages(s, 1, nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, ok := parseStreamName("0000000000000003-0000000000000001.sex"); ok {
@@ -460,17 +506,17 @@ func FuzzStream(f *testing.F) {
 			return
 		}
 		for seq := uint64(1); ; {
-			next, err := s.Read(seq, nil, func(uint64, int64, []byte) {})
+			next, err := readMessages(s, seq, func(uint64, int64, []byte) {})
 			if next <= seq || err != nil && next == 0 {
 				break
 			}
 			seq = next
 		}
-		s.SeqAtTime(2000)
-		n := s.Segments(func(uint64, int64, int64) {})
-		if s.Append(n, false, []int64{1}, []uint32{1}, []byte("x")) == nil {
+		s.ChunkAtTime(2000)
+		_, n := fileStarts(s)
+		if appendMessages(s, n, false, []int64{1}, []uint32{1}, []byte("x")) == nil {
 			seen := false
-			s.Read(n, nil, func(seq uint64, _ int64, _ []byte) { seen = seen || seq == n })
+			readMessages(s, n, func(seq uint64, _ int64, _ []byte) { seen = seen || seq == n })
 			if !seen {
 				t.Fatalf("message %d cannot be read back", n)
 			}

@@ -60,7 +60,7 @@ func (b *Batch) move(o *op) {
 func (q *Queue) wouldAccept(m *Message) bool {
 	l := q.state.config.Limit
 	if q.closed || l == nil || l.Overflow == DropHead {
-		return !q.closed
+		return !q.closed && (q.stream == nil || !q.stream.failed)
 	}
 	return !q.state.wouldOverflow(int64(len(m.Body)))
 }

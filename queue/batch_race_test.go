@@ -38,7 +38,6 @@ type asyncScheduler struct{ wg sync.WaitGroup }
 func (s *asyncScheduler) ScheduleTasks(*Queue)           {}
 func (s *asyncScheduler) ScheduleTick(*Queue, time.Time) {}
 func (s *asyncScheduler) SchedulePageIn(q *Queue)        { s.wg.Go(q.PageIn) }
-func (s *asyncScheduler) ScheduleArchive(q *Queue)       { s.wg.Go(q.Archive) }
 func (s *asyncScheduler) Now() time.Time                 { return time.Now() }
 func (s *asyncScheduler) AfterFunc(d time.Duration, f func()) func() bool {
 	return time.AfterFunc(d, f).Stop

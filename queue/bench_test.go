@@ -26,7 +26,6 @@ type nullScheduler struct{}
 func (nullScheduler) ScheduleTasks(*Queue)                        {}
 func (nullScheduler) ScheduleTick(*Queue, time.Time)              {}
 func (nullScheduler) SchedulePageIn(*Queue)                       {}
-func (nullScheduler) ScheduleArchive(*Queue)                      {}
 func (nullScheduler) Now() time.Time                              { return time.Time{} }
 func (nullScheduler) AfterFunc(time.Duration, func()) func() bool { return nil }
 

@@ -17,14 +17,17 @@ func (q *Queue) HoldUnclaimed(seqs []uint64) *Consumer {
 
 // Claim transfers message seq from the placeholder returned by HoldUnclaimed to c, under the
 // delivery ID that the client knows. c must be attached but not started. Claim returns false if the
-// placeholder no longer holds the message. Claiming may leave gaps in the delivery IDs of c.
+// placeholder no longer holds the message. Claiming may leave gaps in the delivery IDs of c. A stream
+// ignores the placeholder.
 func (q *Queue) Claim(c *Consumer, id, seq uint64, unclaimed *Consumer) (ok bool) {
 	q.runPass(func(w *workspace) {
-		if c.started || c.released || unclaimed.released || id == 0 || seq == 0 {
+		if c.started || c.released || unclaimed.released && q.stream == nil || id == 0 || seq == 0 {
 			return
 		}
 		q.apply(w, &command{Kind: doClaim, Slot: c.slot, From: id, To: seq, Size: unclaimed.slot})
-		ok = w.fx.N == 1
+		if ok = w.fx.N == 1; ok && c.reader != nil {
+			c.reader.sent = max(c.reader.sent, seq)
+		}
 	})
 	return ok
 }

@@ -46,6 +46,7 @@ type ConsumerTransfer struct {
 	Started, Shared, Ended bool
 	Active                 bool   // not waiting for a single active consumer to leave
 	LastID                 uint64 // ID of the last delivery that the sink accepted
+	NextSeq                uint64 // see Consumer.NextSeq
 	Unacked                []UnackedDelivery
 }
 
@@ -71,7 +72,7 @@ func (q *Queue) transferState(c *Consumer) ConsumerTransfer {
 		return t
 	}
 	cs := q.state.consumers[c.slot]
-	t.LastID, t.Active = cs.sent, cs.level != nil && !cs.passive
+	t.LastID, t.Active, t.NextSeq = cs.sent, cs.level != nil && !cs.passive, c.nextSeq()
 	for id := cs.firstSent(1, cs.sent); id != 0; id = cs.firstSent(id+1, cs.sent) {
 		t.Unacked = append(t.Unacked, UnackedDelivery{id, cs.seq(id)})
 	}
@@ -120,14 +121,18 @@ type Successor interface {
 // A message whose dead letter is being published becomes ready again, as it would after a crash.
 func (q *Queue) Convert(remote Remote, to Successor) (converted bool) {
 	q.runExclusivePass(func(w *workspace) {
-		if q.closed || len(q.pages.gets) > 0 {
+		if q.closed || len(q.pages.gets) > 0 || q.stream != nil && q.stream.failed {
 			return
 		}
 		q.now(w)
-		q.exportMessages(w, to)
-		q.exportKeys(w, to)
-		q.exportDeliveries(w, to)
-		to.Begin(q.state.index.tail)
+		if q.stream != nil {
+			q.exportStream(to)
+		} else {
+			q.exportMessages(w, to)
+			q.exportKeys(w, to)
+			q.exportDeliveries(w, to)
+		}
+		to.Begin(q.nextSeq())
 		for _, c := range q.consumers {
 			if c != nil {
 				q.exportConsumer(c, to)
@@ -253,6 +258,9 @@ func (q *Queue) exportConsumer(c *Consumer, to Successor) {
 // persistent. Call it first with from = 1, then with the returned next until that is 0. Persist may
 // block on disk I/O.
 func (q *Queue) Persist(from uint64) (next uint64, err error) {
+	if q.stream != nil { // a stream has no transient messages
+		return 0, nil
+	}
 	if from == 1 {
 		q.configure(func() { q.logged, q.persistAll = true, true })
 	}

@@ -102,8 +102,7 @@ func (q *Queue) delete(w *workspace) int {
 	n := q.removeAll(w, doDrop)
 	if q.stream != nil {
 		n = 0
-		q.trimArchive(^uint64(0))
-		q.dropOffsets(w)
+		q.deleteStream(w)
 	}
 	q.settledRange = seqRange{} // the tombstone supersedes this control record
 	if q.logged {

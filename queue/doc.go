@@ -1,7 +1,7 @@
 // Package queue implements classic queues, quorum queues and streams: it keeps messages in order,
 // delivers them to consumers, and handles acknowledgements, expiry, length limits and
 // dead-lettering. It does not route messages, encode protocol frames or open files. The broker
-// supplies those services through Sink, Log, StreamArchive and Scheduler.
+// supplies those services through Sink, Log, stream.Store and Scheduler.
 //
 // # Types
 //
@@ -19,7 +19,8 @@
 //     refer to these delivery IDs. After a failover, consumers reclaim their unacknowledged
 //     deliveries under the same IDs; see Queue.HoldUnclaimed.
 //   - A stream is a queue that keeps messages after they are acknowledged. Each of its consumers
-//     reads from its own position. Older messages move from the log to a StreamArchive.
+//     reads from its own position. Its messages are in a stream.Store, and other protocols write to it
+//     through a stream.Leader; see Queue.ConnectStream.
 //   - A proxy is a Queue that stands in for a queue on another node and forwards every operation to
 //     a Remote.
 //
@@ -79,7 +80,7 @@
 // Queue.mu guards the queue's state machine, its in-memory contents and its consumers. While
 // holding it, the package calls only methods that copy their arguments and return without blocking:
 // those of Sink, Scheduler and Append, and Log.Begin, Log.Cached and Log.Notify. Bodies are read
-// from disk without the mutex, and only by PageIn, TakeTasks, Archive, Persist, Browse and
+// from disk without the mutex, and only by PageIn, TakeTasks, Persist, Browse and
 // HeadProperties.
 //
 // This package is not part of Leveret's Go API; see package server.

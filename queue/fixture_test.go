@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // memoryLog is an in-memory Log. It keeps every record and control record in order, counts live
@@ -257,20 +258,18 @@ func (a *memoryAppend) Commit() uint64 {
 // testScheduler records the requests of queues so that tests can run them explicitly. It is also a
 // Clock that moves only when told to.
 type testScheduler struct {
-	now      time.Time
-	tasks    []*Queue
-	ticks    map[*Queue]time.Time
-	pageIns  []*Queue
-	archives []*Queue
+	now     time.Time
+	tasks   []*Queue
+	ticks   map[*Queue]time.Time
+	pageIns []*Queue
 }
 
 func newTestScheduler() *testScheduler {
 	return &testScheduler{now: time.Now(), ticks: map[*Queue]time.Time{}}
 }
 
-func (s *testScheduler) ScheduleTasks(q *Queue)   { s.tasks = append(s.tasks, q) }
-func (s *testScheduler) SchedulePageIn(q *Queue)  { s.pageIns = append(s.pageIns, q) }
-func (s *testScheduler) ScheduleArchive(q *Queue) { s.archives = append(s.archives, q) }
+func (s *testScheduler) ScheduleTasks(q *Queue)  { s.tasks = append(s.tasks, q) }
+func (s *testScheduler) SchedulePageIn(q *Queue) { s.pageIns = append(s.pageIns, q) }
 func (s *testScheduler) ScheduleTick(q *Queue, at time.Time) {
 	if s.ticks[q] = at; at.IsZero() {
 		delete(s.ticks, q)
@@ -298,15 +297,6 @@ func (s *testScheduler) runPageIns() {
 		q := s.pageIns[0]
 		s.pageIns = s.pageIns[1:]
 		q.PageIn()
-	}
-}
-
-// runArchives runs the scheduled archive jobs.
-func (s *testScheduler) runArchives() {
-	for len(s.archives) > 0 {
-		q := s.archives[0]
-		s.archives = s.archives[1:]
-		q.Archive()
 	}
 }
 
@@ -365,12 +355,11 @@ func (s *testSink) take() []string {
 
 // fixture is a queue with a fake log and scheduler.
 type fixture struct {
-	t            *testing.T
-	sched        *testScheduler
-	log          *memoryLog
-	q            *Queue
-	archive      StreamArchive // for streams
-	archiveBatch int64         // bytes archived per batch; 0 means the default
+	t     *testing.T
+	sched *testScheduler
+	log   *memoryLog
+	q     *Queue
+	files *persistence.MemoryFS // the segment files of streams; created on first use
 	// rules applies to the fixture's queues. With Rules43, quorum queues also get priorities.
 	rules      Rules
 	replicated bool
@@ -396,15 +385,17 @@ func (f *fixture) queue(id uint64, durable bool, args message.Table) *Queue {
 		f.t.Fatal(err)
 	}
 	o := Options{ID: id, VHost: "/", Name: "q", Durable: durable, Arguments: a, Log: f.log, Clock: f.sched,
-		Scheduler: f.sched, Archive: f.archive, Rules: f.rules, Replicated: f.replicated}
+		Scheduler: f.sched, Rules: f.rules, Replicated: f.replicated}
 	if f.rules == Rules43 && a.Type == "quorum" {
 		o.Arguments.MaxPriority = 31
 	}
-	q := New(o)
-	if f.archiveBatch > 0 {
-		q.stream.archive.batchBytes, q.stream.archive.threshold = f.archiveBatch, f.archiveBatch
+	if a.Type == "stream" {
+		if f.files == nil {
+			f.files = persistence.NewMemoryFS()
+		}
+		o.Stream = f.openStore(id)
 	}
-	return q
+	return New(o)
 }
 
 var testRoute = []byte("\x01x\x03key")

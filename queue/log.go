@@ -41,7 +41,7 @@ const (
 	ControlTombstone    = 4 // the queue is deleted
 	ControlDelivered    = 5 // messages x through x+y were sent to consumers; only if the queue counts requeues
 	ControlDeadLettered = 6 // message x was dead-lettered for reason y, and no queue has accepted it yet
-	ControlOffset       = 7 // the trackedOffset with index x now points to message y
+	ControlOffset       = 7 // only read: in data format 2, the tracked offset with index x points to message y
 )
 
 // Flags of a stored record.

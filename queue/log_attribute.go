@@ -5,14 +5,16 @@ import "encoding/binary"
 // attribute is metadata stored with a record so that recovery need not read the payload. Each field
 // is written only if a queue needs it. Times are in Unix milliseconds.
 type attribute struct {
-	deadline        int64  // 0 means none
-	headSize        int    // payload bytes that precede the body; 0 if not stored
-	priority        uint8  // as published; each queue caps it at its own maximum
-	key             string // deduplication key
-	keyTime         int64  // publish time, stored together with key
-	time            int64  // publish time of a stream message; 0 if not stored
-	consumerTag     string // the consumer whose stream offset this record tracks
-	defaultPriority bool   // the target queues apply a default priority; not stored
+	deadline        int64       // 0 means none
+	headSize        int         // payload bytes that precede the body; 0 if not stored
+	priority        uint8       // as published; each queue caps it at its own maximum
+	key             string      // deduplication key
+	keyTime         int64       // publish time, stored together with key
+	time            int64       // publish time of a stream message; 0 if not stored
+	count           uint32      // number of messages in a stream's batch; 0 for any other record
+	state           *stateValue // the contents of a stream's state record
+	consumerTag     string      // only read: the consumer whose offset a record of data format 2 tracks
+	defaultPriority bool        // the target queues apply a default priority; not stored
 }
 
 // Each field of an encoded attribute starts with one of these type bytes. Integers are
@@ -24,9 +26,22 @@ const (
 	attrKey      = 4 // 8 bytes publish time, 1 byte length, the key
 	attrTime     = 5 // 8 bytes
 	attrTag      = 6 // 1 byte length, the tag
+	attrCount    = 7 // 4 bytes; always the first field
+	attrState    = 8 // 1 byte kind, 8 bytes value, 1 byte length, the name; always the only field
 )
 
+// MessageCount returns how many sequence numbers the record with this attribute takes.
+func MessageCount(attr []byte) uint64 {
+	if len(attr) >= 5 && attr[0] == attrCount {
+		return uint64(max(binary.LittleEndian.Uint32(attr[1:]), 1))
+	}
+	return 1
+}
+
 func (a *attribute) append(dst []byte) []byte {
+	if a.count != 0 {
+		dst = binary.LittleEndian.AppendUint32(append(dst, attrCount), a.count)
+	}
 	if a.deadline != 0 {
 		dst = binary.LittleEndian.AppendUint64(append(dst, attrDeadline), uint64(a.deadline))
 	}
@@ -43,8 +58,9 @@ func (a *attribute) append(dst []byte) []byte {
 	if a.time != 0 {
 		dst = binary.LittleEndian.AppendUint64(append(dst, attrTime), uint64(a.time))
 	}
-	if a.consumerTag != "" {
-		dst = append(append(dst, attrTag, byte(len(a.consumerTag))), a.consumerTag...)
+	if s := a.state; s != nil {
+		dst = binary.LittleEndian.AppendUint64(append(dst, attrState, byte(s.kind)), s.value)
+		dst = append(append(dst, byte(len(s.name))), s.name...)
 	}
 	return dst
 }
@@ -74,6 +90,13 @@ func parseAttribute(b []byte) attribute {
 			a.keyTime = int64(binary.LittleEndian.Uint64(b[1:]))
 			a.key = string(b[10 : 10+int(b[9])])
 			b = b[10+int(b[9]):]
+		case len(b) >= 5 && b[0] == attrCount:
+			a.count = binary.LittleEndian.Uint32(b[1:])
+			b = b[5:]
+		case len(b) >= 11 && b[0] == attrState && len(b) >= 11+int(b[10]):
+			key := stateKey{stateKind(b[1]), string(b[11 : 11+int(b[10])])}
+			a.state = &stateValue{key, binary.LittleEndian.Uint64(b[2:])}
+			b = b[11+int(b[10]):]
 		default:
 			return a
 		}

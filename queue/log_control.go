@@ -52,15 +52,15 @@ func (q *Queue) isRangeEmpty(from, to uint64) bool {
 	return false
 }
 
-// flushControl writes the pending settled range and stream offsets to the append, and releases the
+// flushControl writes the pending settled range and state records to the append, and releases the
 // records of evicted deduplication keys.
 func (q *Queue) flushControl(w *workspace) {
 	if q.settledRange.from != 0 {
 		w.append().Control(ControlSettle, q.opt.ID, q.settledRange.from, q.settledRange.to)
 		q.settledRange = seqRange{}
 	}
-	if q.stream != nil {
-		q.flushOffsets(w)
+	if q.stream != nil && len(q.stream.table.dirty) > 0 {
+		q.storeState(w)
 	}
 	if q.keys != nil {
 		q.releaseKeys(w)

@@ -14,11 +14,7 @@ func (q *Queue) VisitLive(visit func(pos uint64, size uint32)) {
 	}
 	q.keys.visitLive(visit)
 	if q.stream != nil {
-		for _, t := range q.stream.offsets.list {
-			if t.entry.loc != 0 {
-				visit(t.entry.loc, t.entry.size)
-			}
-		}
+		q.stream.visitLive(visit)
 	}
 }
 
@@ -69,15 +65,15 @@ var liveRefsPool = sync.Pool{New: func() any { return new([]uint64) }}
 // rewriteControl writes the control records for a relocated record again. They must follow that
 // record, which has just been copied to the end of the log.
 func (q *Queue) rewriteControl(seq uint64, e *entry) {
-	if seq >= auxIndexBase && q.stream == nil {
+	if s := q.stream; s != nil {
+		if r := s.table.byIndex[seq]; r != nil && seq < StreamStateBase { // recovery has not rewritten it yet
+			a := q.opt.Log.Begin()
+			a.Control(ControlOffset, q.opt.ID, seq, r.value+1)
+			a.Commit()
+		}
 		return
 	}
 	if seq >= auxIndexBase {
-		if t := q.stream.offsets.at(seq); t.next > 0 {
-			a := q.opt.Log.Begin()
-			a.Control(ControlOffset, q.opt.ID, seq, t.next)
-			a.Commit()
-		}
 		return
 	}
 	why := q.state.deadLetters.reasons[seq]
@@ -98,17 +94,14 @@ func (q *Queue) rewriteControl(seq uint64, e *entry) {
 }
 
 // entryAt returns the entry with log index seq if its record is at pos, and nil otherwise. The
-// entry may be that of a message, a deduplication key or a tracked offset.
+// entry may be that of a message, a deduplication key or a state record.
 func (q *Queue) entryAt(pos, seq uint64) *entry {
 	e := q.state.index.entry(seq)
 	switch {
-	case seq < auxIndexBase || q.closed:
-	case q.stream == nil:
+	case q.stream != nil:
+		e = q.stream.entryOf(seq)
+	case seq >= auxIndexBase && !q.closed:
 		e = q.keys.find(seq - auxIndexBase)
-	default:
-		if t := q.stream.offsets.at(seq); t != nil {
-			e = &t.entry
-		}
 	}
 	if e != nil && e.loc == pos {
 		return e

@@ -1,14 +1,16 @@
 package queue
 
+import "github.com/leveretmq/leveret/stream"
+
 // Restore adds a record found in the log during recovery. It may be called again for the same index
 // with the position of a newer copy. Until FinishRestore, only one goroutine may use the queue.
 func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr []byte) {
+	if q.stream != nil {
+		q.restoreStreamRecord(entry{loc: pos, size: size}, index, attr)
+		return
+	}
 	if index >= auxIndexBase {
-		if q.stream != nil {
-			q.restoreOffset(index, pos, size, attr)
-		} else {
-			q.restoreKey(index-auxIndexBase, pos, size, attr)
-		}
+		q.restoreKey(index-auxIndexBase, pos, size, attr)
 		return
 	}
 	q.logged = q.logged || q.opt.Log != nil // a transient queue with records from Persist needs a tombstone
@@ -30,9 +32,6 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 	e.meta |= headMeta(a.headSize) | uint32(min(a.priority, q.opt.Arguments.MaxPriority))<<priorityShift
 	q.state.restore(index, e, deadline)
 	q.live.add(1, size, e.meta)
-	if q.stream != nil {
-		q.stream.restored = append(q.stream.restored, seqTime{index, a.time})
-	}
 	if a.key != "" && q.state.dedup != nil {
 		q.state.dedup.restore(index, a.key, q.fromUnixMilli(a.keyTime))
 	}
@@ -40,6 +39,10 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 
 // RestoreSettled removes the messages with sequence numbers in [from, to] during recovery.
 func (q *Queue) RestoreSettled(from, to uint64) {
+	if q.stream != nil {
+		q.restoreStreamSettled(from, to)
+		return
+	}
 	s := q.state
 	if to != ^uint64(0) {
 		defer s.index.raiseTail(to + 1)
@@ -73,11 +76,8 @@ func (q *Queue) RestoreControl(kind uint8, a, b uint64) {
 	case ControlDeadLettered:
 		q.state.noteReason(a, deadLetterReason(b))
 	case ControlOffset:
-		if q.stream == nil {
-			return
-		}
-		if t := q.stream.offsets.at(a); t != nil {
-			t.next = max(t.next, b)
+		if q.stream != nil {
+			q.stream.table.restoreOffset(a, b)
 		}
 	}
 }
@@ -88,12 +88,16 @@ func (q *Queue) RestoreControl(kind uint8, a, b uint64) {
 // kept, because the backing queue of an exchange has its consumer attached before the log is
 // replayed.
 func (q *Queue) restoreTombstone() {
+	if s := q.stream; s != nil { // the files may already belong to the new stream, so they stay
+		s.records, s.table, s.end = nil, stateTable{}, s.store.Status().End
+		return
+	}
 	q.RestoreSettled(1, ^uint64(0))
 	s := q.state
 	s.index, s.redeliveredBelow, s.dedup = index{}, 0, nil
 	s.index.init(&q.opt.Memory.blockPools)
 	s.configureDedup(s.config.Dedup)
-	q.stream, q.keys = newStream(&q.opt.Arguments), nil
+	q.keys = nil
 }
 
 // restoreSent marks the messages in [from, to] as sent to consumers.
@@ -133,7 +137,9 @@ func (q *Queue) FinishRestore(clean bool) {
 func (q *Queue) Close() (pos uint64) {
 	return q.runPass(func(w *workspace) {
 		s := q.state
-		q.closed = true
+		if q.closed = true; q.stream != nil {
+			q.endSessions(stream.ErrUnavailable)
+		}
 		if !q.logged {
 			return
 		}

@@ -8,7 +8,7 @@ func (b *Batch) store() uint64 {
 		if o.kind != doEnqueue {
 			continue
 		}
-		for b.storeMessage(o) {
+		for first := true; b.storeMessage(o, first); first = false {
 		}
 		if b.spilled {
 			b.spill(o)
@@ -30,8 +30,8 @@ func (b *Batch) store() uint64 {
 // storeMessage stores one message for its targets. The queues that persist it share one log record,
 // and each other queue gets a copy in its arena. A record can carry only one deadline and one
 // deduplication key. If targets disagree on these, storeMessage returns true and must be called
-// again to write another record.
-func (b *Batch) storeMessage(o *op) (again bool) {
+// again to write another record. Streams share the first record.
+func (b *Batch) storeMessage(o *op, first bool) (again bool) {
 	m := &b.msgs[o.from]
 	b.beginRecord()
 	for t := int(o.to); t < int(o.end); t++ {
@@ -52,6 +52,9 @@ func (b *Batch) storeMessage(o *op) (again bool) {
 			b.fillAttribute(q, m, e)
 		}
 		b.addRef(q, seq, e)
+	}
+	if b.hasStreams && first {
+		b.addStreamRefs(o)
 	}
 	if len(b.refs) > 0 {
 		b.storeRecord(m, 0)
@@ -80,9 +83,6 @@ func (b *Batch) fillAttribute(q *Queue, m *Message, e *entry) {
 	}
 	if e.priority() > 0 {
 		b.recordAttr.priority = max(m.Priority, e.priority())
-	}
-	if q.stream != nil {
-		b.recordAttr.time = q.stream.times.last
 	}
 	if b.recordAttr.key != "" {
 		q.now(&b.workspace)
@@ -145,6 +145,13 @@ func (b *Batch) storeRecord(m *Message, flags uint8) {
 	rel := b.append().Store(b.refs, flags, b.attrBuf, m.Route, m.storedProps(), m.Body)
 	for _, e := range b.entries {
 		b.stored = append(b.stored, storedEntry{e, rel})
+	}
+	if len(b.streams) > 0 {
+		for _, s := range b.streams {
+			s.place(rel)
+		}
+		clear(b.streams)
+		b.streams = b.streams[:0]
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // value is ready to use.
 type MemoryPool struct {
 	blockPools
-	small, large, workspaces, pageReads, archiveJobs sync.Pool
+	small, large, workspaces, pageReads, streamPages sync.Pool
 
 	arenaBytes atomic.Int64 // total size of the chunks in all arenas
 	limit      atomic.Int64 // limit on arenaBytes; 0 means no limit
@@ -72,14 +72,19 @@ func (m *MemoryPool) putPageRead(r *pageRead) {
 	m.pageReads.Put(r)
 }
 
-// getArchiveJob returns scratch space for Queue.Archive.
-func (m *MemoryPool) getArchiveJob() *archiveJob {
-	if job, ok := m.archiveJobs.Get().(*archiveJob); ok {
-		return job
+func (m *MemoryPool) putWorkspace(w *workspace) { m.workspaces.Put(w) }
+
+// getStreamPage returns a page for a stream consumer.
+func (m *MemoryPool) getStreamPage() *streamPage {
+	if p, ok := m.streamPages.Get().(*streamPage); ok {
+		return p
 	}
-	return new(archiveJob)
+	return new(streamPage)
 }
 
-func (m *MemoryPool) putArchiveJob(job *archiveJob) { m.archiveJobs.Put(job) }
-
-func (m *MemoryPool) putWorkspace(w *workspace) { m.workspaces.Put(w) }
+// putStreamPage recycles a page, unless large messages have made it large.
+func (m *MemoryPool) putStreamPage(p *streamPage) {
+	if cap(p.buf)+cap(p.scratch) <= 4*maxConvertedBytes {
+		m.streamPages.Put(p)
+	}
+}

@@ -17,7 +17,7 @@ type workspace struct {
 	flushers      []Flusher   // sinks that accepted deliveries
 	directLists   [][]uint32  // spare slices for directDelivery.messages
 	out           []Delivery  // the deliveries being offered to a sink
-	seqs          []uint64    // streams only: the sequence numbers of out
+	base          uint64      // position of the append, once it is committed
 	buf           []byte      // payloads of out that were copied from the log's cache
 	msgs          []Message   // the messages being published; pending locations index this slice
 	refused       []uint32    // tags of messages that a queue refused
@@ -79,7 +79,7 @@ func (w *workspace) reset() {
 	clear(w.out)
 	clear(w.msgs)
 	w.out, w.msgs, w.buf, w.touched = w.out[:0], w.msgs[:0], w.buf[:0], w.touched[:0]
-	w.log, w.now, w.minConfirmPos, w.key = nil, time.Time{}, 0, dedupKey{}
+	w.log, w.now, w.minConfirmPos, w.key, w.base = nil, time.Time{}, 0, dedupKey{}, 0
 }
 
 // noteFlusher records that the sink of c accepted deliveries and must be flushed after the pass.
@@ -127,7 +127,7 @@ func (w *workspace) commit() (base uint64) {
 		return 0
 	}
 	base = w.app.Commit()
-	w.app = nil
+	w.app, w.base = nil, base
 	if len(w.keys.list) > 0 {
 		w.keys.committed(base)
 	}
@@ -153,7 +153,7 @@ func (w *workspace) pump() {
 }
 
 // apply runs one command and applies its effects. If the command stops at its step limit, apply
-// finishes the work with doTick commands. The callers of doPurge, doDrop and doCut repeat those
+// finishes the work with doTick commands. The callers of doPurge and doDrop repeat those
 // commands themselves.
 func (q *Queue) apply(w *workspace, c *command) {
 	if len(q.direct.messages) > 0 {
@@ -164,7 +164,7 @@ func (q *Queue) apply(w *workspace, c *command) {
 	}
 	q.state.Apply(c, &w.fx)
 	q.applyEffects(w)
-	for w.fx.More && c.Kind != doPurge && c.Kind != doDrop && c.Kind != doCut {
+	for w.fx.More && c.Kind != doPurge && c.Kind != doDrop {
 		q.state.Apply(&command{Kind: doTick, Now: c.Now}, &w.fx)
 		q.applyEffects(w)
 	}
@@ -232,7 +232,7 @@ func (q *Queue) finishPass(w *workspace) {
 		return
 	}
 	if q.stream != nil {
-		q.finishStreamPass()
+		q.finishStreamPass(w)
 	}
 	if q.state.needsTimeoutCheck() {
 		q.apply(w, &command{Kind: doCheckTimeouts, Now: q.now(w)})
@@ -245,7 +245,7 @@ func (q *Queue) finishPass(w *workspace) {
 // scheduleTick requests a Tick if one is due earlier than the one already requested. If the
 // deadline moved later instead, the early Tick finds nothing to do and schedules the next one.
 func (q *Queue) scheduleTick() {
-	at := min(q.state.Deadline(), q.retentionDeadline())
+	at := min(q.state.Deadline(), q.streamDeadline())
 	if at < q.nextTick {
 		q.nextTick = at
 		q.opt.Scheduler.ScheduleTick(q, q.epoch.Add(time.Duration(at)))

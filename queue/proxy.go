@@ -68,13 +68,14 @@ var ErrNodeDown = errors.New("the node that hosts the queue is unreachable")
 // NewProxy returns a proxy for the queue behind remote. o needs only the fields that clients can
 // observe, and Clock.
 func NewProxy(o Options, remote Remote) *Queue {
-	o.Log, o.Archive = nil, nil
+	o.Log, o.Stream = nil, nil
 	if o.Memory == nil {
 		o.Memory = new(MemoryPool)
 	}
 	q := &Queue{opt: o, closed: true, timing: timing{o.Clock.Now(), noDeadline}}
 	q.proxy.Store(&proxyState{Remote: remote})
-	q.settings, q.stream = o.Arguments.Settings, newStream(&o.Arguments)
+	q.settings = o.Arguments.Settings
+	q.initStream()
 	q.state = newState(config{TTL: -1}, &o.Memory.blockPools, q.admit)
 	q.arena.init(o.Memory)
 	return q

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Message is a message being published. The caller must not modify the bytes of its Content until
@@ -34,8 +35,8 @@ type Options struct {
 	Replicated bool
 	Arguments  Arguments
 	Log        Log // if nil, messages are kept only in memory
-	// Archive stores the older messages of a stream. If it is nil, they stay in the log.
-	Archive   StreamArchive
+	// Stream holds the messages of an unreplicated stream. It may be nil only if Log is nil.
+	Stream    *stream.Store
 	Clock     Clock
 	Scheduler Scheduler
 	Memory    *MemoryPool // shared by the queues of a broker; if nil, the queue creates its own
@@ -115,7 +116,8 @@ func New(o Options) *Queue {
 	}
 	q := &Queue{opt: o, logged: o.Durable && !o.Exclusive && o.Log != nil,
 		timing: timing{o.Clock.Now(), noDeadline}, traits: traits{nodeTimeout: o.ConsumerTimeout}}
-	q.settings, q.stream = o.Arguments.Settings, newStream(&o.Arguments)
+	q.settings = o.Arguments.Settings
+	q.initStream()
 	config := q.deriveConfig()
 	q.state = newState(config, &o.Memory.blockPools, q.admit)
 	q.arena.init(o.Memory)
@@ -193,6 +195,7 @@ func (q *Queue) configure(change func()) {
 		config := q.deriveConfig()
 		q.apply(w, &command{Kind: doConfigure, Now: q.now(w), Config: &config})
 		if q.stream != nil {
+			q.stream.store.SetLimits(q.settings.StreamLimits())
 			q.applyRetention(w)
 		}
 	})
@@ -265,7 +268,7 @@ func (q *Queue) Tick(time.Time) {
 		q.nextTick = noDeadline
 		q.apply(w, &command{Kind: doTick, Now: q.now(w)})
 		if q.stream != nil {
-			q.applyRetention(w)
+			q.tickStream(w)
 		}
 		q.releaseSpare()
 	})

@@ -7,7 +7,7 @@ package queue
 // holdUnclaimed adds the placeholder, assigns the messages seqs to it, and returns its slot. It
 // must be called before recover.
 func (s *state) holdUnclaimed(seqs []uint64) uint32 {
-	cs := &consumerState{slot: s.allocSlot(), placeholder: true}
+	cs := &consumerState{slot: s.allocSlot(), placeholder: true, passive: s.config.Stream}
 	s.consumers[cs.slot], s.awaitingClaims = cs, true
 	for _, seq := range seqs {
 		e := s.index.entry(seq)

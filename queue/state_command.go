@@ -54,8 +54,7 @@ const (
 
 	// Streams only.
 
-	doRead // Slot, seqs: the messages were sent to a reader
-	doCut  // seqs: removes at most maxPurgeStep of the oldest messages; sets Seq, More
+	doRead // Slot, To: the reader's next To deliveries were sent
 )
 
 // command is the input to state.Apply. The meaning of each field depends on Kind.

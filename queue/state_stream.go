@@ -1,8 +1,8 @@
 package queue
 
 // In a stream, every consumer can read every message. Settling a delivery only returns prefetch
-// credit. The state machine does not track read positions; doRead tells it which messages were
-// sent. Only doCut removes messages, oldest first.
+// credit. The state machine does not track read positions; doRead tells it how many messages were
+// sent. The index stays empty, because the messages are in a stream.Store.
 
 // applyStream executes the commands that streams handle differently, and returns false for all
 // others.
@@ -16,11 +16,18 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 		fx.touch(cs.slot)
 	case doRead:
 		cs := s.consumers[c.Slot]
-		for seq := c.From; seq <= c.To; seq++ {
-			cs.assign(seq)
+		cs.last += c.To
+		cs.sent, cs.outstanding = cs.last, cs.outstanding+int(c.To)
+		s.unacked += int(c.To)
+	case doClaim: // a delivery belongs to one consumer only, so every claim succeeds
+		cs := s.consumers[c.Slot]
+		cs.last = max(cs.last, c.From)
+		if cs.sent = cs.last; c.To != 0 && cs.seq(c.From) == 0 {
+			cs.unacked.set(c.From, c.To)
+			cs.outstanding++
+			s.unacked++
+			fx.N = 1
 		}
-		cs.sent = cs.last
-		s.unacked += int(c.To - c.From + 1)
 	case Settle, Discard, Requeue, Nack, Reject:
 		cs := s.consumers[c.Slot]
 		s.settleStream(cs, c.From, c.To)
@@ -33,8 +40,6 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 		s.settleStream(cs, 1, cs.last)
 		s.consumers[cs.slot] = nil
 		s.freeSlots = append(s.freeSlots, cs.slot)
-	case doCut:
-		s.cut(c, fx)
 	default:
 		return false
 	}
@@ -68,17 +73,6 @@ func (s *state) settleStream(cs *consumerState, from, to uint64) {
 		cs.remove(id)
 		s.unacked--
 	}
-}
-
-// cut removes the messages up to c.To, at most maxPurgeStep per call.
-func (s *state) cut(c *command, fx *effects) {
-	seq, e := s.index.nextLive(c.From)
-	for ; e != nil && seq <= c.To && len(fx.Removed) < maxPurgeStep; seq, e = s.index.nextLive(seq + 1) {
-		s.uncount(e.meta&statusMask, e)
-		s.remove(seq, e, fx)
-	}
-	s.next = seq
-	fx.Seq, fx.More = seq, e != nil && seq <= c.To
 }
 
 // credit returns how many more deliveries a stream consumer may be sent.

@@ -4,46 +4,82 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
-// A stream is a queue that keeps messages after consumers have read them. Publishing works as for
-// any durable queue. The offset that clients see is the sequence number minus one, so offsets have
+// A stream is a queue that keeps messages after consumers have read them. The Queue is the stream's
+// only writer: it assigns offsets, deduplicates, stores consumer offsets and decides on retention.
+// The messages themselves are in a stream.Store, and never enter the state machine's index.
+//
+// A record's sequence number in the log is the offset of its first message plus one, so offsets have
 // no gaps and survive a restart.
 //
-// Consumers see a message only once it is durable. Otherwise a crash could lose a message that a
-// consumer has already read, and its offset would be reused for a different message. Old messages
-// are removed in whole segments; see stream_retention.go.
+// Readers see a message only once it is committed. Otherwise a crash could lose a message that a
+// consumer has already read, and its offset would be reused for a different message. The Queue of an
+// unreplicated stream feeds the Store itself, and commits what the log has made durable. The Queue of
+// a replicated stream only writes to its log, and each replica feeds its own Store.
 
 // streamState holds the state that a stream needs in addition to its state machine.
 type streamState struct {
-	visible         uint64        // readers see the messages below this sequence number
-	readersWaiting  bool          // a reader has reached visible and is waiting for more
-	notifyPending   bool          // a call to Durable has been requested from the log
-	durablePos      atomic.Uint64 // argument of the last call to Durable; reset by advanceVisible
-	pageInScheduled bool
-	reading         bool // a PageIn is reading from disk
-	lastServed      int  // slot of the reader that nextStalled returned last
-	times           timeline
-	clockSkew       int64 // milliseconds by which the wall clock was set back since the epoch
-	segments        segmentList
-	restored        []seqTime // during recovery, the messages found in the log
-	archive         archiveState
-	offsets         offsetTracker
+	// store is replaced only by AttachStore, before the queue is shared, and by Convert.
+	store    *stream.Store
+	end      uint64 // offset of the next message
+	lastTime int64  // time of the last message, in Unix milliseconds
+	lastPos  uint64 // position of the stream's last append to the log
+	appended bool   // the current pass has written to the log
+	// active is false while records may still be replayed from the log. Retention waits until then.
+	active bool
+	// failed is set if recovery could not read a record that may become readable. The stream then
+	// refuses publishes, so that the record stays in the log until the next start.
+	failed        bool
+	deposed       bool        // see EndLeadership
+	commitPending atomic.Bool // a streamCommit is waiting for the log
+	scratch       []byte      // for batch headers
+
+	streamRecords
+	streamReaders
+	streamRetention
+	table    stateTable
+	sessions map[*streamSession]bool
+	groups   stream.Groups
 }
 
-// seqTime is a sequence number with its publish time in Unix milliseconds.
-type seqTime struct {
-	seq uint64
-	ms  int64
+// initStream prepares a new queue if it is a stream.
+func (q *Queue) initStream() {
+	if q.opt.Arguments.Type != "stream" {
+		return
+	}
+	q.stream = &streamState{store: stream.NewMemoryStore()}
+	if q.opt.Stream != nil {
+		q.AttachStore(q.opt.Stream)
+	} else if q.Remote() == nil {
+		q.AttachStore(q.stream.store)
+	}
 }
 
-func newStream(a *Arguments) *streamState {
-	if a.Type != "stream" {
+// AttachStore makes a stream continue after the messages in store. For a replicated stream, the
+// replica calls it before Restore.
+func (q *Queue) AttachStore(store *stream.Store) {
+	s, status := q.stream, store.Status()
+	s.store, s.end, s.lastTime = store, status.End, status.Newest
+	store.SetLimits(q.settings.StreamLimits())
+	store.Watch(func() { q.opt.Scheduler.SchedulePageIn(q) })
+	if !q.opt.Replicated {
+		store.SetOwner(storeOwner{q})
+	}
+}
+
+// IsStream reports whether the queue is a stream, or a proxy for one.
+func (q *Queue) IsStream() bool { return q.stream != nil }
+
+// StreamStore returns the Store of a stream that this node hosts or leads, and otherwise nil.
+func (q *Queue) StreamStore() *stream.Store {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.stream == nil || q.closed {
 		return nil
 	}
-	s := &streamState{visible: 1}
-	s.archive.init()
-	return s
+	return q.stream.store
 }
 
 // errStream returns RabbitMQ's error for an operation that streams do not support.
@@ -78,90 +114,137 @@ func (q *Queue) CheckMove() error {
 	return q.errStream("moving messages")
 }
 
-// firstStreamSeq returns the sequence number of the oldest message or, if the stream is empty, of
-// the next one.
-func (q *Queue) firstStreamSeq() uint64 {
-	if q.stream.segments.list.n == 0 {
-		return q.state.index.tail
-	}
-	return q.stream.segments.first()
+// streamLength returns the number of messages in the stream.
+func (q *Queue) streamLength() int {
+	start := q.stream.store.Status().Start
+	return int(max(q.stream.end, start) - start)
 }
 
-// streamLength returns the number of messages in the stream, including archived ones.
-func (q *Queue) streamLength() int { return int(q.state.index.tail - q.firstStreamSeq()) }
-
-// addToStream updates the timeline and the segments for a new message. Without a log the message is
-// visible immediately, and otherwise once it is durable.
-func (q *Queue) addToStream(w *workspace, seq uint64, size uint32) {
+// publishToStream implements publish for a stream. It only assigns the sequence number;
+// Batch.addStreamRefs stores the message.
+func (q *Queue) publishToStream(w *workspace, n uint64) uint64 {
 	s := q.stream
-	q.now(w)
-	s.archive.loggedBytes += int64(size)
-	ms := s.times.add(seq, w.now.UnixMilli())
-	if s.segments.add(seq, int64(size), ms, q.settings.segmentBytes()) {
-		q.applyRetention(w)
+	if s.failed {
+		w.noteRefused(w.msgs[n].Tag)
+		return 0
+	}
+	s.end++
+	q.counters.Published++
+	return s.end
+}
+
+// addStreamRefs adds the streams among the targets of o to the record under construction, and passes
+// the message to their Stores. The record has one time for all of them.
+func (b *Batch) addStreamRefs(o *op) {
+	m, ms := &b.msgs[o.from], int64(0)
+	for t := int(o.to); t < int(o.end); t++ {
+		if q := b.targets[t]; q.stream != nil && b.seqs[t] != 0 {
+			q.now(&b.workspace)
+			ms = max(ms, b.now.UnixMilli(), q.stream.lastTime)
+		}
+	}
+	r := stream.Record{Time: ms, Count: 1, Route: m.Route, Props: m.storedProps(), Body: m.Body}
+	for t := int(o.to); t < int(o.end); t++ {
+		q, seq := b.targets[t], b.seqs[t]
+		if q.stream == nil || seq == 0 {
+			continue
+		}
+		if q.logged {
+			b.refs = append(b.refs, q.opt.ID, seq)
+			b.streams = append(b.streams, q.stream)
+			b.recordAttr.time, b.hasAttr = ms, true
+		}
+		r.Offset = seq - 1
+		q.addToStream(&r)
+	}
+}
+
+// addToStream accounts for a new record. If the stream has a log, the caller stores the record there
+// and then calls place.
+func (q *Queue) addToStream(r *stream.Record) {
+	s := q.stream
+	s.lastTime, s.appended, s.active = r.Time, true, true
+	if q.opt.Replicated {
+		return
+	}
+	_ = s.store.Append(r) // the offsets are consecutive, except after orphans that no client has seen
+	if q.logged {
+		s.records = append(s.records, loggedRecord{offset: r.Offset, time: r.Time, entry: entry{size: uint32(r.Size())}})
+		if r.IsBatch {
+			s.records[len(s.records)-1].count = r.Count
+		}
+	}
+}
+
+// finishStreamPass is the stream-specific part of finishPass.
+func (q *Queue) finishStreamPass(w *workspace) {
+	s := q.stream
+	if !s.appended {
+		return
+	}
+	s.appended, s.lastPos = false, max(s.lastPos, w.base)
+	s.resolveRecords(w.base)
+	s.table.resolve(w.base)
+	if q.opt.Replicated {
+		return
 	}
 	if !q.logged {
-		s.visible = seq + 1
-		q.wakeReaders(w)
+		s.store.Commit(s.end)
 	}
+	q.applyRetention(w)
+	q.requestCommit()
 }
 
-// wakeReaders resumes the readers that are waiting for new messages.
-func (q *Queue) wakeReaders(w *workspace) {
-	if !q.stream.readersWaiting {
-		return
-	}
-	q.stream.readersWaiting = false
-	for _, c := range q.consumers {
-		if c != nil && c.reader != nil {
-			w.touch(c)
-		}
-	}
-}
-
-// requestDurableNotify asks the log to call Durable if a reader is waiting and some messages are
-// not yet visible.
-func (q *Queue) requestDurableNotify() {
+// requestCommit asks the log of an unreplicated stream for an fsync if the Store is waiting for one.
+// If a request is pending, the Store asks again when that one commits.
+func (q *Queue) requestCommit() {
 	s := q.stream
-	if !s.readersWaiting || s.notifyPending || !q.logged || s.visible == q.state.index.tail {
+	if !q.logged || q.opt.Replicated || s.commitPending.Load() || !s.store.WantsCommit() {
 		return
 	}
-	// position of the newest message, or of the oldest invisible one if that was relocated after it
-	pos := uint64(0)
-	for _, seq := range []uint64{s.visible, q.state.index.tail - 1} {
-		if e := q.state.index.entry(seq); e != nil {
-			pos = max(pos, e.loc)
-		}
-	}
-	s.notifyPending = true
-	if q.opt.Log.Notify(pos, q) {
-		q.OnDurable(pos + 1)
+	s.commitPending.Store(true)
+	if c := (&streamCommit{s, s.store, s.end}); q.opt.Log.Notify(s.lastPos, c) {
+		c.OnDurable(0)
 	}
 }
 
-// OnDurable is called by the log when all positions before pos are durable. It does not take the
-// queue's mutex.
-func (q *Queue) OnDurable(pos uint64) {
-	q.stream.durablePos.Store(pos)
-	q.opt.Scheduler.SchedulePageIn(q)
+// streamCommit commits the messages below end when the log has made them durable.
+type streamCommit struct {
+	state *streamState
+	store *stream.Store
+	end   uint64
 }
 
-// advanceVisible makes the messages that have become durable visible to readers.
-func (q *Queue) advanceVisible(w *workspace) {
+// OnDurable is called by the log. It does not take the queue's mutex.
+func (c *streamCommit) OnDurable(uint64) {
+	c.state.commitPending.Store(false)
+	c.store.Commit(c.end)
+}
+
+// deleteStream is the stream-specific part of delete. The Store of a replicated stream belongs to
+// the replica.
+func (q *Queue) deleteStream(w *workspace) {
 	s := q.stream
-	pos := s.durablePos.Swap(0)
-	if pos == 0 {
+	q.endSessions(stream.ErrDeleted)
+	if q.opt.Replicated {
 		return
 	}
-	s.notifyPending = false
-	for s.visible < q.state.index.tail {
-		if e := q.state.index.entry(s.visible); e != nil {
-			if e.loc >= pos {
-				break
-			}
-			s.archive.durableBytes += int64(e.size)
-		}
-		s.visible++
+	s.visitLive(func(pos uint64, size uint32) { w.append().Release(pos, size) })
+	s.records, s.table = nil, stateTable{}
+	s.store.Delete()
+}
+
+// exportStream hands over the records of a stream during Convert. The successor finds the Store by
+// the queue's ID.
+func (q *Queue) exportStream(to Successor) {
+	s := q.stream
+	q.endSessions(stream.ErrUnavailable)
+	for _, r := range s.records {
+		to.Record(r.offset+1, r.loc, r.size, (&attribute{time: r.time, count: r.count}).append(nil))
 	}
-	q.wakeReaders(w)
+	for _, r := range s.table.byIndex {
+		to.Record(r.index, r.loc, r.size, (&attribute{state: &r.stateValue}).append(nil))
+	}
+	s.store.SetOwner(nil)
+	s.records, s.table, s.store = nil, stateTable{}, stream.NewMemoryStore()
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // A stream consumer can filter messages by their x-stream-filter-value header (RabbitMQ 4.x).
@@ -19,7 +20,8 @@ const (
 // streamFilter selects the messages that a consumer receives.
 type streamFilter struct {
 	values     []string
-	unfiltered bool // also match messages that have no filter header
+	hashes     []uint64 // the stream.FilterHash of each value
+	unfiltered bool     // also match messages that have no filter header
 }
 
 // parseFilter returns the filter in a consumer's arguments, or nil if there is none.
@@ -43,12 +45,20 @@ func parseFilter(qn queueName, t message.Table) (*streamFilter, error) {
 	default:
 		return nil, qn.errInvalidArg(filterArgument, unacceptableType(v))
 	}
+	for _, value := range f.values {
+		f.hashes = append(f.hashes, stream.FilterHash(value))
+	}
 	if v, ok := t.Get(unfilteredArgument); ok {
 		if f.unfiltered, ok = v.(bool); !ok {
 			return nil, qn.errInvalidArg(unfilteredArgument, unacceptableType(v))
 		}
 	}
 	return f, nil
+}
+
+// matchesHash reports whether an entry of the stream protocol passes the filter.
+func (f *streamFilter) matchesHash(hash uint64) bool {
+	return hash == stream.NoFilter && f.unfiltered || slices.Contains(f.hashes, hash)
 }
 
 // matches reports whether a message with the given properties passes the filter.

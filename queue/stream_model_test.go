@@ -13,12 +13,11 @@ import (
 // reader.
 type streamModel struct {
 	*fixture
-	random     *rand.Rand
-	args       []any
-	messages   []modelMessage // by offset
-	synced     int            // number of durable messages
-	readers    []*modelReader
-	memArchive *memoryArchive // nil if the stream has no archive
+	random   *rand.Rand
+	args     []any
+	messages []modelMessage // by offset
+	synced   int            // number of durable messages
+	readers  []*modelReader
 }
 
 type modelMessage struct {
@@ -73,7 +72,7 @@ func (r *modelReader) Deliver(ds []Delivery) int {
 
 func (r *modelReader) wants(at int) bool { return r.filter == "" || r.filter == r.m.messages[at].value }
 
-func (m *streamModel) first() int { return int(m.q.firstStreamSeq()) - 1 }
+func (m *streamModel) first() int { return int(m.q.stream.store.Status().Start) }
 
 func (m *streamModel) publish() {
 	b := NewBatch()
@@ -133,7 +132,8 @@ func (m *streamModel) restart(clean bool) {
 		r.c.Release()
 	}
 	m.readers = nil
-	m.sched.pageIns, m.sched.archives = nil, nil
+	m.sched.pageIns = nil
+	m.failFiles("")
 	if clean {
 		m.sync()
 	} else {
@@ -142,7 +142,7 @@ func (m *streamModel) restart(clean bool) {
 	}
 	m.restartWith(clean, m.args...)
 	m.log.sync()
-	if got := int(m.q.state.index.tail) - 1; got != len(m.messages) {
+	if got := int(m.q.stream.end); got != len(m.messages) {
 		m.t.Fatalf("%d messages after a restart, want %d", got, len(m.messages))
 	}
 }
@@ -155,7 +155,7 @@ func (m *streamModel) sync() {
 // move relocates a random record, as the cleaner does.
 func (m *streamModel) move() {
 	seq := uint64(m.random.IntN(len(m.messages)+1)) + 1
-	if e := m.q.state.index.entry(seq); e != nil {
+	if e := m.q.stream.entryOf(seq); e != nil {
 		loc := e.loc
 		Relocate([]*Queue{m.q}, loc, []uint64{1, seq}, func(live []uint64) uint64 { return m.log.move(loc, live) })
 		m.sync() // the cleaner syncs before it reuses the old space
@@ -193,12 +193,9 @@ func (m *streamModel) step() {
 	case n < 92:
 		m.move()
 	case n < 95:
-		m.sched.runArchives()
-	case n == 95 && m.memArchive != nil:
-		m.memArchive.fail = nil
-		if m.random.IntN(2) == 0 {
-			m.memArchive.fail = errCorrupt
-		}
+		_ = m.flush() // a failure leaves the messages in the log
+	case n == 95:
+		m.failFiles([]string{"", "", "write", "sync"}[m.random.IntN(4)])
 	case n == 99:
 		m.restart(m.random.IntN(2) == 0)
 	default:
@@ -212,7 +209,6 @@ func (m *streamModel) finish() {
 	for range 10000 {
 		done := true
 		m.sched.runPageIns()
-		m.sched.runArchives()
 		for _, r := range m.readers {
 			r.capacity = 1000
 			r.c.Resume()
@@ -235,21 +231,6 @@ func (m *streamModel) finish() {
 	}
 }
 
-// checkArchive checks that the log is small and that the archive holds exactly the remaining
-// messages.
-func (m *streamModel) checkArchive() {
-	if m.q.state.readyBytes > 10000 && m.q.stream.archive.threshold == m.archiveBatch {
-		m.t.Fatalf("%d bytes are in the log", m.q.state.readyBytes)
-	}
-	next := m.memArchive.Segments(func(first uint64, size, newest int64) {})
-	if next > m.q.stream.archive.next || next < m.q.stream.archive.next && next > m.q.firstStreamSeq() {
-		m.t.Fatalf("the archive ends at %d, but the queue expects %d", next, m.q.stream.archive.next)
-	}
-	if segments := m.memArchive.segments; len(segments) > 1 && segments[1].first <= m.q.firstStreamSeq() {
-		m.t.Fatalf("the archive begins at %d, the stream at %d", segments[0].first, m.q.firstStreamSeq())
-	}
-}
-
 func TestStreamAgainstModel(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -261,12 +242,7 @@ func TestStreamAgainstModel(t *testing.T) {
 			case 2:
 				m.args = append(m.args, "x-max-age", "5s")
 			}
-			m.fixture = &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog()}
-			if seed%2 == 0 {
-				m.memArchive = newMemoryArchive()
-				m.archive, m.archiveBatch = m.memArchive, 3000
-			}
-			m.q = m.queue(1, true, table(m.args...))
+			m.fixture = newFilesFixture(t, m.args[2:]...)
 			m.log.manualSync = true
 			for range 600 {
 				m.step()
@@ -275,11 +251,10 @@ func TestStreamAgainstModel(t *testing.T) {
 			if seed%3 == 1 && m.q.Stats().Bytes > 22000 {
 				t.Fatalf("%d bytes are retained", m.q.Stats().Bytes)
 			}
-			if got, want := m.log.liveRefs(), m.q.state.ready; got != want {
-				t.Fatalf("%d records are live, want %d", got, want)
-			}
-			if m.memArchive != nil {
-				m.checkArchive()
+			m.failFiles("")
+			if err := m.flush(); err != nil || m.log.liveRefs() > 0 || len(m.fileNames()) != m.q.Stats().Segments {
+				t.Fatalf("%d records are live, and %d segments are in %v: %v", m.log.liveRefs(), m.q.Stats().Segments,
+					m.fileNames(), err)
 			}
 		})
 	}

@@ -56,29 +56,31 @@ func parseStart(qn queueName, t message.Table) (streamStart, error) {
 // erlangEscaper escapes the contents of an Erlang string literal.
 var erlangEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// resolveStart returns the sequence number at which a consumer starts reading. If that requires a
-// search of the archive, since is the time to search for in Unix milliseconds; otherwise it is 0.
-func (q *Queue) resolveStart(w *workspace, at streamStart) (seq uint64, since int64) {
-	first, tail := q.firstStreamSeq(), q.state.index.tail
+// resolveStart returns the offset at which a consumer starts reading. If that requires a search,
+// since is the time to search for in Unix milliseconds; otherwise it is 0.
+func (q *Queue) resolveStart(w *workspace, at streamStart) (offset uint64, since int64) {
+	status, end := q.stream.store.Status(), q.stream.end
+	if q.opt.Replicated { // a failover may give the uncommitted offsets to later messages
+		end = status.Committed
+	}
 	q.now(w)
 	switch {
 	case at.keyword == "first":
-		return first, 0
+		return status.Start, 0
 	case at.keyword == "last":
-		return max(tail-1, first), 0
+		return max(end, status.Start+1) - 1, 0
 	case at.keyword == "next":
-		return tail, 0
+		return end, 0
 	case at.age > 0:
 		at.since = w.now.Add(-at.age)
 	case at.since.IsZero():
-		return max(uint64(max(at.offset, 0))+1, first), 0
+		return max(uint64(max(at.offset, 0)), status.Start), 0
 	}
-	since = at.since.UnixMilli()
-	if q.hasArchived() && !q.stream.times.startsBefore(since) {
-		return first, since
+	switch since = at.since.UnixMilli(); {
+	case since > status.Newest:
+		return end, 0
+	case since <= 0:
+		return status.Start, 0
 	}
-	if seq, ok := q.stream.times.since(since); ok {
-		return max(seq, first), 0
-	}
-	return tail, 0
+	return status.Start, since
 }

@@ -176,6 +176,7 @@ func TestStreamRetention(t *testing.T) {
 	}
 	_, s = f.attachReader(offsetArgument, int32(0))
 	equal(t, s.offsets[0], 40-n.Ready)
+	equal(t, f.flush(), "<nil>")
 	f.restartWith(false, "x-queue-type", "stream", segmentArgument, int32(100))
 	f.checkCounts(n.Ready, 0)
 	_, s = f.attachReader(offsetArgument, "last")
@@ -258,17 +259,6 @@ func TestStreamSurvivesRestart(t *testing.T) {
 	equal(t, s.offsets, "[3]")
 }
 
-// TestStreamCorrupt checks that a corrupt message is reported and skipped.
-func TestStreamCorrupt(t *testing.T) {
-	f := newStreamFixture(t)
-	f.publishToDisk(5)
-	f.log.corrupt[f.q.state.index.entry(3).loc] = true
-	_, s := f.attachReader(offsetArgument, "first")
-	equal(t, s.offsets, "[0 1 3 4]")
-	equal(t, len(f.sched.tasks), 1)
-	equal(t, f.q.Stats().Corrupt, 1)
-}
-
 func TestStreamUnsupportedOperations(t *testing.T) {
 	f := newStreamFixture(t)
 	for _, err := range []error{f.q.CheckGet(), f.q.CheckPurge(), f.q.CheckRequeue()} {
@@ -288,7 +278,6 @@ func TestStreamUnsupportedOperations(t *testing.T) {
 	n, _, err := f.q.Delete(false, false)
 	equal(t, []any{n, err, s.cancelled, f.log.liveRefs()}, "[0 <nil> 1 0]")
 	c.Release()
-	f.q.OnDurable(1)
 	f.sched.runPageIns()
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // attachTracked attaches and starts a stream consumer whose offset is tracked under tag.
@@ -32,9 +33,9 @@ func TestTrackedOffset(t *testing.T) {
 	next := []string{"[1 2 3 4]", "[5 6 7]", "[]"}
 	for i, want := range next {
 		if i == 1 { // relocate the record and crash
-			e := &f.q.stream.offsets.list[0].entry
-			Relocate([]*Queue{f.q}, e.loc, []uint64{1, auxIndexBase},
-				func(live []uint64) uint64 { return f.log.move(e.loc, live) })
+			r := f.q.stream.table.byKey[stateKey{stateTag, "a"}]
+			Relocate([]*Queue{f.q}, r.loc, []uint64{1, r.index},
+				func(live []uint64) uint64 { return f.log.move(r.loc, live) })
 			f.restartWith(false, "x-queue-type", "stream")
 		}
 		c, s = f.attachTracked("a", offsetArgument, "first")
@@ -53,7 +54,7 @@ func TestTrackedOffset(t *testing.T) {
 	equal(t, s.take(), "[0 1 2 3]")
 	visited := 0
 	f.q.VisitLive(func(uint64, uint32) { visited++ })
-	equal(t, visited, 8+3)
+	equal(t, visited, 8+1)
 	if _, _, err := f.q.Delete(false, false); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +93,7 @@ func TestOffsetIsNotTracked(t *testing.T) {
 		t.Fatal(err)
 	}
 	equal(t, f.q.Stats().Consumers, 0)
-	f.q.stream.offsets.list = make([]*trackedOffset, maxTrackedOffsets)
+	f.q.stream.table.offsets = stream.MaxOffsets
 	if _, err = f.q.Attach(ConsumerOptions{Tag: "b", Prefetch: 1, Arguments: table(offsetTrackingArgument,
 		true), Sink: newSink()}); !errors.As(err, &e) || e.Code != message.ResourceError {
 		t.Fatal(err)
@@ -117,6 +118,7 @@ func TestTrackedInMemory(t *testing.T) {
 	send("1")
 	c, s := f.attachTracked("a", offsetArgument, "first")
 	send("2")
+	f.sched.runPageIns()
 	equal(t, s.got, "[0 1 2]")
 	b := NewBatch()
 	b.Settle(c, 1, 2)

@@ -17,9 +17,6 @@ type Scheduler interface {
 	ScheduleTick(q *Queue, at time.Time)
 	// SchedulePageIn requests one call to q.PageIn, on a goroutine that may block on disk I/O.
 	SchedulePageIn(q *Queue)
-	// ScheduleArchive requests one call to q.Archive. That call may take a long time and needs its
-	// own goroutine.
-	ScheduleArchive(q *Queue)
 }
 
 // TaskKind identifies what the broker must do for a queue.
@@ -39,13 +36,10 @@ const (
 	// TaskReportCorrupt asks the broker to report a message that is unreadable and has been
 	// withheld.
 	TaskReportCorrupt
-	// TaskReportArchiveError asks the broker to report that a stream's messages could not be
-	// archived and remain in the log.
-	TaskReportArchiveError
 )
 
 // Task is a unit of work that a queue delegates to the broker. Seq is set for TaskDeadLetter and
-// TaskReportCorrupt, and Err for the two report kinds. The other fields apply to TaskDeadLetter.
+// TaskReportCorrupt, and Err for TaskReportCorrupt. The other fields apply to TaskDeadLetter.
 type Task struct {
 	Kind    TaskKind
 	Seq     uint64
@@ -62,20 +56,19 @@ type Task struct {
 
 // pendingTasks holds the tasks that the broker has not taken yet.
 type pendingTasks struct {
-	deadLetters   []deadLetter
-	acceptedBy    map[uint64][]uint64 // by sequence number; see Task.AcceptedBy
-	corrupt       []readFailure
-	archiveErrors []error
-	autoDelete    bool
-	expired       bool
-	scheduled     bool // Scheduler.ScheduleTasks has been called
+	deadLetters []deadLetter
+	acceptedBy  map[uint64][]uint64 // by sequence number; see Task.AcceptedBy
+	corrupt     []readFailure
+	autoDelete  bool
+	expired     bool
+	scheduled   bool // Scheduler.ScheduleTasks has been called
 }
 
 // markScheduled reports whether Scheduler.ScheduleTasks must be called. After returning true, it
 // returns false until TakeTasks has drained all tasks.
 func (p *pendingTasks) markScheduled() bool {
 	if p.scheduled ||
-		len(p.deadLetters) == 0 && len(p.corrupt)+len(p.archiveErrors) == 0 && !p.autoDelete && !p.expired {
+		len(p.deadLetters) == 0 && len(p.corrupt) == 0 && !p.autoDelete && !p.expired {
 		return false
 	}
 	p.scheduled = true
@@ -137,10 +130,7 @@ func (p *pendingTasks) takeReports() (tasks []Task) {
 	for _, f := range p.corrupt {
 		tasks = append(tasks, Task{Kind: TaskReportCorrupt, Seq: f.seq, Err: f.err})
 	}
-	for _, err := range p.archiveErrors {
-		tasks = append(tasks, Task{Kind: TaskReportArchiveError, Err: err})
-	}
-	p.autoDelete, p.expired, p.corrupt, p.archiveErrors = false, false, nil, nil
+	p.autoDelete, p.expired, p.corrupt = false, false, nil
 	return tasks
 }
 

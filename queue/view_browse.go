@@ -71,11 +71,12 @@ type BrowsePage struct {
 
 // Browse returns one page of messages in sequence number order. It stops after examining 10,000
 // messages or after 100 ms, and Next tells the caller where to continue. Browse may block on disk
-// I/O, but not while holding the queue's mutex. Errors come from ctx or from a stream's archive.
+// I/O, but not while holding the queue's mutex. Errors come from ctx or from a stream's files.
 func (q *Queue) Browse(ctx context.Context, o BrowseOptions) (p BrowsePage, err error) {
 	scan := q.scan
 	if q.stream != nil {
 		scan = q.scanStream
+		q.commitForBrowse(ctx)
 	}
 	if o.Limit <= 0 {
 		return p, nil
@@ -175,7 +176,15 @@ func (q *Queue) scan(
 func (q *Queue) LastSeq() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.state.index.tail - 1
+	return q.nextSeq() - 1
+}
+
+// nextSeq returns the next sequence number. q.mu must be held.
+func (q *Queue) nextSeq() uint64 {
+	if q.stream != nil {
+		return q.stream.end + 1
+	}
+	return q.state.index.tail
 }
 
 // browseState returns the state of a message, or "" if it is being dead-lettered or is unreadable.

@@ -1,9 +1,6 @@
 package queue
 
-import (
-	"math"
-	"time"
-)
+import "time"
 
 // Surplus returns the number of messages that Configure(s) would remove at the time now, because
 // they exceed a length limit or the retention of a stream. It changes nothing. For a limit in
@@ -39,25 +36,13 @@ func (q *Queue) Surplus(s *Settings, now time.Time) int {
 
 // streamSurplus implements Surplus for a stream, which removes whole segments and keeps the newest.
 func (q *Queue) streamSurplus(s *Settings, now time.Time) int {
-	before := int64(math.MinInt64)
-	if s.MaxAge > 0 {
-		before = now.UnixMilli() - s.MaxAge.Milliseconds()
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	segments := &q.stream.segments
-	kept, bytes := 0, segments.bytes
-	for ; kept < segments.list.n-1; kept++ {
-		oldest := segments.list.at(kept)
-		if (s.MaxLengthBytes == nil || bytes <= *s.MaxLengthBytes) && oldest.newest >= before {
-			break
-		}
-		bytes -= oldest.bytes
-	}
-	if kept == 0 {
+	store := q.StreamStore()
+	if store == nil {
 		return 0
 	}
-	return int(segments.list.at(kept).first - segments.first())
+	before := store.Status().Start
+	after, _ := store.Expired(s.retentionLimits(now))
+	return int(after - before)
 }
 
 // StricterKeys returns the policy keys whose values in s can remove messages that the settings old

@@ -63,10 +63,10 @@ func (q *Queue) Stats() Stats {
 	defer q.mu.Unlock()
 	s := q.state
 	if q.stream != nil {
-		n, bytes := q.streamLength(), q.stream.segments.bytes
+		n, status := q.streamLength(), q.stream.store.Status()
 		return Stats{Counters: q.counters, Ready: n, Consumers: s.consumerCount, Persistent: n,
-			Segments: q.stream.segments.list.n, ReadyBytes: bytes, Bytes: bytes, PersistentBytes: bytes,
-			ArenaBytes: q.arena.allocated}
+			Segments: status.Segments, ReadyBytes: status.Bytes, Bytes: status.Bytes, PersistentBytes: status.Bytes,
+			ArenaBytes: int64(status.Buffered)}
 	}
 	counters := q.counters
 	counters.DeadLettered.add(&s.deadLetters.counts)

@@ -1,63 +1,59 @@
 package queue
 
 import (
-	"errors"
-	"slices"
+	"context"
 	"time"
 )
 
-// scanStream is scan for a stream, whose older messages are in the archive. Unlike consumers, it
-// also sees messages that are not yet durable.
+// scanStream is scan for a stream. Like a consumer, it sees only committed messages.
 func (q *Queue) scanStream(
 	o *BrowseOptions, after uint64, scanned *int,
 ) (found []BrowsedMessage, last uint64, more bool, err error) {
-	q.mu.Lock()
-	after = max(after, q.firstStreamSeq()-1)
-	archived, end := after+1 < q.stream.archive.next, q.state.index.tail
-	q.mu.Unlock()
-	if o.Until > 0 {
-		end = min(end, o.Until+1)
-	}
-	if after+1 >= end || o.State != "" && o.State != StateReady {
+	store := q.StreamStore()
+	if store == nil || o.State != "" && o.State != StateReady {
 		return nil, after, false, nil
 	}
-	if archived {
-		found, last, err = q.scanArchive(after, end, scanned)
-		return found, last, last+1 < end, err
+	end := store.Status().Committed
+	if o.Until > 0 {
+		end = min(end, o.Until)
 	}
-	found, last, more, _ = q.scan(o, after, scanned)
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for i := range found {
-		found[i].PublishedAt = time.UnixMilli(q.stream.times.at(found[i].Seq))
+	if after >= end { // the sequence number after is the offset of the next message
+		return nil, after, false, nil
 	}
-	return found, last, more, nil
+	var page streamPage
+	if err := page.read(store, q.opt.Name, after, nil); err != nil {
+		return nil, after, false, err
+	}
+	for i, m := range page.messages {
+		if *scanned++; m.offset < end {
+			found = append(found, BrowsedMessage{Content: page.content(i), Seq: m.offset + 1, State: StateReady,
+				PublishedAt: time.UnixMilli(m.time)})
+		}
+	}
+	return found, page.end, page.end > after && page.end < end, nil
 }
 
-// scanArchive reads the next archived messages with sequence numbers between after and end,
-// exclusive.
-func (q *Queue) scanArchive(after, end uint64, scanned *int) (found []BrowsedMessage, last uint64, err error) {
-	next, err := q.opt.Archive.Read(after+1, nil, func(seq uint64, ms int64, payload []byte) {
-		*scanned++
-		if len(payload) > 0 && seq < end { // an empty payload is a lost message
-			found = append(found, BrowsedMessage{Content: parseContent(slices.Clone(payload)), Seq: seq,
-				State: StateReady, PublishedAt: time.UnixMilli(ms)})
-		}
-	})
-	var corrupt interface{ Corrupt() bool }
-	if errors.As(err, &corrupt) { // skip corrupt messages, as consumers do
-		err = nil
+// commitForBrowse waits briefly until the messages that were published to an unreplicated stream are
+// committed, which otherwise happens only for a confirm or a consumer.
+func (q *Queue) commitForBrowse(ctx context.Context) {
+	store := q.StreamStore()
+	if store == nil {
+		return
 	}
-	return found, next - 1, err
+	if status := store.Status(); status.Committed < status.End {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, _ = store.Next(ctx, status.End-1, new([]byte)) // after a timeout, Browse shows what is committed
+	}
 }
 
 // SeqAtTime returns the sequence number of the first stream message published at or after t. If
 // there is none, it returns the next sequence number. It may block on disk I/O.
 func (q *Queue) SeqAtTime(t time.Time) (seq uint64, err error) {
-	since := int64(0)
-	q.runPass(func(w *workspace) { seq, since = q.resolveStart(w, streamStart{since: t}) })
-	if since != 0 {
-		seq, err = q.opt.Archive.SeqAtTime(since)
+	store := q.StreamStore()
+	if store == nil {
+		return 0, q.errNotFound()
 	}
-	return seq, err
+	offset, err := store.OffsetAtTime(context.Background(), t.UnixMilli())
+	return offset + 1, err
 }

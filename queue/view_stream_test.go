@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// TestBrowseStream checks that browsing returns archived and logged messages with their publish
+// TestBrowseStream checks that browsing returns flushed and buffered messages with their publish
 // times, and omits corrupt ones.
 func TestBrowseStream(t *testing.T) {
-	f, archive := newArchiveFixture(t)
+	f := newFilesFixture(t)
 	f.fill(60)
-	f.log.manualSync = true
-	f.publish("new") // not durable yet, and there is no reader
-	archive.corrupt[5] = true
+	f.publish("new")
+	f.q.stream.store.Commit(61)
+	f.corruptChunk(2)
 	for _, o := range []BrowseOptions{{Limit: 500}, {Limit: 7}, {Limit: 1, State: StateReady}} {
 		o.Truncate = -1
 		got := f.browse(o)
-		if len(got) != 60 || got[0] != "1 ready 0" || got[4] != "6 ready 5" || got[58] != "60 ready 59" ||
-			got[59] != "61 ready new" {
+		if len(got) != 51 || got[0] != "1 ready 0" || got[20] != "31 ready 30" || got[49] != "60 ready 59" ||
+			got[50] != "61 ready new" {
 			t.Fatalf("%+v: %d messages: %v", o, len(got), got)
 		}
 	}

@@ -37,12 +37,6 @@ const (
 	_ uint = persistence.FlagVolatile - queue.FlagVolatile
 )
 
-// streamsAdapter implements the broker's interface to stream storage.
-type streamsAdapter struct{ *persistence.Streams }
-
-// Open opens the files of the stream with the given queue ID.
-func (s streamsAdapter) Open(id uint64) (queue.StreamArchive, error) { return s.Streams.Open(id) }
-
 // metaAdapter implements the broker's interface to the metadata store.
 type metaAdapter struct {
 	persistence.Meta

@@ -157,12 +157,14 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 		nodeOpts.Seeds, err = c.Find(ctx)
 	}
 	if err == nil {
+		nodeOpts.Streams = s.stores
 		s.clusterNode, err = cluster.Open(nodeOpts)
 	}
 	if err != nil {
 		return errors.Join(err, nodeOpts.Listener.Close())
 	}
 	o.Cluster, o.MetadataLog, o.Placement = s.clusterNode, s.clusterNode, c.Placement
+	o.StreamCluster = s.clusterNode
 	if err = s.clusterNode.Discover(ctx); err == nil {
 		c.Waiting("its stored data to be loaded")
 	}

@@ -17,10 +17,12 @@ import (
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // node is a broker on the real log, with an in-memory file system and no network.
 type node struct {
+	stores      *stream.Stores
 	t           *testing.T
 	fs          *persistence.MemoryFS
 	meta        *persistence.MemoryMeta
@@ -66,7 +68,8 @@ func (n *node) start() {
 	if err != nil {
 		n.t.Fatalf("open streams: %v", err)
 	}
-	n.b, err = broker.Open(broker.Options{Log: throttledLog{adapter, n}, Streams: streamsAdapter{streams},
+	n.stores = stream.NewStores(stream.Options{Directory: streams, Logger: slog.New(slog.DiscardHandler)})
+	n.b, err = broker.Open(broker.Options{Log: throttledLog{adapter, n}, Streams: n.stores,
 		Meta: &metaAdapter{Meta: n.meta}, Clock: wallClock{}, Rand: rand.Reader, Logger: logger})
 	if err != nil {
 		n.t.Fatalf("open broker: %v", err)
@@ -86,6 +89,7 @@ func (n *node) start() {
 func (n *node) stop() error {
 	n.open = false
 	n.b.Close()
+	n.stores.Close()
 	return n.log.Close()
 }
 

@@ -53,6 +53,7 @@ import (
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Options configures a node. The zero value is an in-memory broker that listens on a free port of
@@ -198,6 +199,7 @@ type Server struct {
 	meta        persistence.Meta
 	log         *persistence.Log
 	streams     *persistence.Streams // nil on an in-memory node
+	stores      *stream.Stores       // nil on an in-memory node
 	backup      backupGuard
 	broker      *broker.Broker
 	loopback    *loopbackCluster  // nil except in tests; see trial.Options
@@ -280,6 +282,13 @@ func (s *Server) open(ctx context.Context) error {
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}
+	if s.opt.DataDir != "" {
+		log = &logAdapter{}
+		if err := s.openStreams(); err != nil {
+			return err
+		}
+		o.Log, o.Streams = log, s.stores
+	}
 	if err := s.openCluster(ctx, &o, state.isMember); err != nil {
 		return err
 	}
@@ -287,14 +296,6 @@ func (s *Server) open(ctx context.Context) error {
 		s.loopback = &loopbackCluster{Loopback: remote.NewLoopback(), inMemory: s.opt.DataDir == "",
 			mirrored: s.opt.Trial.Mirrored, logger: s.opt.Logger, queues: map[uint64]*loopbackQueue{}}
 		o.Cluster = s.loopback
-	}
-	if s.opt.DataDir != "" {
-		log = &logAdapter{}
-		o.Log = log
-		if s.streams, err = persistence.OpenStreams(s.opt.Trial.FS, s.opt.Salvage, s.opt.Logger); err != nil {
-			return err
-		}
-		o.Streams = streamsAdapter{s.streams}
 	}
 	if s.broker, err = broker.Open(o); err != nil {
 		return err
@@ -315,7 +316,6 @@ func (s *Server) open(ctx context.Context) error {
 	if !state.logCreated {
 		store.unrecordedLog.Store(s.log)
 	}
-	s.warnAboutOrphans()
 	if s.clusterNode != nil {
 		if err = s.clusterNode.RestoreReplicas(ctx, s.log); err != nil {
 			return err
@@ -325,6 +325,17 @@ func (s *Server) open(ctx context.Context) error {
 	if s.clusterNode != nil {
 		s.clusterNode.Start()
 	}
+	s.warnAboutOrphans()
+	return nil
+}
+
+// openStreams lists the segment files of streams, and starts the workers that write them.
+func (s *Server) openStreams() (err error) {
+	if s.streams, err = persistence.OpenStreams(s.opt.Trial.FS, s.opt.Salvage, s.opt.Logger); err != nil {
+		return err
+	}
+	s.stores = stream.NewStores(stream.Options{Directory: s.streams, Logger: s.opt.Logger,
+		OnBlocked: func(blocked bool) { s.broker.SetStreamsBlocked(blocked) }})
 	return nil
 }
 
@@ -346,8 +357,8 @@ func (s *Server) openLog(state *startupState) (err error) {
 // warnAboutOrphans logs a warning for stored data that belongs to no existing queue.
 func (s *Server) warnAboutOrphans() {
 	for _, id := range s.streams.Unopened() {
-		if !s.broker.HasQueueID(id) {
-			s.opt.Logger.Warn("keeping the orphaned files of a stream that does not exist", "folder", "stream",
+		if !s.broker.HasQueueID(id) && !s.broker.HasLocalReplica(id) {
+			s.opt.Logger.Warn("keeping the orphaned files of a stream that does not exist on this node", "folder", "stream",
 				"id", id)
 		}
 	}
@@ -532,6 +543,9 @@ func (s *Server) release(ctx context.Context) error {
 	}
 	if s.broker != nil {
 		s.broker.Close()
+	}
+	if s.stores != nil { // before the log, because a flush releases records
+		s.stores.Close()
 	}
 	if s.log != nil {
 		errs = append(errs, s.log.Close())

@@ -139,7 +139,7 @@ func (b *Batch) decode(data []byte) (n int) {
 	}
 	n = prefixSize + int(size&^batchBit)
 	*b = Batch{Offset: b.Offset, Time: int64(binary.LittleEndian.Uint64(data[4:])), Count: 1, Entries: 1,
-		Data: data[prefixSize:n:n]}
+		Data: data[prefixSize:n]}
 	if size == 0 {
 		b.Format = FormatLost
 	}

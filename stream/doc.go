@@ -1,4 +1,45 @@
-// Package stream stores the messages of streams and serves their readers.
+// Package stream stores the messages of streams and serves their readers. It also declares how a
+// protocol front end uses a stream, wherever that stream is: Leader for writes and Source for reads.
+//
+// # Where a message is
+//
+// A stream's messages first go to the node's message store, which all queues share, so one fsync
+// confirms the publishes to any number of streams. The owner of these records is the queue.Queue of
+// an unreplicated stream, or the Raft replica of a replicated one. The owner also passes each record
+// to the stream's Store:
+//
+//  1. Store.Append copies the record into a chunk in memory.
+//  2. Store.Commit makes it visible to readers, once it is durable or committed by Raft.
+//  3. A worker of Stores flushes the chunk: it appends the chunk to a segment file, fsyncs the file
+//     and frees the memory.
+//  4. Owner.Flushed releases the record in the message store.
+//
+// After a restart the owner appends the records that it has not released again, and the Store skips
+// those that its files already have. A Store therefore never reads the message store.
+//
+// # Invariants
+//
+//   - Readers and segment files get committed messages only, so a file is never truncated and an
+//     offset never names two messages.
+//   - Owner.Flushed reports only offsets that are fsynced in a segment file or removed by retention.
+//   - One message takes one offset, and nothing else takes any.
+//
+// # Locks
+//
+// Locks are taken in this order: Store.ioMu, the owner's locks, Store.mu, Stores.mu. The owner's
+// methods are called without Store.mu.
+//
+// # Files
+//
+//	batch.go      batches, their stored form, and pages of them
+//	leader.go     Leader, Events and Source
+//	groups.go     single active consumer groups
+//	store.go      Store: appending and committing
+//	read.go       reading from memory and from files
+//	retention.go  segments and their removal
+//	flush.go      writing to files
+//	stores.go     Stores: the workers and the memory budget of a node
+//	files.go      the interface to package persistence
 //
 // This package is not part of Leveret's Go API; see package server.
 package stream

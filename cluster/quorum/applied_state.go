@@ -21,6 +21,9 @@ type appliedState struct {
 	blocks     map[uint64]*block
 	attrs      map[uint64]string        // the queue's attribute of each message that has one
 	deliveries map[uint64]deliveryState // for messages that were delivered, requeued or dead-lettered
+	// streamState holds the state records of a stream. They are not in blocks, because each one that
+	// is rarely changed would keep a whole block.
+	streamState map[uint64]record
 	watermarks
 }
 
@@ -58,6 +61,9 @@ func newAppliedState() *appliedState {
 
 // find returns the record of a message, or the zero record if the message is not live.
 func (s *appliedState) find(seq uint64) record {
+	if seq >= queue.StreamStateBase {
+		return s.streamState[seq]
+	}
 	if b := s.blocks[seq/blockLen]; b != nil {
 		return b.records[seq%blockLen]
 	}
@@ -73,11 +79,17 @@ func (s *appliedState) each(f func(seq uint64, r record)) {
 			}
 		}
 	}
+	for _, seq := range slices.Sorted(maps.Keys(s.streamState)) {
+		f(seq, s.streamState[seq])
+	}
 }
 
 // store adds a message. If the message already has a record, the one at the later position wins,
 // and store returns the other for the caller to release.
 func (s *appliedState) store(seq uint64, r record, attr []byte) (other record) {
+	if seq >= queue.StreamStateBase {
+		return s.storeStreamState(seq, r, attr)
+	}
 	b := s.blocks[seq/blockLen]
 	if b == nil {
 		b = &block{}
@@ -98,12 +110,39 @@ func (s *appliedState) store(seq uint64, r record, attr []byte) (other record) {
 	return other
 }
 
+// storeStreamState is store for a state record.
+func (s *appliedState) storeStreamState(seq uint64, r record, attr []byte) (other record) {
+	if other = s.streamState[seq]; other.pos > r.pos {
+		return r
+	}
+	if s.streamState == nil {
+		s.streamState = map[uint64]record{}
+	}
+	s.streamState[seq], s.attrs[seq] = r, string(attr)
+	return other
+}
+
 // move updates the position of a live message after the cleaner has copied its record.
-func (s *appliedState) move(seq, to uint64) { s.blocks[seq/blockLen].records[seq%blockLen].pos = to }
+func (s *appliedState) move(seq, to uint64) {
+	if r, ok := s.streamState[seq]; ok {
+		r.pos = to
+		s.streamState[seq] = r
+		return
+	}
+	s.blocks[seq/blockLen].records[seq%blockLen].pos = to
+}
 
 // settle removes the messages from from to to, inclusive, and calls onRemove for each. Its cost is
 // bounded by the size of the state, however large the range is.
 func (s *appliedState) settle(from, to uint64, onRemove func(seq uint64, r record)) {
+	if from >= queue.StreamStateBase { // a state record is settled alone
+		if r, ok := s.streamState[from]; ok {
+			onRemove(from, r)
+			delete(s.streamState, from)
+			delete(s.attrs, from)
+		}
+		return
+	}
 	first, last := from/blockLen, to/blockLen
 	if last-first < uint64(len(s.blocks)) {
 		for i := first; i <= last; i++ {
@@ -316,12 +355,13 @@ const keyBase = 1 << 62
 
 // advance raises the watermarks to account for an op.
 func (w *watermarks) advance(o *op) {
-	switch o.kind {
-	case opStore:
-		w.nextSeq = max(w.nextSeq, o.x&^keyBase+1)
-	case queue.ControlSettle:
+	switch {
+	case o.kind != opMetadataIndex && o.x >= queue.StreamStateBase: // state records take no offsets
+	case o.kind == opStore:
+		w.nextSeq = max(w.nextSeq, o.x&^keyBase+queue.MessageCount(o.attr))
+	case o.kind == queue.ControlSettle:
 		w.nextSeq = max(w.nextSeq, o.y&^keyBase+1)
-	case opMetadataIndex:
+	case o.kind == opMetadataIndex:
 		w.metadataIndex = max(w.metadataIndex, o.x)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sort"
 	"time"
 
@@ -46,13 +47,18 @@ type seqRange struct{ from, to uint64 }
 func (r *replica) manifest() (sm snapshotManifest, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stopErr != nil {
+	if r.stopErr != nil || r.stream != nil && r.stream.store == nil {
 		return sm, errCannotServeSnapshot
 	}
 	sm = snapshotManifest{index: r.applied, conf: r.confBytes, deliveries: maps.Clone(r.state.deliveries),
 		watermarks: r.state.watermarks}
 	sm.term, _ = r.storage.Term(r.applied) // compaction keeps this term available
 	sm.ranges = r.state.ranges()
+	if r.stream != nil { // the messages are copied by offset; see stream_catchup.go
+		sm.nextSeq = max(sm.nextSeq, r.stream.store.Status().Committed+1) // see streamReplica.restoreLeader
+		sm.ranges = slices.DeleteFunc(sm.ranges, func(s seqRange) bool { return s.from < queue.StreamStateBase })
+		r.stream.snapshotTicks = catchUpTicks
+	}
 	return sm, nil
 }
 
@@ -60,6 +66,15 @@ func (r *replica) manifest() (sm snapshotManifest, err error) {
 func (sm *snapshotManifest) has(seq uint64) bool {
 	i := sort.Search(len(sm.ranges), func(i int) bool { return sm.ranges[i].to >= seq })
 	return i < len(sm.ranges) && sm.ranges[i].from <= seq
+}
+
+// isOlder reports whether the number seq was in use before the manifest's index. The newest state
+// record of a stream is always live.
+func (sm *snapshotManifest) isOlder(seq uint64) bool {
+	if seq >= queue.StreamStateBase {
+		return len(sm.ranges) > 0 && seq < sm.ranges[len(sm.ranges)-1].to
+	}
+	return seq&^keyBase < sm.nextSeq
 }
 
 // append appends the encoded manifest to b.
@@ -104,6 +119,8 @@ const (
 	// count of sequence numbers that were processed, followed by one opStore for each of those
 	// messages that is still live.
 	fetchContents
+	// fetchPage has an offset of a stream; see replica.servePage. It was added in protocol 2.
+	fetchPage
 )
 
 const (
@@ -121,13 +138,18 @@ func (n *Node) HandleFetch(request []byte) ([]byte, error) {
 	kind, id := in.Byte(), in.Uvarint()
 	r := n.replica(id)
 	switch {
-	case in.Failed() || kind > fetchContents:
+	case in.Failed() || kind > fetchPage:
 		return nil, errMalformed
 	case r == nil:
 		return nil, nil
 	case kind == fetchManifest:
 		sm, err := r.manifest()
 		return sm.append(nil), cmp.Or(err, in.err())
+	case kind == fetchPage:
+		if offset := in.Uvarint(); in.err() == nil {
+			return r.servePage(offset)
+		}
+		return nil, errMalformed
 	}
 	index, done, data := in.Uvarint(), uint64(0), []byte(nil)
 	for in.More() && len(data) < maxChunkBytes {
@@ -192,6 +214,10 @@ func (r *replica) handleSnapshot(from uint64, m *pb.Message) {
 	// A replica that has not started may still have to delete the records of its predecessor.
 	busy := r.catchingUp || r.stopErr != nil || r.raw == nil
 	r.catchingUp = r.catchingUp || !busy
+	if !busy && r.stream != nil {
+		r.stream.behind = true
+		r.stream.updateServing()
+	}
 	r.mu.Unlock()
 	if busy { // the leader will retry
 		r.n.sendSnapshotResult(from, r.id, r.self, false)
@@ -272,6 +298,13 @@ func (r *replica) fetchSnapshot(from uint64) (*pb.Snapshot, error) {
 		if err != nil {
 			return nil, err
 		}
+		if r.stream != nil {
+			if copied, err := r.copyMessages(from, sm.nextSeq-1); err != nil {
+				return nil, err
+			} else if copied > maxFinalCopy {
+				continue
+			}
+		}
 		missing := r.reconcileManifest(&sm)
 		for len(missing) > 0 {
 			if r.n.isClosed() {
@@ -339,7 +372,7 @@ func (r *replica) reconcileManifest(sm *snapshotManifest) (missing []seqRange) {
 func (r *replica) settleRemoved(a *persistence.Append, sm *snapshotManifest) {
 	var removed []uint64
 	r.state.each(func(seq uint64, _ record) {
-		if !sm.has(seq) && seq&^keyBase < sm.nextSeq {
+		if !sm.has(seq) && sm.isOlder(seq) {
 			removed = append(removed, seq)
 		}
 	})
@@ -440,6 +473,9 @@ func (r *replica) installSnapshot(s *pb.Snapshot) {
 		panic(err)
 	}
 	r.trackTrailer(base, rel, 0)
+	if r.stream != nil {
+		r.stream.onApplied()
+	}
 }
 
 // newerDeliveryOps returns control records for the delivery states that are newer in sm than in the

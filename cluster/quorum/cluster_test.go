@@ -467,7 +467,6 @@ type noopScheduler struct{}
 func (noopScheduler) ScheduleTasks(*queue.Queue)           {}
 func (noopScheduler) ScheduleTick(*queue.Queue, time.Time) {}
 func (noopScheduler) SchedulePageIn(q *queue.Queue)        { go q.PageIn() }
-func (noopScheduler) ScheduleArchive(*queue.Queue)         {}
 
 // noopOwner is a persistence.Owner without records.
 type noopOwner struct{}

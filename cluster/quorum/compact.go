@@ -53,11 +53,15 @@ func (r *replica) compact() {
 		share := nodeRetainedBytes / r.n.replicaCount()
 		limit = max(limit, min(share, max(maxRetainedBytes, retainedLargeEntries*r.retained.largest)))
 	}
+	count := r.n.opts.RetainedEntries
+	if r.stream != nil && r.stream.snapshotTicks > 0 {
+		limit, count = catchUpRetainedBytes, count*(catchUpRetainedBytes/maxRetainedBytes)
+	}
 	switch {
 	case r.retained.bytes >= limit:
-		r.retain(limit/2, r.n.opts.RetainedEntries/2)
-	case r.applied-first >= r.n.opts.RetainedEntries:
-		r.retain(limit, r.n.opts.RetainedEntries/2)
+		r.retain(limit/2, count/2)
+	case r.applied-first >= count:
+		r.retain(limit, count/2)
 	}
 }
 

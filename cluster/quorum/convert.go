@@ -16,8 +16,11 @@ import (
 func (n *Node) Convert(served *queue.Queue) bool {
 	o := served.Options()
 	own := Replica{Node: n.opts.NodeID, ID: o.ID}
-	c := &conversion{r: n.newReplica(&Queue{ID: o.ID, Replicas: []Replica{own}}, own, nil),
-		client: n.LeaderClient(o.ID, o.VHost, o.Name)}
+	def := &Queue{ID: o.ID, VHost: o.VHost, Name: o.Name, Replicas: []Replica{own}}
+	if settings := served.Settings(); served.IsStream() {
+		def.Stream = new(settings.StreamLimits())
+	}
+	c := &conversion{r: n.newReplica(def, own, nil), client: n.LeaderClient(o.ID, o.VHost, o.Name)}
 	n.convertMu.Lock()
 	defer n.convertMu.Unlock()
 	return served.Convert(c.client.Remote(), c)

@@ -130,6 +130,11 @@
 // (replica.endLeadership). Nothing has to be undone, because only committed entries have reached
 // the applied state.
 //
+// # Streams
+//
+// A replicated stream is such a group too. Its replicas move the messages to segment files and serve
+// readers; stream.go and stream_catchup.go describe the differences.
+//
 // # Startup and recovery
 //
 // Package cluster sets up a Node in this order:
@@ -183,7 +188,7 @@
 //  1. Node.convertMu or leadership.mu
 //  2. the mutex of the leader's queue.Queue
 //  3. replica.mu
-//  4. Node.mu, commitBarrier.mu, or the lock of the message store
+//  4. Node.mu, commitBarrier.mu, the lock of the message store, or that of a stream.Store
 //
 // leaderTracker.mu belongs to the client side. It is held during calls into remote.LeaderClient,
 // and is taken before Node.mu. Commit callbacks run with no lock held, so a goroutine that holds
@@ -209,6 +214,7 @@
 //	commit_barrier.go   holding deliveries until they are committed
 //	autodelete.go       auto-delete queues across a failover
 //	catchup.go          snapshot transfer, with seq_range.go
+//	stream.go           replicas of streams, with stream_catchup.go
 //	compact.go          limits on the entries in memory
 //	flow.go             message priority and probes
 //	quiescence.go       the slow clock of idle groups

@@ -105,6 +105,10 @@ func (r *replica) openQueue() {
 // restore loads the applied state into the empty queue q, and collects the unacknowledged messages
 // in l.unclaimed. replica.mu must be held.
 func (l *leadership) restore(q *queue.Queue) {
+	if l.q = q; l.r.stream != nil {
+		l.r.stream.restoreLeader(q)
+		return
+	}
 	state := l.r.state
 	q.RestoreSettled(state.nextSeq-1, state.nextSeq-1) // never reuse a sequence number
 	state.each(func(seq uint64, at record) {
@@ -122,7 +126,6 @@ func (l *leadership) restore(q *queue.Queue) {
 			l.unclaimed[seq] = d.index
 		}
 	})
-	l.q = q
 }
 
 // activate admits clients and announces the leadership to all connected nodes. Messages that were
@@ -363,6 +366,9 @@ func (s *peerClients) Protocol() int { return remote.ProtocolOf(s.lead.r.n.sende
 func (s *peerClients) Claim(c *queue.Consumer, id, seq, index uint64) bool {
 	s.lead.mu.Lock()
 	defer s.lead.mu.Unlock()
+	if s.lead.r.stream != nil { // no other consumer competes for the message
+		return s.lead.q.Claim(c, id, seq, s.lead.unclaimedHolder)
+	}
 	if s.lead.unclaimed[seq] != index || index == 0 || !s.lead.q.Claim(c, id, seq, s.lead.unclaimedHolder) {
 		return false
 	}
@@ -409,5 +415,6 @@ func (s *peerClients) Send(kind byte, encode func(dst []byte) []byte) error {
 	}
 	f := heldFrame{node: s.node, to: to, queue: s.lead.r.id, epoch: s.lead.epoch,
 		frame: encode([]byte{kind}), sessionClosed: &s.closed}
-	return s.lead.barrier.send(f, remote.NeedsCommit(kind))
+	// A stream delivers only committed messages, and logs no deliveries.
+	return s.lead.barrier.send(f, remote.NeedsCommit(kind) && s.lead.r.stream == nil)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -16,6 +17,9 @@ func (n *Node) newReplica(q *Queue, own Replica, rec *recovery) *replica {
 	r := &replica{n: n, id: q.ID, self: own.ID, state: newAppliedState(),
 		logState:  logState{unappliedByIndex: map[uint64]*unappliedEntry{}},
 		raftState: raftState{nodeOf: map[uint64]uint64{}}, proposals: proposals{heldCommits: map[uint64]*pb.Message{}}}
+	if q.Stream != nil {
+		r.stream = &streamReplica{r: r, name: stream.Name{VHost: q.VHost, Stream: q.Name}}
+	}
 	r.setDefinition(q)
 	err := error(nil)
 	switch {
@@ -112,6 +116,9 @@ func (r *replica) remove() (pos uint64) {
 	r.stopErr = errDeleted
 	r.endLeadership(r.lead)
 	r.last.pos = r.writeTombstone()
+	if r.stream != nil {
+		r.n.opts.Streams.Delete(r.id, r.stream.name)
+	}
 	return r.last.pos
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/leveretmq/leveret/stream"
 	"go.etcd.io/raft/v3"
 )
 
@@ -63,7 +64,9 @@ func (r *replica) isNeeded() bool {
 // replaced it keeps voting, and the queue may have to continue without the message.
 func (r *replica) markCorrupt(err error) {
 	r.withRaft(func() {
-		if r.corruptErr == nil {
+		if r.stream != nil {
+			r.stream.markCorrupt(err)
+		} else if r.corruptErr == nil {
 			r.corruptErr = err
 			r.n.opts.Logger.Error("queue replica has a corrupt message; the replica will be replaced when all other replicas are reachable", "queue", r.id, "err", err)
 		}
@@ -87,17 +90,8 @@ func (r *replica) stepDownIfCorrupt() {
 // checkReadError returns err, and schedules markCorrupt if err reports corruption. The caller may
 // hold any lock.
 func (r *replica) checkReadError(err error) error {
-	if isCorrupt(err) {
+	if stream.IsCorrupt(err) {
 		r.n.tasks.add(func() { r.markCorrupt(err) })
 	}
 	return err
-}
-
-// isCorrupt reports whether err means that a record is permanently unreadable; see package queue.
-func isCorrupt(err error) bool {
-	corruption, ok := errors.AsType[interface {
-		error
-		Corrupt() bool
-	}](err)
-	return ok && corruption.Corrupt()
 }

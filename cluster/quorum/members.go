@@ -20,6 +20,9 @@ import (
 // held.
 func (r *replica) setDefinition(q *Queue) {
 	r.wanted, r.leaving, r.lost, r.moving = nil, nil, nil, q.Moving
+	if r.stream != nil && q.Stream != nil {
+		r.stream.setLimits(*q.Stream)
+	}
 	r.nodeOf[r.self] = r.n.opts.NodeID // the definition may not list this replica
 	for _, other := range q.Replicas {
 		r.nodeOf[other.ID] = other.Node

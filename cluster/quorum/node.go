@@ -10,6 +10,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Options configures a Node.
@@ -39,7 +40,9 @@ type Options struct {
 	// RetainedEntries limits the applied entries that a replica keeps in memory for lagging
 	// followers. 0 means 10,000.
 	RetainedEntries uint64
-	Logger          *slog.Logger
+	// Streams holds the Stores of the node. It is needed only for replicated streams.
+	Streams *stream.Stores
+	Logger  *slog.Logger
 }
 
 // Broker creates and closes the queues that this node leads. As a persistence.Owner, it owns all
@@ -74,6 +77,8 @@ type Queue struct {
 	AllowedNodes   []string // the names of the nodes that may have replicas; nil means all
 	Exact          bool     // surplus replicas, and replicas outside AllowedNodes, are removed
 	Moving         bool     // its only copy is moving to another node, and the second replica may be given up
+	// Stream holds the segment limits of a stream. It is nil for any other queue.
+	Stream *stream.Limits
 }
 
 // Replica is one replica in a definition. ID is its Raft ID and is never reused, not even by the

@@ -127,11 +127,12 @@ func (r *replica) termAt(index uint64) uint64 {
 //
 // The commit of a membership change is sent immediately, because a follower applies the change only
 // when it learns of the commit. If the leader failed before that, the followers would still use the
-// old voters and could wait for the failed leader. r.mu must be held.
+// old voters and could wait for the failed leader. So is every commit of a stream, whose followers
+// serve readers. r.mu must be held.
 func (r *replica) sendOrHold(m *pb.Message) {
 	if m.GetType() == pb.MsgApp {
 		delete(r.heldCommits, m.GetTo())
-		if len(m.GetEntries()) == 0 && m.GetCommit() != r.pendingConfIndex {
+		if len(m.GetEntries()) == 0 && m.GetCommit() != r.pendingConfIndex && r.stream == nil {
 			r.heldCommits[m.GetTo()] = m
 			return
 		}

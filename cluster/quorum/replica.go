@@ -19,6 +19,8 @@ type replica struct {
 	n    *Node
 	id   uint64 // the queue ID, which is also the group of its records in the message store
 	self uint64 // the Raft ID of this replica
+	// stream is nil unless the queue is a stream.
+	stream *streamReplica
 
 	woken bool // the replica is in driverWork.woken; guarded by Node.mu
 
@@ -94,6 +96,9 @@ func (r *replica) start() bool {
 			r.writeTombstone()
 			r.stale = false
 		}
+		if r.stream != nil {
+			r.stream.open()
+		}
 		if r.needsOrigin {
 			r.writeOrigin()
 		}
@@ -168,6 +173,9 @@ func (r *replica) fail(err error) {
 	if r.stopErr = err; !errors.Is(err, errLost) { // data loss is logged once for the whole node
 		r.n.opts.Logger.Error("queue replica stopped; it will be replaced when the queue has a leader on another node", "queue", r.id, "err", err)
 	}
+	if r.stream != nil {
+		r.stream.updateServing()
+	}
 }
 
 // runCallbacks runs the ready commit callbacks in index order, on one goroutine at a time. The
@@ -226,6 +234,9 @@ func (r *replica) processReady() {
 // sendDurableResponses delivers the pending responses whose writes have been fsynced. r.mu must be
 // held.
 func (r *replica) sendDurableResponses() {
+	if r.stream != nil && r.stream.mustThrottle() {
+		return
+	}
 	durable := r.n.log.Durable()
 	for len(r.responses) > 0 && r.responses[0].pos < durable {
 		messages := r.responses[0].messages
@@ -317,6 +328,9 @@ func (r *replica) apply(es []*pb.Entry) {
 	r.restate(toRestate)
 	r.releaseTrailers()
 	r.compact()
+	if r.stream != nil { // before the confirms, so that a client can read what was confirmed
+		r.stream.onApplied()
+	}
 	if r.lead != nil {
 		r.lead.onApplied(r.applied)
 	}
@@ -331,6 +345,9 @@ func (r *replica) applyEntry(e *pb.Entry, onRemove func(old record)) (toRestate 
 		if o.kind != opStore {
 			toRestate = append(toRestate, r.state.applyControl(o, e.GetIndex(), u.trailerPos, onRemove)...)
 			return
+		}
+		if r.stream != nil {
+			r.stream.apply(o)
 		}
 		p := u.stores[i]
 		i++
@@ -369,6 +386,9 @@ func (r *replica) tick() {
 	r.pendingTicks = min(r.pendingTicks+1, electionTicks/2)
 	if !r.mu.TryLock() {
 		return
+	}
+	if r.stream != nil && r.stream.snapshotTicks > 0 {
+		r.stream.snapshotTicks--
 	}
 	r.compactIdle()
 	if r.skipTick() {
@@ -468,7 +488,7 @@ func (r *replica) canOpenQueue() bool {
 // updateQueuePosition tells the leader's queue, if it is open on this node, that the record of a
 // message has moved. r.mu and the queue's mutex must be held.
 func (r *replica) updateQueuePosition(seq, from, to uint64) {
-	if r.lead != nil && r.lead.q != nil {
+	if r.lead != nil && r.lead.q != nil && r.stream == nil { // the queue of a stream reads no records
 		r.lead.q.UpdatePosition(seq, from, to)
 	}
 }

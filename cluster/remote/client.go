@@ -438,17 +438,20 @@ func (p *parser) batchAck() (number uint64, refused []uint32) {
 }
 
 func (c *Client) handleNotify(p *parser) {
-	event, number, timeout := p.Byte(), uint32(p.Uvarint()), time.Duration(p.Uvarint())
+	event, number, value := p.Byte(), uint32(p.Uvarint()), p.Uvarint()
 	c.mu.Lock()
 	cp := c.consumers[number]
 	if cp != nil && (event == eventCancelled || event == eventFinished) {
 		c.removeLocked(number, cp)
 	}
+	if cp != nil && cp.resume != nil && event == eventPosition {
+		cp.resume.nextSeq = max(cp.resume.nextSeq, value)
+	}
 	c.mu.Unlock()
 	switch {
 	case cp == nil || p.err() != nil:
 	case event == eventTimeout:
-		cp.consumer.NotifyTimeout(timeout)
+		cp.consumer.NotifyTimeout(time.Duration(value))
 	case event == eventCancelled:
 		cp.fail(cp.remote.unavailableError())
 	case event == eventNeedCredit && !cp.isGetter():

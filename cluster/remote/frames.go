@@ -55,6 +55,7 @@ const (
 	eventFinished     // a cancelled consumer has no unacknowledged messages left
 	eventNeedCredit   // the queue has a message, and needs a credit of the shared prefetch
 	eventCreditUnused // another consumer got the message for which a credit was sent
+	eventPosition     // protocol 2: the sequence number at which a replicated stream's consumer starts
 )
 
 // A msgBatch frame holds the batch number, which is 0 if the sender wants no acknowledgement,

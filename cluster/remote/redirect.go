@@ -87,7 +87,8 @@ func (s *Server) endRedirects() {
 
 func appendTransfer(dst []byte, consumerID uint32, t queue.ConsumerTransfer) []byte {
 	dst = appendBools(binary.AppendUvarint(dst, uint64(consumerID)), t.Active)
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.LastID), uint64(len(t.Unacked)))
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.LastID), t.NextSeq)
+	dst = binary.AppendUvarint(dst, uint64(len(t.Unacked)))
 	for _, unacked := range t.Unacked {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, unacked.ID), unacked.Seq)
 	}
@@ -101,7 +102,7 @@ func (p *parser) transfers() map[uint32]queue.ConsumerTransfer {
 		var t queue.ConsumerTransfer
 		consumerID := uint32(p.Uvarint())
 		p.bools(&t.Active)
-		t.LastID = p.Uvarint()
+		t.LastID, t.NextSeq = p.Uvarint(), p.Uvarint()
 		for n := p.Uvarint(); n > 0 && !p.Failed(); n-- {
 			t.Unacked = append(t.Unacked, queue.UnackedDelivery{ID: p.Uvarint(), Seq: p.Uvarint()})
 		}
@@ -130,6 +131,7 @@ func (n *Peer) handleRedirect(body []byte) error {
 				if cp.consumer.Queue() == q {
 					t, remote := stateOf(cp.consumer), unacked[cp.consumer.RemoteID()]
 					t.Active, t.LastID, t.Unacked = remote.Active, remote.LastID, remote.Unacked
+					t.NextSeq = remote.NextSeq
 					n.moveConsumer(cp, leaderClient, t)
 				}
 			}
@@ -185,7 +187,7 @@ func (l *LeaderClient) adoptLocked(t queue.ConsumerTransfer) *consumerProxy {
 	for _, unacked := range t.Unacked {
 		s.addClaim(unackedDelivery{unacked.ID, unacked.Seq, OriginIndex})
 	}
-	s.lastID, s.lastIndex = t.LastID, 0
+	s.lastID, s.lastIndex, s.nextSeq = t.LastID, 0, t.NextSeq
 	if t.Active {
 		s.lastIndex = OriginIndex
 	}

@@ -100,11 +100,13 @@ func (rc *remoteConsumer) addCredit() {
 	}
 }
 
-func (rc *remoteConsumer) notifyTimeout(timeout time.Duration) { rc.notify(eventTimeout, timeout) }
+func (rc *remoteConsumer) notifyTimeout(timeout time.Duration) {
+	rc.notify(eventTimeout, uint64(timeout))
+}
 
-func (rc *remoteConsumer) notify(event byte, timeout time.Duration) {
+func (rc *remoteConsumer) notify(event byte, value uint64) {
 	_ = rc.server.sender.Send(msgNotify, func(dst []byte) []byte {
-		return binary.AppendUvarint(binary.AppendUvarint(append(dst, event), uint64(rc.id)), uint64(timeout))
+		return binary.AppendUvarint(binary.AppendUvarint(append(dst, event), uint64(rc.id)), value)
 	})
 }
 

@@ -16,6 +16,7 @@ type resumeState struct {
 	live               int               // number of claims that are not removed
 	lastID             uint64            // the highest delivery ID received
 	lastIndex          uint64            // Raft index of the last delivery
+	nextSeq            uint64            // where a stream's consumer continues; 0 if it is not known
 	bufferedBytes      int64             // bytes received that the consumer has not accepted yet
 	pendingSettlements int               // settlements that the leader has not acknowledged
 
@@ -48,7 +49,7 @@ func (s *resumeState) recordEvent(event queue.ConsumerEvent) {
 func (s *resumeState) addClaim(c unackedDelivery) {
 	s.claims = append(s.claims, c)
 	s.live++
-	s.lastID, s.lastIndex = c.id, c.index
+	s.lastID, s.lastIndex, s.nextSeq = c.id, c.index, c.seq+1
 }
 
 // removeClaims removes the claims with IDs between from and to, both inclusive.
@@ -77,7 +78,11 @@ func (cp *consumerProxy) appendReattach(dst []byte) []byte {
 		a.getter, a.channelID = true, 0
 	}
 	dst = a.append(dst)
-	for _, n := range []uint64{s.lastIndex, s.lastID, uint64(max(s.bufferedBytes, 0))} {
+	lastServed := s.lastIndex // see queue.ConsumerOptions
+	if cp.consumer.Queue().IsStream() {
+		lastServed = s.nextSeq
+	}
+	for _, n := range []uint64{lastServed, s.lastID, uint64(max(s.bufferedBytes, 0))} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, c := range s.claims {

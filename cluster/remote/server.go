@@ -224,6 +224,9 @@ func (s *Server) attachLocked(q *queue.Queue, a *attachRequest) (rc *remoteConsu
 			s.channels[a.channelID].consumers++
 		}
 		rc.consumer.OnTimeout(rc.notifyTimeout)
+		if s.leader != nil && q.IsStream() { // the next leader must not evaluate "next" again
+			rc.notify(eventPosition, rc.consumer.NextSeq())
+		}
 	} else if ch := s.channels[a.channelID]; ch != nil && ch.consumers == 0 {
 		delete(s.channels, a.channelID)
 	}

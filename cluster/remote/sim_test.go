@@ -36,7 +36,6 @@ type nopScheduler struct{}
 func (nopScheduler) ScheduleTasks(*queue.Queue)           {}
 func (nopScheduler) ScheduleTick(*queue.Queue, time.Time) {}
 func (nopScheduler) SchedulePageIn(*queue.Queue)          {}
-func (nopScheduler) ScheduleArchive(*queue.Queue)         {}
 
 // oneQueue is a Backend with a single in-memory queue.
 type oneQueue struct{ *queue.Queue }

@@ -1,0 +1,257 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// Stream is a stream as a front end uses it by offset, wherever in the cluster it is. It is safe for
+// concurrent use, and holds no resources.
+type Stream struct {
+	b       *Broker
+	session *Session // nil for QueueRef.Stream
+	q       *queueRef
+	id      uint64
+	name    string
+	// allowed holds, for each Access, the permissions with which it was last granted.
+	allowed [3]atomic.Pointer[permissions]
+}
+
+// Stream returns a stream if the user has the permission r on it. The error is a *message.Error:
+// 403, 404, or 406 if the queue is not a stream.
+func (s *Session) Stream(name string, r Access) (*Stream, error) {
+	if _, err := s.Queue(name, r); err != nil {
+		return nil, err
+	}
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	q, err := s.findQueue(name)
+	if err != nil {
+		return nil, err
+	}
+	if !q.IsStream() {
+		return nil, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' is not a stream",
+			name, s.vhost.name)
+	}
+	return &Stream{b: s.b, session: s, q: q, id: q.def.ID, name: name}, nil
+}
+
+// Stream returns the queue as a stream, or nil if it is not one. It checks no permission.
+func (r QueueRef) Stream() *Stream {
+	if !r.q.IsStream() {
+		return nil
+	}
+	return &Stream{b: r.b, q: r.q, id: r.q.ID(), name: r.q.Options().Name}
+}
+
+// Name returns the name of the stream.
+func (st *Stream) Name() string { return st.name }
+
+// CheckAccess returns a 403 error if the session's user no longer has the permission r.
+func (st *Stream) CheckAccess(r Access) error {
+	perms := st.session.access.Load()
+	if perms != nil && st.allowed[r].Load() == perms {
+		return nil
+	}
+	err := st.session.checkAccess(r, "queue", st.name)
+	if err == nil {
+		st.allowed[r].Store(perms)
+	}
+	return err
+}
+
+// Deleted returns a channel that is closed when the stream is deleted. It is also closed when an
+// unreplicated stream gets its first replica; clients then look the stream up again.
+func (st *Stream) Deleted() <-chan struct{} { return st.q.removed }
+
+// Members returns the name of the leader's node, or "" if the stream has no reachable leader, and the
+// names of the reachable nodes with a follower.
+func (st *Stream) Members() (leader string, replicas []string) {
+	b := st.b
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	node, ok := b.streamLeaderLocked(st.q)
+	if ok {
+		leader = b.nodeName(node)
+	}
+	if b.isReplicated(st.q.def) {
+		for _, r := range remainingReplicas(st.q.def.Replicas) {
+			if (!ok || r.Node != node) && b.isOnline(r.Node) {
+				replicas = append(replicas, b.nodeName(r.Node))
+			}
+		}
+	}
+	return leader, replicas
+}
+
+// streamLeaderLocked returns the reachable node that hosts or leads a stream. mu must be held.
+func (b *Broker) streamLeaderLocked(q *queueRef) (node uint64, ok bool) {
+	switch {
+	case b.opt.Cluster == nil:
+		return q.def.Home, true
+	case q.localQueue() != nil:
+		return b.opt.Cluster.NodeID(), true
+	case b.isReplicated(q.def):
+		return b.opt.Cluster.Leader(q.def)
+	}
+	return q.def.Home, !b.opt.Cluster.IsHomeDown(q.def)
+}
+
+const (
+	// streamLeaderTimeout is how long Connect and Query wait for a stream to have a leader.
+	streamLeaderTimeout = 10 * time.Second
+	streamRetryInterval = 20 * time.Millisecond // doubles up to maxStreamRetryDelay
+	maxStreamRetryDelay = 320 * time.Millisecond
+)
+
+// retry calls try with the node that hosts or leads the stream until it succeeds. It fails with
+// stream.ErrDeleted or with the error of ctx. Only this node's metadata decides that the stream is
+// deleted, because another node reports the same when it has merely lost its replica.
+func (st *Stream) retry(ctx context.Context, try func(leader StreamPeer) error) error {
+	for delay := streamRetryInterval; ; delay = min(2*delay, maxStreamRetryDelay) {
+		select {
+		case <-st.q.removed:
+			return stream.ErrDeleted
+		default:
+		}
+		if try(st.leader()) == nil {
+			return nil
+		}
+		select {
+		case <-time.After(delay):
+		case <-st.q.removed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// leader returns the node that hosts or leads the stream. If there is none, it returns this node,
+// which then refuses the request.
+func (st *Stream) leader() StreamPeer {
+	b := st.b
+	b.mu.RLock()
+	node, ok := b.streamLeaderLocked(st.q)
+	b.mu.RUnlock()
+	if ok && b.opt.StreamCluster != nil {
+		if peer := b.opt.StreamCluster.StreamPeer(node); peer != nil {
+			return peer
+		}
+	}
+	return localStreams{b}
+}
+
+// withLeader is retry with streamLeaderTimeout, after which it fails with stream.ErrUnavailable.
+func (st *Stream) withLeader(ctx context.Context, try func(ctx context.Context, leader StreamPeer) error) error {
+	limited, cancel := context.WithTimeout(ctx, streamLeaderTimeout)
+	defer cancel()
+	err := st.retry(limited, func(leader StreamPeer) error { return try(limited, leader) })
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return stream.ErrUnavailable
+	}
+	return err
+}
+
+// Connect opens a session with the stream's current leader. The caller must close it.
+func (st *Stream) Connect(ctx context.Context, events stream.Events) (session stream.Leader, err error) {
+	err = st.withLeader(ctx, func(ctx context.Context, leader StreamPeer) (err error) {
+		session, err = leader.Connect(ctx, st.id, events)
+		return err
+	})
+	return session, err
+}
+
+// Query asks the leader through a session of its own, and asks again after a failover.
+func (st *Stream) Query(ctx context.Context, q stream.Query) (answer stream.Answer, err error) {
+	err = st.withLeader(ctx, func(ctx context.Context, leader StreamPeer) error {
+		session, err := leader.Connect(ctx, st.id, noEvents{})
+		if err != nil {
+			return err
+		}
+		defer session.Close() // afterwards the callback no longer runs
+		done := make(chan error, 1)
+		session.Query(q, func(a stream.Answer, err error) {
+			answer = a
+			done <- err
+		})
+		select {
+		case err := <-done:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
+	return answer, err
+}
+
+// noEvents is the stream.Events of a session that only makes a query.
+type noEvents struct{}
+
+func (noEvents) SetActive(uint64, bool) {}
+func (noEvents) Ended(error)            {}
+
+// Next implements stream.Source. It reads from this node's replica if that is in sync, and otherwise
+// from the leader. It waits through failovers, and fails only with stream.ErrDeleted or the error of
+// ctx.
+func (st *Stream) Next(ctx context.Context, offset uint64, buf *[]byte) (page stream.Page, err error) {
+	for err == nil && page.Empty() {
+		err = st.retry(ctx, func(leader StreamPeer) (err error) {
+			if f, ok := st.follower(); ok {
+				if page, err = f.Next(ctx, offset, buf); err == nil || ctx.Err() != nil {
+					return err
+				}
+			}
+			page, err = leader.Read(ctx, st.id, offset, buf)
+			return err
+		})
+	}
+	return page, err
+}
+
+func (st *Stream) follower() (stream.Follower, bool) {
+	if c := st.b.opt.StreamCluster; c != nil && st.q.replicated != nil {
+		return c.StreamFollower(st.id)
+	}
+	return stream.Follower{}, false
+}
+
+// OffsetAtTime implements stream.Source. It asks the leader, because a follower may lack the newest
+// messages.
+func (st *Stream) OffsetAtTime(ctx context.Context, ms int64) (offset uint64, err error) {
+	err = st.retry(ctx, func(leader StreamPeer) (err error) {
+		offset, err = leader.OffsetAtTime(ctx, st.id, ms)
+		return err
+	})
+	return offset, err
+}
+
+// LocalBounds returns the oldest offset and the end of the committed messages in this node's replica,
+// or false if the node has none.
+func (st *Stream) LocalBounds() (start, end uint64, ok bool) {
+	store := st.b.localStore(st.id)
+	if f, ok := st.follower(); ok {
+		store = f.Store
+	}
+	if store == nil {
+		return 0, 0, false
+	}
+	status := store.Status()
+	return status.Start, max(status.Committed, status.Start), true
+}
+
+// CheckStreamPublish checks that the disk has space for an append of the given size. The caller must
+// append right afterwards. If ok is false, the disk alarm stays raised until there is space. An error
+// means that the append can never fit.
+func (s *Session) CheckStreamPublish(bytes int) (ok bool, err error) {
+	p := Publisher{s: s}
+	defer p.releaseReservation()
+	return p.reserve(bytes)
+}
+
+// StreamStats returns the statistics of this node's segment writer.
+func (b *Broker) StreamStats() stream.Stats { return b.opt.Streams.Stats() }

@@ -1,0 +1,220 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// A replicated stream is a Raft group like that of a queue, with two differences. Each replica passes
+// the messages that it applies to its own stream.Store, from which it also serves readers. And no
+// entry ever settles a message: a replica releases a record by itself, once its Store has flushed the
+// message. That release writes nothing. Recovery may find the record again, and releases it again.
+//
+// Consumer offsets, producer sequences and the start offset are state records, which entries store
+// and settle like the messages of a queue; see queue.StreamStateBase.
+
+// streamReplica is the part of a replica that only a stream has. replica.mu guards store, limits and
+// behind.
+type streamReplica struct {
+	r      *replica
+	name   stream.Name
+	limits stream.Limits
+	store  *stream.Store // nil until start; it does not change afterwards
+	// behind is set from the start of a catch-up until the replica applies an entry again.
+	behind bool
+	// throttled is set while the replica waits for stream.Stores.AfterBacklog.
+	throttled bool
+	// snapshotTicks counts down from when the replica last served a follower that catches up.
+	snapshotTicks int
+}
+
+// setLimits applies the segment limits of the definition. r.mu must be held.
+func (s *streamReplica) setLimits(limits stream.Limits) {
+	if s.limits = limits; s.store != nil {
+		s.store.SetLimits(limits)
+	}
+}
+
+// open opens the Store when the replica starts, and passes it the applied records that are not in its
+// files. A replica that waits for its first snapshot deletes what a predecessor may have left. It
+// panics on an error, so it must run inside catchPanic. r.mu must be held.
+func (s *streamReplica) open() {
+	r, stores := s.r, s.r.n.opts.Streams
+	var err error
+	if s.behind = len(r.conf.GetVoters()) == 0; s.behind {
+		s.store, err = stores.Create(r.id, s.name)
+	} else { // with other voters, corrupt files are replaced and need not stop the replica
+		s.store, err = stores.Open(r.id, s.name, len(r.conf.GetVoters()) > 1)
+	}
+	if err != nil {
+		panic(fmt.Errorf("open the segment files of stream %q: %w", s.name.Stream, err))
+	}
+	s.store.SetLimits(s.limits)
+	start, known := s.recoveredStart()
+	s.refill()
+	if r.needsOrigin { // the message store may have no trace of the messages in the files
+		r.state.nextSeq = s.store.Status().End + 1
+	}
+	if !known { // no leader has logged the start yet
+		start = s.store.Status().Start
+	}
+	if end := r.state.nextSeq - 1; end > start && !s.store.Expect(start, end) {
+		s.markCorrupt(stream.ErrGap)
+	}
+	s.store.SetOwner(s)
+	s.release(s.store.Status().Flushed)
+	s.updateServing()
+}
+
+// recoveredStart trims the Store to the applied start offset. It returns the highest start offset in
+// the Raft log: the stored commit index may lag behind a start offset that was already applied.
+func (s *streamReplica) recoveredStart() (start uint64, known bool) {
+	note := func(attr []byte) {
+		if offset, ok := queue.StreamStart(attr); ok {
+			start, known = max(start, offset), true
+		}
+	}
+	for seq := range s.r.state.streamState {
+		note([]byte(s.r.state.attrs[seq]))
+	}
+	s.store.Trim(start)
+	for _, e := range s.r.unapplied() {
+		if len(encodeChange(e)) == 0 {
+			_, _ = eachOp(e.GetData(), func(o *op) { note(o.attr) }) // resume has encoded the entry itself
+		}
+	}
+	return start, known
+}
+
+// refill passes the applied message records to the Store. A stream that was just converted may have
+// records that are not durable; the first apply commits those.
+func (s *streamReplica) refill() {
+	r, durable := s.r, s.r.n.log.Durable()
+	r.state.each(func(seq uint64, at record) {
+		if seq >= keyBase {
+			return
+		}
+		ms, count := queue.StreamAttribute([]byte(r.state.attrs[seq]))
+		switch err := queue.RefillStore(s.store, r.n.log.Read, at.pos, at.size, seq-1, ms, count); {
+		case stream.IsCorrupt(err):
+			s.markCorrupt(err)
+		case err != nil && !errors.Is(err, stream.ErrGap): // Expect judges the gaps
+			panic(err)
+		}
+		if at.pos < durable {
+			s.store.Commit(seq - 1 + uint64(max(count, 1)))
+		}
+	})
+}
+
+// apply passes a stored message or state record of a committed entry to the Store. r.mu must be held.
+func (s *streamReplica) apply(o *op) {
+	if o.x >= keyBase {
+		if start, ok := queue.StreamStart(o.attr); ok {
+			s.store.Trim(start)
+		}
+		return
+	}
+	ms, count := queue.StreamAttribute(o.attr)
+	err := s.store.Append(&stream.Record{Offset: o.x - 1, Time: ms, Count: max(count, 1), IsBatch: count > 0,
+		Route: o.route, Props: o.props, Body: o.body})
+	if err != nil {
+		s.markCorrupt(err)
+	}
+}
+
+// onApplied shows the applied messages to readers. r.mu must be held.
+func (s *streamReplica) onApplied() {
+	s.store.Commit(s.r.state.nextSeq - 1)
+	if s.behind {
+		s.behind = false
+		s.updateServing()
+	}
+}
+
+// markCorrupt is replica.markCorrupt for a caller that holds r.mu. The next tick makes a leader step
+// down.
+func (s *streamReplica) markCorrupt(err error) {
+	if s.r.corruptErr == nil {
+		s.r.corruptErr = err
+		s.r.n.opts.Logger.Error("stream replica has corrupt or missing messages; the replica will be replaced when all other replicas are reachable",
+			"vhost", s.name.VHost, "stream", s.name.Stream, "err", err)
+		s.updateServing()
+	}
+}
+
+// updateServing tells the Store whether this node's clients may read from it. r.mu must be held.
+func (s *streamReplica) updateServing() {
+	if s.store != nil {
+		s.store.Suspend(s.behind || s.r.corruptErr != nil || s.r.stopErr != nil)
+	}
+}
+
+// Flushed implements stream.Owner.
+func (s *streamReplica) Flushed(end uint64) {
+	s.r.mu.Lock()
+	defer s.r.mu.Unlock()
+	s.release(end)
+}
+
+// release releases the records of the messages below the offset end. r.mu must be held.
+func (s *streamReplica) release(end uint64) {
+	if end == 0 {
+		return
+	}
+	a := s.r.n.log.Begin()
+	s.r.state.settle(1, end, func(_ uint64, at record) { a.Release(at.pos, at.size) })
+	a.Commit()
+}
+
+// Corrupt implements stream.Owner. Readers skip the messages only on a leader that no other replica
+// can relieve.
+func (s *streamReplica) Corrupt(_ uint64, err error) (skip bool) {
+	r := s.r
+	r.withRaft(func() {
+		s.markCorrupt(err)
+		r.stepDownIfCorrupt()
+		skip = r.isLeader && (len(r.conf.GetVoters()) == 1 || r.corruptStepDowns >= maxCorruptStepDowns)
+	})
+	return skip
+}
+
+// mustThrottle reports whether the replica must hold back its responses because the node cannot flush
+// its streams fast enough. That slows down the leader, and through it the publishers. r.mu must be
+// held.
+func (s *streamReplica) mustThrottle() bool {
+	if !s.throttled && s.r.n.opts.Streams.Backlogged() {
+		s.throttled = s.r.n.opts.Streams.AfterBacklog(func() {
+			s.r.n.tasks.add(func() { s.r.withRaft(func() { s.throttled = false }) })
+		})
+	}
+	return s.throttled
+}
+
+// restoreLeader loads the applied state into the empty queue q. r.mu must be held.
+func (s *streamReplica) restoreLeader(q *queue.Queue) {
+	state := s.r.state
+	// After a forced recovery, the files may have messages that the Raft log lacks.
+	s.store.Commit(math.MaxUint64)
+	q.AttachStore(s.store)
+	q.RestoreSettled(1, state.nextSeq-1)
+	for seq, at := range state.streamState {
+		q.Restore(at.pos, at.size, at.flags, seq, []byte(state.attrs[seq]))
+	}
+}
+
+// StreamFollower returns the local replica of a stream as a source for readers, or false if this node
+// has none.
+func (n *Node) StreamFollower(id uint64) (stream.Follower, bool) {
+	r := n.replica(id)
+	if r == nil || r.stream == nil {
+		return stream.Follower{}, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return stream.Follower{Store: r.stream.store}, r.stream.store != nil
+}

@@ -1,0 +1,115 @@
+package quorum
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// The manifest of a stream lists only its state records. Before the follower fetches those, it copies
+// the messages up to the manifest's end from the leader's Store into its own, by offset, and flushes
+// them. A snapshot is therefore installed only when the segment files have everything that it covers.
+//
+// A long copy makes the manifest outdated, so the follower repeats both steps until little is left.
+// Meanwhile the leader keeps more entries than usual, for the follower to continue with.
+
+const (
+	// maxPageBytes ends a fetchPage response. The last chunk may exceed the limit.
+	maxPageBytes = 2 << 20
+	// maxFinalCopy is the most that a follower copies for the manifest that it installs.
+	maxFinalCopy = 16 << 20
+	// catchUpRetainedBytes replaces maxRetainedBytes on the leader for catchUpTicks after it has
+	// served a catch-up.
+	catchUpRetainedBytes = 64 << 20
+	catchUpTicks         = 20
+)
+
+// servePage responds to fetchPage with the start offset, and a page from offset on.
+func (r *replica) servePage(offset uint64) ([]byte, error) {
+	store := r.streamStore()
+	if store == nil {
+		return nil, errCannotServeSnapshot
+	}
+	var buf []byte
+	first, err := store.Read(offset, &buf)
+	if err != nil {
+		return nil, fmt.Errorf("read offset %d: %w", offset, err)
+	}
+	// The page starts after offset only if retention has removed the messages in between.
+	start := min(store.Status().Start, first.Offset)
+	out := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 0, maxPageBytes*9/8), start), first.Offset)
+	end := first.Offset
+	for p := first; err == nil && !p.Empty() && p.Offset == end && len(out) < maxPageBytes; {
+		out, end = append(out, p.Data...), p.End
+		p, err = store.Read(end, &buf) // the next request reports the error
+	}
+	return binary.LittleEndian.AppendUint64(out, end), nil
+}
+
+// streamStore returns the Store of a running stream replica, or nil.
+func (r *replica) streamStore() *stream.Store {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stream == nil || r.stopErr != nil {
+		return nil
+	}
+	return r.stream.store
+}
+
+// copyMessages brings the Store up to the offset end from the node from, and flushes it. It returns
+// how many bytes it copied.
+func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
+	store := r.streamStore()
+	if store == nil {
+		return 0, errCannotServeSnapshot
+	}
+	// The first page overlaps with the Store, which reveals a history that differs.
+	for offset := max(min(store.Status().End, end), 1) - 1; offset < end; {
+		if r.n.isClosed() {
+			return copied, errUndeliverable
+		}
+		start, p, err := r.fetchPage(from, offset)
+		if err != nil {
+			return copied, err
+		}
+		store.Trim(start)
+		if err = store.AppendPage(p); errors.Is(err, stream.ErrDiverged) {
+			r.withRaft(func() { r.stream.markCorrupt(err) })
+		}
+		if err == nil && store.Status().Buffered > maxFinalCopy { // the workers are behind, or failing
+			err = store.Flush()
+		}
+		if err != nil {
+			return copied, err
+		}
+		offset, copied = p.End, copied+len(p.Data)
+	}
+	if err := store.Flush(); err != nil {
+		return copied, err
+	}
+	if status := store.Status(); status.Flushed < end { // entries that were applied meanwhile share a chunk
+		return copied, fmt.Errorf("the segment files end at offset %d instead of %d", status.Flushed, end)
+	}
+	return copied, nil
+}
+
+// fetchPage requests the messages from offset on. The page ends after offset.
+func (r *replica) fetchPage(from, offset uint64) (start uint64, p stream.Page, err error) {
+	response, err := r.n.opts.Fetch(from, binary.AppendUvarint(binary.AppendUvarint([]byte{fetchPage}, r.id), offset))
+	if err != nil {
+		return 0, p, err
+	}
+	in := newReader(response)
+	start, p.Offset = in.Uvarint(), in.Uvarint()
+	rest := in.Rest()
+	if in.Failed() || len(rest) < 8 {
+		return 0, p, errMalformed
+	}
+	p.Data, p.End = rest[:len(rest)-8], binary.LittleEndian.Uint64(rest[len(rest)-8:])
+	if !p.Valid() || p.End <= offset || p.End >= keyBase || start > p.Offset {
+		return 0, p, errMalformed
+	}
+	return start, p, nil
+}

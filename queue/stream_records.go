@@ -1,0 +1,203 @@
+package queue
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// An unreplicated stream owns the log records of the messages that its Store has not flushed. When
+// the Store has flushed them, the stream releases them and logs a ControlCut. A crash between the two
+// steps leaves the messages in both places, and recovery then cuts them.
+
+// streamRecords locates the records of an unreplicated stream's messages in the log.
+type streamRecords struct {
+	records []loggedRecord // ascending
+	// unresolved is how many of the last records are in the current append. Their positions are
+	// relative to it.
+	unresolved int
+}
+
+// loggedRecord is the record of a message or of a batch.
+type loggedRecord struct {
+	entry
+	offset uint64
+	time   int64
+	count  uint32 // the number of messages of a batch; 0 for a single AMQP 0-9-1 message
+}
+
+// place sets the position of the newest record, relative to the current append.
+func (s *streamRecords) place(rel uint64) {
+	if n := len(s.records); n > 0 { // a replicated stream has none
+		s.records[n-1].loc = rel
+		s.unresolved++
+	}
+}
+
+// resolveRecords completes the positions from place, once the append is at base.
+func (s *streamRecords) resolveRecords(base uint64) {
+	for i := len(s.records) - s.unresolved; i < len(s.records); i++ {
+		s.records[i].loc += base
+	}
+	s.unresolved = 0
+}
+
+// search returns the index of the first record at or after offset.
+func (s *streamRecords) search(offset uint64) (i int, found bool) {
+	return slices.BinarySearchFunc(s.records, offset, func(r loggedRecord, offset uint64) int {
+		return cmp.Compare(r.offset, offset)
+	})
+}
+
+// entryOf returns the location of the record with the given log index, or nil.
+func (s *streamState) entryOf(index uint64) *entry {
+	if r := s.table.byIndex[index]; r != nil {
+		return &r.entry
+	}
+	if i, found := s.search(index - 1); found {
+		return &s.records[i].entry
+	}
+	return nil
+}
+
+// visitLive calls visit for each record that an unreplicated stream has in the log.
+func (s *streamState) visitLive(visit func(pos uint64, size uint32)) {
+	for i := range s.records {
+		visit(s.records[i].loc, s.records[i].size)
+	}
+	for _, r := range s.table.byIndex {
+		if r.loc != 0 {
+			visit(r.loc, r.size)
+		}
+	}
+}
+
+// storeOwner is the stream.Owner of an unreplicated stream.
+type storeOwner struct{ q *Queue }
+
+// Flushed implements stream.Owner.
+func (o storeOwner) Flushed(end uint64) { o.q.runPass(func(w *workspace) { o.q.cutRecords(w, end) }) }
+
+// Corrupt implements stream.Owner. No other copy exists, so readers skip the messages.
+func (o storeOwner) Corrupt(offset uint64, err error) (skip bool) {
+	o.q.runPass(func(*workspace) { o.q.reportCorrupt(offset, err) })
+	return true
+}
+
+func (q *Queue) reportCorrupt(offset uint64, err error) {
+	q.counters.Corrupt++
+	q.tasks.corrupt = append(q.tasks.corrupt, readFailure{offset + 1, 0, err})
+}
+
+// cutRecords removes the records below the offset end from the log.
+func (q *Queue) cutRecords(w *workspace, end uint64) {
+	s := q.stream
+	n, _ := s.search(end)
+	if n == 0 || q.closed {
+		return
+	}
+	for _, r := range s.records[:n] {
+		w.append().Release(r.loc, r.size)
+	}
+	w.append().Control(ControlCut, q.opt.ID, end, 0)
+	if s.records = slices.Delete(s.records, 0, n); len(s.records) == 0 {
+		s.records = nil
+	}
+}
+
+// restoreStreamRecord implements Restore for a stream.
+func (q *Queue) restoreStreamRecord(at entry, index uint64, attr []byte) {
+	s, a := q.stream, parseAttribute(attr)
+	if e := s.entryOf(index); e != nil { // the cleaner has copied the record
+		e.loc = at.loc
+		return
+	}
+	if index >= auxIndexBase {
+		s.table.restore(at, index, &a)
+		return
+	}
+	i, _ := s.search(index - 1)
+	s.records = slices.Insert(s.records, i, loggedRecord{at, index - 1, a.time, a.count})
+	s.end = max(s.end, index-1+uint64(max(a.count, 1)))
+}
+
+// restoreStreamSettled implements RestoreSettled for a stream. Messages leave a stream only from its
+// start, so everything up to the sequence number to is gone.
+func (q *Queue) restoreStreamSettled(from, to uint64) {
+	s := q.stream
+	if from >= auxIndexBase {
+		delete(s.table.byIndex, from) // a state record is settled alone
+		return
+	}
+	n, _ := s.search(to)
+	s.records, s.end = s.records[n:], max(s.end, to)
+}
+
+// restoreStream implements FinishRestore for a stream.
+func (q *Queue) restoreStream(w *workspace) {
+	s := q.stream
+	s.table.finishRestore()
+	if !q.opt.Replicated {
+		q.refillStore(w)
+	} else if _, ok := s.table.get(stateKey{kind: stateStart}); !ok {
+		// With this record, a replica can tell a missing first file from one that retention deleted.
+		s.table.set(stateKey{kind: stateStart}, s.store.Status().Start)
+	}
+	s.active = true
+	q.applyRetention(w)
+}
+
+// refillStore passes the records in the log to the Store of an unreplicated stream. It is the one
+// place where the queue reads from disk with its mutex held; no client can use the queue yet.
+func (q *Queue) refillStore(w *workspace) {
+	s := q.stream
+	s.store.SetOwner(nil) // a flush must not wait for the queue's mutex
+	defer s.store.SetOwner(storeOwner{q})
+	for _, r := range s.records {
+		if s.store.Status().Segments == 0 { // retention has removed the earlier messages
+			s.store.Trim(r.offset)
+		}
+		err := RefillStore(s.store, q.opt.Log.Read, r.loc, r.size, r.offset, r.time, r.count)
+		if err != nil && !errors.Is(err, stream.ErrGap) && !stream.IsCorrupt(err) {
+			q.reportCorrupt(r.offset, fmt.Errorf("the stream refuses publishes until the node restarts: %w", err))
+			s.failed = true
+			return
+		}
+		if err != nil {
+			q.reportCorrupt(r.offset, err)
+		}
+		s.store.Commit(s.end)
+		s.store.Stores().Wait(nil)
+	}
+	status := s.store.Status()
+	if status.Segments == 0 {
+		s.store.Trim(s.end)
+	} else {
+		s.store.Expect(status.Start, s.end)
+	}
+	s.lastTime = status.Newest
+	q.cutRecords(w, status.Flushed)
+}
+
+// RefillStore appends a record in the log to store after a restart, unless the Store has it. count is
+// 0 for a single AMQP 0-9-1 message. If the record is corrupt, the Store records its messages as lost.
+func RefillStore(store *stream.Store, read func(pos uint64, size uint32, dst []byte) ([]byte, error),
+	pos uint64, size uint32, offset uint64, ms int64, count uint32) error {
+	if offset < store.Status().End {
+		return nil
+	}
+	r := stream.Record{Offset: offset, Time: ms, Count: max(count, 1), IsBatch: count > 0}
+	payload, err := read(pos, size, nil)
+	switch {
+	case err == nil:
+		r.Route, r.Props, r.Body = SplitPayload(payload)
+	case stream.IsCorrupt(err):
+		r = (&stream.Batch{Offset: offset, Time: ms, Count: r.Count, Format: stream.FormatLost}).Record(nil)
+	default:
+		return err
+	}
+	return errors.Join(err, store.Append(&r))
+}

@@ -1,0 +1,244 @@
+package queue
+
+import (
+	"container/list"
+	"maps"
+	"slices"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// A stream keeps named numbers besides its messages: consumer offsets, producer sequences and, if it
+// is replicated, its start offset. Each is a state record in the log, with the value in its
+// attribute. A change stores a new record and settles the old one in the same append, so the log's
+// cleaner and Raft snapshots treat them like messages.
+//
+// Invariant: the record with the highest index is settled only together with the store of a higher
+// one. Recovery therefore finds the next index, and a committed index is never reused.
+
+// StreamStateBase is the lowest log index of a state record. Data format 2 stored tracked offsets
+// from auxIndexBase on, with their values in ControlOffset records; recovery rewrites those.
+const StreamStateBase = auxIndexBase | 1<<61
+
+// stateKind is the namespace of a state record. The values are stored on disk.
+type stateKind uint8
+
+const (
+	stateStart    stateKind = iota // the oldest retained offset; it has no name
+	stateTag                       // where the AMQP consumer with that tag resumes
+	stateOffset                    // an offset that a stream protocol client has stored
+	stateProducer                  // the last publishing ID of a producer
+)
+
+type stateKey struct {
+	kind stateKind
+	name string
+}
+
+type stateValue struct {
+	stateKey
+	value uint64
+}
+
+// stateRecord is one named number and its record.
+type stateRecord struct {
+	stateValue
+	entry                 // the location of the record
+	index   uint64        // its log index; 0 if it has not been stored
+	dirty   bool          // the record is out of date
+	evicted bool          // the record must be settled without a successor
+	recency *list.Element // a producer's place in stateTable.producers
+}
+
+// stateTable holds the state records of a stream.
+type stateTable struct {
+	byKey     map[stateKey]*stateRecord
+	byIndex   map[uint64]*stateRecord
+	lastIndex uint64
+	producers *list.List     // of *stateRecord; the one that published least recently is first
+	offsets   int            // records of the kinds stateTag and stateOffset
+	dirty     []*stateRecord // to be written by storeState
+	stored    []*stateRecord // in the current append; their positions are relative to it
+}
+
+func (t *stateTable) init() {
+	if t.byKey == nil {
+		t.byKey, t.byIndex, t.producers = map[stateKey]*stateRecord{}, map[uint64]*stateRecord{}, list.New()
+	}
+}
+
+func (t *stateTable) get(key stateKey) (value uint64, ok bool) {
+	if r := t.byKey[key]; r != nil {
+		return r.value, true
+	}
+	return 0, false
+}
+
+// hasRoomFor reports whether set would accept a consumer offset with this key.
+func (t *stateTable) hasRoomFor(key stateKey) bool {
+	return t.offsets < stream.MaxOffsets || t.byKey[key] != nil
+}
+
+// set changes a value. The current pass logs it.
+func (t *stateTable) set(key stateKey, value uint64) {
+	r := t.byKey[key]
+	if r == nil {
+		if (key.kind == stateTag || key.kind == stateOffset) && !t.hasRoomFor(key) {
+			return
+		}
+		t.init()
+		r = &stateRecord{stateValue: stateValue{stateKey: key}}
+		t.add(r)
+	} else if r.recency != nil {
+		t.producers.MoveToBack(r.recency)
+	}
+	r.value = value
+	t.markDirty(r)
+}
+
+// add registers r under its key, and evicts a producer if there are too many.
+func (t *stateTable) add(r *stateRecord) {
+	t.byKey[r.stateKey] = r
+	switch r.kind {
+	case stateTag, stateOffset:
+		t.offsets++
+	case stateProducer:
+		if r.recency = t.producers.PushBack(r); t.producers.Len() > stream.MaxProducers {
+			oldest := t.producers.Remove(t.producers.Front()).(*stateRecord)
+			delete(t.byKey, oldest.stateKey)
+			oldest.evicted = true
+			t.markDirty(oldest)
+		}
+	}
+}
+
+func (t *stateTable) markDirty(r *stateRecord) {
+	if !r.dirty {
+		r.dirty = true
+		t.dirty = append(t.dirty, r)
+	}
+}
+
+// storeState adds the changed state records to the append.
+func (q *Queue) storeState(w *workspace) {
+	s := q.stream
+	t := &s.table
+	for _, r := range t.dirty {
+		if r.dirty = false; !q.logged {
+			continue
+		}
+		a := w.append()
+		if r.index != 0 {
+			a.Release(r.loc, r.size)
+			a.Control(ControlSettle, q.opt.ID, r.index, r.index)
+			delete(t.byIndex, r.index)
+		}
+		if s.appended = true; r.evicted {
+			continue
+		}
+		t.lastIndex = max(t.lastIndex+1, StreamStateBase)
+		s.scratch = (&attribute{state: &r.stateValue}).append(s.scratch[:0])
+		r.index, r.size = t.lastIndex, stateRecordSize
+		r.loc = a.Store([]uint64{q.opt.ID, r.index}, 0, s.scratch, nil, nil, nil)
+		t.byIndex[r.index], t.stored = r, append(t.stored, r)
+	}
+	clear(t.dirty)
+	t.dirty = t.dirty[:0]
+}
+
+// stateRecordSize is the payload size of a state record: only the length of its empty properties.
+const stateRecordSize = 4
+
+// resolve completes the positions from storeState, once the append is at base.
+func (t *stateTable) resolve(base uint64) {
+	for _, r := range t.stored {
+		r.loc += base
+	}
+	clear(t.stored)
+	t.stored = t.stored[:0]
+}
+
+// restore adds a record from the log. finishRestore registers its key.
+func (t *stateTable) restore(at entry, index uint64, a *attribute) {
+	t.init()
+	r := &stateRecord{entry: at, index: index, stateValue: stateValue{stateKey: stateKey{stateTag, a.consumerTag}}}
+	if a.state != nil {
+		r.stateValue = *a.state
+	}
+	t.byIndex[index] = r
+}
+
+// restoreOffset replays a ControlOffset of data format 2. seq is the sequence number to resume at.
+func (t *stateTable) restoreOffset(index, seq uint64) {
+	if r := t.byIndex[index]; r != nil && seq > 0 {
+		r.value = max(r.value, seq-1)
+	}
+}
+
+// finishRestore registers the restored records by key, and marks those of data format 2 for
+// rewriting.
+func (t *stateTable) finishRestore() {
+	for _, index := range slices.Sorted(maps.Keys(t.byIndex)) {
+		r := t.byIndex[index]
+		t.lastIndex = index
+		if old := t.byKey[r.stateKey]; old != nil { // salvage has lost the settlement of old
+			stale := &stateRecord{entry: old.entry, index: old.index, evicted: true}
+			old.entry, old.index, old.value = r.entry, r.index, r.value
+			t.byIndex[index], t.byIndex[stale.index] = old, stale
+			t.markDirty(stale)
+			continue
+		}
+		switch {
+		case index >= StreamStateBase:
+			t.add(r)
+		case r.value > 0:
+			t.add(r)
+			t.markDirty(r)
+		default: // the consumer never acknowledged a message
+			r.evicted = true
+			t.markDirty(r)
+		}
+	}
+}
+
+// StoredOffsets returns the offsets that stream protocol clients have stored, by name.
+func (q *Queue) StoredOffsets() map[string]uint64 { return q.stateOfKind(stateOffset) }
+
+// TrackedOffsets returns the offsets at which AMQP 0-9-1 consumers resume, by consumer tag.
+func (q *Queue) TrackedOffsets() map[string]uint64 { return q.stateOfKind(stateTag) }
+
+// Producers returns the last publishing ID of each named producer.
+func (q *Queue) Producers() map[string]uint64 { return q.stateOfKind(stateProducer) }
+
+func (q *Queue) stateOfKind(kind stateKind) map[string]uint64 {
+	all := map[string]uint64{}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.stream != nil {
+		for key, r := range q.stream.table.byKey {
+			if key.kind == kind {
+				all[key.name] = r.value
+			}
+		}
+	}
+	return all
+}
+
+// StreamAttribute decodes the attribute of a stream's message record. count is 0 for a single AMQP
+// 0-9-1 message.
+func StreamAttribute(attr []byte) (ms int64, count uint32) {
+	a := parseAttribute(attr)
+	return a.time, a.count
+}
+
+// StreamStart reports whether attr is that of the state record with the start offset, and returns the
+// offset.
+func StreamStart(attr []byte) (start uint64, ok bool) {
+	if len(attr) < 2 || attr[0] != attrState || stateKind(attr[1]) != stateStart {
+		return 0, false
+	}
+	if a := parseAttribute(attr); a.state != nil {
+		return a.state.value, true
+	}
+	return 0, false
+}

@@ -1,0 +1,53 @@
+package stream
+
+import "errors"
+
+// Directory holds the segment files of a node's streams.
+type Directory interface {
+	// Open recovers the files of a stream, of which there may be none. If salvage is set, it skips
+	// corrupt data instead of failing.
+	Open(id uint64, salvage bool) (Files, error)
+	// Remove durably deletes all files of a stream.
+	Remove(id uint64) error
+}
+
+// Files is the part of one stream that is on disk. Its methods block on disk I/O. One goroutine at
+// a time calls Append and Trim; any number may read.
+type Files interface {
+	// Segments lists the files, oldest first.
+	Segments() []Segment
+	// Append adds consecutive chunks and returns once they are durable. They start a new file if
+	// begin is set or if they leave a gap. After an error none of them is stored.
+	Append(chunks []Chunk, begin bool) error
+	// Read returns the chunk that contains offset, or else the next one, or else an empty page. It
+	// grows *buf as needed. If the error is a corruption, the page has the offsets of the messages
+	// that cannot be read. After any other error a retry may succeed.
+	Read(offset uint64, buf *[]byte) (Page, error)
+	// ChunkAtTime returns the offset of the first chunk that has a message of at least the time ms.
+	ChunkAtTime(ms int64) (offset uint64, found bool, err error)
+	// Trim deletes the files whose messages are all below start.
+	Trim(start uint64) error
+}
+
+// Segment describes the messages of one file, including those that are not flushed yet.
+type Segment struct {
+	Start, End     uint64 // the offset of the first message, and the offset after the last
+	Bytes          int64
+	Oldest, Newest int64 // the times of the first and the last message; Oldest may be 0 if unknown
+}
+
+// Chunk is the unit in which files are written, checksummed and read. It has fewer than 2^32
+// messages.
+type Chunk struct {
+	Page
+	Oldest, Newest int64
+}
+
+// IsCorrupt reports whether err means that messages are permanently unreadable on this node.
+func IsCorrupt(err error) bool {
+	corruption, ok := errors.AsType[interface {
+		error
+		Corrupt() bool
+	}](err)
+	return ok && corruption.Corrupt()
+}

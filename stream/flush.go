@@ -1,0 +1,145 @@
+package stream
+
+import "slices"
+
+// scheduleIfDue asks a worker to flush if enough is committed, or to finish a Trim. s.mu must be
+// held.
+func (s *Store) scheduleIfDue() {
+	if s.files == nil {
+		return
+	}
+	due := s.forced || s.trimPending
+	if !due && s.buffered >= s.stores.opt.FlushBytes {
+		committed := 0
+		for _, c := range s.chunks[:s.chunksBelow(s.committed)] {
+			committed += cap(c.Data)
+		}
+		due = committed >= s.stores.opt.FlushBytes
+	}
+	if due {
+		s.stores.schedule(s)
+	}
+}
+
+// force asks a worker to flush all messages, once they are committed.
+func (s *Store) force() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.forced = true; s.committed < s.end {
+		s.notifyLeader()
+	}
+	s.stores.schedule(s)
+}
+
+// Flush writes the committed messages to the files and tells the owner. It leaves a chunk in memory
+// that also has uncommitted messages. The caller must not hold the owner's locks.
+func (s *Store) Flush() error {
+	if s.stores == nil {
+		return nil
+	}
+	s.mu.Lock()
+	if s.forced = true; s.wantsCommit() {
+		s.notifyLeader()
+	}
+	s.mu.Unlock()
+	defer s.stores.updateBacklog()
+	return s.work()
+}
+
+// work deletes and writes files as far as the state of the Store calls for.
+func (s *Store) work() error {
+	s.ioMu.Lock()
+	defer s.ioMu.Unlock()
+	s.mu.Lock()
+	deleted, before := s.deleted, s.flushed
+	s.mu.Unlock()
+	if deleted {
+		return s.removeFiles()
+	}
+	err := s.trimFiles()
+	if err == nil {
+		err = s.writeChunks(s.takeChunks())
+	}
+	s.mu.Lock()
+	owner, flushed := s.owner, s.flushed
+	s.forced = s.forced && len(s.chunks) > 0 && (err != nil || s.committed < s.end)
+	s.mu.Unlock()
+	if owner != nil && flushed > before {
+		owner.Flushed(flushed)
+	}
+	return err
+}
+
+// trimFiles deletes the files and chunks that retention has removed. It waits until a retained
+// message is committed: a crash could otherwise leave no trace of the offsets that were used.
+func (s *Store) trimFiles() error {
+	s.mu.Lock()
+	start := s.start
+	due := s.trimPending && (s.committed > start || s.end == start)
+	s.mu.Unlock()
+	if !due {
+		return nil
+	}
+	if err := s.files.Trim(start); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropChunks(s.chunksBelow(start))
+	s.trimPending, s.flushed = s.start > start, max(s.flushed, start)
+	return nil
+}
+
+// takeChunks closes and returns the chunks to write now. They stay readable in memory.
+func (s *Store) takeChunks() []*bufferedChunk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, size := s.chunksBelow(s.committed), 0
+	for _, c := range s.chunks[:n] {
+		size += cap(c.Data)
+	}
+	if n == 0 || !s.forced && size < s.stores.opt.FlushBytes {
+		return nil
+	}
+	if n > 1 && !s.forced && !s.chunks[n-1].closed { // full chunks keep the chunk table small
+		n--
+	}
+	s.chunks[n-1].closed = true
+	return slices.Clone(s.chunks[:n])
+}
+
+// writeChunks appends the first chunks of the buffer to the files, one segment at a time, and frees
+// them.
+func (s *Store) writeChunks(chunks []*bufferedChunk) error {
+	for len(chunks) > 0 {
+		run := []Chunk{chunks[0].Chunk}
+		for len(run) < len(chunks) && !chunks[len(run)].begins {
+			run = append(run, chunks[len(run)].Chunk)
+		}
+		if err := s.files.Append(run, chunks[0].begins); err != nil {
+			return err
+		}
+		s.mu.Lock()
+		s.dropChunks(len(run))
+		s.flushed = max(s.flushed, run[len(run)-1].End)
+		s.mu.Unlock()
+		chunks = chunks[len(run):]
+	}
+	return nil
+}
+
+// removeFiles frees the memory and deletes the files of a deleted Store. s.ioMu must be held.
+func (s *Store) removeFiles() error {
+	s.mu.Lock()
+	s.dropChunks(len(s.chunks))
+	s.mu.Unlock()
+	if s.removed {
+		return nil
+	}
+	if err := s.stores.opt.Directory.Remove(s.id); err != nil {
+		return err
+	}
+	s.removed = true
+	s.stores.forget(s)
+	return nil
+}

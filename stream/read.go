@@ -1,0 +1,264 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+	"sort"
+)
+
+// readers holds what waits for committed messages. Store.mu guards it.
+type readers struct {
+	changed     chan struct{} // closed by the next wakeReaders; nil if no call of Next waits
+	leader      func()        // see Watch
+	leaderWaits bool          // see AwaitCommit
+	suspended   bool          // see Suspend
+}
+
+// Watch sets the function through which the Store asks the stream's leader to act: when a segment
+// is complete, when WantsCommit becomes true, and as AwaitCommit requests. f is called with locks
+// held and must not block.
+func (s *Store) Watch(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.leader = f
+}
+
+func (s *Store) notifyLeader() {
+	if s.leader != nil {
+		s.leader()
+	}
+}
+
+// AwaitCommit reports whether a read at offset would return messages. If not, the function of Watch
+// is called after the next commit.
+func (s *Store) AwaitCommit(offset uint64) (available bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	available = max(offset, s.start) < s.committed
+	s.leaderWaits = s.leaderWaits || !available
+	return available
+}
+
+func (s *Store) wakeReaders() {
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
+	}
+	if s.leaderWaits {
+		s.leaderWaits = false
+		s.notifyLeader()
+	}
+}
+
+// Read is like Source.Next, but returns an empty page instead of waiting.
+func (s *Store) Read(offset uint64, buf *[]byte) (Page, error) {
+	for {
+		s.mu.Lock()
+		offset = max(offset, s.start)
+		p, limit, err := s.readBuffered(offset, buf)
+		s.mu.Unlock()
+		if err != nil || limit == 0 {
+			return p, err
+		}
+		if p, err = s.readFiles(offset, limit, buf); err == nil {
+			return p, nil
+		}
+		s.mu.Lock()
+		removed, owner := s.deleted || offset < s.start, s.owner
+		s.mu.Unlock()
+		switch {
+		case removed: // the file was deleted during the read
+		case IsCorrupt(err) && (owner == nil || owner.Corrupt(offset, err)):
+			return lostPage(offset, min(max(p.End, offset+1), limit)), nil
+		default:
+			return Page{}, err
+		}
+	}
+}
+
+// readBuffered copies the committed batches of the chunk in memory that contains offset. If limit is
+// not 0, no such chunk exists, and the offsets up to limit must be read from the files.
+func (s *Store) readBuffered(offset uint64, buf *[]byte) (p Page, limit uint64, err error) {
+	if s.deleted {
+		return Page{}, 0, ErrDeleted
+	}
+	if offset >= s.committed {
+		return Page{Offset: offset, End: offset}, 0, nil
+	}
+	i := sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].End > offset })
+	if i == len(s.chunks) {
+		return Page{}, s.committed, nil
+	}
+	c := s.chunks[i]
+	if c.Offset > offset {
+		return Page{}, min(c.Offset, s.committed), nil
+	}
+	from, to := c.locate(offset), mark{c.End, len(c.Data)}
+	if s.committed < c.End {
+		to = c.locate(s.committed)
+	}
+	*buf = append((*buf)[:0], c.Data[from.at:to.at]...)
+	return Page{Offset: from.offset, End: to.offset, Data: *buf}, 0, nil
+}
+
+// locate returns the position of the batch that contains offset.
+func (c *bufferedChunk) locate(offset uint64) mark {
+	m := mark{offset: c.Offset}
+	if i := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].offset > offset }); i > 0 {
+		m = c.marks[i-1]
+	}
+	for b := (Batch{Offset: m.offset}); ; b.Offset = m.offset {
+		n := b.decode(c.Data[m.at:])
+		if n == 0 || b.End() > offset {
+			return m
+		}
+		m = mark{b.End(), m.at + n}
+	}
+}
+
+// readFiles reads from offset up to at most limit. After a corruption, the page ends where readable
+// messages may continue.
+func (s *Store) readFiles(offset, limit uint64, buf *[]byte) (p Page, err error) {
+	if s.files != nil {
+		if p, err = s.files.Read(offset, buf); err != nil {
+			return p, err
+		}
+	}
+	switch {
+	case p.End <= offset:
+		return Page{End: limit}, missingError{offset, limit}
+	case p.Offset > offset:
+		return Page{End: p.Offset}, missingError{offset, min(p.Offset, limit)}
+	case p.Offset == offset && p.End <= limit:
+		return p, nil
+	}
+	cut := p.cut(offset, limit)
+	if cut.End <= offset {
+		return p, missingError{offset, p.End}
+	}
+	return cut, nil
+}
+
+// missingError means that no file has the offsets from from to to, exclusive.
+type missingError struct{ from, to uint64 }
+
+func (e missingError) Error() string {
+	return fmt.Sprintf("%v: offsets %d to %d", ErrGap, e.from, e.to-1)
+}
+
+// Corrupt marks the error as a corruption; see IsCorrupt.
+func (missingError) Corrupt() bool { return true }
+
+// Next implements Source.
+func (s *Store) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, error) {
+	return s.next(ctx, offset, buf, false)
+}
+
+func (s *Store) next(ctx context.Context, offset uint64, buf *[]byte, asFollower bool) (Page, error) {
+	for {
+		changed, err := s.watchCommits(offset, asFollower)
+		if err != nil {
+			return Page{}, err
+		}
+		if changed == nil {
+			if p, err := s.Read(offset, buf); err != nil || !p.Empty() {
+				return p, err
+			}
+			continue // retention has overtaken the commit
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return Page{}, ctx.Err()
+		}
+	}
+}
+
+// watchCommits returns nil if offset can be read, and otherwise a channel that is closed when that
+// may have changed.
+func (s *Store) watchCommits(offset uint64, asFollower bool) (<-chan struct{}, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.deleted:
+		return nil, ErrDeleted
+	case s.suspended && asFollower:
+		return nil, ErrUnavailable
+	case max(offset, s.start) < s.committed:
+		return nil, nil
+	}
+	if s.changed == nil {
+		if s.changed = make(chan struct{}); s.committed < s.end {
+			s.notifyLeader()
+		}
+	}
+	return s.changed, nil
+}
+
+// OffsetAtTime implements Source. It also considers the messages that are not committed yet.
+func (s *Store) OffsetAtTime(_ context.Context, ms int64) (uint64, error) {
+	offset, found, err := s.searchBuffered(ms)
+	if found || err != nil {
+		return offset, err
+	}
+	start := s.Status().Start
+	first, found, err := s.files.ChunkAtTime(ms)
+	if err != nil && !IsCorrupt(err) {
+		return 0, err
+	}
+	if !found {
+		return offset, nil
+	}
+	var buf []byte
+	p, err := s.Read(max(first, start), &buf)
+	if err != nil {
+		return 0, err
+	}
+	return min(offset, firstAtTime(p, ms)), nil
+}
+
+// searchBuffered returns the offset of the first batch in memory whose time is at least ms, or else
+// the end. found is false if the files may have an earlier one.
+func (s *Store) searchBuffered(ms int64) (offset uint64, found bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.deleted {
+		return 0, false, ErrDeleted
+	}
+	i := sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].Newest >= ms })
+	if i == len(s.chunks) {
+		return s.end, s.files == nil || ms > s.newest, nil
+	}
+	c := s.chunks[i]
+	return max(firstAtTime(c.Page, ms), s.start), s.files == nil || i > 0 || c.Oldest < ms, nil
+}
+
+// firstAtTime returns the offset of the first batch of p whose time is at least ms, or p.End.
+func firstAtTime(p Page, ms int64) uint64 {
+	for b := range p.Batches() {
+		if b.Time >= ms {
+			return b.Offset
+		}
+	}
+	return p.End
+}
+
+// Suspend sets whether the replica is unfit to serve readers as a follower, because it is catching
+// up, corrupt or stopped.
+func (s *Store) Suspend(suspended bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.suspended != suspended {
+		s.suspended = suspended
+		s.wakeReaders()
+	}
+}
+
+// Follower is a Store as the Source of a follower. It fails with ErrUnavailable while the Store is
+// suspended, so that readers turn to the leader.
+type Follower struct{ Store *Store }
+
+// Next implements Source.
+func (f Follower) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, error) {
+	return f.Store.next(ctx, offset, buf, true)
+}

@@ -1,0 +1,135 @@
+package stream
+
+import "time"
+
+// A stream's messages are divided into segments, each of which becomes one file. Retention removes
+// whole segments, oldest first. As in RabbitMQ, it never removes the newest.
+//
+// Each replica decides for itself where a segment ends. Only the start offset is replicated, so a
+// follower whose boundaries differ keeps part of one more segment on disk.
+
+// Limits says when a segment is complete.
+type Limits struct {
+	SegmentBytes int64
+	SegmentAge   time.Duration // since its first message; 0 means no limit
+}
+
+// DefaultLimits has RabbitMQ's default segment size.
+var DefaultLimits = Limits{SegmentBytes: 500_000_000}
+
+// retention holds the segments of a Store. Store.mu guards it.
+type retention struct {
+	limits   Limits
+	segments []Segment // oldest first
+	bytes    int64     // of all segments
+	// trimPending is set while files or chunks below the start may remain.
+	trimPending bool
+}
+
+// SetLimits applies limits from the next message on.
+func (s *Store) SetLimits(limits Limits) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limits = limits
+}
+
+// addToSegment accounts for a record, and reports whether it starts a segment.
+func (s *Store) addToSegment(r *Record) (begins bool) {
+	if n := len(s.segments); n == 0 || r.Offset != s.segments[n-1].End || s.isComplete(&s.segments[n-1], r.Time) {
+		s.segments, begins = append(s.segments, Segment{Start: r.Offset, Oldest: r.Time}), true
+		if n > 0 {
+			s.notifyLeader() // retention may now remove a segment
+		}
+	}
+	last, size := &s.segments[len(s.segments)-1], int64(r.Size())
+	last.End, last.Newest = r.Offset+uint64(r.Count), r.Time
+	last.Bytes += size
+	s.bytes += size
+	return begins
+}
+
+// isComplete reports whether a message of the time ms starts the segment after g. A segment of
+// unknown age is in a sealed file.
+func (s *Store) isComplete(g *Segment, ms int64) bool {
+	age := s.limits.SegmentAge.Milliseconds()
+	return g.Bytes >= s.limits.SegmentBytes || age > 0 && ms-g.Oldest >= age
+}
+
+// Expired returns the start offset that results from removing the oldest segment for as long as the
+// stream has more than maxBytes or that segment's last message is older than before. It changes
+// nothing. oldest is the time of the last message of the segment that is removed next, or 0 if only
+// the newest segment is left.
+func (s *Store) Expired(maxBytes, before int64) (start uint64, oldest int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	start, bytes := s.start, s.bytes
+	for i := 0; i+1 < len(s.segments); i++ {
+		g := &s.segments[i]
+		if bytes <= maxBytes && g.Newest >= before {
+			return start, g.Newest
+		}
+		start, bytes = max(start, s.segments[i+1].Start), bytes-g.Bytes
+	}
+	return start, 0
+}
+
+// Trim removes the messages below start. If start is beyond the end, the stream continues there.
+// Files are deleted in the background.
+func (s *Store) Trim(start uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.trimLocked(start)
+}
+
+func (s *Store) trimLocked(start uint64) {
+	if start <= s.start || s.deleted {
+		return
+	}
+	if s.start = start; start > s.end {
+		s.end, s.committed = start, start
+	}
+	for len(s.segments) > 0 && s.segments[0].End <= start {
+		s.bytes -= s.segments[0].Bytes
+		s.segments = s.segments[1:]
+	}
+	if s.files == nil {
+		s.dropChunks(s.chunksBelow(start))
+	} else {
+		s.trimPending = true
+		s.stores.schedule(s)
+	}
+	if s.wantsCommit() {
+		s.notifyLeader()
+	}
+}
+
+// chunksBelow returns how many chunks have only messages below offset.
+func (s *Store) chunksBelow(offset uint64) (n int) {
+	for n < len(s.chunks) && s.chunks[n].End <= offset {
+		n++
+	}
+	return n
+}
+
+// Expect is called at the end of recovery with the offsets that the stream should have. It reports
+// whether all of them are present. Reading a missing one is a corruption; see Owner.Corrupt.
+func (s *Store) Expect(start, end uint64) (complete bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := len(s.segments) - 1; i > 0; i-- { // retention was interrupted if a gap is below start
+		if g := s.segments[i]; g.Start <= start && g.Start != s.segments[i-1].End {
+			s.trimLocked(g.Start)
+			break
+		}
+	}
+	s.start = min(s.start, start)
+	have := s.start
+	complete = true
+	for _, g := range s.segments {
+		complete, have = complete && g.Start <= have, g.End
+	}
+	if s.end < end {
+		s.end, s.committed = end, end
+	}
+	return complete && have >= end
+}
