@@ -120,14 +120,13 @@ func (b *Broker) checkMovable(q *queueRef) error {
 		return moveImpossible(def, "an exclusive queue stays on the node of its connection; connect its client to another node")
 	case !def.Durable:
 		return moveImpossible(def, "only durable queues can move; delete this transient queue and declare it through another node")
-	case queueTarget(def.Name, def.Arguments).kind == "streams":
-		return moveImpossible(def, "streams cannot move; declare a new stream on the other node, and switch its clients to it")
 	case def.Moving():
 	case p.Exact && (p.Replicas > 1 || p.Nodes != nil):
 		return moveImpossible(def, "a mirroring policy places it; change ha-mode and ha-params in that policy instead")
 	case !def.SingleCopy():
 		return moveImpossible(def, "it has several replicas and fails over by itself; "+
-			"to place them, use add_member and delete_member for a quorum queue, or an ha-mode policy for a classic queue")
+			"to place them, use add_member and delete_member for a quorum queue, add_replica and delete_replica for a stream, "+
+			"or an ha-mode policy for a classic queue")
 	}
 	return nil
 }
@@ -148,7 +147,7 @@ func (b *Broker) StartMove(ctx context.Context, q *meta.Queue, node, by string) 
 		if err != nil {
 			return nil, err
 		}
-		source := meta.Replica{Node: ref.def.Home, ID: ref.def.ID, Added: true} // see meta.Queue.ConversionPending
+		source := conversionMark(ref.def)
 		if len(ref.def.Replicas) > 0 {
 			source = ref.def.Replicas[0]
 		}

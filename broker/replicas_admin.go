@@ -10,9 +10,9 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
-// This file has the operator commands that add, remove and rebalance the replicas of quorum queues.
-// Once an operator has changed a queue's replicas, the queue keeps that number of replicas
-// regardless of its arguments.
+// This file has the operator commands that add, remove and rebalance the replicas of quorum queues
+// and streams. Once an operator has changed a queue's replicas, the queue keeps that number of
+// replicas regardless of its arguments.
 
 // Errors of RemoveReplica and AwaitRemoval.
 var (
@@ -41,13 +41,15 @@ var ErrNoLeader = errors.New("the queue has no leader: start a majority of its n
 
 // How long commands wait for the Raft group of a queue, and how often they poll it.
 const (
-	electionTimeout = 5 * time.Second
-	removalTimeout  = 50 * time.Second // below the 60 s after which proxies commonly end a request
-	pollInterval    = 20 * time.Millisecond
+	electionTimeout   = 5 * time.Second
+	removalTimeout    = 50 * time.Second // below the 60 s after which proxies commonly end a request
+	conversionTimeout = 40 * time.Second // the same, with time left for an election
+	transferTimeout   = 10 * time.Second
+	pollInterval      = 20 * time.Millisecond
 )
 
-// AddReplica adds a replica of a quorum queue on a node, unless it already has one there. It
-// returns ErrNoNode if the node is unknown or unreachable, or if the queue is not replicated.
+// AddReplica adds a replica of a quorum queue or stream on a node, unless it already has one there.
+// It returns ErrNoNode if the node is unknown or unreachable, or if the queue is not replicated.
 func (b *Broker) AddReplica(ctx context.Context, q *meta.Queue, node string) error {
 	nodeID, ok := b.nodeID(node)
 	if !ok || !b.isReplicated(q) || b.opt.Cluster.IsHomeDown(&meta.Queue{Home: nodeID}) {
@@ -65,11 +67,14 @@ func (b *Broker) AddReplica(ctx context.Context, q *meta.Queue, node string) err
 	})
 }
 
-// RemoveReplica starts to remove the replica of a quorum queue from a node, if it has one there.
-// The node must keep running until AwaitRemoval succeeds.
+// RemoveReplica starts to remove the replica of a quorum queue or stream from a node, if it has one
+// there. The node must keep running until AwaitRemoval succeeds.
 func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) error {
 	nodeID, ok := b.nodeID(node)
-	if !ok || !b.isReplicated(q) {
+	switch {
+	case ok && q.Unreplicated() && q.Home == nodeID:
+		return ErrLastReplica
+	case !ok || !b.isReplicated(q):
 		return ErrNoNode
 	}
 	return b.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {

@@ -112,7 +112,8 @@ func (b *Broker) replicaLoad() map[uint64]int {
 				continue
 			}
 			// shrink removes neither mirrors nor the last replica of a queue.
-			if load[r.Node]++; emptied[r.Node] && len(q.Replicas) > 1 && LayoutOf(q, Placement{}).Quorum {
+			load[r.Node]++
+			if emptied[r.Node] && len(q.Replicas) > 1 && (isStream(q) || LayoutOf(q, Placement{}).Quorum) {
 				delete(emptied, r.Node)
 			}
 		}

@@ -219,7 +219,7 @@ func (h *QueueHealth) Finding() Finding {
 		f.Code, f.Text = "under_replicated", "the queue is degraded: "+counts
 		if h.Offline == nil {
 			f.Fix = "wait until the replicas are in sync, and do not stop another node before; " +
-				"if a replica is missing, add one with `leveret queues add_member`"
+				"if a replica is missing, add one with `leveret queues add_member`, or `leveret streams add_replica` for a stream"
 		}
 	}
 	return f

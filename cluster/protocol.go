@@ -45,15 +45,24 @@ func (n *Node) Upgraded() bool {
 	return true
 }
 
-// checkProtocol refuses a node of protocol 1 while the cluster has state queues. Such a node treats
-// a state queue as an ordinary queue: its clients and policies could remove the records, and as the
-// leader it would forward no message.
+// checkProtocol refuses a node of protocol 1 while the cluster has state queues or replicated
+// streams. Such a node treats a state queue as an ordinary queue: its clients and policies could
+// remove the records, and as the leader it would forward no message. It cannot read the Raft log of
+// a stream at all.
 func (n *Node) checkProtocol(hello *transport.Hello) error {
 	n.mu.Lock()
 	b := n.broker
 	n.mu.Unlock()
-	if hello.Protocol >= remote.Protocol2 || b == nil || len(b.StateQueues()) == 0 {
+	var what string
+	switch {
+	case hello.Protocol >= remote.Protocol2 || b == nil:
+		return nil
+	case len(b.StateQueues()) > 0:
+		what = "the state of exchanges"
+	case b.HasReplicatedStreams():
+		what = "streams"
+	default:
 		return nil
 	}
-	return fmt.Errorf("the cluster replicates the state of exchanges, which the version of %s does not support: upgrade that node", hello.Name)
+	return fmt.Errorf("the cluster replicates %s, which the version of %s does not support: upgrade that node", what, hello.Name)
 }

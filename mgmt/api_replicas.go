@@ -41,6 +41,30 @@ func (c *request) findQuorumQueue() (q broker.QueueView, err error) {
 	return q, nil
 }
 
+// findReplicaOwner returns the queue whose replicas a request changes: a quorum queue, or a stream if
+// the query has type=stream. RabbitMQ's endpoints accept only quorum queues.
+func (c *request) findReplicaOwner() (broker.QueueView, error) {
+	switch c.query.Get("type") {
+	case "", quorum:
+		return c.findQuorumQueue()
+	case stream:
+		return c.findStreamQueue()
+	}
+	return broker.QueueView{}, badField("type", "must be quorum or stream")
+}
+
+// findStreamQueue returns the stream in the path.
+func (c *request) findStreamQueue() (broker.QueueView, error) {
+	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	switch {
+	case !ok:
+		return q, notFound()
+	case q.Type() != stream:
+		return q, badRequest("the queue is a " + q.Type() + " queue, not a stream")
+	}
+	return q, nil
+}
+
 // stateQueues lists the hidden quorum queues that store the state of exchanges.
 func (c *request) stateQueues() error {
 	rows := list{}
@@ -52,14 +76,14 @@ func (c *request) stateQueues() error {
 	return c.respond(rows)
 }
 
-// replicaNode checks that the path names a quorum queue, and returns the member "node" of the
-// request body.
+// replicaNode checks that findReplicaOwner succeeds, and returns the member "node" of the request
+// body.
 func (c *request) replicaNode() (string, error) {
 	b, err := c.readObject("node")
 	if err != nil {
 		return "", err
 	}
-	if _, err := c.findQuorumQueue(); err != nil {
+	if _, err := c.findReplicaOwner(); err != nil {
 		return "", err
 	}
 	return b.getString("node")
@@ -110,14 +134,17 @@ func (c *request) addReplica() error {
 	if nodes := c.broker().Nodes(); len(nodes) < 2 && node == c.srv.nodeName() {
 		return c.respondChange(nil)
 	}
-	q, err := c.findQuorumQueue()
-	if err == nil {
+	q, err := c.findReplicaOwner()
+	if err == nil && q.Type() == stream {
+		err = c.broker().AddStreamReplica(c.r.Context(), &q.Queue, node)
+	} else if err == nil {
 		err = c.broker().AddReplica(c.r.Context(), &q.Queue, node)
 	}
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
 		err = unavailable("node_not_running")
-	case errors.Is(err, broker.ErrNoLeader), errors.Is(err, broker.ErrMoving):
+	case errors.Is(err, broker.ErrNoLeader), errors.Is(err, broker.ErrMoving), errors.Is(err, broker.ErrNotUpgraded),
+		errors.Is(err, broker.ErrHomeDown), errors.Is(err, broker.ErrConversionPending):
 		err = unavailable(err.Error())
 	}
 	return c.respondChange(err)
@@ -132,7 +159,7 @@ func (c *request) deleteReplica() error {
 	if len(c.broker().Nodes()) < 2 && node == c.srv.nodeName() {
 		return unavailable("last_node")
 	}
-	q, err := c.findQuorumQueue()
+	q, err := c.findReplicaOwner()
 	if err == nil {
 		err = c.removeReplica(&q.Queue, node)
 	}

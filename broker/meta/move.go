@@ -69,8 +69,9 @@ func (q *Queue) Host() uint64 {
 }
 
 // FirstReplica returns the replica list with which the conversion of q ends. It keeps a pending
-// move.
+// move, and SetByOperator.
 func (q *Queue) FirstReplica() []Replica {
 	m, moving := q.Move()
-	return []Replica{{Node: q.Home, ID: q.ID, Moving: moving, MoveTo: m.To}}
+	pinned := len(q.Replicas) > 0 && q.Replicas[0].SetByOperator
+	return []Replica{{Node: q.Home, ID: q.ID, SetByOperator: pinned, Moving: moving, MoveTo: m.To}}
 }

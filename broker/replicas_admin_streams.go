@@ -1,0 +1,148 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// The replicas of a stream are managed like those of a quorum queue (replicas_admin.go), with one
+// addition. A stream that was declared on a standalone node, or while the cluster had a node of
+// protocol 1, has no Raft group. It gets one only when an operator adds a replica or moves it,
+// because a stream can be far larger than the free disk space of the other nodes.
+
+// Errors of AddStreamReplica and RestartStream.
+var (
+	// ErrNotUpgraded means that a stream cannot get a Raft group yet.
+	ErrNotUpgraded = errors.New("streams cannot be replicated while a cluster node runs an older release, " +
+		"or has not connected since it joined; finish the rolling upgrade first")
+	// ErrHomeDown means that the only copy of a stream is on a node that is down.
+	ErrHomeDown = errors.New("the stream is not replicated, and its node is down; start that node first")
+	// ErrConversionPending means that the stream's node has not created the first replica yet.
+	ErrConversionPending = errors.New("the replica was not added, because the stream's node is still preparing " +
+		"the stream for replication; check that node's log and disk space, and repeat the command")
+	// ErrNoSuccessor means that no other replica can take over the leadership.
+	ErrNoSuccessor = errors.New("no other replica of the stream can become the leader; " +
+		"add a replica, or start or revive the nodes of the other replicas")
+	// ErrTransferFailed means that the leadership has not moved in time.
+	ErrTransferFailed = errors.New("the other replica did not take over; wait until it is in sync, and repeat the command")
+)
+
+func isStream(q *meta.Queue) bool {
+	kind, _ := q.Arguments.Get("x-queue-type")
+	return kind == "stream"
+}
+
+// conversionMark returns the replica with which an operator's command marks an unreplicated queue;
+// see meta.Queue.ConversionPending. The mark pins a stream's number of replicas, so that the stream
+// is not copied to further nodes that the operator has not named.
+func conversionMark(q *meta.Queue) meta.Replica {
+	return meta.Replica{Node: q.Home, ID: q.ID, Added: true, SetByOperator: isStream(q)}
+}
+
+// AddStreamReplica is AddReplica for a stream. An unreplicated stream first becomes a Raft group
+// while it keeps running.
+func (b *Broker) AddStreamReplica(ctx context.Context, q *meta.Queue, node string) error {
+	if !q.Unreplicated() {
+		return b.AddReplica(ctx, q, node)
+	}
+	switch nodeID, ok := b.nodeID(node); {
+	case !ok || b.isNodeDown(nodeID):
+		return ErrNoNode
+	case nodeID == q.Home:
+		return nil
+	}
+	if err := b.markStream(ctx, q); err != nil {
+		return err
+	}
+	var converted meta.Queue
+	var err error
+	if !b.poll(ctx, conversionTimeout, func() bool {
+		b.mu.RLock()
+		defer b.mu.RUnlock()
+		var ref *queueRef
+		if ref, err = b.findQueue(q); err == nil {
+			converted = *ref.def
+		}
+		return err != nil || !converted.Unreplicated()
+	}) {
+		return ErrConversionPending
+	}
+	if err != nil {
+		return err
+	}
+	return b.AddReplica(ctx, &converted, node)
+}
+
+// markStream marks a stream for conversion, unless that has happened already.
+func (b *Broker) markStream(ctx context.Context, q *meta.Queue) error {
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		switch ref, err := b.findQueue(q); {
+		case err != nil:
+			return nil, err
+		case ref.def.Moving():
+			return nil, ErrMoving
+		case !b.opt.Cluster.Upgraded():
+			return nil, ErrNotUpgraded
+		case b.isNodeDown(ref.def.Host()):
+			return nil, ErrHomeDown
+		case len(ref.def.Replicas) > 0:
+			return nil, nil
+		default:
+			return b.setReplicas(ref, []meta.Replica{conversionMark(ref.def)}), nil
+		}
+	})
+}
+
+// HasReplicatedStreams reports whether any stream has a Raft group, or is about to get one.
+func (b *Broker) HasReplicatedStreams() bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, q := range b.meta.Queues {
+		if len(q.Replicas) > 0 && isStream(q) {
+			return true
+		}
+	}
+	return false
+}
+
+// PreferredNodeError means that the node that an operator has named cannot lead a stream.
+type PreferredNodeError struct{ Node string }
+
+// Error implements error.
+func (e PreferredNodeError) Error() string {
+	return fmt.Sprintf("node %.255q has no replica that can become the leader; choose a running node that "+
+		"stream_status lists and that is not in maintenance mode", e.Node)
+}
+
+// RestartStream transfers the leadership of a stream that this node hosts or leads to the replica on
+// the preferred node, and returns the new leader's name. If preferred is empty, it chooses the most
+// up-to-date follower. Nothing changes if preferred is this node, or the stream has one replica.
+func (b *Broker) RestartStream(ctx context.Context, q *meta.Queue, preferred string) (string, error) {
+	switch {
+	case q.Moving():
+		return "", ErrMoving
+	case preferred == b.opt.NodeName, preferred == "" && (q.SingleCopy() || !b.isReplicated(q)):
+		return b.opt.NodeName, nil
+	}
+	candidates := slices.DeleteFunc(b.ReplicasOf(q), func(r ReplicaView) bool {
+		return r.IsLeader || !r.IsVoter || !b.isOnline(r.Node) || b.opt.Cluster.InMaintenance(r.Node) ||
+			replicaIndex(remainingReplicas(q.Replicas), r.Node) < 0 || preferred != "" && r.Name != preferred
+	})
+	switch {
+	case len(candidates) == 0 && preferred != "":
+		return "", PreferredNodeError{preferred}
+	case len(candidates) == 0:
+		return "", ErrNoSuccessor
+	}
+	successor := slices.MaxFunc(candidates, func(x, y ReplicaView) int { return cmp.Compare(x.Last, y.Last) })
+	b.opt.Cluster.TransferLeadership(q.ID, successor.Node)
+	if !b.poll(ctx, transferTimeout, func() bool { return b.LeaderOf(q) == successor.Name }) {
+		return "", ErrTransferFailed
+	}
+	return successor.Name, nil
+}
