@@ -46,8 +46,8 @@ func rootCommand() *cobra.Command {
 the broker and its CLI tools.
 
 When invoked through a link named rabbitmq-server, rabbitmqctl,
-rabbitmq-diagnostics, rabbitmq-plugins, rabbitmq-queues, rabbitmq-upgrade or
-rabbitmqadmin, it acts as that RabbitMQ program.`,
+rabbitmq-diagnostics, rabbitmq-plugins, rabbitmq-queues, rabbitmq-streams,
+rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
 		Example:       "  leveret server --data-dir ./data",
 		Version:       versionText(), // no custom template: it would keep every exported method, 4 MB
 		SilenceUsage:  true,

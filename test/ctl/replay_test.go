@@ -49,7 +49,7 @@ func startNode(t *testing.T, settings ...string) *toolRunner {
 func symlinkTools(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	for _, name := range []string{"rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins", "rabbitmq-queues", "rabbitmq-upgrade"} {
+	for _, name := range []string{"rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins", "rabbitmq-queues", "rabbitmq-streams", "rabbitmq-upgrade"} {
 		if err := os.Symlink(harness.Command(t).Path, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}

@@ -65,6 +65,11 @@ var tools = []tool{
 		example: "quorum_status orders",
 	},
 	{
+		name: "streams", program: "rabbitmq-streams", commands: streamCommands,
+		short:   "Manage stream replicas, super streams and stream clients (rabbitmq-streams)",
+		example: "stream_status events",
+	},
+	{
 		name: "upgrade", program: "rabbitmq-upgrade", commands: upgradeCommands,
 		short:   "Prepare a node for maintenance or an upgrade (rabbitmq-upgrade)",
 		example: "drain",

@@ -1,6 +1,6 @@
 // Package ctl implements RabbitMQ's CLI tools (rabbitmqctl, rabbitmq-diagnostics, rabbitmq-queues,
-// rabbitmq-plugins and rabbitmq-upgrade) and `leveret doctor`. Arguments, output and exit codes
-// match RabbitMQ's, because scripts depend on them.
+// rabbitmq-streams, rabbitmq-plugins and rabbitmq-upgrade) and `leveret doctor`. Arguments, output
+// and exit codes match RabbitMQ's, because scripts depend on them.
 //
 // The tools are clients of a node's management API, which they reach through the control socket in
 // the data directory or through a URL. The inter-node port of another node leads to that node's

@@ -16,8 +16,8 @@ var drainCommand = command{
 	short: "Put the node into maintenance mode",
 	long: "The node closes its listeners and all client connections, and transfers the leadership " +
 		"of its queues to other nodes. Run revive to undo this. In a cluster, the command then lists the " +
-		"durable queues that exist only on this node, and on a terminal it offers to move them. It waits " +
-		"for the moves with no limit unless you set --timeout. Streams cannot be moved.",
+		"durable queues and streams that exist only on this node, and on a terminal it offers to move them. It waits " +
+		"for the moves with no limit unless you set --timeout.",
 	example: "drain --move-queues",
 	flags: func(f *pflag.FlagSet) {
 		f.Bool("move-queues", false, "move the unreplicated durable queues to other nodes; --move-queues=false does not ask")
@@ -79,9 +79,9 @@ func (r *run) askToMove() bool {
 
 // drainPlan has the durable queues that exist only on a drained node, and the nodes that can take them.
 type drainPlan struct {
-	movable, streams []Table
-	targets          []string
-	load             map[string]int // queues by node, including those that are moving there
+	movable []Table
+	targets []string
+	load    map[string]int // queues by node, including those that are moving there
 }
 
 // planDrain returns an empty plan on a standalone node, whose queues have nowhere to go.
@@ -104,8 +104,6 @@ func (r *run) planDrain() (*drainPlan, error) {
 		mirrors, _ := q.get("recoverable_slaves").([]any)
 		switch {
 		case q.text("node") != self || q.get("durable") != true || q.get("exclusive") == true:
-		case q.text("type") == "stream":
-			p.streams = append(p.streams, q)
 		case q.text("moving_to") != "" || len(members) < 2 && len(mirrors) == 0:
 			p.movable = append(p.movable, q)
 		}
@@ -113,24 +111,20 @@ func (r *run) planDrain() (*drainPlan, error) {
 	return p, err
 }
 
-// maxListedQueues limits each list that drain prints.
+// maxListedQueues limits the list that drain prints.
 const maxListedQueues = 50
 
 func (p *drainPlan) print(r *run) {
-	list := func(heading string, queues []Table) {
-		if len(queues) > 0 {
-			fmt.Fprintf(r.errOut, "Warning: "+heading+":\n", r.nodeName())
-		}
-		for _, q := range queues[:min(len(queues), maxListedQueues)] {
-			fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"),
-				cmp.Or(q.get("messages"), any("unknown")))
-		}
-		if more := len(queues) - maxListedQueues; more > 0 {
-			fmt.Fprintf(r.errOut, "  and %d more\n", more)
-		}
+	if len(p.movable) > 0 {
+		fmt.Fprintf(r.errOut, "Warning: these queues exist only on %s, and will be unavailable while it is down:\n", r.nodeName())
 	}
-	list("these streams cannot be moved, and will be unavailable while %s is down", p.streams)
-	list("these queues exist only on %s, and will be unavailable while it is down", p.movable)
+	for _, q := range p.movable[:min(len(p.movable), maxListedQueues)] {
+		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"),
+			cmp.Or(q.get("messages"), any("unknown")))
+	}
+	if more := len(p.movable) - maxListedQueues; more > 0 {
+		fmt.Fprintf(r.errOut, "  and %d more\n", more)
+	}
 }
 
 // concurrentMoves is how many queues drain moves at a time.

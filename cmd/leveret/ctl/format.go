@@ -19,6 +19,7 @@ const (
 	shapeAddress          // an IP address; a list of numbers in JSON
 	shapeProtocol         // such as AMQP 0-9-1; a list of numbers in JSON
 	shapeNodeStates       // the state of each node
+	shapeMap              // an object of strings; an Erlang map in a table
 )
 
 // column is a column of a listing. Its value is the API field, or fixed if the field is missing.
@@ -49,8 +50,11 @@ func (c *column) cell(v any) string {
 	case string:
 		return c.stringCell(v)
 	case Table:
-		if c.shape == shapeNodeStates {
+		switch c.shape {
+		case shapeNodeStates:
 			return "[" + elixirPairs(v) + "]"
+		case shapeMap:
+			return erlangMap(v)
 		}
 	case []any:
 		if c.shape == shapeList {
@@ -147,6 +151,15 @@ func (r *run) printBoxed(columns []column, rows []Table) {
 		r.formatter = "pretty_table"
 	}
 	r.printRows(columns, rows)
+}
+
+// printBoxedList is like printBoxed, but prints an empty listing like printStreamed.
+func (r *run) printBoxedList(columns []column, rows []Table) {
+	if len(rows) == 0 {
+		r.printStreamed(columns, rows)
+		return
+	}
+	r.printBoxed(columns, rows)
 }
 
 // printStreamed is like printRows for the listings that RabbitMQ streams row by row. An empty table

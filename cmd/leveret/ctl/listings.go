@@ -16,6 +16,7 @@ type listing struct {
 	banner            string // %s stands for the virtual host
 	timeout           bool   // print the timeout before the banner, as RabbitMQ does
 	path              func(*run) string
+	rows              func(*run) ([]Table, error) // replaces path; the listing is then printed in a box
 	columns           []column
 	defaults          string // default columns; "" means that the columns cannot be selected
 	flags             func(*pflag.FlagSet)
@@ -303,6 +304,13 @@ func (l *listing) print(r *run) error {
 		r.banner("Timeout: %s seconds ...", r.timeoutText(1))
 	}
 	r.banner("%s", strings.ReplaceAll(l.banner, "%s", r.vhost))
+	if l.rows != nil {
+		rows, err := l.rows(r)
+		if err == nil {
+			r.printBoxedList(columns, rows)
+		}
+		return err
+	}
 	show := r.printStreamed
 	if l.defaults == "" {
 		show = r.printRows

@@ -80,6 +80,7 @@ func ctlCommands() []command {
 		},
 		targetSizeCommand, unresponsiveCommand, helpCommand, versionCommand,
 	}
+	all = append(all, streamClientCommands()...)
 	for _, l := range listings() {
 		all = append(all, l.command())
 	}

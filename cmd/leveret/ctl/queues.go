@@ -39,21 +39,18 @@ func queueCommands() []command {
 			use:     "grow NODE all|even",
 			short:   "Add a replica on NODE to all quorum queues, or only to those with an even number of replicas",
 			example: "grow rabbit@host3 all",
-			minArgs: 2, maxArgs: 2, do: grow,
+			minArgs: 2, maxArgs: 2, do: growQuorumQueues,
 			flags: func(f *pflag.FlagSet) {
 				patternFlags(f)
 				membershipFlag(f)
-				f.Bool("errors-only", false, "list only the queues that failed")
+				errorsOnlyFlag(f)
 			},
 		},
 		command{
 			use:     "shrink NODE",
 			short:   "Remove all quorum queue replicas from NODE, which may be down",
 			example: "shrink rabbit@host3",
-			minArgs: 1, maxArgs: 1, do: shrink,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("errors-only", false, "list only the queues that failed")
-			},
+			minArgs: 1, maxArgs: 1, do: func(r *run) error { return r.shrink(quorumReplicas) }, flags: errorsOnlyFlag,
 		},
 		command{
 			use:     "reclaim_quorum_memory QUEUE",
@@ -63,11 +60,15 @@ func queueCommands() []command {
 		command{
 			use:     "rebalance all|classic|quorum|stream",
 			short:   "Spread queue leaders evenly across nodes",
-			long:    "The queue type is all, classic or quorum. At compatibility level 4.3 it is all, quorum or stream.",
+			long:    "The type classic means mirrored queues, and is refused at compatibility level 4.3.",
 			example: "rebalance quorum",
 			minArgs: 1, maxArgs: 1, do: rebalance, flags: patternFlags,
 		},
 		helpCommand, versionCommand)
+}
+
+func errorsOnlyFlag(f *pflag.FlagSet) {
+	f.Bool("errors-only", false, "list only the queues that failed")
 }
 
 func membershipFlag(f *pflag.FlagSet) {
@@ -104,7 +105,7 @@ func quorumStatus(r *run) error {
 	r.banner("Status of quorum queue %s on node %s ...", r.args[0], r.nodeName())
 	rows, err := r.list(path("queues", "quorum", r.vhost, r.args[0], "status"))
 	if hasStatus(err, http.StatusNotFound) && r.isRabbitMQ4() {
-		return &Exit{exitData, "Object (queue, stream, exchange, etc) was not found"}
+		return errObjectNotFound
 	} else if err != nil || len(rows) == 0 {
 		return replicaError(err, "get quorum status of")
 	}
@@ -134,8 +135,7 @@ func addMember(r *run) error {
 		return err
 	}
 	r.banner("Adding a replica for queue %s on node %s...", r.args[0], r.args[1])
-	_, err := r.api.call(http.MethodPost, path("queues", "quorum", r.vhost, r.args[0], "replicas", "add"),
-		Table{{"node", r.args[1]}})
+	_, err := r.api.call(http.MethodPost, quorumReplicas.path(r.vhost, r.args[0], "add"), Table{{"node", r.args[1]}})
 	if err = replicaError(err, "add members to"); err != nil && err.Error() == "node_not_running" && r.isRabbitMQ4() {
 		reason := r.nonMemberHint(r.args[1])
 		if reason == "" {
@@ -149,16 +149,33 @@ func addMember(r *run) error {
 // deleteMember reuses the error text of add_member, as RabbitMQ does.
 func deleteMember(r *run) error {
 	r.banner("Removing a replica of queue %s on node %s...", r.args[0], r.args[1])
-	_, err := r.api.call(http.MethodDelete, path("queues", "quorum", r.vhost, r.args[0], "replicas", "delete"),
-		Table{{"node", r.args[1]}})
+	_, err := r.api.call(http.MethodDelete, quorumReplicas.path(r.vhost, r.args[0], "delete"), Table{{"node", r.args[1]}})
 	if err == nil {
 		r.warnIfNonMember(r.args[1])
 	}
 	return replicaError(err, "add members to")
 }
 
-// replicaChange describes adding or removing the replica on one node, for many quorum queues.
+// replicaKind is a queue type whose replicas an operator can place.
+type replicaKind struct {
+	queueType, plural string
+	query             string // selects the type at the endpoints for replicas
+	last              string // RabbitMQ's result of shrink for the last replica
+}
+
+var (
+	quorumReplicas = replicaKind{"quorum", "quorum queues", "", "the last node cannot be removed"}
+	streamReplicas = replicaKind{"stream", "streams", "?type=stream", "the last replica cannot be removed"}
+)
+
+// path returns the endpoint that adds or deletes a replica.
+func (k replicaKind) path(vhost, name, action string) string {
+	return path("queues", "quorum", vhost, name, "replicas", action) + k.query
+}
+
+// replicaChange describes adding or removing the replica on one node, for many queues.
 type replicaChange struct {
+	kind                 replicaKind
 	vhosts, names        string // regular expressions
 	wanted               func(members []any) bool
 	method, action, node string
@@ -201,16 +218,15 @@ func (r *run) changeReplicas(p *replicaChange) error {
 		if members == nil {
 			members = []any{name}
 		}
-		if q.text("type") != "quorum" || !vhost.MatchString(q.text("vhost")) || !queue.MatchString(q.text("name")) ||
-			!p.wanted(members) {
+		if q.text("type") != p.kind.queueType || !vhost.MatchString(q.text("vhost")) ||
+			!queue.MatchString(q.text("name")) || !p.wanted(members) {
 			continue
 		}
 		result, size := "ok", len(members)
-		_, err := r.api.call(p.method,
-			path("queues", "quorum", q.text("vhost"), q.text("name"), "replicas", p.action), Table{{"node", p.node}})
+		_, err := r.api.call(p.method, p.kind.path(q.text("vhost"), q.text("name"), p.action), Table{{"node", p.node}})
 		switch {
 		case err != nil && err.Error() == "last_node":
-			result = "error: the last node cannot be removed"
+			result = "error: " + p.kind.last
 		case err != nil:
 			result = "error: " + err.Error()
 		case p.action == "add":
@@ -228,10 +244,14 @@ func (r *run) changeReplicas(p *replicaChange) error {
 	return nil
 }
 
-func grow(r *run) error {
+func growQuorumQueues(r *run) error {
 	if err := r.checkMembership(); err != nil {
 		return err
 	}
+	return r.grow(quorumReplicas)
+}
+
+func (r *run) grow(kind replicaKind) error {
 	node, strategy := r.args[0], r.args[1]
 	if strategy != "all" && strategy != "even" {
 		return r.badArgument("valid strategies are all or even")
@@ -239,18 +259,18 @@ func grow(r *run) error {
 	if reason := r.nonMemberHint(node); reason != "" { // as in RabbitMQ 4
 		return r.command.usageError(r.tool, r.args, "Error: "+reason)
 	}
-	r.banner("Growing %s quorum queues on %s...", strategy, node)
+	r.banner("Growing %s %s on %s...", strategy, kind.plural, node)
 	vhosts, _ := r.cmd.Flags().GetString("vhost-pattern")
 	names, _ := r.cmd.Flags().GetString("queue-pattern")
-	return r.changeReplicas(&replicaChange{vhosts, names, func(members []any) bool {
+	return r.changeReplicas(&replicaChange{kind, vhosts, names, func(members []any) bool {
 		return !slices.Contains(members, any(node)) && (strategy == "all" || len(members)%2 == 0)
 	}, http.MethodPost, "add", node})
 }
 
-func shrink(r *run) error {
-	r.banner("Shrinking quorum queues on %s...", r.args[0])
+func (r *run) shrink(kind replicaKind) error {
+	r.banner("Shrinking %s on %s...", kind.plural, r.args[0])
 	r.warnIfNonMember(r.args[0])
-	return r.changeReplicas(&replicaChange{wanted: func(members []any) bool {
+	return r.changeReplicas(&replicaChange{kind: kind, wanted: func(members []any) bool {
 		return slices.Contains(members,
 			any(r.args[0]))
 	}, method: http.MethodDelete, action: "delete", node: r.args[0]})

@@ -21,12 +21,6 @@ var (
 		short: "Fail if a new quorum queue replica on this node has not finished its " +
 			"initial sync", do: checkInitialSync,
 	}
-	streamStatusCommand = command{
-		use:     "stream_status QUEUE",
-		short:   "Show the first and last offsets, readers and segments of a stream",
-		example: "stream_status events",
-		minArgs: 1, maxArgs: 1, do: streamStatus,
-	}
 	unresponsiveCommand = command{
 		use:   "list_unresponsive_queues",
 		short: "List unresponsive queues; always empty, because queues respond whenever their node does",
@@ -163,44 +157,4 @@ func messageSizes(r *run) error {
 	r.printRows([]column{{name: "Message Size", field: "Message Size"}, {name: "Count", field: "Count"},
 		{name: "Percentage", field: "Percentage"}}, rows)
 	return nil
-}
-
-// streamStatus prints RabbitMQ's columns. A stream has a single member, which is its writer.
-func streamStatus(r *run) error {
-	r.banner("Status of stream %s on node %s ...", r.args[0], r.nodeName())
-	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0])+"?columns=type,node,consumers,segments", nil)
-	switch {
-	case hasStatus(err, http.StatusNotFound):
-		return failed(exitUnavailable, "not_found")
-	case err != nil:
-		return err
-	case q.text("type") != "stream":
-		return failed(exitUnavailable, fmt.Sprintf("Cannot get stream status of a %s queue", q.text("type")))
-	}
-	first, err := r.offset("first")
-	if err != nil {
-		return err
-	}
-	last, err := r.offset("last")
-	if err != nil {
-		return err
-	}
-	r.printRows([]column{{name: "role", fixed: "writer"}, {name: "node", field: "node"}, {name: "epoch", fixed: 1},
-		{name: "offset", fixed: last},
-		{name: "committed_offset", fixed: last}, {name: "first_offset", fixed: first},
-		{name: "readers", field: "consumers"}, {name: "segments", field: "segments"}}, []Table{q})
-	return nil
-}
-
-// offset returns the offset of a stream's first or last message, or -1 if the stream is empty.
-func (r *run) offset(from string) (any, error) {
-	page, err := r.object(http.MethodGet,
-		"leveret/"+path("queues", r.vhost, r.args[0], "messages")+"?limit=1&truncate=0&from="+from, nil)
-	if err != nil {
-		return nil, err
-	}
-	if items := tables(page.get("items")); len(items) > 0 {
-		return items[len(items)-1].get("offset"), nil
-	}
-	return -1, nil
 }

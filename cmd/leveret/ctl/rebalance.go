@@ -21,7 +21,7 @@ func rebalance(r *run) error {
 	if v4 { // RabbitMQ 4 has no mirrors
 		kinds = []string{"all", "quorum", "stream"}
 	}
-	if !slices.Contains(kinds, b.kind) {
+	if !slices.Contains(kinds, b.kind) && b.kind != "stream" { // RabbitMQ 3.10 cannot rebalance streams
 		return failed(exitUnavailable, "type "+b.kind+" is not supported. Try one of "+strings.Join(kinds, ", ")+".")
 	}
 	r.banner("Re-balancing leaders of %s queues...", b.kind)
@@ -31,7 +31,7 @@ func rebalance(r *run) error {
 	if err != nil {
 		return err
 	}
-	columns := leaderColumns(v4)
+	columns := leaderColumns(v4, b.kind, rows)
 	if r.formatter == "json" { // RabbitMQ prints lists of pairs instead of objects
 		all := []any{}
 		for _, row := range rows {
@@ -51,11 +51,18 @@ func rebalance(r *run) error {
 	return nil
 }
 
-// leaderColumns returns the columns for the number of queues that each node leads.
-func leaderColumns(v4 bool) []column {
-	all := []column{{name: "Node name", field: "node"}, {name: "Number of quorum queues", field: "quorum"}}
-	if !v4 {
+// leaderColumns returns the columns for the number of queues that each node leads. The column
+// for streams is present only if rows count any.
+func leaderColumns(v4 bool, kind string, rows []Table) []column {
+	all := []column{{name: "Node name", field: "node"}}
+	if kind != "stream" {
+		all = append(all, column{name: "Number of quorum queues", field: "quorum"})
+	}
+	if kind != "stream" && !v4 {
 		all = append(all, column{name: "Number of replicated classic queues", field: "classic"})
+	}
+	if slices.ContainsFunc(rows, func(row Table) bool { return row.get("stream") != 0 }) {
+		all = append(all, column{name: "Number of streams", field: "stream"})
 	}
 	return all
 }
@@ -77,10 +84,8 @@ const leaderPollInterval = 300 * time.Millisecond
 // balance spreads queue leaders evenly, waits for the transfers, and returns the leader counts by
 // node.
 func (r *run) balance(b *rebalanceFilter) (rows []Table, err error) {
-	if b.kind != "stream" { // streams are not replicated
-		_, err = r.api.call(http.MethodPost, "rebalance/queues?"+url.Values{"type": {b.kind},
-			"vhost_pattern": {b.vhosts}, "queue_pattern": {b.names}}.Encode(), nil)
-	}
+	_, err = r.api.call(http.MethodPost, "rebalance/queues?"+url.Values{"type": {b.kind},
+		"vhost_pattern": {b.vhosts}, "queue_pattern": {b.names}}.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -106,11 +111,13 @@ func (r *run) leaders(b *rebalanceFilter) (rows []Table, err error) {
 	if err != nil {
 		return nil, r.badArgument(err.Error())
 	}
-	queues, err := r.list("queues?columns=vhost,name,type,node,slave_nodes")
+	queues, err := r.list("queues?columns=vhost,name,type,node,slave_nodes,members")
 	counts := map[string]map[string]int{}
 	for _, q := range queues {
 		kind, node := q.text("type"), q.text("node")
-		if kind != "quorum" && q.get("slave_nodes") == nil || b.kind != "all" && b.kind != kind ||
+		members, _ := q.get("members").([]any)
+		replicated := kind == "quorum" || q.get("slave_nodes") != nil || len(members) > 1
+		if !replicated && b.kind != "stream" || b.kind != "all" && b.kind != kind ||
 			!vhost.MatchString(q.text("vhost")) || !name.MatchString(q.text("name")) {
 			continue
 		}
@@ -120,8 +127,8 @@ func (r *run) leaders(b *rebalanceFilter) (rows []Table, err error) {
 		counts[node][kind]++
 	}
 	for _, node := range slices.Sorted(maps.Keys(counts)) {
-		rows = append(rows,
-			Table{{"node", node}, {"quorum", counts[node]["quorum"]}, {"classic", counts[node]["classic"]}})
+		rows = append(rows, Table{{"node", node}, {"quorum", counts[node]["quorum"]}, {"classic", counts[node]["classic"]},
+			{"stream", counts[node]["stream"]}})
 	}
 	return rows, err
 }
@@ -143,7 +150,7 @@ func postUpgrade(r *run) error {
 	if err != nil {
 		return err
 	}
-	columns := leaderColumns(r.isRabbitMQ4())
+	columns := leaderColumns(r.isRabbitMQ4(), "all", rows)
 	for _, row := range rows { // as Elixir prints a list of pairs
 		pairs := make([]string, len(columns))
 		for i := range columns {

@@ -32,7 +32,7 @@ func TestTools(t *testing.T) {
 		"DELETE /api/auth/attempts/n@h":                                                        "204",
 		"GET /api/queues/%2F/s":                                                                `200 {"type":"stream","node":"n@h","consumers":2,"segments":1}`,
 		"GET /api/queues/%2F/c":                                                                `200 {"type":"classic","node":"n@h"}`,
-		"GET /api/leveret/queues/%2F/s/messages":                                               `200 {"items":[{"offset":4}]}`,
+		"GET /api/leveret/queues/%2F/s/replicas":                                               `200 [{"role":"writer","node":"n@h","epoch":1,"offset":4,"committed_offset":4,"first_offset":4,"readers":2,"segments":1}]`,
 		"GET /api/vhost-limits":                                                                `200 [{"vhost":"/","value":{"max-queues":2}}]`,
 		"GET /api/vhost-limits/%2F":                                                            `200 [{"vhost":"/","value":{"max-queues":2}}]`,
 		"GET /api/queues/%2F/m":                                                                `200 {"type":"classic","slave_nodes":["m@h"],"synchronised_slave_nodes":["m@h"]}`,
@@ -124,7 +124,7 @@ func TestTools(t *testing.T) {
 		{"queues -q rebalance quorum --vhost-pattern none", "┌────────┐\n│ Output │\n├────────┤\n│ []     │\n└────────┘\n", 0, ""},
 		{"upgrade -q post_upgrade", "[{\"Node name\", :m@h}, {\"Number of quorum queues\", 1}, {\"Number of replicated classic queues\", 0}]\n" +
 			"[{\"Node name\", :n@h}, {\"Number of quorum queues\", 1}, {\"Number of replicated classic queues\", 1}]\n", 0, ""},
-		{"queues -q rebalance stream", "", 69, "Error:\ntype stream is not supported. Try one of all, classic, quorum."},
+		{"queues -q rebalance lazy", "", 69, "Error:\ntype lazy is not supported. Try one of all, classic, quorum."},
 		{"plugins -q list -m ^rabbitmq_(event|top)", "rabbitmq_event_exchange\nrabbitmq_top\n", 0, ""},
 		{"plugins -q list -m -e ^rabbitmq_(event|top)", "rabbitmq_event_exchange\n", 0, ""},
 		{"plugins -s list ^rabbitmq_(event|top)", "[E*] rabbitmq_event_exchange 3.13.7\n[  ] rabbitmq_top            3.13.7\n", 0, ""},

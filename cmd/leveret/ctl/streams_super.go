@@ -1,0 +1,179 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/server"
+)
+
+func superStreamCommands() []command {
+	return []command{
+		{
+			use:   "add_super_stream NAME",
+			short: "Create a super stream: an exchange, and a stream for each partition",
+			long: "The partitions are named NAME-0, NAME-1 and so on, or NAME-KEY with --binding-keys. The limits " +
+				"apply to each partition.",
+			example: "add_super_stream invoices --partitions 6 --max-age P7D",
+			minArgs: 1, maxArgs: 1, do: addSuperStream, flags: superStreamFlags,
+		},
+		{
+			use:   "delete_super_stream NAME",
+			short: "Delete a super stream, with its partitions and all their messages",
+			long: "The command first lists the partitions on standard error. On a terminal it asks for confirmation, " +
+				"unless you pass --yes.",
+			example: "delete_super_stream invoices",
+			minArgs: 1, maxArgs: 1, do: deleteSuperStream, flags: yesFlag,
+		},
+	}
+}
+
+func superStreamFlags(f *pflag.FlagSet) {
+	f.Int("partitions", 3, "number of partitions")
+	f.String("binding-keys", "", "comma-separated binding `KEYS`, one for each partition; instead of --partitions")
+	f.String("routing-keys", "", "older name of --binding-keys")
+	f.String("max-length-bytes", "", "retention limit as a `SIZE`, such as 20gb or 500mb")
+	f.String("max-age", "", "retention limit as an ISO 8601 `DURATION`, such as PT10M30S or P5DT8H")
+	f.String("stream-max-segment-size-bytes", "", "segment `SIZE`, such as 500mb or 1gb")
+	f.String("leader-locator", "", "where the leaders start: balanced (the default) or client-local")
+	f.Int("initial-cluster-size", 0, "number of replicas; the default is 3")
+}
+
+func addSuperStream(r *run) error {
+	partitions, err := r.partitionsMember()
+	if err != nil {
+		return err
+	}
+	args, err := r.partitionArguments()
+	if err != nil {
+		return err
+	}
+	r.banner("Adding a super stream...")
+	switch err := r.put(path("stream", "super-streams", r.vhost, r.args[0]), Table{partitions, {"arguments", args}}); {
+	case hasStatus(err, http.StatusNotFound):
+		return failed(exitSoftware, fmt.Sprintf("{:no_such_vhost, %q}", r.vhost))
+	case hasStatus(err, http.StatusBadRequest):
+		return &Exit{exitSoftware, validationError(err).Error()}
+	case err != nil:
+		return err
+	}
+	r.printResult("Super stream " + r.args[0] + " has been created")
+	return nil
+}
+
+// partitionsMember returns the member of the request that defines the partitions.
+func (r *run) partitionsMember() (Pair, error) {
+	f := r.cmd.Flags()
+	count, _ := f.GetInt("partitions")
+	bindingKeys, _ := f.GetString("binding-keys")
+	routingKeys, _ := f.GetString("routing-keys")
+	keyed, reason := f.Changed("binding-keys") || f.Changed("routing-keys"), ""
+	switch {
+	case f.Changed("binding-keys") && f.Changed("routing-keys"):
+		reason = "Specify --binding-keys only."
+	case keyed && f.Changed("partitions"):
+		reason = "Specify --partitions or --binding-keys, not both."
+	case keyed:
+		return Pair{"binding-keys", bindingKeys + routingKeys}, nil
+	case count < 1:
+		reason = "The partition number must be greater than 0"
+	default:
+		return Pair{"partitions", count}, nil
+	}
+	return Pair{}, r.command.argumentError(r.tool, r.args, reason)
+}
+
+// partitionArguments converts the flags of add_super_stream to queue arguments.
+func (r *run) partitionArguments() (Table, error) {
+	const sizes = "valid example values: 100gb, 50mb"
+	size := func(text string) (any, bool) {
+		n, ok := config.ParseSize(text)
+		return strconv.FormatUint(n, 10), ok
+	}
+	args := Table{}
+	for _, option := range []struct {
+		flag, argument, valid string
+		parse                 func(string) (any, bool)
+	}{
+		{"max-length-bytes", "max-length-bytes", sizes, size},
+		{"stream-max-segment-size-bytes", "stream-max-segment-size-bytes", sizes, size},
+		{"max-age", "max-age", "the value must be a positive ISO 8601 duration, e.g. PT10M30S for 10 minutes 30 seconds, " +
+			"P5DT8H for 5 days 8 hours.", parseISODuration},
+		{"leader-locator", "queue-leader-locator", "valid values are client-local, balanced.", func(text string) (any, bool) {
+			return text, slices.Contains([]string{"client-local", "balanced", "random", "least-leaders"}, text)
+		}},
+		{"initial-cluster-size", "initial-cluster-size", "the value must be positive.", func(text string) (any, bool) {
+			n, err := strconv.Atoi(text)
+			return text, err == nil && n > 0
+		}},
+	} {
+		if given := r.cmd.Flags().Lookup(option.flag); given.Changed {
+			value, ok := option.parse(given.Value.String())
+			if !ok {
+				return nil, r.command.argumentError(r.tool, r.args, "Invalid value for --"+option.flag+", "+option.valid)
+			}
+			args = append(args, Pair{option.argument, value})
+		}
+	}
+	return args, nil
+}
+
+// parseISODuration converts a duration such as P5DT8H to seconds, in the format of x-max-age. As in
+// RabbitMQ, a year has 365 days and a month has 30.
+func parseISODuration(text string) (any, bool) {
+	const number, day = `(?:(\d{1,9})`, 24 * 3600 // nine digits cannot overflow the sum
+	parts := regexp.MustCompile(`^P` + number + `Y)?` + number + `M)?` + number + `D)?(?:T` +
+		number + `H)?` + number + `M)?` + number + `S)?)?$`).FindStringSubmatch(text)
+	if parts == nil {
+		return nil, false
+	}
+	var seconds int64
+	for i, unit := range []int64{365 * day, 30 * day, day, 3600, 60, 1} {
+		n, _ := strconv.ParseInt(parts[i+1], 10, 64) // an absent part is 0
+		seconds += n * unit
+	}
+	return fmt.Sprint(seconds, "s"), seconds > 0
+}
+
+func deleteSuperStream(r *run) error {
+	r.banner("Deleting a super stream...")
+	at := path("stream", "super-streams", r.vhost, r.args[0])
+	superStream, err := r.object(http.MethodGet, at, nil)
+	if err == nil {
+		err = r.confirmPartitions(tables(superStream.get("partitions")))
+	}
+	if err == nil {
+		err = r.remove(at)
+	}
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitSoftware, "stream_not_found")
+	}
+	if err == nil {
+		r.printResult("Super stream " + r.args[0] + " has been deleted")
+	}
+	return err
+}
+
+// confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation.
+func (r *run) confirmPartitions(partitions []Table) error {
+	queues, _ := r.list(path("queues", r.vhost) + "?columns=name,messages") // after an error the counts are unknown
+	counts := map[string]any{}
+	for _, q := range queues {
+		counts[q.text("name")] = q.get("messages")
+	}
+	var losses []server.QueueLoss
+	for _, p := range partitions {
+		messages, err := strconv.Atoi(fmt.Sprint(counts[p.text("name")]))
+		if err != nil {
+			messages = -1
+		}
+		losses = append(losses, server.QueueLoss{VHost: r.vhost, Name: p.text("name"), Messages: messages})
+	}
+	return r.confirmLosses("delete_super_stream deletes these streams and their messages", losses, nil)
+}
