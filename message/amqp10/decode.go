@@ -129,7 +129,8 @@ func (e *Elements) next(v *Value) (err error) {
 }
 
 // validate checks the values nested in v. depth is the number of compound values that enclose v.
-func (v *Value) validate(depth int) error {
+// With a pointer receiver, the recursion would move each element to the heap.
+func (v Value) validate(depth int) error {
 	if v.code < codeList8 {
 		return nil
 	}

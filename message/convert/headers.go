@@ -109,22 +109,33 @@ func appendDeaths(dst []byte, deaths amqp10.Value) []byte {
 	return endSized(dst, start)
 }
 
+// deathFields maps the keys of an entry of x-opt-deaths to those of x-death, in RabbitMQ's order.
+var deathFields = [...]struct{ key, name string }{{"count", "count"}, {"reason", "reason"}, {"queue", "queue"},
+	{"first-time", "time"}, {"exchange", "exchange"}, {"routing-keys", "routing-keys"}}
+
 func appendDeath(dst []byte, death amqp10.Value) []byte {
 	dst = append(dst, 'F', 0, 0, 0, 0)
 	start := len(dst) - 4
-	for e := death.Elements(); e.Len() > 0; {
-		key, value := e.Next(), e.Next()
-		switch name := text(key); string(name) {
-		case "count", "reason", "queue", "exchange", "routing-keys":
-			dst = appendField(dst, name, value)
-		case "first-time":
-			dst = appendField(dst, []byte("time"), value)
-		case "ttl":
-			var buf [20]byte
-			dst = appendLongString(appendName(dst, "original-expiration", 'S'), strconv.AppendUint(buf[:0], value.Uint(), 10))
+	if ttl := lookup(death, "ttl"); ttl.Type() == amqp10.Uint {
+		var buf [10]byte
+		dst = appendLongString(appendName(dst, "original-expiration", 'S'), strconv.AppendUint(buf[:0], ttl.Uint(), 10))
+	}
+	for _, f := range deathFields {
+		if value := lookup(death, f.key); value.Type() != amqp10.Null {
+			dst = appendField(dst, []byte(f.name), value)
 		}
 	}
 	return endSized(dst, start)
+}
+
+// lookup returns the value of key in a map, or null.
+func lookup(m amqp10.Value, key string) amqp10.Value {
+	for e := m.Elements(); e.Len() > 0; {
+		if k, value := e.Next(), e.Next(); string(text(k)) == key {
+			return value
+		}
+	}
+	return amqp10.Value{}
 }
 
 // appendName appends the name and the type letter of a field.

@@ -89,7 +89,7 @@ func (e Entry) Messages(visit func(encoded []byte)) error {
 		defer d.release()
 		var err error
 		if data, err = d.decompress(e.Codec, e.Data, e.UncompressedSize); err != nil {
-			return fmt.Errorf("cannot decompress %v sub-batch: %w", e.Codec, err)
+			return fmt.Errorf("cannot decompress %v sub-batch to its %d uncompressed bytes: %w", e.Codec, e.UncompressedSize, err)
 		}
 	}
 	if len(data) != e.UncompressedSize {

@@ -1,0 +1,19 @@
+//go:build !race
+
+package convert
+
+import "testing"
+
+func TestConversionDoesNotAllocate(t *testing.T) {
+	buf := make([]byte, 0, 16<<10)
+	for _, r := range load(t, "to-amqp091") {
+		if n := testing.AllocsPerRun(10, func() { AppendAMQP091(buf, r.AMQP10, "stream") }); n != 0 {
+			t.Errorf("%s to AMQP 0-9-1: %v allocations", r.Name, n)
+		}
+	}
+	for _, r := range load(t, "to-amqp10") {
+		if n := testing.AllocsPerRun(10, func() { AppendAMQP10(buf, r.Route, r.Props, r.Body) }); n != 0 {
+			t.Errorf("%s to AMQP 1.0: %v allocations", r.Name, n)
+		}
+	}
+}
