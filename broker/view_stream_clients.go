@@ -88,3 +88,12 @@ func (b *Broker) StreamCounters() *StreamCounters { return &b.totals.stream }
 
 // MaxMessageSize returns the limit that SetMaxMessageSize has set.
 func (b *Broker) MaxMessageSize() uint64 { return b.maxMessageSize.Load() }
+
+// QueueRefByName returns a queue of the session's virtual host, without checking a permission and
+// without waiting for the cluster. It serves the stream protocol's Metadata command.
+func (s *Session) QueueRefByName(name string) (ref QueueRef, ok bool) {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	q := s.vhost.queues[name]
+	return QueueRef{s.b, q}, q != nil
+}

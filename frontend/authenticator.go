@@ -1,7 +1,6 @@
 package frontend
 
 import (
-	"crypto/tls"
 	"errors"
 	"slices"
 	"strings"
@@ -28,9 +27,8 @@ var errNoCertificate = errors.New("connection peer presented no TLS (x.509) cert
 // Offered returns the mechanisms to offer on c. EXTERNAL needs a client certificate and is therefore
 // offered only with TLS.
 func (a *Authenticator) Offered(c *Conn) (offered []string) {
-	_, secure := c.nc.(*tls.Conn)
 	for _, m := range a.Mechanisms {
-		if secure || m != "EXTERNAL" {
+		if c.IsTLS() || m != "EXTERNAL" {
 			offered = append(offered, m)
 		}
 	}

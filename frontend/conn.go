@@ -38,7 +38,8 @@ type Handler interface {
 }
 
 // Conn is the protocol-independent part of a client connection. The Acceptor creates it and passes
-// it to Options.NewHandler. Only the reader may call its methods, except for Name, Socket and Writer.
+// it to Options.NewHandler. Only the reader may call its methods, except for Name, Socket, Writer,
+// LocalAddr and IsTLS.
 type Conn struct {
 	acceptor *Acceptor
 	handler  Handler
@@ -75,6 +76,15 @@ func (c *Conn) Socket() *Socket { return c.in }
 
 // Writer returns the write side of the connection.
 func (c *Conn) Writer() *Writer { return c.out }
+
+// LocalAddr returns the address to which the client has connected.
+func (c *Conn) LocalAddr() net.Addr { return c.nc.LocalAddr() }
+
+// IsTLS reports whether the connection uses TLS.
+func (c *Conn) IsTLS() bool {
+	_, secure := c.nc.(*tls.Conn)
+	return secure
+}
 
 // isLoopback reports whether the client is on this machine. Connections other than TCP, such as
 // pipes in tests, count as loopback.

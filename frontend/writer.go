@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/queue"
 )
 
 // Writer is the write side of a connection: a buffer to which any goroutine appends frames, and a
@@ -38,9 +37,9 @@ type Writer struct {
 	writes     uint64     // the number of segments that these were
 	idleMark   uint64     // the value of sent if only heartbeats were written since SendHeartbeat
 	usage      outputUsage
-	confirmers []*Confirmer      // have confirms to send
-	refused    []*queue.Consumer // wait for buffer space, in the order of their refusal
-	isRefused  map[*queue.Consumer]bool
+	confirmers []*Confirmer // have confirms to send
+	refused    []Resumer    // wait for buffer space, in the order of their refusal
+	isRefused  map[Resumer]bool
 }
 
 func newWriter(nc net.Conn, pool *sync.Pool, budget *broker.Budget, tryWrite func([]byte) int) *Writer {
@@ -102,14 +101,20 @@ func (w *Writer) CountDeliveriesLocked(n int) {
 	w.usage.count(w.cur.size)
 }
 
+// Resumer is a consumer that waits for buffer space, such as a *queue.Consumer. It must be comparable.
+type Resumer interface {
+	// Resume is called on the writer goroutine, with the Writer unlocked.
+	Resume()
+}
+
 // ResumeLaterLocked makes the writer goroutine resume c once the buffer has space again. A
 // queue.Sink calls it when it has accepted fewer deliveries than the queue offered.
-func (w *Writer) ResumeLaterLocked(c *queue.Consumer) {
+func (w *Writer) ResumeLaterLocked(c Resumer) {
 	if w.discarding || w.isRefused[c] {
 		return
 	}
 	if w.isRefused == nil {
-		w.isRefused = make(map[*queue.Consumer]bool)
+		w.isRefused = make(map[Resumer]bool)
 	}
 	w.isRefused[c] = true
 	w.refused = append(w.refused, c)

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 
 // Address is where clients reach a node.
@@ -49,7 +51,7 @@ type Options struct {
 	// SilentClose is how long the server keeps the socket open after a refused login, which slows
 	// down password guessing. 0 means 3 s.
 	SilentClose time.Duration
-	// CloseTimeout is how long the server waits for the client's response to Close. 0 means 5 s.
+	// CloseTimeout is how long the server waits for the client to disconnect after Close. 0 means 5 s.
 	CloseTimeout time.Duration
 	// RequestTimeout is how long a client has to respond to ConsumerUpdate. 0 means 60 s.
 	RequestTimeout time.Duration
@@ -60,7 +62,7 @@ type Options struct {
 // defaults replaces zero values.
 func (o *Options) defaults() {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
-	o.FrameMax = max(cmp.Or(o.FrameMax, 1<<20), 0)
+	o.FrameMax = min(max(cmp.Or(o.FrameMax, defaultFrameMax), 0), maxEntryBytes)
 	o.Heartbeat = max(cmp.Or(o.Heartbeat, 60*time.Second), 0)
 	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 10*time.Second)
 	o.TLSTimeout = cmp.Or(o.TLSTimeout, 5*time.Second)
@@ -85,6 +87,7 @@ type Server struct {
 	opt      Options
 	auth     frontend.Authenticator
 	counters *broker.StreamCounters
+	exempt   atomic.Bool // a connection may exceed the memory budget for partly received frames
 }
 
 // New returns a Server for opt.Broker.
@@ -101,4 +104,16 @@ func New(opt Options) *Server {
 		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s
+}
+
+// maxEntryBytes limits a message and a frame whatever the settings, so that all sizes fit in 31 bits.
+const maxEntryBytes = 512 << 20
+
+func (s *Server) maxMessageSize() int { return int(min(s.opt.Broker.MaxMessageSize(), maxEntryBytes)) }
+
+// countError counts a response code in the metrics, if it is an error.
+func (s *Server) countError(code wire.Code) {
+	if code != wire.OK && int(code) < len(s.counters.Errors) {
+		s.counters.Errors[code].Add(1)
+	}
 }

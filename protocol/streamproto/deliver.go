@@ -1,0 +1,304 @@
+package streamproto
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
+)
+
+const (
+	// maxChunkBytes is the size up to which consecutive batches are merged into one chunk.
+	maxChunkBytes = 64 << 10
+	// maxChunkMillis limits the time between the batches of one chunk, because clients report the
+	// chunk's timestamp for all of its messages.
+	maxChunkMillis = 1000
+	// flushBytes is the size of the output at which a delivery writes it before the end of a page.
+	flushBytes = 256 << 10
+	// bufferIdleTimeout is how long a delivery keeps its buffers while it waits.
+	bufferIdleTimeout = time.Second
+	// endRefreshInterval is how often a delivery on a node without a replica asks for the end of the
+	// stream, to report the consumer's lag.
+	endRefreshInterval = 5 * time.Second
+)
+
+// errIdle interrupts a delivery that has waited for so long that it should release its buffers.
+var errIdle = errors.New("the delivery is idle")
+
+// delivery is the goroutine that sends a subscription's messages, from its start or activation until
+// its end or deactivation. The goroutine owns the fields that are not constant.
+type delivery struct {
+	c        *conn
+	s        *subscription
+	ctx      context.Context
+	cancel   context.CancelFunc
+	resumed  chan struct{} // has capacity 1; signalled when credit or buffer space becomes available
+	maxBytes int           // of a merged chunk
+
+	offset      uint64 // of the next message that is neither sent nor skipped
+	refreshedAt time.Time
+	deliveryBuffers
+}
+
+// deliveryBuffers is the memory that an idle delivery releases.
+type deliveryBuffers struct {
+	page      []byte
+	pageEnd   uint64
+	chunk     wire.Chunk // being collected; its data aliases page and converted
+	size      int        // of chunk.Data
+	converted []byte     // holds the entries that were converted from AMQP 0-9-1 messages
+}
+
+func (s *subscription) startDelivery(offset uint64) {
+	c := s.link.c
+	d := &delivery{c: c, s: s, resumed: make(chan struct{}, 1), maxBytes: c.entryBytesLimit(maxChunkBytes), offset: offset}
+	d.ctx, d.cancel = context.WithCancel(c.ctx)
+	s.delivery = d
+	s.next.Store(offset)
+	s.started.Store(false)
+	c.goroutines.Go(d.run)
+}
+
+// stopDelivery ensures that no further chunk is appended to the output. It does not wait for the
+// goroutine.
+func (s *subscription) stopDelivery() {
+	if d := s.delivery; d != nil {
+		s.delivery = nil
+		d.c.out.Lock() // waits for a chunk that is being appended, and for the credit that it takes
+		d.cancel()
+		d.c.out.UnlockBuffered()
+	}
+}
+
+// Resume implements frontend.Resumer.
+func (d *delivery) Resume() { signal(d.resumed) }
+
+func (d *delivery) run() {
+	var err error
+	for err == nil {
+		if err = d.sendPage(); errors.Is(err, errIdle) {
+			d.deliveryBuffers, err = deliveryBuffers{}, nil
+		}
+	}
+	if d.ctx.Err() == nil { // the stream was deleted, or the user has lost the permission
+		d.c.post(func() {
+			if l := d.s.link; d.s.delivery == d {
+				l.evict(err)
+			}
+		})
+	}
+}
+
+// sendPage waits for credit and for messages, and sends one page.
+func (d *delivery) sendPage() error {
+	d.refreshEnd()
+	if err := d.awaitWindow(); err != nil {
+		return err
+	}
+	page, err := d.read()
+	if err != nil {
+		return err
+	}
+	if err := d.s.link.stream.CheckAccess(broker.Read); err != nil {
+		return err
+	}
+	defer d.c.out.Flush()
+	d.pageEnd = page.End
+	for b := range page.Batches() {
+		if err := d.add(b); err != nil {
+			return err
+		}
+	}
+	return d.sendChunk()
+}
+
+// read returns the next page. If the delivery has buffers, it waits only for bufferIdleTimeout.
+func (d *delivery) read() (stream.Page, error) {
+	ctx := d.ctx
+	if _, end, _ := d.s.link.stream.LocalBounds(); d.page != nil && d.offset >= end {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, bufferIdleTimeout)
+		defer cancel()
+	}
+	page, err := d.s.link.stream.Next(ctx, d.offset, &d.page)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = errIdle
+	}
+	return page, err
+}
+
+// refreshEnd updates the subscription's knownEnd, if that is needed and due.
+func (d *delivery) refreshEnd() {
+	st := d.s.link.stream
+	if _, _, isLocal := st.LocalBounds(); isLocal || time.Since(d.refreshedAt) < endRefreshInterval {
+		return
+	}
+	ctx, cancel := context.WithTimeout(d.ctx, time.Second)
+	defer cancel()
+	if a, err := st.Query(ctx, stream.Query{}); err == nil { // otherwise the lag is too low for a while
+		d.s.knownEnd.Store(a.End)
+	}
+	d.refreshedAt = time.Now()
+}
+
+// hasWindow reports whether the client has given credit and the output has space. If not, Resume is
+// called when that changes.
+func (d *delivery) hasWindow() bool {
+	if d.s.credit.Load() <= 0 {
+		return false
+	}
+	out := d.c.out
+	s := out.Lock()
+	defer out.UnlockBuffered()
+	if s.Size() < out.DeliveryLimit() && !out.DiscardingLocked() {
+		return true
+	}
+	out.ResumeLaterLocked(d)
+	return false
+}
+
+// awaitWindow waits until a chunk may be sent.
+func (d *delivery) awaitWindow() error {
+	if d.hasWindow() {
+		return nil
+	}
+	d.c.out.Flush()
+	st := d.s.link.stream
+	var idle <-chan time.Time
+	if d.page != nil || d.pageEnd > 0 {
+		idle = time.After(bufferIdleTimeout)
+	} else if _, _, isLocal := st.LocalBounds(); !isLocal {
+		idle = time.After(endRefreshInterval)
+	}
+	for {
+		select {
+		case <-d.resumed:
+		case <-idle:
+			return errIdle
+		case <-st.Deleted():
+			return stream.ErrDeleted
+		case <-d.ctx.Done():
+			return d.ctx.Err()
+		}
+		if d.hasWindow() { // the permission may have been revoked during the wait
+			return st.CheckAccess(broker.Read)
+		}
+		d.c.out.Flush()
+	}
+}
+
+// add adds a batch to the chunk, or skips it. It first sends the chunk if the batch cannot extend it.
+func (d *delivery) add(b *stream.Batch) error {
+	data, wanted := d.entriesOf(b)
+	c := &d.chunk
+	if !wanted || d.size+len(data) > d.maxBytes || int(c.Entries)+int(b.Entries) > math.MaxUint16 ||
+		b.Time-c.Time >= maxChunkMillis {
+		if err := d.sendChunk(); err != nil {
+			return err
+		}
+	}
+	if !wanted {
+		d.advance(b.End())
+		return nil
+	}
+	if c.Entries == 0 {
+		c.Offset, c.Time = b.Offset, b.Time
+		if b.Format == stream.FormatMessage { // the earlier conversions have been sent, so reuse their space
+			d.converted = append(d.converted[:0], data...)
+			data = d.converted
+		}
+	}
+	c.Entries, c.Records, c.Data = c.Entries+b.Entries, c.Records+b.Count, append(c.Data, data)
+	d.size += len(data)
+	return nil
+}
+
+// entriesOf returns a batch in the protocol's encoding, unless the consumer does not receive it.
+func (d *delivery) entriesOf(b *stream.Batch) (data []byte, wanted bool) {
+	f := d.s.filter
+	switch b.Format {
+	case stream.FormatEntries:
+		wanted = f == nil
+		for i := 0; !wanted && i < int(b.Entries); i++ {
+			wanted = f.accepts(b.Filter(i))
+		}
+		return b.Data, wanted
+	case stream.FormatMessage:
+		m := queue.MessageContent(b)
+		if f != nil && !f.accepts(filterHashOf(m.Props)) {
+			return nil, false
+		}
+		start := len(d.converted)
+		d.converted = convert.AppendAMQP10(append(d.converted, 0, 0, 0, 0), m.Route, m.Props, m.Body)
+		data = d.converted[start:]
+		binary.BigEndian.PutUint32(data, uint32(len(data)-4))
+		return data, true
+	}
+	return nil, false // no replica can read these messages
+}
+
+// filterHashOf returns the hash of the filter value in the headers of an AMQP 0-9-1 message.
+func filterHashOf(props []byte) uint64 {
+	hash := uint64(stream.NoFilter)
+	// Neither call can fail, because the properties were validated when the message was published.
+	view, _ := message.ScanProperties(props)
+	_ = message.ScanTable(view.Headers, func(name []byte, kind byte, value []byte) bool {
+		if string(name) == "x-stream-filter-value" && kind == 'S' && len(value) > 4 {
+			hash = stream.FilterHash(value[4:])
+		}
+		return hash == stream.NoFilter
+	})
+	return hash
+}
+
+// advance records that the messages before end have been sent or skipped.
+func (d *delivery) advance(end uint64) {
+	d.offset = end
+	if d.ctx.Err() == nil { // otherwise another delivery may have started
+		d.s.next.Store(end)
+		d.s.started.Store(true)
+	}
+}
+
+// sendChunk appends the collected chunk, if there is one, to the output.
+func (d *delivery) sendChunk() error {
+	c, out := &d.chunk, d.c.out
+	if c.Entries == 0 {
+		return nil
+	}
+	if err := d.awaitWindow(); err != nil {
+		return err
+	}
+	_, end, _ := d.s.link.stream.LocalBounds()
+	committed := max(end, d.pageEnd, d.s.knownEnd.Load()) - 1
+
+	s := out.Lock()
+	if err := d.ctx.Err(); err != nil {
+		out.UnlockBuffered()
+		return err
+	}
+	before := s.Size()
+	s.Extend(wire.AppendDeliver(s.Bytes(), uint16(d.c.deliverVersion.Load()), d.s.id, committed, c))
+	pending := s.Size()
+	out.CountDeliveriesLocked(pending - before)
+	d.s.credit.Add(-1)
+	d.s.consumed.Add(uint64(c.Records))
+	d.c.srv.counters.Delivered.Add(uint64(c.Records))
+	d.advance(c.Offset + uint64(c.Records))
+	out.UnlockBuffered()
+
+	clear(c.Data)
+	d.chunk, d.size = wire.Chunk{Data: c.Data[:0]}, 0
+	if pending >= flushBytes {
+		out.Flush()
+	}
+	return nil
+}

@@ -1,0 +1,248 @@
+package streamproto
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// maxPendingOffsets limits the StoreOffset commands of one link whose commit is not known yet.
+const maxPendingOffsets = 4096
+
+// pendingOffsets holds the offsets that a link has stored, until it knows that they are committed.
+// StoreOffset has no response, so a client cannot repeat it after a failover. The link does that.
+type pendingOffsets struct {
+	byName     map[string]pendingOffset
+	stored     uint64         // the number of StoreOffset commands so far
+	committed  uint64         // how many of them are known to be committed, or were dropped
+	confirming *leaderSession // has been asked to confirm them, and has not answered
+}
+
+type pendingOffset struct {
+	offset uint64
+	number uint64 // the value of stored after this command
+}
+
+func (p *pendingOffsets) count() int { return len(p.byName) }
+
+// forget removes the offsets of the first n commands.
+func (p *pendingOffsets) forget(n uint64) {
+	p.committed = max(p.committed, n)
+	for name, o := range p.byName {
+		if o.number <= n {
+			delete(p.byName, name)
+		}
+	}
+	if len(p.byName) == 0 {
+		p.byName = nil
+	}
+}
+
+// storeOffset does not wait for a leader, so that a failover does not interrupt a consumer.
+func (c *conn) storeOffset(r *wire.Request) error {
+	l, code, err := c.attach(r.Stream, broker.Read)
+	if err != nil {
+		return err
+	}
+	if code == wire.OK && len(r.Name) > stream.MaxNameBytes {
+		code = wire.PreconditionFailed
+	}
+	if code != wire.OK {
+		if !c.offsetDropped { // once, because a client may store an offset for every message
+			c.offsetDropped = true
+			c.log.Warn("consumer offset not stored; check that the stream exists, that the user may read it, "+
+				"and that the name has at most 255 bytes", "stream", r.Stream, "name", r.Name, "code", code.String())
+		}
+		return nil
+	}
+	p := &l.offsets
+	if p.stored++; p.byName == nil {
+		p.byName = map[string]pendingOffset{}
+		c.maintainLinksBy(time.Now().Add(linkCheckInterval))
+	}
+	p.byName[r.Name] = pendingOffset{r.Offset.Value, p.stored}
+	inFlight := uint64(p.count())
+	if s := l.connect(); s.open {
+		s.leader.StoreOffset(r.Name, r.Offset.Value)
+		inFlight = p.stored - p.committed
+	}
+	if inFlight < maxPendingOffsets {
+		return nil
+	}
+	if _, code, err = l.query(stream.Query{}); code == wire.OK {
+		p.forget(p.stored)
+	} else if err == nil {
+		l.dropOffsets(stream.ErrUnavailable)
+	}
+	return err
+}
+
+// resendOffsets passes the pending offsets to a new session.
+func (l *link) resendOffsets() {
+	for name, o := range l.offsets.byName {
+		l.session.leader.StoreOffset(name, o.offset)
+	}
+}
+
+// confirmOffsets asks the leader for an answer that follows the commit of the pending offsets.
+func (l *link) confirmOffsets() {
+	s, p := l.session, &l.offsets
+	if s == nil || !s.open || p.confirming == s {
+		return
+	}
+	p.confirming = s
+	stored := p.stored
+	s.leader.Query(stream.Query{}, func(_ stream.Answer, err error) {
+		if err != nil {
+			s.Ended(err)
+			return
+		}
+		l.c.post(func() {
+			p.confirming = nil
+			p.forget(stored)
+		})
+	})
+}
+
+// dropOffsets gives up the pending offsets. Keeping them for longer could overwrite newer ones that
+// another consumer has stored in the meantime.
+func (l *link) dropOffsets(cause error) {
+	if n := l.offsets.count(); n > 0 && !errors.Is(cause, stream.ErrDeleted) {
+		l.c.log.Warn("consumer offsets not stored; their consumers may receive messages again after a restart",
+			"stream", l.name, "offsets", n, "err", cause)
+	}
+	l.offsets.forget(l.offsets.stored)
+}
+
+// queryStream asks the leader of the request's stream, on which the user needs the read permission.
+func (c *conn) queryStream(r *wire.Request, kind stream.QueryKind) (stream.Answer, wire.Code, error) {
+	l, code, err := c.attach(r.Stream, broker.Read)
+	switch {
+	case l == nil:
+		return stream.Answer{}, code, err
+	case len(r.Name) > stream.MaxNameBytes:
+		return stream.Answer{}, wire.PreconditionFailed, nil
+	}
+	return l.query(stream.Query{Kind: kind, Name: r.Name})
+}
+
+func (c *conn) queryOffset(r *wire.Request) error {
+	a, code, err := c.queryStream(r, stream.QueryOffset)
+	if err != nil {
+		return err
+	}
+	if code == wire.OK && !a.Found {
+		code = wire.NoOffset
+	}
+	c.respond(r, code, func(f wire.Frame) wire.Frame { return f.Uint64(a.Value) })
+	return nil
+}
+
+func (c *conn) querySequence(r *wire.Request) error {
+	a, code, err := c.queryStream(r, stream.QuerySequence)
+	if err == nil {
+		c.respond(r, code, func(f wire.Frame) wire.Frame { return f.Uint64(a.Value) })
+	}
+	return err
+}
+
+// streamStats reports offsets of messages where RabbitMQ reports those of chunks, because the chunks
+// that a consumer receives depend on where it starts.
+func (c *conn) streamStats(r *wire.Request) error {
+	a, code, err := c.queryStream(r, stream.QueryBounds)
+	if err != nil {
+		return err
+	}
+	first, last := int64(-1), int64(-1)
+	if a.End > a.Start {
+		first, last = int64(a.Start), int64(a.End-1)
+	}
+	c.respond(r, code, func(f wire.Frame) wire.Frame {
+		if code != wire.OK {
+			return f.Count(0)
+		}
+		f = f.Count(4).Text("first_chunk_id").Uint64(uint64(first))
+		for _, name := range []string{"last_chunk_id", "committed_chunk_id", "committed_offset"} {
+			f = f.Text(name).Uint64(uint64(last))
+		}
+		return f
+	})
+	return nil
+}
+
+func isValidSpec(spec wire.OffsetSpec) bool {
+	return spec.Type >= wire.OffsetFirst && spec.Type <= wire.OffsetTimestamp
+}
+
+// startOffset returns the offset from which a subscription reads. It asks the leader only if it must,
+// so that consumers can start on a replica that has lost its leader.
+func (l *link) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, error) {
+	start, end, isLocal := l.stream.LocalBounds()
+	switch spec.Type {
+	case wire.OffsetFirst:
+		return start, wire.OK, nil // a read skips what retention has removed
+	case wire.OffsetTimestamp:
+		return l.awaitOffset(func(ctx context.Context) (uint64, error) {
+			return l.stream.OffsetAtTime(ctx, int64(spec.Value))
+		})
+	case wire.OffsetAbsolute:
+		if isLocal && spec.Value <= end {
+			return max(spec.Value, start), wire.OK, nil
+		}
+	}
+	a, code, err := l.query(stream.Query{})
+	switch {
+	case spec.Type == wire.OffsetAbsolute:
+		return min(max(spec.Value, a.Start), a.End), code, err
+	case spec.Type == wire.OffsetLast && a.End > a.Start:
+		return a.End - 1, code, err
+	}
+	return a.End, code, err
+}
+
+// awaitOffset stalls while find runs.
+func (l *link) awaitOffset(find func(context.Context) (uint64, error)) (uint64, wire.Code, error) {
+	var offset uint64
+	var failure error
+	if err := l.c.await(func(ctx context.Context) { offset, failure = find(ctx) }); err != nil {
+		return 0, 0, err
+	}
+	return offset, codeOf(failure), nil
+}
+
+func (c *conn) resolveOffsetSpec(r *wire.Request) error {
+	offset, code, err := c.firstDelivered(r)
+	if err == nil {
+		c.respond(r, code, func(f wire.Frame) wire.Frame {
+			return f.OffsetSpec(wire.OffsetSpec{Type: wire.OffsetAbsolute, Value: offset})
+		})
+	}
+	return err
+}
+
+// firstDelivered returns the offset of the first message that a subscription would receive.
+func (c *conn) firstDelivered(r *wire.Request) (uint64, wire.Code, error) {
+	l, code, err := c.attach(r.Stream, broker.Read)
+	switch {
+	case l == nil:
+		return 0, code, err
+	case !isValidSpec(r.Offset):
+		return 0, wire.PreconditionFailed, nil
+	}
+	offset, code, err := l.startOffset(r.Offset)
+	if code != wire.OK || r.Offset.Type == wire.OffsetNext {
+		return offset, code, err
+	}
+	a, code, err := l.query(stream.Query{})
+	if code != wire.OK || max(offset, a.Start) >= a.End {
+		return a.End, code, err
+	}
+	return l.awaitOffset(func(ctx context.Context) (uint64, error) {
+		page, err := l.stream.Next(ctx, offset, new([]byte))
+		return page.Offset, err
+	})
+}

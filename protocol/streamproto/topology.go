@@ -1,0 +1,238 @@
+package streamproto
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+)
+
+// change runs a blocking change of the topology and responds to r. The protocol's responses have no
+// text, so the reason for a refusal is logged.
+func (c *conn) change(r *wire.Request, action string, f func(context.Context) (wire.Code, error)) error {
+	var code wire.Code
+	var cause error
+	if err := c.await(func(ctx context.Context) { code, cause = f(ctx) }); err != nil {
+		return err
+	}
+	if cause != nil && code != wire.StreamAlreadyExists && code != wire.StreamDoesNotExist {
+		c.log.Warn("cannot "+action, "name", r.Stream[:min(len(r.Stream), maxNameBytes)], "code", code.String(), "err", cause)
+	}
+	c.respond(r, code, nil)
+	return nil
+}
+
+// resultOf returns the results for conn.change.
+func resultOf(err error) (wire.Code, error) { return codeOf(err), err }
+
+// awaitReply returns the error that start passes to its argument, or ctx's.
+func awaitReply(ctx context.Context, start func(reply func(error))) error {
+	result := make(chan error, 1)
+	start(func(err error) { result <- err })
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// newName returns the name under which a stream or super stream is created. Like RabbitMQ, it removes
+// line breaks.
+func newName(given string) (string, error) {
+	name := strings.NewReplacer("\r", "", "\n", "").Replace(given)
+	if name == "" || len(name) > maxNameBytes || strings.HasPrefix(name, "amq.") {
+		return "", errors.New("a name must have 1 to 255 bytes and must not start with 'amq.'")
+	}
+	return name, nil
+}
+
+// queueArguments converts the arguments of a new stream to those of a queue. Like RabbitMQ, it
+// ignores unknown ones.
+func queueArguments(given wire.Properties) (message.Table, error) {
+	args := message.Table{{Name: "x-queue-type", Value: "stream"}}
+	for _, key := range []string{"max-age", "stream-max-segment-age", "queue-leader-locator"} {
+		if value := given.Get(key); value != "" {
+			args = append(args, message.Field{Name: "x-" + key, Value: value})
+		}
+	}
+	for _, key := range []string{
+		"max-length-bytes", "stream-max-segment-size-bytes", "initial-cluster-size", "stream-filter-size-bytes",
+	} {
+		value := given.Get(key)
+		if value == "" {
+			continue
+		}
+		n, err := strconv.ParseInt(value, 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("invalid argument %s: expected an integer", key)
+		}
+		if key == "stream-filter-size-bytes" && (n < 16 || n > 255) {
+			return nil, fmt.Errorf("invalid argument %s: expected 16 to 255", key)
+		}
+		args = append(args, message.Field{Name: "x-" + key, Value: n})
+	}
+	return args, nil
+}
+
+func (c *conn) create(r *wire.Request) error {
+	return c.change(r, "create stream", func(ctx context.Context) (wire.Code, error) {
+		name, nameErr := newName(r.Stream)
+		args, argsErr := queueArguments(r.Properties)
+		if err := errors.Join(nameErr, argsErr); err != nil {
+			return wire.PreconditionFailed, err
+		}
+		_, existed := c.session.QueueRefByName(name)
+		err := awaitReply(ctx, func(reply func(error)) {
+			m := &broker.QueueDeclare{Queue: name, Durable: true, Arguments: args}
+			c.session.DeclareQueue(m, func(_ broker.QueueInfo, err error) { reply(err) })
+		})
+		switch code := codeOf(err); {
+		case code == wire.OK && existed:
+			return wire.StreamAlreadyExists, nil
+		case code == wire.StreamDoesNotExist: // the stream exists, but its node is down
+			return wire.StreamNotAvailable, err
+		}
+		return resultOf(err)
+	})
+}
+
+func (c *conn) delete(r *wire.Request) error {
+	return c.change(r, "delete stream", func(ctx context.Context) (wire.Code, error) {
+		if _, code := c.findStream(r.Stream, broker.Configure); code != wire.OK {
+			return code, nil
+		}
+		return resultOf(awaitReply(ctx, func(reply func(error)) {
+			c.session.DeleteQueue(&broker.QueueDelete{Queue: r.Stream}, func(_ int, err error) { reply(err) })
+		}))
+	})
+}
+
+func (c *conn) createSuperStream(r *wire.Request) error {
+	return c.change(r, "create super stream", func(context.Context) (wire.Code, error) {
+		name, nameErr := newName(r.Stream)
+		args, argsErr := queueArguments(r.Properties)
+		if err := errors.Join(nameErr, argsErr); err != nil {
+			return wire.PreconditionFailed, err
+		}
+		for _, partition := range r.Streams {
+			if _, err := newName(partition); err != nil {
+				return wire.PreconditionFailed, fmt.Errorf("invalid partition: %w", err)
+			}
+		}
+		return resultOf(c.session.CreateSuperStream(name, r.Streams, r.BindingKeys, args))
+	})
+}
+
+func (c *conn) deleteSuperStream(r *wire.Request) error {
+	return c.change(r, "delete super stream", func(context.Context) (wire.Code, error) {
+		return resultOf(c.session.DeleteSuperStream(r.Stream))
+	})
+}
+
+func (c *conn) partitions(r *wire.Request) error {
+	return c.listStreams(r, func() ([]string, error) { return c.session.Partitions(r.Stream) })
+}
+
+func (c *conn) route(r *wire.Request) error {
+	return c.listStreams(r, func() ([]string, error) { return c.session.RouteSuperStream(r.Stream, r.Name) })
+}
+
+// listStreams responds to r with the result of a blocking lookup.
+func (c *conn) listStreams(r *wire.Request, lookUp func() ([]string, error)) error {
+	var streams []string
+	var failure error
+	if err := c.await(func(context.Context) { streams, failure = lookUp() }); err != nil {
+		return err
+	}
+	c.respond(r, codeOf(failure), func(f wire.Frame) wire.Frame { return f.Texts(streams) })
+	return nil
+}
+
+// noLeader is the reference that stands for no node in a response to Metadata.
+const noLeader = 0xffff
+
+// placement describes one stream in a response to Metadata. Nodes are indexes of topology.nodes.
+type placement struct {
+	code     wire.Code
+	leader   uint16
+	replicas []uint16
+}
+
+// topology is a response to Metadata.
+type topology struct {
+	nodes   []Address
+	streams []placement
+}
+
+// metadata needs no permission, as in RabbitMQ.
+func (c *conn) metadata(r *wire.Request) error {
+	var t topology
+	if err := c.await(func(context.Context) { t = c.describe(r.Streams) }); err != nil {
+		return err
+	}
+	c.send(wire.Metadata|wire.Response, func(f wire.Frame) wire.Frame {
+		f = f.Uint32(r.Correlation).Count(len(t.nodes))
+		for i, a := range t.nodes {
+			f = f.Uint16(uint16(i)).Text(a.Host).Uint32(uint32(a.Port))
+		}
+		f = f.Count(len(t.streams))
+		for i, p := range t.streams {
+			f = f.Text(r.Streams[i]).Code(p.code).Uint16(p.leader).Count(len(p.replicas))
+			for _, node := range p.replicas {
+				f = f.Uint16(node)
+			}
+		}
+		return f
+	})
+	return nil
+}
+
+// describe finds the nodes of streams. It may block.
+func (c *conn) describe(names []string) (t topology) {
+	own := c.ownAddress()
+	index := func(node string) uint16 {
+		a := own
+		if lookUp := c.srv.opt.NodeAddress; lookUp != nil && node != c.srv.opt.Broker.NodeName() {
+			if known, ok := lookUp(node, c.base.IsTLS()); ok {
+				a = known
+			}
+		}
+		if !slices.Contains(t.nodes, a) {
+			t.nodes = append(t.nodes, a)
+		}
+		return uint16(slices.Index(t.nodes, a))
+	}
+	var missing wire.Code // the code for an unknown stream; 0 until the node has caught up
+	for _, name := range names {
+		ref, ok := c.session.QueueRefByName(name)
+		if !ok && missing == 0 { // a node that is behind the cluster must not deny that a stream exists
+			if _, missing = c.findStream(name, broker.Read); missing != wire.StreamNotAvailable {
+				missing = wire.StreamDoesNotExist
+			}
+			ref, ok = c.session.QueueRefByName(name)
+		}
+		p := placement{code: wire.StreamDoesNotExist, leader: noLeader}
+		if !ok {
+			p.code = missing
+		} else if st := ref.Stream(); st != nil {
+			leader, replicas := st.Members()
+			if p.code = wire.OK; leader != "" {
+				p.leader = index(leader)
+			} else if len(replicas) == 0 {
+				p.code = wire.StreamNotAvailable
+			}
+			for _, node := range replicas {
+				p.replicas = append(p.replicas, index(node))
+			}
+		}
+		t.streams = append(t.streams, p)
+	}
+	return t
+}

@@ -1,0 +1,81 @@
+package streamproto
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+)
+
+// Describe implements frontend.Handler.
+func (c *conn) Describe(v *broker.ConnectionView) {
+	c.mu.Lock()
+	tuned, publishers, subscriptions := c.tuned, maps.Clone(c.publishers), maps.Clone(c.subscriptions)
+	c.mu.Unlock()
+	v.Mechanism, v.Properties = c.peer.mechanism, tableOf(c.peer.properties)
+	v.FrameMax, v.Heartbeat = tuned.frameMax, tuned.heartbeat
+	if c.blocked.Load() {
+		v.State = "blocked"
+	}
+	v.Stream = &broker.StreamClientsView{}
+	for _, id := range slices.Sorted(maps.Keys(publishers)) {
+		v.Stream.Publishers = append(v.Stream.Publishers, publishers[id].view())
+	}
+	for _, id := range slices.Sorted(maps.Keys(subscriptions)) {
+		v.Stream.Consumers = append(v.Stream.Consumers, subscriptions[id].view())
+	}
+}
+
+// Channels implements frontend.Handler. The protocol has no channels.
+func (c *conn) Channels(*broker.ConnectionView) []*broker.ChannelView { return nil }
+
+// CancelConsumer implements frontend.Handler. It concerns only the consumers of channels.
+func (c *conn) CancelConsumer(uint16, string, string) bool { return false }
+
+// tableOf converts properties. A repeated key keeps its last value, as in wire.Properties.Get.
+func tableOf(properties wire.Properties) (t message.Table) {
+	index := make(map[string]int, len(properties))
+	for _, p := range properties {
+		if i, repeated := index[p.Key]; repeated {
+			t[i].Value = p.Value
+			continue
+		}
+		index[p.Key] = len(t)
+		t = append(t, message.Field{Name: p.Key, Value: p.Value})
+	}
+	return t
+}
+
+func (p *publisher) view() broker.StreamPublisherView {
+	// The results are read first, so that they never exceed the published messages.
+	v := broker.StreamPublisherView{ID: p.id, Stream: p.link.name, Reference: p.reference,
+		Confirmed: p.confirmed.Load(), Errored: p.errored.Load()}
+	v.Published = p.published.Load()
+	return v
+}
+
+func (s *subscription) view() broker.StreamConsumerView {
+	started, next := s.started.Load(), s.next.Load()
+	v := broker.StreamConsumerView{
+		ID: s.id, Stream: s.link.name, Properties: tableOf(s.properties), Credits: int(s.credit.Load()),
+		Consumed: s.consumed.Load(), Offset: next, Active: s.active.Load(), ActivityStatus: "up", Group: s.group,
+	}
+	if started && next > 0 {
+		v.Offset--
+	}
+	start, end, isLocal := s.link.stream.LocalBounds()
+	if !isLocal {
+		start, end = 0, s.knownEnd.Load()
+	}
+	if next = max(next, start); v.Active && end > next {
+		v.Lag = end - next
+	}
+	if s.group != "" {
+		if v.SuperStream, v.ActivityStatus = s.properties.Get("super-stream"), "waiting"; v.Active {
+			v.ActivityStatus = "single_active"
+		}
+	}
+	return v
+}
