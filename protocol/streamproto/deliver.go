@@ -51,7 +51,7 @@ type delivery struct {
 // deliveryBuffers is the memory that an idle delivery releases.
 type deliveryBuffers struct {
 	page      []byte
-	pageEnd   uint64
+	end       uint64     // of the stream, when the page was read; 0 if no page is held
 	chunk     wire.Chunk // being collected; its data aliases page and converted
 	size      int        // of chunk.Data
 	converted []byte     // holds the entries that were converted from AMQP 0-9-1 messages
@@ -83,7 +83,7 @@ func (d *delivery) Resume() { signal(d.resumed) }
 
 func (d *delivery) run() {
 	var err error
-	for err == nil {
+	for err == nil && d.ctx.Err() == nil {
 		if err = d.sendPage(); errors.Is(err, errIdle) {
 			d.deliveryBuffers, err = deliveryBuffers{}, nil
 		}
@@ -111,7 +111,8 @@ func (d *delivery) sendPage() error {
 		return err
 	}
 	defer d.c.out.Flush()
-	d.pageEnd = page.End
+	_, end, _ := d.s.link.stream.LocalBounds()
+	d.end = max(end, page.End, d.s.knownEnd.Load())
 	for b := range page.Batches() {
 		if err := d.add(b); err != nil {
 			return err
@@ -123,7 +124,7 @@ func (d *delivery) sendPage() error {
 // read returns the next page. If the delivery has buffers, it waits only for bufferIdleTimeout.
 func (d *delivery) read() (stream.Page, error) {
 	ctx := d.ctx
-	if _, end, _ := d.s.link.stream.LocalBounds(); d.page != nil && d.offset >= end {
+	if _, end, _ := d.s.link.stream.LocalBounds(); d.end > 0 && d.offset >= end {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, bufferIdleTimeout)
 		defer cancel()
@@ -156,9 +157,12 @@ func (d *delivery) hasWindow() bool {
 		return false
 	}
 	out := d.c.out
+	if out.Pending() < out.DeliveryLimit() { // unlike Lock, this gives an idle connection no buffer
+		return true
+	}
 	s := out.Lock()
 	defer out.UnlockBuffered()
-	if s.Size() < out.DeliveryLimit() && !out.DiscardingLocked() {
+	if s.Size() < out.DeliveryLimit() {
 		return true
 	}
 	out.ResumeLaterLocked(d)
@@ -173,7 +177,7 @@ func (d *delivery) awaitWindow() error {
 	d.c.out.Flush()
 	st := d.s.link.stream
 	var idle <-chan time.Time
-	if d.page != nil || d.pageEnd > 0 {
+	if d.end > 0 {
 		idle = time.After(bufferIdleTimeout)
 	} else if _, _, isLocal := st.LocalBounds(); !isLocal {
 		idle = time.After(endRefreshInterval)
@@ -211,8 +215,9 @@ func (d *delivery) add(b *stream.Batch) error {
 	}
 	if c.Entries == 0 {
 		c.Offset, c.Time = b.Offset, b.Time
-		if b.Format == stream.FormatMessage { // the earlier conversions have been sent, so reuse their space
-			d.converted = append(d.converted[:0], data...)
+		d.converted = d.converted[:0] // the earlier conversions have been sent
+		if b.Format == stream.FormatMessage {
+			d.converted = append(d.converted, data...)
 			data = d.converted
 		}
 	}
@@ -277,16 +282,13 @@ func (d *delivery) sendChunk() error {
 	if err := d.awaitWindow(); err != nil {
 		return err
 	}
-	_, end, _ := d.s.link.stream.LocalBounds()
-	committed := max(end, d.pageEnd, d.s.knownEnd.Load()) - 1
-
 	s := out.Lock()
 	if err := d.ctx.Err(); err != nil {
 		out.UnlockBuffered()
 		return err
 	}
 	before := s.Size()
-	s.Extend(wire.AppendDeliver(s.Bytes(), uint16(d.c.deliverVersion.Load()), d.s.id, committed, c))
+	s.Extend(wire.AppendDeliver(s.Bytes(), uint16(d.c.deliverVersion.Load()), d.s.id, d.end-1, c))
 	pending := s.Size()
 	out.CountDeliveriesLocked(pending - before)
 	d.s.credit.Add(-1)

@@ -39,7 +39,7 @@ const (
 var errStalledFrame = errors.New("low on memory, and the client has not continued a large frame for a minute")
 
 // bufferSizes are the sizes of the pooled read buffers. The last is used only for a frame that needs it.
-var bufferSizes = [...]int{8 << 10, 64 << 10, busyBufferSize, defaultFrameMax + frameSlack}
+var bufferSizes = [...]int{4 + maxHandshakeFrame, 64 << 10, busyBufferSize, defaultFrameMax + frameSlack}
 
 // bufferPools holds a pool of *[]byte for each of bufferSizes.
 var bufferPools [len(bufferSizes)]sync.Pool
