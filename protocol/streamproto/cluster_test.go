@@ -1,0 +1,89 @@
+package streamproto_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+	"github.com/leveretmq/leveret/server"
+)
+
+func startCluster(t *testing.T) []*server.Server {
+	seeds := testport.Addresses(t, 3)
+	nodes := make([]*server.Server, len(seeds))
+	var starting sync.WaitGroup
+	for i := range nodes {
+		o := server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logger: quiet,
+			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
+			Stream:  server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
+		starting.Go(func() {
+			s, err := server.Start(t.Context(), o)
+			if nodes[i] = s; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	starting.Wait()
+	t.Cleanup(func() {
+		var stopping sync.WaitGroup
+		for _, s := range nodes {
+			if s != nil {
+				stopping.Go(func() { _ = s.Shutdown(context.Background()) }) // the test may have stopped it
+			}
+		}
+		stopping.Wait()
+	})
+	if t.Failed() {
+		t.FailNow()
+	}
+	return nodes
+}
+
+// TestFailover stops the leader of a stream whose clients are connected to another node.
+func TestFailover(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t)
+	admin := dial(t, nodes[0].StreamAddr()).login("guest")
+	var p placement
+	for attempt := 0; len(p.replicas) < 2; attempt++ { // streams are replicated once all nodes have joined
+		admin.call(admin.request(wire.Delete).Text("s"))
+		admin.create("s").is(wire.OK)
+		eventually(t, "the stream has a leader", func() bool { p = admin.metadata("s")["s"]; return p.leader.Port != 0 })
+		equal(t, "the stream is replicated within 100 attempts", attempt < 100, true)
+	}
+	eventually(t, "Metadata names three nodes", func() bool {
+		p = admin.metadata("s")["s"]
+		return len(p.replicas) == 2 && p.replicas[0] != p.replicas[1] && !slices.Contains(p.replicas, p.leader)
+	})
+	leader := slices.IndexFunc(nodes, func(s *server.Server) bool {
+		return s.StreamAddr() == fmt.Sprintf("%s:%d", p.leader.Host, p.leader.Port)
+	})
+	connect := func() *client { return dial(t, nodes[(leader+1)%3].StreamAddr()).login("guest") }
+	publisher, consumer, member := connect(), connect(), connect()
+	publisher.declare(0, "app", "s").is(wire.OK)
+	publisher.publish(0, 1, "before")
+	consumer.subscribe(0, "s", first, 10).is(wire.OK)
+	consumer.expectMessages(0, "before")
+	consumer.send(storeOffset("app", "s", 1))
+	equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 1)
+	member.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
+	member.expectUpdate(0, true)
+
+	check(t, nodes[leader].Shutdown(t.Context()))
+	consumer.send(storeOffset("app", "s", 2))
+	publisher.expectMetadataUpdate("s")
+	member.expectMetadataUpdate("s")
+	publisher.send(publishFrame(0, 3, "would hide a retry"))
+	publisher.expectPublishError(wire.PublisherDoesNotExist, 3)
+	eventually(t, "the stream has a new leader", func() bool { return publisher.declare(0, "app", "s").code == wire.OK })
+	publisher.publish(0, 1, "before", "after")
+	consumer.expectMessages(1, "after")
+	equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 2)
+	consumer.expectNothing()
+	member.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
+	member.expectUpdate(0, true)
+}
