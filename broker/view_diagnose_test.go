@@ -233,6 +233,7 @@ func TestDiagnoseStream(t *testing.T) {
 		s.queue("x-queue-type", c.kind)
 		s.consume(9, queue.ConsumerOptions{Prefetch: 1, Tag: "one"})
 		s.publish(100)
+		s.Settle()
 		list, _ := s.DiagnoseQueue("/", "q", QueueRates{Out: c.out})
 		if late := slices.ContainsFunc(list, func(c Finding) bool { return c.Code == "prefetch_full" }); late != c.late {
 			t.Errorf("%s, %v deliveries per second: prefetch_full is %v", c.kind, c.out, late)

@@ -83,8 +83,8 @@ func TestBacklogIsCheap(t *testing.T) {
 // TestStreamAllocatesNothing checks that publish, read and ack do not allocate in steady state, on
 // a stream with retention and two readers, one of which has a filter.
 func TestStreamAllocatesNothing(t *testing.T) {
-	a, err := ParseArguments("/", "q", table("x-queue-type", "stream", segmentArgument, int32(20_000),
-		"x-max-length-bytes", int32(100_000)))
+	a, err := ParseArguments("/", "q", table("x-queue-type", "stream", segmentArgument, int32(500_000),
+		"x-max-length-bytes", int32(1_000_000)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,6 +105,9 @@ func TestStreamAllocatesNothing(t *testing.T) {
 			b.Publish(m, targets)
 		}
 		b.Commit(nil)
+		for range 2 * len(consumers) { // the messages may span two chunks
+			q.PageIn()
+		}
 		for _, c := range consumers {
 			b.Settle(c, id+1, id+20)
 		}

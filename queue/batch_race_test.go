@@ -32,7 +32,7 @@ func (s *ackSink) Deliver(ds []Delivery) int {
 func (s *ackSink) Cancelled()  {}
 func (s *ackSink) Admit() bool { return true }
 
-// asyncScheduler starts each page-in and archive job immediately on its own goroutine.
+// asyncScheduler starts each page-in immediately on its own goroutine.
 type asyncScheduler struct{ wg sync.WaitGroup }
 
 func (s *asyncScheduler) ScheduleTasks(*Queue)           {}

@@ -183,7 +183,7 @@ func TestStreamFiles(t *testing.T) {
 	}
 }
 
-// fillStream declares a stream and publishes enough to make it archive messages.
+// fillStream declares a stream and publishes enough to make it flush messages.
 func fillStream(t *testing.T, s *Server, name string) {
 	t.Helper()
 	u, err := s.broker.Login(context.Background(),
