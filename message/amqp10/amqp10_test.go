@@ -160,6 +160,11 @@ func TestAppend(t *testing.T) {
 const allSections = "005370 c0020141  005371 c10100  005372 c10502a3016141  005373 c00401a10169  005374 c10502a1016b42" +
 	"005375 a0026162  005375 b00000000163  005378 c10100"
 
+func metadata(m *Message) []Value {
+	return []Value{m.Header, m.DeliveryAnnotations, m.MessageAnnotations, m.Properties,
+		m.ApplicationProperties, m.Footer}
+}
+
 func TestParse(t *testing.T) {
 	encoded := unhex(t, allSections)
 	var m Message
@@ -167,7 +172,7 @@ func TestParse(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, v := range []Value{m.Header, m.DeliveryAnnotations, m.MessageAnnotations, m.Properties, m.ApplicationProperties, m.Footer} {
+	for _, v := range metadata(&m) {
 		got = append(got, format(v))
 	}
 	want := []string{"@ulong:112 list[bool:true]", "@ulong:113 map[]", "@ulong:114 map[symbol:a, bool:true]",
@@ -180,7 +185,8 @@ func TestParse(t *testing.T) {
 		t.Errorf("wrong body: %+v", m)
 	}
 	var fields [PropertyFields]Value
-	if m.Properties.Fields(fields[:]); format(fields[PropertyMessageID]) != "string:i" || fields[PropertyReplyToGroupID].Type() != Null {
+	m.Properties.Fields(fields[:])
+	if format(fields[PropertyMessageID]) != "string:i" || fields[PropertyReplyToGroupID].Type() != Null {
 		t.Errorf("wrong fields: %v", fields)
 	}
 }
@@ -200,9 +206,9 @@ func TestParseRefusesMalformedMessages(t *testing.T) {
 }
 
 func TestMetadataLimit(t *testing.T) {
-	parse := func(metadata int) error {
+	parse := func(size int) error {
 		b, start := Begin(AppendDescriptor(unhex(t, "005378 c10100"), SectionProperties))
-		b = EndList(AppendBinary(b, make([]byte, metadata-len(b)-5)), start, 1)
+		b = EndList(AppendBinary(b, make([]byte, size-len(b)-5)), start, 1)
 		return new(Message).Parse(AppendBinary(AppendDescriptor(b, SectionData), make([]byte, 2*MaxMetadataSize)))
 	}
 	if err := parse(MaxMetadataSize); err != nil {
@@ -255,7 +261,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		n := 0
-		for _, v := range []Value{m.Header, m.DeliveryAnnotations, m.MessageAnnotations, m.Properties, m.ApplicationProperties, m.Footer} {
+		for _, v := range metadata(&m) {
 			n += countValues(v) - 1
 		}
 		if data := m.AppendData(nil, b); n > len(b) || !bytes.HasPrefix(data, m.Data) {

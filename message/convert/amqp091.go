@@ -203,7 +203,8 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	dst = w.shortString(dst, message.FlagContentType, text(p[amqp10.PropertyContentType]))
 	dst = w.shortString(dst, message.FlagContentEncoding, text(p[amqp10.PropertyContentEncoding]))
 	headersStart := len(dst)
-	if dst = appendHeaders(dst, m, p[amqp10.PropertyMessageID], p[amqp10.PropertyCorrelationID]); len(dst) > headersStart {
+	dst = appendHeaders(dst, m, p[amqp10.PropertyMessageID], p[amqp10.PropertyCorrelationID])
+	if len(dst) > headersStart {
 		w.flags |= message.FlagHeaders
 	}
 	dst = w.uint8(dst, message.FlagDeliveryMode, deliveryMode)

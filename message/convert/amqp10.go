@@ -154,7 +154,8 @@ func (p *basicProperties) appendProperties(dst []byte) []byte {
 	}
 	if p.replyTo != nil {
 		var buf [len(queuePrefix) + 3*maxShortString]byte
-		dst = amqp10.AppendString(field(amqp10.PropertyReplyTo), appendEscaped(append(buf[:0], queuePrefix...), p.replyTo))
+		address := appendEscaped(append(buf[:0], queuePrefix...), p.replyTo)
+		dst = amqp10.AppendString(field(amqp10.PropertyReplyTo), address)
 	}
 	if p.correlationID != nil {
 		dst = appendID10(field(amqp10.PropertyCorrelationID), p.correlationID)

@@ -78,7 +78,8 @@ func TestMessageBeyondLimitsBecomesBody(t *testing.T) {
 	} {
 		encoded := withProperty(c.value)
 		_, props, body := to091(t, encoded)
-		if c.converted && (len(props) == 2 || string(body) != "body") || !c.converted && (len(props) != 2 || !bytes.Equal(body, encoded)) {
+		if c.converted && (len(props) == 2 || string(body) != "body") ||
+			!c.converted && (len(props) != 2 || !bytes.Equal(body, encoded)) {
 			t.Errorf("%s: %d bytes of properties and %d of body", c.name, len(props), len(body))
 		}
 	}

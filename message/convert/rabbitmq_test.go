@@ -84,7 +84,8 @@ func withoutOffset(t *testing.T, props []byte) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.Headers = slices.DeleteFunc(p.Headers, func(f message.Field) bool { return f.Name == offsetHeader }); len(p.Headers) == 0 {
+	p.Headers = slices.DeleteFunc(p.Headers, func(f message.Field) bool { return f.Name == offsetHeader })
+	if len(p.Headers) == 0 {
 		p.Flags &^= message.FlagHeaders
 	}
 	return p.Append(nil)
@@ -157,8 +158,9 @@ func TestMessageOfJavaScriptClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := message.Properties{Flags: message.FlagMessageID | message.FlagContentType | message.FlagHeaders, MessageID: "id",
-		ContentType: "text/plain", Headers: message.Table{field("k", "v"), field("n", int32(7)), field("x-a", "b")}}
+	want := message.Properties{Flags: message.FlagMessageID | message.FlagContentType | message.FlagHeaders,
+		MessageID: "id", ContentType: "text/plain",
+		Headers: message.Table{field("k", "v"), field("n", int32(7)), field("x-a", "b")}}
 	if _, props, body := to091(t, encoded); !bytes.Equal(props, want.Append(nil)) || string(body) != "body" {
 		t.Errorf("got %q and %q", props, body)
 	}

@@ -87,7 +87,8 @@ func compress(t testing.TB, c Codec, data []byte, options ...lz4.Option) []byte 
 
 func subBatch(t testing.TB, c Codec, messages ...string) Entry {
 	data := join(messages...)
-	return Entry{Count: len(messages), IsSubBatch: true, Codec: c, UncompressedSize: len(data), Data: compress(t, c, data)}
+	return Entry{Count: len(messages), IsSubBatch: true, Codec: c, UncompressedSize: len(data),
+		Data: compress(t, c, data)}
 }
 
 // sampleEntry returns a sub-batch that declares the contents of sample.
@@ -158,9 +159,11 @@ func TestFormatVariants(t *testing.T) {
 	wantMessages(t, "lz4 as the Java client configures it",
 		sampleEntry(LZ4, compress(t, LZ4, data, lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false))), sample)
 	wantMessages(t, "lz4 with block checksums and a size",
-		sampleEntry(LZ4, compress(t, LZ4, data, lz4.BlockChecksumOption(true), lz4.SizeOption(uint64(len(data))))), sample)
+		sampleEntry(LZ4, compress(t, LZ4, data, lz4.BlockChecksumOption(true),
+			lz4.SizeOption(uint64(len(data))))), sample)
 	for _, c := range allCodecs {
-		wantMessages(t, "two frames of "+c.String(), sampleEntry(c, slices.Concat(compress(t, c, data[:7]), compress(t, c, data[7:]))), sample)
+		frames := slices.Concat(compress(t, c, data[:7]), compress(t, c, data[7:]))
+		wantMessages(t, "two frames of "+c.String(), sampleEntry(c, frames), sample)
 	}
 }
 
