@@ -202,8 +202,8 @@ func TestBadSubBatches(t *testing.T) {
 func TestChecksumsAreVerified(t *testing.T) {
 	for _, r := range recorded {
 		data := unhex(t, r.data)
-		at := map[Codec]int{Gzip: len(data) - 5, Snappy: len(snappyMagic) + 4, LZ4: len(data) - 1, Zstd: len(data) - 1}[r.codec]
-		data[at] ^= 1
+		at := map[Codec]int{Gzip: len(data) - 5, Snappy: len(snappyMagic) + 4, LZ4: len(data) - 1, Zstd: len(data) - 1}
+		data[at[r.codec]] ^= 1
 		wantError(t, r.name, sampleEntry(r.codec, data), "cannot decompress "+r.codec.String())
 	}
 }
@@ -214,7 +214,8 @@ func TestLegacyLZ4FramesAreRefused(t *testing.T) {
 }
 
 func TestMaxMessageSize(t *testing.T) {
-	for _, e := range []Entry{{Count: 1, Data: make([]byte, 100)}, subBatch(t, None, sample...), subBatch(t, Zstd, sample...)} {
+	simple := Entry{Count: 1, Data: make([]byte, 100)}
+	for _, e := range []Entry{simple, subBatch(t, None, sample...), subBatch(t, Zstd, sample...)} {
 		if err := e.Check(100); err != nil {
 			t.Error(err)
 		}
