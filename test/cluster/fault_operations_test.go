@@ -24,6 +24,7 @@ var operations = []fault{ // read-only
 	{name: "resize", connected: true, do: (*faultRun).resize},
 	{name: "move", do: (*faultRun).move},
 	{name: "move-queue", connected: true, do: (*faultRun).moveQueue},
+	{name: "stream-replicas", do: (*faultRun).moveStreamReplica},
 	{name: "shrink", do: (*faultRun).shrinkAndGrow},
 	{name: "rebalance", connected: true, do: func(f *faultRun) { f.retryOperation(f.randomNode(), "queues", "rebalance", "all") }},
 	{name: "drain", do: (*faultRun).drainAndRevive},
@@ -452,6 +453,7 @@ func (f *faultRun) restoreOne() {
 
 // restoreAll restores every node from its own backup. What was confirmed before the first backup must survive.
 func (f *faultRun) restoreAll() {
+	rewindStreams := f.checkpointStreams()
 	var backups []nodeBackup
 	for _, n := range f.nodes {
 		backups = append(backups, f.backUp(n))
@@ -462,6 +464,7 @@ func (f *faultRun) restoreAll() {
 	for _, n := range f.nodes {
 		n.Kill()
 	}
+	rewindStreams()
 	for i, n := range f.nodes {
 		f.restoreFrom(n, backups[i])
 		f.retryCommand(n, "ctl", "force_boot")

@@ -14,13 +14,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/test/harness/streams"
 )
 
 var (
 	faultsFor   = flag.Duration("for", 0, "how long TestFaults runs; 0 runs each kind once")
 	faultsSeed  = flag.Uint64("seed", 0, "seed of the schedule; 0 picks one")
 	faultsKinds = flag.String("kinds", "", "comma-separated kinds to run, such as kill,reset+crash; empty runs all")
-	faultsOmit  = flag.String("omit", "", "regular expression for the queues whose workloads do not run, such as large|delayed")
+	faultsOmit  = flag.String("omit", "", "regular expression for the queues and streams whose workloads do not run, such as large|delayed")
 	faultsRate  = flag.Int("rate", 30, "messages per second of each workload; 0 is unlimited")
 	faultsNodes = flag.Int("nodes", 3, "number of nodes in TestFaults, from 3 to 5")
 	faultsLogs  = flag.String("logs", "", "directory for the nodes' logs; by default, only a failed run keeps them, in a temporary directory")
@@ -50,6 +52,7 @@ type faultRun struct {
 	locator string // places the classic queues of probeNewQueues
 	probes  []probe
 	loads   []*load
+	streams []*streams.Load
 	clients sync.WaitGroup   // the loads' goroutines
 	binary  map[*node]string // of nodes that do not run the current build
 	heap    int64            // the largest heap of a node before the load began
@@ -92,13 +95,15 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
-	nodes := prepareCluster(t, *faultsNodes, "disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
+	nodes := prepareCluster(t, *faultsNodes,
+		streamConfig+"disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {
 		n.mountSmallDisk()
 	}
 	launchCluster(t, nodes)
 	f.begin(chosenWorkloads(t))
+	f.beginStreams(f.chosenStreams())
 	order, end := rand.New(rand.NewPCG(f.seed, 0)), time.Now().Add(*faultsFor)
 	for i := 0; i < len(kinds) && *faultsFor == 0 || time.Now().Before(end); i++ {
 		if i%len(kinds) == 0 {
@@ -284,6 +289,9 @@ func (f *faultRun) report() {
 	}
 	for _, l := range f.loads {
 		lines = append(lines, l.summary())
+	}
+	for _, l := range f.streams {
+		lines = append(lines, l.Summary())
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.probed)) {
 		lines = append(lines, fmt.Sprintf("%-16s %8d checked", name, f.probed[name]))

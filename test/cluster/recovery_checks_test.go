@@ -109,6 +109,7 @@ func (f *faultRun) awaitRecovery() {
 		l.backlog.Store(false)
 	}
 	f.awaitConfirms(func(l *load) bool { return !l.large })
+	f.awaitStreams()
 }
 
 // redeclareDeleted declares again the queues whose deletion a command announced, and excuses the
@@ -168,6 +169,9 @@ func (f *faultRun) awaitAvailableExcept(affected []int) {
 		}
 	}
 	f.awaitConfirms(func(l *load) bool { return l.available }, affected...)
+	for _, l := range f.streams {
+		l.AwaitProgress(affected...)
+	}
 	f.pauses[f.kind] = append(f.pauses[f.kind], time.Since(began))
 }
 
@@ -185,6 +189,9 @@ func (f *faultRun) verify() {
 			f.note("waited %.0f s for the messages of %s", waited.Seconds(), l.queue)
 		}
 		l.checkAcknowledgements(f.isRequeueAllowed)
+	}
+	for _, l := range f.streams {
+		l.Verify()
 	}
 }
 
@@ -223,7 +230,7 @@ type queuePlacement struct {
 
 // replicaNames returns the sorted names of the nodes that store the queue.
 func (p queuePlacement) replicaNames() []string {
-	if p.Type == "quorum" {
+	if p.Type != "classic" {
 		return slices.Sorted(slices.Values(p.Members))
 	}
 	return slices.Sorted(slices.Values(append([]string{p.Node}, p.Mirrors...)))
@@ -288,6 +295,9 @@ func (f *faultRun) checkReplicasAt(n *node, queue string) ([]string, error) {
 	}
 	if p.State == "down" || p.State == "minority" || len(p.InSync) != len(p.Mirrors) {
 		return nil, fmt.Errorf("%s reports %+v", f.nameOf(n), p)
+	}
+	if p.Type == "stream" {
+		return p.replicaNames(), n.checkStreamReplicas(queue, p.Members)
 	}
 	if p.Type != "quorum" {
 		return p.replicaNames(), nil

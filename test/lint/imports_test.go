@@ -72,9 +72,9 @@ var table = map[string]allowed{
 	"test/bench":          {ours: []string{"server/servertest", "test/streamload"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/browser":        {ours: []string{"login", "server", "test/harness/client"}, third: []string{"github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}},
-	"test/cluster":        {ours: []string{"test/harness", "test/harness/client"}, third: []string{"github.com/anishathalye/porcupine"}},
+	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/anishathalye/porcupine"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
-	"test/crash":          {ours: []string{"test/harness", "test/harness/client"}, third: []string{"golang.org/x/sys"}},
+	"test/crash":          {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
 	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}},
 	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client", "broker"}, third: []string{"go.yaml.in/yaml/v3", "golang.org/x/net/dns/dnsmessage"}},
 	"test/harness":        {ours: []string{"internal/testport"}},
@@ -87,6 +87,8 @@ var table = map[string]allowed{
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
 	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
+
+	"test/harness/streams": {ours: []string{"test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 }
 
 // inTests lists what the tests of every package may also import.
