@@ -113,12 +113,17 @@ func (b *Broker) groupSize(args message.Table, policy map[string]any) (replicas,
 
 // place sets the nodes of a new queue under the policies a. mu must be held.
 func (b *Broker) place(def *meta.Queue, a *appliedPolicies) {
+	b.placeByLoad(def, a, b.queuesPerNode, b.replicaLoad)
+}
+
+// placeByLoad is place with the given loads of the nodes, for choosing the leader and the replicas.
+func (b *Broker) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, replicas func() map[uint64]int) {
 	p := b.placement(def, a)
-	p.ReplicaLoad = b.replicaLoad
+	p.ReplicaLoad = replicas
 	if p.Stream != nil && b.opt.Cluster.Upgraded() { // a node of protocol 1 cannot run the replica of a stream
 		p.Replicas = streamReplicas(def.Arguments, a.settings())
 	}
-	b.opt.Cluster.Place(def, p, b.queuesPerNode)
+	b.opt.Cluster.Place(def, p, leaders)
 }
 
 // applyMirrorPolicy converts the ha-* keys of a policy to a placement. RabbitMQ 3.10 mirrors such

@@ -199,9 +199,8 @@ func (b *Broker) partitionPlacer(v *vhost) func(*meta.Queue) []meta.Change {
 	}
 	leaders, replicas := b.queuesPerNode(), b.replicaLoad()
 	return func(def *meta.Queue) []meta.Change {
-		p := b.placement(def, v.policies.prematch(queueTarget(def.Name, def.Arguments)))
-		p.ReplicaLoad = func() map[uint64]int { return replicas }
-		b.opt.Cluster.Place(def, p, func() map[uint64]int { return leaders })
+		b.placeByLoad(def, v.policies.prematch(queueTarget(def.Name, def.Arguments)),
+			func() map[uint64]int { return leaders }, func() map[uint64]int { return replicas })
 		leaders[def.Home] += partitionWeight
 		for _, r := range def.Replicas {
 			replicas[r.Node]++
