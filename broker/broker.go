@@ -188,6 +188,8 @@ type queueRef struct {
 	owner        *Session         // the session that owns an exclusive queue
 	replicated   *replicatedQueue // nil if the queue has no replicas
 	removed      chan struct{}    // for a stream; see topology.streamRemovals
+
+	usage atomic.Pointer[StreamUsage] // nil until a stream has a stream protocol consumer
 }
 
 // Open loads the metadata and creates the exchanges and queues that it describes. If there is a

@@ -48,13 +48,16 @@ type QueueView struct {
 	queue.Stats
 	PolicyView
 	// Owner is the name of the connection that owns an exclusive queue.
-	Owner string
-	queue *queue.Queue
+	Owner  string
+	Stream StreamView
+	queue  *queue.Queue
+	usage  *StreamUsage // nil unless the queue has had a stream protocol consumer
 }
 
 // view returns the queue's view without Stats, which need the queue's own mutex. mu must be held.
 func (q *queueRef) view() QueueView {
-	v := QueueView{Queue: *q.def, PolicyView: q.applied.view(), Owner: q.def.Owner, queue: q.localOrProxy()}
+	v := QueueView{Queue: *q.def, PolicyView: q.applied.view(), Owner: q.def.Owner, queue: q.localOrProxy(),
+		usage: q.usage.Load()}
 	if q.owner != nil {
 		v.Owner = q.owner.opt.Name
 	}
@@ -86,7 +89,7 @@ func (b *Broker) Queue(vhost, name string) (QueueView, bool) {
 	}
 	q := v.queues[name].view()
 	b.mu.RUnlock()
-	q.Stats = q.queue.Stats()
+	b.readStats(&q)
 	return q, true
 }
 
@@ -102,7 +105,7 @@ func (r QueueRef) View(v *QueueView) {
 	r.b.mu.RLock()
 	*v = r.q.view()
 	r.b.mu.RUnlock()
-	v.Stats = v.queue.Stats()
+	r.b.readStats(v)
 }
 
 // Name returns the queue's name.
@@ -303,9 +306,11 @@ func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) {
 	b.mu.RLock()
 	all := slices.AppendSeq(b.leaderQueues(), maps.Values(b.queuesByID))
 	b.mu.RUnlock()
+	var v QueueView
 	for _, q := range all {
-		s := q.Stats()
-		visit(q.ID(), &s)
+		v = QueueView{queue: q, usage: b.usageOf(q)}
+		b.readStats(&v)
+		visit(q.ID(), &v.Stats)
 	}
 }
 

@@ -157,6 +157,8 @@ var consumerColumns = []column[*consumerRow]{
 	{"client_name", func(k *consumerRow) any { return clientName(k.Channel.Connection) }},
 	{"messages_unacknowledged", func(k *consumerRow) any { return k.Status.Unacked }},
 	{"oldest_delivery_at", func(k *consumerRow) any { return unixMillisOrNull(k.oldestDelivery()) }},
+	{"offset", func(k *consumerRow) any { offset, _ := k.position(); return offset }},
+	{"offset_lag", func(k *consumerRow) any { _, lag := k.position(); return lag }},
 }
 
 // oldestDelivery returns when the consumer's oldest unacknowledged message was delivered, or a

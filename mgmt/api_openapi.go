@@ -247,8 +247,8 @@ func streamSpecs() map[string]operationSpec {
 		"GET super-streams/{vhost}":        {response: arraySchema(superStream)},
 		"GET super-streams/{vhost}/{name}": {response: superStream},
 		"PUT super-streams/{vhost}/{name}": {request: withoutRequired(objectSchema("partitions:integer binding-keys:string arguments:object"))},
-		"GET {vhost}/{queue}/tracking": {query: "type:string",
-			response: withoutRequired(objectSchema("", field{"offsets", numbers}, field{"writers", numbers}))},
+		"GET {vhost}/{queue}/tracking": {query: "type:string limit:integer",
+			response: withoutRequired(objectSchema("", field{"offsets", numbers}, field{"amqp_offsets", numbers}, field{"writers", numbers}))},
 	}
 }
 

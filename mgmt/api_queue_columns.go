@@ -27,6 +27,8 @@ type rowCache struct {
 	channels  []*broker.ChannelView
 	clients   map[consumerKey]consumerClient // the clients of the browsed queue; loaded on first use
 	peerRows  map[string]any                 // other nodes' responses for the queue, by node; loaded on first use
+	// subscriptions holds the local stream protocol consumers by stream. It is loaded on first use.
+	subscriptions map[resourceName][]streamConsumerRow
 	// view, stats and health belong to the current row. Only one row is loaded at a time.
 	view         broker.QueueView
 	stats        seriesView
@@ -285,7 +287,9 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"synchronised_slave_nodes", func(q *queueRow) any { return q.mirrors(mirrorsSynced) }},
 	{"recoverable_slaves", func(q *queueRow) any { return q.recoverable() }},
 	{"open_files", func(q *queueRow) any { return q.forTypes(object{{q.node(), 0}}, quorum) }},
-	{"readers", func(q *queueRow) any { return q.forTypes(object{{q.node(), q.Consumers}}, stream) }},
+	{"readers", func(q *queueRow) any { return q.readers() }},
+	{"first_offset", func(q *queueRow) any { return q.forTypes(q.Stream.Start, stream) }},
+	{"committed_offset", func(q *queueRow) any { return q.forTypes(int64(q.Stream.End)-1, stream) }},
 	{"garbage_collection", func(q *queueRow) any { return q.forTypes(placeholderGC, classic, quorum) }},
 	{"reductions", func(*queueRow) any { return 0 }},
 	{"reductions_details", func(q *queueRow) any { return q.rateDetails() }},
@@ -407,6 +411,9 @@ func (q *queueRow) consumerDetails() []object {
 	all := []object{}
 	for _, k := range q.consumers() {
 		all = append(all, asObject(consumerColumns, &consumerRow{ConsumerView: k, srv: q.cache.c.srv}))
+	}
+	for _, k := range q.subscriptions() {
+		all = append(all, asObject(consumerColumns, k.asConsumer()))
 	}
 	return append(all, q.remoteRows("consumer_details")...)
 }

@@ -202,8 +202,11 @@ func (c *request) resolvedEvidence(f *finding) object {
 func (q *queueRow) remoteRows(column string) (all []object) {
 	l := q.cache
 	// A row with a ref is part of a list, which would query the peers once per queue.
-	if q.ref != (broker.QueueRef{}) || !q.isLocal() ||
-		len(l.consumersOf(resourceName{q.VHost, q.Name})) >= q.Consumers || l.c.srv.isStandalone() {
+	if q.ref != (broker.QueueRef{}) || !q.isLocal() || l.c.srv.isStandalone() {
+		return nil
+	}
+	// The count of a stream may not include its newest stream protocol consumers yet.
+	if !q.is(stream) && len(l.consumersOf(resourceName{q.VHost, q.Name})) >= q.Consumers {
 		return nil
 	}
 	if l.peerRows == nil {

@@ -67,6 +67,9 @@ func (s *Server) PeerHandler() http.Handler {
 		case remoteConsumersPath:
 			s.serveRemoteConsumers(w, r)
 			return
+		case streamReportsPath:
+			s.serveStreamReports(w, r)
+			return
 		case clientsPath:
 			s.serveConsumerClients(w, r)
 			return

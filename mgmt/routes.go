@@ -181,6 +181,7 @@ var routes = []route{
 	{"GET", "/api/stream/super-streams/{vhost}/{name}", (*request).getSuperStream, accessVHost, nil},
 	{"PUT", "/api/stream/super-streams/{vhost}/{name}", (*request).putSuperStream, accessVHost, nil},
 	{"DELETE", "/api/stream/super-streams/{vhost}/{name}", (*request).deleteSuperStream, accessVHost, nil},
+	{"GET", "/api/stream/{vhost}/{queue}/tracking", (*request).streamTracking, accessVHost, (*route).forwardToLeader},
 
 	{"GET", "/api/bindings", (*request).bindings, accessAnyTag, nil},
 	{"GET", "/api/bindings/{vhost}", (*request).bindings, accessVHost, nil},

@@ -62,6 +62,9 @@ func New(opt Options) *Server {
 	s.feed.diagnoser = &diagnoser{opt.Broker, s.samples, opt.Clients, &s.opt.Node}
 	s.shutdownCtx, s.stop = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.samples.run(s.shutdownCtx) })
+	if opt.Peers != nil {
+		s.wg.Go(func() { s.reportStreams(s.shutdownCtx) })
+	}
 	// Compiling the route patterns takes some milliseconds, which should not delay startup for AMQP
 	// clients.
 	s.api = sync.OnceValue(s.router)

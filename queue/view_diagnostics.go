@@ -41,6 +41,10 @@ type ConsumerStatus struct {
 	QueueID           uint64        `json:"Queue"`
 	Rejected          int           `json:"Rejected"` // messages rejected without requeue since the last ack
 	Timeout           time.Duration `json:"Timeout"`  // consumer timeout; 0 means none
+	// Stream is set for the consumer of a stream, which has an Offset and a Lag; see Queue.position.
+	Stream bool   `json:"Stream,omitempty"`
+	Offset uint64 `json:"Offset,omitempty"`
+	Lag    uint64 `json:"Lag,omitempty"`
 	// Remote is set if another node hosts the queue. That node knows the remaining fields, and Slot
 	// then holds the consumer's RemoteID.
 	Remote bool `json:"Away"`
@@ -134,6 +138,9 @@ func (q *Queue) consumerStatus(c *Consumer) ConsumerStatus {
 		Tag: c.opt.Tag, Slot: c.slot, QueueID: q.opt.ID, Prefetch: cs.prefetch, Unacked: cs.outstanding,
 		NoAck: cs.noAck, Active: !cs.passive || cs.yielding, Ready: cs.canReceive() && !c.full,
 		Rejected: int(c.rejects), Timeout: time.Duration(q.state.timeoutFor(cs)),
+	}
+	if status.Stream = c.reader != nil && !q.closed; status.Stream {
+		status.Offset, status.Lag = q.position(c.reader)
 	}
 	if cs.level != nil {
 		status.Priority = cs.level.priority

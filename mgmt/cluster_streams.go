@@ -1,0 +1,91 @@
+package mgmt
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+)
+
+// streamReportsPath is the path below PeerPath at which a node accepts a list of broker.StreamReport.
+// A node of protocol 1 ignores the request.
+const streamReportsPath = "stream-reports"
+
+const (
+	streamReportInterval = time.Second
+	maxStreamReportBytes = 64 << 20
+)
+
+// reportStreams tells the leaders of streams about this node's stream protocol consumers, until ctx
+// is cancelled.
+func (s *Server) reportStreams(ctx context.Context) {
+	ticker := time.NewTicker(streamReportInterval)
+	defer ticker.Stop()
+	counters := s.opt.Broker.StreamCounters()
+	var consumers int64 // at the previous tick
+	var delivered uint64
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+		wasIdle := consumers == 0 && delivered == counters.Delivered.Load()
+		consumers, delivered = counters.Consumers.Load(), counters.Delivered.Load()
+		if wasIdle && consumers == 0 {
+			continue
+		}
+		var all sync.WaitGroup
+		for leader, reports := range s.opt.Broker.TakeStreamReports() {
+			all.Go(func() {
+				if err := s.sendStreamReports(ctx, leader, reports); err != nil {
+					s.opt.Logger.Debug("cannot report stream consumers to the leader; its statistics omit them",
+						"node", leader, "err", err)
+				}
+			})
+		}
+		all.Wait()
+	}
+}
+
+// sendStreamReports sends reports to a node. The timeout keeps an unresponsive node from delaying
+// the next reports to other nodes until those have expired.
+func (s *Server) sendStreamReports(ctx context.Context, node string, reports []broker.StreamReport) error {
+	ctx, cancel := context.WithTimeout(ctx, broker.StreamUsageTimeout/4)
+	defer cancel()
+	body, err := json.Marshal(reports)
+	if err != nil {
+		return err
+	}
+	target := "http://node" + PeerPath + streamReportsPath + "?" + url.Values{"node": {s.nodeName()}}.Encode()
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	r.Host = node
+	resp, err := s.opt.Peers.RoundTrip(r)
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
+
+// serveStreamReports accepts the reports of another node.
+func (s *Server) serveStreamReports(w http.ResponseWriter, r *http.Request) {
+	var reports []broker.StreamReport
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxStreamReportBytes)).Decode(&reports); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	node := r.URL.Query().Get("node")
+	for i := range reports {
+		s.opt.Broker.AcceptStreamReport(node, reports[i])
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
