@@ -115,6 +115,14 @@ groups:
           summary: "An fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }}, which delays confirms"
           next_step: "Check the volume of the data directory and its I/O limits."
 
+      - alert: LeveretStreamFlushFailing
+        expr: increase(rabbitmq_stream_flush_errors_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot write or delete the segment files of a stream"
+          next_step: "Check the node's log, and the free space and permissions of its data directory."
+
   - name: leveret-queues
     rules:
       # Streams are exempt from the next two rules, because consuming does not remove their messages.
@@ -140,6 +148,18 @@ groups:
         annotations:
           summary: "The backlog of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has grown to {{ $value }} messages"
           next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+
+      # A consumer that replays a stream has a high lag too, but its lag falls.
+      - alert: LeveretStreamConsumerLagGrowing
+        expr: >-
+          max without (instance) (rabbitmq_detailed_stream_consumer_max_offset_lag) > 10000
+          and max without (instance) (rabbitmq_detailed_stream_consumer_max_offset_lag)
+            > max without (instance) (rabbitmq_detailed_stream_consumer_max_offset_lag offset 5m)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A consumer of stream {{ $labels.queue }} in virtual host {{ $labels.vhost }} is {{ $value }} messages behind"
+          next_step: "Find the consumer on the stream's page in the management UI. Speed it up before retention removes unread messages."
 
       - alert: LeveretUnroutableMessagesDropped
         expr: increase(rabbitmq_global_messages_unroutable_dropped_total[5m]) > 0

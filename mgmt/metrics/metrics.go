@@ -114,6 +114,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.collect(allVHosts)
 	x.node("aggregated")
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics()))
+	x.aggregatedLag()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Traffic()
@@ -137,6 +138,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 		queueDeliveries, x.queueAges()))
 	x.queueInfo()
 	x.queueHealth()
+	x.eachLag()
 	x.exchanges()
 	writeEach(&x.textWriter, channelGauges, x.eachChannel())
 	writeEach(&x.textWriter, channelPublishes, x.channelPublishes())
@@ -156,6 +158,7 @@ var detailedFamilies = []struct {
 	{"queue_metrics", func(x *scrape) { x.eachQueue(slices.Concat(x.queueMetrics(), x.queueAges())) }},
 	{queueConsumerCount, func(x *scrape) { x.eachQueue(queueConsumers) }},
 	{"queue_replica_metrics", (*scrape).queueHealth},
+	{"stream_consumer_metrics", (*scrape).eachLag},
 	{"queue_delivery_metrics", func(x *scrape) { x.eachQueue(queueDeliveries) }},
 	{"queue_exchange_metrics", func(x *scrape) { x.eachQueue(exchangeToQueue) }},
 	{"connection_coarse_metrics", func(x *scrape) { writeEach(&x.textWriter, connectionBytes, x.eachConnection()) }},

@@ -18,24 +18,30 @@ func (x *scrape) totals(node *broker.Traffic) {
 			publishers++
 		}
 	}
+	streams := x.src.Broker.StreamCounters()
+	subscriptions := streams.Consumers.Load()
 	for _, n := range []struct {
 		name, help string
 		n          int
 	}{
 		{"connections", "Open connections", len(x.connections)}, {"channels", "Open channels", len(x.channels)},
-		{"consumers", "Consumers", consumers}, {"queues", "Queues", len(x.queues)},
+		{"consumers", "Consumers", consumers + int(subscriptions)}, {"queues", "Queues", len(x.queues)},
 	} {
 		x.family(n.name, gauge, n.help)
 		x.sample(n.name, "", float64(n.n))
 	}
 	x.family("global_consumers", gauge, "Consumers")
 	x.sample("global_consumers", "{"+amqp091+"}", float64(consumers))
-	x.family("global_publishers", gauge, "Open channels that have published a message")
+	x.streamSample("global_consumers", streamProtocol, uint64(subscriptions))
+	x.family("global_publishers", gauge, "Open channels that have published a message, and stream protocol publishers")
 	x.sample("global_publishers", "{"+amqp091+"}", float64(publishers))
+	x.streamSample("global_publishers", streamProtocol, uint64(streams.Publishers.Load()))
 	x.messageSizes()
 	x.globalPublishes(&node.Publish)
 	x.globalDeliveries(node)
 	x.deadLetters(node)
+	x.streamErrors()
+	x.segmentWriter()
 }
 
 func (x *scrape) messageSizes() {
@@ -56,19 +62,22 @@ func (x *scrape) messageSizes() {
 }
 
 func (x *scrape) globalPublishes(c *broker.PublishCounts) {
+	streams := x.src.Broker.StreamCounters()
+	received := streams.Received.Load() // the stream protocol confirms every message, and does not route
 	for _, n := range []struct {
 		name, help string
-		n          uint64
+		n, stream  uint64
 	}{
-		{"global_messages_received_total", "Messages received from publishers", c.Published},
-		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms", c.WithConfirms},
-		{"global_messages_confirmed_total", "Messages confirmed to publishers", c.Confirmed},
-		{"global_messages_routed_total", "Messages routed to queues", c.Routed},
-		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped},
-		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers", c.Returned},
+		{"global_messages_received_total", "Messages received from publishers", c.Published, received},
+		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms", c.WithConfirms, received},
+		{"global_messages_confirmed_total", "Messages confirmed to publishers", c.Confirmed, streams.Confirmed.Load()},
+		{"global_messages_routed_total", "Messages routed to queues", c.Routed, 0},
+		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped, 0},
+		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers", c.Returned, 0},
 	} {
 		x.family(n.name, counter, n.help)
 		x.sample(n.name, "{"+amqp091+"}", float64(n.n))
+		x.streamSample(n.name, streamProtocol, n.stream)
 	}
 }
 
@@ -104,6 +113,7 @@ func deadLetterLabels(kind, strategy string) string {
 }
 
 func (x *scrape) globalDeliveries(node *broker.Traffic) {
+	toSubscriptions := broker.DeliverCounts{NoAck: x.src.Broker.StreamCounters().Delivered.Load()}
 	for _, m := range []metric[broker.DeliverCounts]{
 		{"global_messages_delivered_total", counter, "Messages delivered", func(c broker.DeliverCounts) float64 {
 			return float64(c.Delivered + c.NoAck + c.Gets + c.GetsNoAck)
@@ -128,6 +138,7 @@ func (x *scrape) globalDeliveries(node *broker.Traffic) {
 			x.sample(m.name, "{"+amqp091+`,queue_type="rabbit_`+kind+`_queue"}`,
 				m.value(DeliverCounts(&node.ByType[i])))
 		}
+		x.streamSample(m.name, streamDeliveries, uint64(m.value(toSubscriptions)))
 	}
 }
 

@@ -48,7 +48,7 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	awaitVoters(t, nodes)
 	third.declareFilled("invoices", amqp.Table{"x-queue-type": "quorum"}, 0)
 	third.declareFilled("unreplicated", nil, 0)
-	first.declareFilled("events", amqp.Table{"x-queue-type": "stream"}, 3)
+	first.declareFilled("events", amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 1}, 3)
 	first.declareFilled("jobs", nil, 0)
 	for _, n := range nodes {
 		n.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 0", "rabbitmq_queues_without_quorum 0")
@@ -133,6 +133,14 @@ func provokeLoadAlerts(n *node, alerts *alertTests) {
 		return alerts.scrape()
 	}, "QueueBacklogGrowing jobs")
 	alerts.expect("steady backlog")
+
+	ch.Deliveries("events", false) // the prefetch limit stops it after one message
+	batch = slices.Repeat([]string{"event"}, 1500)
+	alerts.expectOver("growing lag", func() map[string]string {
+		ch.Publish("events", amqp.Persistent, batch...)
+		return alerts.scrape()
+	}, "StreamConsumerLagGrowing events")
+	alerts.expect("steady lag")
 
 	n.runCtl("set_vm_memory_high_watermark absolute 1MB")
 	n.awaitResponse(":15692/metrics", "rabbitmq_alarms_memory_used_watermark 1")
