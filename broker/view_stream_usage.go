@@ -18,7 +18,8 @@ const StreamUsageTimeout = 10 * time.Second
 // StreamUsage counts the stream protocol consumers of one stream.
 type StreamUsage struct {
 	// Consumers is the number of this node's consumers. Delivered counts the messages that they have
-	// received, and that no report has covered yet. The front end adds to both.
+	// received, and that no report has covered yet. The front end adds to both, before it adds to
+	// StreamCounters, whose changes trigger the reports.
 	Consumers atomic.Int64
 	Delivered atomic.Uint64
 

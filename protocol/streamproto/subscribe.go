@@ -140,6 +140,7 @@ func (s *subscription) accept(r *wire.Request) {
 	c.subscriptions[s.id] = s
 	c.mu.Unlock()
 	s.link.users++
+	s.link.stream.Usage().Consumers.Add(1)
 	c.srv.counters.Consumers.Add(1)
 	c.respond(r, wire.OK, nil)
 }
@@ -170,6 +171,7 @@ func (s *subscription) remove() {
 	delete(c.subscriptions, s.id)
 	c.mu.Unlock()
 	s.link.removeUser()
+	s.link.stream.Usage().Consumers.Add(-1)
 	c.srv.counters.Consumers.Add(-1)
 }
 
