@@ -4,6 +4,7 @@ import { formatCount, formatRate, pluralize } from './format.js'
 import { link } from './location.js'
 import { menu } from './menu.js'
 import { describeBacklog, hasTrend } from './status.js'
+import { isSubscription } from './stream-clients.js'
 
 /** @typedef {import('./live.js').Row} Row */
 /** @typedef {import('./dialogs/bind.js').Binding} Binding */
@@ -17,6 +18,7 @@ import { describeBacklog, hasTrend } from './status.js'
  *   activity_status: string,
  *   client_name?: string,
  *   messages_unacknowledged?: number,
+ *   offset_lag?: number,
  *   rate?: number,
  * }} Consumer
  */
@@ -160,7 +162,8 @@ export function flowDiagram(o) {
 	)
 	const consumerList = sideList(
 		'Consumers',
-		(/** @type {Consumer} */ c) => c.channel_details.name + '\n' + c.consumer_tag,
+		(/** @type {Consumer} */ c) =>
+			JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag]),
 		c =>
 			h(
 				'li',
@@ -168,14 +171,14 @@ export function flowDiagram(o) {
 					'a.name',
 					{
 						href: link('connections', c.channel_details.connection_name),
-						title: `${c.consumer_tag}, ${c.channel_details.name}`,
+						title: `${c.consumer_tag}, ${c.channel_details.name || c.channel_details.connection_name}`,
 					},
 					c.client_name || c.channel_details.connection_name,
 				),
 				h('span.meter', { role: 'meter' }, h('i')),
 				h('span.usage'),
 				menu({ label: '⋯', name: `Actions for ${c.client_name || c.consumer_tag}`, plain: true }, () => [
-					{ text: 'Cancel consumer…', danger: true, onSelect: () => o.cancel(c) },
+					!isSubscription(c) && { text: 'Cancel consumer…', danger: true, onSelect: () => o.cancel(c) },
 					{ text: 'Close connection…', danger: true, onSelect: () => o.close(c) },
 				]).element,
 			),
@@ -194,10 +197,13 @@ export function flowDiagram(o) {
 			setAttr(meter, 'aria-valuemax', prefetch || 1)
 			meter.classList.toggle('full', unackedBox >= prefetch)
 			meter.firstChild.style.width = `${Math.min(100, (unackedBox / (prefetch || 1)) * 100)}%`
-			setText(
-				li.querySelector('.usage'),
-				`${label}${c.rate === undefined ? '' : ` · ${formatRate(c.rate)}/s`}${c.active ? '' : ' · standby'}`,
-			)
+			const usage = [
+				!isSubscription(c) && label,
+				c.active && c.offset_lag !== undefined && `lag ${formatCount(c.offset_lag)}`,
+				c.rate !== undefined && `${formatRate(c.rate)}/s`,
+				!c.active && 'standby',
+			]
+			setText(li.querySelector('.usage'), usage.filter(Boolean).join(' · '))
 		},
 		c => `${c.client_name}\n${c.consumer_tag}\n${c.channel_details.name}`,
 	)

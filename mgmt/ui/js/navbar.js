@@ -38,6 +38,7 @@ const manualUrl = 'https://github.com/leveretmq/leveret/blob/main/docs/'
 const manualPages = /** @type {Record<string, [string, string]>} */ ({
 	'': ['troubleshooting', 'Troubleshooting'],
 	queues: ['queues', 'Queues'],
+	stream: ['streams', 'Streams'],
 	exchanges: ['exchanges', 'Exchanges'],
 	map: ['exchanges', 'Exchanges'],
 	connections: ['consumers', 'Consumers'],

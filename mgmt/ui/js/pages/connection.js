@@ -1,4 +1,4 @@
-// The page of one connection: its channels, consumers and client properties.
+// The page of one connection: its channels and consumers, or its stream protocol clients, and its properties.
 import { apiPath, get } from '../api.js'
 import { confirmCancelConsumer, confirmCloseConnection } from '../destructive.js'
 import { h, setChildren, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
@@ -15,6 +15,7 @@ import { poll, watch } from '../live.js'
 import { link } from '../location.js'
 import { menu } from '../menu.js'
 import { session } from '../session.js'
+import { connectionClients } from '../stream-clients.js'
 import { connectionStatus } from './connections.js'
 
 /**
@@ -24,8 +25,8 @@ import { connectionStatus } from './connections.js'
 const formatTraffic = (total, rate) => `${formatSize(total)}, ${formatSize(Math.round(rate ?? 0))}/s`
 
 /** @type {import('../location.js').Page} */
-export default async function page(main, { args: [requestedName], signal }) {
-	const name = requestedName.replace(/ \(\d+\)$/, '') // a channel's URL opens its connection
+export default async function page(main, { args, signal }) {
+	const name = args[args.length - 1].replace(/ \(\d+\)$/, '') // a channel's URL opens its connection
 	const c = await get(apiPath`connections/${name}`, { signal })
 	const client = c.user_provided_name ?? c.name
 	const state = statusBadge('ok', '')
@@ -33,6 +34,7 @@ export default async function page(main, { args: [requestedName], signal }) {
 	const banner = h('div.banners')
 	const rows = h('tbody')
 	const properties = h('dl.properties')
+	const streamTables = c.protocol === 'stream' ? connectionClients(c.vhost, name, signal) : null
 	main.append(
 		h(
 			'header.title',
@@ -62,8 +64,10 @@ export default async function page(main, { args: [requestedName], signal }) {
 			),
 		),
 		banner,
+		streamTables?.element ?? '',
 		h(
 			'section.box.settings',
+			{ hidden: !!streamTables },
 			h('h2', 'Channels'),
 			h(
 				'div.scrollable',
@@ -146,6 +150,7 @@ export default async function page(main, { args: [requestedName], signal }) {
 		const [current, channels] = await Promise.all([
 			get(apiPath`connections/${name}`, { signal }),
 			get(apiPath`connections/${name}/channels`, { signal }),
+			streamTables?.reload(),
 		])
 		const details = await Promise.all(
 			channels
@@ -163,6 +168,7 @@ export default async function page(main, { args: [requestedName], signal }) {
 			properties,
 			Object.entries({
 				Address: current.name,
+				Protocol: current.protocol === 'stream' ? 'Stream' : current.protocol,
 				'Connected at': formatDateTime(current.connected_at),
 				'From client': formatTraffic(current.recv_oct, current.recv_oct_details?.rate),
 				'To client': formatTraffic(current.send_oct, current.send_oct_details?.rate),

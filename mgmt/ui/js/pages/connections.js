@@ -24,6 +24,7 @@ import { linkCell, numberCell, textColumn } from '../table.js'
  *   node: string,
  *   peer: string,
  *   tls: string,
+ *   protocol: string,
  *   group?: Connection[],
  * }} Connection
  */
@@ -31,7 +32,7 @@ import { linkCell, numberCell, textColumn } from '../table.js'
 const columns =
 	'name,node,user_provided_name,user,vhost,state,channels,connected_at,client_properties.product,' +
 	'client_properties.version,client_properties.platform,recv_oct_details.rate,send_oct_details.rate,' +
-	'peer_host,peer_port,ssl,ssl_protocol'
+	'peer_host,peer_port,ssl,ssl_protocol,protocol'
 
 /**
  * @param {AbortSignal} signal
@@ -65,6 +66,7 @@ async function loadConnections(signal) {
 			node: c.node,
 			peer: `${String(c.peer_host).includes(':') ? `[${c.peer_host}]` : c.peer_host}:${c.peer_port}`,
 			tls: c.ssl ? String(c.ssl_protocol).replace(/^tlsv/i, '') : 'no',
+			protocol: c.protocol === 'stream' ? 'Stream' : c.protocol,
 		}))
 }
 
@@ -111,6 +113,7 @@ export default function page(main, { query, signal }) {
 				node: distinct(c => c.node),
 				peer: distinct(c => c.peer.replace(/:\d+$/, '')),
 				tls: distinct(c => c.tls),
+				protocol: distinct(c => c.protocol),
 				name: key,
 				channels: sum('channels'),
 				unacked: sum('unacked'),
@@ -161,7 +164,7 @@ export default function page(main, { query, signal }) {
 					: column === 'state'
 						? connectionStatus(c)[1]
 						: /** @type {any} */ (c)[column],
-			searchTexts: c => [c.client, c.name, c.user].filter(Boolean),
+			searchTexts: c => [c.client, c.name, c.user, c.protocol].filter(Boolean),
 			onLoad(all) {
 				setText(
 					subtitle,
@@ -173,6 +176,7 @@ export default function page(main, { query, signal }) {
 			columns: [
 				{ name: 'client', header: 'Client', showOnPhone: true, width: '14%', render: renderName },
 				{ ...textColumn('peer', 'Peer address'), width: '12%' },
+				{ ...textColumn('protocol', 'Protocol'), width: '100px', wideOnly: true },
 				{ ...textColumn('tls', 'TLS'), width: '56px', title: 'TLS version' },
 				textColumn('user', 'User'),
 				showVhost && { ...textColumn('vhost', 'Virtual host'), width: '96px' },

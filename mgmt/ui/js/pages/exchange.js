@@ -249,6 +249,8 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			),
 			h(
 				'div.actions',
+				x.arguments['x-super-stream'] &&
+					h('a.button', { href: link('stream', 'super-streams', vhost, name) }, 'Show partitions'),
 				!x.internal &&
 					hasPermission('write', vhost, name) &&
 					h('button.primary', { onclick: () => showPublishDialog(vhost, { exchange: x.name }) }, 'Publish'),

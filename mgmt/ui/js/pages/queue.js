@@ -6,7 +6,7 @@ import { confirmCancelConsumer, confirmCloseConnection, confirmDeleteQueue, conf
 import { isMovable, showMoveQueueDialog, trackQueueMove } from '../dialogs/move-queue.js'
 import { h, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
 import { flowDiagram } from '../flow.js'
-import { pluralize } from '../format.js'
+import { formatCount, pluralize } from '../format.js'
 import { trackRunningJobs } from '../jobs.js'
 import { stringifyJson } from '../json.js'
 import { live, onUpdate, poll, watch } from '../live.js'
@@ -20,6 +20,7 @@ import { describeReplicas, isDegraded } from '../replicas.js'
 import { hasPermission, isAdmin } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
+import { streamClients } from '../stream-clients.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
 
@@ -188,6 +189,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			label: 'Messages',
 			render: s => messageBrowser(vhost, name, isStream ? 'stream' : 'ready', s),
 		},
+		isStream && { name: 'clients', label: 'Clients and offsets', render: s => streamClients(vhost, name, s) },
 		mayRead &&
 			!isStream && {
 				name: 'unacked',
@@ -260,6 +262,9 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			subtitle,
 			[
 				features,
+				q.committed_offset >= q.first_offset &&
+					`offsets ${formatCount(q.first_offset)} to ${formatCount(q.committed_offset)}`,
+				q.segments && pluralize(q.segments, 'segment'),
 				q.policy && `policy ${q.policy}`,
 				q.moving_to && `moving to ${q.moving_to}`,
 				deadLetterSources.length && `dead-letter queue for ${deadLetterSources.join(', ')}`,
@@ -267,7 +272,17 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				.filter(Boolean)
 				.join(' · '),
 		)
-		setChildren(nodes, describeReplicas(q))
+		const superStream = bindings.find((/** @type {any} */ b) => 'x-stream-partition-order' in b.arguments)?.source
+		setChildren(
+			nodes,
+			superStream &&
+				h(
+					'span',
+					'Super stream: ',
+					h('a', { href: link('stream', 'super-streams', vhost, superStream) }, superStream),
+				),
+			describeReplicas(q),
+		)
 		setChildren(pauseButton, q.state === 'paused' ? 'Resume' : 'Pause')
 		renderBanners(explanation.causes)
 	}
