@@ -90,10 +90,10 @@ func (p *Placement) placeStream(def *meta.Queue, policy map[string]any) {
 	}
 }
 
-// streamReplicas returns the number of replicas that a stream's arguments or policy ask for.
+// streamReplicas returns the number of replicas that a stream's policy or else its arguments ask for.
 func streamReplicas(args message.Table, policy map[string]any) int {
 	initial, _ := args.Get("x-initial-cluster-size")
-	return cmp.Or(replicaCount(initial), replicaCount(policy["initial-cluster-size"]), defaultStreamReplicas)
+	return cmp.Or(replicaCount(policy["initial-cluster-size"]), replicaCount(initial), defaultStreamReplicas)
 }
 
 // replicaCount returns the value of an argument or policy key, or 0 if it is not a positive number.

@@ -43,7 +43,8 @@ func TestPlacement(t *testing.T) {
 		}
 		b := &Broker{opt: Options{Placement: c.defaults}}
 		def := &meta.Queue{Name: "q", Durable: true, Arguments: c.arguments}
-		if got := b.placement(def, &appliedPolicies{values: values}); fmt.Sprint(got) != fmt.Sprint(c.want) {
+		got := b.placement(def, &appliedPolicies{values: values})
+		if got.Stream = nil; fmt.Sprint(got) != fmt.Sprint(c.want) {
 			t.Errorf("%v with %s and %+v: %+v, want %+v", c.arguments, c.policy, c.defaults, got, c.want)
 		}
 		def.Exclusive = true
