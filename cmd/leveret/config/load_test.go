@@ -402,13 +402,13 @@ func TestSizeUnits(t *testing.T) {
 		"12": 12, "1k": 1024, "1K": 1024, "1kB": 1000, "1KB": 1000, "1kb": 1000, "1kib": 1024, "1KIB": 1024, "1KiB": 1024,
 		"1M": 1 << 20, "1m": 1 << 20, "1MB": 1e6, "1mb": 1e6, "1MiB": 1 << 20, "1GB": 1e9, "1GiB": 1 << 30, "1g": 1 << 30, "2TB": 2e12,
 	} {
-		if got, ok := parseSize(text); !ok || got != want {
+		if got, ok := ParseSize(text); !ok || got != want {
 			t.Errorf("%s: %d, %t; want %d", text, got, ok, want)
 		}
 	}
 	for _, text := range []string{"", "k", "10 MB", "1.5GB", " 12", "12b", "-1", "1ib", "1i", "1XB", "1kbb",
 		"99999999999999999999", "9999999999G", "1mk"} {
-		if n, ok := parseSize(text); ok {
+		if n, ok := ParseSize(text); ok {
 			t.Errorf("%q is parsed as %d, want an error", text, n)
 		}
 	}

@@ -168,7 +168,7 @@ func milliseconds(at *time.Duration) setter { return duration(at, time.Milliseco
 // are powers of 1024, whereas kB, MB and GB are powers of 1000.
 func size(at *uint64) setter {
 	return func(s Setting) error {
-		n, ok := parseSize(s.Value)
+		n, ok := ParseSize(s.Value)
 		if !ok {
 			return s.errorf("must be a size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
 		}
@@ -177,7 +177,8 @@ func size(at *uint64) setter {
 	}
 }
 
-func parseSize(text string) (uint64, bool) {
+// ParseSize parses a size in bytes with one of RabbitMQ's units, such as 500mb or 2GiB.
+func ParseSize(text string) (uint64, bool) {
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
 	unit := strings.ToLower(text[len(digits):])
 	base := uint64(1024)
