@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // The replicas of a stream are managed like those of a quorum queue (replicas_admin.go), with one
@@ -145,4 +146,45 @@ func (b *Broker) RestartStream(ctx context.Context, q *meta.Queue, preferred str
 		return "", ErrTransferFailed
 	}
 	return successor.Name, nil
+}
+
+// LocalStreamStatus returns the status of this node's copy of a stream, or false if it has none.
+func (b *Broker) LocalStreamStatus(id uint64) (stream.Status, bool) {
+	store := b.localStore(id)
+	if c := b.opt.StreamCluster; store == nil && c != nil {
+		if f, ok := c.StreamFollower(id); ok {
+			store = f.Store
+		}
+	}
+	if store == nil {
+		return stream.Status{}, false
+	}
+	return store.Status(), true
+}
+
+// ErrNoStoredOffset means that ResetOffset found no offset to reset.
+var ErrNoStoredOffset = errors.New("the stream has no offset with that name")
+
+// ResetOffset sets the offset that is stored under a name to 0, and waits until that is committed.
+func (st *Stream) ResetOffset(ctx context.Context, name string) error {
+	query := stream.Query{Kind: stream.QueryOffset, Name: name}
+	if stored, err := st.Query(ctx, query); err != nil || !stored.Found {
+		return cmp.Or(err, ErrNoStoredOffset)
+	}
+	return st.withLeader(ctx, func(ctx context.Context, leader StreamPeer) error {
+		session, err := leader.Connect(ctx, st.id, noEvents{})
+		if err != nil {
+			return err
+		}
+		defer session.Close()
+		committed := make(chan error, 1)
+		session.StoreOffset(name, 0)
+		session.Query(query, func(_ stream.Answer, err error) { committed <- err })
+		select {
+		case err := <-committed:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
 }

@@ -88,6 +88,7 @@ var validBodies = map[string]string{
 	"super-streams/{vhost}/{name}": `{"binding-keys":"a, b","arguments":{"max-age":"1h","x-max-length-bytes":"9000"}}`,
 	"move":                         `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
 	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
+	"reset-offset": `{"reference":"n"}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
 	"definitions": `{"users":[{"name":"m","password_hash":"","tags":[]}],"vhosts":[{"name":"v"}],"permissions":[{"user":"m","vhost":"v","configure":"","write":"","read":""}],` +
@@ -159,7 +160,8 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/enable"), strings.HasSuffix(r.path, "/{id}"),
 			strings.HasSuffix(r.path, "/start/{node}"), strings.HasSuffix(r.path, "login"),
 			strings.Contains(r.path, "/replicas/"):
-		case strings.HasSuffix(r.path, "/move") || strings.HasSuffix(r.path, "/republish"):
+		case strings.HasSuffix(r.path, "/move") || strings.HasSuffix(r.path, "/republish") ||
+			strings.HasSuffix(r.path, "/reset-offset"):
 			if strings.Contains(w.Body.String(), "key_missing") { // there is no other node, and no message
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
