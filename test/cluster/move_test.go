@@ -217,7 +217,7 @@ func TestMoveRefusals(t *testing.T) {
 			t.Fatalf("%s: %v, want %q in: %s", words, err, cause, output)
 		}
 	}
-	for queue, cause := range map[string]string{"transient": "only durable queues", "stream": "streams cannot move",
+	for queue, cause := range map[string]string{"transient": "only durable queues", "stream": "add_replica and delete_replica",
 		"quorum": "several replicas", "mirrored": "mirroring policy", "exclusive": "an exclusive queue", "missing": "was not found"} {
 		refused("move "+queue+" "+to, cause)
 	}
@@ -263,9 +263,8 @@ func TestDrainMovesQueues(t *testing.T) {
 	nodes[0].declareFilled("classic", nil, 50)
 	nodes[0].declareFilled("single", quorumArguments(1), 50)
 	nodes[0].declareFilled("replicated", quorumType, 1)
-	nodes[0].open().Declare("stream", true, amqp.Table{"x-queue-type": "stream"})
 	output := nodes[0].mustRun("upgrade", "drain")
-	expectText(t, output, `queue "classic" in vhost "/" (messages: 50)`, `queue "single"`, "streams cannot be moved", "--move-queues")
+	expectText(t, output, `queue "classic" in vhost "/" (messages: 50)`, `queue "single"`, "--move-queues")
 	if strings.Contains(output, `"replicated"`) || strings.Contains(nodes[0].Output(), "queue move started") {
 		t.Fatal("drain listed a replicated queue, or moved a queue without being asked:", output)
 	}

@@ -178,23 +178,31 @@ func TestRestoreOneNodeOfTwo(t *testing.T) {
 	consumeRange(nodes[1], "own", 5)
 }
 
-// TestRemoveRunningNode checks that the procedure keeps the queues that can move, that reset lists
-// and counts what it deletes, and that the node can be added again.
+// TestRemoveRunningNode checks that the procedure keeps the node's queues and streams, and that the
+// node can be added again.
 func TestRemoveRunningNode(t *testing.T) {
 	nodes := startCluster(t, 3)
 	leaving := nodes[2]
 	leaving.declareFilled("work", quorumType, 50)
 	leaving.declareFilled("classic", nil, 3)
-	leaving.declareFilled("stream", amqp.Table{"x-queue-type": "stream"}, 4)
+	leaving.declareFilled("stream", streamWithReplicas(1), 4)
 	leaving.declareFilled("single", amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, 5)
 	output := follow(t, "clustering.md", "Remove a running node", "", leaving)
-	expectText(t, output, "only copy on "+leaving.name(2)+":\n  queue \"stream\" in vhost \"/\" (messages: 4)\nTo keep a queue")
-	eventually(t, "the node logs what it deletes", func() bool { return strings.Contains(leaving.Output(), "messages=4") })
-	follow(t, "clustering.md", "Add a node", nodes[0].name(0), leaving)
-	if _, exists := leaving.open().Ready("stream"); exists {
-		t.Error("a stream has outlived its node")
+	if strings.Contains(output, "reset deletes") {
+		t.Error("reset deletes queues although drain has moved them:", output)
 	}
+	follow(t, "clustering.md", "Add a node", nodes[0].name(0), leaving)
+	leaving.readFromFirstOffset("stream").readTo(4)
 	consumeRange(leaving, "classic", 3)
 	consumeRange(leaving, "single", 5)
 	consumeRange(leaving, "work", 50)
+
+	// Without drain, reset lists and counts what it deletes.
+	awaitVoters(t, nodes)
+	leaving.declareFilled("left", streamWithReplicas(1), 4)
+	leaving.mustRun("ctl", "stop_app")
+	expectText(t, leaving.mustRun("ctl", "reset"),
+		"only copy on "+leaving.name(2)+":\n  queue \"left\" in vhost \"/\" (messages: 4)\nTo keep a queue")
+	eventually(t, "the node logs what it deletes", func() bool { return strings.Contains(leaving.Output(), "messages=4") })
+	eventually(t, "the stream is deleted with its node", func() bool { _, exists := nodes[0].open().Ready("left"); return !exists })
 }

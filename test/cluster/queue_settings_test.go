@@ -43,15 +43,16 @@ func TestCancelOnFailover(t *testing.T) {
 func TestMissingProtections(t *testing.T) {
 	nodes := startCluster(t, 2)
 	ch := nodes[0].open()
-	ch.Declare("events", true, amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 3})
+	ch.Declare("events", true, amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 3}) // misses nothing
+	ch.Declare("jobs", true, amqp.Table{"x-queue-type": "quorum", "x-consumer-disconnected-timeout": 60000})
 	ch.Declare("orders", true, quorumType)
 	nodes[1].put("policies/%2f/p", `{"pattern":"^orders","definition":{"dead-letter-strategy":"at-least-once","federation-upstream":"x"}}`)
 	eventually(t, "the doctor on the other node reports both queues once", func() bool {
 		output, err := nodes[1].runCommand("leveret doctor --data-dir " + nodes[1].Dir())
 		return err != nil && strings.Count(output, "missing_protection") == 2 &&
-			strings.Contains(output, `initial-cluster-size has no effect on queue "events"`) &&
+			strings.Contains(output, `consumer-disconnected-timeout has no effect on queue "jobs"`) &&
 			strings.Contains(output, `dead-letter-strategy has no effect on queue "orders"`)
 	})
-	expectText(t, nodes[0].Output(), "[error]", "initial-cluster-size has no effect", "dead-letter-strategy has no effect")
+	expectText(t, nodes[0].Output(), "[error]", "consumer-disconnected-timeout has no effect", "dead-letter-strategy has no effect")
 	expectText(t, nodes[1].Output(), "policy key federation-upstream has no effect")
 }
