@@ -309,7 +309,9 @@ func (c *conn) disconnect(err error) {
 	switch {
 	case violated:
 		c.srv.countError(v.code)
-		c.send(wire.Close, func(f wire.Frame) wire.Frame { return f.Uint32(c.nextRequestID()).Code(v.code).Text(v.reason) })
+		c.send(wire.Close, func(f wire.Frame) wire.Frame {
+			return f.Uint32(c.nextRequestID()).Code(v.code).Text(v.reason)
+		})
 	case errors.Is(err, errClientClosed):
 		c.respond(&wire.Request{Key: wire.Close, Correlation: c.closeID}, wire.OK, nil)
 	case errors.Is(err, errRefused):

@@ -30,7 +30,7 @@ const (
 	endRefreshInterval = 5 * time.Second
 )
 
-// errIdle interrupts a delivery that has waited for so long that it should release its buffers.
+// errIdle interrupts an idle delivery, which then releases its buffers.
 var errIdle = errors.New("the delivery is idle")
 
 // delivery is the goroutine that sends a subscription's messages, from its start or activation until
@@ -59,7 +59,8 @@ type deliveryBuffers struct {
 
 func (s *subscription) startDelivery(offset uint64) {
 	c := s.link.c
-	d := &delivery{c: c, s: s, resumed: make(chan struct{}, 1), maxBytes: c.entryBytesLimit(maxChunkBytes), offset: offset}
+	d := &delivery{c: c, s: s, resumed: make(chan struct{}, 1), offset: offset,
+		maxBytes: c.entryBytesLimit(maxChunkBytes)}
 	d.ctx, d.cancel = context.WithCancel(c.ctx)
 	s.delivery = d
 	s.next.Store(offset)

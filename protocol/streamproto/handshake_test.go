@@ -123,7 +123,7 @@ func TestCertificateLogin(t *testing.T) {
 func TestHandshakeTimeout(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	impatient := streamproto.New(streamproto.Options{Broker: n.broker, Logger: quiet, HandshakeTimeout: time.Millisecond})
+	impatient := streamproto.New(streamproto.Options{Broker: n.broker, Logger: quiet, HandshakeTimeout: 1})
 	dial(t, n.serve(impatient.Acceptor, listen(t))).expectDisconnect()
 }
 

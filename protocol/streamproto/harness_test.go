@@ -54,6 +54,17 @@ func startNode(t testing.TB) *node { return startNodeWith(t, broker.Options{}, s
 
 func startNodeWith(t testing.TB, bo broker.Options, so streamproto.Options) *node {
 	t.Helper()
+	n := newNode(t, bo, so)
+	n.addr = n.serve(n.server.Acceptor, listen(t))
+	admin := n.connect()
+	admin.create("s").is(wire.OK)
+	admin.close()
+	return n
+}
+
+// newNode returns a node without a listener and without a stream.
+func newNode(t testing.TB, bo broker.Options, so streamproto.Options) *node {
+	t.Helper()
 	bo.Meta, bo.Clock, bo.Rand, bo.Logger, bo.NodeName = nopMetaStore{}, wallClock{}, rand.Reader, quiet, "test"
 	b, err := broker.Open(bo)
 	check(t, err)
@@ -61,10 +72,6 @@ func startNodeWith(t testing.TB, bo broker.Options, so streamproto.Options) *nod
 	so.Broker, so.Logger, so.SilentClose = b, quiet, time.Millisecond
 	n := &node{t: t, broker: b, server: streamproto.New(so)}
 	n.registry = frontend.Registry{n.server.Acceptor}
-	n.addr = n.serve(n.server.Acceptor, listen(t))
-	admin := n.connect()
-	admin.create("s").is(wire.OK)
-	admin.close()
 	return n
 }
 
@@ -126,7 +133,9 @@ func equal[T comparable](t testing.TB, what string, got, want T) {
 
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !cond(); time.Sleep(5 * time.Millisecond) {
+	poll := time.NewTicker(5 * time.Millisecond)
+	defer poll.Stop()
+	for deadline := time.Now().Add(patience); !cond(); <-poll.C {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting until %s", what)
 		}

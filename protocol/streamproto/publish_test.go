@@ -98,7 +98,8 @@ func subBatch(t testing.TB, codec entries.Codec, count uint16, bodies ...string)
 		check(t, w.Close())
 		data = compressed.Bytes()
 	}
-	return command(0).Uint8(0x80 | uint8(codec)<<4).Uint16(count).Count(size).Count(len(data)).Raw(data).End()[wire.HeaderSize:]
+	header := command(0).Uint8(0x80 | uint8(codec)<<4).Uint16(count).Count(size).Count(len(data))
+	return header.Raw(data).End()[wire.HeaderSize:]
 }
 
 func TestSubBatchesAndRefusedEntries(t *testing.T) {
@@ -192,7 +193,8 @@ func TestPermissions(t *testing.T) {
 	c := dial(t, n.addr).login("app")
 	c.create("new").is(wire.AccessRefused)
 	c.call(c.request(wire.Delete).Text("s")).is(wire.AccessRefused)
-	c.call(c.request(wire.CreateSuperStream).Text("x").Texts([]string{"x-0"}).Texts([]string{"0"}).Count(0)).is(wire.AccessRefused)
+	names := []string{"x-0"}
+	c.call(c.request(wire.CreateSuperStream).Text("x").Texts(names).Texts(names).Count(0)).is(wire.AccessRefused)
 	c.call(c.request(wire.DeleteSuperStream).Text("x")).is(wire.AccessRefused)
 	c.declare(0, "", "s").is(wire.AccessRefused)
 	equal(t, "Metadata", c.metadata("s")["s"].code, wire.OK)

@@ -15,7 +15,8 @@ import (
 )
 
 func TestRefusedSubscriptions(t *testing.T) {
-	c := startNodeWith(t, broker.Options{Limits: broker.NodeLimits{ConsumersPerChannel: 2}}, streamproto.Options{}).connect()
+	limits := broker.NodeLimits{ConsumersPerChannel: 2}
+	c := startNodeWith(t, broker.Options{Limits: limits}, streamproto.Options{}).connect()
 	long := strings.Repeat("x", 30_000)
 	c.subscribe(0, "missing", first, 1).is(wire.StreamDoesNotExist)
 	c.subscribe(0, "s", wire.OffsetSpec{Type: 6}, 1).is(wire.PreconditionFailed)
@@ -51,8 +52,8 @@ func TestOffsetSpecifications(t *testing.T) {
 		since(-1): 0, since(between): 2, since(between + 3_600_000): 4,
 	} {
 		c := n.connect()
-		resolved := c.call(c.request(wire.ResolveOffsetSpec).Text("s").OffsetSpec(spec).Count(0)).is(wire.OK).OffsetSpec()
-		equal(t, fmt.Sprint("resolved ", spec), resolved, at(want))
+		resolved := c.call(c.request(wire.ResolveOffsetSpec).Text("s").OffsetSpec(spec).Count(0)).is(wire.OK)
+		equal(t, fmt.Sprint("resolved ", spec), resolved.OffsetSpec(), at(want))
 		c.subscribe(0, "s", spec, 10).is(wire.OK)
 		starts[c] = want
 	}
@@ -70,7 +71,8 @@ func TestCreditAndLag(t *testing.T) {
 	for id := range uint64(4) {
 		c.publish(0, id, large)
 	}
-	c.call(c.request(wire.ExchangeCommandVersions).Count(1).Uint16(uint16(wire.Deliver)).Uint16(1).Uint16(2)).is(wire.OK)
+	versions := c.request(wire.ExchangeCommandVersions).Count(1).Uint16(uint16(wire.Deliver)).Uint16(1).Uint16(2)
+	c.call(versions).is(wire.OK)
 	c.subscribe(7, "s", first, 1, "name", "app").is(wire.OK)
 	f := c.next(wire.Deliver)
 	if f.version != 2 || f.Uint8() != 7 || f.Uint64() != 3 || f.Chunk().Records != 1 {
