@@ -50,6 +50,9 @@ var table = map[string]allowed{
 	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
 	"frontend":       {ours: []string{"message", "queue", "broker"}, third: []string{"golang.org/x/sys"}},
 	"amqp":           {ours: []string{"amqp/wire", "frontend", "message", "queue", "broker"}},
+
+	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
+	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries"}},
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
 
@@ -113,6 +116,8 @@ var alsoInTests = map[string][]string{
 	"cmd/leveret":       {"queue", "server/servertest"},
 	"cmd/leveret/logs":  {"server/servertest"},
 	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
+
+	"protocol/streamproto": {"amqp", "broker/meta", "internal/trial", "server", "server/servertest"},
 }
 
 type allowed struct{ ours, third []string }
