@@ -42,6 +42,7 @@ func TestStreamReplicaRoutes(t *testing.T) {
 func TestResetOffset(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		ts.addStreamUsers()
+		ts.do("PUT", "/api/permissions/v/guest", `{"configure":".*","write":".*","read":".*"}`)
 		ts.do("PUT", "/api/queues/v/s", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
 		st := ts.opt.Broker.QueueRefs(allVHosts)[0].Stream()
 		session, err := st.Connect(ts.t.Context(), ignoredEvents{})
