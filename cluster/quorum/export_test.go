@@ -29,6 +29,7 @@ type Inspection struct {
 	Watermarks           string   // the next sequence number and the deduplication table
 	IsLeader, CatchingUp bool
 	Stopped              bool  // it takes no part in Raft
+	Corrupt              bool  // it waits to be replaced
 	Fault                error // why it stopped, unless its node lost data or its queue was deleted
 	LogBytes             int   // of the Raft entries in memory
 }
@@ -42,6 +43,7 @@ func (n *Node) Inspect() (all []Inspection) {
 			Voters:     slices.Sorted(slices.Values(r.conf.GetVoters())),
 			Learners:   slices.Sorted(slices.Values(r.conf.GetLearners())),
 			IsLeader:   r.isLeader, CatchingUp: r.catchingUp, Stopped: r.stopErr != nil, LogBytes: r.bytesInMemory()}
+		in.Corrupt = r.corruptErr != nil
 		if !errors.Is(r.stopErr, errLost) && !errors.Is(r.stopErr, errDeleted) {
 			in.Fault = r.stopErr
 		}
@@ -122,6 +124,31 @@ func (n *Node) Contents(queue uint64) (string, error) {
 		errs = append(errs, err)
 		fmt.Fprintf(&text, "%d:%x%v ", seq, crc32.ChecksumIEEE(slices.Concat(c.route, c.props, c.body)),
 			r.state.deliveries[seq])
+		if seq >= keyBase { // a stream's state record has its value there
+			fmt.Fprintf(&text, "%q ", r.state.attrs[seq])
+		}
 	})
 	return text.String(), errors.Join(errs...)
+}
+
+// StreamRecords returns how many records of a stream's messages the replica keeps in the message
+// store. It fails if the first message that is not in the segment files has none.
+func (n *Node) StreamRecords(id uint64) (count int, err error) {
+	r := n.replica(id)
+	if r == nil {
+		return 0, nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.raw == nil || r.stopErr != nil || r.corruptErr != nil {
+		return 0, nil
+	}
+	status := r.stream.store.Status()
+	if offset := max(status.Flushed, status.Start); offset+1 < r.state.nextSeq && r.state.find(offset+1).pos == 0 {
+		err = fmt.Errorf("offset %d is neither in a segment file nor in the message store: %+v", offset, status)
+	}
+	for _, b := range r.state.blocks {
+		count += b.live
+	}
+	return count, err
 }

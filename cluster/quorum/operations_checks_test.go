@@ -158,7 +158,7 @@ func (s *simulation) unsettled() string {
 	if voters < len(nodes)-1+len(nodes)%2 { // the metadata Raft group has an odd number of voters
 		return fmt.Sprintf("%d nodes vote on metadata", voters)
 	}
-	for _, name := range workQueues() {
+	for _, name := range s.queues.work {
 		if q, known := nodes[0].broker.Queue("/", name); known && q.Moving() {
 			return fmt.Sprintf("queue %s is moving: %+v", name, q.Replicas)
 		}
@@ -177,8 +177,7 @@ func unsettledQueue(nodes []*process, defined []meta.Queue) string {
 		in := replicas[q.ID]
 		if len(in) != len(voters) ||
 			slices.ContainsFunc(in, func(r inspection) bool {
-				return r.Stopped ||
-					r.CatchingUp || !slices.Equal(r.Voters, voters)
+				return r.Stopped || r.Corrupt || r.CatchingUp || !slices.Equal(r.Voters, voters)
 			}) {
 			return fmt.Sprintf("queue %s is defined with %+v, and has %+v", q.Name, q.Replicas, in)
 		}
@@ -217,19 +216,25 @@ func inspect(nodes []*process) map[uint64][]inspection {
 	return replicas
 }
 
+// check is a condition that must eventually hold. obstacle returns why it does not hold yet, or "".
+type check struct {
+	violation string
+	obstacle  func() string
+}
+
+func (cs *clients) observe(p *process) { cs.sim.states.observe(p) }
+
+func (cs *clients) checks() []check {
+	return []check{{"replicas differ", cs.sim.differences}, {"confirmed messages are lost", cs.sim.undelivered}}
+}
+
 // verify runs the checks on a cluster whose faults and workload have ended.
 func (s *simulation) verify() {
-	checks := []struct {
-		violation string
-		obstacle  func() string
-	}{
+	checks := slices.Concat([]check{
 		{"the cluster does not recover", s.unsettled},
 		{"a queue cannot be declared", s.undeclared},
 		{"a queue does not confirm", s.unconfirmed},
-		{"replicas differ", s.differences},
-		{"confirmed messages are lost", s.undelivered},
-		{"Raft log memory is not released", s.retained},
-	}
+	}, s.workload.checks(), []check{{"Raft log memory is not released", s.retained}})
 	for _, c := range checks {
 		last := ""
 		if !s.await(healTimeout, func() string { last = c.obstacle(); return last }) {
@@ -256,7 +261,7 @@ func (s *simulation) unconfirmed() string {
 			return p.name + " accepts no client"
 		}
 		defer c.close()
-		for _, queue := range allQueues() {
+		for _, queue := range s.queues.all {
 			if confirmation := s.clients.publishTo(c, queue, 10); confirmation == nil || !confirmation.Wait() {
 				return "queue " + queue + " through " + p.name
 			}

@@ -39,6 +39,7 @@ type clients struct {
 	declared   map[uint64]string // names by queue ID; only declarations that were acknowledged
 	deleted    map[uint64]bool   // an operation has asked to delete the queue
 	restoredAt map[uint64]int    // by queue ID: the number of messages published when it was restored
+	rewound    []uint64          // the IDs of the queues whose only copy was discarded or restored
 }
 
 // trackedMessage is a published message as the clients saw it.
@@ -96,8 +97,11 @@ func (c *connection) close() { _ = c.socket.Close() }
 
 // connect runs the applications of a node until it stops or the workload ends. They reconnect after
 // every error.
-func (cs *clients) connect(p *process) {
-	for _, application := range []func(*connection){cs.publish, cs.mixed} {
+func (cs *clients) connect(p *process) { cs.run(p, cs.publish, cs.mixed) }
+
+// run runs AMQP applications for connect.
+func (cs *clients) run(p *process, applications ...func(*connection)) {
+	for _, application := range applications {
 		cs.sim.tasks.Go(func() {
 			for cs.keepRunning(p, time.Second) {
 				if p.drained.Load() {
@@ -128,7 +132,11 @@ func (cs *clients) compose(p *process, queue string, size int) *trackedMessage {
 	if !known || cs.declared[q.ID] == "" {
 		return nil
 	}
-	m := &trackedMessage{number: len(cs.messages), queue: q.ID, size: size}
+	return cs.composeLocked(p, q.ID, size)
+}
+
+func (cs *clients) composeLocked(p *process, queue uint64, size int) *trackedMessage {
+	m := &trackedMessage{number: len(cs.messages), queue: queue, size: size}
 	m.note("published", p)
 	cs.messages = append(cs.messages, m)
 	return m

@@ -17,10 +17,15 @@ import (
 
 // runScenario runs f on a cluster of three nodes, and then the checks of TestOperations.
 func runScenario(t *testing.T, name string, formed *sync.Map, f func(s *simulation)) {
+	runScenarioOf(t, name, formed, newSimulation, f)
+}
+
+// runScenarioOf is runScenario for the simulation that create returns.
+func runScenarioOf(t *testing.T, name string, formed *sync.Map, create func(uint64) *simulation, f func(*simulation)) {
 	t.Run(name, func(t *testing.T) {
 		var s *simulation
 		synctest.Test(t, func(*testing.T) {
-			s = newSimulation(0)
+			s = create(0)
 			s.machines = s.machines[:3]
 			s.network = transporttest.New(func() time.Duration { return 2 * time.Millisecond }) // separates the steps
 			s.form(formed)

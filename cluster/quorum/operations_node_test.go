@@ -22,6 +22,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // disk is a node's data directory.
@@ -43,6 +44,10 @@ type machine struct {
 	full         atomic.Bool
 	clockStep    atomic.Int64           // offset of the wall clock
 	beforeWrite  atomic.Pointer[func()] // is called before each write to the message store
+	// segmentFault is called before each change to a stream's files, and may make it fail. It must
+	// not sleep, because the Store holds a mutex.
+	segmentFault atomic.Pointer[func(op string) error]
+	damaged      atomic.Bool // the simulation has corrupted or deleted a segment file
 
 	mu      sync.Mutex // guards the fields below
 	disk    disk
@@ -68,6 +73,7 @@ type process struct {
 	broker   *broker.Broker
 	replicas *quorum.Node
 	log      *persistence.Log
+	stores   *stream.Stores
 	amqp     *amqp.Server
 }
 
@@ -145,8 +151,12 @@ func (p *process) powerOff() {
 
 // access applies the faults of the disk to one file operation.
 func (p *process) access(op, name string) error {
-	if op == "sync" {
+	if isSegment := strings.HasPrefix(name, "stream"); op == "sync" && !isSegment {
 		p.awaitSync()
+	} else if f := p.segmentFault.Load(); f != nil && isSegment && !p.crashed.Load() {
+		if err := (*f)(op); err != nil {
+			return err
+		}
 	}
 	if f := p.beforeWrite.Load(); f != nil && op == "write" && strings.HasPrefix(name, "log/") && !p.crashed.Load() {
 		(*f)()
@@ -176,7 +186,7 @@ func (p *process) run() {
 	if err == nil {
 		p.ready.Store(true)
 		p.sim.note("%s is ready", p.name)
-		p.sim.clients.connect(p)
+		p.sim.workload.connect(p)
 		<-p.ctx.Done()
 	} else {
 		p.failed(err)
@@ -208,9 +218,15 @@ func (p *process) open() (err error) {
 	if err = p.applyClockStep(); err != nil {
 		return err
 	}
+	segments, err := persistence.OpenStreams(p.disk.files, false, logger)
+	if err != nil {
+		return err
+	}
+	p.stores = stream.NewStores(stream.Options{Directory: segments, FlushBytes: p.sim.flushBytes, Logger: logger,
+		OnBlocked: func(blocked bool) { p.broker.SetStreamsBlocked(blocked) }})
 	p.member, err = cluster.Open(cluster.Options{Name: p.name, Address: p.address,
 		Listener: &p.sockets, Dial: p.sockets.dial, Seeds: p.sim.seeds(),
-		Secret: []byte("secret"), Store: store, FS: p.disk.files, Logger: logger,
+		Secret: []byte("secret"), Store: store, FS: p.disk.files, Streams: p.stores, Logger: logger,
 		OnWaiting: func(string) {}, OnFailure: p.failed})
 	if err != nil {
 		return err
@@ -220,7 +236,8 @@ func (p *process) open() (err error) {
 	}
 	log := &brokerLog{}
 	p.broker, err = broker.Open(broker.Options{Log: log, Meta: brokerMeta{store},
-		Cluster: p.member, MetadataLog: p.member, Bootstrap: p.member.Bootstraps(),
+		Streams: p.stores, StreamCluster: p.member,
+		Cluster: placer{p.member}, MetadataLog: p.member, Bootstrap: p.member.Bootstraps(),
 		Clock: p.machine, Rand: rand.Reader, Logger: logger, NodeName: p.name,
 		LoopbackUsers: []string{}, OnError: p.failed})
 	if err != nil {
@@ -260,6 +277,9 @@ func (p *process) release() {
 	}
 	if p.broker != nil {
 		p.broker.Close()
+	}
+	if p.stores != nil {
+		p.stores.Close()
 	}
 	if p.log != nil {
 		_ = p.log.Close() // fails after a crash
@@ -343,6 +363,9 @@ func (l nodeLog) Handle(_ context.Context, r slog.Record) error {
 	})
 	if !strings.Contains(r.Message, " connection <") && r.Message != "gossip" { // clients and gossip report every fault
 		l.p.sim.note("%s logs: %s", l.p.name, text)
+	}
+	if strings.Contains(r.Message, "corrupt") && strings.Contains(r.Message, "stream") && !l.p.damaged.Load() {
+		l.p.sim.violation("%s reports intact data as corrupt: %s", l.p.name, text)
 	}
 	// The repair is meant for data of earlier versions, and must not hide a new fault.
 	if repaired && !l.p.sim.states.mayDiffer(id) {

@@ -23,7 +23,7 @@ type operation struct {
 	destroys bool
 }
 
-func operations() []operation {
+func (*clients) operations() []operation {
 	return []operation{
 		{"add or remove a replica", (*simulation).toggleReplica, false},
 		{"remove and add replicas", (*simulation).cycleReplicas, false},
@@ -73,6 +73,9 @@ func (s *simulation) onQueue(what, queue string, f func(ctx context.Context, p *
 
 func (s *simulation) addMember(queue string, m *machine) bool {
 	return s.onQueue("add_member "+queue+" "+m.name, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
+		if streamArguments(queue) != nil {
+			return p.broker.AddStreamReplica(ctx, q, m.name)
+		}
 		return p.broker.AddReplica(ctx, q, m.name)
 	})
 }
@@ -88,8 +91,6 @@ func (s *simulation) deleteMember(queue string, m *machine) bool {
 		})
 }
 
-func quorumQueues() []string { return []string{quorumQueue, smallQueue, deadLetters} }
-
 // toggle removes the replica of a queue from m, or adds one if there is none.
 func (s *simulation) toggle(queue string, m *machine) {
 	if s.hosts(m, queue) {
@@ -99,12 +100,12 @@ func (s *simulation) toggle(queue string, m *machine) {
 	}
 }
 
-func (s *simulation) toggleReplica(m *machine) { s.toggle(pick(s, quorumQueues()), m) }
+func (s *simulation) toggleReplica(m *machine) { s.toggle(pick(s, s.queues.resizable), m) }
 
-// cycleReplicas changes the members of all quorum queues at the same time, and changes them back.
+// cycleReplicas changes the members of all resizable queues at the same time, and changes them back.
 func (s *simulation) cycleReplicas(m *machine) {
 	var commands sync.WaitGroup
-	for _, queue := range quorumQueues() {
+	for _, queue := range s.queues.resizable {
 		commands.Go(func() {
 			s.toggle(queue, m)
 			pause(s.upTo(500 * time.Millisecond))
@@ -115,27 +116,27 @@ func (s *simulation) cycleReplicas(m *machine) {
 }
 
 func (s *simulation) grow(m *machine) {
-	for _, queue := range quorumQueues() {
+	for _, queue := range s.queues.resizable {
 		s.addMember(queue, m)
 	}
 }
 
 func (s *simulation) shrink(m *machine) {
-	for _, queue := range quorumQueues() {
+	for _, queue := range s.queues.resizable {
 		s.deleteMember(queue, m)
 	}
 	s.restart(m)
 }
 
-// move moves a replica of smallQueue to m, and restarts the node that had it. A slow disk stands
+// move moves a replica of the small queue to m, and restarts the node that had it. A slow disk stands
 // for a long backlog to copy.
 func (s *simulation) move(m *machine) {
 	if s.random(2) == 0 {
 		s.slowDisk(m, 4*time.Second)
 	}
 	for _, from := range s.machines {
-		if from != m && s.hosts(from, smallQueue) && s.addMember(smallQueue, m) {
-			s.deleteMember(smallQueue, from)
+		if from != m && s.hosts(from, s.queues.small) && s.addMember(s.queues.small, m) {
+			s.deleteMember(s.queues.small, from)
 			s.restart(from)
 			return
 		}
@@ -145,7 +146,7 @@ func (s *simulation) move(m *machine) {
 // moveQueue moves a queue with a single copy to m. Meanwhile it may cancel the move, restart a node,
 // or keep m down until the source gives up.
 func (s *simulation) moveQueue(m *machine) {
-	queue := pick(s, []string{classicQueue, smallQueue})
+	queue := pick(s, s.queues.movable)
 	if s.random(2) == 0 {
 		s.slowDisk(m, 4*time.Second)
 	}
@@ -234,6 +235,9 @@ func (s *simulation) changePolicy(m *machine) {
 }
 
 func (s *simulation) arguments(queue string) amqp091.Table {
+	if args := streamArguments(queue); args != nil {
+		return args
+	}
 	args := amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetters}
 	switch queue {
 	case deadLetters:
@@ -275,7 +279,7 @@ func (s *simulation) declareMissing() (complete bool) {
 		return false
 	}
 	p := pick(s, nodes)
-	for _, queue := range slices.Backward(allQueues()) {
+	for _, queue := range slices.Backward(s.queues.all) {
 		q, known := p.broker.Queue("/", queue)
 		s.clients.record(func() { known = known && s.clients.declared[q.ID] != "" })
 		if !known && !s.declare(p, queue) {
@@ -301,7 +305,7 @@ func (s *simulation) declareLate(m *machine) {
 }
 
 func (s *simulation) redeclare(m *machine) {
-	p, queue := m.running(), pick(s, workQueues())
+	p, queue := m.running(), pick(s, s.queues.work)
 	if p == nil {
 		return
 	}
@@ -388,6 +392,7 @@ func (s *simulation) takeDown(m *machine) (only []uint64, ok bool) {
 	}
 	m.keepOff(true)
 	m.crash()
+	s.clients.record(func() { s.clients.rewound = append(s.clients.rewound, only...) })
 	if s.random(2) == 0 {
 		s.crashSoon(pick(s, s.others(m)))
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 )
 
-var keepGoing = flag.Bool("keep-going", false, "in TestOperations, run the remaining seeds after a failure")
+var keepGoing = flag.Bool("keep-going", false, "in TestOperations and TestStreams, run the remaining seeds after a failure")
 
 // TestOperations operates a cluster of whole nodes in virtual time: broker, metadata Raft group,
 // inter-node connections and AMQP, on disks and a network in memory. Each seed chooses some
@@ -30,7 +30,10 @@ var keepGoing = flag.Bool("keep-going", false, "in TestOperations, run the remai
 //
 // A seed fixes the distribution of events but not the goroutine schedule, so a failure may need
 // several runs to repeat. Read its trace first.
-func TestOperations(t *testing.T) {
+func TestOperations(t *testing.T) { runSeeds(t, newSimulation) }
+
+// runSeeds runs the simulation that create returns for each seed.
+func runSeeds(t *testing.T, create func(seed uint64) *simulation) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	const parallel = 2
 	from, count := quorum.Seeds()
@@ -42,7 +45,7 @@ func TestOperations(t *testing.T) {
 			for seed := from + i; seed < from+count && (*keepGoing || !failed.Load()); seed += parallel {
 				var s *simulation
 				synctest.Test(t, func(*testing.T) {
-					s = newSimulation(seed)
+					s = create(seed)
 					s.run(&formed)
 				})
 				if s.failed() {
@@ -50,11 +53,32 @@ func TestOperations(t *testing.T) {
 					t.Errorf("seed %d:\n%s\ntrace:\n%s", seed, strings.Join(s.violations, "\n"),
 						strings.Join(s.trace, "\n"))
 				} else if seed < from+3 {
-					t.Logf("seed %d: %s", seed, s.clients.summary())
+					t.Logf("seed %d: %s", seed, s.workload.summary())
 				}
 			}
 		})
 	}
+}
+
+// workload is the part in which the simulations of queues and of streams differ.
+type workload interface {
+	// connect starts the applications of a node that has become ready.
+	connect(p *process)
+	operations() []operation
+	// observe checks the invariants of a running node.
+	observe(p *process)
+	// checks returns what must hold once the cluster has recovered and confirms publishes.
+	checks() []check
+	summary() string
+}
+
+// queueNames are the queues of a workload, by what the operator does with them.
+type queueNames struct {
+	all       []string // in reverse order of declaration
+	work      []string // those that clients publish to and that the operator redeclares
+	resizable []string // those whose replicas the operator adds and removes
+	movable   []string // those that begin with a single copy
+	small     string   // the resizable one that begins with one replica
 }
 
 // simulation is one cluster with its operator and its clients.
@@ -62,6 +86,8 @@ type simulation struct {
 	machines  []*machine
 	network   *transporttest.Net
 	bandwidth sync.Map // bytes per second, by route; no entry means unlimited
+	workload  workload
+	queues    queueNames
 	clients   clients
 	states    states
 	tasks     sync.WaitGroup // all goroutines of the simulation; run waits for them
@@ -69,6 +95,8 @@ type simulation struct {
 	starts    atomic.Uint64
 	replacing atomic.Bool // a node with an empty disk may be refused
 	plan      *rand.Rand  // chooses the operations; used only by run, so that a seed always has the same ones
+
+	flushBytes int // stream.Options.FlushBytes
 
 	mu         sync.Mutex // guards the fields below; taken last
 	rng        *rand.Rand
@@ -81,6 +109,9 @@ type simulation struct {
 func newSimulation(seed uint64) *simulation {
 	s := &simulation{plan: rand.New(rand.NewPCG(seed, 1)), rng: rand.New(rand.NewPCG(seed, 2))}
 	s.clients = clients{sim: s, declared: map[uint64]string{}, deleted: map[uint64]bool{}, restoredAt: map[uint64]int{}}
+	s.workload, s.queues = &s.clients, queueNames{all: allQueues(), work: workQueues(),
+		resizable: []string{quorumQueue, smallQueue, deadLetters}, movable: []string{classicQueue, smallQueue},
+		small: smallQueue}
 	s.states = states{sim: s, seen: map[position]state{}, small: map[uint64]bool{}, moved: map[uint64]bool{}}
 	latency := time.Duration(max(0, s.plan.IntN(4)-1)) * time.Millisecond
 	s.network = transporttest.New(func() time.Duration { return latency })
@@ -144,7 +175,7 @@ func (s *simulation) finish() {
 
 // step runs one operation, often with a fault and a crash. Faults may last into the next step.
 func (s *simulation) step() {
-	all := operations()
+	all := s.workload.operations()
 	op, m := all[s.plan.IntN(len(all))], s.machines[s.plan.IntN(len(s.machines))]
 	faulty, crashes := s.plan.IntN(2) == 0, s.plan.IntN(3) > 0
 	s.declareMissing()
@@ -160,7 +191,7 @@ func (s *simulation) step() {
 	for range 4 {
 		pause(s.upTo(time.Second))
 		for _, p := range s.running() {
-			s.states.observe(p)
+			s.workload.observe(p)
 		}
 	}
 }
