@@ -101,7 +101,9 @@ func (s *Store) takeChunks() []*bufferedChunk {
 	if n == 0 || !s.forced && size < s.stores.opt.FlushBytes {
 		return nil
 	}
-	if n > 1 && !s.forced && !s.chunks[n-1].closed { // full chunks keep the chunk table small
+	// Full chunks keep the chunk table small. What stays must not be due, because nothing else may
+	// schedule a flush while publishers wait for one.
+	if last := s.chunks[n-1]; !s.forced && !last.closed && cap(last.Data) < s.stores.opt.FlushBytes {
 		n--
 	}
 	s.chunks[n-1].closed = true

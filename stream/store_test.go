@@ -234,6 +234,22 @@ func TestMemoryBudget(t *testing.T) {
 	})
 }
 
+// TestFlushLeavesNothingDue checks that a flush includes the open chunk if that alone is a backlog.
+// Publishers wait meanwhile, so no later commit would schedule it.
+func TestFlushLeavesNothingDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t, persistence.NewMemoryFS(), 1000)
+		s := n.open(1)
+		s.SetLimits(stream.Limits{SegmentBytes: 100})
+		_ = s.Append(batchAt(0, 10, 200))
+		_ = s.Append(batchAt(10, 10, 8000))
+		s.Commit(20)
+		if synctest.Wait(); n.Backlogged() {
+			t.Fatalf("%+v", s.Status())
+		}
+	})
+}
+
 // TestFailingFlushRaisesAlarm checks that publishers do not wait forever for a flush that fails, and
 // that the flush is retried.
 func TestFailingFlushRaisesAlarm(t *testing.T) {
