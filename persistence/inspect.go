@@ -53,7 +53,7 @@ func inspectStreams(fsys FS) error {
 	return nil
 }
 
-// readOnly wraps an FS so that it ignores removals and truncations.
+// readOnly wraps an FS so that it ignores removals, truncations and syncs.
 type readOnly struct{ FS }
 
 type readOnlyFile struct{ File }
@@ -61,6 +61,7 @@ type readOnlyFile struct{ File }
 func (readOnly) Remove(string) error      { return nil }
 func (readOnly) SyncDir(string) error     { return nil }
 func (readOnlyFile) Truncate(int64) error { return nil }
+func (readOnlyFile) Datasync() error      { return nil }
 
 func (r readOnly) OpenFile(name string, create bool) (File, error) {
 	f, err := r.FS.OpenFile(name, create)

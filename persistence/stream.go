@@ -41,6 +41,11 @@ func OpenStreams(fsys FS, salvage bool, logger *slog.Logger) (*Streams, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", streamDir, err)
 	}
+	if len(names) > 0 { // a process that was killed may not have synced the name of a new file
+		if err := fsys.SyncDir(streamDir); err != nil {
+			return nil, fmt.Errorf("sync %s: %w", streamDir, err)
+		}
+	}
 	s := &Streams{fs: fsys, salvage: salvage, logger: logger, unopened: map[uint64][]uint64{}}
 	for _, name := range names { // sorted, so each stream's files are in order
 		if id, first, ok := parseStreamName(name); ok {

@@ -118,6 +118,9 @@ func (s *Stream) write(f *streamFile, fill func(put func([]byte) error) error) (
 	s.failed = f
 	created := f.size == 0
 	file, err := s.streams.fs.OpenFile(streamName(s.id, f.first), created)
+	if !created && errors.Is(err, fs.ErrNotExist) {
+		s.abandon(f)
+	}
 	if err != nil {
 		return err
 	}
@@ -138,6 +141,14 @@ func (s *Stream) write(f *streamFile, fill func(put func([]byte) error) error) (
 		s.failed = nil
 	}
 	return err
+}
+
+// abandon makes the next append start a new file, because something else has deleted f. Readers
+// report its messages as corrupt.
+func (s *Stream) abandon(f *streamFile) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed, f.sealed, f.chunks = nil, true, nil
 }
 
 // seal ends a file with its chunk table.

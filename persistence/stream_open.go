@@ -138,7 +138,8 @@ func (s *Stream) scanChunks(f *streamFile, file File, size int64) (lastAppend in
 }
 
 // truncateTornAppend verifies the chunks of the last append, any of which a crash may have torn,
-// and truncates the file at the first corrupt one. It deletes a file that has no chunks left.
+// and truncates the file at the first corrupt one. It deletes a file that has no chunks left, and
+// syncs any other: a process that was killed may have left that append in the page cache.
 func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) error {
 	var buf []byte
 	n := len(f.chunks)
@@ -158,10 +159,14 @@ func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) 
 	if len(f.chunks) == 0 {
 		return s.streams.removeNow([]string{streamName(s.id, f.first)})
 	}
-	if size, err := file.Size(); err != nil || size == f.size {
+	size, err := file.Size()
+	if err == nil && size != f.size {
+		err = file.Truncate(f.size)
+	}
+	if err != nil {
 		return err
 	}
-	return file.Truncate(f.size)
+	return file.Datasync()
 }
 
 // add records a chunk at the end of the file.

@@ -272,6 +272,7 @@ func TestStreamFailedAppend(t *testing.T) {
 			if err := x.append(10, 100, begin); err != nil {
 				x.mustAppend(10, 100, begin)
 			}
+			x.fs.SetFault(nil)
 			x.check(x.s, 1)
 			x.check(x.open(), 1)
 		}
@@ -300,6 +301,45 @@ func TestStreamAppendAfterFailure(t *testing.T) {
 			x.mustAppend(10, 100, true)
 			x.check(x.open(), 16)
 		})
+	}
+}
+
+// Appends must not fail forever after something else has deleted the newest file.
+func TestStreamAppendAfterFileIsDeleted(t *testing.T) {
+	for _, begin := range []bool{false, true} {
+		x := newStreamTest(t)
+		x.mustAppend(10, 100, true)
+		if err := x.fs.Remove(streamName(7, 1)); err != nil {
+			t.Fatal(err)
+		}
+		if x.append(10, 100, begin) == nil {
+			t.Fatal("the missing file is not reported")
+		}
+		x.mustAppend(10, 100, begin)
+		if _, err := x.s.Read(0, new([]byte)); !stream.IsCorrupt(err) {
+			t.Fatalf("reading the missing file: %v", err)
+		}
+		x.check(x.open(), 11)
+	}
+}
+
+// A process that is killed leaves its last append in the page cache. The next one releases those
+// messages in the log, so they must survive a power cut from then on.
+func TestStreamOpenSyncsLastAppend(t *testing.T) {
+	x := newStreamTest(t)
+	x.mustAppend(10, 100, true)
+	written, running := make([]byte, x.s.last().size), NewMemoryFS()
+	from, _ := x.fs.OpenFile(streamName(7, 1), false)
+	to, _ := running.OpenFile(streamName(7, 1), true)
+	_, _ = from.ReadAt(written, 0)
+	_, _ = to.WriteAt(written, 0)
+	x.fs = running
+	x.open()
+	for seed := range uint64(20) {
+		x.fs = running.Crash(rand.New(rand.NewPCG(seed, 0)))
+		if _, next := fileStarts(x.open()); next != x.next {
+			t.Fatalf("seed %d: the stream ends at %d", seed, next)
+		}
 	}
 }
 
