@@ -8,7 +8,7 @@ SEED ?= 0
 RATE ?= 300
 NODES ?= 3
 SEEDS ?= 1000
-SIM ?= PowerCuts|TestOperations
+SIM ?= PowerCuts|TestOperations|TestStreams
 AGAINST ?= bb65c89
 ROUNDS ?= 3
 SCALE ?= 1
@@ -87,8 +87,9 @@ faults: ## an hour of faults and operator commands on a cluster under load (FOR,
 sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 	$(TEST) -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)
 
-quick-sim: ## 200 seeds of both simulations, and the quick mutants
-	$(TEST) -count=1 -timeout 10m -run '$(SIM)' ./cluster/quorum -seeds=200
+quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, and the quick mutants
+	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200
+	$(TEST) -count=1 -timeout 10m -run TestStreams ./cluster/quorum -seeds=60
 	$(SUITE) -timeout 10m ./mutants
 
 mutants: ## mutation tests: break each safety rule of the cluster and check that a test fails

@@ -2,6 +2,7 @@ package quorum_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -199,7 +200,8 @@ func (ss *streams) observe(p *process) {
 func (ss *streams) checks() []check {
 	return []check{
 		{"flushed messages are not released", ss.unreleased},
-		{"replicas differ", ss.differences},
+		// A follower may have applied the last message only after the first flush.
+		{"replicas differ", func() string { return cmp.Or(ss.unreleased(), ss.differences()) }},
 		{"segment files differ", ss.differentCopies},
 		{"a stream has lost data", ss.incomplete},
 		{"the message store fails its audit", ss.audit},
