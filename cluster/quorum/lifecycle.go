@@ -77,6 +77,9 @@ func (r *replica) resume(rec *recovery) error {
 	if rec.trailerPos == 0 {
 		return errors.New("the message store has messages of the queue, but no Raft state for its replica")
 	}
+	if r.stream != nil {
+		r.stream.copiedStart = rec.trailer.copiedStart
+	}
 	conf, replayed, err := rec.members(rec.trailer.conf, rec.commit)
 	if err != nil {
 		return err
@@ -117,7 +120,7 @@ func (r *replica) remove() (pos uint64) {
 	r.endLeadership(r.lead)
 	r.last.pos = r.writeTombstone()
 	if r.stream != nil {
-		r.n.opts.Streams.Delete(r.id, r.stream.name)
+		r.stream.deleteStore(r.last.pos)
 	}
 	return r.last.pos
 }

@@ -109,8 +109,12 @@ func (r *replica) finishEntry(a *persistence.Append, u *unappliedEntry, e *pb.En
 
 // newTrailer returns a trailer with the replica's current Raft state.
 func (r *replica) newTrailer(kind trailerKind, w watermarks) trailer {
-	return trailer{kind: kind, replica: r.self, index: r.last.index, term: r.last.term,
+	t := trailer{kind: kind, replica: r.self, index: r.last.index, term: r.last.term,
 		hardState: r.hard, conf: r.confBytes, watermarks: w}
+	if r.stream != nil {
+		t.copiedStart = r.stream.copiedStart
+	}
+	return t
 }
 
 // appendTrailer adds t to a, and returns its position relative to the append.

@@ -17,8 +17,8 @@ import (
 // Consumer offsets, producer sequences and the start offset are state records, which entries store
 // and settle like the messages of a queue; see queue.StreamStateBase.
 
-// streamReplica is the part of a replica that only a stream has. replica.mu guards store, limits and
-// behind.
+// streamReplica is the part of a replica that only a stream has. r and name are immutable, and
+// replica.mu guards the other fields.
 type streamReplica struct {
 	r      *replica
 	name   stream.Name
@@ -26,6 +26,9 @@ type streamReplica struct {
 	store  *stream.Store // nil until start; it does not change afterwards
 	// behind is set from the start of a catch-up until the replica applies an entry again.
 	behind bool
+	// copiedStart is the highest start offset that a catch-up has received. The applied state may not
+	// have it yet, so every trailer stores it.
+	copiedStart uint64
 	// throttled is set while the replica waits for stream.Stores.AfterBacklog.
 	throttled bool
 	// snapshotTicks counts down from when the replica last served a follower that catches up.
@@ -70,9 +73,29 @@ func (s *streamReplica) open() {
 	s.updateServing()
 }
 
+// deleteStore deletes the segment files once the tombstone at pos is durable. After a crash before
+// that, the replica starts again and needs them. r.mu must be held.
+func (s *streamReplica) deleteStore(pos uint64) {
+	if s.store == nil {
+		s.r.n.opts.Streams.Delete(s.r.id, s.name)
+		return
+	}
+	s.updateServing()
+	if deletion := (storeDeletion{s.store}); s.r.n.log.Notify(pos, deletion) {
+		deletion.OnDurable(pos)
+	}
+}
+
+// storeDeletion deletes a Store. That has no effect if a successor on this node has replaced it.
+type storeDeletion struct{ store *stream.Store }
+
+// OnDurable is called by the message store.
+func (d storeDeletion) OnDurable(uint64) { d.store.Delete() }
+
 // recoveredStart trims the Store to the applied start offset. It returns the highest start offset in
 // the Raft log: the stored commit index may lag behind a start offset that was already applied.
 func (s *streamReplica) recoveredStart() (start uint64, known bool) {
+	start, known = s.copiedStart, s.copiedStart > 0
 	note := func(attr []byte) {
 		if offset, ok := queue.StreamStart(attr); ok {
 			start, known = max(start, offset), true

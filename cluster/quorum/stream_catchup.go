@@ -74,7 +74,12 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 		if err != nil {
 			return copied, err
 		}
-		store.Trim(start)
+		if start > store.Status().Start {
+			if err := r.storeCopiedStart(start); err != nil {
+				return copied, err
+			}
+			store.Trim(start)
+		}
 		if err = store.AppendPage(p); errors.Is(err, stream.ErrDiverged) {
 			r.withRaft(func() { r.stream.markCorrupt(err) })
 		}
@@ -94,6 +99,34 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 	}
 	return copied, nil
 }
+
+// storeCopiedStart makes the leader's start offset durable before the Store deletes the files below
+// it. After a crash, recovery would otherwise report those files as missing.
+func (r *replica) storeCopiedStart(start uint64) error {
+	r.mu.Lock()
+	r.catchPanic(func() {
+		r.stream.copiedStart = max(r.stream.copiedStart, start)
+		r.writeState()
+	})
+	pos, err := r.last.pos, r.stopErr
+	r.mu.Unlock()
+	durable := make(durableSignal)
+	if err != nil || r.n.log.Notify(pos, durable) {
+		return err
+	}
+	select {
+	case <-durable:
+		return nil
+	case <-r.n.stop:
+		return errUndeliverable
+	}
+}
+
+// durableSignal is closed when the message store has fsynced a position.
+type durableSignal chan struct{}
+
+// OnDurable is called by the message store.
+func (c durableSignal) OnDurable(uint64) { close(c) }
 
 // fetchPage requests the messages from offset on. The page ends after offset.
 func (r *replica) fetchPage(from, offset uint64) (start uint64, p stream.Page, err error) {

@@ -1,7 +1,9 @@
 package quorum_test
 
 import (
+	"bytes"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -177,7 +179,8 @@ func (s *simulation) failSegmentWrites(m *machine) {
 func (m *machine) setSegmentErrors(on bool, oneIn int) {
 	if m.segmentFault.Store(nil); on {
 		m.segmentFault.Store(new(func(op string) error {
-			if (op == "create" || op == "write" || op == "sync") && m.sim.random(oneIn) == 0 {
+			if (op == "create" || op == "write" || op == "sync") && m.sim.random(oneIn) == 0 &&
+				!bytes.Contains(debug.Stack(), []byte("persistence/stream_open.go")) { // that would stop the node
 				return syscall.EIO
 			}
 			return nil

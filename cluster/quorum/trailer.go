@@ -26,6 +26,9 @@ type trailer struct {
 	// watermarks are those before the entry. If a trailer stored the values current at the time of
 	// writing, a restart could reuse sequence numbers.
 	watermarks
+	// copiedStart is streamReplica.copiedStart. It is stored only if it is not 0, so the trailers of
+	// queues have the format that earlier releases read.
+	copiedStart uint64
 }
 
 // hardState is Raft's term, vote and commit index. The term and vote must be fsynced before the
@@ -49,7 +52,11 @@ func (t *trailer) append(b []byte) []byte {
 		t.vote, t.commit, t.newMetadataIndex} {
 		b = binary.AppendUvarint(b, v)
 	}
-	return t.watermarks.append(t.batchID.append(codec.AppendBytes(codec.AppendBytes(b, t.conf), t.change)))
+	b = t.watermarks.append(t.batchID.append(codec.AppendBytes(codec.AppendBytes(b, t.conf), t.change)))
+	if t.copiedStart > 0 {
+		b = binary.AppendUvarint(b, t.copiedStart)
+	}
+	return b
 }
 
 // parseTrailer decodes a trailer. Its conf and change alias b.
@@ -61,6 +68,9 @@ func parseTrailer(b []byte) (t trailer, err error) {
 		*v = r.Uvarint()
 	}
 	t.conf, t.change, t.batchID, t.watermarks = r.Bytes(), r.Bytes(), r.batchID(), r.watermarks()
+	if r.More() {
+		t.copiedStart = r.Uvarint()
+	}
 	return t, r.err()
 }
 
