@@ -7,6 +7,9 @@ var powerCuts = test{pkg: "cluster/quorum", run: "TestPowerCuts", arguments: []s
 // violation.
 var operations = test{pkg: "cluster/quorum", run: "TestOperations", arguments: []string{"-seeds=1000"}}
 
+// streams is operations for streams.
+var streams = test{pkg: "cluster/quorum", run: "TestStreams", arguments: []string{"-seeds=100"}}
+
 // rule selects a test of one safety rule in cluster/quorum.
 func rule(name string) test { return test{pkg: "cluster/quorum", run: name} }
 
@@ -126,4 +129,45 @@ var mutants = []mutant{
 	{"a resent frame is delivered twice", "cluster/transport/read.go",
 		`if seq <= c.session.received.Load() {`,
 		`if false {`, test{pkg: "cluster/transport", run: "TestSim", arguments: []string{"-seeds=200"}}},
+
+	// The invariants of replicated streams.
+	{"a duplicate batch is confirmed before the original is committed", "queue/stream_session.go",
+		`case !q.logged || q.opt.Log.Notify(pos, op):`,
+		`case !q.logged || base == 0 || q.opt.Log.Notify(pos, op):`, rule("TestIsolatedStreamLeaderRevealsNoBatch")},
+	{"a stream's leader shows uncommitted messages to readers", "queue/stream.go",
+		`r.Time, true, true
+	if q.opt.Replicated {`,
+		`r.Time, true, true
+	if q.opt.Replicated {
+		_ = s.store.Append(r)
+		s.store.Commit(s.end)`, rule("TestIsolatedStreamLeaderRevealsNoBatch")},
+	{"a stream's replica releases records that it has not flushed", "cluster/quorum/stream.go",
+		`s.store.Commit(s.r.state.nextSeq - 1)`,
+		`s.store.Commit(s.r.state.nextSeq - 1)
+	s.release(s.r.state.nextSeq - 1)`, rule("TestStreamSurvivesBlackouts")},
+	{"a flush does not sync the segment file", "persistence/stream_append.go",
+		`err = file.Datasync()`,
+		``, rule("TestStreamSurvivesBlackouts")},
+	{"a stream's snapshot is installed before its messages are flushed", "cluster/quorum/stream_catchup.go",
+		`	if err := store.Flush(); err != nil {
+		return copied, err`,
+		`	if err := store.Flush(); err != nil {
+		return copied, nil`, rule("TestStreamSnapshotWaitsForSegments")},
+	{"a producer's sequence and its batch are in different entries", "queue/stream_state.go",
+		`a := w.append()`,
+		`a := q.opt.Log.Begin()
+		defer a.Commit()`, rule("TestBatchAndSequenceShareAnEntry")},
+	{"a stream's leader answers a query without committing an entry", "queue/stream_session.go",
+		`c.q.forceAppend(w)`,
+		``, rule("TestIsolatedStreamLeaderAnswersNoQuery")},
+	{"a new leader forgets the sequences of producers", "queue/stream_state.go",
+		`case index >= StreamStateBase:`,
+		`case r.kind == stateProducer:
+		case index >= StreamStateBase:`, streams},
+	{"a catch-up deletes segment files before it has stored the start offset", "cluster/quorum/stream_catchup.go",
+		`r.stream.copiedStart = max(r.stream.copiedStart, start)`,
+		``, rule("TestCatchUpIsInterruptedAfterRetention")},
+	{"a removed replica deletes its segment files before its tombstone is durable", "cluster/quorum/stream.go",
+		`s.r.n.log.Notify(pos, deletion) {`,
+		`true {`, rule("TestRemovedStreamReplicaKeepsFilesUntilTombstone")},
 }
