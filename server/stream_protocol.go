@@ -83,6 +83,7 @@ type streamServer struct {
 
 	mu        sync.Mutex        // guards the fields below
 	listeners []*streamListener // one for each of Options.Stream.Listeners; nil while it is not open
+	bound     []string          // the address that each listener last had, so that a free port is picked only once
 	enabled   bool
 	closed    bool // the node is shutting down
 }
@@ -105,6 +106,7 @@ func (s *Server) bindStream(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.listeners, t.enabled = make([]*streamListener, len(o.Listeners)), !o.Disabled
+	t.bound = make([]string, len(o.Listeners))
 	t.certs.opt, t.certs.logger = s.opt.streamTLS(), s.opt.Logger
 	if t.enabled {
 		for _, err := range s.openStreamListeners(ctx) {
@@ -142,8 +144,11 @@ func (s *Server) openStreamListeners(ctx context.Context) (errs []error) {
 	for n, config := range o.Listeners {
 		if t.listeners[n] == nil {
 			var err error
+			config.Addr = cmp.Or(t.bound[n], config.Addr)
 			if t.listeners[n], err = s.openStreamListener(ctx, config); err != nil {
 				errs = append(errs, err)
+			} else {
+				t.bound[n] = t.listeners[n].Addr().String()
 			}
 		}
 	}
@@ -182,9 +187,7 @@ func (s *Server) advertisedStreamAddress(secure bool) streamproto.Address {
 			continue
 		}
 		configured = cmp.Or(configured, config.Addr)
-		if l := s.stream.listeners[n]; l != nil {
-			bound = cmp.Or(bound, l.Addr().String())
-		}
+		bound = cmp.Or(bound, s.stream.bound[n])
 	}
 	ip, service, _ := net.SplitHostPort(cmp.Or(bound, configured)) // an invalid address fails to open
 	port, _ := strconv.Atoi(service)
