@@ -102,6 +102,7 @@ func startNode(t testing.TB, o server.Options) *server.Server {
 	t.Helper()
 	// Tests need no delay against password guessing.
 	o.HTTP, o.Protocol.SilentClose = "127.0.0.1:0", time.Millisecond
+	o.Stream.Listeners = []server.Listener{{Addr: "127.0.0.1:0"}}
 	s, err := server.Start(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,296 @@
+// Package streamtest is a minimal, synchronous client of the RabbitMQ stream protocol, for tests of
+// listeners, logins and permissions. It shares no code with the server's codec.
+package streamtest
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strconv"
+	"time"
+)
+
+// The keys of the commands.
+const (
+	DeclarePublisher  uint16 = 0x01
+	publish           uint16 = 0x02
+	publishConfirm    uint16 = 0x03
+	publishError      uint16 = 0x04
+	QuerySequence     uint16 = 0x05
+	subscribe         uint16 = 0x07
+	deliver           uint16 = 0x08
+	StoreOffset       uint16 = 0x0a
+	QueryOffset       uint16 = 0x0b
+	Create            uint16 = 0x0d
+	Delete            uint16 = 0x0e
+	metadata          uint16 = 0x0f
+	metadataUpdate    uint16 = 0x10
+	peerProperties    uint16 = 0x11
+	saslHandshake     uint16 = 0x12
+	saslAuthenticate  uint16 = 0x13
+	tune              uint16 = 0x14
+	open              uint16 = 0x15
+	closeKey          uint16 = 0x16
+	heartbeat         uint16 = 0x17
+	StreamStats       uint16 = 0x1c
+	CreateSuperStream uint16 = 0x1d
+	DeleteSuperStream uint16 = 0x1e
+
+	response uint16 = 0x8000
+)
+
+// Code is a response code other than OK.
+type Code uint16
+
+// Response codes.
+const (
+	codeOK               Code = 0x01
+	AuthenticationFailed Code = 0x08
+	VHostAccessRefused   Code = 0x0c
+	AccessRefused        Code = 0x10
+	NoOffset             Code = 0x13
+)
+
+// Error returns the code as the protocol's documentation writes it.
+func (c Code) Error() string { return fmt.Sprintf("response code 0x%02x", uint16(c)) }
+
+// timeout is exceeded only if the server is stuck.
+const timeout = time.Minute
+
+// Client is one connection. It is not safe for concurrent use.
+type Client struct {
+	net.Conn
+	// The server's proposals and its advertised HOST:PORT, which Open sets.
+	FrameMax, Heartbeat uint32
+	Advertised          string
+
+	published uint64 // the last publishing ID
+	pending   []frame
+}
+
+type frame struct {
+	key  uint16
+	body decoder
+}
+
+// Send writes a frame. The fields are unsigned integers, strings, byte slices and string slices. An
+// empty map of properties is uint32(0).
+func (c *Client) Send(key uint16, fields ...any) error {
+	b := appendFields(make([]byte, 4), append([]any{key, uint16(1)}, fields...)...)
+	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
+	_ = c.SetWriteDeadline(time.Now().Add(timeout)) // if this fails, so does the write
+	_, err := c.Write(b)
+	return err
+}
+
+func appendFields(b []byte, fields ...any) []byte {
+	for _, field := range fields {
+		switch v := field.(type) {
+		case string:
+			b = append(binary.BigEndian.AppendUint16(b, uint16(len(v))), v...)
+		case []byte:
+			b = append(binary.BigEndian.AppendUint32(b, uint32(len(v))), v...)
+		case []string:
+			b = binary.BigEndian.AppendUint32(b, uint32(len(v)))
+			for _, s := range v {
+				b = appendFields(b, s)
+			}
+		default:
+			var err error
+			if b, err = binary.Append(b, binary.BigEndian, v); err != nil {
+				panic(err) // the test has passed a field of another type
+			}
+		}
+	}
+	return b
+}
+
+// await returns the next frame with one of the keys, and keeps other frames for later calls. If the
+// server sends Close, the error wraps its Code.
+func (c *Client) await(keys ...uint16) (frame, error) {
+	for n := 0; ; n++ {
+		if n == len(c.pending) {
+			if err := c.readFrame(); err != nil {
+				return frame{}, err
+			}
+		}
+		f := c.pending[n]
+		for _, key := range keys {
+			if f.key == key {
+				c.pending = append(c.pending[:n], c.pending[n+1:]...)
+				return f, nil
+			}
+		}
+		if f.key == closeKey {
+			f.body.uint32()
+			code := Code(f.body.uint16())
+			return frame{}, fmt.Errorf("the server closed the connection with %w: %s", code, f.body.string())
+		}
+	}
+}
+
+func (c *Client) readFrame() error {
+	_ = c.SetReadDeadline(time.Now().Add(timeout)) // if this fails, so does the read
+	for {
+		var size uint32
+		if err := binary.Read(c, binary.BigEndian, &size); err != nil {
+			return err
+		}
+		if size < 4 || size > 1<<24 {
+			return fmt.Errorf("invalid frame size %d", size)
+		}
+		b := make(decoder, size)
+		if _, err := io.ReadFull(c, b); err != nil {
+			return err
+		}
+		if key := b.uint16(); key != heartbeat {
+			c.pending = append(c.pending, frame{key, b[2:]})
+			return nil
+		}
+	}
+}
+
+// AwaitClose reports whether the server ends the connection, with or without a Close frame.
+func (c *Client) AwaitClose() bool {
+	_, err := c.await()
+	return !errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// Call sends a request and waits for its response. The error is a Code if the server refuses it.
+func (c *Client) Call(key uint16, fields ...any) error {
+	_, err := c.call(key, fields...)
+	return err
+}
+
+func (c *Client) call(key uint16, fields ...any) (decoder, error) {
+	if err := c.Send(key, append([]any{uint32(1)}, fields...)...); err != nil {
+		return nil, err
+	}
+	f, err := c.await(key | response)
+	if err != nil {
+		return nil, err
+	}
+	if f.body.uint32(); key == metadata { // its response has no code
+		return f.body, nil
+	}
+	if code := Code(f.body.uint16()); code != codeOK {
+		return nil, code
+	}
+	return f.body, nil
+}
+
+// Authenticate logs in with PLAIN, or with EXTERNAL if user and password are empty. On an open
+// connection it renews the credentials.
+func (c *Client) Authenticate(user, password string) error {
+	if user == "" && password == "" {
+		return c.Call(saslAuthenticate, "EXTERNAL", []byte{})
+	}
+	return c.Call(saslAuthenticate, "PLAIN", []byte("\x00"+user+"\x00"+password))
+}
+
+// Open performs the handshake, and turns heartbeats off.
+func (c *Client) Open(user, password, vhost string) error {
+	err := c.Call(peerProperties, uint32(0))
+	if err == nil {
+		err = c.Call(saslHandshake)
+	}
+	if err == nil {
+		err = c.Authenticate(user, password)
+	}
+	if err != nil {
+		return err
+	}
+	f, err := c.await(tune)
+	if err != nil {
+		return err
+	}
+	c.FrameMax, c.Heartbeat = f.body.uint32(), f.body.uint32()
+	if err := c.Send(tune, c.FrameMax, uint32(0)); err != nil {
+		return err
+	}
+	d, err := c.call(open, vhost)
+	if err != nil {
+		return err
+	}
+	properties := map[string]string{}
+	for range d.uint32() {
+		key := d.string()
+		properties[key] = d.string()
+	}
+	c.Advertised = net.JoinHostPort(properties["advertised_host"], properties["advertised_port"])
+	return nil
+}
+
+// Members returns the HOST:PORT of a stream's leader and of its other replicas.
+func (c *Client) Members(stream string) (leader string, replicas []string, err error) {
+	d, err := c.call(metadata, []string{stream})
+	if err != nil {
+		return "", nil, err
+	}
+	nodes := map[uint16]string{}
+	for range d.uint32() {
+		reference := d.uint16()
+		nodes[reference] = net.JoinHostPort(d.string(), strconv.Itoa(int(d.uint32())))
+	}
+	d.uint32()
+	d.string()
+	if code := Code(d.uint16()); code != codeOK {
+		return "", nil, code
+	}
+	leader = nodes[d.uint16()]
+	for range d.uint32() {
+		replicas = append(replicas, nodes[d.uint16()])
+	}
+	return leader, replicas, nil
+}
+
+// Publish sends a message with publisher 0, which the caller has declared, and waits for its confirm.
+func (c *Client) Publish(body string) error {
+	c.published++
+	if err := c.Send(publish, uint8(0), uint32(1), c.published, []byte(body)); err != nil {
+		return err
+	}
+	f, err := c.await(publishConfirm, publishError, metadataUpdate)
+	switch {
+	case err != nil, f.key == publishConfirm:
+		return err
+	case f.key == publishError:
+		f.body.take(1 + 4 + 8)
+	}
+	return Code(f.body.uint16())
+}
+
+// Subscribe creates subscription 0 at the first offset, with credit for 100 chunks.
+func (c *Client) Subscribe(stream string) error {
+	return c.Call(subscribe, uint8(0), stream, uint16(1), uint16(100), uint32(0))
+}
+
+// Chunk waits for a delivery and returns its encoded entries. After a MetadataUpdate, the error is its
+// Code.
+func (c *Client) Chunk() (string, error) {
+	f, err := c.await(deliver, metadataUpdate)
+	switch {
+	case err != nil:
+		return "", err
+	case f.key == metadataUpdate:
+		return "", Code(f.body.uint16())
+	}
+	f.body.take(1 + 48) // the subscription and the chunk header
+	return string(f.body), nil
+}
+
+// decoder holds the unread part of a frame. It panics, and so fails the test, if the frame is too short.
+type decoder []byte
+
+func (d *decoder) take(n int) []byte {
+	b := (*d)[:n:len(*d)]
+	*d = (*d)[n:]
+	return b
+}
+
+func (d *decoder) uint16() uint16 { return binary.BigEndian.Uint16(d.take(2)) }
+func (d *decoder) uint32() uint32 { return binary.BigEndian.Uint32(d.take(4)) }
+func (d *decoder) string() string { return string(d.take(int(d.uint16()))) }
