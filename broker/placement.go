@@ -120,7 +120,9 @@ func (b *Broker) place(def *meta.Queue, a *appliedPolicies) {
 func (b *Broker) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, replicas func() map[uint64]int) {
 	p := b.placement(def, a)
 	p.ReplicaLoad = replicas
-	if p.Stream != nil && b.opt.Cluster.Upgraded() { // a node of protocol 1 cannot run the replica of a stream
+	// A node of protocol 1 cannot run the replica of a stream. Upgraded is also false while this node
+	// has not seen some member yet, but a cluster with replicated streams admits no older node.
+	if p.Stream != nil && (b.opt.Cluster.Upgraded() || b.hasReplicatedStreamsLocked()) {
 		p.Replicas = streamReplicas(def.Arguments, a.settings())
 	}
 	b.opt.Cluster.Place(def, p, leaders)

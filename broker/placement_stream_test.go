@@ -1,0 +1,32 @@
+package broker
+
+import (
+	"testing"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// placingCluster records the number of replicas that the broker asks for.
+type placingCluster struct {
+	upgradingCluster
+	replicas int
+}
+
+func (c *placingCluster) Place(_ *meta.Queue, p Placement, _ func() map[uint64]int) {
+	c.replicas = p.Replicas
+}
+
+// A node that has not seen every member does not know that the cluster is upgraded. A replicated
+// stream proves it, because the cluster then refuses older nodes.
+func TestNewStreamIsReplicatedUnlessOlderNodesMayExist(t *testing.T) {
+	c := &placingCluster{}
+	b := &Broker{opt: Options{Cluster: c}, topology: topology{meta: meta.New()}}
+	def := &meta.Queue{Name: "s", Durable: true, Arguments: evidence("x-queue-type", "stream")}
+	if b.place(def, nil); c.replicas != 0 {
+		t.Errorf("%d replicas during a rolling upgrade", c.replicas)
+	}
+	b.meta.Queues[meta.Name{Name: "other"}] = &meta.Queue{Arguments: def.Arguments, Replicas: []meta.Replica{{}}}
+	if b.place(def, nil); c.replicas != 3 {
+		t.Errorf("%d replicas beside a replicated stream", c.replicas)
+	}
+}
