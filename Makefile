@@ -141,7 +141,7 @@ release: ## build dist/ for VERSION, with release notes and a bill of materials
 	$(GO) run -C deploy/dist . -out $(CURDIR)/dist -release -version $(VERSION)
 
 clean: ## remove build output
-	rm -rf bin dist test/clients/node/node_modules test/browser/types/node_modules test/browser/axe/node_modules
+	rm -rf bin dist test/clients/node*/node_modules test/browser/types/node_modules test/browser/axe/node_modules
 
 .NOTPARALLEL:
 .PHONY: help build run cluster test lint test-race test-e2e ci setup allocs conformance oracle disks logins clients \

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the dependencies of the end-to-end tests: client libraries for other languages, a browser,
-# Wine and QEMU (Debian packages, which need root), the Node.js client and the UI checkers (npm), and
+# Wine and QEMU (Debian packages, which need root), the Node.js clients and the UI checkers (npm), and
 # the Go modules. The script skips what is already installed. If it cannot install a dependency, it
 # names the dependency and fails. Only slapd starts a service, and only if an init system is running.
 set -euo pipefail
@@ -78,7 +78,7 @@ fi
 test/prometheus.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
-for node in test/clients/node test/browser/types test/browser/axe; do
+for node in test/clients/node test/clients/node-stream test/browser/types test/browser/axe; do
 	if [ ! -e $node/node_modules/.package-lock.json ] || [ $node/package-lock.json -nt $node/node_modules/.package-lock.json ]; then
 		echo "setup: npm ci in $node"
 		npm ci --prefix $node --no-audit --no-fund --loglevel error >/dev/null || {
@@ -93,7 +93,9 @@ go mod download
 go -C test mod download
 go -C deploy/dist mod download
 # The client libraries' own test suites run in copies of their modules, so fetch their dependencies.
-go -C "$(go -C test list -m -f '{{.Dir}}' github.com/rabbitmq/amqp091-go)" mod download
+for client in amqp091-go rabbitmq-stream-go-client; do
+	go -C "$(go -C test list -m -f '{{.Dir}}' github.com/rabbitmq/$client)" mod download
+done
 watermill=$(sed -n 's/.*"\(github.com\/ThreeDotsLabs[^"]*\)".*/\1/p' test/clients/suite_test.go)
 go mod download "$watermill"
 go -C "$(go env GOMODCACHE)/$(sed 's/[A-Z]/!\L&/g' <<<"$watermill")" mod download

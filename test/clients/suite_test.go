@@ -30,12 +30,12 @@ var goSuiteSkipped = []string{ // read-only
 	"^TestNotifyClosesAllChansAfterConnectionClose$",
 }
 
-// copyGoClient copies the amqp091-go module and returns the directory of the copy.
-func copyGoClient(t *testing.T) string {
+// copyRequired copies a module that go.mod requires, and returns the directory of the copy.
+func copyRequired(t *testing.T, module string) string {
 	t.Helper()
-	source, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/rabbitmq/amqp091-go").Output()
+	source, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	if err != nil {
-		t.Fatalf("amqp091-go is not in the module cache (go mod download): %v", err)
+		t.Fatalf("%s is not in the module cache (go mod download): %v", module, err)
 	}
 	return copyModule(t, strings.TrimSpace(string(source)))
 }
@@ -48,7 +48,7 @@ func TestGoClientSuite(t *testing.T) {
 
 func runGoSuite(t *testing.T, url string) {
 	t.Helper()
-	dir := copyGoClient(t)
+	dir := copyRequired(t, "github.com/rabbitmq/amqp091-go")
 	extendWaits(t, filepath.Join(dir, "integration_test.go"))
 	runSuite(t, dir, goSuitePasses, "AMQP_URL="+url+"/", "-tags", "integration", "-skip", strings.Join(goSuiteSkipped, "|"), ".")
 }
@@ -71,7 +71,7 @@ func TestGoClientRecovery(t *testing.T) {
 	t.Parallel()
 	api := testport.Reserve(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", "127.0.0.1:" + api}})
-	dir := copyGoClient(t)
+	dir := copyRequired(t, "github.com/rabbitmq/amqp091-go")
 	replaceInFile(t, filepath.Join(dir, "recovery_test.go"), "15672", api)
 	replaceInFile(t, filepath.Join(dir, "internal", "utils", "http.go"), "15672", api)
 	run := func(name string, arguments ...string) string {
