@@ -68,7 +68,7 @@ var table = map[string]allowed{
 	"cmd/leveret/config": {ours: []string{"internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/ctl":    {ours: []string{"internal/lazyregexp", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"cmd/leveret/logs":   {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
-	"cmd/leveret/bench":  {ours: []string{"amqp/wire", "message", "exchange"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
+	"cmd/leveret/bench":  {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"deploy/dist":        {third: []string{"github.com/goreleaser/nfpm/v2"}}, // a module of its own
 	"examples/gotest":    {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
@@ -115,6 +115,7 @@ var alsoInTests = map[string][]string{
 	"server/servertest": {"server/servertest"},
 	"cmd/leveret":       {"queue", "server/servertest"},
 	"cmd/leveret/logs":  {"server/servertest"},
+	"cmd/leveret/bench": {"server", "server/servertest"},
 	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
 
 	"protocol/streamproto": {"amqp", "broker/meta", "internal/trial", "server", "server/servertest"},

@@ -42,7 +42,8 @@ func newPipedProducer(t *testing.T, l loadOptions) (*producer, *countingConn, ne
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &producer{conn: cn, tmpl: tm, limit: newLimiter(l.Rate, wallClock{}), wake: make(chan struct{}, 1)}
+	p := &producer{conn: cn, nextBatch: tm.nextBatch, batch: tm.batch,
+		limit: newLimiter(l.Rate, wallClock{}), wake: make(chan struct{}, 1)}
 	p.conn.scan.before, p.conn.scan.after = p.beforeRead, p.afterRead
 	if l.Confirm > 0 {
 		p.window = newWindow(l.Confirm)

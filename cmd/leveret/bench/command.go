@@ -15,7 +15,11 @@ const longHelp = `Measure the throughput and latency of any AMQP 0-9-1 broker, l
 Producers and consumers run until --time has passed, --messages have been
 delivered or you press Ctrl-C. Set --broker-pid to report the broker's CPU time per
 message. Results go to stdout, progress to stderr. The exit code is 1 if the broker
-rejects a request, or if a message is lost, duplicated or delivered out of order.`
+rejects a request, or if a message is lost, duplicated or delivered out of order.
+
+A rabbitmq-stream:// URI selects the RabbitMQ stream protocol. The queues are then
+streams, and every consumer of a stream receives all its messages. --confirm defaults
+to 10000, and --qos is the credit in chunks, by default 10.`
 
 const examples = `  # one producer, one consumer, persistent with confirms, ten seconds
   leveret bench --persistent --confirm 1000 --qos 1000 --time 10s
@@ -25,6 +29,8 @@ const examples = `  # one producer, one consumer, persistent with confirms, ten 
   leveret bench --exchange f --type fanout --queues 10 --auto-ack --time 5s
   # 10,000 topic bindings
   leveret bench --exchange t --type topic --bindings 10000 --routing-keys 1000 --auto-ack --time 5s
+  # the stream protocol: a super stream with three partitions and three replicas
+  leveret bench --uri rabbitmq-stream://localhost --partitions 3 --replicas 3 -x 3 -y 3 --time 10s
   # declares, connections and channels per second
   leveret bench --declares 10000 --durable yes --pipeline 100
   leveret bench --open-connections 5000 --parallel 4
@@ -56,6 +62,7 @@ func Command() *cobra.Command {
 	lengthFlags(flags, &o.Length)
 	routingFlags(flags, &o.Routing)
 	brokerFlags(flags, &o.Broker)
+	streamFlags(flags, &o.Stream)
 	modeFlags(flags, &o.Mode)
 	flags.BoolVar(&o.Output.JSON, "json", false, "print the result as JSON")
 	flags.BoolVar(&o.Output.Quiet, "quiet", false, "do not print progress every second")
@@ -133,10 +140,17 @@ func routingFlags(f *pflag.FlagSet, r *routingOptions) {
 }
 
 func brokerFlags(f *pflag.FlagSet, b *brokerOptions) {
-	f.StringVarP(&b.URI, "uri", "u", b.URI, "AMQP URI of the broker")
+	f.StringVarP(&b.URI, "uri", "u", b.URI, "URI of the broker, with the scheme amqp or rabbitmq-stream")
 	f.IntVar(&b.PID, "broker-pid", b.PID, "process ID of a local broker, to report its CPU and memory use")
 	f.IntVarP(&b.Heartbeat, "heartbeat", "b", b.Heartbeat, "heartbeat timeout in seconds; -1 uses the broker's value")
 	f.Uint32Var(&b.FrameMax, "frame-max", b.FrameMax, "frame_max in bytes; 0 uses the broker's value")
+}
+
+func streamFlags(f *pflag.FlagSet, s *streamOptions) {
+	f.IntVar(&s.BatchSize, "batch-size", 0, "stream protocol: maximum messages per Publish frame; 0 means 100")
+	f.IntVar(&s.Partitions, "partitions", 0,
+		"stream protocol: use a super stream with this many partitions, named by --exchange or else \"bench\"")
+	f.IntVar(&s.Replicas, "replicas", 0, "stream protocol: replicas of each stream; 0 uses the broker's default")
 }
 
 func modeFlags(f *pflag.FlagSet, m *modeOptions) {

@@ -32,14 +32,16 @@ var errClosed = errors.New("connection closed")
 // dialTimeout limits the TCP handshake and, separately, the AMQP handshake.
 const dialTimeout = 30 * time.Second
 
-// A conn is an AMQP client connection. Only one goroutine may read from it (scan, call, expect,
-// receive). Any goroutine may write complete frames.
+// A conn is a client connection, with AMQP 0-9-1 or the stream protocol. Only one goroutine may read
+// from it (scan, call, expect, receive). Any goroutine may write complete frames.
 type conn struct {
 	scan       *scanner
 	frameMax   uint32
 	channelMax uint16
 	heartbeat  time.Duration // 0 disables heartbeats
 	blocked    atomic.Bool   // the broker sent connection.blocked
+	isStream   bool          // the connection uses the stream protocol
+	closing    atomic.Bool   // startStreamClose was called
 
 	mu  sync.Mutex // serializes writes
 	net net.Conn
@@ -59,9 +61,13 @@ func dial(ctx context.Context, o brokerOptions, bufSize int) (*conn, error) {
 	}
 	c := newConn(nc, bufSize)
 	_ = nc.SetDeadline(time.Now().Add(dialTimeout)) // if this fails, so do the reads below
-	if err := c.handshake(t, o); err != nil {
+	handshake, protocol := c.handshake, "AMQP"
+	if c.isStream = o.usesStreamProtocol(); c.isStream {
+		handshake, protocol = c.streamHandshake, "stream protocol"
+	}
+	if err := handshake(t, o); err != nil {
 		nc.Close()
-		return nil, fmt.Errorf("AMQP handshake with %s: %w", t.address, err)
+		return nil, fmt.Errorf("%s handshake with %s: %w", protocol, t.address, err)
 	}
 	_ = nc.SetDeadline(time.Time{})
 	return c, nil
@@ -257,6 +263,9 @@ func methodID(payload []byte) uint32 {
 // startClose closes channel 1. The broker replies once it has handled everything sent before, and
 // the reading goroutine then closes the connection; see handleControlFrame.
 func (c *conn) startClose(grace time.Duration) error {
+	if c.isStream {
+		return c.startStreamClose(grace)
+	}
 	_ = c.net.SetReadDeadline(time.Now().Add(grace)) // the reader reports a timeout
 	return c.send(1, &wire.ChannelClose{ReplyCode: uint16(message.ReplySuccess), ReplyText: "done"})
 }
@@ -267,6 +276,9 @@ func (c *conn) close(grace time.Duration) error {
 	defer c.net.Close()
 	if err := c.startClose(grace); err != nil {
 		return err
+	}
+	if c.isStream {
+		return c.awaitStreamClose()
 	}
 	for {
 		if _, err := c.receive(); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/message"
+	sp "github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 
 // A consumer receives from one or more queues on one connection. Its fields are owned by the
@@ -63,7 +64,7 @@ const (
 // called.
 func newConsumer(ctx context.Context, o *options, p *plan, i int) (*consumer, error) {
 	size := consumerBuffer
-	if o.Load.Size >= largeBody {
+	if o.Load.Size >= largeBody || o.Broker.usesStreamProtocol() {
 		size = consumerBufferLarge
 	}
 	c, err := dial(ctx, o.Broker, size)
@@ -79,7 +80,15 @@ func newConsumer(ctx context.Context, o *options, p *plan, i int) (*consumer, er
 	if o.Load.ConsumerLatency > 0 && c.heartbeat > 0 {
 		co.heartbeats = time.Tick(c.heartbeat / 2)
 	}
-	if err := co.open(); err != nil {
+	switch {
+	case !c.isStream:
+		err = co.open()
+	case o.Length.Drain:
+		err = co.subscribe(p, sp.OffsetFirst)
+	default:
+		err = co.subscribe(p, sp.OffsetNext)
+	}
+	if err != nil {
 		c.net.Close()
 		return nil, err
 	}
@@ -102,6 +111,9 @@ func (c *consumer) open() error {
 
 // consume starts the deliveries. read must be running.
 func (c *consumer) consume(p *plan) error {
+	if c.conn.isStream {
+		return c.grantInitialCredit()
+	}
 	for i, q := range c.queues {
 		m := &wire.BasicConsume{Queue: p.queues[q], ConsumerTag: strconv.Itoa(i), NoAck: c.load.AutoAck,
 			NoWait: true, Arguments: p.consumerArgs}
@@ -115,6 +127,9 @@ func (c *consumer) consume(p *plan) error {
 // cancel stops the deliveries. read then closes the connection and returns within grace.
 func (c *consumer) cancel(grace time.Duration) error {
 	close(c.cancelled)
+	if c.conn.isStream {
+		return c.conn.startClose(grace)
+	}
 	_ = c.conn.net.SetReadDeadline(time.Now().Add(grace)) // read reports a timeout
 	for i := range c.queues {
 		if err := c.conn.send(1, &wire.BasicCancel{ConsumerTag: strconv.Itoa(i)}); err != nil {
@@ -156,6 +171,9 @@ func (c *consumer) afterRead() error {
 func (c *consumer) read() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.conn.isStream {
+		return c.readChunks()
+	}
 	c.pendingCancels = len(c.queues)
 	for {
 		err := c.readFastPath()

@@ -6,7 +6,8 @@
 // (topology.go). A flow (run.go) runs the producers and consumers, with one connection each. A
 // producer writes pre-encoded frames (template.go), and a consumer parses deliveries in place in
 // its read buffer (scanner.go). A meter (meter.go) samples the counters for the report (result.go).
-// The other measurements are in requests.go, relay.go and fsync.go.
+// The other measurements are in requests.go, relay.go and fsync.go. With a rabbitmq-stream:// URI, the
+// same flow uses the RabbitMQ stream protocol, whose frames the stream_*.go files encode and parse.
 //
 // Each body starts with a stamp (stamp.go) that holds a sequence number and the publish time. The
 // stamp yields the end-to-end latency, and lets the verifier (verify.go) detect lost, duplicated

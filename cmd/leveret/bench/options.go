@@ -17,13 +17,14 @@ type options struct {
 	Load    loadOptions
 	Routing routingOptions
 	Length  lengthOptions
+	Stream  streamOptions
 	Mode    modeOptions
 	Output  outputOptions
 }
 
 // brokerOptions describes how to connect to the broker and monitor it.
 type brokerOptions struct {
-	// URI is amqp://user:password@host:port/vhost.
+	// URI is amqp://user:password@host:port/vhost, or the same with the scheme rabbitmq-stream.
 	URI string
 	// PID is the broker's process ID, or 0 if unknown. The CPU time and memory of that process and
 	// its descendants are reported.
@@ -153,7 +154,7 @@ func (o *options) validate() error {
 	if names := o.Mode.modes(); len(names) > 1 {
 		return fmt.Errorf("%s cannot be combined", strings.Join(names, " and "))
 	}
-	for _, check := range []func() error{o.checkRanges, o.checkLoad, o.checkRouting, o.checkLength} {
+	for _, check := range []func() error{o.checkRanges, o.checkLoad, o.checkRouting, o.checkLength, o.checkProtocol} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -175,6 +176,9 @@ func (o *options) checkRanges() error {
 		{"--priorities", o.Load.Priorities, 0, 256},
 		{"--multi-ack", o.Load.MultiAck, 1, maxPrefetch},
 		{"--queues", o.Routing.Queues, 1, maxQueues},
+		{"--batch-size", o.Stream.BatchSize, 0, maxPrefetch},
+		{"--partitions", o.Stream.Partitions, 0, maxStreams},
+		{"--replicas", o.Stream.Replicas, 0, 255},
 		{"--heartbeat", o.Broker.Heartbeat, -1, 1<<16 - 1},
 		{"--broker-pid", o.Broker.PID, 0, 1 << 30},
 		{"--declares", o.Mode.Declares, 0, maxQueues},

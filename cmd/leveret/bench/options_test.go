@@ -29,6 +29,7 @@ func TestParseURI(t *testing.T) {
 		want target
 	}{
 		{"amqp://h", target{"h:5672", "guest", "guest", "/"}},
+		{"rabbitmq-stream://h", target{"h:5552", "guest", "guest", "/"}},
 		{"amqp://h:1/", target{"h:1", "guest", "guest", "/"}},
 		{"amqp://u:p%40@[::1]:1/%2f", target{"[::1]:1", "u", "p@", "/"}},
 		{"amqp://u:p@h:1/a%2Fb", target{"h:1", "u", "p", "a/b"}},

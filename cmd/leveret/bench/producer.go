@@ -15,12 +15,15 @@ import (
 //
 // With confirms and without a rate limit, one goroutine does everything: before read waits for
 // confirms, it fills the window with publishes. Otherwise a second goroutine runs publish. The
-// fields tmpl, limit, sent and assignment are owned by the goroutine that publishes.
+// fields nextBatch, seqs, limit, sent and assignment are owned by the goroutine that publishes.
 type producer struct {
-	conn   *conn
-	tmpl   *template
-	limit  *limiter
-	window *window // nil without confirms
+	conn *conn
+	// nextBatch encodes publishes; see template.nextBatch.
+	nextBatch func(n int, now int64) (data []byte, count int)
+	batch     int      // the most publishes in one write, without confirms
+	seqs      []uint64 // the number of messages published in each stream; nextBatch updates it
+	limit     *limiter
+	window    *window // nil without confirms
 	assignment
 	sent uint64
 	wake chan struct{} // signalled after a confirm, to wake publish
@@ -49,17 +52,24 @@ func newProducer(ctx context.Context, o *options, p *plan, i int) (*producer, er
 		return nil, err
 	}
 	pr := &producer{conn: c, limit: newLimiter(o.Load.Rate, wallClock{}), wake: make(chan struct{}, 1)}
-	if err := pr.open(&o.Load, p, i, o.Load.Producers); err != nil {
+	if c.isStream {
+		err = pr.declarePublishers(o, p, i)
+	} else {
+		err = pr.open(&o.Load, p, i, o.Load.Producers)
+	}
+	if err != nil {
 		c.net.Close()
 		return nil, err
 	}
 	return pr, nil
 }
 
-func (p *producer) open(l *loadOptions, pl *plan, i, n int) (err error) {
-	if p.tmpl, err = newTemplate(l, pl, i, pl.producerKeys(i, n), p.conn.frameMax); err != nil {
+func (p *producer) open(l *loadOptions, pl *plan, i, n int) error {
+	t, err := newTemplate(l, pl, i, pl.producerKeys(i, n), p.conn.frameMax)
+	if err != nil {
 		return err
 	}
+	p.nextBatch, p.batch, p.seqs = t.nextBatch, t.batch, t.seqs
 	if err := p.conn.openChannel(); err != nil {
 		return err
 	}
@@ -73,8 +83,11 @@ func (p *producer) open(l *loadOptions, pl *plan, i, n int) (err error) {
 	return nil
 }
 
-// publishesInline reports whether the reading goroutine also publishes.
-func (p *producer) publishesInline() bool { return p.window != nil && p.limit.rate == 0 }
+// publishesInline reports whether the reading goroutine also publishes. The stream protocol
+// confirms each message separately, so a large window's confirms must be read during a write.
+func (p *producer) publishesInline() bool {
+	return p.window != nil && p.limit.rate == 0 && !p.conn.isStream
+}
 
 // beforeRead unlocks mu and, if the producer publishes inline, fills the window. The scanner calls
 // it before each socket read.
@@ -124,7 +137,7 @@ func (p *producer) writeBatch(n int) error {
 		n = int(min(uint64(n), p.messages-p.sent))
 	}
 	now := time.Now().UnixNano()
-	data, n := p.tmpl.nextBatch(n, now)
+	data, n := p.nextBatch(n, now)
 	if p.window != nil {
 		p.window.sent(n, now)
 	}
@@ -154,7 +167,7 @@ func (p *producer) publish() error {
 // waitForWindow waits until the window is not full, and returns how many messages may be published.
 func (p *producer) waitForWindow(stop context.Context) (int, error) {
 	if p.window == nil {
-		return p.tmpl.batch, nil
+		return p.batch, nil
 	}
 	for {
 		if n := p.window.available(); n > 0 {
@@ -173,6 +186,9 @@ func (p *producer) waitForWindow(stop context.Context) (int, error) {
 func (p *producer) read() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.conn.isStream {
+		return p.readStreamConfirms()
+	}
 	for {
 		f, err := p.conn.receive()
 		if err == nil && f.kind == wire.FrameMethod {
@@ -211,11 +227,15 @@ func (p *producer) handleConfirm(payload []byte) error {
 	if methodID(payload) == idNack {
 		p.nacked.Add(n)
 	}
+	p.wakePublisher()
+	return nil
+}
+
+func (p *producer) wakePublisher() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
-	return nil
 }
 
 // confirmed returns the number of publishes that were acked or nacked.

@@ -85,6 +85,7 @@ func (c *connGroup) wait() error {
 type flow struct {
 	o             *options
 	plan          *plan
+	superStream   string    // the super stream whose partitions are the plan's queues, or ""
 	out           io.Writer // for progress, or nil
 	backlog       uint64    // messages that were in the queues at the start
 	producers     []*producer
@@ -115,18 +116,18 @@ func stages(o *options) []stage {
 }
 
 func runFlow(ctx context.Context, o *options, out io.Writer) (*result, error) {
+	var superStream string
+	if o.Broker.usesStreamProtocol() {
+		superStream = o.applyStreamDefaults()
+	}
 	p, err := newPlan(o, uint32(time.Now().UnixNano()>>16))
 	if err != nil {
 		return nil, err
 	}
-	f := &flow{o: o, plan: p, out: out}
+	f := &flow{o: o, plan: p, superStream: superStream, out: out}
 	f.expected = sync.OnceValues(f.expectedDeliveries)
 	drainOnly := o.Length.Drain && !o.Length.Fill
-	err = f.withConn(ctx, func(c *conn) (err error) {
-		f.backlog, err = p.declare(c, o.Routing.Passive || drainOnly)
-		return err
-	})
-	if err != nil {
+	if err := f.declare(ctx, o.Routing.Passive || drainOnly); err != nil {
 		return nil, fmt.Errorf("declare: %w", err)
 	}
 	r := &result{Mode: "flow"}
@@ -143,18 +144,40 @@ func runFlow(ctx context.Context, o *options, out io.Writer) (*result, error) {
 	if o.Routing.Keep || o.Routing.Passive || drainOnly || len(f.consumers) == 0 && o.Length.Fill {
 		return r, nil
 	}
-	return r, f.withConn(context.WithoutCancel(ctx), p.remove)
+	remove := p.remove
+	if o.Broker.usesStreamProtocol() {
+		remove = f.deleteStreams
+	}
+	return r, f.withConn(context.WithoutCancel(ctx), remove)
 }
 
-// withConn calls do with a new connection on which channel 1 is open.
+// declare creates the topology unless passive is true, and sets backlog.
+func (f *flow) declare(ctx context.Context, passive bool) (err error) {
+	switch {
+	case !f.o.Broker.usesStreamProtocol():
+		return f.withConn(ctx, func(c *conn) error {
+			f.backlog, err = f.plan.declare(c, passive)
+			return err
+		})
+	case !passive:
+		return f.withConn(ctx, f.createStreams)
+	case f.o.Length.Drain:
+		f.backlog, err = f.streamBacklog(ctx)
+	}
+	return err
+}
+
+// withConn calls do with a new connection. With AMQP, channel 1 is open.
 func (f *flow) withConn(ctx context.Context, do func(*conn) error) error {
 	c, err := dial(ctx, f.o.Broker, producerBuffer)
 	if err != nil {
 		return err
 	}
 	defer c.net.Close()
-	if err := c.openChannel(); err != nil {
-		return err
+	if !c.isStream {
+		if err := c.openChannel(); err != nil {
+			return err
+		}
 	}
 	if err := do(c); err != nil {
 		return err

@@ -65,7 +65,7 @@ func TestConnGroupWithoutErrors(t *testing.T) {
 }
 
 func TestExpect(t *testing.T) {
-	producers := []*producer{{tmpl: &template{seqs: []uint64{10, 5}}}, {tmpl: &template{seqs: []uint64{7}}}}
+	producers := []*producer{{seqs: []uint64{10, 5}}, {seqs: []uint64{7}}}
 	for _, c := range []struct {
 		name    string
 		flow    *flow

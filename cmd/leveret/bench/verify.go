@@ -1,6 +1,9 @@
 package bench
 
-import "math/bits"
+import (
+	"math/bits"
+	"slices"
+)
 
 // maxSeq bounds the memory that a corrupt stamp can make the verifier allocate.
 const maxSeq = 1 << 36
@@ -145,12 +148,38 @@ func (f *flow) expectedDeliveries() (n uint64, known bool) {
 	if f.plan.routes == nil {
 		return 0, false
 	}
+	readers := f.readers()
 	for i, p := range f.producers {
 		for stream, key := range f.plan.producerKeys(i, f.o.Load.Producers) {
-			n += p.tmpl.seqs[stream] * uint64(len(f.plan.routes[key]))
+			for _, q := range f.plan.routes[key] {
+				n += p.seqs[stream] * readers[q]
+			}
 		}
 	}
 	return n, true
+}
+
+// readers returns how often each queue delivers a message: once, or with the stream protocol once to
+// each of its consumers.
+func (f *flow) readers() []uint64 {
+	if !f.o.Broker.usesStreamProtocol() {
+		return slices.Repeat([]uint64{1}, len(f.plan.queues))
+	}
+	readers := make([]uint64, len(f.plan.queues))
+	for i := range f.o.Load.Consumers {
+		for _, q := range share(i, f.o.Load.Consumers, len(readers)) {
+			readers[q]++
+		}
+	}
+	return readers
+}
+
+// groups splits the consumers of a queue into groups that must each receive every message once.
+func (f *flow) groups(r receivers) []receivers {
+	if f.o.Broker.usesStreamProtocol() {
+		return slices.Collect(slices.Chunk(r, 1))
+	}
+	return []receivers{r}
 }
 
 // verify compares what was published with what the consumers received. It must not be called until
@@ -189,9 +218,11 @@ func (f *flow) verifyByStream(v *verification) {
 	for i, p := range f.producers {
 		for stream, key := range f.plan.producerKeys(i, f.o.Load.Producers) {
 			for _, q := range f.plan.routes[key] {
-				seen, twice, _ := union(all[q].tracks(i, stream))
-				v.Missing += p.tmpl.seqs[stream] - min(seen, p.tmpl.seqs[stream])
-				v.Duplicates += twice
+				for _, r := range f.groups(all[q]) {
+					seen, twice, _ := union(r.tracks(i, stream))
+					v.Missing += p.seqs[stream] - min(seen, p.seqs[stream])
+					v.Duplicates += twice
+				}
 			}
 		}
 	}
@@ -200,7 +231,11 @@ func (f *flow) verifyByStream(v *verification) {
 // verifyByGaps looks for gaps in each stream's sequence numbers. It is used for the messages of an
 // earlier run, and for exchanges with unknown bindings.
 func (f *flow) verifyByGaps(v *verification) {
+	var groups []receivers
 	for _, r := range f.receivers() {
+		groups = append(groups, f.groups(r)...)
+	}
+	for _, r := range groups {
 		producers, streams := r.extent()
 		for producer := range producers {
 			for stream := range streams {

@@ -51,7 +51,7 @@ func TestVerifier(t *testing.T) {
 func tally(published uint64, receipts []receipt) verification {
 	o := defaultOptions()
 	f := &flow{o: &o, plan: &plan{queues: []string{"q"}, keys: []string{"q"}, routes: [][]int{{0}}}}
-	f.producers = []*producer{{tmpl: &template{seqs: []uint64{published}}}}
+	f.producers = []*producer{{seqs: []uint64{published}}}
 	for range 2 {
 		f.consumers = append(f.consumers, &consumer{queues: []int{0}, verifier: newVerifier(7, 1)})
 	}
