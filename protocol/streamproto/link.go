@@ -34,6 +34,8 @@ type link struct {
 	idleAt  time.Time      // when the link may be closed if it has no users
 	closed  bool
 	offsets pendingOffsets
+	// lastPublisher sent the latest Publish frame. No other publisher of the link has a staged batch.
+	lastPublisher *publisher
 }
 
 // leaderSession is a session with the stream's leader, or the attempt to open one. It implements

@@ -139,6 +139,12 @@ func (c *conn) publish(f frame) error {
 		p.link.evict(err) // if the permission came back, deduplication would drop the retries
 		return nil
 	}
+	if last := p.link.lastPublisher; last != p {
+		// A stream stores the messages of one connection in order, whichever publishers sent them.
+		if p.link.lastPublisher = p; last != nil {
+			last.appendBatch()
+		}
+	}
 	maxSize := c.srv.maxMessageSize()
 	for plain := min(maxSize, p.maxBytes); m.Next(); {
 		if m.Entry[0] < 0x80 && len(m.Entry) <= plain { // neither a sub-batch nor large

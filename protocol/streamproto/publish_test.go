@@ -33,6 +33,16 @@ func TestPublishers(t *testing.T) {
 	equal(t, "last offset", c.stats("s")["committed_offset"], 2)
 }
 
+func TestPublishersOfOneConnectionKeepTheirOrder(t *testing.T) {
+	n := startNode(t)
+	c, reader := n.connect(), n.connect()
+	c.declare(0, "", "s").is(wire.OK)
+	c.declare(1, "", "s").is(wire.OK)
+	c.send(publishFrame(0, 1, "a"), publishFrame(1, 1, "b"), publishFrame(0, 2, "c"), publishFrame(1, 2, "d"))
+	reader.subscribe(0, "s", first, 10).is(wire.OK)
+	reader.expectMessages(0, "a", "b", "c", "d")
+}
+
 func TestDeduplication(t *testing.T) {
 	c := startNode(t).connect()
 	c.declare(0, "app", "s").is(wire.OK)
