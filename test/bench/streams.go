@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -193,7 +195,7 @@ func coldStreamStart(ctx context.Context, r *runner, n cluster) ([]metric, error
 }
 
 // catchUp fills a stream with two replicas and adds a third, while a publisher continues at half the
-// rate of the fill. The replica has caught up when it becomes a voter.
+// rate of the fill.
 func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	l := r.tenGigabytes()
 	s, metrics, err := n.fillStream(ctx, 2, l)
@@ -231,27 +233,45 @@ func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		s.Read(ctx, 0, l.Messages+written, l.Size)
 }
 
-// addReplica adds a third replica to a stream, and waits until all three are voters.
+// addReplica adds a replica to a stream, and waits until it has caught up: until it has everything
+// that was committed at the previous look.
 func (b *broker) addReplica(ctx context.Context, stream, node string) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
-	tool := func(args ...string) (string, error) {
-		args = append(args, "--data-dir", filepath.Join(b.dir, "data"))
-		out, err := exec.CommandContext(ctx, b.product.binary, args...).CombinedOutput()
+	tool := func(args ...string) ([]byte, error) {
+		cmd := exec.CommandContext(ctx, b.product.binary, append(args, "--data-dir", filepath.Join(b.dir, "data"))...)
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
+		out, err := cmd.Output()
 		if err != nil {
-			err = fmt.Errorf("%v: %w: %s", args, err, out)
+			err = fmt.Errorf("%v: %w: %s", args, err, &stderr)
 		}
-		return string(out), err
+		return out, err
 	}
-	_, err := tool("streams", "add_replica", stream, node)
-	for ; err == nil; time.Sleep(250 * time.Millisecond) {
-		var status string
-		status, err = tool("streams", "stream_status", stream, "--formatter", "json")
-		if strings.Count(status, `"voter"`) == 3 {
-			break
+	if _, err := tool("streams", "add_replica", stream, node); err != nil {
+		return err
+	}
+	for goal := math.Inf(1); ; time.Sleep(250 * time.Millisecond) {
+		var replicas []map[string]any
+		out, err := tool("streams", "stream_status", stream, "--formatter", "json")
+		if err == nil {
+			err = json.Unmarshal(out, &replicas)
+		}
+		if err != nil {
+			return err
+		}
+		var highest float64
+		for _, replica := range replicas {
+			committed, _ := replica["committed_offset"].(float64) // a replica that is starting has none
+			if replica["node"] == node && committed >= goal {
+				return nil
+			}
+			highest = max(highest, committed)
+		}
+		if highest > 0 {
+			goal = highest
 		}
 	}
-	return err
 }
 
 // convertedReads writes a stream with each protocol, and reads it with the other.

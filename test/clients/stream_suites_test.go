@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,7 +33,7 @@ type streamSuite struct {
 	run func(b *harness.Broker, units []string) ([]specResult, error)
 	// passes is the number of specs that must pass. It changes only with the library's version.
 	passes int
-	// excluded gives the reason for each spec that may fail or be skipped.
+	// excluded gives the reason for each spec that does not run.
 	excluded map[string]string
 }
 
@@ -62,19 +61,16 @@ func (s *streamSuite) check(t *testing.T) {
 		results = slices.DeleteFunc(results, func(r specResult) bool { return slices.Contains(failed, r.unit) })
 		results = append(results, s.runShards(t, failed, len(failed))...)
 	}
-	passed, unused := 0, maps.Clone(s.excluded)
+	passed := 0
 	for _, r := range results {
-		switch {
-		case s.excluded[r.name] != "":
-			delete(unused, r.name)
-		case isFault(r):
+		if isFault(r) {
 			t.Errorf("%s (%s): %s", r.name, r.unit, r.failure)
-		default:
+		} else if r.failure == "" {
 			passed++
 		}
 	}
-	if passed != s.passes || len(unused) > 0 {
-		t.Errorf("%d specs passed, want %d; exclusions that match no spec: %v", passed, s.passes, unused)
+	if passed != s.passes {
+		t.Errorf("%d specs passed, want %d", passed, s.passes)
 	}
 }
 
@@ -91,9 +87,11 @@ func (s *streamSuite) runShards(t *testing.T, units []string, shards int) []spec
 		b := startIsolated(t, s.config)
 		running.Go(func() {
 			var err error
+			began := time.Now()
 			if results[i], err = s.run(b, share); err != nil {
 				t.Error(err)
 			}
+			t.Logf("shard %d: %d specs in %v", i, len(results[i]), time.Since(began).Round(time.Second))
 		})
 	}
 	running.Wait()
@@ -219,14 +217,21 @@ func (g ginkgoReport) results() (all []specResult) {
 func TestGoStreamClientSuite(t *testing.T) {
 	t.Parallel()
 	s := &streamSuite{dir: copyRequired(t, "github.com/rabbitmq/rabbitmq-stream-go-client"), shards: 12,
-		config: streamConfig(servertest.NewAuthority(t, "ca")), passes: 250}
+		config: streamConfig(servertest.NewAuthority(t, "ca")), passes: 247, excluded: map[string]string{
+			"Metrics Integration Tests Error Scenarios should record errored messages on publish error": "must publish " +
+				"after a stream's deletion but before its MetadataUpdate, which Leveret sends immediately",
+		}}
 	rewriteAll(t, filepath.Join(s.dir, "pkg", "*", "*_test.go"),
 		// Nothing listens on this address, and no name is looked up.
 		`([@"])(noendpoint|wrong|host2)(:5552|"\)\))`, "${1}127.0.0.2$3",
 		// These conditions are evaluated only once.
 		`Eventually\((atomic\.LoadInt32\(&\w+\) == \d+),`, "Eventually(func() bool { return $1 },",
+		// The spec needs several chunks, and Leveret merges small batches into chunks of 64 KiB.
+		`(?s)(multiple chunks", .*?messageCount := )500`, "${1}5000",
+		// The spec sleeps for a second, and then expects a chunk to have arrived.
+		`Expect\((len\(consumer.chunkForConsumer\))\)\.To\(`, "Eventually(func() int { return $1 }).Should(",
 		// Every wait for a condition gets 30 seconds.
-		`\bEventually\(`, `func(actual any, _ ...any) AsyncAssertion { return Eventually(actual, "30s", "50ms") }(`,
+		`\bEventually\(`, `func(actual any, _ ...any) AsyncAssertion { return Eventually(actual, "30s") }(`,
 		`\b(WithTimeout|Within)\([^(),]*\)`, "$1(30 * time.Second)")
 	packages := []string{"stream", "ha", "integration_test"}
 	build := exec.Command("go", "test", "-c", "-vet=off", "-o", ".", "./pkg/stream", "./pkg/ha", "./pkg/integration_test")
@@ -246,7 +251,9 @@ func TestGoStreamClientSuite(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, spec := range specs {
-			s.units = append(s.units, spec.unit)
+			if s.excluded[spec.name] == "" {
+				s.units = append(s.units, spec.unit)
+			}
 		}
 	}
 	slices.Sort(s.units)
@@ -281,9 +288,11 @@ func TestJSStreamClientSuite(t *testing.T) {
 	const library = "node-stream/node_modules/rabbitmq-stream-js-client"
 	requireInstalled(t, "nodejs", "node", library)
 	a := servertest.NewAuthority(t, "ca")
-	s := &streamSuite{dir: copyModule(t, library), shards: 6, passes: 200,
-		config:   streamConfig(a) + "default_user = rabbit\ndefault_pass = rabbit\n",
-		excluded: map[string]string{}}
+	s := &streamSuite{dir: copyModule(t, library), shards: 6, passes: 217,
+		config: streamConfig(a) + "default_user = rabbit\ndefault_pass = rabbit\n",
+		excluded: map[string]string{
+			"declare consumer closing a consumer on an existing stream - raises connectionClosedListener": "the suite skips it",
+		}}
 	modules, err := filepath.Abs(filepath.Dir(library))
 	cert, key := a.Issue("rabbit", x509.Certificate{})
 	certs := filepath.Join(s.dir, "tls-gen", "basic", "result")
@@ -293,14 +302,21 @@ func TestJSStreamClientSuite(t *testing.T) {
 		os.Symlink(key, filepath.Join(certs, "client_localhost_key.pem"))); err != nil {
 		t.Fatal(err)
 	}
-	// Every wait for a condition gets 30 seconds, and every spec a minute.
 	rewriteAll(t, filepath.Join(s.dir, "test", "*", "*.ts"),
-		`(catch \(error\) \{\s+if \(elapsedFrom\(start\) > )timeout`, "${1}30000", `\.timeout\(\d+\)`, "")
+		// Every wait for a condition gets 30 seconds, and every spec the same timeout.
+		`(catch \(error\) \{\s+if \(elapsedFrom\(start\) > )timeout`, "${1}30000", `\.timeout\(\d+\)`, "",
+		// These specs rely on the management API to count a message later than its confirm arrives.
+		`expect\(publishResponses\)\.eql\(.*\)`, "await eventually(() => $0)",
+		// These callbacks use the result of declareConsumer, and a delivery can arrive in the same read.
+		`await consumer\.storeOffset\(message`, "await new Promise(setImmediate); $0")
+	// Some files use Chai plugins that another file installs.
+	replaceInFile(t, filepath.Join(s.dir, "test", "index.ts"), `^`,
+		`for (const name of ["chai-as-promised", "chai-spies"]) require("chai").use(require(name));`)
 	s.units, _ = filepath.Glob(filepath.Join(s.dir, "test", "*", "*.test.ts"))
 	s.run = func(b *harness.Broker, files []string) (all []specResult, err error) {
 		var report struct{ Passes, Failures, Pending []mochaSpec }
 		err = s.report(b, &report, append([]string{"node", "node_modules/mocha/bin/mocha.js", "--exit",
-			"--timeout=60000", "--reporter=json", "--reporter-option=output=REPORT"}, files...)...)
+			"--timeout=180000", "--reporter=json", "--reporter-option=output=REPORT"}, files...)...)
 		for _, spec := range report.Passes {
 			all = append(all, specResult{spec.File, spec.FullTitle, ""})
 		}

@@ -85,7 +85,7 @@ func TestExpect(t *testing.T) {
 			o := defaultOptions()
 			o.Load.Producers = 2
 			o.Length.Drain = c.drain
-			c.flow.o = &o
+			c.flow.o, c.flow.plan.queues = &o, []string{"q0", "q1"}
 			n, known := c.flow.expectedDeliveries()
 			if known == c.unknown || known && n != c.want {
 				t.Errorf("expect = %d, %v; want %d, %v", n, known, c.want, !c.unknown)
