@@ -17,14 +17,15 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-// onSmallDisk returns a command prefix that mounts a 60 MB tmpfs on dir, visible only to that
+// onDiskOf returns a command prefix that mounts a tmpfs of the given size on dir, visible only to that
 // command. It uses a user namespace where that is allowed, and otherwise requires root.
-func onSmallDisk(dir string) []string {
+func onDiskOf(dir string, megabytes int) []string {
 	flags := "-rm"
 	if exec.Command("unshare", flags, "true").Run() != nil {
 		flags = "-m"
 	}
-	return []string{"unshare", flags, "sh", "-c", `mount -t tmpfs -o size=60m tmpfs "$0" && exec "$@"`, dir}
+	script := fmt.Sprintf(`mount -t tmpfs -o size=%dm tmpfs "$0" && exec "$@"`, megabytes)
+	return []string{"unshare", flags, "sh", "-c", script, dir}
 }
 
 // startOnSmallDisk starts a broker on a 60 MB disk, with no free disk space limit.
@@ -34,7 +35,7 @@ func startOnSmallDisk(t *testing.T) *harness.Broker {
 	if err := os.WriteFile(conf, []byte("disk_free_limit.absolute = 0\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return harness.StartWith(t, harness.Options{Dir: dir, Under: onSmallDisk(dir), Arguments: []string{"--config", conf}})
+	return harness.StartWith(t, harness.Options{Dir: dir, Under: onDiskOf(dir, 60), Arguments: []string{"--config", conf}})
 }
 
 // TestFullDisk fills the disk completely. Publishers must be blocked, a consumer must still be able

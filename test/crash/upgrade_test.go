@@ -18,7 +18,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-// TestDrainAndRevive lets each release write a data directory, which the current version takes over after a
+// TestUpgrade lets each release write a data directory, which the current version takes over after a
 // stop, a kill, or through a backup. A random workload with restarts then keeps using the old data.
 // LEVERET_UPGRADE_SEED selects another workload.
 func TestUpgrade(t *testing.T) {
