@@ -1,0 +1,251 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/test/harness/streams"
+)
+
+// smallMessages and largeMessages are the loads of the stream tests. The second fills segment files quickly:
+// a replica writes them in steps of 4 MiB.
+var (
+	smallMessages = streams.Options{Stream: "events", BodyBytes: 200, SegmentBytes: 64 << 10, Rate: 1000}
+	largeMessages = streams.Options{Stream: "events", BodyBytes: 32 << 10, SegmentBytes: 1 << 20, Rate: 400}
+)
+
+// streamCluster is a cluster with one stream under load. Nodes are identified by their indexes.
+type streamCluster struct {
+	*streams.Load
+	t     *testing.T
+	nodes []*node
+}
+
+// startStreamCluster starts a cluster, declares a stream, and waits until all its clients make progress.
+func startStreamCluster(t *testing.T, count int, o streams.Options) *streamCluster {
+	t.Helper()
+	c := &streamCluster{streams.NewLoad(t, o), t, startClusterWith(t, count, streamConfig)}
+	if err := o.Declare(c.nodes[0].open().Channel); err != nil {
+		t.Fatal(err)
+	}
+	c.Start(streamNodes(c.nodes...)...)
+	c.AwaitProgress()
+	if members := c.nodes[0].queueInfo(c.Stream).Members; len(members) != 3 {
+		t.Fatalf("the stream has the replicas %v, want 3", members)
+	}
+	if count == 3 {
+		c.awaitInSync()
+	}
+	return c
+}
+
+// leader waits until a running node reports that it leads the stream.
+func (c *streamCluster) leader() (leader int) {
+	c.t.Helper()
+	eventually(c.t, c.Stream+" has a leader", func() bool {
+		leader = slices.IndexFunc(c.nodes, func(n *node) bool {
+			return n.Alive() && n.queueInfo(c.Stream).Leader == n.name(slices.Index(c.nodes, n))
+		})
+		return leader >= 0
+	})
+	return leader
+}
+
+// awaitInSync waits until the stream has a running, voting replica on each node.
+func (c *streamCluster) awaitInSync() {
+	c.t.Helper()
+	var names []string
+	for i, n := range c.nodes {
+		names = append(names, n.name(i))
+	}
+	for _, n := range c.nodes {
+		eventually(c.t, "all replicas are in sync", func() bool { return n.checkStreamReplicas(c.Stream, names) == nil })
+	}
+}
+
+// readAlone requires that the replica on one node of three has every retained message. It kills a second
+// node, so that each confirm needs that replica, and then reads from it while it is the only one that runs.
+func (c *streamCluster) readAlone(survivor int) {
+	c.t.Helper()
+	second, third := (survivor+1)%3, (survivor+2)%3
+	c.nodes[second].Kill()
+	c.AwaitProgress(second)
+	c.Verify(second)
+	end := c.End()
+	c.AwaitProgress(second) // the survivor has now applied everything before end
+	c.Stop()
+	c.nodes[third].Kill()
+	c.Read(streamNodes(c.nodes...)[survivor], 0, end)
+}
+
+// segmentFiles returns the node's stream segment files, oldest first.
+func (n *node) segmentFiles() []string {
+	n.t.Helper()
+	files, err := filepath.Glob(filepath.Join(n.Dir(), "stream", "*.seg"))
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return files
+}
+
+func (c *streamCluster) awaitSegmentFiles(count int) {
+	c.t.Helper()
+	for _, n := range c.nodes {
+		eventually(c.t, "each replica has segment files", func() bool { return len(n.segmentFiles()) >= count })
+	}
+}
+
+// TestStreamSurvivesLeaderKills kills the leader 20 times. The named publisher's messages must each be stored
+// once, and both protocols must read the same body at each offset.
+func TestStreamSurvivesLeaderKills(t *testing.T) {
+	c := startStreamCluster(t, 3, smallMessages)
+	for range 20 {
+		leader := c.leader()
+		c.nodes[leader].Kill()
+		c.AwaitProgress(leader)
+		c.nodes[leader].Start()
+		c.AwaitProgress()
+	}
+	c.Verify()
+	c.Read(streams.Node{Name: "n0", URL: c.nodes[0].URL()}, 0, c.End())
+	t.Log(c.Summary())
+}
+
+// TestNodeWithoutReplicaServesStream also checks that the readers on the other nodes keep their subscriptions
+// through a failover.
+func TestNodeWithoutReplicaServesStream(t *testing.T) {
+	c := startStreamCluster(t, 4, smallMessages)
+	leader := c.leader()
+	c.nodes[leader].Kill()
+	c.AwaitProgress(leader)
+	c.Verify(leader)
+	for i := range c.nodes {
+		if count := c.Resubscriptions(i); i != leader && count > 0 {
+			t.Errorf("the readers on n%d had to subscribe again %d times", i, count)
+		}
+	}
+}
+
+func TestStreamFollowerServesReadsWithoutLeader(t *testing.T) {
+	c := startStreamCluster(t, 3, largeMessages)
+	c.awaitSegmentFiles(2)
+	c.readAlone((c.leader() + 1) % 3)
+}
+
+// TestFrozenStreamLeader checks that a leader that resumes after a failover confirms and delivers nothing that
+// the new leader lacks.
+func TestFrozenStreamLeader(t *testing.T) {
+	c := startStreamCluster(t, 3, smallMessages)
+	leader := c.leader()
+	c.nodes[leader].freeze()
+	c.AwaitMessages(500)
+	c.AwaitProgress(leader)
+	c.nodes[leader].thaw()
+	c.AwaitProgress()
+	c.Verify()
+}
+
+// TestStreamFollowerCatchesUp writes 20 MiB while a follower is down, which is more than the leader keeps of
+// its Raft log. With retention, the leader also no longer has the follower's next offset.
+func TestStreamFollowerCatchesUp(t *testing.T) {
+	t.Parallel()
+	for name, maxBytes := range map[string]int{"from segments": 0, "beyond retention": 8 << 20} {
+		t.Run(name, func(t *testing.T) {
+			o := largeMessages
+			o.MaxBytes = maxBytes
+			c := startStreamCluster(t, 3, o)
+			c.awaitSegmentFiles(1)
+			follower := (c.leader() + 1) % 3
+			c.nodes[follower].Kill()
+			oldest := c.nodes[follower].segmentFiles()[0]
+			c.AwaitMessages(20 << 20 / o.BodyBytes)
+			c.nodes[follower].Start()
+			c.AwaitProgress()
+			c.readAlone(follower)
+			if kept := slices.Contains(c.nodes[follower].segmentFiles(), oldest); kept != (maxBytes == 0) {
+				t.Errorf("the follower has kept its oldest segment file: %v", kept)
+			}
+		})
+	}
+}
+
+// TestStreamSegmentIsRestoredFromReplica damages one segment file. Readers must skip nothing, and the replica
+// must get the messages back.
+func TestStreamSegmentIsRestoredFromReplica(t *testing.T) {
+	t.Parallel()
+	remove := func(n *node, file string) {
+		if err := os.Remove(file); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+	for name, test := range map[string]struct {
+		afterLeader int // 0 damages the leader
+		damage      func(n *node, file string)
+	}{
+		"corrupt on the leader": {0, func(n *node, file string) { n.writeAt(file, 100_000, []byte("corrupt")) }},
+		"deleted on a follower": {1, remove},
+		"deleted while the node is down": {1, func(n *node, file string) {
+			n.Stop()
+			remove(n, file)
+			n.Start()
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startStreamCluster(t, 3, largeMessages)
+			c.awaitSegmentFiles(3)
+			c.Verify()
+			c.Stop()
+			victim := (c.leader() + test.afterLeader) % 3
+			n := c.nodes[victim]
+			file := n.segmentFiles()[1]
+			test.damage(n, file)
+			c.Read(streamNodes(c.nodes...)[victim], 0, c.End())
+			n.awaitLogLine("stream replica has corrupt or missing messages")
+			c.Read(streams.Node{Name: n.name(victim), URL: n.URL()}, 0, c.End())
+			eventually(t, "the segment file is restored", func() bool {
+				content, err := os.ReadFile(file)
+				return err == nil && !bytes.Contains(content, []byte("corrupt"))
+			})
+			c.awaitInSync()
+			c.Start(streamNodes(c.nodes...)...)
+			c.readAlone(victim)
+		})
+	}
+}
+
+func TestDeletedStreamLeavesNoFiles(t *testing.T) {
+	c := startStreamCluster(t, 3, largeMessages)
+	c.awaitSegmentFiles(2)
+	c.Stop()
+	awaitVoters(t, c.nodes)
+	leader := c.leader()
+	down := c.nodes[(leader+1)%3]
+	down.Kill()
+	if _, err := c.nodes[(leader+2)%3].open().QueueDelete(c.Stream, false, false, false); err != nil {
+		t.Fatal(err)
+	}
+	down.Start()
+	for i, n := range c.nodes {
+		eventually(t, fmt.Sprintf("n%d has no segment files", i), func() bool { return len(n.segmentFiles()) == 0 })
+		if strings.Contains(n.Output(), "corrupt") {
+			t.Errorf("n%d took the deletion for a corruption", i)
+		}
+	}
+}
+
+// TestStreamBackups restores one node and then all nodes from backups that were taken under load.
+func TestStreamBackups(t *testing.T) {
+	nodes := prepareCluster(t, 3, streamConfig)
+	f := newFaultRun(t, nodes)
+	f.probes, f.rate = nil, 1000
+	launchCluster(t, nodes)
+	f.begin(nil)
+	f.beginStreams(f.chosenStreams())
+	f.step(fault{name: "restore", do: (*faultRun).restoreOne})
+	f.step(fault{name: "restore-all", do: (*faultRun).restoreAll})
+}
