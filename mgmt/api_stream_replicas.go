@@ -90,21 +90,15 @@ func (c *request) localStreamReplica(q *broker.QueueView) streamReplica {
 	}
 	r := streamReplica{Offset: new(int64(s.End) - 1), Commit: new(int64(s.Committed) - 1), First: new(int64(s.Start)),
 		Readers: new(0), Segments: &s.Segments}
-	for _, conn := range c.srv.opt.Clients.Connections() {
-		if conn.Stream == nil || conn.VHost != q.VHost {
-			continue
-		}
-		for i := range conn.Stream.Consumers {
-			if k := &conn.Stream.Consumers[i]; k.Stream == q.Name && k.Active {
-				*r.Readers++
-			}
-		}
-	}
 	self := c.srv.nodeName()
 	if c.broker().LeaderOf(&q.Queue) != self {
+		*r.Readers = c.countSubscriptions(q)
 		return r
 	}
-	*r.Readers += q.Consumers
+	*r.Readers = q.Consumers
+	for _, elsewhere := range q.Stream.PeerReaders {
+		*r.Readers -= elsewhere
+	}
 	r.Epoch, r.Voters = new(uint64(1)), []string{self} // as for an unreplicated stream
 	for _, other := range c.broker().ReplicasOf(&q.Queue) {
 		if *r.Epoch = other.Term; other.IsVoter && !other.IsLeader {
@@ -112,6 +106,21 @@ func (c *request) localStreamReplica(q *broker.QueueView) streamReplica {
 		}
 	}
 	return r
+}
+
+// countSubscriptions returns the number of this node's stream protocol consumers of a stream.
+func (c *request) countSubscriptions(q *broker.QueueView) (n int) {
+	for _, conn := range c.srv.opt.Clients.Connections() {
+		if conn.Stream == nil || conn.VHost != q.VHost {
+			continue
+		}
+		for i := range conn.Stream.Consumers {
+			if conn.Stream.Consumers[i].Stream == q.Name {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // restartStream transfers the leadership of a stream to the node in the body, or to any follower,

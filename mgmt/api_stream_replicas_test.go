@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker"
 	streams "github.com/leveretmq/leveret/stream"
 )
 
@@ -68,5 +69,17 @@ func TestResetOffset(t *testing.T) {
 		expect(7)
 		ts.checkCalls([]streamCall{{"guest", "POST", reset, billing, 204, ""}})
 		expect(0)
+	})
+}
+
+// The statistics of a stream include its stream protocol consumers, so they must not count twice.
+func TestStreamReplicaCountsEachReaderOnce(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		ts.do("PUT", "/api/queues/%2F/s", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
+		conn := streamConnection("g", "guest", "/", "s")
+		conn.Stream.Consumers[0].Active = true
+		ts.opt.Clients = &fixedConnections{all: []broker.ConnectionView{conn}}
+		ts.opt.Broker.QueueRefs(allVHosts)[0].Stream().Usage().Consumers.Add(1)
+		ts.checkCalls([]streamCall{{"guest", "GET", "/api/leveret/queues/%2F/s/replicas", "", 200, `"readers":1,`}})
 	})
 }
