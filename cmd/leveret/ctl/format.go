@@ -17,7 +17,7 @@ const (
 	shapeJSON             // any value, printed as a string of JSON
 	shapeList             // a list of strings
 	shapeAddress          // an IP address; a list of numbers in JSON
-	shapeProtocol         // such as AMQP 0-9-1; a list of numbers in JSON
+	shapeProtocol         // such as stream, or AMQP 0-9-1, which is a list of numbers in JSON
 	shapeNodeStates       // the state of each node
 	shapeMap              // an object of strings; an Erlang map in a table
 )
@@ -71,7 +71,9 @@ func (c *column) cell(v any) string {
 func (c *column) stringCell(s string) string {
 	switch c.shape {
 	case shapeProtocol:
-		return "{" + strings.ReplaceAll(strings.TrimPrefix(s, "AMQP "), "-", ",") + "}"
+		if version, ok := strings.CutPrefix(s, "AMQP "); ok {
+			return "{" + strings.ReplaceAll(version, "-", ",") + "}"
+		}
 	case shapeJSON:
 		return string(appendJSON(nil, s))
 	}
@@ -110,8 +112,12 @@ func (c *column) json(v any) any {
 		return ipv4Numbers(v)
 	case shapeProtocol:
 		s, _ := v.(string)
+		version, ok := strings.CutPrefix(s, "AMQP ")
+		if !ok {
+			return s
+		}
 		all := []any{}
-		for _, n := range strings.Split(strings.TrimPrefix(s, "AMQP "), "-") {
+		for _, n := range strings.Split(version, "-") {
 			all = append(all, json.Number(n))
 		}
 		return all

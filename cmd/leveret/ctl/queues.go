@@ -253,7 +253,11 @@ func growQuorumQueues(r *run) error {
 
 func (r *run) grow(kind replicaKind) error {
 	node, strategy := r.args[0], r.args[1]
-	if strategy != "all" && strategy != "even" {
+	switch {
+	case strategy == "all" || strategy == "even":
+	case kind == streamReplicas: // RabbitMQ's tools differ in the exit code
+		return r.command.argumentError(r.tool, r.args, "valid strategies are all or even")
+	default:
 		return r.badArgument("valid strategies are all or even")
 	}
 	if reason := r.nonMemberHint(node); reason != "" { // as in RabbitMQ 4

@@ -30,6 +30,7 @@ func newStreamNode() *fakeNode {
 		"GET /api/leveret/queues/%2F/s/replicas": `200 [{"role":"writer","node":"n@h","epoch":2,"offset":4,
 			"committed_offset":4,"first_offset":0,"readers":1,"segments":1},{"role":"replica","node":"m@h","offset":null}]`,
 		"GET /api/stream/%2F/s/tracking":            `200 {"writers":{"w":7},"offsets":{"app":2}}`,
+		"GET /api/connections":                      `200 [{"protocol":"stream"}]`,
 		"GET /api/stream/connections":               `200 [{"name":"a","node":"n@h"},{"name":"b","node":"n@h"}]`,
 		"GET /api/stream/consumers":                 consumers,
 		"GET /api/stream/consumers/%2F":             consumers,
@@ -48,6 +49,8 @@ func TestStreamCommandOutput(t *testing.T) {
 	const plain = " -s --formatter table"
 	for words, want := range map[string]string{
 		"streams add_replica s m@h":                                                  "Adding a replica for stream s on node m@h...\n",
+		"ctl -s list_connections protocol":                                           "stream\n",
+		"ctl list_connections protocol --formatter json":                             "[\n{\"protocol\":\"stream\"}\n]\n",
 		"streams restart_stream s":                                                   "Restarting stream s...\nm@h\n",
 		"streams -s shrink m@h":                                                      "/\ts\t2\terror: the last replica cannot be removed\n",
 		"streams -s grow m@h all":                                                    "\n",
@@ -84,6 +87,7 @@ func TestStreamCommandErrors(t *testing.T) {
 		"add_replica q m@h":                                        {69, "Cannot add replicas to quorum queues"},
 		"delete_replica q m@h":                                     {69, "Cannot delete replicas from a quorum queue"},
 		"delete_replica s m@h":                                     {69, "Cannot delete the last member of a stream"},
+		"grow m@h odd":                                             {64, "valid strategies are all or even"},
 		"restart_stream q":                                         {69, "{:not_supported_for_type, :rabbit_quorum_queue}"},
 		"stream_status q":                                          {69, "Cannot get stream status of a quorum queue"},
 		"list_stream_tracking none":                                {69, "The stream does not exist."},
