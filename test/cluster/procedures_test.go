@@ -205,4 +205,5 @@ func TestRemoveRunningNode(t *testing.T) {
 		"only copy on "+leaving.name(2)+":\n  queue \"left\" in vhost \"/\" (messages: 4)\nTo keep a queue")
 	eventually(t, "the node logs what it deletes", func() bool { return strings.Contains(leaving.Output(), "messages=4") })
 	eventually(t, "the stream is deleted with its node", func() bool { _, exists := nodes[0].open().Ready("left"); return !exists })
+	leaving.Kill()
 }

@@ -205,7 +205,7 @@ func TestReplicateStreamOfStandaloneNode(t *testing.T) {
 
 // TestStreamsThroughMaintenance drains a node, rebalances the leaders, and removes the node.
 func TestStreamsThroughMaintenance(t *testing.T) {
-	nodes := startClusterWith(t, 3, "queue_leader_rebalancing = false\n")
+	nodes := startCluster(t, 3)
 	names, leaving, operator := allNames(nodes), nodes[2], nodes[0]
 	awaitVoters(t, nodes)
 	streams := []string{"a", "b", "c"}
@@ -284,4 +284,42 @@ func TestStreamReplicasNeedUpgradedNodes(t *testing.T) {
 		return strings.Contains(old.Output(), "the cluster replicates streams")
 	})
 	old.Kill()
+}
+
+// TestStreamsRebalanceAutomatically checks that the cluster hands over the leaders of streams in use.
+// It then empties the disk of a node, whose replicas must be replaced.
+func TestStreamsRebalanceAutomatically(t *testing.T) {
+	nodes := prepareCluster(t, 3, "queue_leader_rebalancing_delay = 2000\n")
+	launchCluster(t, nodes)
+	names, streams := allNames(nodes), []string{"a", "b", "c", "d"}
+	awaitVoters(t, nodes)
+	var readers []*offsetReader
+	var stops []func() int
+	for _, stream := range streams {
+		nodes[0].declareFilled(stream, streamWithReplicas(3), 100)
+		readers = append(readers, nodes[1].readFromFirstOffset(stream))
+		stops = append(stops, nodes[1].publishUntilStopped(stream, 100))
+	}
+	eventually(t, "the first node leads at most two streams", func() bool {
+		return strings.Count(string(nodes[1].get(":15672/api/queues?columns=leader")), names[0]) <= 2 &&
+			strings.Contains(nodes[0].Output(), "rebalancing: transferred a queue leader")
+	})
+	ends := make([]int, len(streams))
+	for i, stop := range stops {
+		ends[i] = stop()
+	}
+	for i, reader := range readers {
+		reader.readTo(ends[i])
+	}
+
+	loseDisks(nodes[2])
+	nodes[2].Start()
+	for i, stream := range streams {
+		nodes[0].awaitStreamReplicas(stream, ends[i], names...)
+	}
+	eventually(t, "the replaced replica leads", func() bool {
+		_, err := nodes[0].tool("streams", "restart_stream a --preferred-leader-node "+names[2])
+		return err == nil
+	})
+	nodes[2].readFromFirstOffset("a").readTo(ends[0])
 }
