@@ -43,7 +43,9 @@ func (c *request) streamReplicas() error {
 		if node == c.srv.nodeName() {
 			reports[i] = c.localStreamReplica(&q)
 		} else if slices.Contains(online, node) {
-			requests.Go(func() { _ = c.getFromPeer(node, c.r.URL.EscapedPath(), "", &reports[i]) }) // stays empty on error
+			requests.Go(func() {
+				_ = c.getFromPeer(node, c.r.URL.EscapedPath(), "", &reports[i]) // the report stays empty on error
+			})
 		}
 	}
 	requests.Wait()

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 type ignoredEvents struct{}
@@ -52,12 +51,9 @@ func TestResetOffset(t *testing.T) {
 		}
 		defer session.Close()
 		session.StoreOffset("billing", 7)
-		expect := func(want uint64) {
+		expect := func(offsets string) {
 			ts.t.Helper()
-			a, err := st.Query(ts.t.Context(), streams.Query{Kind: streams.QueryOffset, Name: "billing"})
-			if err != nil || !a.Found || a.Value != want {
-				ts.t.Errorf("got %+v (%v), want the offset %d", a, err, want)
-			}
+			ts.checkCalls([]streamCall{{"guest", "GET", "/api/stream/v/s/tracking", "", 200, offsets}})
 		}
 		const reset, billing = "/api/leveret/queues/v/s/reset-offset", `{"reference":"billing"}`
 		ts.checkCalls([]streamCall{
@@ -66,9 +62,9 @@ func TestResetOffset(t *testing.T) {
 			{"guest", "POST", reset, `{"reference":"` + strings.Repeat("n", 256) + `"}`, 400, "255 bytes"},
 			{"guest", "POST", "/api/leveret/queues/v/missing/reset-offset", billing, 404, ""},
 		})
-		expect(7)
+		expect(`{"billing":7}`)
 		ts.checkCalls([]streamCall{{"guest", "POST", reset, billing, 204, ""}})
-		expect(0)
+		expect(`{"billing":0}`)
 	})
 }
 

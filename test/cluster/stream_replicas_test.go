@@ -67,7 +67,8 @@ func (n *node) publishUntilStopped(stream string, from int) (stop func() (end in
 				return
 			default:
 			}
-			confirm, err := ch.PublishWithDeferredConfirm("", stream, false, false, amqp.Publishing{Body: fmt.Append(nil, "m", next)})
+			m := amqp.Publishing{Body: fmt.Append(nil, "m", next)}
+			confirm, err := ch.PublishWithDeferredConfirm("", stream, false, false, m)
 			if err != nil || !confirm.Wait() {
 				result <- fmt.Errorf("message %d was not confirmed: %v", next, err)
 				return
