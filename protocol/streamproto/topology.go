@@ -1,6 +1,7 @@
 package streamproto
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -223,10 +224,10 @@ func (c *conn) describe(names []string) (t topology) {
 			p.code = missing
 		} else if st := ref.Stream(); st != nil {
 			leader, replicas := st.Members()
-			if p.code = wire.OK; leader != "" {
-				p.leader = index(leader)
-			} else if len(replicas) == 0 {
-				p.code = wire.StreamNotAvailable
+			if p.code = wire.StreamNotAvailable; leader != "" || len(replicas) > 0 {
+				// Clients fail if a stream has no leader, as it has for a moment after its creation. This
+				// node then stands in, and the client's next command waits for the election.
+				p.code, p.leader = wire.OK, index(cmp.Or(leader, c.srv.opt.Broker.NodeName()))
 			}
 			for _, node := range replicas {
 				p.replicas = append(p.replicas, index(node))
