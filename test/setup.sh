@@ -92,6 +92,7 @@ done
 go mod download
 go -C test mod download
 go -C deploy/dist mod download
+go -C examples/super-stream mod download
 # The client libraries' own test suites run in copies of their modules, so fetch their dependencies.
 for client in amqp091-go rabbitmq-stream-go-client; do
 	go -C "$(go -C test list -m -f '{{.Dir}}' github.com/rabbitmq/$client)" mod download

@@ -25,6 +25,7 @@ var table = map[string]allowed{
 	"cluster/transport/transporttest": {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
+	"internal/streamtest":             {},
 	"internal/testport":               {},
 	"queue/due":                       {},
 	"stream":                          {},
@@ -59,18 +60,19 @@ var table = map[string]allowed{
 	"mgmt/metrics": {ours: []string{"broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
 	"mgmt":         {ours: []string{"internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "queue"}},
+	"server":            {ours: []string{"stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/streamproto", "queue"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},
 		third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/sys"}},
-	"cmd/leveret/admin":  {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
-	"cmd/leveret/config": {ours: []string{"internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
-	"cmd/leveret/ctl":    {ours: []string{"internal/lazyregexp", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
-	"cmd/leveret/logs":   {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
-	"cmd/leveret/bench":  {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
-	"deploy/dist":        {third: []string{"github.com/goreleaser/nfpm/v2"}}, // a module of its own
-	"examples/gotest":    {ours: []string{"server/servertest"}},
+	"cmd/leveret/admin":     {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
+	"cmd/leveret/config":    {ours: []string{"internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
+	"cmd/leveret/ctl":       {ours: []string{"internal/lazyregexp", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
+	"cmd/leveret/logs":      {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
+	"cmd/leveret/bench":     {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
+	"deploy/dist":           {third: []string{"github.com/goreleaser/nfpm/v2"}},                 // a module of its own
+	"examples/super-stream": {third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}}, // a module of its own
+	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
 	"test/bench":          {ours: []string{"server/servertest", "test/streamload"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/browser":        {ours: []string{"login", "server", "test/harness/client"}, third: []string{"github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
@@ -95,7 +97,8 @@ var table = map[string]allowed{
 }
 
 // inTests lists what the tests of every package may also import.
-var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport"}
+var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
+	module + "/internal/streamtest"}
 
 // alsoInTests lists which of our packages the tests of one package may also import.
 var alsoInTests = map[string][]string{
