@@ -187,7 +187,7 @@ func TestStreamOverTLS(t *testing.T) {
 	for name, config := range map[string]*tls.Config{
 		"no certificate": clientTLSConfig(t, a, nil, guest),
 		"another CA":     clientTLSConfig(t, a, servertest.NewAuthority(t, "other"), guest),
-		"unknown user":   clientTLSConfig(t, a, a, x509.Certificate{Subject: pkix.Name{CommonName: "nobody"}}),
+		"unknown user":   clientTLSConfig(t, a, a, x509.Certificate{Subject: pkix.Name{CommonName: "unknown"}}),
 		"revoked":        clientConfigWithCert(t, a, revoked, revokedKey),
 	} {
 		c, err := openStream(t, s.StreamAddr(), config)

@@ -155,7 +155,7 @@ func TestStoreOffsetNeedsPermission(t *testing.T) {
 func TestStreamLoginIsRefused(t *testing.T) {
 	m := newMatrix(t, userKinds[0])
 	m.reset()
-	for _, a := range []account{{m.user(grants{"vhost"}).name, "wrong"}, {"nobody", "pw"}} {
+	for _, a := range []account{{m.user(grants{"vhost"}).name, "wrong"}, {"unknown", "pw"}} {
 		if _, err := a.openStream(t, m.entry); !errors.Is(err, streamtest.AuthenticationFailed) {
 			t.Errorf("%v: %v", a, err)
 		}
