@@ -44,12 +44,13 @@ func TestStreamDirectory(t *testing.T) {
 		current := &streamDirectory{name: "current", own: func() (streamAddresses, bool) { return theirs, true }}
 		peers := &fakePeers{handlers: map[string]http.Handler{"current": current, "old": http.NotFoundHandler(), "hung": nil}}
 		var disabled atomic.Bool
-		d := &streamDirectory{cluster: peers, name: "this", changed: make(chan struct{}, 1), own: func() (streamAddresses, bool) {
+		d := &streamDirectory{cluster: peers, name: "this", changed: make(chan struct{}, 1)}
+		d.own = func() (streamAddresses, bool) {
 			if disabled.Load() {
 				return streamAddresses{}, false
 			}
 			return streamAddresses{Plain: streamproto.Address{Host: "this", Port: 5552}}, true
-		}}
+		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go d.run(ctx)

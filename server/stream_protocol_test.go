@@ -176,7 +176,8 @@ func TestStreamOverTLS(t *testing.T) {
 		t.Errorf("Check: %v, want an error about the certificate", err)
 	}
 	o.Stream.TLS = server.TLS{}
-	o.TLS = server.TLS{CAFile: a.File, VerifyPeer: true, RequirePeer: true, Revocation: "peer", RevocationDirs: []string{lists}}
+	o.TLS = server.TLS{CAFile: a.File, VerifyPeer: true, RequirePeer: true,
+		Revocation: "peer", RevocationDirs: []string{lists}}
 	o.TLS.CertFile, o.TLS.KeyFile = a.Issue("server", x509.Certificate{})
 	o.Protocol.Mechanisms, o.Protocol.CertificateName.From = []string{"EXTERNAL"}, "common_name"
 	guest := x509.Certificate{Subject: pkix.Name{CommonName: "guest"}}

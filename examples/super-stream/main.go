@@ -53,7 +53,8 @@ func publish(env *stream.Environment, number int) (orders []string) {
 		return m.GetApplicationProperties()["customer"].(string)
 	})
 	confirmed := make(chan string, len(customers))
-	producer, err := ha.NewReliableSuperStreamProducer(env, superStream, stream.NewSuperStreamProducerOptions(byCustomer),
+	options := stream.NewSuperStreamProducerOptions(byCustomer)
+	producer, err := ha.NewReliableSuperStreamProducer(env, superStream, options,
 		func(partitions []*stream.PartitionPublishConfirm) {
 			for _, p := range partitions {
 				for _, status := range p.ConfirmationStatus {

@@ -1,5 +1,7 @@
 // Package streamtest is a minimal, synchronous client of the RabbitMQ stream protocol, for tests of
 // listeners, logins and permissions. It shares no code with the server's codec.
+//
+// This package is not part of Leveret's Go API; see package server.
 package streamtest
 
 import (

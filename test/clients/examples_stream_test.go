@@ -88,8 +88,8 @@ func startExampleCluster(t *testing.T) []*server.Server {
 		t.FailNow()
 	}
 	for _, n := range nodes {
-		for deadline := time.Now().Add(time.Minute); runningNodes(t, n) < len(nodes); time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(deadline) {
+		for deadline := time.Now().Add(time.Minute); runningNodes(t, n) < len(nodes); {
+			if time.Sleep(20 * time.Millisecond); time.Now().After(deadline) {
 				t.Fatal("the cluster has not formed")
 			}
 		}

@@ -173,7 +173,8 @@ func TestStreamAccessEndsWithItsGrant(t *testing.T) {
 	} {
 		a := m.user(grants{"vhost", "write:s"})
 		publisher := a.mustOpenStream(t, m.entry)
-		if err := cmp.Or(publisher.Call(streamtest.DeclarePublisher, uint8(0), "", "s"), publisher.Publish("before")); err != nil {
+		err := cmp.Or(publisher.Call(streamtest.DeclarePublisher, uint8(0), "", "s"), publisher.Publish("before"))
+		if err != nil {
 			t.Fatal(err)
 		}
 		administrator.must(t, m.host, c.method, fmt.Sprintf(c.path, a.name), c.body)
@@ -192,7 +193,8 @@ func TestStreamConnectionFollowsItsToken(t *testing.T) {
 	admin := m.createStream()
 	defer admin.Close()
 	short := account{"", m.issuer.token("ann", 5*time.Second, "read:v/s")}
-	renewed, narrowed, expiring := short.mustOpenStream(t, m.entry), short.mustOpenStream(t, m.entry), short.mustOpenStream(t, m.entry)
+	renewed, narrowed := short.mustOpenStream(t, m.entry), short.mustOpenStream(t, m.entry)
+	expiring := short.mustOpenStream(t, m.entry)
 	err := cmp.Or(renewed.Authenticate("", m.issuer.token("ann", time.Hour, "read:v/s")), narrowed.Subscribe("s"))
 	if err != nil {
 		t.Fatal(err)
