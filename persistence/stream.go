@@ -147,6 +147,9 @@ type Stream struct {
 	id      uint64
 	failed  *streamFile // file that the last append failed to write; used only by Append
 	trimmed []string    // files that the last Trim failed to delete; used only by Trim
+	// lastTrimmed is the newest file that Trim has removed since the last append. Only Trim and
+	// Append use it.
+	lastTrimmed *streamFile
 
 	mu     sync.Mutex    // guards the fields below
 	files  []*streamFile // oldest first
@@ -186,7 +189,7 @@ func (s *Stream) Trim(start uint64) error {
 	s.mu.Lock()
 	for len(s.files) > 0 && s.files[0].next-1 <= start { // oldest first, so that a crash leaves no gap
 		s.trimmed = append(s.trimmed, streamName(s.id, s.files[0].first))
-		s.files = s.files[1:]
+		s.lastTrimmed, s.files = s.files[0], s.files[1:]
 	}
 	s.mu.Unlock()
 	if err := s.streams.remove(s.trimmed); err != nil {

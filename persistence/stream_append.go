@@ -20,6 +20,11 @@ func (s *Stream) Append(chunks []stream.Chunk, begin bool) error {
 	if err := s.rollBackFailedAppend(); err != nil {
 		return err
 	}
+	// A backup may keep a trimmed file on disk, and recovery accepts a gap only after a sealed file.
+	if err := s.seal(s.lastTrimmed); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s.lastTrimmed = nil
 	f := s.last()
 	if f != nil && first < f.next {
 		return fmt.Errorf("append to %s: offset %d already exists", streamName(s.id, f.first), first-1)
