@@ -218,6 +218,7 @@ func (c *streamSession) Query(query stream.Query, done func(stream.Answer, error
 			a.Value, a.Found = s.table.get(stateKey{stateProducer, query.Name})
 		}
 		c.q.forceAppend(w)
+		s.appended = true // a later operation completes this one, so it must wait for that entry too
 		return true
 	}, func(err error) {
 		if err != nil {

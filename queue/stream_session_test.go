@@ -190,3 +190,19 @@ func TestFormat2TrackedOffsets(t *testing.T) {
 	_, s := f.attachTracked("a", offsetArgument, "first")
 	equal(t, s.got, "[2]")
 }
+
+// A deposed leader must not answer a query. An operation that logs nothing must therefore not
+// complete the query before it, whose entry is not committed yet.
+func TestLaterOperationDoesNotCompleteQuery(t *testing.T) {
+	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), replicated: true}
+	f.q = f.queue(1, true, table("x-queue-type", "stream"))
+	f.log.manualSync = true
+	s := f.connect()
+	s.StoreOffset("a", 1)
+	f.log.sync()
+	s.query(stream.QueryOffset, "a")
+	s.StoreOffset("a", 1)
+	equal(t, s.take(), "[]")
+	f.log.sync()
+	equal(t, s.take(), "[{0 0 1 true} <nil>]")
+}
