@@ -164,9 +164,7 @@ type topology struct {
 	afterUnlock        []func() // callbacks that unlockAndNotify runs after it releases mu
 	commitHooks        []func() // callbacks that wait for the current change to commit; see onCommit
 
-	// streamRemovals has a channel for each stream, which is closed when its removal is committed. It
-	// outlives a queueRef whose removal is rolled back.
-	streamRemovals map[uint64]chan struct{}
+	streams map[uint64]*streamIdentity // by queue id, until the stream's removal is committed
 
 	tombstones tombstones // recently deleted queues
 	// orphans maps the id of each unknown queue in the log to its highest sequence number at
@@ -187,7 +185,7 @@ type queueRef struct {
 	def          *meta.Queue
 	owner        *Session         // the session that owns an exclusive queue
 	replicated   *replicatedQueue // nil if the queue has no replicas
-	removed      chan struct{}    // for a stream; see topology.streamRemovals
+	stream       *streamIdentity  // nil unless the queue is a stream
 
 	usage atomic.Pointer[StreamUsage] // nil until a stream has a stream protocol consumer
 }
@@ -199,7 +197,7 @@ func Open(o Options) (*Broker, error) {
 	b := &Broker{opt: o, alarms: alarms{raised: map[Alarm]alarmSources{}}, closing: make(chan struct{})}
 	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, users: map[string]*userUsage{},
 		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{},
-		streamRemovals: map[uint64]chan struct{}{}}
+		streams: map[uint64]*streamIdentity{}}
 	b.meta.Clustered, b.replies.cluster = o.MetadataLog != nil, o.Cluster
 	var err error
 	if b.compat, err = parseCompatLevel(o.Compatibility); err != nil {

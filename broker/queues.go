@@ -121,12 +121,6 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	q := &queueRef{Queue: local, clientQueue: b.newClientQueue(local, o, def),
 		vhost: b.vhosts[def.VHost], def: def, owner: owner}
-	if args.Type == "stream" {
-		if b.streamRemovals[def.ID] == nil {
-			b.streamRemovals[def.ID] = make(chan struct{})
-		}
-		q.removed = b.streamRemovals[def.ID]
-	}
 	if local == nil {
 		q.Queue = q.clientQueue
 	} else if def.Paused {
@@ -144,6 +138,9 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	if b.isReplicated(def) {
 		b.trackReplicas(q)
+	}
+	if args.Type == "stream" {
+		b.trackStream(q)
 	}
 	return q, nil
 }

@@ -170,9 +170,9 @@ func (b *Broker) removeQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Ch
 		delete(b.proxies, q.def.ID)
 		delete(b.replicas, q.def.ID)
 		b.tombstones.add(q.def.ID)
-		if removed := b.streamRemovals[q.def.ID]; removed != nil {
-			delete(b.streamRemovals, q.def.ID)
-			close(removed)
+		if identity := b.streams[q.def.ID]; identity != nil {
+			delete(b.streams, q.def.ID)
+			close(identity.removed)
 		}
 	})
 	v.deletedQueues.Add(1)

@@ -140,10 +140,14 @@ func (b *Broker) recordFirstReplica(converted *queue.Queue) bool {
 // replicate replaces an unreplicated queue with the replicated queue that def describes, and keeps
 // its bindings. Existing consumers stay on the old proxy. mu must be held.
 func (a *changeApplier) replicate(q *queueRef, def *meta.Queue) error {
+	delete(a.b.streams, def.ID) // a stream keeps its identity, so its clients see no deletion
 	bindings, _ := a.b.removeQueue(q)
 	a.removeRoutes(bindings, exchange.Dest{ID: def.ID})
 	a.removed = append(a.removed, q)
 	a.b.runCommitHooks()
+	if q.stream != nil {
+		a.b.streams[def.ID] = q.stream
+	}
 	if err := a.putQueue(def); err != nil {
 		return err
 	}

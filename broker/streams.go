@@ -13,13 +13,31 @@ import (
 // Stream is a stream as a front end uses it by offset, wherever in the cluster it is. It is safe for
 // concurrent use, and holds no resources.
 type Stream struct {
+	*streamIdentity
 	b       *Broker
 	session *Session // nil for QueueRef.Stream
-	q       *queueRef
 	id      uint64
 	name    string
 	// allowed holds, for each Access, the permissions with which it was last granted.
 	allowed [3]atomic.Pointer[permissions]
+}
+
+// streamIdentity is what stays the same when a stream's queueRef is replaced, which happens when the
+// stream gets its first replica and when its removal is rolled back.
+type streamIdentity struct {
+	ref     atomic.Pointer[queueRef] // the current one
+	removed chan struct{}            // closed when the removal is committed
+}
+
+// trackStream makes q, which must be complete, the current queueRef of its stream. mu must be held.
+func (b *Broker) trackStream(q *queueRef) {
+	if q.stream = b.streams[q.def.ID]; q.stream == nil {
+		q.stream = &streamIdentity{removed: make(chan struct{})}
+		b.streams[q.def.ID] = q.stream
+	} else {
+		q.usage.Store(q.stream.ref.Load().streamUsage())
+	}
+	q.stream.ref.Store(q)
 }
 
 // Stream returns a stream if the user has the permission r on it. The error is a *message.Error:
@@ -38,7 +56,7 @@ func (s *Session) Stream(name string, r Access) (*Stream, error) {
 		return nil, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' is not a stream",
 			name, s.vhost.name)
 	}
-	return &Stream{b: s.b, session: s, q: q, id: q.def.ID, name: name}, nil
+	return &Stream{streamIdentity: q.stream, b: s.b, session: s, id: q.def.ID, name: name}, nil
 }
 
 // Stream returns the queue as a stream, or nil if it is not one. It checks no permission.
@@ -46,7 +64,7 @@ func (r QueueRef) Stream() *Stream {
 	if !r.q.IsStream() {
 		return nil
 	}
-	return &Stream{b: r.b, q: r.q, id: r.q.ID(), name: r.q.Options().Name}
+	return &Stream{streamIdentity: r.q.stream, b: r.b, id: r.q.ID(), name: r.q.Options().Name}
 }
 
 // Name returns the name of the stream.
@@ -65,9 +83,8 @@ func (st *Stream) CheckAccess(r Access) error {
 	return err
 }
 
-// Deleted returns a channel that is closed when the stream is deleted. It is also closed when an
-// unreplicated stream gets its first replica; clients then look the stream up again.
-func (st *Stream) Deleted() <-chan struct{} { return st.q.removed }
+// Deleted returns a channel that is closed when the stream is deleted.
+func (st *Stream) Deleted() <-chan struct{} { return st.removed }
 
 // Members returns the name of the leader's node, or "" if the stream has no reachable leader, and the
 // names of the reachable nodes with a follower.
@@ -75,12 +92,13 @@ func (st *Stream) Members() (leader string, replicas []string) {
 	b := st.b
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	node, ok := b.streamLeaderLocked(st.q)
+	q := st.ref.Load()
+	node, ok := b.streamLeaderLocked(q)
 	if ok {
 		leader = b.nodeName(node)
 	}
-	if b.isReplicated(st.q.def) {
-		for _, r := range remainingReplicas(st.q.def.Replicas) {
+	if b.isReplicated(q.def) {
+		for _, r := range remainingReplicas(q.def.Replicas) {
 			if (!ok || r.Node != node) && b.isOnline(r.Node) {
 				replicas = append(replicas, b.nodeName(r.Node))
 			}
@@ -115,7 +133,7 @@ const (
 func (st *Stream) retry(ctx context.Context, try func(leader StreamPeer) error) error {
 	for delay := streamRetryInterval; ; delay = min(2*delay, maxStreamRetryDelay) {
 		select {
-		case <-st.q.removed:
+		case <-st.removed:
 			return stream.ErrDeleted
 		default:
 		}
@@ -124,7 +142,7 @@ func (st *Stream) retry(ctx context.Context, try func(leader StreamPeer) error) 
 		}
 		select {
 		case <-time.After(delay):
-		case <-st.q.removed:
+		case <-st.removed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -136,7 +154,7 @@ func (st *Stream) retry(ctx context.Context, try func(leader StreamPeer) error) 
 func (st *Stream) leader() StreamPeer {
 	b := st.b
 	b.mu.RLock()
-	node, ok := b.streamLeaderLocked(st.q)
+	node, ok := b.streamLeaderLocked(st.ref.Load())
 	b.mu.RUnlock()
 	if ok && b.opt.StreamCluster != nil {
 		if peer := b.opt.StreamCluster.StreamPeer(node); peer != nil {
@@ -214,7 +232,7 @@ func (st *Stream) Next(ctx context.Context, offset uint64, buf *[]byte) (page st
 }
 
 func (st *Stream) follower() (stream.Follower, bool) {
-	if c := st.b.opt.StreamCluster; c != nil && st.q.replicated != nil {
+	if c := st.b.opt.StreamCluster; c != nil && st.ref.Load().replicated != nil {
 		return c.StreamFollower(st.id)
 	}
 	return stream.Follower{}, false

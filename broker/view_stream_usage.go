@@ -35,7 +35,7 @@ type peerReaders struct {
 }
 
 // Usage returns the counters of the stream on this node.
-func (st *Stream) Usage() *StreamUsage { return st.q.streamUsage() }
+func (st *Stream) Usage() *StreamUsage { return st.ref.Load().streamUsage() }
 
 func (q *queueRef) streamUsage() *StreamUsage {
 	if q.usage.Load() == nil {
