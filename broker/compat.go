@@ -124,6 +124,9 @@ func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) e
 			return message.Errorf(message.PreconditionFailed, "Invalid value for x-stream-filter-size-bytes")
 		}
 	}
+	if err := checkSegmentAge(vhost, name, t); err != nil {
+		return err
+	}
 	if l.rules == queue.Rules43 && kind == "quorum" {
 		return queue.CheckTimeout(vhost, name, t)
 	}
@@ -137,9 +140,31 @@ func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) e
 // queueModeArg has no effect on a classic queue. Since RabbitMQ 4.0 it may have any value.
 const queueModeArg = "x-queue-mode"
 
+const segmentAgeArg = "x-stream-max-segment-age"
+
+// checkSegmentAge refuses a segment age that is invalid, or that the queue's type does not have.
+func checkSegmentAge(vhost, name string, t message.Table) error {
+	age, given := t.Get(segmentAgeArg)
+	if !given {
+		return nil
+	}
+	ageOnly := message.Table{{Name: segmentAgeArg, Value: age}}
+	if kind, typed := t.Get("x-queue-type"); typed {
+		ageOnly = append(ageOnly, message.Field{Name: "x-queue-type", Value: kind})
+	}
+	_, err := queue.ParseArguments(vhost, name, ageOnly)
+	return err
+}
+
 // parseArguments parses the arguments of a queue that may have been declared at another
-// compatibility level. It therefore accepts a leader locator and any queue mode on a classic queue.
+// compatibility level or by an earlier release. It therefore accepts a leader locator and any queue
+// mode on a classic queue, and ignores an invalid segment age.
 func parseArguments(vhost, name string, t message.Table) (queue.Arguments, error) {
+	if checkSegmentAge(vhost, name, t) != nil {
+		a, err := parseArguments(vhost, name, withoutField(t, segmentAgeArg))
+		a.Table = t
+		return a, err
+	}
 	locator, given := t.Get(leaderLocatorArg)
 	_, mode := t.Get(queueModeArg)
 	if kind, typed := t.Get("x-queue-type"); !given && !mode || typed && kind != "classic" {
