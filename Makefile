@@ -102,7 +102,7 @@ systems: ## tests for Windows under Wine and for 32-bit ARM under qemu
 	test/systems/run.sh
 
 kill: ## kill -9 under load, restarts, upgrades of old data, and a short soak test
-	$(SUITE) -timeout 15m ./crash ./soak
+	$(SUITE) -timeout 15m ./crash ./soak ./harness/...
 
 crash: ## the long crash tests: 1,000 kills, and a power cut at every file system call
 	LEVERET_CRASH=all $(TEST) -count=1 -timeout 60m -run Crash ./persistence ./server
