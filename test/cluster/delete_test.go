@@ -19,7 +19,7 @@ func TestDeleteUnavailableQueues(t *testing.T) {
 	survivor.put("policies/%2f/one", `{"pattern":"^mirrored$","definition":{"ha-mode":"exactly","ha-params":1}}`)
 	survivor.put("policies/%2f/all", `{"pattern":"^all-","definition":{"ha-mode":"all"}}`)
 	single := amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}
-	queues := map[string]amqp.Table{"classic": nil, "mirrored": nil, "quorum": single, "stream": {"x-queue-type": "stream"}, "all-counted": nil}
+	queues := map[string]amqp.Table{"classic": nil, "mirrored": nil, "quorum": single, "stream": streamWithReplicas(1), "all-counted": nil}
 	for name, arguments := range queues {
 		lost.open().Declare(name, true, arguments)
 		publishRange(lost, name, 0, 3)
