@@ -14,8 +14,9 @@ import (
 // accept both protocols, and read everything back after further restarts.
 func TestStreamUpgrade(t *testing.T) {
 	t.Parallel()
+	ends := map[string]func(*harness.Broker){"stopped": (*harness.Broker).Stop, "killed": (*harness.Broker).Kill}
 	for _, release := range []string{harness.Release1, harness.Release2} {
-		for name, end := range map[string]func(*harness.Broker){"stopped": (*harness.Broker).Stop, "killed": (*harness.Broker).Kill} {
+		for name, end := range ends {
 			t.Run(release+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				upgradeStreams(t, harness.Released(t, release), end)

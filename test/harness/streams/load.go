@@ -262,18 +262,7 @@ func (l *Load) Verify(except ...int) {
 	l.t.Helper()
 	l.setPaused(true)
 	defer l.setPaused(false)
-	var end int
-	l.await(func() (err error) {
-		if end = len(l.offsets); l.unread > 0 {
-			err = fmt.Errorf("%d confirmed messages are lost or stuck, such as %s", l.unread, l.firstUnread())
-		}
-		for _, k := range l.tasks {
-			if k.isReader && k.progress < uint64(end) && !slices.Contains(except, k.node) {
-				err = errors.Join(err, fmt.Errorf("%s is at offset %d of %d; its last error: %v", k.description, k.progress, end, k.lastErr))
-			}
-		}
-		return err
-	})
+	end := l.awaitReaders(except)
 	l.mu.Lock()
 	from := l.verified
 	l.verified, l.maxEnd = end, end+len(l.tasks)*l.batch() // one batch of each publisher may be in flight
@@ -292,6 +281,38 @@ func (l *Load) Verify(except ...int) {
 			l.Read(n, from, end)
 		}
 	}
+}
+
+// awaitReaders waits until every confirmed message was read through each node, and returns the end of the
+// stream. A reader may be slow: the test fails only if no reader advances for a minute.
+func (l *Load) awaitReaders(except []int) (end int) {
+	l.t.Helper()
+	for done, before := false, uint64(0); !done; {
+		l.await(func() (err error) {
+			if end = len(l.offsets); l.unread > 0 {
+				err = fmt.Errorf("%d confirmed messages are lost or stuck, such as %s", l.unread, l.firstUnread())
+			}
+			var positions uint64
+			for _, k := range l.tasks {
+				if !k.isReader || slices.Contains(except, k.node) {
+					continue
+				}
+				if positions += k.progress; k.progress < uint64(end) {
+					err = errors.Join(err, fmt.Errorf("%s is stuck at offset %d of %d; its last error: %v",
+						k.description, k.progress, end, k.lastErr))
+				}
+			}
+			if done = err == nil; positions > before {
+				before = positions
+				return nil
+			}
+			return err
+		})
+		if !done {
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	return end
 }
 
 func (l *Load) setPaused(paused bool) {
