@@ -241,3 +241,65 @@ func TestRemovedStreamReplicaKeepsFilesUntilTombstone(t *testing.T) {
 		})
 	})
 }
+
+// TestStreamConsumerContinuesAfterFailover crashes the leader before a consumer that starts at "next"
+// has had a delivery, or while it has unacknowledged ones.
+func TestStreamConsumerContinuesAfterFailover(t *testing.T) {
+	for _, batchesBefore := range []int{0, 2} {
+		runStreamScenario(t, fullStream, func(c *streamScenario) {
+			consumer := dial(c.follower.running(), time.Minute)
+			defer consumer.close()
+			err := consumer.Qos(3, 0, false)
+			deliveries, consumeErr := consumer.Consume(c.name, "", false, false, false, false, nil)
+			if batchesBefore > 0 {
+				c.publish(c.leader, batchesBefore)
+			}
+			pause(time.Second)
+			c.leader.crash()
+			c.publish(c.follower, 2)
+			for i := range int64(5 * (batchesBefore + 2)) { // offset 0 has the message of the declaration
+				d, ok := next(deliveries, commandTimeout)
+				if !ok || d.Headers["x-stream-offset"] != i+1 || d.Ack(false) != nil {
+					c.violation("want offset %d, got %v: %v, %v", i+1, d.Headers, err, consumeErr)
+					break
+				}
+			}
+			c.leader.start()
+		})
+	}
+}
+
+// TestOldStreamIsReplicated adds a replica to an unreplicated stream under load. If its node stops as
+// soon as the stream is marked, the next startup converts the stream.
+func TestOldStreamIsReplicated(t *testing.T) {
+	var formed sync.Map
+	for name, interrupt := range map[string]func(*machine){
+		"running": func(*machine) {}, "stopped": (*machine).stop, "crashed": (*machine).crash,
+	} {
+		runScenarioOf(t, name, &formed, newStreamSimulation, func(s *simulation) {
+			s.declareMissing()
+			pause(4 * time.Second)
+			m := s.planMove(oldStream)
+			home := m.source.running()
+			s.tasks.Go(func() { s.addMember(oldStream, m.target) })
+			for deadline := time.Now().Add(commandTimeout); time.Now().Before(deadline); pause(time.Millisecond) {
+				if q, _ := home.broker.Queue("/", oldStream); len(q.Replicas) > 0 {
+					break
+				}
+			}
+			pause(time.Millisecond) // until the mark is stored
+			interrupt(m.source)
+			m.source.start()
+			if !s.await(healTimeout, func() string {
+				if !m.targetIsListed() && !s.addMember(oldStream, m.target) {
+					return "see the trace"
+				}
+				return s.unsettled()
+			}) {
+				s.violation("the stream does not get a second replica")
+			}
+			s.transfer(oldStream, m.target)
+			pause(3 * time.Second)
+		})
+	}
+}
