@@ -107,7 +107,7 @@ var alsoInTests = map[string][]string{
 	"cluster/bootstrap": {"cluster/transport/transporttest"},
 	"cluster/gossip":    {"cluster/transport/transporttest"},
 	"cluster":           {"cluster/transport/transporttest"},
-	"cluster/quorum":    {"amqp", "broker", "broker/meta", "cluster/transport/transporttest", "cluster"},
+	"cluster/quorum":    {"amqp", "broker", "broker/meta", "cluster/transport/transporttest", "cluster", "stream/entries"},
 	"amqp":              {"broker/meta"},
 	"queue":             {"persistence"},
 	"stream":            {"persistence"},
