@@ -226,7 +226,9 @@ func TestGoStreamClientSuite(t *testing.T) {
 		`([@"])(noendpoint|wrong|host2)(:5552|"\)\))`, "${1}127.0.0.2$3",
 		// These conditions are evaluated only once.
 		`Eventually\((atomic\.LoadInt32\(&\w+\) == \d+),`, "Eventually(func() bool { return $1 },",
-		// The spec needs several chunks, and Leveret merges small batches into chunks of 64 KiB.
+		// Two specs expect 500 small messages to span several chunks, but Leveret's chunks hold 64 KiB.
+		`const batchSize = 500\s+err = producer.BatchSend\(`,
+		"${0}[]message.StreamMessage{amqp.NewMessage(make([]byte, 300_000))})\nerr = producer.BatchSend(",
 		`(?s)(multiple chunks", .*?messageCount := )500`, "${1}5000",
 		// The spec sleeps for a second, and then expects a chunk to have arrived.
 		`Expect\((len\(consumer.chunkForConsumer\))\)\.To\(`, "Eventually(func() int { return $1 }).Should(",
