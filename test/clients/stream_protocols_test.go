@@ -17,11 +17,10 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-// TestOneStreamBothProtocols writes one stream with AMQP 0-9-1 and with the stream protocol in every
+// checkBothProtocols writes one stream with AMQP 0-9-1 and with the stream protocol in every
 // codec. Both protocols must then read the same body at each offset, from any starting offset, before
 // and after a restart.
-func TestOneStreamBothProtocols(t *testing.T) {
-	t.Parallel()
+func checkBothProtocols(t *testing.T) {
 	const name, each = "mixed", 7 // messages per writer: two full sub-batches and a partial one
 	address := "127.0.0.1:" + testport.Reserve(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--config", writeConfig(t,

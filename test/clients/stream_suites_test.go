@@ -21,6 +21,17 @@ import (
 	"github.com/leveretmq/leveret/test/harness"
 )
 
+// TestStreamClients runs its parts concurrently without t.Parallel, because they mostly wait, and
+// would otherwise take all of the few slots for parallel tests.
+func TestStreamClients(t *testing.T) {
+	t.Parallel()
+	var parts sync.WaitGroup
+	parts.Go(func() { t.Run("go-suite", checkGoStreamSuite) })
+	parts.Go(func() { t.Run("js-suite", checkJSStreamSuite) })
+	parts.Go(func() { t.Run("both-protocols", checkBothProtocols) })
+	parts.Wait()
+}
+
 // A streamSuite is the test suite of a stream client library. These suites mostly sleep, expect
 // RabbitMQ's default ports, and close all connections of a broker. So they run in concurrent shards,
 // each with a broker in a network namespace of its own.
@@ -213,9 +224,8 @@ func (g ginkgoReport) results() (all []specResult) {
 	return all
 }
 
-// TestGoStreamClientSuite runs the specs of rabbitmq-stream-go-client.
-func TestGoStreamClientSuite(t *testing.T) {
-	t.Parallel()
+// checkGoStreamSuite runs the specs of rabbitmq-stream-go-client.
+func checkGoStreamSuite(t *testing.T) {
 	s := &streamSuite{dir: copyRequired(t, "github.com/rabbitmq/rabbitmq-stream-go-client"), shards: 12,
 		config: streamConfig(servertest.NewAuthority(t, "ca")), passes: 247, excluded: map[string]string{
 			"Metrics Integration Tests Error Scenarios should record errored messages on publish error": "must publish " +
@@ -284,9 +294,8 @@ type mochaSpec struct {
 	Err             struct{ Stack string }
 }
 
-// TestJSStreamClientSuite runs the specs that the npm package of rabbitmq-stream-js-client includes.
-func TestJSStreamClientSuite(t *testing.T) {
-	t.Parallel()
+// checkJSStreamSuite runs the specs that the npm package of rabbitmq-stream-js-client includes.
+func checkJSStreamSuite(t *testing.T) {
 	const library = "node-stream/node_modules/rabbitmq-stream-js-client"
 	requireInstalled(t, "nodejs", "node", library)
 	a := servertest.NewAuthority(t, "ca")
