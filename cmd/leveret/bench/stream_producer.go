@@ -82,7 +82,8 @@ func (p *producer) declarePublishers(o *options, pl *plan, i int) error {
 	}
 	for id, key := range keys {
 		name := pl.keys[key]
-		if _, err := p.conn.request(beginRequest(sp.DeclarePublisher).Uint8(uint8(id)).Text("").Text(name)); err != nil {
+		declare := beginRequest(sp.DeclarePublisher).Uint8(uint8(id)).Text("").Text(name)
+		if _, err := p.conn.request(declare); err != nil {
 			return fmt.Errorf("stream %q: %w", name, err)
 		}
 	}

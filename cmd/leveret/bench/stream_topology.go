@@ -26,8 +26,8 @@ func (f *flow) createStreams(c *conn) error {
 		if f.superStream == "" {
 			return beginRequest(sp.Create).Text(name).Properties(arguments)
 		}
-		bindingKeys := queueNames("%d", len(f.plan.queues))
-		return beginRequest(sp.CreateSuperStream).Text(name).Texts(f.plan.queues).Texts(bindingKeys).Properties(arguments)
+		keys := queueNames("%d", len(f.plan.queues))
+		return beginRequest(sp.CreateSuperStream).Text(name).Texts(f.plan.queues).Texts(keys).Properties(arguments)
 	})
 }
 
