@@ -103,6 +103,12 @@ func TestStreamClientRoutes(t *testing.T) {
 				`[{"consumer_tag":"stream.subid-2","channel_details":{"name":""},"activity_status":"waiting"}]`},
 			{"mon", "GET", "/api/overview?columns=object_totals.consumers", "", 200, `{"consumers":2}`},
 
+			{"app", "GET", "/api/stream/v/app/tracking?type=writer", "", 200, `{"writers":{}}`},
+			{"app", "GET", "/api/stream/v/app/tracking?type=all&limit=few", "", 400, "limit"},
+			{"app", "GET", "/api/stream/v/app/tracking?type=none", "", 400, "must be offset, writer or all"},
+			{"app", "GET", "/api/stream/v/idle/tracking", "", 401, "Access refused."},
+			{"app", "GET", "/api/stream/v/app2/tracking", "", 404, ""},
+
 			{"mon", "DELETE", "/api/stream/connections/v/a", "", 401, ""},
 			{"guest", "DELETE", "/api/stream/connections/%2F/amqp", "", 404, ""},
 			{"app", "DELETE", "/api/stream/connections/v/a", "", 204, ""},

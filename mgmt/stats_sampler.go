@@ -89,6 +89,16 @@ func trafficVector(t *broker.Traffic) (v vector) {
 	return v
 }
 
+// nodeVector is trafficVector for the node. It adds the traffic of the stream protocol, which is not
+// counted by virtual host.
+func nodeVector(t *broker.Traffic, streams *broker.StreamCounters) vector {
+	v := trafficVector(t)
+	v[statPublish] += streams.Received.Load()
+	v[statConfirm] += streams.Confirmed.Load()
+	v[statDeliverNoAck] += streams.Delivered.Load()
+	return v
+}
+
 func channelVector(ch *broker.ChannelView) (v vector) {
 	sum := ch.OtherDeliveries
 	for _, d := range ch.Deliveries {
@@ -280,7 +290,7 @@ func (s *sampler) sample(now time.Time) {
 	for name, t := range byVHost {
 		s.record(seriesKey{seriesVHost, 0, name}, at, vhostVector(&t, wire[name]))
 	}
-	s.record(seriesKey{kind: seriesNode}, at, trafficVector(&node))
+	s.record(seriesKey{kind: seriesNode}, at, nodeVector(&node, s.broker.StreamCounters()))
 	s.record(seriesKey{kind: seriesChurn}, at, s.churn())
 	s.prune()
 	s.afterSample()

@@ -8,7 +8,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/streams"
 )
 
-// TestStreamStatisticsCoverTheCluster connects clients to nodes without a replica, and checks what
+// TestStreamStatisticsCoverTheCluster connects clients to a node without a replica, and checks what
 // each node reports about them.
 func TestStreamStatisticsCoverTheCluster(t *testing.T) {
 	nodes := startClusterWith(t, 2, streamConfig)
@@ -32,6 +32,7 @@ func TestStreamStatisticsCoverTheCluster(t *testing.T) {
 		check(err)
 	}
 	check(publisher.StoreOffset("events", "billing", 4))
+	leader.awaitResponse(":15672/api/leveret/queues/%2F/events/explain", `"causes":[]`) // it has a consumer
 	client.Take(t, other.readStream("events", 3), 3)
 
 	const queue = ":15672/api/queues/%2F/events?columns="
@@ -46,6 +47,7 @@ func TestStreamStatisticsCoverTheCluster(t *testing.T) {
 		n.awaitResponse(queue+"consumers,readers,first_offset,committed_offset,message_stats", `"consumers":2`,
 			`"first_offset":0`, `"committed_offset":14`, `"publish":15`, `"deliver_get":13`,
 			fmt.Sprintf(`"readers":{%q:1,%q:1}`, leader.name(0), other.name(1)))
+		n.awaitResponse(":15672/api/overview?columns=message_stats", `"publish":15`, `"confirm":15`, `"deliver_get":13`)
 		n.awaitResponse(":15672/api/leveret/watch?once=true", `"consumers":2`)
 	}
 	const lag = `rabbitmq_detailed_stream_consumer_max_offset_lag{vhost="/",queue="events"} `
