@@ -127,7 +127,17 @@ func findPaused(d *diagnosis) (f Finding) {
 }
 
 // lacksConsumers reports whether the queue has ready messages but no consumers.
-func (d *diagnosis) lacksConsumers() bool { return d.Ready > 0 && d.Consumers == 0 }
+func (d *diagnosis) lacksConsumers() bool {
+	if d.Ready == 0 || d.Consumers > 0 {
+		return false
+	}
+	if !d.q.IsStream() {
+		return true
+	}
+	v := QueueView{queue: d.q, usage: d.b.usageOf(d.q)} // the queue does not know stream protocol consumers
+	d.b.readStats(&v)
+	return v.Consumers == 0
+}
 
 func findNoConsumers(d *diagnosis) (f Finding) {
 	if !d.lacksConsumers() || d.DeadLetterSources != nil {
