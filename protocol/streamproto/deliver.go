@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/entries"
 )
 
 const (
@@ -36,14 +37,16 @@ var errIdle = errors.New("the delivery is idle")
 // delivery is the goroutine that sends a subscription's messages, from its start or activation until
 // its end or deactivation. The goroutine owns the fields that are not constant.
 type delivery struct {
-	c        *conn
-	s        *subscription
-	ctx      context.Context
-	cancel   context.CancelFunc
-	resumed  chan struct{} // has capacity 1; signalled when credit or buffer space becomes available
-	maxBytes int           // of a merged chunk
+	c          *conn
+	s          *subscription
+	ctx        context.Context
+	cancel     context.CancelFunc
+	resumed    chan struct{} // has capacity 1; signalled when credit or buffer space becomes available
+	maxBytes   int           // of a merged chunk
+	frameBytes int           // of the entries that fit in a frame
 
 	offset      uint64 // of the next message that is neither sent nor skipped
+	advanced    bool   // offset has moved since the start
 	refreshedAt time.Time
 	deliveryBuffers
 }
@@ -60,7 +63,7 @@ type deliveryBuffers struct {
 func (s *subscription) startDelivery(offset uint64) {
 	c := s.link.c
 	d := &delivery{c: c, s: s, resumed: make(chan struct{}, 1), offset: offset,
-		maxBytes: c.entryBytesLimit(maxChunkBytes)}
+		maxBytes: c.entryBytesLimit(maxChunkBytes), frameBytes: c.entryBytesLimit(math.MaxInt32)}
 	d.ctx, d.cancel = context.WithCancel(c.ctx)
 	s.delivery = d
 	s.next.Store(offset)
@@ -115,7 +118,12 @@ func (d *delivery) sendPage() error {
 	_, end, _ := d.s.link.stream.LocalBounds()
 	d.end = max(end, page.End, d.s.knownEnd.Load())
 	for b := range page.Batches() {
-		if err := d.add(b); err != nil {
+		if b.Format == stream.FormatEntries && len(b.Data) > d.frameBytes {
+			err = d.addInParts(*b)
+		} else {
+			err = d.add(b)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -200,6 +208,35 @@ func (d *delivery) awaitWindow() error {
 	}
 }
 
+// addInParts splits a batch that exceeds the frame size which the consumer negotiated. An entry that
+// exceeds it alone is still sent, because the consumer could otherwise never get past it.
+func (d *delivery) addInParts(rest stream.Batch) error {
+	for len(rest.Data) > 0 {
+		part, size := stream.Batch{Offset: rest.Offset, Time: rest.Time, Format: rest.Format}, 0
+		for size < len(rest.Data) {
+			e, n, ok := entries.Cut(rest.Data[size:])
+			if !ok {
+				return d.add(&rest) // a publish is validated, so this only ensures progress
+			}
+			if size > 0 && size+n > d.frameBytes {
+				break
+			}
+			size, part.Entries, part.Count = size+n, part.Entries+1, part.Count+uint32(e.Count)
+		}
+		filters := min(8*int(part.Entries), len(rest.Filters))
+		part.Data, rest.Data = rest.Data[:size], rest.Data[size:]
+		part.Filters, rest.Filters = rest.Filters[:filters], rest.Filters[filters:]
+		rest.Offset, rest.Entries, rest.Count = part.End(), rest.Entries-part.Entries, rest.Count-part.Count
+		if d.advanced && part.End() <= d.offset { // an idle delivery reads its batch again
+			continue
+		}
+		if err := d.add(&part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // add adds a batch to the chunk, or skips it. It first sends the chunk if the batch cannot extend it.
 func (d *delivery) add(b *stream.Batch) error {
 	data, wanted := d.entriesOf(b)
@@ -267,7 +304,7 @@ func filterHashOf(props []byte) uint64 {
 
 // advance records that the messages before end have been sent or skipped.
 func (d *delivery) advance(end uint64) {
-	d.offset = end
+	d.offset, d.advanced = end, true
 	if d.ctx.Err() == nil { // otherwise another delivery may have started
 		d.s.next.Store(end)
 		d.s.started.Store(true)
