@@ -173,6 +173,16 @@ func TestSingleActiveConsumerGroups(t *testing.T) {
 	equal(t, []any{a.take(), b.take()}, "[[] [1:true]]")
 }
 
+func TestLaterMemberSetsPartitionOfGroup(t *testing.T) {
+	f := newFilesFixture(t)
+	a, b := f.connect(), f.connect()
+	a.Join(1, "group", -1)
+	b.Join(1, "group", 1)
+	a.Deactivated(1)
+	a.Join(2, "group", -1)
+	equal(t, []any{a.take(), b.take()}, "[[1:true 1:false] [1:true]]")
+}
+
 // TestFormat2TrackedOffsets checks that recovery turns the tracked offsets of data format 2 into state
 // records.
 func TestFormat2TrackedOffsets(t *testing.T) {

@@ -42,6 +42,9 @@ func (gs *Groups) Join(m Member, name string, partition int) {
 		g = &group{name: name, partition: partition}
 		gs.byName[name] = g
 	}
+	if g.partition < 0 { // a rolling update can add the index without ever emptying the group
+		g.partition = partition
+	}
 	g.members, gs.byMember[m] = append(g.members, m), g
 	g.rebalance()
 }
