@@ -75,7 +75,7 @@ var table = map[string]allowed{
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
 	"test/bench":          {ours: []string{"server/servertest", "test/streamload"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
-	"test/browser":        {ours: []string{"login", "server", "test/harness/client"}, third: []string{"github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
+	"test/browser":        {ours: []string{"login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/anishathalye/porcupine"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
