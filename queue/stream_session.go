@@ -212,6 +212,8 @@ func (c *streamSession) Query(query stream.Query, done func(stream.Answer, error
 		s := c.q.stream
 		a.Start, a.End = min(s.store.Status().Start, s.end), s.end
 		switch query.Kind {
+		case stream.QueryProgress:
+			return true
 		case stream.QueryOffset:
 			a.Value, a.Found = s.table.get(stateKey{stateOffset, query.Name})
 		case stream.QuerySequence:

@@ -216,3 +216,26 @@ func TestLaterOperationDoesNotCompleteQuery(t *testing.T) {
 	f.log.sync()
 	equal(t, s.take(), "[{0 0 1 true} <nil>]")
 }
+
+// TestOnlyProgressQueryLogsNothing checks that reporting the lag of many consumers costs no Raft entries.
+func TestOnlyProgressQueryLogsNothing(t *testing.T) {
+	for kind, logs := range map[stream.QueryKind]bool{stream.QueryBounds: true, stream.QueryProgress: false} {
+		f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), replicated: true}
+		f.q = f.queue(1, true, table("x-queue-type", "stream"))
+		counting := &countingLog{Log: f.log}
+		f.q.opt.Log = counting
+		s := f.connect()
+		s.query(kind, "")
+		equal(t, []any{len(s.calls), counting.appends > 0}, fmt.Sprint([]any{1, logs}))
+	}
+}
+
+type countingLog struct {
+	Log
+	appends int
+}
+
+func (l *countingLog) Begin() Append {
+	l.appends++
+	return l.Log.Begin()
+}

@@ -40,6 +40,9 @@ const (
 	QueryBounds   QueryKind = iota // nothing else
 	QueryOffset                    // the offset that was stored under Name
 	QuerySequence                  // the last publishing ID of the producer Name
+	// QueryProgress is QueryBounds for statistics. It writes no Raft entry, so a deposed leader may
+	// answer it.
+	QueryProgress
 )
 
 // Query is a question to the leader.

@@ -153,7 +153,8 @@ func (d *delivery) refreshEnd() {
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, time.Second)
 	defer cancel()
-	if a, err := st.Query(ctx, stream.Query{}); err == nil { // otherwise the lag is too low for a while
+	// After an error, the reported lag is too low for a while.
+	if a, err := st.Query(ctx, stream.Query{Kind: stream.QueryProgress}); err == nil {
 		d.s.knownEnd.Store(a.End)
 	}
 	d.refreshedAt = time.Now()
