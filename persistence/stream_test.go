@@ -73,7 +73,9 @@ func appendMessages(s stream.Files, first uint64, begin bool, ms []int64, sizes 
 
 // readMessages visits the messages from the number from to the end of its chunk. next is the number of
 // the first message that it neither visited nor found corrupt.
-func readMessages(s stream.Files, from uint64, visit func(seq uint64, ms int64, payload []byte)) (next uint64, err error) {
+func readMessages(
+	s stream.Files, from uint64, visit func(seq uint64, ms int64, payload []byte),
+) (next uint64, err error) {
 	p, err := s.Read(from-1, new([]byte))
 	for b := range p.Batches() {
 		if b.Offset+1 >= from {
@@ -133,7 +135,8 @@ func (x *streamTest) check(s *Stream, from uint64) {
 			x.t.Fatalf("read from %d: next %d, %v", seq, next, err)
 		}
 	}
-	if next, err := readMessages(s, x.next, func(uint64, int64, []byte) { x.t.Fatal("visited a message after the last") }); next != x.next || err != nil {
+	unexpected := func(uint64, int64, []byte) { x.t.Fatal("visited a message after the last") }
+	if next, err := readMessages(s, x.next, unexpected); next != x.next || err != nil {
 		x.t.Fatal(next, err)
 	}
 }

@@ -169,10 +169,11 @@ func (q *Queue) addToStream(r *stream.Record) {
 	}
 	_ = s.store.Append(r) // the offsets are consecutive, except after orphans that no client has seen
 	if q.logged {
-		s.records = append(s.records, loggedRecord{offset: r.Offset, time: r.Time, entry: entry{size: uint32(r.Size())}})
+		logged := loggedRecord{offset: r.Offset, time: r.Time, entry: entry{size: uint32(r.Size())}}
 		if r.IsBatch {
-			s.records[len(s.records)-1].count = r.Count
+			logged.count = r.Count
 		}
+		s.records = append(s.records, logged)
 	}
 }
 

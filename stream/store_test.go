@@ -86,7 +86,8 @@ func offsetsFrom(t *testing.T, s *stream.Store, offset uint64) (offsets []uint64
 			if b.Format == stream.FormatLost {
 				continue
 			}
-			if want := batchAt(b.Offset, b.Count, len(b.Data)); string(b.Data) != string(want.Body) || b.Time != want.Time {
+			want := batchAt(b.Offset, b.Count, len(b.Data))
+			if string(b.Data) != string(want.Body) || b.Time != want.Time {
 				t.Fatalf("offset %d has other data", b.Offset)
 			}
 			offsets = append(offsets, b.Offset)
@@ -129,7 +130,8 @@ func TestStoreAgainstModel(t *testing.T) {
 				if got := offsetsFrom(t, s, offset); !slices.Equal(got, bounds[max(i, start):committed]) {
 					t.Fatalf("seed %d: from %d: %v, want %v", seed, offset, got, bounds[max(i, start):committed])
 				}
-				if got, err := s.OffsetAtTime(t.Context(), int64(bounds[i])+1); got != bounds[max(i, start)] || err != nil {
+				got, err := s.OffsetAtTime(t.Context(), int64(bounds[i])+1)
+				if got != bounds[max(i, start)] || err != nil {
 					t.Fatalf("seed %d: offset at the time of %d: %d, %v", seed, bounds[i], got, err)
 				}
 			}

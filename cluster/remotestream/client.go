@@ -32,7 +32,9 @@ type call struct {
 
 // do sends a request and waits for its result. If s is not nil, it is registered under the call's
 // number.
-func (c *client) do(ctx context.Context, op byte, args func([]byte) []byte, s *session, decode func(*codec.Reader)) error {
+func (c *client) do(
+	ctx context.Context, op byte, args func([]byte) []byte, s *session, decode func(*codec.Reader),
+) error {
 	pending := &call{decode: decode, done: make(chan error, 1)}
 	c.mu.Lock()
 	c.lastNumber++

@@ -132,7 +132,8 @@ func TestSessionForwardsInOrder(t *testing.T) {
 		l, events := open(t, near)
 		l.Append(&testAppend, func(err error) { events.note("appended", err) })
 		l.StoreOffset("o", 7)
-		l.Query(stream.Query{Kind: stream.QueryOffset, Name: "o"}, func(a stream.Answer, err error) { events.note(a, err) })
+		l.Query(stream.Query{Kind: stream.QueryOffset, Name: "o"},
+			func(a stream.Answer, err error) { events.note(a, err) })
 		l.Join(4, "g", -1)
 		l.Deactivated(4)
 		l.Leave(4)
