@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
@@ -44,6 +45,7 @@ func TestChunksFitInFrameMax(t *testing.T) {
 			}
 			if offset > 30 { // from here on, the delivery releases its page in the middle of the batch
 				time.Sleep(time.Minute)
+				synctest.Wait()
 			}
 		}
 	})
