@@ -34,6 +34,12 @@ const (
 	// yieldBytes is how much a reader handles before it yields to other goroutines. A reader whose
 	// socket always has data never blocks, and the runtime would preempt it only after 10 ms.
 	yieldBytes = 256 << 10
+	// A read and an append cost as much for one message as for a hundred. So after reading less than
+	// smallReadBytes, a reader pauses for collectPause if the client is not waiting for each confirm,
+	// that is, if at least pipelinedBytes are unconfirmed.
+	smallReadBytes = 4 << 10
+	pipelinedBytes = 32 << 10
+	collectPause   = 500 * time.Microsecond
 )
 
 var errStalledFrame = errors.New("low on memory, and the client has not continued a large frame for a minute")
@@ -59,6 +65,7 @@ type frameReader struct {
 	start, end int     // buf[start:end] has been read and not handled
 	class      int     // the index in bufferSizes of the next buffer, which follows the size of the reads
 	unyielded  int     // bytes read since the last runtime.Gosched
+	lastRead   int     // bytes of the last read
 	received   uint64  // bytes read in total
 	inflated   uint    // bytes decompressed since the reader last made time for HandleWakeup
 	published  bool    // the frames of the last read included a Publish
@@ -171,7 +178,7 @@ func (c *conn) fill(need int) error {
 	c.in.SetBetweenFrames(r.start == r.end)
 	n, err := c.in.Read(space)
 	c.in.SetBetweenFrames(false)
-	r.end, r.unyielded, r.received = r.end+n, r.unyielded+n, r.received+uint64(n)
+	r.end, r.lastRead, r.unyielded, r.received = r.end+n, n, r.unyielded+n, r.received+uint64(n)
 	switch {
 	case errors.Is(err, frontend.ErrIdle):
 		r.class, err = 0, nil
@@ -199,6 +206,12 @@ func (c *conn) endRead() error {
 		r.published = false
 		if err := c.awaitStorage(); err != nil {
 			return err
+		}
+		// A read that has filled its buffer leaves a partial frame, and more data is waiting.
+		if r.buf == nil && r.lastRead < smallReadBytes && c.unconfirmed.Load() >= pipelinedBytes {
+			c.out.Flush()
+			time.Sleep(collectPause)
+			r.class = max(r.class, 1)
 		}
 	}
 	return c.awaitClientRead()
