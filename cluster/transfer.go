@@ -25,6 +25,9 @@ const (
 	attemptIdleTimeout  = 5 * time.Second        // a connection is replaced after this long without progress
 	transferBackoff     = 250 * time.Millisecond // between two attempts
 
+	readSize         = 4 << 10 // the least space for one read
+	maxPreallocation = 4 << 20 // the most that is allocated before the data has arrived
+
 	headerHave = "Leveret-Have-Length"
 	headerHash = "Leveret-Have-Sha256"
 )
@@ -104,6 +107,8 @@ func (t *transfer) attempt() (final bool, err error) {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the status is the error in any case
 		return true, fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(text))
 	}
+	// Growing in small steps would copy a long response many times.
+	t.received = slices.Grow(t.received, int(min(max(resp.ContentLength, 0), maxPreallocation))+readSize)
 	return t.read(resp.Body, idle)
 }
 
@@ -115,7 +120,7 @@ func (t *transfer) read(body io.Reader, idle *time.Timer) (final bool, err error
 			return true, errors.New("this node is stopping")
 		default:
 		}
-		t.received = slices.Grow(t.received, 4<<10)
+		t.received = slices.Grow(t.received, readSize)
 		n, err := body.Read(t.received[len(t.received):cap(t.received)])
 		if n > 0 {
 			idle.Reset(attemptIdleTimeout)
