@@ -4,8 +4,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 address=127.0.0.1:25678
+streams=127.0.0.1:25679
 dir=$(mktemp -d)
-bin/leveret server --data-dir "$dir/data" --amqp $address --http :0 --metrics :0 >"$dir/log" 2>&1 &
+echo "stream.listeners.tcp.1 = $streams" >"$dir/leveret.conf"
+echo '[rabbitmq_stream].' >"$dir/enabled_plugins"
+RABBITMQ_ENABLED_PLUGINS_FILE="$dir/enabled_plugins" bin/leveret server --config "$dir/leveret.conf" \
+	--data-dir "$dir/data" --amqp $address --http :0 --metrics :0 >"$dir/log" 2>&1 &
 broker=$!
 trap 'kill $broker; wait $broker || true; rm -rf "$dir"' EXIT
 until bin/leveret diagnostics --data-dir "$dir/data" ping >/dev/null 2>&1; do
@@ -22,6 +26,7 @@ while read -r load; do
 	bin/leveret diagnostics --data-dir "$dir/data" cpu_profile "$dir/$((n += 1)).prof" --seconds 5
 	wait $! || { cat "$dir/load"; exit 1; }
 done <<EOF
+--uri rabbitmq-stream://$streams --queue-args max-length-bytes=500000000
 --auto-ack
 $persistent
 -x 10 -y 10 --queues 10 $persistent
