@@ -26,7 +26,7 @@ while read -r load; do
 	bin/leveret diagnostics --data-dir "$dir/data" cpu_profile "$dir/$((n += 1)).prof" --seconds 5
 	wait $! || { cat "$dir/load"; exit 1; }
 done <<EOF
---uri rabbitmq-stream://$streams --queue-args max-length-bytes=500000000
+--uri rabbitmq-stream://$streams
 --auto-ack
 $persistent
 -x 10 -y 10 --queues 10 $persistent
