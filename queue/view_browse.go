@@ -236,7 +236,7 @@ func (q *Queue) readBrowsed(found []BrowsedMessage) {
 	var locs []uint64
 	var sizes []uint32
 	for i := range found {
-		if m := &found[i]; inLog(m.loc) {
+		if m := &found[i]; m.loc != 0 && inLog(m.loc) { // the messages of a stream have no location
 			at, locs, sizes = append(at, i), append(locs, m.loc), append(sizes, m.size)
 		}
 	}
