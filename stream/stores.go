@@ -248,7 +248,7 @@ func (n *Stores) retryLater(s *Store) {
 }
 
 // updateBacklog ends the wait of publishers if flushing has caught up. If flushing fails, the wait
-// ends too and an alarm takes over, because connections must go on reading the acknowledgements that
+// ends too and an alarm takes over, because connections must continue to read the acknowledgements that
 // can free the disk.
 func (n *Stores) updateBacklog() {
 	n.alarmMu.Lock()
