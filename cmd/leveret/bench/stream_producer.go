@@ -122,10 +122,9 @@ func (p *producer) handleStreamConfirm(d *sp.Decoder) error {
 	for len(ids) > 0 {
 		// Consecutive IDs from the oldest unconfirmed one are settled together, which is faster.
 		first, n := binary.BigEndian.Uint64(ids), 1
-		for oldest := first == p.window.low.Load(); oldest && 8*n < len(ids); n++ {
-			if binary.BigEndian.Uint64(ids[8*n:]) != first+uint64(n) {
-				break
-			}
+		isOldest := first == p.window.low.Load()
+		for isOldest && 8*n < len(ids) && binary.BigEndian.Uint64(ids[8*n:]) == first+uint64(n) {
+			n++
 		}
 		settled, err := p.window.settle(first+uint64(n-1), n > 1, p.now, &p.latency)
 		if err != nil {
