@@ -85,7 +85,7 @@ func TestListsAndRegexFilter(t *testing.T) {
 
 	p.navigate("#/connections")
 	p.see("Peer address")
-	p.see(n.Connection.LocalAddr().String() + "\tno")
+	p.see(n.Connection.LocalAddr().String() + "\tAMQP 0-9-1\tno")
 	p.click("Show channels")
 	p.see("printer (1)")
 	await[bool](p, "the prefetch limit", `button(scope, "printer (1)").closest("tr").innerText.includes("17")`)

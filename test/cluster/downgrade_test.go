@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,6 +21,11 @@ func TestDowngradedNodeIsRefusedWhileStateQueuesExist(t *testing.T) {
 	publishStateful(t, ch, "m", "key")
 	nodes[0].delayedIDs(1, inStateQueue)
 	nodes[2].Stop()
+	// The release refuses the current data format before it contacts the cluster. Without streams, the
+	// directory differs from format 2 only in this file.
+	if err := os.WriteFile(filepath.Join(nodes[2].Dir(), "format"), []byte("2\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	nodes[2].UseBinary(released)
 	nodes[2].Launch()
 	eventually(t, "the downgraded node is told why it is refused", func() bool {

@@ -92,11 +92,11 @@ func TestStreamPermissionMatrix(t *testing.T) {
 			defer admin.Close()
 			try := func(run func(*streamtest.Client) error, g grants) error {
 				c, err := m.user(g).openStream(t, m.entry)
-				defer c.Close()
-				if err != nil {
-					return err
+				if err == nil {
+					err = run(c)
 				}
-				return run(c)
+				_ = c.Close() // the connection is open even if the login was refused
+				return err
 			}
 			for _, op := range streamOperations {
 				needs := strings.Fields("vhost " + op.needs)
