@@ -79,6 +79,22 @@ func (q *Queue) transferState(c *Consumer) ConsumerTransfer {
 	return t
 }
 
+// Suspend permanently stops the assignment of messages to a consumer whose client is about to move
+// to the new Remote. A message assigned to it would wait until Convert while other consumers receive
+// later ones, and would then be delivered out of order. Suspend does nothing on a proxy.
+func (c *Consumer) Suspend() {
+	defer c.q.leave()
+	if c.q.enter() != nil {
+		return
+	}
+	c.q.runPass(func(w *workspace) {
+		c.suspended = true
+		if c.started && !c.cancelled && !c.released {
+			c.q.apply(w, &command{Kind: doBlock, Slot: c.slot})
+		}
+	})
+}
+
 // Park records that the consumer's client has already moved to the new Remote. The consumer keeps
 // its deliveries until Convert, which does not hand it over.
 func (c *Consumer) Park() {

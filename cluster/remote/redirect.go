@@ -40,7 +40,7 @@ func (n *Peer) Redirect(id uint64, done func()) {
 	defer s.inbox.mu.Unlock()
 	var unacked []byte
 	for _, rc := range s.consumersOf(id) {
-		rc.frozen.Store(true)
+		rc.freeze()
 		unacked = appendTransfer(unacked, rc.id, rc.consumer.TransferState())
 	}
 	if s.sender.Send(msgRedirect, func(dst []byte) []byte {
@@ -53,6 +53,12 @@ func (n *Peer) Redirect(id uint64, done func()) {
 		s.redirects = map[uint64]func(){}
 	}
 	s.redirects[id] = done
+}
+
+// freeze stops the deliveries to a consumer that is being redirected.
+func (rc *remoteConsumer) freeze() {
+	rc.consumer.Suspend()
+	rc.frozen.Store(true)
 }
 
 func (s *Server) consumersOf(id uint64) []*remoteConsumer {

@@ -206,7 +206,6 @@ func (s *Server) finishAttach(q *queue.Queue, a *attachRequest) {
 func (s *Server) attachLocked(q *queue.Queue, a *attachRequest) (rc *remoteConsumer, err error) {
 	rc = &remoteConsumer{server: s, id: a.consumerID, channelID: a.channelID}
 	rc.window.Store(windowSize)
-	rc.frozen.Store(s.leader == nil && s.redirects[a.queueID] != nil)
 	switch {
 	case q == nil:
 		err = queueDeleted.err(a.queueID)
@@ -219,6 +218,9 @@ func (s *Server) attachLocked(q *queue.Queue, a *attachRequest) (rc *remoteConsu
 		rc.noAck = rc.noAck && s.leader == nil // a LeaderClient sends the settlements itself
 	}
 	if err == nil {
+		if s.leader == nil && s.redirects[a.queueID] != nil {
+			rc.freeze()
+		}
 		s.consumers[rc.id] = rc
 		if !a.getter {
 			s.channels[a.channelID].consumers++
