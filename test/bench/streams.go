@@ -38,7 +38,8 @@ func streamRows() []streamRow {
 		{key: "memory", title: "10 GB, ten readers, one node", nodes: 1, optional: true, once: true, measure: tenReaders, thresholds: memory},
 		{key: "memory-3", title: "10 GB, ten readers, three replicas", nodes: 3, optional: true, once: true, measure: tenReaders, thresholds: memory},
 		{key: "start", title: "start with 10 GB, cold page cache", nodes: 1, optional: true, once: true, measure: coldStreamStart},
-		{key: "catch-up", title: "a third replica copies 10 GB at half the publish rate", nodes: 3, optional: true, once: true, measure: catchUp},
+		{key: "catch-up", title: "a third replica copies 10 GB at half the publish rate", nodes: 3, optional: true, once: true, measure: catchUp,
+			thresholds: []threshold{{"growth meanwhile " + percent, 0, 100*maxCatchUpGrowth - 1}}},
 		{key: "converted", title: "128 B, read by the other protocol", nodes: 1, optional: true, measure: convertedReads,
 			thresholds: []threshold{{"AMQP to stream " + micros, 0, 1}, {"stream to AMQP " + micros, 0, 1}}},
 		{key: "amqp", title: "128 B, AMQP 0-9-1 only", nodes: 1, optional: true, amqp: true, measure: amqpStream,
@@ -194,6 +195,11 @@ func coldStreamStart(ctx context.Context, r *runner, n cluster) ([]metric, error
 		errors.Join(err1, err2, err3, s.Read(ctx, 0, l.Messages+1, l.Size))
 }
 
+// maxCatchUpGrowth is how many times the stream's initial size the publisher of catchUp adds at most,
+// so that a slow replica cannot fill the disk. The row misses its target if the publisher gets that far,
+// because the replica has then caught up only on an idle stream.
+const maxCatchUpGrowth = 2
+
 // catchUp fills a stream with two replicas and adds a third, while a publisher continues at half the
 // rate of the fill.
 func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
@@ -205,8 +211,8 @@ func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	empty := slices.IndexFunc(n, func(b *broker) bool {
 		return !slices.Contains(s.Nodes, "localhost:"+strconv.Itoa(b.stream))
 	})
-	// The publisher stops after doubling the stream, so that a slow replica cannot fill the disk.
-	l.First, l.Rate = l.Messages, int(metrics[0].value/2)
+	filled := l.Messages
+	l.First, l.Messages, l.Rate = filled, maxCatchUpGrowth*filled, int(metrics[0].value/2)
 	publishing, stop := context.WithCancel(ctx)
 	defer stop()
 	var publisher sync.WaitGroup
@@ -229,8 +235,8 @@ func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	}
 	s.Nodes = []string{address(n[empty].stream)}
 	return []metric{metrics[0], {"write meanwhile", perSecond, float64(written) / took}, {"caught up", seconds, took},
-			{"growth meanwhile", percent, 100 * float64(written) / float64(l.Messages)}, peak},
-		s.Read(ctx, 0, l.Messages+written, l.Size)
+			{"growth meanwhile", percent, 100 * float64(written) / float64(filled)}, peak},
+		s.Read(ctx, 0, filled+written, l.Size)
 }
 
 // addReplica adds a replica to a stream, and waits until it has caught up: until it has everything
