@@ -117,6 +117,7 @@ func FuzzGroup(f *testing.F) {
 			Term: maxUint, Index: one, LogTerm: one, Commit: index,
 			Entries: []*pb.Entry{{Index: index, Term: maxUint, Data: changes}}}))
 	}
+	f.Add([]byte(nil), KindRaft, marshal(&pb.Message{Type: pb.MessageType(-1).Enum(), From: two, To: one}))
 	f.Add([]byte(nil), KindProposal, changes)
 	f.Fuzz(func(t *testing.T, record []byte, kind byte, body []byte) {
 		synctest.Test(t, func(t *testing.T) {

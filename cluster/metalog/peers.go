@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/internal/framing"
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -102,9 +103,8 @@ func (g *Group) Handle(from uint64, kind byte, body []byte) error {
 	var f func()
 	switch kind {
 	case KindRaft:
-		m := &pb.Message{}
-		if proto.Unmarshal(body, m) != nil || m.GetFrom() != from || m.GetTo() != g.opt.ID ||
-			raft.IsLocalMsg(m.GetType()) {
+		m, ok := raftutil.DecodeMessage(body)
+		if !ok || m.GetFrom() != from || m.GetTo() != g.opt.ID {
 			return errMalformed
 		}
 		f = func() { g.step(m) }

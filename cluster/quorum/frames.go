@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -138,8 +139,8 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 // handleRaftMessage decodes a Raft message for queue id and steps the local replica with it. A
 // MsgSnap starts a catch-up instead, and a leader responds to a non-member with KindRemoved.
 func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
-	m := &pb.Message{}
-	if in.Failed() || proto.Unmarshal(in.Rest(), m) != nil || raft.IsLocalMsg(m.GetType()) {
+	m, ok := raftutil.DecodeMessage(in.Rest())
+	if in.Failed() || !ok {
 		return errMalformed
 	}
 	r := n.replica(id)

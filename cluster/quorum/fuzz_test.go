@@ -132,6 +132,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(false, KindRaft, entry(append(batchID{}.append(nil), sampleOps()...)))
 	f.Add(false, KindRaft, entry(binary.AppendUvarint([]byte{0, opStore, 1, 0}, math.MaxUint64)))
 	f.Add(false, KindSnapshot, raft(&pb.Message{Type: pb.MsgSnap.Enum(), Snapshot: snapshotAt(math.MaxUint64, 2, nil)}))
+	f.Add(false, KindRaft, raft(&pb.Message{Type: pb.MessageType(-1).Enum()}))
 	for kind := KindRaft; kind <= KindLast+1; kind++ {
 		f.Add(true, kind, append(epoch{2, 1}.append(testQueueID, nil), 0, 0))
 		f.Add(true, kind, binary.AppendUvarint([]byte{testQueueID}, math.MaxUint64))
