@@ -45,7 +45,7 @@ func (l *Log) cleanLoop() {
 			return
 		}
 		l.preallocate()
-		for l.ownerReady.Load() && l.reclaim() {
+		for l.ownerReady.Load() && !l.frozen.Load() && l.reclaim() {
 			l.preallocate()
 		}
 	}

@@ -28,6 +28,28 @@ func (o *orphans) put(group, index uint64, p location) {
 	o.groups[group][index] = p
 }
 
+// IsOrphan reports whether the log keeps a record that the owner did not know during recovery.
+func (l *Log) IsOrphan(group, index uint64) bool {
+	l.orphans.mu.Lock()
+	defer l.orphans.mu.Unlock()
+	_, ok := l.orphans.groups[group][index]
+	return ok
+}
+
+// FreezeIfOrphan stops the cleaner until the log is opened again, if any group has an orphan with the
+// given index, and reports whether it did. It must be called before the first append. It is for an owner
+// that also needs the records which the orphans have superseded, and their order.
+func (l *Log) FreezeIfOrphan(index uint64) bool {
+	l.orphans.mu.Lock()
+	defer l.orphans.mu.Unlock()
+	for _, records := range l.orphans.groups {
+		if _, ok := records[index]; ok {
+			l.frozen.Store(true)
+		}
+	}
+	return l.frozen.Load()
+}
+
 // apply applies a control record to the orphans, as the owner does for the groups it knows.
 func (o *orphans) apply(h *recordHeader) {
 	o.mu.Lock()

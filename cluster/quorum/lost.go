@@ -53,6 +53,25 @@ func (n *Node) MarkResynchronized() {
 	}
 }
 
+// awaitsRestart reports whether a queue must have no replica on this node until the node restarts. That
+// applies if the node had lost the queue's definition, and has the only replica: its records are then
+// orphans, which only a replay recovers, and an empty replica would write a second history over them.
+// A trailer, which has index 0, is written only after the definition is stored, so a crash orphans none.
+func (n *Node) awaitsRestart(q *Queue) bool {
+	found := len(q.Replicas) == 1 && n.log.IsOrphan(q.ID, 0)
+	n.mu.Lock()
+	known := n.orphaned[q.ID] // the definition may have gained replicas since
+	if found {
+		n.orphaned[q.ID] = true
+	}
+	n.mu.Unlock()
+	if found && !known {
+		n.opts.Logger.Error("queue is unavailable, because its definition was missing at startup; "+
+			"restart this node to recover its messages", "vhost", q.VHost, "queue", q.Name)
+	}
+	return found || known
+}
+
 // isNeeded reports whether a voter is unreachable, so that the group might have no quorum without
 // this replica. r.mu must be held.
 func (r *replica) isNeeded() bool {

@@ -131,6 +131,7 @@ type Node struct {
 	queues     map[uint64]*Queue
 	replicas   map[uint64]*replica
 	recoveries map[uint64]*recovery // emptied by RestoreReplicas
+	orphaned   map[uint64]bool      // see awaitsRestart
 	trackers   map[uint64]*leaderTracker
 	peers      map[uint64]*peer
 	started    bool
@@ -168,6 +169,7 @@ func New(o Options) *Node {
 		queues: map[uint64]*Queue{}, replicas: map[uint64]*replica{},
 		recoveries: map[uint64]*recovery{}, trackers: map[uint64]*leaderTracker{}, peers: map[uint64]*peer{}}
 	n.leaderless, n.reconfiguring, n.removals = map[*replica]int{}, map[uint64]int{}, make(chan struct{}, 1)
+	n.orphaned = map[uint64]bool{}
 	n.tasks.init()
 	n.catchups.init()
 	n.streamCatchups.init()
@@ -189,6 +191,10 @@ const workersPerPool = 2
 // records that have no replica yet. If lost is set, the node has lost data, and all replicas that
 // RestoreReplicas creates are stopped.
 func (n *Node) RestoreReplicas(log *persistence.Log, lost bool) {
+	if lost && log.FreezeIfOrphan(0) { // see awaitsRestart; the cleaner would keep only the newest trailer
+		n.opts.Logger.Warn("the definition of a replicated queue is missing, so the message store is not compacted; " +
+			"restart this node when it has caught up")
+	}
 	n.mu.Lock()
 	n.log = log
 	queues := slices.Collect(maps.Values(n.queues))
@@ -270,7 +276,7 @@ func (n *Node) ensureReplica(q *Queue, lost bool) {
 		r.mu.Unlock()
 	}
 	own, ok := n.ownReplica(q, rec)
-	if !ok || r != nil && r.self == own.ID {
+	if !ok || r != nil && r.self == own.ID || r == nil && n.awaitsRestart(q) {
 		return
 	}
 	// Keep a replaced replica until handleRemoved: the group may need its vote to remove it.
