@@ -167,9 +167,9 @@ type topology struct {
 	streams map[uint64]*streamIdentity // by queue id, until the stream's removal is committed
 
 	tombstones tombstones // recently deleted queues
-	// orphans maps the id of each unknown queue in the log to its highest sequence number at
-	// startup.
-	orphans map[uint64]uint64
+	// orphans maps the id of each unknown queue in the log to its highest indexes at startup.
+	orphans  map[uint64]orphanIndexes
+	dataLost bool // see NoteDataLoss
 
 	// needStateQueues is set when an exchange starts to delay messages and may lack its state
 	// queue. It does not need mu.

@@ -11,16 +11,31 @@ import "github.com/leveretmq/leveret/queue"
 // offsets.
 const maxSequence = 1 << 62
 
+// orphanIndexes holds the highest log indexes among the orphans of a queue.
+type orphanIndexes struct{ message, other uint64 }
+
+// NoteDataLoss reports during startup that this node has lost data. Orphans may then be confirmed
+// messages whose definition was lost.
+func (b *Broker) NoteDataLoss() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dataLost = true
+}
+
 // noteOrphan records that the log has a record of an unknown queue.
 func (b *Broker) noteOrphan(id, index uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.orphans == nil {
-		b.orphans = map[uint64]uint64{}
+		b.orphans = map[uint64]orphanIndexes{}
 	}
+	last := b.orphans[id]
 	if index < maxSequence {
-		b.orphans[id] = max(b.orphans[id], index)
+		last.message = max(last.message, index)
+	} else {
+		last.other = max(last.other, index)
 	}
+	b.orphans[id] = last
 }
 
 // forgetOrphans is called when the log records that an unknown queue was deleted.
@@ -33,8 +48,14 @@ func (b *Broker) forgetOrphans(id uint64) {
 // skipOrphans lets a new, unshared queue continue after the orphans that have its id. mu must be
 // held.
 func (b *Broker) skipOrphans(q *queue.Queue) {
-	if last := b.orphans[q.Options().ID]; last > 0 {
-		q.RestoreSettled(last, last)
+	o := q.Options()
+	switch last, found := b.orphans[o.ID]; {
+	case found && b.dataLost && q.IsStream(): // its next flush would cut the orphans from the log
+		q.AwaitReplay(last.other)
+		b.opt.Logger.Error("stream refuses publishes, because its definition was missing at startup; "+
+			"restart this node to recover its messages", "vhost", o.VHost, "stream", o.Name)
+	case last.message > 0:
+		q.RestoreSettled(last.message, last.message)
 		q.FinishRestore(true)
 	}
 }

@@ -34,6 +34,9 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 	if n.disk.needsSnapshot() { // replace the local definitions with the leader's snapshot
 		index = 0
 	}
+	if n.disk.dataLost {
+		b.NoteDataLoss()
+	}
 	n.mu.Lock()
 	n.broker = b
 	n.mu.Unlock()

@@ -154,6 +154,13 @@ func (q *Queue) restoreStream(w *workspace) {
 	q.applyRetention(w)
 }
 
+// AwaitReplay replaces FinishRestore for an unreplicated stream whose records were not replayed. The
+// stream refuses publishes, so that the next start finds the records unchanged. Offsets that it tracks
+// meanwhile get log indexes above lastState, the highest index of those state records.
+func (q *Queue) AwaitReplay(lastState uint64) {
+	q.stream.failed, q.stream.table.lastIndex = true, lastState
+}
+
 // refillStore passes the records in the log to the Store of an unreplicated stream. It is the one
 // place where the queue reads from disk with its mutex held; no client can use the queue yet.
 func (q *Queue) refillStore(w *workspace) {

@@ -128,3 +128,19 @@ func TestTrackedInMemory(t *testing.T) {
 	equal(t, s.got, "[2]")
 	f.checkCounts(3, 0)
 }
+
+// TestAwaitReplayKeepsStateRecords tracks an offset in a stream whose records in the log are orphans.
+func TestAwaitReplayKeepsStateRecords(t *testing.T) {
+	f := newFilesFixture(t)
+	f.fill(10)
+	f.connect().StoreOffset("old", 7)
+	last := f.q.stream.table.lastIndex
+	f.q.Close()
+	f.q = f.queue(1, true, table("x-queue-type", "stream"))
+	f.q.AwaitReplay(last)
+	c, _ := f.attachTracked("new", offsetArgument, "first")
+	f.settle(func(b *Batch) { b.Settle(c, 1, 2) })
+	c.Release()
+	f.restartWith(true, "x-queue-type", "stream")
+	equal(t, []any{f.q.StoredOffsets(), f.q.TrackedOffsets()}, "[map[old:7] map[new:2]]")
+}

@@ -21,7 +21,7 @@ import (
 // messages. The node gets the definition back from the cluster after it has replayed its log.
 func TestSalvageKeepsOnlyCopyOfStream(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{"one replica"} {
+	for _, kind := range []string{"one replica", "unreplicated"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			checkSalvage(t, kind == "unreplicated")
