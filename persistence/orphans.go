@@ -36,10 +36,10 @@ func (l *Log) IsOrphan(group, index uint64) bool {
 	return ok
 }
 
-// FreezeIfOrphan stops the cleaner until the log is opened again, if any group has an orphan with the
-// given index, and reports whether it did. It must be called before the first append. It is for an owner
-// that also needs the records which the orphans have superseded, and their order.
-func (l *Log) FreezeIfOrphan(index uint64) bool {
+// FreezeIfOrphan stops the cleaner until Unfreeze or the next Open, if any group has an orphan with the
+// given index. It must be called before the first append. It is for an owner that also needs the records
+// which the orphans have superseded, and their order.
+func (l *Log) FreezeIfOrphan(index uint64) {
 	l.orphans.mu.Lock()
 	defer l.orphans.mu.Unlock()
 	for _, records := range l.orphans.groups {
@@ -47,7 +47,13 @@ func (l *Log) FreezeIfOrphan(index uint64) bool {
 			l.frozen.Store(true)
 		}
 	}
-	return l.frozen.Load()
+}
+
+// Unfreeze lets the cleaner continue after FreezeIfOrphan.
+func (l *Log) Unfreeze() {
+	if l.frozen.Swap(false) {
+		l.wakeCleaner()
+	}
 }
 
 // apply applies a control record to the orphans, as the owner does for the groups it knows.

@@ -24,6 +24,7 @@ import (
 // can lose power, and an in-memory network.
 type testCluster struct {
 	forced         bool // nodes start as after force_boot; set it while none is running
+	lacksQueue     bool // nodes start without the queue's definition; set it while none is starting
 	queue          Queue
 	kind           string        // the queue type
 	arguments      message.Table // of the leader's queue
@@ -142,7 +143,9 @@ func (tc *testCluster) start(id uint64, fs *persistence.MemoryFS, lost bool) {
 	tc.mu.Lock()
 	q := tc.queue
 	tc.mu.Unlock()
-	tn.node.UpdateQueue(q)
+	if !tc.lacksQueue {
+		tn.node.UpdateQueue(q)
+	}
 	args, _ := queue.ParseArguments("/", "work", nil) // cannot fail without arguments
 	args.Type = tc.kind
 	front := queue.NewProxy(queue.Options{ID: testQueueID, VHost: "/", Name: "work",

@@ -36,6 +36,12 @@ func (n *Node) LostReplicas() map[uint64]uint64 {
 // then it could not know whether a queue has gained replicas. A replica that is still the only one
 // of its queue now continues with its remaining data, because no other node can have more.
 func (n *Node) MarkResynchronized() {
+	n.mu.Lock()
+	needsOrphans := len(n.orphaned) > 0
+	n.mu.Unlock()
+	if !needsOrphans {
+		n.log.Unfreeze()
+	}
 	for _, r := range n.allReplicas() {
 		n.mu.Lock()
 		q := n.queues[r.id]
@@ -67,7 +73,8 @@ func (n *Node) awaitsRestart(q *Queue) bool {
 	n.mu.Unlock()
 	if found && !known {
 		n.opts.Logger.Error("queue is unavailable, because its definition was missing at startup; "+
-			"restart this node to recover its messages", "vhost", q.VHost, "queue", q.Name)
+			"restart this node to recover its messages; until then the message store frees no disk space",
+			"vhost", q.VHost, "queue", q.Name)
 	}
 	return found || known
 }

@@ -191,9 +191,8 @@ const workersPerPool = 2
 // records that have no replica yet. If lost is set, the node has lost data, and all replicas that
 // RestoreReplicas creates are stopped.
 func (n *Node) RestoreReplicas(log *persistence.Log, lost bool) {
-	if lost && log.FreezeIfOrphan(0) { // see awaitsRestart; the cleaner would keep only the newest trailer
-		n.opts.Logger.Warn("the definition of a replicated queue is missing, so the message store is not compacted; " +
-			"restart this node when it has caught up")
+	if lost { // see awaitsRestart; the cleaner would keep only the newest of the orphaned trailers
+		log.FreezeIfOrphan(0)
 	}
 	n.mu.Lock()
 	n.log = log
