@@ -20,7 +20,7 @@ var table = map[string]allowed{
 	"cluster/balance":                 {},
 	"cluster/internal/codec":          {},
 	"cluster/internal/framing":        {},
-	"cluster/internal/raftutil":       {third: []string{"go.etcd.io/raft/v3"}},
+	"cluster/internal/raftutil":       {third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster/transport":               {},
 	"cluster/transport/transporttest": {},
 	"internal/lazyregexp":             {},
