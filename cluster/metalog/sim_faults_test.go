@@ -22,7 +22,7 @@ var (
 func (w *world) addAllVoters() {
 	for id := uint64(2); id <= uint64(len(w.nodes)); id++ {
 		w.changeMembers(id, (*metalog.Group).AddLearner, func(s metalog.Status) bool {
-			return slices.Contains(s.Learners, id)
+			return slices.Contains(s.Learners, id) || slices.Contains(s.Voters, id) // it may be promoted already
 		})
 		w.changeMembers(id, (*metalog.Group).Promote, func(s metalog.Status) bool {
 			return slices.Contains(s.Voters, id)
@@ -33,7 +33,7 @@ func (w *world) addAllVoters() {
 // changeMembers retries a membership change on the current leader until done reports true.
 func (w *world) changeMembers(id uint64, change func(*metalog.Group, uint64, func(error)),
 	done func(metalog.Status) bool) {
-	for {
+	for start := time.Now(); time.Since(start) < 10*time.Minute; {
 		for _, n := range w.nodes {
 			p := n.process.Load()
 			if p == nil || p.group.Status().Leader != n.id {
@@ -48,6 +48,7 @@ func (w *world) changeMembers(id uint64, change func(*metalog.Group, uint64, fun
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
+	w.violationf("the membership change for node %d did not complete", id)
 }
 
 // startClients starts one client per node, which proposes changes until stop is closed.
