@@ -3,7 +3,6 @@ package metalog_test
 import (
 	"errors"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -417,9 +416,7 @@ func TestLearnersArePromoted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newReliableWorld(6)
 		for id := uint64(2); id <= 6; id++ {
-			w.changeMembers(id, (*metalog.Group).AddLearner, func(s metalog.Status) bool {
-				return slices.Contains(s.Learners, id)
-			})
+			w.addLearner(id)
 			voters := []int{2, 3, 3, 5, 5}[id-2]
 			time.Sleep(9 * time.Second)
 			// Only the third voter does not wait.

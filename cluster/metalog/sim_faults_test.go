@@ -21,13 +21,18 @@ var (
 // addAllVoters makes every node a voter.
 func (w *world) addAllVoters() {
 	for id := uint64(2); id <= uint64(len(w.nodes)); id++ {
-		w.changeMembers(id, (*metalog.Group).AddLearner, func(s metalog.Status) bool {
-			return slices.Contains(s.Learners, id) || slices.Contains(s.Voters, id) // it may be promoted already
-		})
+		w.addLearner(id)
 		w.changeMembers(id, (*metalog.Group).Promote, func(s metalog.Status) bool {
 			return slices.Contains(s.Voters, id)
 		})
 	}
+}
+
+// addLearner adds a node as a learner. The leader may already have promoted it when addLearner returns.
+func (w *world) addLearner(id uint64) {
+	w.changeMembers(id, (*metalog.Group).AddLearner, func(s metalog.Status) bool {
+		return slices.Contains(s.Learners, id) || slices.Contains(s.Voters, id)
+	})
 }
 
 // changeMembers retries a membership change on the current leader until done reports true.
