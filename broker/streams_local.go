@@ -108,3 +108,16 @@ func (b *Broker) HasLocalReplica(id uint64) bool {
 	r := b.replicas[id]
 	return r != nil && replicaIndex(r.ref.def.Replicas, b.opt.Cluster.NodeID()) >= 0
 }
+
+// ID returns the stream's queue ID, which no other queue of the cluster has or will have.
+func (st *Stream) ID() uint64 { return st.id }
+
+// ConnectLocal opens a session with the stream if this node hosts or leads it, and otherwise fails
+// with stream.ErrUnavailable. The caller must close the session.
+func (st *Stream) ConnectLocal(ctx context.Context, events stream.Events) (stream.LocalLeader, error) {
+	session, err := st.b.PeerBackend().ConnectStream(ctx, st.id, events)
+	if err != nil {
+		return nil, err
+	}
+	return session.(stream.LocalLeader), nil
+}

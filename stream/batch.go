@@ -13,6 +13,8 @@ const (
 	FormatMessage Format = 0
 	// FormatEntries is a sequence of entries of the RabbitMQ stream protocol; see package entries.
 	FormatEntries Format = 1
+	// FormatKafka is one Kafka record batch of version 2, still compressed; see package records.
+	FormatKafka Format = 2
 	// FormatLost stands for messages that no replica can read. It has no data.
 	FormatLost Format = 255
 )

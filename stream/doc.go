@@ -33,6 +33,7 @@
 //
 //	batch.go      batches, their stored form, and pages of them
 //	leader.go     Leader, Events and Source
+//	local.go      LocalLeader: Kafka batches and stored values
 //	groups.go     single active consumer groups
 //	store.go      Store: appending and committing
 //	read.go       reading from memory and from files

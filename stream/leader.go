@@ -43,6 +43,10 @@ const (
 	// QueryProgress is QueryBounds for statistics. It writes no Raft entry, so a deposed leader may
 	// answer it.
 	QueryProgress
+	// QueryTimestampLead asks by how many milliseconds at most a Kafka record's timestamp is ahead of
+	// the time of its batch. The first record with a timestamp of at least T is therefore not before
+	// OffsetAtTime(T - lead).
+	QueryTimestampLead
 )
 
 // Query is a question to the leader.

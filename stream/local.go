@@ -1,0 +1,75 @@
+package stream
+
+import "errors"
+
+// LocalLeader is a session with a leadership on this node. The Kafka front end and the archive run
+// only on a stream's leader, so its further operations never cross the network. They follow the rules
+// of Leader.
+type LocalLeader interface {
+	Leader
+	// Store returns the leader's replica, for reads.
+	Store() *Store
+	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrOutOfOrder or
+	// ErrFenced, which store nothing and do not end the session.
+	Produce(p *Produce, done func(Produced, error))
+	// SetValues stores and deletes values in one atomic step. done gets nil once that is fsynced, on a
+	// majority if the stream is replicated. ErrValueLimit means that nothing has changed.
+	SetValues(space Space, values []Value, done func(error))
+	// Values returns all values of a space, sorted by key, once everything before it is committed.
+	// The caller must not modify their data.
+	Values(space Space, done func([]Value, error))
+	// DeleteBefore removes the messages below offset, and passes the new start offset to done. It fails
+	// with ErrOutOfRange if offset is beyond the end of the committed messages.
+	DeleteBefore(offset uint64, done func(start uint64, err error))
+}
+
+// Errors of a LocalLeader.
+var (
+	ErrOutOfOrder = errors.New("the producer has skipped or reused a sequence number")
+	ErrFenced     = errors.New("the producer's epoch is older than its stored epoch")
+	ErrValueLimit = errors.New("a state value is too large, or the stream has too many")
+	ErrOutOfRange = errors.New("the offset is beyond the end of the stream")
+)
+
+// Produce is a request to add one Kafka record batch to a stream.
+type Produce struct {
+	// Data is the batch as it arrived. The caller has validated it. Its base offset is not updated.
+	Data         []byte
+	Count        uint32 // the number of records
+	MaxTimestamp int64  // the latest timestamp of a record, in Unix milliseconds; see QueryTimestampLead
+	// ProducerID is negative unless the producer is idempotent.
+	ProducerID int64
+	Epoch      int16
+	Sequence   int32 // of the first record
+}
+
+// Produced is the result of a Produce. For a repeated batch, it describes the original.
+type Produced struct {
+	Offset    uint64 // of the first record
+	Duplicate bool
+}
+
+// Space is the namespace of a Value. The numbers are stored on disk.
+type Space uint8
+
+const (
+	SpaceGroups  Space = iota // the consumer groups that the stream's leader coordinates
+	SpaceArchive              // the objects that hold the stream's archived messages
+	// NumSpaces is the number of spaces.
+	NumSpaces
+)
+
+// Value is a named byte string that is stored and replicated with a stream. It takes no offset, and
+// retention does not remove it.
+type Value struct {
+	Key  string
+	Data []byte // empty to delete the value
+}
+
+// Limits on the values of one stream.
+const (
+	MaxValueKeyBytes = 512
+	MaxValueBytes    = 8 << 10
+	MaxValues        = 1 << 20   // in each space
+	MaxSpaceBytes    = 256 << 20 // the keys and data of one space
+)
