@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Installs the dependencies of the end-to-end tests: client libraries for other languages, a browser,
-# Wine and QEMU (Debian packages, which need root), the Node.js clients and the UI checkers (npm), and
-# the Go modules. The script skips what is already installed. If it cannot install a dependency, it
-# names the dependency and fails. Only slapd starts a service, and only if an init system is running.
+# Wine and QEMU (Debian packages, which need root), the Node.js clients and the UI checkers (npm), the
+# programs of conda.sh (which needs micromamba), and the Go modules. The script skips what is already
+# installed. If it cannot install a dependency, it names the dependency and fails. Only slapd starts a
+# service, and only if an init system is running.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,6 +20,7 @@ gcc                                         gcc
 /usr/bin/ruby                               ruby
 /usr/share/rubygems-integration/all/gems/bunny-*  ruby-bunny
 amqp-publish                                amqp-tools
+kcat                                        kcat
 javac                                       default-jdk-headless
 /usr/share/java/amqp-client.jar             librabbitmq-client-java
 /usr/share/java/slf4j-nop.jar               libslf4j-java
@@ -76,9 +78,10 @@ if [ -n "$packages" ]; then
 fi
 
 test/prometheus.sh >/dev/null
+test/conda.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
-for node in test/clients/node test/clients/node-stream test/browser/types test/browser/axe; do
+for node in test/clients/node test/clients/node-stream test/kafka/kafkajs test/browser/types test/browser/axe; do
 	if [ ! -e $node/node_modules/.package-lock.json ] || [ $node/package-lock.json -nt $node/node_modules/.package-lock.json ]; then
 		echo "setup: npm ci in $node"
 		npm ci --prefix $node --no-audit --no-fund --loglevel error >/dev/null || {
