@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -65,6 +66,8 @@ type Options struct {
 	Placement PlacementDefaults
 	// Streams is nil if streams keep all their messages in memory.
 	Streams *stream.Stores
+	// Archive configures the object stores of streams.
+	Archive archive.Options
 	// StreamCluster is nil on a standalone node.
 	StreamCluster StreamCluster
 	Clock         queue.Clock
@@ -112,6 +115,7 @@ type Broker struct {
 	commits   *committer
 	scheduler *scheduler
 	redrives  redriveManager
+	archive   *archive.Node
 
 	topology
 	// notifyMu is held while the afterUnlock callbacks apply changes to queues; see notifyQueues.
@@ -232,6 +236,7 @@ func Open(o Options) (*Broker, error) {
 	b.redrives.idle.L = &b.redrives.mu
 	b.scheduler = newScheduler(b)
 	b.events.init(b)
+	b.archive = archive.New(o.Archive)
 	b.meta.OnChange = b.definitionChanged
 	if err := b.buildTopology(); err != nil {
 		b.Close()

@@ -45,6 +45,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
@@ -81,6 +82,8 @@ type Options struct {
 	// Stream configures the RabbitMQ stream protocol. With the zero value, streams are available only
 	// over AMQP.
 	Stream Stream
+	// Archive holds the object stores that the policy keys archive and export can name.
+	Archive map[string]archive.ObjectStore
 	// HTTP is the address of the management API and UI. Empty disables the listener.
 	HTTP string
 	// Metrics is the address of the Prometheus endpoint. Empty disables the listener.
@@ -278,7 +281,7 @@ func (s *Server) open(ctx context.Context) error {
 	o := broker.Options{Meta: store, Clock: s.opt.Clock, Rand: rand.Reader, Logger: s.opt.Logger,
 		Compatibility: s.opt.Compatibility, Version: s.opt.Version, NodeName: s.opt.NodeName,
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
-		Limits: s.opt.Limits, Rules: s.opt.Rules,
+		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err

@@ -31,6 +31,7 @@ var table = map[string]allowed{
 	"stream":                          {},
 	"stream/entries":                  {third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
 	// layer 1
+	"archive":              {ours: []string{"stream"}},
 	"cluster/bootstrap":    {ours: []string{"cluster/transport"}},
 	"cluster/gossip":       {ours: []string{"cluster/transport"}, third: []string{"github.com/hashicorp/memberlist"}},
 	"cluster/metalog":      {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "persistence"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
@@ -44,7 +45,7 @@ var table = map[string]allowed{
 	"mgmt/ui":              {ours: []string{"internal/lazyregexp"}},
 	// layer 2
 	"broker/meta": {ours: []string{"message"}},
-	"broker":      {ours: []string{"stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
+	"broker":      {ours: []string{"archive", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
 	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
@@ -60,7 +61,7 @@ var table = map[string]allowed{
 	"mgmt/metrics": {ours: []string{"broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
 	"mgmt":         {ours: []string{"internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/streamproto", "queue"}},
+	"server":            {ours: []string{"archive", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/streamproto", "queue"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},

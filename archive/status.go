@@ -1,0 +1,46 @@
+package archive
+
+// StreamStatus describes the archive and the export of a stream. Only the stream's leader has it.
+type StreamStatus struct {
+	VHost, Name string
+	// Archive and Export name the stores of the stream's policy, or are empty. A stream can have
+	// objects without a policy.
+	Archive, Export string
+	// Start is the oldest retained offset, and LocalStart the oldest that is on the local disk.
+	Start, LocalStart uint64
+	// ArchivedEnd and ExportedEnd are the offsets after the last archived and the last exported message.
+	ArchivedEnd, ExportedEnd uint64
+	Objects                  int   // the objects that hold retained messages
+	Bytes                    int64 // their size
+	// ArchiveBacklog and ExportBacklog count the messages that are not archived or exported yet,
+	// including those that are not due. They are 0 without a policy.
+	ArchiveBacklog, ExportBacklog uint64
+	ReadOnly                      bool      // see Stats.ReadOnly
+	Failures                      []Failure // at most one for each Operation
+}
+
+// Stats is a snapshot of a node's archive. The counters start at 0 when the node starts.
+type Stats struct {
+	Stores []StoreStats // the configured stores, sorted by name
+	// ReadOnly is set after a restore from a backup, until an operator resumes the archive. Nothing is
+	// uploaded, exported or deleted meanwhile.
+	ReadOnly bool
+	// DeletedStreams counts the deleted streams of the cluster whose objects are not all deleted yet.
+	DeletedStreams         int
+	CacheBytes             int64 // at most CacheBytes
+	CacheHits, CacheMisses uint64
+}
+
+// StoreStats has the counters of one store.
+type StoreStats struct {
+	Name                           string
+	UploadedObjects, UploadedBytes uint64
+	ExportedFiles, ExportedBytes   uint64
+	DownloadedBytes                uint64
+	DeletedObjects                 uint64
+	Errors                         uint64   // failed requests
+	Failure                        *Failure // nil unless the last request has failed
+}
+
+// CacheBytes is the size of a node's cache for reads from the archive.
+const CacheBytes = 64 << 20
