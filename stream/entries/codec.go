@@ -152,17 +152,21 @@ func (d *decoder) readGzip(out []byte) ([]byte, error) {
 
 func (d *decoder) readSnappy(out, data []byte) ([]byte, error) {
 	if !bytes.HasPrefix(data, []byte(snappyMagic)) {
-		// DecodeStrict would allocate whatever length the block declares.
-		if n, err := snappy.DecodedLen(data); err == nil && n > len(out) {
-			return nil, errLonger
-		}
-		return snappy.DecodeStrict(out, data)
+		return readSnappyBlock(out, data)
 	}
 	if d.snappy == nil {
 		d.snappy = s2.NewReader(nil, s2.ReaderMaxBlockSize(maxSnappyChunk))
 	}
 	d.snappy.Reset(&d.input)
 	return readAll(out, d.snappy)
+}
+
+func readSnappyBlock(out, block []byte) ([]byte, error) {
+	// DecodeStrict would allocate whatever length the block declares.
+	if n, err := snappy.DecodedLen(block); err == nil && n > len(out) {
+		return nil, errLonger
+	}
+	return snappy.DecodeStrict(out, block)
 }
 
 func (d *decoder) readLZ4(out, data []byte) ([]byte, error) {

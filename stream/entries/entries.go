@@ -5,7 +5,8 @@
 //	sub-batch:     u8 0x80|codec<<4, u16 count, u32 uncompressed size, u32 size, data
 //
 // The uncompressed data of a sub-batch is a sequence of simple entries. The package does not look
-// inside messages, and it starts no goroutines.
+// inside messages, and it starts no goroutines. It also decompresses Kafka's batches for package
+// records, so that one memory limit covers both protocols.
 //
 // This package is not part of Leveret's Go API; see package server.
 package entries

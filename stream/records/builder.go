@@ -1,0 +1,90 @@
+package records
+
+import (
+	"encoding/binary"
+	"math"
+	"math/bits"
+)
+
+// Builder appends an uncompressed batch without a producer to a buffer. The caller passes the same
+// buffer, as the previous call returned it, to each method. The zero value has no open batch.
+type Builder struct {
+	start                       int // of the open batch in the buffer
+	count                       int
+	baseTimestamp, maxTimestamp int64
+}
+
+// Count returns the number of records in the open batch.
+func (w *Builder) Count() int { return w.count }
+
+// Append adds a record, and ignores r.OffsetDelta. If no batch is open, it starts one at offset.
+// Otherwise offset must follow that of the previous record.
+func (w *Builder) Append(dst []byte, offset uint64, r *Record) []byte {
+	if w.count == 0 {
+		*w = Builder{start: len(dst), baseTimestamp: r.Timestamp, maxTimestamp: r.Timestamp}
+		dst = appendBatchHeader(dst, offset, r.Timestamp)
+	}
+	delta := r.Timestamp - w.baseTimestamp
+	size := 1 + varintSize(delta) + varintSize(int64(w.count)) + bytesSize(r.Key) + bytesSize(r.Value) +
+		varintSize(int64(r.HeaderCount)) + len(r.HeaderData)
+	dst = append(binary.AppendVarint(dst, int64(size)), 0)
+	dst = binary.AppendVarint(binary.AppendVarint(dst, delta), int64(w.count))
+	dst = appendBytes(appendBytes(dst, r.Key), r.Value)
+	w.count, w.maxTimestamp = w.count+1, max(w.maxTimestamp, r.Timestamp)
+	return append(binary.AppendVarint(dst, int64(r.HeaderCount)), r.HeaderData...)
+}
+
+// Finish completes the open batch, if there is one. It ends at the end of dst.
+func (w *Builder) Finish(dst []byte) {
+	if w.count > 0 {
+		Batch(dst[w.start:]).finish(w.count, w.count, w.maxTimestamp)
+		w.count = 0
+	}
+}
+
+// MaxGap is the largest number of offsets that one batch can span.
+const MaxGap = math.MaxInt32
+
+// AppendGap appends a batch that spans count offsets, from 1 to MaxGap, and has no records. Kafka's
+// log compaction leaves such batches, so consumers continue after them.
+func AppendGap(dst []byte, offset uint64, count int) []byte {
+	start := len(dst)
+	dst = appendBatchHeader(dst, offset, NoTimestamp)
+	Batch(dst[start:]).finish(count, 0, NoTimestamp)
+	return dst
+}
+
+// AppendHeader appends a header for Record.HeaderData. A nil value is null.
+func AppendHeader[T ~string | ~[]byte](dst []byte, name T, value []byte) []byte {
+	return appendBytes(append(binary.AppendVarint(dst, int64(len(name))), name...), value)
+}
+
+func appendBatchHeader(dst []byte, offset uint64, timestamp int64) []byte {
+	var h [HeaderSize]byte
+	binary.BigEndian.PutUint64(h[:], offset)
+	binary.BigEndian.PutUint32(h[leaderEpochAt:], math.MaxUint32)
+	h[magicAt] = magic
+	binary.BigEndian.PutUint64(h[baseTimestampAt:], uint64(timestamp))
+	for i := producerIDAt; i < countAt; i++ {
+		h[i] = 0xff // the producer's ID, epoch and sequence are -1
+	}
+	return append(dst, h[:]...)
+}
+
+func (b Batch) finish(offsets, count int, maxTimestamp int64) {
+	binary.BigEndian.PutUint32(b[lengthAt:], uint32(len(b)-leaderEpochAt))
+	binary.BigEndian.PutUint32(b[lastDeltaAt:], uint32(offsets-1))
+	binary.BigEndian.PutUint32(b[countAt:], uint32(count))
+	b.seal(maxTimestamp)
+}
+
+func appendBytes(dst, b []byte) []byte {
+	if b == nil {
+		return append(dst, 1) // -1
+	}
+	return append(binary.AppendVarint(dst, int64(len(b))), b...)
+}
+
+func bytesSize(b []byte) int { return varintSize(int64(len(b))) + len(b) }
+
+func varintSize(v int64) int { return (bits.Len64(uint64(v<<1^v>>63)|1) + 6) / 7 }
