@@ -28,6 +28,7 @@ const (
 	attrTag      = 6 // 1 byte length, the tag
 	attrCount    = 7 // 4 bytes; always the first field
 	attrState    = 8 // 1 byte kind, 8 bytes value, 1 byte length, the name; always the only field
+	attrData     = 9 // 1 byte kind, the name and the data, each after a 2-byte length; always the only field
 )
 
 // MessageCount returns how many sequence numbers the record with this attribute takes.
@@ -58,7 +59,10 @@ func (a *attribute) append(dst []byte) []byte {
 	if a.time != 0 {
 		dst = binary.LittleEndian.AppendUint64(append(dst, attrTime), uint64(a.time))
 	}
-	if s := a.state; s != nil {
+	if s := a.state; s != nil && s.data != "" {
+		dst = binary.LittleEndian.AppendUint16(append(dst, attrData, byte(s.kind)), uint16(len(s.name)))
+		dst = append(binary.LittleEndian.AppendUint16(append(dst, s.name...), uint16(len(s.data))), s.data...)
+	} else if s != nil {
 		dst = binary.LittleEndian.AppendUint64(append(dst, attrState, byte(s.kind)), s.value)
 		dst = append(append(dst, byte(len(s.name))), s.name...)
 	}
@@ -95,10 +99,25 @@ func parseAttribute(b []byte) attribute {
 			b = b[5:]
 		case len(b) >= 11 && b[0] == attrState && len(b) >= 11+int(b[10]):
 			key := stateKey{stateKind(b[1]), string(b[11 : 11+int(b[10])])}
-			a.state = &stateValue{key, binary.LittleEndian.Uint64(b[2:])}
+			a.state = &stateValue{stateKey: key, value: binary.LittleEndian.Uint64(b[2:])}
 			b = b[11+int(b[10]):]
+		case len(b) >= 2 && b[0] == attrData:
+			name, rest, _ := cutString(b[2:])
+			if data, _, ok := cutString(rest); ok {
+				a.state = &stateValue{stateKey: stateKey{stateKind(b[1]), name}, data: data}
+			}
+			return a
 		default:
 			return a
 		}
 	}
+}
+
+// cutString splits a string with a 2-byte length off b.
+func cutString(b []byte) (s string, rest []byte, ok bool) {
+	if len(b) < 2 || len(b)-2 < int(binary.LittleEndian.Uint16(b)) {
+		return "", nil, false
+	}
+	end := 2 + int(binary.LittleEndian.Uint16(b))
+	return string(b[2:end]), b[end:], true
 }

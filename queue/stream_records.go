@@ -144,9 +144,13 @@ func (q *Queue) restoreStreamSettled(from, to uint64) {
 func (q *Queue) restoreStream(w *workspace) {
 	s := q.stream
 	s.table.finishRestore()
+	floor, _ := s.table.get(stateKey{kind: stateFloor})
 	if !q.opt.Replicated {
+		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
 		q.refillStore(w)
-	} else if _, ok := s.table.get(stateKey{kind: stateStart}); !ok {
+	}
+	s.store.Trim(floor)
+	if start, ok := s.table.get(stateKey{kind: stateStart}); q.opt.Replicated && (!ok || start < floor) {
 		// With this record, a replica can tell a missing first file from one that retention deleted.
 		s.table.set(stateKey{kind: stateStart}, s.store.Status().Start)
 	}
@@ -201,7 +205,7 @@ func (q *Queue) refillStore(w *workspace) {
 // 0 for a single AMQP 0-9-1 message. If the record is corrupt, the Store records its messages as lost.
 func RefillStore(store *stream.Store, read func(pos uint64, size uint32, dst []byte) ([]byte, error),
 	pos uint64, size uint32, offset uint64, ms int64, count uint32) error {
-	if offset < store.Status().End {
+	if offset+uint64(max(count, 1)) <= store.Status().End {
 		return nil
 	}
 	r := stream.Record{Offset: offset, Time: ms, Count: max(count, 1), IsBatch: count > 0}

@@ -10,7 +10,7 @@ import (
 	"github.com/leveretmq/leveret/stream/entries"
 )
 
-// streamSession is a stream.Leader for a stream that this node hosts or leads. It is bound to one
+// streamSession is a stream.LocalLeader for a stream that this node hosts or leads. It is bound to one
 // Queue, and so to one leadership.
 type streamSession struct {
 	q      *Queue
@@ -218,9 +218,10 @@ func (c *streamSession) Query(query stream.Query, done func(stream.Answer, error
 			a.Value, a.Found = s.table.get(stateKey{stateOffset, query.Name})
 		case stream.QuerySequence:
 			a.Value, a.Found = s.table.get(stateKey{stateProducer, query.Name})
+		case stream.QueryTimestampLead:
+			a.Value, a.Found = s.table.get(stateKey{kind: stateLead})
 		}
-		c.q.forceAppend(w)
-		s.appended = true // a later operation completes this one, so it must wait for that entry too
+		c.confirmLeadership(w)
 		return true
 	}, func(err error) {
 		if err != nil {
@@ -228,6 +229,12 @@ func (c *streamSession) Query(query stream.Query, done func(stream.Answer, error
 		}
 		done(a, err)
 	})
+}
+
+// confirmLeadership makes the pass of a replicated stream commit an entry, even if nothing changes.
+func (c *streamSession) confirmLeadership(w *workspace) {
+	c.q.forceAppend(w)
+	c.q.stream.appended = true // a later operation completes this one, so it must wait for that entry too
 }
 
 // Join implements stream.Leader.

@@ -8,10 +8,10 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// A stream keeps named numbers besides its messages: consumer offsets, producer sequences and, if it
-// is replicated, its start offset. Each is a state record in the log, with the value in its
-// attribute. A change stores a new record and settles the old one in the same append, so the log's
-// cleaner and Raft snapshots treat them like messages.
+// A stream keeps named numbers and byte strings besides its messages: consumer offsets, producer
+// sequences, each stream.Value and, if it is replicated, its start offset. Each is a state record in the
+// log, with the value in its attribute. A change stores a new record and settles the old one in the same
+// append, so the log's cleaner and Raft snapshots treat them like messages.
 //
 // Invariant: the record with the highest index is settled only together with the store of a higher
 // one. Recovery therefore finds the next index, and a committed index is never reused.
@@ -24,30 +24,44 @@ const StreamStateBase = auxIndexBase | 1<<61
 type stateKind uint8
 
 const (
-	stateStart    stateKind = iota // the oldest retained offset; it has no name
-	stateTag                       // where the AMQP consumer with that tag resumes
-	stateOffset                    // an offset that a stream protocol client has stored
-	stateProducer                  // the last publishing ID of a producer
+	stateStart         stateKind = iota // the oldest retained offset; it has no name
+	stateTag                            // where the AMQP consumer with that tag resumes
+	stateOffset                         // an offset that a stream protocol client has stored
+	stateProducer                       // the last publishing ID of a producer
+	stateFloor                          // the offset of the last DeleteBefore; it has no name
+	stateLead                           // see stream.QueryTimestampLead; it has no name
+	stateKafkaProducer                  // the data is a kafkaProducer
+	stateMarker                         // takes the highest index when another record is removed
+
+	// stateSpace + n is the kind of the values of the stream.Space n.
+	stateSpace stateKind = 16
 )
+
+// space returns the stream.Space of a kind, or false if it has none.
+func (k stateKind) space() (stream.Space, bool) {
+	return stream.Space(k - stateSpace), k >= stateSpace && stream.Space(k-stateSpace) < stream.NumSpaces
+}
 
 type stateKey struct {
 	kind stateKind
 	name string
 }
 
+// stateValue is a number, or a byte string if data is not empty.
 type stateValue struct {
 	stateKey
 	value uint64
+	data  string
 }
 
-// stateRecord is one named number and its record.
+// stateRecord is one value and its record.
 type stateRecord struct {
 	stateValue
 	entry                 // the location of the record
 	index   uint64        // its log index; 0 if it has not been stored
 	dirty   bool          // the record is out of date
 	evicted bool          // the record must be settled without a successor
-	recency *list.Element // a producer's place in stateTable.producers
+	recency *list.Element // a producer's place in stateTable.recencyOf
 }
 
 // stateTable holds the state records of a stream.
@@ -55,16 +69,51 @@ type stateTable struct {
 	byKey     map[stateKey]*stateRecord
 	byIndex   map[uint64]*stateRecord
 	lastIndex uint64
-	producers *list.List     // of *stateRecord; the one that published least recently is first
-	offsets   int            // records of the kinds stateTag and stateOffset
-	dirty     []*stateRecord // to be written by storeState
-	stored    []*stateRecord // in the current append; their positions are relative to it
+	// producers and kafkaProducers hold *stateRecord; the one that published least recently is first.
+	producers, kafkaProducers *list.List
+	offsets                   int // records of the kinds stateTag and stateOffset
+	spaces                    [stream.NumSpaces]spaceUsage
+	dirty                     []*stateRecord // to be written by storeState
+	stored                    []*stateRecord // in the current append; their positions are relative to it
+}
+
+// spaceUsage counts the values of a stream.Space, and the bytes of their keys and data.
+type spaceUsage struct{ values, bytes int }
+
+// change accounts for a value whose data changes from before to after bytes. 0 means no value.
+func (u *spaceUsage) change(key string, before, after int) {
+	if before > 0 {
+		u.values, u.bytes = u.values-1, u.bytes-len(key)-before
+	}
+	if after > 0 {
+		u.values, u.bytes = u.values+1, u.bytes+len(key)+after
+	}
 }
 
 func (t *stateTable) init() {
 	if t.byKey == nil {
-		t.byKey, t.byIndex, t.producers = map[stateKey]*stateRecord{}, map[uint64]*stateRecord{}, list.New()
+		t.byKey, t.byIndex = map[stateKey]*stateRecord{}, map[uint64]*stateRecord{}
+		t.producers, t.kafkaProducers = list.New(), list.New()
 	}
+}
+
+// recencyOf returns the list that orders the records of a kind, or nil.
+func (t *stateTable) recencyOf(kind stateKind) *list.List {
+	switch kind {
+	case stateProducer:
+		return t.producers
+	case stateKafkaProducer:
+		return t.kafkaProducers
+	}
+	return nil
+}
+
+// getData returns a byte string, or "" if there is none.
+func (t *stateTable) getData(key stateKey) string {
+	if r := t.byKey[key]; r != nil {
+		return r.data
+	}
+	return ""
 }
 
 func (t *stateTable) get(key stateKey) (value uint64, ok bool) {
@@ -79,35 +128,65 @@ func (t *stateTable) hasRoomFor(key stateKey) bool {
 	return t.offsets < stream.MaxOffsets || t.byKey[key] != nil
 }
 
-// set changes a value. The current pass logs it.
+// set changes a number. The current pass logs it.
 func (t *stateTable) set(key stateKey, value uint64) {
+	if key.kind != stateTag && key.kind != stateOffset || t.hasRoomFor(key) {
+		t.touch(key).value = value
+	}
+}
+
+// setData changes a byte string, or removes it if data is empty. The current pass logs it.
+func (t *stateTable) setData(key stateKey, data string) {
+	if data != "" {
+		t.replaceData(t.touch(key), data)
+	} else if r := t.byKey[key]; r != nil {
+		t.remove(r)
+		t.set(stateKey{kind: stateMarker}, 0) // r may have the highest index
+	}
+}
+
+func (t *stateTable) replaceData(r *stateRecord, data string) {
+	if space, ok := r.kind.space(); ok {
+		t.spaces[space].change(r.name, len(r.data), len(data))
+	}
+	r.data = data
+}
+
+// touch returns the record of key, which it creates if necessary, and marks it as changed.
+func (t *stateTable) touch(key stateKey) *stateRecord {
 	r := t.byKey[key]
 	if r == nil {
-		if (key.kind == stateTag || key.kind == stateOffset) && !t.hasRoomFor(key) {
-			return
-		}
 		t.init()
 		r = &stateRecord{stateValue: stateValue{stateKey: key}}
 		t.add(r)
 	} else if r.recency != nil {
-		t.producers.MoveToBack(r.recency)
+		t.recencyOf(r.kind).MoveToBack(r.recency)
 	}
-	r.value = value
+	t.markDirty(r)
+	return r
+}
+
+// remove drops a producer or a byte string. The same pass must store another record.
+func (t *stateTable) remove(r *stateRecord) {
+	if r.recency != nil {
+		t.recencyOf(r.kind).Remove(r.recency)
+	}
+	t.replaceData(r, "")
+	delete(t.byKey, r.stateKey)
+	r.evicted = true
 	t.markDirty(r)
 }
 
 // add registers r under its key, and evicts a producer if there are too many.
 func (t *stateTable) add(r *stateRecord) {
 	t.byKey[r.stateKey] = r
-	switch r.kind {
-	case stateTag, stateOffset:
+	if r.kind == stateTag || r.kind == stateOffset {
 		t.offsets++
-	case stateProducer:
-		if r.recency = t.producers.PushBack(r); t.producers.Len() > stream.MaxProducers {
-			oldest := t.producers.Remove(t.producers.Front()).(*stateRecord)
-			delete(t.byKey, oldest.stateKey)
-			oldest.evicted = true
-			t.markDirty(oldest)
+	} else if space, ok := r.kind.space(); ok {
+		t.spaces[space].change(r.name, 0, len(r.data))
+	} else if producers := t.recencyOf(r.kind); producers != nil {
+		if r.recency = producers.PushBack(r); producers.Len() > stream.MaxProducers {
+			t.remove(producers.Front().Value.(*stateRecord))
 		}
 	}
 }
@@ -184,6 +263,7 @@ func (t *stateTable) finishRestore() {
 		if old := t.byKey[r.stateKey]; old != nil { // salvage has lost the settlement of old
 			stale := &stateRecord{entry: old.entry, index: old.index, evicted: true}
 			old.entry, old.index, old.value = r.entry, r.index, r.value
+			t.replaceData(old, r.data)
 			t.byIndex[index], t.byIndex[stale.index] = old, stale
 			t.markDirty(stale)
 			continue

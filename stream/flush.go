@@ -86,7 +86,11 @@ func (s *Store) trimFiles() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropChunks(s.chunksBelow(start))
-	s.trimPending, s.flushed = s.start > start, max(s.flushed, start)
+	s.trimPending = s.start > start
+	if len(s.chunks) > 0 { // a batch that contains the start offset still needs its record
+		start = min(start, s.chunks[0].Offset)
+	}
+	s.flushed = max(s.flushed, start)
 	return nil
 }
 

@@ -10,7 +10,9 @@ type LocalLeader interface {
 	// Store returns the leader's replica, for reads.
 	Store() *Store
 	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrOutOfOrder or
-	// ErrFenced, which store nothing and do not end the session.
+	// ErrFenced, which store nothing and do not end the session. An unknown producer may start at any
+	// sequence, so a caller that fails a batch must also fail the producer's later batches until the
+	// failed one is repeated.
 	Produce(p *Produce, done func(Produced, error))
 	// SetValues stores and deletes values in one atomic step. done gets nil once that is fsynced, on a
 	// majority if the stream is replicated. ErrValueLimit means that nothing has changed.

@@ -125,6 +125,8 @@ func (s *Store) Append(r *Record) error {
 		return ErrDeleted
 	case end <= s.start || end <= s.end && r.Time <= s.newest:
 		return nil
+	case r.Offset < s.end && s.end == s.start: // the start offset lies within the batch
+		s.flushed = min(s.flushed, r.Offset)
 	case r.Offset < s.end: // times never decrease, so a later time reveals a different history
 		return fmt.Errorf("%w at offset %d", ErrDiverged, r.Offset)
 	case r.Offset > s.end:

@@ -339,3 +339,21 @@ func FuzzPage(f *testing.F) {
 		}
 	})
 }
+
+// TestStartWithinBatch is the recovery of a replica, which learns its start before it gets its records.
+func TestStartWithinBatch(t *testing.T) {
+	s := newNode(t, persistence.NewMemoryFS(), 1<<20).open(1)
+	s.Trim(12)
+	if err := errors.Join(s.Flush(), s.Append(batchAt(10, 5, 10))); err != nil {
+		t.Fatal(err)
+	}
+	if status := s.Status(); status.Start != 12 || status.Flushed > 10 || status.End != 15 {
+		t.Fatalf("the batch is missing, or its record may be released: %+v", status)
+	}
+	s.Commit(15)
+	var buf []byte
+	err := s.Flush()
+	if p, readErr := s.Read(0, &buf); err != nil || readErr != nil || p.Offset != 10 || p.End != 15 {
+		t.Fatalf("got the offsets %d to %d, %v, %v", p.Offset, p.End, err, readErr)
+	}
+}

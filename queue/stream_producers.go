@@ -1,0 +1,121 @@
+package queue
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// An idempotent Kafka producer numbers its records for each stream. The stream remembers the
+// producer's last batches, so that a retry gets the offset of the original instead of being stored.
+
+const (
+	// producerBatches is how many batches a Kafka client may have in flight for one partition.
+	producerBatches = 5
+	// producerLifetime is how long a stream remembers a producer after its last batch.
+	producerLifetime = 24 * time.Hour
+)
+
+// kafkaProducer is the state of one producer, in its stored form: a header and its last batches.
+type kafkaProducer []byte
+
+const (
+	producerHeaderSize = 8 + 2     // the time of the last batch, and the epoch
+	producerBatchSize  = 4 + 4 + 8 // the first sequence, the count and the offset
+)
+
+func (k kafkaProducer) known() bool     { return len(k) >= producerHeaderSize+producerBatchSize }
+func (k kafkaProducer) lastTime() int64 { return int64(binary.LittleEndian.Uint64(k)) }
+func (k kafkaProducer) epoch() int16    { return int16(binary.LittleEndian.Uint16(k[8:])) }
+
+// check returns the result of p if p repeats a stored batch, and an error if p is not the next batch.
+func (k kafkaProducer) check(p *stream.Produce) (stream.Produced, error) {
+	if !k.known() {
+		return stream.Produced{}, nil
+	}
+	if p.Epoch < k.epoch() {
+		return stream.Produced{}, stream.ErrFenced
+	}
+	next := uint32(0) // a new epoch starts at 0
+	for b := k[producerHeaderSize:]; p.Epoch == k.epoch() && len(b) >= producerBatchSize; b = b[producerBatchSize:] {
+		first, count := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])
+		if first == uint32(p.Sequence) && count == p.Count {
+			return stream.Produced{Offset: binary.LittleEndian.Uint64(b[8:]), Duplicate: true}, nil
+		}
+		next = (first + count) & math.MaxInt32 // sequences wrap around to 0
+	}
+	if uint32(p.Sequence) != next {
+		return stream.Produced{}, stream.ErrOutOfOrder
+	}
+	return stream.Produced{}, nil
+}
+
+// appendNext appends the state after p was stored as b.
+func (k kafkaProducer) appendNext(dst []byte, p *stream.Produce, b *stream.Batch) []byte {
+	dst = binary.LittleEndian.AppendUint16(binary.LittleEndian.AppendUint64(dst, uint64(b.Time)), uint16(p.Epoch))
+	if k.known() && p.Epoch == k.epoch() {
+		dst = append(dst, k[max(producerHeaderSize, len(k)-(producerBatches-1)*producerBatchSize):]...)
+	}
+	dst = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(dst, uint32(p.Sequence)), p.Count)
+	return binary.LittleEndian.AppendUint64(dst, b.Offset)
+}
+
+// Produce implements stream.LocalLeader. The batch and its producer's state share one append, so a
+// crash or a failover keeps either both or neither.
+func (c *streamSession) Produce(p *stream.Produce, done func(stream.Produced, error)) {
+	var result stream.Produced
+	var refusal error
+	c.run(func(w *workspace) bool {
+		if p.Count == 0 {
+			return false
+		}
+		if result, refusal = c.q.produce(w, p); refusal != nil {
+			c.confirmLeadership(w) // clients give up after a refusal, so stale state must not cause one
+		}
+		return true
+	}, func(err error) { done(result, cmp.Or(err, refusal)) })
+}
+
+func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error) {
+	t, key := &q.stream.table, stateKey{kind: stateKafkaProducer}
+	var before, after [producerHeaderSize + producerBatches*producerBatchSize]byte
+	var producer kafkaProducer
+	if p.ProducerID >= 0 {
+		key.name = string(binary.LittleEndian.AppendUint64(before[:0], uint64(p.ProducerID)))
+		producer = before[:copy(before[:], t.getData(key))]
+		if result, err := producer.check(p); err != nil || result.Duplicate {
+			if result.Duplicate {
+				q.counters.Deduplicated += uint64(p.Count)
+			}
+			return result, err
+		}
+	}
+	b := stream.Batch{Format: stream.FormatKafka, Count: p.Count, Entries: 1, Data: p.Data}
+	q.appendBatch(w, &b)
+	if p.ProducerID >= 0 {
+		t.setData(key, string(producer.appendNext(after[:0], p, &b)))
+		t.expireProducers(b.Time - producerLifetime.Milliseconds())
+	}
+	if p.MaxTimestamp > b.Time {
+		const step = 1000 // so that a clock that is slightly ahead causes few records
+		lead := uint64(p.MaxTimestamp - b.Time)
+		t.raise(stateKey{kind: stateLead}, min((lead+step-1)/step*step, math.MaxInt64))
+	}
+	return stream.Produced{Offset: b.Offset}, nil
+}
+
+// expireProducers forgets the Kafka producers whose last batch is older than before. One producer must
+// be newer.
+func (t *stateTable) expireProducers(before int64) {
+	for {
+		r := t.kafkaProducers.Front().Value.(*stateRecord)
+		var header [producerHeaderSize]byte
+		if copy(header[:], r.data); kafkaProducer(header[:]).lastTime() >= before {
+			return
+		}
+		t.remove(r)
+	}
+}
