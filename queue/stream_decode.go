@@ -6,6 +6,7 @@ import (
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/stream/records"
 )
 
 // MessageContent returns the contents of a stream.FormatMessage batch. They alias b.Data.
@@ -36,8 +37,8 @@ func (p *streamPage) content(i int) Content {
 // Compressed entries could otherwise expand one page to gigabytes.
 const maxConvertedBytes = 512 << 10
 
-// maxSubBatchPageBytes is how far a sub-batch may extend a page beyond maxConvertedBytes. It is large
-// because the next page decompresses the sub-batch again.
+// maxSubBatchPageBytes is how far a sub-batch or a Kafka batch may extend a page beyond
+// maxConvertedBytes. It is large because the next page decompresses the batch again.
 const maxSubBatchPageBytes = 8 << 20
 
 // read fills p with the next messages of a stream from offset on that pass filter, which may be nil.
@@ -58,6 +59,11 @@ func (p *streamPage) read(store *stream.Store, name string, offset uint64, filte
 			}
 		case stream.FormatEntries:
 			if !p.convertBatch(b, name, offset, filter, len(raw)+maxConvertedBytes) {
+				return nil
+			}
+		case stream.FormatKafka:
+			if (filter == nil || filter.matchesHash(stream.NoFilter)) &&
+				!p.convertRecords(b, name, offset, len(raw)+maxConvertedBytes) {
 				return nil
 			}
 		}
@@ -103,10 +109,36 @@ func (p *streamPage) convertBatch(b *stream.Batch, name string, offset uint64, f
 	}
 }
 
+// convertRecords is convertBatch for a Kafka batch.
+func (p *streamPage) convertRecords(b *stream.Batch, name string, offset uint64, limit int) bool {
+	if len(p.buf) >= limit {
+		p.end = b.Offset
+		return false
+	}
+	complete := true
+	// The batch was validated when it arrived, and the chunk's checksum has protected it since.
+	_ = records.Batch(b.Data).Records(func(r records.Record) bool {
+		at := b.Offset + uint64(r.OffsetDelta)
+		if len(p.buf) >= limit+maxSubBatchPageBytes {
+			p.end, complete = at, false
+		} else if at >= offset {
+			var route, props, body []byte
+			p.scratch, route, props, body = convert.AppendKafkaAsAMQP091(p.scratch[:0], &r, name)
+			p.add(at, b.Time, route, props, body)
+		}
+		return complete
+	})
+	return complete
+}
+
 // addConverted adds an AMQP 1.0 message.
 func (p *streamPage) addConverted(offset uint64, ms int64, encoded []byte, name string) {
 	var route, props, body []byte
 	p.scratch, route, props, body = convert.AppendAMQP091(p.scratch[:0], encoded, name)
+	p.add(offset, ms, route, props, body)
+}
+
+func (p *streamPage) add(offset uint64, ms int64, route, props, body []byte) {
 	from := len(p.buf)
 	p.buf = binary.LittleEndian.AppendUint32(append(p.buf, route...), uint32(len(props)))
 	p.buf = append(append(p.buf, props...), body...)

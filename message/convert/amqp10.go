@@ -261,7 +261,9 @@ func appendValue10(dst, value []byte) []byte {
 	case 'd':
 		return amqp10.AppendDouble(dst, math.Float64frombits(binary.BigEndian.Uint64(data)))
 	case 'D':
-		return appendDecimal10(dst, int(data[0]), int32(binary.BigEndian.Uint32(data[1:])))
+		// Several stream clients cannot decode a message that contains one of AMQP 1.0's decimals.
+		var buf [32]byte
+		return amqp10.AppendString(dst, decimalText(buf[:0], int(data[0]), int32(binary.BigEndian.Uint32(data[1:]))))
 	case 'T':
 		return appendTimestamp10(dst, data)
 	case 'S':
@@ -301,13 +303,11 @@ func appendMap10(dst, fields []byte) []byte {
 	return amqp10.EndMap(dst, start, pairs)
 }
 
-// appendDecimal10 appends value / 10^scale as a string, because several stream clients cannot decode
-// a message that contains one of AMQP 1.0's decimals. Unusual scales get an exponent.
-func appendDecimal10(dst []byte, scale int, value int32) []byte {
-	var buf [32]byte
+// decimalText formats value / 10^scale into buf. Unusual scales get an exponent.
+func decimalText(buf []byte, scale int, value int32) []byte {
 	text := strconv.AppendInt(buf[:0], int64(value), 10)
 	if scale > 18 {
-		return amqp10.AppendString(dst, strconv.AppendInt(append(text, 'E'), int64(-scale), 10))
+		return strconv.AppendInt(append(text, 'E'), int64(-scale), 10)
 	}
 	sign := 0
 	if value < 0 {
@@ -319,5 +319,5 @@ func appendDecimal10(dst []byte, scale int, value int32) []byte {
 	if scale > 0 {
 		text = slices.Insert(text, len(text)-scale, '.')
 	}
-	return amqp10.AppendString(dst, text)
+	return text
 }

@@ -129,7 +129,7 @@ func TestDecimalsBecomeStrings(t *testing.T) {
 		"7": {Value: 7}, "0.0": {Scale: 1}, "-0.005": {Scale: 3, Value: -5}, "0.25": {Scale: 2, Value: 25},
 		"-0.000000002147483648": {Scale: 18, Value: math.MinInt32}, "-1E-255": {Scale: 255, Value: -1},
 	} {
-		if got := appendDecimal10(nil, int(d.Scale), d.Value); !bytes.Equal(got, amqp10.AppendString(nil, want)) {
+		if got := decimalText(nil, int(d.Scale), d.Value); string(got) != want {
 			t.Errorf("%+v: got %q, want %q", d, got, want)
 		}
 	}

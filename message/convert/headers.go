@@ -35,17 +35,21 @@ func appendHeaders(dst []byte, m *amqp10.Message, messageID, correlationID amqp1
 	if len(dst) == start+4 {
 		return dst[:start]
 	}
-	return endSized(sortFields(dst, start+4), start)
+	return endSized(sortFields(dst, start+4, false), start)
 }
 
-// sortFields sorts the fields from dst[start] on by name, and keeps the first field of each name.
-func sortFields(dst []byte, start int) []byte {
+// sortFields sorts the fields from dst[start] on by name, and keeps the first or the last field of
+// each name.
+func sortFields(dst []byte, start int, keepLast bool) []byte {
 	type span struct{ start, end int }
 	spans := make([]span, 0, 32)
 	for rest := dst[start:]; len(rest) > 0; {
 		at := len(dst) - len(rest)
 		_, _, rest = cutField(rest)
 		spans = append(spans, span{at, len(dst) - len(rest)})
+	}
+	if keepLast {
+		slices.Reverse(spans)
 	}
 	name := func(s span) []byte { return dst[s.start+1:][:dst[s.start]] }
 	slices.SortStableFunc(spans, func(a, b span) int { return bytes.Compare(name(a), name(b)) })

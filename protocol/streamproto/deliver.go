@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/stream/records"
 )
 
 const (
@@ -22,6 +23,9 @@ const (
 	// maxChunkMillis limits the time between the batches of one chunk, because clients report the
 	// chunk's timestamp for all of its messages.
 	maxChunkMillis = 1000
+	// maxKafkaBytes limits the converted part of one Kafka batch. It is large because the batch is
+	// decompressed again for the next part.
+	maxKafkaBytes = 8 << 20
 	// flushBytes is the size of the output at which a delivery writes it before the end of a page.
 	flushBytes = 256 << 10
 	// bufferIdleTimeout is how long a delivery keeps its buffers while it waits.
@@ -54,9 +58,10 @@ type delivery struct {
 type deliveryBuffers struct {
 	page      []byte
 	end       uint64     // of the stream, when the page was read; 0 if no page is held
-	chunk     wire.Chunk // being collected; its data aliases page and converted
+	chunk     wire.Chunk // being collected; its data aliases page, converted and kafka
 	size      int        // of chunk.Data
 	converted []byte     // holds the entries that were converted from AMQP 0-9-1 messages
+	kafka     []byte     // holds the entries that were converted from Kafka records
 }
 
 func (s *subscription) startDelivery(offset uint64) {
@@ -117,9 +122,12 @@ func (d *delivery) sendPage() error {
 	_, end, _ := d.s.link.stream.LocalBounds()
 	d.end = max(end, page.End, d.s.knownEnd.Load())
 	for b := range page.Batches() {
-		if b.Format == stream.FormatEntries && len(b.Data) > d.frameBytes {
+		switch {
+		case b.Format == stream.FormatEntries && len(b.Data) > d.frameBytes:
 			err = d.addInParts(*b)
-		} else {
+		case b.Format == stream.FormatKafka && (d.s.filter == nil || d.s.filter.accepts(stream.NoFilter)):
+			err = d.addRecords(b)
+		default:
 			err = d.add(b)
 		}
 		if err != nil {
@@ -238,6 +246,48 @@ func (d *delivery) addInParts(rest stream.Batch) error {
 	return nil
 }
 
+// addRecords adds the records of a Kafka batch from d.offset on, each as one entry. It converts them
+// first, because add waits for credit, which must not happen in a decompression slot.
+func (d *delivery) addRecords(b *stream.Batch) error {
+	for next := max(b.Offset, d.offset); next < b.End(); {
+		if len(d.kafka) >= flushBytes {
+			if err := d.sendChunk(); err != nil {
+				return err
+			}
+		}
+		if d.chunk.Entries == 0 {
+			d.kafka = d.kafka[:0] // the earlier conversions have been sent
+		}
+		data := d.convertRecords(b.Data, int(next-b.Offset))
+		if len(data) == 0 {
+			return d.add(b) // skips the batch; it was validated, so this only ensures progress
+		}
+		for ; len(data) > 0; next++ {
+			size := 4 + int(binary.BigEndian.Uint32(data))
+			entry := stream.Batch{Offset: next, Time: b.Time, Count: 1, Entries: 1, Format: stream.FormatEntries,
+				Data: data[:size]}
+			if err := d.add(&entry); err != nil {
+				return err
+			}
+			data = data[size:]
+		}
+	}
+	return nil
+}
+
+// convertRecords appends entries to d.kafka for the records from index first on, and returns them.
+func (d *delivery) convertRecords(batch records.Batch, first int) []byte {
+	start := len(d.kafka)
+	_ = batch.Records(func(r records.Record) bool { // the caller handles an empty result
+		if at := len(d.kafka); r.OffsetDelta >= first {
+			d.kafka = convert.AppendKafkaAsAMQP10(append(d.kafka, 0, 0, 0, 0), &r)
+			binary.BigEndian.PutUint32(d.kafka[at:], uint32(len(d.kafka)-at-4))
+		}
+		return len(d.kafka)-start < maxKafkaBytes
+	})
+	return d.kafka[start:]
+}
+
 // add adds a batch to the chunk, or skips it. It first sends the chunk if the batch cannot extend it.
 func (d *delivery) add(b *stream.Batch) error {
 	data, wanted := d.entriesOf(b)
@@ -286,7 +336,7 @@ func (d *delivery) entriesOf(b *stream.Batch) (data []byte, wanted bool) {
 		binary.BigEndian.PutUint32(data, uint32(len(data)-4))
 		return data, true
 	}
-	return nil, false // no replica can read these messages
+	return nil, false // no replica can read these messages, or they are Kafka records that the filter excludes
 }
 
 // filterHashOf returns the hash of the filter value in the headers of an AMQP 0-9-1 message.

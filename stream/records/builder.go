@@ -14,8 +14,21 @@ type Builder struct {
 	baseTimestamp, maxTimestamp int64
 }
 
-// Count returns the number of records in the open batch.
-func (w *Builder) Count() int { return w.count }
+// Size returns the number of bytes that Append would add for r.
+func (w *Builder) Size(r *Record) int {
+	header, delta := 0, r.Timestamp-w.baseTimestamp
+	if w.count == 0 {
+		header, delta = HeaderSize, 0
+	}
+	size := r.size(delta, w.count)
+	return header + varintSize(int64(size)) + size
+}
+
+// size returns the encoded size of r after its size field.
+func (r *Record) size(timestampDelta int64, offsetDelta int) int {
+	return 1 + varintSize(timestampDelta) + varintSize(int64(offsetDelta)) + bytesSize(r.Key) + bytesSize(r.Value) +
+		varintSize(int64(r.HeaderCount)) + len(r.HeaderData)
+}
 
 // Append adds a record, and ignores r.OffsetDelta. If no batch is open, it starts one at offset.
 // Otherwise offset must follow that of the previous record.
@@ -25,9 +38,7 @@ func (w *Builder) Append(dst []byte, offset uint64, r *Record) []byte {
 		dst = appendBatchHeader(dst, offset, r.Timestamp)
 	}
 	delta := r.Timestamp - w.baseTimestamp
-	size := 1 + varintSize(delta) + varintSize(int64(w.count)) + bytesSize(r.Key) + bytesSize(r.Value) +
-		varintSize(int64(r.HeaderCount)) + len(r.HeaderData)
-	dst = append(binary.AppendVarint(dst, int64(size)), 0)
+	dst = append(binary.AppendVarint(dst, int64(r.size(delta, w.count))), 0)
 	dst = binary.AppendVarint(binary.AppendVarint(dst, delta), int64(w.count))
 	dst = appendBytes(appendBytes(dst, r.Key), r.Value)
 	w.count, w.maxTimestamp = w.count+1, max(w.maxTimestamp, r.Timestamp)

@@ -1,0 +1,136 @@
+// Package recordset shows the pages of a stream to Kafka clients. Kafka's own batches stay as they
+// are, and the messages of the other protocols become uncompressed batches with the same offsets.
+//
+// Both functions may wait for a decompression slot, so they must be called without locks.
+//
+// This package is not part of Leveret's Go API; see package server.
+package recordset
+
+import (
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+// Append appends the messages of page from offset on to the records of a Fetch response, and returns
+// the offset after the last one. The first batch can start before offset, as in Kafka.
+//
+// Append adds at most limit bytes, with one exception that ensures progress: it always adds the first
+// Kafka batch or converted record. A caller that must not exceed the limit discards a longer result.
+// next is less than page.End if the limit was reached.
+func Append(dst []byte, page stream.Page, offset uint64, limit int) (out []byte, next uint64) {
+	w := writer{out: dst, start: len(dst), limit: limit, next: max(offset, page.Offset)}
+	for b := range page.Batches() {
+		if b.End() > w.next && !w.addBatch(b) {
+			break
+		}
+	}
+	w.builder.Finish(w.out)
+	return w.out, w.next
+}
+
+// writer is the state of one call of Append. Its methods return false when the limit is reached.
+type writer struct {
+	out          []byte
+	start, limit int
+	next         uint64
+	builder      records.Builder
+	converter    convert.ToKafka
+}
+
+// fits reports whether n more bytes may be added.
+func (w *writer) fits(n int) bool { return len(w.out) == w.start || len(w.out)-w.start+n <= w.limit }
+
+func (w *writer) addBatch(b *stream.Batch) bool {
+	if b.Format == stream.FormatKafka {
+		if !w.fits(len(b.Data)) {
+			return false
+		}
+		w.builder.Finish(w.out)
+		w.out, w.next = records.AppendStored(w.out, b.Data, b.Offset), b.End()
+		return true
+	}
+	if !eachConverted(&w.converter, b, w.next, w.addRecord) {
+		return false
+	}
+	return w.addGap(b.End())
+}
+
+func (w *writer) addRecord(offset uint64, r *records.Record) bool {
+	if !w.addGap(offset) || !w.fits(w.builder.Size(r)) {
+		return false
+	}
+	w.out, w.next = w.builder.Append(w.out, offset, r), offset+1
+	return true
+}
+
+// addGap lets the consumer continue at end, if the messages before it are lost.
+func (w *writer) addGap(end uint64) bool {
+	for w.next < end {
+		if !w.fits(records.HeaderSize) {
+			return false
+		}
+		count := min(end-w.next, records.MaxGap)
+		w.builder.Finish(w.out)
+		w.out, w.next = records.AppendGap(w.out, w.next, int(count)), w.next+count
+	}
+	return true
+}
+
+// eachConverted calls visit for the messages of another protocol in b from offset on, until visit
+// returns false. It returns false in that case.
+func eachConverted(c *convert.ToKafka, b *stream.Batch, offset uint64, visit func(uint64, *records.Record) bool) bool {
+	if b.Format == stream.FormatMessage {
+		m := queue.MessageContent(b)
+		return visit(b.Offset, c.FromAMQP091(m.Route, m.Props, m.Body, b.Time))
+	}
+	more := true
+	for next, data := b.Offset, b.Data; more && b.Format == stream.FormatEntries; {
+		e, size, ok := entries.Cut(data)
+		if !ok {
+			break
+		}
+		at := next
+		if data, next = data[size:], next+uint64(e.Count); next <= offset {
+			continue
+		}
+		// The entry was checked when it arrived, and the chunk's checksum has protected it since.
+		_ = e.Messages(func(encoded []byte) {
+			if more && at >= offset {
+				more = visit(at, c.FromAMQP10(encoded, b.Time))
+			}
+			at++
+		})
+	}
+	return more
+}
+
+// FindTime returns the first record of page from offset on whose timestamp, as Append shows it, is at
+// least ms. It decodes only the batches that can contain such a record.
+func FindTime(page stream.Page, offset uint64, ms int64) (at uint64, timestamp int64, found bool) {
+	visit := func(o uint64, r *records.Record) bool {
+		if o >= offset && r.Timestamp >= ms {
+			at, timestamp, found = o, r.Timestamp, true
+		}
+		return !found
+	}
+	var converter convert.ToKafka
+	for b := range page.Batches() {
+		switch {
+		case b.End() <= offset:
+		case b.Format == stream.FormatKafka:
+			if batch := records.Batch(b.Data); batch.MaxTimestamp() >= ms {
+				// The batch was validated when it arrived.
+				_ = batch.Records(func(r records.Record) bool { return visit(b.Offset+uint64(r.OffsetDelta), &r) })
+			}
+		case b.Time >= ms: // no converted record is later than its batch
+			eachConverted(&converter, b, offset, visit)
+		}
+		if found {
+			break
+		}
+	}
+	return at, timestamp, found
+}
