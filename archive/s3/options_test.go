@@ -1,0 +1,162 @@
+package s3
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/archive"
+)
+
+// clearEnvironment removes the variables that select credentials, or the address of their service.
+func clearEnvironment(t *testing.T) {
+	for _, entry := range os.Environ() {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
+}
+
+func TestInvalidOptions(t *testing.T) {
+	clearEnvironment(t)
+	withAuth := func(auth string) func(*Options) {
+		return func(o *Options) { o.Auth, o.AccessKeyID, o.SecretAccessKey = auth, "", "" }
+	}
+	for want, change := range map[string]func(*Options){
+		"endpoint is missing":               func(o *Options) { o.Endpoint = "" },
+		"endpoint must be a URL":            func(o *Options) { o.Endpoint = "https://" + testID + ":" + testSecret + "@store.test" },
+		"endpoint must not contain a user":  func(o *Options) { o.Endpoint = "https://" + testID + ":x@store.test" },
+		"endpoint must not have a path":     func(o *Options) { o.Endpoint += "/events" },
+		"bucket is missing":                 func(o *Options) { o.Bucket = "" },
+		"bucket must be":                    func(o *Options) { o.Bucket = "s3://events" },
+		"prefix must be":                    func(o *Options) { o.Prefix = "a/../b" },
+		"region must be":                    func(o *Options) { o.Region = "a/b" },
+		"addressing must be":                func(o *Options) { o.Addressing = "dns" },
+		"timeout must be":                   func(o *Options) { o.Timeout = -1 },
+		"cacertfile needs":                  func(o *Options) { o.Endpoint, o.CAFile = "http://store.test", "ca.pem" },
+		"cacertfile cannot be read":         func(o *Options) { o.CAFile = t.TempDir() },
+		"auth must be":                      withAuth("chain"),
+		"access_key_id is missing":          withAuth(""),
+		"auth is environment, but":          withAuth(AuthEnvironment),
+		"web_identity_token_file is miss":   withAuth(AuthWebIdentity),
+		"access_key_id has no effect":       func(o *Options) { o.Auth = AuthEnvironment },
+		"auth_endpoint has no effect":       func(o *Options) { o.AuthEndpoint = "https://sts.test" },
+		"secret_access_key and secret_":     func(o *Options) { o.SecretAccessKeyFile = "file" },
+		"secret_access_key_file cannot be":  func(o *Options) { o.SecretAccessKey, o.SecretAccessKeyFile = "", testSecret },
+		"access_key_id_file must name a fi": func(o *Options) { o.AccessKeyID, o.AccessKeyIDFile = "", writeFile(t, "a\nb") },
+		"auth_endpoint is missing": func(o *Options) {
+			withAuth(AuthWebIdentity)(o)
+			o.WebIdentityTokenFile = writeFile(t, testToken)
+		},
+	} {
+		o := staticOptions("https://store.test")
+		change(&o)
+		if _, err := New(o); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		} else {
+			wantNoSecret(t, err)
+		}
+	}
+}
+
+// storeFor returns a server that refuses requests without the test's access key and the given token.
+func storeFor(t *testing.T, token string) *httptest.Server {
+	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if !strings.Contains(r.Header.Get("Authorization"), "="+testID+"/") || r.Header.Get("X-Amz-Security-Token") != token {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	})
+}
+
+func TestEnvironmentIsUsedOnlyIfSelected(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", testID)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", testSecret)
+	t.Setenv("AWS_SESSION_TOKEN", testToken)
+	server := storeFor(t, testToken)
+	o := Options{Endpoint: server.URL, Bucket: "events"}
+	if _, err := New(o); err == nil {
+		t.Error("a store without credentials was accepted")
+	}
+	o.Auth = AuthEnvironment
+	if err := put(t, open(t, o, server)); err != nil {
+		t.Error(err)
+	}
+	// A refusal must not make the store try another source; open fails the test on any other connection.
+	o = staticOptions(server.URL)
+	wantFailure(t, put(t, open(t, o, server)), archive.Denied, "denied")
+}
+
+func TestKeyFilesAreReadAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := Options{AccessKeyIDFile: writeFile(t, testID+"\n"), SecretAccessKeyFile: writeFile(t, "old\n")}
+		p, err := o.staticKeys()
+		if err != nil || p.IsExpired() {
+			t.Fatalf("new keys: %v", err)
+		}
+		if err := os.WriteFile(o.SecretAccessKeyFile, []byte(testSecret), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(keyFileInterval)
+		if !p.IsExpired() {
+			t.Error("the old keys are still in use")
+		}
+		if v, err := p.RetrieveWithCredContext(nil); err != nil || v.AccessKeyID != testID || v.SecretAccessKey != testSecret {
+			t.Errorf("got %+v, %v", v, err)
+		}
+	})
+}
+
+func TestWebIdentity(t *testing.T) {
+	clearEnvironment(t)
+	t.Setenv("AWS_ROLE_ARN", "role")
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", writeFile(t, testToken))
+	var accepts atomic.Bool
+	service := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if token := r.FormValue("WebIdentityToken"); !accepts.Load() || token != testToken || r.FormValue("RoleArn") != "role" {
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprintf(w, "<Error><Code>InvalidIdentityToken</Code><Message>%s</Message></Error>", token)
+			return
+		}
+		fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">`+
+			`<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey>`+
+			`<SessionToken>session</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration></Credentials>`+
+			`</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, testID, testSecret)
+	})
+	server := storeFor(t, "session")
+	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL}, server, service)
+	wantFailure(t, put(t, s), archive.Denied, "security token service: it answered InvalidIdentityToken")
+	accepts.Store(true)
+	if err := put(t, s); err != nil {
+		t.Error(err)
+	}
+}
+
+// The metadata service is a server of this test, on loopback.
+func TestInstanceCredentials(t *testing.T) {
+	clearEnvironment(t)
+	var hasRole atomic.Bool
+	service := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case !hasRole.Load():
+			w.WriteHeader(http.StatusNotFound)
+		case strings.HasSuffix(r.URL.Path, "/role"):
+			fmt.Fprintf(w, `{"Code": "Success", "AccessKeyId": %q, "SecretAccessKey": %q, "Token": "session", `+
+				`"Expiration": "2100-01-01T00:00:00Z"}`, testID, testSecret)
+		default:
+			fmt.Fprint(w, "role")
+		}
+	})
+	server := storeFor(t, "session")
+	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthInstance, AuthEndpoint: service.URL}, server, service)
+	wantFailure(t, put(t, s), archive.Denied, "cannot get credentials from the metadata service")
+	hasRole.Store(true)
+	if err := put(t, s); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,227 @@
+// Package s3 stores the archive and the export of streams in an S3-compatible object store. A program
+// that embeds a node passes each Store to package server:
+//
+//	store, err := s3.New(s3.Options{Endpoint: "https://s3.example.com", Bucket: "events", Auth: s3.AuthEnvironment})
+//	if err != nil {
+//		return err
+//	}
+//	defer store.Close()
+//	node, err := server.Start(ctx, server.Options{DataDir: "data", Archive: map[string]archive.ObjectStore{"cold": store}})
+//
+// Package server does not import this package, so programs without an archive do not link an S3 client.
+// This package is part of Leveret's Go API.
+package s3
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/leveretmq/leveret/archive"
+)
+
+// Store is a bucket, or a directory in one. It implements archive.ObjectStore. It repeats no request,
+// and its errors contain no credentials.
+type Store struct {
+	client    *minio.Core
+	transport *http.Transport
+	host      string
+	bucket    string
+	prefix    string // empty, or with a final slash
+	region    string
+	timeout   time.Duration
+}
+
+const (
+	maxIdleConnections = 16
+	idleTimeout        = 15 * time.Second // below the 20 seconds after which Amazon S3 closes a connection
+	bufferBytes        = 64 << 10
+)
+
+// New validates o and reads the files that it names. It does not contact the store, so a node can start
+// during an outage.
+func New(o Options) (*Store, error) {
+	return newStore(o, (&net.Dialer{}).DialContext)
+}
+
+func newStore(o Options, dial func(ctx context.Context, network, address string) (net.Conn, error)) (*Store, error) {
+	endpoint, err := o.endpoint()
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{host: endpoint.Host, bucket: o.Bucket, timeout: cmp.Or(o.Timeout, DefaultTimeout)}
+	if s.timeout < 0 {
+		return nil, errors.New("timeout must be positive")
+	}
+	if s.prefix, err = o.location(); err != nil {
+		return nil, err
+	}
+	if s.region, err = o.region(endpoint); err != nil {
+		return nil, err
+	}
+	lookup, err := o.lookup()
+	if err != nil {
+		return nil, err
+	}
+	s.transport = &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSHandshakeTimeout: s.timeout,
+		MaxIdleConnsPerHost: maxIdleConnections, IdleConnTimeout: idleTimeout, DisableCompression: true,
+		WriteBufferSize: bufferBytes, MaxResponseHeaderBytes: bufferBytes}
+	if s.transport.TLSClientConfig, err = o.tlsConfig(endpoint); err != nil {
+		return nil, err
+	}
+	provider, err := o.provider(endpoint, s.region, &http.Client{Transport: s.transport, Timeout: s.timeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }})
+	if err != nil {
+		return nil, err
+	}
+	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{Creds: credentials.New(provider), Region: s.region,
+		Secure: endpoint.Scheme == "https", Transport: s.transport, BucketLookup: lookup, MaxRetries: 1})
+	if err != nil {
+		return nil, errors.New("endpoint must have a valid host name or IP address")
+	}
+	s.client.SetS3EnableDualstack(false) // otherwise the client replaces the host name of an Amazon endpoint
+	return s, nil
+}
+
+// Close closes the idle connections, which otherwise stay open for 15 seconds.
+func (s *Store) Close() { s.transport.CloseIdleConnections() }
+
+// watchdog ends a request that makes no progress.
+type watchdog struct {
+	timer   *time.Timer
+	timeout time.Duration
+	cancel  context.CancelCauseFunc
+}
+
+// watch returns the context for one request. The caller must stop the watchdog.
+func (s *Store) watch(ctx context.Context) (context.Context, *watchdog) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	return ctx, &watchdog{time.AfterFunc(s.timeout, func() { cancel(errStalled) }), s.timeout, cancel}
+}
+
+func (w *watchdog) progress() { w.timer.Reset(w.timeout) }
+
+func (w *watchdog) stop() {
+	w.timer.Stop()
+	w.cancel(nil)
+}
+
+// upload is the body of a request. After an early response the HTTP transport can still be reading it,
+// so release takes the caller's data away from it.
+type upload struct {
+	watchdog *watchdog
+	mu       sync.Mutex // guards rest
+	rest     []byte
+}
+
+// Read implements io.Reader.
+func (u *upload) Read(p []byte) (int, error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.rest) == 0 {
+		return 0, io.EOF
+	}
+	n := copy(p, u.rest)
+	u.rest = u.rest[n:]
+	u.watchdog.progress()
+	return n, nil
+}
+
+func (u *upload) release() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.rest = nil
+}
+
+// Put implements archive.ObjectStore with a single request, so no incomplete upload remains in the bucket.
+func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]byte) error {
+	ctx, w := s.watch(ctx)
+	defer w.stop()
+	body := &upload{watchdog: w, rest: data}
+	defer body.release()
+	// The signature covers the header Content-MD5, which makes a second hash of the data unnecessary.
+	_, err := s.client.PutObject(ctx, s.bucket, s.prefix+key, body, int64(len(data)),
+		base64.StdEncoding.EncodeToString(sum[:]), "", minio.PutObjectOptions{DisableContentSha256: true})
+	return s.explain(ctx, key, err)
+}
+
+// Get implements archive.ObjectStore.
+func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) error {
+	if len(dst) == 0 {
+		return nil
+	}
+	ctx, w := s.watch(ctx)
+	defer w.stop()
+	var options minio.GetObjectOptions
+	options.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+int64(len(dst))-1))
+	body, info, header, err := s.client.GetObject(ctx, s.bucket, s.prefix+key, options)
+	if err != nil {
+		return s.explain(ctx, key, err)
+	}
+	defer body.Close()
+	if info.Size >= 0 && info.Size < int64(len(dst)) {
+		return failure(archive.Corrupt, "the object %s is truncated: it has %d of the %d bytes from position %d on",
+			s.describe(key), info.Size, len(dst), offset)
+	}
+	if offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)) {
+		return failure(archive.Other, "%s ignored the byte range in the request for %s", s.host, s.describe(key))
+	}
+	for filled := 0; filled < len(dst); w.progress() {
+		n, err := body.Read(dst[filled:])
+		switch filled += n; {
+		case err == nil || filled == len(dst):
+		case ctx.Err() != nil:
+			return s.explain(ctx, key, err)
+		default:
+			return failure(archive.Unreachable, "the download of %s was truncated: the connection to %s ended "+
+				"after %d of %d bytes", s.describe(key), s.host, filled, len(dst))
+		}
+	}
+	return nil
+}
+
+// List implements archive.ObjectStore.
+func (s *Store) List(ctx context.Context, prefix string, visit func(key string) error) error {
+	ctx, w := s.watch(ctx)
+	defer w.stop()
+	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
+	for object := range s.client.ListObjectsIter(ctx, s.bucket, options) {
+		if object.Err != nil {
+			return s.explain(ctx, prefix, object.Err)
+		}
+		// The caller deletes what it lists, so a key outside the prefix must not reach it. A key with a final
+		// slash stands for a directory.
+		if !strings.HasPrefix(object.Key, options.Prefix) || strings.HasSuffix(object.Key, "/") {
+			continue
+		}
+		w.timer.Stop() // the time that visit takes is not the store's
+		if err := visit(object.Key[len(s.prefix):]); err != nil {
+			return err
+		}
+		w.progress()
+	}
+	return s.explain(ctx, prefix, ctx.Err()) // the iterator can end without an error when ctx ends
+}
+
+// Delete implements archive.ObjectStore.
+func (s *Store) Delete(ctx context.Context, key string) error {
+	ctx, w := s.watch(ctx)
+	defer w.stop()
+	err := s.explain(ctx, key, s.client.RemoveObject(ctx, s.bucket, s.prefix+key, minio.RemoveObjectOptions{}))
+	if err != nil && archive.CauseOf(err) == archive.NotFound {
+		return nil
+	}
+	return err
+}
