@@ -80,7 +80,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 			Linger:        linger(o.Listen.Linger, o.Listen.LingerTimeout),
 		},
 	}
-	so.Logins = o.Auth
+	so.Logins, so.Archive = o.Auth, objectStores(o.ObjectStores)
 	so.SkipUnchangedDefinitions = o.SkipUnchangedDefinitions
 	so.ControlSocket, so.Cluster = controlSocket(o), clusterOptions(o.Cluster, logger)
 	so.HTTP, so.Metrics = plainAddress(o.Management.Web), plainAddress(o.Prometheus)

@@ -16,7 +16,7 @@ func (o *Options) Applications() map[string]Values {
 	m, p := &o.Management, &o.Prometheus
 	return map[string]Values{
 		"leveret": {"cluster_name": o.ClusterName, "compatibility": o.Compatibility, "data_dir": o.DataDir,
-			"definitions":     o.Definitions,
+			"definitions": o.Definitions, "archive": o.objectStoreValues(),
 			"enabled_plugins": o.Plugins, "node_name": o.NodeName, "pid_file": o.PIDFile},
 		"rabbit":                    o.rabbit(),
 		"rabbitmq_management":       m.values(),

@@ -46,6 +46,7 @@ func keys(o *Options) (all []key) {
 		oauth2Keys(&o.Auth.OAuth2),
 		ldapKeys(&o.Auth.LDAP),
 		uiLoginKeys(&o.Auth.Page),
+		objectStoreKeys(&o.ObjectStores),
 		ignoredKeys(),
 	} {
 		all = append(all, group...)

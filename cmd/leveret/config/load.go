@@ -301,6 +301,7 @@ func (l *loader) finish() {
 	l.finishLog()
 	l.finishLogOutputs()
 	l.finishTuning()
+	l.finishObjectStores()
 	for _, t := range []*TLS{&o.TLS, &o.Management.Web.TLS, &o.Prometheus.TLS} {
 		t.KeyFile = cmp.Or(t.KeyFile, t.CertFile) // as in Erlang, one file may hold both
 	}

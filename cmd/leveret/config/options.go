@@ -41,6 +41,7 @@ type Options struct {
 	Cluster                  Cluster
 	Decoder                  Decoder
 	Tuning                   Tuning
+	ObjectStores             []ObjectStore
 
 	// Files are the configuration files that were read.
 	Files []string
