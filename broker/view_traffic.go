@@ -15,6 +15,7 @@ type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
 	sizes                      messageSizes
 	stream                     StreamCounters
+	kafka                      KafkaCounters
 	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
 }
 

@@ -195,3 +195,6 @@ func (c *Conn) view() *broker.ConnectionView {
 	c.handler.Describe(v)
 	return v
 }
+
+// HasCertificate reports whether the client has presented a TLS certificate.
+func (c *Conn) HasCertificate() bool { return c.certificate() != nil }

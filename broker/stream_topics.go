@@ -1,0 +1,111 @@
+package broker
+
+import "slices"
+
+// Topic is what a Kafka client knows by a name: the super stream of that name, or else a stream as a
+// single partition.
+type Topic struct {
+	Name       string
+	Super      bool
+	Partitions []*Stream // in partition order; never empty
+}
+
+// Topic returns a topic of the session's virtual host. It checks no permission and does not wait for
+// the cluster; see Stream.CheckAccess and CatchUp.
+func (s *Session) Topic(name string) (t Topic, ok bool) {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	t.Name = name
+	add := func(q *queueRef) {
+		t.Partitions = append(t.Partitions,
+			&Stream{streamIdentity: q.stream, b: s.b, session: s, id: q.def.ID, name: q.def.Name})
+	}
+	if x := s.vhost.exchanges[name]; x != nil && isSuperStream(x) {
+		t.Super = true
+		seen := map[string]bool{} // a stream can be bound with several keys
+		for _, bd := range s.b.partitionBindings(x) {
+			if !seen[bd.Dest] {
+				seen[bd.Dest] = true
+				add(s.vhost.queues[bd.Dest])
+			}
+		}
+	} else if q := s.vhost.queues[name]; q != nil && q.IsStream() {
+		add(q)
+	}
+	return t, len(t.Partitions) > 0
+}
+
+// TopicNames returns the sorted names of the super streams of the session's virtual host, and of the
+// streams that are not their partitions. It checks no permission.
+func (s *Session) TopicNames() (names []string) {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	partitions := map[string]bool{}
+	for name, x := range s.vhost.exchanges {
+		if isSuperStream(x) {
+			names = append(names, name)
+			for _, bd := range s.b.partitionBindings(x) {
+				partitions[bd.Dest] = true
+			}
+		}
+	}
+	for name, q := range s.vhost.queues {
+		if q.IsStream() && !partitions[name] {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// CheckQueueAccess returns a 403 error if the user lacks a permission on a queue. The queue need not
+// exist. It may block.
+func (s *Session) CheckQueueAccess(name string, r Access) error {
+	return s.checkAccess(r, "queue", name)
+}
+
+// StreamNodes holds the IDs of the nodes of a stream. A standalone node has the ID 0.
+type StreamNodes struct {
+	Leader    uint64
+	HasLeader bool     // the leader is known and reachable
+	Replicas  []uint64 // includes the leader
+}
+
+// Nodes returns the nodes that have a replica of the stream.
+func (st *Stream) Nodes() (n StreamNodes) {
+	b := st.b
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	q := st.ref.Load()
+	if b.opt.Cluster == nil {
+		return StreamNodes{HasLeader: true, Replicas: []uint64{0}}
+	}
+	n.Leader, n.HasLeader = b.streamLeaderLocked(q)
+	if !b.isReplicated(q.def) {
+		n.Replicas = []uint64{q.def.Home}
+		return n
+	}
+	for _, r := range remainingReplicas(q.def.Replicas) {
+		n.Replicas = append(n.Replicas, r.Node)
+	}
+	if n.HasLeader && !slices.Contains(n.Replicas, n.Leader) {
+		n.Replicas = append(n.Replicas, n.Leader)
+	}
+	return n
+}
+
+// NodeID returns this node's ID in the cluster, or 0 on a standalone node.
+func (b *Broker) NodeID() uint64 {
+	if b.opt.Cluster == nil {
+		return 0
+	}
+	return b.opt.Cluster.NodeID()
+}
+
+// IsReachable reports whether the node with the given ID is this node or responds to it.
+func (b *Broker) IsReachable(node uint64) bool {
+	return node == b.NodeID() || b.opt.Cluster != nil && b.isOnline(node)
+}
+
+// AllNodesUpgraded is Cluster.Upgraded, and true on a standalone node.
+func (b *Broker) AllNodesUpgraded() bool { return b.opt.Cluster == nil || b.opt.Cluster.Upgraded() }

@@ -1,0 +1,225 @@
+package kafka
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// api is an API that the server implements.
+type api struct {
+	min, max int16 // the versions
+	handle   func(*conn, kmsg.Request) kmsg.Response
+}
+
+// apis is complete once the package is initialized.
+var apis = map[kmsg.Key]api{}
+
+// register adds the API of the request type Req with a range of versions. The handler may block, and
+// must return soon after conn.ctx is cancelled. It runs only after the login, and never concurrently
+// with another handler of its connection. It may keep parts of the request, which then keep the whole
+// request in memory. It need not set the version of the response.
+func register[Req kmsg.Request, Resp kmsg.Response](min, max int16, handle func(*conn, Req) Resp) {
+	var none Req
+	apis[kmsg.Key(none.Key())] = api{min, max, func(c *conn, r kmsg.Request) kmsg.Response { return handle(c, r.(Req)) }}
+}
+
+func init() { register(0, 3, (*conn).apiVersions) }
+
+func (c *conn) apiVersions(r *kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
+	if r.ClientSoftwareName != "" {
+		c.mu.Lock()
+		c.client.software = truncate(r.ClientSoftwareName, maxClientText)
+		c.client.version = truncate(r.ClientSoftwareVersion, maxClientText)
+		c.mu.Unlock()
+	}
+	resp := kmsg.NewPtrApiVersionsResponse()
+	for _, key := range slices.Sorted(maps.Keys(apis)) {
+		resp.ApiKeys = append(resp.ApiKeys,
+			kmsg.ApiVersionsResponseApiKey{ApiKey: int16(key), MinVersion: apis[key].min, MaxVersion: apis[key].max})
+	}
+	return resp
+}
+
+// header is the header of a request.
+type header struct {
+	key         kmsg.Key
+	version     int16
+	correlation int32
+}
+
+var errShortHeader = errors.New("malformed request: the header is incomplete")
+
+// parseHeader splits a request. The body of a flexible version still starts with the header's tags.
+func parseHeader(request []byte) (h header, clientID, body []byte, err error) {
+	if len(request) < 10 {
+		return h, nil, nil, errShortHeader
+	}
+	h = header{kmsg.Key(int16At(request)), int16At(request[2:]), int32At(request[4:])}
+	n := max(int(int16At(request[8:])), 0)
+	if n > len(request)-10 {
+		return h, nil, nil, errShortHeader
+	}
+	return h, request[10 : 10+n], request[10+n:], nil
+}
+
+func int16At(b []byte) int16 { return int16(binary.BigEndian.Uint16(b)) }
+func int32At(b []byte) int32 { return int32(binary.BigEndian.Uint32(b)) }
+
+// skipTags removes the tagged fields of a header from the start of b.
+func skipTags(b []byte) (rest []byte, ok bool) {
+	next := func() uint64 {
+		v, n := binary.Uvarint(b)
+		ok, b = ok && n > 0, b[max(n, 0):]
+		return v
+	}
+	ok = true
+	for count := next(); ok && count > 0; count-- {
+		next()
+		size := next()
+		if size > uint64(len(b)) {
+			return nil, false
+		}
+		b = b[size:]
+	}
+	return b, ok
+}
+
+func errMalformed(h header, cause error) error {
+	return fmt.Errorf("malformed request: %s version %d: %w", h.key.Name(), h.version, cause)
+}
+
+// decode returns a request that aliases body.
+func decode(h header, body []byte) (kmsg.Request, error) {
+	r := h.key.Request()
+	if r.SetVersion(h.version); r.IsFlexible() {
+		var ok bool
+		if body, ok = skipTags(body); !ok {
+			return nil, errShortHeader
+		}
+	}
+	if err := r.ReadFrom(body); err != nil {
+		return nil, errMalformed(h, err)
+	}
+	return r, nil
+}
+
+// kmsg checks the length of an array only against the number of bytes that follow, so a request can
+// decode to many times its size. Larger requests therefore share a budget. A request takes its share
+// only when it has arrived completely, so a slow client holds none.
+const (
+	decodeBudget    = 32 << 20
+	decodeExpansion = 32 // the share of a request, as a multiple of its size
+)
+
+// reserveDecoding stalls until the node may decode a request. The caller passes the result to
+// Server.decoded with a negative sign when it no longer needs the request.
+func (c *conn) reserveDecoding(size int) (share int64, err error) {
+	if size <= maxLoginRequest {
+		return 0, nil
+	}
+	err = c.stall(nil, budgetPollInterval, func() bool {
+		for share == 0 {
+			used := c.srv.decoded.Load()
+			if used >= decodeBudget {
+				return true
+			}
+			if c.srv.decoded.CompareAndSwap(used, used+int64(size)*decodeExpansion) {
+				share = int64(size) * decodeExpansion
+			}
+		}
+		return false
+	})
+	return share, err
+}
+
+// handleRequest handles one request. An error closes the connection.
+func (c *conn) handleRequest(request []byte) error {
+	if c.login.stage == awaitsRawToken {
+		return c.authenticateRaw(request)
+	}
+	h, clientID, body, err := parseHeader(request)
+	if err != nil {
+		return err
+	}
+	c.noteClientID(clientID)
+	c.caughtUp = false
+	c.srv.counters.CountRequest(h.key.Name())
+	a, ok := apis[h.key]
+	if !ok || h.version < a.min || h.version > a.max {
+		return c.refuseUnsupported(h)
+	}
+	share, err := c.reserveDecoding(len(body))
+	defer func() { c.srv.decoded.Add(-share) }()
+	if err != nil {
+		return err
+	}
+	r, err := decode(h, bytes.Clone(body))
+	if err != nil {
+		return err
+	}
+	c.dropRequest()
+	// A client decides how long these requests wait, so they must not keep others from the budget.
+	if h.key == kmsg.Fetch || h.key == kmsg.JoinGroup || h.key == kmsg.SyncGroup {
+		c.srv.decoded.Add(-share)
+		share = 0
+	}
+	var resp kmsg.Response
+	if err := c.await(func() { resp = a.handle(c, r) }); err != nil {
+		return err
+	}
+	c.respond(h, resp)
+	return c.afterResponse()
+}
+
+// respond sends a response, which the reader's next flush writes.
+func (c *conn) respond(h header, resp kmsg.Response) {
+	c.srv.countErrors(h.key, reflect.ValueOf(resp))
+	s := c.out.Lock()
+	s.Extend(appendResponse(s.Bytes(), h, resp))
+	c.out.UnlockBuffered()
+}
+
+// appendResponse appends resp with its size and header.
+func appendResponse(dst []byte, h header, resp kmsg.Response) []byte {
+	start := len(dst)
+	dst = binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 0), uint32(h.correlation))
+	if resp.SetVersion(h.version); resp.IsFlexible() && h.key != kmsg.ApiVersions {
+		dst = append(dst, 0) // no tagged fields
+	}
+	dst = resp.AppendTo(dst)
+	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4))
+	return dst
+}
+
+// refuseUnsupported responds with UNSUPPORTED_VERSION. If the response has no field for an error of the
+// whole request, it closes the connection, as Kafka does.
+func (c *conn) refuseUnsupported(h header) error {
+	if h.key == kmsg.ApiVersions { // every client can read version 0
+		resp := c.apiVersions(&kmsg.ApiVersionsRequest{})
+		resp.ErrorCode, h.version = codeUnsupportedVersion, 0
+		c.respond(h, resp)
+		return nil
+	}
+	refusal := fmt.Errorf("unsupported request: %s (API key %d) version %d", h.key.Name(), h.key, h.version)
+	if resp := h.key.Response(); resp != nil && h.version >= 0 && h.version <= resp.MaxVersion() {
+		resp.SetVersion(h.version)
+		success := resp.AppendTo(nil)
+		if field := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode"); field.IsValid() {
+			field.SetInt(int64(codeUnsupportedVersion))
+		}
+		if !bytes.Equal(resp.AppendTo(nil), success) {
+			c.warnOnce("request refused", "err", refusal)
+			c.respond(h, resp)
+			return nil
+		}
+	}
+	c.srv.countError(h.key, codeUnsupportedVersion)
+	return refusal
+}

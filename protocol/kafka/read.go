@@ -1,0 +1,221 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
+)
+
+// A connection has a read buffer only while it is busy or in the middle of a request. The buffer grows
+// only when it is full, never on the strength of a declared size. A grown buffer counts in the node's
+// budget for partly received messages. While that budget is exhausted, only one connection at a time
+// may grow its buffer, which guarantees progress, and connections that hold a part of the budget are
+// closed if they send too slowly.
+
+const (
+	maxLoginRequest   = 8 << 10  // limits a request before the login
+	maxRequest        = 1 << 20  // limits a request other than Produce
+	maxProduceRequest = 16 << 20 // limits Produce
+
+	baseBufferSize = 64 << 10
+	// bufferGrowth makes the second size large enough for the default batch size of all clients.
+	bufferGrowth = 20
+	// While memory is low, a large request must advance by minProgressBytes in each progressInterval.
+	minProgressBytes = 256 << 10
+	progressInterval = 5 * time.Second
+	// budgetPollInterval is how often a reader checks an exhausted budget.
+	budgetPollInterval = 10 * time.Millisecond
+	// yieldBytes is how much a reader handles before it yields to other goroutines. A reader whose
+	// socket always has data never blocks, and the runtime would preempt it only after 10 ms.
+	yieldBytes = 256 << 10
+)
+
+var errSlowRequest = errors.New("low on memory, and the client is sending a large request too slowly")
+
+// requestReader is the read buffer of a connection.
+type requestReader struct {
+	budget     *broker.Budget
+	body       *message.Body // holds buf
+	buf        []byte
+	start, end int  // buf[start:end] has been read and not handled
+	received   uint // bytes read in total
+	yielded    uint // the value of received at the last runtime.Gosched
+	exempt     bool // the connection is Server.exempt
+	progress   progress
+}
+
+// progress records how many bytes had been received at a point in time.
+type progress struct {
+	bytes uint
+	at    time.Time
+}
+
+// counted returns how much of the buffer counts in the memory budget.
+func (r *requestReader) counted() int { return max(len(r.buf)-baseBufferSize, 0) }
+
+// resizeBuffer moves the unhandled data to a buffer of the given size. Size 0 releases the buffer.
+func (c *conn) resizeBuffer(size int) {
+	r := &c.requests
+	old, data, counted := r.body, r.buf[r.start:r.end], r.counted()
+	if r.body, r.buf = nil, nil; size > 0 {
+		r.body = c.srv.buffers.Get(size)
+		r.buf = r.body.Bytes()
+	}
+	r.start, r.end = 0, copy(r.buf, data)
+	if old.Release(); r.counted() != counted {
+		r.budget.Add(r.counted() - counted)
+	}
+}
+
+// releaseBuffer drops the read buffer with its contents.
+func (c *conn) releaseBuffer() {
+	c.resizeBuffer(0)
+	if c.requests.progress = (progress{}); c.requests.exempt {
+		c.requests.exempt = false
+		c.srv.exempt.Store(false)
+	}
+}
+
+// dropRequest invalidates the result of readRequest, and releases the buffer if it holds nothing else.
+func (c *conn) dropRequest() {
+	if r := &c.requests; r.start == r.end {
+		c.releaseBuffer()
+	}
+}
+
+// readRequest returns the next request without its size. It is valid until the next call.
+func (c *conn) readRequest() ([]byte, error) {
+	r := &c.requests
+	for {
+		data, need := r.buf[r.start:r.end], 6 // the size and the API key
+		if len(data) >= need {
+			size := int(int32At(data))
+			if err := c.admit(size, kmsg.Key(int16At(data[4:]))); err != nil {
+				return nil, err
+			}
+			need = 4 + size
+		}
+		if len(data) >= need {
+			r.start += need
+			return data[4:need], nil
+		}
+		if err := c.fill(need); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// admit checks the start of a request. A client that skips SASL is logged in first, because its first
+// request may already be large.
+func (c *conn) admit(size int, key kmsg.Key) error {
+	limit := maxRequest
+	switch {
+	case size < 2 || size > maxProduceRequest:
+		return fmt.Errorf("invalid request size %d: the limit is %d bytes; check that the client uses Kafka's "+
+			"protocol, and uses TLS only on the TLS port", uint32(size), maxProduceRequest)
+	case c.login.stage == awaitsRawToken:
+		limit = maxLoginRequest
+	case key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate:
+		if !c.open {
+			limit = maxLoginRequest
+		}
+	case c.login.stage == awaitsToken:
+		return fmt.Errorf("unexpected request: %s during SASL authentication", key.Name())
+	case !c.open:
+		if err := c.loginWithoutSASL(); err != nil {
+			return err
+		}
+		return c.admit(size, key)
+	case key == kmsg.Produce:
+		limit = maxProduceRequest
+	}
+	if size > limit {
+		return fmt.Errorf("request too large: %d bytes, and the limit is %d", size, limit)
+	}
+	return nil
+}
+
+// fill reads more of a request that has need bytes.
+func (c *conn) fill(need int) error {
+	r := &c.requests
+	if c.dropRequest(); r.received-r.yielded >= yieldBytes {
+		r.yielded = r.received
+		runtime.Gosched()
+	}
+	switch {
+	case r.buf == nil:
+		if err := c.in.Wait(); err != nil {
+			return err
+		}
+		if c.open {
+			c.resizeBuffer(baseBufferSize)
+		} else {
+			c.resizeBuffer(4 + maxLoginRequest)
+		}
+	case r.end-r.start == len(r.buf):
+		if err := c.growBuffer(need); err != nil {
+			return err
+		}
+	case r.start > 0:
+		r.start, r.end = 0, copy(r.buf, r.buf[r.start:r.end])
+	}
+	c.in.SetBetweenFrames(r.start == r.end)
+	n, err := c.in.Read(r.buf[r.end:])
+	c.in.SetBetweenFrames(false)
+	r.end, r.received = r.end+n, r.received+uint(n)
+	if errors.Is(err, frontend.ErrIdle) {
+		return nil
+	}
+	return err
+}
+
+// growBuffer enlarges a buffer that is full with the start of a request of need bytes. The new buffer
+// never extends beyond that request, so it is released afterwards.
+func (c *conn) growBuffer(need int) error {
+	r := &c.requests
+	// An alarm blocks a large Produce before it takes memory, but not later, because only its completion
+	// can free that memory.
+	if kmsg.Key(int16At(r.buf[4:])) == kmsg.Produce && r.counted() == 0 {
+		if err := c.awaitAlarm(); err != nil {
+			return err
+		}
+	}
+	err := c.stall(nil, budgetPollInterval, func() bool {
+		if need > baseBufferSize && !r.exempt && r.budget.Exhausted() {
+			r.exempt = c.srv.exempt.CompareAndSwap(false, true)
+			return !r.exempt
+		}
+		return false
+	})
+	if err == nil {
+		c.resizeBuffer(min(need, bufferGrowth*len(r.buf)))
+		c.in.Wake() // for checkPartialRequest
+	}
+	return err
+}
+
+// checkPartialRequest returns an error if a request that counts in the memory budget arrives too slowly
+// while memory is low. next is when to check again.
+func (c *conn) checkPartialRequest(now time.Time) (next time.Time, err error) {
+	r := &c.requests
+	if r.counted() == 0 && !r.exempt || r.start == r.end {
+		return next, nil
+	}
+	if r.progress.at.IsZero() || r.received-r.progress.bytes >= minProgressBytes {
+		r.progress = progress{r.received, now}
+	}
+	if next = r.progress.at.Add(progressInterval); now.Before(next) {
+		return next, nil
+	}
+	if r.budget.Exhausted() || c.srv.LowOnMemory() {
+		return next, errSlowRequest
+	}
+	return now.Add(progressInterval), nil
+}

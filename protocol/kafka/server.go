@@ -1,0 +1,105 @@
+package kafka
+
+import (
+	"cmp"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
+)
+
+// Address is where clients reach a node.
+type Address struct {
+	Host string
+	Port int
+}
+
+// Options configures a Server.
+type Options struct {
+	Broker *broker.Broker // required; it also sets max_message_size
+	Logger *slog.Logger   // nil means slog.Default
+
+	// Mechanisms are the enabled ways to log in. PLAIN is the only SASL mechanism. A client that skips
+	// SASL is identified by its TLS certificate if it has one and EXTERNAL is listed, and otherwise
+	// logs in as AnonymousUser if ANONYMOUS is listed. Other names are ignored. nil means PLAIN and
+	// ANONYMOUS.
+	Mechanisms []string
+	// AnonymousUser and AnonymousPassword are the credentials of ANONYMOUS; empty means guest.
+	AnonymousUser, AnonymousPassword string
+	CertificateName                  frontend.CertificateName // how EXTERNAL finds the user name
+	// VHost is the virtual host of a client that does not log in as "vhost:user". Empty means "/".
+	VHost string
+
+	// Advertised and AdvertisedTLS are the addresses of this node that clients are told on plain and
+	// on TLS connections. An empty host or a port of 0 stands for that of the socket on which the
+	// client has connected.
+	Advertised, AdvertisedTLS Address
+	// NodeAddress returns the advertised address of another cluster node, for a plain or a TLS
+	// connection. It must not block. If it is nil or returns false, clients are told that the
+	// partitions of that node have no leader.
+	NodeAddress func(node string, tls bool) (Address, bool)
+
+	// AutoCreateTopics lets Metadata create a missing topic, if the client asks for that.
+	AutoCreateTopics bool
+	// DefaultPartitions is the partition count of a topic that is created without one. 0 means 1.
+	DefaultPartitions int
+
+	HandshakeTimeout time.Duration // for the requests up to the login; 0 means 10 s
+	TLSTimeout       time.Duration // for the TLS handshake, which precedes them; 0 means 5 s
+	// IdleTimeout closes a connection that has completed no request for that long. 0 means Kafka's
+	// default of 10 minutes.
+	IdleTimeout time.Duration
+	// SilentClose is how long the server keeps the socket open after a refused login, which slows
+	// down password guessing. 0 means 3 s.
+	SilentClose time.Duration
+	// CloseTimeout is how long Shutdown waits for connections to end. 0 means 5 s.
+	CloseTimeout time.Duration
+	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
+	ReverseDNS bool
+}
+
+// defaults replaces zero values.
+func (o *Options) defaults() {
+	o.Logger = cmp.Or(o.Logger, slog.Default())
+	o.VHost = cmp.Or(o.VHost, "/")
+	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
+	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 10*time.Second)
+	o.TLSTimeout = cmp.Or(o.TLSTimeout, 5*time.Second)
+	o.IdleTimeout = cmp.Or(o.IdleTimeout, 10*time.Minute)
+	o.SilentClose = cmp.Or(o.SilentClose, 3*time.Second)
+	o.CloseTimeout = cmp.Or(o.CloseTimeout, 5*time.Second)
+	o.AnonymousUser, o.AnonymousPassword = cmp.Or(o.AnonymousUser, "guest"), cmp.Or(o.AnonymousPassword, "guest")
+	if o.Mechanisms == nil {
+		o.Mechanisms = []string{"PLAIN", "ANONYMOUS"}
+	}
+}
+
+// Server serves Kafka connections. The embedded Acceptor provides Serve and Shutdown.
+type Server struct {
+	*frontend.Acceptor
+	opt      Options
+	auth     frontend.Authenticator
+	counters *broker.KafkaCounters
+	buffers  message.BodyPool // of requests and of responses to Fetch
+	exempt   atomic.Bool      // a connection may exceed the memory budget for partly received requests
+	decoded  atomic.Int64     // the used part of decodeBudget
+}
+
+// New returns a Server for opt.Broker.
+func New(opt Options) *Server {
+	opt.defaults()
+	s := &Server{opt: opt, counters: opt.Broker.KafkaCounters(), auth: frontend.Authenticator{
+		Mechanisms: opt.Mechanisms, CertificateName: opt.CertificateName,
+		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword,
+	}}
+	s.counters.Enabled.Store(true)
+	s.Acceptor = frontend.NewAcceptor(frontend.Options{
+		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.KafkaProtocol, Label: "kafka",
+		CloseTimeout: opt.CloseTimeout,
+		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
+	})
+	return s
+}

@@ -1,0 +1,139 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"net"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// maxTopicName is the longest name that a stream or an exchange can have.
+const maxTopicName = 255
+
+// anyAccess makes findTopic accept a user with any permission on the topic.
+const anyAccess broker.Access = -1
+
+// findTopic returns a topic if the user has a permission on all its partitions or, for anyAccess, any
+// permission on one of them. Pass its error to codeOf. A user learns that a topic is missing only with
+// a permission on its name, and only after this node has caught up with the cluster. It may block.
+func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error) {
+	if name == "" || len(name) > maxTopicName {
+		return broker.Topic{}, errorf(codeInvalidTopicException, "a topic name must have 1 to %d bytes", maxTopicName)
+	}
+	if err := c.ctx.Err(); err != nil { // an authorization backend can be slow for each of many names
+		return broker.Topic{}, err
+	}
+	t, ok := c.session.Topic(name)
+	if ok {
+		return t, c.checkTopicAccess(t, access)
+	}
+	if !c.hasAnyAccess(name) && !c.hasAnyAccess(name+"-0") {
+		return t, c.errForbidden(name)
+	}
+	if !c.caughtUp {
+		if err := c.session.CatchUp(); err != nil {
+			return t, errorf(codeLeaderNotAvailable, "cannot look up topic '%s': %s", name, *messageOf(err))
+		}
+		c.caughtUp = true
+		return c.findTopic(name, access)
+	}
+	return t, errorf(codeUnknownTopicOrPartition, "no topic '%s' in vhost '%s'", name, c.vhost)
+}
+
+func (c *conn) checkTopicAccess(t broker.Topic, access broker.Access) error {
+	for _, st := range t.Partitions {
+		if err := c.ctx.Err(); err != nil {
+			return err
+		}
+		if access == anyAccess {
+			if c.hasAnyAccess(st.Name()) {
+				return nil
+			}
+		} else if err := st.CheckAccess(access); err != nil {
+			return err
+		}
+	}
+	if access == anyAccess {
+		return c.errForbidden(t.Name)
+	}
+	return nil
+}
+
+func (c *conn) hasAnyAccess(queue string) bool {
+	return c.session.CheckQueueAccess(queue, broker.Read) == nil ||
+		c.session.CheckQueueAccess(queue, broker.Write) == nil ||
+		c.session.CheckQueueAccess(queue, broker.Configure) == nil
+}
+
+func (c *conn) errForbidden(topic string) error {
+	return errorf(codeTopicAuthorizationFailed, "access to topic '%s' in vhost '%s' refused for user '%s'",
+		topic, c.vhost, c.login.user)
+}
+
+// awaitLeader calls start with the callback for an operation of a stream.Leader, and waits for the result.
+func awaitLeader[T any](ctx context.Context, start func(done func(T, error))) (T, error) {
+	type result struct {
+		value T
+		err   error
+	}
+	done := make(chan result, 1)
+	start(func(value T, err error) { done <- result{value, err} })
+	select {
+	case r := <-done:
+		return r.value, r.err
+	case <-ctx.Done():
+		return *new(T), ctx.Err()
+	}
+}
+
+// node is a cluster node as Kafka clients know it.
+type node struct {
+	// id is the node's permanent ID in the cluster's metadata, which counts from 0.
+	id int32
+	Address
+}
+
+// ownNode returns this node, with the address that it advertises on the connection.
+func (c *conn) ownNode() node {
+	a := c.srv.opt.Advertised
+	if c.base.IsTLS() {
+		a = c.srv.opt.AdvertisedTLS
+	}
+	if local, ok := c.base.LocalAddr().(*net.TCPAddr); ok {
+		a.Host, a.Port = cmp.Or(a.Host, local.IP.String()), cmp.Or(a.Port, local.Port)
+	}
+	return node{int32(c.srv.opt.Broker.NodeID()), a}
+}
+
+// nodes returns the reachable nodes that have an address for this kind of connection, sorted by ID.
+func (c *conn) nodes() (list []node) {
+	b, lookUp, own := c.srv.opt.Broker, c.srv.opt.NodeAddress, c.ownNode()
+	for _, n := range b.Nodes() {
+		if int32(n.ID) == own.id {
+			list = append(list, own)
+		} else if lookUp != nil && b.IsReachable(n.ID) {
+			if a, ok := lookUp(n.Name, c.base.IsTLS()); ok {
+				list = append(list, node{int32(n.ID), a})
+			}
+		}
+	}
+	if len(list) == 0 {
+		return []node{own}
+	}
+	return list
+}
+
+// leaderNode returns the node that leads a stream. It fails with stream.ErrUnavailable if there is
+// none, or if clients cannot reach it.
+func (c *conn) leaderNode(st *broker.Stream) (node, error) {
+	if placement := st.Nodes(); placement.HasLeader {
+		for _, n := range c.nodes() {
+			if n.id == int32(placement.Leader) {
+				return n, nil
+			}
+		}
+	}
+	return node{}, stream.ErrUnavailable
+}
