@@ -58,16 +58,19 @@ var table = map[string]allowed{
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
 
-	"mgmt/metrics": {ours: []string{"broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
-	"mgmt":         {ours: []string{"internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
+	"archive/export": {ours: []string{"archive", "message", "message/convert", "queue", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/klauspost/compress"}},
+	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
+
+	"mgmt/metrics": {ours: []string{"archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
+	"mgmt":         {ours: []string{"archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"archive", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/streamproto", "queue"}},
+	"server":            {ours: []string{"archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/streamproto", "queue"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
-	"cmd/leveret": {ours: []string{"server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},
+	"cmd/leveret": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},
 		third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/sys"}},
 	"cmd/leveret/admin":     {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
-	"cmd/leveret/config":    {ours: []string{"internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
+	"cmd/leveret/config":    {ours: []string{"archive/s3", "internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/ctl":       {ours: []string{"internal/lazyregexp", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"cmd/leveret/logs":      {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
 	"cmd/leveret/bench":     {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
@@ -94,6 +97,7 @@ var table = map[string]allowed{
 	"test/systems":        {},
 	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
 
+	"test/harness/seaweed": {ours: []string{"internal/testport"}, third: []string{"github.com/minio/minio-go/v7"}},
 	"test/harness/streams": {ours: []string{"test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 }
 
