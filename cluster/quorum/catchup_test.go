@@ -68,8 +68,15 @@ func TestReplicaDownSinceDeclareDoesNotLead(t *testing.T) {
 // have since been consumed. The manifest lets it free that space and catch up.
 func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, r := startThreeNodes()
-		tc.stopClients()
+		// The test proposes messages that bypass the leader's queue. A client's entries could collide with
+		// them, and its consumer could get messages that nobody has published.
+		tc := newTestCluster(1)
+		tc.noClients = true
+		for id := uint64(1); id <= 3; id++ {
+			tc.boot(id, persistence.NewMemoryFS())
+		}
+		wait(time.Second)
+		r := tc.leader().node.replica(testQueueID)
 		far := 1 + r.n.opts.NodeID%3
 		fill := func() {
 			for range 400 {
@@ -95,7 +102,6 @@ func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 			return nil
 		})
 		tc.boot(far, fs)
-		tc.at(far).stopClient()
 		wait(3 * time.Second)
 		behind := tc.at(far).node.replica(testQueueID)
 		if behind.applied >= r.applied {

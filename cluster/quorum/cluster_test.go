@@ -25,6 +25,7 @@ import (
 type testCluster struct {
 	forced         bool // nodes start as after force_boot; set it while none is running
 	lacksQueue     bool // nodes start without the queue's definition; set it while none is starting
+	noClients      bool // nodes start without a client; set it while none is starting
 	queue          Queue
 	kind           string        // the queue type
 	arguments      message.Table // of the leader's queue
@@ -195,7 +196,9 @@ func (tc *testCluster) start(id uint64, fs *persistence.MemoryFS, lost bool) {
 			other.out[id].hold(false)
 		}
 	}
-	tn.clients.Go(func() { tn.runClient(front) }) // returns when the node crashes
+	if !tc.noClients {
+		tn.clients.Go(func() { tn.runClient(front) }) // returns when the node crashes
+	}
 }
 
 // replicate changes the replicas in the queue's definition on all running nodes.
