@@ -13,6 +13,9 @@ import (
 // then blocks, each after its size.
 const xerialMagic = "\x82SNAPPY\x00"
 
+// maxZstdBlock is the most output of one zstd block.
+const maxZstdBlock = 128 << 10
+
 // DecompressKafka passes the uncompressed records of a Kafka batch to use, and returns its result.
 // Kafka numbers the codecs as the stream protocol does, and both share the decompression slots, so use
 // follows the rules for the visitor of Entry.Messages. c is one of Gzip, Snappy, LZ4 and Zstd. An error
@@ -51,6 +54,8 @@ func tryKafka(c Codec, data []byte, size int, use func([]byte) error) (fits bool
 	switch {
 	case errors.Is(err, errLonger), len(out) > size:
 		return false, nil
+	case err != nil && c == Zstd && len(out)+maxZstdBlock > size:
+		return false, nil // the library reports a block that overruns the buffer as it does a corrupt one
 	case err != nil:
 		return true, fmt.Errorf("cannot decompress %v data: %w", c, err)
 	}
