@@ -3,7 +3,8 @@ package broker
 import "slices"
 
 // Topic is what a Kafka client knows by a name: the super stream of that name, or else a stream as a
-// single partition.
+// single partition. The partitions of a super stream are not topics, or a client that asks for the new
+// topic "orders-1" would write to a partition of "orders".
 type Topic struct {
 	Name       string
 	Super      bool
@@ -29,7 +30,7 @@ func (s *Session) Topic(name string) (t Topic, ok bool) {
 				add(s.vhost.queues[bd.Dest])
 			}
 		}
-	} else if q := s.vhost.queues[name]; q != nil && q.IsStream() {
+	} else if q := s.vhost.queues[name]; q != nil && q.IsStream() && !s.b.isPartitionOfSuperStream(q) {
 		add(q)
 	}
 	return t, len(t.Partitions) > 0

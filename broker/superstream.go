@@ -47,10 +47,21 @@ func (s *Session) CreateSuperStream(name string, partitions, bindingKeys []strin
 	if err != nil {
 		return err
 	}
+	return s.addPartitions(view, args, false, func() error { return s.checkNewSuperStream(view) },
+		func() []meta.Change { return s.b.newSuperStreamExchange(view, nil) })
+}
+
+// addPartitions creates the streams of view in one metadata change, and waits until it is stored. check
+// may refuse the change, and bind connects the new streams to their exchange; both run with mu held. If
+// validateOnly is set, nothing changes.
+func (s *Session) addPartitions(
+	view SuperStreamView, args message.Table, validateOnly bool, check func() error, bind func() []meta.Change,
+) error {
 	if err := s.checkSuperStreamAccess(view); err != nil {
 		return err
 	}
-	if args, err = s.partitionArguments(view.Partitions[0].Stream, args); err != nil {
+	args, err := s.partitionArguments(view.Partitions[0].Stream, args)
+	if err != nil {
 		return err
 	}
 	s.b.prematch(view.VHost, policyTarget{view.Name, "exchanges"})
@@ -61,13 +72,13 @@ func (s *Session) CreateSuperStream(name string, partitions, bindingKeys []strin
 	var storeErr error
 	done := make(chan error, 1)
 	s.updateTopology(func(err error) { done <- err }, func() (cs []meta.Change, err error) {
-		if err := s.checkNewSuperStream(view); err != nil {
+		if err := check(); err != nil || validateOnly {
 			return nil, err
 		}
 		if created, cs, storeErr = s.newPartitions(view, args); storeErr != nil {
 			return cs, nil // the partitions that exist must be stored before they can be deleted
 		}
-		return append(cs, s.b.newSuperStreamExchange(view)...), nil
+		return append(cs, bind()...), nil
 	})
 	if err := <-done; err != nil || storeErr == nil {
 		return err
@@ -144,6 +155,12 @@ func (s *Session) checkNewSuperStream(view SuperStreamView) error {
 	if s.vhost.exchanges[view.Name] != nil {
 		return fmt.Errorf("%w: there is an exchange named '%s'", ErrSuperStreamExists, view.Name)
 	}
+	return cmp.Or(s.checkNewPartitions(view), s.b.checkNewExchange("direct"), s.checkExchangeLimit(view.Name))
+}
+
+// checkNewPartitions refuses partitions whose names are in use, or that would exceed a limit. mu must be
+// held.
+func (s *Session) checkNewPartitions(view SuperStreamView) error {
 	for _, p := range view.Partitions {
 		if s.vhost.queues[p.Stream] != nil {
 			return fmt.Errorf("%w: there is a queue named '%s'", ErrSuperStreamExists, p.Stream)
@@ -161,7 +178,7 @@ func (s *Session) checkNewSuperStream(view SuperStreamView) error {
 	if limit, ok := s.b.vhostLimit(view.VHost, "max-queues"); ok && int64(len(s.vhost.queues)+n) > limit {
 		return exceeds("vhost '"+view.VHost+"'", limit)
 	}
-	return cmp.Or(s.b.checkNewExchange("direct"), s.checkExchangeLimit(view.Name))
+	return nil
 }
 
 // newPartitions creates the streams of a super stream. It fails only if the storage of a stream
@@ -209,15 +226,21 @@ func (b *Broker) partitionPlacer(v *vhost) func(*meta.Queue) []meta.Change {
 	}
 }
 
-// newSuperStreamExchange creates the exchange of a super stream and binds the partitions to it. mu
-// must be held.
-func (b *Broker) newSuperStreamExchange(view SuperStreamView) []meta.Change {
+// newSuperStreamExchange creates the exchange of a super stream, with the further arguments args, and
+// binds the partitions to it. mu must be held.
+func (b *Broker) newSuperStreamExchange(view SuperStreamView, args message.Table) []meta.Change {
 	cs := b.newExchange(meta.Exchange{VHost: view.VHost, Name: view.Name, Kind: "direct", Durable: true,
-		Arguments: message.Table{{Name: superStreamArg, Value: true}}})
+		Arguments: append(message.Table{{Name: superStreamArg, Value: true}}, args...)})
+	return append(cs, b.bindPartitions(view, 0)...)
+}
+
+// bindPartitions binds the partitions of view to its exchange, at the positions from first on. mu must be
+// held.
+func (b *Broker) bindPartitions(view SuperStreamView, first int) (cs []meta.Change) {
 	for i, p := range view.Partitions {
 		// The order is an int64, like every integer of an imported definitions file.
 		bd := &meta.Binding{VHost: view.VHost, Source: view.Name, Dest: p.Stream, Key: p.BindingKey,
-			Arguments: message.Table{{Name: partitionOrderArg, Value: int64(i)}}}
+			Arguments: message.Table{{Name: partitionOrderArg, Value: int64(first + i)}}}
 		put, _ := b.meta.PutBinding(bd)
 		b.addRoute(bd)
 		cs = append(cs, put...)

@@ -58,11 +58,7 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 
 // createAndFindTopic creates a topic for which findTopic has returned the error missing.
 func (c *conn) createAndFindTopic(name string, missing error) (broker.Topic, error) {
-	creator, ok := any(c).(interface{ autoCreateTopic(name string) error })
-	if !ok {
-		return broker.Topic{}, missing
-	}
-	err := creator.autoCreateTopic(name)
+	err := c.autoCreateTopic(name)
 	t, findErr := c.findTopic(name, anyAccess) // another client may have been faster
 	switch code := codeOf(err); {
 	case err == nil || findErr == nil:

@@ -41,6 +41,6 @@ func TestMetadataDescribesTopicsThatTheUserMayUse(t *testing.T) {
 	c := f.connectAs("reader")
 	equal(t, "permitted topics", topicSummary(metadataOf(c)), "orders 3 NONE;")
 	equal(t, "named topics", topicSummary(metadataOf(c, "orders-1", "orders-1", "orders2", "secret", "other", "")),
-		"orders-1 1 NONE;orders2 0 UNKNOWN_TOPIC_OR_PARTITION;secret 0 TOPIC_AUTHORIZATION_FAILED;"+
+		"orders-1 0 UNKNOWN_TOPIC_OR_PARTITION;orders2 0 UNKNOWN_TOPIC_OR_PARTITION;secret 0 TOPIC_AUTHORIZATION_FAILED;"+
 			"other 0 TOPIC_AUTHORIZATION_FAILED; 0 INVALID_TOPIC_EXCEPTION;")
 }

@@ -1,0 +1,224 @@
+package kafka
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+)
+
+// This file has the APIs that create, extend and delete topics. Each topic is one metadata change, which
+// any node can make. The handlers wait for the changes, whatever the request's timeout.
+
+func init() {
+	register(2, 4, (*conn).createTopics)
+	register(0, 1, (*conn).createPartitions)
+	register(1, 3, (*conn).deleteTopics)
+}
+
+const (
+	// maxNewTopicName is Kafka's limit. It leaves room for the number in the name of a partition's stream.
+	maxNewTopicName = 249
+	// maxPartitionsPerRequest limits the partitions of all topics in a request, as Kafka does.
+	maxPartitionsPerRequest = 10_000
+	// useDefault is the partition count or replication factor that selects the default.
+	useDefault = -1
+)
+
+var (
+	errDuplicateTopic    = errorf(codeInvalidRequest, "the request names the topic more than once")
+	errTooManyPartitions = errorf(codePolicyViolation,
+		"a request may create at most %d partitions; send fewer topics at once", maxPartitionsPerRequest)
+	errManualAssignment = errorf(codeInvalidReplicaAssignment,
+		"replicas cannot be assigned manually; omit the assignment, and the broker spreads them over the nodes")
+)
+
+// forEachTopic calls respond once for each name in topics, with the result of apply. It refuses a name
+// that is listed several times, and stops applying when the connection closes.
+func forEachTopic[T any](c *conn, topics []T, name func(T) string, apply func(T) error, respond func(string, error)) {
+	counts := map[string]int{}
+	for _, t := range topics {
+		counts[name(t)]++
+	}
+	for _, t := range topics {
+		switch n := name(t); {
+		case counts[n] == 0: // answered before
+		case counts[n] > 1:
+			counts[n] = 0
+			respond(n, errDuplicateTopic)
+		case c.ctx.Err() != nil:
+			return
+		default:
+			respond(n, apply(t))
+		}
+	}
+}
+
+func (c *conn) createTopics(r *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsResponse {
+	type topic = kmsg.CreateTopicsRequestTopic
+	resp, partitions := kmsg.NewPtrCreateTopicsResponse(), 0
+	for _, t := range r.Topics {
+		partitions += min(max(c.partitionCount(t), 1), broker.MaxPartitions)
+	}
+	var notice string
+	forEachTopic(c, r.Topics, func(t topic) string { return t.Topic }, func(t topic) (err error) {
+		if partitions > maxPartitionsPerRequest {
+			return errTooManyPartitions
+		}
+		notice, err = c.createTopic(t, r.ValidateOnly)
+		return err
+	}, func(name string, err error) {
+		result := kmsg.NewCreateTopicsResponseTopic()
+		result.Topic, result.ErrorCode, result.ErrorMessage = name, codeOf(err), messageOf(err)
+		if err == nil && notice != "" { // these versions have no other field for it
+			result.ErrorMessage = new(truncate(notice, maxErrorText))
+		}
+		resp.Topics = append(resp.Topics, result)
+	})
+	return resp
+}
+
+func (c *conn) partitionCount(t kmsg.CreateTopicsRequestTopic) int {
+	if t.NumPartitions == useDefault {
+		return c.srv.opt.DefaultPartitions
+	}
+	return int(t.NumPartitions)
+}
+
+// autoCreateTopic creates a topic with the defaults, for Metadata.
+func (c *conn) autoCreateTopic(name string) error {
+	_, err := c.createTopic(
+		kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: useDefault, ReplicationFactor: useDefault}, false)
+	return err
+}
+
+// createTopic creates a topic. The notice names the parts of its configuration that have no effect.
+func (c *conn) createTopic(t kmsg.CreateTopicsRequestTopic, validateOnly bool) (notice string, err error) {
+	if err := checkNewTopicName(t.Topic); err != nil {
+		return "", err
+	}
+	if len(t.ReplicaAssignment) > 0 {
+		return "", errManualAssignment
+	}
+	config, err := parseTopicConfig(t.Configs)
+	if err != nil {
+		return "", err
+	}
+	args, partitions := config.arguments(), c.partitionCount(t)
+	if factor, nodes := int(t.ReplicationFactor), c.clusterSize(); factor != useDefault {
+		if factor < 1 || factor > nodes {
+			return "", errorf(codeInvalidReplicationFactor, "invalid replication factor %d: expected -1 for the "+
+				"default, or at least 1 and at most the number of nodes, which is %d", factor, nodes)
+		}
+		args = append(args, message.Field{Name: "x-initial-cluster-size", Value: int64(factor)})
+	}
+	if err := c.session.CreateTopic(broker.NewTopic{Name: t.Topic, Partitions: partitions, Arguments: args,
+		Config: config.given, ValidateOnly: validateOnly}); err != nil {
+		return "", topologyError(t.Topic, err)
+	}
+	notice = config.notice()
+	switch {
+	case validateOnly:
+	case notice != "":
+		c.log.Warn("Kafka topic created; "+notice, "topic", t.Topic, "partitions", partitions)
+	default:
+		c.log.Info("Kafka topic created", "topic", t.Topic, "partitions", partitions)
+	}
+	return notice, nil
+}
+
+// clusterSize returns the number of nodes, including those that are down.
+func (c *conn) clusterSize() int { return max(len(c.srv.opt.Broker.Nodes()), 1) }
+
+// checkNewTopicName applies Kafka's rules, and the broker's reserved prefix.
+func checkNewTopicName(name string) error {
+	illegal := func(r rune) bool {
+		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '_' || r == '-')
+	}
+	switch {
+	case name == "" || name == "." || name == ".." || len(name) > maxNewTopicName || strings.ContainsFunc(name, illegal):
+		return errorf(codeInvalidTopicException, "invalid topic name %.60q: expected 1 to %d ASCII letters, digits, "+
+			"'.', '_' and '-', and not just one or two dots", name, maxNewTopicName)
+	case strings.HasPrefix(name, "amq."):
+		return errorf(codeInvalidTopicException, "invalid topic name %.60q: the prefix 'amq.' is reserved", name)
+	}
+	return nil
+}
+
+// topologyError gives an error of CreateTopic or GrowTopic its Kafka code.
+func topologyError(topic string, err error) error {
+	refusal, _ := errors.AsType[*message.Error](err)
+	switch {
+	case errors.Is(err, broker.ErrTopicExists):
+		return errorf(codeTopicAlreadyExists, "Topic '%s' already exists.", topic) // some tools match Kafka's text
+	case errors.Is(err, broker.ErrSuperStreamExists):
+		// Applications take TOPIC_ALREADY_EXISTS for a success, but there is no such topic.
+		cause := strings.TrimPrefix(err.Error(), broker.ErrSuperStreamExists.Error()+": ")
+		return errorf(codeInvalidTopicException, "topic '%s' needs a name that is in use: %s; delete it or choose "+
+			"another topic name", topic, cause)
+	case errors.Is(err, broker.ErrTopicSize), errors.Is(err, broker.ErrTopicFixedSize):
+		return errorf(codeInvalidPartitions, "topic '%s': %v", topic, err)
+	case refusal != nil && refusal.Code == message.PreconditionFailed: // a limit on queues or exchanges
+		return errorf(codePolicyViolation, "%s", refusal.Text)
+	}
+	return err
+}
+
+func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePartitionsResponse {
+	type topic = kmsg.CreatePartitionsRequestTopic
+	resp, added := kmsg.NewPtrCreatePartitionsResponse(), 0
+	forEachTopic(c, r.Topics, func(t topic) string { return t.Topic }, func(t topic) error {
+		found, err := c.findTopic(t.Topic, broker.Configure)
+		more := min(max(int(t.Count), 0), broker.MaxPartitions) - len(found.Partitions)
+		switch {
+		case err != nil:
+			return err
+		case len(t.Assignment) > 0:
+			return errManualAssignment
+		case added+more > maxPartitionsPerRequest:
+			return errTooManyPartitions
+		}
+		if err := c.session.GrowTopic(t.Topic, int(t.Count), r.ValidateOnly); err != nil {
+			return topologyError(t.Topic, err)
+		}
+		if added += more; !r.ValidateOnly {
+			c.log.Info("Kafka topic extended", "topic", t.Topic, "partitions", t.Count)
+		}
+		return nil
+	}, func(name string, err error) {
+		resp.Topics = append(resp.Topics,
+			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: codeOf(err), ErrorMessage: messageOf(err)})
+	})
+	return resp
+}
+
+func (c *conn) deleteTopics(r *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsResponse {
+	resp := kmsg.NewPtrDeleteTopicsResponse()
+	forEachTopic(c, r.TopicNames, func(name string) string { return name }, c.deleteTopic, func(name string, err error) {
+		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: codeOf(err)})
+	})
+	return resp
+}
+
+// deleteTopic deletes a super stream or a single stream, with its messages.
+func (c *conn) deleteTopic(name string) error {
+	t, err := c.findTopic(name, broker.Configure)
+	switch {
+	case err != nil:
+	case t.Super:
+		err = c.session.DeleteSuperStream(name)
+	default:
+		_, err = awaitLeader(c.ctx, func(done func(int, error)) {
+			c.session.DeleteQueue(&broker.QueueDelete{Queue: name}, done)
+		})
+	}
+	if err == nil {
+		c.log.Info("Kafka topic deleted", "topic", name, "partitions", len(t.Partitions))
+	} else if codeOf(err) != codeUnknownTopicOrPartition { // the response has no field for the reason
+		c.warnOnce("topic cannot be deleted", "topic", truncate(name, maxTopicName), "err", err)
+	}
+	return err
+}

@@ -1,0 +1,96 @@
+package kafka
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/stream"
+)
+
+func init() { register(0, 1, (*conn).deleteRecords) }
+
+const (
+	// highWatermark is the offset with which DeleteRecords asks to delete all records.
+	highWatermark = -1
+	// concurrentTrims is how many partitions of a request are trimmed at once, so that they share fsyncs.
+	concurrentTrims = 64
+	// The timeout of a request is kept within these bounds.
+	minTrimTimeout, maxTrimTimeout = 5 * time.Second, 5 * time.Minute
+)
+
+// deleteRecords needs the configure permission, because it destroys data as DeleteTopics does.
+func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsResponse {
+	timeout := min(max(time.Duration(r.TimeoutMillis)*time.Millisecond, minTrimTimeout), maxTrimTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
+	defer cancel()
+	type lookup struct {
+		topic broker.Topic
+		err   error
+	}
+	resp, found := kmsg.NewPtrDeleteRecordsResponse(), map[string]lookup{}
+	var trims sync.WaitGroup
+	slots := make(chan struct{}, concurrentTrims)
+	for _, t := range r.Topics {
+		l, known := found[t.Topic]
+		if !known {
+			l.topic, l.err = c.findTopic(t.Topic, broker.Configure)
+			found[t.Topic] = l
+		}
+		results := make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
+		resp.Topics = append(resp.Topics, kmsg.DeleteRecordsResponseTopic{Topic: t.Topic, Partitions: results})
+		for i, p := range t.Partitions {
+			result := &results[i]
+			result.Partition, result.LowWatermark = p.Partition, -1
+			switch {
+			case l.err != nil:
+				result.ErrorCode = codeOf(l.err)
+			case p.Partition < 0 || int(p.Partition) >= len(l.topic.Partitions):
+				result.ErrorCode = codeUnknownTopicOrPartition
+			case p.Offset < highWatermark:
+				result.ErrorCode = codeOffsetOutOfRange
+			default:
+				slots <- struct{}{}
+				trims.Go(func() { // exits when ctx ends at the latest
+					defer func() { <-slots }()
+					start, err := trim(ctx, l.topic.Partitions[p.Partition], p.Offset)
+					if result.ErrorCode = codeOf(err); err == nil {
+						result.LowWatermark = int64(start)
+					}
+				})
+			}
+		}
+	}
+	trims.Wait()
+	return resp
+}
+
+// trim deletes the records below offset from a stream that this node leads, and returns its new start.
+func trim(ctx context.Context, st *broker.Stream, offset int64) (uint64, error) {
+	if err := ctx.Err(); err != nil {
+		return 0, err
+	}
+	leader, err := st.ConnectLocal(ctx, trimEvents{})
+	if err != nil {
+		return 0, err
+	}
+	defer leader.Close()
+	before := uint64(offset)
+	if offset == highWatermark {
+		bounds, err := awaitLeader(ctx, func(done func(stream.Answer, error)) { leader.Query(stream.Query{}, done) })
+		if err != nil {
+			return 0, err
+		}
+		before = bounds.End
+	}
+	return awaitLeader(ctx, func(done func(uint64, error)) { leader.DeleteBefore(before, done) })
+}
+
+// trimEvents ignores the events of a session, whose pending operations fail when it ends.
+type trimEvents struct{}
+
+func (trimEvents) SetActive(uint64, bool) {}
+func (trimEvents) Ended(error)            {}
