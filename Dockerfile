@@ -24,7 +24,7 @@ FROM scratch
 COPY --from=build /rootfs /
 ENV PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq
 VOLUME /var/lib/rabbitmq
-EXPOSE 5551 5552 5671 5672 15671 15672 15691 15692 25672
+EXPOSE 5551 5552 5671 5672 9092 9093 15671 15672 15691 15692 25672
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["rabbitmq-server"]

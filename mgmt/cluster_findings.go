@@ -101,7 +101,10 @@ func groupFindings(all list) list {
 	return slices.DeleteFunc(all, func(f any) bool {
 		code := stringMember(f, "code")
 		grouped := stringMember(f, "queue") != "" && queues[code] >= minGroupedFindings
-		if !grouped && code != "guest" { // every node reports the same guest user
+		switch {
+		case strings.HasPrefix(code, "kafka_"): // several nodes report the same problem
+			code += stringMember(f, "text")
+		case !grouped && code != "guest": // every node reports the same guest user
 			return false
 		}
 		if again := reported[code]; again {

@@ -22,6 +22,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.certificateFindings()...)
 	all = append(all, d.configFindings()...)
 	all = append(all, d.missingProtectionFindings()...)
+	all = append(all, d.kafkaFindings()...)
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}

@@ -58,6 +58,8 @@ type Node struct {
 	Listeners             func() []Listener
 	Resources             func() Resources
 	Draining              func() bool // reports maintenance mode; nil means never
+	// Kafka describes the Kafka listeners of the cluster. It may be nil.
+	Kafka func() KafkaStatus
 	// NotReady returns why the node cannot serve clients, or "" if it can. If NotReady is nil, the
 	// node is always ready.
 	NotReady func() string

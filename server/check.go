@@ -54,8 +54,10 @@ func (o Options) checkCertificates() error {
 	if slices.ContainsFunc(o.Listeners, usesTLS) {
 		all = append(all, o.TLS)
 	}
-	if !o.Stream.Disabled && !o.Stream.Optional && slices.ContainsFunc(o.Stream.Listeners, usesTLS) {
-		all = append(all, o.streamTLS())
+	for _, p := range []pluginOptions{o.streamOptions(), o.kafkaOptions()} {
+		if !p.disabled && !p.optional && slices.ContainsFunc(p.listeners, usesTLS) {
+			all = append(all, p.tls)
+		}
 	}
 	if o.Web.HTTPS != "" {
 		all = append(all, o.Web.HTTPSCertificate)

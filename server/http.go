@@ -209,8 +209,8 @@ func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.enabledPlugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
-		NotReady: s.notReadyReason, Backup: s.Backup,
-		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.stream.problems)}
+		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus,
+		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.stream.problems, s.kafka.problems)}
 }
 
 // mgmtListeners describes all listeners for the management API.
@@ -223,7 +223,9 @@ func (s *Server) mgmtListeners() []mgmt.Listener {
 		}
 		all = append(all, shown)
 	}
-	all = append(all, s.stream.mgmtListeners()...)
+	for _, p := range s.protocolPlugins() {
+		all = append(all, p.mgmtListeners()...)
+	}
 	if s.clusterNode != nil {
 		all = append(all, mgmt.Listener{Protocol: protocolClustering, Addr: s.clusterNode.Addr()})
 	}
@@ -236,18 +238,23 @@ func (s *Server) mgmtListeners() []mgmt.Listener {
 // expiry returns the certificate's expiry time, or the zero time if there is no certificate. r may
 // be nil.
 func (r *reloadableTLS) expiry() time.Time {
-	if r == nil {
-		return time.Time{}
+	if cert := r.leaf(); cert != nil {
+		return cert.NotAfter
+	}
+	return time.Time{}
+}
+
+// leaf returns the listener's own certificate, or nil if there is none. r may be nil.
+func (r *reloadableTLS) leaf() *x509.Certificate {
+	if r == nil || r.current.Load() == nil {
+		return nil
 	}
 	c := r.latest()
 	if c == nil || len(c.Certificates) == 0 || len(c.Certificates[0].Certificate) == 0 {
-		return time.Time{}
+		return nil
 	}
-	cert, err := x509.ParseCertificate(c.Certificates[0].Certificate[0])
-	if err != nil {
-		return time.Time{}
-	}
-	return cert.NotAfter
+	cert, _ := x509.ParseCertificate(c.Certificates[0].Certificate[0]) // nil after an error
+	return cert
 }
 
 // resources returns the node's memory, disk and file descriptor usage.

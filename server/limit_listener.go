@@ -66,6 +66,7 @@ type refusingListener struct {
 	limit        int64
 	open         *atomic.Int64
 	log          *slog.Logger
+	warning      string    // logged when a connection is refused
 	lastWarning  time.Time // accessed only by Accept
 }
 
@@ -87,8 +88,7 @@ func (l *refusingListener) Accept() (net.Conn, error) {
 		_ = c.Close()
 		if now := time.Now(); now.Sub(l.lastWarning) > refusalLogInterval {
 			l.lastWarning = now
-			l.log.Warn("refusing stream connections: the limit is reached; close connections or raise stream.max_connections",
-				"listener", l.Addr().String(), "limit", l.limit)
+			l.log.Warn(l.warning, "listener", l.Addr().String(), "limit", l.limit)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (m *maintenance) isSuspended() bool {
 	return m.suspendedBy != 0
 }
 
-// SuspendListeners closes the ports for AMQP, the stream protocol, the management API and the
+// SuspendListeners closes the ports for AMQP, the stream protocol, Kafka, the management API and the
 // Prometheus endpoint, so that new clients are refused. Existing connections and the control socket
 // stay open. It corresponds to rabbitmqctl suspend_listeners.
 func (s *Server) SuspendListeners() {

@@ -1,7 +1,7 @@
 // Package server runs a Leveret node, a RabbitMQ-compatible message broker, inside a Go program. It
 // wires together the message store and the metadata store, the broker, the AMQP listeners, the
-// management API and, optionally, the stream protocol and clustering. Any number of nodes can run in
-// one process.
+// management API and, optionally, the stream protocol, the Kafka protocol and clustering. Any number of
+// nodes can run in one process.
 //
 // [Start] starts a node, and [Server.Shutdown] stops it:
 //
@@ -82,6 +82,8 @@ type Options struct {
 	// Stream configures the RabbitMQ stream protocol. With the zero value, streams are available only
 	// over AMQP.
 	Stream Stream
+	// Kafka configures the Kafka protocol. The zero value does not serve it.
+	Kafka Kafka
 	// Archive holds the object stores that the policy keys archive and export can name.
 	Archive map[string]archive.ObjectStore
 	// HTTP is the address of the management API and UI. Empty disables the listener.
@@ -212,7 +214,8 @@ type Server struct {
 	amqp        *amqp.Server
 	listeners   []net.Listener // in the order of opt.Listeners
 	certs       reloadableTLS  // shared by the AMQP listeners
-	stream      streamServer
+	stream      pluginListeners
+	kafka       pluginListeners
 	web         webServer
 	maintenance maintenance
 	monitor     resourceMonitor
@@ -563,7 +566,9 @@ func (s *Server) release(ctx context.Context) error {
 	for _, l := range s.listeners {
 		_ = l.Close() // amqp.Shutdown has closed only those that were served
 	}
-	s.stopStream()
+	for _, p := range s.protocolPlugins() {
+		p.stop()
+	}
 	s.wg.Wait()
 	s.backup.stop()
 	if s.loopback != nil {

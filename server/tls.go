@@ -255,7 +255,7 @@ func (o TLS) fileVersions() (all tlsFileVersions) {
 // changes nothing.
 func (s *Server) Reload(ctx context.Context) error {
 	err := s.importDefinitions(ctx)
-	for _, certs := range []*reloadableTLS{&s.certs, &s.stream.certs} {
+	for _, certs := range []*reloadableTLS{&s.certs, &s.stream.certs, &s.kafka.certs} {
 		if certs.current.Load() != nil {
 			err = errors.Join(certs.load(), err)
 		}

@@ -328,8 +328,7 @@ func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) 
 // An error means that a plugin is enabled, but one of its listeners could not open.
 func (n *node) applyRuntimeOptions(ctx context.Context, o config.Options) error {
 	n.options.Log, n.options.Alarms, n.options.Limits.ConsumerTimeout = o.Log, o.Alarms, o.Limits.ConsumerTimeout
-	pluginsChanged := !slices.Equal(n.options.Plugins, o.Plugins)
-	hadStream := config.PluginEnabled(n.options.Plugins, config.StreamPlugin)
+	before := n.options.Plugins
 	n.options.Plugins = o.Plugins
 	n.logs.SetLevels(o.Log)
 	if n.server != nil {
@@ -337,15 +336,28 @@ func (n *node) applyRuntimeOptions(ctx context.Context, o config.Options) error 
 		setGoMemoryLimit(marks.Memory)
 		n.server.SetWatermarks(marks)
 		n.server.SetConsumerTimeout(o.Limits.ConsumerTimeout)
-		if pluginsChanged {
+		if !slices.Equal(before, o.Plugins) {
 			n.server.SetPlugins(o.Plugins, eventVHost(o))
-		}
-		switch hasStream := config.PluginEnabled(o.Plugins, config.StreamPlugin); {
-		case hasStream && !hadStream:
-			return withListenerHint(n.server.EnableStream(ctx))
-		case hadStream && !hasStream:
-			n.server.DisableStream()
+			return switchProtocols(ctx, n.server, before, o.Plugins)
 		}
 	}
 	return nil
+}
+
+// switchProtocols opens and closes the listeners of the protocol plugins that differ between two lists
+// of enabled plugins.
+func switchProtocols(ctx context.Context, s *server.Server, before, after []string) (err error) {
+	for _, p := range []struct {
+		plugin  string
+		enable  func(context.Context) error
+		disable func()
+	}{{config.StreamPlugin, s.EnableStream, s.DisableStream}, {config.KafkaPlugin, s.EnableKafka, s.DisableKafka}} {
+		switch was, is := config.PluginEnabled(before, p.plugin), config.PluginEnabled(after, p.plugin); {
+		case is && !was:
+			err = errors.Join(err, withListenerHint(p.enable(ctx)))
+		case was && !is:
+			p.disable()
+		}
+	}
+	return err
 }

@@ -20,6 +20,7 @@ var listenerSettings = map[string]string{
 	"http/prometheus": "--metrics or prometheus.tcp.port", "https/prometheus": "prometheus.ssl.port",
 	"clustering": "cluster.listen",
 	"stream":     "stream.listeners.tcp", "stream/ssl": "stream.listeners.ssl",
+	"kafka": "kafka.listeners.tcp", "kafka/ssl": "kafka.listeners.ssl",
 }
 
 // withListenerHint extends a listen error with the setting that changes the address. It returns

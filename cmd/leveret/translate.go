@@ -93,6 +93,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
 	so.Events = eventVHost(o)
 	so.Listeners, so.Stream = listeners(o.Listen.TCP, o.Listen.TLS), streamOptions(o)
+	so.Kafka = kafkaOptions(o)
 	if len(so.Listeners) == 0 {
 		so.AMQP = "none"
 	}
@@ -219,7 +220,7 @@ func amqpOptions(o config.Options) amqp.Options {
 	return amqp.Options{
 		Mechanisms: o.Login.Mechanisms,
 		Anonymous: amqp.Anonymous{
-			Off:      slices.Contains([]string{"none", ""}, o.Login.AnonymousUser) || o.Login.AnonymousPassword == "",
+			Off:      o.Login.AnonymousDisabled(),
 			User:     o.Login.AnonymousUser,
 			Password: o.Login.AnonymousPassword,
 		},

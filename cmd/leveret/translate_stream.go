@@ -12,13 +12,9 @@ import (
 func streamOptions(o config.Options) server.Stream {
 	t := o.Stream
 	s := server.Stream{
-		Disabled: !config.PluginEnabled(o.Plugins, config.StreamPlugin),
-		Optional: true,
-		Sockets: server.Sockets{
-			Delay: !t.NoDelay, NoKeepAlive: !t.KeepAlive, SendBuffer: t.SendBuffer, ReceiveBuffer: t.ReceiveBuffer,
-			Linger: linger(t.Linger, t.LingerTimeout), Proxy: t.ProxyProtocol,
-			SendTimeout: t.SendTimeout, TOS: t.TOS, Priority: t.Priority, DontRoute: t.DontRoute,
-		},
+		Disabled:       !config.PluginEnabled(o.Plugins, config.StreamPlugin),
+		Optional:       true,
+		Sockets:        pluginSockets(t.PluginListeners),
 		AdvertisedHost: t.AdvertisedHost, AdvertisedPort: t.AdvertisedPort,
 		AdvertisedTLSHost: t.AdvertisedTLSHost, AdvertisedTLSPort: t.AdvertisedTLSPort,
 		FrameMax:       cmp.Or(int(t.FrameMax), -1),
@@ -27,4 +23,12 @@ func streamOptions(o config.Options) server.Stream {
 	}
 	s.Listeners = listeners(t.TCP, t.TLS)
 	return s
+}
+
+func pluginSockets(t config.PluginListeners) server.Sockets {
+	return server.Sockets{
+		Delay: !t.NoDelay, NoKeepAlive: !t.KeepAlive, SendBuffer: t.SendBuffer, ReceiveBuffer: t.ReceiveBuffer,
+		Linger: linger(t.Linger, t.LingerTimeout), Proxy: t.ProxyProtocol,
+		SendTimeout: t.SendTimeout, TOS: t.TOS, Priority: t.Priority, DontRoute: t.DontRoute,
+	}
 }

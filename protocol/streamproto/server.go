@@ -13,10 +13,7 @@ import (
 )
 
 // Address is where clients reach a node.
-type Address struct {
-	Host string
-	Port int
-}
+type Address = frontend.Address
 
 // Options configures a Server. A zero value means RabbitMQ's default.
 type Options struct {

@@ -39,6 +39,10 @@ type Options struct {
 	// Stream is the address for the RabbitMQ stream protocol, such as "127.0.0.1:0". Empty disables the
 	// listener. Clients connect to [server.Server.StreamURL].
 	Stream string
+	// Kafka is the address for Kafka clients, such as "127.0.0.1:0". Empty disables the listener. Clients
+	// use [server.Server.KafkaAddr] as their bootstrap server and need no SASL. Topics are created on
+	// first use, with one partition, and a new consumer group starts without a delay.
+	Kafka string
 	// Clock is a fake clock for the broker. Nil means the system clock.
 	Clock *Clock
 	// Trial holds hooks for Leveret's own tests. Leave it unset.
@@ -57,6 +61,10 @@ func Start(t testing.TB, o ...Options) *server.Server {
 		NodeName: opt.NodeName, Trial: opt.Trial}
 	if opt.Stream != "" {
 		so.Stream.Listeners = []server.Listener{{Addr: opt.Stream}}
+	}
+	if opt.Kafka != "" {
+		so.Kafka = server.Kafka{Listeners: []server.Listener{{Addr: opt.Kafka}}, AllowAnonymous: new(true),
+			AutoCreateTopics: true, InitialRebalanceDelay: -1}
 	}
 	if opt.Clock != nil {
 		so.Clock = opt.Clock

@@ -112,7 +112,7 @@ func TestDockerfile(t *testing.T) {
 		"COPY":       "--from=build /rootfs /",
 		"USER":       "",
 		"VOLUME":     "/var/lib/rabbitmq",
-		"EXPOSE":     "5551 5552 5671 5672 15671 15672 15691 15692 25672",
+		"EXPOSE":     "5551 5552 5671 5672 9092 9093 15671 15672 15691 15692 25672",
 		"CMD":        `["rabbitmq-server"]`,
 		"ENV":        "PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq",
 		"STOPSIGNAL": "SIGTERM",

@@ -25,6 +25,7 @@ func (o *Options) Applications() map[string]Values {
 			"tcp_config": Values{"ip": p.IP, "port": p.Port},
 			"ssl_config": p.TLS.values(p.TLSIP, p.TLSPort)},
 		StreamPlugin: o.Stream.values(),
+		KafkaPlugin:  o.Kafka.values(),
 	}
 }
 

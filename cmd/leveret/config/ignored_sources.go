@@ -29,7 +29,7 @@ var BuiltInPlugins = []string{
 }
 
 // ConfigurablePlugins are the plugins whose features are on if enabled_plugins lists them.
-var ConfigurablePlugins = []string{"rabbitmq_event_exchange", StreamPlugin, StreamManagementPlugin}
+var ConfigurablePlugins = []string{KafkaPlugin, "rabbitmq_event_exchange", StreamPlugin, StreamManagementPlugin}
 
 // ignoredPlugins returns the other plugins that come with RabbitMQ.
 func ignoredPlugins() []key {

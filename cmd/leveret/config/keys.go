@@ -25,6 +25,7 @@ func keys(o *Options) (all []key) {
 	for _, group := range [][]key{
 		listenKeys(o),
 		streamKeys(&o.Stream),
+		kafkaKeys(&o.Kafka),
 		allTLSKeys("ssl_options", &o.TLS),
 		loginKeys(o),
 		firstBootKeys(o),

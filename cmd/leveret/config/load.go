@@ -51,6 +51,7 @@ func Default() Options {
 			Linger:           true,
 		},
 		Stream:            defaultStream(),
+		Kafka:             defaultKafka(),
 		TLS:               TLS{Depth: 10},
 		RemoteDefinitions: RemoteDefinitions{TLS: TLS{VerifyPeer: true}},
 		FirstBoot: FirstBoot{
@@ -335,9 +336,10 @@ func (l *loader) finish() {
 		l.warn("no AMQP listener is configured: only the management API and the metrics are reachable")
 	}
 	l.checkPorts()
+	l.finishKafka()
 	l.finishStream()
 	l.finishCluster()
-	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol && !o.Stream.ProxyProtocol {
+	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol && !o.Stream.ProxyProtocol && !o.Kafka.ProxyProtocol {
 		l.fail(errors.New("proxy_protocol_trusted requires proxy_protocol = true"))
 	}
 }

@@ -23,6 +23,7 @@ type Options struct {
 
 	Listen                   Listen
 	Stream                   Stream
+	Kafka                    Kafka
 	TLS                      TLS
 	Login                    Login
 	Auth                     login.Options // authentication and authorization backends

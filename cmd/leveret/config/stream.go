@@ -2,8 +2,6 @@ package config
 
 import (
 	"math"
-	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -20,61 +18,23 @@ const (
 
 // Stream configures the stream protocol.
 type Stream struct {
-	// TCP and TLS hold HOST:PORT of each listener. They open only if the plugin is enabled.
-	TCP, TLS []string
-
-	AdvertisedHost, AdvertisedTLSHost string // "" means the default
-	AdvertisedPort, AdvertisedTLSPort int    // 0 means the listener's port
-
-	FrameMax       uint32        // 0 means no limit
-	Heartbeat      time.Duration // 0 disables heartbeats
-	MaxConnections int           // 0 means no limit
-	ProxyProtocol  bool
-
-	NoDelay, KeepAlive        bool
-	Linger                    bool
-	LingerTimeout             int // seconds
-	SendBuffer, ReceiveBuffer int // 0 means the system default
-	SendTimeout               time.Duration
-	TOS, Priority             int
-	DontRoute                 bool
+	PluginListeners
+	FrameMax  uint32        // 0 means no limit
+	Heartbeat time.Duration // 0 disables heartbeats
 }
 
 func defaultStream() Stream {
-	return Stream{FrameMax: 1 << 20, Heartbeat: time.Minute, NoDelay: true, KeepAlive: true}
+	return Stream{PluginListeners: defaultPluginListeners(), FrameMax: 1 << 20, Heartbeat: time.Minute}
 }
-
-const defaultStreamListener = "[::]:5552"
 
 // minStreamFrameMax leaves room for a login with an OAuth 2.0 token.
 const minStreamFrameMax = 8192
 
 func streamKeys(t *Stream) []key {
-	const socket = "stream.tcp_listen_options."
-	return append(lenient([]key{
-		{name: "stream.listeners.tcp", set: emptyList(&t.TCP)},
-		{name: "stream.listeners.tcp.$name", set: listener(&t.TCP)},
-		{name: "stream.listeners.ssl", set: emptyList(&t.TLS)},
-		{name: "stream.listeners.ssl.$name", set: listener(&t.TLS)},
-		{name: "stream.advertised_host", set: hostName(&t.AdvertisedHost)},
-		{name: "stream.advertised_tls_host", set: hostName(&t.AdvertisedTLSHost)},
-		{name: "stream.advertised_port", set: integer(&t.AdvertisedPort, 1, math.MaxUint16)},
-		{name: "stream.advertised_tls_port", set: integer(&t.AdvertisedTLSPort, 1, math.MaxUint16)},
-		{name: "stream.frame_max", set: t.frameMax},
-		{name: "stream.heartbeat", set: t.heartbeat},
-		{name: "stream.max_connections", set: limitOrUnlimited(&t.MaxConnections)},
-		{name: "stream.proxy_protocol", set: boolean(&t.ProxyProtocol)},
-		{name: socket + "nodelay", set: boolean(&t.NoDelay)},
-		{name: socket + "keepalive", set: boolean(&t.KeepAlive)},
-		{name: socket + "sndbuf", set: integer(&t.SendBuffer, 0, math.MaxInt32)},
-		{name: socket + "recbuf", set: integer(&t.ReceiveBuffer, 0, math.MaxInt32)},
-		{name: socket + "linger.on", set: boolean(&t.Linger)},
-		{name: socket + "linger.timeout", set: integer(&t.LingerTimeout, 0, math.MaxInt32)},
-		{name: socket + "send_timeout", set: linuxOnly(milliseconds(&t.SendTimeout))},
-		{name: socket + "tos", set: linuxOnly(integer(&t.TOS, 0, math.MaxUint8))},
-		{name: socket + "priority", set: linuxOnly(integer(&t.Priority, 0, 6))},
-		{name: socket + "dontroute", set: linuxOnly(boolean(&t.DontRoute))},
-	}...), ignoredStreamKeys()...)
+	return append(lenient(append(t.keys("stream"),
+		key{name: "stream.frame_max", set: t.frameMax},
+		key{name: "stream.heartbeat", set: t.heartbeat},
+	)...), ignoredStreamKeys()...)
 }
 
 // ignoredStreamKeys returns the other keys below "stream". The last one matches every key.
@@ -100,19 +60,6 @@ func ignoredStreamKeys() []key {
 }
 
 func isStreamListenerKey(name string) bool { return strings.HasPrefix(name, "stream.listeners.") }
-
-// hostName accepts a host name or an IP address, without a port.
-func hostName(at *string) setter {
-	return func(s Setting) error {
-		host := strings.Trim(s.Value, "[]")
-		_, err := netip.ParseAddr(host)
-		if host == "" || len(host) > 255 || err != nil && strings.ContainsAny(host, ":/@ \t") {
-			return s.errorf("must be a host name or an IP address, without a port")
-		}
-		*at = host
-		return nil
-	}
-}
 
 func (t *Stream) frameMax(s Setting) error {
 	var n uint64
@@ -141,21 +88,7 @@ func PluginEnabled(plugins []string, name string) bool {
 // finishStream decides which stream listeners open. It must run after ssl_options is complete.
 func (l *loader) finishStream() {
 	o, t := l.options, &l.options.Stream
-	enabled := PluginEnabled(o.Plugins, StreamPlugin)
-	if !enabled && len(t.TCP)+len(t.TLS) > 0 {
-		l.warn("stream.listeners has no effect until the plugin %s is enabled", StreamPlugin)
-	}
-	// An invalid or misspelled listener must not open the default one, which might expose a port that
-	// the operator meant to restrict.
-	if !slices.ContainsFunc(o.Settings, func(s Setting) bool {
-		return isStreamListenerKey(s.Key) && !strings.HasPrefix(s.Key, "stream.listeners.ssl")
-	}) {
-		t.TCP = []string{defaultStreamListener}
-		if enabled && !slices.ContainsFunc(o.Listen.TCP, isAllInterfaces) {
-			l.warn("the plugin %s opens port 5552 without TLS on all interfaces, although no AMQP listener is "+
-				"that open; set stream.listeners.tcp.default to an address, or stream.listeners.tcp = none", StreamPlugin)
-		}
-	}
+	l.finishPluginListeners(&t.PluginListeners, StreamPlugin, "stream", "5552")
 	if len(t.TLS) > 0 && len(o.Listen.TLS) == 0 { // otherwise an error in ssl_options has always been fatal
 		before := len(l.errs)
 		l.checkTLS("ssl_options", o.TLS)
@@ -167,19 +100,9 @@ func (l *loader) finishStream() {
 	}
 }
 
-func isAllInterfaces(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr) // the listener's setter has validated addr
-	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.IsUnspecified()
-}
-
 // values returns the settings by their names in RabbitMQ's application rabbitmq_stream.
 func (t *Stream) values() Values {
-	return Values{"tcp_listeners": t.TCP, "ssl_listeners": t.TLS, "frame_max": t.FrameMax,
-		"heartbeat": int(t.Heartbeat.Seconds()), "max_connections": limitOrInfinity(t.MaxConnections),
-		"advertised_host": t.AdvertisedHost, "advertised_port": t.AdvertisedPort,
-		"advertised_tls_host": t.AdvertisedTLSHost, "advertised_tls_port": t.AdvertisedTLSPort,
-		"proxy_protocol": t.ProxyProtocol,
-		"tcp_listen_options": Values{"keepalive": t.KeepAlive, "nodelay": t.NoDelay,
-			"linger": Values{"on": t.Linger, "timeout": t.LingerTimeout}}}
+	v := t.PluginListeners.values()
+	v["frame_max"], v["heartbeat"] = t.FrameMax, int(t.Heartbeat.Seconds())
+	return v
 }

@@ -13,9 +13,10 @@ const streamEnabled = "enabled_plugins = rabbitmq_stream\n"
 
 // TestStreamSettingsFromEverySource sets the same values in rabbitmq.conf and in advanced.config.
 func TestStreamSettingsFromEverySource(t *testing.T) {
-	want := Stream{TCP: []string{"[::]:5553", "127.0.0.1:5554"}, TLS: []string{}, AdvertisedHost: "lb.example.com",
-		AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2, FrameMax: 65536, Heartbeat: 7 * time.Second,
-		MaxConnections: 9, ProxyProtocol: true, KeepAlive: true, Linger: true, LingerTimeout: 3, SendBuffer: 4096}
+	want := Stream{FrameMax: 65536, Heartbeat: 7 * time.Second, PluginListeners: PluginListeners{
+		TCP: []string{"[::]:5553", "127.0.0.1:5554"}, TLS: []string{}, AdvertisedHost: "lb.example.com",
+		AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2,
+		MaxConnections: 9, ProxyProtocol: true, KeepAlive: true, Linger: true, LingerTimeout: 3, SendBuffer: 4096}}
 	for name, text := range map[string]string{
 		"rabbitmq.conf": `stream.listeners.tcp.1 = 5553
 stream.listeners.tcp.2 = 127.0.0.1:5554
@@ -99,7 +100,7 @@ func TestInvalidStreamTermsDoNotPreventStartup(t *testing.T) {
 	dir := writeFiles(t, map[string]string{"advanced.config": `[{rabbitmq_stream, [{tcp_listeners, [{{127,0,0,1}, 5552}]},
 		{frame_max, {a, b, c}}, {heartbeat, {encrypted, <<"x">>}}, {unknown, #{a => 1}}]}].`})
 	o, err := Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()})
-	if err != nil || slices.Contains(o.Stream.TCP, defaultStreamListener) || o.Stream.FrameMax != 1<<20 ||
+	if err != nil || slices.Contains(o.Stream.TCP, "[::]:5552") || o.Stream.FrameMax != 1<<20 ||
 		o.Stream.Heartbeat != time.Minute {
 		t.Errorf("%v, %+v", err, o.Stream)
 	}

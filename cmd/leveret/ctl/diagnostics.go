@@ -299,6 +299,7 @@ var protocolAliases = map[string]string{
 	"amqp091": "amqp", "amqp0.9.1": "amqp", "amqp0-9-1": "amqp", "amqp10": "amqp", "amqps": "amqp/ssl",
 	"amqp+ssl": "amqp/ssl", "prometheus": "http/prometheus",
 	"streams": "stream", "stream+ssl": "stream/ssl", "stream+tls": "stream/ssl", "streams+ssl": "stream/ssl",
+	"kafka+ssl": "kafka/ssl", "kafka+tls": "kafka/ssl",
 }
 
 func checkProtocol(r *run) error {

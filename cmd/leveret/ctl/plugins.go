@@ -29,8 +29,8 @@ func pluginCommands() []command {
 		{
 			use:   "enable PLUGIN ...",
 			short: "Enable plugins",
-			long: "Only rabbitmq_event_exchange, rabbitmq_stream and rabbitmq_stream_management can be switched; " +
-				"Leveret's other plugins are built in and always on. " +
+			long: "Only leveret_kafka, rabbitmq_event_exchange, rabbitmq_stream and rabbitmq_stream_management " +
+				"can be switched; Leveret's other plugins are built in and always on. " +
 				"The command warns about plugins that Leveret does not have, and exits with code 70 for unknown names.",
 			example: "enable rabbitmq_stream",
 			maxArgs: unlimitedArgs, flags: offline, do: enablePlugins,

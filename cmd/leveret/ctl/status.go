@@ -39,6 +39,7 @@ var purposes = map[string]string{
 	"http/prometheus":  "Prometheus exporter API over HTTP",
 	"https/prometheus": "Prometheus exporter API over TLS (HTTPS)",
 	"stream":           "stream", "stream/ssl": "stream/ssl",
+	"kafka": "Kafka", "kafka/ssl": "Kafka over TLS",
 }
 
 // listeners returns the node's listeners in the form of RabbitMQ's tools.

@@ -62,6 +62,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
  */
 function actionUrl(f) {
 	if (f.code === 'missing_protection') return link('policies')
+	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

@@ -207,6 +207,27 @@ export const findingTexts = {
 		action: 'View node',
 		describe: () => null, // the server's text names the setting
 	},
+	kafka_compaction: {
+		title: 'Topic not compacted',
+		headline: 'A compacted Kafka topic grows without limit.',
+		advice: 'Watch its size, or limit it with a policy.',
+		action: 'View exchange',
+		describe: () => null, // the server's text names the topics
+	},
+	kafka_listener: {
+		title: 'No Kafka listener',
+		headline: 'Kafka clients cannot reach the leader of some partitions.',
+		advice: 'Enable the plugin leveret_kafka on every node.',
+		action: 'View nodes',
+		describe: () => null, // the server's text names the node
+	},
+	kafka_address: {
+		title: 'Unusable Kafka address',
+		headline: 'Kafka clients cannot use an advertised address.',
+		advice: 'Run leveret doctor for the fix.',
+		action: 'View nodes',
+		describe: () => null, // the server's text names the address
+	},
 	certificate: {
 		title: 'Certificate expiry',
 		headline: 'A TLS certificate expires soon.',

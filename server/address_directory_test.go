@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster"
-	"github.com/leveretmq/leveret/protocol/streamproto"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // fakePeers are nodes that are up, by name. A nil handler never responds.
@@ -37,19 +37,19 @@ func (f *fakePeers) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestStreamDirectory has a current node, a node of an earlier release and a node that hangs.
-func TestStreamDirectory(t *testing.T) {
+// TestAddressDirectory has a current node, a node of an earlier release and a node that hangs.
+func TestAddressDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		theirs := streamAddresses{TLS: streamproto.Address{Host: "current", Port: 5551}}
-		current := &streamDirectory{name: "current", own: func() (streamAddresses, bool) { return theirs, true }}
+		theirs := nodeAddresses{TLS: frontend.Address{Host: "current", Port: 5551}}
+		current := &addressDirectory{name: "current", own: func() (nodeAddresses, bool) { return theirs, true }}
 		peers := &fakePeers{handlers: map[string]http.Handler{"current": current, "old": http.NotFoundHandler(), "hung": nil}}
 		var disabled atomic.Bool
-		d := &streamDirectory{cluster: peers, name: "this", changed: make(chan struct{}, 1)}
-		d.own = func() (streamAddresses, bool) {
+		d := &addressDirectory{cluster: peers, name: "this", changed: make(chan struct{}, 1)}
+		d.own = func() (nodeAddresses, bool) {
 			if disabled.Load() {
-				return streamAddresses{}, false
+				return nodeAddresses{}, false
 			}
-			return streamAddresses{Plain: streamproto.Address{Host: "this", Port: 5552}}, true
+			return nodeAddresses{Plain: frontend.Address{Host: "this", Port: 5552}}, true
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -74,7 +74,7 @@ func TestStreamDirectory(t *testing.T) {
 		time.Sleep(time.Minute)
 		before := peers.requests.Load()
 		if time.Sleep(time.Hour); peers.requests.Load() != before {
-			t.Error("a node without stream listeners keeps sending requests")
+			t.Error("a node without listeners keeps sending requests")
 		}
 	})
 }

@@ -1,0 +1,110 @@
+package config
+
+import (
+	"math"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+)
+
+// PluginListeners holds the settings that all protocol plugins have.
+type PluginListeners struct {
+	// TCP and TLS hold HOST:PORT of each listener. They open only if the plugin is enabled.
+	TCP, TLS []string
+
+	AdvertisedHost, AdvertisedTLSHost string // "" means the default
+	AdvertisedPort, AdvertisedTLSPort int    // 0 means the listener's port
+
+	MaxConnections int // 0 means no limit
+	ProxyProtocol  bool
+
+	NoDelay, KeepAlive        bool
+	Linger                    bool
+	LingerTimeout             int // seconds
+	SendBuffer, ReceiveBuffer int // 0 means the system default
+	SendTimeout               time.Duration
+	TOS, Priority             int
+	DontRoute                 bool
+}
+
+func defaultPluginListeners() PluginListeners { return PluginListeners{NoDelay: true, KeepAlive: true} }
+
+// keys returns the keys of the settings, below a prefix such as "stream".
+func (t *PluginListeners) keys(prefix string) []key {
+	socket := prefix + ".tcp_listen_options."
+	return []key{
+		{name: prefix + ".listeners.tcp", set: emptyList(&t.TCP)},
+		{name: prefix + ".listeners.tcp.$name", set: listener(&t.TCP)},
+		{name: prefix + ".listeners.ssl", set: emptyList(&t.TLS)},
+		{name: prefix + ".listeners.ssl.$name", set: listener(&t.TLS)},
+		{name: prefix + ".advertised_host", set: hostName(&t.AdvertisedHost)},
+		{name: prefix + ".advertised_tls_host", set: hostName(&t.AdvertisedTLSHost)},
+		{name: prefix + ".advertised_port", set: integer(&t.AdvertisedPort, 1, math.MaxUint16)},
+		{name: prefix + ".advertised_tls_port", set: integer(&t.AdvertisedTLSPort, 1, math.MaxUint16)},
+		{name: prefix + ".max_connections", set: limitOrUnlimited(&t.MaxConnections)},
+		{name: prefix + ".proxy_protocol", set: boolean(&t.ProxyProtocol)},
+		{name: socket + "nodelay", set: boolean(&t.NoDelay)},
+		{name: socket + "keepalive", set: boolean(&t.KeepAlive)},
+		{name: socket + "sndbuf", set: integer(&t.SendBuffer, 0, math.MaxInt32)},
+		{name: socket + "recbuf", set: integer(&t.ReceiveBuffer, 0, math.MaxInt32)},
+		{name: socket + "linger.on", set: boolean(&t.Linger)},
+		{name: socket + "linger.timeout", set: integer(&t.LingerTimeout, 0, math.MaxInt32)},
+		{name: socket + "send_timeout", set: linuxOnly(milliseconds(&t.SendTimeout))},
+		{name: socket + "tos", set: linuxOnly(integer(&t.TOS, 0, math.MaxUint8))},
+		{name: socket + "priority", set: linuxOnly(integer(&t.Priority, 0, 6))},
+		{name: socket + "dontroute", set: linuxOnly(boolean(&t.DontRoute))},
+	}
+}
+
+// hostName accepts a host name or an IP address, without a port.
+func hostName(at *string) setter {
+	return func(s Setting) error {
+		host := strings.Trim(s.Value, "[]")
+		_, err := netip.ParseAddr(host)
+		if host == "" || len(host) > 255 || err != nil && strings.ContainsAny(host, ":/@ \t") {
+			return s.errorf("must be a host name or an IP address, without a port")
+		}
+		*at = host
+		return nil
+	}
+}
+
+// finishPluginListeners adds the default listener on port, unless the configuration mentions a listener
+// without TLS.
+func (l *loader) finishPluginListeners(t *PluginListeners, plugin, prefix, port string) {
+	o, key := l.options, prefix+".listeners"
+	enabled := PluginEnabled(o.Plugins, plugin)
+	if !enabled && len(t.TCP)+len(t.TLS) > 0 {
+		l.warn("%s has no effect until the plugin %s is enabled", key, plugin)
+	}
+	// An invalid or misspelled listener must not open the default one, which might expose a port that
+	// the operator meant to restrict.
+	if slices.ContainsFunc(o.Settings, func(s Setting) bool {
+		return strings.HasPrefix(s.Key, key+".") && !strings.HasPrefix(s.Key, key+".ssl")
+	}) {
+		return
+	}
+	t.TCP = []string{"[::]:" + port}
+	if enabled && !slices.ContainsFunc(o.Listen.TCP, isAllInterfaces) {
+		l.warn("the plugin %s opens port %s without TLS on all interfaces, although no AMQP listener is "+
+			"that open; set %s.tcp.default to an address, or %[3]s.tcp = none", plugin, port, key)
+	}
+}
+
+func isAllInterfaces(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr) // the listener's setter has validated addr
+	ip, err := netip.ParseAddr(host)
+	return host == "" || err == nil && ip.IsUnspecified()
+}
+
+// values returns the settings by the names that RabbitMQ's plugins use.
+func (t *PluginListeners) values() Values {
+	return Values{"tcp_listeners": t.TCP, "ssl_listeners": t.TLS, "max_connections": limitOrInfinity(t.MaxConnections),
+		"advertised_host": t.AdvertisedHost, "advertised_port": t.AdvertisedPort,
+		"advertised_tls_host": t.AdvertisedTLSHost, "advertised_tls_port": t.AdvertisedTLSPort,
+		"proxy_protocol": t.ProxyProtocol,
+		"tcp_listen_options": Values{"keepalive": t.KeepAlive, "nodelay": t.NoDelay,
+			"linger": Values{"on": t.Linger, "timeout": t.LingerTimeout}}}
+}

@@ -1,0 +1,325 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/mgmt"
+)
+
+// pluginOptions configures pluginListeners. The fields of Stream explain the settings.
+type pluginOptions struct {
+	protocol string // as in the API; also the prefix of the configuration keys
+	title    string // as in "started Stream TCP listener"
+	noun     string // as in "stream clients"
+	plugin   string // as in enabled_plugins
+
+	listeners          []Listener
+	disabled, optional bool
+	tls                TLS
+	sockets            Sockets
+	advertised         nodeAddresses // a zero host or port means the default
+	maxConnections     int
+}
+
+// protocolOf returns the protocol of a listener, in the form of RabbitMQ's API.
+func (o *pluginOptions) protocolOf(l Listener) string {
+	if l.TLS {
+		return o.protocol + "/ssl"
+	}
+	return o.protocol
+}
+
+// tlsOrDefault returns t, or Options.TLS if t has no certificate.
+func (o *Options) tlsOrDefault(t TLS) TLS {
+	if t.CertFile == "" {
+		return o.TLS
+	}
+	return t
+}
+
+// pluginListeners holds the listeners of a protocol that can be enabled and disabled at run time, and
+// tells the other cluster nodes their addresses. The zero value serves nothing.
+//
+// A protocol calls bind, creates its server and sets acceptor. The fields above mu are constant from then
+// on, or synchronize themselves.
+type pluginListeners struct {
+	node        *Server
+	opt         pluginOptions
+	acceptor    *frontend.Acceptor // nil if the protocol has no configured listeners
+	onEnable    func()             // if not nil, runs before enable opens the listeners
+	advertised  nodeAddresses
+	problems    []mgmt.ConfigProblem // the optional listeners that did not open at startup
+	certs       reloadableTLS
+	connections atomic.Int64 // counted only if there is a limit
+	directory   addressDirectory
+
+	mu        sync.Mutex        // guards the fields below
+	listeners []*pluginListener // one for each of opt.listeners; nil while it is not open
+	bound     []string          // the address that each listener last had, so that a free port is picked only once
+	enabled   bool
+	closed    bool // the node is shutting down
+}
+
+// pluginListener is an open listener of pluginListeners.
+type pluginListener struct {
+	net.Listener                 // tcp, with the PROXY protocol, the connection limit and TLS on top
+	tcp          *clientListener // for suspending
+	config       Listener
+	served       bool // guarded by pluginListeners.mu
+}
+
+// protocolPlugins returns the listeners of all protocols except AMQP.
+func (s *Server) protocolPlugins() []*pluginListeners { return []*pluginListeners{&s.stream, &s.kafka} }
+
+// bind opens the listeners at startup. It must run after the AMQP and HTTP listeners are open, so that an
+// optional listener never takes one of their ports.
+func (p *pluginListeners) bind(ctx context.Context, s *Server, o pluginOptions) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.node, p.opt, p.enabled = s, o, !o.disabled
+	p.listeners, p.bound = make([]*pluginListener, len(o.listeners)), make([]string, len(o.listeners))
+	p.certs.opt, p.certs.logger = o.tls, s.opt.Logger
+	if p.enabled {
+		for _, err := range p.openAll(ctx) {
+			if !o.optional {
+				return err
+			}
+			key := o.protocol + ".listeners"
+			problem := mgmt.ConfigProblem{Origin: key, Text: o.noun + " clients cannot connect: " + err.Error(),
+				Fix: "give each node its own port in " + key + ", correct ssl_options, or disable the plugin " + o.plugin}
+			s.opt.Logger.Error(problem.Text + "; the node starts without this listener; " + problem.Fix)
+			p.problems = append(p.problems, problem)
+		}
+	}
+	p.advertised = nodeAddresses{Plain: p.advertisedAddress(false), TLS: p.advertisedAddress(true)}
+	p.directory.path, p.directory.changed = "/"+o.protocol+"-addresses", make(chan struct{}, 1)
+	return nil
+}
+
+// openAll opens the configured listeners that are not open, and returns an error for each one that
+// fails. mu must be held.
+func (p *pluginListeners) openAll(ctx context.Context) (errs []error) {
+	if p.opt.sockets.Proxy && p.node.opt.Proxies == nil {
+		p.node.opt.Logger.Warn("any client that reaches the " + p.opt.noun + " port can spoof its address with a " +
+			"PROXY header; list your load balancers in proxy_protocol_trusted")
+	}
+	for n, config := range p.opt.listeners {
+		if p.listeners[n] == nil {
+			var err error
+			config.Addr = cmp.Or(p.bound[n], config.Addr)
+			if p.listeners[n], err = p.open(ctx, config); err != nil {
+				errs = append(errs, err)
+			} else {
+				p.bound[n] = p.listeners[n].Addr().String()
+			}
+		}
+	}
+	return errs
+}
+
+func (p *pluginListeners) open(ctx context.Context, config Listener) (*pluginListener, error) {
+	s, o := p.node, &p.opt
+	if config.TLS && p.certs.current.Load() == nil {
+		if err := p.certs.load(); err != nil {
+			return nil, err
+		}
+	}
+	tcp, err := s.listenForClients(ctx, config.Addr, o.sockets, nil)
+	if err != nil {
+		return nil, &ListenError{o.protocolOf(config), err}
+	}
+	l := s.withProxyProtocol(tcp, o.sockets)
+	if o.maxConnections > 0 {
+		l = &refusingListener{Listener: l, limit: int64(o.maxConnections), open: &p.connections, log: s.opt.Logger,
+			warning: "refusing " + o.noun + " connections: the limit is reached; close connections or raise " +
+				o.protocol + ".max_connections"}
+	}
+	if config.TLS {
+		l = tls.NewListener(l, p.certs.config())
+	}
+	return &pluginListener{Listener: l, tcp: tcp, config: config}, nil
+}
+
+// advertisedAddress returns the address that clients are told for this node. All nodes must name the
+// same one, because a stream client behind a load balancer reconnects until the address of the node that
+// it reaches equals the one in the stream's metadata. mu must be held.
+func (p *pluginListeners) advertisedAddress(secure bool) frontend.Address {
+	var configured, bound string
+	for n, config := range p.opt.listeners {
+		if config.TLS != secure {
+			continue
+		}
+		configured = cmp.Or(configured, config.Addr)
+		bound = cmp.Or(bound, p.bound[n])
+	}
+	ip, service, _ := net.SplitHostPort(cmp.Or(bound, configured)) // an invalid address fails to open
+	port, _ := strconv.Atoi(service)
+	_, host, _ := strings.Cut(p.node.opt.NodeName, "@")
+	if ip == "localhost" || net.ParseIP(ip).IsLoopback() { // the machine's name would not reach it
+		if host = ip; secure && (ip == "127.0.0.1" || ip == "::1") {
+			host = "localhost" // which certificates name more often than the address
+		}
+	}
+	given := p.opt.advertised
+	if secure {
+		return frontend.Address{Host: cmp.Or(given.TLS.Host, given.Plain.Host, host), Port: cmp.Or(given.TLS.Port, port)}
+	}
+	return frontend.Address{Host: cmp.Or(given.Plain.Host, host), Port: cmp.Or(given.Plain.Port, port)}
+}
+
+// serve starts serving the listeners that bind has opened.
+func (p *pluginListeners) serve() {
+	if p.acceptor == nil {
+		return
+	}
+	p.mu.Lock()
+	p.serveOpened()
+	p.mu.Unlock()
+	if s, d := p.node, &p.directory; s.clusterNode != nil {
+		d.cluster, d.name, d.own = s.clusterNode, s.opt.NodeName, p.reachableAddresses
+		s.clusterNode.Handle(d.path, d)
+		s.wg.Go(func() { d.run(s.backup.ctx) }) // exits at shutdown
+	}
+}
+
+// serveOpened serves the open listeners that are not served yet. The log lines are RabbitMQ's, because
+// tools wait for them. mu must be held.
+func (p *pluginListeners) serveOpened() {
+	s := p.node
+	for _, l := range p.listeners {
+		if l == nil || l.served {
+			continue
+		}
+		l.served = true
+		kind := "TCP"
+		if l.config.TLS {
+			kind = "TLS (SSL)"
+		}
+		s.opt.Logger.Info("started " + p.opt.title + " " + kind + " listener on " + l.Addr().String())
+		s.wg.Go(func() { // exits when disable or Shutdown closes the listener
+			if err := p.acceptor.Serve(l.Listener); err != nil && !errors.Is(err, net.ErrClosed) {
+				s.fail(err)
+			}
+		})
+	}
+}
+
+// enable opens and serves the listeners that are not open. If some of them cannot open, it opens the
+// rest and returns the errors.
+func (p *pluginListeners) enable(ctx context.Context) error {
+	if p.acceptor == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return fmt.Errorf("cannot open the %s listeners: the node has been shut down", p.opt.noun)
+	}
+	p.enabled = true
+	if p.onEnable != nil {
+		p.onEnable()
+	}
+	errs := p.openAll(ctx)
+	p.serveOpened()
+	p.directory.announce()
+	return errors.Join(errs...)
+}
+
+// disable closes the listeners and their connections.
+func (p *pluginListeners) disable() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.enabled {
+		return
+	}
+	p.enabled = false
+	p.closeAll()
+	p.acceptor.CloseConnections("the " + p.opt.noun + " plugin was disabled")
+	p.directory.announce()
+	p.node.opt.Logger.Info(p.opt.noun + " plugin disabled; closed its listeners and connections")
+}
+
+// closeAll closes the open listeners. mu must be held.
+func (p *pluginListeners) closeAll() {
+	for n, l := range p.listeners {
+		if l != nil {
+			_ = l.Close() // Serve may have closed it
+			p.node.maintenance.remove(l.tcp)
+			p.listeners[n] = nil
+		}
+	}
+}
+
+// stop closes the listeners permanently, so that enable starts no further goroutine.
+func (p *pluginListeners) stop() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	p.closeAll()
+}
+
+// openListeners returns the listeners that are open or suspended.
+func (p *pluginListeners) openListeners() (all []*pluginListener) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.listeners {
+		if l != nil {
+			all = append(all, l)
+		}
+	}
+	return all
+}
+
+// reachableAddresses returns the advertised addresses at which the node accepts connections now, and
+// whether it has any listener, including suspended ones.
+func (p *pluginListeners) reachableAddresses() (a nodeAddresses, listening bool) {
+	all := p.openListeners()
+	for _, l := range all {
+		switch {
+		case l.tcp.isSuspended():
+		case l.config.TLS:
+			a.TLS = p.advertised.TLS
+		default:
+			a.Plain = p.advertised.Plain
+		}
+	}
+	return a, len(all) > 0
+}
+
+// mgmtListeners describes the listeners for the management API.
+func (p *pluginListeners) mgmtListeners() (all []mgmt.Listener) {
+	for _, l := range p.openListeners() {
+		shown := mgmt.Listener{Protocol: p.opt.protocolOf(l.config), Addr: l.Addr()}
+		if l.config.TLS {
+			shown.NotAfter = p.certs.expiry()
+		}
+		all = append(all, shown)
+	}
+	return all
+}
+
+// addrs returns the addresses of the open listeners, in the configured order.
+func (p *pluginListeners) addrs() (all []string) {
+	for _, l := range p.openListeners() {
+		all = append(all, l.Addr().String())
+	}
+	return all
+}
+
+// firstAddr returns the first of addrs, or "" if there is none.
+func (p *pluginListeners) firstAddr() string {
+	if all := p.addrs(); len(all) > 0 {
+		return all[0]
+	}
+	return ""
+}
