@@ -174,7 +174,7 @@ func Validate(b Batch) (Info, error) {
 func (b Batch) checkRecords(data []byte, info *Info) error {
 	var r Record
 	for i, c, count := 0, b.cursor(data), b.Count(); ; i++ {
-		switch {
+		switch i = c.skipSmall(i, count, info); {
 		case i == count && c.at == len(data):
 			return nil
 		case i == count:

@@ -76,9 +76,52 @@ func (c *cursor) next(r *Record) bool {
 	return true
 }
 
+// skipSmall is a faster check for the usual records, whose varints have at most two bytes. It moves
+// past those that are valid, from the one with the given offset delta up to limit, adds them to the
+// maxima in info, and returns the offset delta of the next record. It leaves every other record to
+// next, which decides whether it is malformed.
+func (c *cursor) skipSmall(delta, limit int, info *Info) int {
+	for data := c.data; delta < limit && !c.isAppendTime; delta++ {
+		size, start := smallAt(data, c.at)
+		timestamp, at := smallAt(data, start+1)
+		offset, at := smallAt(data, at)
+		key, at := smallAt(data, at)
+		value, at := smallAt(data, at+max(key, 0))
+		headers, at := smallAt(data, at+max(value, 0))
+		signs := (key + 1) | (value + 1) | headers // negative if a size or a count is invalid
+		for ; headers > 0 && at < len(data); headers-- {
+			var name, n int
+			name, at = smallAt(data, at)
+			n, at = smallAt(data, at+max(name, 0))
+			at, signs = at+max(n, 0), signs|name|(n+1)
+		}
+		if at > len(data) || at != start+size || signs < 0 || headers != 0 || offset != delta {
+			break
+		}
+		c.at = at
+		info.MaxTimestamp = max(info.MaxTimestamp, c.baseTimestamp+int64(timestamp))
+		info.MaxValueSize = max(info.MaxValueSize, value)
+	}
+	return delta
+}
+
 // The following functions read a field at a position, and return the position after it. After a
 // malformed field they return a position beyond len(data), and they do so again when they are called
 // with it, so that the caller needs one check only.
+
+// smallAt also fails for a varint of more than two bytes, and for the last byte of data.
+func smallAt(data []byte, at int) (int, int) {
+	if at+1 < len(data) {
+		u := int(data[at])
+		if u < 0x80 {
+			return u>>1 ^ -(u & 1), at + 1
+		}
+		if high := int(data[at+1]); high < 0x80 {
+			return (u&0x7f>>1 | high<<6) ^ -(u & 1), at + 2
+		}
+	}
+	return 0, len(data) + 1
+}
 
 func varlongAt(data []byte, at int) (int64, int) {
 	if at < len(data) {

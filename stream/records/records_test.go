@@ -172,7 +172,10 @@ func TestUncompressedSizeLimit(t *testing.T) {
 func TestRefusedBatches(t *testing.T) {
 	good := build(sample...)
 	data := []byte(good[HeaderSize:])
-	one := func(record ...byte) Batch { return withRecords(build(Record{}), entries.None, record) }
+	// A valid record follows, because the last record of a batch never takes the fast path.
+	one := func(record ...byte) Batch {
+		return withRecords(build(Record{}, Record{}), entries.None, append(record, 12, 0, 0, 2, 1, 1, 0))
+	}
 	count := func(n byte) Batch { return patched(patched(good, countAt+3, n), lastDeltaAt+3, n-1) }
 	block := make([]byte, lz4.CompressBlockBound(len(data)))
 	n, _ := lz4.CompressBlock(data, block, nil) // the buffer is large enough
@@ -204,6 +207,7 @@ func TestRefusedBatches(t *testing.T) {
 		"header count -1":    {one(12, 0, 0, 0, 1, 1, 1), ErrCorrupt},
 		"header count 2^30":  {one(20, 0, 0, 0, 1, 1, 0x80, 0x80, 0x80, 0x80, 8), ErrCorrupt},
 		"null header name":   {one(16, 0, 0, 0, 1, 1, 2, 1, 1), ErrCorrupt},
+		"header value -2":    {one(16, 0, 0, 0, 1, 1, 2, 0, 3), ErrCorrupt},
 		"varint of 6 bytes":  {one(22, 0, 0, 0x80, 0x80, 0x80, 0x80, 0x80, 0, 1, 1, 0), ErrCorrupt},
 		"bare LZ4 block":     {withRecords(good, entries.LZ4, block[:n]), ErrCorrupt},
 		"framed Snappy":      {withRecords(good, entries.Snappy, writeAll(snappy.NewBufferedWriter)(data)), ErrCorrupt},
@@ -283,13 +287,17 @@ func FuzzValidate(f *testing.F) {
 		if err != nil {
 			return
 		}
-		var w Builder
-		var rebuilt []byte
-		err = b.Records(func(r Record) bool { rebuilt = w.Append(rebuilt, 0, &r); return true })
-		w.Finish(rebuilt)
-		again, againErr := Validate(rebuilt)
-		if err != nil || againErr != nil || again.Count != info.Count || again.MaxTimestamp != b.MaxTimestamp() {
-			t.Errorf("a valid batch %+v was read as %+v: %v, %v", info, again, err, againErr)
+		read := Info{MaxTimestamp: math.MinInt64, ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence}
+		err = b.Records(func(r Record) bool {
+			read.MaxTimestamp, read.MaxValueSize = max(read.MaxTimestamp, r.Timestamp), max(read.MaxValueSize, len(r.Value))
+			if r.OffsetDelta != int(read.Count) || !r.hasValidHeaders() {
+				t.Errorf("record %d is malformed", read.Count)
+			}
+			read.Count++
+			return true
+		})
+		if err != nil || read != info || b.MaxTimestamp() != info.MaxTimestamp {
+			t.Errorf("a valid batch %+v was read as %+v: %v", info, read, err)
 		}
 	})
 }
