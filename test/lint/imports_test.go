@@ -14,7 +14,7 @@ var table = map[string]allowed{
 	// layer 0
 	"message":                         {},
 	"message/amqp10":                  {},
-	"message/convert":                 {ours: []string{"message", "message/amqp10"}},
+	"message/convert":                 {ours: []string{"message", "message/amqp10", "stream/records"}},
 	"amqp/wire":                       {ours: []string{"message"}},
 	"amqp/wire/internal/gen":          {},
 	"cluster/balance":                 {},
@@ -30,6 +30,7 @@ var table = map[string]allowed{
 	"queue/due":                       {},
 	"stream":                          {},
 	"stream/entries":                  {third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
+	"stream/records":                  {ours: []string{"stream/entries"}, third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}}, // tests compress
 	// layer 1
 	"archive":              {ours: []string{"stream"}},
 	"cluster/bootstrap":    {ours: []string{"cluster/transport"}},
@@ -38,7 +39,7 @@ var table = map[string]allowed{
 	"persistence":          {ours: []string{"stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	"cluster/remotestream": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
 	"exchange":             {ours: []string{"message"}},
-	"queue":                {ours: []string{"message/convert", "stream", "stream/entries", "message", "queue/due"}},
+	"queue":                {ours: []string{"message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due"}},
 	"cluster/remote":       {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
 	"internal/pcre":        {ours: []string{"internal/lazyregexp"}, third: []string{"github.com/dlclark/regexp2"}},
 	"internal/trial":       {ours: []string{"persistence", "queue"}},
@@ -54,7 +55,8 @@ var table = map[string]allowed{
 	"amqp":           {ours: []string{"amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
-	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries"}},
+	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries", "stream/records"}},
+	"protocol/kafka/recordset":  {ours: []string{"message/convert", "queue", "stream", "stream/entries", "stream/records"}},
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
 
@@ -126,7 +128,8 @@ var alsoInTests = map[string][]string{
 	"cmd/leveret/bench": {"server", "server/servertest"},
 	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
 
-	"protocol/streamproto": {"amqp", "broker/meta", "internal/trial", "server", "server/servertest"},
+	"protocol/kafka/recordset": {"message", "message/amqp10"},
+	"protocol/streamproto":     {"amqp", "message/amqp10", "broker/meta", "internal/trial", "server", "server/servertest"},
 }
 
 type allowed struct{ ours, third []string }
