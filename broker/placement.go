@@ -79,13 +79,14 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 const defaultStreamReplicas = 3
 
 // placeStream completes the placement of a stream. An unreplicated stream stays so until an operator
-// adds a replica, because copying it may take hours.
+// adds a replica, because copying it may take hours. A group stream is small, and is converted like a
+// quorum queue.
 func (p *Placement) placeStream(def *meta.Queue, policy map[string]any) {
 	if args, err := argumentsOf(def); err == nil { // otherwise the queue is about to be refused
 		settings := args.WithPolicy(policy)
 		p.Stream = new(settings.StreamLimits())
 	}
-	if len(def.Replicas) > 0 {
+	if len(def.Replicas) > 0 || IsGroupStream(def) {
 		p.Replicas = streamReplicas(def.Arguments, policy)
 	}
 }

@@ -140,7 +140,7 @@ func (b *Broker) awaitDeletions() {
 func (b *Broker) dropQueue(q *queueRef, last *queue.Counters) []meta.Change {
 	b.retainCounters(q, last)
 	b.totals.deleted.Add(1)
-	if q.vhost.queues[q.def.Name] != q { // another node has also deleted it
+	if q.vhost.queueOf(q.def) != q { // another node has also deleted it
 		return nil
 	}
 	removed, cs := b.removeQueue(q)

@@ -103,7 +103,7 @@ func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error)
 	b.mu.RUnlock()
 	b.compat.quorum.apply(&o)
 	ls := newLeaderScheduler(b, r, config)
-	if isState {
+	if isState && state != groupsKey {
 		o, ls.state = stateOptions(o), state
 	}
 	// Durable is always set, because the replicas keep every message even for a transient queue.

@@ -269,6 +269,9 @@ func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
 func (b *Broker) emptyVHost(ctx context.Context, v *vhost) {
 	b.mu.RLock()
 	qs := slices.Collect(maps.Values(v.queues))
+	if q := v.states[groupsKey]; q != nil && b.opt.MetadataLog == nil { // dropVHost would not wait for the log
+		qs = append(qs, q)
+	}
 	b.mu.RUnlock()
 	b.discard(qs, actorFrom(ctx), false)
 	b.awaitDeletions() // wait for deletions that its clients started

@@ -27,7 +27,8 @@ func (c *request) respondAccepted() error {
 	return nil
 }
 
-// findQuorumQueue returns the quorum queue in the path.
+// findQuorumQueue returns the quorum queue in the path. The replicas of a group stream are managed
+// like those of a quorum queue.
 func (c *request) findQuorumQueue() (q broker.QueueView, err error) {
 	q, ok := c.broker().QueueOrState(c.vhost(), c.vars["queue"])
 	switch {
@@ -35,7 +36,7 @@ func (c *request) findQuorumQueue() (q broker.QueueView, err error) {
 		return q, notFound()
 	case q.Type() == classic:
 		return q, unavailable("classic_queue_not_supported")
-	case q.Type() != quorum:
+	case q.Type() != quorum && !broker.IsGroupStream(&q.Queue):
 		return q, unavailable("not_quorum_queue")
 	}
 	return q, nil
@@ -65,7 +66,7 @@ func (c *request) findStreamQueue() (broker.QueueView, error) {
 	return q, nil
 }
 
-// stateQueues lists the hidden quorum queues that store the state of exchanges.
+// stateQueues lists the hidden queues that store the state of exchanges and of Kafka consumer groups.
 func (c *request) stateQueues() error {
 	rows := list{}
 	for _, q := range c.broker().StateQueues() {
@@ -208,6 +209,8 @@ func (c *request) matchingReplicatedQueues(wanted, vhosts, names string) (all []
 		kind, typed := q.Arguments.Get("x-queue-type")
 		if !typed {
 			kind = classic
+		} else if broker.IsGroupStream(&q) {
+			kind = quorum
 		}
 		return wanted != "all" && kind != wanted || !vhost(q.VHost) || !name(q.Name)
 	}), nil

@@ -11,12 +11,14 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/mgmt/metrics"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
 // Options configure a Server.
 type Options struct {
 	Broker  *broker.Broker
 	Clients Connections
+	Groups  *group.Service // the Kafka consumer groups; nil means that there are none
 	Node    Node
 	API     Settings
 	Metrics MetricsSettings

@@ -77,7 +77,7 @@ func (s *Server) bindKafka(ctx context.Context) error {
 		// them, and would take a local client off the loopback interface, where guest cannot log in.
 		plain = t.opt.advertised.Plain
 	}
-	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Logger: s.opt.Logger,
+	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Groups: s.groups, Logger: s.opt.Logger,
 		Mechanisms: s.kafkaMechanisms(), CertificateName: p.CertificateName, VHost: s.opt.FirstBoot.VHost,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		Advertised: kafka.Address(plain), AdvertisedTLS: kafka.Address(t.advertised.TLS),

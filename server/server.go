@@ -54,6 +54,7 @@ import (
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -216,6 +217,7 @@ type Server struct {
 	certs       reloadableTLS  // shared by the AMQP listeners
 	stream      pluginListeners
 	kafka       pluginListeners
+	groups      *group.Service
 	web         webServer
 	maintenance maintenance
 	monitor     resourceMonitor
@@ -570,6 +572,9 @@ func (s *Server) release(ctx context.Context) error {
 		p.stop()
 	}
 	s.wg.Wait()
+	if s.groups != nil {
+		s.groups.Close()
+	}
 	s.backup.stop()
 	if s.loopback != nil {
 		s.loopback.Close()

@@ -18,6 +18,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
 // TestMain fails if a goroutine of a connection outlives its server.
@@ -67,6 +68,8 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	check(t, err)
 	t.Cleanup(func() { b.Close() })
 	o.Broker, o.Logger, o.SilentClose = b, quiet, time.Millisecond
+	o.Groups = group.NewService(b, group.Options{Logger: quiet})
+	t.Cleanup(o.Groups.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}
 	f.registry = frontend.Registry{f.server.Acceptor}
 	guest, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})

@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
 // Address is where clients reach a node.
@@ -20,6 +21,7 @@ type Address struct {
 // Options configures a Server.
 type Options struct {
 	Broker *broker.Broker // required; it also sets max_message_size
+	Groups *group.Service // required
 	Logger *slog.Logger   // nil means slog.Default
 
 	// Mechanisms are the enabled ways to log in. PLAIN is the only SASL mechanism. A client that skips

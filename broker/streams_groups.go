@@ -1,0 +1,118 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+)
+
+// A virtual host keeps the offsets of its Kafka consumer groups as values of its group stream, whose
+// leader coordinates the groups. The group stream is a state queue (see stateful_state_queue.go) that
+// belongs to no exchange, so clients, policies, limits and definitions files do not see it. Unlike the
+// other state queues, it also exists on a standalone node. It never holds a message.
+
+// groupsKey identifies the group stream. No exchange has the id 0.
+var groupsKey = stateKey{kind: "groups"}
+
+// GroupStreamName is the name of the group stream in every virtual host.
+const GroupStreamName = statePrefix + "groups.kafka"
+
+// ErrGroupsNotUpgraded means that the group stream cannot be created yet.
+var ErrGroupsNotUpgraded = errors.New("consumer groups are unavailable while a cluster node runs an older release, " +
+	"or has not connected since it joined; finish the rolling upgrade first")
+
+// IsGroupStream reports whether a queue is the group stream of its virtual host.
+func IsGroupStream(def *meta.Queue) bool {
+	key, ok := stateKeyOf(def)
+	return ok && key == groupsKey
+}
+
+// asStream returns a stream that checks no permission. mu must be held.
+func (b *Broker) asStream(q *queueRef) *Stream {
+	return &Stream{streamIdentity: q.stream, b: b, id: q.def.ID, name: q.def.Name}
+}
+
+// GroupStream returns the group stream of a virtual host, or nil if this node knows of none.
+func (b *Broker) GroupStream(vhost string) *Stream {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if v := b.vhosts[vhost]; v != nil && v.states[groupsKey] != nil {
+		return b.asStream(v.states[groupsKey])
+	}
+	return nil
+}
+
+// LocalGroupStreams returns the sorted names of the virtual hosts whose group stream this node hosts
+// or leads.
+func (b *Broker) LocalGroupStreams() (vhosts []string) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, v := range b.vhosts {
+		if q := v.states[groupsKey]; q != nil && q.localQueue() != nil {
+			vhosts = append(vhosts, v.name)
+		}
+	}
+	slices.Sort(vhosts)
+	return vhosts
+}
+
+// EnsureGroupStream returns the group stream of a virtual host, and creates it if it does not exist.
+func (b *Broker) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, error) {
+	if st := b.GroupStream(vhost); st != nil {
+		return st, nil
+	}
+	return administerResult(ctx, b, func() ([]meta.Change, *Stream, error) {
+		v := b.vhosts[vhost]
+		switch {
+		case v == nil || v.deleted:
+			return nil, nil, vhostNotFound(vhost)
+		case v.states[groupsKey] != nil: // another client was faster
+			return nil, b.asStream(v.states[groupsKey]), nil
+		case !b.AllNodesUpgraded() && !b.hasReplicatedStreamsLocked():
+			return nil, nil, ErrGroupsNotUpgraded
+		}
+		replicas, _ := b.groupSize(nil, nil)
+		id, cs := b.meta.NextID()
+		def := &meta.Queue{ID: id, VHost: vhost, Name: GroupStreamName, Durable: true, User: internalUser,
+			Arguments: message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: stateArgument, Value: int64(0)},
+				{Name: "x-initial-cluster-size", Value: int64(replicas)}}}
+		if b.opt.Cluster != nil {
+			b.place(def, nil)
+			cs = append(cs, b.assignReplicaIDs(def.Replicas)...)
+		}
+		q, err := b.addQueue(def, nil)
+		if err != nil {
+			return cs, nil, err
+		}
+		return append(cs, b.meta.PutQueue(def)...), b.asStream(q), nil
+	})
+}
+
+// Topic is Session.Topic for callers that act for no user. They must not check access to its partitions.
+func (b *Broker) Topic(vhost, name string) (Topic, bool) {
+	b.mu.RLock()
+	v := b.vhosts[vhost]
+	b.mu.RUnlock()
+	if v == nil {
+		return Topic{}, false
+	}
+	return (&Session{b: b, vhost: v}).Topic(name)
+}
+
+// DeletedStreams returns those of the given stream IDs that no longer exist. Before it reports one, it
+// catches up with the cluster's metadata, because this node may not know a new stream yet.
+func (b *Broker) DeletedStreams(ctx context.Context, ids []uint64) ([]uint64, error) {
+	missing := func() []uint64 {
+		return slices.DeleteFunc(slices.Clone(ids), func(id uint64) bool { return b.streams[id] != nil })
+	}
+	b.mu.RLock()
+	ids = missing()
+	b.mu.RUnlock()
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	return administerResult(ctx, b, func() ([]meta.Change, []uint64, error) { return nil, missing(), nil })
+}

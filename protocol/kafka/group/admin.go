@@ -1,0 +1,314 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/stream"
+)
+
+const (
+	// lagTimeout is how long a View waits for the leaders of partitions that have no replica on this node.
+	lagTimeout = 2 * time.Second
+	// maxQueries is how many partitions one request asks concurrently.
+	maxQueries = 32
+)
+
+// View is a group with its progress.
+type View struct {
+	Description
+	VHost string
+	// Partitions are those that have an offset or are assigned to a member, sorted by topic and number.
+	Partitions []Progress
+}
+
+// Progress is the position of a group in a partition. An offset is negative if it is unknown.
+type Progress struct {
+	Topic       string
+	Partition   int32
+	Stream      string
+	MemberID    string // empty if the partition is not assigned
+	Committed   int64
+	CommittedAt time.Time
+	Start, End  int64 // the oldest retained offset, and the offset of the next message
+	source      *broker.Stream
+}
+
+// Lag returns how many retained messages follow the committed offset, or false if that is unknown.
+func (p *Progress) Lag() (int64, bool) {
+	return max(p.End-max(p.Committed, p.Start), 0), p.Committed >= 0 && p.End >= 0
+}
+
+// Lag returns the sum of the known lags of the partitions.
+func (v *View) Lag() (sum int64) {
+	for i := range v.Partitions {
+		if lag, ok := v.Partitions[i].Lag(); ok {
+			sum += lag
+		}
+	}
+	return sum
+}
+
+// Views returns the groups that this node coordinates in the virtual hosts for which in returns true, sorted
+// by virtual host and name.
+func (s *Service) Views(ctx context.Context, in func(vhost string) bool) (all []View) {
+	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
+	defer cancel()
+	for _, vhost := range s.b.LocalGroupStreams() {
+		if !in(vhost) {
+			continue
+		}
+		c, err := s.Coordinator(ctx, vhost)
+		if err != nil { // the leadership has just moved, so another node lists the groups
+			continue
+		}
+		groups, _ := c.List()
+		topics := s.topicsOf(vhost)
+		for _, d := range groups {
+			all = append(all, View{d, vhost, progressOf(&d, c.peekOffsets(d.Name), topics)})
+		}
+	}
+	fillBounds(ctx, all)
+	return all
+}
+
+// View returns one group, which this node must coordinate. It fails with ErrNotFound if there is none.
+func (s *Service) View(ctx context.Context, vhost, name string) (View, error) {
+	c, err := s.Coordinator(ctx, vhost)
+	if err != nil {
+		return View{}, err
+	}
+	d, err := c.Describe(name)
+	if err != nil || d.State == Dead {
+		return View{}, cmp.Or(err, error(ErrNotFound))
+	}
+	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
+	defer cancel()
+	views := []View{{d, vhost, progressOf(&d, c.peekOffsets(name), s.topicsOf(vhost))}}
+	fillBounds(ctx, views)
+	return views[0], nil
+}
+
+// topicsOf returns a function that looks up the partitions of each topic of a virtual host once.
+func (s *Service) topicsOf(vhost string) func(topic string) []*broker.Stream {
+	known := map[string][]*broker.Stream{}
+	return func(topic string) []*broker.Stream {
+		if _, ok := known[topic]; !ok {
+			t, _ := s.b.Topic(vhost, topic)
+			known[topic] = t.Partitions
+		}
+		return known[topic]
+	}
+}
+
+// progressOf lists the existing partitions that a group uses, without their bounds.
+func progressOf(d *Description, offsets map[uint64]Offset, topics func(string) []*broker.Stream) (all []Progress) {
+	owners := map[string]map[int32]string{} // member IDs by topic and partition
+	for _, o := range offsets {
+		owners[o.Topic] = nil
+	}
+	for i := range d.Members {
+		for _, t := range d.Assigned(&d.Members[i]) {
+			if owners[t.Topic] == nil {
+				owners[t.Topic] = map[int32]string{}
+			}
+			for _, p := range t.Partitions {
+				owners[t.Topic][p] = d.Members[i].ID
+			}
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(owners)) {
+		for i, st := range topics(topic) {
+			p := Progress{Topic: topic, Partition: int32(i), Stream: st.Name(), MemberID: owners[topic][int32(i)],
+				Committed: -1, Start: -1, End: -1, source: st}
+			o, committed := offsets[st.ID()]
+			if committed {
+				p.Committed, p.CommittedAt = o.Offset, o.Time
+			}
+			if committed && o.Topic == topic || p.MemberID != "" {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// fillBounds sets the start and end offsets of the partitions. It uses this node's replica if there is one,
+// and otherwise asks the leader.
+func fillBounds(ctx context.Context, views []View) {
+	remote := map[uint64][]*Progress{}
+	for _, v := range views {
+		for i := range v.Partitions {
+			p := &v.Partitions[i]
+			if start, end, ok := p.source.LocalBounds(); ok {
+				p.Start, p.End = int64(start), int64(end)
+			} else {
+				remote[p.source.ID()] = append(remote[p.source.ID()], p)
+			}
+		}
+	}
+	inParallel(slices.Collect(maps.Values(remote)), func(users *[]*Progress) {
+		source := (*users)[0].source
+		if !source.Nodes().HasLeader { // waiting for an election would delay the other partitions
+			return
+		}
+		if a, err := source.Query(ctx, stream.Query{Kind: stream.QueryProgress}); err == nil {
+			for _, p := range *users {
+				p.Start, p.End = int64(a.Start), int64(a.End)
+			}
+		}
+	})
+}
+
+// inParallel calls f for each item, maxQueries at a time, and waits for all calls.
+func inParallel[T any](items []T, f func(*T)) {
+	var all sync.WaitGroup
+	for first := range min(len(items), maxQueries) {
+		all.Go(func() {
+			for i := first; i < len(items); i += maxQueries {
+				f(&items[i])
+			}
+		})
+	}
+	all.Wait()
+}
+
+// Target says where a reset moves the offsets.
+type Target string
+
+// Targets of a reset. The values are part of the HTTP API.
+const (
+	ToEarliest Target = "earliest"
+	ToLatest   Target = "latest"
+	ToOffset   Target = "offset" // the nearest offset to Reset.Offset that the partition has
+	ToTime     Target = "time"   // the first message that was stored at or after Reset.Time
+)
+
+// Reset is an operator's request to move the offsets of a group.
+type Reset struct {
+	VHost, Group string
+	To           Target
+	Offset       int64
+	Time         time.Time
+	// Topic is empty for all partitions in which the group has an offset. Partitions is empty for all
+	// partitions of the topic.
+	Topic      string
+	Partitions []int32
+	DryRun     bool
+	// CheckAccess refuses a stream whose offsets the operator may not change.
+	CheckAccess func(stream string) error
+}
+
+// Move is the effect of a reset on one partition.
+type Move struct {
+	Progress // before the reset
+	To       int64
+	err      error
+}
+
+// SelectionError means that a reset names a topic or a partition that does not exist.
+type SelectionError string
+
+// Error implements error.
+func (e SelectionError) Error() string { return string(e) }
+
+// Reset moves offsets of a group that has no members, and that this node coordinates. It changes nothing
+// unless it can determine all new offsets. With a topic, the group need not exist.
+func (s *Service) Reset(ctx context.Context, r *Reset) ([]Move, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*storeTimeout)
+	defer cancel()
+	c, err := s.Coordinator(ctx, r.VHost)
+	if err != nil {
+		return nil, err
+	}
+	committed, err := c.Offsets(ctx, r.Group)
+	if err = cmp.Or(err, c.Reset(ctx, r.Group, nil)); err != nil {
+		return nil, err
+	}
+	moves, err := r.selectPartitions(committed, s.topicsOf(r.VHost))
+	for i := 0; err == nil && i < len(moves); i++ {
+		err = r.CheckAccess(moves[i].Stream)
+	}
+	if err != nil {
+		return nil, err
+	}
+	inParallel(moves, func(m *Move) { m.err = r.resolve(ctx, m) })
+	offsets := make([]Offset, len(moves))
+	for i, m := range moves {
+		if m.err != nil {
+			return nil, fmt.Errorf("no offset was changed, because partition %d of topic '%s' is unavailable: %w",
+				m.Partition, m.Topic, m.err)
+		}
+		offsets[i] = Offset{Stream: m.source.ID(), Topic: m.Topic, Partition: m.Partition, Offset: m.To}
+	}
+	if r.DryRun {
+		return moves, nil
+	}
+	return moves, c.Reset(ctx, r.Group, offsets)
+}
+
+// selectPartitions returns the moves of a reset, without their bounds and targets.
+func (r *Reset) selectPartitions(committed map[uint64]Offset, topics func(string) []*broker.Stream) ([]Move, error) {
+	var moves []Move
+	if r.Topic == "" {
+		for _, p := range progressOf(&Description{}, committed, topics) {
+			moves = append(moves, Move{Progress: p})
+		}
+		if len(moves) == 0 {
+			return nil, SelectionError(fmt.Sprintf("group '%s' has no offsets; name a topic", r.Group))
+		}
+		return moves, nil
+	}
+	partitions := topics(r.Topic)
+	if len(partitions) == 0 {
+		return nil, SelectionError(fmt.Sprintf("no topic '%.255s' in vhost '%s'", r.Topic, r.VHost))
+	}
+	selected := make([]bool, len(partitions))
+	for _, n := range r.Partitions {
+		if n < 0 || int(n) >= len(partitions) {
+			return nil, SelectionError(fmt.Sprintf("topic '%s' has no partition %d; its partitions are 0 to %d",
+				r.Topic, n, len(partitions)-1))
+		}
+		selected[n] = true
+	}
+	for i, st := range partitions {
+		if selected[i] || len(r.Partitions) == 0 {
+			p := Progress{Topic: r.Topic, Partition: int32(i), Stream: st.Name(), Committed: -1, source: st}
+			if o, ok := committed[st.ID()]; ok {
+				p.Committed = o.Offset
+			}
+			moves = append(moves, Move{Progress: p})
+		}
+	}
+	return moves, nil
+}
+
+// resolve asks the leader of a partition for its bounds, and sets the new offset.
+func (r *Reset) resolve(ctx context.Context, m *Move) error {
+	target := r.Offset
+	if r.To == ToTime {
+		at, err := m.source.OffsetAtTime(ctx, r.Time.UnixMilli())
+		if err != nil {
+			return err
+		}
+		target = int64(at)
+	}
+	bounds, err := m.source.Query(ctx, stream.Query{Kind: stream.QueryBounds})
+	if err != nil {
+		return err
+	}
+	switch m.Start, m.End = int64(bounds.Start), int64(bounds.End); r.To {
+	case ToEarliest:
+		target = m.Start
+	case ToLatest:
+		target = m.End
+	}
+	m.To = min(max(target, m.Start), m.End)
+	return nil
+}

@@ -1,0 +1,351 @@
+package group
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Protocol is a protocol that a member supports. For a consumer, it is an assignment strategy and the
+// member's subscription.
+type Protocol struct {
+	Name     string
+	Metadata []byte
+}
+
+// MemberInfo identifies a member.
+type MemberInfo struct {
+	ID         string // empty in the first join of a member
+	InstanceID string // empty unless the member is static
+	ClientID   string
+	Host       string
+}
+
+// JoinRequest is a request to join a group, or to take part in its next generation.
+type JoinRequest struct {
+	Group string
+	MemberInfo
+	// RequireMemberID makes a dynamic member without an ID get one with ErrMemberIDRequired. A client that
+	// gives up and retries then leaves no member behind for which the next rebalance would wait.
+	RequireMemberID                  bool
+	SessionTimeout, RebalanceTimeout time.Duration
+	ProtocolType                     string
+	Protocols                        []Protocol // in the order of preference
+}
+
+// JoinResult describes a generation to one of its members.
+type JoinResult struct {
+	MemberID   string // also set with ErrMemberIDRequired
+	Generation int32
+	Protocol   string
+	Leader     string
+	Members    []Member // only for the leader, which computes the assignments
+}
+
+// Identity names the sender of a request. A consumer that commits without being a member has no MemberID
+// and a negative Generation.
+type Identity struct {
+	Group, MemberID, InstanceID string
+	Generation                  int32
+}
+
+func (r *JoinRequest) validate() error {
+	switch {
+	case r.SessionTimeout < MinSessionTimeout || r.SessionTimeout > MaxSessionTimeout:
+		return ErrSessionTimeout
+	case r.ProtocolType == "" || len(r.Protocols) == 0:
+		return ErrProtocol
+	case len(r.Protocols) > MaxProtocols || len(r.ProtocolType) > MaxNameBytes || len(r.InstanceID) > MaxNameBytes ||
+		slices.ContainsFunc(r.Protocols, func(p Protocol) bool { return len(p.Name) > MaxNameBytes }):
+		return ErrInvalid
+	}
+	return nil
+}
+
+// Join waits until the group has a generation that includes the member. If ctx ends first, the member
+// stays in the group until its session expires.
+func (c *Coordinator) Join(ctx context.Context, r *JoinRequest) (JoinResult, error) {
+	if err := r.validate(); err != nil {
+		return JoinResult{}, err
+	}
+	replies := make(chan joinReply, 1)
+	if err := c.withGroup(r.Group, r.ID == "", func(g *group) error {
+		if g == nil {
+			return ErrUnknownMember
+		}
+		return g.join(r, replies)
+	}); err != nil {
+		return JoinResult{}, err
+	}
+	reply, err := await(ctx, c, replies)
+	if err = cmp.Or(err, reply.err); err != nil {
+		return JoinResult{MemberID: reply.MemberID}, err
+	}
+	if err := reply.stored.wait(ctx); err != nil {
+		return JoinResult{}, err
+	}
+	return reply.JoinResult, nil
+}
+
+// join implements Join. Unless it returns an error, replies gets the response now or later.
+func (g *group) join(r *JoinRequest, replies chan joinReply) (err error) {
+	var m *member // nil for a new member
+	_, isPending := g.pending[r.ID]
+	if r.ID == "" {
+		m = g.instances[r.InstanceID]
+	} else if !isPending || r.InstanceID != "" {
+		if m, err = g.findMember(r.ID, r.InstanceID); err != nil {
+			return err
+		}
+	}
+	if err := g.admit(r, m, isPending); err != nil {
+		return err
+	}
+	switch {
+	case m != nil:
+		g.rejoin(m, r, replies)
+	case r.ID == "" && r.InstanceID == "" && r.RequireMemberID:
+		id := newMemberID(r)
+		g.pending[id] = time.Now().Add(r.SessionTimeout)
+		g.c.memberBytes += memberOverhead
+		replies <- joinReply{JoinResult: JoinResult{MemberID: id}, err: ErrMemberIDRequired}
+	default:
+		g.add(r, replies)
+	}
+	return nil
+}
+
+// admit checks the protocols and the limits for a join of m, which is nil for a new member.
+func (g *group) admit(r *JoinRequest, m *member, isPending bool) error {
+	growth := protocolBytes(r.Protocols)
+	switch {
+	case len(g.members) > 0 && (r.ProtocolType != g.protocolType || len(g.commonProtocols(r.Protocols, m)) == 0):
+		return ErrProtocol
+	case m != nil:
+		growth -= protocolBytes(m.protocols)
+	case isPending:
+	case len(g.members)+len(g.pending) >= MaxMembers:
+		return ErrGroupFull
+	default:
+		growth += memberOverhead
+	}
+	if g.c.memberBytes+growth > MaxMemberBytes {
+		return g.c.limitReached(g.name, "memory of members")
+	}
+	return nil
+}
+
+// newMemberID returns an ID that no coordinator has used, which fences the members of earlier ones. As
+// in Kafka, it starts with the instance ID or the client ID, because assignors sort members by ID.
+func newMemberID(r *JoinRequest) string {
+	return shorten(cmp.Or(r.InstanceID, r.ClientID)) + "-" + strings.ToLower(rand.Text())
+}
+
+func shorten(name string) string {
+	return strings.Clone(strings.ToValidUTF8(name[:min(len(name), MaxNameBytes)], ""))
+}
+
+// findMember returns a member. It fails with ErrFenced if another member has taken over its instance ID.
+func (g *group) findMember(id, instanceID string) (*member, error) {
+	m := g.members[id]
+	if instanceID != "" {
+		if m = g.instances[instanceID]; m != nil && m.ID != id {
+			return nil, ErrFenced
+		}
+	}
+	if m == nil {
+		return nil, ErrUnknownMember
+	}
+	return m, nil
+}
+
+// add adds a member, and starts a rebalance.
+func (g *group) add(r *JoinRequest, replies chan joinReply) {
+	id := r.ID
+	if id == "" {
+		id = newMemberID(r)
+	} else {
+		g.removePending(id)
+	}
+	g.joins++
+	m := &member{MemberInfo: MemberInfo{ID: id, InstanceID: r.InstanceID}, order: g.joins, joining: replies}
+	g.c.memberBytes += memberOverhead
+	g.update(m, r)
+	g.members[id], g.protocolType = m, r.ProtocolType
+	if m.InstanceID != "" {
+		g.instances[m.InstanceID] = m
+	}
+	initial := g.state == Empty || g.awaited == 0 && !g.notBefore.IsZero()
+	g.prepareRebalance()
+	if initial {
+		g.notBefore = time.Now().Add(min(g.c.opt.InitialDelay, time.Until(g.phaseEnd())))
+	}
+}
+
+// update copies a join request into a member.
+func (g *group) update(m *member, r *JoinRequest) {
+	g.c.memberBytes += protocolBytes(r.Protocols) - protocolBytes(m.protocols)
+	m.protocols = make([]Protocol, len(r.Protocols))
+	for i, p := range r.Protocols {
+		m.protocols[i] = Protocol{p.Name, bytes.Clone(p.Metadata)}
+	}
+	m.ClientID, m.Host, m.lastSeen = shorten(r.ClientID), r.Host, time.Now()
+	if m.sessionTimeout, m.rebalanceTimeout = r.SessionTimeout, r.RebalanceTimeout; m.rebalanceTimeout <= 0 {
+		m.rebalanceTimeout = r.SessionTimeout // version 0 of the request has none
+	}
+}
+
+// rejoin handles the join of an existing member, or of the new process of a static member.
+func (g *group) rejoin(m *member, r *JoinRequest, replies chan joinReply) {
+	var current joinReply
+	var keepsGeneration bool
+	if r.ID == "" {
+		current, keepsGeneration = g.replace(m, r)
+	} else {
+		m.fail(ErrRebalancing) // the client has given up on its earlier request
+		unchanged := slices.EqualFunc(m.protocols, r.Protocols, func(x, y Protocol) bool {
+			return x.Name == y.Name && bytes.Equal(x.Metadata, y.Metadata)
+		})
+		g.update(m, r)
+		// The member has lost a response. The leader of a stable group, however, joins to have new
+		// partitions assigned.
+		keepsGeneration = unchanged && (g.state == CompletingRebalance || g.state == Stable && m != g.leader)
+		if keepsGeneration {
+			current = g.currentGeneration(m)
+		}
+	}
+	if keepsGeneration {
+		replies <- current
+		return
+	}
+	m.joining = replies
+	g.prepareRebalance()
+}
+
+// replace gives a static member a new ID, which fences its earlier process. If the group needs no
+// rebalance, it returns the response to the join.
+func (g *group) replace(m *member, r *JoinRequest) (reply joinReply, keepsGeneration bool) {
+	m.fail(ErrFenced)
+	before, _ := m.metadata(g.protocol)
+	if g.state == Stable {
+		// The response names the leader by its old ID. A new process that took itself for the leader would
+		// compute assignments that a stable group does not distribute.
+		reply = g.currentGeneration(m)
+	}
+	delete(g.members, m.ID)
+	m.ID = newMemberID(r)
+	g.members[m.ID] = m
+	g.update(m, r)
+	reply.MemberID, reply.Members = m.ID, nil
+	after, _ := m.metadata(g.protocol)
+	return reply, g.state == Stable && g.selectProtocol() == g.protocol &&
+		slices.Equal(subscribedTopics(g.protocolType, before), subscribedTopics(g.protocolType, after))
+}
+
+// withMember calls f with a member of the current generation, and renews the member's session.
+func (c *Coordinator) withMember(id Identity, f func(g *group, m *member) error) error {
+	return c.withGroup(id.Group, false, func(g *group) error {
+		m, err := g.authenticate(id)
+		if err != nil {
+			return err
+		}
+		return f(g, m)
+	})
+}
+
+// authenticate returns the member of the current generation that id names, and renews its session. g may
+// be nil.
+func (g *group) authenticate(id Identity) (*member, error) {
+	if g == nil {
+		return nil, ErrUnknownMember
+	}
+	m, err := g.findMember(id.MemberID, id.InstanceID)
+	if err != nil {
+		return nil, err
+	}
+	if id.Generation != g.generation {
+		return nil, ErrGeneration
+	}
+	m.lastSeen = time.Now()
+	return m, nil
+}
+
+// Sync returns a member's assignment, and waits for the leader to provide it. The leader passes the
+// assignments of all members, by member ID.
+func (c *Coordinator) Sync(ctx context.Context, id Identity, assignments map[string][]byte) ([]byte, error) {
+	replies := make(chan syncReply, 1)
+	if err := c.withMember(id, func(g *group, m *member) error {
+		if g.state == PreparingRebalance {
+			return ErrRebalancing
+		}
+		if g.state == CompletingRebalance && m == g.leader {
+			if err := g.assign(assignments); err != nil {
+				return err
+			}
+		}
+		m.replySync(syncReply{err: ErrRebalancing}) // the client has given up on its earlier request
+		if m.syncing, m.synced = replies, true; g.state == Stable {
+			m.replySync(syncReply{assignment: m.assignment})
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	reply, err := await(ctx, c, replies)
+	return reply.assignment, cmp.Or(err, reply.err)
+}
+
+// assign distributes the leader's assignments, which completes the rebalance.
+func (g *group) assign(assignments map[string][]byte) error {
+	size := 0
+	for id := range g.members {
+		size += len(assignments[id])
+	}
+	if g.c.memberBytes+size > MaxMemberBytes {
+		return g.c.limitReached(g.name, "memory of members")
+	}
+	g.state = Stable
+	for id, m := range g.members {
+		g.setAssignment(m, assignments[id])
+		m.replySync(syncReply{assignment: m.assignment})
+	}
+	g.c.opt.Logger.Info("Kafka consumer group has rebalanced", "group", g.name, "generation", g.generation,
+		"members", len(g.members))
+	return nil
+}
+
+// Heartbeat renews a member's session. ErrRebalancing tells the member to join again.
+func (c *Coordinator) Heartbeat(id Identity) error {
+	return c.withMember(id, func(g *group, _ *member) error {
+		if g.state == PreparingRebalance {
+			return ErrRebalancing
+		}
+		return nil
+	})
+}
+
+// Leave removes a member, whatever its generation. An administrator may name a static member by its
+// instance ID alone.
+func (c *Coordinator) Leave(id Identity) error {
+	return c.withGroup(id.Group, false, func(g *group) error {
+		if g == nil {
+			return ErrUnknownMember
+		}
+		if _, isPending := g.pending[id.MemberID]; isPending {
+			g.removePending(id.MemberID)
+			return nil
+		}
+		if static := g.instances[id.InstanceID]; static != nil && id.MemberID == "" {
+			id.MemberID = static.ID
+		}
+		m, err := g.findMember(id.MemberID, id.InstanceID)
+		if err == nil {
+			g.removeMember(m)
+		}
+		return err
+	})
+}

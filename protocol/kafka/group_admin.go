@@ -1,0 +1,90 @@
+package kafka
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/protocol/kafka/group"
+)
+
+func init() {
+	register(0, 4, (*conn).describeGroups)
+	register(0, 2, (*conn).listGroups)
+	register(0, 1, (*conn).deleteGroups)
+}
+
+// distinct returns names without repetitions, so that a small request cannot cause a huge response.
+func distinct(names []string) []string {
+	seen := map[string]bool{}
+	return slices.DeleteFunc(names, func(name string) bool {
+		repeated := seen[name]
+		seen[name] = true
+		return repeated
+	})
+}
+
+func (c *conn) describeGroups(r *kmsg.DescribeGroupsRequest) *kmsg.DescribeGroupsResponse {
+	resp := kmsg.NewPtrDescribeGroupsResponse()
+	for _, name := range distinct(r.Groups) {
+		var d group.Description
+		coordinator, err := c.coordinator(name)
+		if err == nil {
+			d, err = coordinator.Describe(name)
+		}
+		g := kmsg.NewDescribeGroupsResponseGroup()
+		g.ErrorCode, g.Group, g.State, g.ProtocolType = groupCode(err), name, string(d.State), d.ProtocolType
+		for _, m := range d.Members {
+			// Kafka prints a Java InetAddress, and tools strip the slash.
+			member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: nullIfEmpty(m.InstanceID),
+				ClientID: m.ClientID, ClientHost: "/" + m.Host}
+			if d.State == group.Stable { // as in Kafka, because they are about to change otherwise
+				g.Protocol, member.ProtocolMetadata, member.MemberAssignment = d.Protocol, m.Metadata, m.Assignment
+			}
+			g.Members = append(g.Members, member)
+		}
+		resp.Groups = append(resp.Groups, g)
+	}
+	return resp
+}
+
+// listGroups lists the groups that this node coordinates. Clients ask every node.
+func (c *conn) listGroups(*kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
+	resp := kmsg.NewPtrListGroupsResponse()
+	st := c.srv.opt.Broker.GroupStream(c.vhost)
+	if st == nil {
+		return resp
+	}
+	if placement := st.Nodes(); placement.HasLeader && placement.Leader != c.srv.opt.Broker.NodeID() {
+		return resp
+	}
+	var all []group.Description
+	coordinator, err := c.srv.opt.Groups.Coordinator(c.ctx, c.vhost)
+	if err == nil {
+		all, err = coordinator.List()
+	}
+	if err != nil { // an empty list would say that there are no groups
+		resp.ErrorCode = codeCoordinatorLoadInProgress
+	}
+	for _, d := range all {
+		if c.checkGroupAccess(d.Name) == nil {
+			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: d.Name, ProtocolType: d.ProtocolType})
+		}
+	}
+	return resp
+}
+
+func (c *conn) deleteGroups(r *kmsg.DeleteGroupsRequest) *kmsg.DeleteGroupsResponse {
+	resp := kmsg.NewPtrDeleteGroupsResponse()
+	for _, name := range distinct(r.Groups) {
+		coordinator, err := c.coordinator(name)
+		if err == nil {
+			err = coordinator.Delete(c.ctx, name)
+		}
+		if err == nil {
+			c.log.Info("deleted a Kafka consumer group", "vhost", c.vhost, "group", name, "user", c.login.user)
+		}
+		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: groupCode(err)})
+	}
+	return resp
+}

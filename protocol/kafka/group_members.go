@@ -1,0 +1,181 @@
+package kafka
+
+import (
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
+)
+
+func init() {
+	register(0, 2, (*conn).findCoordinator)
+	register(0, 5, (*conn).joinGroup)
+	register(0, 3, (*conn).syncGroup)
+	register(0, 3, (*conn).heartbeat)
+	register(0, 3, (*conn).leaveGroup)
+}
+
+// groupCode returns the Kafka error code for an error about a group.
+func groupCode(err error) int16 {
+	if err == nil {
+		return codeNone
+	}
+	if e, ok := errors.AsType[*group.Error](err); ok {
+		return e.Code
+	}
+	if e, ok := errors.AsType[*codedError](err); ok {
+		return e.code
+	}
+	return codeCoordinatorNotAvailable // the client looks for the coordinator again
+}
+
+// checkGroupAccess requires the read permission on the name of a group.
+func (c *conn) checkGroupAccess(name string) error {
+	if name == "" || len(name) > group.MaxNameBytes {
+		return group.ErrGroupID
+	}
+	if err := c.ctx.Err(); err != nil { // an authorization backend can be slow for each of many names
+		return err
+	}
+	if c.session.CheckQueueAccess(name, broker.Read) != nil {
+		return errorf(codeGroupAuthorizationFailed, "access to group '%s' in vhost '%s' refused for user '%s': "+
+			"the user needs the read permission on the group's name", name, c.vhost, c.login.user)
+	}
+	return nil
+}
+
+// coordinator returns the coordinator of a group if it is on this node, and the user may use the group.
+func (c *conn) coordinator(name string) (*group.Coordinator, error) {
+	if err := c.checkGroupAccess(name); err != nil {
+		return nil, err
+	}
+	return c.srv.opt.Groups.Coordinator(c.ctx, c.vhost)
+}
+
+// Kinds of coordinators.
+const (
+	groupCoordinator       = 0
+	transactionCoordinator = 1
+)
+
+func (c *conn) findCoordinator(r *kmsg.FindCoordinatorRequest) *kmsg.FindCoordinatorResponse {
+	n, err := c.locateCoordinator(r)
+	if err != nil {
+		n = node{id: -1, Address: Address{Port: -1}}
+	}
+	return &kmsg.FindCoordinatorResponse{ErrorCode: groupCode(err), ErrorMessage: messageOf(err),
+		NodeID: n.id, Host: n.Host, Port: int32(n.Port)}
+}
+
+func (c *conn) locateCoordinator(r *kmsg.FindCoordinatorRequest) (n node, err error) {
+	switch r.CoordinatorType {
+	case groupCoordinator:
+		err = c.checkGroupAccess(r.CoordinatorKey)
+	case transactionCoordinator:
+		err = errorf(codeTransactionalIDAuthorizationFailed,
+			"Leveret does not support transactions; remove transactional.id from the producer's configuration")
+	default:
+		err = errorf(codeInvalidRequest, "unsupported coordinator type %d", r.CoordinatorType)
+	}
+	var st *broker.Stream
+	if err == nil {
+		st, err = c.srv.opt.Groups.Locate(c.ctx, c.vhost)
+	}
+	if err == nil {
+		if n, err = c.leaderNode(st); err != nil {
+			err = errorf(codeCoordinatorNotAvailable, "the node that coordinates the groups of vhost '%s' has no "+
+				"Kafka listener of this kind; enable the plugin leveret_kafka on all nodes", c.vhost)
+		}
+	}
+	if err != nil && !errors.Is(err, group.ErrUnavailable) { // many clients show only the code
+		c.warnOnce("coordinator request refused", "err", err)
+	}
+	return n, err
+}
+
+func stringOf(nullable *string) string {
+	if nullable == nil {
+		return ""
+	}
+	return *nullable
+}
+
+func nullIfEmpty(s string) *string {
+	if s == "" {
+		return nil
+	}
+	return &s
+}
+
+func (c *conn) joinGroup(r *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
+	request := group.JoinRequest{Group: r.Group, RequireMemberID: r.Version >= 4, ProtocolType: r.ProtocolType,
+		MemberInfo: group.MemberInfo{ID: r.MemberID, InstanceID: stringOf(r.InstanceID), ClientID: c.clientID,
+			Host: c.clientHost()},
+		SessionTimeout:   time.Duration(r.SessionTimeoutMillis) * time.Millisecond,
+		RebalanceTimeout: time.Duration(r.RebalanceTimeoutMillis) * time.Millisecond}
+	for _, p := range r.Protocols {
+		request.Protocols = append(request.Protocols, group.Protocol{Name: p.Name, Metadata: p.Metadata})
+	}
+	var joined group.JoinResult
+	coordinator, err := c.coordinator(r.Group)
+	if err == nil {
+		joined, err = coordinator.Join(c.ctx, &request)
+	}
+	resp := &kmsg.JoinGroupResponse{ErrorCode: groupCode(err), Generation: joined.Generation, Protocol: &joined.Protocol,
+		LeaderID: joined.Leader, MemberID: joined.MemberID}
+	if err != nil {
+		resp.Generation = -1
+	}
+	if err != nil && resp.MemberID == "" {
+		resp.MemberID = r.MemberID
+	}
+	for _, m := range joined.Members {
+		resp.Members = append(resp.Members,
+			kmsg.JoinGroupResponseMember{MemberID: m.ID, InstanceID: nullIfEmpty(m.InstanceID), ProtocolMetadata: m.Metadata})
+	}
+	return resp
+}
+
+func identity(name, member string, instance *string, generation int32) group.Identity {
+	return group.Identity{Group: name, MemberID: member, InstanceID: stringOf(instance), Generation: generation}
+}
+
+func (c *conn) syncGroup(r *kmsg.SyncGroupRequest) *kmsg.SyncGroupResponse {
+	var own []byte
+	coordinator, err := c.coordinator(r.Group)
+	if err == nil {
+		assignments := map[string][]byte{}
+		for _, a := range r.GroupAssignment {
+			assignments[a.MemberID] = a.MemberAssignment
+		}
+		own, err = coordinator.Sync(c.ctx, identity(r.Group, r.MemberID, r.InstanceID, r.Generation), assignments)
+	}
+	return &kmsg.SyncGroupResponse{ErrorCode: groupCode(err), MemberAssignment: own}
+}
+
+func (c *conn) heartbeat(r *kmsg.HeartbeatRequest) *kmsg.HeartbeatResponse {
+	coordinator, err := c.coordinator(r.Group)
+	if err == nil {
+		err = coordinator.Heartbeat(identity(r.Group, r.MemberID, r.InstanceID, r.Generation))
+	}
+	return &kmsg.HeartbeatResponse{ErrorCode: groupCode(err)}
+}
+
+func (c *conn) leaveGroup(r *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
+	coordinator, err := c.coordinator(r.Group)
+	if err == nil && r.Version < 3 {
+		err = coordinator.Leave(group.Identity{Group: r.Group, MemberID: r.MemberID})
+	} else if err == nil && len(r.Members) > group.MaxMembers {
+		err = errorf(codeInvalidRequest, "a group has at most %d members", group.MaxMembers)
+	}
+	resp := &kmsg.LeaveGroupResponse{ErrorCode: groupCode(err)}
+	for i := 0; err == nil && i < len(r.Members); i++ {
+		m := &r.Members[i]
+		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID,
+			ErrorCode: groupCode(coordinator.Leave(identity(r.Group, m.MemberID, m.InstanceID, 0)))})
+	}
+	return resp
+}

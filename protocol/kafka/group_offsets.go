@@ -1,0 +1,166 @@
+package kafka
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
+)
+
+func init() {
+	register(2, 7, (*conn).offsetCommit)
+	register(1, 5, (*conn).offsetFetch)
+}
+
+// offsetTopics looks up the topics of one request about offsets, each of them once.
+type offsetTopics struct {
+	c     *conn
+	known map[string]offsetTopic
+	// err fails the whole request, because a lookup could not tell whether its topic exists.
+	err error
+}
+
+type offsetTopic struct {
+	partitions []*broker.Stream
+	code       int16
+}
+
+func (t *offsetTopics) find(name string) offsetTopic {
+	found, ok := t.known[name]
+	if ok || t.err != nil {
+		return found
+	}
+	topic, err := t.c.findTopic(name, anyAccess)
+	switch found.code = codeOf(err); found.code {
+	case codeNone:
+		found.partitions = topic.Partitions
+	case codeInvalidTopicException:
+		found.code = codeUnknownTopicOrPartition
+	case codeUnknownTopicOrPartition, codeTopicAuthorizationFailed:
+	default:
+		t.err = errorf(codeCoordinatorLoadInProgress, "%v", err)
+	}
+	if t.known == nil {
+		t.known = map[string]offsetTopic{}
+	}
+	t.known[name] = found
+	return found
+}
+
+// streamID returns the ID of a partition that the user may read.
+func (t *offsetTopics) streamID(topic string, partition int32) (id uint64, code int16) {
+	found := t.find(topic)
+	if partition < 0 || int(partition) >= len(found.partitions) {
+		return 0, cmp.Or(found.code, codeUnknownTopicOrPartition)
+	}
+	st := found.partitions[partition]
+	if t.err = cmp.Or(t.err, t.c.ctx.Err()); t.err != nil || st.CheckAccess(broker.Read) != nil {
+		return 0, codeTopicAuthorizationFailed
+	}
+	return st.ID(), codeNone
+}
+
+// offsetCommit ignores the retention time of versions 2 to 4, which Kafka has deprecated.
+func (c *conn) offsetCommit(r *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitResponse {
+	coordinator, err := c.coordinator(r.Group)
+	topics, resp := offsetTopics{c: c, err: err}, kmsg.NewPtrOffsetCommitResponse()
+	var offsets []group.Offset
+	for _, t := range r.Topics {
+		results := make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
+		for i, p := range t.Partitions {
+			id, code := topics.streamID(t.Topic, p.Partition)
+			if code == codeNone && len(stringOf(p.Metadata)) > group.MaxMetadataBytes {
+				code = codeOffsetMetadataTooLarge
+			}
+			if results[i].Partition, results[i].ErrorCode = p.Partition, code; code == codeNone {
+				offsets = append(offsets, group.Offset{Stream: id, Topic: t.Topic, Partition: p.Partition,
+					Offset: p.Offset, Metadata: stringOf(p.Metadata)})
+			}
+		}
+		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, Partitions: results})
+	}
+	if err = topics.err; err == nil {
+		err = coordinator.Commit(c.ctx, identity(r.Group, r.MemberID, r.InstanceID, r.Generation), offsets)
+	}
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			if p := &t.Partitions[i]; p.ErrorCode == codeNone || topics.err != nil {
+				p.ErrorCode = groupCode(err)
+			}
+		}
+	}
+	return resp
+}
+
+// offsetFetch responds with the offset -1 for a partition that has no offset or does not exist.
+func (c *conn) offsetFetch(r *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
+	var offsets map[uint64]group.Offset
+	coordinator, err := c.coordinator(r.Group)
+	if err == nil {
+		offsets, err = coordinator.Offsets(c.ctx, r.Group)
+	}
+	topics, resp, asked := offsetTopics{c: c, err: err}, kmsg.NewPtrOffsetFetchResponse(), r.Topics
+	if asked == nil && r.Version >= 2 {
+		asked = topics.committedPartitions(offsets)
+	}
+	type partition struct {
+		topic  string
+		number int32
+	}
+	answered := map[partition]bool{} // repeating a partition must not multiply its metadata
+	for _, t := range asked {
+		results := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
+		for _, n := range t.Partitions {
+			p := kmsg.OffsetFetchResponseTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1, Metadata: new("")}
+			id, code := topics.streamID(t.Topic, n)
+			if o, ok := offsets[id]; ok && code == codeNone {
+				key := partition{t.Topic, n}
+				if answered[key] {
+					continue
+				}
+				answered[key], p.Offset, p.Metadata = true, o.Offset, &o.Metadata
+			} else if code != codeUnknownTopicOrPartition {
+				p.ErrorCode = code
+			}
+			results.Partitions = append(results.Partitions, p)
+		}
+		resp.Topics = append(resp.Topics, results)
+	}
+	if topics.err != nil {
+		// Version 1 has no field for the error of the group, and some clients do not read that field.
+		resp.ErrorCode = groupCode(topics.err)
+		for _, t := range resp.Topics {
+			for i := range t.Partitions {
+				t.Partitions[i].Offset, t.Partitions[i].ErrorCode = -1, resp.ErrorCode
+			}
+		}
+	}
+	return resp
+}
+
+// committedPartitions returns the partitions that have one of the offsets, and that the user may read.
+func (t *offsetTopics) committedPartitions(offsets map[uint64]group.Offset) (all []kmsg.OffsetFetchRequestTopic) {
+	names := map[string]bool{}
+	for _, o := range offsets {
+		names[o.Topic] = true
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		topic := kmsg.OffsetFetchRequestTopic{Topic: name}
+		for i, st := range t.find(name).partitions {
+			if offsets[st.ID()].Topic != name {
+				continue
+			}
+			if _, code := t.streamID(name, int32(i)); code == codeNone {
+				topic.Partitions = append(topic.Partitions, int32(i))
+			}
+		}
+		if len(topic.Partitions) > 0 {
+			all = append(all, topic)
+		}
+	}
+	return all
+}
