@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,11 +16,11 @@ type Fault int32
 
 // The faults of a Proxy.
 const (
-	None             Fault = iota
-	Outage                 // close the connection without a response
-	Throttle               // answer 503 SlowDown
-	Truncate               // break off each download in the middle
-	WrongCredentials       // change the request's signature, so that the server refuses it
+	None         Fault = iota
+	Outage             // close the connection without a response
+	Throttle           // answer 503 SlowDown
+	Truncate           // break off each download in the middle
+	LoseResponse       // complete each upload, but close the connection without a response
 )
 
 // Proxy forwards requests to a Server, or fails them. Its methods are safe for concurrent use.
@@ -29,8 +28,7 @@ type Proxy struct {
 	// URL is the endpoint to use instead of the server's.
 	URL string
 
-	fault    atomic.Int32
-	requests atomic.Int64
+	fault atomic.Int32
 }
 
 // Proxy starts a proxy on loopback, which stops when the test ends.
@@ -42,6 +40,9 @@ func (s *Server) Proxy(t testing.TB) *Proxy {
 		// The Host header stays as it is, because it is signed.
 		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", s.Address() },
 		ModifyResponse: func(r *http.Response) error {
+			if r.Request.Method == http.MethodPut && Fault(p.fault.Load()) == LoseResponse {
+				return io.ErrUnexpectedEOF
+			}
 			isDownload := r.Request.Method == http.MethodGet && r.Request.URL.RawQuery == "" && r.StatusCode < 300
 			if isDownload && Fault(p.fault.Load()) == Truncate {
 				r.Body = struct {
@@ -54,7 +55,6 @@ func (s *Server) Proxy(t testing.TB) *Proxy {
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		p.requests.Add(1)
 		switch Fault(p.fault.Load()) {
 		case Outage:
 			panic(http.ErrAbortHandler)
@@ -63,9 +63,6 @@ func (s *Server) Proxy(t testing.TB) *Proxy {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			_, _ = io.WriteString(w, "<Error><Code>SlowDown</Code><Message>Reduce your request rate.</Message></Error>")
 			return
-		case WrongCredentials:
-			signed, _, _ := strings.Cut(r.Header.Get("Authorization"), "Signature=")
-			r.Header.Set("Authorization", signed+"Signature="+strings.Repeat("0", 64))
 		}
 		forward.ServeHTTP(w, r)
 	}))
@@ -80,6 +77,3 @@ func (s *Server) Proxy(t testing.TB) *Proxy {
 
 // Set applies a fault to all further requests.
 func (p *Proxy) Set(f Fault) { p.fault.Store(int32(f)) }
-
-// Requests returns the number of requests so far, including the failed ones.
-func (p *Proxy) Requests() int64 { return p.requests.Load() }

@@ -23,12 +23,15 @@ import (
 	"github.com/leveretmq/leveret/internal/testport"
 )
 
-// The bucket that every server has, and the only credentials that it accepts.
+// The bucket that every server has, and the credentials for nodes. They allow no administration, because
+// SeaweedFS would create a missing bucket for an administrator.
 const (
 	Bucket    = "leveret"
 	AccessKey = "AKIDLEVERETTESTS7Q2M"
 	SecretKey = "only-for-tests-5f1c9be07a3d42e8"
 )
+
+const adminKey = "admin" // the access key of Server.Client
 
 const startTimeout = 2 * time.Minute // exceeded only by a stuck process
 
@@ -42,7 +45,7 @@ const Ports = 8
 // Server is a SeaweedFS process. It keeps its data and its ports across restarts. Call Stop, Restart
 // and Close from one goroutine.
 type Server struct {
-	// Client is logged in to the server.
+	// Client is logged in as the server's administrator.
 	Client *minio.Client
 
 	dir     string
@@ -86,13 +89,15 @@ func Launch(ports []string) (*Server, error) {
 
 func (s *Server) initialize() (err error) {
 	s.Client, err = minio.New(s.Address(), &minio.Options{Region: "us-east-1", MaxRetries: 1,
-		Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), BucketLookup: minio.BucketLookupPath,
+		Creds: credentials.NewStaticV4(adminKey, SecretKey, ""), BucketLookup: minio.BucketLookupPath,
 		Transport: &http.Transport{DisableCompression: true, IdleConnTimeout: time.Second}})
 	if err != nil {
 		return err
 	}
-	identities := fmt.Sprintf(`{"identities": [{"name": "tests", "actions": ["Admin"], `+
-		`"credentials": [{"accessKey": %q, "secretKey": %q}]}]}`, AccessKey, SecretKey)
+	identities := fmt.Sprintf(`{"identities": [
+		{"name": "admin", "actions": ["Admin"], "credentials": [{"accessKey": %q, "secretKey": %[3]q}]},
+		{"name": "node", "actions": ["Read", "Write", "List"], "credentials": [{"accessKey": %[2]q, "secretKey": %[3]q}]}]}`,
+		adminKey, AccessKey, SecretKey)
 	if err := os.WriteFile(filepath.Join(s.dir, "s3.json"), []byte(identities), 0o600); err != nil {
 		return err
 	}
