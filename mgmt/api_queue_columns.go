@@ -289,6 +289,7 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"open_files", func(q *queueRow) any { return q.forTypes(object{{q.node(), 0}}, quorum) }},
 	{"readers", func(q *queueRow) any { return q.readers() }},
 	{"first_offset", func(q *queueRow) any { return q.forTypes(q.Stream.Start, stream) }},
+	{"archive", func(q *queueRow) any { return q.archiveStatus() }},
 	{"committed_offset", func(q *queueRow) any { return q.forTypes(int64(q.Stream.End)-1, stream) }},
 	{"garbage_collection", func(q *queueRow) any { return q.forTypes(placeholderGC, classic, quorum) }},
 	{"reductions", func(*queueRow) any { return 0 }},

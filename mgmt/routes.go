@@ -230,6 +230,8 @@ var routes = []route{
 	{"GET", "/api/leveret/logs", (*request).logs, accessMonitor | streamed, nil},
 	{"GET", "/api/leveret/live", (*request).live, accessAnyTag | streamed, nil},
 	{"GET", "/api/leveret/backup", (*request).backup, accessAdmin | streamed, nil},
+	{"GET", "/api/leveret/archive", (*request).archiveNodes, accessMonitor, (*route).aggregate},
+	{"POST", "/api/leveret/archive/resume", (*request).resumeArchive, accessAdmin, nil},
 	{"GET", "/api/leveret/profile", (*request).profile, accessAdmin, nil},
 	{"PUT", "/api/leveret/alarms/{alarm}", (*request).raiseAlarm, accessAdmin, nil},
 	{"DELETE", "/api/leveret/alarms/{alarm}", (*request).clearAlarm, accessAdmin, nil},

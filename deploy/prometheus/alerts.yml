@@ -123,6 +123,22 @@ groups:
           summary: "Node {{ $labels.instance }} cannot write or delete the segment files of a stream"
           next_step: "Check the node's log, and the free space and permissions of its data directory."
 
+      - alert: LeveretArchiveFailing
+        expr: rabbitmq_archive_failures > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot use an object store, so local data grows or readers wait"
+          next_step: "Run `leveret doctor` for the store and the cause."
+
+      - alert: LeveretArchiveReadOnly
+        expr: rabbitmq_archive_read_only == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of node {{ $labels.instance }} is read-only after a restore, so local data grows"
+          next_step: "Once the original node or cluster is permanently stopped, run `leveret ctl resume_archive`."
+
   - name: leveret-queues
     rules:
       # Streams are exempt from the next two rules, because consuming does not remove their messages.

@@ -115,6 +115,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.node("aggregated")
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics()))
 	x.aggregatedLag()
+	x.aggregatedArchives()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Traffic()
@@ -139,6 +140,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.queueInfo()
 	x.queueHealth()
 	x.eachLag()
+	x.eachArchive()
 	x.exchanges()
 	writeEach(&x.textWriter, channelGauges, x.eachChannel())
 	writeEach(&x.textWriter, channelPublishes, x.channelPublishes())
@@ -158,6 +160,7 @@ var detailedFamilies = []struct {
 	{"queue_metrics", func(x *scrape) { x.eachQueue(slices.Concat(x.queueMetrics(), x.queueAges())) }},
 	{queueConsumerCount, func(x *scrape) { x.eachQueue(queueConsumers) }},
 	{"queue_replica_metrics", (*scrape).queueHealth},
+	{"stream_archive_metrics", (*scrape).eachArchive},
 	{"stream_consumer_metrics", (*scrape).eachLag},
 	{"queue_delivery_metrics", func(x *scrape) { x.eachQueue(queueDeliveries) }},
 	{"queue_exchange_metrics", func(x *scrape) { x.eachQueue(exchangeToQueue) }},

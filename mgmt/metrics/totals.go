@@ -42,6 +42,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.deadLetters(node)
 	x.streamErrors()
 	x.segmentWriter()
+	x.archiveNode()
 }
 
 func (x *scrape) messageSizes() {

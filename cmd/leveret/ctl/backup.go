@@ -27,6 +27,7 @@ func backupCommands() []command {
 			example: "restore /backups/leveret.backup --data-dir /var/lib/leveret",
 			minArgs: 1, maxArgs: 1, do: restore,
 		},
+		resumeArchiveCommand,
 	}
 }
 

@@ -69,6 +69,11 @@ func (r *run) confirmLosses(heading string, losses []server.QueueLoss, listErr e
 	}
 	r.printLosses("these queues lose a replica while their other replicas may be down or incomplete, so "+
 		"they may lose messages", losses, true)
+	return r.askToContinue()
+}
+
+// askToContinue returns an error if the operator is at a terminal and does not confirm.
+func (r *run) askToContinue() error {
 	if yes, _ := r.cmd.Flags().GetBool("yes"); yes || !isTerminal(r.in) || !isTerminal(r.errOut) {
 		return nil
 	}

@@ -76,8 +76,9 @@ func deleteQueue(r *run) error {
 	unused, _ := r.cmd.Flags().GetBool("if-unused")
 	r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(empty, unused))
 	where := path("queues", r.vhost, r.args[0])
-	q, err := r.object(http.MethodGet, where+"?columns=messages", nil)
+	q, err := r.object(http.MethodGet, where+"?columns=messages,archive", nil)
 	if err == nil {
+		r.warnIfArchived(r.args[0], q)
 		err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, empty, unused))
 	}
 	switch {

@@ -162,14 +162,16 @@ func deleteSuperStream(r *run) error {
 
 // confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation.
 func (r *run) confirmPartitions(partitions []Table) error {
-	queues, _ := r.list(path("queues", r.vhost) + "?columns=name,messages") // after an error the counts are unknown
-	counts := map[string]any{}
+	queues, _ := r.list(path("queues", r.vhost) + "?columns=name,messages,archive") // after an error they are unknown
+	byName := map[string]Table{}
 	for _, q := range queues {
-		counts[q.text("name")] = q.get("messages")
+		byName[q.text("name")] = q
 	}
 	var losses []server.QueueLoss
 	for _, p := range partitions {
-		messages, err := strconv.Atoi(fmt.Sprint(counts[p.text("name")]))
+		q := byName[p.text("name")]
+		r.warnIfArchived(p.text("name"), q)
+		messages, err := strconv.Atoi(fmt.Sprint(q.get("messages")))
 		if err != nil {
 			messages = -1
 		}

@@ -1,6 +1,6 @@
 // Bulk actions on the selected queues.
 import { apiPath, get, request } from './api.js'
-import { countMessages } from './destructive.js'
+import { archiveNote, countMessages } from './destructive.js'
 import { showDialog } from './dialog.js'
 import { h, setChildren } from './dom.js'
 import { formatCount, pluralize } from './format.js'
@@ -39,10 +39,9 @@ export function bulkActions(selected, filter, rows, redraw) {
 	}
 	/** @param {'Purge' | 'Delete'} verb */
 	async function confirmDestructive(verb) {
-		const all = /** @type {any[]} */ (await get('queues?columns=vhost,name,state,messages,messages_delayed'))
-		const { messages: n, unknownNote } = countMessages(
-			all.filter(q => selected.has(JSON.stringify([q.vhost, q.name]))),
-		)
+		const all = /** @type {any[]} */ (await get('queues?columns=vhost,name,state,messages,messages_delayed,archive'))
+		const targets = all.filter(q => selected.has(JSON.stringify([q.vhost, q.name])))
+		const { messages: n, unknownNote } = countMessages(targets)
 		const queues = pluralize(selected.size, 'queue')
 		const messageCount = pluralize(n, 'message')
 		await showDialog({
@@ -61,6 +60,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 					'p',
 					n ? `${messageCount} will be deleted.` : unknownNote ? '' : 'The queues are empty.',
 					unknownNote,
+					verb === 'Delete' && archiveNote(targets),
 				),
 				h(
 					'ul.preview',

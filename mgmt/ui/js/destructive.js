@@ -2,7 +2,7 @@
 import { ApiError, apiPath, get, request } from './api.js'
 import { showDialog } from './dialog.js'
 import { h } from './dom.js'
-import { formatList, pluralize } from './format.js'
+import { formatList, formatSize, pluralize } from './format.js'
 import { notify } from './notifications.js'
 import { downReason, isDown } from './status.js'
 
@@ -24,6 +24,16 @@ export function countMessages(queues) {
 		messages: queues.reduce((sum, q) => sum + (q.messages ?? 0) + (q.messages_delayed ?? 0), 0),
 		unknownNote: downCount ? ` The message count of ${pluralize(downCount, 'unavailable queue')} is unknown.` : '',
 	}
+}
+
+/**
+ * Returns a note on the objects that are deleted with the queues, or "".
+ * @param {Record<string, any>[]} queues
+ */
+export function archiveNote(queues) {
+	const bytes = queues.reduce((sum, q) => sum + (q.archive?.bytes ?? 0), 0)
+	if (!bytes) return ''
+	return ` Archived messages (${formatSize(bytes)}) will be deleted from the object store. Exported files stay.`
 }
 
 /**
@@ -88,7 +98,7 @@ export async function confirmDeleteQueue(vhost, queue) {
 		body: h(
 			'p',
 			[
-				n ? `${pluralize(n, 'message')} will be deleted.` : 'The queue is empty.',
+				n ? `${pluralize(n, 'message')} will be deleted.${archiveNote([q])}` : 'The queue is empty.',
 				consumerNames.length &&
 					`${pluralize(consumerNames.length, 'consumer')} will be cancelled: ${formatList(consumerNames)}.`,
 				bindingCount && `${pluralize(bindingCount, 'binding')} will be removed.`,

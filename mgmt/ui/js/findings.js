@@ -52,7 +52,7 @@ const findingKey = (/** @type {Finding} */ f) =>
 		f.severity,
 		...(f.queues > 1
 			? ['many']
-			: [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.evidence.alarm ?? f.evidence.port]),
+			: [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.evidence.alarm ?? f.evidence.port ?? f.evidence.store]),
 	].join('\n')
 const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getItem(storageKey) ?? '[]')))
 
@@ -63,6 +63,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
 function actionUrl(f) {
 	if (f.code === 'missing_protection') return link('policies')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
+	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

@@ -51,6 +51,19 @@ const describeOnline = e =>
 	(e.offline?.length ? ` Down: ${formatList(e.offline)}.` : '') +
 	(e.syncing?.length ? ` Synchronizing: ${formatList(e.syncing)}.` : '')
 
+/**
+ * Returns the texts for a finding about the archive. The server's text names the store, the stream and the error.
+ * @param {string} title
+ * @returns {FindingText}
+ */
+const archiveText = title => ({
+	title,
+	headline: `${title}.`,
+	advice: 'Run leveret doctor for the fix.',
+	action: 'View node',
+	describe: () => null,
+})
+
 /** @type {Record<string, FindingText>} */
 export const findingTexts = {
 	alarm: {
@@ -228,6 +241,16 @@ export const findingTexts = {
 		action: 'View nodes',
 		describe: () => null, // the server's text names the address
 	},
+	archive_access_denied: archiveText('Archive access denied'),
+	archive_bucket_not_found: archiveText('Archive bucket missing'),
+	archive_throttled: archiveText('Archive throttled'),
+	archive_unreachable: archiveText('Archive unreachable'),
+	archive_object_corrupt: archiveText('Archive object corrupt'),
+	archive_object_not_found: archiveText('Archive object missing'),
+	archive_not_configured: archiveText('Unknown object store'),
+	archive_failed: archiveText('Archive error'),
+	archive_backlog: archiveText('Archive backlog'),
+	archive_read_only: archiveText('Archive read-only'),
 	certificate: {
 		title: 'Certificate expiry',
 		headline: 'A TLS certificate expires soon.',

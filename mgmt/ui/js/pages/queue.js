@@ -20,6 +20,7 @@ import { describeReplicas, isDegraded } from '../replicas.js'
 import { hasPermission, isAdmin } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
+import { streamArchive } from '../stream-archive.js'
 import { streamClients } from '../stream-clients.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
@@ -190,6 +191,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			render: s => messageBrowser(vhost, name, isStream ? 'stream' : 'ready', s),
 		},
 		isStream && { name: 'clients', label: 'Clients and offsets', render: s => streamClients(vhost, name, s) },
+		q.archive && { name: 'archive', label: 'Archive', render: s => streamArchive(vhost, name, q, s) },
 		mayRead &&
 			!isStream && {
 				name: 'unacked',

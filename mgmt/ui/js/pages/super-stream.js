@@ -1,6 +1,6 @@
 // The page of one super stream: its partitions with their leaders, replicas and consumer lag.
 import { apiPath, get, request } from '../api.js'
-import { countMessages } from '../destructive.js'
+import { archiveNote, countMessages } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { h, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
 import { formatCount, formatList, formatRate, pluralize } from '../format.js'
@@ -23,7 +23,7 @@ import { partitionStatus } from './super-streams.js'
  */
 
 const queueColumns =
-	'name,state,messages,consumers,message_stats.publish_details.rate,message_stats.deliver_get_details.rate'
+	'name,state,messages,consumers,archive,message_stats.publish_details.rate,message_stats.deliver_get_details.rate'
 
 /**
  * @param {string} vhost
@@ -75,6 +75,7 @@ async function confirmDelete(vhost, name, signal) {
 				'p',
 				h('b', `${pluralize(messages, 'message')} and all stored offsets will be deleted permanently.`),
 				unknownNote,
+				archiveNote(streams),
 			),
 			h(
 				'p',

@@ -1,7 +1,7 @@
 // The virtual host list and the page of one virtual host.
 import { adminLayout, pageHeader, staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
-import { countMessages } from '../destructive.js'
+import { archiveNote, countMessages } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { h } from '../dom.js'
 import { formatCount, pluralize } from '../format.js'
@@ -105,7 +105,7 @@ async function vhostPage(body, name, signal) {
 	const isProtected = v[protectionField] === true || v.metadata?.[protectionField] === true
 	const remove = async () => {
 		const [queues, connections] = await Promise.all([
-			get(apiPath`queues/${name}` + '?columns=state,messages,messages_delayed'),
+			get(apiPath`queues/${name}` + '?columns=state,messages,messages_delayed,archive'),
 			get(apiPath`vhosts/${name}/connections` + '?columns=name'),
 		])
 		const { messages: n, unknownNote } = countMessages(queues)
@@ -117,7 +117,7 @@ async function vhostPage(body, name, signal) {
 			body: h(
 				'p',
 				`This deletes ${pluralize(queues.length, 'queue')} with ${pluralize(n, 'message')}, and all ` +
-					`exchanges, policies and permissions in the virtual host.${unknownNote} ` +
+					`exchanges, policies and permissions in the virtual host.${unknownNote}${archiveNote(queues)} ` +
 					(connections.length
 						? `${pluralize(connections.length, 'connection')} will be closed.`
 						: 'It has no open connections.'),

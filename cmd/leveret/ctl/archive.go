@@ -1,0 +1,62 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/spf13/pflag"
+)
+
+var resumeArchiveCommand = command{
+	use:   "resume_archive",
+	short: "Let the archive upload, export and delete again after a restore from a backup",
+	long: "After a restore, the archive is read-only, because the node or cluster from which the backup was taken " +
+		"may still use the same objects. Run this command only if that original never runs again: the archive " +
+		"then deletes the objects that the original has uploaded since the backup, with their messages. On a " +
+		"terminal the command asks for confirmation, unless you pass --yes.",
+	example: "resume_archive --yes",
+	do:      resumeArchive,
+	flags:   func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+}
+
+func resumeArchive(r *run) error {
+	r.banner("Resuming the archive on node %s ...", r.nodeName())
+	nodes, err := r.list("leveret/archive")
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, "the node runs a version without an archive; finish the rolling upgrade first")
+	} else if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(nodes, func(n Table) bool { return n.get("read_only") == true }) {
+		r.printResult("The archive is not read-only; nothing was changed")
+		return nil
+	}
+	fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that the original node or cluster "+
+		"has uploaded since the backup. The original must never run again.")
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	if _, err := r.api.call(http.MethodPost, "leveret/archive/resume", nil); err != nil {
+		return err
+	}
+	r.printResult("The archive has resumed")
+	return nil
+}
+
+// warnIfArchived says that deleting a queue also deletes its objects. q is the queue as the API returns it.
+func (r *run) warnIfArchived(name string, q Table) {
+	archive, _ := q.get("archive").(Table)
+	if objects := archive.get("objects"); objects != nil && fmt.Sprint(objects) != "0" {
+		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes its archived messages from the object store "+
+			"(objects: %v, bytes: %v). Exported files stay.\n", name, objects, archive.get("bytes"))
+	}
+}
+
+// warnAboutArchives calls warnIfArchived for all queues of a virtual host.
+func (r *run) warnAboutArchives(vhost string) {
+	queues, _ := r.list(path("queues", vhost) + "?columns=name,archive") // the deletion reports any error
+	for _, q := range queues {
+		r.warnIfArchived(q.text("name"), q)
+	}
+}

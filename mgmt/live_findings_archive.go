@@ -1,0 +1,119 @@
+package mgmt
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/leveretmq/leveret/archive"
+)
+
+// archiveProblems gives the code of the finding and the next step for each cause of a failure. In the
+// fix, %[1]s stands for the prefix of the store's configuration keys.
+var archiveProblems = map[archive.Cause]struct{ code, fix string }{
+	archive.Denied: {"archive_access_denied",
+		"correct the credentials in %[1]s.*, or allow them to list the bucket and to get, put and delete its objects"},
+	archive.NoBucket: {"archive_bucket_not_found",
+		"create the bucket, or correct %[1]s.bucket and %[1]s.region and restart the node"},
+	archive.Throttled: {"archive_throttled",
+		"the node retries with a backoff; if this lasts, raise the request limit of the store at %[1]s.endpoint"},
+	archive.Unreachable: {"archive_unreachable",
+		"check the store, the network and %[1]s.endpoint; the node retries by itself"},
+	archive.Corrupt: {"archive_object_corrupt",
+		"restore the object from a backup or an earlier version in %[1]s.bucket; readers wait at its messages until then"},
+	archive.NotFound: {"archive_object_not_found",
+		"check %[1]s.bucket and %[1]s.prefix, or restore the object; readers wait at its messages until then"},
+	archive.NotConfigured: {"archive_not_configured",
+		"add %[1]s.* to the node's configuration and restart the node, or correct the name in the policy"},
+	archive.Other: {"archive_failed", "check the node's log and the log of the store at %[1]s.endpoint"},
+}
+
+// archiveFindings returns the problems of this node's archive. They name streams of all virtual hosts,
+// so only users with the tag monitoring see them.
+func archiveFindings(node string, stats archive.Stats, streams []archive.StreamStatus) (all []finding) {
+	all = archiveFailureFindings(node, stats, streams)
+	if f, found := archiveBacklogFinding(node, streams); found {
+		all = append(all, f)
+	}
+	if stats.ReadOnly && (len(stats.Stores) > 0 || len(streams) > 0) {
+		f := nodeFinding("archive_read_only", "node "+node+": the archive is read-only after a restore from a "+
+			"backup, so no messages are archived or exported, and the local disk keeps them",
+			"make sure that the node or cluster from which the backup was taken never runs again, then run "+
+				"`leveret ctl resume_archive`", object{})
+		f.severity = severityWarn
+		all = append(all, f)
+	}
+	for i := range all {
+		all[i].access = accessMonitor
+	}
+	return all
+}
+
+// archiveFailureFindings returns one finding for each store and cause, because a failing store affects
+// all its streams.
+func archiveFailureFindings(node string, stats archive.Stats, streams []archive.StreamStatus) (all []finding) {
+	add := func(failure *archive.Failure, subject string) {
+		problem, known := archiveProblems[failure.Cause]
+		if !known { // the store of a program that embeds the node can return any cause
+			problem = archiveProblems[archive.Other]
+		}
+		key := findingKey{code: problem.code, key: failure.Store}
+		i := slices.IndexFunc(all, func(f finding) bool { return f.findingKey == key })
+		if i < 0 {
+			f := nodeFinding(problem.code, fmt.Sprintf("node %s: the %s%s failed in the object store %q: %s", node,
+				failure.Operation, subject, failure.Store, failure.Error), fmt.Sprintf(problem.fix, "archive."+failure.Store),
+				object{{"store", failure.Store}, {"cause", string(failure.Cause)}})
+			f.findingKey, f.since, f.severity = key, failure.Since, severityWarn
+			i, all = len(all), append(all, f)
+		}
+		if all[i].since = earlier(all[i].since, failure.Since); failure.Operation == archive.OpRead {
+			all[i].severity = severityBad // a consumer is waiting
+		}
+	}
+	for _, s := range streams {
+		for i := range s.Failures {
+			add(&s.Failures[i], fmt.Sprintf(" of stream %q in virtual host %q", s.Name, s.VHost))
+		}
+	}
+	for _, s := range stats.Stores {
+		if s.Failure != nil { // also the requests for deleted streams, and the reads of followers
+			add(s.Failure, "")
+		}
+	}
+	return all
+}
+
+// archiveBacklogFinding reports the messages that local retention cannot delete.
+func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f finding, found bool) {
+	var count, total, most uint64
+	var largest *archive.StreamStatus
+	for i := range streams {
+		if n := overdueMessages(&streams[i]); n > 0 {
+			if count, total = count+1, total+n; n > most {
+				largest, most = &streams[i], n
+			}
+		}
+	}
+	if largest == nil {
+		return f, false
+	}
+	text := fmt.Sprintf("node %s: %d messages of stream %q in virtual host %q", node, most, largest.Name, largest.VHost)
+	if count > 1 {
+		text += fmt.Sprintf(", and %d of other streams,", total-most)
+	}
+	f = nodeFinding("archive_backlog", text+" are waiting for the archive or the export, so local retention cannot delete them",
+		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space meanwhile",
+		object{{"streams", count}, {"count", total}})
+	f.severity = severityWarn
+	return f, true
+}
+
+// overdueMessages returns the backlog of a stream, unless it is only waiting for its next upload.
+func overdueMessages(s *archive.StreamStatus) uint64 {
+	isBlocked := s.ReadOnly || slices.ContainsFunc(s.Failures, func(f archive.Failure) bool {
+		return f.Operation == archive.OpUpload || f.Operation == archive.OpExport
+	})
+	if !isBlocked {
+		return 0
+	}
+	return max(s.ArchiveBacklog, s.ExportBacklog)
+}

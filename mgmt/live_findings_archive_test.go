@@ -1,0 +1,64 @@
+package mgmt
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/archive"
+)
+
+func TestArchiveFindings(t *testing.T) {
+	failure := func(op archive.Operation, store string, cause archive.Cause, second int64) []archive.Failure {
+		return []archive.Failure{{Operation: op, Store: store, Cause: cause, Error: "it failed", Since: time.Unix(second, 0)}}
+	}
+	streams := []archive.StreamStatus{
+		{VHost: "/", Name: "healthy", ArchiveBacklog: 900},
+		{VHost: "/", Name: "a", ArchiveBacklog: 5, Failures: failure(archive.OpUpload, "cold", archive.Throttled, 2)},
+		{VHost: "/", Name: "b", ExportBacklog: 7, Failures: failure(archive.OpExport, "cold", archive.Throttled, 1)},
+		{VHost: "/", Name: "c", ArchiveBacklog: 9, Failures: failure(archive.OpRead, "cold", archive.Corrupt, 3)},
+	}
+	stats := archive.Stats{ReadOnly: true, Stores: []archive.StoreStats{
+		{Name: "cold", Failure: &streams[1].Failures[0]}, {Name: "own", Failure: &failure(archive.OpSweep, "own", "new", 4)[0]}}}
+	var got []string
+	all := archiveFindings("n", stats, streams)
+	for _, f := range all {
+		text, _, _ := strings.Cut(f.text, ", so ")
+		if got = append(got, f.severity+" "+f.code+" "+text); f.access != accessMonitor || strings.Contains(f.fix, "%") {
+			t.Errorf("%s has the access %v and the fix %q", f.code, f.access, f.fix)
+		}
+	}
+	want := []string{
+		`warn archive_throttled node n: the upload of stream "a" in virtual host "/" failed in the object store "cold": it failed`,
+		`bad archive_object_corrupt node n: the read of stream "c" in virtual host "/" failed in the object store "cold": it failed`,
+		`warn archive_failed node n: the sweep failed in the object store "own": it failed`,
+		`warn archive_backlog node n: 7 messages of stream "b" in virtual host "/", and 5 of other streams, are waiting for the archive or the export`,
+		`warn archive_read_only node n: the archive is read-only after a restore from a backup`,
+	}
+	if !slices.Equal(got, want) || all[0].since.Unix() != 1 {
+		t.Errorf("got\n%s\nsince %v", strings.Join(got, "\n"), all[0].since)
+	}
+	if all := archiveFindings("n", archive.Stats{ReadOnly: true}, nil); all != nil {
+		t.Errorf("a restored node without an archive has the findings %v", all)
+	}
+}
+
+func TestArchiveFindingsAreDocumentedAndShown(t *testing.T) {
+	codes := []string{"archive_backlog", "archive_read_only"}
+	for _, problem := range archiveProblems {
+		codes = append(codes, problem.code)
+	}
+	for _, file := range []string{"../docs/archive.md", "ui/js/status.js"} {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, code := range codes {
+			if !strings.Contains(string(text), code) {
+				t.Errorf("%s does not have %s", file, code)
+			}
+		}
+	}
+}
