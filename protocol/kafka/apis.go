@@ -152,7 +152,14 @@ func (c *conn) handleRequest(request []byte) error {
 	c.caughtUp = false
 	c.srv.counters.CountRequest(h.key.Name())
 	a, ok := apis[h.key]
-	if !ok || h.version < a.min || h.version > a.max {
+	supported := ok && h.version >= a.min && h.version <= a.max
+	if supported && h.key == kmsg.Produce {
+		return c.produce(h, body)
+	}
+	if err := c.awaitProduced(0); err != nil {
+		return err
+	}
+	if !supported {
 		return c.refuseUnsupported(h)
 	}
 	share, err := c.reserveDecoding(len(body))
@@ -180,9 +187,13 @@ func (c *conn) handleRequest(request []byte) error {
 
 // respond sends a response, which the reader's next flush writes.
 func (c *conn) respond(h header, resp kmsg.Response) {
-	c.srv.countErrors(h.key, reflect.ValueOf(resp))
 	s := c.out.Lock()
-	s.Extend(appendResponse(s.Bytes(), h, resp))
+	if fetched, ok := resp.(*fetchResponse); ok { // fetch has counted its errors
+		fetched.writeTo(s, h)
+	} else {
+		c.srv.countErrors(h.key, reflect.ValueOf(resp))
+		s.Extend(appendResponse(s.Bytes(), h, resp))
+	}
 	c.out.UnlockBuffered()
 }
 

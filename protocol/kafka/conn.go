@@ -44,7 +44,12 @@ type conn struct {
 	caughtUp bool   // the current request has waited for the cluster's metadata
 	warned   bool   // see warnOnce
 
+	partitions  partitionCache
+	rotateFetch bool // the last Fetch has had to leave out partitions
+	pipeline    pipeline
+
 	// The reader's own fields.
+	refusals refusals
 	requests requestReader
 	handlers sync.WaitGroup // the goroutines of await
 	open     bool           // the reader has seen the login succeed
@@ -68,6 +73,7 @@ const maxClientText = 255
 func newConn(s *Server, base *frontend.Conn) *conn {
 	c := &conn{srv: s, base: base, in: base.Socket(), out: base.Writer(),
 		log: s.opt.Logger.With("domain", "connection", "connection", base.Name())}
+	c.pipeline.answered = make(chan struct{}, 1)
 	c.requests.budget = &s.opt.Broker.MemoryBudgets().PartialBodies
 	return c
 }
@@ -101,6 +107,7 @@ func (c *conn) Serve() {
 // release frees what the connection has in the broker.
 func (c *conn) release() {
 	c.base.MarkClosed()
+	c.partitions.close()
 	c.releaseBuffer()
 	if c.session != nil {
 		c.session.Close()
@@ -145,7 +152,7 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 	for _, t := range [...]time.Time{c.deadline, c.expires, idleDue, unreadDue, requestDue} {
 		next = frontend.Earlier(next, t)
 	}
-	return next, cmp.Or(idleErr, unreadErr, requestErr)
+	return next, cmp.Or(c.pipeline.failed(), idleErr, unreadErr, requestErr)
 }
 
 // isDue reports whether t has come. The zero time means never.

@@ -64,6 +64,14 @@ func isClosed(ch <-chan struct{}) bool {
 	}
 }
 
+// signal sends a value to a channel of capacity 1, unless one is waiting there.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
 // await runs a blocking function on another goroutine, and stalls until it has returned. After an
 // error, f may still be running, so the caller must not use what f uses.
 func (c *conn) await(f func()) error {

@@ -29,7 +29,7 @@ func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error
 	if ok {
 		return t, c.checkTopicAccess(t, access)
 	}
-	if !c.hasAnyAccess(name) && !c.hasAnyAccess(name+"-0") {
+	if !c.mayKnowTopic(name) {
 		return t, c.errForbidden(name)
 	}
 	if !c.caughtUp {
@@ -59,6 +59,11 @@ func (c *conn) checkTopicAccess(t broker.Topic, access broker.Access) error {
 		return c.errForbidden(t.Name)
 	}
 	return nil
+}
+
+// mayKnowTopic reports whether the user has a permission on the first stream that a topic would have.
+func (c *conn) mayKnowTopic(name string) bool {
+	return c.hasAnyAccess(name) || c.hasAnyAccess(name+"-0")
 }
 
 func (c *conn) hasAnyAccess(queue string) bool {

@@ -1,0 +1,271 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/recordset"
+	"github.com/leveretmq/leveret/stream"
+)
+
+func init() { register(4, 11, (*conn).fetch) }
+
+const (
+	// maxFetchBytes limits the records of a response, apart from a larger first batch. tightFetchBytes
+	// replaces it while the node's budget for unread output is exhausted.
+	maxFetchBytes   = 8 << 20
+	tightFetchBytes = 64 << 10
+	// maxFetchMinBytes limits min_bytes, and with it the memory that a waiting request holds.
+	maxFetchMinBytes = 1 << 20
+	maxFetchWait     = time.Minute
+	// scanTimeout is how long one pass over the partitions waits for the archive. A download continues
+	// afterwards, and a later pass gets its result.
+	scanTimeout = 20 * time.Millisecond
+)
+
+// pageBuffers holds the *[]byte into which pages are read.
+var pageBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// fetchedPartition is the state of one partition of a Fetch request.
+type fetchedPartition struct {
+	*partition // nil if it could not be opened
+	index      int32
+	code       int16
+	offset     int64           // where the next read starts
+	limit      int             // how many more bytes it may get
+	full       bool            // more messages are available than the response can take
+	changed    <-chan struct{} // see stream.Store.Changed; nil unless the last read has reached the end
+	start, end int64           // the bounds that the response reports
+	pieces     []piece
+	size       int
+	records    uint64
+}
+
+// fetcher is the state of one Fetch request.
+type fetcher struct {
+	c *conn
+	*fetchResponse
+	size, limit int
+	ready       bool // a partition has an error or is full, so the response must not wait
+	slow        bool // the last pass has left a read unfinished
+}
+
+// fetch waits until the partitions have enough messages. There are no transactions, so both isolation
+// levels get the same result.
+func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
+	f := fetcher{c: c, fetchResponse: &fetchResponse{request: r}, limit: min(int(r.MaxBytes), maxFetchBytes)}
+	if r.SessionID != 0 { // the server never creates a session
+		f.ErrorCode, r.Topics = codeFetchSessionIDNotFound, nil
+		c.srv.countError(kmsg.Fetch, f.ErrorCode)
+		return f.fetchResponse
+	}
+	if c.srv.opt.Broker.MemoryBudgets().Output.Exhausted() {
+		f.limit = min(f.limit, tightFetchBytes)
+	}
+	c.partitions.begin()
+	f.open()
+	deadline := c.partitions.now.Add(min(time.Duration(r.MaxWaitMillis)*time.Millisecond, maxFetchWait))
+	enough := min(int(r.MinBytes), maxFetchMinBytes)
+	for len(f.partitions) > 0 {
+		f.scan()
+		if f.ready || f.size >= enough || c.ctx.Err() != nil || !time.Now().Before(deadline) ||
+			!f.slow && !f.wait(deadline) {
+			break
+		}
+	}
+	f.count()
+	return f.fetchResponse
+}
+
+// open finds the partitions of the request.
+func (f *fetcher) open() {
+	n := 0
+	for _, t := range f.request.Topics {
+		n += len(t.Partitions)
+	}
+	f.partitions = make([]fetchedPartition, 0, n)
+	for _, t := range f.request.Topics {
+		for _, asked := range t.Partitions {
+			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset, limit: int(asked.PartitionMaxBytes)}
+			err := errPartitionLimit
+			if len(f.partitions) < maxDataPartitions {
+				p.partition, err = f.c.openPartition(t.Topic, asked.Partition, broker.Read)
+			}
+			if err != nil {
+				f.fail(&p, err)
+			}
+			f.partitions = append(f.partitions, p)
+		}
+	}
+}
+
+// fail ends the reading of a partition. If it has records already, the client gets those, and meets the
+// error with its next request.
+func (f *fetcher) fail(p *fetchedPartition, err error) {
+	if f.ready, p.full = true, true; p.size > 0 && codeOf(err) != codeTopicAuthorizationFailed {
+		return
+	}
+	p.code, p.start, p.end, p.pieces, p.size, p.records = codeOf(err), -1, -1, nil, 0, 0
+	if p.code == codeKafkaStorageError && f.request.Version < 6 { // such a client does not know that code
+		p.code = codeNotLeaderOrFollower
+	}
+}
+
+// scan reads what the partitions have now.
+func (f *fetcher) scan() {
+	f.checkOffsets()
+	ctx, cancel := context.WithTimeout(f.c.ctx, scanTimeout)
+	defer cancel()
+	buf := pageBuffers.Get().(*[]byte)
+	defer pageBuffers.Put(buf)
+	first := 0
+	if f.c.rotateFetch { // otherwise the last partitions might never get their turn
+		first = rand.IntN(len(f.partitions))
+	}
+	f.slow, f.c.rotateFetch = false, false
+	for i := range f.partitions {
+		if p := &f.partitions[(first+i)%len(f.partitions)]; !p.full && !p.isWaiting() {
+			if err := f.read(ctx, p, buf); err != nil {
+				f.fail(p, err)
+			}
+		}
+	}
+}
+
+// isWaiting reports whether the partition has not changed since a read reached its end.
+func (p *fetchedPartition) isWaiting() bool { return p.changed != nil && !isClosed(p.changed) }
+
+// checkOffsets fails the partitions that may no longer be read, and those whose offset is out of range.
+// Clients reset their position after that error, so the leader confirms it first.
+func (f *fetcher) checkOffsets() {
+	var doubts map[*fetchedPartition]*query
+	for i := range f.partitions {
+		p := &f.partitions[i]
+		if p.code != codeNone {
+			continue
+		}
+		if err := p.stream.CheckAccess(broker.Read); err != nil {
+			f.fail(p, err)
+		} else if isClosed(p.stream.Deleted()) {
+			f.fail(p, stream.ErrDeleted)
+		} else if p.ended.Load() {
+			f.fail(p, stream.ErrUnavailable)
+		}
+		if p.full || p.isWaiting() {
+			continue
+		}
+		if p.readBounds(); p.offset < p.start || p.offset > p.end {
+			if doubts == nil {
+				doubts = map[*fetchedPartition]*query{}
+			}
+			doubts[p] = p.ask(stream.QueryBounds)
+		}
+	}
+	if doubts == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(f.c.ctx, leaderTimeout)
+	defer cancel()
+	for p, q := range doubts {
+		if a, err := q.wait(ctx); err != nil {
+			f.fail(p, err)
+		} else if p.offset < int64(a.Start) || p.offset > int64(a.End) {
+			f.fail(p, stream.ErrOutOfRange)
+		} else {
+			p.start, p.end = int64(a.Start), int64(a.End)
+		}
+	}
+}
+
+func (p *fetchedPartition) readBounds() {
+	status := p.leader.Store().Status()
+	p.start, p.end = int64(status.Start), int64(max(status.Committed, status.Start))
+}
+
+// read adds pages of a partition to the response, until it reaches the end or a limit.
+func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (err error) {
+	store := p.leader.Store()
+	for last := 0; ; {
+		if p.changed, err = store.Changed(uint64(p.offset)); p.changed != nil || err != nil {
+			return err
+		}
+		// A page is read whole. If it is unlikely to fit, the next request would have to read it again.
+		limit := min(p.limit, f.limit-f.size)
+		if f.size > 0 && limit <= last {
+			f.markFull(p)
+			return nil
+		}
+		page, err := store.Next(ctx, uint64(p.offset), buf)
+		switch {
+		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
+			f.slow, f.c.rotateFetch = true, true
+			return nil
+		case err != nil:
+			return f.c.readError(p.partition, err)
+		case int64(page.Offset) > p.offset && int64(store.Status().Start) > p.offset:
+			f.slow = true // retention has overtaken the consumer, which the next pass confirms
+			return nil
+		case int64(page.Offset) > p.offset:
+			return f.c.readError(p.partition, fmt.Errorf("offset %d is missing", p.offset))
+		}
+		p.end = max(p.end, int64(page.End))
+		space := f.reserve(&f.c.srv.buffers, min(len(page.Data), max(limit, 0)))
+		data, next := recordset.Append(space, page, uint64(p.offset), limit)
+		if len(data) > limit && f.size > 0 { // only the first batch of a response may exceed the limits
+			f.c.rotateFetch = true
+			f.markFull(p)
+			return nil
+		}
+		p.pieces = append(p.pieces, f.keep(space, data))
+		p.records, p.offset = p.records+next-uint64(p.offset), int64(next)
+		last, p.size, p.limit, f.size = len(data), p.size+len(data), p.limit-len(data), f.size+len(data)
+		if next < page.End {
+			f.markFull(p)
+			return nil
+		}
+	}
+}
+
+// markFull records that a partition has messages that do not fit.
+func (f *fetcher) markFull(p *fetchedPartition) {
+	p.full, f.ready = true, true
+	f.c.rotateFetch = f.c.rotateFetch || f.limit-f.size < p.limit
+}
+
+// wait returns true when a partition may have changed, and false at the deadline.
+func (f *fetcher) wait(deadline time.Time) bool {
+	ctx, cancel := context.WithDeadline(f.c.ctx, deadline)
+	defer cancel()
+	cases := make([]reflect.SelectCase, 0, 2+len(f.partitions))
+	add := func(ch <-chan struct{}) {
+		cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(ch)})
+	}
+	add(ctx.Done())
+	add(f.c.partitions.ended)
+	for i := range f.partitions {
+		add(f.partitions[i].changed)
+	}
+	chosen, _, _ := reflect.Select(cases)
+	return chosen > 0
+}
+
+// count adds the response to the statistics of the node and of its streams.
+func (f *fetcher) count() {
+	var delivered uint64
+	for i := range f.partitions {
+		p := &f.partitions[i]
+		if f.c.srv.countError(kmsg.Fetch, p.code); p.records > 0 {
+			p.usage.Delivered.Add(p.records)
+			delivered += p.records
+		}
+	}
+	f.c.srv.counters.Delivered.Add(delivered)
+}

@@ -1,0 +1,98 @@
+package kafka
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/recordset"
+	"github.com/leveretmq/leveret/stream"
+)
+
+func init() { register(1, 5, (*conn).listOffsets) }
+
+// The timestamps with which a client asks for the bounds of a partition.
+const (
+	latestTimestamp   = -1
+	earliestTimestamp = -2
+)
+
+// searchTimeout limits a ListOffsets request. It is below the request timeouts of most clients.
+const searchTimeout = 25 * time.Second
+
+func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse {
+	type lookup struct {
+		partition *partition
+		query     *query
+		timestamp int64
+		result    *kmsg.ListOffsetsResponseTopicPartition
+	}
+	var lookups []lookup
+	c.partitions.begin()
+	resp := &kmsg.ListOffsetsResponse{Topics: make([]kmsg.ListOffsetsResponseTopic, len(r.Topics))}
+	for i, t := range r.Topics {
+		results := make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
+		resp.Topics[i].Topic, resp.Topics[i].Partitions = t.Topic, results
+		for j, asked := range t.Partitions {
+			p, err := c.openPartition(t.Topic, asked.Partition, broker.Read)
+			if codeOf(err) == codeTopicAuthorizationFailed { // as in Kafka, a producer may ask too
+				p, err = c.openPartition(t.Topic, asked.Partition, broker.Write)
+			}
+			switch {
+			case err != nil:
+			case asked.Timestamp < earliestTimestamp:
+				err = errorf(codeUnsupportedVersion, "the timestamp belongs to a later version of ListOffsets")
+			case len(lookups) == maxDataPartitions:
+				err = errPartitionLimit
+			default:
+				lookups = append(lookups, lookup{p, p.ask(stream.QueryTimestampLead), asked.Timestamp, &results[j]})
+			}
+			results[j] = kmsg.ListOffsetsResponseTopicPartition{Partition: asked.Partition, ErrorCode: codeOf(err),
+				Timestamp: -1, Offset: -1, LeaderEpoch: -1}
+		}
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, searchTimeout)
+	defer cancel()
+	for _, l := range lookups {
+		a, err := l.query.wait(ctx)
+		switch {
+		case err != nil:
+		case l.timestamp == latestTimestamp:
+			l.result.Offset = int64(a.End)
+		case l.timestamp == earliestTimestamp:
+			l.result.Offset = int64(a.Start)
+		default:
+			if l.result.Offset, l.result.Timestamp, err = findTime(ctx, l.partition.leader.Store(), a, l.timestamp); err != nil {
+				err = c.readError(l.partition, err)
+			}
+		}
+		l.result.ErrorCode = codeOf(err)
+	}
+	return resp
+}
+
+// findTime returns the first record whose timestamp is at least ms, or -1 for both results. a is the
+// answer to stream.QueryTimestampLead.
+func findTime(ctx context.Context, store *stream.Store, a stream.Answer, ms int64) (offset, timestamp int64, err error) {
+	next, err := store.OffsetAtTime(ctx, ms-int64(min(a.Value, math.MaxInt64)))
+	buf := pageBuffers.Get().(*[]byte)
+	defer pageBuffers.Put(buf)
+	for err == nil {
+		// Retention can advance during the search, and a page can begin before the start offset.
+		if next = max(next, store.Status().Start); next >= a.End {
+			break
+		}
+		var page stream.Page
+		if page, err = store.Next(ctx, next, buf); err != nil {
+			break
+		}
+		if at, timestamp, found := recordset.FindTime(page, next, ms); found {
+			return int64(at), timestamp, nil
+		}
+		next, err = page.End, ctx.Err()
+	}
+	return -1, -1, err
+}

@@ -1,0 +1,331 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+func init() {
+	// librdkafka compresses only if version 0 is advertised. The reader calls produce itself.
+	apis[kmsg.Produce] = api{min: 0, max: 8}
+	register(0, 1, (*conn).initProducerID)
+}
+
+const (
+	// maxUnansweredBytes is the size of a connection's unanswered Produce requests at which it stops
+	// reading. partitionOverhead is added for each request and each of its partitions.
+	maxUnansweredBytes = 8 << 20
+	partitionOverhead  = 512
+)
+
+// Errors that refuse a whole Produce request.
+var (
+	errOldProduce = errorf(codeUnsupportedVersion,
+		"Produce versions below 3 are not supported; configure the client for Kafka 0.11 or later")
+	errInvalidAcks  = errorf(codeInvalidRequiredAcks, "acks must be 0, 1 or all")
+	errTransactions = errorf(codeTransactionalIDAuthorizationFailed, "%v", records.ErrTransactional)
+	// The code is one that clients retry, because the condition also holds briefly while a node joins.
+	errNotUpgraded = errorf(codeNotEnoughReplicas,
+		"a cluster node runs a release that cannot store Kafka records, or has not connected yet; upgrade and start all nodes")
+)
+
+// initProducerID gives an idempotent producer a random ID, so that nodes need not coordinate.
+func (c *conn) initProducerID(r *kmsg.InitProducerIDRequest) *kmsg.InitProducerIDResponse {
+	if r.TransactionalID != nil && *r.TransactionalID != "" {
+		c.warnOnce("producer refused", "err", errTransactions)
+		return &kmsg.InitProducerIDResponse{ErrorCode: codeOf(errTransactions), ProducerID: -1, ProducerEpoch: -1}
+	}
+	// The ID has only 53 bits, so that a client may hold it in a JavaScript number.
+	return &kmsg.InitProducerIDResponse{ProducerID: rand.Int64N(1 << 53)}
+}
+
+// pipeline holds the Produce requests of a connection that are not answered yet.
+type pipeline struct {
+	answered chan struct{} // has capacity 1; signalled when bytes falls
+
+	mu       sync.Mutex // guards the following fields; taken after a leader's locks, before the Writer
+	requests []*pendingProduce
+	bytes    int
+	failure  error // of a request with acks=0, which closes the connection
+}
+
+// pendingProduce is a Produce request that is not answered yet.
+type pendingProduce struct {
+	header  header
+	resp    kmsg.ProduceResponse
+	silent  bool // acks=0
+	bytes   int
+	waiting int // the results that are missing, and one for the reader; guarded by pipeline.mu
+}
+
+// unanswered returns the size of the requests in the pipeline.
+func (p *pipeline) unanswered() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.bytes
+}
+
+// failed returns the error that closes the connection, or nil.
+func (p *pipeline) failed() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.failure
+}
+
+// awaitProduced stalls until at most limit bytes of Produce requests are unanswered.
+func (c *conn) awaitProduced(limit int) error {
+	return c.stall(c.pipeline.answered, stallTick, func() bool { return c.pipeline.unanswered() > limit })
+}
+
+// countPartitions checks the arrays of a Produce request before kmsg allocates them.
+func countPartitions(h header, body []byte) (partitions int, err error) {
+	short := false
+	take := func(n int) []byte {
+		if short = short || n > len(body); short {
+			return make([]byte, 4)
+		}
+		field := body[:n]
+		body = body[n:]
+		return field
+	}
+	if h.version >= 3 {
+		take(max(int(int16At(take(2))), 0)) // the transactional ID
+	}
+	take(2 + 4) // acks and the timeout
+	topics := int(int32At(take(4)))
+	for i := 0; i < topics && !short; i++ {
+		take(max(int(int16At(take(2))), 0))
+		n := max(int(int32At(take(4))), 0)
+		if topics > maxDataPartitions || n > maxDataPartitions-partitions {
+			return 0, errMalformed(h, errPartitionLimit)
+		}
+		for partitions += n; n > 0 && !short; n-- {
+			take(4) // the partition's index
+			take(max(int(int32At(take(4))), 0))
+		}
+	}
+	if short {
+		return 0, errMalformed(h, errors.New("the request is shorter than its fields"))
+	}
+	return partitions, nil
+}
+
+// produce handles a Produce request on the reader. It returns once the leaders have the batches, and
+// settle responds. acks=1 is treated as acks=all.
+func (c *conn) produce(h header, body []byte) error {
+	if err := c.awaitAlarm(); err != nil {
+		return err
+	}
+	partitions, err := countPartitions(h, body)
+	if err != nil {
+		return err
+	}
+	r := kmsg.ProduceRequest{Version: h.version}
+	if err := r.ReadFrom(body); err != nil {
+		return errMalformed(h, err)
+	}
+	pending := &pendingProduce{header: h, silent: r.Acks == 0, waiting: 1 + partitions,
+		bytes: len(body) + (1+len(r.Topics)+partitions)*partitionOverhead}
+	pending.resp.Topics = make([]kmsg.ProduceResponseTopic, len(r.Topics))
+	c.pipeline.mu.Lock()
+	c.pipeline.requests, c.pipeline.bytes = append(c.pipeline.requests, pending), c.pipeline.bytes+pending.bytes
+	c.pipeline.mu.Unlock()
+
+	c.partitions.begin()
+	refusal := c.checkProduce(&r)
+	for i, t := range r.Topics {
+		results := make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))
+		pending.resp.Topics[i] = kmsg.ProduceResponseTopic{Topic: t.Topic, Partitions: results}
+		for j, p := range t.Partitions {
+			results[j].Partition = p.Partition
+			b := incomingBatch{topic: t.Topic, data: p.Records, request: pending, result: &results[j]}
+			if err := c.produceBatch(b, refusal); err != nil {
+				return err
+			}
+		}
+	}
+	c.settle(pending)
+	c.dropRequest()
+	return c.awaitStorage()
+}
+
+// checkProduce returns the error that refuses all partitions of a request, or nil.
+func (c *conn) checkProduce(r *kmsg.ProduceRequest) error {
+	switch {
+	case r.Version < 3:
+		return errOldProduce
+	case r.Acks < -1 || r.Acks > 1:
+		return errInvalidAcks
+	case r.TransactionID != nil && *r.TransactionID != "":
+		return errTransactions
+	case !c.srv.opt.Broker.AllNodesUpgraded():
+		return errNotUpgraded
+	}
+	return nil
+}
+
+// incomingBatch is the part of a Produce request for one partition.
+type incomingBatch struct {
+	topic   string
+	data    []byte
+	request *pendingProduce
+	result  *kmsg.ProduceResponseTopicPartition
+}
+
+// produceBatch passes a batch to its leader or refuses it. An error closes the connection.
+func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
+	var p *partition
+	var info records.Info
+	if refusal == nil {
+		p, refusal, err = c.partitionForProduce(b.topic, b.result.Partition)
+	}
+	if refusal == nil && err == nil {
+		info, refusal, err = c.checkBatch(b.data)
+	}
+	if err != nil {
+		return err
+	}
+	if refusal = c.refusals.check(b.topic, b.result.Partition, b.data, refusal); refusal != nil {
+		if code := codeOf(refusal); code != codeNotLeaderOrFollower && code != codeUnknownTopicOrPartition {
+			c.warnOnce("records refused", "topic", truncate(b.topic, maxTopicName), "partition", b.result.Partition,
+				"code", codeNames[code], "err", refusal)
+		}
+		c.finishBatch(b.request, b.result, 0, refusal)
+		return nil
+	}
+	request, result, count := b.request, b.result, uint64(info.Count)
+	result.LogStartOffset = int64(p.leader.Store().Status().Start)
+	c.srv.counters.Received.Add(count)
+	p.inFlight.Add(1)
+	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp,
+		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence},
+		func(produced stream.Produced, err error) {
+			if p.inFlight.Add(-1); err == nil && !request.silent {
+				c.srv.counters.Confirmed.Add(count)
+			}
+			c.finishBatch(request, result, produced.Offset, err)
+		})
+	return nil
+}
+
+// partitionForProduce is openPartition for the reader.
+func (c *conn) partitionForProduce(topic string, index int32) (p *partition, refusal, err error) {
+	if p := c.readyPartition(topic, index, broker.Write); p != nil {
+		return p, nil, nil
+	}
+	var opened *partition
+	var failure error
+	if err := c.await(func() { opened, failure = c.openPartition(topic, index, broker.Write) }); err != nil {
+		return nil, nil, err
+	}
+	return opened, failure, nil
+}
+
+// checkBatch validates the records of one partition, and stalls until they fit on the disk.
+func (c *conn) checkBatch(data []byte) (info records.Info, refusal, err error) {
+	batch, rest, refusal := records.Cut(data)
+	if refusal == nil && len(rest) > 0 {
+		return info, errorf(codeInvalidRecord, "a request must have exactly one record batch for each partition"), nil
+	}
+	if refusal == nil {
+		info, refusal = records.Validate(batch)
+		// A small request can take long to decompress, and must not delay a shutdown.
+		if batch.Codec() != entries.None && time.Since(c.partitions.now) > stallTick {
+			if err := c.wakeStalled(c.partitions.now); err != nil {
+				return info, nil, err
+			}
+		}
+	}
+	if refusal != nil {
+		return info, errorf(recordsCode(refusal), "%v", refusal), nil
+	}
+	if limit := c.srv.opt.Broker.MaxMessageSize(); uint64(info.MaxValueSize) > limit {
+		return info, errorf(codeMessageTooLarge, "a value has %d bytes, and max_message_size is %d",
+			info.MaxValueSize, limit), nil
+	}
+	var fits bool
+	err = c.stall(nil, stallTick, func() bool {
+		if !fits && refusal == nil {
+			fits, refusal = c.session.CheckStreamPublish(len(data))
+		}
+		waits := !fits && refusal == nil
+		c.blocked.Store(waits)
+		return waits
+	})
+	return info, refusal, err
+}
+
+// recordsCode returns the Kafka error code for an error of package records.
+func recordsCode(err error) int16 {
+	switch {
+	case errors.Is(err, records.ErrTooLarge):
+		return codeMessageTooLarge
+	case errors.Is(err, records.ErrTransactional):
+		return codeInvalidRecord
+	case errors.Is(err, records.ErrOldMagic):
+		return codeUnsupportedForMessageFormat
+	case errors.Is(err, records.ErrUnknownCodec):
+		return codeUnsupportedCompressionType
+	}
+	return codeCorruptMessage
+}
+
+// finishBatch records the result for one partition. Any goroutine may call it, with a leader's locks held.
+func (c *conn) finishBatch(r *pendingProduce, result *kmsg.ProduceResponseTopicPartition, offset uint64, err error) {
+	result.BaseOffset, result.LogAppendTime = int64(offset), -1
+	if err != nil {
+		result.BaseOffset, result.ErrorCode = -1, codeOf(err)
+		c.srv.countError(kmsg.Produce, result.ErrorCode)
+		if result.ErrorMessage = messageOf(err); r.silent {
+			// As in Kafka, only the end of the connection can make such a producer look for the leader again.
+			c.pipeline.mu.Lock()
+			c.pipeline.failure = fmt.Errorf("a Produce request with acks=0 has failed: %w", err)
+			c.pipeline.mu.Unlock()
+			c.in.Wake()
+		}
+	}
+	c.settle(r)
+}
+
+// settle counts one result of r, and answers the complete requests at the head of the pipeline. It leaves
+// the write to the writer goroutine, so that all responses of one commit share it.
+func (c *conn) settle(r *pendingProduce) {
+	p := &c.pipeline
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for r.waiting--; len(p.requests) > 0 && p.requests[0].waiting == 0; p.requests = p.requests[1:] {
+		head := p.requests[0]
+		if !head.silent {
+			s := c.out.Lock()
+			s.Extend(appendResponse(s.Bytes(), head.header, &head.resp))
+			c.out.Unlock()
+		}
+		p.requests[0], p.bytes = nil, p.bytes-head.bytes
+		signal(p.answered)
+	}
+}
+
+// awaitStorage stalls while too many of the connection's batches are unanswered, and while the disk has
+// fallen behind. During an alarm it does not wait for the disk, because the next Produce is blocked anyway.
+func (c *conn) awaitStorage() error {
+	err := c.awaitProduced(maxUnansweredBytes)
+	for err == nil && c.session.DiskBacklogged() && c.srv.Alarm() == "" {
+		c.out.Flush()
+		timer := time.AfterFunc(stallTick, c.in.Wake)
+		c.session.WaitForDisk(c.in.Woken())
+		timer.Stop()
+		c.idle.active = true
+		err = c.wakeStalled(c.partitions.now)
+	}
+	return err
+}
