@@ -49,7 +49,8 @@ func partition(column, value string) string {
 	isReserved := strings.EqualFold(value, "null") || value == "__HIVE_DEFAULT_PARTITION__"
 	fits := 0 // the end of the last character after which the hash has room
 	for i, r := range value {
-		isPlain := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' || r == '.'
+		isPlain := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||
+			r == '-' || r == '_' || r == '.'
 		if isPlain && (i > 0 || !isReserved) {
 			name = append(name, byte(r))
 		} else {

@@ -32,7 +32,8 @@ func pageOf(t *testing.T, batches ...stream.Batch) stream.Page {
 		if r.IsBatch {
 			size |= 1 << 31
 		}
-		p.Data = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(p.Data, size), uint64(file.Time.UnixMilli()))
+		p.Data = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(p.Data, size),
+			uint64(file.Time.UnixMilli()))
 		p.Data, p.End = append(p.Data, payload(r.Route, r.Props, r.Body)...), p.End+uint64(b.Count)
 	}
 	if !p.Valid() {
@@ -78,10 +79,12 @@ func TestEveryFormatBecomesLines(t *testing.T) {
 	builder.Finish(kafka)
 
 	got, _ := encode(t, pageOf(t,
-		amqpBatch(message.Properties{Flags: message.FlagHeaders | message.FlagMessageID, MessageID: "id", Headers: message.Table{
-			{Name: "x-kafka-key", Value: "k"}, {Name: "a", Value: message.Array{int32(1), "\xff", nil}}}}, "a\n\"b\""),
+		amqpBatch(message.Properties{Flags: message.FlagHeaders | message.FlagMessageID, MessageID: "id",
+			Headers: message.Table{
+				{Name: "x-kafka-key", Value: "k"}, {Name: "a", Value: message.Array{int32(1), "\xff", nil}}}}, "a\n\"b\""),
 		stream.Batch{Format: stream.FormatLost, Count: 2},
-		stream.Batch{Format: stream.FormatEntries, Count: 3, Entries: 2, Data: bytes.Join([][]byte{subBatch, entry(inner), entry(encoded)}, nil)},
+		stream.Batch{Format: stream.FormatEntries, Count: 3, Entries: 2,
+			Data: bytes.Join([][]byte{subBatch, entry(inner), entry(encoded)}, nil)},
 		stream.Batch{Format: stream.FormatKafka, Count: 2, Entries: 1, Data: kafka},
 		amqpBatch(message.Properties{}, "\xff\x00")))
 
@@ -137,7 +140,8 @@ func TestKeysAreSafeForAnyName(t *testing.T) {
 	}
 	long := strings.Repeat("€", 84)
 	a, b := partition("stream", long+"a"), partition("stream", long+"b")
-	if decoded, err := url.QueryUnescape(a); a == b || len(a) > maxDirectoryBytes || err != nil || !utf8.ValidString(decoded) {
+	if decoded, err := url.QueryUnescape(a); a == b || len(a) > maxDirectoryBytes || err != nil ||
+		!utf8.ValidString(decoded) {
 		t.Errorf("two long names become %s and %s", a, b)
 	}
 }

@@ -106,7 +106,8 @@ func TestKeyFilesAreReadAgain(t *testing.T) {
 		if !p.IsExpired() {
 			t.Error("the old keys are still in use")
 		}
-		if v, err := p.RetrieveWithCredContext(nil); err != nil || v.AccessKeyID != testID || v.SecretAccessKey != testSecret {
+		if v, err := p.RetrieveWithCredContext(nil); err != nil || v.AccessKeyID != testID ||
+			v.SecretAccessKey != testSecret {
 			t.Errorf("got %+v, %v", v, err)
 		}
 	})
@@ -129,7 +130,8 @@ func TestWebIdentity(t *testing.T) {
 			`</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, testID, testSecret)
 	})
 	server := storeFor(t, "session")
-	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL}, server, service)
+	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL},
+		server, service)
 	wantFailure(t, put(t, s), archive.Denied, "security token service: it answered InvalidIdentityToken")
 	accepts.Store(true)
 	if err := put(t, s); err != nil {
@@ -153,7 +155,8 @@ func TestInstanceCredentials(t *testing.T) {
 		}
 	})
 	server := storeFor(t, "session")
-	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthInstance, AuthEndpoint: service.URL}, server, service)
+	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthInstance, AuthEndpoint: service.URL},
+		server, service)
 	wantFailure(t, put(t, s), archive.Denied, "cannot get credentials from the metadata service")
 	hasRole.Store(true)
 	if err := put(t, s); err != nil {

@@ -6,7 +6,8 @@
 //		return err
 //	}
 //	defer store.Close()
-//	node, err := server.Start(ctx, server.Options{DataDir: "data", Archive: map[string]archive.ObjectStore{"cold": store}})
+//	stores := map[string]archive.ObjectStore{"cold": store}
+//	node, err := server.Start(ctx, server.Options{DataDir: "data", Archive: stores})
 //
 // Package server does not import this package, so programs without an archive do not link an S3 client.
 // This package is part of Leveret's Go API.

@@ -16,7 +16,8 @@ const (
 func loadStores(t *testing.T, text string) (Options, error) {
 	t.Helper()
 	o, err := Load(Sources{Root: writeFiles(t, map[string]string{"rabbitmq.conf": text}), Default: Default()})
-	if shown := fmt.Sprint(err, o.Settings, o.Warnings, o.Problems, o.Applications()); strings.Contains(shown, storeSecret) {
+	shown := fmt.Sprint(err, o.Settings, o.Warnings, o.Problems, o.Applications())
+	if strings.Contains(shown, storeSecret) {
 		t.Errorf("a credential is shown: %s", shown)
 	}
 	return o, err

@@ -11,7 +11,8 @@ import (
 func TestObjectsSurviveRestart(t *testing.T) {
 	s := Start(t)
 	data := bytes.Repeat([]byte("leveret"), 1<<16)
-	_, err := s.Client.PutObject(t.Context(), Bucket, "a/b", bytes.NewReader(data), int64(len(data)), minio.PutObjectOptions{})
+	_, err := s.Client.PutObject(t.Context(), Bucket, "a/b", bytes.NewReader(data), int64(len(data)),
+		minio.PutObjectOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
