@@ -98,8 +98,10 @@ func TestKafkaLoginWithoutSASL(t *testing.T) {
 		{name: "wrong password", allow: new(true), anonymous: amqp.Anonymous{Password: "wrong"}},
 		{name: "guest from another host", allow: new(true), from: "192.0.2.1"},
 	} {
-		s := start(t, server.Options{Compatibility: c.level, Protocol: amqp.Options{Anonymous: c.anonymous, SilentClose: 1},
-			Kafka: server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: c.allow, Sockets: server.Sockets{Proxy: c.from != ""}}})
+		s := start(t, server.Options{Compatibility: c.level,
+			Protocol: amqp.Options{Anonymous: c.anonymous, SilentClose: 1},
+			Kafka: server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: c.allow,
+				Sockets: server.Sockets{Proxy: c.from != ""}}})
 		nc := dialKafka(t, s.KafkaAddr())
 		if c.from != "" {
 			_, _ = io.WriteString(nc, "PROXY TCP4 "+c.from+" 192.0.2.2 1000 9092\r\n") // a failure refuses the client

@@ -172,7 +172,8 @@ func (p *pluginListeners) advertisedAddress(secure bool) frontend.Address {
 	}
 	given := p.opt.advertised
 	if secure {
-		return frontend.Address{Host: cmp.Or(given.TLS.Host, given.Plain.Host, host), Port: cmp.Or(given.TLS.Port, port)}
+		return frontend.Address{Host: cmp.Or(given.TLS.Host, given.Plain.Host, host),
+			Port: cmp.Or(given.TLS.Port, port)}
 	}
 	return frontend.Address{Host: cmp.Or(given.Plain.Host, host), Port: cmp.Or(given.Plain.Port, port)}
 }

@@ -136,7 +136,8 @@ func (c *conn) clusterSize() int { return max(len(c.srv.opt.Broker.Nodes()), 1) 
 // checkNewTopicName applies Kafka's rules, and the broker's reserved prefix.
 func checkNewTopicName(name string) error {
 	illegal := func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '_' || r == '-')
+		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' ||
+			r == '_' || r == '-')
 	}
 	switch {
 	case name == "" || name == "." || name == ".." || len(name) > maxNewTopicName || strings.ContainsFunc(name, illegal):
@@ -197,9 +198,10 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 
 func (c *conn) deleteTopics(r *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsResponse {
 	resp := kmsg.NewPtrDeleteTopicsResponse()
-	forEachTopic(c, r.TopicNames, func(name string) string { return name }, c.deleteTopic, func(name string, err error) {
-		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: codeOf(err)})
-	})
+	forEachTopic(c, r.TopicNames, func(name string) string { return name }, c.deleteTopic,
+		func(name string, err error) {
+			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: codeOf(err)})
+		})
 	return resp
 }
 

@@ -248,7 +248,8 @@ func (c *conn) describeTopicConfig(t broker.TopicSettings) map[string]configValu
 		n, err := strconv.ParseInt(strings.TrimSpace(t.Config[key]), 10, 64)
 		return n, err == nil && n != unlimited
 	}
-	for key, limit := range map[string]*int64{retentionBytes: t.Settings.MaxLengthBytes, segmentBytes: t.Settings.SegmentBytes} {
+	for key, limit := range map[string]*int64{retentionBytes: t.Settings.MaxLengthBytes,
+		segmentBytes: t.Settings.SegmentBytes} {
 		if n, ok := given(key); limit != nil && (!ok || n != *limit) {
 			values[key] = configValue{decimal(*limit), kmsg.ConfigSourceDynamicTopicConfig}
 		}

@@ -137,8 +137,9 @@ func TestRefusedTopicsChangeNothing(t *testing.T) {
 	expectPrefix(t, "create", requestTopics(reader, false, topicToCreate("t", 1)), refused)
 	expectPrefix(t, "extend", requestPartitions(reader, false, "orders", 3), refused)
 	equal(t, "delete", requestDeletion(reader, "orders")+requestDeletion(reader, "single"), refused+refused)
-	trimmed := call[*kmsg.DeleteRecordsResponse](reader, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
-		{Topic: "orders", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}})
+	trimmed := call[*kmsg.DeleteRecordsResponse](reader, &kmsg.DeleteRecordsRequest{
+		Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "orders", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}})
 	equal(t, "delete records", codeNames[trimmed.Topics[0].Partitions[0].ErrorCode], refused)
 	equal(t, "queues", f.queueTotal(), before)
 }
@@ -175,7 +176,8 @@ func TestCreatePartitions(t *testing.T) {
 		{"orders", 21, "INVALID_TOPIC"}, {"single", 2, "INVALID_PARTITIONS"}, {"regions", 2, "INVALID_PARTITIONS"},
 		{"missing", 2, "UNKNOWN_TOPIC"},
 	} {
-		expectPrefix(t, fmt.Sprint(test.topic, " ", test.count), requestPartitions(c, false, test.topic, test.count), test.want)
+		expectPrefix(t, fmt.Sprint(test.topic, " ", test.count),
+			requestPartitions(c, false, test.topic, test.count), test.want)
 	}
 	var requests sync.WaitGroup
 	for total := 3; total <= 12; total++ {
@@ -216,7 +218,8 @@ func TestTopicConfiguration(t *testing.T) {
 		expectPrefix(t, test.config, requestTopics(c, false, topicToCreate(name, -1, entries...)), test.outcome)
 		q, exists := f.broker.Queue("/", name+"-1")
 		equal(t, "the second partition exists", exists, true)
-		equal(t, test.config, fmt.Sprint([]message.Field(q.Arguments[1:len(q.Arguments)-1])), test.arguments) // without type and locator
+		equal(t, test.config,
+			fmt.Sprint([]message.Field(q.Arguments[1:len(q.Arguments)-1])), test.arguments) // without type and locator
 		for _, entry := range entries {
 			key, _, _ := strings.Cut(entry, "=")
 			equal(t, "echo", requestConfig(c, kmsg.ConfigResourceTypeTopic, name, key), "NONE "+entry+"*")
