@@ -12,8 +12,9 @@ const KafkaProtocol = "Kafka"
 // KafkaCounters holds the node's totals for Kafka's protocol since startup. The front end updates
 // them, and the broker itself does not use them.
 type KafkaCounters struct {
-	Enabled                        atomic.Bool   // the node has a Kafka server
-	Received, Confirmed, Delivered atomic.Uint64 // records
+	Enabled atomic.Bool // the node has a Kafka server
+	// These count records. WithAcks is the part of Received that producers want acknowledged.
+	Received, WithAcks, Confirmed, Delivered atomic.Uint64
 
 	mu       sync.Mutex // guards the maps
 	requests map[string]uint64

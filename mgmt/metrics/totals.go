@@ -41,6 +41,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.globalDeliveries(node)
 	x.deadLetters(node)
 	x.streamErrors()
+	x.kafkaRequests()
 	x.segmentWriter()
 	x.archiveNode()
 }
@@ -63,22 +64,23 @@ func (x *scrape) messageSizes() {
 }
 
 func (x *scrape) globalPublishes(c *broker.PublishCounts) {
-	streams := x.src.Broker.StreamCounters()
+	streams, kafka := x.src.Broker.StreamCounters(), x.src.Broker.KafkaCounters()
 	received := streams.Received.Load() // the stream protocol confirms every message, and does not route
 	for _, n := range []struct {
-		name, help string
-		n, stream  uint64
+		name, help       string
+		n, stream, kafka uint64
 	}{
-		{"global_messages_received_total", "Messages received from publishers", c.Published, received},
-		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms", c.WithConfirms, received},
-		{"global_messages_confirmed_total", "Messages confirmed to publishers", c.Confirmed, streams.Confirmed.Load()},
-		{"global_messages_routed_total", "Messages routed to queues", c.Routed, 0},
-		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped, 0},
-		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers", c.Returned, 0},
+		{"global_messages_received_total", "Messages received from publishers", c.Published, received, kafka.Received.Load()},
+		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms", c.WithConfirms, received, kafka.WithAcks.Load()},
+		{"global_messages_confirmed_total", "Messages confirmed to publishers", c.Confirmed, streams.Confirmed.Load(), kafka.Confirmed.Load()},
+		{"global_messages_routed_total", "Messages routed to queues", c.Routed, 0, 0},
+		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped, 0, 0},
+		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers", c.Returned, 0, 0},
 	} {
 		x.family(n.name, counter, n.help)
 		x.sample(n.name, "{"+amqp091+"}", float64(n.n))
 		x.streamSample(n.name, streamProtocol, n.stream)
+		x.kafkaSample(n.name, kafkaProtocol, n.kafka)
 	}
 }
 
@@ -115,6 +117,7 @@ func deadLetterLabels(kind, strategy string) string {
 
 func (x *scrape) globalDeliveries(node *broker.Traffic) {
 	toSubscriptions := broker.DeliverCounts{NoAck: x.src.Broker.StreamCounters().Delivered.Load()}
+	toKafka := broker.DeliverCounts{NoAck: x.src.Broker.KafkaCounters().Delivered.Load()}
 	for _, m := range []metric[broker.DeliverCounts]{
 		{"global_messages_delivered_total", counter, "Messages delivered", func(c broker.DeliverCounts) float64 {
 			return float64(c.Delivered + c.NoAck + c.Gets + c.GetsNoAck)
@@ -140,6 +143,7 @@ func (x *scrape) globalDeliveries(node *broker.Traffic) {
 				m.value(DeliverCounts(&node.ByType[i])))
 		}
 		x.streamSample(m.name, streamDeliveries, uint64(m.value(toSubscriptions)))
+		x.kafkaSample(m.name, kafkaDeliveries, uint64(m.value(toKafka)))
 	}
 }
 

@@ -205,7 +205,9 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	}
 	request, result, count := b.request, b.result, uint64(info.Count)
 	result.LogStartOffset = int64(p.leader.Store().Status().Start)
-	c.srv.counters.Received.Add(count)
+	if c.srv.counters.Received.Add(count); !request.silent {
+		c.srv.counters.WithAcks.Add(count)
+	}
 	p.inFlight.Add(1)
 	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp,
 		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence},

@@ -67,7 +67,7 @@ export default async function page(main, { args, signal }) {
 		streamTables?.element ?? '',
 		h(
 			'section.box.settings',
-			{ hidden: !!streamTables },
+			{ hidden: !!streamTables || c.protocol === 'Kafka' },
 			h('h2', 'Channels'),
 			h(
 				'div.scrollable',

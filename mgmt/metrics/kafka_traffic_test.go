@@ -1,0 +1,44 @@
+package metrics
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+)
+
+func TestKafkaTrafficIsExported(t *testing.T) {
+	b, err := broker.Open(broker.Options{Meta: nopMeta{}, Clock: wallClock{}, Rand: rand.Reader,
+		Logger: slog.New(slog.DiscardHandler), NodeName: "test"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	k := b.KafkaCounters()
+	k.Enabled.Store(true)
+	k.Received.Add(5)
+	k.Confirmed.Add(4)
+	k.Delivered.Add(3)
+	k.CountRequest("Fetch")
+	k.CountError(broker.KafkaError{API: "Fetch", Code: "OFFSET_OUT_OF_RANGE"})
+	var out strings.Builder
+	NewExporter(Sources{
+		Broker: b, Clients: noClients{}, Resources: func() Resources { return Resources{} },
+		Uptime: func() time.Duration { return 0 }, OpenFiles: func() int { return 0 }, MaxFiles: func() int64 { return 0 },
+		Logins: func() []broker.LoginCounts { return nil },
+	}).WriteAggregated(&out)
+	for _, want := range []string{
+		`rabbitmq_global_messages_received_total{protocol="kafka"} 5`,
+		`rabbitmq_global_messages_confirmed_total{protocol="kafka"} 4`,
+		`rabbitmq_global_messages_delivered_total{protocol="kafka",queue_type="rabbit_stream_queue"} 3`,
+		`rabbitmq_kafka_requests_total{api="Fetch"} 1`,
+		`rabbitmq_kafka_errors_total{api="Fetch",code="OFFSET_OUT_OF_RANGE"} 1`,
+	} {
+		if !strings.Contains(out.String(), want+"\n") {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+}
