@@ -57,6 +57,7 @@ var table = map[string]allowed{
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
 	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries", "stream/records"}},
 	"protocol/kafka/recordset":  {ours: []string{"message/convert", "queue", "stream", "stream/entries", "stream/records"}},
+	"protocol/kafka":            {ours: []string{"protocol/kafka/group", "protocol/kafka/recordset", "frontend", "message", "queue", "broker", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
 
@@ -129,6 +130,7 @@ var alsoInTests = map[string][]string{
 	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
 
 	"protocol/kafka/recordset": {"message", "message/amqp10"},
+	"protocol/kafka":           {"broker/meta"},
 	"protocol/streamproto":     {"amqp", "message/amqp10", "broker/meta", "internal/trial", "server", "server/servertest"},
 }
 
