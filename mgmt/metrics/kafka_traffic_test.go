@@ -27,8 +27,8 @@ func TestKafkaTrafficIsExported(t *testing.T) {
 	var out strings.Builder
 	NewExporter(Sources{
 		Broker: b, Clients: noClients{}, Resources: func() Resources { return Resources{} },
-		Uptime: func() time.Duration { return 0 }, OpenFiles: func() int { return 0 }, MaxFiles: func() int64 { return 0 },
-		Logins: func() []broker.LoginCounts { return nil },
+		Uptime: func() time.Duration { return 0 }, OpenFiles: func() int { return 0 },
+		MaxFiles: func() int64 { return 0 }, Logins: func() []broker.LoginCounts { return nil },
 	}).WriteAggregated(&out)
 	for _, want := range []string{
 		`rabbitmq_global_messages_received_total{protocol="kafka"} 5`,

@@ -13,12 +13,6 @@ import (
 // This file has the APIs that create, extend and delete topics. Each topic is one metadata change, which
 // any node can make. The handlers wait for the changes, whatever the request's timeout.
 
-func init() {
-	register(2, 4, (*conn).createTopics)
-	register(0, 1, (*conn).createPartitions)
-	register(1, 3, (*conn).deleteTopics)
-}
-
 const (
 	// maxNewTopicName is Kafka's limit. It leaves room for the number in the name of a partition's stream.
 	maxNewTopicName = 249

@@ -19,8 +19,6 @@ import (
 
 // This file translates between the configuration of a topic and the arguments of its streams.
 
-func init() { register(1, 3, (*conn).describeConfigs) }
-
 // The configuration keys that have an effect.
 const (
 	cleanupPolicy  = "cleanup.policy"

@@ -11,8 +11,6 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-func init() { register(0, 1, (*conn).deleteRecords) }
-
 const (
 	// highWatermark is the offset with which DeleteRecords asks to delete all records.
 	highWatermark = -1

@@ -14,23 +14,54 @@ import (
 
 // api is an API that the server implements.
 type api struct {
+	key      kmsg.Key
 	min, max int16 // the versions
 	handle   func(*conn, kmsg.Request) kmsg.Response
 }
 
-// apis is complete once the package is initialized.
-var apis = map[kmsg.Key]api{}
+// apiTable returns the APIs that the server implements and advertises.
+func apiTable() map[kmsg.Key]api {
+	table := map[kmsg.Key]api{}
+	for _, a := range []api{
+		// librdkafka compresses only if version 0 is advertised. The reader calls produce itself.
+		{key: kmsg.Produce, min: 0, max: 8},
+		newAPI(0, 3, (*conn).apiVersions),
+		newAPI(0, 1, (*conn).saslHandshake),
+		newAPI(0, 1, (*conn).saslAuthenticate),
+		newAPI(0, 8, (*conn).metadata),
+		newAPI(0, 1, (*conn).initProducerID),
+		newAPI(4, 11, (*conn).fetch),
+		newAPI(1, 5, (*conn).listOffsets),
+		newAPI(2, 4, (*conn).createTopics),
+		newAPI(0, 1, (*conn).createPartitions),
+		newAPI(1, 3, (*conn).deleteTopics),
+		newAPI(1, 3, (*conn).describeConfigs),
+		newAPI(0, 1, (*conn).deleteRecords),
+		newAPI(0, 4, (*conn).describeGroups),
+		newAPI(0, 2, (*conn).listGroups),
+		newAPI(0, 1, (*conn).deleteGroups),
+		newAPI(0, 2, (*conn).findCoordinator),
+		newAPI(0, 5, (*conn).joinGroup),
+		newAPI(0, 3, (*conn).syncGroup),
+		newAPI(0, 3, (*conn).heartbeat),
+		newAPI(0, 3, (*conn).leaveGroup),
+		newAPI(2, 7, (*conn).offsetCommit),
+		newAPI(1, 5, (*conn).offsetFetch),
+	} {
+		table[a.key] = a
+	}
+	return table
+}
 
-// register adds the API of the request type Req with a range of versions. The handler may block, and
+// newAPI returns the API of the request type Req with a range of versions. The handler may block, and
 // must return soon after conn.ctx is cancelled. It runs only after the login, and never concurrently
 // with another handler of its connection. It may keep parts of the request, which then keep the whole
 // request in memory. It need not set the version of the response.
-func register[Req kmsg.Request, Resp kmsg.Response](min, max int16, handle func(*conn, Req) Resp) {
+func newAPI[Req kmsg.Request, Resp kmsg.Response](min, max int16, handle func(*conn, Req) Resp) api {
 	var none Req
-	apis[kmsg.Key(none.Key())] = api{min, max, func(c *conn, r kmsg.Request) kmsg.Response { return handle(c, r.(Req)) }}
+	return api{kmsg.Key(none.Key()), min, max,
+		func(c *conn, r kmsg.Request) kmsg.Response { return handle(c, r.(Req)) }}
 }
-
-func init() { register(0, 3, (*conn).apiVersions) }
 
 func (c *conn) apiVersions(r *kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse {
 	if r.ClientSoftwareName != "" {
@@ -39,7 +70,7 @@ func (c *conn) apiVersions(r *kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse
 		c.client.version = truncate(r.ClientSoftwareVersion, maxClientText)
 		c.mu.Unlock()
 	}
-	resp := kmsg.NewPtrApiVersionsResponse()
+	resp, apis := kmsg.NewPtrApiVersionsResponse(), c.srv.apis
 	for _, key := range slices.Sorted(maps.Keys(apis)) {
 		resp.ApiKeys = append(resp.ApiKeys,
 			kmsg.ApiVersionsResponseApiKey{ApiKey: int16(key), MinVersion: apis[key].min, MaxVersion: apis[key].max})
@@ -151,7 +182,7 @@ func (c *conn) handleRequest(request []byte) error {
 	c.noteClientID(clientID)
 	c.caughtUp = false
 	c.srv.counters.CountRequest(h.key.Name())
-	a, ok := apis[h.key]
+	a, ok := c.srv.apis[h.key]
 	supported := ok && h.version >= a.min && h.version <= a.max
 	if supported && h.key == kmsg.Produce {
 		return c.produce(h, body)

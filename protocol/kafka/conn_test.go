@@ -65,7 +65,7 @@ func TestUnsupportedRequests(t *testing.T) {
 		c.send(&kmsg.ApiVersionsRequest{Version: 4})
 		versions := receive[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{})
 		equal(t, "ApiVersions", versions.ErrorCode, codeUnsupportedVersion)
-		equal(t, "listed APIs", len(versions.ApiKeys), len(apis))
+		equal(t, "listed APIs", len(versions.ApiKeys), len(apiTable()))
 		equal(t, "EndTxn", call[*kmsg.EndTxnResponse](c, &kmsg.EndTxnRequest{Version: 3}).ErrorCode, codeUnsupportedVersion)
 		c.send(&kmsg.MetadataRequest{Version: 9}) // the response has no field for the error
 		c.expectDisconnect()
@@ -179,7 +179,7 @@ func TestConnectionLimit(t *testing.T) {
 
 // FuzzRequest checks that no request makes the server panic, hang or leak its decode budget.
 func FuzzRequest(f *testing.F) {
-	for key, a := range apis {
+	for key, a := range apiTable() {
 		r := key.Request()
 		r.SetVersion(a.max)
 		f.Add(encodeRequest(r, 1)[4:])

@@ -75,7 +75,8 @@ func (c *testClient) expectProduce(topic string, partition int32, batch []byte, 
 
 // fetchRequest asks for the first partitions of a topic, from the given offsets on.
 func fetchRequest(topic string, offsets ...int64) *kmsg.FetchRequest {
-	r := &kmsg.FetchRequest{Version: 11, MinBytes: 1, MaxBytes: 50 << 20, Topics: []kmsg.FetchRequestTopic{{Topic: topic}}}
+	r := &kmsg.FetchRequest{Version: 11, MinBytes: 1, MaxBytes: 50 << 20,
+		Topics: []kmsg.FetchRequestTopic{{Topic: topic}}}
 	for i, offset := range offsets {
 		r.Topics[0].Partitions = append(r.Topics[0].Partitions,
 			kmsg.FetchRequestTopicPartition{Partition: int32(i), FetchOffset: offset, PartitionMaxBytes: 1 << 20})
@@ -155,7 +156,10 @@ func TestFetchWaitsForMinBytes(t *testing.T) {
 		consumer.send(r)
 		synctest.Wait()
 		check(t, f.admin.DeleteSuperStream("t"))
-		equal(t, "deletion", fetchResult(t, receive[*kmsg.FetchResponse](consumer, r)), "UNKNOWN_TOPIC_OR_PARTITION;")
+		// The session with the stream can end before the deletion is committed.
+		code := receive[*kmsg.FetchResponse](consumer, r).Topics[0].Partitions[0].ErrorCode
+		equal(t, "the wait has failed", code == codeUnknownTopicOrPartition || code == codeNotLeaderOrFollower, true)
+		consumer.expectFetch(r, "UNKNOWN_TOPIC_OR_PARTITION;")
 		equal(t, "no further wait", time.Since(start), 5*time.Second)
 
 		f.addTopic("t", 4)
@@ -262,9 +266,10 @@ func TestListOffsets(t *testing.T) {
 		for timestamp, want := range map[int64]int64{
 			earliestTimestamp: 0, latestTimestamp: 4, 0: 0, now - 999: 1, now: 2, now + 60_001: 3, now + 60_002: -1,
 		} {
-			p := call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{Version: 5, Topics: []kmsg.ListOffsetsRequestTopic{
+			r := &kmsg.ListOffsetsRequest{Version: 5, Topics: []kmsg.ListOffsetsRequestTopic{
 				{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
-			}}).Topics[0].Partitions[0]
+			}}
+			p := call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0]
 			equal(t, fmt.Sprint("error and offset at ", timestamp), [2]int64{int64(p.ErrorCode), p.Offset}, [2]int64{0, want})
 		}
 	})

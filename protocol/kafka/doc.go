@@ -14,7 +14,7 @@
 //
 // # Adding an API
 //
-// Call register from an init function in the file of the API's area. ApiVersions then advertises it.
+// Add its handler to apiTable. ApiVersions then advertises it.
 //
 // # Invariants
 //

@@ -16,8 +16,6 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-func init() { register(4, 11, (*conn).fetch) }
-
 const (
 	// maxFetchBytes limits the records of a response, apart from a larger first batch. tightFetchBytes
 	// replaces it while the node's budget for unread output is exhausted.
@@ -94,7 +92,8 @@ func (f *fetcher) open() {
 	f.partitions = make([]fetchedPartition, 0, n)
 	for _, t := range f.request.Topics {
 		for _, asked := range t.Partitions {
-			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset, limit: int(asked.PartitionMaxBytes)}
+			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset,
+				limit: int(asked.PartitionMaxBytes)}
 			err := errPartitionLimit
 			if len(f.partitions) < maxDataPartitions {
 				p.partition, err = f.c.openPartition(t.Topic, asked.Partition, broker.Read)

@@ -8,12 +8,6 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
-func init() {
-	register(0, 4, (*conn).describeGroups)
-	register(0, 2, (*conn).listGroups)
-	register(0, 1, (*conn).deleteGroups)
-}
-
 // distinct returns names without repetitions, so that a small request cannot cause a huge response.
 func distinct(names []string) []string {
 	seen := map[string]bool{}

@@ -10,14 +10,6 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
-func init() {
-	register(0, 2, (*conn).findCoordinator)
-	register(0, 5, (*conn).joinGroup)
-	register(0, 3, (*conn).syncGroup)
-	register(0, 3, (*conn).heartbeat)
-	register(0, 3, (*conn).leaveGroup)
-}
-
 // groupCode returns the Kafka error code for an error about a group.
 func groupCode(err error) int16 {
 	if err == nil {

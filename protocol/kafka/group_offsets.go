@@ -11,11 +11,6 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
-func init() {
-	register(2, 7, (*conn).offsetCommit)
-	register(1, 5, (*conn).offsetFetch)
-}
-
 // offsetTopics looks up the topics of one request about offsets, each of them once.
 type offsetTopics struct {
 	c     *conn

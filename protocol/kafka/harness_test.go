@@ -74,7 +74,8 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	f.registry = frontend.Registry{f.server.Acceptor}
 	guest, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	check(t, err)
-	f.admin, err = b.OpenSession(broker.SessionOptions{User: guest, VHost: "/", Name: "admin", Close: func(*message.Error) {}})
+	f.admin, err = b.OpenSession(broker.SessionOptions{User: guest, VHost: "/", Name: "admin",
+		Close: func(*message.Error) {}})
 	check(t, err)
 	t.Cleanup(func() {
 		check(t, f.server.Shutdown(context.Background()))

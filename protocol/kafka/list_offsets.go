@@ -12,8 +12,6 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-func init() { register(1, 5, (*conn).listOffsets) }
-
 // The timestamps with which a client asks for the bounds of a partition.
 const (
 	latestTimestamp   = -1
@@ -65,7 +63,8 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 		case l.timestamp == earliestTimestamp:
 			l.result.Offset = int64(a.Start)
 		default:
-			if l.result.Offset, l.result.Timestamp, err = findTime(ctx, l.partition.leader.Store(), a, l.timestamp); err != nil {
+			l.result.Offset, l.result.Timestamp, err = findTime(ctx, l.partition.leader.Store(), a, l.timestamp)
+			if err != nil {
 				err = c.readError(l.partition, err)
 			}
 		}
@@ -76,7 +75,9 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 
 // findTime returns the first record whose timestamp is at least ms, or -1 for both results. a is the
 // answer to stream.QueryTimestampLead.
-func findTime(ctx context.Context, store *stream.Store, a stream.Answer, ms int64) (offset, timestamp int64, err error) {
+func findTime(
+	ctx context.Context, store *stream.Store, a stream.Answer, ms int64,
+) (offset, timestamp int64, err error) {
 	next, err := store.OffsetAtTime(ctx, ms-int64(min(a.Value, math.MaxInt64)))
 	buf := pageBuffers.Get().(*[]byte)
 	defer pageBuffers.Put(buf)

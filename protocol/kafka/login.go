@@ -11,11 +11,6 @@ import (
 	"github.com/leveretmq/leveret/broker"
 )
 
-func init() {
-	register(0, 1, (*conn).saslHandshake)
-	register(0, 1, (*conn).saslAuthenticate)
-}
-
 // loginStage is what a connection expects next in a SASL exchange.
 type loginStage uint8
 

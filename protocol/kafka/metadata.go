@@ -8,8 +8,6 @@ import (
 	"github.com/leveretmq/leveret/broker"
 )
 
-func init() { register(0, 8, (*conn).metadata) }
-
 // maxAutoCreated limits the topics that one Metadata request creates. Clients ask again for the rest.
 const maxAutoCreated = 100
 
@@ -19,7 +17,8 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	// Any node accepts the requests that are meant for the controller.
 	resp.ClusterID, resp.ControllerID = new(c.srv.opt.Broker.ClusterID()), nodes[0].id
 	for _, n := range nodes {
-		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port)})
+		resp.Brokers = append(resp.Brokers,
+			kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port)})
 	}
 	if r.Topics == nil || r.Version == 0 && len(r.Topics) == 0 {
 		for _, name := range c.session.TopicNames() {

@@ -15,12 +15,6 @@ import (
 	"github.com/leveretmq/leveret/stream/records"
 )
 
-func init() {
-	// librdkafka compresses only if version 0 is advertised. The reader calls produce itself.
-	apis[kmsg.Produce] = api{min: 0, max: 8}
-	register(0, 1, (*conn).initProducerID)
-}
-
 const (
 	// maxUnansweredBytes is the size of a connection's unanswered Produce requests at which it stops
 	// reading. partitionOverhead is added for each request and each of its partitions.

@@ -27,7 +27,8 @@ var errEarlierRefused = errorf(codeNotLeaderOrFollower, "an earlier batch of thi
 // refused nevertheless.
 func (r *refusals) check(topic string, partition int32, data []byte, refusal error) error {
 	b := records.Batch(data)
-	if refusal == nil && len(*r) == 0 || len(b) < records.HeaderSize || b.ProducerID() < 0 || len(topic) > maxTopicName {
+	if refusal == nil && len(*r) == 0 || len(b) < records.HeaderSize || b.ProducerID() < 0 ||
+		len(topic) > maxTopicName {
 		return refusal
 	}
 	key := producerKey{topic, partition, b.ProducerID()}

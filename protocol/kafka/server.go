@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
@@ -84,6 +86,7 @@ type Server struct {
 	*frontend.Acceptor
 	opt      Options
 	auth     frontend.Authenticator
+	apis     map[kmsg.Key]api
 	counters *broker.KafkaCounters
 	buffers  message.BodyPool // of requests and of responses to Fetch
 	exempt   atomic.Bool      // a connection may exceed the memory budget for partly received requests
@@ -93,7 +96,7 @@ type Server struct {
 // New returns a Server for opt.Broker.
 func New(opt Options) *Server {
 	opt.defaults()
-	s := &Server{opt: opt, counters: opt.Broker.KafkaCounters(), auth: frontend.Authenticator{
+	s := &Server{opt: opt, apis: apiTable(), counters: opt.Broker.KafkaCounters(), auth: frontend.Authenticator{
 		Mechanisms: opt.Mechanisms, CertificateName: opt.CertificateName,
 		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword,
 	}}
