@@ -11,7 +11,7 @@ import (
 type ExportFormat interface {
 	// Key returns the key of a file. It must depend on f alone, so that a retry replaces the file.
 	Key(f ExportFile) string
-	// NewEncoder starts a file. Writes to w go to memory.
+	// NewEncoder starts a file, whose End is not known yet. Writes to w go to memory.
 	NewEncoder(w io.Writer, f ExportFile) ExportEncoder
 }
 

@@ -1,12 +1,15 @@
-// Package archive moves the old messages of streams to object stores, and exports them.
-//
-// This package is not part of Leveret's Go API, except for ObjectStore; see package server.
 package archive
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
+	"time"
 )
 
 // Options configures a Node.
@@ -16,23 +19,168 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// Node archives and exports the streams that this node hosts or leads.
-type Node struct{ opt Options }
+// Clock is the source of the times of messages.
+type Clock interface {
+	Now() time.Time
+	AfterFunc(d time.Duration, f func()) (stop func() bool)
+}
 
-// New returns a Node.
-func New(o Options) *Node { return &Node{opt: o} }
+// Location is where a stream has objects.
+type Location struct {
+	Store string `json:"store"`
+	ID    string `json:"id"` // the stream's archive ID
+}
+
+// prefix returns what the keys of all objects at l start with.
+func (l Location) prefix() string { return "streams/" + l.ID + "/" }
+
+// Metadata is the cluster's metadata. Its methods may take the broker's lock, and those with a context
+// return once their change is committed.
+type Metadata interface {
+	// ReadOnly reports whether the archive awaits an operator after a restore from a backup.
+	ReadOnly() bool
+	// Upgraded reports whether all nodes know the archive.
+	Upgraded() bool
+	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.
+	Register(ctx context.Context, id uint64, l Location) error
+	// Tombstones returns the IDs of the deleted streams that have locations, and whether this node is
+	// the one to delete their objects.
+	Tombstones() (ids []uint64, responsible bool)
+	// ConfirmTombstone returns the locations of a deleted stream, once its deletion is certain.
+	ConfirmTombstone(ctx context.Context, id uint64) ([]Location, error)
+	DropTombstone(ctx context.Context, id uint64) error
+}
+
+// Node archives and exports the streams that this node hosts or leads. It implements stream.Archiver.
+type Node struct {
+	// These fields are immutable.
+	opt      Options
+	meta     Metadata
+	clock    Clock
+	buckets  map[string]*bucket
+	ctx      context.Context // ends at Close
+	cancel   context.CancelFunc
+	deletion chan struct{} // signals a new tombstone
+
+	cache   cache
+	running sync.WaitGroup
+
+	mu      sync.Mutex // guards streams, and orders running.Go before the end of ctx
+	streams map[*streamArchive]bool
+}
+
+// New returns a Node. It starts no goroutine before Start or Open.
+func New(o Options, meta Metadata, clock Clock) *Node {
+	n := &Node{opt: o, meta: meta, clock: clock, buckets: map[string]*bucket{}, deletion: make(chan struct{}, 1),
+		streams: map[*streamArchive]bool{}}
+	if o.Logger == nil {
+		n.opt.Logger = slog.New(slog.DiscardHandler)
+	}
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	for name, store := range o.Stores {
+		n.buckets[name] = newBucket(name, store)
+	}
+	return n
+}
+
+// Start begins to delete the objects of deleted streams.
+func (n *Node) Start() {
+	if len(n.buckets) > 0 {
+		n.spawn(n.sweepTombstones)
+	}
+}
+
+// Close cancels all requests and waits for all goroutines. It may be called more than once.
+func (n *Node) Close() {
+	n.mu.Lock()
+	n.cancel()
+	n.mu.Unlock()
+	n.running.Wait()
+}
+
+// spawn runs f on a goroutine that Close waits for. After Close, it does nothing and returns false.
+func (n *Node) spawn(f func()) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.ctx.Err() != nil {
+		return false
+	}
+	n.running.Go(f)
+	return true
+}
+
+// writable reports whether objects may be written and deleted, and local copies given up.
+func (n *Node) writable() bool { return !n.meta.ReadOnly() && n.meta.Upgraded() }
+
+func (n *Node) bucket(name string) (*bucket, error) {
+	if b := n.buckets[name]; b != nil {
+		return b, nil
+	}
+	return nil, &storeError{name, &Error{NotConfigured,
+		fmt.Errorf("this node has no store named %q; configure archive.%s.bucket, or correct the policy", name, name)}}
+}
+
+func (n *Node) openStreams() []*streamArchive {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Keys(n.streams))
+}
 
 // Streams returns the status of the streams that this node hosts or leads and that have a policy or
 // objects, sorted by virtual host and name.
-func (n *Node) Streams() []StreamStatus { return nil }
+func (n *Node) Streams() (all []StreamStatus) {
+	for _, a := range n.openStreams() {
+		if s, listed := a.status(); listed {
+			all = append(all, s)
+		}
+	}
+	slices.SortFunc(all, func(x, y StreamStatus) int {
+		return cmp.Or(strings.Compare(x.VHost, y.VHost), strings.Compare(x.Name, y.Name))
+	})
+	return all
+}
 
 // Stream returns the status of the stream with the given queue ID, or false if Streams does not list it.
-func (n *Node) Stream(id uint64) (StreamStatus, bool) { return StreamStatus{}, false }
+func (n *Node) Stream(id uint64) (StreamStatus, bool) {
+	n.mu.Lock()
+	var found *streamArchive
+	for a := range n.streams {
+		if a.id == id {
+			found = a
+		}
+	}
+	n.mu.Unlock()
+	if found == nil {
+		return StreamStatus{}, false
+	}
+	return found.status()
+}
 
 // Stats returns the node's statistics.
-func (n *Node) Stats() (s Stats) {
-	for _, name := range slices.Sorted(maps.Keys(n.opt.Stores)) {
-		s.Stores = append(s.Stores, StoreStats{Name: name})
+func (n *Node) Stats() Stats {
+	deleted, _ := n.meta.Tombstones()
+	s := Stats{ReadOnly: n.meta.ReadOnly(), DeletedStreams: len(deleted)}
+	s.CacheBytes, s.CacheHits, s.CacheMisses = n.cache.stats()
+	for _, name := range slices.Sorted(maps.Keys(n.buckets)) {
+		s.Stores = append(s.Stores, n.buckets[name].snapshot())
 	}
 	return s
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// pause waits for d, a signal on wake, which may be nil, or the end of ctx.
+func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-wake:
+	case <-ctx.Done():
+	}
 }

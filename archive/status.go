@@ -27,7 +27,7 @@ type Stats struct {
 	ReadOnly bool
 	// DeletedStreams counts the deleted streams of the cluster whose objects are not all deleted yet.
 	DeletedStreams         int
-	CacheBytes             int64 // at most CacheBytes
+	CacheBytes             int64 // at most CacheBytes, unless a single message is larger
 	CacheHits, CacheMisses uint64
 }
 

@@ -68,6 +68,8 @@ type Options struct {
 	Streams *stream.Stores
 	// Archive configures the object stores of streams.
 	Archive archive.Options
+	// Restored is set if the node's data is a copy whose original may still use the archive.
+	Restored bool
 	// StreamCluster is nil on a standalone node.
 	StreamCluster StreamCluster
 	Clock         queue.Clock
@@ -116,6 +118,7 @@ type Broker struct {
 	scheduler *scheduler
 	redrives  redriveManager
 	archive   *archive.Node
+	restored  atomic.Bool // Options.Restored, until SuspendArchive has stored it
 
 	topology
 	// notifyMu is held while the afterUnlock callbacks apply changes to queues; see notifyQueues.
@@ -236,7 +239,8 @@ func Open(o Options) (*Broker, error) {
 	b.redrives.idle.L = &b.redrives.mu
 	b.scheduler = newScheduler(b)
 	b.events.init(b)
-	b.archive = archive.New(o.Archive)
+	b.archive = archive.New(o.Archive, archiveMetadata{b}, o.Clock)
+	b.restored.Store(o.Restored)
 	b.meta.OnChange = b.definitionChanged
 	if err := b.buildTopology(); err != nil {
 		b.Close()
@@ -358,6 +362,7 @@ func (b *Broker) Fail() { b.commits.fail() }
 // Close stops the broker's goroutines. If the queues were restored, they write the state that a
 // clean shutdown preserves. The caller must close all sessions first.
 func (b *Broker) Close() {
+	b.archive.Close()
 	close(b.closing)
 	b.redrives.close()
 	b.mu.RLock()

@@ -122,7 +122,7 @@ func (a *changeApplier) remove(e meta.Edit) {
 }
 
 func (a *changeApplier) removeQueue(q *queueRef) {
-	removed, _ := a.b.removeQueue(q)
+	removed, _ := a.b.unlistQueue(q)
 	a.removeRoutes(removed, exchange.Dest{ID: q.def.ID})
 	a.removed = append(a.removed, q)
 }

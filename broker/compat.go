@@ -125,8 +125,10 @@ func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) e
 			return message.Errorf(message.PreconditionFailed, "Invalid value for x-stream-filter-size-bytes")
 		}
 	}
-	if err := checkSegmentAge(vhost, name, t); err != nil {
-		return err
+	for _, key := range streamExtensions {
+		if err := checkExtension(vhost, name, t, key); err != nil {
+			return err
+		}
 	}
 	if l.rules == queue.Rules43 && kind == "quorum" {
 		return queue.CheckTimeout(vhost, name, t)
@@ -141,30 +143,34 @@ func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) e
 // queueModeArg has no effect on a classic queue. Since RabbitMQ 4.0 it may have any value.
 const queueModeArg = "x-queue-mode"
 
-const segmentAgeArg = "x-stream-max-segment-age"
+// streamExtensions lists the stream arguments that earlier releases accepted with any value.
+var streamExtensions = []string{"x-stream-max-segment-age", "x-archive", "x-export", "x-local-max-age",
+	"x-local-max-length-bytes"}
 
-// checkSegmentAge refuses a segment age that is invalid, or that the queue's type does not have.
-func checkSegmentAge(vhost, name string, t message.Table) error {
-	age, given := t.Get(segmentAgeArg)
+// checkExtension refuses the argument key if it is invalid, or if the queue's type does not have it.
+func checkExtension(vhost, name string, t message.Table, key string) error {
+	value, given := t.Get(key)
 	if !given {
 		return nil
 	}
-	ageOnly := message.Table{{Name: segmentAgeArg, Value: age}}
+	alone := message.Table{{Name: key, Value: value}}
 	if kind, typed := t.Get("x-queue-type"); typed {
-		ageOnly = append(ageOnly, message.Field{Name: "x-queue-type", Value: kind})
+		alone = append(alone, message.Field{Name: "x-queue-type", Value: kind})
 	}
-	_, err := queue.ParseArguments(vhost, name, ageOnly)
+	_, err := queue.ParseArguments(vhost, name, alone)
 	return err
 }
 
 // parseArguments parses the arguments of a queue that may have been declared at another
 // compatibility level or by an earlier release. It therefore accepts a leader locator and any queue
-// mode on a classic queue, and ignores an invalid segment age.
+// mode on a classic queue, and ignores invalid streamExtensions.
 func parseArguments(vhost, name string, t message.Table) (queue.Arguments, error) {
-	if checkSegmentAge(vhost, name, t) != nil {
-		a, err := parseArguments(vhost, name, withoutField(t, segmentAgeArg))
-		a.Table = t
-		return a, err
+	for _, key := range streamExtensions {
+		if checkExtension(vhost, name, t, key) != nil {
+			a, err := parseArguments(vhost, name, withoutField(t, key))
+			a.Table = t
+			return a, err
+		}
 	}
 	locator, given := t.Get(leaderLocatorArg)
 	_, mode := t.Get(queueModeArg)

@@ -122,10 +122,22 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 	})
 }
 
+// isHiddenName reports whether a global parameter holds state of the cluster, which users can neither
+// see nor change.
+func isHiddenName(name string) bool {
+	return name == shrunkNodesParameter || strings.HasPrefix(name, archiveParameterPrefix)
+}
+
+// isHidden reports whether a definition is a global parameter with a hidden name.
+func isHidden(definition any) bool {
+	p, ok := definition.(*meta.GlobalParameter)
+	return ok && isHiddenName(p.Name)
+}
+
 // checkGlobalWritable refuses changes to the cluster ID, by which the nodes of a cluster recognize
-// each other, and to shrunkNodesParameter.
+// each other, and to hidden parameters.
 func (b *Broker) checkGlobalWritable(name string) error {
-	if name == shrunkNodesParameter {
+	if isHiddenName(name) {
 		return &Error{Kind: Refused, Text: "the name " + name + " is reserved for the state of the cluster; use another name"}
 	}
 	if name == clusterIDName && b.opt.MetadataLog != nil {
@@ -140,14 +152,14 @@ func (b *Broker) GlobalParameters() []meta.GlobalParameter {
 	all := sortedCopies(b, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
 		return strings.Compare(x.Name, y.Name)
 	})
-	return slices.DeleteFunc(all, func(p meta.GlobalParameter) bool { return isShrunkNodes(&p) })
+	return slices.DeleteFunc(all, func(p meta.GlobalParameter) bool { return isHidden(&p) })
 }
 
 // GlobalParameter returns one global parameter, or a NotFound *Error.
 func (b *Broker) GlobalParameter(name string) (meta.GlobalParameter, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	if p := b.meta.GlobalParameters[name]; p != nil && !isShrunkNodes(p) {
+	if p := b.meta.GlobalParameters[name]; p != nil && !isHidden(p) {
 		return *p, nil
 	}
 	return meta.GlobalParameter{}, notFoundError("not_found", name, "Global parameter '%s' does not exist", name)

@@ -109,7 +109,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	o := queue.Options{ID: def.ID, VHost: def.VHost, Name: def.Name,
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
-		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
+		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory, Archiver: b.archive,
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.compat.rules}
 	b.compat.quorum.apply(&o)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

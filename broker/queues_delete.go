@@ -163,6 +163,12 @@ func (b *Broker) retainCounters(q *queueRef, last *queue.Counters) {
 // removeQueue removes a queue from the topology. It returns the bindings that were deleted with it,
 // whose routes the caller must remove. mu must be held.
 func (b *Broker) removeQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Change) {
+	removed, cs = b.unlistQueue(q)
+	return removed, append(cs, b.leaveArchiveTombstone(q)...)
+}
+
+// unlistQueue is removeQueue for a node that applies the changes of another.
+func (b *Broker) unlistQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Change) {
 	v := q.vhost
 	v.deleteQueue(q)
 	b.onCommit(func() { // until the commit, the log may look the queue up, and a rollback may restore it

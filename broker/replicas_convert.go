@@ -141,7 +141,7 @@ func (b *Broker) recordFirstReplica(converted *queue.Queue) bool {
 // its bindings. Existing consumers stay on the old proxy. mu must be held.
 func (a *changeApplier) replicate(q *queueRef, def *meta.Queue) error {
 	delete(a.b.streams, def.ID) // a stream keeps its identity, so its clients see no deletion
-	bindings, _ := a.b.removeQueue(q)
+	bindings, _ := a.b.unlistQueue(q)
 	a.removeRoutes(bindings, exchange.Dest{ID: def.ID})
 	a.removed = append(a.removed, q)
 	a.b.runCommitHooks()

@@ -129,12 +129,6 @@ func (b *Broker) replicaLoad() map[uint64]int {
 // of the node, so that nodes of protocol 1 can store it. Users can neither see nor change it.
 const shrunkNodesParameter = "shrunk_cluster_nodes"
 
-// isShrunkNodes reports whether a definition is shrunkNodesParameter.
-func isShrunkNodes(definition any) bool {
-	p, ok := definition.(*meta.GlobalParameter)
-	return ok && p.Name == shrunkNodesParameter
-}
-
 // ShrunkNodes returns the IDs of the nodes to which automatic rebalancing must not move replicas.
 func (b *Broker) ShrunkNodes() map[uint64]bool {
 	b.mu.RLock()

@@ -284,10 +284,11 @@ func (st *Stream) OffsetAtTime(ctx context.Context, ms int64) (offset uint64, er
 // LocalBounds returns the oldest offset and the end of the committed messages in this node's replica,
 // or false if the node has none.
 func (st *Stream) LocalBounds() (start, end uint64, ok bool) {
-	store := st.b.localStore(st.id)
 	if f, ok := st.follower(); ok {
-		store = f.Store
+		start, end = f.Bounds()
+		return start, end, true
 	}
+	store := st.b.localStore(st.id)
 	if store == nil {
 		return 0, 0, false
 	}

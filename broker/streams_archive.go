@@ -2,15 +2,155 @@ package broker
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/stream"
 )
+
+// The archive keeps two kinds of global parameters, which users can neither see nor change. Each stream
+// that has objects has an archiveRecord, which becomes its tombstone in the change that deletes it. A
+// stream that is merely missing, for example after a salvage, keeps its objects.
+const (
+	archiveParameterPrefix   = "internal_archive_"
+	archiveRecordPrefix      = archiveParameterPrefix + "stream_" // followed by the queue ID
+	archiveReadOnlyParameter = archiveParameterPrefix + "read_only"
+)
+
+// archiveRecord says where a stream has objects.
+type archiveRecord struct {
+	Locations []archive.Location `json:"locations"`
+	Deleted   bool               `json:"deleted,omitempty"`
+}
+
+func archiveRecordName(id uint64) string { return archiveRecordPrefix + strconv.FormatUint(id, 10) }
+
+// archiveRecord returns the record of a stream, or the zero value. mu must be held.
+func (b *Broker) archiveRecord(id uint64) (r archiveRecord) {
+	if p := b.meta.GlobalParameters[archiveRecordName(id)]; p == nil || json.Unmarshal(p.Value, &r) != nil {
+		return archiveRecord{}
+	}
+	return r
+}
+
+func (b *Broker) putArchiveRecord(id uint64, r archiveRecord) []meta.Change {
+	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveRecordName(id), Value: mustJSON(r)})
+}
+
+// leaveArchiveTombstone marks the record of a queue that is being deleted, if it has one. mu must be held.
+func (b *Broker) leaveArchiveTombstone(q *queueRef) []meta.Change {
+	if q.stream == nil {
+		return nil
+	}
+	r := b.archiveRecord(q.def.ID)
+	if r.Deleted = true; len(r.Locations) == 0 {
+		return nil
+	}
+	return b.putArchiveRecord(q.def.ID, r)
+}
 
 // Archive returns this node's archive. It is never nil.
 func (b *Broker) Archive() *archive.Node { return b.archive }
 
+// SuspendArchive makes the archive read-only for the whole cluster, if the cluster may use it, until
+// ResumeArchive. A node calls it if it has started with Options.Restored. It reports whether the archive
+// is now read-only.
+func (b *Broker) SuspendArchive(ctx context.Context) (suspended bool, err error) {
+	suspended, err = administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+		inUse := len(b.opt.Archive.Stores) > 0
+		for name := range b.meta.GlobalParameters {
+			inUse = inUse || strings.HasPrefix(name, archiveParameterPrefix)
+		}
+		if !inUse {
+			return nil, false, nil
+		}
+		p := &meta.GlobalParameter{Name: archiveReadOnlyParameter, Value: mustJSON(true)}
+		return b.meta.PutGlobalParameter(p), true, nil
+	})
+	if err == nil {
+		b.restored.Store(false)
+	}
+	return suspended, err
+}
+
 // ResumeArchive ends the read-only mode in which the archive is after a restore from a backup, for the
 // whole cluster. It reports whether the archive was read-only.
 func (b *Broker) ResumeArchive(ctx context.Context) (resumed bool, err error) {
-	return false, ctx.Err()
+	resumed, err = administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+		suspended := b.meta.GlobalParameters[archiveReadOnlyParameter] != nil
+		return b.meta.DeleteGlobalParameter(archiveReadOnlyParameter), suspended, nil
+	})
+	return err == nil && b.restored.Swap(false) || resumed, err
+}
+
+// archiveMetadata implements archive.Metadata.
+type archiveMetadata struct{ b *Broker }
+
+func (m archiveMetadata) ReadOnly() bool {
+	if m.b.restored.Load() { // first, because SuspendArchive clears it last
+		return true
+	}
+	m.b.mu.RLock()
+	defer m.b.mu.RUnlock()
+	return m.b.meta.GlobalParameters[archiveReadOnlyParameter] != nil
+}
+
+func (m archiveMetadata) Upgraded() bool { return m.b.opt.Cluster == nil || m.b.opt.Cluster.Upgraded() }
+
+// Register commits a change even if the record has the location, because that may not be committed.
+func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Location) error {
+	b := m.b
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		identity := b.streams[id]
+		if identity == nil {
+			return nil, stream.ErrDeleted
+		}
+		if q := identity.ref.Load(); q.vhost.queues[q.def.Name] != q {
+			return nil, stream.ErrDeleted
+		}
+		r := b.archiveRecord(id)
+		if !slices.Contains(r.Locations, l) {
+			r.Locations = append(r.Locations, l)
+		}
+		return b.putArchiveRecord(id, r), nil
+	})
+}
+
+func (m archiveMetadata) Tombstones() (ids []uint64, responsible bool) {
+	responsible, _ = m.b.MetadataRole()
+	m.b.mu.RLock()
+	defer m.b.mu.RUnlock()
+	for name := range m.b.meta.GlobalParameters {
+		text, isRecord := strings.CutPrefix(name, archiveRecordPrefix)
+		if !isRecord {
+			continue
+		}
+		if id, err := strconv.ParseUint(text, 10, 64); err == nil && m.b.archiveRecord(id).Deleted {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids, responsible
+}
+
+// ConfirmTombstone commits the tombstone again. Until then, the deletion could be rolled back.
+func (m archiveMetadata) ConfirmTombstone(ctx context.Context, id uint64) ([]archive.Location, error) {
+	return administerResult(ctx, m.b, func() ([]meta.Change, []archive.Location, error) {
+		r := m.b.archiveRecord(id)
+		if !r.Deleted {
+			return nil, nil, errors.New("the deletion of the stream was rolled back")
+		}
+		return m.b.putArchiveRecord(id, r), r.Locations, nil
+	})
+}
+
+func (m archiveMetadata) DropTombstone(ctx context.Context, id uint64) error {
+	return m.b.administer(ctx, func() ([]meta.Change, error) {
+		return m.b.meta.DeleteGlobalParameter(archiveRecordName(id)), nil
+	})
 }

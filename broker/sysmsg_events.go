@@ -160,7 +160,8 @@ func (b *Broker) loginEvent(user string, err error) {
 // definitionChanged records a changed definition for the audit log, and publishes its events. old
 // is nil for a new definition, and now is nil for a deleted one. meta.State calls it with mu held.
 func (b *Broker) definitionChanged(old, now any) {
-	if isShrunkNodes(old) || isShrunkNodes(now) {
+	if isHidden(old) || isHidden(now) {
+		b.archive.NoteTombstone()
 		return
 	}
 	b.events.audit.record(old, now)

@@ -37,6 +37,7 @@ type Options struct {
 	Log        Log // if nil, messages are kept only in memory
 	// Stream holds the messages of an unreplicated stream. It may be nil only if Log is nil.
 	Stream    *stream.Store
+	Archiver  stream.Archiver // if nil, a stream ignores its ArchiveSettings
 	Clock     Clock
 	Scheduler Scheduler
 	Memory    *MemoryPool // shared by the queues of a broker; if nil, the queue creates its own
@@ -196,6 +197,9 @@ func (q *Queue) configure(change func()) {
 		q.apply(w, &command{Kind: doConfigure, Now: q.now(w), Config: &config})
 		if q.stream != nil {
 			q.stream.store.SetLimits(q.settings.StreamLimits())
+			if a := q.stream.archive; a != nil {
+				a.Configure(q.settings.archivePolicy())
+			}
 			q.applyRetention(w)
 		}
 	})

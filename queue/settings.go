@@ -30,7 +30,8 @@ type Settings struct {
 	TimeoutAction        string         // consumer-timeout-action; "return" requeues, "" ends the consumer
 	MaxAge               time.Duration  // max-age of a stream; 0 means no limit
 	SegmentBytes         *int64         // stream-max-segment-size-bytes; nil means 500 MB
-	SegmentAge           time.Duration  // stream-max-segment-age; 0 means no limit
+	SegmentAge           time.Duration  // stream-max-segment-age; 0 means no limit, or one hour with an archive
+	Archive              ArchiveSettings
 }
 
 const segmentAgeArgument = "x-stream-max-segment-age"
@@ -53,7 +54,7 @@ func readSettings(t message.Table) (s Settings) {
 		s.DeadLetterStrategy = v.(string)
 	}
 	s.DeliveryLimit = optionalInt(t, "x-delivery-limit")
-	s.Retry, s.Dedup = readRetry(t), readDedup(t)
+	s.Retry, s.Dedup, s.Archive = readRetry(t), readDedup(t), readArchive(t)
 	s.SegmentBytes = optionalInt(t, segmentArgument)
 	s.MaxAge, s.SegmentAge = ageOrZero(t, "x-max-age"), ageOrZero(t, segmentAgeArgument)
 	anywhere, _ := t.Get("x-expire-anywhere")

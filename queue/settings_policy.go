@@ -26,6 +26,7 @@ type PolicyKey struct {
 // policyKeys must stay sorted by name, because FindPolicyKey uses binary search.
 var policyKeys = []PolicyKey{
 	{"alternate-exchange", AllTypes, false, is[string], "is not a valid alternate exchange name", nil},
+	{"archive", Stream, false, isStoreName, "is not a valid archive; " + storeNameHint, mergeArchive},
 	{"consumer-disconnected-timeout", Quorum, false, isNonNegative,
 		"is not a valid consumer disconnected timeout", nil},
 	{"consumer-timeout", Classic | Quorum, false, isNonNegative, "is not a valid consumer timeout",
@@ -52,6 +53,7 @@ var policyKeys = []PolicyKey{
 	{"delivery-limit", Quorum, true, is[int64], "is not a valid delivery limit", mergeLimit(deliveryLimit)},
 	{"expire-anywhere", Classic | Quorum, false, is[bool], "is not a valid expire anywhere value", mergeExpireAnywhere},
 	{"expires", Classic | Quorum, true, isPositive, "is not a valid queue expiry", mergeExpires},
+	{"export", Stream, false, isStoreName, "is not a valid export; " + storeNameHint, mergeExport},
 	{"federation-upstream", AllTypes, false, is[string], "is not a valid federation upstream name", nil},
 	{"federation-upstream-pattern", AllTypes, false, is[string], "is not a valid federation upstream pattern", nil},
 	{"federation-upstream-set", AllTypes, false, is[string], "is not a valid federation upstream set name", nil},
@@ -62,6 +64,9 @@ var policyKeys = []PolicyKey{
 	{"ha-sync-batch-size", Classic, false, isAny, "", nil},
 	{"ha-sync-mode", Classic, false, isAny, "", nil},
 	{"initial-cluster-size", Stream, false, isNonNegative, "is not a valid cluster size", nil},
+	{"local-max-age", Stream, false, isAge, "is not a valid local max age", mergeLocalMaxAge},
+	{"local-max-length-bytes", Stream, false, isNonNegative, "is not a valid local maximum length in bytes",
+		mergeLimit(localBytes)},
 	{"max-age", Stream, false, isAge, "is not a valid max age", mergeMaxAge},
 	{"max-in-memory-bytes", Classic | Quorum, true, isNonNegative, "is not a valid maximum memory in bytes", nil},
 	{"max-in-memory-length", Classic | Quorum, true, isNonNegative, "is not a valid maximum memory in bytes", nil},

@@ -149,10 +149,11 @@ func (q *Queue) restoreStream(w *workspace) {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
 		q.refillStore(w)
 	}
+	q.restoreArchive()
 	s.store.Trim(floor)
 	if start, ok := s.table.get(stateKey{kind: stateStart}); q.opt.Replicated && (!ok || start < floor) {
 		// With this record, a replica can tell a missing first file from one that retention deleted.
-		s.table.set(stateKey{kind: stateStart}, s.store.Status().Start)
+		s.table.set(stateKey{kind: stateStart}, s.store.Status().LocalStart)
 	}
 	s.active = true
 	q.applyRetention(w)
@@ -195,7 +196,7 @@ func (q *Queue) refillStore(w *workspace) {
 	if status.Segments == 0 {
 		s.store.Trim(s.end)
 	} else {
-		s.store.Expect(status.Start, s.end)
+		s.store.Expect(status.LocalStart, s.end)
 	}
 	s.lastTime = status.Newest
 	q.cutRecords(w, status.Flushed)

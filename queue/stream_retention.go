@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"math"
 	"time"
 
 	"github.com/leveretmq/leveret/stream"
@@ -22,33 +21,33 @@ const (
 // streamRetention holds when retention must run next.
 type streamRetention struct {
 	expiresAt int64 // when the oldest segment exceeds the age limit, in state machine time; 0 if never
+	// archive is nil unless it decides on retention instead; see stream_archive.go. It is set only once.
+	archive     stream.Archive
+	wasArchived bool // recovery has found the state of an archive
 }
 
 // StreamLimits returns when a segment of a stream is complete.
 func (s *Settings) StreamLimits() stream.Limits {
-	return stream.Limits{SegmentBytes: s.segmentBytes(), SegmentAge: s.SegmentAge}
+	l := stream.Limits{SegmentBytes: s.segmentBytes(), SegmentAge: s.SegmentAge}
+	s.Archive.adjust(&l, s.SegmentBytes != nil)
+	return l
 }
 
-// retentionLimits returns the arguments of stream.Store.Expired at the time now.
-func (s *Settings) retentionLimits(now time.Time) (maxBytes, before int64) {
-	maxBytes, before = math.MaxInt64, math.MinInt64
-	if s.MaxLengthBytes != nil {
-		maxBytes = *s.MaxLengthBytes
-	}
-	if s.MaxAge > 0 {
-		before = now.UnixMilli() - s.MaxAge.Milliseconds()
-	}
-	return maxBytes, before
+func (s *Settings) retention() stream.Retention {
+	return stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge}
 }
 
 // applyRetention removes the segments that exceed the stream's size or age limit.
 func (q *Queue) applyRetention(w *workspace) {
 	s := q.stream
-	if s.expiresAt = 0; !s.active || q.closed || q.settings.MaxAge == 0 && q.settings.MaxLengthBytes == nil {
+	if s.expiresAt = 0; !s.active || q.closed {
+		return
+	}
+	if q.openArchive(); s.archive != nil || s.wasArchived || q.settings.MaxAge == 0 && q.settings.MaxLengthBytes == nil {
 		return
 	}
 	now := q.now(w)
-	maxBytes, before := q.settings.retentionLimits(w.now)
+	maxBytes, before := q.settings.retention().At(w.now)
 	start, oldest := s.store.Expired(maxBytes, before)
 	if oldest != 0 && q.settings.MaxAge > 0 {
 		const year = 365 * 24 * time.Hour // a later Tick sets the rest, so that the sum cannot overflow

@@ -32,6 +32,7 @@ const (
 	stateLead                           // see stream.QueryTimestampLead; it has no name
 	stateKafkaProducer                  // the data is a kafkaProducer
 	stateMarker                         // takes the highest index when another record is removed
+	stateFirst                          // the oldest retained offset of an archived stream, whose stateStart is the local start
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16
@@ -313,8 +314,11 @@ func StreamAttribute(attr []byte) (ms int64, count uint32) {
 
 // StreamStart reports whether attr is that of the state record with the start offset, and returns the
 // offset.
-func StreamStart(attr []byte) (start uint64, ok bool) {
-	if len(attr) < 2 || attr[0] != attrState || stateKind(attr[1]) != stateStart {
+func StreamStart(attr []byte) (start uint64, ok bool) { return stateNumber(attr, stateStart) }
+
+// stateNumber returns the number in attr if that is the attribute of a state record of this kind.
+func stateNumber(attr []byte, kind stateKind) (value uint64, ok bool) {
+	if len(attr) < 2 || attr[0] != attrState || stateKind(attr[1]) != kind {
 		return 0, false
 	}
 	if a := parseAttribute(attr); a.state != nil {

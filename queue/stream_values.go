@@ -82,12 +82,16 @@ func (c *streamSession) Values(space stream.Space, done func([]stream.Value, err
 // because that record may be all that remains of the offsets that the stream has used.
 func (c *streamSession) DeleteBefore(offset uint64, done func(start uint64, err error)) {
 	var refusal error
+	trim := func() { c.store.Trim(offset) }
 	c.run(func(w *workspace) bool {
 		t := &c.q.stream.table
 		c.confirmLeadership(w)
 		if status := c.store.Status(); offset > max(status.Committed, status.Start) {
 			refusal = stream.ErrOutOfRange
 			return true
+		}
+		if c.q.stream.archive != nil {
+			trim = c.logRetention(offset, offset)
 		}
 		t.raise(stateKey{kind: stateFloor}, offset)
 		if c.q.opt.Replicated {
@@ -99,7 +103,7 @@ func (c *streamSession) DeleteBefore(offset uint64, done func(start uint64, err 
 			done(0, err)
 			return
 		}
-		c.store.Trim(offset)
+		trim()
 		done(c.store.Status().Start, nil)
 	})
 }

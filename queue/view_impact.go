@@ -40,8 +40,13 @@ func (q *Queue) streamSurplus(s *Settings, now time.Time) int {
 	if store == nil {
 		return 0
 	}
-	before := store.Status().Start
-	after, _ := store.Expired(s.retentionLimits(now))
+	before, expired := store.Status().Start, store.Expired
+	q.mu.Lock()
+	if a := q.stream.archive; a != nil {
+		expired = a.Expired
+	}
+	q.mu.Unlock()
+	after, _ := expired(s.retention().At(now))
 	return int(after - before)
 }
 

@@ -48,7 +48,15 @@ func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 // Restore creates the data directory dir from an archive that [Server.Backup] wrote. The directory
 // must be empty or missing. If Restore fails, for example because the archive is corrupt, it leaves
 // the directory empty.
-func Restore(dir string, backup io.Reader) error { return persistence.Restore(dir, backup) }
+//
+// The node that the backup came from may still be running. The restored node therefore only reads the
+// object stores of Options.Archive, until an operator resumes the archive.
+func Restore(dir string, backup io.Reader) error {
+	if err := persistence.Restore(dir, backup); err != nil {
+		return err
+	}
+	return markRestored(dir)
+}
 
 // Damaged reports whether an error from [Start] or [Inspect] was caused by corrupt or missing data.
 // A node starts on such data only with Options.Salvage.

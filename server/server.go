@@ -255,6 +255,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		err = s.waitForJoin(ctx)
 	}
 	if err == nil {
+		s.startArchive(ctx)
 		err = s.applyDefinitions(ctx)
 	}
 	s.opt.Cluster.Waiting("")
@@ -286,7 +287,7 @@ func (s *Server) open(ctx context.Context) error {
 	o := broker.Options{Meta: store, Clock: s.opt.Clock, Rand: rand.Reader, Logger: s.opt.Logger,
 		Compatibility: s.opt.Compatibility, Version: s.opt.Version, NodeName: s.opt.NodeName,
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
-		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(),
+		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
@@ -576,6 +577,9 @@ func (s *Server) release(ctx context.Context) error {
 		s.groups.Close()
 	}
 	s.backup.stop()
+	if s.broker != nil { // before the cluster, on which its changes wait
+		s.broker.Archive().Close()
+	}
 	if s.loopback != nil {
 		s.loopback.Close()
 	}

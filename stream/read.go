@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sort"
 )
@@ -34,7 +35,7 @@ func (s *Store) notifyLeader() {
 func (s *Store) AwaitCommit(offset uint64) (available bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	available = max(offset, s.start) < s.committed
+	available = max(offset, s.firstLocked()) < s.committed
 	s.leaderWaits = s.leaderWaits || !available
 	return available
 }
@@ -50,10 +51,29 @@ func (s *Store) wakeReaders() {
 	}
 }
 
-// Read is like Source.Next, but returns an empty page instead of waiting.
+// Read is like Source.Next, but returns an empty page instead of waiting for messages. It waits at most
+// archiveWait for the archive.
 func (s *Store) Read(offset uint64, buf *[]byte) (Page, error) {
+	return s.read(context.Background(), offset, buf, readBriefly)
+}
+
+// ReadLocal is Read as if retention had removed the messages below the local start.
+func (s *Store) ReadLocal(offset uint64, buf *[]byte) (Page, error) {
+	return s.readLocal(offset, buf, true)
+}
+
+// errTrimmed means that an offset is below the local start.
+var errTrimmed = errors.New("the offset is no longer on the local disk")
+
+// readLocal reads from memory or from the files. If offset is below the local start, it continues
+// there if skip is set, and otherwise fails with errTrimmed.
+func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 	for {
 		s.mu.Lock()
+		if offset < s.start && !skip {
+			s.mu.Unlock()
+			return Page{}, errTrimmed
+		}
 		offset = max(offset, s.start)
 		p, limit, err := s.readBuffered(offset, buf)
 		s.mu.Unlock()
@@ -151,17 +171,17 @@ func (missingError) Corrupt() bool { return true }
 
 // Next implements Source.
 func (s *Store) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, error) {
-	return s.next(ctx, offset, buf, false)
+	return s.next(ctx, offset, buf, readAsLeader)
 }
 
-func (s *Store) next(ctx context.Context, offset uint64, buf *[]byte, asFollower bool) (Page, error) {
+func (s *Store) next(ctx context.Context, offset uint64, buf *[]byte, mode readMode) (Page, error) {
 	for {
-		changed, err := s.watchCommits(offset, asFollower)
+		changed, err := s.watchCommits(offset, mode == readAsFollower)
 		if err != nil {
 			return Page{}, err
 		}
 		if changed == nil {
-			if p, err := s.Read(offset, buf); err != nil || !p.Empty() {
+			if p, err := s.read(ctx, offset, buf, mode); err != nil || !p.Empty() {
 				return p, err
 			}
 			continue // retention has overtaken the commit
@@ -184,8 +204,10 @@ func (s *Store) watchCommits(offset uint64, asFollower bool) (<-chan struct{}, e
 		return nil, ErrDeleted
 	case s.suspended && asFollower:
 		return nil, ErrUnavailable
-	case max(offset, s.start) < s.committed:
+	case max(offset, s.firstLocked()) < s.committed:
 		return nil, nil
+	case asFollower && offset < s.start && s.followerFirstLocked() < s.start:
+		return nil, ErrUnavailable
 	}
 	if s.changed == nil {
 		if s.changed = make(chan struct{}); s.committed < s.end {
@@ -195,13 +217,13 @@ func (s *Store) watchCommits(offset uint64, asFollower bool) (<-chan struct{}, e
 	return s.changed, nil
 }
 
-// OffsetAtTime implements Source. It also considers the messages that are not committed yet.
-func (s *Store) OffsetAtTime(_ context.Context, ms int64) (uint64, error) {
+// localOffsetAtTime is OffsetAtTime for the messages from the local start on.
+func (s *Store) localOffsetAtTime(ms int64) (uint64, error) {
 	offset, found, err := s.searchBuffered(ms)
 	if found || err != nil {
 		return offset, err
 	}
-	start := s.Status().Start
+	start := s.Status().LocalStart
 	first, found, err := s.files.ChunkAtTime(ms)
 	if err != nil && !IsCorrupt(err) {
 		return 0, err
@@ -210,7 +232,7 @@ func (s *Store) OffsetAtTime(_ context.Context, ms int64) (uint64, error) {
 		return offset, nil
 	}
 	var buf []byte
-	p, err := s.Read(max(first, start), &buf)
+	p, err := s.ReadLocal(max(first, start), &buf)
 	if err != nil {
 		return 0, err
 	}
@@ -255,10 +277,10 @@ func (s *Store) Suspend(suspended bool) {
 }
 
 // Follower is a Store as the Source of a follower. It fails with ErrUnavailable while the Store is
-// suspended, so that readers turn to the leader.
+// suspended and for archived offsets, so that readers turn to the leader.
 type Follower struct{ Store *Store }
 
 // Next implements Source.
 func (f Follower) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, error) {
-	return f.Store.next(ctx, offset, buf, true)
+	return f.Store.next(ctx, offset, buf, readAsFollower)
 }

@@ -37,7 +37,7 @@ func (s *Store) SetLimits(limits Limits) {
 func (s *Store) addToSegment(r *Record) (begins bool) {
 	if n := len(s.segments); n == 0 || r.Offset != s.segments[n-1].End || s.isComplete(&s.segments[n-1], r.Time) {
 		s.segments, begins = append(s.segments, Segment{Start: r.Offset, Oldest: r.Time}), true
-		if n > 0 {
+		if s.wakeArchive(); n > 0 {
 			s.notifyLeader() // retention may now remove a segment
 		}
 	}
@@ -73,7 +73,7 @@ func (s *Store) Expired(maxBytes, before int64) (start uint64, oldest int64) {
 	return start, 0
 }
 
-// Trim removes the messages below start. If start is beyond the end, the stream continues there.
+// Trim removes the local messages below start. If start is beyond the end, the stream continues there.
 // Files are deleted in the background.
 func (s *Store) Trim(start uint64) {
 	s.mu.Lock()

@@ -32,7 +32,7 @@ type Store struct {
 
 	mu    sync.Mutex // guards the fields below
 	owner Owner
-	// The stream has the offsets from start to end. Those below committed are visible, and those
+	// The replica has the offsets from start to end. Those below committed are visible, and those
 	// below flushed are in files. start may exceed committed and flushed, because retention also
 	// removes messages that are not durable yet.
 	start, flushed, committed, end uint64
@@ -40,6 +40,7 @@ type Store struct {
 	retention
 	buffer
 	readers
+	archiveState
 	deleted   bool
 	keepFiles bool // Close has deleted the Store, but Delete has not been called yet
 }
@@ -91,7 +92,8 @@ type Status struct {
 	// Start is the oldest retained offset. The messages below Flushed need no record in the message
 	// store, those below Committed are visible, and End is the offset of the next message.
 	Start, Flushed, Committed, End uint64
-	Newest                         int64 // the time of the last message, or 0
+	LocalStart                     uint64 // the oldest offset of this replica; the archive holds those from Start to here
+	Newest                         int64  // the time of the last message, or 0
 	Segments                       int
 	Bytes                          int64 // of all segments
 	Buffered                       int   // memory for the messages that are not flushed
@@ -101,8 +103,8 @@ type Status struct {
 func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return Status{Start: s.start, Flushed: s.flushed, Committed: s.committed, End: s.end, Newest: s.newest,
-		Segments: len(s.segments), Bytes: s.bytes, Buffered: s.buffered}
+	return Status{Start: s.firstLocked(), LocalStart: s.start, Flushed: s.flushed, Committed: s.committed, End: s.end,
+		Newest: s.newest, Segments: len(s.segments), Bytes: s.bytes, Buffered: s.buffered}
 }
 
 // Errors of Append.

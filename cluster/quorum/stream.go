@@ -61,11 +61,12 @@ func (s *streamReplica) open() {
 		r.state.nextSeq = s.store.Status().End + 1
 	}
 	if !known { // no leader has logged the start yet
-		start = s.store.Status().Start
+		start = s.store.Status().LocalStart
 	}
 	if end := r.state.nextSeq - 1; end > start && !s.store.Expect(start, end) {
 		s.markCorrupt(stream.ErrGap)
 	}
+	s.confirmStart()
 	s.store.SetOwner(s)
 	s.release(s.store.Status().Flushed)
 	s.updateServing()
@@ -105,6 +106,21 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 	return start, known
 }
 
+// confirmStart passes the start offsets of the applied state to the Store, after a recovery or a
+// snapshot. Until then, readers below the local start turn to the leader. r.mu must be held.
+func (s *streamReplica) confirmStart() {
+	confirmed := uint64(0)
+	for seq := range s.r.state.streamState {
+		attr := []byte(s.r.state.attrs[seq])
+		if start, ok := queue.StreamStart(attr); ok {
+			confirmed = max(confirmed, start)
+		} else if first, ok := queue.StreamFirst(attr); ok {
+			s.store.SetFirst(first)
+		}
+	}
+	s.store.ConfirmStart(confirmed)
+}
+
 // refill passes the applied message records to the Store. A stream that was just converted may have
 // records that are not durable; the first apply commits those.
 func (s *streamReplica) refill() {
@@ -130,7 +146,10 @@ func (s *streamReplica) refill() {
 func (s *streamReplica) apply(o *op) {
 	if o.x >= keyBase {
 		if start, ok := queue.StreamStart(o.attr); ok {
+			s.store.ConfirmStart(start)
 			s.store.Trim(start)
+		} else if first, ok := queue.StreamFirst(o.attr); ok {
+			s.store.SetFirst(first)
 		}
 		return
 	}

@@ -65,24 +65,25 @@ func (c *catchUpRetention) tick() {
 	}
 }
 
-// servePage responds to fetchPage with the start offset, and a page from offset on.
+// servePage responds to fetchPage with the local start offset, and a page from offset on. Archived
+// messages are not copied.
 func (r *replica) servePage(offset uint64) ([]byte, error) {
 	store := r.streamStore()
 	if store == nil {
 		return nil, errCannotServeSnapshot
 	}
 	var buf []byte
-	first, err := store.Read(offset, &buf)
+	first, err := store.ReadLocal(offset, &buf)
 	if err != nil {
 		return nil, fmt.Errorf("read offset %d: %w", offset, err)
 	}
 	// The page starts after offset only if retention has removed the messages in between.
-	start := min(store.Status().Start, first.Offset)
+	start := min(store.Status().LocalStart, first.Offset)
 	out := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 0, maxPageBytes*9/8), start), first.Offset)
 	end := first.Offset
 	for p := first; err == nil && !p.Empty() && p.Offset == end && len(out) < maxPageBytes; {
 		out, end = append(out, p.Data...), p.End
-		p, err = store.Read(end, &buf) // the next request reports the error
+		p, err = store.ReadLocal(end, &buf) // the next request reports the error
 	}
 	return binary.LittleEndian.AppendUint64(out, end), nil
 }
@@ -113,7 +114,7 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 		if err != nil {
 			return copied, err
 		}
-		if start > store.Status().Start {
+		if start > store.Status().LocalStart {
 			if err := r.storeCopiedStart(start); err != nil {
 				return copied, err
 			}

@@ -1,0 +1,44 @@
+// Package archive moves the old messages of streams to object stores, reads them back, and exports
+// them for batch tools. It runs on the leader of each stream, and keeps its state in the stream's values
+// (stream.SpaceArchive), so that state is as durable as the messages and fails over with them.
+//
+// # Invariants
+//
+//  1. A message leaves the local disk only if total retention has removed it, or if the descriptor of an
+//     object that holds it is committed. A descriptor is committed only after its object is stored.
+//  2. No key is written twice. It consists of the stream's random archive ID, the first offset, the
+//     leader's epoch and a random suffix, so neither a late request nor another broker can replace an
+//     object.
+//  3. A leader commits a higher epoch before it uploads or deletes anything. It then knows all
+//     descriptors that earlier epochs will ever commit. It deletes only objects of its own and of earlier
+//     epochs, and only if no committed or pending descriptor names them. That stays correct after it is
+//     deposed.
+//  4. The metadata has the stream's archive ID and the store before the first upload to that store, so
+//     the deletion of the stream leaves a tombstone for all its objects.
+//  5. The range of an exported file is committed before the file is written, so every leader writes the
+//     same offsets under its key.
+//  6. A read returns the requested offset or an error. It never skips.
+//
+// # Goroutines and locks
+//
+// Each archived stream has one goroutine per job, so an unreachable store delays neither retention nor
+// the other store. Node.Close waits for all goroutines. The queue calls a streamArchive with its mutex
+// held, so no mutex of this package is held while waiting for the queue, except streamArchive.headerMu.
+//
+// # Files
+//
+//	store.go          ObjectStore and its errors
+//	node.go           Node, and the Metadata that it needs
+//	bucket.go         the limits, timeouts and counters of one store
+//	stream.go         one leadership and its jobs
+//	state.go          the values that a stream stores
+//	object.go         the format of objects
+//	upload.go         uploads
+//	retention.go      local and total retention
+//	read.go, cache.go reads
+//	export.go         exports; export_format.go has the interface to package archive/export
+//	sweep.go          the deletion of objects
+//	status.go         statistics
+//
+// This package is not part of Leveret's Go API, except for ObjectStore; see package server.
+package archive

@@ -1,0 +1,89 @@
+package archive
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"path"
+	"strconv"
+	"strings"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// An object is a sequence of chunks with consecutive offsets. Each chunk is a stream.Page behind a
+// header, in little-endian order:
+//
+//	4 bytes  CRC-32C of the rest of the chunk
+//	4 bytes  size of the data
+//	8 bytes  offset of the first message
+//	8 bytes  offset after the last message
+const chunkHeaderSize = 4 + 4 + 8 + 8
+
+const (
+	objectBytes   = 16 << 20 // an object ends with the chunk that reaches this size
+	blockBytes    = 4 << 20  // only a block with a single chunk can be larger
+	maxBlockBytes = 1<<31 - 1
+	objectSuffix  = ".v1"
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// objectKey returns a new key.
+func objectKey(l Location, first, epoch uint64) string {
+	return fmt.Sprintf("%s%020d-%d-%s%s", l.prefix(), first, epoch, randomHex(8), objectSuffix)
+}
+
+// epochOf returns the epoch in a key, or false if objectKey has not made the key.
+func epochOf(key string) (epoch uint64, ok bool) {
+	parts := strings.Split(path.Base(key), "-")
+	if len(parts) != 3 || !strings.HasSuffix(key, objectSuffix) {
+		return 0, false
+	}
+	epoch, err := strconv.ParseUint(parts[1], 10, 64)
+	return epoch, err == nil
+}
+
+// addChunk appends a page to the object in buf, and to the index in d.
+func (d *descriptor) addChunk(buf *bytes.Buffer, p stream.Page) {
+	var h [chunkHeaderSize]byte
+	binary.LittleEndian.PutUint32(h[4:], uint32(len(p.Data)))
+	binary.LittleEndian.PutUint64(h[8:], p.Offset)
+	binary.LittleEndian.PutUint64(h[16:], p.End)
+	binary.LittleEndian.PutUint32(h[:], crc32.Update(crc32.Checksum(h[4:], castagnoli), castagnoli, p.Data))
+	buf.Write(h[:])
+	buf.Write(p.Data)
+
+	b, n := block{End: p.End, Limit: int64(buf.Len())}, len(d.Blocks)
+	if n == 0 {
+		d.First = p.Offset
+	} else if b.Newest = d.last().Newest; b.Limit-d.before(n-1).Limit <= blockBytes {
+		d.Blocks = d.Blocks[:n-1]
+	}
+	for batch := range p.Batches() {
+		b.Newest = max(b.Newest, batch.Time) // lost messages have no time
+	}
+	d.Blocks = append(d.Blocks, b)
+}
+
+// parseBlock verifies the bytes of block i and returns its chunks, which alias data.
+func (d *descriptor) parseBlock(i int, data []byte) (chunks []stream.Page, err error) {
+	next := d.before(i).End
+	for len(data) >= chunkHeaderSize {
+		size := chunkHeaderSize + int64(binary.LittleEndian.Uint32(data[4:]))
+		if size > int64(len(data)) || crc32.Checksum(data[4:size], castagnoli) != binary.LittleEndian.Uint32(data) {
+			break
+		}
+		p := stream.Page{Offset: binary.LittleEndian.Uint64(data[8:]), End: binary.LittleEndian.Uint64(data[16:]),
+			Data: data[chunkHeaderSize:size]}
+		if p.Offset != next || p.Empty() {
+			break
+		}
+		chunks, next, data = append(chunks, p), p.End, data[size:]
+	}
+	if len(data) > 0 || next != d.Blocks[i].End {
+		return nil, &Error{Corrupt, fmt.Errorf("object %s is corrupt at stream offset %d", d.Key, next)}
+	}
+	return chunks, nil
+}

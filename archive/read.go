@@ -1,0 +1,113 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"sort"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// readAheadBlocks is how many blocks are downloaded ahead of a reader.
+const readAheadBlocks = 3
+
+// cursor is the position of a block: block i of objects[0]. It is at the end if objects is empty.
+type cursor struct {
+	objects catalog
+	i       int
+}
+
+// search returns the first block of c for which reached, which must be monotonic, is true.
+func (c catalog) search(reached func(block) bool) cursor {
+	at := cursor{objects: c[sort.Search(len(c), func(i int) bool { return reached(c[i].last()) }):]}
+	for len(at.objects) > 0 && !reached(at.objects[0].Blocks[at.i]) {
+		at.i++
+	}
+	return at
+}
+
+// first returns the offset at which the block starts, or the highest offset at the end.
+func (c cursor) first() uint64 {
+	if len(c.objects) == 0 {
+		return ^uint64(0)
+	}
+	return c.objects[0].before(c.i).End
+}
+
+func (c cursor) next() cursor {
+	if c.i+1 < len(c.objects[0].Blocks) {
+		return cursor{c.objects, c.i + 1}
+	}
+	return cursor{objects: c.objects[1:]}
+}
+
+func (c cursor) key() blockKey { return blockKey{c.objects[0], c.i} }
+
+// Read implements stream.Archive.
+func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (stream.Page, error) {
+	_, s := a.snapshot()
+	at := s.objects.search(func(b block) bool { return b.End > offset })
+	if at.first() > offset {
+		return stream.Page{}, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", offset)})
+	}
+	b, err := a.n.download(ctx, at.key())
+	if err == nil {
+		localStart := a.store.Status().LocalStart
+		for i, ahead := 0, at.next(); i < readAheadBlocks && ahead.first() < localStart; i, ahead = i+1, ahead.next() {
+			a.n.readAhead(ahead.key())
+		}
+		err = b.wait(ctx)
+	}
+	if err != nil {
+		return stream.Page{}, a.readError(ctx, err)
+	}
+	a.report(OpRead, nil)
+	i := sort.Search(len(b.chunks), func(i int) bool { return b.chunks[i].End > offset })
+	if i == len(b.chunks)-1 {
+		a.n.cache.finish(b)
+	}
+	p := b.chunks[i].From(offset)
+	*buf = append((*buf)[:0], p.Data...)
+	p.Data = *buf
+	return p, nil
+}
+
+// OffsetAtTime implements stream.Archive.
+func (a *streamArchive) OffsetAtTime(ctx context.Context, ms int64, from, to uint64) (uint64, error) {
+	_, s := a.snapshot()
+	at := s.objects.from(from).search(func(b block) bool { return b.Newest >= ms && b.End > from })
+	switch {
+	case s.objects.end() < to: // this node's leadership is over, or the descriptors are lost
+		return 0, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", to-1)})
+	case at.first() >= to:
+		return to, nil
+	}
+	b, err := a.n.download(ctx, at.key())
+	if err == nil {
+		err = b.wait(ctx)
+	}
+	if err != nil {
+		return 0, a.readError(ctx, err)
+	}
+	for _, p := range b.chunks {
+		for batch := range p.Batches() {
+			if batch.Time >= ms {
+				return min(max(batch.Offset, from), to), nil
+			}
+		}
+	}
+	return max(at.first(), from), nil // the block has only lost messages
+}
+
+// readError records a failed read, and returns the error for the reader. It does not wrap the cause, so
+// that no reader takes it for its own timeout or for a corruption that may be skipped.
+func (a *streamArchive) readError(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case a.ctx.Err() != nil:
+		return stream.ErrUnavailable
+	}
+	a.report(OpRead, err)
+	return fmt.Errorf("%w: %v", stream.ErrArchive, err)
+}

@@ -1,0 +1,152 @@
+package archive
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// The keys of a stream's values, whose data is JSON.
+const (
+	headerKey        = "header"
+	exportKey        = "export"
+	descriptorPrefix = "object/"
+)
+
+// header identifies the archive of a stream and its latest leadership.
+type header struct {
+	// ID is random, because queue IDs repeat after a reset, and cluster IDs are copied with definitions.
+	ID     string   `json:"id"`
+	Epoch  uint64   `json:"epoch"`
+	Stores []string `json:"stores,omitempty"` // all that may have objects of the stream
+}
+
+// exportState is the progress of a stream's export.
+type exportState struct {
+	End     uint64       `json:"end"` // the offset after the last exported message
+	Planned *plannedFile `json:"planned,omitempty"`
+}
+
+// plannedFile is a file that may or may not have been written.
+type plannedFile struct {
+	First uint64 `json:"first"`
+	End   uint64 `json:"end"`
+	Time  int64  `json:"time"` // of the first message, in Unix milliseconds
+}
+
+// descriptor names an object, and is its index. It is immutable once the object is complete.
+type descriptor struct {
+	Store  string  `json:"store"`
+	Key    string  `json:"key"`
+	First  uint64  `json:"first"`
+	Blocks []block `json:"blocks"` // at least one
+}
+
+// block is a range of whole chunks of an object, which one request downloads.
+type block struct {
+	End    uint64 `json:"end"`    // the offset after its last message
+	Newest int64  `json:"newest"` // the time of its last message
+	Limit  int64  `json:"limit"`  // the position in the object after its last byte
+}
+
+func (d *descriptor) last() block { return d.Blocks[len(d.Blocks)-1] }
+
+// before returns what precedes block i.
+func (d *descriptor) before(i int) block {
+	if i == 0 {
+		return block{End: d.First}
+	}
+	return d.Blocks[i-1]
+}
+
+// valueKey sorts by offset.
+func (d *descriptor) valueKey() string { return fmt.Sprintf("%s%020d", descriptorPrefix, d.last().End) }
+
+func (d *descriptor) valid() bool {
+	for i, b := range d.Blocks {
+		if previous := d.before(i); b.End <= previous.End || b.Limit <= previous.Limit ||
+			b.Limit-previous.Limit > maxBlockBytes {
+			return false
+		}
+	}
+	return len(d.Blocks) > 0
+}
+
+// catalog lists the committed descriptors by offset. Its elements are never overwritten, so a copy of
+// the slice is a snapshot.
+type catalog []*descriptor
+
+// from returns the objects that end after offset.
+func (c catalog) from(offset uint64) catalog {
+	return c[sort.Search(len(c), func(i int) bool { return c[i].last().End > offset }):]
+}
+
+// end returns the offset after the last archived message, or 0.
+func (c catalog) end() uint64 {
+	if len(c) == 0 {
+		return 0
+	}
+	return c[len(c)-1].last().End
+}
+
+// state holds the committed values of a stream.
+type state struct {
+	header  header
+	export  exportState
+	objects catalog
+}
+
+// decodeState returns all values that are valid, and an error if there are others.
+func decodeState(values []stream.Value) (s state, invalid error) {
+	for _, v := range values {
+		var err error
+		switch {
+		case v.Key == headerKey:
+			err = json.Unmarshal(v.Data, &s.header)
+		case v.Key == exportKey:
+			err = json.Unmarshal(v.Data, &s.export)
+		case strings.HasPrefix(v.Key, descriptorPrefix):
+			d := new(descriptor)
+			if err = json.Unmarshal(v.Data, d); err == nil && !d.valid() {
+				err = errors.New("its index is inconsistent")
+			}
+			if err == nil {
+				s.objects = append(s.objects, d)
+			}
+		default:
+			err = errors.New("it was written by a newer version")
+		}
+		if err != nil {
+			invalid = fmt.Errorf("the stream's archive record %q is invalid, so its archive is not changed: %w", v.Key, err)
+		}
+	}
+	return s, invalid
+}
+
+func encodeValue(key string, v any) stream.Value {
+	data, _ := json.Marshal(v) // numbers and strings always marshal
+	return stream.Value{Key: key, Data: data}
+}
+
+// next returns the header of a new leadership. The epoch is at least the time, so that after a restore
+// from a backup it also exceeds the epochs that the backup lacks.
+func (h header) next(nowMillis int64) header {
+	if h.ID == "" {
+		h.ID = randomHex(16)
+	}
+	h.Epoch, h.Stores = max(h.Epoch+1, uint64(max(nowMillis, 0))), slices.Clone(h.Stores)
+	return h
+}
+
+func randomHex(bytes int) string {
+	b := make([]byte, bytes)
+	_, _ = rand.Read(b) // never fails
+	return hex.EncodeToString(b)
+}

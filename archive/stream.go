@@ -1,0 +1,276 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+const (
+	// A failed job is repeated after minBackoff, and then after twice as long, up to maxBackoff.
+	minBackoff = time.Second
+	maxBackoff = 30 * time.Second
+	// writableInterval is how often a job checks whether the archive has become writable.
+	writableInterval = 2 * time.Second
+	// logInterval is the least time between two log lines about one kind of failure of a stream.
+	logInterval = time.Minute
+)
+
+// The results of a job's step, besides the time until its next step.
+const (
+	again      time.Duration = 0
+	untilWoken time.Duration = -1
+	// untilWritable waits in real time, unlike a positive duration, which refers to the Clock.
+	untilWritable time.Duration = -2
+)
+
+// job is one kind of background work of a stream. step does a bounded amount of it.
+type job struct {
+	op           Operation
+	step         func() (next time.Duration, err error)
+	woken        chan struct{} // something has changed that may call for a step
+	reconfigured chan struct{} // the policy has changed, which also ends a backoff
+}
+
+// streamArchive is the archive of one stream during one leadership. It implements stream.Archive.
+type streamArchive struct {
+	// These fields are immutable.
+	n       *Node
+	id      uint64
+	name    stream.Name
+	leader  stream.ArchiveLeader
+	store   *stream.Store
+	invalid error           // if not nil, the stored state is incomplete and must not be acted on
+	ctx     context.Context // ends with the leadership
+	cancel  context.CancelFunc
+	jobs    []job
+
+	// headerMu is held while the header is committed. It is taken before the queue's mutex.
+	headerMu sync.Mutex
+	hasEpoch bool // state.header has the epoch of this leadership; guarded by headerMu
+
+	registered map[string]bool // the stores that the metadata has; only the upload job uses it
+
+	mu     sync.Mutex // guards the fields below; taken after the queue's mutex
+	policy stream.ArchivePolicy
+	state
+	verified  bool      // see verify
+	uploading string    // the key of the object whose descriptor may be about to be committed
+	listAt    time.Time // when the stores are next searched for unreferenced objects
+	failures  map[Operation]*Failure
+	loggedAt  map[Operation]time.Time
+}
+
+// Open implements stream.Archiver.
+func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, values []stream.Value,
+	policy stream.ArchivePolicy) stream.Archive {
+	a := &streamArchive{n: n, id: id, name: name, leader: leader, store: leader.Store(), policy: policy,
+		registered: map[string]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
+	a.state, a.invalid = decodeState(values)
+	a.ctx, a.cancel = context.WithCancel(n.ctx)
+	a.jobs = []job{{op: OpUpload, step: a.upload}, {op: OpExport, step: a.exportFile}, {op: OpSweep, step: a.sweep},
+		{op: opRetain, step: a.retain}}
+	for i := range a.jobs {
+		a.jobs[i].woken, a.jobs[i].reconfigured = make(chan struct{}, 1), make(chan struct{}, 1)
+	}
+	n.mu.Lock()
+	n.streams[a] = true
+	n.mu.Unlock()
+	a.store.AttachArchive(a)
+	for _, j := range a.jobs {
+		n.spawn(func() { a.run(j) })
+	}
+	return a
+}
+
+// opRetain fails only when the leadership ends, so it never appears in a Failure.
+const opRetain Operation = "retain"
+
+// Ended implements stream.Events.
+func (a *streamArchive) Ended(error) {
+	a.cancel()
+	a.store.DetachArchive(a)
+	a.n.mu.Lock()
+	defer a.n.mu.Unlock()
+	delete(a.n.streams, a)
+}
+
+// SetActive implements stream.Events. An archive joins no group.
+func (a *streamArchive) SetActive(uint64, bool) {}
+
+// Configure implements stream.Archive.
+func (a *streamArchive) Configure(policy stream.ArchivePolicy) {
+	a.mu.Lock()
+	a.policy = policy
+	a.mu.Unlock()
+	for _, j := range a.jobs {
+		signal(j.reconfigured)
+	}
+}
+
+// Wake implements stream.Archive.
+func (a *streamArchive) Wake() {
+	for _, j := range a.jobs {
+		signal(j.woken)
+	}
+}
+
+// Go implements stream.Archive.
+func (a *streamArchive) Go(f func()) { a.n.spawn(f) }
+
+func (a *streamArchive) snapshot() (stream.ArchivePolicy, state) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.policy, a.state
+}
+
+// run repeats the steps of a job until the leadership ends.
+func (a *streamArchive) run(j job) {
+	for backoff := minBackoff; a.ctx.Err() == nil; {
+		next, err := j.step()
+		if a.report(j.op, err); err != nil {
+			pause(a.ctx, backoff/2+rand.N(backoff/2), j.reconfigured)
+			backoff = min(2*backoff, maxBackoff)
+			continue
+		}
+		switch backoff = minBackoff; next {
+		case again:
+		case untilWritable:
+			pause(a.ctx, writableInterval, j.reconfigured)
+		default:
+			a.await(j, next)
+		}
+	}
+}
+
+// await waits until a job is woken, and at most for limit if that is positive.
+func (a *streamArchive) await(j job, limit time.Duration) {
+	if limit > 0 {
+		defer a.n.clock.AfterFunc(limit, func() { signal(j.woken) })()
+	}
+	select {
+	case <-j.woken:
+	case <-j.reconfigured:
+	case <-a.ctx.Done():
+	}
+}
+
+// consequences says for the log what a failure means.
+var consequences = map[Operation]string{
+	OpUpload: "cannot archive a stream; its messages stay on the local disk, and the node retries",
+	OpExport: "cannot export a stream; its messages stay on the local disk, and the node retries",
+	OpRead:   "cannot read a stream's archive; its readers wait and retry",
+	OpSweep:  "cannot delete a stream's expired objects; the node retries",
+}
+
+// report records the result of an operation. The end of the leadership is not a failure.
+func (a *streamArchive) report(op Operation, err error) {
+	if a.ctx.Err() != nil || errors.Is(err, stream.ErrUnavailable) || errors.Is(err, stream.ErrDeleted) {
+		return
+	}
+	a.mu.Lock()
+	previous := a.failures[op]
+	if err == nil {
+		delete(a.failures, op)
+		a.mu.Unlock()
+		return
+	}
+	f := failureOf(op, err, previous)
+	logs := (previous == nil || previous.Cause != f.Cause) && time.Since(a.loggedAt[op]) >= logInterval
+	if a.failures[op] = f; logs {
+		a.loggedAt[op] = time.Now()
+	}
+	a.mu.Unlock()
+	if logs {
+		a.n.opt.Logger.Error(consequences[op], "vhost", a.name.VHost, "stream", a.name.Stream, "store", f.Store,
+			"cause", f.Cause, "err", err)
+	}
+}
+
+// call starts an operation of the leader and waits for its result. After an error other than
+// stream.ErrValueLimit, the outcome is unknown and the leadership is over.
+func (a *streamArchive) call(start func(done func(error))) error {
+	if a.ctx.Err() != nil {
+		return stream.ErrUnavailable
+	}
+	result := make(chan error, 1)
+	start(func(err error) { result <- err })
+	select {
+	case err := <-result:
+		return err
+	case <-a.ctx.Done():
+		return stream.ErrUnavailable
+	}
+}
+
+func (a *streamArchive) commit(values ...stream.Value) error {
+	return a.call(func(done func(error)) { a.leader.SetValues(stream.SpaceArchive, values, done) })
+}
+
+// claim returns the committed header of this leadership. It lists store unless that is empty.
+func (a *streamArchive) claim(store string) (header, error) {
+	if a.invalid != nil {
+		return header{}, a.invalid
+	}
+	a.headerMu.Lock()
+	defer a.headerMu.Unlock()
+	_, s := a.snapshot()
+	h, isListed := s.header, store == "" || slices.Contains(s.header.Stores, store)
+	if a.hasEpoch && isListed {
+		return h, nil
+	}
+	if !a.hasEpoch {
+		h = h.next(a.n.clock.Now().UnixMilli())
+	}
+	if !isListed {
+		h.Stores = append(slices.Clone(h.Stores), store)
+	}
+	if err := a.commit(encodeValue(headerKey, h)); err != nil {
+		return header{}, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.header, a.hasEpoch = h, true
+	return h, nil
+}
+
+// due returns the offset up to which messages are ready to be archived or exported: the end of the last
+// complete segment. wait is when to look again if no segment begins.
+func (a *streamArchive) due(segmentAge time.Duration) (end uint64, wait time.Duration) {
+	_, newest := a.store.EndSegments()
+	if left := time.UnixMilli(newest.Oldest).Add(segmentAge).Sub(a.n.clock.Now()); left > 0 {
+		return newest.Start, min(left, segmentAge)
+	}
+	return newest.End, segmentAge
+}
+
+// status returns false if the stream has neither a policy nor objects.
+func (a *streamArchive) status() (StreamStatus, bool) {
+	policy, s := a.snapshot()
+	local := a.store.Status()
+	status := StreamStatus{VHost: a.name.VHost, Name: a.name.Stream, Archive: policy.Archive, Export: policy.Export,
+		Start: local.Start, LocalStart: local.LocalStart, ArchivedEnd: s.objects.end(), ExportedEnd: s.export.End,
+		ReadOnly: a.n.meta.ReadOnly()}
+	for _, d := range s.objects.from(local.Start) {
+		status.Objects, status.Bytes = status.Objects+1, status.Bytes+d.last().Limit
+	}
+	if policy.Archive != "" {
+		status.ArchiveBacklog = local.End - min(local.End, max(status.ArchivedEnd, local.LocalStart))
+	}
+	if policy.Export != "" {
+		status.ExportBacklog = local.End - min(local.End, max(status.ExportedEnd, local.Start))
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, op := range []Operation{OpUpload, OpExport, OpRead, OpSweep} {
+		if f := a.failures[op]; f != nil {
+			status.Failures = append(status.Failures, *f)
+		}
+	}
+	return status, policy.Archive != "" || policy.Export != "" || len(s.objects) > 0 || len(status.Failures) > 0
+}

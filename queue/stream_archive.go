@@ -1,0 +1,157 @@
+package queue
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// A stream whose settings name a store, or have ever done so, hands its retention to a stream.Archive
+// for the rest of the leadership. The Archive is one more session of the queue.
+
+// ArchiveSettings holds the settings of a stream's archive and export.
+type ArchiveSettings struct {
+	Store       string        // archive; "" means none
+	Export      string        // export; "" means none
+	LocalMaxAge time.Duration // local-max-age; 0 means one day
+	LocalBytes  *int64        // local-max-length-bytes; nil means no limit
+}
+
+const (
+	defaultLocalMaxAge       = 24 * time.Hour
+	defaultArchiveSegmentAge = time.Hour
+	minDerivedSegmentBytes   = 1_000_000
+	maxStoreNameBytes        = 64
+)
+
+func readArchive(t message.Table) ArchiveSettings {
+	name := func(key string) string {
+		v, _ := t.Get(key)
+		text, _ := v.(string)
+		return text
+	}
+	return ArchiveSettings{Store: name("x-archive"), Export: name("x-export"),
+		LocalMaxAge: ageOrZero(t, "x-local-max-age"), LocalBytes: optionalInt(t, "x-local-max-length-bytes")}
+}
+
+// isStoreName reports whether v could name a store. Whether one exists depends on each node's
+// configuration.
+func isStoreName(v any) bool {
+	name, _ := v.(string)
+	for _, c := range []byte(name) {
+		if !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '_' || c == '-') {
+			return false
+		}
+	}
+	return name != "" && len(name) <= maxStoreNameBytes
+}
+
+const storeNameHint = "expected the name of a configured store: 1 to 64 letters, digits, hyphens or underscores"
+
+func checkStoreName(v any, t message.Table) string {
+	if is[string](v) && !isStoreName(v) {
+		return `"` + storeNameHint + `"`
+	}
+	return checkString(v, t)
+}
+
+// An argument takes precedence over a policy's store, and the lower of two limits applies.
+
+func mergeArchive(s *Settings, v any) { s.Archive.Store = cmp.Or(s.Archive.Store, v.(string)) }
+func mergeExport(s *Settings, v any)  { s.Archive.Export = cmp.Or(s.Archive.Export, v.(string)) }
+func localBytes(s *Settings) **int64  { return &s.Archive.LocalBytes }
+
+func mergeLocalMaxAge(s *Settings, v any) {
+	d, _ := parseAge(v.(string))
+	s.Archive.LocalMaxAge = min(d, cmp.Or(s.Archive.LocalMaxAge, d))
+}
+
+func (a *ArchiveSettings) namesStore() bool { return a.Store != "" || a.Export != "" }
+
+// adjust applies the defaults of an archived stream to the limits of its segments. The newest segment
+// always stays on the local disk, so it must be small in relation to local retention.
+func (a *ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
+	if a.namesStore() {
+		l.SegmentAge = cmp.Or(l.SegmentAge, defaultArchiveSegmentAge)
+	}
+	if a.Store != "" && a.LocalBytes != nil && !hasSegmentBytes {
+		l.SegmentBytes = min(l.SegmentBytes, max(*a.LocalBytes/4, minDerivedSegmentBytes))
+	}
+}
+
+func (s *Settings) archivePolicy() stream.ArchivePolicy {
+	a := &s.Archive
+	return stream.ArchivePolicy{Archive: a.Store, Export: a.Export, SegmentAge: s.StreamLimits().SegmentAge,
+		Total: s.retention(),
+		Local: stream.Retention{MaxBytes: a.LocalBytes, MaxAge: cmp.Or(a.LocalMaxAge, defaultLocalMaxAge)}}
+}
+
+// openArchive opens the stream's Archive if it needs one. Only an Archive changes the values of
+// SpaceArchive, so they are all committed. q.mu must be held.
+func (q *Queue) openArchive() {
+	s := q.stream
+	if s.archive != nil || s.deposed || q.opt.Archiver == nil || !q.settings.Archive.namesStore() &&
+		!s.wasArchived {
+		return
+	}
+	session := &streamSession{q: q, store: s.store}
+	s.archive = q.opt.Archiver.Open(q.opt.ID, stream.Name{VHost: q.opt.VHost, Stream: q.opt.Name}, session,
+		s.table.values(stream.SpaceArchive), q.settings.archivePolicy())
+	if session.events = s.archive; s.sessions == nil {
+		s.sessions = map[*streamSession]bool{}
+	}
+	s.sessions[session] = true
+}
+
+// restoreArchive passes the first retained offset to the Store after recovery.
+func (q *Queue) restoreArchive() {
+	s := q.stream
+	first, ok := s.table.get(stateKey{kind: stateFirst})
+	if s.wasArchived = ok || s.table.spaces[stream.SpaceArchive].values > 0; ok {
+		s.store.SetFirst(first)
+		s.store.Trim(first)
+	}
+}
+
+// Retain implements stream.ArchiveLeader.
+func (c *streamSession) Retain(first, localStart uint64, done func(error)) {
+	var apply func()
+	c.run(func(w *workspace) bool {
+		c.confirmLeadership(w)
+		apply = c.logRetention(first, localStart)
+		return true
+	}, func(err error) {
+		if err == nil {
+			apply()
+		}
+		done(err)
+	})
+}
+
+// logRetention logs the start offsets of an archived stream, and returns the function that changes the
+// Store once they are committed. The first offset precedes the local start in the entry, so a replica
+// never takes archived messages for removed ones.
+func (c *streamSession) logRetention(first, localStart uint64) (apply func()) {
+	t := &c.q.stream.table
+	logged, ok := t.get(stateKey{kind: stateFirst})
+	if !ok { // until now, the local start was also the first offset
+		start, _ := t.get(stateKey{kind: stateStart})
+		floor, _ := t.get(stateKey{kind: stateFloor})
+		logged = max(start, floor, c.store.Status().Start)
+	}
+	if first = max(first, logged); !ok || first > logged {
+		t.set(stateKey{kind: stateFirst}, first)
+	}
+	if localStart = max(localStart, first); c.q.opt.Replicated {
+		t.raise(stateKey{kind: stateStart}, localStart)
+	}
+	return func() {
+		c.store.SetFirst(first)
+		c.store.Trim(localStart)
+	}
+}
+
+// StreamFirst is StreamStart for the first retained offset of an archived stream.
+func StreamFirst(attr []byte) (first uint64, ok bool) { return stateNumber(attr, stateFirst) }

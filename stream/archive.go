@@ -1,0 +1,265 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+)
+
+// An archived stream retains messages that are no longer on the local disk. It has two start offsets:
+// the first retained offset, and the local start. The archive holds the offsets between them. Both are
+// replicated, but only the leader reads the archive. A Store that cannot read it fails with
+// ErrUnavailable instead of skipping those offsets. Package archive implements the leader's part.
+
+// ErrArchive is wrapped by the errors of reads from the archive. The messages are not lost, so readers
+// must try again.
+var ErrArchive = errors.New("cannot read archived messages")
+
+// Retention limits the size and the age of messages.
+type Retention struct {
+	MaxBytes *int64        // nil means no limit
+	MaxAge   time.Duration // 0 means no limit
+}
+
+// At returns the arguments of Store.Expired at the time now.
+func (r Retention) At(now time.Time) (maxBytes, before int64) {
+	maxBytes, before = math.MaxInt64, math.MinInt64
+	if r.MaxBytes != nil {
+		maxBytes = *r.MaxBytes
+	}
+	if r.MaxAge > 0 {
+		before = now.UnixMilli() - r.MaxAge.Milliseconds()
+	}
+	return maxBytes, before
+}
+
+// ArchivePolicy holds the settings of a stream that concern its archive.
+type ArchivePolicy struct {
+	Archive, Export string // the names of stores, or ""
+	Total, Local    Retention
+	SegmentAge      time.Duration // positive if a store is named
+}
+
+// ArchiveLeader is the session through which an Archive changes its stream; see LocalLeader.
+type ArchiveLeader interface {
+	Store() *Store
+	SetValues(space Space, values []Value, done func(error))
+	// Retain raises the first retained offset and the local start. The Store changes only once that is
+	// committed. The archive must hold the offsets from first to localStart.
+	Retain(first, localStart uint64, done func(error))
+}
+
+// Archiver creates the Archive of each leadership on a node.
+type Archiver interface {
+	// Open must not block. values are the committed values of SpaceArchive, sorted by key.
+	Open(id uint64, name Name, leader ArchiveLeader, values []Value, policy ArchivePolicy) Archive
+}
+
+// Archive is the archive of a stream during one leadership, and decides on all of its retention. Only
+// Read and OffsetAtTime block; the other methods may be called with locks held.
+type Archive interface {
+	Events
+	Configure(ArchivePolicy)
+	// Wake reports that a segment has begun, or that the first retained offset has changed.
+	Wake()
+	// Read returns the page that starts with the batch that contains offset.
+	Read(ctx context.Context, offset uint64, buf *[]byte) (Page, error)
+	// OffsetAtTime returns the first offset from from on whose time is at least ms. If no offset below
+	// to qualifies, it returns to.
+	OffsetAtTime(ctx context.Context, ms int64, from, to uint64) (uint64, error)
+	// Expired is Store.Expired for the archived and the local messages together.
+	Expired(maxBytes, before int64) (first uint64, oldest int64)
+	// Go runs f, which may wait for the archive, on a goroutine of its own. It does nothing once the node
+	// is shutting down.
+	Go(f func())
+}
+
+// archiveWait is how long Store.Read waits for the archive. The download continues afterwards.
+const archiveWait = 5 * time.Second
+
+// archiveState is the part of a Store that concerns the archive. Store.mu guards it.
+type archiveState struct {
+	first    uint64 // see SetFirst
+	hasFirst bool
+	// confirmedStart is the local start of the replica's applied state. A catch-up or a recovery can trim
+	// the Store beyond it, and first may then be missing.
+	confirmedStart uint64
+	// archives has more than one element while the end of a leadership overlaps with the next one.
+	archives []Archive
+}
+
+// firstLocked returns the first retained offset.
+func (s *Store) firstLocked() uint64 {
+	if s.hasFirst {
+		return min(s.first, s.start)
+	}
+	return s.start
+}
+
+// followerFirstLocked returns an offset that is certainly not above the first retained one.
+func (s *Store) followerFirstLocked() uint64 {
+	if !s.hasFirst && s.start > s.confirmedStart {
+		return 0
+	}
+	return s.firstLocked()
+}
+
+// SetFirst raises the first retained offset. From the first call on, Trim only moves the local start.
+func (s *Store) SetFirst(first uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.first, s.hasFirst = max(s.first, first), true
+	s.wakeArchive()
+}
+
+// ConfirmStart records that a replica has applied the local start offset start, and has called SetFirst
+// if its stream is archived.
+func (s *Store) ConfirmStart(start uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.confirmedStart = max(s.confirmedStart, start)
+}
+
+// AttachArchive makes a serve the reads below the local start, until DetachArchive.
+func (s *Store) AttachArchive(a Archive) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.archives = append(s.archives, a)
+}
+
+// DetachArchive undoes AttachArchive.
+func (s *Store) DetachArchive(a Archive) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.archives = slices.DeleteFunc(s.archives, func(other Archive) bool { return other == a })
+}
+
+func (s *Store) wakeArchive() {
+	for _, a := range s.archives {
+		a.Wake()
+	}
+}
+
+// archiveLocked returns the Archive for a read below the local start.
+func (s *Store) archiveLocked() (Archive, error) {
+	switch {
+	case s.deleted:
+		return nil, ErrDeleted
+	case len(s.archives) == 0:
+		return nil, ErrUnavailable
+	}
+	return s.archives[len(s.archives)-1], nil
+}
+
+// EndSegments returns the oldest and the newest local segment, or zeros if there is none.
+func (s *Store) EndSegments() (oldest, newest Segment) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.segments); n > 0 {
+		return s.segments[0], s.segments[n-1]
+	}
+	return Segment{}, Segment{}
+}
+
+// readMode says who is reading.
+type readMode uint8
+
+const (
+	readAsLeader readMode = iota
+	readAsFollower
+	readBriefly // as the leader, for at most archiveWait
+)
+
+// read returns the page at offset, from the archive or from the local messages.
+func (s *Store) read(ctx context.Context, offset uint64, buf *[]byte, mode readMode) (Page, error) {
+	for {
+		s.mu.Lock()
+		first, start := s.firstLocked(), s.start
+		unsure := mode == readAsFollower && s.followerFirstLocked() < first
+		a, err := s.archiveLocked()
+		s.mu.Unlock()
+		if offset < first && unsure {
+			return Page{}, ErrUnavailable
+		}
+		if offset = max(offset, first); offset >= start {
+			if p, err := s.readLocal(offset, buf, false); err != errTrimmed {
+				return p, err
+			}
+			continue
+		}
+		if err != nil {
+			return Page{}, err
+		}
+		if p, err := readArchive(ctx, a, offset, buf, mode); err == nil || offset >= s.Status().Start {
+			return p, err
+		} // otherwise retention has removed the object during the read
+	}
+}
+
+func readArchive(ctx context.Context, a Archive, offset uint64, buf *[]byte, mode readMode) (Page, error) {
+	if mode != readBriefly {
+		return a.Read(ctx, offset, buf)
+	}
+	ctx, cancel := context.WithTimeout(ctx, archiveWait)
+	defer cancel()
+	p, err := a.Read(ctx, offset, buf)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("%w: the store has not responded for %v", ErrArchive, archiveWait)
+	}
+	return p, err
+}
+
+// OffsetAtTime implements Source. It also considers the messages that are not committed yet.
+func (s *Store) OffsetAtTime(ctx context.Context, ms int64) (uint64, error) {
+	for {
+		s.mu.Lock()
+		first, start := s.firstLocked(), s.start
+		a, err := s.archiveLocked()
+		s.mu.Unlock()
+		if first < start {
+			if err != nil {
+				return 0, err
+			}
+			offset, err := a.OffsetAtTime(ctx, ms, first, start)
+			if err != nil && first < s.Status().Start {
+				continue
+			}
+			if err != nil || offset < start {
+				return offset, err
+			}
+		}
+		offset, err := s.localOffsetAtTime(ms)
+		// The search has missed the messages that have left the local disk meanwhile.
+		if now := s.Status(); err != nil || now.LocalStart == max(start, now.Start) {
+			return offset, err
+		}
+	}
+}
+
+// Bounds returns an offset that is not above the first retained one, and the end of the committed
+// messages.
+func (f Follower) Bounds() (start, end uint64) {
+	s := f.Store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.followerFirstLocked(), max(s.committed, s.start)
+}
+
+// From returns the part of p that starts with the batch that contains offset.
+func (p Page) From(offset uint64) Page {
+	if offset <= p.Offset {
+		return p
+	}
+	return p.cut(offset, p.End)
+}
+
+// Before returns the batches of p that start below offset.
+func (p Page) Before(offset uint64) Page {
+	if offset >= p.End {
+		return p
+	}
+	return p.cut(p.Offset, offset)
+}
