@@ -3,6 +3,7 @@ package mgmt
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/mgmt/metrics"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
 // MetricsHandler returns the handler for /metrics and its subpaths per-object, detailed and
@@ -55,6 +57,7 @@ func (s *Server) metricsSources() metrics.Sources {
 		Logins:      s.loginCounts,
 		Utilisation: s.samples.utilisation,
 		MessageAge:  s.samples.ages.age,
+		KafkaGroups: func(in func(string) bool) []group.View { return s.kafkaGroupViews(context.Background(), in) },
 	}
 }
 

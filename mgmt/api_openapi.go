@@ -171,7 +171,15 @@ func extensionSpecs() map[string]operationSpec {
 	session := objectSchema("name:string csrf:string node:string nodes:integer version:string",
 		field{"tags", stringList}, field{"vhosts", stringList},
 		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
+	groups, group, moves := kafkaGroupSchemas()
 	return map[string]operationSpec{
+		"GET kafka/groups":                    {response: groups},
+		"GET kafka/groups/{vhost}":            {response: groups},
+		"GET kafka/groups/{vhost}/{group}":    {response: group},
+		"DELETE kafka/groups/{vhost}/{group}": {},
+		"POST kafka/groups/{vhost}/{group}/reset": {status: "200", response: moves,
+			request: withoutRequired(objectSchema("to:string offset:integer time:integer topic:string partitions:array dry_run:boolean"))},
+
 		"GET openapi.json":  {response: anySchema()},
 		"GET import-report": {response: objectSchema("", field{"imported", anySchema()}, field{"warnings", anySchema()})},
 		"GET backup":        {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},

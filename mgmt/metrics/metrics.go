@@ -24,6 +24,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -42,6 +43,8 @@ type Sources struct {
 	// MessageAge returns the age in seconds of the message with sequence number seq. now is the
 	// broker's time in Unix milliseconds.
 	MessageAge func(queueID, seq uint64, now int64) float64
+	// KafkaGroups returns the consumer groups that the node coordinates in some virtual hosts. It may be nil.
+	KafkaGroups func(in func(vhost string) bool) []group.View
 }
 
 // Clients gives access to the client connections of the node.
@@ -115,6 +118,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.node("aggregated")
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics()))
 	x.aggregatedLag()
+	x.aggregatedKafkaGroups()
 	x.aggregatedArchives()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
@@ -140,6 +144,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.queueInfo()
 	x.queueHealth()
 	x.eachLag()
+	x.eachKafkaGroup()
 	x.eachArchive()
 	x.exchanges()
 	writeEach(&x.textWriter, channelGauges, x.eachChannel())
@@ -151,7 +156,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 }
 
 // detailedFamilies are the families that /metrics/detailed offers. All but
-// queue_replica_metrics are RabbitMQ's.
+// queue_replica_metrics and kafka_group_metrics are RabbitMQ's.
 var detailedFamilies = []struct {
 	name  string
 	write func(*scrape)
@@ -162,6 +167,7 @@ var detailedFamilies = []struct {
 	{"queue_replica_metrics", (*scrape).queueHealth},
 	{"stream_archive_metrics", (*scrape).eachArchive},
 	{"stream_consumer_metrics", (*scrape).eachLag},
+	{"kafka_group_metrics", (*scrape).eachKafkaGroup},
 	{"queue_delivery_metrics", func(x *scrape) { x.eachQueue(queueDeliveries) }},
 	{"queue_exchange_metrics", func(x *scrape) { x.eachQueue(exchangeToQueue) }},
 	{"connection_coarse_metrics", func(x *scrape) { writeEach(&x.textWriter, connectionBytes, x.eachConnection()) }},

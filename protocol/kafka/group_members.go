@@ -116,8 +116,8 @@ func (c *conn) joinGroup(r *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
 	if err == nil {
 		joined, err = coordinator.Join(c.ctx, &request)
 	}
-	resp := &kmsg.JoinGroupResponse{ErrorCode: groupCode(err), Generation: joined.Generation, Protocol: &joined.Protocol,
-		LeaderID: joined.Leader, MemberID: joined.MemberID}
+	resp := &kmsg.JoinGroupResponse{ErrorCode: groupCode(err), Generation: joined.Generation,
+		Protocol: &joined.Protocol, LeaderID: joined.Leader, MemberID: joined.MemberID}
 	if err != nil {
 		resp.Generation = -1
 	}
@@ -125,8 +125,8 @@ func (c *conn) joinGroup(r *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
 		resp.MemberID = r.MemberID
 	}
 	for _, m := range joined.Members {
-		resp.Members = append(resp.Members,
-			kmsg.JoinGroupResponseMember{MemberID: m.ID, InstanceID: nullIfEmpty(m.InstanceID), ProtocolMetadata: m.Metadata})
+		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{MemberID: m.ID,
+			InstanceID: nullIfEmpty(m.InstanceID), ProtocolMetadata: m.Metadata})
 	}
 	return resp
 }
@@ -166,8 +166,9 @@ func (c *conn) leaveGroup(r *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	resp := &kmsg.LeaveGroupResponse{ErrorCode: groupCode(err)}
 	for i := 0; err == nil && i < len(r.Members); i++ {
 		m := &r.Members[i]
-		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID,
-			ErrorCode: groupCode(coordinator.Leave(identity(r.Group, m.MemberID, m.InstanceID, 0)))})
+		code := groupCode(coordinator.Leave(identity(r.Group, m.MemberID, m.InstanceID, 0)))
+		resp.Members = append(resp.Members,
+			kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: code})
 	}
 	return resp
 }

@@ -58,16 +58,17 @@ var table = map[string]allowed{
 	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries", "stream/records"}},
 	"protocol/kafka/recordset":  {ours: []string{"message/convert", "queue", "stream", "stream/entries", "stream/records"}},
 	"protocol/kafka":            {ours: []string{"protocol/kafka/group", "protocol/kafka/recordset", "frontend", "message", "queue", "broker", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"protocol/kafka/group":      {ours: []string{"broker", "stream"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
 
 	"archive/export": {ours: []string{"archive", "message", "message/convert", "queue", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/klauspost/compress"}},
 	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
 
-	"mgmt/metrics": {ours: []string{"archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
-	"mgmt":         {ours: []string{"archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
+	"mgmt/metrics": {ours: []string{"protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
+	"mgmt":         {ours: []string{"protocol/kafka/group", "archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}},
+	"server":            {ours: []string{"protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},
@@ -82,7 +83,7 @@ var table = map[string]allowed{
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
 	"test/bench":          {ours: []string{"server/servertest", "test/streamload"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
-	"test/browser":        {ours: []string{"login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
+	"test/browser":        {ours: []string{"login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/anishathalye/porcupine"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
@@ -98,7 +99,7 @@ var table = map[string]allowed{
 	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
-	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
+	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
 
 	"test/harness/seaweed": {ours: []string{"internal/testport"}, third: []string{"github.com/minio/minio-go/v7"}},
 	"test/harness/streams": {ours: []string{"test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},

@@ -11,7 +11,7 @@ import (
 // streamCommands returns the commands of rabbitmq-streams.
 func streamCommands() []command {
 	return slices.Concat(streamReplicaCommands(), superStreamCommands(), streamClientCommands(),
-		trackingCommands(), []command{streamStatusCommand, helpCommand, versionCommand})
+		trackingCommands(), kafkaGroupCommands(), []command{streamStatusCommand, helpCommand, versionCommand})
 }
 
 func streamReplicaCommands() []command {

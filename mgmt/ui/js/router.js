@@ -22,6 +22,8 @@ const routes = [
 	},
 	{ path: /^stream\/super-streams$/, tab: 'Queues', load: () => import('./pages/super-streams.js') },
 	{ path: /^stream\/super-streams\/[^/]+\/[^/]+$/, tab: 'Queues', load: () => import('./pages/super-stream.js') },
+	{ path: /^kafka\/groups$/, tab: 'Queues', load: () => import('./pages/kafka-groups.js') },
+	{ path: /^kafka\/groups\/[^/]+\/[^/]+$/, tab: 'Queues', load: () => import('./pages/kafka-group.js') },
 	{ path: /^exchanges$/, tab: 'Exchanges', load: () => import('./pages/exchanges.js') },
 	{
 		path: /^exchanges\/[^/]+\/[^/]+(\/(bindings|delayed|charts|settings))?$/,

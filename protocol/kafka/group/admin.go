@@ -45,14 +45,18 @@ func (p *Progress) Lag() (int64, bool) {
 	return max(p.End-max(p.Committed, p.Start), 0), p.Committed >= 0 && p.End >= 0
 }
 
-// Lag returns the sum of the known lags of the partitions.
-func (v *View) Lag() (sum int64) {
+// Lag returns the sum of the lags of the partitions that have a committed offset. It is incomplete if the
+// end of such a partition is unknown.
+func (v *View) Lag() (sum int64, complete bool) {
+	complete = true
 	for i := range v.Partitions {
 		if lag, ok := v.Partitions[i].Lag(); ok {
 			sum += lag
+		} else if v.Partitions[i].Committed >= 0 {
+			complete = false
 		}
 	}
-	return sum
+	return sum, complete
 }
 
 // Views returns the groups that this node coordinates in the virtual hosts for which in returns true, sorted

@@ -264,6 +264,9 @@ func (r *rig) stabilize(all ...*consumer) {
 	r.expectState(Stable, len(all))
 }
 
+// pass advances the bubble's virtual time.
+func (r *rig) pass(d time.Duration) { time.Sleep(d) }
+
 // keepAlive lets time pass while the consumers send heartbeats.
 func (r *rig) keepAlive(d time.Duration, all ...*consumer) {
 	for ; d > 0; d -= time.Second {

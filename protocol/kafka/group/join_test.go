@@ -56,10 +56,10 @@ func TestInitialDelayIsExtendedUpToTheRebalanceTimeout(t *testing.T) {
 			c := r.consumer(strconv.Itoa(i))
 			c.request.RebalanceTimeout = 6500 * time.Millisecond
 			calls = append(calls, c.join())
-			time.Sleep(2 * time.Second)
+			r.pass(2 * time.Second)
 		}
 		calls[0].expectWaiting(t)
-		time.Sleep(500 * time.Millisecond)
+		r.pass(500 * time.Millisecond)
 		for _, c := range calls {
 			c.expectDone(t, nil)
 		}
@@ -88,13 +88,13 @@ func TestTimeouts(t *testing.T) {
 		"session": func(t *testing.T, r *rig, a, b *consumer) {
 			r.keepAlive(session-time.Millisecond, a)
 			r.expectState(Stable, 2)
-			time.Sleep(time.Millisecond)
+			r.pass(time.Millisecond)
 		},
 		"join": func(t *testing.T, r *rig, a, b *consumer) {
 			joining := a.join() // it waits for longer than its session timeout
 			r.keepAlive(rebalance-time.Millisecond, b)
 			joining.expectWaiting(t)
-			time.Sleep(time.Millisecond)
+			r.pass(time.Millisecond)
 			joining.expectDone(t, nil)
 		},
 		"sync of the leader": func(t *testing.T, r *rig, a, b *consumer) {
@@ -271,7 +271,7 @@ func TestMemberLimits(t *testing.T) {
 		}
 		_, err := r.Join(t.Context(), &request)
 		expect(t, "join of a full group", err, ErrGroupFull)
-		time.Sleep(session)
+		r.pass(session)
 		r.expectState(Dead, 0)
 		equal(t, "memory of members", r.memberBytes, 0)
 
@@ -298,7 +298,8 @@ func runConsumer(r *rig, request JoinRequest, stop <-chan struct{}) error {
 			for p := i; p < 1000; p += len(result.Members) {
 				own.Partitions = append(own.Partitions, int32(p))
 			}
-			assignments[m.ID] = (&kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{own}}).AppendTo(nil)
+			assignment := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{own}}
+			assignments[m.ID] = assignment.AppendTo(nil)
 		}
 		id := Identity{Group: "g", MemberID: request.ID, Generation: result.Generation}
 		if err == nil {
@@ -332,9 +333,9 @@ func TestLargeGroup(t *testing.T) {
 					t.Errorf("member %d: %v", i, err)
 				}
 			})
-			time.Sleep(100 * time.Millisecond)
+			r.pass(100 * time.Millisecond)
 		}
-		time.Sleep(3 * time.Second)
+		r.pass(3 * time.Second)
 		r.expectState(Stable, 100)
 		d, _ := r.Describe("g")
 		owners := map[int32]bool{}

@@ -28,7 +28,7 @@ func TestWhoMayCommit(t *testing.T) {
 		equal(t, "offset", r.offset(1), 2)
 
 		for i := range 3 { // a commit renews the session
-			time.Sleep(session - time.Second)
+			r.pass(session - time.Second)
 			expect(t, "member", r.commitAs(a.id(), int64(i)), nil)
 		}
 		expect(t, "leave", r.Leave(a.id()), nil)
@@ -87,7 +87,7 @@ func TestFailoverFencesMembers(t *testing.T) {
 		a.join().expectDone(t, ErrUnknownMember)
 		a.result, b.result = JoinResult{}, JoinResult{}
 		joining := a.join()
-		time.Sleep(rejoinTimeout / 2)
+		r.pass(rejoinTimeout / 2)
 		joining.expectWaiting(t) // b may still be consuming its partitions
 		b.join().expectDone(t, nil)
 		joining.expectDone(t, nil)
@@ -116,13 +116,13 @@ func TestOffsetsExpire(t *testing.T) {
 		},
 		"after the members have not returned": func(t *testing.T, r *rig, a *consumer) time.Duration {
 			r.failOver(2 * Retention)
-			time.Sleep(rejoinTimeout + time.Hour)
+			r.pass(rejoinTimeout + time.Hour)
 			r.failOver(0)
 			return time.Hour
 		},
 		"after the last commit of a simple consumer": func(t *testing.T, r *rig, a *consumer) time.Duration {
 			leave(t, r, a)
-			time.Sleep(Retention / 2)
+			r.pass(Retention / 2)
 			expect(t, "commit", r.commitAs(simple, 5), nil)
 			r.failOver(0)
 			return 0
@@ -135,12 +135,12 @@ func TestOffsetsExpire(t *testing.T) {
 				r.stabilize(a)
 				expect(t, "commit", r.commitAs(a.id(), 5), nil)
 				for end := time.Now().Add(Retention + time.Hour); time.Now().Before(end); {
-					time.Sleep(MaxSessionTimeout - time.Second)
+					r.pass(MaxSessionTimeout - time.Second)
 					expect(t, "heartbeat", r.Heartbeat(a.id()), nil)
 				}
-				time.Sleep(Retention - idle(t, r, a) - time.Millisecond)
+				r.pass(Retention - idle(t, r, a) - time.Millisecond)
 				equal(t, "offset before it expires", r.offset(1), 5)
-				time.Sleep(time.Millisecond)
+				r.pass(time.Millisecond)
 				r.expectState(Dead, 0)
 				equal(t, "stored values", r.stream.size(), 0)
 			})
@@ -169,7 +169,7 @@ func TestOffsetsOfDeletedStreamsAreRemoved(t *testing.T) {
 		equal(t, "offset of a deleted stream", r.offset(1), -1)
 		equal(t, "streams", len(r.streams()), len(offsets)-2)
 		r.forgetStreams(r.streams())
-		time.Sleep(unusedRetention)
+		r.pass(unusedRetention)
 		r.expectState(Dead, 0)
 		equal(t, "stored values", r.stream.size(), 0)
 	})

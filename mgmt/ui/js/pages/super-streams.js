@@ -183,6 +183,7 @@ export default function page(main, { query, signal }) {
 			h(
 				'div.actions',
 				h('a.button', { href: '#/queues' }, 'Show queues'),
+				h('a.button', { href: '#/kafka/groups' }, 'Show Kafka groups'),
 				h('button.primary', { onclick: showAddSuperStreamDialog }, 'Add super stream'),
 			),
 		),

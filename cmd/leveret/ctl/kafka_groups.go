@@ -1,0 +1,140 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// kafkaGroupCommands returns the commands for Kafka consumer groups, which are Leveret extensions.
+func kafkaGroupCommands() []command {
+	groups := listing{
+		name:     "list_kafka_groups",
+		short:    "List the Kafka consumer groups in a virtual host",
+		example:  "list_kafka_groups name state lag",
+		banner:   "Listing Kafka consumer groups ...",
+		rows:     func(r *run) ([]Table, error) { return r.list("leveret/" + path("kafka", "groups", r.vhost)) },
+		columns:  plainColumns("name state member_count lag node generation protocol_type protocol"),
+		defaults: "name state member_count lag",
+	}
+	return []command{
+		groups.command(),
+		{
+			use:     "kafka_group_status GROUP",
+			short:   "Show the committed offset, end offset, lag and member of each partition of a Kafka consumer group",
+			example: "kafka_group_status billing",
+			minArgs: 1, maxArgs: 1, do: kafkaGroupStatus,
+			flags: func(f *pflag.FlagSet) { f.Bool("members", false, "list the members instead") },
+		},
+		{
+			use:   "reset_kafka_group GROUP",
+			short: "Delete the progress of an empty Kafka consumer group, by moving its committed offsets",
+			long: "The group reads messages a second time if an offset moves back, and skips messages if it moves " +
+				"forward. Without --execute, the command only prints the new offsets.",
+			example: "reset_kafka_group billing --topic orders --to-earliest --execute",
+			minArgs: 1, maxArgs: 1, do: resetKafkaGroup, flags: resetKafkaGroupFlags,
+		},
+		{
+			use:     "delete_kafka_group GROUP",
+			short:   "Delete a Kafka consumer group that has no members, with its committed offsets",
+			example: "delete_kafka_group billing",
+			minArgs: 1, maxArgs: 1, do: deleteKafkaGroup,
+		},
+	}
+}
+
+func (r *run) kafkaGroupPath() string {
+	return "leveret/" + path("kafka", "groups", r.vhost, r.args[0])
+}
+
+// kafkaGroupError explains a 404.
+func (r *run) kafkaGroupError(err error) error {
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, fmt.Sprintf("No Kafka consumer group %q in vhost %q", r.args[0], r.vhost))
+	}
+	return err
+}
+
+func kafkaGroupStatus(r *run) error {
+	g, err := r.object(http.MethodGet, r.kafkaGroupPath(), nil)
+	if err != nil {
+		return r.kafkaGroupError(err)
+	}
+	r.banner("Kafka consumer group %s is %s, with the coordinator %s", r.args[0], g.text("state"), g.text("node"))
+	if members, _ := r.cmd.Flags().GetBool("members"); members {
+		r.printBoxedList(plainColumns("member_id instance_id client_id host leader"), tables(g.get("members")))
+	} else {
+		r.printBoxedList(plainColumns("topic partition committed_offset end_offset lag member_id"),
+			tables(g.get("partitions")))
+	}
+	return nil
+}
+
+func resetKafkaGroupFlags(f *pflag.FlagSet) {
+	f.Bool("to-earliest", false, "move to the oldest retained message")
+	f.Bool("to-latest", false, "move to the end, which skips all unread messages")
+	f.Int64("to-offset", 0, "move to this `OFFSET`, or to the nearest one that the partition has")
+	f.String("to-time", "", "move to the first message stored at or after this `TIME`, such as 2026-05-01T08:00:00Z")
+	f.String("topic", "", "reset this `TOPIC`; by default, all partitions in which the group has an offset")
+	f.IntSlice("partitions", nil, "comma-separated partition `NUMBERS` of --topic; by default, all")
+	f.Bool("execute", false, "change the offsets; by default, only print them")
+}
+
+// resetTarget returns the members of the request that say where the offsets move.
+func (r *run) resetTarget() (Table, error) {
+	f := r.cmd.Flags()
+	var targets []Table
+	if on, _ := f.GetBool("to-earliest"); on {
+		targets = append(targets, Table{{"to", "earliest"}})
+	}
+	if on, _ := f.GetBool("to-latest"); on {
+		targets = append(targets, Table{{"to", "latest"}})
+	}
+	if offset, _ := f.GetInt64("to-offset"); f.Changed("to-offset") {
+		targets = append(targets, Table{{"to", "offset"}, {"offset", offset}})
+	}
+	if text, _ := f.GetString("to-time"); f.Changed("to-time") {
+		t, err := time.Parse(time.RFC3339, text)
+		if err != nil {
+			return nil, r.command.argumentError(r.tool, r.args,
+				"Invalid value for --to-time, expected a time with a zone, such as 2026-05-01T08:00:00Z.")
+		}
+		targets = append(targets, Table{{"to", "time"}, {"time", t.UnixMilli()}})
+	}
+	if len(targets) != 1 {
+		return nil, r.command.argumentError(r.tool, r.args,
+			"Specify one of --to-earliest, --to-latest, --to-offset, --to-time.")
+	}
+	return targets[0], nil
+}
+
+func resetKafkaGroup(r *run) error {
+	body, err := r.resetTarget()
+	if err != nil {
+		return err
+	}
+	f := r.cmd.Flags()
+	execute, _ := f.GetBool("execute")
+	topic, _ := f.GetString("topic")
+	body = append(body, Pair{"topic", topic}, Pair{"dry_run", !execute})
+	if partitions, _ := f.GetIntSlice("partitions"); f.Changed("partitions") {
+		body = append(body, Pair{"partitions", partitions})
+	}
+	r.banner("Resetting the offsets of Kafka consumer group %s ...", r.args[0])
+	result, err := r.object(http.MethodPost, r.kafkaGroupPath()+"/reset", body)
+	if err != nil {
+		return r.kafkaGroupError(err)
+	}
+	r.printBoxedList(plainColumns("topic partition old_offset new_offset end_offset"), tables(result.get("partitions")))
+	if !execute {
+		fmt.Fprintln(r.errOut, "Dry run: no offset was changed. Repeat the command with --execute to change them.")
+	}
+	return nil
+}
+
+func deleteKafkaGroup(r *run) error {
+	r.banner("Deleting Kafka consumer group %s and its committed offsets ...", r.args[0])
+	return r.kafkaGroupError(r.remove(r.kafkaGroupPath()))
+}

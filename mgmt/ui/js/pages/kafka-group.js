@@ -1,0 +1,238 @@
+// The page of one Kafka consumer group: its members, its lag in each partition, and the reset of its offsets.
+import { apiPath, get, request } from '../api.js'
+import { showDialog } from '../dialog.js'
+import { h, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
+import { formatCount, formatDateTime, pluralize } from '../format.js'
+import { poll, watch } from '../live.js'
+import { liveTable } from '../live-table.js'
+import { link } from '../location.js'
+import { notify } from '../notifications.js'
+import { hasPermission, session } from '../session.js'
+import { groupStatus } from './kafka-groups.js'
+
+/**
+ * @typedef {{
+ *   topic: string,
+ *   partition: number,
+ *   stream: string,
+ *   member_id: string | null,
+ *   committed_offset: number | null,
+ *   committed_at: number | null,
+ *   end_offset: number | null,
+ *   lag: number | null,
+ * }} Partition
+ */
+/**
+ * @typedef {{
+ *   member_id: string,
+ *   instance_id: string | null,
+ *   client_id: string,
+ *   host: string,
+ *   assignment: {topic: string, partitions: number[]}[],
+ * }} Member
+ */
+/** @typedef {import('./kafka-groups.js').Group & {members: Member[], partitions: Partition[]}} Details */
+/** @typedef {{start_offset: number, old_offset: number | null, new_offset: number}} Move */
+
+/**
+ * Returns the request that the reset form describes, or a text that says what is missing.
+ * @param {Record<string, any>} v
+ * @returns {object | string}
+ */
+function resetRequest(v) {
+	const time = Date.parse(v.time.trim().replace(' ', 'T'))
+	const partitions = v.topic ? v.partitions.split(/[\s,]+/).filter(Boolean) : []
+	if (v.to === 'offset' && v.offset === undefined) return 'Enter an offset.'
+	if (v.to === 'time' && !(/^\d{4}-\d\d-\d\d[ T]\d\d:\d\d/.test(v.time.trim()) && time >= 0))
+		return 'Enter a time such as 2026-05-01 08:00.'
+	if (partitions.some((/** @type {string} */ n) => !/^\d{1,9}$/.test(n)))
+		return 'Enter partition numbers, separated by commas.'
+	return {
+		to: v.to,
+		topic: v.topic,
+		...(v.to === 'offset' && { offset: v.offset }),
+		...(v.to === 'time' && { time }),
+		...(partitions.length > 0 && { partitions: partitions.map(Number) }),
+	}
+}
+
+/**
+ * Describes the effect of a reset.
+ * @param {Move[]} moves
+ */
+function describeMoves(moves) {
+	const shifts = moves.map(m => (m.old_offset === null ? 0 : m.new_offset - Math.max(m.old_offset, m.start_offset)))
+	const skipped = shifts.reduce((sum, n) => sum + Math.max(n, 0), 0)
+	const repeated = shifts.reduce((sum, n) => sum + Math.max(-n, 0), 0)
+	const text =
+		`Sets the offset of ${pluralize(moves.length, 'partition')}.` +
+		(repeated ? ` The group will read ${pluralize(repeated, 'message')} again.` : '') +
+		(skipped ? ` The group will skip ${pluralize(skipped, 'unread message')}.` : '')
+	return { content: text, danger: skipped > 0 }
+}
+
+/**
+ * @param {Details} g
+ * @param {string} path
+ */
+function showResetDialog(g, path) {
+	return showDialog({
+		title: `Reset offsets of ${g.name}`,
+		confirm: 'Reset offsets',
+		fields: [
+			{
+				name: 'to',
+				label: 'New position',
+				kind: 'choice',
+				options: [
+					['earliest', 'Earliest'],
+					['latest', 'Latest'],
+					['offset', 'Offset'],
+					['time', 'Time'],
+				],
+			},
+			{ name: 'offset', label: 'New offset', kind: 'number', help: 'The next message to read.' },
+			{
+				name: 'time',
+				label: 'Start time',
+				value: formatDateTime(Date.now() - 3600e3),
+				help: 'In your time zone. The group continues with the first message stored at or after this time.',
+			},
+			{ name: 'topic', label: 'Topic', kind: 'select', options: [['', 'All topics of the group'], ...g.topics] },
+			{ name: 'partitions', label: 'Partitions', placeholder: 'All', help: 'Separate the numbers with commas.' },
+		],
+		onOpen(f) {
+			const syncFields = () => {
+				for (const name of ['offset', 'time']) f.byName[name].show(f.byName.to.get() === name)
+				f.byName.partitions.show(f.byName.topic.get() !== '')
+			}
+			f.element.addEventListener('input', syncFields)
+			syncFields()
+		},
+		async review(v, signal) {
+			const body = resetRequest(v)
+			if (typeof body === 'string') return { content: body, blocked: true }
+			const { partitions } = await request('POST', path + '/reset', { ...body, dry_run: true }, { signal })
+			const effect = describeMoves(partitions)
+			// The counts change while producers are running, so only a new risk must be shown first.
+			return { ...effect, key: effect.danger ? 'skips' : '', data: body }
+		},
+		async onSubmit(_values, _dialog, review) {
+			const { partitions } = await request('POST', path + '/reset', review.data)
+			notify(`Reset the offset of ${pluralize(partitions.length, 'partition')}.`)
+		},
+	})
+}
+
+/**
+ * @param {Details} g
+ * @param {string} path
+ */
+async function confirmDelete(g, path) {
+	const done = await showDialog({
+		title: `Delete ${g.name}?`,
+		danger: true,
+		confirm: 'Delete group',
+		body: h(
+			'p',
+			h('b', `The offsets of ${pluralize(g.partitions.length, 'partition')} will be deleted permanently.`),
+			' A consumer that joins later starts where its auto.offset.reset says. No message is deleted.',
+		),
+		async onSubmit() {
+			await request('DELETE', path)
+			notify(`Deleted ${g.name}.`)
+		},
+	})
+	if (done) location.hash = '#/kafka/groups'
+}
+
+/** @param {Details} g */
+const describeGroup = g =>
+	`${pluralize(g.member_count, 'member')}, ${g.lag === null ? 'unknown lag' : `lag ${formatCount(g.lag)}`}.` +
+	(g.protocol ? ` Assignment strategy: ${g.protocol}.` : '') +
+	(session.nodes > 1 ? ` Coordinator: ${g.node}.` : '') +
+	(g.expires_at === null
+		? ' To reset or delete the group, stop its consumers.'
+		: ` The group expires at ${formatDateTime(g.expires_at)}.`)
+
+/** @type {import('../location.js').Page} */
+export default async function page(main, { args: [, vhost, name], signal }) {
+	const path = apiPath`leveret/kafka/groups/${vhost}/${name}`
+	const state = statusBadge('idle', '')
+	const subtitle = h('p.lead')
+	const banners = h('div.banners')
+	/** @type {Details} */
+	let group
+	const partitions = liveTable({
+		title: 'Partitions',
+		empty: 'The group has no offsets and no assigned partitions.',
+		limit: 1000,
+		key: (/** @type {Partition} */ p) => JSON.stringify([p.topic, p.partition]),
+		columns: [
+			['Topic', p => p.topic],
+			['Partition#', p => String(p.partition)],
+			['Stream', p => ({ text: p.stream, href: link('queues', vhost, p.stream) })],
+			['Committed offset#', p => formatCount(p.committed_offset ?? NaN)],
+			['End offset#', p => formatCount(p.end_offset ?? NaN)],
+			['Lag#', p => formatCount(p.lag ?? NaN)],
+			['Last commit', p => (p.committed_at === null ? 'never' : formatDateTime(p.committed_at))],
+			['Member', p => p.member_id ?? 'none'],
+		],
+	})
+	const members = liveTable({
+		title: 'Members',
+		empty: 'The group has no members.',
+		limit: 1000,
+		key: (/** @type {Member} */ m) => m.member_id,
+		columns: [
+			['Member', m => m.member_id],
+			['Client ID', m => m.client_id],
+			['Instance ID', m => m.instance_id ?? 'none'],
+			['Host', m => m.host],
+			['Partitions#', m => formatCount(m.assignment.reduce((sum, t) => sum + t.partitions.length, 0))],
+		],
+	})
+	const buttons = [
+		h('button', { onclick: async () => (await showResetDialog(group, path)) && reload() }, 'Reset offsets…'),
+		h('button.danger', { onclick: () => confirmDelete(group, path) }, 'Delete…'),
+	]
+	async function reload() {
+		group = await get(path, { signal })
+		updateBadge(state, ...groupStatus(group))
+		setText(subtitle, describeGroup(group))
+		for (const b of buttons) b.disabled = group.state !== 'Empty'
+		partitions.show(group.partitions)
+		members.show(group.members)
+	}
+	watch({ limit: 1 })
+	await reload()
+	main.append(
+		h(
+			'header.title',
+			h(
+				'div',
+				h('p.crumbs', h('a', { href: '#/kafka/groups' }, 'Kafka consumer groups'), ' in ', vhost),
+				h('div.named', h('h1', { 'data-title': name }, name), state),
+				subtitle,
+			),
+			h('div.actions', hasPermission('read', vhost, name) && buttons),
+		),
+		banners,
+		partitions.element,
+		members.element,
+	)
+	poll(signal, () =>
+		reload().then(
+			() => setChildren(banners),
+			err => {
+				if (err.status !== 404 && err.status !== 503) throw err
+				const problem = err.status === 404 ? 'This group was deleted.' : 'The coordinator is unavailable.'
+				setChildren(
+					banners,
+					h('p.banner', { 'data-state': 'bad' }, h('b', problem), ' Showing its last known state.'),
+				)
+				if (err.status === 404) return false
+			},
+		),
+	)
+}

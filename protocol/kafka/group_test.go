@@ -1,0 +1,146 @@
+package kafka
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func (c *testClient) locateGroup(name string) *kmsg.FindCoordinatorResponse {
+	c.t.Helper()
+	return call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 2, CoordinatorKey: name})
+}
+
+// commitOffset commits for the group "g" without being a member, and returns the error code.
+func (c *testClient) commitOffset(version int16, topic string, partition int32, offset int64, metadata string) int16 {
+	c.t.Helper()
+	return call[*kmsg.OffsetCommitResponse](c, &kmsg.OffsetCommitRequest{Version: version, Group: "g", Generation: -1,
+		Topics: []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{
+			{Partition: partition, Offset: offset, Metadata: &metadata}}}}}).Topics[0].Partitions[0].ErrorCode
+}
+
+// committedOffsets returns the offsets of the group "g" as "topic/partition=offset,metadata,code ...". An
+// empty topic asks for all.
+func (c *testClient) committedOffsets(version int16, topic string, partitions ...int32) string {
+	c.t.Helper()
+	r := &kmsg.OffsetFetchRequest{Version: version, Group: "g"}
+	if topic != "" {
+		r.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: partitions}}
+	}
+	var all []string
+	for _, t := range call[*kmsg.OffsetFetchResponse](c, r).Topics {
+		for _, p := range t.Partitions {
+			all = append(all, fmt.Sprintf("%s/%d=%d,%s,%d", t.Topic, p.Partition, p.Offset, *p.Metadata, p.ErrorCode))
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+// Each round uses the next version of every API, or its last.
+func TestGroupMembershipInAllVersions(t *testing.T) {
+	f := startFixture(t, Options{})
+	c := f.connect()
+	for v := range int16(6) {
+		found := call[*kmsg.FindCoordinatorResponse](c,
+			&kmsg.FindCoordinatorRequest{Version: min(v, 2), CoordinatorKey: "g"})
+		equal(t, "coordinator", fmt.Sprint(found.ErrorCode, " ", found.Host, ":", found.Port), "0 "+f.addr)
+		join := &kmsg.JoinGroupRequest{Version: v, Group: "g", SessionTimeoutMillis: 600_000, ProtocolType: "consumer",
+			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte("topics")}}}
+		joined := call[*kmsg.JoinGroupResponse](c, join)
+		if v >= 4 {
+			equal(t, "first join", joined.ErrorCode, codeMemberIDRequired)
+			join.MemberID = joined.MemberID
+			joined = call[*kmsg.JoinGroupResponse](c, join)
+		}
+		equal(t, "join", joined.ErrorCode, codeNone)
+		id := joined.MemberID
+		equal(t, "join result", fmt.Sprintf("%s %s %s", joined.LeaderID, *joined.Protocol, joined.Members[0].ProtocolMetadata),
+			id+" range topics")
+		synced := call[*kmsg.SyncGroupResponse](c, &kmsg.SyncGroupRequest{Version: min(v, 3), Group: "g", MemberID: id,
+			Generation:      joined.Generation,
+			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: id, MemberAssignment: []byte("mine")}}})
+		equal(t, "assignment", string(synced.MemberAssignment), "mine")
+		beat := &kmsg.HeartbeatRequest{Version: min(v, 3), Group: "g", MemberID: id, Generation: joined.Generation}
+		equal(t, "heartbeat", call[*kmsg.HeartbeatResponse](c, beat).ErrorCode, codeNone)
+
+		groups := call[*kmsg.DescribeGroupsResponse](c,
+			&kmsg.DescribeGroupsRequest{Version: min(v, 4), Groups: []string{"g", "g", "other"}}).Groups
+		m := groups[0].Members[0]
+		equal(t, "description", fmt.Sprintf("%s %s %s %s %s", groups[0].State, m.ClientID, m.ClientHost, m.MemberAssignment,
+			groups[1].State), "Stable test /127.0.0.1 mine Dead")
+		equal(t, "listed", call[*kmsg.ListGroupsResponse](c, &kmsg.ListGroupsRequest{Version: min(v, 2)}).Groups[0].Group, "g")
+		remove := func() int16 {
+			return call[*kmsg.DeleteGroupsResponse](c,
+				&kmsg.DeleteGroupsRequest{Version: min(v, 1), Groups: []string{"g"}}).Groups[0].ErrorCode
+		}
+		equal(t, "delete with a member", remove(), codeNonEmptyGroup)
+		equal(t, "leave", call[*kmsg.LeaveGroupResponse](c, &kmsg.LeaveGroupRequest{Version: min(v, 3), Group: "g",
+			MemberID: id, Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}}}).ErrorCode, codeNone)
+		equal(t, "heartbeat after leaving", call[*kmsg.HeartbeatResponse](c, beat).ErrorCode, codeUnknownMemberID)
+		equal(t, "delete", remove(), codeNone)
+		equal(t, "second delete", remove(), codeGroupIDNotFound)
+	}
+}
+
+func TestGroupOffsets(t *testing.T) {
+	f := startFixture(t, Options{})
+	f.addTopic("t", 2)
+	c := f.connect()
+	equal(t, "before FindCoordinator", c.committedOffsets(1, "t", 0), "t/0=-1,,16")
+	equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+	equal(t, "unknown group", c.committedOffsets(5, "t", 0), "t/0=-1,,0")
+	for v := int16(2); v <= 7; v++ {
+		equal(t, "commit", c.commitOffset(v, "t", 1, int64(v), "m"), codeNone)
+		equal(t, "fetch", c.committedOffsets(min(v-1, 5), "t", 1, 1, 2), fmt.Sprintf("t/1=%d,m,0 t/2=-1,,0", v))
+	}
+	equal(t, "missing partition", c.commitOffset(7, "t", -1, 1, ""), codeUnknownTopicOrPartition)
+	equal(t, "missing topic", c.commitOffset(7, "none", 0, 1, ""), codeUnknownTopicOrPartition)
+	equal(t, "long metadata", c.commitOffset(7, "t", 0, 1, strings.Repeat("m", 4097)), codeOffsetMetadataTooLarge)
+	equal(t, "all offsets", c.committedOffsets(2, ""), "t/1=7,m,0")
+
+	check(t, f.admin.DeleteSuperStream("t"))
+	f.addTopic("t", 2)
+	equal(t, "recreated topic", c.committedOffsets(5, "t", 1), "t/1=-1,,0")
+	equal(t, "all offsets of a recreated topic", c.committedOffsets(5, ""), "")
+	f.server.opt.Groups.Sweep(t.Context())
+	coordinator, err := f.server.opt.Groups.Coordinator(t.Context(), "/")
+	check(t, err)
+	stored, err := coordinator.Offsets(t.Context(), "g")
+	check(t, err)
+	equal(t, "offsets after a sweep", len(stored), 0)
+}
+
+func TestGroupPermissions(t *testing.T) {
+	f := startFixture(t, Options{})
+	f.addTopic("t", 2)
+	f.setUser("reader", "", "", "^(g|t-0)$")
+	f.setUser("stranger", ".*", ".*", "^t-")
+	admin, reader, stranger := f.connect(), f.connectAs("reader"), f.connectAs("stranger")
+	equal(t, "first use without the configure permission", reader.locateGroup("g").ErrorCode, codeNone)
+	equal(t, "commit", reader.commitOffset(7, "t", 0, 5, ""), codeNone)
+	equal(t, "commit of a forbidden partition", reader.commitOffset(7, "t", 1, 5, ""), codeTopicAuthorizationFailed)
+	equal(t, "commit", admin.commitOffset(7, "t", 1, 6, ""), codeNone)
+	equal(t, "forbidden partition", reader.committedOffsets(5, "t", 1), "t/1=-1,,29")
+	equal(t, "all offsets", reader.committedOffsets(5, ""), "t/0=5,,0")
+
+	g := []string{"g"}
+	for api, code := range map[string]int16{
+		"FindCoordinator": stranger.locateGroup("g").ErrorCode,
+		"OffsetCommit":    stranger.commitOffset(7, "t", 0, 1, ""),
+		"OffsetFetch":     call[*kmsg.OffsetFetchResponse](stranger, &kmsg.OffsetFetchRequest{Version: 5, Group: "g"}).ErrorCode,
+		"JoinGroup":       call[*kmsg.JoinGroupResponse](stranger, &kmsg.JoinGroupRequest{Group: "g"}).ErrorCode,
+		"SyncGroup":       call[*kmsg.SyncGroupResponse](stranger, &kmsg.SyncGroupRequest{Group: "g"}).ErrorCode,
+		"Heartbeat":       call[*kmsg.HeartbeatResponse](stranger, &kmsg.HeartbeatRequest{Group: "g"}).ErrorCode,
+		"LeaveGroup":      call[*kmsg.LeaveGroupResponse](stranger, &kmsg.LeaveGroupRequest{Group: "g"}).ErrorCode,
+		"DescribeGroups":  call[*kmsg.DescribeGroupsResponse](stranger, &kmsg.DescribeGroupsRequest{Groups: g}).Groups[0].ErrorCode,
+		"DeleteGroups":    call[*kmsg.DeleteGroupsResponse](stranger, &kmsg.DeleteGroupsRequest{Groups: g}).Groups[0].ErrorCode,
+	} {
+		equal(t, api, code, codeGroupAuthorizationFailed)
+	}
+	equal(t, "listed groups", len(call[*kmsg.ListGroupsResponse](stranger, &kmsg.ListGroupsRequest{}).Groups), 0)
+	equal(t, "empty group ID", admin.locateGroup("").ErrorCode, codeInvalidGroupID)
+	equal(t, "transaction coordinator", call[*kmsg.FindCoordinatorResponse](admin, &kmsg.FindCoordinatorRequest{Version: 1,
+		CoordinatorKey: "x", CoordinatorType: transactionCoordinator}).ErrorCode, codeTransactionalIDAuthorizationFailed)
+}

@@ -1,0 +1,271 @@
+package management
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/server"
+)
+
+const groupPath = "/api/leveret/kafka/groups/%2F/g"
+
+// kafkaNode is a node that serves Kafka clients. It keeps its addresses across restarts.
+type kafkaNode struct {
+	*server.Server
+	t       *testing.T
+	options server.Options
+}
+
+// newKafkaNodes returns nodes that form a cluster once they are started.
+func newKafkaNodes(t *testing.T, count int) (all []*kafkaNode) {
+	seeds := testport.Addresses(t, count)
+	for i, address := range testport.Addresses(t, count) {
+		n := &kafkaNode{t: t, options: server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
+			HTTP: "127.0.0.1:0", Metrics: "127.0.0.1:0",
+			Logger:  slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", i),
+			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
+			Kafka: server.Kafka{Listeners: []server.Listener{{Addr: address}}, AdvertisedHost: "127.0.0.1",
+				AllowAnonymous: new(true), InitialRebalanceDelay: -1}}}
+		t.Cleanup(n.stop)
+		all = append(all, n)
+	}
+	return all
+}
+
+func startKafkaNodes(t *testing.T, nodes ...*kafkaNode) {
+	t.Helper()
+	var all sync.WaitGroup
+	for _, n := range nodes {
+		all.Go(func() {
+			var err error
+			if n.Server, err = server.Start(t.Context(), n.options); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if all.Wait(); t.Failed() {
+		t.FailNow()
+	}
+}
+
+func (n *kafkaNode) stop() {
+	if n.Server != nil {
+		if err := n.Shutdown(context.Background()); err != nil {
+			n.t.Error(err)
+		}
+		n.Server = nil
+	}
+}
+
+// send returns the status and the body of a response, such as "404 {...}".
+func (n *kafkaNode) send(user, method, path, body string) string {
+	n.t.Helper()
+	address := n.HTTPAddr()
+	if strings.HasPrefix(path, "/metrics") {
+		address = n.MetricsAddr()
+	}
+	r, err := http.NewRequestWithContext(n.t.Context(), method, "http://"+address+path, strings.NewReader(body))
+	n.must(err)
+	r.SetBasicAuth(user, user)
+	resp, err := http.DefaultClient.Do(r)
+	n.must(err)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	n.must(err)
+	return fmt.Sprint(resp.StatusCode, " ", string(text))
+}
+
+func (n *kafkaNode) must(err error) {
+	n.t.Helper()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *kafkaNode) expect(method, path, body, want string) {
+	n.t.Helper()
+	if got := n.send("guest", method, path, body); !strings.Contains(got, want) {
+		n.t.Fatalf("%s %s %s: got %s, want %s", method, path, body, got, want)
+	}
+}
+
+// await repeats a GET until its response contains want.
+func (n *kafkaNode) await(path, want string) string {
+	n.t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		got := n.send("guest", "GET", path, "")
+		if strings.Contains(got, want) {
+			return got
+		}
+		if time.Now().After(deadline) {
+			n.t.Fatalf("GET %s: got %.2000s, want %s", path, got, want)
+		}
+	}
+}
+
+func (n *kafkaNode) client(options ...kgo.Opt) *kgo.Client {
+	n.t.Helper()
+	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(n.KafkaAddr()), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	n.must(err)
+	n.t.Cleanup(c.Close)
+	return c
+}
+
+// produce adds count messages to both partitions of the topic t.
+func (n *kafkaNode) produce(count int) {
+	n.t.Helper()
+	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Minute)
+	defer cancel()
+	var records []*kgo.Record
+	for i := range int32(2 * count) {
+		records = append(records, &kgo.Record{Topic: "t", Partition: i % 2})
+	}
+	c := n.client()
+	defer c.Close()
+	n.must(c.ProduceSync(ctx, records...).FirstErr())
+}
+
+// consume joins the group g, and commits after it has read count messages.
+func (n *kafkaNode) consume(count int) *kgo.Client {
+	n.t.Helper()
+	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Minute)
+	defer cancel()
+	c := n.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
+		kgo.HeartbeatInterval(200*time.Millisecond), kgo.FetchMaxWait(200*time.Millisecond))
+	for ; count > 0; n.must(ctx.Err()) {
+		count -= c.PollFetches(ctx).NumRecords()
+	}
+	if count < 0 {
+		n.t.Fatalf("the consumer has read %d messages again", -count)
+	}
+	n.must(c.CommitUncommittedOffsets(ctx))
+	return c
+}
+
+// coordinator waits until the group is in a state, and returns the index of its coordinator.
+func (n *kafkaNode) coordinator(nodes []*kafkaNode, state string) int {
+	n.t.Helper()
+	var g struct{ Node string }
+	n.must(json.Unmarshal([]byte(n.await(groupPath, `"state":"`+state+`"`)[4:]), &g))
+	return slices.IndexFunc(nodes, func(n *kafkaNode) bool { return n.options.NodeName == g.Node })
+}
+
+// TestKafkaGroupsInACluster operates a group through a node that is not its coordinator.
+func TestKafkaGroupsInACluster(t *testing.T) {
+	nodes := newKafkaNodes(t, 3)
+	startKafkaNodes(t, nodes...)
+	n := nodes[0]
+	for _, other := range nodes {
+		other.await("/api/nodes?columns=running", `[{"running":true},{"running":true},{"running":true}]`)
+	}
+	n.expect("GET", groupPath, "", "404 ")
+	n.expect("PUT", "/api/policies/%2F/all", `{"pattern":"^amq","definition":{"initial-cluster-size":1,"max-age":"1s"}}`, "201 ")
+	n.expect("PUT", "/api/stream/super-streams/%2F/t", `{"partitions":2,"arguments":{"initial-cluster-size":3}}`, "204 ")
+	n.produce(3)
+	consumer := n.consume(6)
+	n.produce(2)
+	at := n.coordinator(nodes, "Stable")
+	leader, n := nodes[at], nodes[(at+1)%3]
+	n.await("/api/leveret/kafka/groups", `"member_count":1,"topics":["t"],"lag":4`)
+	n.expect("GET", groupPath, "", `"assignment":[{"topic":"t","partitions":[0,1]}]`)
+	leader.expect("GET", "/metrics", "", "\nrabbitmq_kafka_group_lag 4\n")
+	leader.expect("GET", "/metrics/per-object", "", `partition_lag{vhost="/",group="g",topic="t",partition="1"} 2`)
+	n.expect("POST", groupPath+"/reset", `{"to":"earliest"}`, "409 ")
+	n.expect("DELETE", groupPath, "", "409 ")
+	if listed, err := kadm.NewClient(consumer).ListGroups(t.Context()); err != nil || len(listed) != 1 {
+		t.Fatalf("ListGroups returned %v and %v", listed, err)
+	}
+	if definitions := n.send("guest", "GET", "/api/definitions", ""); strings.Contains(definitions, "amq.state") {
+		t.Errorf("the group stream is exported: %s", definitions)
+	}
+
+	leader.stop()
+	other := nodes[(at+2)%3]
+	n.await("/api/health/checks/node-is-quorum-critical", "amq.state.groups.kafka")
+	n.coordinator(nodes, "Stable") // the consumer has joined the new coordinator
+	n.expect("GET", groupPath, "", `"committed_offset":3`)
+	consumer.Close()
+	n.coordinator(nodes, "Empty")
+	other.expect("POST", groupPath+"/reset", `{"to":"offset","offset":4}`, `"old_offset":3,"new_offset":4`)
+	n.consume(2).Close()
+
+	startKafkaNodes(t, leader)
+	const members = "/api/queues/quorum/%2F/amq.state.groups.kafka/status"
+	n.await("/api/nodes?columns=running", `[{"running":true},{"running":true},{"running":true}]`)
+	n.expect("DELETE", "/api/queues/quorum/replicas/on/"+leader.options.NodeName+"/shrink", "", "202 ")
+	if got := n.await(members, "leader"); strings.Contains(got, leader.options.NodeName) {
+		t.Errorf("shrink has left the replica: %s", got)
+	}
+	n.expect("POST", "/api/queues/quorum/replicas/on/"+leader.options.NodeName+"/grow",
+		`{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`, "204 ")
+	n.await(members, leader.options.NodeName)
+	leader.await("/api/leveret/kafka/groups/%2F", `"state":"Empty"`)
+	leader.expect("DELETE", groupPath, "", "204 ")
+	n.expect("GET", "/api/leveret/kafka/groups", "", "200 []")
+}
+
+func TestKafkaGroupReset(t *testing.T) {
+	n := newKafkaNodes(t, 1)[0]
+	cluster := n.options.Cluster
+	n.options.Cluster = server.Cluster{}
+	startKafkaNodes(t, n)
+	n.expect("PUT", "/api/stream/super-streams/%2F/t", `{"partitions":2}`, "204 ")
+	n.produce(3)
+	between := time.Now().UnixMilli() + 1
+	for time.Now().UnixMilli() <= between {
+		time.Sleep(time.Millisecond)
+	}
+	n.produce(2)
+	for _, step := range [][2]string{
+		{`{"to":"latest"}`, "has no offsets; name a topic"},
+		{`{"to":"latest","topic":"t","partitions":[1]}`, `"partitions":[{"topic":"t","partition":1,"stream":"t-1",` +
+			`"start_offset":0,"end_offset":5,"old_offset":null,"new_offset":5}]`},
+		{`{"to":"earliest","dry_run":true}`, `"old_offset":5,"new_offset":0`},
+		{fmt.Sprintf(`{"to":"time","time":%d}`, between), `"old_offset":5,"new_offset":3`},
+		{`{"to":"offset","offset":99,"topic":"t"}`, `"old_offset":null,"new_offset":5`},
+		{`{"to":"offset","offset":1}`, `"old_offset":5,"new_offset":1`},
+		{`{"to":"start"}`, "to must be earliest, latest, offset or time"},
+		{`{"to":"offset","offset":-1}`, "offset must be a number"},
+		{`{"to":"latest","dryrun":true}`, "dryrun is not a field"},
+		{`{"to":"latest","partitions":[0]}`, "needs a topic"},
+		{`{"to":"latest","topic":"t","partitions":[]}`, "must be a list"},
+		{`{"to":"latest","topic":"t","partitions":[0,2]}`, "has no partition 2"},
+		{`{"to":"latest","topic":"none"}`, "no topic 'none'"},
+	} {
+		n.expect("POST", groupPath+"/reset", step[0], step[1])
+	}
+	n.expect("PUT", "/api/users/u", `{"password":"u","tags":"management"}`, "201 ")
+	for _, step := range [][3]string{{"^t-", "POST", "/reset"}, {"^t-", "DELETE"}, {"^(g|t-0)$", "POST", "/reset"}} {
+		n.expect("PUT", "/api/permissions/%2F/u", `{"configure":".*","write":".*","read":"`+step[0]+`"}`, "20")
+		if got := n.send("u", step[1], groupPath+step[2], `{"to":"latest"}`); !strings.HasPrefix(got, "401 ") {
+			t.Errorf("%v: got %s", step, got)
+		}
+	}
+
+	// The offsets survive a restart, and the group stream is converted when the node bootstraps a cluster.
+	for _, n.options.Cluster = range []server.Cluster{{}, cluster} {
+		n.stop()
+		startKafkaNodes(t, n)
+		n.await("/api/leveret/kafka/groups", `"lag":8`)
+	}
+	if got := n.await("/api/queues/quorum/%2F/amq.state.groups.kafka/status", "leader"); strings.Contains(got, `"Term":0`) {
+		t.Errorf("the group stream has no Raft group: %s", got)
+	}
+	n.consume(8).Close()
+	n.expect("DELETE", "/api/vhosts/%2F", "", "204 ")
+	n.expect("GET", "/api/leveret/state-queues", "", "200 []")
+}
