@@ -454,6 +454,7 @@ func (f *faultRun) restoreOne() {
 // restoreAll restores every node from its own backup. What was confirmed before the first backup must survive.
 func (f *faultRun) restoreAll() {
 	rewindStreams := f.checkpointStreams()
+	stopTopics, resumeTopics := f.checkpointTopics()
 	var backups []nodeBackup
 	for _, n := range f.nodes {
 		backups = append(backups, f.backUp(n))
@@ -465,9 +466,11 @@ func (f *faultRun) restoreAll() {
 		n.Kill()
 	}
 	rewindStreams()
+	stopTopics()
 	for i, n := range f.nodes {
 		f.restoreFrom(n, backups[i])
 		f.retryCommand(n, "ctl", "force_boot")
 	}
 	f.startAll(f.nodes...)
+	resumeTopics()
 }

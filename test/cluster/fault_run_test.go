@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/streams"
 )
 
@@ -22,7 +23,7 @@ var (
 	faultsFor   = flag.Duration("for", 0, "how long TestFaults runs; 0 runs each kind once")
 	faultsSeed  = flag.Uint64("seed", 0, "seed of the schedule; 0 picks one")
 	faultsKinds = flag.String("kinds", "", "comma-separated kinds to run, such as kill,reset+crash; empty runs all")
-	faultsOmit  = flag.String("omit", "", "regular expression for the queues and streams whose workloads do not run, such as large|delayed")
+	faultsOmit  = flag.String("omit", "", "regular expression for the queues, streams and topics whose workloads do not run, such as large|delayed")
 	faultsRate  = flag.Int("rate", 30, "messages per second of each workload; 0 is unlimited")
 	faultsNodes = flag.Int("nodes", 3, "number of nodes in TestFaults, from 3 to 5")
 	faultsLogs  = flag.String("logs", "", "directory for the nodes' logs; by default, only a failed run keeps them, in a temporary directory")
@@ -53,6 +54,7 @@ type faultRun struct {
 	probes  []probe
 	loads   []*load
 	streams []*streams.Load
+	topics  []*kafkaload.Load
 	clients sync.WaitGroup   // the loads' goroutines
 	binary  map[*node]string // of nodes that do not run the current build
 	heap    int64            // the largest heap of a node before the load began
@@ -96,7 +98,8 @@ func TestFaults(t *testing.T) {
 	}
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
 	nodes := prepareCluster(t, *faultsNodes,
-		streamConfig+"disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
+		kafkaConfig+"disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
+	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {
 		n.mountSmallDisk()
@@ -104,6 +107,7 @@ func TestFaults(t *testing.T) {
 	launchCluster(t, nodes)
 	f.begin(chosenWorkloads(t))
 	f.beginStreams(f.chosenStreams())
+	f.beginKafka(seeds)
 	order, end := rand.New(rand.NewPCG(f.seed, 0)), time.Now().Add(*faultsFor)
 	for i := 0; i < len(kinds) && *faultsFor == 0 || time.Now().Before(end); i++ {
 		if i%len(kinds) == 0 {
@@ -291,6 +295,9 @@ func (f *faultRun) report() {
 		lines = append(lines, l.summary())
 	}
 	for _, l := range f.streams {
+		lines = append(lines, l.Summary())
+	}
+	for _, l := range f.topics {
 		lines = append(lines, l.Summary())
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.probed)) {

@@ -110,6 +110,7 @@ func (f *faultRun) awaitRecovery() {
 	}
 	f.awaitConfirms(func(l *load) bool { return !l.large })
 	f.awaitStreams()
+	f.awaitTopics()
 }
 
 // redeclareDeleted declares again the queues whose deletion a command announced, and excuses the
@@ -173,6 +174,9 @@ func (f *faultRun) awaitAvailableExcept(affected []int) {
 		l.AwaitProgress(affected...)
 	}
 	f.pauses[f.kind] = append(f.pauses[f.kind], time.Since(began))
+	for _, l := range f.topics {
+		l.AwaitProgress()
+	}
 }
 
 // verify pauses the publishers and checks that every confirmed message is delivered.
@@ -191,6 +195,9 @@ func (f *faultRun) verify() {
 		l.checkAcknowledgements(f.isRequeueAllowed)
 	}
 	for _, l := range f.streams {
+		l.Verify()
+	}
+	for _, l := range f.topics {
 		l.Verify()
 	}
 }

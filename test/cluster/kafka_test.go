@@ -1,0 +1,261 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/kafkaload"
+)
+
+var kafkaKills = flag.Int("kafka-kills", 0, "kills in TestKafkaSurvivesKills; 0 means 20, or 6 with -short")
+
+// kafkaConfig is streamConfig with the Kafka plugin. Each node also needs listenForKafka.
+const kafkaConfig = "enabled_plugins = rabbitmq_stream,leveret_kafka\nstream.listeners.tcp.default = 0.0.0.0:5552\n"
+
+var kafkaOrders = kafkaload.Options{Topic: "orders", Partitions: 3, Rate: 1000}
+
+func (n *node) kafkaHost() string { return fmt.Sprint(clientSubnet, n.number) }
+
+// appendConfig extends the configuration for the next start.
+func (n *node) appendConfig(text string) {
+	n.t.Helper()
+	old, err := os.ReadFile(n.configFile)
+	if err = errors.Join(err, os.WriteFile(n.configFile, append(old, text...), 0o600)); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// listenForKafka makes the nodes advertise their addresses in the clients' network, and returns these.
+func listenForKafka(nodes ...*node) (seeds []string) {
+	for _, n := range nodes {
+		n.appendConfig("kafka.listeners.tcp.default = 0.0.0.0:9092\nkafka.allow_anonymous = true\n" +
+			"kafka.initial_rebalance_delay = 100\nkafka.advertised_host = " + n.kafkaHost() + "\n")
+		seeds = append(seeds, n.kafkaHost()+":9092")
+	}
+	return seeds
+}
+
+// startKafkaCluster starts three nodes, and returns them with their Kafka addresses.
+func startKafkaCluster(t *testing.T) (nodes []*node, seeds []string) {
+	t.Helper()
+	nodes = prepareCluster(t, 3, fixedLeaders+kafkaConfig)
+	seeds = listenForKafka(nodes...)
+	launchCluster(t, nodes)
+	awaitVoters(t, nodes)
+	return nodes, seeds
+}
+
+func newKafkaClient(t *testing.T, seeds []string, options ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c
+}
+
+// partitionLeader returns the broker that leads a partition with three replicas.
+func partitionLeader(ctx context.Context, admin *kadm.Client, topic string, partition int32) (kadm.BrokerDetail, error) {
+	m, err := admin.Metadata(ctx, topic)
+	p := m.Topics[topic].Partitions[partition]
+	i := slices.IndexFunc(m.Brokers, func(b kadm.BrokerDetail) bool { return b.NodeID == p.Leader })
+	if err = cmp.Or(err, p.Err); err != nil || i < 0 || len(p.Replicas) != 3 {
+		return kadm.BrokerDetail{}, errors.Join(err, fmt.Errorf("the metadata of the partition is %+v", p))
+	}
+	return m.Brokers[i], nil
+}
+
+// TestKafkaSurvivesKills kills the leader of a partition and the group's coordinator in turn.
+func TestKafkaSurvivesKills(t *testing.T) {
+	nodes, seeds := startKafkaCluster(t)
+	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
+	l.Start()
+	l.AwaitProgress()
+	kills := 20
+	if testing.Short() {
+		kills = 6
+	}
+	for i := range cmp.Or(*kafkaKills, kills) {
+		var host string
+		l.Administer("find the next victim", func(ctx context.Context, admin *kadm.Client) error {
+			if i%2 == 0 {
+				leader, err := partitionLeader(ctx, admin, l.Topic, int32(i/2%l.Partitions))
+				host = leader.Host
+				return err
+			}
+			coordinator := admin.FindGroupCoordinators(ctx, l.Topic)[l.Topic]
+			host = coordinator.Host
+			return coordinator.Err
+		})
+		victim := nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.kafkaHost() == host })]
+		victim.Kill()
+		l.AwaitProgress()
+		victim.Start()
+		l.AwaitProgress()
+	}
+	l.Verify()
+	t.Log(l.Summary())
+}
+
+// expectBatchOffset sends a batch of two records of a fixed producer to partition 0.
+func expectBatchOffset(t *testing.T, l *kafkaload.Load, seeds []string, sequence int32, want int64, wantErr error) {
+	t.Helper()
+	c := newKafkaClient(t, seeds)
+	l.Administer("produce a batch", func(ctx context.Context, admin *kadm.Client) error {
+		leader, err := partitionLeader(ctx, admin, l.Topic, 0)
+		if err != nil {
+			return err
+		}
+		batch := kafkaload.Batch(4711, sequence, []byte("first"), []byte("second"))
+		response, err := kafkaload.ProduceRequest(l.Topic, 0, batch).RequestWith(ctx, c.Broker(int(leader.NodeID)))
+		if err != nil {
+			return err
+		}
+		p := response.Topics[0].Partitions[0]
+		if err = kerr.ErrorForCode(p.ErrorCode); kerr.IsRetriable(err) {
+			return err
+		} else if !errors.Is(err, wantErr) || err == nil && p.BaseOffset != want {
+			t.Fatalf("sequence %d: offset %d and error %v, want %d and %v", sequence, p.BaseOffset, err, want, wantErr)
+		}
+		return nil
+	})
+}
+
+// TestKafkaStateSurvivesRestartAndRestore checks topics, records and group offsets under load. A second topic
+// has a producer that repeats its last batch after each step, which must not be stored again.
+func TestKafkaStateSurvivesRestartAndRestore(t *testing.T) {
+	nodes := prepareCluster(t, 3, kafkaConfig)
+	seeds := listenForKafka(nodes...)
+	f := newFaultRun(t, nodes)
+	f.probes, f.rate = nil, 1000
+	launchCluster(t, nodes)
+	f.begin(nil)
+	f.beginKafka(seeds)
+	idle := kafkaload.NewLoad(t, kafkaload.Options{Topic: "idle", Partitions: 2, MaxBytes: 50_000_000}, seeds...)
+	expectBatchOffset(t, idle, seeds, 0, 0, nil)
+	stopAll := func(stop func(*node)) func(*faultRun) {
+		return func(f *faultRun) {
+			for _, n := range nodes {
+				stop(n)
+			}
+			f.startAll(nodes...)
+		}
+	}
+	for i, k := range []fault{
+		{name: "restart-all", do: stopAll((*node).Stop)},
+		{name: "kill-all", do: stopAll((*node).Kill)},
+		{name: "restore-all", do: (*faultRun).restoreAll},
+	} {
+		f.step(k)
+		last := int32(2 * i)
+		expectBatchOffset(t, idle, seeds, last+3, 0, kerr.OutOfOrderSequenceNumber)
+		expectBatchOffset(t, idle, seeds, last, int64(last), nil)
+		expectBatchOffset(t, idle, seeds, last+2, int64(last+2), nil)
+	}
+	idle.Administer("read the topic's settings", func(ctx context.Context, admin *kadm.Client) error {
+		topics, err1 := admin.ListTopics(ctx, idle.Topic)
+		configs, err2 := admin.DescribeTopicConfigs(ctx, idle.Topic)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		if len(topics[idle.Topic].Partitions) != 2 || !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool {
+			return c.Key == "retention.bytes" && c.MaybeValue() == "50000000"
+		}) {
+			return fmt.Errorf("the topic is %+v with the settings %+v", topics, configs)
+		}
+		return nil
+	})
+}
+
+// TestKafkaWaitsForRollingUpgrade checks that a cluster refuses Kafka writes while it has a node that could
+// not read them, and accepts them without a restart once that node is upgraded.
+func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
+	nodes := prepareCluster(t, 3, "")
+	for _, n := range nodes {
+		n.UseBinary(harness.Released(t, harness.Release2))
+	}
+	launchCluster(t, nodes)
+	nodes[0].declareFilled("events", streamWithReplicas(1), 4)
+	awaitVoters(t, nodes)
+	var seeds []string
+	upgrade := func(n *node) {
+		n.Stop()
+		n.UseBinary("")
+		n.appendConfig(kafkaConfig)
+		seeds = append(seeds, listenForKafka(n)...)
+		n.Start()
+	}
+	upgrade(nodes[0])
+	upgrade(nodes[1])
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	produce := func() (int64, error) {
+		r, err := newKafkaClient(t, seeds).ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("new")}).First()
+		return r.Offset, err
+	}
+	_, err := produce()
+	t.Logf("produce: %v", err)
+	if !errors.Is(err, kerr.PolicyViolation) {
+		t.Errorf("a producer got %v, want POLICY_VIOLATION", err)
+	}
+	created, err := kadm.NewClient(newKafkaClient(t, seeds)).CreateTopic(ctx, 1, -1, nil, "early")
+	t.Logf("create: %v: %s", err, created.ErrMessage)
+	if err == nil {
+		t.Error("the mixed cluster has created a topic")
+	}
+	expectText(t, created.ErrMessage, "upgrade")
+
+	upgrade(nodes[2])
+	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
+	l.Start()
+	l.AwaitProgress()
+	l.Verify()
+	if offset, err := produce(); err != nil || offset != 4 {
+		t.Errorf("after the upgrade, a record got offset %d and the error %v, want offset 4", offset, err)
+	}
+}
+
+// TestKafkaLargeGroup forms a group of 100 members on 1,000 partitions. Then one member leaves.
+func TestKafkaLargeGroup(t *testing.T) {
+	const topic, partitions, members = "wide", 1000, 100
+	_, seeds := startKafkaCluster(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	c := newKafkaClient(t, seeds, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	began := time.Now()
+	if created, err := kadm.NewClient(c).CreateTopic(ctx, partitions, 3, nil, topic); err != nil {
+		t.Fatalf("create the topic: %v: %s", err, created.ErrMessage)
+	}
+	t.Logf("created after %v", time.Since(began))
+	var records []*kgo.Record
+	for p := range int32(partitions) {
+		records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: []byte("record")})
+	}
+	if err := c.ProduceSync(ctx, records...).FirstErr(); err != nil {
+		t.Fatalf("produce: %v", err)
+	}
+	t.Logf("filled after %v", time.Since(began))
+	g := kafkaload.NewRebalance(seeds, topic, partitions)
+	defer g.Close()
+	for _, size := range []int{members, members - 1} {
+		took, err := g.Resize(ctx, size)
+		if err = cmp.Or(err, g.AwaitRecords(ctx)); err != nil {
+			t.Fatalf("rebalance to %d members: %v", size, err)
+		}
+		t.Logf("%d members are balanced after %v", size, took)
+	}
+}

@@ -1,0 +1,147 @@
+package kafkaload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Rebalance is a consumer group whose members have franz-go's default settings and timeouts. Only one
+// goroutine may call its methods.
+type Rebalance struct {
+	seeds      []string
+	topic      string
+	partitions int
+	members    []*kgo.Client
+	polling    sync.WaitGroup
+
+	mu     sync.Mutex // guards the following
+	owners map[int32]*kgo.Client
+	read   map[int32]bool // the partitions from which a record was read
+	err    error          // the first error of a member
+}
+
+// NewRebalance returns a group without members, for an existing topic. The caller must call Close.
+func NewRebalance(seeds []string, topic string, partitions int) *Rebalance {
+	return &Rebalance{seeds: seeds, topic: topic, partitions: partitions,
+		owners: map[int32]*kgo.Client{}, read: map[int32]bool{}}
+}
+
+// Resize adds or removes members, and returns how long it took until each member had an equal share of the
+// partitions. It fails if a member times out or gets an error, or if a partition ever has two owners.
+func (g *Rebalance) Resize(ctx context.Context, members int) (time.Duration, error) {
+	began := time.Now()
+	for len(g.members) < members {
+		if err := g.add(); err != nil {
+			return 0, err
+		}
+	}
+	g.shrink(members)
+	err := g.await(ctx, func() error {
+		shares := map[*kgo.Client]int{}
+		for _, owner := range g.owners {
+			shares[owner]++
+		}
+		if len(g.owners) < g.partitions || len(shares) != members {
+			return fmt.Errorf("%d members own %d partitions", len(shares), len(g.owners))
+		}
+		for _, share := range shares {
+			if least := g.partitions / members; share < least || share > least+1 {
+				return fmt.Errorf("a member owns %d partitions", share)
+			}
+		}
+		return nil
+	})
+	return time.Since(began), err
+}
+
+// AwaitRecords waits until the members have read a record from each partition.
+func (g *Rebalance) AwaitRecords(ctx context.Context) error {
+	return g.await(ctx, func() error {
+		if len(g.read) < g.partitions {
+			return fmt.Errorf("the members have read from %d partitions", len(g.read))
+		}
+		return nil
+	})
+}
+
+// Close removes all members.
+func (g *Rebalance) Close() {
+	g.shrink(0)
+	g.polling.Wait()
+}
+
+func (g *Rebalance) shrink(members int) {
+	var closing sync.WaitGroup
+	for _, m := range g.members[members:] {
+		closing.Go(m.Close)
+	}
+	closing.Wait()
+	g.members = g.members[:members]
+}
+
+// await polls check with g.mu held until it succeeds, a member fails, or ctx ends.
+func (g *Rebalance) await(ctx context.Context, check func() error) error {
+	for {
+		g.mu.Lock()
+		err, failure := check(), g.err
+		g.mu.Unlock()
+		if failure != nil || err == nil {
+			return failure
+		}
+		if !sleep(ctx, 20*time.Millisecond) {
+			return errors.Join(ctx.Err(), err)
+		}
+	}
+}
+
+func (g *Rebalance) add() error {
+	each := func(f func(*kgo.Client, int32)) func(context.Context, *kgo.Client, map[string][]int32) {
+		return func(_ context.Context, member *kgo.Client, partitions map[string][]int32) {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			for _, p := range partitions[g.topic] {
+				f(member, p)
+			}
+		}
+	}
+	member, err := kgo.NewClient(kgo.SeedBrokers(g.seeds...), kgo.ConsumerGroup(g.topic), kgo.ConsumeTopics(g.topic),
+		kgo.OnPartitionsAssigned(each(func(member *kgo.Client, p int32) {
+			if g.owners[p] != nil {
+				g.fail(fmt.Errorf("partition %d has two owners", p))
+			}
+			g.owners[p] = member
+		})),
+		kgo.OnPartitionsRevoked(each(func(_ *kgo.Client, p int32) { delete(g.owners, p) })),
+		kgo.OnPartitionsLost(each(func(_ *kgo.Client, p int32) {
+			g.fail(fmt.Errorf("a member has lost its session and partition %d", p))
+		})))
+	if err != nil {
+		return err
+	}
+	g.members = append(g.members, member)
+	g.polling.Go(func() {
+		for {
+			fetches := member.PollFetches(context.Background())
+			if fetches.IsClientClosed() {
+				return
+			}
+			g.mu.Lock()
+			g.fail(fetches.Err())
+			fetches.EachRecord(func(r *kgo.Record) { g.read[r.Partition] = true })
+			g.mu.Unlock()
+		}
+	})
+	return nil
+}
+
+// fail keeps the first error. g.mu must be held.
+func (g *Rebalance) fail(err error) {
+	if g.err == nil {
+		g.err = err
+	}
+}
