@@ -28,7 +28,7 @@ type product struct {
 }
 
 // ports are the ports that a broker listens on; 0 means disabled.
-type ports struct{ amqp, http, metrics, stream int }
+type ports struct{ amqp, http, metrics, stream, kafka int }
 
 // listeners selects the ports that a broker opens.
 type listeners int
@@ -37,6 +37,7 @@ const (
 	amqpOnly    listeners = iota
 	withWeb               // also the management API and the metrics
 	withStreams           // also the stream protocol
+	withKafka             // also the stream protocol and Kafka's
 )
 
 // streamListener returns the configuration of a stream protocol listener, for both brokers.
@@ -111,6 +112,8 @@ func newBroker(ctx context.Context, p *product, scratch string, with listeners) 
 		free = append(free, &b.http, &b.metrics)
 	case withStreams:
 		free = append(free, &b.stream)
+	case withKafka:
+		free = append(free, &b.stream, &b.kafka)
 	}
 	for _, port := range free {
 		if *port, err = freePort(); err != nil {
@@ -152,10 +155,11 @@ func (b *broker) start(ctx context.Context) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// await waits until the broker responds on its AMQP port, and has opened its stream protocol port.
+// await waits until the broker responds on its AMQP port, and has opened the ports of its other protocols.
 func (b *broker) await(ctx context.Context, until time.Time) error {
 	for {
-		if acceptsAMQP(address(b.amqp)) && (b.stream == 0 || acceptsTCP(address(b.stream))) {
+		if acceptsAMQP(address(b.amqp)) && (b.stream == 0 || acceptsTCP(address(b.stream))) &&
+			(b.kafka == 0 || acceptsTCP(address(b.kafka))) {
 			return nil
 		}
 		select {

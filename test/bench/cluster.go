@@ -104,7 +104,10 @@ func configuredNode(binary, config string) *product {
 	return &product{name: "a node", binary: binary, command: func(dir string, p ports) (*exec.Cmd, func(), error) {
 		file := filepath.Join(dir, "leveret.conf")
 		config := fmt.Sprintf("%slisteners.tcp.1 = %s\nmanagement.tcp.port = 0\nprometheus.tcp.port = 0\n", config, address(p.amqp))
-		if p.stream > 0 {
+		if p.kafka > 0 {
+			config += "enabled_plugins = rabbitmq_stream,leveret_kafka\nkafka.allow_anonymous = true\n" + streamListener(p.stream) +
+				"kafka.listeners.tcp.1 = " + address(p.kafka) + "\nkafka.advertised_host = 127.0.0.1\n"
+		} else if p.stream > 0 {
 			config += "enabled_plugins = rabbitmq_stream\n" + streamListener(p.stream)
 		}
 		return exec.Command(binary, "server", "--config", file, "--data-dir", filepath.Join(dir, "data"),

@@ -18,6 +18,7 @@ type streamRow struct {
 	once     bool // one run is enough, because the row is slow
 	// amqp rows do not use the stream protocol, and compare with the commit of -against.
 	amqp    bool
+	kafka   bool // the nodes also serve Kafka clients
 	measure func(context.Context, *runner, cluster) ([]metric, error)
 	// thresholds with a factor are relative to the same metric of the other broker.
 	thresholds []threshold
@@ -193,6 +194,9 @@ func (r *streamRunner) restart(ctx context.Context, w streamRow, products []*pro
 
 func startStreamNodes(ctx context.Context, w streamRow, p *product, scratch string) (cluster, error) {
 	with := withStreams
+	if w.kafka {
+		with = withKafka
+	}
 	switch {
 	case w.nodes > 1:
 		return startCluster(ctx, p, scratch, with)

@@ -28,7 +28,7 @@ func streamRows() []streamRow {
 	small, large := writeAndRead(128, 100, 2_000_000, 5), writeAndRead(1024, 100, 300_000, 0)
 	single := writeAndRead(128, 1, 300_000, 0)
 	memory := []threshold{{"peak RSS " + megabytes, 0, 200}}
-	return []streamRow{
+	return append([]streamRow{
 		{key: "small", title: "128 B, one node", nodes: 1, measure: small, thresholds: write(4, 0.1)},
 		{key: "large", title: "1 KiB, one node", nodes: 1, measure: large, thresholds: write(1, 0.3)},
 		{key: "single", title: "128 B, one per frame, one node", nodes: 1, measure: single, thresholds: write(3, 0.25)},
@@ -44,7 +44,7 @@ func streamRows() []streamRow {
 			thresholds: []threshold{{"AMQP to stream " + micros, 0, 1}, {"stream to AMQP " + micros, 0, 1}}},
 		{key: "amqp", title: "128 B, AMQP 0-9-1 only", nodes: 1, optional: true, amqp: true, measure: amqpStream,
 			thresholds: []threshold{{"fill " + micros, 1.03, 0}, {"drain " + micros, 1.03, 0}}},
-	}
+	}, kafkaRows()...)
 }
 
 // writeTail is how long the CPU time is still counted after the last confirm, because followers
@@ -283,9 +283,7 @@ func (b *broker) addReplica(ctx context.Context, stream, node string) error {
 // convertedReads writes a stream with each protocol, and reads it with the other.
 func convertedReads(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	l := r.streamLoad(128, 100, 2_000_000)
-	amqp := []string{"--persistent", "--confirm", "1000", "--qos", "1000", "--multi-ack", "100", "--grace", "60s",
-		"--queue-args", "x-queue-type=stream", "--consumer-args", "x-stream-offset=first"}
-	if _, err := r.generate(ctx, n[0], append(amqp, "--fill", "--messages", strconv.Itoa(l.Messages))...); err != nil {
+	if _, err := r.generate(ctx, n[0], append(amqpStreamFlags(), "--fill", "--messages", strconv.Itoa(l.Messages))...); err != nil {
 		return nil, err
 	}
 	s, err := streamload.Find(ctx, address(n[0].stream), "bench-0", 1)
@@ -304,14 +302,26 @@ func convertedReads(ctx context.Context, r *runner, n cluster) ([]metric, error)
 		return nil, err
 	}
 	time.Sleep(writeTail)
-	res, err := r.generate(ctx, n[0], append(amqp, "--drain", "--queue-pattern", "native-%d")...)
+	drained, err := r.drainStream(ctx, n[0], "native-%d", l.Messages, "stream to AMQP")
+	return append(metrics, drained...), err
+}
+
+// amqpStreamFlags returns the load generator's flags for a stream that it uses with AMQP 0-9-1.
+func amqpStreamFlags() []string {
+	return []string{"--persistent", "--confirm", "1000", "--qos", "1000", "--multi-ack", "100", "--grace", "60s",
+		"--queue-args", "x-queue-type=stream", "--consumer-args", "x-stream-offset=first"}
+}
+
+// drainStream measures reading all messages of a stream with AMQP 0-9-1.
+func (r *runner) drainStream(ctx context.Context, b *broker, pattern string, count int, name string) ([]metric, error) {
+	res, err := r.generate(ctx, b, append(amqpStreamFlags(), "--drain", "--queue-pattern", pattern)...)
 	if err != nil {
 		return nil, err
 	}
-	if got := res.Phases[0].Messages; got != uint64(l.Messages) {
-		return nil, fmt.Errorf("the AMQP consumer received %d of %d messages", got, l.Messages)
+	if got := res.Phases[0].Messages; got != uint64(count) {
+		return nil, fmt.Errorf("the AMQP consumer received %d of %d messages", got, count)
 	}
-	return append(metrics, res.Phases[0].rateAndCPU("stream to AMQP")...), nil
+	return res.Phases[0].rateAndCPU(name), nil
 }
 
 // amqpStream fills and reads a stream with AMQP 0-9-1.

@@ -52,6 +52,7 @@ type Load struct {
 	Batch    int // messages per Publish frame
 	Messages int // a multiple of Batch
 	First    int // sequence number of the first message, which must be the stream's next offset
+	Window   int // the most unconfirmed messages; 0 means 10,000
 	Rate     int // messages per second; 0 means no limit
 }
 

@@ -1,6 +1,7 @@
 package streamload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -32,7 +33,7 @@ func write(c *conn, stream string, l Load) ([]time.Duration, error) {
 		return nil, err
 	}
 	var latencies []time.Duration
-	inFlight := make(chan time.Time, max(1, window/l.Batch))
+	inFlight := make(chan time.Time, max(1, cmp.Or(l.Window, window)/l.Batch))
 	done := make(chan error, 1)
 	go func() { // every return below waits for this goroutine
 		done <- confirms(c, l.Messages, l.Batch, func() { latencies = append(latencies, time.Since(<-inFlight)) })
