@@ -49,7 +49,7 @@ test-race: allocs ## all unit tests and simulations at full size with the race d
 	$(TEST) -race -timeout 20m ./...
 	$(SUITE) -race -short -timeout 20m $(IN_PROCESS)
 
-test-e2e: disks logins systems clients migration nodes ui kill ## all suites with real processes; needs root and "make setup"
+test-e2e: disks logins systems clients kafka migration nodes ui kill ## all suites with real processes; needs root and "make setup"
 
 ci: test setup lint test-race quick-sim test-e2e ## everything that CI runs
 
@@ -74,6 +74,9 @@ logins: ## the authentication backends, including a real OpenLDAP server, with t
 clients: ## real client libraries, the examples, the CLI tools, and the packages and image (as root)
 	$(SUITE) -timeout 15m -exec $(CURDIR)/test/loopback-only.sh ./clients
 	$(SUITE) -timeout 15m ./ctl ./deploy
+
+kafka: ## real Kafka clients, streamz, franz-go's own tests and the pipeline example (as root)
+	$(SUITE) -timeout 15m -parallel 4 -exec $(CURDIR)/test/loopback-only.sh ./kafka
 
 migration: ## migrate from RabbitMQ and back by the manual's steps, and compare logins with it
 	$(SUITE) -v -timeout 10m ./migration
@@ -141,9 +144,9 @@ release: ## build dist/ for VERSION, with release notes and a bill of materials
 	$(GO) run -C deploy/dist . -out $(CURDIR)/dist -release -version $(VERSION)
 
 clean: ## remove build output
-	rm -rf bin dist test/clients/node*/node_modules test/browser/types/node_modules test/browser/axe/node_modules
+	rm -rf bin dist test/clients/node*/node_modules test/kafka/kafkajs/node_modules test/browser/types/node_modules test/browser/axe/node_modules
 
 .NOTPARALLEL:
 .PHONY: help build run cluster test lint test-race test-e2e ci setup allocs conformance oracle disks logins clients \
-	migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
+	kafka migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
 	generate dist release clean
