@@ -39,7 +39,8 @@ func kafkaRows() []streamRow {
 
 // bothProtocols writes and reads the same load with the stream protocol and then with Kafka's, on the same
 // nodes. It reads several times, because one pass is too short for the kernel's CPU ticks.
-func bothProtocols(size, batch, window, messages, passes int) func(context.Context, *runner, cluster) ([]metric, error) {
+func bothProtocols(size, batch, window, messages, passes int) func(context.Context, *runner, cluster) ([]metric,
+	error) {
 	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		l := r.streamLoad(size, batch, messages)
 		l.Window = window

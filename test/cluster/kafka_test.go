@@ -68,7 +68,8 @@ func newKafkaClient(t *testing.T, seeds []string, options ...kgo.Opt) *kgo.Clien
 }
 
 // partitionLeader returns the broker that leads a partition with three replicas.
-func partitionLeader(ctx context.Context, admin *kadm.Client, topic string, partition int32) (kadm.BrokerDetail, error) {
+func partitionLeader(ctx context.Context, admin *kadm.Client, topic string, partition int32) (kadm.BrokerDetail,
+	error) {
 	m, err := admin.Metadata(ctx, topic)
 	p := m.Topics[topic].Partitions[partition]
 	i := slices.IndexFunc(m.Brokers, func(b kadm.BrokerDetail) bool { return b.NodeID == p.Leader })
@@ -171,9 +172,8 @@ func TestKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
-		if len(topics[idle.Topic].Partitions) != 2 || !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool {
-			return c.Key == "retention.bytes" && c.MaybeValue() == "50000000"
-		}) {
+		isLimit := func(c kadm.Config) bool { return c.Key == "retention.bytes" && c.MaybeValue() == "50000000" }
+		if len(topics[idle.Topic].Partitions) != 2 || !slices.ContainsFunc(configs[0].Configs, isLimit) {
 			return fmt.Errorf("the topic is %+v with the settings %+v", topics, configs)
 		}
 		return nil

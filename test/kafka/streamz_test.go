@@ -24,7 +24,8 @@ func TestStreamz(t *testing.T) {
 				var want, got []string
 				for p := range int32(partitions) {
 					value := fmt.Sprint(codec, p, strings.Repeat(" value", 100))
-					records, want = append(records, record{Partition: p, Value: value}), append(want, strings.ToUpper(value))
+					records = append(records, record{Partition: p, Value: value})
+					want = append(want, strings.ToUpper(value))
 				}
 				must(t, "produce", f.produce(in, codec, records))
 				must(t, "run the job", job.call(nil, "copy", in, out, codec, partitions))

@@ -11,7 +11,7 @@ from calls import librdkafka, record, serve
 def partitions(topic):
     # librdkafka retries a failed login, and reports the cause only to the error callback.
     errors = []
-    client = AdminClient(librdkafka(error_cb=errors.append))
+    client = AdminClient(librdkafka() | {"error_cb": errors.append})
     while True:
         try:
             return len(client.list_topics(topic, timeout=1).topics[topic].partitions)

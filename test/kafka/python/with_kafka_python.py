@@ -7,7 +7,7 @@ from logging.handlers import BufferingHandler
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
-from kafka.errors import NoBrokersAvailable, NoError
+from kafka.errors import KafkaTimeoutError, NoError
 
 from calls import endpoint, record, security_protocol, serve
 
@@ -19,8 +19,17 @@ def connect(kind, **settings):
 
 
 def partitions(topic):
-    with connect(KafkaConsumer) as consumer:
-        return len(consumer.partitions_for_topic(topic))
+    # kafka-python retries a failed login, and reports the cause only in its log.
+    log = BufferingHandler(10000)
+    logging.getLogger("kafka").addHandler(log)
+    with connect(KafkaProducer, max_block_ms=1000, enable_idempotence=False) as producer:
+        while True:
+            try:
+                return len(producer.partitions_for(topic))
+            except KafkaTimeoutError as timeout:
+                for line in log.buffer:
+                    if "Authentication failed" in line.getMessage():
+                        raise RuntimeError(line.getMessage()) from timeout
 
 
 def produce(topic, codec, records):
