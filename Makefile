@@ -50,6 +50,7 @@ test-race: allocs ## all unit tests and simulations at full size with the race d
 	$(SUITE) -race -short -timeout 20m $(IN_PROCESS)
 
 test-e2e: disks logins systems clients kafka migration nodes ui kill ## all suites with real processes; needs root and "make setup"
+test-e2e: disks logins systems clients migration nodes archive ui kill ## all suites with real processes; needs root and "make setup"
 
 ci: test setup lint test-race quick-sim test-e2e ## everything that CI runs
 
@@ -83,6 +84,12 @@ migration: ## migrate from RabbitMQ and back by the manual's steps, and compare 
 
 nodes: ## clusters of real processes that are frozen, partitioned, killed and upgraded (as root)
 	$(SUITE) -timeout 15m -parallel 4 -short ./cluster
+
+archive: ## the archive and the export, with SeaweedFS and DuckDB (as root)
+	$(SUITE) -timeout 15m -parallel 16 -exec $(CURDIR)/test/loopback-only.sh ./archive
+
+archive-5gb: ## write 5 GB through 100 MB of local retention while leaders and the store fail (as root)
+	$(SUITE) -timeout 0 -v -exec $(CURDIR)/test/loopback-only.sh -run TestCluster ./archive -total-mb=5000 -local-mb=100 -kills=16
 
 faults: ## an hour of faults and operator commands on a cluster under load (FOR, KINDS, SEED, RATE, NODES)
 	$(SUITE) -timeout 0 -run 'TestFaults$$' -v ./cluster -for=$(FOR) -kinds='$(KINDS)' -seed=$(SEED) -rate=$(RATE) -nodes=$(NODES)
@@ -150,3 +157,5 @@ clean: ## remove build output
 .PHONY: help build run cluster test lint test-race test-e2e ci setup allocs conformance oracle disks logins clients \
 	kafka migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
 	generate dist release clean
+	migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
+	generate dist release clean archive archive-5gb

@@ -27,7 +27,7 @@ type streamRow struct {
 // selectStreamRows returns the rows in the comma-separated spec, or the rows that are not optional if
 // the spec is empty.
 func selectStreamRows(spec string) ([]streamRow, error) {
-	all, keys := streamRows(), strings.Split(spec, ",")
+	all, keys := append(streamRows(), archiveRows()...), strings.Split(spec, ",")
 	if spec == "" {
 		return slices.DeleteFunc(all, func(w streamRow) bool { return w.optional }), nil
 	}
@@ -49,7 +49,7 @@ type streamRunner struct {
 
 func runStreams(ctx context.Context, s *settings, out, progress io.Writer) error {
 	if s.list {
-		for _, w := range streamRows() {
+		for _, w := range append(streamRows(), archiveRows()...) {
 			if w.optional {
 				w.title += " (only with -rows)"
 			}

@@ -1,0 +1,137 @@
+package archive
+
+import (
+	"crypto/md5"
+	"fmt"
+	"maps"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/archive/s3"
+	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/seaweed"
+)
+
+// TestOperation shares one store between its subtests, because a store takes seconds to start.
+func TestOperation(t *testing.T) {
+	t.Parallel()
+	store := seaweed.Start(t)
+	for name, test := range map[string]func(*testing.T, *seaweed.Server){
+		"restore": testRestore, "delete": testDelete, "export": testExport, "checksum": testChecksum,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, store)
+		})
+	}
+}
+
+func expectText(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing from:\n%s", part, text)
+		}
+	}
+}
+
+// testRestore restores a backup while the original has gone on archiving.
+func testRestore(t *testing.T, store *seaweed.Server) {
+	a := startArchived(t, store, "restore", smallPolicy)
+	expectText(t, a.tool("ctl", "resume_archive"), "not read-only")
+	backup, dir, inBackup := filepath.Join(t.TempDir(), "backup"), t.TempDir(), a.end
+	a.tool("ctl", "backup", backup)
+	a.write(4)
+	a.await(events, "the original archives more", func(s status) bool { return s.Archive.LocalFirst > inBackup+2*perMB })
+	a.Stop()
+	original := objects(t, store, "restore/")
+
+	if out, err := harness.Command(t, "ctl", "restore", backup, "--data-dir", dir).CombinedOutput(); err != nil {
+		t.Fatalf("restore: %v\n%s", err, out)
+	}
+	a.node, a.end = prepareNode(t, "n", dir, a.config), inBackup
+	a.Start()
+	a.write(2)
+	startReaders(t, []*node{a.node}, a.end)()
+	a.awaitDoctor("archive_read_only: ", "resume_archive", "archive_backlog: ")
+	expectText(t, a.scrape("/metrics"), "\nrabbitmq_archive_read_only 1\n")
+	a.Restart()
+	a.await(events, "the archive is still read-only", func(s status) bool { return s.Archive.ReadOnly })
+	if now := objects(t, store, "restore/"); !maps.Equal(now, original) {
+		t.Errorf("the restored node has changed the objects from %v to %v", original, now)
+	}
+
+	expectText(t, a.tool("ctl", "resume_archive"), "Warning: resume_archive deletes", "has resumed")
+	a.await(events, "local retention continues", func(s status) bool { return s.Archive.LocalFirst >= inBackup })
+	a.awaitNoOrphans(store, "restore/cold/")
+	a.Restart() // empties the cache
+	startReaders(t, []*node{a.node}, a.end)()
+	a.awaitDoctor()
+}
+
+// testDelete checks the statistics of a stream, and then that deleting it deletes its objects but not its
+// exported files.
+func testDelete(t *testing.T, store *seaweed.Server) {
+	a := startArchived(t, store, "delete", smallPolicy+`, "export": "lake", "stream-max-segment-age": "1s"`)
+	s := a.await(events, "everything is uploaded", func(s status) bool {
+		return s.Archive.ArchivedEnd == a.end && s.Archive.ExportedEnd == a.end
+	})
+	exported := objects(t, store, "delete/lake/")
+	expectText(t, a.scrape("/metrics/detailed?family=stream_archive_metrics"),
+		fmt.Sprintf("_stream_archive_objects{vhost=\"/\",queue=\"events\"} %d\n", s.Archive.Objects))
+	expectText(t, a.scrape("/metrics"), "\nrabbitmq_archive_failures 0\n", "\nrabbitmq_stream_archive_backlog_messages 0\n",
+		fmt.Sprintf("\nrabbitmq_archive_exported_files_total{store=\"lake\"} %d\n", len(exported)))
+	expectText(t, a.api(http.MethodGet, "leveret/archive", ""), fmt.Sprintf(`"uploaded_bytes":%d,`, s.Archive.Bytes))
+
+	expectText(t, a.tool("ctl", "delete_queue", events), "also deletes its archived messages",
+		fmt.Sprintf("deleted with %d ready messages", a.end))
+	eventually(t, "the objects are deleted", func() error {
+		left := objects(t, store, "delete/")
+		return unless(maps.Equal(left, exported), left)
+	})
+}
+
+// testExport lets DuckDB read unusual names, and messages that differ from the 20,480 from which it infers
+// the schema.
+func testExport(t *testing.T, store *seaweed.Server) {
+	const odd, uniform = "a/../b=1 +ü%2F*", 25_000
+	n := startNode(t, storesConfig(store.URL(), "export"))
+	c := client.Open(t, n.URL())
+	for _, stream := range []string{odd, "NULL"} {
+		n.declare(stream)
+	}
+	for i := range uniform {
+		c.Send("", "NULL", amqp.Publishing{Headers: amqp.Table{"n": i}, Body: []byte(`{"total": 2}`)})
+	}
+	c.Send("", "NULL", amqp.Publishing{Headers: amqp.Table{"n": "text", "x-kafka-key": "k", "new": amqp.Table{"a": []any{1.5, "b"}}},
+		MessageId: "id", Body: []byte{0xff}})
+	c.Send("", odd, amqp.Publishing{Body: []byte("ü\n")})
+	n.setPolicy(`"export": "lake", "stream-max-segment-age": "1s"`)
+	for stream, end := range map[string]int{odd: 1, "NULL": uniform + 1} {
+		n.await(stream, "everything is exported", func(s status) bool { return s.Archive.ExportedEnd == end })
+	}
+	got := query(t, store, "export/lake", `
+		SELECT vhost, coalesce(stream, 'missing'), count(*), bool_and(date - timestamp::DATE IN (0)) FROM exported GROUP BY ALL ORDER BY 3;
+		SELECT sum((body->>'total')::INT), sum((headers->>'n')::INT) FROM exported WHERE stream = 'NULL' AND body IS NOT NULL;
+		SELECT headers->>'n', headers->>'$.new.a[1]', properties->>'message_id', key IS NOT NULL FROM exported WHERE body_base64 IS NOT NULL`)
+	want := fmt.Sprintf("/,\"%s\",1,true\n/,\"NULL\",%d,true\n%d,%d\ntext,b,id,true", odd, uniform+1, 2*uniform, uniform*(uniform-1)/2)
+	if got != want {
+		t.Errorf("DuckDB returns\n%s\nwant\n%s", got, want)
+	}
+}
+
+func testChecksum(t *testing.T, store *seaweed.Server) {
+	s, err := s3.New(s3.Options{Endpoint: store.URL(), Bucket: seaweed.Bucket, Prefix: "checksum",
+		AccessKeyID: seaweed.AccessKey, SecretAccessKey: seaweed.SecretKey})
+	must(t, err)
+	defer s.Close()
+	err = s.Put(t.Context(), "object", []byte("changed on the way"), md5.Sum([]byte("original")))
+	if left := objects(t, store, "checksum/"); err == nil || !strings.Contains(err.Error(), "arrived corrupt") || len(left) > 0 {
+		t.Errorf("an upload with a wrong checksum returned %v, and left %v", err, left)
+	}
+}
