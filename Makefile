@@ -49,8 +49,7 @@ test-race: allocs ## all unit tests and simulations at full size with the race d
 	$(TEST) -race -timeout 20m ./...
 	$(SUITE) -race -short -timeout 20m $(IN_PROCESS)
 
-test-e2e: disks logins systems clients kafka migration nodes ui kill ## all suites with real processes; needs root and "make setup"
-test-e2e: disks logins systems clients migration nodes archive ui kill ## all suites with real processes; needs root and "make setup"
+test-e2e: disks logins systems clients kafka migration nodes archive ui kill ## all suites with real processes; needs root and "make setup"
 
 ci: test setup lint test-race quick-sim test-e2e ## everything that CI runs
 
@@ -156,6 +155,4 @@ clean: ## remove build output
 .NOTPARALLEL:
 .PHONY: help build run cluster test lint test-race test-e2e ci setup allocs conformance oracle disks logins clients \
 	kafka migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
-	generate dist release clean
-	migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
 	generate dist release clean archive archive-5gb
