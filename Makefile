@@ -8,7 +8,7 @@ SEED ?= 0
 RATE ?= 300
 NODES ?= 3
 SEEDS ?= 1000
-SIM ?= PowerCuts|TestOperations|TestStreams
+SIM ?= PowerCuts|TestOperations|TestStreams|TestArchivedStreams
 AGAINST ?= bb65c89
 ROUNDS ?= 3
 SCALE ?= 1
@@ -99,6 +99,7 @@ sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, and the quick mutants
 	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200
 	$(TEST) -count=1 -timeout 10m -run TestStreams ./cluster/quorum -seeds=60
+	$(TEST) -count=1 -timeout 10m -run TestArchivedStreams ./cluster/quorum -seeds=20
 	$(SUITE) -timeout 10m ./mutants
 
 mutants: ## mutation tests: break each safety rule of the cluster and check that a test fails

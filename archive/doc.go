@@ -23,7 +23,7 @@
 //
 // Each archived stream has one goroutine per job, so an unreachable store delays neither retention nor
 // the other store. Node.Close waits for all goroutines. The queue calls a streamArchive with its mutex
-// held, so no mutex of this package is held while waiting for the queue, except streamArchive.headerMu.
+// held, so no mutex of this package is held while waiting for the queue.
 //
 // # Files
 //

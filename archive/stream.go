@@ -50,9 +50,9 @@ type streamArchive struct {
 	cancel  context.CancelFunc
 	jobs    []job
 
-	// headerMu is held while the header is committed. It is taken before the queue's mutex.
-	headerMu sync.Mutex
-	hasEpoch bool // state.header has the epoch of this leadership; guarded by headerMu
+	// claiming is a semaphore that is held while the header is committed.
+	claiming chan struct{}
+	hasEpoch bool // state.header has the epoch of this leadership; guarded by claiming
 
 	registered map[string]bool // the stores that the metadata has; only the upload job uses it
 
@@ -71,6 +71,7 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 	policy stream.ArchivePolicy) stream.Archive {
 	a := &streamArchive{n: n, id: id, name: name, leader: leader, store: leader.Store(), policy: policy,
 		registered: map[string]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
+	a.claiming = make(chan struct{}, 1)
 	a.state, a.invalid = decodeState(values)
 	a.ctx, a.cancel = context.WithCancel(n.ctx)
 	a.jobs = []job{{op: OpUpload, step: a.upload}, {op: OpExport, step: a.exportFile}, {op: OpSweep, step: a.sweep},
@@ -217,8 +218,8 @@ func (a *streamArchive) claim(store string) (header, error) {
 	if a.invalid != nil {
 		return header{}, a.invalid
 	}
-	a.headerMu.Lock()
-	defer a.headerMu.Unlock()
+	a.claiming <- struct{}{} // its holder returns when the leadership ends
+	defer func() { <-a.claiming }()
 	_, s := a.snapshot()
 	h, isListed := s.header, store == "" || slices.Contains(s.header.Stores, store)
 	if a.hasEpoch && isListed {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
@@ -23,6 +24,7 @@ import (
 // node is a broker on the real log, with an in-memory file system and no network.
 type node struct {
 	stores      *stream.Stores
+	archive     archive.Options
 	t           *testing.T
 	fs          *persistence.MemoryFS
 	meta        *persistence.MemoryMeta
@@ -69,7 +71,7 @@ func (n *node) start() {
 		n.t.Fatalf("open streams: %v", err)
 	}
 	n.stores = stream.NewStores(stream.Options{Directory: streams, Logger: slog.New(slog.DiscardHandler)})
-	n.b, err = broker.Open(broker.Options{Log: throttledLog{adapter, n}, Streams: n.stores,
+	n.b, err = broker.Open(broker.Options{Log: throttledLog{adapter, n}, Streams: n.stores, Archive: n.archive,
 		Meta: &metaAdapter{Meta: n.meta}, Clock: wallClock{}, Rand: rand.Reader, Logger: logger})
 	if err != nil {
 		n.t.Fatalf("open broker: %v", err)

@@ -236,7 +236,7 @@ func (p *process) open() (err error) {
 	}
 	log := &brokerLog{}
 	p.broker, err = broker.Open(broker.Options{Log: log, Meta: brokerMeta{store},
-		Streams: p.stores, StreamCluster: p.member,
+		Streams: p.stores, StreamCluster: p.member, Archive: p.sim.archiveOptions(),
 		Cluster: placer{p.member}, MetadataLog: p.member, Bootstrap: p.member.Bootstraps(),
 		Clock: p.machine, Rand: rand.Reader, Logger: logger, NodeName: p.name,
 		LoopbackUsers: []string{}, OnError: p.failed})

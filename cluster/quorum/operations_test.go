@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/archivetest"
 )
 
 var keepGoing = flag.Bool("keep-going", false, "in TestOperations and TestStreams, run the remaining seeds after a failure")
@@ -96,7 +97,8 @@ type simulation struct {
 	replacing atomic.Bool // a node with an empty disk may be refused
 	plan      *rand.Rand  // chooses the operations; used only by run, so that a seed always has the same ones
 
-	flushBytes int // stream.Options.FlushBytes
+	flushBytes int                // stream.Options.FlushBytes
+	objects    *archivetest.Store // nil unless the streams are archived
 
 	mu         sync.Mutex // guards the fields below; taken last
 	rng        *rand.Rand

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -157,6 +158,9 @@ func readAll(store *stream.Store, visit func(stream.Page)) (end uint64, err erro
 	var buf []byte
 	for {
 		page, err := store.Read(end, &buf)
+		if errors.Is(err, stream.ErrUnavailable) { // only the leader reads the archive
+			page, err = store.ReadLocal(end, &buf)
+		}
 		if err != nil || page.Empty() {
 			return end, err
 		}
@@ -233,7 +237,10 @@ func (ss *streams) differentCopies() string {
 	for _, p := range ss.running() {
 		for _, l := range ss.localStreams(p) {
 			status := l.Status()
-			offset := status.Start
+			offset := status.LocalStart
+			if _, err := l.Read(status.Start, new([]byte)); !errors.Is(err, stream.ErrUnavailable) {
+				offset = status.Start
+			}
 			if _, err := readAll(l.Store, func(page stream.Page) {
 				ss.seePage(p, l.streamHistory, offset, page)
 				offset = page.End

@@ -81,6 +81,9 @@ func (ss *streams) operations() []operation {
 			operation{"fail segment writes", (*simulation).failSegmentWrites, false},
 			operation{"damage a segment file", (*simulation).damageSegment, true})
 	}
+	for i := 0; i < 4 && ss.objects != nil; i++ {
+		all = append(all, operation{"fail the object store", (*simulation).failObjectStore, false})
+	}
 	return append(all, operation{"cut the power of all nodes", (*simulation).blackOut, false})
 }
 

@@ -42,6 +42,7 @@ var table = map[string]allowed{
 	"queue":                {ours: []string{"message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due"}},
 	"cluster/remote":       {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
 	"internal/pcre":        {ours: []string{"internal/lazyregexp"}, third: []string{"github.com/dlclark/regexp2"}},
+	"internal/archivetest": {ours: []string{"archive"}},
 	"internal/trial":       {ours: []string{"persistence", "queue"}},
 	"mgmt/ui":              {ours: []string{"internal/lazyregexp"}},
 	// layer 2
@@ -111,7 +112,7 @@ var table = map[string]allowed{
 
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
-	module + "/internal/streamtest"}
+	module + "/internal/archivetest", module + "/internal/streamtest"}
 
 // alsoInTests lists which of our packages the tests of one package may also import.
 var alsoInTests = map[string][]string{
@@ -120,7 +121,7 @@ var alsoInTests = map[string][]string{
 	"cluster/bootstrap": {"cluster/transport/transporttest"},
 	"cluster/gossip":    {"cluster/transport/transporttest"},
 	"cluster":           {"cluster/transport/transporttest"},
-	"cluster/quorum":    {"amqp", "broker", "broker/meta", "cluster/transport/transporttest", "cluster", "stream/entries"},
+	"cluster/quorum":    {"archive", "amqp", "broker", "broker/meta", "cluster/transport/transporttest", "cluster", "stream/entries"},
 	"amqp":              {"broker/meta"},
 	"queue":             {"persistence"},
 	"stream":            {"persistence"},

@@ -170,4 +170,11 @@ var mutants = []mutant{
 	{"a removed replica deletes its segment files before its tombstone is durable", "cluster/quorum/stream.go",
 		`s.r.n.log.Notify(pos, deletion) {`,
 		`true {`, rule("TestRemovedStreamReplicaKeepsFilesUntilTombstone")},
+	// The invariants of the archive.
+	{"an object counts as archived although its upload has failed", "archive/upload.go",
+		`case err == nil:`,
+		`case err == nil || notStored:`, test{pkg: "server", run: "TestFailedUploadsKeepLocalMessages"}},
+	{"local retention passes an object whose descriptor is not committed", "archive/upload.go",
+		`err = a.commit(encodeValue(d.valueKey(), d))`,
+		``, test{pkg: "server", run: "TestArchiveOutlivesRestartAndPolicy"}},
 }

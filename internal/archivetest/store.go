@@ -1,0 +1,127 @@
+// Package archivetest has an object store in memory, for tests of the archive.
+package archivetest
+
+import (
+	"context"
+	"crypto/md5"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/leveretmq/leveret/archive"
+)
+
+// Fault is how a Store misbehaves.
+type Fault int
+
+// Faults of a Store.
+const (
+	None       Fault = iota
+	Down             // requests fail
+	Hang             // requests wait until the fault ends
+	LoseAnswer       // Put stores the object and then fails
+	FlipBit          // Get returns a wrong byte
+)
+
+var errDown = &archive.Error{Cause: archive.Unreachable, Err: errors.New("the store is down")}
+
+// Store implements archive.ObjectStore.
+type Store struct {
+	mu      sync.Mutex // guards the fields below
+	objects map[string][]byte
+	fault   Fault
+	changed chan struct{} // closed by the next SetFault
+}
+
+// New returns an empty Store.
+func New() *Store { return &Store{objects: map[string][]byte{}, changed: make(chan struct{})} }
+
+// SetFault replaces the current fault.
+func (s *Store) SetFault(f Fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.changed)
+	s.fault, s.changed = f, make(chan struct{})
+}
+
+// Objects returns the objects whose keys start with prefix.
+func (s *Store) Objects(prefix string) map[string][]byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := maps.Clone(s.objects)
+	maps.DeleteFunc(all, func(key string, _ []byte) bool { return !strings.HasPrefix(key, prefix) })
+	return all
+}
+
+// request calls f with s.mu held, unless a fault prevents it.
+func (s *Store) request(ctx context.Context, f func() error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.fault == Hang && ctx.Err() == nil {
+		changed := s.changed
+		s.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		s.mu.Lock()
+	}
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case s.fault == Down:
+		return errDown
+	}
+	return f()
+}
+
+// Put implements archive.ObjectStore.
+func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]byte) error {
+	return s.request(ctx, func() error {
+		if md5.Sum(data) != sum {
+			return errors.New("wrong MD5 checksum")
+		}
+		if s.objects[key] = slices.Clone(data); s.fault == LoseAnswer {
+			return errDown
+		}
+		return nil
+	})
+}
+
+// Get implements archive.ObjectStore.
+func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) error {
+	return s.request(ctx, func() error {
+		data, ok := s.objects[key]
+		switch {
+		case !ok:
+			return &archive.Error{Cause: archive.NotFound, Err: errors.New("no such object")}
+		case offset+int64(len(dst)) > int64(len(data)):
+			return &archive.Error{Cause: archive.Corrupt, Err: errors.New("the object is truncated")}
+		}
+		if copy(dst, data[offset:]); s.fault == FlipBit {
+			dst[len(dst)/2] ^= 1
+		}
+		return nil
+	})
+}
+
+// List implements archive.ObjectStore.
+func (s *Store) List(ctx context.Context, prefix string, visit func(key string) error) error {
+	err := s.request(ctx, func() error { return nil })
+	for key := range s.Objects(prefix) {
+		if err == nil {
+			err = visit(key)
+		}
+	}
+	return err
+}
+
+// Delete implements archive.ObjectStore.
+func (s *Store) Delete(ctx context.Context, key string) error {
+	return s.request(ctx, func() error {
+		delete(s.objects, key)
+		return nil
+	})
+}

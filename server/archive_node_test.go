@@ -1,0 +1,183 @@
+package server
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/archive/export"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/archivetest"
+	"github.com/leveretmq/leveret/message"
+)
+
+// archivedNode is a standalone node with one stream, which is archived and exported to one store.
+type archivedNode struct {
+	*node
+	store     *archivetest.Store
+	published int
+}
+
+const archivePolicy = `{"archive":"cold","export":"cold","local-max-length-bytes":100000}`
+
+func runArchivedNode(t *testing.T, f func(n *archivedNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &archivedNode{node: newNode(t), store: archivetest.New()}
+		n.archive = archive.Options{Stores: map[string]archive.ObjectStore{"cold": n.store}, Export: export.JSONLines{}}
+		n.restartNode()
+		n.declare(n.session(), "s", message.Field{Name: "x-queue-type", Value: "stream"},
+			message.Field{Name: "x-stream-max-segment-size-bytes", Value: int64(50_000)})
+		n.setPolicy(archivePolicy)
+		f(n)
+	})
+}
+
+func (n *archivedNode) must(err error) {
+	if n.t.Helper(); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *archivedNode) expect(what string, holds bool) {
+	if n.t.Helper(); !holds {
+		n.t.Fatalf("want: %s; got %+v", what, n.b.Archive().Streams())
+	}
+}
+
+func (n *archivedNode) restartNode() {
+	n.must(n.stop())
+	n.start()
+	n.b.Archive().Start()
+}
+
+func (n *archivedNode) setPolicy(definition string) {
+	_, err := n.b.PutPolicy(n.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+		Pattern: "^s$", ApplyTo: "queues", Definition: json.RawMessage(definition)})
+	n.must(err)
+}
+
+// write publishes messages of 10 kB, and lets a minute pass.
+func (n *archivedNode) write(count int) {
+	p := n.session().NewPublisher(1, discardReturns{})
+	for range count {
+		n.publish(p, testMessage{key: "s", size: 10_000})
+	}
+	p.Flush()
+	n.published += count
+	time.Sleep(time.Minute)
+}
+
+func (n *archivedNode) status() archive.StreamStatus { return n.b.Archive().Streams()[0] }
+
+func (n *archivedNode) expectReadable(count int) {
+	n.t.Helper()
+	s := n.session()
+	n.expect("the stream counts and delivers its messages", n.ready(s, "s") == count && n.readAll(s, "s", "") == count)
+}
+
+func (n *archivedNode) expectExportedOnce() {
+	n.t.Helper()
+	rows, offsets := 0, map[uint64]bool{}
+	for _, data := range n.store.Objects("vhost=") {
+		r, err := gzip.NewReader(bytes.NewReader(data))
+		n.must(err)
+		for d := json.NewDecoder(r); d.More(); rows++ {
+			var row struct{ Offset uint64 }
+			n.must(d.Decode(&row))
+			offsets[row.Offset] = true
+		}
+	}
+	n.expect("each offset is exported once", rows == n.published && len(offsets) == rows)
+}
+
+func TestArchiveOutlivesRestartAndPolicy(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.write(2002) // more than one object
+		n.expect("old messages have left the disk", n.status().LocalStart >= 1990 && n.status().Objects > 1)
+		time.Sleep(time.Hour)
+		n.expect("a quiet stream is archived", n.status().ArchivedEnd == 2002)
+		n.expectExportedOnce()
+		n.setPolicy(`{"max-age":"2h"}`)
+		n.restartNode()
+		n.expectReadable(2002)
+		n.write(10)
+		time.Sleep(time.Hour)
+		n.expectReadable(12) // the last two old messages share a segment with new ones
+		n.expect("expired objects are deleted", len(n.store.Objects("streams/")) == 1)
+	})
+}
+
+func TestFailedUploadsKeepLocalMessages(t *testing.T) {
+	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.Hang, archivetest.LoseAnswer} {
+		runArchivedNode(t, func(n *archivedNode) {
+			n.store.SetFault(fault)
+			n.write(50)
+			n.write(50)
+			n.expect("all is local, and the status says why", n.status().LocalStart == 0 && len(n.status().Failures) > 0)
+			n.restartNode()
+			n.store.SetFault(archivetest.None)
+			time.Sleep(2 * time.Hour)
+			s := n.status()
+			n.expect("no orphan is left", s.LocalStart > 0 && len(n.store.Objects("streams/")) == s.Objects)
+			n.expectReadable(100)
+			n.expectExportedOnce()
+		})
+	}
+}
+
+func TestReadersWaitForTheArchive(t *testing.T) {
+	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.Hang, archivetest.FlipBit} {
+		runArchivedNode(t, func(n *archivedNode) {
+			n.write(100)
+			n.store.SetFault(fault)
+			k := n.startReader(n.session(), "s", "")
+			time.Sleep(time.Minute)
+			_, seen, _ := k.state()
+			n.expect("the reader waits", seen == 0 && len(n.status().Failures) > 0)
+			n.store.SetFault(archivetest.None)
+			time.Sleep(time.Minute)
+			_, seen, _ = k.state()
+			n.expect("the reader gets everything", seen == 100)
+		})
+	}
+}
+
+func TestDeletedStreamLeavesTombstone(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.write(100)
+		n.store.SetFault(archivetest.Down)
+		n.must(n.b.DeleteVHost(n.t.Context(), "/"))
+		n.restartNode()
+		time.Sleep(time.Hour)
+		n.expect("the tombstone stays", n.b.Archive().Stats().DeletedStreams == 1)
+		n.store.SetFault(archivetest.None)
+		time.Sleep(time.Hour)
+		n.expect("only exported files are left", n.b.Archive().Stats().DeletedStreams == 0 &&
+			len(n.store.Objects("streams/")) == 0 && len(n.store.Objects("vhost=")) > 0)
+	})
+}
+
+func TestSuspendedArchiveChangesNothing(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.setPolicy(`{"archive":"cold"}`)
+		n.write(100)
+		_, err := n.b.SuspendArchive(n.t.Context())
+		n.must(err)
+		for key := range n.store.Objects("") { // the original cluster has deleted the stream
+			n.must(n.store.Delete(n.t.Context(), key))
+		}
+		n.restartNode()
+		n.setPolicy(archivePolicy)
+		n.write(100)
+		n.expect("nothing is written or removed", len(n.store.Objects("")) == 0 && n.status().LocalStart == 0)
+		_, err = n.b.ResumeArchive(n.t.Context())
+		n.must(err)
+		time.Sleep(time.Minute)
+		n.expect("local retention continues", n.status().LocalStart > 100)
+		n.expectReadable(200)
+	})
+}
