@@ -43,7 +43,8 @@ func (q *Queue) applyRetention(w *workspace) {
 	if s.expiresAt = 0; !s.active || q.closed {
 		return
 	}
-	if q.openArchive(); s.archive != nil || s.wasArchived || q.settings.MaxAge == 0 && q.settings.MaxLengthBytes == nil {
+	if q.openArchive(); s.archive != nil || s.wasArchived ||
+		q.settings.MaxAge == 0 && q.settings.MaxLengthBytes == nil {
 		return
 	}
 	now := q.now(w)

@@ -32,7 +32,7 @@ const (
 	stateLead                           // see stream.QueryTimestampLead; it has no name
 	stateKafkaProducer                  // the data is a kafkaProducer
 	stateMarker                         // takes the highest index when another record is removed
-	stateFirst                          // the oldest retained offset of an archived stream, whose stateStart is the local start
+	stateFirst                          // the oldest offset in the archive; stateStart is then the local start
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16

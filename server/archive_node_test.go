@@ -115,7 +115,9 @@ func TestFailedUploadsKeepLocalMessages(t *testing.T) {
 	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.Hang, archivetest.LoseAnswer} {
 		runArchivedNode(t, func(n *archivedNode) {
 			n.store.SetFault(fault)
+			n.setPolicy(`{"archive":"cold","local-max-length-bytes":100000}`) // an export would keep them too
 			n.write(50)
+			n.setPolicy(archivePolicy)
 			n.write(50)
 			n.expect("all is local, and the status says why", n.status().LocalStart == 0 && len(n.status().Failures) > 0)
 			n.restartNode()

@@ -92,7 +92,7 @@ type Status struct {
 	// Start is the oldest retained offset. The messages below Flushed need no record in the message
 	// store, those below Committed are visible, and End is the offset of the next message.
 	Start, Flushed, Committed, End uint64
-	LocalStart                     uint64 // the oldest offset of this replica; the archive holds those from Start to here
+	LocalStart                     uint64 // the oldest local offset; the archive holds those from Start to here
 	Newest                         int64  // the time of the last message, or 0
 	Segments                       int
 	Bytes                          int64 // of all segments

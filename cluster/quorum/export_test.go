@@ -144,7 +144,7 @@ func (n *Node) StreamRecords(id uint64) (count int, err error) {
 		return 0, nil
 	}
 	status := r.stream.store.Status()
-	if offset := max(status.Flushed, status.Start); offset+1 < r.state.nextSeq && r.state.find(offset+1).pos == 0 {
+	if offset := max(status.Flushed, status.LocalStart); offset+1 < r.state.nextSeq && r.state.find(offset+1).pos == 0 {
 		err = fmt.Errorf("offset %d is neither in a segment file nor in the message store: %+v", offset, status)
 	}
 	for _, b := range r.state.blocks {

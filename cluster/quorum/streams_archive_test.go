@@ -39,7 +39,8 @@ func (s *simulation) withArchive(args amqp091.Table) amqp091.Table {
 
 // failObjectStore makes the store misbehave while the leaders change.
 func (s *simulation) failObjectStore(m *machine) {
-	fault := pick(s, []archivetest.Fault{archivetest.Down, archivetest.Hang, archivetest.LoseAnswer, archivetest.FlipBit})
+	fault := pick(s, []archivetest.Fault{archivetest.Down, archivetest.Hang, archivetest.LoseAnswer,
+		archivetest.FlipBit})
 	s.fault(fmt.Sprint("the object store has fault ", fault), time.Second+s.upTo(8*time.Second), func(on bool) {
 		if s.objects.SetFault(archivetest.None); on {
 			s.objects.SetFault(fault)
