@@ -43,6 +43,9 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 		if e.plan != nil {
 			return e.repeat(buf)
 		}
+		if !a.retains(from, to) {
+			return nil
+		}
 		if err := e.encodeNew(buf, from, to); err != nil {
 			return err
 		}
@@ -50,8 +53,8 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 			return err
 		}
 		return b.put(a.ctx, OpExport, e.key(), buf.Bytes())
-	}); err != nil {
-		return 0, err
+	}); err != nil || e.plan == nil {
+		return again, err
 	}
 	return again, a.commitExport(exportState{End: e.plan.End})
 }
@@ -103,7 +106,7 @@ func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
 			return err
 		}
 		e.plan.End, input = sameDay.End, input+len(p.Data)
-		if sameDay.End < p.End || p.End >= to || input >= maxExportInput || buf.Len() >= objectBytes {
+		if sameDay.End < p.End || !e.a.retains(p.End, to) || input >= maxExportInput || buf.Len() >= objectBytes {
 			break
 		}
 		if p, err = e.a.store.Next(e.a.ctx, p.End, &e.scratch); err != nil {

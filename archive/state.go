@@ -96,6 +96,17 @@ func (c catalog) end() uint64 {
 	return c[len(c)-1].last().End
 }
 
+// covers reports whether the objects hold all offsets from from to to, exclusive.
+func (c catalog) covers(from, to uint64) bool {
+	for _, d := range c.from(from) {
+		if from >= to || d.First > from {
+			break
+		}
+		from = d.last().End
+	}
+	return from >= to
+}
+
 // state holds the committed values of a stream.
 type state struct {
 	header  header

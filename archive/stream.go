@@ -82,11 +82,22 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 	n.mu.Lock()
 	n.streams[a] = true
 	n.mu.Unlock()
+	a.recoverFirst()
 	a.store.AttachArchive(a)
 	for _, j := range a.jobs {
 		n.spawn(func() { a.run(j) })
 	}
 	return a
+}
+
+// recoverFirst derives the first retained offset from the objects if a salvage has lost its record. The
+// sweep would otherwise take all objects below the local start for expired. A Store that has the record
+// ignores the lower offset.
+func (a *streamArchive) recoverFirst() {
+	status := a.store.Status()
+	if len(a.objects) > 0 && a.objects[0].last().End <= status.Start && a.objects.end() >= status.LocalStart {
+		a.store.SetFirst(a.objects[0].First)
+	}
 }
 
 // opRetain fails only when the leadership ends, so it never appears in a Failure.

@@ -44,6 +44,14 @@ func (a *streamArchive) sweep() (time.Duration, error) {
 	if len(expired) > 0 {
 		return again, a.deleteExpired(expired)
 	}
+	status := a.store.Status() // before the snapshot, which then has all objects below the local start
+	if _, s = a.snapshot(); !s.objects.covers(status.Start, status.LocalStart) {
+		// A salvage has lost a descriptor, so an unreferenced object may be the only copy of its messages.
+		a.n.opt.Logger.Warn("the list of a stream's archived objects is incomplete, so unlisted objects are not deleted; "+
+			"start consumers after the missing offsets", "vhost", a.name.VHost, "stream", a.name.Stream)
+		a.listAfter(listInterval)
+		return again, nil
+	}
 	for _, name := range h.Stores {
 		if b := a.n.buckets[name]; b != nil {
 			if err := a.deleteUnreferenced(b, h); err != nil {

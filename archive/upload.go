@@ -42,7 +42,7 @@ func (a *streamArchive) upload() (time.Duration, error) {
 	}
 	d := &descriptor{Store: b.name}
 	err = b.write(a.ctx, func(buf *bytes.Buffer) error {
-		if err := a.buildObject(d, buf, from, to); err != nil {
+		if err := a.buildObject(d, buf, from, to); err != nil || buf.Len() == 0 {
 			return err
 		}
 		d.Key = objectKey(at, d.First, h.Epoch)
@@ -51,6 +51,9 @@ func (a *streamArchive) upload() (time.Duration, error) {
 		a.mu.Unlock()
 		return b.put(a.ctx, OpUpload, d.Key, buf.Bytes())
 	})
+	if err == nil && len(d.Blocks) == 0 {
+		return again, nil
+	}
 	if err == nil {
 		err = a.commit(encodeValue(d.valueKey(), d))
 	}
@@ -103,10 +106,14 @@ func (a *streamArchive) verify() (time.Duration, error) {
 	return again, nil
 }
 
+// retains reports whether any offset from from to to, exclusive, is still retained. A job that holds a
+// writer must ask before each read, because a read of an emptied stream waits for the next message.
+func (a *streamArchive) retains(from, to uint64) bool { return max(from, a.store.Status().Start) < to }
+
 // buildObject reads the messages from the offset from on, until it reaches to or the object is full.
 func (a *streamArchive) buildObject(d *descriptor, buf *bytes.Buffer, from, to uint64) error {
 	var scratch []byte
-	for from < to && buf.Len() < objectBytes {
+	for a.retains(from, to) && buf.Len() < objectBytes {
 		p, err := a.store.Next(a.ctx, from, &scratch)
 		if err != nil {
 			return err

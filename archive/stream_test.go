@@ -1,0 +1,202 @@
+package archive
+
+import (
+	"context"
+	"crypto/md5"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// These tests drive one archive with a leader and a store in memory. Package server tests whole nodes.
+
+// memoryStore implements ObjectStore.
+type memoryStore struct {
+	mu      sync.Mutex // guards objects
+	objects map[string][]byte
+}
+
+func (s *memoryStore) Put(_ context.Context, key string, data []byte, _ [md5.Size]byte) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.objects[key] = slices.Clone(data)
+	return nil
+}
+
+func (s *memoryStore) Get(_ context.Context, key string, offset int64, dst []byte) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	copy(dst, s.objects[key][offset:])
+	return nil
+}
+
+func (s *memoryStore) keys() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.objects))
+}
+
+func (s *memoryStore) List(_ context.Context, prefix string, visit func(string) error) error {
+	for _, key := range s.keys() {
+		if strings.HasPrefix(key, prefix) {
+			if err := visit(key); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s *memoryStore) Delete(_ context.Context, key string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.objects, key)
+	return nil
+}
+
+// testStream implements stream.ArchiveLeader, Metadata and Clock.
+type testStream struct {
+	Metadata // nil, because the tests delete no stream
+	node     *Node
+	bucket   *memoryStore
+	store    *stream.Store
+	archive  stream.Archive
+
+	mu     sync.Mutex // guards values
+	values map[string][]byte
+}
+
+func (*testStream) ReadOnly() bool                                   { return false }
+func (*testStream) Upgraded() bool                                   { return true }
+func (*testStream) Register(context.Context, uint64, Location) error { return nil }
+func (*testStream) Now() time.Time                                   { return time.Now() }
+func (*testStream) AfterFunc(d time.Duration, f func()) func() bool  { return time.AfterFunc(d, f).Stop }
+func (s *testStream) Store() *stream.Store                           { return s.store }
+
+func (s *testStream) SetValues(_ stream.Space, values []stream.Value, done func(error)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, v := range values {
+		if s.values[v.Key] = v.Data; len(v.Data) == 0 {
+			delete(s.values, v.Key)
+		}
+	}
+	done(nil)
+}
+
+func (s *testStream) Retain(first, localStart uint64, done func(error)) {
+	s.store.SetFirst(first)
+	s.store.Trim(localStart)
+	done(nil)
+}
+
+func runStream(t *testing.T, f func(t *testing.T, s *testStream)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &testStream{bucket: &memoryStore{objects: map[string][]byte{}}, values: map[string][]byte{},
+			store: stream.NewMemoryStore()}
+		s.node = New(Options{Stores: map[string]ObjectStore{"cold": s.bucket}, Export: plainFormat{}}, s, s)
+		defer s.node.Close()
+		s.store.SetLimits(stream.Limits{SegmentBytes: 1}) // each message is a segment
+		f(t, s)
+	})
+}
+
+// lead begins a leadership, and waits until its jobs are idle.
+func (s *testStream) lead(policy stream.ArchivePolicy) {
+	var values []stream.Value
+	for _, key := range slices.Sorted(maps.Keys(s.values)) {
+		values = append(values, stream.Value{Key: key, Data: s.values[key]})
+	}
+	policy.SegmentAge = time.Hour
+	s.archive = s.node.Open(1, stream.Name{VHost: "/", Stream: "s"}, s, values, policy)
+	synctest.Wait()
+}
+
+func (s *testStream) resign() {
+	s.archive.Ended(stream.ErrUnavailable)
+	synctest.Wait()
+}
+
+// write appends messages, and waits after each until the jobs are idle.
+func (s *testStream) write(t *testing.T, count int) {
+	for range count {
+		offset := s.store.Status().End
+		if err := s.store.Append(&stream.Record{Offset: offset, Time: time.Now().UnixMilli(), Count: 1,
+			Route: []byte{0, 0}, Body: []byte("body")}); err != nil {
+			t.Fatal(err)
+		}
+		s.store.Commit(offset + 1)
+		synctest.Wait()
+	}
+}
+
+// plainFormat implements ExportFormat and ExportEncoder. Its files are empty.
+type plainFormat struct{}
+
+func (plainFormat) Key(ExportFile) string                            { return "file" }
+func (f plainFormat) NewEncoder(io.Writer, ExportFile) ExportEncoder { return f }
+func (plainFormat) Encode(stream.Page) error                         { return nil }
+func (plainFormat) Close() error                                     { return nil }
+
+var archiveEverything = stream.ArchivePolicy{Archive: "cold", Local: stream.Retention{MaxBytes: new(int64)}}
+
+// A job that waited for the next message of an emptied stream would keep other streams from its writer.
+func TestEmptiedStreamReleasesItsWriter(t *testing.T) {
+	for _, policy := range []stream.ArchivePolicy{{Archive: "cold"}, {Export: "cold"}} {
+		runStream(t, func(t *testing.T, s *testStream) {
+			writers := s.node.buckets["cold"].writers
+			for range writersPerStore {
+				writers <- struct{}{}
+			}
+			s.lead(policy)
+			s.write(t, 3)
+			s.Retain(3, 3, func(error) {}) // as Kafka's DeleteRecords does
+			for range writersPerStore {
+				<-writers
+			}
+			if synctest.Wait(); len(writers) > 0 || len(s.bucket.keys()) > 0 {
+				t.Fatalf("%+v: %d writers are busy, and the store has %v", policy, len(writers), s.bucket.keys())
+			}
+			if s.write(t, 2); len(s.bucket.keys()) != 1 {
+				t.Errorf("%+v: the store has %v after new messages", policy, s.bucket.keys())
+			}
+		})
+	}
+}
+
+func TestLostDescriptorKeepsItsObject(t *testing.T) {
+	for lost := range uint64(4) {
+		runStream(t, func(t *testing.T, s *testStream) {
+			s.lead(archiveEverything)
+			s.write(t, 5)
+			s.resign()
+			delete(s.values, (&descriptor{Blocks: []block{{End: lost + 1}}}).valueKey())
+			if s.lead(archiveEverything); len(s.bucket.keys()) != 4 {
+				t.Errorf("without the descriptor of offset %d, the store has only %v", lost, s.bucket.keys())
+			}
+		})
+	}
+}
+
+func TestLostFirstOffsetKeepsTheArchive(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		s.lead(archiveEverything)
+		s.write(t, 5)
+		s.resign()
+		s.store = stream.NewMemoryStore() // recovery finds the newest segment, but not the first offset
+		s.store.Trim(4)
+		s.write(t, 1)
+		s.lead(archiveEverything)
+		var buf []byte
+		if p, err := s.store.Read(0, &buf); err != nil || p.Offset != 0 || len(s.bucket.keys()) != 4 {
+			t.Errorf("the first page starts at %d (%v), and the store has %v", p.Offset, err, s.bucket.keys())
+		}
+	})
+}
