@@ -144,3 +144,14 @@ func TestAwaitReplayKeepsStateRecords(t *testing.T) {
 	f.restartWith(true, "x-queue-type", "stream")
 	equal(t, []any{f.q.StoredOffsets(), f.q.TrackedOffsets()}, "[map[old:7] map[new:2]]")
 }
+
+func TestAwaitReplayDoesNotSkipArchivedOffsets(t *testing.T) {
+	f := newFilesFixture(t)
+	f.fill(10)
+	f.q.Close()
+	f.q = f.queue(1, true, table("x-queue-type", "stream", "x-archive", "cold"))
+	f.q.stream.store.Trim(5) // as local retention has left the files
+	f.q.AwaitReplay(0)
+	_, err := f.q.stream.store.Read(0, new([]byte))
+	equal(t, err, stream.ErrUnavailable)
+}
