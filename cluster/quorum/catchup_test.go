@@ -69,7 +69,7 @@ func TestReplicaDownSinceDeclareDoesNotLead(t *testing.T) {
 func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The test proposes messages that bypass the leader's queue. A client's entries could collide with
-		// them, and its consumer could get messages that nobody has published.
+		// them, and its consumer could get messages that no client has published.
 		tc := newTestCluster(1)
 		tc.noClients = true
 		for id := uint64(1); id <= 3; id++ {

@@ -106,8 +106,9 @@ func TestManyKafkaHeadersFitInFrame(t *testing.T) {
 }
 
 func TestToKafka(t *testing.T) {
-	all := message.Properties{Flags: 0xfffc &^ message.FlagHeaders, ContentType: "a", ContentEncoding: "b", DeliveryMode: 2,
-		Priority: 3, CorrelationID: "c", ReplyTo: "d", Expiration: "4", MessageID: "e", Timestamp: 5, Type: "f", UserID: "g",
+	all := message.Properties{Flags: 0xfffc &^ message.FlagHeaders, ContentType: "a", ContentEncoding: "b",
+		DeliveryMode: 2,
+		Priority:     3, CorrelationID: "c", ReplyTo: "d", Expiration: "4", MessageID: "e", Timestamp: 5, Type: "f", UserID: "g",
 		AppID: "h", ClusterID: "i"}
 	var converter ToKafka // is reused, as in a fetch
 	for _, c := range []struct {
@@ -125,7 +126,8 @@ func TestToKafka(t *testing.T) {
 		{"", withHeaders(field("x-kafka-null", true), field("x-kafka-timestamp", "7"), field("x-stream-offset", int64(1))),
 			"v", `5000 null "v" x-kafka-null="true" x-kafka-timestamp="7"`},
 		{"", withHeaders(field("a", message.Array{"x"}), field("t", message.Table{}), field("b", []byte{0xff}), field("v", nil),
-			field("e", ""), field("i", int8(-1)), field("l", int64(math.MinInt64)), field("f", float32(0.1)), field("d", 2.5),
+			field("e", ""), field("i", int8(-1)), field("l", int64(math.MinInt64)), field("f", float32(0.1)),
+			field("d", 2.5),
 			field("D", message.Decimal{Scale: 2, Value: 256}), field("T", message.Timestamp(9))),
 			"v", `5000 null "v" b="\xff" v=null e="" i="-1" l="-9223372036854775808" f="0.1" d="2.5" D="2.56" T="9"`},
 	} {
@@ -166,7 +168,8 @@ func FuzzToKafka(f *testing.F) {
 		batch := w.Append(nil, 0, r)
 		w.Finish(batch)
 		_, _, body := to091(t, encoded)
-		if info, err := records.Validate(batch); err != nil || info.MaxTimestamp > appended || !bytes.Equal(r.Value, body) {
+		if info, err := records.Validate(batch); err != nil || info.MaxTimestamp > appended ||
+			!bytes.Equal(r.Value, body) {
 			t.Errorf("got %s: %v", describeRecord(r), err)
 		}
 	})

@@ -287,9 +287,11 @@ func FuzzValidate(f *testing.F) {
 		if err != nil {
 			return
 		}
-		read := Info{MaxTimestamp: math.MinInt64, ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence}
+		read := Info{MaxTimestamp: math.MinInt64, ProducerID: info.ProducerID, Epoch: info.Epoch,
+			Sequence: info.Sequence}
 		err = b.Records(func(r Record) bool {
-			read.MaxTimestamp, read.MaxValueSize = max(read.MaxTimestamp, r.Timestamp), max(read.MaxValueSize, len(r.Value))
+			read.MaxTimestamp = max(read.MaxTimestamp, r.Timestamp)
+			read.MaxValueSize = max(read.MaxValueSize, len(r.Value))
 			if r.OffsetDelta != int(read.Count) || !r.hasValidHeaders() {
 				t.Errorf("record %d is malformed", read.Count)
 			}

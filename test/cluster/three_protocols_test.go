@@ -77,7 +77,9 @@ func (s *mixedStream) leader() (leader *node) {
 	s.t.Helper()
 	eventually(s.t, mixedName+" has a leader", func() bool {
 		for i, n := range s.nodes {
-			disagrees := func(other *node) bool { return other.Alive() && other.queueInfo(mixedName).Leader != n.name(i) }
+			disagrees := func(other *node) bool {
+				return other.Alive() && other.queueInfo(mixedName).Leader != n.name(i)
+			}
 			if leader = n; n.Alive() && !slices.ContainsFunc(s.nodes, disagrees) {
 				return true
 			}
