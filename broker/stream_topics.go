@@ -1,14 +1,21 @@
 package broker
 
-import "slices"
+import (
+	"slices"
+	"strconv"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
 
 // Topic is what a Kafka client knows by a name: the super stream of that name, or else a stream as a
 // single partition. The partitions of a super stream are not topics, or a client that asks for the new
 // topic "orders-1" would write to a partition of "orders".
 type Topic struct {
-	Name       string
-	Super      bool
-	Partitions []*Stream // in partition order; never empty
+	Name  string
+	Super bool
+	// Partitions is in partition order, and never empty. A partition is nil if its stream was deleted or
+	// unbound. The later ones keep their numbers, or clients would use their offsets in other streams.
+	Partitions []*Stream
 }
 
 // Topic returns a topic of the session's virtual host. It checks no permission and does not wait for
@@ -24,7 +31,12 @@ func (s *Session) Topic(name string) (t Topic, ok bool) {
 	if x := s.vhost.exchanges[name]; x != nil && isSuperStream(x) {
 		t.Super = true
 		seen := map[string]bool{} // a stream can be bound with several keys
-		for _, bd := range s.b.partitionBindings(x) {
+		bindings := s.b.partitionBindings(x)
+		numbered := !slices.ContainsFunc(bindings, func(bd *meta.Binding) bool { return !isNumberedPartition(bd) })
+		for _, bd := range bindings {
+			for numbered && int64(len(t.Partitions)) < partitionOrder(bd) {
+				t.Partitions = append(t.Partitions, nil)
+			}
 			if !seen[bd.Dest] {
 				seen[bd.Dest] = true
 				add(s.vhost.queues[bd.Dest])
@@ -34,6 +46,13 @@ func (s *Session) Topic(name string) (t Topic, ok bool) {
 		add(q)
 	}
 	return t, len(t.Partitions) > 0
+}
+
+// isNumberedPartition reports whether a binding has the form that CreateTopic gives to partition N of the
+// topic T: the stream T-N, with the binding key and the position N.
+func isNumberedPartition(bd *meta.Binding) bool {
+	n := partitionOrder(bd)
+	return n >= 0 && n < MaxPartitions && bd.Key == strconv.Itoa(int(n)) && bd.Dest == bd.Source+"-"+bd.Key
 }
 
 // TopicNames returns the sorted names of the super streams of the session's virtual host, and of the

@@ -46,7 +46,7 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 			switch {
 			case l.err != nil:
 				result.ErrorCode = codeOf(l.err)
-			case p.Partition < 0 || int(p.Partition) >= len(l.topic.Partitions):
+			case streamAt(l.topic.Partitions, p.Partition) == nil:
 				result.ErrorCode = codeUnknownTopicOrPartition
 			case p.Offset < highWatermark:
 				result.ErrorCode = codeOffsetOutOfRange

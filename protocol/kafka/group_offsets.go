@@ -49,10 +49,10 @@ func (t *offsetTopics) find(name string) offsetTopic {
 // streamID returns the ID of a partition that the user may read.
 func (t *offsetTopics) streamID(topic string, partition int32) (id uint64, code int16) {
 	found := t.find(topic)
-	if partition < 0 || int(partition) >= len(found.partitions) {
+	st := streamAt(found.partitions, partition)
+	if st == nil {
 		return 0, cmp.Or(found.code, codeUnknownTopicOrPartition)
 	}
-	st := found.partitions[partition]
 	if t.err = cmp.Or(t.err, t.c.ctx.Err()); t.err != nil || st.CheckAccess(broker.Read) != nil {
 		return 0, codeTopicAuthorizationFailed
 	}
@@ -146,7 +146,7 @@ func (t *offsetTopics) committedPartitions(offsets map[uint64]group.Offset) (all
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		topic := kmsg.OffsetFetchRequestTopic{Topic: name}
 		for i, st := range t.find(name).partitions {
-			if offsets[st.ID()].Topic != name {
+			if st == nil || offsets[st.ID()].Topic != name {
 				continue
 			}
 			if _, code := t.streamID(name, int32(i)); code == codeNone {

@@ -76,7 +76,10 @@ func describeTopic(t broker.Topic, nodes []node) kmsg.MetadataResponseTopic {
 	described := kmsg.NewMetadataResponseTopic()
 	described.Topic, described.Partitions = &t.Name, make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, st := range t.Partitions {
-		p, placement := &described.Partitions[i], st.Nodes()
+		p, placement := &described.Partitions[i], broker.StreamNodes{}
+		if st != nil {
+			placement = st.Nodes()
+		}
 		p.Partition, p.Leader, p.LeaderEpoch, p.ErrorCode = int32(i), -1, -1, codeLeaderNotAvailable
 		for _, replica := range placement.Replicas {
 			id := int32(replica)

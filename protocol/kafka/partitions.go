@@ -86,8 +86,8 @@ func (pc *partitionCache) close() {
 func (c *conn) lookUpStream(topic string, index int32) *broker.Stream {
 	pc := &c.partitions
 	for t := pc.topics[topic]; ; {
-		if index >= 0 && int(index) < len(t.streams) && !isClosed(t.streams[index].Deleted()) {
-			return t.streams[index]
+		if st := streamAt(t.streams, index); st != nil && !isClosed(st.Deleted()) {
+			return st
 		}
 		if t.streams != nil && t.request == pc.request {
 			return nil

@@ -42,10 +42,21 @@ func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error
 	return t, errorf(codeUnknownTopicOrPartition, "no topic '%s' in vhost '%s'", name, c.vhost)
 }
 
+// streamAt returns the stream of a topic's partition, or nil if there is none.
+func streamAt(partitions []*broker.Stream, index int32) *broker.Stream {
+	if index < 0 || int(index) >= len(partitions) {
+		return nil
+	}
+	return partitions[index]
+}
+
 func (c *conn) checkTopicAccess(t broker.Topic, access broker.Access) error {
 	for _, st := range t.Partitions {
 		if err := c.ctx.Err(); err != nil {
 			return err
+		}
+		if st == nil {
+			continue
 		}
 		if access == anyAccess {
 			if c.hasAnyAccess(st.Name()) {

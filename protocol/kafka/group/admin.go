@@ -129,6 +129,9 @@ func progressOf(d *Description, offsets map[uint64]Offset, topics func(string) [
 	}
 	for _, topic := range slices.Sorted(maps.Keys(owners)) {
 		for i, st := range topics(topic) {
+			if st == nil {
+				continue
+			}
 			p := Progress{Topic: topic, Partition: int32(i), Stream: st.Name(), MemberID: owners[topic][int32(i)],
 				Committed: -1, Start: -1, End: -1, source: st}
 			o, committed := offsets[st.ID()]
@@ -279,10 +282,14 @@ func (r *Reset) selectPartitions(committed map[uint64]Offset, topics func(string
 			return nil, SelectionError(fmt.Sprintf("topic '%s' has no partition %d; its partitions are 0 to %d",
 				r.Topic, n, len(partitions)-1))
 		}
+		if partitions[n] == nil {
+			return nil, SelectionError(fmt.Sprintf("partition %d of topic '%s' has no stream; declare and bind it "+
+				"again, or select other partitions", n, r.Topic))
+		}
 		selected[n] = true
 	}
 	for i, st := range partitions {
-		if selected[i] || len(r.Partitions) == 0 {
+		if st != nil && (selected[i] || len(r.Partitions) == 0) {
 			p := Progress{Topic: r.Topic, Partition: int32(i), Stream: st.Name(), Committed: -1, source: st}
 			if o, ok := committed[st.ID()]; ok {
 				p.Committed = o.Offset

@@ -1,0 +1,51 @@
+package kafka
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
+)
+
+func TestPartitionsKeepTheirNumbersWhenAStreamIsDeleted(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c := f.connect()
+		equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+		for partition, value := range []string{"a", "b", "c"} {
+			c.expectProduce("t", int32(partition), batchOf(value), "0")
+			equal(t, "commit", c.commitOffset(7, "t", int32(partition), int64(partition), ""), codeNone)
+		}
+		_, err := awaitLeader(t.Context(), func(done func(int, error)) {
+			f.admin.DeleteQueue(&broker.QueueDelete{Queue: "t-1"}, done)
+		})
+		check(t, err)
+
+		c.expectFetch(fetchRequest("t", 0, 0, 0), "0a;UNKNOWN_TOPIC_OR_PARTITION;0c;")
+		c.expectProduce("t", 1, batchOf("d"), "UNKNOWN_TOPIC_OR_PARTITION")
+		resp := metadataOf(c)
+		equal(t, "topics", topicSummary(resp), "t 3 NONE;")
+		equal(t, "the missing partition", resp.Topics[0].Partitions[1].ErrorCode, codeLeaderNotAvailable)
+		equal(t, "commit", c.commitOffset(7, "t", 1, 9, ""), codeUnknownTopicOrPartition)
+		equal(t, "offsets", c.committedOffsets(5, ""), "t/0=0,,0 t/2=2,,0")
+		trimmed := call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: 1, Offset: highWatermark}}},
+		}})
+		equal(t, "DeleteRecords", trimmed.Topics[0].Partitions[0].ErrorCode, codeUnknownTopicOrPartition)
+
+		groups := f.server.opt.Groups
+		view, err := groups.View(t.Context(), "/", "g")
+		check(t, err)
+		equal(t, "the last partition of the group", view.Partitions[1].Partition, 2)
+		reset := &group.Reset{VHost: "/", Group: "g", To: group.ToLatest, Topic: "t",
+			CheckAccess: func(string) error { return nil }}
+		moves, err := groups.Reset(t.Context(), reset)
+		check(t, err)
+		equal(t, "moves", len(moves), 2)
+		reset.Partitions = []int32{1}
+		_, err = groups.Reset(t.Context(), reset)
+		_, refused := err.(group.SelectionError)
+		equal(t, "a reset of the missing partition is refused", refused, true)
+	})
+}
