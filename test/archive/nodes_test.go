@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/minio/minio-go/v7"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testport"
@@ -241,21 +242,25 @@ func (n *node) awaitNoOrphans(store *seaweed.Server, prefix string) {
 	})
 }
 
-// query runs SQL in DuckDB, in which the view exported has the files below prefix. It returns CSV.
+// query runs SQL in DuckDB, in which the view exported has the files below prefix. It returns CSV. DuckDB
+// reads a downloaded copy, because it refuses conda-forge's unsigned build of its S3 extension.
 func query(t *testing.T, store *seaweed.Server, prefix, sql string) string {
 	t.Helper()
 	duckdb, err := seaweed.Program("duckdb")
 	must(t, err)
 	cmd := exec.CommandContext(t.Context(), duckdb, "-csv", "-noheader", "-c", fmt.Sprintf(`
-		SET autoinstall_known_extensions = false; LOAD httpfs;
-		CREATE SECRET (TYPE s3, ENDPOINT '%s', URL_STYLE 'path', USE_SSL false, KEY_ID '%s', SECRET '%s');
-		CREATE VIEW exported AS FROM read_json('s3://%s/%s/**/*.jsonl.gz', hive_partitioning = true);
-		%s`, store.Address(), seaweed.AccessKey, seaweed.SecretKey, seaweed.Bucket, prefix, sql))
+		SET autoinstall_known_extensions = false;
+		CREATE VIEW exported AS FROM read_json('%s/vhost=*/*/*/*.jsonl.gz', hive_partitioning = true);
+		%s`, prefix, sql))
 	cmd.Dir = t.TempDir()
+	for key := range objects(t, store, prefix+"/") {
+		must(t, store.Client.FGetObject(t.Context(), seaweed.Bucket, key, filepath.Join(cmd.Dir, key),
+			minio.GetObjectOptions{}))
+	}
 	cmd.Env = []string{"HOME=" + cmd.Dir}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("DuckDB: %v\n%s", err, out)
 	}
-	return strings.TrimSpace(strings.TrimPrefix(string(out), "true")) // CREATE SECRET prints true
+	return strings.TrimSpace(string(out))
 }
