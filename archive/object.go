@@ -83,7 +83,8 @@ func (d *descriptor) parseBlock(i int, data []byte) (chunks []stream.Page, err e
 		chunks, next, data = append(chunks, p), p.End, data[size:]
 	}
 	if len(data) > 0 || next != d.Blocks[i].End {
-		return nil, &Error{Corrupt, fmt.Errorf("object %s is corrupt at stream offset %d", d.Key, next)}
+		return nil, &Error{Corrupt, fmt.Errorf("the object %s has a wrong checksum or wrong offsets at stream offset %d",
+			d.Key, next)}
 	}
 	return chunks, nil
 }
