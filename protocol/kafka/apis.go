@@ -180,7 +180,7 @@ func (c *conn) handleRequest(request []byte) error {
 		return err
 	}
 	c.noteClientID(clientID)
-	c.caughtUp = false
+	c.caughtUp, c.catchUpErr = false, nil
 	c.srv.counters.CountRequest(h.key.Name())
 	a, ok := c.srv.apis[h.key]
 	supported := ok && h.version >= a.min && h.version <= a.max

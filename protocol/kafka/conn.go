@@ -40,9 +40,10 @@ type conn struct {
 	session *broker.Session // nil before the login, and constant afterwards
 	vhost   string          // constant after the login
 
-	clientID string // of the current request
-	caughtUp bool   // the current request has waited for the cluster's metadata
-	warned   bool   // see warnOnce
+	clientID   string // of the current request
+	caughtUp   bool   // the current request has waited for the cluster's metadata
+	catchUpErr error  // why that wait has failed
+	warned     bool   // see warnOnce
 
 	partitions  partitionCache
 	rotateFetch bool // the last Fetch has had to leave out partitions

@@ -50,6 +50,14 @@ func (t *offsetTopics) find(name string) offsetTopic {
 func (t *offsetTopics) streamID(topic string, partition int32) (id uint64, code int16) {
 	found := t.find(topic)
 	st := streamAt(found.partitions, partition)
+	if st == nil && found.partitions != nil && t.err == nil { // this node may not know a new partition yet
+		if again, err := t.c.catchUp(); err != nil {
+			t.err = errorf(codeCoordinatorLoadInProgress, "%v", err)
+		} else if again {
+			clear(t.known)
+			return t.streamID(topic, partition)
+		}
+	}
 	if st == nil {
 		return 0, cmp.Or(found.code, codeUnknownTopicOrPartition)
 	}

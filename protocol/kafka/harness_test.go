@@ -67,6 +67,9 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	b, err := broker.Open(bo)
 	check(t, err)
 	t.Cleanup(func() { b.Close() })
+	if bo.MetadataLog != nil {
+		check(t, b.InitCluster(t.Context(), nil))
+	}
 	o.Broker, o.Logger, o.SilentClose = b, quiet, time.Millisecond
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
 	t.Cleanup(o.Groups.Close)

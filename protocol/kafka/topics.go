@@ -32,14 +32,22 @@ func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error
 	if !c.mayKnowTopic(name) {
 		return t, c.errForbidden(name)
 	}
-	if !c.caughtUp {
-		if err := c.session.CatchUp(); err != nil {
-			return t, errorf(codeLeaderNotAvailable, "cannot look up topic '%s': %s", name, *messageOf(err))
-		}
-		c.caughtUp = true
+	switch again, err := c.catchUp(); {
+	case err != nil:
+		return t, errorf(codeLeaderNotAvailable, "cannot look up topic '%s': %s", name, *messageOf(err))
+	case again:
 		return c.findTopic(name, access)
 	}
 	return t, errorf(codeUnknownTopicOrPartition, "no topic '%s' in vhost '%s'", name, c.vhost)
+}
+
+// catchUp waits for the cluster's metadata after a lookup has found nothing, and reports whether the lookup
+// must be repeated. A request waits only once, even if that fails, because each failure takes seconds.
+func (c *conn) catchUp() (again bool, err error) {
+	if again = !c.caughtUp; again {
+		c.caughtUp, c.catchUpErr = true, c.session.CatchUp()
+	}
+	return again, c.catchUpErr
 }
 
 // streamAt returns the stream of a topic's partition, or nil if there is none.

@@ -1,11 +1,16 @@
 package kafka
 
 import (
+	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
@@ -47,5 +52,46 @@ func TestPartitionsKeepTheirNumbersWhenAStreamIsDeleted(t *testing.T) {
 		_, err = groups.Reset(t.Context(), reset)
 		_, refused := err.(group.SelectionError)
 		equal(t, "a reset of the missing partition is refused", refused, true)
+	})
+}
+
+// metadataTimeout is how long a lossyLog takes to report that it has no majority.
+const metadataTimeout = 5 * time.Second
+
+// lossyLog is a broker.MetadataLog that can lose its majority.
+type lossyLog struct{ lost atomic.Bool }
+
+func (l *lossyLog) WithWriteLock(f func(error)) {
+	if l.lost.Load() {
+		time.AfterFunc(metadataTimeout, func() { f(errors.New("no majority")) })
+	} else {
+		go f(nil)
+	}
+}
+
+func (*lossyLog) Propose(_ []meta.Change, decided func(uint64, error)) { go decided(1, nil) }
+func (*lossyLog) WaitApplied(_ uint64, f func())                       { go f() }
+func (*lossyLog) Role() (leads, votes bool)                            { return true, true }
+func (l *lossyLog) HasMajority() bool                                  { return !l.lost.Load() }
+
+func TestLookupsWithoutAMetadataMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log lossyLog
+		f := newFixture(t, broker.Options{MetadataLog: &log}, Options{})
+		f.addTopic("t", 1)
+		c := f.connect()
+		equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+		log.lost.Store(true)
+
+		start := time.Now()
+		equal(t, "topics", topicSummary(metadataOf(c, "a", "b", "t")),
+			"a 0 LEADER_NOT_AVAILABLE;b 0 LEADER_NOT_AVAILABLE;t 1 NONE;")
+		equal(t, "wait of one request", time.Since(start), metadataTimeout)
+
+		// The partition may be new. The offset -1 would make its consumer reset its position.
+		equal(t, "unknown partition", c.committedOffsets(5, "t", 1), "t/1=-1,,14")
+		equal(t, "known partition", c.committedOffsets(5, "t", 0), "t/0=-1,,0")
+		log.lost.Store(false)
+		equal(t, "missing partition", c.committedOffsets(5, "t", 1), "t/1=-1,,0")
 	})
 }
