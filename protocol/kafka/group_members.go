@@ -26,7 +26,7 @@ func groupCode(err error) int16 {
 
 // checkGroupAccess requires the read permission on the name of a group.
 func (c *conn) checkGroupAccess(name string) error {
-	if name == "" || len(name) > group.MaxNameBytes {
+	if !group.IsValidID(name) {
 		return group.ErrGroupID
 	}
 	if err := c.ctx.Err(); err != nil { // an authorization backend can be slow for each of many names

@@ -165,7 +165,7 @@ func (c *Coordinator) barrier() write {
 // withGroup calls f with mu held and with the named group, and afterwards lets the group react to what f
 // has changed. If the group does not exist, it is created if create is set, and is nil otherwise.
 func (c *Coordinator) withGroup(name string, create bool, f func(g *group) error) error {
-	if name == "" || len(name) > MaxNameBytes {
+	if !IsValidID(name) {
 		return ErrGroupID
 	}
 	c.mu.Lock()

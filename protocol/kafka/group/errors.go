@@ -1,6 +1,9 @@
 package group
 
-import "time"
+import (
+	"time"
+	"unicode/utf8"
+)
 
 // Error is an error with one of Kafka's error codes.
 type Error struct {
@@ -18,7 +21,7 @@ var (
 	ErrNotCoordinator   = &Error{16, "this node does not coordinate the group, or has just stopped doing so; retry"}
 	ErrGeneration       = &Error{22, "the generation is not the group's current one"}
 	ErrProtocol         = &Error{23, "the member has no assignment strategy in common with the group"}
-	ErrGroupID          = &Error{24, "a group ID must have 1 to 255 bytes"}
+	ErrGroupID          = &Error{24, "a group ID must have 1 to 255 bytes of UTF-8"}
 	ErrUnknownMember    = &Error{25, "the group has no member with that ID"}
 	ErrSessionTimeout   = &Error{26, "the session timeout must be from 1 second to 30 minutes"}
 	ErrRebalancing      = &Error{27, "the group is rebalancing"}
@@ -30,6 +33,12 @@ var (
 	ErrGroupFull        = &Error{81, "the group already has 1000 members"}
 	ErrFenced           = &Error{82, "another member has joined with the same group.instance.id"}
 )
+
+// IsValidID reports whether a group may have the given ID. The HTTP API and the metrics could not tell IDs
+// apart that are not UTF-8.
+func IsValidID(name string) bool {
+	return name != "" && len(name) <= MaxNameBytes && utf8.ValidString(name)
+}
 
 // Limits on one group. docs/limits.md lists them.
 const (
