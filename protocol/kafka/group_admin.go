@@ -28,6 +28,11 @@ func (c *conn) describeGroups(r *kmsg.DescribeGroupsRequest) *kmsg.DescribeGroup
 		}
 		g := kmsg.NewDescribeGroupsResponseGroup()
 		g.ErrorCode, g.Group, g.State, g.ProtocolType = groupCode(err), name, string(d.State), d.ProtocolType
+		if r.IncludeAuthorizedOperations {
+			if g.AuthorizedOperations = 0; err == nil {
+				g.AuthorizedOperations = groupOperations
+			}
+		}
 		for _, m := range d.Members {
 			// Kafka prints a Java InetAddress, and tools strip the slash.
 			member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: nullIfEmpty(m.InstanceID),
@@ -76,7 +81,7 @@ func (c *conn) deleteGroups(r *kmsg.DeleteGroupsRequest) *kmsg.DeleteGroupsRespo
 			err = coordinator.Delete(c.ctx, name)
 		}
 		if err == nil {
-			c.log.Info("deleted a Kafka consumer group", "vhost", c.vhost, "group", name, "user", c.login.user)
+			c.log.Info("deleted a Kafka consumer group", "group", name)
 		}
 		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: groupCode(err)})
 	}

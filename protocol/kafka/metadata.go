@@ -20,10 +20,20 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		resp.Brokers = append(resp.Brokers,
 			kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port)})
 	}
+	if r.IncludeClusterAuthorizedOperations {
+		resp.AuthorizedOperations = clusterOperations
+	}
+	describe := func(t broker.Topic) kmsg.MetadataResponseTopic {
+		described := describeTopic(t, nodes)
+		if r.IncludeTopicAuthorizedOperations {
+			described.AuthorizedOperations = c.topicOperations(t)
+		}
+		return described
+	}
 	if r.Topics == nil || r.Version == 0 && len(r.Topics) == 0 {
 		for _, name := range c.session.TopicNames() {
 			if t, ok := c.session.Topic(name); ok && c.checkTopicAccess(t, anyAccess) == nil {
-				resp.Topics = append(resp.Topics, describeTopic(t, nodes))
+				resp.Topics = append(resp.Topics, describe(t))
 			}
 		}
 		return resp
@@ -47,9 +57,12 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		if err != nil {
 			failed := kmsg.NewMetadataResponseTopic()
 			failed.Topic, failed.ErrorCode = &name, codeOf(err)
+			if r.IncludeTopicAuthorizedOperations {
+				failed.AuthorizedOperations = 0
+			}
 			resp.Topics = append(resp.Topics, failed)
 		} else {
-			resp.Topics = append(resp.Topics, describeTopic(t, nodes))
+			resp.Topics = append(resp.Topics, describe(t))
 		}
 	}
 	return resp

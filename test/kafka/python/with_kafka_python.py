@@ -78,6 +78,8 @@ def retention(topic):
 
 def delete_topic(topic):
     with connect(KafkaAdminClient) as admin:
+        assert topic in admin.list_topics()
+        assert "DELETE" in admin.describe_topics([topic])[0]["authorized_operations"]
         admin.delete_topics([topic])
 
 
