@@ -4,7 +4,8 @@
 # directory, which all checkouts share.
 set -euo pipefail
 
-packages='seaweedfs=4.18 duckdb-cli=1.5.1 rclone=1.73.3 python=3.12.15 streamz=0.6.4
+# streamz imports pkg_resources, which later releases of setuptools lack.
+packages='seaweedfs=4.18 duckdb-cli=1.5.1 rclone=1.73.3 python=3.12.15 streamz=0.6.4 setuptools=80.9.0
 python-confluent-kafka=2.14.0 kafka-python=2.3.0 python-snappy=0.7.3 lz4=4.4.5 zstandard=0.25.0 pika=1.3.1'
 
 # The name depends on the packages, so a checkout with other versions gets a directory of its own.

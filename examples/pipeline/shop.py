@@ -22,7 +22,9 @@ with pika.BlockingConnection(pika.URLParameters("amqp://guest:guest@localhost:56
 
     counts = {}
     channel.basic_qos(prefetch_count=100)
-    for delivery, _, body in channel.consume("counts-0", arguments={"x-stream-offset": "first"}):
+    for delivery, _, body in channel.consume("counts-0", arguments={"x-stream-offset": "first"}, inactivity_timeout=120):
+        if delivery is None:
+            raise SystemExit("no counts have arrived for two minutes; check that count.py is running")
         counts.update(json.loads(body))  # a later count of a window replaces the earlier one
         channel.basic_ack(delivery.delivery_tag)
         if sum(counts.values()) >= ORDERS:
