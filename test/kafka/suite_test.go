@@ -39,9 +39,13 @@ var suiteExcluded = map[string]string{ // read-only
 	"TestGroupETL/range/848":             noKIP848,
 	"TestGroupETL/sticky/848":            noKIP848,
 	"TestGroupETL/sticky/848/static":     noKIP848,
+	"TestGroupSimple/848":                noKIP848,
 	"TestSCRAMAuth":                      onlyPlain,
 	"TestSCRAMAuthBadCredentials":        onlyPlain,
 	"TestOAuthAuth":                      onlyPlain,
+
+	"TestIssueProduceBrokerTooOldFailsRecords": "it needs a broker that does not advertise Produce version 2, and " +
+		"Leveret advertises it because librdkafka would otherwise not compress",
 }
 
 // TestFranzGoSuite runs franz-go's own tests, unchanged.

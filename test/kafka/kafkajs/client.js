@@ -6,13 +6,17 @@ const readline = require('node:readline')
 const { Kafka, CompressionTypes, ConfigResourceTypes, Partitioners, logLevel } = require('kafkajs')
 
 const endpoint = JSON.parse(process.argv[2])
+let loggedError // the last error code in a response, as text
 const kafka = new Kafka({
   brokers: [endpoint.address],
   ssl: endpoint.ca && { ca: fs.readFileSync(endpoint.ca) },
   sasl: { mechanism: 'plain', username: endpoint.user, password: endpoint.password },
   connectionTimeout: 30000, // the default of one second is too short for a busy machine
   logLevel: logLevel.WARN,
-  logCreator: () => ({ log }) => console.error(JSON.stringify(log)),
+  logCreator: () => ({ log }) => {
+    loggedError = log.error ?? loggedError
+    console.error(JSON.stringify(log))
+  },
 })
 
 async function using(client, work) {
@@ -56,7 +60,10 @@ const functions = {
   offset_at: (topic, millis) =>
     administer(async admin => Number((await admin.fetchTopicOffsetsByTimestamp(topic, millis))[0].offset)),
 
-  transact: topic => using(producer({ transactionalId: topic }), p => p.transaction()),
+  // kafkajs throws the same error for every refusal of FindCoordinator, and reports the cause only in its log.
+  transact: topic => using(producer({ transactionalId: topic }), p => p.transaction()).catch(error => {
+    throw new Error(`${error.message}: ${loggedError}`)
+  }),
 
   create_topic: (topic, numPartitions, retention) => administer(admin =>
     admin.createTopics({ topics: [{ topic, numPartitions, configEntries: [{ name: 'retention.ms', value: retention }] }] })),
