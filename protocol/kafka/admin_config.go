@@ -26,6 +26,7 @@ const (
 	retentionBytes = "retention.bytes"
 	segmentMs      = "segment.ms"
 	segmentBytes   = "segment.bytes"
+	maxBatchBytes  = "max.message.bytes"
 )
 
 // Limits on the configuration of one topic.
@@ -48,7 +49,7 @@ const (
 // topicConfig is the validated configuration of a new topic.
 type topicConfig struct {
 	given           message.Table    // all keys that have a value, as strings
-	limits          map[string]int64 // the retention and segment keys, unless they are unlimited
+	limits          map[string]int64 // the numeric keys, unless they are unlimited
 	compact, delete bool             // the items of cleanup.policy
 	inert           []string         // the keys that are only stored
 }
@@ -99,6 +100,8 @@ func (t *topicConfig) set(key, value string) error {
 		return t.setLimit(key, value, 1, math.MaxInt64)
 	case segmentBytes:
 		return t.setLimit(key, value, 1, math.MaxInt32)
+	case maxBatchBytes:
+		return t.setLimit(key, value, 0, math.MaxInt32)
 	}
 	if fixed, ok := fixedTopicConfig[key]; !ok || value != fixed {
 		t.inert = append(t.inert, key)
@@ -234,8 +237,8 @@ func (c *conn) configOf(kind kmsg.ConfigResourceType, name string) (map[string]c
 func (c *conn) describeTopicConfig(t broker.TopicSettings) map[string]configValue {
 	values := map[string]configValue{cleanupPolicy: defaultValue("delete"), retentionMs: defaultValue("-1"),
 		retentionBytes: defaultValue("-1"), segmentMs: defaultValue(decimal(int64(math.MaxInt64))),
-		segmentBytes:        defaultValue(decimal(stream.DefaultLimits.SegmentBytes)),
-		"max.message.bytes": defaultValue(c.maxMessageBytes())}
+		segmentBytes:  defaultValue(decimal(stream.DefaultLimits.SegmentBytes)),
+		maxBatchBytes: defaultValue(c.maxMessageBytes())}
 	for key, text := range fixedTopicConfig {
 		values[key] = defaultValue(text)
 	}
@@ -262,6 +265,25 @@ func (c *conn) describeTopicConfig(t broker.TopicSettings) map[string]configValu
 		}
 	}
 	return values
+}
+
+// checkBatchSize applies max.message.bytes of a topic that lookUpStream has found. As in Kafka, it limits the
+// size of a batch as it was sent. It does not block.
+func (c *conn) checkBatchSize(topic string, size int) error {
+	t := c.partitions.topics[topic]
+	if !t.hasBatchLimit {
+		t.batchLimit, t.hasBatchLimit = maxProduceRequest, true
+		settings, _ := c.session.TopicSettings(topic) // if the topic was just deleted, its leader refuses the batch
+		if n, err := strconv.Atoi(strings.TrimSpace(settings.Config[maxBatchBytes])); err == nil && n >= 0 {
+			t.batchLimit = n
+		}
+		c.partitions.topics[topic] = t
+	}
+	if size > t.batchLimit {
+		return errorf(codeMessageTooLarge, "a record batch has %d bytes, and the topic's %s is %d; send smaller batches",
+			size, maxBatchBytes, t.batchLimit)
+	}
+	return nil
 }
 
 func (c *conn) maxMessageBytes() string {

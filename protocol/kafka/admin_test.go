@@ -245,3 +245,15 @@ func TestTopicConfiguration(t *testing.T) {
 	f.setUser("stranger", "", "", "")
 	equal(t, "forbidden", requestConfig(f.connectAs("stranger"), kmsg.ConfigResourceTypeTopic, "t1"), "TOPIC_AUTHORIZATION_FAILED")
 }
+
+func TestTopicLimitsTheSizeOfBatches(t *testing.T) {
+	c := startFixture(t, Options{}).connect()
+	expectPrefix(t, "invalid", requestTopics(c, false, topicToCreate("t", 1, "max.message.bytes=-1")), "INVALID_CONFIG")
+	limit := "max.message.bytes=" + strconv.Itoa(len(batchOf("four")))
+	equal(t, "create", requestTopics(c, false, topicToCreate("t", 1, limit)), "NONE;")
+	produce := func(value string) string {
+		return produceResult(call[*kmsg.ProduceResponse](c, produceRequest("t", 0, batchOf(value))))
+	}
+	equal(t, "at the limit", produce("four"), "0")
+	equal(t, "above the limit", produce("fifth"), "MESSAGE_TOO_LARGE")
+}

@@ -34,6 +34,9 @@ type partitionCache struct {
 type cachedTopic struct {
 	streams []*broker.Stream
 	request uint64 // that has looked it up
+
+	batchLimit    int  // max.message.bytes
+	hasBatchLimit bool // false until the first Produce has looked up batchLimit
 }
 
 // partition is a connection's session with a stream that this node leads. It implements stream.Events.
@@ -97,7 +100,7 @@ func (c *conn) lookUpStream(topic string, index int32) *broker.Stream {
 			delete(pc.topics, topic)
 			return nil
 		}
-		t = cachedTopic{found.Partitions, pc.request}
+		t = cachedTopic{streams: found.Partitions, request: pc.request}
 		pc.topics[topic] = t
 	}
 }

@@ -184,6 +184,9 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 		p, refusal, err = c.partitionForProduce(b.topic, b.result.Partition)
 	}
 	if refusal == nil && err == nil {
+		refusal = c.checkBatchSize(b.topic, len(b.data))
+	}
+	if refusal == nil && err == nil {
 		info, refusal, err = c.checkBatch(b.data)
 	}
 	if err != nil {
