@@ -3,7 +3,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
-trap 'kill -9 $(jobs -p); wait 2>/dev/null; rm -rf "$work"' EXIT
+trap '{ kill -9 $(jobs -p) || true; wait; } 2>/dev/null; rm -rf "$work"' EXIT
 cd "$work"
 
 # retry repeats a command until it succeeds, for about two minutes.
