@@ -18,7 +18,7 @@ def count(totals: Counter, orders: list[bytes]) -> tuple[Counter, dict]:
 
 
 job = (
-    Stream.from_kafka_batched("orders", KAFKA | {"group.id": "count", "auto.offset.reset": "earliest"})
+    Stream.from_kafka_batched("orders", KAFKA | {"group.id": "count", "auto.offset.reset": "earliest"}, poll_interval=1)
     .accumulate(count, start=Counter(), returns_state=True)
     .map(json.dumps)
     .to_kafka("counts", KAFKA | {"enable.idempotence": True})

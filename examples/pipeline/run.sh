@@ -33,7 +33,7 @@ leveret ctl --data-dir data set_policy --quiet --apply-to streams history '^orde
 	'{"archive": "lake", "export": "lake", "stream-max-segment-age": "1s", "local-max-age": "1s"}'
 
 echo "== 3. Publish over AMQP, and count over Kafka's protocol"
-python "$here/count.py" &
+python -W "ignore:pkg_resources is deprecated" "$here/count.py" &
 python "$here/shop.py"
 
 echo "== 4. Wait for the object store"

@@ -12,7 +12,7 @@ from calls import librdkafka, serve
 def copy(source_topic, target_topic, codec, partitions):
     """Copies the new records in upper case, and returns when the job has committed the end of each partition."""
     batches = Stream.from_kafka_batched(
-        source_topic, librdkafka(group_id=source_topic, auto_offset_reset="earliest"), poll_interval="100ms")
+        source_topic, librdkafka(group_id=source_topic, auto_offset_reset="earliest"), poll_interval=0.1)
     sink = batches.flatten().map(bytes.upper).to_kafka(
         target_topic, librdkafka(enable_idempotence=True, compression_codec=codec))
     batches.start()
