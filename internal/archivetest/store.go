@@ -1,4 +1,6 @@
 // Package archivetest has an object store in memory, for tests of the archive.
+//
+// This package is not part of Leveret's Go API; see package server.
 package archivetest
 
 import (
