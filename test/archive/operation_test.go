@@ -47,7 +47,11 @@ func testRestore(t *testing.T, store *seaweed.Server) {
 	backup, dir, inBackup := filepath.Join(t.TempDir(), "backup"), t.TempDir(), a.end
 	a.tool("ctl", "backup", backup)
 	a.write(4)
-	a.await(events, "the original archives more", func(s status) bool { return s.Archive.LocalFirst > inBackup+2*perMB })
+	// An upload that Stop cancels could still complete, and would look like one of the restored node.
+	a.setPolicy(smallPolicy + `, "stream-max-segment-age": "1s"`)
+	a.await(events, "the original archives everything", func(s status) bool {
+		return s.Archive.ArchivedEnd == a.end && s.Archive.LocalFirst > inBackup+2*perMB
+	})
 	a.Stop()
 	original := objects(t, store, "restore/")
 
