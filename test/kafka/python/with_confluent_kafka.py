@@ -36,7 +36,8 @@ def consume(topic, group, count):
     with closing(Consumer(librdkafka(group_id=group, auto_offset_reset="earliest", enable_auto_commit=False))) as consumer:
         consumer.subscribe([topic])
         records = []
-        for m in consumer.consume(count):
+        while len(records) < count:
+            m = consumer.poll()
             if m.error():
                 raise KafkaException(m.error())
             records.append(record(m.partition(), m.offset(), m.key(), m.value(), m.headers()))
