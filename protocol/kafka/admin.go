@@ -109,6 +109,9 @@ func (c *conn) createTopic(t kmsg.CreateTopicsRequestTopic, validateOnly bool) (
 		}
 		args = append(args, message.Field{Name: "x-initial-cluster-size", Value: int64(factor)})
 	}
+	if err := c.checkUpgraded(); err != nil {
+		return "", err
+	}
 	if err := c.session.CreateTopic(broker.NewTopic{Name: t.Topic, Partitions: partitions, Arguments: args,
 		Config: config.given, ValidateOnly: validateOnly}); err != nil {
 		return "", topologyError(t.Topic, err)
@@ -175,6 +178,9 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 			return errManualAssignment
 		case added+more > maxPartitionsPerRequest:
 			return errTooManyPartitions
+		}
+		if err := c.checkUpgraded(); err != nil {
+			return err
 		}
 		if err := c.session.GrowTopic(t.Topic, int(t.Count), r.ValidateOnly); err != nil {
 			return topologyError(t.Topic, err)

@@ -162,7 +162,15 @@ func (c *conn) checkProduce(r *kmsg.ProduceRequest) error {
 		return errInvalidAcks
 	case r.TransactionID != nil && *r.TransactionID != "":
 		return errTransactions
-	case !c.srv.opt.Broker.AllNodesUpgraded():
+	}
+	return c.checkUpgraded()
+}
+
+// checkUpgraded returns errNotUpgraded while a node of an older release may be in the cluster. Such a node
+// cannot read Kafka records, and partitions that are created in its presence stay without replicas. A cluster
+// with replicated streams admits no such node.
+func (c *conn) checkUpgraded() error {
+	if b := c.srv.opt.Broker; !b.AllNodesUpgraded() && !b.HasReplicatedStreams() {
 		return errNotUpgraded
 	}
 	return nil
