@@ -47,10 +47,14 @@ func listenForKafka(nodes ...*node) (seeds []string) {
 	return seeds
 }
 
-// startKafkaCluster starts three nodes, and returns them with their Kafka addresses.
+// startKafkaCluster starts three nodes, and returns them with their Kafka addresses. It does not mark the
+// test as parallel.
 func startKafkaCluster(t *testing.T) (nodes []*node, seeds []string) {
 	t.Helper()
-	nodes = prepareCluster(t, 3, fixedLeaders+kafkaConfig)
+	first := reserveAddresses(3)
+	for i := range 3 {
+		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+kafkaConfig))
+	}
 	seeds = listenForKafka(nodes...)
 	launchCluster(t, nodes)
 	awaitVoters(t, nodes)
@@ -81,6 +85,7 @@ func partitionLeader(ctx context.Context, admin *kadm.Client, topic string, part
 
 // TestKafkaSurvivesKills kills the leader of a partition and the group's coordinator in turn.
 func TestKafkaSurvivesKills(t *testing.T) {
+	t.Parallel()
 	nodes, seeds := startKafkaCluster(t)
 	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
 	l.Start()
@@ -89,6 +94,7 @@ func TestKafkaSurvivesKills(t *testing.T) {
 	if testing.Short() {
 		kills = 6
 	}
+	var pauses [2][]time.Duration // after the kills of leaders and of coordinators
 	for i := range cmp.Or(*kafkaKills, kills) {
 		var host string
 		l.Administer("find the next victim", func(ctx context.Context, admin *kadm.Client) error {
@@ -103,12 +109,16 @@ func TestKafkaSurvivesKills(t *testing.T) {
 		})
 		victim := nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.kafkaHost() == host })]
 		victim.Kill()
+		killed := time.Now()
 		l.AwaitProgress()
+		pauses[i%2] = append(pauses[i%2], time.Since(killed).Round(100*time.Millisecond))
 		victim.Start()
 		l.AwaitProgress()
 	}
 	l.Verify()
 	t.Log(l.Summary())
+	t.Logf("all partitions had new commits %v after the kill of a leader, and %v after that of the coordinator",
+		pauses[0], pauses[1])
 }
 
 // expectBatchOffset sends a batch of two records of a fixed producer to partition 0.
@@ -203,19 +213,20 @@ func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	produce := func() (int64, error) {
-		r, err := newKafkaClient(t, seeds).ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("new")}).First()
-		return r.Offset, err
+	// Producers retry this error until their timeout, so only a single request shows it.
+	request := kafkaload.ProduceRequest("events", 0, kafkaload.Batch(4711, 0, []byte("early")))
+	response, err := request.RequestWith(ctx, newKafkaClient(t, seeds).SeedBrokers()[0])
+	if err != nil {
+		t.Fatal(err)
 	}
-	_, err := produce()
-	t.Logf("produce: %v", err)
-	if !errors.Is(err, kerr.PolicyViolation) {
-		t.Errorf("a producer got %v, want POLICY_VIOLATION", err)
+	refused := response.Topics[0].Partitions[0]
+	if refused.ErrorCode != kerr.NotEnoughReplicas.Code || refused.ErrorMessage == nil {
+		t.Fatalf("a producer got %+v, want NOT_ENOUGH_REPLICAS with a message", refused)
 	}
+	expectText(t, *refused.ErrorMessage, "upgrade")
 	created, err := kadm.NewClient(newKafkaClient(t, seeds)).CreateTopic(ctx, 1, -1, nil, "early")
-	t.Logf("create: %v: %s", err, created.ErrMessage)
-	if err == nil {
-		t.Error("the mixed cluster has created a topic")
+	if !errors.Is(err, kerr.NotEnoughReplicas) { // the topic would stay without replicas
+		t.Errorf("creating a topic returned %v, want NOT_ENOUGH_REPLICAS", err)
 	}
 	expectText(t, created.ErrMessage, "upgrade")
 
@@ -224,12 +235,14 @@ func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
 	l.Start()
 	l.AwaitProgress()
 	l.Verify()
-	if offset, err := produce(); err != nil || offset != 4 {
-		t.Errorf("after the upgrade, a record got offset %d and the error %v, want offset 4", offset, err)
+	r, err := newKafkaClient(t, seeds).ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("new")}).First()
+	if err != nil || r.Offset != 4 {
+		t.Errorf("after the upgrade, a record got offset %d and the error %v, want offset 4", r.Offset, err)
 	}
 }
 
-// TestKafkaLargeGroup forms a group of 100 members on 1,000 partitions. Then one member leaves.
+// TestKafkaLargeGroup forms a group of 100 members on 1,000 partitions. Then one member leaves. The test
+// is not parallel, because it needs all of a small machine: starved nodes hold elections, in any test.
 func TestKafkaLargeGroup(t *testing.T) {
 	const topic, partitions, members = "wide", 1000, 100
 	_, seeds := startKafkaCluster(t)

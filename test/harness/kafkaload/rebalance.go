@@ -117,9 +117,7 @@ func (g *Rebalance) add() error {
 			g.owners[p] = member
 		})),
 		kgo.OnPartitionsRevoked(each(func(_ *kgo.Client, p int32) { delete(g.owners, p) })),
-		kgo.OnPartitionsLost(each(func(_ *kgo.Client, p int32) {
-			g.fail(fmt.Errorf("a member has lost its session and partition %d", p))
-		})))
+		kgo.WithHooks(sessionHook{g}))
 	if err != nil {
 		return err
 	}
@@ -137,6 +135,16 @@ func (g *Rebalance) add() error {
 		}
 	})
 	return nil
+}
+
+// sessionHook fails the group when a member loses its session.
+type sessionHook struct{ g *Rebalance }
+
+// OnGroupManageError implements kgo.HookGroupManageError.
+func (h sessionHook) OnGroupManageError(err error) {
+	h.g.mu.Lock()
+	defer h.g.mu.Unlock()
+	h.g.fail(fmt.Errorf("%s a member has lost its session: %w", time.Now().Format(timeFormat), err))
 }
 
 // fail keeps the first error. g.mu must be held.
