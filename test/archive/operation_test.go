@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,6 +24,7 @@ func TestOperation(t *testing.T) {
 	store := seaweed.Start(t)
 	for name, test := range map[string]func(*testing.T, *seaweed.Server){
 		"restore": testRestore, "delete": testDelete, "export": testExport, "checksum": testChecksum,
+		"force-boot": testForceBoot,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -76,6 +78,29 @@ func testRestore(t *testing.T, store *seaweed.Server) {
 	a.Restart() // empties the cache
 	startReaders(t, []*node{a.node}, a.end)()
 	a.awaitDoctor()
+}
+
+// testForceBoot lets one node continue without its cluster, which could still be using the objects.
+func testForceBoot(t *testing.T, store *seaweed.Server) {
+	const end = 3 * perMB
+	nodes := startCluster(t, storesConfig(store.URL(), "force-boot"))
+	nodes[0].setPolicy(smallPolicy)
+	nodes[0].declare(events)
+	write(t, nodes, 0, end, nil)
+	s := nodes[0].await(events, "the oldest messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > 0 })
+	n := nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.name == s.Leader })]
+	for _, each := range nodes {
+		each.Kill()
+	}
+	n.tool("ctl", "force_boot", "--alone", "--yes")
+	n.Start()
+	n.await(events, "the archive is read-only", func(s status) bool { return s.Archive.ReadOnly })
+	startReaders(t, []*node{n}, end)()
+
+	expectText(t, n.tool("ctl", "resume_archive"), "has resumed")
+	write(t, []*node{n}, end, end+2*perMB, nil)
+	n.await(events, "local retention continues", func(s status) bool { return s.Archive.LocalFirst >= end })
+	n.awaitNoOrphans(store, "force-boot/cold/")
 }
 
 // testDelete checks the statistics of a stream, and then that deleting it deletes its objects but not its
