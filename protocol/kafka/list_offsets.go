@@ -46,7 +46,7 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 			case len(lookups) == maxDataPartitions:
 				err = errPartitionLimit
 			default:
-				lookups = append(lookups, lookup{p, p.ask(stream.QueryTimestampLead), asked.Timestamp, &results[j]})
+				lookups = append(lookups, lookup{p, p.ask(queryFor(asked.Timestamp)), asked.Timestamp, &results[j]})
 			}
 			results[j] = kmsg.ListOffsetsResponseTopicPartition{Partition: asked.Partition, ErrorCode: codeOf(err),
 				Timestamp: -1, Offset: -1, LeaderEpoch: -1}
@@ -71,6 +71,16 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 		l.result.ErrorCode = codeOf(err)
 	}
 	return resp
+}
+
+// queryFor returns the query that answers a timestamp. The earliest offset needs no commit: a stale one
+// skips no record, and retention can outdate it anyway. A new group asks for it in every partition, and the
+// members' heartbeats wait behind those requests.
+func queryFor(timestamp int64) stream.QueryKind {
+	if timestamp == earliestTimestamp {
+		return stream.QueryProgress
+	}
+	return stream.QueryTimestampLead
 }
 
 // findTime returns the first record whose timestamp is at least ms, or -1 for both results. a is the
