@@ -26,12 +26,12 @@ type Settings struct {
 	ExpireAnywhere       bool   // expire-anywhere
 	Retry                DelayedRetry
 	Dedup                Deduplication
-	ConsumerTimeout      *time.Duration // consumer-timeout; 0 means none, nil the node's default
-	TimeoutAction        string         // consumer-timeout-action; "return" requeues, "" ends the consumer
-	MaxAge               time.Duration  // max-age of a stream; 0 means no limit
-	SegmentBytes         *int64         // stream-max-segment-size-bytes; nil means 500 MB
-	SegmentAge           time.Duration  // stream-max-segment-age; 0 means no limit, or one hour with an archive
-	Archive              ArchiveSettings
+	ConsumerTimeout      *time.Duration   // consumer-timeout; 0 means none, nil the node's default
+	TimeoutAction        string           // consumer-timeout-action; "return" requeues, "" ends the consumer
+	MaxAge               time.Duration    // max-age of a stream; 0 means no limit
+	SegmentBytes         *int64           // stream-max-segment-size-bytes; nil means 500 MB
+	SegmentAge           time.Duration    // stream-max-segment-age; 0 means no limit, or one hour with an archive
+	Archive              *ArchiveSettings // nil if all are unset; immutable
 }
 
 const segmentAgeArgument = "x-stream-max-segment-age"

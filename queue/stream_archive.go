@@ -26,14 +26,32 @@ const (
 	maxStoreNameBytes        = 64
 )
 
-func readArchive(t message.Table) ArchiveSettings {
+func readArchive(t message.Table) *ArchiveSettings {
 	name := func(key string) string {
 		v, _ := t.Get(key)
 		text, _ := v.(string)
 		return text
 	}
-	return ArchiveSettings{Store: name("x-archive"), Export: name("x-export"),
+	a := ArchiveSettings{Store: name("x-archive"), Export: name("x-export"),
 		LocalMaxAge: ageOrZero(t, "x-local-max-age"), LocalBytes: optionalInt(t, "x-local-max-length-bytes")}
+	if a == (ArchiveSettings{}) {
+		return nil
+	}
+	return new(a)
+}
+
+// archive returns the settings of the archive, which other queues do not spend memory on.
+func (s *Settings) archive() ArchiveSettings {
+	if s.Archive == nil {
+		return ArchiveSettings{}
+	}
+	return *s.Archive
+}
+
+// editArchive gives s its own copy of the archive's settings, because copies of s share them.
+func (s *Settings) editArchive() *ArchiveSettings {
+	s.Archive = new(s.archive())
+	return s.Archive
 }
 
 // isStoreName reports whether v could name a store. Whether one exists depends on each node's
@@ -59,20 +77,20 @@ func checkStoreName(v any, t message.Table) string {
 
 // An argument takes precedence over a policy's store, and the lower of two limits applies.
 
-func mergeArchive(s *Settings, v any) { s.Archive.Store = cmp.Or(s.Archive.Store, v.(string)) }
-func mergeExport(s *Settings, v any)  { s.Archive.Export = cmp.Or(s.Archive.Export, v.(string)) }
-func localBytes(s *Settings) **int64  { return &s.Archive.LocalBytes }
+func mergeArchive(s *Settings, v any) { s.editArchive().Store = cmp.Or(s.archive().Store, v.(string)) }
+func mergeExport(s *Settings, v any)  { s.editArchive().Export = cmp.Or(s.archive().Export, v.(string)) }
+func localBytes(s *Settings) **int64  { return &s.editArchive().LocalBytes }
 
 func mergeLocalMaxAge(s *Settings, v any) {
 	d, _ := parseAge(v.(string))
-	s.Archive.LocalMaxAge = min(d, cmp.Or(s.Archive.LocalMaxAge, d))
+	s.editArchive().LocalMaxAge = min(d, cmp.Or(s.archive().LocalMaxAge, d))
 }
 
-func (a *ArchiveSettings) namesStore() bool { return a.Store != "" || a.Export != "" }
+func (a ArchiveSettings) namesStore() bool { return a.Store != "" || a.Export != "" }
 
 // adjust applies the defaults of an archived stream to the limits of its segments. The newest segment
 // always stays on the local disk, so it must be small in relation to local retention.
-func (a *ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
+func (a ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
 	if a.namesStore() {
 		l.SegmentAge = cmp.Or(l.SegmentAge, defaultArchiveSegmentAge)
 	}
@@ -82,7 +100,7 @@ func (a *ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
 }
 
 func (s *Settings) archivePolicy() stream.ArchivePolicy {
-	a := &s.Archive
+	a := s.archive()
 	return stream.ArchivePolicy{Archive: a.Store, Export: a.Export, SegmentAge: s.StreamLimits().SegmentAge,
 		Total: s.retention(),
 		Local: stream.Retention{MaxBytes: a.LocalBytes, MaxAge: cmp.Or(a.LocalMaxAge, defaultLocalMaxAge)}}
@@ -92,7 +110,7 @@ func (s *Settings) archivePolicy() stream.ArchivePolicy {
 // SpaceArchive, so they are all committed. q.mu must be held.
 func (q *Queue) openArchive() {
 	s := q.stream
-	if s.archive != nil || s.deposed || q.opt.Archiver == nil || !q.settings.Archive.namesStore() &&
+	if s.archive != nil || s.deposed || q.opt.Archiver == nil || !q.settings.archive().namesStore() &&
 		!s.wasArchived {
 		return
 	}

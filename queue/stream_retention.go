@@ -29,7 +29,7 @@ type streamRetention struct {
 // StreamLimits returns when a segment of a stream is complete.
 func (s *Settings) StreamLimits() stream.Limits {
 	l := stream.Limits{SegmentBytes: s.segmentBytes(), SegmentAge: s.SegmentAge}
-	s.Archive.adjust(&l, s.SegmentBytes != nil)
+	s.archive().adjust(&l, s.SegmentBytes != nil)
 	return l
 }
 
