@@ -33,8 +33,11 @@ type Options struct {
 	// every pass that offers one ends with Append.Commit, so that a Sink can hold deliveries back
 	// until they are replicated.
 	Replicated bool
-	Arguments  Arguments
-	Log        Log // if nil, messages are kept only in memory
+	Rules      Rules
+	// DefaultPriority is the priority of messages that have no priority property.
+	DefaultPriority uint8
+	Arguments       Arguments
+	Log             Log // if nil, messages are kept only in memory
 	// Stream holds the messages of an unreplicated stream. It may be nil only if Log is nil.
 	Stream    *stream.Store
 	Archiver  stream.Archiver // if nil, a stream ignores its ArchiveSettings
@@ -44,9 +47,6 @@ type Options struct {
 	// ArenaBytes limits the bytes of transient messages that the queue keeps in memory. Further
 	// messages are written to the log as volatile records. 0 means 8 MiB.
 	ArenaBytes int64
-	Rules      Rules
-	// DefaultPriority is the priority of messages that have no priority property.
-	DefaultPriority uint8
 	// DeliveryLimit applies if no argument or policy sets a limit. 0 means no limit.
 	DeliveryLimit int64
 	// ConsumerTimeout is how long a delivery may stay unacknowledged if neither the consumer's

@@ -15,6 +15,7 @@ import (
 type Settings struct {
 	TTL                  time.Duration // message-ttl if HasTTL is set; 0 is a valid TTL
 	HasTTL               bool
+	ExpireAnywhere       bool          // expire-anywhere
 	Expires              time.Duration // expires; 0 means never
 	DeadLetterExchange   *string       // "" is the default exchange
 	DeadLetterRoutingKey *string
@@ -23,7 +24,6 @@ type Settings struct {
 	MaxLengthBytes       *int64 // max-length-bytes, in body bytes; nil means no limit
 	Overflow             string // overflow; "" means drop-head
 	DeliveryLimit        *int64 // delivery-limit; nil means the default, negative no limit
-	ExpireAnywhere       bool   // expire-anywhere
 	Retry                DelayedRetry
 	Dedup                Deduplication
 	ConsumerTimeout      *time.Duration   // consumer-timeout; 0 means none, nil the node's default
