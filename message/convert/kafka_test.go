@@ -108,8 +108,9 @@ func TestManyKafkaHeadersFitInFrame(t *testing.T) {
 func TestToKafka(t *testing.T) {
 	all := message.Properties{Flags: 0xfffc &^ message.FlagHeaders, ContentType: "a", ContentEncoding: "b",
 		DeliveryMode: 2,
-		Priority:     3, CorrelationID: "c", ReplyTo: "d", Expiration: "4", MessageID: "e", Timestamp: 5, Type: "f", UserID: "g",
-		AppID: "h", ClusterID: "i"}
+		Priority:     3, CorrelationID: "c", ReplyTo: "d", Expiration: "4", MessageID: "e", Timestamp: 5, Type: "f",
+		UserID: "g",
+		AppID:  "h", ClusterID: "i"}
 	var converter ToKafka // is reused, as in a fetch
 	for _, c := range []struct {
 		exchange   string

@@ -34,10 +34,10 @@ func TestPartitionsKeepTheirNumbersWhenAStreamIsDeleted(t *testing.T) {
 		equal(t, "the missing partition", resp.Topics[0].Partitions[1].ErrorCode, codeLeaderNotAvailable)
 		equal(t, "commit", c.commitOffset(7, "t", 1, 9, ""), codeUnknownTopicOrPartition)
 		equal(t, "offsets", c.committedOffsets(5, ""), "t/0=0,,0 t/2=2,,0")
-		trimmed := call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+		cut := call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
 			{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: 1, Offset: highWatermark}}},
 		}})
-		equal(t, "DeleteRecords", trimmed.Topics[0].Partitions[0].ErrorCode, codeUnknownTopicOrPartition)
+		equal(t, "DeleteRecords", cut.Topics[0].Partitions[0].ErrorCode, codeUnknownTopicOrPartition)
 
 		groups := f.server.opt.Groups
 		view, err := groups.View(t.Context(), "/", "g")
