@@ -54,10 +54,9 @@ func requestForcedStart(dir, mode string) error {
 			return err
 		}
 	}
-	if mode == cluster.ForceAlone { // the former cluster may still be using the archive
-		if err := markRestored(dir); err != nil {
-			return err
-		}
+	// The data may be older than the archive, and a former cluster may still be using the archive.
+	if err := markRestored(dir); err != nil {
+		return err
 	}
 	return writeForceFile(dir, mode)
 }

@@ -24,7 +24,7 @@ func TestOperation(t *testing.T) {
 	store := seaweed.Start(t)
 	for name, test := range map[string]func(*testing.T, *seaweed.Server){
 		"restore": testRestore, "delete": testDelete, "export": testExport, "checksum": testChecksum,
-		"force-boot": testForceBoot,
+		"force-boot": testForceBoot, "force-boot-member": testForceBootMember,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -87,7 +87,7 @@ func testForceBoot(t *testing.T, store *seaweed.Server) {
 	nodes[0].setPolicy(smallPolicy)
 	nodes[0].declare(events)
 	write(t, nodes, 0, end, nil)
-	s := nodes[0].await(events, "the oldest messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > 0 })
+	s := nodes[0].await(events, "old messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > 0 })
 	n := nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.name == s.Leader })]
 	for _, each := range nodes {
 		each.Kill()
@@ -101,6 +101,17 @@ func testForceBoot(t *testing.T, store *seaweed.Server) {
 	write(t, []*node{n}, end, end+2*perMB, nil)
 	n.await(events, "local retention continues", func(s status) bool { return s.Archive.LocalFirst >= end })
 	n.awaitNoOrphans(store, "force-boot/cold/")
+}
+
+// testForceBootMember is a step of the recovery from snapshots, which are older than the objects in the store.
+func testForceBootMember(t *testing.T, store *seaweed.Server) {
+	n := startCluster(t, storesConfig(store.URL(), "force-boot-member"))[0]
+	n.setPolicy(smallPolicy)
+	n.declare(events)
+	n.Kill()
+	n.tool("ctl", "force_boot")
+	n.Start()
+	n.await(events, "the archive is read-only", func(s status) bool { return s.Archive.ReadOnly })
 }
 
 // testDelete checks the statistics of a stream, and then that deleting it deletes its objects but not its
