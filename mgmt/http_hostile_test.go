@@ -69,6 +69,7 @@ func (s *Server) asOperator(t *testing.T, method, target string, body []byte) *h
 
 // validBodies maps path suffixes to valid request bodies.
 var validBodies = map[string]string{
+	"/{group}/reset":        `{"to":"earliest"}`,
 	"/users/{user}":         `{"password":"p","tags":"administrator,x","limits":{"max-channels":1}}`,
 	"preview":               `{"name":"p","pattern":"^n","priority":3,"apply-to":"queues","definition":{"max-length":5}}`,
 	"session":               `{"username":"guest","password":"guest"}`,
@@ -165,6 +166,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 			if strings.Contains(w.Body.String(), "key_missing") { // there is no other node, and no message
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
+		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 		}

@@ -162,9 +162,9 @@ func TestSaramaListsAndValidatesTopics(t *testing.T) {
 		*got.ConfigEntries["cleanup.policy"] != "compact" {
 		t.Errorf("the topic is %+v", got)
 	}
-	entries, err := admin.DescribeConfig(sarama.ConfigResource{Type: sarama.BrokerResource, Name: "0",
-		ConfigNames: []string{"auto.create.topics.enable"}})
-	if err != nil || len(entries) != 1 || entries[0].Value != "true" {
-		t.Errorf("the broker's configuration is %+v, %v", entries, err)
+	results, err := admin.DescribeConfigs([]*sarama.ConfigResource{{Type: sarama.BrokerResource, Name: "0",
+		ConfigNames: []string{"auto.create.topics.enable"}}}, sarama.DescribeConfigsOptions{})
+	if err != nil || len(results) != 1 || len(results[0].Configs) != 1 || results[0].Configs[0].Value != "true" {
+		t.Errorf("the broker's configuration is %+v, %v", results, err)
 	}
 }
