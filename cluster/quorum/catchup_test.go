@@ -78,20 +78,32 @@ func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 		wait(time.Second)
 		r := tc.leader().node.replica(testQueueID)
 		far := 1 + r.n.opts.NodeID%3
+		// propose waits until the entry is applied, so the next entry sees the numbers that it has used.
+		propose := func(encode func(data []byte, next uint64) []byte) {
+			r.withRaft(func() { _ = r.raw.Propose(encode(batchID{}.append(nil), r.state.nextSeq)) })
+			wait(10 * time.Millisecond)
+		}
 		fill := func() {
 			for range 400 {
-				data, next := batchID{}.append(nil), r.state.nextSeq
-				for i := range uint64(10) {
-					data = (&op{kind: opStore, x: next + i, content: content{body: make([]byte, 600)}}).append(data)
-				}
-				r.withRaft(func() { _ = r.raw.Propose(data) })
-				wait(10 * time.Millisecond)
+				propose(func(data []byte, next uint64) []byte {
+					for i := range uint64(10) {
+						data = (&op{kind: opStore, x: next + i, content: content{body: make([]byte, 600)}}).append(data)
+					}
+					return data
+				})
 			}
+		}
+		settleAll := func(data []byte, next uint64) []byte {
+			return (&op{kind: queue.ControlSettle, x: 1, y: next - 1}).append(data)
+		}
+		applied := func(r *replica) uint64 {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return r.applied
 		}
 		fill()
 		fs := tc.crash(far)
-		empty := (&op{kind: queue.ControlSettle, x: 1, y: r.state.nextSeq - 1}).append(batchID{}.append(nil))
-		r.withRaft(func() { _ = r.raw.Propose(empty) })
+		propose(settleAll)
 		fill()
 		left := atomic.Int64{}
 		left.Store(4) // free segments on the disk
@@ -104,14 +116,13 @@ func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 		tc.boot(far, fs)
 		wait(3 * time.Second)
 		behind := tc.at(far).node.replica(testQueueID)
-		if behind.applied >= r.applied {
+		if applied(behind) >= applied(r) {
 			t.Fatal("the follower caught up, so its disk was not full")
 		}
-		empty = (&op{kind: queue.ControlSettle, x: 1, y: r.state.nextSeq - 1}).append(batchID{}.append(nil))
-		r.withRaft(func() { _ = r.raw.Propose(empty) })
+		propose(settleAll)
 		wait(20 * time.Second)
-		if behind.applied != r.applied {
-			t.Errorf("the replica has applied %d of %d", behind.applied, r.applied)
+		if got, want := applied(behind), applied(r); got != want {
+			t.Errorf("the replica has applied %d of %d", got, want)
 		}
 		for id := uint64(1); id <= 3; id++ {
 			tc.crash(id)
