@@ -98,6 +98,9 @@ func (c *conn) loginPlain(token string) bool {
 	user, err := c.srv.auth.Login(c.base, name, parts[2])
 	switch {
 	case err != nil:
+	case name == parts[1] && strings.Contains(name, ":") && user.Name() != name:
+		// The OAuth 2.0 backend ignores the name. Its user must not end up in the default virtual host.
+		err = errors.New("the name has the form vhost:user, but that virtual host does not exist")
 	case c.session == nil:
 		err = c.openSession(user, vhost, "PLAIN")
 	case user.Name() != c.login.user || vhost != c.vhost:
@@ -108,7 +111,7 @@ func (c *conn) loginPlain(token string) bool {
 		err = c.session.Renew(c.ctx, parts[2])
 	}
 	if err != nil {
-		c.refuseLogin(err, "mechanism", "PLAIN", "user", name, "vhost", vhost)
+		c.refuseLogin(err, "mechanism", "PLAIN", "user", truncate(name, maxClientText), "vhost", vhost)
 		return false
 	}
 	c.login.stage, c.login.changed = noExchange, true
