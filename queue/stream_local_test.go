@@ -21,6 +21,8 @@ func (s *testSession) produce(id int64, epoch int16, sequence int32, count uint3
 			result = "out-of-order"
 		case err == stream.ErrFenced:
 			result = "fenced"
+		case err == stream.ErrUnknownProducer:
+			result = "unknown"
 		case err != nil:
 			result = err.Error()
 		case r.Duplicate:
@@ -38,8 +40,9 @@ func (f *fixture) restartStream() *testSession {
 func TestProduceIsIdempotent(t *testing.T) {
 	f := newFilesFixture(t)
 	s := f.connect()
+	equal(t, s.produce(7, 1, 10, 2), "unknown")
 	for i := range int32(6) {
-		equal(t, s.produce(7, 1, 10+2*i, 2), fmt.Sprint(2*i)) // an unknown producer starts anywhere
+		equal(t, s.produce(7, 1, 10+2*i, 2), fmt.Sprint(2*i))
 	}
 	s = f.restartStream()
 	equal(t, []string{s.produce(7, 1, 12, 2), s.produce(7, 1, 20, 2)}, "[2* 10*]")
@@ -47,8 +50,27 @@ func TestProduceIsIdempotent(t *testing.T) {
 		"[out-of-order out-of-order out-of-order out-of-order]")
 	equal(t, []string{s.produce(7, 0, 22, 1), s.produce(7, 2, 0, 1), s.produce(7, 1, 22, 1), s.produce(7, 2, 20, 2)},
 		"[fenced 12 fenced out-of-order]")
-	equal(t, []string{s.produce(8, 0, math.MaxInt32-1, 3), s.produce(8, 0, 1, 1)}, "[13 16]")
+	for _, want := range []string{"[unknown unknown]", "[13 16]"} {
+		equal(t, []string{s.produce(8, 0, math.MaxInt32-1, 3), s.produce(8, 0, 1, 1)}, want)
+	}
 	equal(t, []string{s.produce(-1, -1, -1, 1), s.produce(-1, -1, -1, 1)}, "[17 18]")
+}
+
+func TestUnknownProducerStartsWithItsOldestBatch(t *testing.T) {
+	f := newFilesFixture(t)
+	s := f.connect()
+	// The first batch has not arrived.
+	equal(t, []string{s.produce(1, 0, 1, 1), s.produce(1, 0, 2, 1), s.produce(1, 0, 2, 1)}, "[unknown unknown unknown]")
+	equal(t, []string{s.produce(1, 0, 0, 1), s.produce(1, 0, 1, 1), s.produce(1, 0, 0, 1)}, "[0 1 0*]")
+
+	// The stream has forgotten the producer, whose batch 50 has not arrived at first.
+	equal(t, []string{s.produce(2, 0, 51, 1), s.produce(2, 0, 50, 1), s.produce(2, 0, 51, 1)}, "[unknown unknown unknown]")
+	s = f.restartStream()
+	equal(t, []string{s.produce(2, 0, 50, 1), s.produce(2, 0, 51, 1), s.produce(2, 0, 50, 1)}, "[2 3 2*]")
+
+	// A batch of another epoch is no repetition.
+	equal(t, []string{s.produce(3, 0, 5, 1), s.produce(3, 1, 5, 1), s.produce(3, 0, 5, 1), s.produce(3, 1, 0, 1)},
+		"[unknown unknown fenced 4]")
 }
 
 func TestProducerStateAndBatchAreAtomic(t *testing.T) {

@@ -11,6 +11,16 @@ import (
 
 // An idempotent Kafka producer numbers its records for each stream. The stream remembers the
 // producer's last batches, so that a retry gets the offset of the original instead of being stored.
+//
+// An unknown producer whose batch does not start at sequence 0 is in one of two situations:
+//
+//   - Its first batch was refused or lost, perhaps on another node. The batch must not overtake it.
+//   - Its state has expired, or the stream was created again or restored. The batch must be stored:
+//     OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal for librdkafka and permanent for kafkajs.
+//
+// The stream cannot tell them apart, but the client can: after a retriable error, it starts again with
+// its oldest unacknowledged batch. The stream therefore refuses such batches and remembers the earliest
+// one. The producer may start with that batch when it sends it again, or at 0.
 
 const (
 	// producerBatches is how many batches a Kafka client may have in flight for one partition.
@@ -20,6 +30,7 @@ const (
 )
 
 // kafkaProducer is the state of one producer, in its stored form: a header and its last batches.
+// Until a batch is stored, it has the earliest refused batch instead, with the count 0.
 type kafkaProducer []byte
 
 const (
@@ -27,17 +38,35 @@ const (
 	producerBatchSize  = 4 + 4 + 8 // the first sequence, the count and the offset
 )
 
-func (k kafkaProducer) known() bool     { return len(k) >= producerHeaderSize+producerBatchSize }
+func (k kafkaProducer) exists() bool    { return len(k) >= producerHeaderSize+producerBatchSize }
 func (k kafkaProducer) lastTime() int64 { return int64(binary.LittleEndian.Uint64(k)) }
 func (k kafkaProducer) epoch() int16    { return int16(binary.LittleEndian.Uint16(k[8:])) }
 
+// known reports whether a batch of the producer was stored.
+func (k kafkaProducer) known() bool {
+	return k.exists() && binary.LittleEndian.Uint32(k[producerHeaderSize+4:]) > 0
+}
+
+// sinceRefused returns how far p is after the refused batch of an unknown producer. It is negative if p
+// is before that batch, or if there is none in the epoch of p.
+func (k kafkaProducer) sinceRefused(p *stream.Produce) int32 {
+	if !k.exists() || p.Epoch != k.epoch() {
+		return -1
+	}
+	refused := int32(binary.LittleEndian.Uint32(k[producerHeaderSize:]))
+	return (p.Sequence - refused) << 1 >> 1 // sequences have 31 bits and wrap around
+}
+
 // check returns the result of p if p repeats a stored batch, and an error if p is not the next batch.
 func (k kafkaProducer) check(p *stream.Produce) (stream.Produced, error) {
-	if !k.known() {
-		return stream.Produced{}, nil
-	}
-	if p.Epoch < k.epoch() {
+	switch {
+	case k.exists() && p.Epoch < k.epoch():
 		return stream.Produced{}, stream.ErrFenced
+	case k.known():
+	case p.Sequence == 0 || k.sinceRefused(p) == 0:
+		return stream.Produced{}, nil
+	default:
+		return stream.Produced{}, stream.ErrUnknownProducer
 	}
 	next := uint32(0) // a new epoch starts at 0
 	for b := k[producerHeaderSize:]; p.Epoch == k.epoch() && len(b) >= producerBatchSize; b = b[producerBatchSize:] {
@@ -53,13 +82,13 @@ func (k kafkaProducer) check(p *stream.Produce) (stream.Produced, error) {
 	return stream.Produced{}, nil
 }
 
-// appendNext appends the state after p was stored as b.
+// appendNext appends the state after p was stored as b, or was refused if b has no messages.
 func (k kafkaProducer) appendNext(dst []byte, p *stream.Produce, b *stream.Batch) []byte {
 	dst = binary.LittleEndian.AppendUint16(binary.LittleEndian.AppendUint64(dst, uint64(b.Time)), uint16(p.Epoch))
 	if k.known() && p.Epoch == k.epoch() {
 		dst = append(dst, k[max(producerHeaderSize, len(k)-(producerBatches-1)*producerBatchSize):]...)
 	}
-	dst = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(dst, uint32(p.Sequence)), p.Count)
+	dst = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(dst, uint32(p.Sequence)), b.Count)
 	return binary.LittleEndian.AppendUint64(dst, b.Offset)
 }
 
@@ -89,6 +118,9 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 		if result, err := producer.check(p); err != nil || result.Duplicate {
 			if result.Duplicate {
 				q.counters.Deduplicated += uint64(p.Count)
+			} else if err == stream.ErrUnknownProducer && producer.sinceRefused(p) < 0 {
+				q.now(w)
+				t.setData(key, string(producer.appendNext(after[:0], p, &stream.Batch{Time: w.now.UnixMilli()})))
 			}
 			return result, err
 		}

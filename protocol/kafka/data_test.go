@@ -205,6 +205,20 @@ func TestIdempotentProducer(t *testing.T) {
 	})
 }
 
+func TestSecondBatchDoesNotOvertakeOnAnotherConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		f.connect().expectProduce("late", 0, sequenced(0, 0, "a"), "UNKNOWN_TOPIC_OR_PARTITION")
+		f.addTopic("late", 1)
+		f.connect().expectProduce("late", 0, sequenced(0, 1, "b"), "NOT_LEADER_OR_FOLLOWER")
+		f.connect().expectProduce("late", 0, sequenced(0, 0, "a"), "0")
+		f.connect().expectProduce("late", 0, sequenced(0, 1, "b"), "1")
+
+		// A stream that does not know the producer's earlier batches accepts a retry.
+		f.connect().expectProduce("t", 0, sequenced(0, 2, "c"), "NOT_LEADER_OR_FOLLOWER")
+		f.connect().expectProduce("t", 0, sequenced(0, 2, "c"), "0")
+	})
+}
+
 func TestProduceRefusals(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c := f.connect()

@@ -40,7 +40,8 @@ func codeOf(err error) int16 {
 		return codeTopicAlreadyExists
 	case errors.Is(err, stream.ErrDeleted):
 		return codeUnknownTopicOrPartition
-	case errors.Is(err, stream.ErrUnavailable), errors.Is(err, context.Canceled):
+	case errors.Is(err, stream.ErrUnavailable), errors.Is(err, context.Canceled),
+		errors.Is(err, stream.ErrUnknownProducer): // every client retries after this code
 		return codeNotLeaderOrFollower
 	case errors.Is(err, stream.ErrOutOfOrder):
 		return codeOutOfOrderSequenceNumber

@@ -2,9 +2,9 @@ package kafka
 
 import "github.com/leveretmq/leveret/stream/records"
 
-// A leader lets an unknown producer start at any sequence number. If the producer's first batch were
-// refused and its second one stored, the retry of the first would be out of order for ever. After a
-// refusal, a connection therefore also refuses the producer's following batches, until the producer
+// A leader lets an unknown producer start with the earliest batch that it has seen, once the producer repeats
+// that batch; see stream.ErrUnknownProducer. It does not see the batches that a connection refuses. After
+// a refusal, a connection therefore also refuses the producer's following batches, until the producer
 // goes back to an earlier sequence number.
 
 // refusals holds the last refused batch of each idempotent producer and partition.
