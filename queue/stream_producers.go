@@ -131,6 +131,7 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 		t.setData(key, string(producer.appendNext(after[:0], p, &b)))
 		t.expireProducers(b.Time - producerLifetime.Milliseconds())
 	}
+	q.stream.addToTimeSpan(&b, p.MaxTimestamp)
 	if p.MaxTimestamp > b.Time {
 		const step = 1000 // so that a clock that is slightly ahead causes few records
 		lead := uint64(p.MaxTimestamp - b.Time)

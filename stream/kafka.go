@@ -5,3 +5,17 @@ import "errors"
 // ErrUnknownProducer is an error of LocalLeader.Produce. It stores no message and does not end the session.
 // The producer must send its batches again, from the oldest one that is not acknowledged.
 var ErrUnknownProducer = errors.New("the stream does not know this producer; send its unacknowledged batches again")
+
+// TimeSpan is a range of offsets whose records, as Kafka clients see them, are not later than MaxTimestamp.
+type TimeSpan struct {
+	Offset, End  uint64
+	MaxTimestamp int64 // in Unix milliseconds
+}
+
+// TimeIndex is implemented by every LocalLeader. Producers choose their timestamps freely, so the index of
+// arrival times cannot limit a search for one.
+type TimeIndex interface {
+	// TimeSpans returns ascending, disjoint spans that contain all retained FormatKafka batches, also
+	// those that are not committed yet. It does not block, and fails once the session has ended.
+	TimeSpans() ([]TimeSpan, error)
+}

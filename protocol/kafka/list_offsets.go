@@ -63,7 +63,7 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 		case l.timestamp == earliestTimestamp:
 			l.result.Offset = int64(a.Start)
 		default:
-			l.result.Offset, l.result.Timestamp, err = findTime(ctx, l.partition.leader.Store(), a, l.timestamp)
+			l.result.Offset, l.result.Timestamp, err = findTime(ctx, l.partition.leader, a, l.timestamp)
 			if err != nil {
 				err = c.readError(l.partition, err)
 			}
@@ -86,24 +86,63 @@ func queryFor(timestamp int64) stream.QueryKind {
 // findTime returns the first record whose timestamp is at least ms, or -1 for both results. a is the
 // answer to stream.QueryTimestampLead.
 func findTime(
-	ctx context.Context, store *stream.Store, a stream.Answer, ms int64,
+	ctx context.Context, leader stream.LocalLeader, a stream.Answer, ms int64,
 ) (offset, timestamp int64, err error) {
-	next, err := store.OffsetAtTime(ctx, ms-int64(min(a.Value, math.MaxInt64)))
-	buf := pageBuffers.Get().(*[]byte)
+	s, err := newTimeSearch(ctx, leader, a, ms)
+	buf, store := pageBuffers.Get().(*[]byte), leader.Store()
 	defer pageBuffers.Put(buf)
-	for err == nil {
-		// Retention can advance during the search, and a page can begin before the start offset.
-		if next = max(next, store.Status().Start); next >= a.End {
-			break
-		}
+	// Retention can advance during the search, and a page can begin before the start offset.
+	for err == nil && s.skip(store.Status().Start) < a.End {
 		var page stream.Page
-		if page, err = store.Next(ctx, next, buf); err != nil {
+		if page, err = store.Next(ctx, s.next, buf); err != nil {
 			break
 		}
-		if at, timestamp, found := recordset.FindTime(page, next, ms); found {
+		if at, timestamp, found := recordset.FindTime(page, s.next, ms); found {
 			return int64(at), timestamp, nil
 		}
-		next, err = page.End, ctx.Err()
+		s.next, err = page.End, ctx.Err()
 	}
 	return -1, -1, err
+}
+
+// timeSearch knows which offsets can have a timestamp of at least ms.
+type timeSearch struct {
+	ms   int64
+	next uint64 // no earlier offset can
+	// arrived is the first offset that has arrived at ms or later. Only a Kafka record can be later than
+	// its arrival, and spans contains all of those.
+	arrived uint64
+	spans   []stream.TimeSpan
+}
+
+func newTimeSearch(
+	ctx context.Context, leader stream.LocalLeader, a stream.Answer, ms int64,
+) (s timeSearch, err error) {
+	if err = ctx.Err(); err != nil { // the earlier searches of the request have used up its time
+		return s, err
+	}
+	if s.arrived, err = leader.Store().OffsetAtTime(ctx, ms); err != nil {
+		return s, err
+	}
+	if s.ms, s.next = ms, s.arrived; a.Value > 0 {
+		if s.next, err = leader.Store().OffsetAtTime(ctx, ms-int64(min(a.Value, math.MaxInt64))); err != nil {
+			return s, err
+		}
+	}
+	s.spans, err = leader.(stream.TimeIndex).TimeSpans()
+	return s, err
+}
+
+// skip advances next to the first offset from start on that must be read, and returns it.
+func (s *timeSearch) skip(start uint64) uint64 {
+	for s.next = max(s.next, start); len(s.spans) > 0; s.spans = s.spans[1:] {
+		span := s.spans[0]
+		s.next = max(s.next, min(s.arrived, span.Offset))
+		if s.next < span.Offset || s.next < span.End && span.MaxTimestamp >= s.ms {
+			return s.next
+		}
+		s.next = max(s.next, span.End)
+	}
+	s.next = max(s.next, s.arrived)
+	return s.next
 }

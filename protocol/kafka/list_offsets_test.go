@@ -1,0 +1,96 @@
+package kafka
+
+import (
+	"context"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// offsetAt searches the first partition of the topic "t".
+func (c *testClient) offsetAt(timestamp int64) int64 {
+	c.t.Helper()
+	r := &kmsg.ListOffsetsRequest{Version: 5, Topics: []kmsg.ListOffsetsRequestTopic{
+		{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
+	}}
+	p := call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0]
+	equal(c.t, "ListOffsets", p.ErrorCode, codeNone)
+	return p.Offset
+}
+
+// leader returns a session with the stream "t-0".
+func (f *fixture) leader() stream.LocalLeader {
+	st, err := f.admin.Stream("t-0", broker.Read)
+	check(f.t, err)
+	leader, err := st.ConnectLocal(f.t.Context(), trimEvents{})
+	check(f.t, err)
+	f.t.Cleanup(leader.Close)
+	return leader
+}
+
+// pageLimit is a context that expires after findTime has checked it for a number of pages.
+type pageLimit struct {
+	context.Context
+	pages int
+}
+
+func (l *pageLimit) Err() error {
+	if l.pages--; l.pages < 0 {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+func TestSearchByTimestampReadsLittleOfAPartition(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		const batches, future = 40, math.MaxInt64 / 2 // each batch is a page
+		c, start, value := f.connect(), time.Now().UnixMilli(), strings.Repeat("x", 1<<20)
+		c.expectProduce("t", 0, batchAt(future, "deleted"), "0")
+		for i := range int64(batches) {
+			c.expectProduce("t", 0, batchAt(start-1000+i, value), decimal(1+i))
+		}
+		c.expectProduce("t", 0, batchAt(future-1, "retained"), decimal(batches+1))
+		equal(t, "the first record that is late enough", c.offsetAt(start-980), 0)
+
+		leader := f.leader()
+		_, err := awaitLeader(t.Context(), func(done func(uint64, error)) { leader.DeleteBefore(1, done) })
+		check(t, err)
+		a, err := (&partition{leader: leader}).ask(stream.QueryTimestampLead).wait(t.Context())
+		check(t, err)
+		for ms, want := range map[int64]int64{
+			0: 1, start - 980: 21, start - 961: batches, start: batches + 1, future - 1: batches + 1, future: -1,
+		} {
+			got, _, err := findTime(&pageLimit{t.Context(), 18}, leader, a, ms) // two spans
+			check(t, err)
+			equal(t, "offset at "+decimal(ms), got, want)
+		}
+		_, _, err = findTime(&pageLimit{t.Context(), 0}, leader, a, 0)
+		equal(t, "a search after the request's timeout", err, context.DeadlineExceeded)
+	})
+}
+
+func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c, leader, start := f.connect(), f.leader(), time.Now().UnixMilli()
+		appendMessage := func() {
+			time.Sleep(time.Second)
+			const entry = "\x00\x00\x00\x06" + "\x00\x53\x75\xa0\x01m" // an AMQP 1.0 data section
+			leader.Append(&stream.Append{Batch: stream.Batch{Format: stream.FormatEntries, Count: 1, Entries: 1,
+				Data: []byte(entry)}}, func(err error) { check(t, err) })
+		}
+		appendMessage()
+		c.expectProduce("t", 0, batchAt(1, "old"), "1")
+		appendMessage()
+		c.expectProduce("t", 0, batchAt(2, "old"), "3")
+		appendMessage()
+		for after, want := range map[int64]int64{1000: 0, 1001: 2, 2001: 4, 3001: -1} {
+			equal(t, "offset after "+decimal(after), c.offsetAt(start+after), want)
+		}
+	})
+}

@@ -1,0 +1,99 @@
+package queue
+
+import (
+	"encoding/binary"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// A stream divides its Kafka batches into spans, and stores the latest timestamp of each in a state record.
+// A search by timestamp then reads only the first span that is late enough. The newest span is open: it
+// changes in the same append as each batch, and has no name. The others are named by consecutive numbers.
+
+// stateTimeSpan is the kind of a record whose data is a timeSpan.
+const stateTimeSpan = stateSpace - 1
+
+const (
+	// A span is complete at minSpanBytes, plus spanGrowth for each retained span. Both the number of spans
+	// and their size then grow with the square root of the stream's size: 1 TB has 8,000 of at most 260 MB.
+	minSpanBytes = 8 << 20
+	spanGrowth   = 32 << 10
+	// foreignMessageBytes is the assumed size of another protocol's message between two Kafka batches.
+	foreignMessageBytes = 4 << 10
+)
+
+// timeSpan is the stored form of a span.
+type timeSpan struct {
+	stream.TimeSpan
+	bytes uint64
+	// number is the name that the span has once it is complete. oldest is the lowest number that existed
+	// when the span was stored.
+	number, oldest uint64
+}
+
+const timeSpanSize = 6 * 8
+
+func (s *timeSpan) encode() string {
+	data := make([]byte, 0, timeSpanSize)
+	for _, field := range [...]uint64{s.Offset, s.End, uint64(s.MaxTimestamp), s.bytes, s.number, s.oldest} {
+		data = binary.LittleEndian.AppendUint64(data, field)
+	}
+	return string(data)
+}
+
+// timeSpan returns a span, which is zero if it does not exist.
+func (t *stateTable) timeSpan(key stateKey) timeSpan {
+	var data [timeSpanSize]byte
+	copy(data[:], t.getData(key))
+	field := func(i int) uint64 { return binary.LittleEndian.Uint64(data[8*i:]) }
+	return timeSpan{stream.TimeSpan{Offset: field(0), End: field(1), MaxTimestamp: int64(field(2))},
+		field(3), field(4), field(5)}
+}
+
+func timeSpanKey(number uint64) stateKey {
+	var name [8]byte
+	binary.LittleEndian.PutUint64(name[:], number)
+	return stateKey{stateTimeSpan, string(name[:])}
+}
+
+// addToTimeSpan records the latest timestamp of a Kafka batch that the current pass has stored.
+func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
+	t, key := &s.table, stateKey{kind: stateTimeSpan}
+	open := t.timeSpan(key)
+	foreign := b.Offset - open.End
+	open.bytes += foreign * foreignMessageBytes
+	if open.End > 0 && open.bytes >= minSpanBytes+(open.number-open.oldest)*spanGrowth {
+		t.setData(timeSpanKey(open.number), open.encode())
+		open = timeSpan{number: open.number + 1, oldest: open.oldest}
+		start := s.store.Status().Start
+		for ; open.oldest < open.number && t.timeSpan(timeSpanKey(open.oldest)).End <= start; open.oldest++ {
+			t.setData(timeSpanKey(open.oldest), "")
+		}
+	}
+	if open.End == 0 {
+		open.Offset, open.MaxTimestamp, open.bytes = b.Offset, maxTimestamp, 0
+	} else if foreign > 0 { // the timestamp of such a message is never later than its arrival
+		maxTimestamp = max(maxTimestamp, b.Time)
+	}
+	open.End, open.MaxTimestamp = b.End(), max(open.MaxTimestamp, maxTimestamp)
+	open.bytes += uint64(len(b.Data))
+	t.setData(key, open.encode())
+}
+
+var _ stream.TimeIndex = (*streamSession)(nil)
+
+// TimeSpans implements stream.TimeIndex.
+func (c *streamSession) TimeSpans() ([]stream.TimeSpan, error) {
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	t := &c.q.stream.table
+	open := t.timeSpan(stateKey{kind: stateTimeSpan})
+	if c.err != nil || open.End == 0 {
+		return nil, c.err
+	}
+	var spans []stream.TimeSpan
+	for number := open.oldest; number < open.number; number++ {
+		spans = append(spans, t.timeSpan(timeSpanKey(number)).TimeSpan)
+	}
+	return append(spans, open.TimeSpan), nil
+}
