@@ -1,8 +1,9 @@
 package broker
 
 import (
+	"fmt"
+	"math"
 	"slices"
-	"strconv"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
@@ -16,6 +17,8 @@ type Topic struct {
 	// Partitions is in partition order, and never empty. A partition is nil if its stream was deleted or
 	// unbound. The later ones keep their numbers, or clients would use their offsets in other streams.
 	Partitions []*Stream
+	// Unusable is set in a result that is not ok, if it is a super stream whose partitions have no numbers.
+	Unusable error
 }
 
 // Topic returns a topic of the session's virtual host. It checks no permission and does not wait for
@@ -24,35 +27,47 @@ func (s *Session) Topic(name string) (t Topic, ok bool) {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
 	t.Name = name
-	add := func(q *queueRef) {
-		t.Partitions = append(t.Partitions,
-			&Stream{streamIdentity: q.stream, b: s.b, session: s, id: q.def.ID, name: q.def.Name})
-	}
+	var streams []string
 	if x := s.vhost.exchanges[name]; x != nil && isSuperStream(x) {
 		t.Super = true
-		seen := map[string]bool{} // a stream can be bound with several keys
-		bindings := s.b.partitionBindings(x)
-		numbered := !slices.ContainsFunc(bindings, func(bd *meta.Binding) bool { return !isNumberedPartition(bd) })
-		for _, bd := range bindings {
-			for numbered && int64(len(t.Partitions)) < partitionOrder(bd) {
-				t.Partitions = append(t.Partitions, nil)
-			}
-			if !seen[bd.Dest] {
-				seen[bd.Dest] = true
-				add(s.vhost.queues[bd.Dest])
-			}
-		}
+		streams, t.Unusable = numberPartitions(s.b.partitionBindings(x))
 	} else if q := s.vhost.queues[name]; q != nil && q.IsStream() && !s.b.isPartitionOfSuperStream(q) {
-		add(q)
+		streams = []string{name}
+	}
+	for _, stream := range streams {
+		var st *Stream
+		if q := s.vhost.queues[stream]; q != nil {
+			st = &Stream{streamIdentity: q.stream, b: s.b, session: s, id: q.def.ID, name: stream}
+		}
+		t.Partitions = append(t.Partitions, st)
 	}
 	return t, len(t.Partitions) > 0
 }
 
-// isNumberedPartition reports whether a binding has the form that CreateTopic gives to partition N of the
-// topic T: the stream T-N, with the binding key and the position N.
-func isNumberedPartition(bd *meta.Binding) bool {
-	n := partitionOrder(bd)
-	return n >= 0 && n < MaxPartitions && bd.Key == strconv.Itoa(int(n)) && bd.Dest == bd.Source+"-"+bd.Key
+// numberPartitions returns the stream of each partition number, or "" if no binding has that number. The
+// number is the binding's x-stream-partition-order, and never its position among the others, which changes
+// when a stream is deleted. bindings must be in partition order.
+func numberPartitions(bindings []*meta.Binding) (streams []string, err error) {
+	numbers := make(map[string]int64, len(bindings))
+	for _, bd := range bindings {
+		n := partitionOrder(bd)
+		first, seen := numbers[bd.Dest]
+		switch {
+		case seen && (n == first || n == math.MaxInt64): // a further binding key
+			continue
+		case seen:
+			return nil, fmt.Errorf("stream '%s' is bound with %s %d and %d", bd.Dest, partitionOrderArg, first, n)
+		case n < 0 || n >= MaxPartitions:
+			return nil, fmt.Errorf("stream '%s' is bound without an %s from 0 to %d", bd.Dest, partitionOrderArg,
+				MaxPartitions-1)
+		case n < int64(len(streams)):
+			return nil, fmt.Errorf("streams '%s' and '%s' are both bound with %s %d", streams[n], bd.Dest,
+				partitionOrderArg, n)
+		}
+		numbers[bd.Dest] = n
+		streams = append(append(streams, make([]string, int(n)-len(streams))...), bd.Dest)
+	}
+	return streams, nil
 }
 
 // TopicNames returns the sorted names of the super streams of the session's virtual host, and of the

@@ -54,6 +54,9 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 				t, err = c.createAndFindTopic(name, err)
 			}
 		}
+		if t.Unusable != nil { // clients report this code of Metadata to the application
+			err = errorf(codeInvalidTopicException, "%v", err)
+		}
 		if err != nil {
 			failed := kmsg.NewMetadataResponseTopic()
 			failed.Topic, failed.ErrorCode = &name, codeOf(err)

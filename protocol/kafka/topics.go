@@ -30,7 +30,14 @@ func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error
 		return t, c.checkTopicAccess(t, access)
 	}
 	if !c.mayKnowTopic(name) {
-		return t, c.errForbidden(name)
+		return broker.Topic{}, c.errForbidden(name)
+	}
+	if t.Unusable != nil {
+		// The topic must not count as missing: OffsetFetch would make consumers reset their positions.
+		err := errorf(codeInvalidRequest, "super stream '%s' in vhost '%s' cannot be a topic: %v; bind each stream "+
+			"with its own partition number, counting from 0", name, c.vhost, t.Unusable)
+		c.warnOnce("topic refused", "err", err)
+		return t, err
 	}
 	switch again, err := c.catchUp(); {
 	case err != nil:

@@ -2,6 +2,8 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
@@ -52,6 +55,50 @@ func TestPartitionsKeepTheirNumbersWhenAStreamIsDeleted(t *testing.T) {
 		_, err = groups.Reset(t.Context(), reset)
 		_, refused := err.(group.SelectionError)
 		equal(t, "a reset of the missing partition is refused", refused, true)
+	})
+}
+
+func TestPartitionNumbersAreThoseOfTheBindings(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		check(t, f.admin.CreateSuperStream("sales", []string{"us", "eu", "asia"}, []string{"US", "EU", "AS"}, nil))
+		c := f.connect()
+		equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+		c.expectProduce("sales", 2, batchOf("a"), "0")
+		_, err := awaitLeader(t.Context(), func(done func(int, error)) {
+			f.admin.DeleteQueue(&broker.QueueDelete{Queue: "eu"}, done)
+		})
+		check(t, err)
+		f.connect().expectFetch(fetchRequest("sales", 0, 0, 0), ";UNKNOWN_TOPIC_OR_PARTITION;0a;")
+
+		for _, test := range []struct {
+			stream string
+			order  any
+			want   string
+		}{
+			{"us", nil, "sales 3 NONE;"},
+			{"us", "0", "sales 3 NONE;"},
+			{"t-0", int64(4), "sales 5 NONE;"},
+			{"us", int64(1), "sales 0 INVALID_TOPIC_EXCEPTION;"},
+			{"t-0", nil, "sales 0 INVALID_TOPIC_EXCEPTION;"},
+			{"t-0", int64(2), "sales 0 INVALID_TOPIC_EXCEPTION;"},
+			{"t-0", int64(-1), "sales 0 INVALID_TOPIC_EXCEPTION;"},
+			{"t-0", int64(broker.MaxPartitions), "sales 0 INVALID_TOPIC_EXCEPTION;"},
+		} {
+			bd := broker.QueueBind{Exchange: "sales", Queue: test.stream, RoutingKey: "further"}
+			if test.order != nil {
+				bd.Arguments = message.Table{{Name: "x-stream-partition-order", Value: test.order}}
+			}
+			done := make(chan error, 1)
+			f.admin.BindQueue(&bd, func(err error) { done <- err })
+			check(t, <-done)
+			equal(t, fmt.Sprint(test), topicSummary(metadataOf(c, "sales")), test.want)
+			if strings.Contains(test.want, "INVALID") {
+				equal(t, "offsets", c.committedOffsets(5, "sales", 0), "sales/0=-1,,14")
+			}
+			f.admin.UnbindQueue(&broker.QueueUnbind{Exchange: bd.Exchange, Queue: bd.Queue, RoutingKey: bd.RoutingKey,
+				Arguments: bd.Arguments}, func(err error) { done <- err })
+			check(t, <-done)
+		}
 	})
 }
 
