@@ -100,16 +100,17 @@ func (c *conn) Serve() {
 	}
 	cancel()
 	c.handlers.Wait()
+	c.base.MarkClosed()
+	c.releaseBuffer()
+	producing := c.pipeline.finish()
 	c.release()
 	c.logClosed(err)
-	c.disconnect(err)
+	c.disconnect(err, producing)
 }
 
 // release frees what the connection has in the broker.
 func (c *conn) release() {
-	c.base.MarkClosed()
 	c.partitions.close()
-	c.releaseBuffer()
 	if c.session != nil {
 		c.session.Close()
 	}
@@ -119,14 +120,18 @@ func (c *conn) release() {
 const lastResponsesTimeout = time.Second
 
 // disconnect closes the socket. The protocol has no way to tell the client why.
-func (c *conn) disconnect(err error) {
+func (c *conn) disconnect(err error, producing bool) {
 	defer c.out.Close()
-	if !errors.Is(err, errRefused) {
-		c.out.WaitDrained(0, lastResponsesTimeout)
+	switch {
+	case errors.Is(err, errRefused):
+		c.setDeadline(c.srv.opt.SilentClose)
+	case c.out.WaitDrained(0, lastResponsesTimeout) && producing && c.base.CloseWrite():
+		// Closing a socket with unread requests would reset it, and could discard the acknowledgements.
+		c.setDeadline(lastResponsesTimeout)
+	default:
 		return
 	}
 	c.base.DisableReset()
-	c.setDeadline(c.srv.opt.SilentClose)
 	_, _ = io.Copy(io.Discard, c.in) // the socket is closed next, whatever has ended the copy
 }
 

@@ -272,6 +272,21 @@ func TestAlarmBlocksProduceButNotFetch(t *testing.T) {
 	})
 }
 
+// The request's buffer can be what keeps the memory alarm raised.
+func TestAlarmDoesNotBlockALargeProduceThatHasBegun(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c, r := f.connect(), produceRequest("t", 0, batchOf(strings.Repeat("x", 4<<20)))
+		request := encodeRequest(r, 1)
+		c.write(request[:2<<20])
+		f.broker.SetAlarm(broker.MemoryAlarm, true)
+		c.write(request[2<<20:])
+		equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+		c.send(produceRequest("t", 0, batchOf("a")))
+		synctest.Wait()
+		equal(t, "state", f.registry.Connections()[0].State, "blocked")
+	})
+}
+
 func TestListOffsets(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c, now := f.connect(), time.Now().UnixMilli()

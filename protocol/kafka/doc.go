@@ -20,6 +20,7 @@
 //
 //   - Responses leave in the order of their requests.
 //   - A batch is acknowledged only after the leader has reported it as committed.
+//   - A closing connection acknowledges the batches that it has passed to a leader, or does not respond.
 //   - Only a leader that has just committed an entry reports an offset as out of range, or answers
 //     ListOffsets.
 //

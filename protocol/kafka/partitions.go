@@ -78,7 +78,7 @@ func (pc *partitionCache) begin() {
 	}
 }
 
-// close ends all sessions, which fails their batches in flight.
+// close ends all sessions. Their batches in flight get an error, but may still be stored.
 func (pc *partitionCache) close() {
 	for _, p := range pc.byID {
 		p.leader.Close()

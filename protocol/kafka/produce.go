@@ -20,6 +20,8 @@ const (
 	// reading. partitionOverhead is added for each request and each of its partitions.
 	maxUnansweredBytes = 8 << 20
 	partitionOverhead  = 512
+	// lastBatchesTimeout is how long a closing connection waits for the results of its batches.
+	lastBatchesTimeout = 2 * time.Second
 )
 
 // Errors that refuse a whole Produce request.
@@ -76,6 +78,24 @@ func (p *pipeline) failed() error {
 	return p.failure
 }
 
+// finish waits for the unanswered requests of a closing connection, and reports whether there were any.
+// After lastBatchesTimeout it drops them. Their batches may still be stored, and a client would conclude
+// from an error that they were not.
+func (p *pipeline) finish() (waited bool) {
+	timeout := time.NewTimer(lastBatchesTimeout)
+	defer timeout.Stop()
+	for ; p.unanswered() > 0; waited = true {
+		select {
+		case <-p.answered:
+		case <-timeout.C:
+			p.mu.Lock()
+			p.requests, p.bytes = nil, 0
+			p.mu.Unlock()
+		}
+	}
+	return waited
+}
+
 // awaitProduced stalls until at most limit bytes of Produce requests are unanswered.
 func (c *conn) awaitProduced(limit int) error {
 	return c.stall(c.pipeline.answered, stallTick, func() bool { return c.pipeline.unanswered() > limit })
@@ -117,8 +137,10 @@ func countPartitions(h header, body []byte) (partitions int, err error) {
 // produce handles a Produce request on the reader. It returns once the leaders have the batches, and
 // settle responds. acks=1 is treated as acks=all.
 func (c *conn) produce(h header, body []byte) error {
-	if err := c.awaitAlarm(); err != nil {
-		return err
+	if c.requests.counted() == 0 { // see growBuffer
+		if err := c.awaitAlarm(); err != nil {
+			return err
+		}
 	}
 	partitions, err := countPartitions(h, body)
 	if err != nil {
@@ -143,12 +165,17 @@ func (c *conn) produce(h header, body []byte) error {
 		for j, p := range t.Partitions {
 			results[j].Partition = p.Partition
 			b := incomingBatch{topic: t.Topic, data: p.Records, request: pending, result: &results[j]}
-			if err := c.produceBatch(b, refusal); err != nil {
-				return err
+			if err == nil {
+				err = c.produceBatch(b, refusal)
+			}
+			if err != nil { // the connection closes, but must still answer for the earlier partitions
+				c.finishBatch(pending, b.result, 0, stream.ErrUnavailable)
 			}
 		}
 	}
-	c.settle(pending)
+	if c.settle(pending); err != nil {
+		return err
+	}
 	c.dropRequest()
 	return c.awaitStorage()
 }

@@ -1,0 +1,96 @@
+package kafka
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// slowLog is a broker.Log that stores nothing, and whose fsync can be held up.
+type slowLog struct {
+	broker.Log // nil; the tests do not read
+	end        atomic.Uint64
+	holds      atomic.Bool
+	held       chan func() // completes one fsync
+}
+
+func (l *slowLog) Notify(pos uint64, w interface{ OnDurable(uint64) }) bool {
+	if l.holds.Load() {
+		l.held <- func() { w.OnDurable(pos + 1) }
+		return false
+	}
+	return true
+}
+
+func (l *slowLog) Begin() queue.Append { return nopAppend{l} }
+func (l *slowLog) Durable() uint64     { return l.end.Load() + 1 }
+func (*slowLog) Backlogged() bool      { return false }
+
+type nopAppend struct{ log *slowLog }
+
+func (a nopAppend) Commit() uint64                                    { return a.log.end.Add(1) }
+func (nopAppend) Store(_ []uint64, _ uint8, _, _, _, _ []byte) uint64 { return 0 }
+func (nopAppend) Control(uint8, uint64, uint64, uint64)               {}
+func (nopAppend) Release(uint64, uint32)                              {}
+
+// newSlowFixture returns a fixture with the topic "t", whose log holds up every fsync.
+func newSlowFixture(t *testing.T) (*fixture, *slowLog) {
+	log := &slowLog{held: make(chan func(), 100)}
+	f := newFixture(t, broker.Options{Log: log}, Options{})
+	f.addTopic("t", 1)
+	log.holds.Store(true)
+	return f, log
+}
+
+func TestCloseAcknowledgesBatchesInFlight(t *testing.T) {
+	for name, end := range map[string]func(*fixture){
+		"connection": func(f *fixture) { f.registry.CloseConnections("test") },
+		"node":       func(f *fixture) { go f.server.Shutdown(f.t.Context()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, log := newSlowFixture(t)
+				c, r := f.connect(), produceRequest("t", 0, batchOf("a"))
+				c.send(r)
+				c.send(r)
+				synctest.Wait()
+				end(f)
+				time.Sleep(lastBatchesTimeout / 2)
+				(<-log.held)()
+				equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+				// The second fsync takes too long. Its batch will be stored, so it must not get an error.
+				c.expectDisconnect()
+			})
+		})
+	}
+}
+
+// A socket that is closed with unread input resets the connection, which can discard its last responses.
+func TestCloseWithUnreadRequestsDoesNotReset(t *testing.T) {
+	f, log := newSlowFixture(t)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	f.serve(l)
+	c, r := f.connect(), produceRequest("t", 0, batchOf("a"))
+	c.send(r)
+	c.send(&kmsg.MetadataRequest{}) // the reader stops at this request
+	sync := <-log.held
+	c.write(bytes.Repeat(encodeRequest(&kmsg.MetadataRequest{}, 3), baseBufferSize/16))
+	f.registry.CloseConnections("test")
+	for len(f.registry.Connections()) > 0 {
+		runtime.Gosched()
+	}
+	sync()
+	_, err = io.Copy(io.Discard, c.nc)
+	check(t, err)
+}
