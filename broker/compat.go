@@ -144,8 +144,7 @@ func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) e
 const queueModeArg = "x-queue-mode"
 
 // streamExtensions lists the stream arguments that earlier releases accepted with any value.
-var streamExtensions = []string{"x-stream-max-segment-age", "x-archive", "x-export", "x-local-max-age",
-	"x-local-max-length-bytes"}
+var streamExtensions = []string{"x-stream-max-segment-age"}
 
 // checkExtension refuses the argument key if it is invalid, or if the queue's type does not have it.
 func checkExtension(vhost, name string, t message.Table, key string) error {

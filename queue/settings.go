@@ -54,7 +54,7 @@ func readSettings(t message.Table) (s Settings) {
 		s.DeadLetterStrategy = v.(string)
 	}
 	s.DeliveryLimit = optionalInt(t, "x-delivery-limit")
-	s.Retry, s.Dedup, s.Archive = readRetry(t), readDedup(t), readArchive(t)
+	s.Retry, s.Dedup = readRetry(t), readDedup(t)
 	s.SegmentBytes = optionalInt(t, segmentArgument)
 	s.MaxAge, s.SegmentAge = ageOrZero(t, "x-max-age"), ageOrZero(t, segmentAgeArgument)
 	anywhere, _ := t.Get("x-expire-anywhere")

@@ -127,14 +127,6 @@ var declareArguments = []argument{
 		"Header that contains the deduplication key. Default: x-deduplication-header."},
 	{segmentAgeArgument, Stream, valueSpec{kind: "age", check: checkSegmentAge},
 		"Age at which a stream segment is closed even if it is not full, such as 1h. By default, only its size counts."},
-	{"x-archive", Stream, valueSpec{kind: "text", check: checkStoreName},
-		"Object store that receives the stream's old messages, which stay readable."},
-	{"x-export", Stream, valueSpec{kind: "text", check: checkStoreName},
-		"Object store that receives the stream's messages as gzip JSON Lines files."},
-	{"x-local-max-age", Stream, valueSpec{kind: "age", check: checkSegmentAge},
-		"How long archived messages also stay on the local disk, such as 6h. Default: 1D."},
-	{"x-local-max-length-bytes", Stream, bytesValue,
-		"Size in bytes beyond which archived messages are removed from the local disk."},
 }
 
 var (

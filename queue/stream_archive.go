@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
 )
 
 // A stream whose settings name a store, or have ever done so, hands its retention to a stream.Archive
 // for the rest of the leadership. The Archive is one more session of the queue.
 
-// ArchiveSettings holds the settings of a stream's archive and export.
+// ArchiveSettings holds the settings of a stream's archive and export. Only policies set them, because
+// any client can choose a queue's arguments.
 type ArchiveSettings struct {
 	Store       string        // archive; "" means none
 	Export      string        // export; "" means none
@@ -25,20 +25,6 @@ const (
 	minDerivedSegmentBytes   = 1_000_000
 	maxStoreNameBytes        = 64
 )
-
-func readArchive(t message.Table) *ArchiveSettings {
-	name := func(key string) string {
-		v, _ := t.Get(key)
-		text, _ := v.(string)
-		return text
-	}
-	a := ArchiveSettings{Store: name("x-archive"), Export: name("x-export"),
-		LocalMaxAge: ageOrZero(t, "x-local-max-age"), LocalBytes: optionalInt(t, "x-local-max-length-bytes")}
-	if a == (ArchiveSettings{}) {
-		return nil
-	}
-	return new(a)
-}
 
 // archive returns the settings of the archive, which other queues do not spend memory on.
 func (s *Settings) archive() ArchiveSettings {
@@ -68,23 +54,10 @@ func isStoreName(v any) bool {
 
 const storeNameHint = "expected the name of a configured store: 1 to 64 letters, digits, hyphens or underscores"
 
-func checkStoreName(v any, t message.Table) string {
-	if is[string](v) && !isStoreName(v) {
-		return `"` + storeNameHint + `"`
-	}
-	return checkString(v, t)
-}
-
-// An argument takes precedence over a policy's store, and the lower of two limits applies.
-
-func mergeArchive(s *Settings, v any) { s.editArchive().Store = cmp.Or(s.archive().Store, v.(string)) }
-func mergeExport(s *Settings, v any)  { s.editArchive().Export = cmp.Or(s.archive().Export, v.(string)) }
-func localBytes(s *Settings) **int64  { return &s.editArchive().LocalBytes }
-
-func mergeLocalMaxAge(s *Settings, v any) {
-	d, _ := parseAge(v.(string))
-	s.editArchive().LocalMaxAge = min(d, cmp.Or(s.archive().LocalMaxAge, d))
-}
+func mergeArchive(s *Settings, v any)     { s.editArchive().Store = v.(string) }
+func mergeExport(s *Settings, v any)      { s.editArchive().Export = v.(string) }
+func mergeLocalMaxAge(s *Settings, v any) { s.editArchive().LocalMaxAge, _ = parseAge(v.(string)) }
+func localBytes(s *Settings) **int64      { return &s.editArchive().LocalBytes }
 
 func (a ArchiveSettings) namesStore() bool { return a.Store != "" || a.Export != "" }
 

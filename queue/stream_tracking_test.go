@@ -149,7 +149,8 @@ func TestAwaitReplayDoesNotSkipArchivedOffsets(t *testing.T) {
 	f := newFilesFixture(t)
 	f.fill(10)
 	f.q.Close()
-	f.q = f.queue(1, true, table("x-queue-type", "stream", "x-archive", "cold"))
+	f.q = f.queue(1, true, table("x-queue-type", "stream"))
+	f.q.Configure(Settings{Archive: &ArchiveSettings{Store: "cold"}})
 	f.q.stream.store.Trim(5) // as local retention has left the files
 	f.q.AwaitReplay(0)
 	_, err := f.q.stream.store.Read(0, new([]byte))

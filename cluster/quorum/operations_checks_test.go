@@ -234,7 +234,10 @@ func (s *simulation) verify() {
 		{"the cluster does not recover", s.unsettled},
 		{"a queue cannot be declared", s.undeclared},
 		{"a queue does not confirm", s.unconfirmed},
-	}, s.workload.checks(), []check{{"Raft log memory is not released", s.retained}})
+	}, s.workload.checks(), []check{
+		{"Raft log memory is not released", s.retained},
+		{"the archive has stopped", s.suspended},
+	})
 	for _, c := range checks {
 		last := ""
 		if !s.await(healTimeout, func() string { last = c.obstacle(); return last }) {

@@ -236,7 +236,7 @@ func (s *simulation) changePolicy(m *machine) {
 
 func (s *simulation) arguments(queue string) amqp091.Table {
 	if args := streamArguments(queue); args != nil {
-		return s.withArchive(args)
+		return args
 	}
 	args := amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetters}
 	switch queue {

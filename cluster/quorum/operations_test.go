@@ -99,6 +99,7 @@ type simulation struct {
 
 	flushBytes int                // stream.Options.FlushBytes
 	objects    *archivetest.Store // nil unless the streams are archived
+	lostData   bool               // an operation has discarded data; only the goroutine of run uses it
 
 	mu         sync.Mutex // guards the fields below; taken last
 	rng        *rand.Rand
@@ -146,6 +147,7 @@ func (s *simulation) form(formed *sync.Map) {
 		return
 	}
 	s.putPolicy(mirroredQueue, "^"+mirroredQueue+"$", `{"ha-mode":"exactly","ha-params":3}`)
+	s.putArchivePolicy()
 	synctest.Wait()
 	var disks []disk
 	for _, m := range s.machines {
@@ -189,6 +191,7 @@ func (s *simulation) step() {
 	if crashes && !op.destroys {
 		s.crashSoon(pick(s, s.machines))
 	}
+	s.lostData = s.lostData || op.destroys
 	op.run(s, m)
 	for range 4 {
 		pause(s.upTo(time.Second))

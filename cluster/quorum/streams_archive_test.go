@@ -2,11 +2,9 @@ package quorum_test
 
 import (
 	"fmt"
-	"maps"
+	"strings"
 	"testing"
 	"time"
-
-	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/internal/archivetest"
@@ -29,12 +27,22 @@ func (s *simulation) archiveOptions() archive.Options {
 	return archive.Options{Stores: map[string]archive.ObjectStore{"cold": s.objects}}
 }
 
-func (s *simulation) withArchive(args amqp091.Table) amqp091.Table {
+func (s *simulation) putArchivePolicy() {
 	if s.objects != nil {
-		maps.Copy(args, amqp091.Table{"x-archive": "cold", "x-local-max-length-bytes": 3000,
-			"x-stream-max-segment-size-bytes": 2000})
+		s.putPolicy("archive", "^("+strings.Join(s.queues.all, "|")+")$",
+			`{"archive":"cold","local-max-length-bytes":3000}`)
 	}
-	return args
+}
+
+// suspended reports a node that has taken its own objects for those of a copy. Only a node that has lost
+// data may do so.
+func (s *simulation) suspended() string {
+	for _, p := range s.running() {
+		if !s.lostData && p.broker.Archive().Stats().ReadOnly {
+			return "it is read-only on " + p.name
+		}
+	}
+	return ""
 }
 
 // failObjectStore makes the store misbehave while the leaders change.
