@@ -353,3 +353,23 @@ func TestRestoreRequiresEmptyDirectory(t *testing.T) {
 		t.Errorf("into a directory that is not empty: %v", err)
 	}
 }
+
+// A node must never start on restored data without knowing it, so the mark precedes the metadata.
+func TestInterruptedRestoreLeavesItsMark(t *testing.T) {
+	dir := t.TempDir()
+	// A directory in the place of the metadata file interrupts the last step.
+	for _, name := range []string{filepath.Join(stagingDir, logDir), filepath.Join(stagingDir, streamDir), metaName} {
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, stagingDir, metaName), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if installRestored(dir) == nil {
+		t.Fatal("the restore was not interrupted")
+	}
+	if _, err := os.Stat(filepath.Join(dir, RestoredFile)); err != nil {
+		t.Error(err)
+	}
+}

@@ -33,10 +33,14 @@ const (
 	maxManifestSize = 64 << 20    // bytes; enough for about 800,000 files
 )
 
+// RestoredFile is an empty file in a data directory that is a copy of another. The node removes it once it
+// has taken note.
+const RestoredFile = "restored"
+
 // Restore creates a data directory from a backup. dir must be missing or empty. The files are
 // verified in a staging directory before they are moved to where a node would find them, and the
 // staging directory is removed after an error. Restore returns a *BackupError if the backup is
-// invalid.
+// invalid. The directory gets a RestoredFile.
 func Restore(dir string, from io.Reader) error {
 	if err := prepareRestoreDir(dir); err != nil {
 		return err
@@ -77,12 +81,15 @@ func installRestored(dir string) error {
 		err = writeShutdownMarker(at, 0)
 	}
 	if err == nil {
+		err = writeFile(at, RestoredFile, nil)
+	}
+	if err == nil {
 		err = syncTree(filepath.Join(dir, stagingDir))
 	}
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{logDir, streamDir, formatName, metaName} {
+	for _, name := range []string{RestoredFile, logDir, streamDir, formatName, metaName} {
 		err := os.Rename(filepath.Join(dir, stagingDir, name), filepath.Join(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -10,12 +10,9 @@ import (
 	"github.com/leveretmq/leveret/persistence"
 )
 
-// restoredFile is an empty file in a data directory that is a copy of another. The next start replaces it
-// with the read-only mode of the archive, which is stored in the metadata.
-const restoredFile = "restored"
-
+// markRestored makes the next start of the node in dir turn on the read-only mode of the archive.
 func markRestored(dir string) error {
-	f, err := os.OpenFile(filepath.Join(dir, restoredFile), os.O_WRONLY|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, persistence.RestoredFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -26,7 +23,7 @@ func (s *Server) isRestored() bool {
 	if s.opt.DataDir == "" {
 		return false
 	}
-	_, err := os.Stat(filepath.Join(s.opt.DataDir, restoredFile))
+	_, err := os.Stat(filepath.Join(s.opt.DataDir, persistence.RestoredFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -38,7 +35,7 @@ func (s *Server) startArchive(ctx context.Context) {
 	}
 	suspended, err := s.broker.SuspendArchive(ctx)
 	if err == nil {
-		err = os.Remove(filepath.Join(s.opt.DataDir, restoredFile))
+		err = os.Remove(filepath.Join(s.opt.DataDir, persistence.RestoredFile))
 	}
 	if err != nil { // the node must start on a full disk
 		s.opt.Logger.Warn("cannot record that this node was restored; its next start makes the archive read-only again",

@@ -51,12 +51,7 @@ func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 //
 // The node that the backup came from may still be running. The restored node therefore only reads the
 // object stores of Options.Archive, until an operator resumes the archive.
-func Restore(dir string, backup io.Reader) error {
-	if err := persistence.Restore(dir, backup); err != nil {
-		return err
-	}
-	return markRestored(dir)
-}
+func Restore(dir string, backup io.Reader) error { return persistence.Restore(dir, backup) }
 
 // Damaged reports whether an error from [Start] or [Inspect] was caused by corrupt or missing data.
 // A node starts on such data only with Options.Salvage.
