@@ -13,7 +13,7 @@ const (
 	// writersPerStore limits the uploads and exports that run at the same time. Each has a buffer of
 	// about objectBytes.
 	writersPerStore = 4
-	// sweepersPerStore limits the listings and deletions that run at the same time.
+	// sweepersPerStore limits the listings, checks and deletions that run at the same time.
 	sweepersPerStore = 4
 	// A request times out after requestTimeout plus the time that its bytes take at minBytesPerSecond.
 	requestTimeout    = 30 * time.Second
@@ -106,6 +106,15 @@ func (b *bucket) list(ctx context.Context, op Operation, prefix string, visit fu
 				visit(key)
 				return nil
 			})
+		}, func(*StoreStats) {})
+	})
+}
+
+// check fails with NotFound or Corrupt unless the store has the object of d in its full length.
+func (b *bucket) check(ctx context.Context, d *descriptor) error {
+	return hold(ctx, b.sweepers, func() error {
+		return b.request(ctx, OpCheck, requestTimeout, func(ctx context.Context) error {
+			return b.store.Get(ctx, d.Key, d.last().Limit-1, make([]byte, 1))
 		}, func(*StoreStats) {})
 	})
 }

@@ -5,14 +5,17 @@
 // # Invariants
 //
 //  1. A message leaves the local disk only if total retention has removed it, or if the descriptor of an
-//     object that holds it is committed. A descriptor is committed only after its object is stored.
+//     object that holds it is committed and the store has just shown that it has the object. A
+//     descriptor is committed only after its object is stored.
 //  2. No key is written twice. It consists of the stream's random archive ID, the first offset, the
-//     leader's epoch and a random suffix, so neither a late request nor another broker can replace an
-//     object.
-//  3. A leader commits a higher epoch before it uploads or deletes anything. It then knows all
-//     descriptors that earlier epochs will ever commit. It deletes only objects of its own and of earlier
-//     epochs, and only if no committed or pending descriptor names them. That stays correct after it is
-//     deposed.
+//     leader's epoch, the number of the upload and a random suffix, so neither a late request nor another
+//     broker can replace an object.
+//  3. A leader commits a higher epoch before it uploads or deletes anything, and the number of each upload
+//     before it begins. It therefore knows all uploads of its own and earlier epochs, and all descriptors
+//     that earlier epochs will ever commit. It deletes such an object only if no committed or pending
+//     descriptor names it, which stays correct after it is deposed. Any other object comes from a copy of
+//     the stream, such as a cloned disk. It makes the archive read-only, and is deleted only once an
+//     operator has resumed the archive.
 //  4. The metadata has the stream's archive ID and the store before the first upload to that store, so
 //     the deletion of the stream leaves a tombstone for all its objects.
 //  5. The range of an exported file is committed before the file is written, so every leader writes the
@@ -31,13 +34,13 @@
 //	node.go           Node, and the Metadata that it needs
 //	bucket.go         the limits, timeouts and counters of one store
 //	stream.go         one leadership and its jobs
-//	state.go          the values that a stream stores
+//	state.go          the values that a stream stores; header.go has its identity and its uploads
 //	object.go         the format of objects
 //	upload.go         uploads
-//	retention.go      local and total retention
+//	retention.go      total retention; local_retention.go has local retention
 //	read.go, cache.go reads
 //	export.go         exports; export_format.go has the interface to package archive/export
-//	sweep.go          the deletion of objects
+//	sweep.go          the deletion of objects; tombstone.go deletes those of deleted streams
 //	status.go         statistics
 //
 // This package is not part of Leveret's Go API, except for ObjectStore; see package server.

@@ -3,6 +3,7 @@ package archive
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/leveretmq/leveret/stream"
@@ -28,17 +29,17 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 	}
 	from := max(s.export.End, a.store.Status().Start)
 	to, wait := a.due(policy.SegmentAge)
-	switch {
-	case s.export.Planned == nil && from >= to:
+	if s.export.Planned == nil && from >= to {
 		return wait, nil
-	case !a.n.writable():
-		return untilWritable, nil
 	}
-	h, err := a.claim("")
+	if wait, ok := a.mayWrite(); !ok {
+		return wait, nil
+	}
+	h, err := a.claim()
 	if err != nil {
 		return 0, err
 	}
-	e := &export{a: a, b: b, id: h.ID, plan: s.export.Planned}
+	e := &export{a: a, b: b, header: h, plan: s.export.Planned}
 	if err := b.write(a.ctx, func(buf *bytes.Buffer) error {
 		if e.plan != nil {
 			return e.repeat(buf)
@@ -74,13 +75,15 @@ func (a *streamArchive) commitExport(s exportState) error {
 type export struct {
 	a       *streamArchive
 	b       *bucket
-	id      string
+	header  header
 	plan    *plannedFile // nil until the range is known
 	scratch []byte
 }
 
+// file has the plan's epoch in its ID, so a restored stream does not replace the files of its original.
 func (e *export) file() ExportFile {
-	return ExportFile{VHost: e.a.name.VHost, Stream: e.a.name.Stream, ID: e.id, First: e.plan.First, End: e.plan.End,
+	id := fmt.Sprintf("%s%012x", e.header.ID, e.plan.Epoch)
+	return ExportFile{VHost: e.a.name.VHost, Stream: e.a.name.Stream, ID: id, First: e.plan.First, End: e.plan.End,
 		Time: time.UnixMilli(e.plan.Time).UTC()}
 }
 
@@ -93,7 +96,7 @@ func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
 	if err != nil {
 		return err
 	}
-	e.plan = &plannedFile{First: p.Offset, End: p.Offset}
+	e.plan = &plannedFile{First: p.Offset, End: p.Offset, Epoch: e.header.Epoch}
 	for b := range p.Batches() {
 		e.plan.Time = b.Time
 		break

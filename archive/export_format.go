@@ -27,8 +27,8 @@ type ExportEncoder interface {
 // ExportFile identifies an exported file.
 type ExportFile struct {
 	VHost, Stream string
-	// ID distinguishes the stream from all others of that name, also from those of other clusters. It
-	// consists of hexadecimal digits.
+	// ID distinguishes the stream from all others of that name, also from its copies, and rises when the
+	// leader changes. It consists of hexadecimal digits.
 	ID         string
 	First, End uint64 // the offset of the first message, and the offset after the last
 	// Time is when the first message was appended, in UTC. All messages of a file have the same date.

@@ -31,14 +31,18 @@ type Location struct {
 	ID    string `json:"id"` // the stream's archive ID
 }
 
-// prefix returns what the keys of all objects at l start with.
-func (l Location) prefix() string { return "streams/" + l.ID + "/" }
+// Prefix returns what the keys of all objects at l start with.
+func (l Location) Prefix() string { return "streams/" + l.ID + "/" }
 
 // Metadata is the cluster's metadata. Its methods may take the broker's lock, and those with a context
 // return once their change is committed.
 type Metadata interface {
-	// ReadOnly reports whether the archive awaits an operator after a restore from a backup.
+	// ReadOnly reports whether the archive awaits an operator, because another cluster may be using it.
 	ReadOnly() bool
+	// Suspend makes the archive read-only for the whole cluster, unless Resumed has changed from resumed.
+	Suspend(ctx context.Context, resumed string) error
+	// Resumed returns a value that changes each time an operator ends the read-only mode.
+	Resumed() string
 	// Upgraded reports whether all nodes know the archive.
 	Upgraded() bool
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.

@@ -31,18 +31,19 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // objectKey returns a new key.
-func objectKey(l Location, first, epoch uint64) string {
-	return fmt.Sprintf("%s%020d-%d-%s%s", l.prefix(), first, epoch, randomHex(8), objectSuffix)
+func objectKey(l Location, first uint64, u uploadID) string {
+	return fmt.Sprintf("%s%020d-%d-%d-%s%s", l.Prefix(), first, u.Epoch, u.Number, randomHex(8), objectSuffix)
 }
 
-// epochOf returns the epoch in a key, or false if objectKey has not made the key.
-func epochOf(key string) (epoch uint64, ok bool) {
+// uploadOf returns the upload that has stored an object, or false if objectKey has not made the key.
+func uploadOf(key string) (uploadID, bool) {
 	parts := strings.Split(path.Base(key), "-")
-	if len(parts) != 3 || !strings.HasSuffix(key, objectSuffix) {
-		return 0, false
+	if len(parts) != 4 || !strings.HasSuffix(key, objectSuffix) {
+		return uploadID{}, false
 	}
-	epoch, err := strconv.ParseUint(parts[1], 10, 64)
-	return epoch, err == nil
+	epoch, epochErr := strconv.ParseUint(parts[1], 10, 64)
+	number, numberErr := strconv.ParseUint(parts[2], 10, 64)
+	return uploadID{Epoch: epoch, Number: number}, epochErr == nil && numberErr == nil
 }
 
 // addChunk appends a page to the object in buf, and to the index in d.
@@ -67,7 +68,8 @@ func (d *descriptor) addChunk(buf *bytes.Buffer, p stream.Page) {
 	d.Blocks = append(d.Blocks, b)
 }
 
-// parseBlock verifies the bytes of block i and returns its chunks, which alias data.
+// parseBlock verifies the bytes of block i and returns its chunks, which alias data. They can extend
+// beyond the end of a truncated descriptor.
 func (d *descriptor) parseBlock(i int, data []byte) (chunks []stream.Page, err error) {
 	next := d.before(i).End
 	for len(data) >= chunkHeaderSize {
@@ -82,7 +84,7 @@ func (d *descriptor) parseBlock(i int, data []byte) (chunks []stream.Page, err e
 		}
 		chunks, next, data = append(chunks, p), p.End, data[size:]
 	}
-	if len(data) > 0 || next != d.Blocks[i].End {
+	if len(data) > 0 || next < d.Blocks[i].End {
 		return nil, &Error{Corrupt, fmt.Errorf("the object %s has a wrong checksum or wrong offsets at stream offset %d",
 			d.Key, next)}
 	}

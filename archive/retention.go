@@ -8,44 +8,27 @@ import (
 // maxRetentionWait keeps the sum of a time and an age limit from overflowing.
 const maxRetentionWait = 365 * 24 * time.Hour
 
-// retain is the step that applies total and local retention.
+// untilExpiry returns how long it takes until the time oldest, which may be 0 for none, is below before.
+func untilExpiry(oldest, before int64) time.Duration {
+	if oldest == 0 {
+		return untilWoken
+	}
+	return time.Duration(max(min(oldest-before+1, maxRetentionWait.Milliseconds()), 1)) * time.Millisecond
+}
+
+// retain is the step that applies total retention. It makes no requests, so no store can delay it.
 func (a *streamArchive) retain() (time.Duration, error) {
-	verified := a.isVerified() // first, because verify removes descriptors
-	policy, s := a.snapshot()
-	now, status := a.n.clock.Now(), a.store.Status()
-	next := untilWoken
-	wakeAt := func(oldest, before int64) {
-		wait := time.Duration(min(oldest-before+1, maxRetentionWait.Milliseconds())) * time.Millisecond
-		if oldest != 0 && (next < 0 || wait < next) {
-			next = max(wait, time.Millisecond)
-		}
-	}
-	maxBytes, before := policy.Total.At(now)
+	policy, _ := a.snapshot()
+	start := a.store.Status().Start
+	maxBytes, before := policy.Total.At(a.n.clock.Now())
 	first, oldest := a.Expired(maxBytes, before)
-	if policy.Total.MaxAge > 0 {
-		wakeAt(oldest, before)
-	}
-
-	localStart := first
 	switch {
-	case policy.Archive == "" || a.invalid != nil || !verified:
-	case !a.n.writable(): // the objects may belong to another cluster, which may delete them
-		next = untilWritable
-	default:
-		maxBytes, before = policy.Local.At(now)
-		expired, oldest := a.store.Expired(maxBytes, before)
-		wakeAt(oldest, before)
-		stored := s.objects.end() // invariant 1
-		if policy.Export != "" {
-			stored = min(stored, s.export.End)
-		}
-		localStart = max(first, min(expired, stored))
+	case first > start:
+		return again, a.call(func(done func(error)) { a.leader.Retain(first, first, done) })
+	case policy.Total.MaxAge > 0:
+		return untilExpiry(oldest, before), nil
 	}
-
-	if first <= status.Start && localStart <= status.LocalStart {
-		return next, nil
-	}
-	return again, a.call(func(done func(error)) { a.leader.Retain(first, localStart, done) })
+	return untilWoken, nil
 }
 
 // Expired implements stream.Archive. An object counts towards the size only once none of its messages

@@ -1,11 +1,10 @@
 package archive
 
 import (
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sort"
 	"strings"
@@ -20,14 +19,6 @@ const (
 	descriptorPrefix = "object/"
 )
 
-// header identifies the archive of a stream and its latest leadership.
-type header struct {
-	// ID is random, because queue IDs repeat after a reset, and cluster IDs are copied with definitions.
-	ID     string   `json:"id"`
-	Epoch  uint64   `json:"epoch"`
-	Stores []string `json:"stores,omitempty"` // all that may have objects of the stream
-}
-
 // exportState is the progress of a stream's export.
 type exportState struct {
 	End     uint64       `json:"end"` // the offset after the last exported message
@@ -38,7 +29,8 @@ type exportState struct {
 type plannedFile struct {
 	First uint64 `json:"first"`
 	End   uint64 `json:"end"`
-	Time  int64  `json:"time"` // of the first message, in Unix milliseconds
+	Time  int64  `json:"time"`  // of the first message, in Unix milliseconds
+	Epoch uint64 `json:"epoch"` // of the leader that has planned the file
 }
 
 // descriptor names an object, and is its index. It is immutable once the object is complete.
@@ -64,6 +56,15 @@ func (d *descriptor) before(i int) block {
 		return block{End: d.First}
 	}
 	return d.Blocks[i-1]
+}
+
+// truncated returns a descriptor for the messages of d's object below end, which must be above d.First.
+func (d *descriptor) truncated(end uint64) *descriptor {
+	last := slices.IndexFunc(d.Blocks, func(b block) bool { return b.End >= end })
+	shorter := *d
+	shorter.Blocks = slices.Clone(d.Blocks[:last+1])
+	shorter.Blocks[last].End = end
+	return &shorter
 }
 
 // valueKey sorts by offset.
@@ -96,15 +97,24 @@ func (c catalog) end() uint64 {
 	return c[len(c)-1].last().End
 }
 
-// covers reports whether the objects hold all offsets from from to to, exclusive.
-func (c catalog) covers(from, to uint64) bool {
-	for _, d := range c.from(from) {
-		if from >= to || d.First > from {
-			break
+// gap returns the first offset from offset on that no object holds, and the start of the next object, or
+// the highest offset if there is none.
+func (c catalog) gap(offset uint64) (from, to uint64) {
+	for _, d := range c.from(offset) {
+		if d.First > offset {
+			return offset, d.First
 		}
-		from = d.last().End
+		offset = d.last().End
 	}
-	return from >= to
+	return offset, math.MaxUint64
+}
+
+// with returns a catalog that also has d.
+func (c catalog) with(d *descriptor) catalog {
+	if later := c.from(d.last().End); len(later) > 0 {
+		return slices.Concat(c[:len(c)-len(later)], catalog{d}, later)
+	}
+	return append(c, d)
 }
 
 // state holds the committed values of a stream.
@@ -144,20 +154,4 @@ func decodeState(values []stream.Value) (s state, invalid error) {
 func encodeValue(key string, v any) stream.Value {
 	data, _ := json.Marshal(v) // numbers and strings always marshal
 	return stream.Value{Key: key, Data: data}
-}
-
-// next returns the header of a new leadership. The epoch is at least the time, so that after a restore
-// from a backup it also exceeds the epochs that the backup lacks.
-func (h header) next(nowMillis int64) header {
-	if h.ID == "" {
-		h.ID = randomHex(16)
-	}
-	h.Epoch, h.Stores = max(h.Epoch+1, uint64(max(nowMillis, 0))), slices.Clone(h.Stores)
-	return h
-}
-
-func randomHex(bytes int) string {
-	b := make([]byte, bytes)
-	_, _ = rand.Read(b) // never fails
-	return hex.EncodeToString(b)
 }

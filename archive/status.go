@@ -22,8 +22,8 @@ type StreamStatus struct {
 // Stats is a snapshot of a node's archive. The counters start at 0 when the node starts.
 type Stats struct {
 	Stores []StoreStats // the configured stores, sorted by name
-	// ReadOnly is set after a restore from a backup, until an operator resumes the archive. Nothing is
-	// uploaded, exported or deleted meanwhile.
+	// ReadOnly is set after a restore, after force_boot, and when a copy of the node or cluster has used
+	// the archive, until an operator resumes it. Nothing is uploaded, exported or deleted meanwhile.
 	ReadOnly bool
 	// DeletedStreams counts the deleted streams of the cluster whose objects are not all deleted yet.
 	DeletedStreams         int

@@ -72,6 +72,7 @@ type Operation string
 const (
 	OpUpload Operation = "upload"
 	OpExport Operation = "export"
+	OpCheck  Operation = "check" // of an object, before its messages leave the local disk
 	OpRead   Operation = "read"
 	OpSweep  Operation = "sweep"
 )

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +16,9 @@ const (
 	maxBackoff = 30 * time.Second
 	// writableInterval is how often a job checks whether the archive has become writable.
 	writableInterval = 2 * time.Second
+	// firstListingWait is how long the writes of a leadership wait for its first listing. An unreachable
+	// store must not stop the writes to another.
+	firstListingWait = time.Minute
 	// logInterval is the least time between two log lines about one kind of failure of a stream.
 	logInterval = time.Minute
 )
@@ -59,7 +61,7 @@ type streamArchive struct {
 	mu     sync.Mutex // guards the fields below; taken after the queue's mutex
 	policy stream.ArchivePolicy
 	state
-	verified  bool      // see verify
+	writeAt   time.Time // see mayWrite
 	uploading string    // the key of the object whose descriptor may be about to be committed
 	listAt    time.Time // when the stores are next searched for unreferenced objects
 	failures  map[Operation]*Failure
@@ -73,9 +75,12 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 		registered: map[string]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
 	a.claiming = make(chan struct{}, 1)
 	a.state, a.invalid = decodeState(values)
+	if len(a.header.Stores) > 0 {
+		a.writeAt = n.clock.Now().Add(firstListingWait)
+	}
 	a.ctx, a.cancel = context.WithCancel(n.ctx)
 	a.jobs = []job{{op: OpUpload, step: a.upload}, {op: OpExport, step: a.exportFile}, {op: OpSweep, step: a.sweep},
-		{op: opRetain, step: a.retain}}
+		{op: opRetain, step: a.retain}, {op: OpCheck, step: a.retainLocally}}
 	for i := range a.jobs {
 		a.jobs[i].woken, a.jobs[i].reconfigured = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
@@ -172,10 +177,23 @@ func (a *streamArchive) await(j job, limit time.Duration) {
 	}
 }
 
+// mayWrite reports whether the stream may add objects and files, and else how long a job must wait. The
+// first listing comes first, so that an outdated copy of the stream notices the original before it writes.
+func (a *streamArchive) mayWrite() (wait time.Duration, ok bool) {
+	a.mu.Lock()
+	wait = a.writeAt.Sub(a.n.clock.Now()) // before the read-only mode, which the listing may turn on
+	a.mu.Unlock()
+	if !a.n.writable() {
+		return untilWritable, false
+	}
+	return wait, wait <= 0
+}
+
 // consequences says for the log what a failure means.
 var consequences = map[Operation]string{
 	OpUpload: "cannot archive a stream; its messages stay on the local disk, and the node retries",
 	OpExport: "cannot export a stream; its messages stay on the local disk, and the node retries",
+	OpCheck:  "cannot find a stream's archived object; its messages stay on the local disk, and the node retries",
 	OpRead:   "cannot read a stream's archive; its readers wait and retry",
 	OpSweep:  "cannot delete a stream's expired objects; the node retries",
 }
@@ -224,23 +242,30 @@ func (a *streamArchive) commit(values ...stream.Value) error {
 	return a.call(func(done func(error)) { a.leader.SetValues(stream.SpaceArchive, values, done) })
 }
 
-// claim returns the committed header of this leadership. It lists store unless that is empty.
-func (a *streamArchive) claim(store string) (header, error) {
+// claim returns the header of this leadership, which it commits first if necessary.
+func (a *streamArchive) claim() (header, error) { return a.editHeader(nil) }
+
+// editHeader is claim, but commits the header with the changes of edit unless that is nil. A commit also
+// proves that no later leader existed when editHeader was called.
+func (a *streamArchive) editHeader(edit func(*header)) (header, error) {
 	if a.invalid != nil {
 		return header{}, a.invalid
 	}
 	a.claiming <- struct{}{} // its holder returns when the leadership ends
 	defer func() { <-a.claiming }()
 	_, s := a.snapshot()
-	h, isListed := s.header, store == "" || slices.Contains(s.header.Stores, store)
-	if a.hasEpoch && isListed {
+	h := s.header
+	if a.hasEpoch && edit == nil {
 		return h, nil
 	}
-	if !a.hasEpoch {
-		h = h.next(a.n.clock.Now().UnixMilli())
+	if h.ID == "" {
+		h.ID, h.Resumed = randomHex(16), a.n.meta.Resumed()
 	}
-	if !isListed {
-		h.Stores = append(slices.Clone(h.Stores), store)
+	if !a.hasEpoch {
+		h.beginEpoch(a.n.clock.Now().UnixMilli())
+	}
+	if edit != nil {
+		edit(&h)
 	}
 	if err := a.commit(encodeValue(headerKey, h)); err != nil {
 		return header{}, err
@@ -272,14 +297,15 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 		status.Objects, status.Bytes = status.Objects+1, status.Bytes+d.last().Limit
 	}
 	if policy.Archive != "" {
-		status.ArchiveBacklog = local.End - min(local.End, max(status.ArchivedEnd, local.LocalStart))
+		archived, _ := s.objects.gap(local.LocalStart)
+		status.ArchiveBacklog = local.End - min(local.End, archived)
 	}
 	if policy.Export != "" {
 		status.ExportBacklog = local.End - min(local.End, max(status.ExportedEnd, local.Start))
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, op := range []Operation{OpUpload, OpExport, OpRead, OpSweep} {
+	for _, op := range []Operation{OpUpload, OpExport, OpCheck, OpRead, OpSweep} {
 		if f := a.failures[op]; f != nil {
 			status.Failures = append(status.Failures, *f)
 		}

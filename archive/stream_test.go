@@ -74,6 +74,7 @@ type testStream struct {
 }
 
 func (*testStream) ReadOnly() bool                                   { return false }
+func (*testStream) Resumed() string                                  { return "" }
 func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
 func (*testStream) Now() time.Time                                   { return time.Now() }

@@ -1,9 +1,7 @@
 package archive
 
 import (
-	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -16,14 +14,10 @@ const (
 	listInterval = time.Hour
 	// maxForgottenPerEntry bounds the entry that removes descriptors.
 	maxForgottenPerEntry = 256
-	// tombstoneInterval is how often a node looks for tombstones, besides when it learns of one.
-	tombstoneInterval = time.Minute
-	// tombstoneGrace is how long a tombstone stays, because an upload that was cancelled by the deletion
-	// may still complete.
-	tombstoneGrace = 10 * time.Minute
 )
 
-// sweep is the step that deletes the objects that a stream no longer needs.
+// sweep is the step that deletes the objects that a stream no longer needs. It lists them first, and makes
+// the archive read-only if it finds that a copy of the stream is using them.
 func (a *streamArchive) sweep() (time.Duration, error) {
 	a.mu.Lock()
 	s, untilList := a.state, a.listAt.Sub(a.n.clock.Now())
@@ -37,30 +31,93 @@ func (a *streamArchive) sweep() (time.Duration, error) {
 	case !a.n.writable():
 		return untilWritable, nil
 	}
-	h, err := a.claim("")
+	if _, err := a.claim(); err != nil {
+		return 0, err
+	}
+	if untilList > 0 {
+		return again, a.deleteExpired(expired)
+	}
+	resumed := a.n.meta.Resumed() // before the listing, so an operator has not resumed after seeing less
+	unreferenced, foreign, err := a.listUnreferenced()
+	if foreign != "" || resumed != s.header.Resumed {
+		// Only a current leader can tell that no later leader has uploaded an object.
+		if _, err := a.editHeader(func(*header) {}); err != nil {
+			return 0, err
+		}
+	}
+	if foreign != "" && resumed == s.header.Resumed {
+		a.n.opt.Logger.Error("another copy of this node or cluster has written to a stream's archive, or this node's "+
+			"data is older than the archive; making the archive read-only. Stop all copies but one permanently, "+
+			"then run resume_archive on that one", "vhost", a.name.VHost, "stream", a.name.Stream, "key", foreign)
+		return again, a.n.meta.Suspend(a.ctx, resumed)
+	}
 	if err != nil {
 		return 0, err
 	}
-	if len(expired) > 0 {
-		return again, a.deleteExpired(expired)
-	}
-	status := a.store.Status() // before the snapshot, which then has all objects below the local start
-	if _, s = a.snapshot(); !s.objects.covers(status.Start, status.LocalStart) {
-		// A salvage has lost a descriptor, so an unreferenced object may be the only copy of its messages.
-		a.n.opt.Logger.Warn("the list of a stream's archived objects is incomplete, so unlisted objects are not deleted; "+
-			"start consumers after the missing offsets", "vhost", a.name.VHost, "stream", a.name.Stream)
-		a.listAfter(listInterval)
-		return again, nil
-	}
-	for _, name := range h.Stores {
-		if b := a.n.buckets[name]; b != nil {
-			if err := a.deleteUnreferenced(b, h); err != nil {
-				return 0, err
-			}
-		}
+	a.mu.Lock()
+	a.writeAt = time.Time{}
+	a.mu.Unlock()
+	a.Wake()
+	if err := a.deleteUnreferenced(unreferenced, resumed); err != nil {
+		return 0, err
 	}
 	a.listAfter(listInterval)
 	return again, nil
+}
+
+// listUnreferenced returns the objects in each store that no descriptor names, and the key of one that
+// this stream has not uploaded, if there is any. It ignores the store in a descriptor, because two names
+// may refer to one bucket. After an error, the results are incomplete.
+func (a *streamArchive) listUnreferenced() (unreferenced map[*bucket][]string, foreign string, err error) {
+	_, s := a.snapshot()
+	unreferenced = map[*bucket][]string{}
+	for _, name := range s.header.Stores {
+		b, found := a.n.buckets[name], map[string]uploadID{}
+		if b == nil {
+			continue
+		}
+		err = errors.Join(err, b.list(a.ctx, OpSweep, Location{ID: s.header.ID}.Prefix(), func(key string) {
+			if upload, ok := uploadOf(key); ok {
+				found[key] = upload
+			}
+		}))
+		a.mu.Lock() // after the listing, so an object of this epoch is either uploading or finished
+		now := a.state
+		delete(found, a.uploading)
+		a.mu.Unlock()
+		for _, d := range now.objects {
+			delete(found, d.Key)
+		}
+		for key, upload := range found {
+			if unreferenced[b] = append(unreferenced[b], key); !now.header.hasBegun(upload) {
+				foreign = key
+			}
+		}
+	}
+	return unreferenced, foreign, err
+}
+
+// deleteUnreferenced deletes what failed uploads and interrupted sweeps have left, and what the copies
+// that an operator has given up have uploaded; see invariant 3.
+func (a *streamArchive) deleteUnreferenced(unreferenced map[*bucket][]string, resumed string) error {
+	status := a.store.Status() // before the snapshot, which then has all objects below the local start
+	_, s := a.snapshot()
+	if archived, _ := s.objects.gap(status.Start); archived < status.LocalStart {
+		// A salvage has lost a descriptor, so an unreferenced object may be the only copy of its messages.
+		a.n.opt.Logger.Warn("the list of a stream's archived objects is incomplete, so unlisted objects are not deleted; "+
+			"start consumers after the missing offsets", "vhost", a.name.VHost, "stream", a.name.Stream)
+		return nil
+	}
+	for b, keys := range unreferenced {
+		if err := b.delete(a.ctx, keys...); err != nil {
+			return err
+		}
+	}
+	if resumed == s.header.Resumed {
+		return nil
+	}
+	_, err := a.editHeader(func(h *header) { h.Resumed = resumed })
+	return err
 }
 
 func (a *streamArchive) listAfter(d time.Duration) {
@@ -71,9 +128,6 @@ func (a *streamArchive) listAfter(d time.Duration) {
 
 // forget removes descriptors, newest first, so that an interruption leaves no gap before a retained one.
 func (a *streamArchive) forget(objects catalog) error {
-	if _, err := a.claim(""); err != nil {
-		return err
-	}
 	for len(objects) > 0 {
 		split := max(len(objects)-maxForgottenPerEntry, 0)
 		gone, values := map[*descriptor]bool{}, []stream.Value(nil)
@@ -106,91 +160,4 @@ func (a *streamArchive) deleteExpired(expired catalog) error {
 		}
 	}
 	return nil
-}
-
-// deleteUnreferenced deletes what failed uploads and interrupted sweeps have left; see invariant 3. It
-// ignores the store in a descriptor, because two names may refer to one bucket.
-func (a *streamArchive) deleteUnreferenced(b *bucket, h header) error {
-	unreferenced := map[string]bool{}
-	err := b.list(a.ctx, OpSweep, Location{ID: h.ID}.prefix(), func(key string) {
-		if epoch, ok := epochOf(key); ok && epoch <= h.Epoch {
-			unreferenced[key] = true
-		}
-	})
-	if err != nil {
-		return err
-	}
-	a.mu.Lock() // after the listing, so an object of this epoch is either uploading or finished
-	objects := a.objects
-	delete(unreferenced, a.uploading)
-	a.mu.Unlock()
-	for _, d := range objects {
-		delete(unreferenced, d.Key)
-	}
-	return b.delete(a.ctx, slices.Sorted(maps.Keys(unreferenced))...)
-}
-
-// NoteTombstone tells the Node that Metadata.Tombstones may have changed. It does not block.
-func (n *Node) NoteTombstone() { signal(n.deletion) }
-
-// tombstone is a deleted stream whose objects this node deletes.
-type tombstone struct {
-	locations []Location
-	dropAt    time.Time // the end of tombstoneGrace
-	swept     bool      // nothing is left to do before dropAt
-	failing   bool
-}
-
-// sweepTombstones deletes the objects of deleted streams, until the Node is closed.
-func (n *Node) sweepTombstones() {
-	for known := map[uint64]*tombstone{}; n.ctx.Err() == nil; pause(n.ctx, tombstoneInterval, n.deletion) {
-		ids, responsible := n.meta.Tombstones()
-		previous := known
-		if known = map[uint64]*tombstone{}; !responsible || len(ids) == 0 || !n.writable() {
-			continue
-		}
-		for _, id := range ids {
-			t := cmp.Or(previous[id], &tombstone{dropAt: time.Now().Add(tombstoneGrace)})
-			err := n.sweepTombstone(id, t)
-			if err != nil && !t.failing && n.ctx.Err() == nil {
-				n.opt.Logger.Warn("cannot delete the archived objects of a deleted stream; the node retries every minute",
-					"locations", t.locations, "cause", CauseOf(err), "err", err)
-			}
-			known[id], t.failing = t, err != nil
-		}
-	}
-}
-
-func (n *Node) sweepTombstone(id uint64, t *tombstone) (err error) {
-	mayDrop := time.Now().After(t.dropAt)
-	if t.swept && !mayDrop {
-		return nil
-	}
-	if t.locations == nil {
-		if t.locations, err = n.meta.ConfirmTombstone(n.ctx, id); err != nil {
-			return err
-		}
-	}
-	for _, l := range t.locations {
-		err = errors.Join(err, n.deleteAll(l))
-	}
-	if err != nil {
-		return err
-	}
-	if t.swept = true; mayDrop {
-		return n.meta.DropTombstone(n.ctx, id)
-	}
-	return nil
-}
-
-func (n *Node) deleteAll(l Location) error {
-	b, err := n.bucket(l.Store)
-	if err != nil {
-		return err
-	}
-	var keys []string
-	if err := b.list(n.ctx, OpSweep, l.prefix(), func(key string) { keys = append(keys, key) }); err != nil {
-		return err
-	}
-	return b.delete(n.ctx, keys...)
 }

@@ -254,7 +254,7 @@ func (b *Broker) queuesOnlyOn(nodeID uint64) (all []*queueRef) {
 }
 
 // ForgetNode permanently removes a stopped node from the cluster. It deletes the queues that have
-// their only copy there, as RabbitMQ does; ForgetNodeLosses lists them.
+// their only copy there, as RabbitMQ does; ForgetNodeLosses lists them. Their archived objects stay.
 func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 	nodes := b.Nodes()
 	at := slices.IndexFunc(nodes, func(n meta.Node) bool { return n.Name == name })
@@ -263,6 +263,9 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 	}
 	node := nodes[at]
 	for chunk := range slices.Chunk(b.queuesOnlyOn(node.ID), chunkSize) {
+		if err := b.abandonArchives(ctx, chunk); err != nil {
+			return err
+		}
 		done := make(chan error, 1)
 		b.deleteQueues(chunk, internalUser, false, false, func(_ int, err error) { done <- err })
 		if err := <-done; err != nil && !isNotFound(err) {

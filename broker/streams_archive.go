@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -13,13 +14,14 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// The archive keeps two kinds of global parameters, which users can neither see nor change. Each stream
+// The archive keeps global parameters, which users can neither see nor change. Each stream
 // that has objects has an archiveRecord, which becomes its tombstone in the change that deletes it. A
 // stream that is merely missing, for example after a salvage, keeps its objects.
 const (
 	archiveParameterPrefix   = "internal_archive_"
 	archiveRecordPrefix      = archiveParameterPrefix + "stream_" // followed by the queue ID
 	archiveReadOnlyParameter = archiveParameterPrefix + "read_only"
+	archiveResumedParameter  = archiveParameterPrefix + "resumed" // a random string; see archive.Metadata
 )
 
 // archiveRecord says where a stream has objects.
@@ -54,6 +56,24 @@ func (b *Broker) leaveArchiveTombstone(q *queueRef) []meta.Change {
 	return b.putArchiveRecord(q.def.ID, r)
 }
 
+// abandonArchives makes the objects of streams outlast their deletion. The disk of a removed node may
+// still be recovered, and its streams then need their objects.
+func (b *Broker) abandonArchives(ctx context.Context, qs []*queueRef) error {
+	return b.administer(ctx, func() (cs []meta.Change, _ error) {
+		for _, q := range qs {
+			if r := b.archiveRecord(q.def.ID); len(r.Locations) > 0 && !r.Deleted {
+				cs = append(cs, b.meta.DeleteGlobalParameter(archiveRecordName(q.def.ID))...)
+				for _, l := range r.Locations {
+					b.opt.Logger.Warn("the archived objects of a stream on a removed node stay in the object store; "+
+						"delete them there unless you recover the node's data",
+						"vhost", q.def.VHost, "stream", q.def.Name, "store", l.Store, "prefix", l.Prefix())
+				}
+			}
+		}
+		return cs, nil
+	})
+}
+
 // Archive returns this node's archive. It is never nil.
 func (b *Broker) Archive() *archive.Node { return b.archive }
 
@@ -69,8 +89,7 @@ func (b *Broker) SuspendArchive(ctx context.Context) (suspended bool, err error)
 		if !inUse {
 			return nil, false, nil
 		}
-		p := &meta.GlobalParameter{Name: archiveReadOnlyParameter, Value: mustJSON(true)}
-		return b.meta.PutGlobalParameter(p), true, nil
+		return b.putArchiveReadOnly(), true, nil
 	})
 	if err == nil {
 		b.restored.Store(false)
@@ -78,14 +97,32 @@ func (b *Broker) SuspendArchive(ctx context.Context) (suspended bool, err error)
 	return suspended, err
 }
 
-// ResumeArchive ends the read-only mode in which the archive is after a restore from a backup, for the
-// whole cluster. It reports whether the archive was read-only.
+func (b *Broker) putArchiveReadOnly() []meta.Change {
+	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveReadOnlyParameter, Value: mustJSON(true)})
+}
+
+// archiveResumed implements archive.Metadata.Resumed. mu must be held.
+func (b *Broker) archiveResumed() (token string) {
+	if p := b.meta.GlobalParameters[archiveResumedParameter]; p != nil {
+		_ = json.Unmarshal(p.Value, &token) // only ResumeArchive writes it
+	}
+	return token
+}
+
+// ResumeArchive ends the read-only mode of the archive for the whole cluster, which then takes over the
+// objects of its streams from any copy. It reports whether the archive was read-only.
 func (b *Broker) ResumeArchive(ctx context.Context) (resumed bool, err error) {
 	resumed, err = administerResult(ctx, b, func() ([]meta.Change, bool, error) {
-		suspended := b.meta.GlobalParameters[archiveReadOnlyParameter] != nil
-		return b.meta.DeleteGlobalParameter(archiveReadOnlyParameter), suspended, nil
+		if b.meta.GlobalParameters[archiveReadOnlyParameter] == nil && !b.restored.Load() {
+			return nil, false, nil
+		}
+		cs := b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveResumedParameter, Value: mustJSON(rand.Text())})
+		return append(cs, b.meta.DeleteGlobalParameter(archiveReadOnlyParameter)...), true, nil
 	})
-	return err == nil && b.restored.Swap(false) || resumed, err
+	if err == nil {
+		b.restored.Store(false)
+	}
+	return resumed, err
 }
 
 // archiveMetadata implements archive.Metadata.
@@ -98,6 +135,21 @@ func (m archiveMetadata) ReadOnly() bool {
 	m.b.mu.RLock()
 	defer m.b.mu.RUnlock()
 	return m.b.meta.GlobalParameters[archiveReadOnlyParameter] != nil
+}
+
+func (m archiveMetadata) Suspend(ctx context.Context, resumed string) error {
+	return m.b.administer(ctx, func() ([]meta.Change, error) {
+		if m.b.archiveResumed() != resumed {
+			return nil, nil
+		}
+		return m.b.putArchiveReadOnly(), nil
+	})
+}
+
+func (m archiveMetadata) Resumed() string {
+	m.b.mu.RLock()
+	defer m.b.mu.RUnlock()
+	return m.b.archiveResumed()
 }
 
 func (m archiveMetadata) Upgraded() bool { return m.b.opt.Cluster == nil || m.b.opt.Cluster.Upgraded() }

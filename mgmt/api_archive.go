@@ -57,7 +57,7 @@ func (c *request) archiveNodes() error {
 	return c.respond(nodes)
 }
 
-// resumeArchive ends the read-only mode that follows a restore.
+// resumeArchive ends the read-only mode of the archive.
 func (c *request) resumeArchive() error {
 	resumed, err := c.broker().ResumeArchive(c.r.Context())
 	if err != nil {

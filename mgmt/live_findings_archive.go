@@ -35,9 +35,10 @@ func archiveFindings(node string, stats archive.Stats, streams []archive.StreamS
 		all = append(all, f)
 	}
 	if stats.ReadOnly && (len(stats.Stores) > 0 || len(streams) > 0) {
-		f := nodeFinding("archive_read_only", "node "+node+": the archive is read-only after a restore from a "+
-			"backup, so no messages are archived or exported, and the local disk keeps them",
-			"make sure that the node or cluster from which the backup was taken never runs again, then run "+
+		f := nodeFinding("archive_read_only", "node "+node+": the archive is read-only, so no messages are "+
+			"archived or exported, and the local disk keeps them. The data was restored, was recovered with force_boot, "+
+			"or is older than the archive",
+			"make sure that no other copy of this node or cluster ever runs again, then run "+
 				"`leveret ctl resume_archive`", object{})
 		f.severity = severityWarn
 		all = append(all, f)
@@ -110,7 +111,7 @@ func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f findi
 // overdueMessages returns the backlog of a stream, unless it is only waiting for its next upload.
 func overdueMessages(s *archive.StreamStatus) uint64 {
 	isBlocked := s.ReadOnly || slices.ContainsFunc(s.Failures, func(f archive.Failure) bool {
-		return f.Operation == archive.OpUpload || f.Operation == archive.OpExport
+		return f.Operation != archive.OpRead && f.Operation != archive.OpSweep
 	})
 	if !isBlocked {
 		return 0

@@ -35,7 +35,7 @@ func TestArchiveFindings(t *testing.T) {
 		`bad archive_object_corrupt node n: the read of stream "c" in virtual host "/" failed in the object store "cold": it failed`,
 		`warn archive_failed node n: the sweep failed in the object store "own": it failed`,
 		`warn archive_backlog node n: 7 messages of stream "b" in virtual host "/", and 5 of other streams, are waiting for the archive or the export`,
-		`warn archive_read_only node n: the archive is read-only after a restore from a backup`,
+		`warn archive_read_only node n: the archive is read-only`,
 	}
 	if !slices.Equal(got, want) || all[0].since.Unix() != 1 {
 		t.Errorf("got\n%s\nsince %v", strings.Join(got, "\n"), all[0].since)

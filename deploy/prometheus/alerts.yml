@@ -136,7 +136,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The archive of node {{ $labels.instance }} is read-only after a restore, so local data grows"
+          summary: "The archive of node {{ $labels.instance }} is read-only, so local data grows"
           next_step: "Once the original node or cluster is permanently stopped, run `leveret ctl resume_archive`."
 
   - name: leveret-queues

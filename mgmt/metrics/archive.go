@@ -15,7 +15,7 @@ var archiveStoreMetrics = []metric[*archive.StoreStats]{
 }
 
 var archiveNodeMetrics = []metric[*archive.Stats]{
-	{"archive_read_only", gauge, "1 while the archive is read-only after a restore from a backup", func(s *archive.Stats) float64 {
+	{"archive_read_only", gauge, "1 while the archive is read-only and awaits resume_archive", func(s *archive.Stats) float64 {
 		if s.ReadOnly && len(s.Stores) > 0 {
 			return 1
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +25,8 @@ func TestOperation(t *testing.T) {
 	store := seaweed.Start(t)
 	for name, test := range map[string]func(*testing.T, *seaweed.Server){
 		"restore": testRestore, "delete": testDelete, "export": testExport, "checksum": testChecksum,
-		"force-boot": testForceBoot, "force-boot-member": testForceBootMember,
+		"force-boot": testForceBoot, "force-boot-member": testForceBootMember, "clone": testClone,
+		"forget-node": testForgetNode,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -78,6 +80,54 @@ func testRestore(t *testing.T, store *seaweed.Server) {
 	a.Restart() // empties the cache
 	startReaders(t, []*node{a.node}, a.end)()
 	a.awaitDoctor()
+}
+
+// testClone starts a copy of a data directory while the original is running.
+func testClone(t *testing.T, store *seaweed.Server) {
+	dir, copied := t.TempDir(), t.TempDir()
+	a := &archived{node: prepareNode(t, "n", dir, storesConfig(store.URL(), "clone"))}
+	a.Start()
+	a.setPolicy(smallPolicy)
+	a.declare(events)
+	a.write(3)
+	a.await(events, "old messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > 0 })
+	a.Stop()
+	must(t, os.CopyFS(copied, os.DirFS(dir)))
+	inCopy := a.end
+	a.Start()
+	a.write(3)
+	a.await(events, "new messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > inCopy })
+
+	clone := prepareNode(t, "n", copied, storesConfig(store.URL(), "clone"))
+	clone.Start()
+	clone.awaitDoctor("archive_read_only: ", "resume_archive")
+	startReaders(t, []*node{clone}, inCopy)()
+	a.Restart() // empties the cache, and lists the objects
+	startReaders(t, []*node{a.node}, a.end)()
+	a.awaitDoctor()
+}
+
+// testForgetNode recovers an unreplicated stream from a node that the cluster has removed.
+func testForgetNode(t *testing.T, store *seaweed.Server) {
+	const end = 3 * perMB
+	nodes := startCluster(t, storesConfig(store.URL(), "forget-node"))
+	nodes[0].setPolicy(smallPolicy + `, "initial-cluster-size": 1`)
+	nodes[0].declare(events)
+	write(t, nodes, 0, end, nil)
+	s := nodes[0].await(events, "old messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > 0 })
+	at := slices.IndexFunc(nodes, func(n *node) bool { return n.name == s.Leader })
+	home, other := nodes[at], nodes[(at+1)%len(nodes)]
+	home.Kill()
+	eventually(t, "the node is seen as down", func() error {
+		return unless(strings.Contains(other.api(http.MethodGet, "nodes?columns=running", ""), "false"))
+	})
+	other.tool("ctl", "forget_cluster_node", home.name, "--yes")
+	if stats := other.api(http.MethodGet, "leveret/archive", ""); strings.Contains(stats, `"deleted_streams":1`) {
+		t.Fatalf("the stream's objects are being deleted: %s", stats)
+	}
+	home.tool("ctl", "force_boot", "--alone", "--yes")
+	home.Start()
+	startReaders(t, []*node{home}, end)()
 }
 
 // testForceBoot lets one node continue without its cluster, which could still be using the objects.

@@ -177,4 +177,10 @@ var mutants = []mutant{
 	{"local retention passes an object whose descriptor is not committed", "archive/upload.go",
 		`err = a.commit(encodeValue(d.valueKey(), d))`,
 		``, test{pkg: "server", run: "TestArchiveOutlivesRestartAndPolicy"}},
+	{"local retention trusts a descriptor without asking the store", "archive/local_retention.go",
+		`a.check(objects); err != nil`,
+		`a.check(nil); err != nil`, test{pkg: "server", run: "TestLostObjectsAreUploadedAgain"}},
+	{"a copy of a stream takes the objects of its original for orphans", "archive/sweep.go",
+		`!now.header.hasBegun(upload)`,
+		`upload.Epoch > now.header.Epoch`, test{pkg: "server", run: "TestOutdatedCopyLeavesTheArchiveAlone"}},
 }

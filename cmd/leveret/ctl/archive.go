@@ -10,10 +10,10 @@ import (
 
 var resumeArchiveCommand = command{
 	use:   "resume_archive",
-	short: "Let the archive upload, export and delete again after a restore from a backup",
-	long: "After a restore, the archive is read-only, because the node or cluster from which the backup was taken " +
-		"may still use the same objects. Run this command only if that original never runs again: the archive " +
-		"then deletes the objects that the original has uploaded since the backup, with their messages. On a " +
+	short: "Let a read-only archive upload, export and delete again",
+	long: "The archive becomes read-only after a restore, after force_boot, and when it finds objects that a copy of " +
+		"the node or cluster has uploaded, such as a cloned VM. Run this command only if no other copy ever runs " +
+		"again: the archive then deletes the objects that only the other copies know, with their messages. On a " +
 		"terminal the command asks for confirmation, unless you pass --yes.",
 	example: "resume_archive --yes",
 	do:      resumeArchive,
@@ -32,8 +32,8 @@ func resumeArchive(r *run) error {
 		r.printResult("The archive is not read-only; nothing was changed")
 		return nil
 	}
-	fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that the original node or cluster "+
-		"has uploaded since the backup. The original must never run again.")
+	fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that other copies of this node or "+
+		"cluster have uploaded, such as the original since its backup. No other copy may ever run again.")
 	if err := r.askToContinue(); err != nil {
 		return err
 	}
