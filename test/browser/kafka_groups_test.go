@@ -1,15 +1,56 @@
 package browser
 
 import (
+	"fmt"
+	"net/url"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/server"
 )
+
+// startWithKafka starts a broker that serves Kafka clients without SASL.
+func startWithKafka(t *testing.T) *node {
+	n := start(t)
+	n.stop()
+	n.options.Kafka = server.Kafka{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}, AllowAnonymous: new(true),
+		InitialRebalanceDelay: -1}
+	n.startServer()
+	return n
+}
+
+// addKafkaGroup creates a stream with three messages, and gives a group an offset in it.
+func (n *node) addKafkaGroup(group, stream string, offset int) {
+	n.t.Helper()
+	n.Declare(stream, true, amqp.Table{"x-queue-type": "stream"})
+	n.Publish(stream, amqp.Persistent, "a", "b", "c")
+	n.resetKafkaGroup(group, stream, offset)
+}
+
+func (n *node) resetKafkaGroup(group, topic string, offset int) {
+	n.t.Helper()
+	n.callAPI("POST", "leveret/kafka/groups/%2F/"+url.PathEscape(group)+"/reset",
+		fmt.Sprintf(`{"to": "offset", "offset": %d, "topic": %q}`, offset, topic))
+}
+
+// mockAPI makes the UI's requests whose URL contains part get a fixed response, until restoreAPI is called.
+func (p *page) mockAPI(part string, status int, body string) {
+	p.t.Helper()
+	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(`window.realFetch ??= fetch
+		window.fetch = async (url, options) =>
+			url.includes(%q) ? new Response(%q, { status: %d }) : realFetch(url, options); 0`, part, body, status)))
+}
+
+func (p *page) restoreAPI() {
+	p.t.Helper()
+	p.do(chromedp.Evaluate[chromedp.Void]("window.fetch = realFetch; 0"))
+}
 
 // TestKafkaGroups follows a lagging group from the list to its page, resets its offsets and deletes it.
 func TestKafkaGroups(t *testing.T) {
@@ -17,11 +58,7 @@ func TestKafkaGroups(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v (test/setup.sh installs axe-core)", err)
 	}
-	n := start(t)
-	n.stop()
-	n.options.Kafka = server.Kafka{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}, AllowAnonymous: new(true),
-		InitialRebalanceDelay: -1}
-	n.startServer()
+	n := startWithKafka(t)
 	p := n.openUI("#/stream/super-streams")
 	p.do(chromedp.Evaluate[chromedp.Void](string(axe) + "; 0"))
 	checkPage := func(name string) {
@@ -48,9 +85,9 @@ func TestKafkaGroups(t *testing.T) {
 	p.seeRow("Consumer groups", markup+"|", "Stable|orders|1|9")
 	checkPage("the list")
 	p.click(markup)
-	p.see("1 member, lag 9.")
-	p.seeRow("Partitions", "orders|0|orders-0|1|10|9|")
-	p.seeRow("Partitions", "orders|1|orders-1|–|0|–|never|"+markup)
+	p.see("1 member, lag 9. The lag excludes 1 partition without a committed offset.")
+	p.seeRow("Partitions", "orders|0|9|1|10|orders-0|")
+	p.seeRow("Partitions", "orders|1|–|–|0|orders-1|never|"+markup)
 	p.seeRow("Members", "|"+markup+"|none|127.0.0.1|2")
 	checkPage("a group")
 
@@ -60,7 +97,7 @@ func TestKafkaGroups(t *testing.T) {
 	p.see("The group will read 1 message again.")
 	p.clickElement("the choice Offset", `document.querySelector("input[value=offset]").parentElement`)
 	p.fill("New offset", "4")
-	p.selectOption("Topic", "orders")
+	p.fill("Topic", "orders")
 	p.allowError("status of 400")
 	p.fill("Partitions", "7")
 	p.see("has no partition 7")
@@ -68,10 +105,131 @@ func TestKafkaGroups(t *testing.T) {
 	p.see("Sets the offset of 1 partition. The group will skip 3 unread messages.")
 	checkPage("the form")
 	p.click("Reset offsets")
-	p.seeRow("Partitions", "orders|0|orders-0|4|10|6|")
+	p.seeRow("Partitions", "orders|0|6|4|10|orders-0|")
 
 	p.allowError("status of 404") // the page may poll once more
 	p.click("Delete…")
 	p.click("Delete group")
 	p.see("No consumer groups.")
+}
+
+// TestKafkaResetWarnsFirst checks that no reset happens before its effect has been on the screen.
+func TestKafkaResetWarnsFirst(t *testing.T) {
+	n := startWithKafka(t)
+	n.addKafkaGroup("g", "read", 2)
+	n.addKafkaGroup("other", "unread", 0)
+	p := n.openUI("#/kafka/groups/%2F/g")
+	choose := func(target string) {
+		p.clickElement("the choice "+target, `document.querySelector("input[value=`+target+`]").parentElement`)
+	}
+	p.click("Reset offsets…")
+	choose("time")
+	p.fill("Start time", "2026-02-30 08:00")
+	p.see("Enter a time such as")
+	p.fill("Start time", "2020-02-29 08:00")
+	p.see("The group will read 2 messages again.")
+
+	choose("latest")
+	p.fill("Topic", "unread")
+	p.see("The group will skip 3 unread messages.")
+
+	choose("offset")
+	p.fill("Topic", "read")
+	p.fill("New offset", "2")
+	p.submitNow("New offset", "1")
+	p.see("The group will read 1 message again.")
+	n.awaitAPI("leveret/kafka/groups/%2F/g", `"committed_offset":2`)
+	p.click("Reset offsets")
+	p.seeRow("Partitions", "read|0|2|1|3|")
+}
+
+// TestKafkaNamesStayText uses names with markup, URL syntax, an invisible character and no spaces.
+func TestKafkaNamesStayText(t *testing.T) {
+	n := startWithKafka(t)
+	topic := markup + strings.Repeat("longname", 25)
+	n.addKafkaGroup(topic+"/?#%2F\n", topic, 1)
+	shown := topic + "/?#%2F␊"
+	p := n.openUI("#/kafka/groups")
+	check := func(view string) {
+		t.Helper()
+		for _, width := range []int64{360, 1280} {
+			p.emulate(width, "light")
+			if eval[bool](p, `!!document.querySelector("img[src=x]") || document.documentElement.scrollWidth > innerWidth`) {
+				t.Errorf("%s has markup, or is wider than %d px", view, width)
+			}
+		}
+	}
+	p.seeRow("Consumer groups", shown+"|", "|"+topic+"|0|2")
+	check("the list")
+	p.click(shown)
+	p.seeRow("Partitions", topic+"|0|2|1|3|"+topic)
+	check("the group")
+	p.click("Reset offsets…")
+	p.allowError("status of 400")
+	p.fill("Topic", markup)
+	p.see("no topic '" + markup + "'")
+	check("the reset")
+	p.click("Cancel")
+	p.allowError("status of 404") // the page may poll once more
+	p.click("Delete…")
+	p.click("Delete group")
+	p.see("Deleted " + shown)
+	check("the notification")
+}
+
+// TestKafkaGroupErrors follows a group that is missing, has no coordinator, is deleted, and is created again.
+func TestKafkaGroupErrors(t *testing.T) {
+	n := startWithKafka(t)
+	n.addKafkaGroup("g", "orders", 1)
+	p := n.openUI("#/kafka/groups/%2F/none")
+	p.allowError("status of 404")
+	p.see("There is no Kafka consumer group none in virtual host /.")
+
+	const reason = `{"reason": "no reachable leader"}`
+	p.mockAPI("kafka/groups", 503, reason)
+	p.navigate("#/kafka/groups")
+	p.see("no reachable leader")
+	p.see("The coordinator is unavailable")
+	p.restoreAPI()
+	p.seeRow("Consumer groups", "g|", "|orders|0|2")
+	p.see("1 group")
+
+	awaitButtons := func(disabled bool) {
+		t.Helper()
+		await[bool](p, fmt.Sprint("buttons with disabled=", disabled),
+			fmt.Sprintf(`["Reset offsets…", "Delete…"].every(b => button(scope, b).disabled === %t)`, disabled))
+	}
+	p.click("g")
+	awaitButtons(false)
+	p.mockAPI("kafka/groups", 503, reason)
+	p.see("The coordinator is unavailable. Showing its last known state.")
+	awaitButtons(true)
+	n.callAPI("DELETE", "leveret/kafka/groups/%2F/g", "")
+	p.restoreAPI()
+	p.see("This group was deleted or has expired.")
+	n.resetKafkaGroup("g", "orders", 3)
+	p.seeRow("Partitions", "orders|0|0|3|3|")
+	p.seeNo("last known state")
+	awaitButtons(false)
+}
+
+func TestCloseKafkaConnection(t *testing.T) {
+	n := startWithKafka(t)
+	client, err := kgo.NewClient(kgo.SeedBrokers(n.server.KafkaAddr()), kgo.ClientID(markup))
+	n.must(err)
+	defer client.Close()
+	n.must(client.Ping(t.Context()))
+	p := n.openUI("#/connections")
+	p.seeRow("Connections", markup+"|", "|Kafka|")
+	p.click(markup)
+	p.see("ANONYMOUS")
+	p.click("Close…")
+	p.seeAtField("Reason", "Kafka clients do not get it.")
+	for _, onlyAMQP := range []string{"requeued", "Heartbeat", "Frame max", "Prefetch"} {
+		p.seeNo(onlyAMQP)
+	}
+	p.allowError("status of 404") // the page may poll once more
+	p.click("Close connection")
+	p.see("1 connection from 1 client") // the test's AMQP connection
+	n.awaitAPI("connections?columns=protocol", `^\[\{"protocol":"AMQP 0-9-1"\}\]\s*$`)
 }

@@ -199,17 +199,21 @@ export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unac
  * @param {string} connection
  * @param {string} client the client-provided name
  * @param {string} [detail]
+ * @param {string} [protocol] as in the HTTP API
  */
-export function confirmCloseConnection(vhost, connection, client, detail = '') {
+export function confirmCloseConnection(vhost, connection, client, detail = '', protocol = '') {
+	const requeues = protocol !== 'Kafka' && protocol !== 'stream'
+	const help = protocol === 'Kafka' ? "Written to the node's log. Kafka clients do not get it." : 'Sent to the client.'
 	return showDialog({
 		title: `Close connection ${client}?`,
 		danger: true,
 		confirm: 'Close connection',
 		body: h(
 			'p',
-			`${detail} Unacknowledged messages will be requeued and processed again. Most clients reconnect automatically.`,
+			requeues && `${detail} Unacknowledged messages will be requeued and processed again. `,
+			'Most clients reconnect automatically.',
 		),
-		fields: [{ name: 'reason', label: 'Reason', value: 'Closed via management UI', help: 'Sent to the client.' }],
+		fields: [{ name: 'reason', label: 'Reason', value: 'Closed via management UI', help }],
 		review: (_, signal) => reviewDeletedQueues(vhost, name => name === connection, signal),
 		async onSubmit({ reason }) {
 			// Header values are bytes, so send UTF-8.

@@ -1,5 +1,5 @@
 // A list that is polled from the API, and sorted and filtered in the browser.
-import { setText } from './dom.js'
+import { escapeInvisible } from './dom.js'
 import { exportMenuItems } from './export.js'
 import { updateQuery } from './location.js'
 import { menu } from './menu.js'
@@ -22,6 +22,7 @@ import { virtualTable } from './table.js'
  *   descending?: boolean,
  *   empty: () => (Node | string)[] | string,
  *   onLoad?: (all: R[]) => void,
+ *   onError?: (err: any) => void,
  * }} ListSource
  */
 
@@ -34,6 +35,7 @@ import { virtualTable } from './table.js'
 export function polledList(source, query, signal) {
 	let all = /** @type {R[]} */ ([])
 	let timer = 0
+	let failure = '' // why the last load has failed
 	const sortOrder = {
 		sort: query.get('sort') ?? source.sort,
 		descending: query.has('sort') ? query.has('desc') : !!source.descending,
@@ -45,7 +47,7 @@ export function polledList(source, query, signal) {
 	const grid = virtualTable({
 		...source,
 		...sortOrder,
-		empty: () => (filter.state.text ? 'Nothing matches this filter.' : source.empty()),
+		empty: () => failure || (filter.state.text ? 'Nothing matches this filter.' : source.empty()),
 		onSort(sort, descending) {
 			Object.assign(sortOrder, { sort, descending })
 			updateQuery({ sort, desc: descending ? 1 : undefined })
@@ -85,11 +87,14 @@ export function polledList(source, query, signal) {
 		if (!document.hidden) {
 			try {
 				all = await source.load(signal)
+				failure = ''
 				source.onLoad?.(all)
 				render()
 			} catch (err) {
 				if (signal.aborted) return
-				if (!all.length) setText(grid.element, /** @type {Error} */ (err).message)
+				failure = escapeInvisible(/** @type {Error} */ (err).message)
+				source.onError?.(err)
+				render()
 			}
 		}
 		// Poll less often if the request is slow.

@@ -1,12 +1,16 @@
 // The Archive tab of a stream: where its messages are, and the errors of its object stores.
 import { apiPath, get } from './api.js'
-import { h, setText } from './dom.js'
+import { h } from './dom.js'
 import { formatCount, formatDateTime, formatSize, pluralize } from './format.js'
 import { poll } from './live.js'
 import { liveTable } from './live-table.js'
 import { isDown } from './status.js'
 
 /** @typedef {{place: string, store: string, offsets: string, size: string, backlog: number}} Location */
+
+const readOnlyNotice =
+	"The archive is read-only because this node's data was restored, recovered with force_boot, or is older than the " +
+	'archive. No messages are archived or exported, so the local disk keeps them. Run leveret doctor for the fix.'
 
 /**
  * @param {number} first
@@ -49,7 +53,7 @@ function locations({ archive: a, committed_offset: last }) {
  * @param {AbortSignal} signal
  */
 export function streamArchive(vhost, name, initial, signal) {
-	const banner = h('p.banner', { 'data-state': 'warn' })
+	const banner = h('p.banner', { 'data-state': 'warn' }, readOnlyNotice)
 	const places = liveTable({
 		title: 'Locations',
 		empty: 'No policy sets archive or export for this stream.',
@@ -77,7 +81,6 @@ export function streamArchive(vhost, name, initial, signal) {
 	function show(q) {
 		const unknown = isDown(q) ? 'Unknown while the stream is down.' : undefined
 		banner.hidden = !q.archive?.read_only
-		setText(banner, banner.hidden ? '' : 'The archive is read-only after a restore. Run leveret doctor for the fix.')
 		places.show(q.archive ? locations(q) : [], unknown)
 		failures.show(q.archive?.failures ?? [], unknown)
 	}

@@ -55,6 +55,7 @@ export default async function page(main, { args, signal }) {
 								name,
 								client,
 								unacked ? `The connection has ${pluralize(unacked, 'unacknowledged message')}.` : '',
+								c.protocol,
 							).then(done => {
 								if (done) location.hash = '#/connections'
 							}),
@@ -172,8 +173,10 @@ export default async function page(main, { args, signal }) {
 				'Connected at': formatDateTime(current.connected_at),
 				'From client': formatTraffic(current.recv_oct, current.recv_oct_details?.rate),
 				'To client': formatTraffic(current.send_oct, current.send_oct_details?.rate),
-				Heartbeat: current.timeout ? `${current.timeout} s` : 'none',
-				'Frame max': formatSize(current.frame_max),
+				...(current.protocol !== 'Kafka' && {
+					Heartbeat: current.timeout ? `${current.timeout} s` : 'none',
+					'Frame max': formatSize(current.frame_max),
+				}),
 				Authentication: current.auth_mechanism,
 				TLS: current.ssl ? `${current.ssl_protocol}, ${current.ssl_cipher}` : 'no',
 			}).map(([consumer, v]) => [h('dt', consumer), h('dd', v)]),

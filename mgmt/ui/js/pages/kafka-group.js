@@ -40,10 +40,13 @@ import { groupStatus } from './kafka-groups.js'
  * @returns {object | string}
  */
 function resetRequest(v) {
-	const time = Date.parse(v.time.trim().replace(' ', 'T'))
+	const typed = v.time.trim().replace('T', ' ')
+	const time = Date.parse(typed.replace(' ', 'T'))
 	const partitions = v.topic ? v.partitions.split(/[\s,]+/).filter(Boolean) : []
 	if (v.to === 'offset' && v.offset === undefined) return 'Enter an offset.'
-	if (v.to === 'time' && !(/^\d{4}-\d\d-\d\d[ T]\d\d:\d\d/.test(v.time.trim()) && time >= 0))
+	// Date.parse turns February 30 into a day in March.
+	const isDate = () => new Date(typed.slice(0, 10)).toISOString().startsWith(typed.slice(0, 10))
+	if (v.to === 'time' && !(/^\d{4}-\d\d-\d\d \d\d:\d\d/.test(typed) && time >= 0 && isDate()))
 		return 'Enter a time such as 2026-05-01 08:00.'
 	if (partitions.some((/** @type {string} */ n) => !/^\d{1,9}$/.test(n)))
 		return 'Enter partition numbers, separated by commas.'
@@ -57,18 +60,19 @@ function resetRequest(v) {
 }
 
 /**
- * Describes the effect of a reset.
+ * Describes the effect of a reset. In a partition without a committed offset, every retained message is unread.
  * @param {Move[]} moves
  */
 function describeMoves(moves) {
-	const shifts = moves.map(m => (m.old_offset === null ? 0 : m.new_offset - Math.max(m.old_offset, m.start_offset)))
+	const shifts = moves.map(m => m.new_offset - Math.max(m.old_offset ?? 0, m.start_offset))
 	const skipped = shifts.reduce((sum, n) => sum + Math.max(n, 0), 0)
 	const repeated = shifts.reduce((sum, n) => sum + Math.max(-n, 0), 0)
 	const text =
 		`Sets the offset of ${pluralize(moves.length, 'partition')}.` +
 		(repeated ? ` The group will read ${pluralize(repeated, 'message')} again.` : '') +
 		(skipped ? ` The group will skip ${pluralize(skipped, 'unread message')}.` : '')
-	return { content: text, danger: skipped > 0 }
+	// The counts change while producers are running, so only a new kind of risk must be shown before a submit.
+	return { content: text, danger: skipped + repeated > 0, key: `skips ${skipped > 0}, repeats ${repeated > 0}` }
 }
 
 /**
@@ -98,7 +102,7 @@ function showResetDialog(g, path) {
 				value: formatDateTime(Date.now() - 3600e3),
 				help: 'In your time zone. The group continues with the first message stored at or after this time.',
 			},
-			{ name: 'topic', label: 'Topic', kind: 'select', options: [['', 'All topics of the group'], ...g.topics] },
+			{ name: 'topic', label: 'Topic', placeholder: 'All partitions with an offset', suggestions: g.topics },
 			{ name: 'partitions', label: 'Partitions', placeholder: 'All', help: 'Separate the numbers with commas.' },
 		],
 		onOpen(f) {
@@ -113,9 +117,7 @@ function showResetDialog(g, path) {
 			const body = resetRequest(v)
 			if (typeof body === 'string') return { content: body, blocked: true }
 			const { partitions } = await request('POST', path + '/reset', { ...body, dry_run: true }, { signal })
-			const effect = describeMoves(partitions)
-			// The counts change while producers are running, so only a new risk must be shown first.
-			return { ...effect, key: effect.danger ? 'skips' : '', data: body }
+			return { ...describeMoves(partitions), data: body }
 		},
 		async onSubmit(_values, _dialog, review) {
 			const { partitions } = await request('POST', path + '/reset', review.data)
@@ -136,7 +138,7 @@ async function confirmDelete(g, path) {
 		body: h(
 			'p',
 			h('b', `The offsets of ${pluralize(g.partitions.length, 'partition')} will be deleted permanently.`),
-			' A consumer that joins later starts where its auto.offset.reset says. No message is deleted.',
+			' Consumers that join later start at the position in their auto.offset.reset setting. No message is deleted.',
 		),
 		async onSubmit() {
 			await request('DELETE', path)
@@ -147,8 +149,15 @@ async function confirmDelete(g, path) {
 }
 
 /** @param {Details} g */
+function describeUncommitted(g) {
+	const count = g.partitions.filter(p => p.committed_offset === null).length
+	return count ? ` The lag excludes ${pluralize(count, 'partition')} without a committed offset.` : ''
+}
+
+/** @param {Details} g */
 const describeGroup = g =>
 	`${pluralize(g.member_count, 'member')}, ${g.lag === null ? 'unknown lag' : `lag ${formatCount(g.lag)}`}.` +
+	describeUncommitted(g) +
 	(g.protocol ? ` Assignment strategy: ${g.protocol}.` : '') +
 	(session.nodes > 1 ? ` Coordinator: ${g.node}.` : '') +
 	(g.expires_at === null
@@ -171,10 +180,10 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 		columns: [
 			['Topic', p => p.topic],
 			['Partition#', p => String(p.partition)],
-			['Stream', p => ({ text: p.stream, href: link('queues', vhost, p.stream) })],
+			['Lag#', p => formatCount(p.lag ?? NaN)],
 			['Committed offset#', p => formatCount(p.committed_offset ?? NaN)],
 			['End offset#', p => formatCount(p.end_offset ?? NaN)],
-			['Lag#', p => formatCount(p.lag ?? NaN)],
+			['Stream', p => ({ text: p.stream, href: link('queues', vhost, p.stream) })],
 			['Last commit', p => (p.committed_at === null ? 'never' : formatDateTime(p.committed_at))],
 			['Member', p => p.member_id ?? 'none'],
 		],
@@ -186,7 +195,7 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 		key: (/** @type {Member} */ m) => m.member_id,
 		columns: [
 			['Member', m => m.member_id],
-			['Client ID', m => m.client_id],
+			['Client ID', m => m.client_id || 'none'],
 			['Instance ID', m => m.instance_id ?? 'none'],
 			['Host', m => m.host],
 			['Partitions#', m => formatCount(m.assignment.reduce((sum, t) => sum + t.partitions.length, 0))],
@@ -205,7 +214,9 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 		members.show(group.members)
 	}
 	watch({ limit: 1 })
-	await reload()
+	await reload().catch(err => {
+		throw err.status === 404 ? new Error(`There is no Kafka consumer group ${name} in virtual host ${vhost}.`) : err
+	})
 	main.append(
 		h(
 			'header.title',
@@ -221,17 +232,19 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 		partitions.element,
 		members.element,
 	)
+	// Polling continues after a 404, because a consumer that joins creates the group again.
 	poll(signal, () =>
 		reload().then(
 			() => setChildren(banners),
 			err => {
 				if (err.status !== 404 && err.status !== 503) throw err
-				const problem = err.status === 404 ? 'This group was deleted.' : 'The coordinator is unavailable.'
+				const problem =
+					err.status === 404 ? 'This group was deleted or has expired.' : 'The coordinator is unavailable.'
+				for (const b of buttons) b.disabled = true
 				setChildren(
 					banners,
 					h('p.banner', { 'data-state': 'bad' }, h('b', problem), ' Showing its last known state.'),
 				)
-				if (err.status === 404) return false
 			},
 		),
 	)

@@ -48,6 +48,9 @@ export default function page(main, { query, signal }) {
 			onLoad(all) {
 				setText(subtitle, `${pluralize(all.length, 'group')}${scope.vhost ? ` in ${scope.vhost}` : ''}`)
 			},
+			onError(err) {
+				if (err.status === 503) setText(subtitle, 'The coordinator is unavailable, so this list may be out of date.')
+			},
 			empty: () => 'No consumer groups. A group appears when a Kafka client joins it or commits an offset.',
 			columns: [
 				{
