@@ -122,7 +122,8 @@ func TestTokenIsRenewed(t *testing.T) {
 	first := n.connections("kgo")
 	// A loaded machine can make the client miss the last second of a token, so any token may be the renewed one.
 	eventually(t, "a connection outlives its token", func() error {
-		for end := time.Now().Add(tokenLifetime + time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		for end := time.Now().Add(tokenLifetime + time.Second); time.Now().Before(end); {
+			time.Sleep(20 * time.Millisecond)
 			must(t, "produce", produceOrder(t, c, "next"))
 		}
 		before := first
