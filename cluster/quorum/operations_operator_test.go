@@ -400,6 +400,9 @@ func (s *simulation) takeDown(m *machine) (only []uint64, ok bool) {
 }
 
 func (s *simulation) swapDisk(m *machine, d disk) {
+	if s.objects != nil { // an old disk names objects that retention has deleted since
+		s.objects.Undelete()
+	}
 	s.note("%s gets another disk", m.name)
 	s.states.discard()
 	m.mu.Lock()

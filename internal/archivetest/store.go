@@ -33,12 +33,23 @@ var errDown = &archive.Error{Cause: archive.Unreachable, Err: errors.New("the st
 type Store struct {
 	mu      sync.Mutex // guards the fields below
 	objects map[string][]byte
+	deleted map[string][]byte // as a bucket with versioning keeps them
 	fault   Fault
 	changed chan struct{} // closed by the next SetFault
 }
 
 // New returns an empty Store.
-func New() *Store { return &Store{objects: map[string][]byte{}, changed: make(chan struct{})} }
+func New() *Store {
+	return &Store{objects: map[string][]byte{}, deleted: map[string][]byte{}, changed: make(chan struct{})}
+}
+
+// Undelete brings back all deleted objects.
+func (s *Store) Undelete() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.Copy(s.objects, s.deleted)
+	clear(s.deleted)
+}
 
 // SetFault replaces the current fault.
 func (s *Store) SetFault(f Fault) {
@@ -123,6 +134,9 @@ func (s *Store) List(ctx context.Context, prefix string, visit func(key string) 
 // Delete implements archive.ObjectStore.
 func (s *Store) Delete(ctx context.Context, key string) error {
 	return s.request(ctx, func() error {
+		if data, ok := s.objects[key]; ok {
+			s.deleted[key] = data
+		}
 		delete(s.objects, key)
 		return nil
 	})
