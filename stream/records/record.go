@@ -3,6 +3,7 @@ package records
 import (
 	"encoding/binary"
 	"iter"
+	"math"
 )
 
 // Record is one record of a batch. A nil slice is null, which differs from an empty one.
@@ -81,43 +82,73 @@ func (c *cursor) next(r *Record) bool {
 // maxima in info, and returns the offset delta of the next record. It leaves every other record to
 // next, which decides whether it is malformed.
 func (c *cursor) skipSmall(delta, limit int, info *Info) int {
-	for data := c.data; delta < limit && !c.isAppendTime; delta++ {
-		size, start := smallAt(data, c.at)
-		timestamp, at := smallAt(data, start+1)
+	if c.isAppendTime {
+		return delta
+	}
+	data, next, first, latest, largest := c.data, c.at, delta, math.MinInt, 0
+	for ; delta < limit; delta++ {
+		size, at := smallAt(data, next)
+		end := at + size
+		timestamp, at := smallAt(data, at+1)
 		offset, at := smallAt(data, at)
-		key, at := smallAt(data, at)
-		value, at := smallAt(data, at+max(key, 0))
-		headers, at := smallAt(data, at+max(value, 0))
-		signs := (key + 1) | (value + 1) | headers // negative if a size or a count is invalid
-		for ; headers > 0 && at < len(data); headers-- {
-			var name, n int
-			name, at = smallAt(data, at)
-			n, at = smallAt(data, at+max(name, 0))
-			at, signs = at+max(n, 0), signs|name|(n+1)
-		}
-		if at > len(data) || at != start+size || signs < 0 || headers != 0 || offset != delta {
+		if offset != delta {
 			break
 		}
-		c.at = at
-		info.MaxTimestamp = max(info.MaxTimestamp, c.baseTimestamp+int64(timestamp))
-		info.MaxValueSize = max(info.MaxValueSize, value)
+		key, at := smallAt(data, at)
+		if key > 0 {
+			at += key
+		}
+		value, at := smallAt(data, at)
+		if at += max(value, 0); key < -1 || value < -1 || uint(at) >= uint(len(data)) {
+			break
+		}
+		if data[at] == 0 { // no headers
+			at++
+		} else {
+			at = skipSmallHeaders(data, at)
+		}
+		if at != end || at > len(data) {
+			break
+		}
+		next, latest, largest = end, max(latest, timestamp), max(largest, value)
+	}
+	if c.at = next; delta > first {
+		info.MaxTimestamp = max(info.MaxTimestamp, c.baseTimestamp+int64(latest))
+		info.MaxValueSize = max(info.MaxValueSize, largest)
 	}
 	return delta
+}
+
+// skipSmallHeaders returns the position after the headers whose count is at the position at. It fails as
+// smallAt does.
+func skipSmallHeaders(data []byte, at int) int {
+	headers, at := smallAt(data, at)
+	signs := headers // negative if a size or the count is invalid
+	for ; headers > 0 && at < len(data); headers-- {
+		var name, n int
+		name, at = smallAt(data, at)
+		n, at = smallAt(data, at+max(name, 0))
+		at, signs = at+max(n, 0), signs|name|(n+1)
+	}
+	if signs < 0 || headers != 0 {
+		return len(data) + 1
+	}
+	return at
 }
 
 // The following functions read a field at a position, and return the position after it. After a
 // malformed field they return a position beyond len(data), and they do so again when they are called
 // with it, so that the caller needs one check only.
 
-// smallAt also fails for a varint of more than two bytes, and for the last byte of data.
+// smallAt also fails for a varint of more than two bytes.
 func smallAt(data []byte, at int) (int, int) {
-	if at+1 < len(data) {
+	if uint(at) < uint(len(data)) {
 		u := int(data[at])
-		if u < 0x80 {
-			return u>>1 ^ -(u & 1), at + 1
+		if at++; u < 0x80 {
+			return u>>1 ^ -(u & 1), at
 		}
-		if high := int(data[at+1]); high < 0x80 {
-			return (u&0x7f>>1 | high<<6) ^ -(u & 1), at + 2
+		if uint(at) < uint(len(data)) && data[at] < 0x80 {
+			return (u&0x7f>>1 | int(data[at])<<6) ^ -(u & 1), at + 1
 		}
 	}
 	return 0, len(data) + 1
