@@ -6,9 +6,10 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// A stream divides its Kafka batches into spans, and stores the latest timestamp of each in a state record.
-// A search by timestamp then reads only the first span that is late enough. The newest span is open: it
-// changes in the same append as each batch, and has no name. The others are named by consecutive numbers.
+// A stream groups the Kafka batches that are not timely into spans, and stores the latest timestamp of each
+// span in a state record. A search by timestamp then reads only the first span that is late enough. The
+// newest span is open: it changes in the same append as each such batch, and has no name. The others are
+// named by consecutive numbers.
 
 // stateTimeSpan is the kind of a record whose data is a timeSpan.
 const stateTimeSpan = stateSpace - 1
@@ -18,8 +19,8 @@ const (
 	// and their size then grow with the square root of the stream's size: 1 TB has 8,000 of at most 260 MB.
 	minSpanBytes = 8 << 20
 	spanGrowth   = 32 << 10
-	// foreignMessageBytes is the assumed size of another protocol's message between two Kafka batches.
-	foreignMessageBytes = 4 << 10
+	// gapMessageBytes is the assumed size of the other messages between two batches of a span.
+	gapMessageBytes = 4 << 10
 )
 
 // timeSpan is the stored form of a span.
@@ -58,10 +59,13 @@ func timeSpanKey(number uint64) stateKey {
 
 // addToTimeSpan records the latest timestamp of a Kafka batch that the current pass has stored.
 func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
+	if maxTimestamp >= b.Time-stream.MaxTimelyLag && maxTimestamp <= b.Time+stream.MaxTimelyLead {
+		return
+	}
 	t, key := &s.table, stateKey{kind: stateTimeSpan}
 	open := t.timeSpan(key)
-	foreign := b.Offset - open.End
-	open.bytes += foreign * foreignMessageBytes
+	gap := b.Offset - open.End
+	open.bytes += gap * gapMessageBytes
 	if open.End > 0 && open.bytes >= minSpanBytes+(open.number-open.oldest)*spanGrowth {
 		t.setData(timeSpanKey(open.number), open.encode())
 		open = timeSpan{number: open.number + 1, oldest: open.oldest}
@@ -72,8 +76,8 @@ func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
 	}
 	if open.End == 0 {
 		open.Offset, open.MaxTimestamp, open.bytes = b.Offset, maxTimestamp, 0
-	} else if foreign > 0 { // the timestamp of such a message is never later than its arrival
-		maxTimestamp = max(maxTimestamp, b.Time)
+	} else if gap > 0 {
+		maxTimestamp = max(maxTimestamp, b.Time+stream.MaxTimelyLead)
 	}
 	open.End, open.MaxTimestamp = b.End(), max(open.MaxTimestamp, maxTimestamp)
 	open.bytes += uint64(len(b.Data))

@@ -18,7 +18,7 @@ func TestTimeSpans(t *testing.T) {
 	const complete = minSpanBytes + 2*spanGrowth
 	f := newFilesFixture(t)
 	s := f.connect()
-	s.append("", 0)
+	s.produceAt(f.sched.Now().UnixMilli(), 1)
 	equal(t, s.timeSpans(), "[] <nil>")
 	s.produceAt(900, 1)
 	s.produceAt(100, complete)
@@ -26,11 +26,11 @@ func TestTimeSpans(t *testing.T) {
 	s = f.restartStream()
 	equal(t, s.timeSpans(), "[{1 3 900} {3 4 -1}] <nil>")
 
-	s.append("", 4) // its timestamp can be that of its arrival
+	s.produceAt(f.sched.Now().UnixMilli()+stream.MaxTimelyLead, 1)
 	s.produceAt(200, complete)
 	equal(t, s.deleteBefore(3), "3 <nil>")
 	s.produceAt(300, 1)
-	want := fmt.Sprintf("[{3 6 %d} {6 7 300}] <nil>", f.sched.Now().UnixMilli())
+	want := fmt.Sprintf("[{3 6 %d} {6 7 300}] <nil>", f.sched.Now().UnixMilli()+stream.MaxTimelyLead)
 	equal(t, s.timeSpans(), want)
 	s = f.restartStream()
 	equal(t, s.timeSpans(), want)

@@ -109,8 +109,7 @@ func findTime(
 type timeSearch struct {
 	ms   int64
 	next uint64 // no earlier offset can
-	// arrived is the first offset that has arrived at ms or later. Only a Kafka record can be later than
-	// its arrival, and spans contains all of those.
+	// Below arrived, only the records in spans can.
 	arrived uint64
 	spans   []stream.TimeSpan
 }
@@ -121,11 +120,12 @@ func newTimeSearch(
 	if err = ctx.Err(); err != nil { // the earlier searches of the request have used up its time
 		return s, err
 	}
-	if s.arrived, err = leader.Store().OffsetAtTime(ctx, ms); err != nil {
+	lead := int64(min(a.Value, math.MaxInt64))
+	if s.arrived, err = leader.Store().OffsetAtTime(ctx, ms-min(lead, stream.MaxTimelyLead)); err != nil {
 		return s, err
 	}
-	if s.ms, s.next = ms, s.arrived; a.Value > 0 {
-		if s.next, err = leader.Store().OffsetAtTime(ctx, ms-int64(min(a.Value, math.MaxInt64))); err != nil {
+	if s.ms, s.next = ms, s.arrived; lead > stream.MaxTimelyLead {
+		if s.next, err = leader.Store().OffsetAtTime(ctx, ms-lead); err != nil {
 			return s, err
 		}
 	}

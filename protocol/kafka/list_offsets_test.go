@@ -3,6 +3,8 @@ package kafka
 import (
 	"context"
 	"math"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,10 +55,10 @@ func TestSearchByTimestampReadsLittleOfAPartition(t *testing.T) {
 		c, start, value := f.connect(), time.Now().UnixMilli(), strings.Repeat("x", 1<<20)
 		c.expectProduce("t", 0, batchAt(future, "deleted"), "0")
 		for i := range int64(batches) {
-			c.expectProduce("t", 0, batchAt(start-1000+i, value), decimal(1+i))
+			c.expectProduce("t", 0, batchAt(start-100_000+i, value), decimal(1+i))
 		}
 		c.expectProduce("t", 0, batchAt(future-1, "retained"), decimal(batches+1))
-		equal(t, "the first record that is late enough", c.offsetAt(start-980), 0)
+		equal(t, "the first record that is late enough", c.offsetAt(start-99_980), 0)
 
 		leader := f.leader()
 		_, err := awaitLeader(t.Context(), func(done func(uint64, error)) { leader.DeleteBefore(1, done) })
@@ -64,7 +66,8 @@ func TestSearchByTimestampReadsLittleOfAPartition(t *testing.T) {
 		a, err := (&partition{leader: leader}).ask(stream.QueryTimestampLead).wait(t.Context())
 		check(t, err)
 		for ms, want := range map[int64]int64{
-			0: 1, start - 980: 21, start - 961: batches, start: batches + 1, future - 1: batches + 1, future: -1,
+			0: 1, start - 99_980: 21, start - 99_961: batches,
+			start: batches + 1, future - 1: batches + 1, future: -1,
 		} {
 			got, _, err := findTime(&pageLimit{t.Context(), 18}, leader, a, ms) // two spans
 			check(t, err)
@@ -91,6 +94,29 @@ func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
 		appendMessage()
 		for after, want := range map[int64]int64{1000: 0, 1001: 2, 2001: 4, 3001: -1} {
 			equal(t, "offset after "+decimal(after), c.offsetAt(start+after), want)
+		}
+	})
+}
+
+func TestSearchByTimestampAgreesWithAScan(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c, random, value := f.connect(), rand.New(rand.NewPCG(1, 2)), strings.Repeat("x", 512<<10)
+		var timestamps []int64
+		for i := range 200 {
+			time.Sleep(time.Duration(random.IntN(2000)) * time.Millisecond)
+			skews := []int64{0, -1, 1, -stream.MaxTimelyLag, -stream.MaxTimelyLag - 1, -3_600_000,
+				stream.MaxTimelyLead, stream.MaxTimelyLead + 1, 20_000}
+			if i/40%2 == 1 { // only timely batches
+				skews = []int64{0, -500, stream.MaxTimelyLead}
+			}
+			timestamps = append(timestamps, time.Now().UnixMilli()+skews[random.IntN(len(skews))])
+			c.expectProduce("t", 0, batchAt(timestamps[i], value), decimal(i))
+		}
+		for _, timestamp := range timestamps {
+			for _, ms := range []int64{timestamp, timestamp + 1} {
+				want := slices.IndexFunc(timestamps, func(other int64) bool { return other >= ms })
+				equal(t, "offset at "+decimal(ms), c.offsetAt(ms), int64(want))
+			}
 		}
 	})
 }
