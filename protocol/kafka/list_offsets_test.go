@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -86,6 +87,7 @@ func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
 			const entry = "\x00\x00\x00\x06" + "\x00\x53\x75\xa0\x01m" // an AMQP 1.0 data section
 			leader.Append(&stream.Append{Batch: stream.Batch{Format: stream.FormatEntries, Count: 1, Entries: 1,
 				Data: []byte(entry)}}, func(err error) { check(t, err) })
+			synctest.Wait()
 		}
 		appendMessage()
 		c.expectProduce("t", 0, batchAt(1, "old"), "1")
