@@ -33,6 +33,7 @@ const (
 	stateKafkaProducer                  // the data is a kafkaProducer
 	stateMarker                         // takes the highest index when another record is removed
 	stateFirst                          // the oldest offset in the archive; stateStart is then the local start
+	stateTimeSpan                       // a timeSpan
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16

@@ -11,9 +11,6 @@ import (
 // newest span is open: it changes in the same append as each such batch, and has no name. The others are
 // named by consecutive numbers.
 
-// stateTimeSpan is the kind of a record whose data is a timeSpan.
-const stateTimeSpan = stateSpace - 1
-
 const (
 	// A span is complete at minSpanBytes, plus spanGrowth for each retained span. Both the number of spans
 	// and their size then grow with the square root of the stream's size: 1 TB has 8,000 of at most 260 MB.
@@ -84,9 +81,7 @@ func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
 	t.setData(key, open.encode())
 }
 
-var _ stream.TimeIndex = (*streamSession)(nil)
-
-// TimeSpans implements stream.TimeIndex.
+// TimeSpans implements stream.LocalLeader.
 func (c *streamSession) TimeSpans() ([]stream.TimeSpan, error) {
 	c.q.mu.Lock()
 	defer c.q.mu.Unlock()

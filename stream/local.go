@@ -9,10 +9,10 @@ type LocalLeader interface {
 	Leader
 	// Store returns the leader's replica, for reads.
 	Store() *Store
-	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrOutOfOrder or
-	// ErrFenced, which store nothing and do not end the session. An unknown producer may start at any
-	// sequence, so a caller that fails a batch must also fail the producer's later batches until the
-	// failed one is repeated.
+	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrOutOfOrder, ErrFenced
+	// or ErrUnknownProducer, which store no message and do not end the session. An unknown producer may
+	// start at any sequence that it repeats, so a caller that fails a batch must also fail the producer's
+	// later batches until the failed one is repeated.
 	Produce(p *Produce, done func(Produced, error))
 	// SetValues stores and deletes values in one atomic step. done gets nil once that is fsynced, on a
 	// majority if the stream is replicated. ErrValueLimit means that nothing has changed.
@@ -23,6 +23,9 @@ type LocalLeader interface {
 	// DeleteBefore removes the messages below offset, and passes the new start offset to done. It fails
 	// with ErrOutOfRange if offset is beyond the end of the committed messages.
 	DeleteBefore(offset uint64, done func(start uint64, err error))
+	// TimeSpans returns ascending, disjoint spans that contain all retained Kafka batches that are not
+	// timely, even before their commit. It does not block, and fails once the session has ended.
+	TimeSpans() ([]TimeSpan, error)
 }
 
 // Errors of a LocalLeader.
@@ -31,6 +34,8 @@ var (
 	ErrFenced     = errors.New("the producer's epoch is older than its stored epoch")
 	ErrValueLimit = errors.New("a state value is too large, or the stream has too many")
 	ErrOutOfRange = errors.New("the offset is beyond the end of the stream")
+	// ErrUnknownProducer asks a producer to send its batches again, from the oldest unacknowledged one.
+	ErrUnknownProducer = errors.New("the stream does not know this producer; send its unacknowledged batches again")
 )
 
 // Produce is a request to add one Kafka record batch to a stream.

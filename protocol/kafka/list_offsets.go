@@ -129,7 +129,7 @@ func newTimeSearch(
 			return s, err
 		}
 	}
-	s.spans, err = leader.(stream.TimeIndex).TimeSpans()
+	s.spans, err = leader.TimeSpans()
 	return s, err
 }
 
