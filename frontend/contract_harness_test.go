@@ -24,6 +24,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt"
 )
 
@@ -34,7 +35,18 @@ type protocol struct {
 	name, label string // as in frontend.Options
 	// dial logs in over c.nc, sets the functions of c, and reports the event "open" or an error.
 	dial  func(c *client, user, password string)
-	start func(*broker.Broker) *frontend.Acceptor
+	start func(*testing.T, *broker.Broker) *frontend.Acceptor
+	// pulls is set if clients read streams by offset. Such a protocol has no queues, channels, consumers or
+	// acks, and the server sends nothing unasked. Its tests get a stream as "q".
+	pulls bool
+}
+
+// channels returns the number of channels that a client of p has.
+func (p protocol) channels() int {
+	if p.pulls {
+		return 0
+	}
+	return 1
 }
 
 // client is a connection of any protocol. What the server sends becomes one of these events: "open",
@@ -154,6 +166,7 @@ func dialLine(c *client, user, password string) {
 // node is an in-memory broker with the queue "q", all front ends and the management API.
 type node struct {
 	t        *testing.T
+	stream   bool // "q" is a stream
 	broker   *broker.Broker
 	registry frontend.Registry
 	addrs    map[string]string // by protocol label
@@ -189,22 +202,25 @@ func (token) NonBlocking() bool                                     { return tru
 func (k token) ExpiresAt() time.Time                                { return k.expires }
 func (token) Renew(context.Context, string) error                   { return nil }
 
-func startNode(t *testing.T) *node { return startNodeWith(t, broker.Options{}) }
+func startNode(t *testing.T, tested protocol) *node {
+	return startNodeWith(t, tested, broker.Options{})
+}
 
 // startNodeWith adds the required options to o and starts a node.
-func startNodeWith(t *testing.T, o broker.Options) *node {
+func startNodeWith(t *testing.T, tested protocol, o broker.Options) *node {
 	o.Meta, o.Clock, o.Rand, o.Logger, o.NodeName = nopMetaStore{}, wallClock{}, rand.Reader, quiet, "test"
 	b, err := broker.Open(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &node{t: t, broker: b, addrs: map[string]string{}}
+	t.Cleanup(func() { b.Close() })
+	n := &node{t: t, stream: tested.pulls, broker: b, addrs: map[string]string{}}
 	for _, p := range protocols {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := p.start(b)
+		a := p.start(t, b)
 		n.registry, n.addrs[p.label] = append(n.registry, a), l.Addr().String()
 		n.serving.Go(func() {
 			if err := a.Serve(l); !errors.Is(err, net.ErrClosed) {
@@ -224,7 +240,6 @@ func startNodeWith(t *testing.T, o broker.Options) *node {
 			t.Error(err)
 		}
 		n.serving.Wait()
-		b.Close()
 	})
 	n.declareQueue()
 	return n
@@ -243,7 +258,11 @@ func (n *node) declareQueue() broker.QueueInfo {
 	}
 	defer session.Close()
 	result := make(chan broker.QueueInfo, 1)
-	session.DeclareQueue(&broker.QueueDeclare{Queue: "q", Durable: true}, func(info broker.QueueInfo, err error) {
+	declare := &broker.QueueDeclare{Queue: "q", Durable: true}
+	if n.stream {
+		declare.Arguments = message.Table{{Name: "x-queue-type", Value: "stream"}}
+	}
+	session.DeclareQueue(declare, func(info broker.QueueInfo, err error) {
 		if err != nil {
 			n.t.Error(err)
 		}
@@ -314,6 +333,29 @@ type connectionRow struct {
 	Name, Protocol, User, VHost, State string
 	Mechanism                          string `json:"auth_mechanism"`
 	Channels                           int
+}
+
+// awaitConnections waits until the list of connections satisfies done.
+func (n *node) awaitConnections(what string, done func([]connectionRow) bool) {
+	n.t.Helper()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(30 * time.Second); !done(n.connections()); <-tick.C {
+		if time.Now().After(deadline) {
+			n.t.Fatalf("connections %+v, want %s", n.connections(), what)
+		}
+	}
+}
+
+// expectBlocked waits until an alarm has blocked the publisher c, and checks that it is listed as blocked.
+func (n *node) expectBlocked(p protocol, c *client, reason string) {
+	n.t.Helper()
+	if !p.pulls {
+		c.expect("blocked " + reason)
+	}
+	n.awaitConnections("one that is blocked", func(all []connectionRow) bool {
+		return slices.ContainsFunc(all, func(r connectionRow) bool { return r.Name == c.name() && r.State == "blocked" })
+	})
 }
 
 func (n *node) connections() (all []connectionRow) {

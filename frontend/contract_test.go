@@ -21,26 +21,35 @@ const maxMessageBytes = 1000
 
 // protocols lists every front end. All of them run side by side on one broker in each test.
 var protocols = []protocol{
-	{"AMQP 0-9-1", "amqp091", dialAMQP, func(b *broker.Broker) *frontend.Acceptor {
+	{"AMQP 0-9-1", "amqp091", dialAMQP, func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
 		return amqp.New(amqp.Options{Broker: b, Logger: quiet, SilentClose: 1}).Acceptor
-	}},
-	{"Line 1", "line", dialLine, func(b *broker.Broker) *frontend.Acceptor { return lineproto.New(b, quiet) }},
+	}, false},
+	{"Line 1", "line", dialLine, func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
+		return lineproto.New(b, quiet)
+	}, false},
+	{broker.KafkaProtocol, "kafka", dialKafka, startKafka, true},
 }
 
 // TestContract checks the behaviour that every front end must have.
 func TestContract(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *node, protocol){
-		"messages":      testMessages,
-		"channel limit": testChannelLimit,
-		"login":         testLogin,
-		"permissions":   testPermissions,
-		"size limit":    testSizeLimit,
-		"alarm":         testAlarm,
-		"listing":       testListing,
-		"shutdown":      testShutdown,
+		"messages":         testMessages,
+		"user deleted":     testUserDeleted,
+		"connection limit": testConnectionLimit,
+		"login":            testLogin,
+		"permissions":      testPermissions,
+		"size limit":       testSizeLimit,
+		"alarm":            testAlarm,
+		"listing":          testListing,
+		"shutdown":         testShutdown,
 	} {
 		for _, p := range protocols {
-			t.Run(name+"/"+p.label, func(t *testing.T) { test(t, startNode(t), p) })
+			t.Run(name+"/"+p.label, func(t *testing.T) { test(t, startNode(t, p), p) })
+		}
+	}
+	for _, p := range protocols {
+		if !p.pulls {
+			t.Run("channel limit/"+p.label, func(t *testing.T) { testChannelLimit(t, startNode(t, p), p) })
 		}
 	}
 }
@@ -50,14 +59,17 @@ func TestContractTimeouts(t *testing.T) {
 	for _, p := range protocols {
 		t.Run("credential expiry/"+p.label, func(t *testing.T) {
 			t.Parallel()
-			n := startNodeWith(t, broker.Options{Auth: expiringLogins{3 * time.Second}})
+			n := startNodeWith(t, p, broker.Options{Auth: expiringLogins{3 * time.Second}})
 			consumer := n.connect(p, "guest")
 			consumer.consume("q")
 			consumer.expect("error 320")
 		})
+		if p.pulls {
+			continue
+		}
 		t.Run("consumer timeout/"+p.label, func(t *testing.T) {
 			t.Parallel()
-			n := startNodeWith(t, broker.Options{ConsumerTimeout: time.Second})
+			n := startNodeWith(t, p, broker.Options{ConsumerTimeout: time.Second})
 			c := n.connect(p, "guest")
 			c.publish("q", "unacked")
 			c.expect("confirm 1")
@@ -72,11 +84,16 @@ func TestContractTimeouts(t *testing.T) {
 func testMessages(t *testing.T, n *node, p protocol) {
 	consumer := n.connect(p, "guest")
 	consumer.consume("q")
-	for i, from := range protocols {
+	publishers := slices.DeleteFunc(slices.Clone(protocols),
+		func(from protocol) bool { return from.pulls && !n.stream })
+	for i, from := range publishers {
 		publisher := n.connect(from, "guest")
 		publisher.publish("q", from.label)
 		publisher.expect("confirm 1")
 		consumer.expect(fmt.Sprintf("message %d %s", i+1, from.label))
+	}
+	if p.pulls {
+		return
 	}
 	consumer.ack(1)
 	consumer.publish("nowhere", "its confirm shows that the ack was read")
@@ -85,7 +102,7 @@ func testMessages(t *testing.T, n *node, p protocol) {
 
 	next := n.connect(p, "guest")
 	next.consume("q")
-	for i, from := range protocols[1:] {
+	for i, from := range publishers[1:] {
 		next.expect(fmt.Sprintf("message %d %s", i+1, from.label))
 	}
 }
@@ -132,6 +149,39 @@ func testPermissions(t *testing.T, n *node, p protocol) {
 	reader.expect("message 1 allowed")
 }
 
+func testUserDeleted(t *testing.T, n *node, p protocol) {
+	n.addUser("app", ".*", ".*")
+	idle, consumer := n.connect(p, "app"), n.connect(p, "app")
+	consumer.consume("q")
+	idle.publish("q", "before")
+	idle.expect("confirm 1")
+	consumer.expect("message 1 before")
+	if err := n.broker.DeleteUser(t.Context(), "app"); err != nil {
+		t.Fatal(err)
+	}
+	idle.expect("error 320")
+	if !p.pulls { // otherwise its next read may be refused before the close
+		consumer.expect("error 320")
+	}
+	n.awaitConnections("none", func(all []connectionRow) bool { return len(all) == 0 })
+}
+
+// testConnectionLimit checks that the connections of all protocols count towards one limit.
+func testConnectionLimit(t *testing.T, n *node, p protocol) {
+	if err := n.broker.SetUserLimit(t.Context(), "guest", "max-connections", []byte("1")); err != nil {
+		t.Fatal(err)
+	}
+	n.connect(p, "guest")
+	for _, other := range protocols {
+		// Kafka has one error for every refused login, and amqp091-go reports a refused connection.open as 403.
+		want := "error 403"
+		if other.label == "line" {
+			want = "error 530"
+		}
+		n.dial(other, "guest", "guest").expect(want)
+	}
+}
+
 func testChannelLimit(t *testing.T, n *node, p protocol) {
 	if err := n.broker.SetUserLimit(t.Context(), "guest", "max-channels", []byte("1")); err != nil {
 		t.Fatal(err)
@@ -156,10 +206,7 @@ func testAlarm(t *testing.T, n *node, p protocol) {
 
 	n.broker.SetAlarm(broker.MemoryAlarm, true)
 	publisher.publish("q", "during")
-	publisher.expect("blocked low on memory")
-	if got := n.connections(); len(got) != 1 || got[0].State != "blocked" {
-		t.Errorf("connections %+v, want one that is blocked", got)
-	}
+	n.expectBlocked(p, publisher, "low on memory")
 	consumer := n.connect(p, "guest")
 	consumer.consume("q")
 	consumer.expect("message 1 before")
@@ -171,8 +218,16 @@ func testAlarm(t *testing.T, n *node, p protocol) {
 		}
 	}
 
+	if len(publisher.events) > 0 {
+		t.Errorf("the blocked publisher got %q", <-publisher.events)
+	}
+
 	n.broker.SetAlarm(broker.MemoryAlarm, false)
-	publisher.expect("unblocked", "confirm 2")
+	if p.pulls {
+		publisher.expect("confirm 2")
+	} else {
+		publisher.expect("unblocked", "confirm 2")
+	}
 	consumer.expect("message 2 during")
 }
 
@@ -182,7 +237,7 @@ func testListing(t *testing.T, n *node, p protocol) {
 	var victim *client
 	for _, each := range protocols {
 		c := n.connect(each, "guest")
-		want = append(want, connectionRow{c.name(), each.name, "guest", "/", "running", "PLAIN", 1})
+		want = append(want, connectionRow{c.name(), each.name, "guest", "/", "running", "PLAIN", each.channels()})
 		if each.label == p.label {
 			victim = c
 		}
@@ -200,8 +255,8 @@ func testListing(t *testing.T, n *node, p protocol) {
 		} `json:"channel_details"`
 	}
 	n.get("/api/consumers", &consumers)
-	if len(consumers) != 1 || consumers[0].Channel.Connection != victim.name() {
-		t.Errorf("consumers %+v, want one on %s", consumers, victim.name())
+	if len(consumers) != p.channels() || !p.pulls && consumers[0].Channel.Connection != victim.name() {
+		t.Errorf("consumers %+v, want %d on %s", consumers, p.channels(), victim.name())
 	}
 
 	n.request(http.MethodDelete, "/api/connections/"+url.PathEscape(victim.name()))
@@ -210,7 +265,8 @@ func testListing(t *testing.T, n *node, p protocol) {
 	if got := n.connections(); !slices.Equal(got, want) {
 		t.Errorf("connections %+v after the close, want %+v", got, want)
 	}
-	if got := n.registry.Churn(); got.Opened != uint64(len(protocols)) || got.Closed != 1 || got.ChannelsClosed != 1 {
+	if got := n.registry.Churn(); got.Opened != uint64(len(protocols)) || got.Closed != 1 ||
+		got.ChannelsClosed != uint64(p.channels()) {
 		t.Errorf("churn %+v", got)
 	}
 	if got := n.registry.Wire()["/"]; got.Received == 0 || got.Sent == 0 {
@@ -227,7 +283,7 @@ func testShutdown(t *testing.T, n *node, p protocol) {
 	consumer.expect("message 1 unacked")
 	n.broker.SetAlarm(broker.DiskAlarm, true)
 	publisher.publish("q", "blocked")
-	publisher.expect("blocked low on disk")
+	n.expectBlocked(p, publisher, "low on disk")
 
 	if err := n.registry.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
@@ -245,7 +301,7 @@ func testShutdown(t *testing.T, n *node, p protocol) {
 
 // TestLineProtocolNeedsLogin checks that the example front end handles no command before the login.
 func TestLineProtocolNeedsLogin(t *testing.T) {
-	n := startNode(t)
+	n := startNode(t, protocol{})
 	malformed := "LOGIN PLAIN / " + base64.StdEncoding.EncodeToString([]byte("guest"))
 	for line, want := range map[string]string{"PUB q m": "ERR 503", "SUB q": "ERR 503", malformed: "ERR 403"} {
 		nc := n.dialTCP("line")

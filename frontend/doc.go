@@ -37,8 +37,7 @@
 //     Writer.ResumeLaterLocked if some did not fit. Commit acks with a queue.Batch. Call
 //     Conn.CheckUnreadOutput from Handler.HandleWakeup.
 //  7. Make the checks that the next section lists, and add the protocol to the contract test in
-//     contract_test.go. That test uses queues, so package streamproto, which serves only streams, has
-//     equivalent tests of its own.
+//     contract_test.go. Package streamproto has equivalent tests of its own.
 //  8. In package server, add the Acceptor to the node's Registry and pass it its listeners. The
 //     management API, maintenance mode and shutdown then cover the protocol.
 //

@@ -52,7 +52,7 @@ var table = map[string]allowed{
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
-	"frontend":       {ours: []string{"message", "queue", "broker"}, third: []string{"golang.org/x/sys"}},
+	"frontend":       {ours: []string{"message", "queue", "broker"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
 	"amqp":           {ours: []string{"amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
@@ -95,7 +95,7 @@ var table = map[string]allowed{
 	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
-	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
+	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue"}},
 	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
@@ -125,7 +125,7 @@ var alsoInTests = map[string][]string{
 	"amqp":              {"broker/meta"},
 	"queue":             {"persistence"},
 	"stream":            {"persistence"},
-	"frontend":          {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt"}, // the contract test
+	"frontend":          {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/kafka", "protocol/kafka/group", "stream/records"}, // the contract test
 	"mgmt/metrics":      {"broker/meta"},
 	"broker":            {"cluster/remote", "internal/trial"},
 	"server":            {"amqp/wire", "server/servertest"},

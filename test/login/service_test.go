@@ -23,7 +23,10 @@ import (
 	"github.com/leveretmq/leveret/server"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// memberlist's Shutdown does not wait for a running probe, which ends at its own timeout.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+}
 
 // authService is a mock HTTP authentication service.
 type authService struct {
@@ -103,6 +106,8 @@ func startNode(t testing.TB, o server.Options) *server.Server {
 	// Tests need no delay against password guessing.
 	o.HTTP, o.Protocol.SilentClose = "127.0.0.1:0", time.Millisecond
 	o.Stream.Listeners = []server.Listener{{Addr: "127.0.0.1:0"}}
+	o.Kafka.Listeners, o.Kafka.InitialRebalanceDelay = []server.Listener{{Addr: "127.0.0.1:0"}}, -1
+	o.Kafka.AutoCreateTopics = true
 	s, err := server.Start(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
