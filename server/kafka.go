@@ -86,7 +86,7 @@ func (s *Server) bindKafka(ctx context.Context) error {
 			return kafka.Address(a), ok
 		},
 		AutoCreateTopics: o.AutoCreateTopics, DefaultPartitions: o.DefaultPartitions,
-		HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout,
+		HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout, InitialFrameMax: p.InitialFrameMax,
 		SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS}).Acceptor
 	s.frontends = append(s.frontends, t.acceptor)
 	// The metrics of the protocol stay visible after DisableKafka.

@@ -202,3 +202,19 @@ func FuzzRequest(f *testing.F) {
 		})
 	})
 }
+
+func TestInitialFrameMaxAdmitsLargeCredentials(t *testing.T) {
+	f, password := startFixture(t, Options{InitialFrameMax: 300_000}), strings.Repeat("p", 200_000)
+	f.addTopic("t", 1)
+	f.setUser("u", ".*", ".*", ".*")
+	_, err := f.broker.PutUser(t.Context(), broker.UserOptions{Name: "u", Password: &password})
+	check(t, err)
+	c := f.connect()
+	equal(t, "login", c.authenticate("u", password).ErrorCode, codeNone)
+	equal(t, "topics", len(call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 8}).Topics), 1)
+
+	c = f.connect()
+	call[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+	c.write(requestStart(300_001, kmsg.SASLAuthenticate))
+	c.expectDisconnect()
+}

@@ -36,6 +36,8 @@ type Options struct {
 	CertificateName                  frontend.CertificateName // how EXTERNAL finds the user name
 	// VHost is the virtual host of a client that does not log in as "vhost:user". Empty means "/".
 	VHost string
+	// InitialFrameMax limits the request with a client's SASL credentials. Values below 8 KiB mean 8 KiB.
+	InitialFrameMax uint32
 
 	// Advertised and AdvertisedTLS are the addresses of this node that clients are told on plain and
 	// on TLS connections. An empty host or a port of 0 stands for that of the socket on which the
