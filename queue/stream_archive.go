@@ -125,12 +125,15 @@ func (c *streamSession) Retain(first, localStart uint64, done func(error)) {
 // Store once they are committed. The first offset precedes the local start in the entry, so a replica
 // never takes archived messages for removed ones.
 func (c *streamSession) logRetention(first, localStart uint64) (apply func()) {
-	t := &c.q.stream.table
+	t, archive := &c.q.stream.table, c.q.stream.archive
 	logged, ok := t.get(stateKey{kind: stateFirst})
 	if !ok { // until now, the local start was also the first offset
-		start, _ := t.get(stateKey{kind: stateStart})
 		floor, _ := t.get(stateKey{kind: stateFloor})
-		logged = max(start, floor, c.store.Status().Start)
+		logged = max(floor, c.store.Status().Start)
+		// If a salvage has lost the record instead, the Archive has given the Store the first offset.
+		if start, _ := t.get(stateKey{kind: stateStart}); !c.q.stream.wasArchived {
+			logged = max(logged, start)
+		}
 	}
 	if first = max(first, logged); !ok || first > logged {
 		t.set(stateKey{kind: stateFirst}, first)
@@ -141,6 +144,7 @@ func (c *streamSession) logRetention(first, localStart uint64) (apply func()) {
 	return func() {
 		c.store.SetFirst(first)
 		c.store.Trim(localStart)
+		archive.Wake() // SetFirst has woken it before the Store reported the new start
 	}
 }
 
