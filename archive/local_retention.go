@@ -13,7 +13,8 @@ const maxCheckedPerStep = 64
 // retainLocally is the step that removes archived messages from the local disk; see invariant 1.
 func (a *streamArchive) retainLocally() (time.Duration, error) {
 	policy, s := a.snapshot()
-	if policy.Archive == "" || a.invalid != nil {
+	// Without the policy's store, which the upload job reports, check could not replace what it forgets.
+	if a.n.buckets[policy.Archive] == nil || a.invalid != nil {
 		return untilWoken, nil
 	}
 	from := a.store.Status().LocalStart

@@ -56,14 +56,19 @@ type streamArchive struct {
 	claiming chan struct{}
 	hasEpoch bool // state.header has the epoch of this leadership; guarded by claiming
 
-	registered map[string]bool // the stores that the metadata has; only the upload job uses it
+	// Only the upload job uses these fields.
+	registered map[string]bool // the stores that the metadata has
+	maxObjects int             // the number of objects at which the stream has refused another, or 0
+
+	// listAt says when each store is next listed. It lacks those that have not been swept successfully.
+	// Only the sweep job uses it.
+	listAt map[string]time.Time
 
 	mu     sync.Mutex // guards the fields below; taken after the queue's mutex
 	policy stream.ArchivePolicy
 	state
 	writeAt   time.Time // see mayWrite
 	uploading string    // the key of the object whose descriptor may be about to be committed
-	listAt    time.Time // when the stores are next searched for unreferenced objects
 	failures  map[Operation]*Failure
 	loggedAt  map[Operation]time.Time
 }
@@ -73,7 +78,7 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 	policy stream.ArchivePolicy) stream.Archive {
 	a := &streamArchive{n: n, id: id, name: name, leader: leader, store: leader.Store(), policy: policy,
 		registered: map[string]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
-	a.claiming = make(chan struct{}, 1)
+	a.claiming, a.listAt = make(chan struct{}, 1), map[string]time.Time{}
 	a.state, a.invalid = decodeState(values)
 	if len(a.header.Stores) > 0 {
 		a.writeAt = n.clock.Now().Add(firstListingWait)

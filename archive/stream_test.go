@@ -69,8 +69,9 @@ type testStream struct {
 	store    *stream.Store
 	archive  stream.Archive
 
-	mu     sync.Mutex // guards values
-	values map[string][]byte
+	mu        sync.Mutex // guards the fields below
+	values    map[string][]byte
+	maxValues int // 0 means no limit
 }
 
 func (*testStream) ReadOnly() bool                                   { return false }
@@ -84,6 +85,10 @@ func (s *testStream) Store() *stream.Store                           { return s.
 func (s *testStream) SetValues(_ stream.Space, values []stream.Value, done func(error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.maxValues > 0 && len(s.values) == s.maxValues && s.values[values[0].Key] == nil {
+		done(stream.ErrValueLimit)
+		return
+	}
 	for _, v := range values {
 		if s.values[v.Key] = v.Data; len(v.Data) == 0 {
 			delete(s.values, v.Key)
@@ -93,7 +98,7 @@ func (s *testStream) SetValues(_ stream.Space, values []stream.Value, done func(
 }
 
 func (s *testStream) Retain(first, localStart uint64, done func(error)) {
-	s.store.SetFirst(first)
+	s.store.SetFirst(max(first, s.store.Status().Start))
 	s.store.Trim(localStart)
 	done(nil)
 }
@@ -198,6 +203,45 @@ func TestLostFirstOffsetKeepsTheArchive(t *testing.T) {
 		var buf []byte
 		if p, err := s.store.Read(0, &buf); err != nil || p.Offset != 0 || len(s.bucket.keys()) != 4 {
 			t.Errorf("the first page starts at %d (%v), and the store has %v", p.Offset, err, s.bucket.keys())
+		}
+	})
+}
+
+func TestFullStreamUploadsNothing(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		s.maxValues = 3 // the header and two descriptors
+		s.lead(archiveEverything)
+		s.write(t, 6)
+		<-time.After(30 * time.Minute)
+		status, _ := s.node.Stream(1)
+		uploaded := s.node.buckets["cold"].snapshot().UploadedObjects
+		if uploaded != 3 || status.LocalStart != 2 || len(status.Failures) != 1 {
+			t.Fatalf("after %d uploads, the status is %+v", uploaded, status)
+		}
+		s.Retain(2, 2, func(error) {})
+		<-time.After(time.Minute)
+		if status, _ = s.node.Stream(1); status.ArchivedEnd != 5 {
+			t.Errorf("after total retention has made room, the status is %+v", status)
+		}
+	})
+}
+
+// Kafka's DeleteRecords can move the start into a batch, which an object holds whole.
+func TestStartWithinABatch(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		batch := stream.Batch{Time: time.Now().UnixMilli(), Count: 5, Format: stream.FormatLost}
+		if err := s.store.Append(new(batch.Record(nil))); err != nil {
+			t.Fatal(err)
+		}
+		s.store.Trim(3)
+		s.write(t, 2)
+		s.lead(archiveEverything)
+		s.resign()
+		s.lead(archiveEverything)
+		p, err := s.store.Read(3, new([]byte))
+		if status := s.store.Status(); err != nil || p.Offset > 3 || p.End < 5 || status.Start != 3 ||
+			status.LocalStart != 6 {
+			t.Errorf("read the offsets %d to %d (%v), and the status is %+v", p.Offset, p.End, err, status)
 		}
 	})
 }

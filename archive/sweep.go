@@ -2,6 +2,7 @@ package archive
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,71 +17,104 @@ const (
 	maxForgottenPerEntry = 256
 )
 
-// sweep is the step that deletes the objects that a stream no longer needs. It lists them first, and makes
-// the archive read-only if it finds that a copy of the stream is using them.
+// sweep is the step that deletes the objects that a stream no longer needs. It lists a store before it
+// deletes anything there. A store that fails does not stop the deletions in the others.
 func (a *streamArchive) sweep() (time.Duration, error) {
-	a.mu.Lock()
-	s, untilList := a.state, a.listAt.Sub(a.n.clock.Now())
-	a.mu.Unlock()
+	_, s := a.snapshot()
 	expired := s.objects[:len(s.objects)-len(s.objects.from(a.store.Status().Start))]
+	due, wait := a.dueStores(s.header.Stores)
 	switch {
 	case len(s.header.Stores) == 0:
 		return untilWoken, nil
-	case len(expired) == 0 && untilList > 0:
-		return untilList, nil
+	case len(expired) == 0 && len(due) == 0:
+		return wait, nil
 	case !a.n.writable():
 		return untilWritable, nil
 	}
-	if _, err := a.claim(); err != nil {
-		return 0, err
-	}
-	if untilList > 0 {
-		return again, a.deleteExpired(expired)
-	}
-	resumed := a.n.meta.Resumed() // before the listing, so an operator has not resumed after seeing less
-	unreferenced, foreign, err := a.listUnreferenced()
-	if foreign != "" || resumed != s.header.Resumed {
-		// Only a current leader can tell that no later leader has uploaded an object.
-		if _, err := a.editHeader(func(*header) {}); err != nil {
-			return 0, err
-		}
-	}
-	if foreign != "" && resumed == s.header.Resumed {
-		a.n.opt.Logger.Error("another copy of this node or cluster has written to a stream's archive, or this node's "+
-			"data is older than the archive; making the archive read-only. Stop all copies but one permanently, "+
-			"then run resume_archive on that one", "vhost", a.name.VHost, "stream", a.name.Stream, "key", foreign)
-		return again, a.n.meta.Suspend(a.ctx, resumed)
-	}
+	h, err := a.claim()
 	if err != nil {
 		return 0, err
 	}
-	a.mu.Lock()
-	a.writeAt = time.Time{}
-	a.mu.Unlock()
-	a.Wake()
-	if err := a.deleteUnreferenced(unreferenced, resumed); err != nil {
-		return 0, err
+	if len(due) > 0 {
+		var ours bool
+		if ours, err = a.search(h, due); !ours {
+			return again, err
+		}
 	}
-	a.listAfter(listInterval)
-	return again, nil
+	return again, errors.Join(err, a.deleteExpired(expired))
 }
 
-// listUnreferenced returns the objects in each store that no descriptor names, and the key of one that
-// this stream has not uploaded, if there is any. It ignores the store in a descriptor, because two names
-// may refer to one bucket. After an error, the results are incomplete.
-func (a *streamArchive) listUnreferenced() (unreferenced map[*bucket][]string, foreign string, err error) {
-	_, s := a.snapshot()
+// dueStores returns the stores that must be listed now, and the time until the next of the others.
+func (a *streamArchive) dueStores(stores []string) (due []string, wait time.Duration) {
+	wait = listInterval
+	for _, name := range stores {
+		if left := a.listAt[name].Sub(a.n.clock.Now()); left > 0 {
+			wait = min(wait, left)
+		} else {
+			due = append(due, name)
+		}
+	}
+	return due, wait
+}
+
+// search lists stores and deletes their unreferenced objects. If it finds that a copy of the stream is
+// using them, it makes the archive read-only instead. Nothing may be deleted unless ours is true.
+func (a *streamArchive) search(h header, stores []string) (ours bool, err error) {
+	resumed := a.n.meta.Resumed() // before the listing, so an operator has not resumed after seeing less
+	takesOver := resumed != h.Resumed
+	if takesOver {
+		stores = h.Stores
+	}
+	for _, name := range stores {
+		delete(a.listAt, name)
+	}
+	unreferenced, foreign, err := a.listUnreferenced(h.ID, stores)
+	if foreign != "" || takesOver {
+		// Only a current leader can tell that no later leader has uploaded an object.
+		if _, err := a.editHeader(func(*header) {}); err != nil {
+			return false, err
+		}
+	}
+	if foreign != "" && !takesOver {
+		a.n.opt.Logger.Error("another copy of this node or cluster has written to a stream's archive, or this node's "+
+			"data is older than the archive; making the archive read-only. Stop all copies but one permanently, "+
+			"then run resume_archive on that one", "vhost", a.name.VHost, "stream", a.name.Stream, "key", foreign)
+		return false, a.n.meta.Suspend(a.ctx, resumed)
+	}
+	if err == nil {
+		a.mu.Lock()
+		a.writeAt = time.Time{}
+		a.mu.Unlock()
+		a.Wake()
+	}
+	kept, deleteErr := a.deleteUnreferenced(unreferenced)
+	err = errors.Join(err, deleteErr)
+	// The takeover does not wait for every store, or a permanent failure would hide all later copies. A
+	// copy's object in a store that is unreachable now makes the archive read-only again.
+	if takesOver && len(unreferenced) > 0 && (foreign == "" || err == nil && !kept) {
+		_, editErr := a.editHeader(func(h *header) { h.Resumed = resumed })
+		err = errors.Join(err, editErr)
+	}
+	return true, err
+}
+
+// listUnreferenced returns the objects that no descriptor names in each store that it can list, and the
+// key of one that this stream has not uploaded, if there is any. It ignores the store in a descriptor,
+// because two names may refer to one bucket.
+func (a *streamArchive) listUnreferenced(id string, stores []string) (unreferenced map[*bucket][]string,
+	foreign string, err error) {
 	unreferenced = map[*bucket][]string{}
-	for _, name := range s.header.Stores {
+	for _, name := range stores {
 		b, found := a.n.buckets[name], map[string]uploadID{}
 		if b == nil {
+			a.markListed(name)
 			continue
 		}
-		err = errors.Join(err, b.list(a.ctx, OpSweep, Location{ID: s.header.ID}.Prefix(), func(key string) {
+		listErr := b.list(a.ctx, OpSweep, Location{ID: id}.Prefix(), func(key string) {
 			if upload, ok := uploadOf(key); ok {
 				found[key] = upload
 			}
-		}))
+		})
 		a.mu.Lock() // after the listing, so an object of this epoch is either uploading or finished
 		now := a.state
 		delete(found, a.uploading)
@@ -89,42 +123,40 @@ func (a *streamArchive) listUnreferenced() (unreferenced map[*bucket][]string, f
 			delete(found, d.Key)
 		}
 		for key, upload := range found {
-			if unreferenced[b] = append(unreferenced[b], key); !now.header.hasBegun(upload) {
+			if !now.header.hasBegun(upload) {
 				foreign = key
 			}
+		}
+		if err = errors.Join(err, listErr); listErr == nil {
+			unreferenced[b] = slices.Collect(maps.Keys(found))
 		}
 	}
 	return unreferenced, foreign, err
 }
 
 // deleteUnreferenced deletes what failed uploads and interrupted sweeps have left, and what the copies
-// that an operator has given up have uploaded; see invariant 3.
-func (a *streamArchive) deleteUnreferenced(unreferenced map[*bucket][]string, resumed string) error {
+// that an operator has given up have uploaded; see invariant 3. It reports whether it has
+// deliberately kept any.
+func (a *streamArchive) deleteUnreferenced(unreferenced map[*bucket][]string) (kept bool, err error) {
 	status := a.store.Status() // before the snapshot, which then has all objects below the local start
 	_, s := a.snapshot()
-	if archived, _ := s.objects.gap(status.Start); archived < status.LocalStart {
-		// A salvage has lost a descriptor, so an unreferenced object may be the only copy of its messages.
-		a.n.opt.Logger.Warn("the list of a stream's archived objects is incomplete, so unlisted objects are not deleted; "+
-			"start consumers after the missing offsets", "vhost", a.name.VHost, "stream", a.name.Stream)
-		return nil
-	}
+	archived, _ := s.objects.gap(status.Start)
 	for b, keys := range unreferenced {
-		if err := b.delete(a.ctx, keys...); err != nil {
-			return err
+		if len(keys) > 0 && archived < status.LocalStart {
+			// A salvage has lost a descriptor, so an unreferenced object may be the only copy of its messages.
+			a.n.opt.Logger.Warn("the list of a stream's archived objects is incomplete, so unlisted objects are not "+
+				"deleted; start consumers after the missing offsets", "vhost", a.name.VHost, "stream", a.name.Stream)
+			kept = true
+		} else if deleteErr := b.delete(a.ctx, keys...); deleteErr != nil {
+			err = errors.Join(err, deleteErr)
+			continue
 		}
+		a.markListed(b.name)
 	}
-	if resumed == s.header.Resumed {
-		return nil
-	}
-	_, err := a.editHeader(func(h *header) { h.Resumed = resumed })
-	return err
+	return kept, err
 }
 
-func (a *streamArchive) listAfter(d time.Duration) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.listAt = a.n.clock.Now().Add(d)
-}
+func (a *streamArchive) markListed(store string) { a.listAt[store] = a.n.clock.Now().Add(listInterval) }
 
 // forget removes descriptors, newest first, so that an interruption leaves no gap before a retained one.
 func (a *streamArchive) forget(objects catalog) error {
@@ -145,19 +177,19 @@ func (a *streamArchive) forget(objects catalog) error {
 	return nil
 }
 
-// deleteExpired removes the descriptors of the oldest objects, and then the objects. Those that remain
-// after an error are unreferenced.
-func (a *streamArchive) deleteExpired(expired catalog) error {
+// deleteExpired removes the descriptors of the oldest objects, and then the objects. It leaves those in a
+// store that is not listed or that fails, where the next listing finds them unreferenced.
+func (a *streamArchive) deleteExpired(expired catalog) (err error) {
 	if err := a.forget(expired); err != nil {
 		return err
 	}
 	for _, d := range expired {
-		if b := a.n.buckets[d.Store]; b != nil {
-			if err := b.delete(a.ctx, d.Key); err != nil {
-				a.listAfter(0)
-				return err
+		if b := a.n.buckets[d.Store]; b != nil && !a.listAt[d.Store].IsZero() {
+			if deleteErr := b.delete(a.ctx, d.Key); deleteErr != nil {
+				delete(a.listAt, d.Store)
+				err = errors.Join(err, deleteErr)
 			}
 		}
 	}
-	return nil
+	return err
 }

@@ -12,6 +12,9 @@ const (
 	// tombstoneGrace is how long a tombstone stays, because an upload that was cancelled by the deletion
 	// may still complete.
 	tombstoneGrace = 10 * time.Minute
+	// unconfiguredWait is how long a tombstone waits for a store that the configuration lacks. An operator
+	// may have removed the store permanently.
+	unconfiguredWait = 24 * time.Hour
 )
 
 // NoteTombstone tells the Node that Metadata.Tombstones may have changed. It does not block.
@@ -20,8 +23,8 @@ func (n *Node) NoteTombstone() { signal(n.deletion) }
 // tombstone is a deleted stream whose objects this node deletes.
 type tombstone struct {
 	locations []Location
-	dropAt    time.Time // the end of tombstoneGrace
-	swept     bool      // nothing is left to do before dropAt
+	since     time.Time // when this node became responsible for it
+	swept     bool      // nothing is left to do before the end of tombstoneGrace
 	failing   bool
 }
 
@@ -34,7 +37,7 @@ func (n *Node) sweepTombstones() {
 			continue
 		}
 		for _, id := range ids {
-			t := cmp.Or(previous[id], &tombstone{dropAt: time.Now().Add(tombstoneGrace)})
+			t := cmp.Or(previous[id], &tombstone{since: time.Now()})
 			err := n.sweepTombstone(id, t)
 			if err != nil && !t.failing && n.ctx.Err() == nil {
 				n.opt.Logger.Warn("cannot delete the archived objects of a deleted stream; the node retries every minute",
@@ -46,7 +49,7 @@ func (n *Node) sweepTombstones() {
 }
 
 func (n *Node) sweepTombstone(id uint64, t *tombstone) (err error) {
-	mayDrop := time.Now().After(t.dropAt)
+	mayDrop := time.Since(t.since) > tombstoneGrace
 	if t.swept && !mayDrop {
 		return nil
 	}
@@ -55,11 +58,20 @@ func (n *Node) sweepTombstone(id uint64, t *tombstone) (err error) {
 			return err
 		}
 	}
+	var abandoned []Location
 	for _, l := range t.locations {
-		err = errors.Join(err, n.deleteAll(l))
+		if n.buckets[l.Store] == nil && time.Since(t.since) > unconfiguredWait {
+			abandoned = append(abandoned, l)
+		} else {
+			err = errors.Join(err, n.deleteAll(l))
+		}
 	}
 	if err != nil {
 		return err
+	}
+	for _, l := range abandoned {
+		n.opt.Logger.Warn("a deleted stream has used an object store that is no longer configured; "+
+			"delete any objects that remain there", "store", l.Store, "prefix", l.Prefix())
 	}
 	if t.swept = true; mayDrop {
 		return n.meta.DropTombstone(n.ctx, id)

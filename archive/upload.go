@@ -8,6 +8,8 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
+var errTooManyObjects = errors.New("the stream has the maximum number of archived objects; lower its total retention")
+
 // upload is the step that archives the next messages, if any are due.
 func (a *streamArchive) upload() (time.Duration, error) {
 	policy, s := a.snapshot()
@@ -25,6 +27,9 @@ func (a *streamArchive) upload() (time.Duration, error) {
 	}
 	if wait, ok := a.mayWrite(); !ok {
 		return wait, nil
+	}
+	if a.maxObjects > 0 && len(s.objects) >= a.maxObjects { // each attempt would leave an unreferenced object
+		return 0, &storeError{b.name, errTooManyObjects}
 	}
 	var upload uploadID
 	h, err := a.editHeader(func(h *header) { upload = h.beginUpload(b.name) })
@@ -55,7 +60,9 @@ func (a *streamArchive) upload() (time.Duration, error) {
 	if err == nil {
 		err = a.commit(encodeValue(d.valueKey(), d))
 	}
-	a.finishUpload(d, err)
+	if a.finishUpload(d, err); errors.Is(err, stream.ErrValueLimit) {
+		a.maxObjects, err = len(s.objects), &storeError{b.name, errTooManyObjects}
+	}
 	return again, err
 }
 
