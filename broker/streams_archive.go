@@ -116,7 +116,8 @@ func (b *Broker) ResumeArchive(ctx context.Context) (resumed bool, err error) {
 		if b.meta.GlobalParameters[archiveReadOnlyParameter] == nil && !b.restored.Load() {
 			return nil, false, nil
 		}
-		cs := b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveResumedParameter, Value: mustJSON(rand.Text())})
+		token := &meta.GlobalParameter{Name: archiveResumedParameter, Value: mustJSON(rand.Text())}
+		cs := b.meta.PutGlobalParameter(token)
 		return append(cs, b.meta.DeleteGlobalParameter(archiveReadOnlyParameter)...), true, nil
 	})
 	if err == nil {

@@ -50,7 +50,7 @@ func TestOutdatedCopyLeavesTheArchiveAlone(t *testing.T) {
 				n.restartNode()
 			}
 			n.write(50)
-			time.Sleep(2 * time.Hour)
+			n.wait(2 * time.Hour)
 			before := n.store.Objects("")
 
 			c.start()
@@ -59,7 +59,7 @@ func TestOutdatedCopyLeavesTheArchiveAlone(t *testing.T) {
 			c.expect("the copy is read-only", c.status().ReadOnly)
 			c.expectReadable(102)
 			c.must(c.b.DeleteVHost(n.t.Context(), "/"))
-			time.Sleep(2 * time.Hour)
+			n.wait(2 * time.Hour)
 			n.expect("the store is unchanged", maps.EqualFunc(before, n.store.Objects(""), bytes.Equal))
 			n.expect("the original continues", !n.status().ReadOnly)
 			n.expectReadable(102)
@@ -76,7 +76,7 @@ func TestConcurrentCopiesKeepEachOthersObjects(t *testing.T) {
 		n.write(50)
 		c.write(70)
 		before := n.store.Objects("")
-		time.Sleep(2 * time.Hour)
+		n.wait(2 * time.Hour)
 		n.expect("both are read-only", n.status().ReadOnly && c.status().ReadOnly)
 		n.expectObjects("nothing is deleted or replaced", before)
 		n.expectReadable(102)
@@ -86,7 +86,7 @@ func TestConcurrentCopiesKeepEachOthersObjects(t *testing.T) {
 		exported := n.store.Objects("vhost=")
 		n.resume()
 		n.write(50)
-		time.Sleep(3 * time.Hour)
+		n.wait(3 * time.Hour)
 		s := n.status()
 		n.expect("the copy's objects are deleted", !s.ReadOnly && len(n.store.Objects("streams/")) == s.Objects)
 		n.expectObjects("no exported file is replaced", exported)
@@ -94,10 +94,10 @@ func TestConcurrentCopiesKeepEachOthersObjects(t *testing.T) {
 		n.expectReadable(152)
 
 		c.start() // it must not run again, but does
-		time.Sleep(time.Minute)
+		n.wait(time.Minute)
 		c.resume()
 		c.write(50)
-		time.Sleep(2 * time.Hour)
+		n.wait(2 * time.Hour)
 		n.expect("a resumed archive notices the next copy", n.status().ReadOnly)
 	})
 }
@@ -119,7 +119,7 @@ func TestLostObjectsAreUploadedAgain(t *testing.T) {
 						lose(n, key, objects[key])
 					}
 				}
-				time.Sleep(27 * time.Hour)
+				n.wait(27 * time.Hour)
 				s := n.status()
 				n.expect("local retention has continued, and left no orphan", s.LocalStart >= 90 && !s.ReadOnly &&
 					len(s.Failures) == 0 && len(n.store.Objects("streams/")) == s.Objects)
@@ -135,20 +135,20 @@ func TestPartlyLocalObjectIsLost(t *testing.T) {
 		n.setPolicy(`{"max-age":"1Y"}`)
 		n.write(1000)
 		n.setPolicy(`{"archive":"cold","local-max-length-bytes":5000000}`)
-		time.Sleep(time.Minute)
+		n.wait(time.Minute)
 		objects, archivedOnly := n.store.Objects("streams/"), n.status().LocalStart
 		n.expect("one object has local and other messages", len(objects) == 1 && archivedOnly > 0)
 		for key := range objects {
 			n.must(n.store.Delete(n.t.Context(), key))
 		}
 		n.setPolicy(`{"archive":"cold","local-max-length-bytes":100000}`)
-		time.Sleep(2 * time.Hour)
+		n.wait(2 * time.Hour)
 		n.expect("the local part is archived again", n.status().LocalStart >= 990)
 		n.restartNode()
 		for key, data := range objects { // an operator restores the object
 			n.must(n.store.Put(n.t.Context(), key, data, md5.Sum(data)))
 		}
-		time.Sleep(2 * time.Hour)
+		n.wait(2 * time.Hour)
 		n.expectReadable(1000)
 	})
 }
@@ -158,10 +158,10 @@ func TestOutageStopsLocalRetention(t *testing.T) {
 		n.setPolicy(`{"archive":"cold"}`)
 		n.write(100)
 		n.store.SetFault(archivetest.Down)
-		time.Sleep(27 * time.Hour)
+		n.wait(27 * time.Hour)
 		n.expect("all messages are local", n.status().LocalStart == 0)
 		n.store.SetFault(archivetest.None)
-		time.Sleep(time.Minute)
+		n.wait(time.Minute)
 		n.expect("local retention continues", n.status().LocalStart >= 90)
 	})
 }

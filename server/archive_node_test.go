@@ -48,6 +48,9 @@ func (n *archivedNode) expect(what string, holds bool) {
 	}
 }
 
+// wait lets simulated time pass.
+func (*archivedNode) wait(d time.Duration) { time.Sleep(d) }
+
 func (n *archivedNode) restartNode() {
 	n.must(n.stop())
 	n.start()
@@ -68,7 +71,7 @@ func (n *archivedNode) write(count int) {
 	}
 	p.Flush()
 	n.published += count
-	time.Sleep(time.Minute)
+	n.wait(time.Minute)
 }
 
 func (n *archivedNode) status() archive.StreamStatus { return n.b.Archive().Streams()[0] }
@@ -98,14 +101,14 @@ func TestArchiveOutlivesRestartAndPolicy(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.write(2002) // more than one object
 		n.expect("old messages have left the disk", n.status().LocalStart >= 1990 && n.status().Objects > 1)
-		time.Sleep(time.Hour)
+		n.wait(time.Hour)
 		n.expect("a quiet stream is archived", n.status().ArchivedEnd == 2002)
 		n.expectExportedOnce()
 		n.setPolicy(`{"max-age":"2h"}`)
 		n.restartNode()
 		n.expectReadable(2002)
 		n.write(10)
-		time.Sleep(time.Hour)
+		n.wait(time.Hour)
 		n.expectReadable(12) // the last two old messages share a segment with new ones
 		n.expect("expired objects are deleted", len(n.store.Objects("streams/")) == 1)
 	})
@@ -122,7 +125,7 @@ func TestFailedUploadsKeepLocalMessages(t *testing.T) {
 			n.expect("all is local, and the status says why", n.status().LocalStart == 0 && len(n.status().Failures) > 0)
 			n.restartNode()
 			n.store.SetFault(archivetest.None)
-			time.Sleep(2 * time.Hour)
+			n.wait(2 * time.Hour)
 			s := n.status()
 			n.expect("no orphan is left", s.LocalStart > 0 && len(n.store.Objects("streams/")) == s.Objects)
 			n.expectReadable(100)
@@ -137,11 +140,11 @@ func TestReadersWaitForTheArchive(t *testing.T) {
 			n.write(100)
 			n.store.SetFault(fault)
 			k := n.startReader(n.session(), "s", "")
-			time.Sleep(time.Minute)
+			n.wait(time.Minute)
 			_, seen, _ := k.state()
 			n.expect("the reader waits", seen == 0 && len(n.status().Failures) > 0)
 			n.store.SetFault(archivetest.None)
-			time.Sleep(time.Minute)
+			n.wait(time.Minute)
 			_, seen, _ = k.state()
 			n.expect("the reader gets everything", seen == 100)
 		})
@@ -154,10 +157,10 @@ func TestDeletedStreamLeavesTombstone(t *testing.T) {
 		n.store.SetFault(archivetest.Down)
 		n.must(n.b.DeleteVHost(n.t.Context(), "/"))
 		n.restartNode()
-		time.Sleep(time.Hour)
+		n.wait(time.Hour)
 		n.expect("the tombstone stays", n.b.Archive().Stats().DeletedStreams == 1)
 		n.store.SetFault(archivetest.None)
-		time.Sleep(time.Hour)
+		n.wait(time.Hour)
 		n.expect("only exported files are left", n.b.Archive().Stats().DeletedStreams == 0 &&
 			len(n.store.Objects("streams/")) == 0 && len(n.store.Objects("vhost=")) > 0)
 	})
@@ -178,7 +181,7 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 		n.expect("nothing is written or removed", len(n.store.Objects("")) == 0 && n.status().LocalStart == 0)
 		_, err = n.b.ResumeArchive(n.t.Context())
 		n.must(err)
-		time.Sleep(time.Minute)
+		n.wait(time.Minute)
 		n.expect("local retention continues", n.status().LocalStart > 100)
 		n.expectReadable(200)
 	})
