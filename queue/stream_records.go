@@ -164,9 +164,6 @@ func (q *Queue) restoreStream(w *workspace) {
 // meanwhile get log indexes above lastState, the highest index of those state records.
 func (q *Queue) AwaitReplay(lastState uint64) {
 	q.stream.failed, q.stream.table.lastIndex = true, lastState
-	if q.settings.archive().Store != "" { // the descriptors are not loaded, so readers must wait and not skip
-		q.stream.store.SetFirst(0)
-	}
 }
 
 // refillStore passes the records in the log to the Store of an unreplicated stream. It is the one

@@ -40,6 +40,9 @@ func (s *Settings) retention() stream.Retention {
 // applyRetention removes the segments that exceed the stream's size or age limit.
 func (q *Queue) applyRetention(w *workspace) {
 	s := q.stream
+	if s.failed && !s.active && q.settings.archive().Store != "" {
+		s.store.SetFirst(0) // AwaitReplay has loaded no descriptors, so readers must wait and not skip
+	}
 	if s.expiresAt = 0; !s.active || q.closed {
 		return
 	}

@@ -12,7 +12,9 @@ func (s *testSession) produceAt(timestamp int64, size int) {
 		func(stream.Produced, error) {})
 }
 
-func (s *testSession) timeSpans() string { return fmt.Sprint(s.Leader.(stream.LocalLeader).TimeSpans()) }
+func (s *testSession) timeSpans() string {
+	return fmt.Sprint(s.Leader.(stream.LocalLeader).TimeSpans())
+}
 
 func TestTimeSpans(t *testing.T) {
 	const complete = minSpanBytes + 2*spanGrowth

@@ -150,9 +150,9 @@ func TestAwaitReplayDoesNotSkipArchivedOffsets(t *testing.T) {
 	f.fill(10)
 	f.q.Close()
 	f.q = f.queue(1, true, table("x-queue-type", "stream"))
-	f.q.Configure(Settings{Archive: &ArchiveSettings{Store: "cold"}})
 	f.q.stream.store.Trim(5) // as local retention has left the files
 	f.q.AwaitReplay(0)
+	f.q.Configure(Settings{Archive: &ArchiveSettings{Store: "cold"}}) // the broker applies policies afterwards
 	_, err := f.q.stream.store.Read(0, new([]byte))
 	equal(t, err, stream.ErrUnavailable)
 }
