@@ -120,3 +120,21 @@ func (d *Description) Assigned(m *Member) (all []TopicPartitions) {
 	slices.SortFunc(all, func(x, y TopicPartitions) int { return strings.Compare(x.Topic, y.Topic) })
 	return all
 }
+
+// incompleteTopic returns a subscribed topic of which fewer than count(topic) partitions are assigned.
+func (d *Description) incompleteTopic(count func(topic string) int) (topic string, found bool) {
+	assigned := map[string]int{}
+	for i := range d.Members {
+		for _, t := range d.Assigned(&d.Members[i]) {
+			assigned[t.Topic] += len(t.Partitions)
+		}
+	}
+	for _, m := range d.Members {
+		for _, topic := range subscribedTopics(d.ProtocolType, m.Metadata) {
+			if assigned[topic] < count(topic) {
+				return topic, true
+			}
+		}
+	}
+	return "", false
+}

@@ -238,12 +238,41 @@ func (g *group) replace(m *member, r *JoinRequest) (reply joinReply, keepsGenera
 	}
 	delete(g.members, m.ID)
 	m.ID = newMemberID(r)
-	g.members[m.ID] = m
+	g.members[m.ID], g.replaced = m, true
 	g.update(m, r)
 	reply.MemberID, reply.Members = m.ID, nil
 	after, _ := m.metadata(g.protocol)
 	return reply, g.state == Stable && g.selectProtocol() == g.protocol &&
 		slices.Equal(subscribedTopics(g.protocolType, before), subscribedTopics(g.protocolType, after))
+}
+
+// rebalanceUnassigned starts a rebalance in each group in which a static member has restarted, and a
+// subscribed partition has no owner. Clients leave that to the member that has noticed it: the leader watches
+// for new partitions, and a cooperative member joins again after it has given up a partition. Its new process
+// does neither. count returns the number of a topic's partitions, and is called without mu.
+func (c *Coordinator) rebalanceUnassigned(count func(topic string) int) {
+	var candidates []Description
+	c.mu.Lock()
+	for _, g := range c.groups {
+		if g.replaced && g.state == Stable {
+			candidates = append(candidates, g.describe())
+		}
+	}
+	c.mu.Unlock()
+	for _, d := range candidates {
+		topic, found := d.incompleteTopic(count)
+		if !found {
+			continue
+		}
+		_ = c.withGroup(d.Name, false, func(g *group) error { // the next coordinator rebalances anyway
+			if g != nil && g.generation == d.Generation && g.state == Stable {
+				c.opt.Logger.Info("rebalancing a Kafka consumer group, because a partition has no consumer after the "+
+					"restart of a static member", "group", g.name, "topic", topic)
+				g.prepareRebalance()
+			}
+			return nil
+		})
+	}
 }
 
 // withMember calls f with a member of the current generation, and renews the member's session.

@@ -219,6 +219,37 @@ func TestStaticMemberRestarts(t *testing.T) {
 	})
 }
 
+// The new process of a leader does not know that it leads, so it does not watch for new partitions.
+func TestNewPartitionsAreAssignedAfterAStaticMemberRestarts(t *testing.T) {
+	withRig(t, 0, func(t *testing.T, r *rig) {
+		start := func() *consumer {
+			c := r.static("a")
+			c.request.Protocols = subscription("x")
+			return c
+		}
+		assignment := kmsg.ConsumerMemberAssignment{
+			Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "x", Partitions: []int32{0, 1}}}}
+		assignTwo := func(c *consumer) {
+			c.join().expectDone(t, nil)
+			_, err := r.Sync(t.Context(), c.id(), map[string][]byte{c.result.MemberID: assignment.AppendTo(nil)})
+			expect(t, "sync", err, nil)
+		}
+		sweep := func(partitions int, want State) {
+			t.Helper()
+			r.rebalanceUnassigned(func(string) int { return partitions })
+			r.expectState(want, 1)
+		}
+		assignTwo(start())
+		sweep(3, Stable) // the leader is watching
+		restarted := start()
+		assignTwo(restarted)
+		sweep(2, Stable)
+		sweep(3, PreparingRebalance)
+		assignTwo(restarted)
+		sweep(3, Stable) // an assignor that skips partitions must not cause a loop
+	})
+}
+
 func TestAbsentStaticMemberStaysUntilItsSessionExpires(t *testing.T) {
 	withRig(t, time.Second, func(t *testing.T, r *rig) {
 		a, b := r.static("a"), r.consumer("b")

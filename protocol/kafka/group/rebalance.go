@@ -44,6 +44,8 @@ type group struct {
 	instances    map[string]*member   // the static members, by instance ID
 	pending      map[string]time.Time // IDs that were handed out and not used yet, with their expiry
 	joins        uint64               // the number of members that were ever added
+	// replaced is set once a static member has restarted in this generation; see rebalanceUnassigned.
+	replaced bool
 
 	// phaseStart is when the current wait for the members' joins or syncs began.
 	phaseStart time.Time
@@ -257,7 +259,7 @@ func (g *group) endJoinPhase(now time.Time) bool {
 // nextGeneration ends the join phase, and responds to the members once the generation is stored.
 func (g *group) nextGeneration(now time.Time) {
 	g.generation = max(g.generation+1, 1) // a negative generation means none
-	g.notBefore, g.awaited, g.phaseStart, g.recorded = time.Time{}, 0, now, true
+	g.notBefore, g.awaited, g.phaseStart, g.recorded, g.replaced = time.Time{}, 0, now, true, false
 	g.noteActivity(now)
 	record := groupRecord{g.generation, len(g.members), g.idleSince, g.protocolType}
 	g.stored = g.c.save(record.value(g.name))

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// sweepInterval is how often Run loads new leaderships and removes the offsets of deleted streams.
+	// sweepInterval is how often Run calls Sweep.
 	sweepInterval = time.Minute
 	// storeTimeout limits a wait for the group stream or the metadata store that has no other limit.
 	storeTimeout = 10 * time.Second
@@ -154,7 +154,8 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // Sweep frees the coordinators that have ended, and starts those that no client has asked for, so that their
-// offsets expire. It also deletes the offsets of deleted streams.
+// offsets expire. It also deletes the offsets of deleted streams, and looks for partitions that the restart
+// of a static member has left unassigned.
 func (s *Service) Sweep(ctx context.Context) {
 	var over []*slot
 	s.mu.Lock()
@@ -173,6 +174,8 @@ func (s *Service) Sweep(ctx context.Context) {
 		if err != nil {
 			continue
 		}
+		topics := s.topicsOf(vhost)
+		c.rebalanceUnassigned(func(topic string) int { return len(topics(topic)) })
 		limited, cancel := context.WithTimeout(ctx, storeTimeout)
 		deleted, _ := s.b.DeletedStreams(limited, c.streams()) // after an error, the next sweep tries again
 		cancel()
