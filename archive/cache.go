@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +18,9 @@ const (
 	minBlockCost = 64 << 10
 	// abandonedAfter is when an unused block may give way to read-ahead, although no reader has finished it.
 	abandonedAfter = 10 * time.Second
+	// turnTime is how long a reader has for its block before that may give way to another reader's. Without
+	// it, more readers than blocks would evict each other's blocks as fast as the store delivers them.
+	turnTime = time.Second
 )
 
 // blockKey is block i of an object.
@@ -28,68 +32,102 @@ type blockKey struct {
 func (k blockKey) size() int64 { return k.object.Blocks[k.i].Limit - k.object.before(k.i).Limit }
 func (k blockKey) cost() int64 { return max(k.size(), minBlockCost) }
 
-// cachedBlock is a block that is being downloaded, or the result.
+// cachedBlock is a block that is queued or being downloaded, or the result.
 type cachedBlock struct {
-	key  blockKey
-	done chan struct{} // closed when chunks and err are set
+	key   blockKey
+	store *bucket
+	done  chan struct{} // closed when chunks and err are set
 	// chunks and err are immutable afterwards, so a reader may use them after an eviction.
 	chunks []stream.Page
 	err    error
 	// cache.mu guards the fields below.
-	loaded   bool
-	finished bool      // a reader has got to its end, or it has failed
-	usedAt   time.Time // for a failed block, when it failed
-}
-
-func (b *cachedBlock) wait(ctx context.Context) error {
-	select {
-	case <-b.done:
-		return b.err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	loadedAt time.Time // zero until done is closed
+	usedAt   time.Time
+	waiters  int  // the calls of wait that have not returned
+	wanted   bool // a reader has asked for it, so it is not only read-ahead
+	finished bool // a reader has got to its end, or it has failed
 }
 
 // cache holds verified blocks of all streams. Downloads count towards its size from their start, and
 // continue when their reader gives up. The zero value is ready to use.
 type cache struct {
-	mu           sync.Mutex // guards the fields below; taken before Node.mu
-	blocks       map[blockKey]*cachedBlock
+	mu     sync.Mutex // guards the fields below; taken before Node.mu
+	blocks map[blockKey]*cachedBlock
+	// queue has the blocks that wait for space or for their store, oldest first. A block keeps its position
+	// between the attempts of a reader that waits only briefly.
+	queue []*cachedBlock
+	// retry calls startQueued while the queue waits for the end of a turn. After Node.Close it can only fail
+	// the queued blocks, so Close need not wait for it.
+	retry        *time.Timer
 	bytes        int64
 	hits, misses uint64
-	changed      chan struct{} // closed when the next download ends; nil if no reader waits for that
 }
 
-// download returns a block that is cached or being downloaded. It waits only for space in the cache.
-func (n *Node) download(ctx context.Context, key blockKey) (*cachedBlock, error) {
+// download returns a block without waiting for it.
+func (n *Node) download(key blockKey) (*cachedBlock, error) {
 	store, err := n.bucket(key.object.Store)
 	if err != nil {
 		return nil, err
 	}
-	for c := &n.cache; ; {
-		c.mu.Lock()
-		b := c.find(key)
-		if b != nil {
-			c.hits++
-		} else if store.downloads < downloadsPerStore && c.makeRoom(key.cost(), true) {
-			b = n.startDownload(store, key)
-			c.misses++
-		} else if c.changed == nil {
-			c.changed = make(chan struct{})
-		}
-		if b != nil && b.err == nil {
-			b.usedAt = time.Now()
-		}
-		changed := c.changed
+	c := &n.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if b := c.find(key); b != nil {
+		c.hits++
+		b.wanted, b.usedAt = true, time.Now()
+		return b, nil
+	}
+	c.misses++
+	b := c.add(store, key)
+	b.wanted, c.queue = true, append(c.queue, b)
+	n.startQueued()
+	return b, nil
+}
+
+// wait returns the result of b's download. If that is known, it does not matter whether ctx has ended.
+func (c *cache) wait(ctx context.Context, b *cachedBlock) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if b.loadedAt.IsZero() {
+		b.waiters++
 		c.mu.Unlock()
-		if b != nil {
-			return b, nil
-		}
 		select {
-		case <-changed:
+		case <-b.done:
 		case <-ctx.Done():
-			return nil, ctx.Err()
 		}
+		c.mu.Lock()
+		b.waiters, b.usedAt = b.waiters-1, time.Now()
+	}
+	if b.loadedAt.IsZero() {
+		return ctx.Err()
+	}
+	return b.err
+}
+
+// startQueued starts the queued downloads that can start, and drops those whose readers have left. cache.mu
+// must be held.
+func (n *Node) startQueued() {
+	c, isFull := &n.cache, false
+	c.queue = slices.DeleteFunc(c.queue, func(b *cachedBlock) bool {
+		if b.waiters == 0 && time.Since(b.usedAt) > abandonedAfter {
+			delete(c.blocks, b.key)
+			return true
+		}
+		if isFull || b.store.downloads >= downloadsPerStore {
+			return false
+		}
+		if isFull = !c.makeRoom(b.key.cost(), true); !isFull {
+			n.startDownload(b)
+		}
+		return !isFull
+	})
+	if isFull && c.retry == nil {
+		c.retry = time.AfterFunc(turnTime/10, func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.retry = nil
+			n.startQueued()
+		})
 	}
 }
 
@@ -99,21 +137,31 @@ func (n *Node) readAhead(key blockKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if store != nil && c.find(key) == nil && store.downloads < readAheadLimit && key.cost() <= blockBytes &&
-		c.makeRoom(key.cost(), false) {
-		n.startDownload(store, key)
+		c.retry == nil && c.makeRoom(key.cost(), false) {
+		n.startDownload(c.add(store, key))
 	}
+}
+
+// add adds a block, which the caller must queue or download.
+func (c *cache) add(store *bucket, key blockKey) *cachedBlock {
+	if c.blocks == nil {
+		c.blocks = map[blockKey]*cachedBlock{}
+	}
+	c.blocks[key] = &cachedBlock{key: key, store: store, done: make(chan struct{}), usedAt: time.Now()}
+	return c.blocks[key]
 }
 
 // find returns a block, or nil. A failure stays for minBackoff, so that many readers cause one retry.
 func (c *cache) find(key blockKey) *cachedBlock {
 	b := c.blocks[key]
-	if b != nil && b.err != nil && time.Since(b.usedAt) >= minBackoff {
+	if b != nil && b.err != nil && time.Since(b.loadedAt) >= minBackoff {
 		c.remove(b)
 		return nil
 	}
 	return b
 }
 
+// remove evicts a loaded block.
 func (c *cache) remove(b *cachedBlock) {
 	if c.blocks[b.key] == b {
 		delete(c.blocks, b.key)
@@ -122,18 +170,21 @@ func (c *cache) remove(b *cachedBlock) {
 }
 
 // makeRoom evicts blocks until cost bytes fit, and reports whether they do. Finished blocks go first, and
-// among equals the least recently used. Blocks that readers may still need go only if urgent is set. A
-// block that exceeds the cache fits if it is alone.
+// among equals the least recently used. Blocks that readers may still need go only if urgent is set, and
+// only after their turn. A block that exceeds the cache fits if it is alone.
 func (c *cache) makeRoom(cost int64, urgent bool) bool {
-	for c.bytes > 0 && c.bytes+cost > CacheBytes {
+	for now := time.Now(); c.bytes > 0 && c.bytes+cost > CacheBytes; {
 		var victim *cachedBlock
 		for _, b := range c.blocks {
-			if b.loaded && (victim == nil || b.finished && !victim.finished ||
-				b.finished == victim.finished && b.usedAt.Before(victim.usedAt)) {
+			if b.loadedAt.IsZero() || b.wanted && !b.finished && now.Sub(b.loadedAt) < turnTime {
+				continue
+			}
+			if victim == nil || b.finished && !victim.finished ||
+				b.finished == victim.finished && b.usedAt.Before(victim.usedAt) {
 				victim = b
 			}
 		}
-		if victim == nil || !urgent && !victim.finished && time.Since(victim.usedAt) < abandonedAfter {
+		if victim == nil || !urgent && !victim.finished && now.Sub(victim.usedAt) < abandonedAfter {
 			return false
 		}
 		c.remove(victim)
@@ -141,34 +192,27 @@ func (c *cache) makeRoom(cost int64, urgent bool) bool {
 	return true
 }
 
-// startDownload adds a block to the cache. cache.mu must be held.
-func (n *Node) startDownload(store *bucket, key blockKey) *cachedBlock {
-	c, b := &n.cache, &cachedBlock{key: key, done: make(chan struct{}), usedAt: time.Now()}
-	if c.blocks == nil {
-		c.blocks = map[blockKey]*cachedBlock{}
-	}
-	c.blocks[key] = b
-	c.bytes += key.cost()
-	store.downloads++
+// startDownload downloads a block for which the cache has room. cache.mu must be held.
+func (n *Node) startDownload(b *cachedBlock) {
+	c := &n.cache
+	c.bytes += b.key.cost()
+	b.store.downloads++
 	if !n.spawn(func() {
-		chunks, err := store.getBlock(n.ctx, key)
+		chunks, err := b.store.getBlock(n.ctx, b.key)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.complete(store, b, chunks, err)
+		b.complete(chunks, err)
+		n.startQueued()
 	}) {
-		c.complete(store, b, nil, stream.ErrUnavailable)
+		b.complete(nil, stream.ErrUnavailable)
 	}
-	return b
 }
 
-// complete ends the download of b. c.mu must be held.
-func (c *cache) complete(store *bucket, b *cachedBlock, chunks []stream.Page, err error) {
-	b.chunks, b.err, b.loaded, b.finished, b.usedAt = chunks, err, true, err != nil, time.Now()
-	store.downloads--
-	if close(b.done); c.changed != nil {
-		close(c.changed)
-		c.changed = nil
-	}
+// complete ends the download of b. cache.mu must be held.
+func (b *cachedBlock) complete(chunks []stream.Page, err error) {
+	b.chunks, b.err, b.finished, b.loadedAt, b.usedAt = chunks, err, err != nil, time.Now(), time.Now()
+	b.store.downloads--
+	close(b.done)
 }
 
 // getBlock downloads and verifies a block.
@@ -183,13 +227,15 @@ func (b *bucket) getBlock(ctx context.Context, key blockKey) (chunks []stream.Pa
 	return chunks, err
 }
 
-// finish records that a reader has got to the end of b.
-func (c *cache) finish(b *cachedBlock) {
+// finish records that a reader needs b no longer.
+func (n *Node) finish(b *cachedBlock) {
+	c := &n.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if b.finished = true; b.key.cost() > CacheBytes {
 		c.remove(b)
 	}
+	n.startQueued()
 }
 
 func (c *cache) stats() (bytes int64, hits, misses uint64) {

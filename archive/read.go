@@ -3,6 +3,7 @@ package archive
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sort"
 
 	"github.com/leveretmq/leveret/stream"
@@ -17,13 +18,28 @@ type cursor struct {
 	i       int
 }
 
-// search returns the first block of c for which reached, which must be monotonic, is true.
-func (c catalog) search(reached func(block) bool) cursor {
-	at := cursor{objects: c[sort.Search(len(c), func(i int) bool { return reached(c[i].last()) }):]}
-	for len(at.objects) > 0 && !reached(at.objects[0].Blocks[at.i]) {
-		at.i++
+// firstBlock returns the first block for which reached is true. Unless c is empty, its first object must have one.
+func (c catalog) firstBlock(reached func(block) bool) cursor {
+	if len(c) == 0 {
+		return cursor{}
 	}
-	return at
+	return cursor{c, slices.IndexFunc(c[0].Blocks, reached)}
+}
+
+// searchTime returns the first block of c that ends after from and has a time of at least ms. It also returns
+// the end of the object before that block, or from.
+func (c catalog) searchTime(ms int64, from uint64) (at cursor, previousEnd uint64) {
+	c = c.from(from)
+	i := sort.Search(len(c), func(i int) bool {
+		for i > 0 && c[i].last().Newest == 0 { // an object that has only lost messages has no time
+			i--
+		}
+		return c[i].last().Newest >= ms
+	})
+	if previousEnd = from; i > 0 {
+		previousEnd = c[i-1].last().End
+	}
+	return c[i:].firstBlock(func(b block) bool { return b.Newest >= ms && b.End > from }), previousEnd
 }
 
 // first returns the offset at which the block starts, or the highest offset at the end.
@@ -46,17 +62,17 @@ func (c cursor) key() blockKey { return blockKey{c.objects[0], c.i} }
 // Read implements stream.Archive.
 func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (stream.Page, error) {
 	_, s := a.snapshot()
-	at := s.objects.search(func(b block) bool { return b.End > offset })
+	at := s.objects.from(offset).firstBlock(func(b block) bool { return b.End > offset })
 	if at.first() > offset {
 		return stream.Page{}, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", offset)})
 	}
-	b, err := a.n.download(ctx, at.key())
+	b, err := a.n.download(at.key())
 	if err == nil {
 		localStart := a.store.Status().LocalStart
 		for i, ahead := 0, at.next(); i < readAheadBlocks && ahead.first() < localStart; i, ahead = i+1, ahead.next() {
 			a.n.readAhead(ahead.key())
 		}
-		err = b.wait(ctx)
+		err = a.n.cache.wait(ctx, b)
 	}
 	if err != nil {
 		return stream.Page{}, a.readError(ctx, err)
@@ -64,7 +80,7 @@ func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (s
 	a.report(OpRead, nil)
 	i := sort.Search(len(b.chunks), func(i int) bool { return b.chunks[i].End > offset })
 	if i == len(b.chunks)-1 {
-		a.n.cache.finish(b)
+		a.n.finish(b)
 	}
 	p := b.chunks[i].From(offset)
 	*buf = append((*buf)[:0], p.Data...)
@@ -75,20 +91,23 @@ func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (s
 // OffsetAtTime implements stream.Archive.
 func (a *streamArchive) OffsetAtTime(ctx context.Context, ms int64, from, to uint64) (uint64, error) {
 	_, s := a.snapshot()
-	at := s.objects.from(from).search(func(b block) bool { return b.Newest >= ms && b.End > from })
+	at, previousEnd := s.objects.searchTime(ms, from)
 	switch {
 	case s.objects.end() < to: // this node's leadership is over, or the descriptors are lost
 		return 0, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", to-1)})
+	case len(at.objects) > 0 && at.i == 0 && previousEnd < min(at.first(), to): // the message may be in that gap
+		return 0, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", previousEnd)})
 	case at.first() >= to:
 		return to, nil
 	}
-	b, err := a.n.download(ctx, at.key())
+	b, err := a.n.download(at.key())
 	if err == nil {
-		err = b.wait(ctx)
+		err = a.n.cache.wait(ctx, b)
 	}
 	if err != nil {
 		return 0, a.readError(ctx, err)
 	}
+	a.n.finish(b) // a search in many partitions must not take a turn for each
 	for _, p := range b.chunks {
 		for batch := range p.Batches() {
 			if batch.Time >= ms {
