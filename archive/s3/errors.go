@@ -100,7 +100,7 @@ func connectionProblem(e *url.Error) string {
 	if problem, ok := errors.AsType[*net.OpError](e); ok {
 		return problem.Err.Error()
 	}
-	if e.Timeout() {
+	if e.Timeout() || errors.Is(e, errStalled) {
 		return "the request timed out"
 	}
 	return "the connection ended without a valid response"

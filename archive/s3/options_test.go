@@ -68,6 +68,7 @@ func TestInvalidOptions(t *testing.T) {
 // storeFor returns a server that refuses requests without the test's access key and the given token.
 func storeFor(t *testing.T, token string) *httptest.Server {
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+		accept(w, r)
 		if !strings.Contains(r.Header.Get("Authorization"), "="+testID+"/") || r.Header.Get("X-Amz-Security-Token") != token {
 			w.WriteHeader(http.StatusForbidden)
 		}

@@ -23,6 +23,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync"
 	"time"
@@ -43,6 +44,9 @@ type Store struct {
 	prefix    string // empty, or with a final slash
 	region    string
 	timeout   time.Duration
+
+	keys     *credentials.Credentials
+	renewing chan struct{} // a semaphore that is held while keys are renewed
 }
 
 const (
@@ -87,7 +91,8 @@ func newStore(o Options, dial func(ctx context.Context, network, address string)
 	if err != nil {
 		return nil, err
 	}
-	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{Creds: credentials.New(provider), Region: s.region,
+	s.keys, s.renewing = credentials.New(provider), make(chan struct{}, 1)
+	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{Creds: s.keys, Region: s.region,
 		Secure: endpoint.Scheme == "https", Transport: s.transport, BucketLookup: lookup, MaxRetries: 1})
 	if err != nil {
 		return nil, errors.New("endpoint must have a valid host name or IP address")
@@ -103,21 +108,38 @@ func (s *Store) Close() { s.transport.CloseIdleConnections() }
 type watchdog struct {
 	timer   *time.Timer
 	timeout time.Duration
-	cancel  context.CancelCauseFunc
 }
 
-// watch returns the context for one request. The caller must stop the watchdog.
-func (s *Store) watch(ctx context.Context) (context.Context, *watchdog) {
+// request calls f with valid credentials and a watchdog, for which each response is progress.
+func (s *Store) request(ctx context.Context, key string, f func(context.Context, *watchdog) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
-	return ctx, &watchdog{time.AfterFunc(s.timeout, func() { cancel(errStalled) }), s.timeout, cancel}
+	defer cancel(nil)
+	w := &watchdog{time.AfterFunc(s.timeout, func() { cancel(errStalled) }), s.timeout}
+	defer w.timer.Stop()
+	if err := s.renewKeys(ctx); err != nil {
+		return s.explain(ctx, key, err)
+	}
+	w.progress()
+	return f(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: w.progress}), w)
+}
+
+// renewKeys gets new credentials if the current ones have expired. The client would do that too, but its other
+// requests would then wait for a mutex, whatever their contexts.
+func (s *Store) renewKeys(ctx context.Context) error {
+	select {
+	case s.renewing <- struct{}{}:
+		defer func() { <-s.renewing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	_, err := s.keys.GetWithContext(&credentials.CredContext{Context: ctx})
+	if err != nil && ctx.Err() != nil && context.Cause(ctx) != errStalled {
+		return ctx.Err()
+	}
+	return err
 }
 
 func (w *watchdog) progress() { w.timer.Reset(w.timeout) }
-
-func (w *watchdog) stop() {
-	w.timer.Stop()
-	w.cancel(nil)
-}
 
 // upload is the body of a request. After an early response the HTTP transport can still be reading it,
 // so release takes the caller's data away from it.
@@ -148,14 +170,18 @@ func (u *upload) release() {
 
 // Put implements archive.ObjectStore with a single request, so no incomplete upload remains in the bucket.
 func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]byte) error {
-	ctx, w := s.watch(ctx)
-	defer w.stop()
-	body := &upload{watchdog: w, rest: data}
-	defer body.release()
-	// The signature covers the header Content-MD5, which makes a second hash of the data unnecessary.
-	_, err := s.client.PutObject(ctx, s.bucket, s.prefix+key, body, int64(len(data)),
-		base64.StdEncoding.EncodeToString(sum[:]), "", minio.PutObjectOptions{DisableContentSha256: true})
-	return s.explain(ctx, key, err)
+	return s.request(ctx, key, func(ctx context.Context, w *watchdog) error {
+		body := &upload{watchdog: w, rest: data}
+		defer body.release()
+		// The signature covers the header Content-MD5, which makes a second hash of the data unnecessary.
+		info, err := s.client.PutObject(ctx, s.bucket, s.prefix+key, body, int64(len(data)),
+			base64.StdEncoding.EncodeToString(sum[:]), "", minio.PutObjectOptions{DisableContentSha256: true})
+		if err == nil && info.ETag == "" { // a web server or a proxy may accept any request, and store nothing
+			return failure(archive.Other, "the response of %s to an upload has no ETag; check that the endpoint is "+
+				"that of an S3 store", s.host)
+		}
+		return s.explain(ctx, key, err)
+	})
 }
 
 // Get implements archive.ObjectStore.
@@ -163,8 +189,10 @@ func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) e
 	if len(dst) == 0 {
 		return nil
 	}
-	ctx, w := s.watch(ctx)
-	defer w.stop()
+	return s.request(ctx, key, func(ctx context.Context, w *watchdog) error { return s.get(ctx, w, key, offset, dst) })
+}
+
+func (s *Store) get(ctx context.Context, w *watchdog, key string, offset int64, dst []byte) error {
 	var options minio.GetObjectOptions
 	options.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+int64(len(dst))-1))
 	body, info, header, err := s.client.GetObject(ctx, s.bucket, s.prefix+key, options)
@@ -195,8 +223,10 @@ func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) e
 
 // List implements archive.ObjectStore.
 func (s *Store) List(ctx context.Context, prefix string, visit func(key string) error) error {
-	ctx, w := s.watch(ctx)
-	defer w.stop()
+	return s.request(ctx, prefix, func(ctx context.Context, w *watchdog) error { return s.list(ctx, w, prefix, visit) })
+}
+
+func (s *Store) list(ctx context.Context, w *watchdog, prefix string, visit func(key string) error) error {
 	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
 	for object := range s.client.ListObjectsIter(ctx, s.bucket, options) {
 		if object.Err != nil {
@@ -218,9 +248,9 @@ func (s *Store) List(ctx context.Context, prefix string, visit func(key string) 
 
 // Delete implements archive.ObjectStore.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	ctx, w := s.watch(ctx)
-	defer w.stop()
-	err := s.explain(ctx, key, s.client.RemoveObject(ctx, s.bucket, s.prefix+key, minio.RemoveObjectOptions{}))
+	err := s.request(ctx, key, func(ctx context.Context, _ *watchdog) error {
+		return s.explain(ctx, key, s.client.RemoveObject(ctx, s.bucket, s.prefix+key, minio.RemoveObjectOptions{}))
+	})
 	if err != nil && archive.CauseOf(err) == archive.NotFound {
 		return nil
 	}

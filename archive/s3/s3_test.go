@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/md5"
@@ -17,7 +18,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
@@ -36,6 +39,9 @@ func serve(t *testing.T, handler http.HandlerFunc) *httptest.Server {
 	t.Cleanup(server.Close)
 	return server
 }
+
+// accept responds as a store does to a successful upload.
+func accept(w http.ResponseWriter, _ *http.Request) { w.Header().Set("ETag", `"1"`) }
 
 // open returns a store that can connect to the given servers only. Names below .test lead to the first.
 func open(t *testing.T, o Options, servers ...*httptest.Server) *Store {
@@ -93,7 +99,8 @@ func TestUploadIsSignedWithItsChecksum(t *testing.T) {
 		"path":         "store.test/events/a/b/k=%2F",
 		"virtual_host": "events.store.test/a/b/k=%2F",
 	} {
-		server := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+		server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			accept(w, r)
 			body, _ := io.ReadAll(r.Body)
 			sum, auth := md5.Sum([]byte("data")), r.Header.Get("Authorization")
 			if r.Method != http.MethodPut || r.Host+r.URL.Path != want || string(body) != "data" ||
@@ -108,6 +115,12 @@ func TestUploadIsSignedWithItsChecksum(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// The messages of a successful upload leave the local disk.
+func TestUploadToAWebServerFails(t *testing.T) {
+	server := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>Welcome</html>") })
+	wantFailure(t, put(t, open(t, staticOptions(server.URL), server)), archive.Other, "has no ETag")
 }
 
 func TestErrorsNameTheCauseWithoutCredentials(t *testing.T) {
@@ -206,6 +219,80 @@ func TestListFollowsPagesAndStaysInItsPrefix(t *testing.T) {
 	}
 }
 
+// A versioned bucket returns empty pages for the objects that retention has deleted.
+func TestEmptyPagesAreProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pages := 0
+		s := openInMemory(t, staticOptions("http://store.test"), func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(DefaultTimeout / 2)
+			page := "<Contents><Key>a/b/k</Key></Contents>"
+			if pages++; pages < 5 {
+				page = fmt.Sprintf("<IsTruncated>true</IsTruncated><NextContinuationToken>%d</NextContinuationToken>", pages)
+			}
+			fmt.Fprintf(w, "<ListBucketResult>%s</ListBucketResult>", page)
+		})
+		keys := 0
+		if err := s.List(t.Context(), "", func(string) error { keys++; return nil }); err != nil || keys != 1 {
+			t.Errorf("got %d keys and %v", keys, err)
+		}
+	})
+}
+
+// openInMemory returns a store whose requests go to handler without a network, for use in a synctest bubble.
+func openInMemory(t *testing.T, o Options, handler http.HandlerFunc) *Store {
+	var serving sync.WaitGroup
+	s, err := newStore(o, func(context.Context, string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		serving.Go(func() {
+			defer far.Close()
+			if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
+				w := httptest.NewRecorder()
+				handler(w, r)
+				_ = w.Result().Write(far) // the client reports an incomplete response
+			}
+		})
+		return near, nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.transport.Proxy = nil
+	t.Cleanup(serving.Wait)
+	return s
+}
+
+// A node waits for its requests when it shuts down.
+func TestRequestsEndWhileCredentialsAreRequested(t *testing.T) {
+	clearEnvironment(t)
+	asked, release := make(chan struct{}, 1), make(chan struct{})
+	service := serve(t, func(http.ResponseWriter, *http.Request) {
+		select {
+		case asked <- struct{}{}:
+		default:
+		}
+		<-release
+	})
+	defer close(release)
+	s := open(t, Options{Endpoint: service.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL,
+		WebIdentityTokenFile: writeFile(t, testToken), Timeout: time.Hour}, service)
+	ctx, cancel := context.WithCancel(t.Context())
+	results := make(chan error, 2)
+	go func() { results <- s.Delete(ctx, "first") }()
+	<-asked
+	go func() { results <- s.Delete(ctx, "second") }()
+	time.AfterFunc(50*time.Millisecond, cancel) // if that is too early for the second request, the test passes
+	for range 2 {
+		select {
+		case err := <-results:
+			if !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v", err)
+			}
+		case <-time.After(20 * time.Second):
+			t.Fatal("a cancelled request still waits for credentials")
+		}
+	}
+}
+
 func TestStalledRequestsEnd(t *testing.T) {
 	release := make(chan struct{})
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -228,7 +315,7 @@ func TestStalledRequestsEnd(t *testing.T) {
 }
 
 func TestConnectionProblems(t *testing.T) {
-	secure := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	secure := httptest.NewUnstartedServer(http.HandlerFunc(accept))
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
 	secure.StartTLS()
 	defer secure.Close()
