@@ -3,9 +3,11 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"testing"
@@ -229,28 +231,60 @@ func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
 		t.Errorf("creating a topic returned %v, want NOT_ENOUGH_REPLICAS", err)
 	}
 	expectText(t, created.ErrMessage, "upgrade")
+	nodes[0].put("stream/super-streams/%2F/invoices", `{"partitions":2}`)
+	admin := kadm.NewClient(newKafkaClient(t, seeds))
+	grown, err := admin.UpdatePartitions(ctx, 3, "invoices")
+	if err != nil || !errors.Is(grown.Error(), kerr.NotEnoughReplicas) {
+		t.Errorf("adding a partition returned %+v and %v, want NOT_ENOUGH_REPLICAS", grown, err)
+	}
+	expectText(t, grown["invoices"].ErrMessage, "upgrade")
 
 	upgrade(nodes[2])
 	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
 	l.Start()
 	l.AwaitProgress()
 	l.Verify()
+	if grown, err = admin.UpdatePartitions(ctx, 3, "invoices"); cmp.Or(err, grown.Error()) != nil {
+		t.Errorf("after the upgrade, adding a partition returned %+v and %v", grown, err)
+	}
 	r, err := newKafkaClient(t, seeds).ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("new")}).First()
 	if err != nil || r.Offset != 4 {
 		t.Errorf("after the upgrade, a record got offset %d and the error %v, want offset 4", r.Offset, err)
 	}
 }
 
+// awaitGroupTerm waits until the Raft term of the group stream, which each failover of the coordinator raises,
+// exceeds after. It returns that term, or 0 after a minute.
+func awaitGroupTerm(n *node, after int) int {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		var replicas []struct{ Term int }
+		body, err := n.request(http.MethodGet, ":15672/api/queues/quorum/%2F/amq.state.groups.kafka/status", "")
+		if err != nil || json.Unmarshal(body, &replicas) != nil {
+			continue
+		}
+		for _, r := range replicas {
+			if r.Term > after {
+				return r.Term
+			}
+		}
+	}
+	return 0
+}
+
 // TestKafkaLargeGroup forms a group of 100 members on 1,000 partitions. Then one member leaves. The test
 // is not parallel, because it needs all of a small machine: starved nodes hold elections, in any test.
+// The benchmark kafka-rebalance-3 does the same with the clients' default timeouts.
 func TestKafkaLargeGroup(t *testing.T) {
 	const topic, partitions, members = "wide", 1000, 100
-	_, seeds := startKafkaCluster(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	const timeout = 2 * time.Minute // of requests and sessions
+	nodes, seeds := startKafkaCluster(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*timeout)
 	defer cancel()
-	c := newKafkaClient(t, seeds, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	began := time.Now()
-	if created, err := kadm.NewClient(c).CreateTopic(ctx, partitions, 3, nil, topic); err != nil {
+	patient := []kgo.Opt{kgo.DialTimeout(timeout), kgo.RequestTimeoutOverhead(timeout), kgo.RetryTimeout(timeout)}
+	c := newKafkaClient(t, seeds, append(patient, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	admin, began := kadm.NewClient(c), time.Now()
+	admin.SetTimeoutMillis(int32(timeout.Milliseconds()))
+	if created, err := admin.CreateTopic(ctx, partitions, 3, nil, topic); err != nil {
 		t.Fatalf("create the topic: %v: %s", err, created.ErrMessage)
 	}
 	t.Logf("created after %v", time.Since(began))
@@ -264,6 +298,20 @@ func TestKafkaLargeGroup(t *testing.T) {
 	t.Logf("filled after %v", time.Since(began))
 	g := kafkaload.NewRebalance(seeds, topic, partitions)
 	defer g.Close()
+	g.Options = append(patient, kgo.SessionTimeout(timeout), kgo.RebalanceTimeout(timeout))
+	found := admin.FindGroupCoordinators(ctx, topic) // which creates the group stream
+	firstTerm, failedOver := awaitGroupTerm(nodes[0], 0), false
+	if firstTerm == 0 {
+		t.Fatalf("the group stream has no leader: %+v", found)
+	}
+	// A failover of the coordinator ends all sessions, and members keep their partitions until they notice.
+	g.Excuse = func(err error) bool {
+		if !failedOver && awaitGroupTerm(nodes[0], firstTerm) > 0 {
+			failedOver = true
+			t.Logf("ignoring the errors of members, because the coordinator has failed over: %v", err)
+		}
+		return failedOver
+	}
 	for _, size := range []int{members, members - 1} {
 		took, err := g.Resize(ctx, size)
 		if err = cmp.Or(err, g.AwaitRecords(ctx)); err != nil {

@@ -10,9 +10,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Rebalance is a consumer group whose members have franz-go's default settings and timeouts. Only one
-// goroutine may call its methods.
+// Rebalance is a consumer group of franz-go clients. Only one goroutine may call its methods.
 type Rebalance struct {
+	// Options replace default settings of the members that are added later.
+	Options []kgo.Opt
+	// Excuse, unless it is nil, is asked about an error of a member. If it returns true, the group continues.
+	Excuse func(error) bool
+
 	seeds      []string
 	topic      string
 	partitions int
@@ -22,7 +26,7 @@ type Rebalance struct {
 	mu     sync.Mutex // guards the following
 	owners map[int32]*kgo.Client
 	read   map[int32]bool // the partitions from which a record was read
-	err    error          // the first error of a member
+	err    error          // the first error of a member that was not excused
 }
 
 // NewRebalance returns a group without members, for an existing topic. The caller must call Close.
@@ -90,6 +94,11 @@ func (g *Rebalance) await(ctx context.Context, check func() error) error {
 		g.mu.Lock()
 		err, failure := check(), g.err
 		g.mu.Unlock()
+		if failure != nil && g.Excuse != nil && g.Excuse(failure) {
+			g.mu.Lock()
+			g.err, failure = nil, nil
+			g.mu.Unlock()
+		}
 		if failure != nil || err == nil {
 			return failure
 		}
@@ -109,15 +118,21 @@ func (g *Rebalance) add() error {
 			}
 		}
 	}
-	member, err := kgo.NewClient(kgo.SeedBrokers(g.seeds...), kgo.ConsumerGroup(g.topic), kgo.ConsumeTopics(g.topic),
+	release := each(func(member *kgo.Client, p int32) {
+		if g.owners[p] == member { // a member that has lost its session may learn of that late
+			delete(g.owners, p)
+		}
+	})
+	member, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(g.seeds...), kgo.ConsumerGroup(g.topic), kgo.ConsumeTopics(g.topic),
 		kgo.OnPartitionsAssigned(each(func(member *kgo.Client, p int32) {
 			if g.owners[p] != nil {
 				g.fail(fmt.Errorf("partition %d has two owners", p))
 			}
 			g.owners[p] = member
 		})),
-		kgo.OnPartitionsRevoked(each(func(_ *kgo.Client, p int32) { delete(g.owners, p) })),
-		kgo.WithHooks(sessionHook{g}))
+		kgo.OnPartitionsRevoked(release), kgo.OnPartitionsLost(release), kgo.WithHooks(sessionHook{g}),
+	}, g.Options...)...)
 	if err != nil {
 		return err
 	}
