@@ -77,7 +77,10 @@ func (c *conn) locateCoordinator(r *kmsg.FindCoordinatorRequest) (n node, err er
 		st, err = c.srv.opt.Groups.Locate(c.ctx, c.vhost)
 	}
 	if err == nil {
-		if n, err = c.leaderNode(st); err != nil {
+		n, err = c.leaderNode(st)
+		if p := st.Nodes(); err != nil && (!p.HasLeader || !c.srv.opt.Broker.IsReachable(p.Leader)) {
+			err = group.ErrUnavailable // a failover is due, and the configuration is not at fault
+		} else if err != nil {
 			err = errorf(codeCoordinatorNotAvailable, "the node that coordinates the groups of vhost '%s' has no "+
 				"Kafka listener of this kind; enable the plugin leveret_kafka on all nodes", c.vhost)
 		}

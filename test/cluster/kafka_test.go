@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,11 +52,11 @@ func listenForKafka(nodes ...*node) (seeds []string) {
 
 // startKafkaCluster starts three nodes, and returns them with their Kafka addresses. It does not mark the
 // test as parallel.
-func startKafkaCluster(t *testing.T) (nodes []*node, seeds []string) {
+func startKafkaCluster(t *testing.T, extraConfig ...string) (nodes []*node, seeds []string) {
 	t.Helper()
 	first := reserveAddresses(3)
 	for i := range 3 {
-		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+kafkaConfig))
+		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+kafkaConfig+strings.Join(extraConfig, "")))
 	}
 	seeds = listenForKafka(nodes...)
 	launchCluster(t, nodes)
@@ -277,7 +278,7 @@ func awaitGroupTerm(n *node, after int) int {
 func TestKafkaLargeGroup(t *testing.T) {
 	const topic, partitions, members = "wide", 1000, 100
 	const timeout = 2 * time.Minute // of requests and sessions
-	nodes, seeds := startKafkaCluster(t)
+	nodes, seeds := startKafkaCluster(t, fmt.Sprintln("handshake_timeout =", timeout.Milliseconds()))
 	ctx, cancel := context.WithTimeout(t.Context(), 4*timeout)
 	defer cancel()
 	patient := []kgo.Opt{kgo.DialTimeout(timeout), kgo.RequestTimeoutOverhead(timeout), kgo.RetryTimeout(timeout)}

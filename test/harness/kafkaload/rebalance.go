@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,16 +24,16 @@ type Rebalance struct {
 	members    []*kgo.Client
 	polling    sync.WaitGroup
 
-	mu     sync.Mutex // guards the following
-	owners map[int32]*kgo.Client
-	read   map[int32]bool // the partitions from which a record was read
-	err    error          // the first error of a member that was not excused
+	mu     sync.Mutex              // guards the following
+	owners map[int32][]*kgo.Client // more than one only after an error
+	read   map[int32]bool          // the partitions from which a record was read
+	err    error                   // the first error of a member that was not excused
 }
 
 // NewRebalance returns a group without members, for an existing topic. The caller must call Close.
 func NewRebalance(seeds []string, topic string, partitions int) *Rebalance {
 	return &Rebalance{seeds: seeds, topic: topic, partitions: partitions,
-		owners: map[int32]*kgo.Client{}, read: map[int32]bool{}}
+		owners: map[int32][]*kgo.Client{}, read: map[int32]bool{}}
 }
 
 // Resize adds or removes members, and returns how long it took until each member had an equal share of the
@@ -47,11 +48,14 @@ func (g *Rebalance) Resize(ctx context.Context, members int) (time.Duration, err
 	g.shrink(members)
 	err := g.await(ctx, func() error {
 		shares := map[*kgo.Client]int{}
-		for _, owner := range g.owners {
-			shares[owner]++
+		for p := range int32(g.partitions) {
+			if len(g.owners[p]) != 1 {
+				return fmt.Errorf("partition %d has %d owners", p, len(g.owners[p]))
+			}
+			shares[g.owners[p][0]]++
 		}
-		if len(g.owners) < g.partitions || len(shares) != members {
-			return fmt.Errorf("%d members own %d partitions", len(shares), len(g.owners))
+		if len(shares) != members {
+			return fmt.Errorf("%d members own partitions", len(shares))
 		}
 		for _, share := range shares {
 			if least := g.partitions / members; share < least || share > least+1 {
@@ -119,17 +123,15 @@ func (g *Rebalance) add() error {
 		}
 	}
 	release := each(func(member *kgo.Client, p int32) {
-		if g.owners[p] == member { // a member that has lost its session may learn of that late
-			delete(g.owners, p)
-		}
+		g.owners[p] = slices.DeleteFunc(g.owners[p], func(owner *kgo.Client) bool { return owner == member })
 	})
 	member, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(g.seeds...), kgo.ConsumerGroup(g.topic), kgo.ConsumeTopics(g.topic),
 		kgo.OnPartitionsAssigned(each(func(member *kgo.Client, p int32) {
-			if g.owners[p] != nil {
+			if len(g.owners[p]) > 0 {
 				g.fail(fmt.Errorf("partition %d has two owners", p))
 			}
-			g.owners[p] = member
+			g.owners[p] = append(g.owners[p], member)
 		})),
 		kgo.OnPartitionsRevoked(release), kgo.OnPartitionsLost(release), kgo.WithHooks(sessionHook{g}),
 	}, g.Options...)...)
