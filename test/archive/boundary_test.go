@@ -28,7 +28,8 @@ func TestSearchByTime(t *testing.T) {
 	for first := 0; first < end; first += batch {
 		var records []*kgo.Record
 		for offset := first; offset < first+batch; offset++ {
-			records = append(records, &kgo.Record{Value: bodyAt(offset), Timestamp: time.UnixMilli(base + int64(offset))})
+			at := time.UnixMilli(base + int64(offset))
+			records = append(records, &kgo.Record{Value: bodyAt(offset), Timestamp: at})
 		}
 		must(t, c.ProduceSync(ctx, records...).FirstErr())
 	}
