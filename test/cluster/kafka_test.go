@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
@@ -122,6 +123,35 @@ func TestKafkaSurvivesKills(t *testing.T) {
 	t.Log(l.Summary())
 	t.Logf("all partitions had new commits %v after the kill of a leader, and %v after that of the coordinator",
 		pauses[0], pauses[1])
+}
+
+// TestKafkaCoordinatorFreezes checks that the errors before the failover do not blame the configuration.
+func TestKafkaCoordinatorFreezes(t *testing.T) {
+	t.Parallel()
+	nodes, seeds := startKafkaCluster(t)
+	request := &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}
+	locate := func(through int, check func(*kmsg.FindCoordinatorResponse) bool) {
+		asked := newKafkaClient(t, seeds[through:through+1]).SeedBrokers()[0]
+		eventually(t, "a node names the coordinator", func() bool {
+			response, err := request.RequestWith(t.Context(), asked)
+			return err == nil && check(response)
+		})
+	}
+	var first int
+	for i := range nodes { // afterwards, every node knows the coordinator's address
+		locate(i, func(r *kmsg.FindCoordinatorResponse) bool {
+			first = slices.IndexFunc(nodes, func(n *node) bool { return n.kafkaHost() == r.Host })
+			return r.ErrorCode == 0
+		})
+	}
+	nodes[first].freeze()
+	defer nodes[first].thaw()
+	locate((first+1)%len(nodes), func(r *kmsg.FindCoordinatorResponse) bool {
+		if r.ErrorMessage != nil && strings.Contains(*r.ErrorMessage, "plugin") {
+			t.Fatalf("the node responded: %s", *r.ErrorMessage)
+		}
+		return r.ErrorCode == 0 && r.Host != nodes[first].kafkaHost()
+	})
 }
 
 // expectBatchOffset sends a batch of two records of a fixed producer to partition 0.
