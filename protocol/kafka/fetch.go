@@ -184,9 +184,11 @@ func (f *fetcher) checkOffsets() {
 	}
 }
 
+// readBounds includes the messages that are not committed yet. An unreplicated stream commits those of AMQP
+// publishers only once a reader waits for them, although they may have been confirmed long before.
 func (p *fetchedPartition) readBounds() {
 	status := p.leader.Store().Status()
-	p.start, p.end = int64(status.Start), int64(max(status.Committed, status.Start))
+	p.start, p.end = int64(status.Start), int64(max(status.End, status.Start))
 }
 
 // read adds pages of a partition to the response, until it reaches the end or a limit.

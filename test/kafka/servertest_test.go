@@ -41,3 +41,24 @@ func TestServertest(t *testing.T) {
 		}
 	}
 }
+
+// Consumers that read up to the high watermark must get all messages that AMQP publishers had confirmed.
+func TestHighWatermarkIncludesConfirmedMessages(t *testing.T) {
+	t.Parallel()
+	s := servertest.Start(t, servertest.Options{Kafka: "127.0.0.1:0", Dir: t.TempDir()})
+	ch := amqpclient.Open(t, s.URL())
+	_, err := ch.QueueDeclare("events", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
+	must(t, "declare", err)
+	for published := int64(1); published <= 3; published++ {
+		ch.Send("", "events", amqp.Publishing{DeliveryMode: amqp.Persistent})
+		c, err := kgo.NewClient(kgo.SeedBrokers(s.KafkaAddr()), kgo.ConsumePartitions(
+			map[string]map[int32]kgo.Offset{"events": {0: kgo.NewOffset().At(0)}}))
+		must(t, "create a client", err)
+		fetches := c.PollFetches(limited(t))
+		c.Close()
+		must(t, "poll", fetches.Err())
+		if got := fetches[0].Topics[0].Partitions[0].HighWatermark; got != published {
+			t.Errorf("the high watermark is %d after %d confirmed messages", got, published)
+		}
+	}
+}
