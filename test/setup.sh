@@ -96,6 +96,13 @@ go mod download
 go -C test mod download
 go -C deploy/dist mod download
 go -C examples/super-stream mod download
+# The upgrade tests build the released commits without a network, and those need other versions of some modules.
+for commit in $(sed -n 's/^\tRelease[0-9]* = "\([0-9a-f]*\)".*/\1/p' test/harness/released.go); do
+	released=$(mktemp -d)
+	git archive "$commit" go.mod go.sum | tar -x -C "$released"
+	go -C "$released" mod download
+	rm -r "$released"
+done
 # The client libraries' own test suites run in copies of their modules, so fetch their dependencies.
 for client in amqp091-go rabbitmq-stream-go-client; do
 	go -C "$(go -C test list -m -f '{{.Dir}}' github.com/rabbitmq/$client)" mod download
