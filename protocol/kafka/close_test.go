@@ -3,6 +3,7 @@ package kafka
 import (
 	"bytes"
 	"io"
+	"math"
 	"net"
 	"runtime"
 	"sync/atomic"
@@ -92,5 +93,16 @@ func TestCloseWithUnreadRequestsDoesNotReset(t *testing.T) {
 	}
 	sync()
 	_, err = io.Copy(io.Discard, c.nc)
+	check(t, err)
+}
+
+// An acknowledgement can also be on its way when no batch is in flight any more.
+func TestCloseAfterTheLastAcknowledgementDoesNotReset(t *testing.T) {
+	f := startFixture(t, Options{})
+	f.addTopic("t", 1)
+	c := f.connect()
+	c.expectProduce("t", 0, batchOf("a"), "0")
+	c.write(append(requestStart(math.MaxUint32, kmsg.Metadata), make([]byte, 2*baseBufferSize)...))
+	_, err := io.Copy(io.Discard, c.nc)
 	check(t, err)
 }

@@ -102,10 +102,10 @@ func (c *conn) Serve() {
 	c.handlers.Wait()
 	c.base.MarkClosed()
 	c.releaseBuffer()
-	producing := c.pipeline.finish()
+	c.pipeline.finish()
 	c.release()
 	c.logClosed(err)
-	c.disconnect(err, producing)
+	c.disconnect(err)
 }
 
 // release frees what the connection has in the broker.
@@ -120,12 +120,12 @@ func (c *conn) release() {
 const lastResponsesTimeout = time.Second
 
 // disconnect closes the socket. The protocol has no way to tell the client why.
-func (c *conn) disconnect(err error, producing bool) {
+func (c *conn) disconnect(err error) {
 	defer c.out.Close()
 	switch {
 	case errors.Is(err, errRefused):
 		c.setDeadline(c.srv.opt.SilentClose)
-	case c.out.WaitDrained(0, lastResponsesTimeout) && producing && c.base.CloseWrite():
+	case c.out.WaitDrained(0, lastResponsesTimeout) && c.pipeline.used && c.base.CloseWrite():
 		// Closing a socket with unread requests would reset it, and could discard the acknowledgements.
 		c.setDeadline(lastResponsesTimeout)
 	default:

@@ -48,6 +48,7 @@ func (c *conn) initProducerID(r *kmsg.InitProducerIDRequest) *kmsg.InitProducerI
 // pipeline holds the Produce requests of a connection that are not answered yet.
 type pipeline struct {
 	answered chan struct{} // has capacity 1; signalled when bytes falls
+	used     bool          // the connection has produced; only the reader uses it
 
 	mu       sync.Mutex // guards the following fields; taken after a leader's locks, before the Writer
 	requests []*pendingProduce
@@ -78,13 +79,12 @@ func (p *pipeline) failed() error {
 	return p.failure
 }
 
-// finish waits for the unanswered requests of a closing connection, and reports whether there were any.
-// After lastBatchesTimeout it drops them. Their batches may still be stored, and a client would conclude
-// from an error that they were not.
-func (p *pipeline) finish() (waited bool) {
+// finish waits for the unanswered requests of a closing connection. After lastBatchesTimeout it drops
+// them. Their batches may still be stored, and a client would conclude from an error that they were not.
+func (p *pipeline) finish() {
 	timeout := time.NewTimer(lastBatchesTimeout)
 	defer timeout.Stop()
-	for ; p.unanswered() > 0; waited = true {
+	for p.unanswered() > 0 {
 		select {
 		case <-p.answered:
 		case <-timeout.C:
@@ -93,7 +93,6 @@ func (p *pipeline) finish() (waited bool) {
 			p.mu.Unlock()
 		}
 	}
-	return waited
 }
 
 // awaitProduced stalls until at most limit bytes of Produce requests are unanswered.
@@ -153,6 +152,7 @@ func (c *conn) produce(h header, body []byte) error {
 	pending := &pendingProduce{header: h, silent: r.Acks == 0, waiting: 1 + partitions,
 		bytes: len(body) + (1+len(r.Topics)+partitions)*partitionOverhead}
 	pending.resp.Topics = make([]kmsg.ProduceResponseTopic, len(r.Topics))
+	c.pipeline.used = true
 	c.pipeline.mu.Lock()
 	c.pipeline.requests, c.pipeline.bytes = append(c.pipeline.requests, pending), c.pipeline.bytes+pending.bytes
 	c.pipeline.mu.Unlock()
