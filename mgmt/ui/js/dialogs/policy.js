@@ -55,6 +55,33 @@ const replicaKeys = /** @type {PolicyKey[]} */ (
 	].map(k => ({ ...k, name: k.policy, for: 'queue', types: /** @type {string[]} */ ([]) }))
 )
 
+/** The keys of a stream's archive and export, which only a policy can set. */
+const archiveKeys = /** @type {PolicyKey[]} */ (
+	[
+		{
+			policy: 'archive',
+			kind: 'text',
+			text: "Object store that receives the stream's old messages, which stay readable.",
+		},
+		{
+			policy: 'export',
+			kind: 'text',
+			text: "Object store that receives the stream's messages as gzip JSON Lines files.",
+		},
+		{
+			policy: 'local-max-age',
+			kind: 'age',
+			text: 'How long archived messages also stay on the local disk, such as 6h. Default: 1D.',
+		},
+		{
+			policy: 'local-max-length-bytes',
+			kind: 'octets',
+			least: 0,
+			text: 'Size in bytes beyond which archived messages are removed from the local disk.',
+		},
+	].map(k => ({ ...k, name: k.policy, for: 'queue', types: ['stream'] }))
+)
+
 const applyToOptions = /** @type {[string, string][]} */ ([
 	['queues', 'Queues'],
 	['exchanges', 'Exchanges'],
@@ -298,7 +325,7 @@ function policyFields(old, keys) {
  */
 export async function showPolicyDialog(old, onChange) {
 	const described = /** @type {PolicyKey[]} */ ((await loadArguments()).filter(a => a.policy))
-	const keys = [...replicaKeys.filter(k => !described.some(a => a.policy === k.policy)), ...described]
+	const keys = [...replicaKeys.filter(k => !described.some(a => a.policy === k.policy)), ...described, ...archiveKeys]
 	const names = keys.map(a => a.policy)
 	let initial = /** @type {Record<string, any>} */ ({})
 	/** @returns {[PolicyName, PolicyBody]} */
