@@ -287,7 +287,8 @@ func (f *faultRun) replicasOn(n *node) (names []string, err error) {
 			return nil, err
 		}
 		for _, q := range queues {
-			if strings.Contains(q.Name, "load.") && len(q.Members) > 1 && slices.Contains(q.Members, f.nameOf(n)) {
+			isUsed := strings.Contains(q.Name, "load.") || q.Name == "amq.state.groups.kafka"
+			if isUsed && len(q.Members) > 1 && slices.Contains(q.Members, f.nameOf(n)) {
 				names = append(names, q.Name)
 			}
 		}
