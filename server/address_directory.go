@@ -50,8 +50,9 @@ type addressDirectory struct {
 	own     func() (a nodeAddresses, listening bool)
 	changed chan struct{} // has capacity 1; see announce
 
-	mu    sync.Mutex // guards peers and their fields
+	mu    sync.Mutex // guards peers, their fields and last
 	peers map[string]*directoryPeer
+	last  map[string]nodeAddresses // what each node has announced last, even if it is down now
 }
 
 // directoryPeer is the state of the exchanges with one node that is up.
@@ -72,6 +73,16 @@ func (d *addressDirectory) lookUp(node string, secure bool) (a frontend.Address,
 		if a = p.addresses.Plain; secure {
 			a = p.addresses.TLS
 		}
+	}
+	return a, a.Host != "" && a.Port != 0
+}
+
+// lookUpLast is lookUp for a node that may be unreachable.
+func (d *addressDirectory) lookUpLast(node string, secure bool) (a frontend.Address, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if a = d.last[node].Plain; secure {
+		a = d.last[node].TLS
 	}
 	return a, a.Host != "" && a.Port != 0
 }
@@ -128,7 +139,13 @@ func (d *addressDirectory) duePeers(own nodeAddresses, listening bool) (due map[
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	up, due := map[string]*directoryPeer{}, map[string]*directoryPeer{}
+	if d.last == nil {
+		d.last = map[string]nodeAddresses{}
+	}
 	for _, m := range members {
+		if p := d.peers[m.Name]; p != nil && p.addresses != (nodeAddresses{}) {
+			d.last[m.Name] = p.addresses
+		}
 		if !m.Up {
 			continue
 		}

@@ -85,6 +85,10 @@ func (s *Server) bindKafka(ctx context.Context) error {
 			a, ok := t.directory.lookUp(node, secure)
 			return kafka.Address(a), ok
 		},
+		LastNodeAddress: func(node string, secure bool) (kafka.Address, bool) {
+			a, ok := t.directory.lookUpLast(node, secure)
+			return kafka.Address(a), ok
+		},
 		AutoCreateTopics: o.AutoCreateTopics, DefaultPartitions: o.DefaultPartitions,
 		HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout, InitialFrameMax: p.InitialFrameMax,
 		SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS}).Acceptor

@@ -47,6 +47,8 @@ type Options struct {
 	// connection. It must not block. If it is nil or returns false, clients are told that the
 	// partitions of that node have no leader.
 	NodeAddress func(node string, tls bool) (Address, bool)
+	// LastNodeAddress is NodeAddress for a node that may be unreachable. It may be nil.
+	LastNodeAddress func(node string, tls bool) (Address, bool)
 
 	// AutoCreateTopics lets Metadata create a missing topic, if the client asks for that.
 	AutoCreateTopics bool

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"slices"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/stream"
@@ -152,6 +153,23 @@ func (c *conn) nodes() (list []node) {
 	}
 	if len(list) == 0 {
 		return []node{own}
+	}
+	return list
+}
+
+// brokers returns the nodes that Metadata lists. A node in a minority adds those that it cannot reach. Clients
+// forget every broker that is not listed, so they would otherwise never find the majority.
+func (c *conn) brokers(reachable []node) []node {
+	members, list := c.srv.opt.Broker.Nodes(), slices.Clone(reachable)
+	if 2*len(reachable) > len(members) || c.srv.opt.LastNodeAddress == nil {
+		return list
+	}
+	for _, m := range members {
+		a, ok := c.srv.opt.LastNodeAddress(m.Name, c.base.IsTLS())
+		if ok && !c.srv.opt.Broker.IsReachable(m.ID) &&
+			!slices.ContainsFunc(reachable, func(n node) bool { return n.id == int32(m.ID) }) {
+			list = append(list, node{int32(m.ID), a})
+		}
 	}
 	return list
 }

@@ -154,6 +154,24 @@ func TestKafkaCoordinatorFreezes(t *testing.T) {
 	})
 }
 
+// A client forgets the brokers that Metadata omits, so it could never leave a node that lists only itself.
+func TestKafkaMinorityListsTheOtherNodes(t *testing.T) {
+	t.Parallel()
+	nodes, seeds := startKafkaCluster(t)
+	asked := newKafkaClient(t, seeds[:1]).SeedBrokers()[0]
+	listsAll := func() bool {
+		response, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), asked)
+		return err == nil && len(response.Brokers) == len(nodes)
+	}
+	eventually(t, "the node lists all nodes", listsAll)
+	time.Sleep(2 * time.Second) // the node saves the addresses twice a second
+	for _, n := range nodes[1:] {
+		n.Kill()
+	}
+	time.Sleep(3 * time.Second) // it notices that the other nodes are down
+	eventually(t, "the node in the minority lists all nodes", listsAll)
+}
+
 // expectBatchOffset sends a batch of two records of a fixed producer to partition 0.
 func expectBatchOffset(t *testing.T, l *kafkaload.Load, seeds []string, sequence int32, want int64, wantErr error) {
 	t.Helper()
