@@ -1,7 +1,10 @@
 package s3
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -162,5 +165,32 @@ func TestInstanceCredentials(t *testing.T) {
 	hasRole.Store(true)
 	if err := put(t, s); err != nil {
 		t.Error(err)
+	}
+}
+
+// The dial function only records the address, so this test opens no connection.
+func TestRequestsGoToTheConfiguredAmazonEndpoint(t *testing.T) {
+	for _, c := range []struct{ endpoint, bucket, region, want string }{
+		{"s3.eu-west-1.amazonaws.com", "events", "", "events.s3.eu-west-1.amazonaws.com"},
+		{"s3.xx-future-9.amazonaws.com", "events", "", "events.s3.xx-future-9.amazonaws.com"},
+		{"s3.dualstack.eu-west-1.amazonaws.com", "events", "", "events.s3.dualstack.eu-west-1.amazonaws.com"},
+		{"s3.dualstack.eu-west-1.amazonaws.com", "my.events", "", "s3.dualstack.eu-west-1.amazonaws.com"},
+		{"s3.amazonaws.com", "events", "eu-west-1", "events.s3.eu-west-1.amazonaws.com"},
+	} {
+		o := staticOptions("https://" + c.endpoint)
+		o.Bucket, o.Region = c.bucket, c.region
+		dialed := make(chan string, 1)
+		s, err := newStore(o, func(_ context.Context, _, address string) (net.Conn, error) {
+			dialed <- address
+			return nil, errors.New("this test has no server")
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.transport.Proxy = nil
+		wantFailure(t, put(t, s), archive.Unreachable, "cannot reach")
+		if got := <-dialed; got != c.want+":443" {
+			t.Errorf("bucket %s at %s: the request went to %s, want %s", c.bucket, c.endpoint, got, c.want)
+		}
 	}
 }

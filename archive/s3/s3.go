@@ -24,12 +24,14 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/url"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/leveretmq/leveret/archive"
 )
@@ -97,8 +99,18 @@ func newStore(o Options, dial func(ctx context.Context, network, address string)
 	if err != nil {
 		return nil, errors.New("endpoint must have a valid host name or IP address")
 	}
-	s.client.SetS3EnableDualstack(false) // otherwise the client replaces the host name of an Amazon endpoint
+	s.keepAmazonHost(endpoint)
 	return s, nil
+}
+
+// keepAmazonHost stops the client from replacing an Amazon endpoint by an entry in its table of regions.
+// The client would send the requests for a region that is newer than that table to us-east-1.
+func (s *Store) keepAmazonHost(endpoint *url.URL) {
+	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
+	// This option only sets the host name, but the client refuses it for a bucket whose name has a dot.
+	if s3utils.GetRegionFromURL(*endpoint) != "" && !strings.Contains(s.bucket, ".") {
+		s.client.SetS3TransferAccelerate(endpoint.Host)
+	}
 }
 
 // Close closes the idle connections, which otherwise stay open for 15 seconds.
