@@ -73,6 +73,7 @@ func TestConcurrentCopiesKeepEachOthersObjects(t *testing.T) {
 		n.write(52)
 		c := n.clone()
 		c.start()
+		n.wait(time.Minute) // if its first listing saw the next upload, the copy would count as outdated
 		n.write(50)
 		c.write(70)
 		before := n.store.Objects("")
