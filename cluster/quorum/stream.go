@@ -29,6 +29,9 @@ type streamReplica struct {
 	// copiedStart is the highest start offset that a catch-up has received. The applied state may not
 	// have it yet, so every trailer stores it.
 	copiedStart uint64
+	// flushedAhead is set while the files have messages that the replica has not applied, as after a restart
+	// with a stale commit index. No flush will release the records of those messages.
+	flushedAhead bool
 	// throttled is set while the replica waits for stream.Stores.AfterBacklog.
 	throttled bool
 }
@@ -164,6 +167,9 @@ func (s *streamReplica) apply(o *op) {
 // onApplied shows the applied messages to readers. r.mu must be held.
 func (s *streamReplica) onApplied() {
 	s.store.Commit(s.r.state.nextSeq - 1)
+	if s.flushedAhead {
+		s.release(s.store.Status().Flushed)
+	}
 	if s.behind {
 		s.behind = false
 		s.updateServing()
@@ -200,6 +206,7 @@ func (s *streamReplica) release(end uint64) {
 	if end == 0 {
 		return
 	}
+	s.flushedAhead = end >= s.r.state.nextSeq
 	a := s.r.n.log.Begin()
 	s.r.state.settle(1, end, func(_ uint64, at record) { a.Release(at.pos, at.size) })
 	a.Commit()

@@ -176,6 +176,28 @@ func TestStreamSurvivesBlackouts(t *testing.T) {
 	})
 }
 
+// TestFlushedRecordsAreReleasedAfterRestart cuts the power of a follower that has flushed a batch, but has
+// not stored the commit index that covers it. It applies the batch again, and no flush follows.
+func TestFlushedRecordsAreReleasedAfterRestart(t *testing.T) {
+	runStreamScenario(t, fullStream, func(c *streamScenario) {
+		for round := 0; round < 8 && !c.failed(); round++ {
+			c.publish(c.leader, 1)
+			store := c.follower.running().stores.Find(c.id)
+			for end := c.leader.running().stores.Find(c.id).Status().End; store.Status().Flushed < end; {
+				if err := store.Flush(); err != nil {
+					c.violation("flush: %v", err)
+					return
+				}
+				pause(time.Millisecond)
+			}
+			c.follower.crash()
+			c.follower.start()
+			c.mustSettle("after the restart")
+			c.expect("flushed messages are not released", func() bool { return c.unreleased() == "" })
+		}
+	})
+}
+
 // TestStreamSnapshotWaitsForSegments lets a follower catch up that cannot write its segment files.
 func TestStreamSnapshotWaitsForSegments(t *testing.T) {
 	runStreamScenario(t, fullStream, func(c *streamScenario) {
