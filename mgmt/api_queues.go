@@ -34,22 +34,44 @@ func listQueues(c *request, columns []column[*queueRow], all []*queueRow) error 
 	if c.clusterList == nil {
 		return respondPage(c, columns, filterByAvailability(all, wanted))
 	}
-	var local, down []*queueRow
-	for _, q := range all {
-		switch leader := q.ref.Leader(); {
-		case leader == c.srv.nodeName():
-			local = append(local, q)
-		case c.clusterList.coordinator && !c.clusterList.hasPartFrom(leader):
-			q.down = true
-			down = append(down, q)
-		}
-	}
+	local, down := c.selectQueueRows(all, wanted != nil)
 	if c.clusterList.filtered = wanted != nil; c.clusterList.filtered && !slices.Contains(wanted, broker.Available) {
 		// A node of an earlier release ignores the filter, and its queues count as available.
 		c.clusterList.parts = slices.DeleteFunc(c.clusterList.parts, func(p *listPart) bool { return !p.filtered })
 	}
 	addExtraRows(c, downQueueColumns, filterByAvailability(down, wanted))
 	return respondPage(c, columns, filterByAvailability(local, wanted))
+}
+
+// selectQueueRows returns the queues that this node adds to a cluster-wide list. The nodes build their parts
+// at different moments, so during a leader change, two of them or none may have listed a queue. The
+// coordinator corrects that, unless pagination or a filter hides some of the peers' rows.
+func (c *request) selectQueueRows(all []*queueRow, filtered bool) (local, down []*queueRow) {
+	l, listed, complete := c.clusterList, map[string]bool{}, !filtered
+	if !filtered {
+		for _, p := range l.parts {
+			complete = complete && len(p.rows) == p.total
+			for i := range p.rows {
+				listed[p.rows[i].tieBreak] = true
+			}
+		}
+	}
+	for _, q := range all {
+		if len(listed) > 0 {
+			if vhost, name, _ := q.ref.Identity(); listed[queueTieBreak(vhost, name)] {
+				continue
+			}
+		}
+		switch leader := q.ref.Leader(); {
+		case leader == c.srv.nodeName():
+			local = append(local, q)
+		// An unreplicated queue that its node has not listed is just being created or deleted.
+		case l.coordinator && (!l.hasPartFrom(leader) || complete && q.ref.Health().Replicas > 0):
+			q.down = true
+			down = append(down, q)
+		}
+	}
+	return local, down
 }
 
 // queuesDetailed lists queues with the fields that otherwise only a single queue has (RabbitMQ 4).

@@ -92,12 +92,15 @@ func localPart[T any](c *request, columns []column[T], all []T, p *page) *listPa
 			row.tieBreak, _ = columns[name].value(r).(string)
 		}
 		if q, ok := any(r).(*queueRow); ok {
-			row.tieBreak = q.VHost + "\x00" + row.tieBreak
+			row.tieBreak = queueTieBreak(q.VHost, row.tieBreak)
 		}
 		out.rows = append(out.rows, row)
 	}
 	return out
 }
+
+// queueTieBreak returns partRow.tieBreak for a queue. It also identifies the queue in the parts of other nodes.
+func queueTieBreak(vhost, name string) string { return vhost + "\x00" + name }
 
 // sortKeyFunc returns a function that computes a row's sort key. If the column does not exist,
 // found is false and all keys are equal.
