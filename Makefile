@@ -13,10 +13,12 @@ AGAINST ?= bb65c89
 ROUNDS ?= 3
 SCALE ?= 1
 
-# The PGO profile is for the released binary. With it, the tests would compile everything twice.
-TEST = $(GO) test -pgo=off
+# The PGO profile is for the released binary. With it, the tests and the linters would compile everything
+# twice. The tests skip vet, because "make lint" runs it.
+TEST = $(GO) test -pgo=off -vet=off
+NO_PGO = GOFLAGS="$$($(GO) env GOFLAGS) -pgo=off"
 # The suites in test/ are a module of their own, which keeps their tools out of users' builds.
-SUITE = $(GO) test -C test -pgo=off -count=1
+SUITE = $(GO) test -C test -pgo=off -vet=off -count=1
 # The suites that run the broker inside the test process.
 IN_PROCESS = ./bench ./conformance ./login ./management
 
@@ -38,11 +40,11 @@ test: ## unit tests and recorded conformance sessions; needs only Go
 
 lint: ## gofmt, go vet, staticcheck, import rules, the released API and doc links; needs only Go
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo 'gofmt would change the files above'; exit 1; }
-	$(GO) vet -tags integration ./...
-	$(GO) vet -C test ./...
+	$(GO) vet -pgo=off -tags integration ./...
+	$(GO) vet -C test -pgo=off ./...
 	$(GO) build -C test -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
-	bin/staticcheck -tags integration ./...
-	cd test && ../bin/staticcheck ./...
+	$(NO_PGO) bin/staticcheck -tags integration ./...
+	cd test && $(NO_PGO) ../bin/staticcheck ./...
 	$(SUITE) -timeout 10m ./lint ./systems
 
 test-race: allocs ## all unit tests and simulations at full size with the race detector; needs a C compiler
