@@ -301,6 +301,9 @@ func (rq *remoteQueue) addConsumerLocked(c *queue.Consumer) *consumerProxy {
 
 // NotifyConsumers forwards a state change of consumers to the queue.
 func (rq *remoteQueue) NotifyConsumers(event queue.ConsumerEvent, cs ...*queue.Consumer) {
+	if event == queue.ConsumerRelease {
+		rq.endDeliveries(cs)
+	}
 	var cps []*consumerProxy
 	rq.mu.Lock()
 	for _, c := range cs {
@@ -324,6 +327,20 @@ func (rq *remoteQueue) NotifyConsumers(event queue.ConsumerEvent, cs ...*queue.C
 	if event == queue.ConsumerDetach {
 		for _, cp := range cps {
 			cp.requeueBuffered()
+		}
+	}
+}
+
+// endDeliveries waits for the deliveries in progress to consumers that are being released. A no-ack
+// delivery is settled after its client can read it, and a release that overtook the settlement would
+// requeue a message that the client has received.
+func (c *Client) endDeliveries(cs []*queue.Consumer) {
+	for _, consumer := range cs {
+		c.mu.Lock()
+		cp := c.consumers[consumer.RemoteID()]
+		c.mu.Unlock()
+		if cp != nil {
+			cp.dropBuffered()
 		}
 	}
 }

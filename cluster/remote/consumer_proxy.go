@@ -275,6 +275,11 @@ func (cp *consumerProxy) fail(cause error) {
 // cancel notifies the client that its consumer is cancelled, and drops the buffered deliveries.
 func (cp *consumerProxy) cancel() {
 	cp.consumer.NotifyCancelled()
+	cp.dropBuffered()
+}
+
+// dropBuffered drops the buffered deliveries, after any delivery in progress has been settled.
+func (cp *consumerProxy) dropBuffered() {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
 	cp.buffered = nil

@@ -1,8 +1,10 @@
 package remote
 
 import (
+	"encoding/binary"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/queue"
 )
@@ -49,5 +51,63 @@ func TestConsumerIDsAreUniqueAfterWraparound(t *testing.T) {
 	r.lastNumber = 1<<32 - 1
 	if id := q.NewGetter().RemoteID(); id != first+2 {
 		t.Errorf("the new consumer has ID %d, want %d", id, first+2)
+	}
+}
+
+// closingSink is the Sink of a client that closes its channel as soon as it has read a delivery.
+type closingSink struct {
+	consumer *queue.Consumer
+	released chan struct{}
+}
+
+func (*closingSink) Deliver(ds []queue.Delivery) int { return len(ds) }
+func (*closingSink) Cancelled()                      {}
+func (*closingSink) Admit() bool                     { return true }
+
+// Flush gives the release time to overtake the goroutine that delivers.
+func (s *closingSink) Flush(bool) {
+	go func() {
+		defer close(s.released)
+		s.consumer.Release()
+	}()
+	select {
+	case <-s.released:
+	case <-time.After(50 * time.Millisecond):
+	}
+}
+
+// A no-ack consumer's deliveries must be settled before the consumer is released. Otherwise the
+// queue would requeue messages that the client has received.
+func TestNoAckDeliveriesAreSettledBeforeRelease(t *testing.T) {
+	for _, replicated := range []bool{false, true} {
+		var to kindRecorder
+		client, leaderClient := NewClient("b", &to), NewLeaderClient(7, "/", "q")
+		remote, handle, settlement := client.Remote(7, "/", "q"), client.Handle, byte(msgWindowUpdate)
+		client.OnUp()
+		if replicated {
+			leaderClient.Connect(&to)
+			remote, handle, settlement = leaderClient.Remote(), leaderClient.remote.Handle, msgBatch
+		}
+		sink := &closingSink{released: make(chan struct{})}
+		q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, remote)
+		q.AttachAsync(queue.ConsumerOptions{NoAck: true, Sink: sink}, func(c *queue.Consumer, _ error) {
+			sink.consumer = c
+			c.Start()
+		})
+		if err := handle(msgAttachResult, appendAttachResult(nil, 1, nil)); err != nil || sink.consumer == nil {
+			t.Fatal("the consumer did not attach:", err)
+		}
+		to = nil
+		frame := appendDelivery(binary.AppendUvarint(nil, 1), &queue.Delivery{ID: 1})
+		if replicated {
+			frame = binary.AppendUvarint(frame, 1) // the message's sequence number
+		}
+		if err := handle(msgDeliver, frame); err != nil {
+			t.Fatal(err)
+		}
+		<-sink.released
+		if i := slices.Index(to, settlement); i < 0 || i > slices.Index(to, msgConsumerEvent) {
+			t.Errorf("replicated=%t: the release overtook the settlement; frames sent: %v", replicated, to)
+		}
 	}
 }
