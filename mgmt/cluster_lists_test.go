@@ -29,8 +29,8 @@ func (p *partPeer) RoundTrip(*http.Request) (*http.Response, error) {
 
 // The nodes build their parts of a list at different moments, so they can disagree about a queue's leader.
 func TestQueueIsListedOnceWhileItsLeaderChanges(t *testing.T) {
-	const self, other, nobody = 0, 1, 2
-	leader, peer := uint64(nobody), &partPeer{}
+	const self, other, noLeader = 0, 1, 2
+	leader, peer := uint64(noLeader), &partPeer{}
 	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
 		o.Cluster = electedCluster{leader: &leader}
 	})
@@ -43,7 +43,7 @@ func TestQueueIsListedOnceWhileItsLeaderChanges(t *testing.T) {
 	requestAsGuest(t, s, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`)
 	s.opt.Peers = peer
 	const without, with = `{"Total":0,"Found":0}` + "\n", `{"Total":1,"Found":1}` + "\n" + `{"p":"/\u0000q"}` + "\n" + `{"name":"q"}` + "\n"
-	for _, leader = range []uint64{self, other, nobody} {
+	for _, leader = range []uint64{self, other, noLeader} {
 		for _, peer.part = range []string{without, with} {
 			if got := requestAsGuest(t, s, "GET", "/api/queues?columns=name", ""); got != `[{"name":"q"}]` {
 				t.Errorf("with the leader %d and the part %q, the list is %s", leader, peer.part, got)
