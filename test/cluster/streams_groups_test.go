@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 type consumerGroup struct {
 	t         *testing.T
 	partition string
+	killed    *atomic.Int32 // the node that the test has killed, or -1
 
 	mu     sync.Mutex   // guards the following
 	active map[int]bool // by node
@@ -47,9 +49,14 @@ func (g *consumerGroup) setActive(node int, active bool) (offset uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if delete(g.active, node); active {
-		if g.active[node] = true; len(g.active) > 1 {
-			g.t.Errorf("%s has active consumers on several nodes: %v", g.partition, g.active)
+		// The leader can detect that a node is down before that node's client does.
+		killed := int(g.killed.Load())
+		for other := range g.active {
+			if other != killed {
+				g.t.Errorf("%s has active consumers on n%d and n%d", g.partition, other, node)
+			}
 		}
+		g.active[node] = true
 	}
 	return g.next
 }
@@ -75,7 +82,7 @@ func (g *consumerGroup) state() (node int, next uint64) {
 }
 
 // TestSingleActiveConsumersOfSuperStream kills each node in turn. A partition must never have two active
-// consumers, and its messages must be processed without gaps.
+// consumers on running nodes, and its messages must be processed without gaps.
 func TestSingleActiveConsumersOfSuperStream(t *testing.T) {
 	nodes := startClusterWith(t, 3, streamConfig)
 	nodes[0].put("stream/super-streams/%2F/orders", `{"partitions":3}`)
@@ -86,8 +93,10 @@ func TestSingleActiveConsumersOfSuperStream(t *testing.T) {
 	defer stop()
 	var groups []*consumerGroup
 	var leaders []string
+	var killed atomic.Int32
+	killed.Store(-1)
 	for p := range 3 {
-		g := &consumerGroup{t: t, partition: fmt.Sprint("orders-", p), active: map[int]bool{}}
+		g := &consumerGroup{t: t, partition: fmt.Sprint("orders-", p), killed: &killed, active: map[int]bool{}}
 		groups = append(groups, g)
 		for i, n := range nodes { // each group gets its members in the same order
 			members.Go(func() { g.runMember(ctx, i, n.streamAddress()) })
@@ -103,6 +112,7 @@ func TestSingleActiveConsumersOfSuperStream(t *testing.T) {
 	}
 	const count = 10
 	for i, n := range nodes {
+		killed.Store(int32(i))
 		n.Kill()
 		for _, g := range groups {
 			publishRange(nodes[(i+1)%len(nodes)], g.partition, 0, count)
@@ -111,6 +121,7 @@ func TestSingleActiveConsumersOfSuperStream(t *testing.T) {
 				return active >= 0 && active != i && next == uint64(count*(i+1))
 			})
 		}
+		killed.Store(-1)
 		n.Start()
 		eventually(t, "all consumers are subscribed", func() bool { return n.countStreamConsumers() == len(groups)*len(nodes) })
 	}
