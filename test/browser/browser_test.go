@@ -2,6 +2,7 @@ package browser
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,12 +14,16 @@ import (
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
+	cdppage "github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 )
 
 // waitTimeout limits how long a test waits for an expected event.
 const waitTimeout = time.Minute
+
+var apiDelay = flag.Duration("api-delay", 0,
+	"delay each API request and response of the UI by a random time up to this limit, to expose races")
 
 var chromium context.Context // the browser that all tests share; set by TestMain
 
@@ -103,8 +108,24 @@ func openTabIn(t *testing.T, parent context.Context, url string, options ...chro
 		emulation.SetFocusEmulationEnabledParams{Enabled: true}); err != nil {
 		t.Fatal(err)
 	}
+	if *apiDelay > 0 {
+		p.delayAPI(*apiDelay)
+	}
 	p.do(chromedp.Navigate(url))
 	return p
+}
+
+// delayAPI makes the tab's requests slow and reorders them, as a busy machine or a slow network does.
+func (p *page) delayAPI(limit time.Duration) {
+	p.t.Helper()
+	script := fmt.Sprintf(`{
+		const send = fetch, delay = () => new Promise(done => setTimeout(done, Math.random() * %d))
+		window.fetch = (url, options) => delay().then(() => send(url, options)).finally(delay)
+	}`, limit.Milliseconds())
+	if _, err := chromedp.Call(p.ctx, cdppage.AddScriptToEvaluateOnNewDocument,
+		cdppage.AddScriptToEvaluateOnNewDocumentParams{Source: script}); err != nil {
+		p.t.Fatal(err)
+	}
 }
 
 // recordError records a browser event if it is an error or a warning.
