@@ -29,7 +29,9 @@ func TestBindings(t *testing.T) {
 	p.click("Bind")
 	p.see("Bound shop → orders.")
 	p.click("Undo: Bound shop → orders.")
-	p.seeNo("order.#")
+	// The page may not have shown the binding yet, so its absence there does not mean that Undo has finished.
+	n.awaitAPI("exchanges/%2F/shop/bindings/source", `^\[\]`)
+	p.see("No bindings. Messages are unroutable")
 	if routed() {
 		t.Error("Undo did not remove the binding")
 	}
@@ -51,6 +53,7 @@ func TestBindings(t *testing.T) {
 		t.Error("the binding still exists")
 	}
 	p.click("Undo: Unbound shop → orders.")
+	n.awaitAPI("exchanges/%2F/shop/bindings/source", `"order.#"`)
 	p.see("order.#")
 	if !routed() {
 		t.Error("Undo did not restore the binding")

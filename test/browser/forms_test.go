@@ -89,6 +89,7 @@ func TestReplacingAndUndoingALimit(t *testing.T) {
 	n.wantAPI("vhost-limits", "9007199254740993")
 	p.click("Replace")
 	p.click("Undo")
+	n.awaitAPI("vhost-limits", "9007199254740993") // the page may never have shown the new limit
 	p.seeNo("Set max-connections")
 	await[bool](p, "the old limit", `document.querySelector("main").innerText.includes("9,007,199,254,740,993")`)
 	p.click("Remove")

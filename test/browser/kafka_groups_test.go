@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -215,7 +216,8 @@ func TestKafkaGroupErrors(t *testing.T) {
 
 func TestCloseKafkaConnection(t *testing.T) {
 	n := startWithKafka(t)
-	client, err := kgo.NewClient(kgo.SeedBrokers(n.server.KafkaAddr()), kgo.ClientID(markup))
+	client, err := kgo.NewClient(kgo.SeedBrokers(n.server.KafkaAddr()), kgo.ClientID(markup),
+		kgo.ConnIdleTimeout(10*time.Minute)) // by default, the client may close the connection before the UI shows it
 	n.must(err)
 	defer client.Close()
 	n.must(client.Ping(t.Context()))
