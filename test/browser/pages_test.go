@@ -18,15 +18,19 @@ type view struct {
 	setup      func(p *page)
 }
 
+// openDialog returns a setup that clicks buttons in order and waits for the dialog. Some dialogs load data before
+// they open, and would otherwise open over the next view.
+func openDialog(buttons ...string) func(p *page) {
+	return func(p *page) {
+		for _, text := range buttons {
+			p.click(text)
+		}
+		await[bool](p, "the dialog", `!!document.querySelector("dialog[open]")`)
+	}
+}
+
 // shopViews returns all pages and dialogs for the shop fixture.
 func shopViews() []view {
-	clickAll := func(texts ...string) func(p *page) {
-		return func(p *page) {
-			for _, text := range texts {
-				p.click(text)
-			}
-		}
-	}
 	return []view{
 		{"overview", "#/", nil},
 		{"queues", "#/queues?sort=severity&desc=1", nil},
@@ -59,9 +63,9 @@ func shopViews() []view {
 		{"feature-flags", "#/feature-flags", nil},
 		{"not-found", "#/nowhere", nil},
 
-		{"add-queue", "#/queues", clickAll("Add queue", "Advanced settings")},
-		{"add-exchange", "#/exchanges", clickAll("Add exchange")},
-		{"add-policy", "#/policies", clickAll("Add policy")},
+		{"add-queue", "#/queues", openDialog("Add queue", "Advanced settings")},
+		{"add-exchange", "#/exchanges", openDialog("Add exchange")},
+		{"add-policy", "#/policies", openDialog("Add policy")},
 		{"policy-drops", "#/policies", func(p *page) {
 			p.click("Add policy")
 			p.fill("Pattern (regex)", "^emails")
@@ -69,17 +73,17 @@ func shopViews() []view {
 			p.see("200 messages will be dropped")
 		}},
 		{"republish", "#/queues/%2F/emails.send", func(p *page) { p.click("Republish"); p.see("Will be routed") }},
-		{"topic-permissions", "#/users/shop-api", clickAll("Set topic permissions")},
-		{"help", "#/queues", clickAll("Help")},
-		{"add-user", "#/users", clickAll("Add user")},
-		{"publish", "#/queues/%2F/orders.invoice", clickAll("Publish")},
+		{"topic-permissions", "#/users/shop-api", openDialog("Set topic permissions")},
+		{"help", "#/queues", func(p *page) { p.click("Help") }},
+		{"add-user", "#/users", openDialog("Add user")},
+		{"publish", "#/queues/%2F/orders.invoice", openDialog("Publish")},
 		{"redrive", "#/queues/%2F/orders.invoice.failed?redrive=1", func(p *page) {
 			p.see("5 messages will be moved.")
 		}},
-		{"delete", "#/queues/%2F/emails.send", clickAll("More actions", "Delete…")},
-		{"menu", "#/queues/%2F/emails.send", clickAll("More actions")},
+		{"delete", "#/queues/%2F/emails.send", openDialog("More actions", "Delete…")},
+		{"menu", "#/queues/%2F/emails.send", func(p *page) { p.click("More actions") }},
 		{"search", "#/queues", func(p *page) { p.fill("Search", "orders"); p.see("orders.search-index") }},
-		{"selected", "#/queues", clickAll("Select visible rows")},
+		{"selected", "#/queues", func(p *page) { p.click("Select visible rows") }},
 	}
 }
 
@@ -203,5 +207,5 @@ func longNameViews(t *testing.T) (*page, []view) {
 	}
 	return n.openUI(""), append(all,
 		view{"long-connection", "#/connections", func(p *page) { p.click(name); p.see("Client properties") }},
-		view{"long-delete", "#/queues/%2F/" + at, func(p *page) { p.click("More actions"); p.click("Delete…") }})
+		view{"long-delete", "#/queues/%2F/" + at, openDialog("More actions", "Delete…")})
 }

@@ -207,6 +207,7 @@ func TestKeyboardOnly(t *testing.T) {
 	p.pressKeys("orders", "\r")
 	p.see("Added orders.")
 	n.wantQueue("orders", true)
+	await[bool](p, "the queue's page", `document.querySelector("h1[tabindex]").innerText === "orders"`)
 	p.tabTo("More actions")
 	p.pressKeys("\r")
 	await[bool](p, "the focus in the menu", `document.activeElement.closest(".menu") !== null`)
