@@ -309,3 +309,22 @@ func (p *page) measureUpdateCost(updates int, beforeUpdate func()) (cpuMillis, k
 	slices.Sort(sizes)
 	return times[updates/2], sizes[updates/2]
 }
+
+// TestLoadingQueuePageHasNoEmptyControls holds back the data that the queue's diagram lists.
+func TestLoadingQueuePageHasNoEmptyControls(t *testing.T) {
+	n := start(t)
+	n.Declare("orders", true, nil)
+	release := make(chan struct{})
+	defer close(release)
+	p := n.openUIBehindProxy("#/queues/%2F/orders", func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasSuffix(r.URL.Path, "/orders/bindings") {
+			<-release
+		}
+		return false
+	})
+	await[bool](p, "the diagram", `isVisible(document.querySelector(".flow"))`)
+	if shown := eval[[]string](p, `[...document.querySelectorAll(".flow input, .flow button")]
+		.filter(e => isVisible(e) && !e.innerText).map(e => e.outerHTML)`); len(shown) > 0 {
+		t.Errorf("the diagram shows %q before its data has loaded", shown)
+	}
+}

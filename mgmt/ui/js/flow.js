@@ -78,10 +78,12 @@ function sideList(title, key, create, update, searchText) {
 		placeholder: 'Filter',
 		'aria-label': `Filter ${title.toLowerCase()}`,
 		spellcheck: 'false',
+		hidden: true,
 		oninput: () => show(all, currentEmptyText),
 	})
 	const list = h('ul')
 	const toggle = h('button.plain.small', {
+		hidden: true,
 		onclick: () => {
 			expanded = !expanded
 			show(all, currentEmptyText)
