@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -114,10 +115,14 @@ func (c *testCase) run(t *testing.T, program string) (*outcome, string) {
 	} else {
 		o.Exit, out, errOut = runLeveret(t, c.stdin, args)
 	}
-	empty := strings.NewReplacer(dir, "DIR", port, "PORT")
-	o.Stdout = empty.Replace(out)
+	// The port's digits can also occur inside a longer number, which must stay unchanged.
+	wholePort := regexp.MustCompile(`(^|\D)` + port + `(\D|$)`)
+	normalize := func(text string) string {
+		return wholePort.ReplaceAllString(strings.ReplaceAll(text, dir, "DIR"), "${1}PORT${2}")
+	}
+	o.Stdout = normalize(out)
 	for _, r := range n.requests {
-		o.Requests = append(o.Requests, empty.Replace(r))
+		o.Requests = append(o.Requests, normalize(r))
 	}
 	if raw, err := os.ReadFile(filepath.Join(dir, "out")); err == nil {
 		o.File = string(raw)
