@@ -19,11 +19,10 @@ import (
 type appliedState struct {
 	// blocks holds the live messages, by sequence number divided by blockLen.
 	blocks     map[uint64]*block
-	attrs      map[uint64]string        // the queue's attribute of each message that has one
 	deliveries map[uint64]deliveryState // for messages that were delivered, requeued or dead-lettered
 	// streamState holds the state records of a stream. They are not in blocks, because each one that
 	// is rarely changed would keep a whole block.
-	streamState map[uint64]record
+	streamState map[uint64]stateRecord
 	watermarks
 }
 
@@ -34,6 +33,13 @@ const blockLen = 256
 type block struct {
 	live    int
 	records [blockLen]record
+	attrs   packedAttrs // the queue's attribute of each message
+}
+
+// stateRecord is a state record of a stream. Its attribute holds its contents.
+type stateRecord struct {
+	record
+	attr []byte
 }
 
 // record locates a live message in this node's message store. A pos of 0 means that the message is
@@ -55,19 +61,31 @@ type deliveryState struct {
 }
 
 func newAppliedState() *appliedState {
-	return &appliedState{blocks: map[uint64]*block{}, attrs: map[uint64]string{},
-		deliveries: map[uint64]deliveryState{}, watermarks: watermarks{nextSeq: 1}}
+	return &appliedState{blocks: map[uint64]*block{}, deliveries: map[uint64]deliveryState{},
+		watermarks: watermarks{nextSeq: 1}}
 }
 
 // find returns the record of a message, or the zero record if the message is not live.
 func (s *appliedState) find(seq uint64) record {
 	if seq >= queue.StreamStateBase {
-		return s.streamState[seq]
+		return s.streamState[seq].record
 	}
 	if b := s.blocks[seq/blockLen]; b != nil {
 		return b.records[seq%blockLen]
 	}
 	return record{}
+}
+
+// attr returns the queue's attribute of a live message. The caller must not modify the result, or
+// keep it after it releases replica.mu.
+func (s *appliedState) attr(seq uint64) []byte {
+	if seq >= queue.StreamStateBase {
+		return s.streamState[seq].attr
+	}
+	if b := s.blocks[seq/blockLen]; b != nil && b.records[seq%blockLen].pos != 0 {
+		return b.attrs.get(int(seq % blockLen))
+	}
+	return nil
 }
 
 // each calls f for each live message, in sequence order.
@@ -80,7 +98,7 @@ func (s *appliedState) each(f func(seq uint64, r record)) {
 		}
 	}
 	for _, seq := range slices.Sorted(maps.Keys(s.streamState)) {
-		f(seq, s.streamState[seq])
+		f(seq, s.streamState[seq].record)
 	}
 }
 
@@ -104,21 +122,24 @@ func (s *appliedState) store(seq uint64, r record, attr []byte) (other record) {
 		b.live++
 	}
 	*at = r
-	if len(attr) > 0 {
-		s.attrs[seq] = string(attr)
+	if len(attr) > 0 || other.pos == 0 {
+		b.attrs.set(int(seq%blockLen), attr)
+	}
+	if other.pos == 0 && (seq%blockLen == blockLen-1 || b.live == blockLen) { // the block has stopped growing
+		b.attrs.compact(&b.records)
 	}
 	return other
 }
 
 // storeStreamState is store for a state record.
 func (s *appliedState) storeStreamState(seq uint64, r record, attr []byte) (other record) {
-	if other = s.streamState[seq]; other.pos > r.pos {
+	if other = s.streamState[seq].record; other.pos > r.pos {
 		return r
 	}
 	if s.streamState == nil {
-		s.streamState = map[uint64]record{}
+		s.streamState = map[uint64]stateRecord{}
 	}
-	s.streamState[seq], s.attrs[seq] = r, string(attr)
+	s.streamState[seq] = stateRecord{r, slices.Clone(attr)}
 	return other
 }
 
@@ -137,9 +158,8 @@ func (s *appliedState) move(seq, to uint64) {
 func (s *appliedState) settle(from, to uint64, onRemove func(seq uint64, r record)) {
 	if from >= queue.StreamStateBase { // a state record is settled alone
 		if r, ok := s.streamState[from]; ok {
-			onRemove(from, r)
+			onRemove(from, r.record)
 			delete(s.streamState, from)
-			delete(s.attrs, from)
 		}
 		return
 	}
@@ -172,10 +192,12 @@ func (s *appliedState) settleInBlock(i, from, to uint64, onRemove func(seq uint6
 		b.records[seq%blockLen] = record{}
 		b.live--
 		delete(s.deliveries, seq)
-		delete(s.attrs, seq)
+		b.attrs.garbage += len(b.attrs.get(int(seq % blockLen)))
 	}
 	if b.live == 0 {
 		delete(s.blocks, i)
+	} else if b.attrs.isMostlyGarbage() {
+		b.attrs.compact(&b.records)
 	}
 }
 

@@ -208,7 +208,7 @@
 //
 //	replica.go          the Raft loop: persist, apply, send
 //	propose.go          batching of proposals
-//	applied_state.go    the state machine
+//	applied_state.go    the state machine, with packed_attrs.go
 //	leadership.go       opening the queue, client sessions and claims
 //	leader_log.go       turning the queue's appends into entries
 //	commit_barrier.go   holding deliveries until they are committed

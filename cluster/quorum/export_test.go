@@ -124,8 +124,8 @@ func (n *Node) Contents(queue uint64) (string, error) {
 		errs = append(errs, err)
 		fmt.Fprintf(&text, "%d:%x%v ", seq, crc32.ChecksumIEEE(slices.Concat(c.route, c.props, c.body)),
 			r.state.deliveries[seq])
-		if seq >= keyBase { // a stream's state record has its value there
-			fmt.Fprintf(&text, "%q ", r.state.attrs[seq])
+		if attr := r.state.attr(seq); len(attr) > 0 {
+			fmt.Fprintf(&text, "%q ", attr)
 		}
 	})
 	return text.String(), errors.Join(errs...)

@@ -112,7 +112,7 @@ func (l *leadership) restore(q *queue.Queue) {
 	state := l.r.state
 	q.RestoreSettled(state.nextSeq-1, state.nextSeq-1) // never reuse a sequence number
 	state.each(func(seq uint64, at record) {
-		q.Restore(at.pos, at.size, at.flags, seq, []byte(state.attrs[seq]))
+		q.Restore(at.pos, at.size, at.flags, seq, state.attr(seq))
 		d := state.deliveries[seq]
 		for _, requeue := range [...]uint64{d.uncountedRequeue, d.requeue} {
 			if requeue != 0 {

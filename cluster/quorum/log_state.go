@@ -225,11 +225,11 @@ func (r *replica) restate(ops []op) {
 // the message has neither.
 func (s *appliedState) copiedAttr(seq uint64) []byte {
 	d, has := s.deliveries[seq]
-	attr := s.attrs[seq]
-	if !has && attr == "" {
+	attr := s.attr(seq)
+	if !has && len(attr) == 0 {
 		return nil
 	}
-	b := codec.AppendBytes(nil, []byte(attr))
+	b := codec.AppendBytes(nil, attr)
 	if has {
 		b = d.append(b)
 	}

@@ -98,7 +98,7 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 		}
 	}
 	for seq := range s.r.state.streamState {
-		note([]byte(s.r.state.attrs[seq]))
+		note(s.r.state.attr(seq))
 	}
 	s.store.Trim(start)
 	for _, e := range s.r.unapplied() {
@@ -114,7 +114,7 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 func (s *streamReplica) confirmStart() {
 	confirmed := uint64(0)
 	for seq := range s.r.state.streamState {
-		attr := []byte(s.r.state.attrs[seq])
+		attr := s.r.state.attr(seq)
 		if start, ok := queue.StreamStart(attr); ok {
 			confirmed = max(confirmed, start)
 		} else if first, ok := queue.StreamFirst(attr); ok {
@@ -132,7 +132,7 @@ func (s *streamReplica) refill() {
 		if seq >= keyBase {
 			return
 		}
-		ms, count := queue.StreamAttribute([]byte(r.state.attrs[seq]))
+		ms, count := queue.StreamAttribute(r.state.attr(seq))
 		switch err := queue.RefillStore(s.store, r.n.log.Read, at.pos, at.size, seq-1, ms, count); {
 		case stream.IsCorrupt(err):
 			s.markCorrupt(err)
@@ -244,7 +244,7 @@ func (s *streamReplica) restoreLeader(q *queue.Queue) {
 	q.AttachStore(s.store)
 	q.RestoreSettled(1, state.nextSeq-1)
 	for seq, at := range state.streamState {
-		q.Restore(at.pos, at.size, at.flags, seq, []byte(state.attrs[seq]))
+		q.Restore(at.pos, at.size, at.flags, seq, state.attr(seq))
 	}
 }
 
