@@ -17,10 +17,10 @@ const (
 	defaultHistoryLength = 20
 )
 
-// history keeps copies of the last messages of an x-recent-history exchange, for queues that are
+// recentHistory keeps copies of the last messages of an x-recent-history exchange, for queues that are
 // bound later. On a standalone node they are in memory only; RabbitMQ's plugin also loses them at a
 // restart.
-type history struct {
+type recentHistory struct {
 	statefulDefaults
 	maxMessages int64
 	migrating   atomic.Bool // the messages are in flight to the state queue
@@ -38,18 +38,18 @@ type historyEntry struct {
 	id        uint64 // its delivery id in the state queue; 0 if it is in memory only
 }
 
-func newHistory(args message.Table) *history {
-	h := &history{maxMessages: defaultHistoryLength}
+func newHistory(args message.Table) *recentHistory {
+	h := &recentHistory{maxMessages: defaultHistoryLength}
 	if v, ok := args.Get(historyLengthArg); ok {
 		h.maxMessages, _ = message.Int(v)
 	}
 	return h
 }
 
-func (h *history) kind() stateKind { return historyState }
+func (h *recentHistory) kind() stateKind { return historyState }
 
 // intercept adds a copy of a message to the history, unless its headers forbid that.
-func (h *history) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
+func (h *recentHistory) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
 	switch state := x.stateQueue(historyState); {
 	case hasNoStoreHeader(m.Headers):
 	case state != nil:
@@ -63,7 +63,7 @@ func (h *history) intercept(rt *router, x *exchangeRef, m routingInput, msg queu
 }
 
 // add adds a copy of a message to the history. It returns the id of the evicted message, or 0.
-func (h *history) add(msg *queue.Message, extraKeys []string, id uint64) (evicted uint64) {
+func (h *recentHistory) add(msg *queue.Message, extraKeys []string, id uint64) (evicted uint64) {
 	k := historyEntry{*msg, extraKeys, id}
 	buf := slices.Concat(msg.Route, msg.Props)
 	k.Route, k.Props = buf[:len(msg.Route)], buf[len(msg.Route):]
@@ -94,7 +94,7 @@ func hasNoStoreHeader(headers []byte) (found bool) {
 }
 
 // messages returns the history, oldest first.
-func (h *history) messages() []historyEntry {
+func (h *recentHistory) messages() []historyEntry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Concat(h.ring[h.oldest:], h.ring[:h.oldest])
@@ -102,7 +102,7 @@ func (h *history) messages() []historyEntry {
 
 // onBind sends the history to a new destination. Broker.mu is held, so a concurrently published
 // message reaches the destination exactly once: either from the history or through the new route.
-func (h *history) onBind(b *Broker, d exchange.Dest) {
+func (h *recentHistory) onBind(b *Broker, d exchange.Dest) {
 	var rt router
 	batch := queue.NewBatch()
 	rt.replay(b, batch, h.messages(), d, false)

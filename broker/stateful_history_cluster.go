@@ -25,7 +25,7 @@ const replayReplyTimeout = 5 * time.Second
 type historyLeader struct {
 	b       *Broker
 	backing *backingQueue
-	history *history
+	history *recentHistory
 	wake    func()
 
 	mu       sync.Mutex // guards the following fields; taken after the queue's mutex
@@ -148,7 +148,7 @@ func (r replayRequest) await(s *Session, done func()) {
 }
 
 // migrate moves the history of this node into the state queue.
-func (h *history) migrate(_ *Broker, to *queue.Queue) {
+func (h *recentHistory) migrate(_ *Broker, to *queue.Queue) {
 	if h.migrating.Swap(true) {
 		return
 	}

@@ -34,7 +34,7 @@ func headersOf(m queue.Message) []byte {
 	return view.Headers
 }
 
-func bodies(h *history) string {
+func bodies(h *recentHistory) string {
 	var all []string
 	for _, k := range h.messages() {
 		all = append(all, string(k.Body))
