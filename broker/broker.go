@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -66,6 +67,8 @@ type Options struct {
 	Placement PlacementDefaults
 	// Streams is nil if streams keep all their messages in memory.
 	Streams *stream.Stores
+	// HistoryIndex indexes the history streams among Streams. It must be set if one of them is searched.
+	HistoryIndex *history.Index
 	// Archive configures the object stores of streams.
 	Archive archive.Options
 	// Restored is set if the node's data is a copy whose original may still use the archive.

@@ -114,6 +114,7 @@ func (s *Session) collectDeclareChecks(m *QueueDeclare) {
 	s.b.mu.RUnlock()
 	if err == nil && !m.Passive && !exists {
 		_ = s.checkDeadLetterAccess(name, m.Arguments)
+		_ = s.checkHistoryAccess(name, m.Arguments)
 	}
 }
 

@@ -275,7 +275,7 @@ func (s *Session) createQueue(name string, m *QueueDeclare, reply func(QueueInfo
 	}
 	s.b.mu.RUnlock()
 	s.b.prematch(s.vhost.name, queueTarget(name, typed.Arguments))
-	deadLetterErr := s.checkDeadLetterAccess(name, m.Arguments)
+	accessErr := cmp.Or(s.checkDeadLetterAccess(name, m.Arguments), s.checkHistoryAccess(name, m.Arguments))
 	s.updateTopology(func(err error) {
 		if err == errRetry { // another client has created it in the meantime
 			s.declareQueue(name, m, reply)
@@ -287,7 +287,7 @@ func (s *Session) createQueue(name string, m *QueueDeclare, reply func(QueueInfo
 		if inUse {
 			return nil, errRetry
 		}
-		if err := cmp.Or(s.checkCreateQueue(name, m), deadLetterErr); err != nil {
+		if err := cmp.Or(s.checkCreateQueue(name, m), accessErr, s.checkHistoryStream(name, m.Arguments)); err != nil {
 			return replaced, err // the removal has happened, so the other nodes must apply it too
 		}
 		cs, err := s.newQueue(name, s.withDefaultType(name, m))

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -30,6 +31,9 @@ type RedriveOptions struct {
 	Limit   int                         // maximum number of messages; 0 means all that were in the queue
 	Rate    int                         // messages per second; 0 means no limit
 	DryRun  bool                        // only count where the messages would go
+	// Replay, if not nil, selects finished messages of a history stream. They are copied, by default
+	// to the queue that their x-outcome header names.
+	Replay *history.Filter
 }
 
 // RedriveJob is the status of a redrive. The most recent jobs are kept until the node stops. IDs
@@ -105,6 +109,9 @@ type redrive struct {
 func (s *Session) Redrive(name string, o RedriveOptions) (id uint64, err error) {
 	q, err := s.LocalQueue(name, Read)
 	if err != nil {
+		return 0, err
+	}
+	if err := o.prepareReplay(q); err != nil {
 		return 0, err
 	}
 	if err := q.CheckMove(); err != nil && !o.Copy {
@@ -208,6 +215,7 @@ func (b *Broker) CancelRedrive(vhost, name string, id uint64) bool {
 // run moves batches until the job finishes, fails or is cancelled.
 func (r *redrive) run() {
 	defer r.cancel()
+	r.narrowReplay()
 	state, reason := "done", ""
 	for more := true; more; {
 		var err error
@@ -410,6 +418,9 @@ func (r *redrive) addMove(m *queue.BrowsedMessage, tally *RedriveJob) {
 		return
 	}
 	to := r.destination(&p, m.Route)
+	if r.opt.Replay != nil {
+		to = r.prepareReplayed(m, &p, to)
+	}
 	targets, err := r.targets(&to, &p)
 	switch {
 	case err != nil:

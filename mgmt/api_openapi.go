@@ -235,7 +235,7 @@ func extensionSpecs() map[string]operationSpec {
 		"PUT " + queue + "/pause":   {status: "204"},
 		"PUT " + queue + "/resume":  {status: "204"},
 		"GET " + queue + "/redrive": {response: arraySchema(job)},
-		"POST " + queue + "/redrive": {request: withoutRequired(objectSchema("filter:object limit:integer rate:integer dry_run:boolean copy:boolean", field{"to", anySchema()})), status: "202",
+		"POST " + queue + "/redrive": {request: withoutRequired(objectSchema("filter:object limit:integer rate:integer dry_run:boolean copy:boolean replay:boolean", field{"to", anySchema()})), status: "202",
 			response: objectSchema("id:integer")},
 		"GET " + queue + "/redrive/{job}":    {response: job},
 		"DELETE " + queue + "/redrive/{job}": {},

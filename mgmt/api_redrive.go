@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -52,6 +53,9 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		if o.Seqs, err = parseSeqs(f["seq"]); err != nil {
 			return o, err
 		}
+		if o.Replay, err = parseReplayFilter(f); err != nil {
+			return o, err
+		}
 		table, err := f.getTable("headers")
 		if err != nil {
 			return o, err
@@ -75,8 +79,15 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		}
 		*to = int(n)
 	}
-	if err := b.getBools(map[string]*bool{"dry_run": &o.DryRun, "copy": &o.Copy}); err != nil {
+	replay := false
+	if err := b.getBools(map[string]*bool{"dry_run": &o.DryRun, "copy": &o.Copy, "replay": &replay}); err != nil {
 		return o, err
+	}
+	if replay && o.Replay == nil {
+		o.Replay = &history.Filter{}
+	}
+	if o.Replay != nil && o.Discard {
+		return o, badField("to", "must be a queue or an exchange for a replay, not nowhere")
 	}
 	if o.Copy && o.Discard {
 		return o, badField("copy", "requires a queue or exchange as the target, not nowhere")

@@ -51,6 +51,7 @@ import (
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
@@ -207,6 +208,7 @@ type Server struct {
 	log         *persistence.Log
 	streams     *persistence.Streams // nil on an in-memory node
 	stores      *stream.Stores       // nil on an in-memory node
+	idIndex     *history.Index       // nil without a data directory
 	backup      backupGuard
 	broker      *broker.Broker
 	loopback    *loopbackCluster  // nil except in tests; see trial.Options
@@ -297,7 +299,7 @@ func (s *Server) open(ctx context.Context) error {
 		if err := s.openStreams(); err != nil {
 			return err
 		}
-		o.Log, o.Streams = log, s.stores
+		o.Log, o.Streams, o.HistoryIndex = log, s.stores, s.idIndex
 	}
 	if err := s.openCluster(ctx, &o, state.isMember); err != nil {
 		return err
@@ -335,6 +337,7 @@ func (s *Server) open(ctx context.Context) error {
 	if s.clusterNode != nil {
 		s.clusterNode.Start()
 	}
+	s.idIndex.Start()
 	s.warnAboutOrphans()
 	return nil
 }
@@ -345,7 +348,9 @@ func (s *Server) openStreams() (err error) {
 		return err
 	}
 	s.stores = stream.NewStores(stream.Options{Directory: s.streams, Logger: s.opt.Logger,
-		OnBlocked: func(blocked bool) { s.broker.SetStreamsBlocked(blocked) }})
+		OnBlocked: func(blocked bool) { s.broker.SetStreamsBlocked(blocked) },
+		OnChange:  func(id uint64, flushed stream.Page) { s.idIndex.StreamChanged(id, flushed) }})
+	s.idIndex = history.NewIndex(persistence.IndexFiles{FS: s.opt.Trial.FS}, s.stores, s.opt.Logger)
 	return nil
 }
 
@@ -579,6 +584,9 @@ func (s *Server) release(ctx context.Context) error {
 	s.backup.stop()
 	if s.broker != nil { // before the cluster, on which its changes wait
 		s.broker.Archive().Close()
+	}
+	if s.idIndex != nil { // before the streams that it reads
+		s.idIndex.Close()
 	}
 	if s.loopback != nil {
 		s.loopback.Close()

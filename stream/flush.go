@@ -58,7 +58,9 @@ func (s *Store) work() error {
 	}
 	err := s.trimFiles()
 	if err == nil {
-		err = s.writeChunks(s.takeChunks())
+		chunks := s.takeChunks()
+		s.stores.reportChange(s, chunks)
+		err = s.writeChunks(chunks)
 	}
 	s.mu.Lock()
 	owner, flushed := s.owner, s.flushed
@@ -148,5 +150,6 @@ func (s *Store) removeFiles() error {
 	}
 	s.removed = true
 	s.stores.forget(s)
+	s.stores.reportChange(s, nil)
 	return nil
 }

@@ -48,6 +48,9 @@ type Store struct {
 // Name identifies a stream in log lines.
 type Name struct{ VHost, Stream string }
 
+// Name returns the name with which the Store was opened.
+func (s *Store) Name() Name { return s.name }
+
 // buffer holds the messages that are not flushed.
 type buffer struct {
 	chunks   []*bufferedChunk // ascending; only the last one grows

@@ -19,7 +19,11 @@ type Options struct {
 	// OnBlocked is called with true when flushing fails and too much is waiting for it, and with
 	// false when that is over. The node must block publishers meanwhile. It may be nil.
 	OnBlocked func(blocked bool)
-	Logger    *slog.Logger
+	// OnChange is called when a stream flushes, deletes old files or has been deleted. flushed holds the
+	// first messages of a flush, is otherwise empty, and is valid only during the call. OnChange must not
+	// block or call the Store. It may be nil.
+	OnChange func(id uint64, flushed Page)
+	Logger   *slog.Logger
 }
 
 const (
@@ -132,6 +136,17 @@ func (n *Stores) forget(s *Store) {
 	defer n.mu.Unlock()
 	if n.open[s.id] == s {
 		delete(n.open, s.id)
+	}
+}
+
+// reportChange calls Options.OnChange. chunks are those that s is about to write.
+func (n *Stores) reportChange(s *Store, chunks []*bufferedChunk) {
+	var flushed Page
+	if len(chunks) > 0 {
+		flushed = chunks[0].Page
+	}
+	if n.opt.OnChange != nil {
+		n.opt.OnChange(s.id, flushed)
 	}
 }
 

@@ -45,9 +45,10 @@ var table = map[string]allowed{
 	"internal/archivetest": {ours: []string{"archive"}},
 	"internal/trial":       {ours: []string{"persistence", "queue"}},
 	"mgmt/ui":              {ours: []string{"internal/lazyregexp"}},
+	"history":              {ours: []string{"message", "queue", "stream"}},
 	// layer 2
 	"broker/meta": {ours: []string{"message"}},
-	"broker":      {ours: []string{"archive", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
+	"broker":      {ours: []string{"archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
 	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
@@ -67,9 +68,9 @@ var table = map[string]allowed{
 	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
 
 	"mgmt/metrics": {ours: []string{"protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
-	"mgmt":         {ours: []string{"protocol/kafka/group", "archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
+	"mgmt":         {ours: []string{"history", "protocol/kafka/group", "archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"server":            {ours: []string{"history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},
@@ -125,6 +126,7 @@ var alsoInTests = map[string][]string{
 	"amqp":              {"broker/meta"},
 	"queue":             {"persistence"},
 	"stream":            {"persistence"},
+	"history":           {"persistence"},
 	"frontend":          {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/kafka", "protocol/kafka/group", "stream/records"}, // the contract test
 	"mgmt/metrics":      {"broker/meta"},
 	"broker":            {"cluster/remote", "internal/trial"},

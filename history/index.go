@@ -1,0 +1,119 @@
+package history
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// Directory holds the index files of a node. Its methods block on disk I/O, and may be called
+// concurrently. Nothing has to be durable.
+type Directory interface {
+	// List returns the names of the files in ascending order.
+	List() ([]string, error)
+	// Write creates or replaces a file.
+	Write(name string, data []byte) error
+	// ReadAt fills buf, or fails.
+	ReadAt(name string, buf []byte, at int64) error
+	// Remove deletes a file, if it exists.
+	Remove(name string) error
+}
+
+// Index is the ID index of the history streams on one node. It learns of a stream when the stream
+// flushes a finished message or is searched. It is safe for concurrent use.
+type Index struct {
+	dir    Directory
+	stores *stream.Stores
+	logger *slog.Logger
+	ctx    context.Context // cancelled by Close, with mu held
+	cancel context.CancelFunc
+	wg     sync.WaitGroup // counts the goroutines of runUpdates
+
+	mu      sync.Mutex // guards the fields below, and parts of each streamIndex
+	streams map[uint64]*streamIndex
+	started bool
+}
+
+// NewIndex returns the index of the streams in stores. The caller must pass it the calls of
+// stream.Options.OnChange.
+func NewIndex(dir Directory, stores *stream.Stores, logger *slog.Logger) *Index {
+	x := &Index{dir: dir, stores: stores, logger: logger, streams: map[uint64]*streamIndex{}}
+	x.ctx, x.cancel = context.WithCancel(context.Background())
+	return x
+}
+
+// Start updates the existing files in the background, and deletes those of deleted streams. The node
+// must have recovered its streams, because their retained offsets are unknown until then.
+func (x *Index) Start() {
+	names, err := x.dir.List()
+	if err != nil {
+		x.logger.Warn("cannot list the index files of history streams; check the data directory", "err", err)
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.started = true
+	for _, name := range names {
+		if id, _, ok := parseFileName(name); ok && x.streams[id] == nil {
+			x.requestUpdateLocked(id)
+		}
+	}
+}
+
+// StreamChanged implements stream.Options.OnChange.
+func (x *Index) StreamChanged(id uint64, flushed stream.Page) {
+	isHistory := false
+	for b := range flushed.Batches() { // one message is enough, and costs other streams next to nothing
+		isHistory = len(idOf(propertiesOf(b))) > 0
+		break
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.started && (isHistory || x.streams[id] != nil) {
+		x.requestUpdateLocked(id)
+	}
+}
+
+// requestUpdateLocked returns the index of a stream, and a channel that is closed after an update that
+// starts after this call.
+func (x *Index) requestUpdateLocked(id uint64) (*streamIndex, <-chan struct{}) {
+	s := x.streams[id]
+	if s == nil {
+		s = &streamIndex{x: x, id: id}
+		x.streams[id] = s
+	}
+	if s.requested == nil {
+		s.requested = make(chan struct{})
+	}
+	if !s.updating && x.ctx.Err() == nil {
+		s.updating = true
+		x.wg.Go(func() { x.runUpdates(s) })
+	}
+	return s, s.requested
+}
+
+// runUpdates updates s until no update is requested. It forgets a deleted stream.
+func (x *Index) runUpdates(s *streamIndex) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for s.requested != nil {
+		done := s.requested
+		s.requested = nil
+		x.mu.Unlock()
+		s.report(s.update())
+		x.mu.Lock()
+		close(done)
+	}
+	if s.updating = false; s.store == nil {
+		delete(x.streams, s.id)
+	}
+}
+
+// Close stops the updates and waits for them.
+func (x *Index) Close() {
+	x.mu.Lock()
+	x.cancel()
+	x.mu.Unlock()
+	x.wg.Wait()
+}

@@ -1,0 +1,38 @@
+package mgmt
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/history"
+)
+
+// parseReplayFilter parses the members of a redrive's filter that select finished messages. It returns
+// nil if there are none.
+func parseReplayFilter(b jsonBody) (*history.Filter, error) {
+	var f history.Filter
+	for name, to := range map[string]*string{"id": &f.ID, "queue": &f.Queue, "result": &f.Result} {
+		if _, ok := b[name]; !ok {
+			continue
+		}
+		// An empty value is refused, because it would select every message.
+		if *to, _ = b.getString(name); *to == "" {
+			return nil, badField("filter."+name, "must be a non-empty string")
+		}
+	}
+	if f.Result != "" && !slices.Contains(history.Results(), f.Result) {
+		return nil, badField("filter.result", "must be one of "+strings.Join(history.Results(), ", "))
+	}
+	for name, to := range map[string]*int64{"since": &f.Since, "until": &f.Until} {
+		if _, ok := b[name]; !ok {
+			continue
+		}
+		if *to, _ = b.getInt(name); *to <= 0 {
+			return nil, badField("filter."+name, "must be a positive Unix time in milliseconds")
+		}
+	}
+	if f == (history.Filter{}) {
+		return nil, nil
+	}
+	return &f, nil
+}
