@@ -33,7 +33,7 @@ func (b *Batch) MoveOutcomes() []MoveOutcome { return b.moveOutcomes }
 func (b *Batch) move(o *op) {
 	outcome := MoveDone
 	for _, q := range b.targets[o.to:o.end] {
-		if !q.wouldAccept(&b.msgs[o.from]) {
+		if !q.wouldAccept(&b.workspace, &b.msgs[o.from]) {
 			outcome = MoveRefused
 		}
 	}
@@ -56,8 +56,11 @@ func (b *Batch) move(o *op) {
 }
 
 // wouldAccept reports whether the queue would accept m. It returns false if the queue is closed, or
-// if it is full and rejects publishes.
-func (q *Queue) wouldAccept(m *Message) bool {
+// if it or the group of m is full and rejects publishes.
+func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
+	if q.state.config.Work != nil && !q.wouldAcceptWork(w, m) {
+		return false
+	}
 	l := q.state.config.Limit
 	if q.closed || l == nil || l.Overflow == DropHead {
 		return !q.closed && (q.stream == nil || !q.stream.failed)

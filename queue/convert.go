@@ -186,6 +186,7 @@ func (q *Queue) attributeOf(w *workspace, seq uint64, e *entry) *attribute {
 	if d := q.state.index.deadline(seq, e); d != noDeadline {
 		a.deadline = q.toUnixMilli(w.now, d)
 	}
+	a.work = q.workAttributeOf(seq, a.deadline)
 	if a.key != "" {
 		a.keyTime = w.now.UnixMilli()
 		if s, ok := q.state.dedup.seen[a.key]; ok {
@@ -342,6 +343,9 @@ func (q *Queue) persist(w *workspace, m *Task, e *entry) {
 		a.Release(e.loc, e.size)
 	}
 	q.live.add(-1, e.size, e.meta)
+	if why := q.state.deadLetters.reasons[m.Seq]; why != 0 {
+		a.Control(ControlDeadLettered, q.opt.ID, m.Seq, uint64(why))
+	}
 	e.loc, e.meta = a.Commit()+rel, e.meta|metaPersistent
 	q.live.add(1, e.size, e.meta)
 }

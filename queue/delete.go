@@ -8,7 +8,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Purge removes all ready messages. As in RabbitMQ, they are not dead-lettered. It returns their
+// Purge removes all ready and scheduled messages. As in RabbitMQ, they are not dead-lettered. It returns their
 // number and the log position that must be durable before the client gets a reply.
 func (q *Queue) Purge() (n int, pos uint64) {
 	pos = q.runPass(func(w *workspace) { n = q.removeAll(w, doPurge) })
@@ -132,7 +132,7 @@ func (q *Queue) delete(w *workspace) int {
 
 // dropState closes the queue and frees its in-memory state after it was deleted or converted.
 func (q *Queue) dropState() {
-	q.closed = true
+	q.closed, q.work = true, nil
 	q.consumerSet, q.pages, q.tasks = consumerSet{}, pageCache{scheduled: q.pages.scheduled}, pendingTasks{}
 	// Stats must keep reporting these counts after the state machine is replaced.
 	q.counters.DeadLettered, q.counters.DeadLettersConfirmed = q.state.deadLetters.counts, q.state.deadLetters.confirmed

@@ -73,8 +73,8 @@ func (q *Queue) serveGet(w *workspace, g *getRequest) {
 	q.apply(w, &command{Kind: doSent, Slot: g.c.slot, To: 1, NoAck: g.noAck})
 }
 
-// checkout assigns the head of the queue to g. It returns false if the queue is empty or paused. It
-// loops because a doCheckout may use up its whole step expiring messages.
+// checkout assigns the head of the queue to g. It returns false if the queue is empty, paused or
+// throttled. It loops because a doCheckout may use up its whole step expiring messages.
 func (q *Queue) checkout(w *workspace, g *getRequest) bool {
 	for {
 		q.apply(w, &command{Kind: doCheckout, Slot: g.c.slot})
@@ -83,7 +83,7 @@ func (q *Queue) checkout(w *workspace, g *getRequest) bool {
 			g.seq = cs.seq(cs.last)
 			return true
 		}
-		if q.state.ready == 0 || q.state.rotation.paused {
+		if q.state.ready == 0 || q.state.rotation.paused || w.fx.Refused {
 			return false
 		}
 	}

@@ -14,7 +14,8 @@ type attribute struct {
 	count           uint32      // number of messages in a stream's batch; 0 for any other record
 	state           *stateValue // the contents of a stream's state record
 	consumerTag     string      // only read: the consumer whose offset a record of data format 2 tracks
-	defaultPriority bool        // the target queues apply a default priority; not stored
+	work            workAttribute
+	defaultPriority bool // the target queues apply a default priority; not stored
 }
 
 // Each field of an encoded attribute starts with one of these type bytes. Integers are
@@ -29,6 +30,12 @@ const (
 	attrCount    = 7 // 4 bytes; always the first field
 	attrState    = 8 // 1 byte kind, 8 bytes value, 1 byte length, the name; always the only field
 	attrData     = 9 // 1 byte kind, the name and the data, each after a 2-byte length; always the only field
+
+	attrDue       = 10 // 8 bytes
+	attrGroup     = 11 // 4 bytes fingerprint of the selector and mode, 8 bytes hash of the key or 0
+	attrID        = 12 // 4 bytes fingerprint of the selector, 4 bytes hash of the ID
+	attrCancel    = 13 // 4 bytes hash of the ID to cancel
+	attrPublished = 14 // 8 bytes
 )
 
 // MessageCount returns how many sequence numbers the record with this attribute takes.
@@ -66,7 +73,47 @@ func (a *attribute) append(dst []byte) []byte {
 		dst = binary.LittleEndian.AppendUint64(append(dst, attrState, byte(s.kind)), s.value)
 		dst = append(append(dst, byte(len(s.name))), s.name...)
 	}
+	return a.work.append(dst)
+}
+
+func (a *workAttribute) append(dst []byte) []byte {
+	le := binary.LittleEndian
+	if a.due != 0 {
+		dst = le.AppendUint64(append(dst, attrDue), uint64(a.due))
+	}
+	if a.groupFingerprint != 0 {
+		dst = le.AppendUint64(le.AppendUint32(append(dst, attrGroup), a.groupFingerprint), a.group)
+	}
+	if a.idFingerprint != 0 {
+		dst = le.AppendUint32(le.AppendUint32(append(dst, attrID), a.idFingerprint), a.id)
+	}
+	if a.isCancel {
+		dst = le.AppendUint32(append(dst, attrCancel), a.id)
+	}
+	if a.published != 0 {
+		dst = le.AppendUint64(append(dst, attrPublished), uint64(a.published))
+	}
 	return dst
+}
+
+// parse decodes the output of append, up to the first unknown field.
+func (a *workAttribute) parse(b []byte) {
+	for le := binary.LittleEndian; ; {
+		switch {
+		case len(b) >= 9 && b[0] == attrDue:
+			a.due, b = int64(le.Uint64(b[1:])), b[9:]
+		case len(b) >= 13 && b[0] == attrGroup:
+			a.groupFingerprint, a.group, b = le.Uint32(b[1:]), le.Uint64(b[5:]), b[13:]
+		case len(b) >= 9 && b[0] == attrID:
+			a.idFingerprint, a.id, b = le.Uint32(b[1:]), le.Uint32(b[5:]), b[9:]
+		case len(b) >= 5 && b[0] == attrCancel:
+			a.isCancel, a.id, b = true, le.Uint32(b[1:]), b[5:]
+		case len(b) >= 9 && b[0] == attrPublished:
+			a.published, b = int64(le.Uint64(b[1:])), b[9:]
+		default:
+			return
+		}
+	}
 }
 
 // parseAttribute decodes the output of attribute.append. It stops at the first unknown field,
@@ -108,6 +155,7 @@ func parseAttribute(b []byte) attribute {
 			}
 			return a
 		default:
+			a.work.parse(b) // these fields come last
 			return a
 		}
 	}

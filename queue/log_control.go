@@ -67,6 +67,16 @@ func (q *Queue) flushControl(w *workspace) {
 	}
 }
 
+// logLateControl writes the control records that must follow the records of the pass's messages.
+func (q *Queue) logLateControl(w *workspace) {
+	if len(q.sentRanges) > 0 {
+		q.logSent(w)
+	}
+	if q.work != nil {
+		q.logFinished(w)
+	}
+}
+
 // logSent logs which messages were sent to consumers and await an acknowledgement, so that recovery
 // after a crash counts them as requeued. These control records must follow the records of the
 // messages themselves.
@@ -107,12 +117,12 @@ func (q *Queue) forceAppend(w *workspace) {
 	}
 }
 
-// logDeadLetters logs which messages of a replicated queue were dead-lettered. Without these
-// records, the next leader would redeliver a message that a client has rejected. A message
+// logDeadLetters logs which messages of a replicated or ordered queue were dead-lettered. Without
+// these records, recovery would redeliver a message that a client has rejected. A message
 // published in this pass needs no record, because no client has seen it.
 func (q *Queue) logDeadLetters(w *workspace) {
 	for _, d := range w.fx.DeadLetters {
-		if e := q.state.index.entry(d.Seq); e != nil && inLog(e.loc) && !d.isRetry {
+		if e := q.state.index.entry(d.Seq); e != nil && inLog(e.loc) && e.meta&metaPersistent != 0 && !d.isRetry {
 			w.append().Control(ControlDeadLettered, q.opt.ID, d.Seq, uint64(d.Reason))
 		}
 	}

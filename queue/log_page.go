@@ -14,7 +14,7 @@ const (
 // the next one. A message that has been evicted by the time it is needed is read again.
 type pageCache struct {
 	scheduled bool         // a PageIn is scheduled or running
-	cached    [2]page      // the newest page is last
+	cached    *[2]page     // the newest page is last; nil until the first read
 	gets      []getRequest // basic.get requests that wait for a read
 }
 
@@ -48,6 +48,14 @@ func (p *page) find(seq uint64) []byte {
 // findInPages returns the cached payload of seq, or nil. It schedules a read-ahead when half of the
 // newest page has been used.
 func (q *Queue) findInPages(seq uint64) []byte {
+	if q.work != nil {
+		if payload := q.work.pages.find(seq); payload != nil {
+			return payload
+		}
+	}
+	if q.pages.cached == nil {
+		return nil
+	}
 	newest := &q.pages.cached[1]
 	if payload := newest.find(seq); payload != nil {
 		if newest.used*2 == len(newest.seqs) {
@@ -60,8 +68,8 @@ func (q *Queue) findInPages(seq uint64) []byte {
 
 // dropIfIdle frees the cached pages if no message is ready.
 func (p *pageCache) dropIfIdle(ready int) {
-	if ready == 0 && !p.scheduled && len(p.cached[1].seqs) > 0 {
-		p.cached = [2]page{}
+	if ready == 0 && !p.scheduled {
+		p.cached = nil
 	}
 }
 
@@ -122,13 +130,21 @@ func (r *pageRead) isFull() bool { return len(r.seqs) >= maxPageMessages || r.by
 // addToRead adds message seq to r unless it is in the arena or the page cache.
 func (q *Queue) addToRead(r *pageRead, seq uint64) {
 	e := q.state.index.entry(seq)
-	if e == nil || !inLog(e.loc) || q.pages.cached[0].has(seq) || q.pages.cached[1].has(seq) {
+	if e == nil || !inLog(e.loc) || q.pages.has(seq) {
 		return
 	}
+	r.add(seq, e)
+}
+
+func (r *pageRead) add(seq uint64, e *entry) {
 	r.seqs = append(r.seqs, seq)
 	r.locs = append(r.locs, e.loc)
 	r.sizes = append(r.sizes, e.size)
 	r.bytes += int(e.size)
+}
+
+func (p *pageCache) has(seq uint64) bool {
+	return p.cached != nil && (p.cached[0].has(seq) || p.cached[1].has(seq))
 }
 
 func (p *page) has(seq uint64) bool {
@@ -139,22 +155,19 @@ func (p *page) has(seq uint64) bool {
 // planPageIn chooses the messages to read. Those that getters and stalled consumers are waiting for
 // come first, then those assigned to other consumers, then ready messages in delivery order.
 func (q *Queue) planPageIn(r *pageRead) {
+	if w := q.state.work; w != nil && w.groups != nil {
+		q.planGroupPageIn(r, w.groups)
+		return
+	}
 	for _, g := range q.pages.gets {
 		q.addToRead(r, g.seq)
 	}
 	budget := 4 * maxPageMessages // limits the messages examined, because the mutex is held
-	for _, stalled := range []bool{true, false} {
-		for _, c := range q.consumers {
-			if c == nil || c.opt.Sink == nil || c.stalled != stalled {
-				continue
-			}
-			cs := q.state.consumers[c.slot]
-			for id := cs.sent + 1; id <= cs.last && !r.isFull() && budget > 0; id++ {
-				q.addToRead(r, cs.seq(id))
-				budget--
-			}
-		}
-	}
+	q.visitUnsent(func(seq uint64) bool {
+		q.addToRead(r, seq)
+		budget--
+		return !r.isFull() && budget > 0
+	})
 	if q.state.ready == 0 || r.isFull() {
 		return
 	}
@@ -165,6 +178,24 @@ func (q *Queue) planPageIn(r *pageRead) {
 		budget--
 		return !r.isFull() && budget > 0
 	})
+}
+
+// visitUnsent visits the unsent messages of all consumers, those of stalled consumers first, until
+// visit returns false.
+func (q *Queue) visitUnsent(visit func(seq uint64) bool) {
+	for _, stalled := range []bool{true, false} {
+		for _, c := range q.consumers {
+			if c == nil || c.opt.Sink == nil || c.stalled != stalled {
+				continue
+			}
+			cs := q.state.consumers[c.slot]
+			for id := cs.sent + 1; id <= cs.last; id++ {
+				if !visit(cs.seq(id)) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // read reads the chosen messages into r.page. Any that ReadBatch skips are read individually to
@@ -212,7 +243,14 @@ func (r *bySeq) Swap(i, j int) {
 // finishPageIn installs the new page and resumes the getters and consumers that waited for it.
 func (q *Queue) finishPageIn(w *workspace, r *pageRead) {
 	q.pages.scheduled = false
-	if len(r.page.seqs) > 0 {
+	switch work := q.state.work; {
+	case len(r.page.seqs) == 0:
+	case work != nil && work.groups != nil:
+		q.needRuntime().pages.add(&r.page, q.groupCacheLimit())
+	default:
+		if q.pages.cached == nil {
+			q.pages.cached = new([2]page)
+		}
 		old := q.pages.cached[0]
 		q.pages.cached[0], q.pages.cached[1], r.page = q.pages.cached[1], r.page, old
 	}

@@ -29,7 +29,7 @@ func TestPageInBacklog(t *testing.T) {
 		if f.log.reads > 6000 {
 			t.Fatalf("%d reads for 5000 messages", f.log.reads)
 		}
-		if len(f.q.pages.cached[1].seqs) != 0 {
+		if f.q.pages.cached != nil {
 			t.Fatal("an empty queue keeps pages")
 		}
 	}

@@ -35,6 +35,9 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 	if a.key != "" && q.state.dedup != nil {
 		q.state.dedup.restore(index, a.key, q.fromUnixMilli(a.keyTime))
 	}
+	if a.work != (workAttribute{}) {
+		q.restoreWork(index, &a)
+	}
 }
 
 // RestoreSettled removes the messages with sequence numbers in [from, to] during recovery.
@@ -97,7 +100,8 @@ func (q *Queue) restoreTombstone() {
 	s.index, s.redeliveredBelow, s.dedup = index{}, 0, nil
 	s.index.init(&q.opt.Memory.blockPools)
 	s.configureDedup(s.config.Dedup)
-	q.keys = nil
+	s.work, q.work, q.keys = nil, nil, nil
+	s.configureWork(nil)
 }
 
 // restoreSent marks the messages in [from, to] as sent to consumers.

@@ -16,9 +16,7 @@ func (b *Batch) store() uint64 {
 		}
 	}
 	for _, q := range b.queues {
-		if len(q.sentRanges) > 0 {
-			q.logSent(&b.workspace)
-		}
+		q.logLateControl(&b.workspace)
 	}
 	base := b.commit()
 	for _, s := range b.stored {
@@ -28,8 +26,8 @@ func (b *Batch) store() uint64 {
 }
 
 // storeMessage stores one message for its targets. The queues that persist it share one log record,
-// and each other queue gets a copy in its arena. A record can carry only one deadline and one
-// deduplication key. If targets disagree on these, storeMessage returns true and must be called
+// and each other queue gets a copy in its arena. A record can carry only one deadline, one
+// deduplication key and one set of work queue keys. If targets disagree on these, storeMessage returns true and must be called
 // again to write another record. Streams share the first record.
 func (b *Batch) storeMessage(o *op, first bool) (again bool) {
 	m := &b.msgs[o.from]
@@ -44,7 +42,7 @@ func (b *Batch) storeMessage(o *op, first bool) (again bool) {
 			b.storeTransient(q, m, e)
 			continue
 		}
-		if !b.matchesRecord(q, seq, e) {
+		if !b.matchesRecord(q, m, seq, e) {
 			again = true
 			continue
 		}
@@ -63,16 +61,22 @@ func (b *Batch) storeMessage(o *op, first bool) (again bool) {
 }
 
 // matchesRecord reports whether the entry e can share the record under construction. It must have
-// the same deadline, key and use of a default priority as the record's first entry.
-func (b *Batch) matchesRecord(q *Queue, seq uint64, e *entry) bool {
+// the same deadline, keys and use of a default priority as the record's first entry.
+func (b *Batch) matchesRecord(q *Queue, m *Message, seq uint64, e *entry) bool {
 	if e.meta&metaHasDeadline == 0 && q.plain && !b.hasAttr {
 		return true
 	}
 	d, key, defaultPriority := b.deadline(q, seq, e), q.state.key(seq), q.opt.DefaultPriority > 0
-	if len(b.refs) == 0 {
-		b.recordAttr.deadline, b.recordAttr.key, b.recordAttr.defaultPriority, b.hasAttr = d, key, defaultPriority, true
+	var work workAttribute
+	if q.state.config.Work != nil {
+		work, _ = q.readWorkAttribute(&b.workspace, m)
 	}
-	return d == b.recordAttr.deadline && key == b.recordAttr.key && defaultPriority == b.recordAttr.defaultPriority
+	a := &b.recordAttr
+	if len(b.refs) == 0 {
+		a.deadline, a.key, a.defaultPriority, a.work, b.hasAttr = d, key, defaultPriority, work, true
+		return true
+	}
+	return d == a.deadline && key == a.key && defaultPriority == a.defaultPriority && work == a.work
 }
 
 // fillAttribute adds to the record's attribute what a queue that is not plain needs for recovery.

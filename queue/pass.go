@@ -23,6 +23,7 @@ type workspace struct {
 	refused       []uint32    // tags of messages that a queue refused
 	minConfirmPos uint64      // confirms for duplicates wait until the log is durable up to here
 	key           dedupKey    // key of the message being enqueued
+	workKeys      workKeySet  // work queue keys of that message
 	keys          pendingKeys // key records in app
 }
 
@@ -58,9 +59,7 @@ func (q *Queue) runPassAndUnlock(f func(w *workspace)) uint64 {
 	f(w)
 	w.pump()
 	q.flushControl(w)
-	if len(q.sentRanges) > 0 {
-		q.logSent(w)
-	}
+	q.logLateControl(w)
 	pos := w.commit()
 	q.finishPass(w)
 	q.mu.Unlock()
@@ -161,11 +160,12 @@ func (q *Queue) apply(w *workspace, c *command) {
 	}
 	if q.state.needsClock() {
 		c.Now = q.now(w)
+		c.Wall = w.now.UnixNano()
 	}
 	q.state.Apply(c, &w.fx)
 	q.applyEffects(w)
 	for w.fx.More && c.Kind != doPurge && c.Kind != doDrop {
-		q.state.Apply(&command{Kind: doTick, Now: c.Now}, &w.fx)
+		q.state.Apply(&command{Kind: doTick, Now: c.Now, Wall: c.Wall}, &w.fx)
 		q.applyEffects(w)
 	}
 }
@@ -189,8 +189,12 @@ func (q *Queue) applyRareEffects(w *workspace) {
 	q.logRequeues(w, w.fx.Requeued)
 	q.reportTimeouts(w.fx.TimedOut)
 	q.tasks.deadLetters = append(q.tasks.deadLetters, w.fx.DeadLetters...)
-	if q.opt.Replicated {
+	if q.opt.Replicated || q.state.work != nil && q.state.work.Groups.Ordered {
 		q.logDeadLetters(w)
+	}
+	if len(w.fx.Finished) > 0 {
+		r := q.needRuntime()
+		r.finished = append(r.finished, w.fx.Finished...)
 	}
 	for i := range w.fx.DeadLetters {
 		if !w.fx.DeadLetters[i].isRetry {
@@ -209,6 +213,9 @@ func (q *Queue) freeContent(w *workspace, m *removedMessage) {
 	switch {
 	case inLog(m.Loc):
 		w.append().Release(m.Loc, m.Size)
+		if q.work != nil {
+			q.work.pages.drop(m.Seq)
+		}
 		if m.Meta&metaPersistent != 0 {
 			q.noteSettled(w, m.Seq)
 		}
@@ -225,6 +232,9 @@ func (q *Queue) finishPass(w *workspace) {
 	}
 	q.pages.dropIfIdle(q.state.ready)
 	q.wakePublishers()
+	if q.state.work != nil {
+		q.finishWorkPass()
+	}
 	if q.tasks.markScheduled() {
 		q.opt.Scheduler.ScheduleTasks(q)
 	}

@@ -93,6 +93,7 @@ type Queue struct {
 	pendingControl
 	traits
 	stream *streamState // nil unless the queue is a stream
+	work   *workRuntime // nil unless the queue uses work queue features
 	closed bool         // deleted, closed or a proxy: the queue ignores all message traffic
 	queueStats
 }
@@ -135,9 +136,12 @@ func (q *Queue) deriveConfig() config {
 		Limit: s.limit(), DeadLetter: s.DeadLetterExchange != nil,
 		Quorum: q.isQuorum(), SingleActive: q.opt.Arguments.SingleActive, MaxPriority: q.opt.Arguments.MaxPriority,
 		DeliveryLimit: -1, Rules43: rules43, Retry: s.Retry.active(),
-		Dedup: s.Dedup, ConsumerTimeout: int64(q.nodeTimeout),
+		ConsumerTimeout: int64(q.nodeTimeout), Replicated: q.opt.Replicated,
 	}
 	c.AtLeastOnce = c.Quorum && c.DeadLetter && s.asksForAtLeastOnce()
+	if s.Dedup.Enabled {
+		c.Dedup = new(s.Dedup)
+	}
 	if s.HasTTL {
 		c.TTL = int64(s.TTL)
 	}
@@ -154,15 +158,23 @@ func (q *Queue) deriveConfig() config {
 	}
 	if c.Stream = q.stream != nil; c.Stream {
 		c.Limit = nil // a stream drops whole segments instead; see stream_retention.go
+	} else {
+		c.Work = s.Work.config()
 	}
 	c.RequeueOnTimeout = s.TimeoutAction == "return" && !c.Stream
 	c.CountRequeues = c.Quorum || c.DeliveryLimit >= 0 || c.Retry != nil || c.RequeueOnTimeout
 	q.showsCount = c.CountRequeues
 	// the next leader must know which messages are unacknowledged
 	c.CountRequeues = c.CountRequeues || q.opt.Replicated
+	if w := c.Work; w != nil {
+		hasGroups := w.Groups.Fingerprint != 0
+		c.ExpireAnywhere = c.ExpireAnywhere || hasGroups // a queue with groups has no single head
+		// Recovery must know the current message of an ordered group; searches and history report attempts.
+		c.CountRequeues = c.CountRequeues || w.Groups.Ordered || w.IDs != 0 || w.History
+	}
 	q.countsRequeues = c.CountRequeues
-	q.plain = !c.Quorum && !c.Stream && c.MaxPriority == 0 && !c.Dedup.Enabled && s.MaxLengthBytes == nil &&
-		!q.opt.Replicated && !q.persistAll
+	q.plain = !c.Quorum && !c.Stream && c.MaxPriority == 0 && c.Dedup == nil && s.MaxLengthBytes == nil &&
+		!q.opt.Replicated && !q.persistAll && c.Work == nil
 	return c
 }
 
@@ -193,8 +205,8 @@ func (q *Queue) configure(change func()) {
 	q.runPass(func(w *workspace) {
 		change()
 		q.nextTick = noDeadline // the scheduled Tick may now be too late
-		config := q.deriveConfig()
-		q.apply(w, &command{Kind: doConfigure, Now: q.now(w), Config: &config})
+		config, now := q.deriveConfig(), q.now(w)
+		q.apply(w, &command{Kind: doConfigure, Now: now, Wall: w.now.UnixNano(), Config: &config})
 		if q.stream != nil {
 			q.stream.store.SetLimits(q.settings.StreamLimits())
 			if a := q.stream.archive; a != nil {
@@ -233,7 +245,7 @@ func (q *Queue) DeclareOkCounts() (messages, consumers int) {
 	}
 	messages = q.state.ready
 	if q.state.config.Rules43 {
-		messages += q.state.delayed
+		messages += q.state.delayed - q.state.scheduled()
 	}
 	return messages, q.state.consumerCount
 }

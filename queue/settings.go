@@ -32,6 +32,7 @@ type Settings struct {
 	SegmentBytes         *int64           // stream-max-segment-size-bytes; nil means 500 MB
 	SegmentAge           time.Duration    // stream-max-segment-age; 0 means no limit, or one hour with an archive
 	Archive              *ArchiveSettings // nil if all are unset; immutable
+	Work                 *WorkSettings    // nil if all are unset; immutable
 }
 
 const segmentAgeArgument = "x-stream-max-segment-age"
@@ -68,6 +69,7 @@ func readSettings(t message.Table) (s Settings) {
 	}
 	s.DeadLetterExchange = optionalString(t, "x-dead-letter-exchange")
 	s.DeadLetterRoutingKey = optionalString(t, "x-dead-letter-routing-key")
+	s.Work = mergeWork(workArguments(t), nil)
 	return s
 }
 

@@ -54,6 +54,9 @@ func ParseArguments(vhost, name string, t message.Table) (Arguments, error) {
 	if err := qn.checkArgs(declareArguments, t, kind); err != nil {
 		return Arguments{}, err
 	}
+	if err := qn.checkWorkArguments(t); err != nil {
+		return Arguments{}, err
+	}
 	a := readArguments(t)
 	if err := checkLocator(t); err != nil {
 		return Arguments{}, err

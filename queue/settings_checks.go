@@ -58,7 +58,7 @@ var consumeArguments = []argument{
 
 // declareArguments lists the arguments of queue.declare in RabbitMQ's validation order
 // (rabbit_amqqueue:declare_args).
-var declareArguments = []argument{
+var declareArguments = withWorkArguments([]argument{
 	{"x-expires", Classic | Quorum, durationValue(1), "Deletes the queue after it has been unused for this long."},
 	{"x-message-ttl", Classic | Quorum, durationValue(0), "Message TTL: messages expire after this long in the queue."},
 	{"x-dead-letter-exchange", Classic | Quorum, valueSpec{kind: "text"},
@@ -127,7 +127,7 @@ var declareArguments = []argument{
 		"Header that contains the deduplication key. Default: x-deduplication-header."},
 	{segmentAgeArgument, Stream, valueSpec{kind: "age", check: checkSegmentAge},
 		"Age at which a stream segment is closed even if it is not full, such as 1h. By default, only its size counts."},
-}
+})
 
 var (
 	boolValue  = valueSpec{kind: "flag", check: checkBool}

@@ -23,8 +23,8 @@ type PolicyKey struct {
 	merge func(s *Settings, v any)
 }
 
-// policyKeys must stay sorted by name, because FindPolicyKey uses binary search.
-var policyKeys = []PolicyKey{
+// policyKeys is sorted by name, because FindPolicyKey uses binary search.
+var policyKeys = withWorkPolicyKeys([]PolicyKey{
 	{"alternate-exchange", AllTypes, false, is[string], "is not a valid alternate exchange name", nil},
 	{"archive", Stream, false, isStoreName, "is not a valid archive; " + storeNameHint, mergeArchive},
 	{"consumer-disconnected-timeout", Quorum, false, isNonNegative,
@@ -88,7 +88,7 @@ var policyKeys = []PolicyKey{
 	{"stream-max-segment-age", Stream, false, isAge, "is not a valid segment age", mergeSegmentAge},
 	{"stream-max-segment-size-bytes", Stream, false, isSegmentSize, "is not a valid segment size", mergeSegmentBytes},
 	{"target-group-size", Quorum, true, isPositive, "is not a valid target group size", nil},
-}
+})
 
 // ChangesSettings reports whether the key changes the Settings of a queue.
 func (k *PolicyKey) ChangesSettings() bool { return k.merge != nil }
@@ -120,6 +120,9 @@ func (a *Arguments) WithPolicy(policy map[string]any) Settings {
 			continue // the argument takes precedence, but merge cannot tell false or 0 from unset
 		}
 		k.merge(&s, v)
+	}
+	if work := workPolicy(policy); work != nil && a.Type != "stream" {
+		s.Work = mergeWork(workArguments(a.Table), work)
 	}
 	return s
 }

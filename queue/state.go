@@ -24,15 +24,17 @@ type config struct {
 	// replicated queues, and with a delivery limit, delayed retry or RequeueOnTimeout.
 	CountRequeues bool
 	Rules43       bool // a quorum queue that follows Rules43
+	Replicated    bool // see Options.Replicated
 	// RequeueOnTimeout requeues deliveries that exceed ConsumerTimeout. Otherwise the timeout is
 	// reported, and the connection closes the channel or cancels the consumer, as in RabbitMQ.
 	RequeueOnTimeout bool
 	// DeliveryLimit is how often a message may be requeued. Negative means no limit.
 	DeliveryLimit int64
-	Retry         *DelayedRetry // if nil, a requeued message is ready immediately
-	Dedup         Deduplication
+	Retry         *DelayedRetry  // if nil, a requeued message is ready immediately
+	Dedup         *Deduplication // nil if deduplication is off
 	// ConsumerTimeout is how long a delivery may stay unacknowledged. 0 means no timeout.
 	ConsumerTimeout int64
+	Work            *workConfig // nil if the queue uses no work queue feature
 }
 
 // state is the state machine of one queue. It is deterministic: the same commands produce the same
@@ -43,7 +45,8 @@ type config struct {
 //   - Every message in the index is counted in exactly one of ready, unacked, leaving and delayed.
 //   - An unacked message belongs to exactly one consumer, under one delivery ID.
 //   - Every ready message is in the readyOrder, and head returns the next one to deliver.
-//   - Unless the queue is paused, no message is ready while a consumer can receive one.
+//   - Unless the queue is paused, no message is ready while a consumer can receive one. With a
+//     work state, group order and limits can hold ready messages back; see pickAllowed.
 //
 // Streams differ: their messages stay ready for as long as they are in the index, and unacked
 // counts the deliveries that readers have not settled.
@@ -68,6 +71,7 @@ type state struct {
 	timers
 	dedup       *dedupCache       // nil if deduplication is off
 	deadLetters deadLetterTracker // dead letters that await a retry
+	work        *workState        // nil if the queue uses no work queue feature
 }
 
 // messageCounts summarizes the messages in the index.
@@ -98,6 +102,7 @@ func newState(c config, pools *blockPools, admit func(slot uint32) bool) *state 
 	s.index.init(pools)
 	s.readyOrder.init(&c)
 	s.configureDedup(c.Dedup)
+	s.configureWork(nil) // an empty queue has no effects
 	return s
 }
 
@@ -105,6 +110,9 @@ func newState(c config, pools *blockPools, admit func(slot uint32) bool) *state 
 func (s *state) Apply(c *command, fx *effects) {
 	fx.reset()
 	s.now = c.Now
+	if s.work != nil {
+		s.work.wallOffset = c.Wall - c.Now
+	}
 	if s.config.Stream && s.applyStream(c, fx) {
 		return
 	}
@@ -124,10 +132,8 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.trimAndDispatch(c.Now, fx)
 	case doCheckout:
 		s.checkout(c, fx)
-	case doPurge:
-		s.purge(c, fx, statusReady)
-	case doDrop:
-		s.purge(c, fx, statusFree)
+	case doPurge, doDrop:
+		s.purge(c, fx)
 	case doDeadLettered:
 		s.finishDeadLetter(c.From, fx)
 	case doKeepDeadLetter:
@@ -136,6 +142,8 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.withhold(c, fx)
 	case doMove, doReserve, doUnreserve:
 		s.applyMove(c, fx)
+	case doCancel, doCancelled, doCopied, doNotCopied:
+		s.applyWork(c, fx)
 	case doTouch:
 		s.idleSince = c.Now
 	case doTick:
@@ -147,15 +155,24 @@ func (s *state) Apply(c *command, fx *effects) {
 		// The log may have lost the newest messages, and new messages reuse their numbers.
 		s.redeliveredBelow = min(s.redeliveredBelow, s.index.tail)
 		s.recoverKeys(c.Now)
-		s.recover(fx)
+		if s.work != nil {
+			s.recoverWork(fx)
+		} else {
+			s.recover(fx)
+		}
 		s.tick(c.Now, fx)
 	case doConfigure:
 		s.config, s.idleSince = *c.Config, c.Now
 		s.setTimeouts()
 		s.configureDedup(c.Config.Dedup)
+		s.configureWork(fx)
 		s.rebuildExpiries()
 		s.resumeDelayed(fx)
 		s.trimToLimit(c.Now, fx)
+		if s.work != nil { // a limit may have been raised
+			s.work.wallOffset = c.Wall - c.Now
+			s.dispatchWork(c.Now, fx)
+		}
 	default:
 		s.applyConsumer(c, fx)
 	}
@@ -226,6 +243,10 @@ func (s *state) enqueue(c *command, fx *effects) {
 	if c.Key != nil && s.isDuplicate(c, fx) {
 		return
 	}
+	if s.work != nil {
+		s.enqueueWork(c, fx)
+		return
+	}
 	if s.config.Limit != nil && s.refuseIfFull(c, fx) {
 		return
 	}
@@ -270,6 +291,10 @@ func (s *state) enqueue(c *command, fx *effects) {
 // dispatch assigns ready messages to consumers in rotation until it runs out of either. It expires
 // messages that are past their deadline instead of assigning them.
 func (s *state) dispatch(now int64, fx *effects) {
+	if s.work != nil {
+		s.dispatchWork(now, fx)
+		return
+	}
 	for s.ready > 0 && !fx.More {
 		if s.timed > 0 {
 			if s.rotation.front() == nil {
@@ -324,7 +349,7 @@ func (s *state) takeHead(seq uint64, e *entry, status uint32) {
 	s.readyBytes -= e.bodySize()
 }
 
-// assign assigns seq, which must be the head, to the consumer cs.
+// assign assigns seq, which must be the head unless the queue has groups, to the consumer cs.
 func (s *state) assign(cs *consumerState, seq uint64, e *entry, fx *effects) {
 	s.takeHead(seq, e, statusUnacked)
 	e.meta |= (e.meta & metaDelivered) * (metaRedelivered / metaDelivered)
@@ -346,7 +371,7 @@ func (s *state) markSent(c *command, fx *effects) {
 		if noAck {
 			seq := cs.remove(cs.sent)
 			s.unacked--
-			s.remove(seq, s.index.entry(seq), fx)
+			s.acknowledge(seq, fx)
 			continue
 		}
 		s.index.entry(cs.seq(cs.sent)).meta |= metaDelivered
@@ -361,10 +386,19 @@ func (s *state) settle(c *command, fx *effects) {
 	for id := cs.firstSent(c.From, c.To); id != 0; id = cs.firstSent(id+1, c.To) {
 		seq := cs.remove(id)
 		s.unacked--
-		s.remove(seq, s.index.entry(seq), fx)
+		s.acknowledge(seq, fx)
 	}
 	s.refreshConsumer(cs)
 	s.dispatch(c.Now, fx)
+}
+
+// acknowledge disposes of a message that a consumer has processed.
+func (s *state) acknowledge(seq uint64, fx *effects) {
+	if s.work != nil {
+		s.finish(seq, s.index.entry(seq), resultAcked, fx)
+		return
+	}
+	s.remove(seq, s.index.entry(seq), fx)
 }
 
 // discard dead-letters or drops messages that were rejected without requeue.
@@ -404,9 +438,13 @@ func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx 
 	s.deadLetters.counts[s.config.strategy()][why-1]++
 	if !s.config.DeadLetter {
 		delete(s.deadLetters.reasons, seq)
-		s.remove(seq, e, fx)
+		s.finish(seq, e, result(why), fx)
 		return
 	}
+	if s.work != nil && s.work.History {
+		s.work.history.noteDeadLetter(seq, why)
+	}
+	s.regroup(seq, memberGone)
 	e.meta = e.meta&^metaRedelivered | statusLeaving
 	s.leaving++
 	s.leavingBytes += e.bodySize()
@@ -416,7 +454,7 @@ func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx 
 // remove permanently removes a message and frees its entry. The caller must already have subtracted
 // it from the counts.
 func (s *state) remove(seq uint64, e *entry, fx *effects) {
-	if e.meta&(metaHasDeadline|metaRequeued) != 0 || s.dedup != nil {
+	if e.meta&(metaHasDeadline|metaRequeued) != 0 || s.dedup != nil || s.work != nil {
 		s.dropMetadata(seq, e)
 	}
 	fx.Removed = append(fx.Removed, removedMessage{seq, e.loc, e.size, e.meta})
@@ -433,6 +471,9 @@ func (s *state) dropMetadata(seq uint64, e *entry) {
 	}
 	if s.dedup != nil {
 		s.dedup.forget(seq)
+	}
+	if s.work != nil {
+		s.dropWorkMetadata(seq, e)
 	}
 	delete(s.deadLetters.reasons, seq)
 }
@@ -458,7 +499,7 @@ func (s *state) recallUnsent(cs *consumerState, fx *effects) {
 }
 
 // checkout assigns the head to a getter (basic.get). It restarts the x-expires timer even if the
-// queue is empty.
+// queue is empty. It sets fx.Refused if group order or a limit holds the ready messages back.
 func (s *state) checkout(c *command, fx *effects) {
 	s.idleSince = c.Now
 	if s.timed > 0 {
@@ -468,6 +509,10 @@ func (s *state) checkout(c *command, fx *effects) {
 		return
 	}
 	cs := s.consumers[c.Slot]
+	if s.work != nil {
+		s.checkoutWork(cs, fx)
+		return
+	}
 	fx.Seq = s.head()
 	s.assign(cs, fx.Seq, s.index.entry(fx.Seq), fx)
 	fx.ID = cs.last

@@ -40,6 +40,9 @@ func (s *state) claim(c *command, fx *effects) {
 		cs.unacked.set(c.From, c.To)
 		cs.outstanding++
 		fx.N = 1
+		if s.work != nil && s.work.History {
+			s.work.history.noteDelivery(c.To, lastDelivery{consumer: cs.tag})
+		}
 	}
 }
 

@@ -11,7 +11,7 @@ type Kind uint8
 const (
 	// Publishing and settling.
 
-	doEnqueue       Kind = iota + 1 // Loc, Size, Meta, TTL, Key: adds a message; sets Seq, Refused, Duplicate
+	doEnqueue       Kind = iota + 1 // Loc, Size, Meta, TTL, Key, Work: adds a message; sets Seq, Refused, Duplicate
 	Settle                          // Slot, IDs: acknowledges
 	Discard                         // Slot, IDs: rejects without requeue
 	Requeue                         // Slot, IDs: requeues for basic.recover
@@ -26,7 +26,7 @@ const (
 	doBlock         // Slot: the sink is full
 	doSent          // Slot, To, NoAck: the sink accepted the next To deliveries
 	doSentDirect    // Slot, To: the sink accepted To direct deliveries; see deliver_direct.go
-	doCheckout      // Slot: assigns the head to a basic.get; sets Seq, ID
+	doCheckout      // Slot: assigns the head to a basic.get; sets Seq, ID, Refused
 	doDetach        // Slot: stops deliveries and requeues unsent messages
 	doRelease       // Slot, More, To (see finishClaims): detaches, requeues everything and frees the slot
 	doClaim         // Slot, From, To, Size: moves message To from slot Size to delivery ID From; sets N
@@ -43,6 +43,10 @@ const (
 	doDeadLettered   // From: removes a leaving message whose dead letter was accepted
 	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
+	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
+	doCancelled      // To: removes the cancellation requests up to this sequence number
+	doCopied         // To: removes finished messages up to this Finished.position
+	doNotCopied      // To: like doCopied for messages that cannot be read
 
 	// Time and settings.
 
@@ -67,11 +71,13 @@ type command struct {
 	Slot  uint32
 	Size  uint32
 	Now   int64 // nanoseconds since the queue's epoch
+	Wall  int64 // the same instant in Unix nanoseconds; needed only with a work state
 	From  uint64
 	To    uint64
 	Loc   uint64
-	TTL   int64     // message TTL in nanoseconds; negative means none
-	Key   *dedupKey // nil if the message has no key or the queue does not deduplicate
+	TTL   int64       // message TTL in nanoseconds; negative means none
+	Key   *dedupKey   // nil if the message has no key or the queue does not deduplicate
+	Work  *workKeySet // nil if the queue has no work queue settings
 	// Consumer describes the consumer that doAttach adds. If it is nil, doAttach adds a getter.
 	Consumer *consumerSpec
 	Config   *config
@@ -85,6 +91,7 @@ type dedupKey struct {
 
 // consumerSpec holds the consumer options that the state machine needs.
 type consumerSpec struct {
+	Tag       *string
 	Prefetch  int // 0 means unlimited
 	Priority  int32
 	NoAck     bool
@@ -142,6 +149,7 @@ type effects struct {
 	Removed     []removedMessage // messages whose contents must be freed
 	DeadLetters []deadLetter     // messages that the broker must dead-letter
 	Requeued    []uint64         // messages whose requeue must be logged
+	Finished    []uint64         // messages whose result must be logged; see state_history.go
 	TimedOut    []uint32         // slots of the consumers that exceeded their timeout
 }
 
@@ -149,12 +157,12 @@ func (fx *effects) reset() {
 	fx.Seq, fx.ID, fx.Slot, fx.N = 0, 0, 0, 0
 	fx.Refused, fx.Duplicate, fx.AutoDelete, fx.QueueExpired, fx.More = false, false, false, false, false
 	fx.Touched, fx.Removed, fx.DeadLetters = fx.Touched[:0], fx.Removed[:0], fx.DeadLetters[:0]
-	fx.Requeued, fx.TimedOut = fx.Requeued[:0], fx.TimedOut[:0]
+	fx.Requeued, fx.TimedOut, fx.Finished = fx.Requeued[:0], fx.TimedOut[:0], fx.Finished[:0]
 }
 
 // hasRare reports whether there are effects for the caller other than Removed and Touched.
 func (fx *effects) hasRare() bool {
-	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut) != 0 || fx.AutoDelete || fx.QueueExpired
+	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished) != 0 || fx.AutoDelete || fx.QueueExpired
 }
 
 // touch records that the consumer in slot has something to send.

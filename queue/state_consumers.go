@@ -9,15 +9,16 @@ type consumerState struct {
 	level       *priorityLevel // nil for a getter or a detached consumer
 	prev        *consumerState
 	next        *consumerState
-	listed      bool   // linked into its level's list through prev and next
-	open        bool   // started, and its sink has capacity
-	passive     bool   // not the single active consumer
-	yielding    bool   // passive, but its successor waits until it has settled everything
-	attachOrder uint64 // order of attachment, starting at 1
+	listed      bool // linked into its level's list through prev and next
+	open        bool // started, and its sink has capacity
+	passive     bool // not the single active consumer
+	yielding    bool // passive, but its successor waits until it has settled everything
 	noAck       bool
-	placeholder bool // holds unclaimed messages after a failover; see holdUnclaimed
+	placeholder bool   // holds unclaimed messages after a failover; see holdUnclaimed
+	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch
-	prefetch    int // limit on outstanding; 0 means unlimited
+	prefetch    int     // limit on outstanding; 0 means unlimited
+	tag         *string // for history copies; nil for a getter
 
 	ackTimeout
 

@@ -87,12 +87,16 @@ func (s *state) keepDeadLetter(c *command, fx *effects) {
 // finishDeadLetter removes a leaving message whose dead letter has been accepted.
 func (s *state) finishDeadLetter(seq uint64, fx *effects) {
 	e := s.index.entry(seq)
-	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving {
+	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.deadLetters.reasons[seq] > finishedReason {
 		return
 	}
 	s.uncount(statusLeaving, e)
-	s.remove(seq, e, fx)
 	delete(s.deadLetters.reasons, seq)
+	var r result
+	if s.work != nil {
+		r = s.work.history.deadLetters[seq]
+	}
+	s.finish(seq, e, r, fx)
 	if s.config.AtLeastOnce {
 		s.deadLetters.confirmed++
 	}
@@ -122,9 +126,11 @@ func (t *deadLetterTracker) retry(now int64, fx *effects) {
 	}
 }
 
-// noteReason records the reason of a dead letter that has not been accepted yet.
+// noteReason records the reason of a dead letter that has not been accepted yet, or the result of
+// a message that awaits its history copy.
 func (s *state) noteReason(seq uint64, why deadLetterReason) {
-	if s.index.entry(seq) == nil || why == 0 || why > reasonDeliveryLimit {
+	isResult := why > finishedReason && result(why-finishedReason) <= resultCancelled
+	if s.index.entry(seq) == nil || why == 0 || why > reasonDeliveryLimit && !isResult {
 		return
 	}
 	if s.deadLetters.reasons == nil {
@@ -141,6 +147,13 @@ func (s *state) resumeDeadLetter(seq uint64, e *entry, fx *effects) bool {
 		return false
 	}
 	s.uncount(statusReady, e)
-	s.deadLetterOrDrop(seq, e, why, fx)
+	if why > finishedReason {
+		s.finish(seq, e, result(why-finishedReason), fx)
+		if s.index.entry(seq) == nil { // the queue no longer has a history stream
+			delete(s.deadLetters.reasons, seq)
+		}
+	} else {
+		s.deadLetterOrDrop(seq, e, why, fx)
+	}
 	return true
 }

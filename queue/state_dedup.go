@@ -45,9 +45,9 @@ type windowKey struct {
 
 // configureDedup turns deduplication on or off and sets its limits. The keys of messages published
 // while it was off are unknown.
-func (s *state) configureDedup(d Deduplication) {
+func (s *state) configureDedup(d *Deduplication) {
 	switch {
-	case !d.Enabled:
+	case d == nil:
 		s.dedup = nil
 		return
 	case s.dedup == nil:

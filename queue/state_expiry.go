@@ -44,13 +44,16 @@ func (s *state) expirePriorityHeads(now int64, fx *effects) {
 
 // expiresPerPriority reports whether expirePriorityHeads applies and may find something to expire.
 func (s *state) expiresPerPriority() bool {
-	return s.timed > 0 && s.ready > 0 && s.config.Rules43 && s.lists.priorities != nil && !s.config.ExpireAnywhere
+	return s.timed > 0 && s.ready > 0 && s.config.Rules43 && !s.config.ExpireAnywhere && s.lists.priorities != nil
 }
 
 // tick performs all work that is due at time now.
 func (s *state) tick(now int64, fx *effects) {
 	if len(s.retries) > 0 {
 		s.resumeDelayed(fx)
+	}
+	if s.work != nil {
+		s.tickWork(fx)
 	}
 	s.deadLetters.retry(now, fx)
 	s.trimToLimit(now, fx)
@@ -71,9 +74,9 @@ func (s *state) tick(now int64, fx *effects) {
 }
 
 // queueDeadline returns when the queue expires under x-expires, or noDeadline if it has consumers
-// or does not expire.
+// or scheduled messages, or does not expire.
 func (s *state) queueDeadline() int64 {
-	if s.config.Expires <= 0 || s.consumerCount > 0 {
+	if s.config.Expires <= 0 || s.consumerCount > 0 || s.scheduled() > 0 {
 		return noDeadline
 	}
 	return s.idleSince + s.config.Expires
@@ -83,6 +86,9 @@ func (s *state) queueDeadline() int64 {
 // noDeadline if nothing is scheduled.
 func (s *state) Deadline() int64 {
 	at := s.queueDeadline()
+	if s.work != nil {
+		at = min(at, s.workDeadline())
+	}
 	if s.checks.next != 0 {
 		at = min(at, s.checks.next)
 	}
@@ -113,7 +119,7 @@ func (s *state) Deadline() int64 {
 func (s *state) needsClock() bool {
 	c := &s.config
 	return s.timed > 0 || c.TTL >= 0 || c.Expires > 0 || c.Retry != nil || s.delayed > 0 ||
-		s.deadLetters.nextRetry != 0 || c.Dedup.TTL > 0
+		s.deadLetters.nextRetry != 0 || c.Dedup != nil && c.Dedup.TTL > 0 || s.work != nil
 }
 
 // expireAnywhere implements expire for a queue with x-expire-anywhere. It expires ready messages in

@@ -27,6 +27,14 @@ func (s *state) wouldOverflow(body int64) bool {
 	if s.config.AtLeastOnce { // RabbitMQ counts pending dead letters
 		n, bytes = n+s.leaving, bytes+s.leavingBytes
 	}
+	if w := s.work; w != nil {
+		if s.config.AtLeastOnce {
+			n, bytes = n-w.retained, bytes-w.retainedBytes
+		}
+		if s.config.Limit.Overflow != DropHead { // drop-head sees a message only once it is due
+			n, bytes = n+w.schedule.Len(), bytes+w.schedule.bytes
+		}
+	}
 	return s.config.Limit.exceeded(n, bytes)
 }
 

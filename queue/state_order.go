@@ -12,11 +12,11 @@ import "math"
 // Removing a message from the middle of the queue leaves a stale number in the lists. head skips
 // such numbers, and filter removes them once there are many.
 type readyOrder struct {
-	next     uint64          // no message at or after this number has been assigned
-	requeued seqHeap         // ready messages below next
-	lists    *readyLists     // nil except for priority and quorum queues
-	stale    int             // messages removed from the middle since the last filter
-	reserved map[uint64]bool // see state.reserve
+	next     uint64                 // no message at or after this number has been assigned
+	requeued seqHeap                // ready messages below next
+	lists    *readyLists            // nil except for priority and quorum queues
+	stale    int                    // messages removed from the middle since the last filter
+	reserved map[uint64]reservation // see state.reserve
 }
 
 // requeueCause is the reason why a message is requeued.
@@ -57,6 +57,9 @@ type backEntry struct{ seq, after uint64 }
 // init creates the lists that the queue type needs.
 func (o *readyOrder) init(c *config) {
 	o.next = 1
+	if c.Work != nil && c.Work.Groups.Fingerprint != 0 {
+		return
+	}
 	if c.MaxPriority > 0 {
 		o.lists = &readyLists{priorities: make([]priorityList, int(c.MaxPriority)+1)}
 	} else if c.Quorum {
@@ -142,6 +145,13 @@ func (s *state) headOfLists() uint64 {
 		l.back.pop()
 	}
 	seq, ok := s.nextFresh()
+	// In a quorum queue, this heap holds only scheduled messages that became due.
+	for ; len(s.requeued) > 0; s.requeued.pop() {
+		if due := s.requeued[0]; s.isReady(due) && !s.isOutOfOrder(due, s.index.entry(due)) {
+			seq, ok = due, true
+			break
+		}
+	}
 	if l.back.n > 0 && (!ok || l.back.front().after <= seq) {
 		return l.back.front().seq
 	}
@@ -180,7 +190,12 @@ func (s *state) headOf(l *priorityList) (seq uint64, ok bool) {
 func (s *state) takeAnywhere(e *entry) {
 	s.uncount(statusReady, e)
 	e.meta &^= statusMask
-	if s.stale++; s.stale > s.ready+maxIdleRingSize {
+	s.noteStale()
+}
+
+// noteStale records that the lists may have one more stale entry, and filters them if there are many.
+func (s *state) noteStale() {
+	if s.stale++; s.stale > s.ready+s.delayed+maxIdleRingSize {
 		s.stale = 0
 		s.filter(func(seq uint64) bool {
 			e := s.index.entry(seq)

@@ -28,8 +28,8 @@ func (s *state) recover(fx *effects) {
 		if s.lists != nil {
 			s.lists.add(seq, e.meta)
 		}
-		// held by the placeholder, or still delayed
-		if e.meta&statusMask == statusUnacked || s.restoreDelay(seq, e) {
+		// held by the placeholder, scheduled, a cancellation request, or still delayed
+		if e.meta&statusMask != statusReady || s.restoreDelay(seq, e) {
 			continue
 		}
 		wasUnacked := e.meta&metaSentLogged != 0 && s.config.CountRequeues

@@ -84,6 +84,7 @@ func (s *state) makeReady(seq uint64, e *entry, cause requeueCause) {
 	s.ready++
 	s.readyBytes += e.bodySize()
 	s.reinsert(seq, e, cause)
+	s.regroup(seq, memberReady)
 }
 
 // countRequeue counts one requeue of a message. It returns false if the message has now exceeded

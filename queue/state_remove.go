@@ -3,17 +3,19 @@ package queue
 // maxPurgeStep limits the number of entries that one doPurge, doDrop or doCut command examines.
 const maxPurgeStep = 4096
 
-// purge removes the messages with status which, or with any status if which is statusFree, starting
-// at c.From. While fx.More is true, the caller must repeat the command from fx.Seq.
-func (s *state) purge(c *command, fx *effects, which uint32) {
+// purge removes the ready and scheduled messages, or for doDrop all messages, starting at c.From.
+// While fx.More is true, the caller must repeat the command from fx.Seq.
+func (s *state) purge(c *command, fx *effects) {
 	seq, e := s.index.nextLive(c.From)
 	for ; e != nil && seq-c.From < maxPurgeStep && len(fx.Removed) < maxPurgeStep; seq, e = s.index.nextLive(seq + 1) {
 		status := e.meta & statusMask
-		if which != statusFree && which != status {
+		isWaiting := status == statusReady || s.isScheduled(seq) || s.reserved[seq] == reservedForCancel
+		if c.Kind == doPurge && !isWaiting {
 			continue
 		}
-		if status == statusReady {
+		if isWaiting {
 			fx.N++
+			delete(s.reserved, seq)
 		}
 		s.uncount(status, e)
 		s.remove(seq, e, fx)
@@ -40,6 +42,7 @@ func (s *state) withhold(c *command, fx *effects) {
 		s.leaving++
 		s.leavingBytes += e.bodySize()
 		e.meta |= statusLeaving
+		s.regroup(c.From, memberHidden)
 	}
 	s.dispatch(c.Now, fx)
 }
@@ -63,9 +66,14 @@ func (s *state) recallUnsentWith(seq uint64, fx *effects) {
 func (s *state) applyMove(c *command, fx *effects) {
 	switch c.Kind {
 	case doMove:
-		s.move(c.From, fx)
+		if s.move(c.From, fx); s.work != nil { // the message may have blocked its group
+			s.dispatchWork(c.Now, fx)
+		}
 	case doReserve:
-		s.reserve(c.From, fx)
+		if s.isReady(c.From) {
+			s.reserve(c.From)
+			fx.Seq = c.From
+		}
 	case doUnreserve:
 		s.unreserve(c.From, fx)
 		s.trimAndDispatch(c.Now, fx)
@@ -75,7 +83,7 @@ func (s *state) applyMove(c *command, fx *effects) {
 // move removes a ready or reserved message from any position in the queue.
 func (s *state) move(seq uint64, fx *effects) {
 	e := s.index.entry(seq)
-	if s.reserved[seq] {
+	if s.reserved[seq] == reservedForMove {
 		s.clearReservation(seq, e)
 		e.meta |= statusReady
 		s.ready++
@@ -88,21 +96,26 @@ func (s *state) move(seq uint64, fx *effects) {
 	fx.Seq = seq
 }
 
+// reservation is the reason why a message is reserved.
+type reservation uint8
+
+const (
+	reservedForMove reservation = iota + 1
+	reservedForCancel
+)
+
 // reserve hides a ready message until it is moved or unreserved. The message counts as delayed. Its
 // number stays in the ready order unless head reaches and discards it.
-func (s *state) reserve(seq uint64, fx *effects) {
-	if !s.isReady(seq) {
-		return
-	}
+func (s *state) reserve(seq uint64) {
 	e := s.index.entry(seq)
 	s.uncount(statusReady, e)
 	e.meta |= statusLeaving | metaDelayed
 	s.delayed++
 	if s.reserved == nil {
-		s.reserved = map[uint64]bool{}
+		s.reserved = map[uint64]reservation{}
 	}
-	s.reserved[seq] = true
-	fx.Seq = seq
+	s.reserved[seq] = reservedForMove
+	s.regroup(seq, memberHidden)
 }
 
 // clearReservation ends a reservation and subtracts the message from the counts. The caller must
@@ -115,7 +128,7 @@ func (s *state) clearReservation(seq uint64, e *entry) {
 
 // unreserve makes a reserved message ready again, or expires it if its deadline has passed.
 func (s *state) unreserve(seq uint64, fx *effects) {
-	if !s.reserved[seq] {
+	if s.reserved[seq] == 0 {
 		return
 	}
 	e := s.index.entry(seq)

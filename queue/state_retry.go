@@ -93,6 +93,7 @@ func (s *state) delayRetry(seq uint64, e *entry, r *DelayedRetry) {
 func (s *state) delayUntil(seq uint64, e *entry, at int64) {
 	e.meta |= statusLeaving | metaDelayed
 	s.delayed++
+	s.regroup(seq, memberRetrying)
 	s.retries.Push(due.Entry{At: at, Seq: seq})
 	s.retries.Compact(s.delayed, func(seq uint64) bool { return s.index.entry(seq) != nil })
 }
@@ -121,7 +122,7 @@ func (s *state) resumeDelayed(fx *effects) {
 		seq := s.retries[0].Seq
 		s.retries.Pop()
 		e := s.index.entry(seq)
-		if e == nil {
+		if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving|metaDelayed { // cancelled
 			continue
 		}
 		s.uncount(statusLeaving, e)

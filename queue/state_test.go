@@ -78,7 +78,7 @@ func TestStateIsDeterministic(t *testing.T) {
 			Limit: &Limit{Length: 8, Bytes: 1000, Overflow: RejectPublishDLX}, ConsumerTimeout: 3000},
 		"retry": {TTL: 900, DeadLetter: true, CountRequeues: true, DeliveryLimit: 2,
 			Retry: &DelayedRetry{Min: 100, Jitter: 50}, SingleActive: true},
-		"keys": {TTL: -1, Dedup: Deduplication{Enabled: true, Size: 5, TTL: 300}},
+		"keys": {TTL: -1, Dedup: &Deduplication{Enabled: true, Size: 5, TTL: 300}},
 	} {
 		t.Run(name, func(t *testing.T) { checkDeterministic(t, config) })
 	}

@@ -36,6 +36,8 @@ const (
 	// TaskReportCorrupt asks the broker to report a message that is unreadable and has been
 	// withheld.
 	TaskReportCorrupt
+	// TaskHistory reports that finished messages await their copies; see Queue.PendingHistory.
+	TaskHistory
 )
 
 // Task is a unit of work that a queue delegates to the broker. Seq is set for TaskDeadLetter and
@@ -61,6 +63,8 @@ type pendingTasks struct {
 	corrupt     []readFailure
 	autoDelete  bool
 	expired     bool
+	history     bool
+	cancel      bool // TakeTasks itself must carry out cancellation requests
 	scheduled   bool // Scheduler.ScheduleTasks has been called
 }
 
@@ -68,7 +72,7 @@ type pendingTasks struct {
 // returns false until TakeTasks has drained all tasks.
 func (p *pendingTasks) markScheduled() bool {
 	if p.scheduled ||
-		len(p.deadLetters) == 0 && len(p.corrupt) == 0 && !p.autoDelete && !p.expired {
+		len(p.deadLetters) == 0 && len(p.corrupt) == 0 && !p.autoDelete && !p.expired && !p.history && !p.cancel {
 		return false
 	}
 	p.scheduled = true
@@ -80,11 +84,13 @@ func (p *pendingTasks) markScheduled() bool {
 const maxTaskBytes = 512 << 10
 
 // TakeTasks returns up to about max pending tasks. Dead letters are returned in the order in which
-// they were dead-lettered. TakeTasks may block on disk I/O.
+// they were dead-lettered. TakeTasks also carries out the pending cancellation requests, and may
+// block on disk I/O.
 //
 // After Scheduler.ScheduleTasks, the broker must call TakeTasks until it returns nothing. The queue
 // does not call ScheduleTasks again before that.
 func (q *Queue) TakeTasks(max int) []Task {
+	q.runCancellations()
 	for {
 		q.mu.Lock()
 		tasks, reads := q.takeTasksLocked(max)
@@ -115,7 +121,9 @@ func (q *Queue) takeTasksLocked(max int) (tasks []Task, reads taskReads) {
 		*p = pendingTasks{}
 	}
 	tasks, reads = q.takeDeadLetters(p.takeReports(), max)
-	p.scheduled = len(tasks) > 0
+	if p.scheduled = len(tasks) > 0; p.markScheduled() { // more cancellation requests have arrived
+		q.opt.Scheduler.ScheduleTasks(q)
+	}
 	return tasks, reads
 }
 
@@ -127,10 +135,13 @@ func (p *pendingTasks) takeReports() (tasks []Task) {
 	if p.expired {
 		tasks = append(tasks, Task{Kind: TaskExpireQueue})
 	}
+	if p.history {
+		tasks = append(tasks, Task{Kind: TaskHistory})
+	}
 	for _, f := range p.corrupt {
 		tasks = append(tasks, Task{Kind: TaskReportCorrupt, Seq: f.seq, Err: f.err})
 	}
-	p.autoDelete, p.expired, p.corrupt = false, false, nil
+	p.autoDelete, p.expired, p.history, p.corrupt = false, false, false, nil
 	return tasks
 }
 

@@ -10,6 +10,14 @@ import (
 // TestDeclareArguments checks that the argument descriptions match what ParseArguments accepts.
 func TestDeclareArguments(t *testing.T) {
 	unchecked := map[string]bool{"x-delivery-limit": true, "x-consumer-timeout": true} // as in RabbitMQ
+	requires := map[string]message.Field{}
+	for _, k := range workKeys {
+		if strings.HasSuffix(k.requires, "-by") {
+			requires[k.name] = message.Field{Name: "x-" + k.requires, Value: "type"}
+		} else if k.requires != "" {
+			requires[k.name] = message.Field{Name: "x-" + k.requires, Value: int64(1)}
+		}
+	}
 	for _, a := range DeclareArguments() {
 		var good, bad []any
 		switch a.Kind {
@@ -20,7 +28,7 @@ func TestDeclareArguments(t *testing.T) {
 		case "age":
 			good, bad = []any{"7D"}, []any{"soon", int64(1)}
 		case "text":
-			good, bad = []any{"x"}, []any{int64(1)}
+			good, bad = []any{"type"}, []any{int64(1)}
 		case "choice":
 			bad = []any{"other"}
 			for _, c := range a.Choices {
@@ -40,6 +48,12 @@ func TestDeclareArguments(t *testing.T) {
 				}
 				if a.Name != "x-dead-letter-exchange" && kind != "stream" {
 					args = append(args, message.Field{Name: "x-dead-letter-exchange", Value: "x"})
+				}
+				for key := a.Name[2:]; requires[key].Name != ""; key = requires[key].Name[2:] {
+					args = append(args, requires[key])
+				}
+				if a.Name == "x-group-max-in-flight" {
+					args = append(args, message.Field{Name: "x-group-mode", Value: GroupFair})
 				}
 				_, err := ParseArguments("/", "q", args)
 				return err

@@ -20,9 +20,13 @@ const (
 
 // Message states reported by Browse.
 const (
-	StateReady   = "ready"
-	StateUnacked = "unacked" // assigned to a consumer and not yet settled
-	StateDelayed = "delayed" // waiting for a delayed retry
+	StateReady     = "ready"
+	StateUnacked   = "unacked"   // assigned to a consumer and not yet settled
+	StateDelayed   = "delayed"   // waiting for a delayed retry
+	StateScheduled = "scheduled" // waiting for its due time
+	// StateFinished is reported only by Find: the message is being dead-lettered or copied to the
+	// history stream, or is unreadable.
+	StateFinished = "finished"
 )
 
 // BrowseOptions selects the messages that Browse returns.
@@ -43,14 +47,15 @@ type BrowseOptions struct {
 type BrowsedMessage struct {
 	Content   // a copy owned by the caller, with the body truncated
 	Seq       uint64
-	State     string // StateReady, StateUnacked or StateDelayed
+	State     string // one of the State constants
 	BodyBytes int    // size of the body before truncation
 	// Redelivered reports whether the message was delivered before. For an unacked message, the
 	// current delivery does not count.
 	Redelivered  bool
 	RequeueCount uint32    // how often it was requeued, if the queue counts requeues
+	Attempts     uint32    // its deliveries, including the current one, if the queue counts requeues
 	Expires      time.Time // zero if it never expires
-	Due          time.Time // when a delayed message becomes ready
+	Due          time.Time // when a delayed or scheduled message becomes ready
 	// For an unacked message, Consumer is the consumer tag ("" for basic.get) and Slot matches
 	// ConsumerStatus.Slot. DeliveredAt is the delivery time or slightly later, and is zero if not
 	// yet known.
@@ -159,7 +164,7 @@ func (q *Queue) scan(
 	}
 	for n := 0; n < maxBrowseStep && len(found) < wanted && bytes < maxBrowseStepBytes && e != nil; n++ {
 		*scanned++
-		if state := browseState(e); state != "" && (o.State == "" || o.State == state) {
+		if state := q.browseState(seq, e); state != "" && (o.State == "" || o.State == state) {
 			m := q.newBrowsedMessage(seq, e, state)
 			bytes += int(e.size)
 			found = append(found, m)
@@ -188,12 +193,14 @@ func (q *Queue) nextSeq() uint64 {
 }
 
 // browseState returns the state of a message, or "" if it is being dead-lettered or is unreadable.
-func browseState(e *entry) string {
+func (q *Queue) browseState(seq uint64, e *entry) string {
 	switch {
-	case e.meta&statusMask == statusReady:
+	case e.meta&statusMask == statusReady || q.state.reserved[seq] == reservedForCancel:
 		return StateReady
 	case e.meta&statusMask == statusUnacked:
 		return StateUnacked
+	case q.state.isScheduled(seq):
+		return StateScheduled
 	case e.meta&metaDelayed != 0:
 		return StateDelayed
 	}
@@ -206,11 +213,25 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 	if state == StateUnacked {
 		before = metaRedelivered
 	}
-	m := BrowsedMessage{Seq: seq, State: state, loc: e.loc, size: e.size, RequeueCount: q.state.redeliveries[seq].count,
-		Redelivered: e.meta&before != 0 || seq < q.state.redeliveredBelow}
+	m, st := q.locateContent(seq, e), q.state.redeliveries[seq]
+	m.State, m.RequeueCount, m.Attempts = state, st.count, st.count+st.uncounted
+	m.Redelivered = e.meta&before != 0 || seq < q.state.redeliveredBelow
+	switch state {
+	case StateUnacked:
+		m.Attempts++
+	case StateScheduled:
+		m.Due = dueTime(q.state.work.schedule.Get(seq))
+	}
 	if d := q.state.index.deadline(seq, e); d != noDeadline {
 		m.Expires = q.wallTime(d)
 	}
+	return m
+}
+
+// locateContent returns a message with its contents if they are in the arena, and otherwise with
+// the location from which readBrowsed reads them. q.mu must be held.
+func (q *Queue) locateContent(seq uint64, e *entry) BrowsedMessage {
+	m := BrowsedMessage{Seq: seq, loc: e.loc, size: e.size}
 	if inArena(e.loc) {
 		c := q.arena.at(e.loc, e.size)
 		m.Content = parseContent(append(c.appendHead(make([]byte, 0, e.size)), unsharedBody(&c)...))

@@ -77,7 +77,7 @@ func (q *Queue) diagnostics(scanMessages bool) Diagnostics {
 	if d.Limit != nil {
 		d.Full = s.wouldOverflow(0)
 	}
-	if len(s.retries) > 0 && s.delayed > 0 {
+	if len(s.retries) > 0 && s.delayed > s.scheduled() {
 		d.NextRetry = q.wallTime(s.retries[0].At)
 	}
 	for _, c := range q.consumers {

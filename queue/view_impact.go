@@ -71,6 +71,7 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 			s.DeliveryLimit == nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||
 				s.Retry.active() != nil && !retried)},
 		{"message-deduplication", s.Dedup.Enabled && !old.Dedup.Enabled},
+		{"cancel-by-publish", s.Work != nil && s.Work.CancelByPublish && (old.Work == nil || !old.Work.CancelByPublish)},
 		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},
 		{"dead-letter-strategy", !s.asksForAtLeastOnce() && old.asksForAtLeastOnce()},
 	} {

@@ -16,6 +16,11 @@ type Counters struct {
 	Corrupt              uint64 // stored bodies that could not be read
 	DeadLettered         DeadLetterCounts
 	DeadLettersConfirmed uint64 // at-least-once dead letters that their targets accepted
+	InvalidSchedules     uint64 // schedule headers that were not a time, or more than ten years ahead
+	GroupRefused         uint64 // publishes refused because of group-max-length or MaxGroups
+	Cancelled            uint64 // messages cancelled by their ID
+	HistoryCopied        uint64 // finished messages that the history stream has stored
+	HistoryDropped       uint64 // finished messages that got no copy; see MaxPendingHistory
 }
 
 // Add adds the counters in o to c.
@@ -34,6 +39,11 @@ func (c *Counters) Add(o *Counters) {
 	c.Corrupt += o.Corrupt
 	c.DeadLettered.add(&o.DeadLettered)
 	c.DeadLettersConfirmed += o.DeadLettersConfirmed
+	c.InvalidSchedules += o.InvalidSchedules
+	c.GroupRefused += o.GroupRefused
+	c.Cancelled += o.Cancelled
+	c.HistoryCopied += o.HistoryCopied
+	c.HistoryDropped += o.HistoryDropped
 }
 
 // Stats is a snapshot of a queue's statistics. As in RabbitMQ, byte counts cover message bodies
@@ -42,7 +52,7 @@ func (c *Counters) Add(o *Counters) {
 type Stats struct {
 	Counters
 	Ready, Unacked, Leaving, Consumers int   // see the package comment for the statuses
-	Delayed                            int   // messages waiting for a delayed retry
+	Delayed                            int   // messages waiting for a delayed retry or their due time
 	Paused                             bool  // see Queue.Pause
 	Persistent                         int   // messages that survive a restart
 	Segments                           int   // number of segments of a stream
@@ -54,7 +64,8 @@ type Stats struct {
 	// oldest message and the oldest unacknowledged message, or 0 if there is none or the queue is a
 	// stream.
 	Next, Oldest, OldestUnacked uint64
-	DeliveryLimit               int64 // how often a message may be requeued; negative means no limit
+	DeliveryLimit               int64      // how often a message may be requeued; negative means no limit
+	Work                        *WorkStats `json:",omitempty"` // nil if the queue uses no work queue feature
 }
 
 // Stats returns the queue's current statistics.
@@ -72,13 +83,20 @@ func (q *Queue) Stats() Stats {
 	counters.DeadLettered.add(&s.deadLetters.counts)
 	counters.DeadLettersConfirmed += s.deadLetters.confirmed
 	oldest, unacked := s.oldest()
-	return Stats{
+	stats := Stats{
 		Counters: counters, Consumers: s.consumerCount, Paused: s.rotation.paused,
 		Ready: s.ready, Unacked: s.unacked, Leaving: s.leaving, Delayed: s.delayed, Persistent: q.live.persistent,
 		ReadyBytes: s.readyBytes, Bytes: q.live.bytes, PersistentBytes: q.live.persistentBytes,
 		ArenaBytes: q.arena.allocated, Next: s.index.tail, Oldest: oldest, OldestUnacked: unacked,
-		DeliveryLimit: s.config.DeliveryLimit,
+		DeliveryLimit: s.config.DeliveryLimit, Work: q.workStats(),
 	}
+	if s.work != nil { // finished messages and cancellation requests are no longer messages of the queue
+		stats.Leaving -= s.work.retained
+		stats.Bytes -= s.work.retainedBytes
+		stats.Persistent = min(stats.Persistent, stats.Ready+stats.Unacked+stats.Leaving+stats.Delayed)
+		stats.PersistentBytes = min(stats.PersistentBytes, stats.Bytes)
+	}
+	return stats
 }
 
 // queueStats holds the statistics that the state machine does not track.

@@ -1,0 +1,345 @@
+package queue
+
+import "github.com/leveretmq/leveret/queue/due"
+
+// With x-group-by, the messages with the same key form a group, and the groups decide which message
+// is delivered next. The readyOrder then has no lists, and serves only to find the oldest ready
+// message for drop-head.
+//
+// In ordered mode, a group delivers one message at a time, in sequence number order. In fair mode,
+// the group with the fewest messages in flight goes first. Messages without a key form one group
+// that has neither an order nor limits. It also takes the backlog: all messages up to the last one
+// that was published under different group settings.
+//
+// The state machine reports every change of a message's status to regroup. All operations take
+// O(log groups) time, and none scans blocked messages.
+
+// groupConfig holds the group settings.
+type groupConfig struct {
+	Fingerprint uint32 // identifies the selector and the mode; 0 if the queue has no groups
+	Ordered     bool
+	MaxInFlight int32 // 0 means no limit
+	MaxLength   int32 // 0 means no limit
+	Rate        bucketConfig
+}
+
+// MaxGroups is the number of groups that a queue can have. A message that would exceed it is refused.
+const MaxGroups = 1 << 24
+
+// memberState is the status of a message as its group sees it.
+type memberState uint32
+
+const (
+	memberNew       memberState = iota // counted only in group.members
+	memberReady                        // in the group's lane
+	memberInFlight                     // unacked
+	memberRetrying                     // waiting for a delayed retry
+	memberScheduled                    // waiting for its due time
+	memberHidden                       // reserved or unreadable; it still blocks an ordered group
+	memberGone                         // removed, dead-lettered or finished; never stored
+
+	memberBits = 3
+	memberMask = 1<<memberBits - 1
+)
+
+// isActive reports whether the message is ready, or has been delivered and is not finished.
+func (m memberState) isActive() bool { return m >= memberReady && m <= memberRetrying }
+
+// group is the state of one key.
+type group struct {
+	hash uint64 // 0 for the unkeyed group and for a free slot
+	lane lane
+	// current is the message that an ordered group has delivered and that must finish before the
+	// next one starts, or 0. In fair mode it is the value of groupSet.served at the last delivery.
+	current                             uint64
+	bucket                              bucket
+	members, ready, scheduled, inFlight int32
+	place                               int32  // index in groupSet.eligible, or one of the constants below
+	blockedSince                        uint32 // in seconds of state machine time, plus 1; 0 if not blocked
+}
+
+const (
+	placeNone      = -1
+	placeThrottled = -2 // groupSet.wakes has an entry for its next token
+)
+
+// unkeyed is the number of the group of messages without a key. No group has the number 0.
+const unkeyed = 1
+
+// groupChunk is the number of groups that are allocated together.
+const groupChunk = 64
+
+// groupSet holds the groups of a queue.
+type groupSet struct {
+	groupConfig
+	s        *state
+	numbers  map[uint64]uint32    // group number by hash
+	chunks   []*[groupChunk]group // the groups by number
+	unused   uint32               // the lowest number that has never been used
+	free     []uint32             // numbers of freed groups
+	messages column               // group number and memberState by sequence number
+	eligible []eligibleGroup      // min-heap of the groups that can deliver; see state_groups_order.go
+	// wakes holds the times at which throttled groups get a token, and at which the buckets of
+	// empty groups are full. Entry.Seq is a group number. Outdated entries are harmless.
+	wakes     due.Heap
+	newBucket bucket // the bucket of a new group; it is not full for a while after recovery
+	served    uint64 // counts deliveries and new groups
+	building  bool   // regroup only removes messages, because buildGroups will follow
+
+	backlogEnd  uint64 // sequence number of the last message of the backlog
+	backlog     int    // active messages of the backlog; in ordered mode, they block all keyed groups
+	blocked     int    // groups that have ready messages but cannot deliver
+	throttled   int    // those of them that wait for their rate limit
+	deliverable int    // sum of allowance over all groups
+}
+
+func newGroupSet(s *state, c groupConfig) *groupSet {
+	g := &groupSet{groupConfig: c, s: s}
+	g.clear()
+	return g
+}
+
+// clear resets the table of groups, which must have no messages.
+func (g *groupSet) clear() {
+	g.numbers, g.free, g.eligible, g.wakes = map[uint64]uint32{}, nil, nil, nil
+	g.chunks, g.unused = []*[groupChunk]group{new([groupChunk]group)}, unkeyed+1
+	g.at(unkeyed).place = placeNone
+}
+
+func (g *groupSet) at(n uint32) *group { return &g.chunks[n/groupChunk][n%groupChunk] }
+
+// member returns the group number and state of a message. The number is 0 if it is in no group.
+func (g *groupSet) member(seq uint64) (uint32, memberState) {
+	v := g.messages.get(seq)
+	return v >> memberBits, memberState(v & memberMask)
+}
+
+// isOrdered reports whether gr delivers one message at a time.
+func (g *groupSet) isOrdered(gr *group) bool { return g.Ordered && gr.hash != 0 }
+
+// isFull reports whether a new message with the given key must be refused.
+func (g *groupSet) isFull(hash uint64) bool {
+	if hash == 0 || g.MaxLength == 0 && len(g.numbers) < MaxGroups {
+		return false
+	}
+	n, exists := g.numbers[hash]
+	if !exists {
+		return len(g.numbers) >= MaxGroups
+	}
+	return g.MaxLength > 0 && g.at(n).ready+g.at(n).scheduled >= g.MaxLength
+}
+
+// join adds a message to the group of its key as memberNew.
+func (g *groupSet) join(seq, hash uint64) {
+	n := uint32(unkeyed)
+	if hash != 0 {
+		if n = g.numbers[hash]; n == 0 {
+			n = g.create(hash)
+		}
+	}
+	gr := g.at(n)
+	if gr.members++; gr.members == 1 && !g.Ordered { // it counts as just served
+		g.served++
+		gr.current = g.served
+	}
+	g.messages.set(seq, n<<memberBits)
+}
+
+func (g *groupSet) create(hash uint64) (n uint32) {
+	if last := len(g.free) - 1; last >= 0 {
+		n, g.free = g.free[last], g.free[:last]
+	} else if n, g.unused = g.unused, g.unused+1; n%groupChunk == 0 {
+		g.chunks = append(g.chunks, new([groupChunk]group))
+	}
+	gr := g.at(n)
+	gr.hash, gr.bucket, gr.place = hash, g.newBucket, placeNone
+	g.numbers[hash] = n
+	return n
+}
+
+// release frees an empty group. The table is rebuilt when its last group is freed, because a Go map
+// never shrinks.
+func (g *groupSet) release(n uint32, gr *group) {
+	delete(g.numbers, gr.hash)
+	*gr = group{lane: gr.lane.recycled()}
+	g.free = append(g.free, n)
+	if len(g.numbers) == 0 && g.messages.n == 0 && g.unused > maxIdleRingSize {
+		g.clear()
+	}
+}
+
+// regroup tells the groups, if the queue has any, that a message has a new state.
+func (s *state) regroup(seq uint64, to memberState) {
+	if s.work != nil && s.work.groups != nil {
+		s.work.groups.move(seq, to)
+	}
+}
+
+// move implements regroup.
+func (g *groupSet) move(seq uint64, to memberState) {
+	n, from := g.member(seq)
+	if n == 0 || g.building && to != memberGone {
+		return
+	}
+	gr := g.at(n)
+	g.deliverable -= g.allowance(gr)
+	g.count(gr, seq, from, -1)
+	g.count(gr, seq, to, 1)
+	if to == memberGone {
+		g.messages.remove(seq)
+		gr.members--
+	} else {
+		g.messages.set(seq, n<<memberBits|uint32(to))
+	}
+	switch was, is := g.isInLane(gr, from), g.isInLane(gr, to); {
+	case is && !was:
+		gr.lane.add(g.laneRank(gr, seq))
+	case was && !is:
+		g.dropStale(gr)
+	}
+	switch {
+	case to == memberInFlight && from == memberReady:
+		g.noteDelivery(gr, seq)
+	case to == memberGone && g.isOrdered(gr) && gr.current == seq:
+		gr.current = 0
+	}
+	g.place(n, gr)
+}
+
+// count adds delta to the counters of a message in the given state.
+func (g *groupSet) count(gr *group, seq uint64, state memberState, delta int32) {
+	switch state {
+	case memberReady:
+		gr.ready += delta
+	case memberInFlight:
+		gr.inFlight += delta
+	case memberScheduled:
+		gr.scheduled += delta
+	}
+	if seq <= g.backlogEnd && state.isActive() {
+		g.backlog += int(delta)
+	}
+}
+
+// noteDelivery records that gr delivered seq.
+func (g *groupSet) noteDelivery(gr *group, seq uint64) {
+	if gr.hash != 0 {
+		gr.bucket.take(&g.Rate, g.s.now)
+	}
+	if g.served++; g.Ordered {
+		gr.current = seq
+	} else {
+		gr.current = g.served
+	}
+}
+
+// wake re-examines the groups whose timers are due.
+func (g *groupSet) wake(now int64) {
+	for len(g.wakes) > 0 && g.wakes[0].At <= now {
+		if n := uint32(g.wakes.Pop().Seq); g.at(n).hash != 0 {
+			g.refresh(n)
+		}
+	}
+}
+
+// refresh re-examines a group that has not changed, because time has passed.
+func (g *groupSet) refresh(n uint32) {
+	gr := g.at(n)
+	g.deliverable -= g.allowance(gr)
+	g.unplace(gr)
+	g.place(n, gr)
+}
+
+// configureGroups applies the group settings.
+func (s *state) configureGroups() {
+	w := s.work
+	switch g := w.groups; {
+	case g == nil && w.Groups.Fingerprint == 0:
+	case g != nil && g.Fingerprint == w.Groups.Fingerprint:
+		g.setLimits(w.Groups)
+	case w.Groups.Fingerprint == 0:
+		w.groups = nil
+		s.rebuildOrder()
+	default:
+		w.groups = newGroupSet(s, w.Groups)
+		s.rebuildOrder()
+		s.buildGroups()
+	}
+}
+
+// setLimits changes the limits of the existing groups.
+func (g *groupSet) setLimits(c groupConfig) {
+	old := g.groupConfig
+	if old == c {
+		return
+	}
+	g.groupConfig, g.wakes, g.deliverable = c, nil, 0
+	g.newBucket = g.newBucket.convert(&old.Rate, &c.Rate, g.s.now)
+	for n := uint32(unkeyed); n < g.unused; n++ {
+		if gr := g.at(n); gr.hash != 0 || n == unkeyed {
+			gr.bucket = gr.bucket.convert(&old.Rate, &c.Rate, g.s.now)
+			g.unplace(gr)
+			g.place(n, gr)
+		}
+	}
+}
+
+// rebuildOrder rebuilds the readyOrder after groups were turned on or off. Requeued messages of a
+// quorum queue return to the places of their sequence numbers.
+func (s *state) rebuildOrder() {
+	s.requeued, s.lists, s.stale = nil, nil, 0
+	s.readyOrder.init(&s.config)
+	for seq, st := range s.redeliveries { // map order does not affect the result
+		if st.placement >= placeFront {
+			st.placement = placeBySeq
+			s.redeliveries[seq] = st
+		}
+	}
+	for seq, e := s.index.nextLive(1); e != nil && s.lists != nil; seq, e = s.index.nextLive(seq + 1) {
+		s.lists.add(seq, e.meta)
+	}
+}
+
+// memberStateOf derives the memberState of a message from its entry.
+func (s *state) memberStateOf(seq uint64, e *entry) memberState {
+	switch {
+	case e.meta&statusMask == statusReady:
+		return memberReady
+	case e.meta&statusMask == statusUnacked:
+		return memberInFlight
+	case e.meta&metaDelayed == 0:
+		return memberGone
+	case s.reserved[seq] != 0:
+		return memberHidden
+	case s.isScheduled(seq):
+		return memberScheduled
+	}
+	return memberRetrying
+}
+
+// buildGroups fills a new or restored groupSet, whose messages are all memberNew or in no group.
+func (s *state) buildGroups() {
+	g := s.work.groups
+	g.building, g.backlogEnd = false, 0
+	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
+		if g.messages.get(seq) == 0 && s.memberStateOf(seq, e) != memberGone {
+			g.backlogEnd = seq
+		}
+	}
+	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
+		state := s.memberStateOf(seq, e)
+		if seq <= g.backlogEnd && state != memberGone {
+			g.move(seq, memberGone)
+			g.join(seq, 0)
+		}
+		if n, _ := g.member(seq); n != 0 && state != memberGone {
+			gr := g.at(n)
+			gr.bucket = g.newBucket
+			// A delivery is logged, so the current message is the one that has a redelivery state.
+			if g.isOrdered(gr) && gr.current == 0 && e.meta&(metaRequeued|metaSentLogged) != 0 {
+				gr.current = seq
+			}
+		}
+		g.move(seq, state)
+	}
+}

@@ -1,0 +1,122 @@
+package queue
+
+// With x-history-stream, a finished message stays in the index until the broker has copied it to
+// the stream. It no longer counts towards any limit, and blocks neither its group nor its
+// deduplication key. Its result is logged like the reason of a dead letter, so that recovery does
+// not deliver it again.
+
+// result is the way in which a message finished. The dead-letter reasons are results too.
+type result uint8
+
+const (
+	resultAcked result = result(reasonDeliveryLimit) + 1 + iota
+	resultCancelled
+)
+
+// finishedReason is added to a result to make the reason of a ControlDeadLettered record.
+const finishedReason deadLetterReason = 16
+
+func (r result) String() string {
+	switch r {
+	case resultAcked:
+		return "acked"
+	case resultCancelled:
+		return "cancelled"
+	}
+	return deadLetterReason(r).String()
+}
+
+// MaxPendingHistory is the number of finished messages that a queue keeps for its history stream.
+// Beyond it the oldest are dropped, so that an unavailable stream never stops the work.
+const MaxPendingHistory = 100_000
+
+// history holds the finished messages, and what their copies will say about unfinished ones.
+type history struct {
+	pending     deque[finishedMessage] // oldest first
+	removed     uint64                 // number of messages that have left pending
+	deliveries  map[uint64]lastDelivery
+	deadLetters map[uint64]result // messages that finish when their dead letter is accepted
+}
+
+// lastDelivery describes the latest delivery of a message.
+type lastDelivery struct {
+	consumer *string // nil for basic.get
+	at       int64
+	hasTime  bool // false if the previous leader made the delivery
+}
+
+// finishedMessage is a message that awaits its copy.
+type finishedMessage struct {
+	seq      uint64
+	at       int64
+	result   result
+	attempts uint32
+	delivery lastDelivery
+}
+
+func (h *history) noteDelivery(seq uint64, d lastDelivery) {
+	if h.deliveries == nil {
+		h.deliveries = map[uint64]lastDelivery{}
+	}
+	h.deliveries[seq] = d
+}
+
+func (h *history) noteDeadLetter(seq uint64, why deadLetterReason) {
+	if h.deadLetters == nil {
+		h.deadLetters = map[uint64]result{}
+	}
+	h.deadLetters[seq] = result(why)
+}
+
+func (h *history) forget(seq uint64) {
+	delete(h.deliveries, seq)
+	delete(h.deadLetters, seq)
+}
+
+// finish disposes of a message that has the given result, or 0 if it gets no copy. The caller must
+// already have subtracted it from the counts.
+func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
+	if s.work == nil || !s.work.History || r == 0 {
+		s.remove(seq, e, fx)
+		return
+	}
+	h, st := &s.work.history, s.redeliveries[seq]
+	m := finishedMessage{seq: seq, at: s.now, result: r, attempts: st.count + st.uncounted, delivery: h.deliveries[seq]}
+	if r == resultAcked || r == result(reasonRejected) || r == result(reasonDeliveryLimit) {
+		m.attempts++ // the last delivery was not requeued
+	}
+	h.forget(seq)
+	s.unschedule(seq, e)
+	s.regroup(seq, memberGone)
+	if s.dedup != nil {
+		s.dedup.forget(seq)
+	}
+	s.retain(e)
+	if why := finishedReason + deadLetterReason(r); s.deadLetters.reasons[seq] != why {
+		s.noteReason(seq, why)
+		fx.Finished = append(fx.Finished, seq)
+	}
+	if h.pending.push(m); h.pending.n > MaxPendingHistory {
+		s.work.counts.historyDropped += s.removeFinished(h.removed+1, fx)
+	}
+}
+
+// removeFinished removes the oldest finished messages until history.removed reaches end, and
+// returns their number.
+func (s *state) removeFinished(end uint64, fx *effects) (n uint64) {
+	for h := &s.work.history; h.removed < end && h.pending.n > 0; h.removed++ {
+		seq := h.pending.front().seq
+		*h.pending.front() = finishedMessage{}
+		h.pending.pop()
+		s.removeRetained(seq, fx)
+		n++
+	}
+	return n
+}
+
+// stopHistory drops the pending copies because the queue no longer has a history stream.
+func (s *state) stopHistory(fx *effects) {
+	h := &s.work.history
+	s.work.counts.historyDropped += s.removeFinished(h.removed+uint64(h.pending.n), fx)
+	h.deliveries, h.deadLetters = nil, nil
+}

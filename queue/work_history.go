@@ -1,0 +1,155 @@
+package queue
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"time"
+)
+
+// Finished is a finished message that awaits its copy in the history stream. Times that are unknown
+// are zero. After a restart or failover, a message that had already finished has no Consumer and no
+// DeliveredAt, and its CompletedAt is the time of the recovery.
+type Finished struct {
+	Content  // a copy; the caller also owns a reference to Content.Shared
+	Seq      uint64
+	ID       string // the key that x-id-by selects; "" if there is none
+	Result   string // "acked", "rejected", "expired", "maxlen", "delivery_limit" or "cancelled"
+	Attempts int    // number of deliveries
+	Consumer string // tag of the last consumer; "" for basic.get
+	// PublishedAt can be up to 10 ms too early, or more in a long queue; see publishTimes.
+	PublishedAt, DeliveredAt, CompletedAt time.Time
+
+	position uint64 // history.removed after this message has been removed
+}
+
+// PendingHistory returns up to max of the oldest finished messages, without removing them. It may
+// block on disk I/O. After a TaskHistory, the broker must alternate between PendingHistory and
+// FinishHistory until PendingHistory returns nothing; there is no further TaskHistory before that.
+func (q *Queue) PendingHistory(max int) []Finished {
+	for {
+		q.mu.Lock()
+		all, contents := q.peekHistory(max)
+		settings := q.settings.Work
+		q.mu.Unlock()
+		if len(all) == 0 {
+			return nil
+		}
+		q.readBrowsed(contents)
+		n := 0
+		for ; n < len(all) && contents[n].Route != nil; n++ {
+			all[n].Content = contents[n].Content
+			all[n].ID = string(settings.IDBy.Key(all[n].Route, all[n].Props))
+		}
+		if releaseBodies(contents[n:]); n > 0 {
+			return all[:n]
+		}
+		q.runPass(func(w *workspace) { q.apply(w, &command{Kind: doNotCopied, To: all[0].position}) })
+	}
+}
+
+// peekHistory returns the oldest finished messages, and where to read them. q.mu must be held.
+func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage) {
+	if q.state.work == nil {
+		return nil, nil
+	}
+	h, r, now := &q.state.work.history, q.needRuntime(), q.opt.Clock.Now()
+	epoch := now.Add(-now.Sub(q.epoch)) // as in wallTime
+	for i, bytes := 0, 0; i < min(h.pending.n, max) && bytes < maxTaskBytes; i++ {
+		m := h.pending.at(i)
+		e := q.state.index.entry(m.seq)
+		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
+			CompletedAt: epoch.Add(time.Duration(m.at)), position: h.removed + uint64(i) + 1}
+		if tag := m.delivery.consumer; tag != nil {
+			f.Consumer = *tag
+		}
+		if m.delivery.hasTime {
+			f.DeliveredAt = epoch.Add(time.Duration(m.delivery.at))
+		}
+		if ms := r.published.at(m.seq); ms != 0 {
+			f.PublishedAt = time.UnixMilli(ms)
+		}
+		all, contents = append(all, f), append(contents, q.locateContent(m.seq, e))
+		bytes += int(e.size)
+	}
+	if r.copying = len(all) > 0; !r.copying {
+		oldest, _ := q.state.index.nextLive(1)
+		r.published.trim(oldest)
+	}
+	return all, contents
+}
+
+// FinishHistory removes finished messages from the queue because the stream has stored them. copied
+// must be a result of PendingHistory, or a prefix of one.
+func (q *Queue) FinishHistory(copied []Finished) {
+	if len(copied) > 0 {
+		q.runPass(func(w *workspace) {
+			q.apply(w, &command{Kind: doCopied, To: copied[len(copied)-1].position})
+		})
+	}
+}
+
+// publishTimes remembers when messages were published, without memory per message. It keeps one
+// checkpoint for every 10 ms in which messages arrived. Beyond maxPublishTimes, it drops every
+// second checkpoint of the older half.
+type publishTimes struct {
+	checkpoints []publishTime
+	unsorted    bool // recovery has added checkpoints out of order
+}
+
+// publishTime says that message seq, and the messages up to the next checkpoint, were published at
+// about ms.
+type publishTime struct {
+	seq uint64
+	ms  int64
+}
+
+const (
+	publishTimeResolution = 10 // milliseconds
+	maxPublishTimes       = 1 << 17
+)
+
+func (p *publishTimes) add(seq uint64, ms int64) {
+	if n := len(p.checkpoints); n > 0 {
+		last := p.checkpoints[n-1]
+		if seq >= last.seq && ms >= last.ms && ms < last.ms+publishTimeResolution {
+			return
+		}
+		p.unsorted = p.unsorted || seq < last.seq
+	}
+	if p.checkpoints = append(p.checkpoints, publishTime{seq, ms}); len(p.checkpoints) < maxPublishTimes {
+		return
+	}
+	p.sort()
+	kept := p.checkpoints[:0]
+	for i, c := range p.checkpoints {
+		if i%2 == 0 || i > maxPublishTimes/2 {
+			kept = append(kept, c)
+		}
+	}
+	p.checkpoints = kept
+}
+
+func (p *publishTimes) sort() {
+	if p.unsorted {
+		slices.SortFunc(p.checkpoints, func(a, b publishTime) int { return cmp.Compare(a.seq, b.seq) })
+		p.unsorted = false
+	}
+}
+
+// index returns the index of the checkpoint that covers seq, or -1.
+func (p *publishTimes) index(seq uint64) int {
+	p.sort()
+	return sort.Search(len(p.checkpoints), func(i int) bool { return p.checkpoints[i].seq > seq }) - 1
+}
+
+// at returns when message seq was published in Unix milliseconds, or 0 if that is unknown.
+func (p *publishTimes) at(seq uint64) int64 {
+	if i := p.index(seq); i >= 0 {
+		return p.checkpoints[i].ms
+	}
+	return 0
+}
+
+// trim drops the checkpoints that only messages before oldest need.
+func (p *publishTimes) trim(oldest uint64) { p.checkpoints = p.checkpoints[max(p.index(oldest), 0):] }
