@@ -13,7 +13,7 @@ func (ch *channel) mustBlockPublish() bool {
 	if len(ch.park.replies) > 0 {
 		return true
 	}
-	alarm := ch.conn.srv.Alarm()
+	alarm := ch.conn.alarm()
 	if alarm == "" {
 		return false
 	}
@@ -28,7 +28,7 @@ func (ch *channel) mustBlockPublish() bool {
 
 // unblock sends connection.unblocked if the connection was blocked and the alarm has cleared.
 func (c *conn) unblock() {
-	if !c.blocked.Load() || c.srv.Alarm() != "" {
+	if !c.blocked.Load() || c.alarm() != "" {
 		return
 	}
 	c.blocked.Store(false)

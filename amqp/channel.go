@@ -49,6 +49,7 @@ type channel struct {
 	credit    sharedPrefetch
 	confirmer *frontend.Confirmer     // nil unless the channel is in confirm mode
 	preauth   broker.Preauthorization // the authorization decisions for an external user's next method
+	faults    *channelFaults          // nil unless the node is in testing mode
 
 	deliveryShared
 }
@@ -149,6 +150,9 @@ func (c *conn) openChannel(h wire.FrameHead, payload []byte) error {
 	}
 	ch := &channel{conn: c, id: h.Channel, deliveryShared: deliveryShared{consumers: make(map[string]*consumer)}}
 	ch.publisher = c.session.NewPublisher(ch.id, ch)
+	if c.faults != nil {
+		ch.faults = &channelFaults{}
+	}
 	c.channels.add(ch)
 	c.base.CountChannelOpened()
 	c.send(ch.id, &wire.ChannelOpenOk{})

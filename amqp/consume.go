@@ -30,6 +30,8 @@ type consumer struct {
 	cancelled  bool                  // the queue was deleted before consume-ok was sent
 	starved    bool                  // listed in sharedPrefetch.waiting
 
+	cancelledByFault bool // guarded by channel.mu; accepts no deliveries until the reader has cancelled it
+
 	// Guarded by the queue's mutex.
 	admitted int64 // credits taken and not yet used by a delivery
 }

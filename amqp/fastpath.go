@@ -32,7 +32,8 @@ func (c *conn) tryFastPublish() bool {
 	}
 	ch := c.channels.find(m.Channel)
 	var view message.PropertyView
-	if !ch.acceptsMethod() || len(ch.park.replies) > 0 || view.Scan(m.Props) != nil {
+	if !ch.acceptsMethod() || len(ch.park.replies) > 0 || view.Scan(m.Props) != nil ||
+		c.faults != nil && c.faults.mayAffectPublish(view.Headers) {
 		return false
 	}
 	var err error

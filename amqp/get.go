@@ -121,6 +121,9 @@ func (g *consumer) deliverGet(noAck bool, d *queue.Delivery, remaining int) {
 		Exchange: string(exchange), RoutingKey: string(key), MessageCount: uint32(remaining),
 	})
 	appendContent(s, ch.id, &d.Content, ch.conn.frameMax)
+	if ch.faults != nil {
+		g.injectAfterGet()
+	}
 	if ch.conn.session.Tracing() {
 		ch.conn.session.TraceDeliveries(ch.id, g.qc.Queue(), []queue.Delivery{*d})
 	}

@@ -267,6 +267,9 @@ func (c *conn) tune() error {
 // connection.close.
 func (c *conn) openVHost(user *broker.User, m *wire.ConnectionOpen) error {
 	session, err := c.base.OpenSession(user, m.VirtualHost)
+	if err == nil {
+		err = c.startFaults(session)
+	}
 	if err != nil {
 		class, method := m.ID()
 		var reply *message.Error

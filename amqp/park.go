@@ -196,7 +196,7 @@ func (ch *channel) resume() error {
 	if ch.state == channelClosing || ch.conn.state != running {
 		return nil
 	}
-	if len(p.replies) > 0 || p.blocked && ch.conn.srv.Alarm() != "" {
+	if len(p.replies) > 0 || p.blocked && ch.conn.alarm() != "" {
 		ch.addWaiting()
 		return nil
 	}

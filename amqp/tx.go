@@ -32,11 +32,15 @@ func (ch *channel) txCommit(m *wire.TxCommit) error {
 	if ch.mode != txMode {
 		return errNotTx()
 	}
+	injectFault := func() {}
+	if ch.faults != nil && ch.faults.atCommit != nil {
+		injectFault = ch.reserveCommitFault()
+	}
 	a := ch.reserveReply(m, false)
 	committed := false // a refused commit leaves the deliveries unacknowledged
 	ch.publisher.Commit(
 		func(b *queue.Batch) { addSettles(b, ch.acks.tx); committed = true },
-		func(err error) { a.complete(&wire.TxCommitOk{}, err) },
+		func(err error) { injectFault(); a.complete(&wire.TxCommitOk{}, err) },
 	)
 	ch.finishTx(committed)
 	ch.resumeStarved()
@@ -59,6 +63,9 @@ func (ch *channel) txRollback() error {
 // finishTx removes the deliveries that were settled in the transaction if it is committed, and makes
 // them unacked again otherwise.
 func (ch *channel) finishTx(committed bool) {
+	if ch.faults != nil {
+		ch.faults.atCommit = nil
+	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	if committed {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -107,6 +108,8 @@ type Options struct {
 	Rules Rules
 	// Limits holds the node-wide resource limits.
 	Limits NodeLimits
+	// Testing enables fault injection; see package fault.
+	Testing bool
 	// OnError is called once, when the metadata can no longer be stored.
 	OnError func(error)
 }
@@ -121,7 +124,8 @@ type Broker struct {
 	scheduler *scheduler
 	redrives  redriveManager
 	archive   *archive.Node
-	restored  atomic.Bool // Options.Restored, until SuspendArchive has stored it
+	faults    *fault.Injector // nil unless Options.Testing is set
+	restored  atomic.Bool     // Options.Restored, until SuspendArchive has stored it
 
 	topology
 	// notifyMu is held while the afterUnlock callbacks apply changes to queues; see notifyQueues.
@@ -280,6 +284,7 @@ func (b *Broker) buildTopology() error {
 		}
 	}
 	b.loadPolicies()
+	b.loadFaultRules()
 	if err := b.convertAtStartup(); err != nil {
 		return err
 	}

@@ -153,7 +153,7 @@ func (a *changeApplier) removeOther(d any) {
 		b.meta.DeletePolicy(d.PolicyName)
 		b.setPolicy(b.vhosts[d.VHost], d.PolicyName, nil)
 	case *meta.Parameter:
-		b.meta.DeleteParameter(d.ParameterName)
+		b.removeParameter(d.ParameterName)
 	case *meta.GlobalParameter:
 		b.meta.DeleteGlobalParameter(d.Name)
 	case *meta.Node:
@@ -189,7 +189,7 @@ func (a *changeApplier) put(d any) error {
 	case *meta.Policy:
 		b.putPolicy(d)
 	case *meta.Parameter:
-		b.meta.PutParameter(d)
+		b.storeParameter(d)
 	case *meta.GlobalParameter:
 		b.meta.PutGlobalParameter(d)
 	case *meta.Node:

@@ -62,7 +62,7 @@ func (b *Broker) LastImport() ImportReport {
 func (b *Broker) newImporter(only string) importer {
 	return importer{b: b, onlyVHost: only, vhostNames: map[string]string{}, lastProgress: b.opt.Clock.Now(),
 		vhosts: map[string]meta.VHost{}, newVHosts: map[string]bool{}, users: map[string]meta.User{},
-		added: map[string]int{}, firstUse: map[string]definitionItem{},
+		added: map[string]int{}, faultVHosts: map[string]bool{}, firstUse: map[string]definitionItem{},
 		report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{}}}
 }
 
@@ -135,7 +135,8 @@ type importer struct {
 	queues      []meta.Queue
 	exchanges   []meta.Exchange
 	bindings    []meta.Binding
-	added       map[string]int // new parameters and policies, by component
+	added       map[string]int  // new parameters and policies, by component
+	faultVHosts map[string]bool // the virtual hosts that get fault rules
 }
 
 // sections lists the sections in the order in which RabbitMQ reads them. An import into one virtual
@@ -338,7 +339,7 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 			&p, b.putTopicPermission)...)
 	}
 	for _, p := range i.parameters {
-		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.meta.PutParameter)...)
+		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.storeParameter)...)
 	}
 	for _, p := range i.globals {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)

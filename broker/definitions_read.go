@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -119,9 +120,14 @@ func (i *importer) readParameter(item json.RawMessage) error {
 	case componentPolicy, componentOperatorPolicy:
 		n := meta.PolicyName{Operator: p.Component == componentOperatorPolicy, VHost: p.VHost, Name: p.Name}
 		return i.addPolicy("parameters", n, p.VHost+"/"+p.Component+"/"+p.Name, p.Value)
+	case fault.Component:
+		if store, err := i.readFaultRule(p); !store || err != nil {
+			return err
+		}
+	default:
+		i.warn("parameters", p.VHost, p.Name, "component %s is not supported: the parameter is stored but has no effect",
+			p.Component)
 	}
-	i.warn("parameters", p.VHost, p.Name, "component %s is not supported: the parameter is stored but has no effect",
-		p.Component)
 	value, _ := canonicalJSON(p.Value)
 	name := meta.ParameterName{Component: p.Component, VHost: p.VHost, Name: p.Name}
 	i.checks = append(i.checks, func() error {

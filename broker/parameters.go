@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/fault"
 )
 
 // Components whose runtime parameters are stored as virtual host limits or as policies instead.
@@ -84,8 +85,8 @@ func parameterNotFound(n meta.ParameterName) error {
 		n.Name, n.Component, n.VHost)
 }
 
-// PutParameter sets the limits of a virtual host, which are the component vhost-limits. It refuses
-// all other components, like a RabbitMQ node without plugins. Use PutPolicy for policies.
+// PutParameter sets a fault rule, or the limits of a virtual host, which are the component vhost-limits. It
+// refuses all other components, like a RabbitMQ node without plugins. Use PutPolicy for policies.
 func (b *Broker) PutParameter(ctx context.Context, p meta.Parameter) error {
 	if p.Component == componentLimits {
 		return b.setVHostLimits(ctx, p.VHost, p.Value)
@@ -98,6 +99,8 @@ func (b *Broker) PutParameter(ctx context.Context, p meta.Parameter) error {
 		return &Error{Kind: Refused, Text: "policies may not be set using this method"}
 	case vhost == nil:
 		return vhostNotFound(p.VHost)
+	case p.Component == fault.Component:
+		return b.putFaultRule(ctx, p)
 	// An import stores these components, but Leveret does not run them.
 	case slices.Contains([]string{"shovel", "federation-upstream", "federation-upstream-set"}, p.Component):
 		return invalidf("Validation failed\n\ncomponent %s not found: Leveret does not implement it; configure it on a RabbitMQ node that connects to this broker\n", p.Component)
@@ -118,7 +121,7 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 		if b.meta.Parameters[n] == nil {
 			return nil, parameterNotFound(n)
 		}
-		return b.meta.DeleteParameter(n), nil
+		return b.removeParameter(n), nil
 	})
 }
 

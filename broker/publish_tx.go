@@ -16,6 +16,7 @@ type transaction struct {
 	bytes          int64    // total size of the messages
 	memory         int      // bytes charged to MemoryBudgets.Transactions
 	mayBeMisrouted bool     // a message matched no binding while this node lacked a majority
+	refused        bool     // a fault rule has refused a message
 	lastAborted    uint64   // committer.voided before the first message was routed
 }
 
@@ -177,7 +178,7 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 	}
 	pos := p.commit()
 	p.x = nil // make the next publish check its exchange again
-	b, partial, write := p.s.b, len(p.batch.Refused()) > 0, p.batch.PendingWrite()
+	b, partial, write := p.s.b, p.tx.refused || len(p.batch.Refused()) > 0, p.batch.PendingWrite()
 	publishes, lastAborted := len(p.tx.messages) > 0, p.tx.lastAborted
 	p.Rollback()
 	respond := func(err error) {

@@ -299,6 +299,9 @@ func (b *Broker) dropVHost(v *vhost) (cs []meta.Change) {
 	b.totals.retired.add(&traffic)
 	v.deletedQueues.Add(1)
 	delete(b.vhosts, v.name)
+	if b.faults != nil {
+		b.faults.DeleteVHost(v.name)
+	}
 	return append(cs, b.meta.DeleteVHost(v.name)...)
 }
 

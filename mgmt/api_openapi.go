@@ -180,6 +180,9 @@ func extensionSpecs() map[string]operationSpec {
 		"POST kafka/groups/{vhost}/{group}/reset": {status: "200", response: moves,
 			request: withoutRequired(objectSchema("to:string offset:integer time:integer topic:string partitions:array dry_run:boolean"))},
 
+		"GET faults/{vhost}": faultsSpec(),
+		"POST clock/advance": {request: objectSchema("ms:integer"), status: "200", response: objectSchema("now:integer offset_ms:integer")},
+
 		"GET openapi.json":  {response: anySchema()},
 		"GET import-report": {response: objectSchema("", field{"imported", anySchema()}, field{"warnings", anySchema()})},
 		"GET backup":        {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},

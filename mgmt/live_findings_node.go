@@ -21,6 +21,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.alarmFindings()...)
 	all = append(all, d.certificateFindings()...)
 	all = append(all, d.configFindings()...)
+	all = append(all, d.testingModeFindings()...)
 	all = append(all, d.missingProtectionFindings()...)
 	all = append(all, d.kafkaFindings()...)
 	all = append(all, archiveFindings(d.broker.NodeName(), d.broker.Archive().Stats(), d.broker.Archive().Streams())...)

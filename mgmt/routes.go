@@ -240,6 +240,8 @@ var routes = []route{
 	{"GET", "/api/leveret/profile", (*request).profile, accessAdmin, nil},
 	{"PUT", "/api/leveret/alarms/{alarm}", (*request).raiseAlarm, accessAdmin, nil},
 	{"DELETE", "/api/leveret/alarms/{alarm}", (*request).clearAlarm, accessAdmin, nil},
+	{"GET", "/api/leveret/faults/{vhost}", (*request).faults, accessPolicymaker, (*route).aggregate},
+	{"POST", "/api/leveret/clock/advance", (*request).advanceClock, accessAdmin, nil},
 	{"GET", "/api/leveret/import-report", (*request).importReport, accessAdmin, nil},
 	{"GET", "/api/leveret/openapi.json", (*request).openAPI, accessPublic, nil},
 }

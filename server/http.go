@@ -209,7 +209,7 @@ func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.enabledPlugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
-		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus,
+		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus, AdvanceClock: s.advanceClock,
 		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.stream.problems, s.kafka.problems)}
 }
 

@@ -50,6 +50,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/trial"
@@ -157,6 +158,9 @@ type Options struct {
 	// Clock is the time source for TTLs, delays and other timers of messages and queues. Nil means
 	// the system clock.
 	Clock queue.Clock
+	// Testing turns testing mode on, as the flag --testing does: fault rules and the header x-fault take effect,
+	// and, if Clock is nil, the HTTP API can advance the clock. Never set it in production.
+	Testing bool
 	// Watermarks holds the thresholds of the memory and disk alarms. The zero value sets none.
 	Watermarks Watermarks
 	// Logger receives the node's log. Nil discards it. The handler is called synchronously,
@@ -224,6 +228,7 @@ type Server struct {
 	maintenance maintenance
 	monitor     resourceMonitor
 	wg          sync.WaitGroup // tracks the node's background goroutines
+	clock       *fault.Clock   // nil unless the clock can be advanced
 	failed      chan error     // buffers the error that made the node unusable
 	stopped     chan struct{}  // closed when shutdown begins
 	stop        sync.Once      // makes Shutdown run once
@@ -286,11 +291,11 @@ func (s *Server) open(ctx context.Context) error {
 	}
 	store := &metaAdapter{Meta: s.meta, logger: s.opt.Logger, stop: s.stopped, deferred: state.deferred,
 		storeTransient: s.opt.Cluster.Listen != ""}
-	o := broker.Options{Meta: store, Clock: s.opt.Clock, Rand: rand.Reader, Logger: s.opt.Logger,
+	o := broker.Options{Meta: store, Clock: s.brokerClock(), Rand: rand.Reader, Logger: s.opt.Logger,
 		Compatibility: s.opt.Compatibility, Version: s.opt.Version, NodeName: s.opt.NodeName,
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
-		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail}
+		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -56,6 +58,9 @@ configuration files. See "leveret config --help" for the exact order.`,
 		"use RabbitMQ's paths (/etc/rabbitmq, /var/lib/rabbitmq) and node name; implied when invoked as "+
 			"rabbitmq-server")
 	f.Bool("salvage", false, "start on a corrupt data directory and discard unreadable data; copy the directory first")
+	f.Bool("testing", false,
+		"enable fault injection and the movable clock for integration tests, as "+testingVariable+"=1 does; "+
+			"never use it in production")
 	f.Bool("detached", false,
 		"run in the background and return when the node accepts clients; RabbitMQ's -detached also works")
 	f.String("compatibility", "", "RabbitMQ `VERSION` to behave like: 3.10, 3.13 or 4.3 (default 3.13)")
@@ -115,16 +120,36 @@ func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Sett
 			src.Flags = append(src.Flags, s)
 		}
 	})
-	if err := errors.Join(errs...); err != nil {
+	testing, err := testingMode(flags, environ)
+	if err := errors.Join(append(errs, err)...); err != nil {
 		return config.Options{}, err
 	}
 	src.Flags = append(src.Flags, overrides...)
 	o, err := config.Load(src)
 	o.Salvage, _ = flags.GetBool("salvage") // cannot fail for a defined bool flag
+	o.Testing = testing
 	if rabbitPaths && o.PIDFile == "" {
 		o.PIDFile = defaultPIDFile(o)
 	}
 	return o, err
+}
+
+// testingVariable turns testing mode on where flags are hard to pass, as in a container.
+const testingVariable = "LEVERET_TESTING"
+
+// testingMode reports whether testing mode is on. The flag takes precedence over the variable.
+func testingMode(flags *pflag.FlagSet, environ []string) (on bool, err error) {
+	if flags.Changed("testing") {
+		return flags.GetBool("testing")
+	}
+	for _, v := range environ {
+		if value, ok := strings.CutPrefix(v, testingVariable+"="); ok && value != "" {
+			if on, err = strconv.ParseBool(value); err != nil {
+				return false, fmt.Errorf("%s: invalid value %q: expected 1, true, 0 or false", testingVariable, value)
+			}
+		}
+	}
+	return on, nil
 }
 
 // webFlag converts a HOST:PORT flag into the settings PREFIX.tcp.ip and PREFIX.tcp.port.

@@ -48,6 +48,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	so := server.Options{
 		DataDir:         o.DataDir,
 		Salvage:         o.Salvage,
+		Testing:         o.Testing,
 		NodeName:        o.NodeName,
 		ClusterName:     o.ClusterName,
 		Compatibility:   o.Compatibility,

@@ -42,6 +42,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.deadLetters(node)
 	x.streamErrors()
 	x.kafkaRequests()
+	x.faults()
 	x.segmentWriter()
 	x.archiveNode()
 }

@@ -45,6 +45,9 @@ type Options struct {
 	Kafka string
 	// Clock is a fake clock for the broker. Nil means the system clock.
 	Clock *Clock
+	// Testing turns testing mode on, so that fault rules and the header x-fault take effect. Rules are set through
+	// the HTTP API.
+	Testing bool
 	// Trial holds hooks for Leveret's own tests. Leave it unset.
 	Trial trial.Options
 }
@@ -58,7 +61,7 @@ func Start(t testing.TB, o ...Options) *server.Server {
 		opt = o[0]
 	}
 	so := server.Options{DataDir: opt.Dir, Compatibility: opt.Compatibility, HTTP: opt.HTTP, Metrics: opt.Metrics,
-		NodeName: opt.NodeName, Trial: opt.Trial}
+		NodeName: opt.NodeName, Testing: opt.Testing, Trial: opt.Trial}
 	if opt.Stream != "" {
 		so.Stream.Listeners = []server.Listener{{Addr: opt.Stream}}
 	}

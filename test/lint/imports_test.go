@@ -38,6 +38,7 @@ var table = map[string]allowed{
 	"cluster/metalog":      {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "persistence"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"persistence":          {ours: []string{"stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	"cluster/remotestream": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
+	"fault":                {ours: []string{"message"}},
 	"exchange":             {ours: []string{"message"}},
 	"queue/selector":       {ours: []string{"message"}},
 	"queue":                {ours: []string{"message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due", "queue/selector"}},
@@ -49,13 +50,13 @@ var table = map[string]allowed{
 	"history":              {ours: []string{"message", "queue", "stream"}},
 	// layer 2
 	"broker/meta": {ours: []string{"message"}},
-	"broker":      {ours: []string{"archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
+	"broker":      {ours: []string{"fault", "archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
 	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
 	"frontend":       {ours: []string{"message", "queue", "broker"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
-	"amqp":           {ours: []string{"amqp/wire", "frontend", "message", "queue", "broker"}},
+	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
 	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries", "stream/records"}},
@@ -69,9 +70,9 @@ var table = map[string]allowed{
 	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
 
 	"mgmt/metrics": {ours: []string{"protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
-	"mgmt":         {ours: []string{"history", "protocol/kafka/group", "archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
+	"mgmt":         {ours: []string{"fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "message", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"server":            {ours: []string{"fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs"},

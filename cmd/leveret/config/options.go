@@ -12,6 +12,7 @@ import (
 type Options struct {
 	DataDir        string   // holds all durable state
 	Salvage        bool     // start on corrupt data, discarding what is unreadable
+	Testing        bool     // enable fault injection and the movable clock
 	NodeName       string   // such as "rabbit@host"; "" means the server's default
 	ClusterName    string   // shown to clients; "" means the node name
 	Compatibility  string   // 3.10, 3.13 or 4.3; "" means 3.13

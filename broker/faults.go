@@ -1,0 +1,213 @@
+package broker
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// Fault rules are ordinary runtime parameters, so every node stores and replicates them, whatever its version
+// or mode. Only a node in testing mode mirrors them into its fault.Injector. Every change of meta.Parameters
+// must therefore go through storeParameter or removeParameter.
+
+// TestingModeAdvice tells the user how to turn testing mode on.
+const TestingModeAdvice = "start the node with --testing or LEVERET_TESTING=1"
+
+// Faults returns the node's fault injector, or nil if the node is not in testing mode.
+func (b *Broker) Faults() *fault.Injector { return b.faults }
+
+// Faults returns the fault rules of the session's virtual host, or nil if the node is not in testing mode.
+func (s *Session) Faults() *fault.Set { return s.b.FaultsOf(s.vhost.name) }
+
+// FaultsOf returns the fault rules of a virtual host. It returns nil if the node is not in testing mode or the
+// virtual host does not exist.
+func (b *Broker) FaultsOf(vhost string) *fault.Set {
+	if b.faults == nil {
+		return nil
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if b.vhosts[vhost] == nil {
+		return nil
+	}
+	return b.faults.VHost(vhost)
+}
+
+// loadFaultRules activates the stored rules at startup if the node is in testing mode.
+func (b *Broker) loadFaultRules() {
+	if b.opt.Testing {
+		b.faults = fault.NewInjector(b.opt.Clock, b.opt.Logger)
+	}
+	stored := 0
+	for _, p := range b.meta.Parameters {
+		stored += boolToInt(p.Component == fault.Component)
+		if rules := b.faultRulesFor(p.ParameterName); rules != nil {
+			rules.Put(p.Name, p.Value)
+		}
+	}
+	switch {
+	case b.opt.Testing:
+		b.opt.Logger.Warn("testing mode is on: clients can inject faults and administrators can advance the clock; "+
+			"do not use --testing or LEVERET_TESTING in production", "fault_rules", stored)
+	case stored > 0:
+		b.opt.Logger.Warn("stored fault rules have no effect, because testing mode is off; "+
+			"delete them with `rabbitmqctl clear_parameter fault NAME`", "fault_rules", stored)
+	}
+}
+
+// faultRulesFor returns the set to which a parameter belongs, or nil if it is not a fault rule in effect.
+func (b *Broker) faultRulesFor(n meta.ParameterName) *fault.Set {
+	if b.faults == nil || n.Component != fault.Component {
+		return nil
+	}
+	return b.faults.VHost(n.VHost)
+}
+
+// storeParameter adds or replaces a runtime parameter. mu must be held.
+func (b *Broker) storeParameter(p *meta.Parameter) []meta.Change {
+	if rules := b.faultRulesFor(p.ParameterName); rules != nil {
+		rules.Put(p.Name, p.Value)
+	}
+	return b.meta.PutParameter(p)
+}
+
+// removeParameter removes a runtime parameter. mu must be held.
+func (b *Broker) removeParameter(n meta.ParameterName) []meta.Change {
+	if rules := b.faultRulesFor(n); rules != nil {
+		rules.Delete(n.Name)
+	}
+	return b.meta.DeleteParameter(n)
+}
+
+// putFaultRule sets a rule and resets its counters.
+func (b *Broker) putFaultRule(ctx context.Context, p meta.Parameter) error {
+	if b.faults == nil {
+		return invalidf("Validation failed\n\nfault rules require testing mode; %s\n", TestingModeAdvice)
+	}
+	if err := cmp.Or(checkNames(p.Name), checkFaultRule(p.Value)); err != nil {
+		return err
+	}
+	p.Value, _ = canonicalJSON(p.Value) // checkFaultRule has parsed it
+	if b.opt.MetadataLog != nil {
+		// Other nodes ignore a change to an equal value, and would keep their counters.
+		if err := b.administer(ctx, func() ([]meta.Change, error) {
+			if old := b.meta.Parameters[p.ParameterName]; old == nil || !meta.Equal(old, &p) {
+				return nil, nil
+			}
+			return b.removeParameter(p.ParameterName), nil
+		}); err != nil {
+			return err
+		}
+	}
+	return b.administer(ctx, func() ([]meta.Change, error) {
+		if b.meta.VHosts[p.VHost] == nil {
+			return nil, vhostNotFound(p.VHost)
+		}
+		if b.meta.Parameters[p.ParameterName] == nil {
+			if err := cmp.Or(b.checkNewParameter(p.Component, 0), b.checkFaultRuleCount(p.VHost, p)); err != nil {
+				return nil, err
+			}
+		}
+		return b.storeParameter(&p), nil
+	})
+}
+
+func checkFaultRule(value []byte) error {
+	if _, err := fault.ParseRule(value); err != nil {
+		return invalidf("Validation failed\n\n%s\n", err)
+	}
+	return nil
+}
+
+// checkFaultRuleCount refuses parameters that would give a virtual host too many rules. mu must be held.
+func (b *Broker) checkFaultRuleCount(vhost string, added ...meta.Parameter) error {
+	names := map[string]bool{}
+	note := func(n meta.ParameterName) {
+		if n.Component == fault.Component && n.VHost == vhost {
+			names[n.Name] = true
+		}
+	}
+	for n := range b.meta.Parameters {
+		note(n)
+	}
+	for _, p := range added {
+		note(p.ParameterName)
+	}
+	if len(names) > fault.MaxRules {
+		return invalidf("Validation failed\n\nvirtual host '%s' can have at most %d fault rules; delete unused rules\n",
+			vhost, fault.MaxRules)
+	}
+	return nil
+}
+
+// readFaultRule checks an imported rule, and reports whether to store it. Outside testing mode the rule is
+// skipped, so that the definitions of a test broker neither stop another node from starting nor leave rules on it.
+func (i *importer) readFaultRule(p DefinedParameter) (store bool, err error) {
+	if i.b.faults == nil {
+		i.warn("parameters", p.VHost, p.Name, "the fault rule is skipped, because testing mode is off; to use it, %s",
+			TestingModeAdvice)
+		return false, nil
+	}
+	if !i.faultVHosts[p.VHost] {
+		i.faultVHosts[p.VHost] = true
+		i.checks = append(i.checks, func() error { return i.b.checkFaultRuleCount(p.VHost, i.parameters...) })
+	}
+	return true, checkFaultRule(p.Value)
+}
+
+// NextConfirmTag returns the number that the next publish gets. The publisher must be in confirm mode.
+func (p *Publisher) NextConfirmTag() uint64 {
+	p.confirms.mu.Lock()
+	defer p.confirms.mu.Unlock()
+	return p.confirms.last + p.unflushed + 1
+}
+
+// PublishRefused takes the place of Publish for a message that no queue may get, and responds as if a full
+// queue had refused it.
+func (p *Publisher) PublishRefused() {
+	if p.tx != nil {
+		p.tx.refused = true
+		return
+	}
+	if tag := p.skipTag(); p.confirms != nil {
+		p.unroutableTags = append(p.unroutableTags, tag)
+	}
+}
+
+// PublishUnroutable takes the place of Publish for a message that no queue may get, and responds as if no
+// binding had matched.
+func (p *Publisher) PublishUnroutable(pub *message.Publish, props, body []byte) error {
+	if err := p.Check(pub.Exchange); err != nil {
+		return err
+	}
+	if p.tx != nil {
+		if err := p.growTx(len(pub.Route) + len(props) + len(body)); err != nil {
+			return err
+		}
+		m := txMessage{x: p.x, pub: message.Publish{Mandatory: pub.Mandatory}}
+		m.Content = queue.Content{Route: bytes.Clone(pub.Route), Props: bytes.Clone(props), Body: bytes.Clone(body)}
+		p.tx.messages = append(p.tx.messages, m)
+		p.uncommitted.Add(1)
+		return nil
+	}
+	p.skipTag()
+	p.count(len(body), 0, false, pub.Mandatory)
+	if pub.Mandatory {
+		p.returner.Return(message.NoRoute, "NO_ROUTE", queue.Content{Route: pub.Route, Props: props, Body: body})
+	}
+	return nil
+}
+
+// skipTag numbers a publish that is not added to the batch.
+func (p *Publisher) skipTag() uint32 {
+	if p.unflushed == 0 && p.confirms != nil {
+		p.confirms.lastAborted = p.s.b.commits.lastAborted.Load()
+	}
+	p.unflushed++
+	return uint32(p.unflushed)
+}

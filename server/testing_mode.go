@@ -1,0 +1,34 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// brokerClock returns the clock for the broker, which can be advanced in testing mode. Logins keep
+// Options.Clock, so that fresh tokens are still valid after an advance.
+func (s *Server) brokerClock() queue.Clock {
+	if s.opt.Testing && s.opt.Clock == (wallClock{}) {
+		s.clock = fault.NewClock()
+		return s.clock
+	}
+	return s.opt.Clock
+}
+
+// advanceClock serves POST /api/leveret/clock/advance in testing mode. It returns how far the clock is then
+// ahead of the system clock.
+func (s *Server) advanceClock(ctx context.Context, d time.Duration) (offset time.Duration, err error) {
+	switch {
+	case s.clock == nil:
+		return 0, errors.New("the node uses the clock in its Go options; advance that clock instead")
+	case s.clusterNode != nil:
+		return 0, errors.New("the clock of a cluster node cannot be advanced, because the nodes would disagree " +
+			"about the time; use a standalone node")
+	}
+	err = s.clock.Advance(ctx, d, s.Settle)
+	return s.clock.Offset(), err
+}
