@@ -65,7 +65,7 @@ function actionUrl(f) {
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'guest') return link('users', 'guest')
-	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away'].includes(f.code))
+	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away', 'testing_mode'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'dead_letter_undeliverable' && f.evidence.exchange)
 		return link('exchanges', f.vhost, f.evidence.exchange)

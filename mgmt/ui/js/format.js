@@ -52,6 +52,18 @@ export function formatDuration(ms) {
 	return days < 3 && hours % 24 ? `${pluralize(days, 'day')} ${hours % 24} h` : pluralize(days, 'day')
 }
 
+/** The periods that a rate limit names by their unit. */
+const periodNames = /** @type {Record<number, string>} */ ({ 1e3: 'second', 6e4: 'minute', 36e5: 'hour', 864e5: 'day' })
+
+/**
+ * Formats a rate limit without rounding it: "100 per second", "5 per 1,500 ms".
+ * @param {number} count
+ * @param {number} periodMs
+ */
+export const formatRateLimit = (count, periodMs) =>
+	`${formatCount(count)} per ` +
+	(periodNames[periodMs] ?? (periodMs % 1000 ? `${formatCount(periodMs)} ms` : `${formatCount(periodMs / 1000)} s`))
+
 /** @param {number} ms since the Unix epoch */
 export const formatTime = ms => new Date(ms).toLocaleTimeString('en-GB')
 

@@ -1,5 +1,5 @@
 // The texts for findings, and for the states of queues and nodes.
-import { formatCount, formatDuration, formatList, formatRate, formatSize, pluralize } from './format.js'
+import { formatCount, formatDuration, formatList, formatRate, formatRateLimit, formatSize, pluralize } from './format.js'
 
 /**
  * @typedef {{
@@ -19,7 +19,8 @@ import { formatCount, formatDuration, formatList, formatRate, formatSize, plural
  */
 /**
  * title is the status label. headline and advice appear on a queue's page. describe and action supply the text and the
- * button of a row on the overview. With hasDetail, the queue's page shows the text of describe too.
+ * button of a row on the overview. With hasDetail, the queue's page shows the text of describe too. With inSummary, it
+ * shows a banner only if the finding is the queue's status, because its work queue summary has the same facts.
  * @typedef {{
  *   title: string,
  *   headline: string,
@@ -27,6 +28,7 @@ import { formatCount, formatDuration, formatList, formatRate, formatSize, plural
  *   describe: (e: Record<string, any>) => string | null,
  *   action: string,
  *   hasDetail?: boolean,
+ *   inSummary?: boolean,
  * }} FindingText
  */
 
@@ -61,6 +63,20 @@ const archiveText = title => ({
 	headline: `${title}.`,
 	advice: 'Run leveret doctor for the fix.',
 	action: 'View node',
+	describe: () => null,
+})
+
+/**
+ * Returns the texts for a finding that the work queue summary on a queue's page reports.
+ * @param {string} title
+ * @returns {FindingText}
+ */
+const summaryText = title => ({
+	title,
+	headline: `${title}.`,
+	advice: '',
+	action: '',
+	inSummary: true,
 	describe: () => null,
 })
 
@@ -190,6 +206,47 @@ export const findingTexts = {
 		action: 'View consumers',
 		describe: e => `${consumerNames(e)} has rejected its last ${pluralize(e.rejected ?? 20, 'message')}.`,
 	},
+	in_flight_limit: {
+		title: 'Throttled',
+		headline: 'The queue has reached its concurrency limit.',
+		advice: 'If the wait is too long, acknowledge sooner or raise max-in-flight. More consumers do not help.',
+		action: 'View queue',
+		inSummary: true,
+		describe: e => `${readyMessages(e.ready)}; the concurrency limit is ${formatCount(e.limit)}.`,
+	},
+	rate_limit: {
+		title: 'Throttled',
+		headline: 'The queue has reached its rate limit.',
+		advice: 'If the wait is too long, raise delivery-rate. More consumers do not help.',
+		action: 'View queue',
+		inSummary: true,
+		describe: e => `${readyMessages(e.ready)}; the rate limit is ${formatRateLimit(e.limit, e.period_ms)}.`,
+	},
+	group_backlog: {
+		title: 'Groups blocked',
+		headline: 'Ordered groups are waiting for the backlog.',
+		advice: 'Let consumers finish the backlog. Check for old messages that are unacknowledged or keep being retried.',
+		action: 'View queue',
+		hasDetail: true,
+		describe: e => `${pluralize(e.backlog, 'message')} from before the group settings must be settled first.`,
+	},
+	no_ack_consumer: {
+		title: 'Auto-ack consumer',
+		headline: 'A consumer uses automatic acknowledgement.',
+		advice:
+			'Concurrency limits and group order do not apply to its processing. Use manual acknowledgement, and ' +
+			'acknowledge each message after processing it.',
+		action: 'View consumers',
+		describe: e => `${consumerNames(e)}: automatic acknowledgement bypasses concurrency limits and group order.`,
+	},
+	history_stream_missing: {
+		title: 'No history stream',
+		headline: 'Finished messages are not recorded.',
+		advice: 'Declare a stream with this name, or remove the setting history-stream.',
+		action: 'View queue',
+		hasDetail: true,
+		describe: e => `The history stream ${e.stream} does not exist.`,
+	},
 	unroutable: {
 		title: 'Unroutable',
 		headline: 'Messages match no binding.',
@@ -219,6 +276,13 @@ export const findingTexts = {
 		advice: 'Run leveret doctor for the fix.',
 		action: 'View node',
 		describe: () => null, // the server's text names the setting
+	},
+	testing_mode: {
+		title: 'Testing mode',
+		headline: 'The node is in testing mode.',
+		advice: 'Unless this is a test broker, restart the node without --testing and LEVERET_TESTING.',
+		action: 'View node',
+		describe: () => 'Fault rules can discard messages and drop connections. Do not use this node in production.',
 	},
 	kafka_compaction: {
 		title: 'Topic not compacted',
@@ -284,6 +348,13 @@ export const findingTexts = {
 		describe: e => `${readyMessages(e.ready)}; delivery is paused.`,
 	},
 	// The remaining codes appear only on a queue's page.
+	scheduled: summaryText('Scheduled messages'),
+	invalid_due_time: summaryText('Invalid due times'),
+	groups_blocked: summaryText('Groups blocked'),
+	group_full: summaryText('Group full'),
+	cancellations_pending: summaryText('Cancellations pending'),
+	history_pending: summaryText('History pending'),
+	history_dropped: summaryText('History incomplete'),
 	long_running_delivery: {
 		title: 'Long-running job',
 		headline: 'A consumer has not acknowledged a message yet.',

@@ -299,6 +299,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				c =>
 					c &&
 					findingTexts[c] &&
+					(!findingTexts[c].inSummary || c === row?.code) &&
 					!(c === 'no_consumers' && (isStream || isDeadLetterQueue())) &&
 					!(c === 'prefetch_full' && hasSlowConsumer),
 			)
