@@ -211,6 +211,8 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 	i.checks = append(i.checks, func() error {
 		return i.checkComponentLimit(i.b.meta.Policies[n] == nil, componentOf(n), location)
 	})
+	at := len(i.policies)
+	i.checks = append(i.checks, func() error { return i.checkPolicyWork(&i.policies[at]) })
 	i.policies = append(i.policies, p)
 	return nil
 }
@@ -306,8 +308,13 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	if _, err := parseArguments(q.VHost, q.Name, args); err != nil {
 		return invalidf("%s", errorText(err))
 	}
+	work := firstWorkArgument(args)
+	if work != "" {
+		name := meta.Name{VHost: q.VHost, Name: q.Name}
+		i.checks = append(i.checks, func() error { return i.checkQueueWork(name, work) })
+	}
 	i.queues = append(i.queues, meta.Queue{VHost: q.VHost, Name: q.Name, Durable: q.Durable,
-		AutoDelete: q.AutoDelete, Arguments: args})
+		AutoDelete: q.AutoDelete, Arguments: args, Work: work != ""})
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -131,6 +132,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 		i.warn("queues", q.VHost, q.Name, "%s", errorText(err))
 		return cs
 	}
+	cs = append(cs, b.recordWorkSettings(q.Work)...)
 	return append(cs, b.meta.PutQueue(&q)...)
 }
 
@@ -149,7 +151,9 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 			statePrefix)
 		return false
 	}
-	if err := i.b.checkNewQueue(q.VHost, q.Name, q.Arguments); err != nil {
+	// An older node may have joined since the import checked the work settings.
+	if err := cmp.Or(i.b.checkNewQueue(q.VHost, q.Name, q.Arguments),
+		i.b.checkWorkSupport(firstWorkArgument(q.Arguments))); err != nil {
 		i.warn("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return false
 	}

@@ -128,7 +128,8 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 // isHiddenName reports whether a global parameter holds state of the cluster, which users can neither
 // see nor change.
 func isHiddenName(name string) bool {
-	return name == shrunkNodesParameter || strings.HasPrefix(name, archiveParameterPrefix)
+	return name == shrunkNodesParameter || name == workSettingsParameter ||
+		strings.HasPrefix(name, archiveParameterPrefix)
 }
 
 // isHidden reports whether a definition is a global parameter with a hidden name.

@@ -27,6 +27,9 @@ type Placement struct {
 	TargetSize int
 	// Stream holds the segment limits of a stream, and is nil for other queues.
 	Stream *stream.Limits
+	// WorkPolicy reports that a policy gives the queue a work setting. Only
+	// Cluster.UpdateReplicatedQueue receives it.
+	WorkPolicy bool
 	// ReplicaLoad is Broker.ReplicaLoad for Cluster.Place, which runs with the topology locked.
 	ReplicaLoad func() map[uint64]int
 }

@@ -57,13 +57,16 @@ func (b *Broker) PutPolicy(ctx context.Context, p meta.Policy) (created bool, er
 		if _, err := b.ParsePolicy(p.PolicyName, body); err != nil {
 			return nil, false, err
 		}
+		if err := b.checkWorkSupport(enableWork(&p)); err != nil {
+			return nil, false, err
+		}
 		created := b.meta.Policies[p.PolicyName] == nil
 		if created {
 			if err := b.checkNewParameter(componentOf(p.PolicyName), 0); err != nil {
 				return nil, false, err
 			}
 		}
-		return b.putPolicy(&p), created, nil
+		return append(b.recordWorkSettings(p.Work), b.putPolicy(&p)...), created, nil
 	})
 }
 

@@ -54,6 +54,7 @@ func (b *Broker) PolicyImpact(
 		if err := checker.check(def); err != nil {
 			return nil, err
 		}
+		enableWork(def)
 		proposed, _ = proposed.withPolicy(def.PolicyName, b.compilePolicy(def))
 	}
 	for _, n := range remove {

@@ -44,6 +44,7 @@ func (b *Broker) PreviewPolicy(def *meta.Policy) (v PolicyPreview, err error) {
 	}
 	current := vh.policies
 	b.mu.RUnlock()
+	enableWork(def)
 	p := b.compilePolicy(def)
 	proposed, _ := current.withPolicy(def.PolicyName, p)
 	all := b.policyTargets(def.VHost)

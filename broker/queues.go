@@ -87,7 +87,7 @@ func (b *Broker) SetConsumerTimeout(d time.Duration) {
 
 // argumentsOf parses the arguments of a queue definition, and checks them against its flags.
 func argumentsOf(def *meta.Queue) (args queue.Arguments, err error) {
-	if args, err = parseArguments(def.VHost, def.Name, def.Arguments); err != nil {
+	if args, err = parseStoredArguments(def); err != nil {
 		return args, err
 	}
 	return args, args.CheckFlags(def.VHost, def.Name, def.Durable, def.Exclusive, def.AutoDelete)
@@ -369,9 +369,14 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	if err := s.b.checkNewQueue(s.vhost.name, name, m.Arguments); err != nil {
 		return nil, err
 	}
+	work := firstWorkArgument(m.Arguments)
+	if err := s.b.checkWorkSupport(work); err != nil {
+		return nil, message.Errorf(message.PreconditionFailed, "cannot declare queue '%s' in vhost '%s': %s",
+			name, s.vhost.name, err)
+	}
 	id, cs := s.b.meta.NextID()
 	def := &meta.Queue{ID: id, VHost: s.vhost.name, Name: name, Arguments: m.Arguments, User: s.opt.User.Name(),
-		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
+		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Work: work != ""}
 	var owner *Session
 	if m.Exclusive {
 		owner = s
@@ -386,6 +391,7 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	s.b.totals.created.Add(1)
 	q.registerWithOwner()
+	cs = append(cs, s.b.recordWorkSettings(def.Work)...)
 	return append(cs, s.b.meta.PutQueue(def)...), nil
 }
 

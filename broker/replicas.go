@@ -83,6 +83,7 @@ func (b *Broker) announceReplicated(id uint64) {
 	def := *r.ref.def
 	def.Replicas = r.committed
 	p := b.placement(&def, r.ref.applied)
+	p.WorkPolicy = firstWorkKey(r.ref.applied.settings()) != ""
 	b.mu.RUnlock()
 	b.opt.Cluster.UpdateReplicatedQueue(&def, p)
 }

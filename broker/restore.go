@@ -107,6 +107,7 @@ func (b *Broker) FinishRestore(clean bool) {
 		}
 	}
 	b.warnAboutInvalidIDs()
+	b.warnAboutIgnoredWorkSettings()
 	b.scheduler.start()
 }
 

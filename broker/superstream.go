@@ -146,7 +146,7 @@ func (s *Session) partitionArguments(first string, given message.Table) (message
 	}
 	return args, cmp.Or(s.b.compat.checkQueueArguments(s.vhost.name, first, args),
 		s.b.checkNewQueue(s.vhost.name, first, args),
-		ValidateQueue(&meta.Queue{VHost: s.vhost.name, Name: first, Durable: true, Arguments: args}))
+		ValidateQueue(&meta.Queue{VHost: s.vhost.name, Name: first, Durable: true, Arguments: args, Work: true}))
 }
 
 // checkNewSuperStream refuses a super stream whose names are in use, or that would exceed a limit.

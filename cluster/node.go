@@ -85,6 +85,7 @@ type startupState struct {
 	bootstraps      bool           // this node bootstraps a new cluster
 	snapshotApplied chan struct{}  // signalled when a metadata snapshot has been applied
 	writable        chan struct{}  // see MetadataWritable
+	joined          atomic.Bool    // Join has returned; see metadataStale
 
 	force      string                        // see readForce
 	formerName string                        // not empty if the node was renamed; see adoptName
@@ -172,7 +173,7 @@ func (n *Node) Discover(ctx context.Context) error {
 	}
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
-		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, AfterStored: n.afterStored,
+		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale, AfterStored: n.afterStored,
 		IsForgotten: n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
 	return nil
 }
@@ -199,6 +200,10 @@ const metadataTimeout = 5 * time.Second
 // Join makes b, which must have been opened with this Node, part of the cluster. It starts the
 // metadata Raft group, gossip and the background loops, and waits for the definitions; see catchUp.
 func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
+	defer func() {
+		n.joined.Store(true)
+		n.replicas.WakeReplicas()
+	}()
 	if err := n.openGroup(b); err != nil {
 		return err
 	}
@@ -227,6 +232,11 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 	}
 	return n.catchUp(ctx, b)
 }
+
+// metadataStale reports whether the node is still catching up with the definitions at startup. A
+// policy may have changed while it was down, so it serves no queue to other nodes until then, just as
+// it accepts no clients.
+func (n *Node) metadataStale() bool { return !n.joined.Load() }
 
 // checkSeeds warns about seeds of another cluster. It ends at Close at the latest.
 func (n *Node) checkSeeds() {

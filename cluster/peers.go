@@ -84,8 +84,12 @@ func (n *Node) ensurePeer(nodeID uint64, name, address string) *peer {
 // because peers are created before the broker is.
 type peerBackend struct{ node *Node }
 
-// LocalQueue implements remote.Backend.
+// LocalQueue implements remote.Backend. While it returns nil for a queue that this node hosts,
+// MissingReason makes the frames for that queue wait.
 func (b peerBackend) LocalQueue(id uint64) *queue.Queue {
+	if b.node.metadataStale() {
+		return nil
+	}
 	return b.node.broker.PeerBackend().LocalQueue(id)
 }
 

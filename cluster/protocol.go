@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/cluster/transport"
@@ -45,17 +46,36 @@ func (n *Node) Upgraded() bool {
 	return true
 }
 
+// OutdatedNodes implements broker.Cluster.
+func (n *Node) OutdatedNodes() (names []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, p := range n.peersByName {
+		if !n.forgottenIDs[p.id] && n.protocols[p.id] < remote.Protocol3 {
+			names = append(names, p.name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // checkProtocol refuses a node of protocol 1 while the cluster has state queues or replicated
 // streams. Such a node treats a state queue as an ordinary queue: its clients and policies could
 // remove the records, and as the leader it would forward no message. It cannot read the Raft log of
-// a stream at all.
+// a stream at all. A node before protocol 3 is refused from the first use of a work setting, which it
+// would ignore.
 func (n *Node) checkProtocol(hello *transport.Hello) error {
 	n.mu.Lock()
 	b := n.broker
 	n.mu.Unlock()
 	var what string
 	switch {
-	case hello.Protocol >= remote.Protocol2 || b == nil:
+	case hello.Protocol >= remote.Protocol3 || b == nil:
+		return nil
+	case b.UsesWorkSettings():
+		return fmt.Errorf("the cluster uses scheduled delivery, delivery limits, groups or message IDs, "+
+			"which the version of %s does not support: upgrade that node", hello.Name)
+	case hello.Protocol >= remote.Protocol2:
 		return nil
 	case len(b.StateQueues()) > 0:
 		what = "the state of exchanges"

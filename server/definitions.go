@@ -36,7 +36,7 @@ func (s *Server) importSources(ctx context.Context, sources []definitionSource) 
 	}
 	for _, source := range sources {
 		s.opt.Logger.Info("Applying definitions from " + source.name)
-		if _, err := s.broker.Import(ctx, source.data); err != nil {
+		if err := s.importWhenSupported(ctx, source); err != nil {
 			return fmt.Errorf("definitions in %s: %w", source.name, err)
 		}
 		s.opt.Logger.Info("Successfully imported definitions from " + source.name)

@@ -3,9 +3,12 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
 )
 
 // The first node of a cluster is ready to import its definitions before the others have joined, and
@@ -61,6 +64,22 @@ func (s *Server) awaitNodesForImport(ctx context.Context, sources []definitionSo
 		}
 	}
 	return nil
+}
+
+// importWhenSupported imports one source. A member that has just joined counts as outdated until it
+// has connected to this node, so that error is retried for a while.
+func (s *Server) importWhenSupported(ctx context.Context, source definitionSource) error {
+	for deadline := time.Now().Add(seedWait); ; {
+		_, err := s.broker.Import(ctx, source.data)
+		if _, outdated := errors.AsType[*broker.OutdatedNodesError](err); !outdated || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-time.After(10 * nodeWaitInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // hasQueues reports whether the source defines a queue. The import reports malformed sources.

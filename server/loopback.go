@@ -137,6 +137,9 @@ func (l *loopbackCluster) InMaintenance(uint64) bool { return false }
 // Upgraded implements broker.Cluster.
 func (l *loopbackCluster) Upgraded() bool { return true }
 
+// OutdatedNodes implements broker.Cluster.
+func (l *loopbackCluster) OutdatedNodes() []string { return nil }
+
 // Voters implements broker.Cluster.
 func (l *loopbackCluster) Voters(uint64) []uint64 { return nil }
 

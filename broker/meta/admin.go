@@ -68,6 +68,8 @@ type Policy struct {
 	Priority int64
 	// Definition is a JSON object. Its keys are queue arguments without x-.
 	Definition json.RawMessage
+	// Work is true if Definition has work settings that apply; see Queue.Work.
+	Work bool `json:"-"`
 }
 
 // ParameterName names a runtime parameter of a virtual host.

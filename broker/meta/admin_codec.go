@@ -54,6 +54,17 @@ func (p *Policy) code(c *coder) {
 	c.strings(&p.VHost, &p.Name, &p.Pattern, &p.ApplyTo)
 	c.varint(&p.Priority)
 	c.json(&p.Definition)
+	if c.reading {
+		p.Work = c.format >= workFormat
+	}
+}
+
+// format returns the lowest format that can represent the policy.
+func (p *Policy) format() byte {
+	if p.Work {
+		return workFormat
+	}
+	return baseFormat
 }
 
 func (p *Parameter) key() []byte { return key(kindParameter, p.Component, p.VHost, p.Name) }

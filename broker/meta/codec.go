@@ -44,6 +44,10 @@ const (
 	replicatedFormat = 6 // also adds Replicas
 )
 
+// workFormat marks a queue or policy whose field Work is set. A queue has the fields of
+// replicatedFormat.
+const workFormat = 7
+
 var (
 	errUnknownFormat   = errors.New("value has an unknown format; it may have been written by a newer version")
 	errCorruptValue    = errors.New("value is corrupt")
@@ -133,12 +137,17 @@ func (q *Queue) code(c *coder) {
 	if c.format > 5 {
 		c.replicas(&q.Replicas)
 	}
+	if c.reading {
+		q.Work = c.format >= workFormat
+	}
 }
 
 // format returns the lowest format that can represent the queue, so that a node that has never been
 // in a cluster can be downgraded.
 func (q *Queue) format() byte {
 	switch {
+	case q.Work:
+		return workFormat
 	case len(q.Replicas) > 0:
 		return replicatedFormat
 	case q.Owner != "" || q.Home != 0:
@@ -282,8 +291,8 @@ func (c *coder) table(t *message.Table) {
 // putChanges returns the change that stores v.
 func putChanges(v definition) []Change {
 	f := byte(baseFormat)
-	if q, ok := v.(*Queue); ok {
-		f = q.format()
+	if v, ok := v.(interface{ format() byte }); ok {
+		f = v.format()
 	}
 	c := coder{b: []byte{f}, format: f}
 	v.code(&c)
@@ -306,7 +315,7 @@ func equal(x, y definition) bool {
 
 // decodeInto decodes the value of key k into v.
 func decodeInto(k, value []byte, v definition) error {
-	if len(value) == 0 || value[0] == 0 || value[0] > replicatedFormat {
+	if len(value) == 0 || value[0] == 0 || value[0] > workFormat {
 		return errUnknownFormat
 	}
 	c := coder{b: value[1:], format: value[0], reading: true}

@@ -203,7 +203,7 @@ func TestLoadRejectsInvalidValues(t *testing.T) {
 		{"no key", "", "\x01", "metadata: empty key"},
 		{"an unknown kind", "\x63k", "\x01", `metadata: key "ck": unknown kind 99`},
 		{"no value", string(queue.Key), "", "unknown format"},
-		{"a newer format", string(queue.Key), "\x07" + string(queue.Value[1:]), "unknown format"},
+		{"a newer format", string(queue.Key), "\x08" + string(queue.Value[1:]), "unknown format"},
 		{"truncated value", string(queue.Key), string(queue.Value[:len(queue.Value)-1]), "corrupt"},
 		{"trailing bytes", string(queue.Key), string(queue.Value) + "\x00", "corrupt"},
 		{"unknown flag", string(queue.Key), "\x01\x01\x01/\x01q\x10\x00\x00\x00\x00", "corrupt"},

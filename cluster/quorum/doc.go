@@ -210,6 +210,7 @@
 //	propose.go          batching of proposals
 //	applied_state.go    the state machine, with packed_attrs.go
 //	leadership.go       opening the queue, client sessions and claims
+//	metadata_index.go   giving a new leader the queue's policies
 //	leader_log.go       turning the queue's appends into entries
 //	commit_barrier.go   holding deliveries until they are committed
 //	autodelete.go       auto-delete queues across a failover

@@ -32,6 +32,8 @@ type leadership struct {
 	waiters   []commitWaiter // in index order
 	handover  *handover      // not nil while HandOver holds back proposals
 	handovers uint64         // how many handovers have begun
+	// requiredMetadataIndex is the metadata index that an entry must carry soon; see notePolicyChange.
+	requiredMetadataIndex uint64
 
 	// mu guards the fields below. It is taken before the queue's mutex.
 	mu sync.Mutex

@@ -30,6 +30,9 @@ type Options struct {
 	// definitions. A node does not open a queue while its index is lower than that of an earlier
 	// leader: with an outdated length limit, for example, it would drop confirmed messages.
 	MetadataIndex func() uint64
+	// MetadataStale reports whether this node is starting and still fetches the definitions that
+	// changed while it was down. It opens no queue until then. MetadataStale may be nil.
+	MetadataStale func() bool
 	// AfterStored calls f when the definitions that this node has applied so far are durable. f
 	// does not block. AfterStored may be nil.
 	AfterStored func(f func())
@@ -77,6 +80,7 @@ type Queue struct {
 	AllowedNodes   []string // the names of the nodes that may have replicas; nil means all
 	Exact          bool     // surplus replicas, and replicas outside AllowedNodes, are removed
 	Moving         bool     // its only copy is moving to another node, and the second replica may be given up
+	WorkPolicy     bool     // a policy schedules, limits or orders its deliveries; see metadata_index.go
 	// Stream holds the segment limits of a stream. It is nil for any other queue.
 	Stream *stream.Limits
 }
@@ -271,6 +275,9 @@ func (n *Node) ensureReplica(q *Queue, lost bool) {
 	if r != nil {
 		r.mu.Lock()
 		r.setDefinition(q)
+		if q.WorkPolicy {
+			r.notePolicyChange()
+		}
 		unconfigured = len(r.conf.GetVoters()) == 0
 		r.mu.Unlock()
 	}

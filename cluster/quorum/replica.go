@@ -388,6 +388,7 @@ func (r *replica) tick() {
 		return
 	}
 	r.compactIdle()
+	r.logMetadataIndex()
 	if r.skipTick() {
 		r.pendingTicks = 0
 		r.mu.Unlock()
@@ -471,7 +472,7 @@ func (r *replica) isStopped() bool {
 //   - Its whole log is applied. An entry of an earlier leadership could otherwise still commit, and
 //     the new queue would reuse its sequence numbers.
 //   - The node's definitions are at least as new as those of every earlier leader; see
-//     Options.MetadataIndex.
+//     Options.MetadataIndex and Options.MetadataStale.
 //   - No leadership transfer is in progress, during which Raft drops proposals.
 //
 // r.mu must be held.
@@ -479,6 +480,7 @@ func (r *replica) canOpenQueue() bool {
 	return r.stopErr == nil && r.isLeader && r.lead == nil && !r.openScheduled &&
 		r.applied >= r.last.index &&
 		r.state.metadataIndex <= r.n.opts.MetadataIndex() &&
+		(r.n.opts.MetadataStale == nil || !r.n.opts.MetadataStale()) &&
 		r.raw.BasicStatus().LeadTransferee == 0
 }
 

@@ -4,11 +4,14 @@ package remote
 // that were added with it are sent only to peers that speak it.
 const Protocol2 = 2
 
+// Protocol3 is the first version whose nodes support work settings; see queue.IsWorkKey.
+const Protocol3 = 3
+
 // ProtocolOf returns the protocol version agreed with the node that a Sender reaches. The version
 // can change between two sessions. A Sender within this process speaks the newest version.
 func ProtocolOf(s Sender) int {
 	if peer, ok := s.(interface{ Protocol() int }); ok {
 		return peer.Protocol()
 	}
-	return Protocol2
+	return Protocol3
 }

@@ -1,0 +1,154 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// Work settings are the arguments and policy keys for scheduling, limits, groups, IDs and history; see
+// queue.IsWorkKey. Earlier builds stored them without validation and ignored them. Two rules keep
+// all nodes of a cluster in agreement about them:
+//
+//   - They apply only in a definition whose field Work is set, which an earlier build cannot have
+//     written. An upgrade therefore changes the behaviour of no queue.
+//   - Work is set only if all members support it, and the cluster admits no older node afterwards.
+
+// workSettingsParameter is a hidden global parameter that exists from the first use of a work
+// setting. It is never removed, because scheduled messages outlive the setting.
+const workSettingsParameter = "internal_work_settings"
+
+// UsesWorkSettings reports whether a queue or policy has ever had a work setting.
+func (b *Broker) UsesWorkSettings() bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.meta.GlobalParameters[workSettingsParameter] != nil
+}
+
+// recordWorkSettings records the first use of a work setting if used is true. mu must be held.
+func (b *Broker) recordWorkSettings(used bool) []meta.Change {
+	if !used || b.meta.GlobalParameters[workSettingsParameter] != nil {
+		return nil
+	}
+	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: workSettingsParameter, Value: []byte("true")})
+}
+
+// OutdatedNodesError means that a work setting was refused because a member may not support it.
+type OutdatedNodesError struct {
+	Key   string // the argument or policy key
+	Nodes []string
+}
+
+// Error names the setting and the nodes.
+func (e *OutdatedNodesError) Error() string {
+	return fmt.Sprintf("'%s' needs all cluster nodes to run a version that supports it; upgrade and start %s",
+		e.Key, strings.Join(e.Nodes, ", "))
+}
+
+// Unwrap returns the equivalent *Error of kind Invalid.
+func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
+
+// checkWorkSupport refuses the work setting key while a member may not support it. An empty key is
+// accepted. mu must be held.
+func (b *Broker) checkWorkSupport(key string) error {
+	if key == "" || b.opt.MetadataLog == nil || b.meta.GlobalParameters[workSettingsParameter] != nil {
+		return nil
+	}
+	if nodes := b.opt.Cluster.OutdatedNodes(); len(nodes) > 0 {
+		return &OutdatedNodesError{key, nodes}
+	}
+	return nil
+}
+
+func isWorkArgument(f message.Field) bool {
+	key, ok := strings.CutPrefix(f.Name, "x-")
+	return ok && queue.IsWorkKey(key)
+}
+
+// firstWorkArgument returns the name of the first work setting in t, or "".
+func firstWorkArgument(t message.Table) string {
+	if i := slices.IndexFunc(t, isWorkArgument); i >= 0 {
+		return t[i].Name
+	}
+	return ""
+}
+
+// firstWorkKey returns the alphabetically first work setting of a policy definition, or "".
+func firstWorkKey(definition map[string]any) (first string) {
+	for key := range definition {
+		if queue.IsWorkKey(key) && (first == "" || key < first) {
+			first = key
+		}
+	}
+	return first
+}
+
+// enableWork sets p.Work if the policy has a work setting, and returns the first such key, or "".
+func enableWork(p *meta.Policy) (key string) {
+	definition, _ := decodeObject(p.Definition)
+	key = firstWorkKey(definition)
+	p.Work = key != ""
+	return key
+}
+
+// parseStoredArguments is parseArguments for a definition, whose work settings may not apply.
+func parseStoredArguments(def *meta.Queue) (queue.Arguments, error) {
+	if def.Work || firstWorkArgument(def.Arguments) == "" {
+		return parseArguments(def.VHost, def.Name, def.Arguments)
+	}
+	args, err := parseArguments(def.VHost, def.Name, slices.DeleteFunc(slices.Clone(def.Arguments), isWorkArgument))
+	args.Table = def.Arguments // applications redeclare the queue with them
+	return args, err
+}
+
+// dropIgnoredWorkKeys removes the work settings that an earlier build has stored in a policy.
+func (p *policy) dropIgnoredWorkKeys() {
+	if !p.def.Work {
+		maps.DeleteFunc(p.values, func(key string, _ any) bool { return queue.IsWorkKey(key) })
+	}
+}
+
+// warnAboutIgnoredWorkSettings logs the queues and policies whose work settings do not apply.
+func (b *Broker) warnAboutIgnoredWorkSettings() {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, q := range b.meta.Queues {
+		if name := firstWorkArgument(q.Arguments); name != "" && !q.Work {
+			b.opt.Logger.Warn("queue argument has no effect, because an earlier build declared the queue; "+
+				"use a policy instead", "argument", name, "vhost", q.VHost, "queue", q.Name)
+		}
+	}
+	for _, p := range b.meta.Policies {
+		if key := enableWork(new(*p)); key != "" && !p.Work {
+			b.opt.Logger.Warn("policy key has no effect, because an earlier build stored the policy; "+
+				"set the policy again when all nodes are upgraded", "key", key, "vhost", p.VHost, "policy", p.Name)
+		}
+	}
+}
+
+// checkPolicyWork is checkWorkSupport for the imported policy p. A policy that an earlier build has
+// stored already stays as it is, so that a node that imports it at startup can be upgraded. mu must
+// be held.
+func (i *importer) checkPolicyWork(p *meta.Policy) error {
+	err := i.b.checkWorkSupport(enableWork(p))
+	if old := i.b.meta.Policies[p.PolicyName]; err != nil && old != nil {
+		if p.Work = false; meta.Equal(old, p) {
+			return nil
+		}
+	}
+	return err
+}
+
+// checkQueueWork is checkWorkSupport for an imported queue, unless that queue exists. mu must be
+// held.
+func (i *importer) checkQueueWork(name meta.Name, key string) error {
+	if i.b.meta.Queues[name] != nil {
+		return nil
+	}
+	return i.b.checkWorkSupport(key)
+}

@@ -1,0 +1,95 @@
+package broker
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+func (n *node) workSettingsOf(name string) *queue.WorkSettings {
+	return n.vhosts["/"].queues[name].Settings().Work
+}
+
+func inFlightPolicy(pattern string) meta.Policy {
+	return meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "limit"}, Pattern: pattern, ApplyTo: "all",
+		Definition: json.RawMessage(`{"max-in-flight":3}`)}
+}
+
+func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
+	n, old := newNode(t), meta.New()
+	stored := map[string]message.Table{
+		"valid":   {{Name: "x-max-in-flight", Value: int32(5)}},
+		"invalid": {{Name: "x-group-by", Value: true}, {Name: "x-delivery-burst", Value: "many"}},
+		"stream":  {{Name: "x-queue-type", Value: "stream"}, {Name: "x-id-by", Value: "type"}},
+	}
+	n.Close()
+	cs, id := old.PutPolicy(new(inFlightPolicy("valid$"))), uint64(1000)
+	for name, arguments := range stored {
+		id++
+		cs = append(cs, old.PutQueue(&meta.Queue{ID: id, VHost: "/", Name: name, Durable: true, Arguments: arguments})...)
+	}
+	n.must(n.store.Commit(cs))
+	n.open()
+	c := n.client("guest", "/")
+	for name, arguments := range stored {
+		n.must(c.declare(QueueDeclare{Queue: name, Durable: true, Arguments: arguments}))
+		if work := n.workSettingsOf(name); work != nil || n.UsesWorkSettings() {
+			t.Errorf("queue %s has the settings %+v", name, work)
+		}
+	}
+
+	_, err := n.PutPolicy(t.Context(), inFlightPolicy("valid$"))
+	n.must(err)
+	n.must(c.declare(QueueDeclare{Queue: "new", Durable: true, Arguments: stored["valid"]}))
+	n.restart()
+	for name, want := range map[string]queue.WorkSettings{
+		"valid": {MaxInFlight: 3}, "invalid": {MaxInFlight: 3}, "new": {MaxInFlight: 5},
+	} {
+		if work := n.workSettingsOf(name); work == nil || *work != want {
+			t.Errorf("queue %s has the settings %+v, want %+v", name, work, want)
+		}
+	}
+}
+
+// mixedCluster is a Cluster with members that do not support work settings.
+type mixedCluster struct {
+	allLocalCluster
+	outdated []string
+}
+
+func (c *mixedCluster) OutdatedNodes() []string { return c.outdated }
+
+func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
+	cluster := &mixedCluster{outdated: []string{"old@host"}}
+	m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
+	const text = "max-in-flight' needs all cluster nodes to run a version that supports it; upgrade and start old@host"
+	err := m.client("guest", "/").declare(QueueDeclare{Queue: "q", Arguments: message.Table{{Name: "x-max-in-flight", Value: int32(1)}}})
+	expectAMQPError(t, err, message.PreconditionFailed, "cannot declare queue 'q' in vhost '/': 'x-"+text)
+	_, policyErr := m.PutPolicy(t.Context(), inFlightPolicy("q"))
+	_, importErr := m.Import(t.Context(), json.RawMessage(`{"vhosts":[{"name":"new"}],
+		"queues":[{"vhost":"new","name":"q","arguments":{"x-max-in-flight":1}}]}`))
+	for _, err := range []error{policyErr, importErr} {
+		if e, ok := errors.AsType[*Error](err); !ok || e.Kind != Invalid || !strings.Contains(e.Text, text) {
+			t.Errorf("got %v, want an invalid request with %q", err, text)
+		}
+	}
+	if m.UsesWorkSettings() || m.vhosts["new"] != nil {
+		t.Error("a refused request has changed the definitions")
+	}
+
+	cluster.outdated = nil
+	_, err = m.PutPolicy(t.Context(), inFlightPolicy("q"))
+	m.must(err)
+	m.must(m.DeletePolicy(t.Context(), inFlightPolicy("q").PolicyName))
+	if !m.UsesWorkSettings() {
+		t.Error("the cluster admits older nodes again, although messages may still depend on the removed setting")
+	}
+	cluster.outdated = []string{"joining@host"} // it has not connected yet, and is refused if it is too old
+	_, err = m.PutPolicy(t.Context(), inFlightPolicy("q"))
+	m.must(err)
+}
