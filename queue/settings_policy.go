@@ -122,7 +122,11 @@ func (a *Arguments) WithPolicy(policy map[string]any) Settings {
 		k.merge(&s, v)
 	}
 	if work := workPolicy(policy); work != nil && a.Type != "stream" {
-		s.Work = mergeWork(workArguments(a.Table), work)
+		var args workValues
+		if a.Work != nil { // otherwise Table can have arguments that an earlier build stored and ignored
+			args = workArguments(a.Table)
+		}
+		s.Work = mergeWork(args, work)
 	}
 	return s
 }

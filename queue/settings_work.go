@@ -67,11 +67,15 @@ func (r Rate) Slower(other Rate) bool {
 
 // stricter combines two rates into the slower rate with the smaller burst.
 func (r Rate) stricter(other Rate) Rate {
+	both := Rate{r.Count, r.Period, lowerPositive(r.Burst, other.Burst)}
 	if other.Slower(r) {
-		r.Count, r.Period = other.Count, other.Period
+		both.Count, both.Period = other.Count, other.Period
 	}
-	r.Burst = lowerPositive(r.Burst, other.Burst)
-	return r
+	// A default burst is a limit too. Otherwise an argument could defeat an operator's rate.
+	if size := lowerPositive(r.BucketSize(), other.BucketSize()); size < both.Burst {
+		both.Burst = 0
+	}
+	return both
 }
 
 func (r Rate) bucketConfig() (c bucketConfig) {

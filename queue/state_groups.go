@@ -213,6 +213,10 @@ func (g *groupSet) count(gr *group, seq uint64, state memberState, delta int32) 
 		gr.ready += delta
 	case memberInFlight:
 		gr.inFlight += delta
+	case memberRetrying:
+		if g.isOrdered(gr) { // it blocks the group like a message in flight
+			gr.inFlight += delta
+		}
 	case memberScheduled:
 		gr.scheduled += delta
 	}

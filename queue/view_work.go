@@ -186,6 +186,9 @@ func (q *Queue) scanGroups(from uint32, found []GroupInfo) ([]GroupInfo, uint32)
 		if gr := g.at(n); gr.ready > 0 {
 			info := GroupInfo{Unkeyed: n == unkeyed, Ready: int(gr.ready), Scheduled: int(gr.scheduled),
 				InFlight: int(gr.inFlight), Blocked: blockedReason(g, gr), sample: gr.lane.newest()}
+			if info.Blocked == ThrottleRetry {
+				info.InFlight--
+			}
 			if gr.blockedSince != 0 {
 				info.BlockedSince = epoch.Add(time.Duration(gr.blockedSince-1) * time.Second)
 			}
@@ -208,10 +211,10 @@ func blockedReason(g *groupSet, gr *group) string {
 		return ""
 	case gr.place == placeThrottled:
 		return ThrottleRate
+	case g.isOrdered(gr) && current == memberRetrying:
+		return ThrottleRetry
 	case gr.inFlight > 0:
 		return ThrottleInFlight
-	case current == memberRetrying:
-		return ThrottleRetry
 	}
 	return ThrottleHeld
 }

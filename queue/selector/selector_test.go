@@ -1,0 +1,102 @@
+package selector
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/message"
+)
+
+func withHeader(v any) []byte {
+	headers := message.Table{{Name: "before", Value: message.Array{"x"}}, {Name: "h", Value: v}}
+	return (&message.Properties{Flags: message.FlagHeaders | message.FlagContentType, ContentType: "text",
+		Headers: headers}).Append(nil)
+}
+
+func TestKey(t *testing.T) {
+	route := message.AppendRoute(nil, "exchange", "key")
+	all := (&message.Properties{Flags: 0xfffc, ContentType: "1", ContentEncoding: "2", DeliveryMode: 2,
+		Headers: message.Table{{Name: "h", Value: "header"}}, CorrelationID: "correlation", ReplyTo: "3",
+		Expiration: "4", MessageID: "message", Timestamp: 5, Type: "type", UserID: "user", AppID: "app"}).Append(nil)
+	for s, want := range map[Selector]string{"header:h": "header", "routing-key": "key", "message-id": "message",
+		"correlation-id": "correlation", "type": "type", "app-id": "app", "user-id": "user", "header:other": ""} {
+		if got := string(s.Key(route, all)); got != want || !s.Valid() {
+			t.Errorf("%s selects %q, want %q", s, got, want)
+		}
+		if got := s.Key(route, []byte{0, 0}); len(got) > 0 && s != "routing-key" {
+			t.Errorf("%s selects %q from a message without properties", s, got)
+		}
+	}
+	for _, s := range []Selector{"", "header:", "Header:x", "reply-to", Selector("header:" + string(make([]byte, 256)))} {
+		if s.Valid() {
+			t.Errorf("%q is valid", s)
+		}
+	}
+	const h Selector = "header:h"
+	for _, v := range []any{int8(42), uint8(42), int16(42), uint16(42), int32(42), uint32(42), int64(42), []byte("42")} {
+		if props := withHeader(v); h.KeyHash(route, props) != Hash([]byte("42")) {
+			t.Errorf("%T selects %q", v, h.Key(route, props))
+		}
+	}
+	for _, v := range []any{"", nil, true, 4.2, message.Table{}} {
+		if h.KeyHash(route, withHeader(v)) != 0 {
+			t.Errorf("%#v is a key", v)
+		}
+	}
+	props := withHeader(int64(math.MinInt64))
+	if n := testing.AllocsPerRun(10, func() { h.KeyHash(route, props) }); n > 0 {
+		t.Errorf("KeyHash allocates %v times", n)
+	}
+}
+
+// Hashes are stored, so changing them would regroup the messages of an upgraded node.
+func TestHashIsStable(t *testing.T) {
+	if got := Hash([]byte("tenant-1")); got != 0x82b94b9e8abe94cd {
+		t.Errorf("got %#x", got)
+	}
+}
+
+func TestDueTime(t *testing.T) {
+	at := time.Date(2026, 12, 29, 8, 34, 0, 0, time.UTC).UnixMilli()
+	for _, c := range []struct {
+		value any
+		want  int64
+	}{
+		{message.Timestamp(at / 1000), at}, {at, at}, {float64(at) - 0.5, at}, {"1798533240000", at},
+		{nil, 0}, {"", 0},
+		{"2026-12-29T08:34:00+00:00", at}, {"2026-12-29 08:34:00.250000", at + 250}, // Python
+		{"2026-12-29T08:34Z", at}, {"2026-12-29T14:04+05:30", at}, {"2026-12-29T08:34", at}, // Java
+		{"2026-12-29T09:34:01.25+01:00[Europe/Paris]", at + 1250}, {"2026-12-29T03:34:00.000-0500", at},
+		{"2026-12-29T08:34:00.249000001Z", at + 250}, {"2026-12-29 09:34:00 +0100 CET m=+0.1", at}, // Go
+		{"2026-12-29T08:34:00.000Z", at}, // JavaScript
+		{[]byte("2026-12-29t10:34:00,5+02"), at + 500}, {"2026-12-29", at - (8*60+34)*60_000},
+	} {
+		if got, ok := DueTime(withHeader(c.value), "h"); got != c.want || !ok {
+			t.Errorf("%v: got %d, %v, want %d", c.value, got, ok, c.want)
+		}
+	}
+	for _, v := range []any{"soon", "Invalid Date", "+255479-11-28T14:13:20.000Z", "2026-02-30T00:00:00Z", "2026-12-29T",
+		"2026-12-29T24:00:00Z", "2026-12-29T08:34:00.Z", "2026-12-29T08:34:00+1", "2026-12-29T08:34:00 CET",
+		"99999999999999999999999", true, math.NaN(), math.Inf(1), message.Timestamp(math.MaxUint64), message.Table{}} {
+		if got, ok := DueTime(withHeader(v), "h"); ok {
+			t.Errorf("%v is the time %d", v, got)
+		}
+	}
+}
+
+func FuzzSelect(f *testing.F) {
+	f.Add(withHeader("2026-12-29T09:34:01.25+01:00"), "2026-12-29T09:34:01.25+01:00")
+	f.Fuzz(func(t *testing.T, props []byte, text string) {
+		for _, s := range []Selector{"header:h", "app-id"} {
+			if key := s.Key(nil, props); (len(key) == 0) != (s.KeyHash(nil, props) == 0) {
+				t.Errorf("%s: the key %q does not match its hash", s, key)
+			}
+		}
+		DueTime(props, "h")
+		want, err := time.Parse(time.RFC3339Nano, text)
+		if got, ok := parseTime([]byte(text)); err == nil && ok && (got < want.UnixMilli() || got > want.UnixMilli()+1) {
+			t.Errorf("%q: got %d, want %d", text, got, want.UnixMilli())
+		}
+	})
+}
