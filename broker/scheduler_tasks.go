@@ -13,7 +13,7 @@ const taskBatchSize = 128
 const maxBatchesPerRun = 64
 
 // runTasks runs the tasks that q could not run under its mutex: dead-lettering, its own deletion,
-// and routing the due messages of a delayed exchange. The scheduler calls it.
+// history, and routing the due messages of a delayed exchange. The scheduler calls it.
 func (b *Broker) runTasks(q *queue.Queue) {
 	if ls := leaderSchedulerOf(q); ls != nil {
 		ls.stepLeader()
@@ -104,6 +104,8 @@ func (tr *taskRunner) runTask(task *queue.Task) {
 			return
 		}
 		tr.b.discardUnused(tr.q)
+	case queue.TaskHistory:
+		tr.b.copyHistory(tr.q)
 	case queue.TaskReportCorrupt:
 		o := tr.q.Options()
 		tr.b.opt.Logger.Error("cannot read a message from disk; it will not be delivered",

@@ -178,7 +178,8 @@ func (s *search) add(b *stream.Batch) {
 		return
 	}
 	c := queue.MessageContent(b)
-	m := queue.BrowsedMessage{Seq: b.Offset + 1, BodyBytes: len(c.Body), PublishedAt: time.UnixMilli(b.Time)}
+	m := queue.BrowsedMessage{Seq: b.Offset + 1, State: queue.StateFinished, BodyBytes: len(c.Body),
+		PublishedAt: time.UnixMilli(b.Time)}
 	if s.Truncate >= 0 {
 		c.Body = c.Body[:min(len(c.Body), s.Truncate)]
 	}

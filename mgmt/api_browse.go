@@ -23,6 +23,9 @@ const (
 
 // browse lists messages of a queue without consuming them.
 func (c *request) browse() error {
+	if c.query.Has("id") {
+		return c.withQueueByID(c.find)
+	}
 	o, err := browseOptions(c.query)
 	if err != nil {
 		return err
@@ -46,13 +49,7 @@ func (c *request) browse() error {
 	}
 	now, items, cache := c.broker().Now(), make([]object, 0, len(p.Items)), c.newRowCache()
 	for i := range p.Items {
-		m := &p.Items[i]
-		var minAge any
-		if seconds := c.srv.samples.ages.age(q.ID(), m.Seq, now.UnixMilli()); seconds > 0 && !isStream {
-			minAge = int64(1000 * seconds)
-		}
-		items = append(items, slices.Concat(browsedMessageObject(m, now), cache.unackedFields(q, m, now),
-			object{{"min_age_ms", minAge}, {"checksum", messageChecksum(m)}}))
+		items = append(items, cache.foundObject(q, &p.Items[i], now))
 	}
 	response := object{{"items", items}, {"next", nil}, {"scanned", p.Scanned}}
 	switch {

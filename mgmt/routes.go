@@ -195,6 +195,7 @@ var routes = []route{
 	{"DELETE", "/api/leveret/exchanges/{vhost}/{exchange}/delayed/{id}", (*request).cancelDelayed, accessVHost, (*route).forwardToDelayedOwner},
 	{"POST", "/api/leveret/exchanges/{vhost}/{exchange}/delayed/{id}", (*request).fireDelayed, accessVHost, (*route).forwardToDelayedOwner},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/messages", (*request).browse, accessVHost, (*route).forwardToLeader},
+	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/messages", (*request).cancelByID, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/explain", (*request).explain, accessVHost, (*route).forwardToLeader},
 	{"PUT", "/api/leveret/queues/{vhost}/{queue}/pause", (*request).pauseQueue, accessVHost, nil},
 	{"PUT", "/api/leveret/queues/{vhost}/{queue}/resume", (*request).resumeQueue, accessVHost, nil},

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -32,6 +33,10 @@ var exampleOutput = map[string][]string{
 		"broken: attempt 4 failed: service unavailable",
 		"broken: dead-lettered from example.jobs, reason delivery_limit",
 	},
+	"task-history": {
+		"report: ready", "cancelled over HTTP: 1", "report: finished, cancelled", "reminder: finished, cancelled",
+		"invoice: finished, rejected", "invoice: finished, rejected, acked",
+	},
 	"rpc":    {"square(2) = 4", "square(3) = 9", "square(12) = 144"},
 	"celery": {"2 + 3 = 5", "20 + 22 = 42"},
 }
@@ -49,7 +54,9 @@ func TestExamples(t *testing.T) {
 		name := filepath.Base(filepath.Dir(program))
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			got := runExample(t, program, harness.Start(t).URL())
+			api := "127.0.0.1:" + testport.Reserve(t)
+			broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
+			got := runExample(t, program, broker.URL(), "MANAGEMENT_URL=http://"+api)
 			want := exampleOutput[name]
 			if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
 				t.Errorf("output:\n%s\nwant, in any order:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -59,12 +66,12 @@ func TestExamples(t *testing.T) {
 }
 
 // runExample runs a Python program until it exits, and returns the lines of its standard output.
-func runExample(t *testing.T, program, url string) []string {
+func runExample(t *testing.T, program, url string, env ...string) []string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, python, program)
-	cmd.Env = append(os.Environ(), "AMQP_URL="+url, "PYTHONDONTWRITEBYTECODE=1")
+	cmd.Env = append(append(os.Environ(), env...), "AMQP_URL="+url, "PYTHONDONTWRITEBYTECODE=1")
 	// On a timeout, kill the whole process group, which includes the Celery worker.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -13,7 +13,7 @@ import (
 
 // queueCommands returns the commands of rabbitmq-queues.
 func queueCommands() []command {
-	return append(criticalityCommands(),
+	return append(slices.Concat(criticalityCommands(), messageCommands()),
 		quorumStatusCommand, streamStatusCommand, initialSyncCommand, moveCommand, cancelMoveCommand,
 		command{
 			use:   "peek QUEUE POSITION",

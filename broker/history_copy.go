@@ -1,0 +1,210 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// A queue with x-history-stream keeps its finished messages until a historyCopier has stored them in the
+// stream. The copier has a goroutine of its own, so a slow stream delays neither the queue nor the
+// scheduler. The queue asks for the next copier only after the previous one has found nothing to copy,
+// so the copies stay in order.
+//
+// History cannot loop: the copies bypass the exchanges, only a stream receives them, and a stream has no
+// history of its own.
+
+const (
+	historyBatchSize = 4096 // the queue also limits the bytes
+	// The pause after a failure doubles from minHistoryRetry. It is real time, so that the copies resume
+	// under a stopped test clock too.
+	minHistoryRetry = 50 * time.Millisecond
+	maxHistoryRetry = 5 * time.Second
+)
+
+var (
+	errHistoryDiskFull  = errors.New("the disk alarm is raised; free some disk space")
+	errHistoryNotStored = errors.New("the stream did not confirm the copies; check that its nodes are running")
+)
+
+// historyCopier copies the finished messages of one queue.
+type historyCopier struct {
+	b      *Broker
+	q      *queue.Queue
+	leader *leaderScheduler // nil if the queue is not replicated
+	ended  <-chan struct{}  // closed when the leadership ends; nil if there is none
+	batch  *queue.Batch
+	props  []byte // holds the properties of the copies in batch
+}
+
+// copyHistory handles a queue.TaskHistory.
+func (b *Broker) copyHistory(q *queue.Queue) {
+	c := &historyCopier{b: b, q: q, leader: leaderSchedulerOf(q), batch: queue.NewBatch()}
+	if c.leader != nil {
+		c.ended = c.leader.done
+	}
+	b.scheduler.tasks.hold() // so that Settle waits for the copies
+	b.scheduler.spawn(c.run)
+}
+
+// run copies until nothing is pending, or until this node no longer serves the queue.
+func (c *historyCopier) run() {
+	defer c.b.scheduler.tasks.release()
+	o, failing := c.q.Options(), false
+	for delay := minHistoryRetry; !c.mustStop(); {
+		more, err := c.step()
+		switch {
+		case !more || c.mustStop():
+			return
+		case err == nil && failing:
+			c.b.opt.Logger.Info("copying finished messages to the history stream again", "vhost", o.VHost, "queue", o.Name)
+		case err != nil && !failing:
+			c.b.opt.Logger.Warn("cannot copy finished messages to the history stream; the queue keeps the newest "+
+				"and retries", "vhost", o.VHost, "queue", o.Name, "limit", queue.MaxPendingHistory, "err", err)
+		}
+		if failing = err != nil; !failing {
+			delay = minHistoryRetry
+			continue
+		}
+		c.pause(delay)
+		delay = min(2*delay, maxHistoryRetry)
+	}
+}
+
+func (c *historyCopier) mustStop() bool {
+	select {
+	case <-c.b.closing:
+	case <-c.ended:
+	default:
+		return isRemote(c.q) || c.q.Deleted() // a converted queue's leader takes over its pending copies
+	}
+	return true
+}
+
+// pause waits before a retry. Settle does not wait meanwhile.
+func (c *historyCopier) pause(d time.Duration) {
+	c.b.scheduler.tasks.release()
+	defer c.b.scheduler.tasks.hold()
+	select {
+	case <-time.After(d):
+	case <-c.b.closing:
+	case <-c.ended:
+	}
+}
+
+// step copies one batch. more is false if nothing was pending.
+func (c *historyCopier) step() (more bool, err error) {
+	c.b.opt.Streams.Wait(c.b.closing)
+	lastAborted, limit := c.b.commits.lastAborted.Load(), historyBatchSize
+	target, err := c.b.historyTarget(c.q)
+	if err != nil {
+		limit = 1 // only to learn whether anything is still pending
+	}
+	finished, size := c.q.PendingHistory(limit), 0
+	defer func() {
+		for i := range finished {
+			finished[i].Shared.Release()
+		}
+	}()
+	if len(finished) == 0 {
+		return false, nil
+	}
+	for i := range finished {
+		size += len(finished[i].Props) + len(finished[i].Body)
+	}
+	switch {
+	case err != nil:
+	case c.b.throttleMove(size):
+		err = errHistoryDiskFull
+	case c.leader != nil && !c.leader.waitReplicated(c.q): // a failover could still undo the outcomes
+		err = ErrLeaderChanged
+	case !c.b.awaitRoutes(lastAborted, []*queue.Queue{target}):
+		err = errHistoryNotStored
+	default:
+		err = c.store(finished, target)
+	}
+	if err == nil {
+		c.q.FinishHistory(finished)
+	}
+	return true, err
+}
+
+// historyTarget returns the history stream of q, or the reason why it cannot take copies now.
+func (b *Broker) historyTarget(q *queue.Queue) (*queue.Queue, error) {
+	if slices.Contains(b.Alarms(), DiskAlarm) { // consumers must be able to free space
+		return nil, errHistoryDiskFull
+	}
+	name := HistoryStreamOf(q)
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	var target *queueRef
+	if v := b.vhosts[q.Options().VHost]; v != nil {
+		target = v.queues[name]
+	}
+	switch {
+	case target == nil:
+		return nil, fmt.Errorf("stream '%s' does not exist; declare it, or remove the history-stream setting", name)
+	case !target.IsStream():
+		return nil, fmt.Errorf("queue '%s' is not a stream; set history-stream to a stream", name)
+	}
+	if _, ok := b.streamLeaderLocked(target); !ok {
+		return nil, fmt.Errorf("stream '%s' has no reachable leader; start its nodes", name)
+	}
+	return target.Queue, nil
+}
+
+// HistoryStreamOf returns the name of the history stream of q, or "".
+func HistoryStreamOf(q *queue.Queue) string {
+	if work := q.Settings().Work; work != nil {
+		return work.HistoryStream
+	}
+	return ""
+}
+
+// store publishes the copies, and waits until the stream has stored them.
+func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) error {
+	name, targets := c.q.Options().Name, []*queue.Queue{target}
+	c.props = c.props[:0]
+	for i := range finished {
+		f, from := &finished[i], len(c.props)
+		outcome := history.Outcome{Queue: name, ID: f.ID, Result: f.Result, Attempts: int64(f.Attempts),
+			Consumer: f.Consumer, PublishedAt: millisOrZero(f.PublishedAt), DeliveredAt: millisOrZero(f.DeliveredAt),
+			FinishedAt: millisOrZero(f.CompletedAt)}
+		c.props = outcome.AppendProperties(c.props, f.Props)
+		content := queue.Content{Route: f.Route, Props: c.props[from:], Body: f.Body, Shared: f.Shared}
+		f.Shared = nil // the batch takes over the reference
+		c.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
+	}
+	pos := c.batch.Commit(c.b.log())
+	refused, failed := c.batch.Refused(), false
+	if write := c.batch.PendingWrite(); write != nil {
+		done := make(chan struct{})
+		write.OnDone(func() { close(done) })
+		select {
+		case <-done:
+		case <-c.b.closing:
+			return errHistoryNotStored
+		case <-c.ended:
+			return ErrLeaderChanged
+		}
+		refused, failed, _ = write.Result()
+	}
+	switch {
+	case failed || len(refused) > 0:
+		return errHistoryNotStored
+	case pos > 0:
+		return c.b.commits.waitDurable(pos)
+	}
+	return nil
+}
+
+func millisOrZero(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMilli()
+}

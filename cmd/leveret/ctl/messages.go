@@ -1,0 +1,228 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// messageCommands returns the commands that find, cancel and replay messages, which are Leveret extensions.
+func messageCommands() []command {
+	return []command{
+		{
+			use:   "find_message QUEUE ID",
+			short: "Show the state of the messages with an ID, including finished ones",
+			long: "QUEUE is a queue with x-id-by, or a history stream. The command shows at most 500 queued and " +
+				"500 finished messages, and the first 64 bytes of each body.",
+			example: "find_message celery 7f3c9a2e --vhost shop",
+			minArgs: 2, maxArgs: 2, do: findMessage,
+		},
+		{
+			use:   "cancel_message QUEUE ID",
+			short: "Delete the scheduled, ready and retrying messages with an ID",
+			long: "The queue needs x-id-by. The messages are not dead-lettered, and unacknowledged messages are not " +
+				"affected. The command lists the messages first, and asks for confirmation on a terminal.",
+			example: "cancel_message celery 7f3c9a2e",
+			minArgs: 2, maxArgs: 2, do: cancelMessage,
+			flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+		},
+		{
+			use:   "replay STREAM",
+			short: "Copy finished messages from a history stream to the end of their queues",
+			long: "The command replays the messages that pass all filters. It waits until the replay ends, with no " +
+				"limit unless you set --timeout. If you interrupt the command, the replay continues.",
+			example: "replay tasks.history --result rejected --since 2026-05-01T08:00:00Z",
+			minArgs: 1, maxArgs: 1, do: replay, flags: replayFlags,
+		},
+	}
+}
+
+const maxFoundMessages = 500 // the limit of the API
+
+func (r *run) messagesPath() string {
+	return "leveret/" + path("queues", r.vhost, r.args[0], "messages") + "?id=" + url.QueryEscape(r.args[1])
+}
+
+// explainMessageError converts an error of the endpoints for messages. Their reasons name the queue and
+// the next step.
+func explainMessageError(err error) error {
+	if hasStatus(err, http.StatusNotFound) || hasStatus(err, http.StatusBadRequest) {
+		return failed(exitUnavailable, cellEscaper.Replace(err.Error()))
+	}
+	return err
+}
+
+// findByID returns the response of a search. A node of an older release ignores the ID and lists the
+// whole queue, which must not pass for matches.
+func (r *run) findByID() (Table, error) {
+	found, err := r.object(http.MethodGet,
+		fmt.Sprintf("%s&limit=%d&truncate=%d", r.messagesPath(), maxFoundMessages, peekBodyBytes), nil)
+	if err == nil && found.get("unindexed") == nil {
+		return nil, failed(exitUnavailable, "the node runs a release that cannot find messages by ID; upgrade it first")
+	}
+	return found, explainMessageError(err)
+}
+
+// isPositive reports whether v is a JSON number above 0.
+func isPositive(v any) bool { return v != nil && fmt.Sprint(v) != "0" }
+
+func (r *run) warnIfUnindexed(response Table) {
+	if n := response.get("unindexed"); isPositive(n) {
+		fmt.Fprintf(r.errOut, "Warning: %v messages in %q are not indexed, and were not searched\n", n, r.args[0])
+	}
+}
+
+func findMessage(r *run) error {
+	r.banner("Finding messages with ID %q in queue %q in vhost %q ...", r.args[1], r.args[0], r.vhost)
+	found, err := r.findByID()
+	if err != nil {
+		return err
+	}
+	rows := tables(found.get("items"))
+	for i, m := range rows {
+		rows[i] = append(m, Pair{"due", formatMillis(m.get("due_at"))},
+			Pair{"finished", formatMillis(m.at("outcome.finished_at"))})
+	}
+	r.printBoxedList(slices.Concat(plainColumns("state"), []column{{name: "result", field: "outcome.result"}},
+		plainColumns("attempts consumer due finished payload")), rows)
+	r.warnIfUnindexed(found)
+	if found.get("truncated") == true {
+		fmt.Fprintln(r.errOut, "Warning: more messages have this ID than are shown")
+	}
+	if problem := found.text("history.error"); problem != "" {
+		fmt.Fprintf(r.errOut, "Warning: finished messages were not searched: %s\n", cellEscaper.Replace(problem))
+	}
+	if n := found.at("history.unindexed"); isPositive(n) {
+		fmt.Fprintf(r.errOut, "Warning: %v finished messages are not indexed, and were not searched\n", n)
+	}
+	return nil
+}
+
+// formatMillis converts a Unix time in milliseconds to RFC 3339, and anything else to nil.
+func formatMillis(v any) any {
+	var ms int64
+	if _, err := fmt.Sscan(fmt.Sprint(v), &ms); err != nil {
+		return nil
+	}
+	return time.UnixMilli(ms).UTC().Format(time.RFC3339)
+}
+
+func cancelMessage(r *run) error {
+	found, err := r.findByID()
+	if err != nil {
+		return err
+	}
+	waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool { return m.text("state") == "finished" })
+	// Even without a match, the command warns: a message may arrive or be requeued in the meantime.
+	fmt.Fprintf(r.errOut, "Warning: cancel_message deletes the messages with ID %q from queue %q in vhost %q, "+
+		"unless they are unacknowledged. Current matches: %d\n", r.args[1], r.args[0], r.vhost, len(waiting))
+	for _, m := range waiting {
+		fmt.Fprintf(r.errOut, "  %s, %v bytes: %q\n", m.text("state"), m.get("payload_bytes"), m.text("payload"))
+	}
+	if found.get("truncated") == true {
+		fmt.Fprintln(r.errOut, "  and possibly more")
+	}
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	result, err := r.object(http.MethodDelete, r.messagesPath(), nil)
+	if err != nil {
+		return explainMessageError(err)
+	}
+	r.printValue(result, fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.",
+		result.get("cancelled"), result.get("held")))
+	r.warnIfUnindexed(result)
+	return nil
+}
+
+func replayFlags(f *pflag.FlagSet) {
+	f.String("id", "", "only messages with this `ID`")
+	f.String("queue", "", "only messages from this `QUEUE`")
+	f.String("result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, delivery_limit or cancelled")
+	f.String("since", "", "only messages that finished at or after this `TIME`, such as 2026-05-01T08:00:00Z")
+	f.String("until", "", "only messages that finished before this `TIME`")
+	f.Bool("all", false, "replay the whole stream; required if there is no filter")
+	f.Int("limit", 0, "replay at most this `NUMBER` of messages")
+	f.Int("rate", 0, "replay at most this `NUMBER` of messages per second")
+	f.Bool("dry-run", false, "only count the messages")
+}
+
+// replayRequest returns the body of the request that starts a replay.
+func (r *run) replayRequest() (Table, error) {
+	f, filter := r.cmd.Flags(), Table{}
+	for _, name := range []string{"id", "queue", "result"} {
+		if text, _ := f.GetString(name); f.Changed(name) {
+			filter = append(filter, Pair{name, text})
+		}
+	}
+	for _, name := range []string{"since", "until"} {
+		if text, _ := f.GetString(name); f.Changed(name) {
+			t, err := time.Parse(time.RFC3339, text)
+			if err != nil {
+				return nil, r.command.argumentError(r.tool, r.args,
+					"Invalid value for --"+name+", expected a time with a zone, such as 2026-05-01T08:00:00Z.")
+			}
+			filter = append(filter, Pair{name, t.UnixMilli()})
+		}
+	}
+	if all, _ := f.GetBool("all"); all != (len(filter) == 0) {
+		return nil, r.command.argumentError(r.tool, r.args,
+			"Specify either --all, or at least one of --id, --queue, --result, --since, --until.")
+	}
+	dryRun, _ := f.GetBool("dry-run")
+	body := Table{{"replay", true}, {"filter", filter}, {"dry_run", dryRun}}
+	for _, name := range []string{"limit", "rate"} {
+		if n, _ := f.GetInt(name); f.Changed(name) {
+			body = append(body, Pair{name, n})
+		}
+	}
+	return body, nil
+}
+
+func replay(r *run) error {
+	body, err := r.replayRequest()
+	if err != nil {
+		return err
+	}
+	r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
+	where, deadline := "leveret/"+path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
+	job, err := r.object(http.MethodPost, where, body)
+	if err != nil {
+		return explainMessageError(err)
+	}
+	for where += fmt.Sprint("/", job.get("id")); ; time.Sleep(movePollInterval) {
+		switch job, err = r.object(http.MethodGet, where, nil); {
+		case err != nil:
+			return explainMessageError(err)
+		case job.text("state") != "running":
+			return r.reportReplay(job)
+		case isPast(deadline):
+			return &Exit{exitTimeout, "Error: timed out waiting for the replay, which continues in the background; " +
+				"to stop it, send DELETE /api/" + where}
+		}
+	}
+}
+
+// reportReplay prints the result of a finished job, and fails unless it has replayed every match.
+func (r *run) reportReplay(job Table) error {
+	label := "Replayed"
+	if job.get("dry_run") == true {
+		label = "Dry run, would replay"
+	}
+	r.printValue(job, fmt.Sprintf("%s: %v.", label, job.get("moved")))
+	switch {
+	case job.text("state") == "cancelled":
+		return failed(exitUnavailable, "the replay was cancelled before its end")
+	case job.text("state") != "done":
+		return failed(exitUnavailable, "the replay failed: "+cellEscaper.Replace(job.text("reason")))
+	case isPositive(job.get("unroutable")) || isPositive(job.get("refused")):
+		return failed(exitUnavailable, fmt.Sprintf("not replayed: %v messages whose queue no longer exists, and %v whose "+
+			"queue is full, down or not writable for this user; fix the queue and replay them with --queue",
+			job.get("unroutable"), job.get("refused")))
+	}
+	return nil
+}

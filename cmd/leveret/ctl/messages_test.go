@@ -1,0 +1,51 @@
+package ctl
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestMessageCommands(t *testing.T) {
+	const queues = "/api/leveret/queues/%2F/"
+	node := &fakeNode{responses: map[string]string{
+		"GET " + queues + "q/messages": `200 {"unindexed":0,"items":[
+			{"state":"scheduled","attempts":0,"due_at":1800000000000,"payload":"x"},
+			{"state":"finished","attempts":2,"consumer":"c","outcome":{"result":"acked","finished_at":1000},"payload":"y"}]}`,
+		"DELETE " + queues + "q/messages":           `200 {"cancelled":1,"held":2,"unindexed":0}`,
+		"GET " + queues + "old/messages":            `200 {"items":[{"state":"ready"}]}`,
+		"GET " + queues + "none/messages":           `400 {"reason":"set x-id-by"}`,
+		"POST " + queues + "h/redrive":              `202 {"id":1800000000000}`,
+		"GET " + queues + "h/redrive/1800000000000": `200 {"state":"done","moved":3,"unroutable":0,"refused":0}`,
+		"POST " + queues + "full/redrive":           `202 {"id":1}`,
+		"GET " + queues + "full/redrive/1":          `200 {"state":"done","moved":0,"unroutable":0,"refused":4}`,
+	}}
+	dir := node.serve(t)
+	for words, want := range map[string]string{
+		"find_message q a&b":    "scheduled\t\t0\t\t2027-01-15T08:00:00Z\t\tx\nfinished\tacked\t2\tc\t\t1970-01-01T00:00:01Z\ty\n",
+		"cancel_message q a&b":  "Cancelled: 1. Unacknowledged and not cancelled: 2.",
+		"cancel_message old 1":  "cannot find messages by ID",
+		"cancel_message none 1": "set x-id-by",
+		"replay h --result rejected --since 1970-01-01T00:00:01Z --rate 5": "Replayed: 3.",
+		"replay full --all":          "and 4 whose queue is full",
+		"replay h":                   "Specify either --all",
+		"replay h --all --id 1":      "Specify either --all",
+		"replay h --until yesterday": "Invalid value for --until",
+	} {
+		got, exit := execute(t, dir, "", strings.Fields("queues -s --formatter table "+words)...)
+		if exit != nil {
+			got = exit.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", words, got, want)
+		}
+	}
+	if warning, _ := executeStderr(t, dir, "queues", "-q", "cancel_message", "q", "7"); !strings.Contains(warning,
+		`deletes the messages with ID "7"`) || !strings.Contains(warning, "Current matches: 1\n  scheduled") {
+		t.Errorf("cancel_message warns: %q", warning)
+	}
+	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000},"dry_run":false,"rate":5}`
+	if !slices.Contains(node.requests, want) {
+		t.Errorf("no request is %s: %q", want, node.requests)
+	}
+}
