@@ -1,0 +1,61 @@
+package clients
+
+import (
+	"flag"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/server/servertest"
+)
+
+var faultRepetitions = flag.Int("fault-repetitions", 3, "how often TestFaultActions repeats each action")
+
+// startTestingBroker starts a broker in testing mode that stores its messages on disk.
+func startTestingBroker(t *testing.T) *server.Server {
+	return servertest.Start(t, servertest.Options{Testing: true, Dir: t.TempDir(), HTTP: "127.0.0.1:0"})
+}
+
+// TestFaultActions checks that each fault action gives the same result in every repetition, while another
+// virtual host is unaffected.
+func TestFaultActions(t *testing.T) {
+	t.Parallel()
+	actions := []string{"nack", "return", "delay-confirm", "drop-before-confirm", "close-channel", "block",
+		"cancel-consumer", "drop-connection", "freeze", "redeliver", "refuse", "header"}
+	for _, c := range []struct {
+		name, debian          string
+		files, command, steps []string
+	}{
+		{"pika", "python3-pika", []string{python, "/usr/lib/python3/dist-packages/pika"}, []string{python, "pika/faults.py"}, actions},
+		{"amqplib", "nodejs", []string{"node", "node/node_modules/amqplib"}, []string{"node", "node/faults.js"}, append(actions, "heartbeat")},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			requireInstalled(t, c.debian, c.files...)
+			b := startTestingBroker(t)
+			definitions := strings.ReplaceAll(`{"vhosts":[{"name":"NAME"}],
+				"permissions":[{"user":"guest","vhost":"NAME","configure":".*","write":".*","read":".*"}]}`, "NAME", c.name)
+			r, err := http.Post("http://guest:guest@"+b.HTTPAddr()+"/api/definitions", "application/json", strings.NewReader(definitions))
+			if err != nil || r.Body.Close() != nil || r.StatusCode >= 300 {
+				t.Fatalf("create the virtual host: %+v, %v", r, err)
+			}
+			script{command: append(c.command, b.Addr(), b.HTTPAddr(), strconv.Itoa(*faultRepetitions)), steps: c.steps}.run(t)
+		})
+	}
+}
+
+// TestFaultInjectionExample runs the test suite in examples/fault-injection.
+func TestFaultInjectionExample(t *testing.T) {
+	t.Parallel()
+	requireInstalled(t, "python3-pika", python, "/usr/lib/python3/dist-packages/pika")
+	b := startTestingBroker(t)
+	cmd := exec.CommandContext(t.Context(), python, "../../examples/fault-injection/test_orders.py")
+	cmd.Env = append(os.Environ(), "AMQP_URL="+b.URL(), "HTTP_URL=http://"+b.HTTPAddr())
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "Ran 4 tests") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
