@@ -211,6 +211,9 @@ func mergePolicies(pair [2]*policy) map[string]any {
 			values[k] = v
 		}
 	}
+	if pair[0] != nil && pair[1] != nil {
+		mergeRates(values, pair[0].values, pair[1].values)
+	}
 	return values
 }
 

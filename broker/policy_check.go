@@ -179,6 +179,9 @@ func (b *Broker) definitionProblem(n meta.PolicyName, v any) (problem, unknown s
 	if err := checkMirrorKeys(m); err != nil && !b.compat.noMirroring {
 		return err.Error(), ""
 	}
+	if err := queue.CheckWorkPolicy(m); err != nil {
+		return err.Error(), ""
+	}
 	if names == nil {
 		return "", ""
 	}
