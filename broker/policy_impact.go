@@ -21,7 +21,7 @@ type QueueImpact struct {
 	ReplicasChange         bool     // a key that sets the replicas would change
 	// Counted reports whether the following fields are set. Only Node can count messages.
 	Counted  bool
-	Messages int // ready and unacknowledged
+	Messages int // ready, unacknowledged, scheduled or waiting for a retry
 	Surplus  int // messages that the queue would remove immediately
 }
 
@@ -114,8 +114,9 @@ func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets ma
 	impact.ReplicasChange = slices.ContainsFunc([]string{"ha-mode", "ha-params", "target-group-size"},
 		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
 	if local != nil {
-		ready, unacked, _ := local.Counts()
-		impact.Counted, impact.Messages, impact.Surplus = true, ready+unacked, local.Surplus(&after, b.Now())
+		s := local.Stats()
+		impact.Counted, impact.Messages = true, s.Ready+s.Unacked+s.Delayed
+		impact.Surplus = local.Surplus(&after, b.Now())
 	}
 	return impact
 }

@@ -96,7 +96,8 @@ func (r *run) planDrain() (*drainPlan, error) {
 			p.targets = append(p.targets, n.text("name"))
 		}
 	}
-	queues, err := r.list("queues?columns=vhost,name,type,node,durable,exclusive,members,recoverable_slaves,moving_to,messages")
+	queues, err := r.list("queues?columns=vhost,name,type,node,durable,exclusive,members,recoverable_slaves,moving_to," +
+		"messages,messages_delayed")
 	self := r.nodeName()
 	for _, q := range queues {
 		p.load[cmp.Or(q.text("moving_to"), q.text("node"))]++
@@ -119,8 +120,11 @@ func (p *drainPlan) print(r *run) {
 		fmt.Fprintf(r.errOut, "Warning: these queues exist only on %s, and will be unavailable while it is down:\n", r.nodeName())
 	}
 	for _, q := range p.movable[:min(len(p.movable), maxListedQueues)] {
-		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"),
-			cmp.Or(q.get("messages"), any("unknown")))
+		var count any = "unknown"
+		if q.get("messages") != nil {
+			count = q.integer("messages") + q.integer("messages_delayed")
+		}
+		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"), count)
 	}
 	if more := len(p.movable) - maxListedQueues; more > 0 {
 		fmt.Fprintf(r.errOut, "  and %d more\n", more)

@@ -50,6 +50,13 @@ func (t Table) text(path string) string {
 	return s
 }
 
+// integer returns the integer at a dotted path, or 0.
+func (t Table) integer(path string) int64 {
+	number, _ := t.at(path).(json.Number)
+	n, _ := number.Int64()
+	return n
+}
+
 // list converts a slice to a JSON array, which is [] rather than null if empty.
 func list[T any](all []T) []any {
 	out := make([]any, len(all))
