@@ -95,7 +95,7 @@ func (b *Broker) DiagnoseQueue(vhost, name string, rates QueueRates) (list []Fin
 			d.DeadLetterSample.update(q, &d.Stats)
 		}
 	}
-	return append(list, d.run(allChecks)...), true
+	return slices.Concat(list, d.run(allChecks), d.runWork(workChecks)), true
 }
 
 func (d *diagnosis) run(checks []func(*diagnosis) Finding) (list []Finding) {
@@ -182,7 +182,8 @@ func anyConsumer(*queue.ConsumerStatus) bool { return true }
 
 func findPrefetchFull(d *diagnosis) (f Finding) {
 	consumers := d.activeConsumers()
-	if d.Ready == 0 || d.SingleActive && d.Consumers > 1 || !allAtPrefetchLimit(consumers) || !d.hasLongWait() {
+	if Deliverable(&d.Stats) == 0 || d.SingleActive && d.Consumers > 1 || !allAtPrefetchLimit(consumers) ||
+		!d.hasLongWait() {
 		return f
 	}
 	return Finding{"prefetch_full", oldestDelivery(consumers), "every consumer has reached its prefetch limit",
@@ -203,7 +204,7 @@ func oldestDelivery(consumers []queue.ConsumerStatus) (at time.Time) {
 
 func findSingleActiveFull(d *diagnosis) (f Finding) {
 	consumers := d.activeConsumers()
-	if d.Ready == 0 || !d.SingleActive || d.Consumers < 2 || len(consumers) == 0 ||
+	if Deliverable(&d.Stats) == 0 || !d.SingleActive || d.Consumers < 2 || len(consumers) == 0 ||
 		consumers[0].Ready || !d.hasLongWait() {
 		return f
 	}
@@ -318,17 +319,17 @@ func (d *diagnosis) delayingExchanges() (list []*exchangeRef) {
 }
 
 func findRetryWaiting(d *diagnosis) (f Finding) {
-	if d.Delayed == 0 {
+	if d.retrying() == 0 {
 		return f
 	}
 	return Finding{"retry_waiting", time.Time{}, "requeued messages are waiting for their retry delay",
-		evidence("waiting", d.Delayed, "next_at", d.NextRetry.UnixMilli()),
+		evidence("waiting", d.retrying(), "next_at", d.NextRetry.UnixMilli()),
 		"check why consumers requeue the messages, or lower x-delayed-retry-max", nil}
 }
 
 func findRequeueLoop(d *diagnosis) (f Finding) {
 	loops := d.Redelivered >= minLoopRedeliveries && d.Redelivered >= minLoopRatio*(d.Settled+1)
-	if d.MaxRequeueCount < minRequeueCount && !loops || d.Ready+d.Unacked+d.Delayed == 0 {
+	if d.MaxRequeueCount < minRequeueCount && !loops || d.Ready+d.Unacked+d.retrying() == 0 {
 		return f
 	}
 	return Finding{"requeue_loop", time.Time{}, "messages are in a redelivery loop: consumers keep requeueing them",

@@ -58,14 +58,14 @@ func (r QueueRef) Findings(v *QueueView, rates QueueRates) []Finding {
 	q := r.q.localOrProxy()
 	set := q.Settings()
 	if v.Ready+v.Unacked+v.Leaving == 0 && !v.Stats.Paused && set.DeadLetterExchange == nil &&
-		v.DeadLettered.Rejected() < warnRejects {
+		v.DeadLettered.Rejected() < warnRejects && v.Stats.Work == nil {
 		return nil
 	}
 	d := &diagnosis{q.QuickDiagnostics(), rates, r.b, q, meta.Name{VHost: v.VHost, Name: v.Name}}
 	if d.Paused {
 		return d.run(pausedWarningChecks)
 	}
-	return d.run(warningChecks)
+	return append(d.run(warningChecks), d.runWork(workWarningChecks)...)
 }
 
 // findUnconsumedBacklog is findNoConsumers for a queue that appears to need a consumer. It ignores

@@ -92,8 +92,10 @@ func (c *request) seekStream(q *queue.Queue, isStream bool, o *queue.BrowseOptio
 func browseOptions(query url.Values) (o queue.BrowseOptions, err error) {
 	o = queue.BrowseOptions{State: query.Get("state"), Limit: defaultBrowseLimit,
 		Bytes: maxResponsePayloadBytes, Truncate: -1}
-	if o.State != "" && o.State != queue.StateReady && o.State != queue.StateUnacked && o.State != queue.StateDelayed {
-		return o, badField("state", "must be ready, unacked or delayed")
+	switch o.State {
+	case "", queue.StateReady, queue.StateUnacked, queue.StateDelayed, queue.StateScheduled:
+	default:
+		return o, badField("state", "must be ready, unacked, delayed or scheduled")
 	}
 	limit, err := queryNumber(query, "limit", defaultBrowseLimit, maxBrowseLimit)
 	if err != nil {

@@ -231,10 +231,10 @@ func extensionSpecs() map[string]operationSpec {
 		"DELETE " + exchange + "/delayed/{id}": {},
 		"POST " + exchange + "/delayed/{id}":   {status: "204"},
 		"GET " + queue + "/messages": {query: "state:string after:integer from:string limit:integer truncate:integer text:string id:string queue:string", wildcard: true,
-			response: withFindFields(objectSchema("next:integer? scanned:integer",
-				field{"items", arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
-					"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string?", field{"properties", anySchema()}))}))},
+			response: withFindFields(objectSchema("next:integer? scanned:integer", field{"items", browsedItemsSchema()}))},
 		"DELETE " + queue + "/messages": {query: "id:string", status: "200", response: objectSchema("cancelled:integer held:integer unindexed:integer")},
+		"GET " + queue + "/scheduled":   {query: "limit:integer truncate:integer", response: objectSchema("total:integer", field{"items", browsedItemsSchema()})},
+		"GET " + queue + "/groups":      groupsSpec(),
 		"GET " + queue + "/explain":     {response: objectSchema("", field{"causes", arraySchema(objectSchema("severity:string code:string since:integer? text:string evidence:object fix:string"))})},
 		"PUT " + queue + "/pause":       {status: "204"},
 		"PUT " + queue + "/resume":      {status: "204"},
@@ -253,6 +253,12 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
 	}
+}
+
+// browsedItemsSchema describes a list of browsed messages.
+func browsedItemsSchema() object {
+	return arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
+		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string?", field{"properties", anySchema()}))
 }
 
 // streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.

@@ -82,6 +82,8 @@ var severityByCode = map[string]string{
 	"sac_active_full":           severityWarn,
 	"overflow_dropping":         severityWarn,
 	"rejects_all":               severityWarn,
+	"no_ack_consumer":           severityWarn,
+	"history_stream_missing":    severityWarn,
 	"unroutable":                severityWarn,
 	"guest":                     severityWarn,
 	"certificate":               severityWarn,

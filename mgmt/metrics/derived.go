@@ -23,7 +23,18 @@ func DeliverCounts(c *queue.Counters) broker.DeliverCounts {
 }
 
 // MemoryOnlyMessages returns the number of messages that are in memory and not on disk.
-func MemoryOnlyMessages(q *broker.QueueView) int { return max(q.Ready+q.Unacked-q.Persistent, 0) }
+func MemoryOnlyMessages(q *broker.QueueView) int {
+	return max(q.Ready+q.Unacked+q.Delayed-q.Persistent, 0)
+}
+
+// UnackedBytes returns the size of the messages that are neither ready nor scheduled.
+func UnackedBytes(q *broker.QueueView) int64 {
+	n := q.Bytes - q.ReadyBytes
+	if q.Stats.Work != nil {
+		n -= q.Stats.Work.ScheduledBytes
+	}
+	return max(n, 0)
+}
 
 // QueueMemory estimates a queue's memory use: the queue itself, its index, and the bodies in
 // memory. The index of a stream is small enough to ignore.
@@ -32,7 +43,7 @@ func QueueMemory(q *broker.QueueView) int64 {
 	if q.Type() == "stream" {
 		return base + q.ArenaBytes
 	}
-	return base + perMessage*int64(q.Ready+q.Unacked) + q.ArenaBytes
+	return base + perMessage*int64(q.Ready+q.Unacked+q.Delayed) + q.ArenaBytes
 }
 
 // ReadRuntime reads an integer metric of the Go runtime. It returns 0 for an unknown name.

@@ -116,7 +116,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x := e.newScrape(w)
 	x.collect(allVHosts)
 	x.node("aggregated")
-	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics()))
+	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics(), x.workState()))
 	x.aggregatedLag()
 	x.aggregatedKafkaGroups()
 	x.aggregatedArchives()
@@ -129,7 +129,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSingle(&x.textWriter, channelDeliveries, &d)
 	writeSingle(&x.textWriter, slices.Concat(connectionBytes, connectionPackets), x.totalTraffic())
 	writeSingle(&x.textWriter, slices.Concat(exchangePublishes, exchangeConfirms), &node.Publish)
-	writeSingle(&x.textWriter, slices.Concat(queuePublishes, exchangeToQueue, queueDeliveries),
+	writeSingle(&x.textWriter, slices.Concat(queuePublishes, exchangeToQueue, queueDeliveries, workCounters),
 		&broker.QueueView{Stats: queue.Stats{Counters: queues}})
 	x.totals(&node)
 }
@@ -143,6 +143,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 		queueDeliveries, x.queueAges()))
 	x.queueInfo()
 	x.queueHealth()
+	x.eachWorkQueue()
 	x.eachLag()
 	x.eachKafkaGroup()
 	x.eachArchive()
@@ -156,7 +157,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 }
 
 // detailedFamilies are the families that /metrics/detailed offers. All but
-// queue_replica_metrics and kafka_group_metrics are RabbitMQ's.
+// queue_replica_metrics, queue_work_metrics and kafka_group_metrics are RabbitMQ's.
 var detailedFamilies = []struct {
 	name  string
 	write func(*scrape)
@@ -165,6 +166,7 @@ var detailedFamilies = []struct {
 	{"queue_metrics", func(x *scrape) { x.eachQueue(slices.Concat(x.queueMetrics(), x.queueAges())) }},
 	{queueConsumerCount, func(x *scrape) { x.eachQueue(queueConsumers) }},
 	{"queue_replica_metrics", (*scrape).queueHealth},
+	{"queue_work_metrics", (*scrape).eachWorkQueue},
 	{"stream_archive_metrics", (*scrape).eachArchive},
 	{"stream_consumer_metrics", (*scrape).eachLag},
 	{"kafka_group_metrics", (*scrape).eachKafkaGroup},

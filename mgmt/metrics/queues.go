@@ -46,7 +46,7 @@ var queueSizes = []queueMetric{
 	{"queue_messages_ready_bytes", gauge, "Size in bytes of ready messages",
 		func(q *broker.QueueView) float64 { return float64(q.ReadyBytes) }},
 	{"queue_messages_unacked_bytes", gauge, "Size in bytes of unacknowledged messages",
-		func(q *broker.QueueView) float64 { return float64(q.Bytes - q.ReadyBytes) }},
+		func(q *broker.QueueView) float64 { return float64(UnackedBytes(q)) }},
 	{"queue_messages_paged_out", gauge, "Messages on disk",
 		func(q *broker.QueueView) float64 { return float64(q.Persistent) }},
 	{"queue_messages_paged_out_bytes", gauge, "Size in bytes of messages on disk",

@@ -18,6 +18,7 @@ func TestArguments(t *testing.T) {
 	for _, want := range []string{
 		`{"name":"x-message-ttl","policy":"message-ttl","types":["classic","quorum"],"for":"queue","kind":"duration","choices":[],"least":0,"most":315360000000,"effect":true,"text":"Message TTL: messages expire`,
 		`{"name":"x-overflow","policy":"overflow","types":["classic","quorum"],"for":"queue","kind":"choice","choices":["drop-head","reject-publish","reject-publish-dlx"],"least":null,"most":null,`,
+		`{"name":"x-group-mode","policy":"group-mode","types":["classic","quorum"],"for":"queue","kind":"choice","choices":["ordered","fair"],`,
 		`{"name":"x-queue-mode","policy":null,"types":["classic"],"for":"queue","kind":"choice","choices":["default","lazy"],"least":null,"most":null,"effect":false,`,
 		`{"name":"x-cache-size","policy":null,"types":["x-message-deduplication"],"for":"exchange","kind":"count","choices":[],"least":1,"most":null,`,
 	} {

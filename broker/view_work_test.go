@@ -1,0 +1,119 @@
+package broker
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// publishWith publishes n messages to the queue "q" with the given header names and values.
+func (s *diagnosisRig) publishWith(n int, headers ...any) {
+	for range n {
+		s.c.publish("", "q", "body", evidence(headers...))
+	}
+}
+
+// Each state must produce exactly the listed findings, so that a throttled or blocked queue is not
+// also blamed on its consumers.
+func TestDiagnoseWorkQueue(t *testing.T) {
+	one, noAck := queue.ConsumerOptions{Prefetch: 1, Tag: "one"}, queue.ConsumerOptions{NoAck: true, Tag: "auto"}
+	for name, c := range map[string]struct {
+		arguments []any
+		act       func(s *diagnosisRig)
+		want      string
+	}{
+		"not due": {[]any{"x-schedule-header", "at"}, func(s *diagnosisRig) {
+			s.publishWith(1, "at", s.clock.Now().Add(time.Hour).UnixMilli())
+		}, "scheduled"},
+		"invalid due time": {[]any{"x-schedule-header", "at"}, func(s *diagnosisRig) {
+			s.publishWith(1, "at", "soon")
+		}, "no_consumers invalid_due_time"},
+		"below the limit": {[]any{"x-max-in-flight", 2}, func(s *diagnosisRig) {
+			s.consume(9, one)
+			s.publish(2)
+		}, "prefetch_full"},
+		"at the limit": {[]any{"x-max-in-flight", 1}, func(s *diagnosisRig) {
+			s.consume(9, one)
+			s.publish(2)
+		}, "in_flight_limit"},
+		"rate": {[]any{"x-delivery-rate", 1}, func(s *diagnosisRig) {
+			s.consume(9, noAck)
+			s.publish(2)
+		}, "rate_limit"},
+		"no-ack and limit": {[]any{"x-max-in-flight", 1}, func(s *diagnosisRig) { s.consume(9, noAck) }, "no_ack_consumer"},
+		"no-ack and order": {[]any{"x-group-by", "type"}, func(s *diagnosisRig) { s.consume(9, noAck) }, "no_ack_consumer"},
+		"no-ack and fairness": {[]any{"x-group-by", "type", "x-group-mode", "fair"},
+			func(s *diagnosisRig) { s.consume(9, noAck) }, ""},
+		"blocked and full group": {[]any{"x-group-by", "header:k", "x-group-max-length", 1}, func(s *diagnosisRig) {
+			s.consume(9, one)
+			s.publishWith(3, "k", "a")
+		}, "groups_blocked group_full"},
+		"backlog": {nil, func(s *diagnosisRig) {
+			s.consume(9, largePrefetch)
+			s.publishWith(1, "k", "a")
+			s.policy("p", "", "queues", 0, `{"group-by":"header:k"}`)
+			s.publishWith(1, "k", "b")
+		}, "group_backlog"},
+		"missing history stream": {nil, func(s *diagnosisRig) {
+			s.policy("p", "", "queues", 0, `{"history-stream":"h"}`)
+			s.consume(9, noAck)
+			s.publish(1)
+		}, "history_stream_missing history_pending"},
+		"existing history stream": {nil, func(s *diagnosisRig) {
+			s.must(s.c.declare(QueueDeclare{Queue: "h", Durable: true, Arguments: evidence("x-queue-type", "stream")}))
+			s.policy("p", "", "queues", 0, `{"history-stream":"h"}`)
+		}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got := diagnosedCodes(t, func(s *diagnosisRig) {
+				s.queue(c.arguments...)
+				c.act(s)
+			})
+			if !slices.Equal(got, strings.Fields(c.want)) {
+				t.Errorf("findings %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// These states last only for a moment, or need 100,000 messages.
+func TestDiagnoseCancellationsAndDroppedHistory(t *testing.T) {
+	d := &diagnosis{}
+	d.HistoryDropped = 1
+	d.Work = &queue.WorkStats{PendingCancellations: 1, Settings: queue.WorkSettings{HistoryStream: "h"}}
+	if a, b := findPendingCancellations(d), findDroppedHistory(d); a.Code != "cancellations_pending" ||
+		b.Code != "history_dropped" {
+		t.Errorf("got %+v and %+v", a, b)
+	}
+}
+
+// A limit is reported as a finding only if messages wait long, and a no-ack consumer even if the
+// queue is empty.
+func TestWorkFindings(t *testing.T) {
+	s := &diagnosisRig{node: newNode(t)}
+	s.c = s.client("guest", "/")
+	s.queue("x-max-in-flight", 1)
+	check := func(out float64, want string) {
+		t.Helper()
+		var v QueueView
+		var got []string
+		ref := s.QueueRefs(func(string) bool { return true })[0]
+		ref.View(&v)
+		for _, f := range ref.Findings(&v, QueueRates{Out: out}) {
+			got = append(got, f.Code)
+		}
+		if !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%v deliveries per second: findings %q, want %q", out, got, want)
+		}
+	}
+	k := s.consume(9, queue.ConsumerOptions{NoAck: true})
+	check(0, "no_ack_consumer")
+	k.Release()
+	s.consume(9, largePrefetch)
+	s.publish(40)
+	check(100, "")
+	check(1, "in_flight_limit")
+}

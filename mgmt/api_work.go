@@ -1,0 +1,145 @@
+package mgmt
+
+import (
+	"cmp"
+	"encoding/base64"
+	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// This file shows a queue's scheduled messages, limits and message groups.
+
+// The default and the maximum length of each list of groups.
+const (
+	defaultGroupLimit = 20
+	maxGroupLimit     = 100
+)
+
+// work returns a queue's field "work", in which each feature that is off is null.
+func (q *queueRow) work() any {
+	w := q.Stats.Work
+	if w == nil {
+		return absent{}
+	}
+	set := &w.Settings
+	var schedule, limits, groups, ids, history any
+	if set.ScheduleHeader != "" || w.Scheduled > 0 {
+		schedule = object{{"header", orNull(set.ScheduleHeader)}, {"messages", w.Scheduled},
+			{"next_due_at", unixMillisOrNull(w.NextDue)}, {"invalid", q.InvalidSchedules}}
+	}
+	if set.MaxInFlight > 0 || set.Rate.Count > 0 {
+		limits = object{{"max_in_flight", nullIfZero(set.MaxInFlight)}, {"rate", rateObject(set.Rate)},
+			{"throttled_by", throttleNames[w.Throttle]}, {"next_delivery_at", unixMillisOrNull(w.NextDelivery)}}
+	}
+	if set.GroupBy != "" {
+		var maxInFlight any
+		if set.GroupMode == queue.GroupFair {
+			maxInFlight = nullIfZero(set.GroupMaxInFlight)
+		}
+		groups = object{{"by", string(set.GroupBy)}, {"mode", groupMode(set)}, {"max_in_flight", maxInFlight},
+			{"max_length", nullIfZero(set.GroupMaxLength)}, {"rate", rateObject(set.GroupRate)}, {"count", w.Groups},
+			{"blocked", w.BlockedGroups}, {"refused", q.GroupRefused}, {"backlog", w.Backlog}}
+	}
+	if set.IDBy != "" {
+		ids = object{{"by", string(set.IDBy)}, {"cancel_by_publish", set.CancelByPublish}, {"unindexed", w.Unindexed},
+			{"pending_cancellations", w.PendingCancellations}, {"cancelled", q.Cancelled}}
+	}
+	if name := set.HistoryStream; name != "" {
+		history = object{{"stream", name}, {"stream_exists", q.cache.c.broker().HasStream(q.VHost, name)},
+			{"pending", w.PendingHistory}, {"copied", q.HistoryCopied}, {"dropped", q.HistoryDropped}}
+	}
+	return object{{"in_flight", w.InFlight}, {"no_ack_consumers", w.NoAckConsumers}, {"schedule", schedule},
+		{"limits", limits}, {"groups", groups}, {"ids", ids}, {"history", history}}
+}
+
+// throttleNames and blockedNames give the values of the fields throttled_by and blocked_by, which are
+// null if there is no cause.
+var (
+	throttleNames = map[string]any{queue.ThrottleInFlight: "max_in_flight", queue.ThrottleRate: "rate"}
+	blockedNames  = map[string]any{queue.ThrottleInFlight: "in_flight", queue.ThrottleRate: "rate",
+		queue.ThrottleRetry: "retry", queue.ThrottleBacklog: "backlog", queue.ThrottleHeld: "held"}
+)
+
+func groupMode(set *queue.WorkSettings) string { return cmp.Or(set.GroupMode, queue.GroupOrdered) }
+
+func rateObject(r queue.Rate) any {
+	if r.Count == 0 {
+		return nil
+	}
+	return object{{"count", r.Count}, {"period_ms", r.Period.Milliseconds()}, {"burst", r.BucketSize()}}
+}
+
+// readableQueue returns the queue in the path, if it is on this node and the user may read its
+// messages.
+func (c *request) readableQueue() (*queue.Queue, error) {
+	s, err := c.openSession()
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	q, err := s.LocalQueue(c.vars["queue"], broker.Read)
+	return q, fromAMQPError(err)
+}
+
+// listScheduled lists the next scheduled messages of a queue in order of due time.
+func (c *request) listScheduled() error {
+	o, err := browseOptions(c.query)
+	if err != nil {
+		return err
+	}
+	q, err := c.readableQueue()
+	if err != nil {
+		return err
+	}
+	upcoming, stats := q.Upcoming(c.r.Context(), o.Limit, o.Truncate), q.Stats()
+	now, items, cache := c.broker().Now(), make([]object, len(upcoming)), c.newRowCache()
+	for i := range upcoming {
+		items[i] = cache.foundObject(q, &upcoming[i], now)
+	}
+	return c.respond(object{{"items", items}, {"total", broker.Scheduled(&stats)}})
+}
+
+// listGroups lists the largest and the longest-blocked groups of a queue. Their names are taken from
+// messages, so it requires the same permission as browsing.
+func (c *request) listGroups() error {
+	limit, err := queryNumber(c.query, "limit", defaultGroupLimit, maxGroupLimit)
+	if err != nil {
+		return err
+	}
+	q, err := c.readableQueue()
+	if err != nil {
+		return err
+	}
+	var by, mode any
+	w := cmp.Or(q.Stats().Work, &queue.WorkStats{})
+	if w.Settings.GroupBy != "" {
+		by, mode = string(w.Settings.GroupBy), groupMode(&w.Settings)
+	}
+	l := q.Groups(c.r.Context(), int(limit))
+	return c.respond(object{{"by", by}, {"mode", mode}, {"total", w.Groups}, {"blocked", w.BlockedGroups},
+		{"largest", groupObjects(l.Largest)}, {"longest_blocked", groupObjects(l.LongestBlocked)}})
+}
+
+func groupObjects(groups []queue.GroupInfo) []object {
+	all := make([]object, len(groups))
+	for i, g := range groups {
+		name, encoding := g.Name, "string"
+		if !utf8.ValidString(name) {
+			name, encoding = base64.StdEncoding.EncodeToString([]byte(name)), "base64"
+		}
+		all[i] = object{{"name", orNull(name)}, {"name_encoding", encoding}, {"unkeyed", g.Unkeyed}, {"ready", g.Ready},
+			{"scheduled", g.Scheduled}, {"in_flight", g.InFlight}, {"blocked_by", blockedNames[g.Blocked]},
+			{"blocked_since", unixMillisOrNull(g.BlockedSince)}}
+	}
+	return all
+}
+
+// groupsSpec describes the endpoint of listGroups.
+func groupsSpec() operationSpec {
+	groups := arraySchema(objectSchema("name:string? name_encoding:string unkeyed:boolean ready:integer scheduled:integer " +
+		"in_flight:integer blocked_by:string? blocked_since:integer?"))
+	return operationSpec{query: "limit:integer", response: objectSchema("by:string? mode:string? total:integer blocked:integer",
+		field{"largest", groups}, field{"longest_blocked", groups})}
+}

@@ -1,0 +1,98 @@
+package metrics
+
+import (
+	"slices"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// All metrics of the work queue features are Leveret extensions. Only queues that use one of these
+// features have series of their own.
+
+// workGauge returns a gauge that is 0 for a queue without work queue features.
+func workGauge(name, help string, value func(w *queue.WorkStats) int) queueMetric {
+	return queueMetric{name, gauge, help, func(q *broker.QueueView) float64 {
+		if q.Stats.Work == nil {
+			return 0
+		}
+		return float64(value(q.Stats.Work))
+	}}
+}
+
+func oneIf(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+var workGauges = []queueMetric{
+	workGauge("queue_messages_scheduled", "Messages that wait for their due time",
+		func(w *queue.WorkStats) int { return w.Scheduled }),
+	{"queue_messages_deliverable", gauge, "Ready messages that the queue's limits and group order allow now",
+		func(q *broker.QueueView) float64 { return float64(broker.Deliverable(&q.Stats)) }},
+	workGauge("queue_in_flight_limited", "1 while the concurrency limit holds ready messages back",
+		func(w *queue.WorkStats) int { return oneIf(w.Throttle == queue.ThrottleInFlight) }),
+	workGauge("queue_rate_limited", "1 while the rate limit holds ready messages back",
+		func(w *queue.WorkStats) int { return oneIf(w.Throttle == queue.ThrottleRate) }),
+	workGauge("queue_no_ack_consumers", "Consumers with automatic acknowledgement on a queue with work queue settings",
+		func(w *queue.WorkStats) int { return w.NoAckConsumers }),
+	workGauge("queue_groups", "Message groups", func(w *queue.WorkStats) int { return w.Groups }),
+	workGauge("queue_groups_blocked", "Message groups that have ready messages but may not deliver one",
+		func(w *queue.WorkStats) int { return w.BlockedGroups }),
+	workGauge("queue_group_backlog_messages", "Unsettled messages that were published before the group settings",
+		func(w *queue.WorkStats) int { return w.Backlog }),
+	workGauge("queue_cancellations_pending", "Published cancellations whose messages are not all removed yet",
+		func(w *queue.WorkStats) int { return w.PendingCancellations }),
+	workGauge("queue_history_pending_messages", "Finished messages that are not in the history stream yet",
+		func(w *queue.WorkStats) int { return w.PendingHistory }),
+}
+
+// workLimits have no meaningful sum, so /metrics omits them.
+var workLimits = []queueMetric{
+	workGauge("queue_max_in_flight", "Concurrency limit; 0 means none",
+		func(w *queue.WorkStats) int { return int(w.Settings.MaxInFlight) }),
+	{"queue_max_deliveries_per_second", gauge, "Rate limit; 0 means none", func(q *broker.QueueView) float64 {
+		if q.Stats.Work == nil || q.Stats.Work.Settings.Rate.Count == 0 {
+			return 0
+		}
+		return float64(q.Stats.Work.Settings.Rate.Count) / q.Stats.Work.Settings.Rate.Period.Seconds()
+	}},
+}
+
+var workCounters = []queueMetric{
+	{"queue_invalid_due_times_total", counter, "Messages whose due time was unparsable or more than ten years ahead",
+		func(q *broker.QueueView) float64 { return float64(q.InvalidSchedules) }},
+	{"queue_group_messages_refused_total", counter, "Messages refused because their group was full, or the queue had too many groups",
+		func(q *broker.QueueView) float64 { return float64(q.GroupRefused) }},
+	{"queue_messages_cancelled_total", counter, "Messages removed by a cancellation",
+		func(q *broker.QueueView) float64 { return float64(q.Cancelled) }},
+	{"queue_history_messages_copied_total", counter, "Finished messages copied to the history stream",
+		func(q *broker.QueueView) float64 { return float64(q.HistoryCopied) }},
+	{"queue_history_messages_dropped_total", counter, "Finished messages whose history copy was dropped",
+		func(q *broker.QueueView) float64 { return float64(q.HistoryDropped) }},
+}
+
+// workState returns the gauges that /metrics sums over all queues.
+func (x *scrape) workState() []queueMetric {
+	return append(slices.Clip(workGauges), queueMetric{"queue_history_stream_missing", gauge,
+		"1 while the queue's history stream does not exist", func(q *broker.QueueView) float64 {
+			return float64(oneIf(q.Stats.Work != nil && q.Stats.Work.Settings.HistoryStream != "" &&
+				!x.src.Broker.HasStream(q.VHost, q.Stats.Work.Settings.HistoryStream)))
+		}})
+}
+
+// eachWorkQueue writes the metrics of the queues that use work queue features.
+func (x *scrape) eachWorkQueue() {
+	all := x.queues
+	defer func() { x.queues = all }()
+	x.queues = nil
+	var view broker.QueueView
+	for _, q := range all {
+		if q.View(&view); view.Stats.Work != nil {
+			x.queues = append(x.queues, q)
+		}
+	}
+	x.eachQueue(slices.Concat(x.workState(), workLimits, workCounters))
+}
