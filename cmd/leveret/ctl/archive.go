@@ -53,10 +53,12 @@ func (r *run) warnIfArchived(name string, q Table) {
 	}
 }
 
-// warnAboutArchives calls warnIfArchived for all queues of a virtual host.
-func (r *run) warnAboutArchives(vhost string) {
-	queues, _ := r.list(path("queues", vhost) + "?columns=name,archive") // the deletion reports any error
+// warnAboutHiddenMessages calls warnIfArchived and warnIfScheduled for all queues of a virtual host.
+// It ignores errors, which the deletion reports.
+func (r *run) warnAboutHiddenMessages(vhost string) {
+	queues, _ := r.list(path("queues", vhost) + "?columns=name,archive,messages_scheduled")
 	for _, q := range queues {
 		r.warnIfArchived(q.text("name"), q)
+		r.warnIfScheduled(q.text("name"), q)
 	}
 }

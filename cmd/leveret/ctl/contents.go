@@ -20,8 +20,8 @@ func contentCommands() []command {
 	return []command{
 		{
 			use:     "purge_queue QUEUE",
-			short:   "Delete all ready messages from a queue",
-			long:    "Unacknowledged messages are not affected.",
+			short:   "Delete all ready and scheduled messages from a queue",
+			long:    "Messages that are unacknowledged or wait for a delayed retry are not affected.",
 			example: "purge_queue orders --vhost shop",
 			minArgs: 1, maxArgs: 1, do: purgeQueue,
 		},
@@ -64,7 +64,10 @@ func definitionsFlags(f *pflag.FlagSet) {
 
 func purgeQueue(r *run) error {
 	r.banner("Purging queue '%s' in vhost '%s' ...", r.args[0], r.vhost)
-	err := r.remove(path("queues", r.vhost, r.args[0], "contents"))
+	where := path("queues", r.vhost, r.args[0])
+	q, _ := r.object(http.MethodGet, where+"?columns=messages_scheduled", nil) // the purge reports any error
+	r.warnIfScheduled(r.args[0], q)
+	err := r.remove(where + "/contents")
 	if hasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "not_found")
 	}
@@ -76,9 +79,12 @@ func deleteQueue(r *run) error {
 	unused, _ := r.cmd.Flags().GetBool("if-unused")
 	r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(empty, unused))
 	where := path("queues", r.vhost, r.args[0])
-	q, err := r.object(http.MethodGet, where+"?columns=messages,archive", nil)
+	q, err := r.object(http.MethodGet, where+"?columns=messages,messages_scheduled,archive", nil)
 	if err == nil {
 		r.warnIfArchived(r.args[0], q)
+		if !empty {
+			r.warnIfScheduled(r.args[0], q)
+		}
 		err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, empty, unused))
 	}
 	switch {

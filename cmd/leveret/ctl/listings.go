@@ -233,7 +233,7 @@ func queueColumns() []column {
 		{name: "slave_pids", field: "slave_nodes", shape: shapeList}, {name: "synchronised_slave_pids",
 			field: "synchronised_slave_nodes", shape: shapeList}, {name: "exclusive_consumer_pid"},
 		{name: "exclusive_consumer_tag", field: "exclusive_consumer_tag"},
-	})
+	}, workColumns())
 }
 
 func bindingColumns() []column {

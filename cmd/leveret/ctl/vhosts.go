@@ -121,7 +121,7 @@ func (r *run) protectVHost(on bool) error {
 
 func deleteVHost(r *run) error {
 	r.banner("Deleting vhost %q ...", r.args[0])
-	r.warnAboutArchives(r.args[0])
+	r.warnAboutHiddenMessages(r.args[0])
 	err := r.remove(path("vhosts", r.args[0]))
 	if hasStatus(err, http.StatusNotFound) {
 		return noVHost(r.args[0])

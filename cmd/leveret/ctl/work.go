@@ -1,0 +1,131 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/spf13/pflag"
+)
+
+// The commands and columns for scheduled delivery, limits and message groups are Leveret extensions.
+
+// workColumns returns columns of list_queues.
+func workColumns() []column {
+	return append(plainColumns("messages_delayed messages_scheduled messages_deliverable"), []column{
+		{name: "max_in_flight", field: "work.limits.max_in_flight"},
+		{name: "delivery_rate", field: "work.limits.rate.count"},
+		{name: "delivery_rate_period", field: "work.limits.rate.period_ms"},
+		{name: "throttled_by", field: "work.limits.throttled_by"},
+		{name: "groups", field: "work.groups.count"},
+		{name: "groups_blocked", field: "work.groups.blocked"},
+	}...)
+}
+
+var listScheduledCommand = command{
+	use:     "list_scheduled QUEUE",
+	short:   "List the next scheduled messages of a queue, earliest due time first",
+	long:    "Times are in UTC. The body is truncated to 64 bytes.",
+	example: "list_scheduled celery --limit 10",
+	minArgs: 1, maxArgs: 1, do: listScheduled,
+	flags: func(f *pflag.FlagSet) { f.Int("limit", 20, "list at most `N` messages, up to 500") },
+}
+
+var listGroupsCommand = command{
+	use:   "list_groups QUEUE",
+	short: "List the largest or the longest-blocked message groups of a queue",
+	long: "A blocked group has ready messages that it may not deliver. blocked_by is in_flight, retry, rate or " +
+		"backlog. Times are in UTC.",
+	example: "list_groups orders --blocked",
+	minArgs: 1, maxArgs: 1, do: listGroups,
+	flags: func(f *pflag.FlagSet) {
+		f.Bool("blocked", false, "list the groups that have been blocked longest, instead of the largest")
+		f.Int("limit", 20, "list at most `N` groups, up to 100")
+	},
+}
+
+// fetchQueueView gets an endpoint below the queue in the first argument. query is appended to the
+// parameter for --limit.
+func (r *run) fetchQueueView(endpoint, query string) (Table, error) {
+	limit, _ := r.cmd.Flags().GetInt("limit")
+	v, err := r.object(http.MethodGet,
+		fmt.Sprintf("leveret/%s?limit=%d%s", path("queues", r.vhost, r.args[0], endpoint), limit, query), nil)
+	if hasStatus(err, http.StatusNotFound) {
+		return nil, failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q was not found, or the node runs a release "+
+			"without %s; check the name with `leveret ctl list_queues`, and set the virtual host with --vhost",
+			r.args[0], r.vhost, r.command.name()))
+	}
+	return v, err
+}
+
+func listScheduled(r *run) error {
+	v, err := r.fetchQueueView("scheduled", fmt.Sprint("&truncate=", peekBodyBytes))
+	if err != nil {
+		return err
+	}
+	r.banner("Scheduled messages in queue %q: %v", r.args[0], v.get("total"))
+	r.printMessageRows(tables(v.get("items")), append(plainColumns("due_at seq routing_key"),
+		column{name: "message_id", field: "properties.message_id"},
+		column{name: "correlation_id", field: "properties.correlation_id"}, column{name: "payload", field: "payload"}))
+	return nil
+}
+
+func listGroups(r *run) error {
+	v, err := r.fetchQueueView("groups", "")
+	if err != nil {
+		return err
+	}
+	if v.get("by") == nil {
+		return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q has no message groups; "+
+			"enable them with the policy key group-by", r.args[0], r.vhost))
+	}
+	r.banner("Groups in queue %q by %q, mode %s: %v, of which blocked: %v", r.args[0], v.text("by"), v.text("mode"),
+		v.get("total"), v.get("blocked"))
+	groups := v.get("largest")
+	if blocked, _ := r.cmd.Flags().GetBool("blocked"); blocked {
+		groups = v.get("longest_blocked")
+	}
+	r.printMessageRows(tables(groups), plainColumns("name ready in_flight blocked_by blocked_since"))
+	return nil
+}
+
+// printMessageRows prints rows whose texts come from publishers. Except in JSON, it quotes texts with
+// control characters, which a terminal would interpret, and formats times.
+func (r *run) printMessageRows(rows []Table, columns []column) {
+	if r.formatter != "json" {
+		for _, row := range rows {
+			formatForTerminal(row)
+		}
+	}
+	r.printStreamed(columns, rows)
+}
+
+func formatForTerminal(row Table) {
+	for i, p := range row {
+		switch v := p.Value.(type) {
+		case nil:
+		case Table:
+			formatForTerminal(v)
+		case string:
+			if strings.ContainsFunc(v, func(c rune) bool { return !unicode.IsPrint(c) }) {
+				row[i].Value = strconv.Quote(v)
+			}
+		default:
+			if p.Name == "due_at" || p.Name == "blocked_since" {
+				row[i].Value = time.UnixMilli(row.integer(p.Name)).UTC().Format("2006-01-02T15:04:05.000Z")
+			}
+		}
+	}
+}
+
+// warnIfScheduled warns that the command deletes the scheduled messages of a queue, which its
+// field "messages" does not count.
+func (r *run) warnIfScheduled(name string, q Table) {
+	if n := q.integer("messages_scheduled"); n > 0 {
+		fmt.Fprintf(r.errOut, "Warning: %s also deletes the scheduled messages of queue %q (messages: %d).\n",
+			r.command.name(), name, n)
+	}
+}
