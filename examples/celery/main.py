@@ -9,12 +9,16 @@ import sys
 from pathlib import Path
 
 from celery import Celery
+from kombu import Queue
 
 URL = os.environ.get("AMQP_URL", "amqp://guest:guest@localhost:5672/%2F")
 
 app = Celery("example", broker=URL, backend="rpc://")
 app.conf.update(
-    task_default_queue="example.celery",
+    task_default_queue="example.celery-tasks",
+    # Keep tasks with an ETA or a countdown in the broker until they are due, instead of in a worker's memory.
+    # The policy {"schedule-header": "eta"} does the same for an existing queue.
+    task_queues=[Queue("example.celery-tasks", queue_arguments={"x-schedule-header": "eta"})],
     # Wait for the broker's confirm. Without it, a task that is sent during a failure can be lost.
     broker_transport_options={"confirm_publish": True},
     # Acknowledge a task after it has run, so that it is redelivered if the worker crashes.

@@ -37,6 +37,12 @@ var exampleOutput = map[string][]string{
 		"report: ready", "cancelled over HTTP: 1", "report: finished, cancelled", "reminder: finished, cancelled",
 		"invoice: finished, rejected", "invoice: finished, rejected, acked",
 	},
+	"scheduled-delivery": {"welcome: due", "first reminder: due", "second reminder: due"},
+	"rate-limit":         {"11 calls by 4 workers", "at most 10 per second: True", "at most 2 at a time: True"},
+	"message-groups": {
+		"ordered, ada: created, paid, shipped", "ordered, bob: created, paid, shipped",
+		"fair: large, small, large, small, large, large ...",
+	},
 	"rpc":    {"square(2) = 4", "square(3) = 9", "square(12) = 144"},
 	"celery": {"2 + 3 = 5", "20 + 22 = 42"},
 }
