@@ -18,7 +18,7 @@ func TestCelery(t *testing.T) {
 	t.Parallel()
 	requireInstalled(t, "python3-celery", python, "/usr/lib/python3/dist-packages/celery")
 	broker := harness.Start(t)
-	w := &worker{t: t, url: broker.URL()}
+	w := &worker{t: t, url: broker.URL(), app: "tasks", name: "worker"}
 	t.Cleanup(w.kill)
 	w.start()
 	script{
@@ -39,14 +39,17 @@ func TestCelery(t *testing.T) {
 
 // worker is a Celery worker process.
 type worker struct {
-	t   *testing.T
-	url string
-	cmd *exec.Cmd
-	log *os.File
+	t        *testing.T
+	url      string
+	app      string // the module in the directory celery
+	name     string
+	extraEnv []string
+	cmd      *exec.Cmd
+	log      *os.File
 }
 
 func (w *worker) env() []string {
-	return []string{"AMQP_URL=" + w.url, "PYTHONDONTWRITEBYTECODE=1"}
+	return append([]string{"AMQP_URL=" + w.url, "PYTHONDONTWRITEBYTECODE=1"}, w.extraEnv...)
 }
 
 func (w *worker) start() {
@@ -55,8 +58,8 @@ func (w *worker) start() {
 		w.t.Fatal(err)
 	}
 	w.log = log
-	w.cmd = exec.Command(python, "-m", "celery", "-A", "tasks", "worker", "--pool", "solo", "--loglevel", "INFO",
-		"--without-gossip", "--without-mingle", "--hostname", "worker@localhost")
+	w.cmd = exec.Command(python, "-m", "celery", "-A", w.app, "worker", "--pool", "solo", "--loglevel", "INFO",
+		"--without-gossip", "--without-mingle", "--hostname", w.name+"@localhost")
 	w.cmd.Dir = "celery"
 	w.cmd.Env = append(os.Environ(), w.env()...)
 	w.cmd.Env = append(w.cmd.Env, "C_FORCE_ROOT=1")

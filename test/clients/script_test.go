@@ -21,10 +21,11 @@ const scriptTimeout = 3 * time.Minute
 // any other word to request an action from the test, and then waits for a line on its standard
 // input.
 type script struct {
-	command  []string
-	env      []string
-	steps    []string          // steps that the script must report, in order
-	handlers map[string]func() // actions that the script may request
+	command   []string
+	env       []string
+	steps     []string          // steps that the script must report, in order
+	handlers  map[string]func() // actions that the script may request
+	extraTime time.Duration     // added to scriptTimeout
 }
 
 // run runs the script and fails the test unless the script reports all its steps and exits with
@@ -40,12 +41,12 @@ func (s script) run(t *testing.T) {
 		t.Fatalf("start %s: %v", s.command[0], err)
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill() }) // in case the test ends before the script
-	limit := time.AfterFunc(scriptTimeout, func() { _ = cmd.Process.Kill() })
+	limit := time.AfterFunc(scriptTimeout+s.extraTime, func() { _ = cmd.Process.Kill() })
 	steps, printed := s.readOutput(in, out)
 	err := cmd.Wait()
 	switch {
 	case !limit.Stop():
-		err = fmt.Errorf("timed out after %v", scriptTimeout)
+		err = fmt.Errorf("timed out after %v", scriptTimeout+s.extraTime)
 	case err == nil && !slices.Equal(steps, s.steps):
 		err = fmt.Errorf("steps %q, want %q", steps, s.steps)
 	}
