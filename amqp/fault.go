@@ -42,8 +42,13 @@ func (c *conn) startFaults(session *broker.Session) error {
 }
 
 // interrupt makes the reader freeze or drop the connection before it reads again. Any goroutine may call it.
+// A freeze never replaces a pending reset, whose channel may have stopped reading permanently.
 func (c *conn) interrupt(hit *fault.Hit) {
-	c.faults.interruption.Store(hit)
+	if hit.Action == fault.Freeze {
+		c.faults.interruption.CompareAndSwap(nil, hit)
+	} else {
+		c.faults.interruption.Store(hit)
+	}
 	c.in.Wake()
 }
 

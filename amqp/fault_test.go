@@ -190,6 +190,13 @@ func TestPublishFaults(t *testing.T) {
 		f.expectClosed()
 		f.wantQueue("a", "b", "c")
 	})
+	runFaultTest(t, "drop-before-confirm after a freeze", func(f *faultTest) {
+		f.selectConfirms()
+		f.setRule(`{"on":"publish","skip":1,"do":"drop-before-confirm","ms":200}`)
+		f.publish("a", "b")
+		f.takes(0, func() { f.wantConfirms(0, "+") })
+		f.takes(200*time.Millisecond, f.expectClosed)
+	})
 	runFaultTest(t, "drop-before-confirm without confirms", func(f *faultTest) {
 		f.setRule(`{"on":"publish","skip":1,"do":"drop-before-confirm"}`)
 		f.publish("a", "b", "c")

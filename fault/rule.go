@@ -74,7 +74,8 @@ var actionsByEvent = map[Event][]Action{
 
 // defaultDurations lists the actions that have a duration.
 var defaultDurations = map[Action]time.Duration{
-	DelayConfirm: defaultDuration, Block: defaultDuration, Freeze: defaultDuration, DropConnection: 0,
+	DelayConfirm: defaultDuration, Block: defaultDuration, Freeze: defaultDuration,
+	DropBeforeConfirm: 0, DropConnection: 0, // a freeze before the reset
 }
 
 // Rule is a parsed fault rule.

@@ -98,7 +98,8 @@ const scenarios = {
   },
   async 'drop-before-confirm' ({ channel, failed }) {
     await inject('publish', 'drop-before-confirm')
-    assert.equal(await publish(channel, 'abc'), '+--')
+    assert.equal(await publish(channel, 'a'), '+') // a reset can overtake a confirm that the client has not read
+    assert.equal(await publish(channel, 'bc'), '--')
     await failed
     return 'a b'
   },
