@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/leveretmq/leveret/history"
@@ -37,13 +38,19 @@ type historyCopier struct {
 	q      *queue.Queue
 	leader *leaderScheduler // nil if the queue is not replicated
 	ended  <-chan struct{}  // closed when the leadership ends; nil if there is none
-	batch  *queue.Batch
-	props  []byte // holds the properties of the copies in batch
 }
+
+// historyBuffers holds a batch of copies and their properties. Copiers are short-lived, so they share a pool.
+type historyBuffers struct {
+	batch queue.Batch
+	props []byte
+}
+
+var historyBufferPool = sync.Pool{New: func() any { return new(historyBuffers) }}
 
 // copyHistory handles a queue.TaskHistory.
 func (b *Broker) copyHistory(q *queue.Queue) {
-	c := &historyCopier{b: b, q: q, leader: leaderSchedulerOf(q), batch: queue.NewBatch()}
+	c := &historyCopier{b: b, q: q, leader: leaderSchedulerOf(q)}
 	if c.leader != nil {
 		c.ended = c.leader.done
 	}
@@ -168,20 +175,22 @@ func HistoryStreamOf(q *queue.Queue) string {
 // store publishes the copies, and waits until the stream has stored them.
 func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) error {
 	name, targets := c.q.Options().Name, []*queue.Queue{target}
-	c.props = c.props[:0]
+	buf := historyBufferPool.Get().(*historyBuffers)
+	defer historyBufferPool.Put(buf)
+	buf.props = buf.props[:0]
 	for i := range finished {
-		f, from := &finished[i], len(c.props)
+		f, from := &finished[i], len(buf.props)
 		outcome := history.Outcome{Queue: name, ID: f.ID, Result: f.Result, Attempts: int64(f.Attempts),
 			Consumer: f.Consumer, PublishedAt: millisOrZero(f.PublishedAt), DeliveredAt: millisOrZero(f.DeliveredAt),
 			FinishedAt: millisOrZero(f.CompletedAt)}
-		c.props = outcome.AppendProperties(c.props, f.Props)
-		content := queue.Content{Route: f.Route, Props: c.props[from:], Body: f.Body, Shared: f.Shared}
+		buf.props = outcome.AppendProperties(buf.props, f.Props)
+		content := queue.Content{Route: f.Route, Props: buf.props[from:], Body: f.Body, Shared: f.Shared}
 		f.Shared = nil // the batch takes over the reference
-		c.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
+		buf.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
 	}
-	pos := c.batch.Commit(c.b.log())
-	refused, failed := c.batch.Refused(), false
-	if write := c.batch.PendingWrite(); write != nil {
+	pos := buf.batch.Commit(c.b.log())
+	refused, failed := buf.batch.Refused(), false
+	if write := buf.batch.PendingWrite(); write != nil {
 		done := make(chan struct{})
 		write.OnDone(func() { close(done) })
 		select {

@@ -63,6 +63,7 @@ func submitTasks(t *testing.T, ch *client.Channel, queue string, ids ...string) 
 // its stream, and kills the nodes that do.
 func TestTaskHistorySurvivesFailover(t *testing.T) {
 	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
 	nodes[0].put("policies/%2f/ha", `{"pattern":"^mirrored$","definition":{"ha-mode":"all"}}`)
 	nodes[1].open().Declare("history", true, amqp.Table{"x-queue-type": "stream", "x-queue-leader-locator": "client-local"})
 	queues := map[string]string{"classic": "classic", "mirrored": "classic", "quorum": "quorum"}
@@ -113,6 +114,32 @@ func TestTaskHistorySurvivesFailover(t *testing.T) {
 			t.Errorf("%s got the body %q and the headers %v", queue, d.Body, d.Headers)
 		}
 	}
+}
+
+// TestPendingHistorySurvivesConversion mirrors a queue whose copies wait for a missing stream, and then
+// kills its leader.
+func TestPendingHistorySurvivesConversion(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	const policy = `{"pattern":"^q$","definition":{"id-by":"message-id","history-stream":"history"%s}}`
+	nodes[0].put("policies/%2f/p", fmt.Sprintf(policy, ""))
+	ch := nodes[0].open()
+	ch.Declare("q", true, nil)
+	submitTasks(t, ch, "q", "before", "after")
+	if err := ch.Pull("q").Ack(false); err != nil {
+		t.Fatal(err)
+	}
+	ch.Ready("q") // the broker has now processed the acknowledgement
+	nodes[0].put("policies/%2f/p", fmt.Sprintf(policy, `,"ha-mode":"all"`))
+	eventually(t, "the queue has mirrors", func() bool { return len(nodes[1].queueInfo("q").InSync) == 2 })
+	if _, err := nodes[1].request(http.MethodDelete, ":15672/api/leveret/queues/%2f/q/messages?id=after", ""); err != nil {
+		t.Fatal(err)
+	}
+	nodes[0].Kill()
+	eventually(t, "the queue has a new leader", func() bool { return strings.HasPrefix(nodes[1].findTask("q", "before"), "finished") })
+	nodes[1].open().Declare("history", true, amqp.Table{"x-queue-type": "stream"})
+	nodes[2].awaitTask("q", "before", "finished acked")
+	nodes[2].awaitTask("q", "after", "finished cancelled")
 }
 
 var historyTasks = flag.Int("history-tasks", 2000, "messages per phase of TestHistoryStreamDown")

@@ -2,15 +2,18 @@ package management
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -312,5 +315,60 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 			t.Errorf("a replay without the write permission: %s %v", a.body, err)
 		}
 		return
+	}
+}
+
+// TestHistoryPausesDuringDiskAlarm checks that consumers can free disk space.
+func TestHistoryPausesDuringDiskAlarm(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{Dir: t.TempDir()})
+	b.declareTasks(amqp.Table{})
+	b.submit(amqp.Publishing{MessageId: "1"})
+	b.must(t, "PUT", "/api/leveret/alarms/disk", "")
+	b.finish(ackTask)
+	if got := b.find("q", "1"); !strings.HasPrefix(got, "finished") {
+		t.Errorf("during the alarm, found %q", got)
+	}
+	b.must(t, "DELETE", "/api/leveret/alarms/disk", "")
+	b.awaitFound("1", "acked 1")
+}
+
+// TestHistoryIndexIsRebuiltAfterRestore also restores a copy that was pending during the backup.
+func TestHistoryIndexIsRebuiltAfterRestore(t *testing.T) {
+	const tasks = 140_000 // more than one index file holds
+	dir, restored := t.TempDir(), t.TempDir()
+	indexFiles := func(dir string) int {
+		names, _ := filepath.Glob(filepath.Join(dir, "history-index", "*"))
+		return len(names)
+	}
+	b := startTaskNode(t, servertest.Options{Dir: dir})
+	b.declareTasks(amqp.Table{})
+	worker := client.Open(t, b.URL())
+	deliveries := worker.Deliveries("q", true)
+	for i := range tasks {
+		worker.Send("", "q", amqp.Publishing{MessageId: fmt.Sprint(i)})
+		if i%20_000 == 19_999 { // so that no copies are dropped, however slow the disk is
+			client.Take(t, deliveries, 20_000)
+			b.awaitFound(fmt.Sprint(i), "acked 1")
+		}
+	}
+	worker.Close()
+	b.submit(amqp.Publishing{MessageId: "pending"})
+	b.must(t, "PUT", "/api/leveret/alarms/disk", "")
+	b.finish(rejectTask)
+	var backup bytes.Buffer
+	if err := errors.Join(b.Backup(t.Context(), &backup), server.Restore(restored, &backup)); err != nil {
+		t.Fatal(err)
+	}
+	if indexFiles(dir) != 1 || indexFiles(restored) != 0 {
+		t.Errorf("the node has %d index files, and its backup %d", indexFiles(dir), indexFiles(restored))
+	}
+	b = startTaskNode(t, servertest.Options{Dir: restored})
+	b.awaitFound("7", "acked 1")
+	b.awaitFound("pending", "rejected 1")
+	b.must(t, "DELETE", "/api/queues/%2F/h", "")
+	for end := time.Now().Add(client.Timeout); indexFiles(restored) > 0; time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the index outlasts its stream")
+		}
 	}
 }
