@@ -23,7 +23,7 @@ func inFlightPolicy(pattern string) meta.Policy {
 func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 	n, old := newNode(t), meta.New()
 	stored := map[string]message.Table{
-		"valid":   {{Name: "x-max-in-flight", Value: int32(5)}},
+		"valid":   {{Name: "x-max-in-flight", Value: int32(1)}},
 		"invalid": {{Name: "x-group-by", Value: true}, {Name: "x-delivery-burst", Value: "many"}},
 		"stream":  {{Name: "x-queue-type", Value: "stream"}, {Name: "x-id-by", Value: "type"}},
 	}
@@ -48,7 +48,7 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 	n.must(c.declare(QueueDeclare{Queue: "new", Durable: true, Arguments: stored["valid"]}))
 	n.restart()
 	for name, want := range map[string]queue.WorkSettings{
-		"valid": {MaxInFlight: 3}, "invalid": {MaxInFlight: 3}, "new": {MaxInFlight: 5},
+		"valid": {MaxInFlight: 3}, "invalid": {MaxInFlight: 3}, "new": {MaxInFlight: 1},
 	} {
 		if work := n.workSettingsOf(name); work == nil || *work != want {
 			t.Errorf("queue %s has the settings %+v, want %+v", name, work, want)

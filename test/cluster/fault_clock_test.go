@@ -110,7 +110,7 @@ func (f *faultRun) setOffset(n *node, offset time.Duration) {
 func (f *faultRun) pauseTimed() (resume func()) {
 	var timed []*load
 	for _, l := range f.loads {
-		if l.indirect() {
+		if l.indirect() || l.scheduled {
 			timed = append(timed, l)
 			l.paused.Store(true)
 			l.backlog.Store(false)

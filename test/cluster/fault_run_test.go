@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
@@ -149,7 +150,7 @@ func chosenWorkloads(t *testing.T) []workload {
 	if err != nil {
 		t.Fatalf("-omit: %v", err)
 	}
-	return slices.DeleteFunc(allWorkloads(), func(w workload) bool {
+	return slices.DeleteFunc(append(allWorkloads(), workWorkloads()...), func(w workload) bool {
 		return *faultsOmit != "" && omit.MatchString(w.queue)
 	})
 }
@@ -187,6 +188,10 @@ func (f *faultRun) begin(workloads []workload) {
 		f.report()
 	})
 	for i, w := range workloads {
+		if w.policy != nil {
+			definition, _ := json.Marshal(w.policy)
+			f.retryCommand(f.nodes[0], "ctl", "set_policy", w.queue, "^"+regexp.QuoteMeta(w.queue)+"$", string(definition))
+		}
 		f.await("declare "+w.queue, func() error { return f.use(ctx, i%len(f.urls), w.declare) })
 	}
 	if len(f.nodes) > 0 {
@@ -218,6 +223,7 @@ func (f *faultRun) step(k fault) {
 	}
 	for _, l := range f.loads { // an empty queue has nothing to lose
 		l.backlog.Store(f.random.IntN(3) > 0)
+		l.clockFault.Store(strings.HasPrefix(k.name, "clock-"))
 	}
 	time.Sleep(500 * time.Millisecond)
 

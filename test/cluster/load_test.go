@@ -27,7 +27,8 @@ import (
 //     method on its channel was answered.
 //
 // Dead letters and delayed messages may be duplicated and reordered, so only the first rule applies to them.
-// The last rule applies to highly available queues.
+// The last rule applies to highly available queues. Scheduled and grouped queues reorder messages on purpose,
+// and checkWork has the rules for them and for rate-limited queues.
 type load struct {
 	workload
 	t     testing.TB
@@ -35,8 +36,12 @@ type load struct {
 	rate  int // messages per second through all nodes; 0 is unlimited
 	began time.Time
 
-	paused  atomic.Bool // publishers wait
-	backlog atomic.Bool // consumers disconnect, so that messages stay in the queue
+	paused     atomic.Bool // publishers wait
+	backlog    atomic.Bool // consumers disconnect, so that messages stay in the queue
+	clockFault atomic.Bool // the clock of a node may be wrong
+
+	meter rateMeter // of a limited workload
+	order keyOrder  // of a grouped workload
 
 	consumerEnded atomic.Int32 // when a consumer last ended, in milliseconds since the load began; 0 if none has
 
@@ -75,6 +80,9 @@ const timeFormat = "15:04:05.000"
 // newLoad starts the clients of a workload whose queues exist. They run until ctx ends; f.clients waits for them.
 func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 	l := &load{workload: w, t: f.t, urls: f.urls, rate: f.rate, began: time.Now(), confirms: make([]int, len(f.urls))}
+	if l.limited { // each of the two consumers can have a full window on its way from the old and the new leader
+		l.rate, l.meter.perSecond, l.meter.allowance = limitedPublishRate, limitedRate, limitedBurst+4*limitedPrefetch
+	}
 	for node, url := range l.urls {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
@@ -192,6 +200,7 @@ func (l *load) send(ch *amqp.Channel, channel int, numbers []int) (err error) {
 	for _, number := range numbers {
 		m := amqp.Publishing{
 			DeliveryMode: amqp.Persistent, MessageId: fmt.Sprint(channel, number), Body: l.body(number),
+			Headers: l.workHeaders(channel, number),
 		}
 		if l.exchange != "" {
 			m.Headers = amqp.Table{"x-delay": rand.IntN(1500)}
@@ -241,7 +250,11 @@ func (l *load) update(number int, change func(m *messageHistory)) {
 
 // consume takes messages until the channel fails or a backlog is wanted.
 func (l *load) consume(ch *amqp.Channel) {
-	if ch.Qos(window, 0, false) != nil {
+	prefetch, subscribed := window, time.Now()
+	if l.limited {
+		prefetch = limitedPrefetch
+	}
+	if ch.Qos(prefetch, 0, false) != nil {
 		return
 	}
 	deliveries, err := ch.Consume(l.queue, "", false, false, false, false, nil)
@@ -259,10 +272,16 @@ func (l *load) consume(ch *amqp.Channel) {
 			if !open {
 				return
 			}
+			l.checkWork(&d, subscribed)
 			h, known := l.recordDelivery(&d, last)
 			if rand.IntN(100) == 0 {
 				_ = d.Nack(false, true) // an error closes deliveries
-			} else if d.Ack(false) == nil && known && l.available {
+				continue
+			}
+			if l.grouped {
+				l.order.ack(keyOf(&d))
+			}
+			if d.Ack(false) == nil && known && l.available {
 				acked = append(acked, h)
 			}
 		case <-tick.C:
@@ -293,7 +312,8 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 		}
 		if m.seenUnflagged {
 			l.t.Errorf("%s: %s was delivered again without the redelivered flag", l.queue, l.describe(number))
-		} else if number < last[channel] && !l.large && !l.mayHaveWaitedForLostConsumer(m) {
+		} else if number < last[channel] && !l.large && !l.scheduled && !l.grouped &&
+			!l.mayHaveWaitedForLostConsumer(m) {
 			// A large message can wait, unsent, behind the full window of one consumer while other
 			// consumers get later messages. If that consumer is lost, the message arrives late, and
 			// correctly lacks the flag.

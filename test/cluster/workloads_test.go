@@ -12,8 +12,9 @@ import (
 
 // workload describes one path that messages take through the cluster.
 type workload struct {
-	queue     string     // consumers read from this queue
-	arguments amqp.Table // of queue
+	queue     string         // consumers read from this queue
+	arguments amqp.Table     // of queue
+	policy    map[string]any // if set, the definition of a policy for queue alone
 
 	source          string // if set, messages are published to this queue, expire, and are dead-lettered to queue
 	sourceArguments amqp.Table
@@ -24,6 +25,8 @@ type workload struct {
 	transactional bool // publishers commit transactions instead of waiting for confirms
 	large         bool // messages have up to 16 MiB, and are published seconds apart
 	sampled       bool // the broker is not Leveret, and its API reports message counts that are seconds old
+
+	scheduled, limited, grouped bool // see workWorkloads
 }
 
 // The queues that operations act on.
