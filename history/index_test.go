@@ -121,7 +121,8 @@ func withTwoRuns(t *testing.T, f func(t *testing.T, n *node, fs persistence.FS))
 func TestFindAcrossRestart(t *testing.T) {
 	withTwoRuns(t, func(t *testing.T, n *node, fs persistence.FS) {
 		for range 2 {
-			for _, offset := range []uint64{0, maxRunOffsets - 1, maxRunOffsets, 2 * maxRunOffsets, 2*maxRunOffsets + 9} {
+			const run = maxRunOffsets
+			for _, offset := range []uint64{0, run - 1, run, 2 * run, 2*run + 9} {
 				n.check("a", offset, true, 0)
 			}
 			n.check("b", 0, false, 0)
@@ -138,8 +139,8 @@ func TestLostFilesAreRebuilt(t *testing.T) {
 	withTwoRuns(t, func(t *testing.T, n *node, fs persistence.FS) {
 		names := n.files(2)
 		header, _ := readHeader(n.dir, names[0])
-		err := errors.Join(n.dir.Write(names[0], append(header, make([]byte, 8*maxRunOffsets)...)), n.dir.Remove(names[1]))
-		if err != nil {
+		zeroed := append(header, make([]byte, 8*maxRunOffsets)...)
+		if err := errors.Join(n.dir.Write(names[0], zeroed), n.dir.Remove(names[1])); err != nil {
 			t.Fatal(err)
 		}
 		n.check("a", 5, true, 0)
@@ -220,7 +221,8 @@ func TestFindReturnsNewestMatches(t *testing.T) {
 			}
 			store.Commit(7)
 			for limit, want := range map[int]string{2: "[3 5] true", 3: "[1 3 5] false"} {
-				r, err := n.index.Find(t.Context(), streamID, store, Query{Filter: Filter{ID: "7", Queue: "q1"}, Limit: limit, Truncate: 1})
+				query := Query{Filter: Filter{ID: "7", Queue: "q1"}, Limit: limit, Truncate: 1}
+				r, err := n.index.Find(t.Context(), streamID, store, query)
 				var bodies []string
 				for _, m := range r.Matches {
 					bodies = append(bodies, string(m.Body))

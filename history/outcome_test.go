@@ -9,7 +9,8 @@ import (
 )
 
 func TestOutcomeKeepsOtherProperties(t *testing.T) {
-	want := Outcome{Queue: "q", ID: "7", Result: "acked", Attempts: 2, Consumer: "c", PublishedAt: 1, DeliveredAt: 2, FinishedAt: 3}
+	want := Outcome{Queue: "q", ID: "7", Result: "acked", Attempts: 2, Consumer: "c",
+		PublishedAt: 1, DeliveredAt: 2, FinishedAt: 3}
 	own := message.Table{{Name: "task", Value: "mentions x-outcome"}}
 	for name, p := range map[string]message.Properties{
 		"none":       {},

@@ -242,7 +242,8 @@ func TestHistoryWaitsForItsStream(t *testing.T) {
 	b.Declare("h", true, nil)
 	b.submit(amqp.Publishing{MessageId: "1"})
 	b.finish(ackTask)
-	if history := b.must(t, "GET", messagesByID("q", "1"), "")["history"].(map[string]any); !strings.HasPrefix(b.find("q", "1"), "finished") ||
+	history := b.must(t, "GET", messagesByID("q", "1"), "")["history"].(map[string]any)
+	if !strings.HasPrefix(b.find("q", "1"), "finished") ||
 		!strings.Contains(fmt.Sprint(history["error"]), "not a stream") {
 		t.Errorf("the search reports %v", history)
 	}
