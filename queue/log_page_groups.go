@@ -9,7 +9,7 @@ import "slices"
 
 const (
 	maxGroupCacheBytes = 32 << 20
-	minGroupRun        = 16 // messages read per group, as far as the cache has space for all groups
+	maxGroupRun        = 16 // adjacent messages read per group, as far as the cache has space for all groups
 )
 
 // groupPages caches the payloads of a queue with groups.
@@ -94,7 +94,8 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 	s, cache, limit := q.state, &q.needRuntime().pages, q.groupCacheLimit()
 	groups := len(g.eligible) + g.blocked + 1
 	size := int(q.live.bytes/int64(max(s.ready+s.unacked+s.delayed+s.leaving, 1))) + maxReadOverhead
-	run := max(min(minGroupRun, limit/groups/size), maxPageMessages/groups, 1)
+	// Every group gets its share of a page. A longer run pays only if one read covers it.
+	share, run := max(maxPageMessages/groups, 1), min(maxGroupRun, limit/groups/size)
 	budget, chosen := 4*maxPageMessages, map[uint64]bool{} // the budget limits the time that the mutex is held
 	add := func(seq uint64) (added bool) {
 		budget--
@@ -106,9 +107,13 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 		return added
 	}
 	hasSpace := func() bool { return !r.isFull() && budget > 0 }
-	addRun := func(gr *group, n int) {
+	addRun := func(gr *group, first uint64) {
+		n := 0
 		gr.lane.visit(func(seq uint64) bool {
-			if n--; n < 0 || !hasSpace() {
+			if seq == first {
+				return true
+			}
+			if n++; n >= share && (n >= run || seq-first > 2*maxGroupRun) || !hasSpace() {
 				return false
 			}
 			if s.isReady(seq) {
@@ -122,7 +127,7 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 	}
 	q.visitUnsent(func(seq uint64) bool {
 		if n, _ := g.member(seq); add(seq) && n != 0 {
-			addRun(g.at(n), run-1)
+			addRun(g.at(n), seq)
 		}
 		return hasSpace()
 	})
@@ -132,7 +137,7 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 	}
 	g.visitEligible(func(gr *group) bool {
 		if seq := g.next(gr); seq != 0 && hasSpace() && add(seq) {
-			addRun(gr, run)
+			addRun(gr, seq)
 		}
 		return hasSpace()
 	})

@@ -257,21 +257,29 @@ func (g *groupSet) makeEligible(n uint32, gr *group, seq uint64) {
 	}
 }
 
+// heapArity is the number of children per node of the heap. Every level costs a write to a group
+// that is probably not in the CPU's cache, so the heap is wide.
+const heapArity = 4
+
 // sift stores e in the heap, starting from the vacant index i.
 func (g *groupSet) sift(i int, e eligibleGroup) {
 	h := g.eligible
 	put := func(i int, e eligibleGroup) { h[i], g.at(e.number).place = e, int32(i) }
-	for ; i > 0 && e.before(h[(i-1)/2]); i = (i - 1) / 2 {
-		put(i, h[(i-1)/2])
+	for ; i > 0 && e.before(h[(i-1)/heapArity]); i = (i - 1) / heapArity {
+		put(i, h[(i-1)/heapArity])
 	}
-	for child := 2*i + 1; child < len(h); i, child = child, 2*child+1 {
-		if child+1 < len(h) && h[child+1].before(h[child]) {
-			child++
+	for first := heapArity*i + 1; first < len(h); first = heapArity*i + 1 {
+		child := first
+		for k := first + 1; k < min(first+heapArity, len(h)); k++ {
+			if h[k].before(h[child]) {
+				child = k
+			}
 		}
 		if !h[child].before(e) {
 			break
 		}
 		put(i, h[child])
+		i = child
 	}
 	put(i, e)
 }
@@ -313,7 +321,8 @@ func (g *groupSet) visitEligible(f func(gr *group) bool) {
 		if !f(g.at(g.eligible[i].number)) {
 			return
 		}
-		push(2*i + 1)
-		push(2*i + 2)
+		for k := range heapArity {
+			push(heapArity*i + 1 + k)
+		}
 	}
 }

@@ -86,7 +86,7 @@ var table = map[string]allowed{
 	"examples/super-stream": {third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}}, // a module of its own
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
-	"test/bench":          {ours: []string{"server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7"}},
+	"test/bench":          {ours: []string{"amqp/wire", "message", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7"}},
 	"test/browser":        {ours: []string{"archive", "login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
