@@ -229,7 +229,7 @@ func (q *Queue) exportDeliveries(w *workspace, to Successor) {
 		if e.meta&metaRequeued != 0 {
 			q.appendRequeue(controlForwarder{to: to}, w.now, seq)
 		}
-		if why := s.deadLetters.reasons[seq]; why != 0 {
+		if why := s.loggedReason(seq); why != 0 {
 			to.Control(ControlDeadLettered, seq, uint64(why))
 		}
 	}
@@ -343,7 +343,7 @@ func (q *Queue) persist(w *workspace, m *Task, e *entry) {
 		a.Release(e.loc, e.size)
 	}
 	q.live.add(-1, e.size, e.meta)
-	if why := q.state.deadLetters.reasons[m.Seq]; why != 0 {
+	if why := q.state.loggedReason(m.Seq); why != 0 {
 		a.Control(ControlDeadLettered, q.opt.ID, m.Seq, uint64(why))
 	}
 	e.loc, e.meta = a.Commit()+rel, e.meta|metaPersistent

@@ -76,7 +76,7 @@ func (q *Queue) rewriteControl(seq uint64, e *entry) {
 	if seq >= auxIndexBase {
 		return
 	}
-	why := q.state.deadLetters.reasons[seq]
+	why := q.state.loggedReason(seq)
 	if e.meta&(metaRequeued|metaSentLogged) == 0 && why == 0 {
 		return
 	}

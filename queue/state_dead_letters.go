@@ -87,7 +87,7 @@ func (s *state) keepDeadLetter(c *command, fx *effects) {
 // finishDeadLetter removes a leaving message whose dead letter has been accepted.
 func (s *state) finishDeadLetter(seq uint64, fx *effects) {
 	e := s.index.entry(seq)
-	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.deadLetters.reasons[seq] > finishedReason {
+	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.resultOf(seq) != 0 {
 		return
 	}
 	s.uncount(statusLeaving, e)
@@ -126,8 +126,8 @@ func (t *deadLetterTracker) retry(now int64, fx *effects) {
 	}
 }
 
-// noteReason records the reason of a dead letter that has not been accepted yet, or the result of
-// a message that awaits its history copy.
+// noteReason records the reason of a dead letter that has not been accepted yet or, during recovery,
+// the result of a message that awaits its history copy.
 func (s *state) noteReason(seq uint64, why deadLetterReason) {
 	isResult := why > finishedReason && result(why-finishedReason) <= resultCancelled
 	if s.index.entry(seq) == nil || why == 0 || why > reasonDeliveryLimit && !isResult {

@@ -26,6 +26,28 @@ func (r result) String() string {
 	return deadLetterReason(r).String()
 }
 
+// endsDelivery reports whether the result is that of a delivery which did not count as a requeue.
+func (r result) endsDelivery() bool {
+	return r == resultAcked || r == result(reasonRejected) || r == result(reasonDeliveryLimit)
+}
+
+// resultOf returns the result of a message that awaits its copy, and 0 for any other message.
+func (s *state) resultOf(seq uint64) result {
+	if s.work == nil {
+		return 0
+	}
+	return result(s.work.history.results.get(seq))
+}
+
+// loggedReason returns the reason of the ControlDeadLettered record that recovery needs for a
+// message, or 0 if it needs none.
+func (s *state) loggedReason(seq uint64) deadLetterReason {
+	if r := s.resultOf(seq); r != 0 {
+		return finishedReason + deadLetterReason(r)
+	}
+	return s.deadLetters.reasons[seq]
+}
+
 // MaxPendingHistory is the number of finished messages that a queue keeps for its history stream.
 // Beyond it the oldest are dropped, so that an unavailable stream never stops the work.
 const MaxPendingHistory = 100_000
@@ -33,6 +55,7 @@ const MaxPendingHistory = 100_000
 // history holds the finished messages, and what their copies will say about unfinished ones.
 type history struct {
 	pending     deque[finishedMessage] // oldest first
+	results     column                 // the result of each message in pending
 	removed     uint64                 // number of messages that have left pending
 	deliveries  map[uint64]lastDelivery
 	deadLetters map[uint64]result // messages that finish when their dead letter is accepted
@@ -82,18 +105,20 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 	}
 	h, st := &s.work.history, s.redeliveries[seq]
 	m := finishedMessage{seq: seq, at: s.now, result: r, attempts: st.count + st.uncounted, delivery: h.deliveries[seq]}
-	if r == resultAcked || r == result(reasonRejected) || r == result(reasonDeliveryLimit) {
-		m.attempts++ // the last delivery was not requeued
+	if r.endsDelivery() {
+		m.attempts++
 	}
 	h.forget(seq)
+	isLogged := s.deadLetters.reasons[seq] == finishedReason+deadLetterReason(r) // true during recovery
+	delete(s.deadLetters.reasons, seq)
+	h.results.set(seq, uint32(r))
 	s.unschedule(seq, e)
 	s.regroup(seq, memberGone)
 	if s.dedup != nil {
 		s.dedup.forget(seq)
 	}
 	s.retain(e)
-	if why := finishedReason + deadLetterReason(r); s.deadLetters.reasons[seq] != why {
-		s.noteReason(seq, why)
+	if !isLogged {
 		fx.Finished = append(fx.Finished, seq)
 	}
 	if h.pending.push(m); h.pending.n > MaxPendingHistory {
@@ -108,6 +133,7 @@ func (s *state) removeFinished(end uint64, fx *effects) (n uint64) {
 		seq := h.pending.front().seq
 		*h.pending.front() = finishedMessage{}
 		h.pending.pop()
+		h.results.remove(seq)
 		s.removeRetained(seq, fx)
 		n++
 	}

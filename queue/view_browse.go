@@ -219,6 +219,10 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 	switch state {
 	case StateUnacked:
 		m.Attempts++
+	case StateFinished:
+		if q.state.resultOf(seq).endsDelivery() {
+			m.Attempts++
+		}
 	case StateScheduled:
 		m.Due = dueTime(q.state.work.schedule.Get(seq))
 	}
@@ -253,20 +257,23 @@ func unsharedBody(c *Content) []byte {
 // readBrowsed reads the contents of the messages that are in the log. A message that has been
 // removed or is unreadable is left without contents.
 func (q *Queue) readBrowsed(found []BrowsedMessage) {
-	var at []int
-	var locs []uint64
-	var sizes []uint32
+	at, locs, sizes := make([]int, 0, len(found)), make([]uint64, 0, len(found)), make([]uint32, 0, len(found))
+	total := 0
 	for i := range found {
 		if m := &found[i]; m.loc != 0 && inLog(m.loc) { // the messages of a stream have no location
 			at, locs, sizes = append(at, i), append(locs, m.loc), append(sizes, m.size)
+			total += int(m.size)
 		}
 	}
 	if len(at) == 0 {
 		return
 	}
+	buf := make([]byte, 0, total)
 	// The error can be ignored, because skipped messages are read again below.
 	_ = q.opt.Log.ReadBatch(locs, sizes, nil, func(i int, payload []byte) {
-		found[at[i]].Content = parseContent(slices.Clone(payload))
+		from := len(buf)
+		buf = append(buf, payload...)
+		found[at[i]].Content = parseContent(buf[from:len(buf):len(buf)])
 	})
 	for _, i := range at {
 		if found[i].Route == nil {

@@ -55,7 +55,12 @@ func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage)
 	}
 	h, r, now := &q.state.work.history, q.needRuntime(), q.opt.Clock.Now()
 	epoch := now.Add(-now.Sub(q.epoch)) // as in wallTime
-	for i, bytes := 0, 0; i < min(h.pending.n, max) && bytes < maxTaskBytes; i++ {
+	n := 0
+	for bytes := 0; n < min(h.pending.n, max) && bytes < maxTaskBytes; n++ {
+		bytes += int(q.state.index.entry(h.pending.at(n).seq).size)
+	}
+	all, contents = make([]Finished, 0, n), make([]BrowsedMessage, 0, n)
+	for i := range n {
 		m := h.pending.at(i)
 		e := q.state.index.entry(m.seq)
 		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
@@ -70,7 +75,6 @@ func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage)
 			f.PublishedAt = time.UnixMilli(ms)
 		}
 		all, contents = append(all, f), append(contents, q.locateContent(m.seq, e))
-		bytes += int(e.size)
 	}
 	if r.copying = len(all) > 0; !r.copying {
 		oldest, _ := q.state.index.nextLive(1)

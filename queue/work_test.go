@@ -305,7 +305,9 @@ func TestHistoryDescribesMessage(t *testing.T) {
 	f.sched.advance(time.Second)
 	f.settle(func(b *Batch) { b.Settle(c, 2, 2) })
 	c.Release()
-	equal(t, f.q.TakeTasks(1)[0].Kind, TaskHistory)
+	found, _ := f.q.Find(context.Background(), "task", 1, 0)
+	equal(t, []any{f.q.TakeTasks(1)[0].Kind, found.Items[0].State, found.Items[0].Attempts},
+		[]any{TaskHistory, StateFinished, 2})
 	m := f.q.PendingHistory(10)[0]
 	equal(t, []any{string(m.Body), m.ID, m.Result, m.Attempts, m.Consumer, m.PublishedAt.UnixMilli(),
 		m.DeliveredAt.Sub(start), m.CompletedAt.Sub(start)},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -131,8 +132,11 @@ func (w workBacklog) run(ctx context.Context, r *runner, b *broker) (*backlogRes
 	if err != nil {
 		return nil, err
 	}
-	drained, err := r.generate(ctx, b, "--drain", "--passive", "--qos", "2000", "--size", "128", "--grace", "10m",
-		"--messages", strconv.Itoa(n))
+	until := []string{"--drain", "--grace", "60s"}
+	if !w.due.IsZero() { // --drain would find the queue empty
+		until = []string{"--producers", "0", "--time", time.Until(w.due.Add(3 * dueSpan)).String()}
+	}
+	drained, err := r.generate(ctx, b, append(until, "--passive", "--qos", "2000")...)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +173,7 @@ func (w workBacklog) fill(b *broker, n int) error {
 	if err := ch.QueueBind(benchQueue, "", "amq.fanout", false, nil); err != nil {
 		return err
 	}
-	out, body, groups := bufio.NewWriterSize(socket, 1<<20), make([]byte, 128), min(w.groups, n)
+	out, body, groups := bufio.NewWriterSize(socket, 1<<20), bytes.Repeat([]byte{'x'}, 128), min(w.groups, n)
 	var frames, props []byte
 	for i := range n {
 		key := i % groups
