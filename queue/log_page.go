@@ -100,13 +100,14 @@ func (q *Queue) PageIn() {
 
 // pageRead holds the requests and results of one PageIn.
 type pageRead struct {
-	seqs   []uint64      // the messages to read
-	locs   []uint64      // their log positions
-	sizes  []uint32      // their payload sizes
-	bytes  int           // the sum of sizes
-	page   page          // the payloads that were read
-	failed []readFailure // the reads that failed
-	raw    []byte        // scratch buffer for ReadBatch
+	seqs      []uint64      // the messages to read
+	locs      []uint64      // their log positions
+	sizes     []uint32      // their payload sizes
+	bytes     int           // the sum of sizes
+	page      page          // the payloads that were read
+	failed    []readFailure // the reads that failed
+	scattered bool          // see state.isScattered
+	raw       []byte        // scratch buffer for ReadBatch
 }
 
 // reset empties r but keeps its buffers.
@@ -130,7 +131,7 @@ func (r *pageRead) isFull() bool { return len(r.seqs) >= maxPageMessages || r.by
 // addToRead adds message seq to r unless it is in the arena or the page cache.
 func (q *Queue) addToRead(r *pageRead, seq uint64) {
 	e := q.state.index.entry(seq)
-	if e == nil || !inLog(e.loc) || q.pages.has(seq) {
+	if e == nil || !inLog(e.loc) || q.pages.has(seq) || q.work != nil && q.work.pages.find(seq) != nil {
 		return
 	}
 	r.add(seq, e)
@@ -155,6 +156,7 @@ func (p *page) has(seq uint64) bool {
 // planPageIn chooses the messages to read. Those that getters and stalled consumers are waiting for
 // come first, then those assigned to other consumers, then ready messages in delivery order.
 func (q *Queue) planPageIn(r *pageRead) {
+	r.scattered = q.state.isScattered()
 	if w := q.state.work; w != nil && w.groups != nil {
 		q.planGroupPageIn(r, w.groups)
 		return
@@ -168,15 +170,17 @@ func (q *Queue) planPageIn(r *pageRead) {
 		budget--
 		return !r.isFull() && budget > 0
 	})
-	if q.state.ready == 0 || r.isFull() {
+	if q.state.ready == 0 || r.isFull() || r.scattered && !q.hasRoomToReadAhead() {
 		return
 	}
+	skipped := 0
 	q.state.visitUpcoming(func(seq uint64) bool {
-		if q.state.isReady(seq) {
+		if skipped++; q.state.isReady(seq) {
 			q.addToRead(r, seq)
+			skipped = 0
 		}
 		budget--
-		return !r.isFull() && budget > 0
+		return !r.isFull() && budget > 0 && (!r.scattered || skipped < maxScatteredSkip)
 	})
 }
 
@@ -213,8 +217,11 @@ func (r *pageRead) read(log Log) {
 		at[i] = [2]int{len(p.buf), len(p.buf) + len(payload)}
 		p.buf = append(p.buf, payload...)
 	}
-	// The error can be ignored, because the individual reads below report it again.
-	_ = log.ReadBatch(r.locs, r.sizes, r.raw, keep)
+	for from, to := 0, 0; from < len(r.locs); from = to {
+		to = r.endOfBatch(from)
+		// The error can be ignored, because the individual reads below report it again.
+		_ = log.ReadBatch(r.locs[from:to], r.sizes[from:to], r.raw, func(i int, payload []byte) { keep(from+i, payload) })
+	}
 	for i, seq := range r.seqs {
 		if at[i][1] == 0 {
 			payload, err := log.Read(r.locs[i], r.sizes[i], nil)
@@ -227,6 +234,16 @@ func (r *pageRead) read(log Log) {
 		p.seqs, p.at = append(p.seqs, seq), append(p.at, at[i])
 	}
 	r.page = p
+}
+
+// endOfBatch returns the end of the requests that one ReadBatch reads, starting at index from.
+func (r *pageRead) endOfBatch(from int) int {
+	for i := from + 1; r.scattered && i < len(r.locs); i++ {
+		if r.locs[i]-r.locs[i-1] > uint64(r.sizes[i-1])+maxScatteredGap {
+			return i
+		}
+	}
+	return len(r.locs)
 }
 
 // bySeq sorts the requests of a pageRead by sequence number.
@@ -243,10 +260,10 @@ func (r *bySeq) Swap(i, j int) {
 // finishPageIn installs the new page and resumes the getters and consumers that waited for it.
 func (q *Queue) finishPageIn(w *workspace, r *pageRead) {
 	q.pages.scheduled = false
-	switch work := q.state.work; {
+	switch {
 	case len(r.page.seqs) == 0:
-	case work != nil && work.groups != nil:
-		q.needRuntime().pages.add(&r.page, q.groupCacheLimit())
+	case r.scattered && q.state.work != nil:
+		q.needRuntime().pages.add(&r.page, q.payloadCacheLimit())
 	default:
 		if q.pages.cached == nil {
 			q.pages.cached = new([2]page)

@@ -235,6 +235,24 @@ func TestGroupsReadEachMessageOnce(t *testing.T) {
 	}
 }
 
+// TestScheduledMessagesAreReadOnce delivers from disk in an order that is unrelated to the log's.
+func TestScheduledMessagesAreReadOnce(t *testing.T) {
+	const n = 20_000
+	f := newFixture(t, true, table("x-schedule-header", "eta"))
+	for i := range n {
+		f.send("m", "eta", f.in(time.Duration(i*7919%1000+1)*time.Second))
+	}
+	f.log.cached = f.log.end
+	c, sink := f.consume(ConsumerOptions{Prefetch: 10}) // half of the rate at which messages become due
+	for acked := uint64(0); acked < n; {
+		f.sched.advance(time.Second)
+		f.sched.runPageIns()
+		acked += uint64(len(sink.take()))
+		f.settle(func(b *Batch) { b.Settle(c, 1, acked) })
+	}
+	equal(t, f.log.reads, n)
+}
+
 func TestMoveRespectsGroupLength(t *testing.T) {
 	f := newFixture(t, true, table("x-group-by", "routing-key", "x-group-max-length", 1))
 	source := f.queue(2, true, nil)

@@ -37,7 +37,8 @@ func TestTable(t *testing.T) {
 		}
 		slices.SortFunc(all, func(x, y Entry) int { return cmp.Or(cmp.Compare(x.At, y.At), cmp.Compare(x.Seq, y.Seq)) })
 		n := 1 + r.IntN(20)
-		if got := table.Earliest(n); table.Len() != len(all) || !slices.Equal(got, all[:min(n, len(all))]) {
+		isRight := func(got, earliest Entry) bool { return got.At == earliest.At && got.At == want[got.Seq] }
+		if got := table.Earliest(n); table.Len() != len(all) || !slices.EqualFunc(got, all[:min(n, len(all))], isRight) {
 			t.Fatalf("Earliest(%d) of %d = %v, want the start of %v", n, table.Len(), got, all)
 		}
 	}

@@ -44,11 +44,12 @@ func workRows() (all []row) {
 	for _, c := range []workBacklog{
 		{key: "limits", title: "with limits", args: limitArgs, groups: 10_000, maxRSS: 210},
 		{key: "ids", title: "with IDs", args: "x-id-by=routing-key", groups: 10_000_000, maxRSS: 250},
+		{key: "countdown", title: "due in the order of publication", args: "x-schedule-header=eta", groups: 10_000, inRuns: true, maxRSS: 420},
 		{key: "scheduled", title: "with random due times", args: "x-schedule-header=eta", groups: 10_000, maxRSS: 420},
 		{key: "ordered", title: "in 10,000 ordered groups, interleaved", args: orderedArgs, groups: 10_000, maxRSS: 450},
-		{key: "ordered-runs", title: "same, group by group", args: orderedArgs, groups: 10_000, inRuns: true, maxRSS: 450},
+		{key: "ordered-runs", title: "in 10,000 ordered groups, group by group", args: orderedArgs, groups: 10_000, inRuns: true, maxRSS: 450},
 		{key: "fair", title: "in 10,000 fair groups, interleaved", args: fairArgs, groups: 10_000, maxRSS: 450},
-		{key: "fair-runs", title: "same, group by group", args: fairArgs, groups: 10_000, inRuns: true, maxRSS: 450},
+		{key: "fair-runs", title: "in 10,000 fair groups, group by group", args: fairArgs, groups: 10_000, inRuns: true, maxRSS: 450},
 		{key: "100k", title: "in 100,000 ordered groups", args: orderedArgs, groups: 100_000, maxRSS: 450},
 		{key: "single", title: "in 10 M ordered groups", args: orderedArgs, groups: 10_000_000, maxRSS: 1300},
 	} {
@@ -80,7 +81,7 @@ func withHistoryStream(measure measureFunc) measureFunc {
 type workBacklog struct {
 	key, title, args string
 	groups           int  // number of routing keys
-	inRuns           bool // publish all messages of one key before those of the next
+	inRuns           bool // publish all messages of one key before those of the next, and with ascending due times
 	maxRSS           float64
 	due              time.Time // if set, the messages are due during the dueSpan after this time
 }
@@ -134,7 +135,7 @@ func (w workBacklog) run(ctx context.Context, r *runner, b *broker) (*backlogRes
 	}
 	until := []string{"--drain", "--grace", "60s"}
 	if !w.due.IsZero() { // --drain would find the queue empty
-		until = []string{"--producers", "0", "--time", time.Until(w.due.Add(3 * dueSpan)).String()}
+		until = []string{"--producers", "0", "--time", time.Until(w.due.Add(dueSpan + time.Duration(n)*10*time.Microsecond)).String()}
 	}
 	drained, err := r.generate(ctx, b, append(until, "--passive", "--qos", "2000")...)
 	if err != nil {
@@ -183,6 +184,9 @@ func (w workBacklog) fill(b *broker, n int) error {
 		p := message.Properties{Flags: message.FlagDeliveryMode, DeliveryMode: 2}
 		if !w.due.IsZero() {
 			at := w.due.UnixMilli() + int64(uint64(i)*0x9e3779b97f4a7c15>>32)%dueSpan.Milliseconds()
+			if w.inRuns {
+				at = w.due.UnixMilli() + int64(i)*dueSpan.Milliseconds()/int64(n)
+			}
 			p.Flags, p.Headers = p.Flags|message.FlagHeaders, message.Table{{Name: "eta", Value: at}}
 		}
 		props = p.Append(props[:0])
