@@ -42,6 +42,7 @@
 //	log                log records, recovery, and reading from disk
 //	content, memory    message contents and the memory that holds them
 //	settings           arguments and policies
+//	work               keys, searches and history of the work queue features; see state_work.go
 //	proxy              queues that another node hosts
 //	replicated         hooks for the log of a replicated queue
 //	convert            converting a running queue to a replicated queue
@@ -55,14 +56,15 @@
 //
 //	ready    available for delivery
 //	unacked  assigned to a consumer or getter and not yet settled
-//	leaving  being dead-lettered, waiting for a delayed retry, reserved for a
-//	         move, or unreadable on disk
+//	leaving  being dead-lettered, scheduled, waiting for a delayed retry, reserved,
+//	         waiting for its history copy, or unreadable on disk
 //
 // An unacked message is "unsent" until the consumer's sink has accepted it. The status changes as
 // follows:
 //
 //	(new)   → ready    published
 //	(new)   → leaving  refused by a full queue with reject-publish-dlx
+//	(new)   → leaving  scheduled, or a cancellation request
 //	ready   → unacked  assigned to a consumer, or fetched by basic.get
 //	unacked → removed  acknowledged, or sent to a no-ack consumer
 //	unacked → ready    requeued, or its consumer was released
@@ -70,18 +72,18 @@
 //	unacked → leaving  rejected, or over the delivery limit
 //	ready   → leaving  expired, over the length limit, reserved, or unreadable
 //	leaving → removed  dead-lettered, or moved
-//	leaving → ready    its delayed retry is due, or its reservation was cancelled
+//	leaving → ready    it is due, or its reservation was cancelled
 //
 // A queue without a dead-letter exchange immediately removes a message that would otherwise be
-// dead-lettered.
+// dead-lettered. A queue with a history stream keeps a finished message as leaving until it is copied.
 //
 // # Locking
 //
 // Queue.mu guards the queue's state machine, its in-memory contents and its consumers. While
 // holding it, the package calls only methods that copy their arguments and return without blocking:
 // those of Sink, Scheduler and Append, and Log.Begin, Log.Cached and Log.Notify. Bodies are read
-// from disk without the mutex, and only by PageIn, TakeTasks, Persist, Browse and
-// HeadProperties.
+// from disk without the mutex, and only by PageIn, TakeTasks, Persist, PendingHistory, CancelByID
+// and the methods that return messages for display.
 //
 // This package is not part of Leveret's Go API; see package server.
 package queue
