@@ -169,7 +169,7 @@ func (f *faultRun) awaitAvailableExcept(affected []int) {
 			l.backlog.Store(false)
 		}
 	}
-	f.awaitConfirms(func(l *load) bool { return l.available }, affected...)
+	f.awaitConfirms(func(l *load) bool { return l.available && !l.paused.Load() }, affected...)
 	for _, l := range f.streams {
 		l.AwaitProgress(affected...)
 	}
