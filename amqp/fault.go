@@ -20,7 +20,7 @@ import (
 type connFaults struct {
 	rules *fault.Set
 	// interruption is the hit that freezes or drops the connection. While it is set, consumers get no
-	// deliveries. Whoever sets it must wake the reader.
+	// deliveries. Only conn.interrupt sets it.
 	interruption atomic.Pointer[fault.Hit]
 	// block is the hit that blocks the connection's publishes like an alarm.
 	block atomic.Pointer[fault.Hit]

@@ -34,7 +34,8 @@ var testRule = meta.ParameterName{Component: "fault", VHost: "/", Name: "r"}
 
 func (f *faultTest) setRule(rule string) {
 	f.t.Helper()
-	if err := f.srv.opt.Broker.PutParameter(f.t.Context(), meta.Parameter{ParameterName: testRule, Value: []byte(rule)}); err != nil {
+	p := meta.Parameter{ParameterName: testRule, Value: []byte(rule)}
+	if err := f.srv.opt.Broker.PutParameter(f.t.Context(), p); err != nil {
 		f.t.Fatal(err)
 	}
 }

@@ -45,7 +45,8 @@ func (s *Set) onHeader(table message.Table) (*Hit, error) {
 	var ms int64
 	if value, ok := table.Get(durationHeader); ok {
 		var err error
-		if ms, err = strconv.ParseInt(headerText(value), 10, 64); err != nil || ms < 1 || ms > maxDuration.Milliseconds() {
+		ms, err = strconv.ParseInt(headerText(value), 10, 64)
+		if err != nil || ms < 1 || ms > maxDuration.Milliseconds() {
 			return nil, message.Errorf(message.PreconditionFailed, "header %s must be an integer from 1 to %d",
 				durationHeader, maxDuration.Milliseconds())
 		}

@@ -183,7 +183,7 @@ func (h *Hit) String() string {
 	return fmt.Sprintf("fault rule '%s'", h.rule.Name)
 }
 
-// wait is an action whose duration is running. Whoever removes it from Set.waits decides whether to call end.
+// wait is an action whose duration is running. Only the goroutine that removes it from Set.waits may call end.
 type wait struct {
 	rule      *activeRule
 	owner     any

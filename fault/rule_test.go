@@ -60,7 +60,8 @@ func TestRulesCountIndependently(t *testing.T) {
 	expect("orders", Return)
 	expect("orders", CloseChannel)
 	expect("orders", "")
-	if rules, _ := s.Status(); rules[0].Matches != 5 || rules[0].Hits != 1 || rules[2].Matches != 6 || rules[3].Err == nil {
+	rules, _ := s.Status()
+	if rules[0].Matches != 5 || rules[0].Hits != 1 || rules[2].Matches != 6 || rules[3].Err == nil {
 		t.Errorf("got the status %+v", rules)
 	}
 	s.Put("a", []byte(`{"on":"publish","match":"^orders","skip":1,"times":1,"do":"nack"}`))
@@ -125,10 +126,10 @@ func TestActionEndsOnce(t *testing.T) {
 		hit.After(nil, func() { ended <- "late" })
 		time.Sleep(time.Hour)
 		s.Delete("timer")
-		close(ended)
+		synctest.Wait()
 		got := ""
-		for name := range ended {
-			got += name + " "
+		for len(ended) > 0 {
+			got += <-ended + " "
 		}
 		if got != "deleted late timer " {
 			t.Errorf("these actions ended: %s", got)

@@ -71,14 +71,14 @@ func (c *request) advanceClock() error {
 	if err != nil {
 		return err
 	}
-	var ms *int64
-	if limit := fault.MaxAdvance.Milliseconds(); json.Unmarshal(b["ms"], &ms) != nil || ms == nil || *ms < 0 || *ms > limit {
+	var ms int64
+	if limit := fault.MaxAdvance.Milliseconds(); json.Unmarshal(b["ms"], &ms) != nil || ms < 0 || ms > limit {
 		return badField("ms", fmt.Sprintf("must be an integer from 0 to %d", limit))
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.srv.shutdownCtx, cancel)() // Shutdown waits for this request
-	offset, err := c.srv.opt.Node.AdvanceClock(ctx, time.Duration(*ms)*time.Millisecond)
+	offset, err := c.srv.opt.Node.AdvanceClock(ctx, time.Duration(ms)*time.Millisecond)
 	if err != nil {
 		return badRequest(err.Error())
 	}

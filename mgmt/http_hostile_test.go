@@ -166,6 +166,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 			if strings.Contains(w.Body.String(), "key_missing") { // there is no other node, and no message
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
+		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)

@@ -39,11 +39,13 @@ func TestFaultActions(t *testing.T) {
 			b := startTestingBroker(t)
 			definitions := strings.ReplaceAll(`{"vhosts":[{"name":"NAME"}],
 				"permissions":[{"user":"guest","vhost":"NAME","configure":".*","write":".*","read":".*"}]}`, "NAME", c.name)
-			r, err := http.Post("http://guest:guest@"+b.HTTPAddr()+"/api/definitions", "application/json", strings.NewReader(definitions))
+			url := "http://guest:guest@" + b.HTTPAddr() + "/api/definitions"
+			r, err := http.Post(url, "application/json", strings.NewReader(definitions))
 			if err != nil || r.Body.Close() != nil || r.StatusCode >= 300 {
 				t.Fatalf("create the virtual host: %+v, %v", r, err)
 			}
-			script{command: append(c.command, b.Addr(), b.HTTPAddr(), strconv.Itoa(*faultRepetitions)), steps: c.steps}.run(t)
+			command := append(c.command, b.Addr(), b.HTTPAddr(), strconv.Itoa(*faultRepetitions))
+			script{command: command, steps: c.steps}.run(t)
 		})
 	}
 }

@@ -236,7 +236,7 @@ func TestAdvanceEndsFreeze(t *testing.T) {
 	b.must(t, "PUT", nackPath, `{"value":{"on":"deliver","do":"freeze","times":1,"ms":1200000}}`)
 	deliveries := ch.Deliveries("q", true)
 	client.Take(t, deliveries, 1)
-	observer.Publish("q", amqp.Transient, "b") // is assigned to the consumer, which then gets no more
+	observer.Publish("q", amqp.Transient, "b") // the queue assigns b to the frozen consumer, but not c
 	observer.Publish("q", amqp.Transient, "c")
 	b.advance(t, 10*time.Minute)
 	if ready, _ := observer.Ready("q"); ready == 0 || len(deliveries) > 0 {
