@@ -220,7 +220,7 @@ func (r *pageRead) read(log Log) {
 	for from, to := 0, 0; from < len(r.locs); from = to {
 		to = r.endOfBatch(from)
 		// The error can be ignored, because the individual reads below report it again.
-		_ = log.ReadBatch(r.locs[from:to], r.sizes[from:to], r.raw, func(i int, payload []byte) { keep(from+i, payload) })
+		_ = log.ReadBatch(r.locs[from:to], r.sizes[from:to], r.raw, func(i int, p []byte) { keep(from+i, p) })
 	}
 	for i, seq := range r.seqs {
 		if at[i][1] == 0 {

@@ -19,7 +19,8 @@ const (
 
 // isScattered reports whether the next messages may be anywhere in the log.
 func (s *state) isScattered() bool {
-	return s.work != nil && (s.work.groups != nil || s.work.schedule.Len() > 0 || s.work.Schedule && len(s.requeued) > 0)
+	w := s.work
+	return w != nil && (w.groups != nil || w.schedule.Len() > 0 || w.Schedule && len(s.requeued) > 0)
 }
 
 // payloadCache caches the payloads of a queue whose reads are scattered.

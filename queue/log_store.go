@@ -27,8 +27,9 @@ func (b *Batch) store() uint64 {
 
 // storeMessage stores one message for its targets. The queues that persist it share one log record,
 // and each other queue gets a copy in its arena. A record can carry only one deadline, one
-// deduplication key and one set of work queue keys. If targets disagree on these, storeMessage returns true and must be called
-// again to write another record. Streams share the first record.
+// deduplication key and one set of work queue keys. If targets disagree on these,
+// storeMessage returns true and must be called again to write another record. Streams share the
+// first record.
 func (b *Batch) storeMessage(o *op, first bool) (again bool) {
 	m := &b.msgs[o.from]
 	b.beginRecord()

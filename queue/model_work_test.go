@@ -602,7 +602,8 @@ func (p *workRunner) finish() {
 	p.expect("live log records", p.log.liveRefs(), 0)
 	if w := p.q.state.work; w != nil {
 		p.expect("leftovers", []int{w.retained, int(w.retainedBytes), int(w.schedule.bytes), w.ids.hashes.n,
-			w.history.results.n + len(w.history.deliveries), len(w.history.deadLetters), len(p.q.state.deadLetters.reasons)}, make([]int, 7))
+			w.history.results.n, len(w.history.deliveries), len(w.history.deadLetters),
+			len(p.q.state.deadLetters.reasons)}, make([]int, 8))
 		if g := w.groups; g != nil {
 			p.expect("leftovers of groups", []int{len(g.numbers), g.messages.n, len(g.eligible), g.backlog, g.blocked,
 				g.throttled, g.deliverable}, make([]int, 7))

@@ -325,7 +325,8 @@ func (s *WorkSettings) config() *workConfig {
 	if s.GroupBy != "" {
 		mode := cmp.Or(s.GroupMode, GroupOrdered)
 		c.Groups = groupConfig{Fingerprint: fingerprint(mode + " " + string(s.GroupBy)), Ordered: mode == GroupOrdered,
-			MaxInFlight: int32(s.GroupMaxInFlight), MaxLength: int32(s.GroupMaxLength), Rate: s.GroupRate.bucketConfig()}
+			MaxInFlight: int32(s.GroupMaxInFlight), MaxLength: int32(s.GroupMaxLength),
+			Rate: s.GroupRate.bucketConfig()}
 	}
 	if c == (workConfig{}) {
 		return nil

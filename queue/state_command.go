@@ -162,7 +162,8 @@ func (fx *effects) reset() {
 
 // hasRare reports whether there are effects for the caller other than Removed and Touched.
 func (fx *effects) hasRare() bool {
-	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished) != 0 || fx.AutoDelete || fx.QueueExpired
+	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished) != 0 ||
+		fx.AutoDelete || fx.QueueExpired
 }
 
 // touch records that the consumer in slot has something to send.

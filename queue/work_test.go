@@ -392,5 +392,6 @@ func TestPublishTimesStayBounded(t *testing.T) {
 	for seq := uint64(1); seq <= n; seq++ {
 		p.add(seq, int64(seq)*1000)
 	}
-	equal(t, []any{len(p.checkpoints) < maxPublishTimes, p.at(0), p.at(1), p.at(n - 100)}, []any{true, 0, 1000, (n - 100) * 1000})
+	equal(t, []any{len(p.checkpoints) < maxPublishTimes, p.at(0), p.at(1), p.at(n - 100)},
+		[]any{true, 0, 1000, (n - 100) * 1000})
 }

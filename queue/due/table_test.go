@@ -38,7 +38,8 @@ func TestTable(t *testing.T) {
 		slices.SortFunc(all, func(x, y Entry) int { return cmp.Or(cmp.Compare(x.At, y.At), cmp.Compare(x.Seq, y.Seq)) })
 		n := 1 + r.IntN(20)
 		isRight := func(got, earliest Entry) bool { return got.At == earliest.At && got.At == want[got.Seq] }
-		if got := table.Earliest(n); table.Len() != len(all) || !slices.EqualFunc(got, all[:min(n, len(all))], isRight) {
+		got := table.Earliest(n)
+		if table.Len() != len(all) || !slices.EqualFunc(got, all[:min(n, len(all))], isRight) {
 			t.Fatalf("Earliest(%d) of %d = %v, want the start of %v", n, table.Len(), got, all)
 		}
 	}

@@ -95,7 +95,8 @@ func FuzzSelect(f *testing.F) {
 		}
 		DueTime(props, "h")
 		want, err := time.Parse(time.RFC3339Nano, text)
-		if got, ok := parseTime([]byte(text)); err == nil && ok && (got < want.UnixMilli() || got > want.UnixMilli()+1) {
+		got, ok := parseTime([]byte(text))
+		if err == nil && ok && (got < want.UnixMilli() || got > want.UnixMilli()+1) {
 			t.Errorf("%q: got %d, want %d", text, got, want.UnixMilli())
 		}
 	})

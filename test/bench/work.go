@@ -156,10 +156,11 @@ const benchQueue = "bench-0"
 // messages, and amqp091-go makes a system call for each, so fill writes the frames itself.
 func (w workBacklog) fill(b *broker, n int) error {
 	var socket net.Conn
-	c, err := amqp.DialConfig(b.uri(), amqp.Config{Heartbeat: time.Hour, Dial: func(network, addr string) (_ net.Conn, err error) {
+	dial := func(network, addr string) (_ net.Conn, err error) {
 		socket, err = net.Dial(network, addr)
 		return socket, err
-	}})
+	}
+	c, err := amqp.DialConfig(b.uri(), amqp.Config{Heartbeat: time.Hour, Dial: dial})
 	if err != nil {
 		return err
 	}
