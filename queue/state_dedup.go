@@ -68,6 +68,8 @@ func (s *state) recoverKeys(now int64) {
 func (s *state) isDuplicate(c *command, fx *effects) bool {
 	if s.dedup != nil && !c.Key.Republished {
 		fx.Seq, fx.Duplicate = s.dedup.lookup(c.Key.Value, c.Now)
+		// The message may be the replacement of one that is about to be cancelled.
+		fx.Duplicate = fx.Duplicate && (s.dedup.hasWindow() || !s.mayBeCancelled(fx.Seq))
 		fx.Refused = fx.Duplicate
 	}
 	return fx.Duplicate

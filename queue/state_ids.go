@@ -96,15 +96,19 @@ func (s *state) recoverCancellations() {
 	}
 }
 
+// mayBeCancelled reports whether a pending request has the hash of message seq.
+func (s *state) mayBeCancelled(seq uint64) bool {
+	return s.work != nil && s.work.ids.newest[s.work.ids.hashes.get(seq)] > seq
+}
+
 // holdIfCancelling reserves a ready message if a pending request may cancel it, and reports whether
 // it did.
 func (s *state) holdIfCancelling(seq uint64) bool {
-	x := &s.work.ids
-	if x.newest[x.hashes.get(seq)] < seq {
+	if !s.mayBeCancelled(seq) {
 		return false
 	}
 	s.reserve(seq)
-	x.held = append(x.held, seq)
+	s.work.ids.held = append(s.work.ids.held, seq)
 	s.reserved[seq] = reservedForCancel
 	return true
 }

@@ -303,6 +303,17 @@ func TestFindVerifiesHashes(t *testing.T) {
 	equal(t, []any{sink.take(), f.q.Stats().Cancelled, f.log.liveRefs()}, "[[a] 1 0]")
 }
 
+func TestReplacementOfCancelledMessageIsNoDuplicate(t *testing.T) {
+	f := newFixture(t, true, table("x-id-by", "header:id", "x-cancel-by-publish", true, "x-message-deduplication", true))
+	f.send("old", "id", "task", dedupHeader, "task")
+	f.send("", "x-cancel-id", "task")
+	f.send("new", "id", "task", dedupHeader, "task")
+	f.send("duplicate", "id", "task", dedupHeader, "task")
+	f.q.TakeTasks(1)
+	f.send("duplicate", "id", "task", dedupHeader, "task")
+	equal(t, f.drain(), "[new]")
+}
+
 func TestPendingCancellationsAreBounded(t *testing.T) {
 	f := newFixture(t, true, table("x-id-by", "header:id", "x-cancel-by-publish", true))
 	for i := range MaxPendingCancellations {
