@@ -164,10 +164,21 @@ func (q *Queue) apply(w *workspace, c *command) {
 	}
 	q.state.Apply(c, &w.fx)
 	q.applyEffects(w)
-	for w.fx.More && c.Kind != doPurge && c.Kind != doDrop {
+	if w.fx.More && c.Kind != doPurge && c.Kind != doDrop {
+		q.finishSteps(w, c)
+	}
+}
+
+// finishSteps completes a command that stopped at its step limit. The caller of apply still needs
+// the results of that command, so the ticks must not replace them.
+func (q *Queue) finishSteps(w *workspace, c *command) {
+	first := w.fx
+	for w.fx.More {
 		q.state.Apply(&command{Kind: doTick, Now: c.Now, Wall: c.Wall}, &w.fx)
 		q.applyEffects(w)
 	}
+	w.fx.Seq, w.fx.ID, w.fx.Slot, w.fx.N = first.Seq, first.ID, first.Slot, first.N
+	w.fx.Refused, w.fx.Duplicate = first.Refused, first.Duplicate
 }
 
 // applyEffects carries out the effects of the last command.

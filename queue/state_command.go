@@ -45,7 +45,7 @@ const (
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
 	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
 	doCancelled      // To: removes the cancellation requests up to this sequence number
-	doCopied         // To: removes finished messages up to this Finished.position
+	doCopied         // To: removes finished messages up to the one with this sequence number
 	doNotCopied      // To: like doCopied for messages that cannot be read
 
 	// Time and settings.

@@ -133,8 +133,7 @@ func (s *state) expireAnywhere(now int64, fx *effects) {
 		}
 		seq := s.expiries[0].Seq
 		s.expiries.Pop()
-		if s.isReady(seq) {
-			e := s.index.entry(seq)
+		if e := s.index.entry(seq); s.isReady(seq) && s.index.deadline(seq, e) <= now {
 			s.takeAnywhere(e)
 			s.deadLetterOrDrop(seq, e, reasonExpired, fx)
 		}

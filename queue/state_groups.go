@@ -240,8 +240,10 @@ func (g *groupSet) noteDelivery(gr *group, seq uint64) {
 // wake re-examines the groups whose timers are due.
 func (g *groupSet) wake(now int64) {
 	for len(g.wakes) > 0 && g.wakes[0].At <= now {
-		if n := uint32(g.wakes.Pop().Seq); g.at(n).hash != 0 {
-			g.refresh(n)
+		e := g.wakes.Pop()
+		// An empty group whose bucket is full only later has another entry for that time.
+		if gr := g.at(uint32(e.Seq)); gr.hash != 0 && (gr.members > 0 || int64(gr.bucket) <= e.At) {
+			g.refresh(uint32(e.Seq))
 		}
 	}
 }

@@ -56,7 +56,6 @@ const MaxPendingHistory = 100_000
 type history struct {
 	pending     deque[finishedMessage] // oldest first
 	results     column                 // the result of each message in pending
-	removed     uint64                 // number of messages that have left pending
 	deliveries  map[uint64]lastDelivery
 	deadLetters map[uint64]result // messages that finish when their dead letter is accepted
 }
@@ -122,14 +121,14 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 		fx.Finished = append(fx.Finished, seq)
 	}
 	if h.pending.push(m); h.pending.n > MaxPendingHistory {
-		s.work.counts.historyDropped += s.removeFinished(h.removed+1, fx)
+		s.work.counts.historyDropped += s.removeFinished(h.pending.front().seq, fx)
 	}
 }
 
-// removeFinished removes the oldest finished messages until history.removed reaches end, and
-// returns their number.
-func (s *state) removeFinished(end uint64, fx *effects) (n uint64) {
-	for h := &s.work.history; h.removed < end && h.pending.n > 0; h.removed++ {
+// removeFinished removes the oldest finished messages up to and including message last, and
+// returns their number. If last has already been dropped, so have all before it.
+func (s *state) removeFinished(last uint64, fx *effects) (n uint64) {
+	for h := &s.work.history; h.results.get(last) != 0; {
 		seq := h.pending.front().seq
 		*h.pending.front() = finishedMessage{}
 		h.pending.pop()
@@ -143,6 +142,8 @@ func (s *state) removeFinished(end uint64, fx *effects) (n uint64) {
 // stopHistory drops the pending copies because the queue no longer has a history stream.
 func (s *state) stopHistory(fx *effects) {
 	h := &s.work.history
-	s.work.counts.historyDropped += s.removeFinished(h.removed+uint64(h.pending.n), fx)
+	if h.pending.n > 0 {
+		s.work.counts.historyDropped += s.removeFinished(h.pending.at(h.pending.n-1).seq, fx)
+	}
 	h.deliveries, h.deadLetters = nil, nil
 }

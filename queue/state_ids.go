@@ -101,6 +101,16 @@ func (s *state) mayBeCancelled(seq uint64) bool {
 	return s.work != nil && s.work.ids.newest[s.work.ids.hashes.get(seq)] > seq
 }
 
+// readyAfterCancellations estimates the number and size of the ready messages if each pending request
+// cancels one. drop-head must not drop a live message in favour of one that is about to be cancelled.
+func (s *state) readyAfterCancellations() (n int, bytes int64) {
+	if s.work == nil || len(s.work.ids.requests) == 0 {
+		return s.ready, s.readyBytes
+	}
+	n = max(s.ready-len(s.work.ids.requests), 0)
+	return n, s.readyBytes / int64(s.ready) * int64(n)
+}
+
 // holdIfCancelling reserves a ready message if a pending request may cancel it, and reports whether
 // it did.
 func (s *state) holdIfCancelling(seq uint64) bool {
@@ -144,7 +154,7 @@ func (s *state) finishCancellations(last uint64, fx *effects) {
 		}
 		s.removeRetained(r.seq, fx)
 	}
-	for _, seq := range x.held {
+	for _, seq := range slices.Backward(x.held) { // a quorum queue puts each at the front
 		if s.reserved[seq] == reservedForCancel {
 			s.unreserve(seq, fx)
 		}

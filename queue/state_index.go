@@ -206,6 +206,11 @@ func (x *index) deadline(seq uint64, e *entry) int64 {
 	return x.blocks.at(seq >> blockShift).deadlines[seq&blockMask]
 }
 
+// setDeadline changes the deadline of a message that has one.
+func (x *index) setDeadline(seq uint64, deadline int64) {
+	x.blocks.at(seq >> blockShift).deadlines[seq&blockMask] = deadline
+}
+
 // nextCandidate returns the lowest sequence number at or after seq that may have an entry, skipping
 // missing blocks. It returns false if there is none.
 func (x *index) nextCandidate(seq uint64) (uint64, bool) {

@@ -65,7 +65,7 @@ func (s *state) trimToLimit(now int64, fx *effects) {
 	if l == nil || l.Overflow != DropHead || !l.exceeded(s.ready, s.readyBytes) {
 		return
 	}
-	for s.ready > 0 && l.exceeded(s.ready, s.readyBytes) {
+	for s.ready > 0 && l.exceeded(s.readyAfterCancellations()) {
 		if len(fx.Removed)+len(fx.DeadLetters) >= maxExpireStep {
 			fx.More = true
 			return

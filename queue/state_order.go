@@ -243,6 +243,8 @@ func (l *readyLists) removeHead(seq uint64, e *entry) bool {
 func (s *state) reinsert(seq uint64, e *entry, cause requeueCause) {
 	switch l := s.lists; {
 	case l == nil && seq >= s.next: // still among the fresh messages
+	case s.work != nil && s.work.groups != nil: // deliveries would never remove it from the heap
+		s.next = seq
 	case l == nil:
 		s.requeued.push(seq)
 	case l.priorities != nil && (!s.config.Quorum || cause == causeUnsent && !s.isOutOfOrder(seq, e)):

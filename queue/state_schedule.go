@@ -18,6 +18,9 @@ type schedule struct {
 // is then its deadline. Due times are whole milliseconds, so they never have this bit.
 const expiresFirst = 1
 
+// clockJitter is how far the wall clock and the monotonic clock may seem to drift without a step.
+const clockJitter = 1e6
+
 // scheduled returns the number of scheduled messages.
 func (s *state) scheduled() int {
 	if s.work == nil {
@@ -64,17 +67,22 @@ func (s *state) releaseScheduled(fx *effects) {
 		}
 		sc.popped, s.idleSince = sc.PopDue(wall, sc.popped[:0]), s.now
 		for _, m := range sc.popped {
-			s.releaseMessage(m.Seq, m.At&expiresFirst != 0, fx)
+			s.releaseMessage(m.Seq, m.At, fx)
 		}
 	}
 }
 
 // releaseMessage makes a message that has left the schedule ready, or expires it.
-func (s *state) releaseMessage(seq uint64, expired bool, fx *effects) {
+func (s *state) releaseMessage(seq uint64, wallTime int64, fx *effects) {
 	e := s.index.entry(seq)
 	s.work.schedule.bytes -= e.bodySize()
 	s.uncount(statusLeaving, e)
 	e.meta &^= metaDelayed | statusMask
+	at, expired := wallTime-s.work.wallOffset, wallTime&expiresFirst != 0
+	if !expired && s.config.TTL > 0 && s.index.deadline(seq, e) < at-clockJitter { // the clock was set back
+		s.index.setDeadline(seq, at+s.config.TTL)
+		s.trackExpiry(seq, at+s.config.TTL)
+	}
 	isLate := s.index.deadline(seq, e) <= s.now
 	// With a queue TTL of 0, the deadline is the due time, and the message gets one chance.
 	lastChance := s.config.TTL == 0 && isLate

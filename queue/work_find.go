@@ -124,6 +124,9 @@ func (q *Queue) search(
 			return unindexed, err
 		}
 	}
+	if q.Deleted() { // the last matches may have been unreadable, or have not been cancelled
+		return unindexed, q.errNotFound()
+	}
 	return unindexed, nil
 }
 

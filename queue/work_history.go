@@ -19,8 +19,6 @@ type Finished struct {
 	Consumer string // tag of the last consumer; "" for basic.get
 	// PublishedAt can be up to 10 ms too early, or more in a long queue; see publishTimes.
 	PublishedAt, DeliveredAt, CompletedAt time.Time
-
-	position uint64 // history.removed after this message has been removed
 }
 
 // PendingHistory returns up to max of the oldest finished messages, without removing them. It may
@@ -44,7 +42,7 @@ func (q *Queue) PendingHistory(max int) []Finished {
 		if releaseBodies(contents[n:]); n > 0 {
 			return all[:n]
 		}
-		q.runPass(func(w *workspace) { q.apply(w, &command{Kind: doNotCopied, To: all[0].position}) })
+		q.runPass(func(w *workspace) { q.apply(w, &command{Kind: doNotCopied, To: all[0].Seq}) })
 	}
 }
 
@@ -64,7 +62,7 @@ func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage)
 		m := h.pending.at(i)
 		e := q.state.index.entry(m.seq)
 		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
-			CompletedAt: epoch.Add(time.Duration(m.at)), position: h.removed + uint64(i) + 1}
+			CompletedAt: epoch.Add(time.Duration(m.at))}
 		if tag := m.delivery.consumer; tag != nil {
 			f.Consumer = *tag
 		}
@@ -88,7 +86,7 @@ func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage)
 func (q *Queue) FinishHistory(copied []Finished) {
 	if len(copied) > 0 {
 		q.runPass(func(w *workspace) {
-			q.apply(w, &command{Kind: doCopied, To: copied[len(copied)-1].position})
+			q.apply(w, &command{Kind: doCopied, To: copied[len(copied)-1].Seq})
 		})
 	}
 }

@@ -1,0 +1,143 @@
+package queue
+
+import (
+	"context"
+	"testing"
+	"time"
+)
+
+// A move that exposes more than maxExpireStep expired messages must still publish the message.
+func TestMoveSurvivesMassExpiry(t *testing.T) {
+	f := newFixture(t, true, table("x-max-in-flight", 1))
+	target := f.queue(2, true, nil)
+	f.consume(ConsumerOptions{})
+	f.publish("in flight", "moved")
+	for range maxExpireStep + 10 {
+		f.publishTTL("expires", 1000)
+	}
+	f.sched.advance(2 * time.Second)
+	b := NewBatch()
+	b.Move(f.q, 2, newMessage("moved", true), []*Queue{target})
+	b.Commit(f.log)
+	equal(t, []any{b.MoveOutcomes(), f.q.Stats().Ready, target.Stats().Ready}, []any{[]MoveOutcome{MoveDone}, 0, 1})
+}
+
+// A group that stays within its rate, but whose bucket is never full, needs only one timer.
+func TestGroupTimersDoNotAccumulate(t *testing.T) {
+	f := newFixture(t, false, table("x-group-by", "header:key", "x-group-mode", "fair", "x-group-rate", 10,
+		"x-group-burst", 10))
+	f.consume(ConsumerOptions{NoAck: true})
+	for range 5 {
+		f.send("m", "key", "a")
+	}
+	for range 2000 {
+		f.sched.advance(100 * time.Millisecond)
+		f.send("m", "key", "a")
+	}
+	if n := len(f.q.state.work.groups.wakes); n > 20 {
+		t.Fatalf("%d timers for one group", n)
+	}
+}
+
+func TestConvertDuringDeadLetterKeepsGroups(t *testing.T) {
+	f := newFixture(t, true, table("x-group-by", "header:key", "x-dead-letter-exchange", "dlx"))
+	c, _ := f.consume(ConsumerOptions{})
+	for _, body := range []string{"a1", "a2", "a3", "b1"} {
+		f.send(body, "key", body[:1])
+	}
+	f.settle(func(b *Batch) { b.Discard(c, 2, 2) })
+	equal(t, len(f.q.TakeTasks(10)), 1) // the broker is publishing the dead letter of b1
+	c.Release()
+	next := newMemoryLog()
+	next.end = f.log.end + 1<<20
+	equal(t, f.q.Convert(nil, recordingSuccessor{f.log, next}), true)
+	f.log = next
+	f.crashAndRecover()
+	_, sink := f.consume(ConsumerOptions{})
+	equal(t, sink.take(), "[a1* b1*]")
+}
+
+// stepWallClock changes the wall clock by d, and leaves the queue's monotonic time as it is.
+func (f *fixture) stepWallClock(d time.Duration) {
+	f.sched.now, f.q.epoch = f.sched.now.Add(d), f.q.epoch.Add(d)
+	if at, ok := f.sched.ticks[f.q]; ok {
+		f.sched.ticks[f.q] = at.Add(d)
+	}
+}
+
+func TestClockSetBackDoesNotExpireScheduledMessage(t *testing.T) {
+	f := newFixture(t, true, table("x-schedule-header", "eta", "x-message-ttl", 5000))
+	_, sink := f.consume(ConsumerOptions{NoAck: true})
+	f.send("m", "eta", f.in(time.Minute))
+	f.stepWallClock(-10 * time.Second)
+	for range 80 {
+		f.sched.advance(time.Second)
+	}
+	equal(t, sink.take(), "[m]")
+}
+
+func TestStaleFinishHistoryRemovesNothing(t *testing.T) {
+	f := newFixture(t, true, nil)
+	on := f.q.opt.Arguments.WithPolicy(map[string]any{"history-stream": "h"})
+	f.q.Configure(on)
+	f.consume(ConsumerOptions{NoAck: true})
+	f.publish("a", "b")
+	inFlight := f.q.PendingHistory(10)
+	f.q.Configure(f.q.opt.Arguments.WithPolicy(nil))
+	f.q.Configure(on)
+	f.publish("c", "d")
+	f.q.FinishHistory(inFlight)
+	equal(t, len(f.q.PendingHistory(10)), 2)
+}
+
+func TestRequeuesWithGroupsDoNotLeak(t *testing.T) {
+	f := newFixture(t, false, table("x-group-by", "header:key"))
+	c, _ := f.consume(ConsumerOptions{})
+	f.send("a", "key", "a")
+	f.send("b", "key", "b")
+	f.q.Pause(true)
+	f.settle(func(b *Batch) { b.Nack(c, 1, 1) })
+	f.q.Reserve(1)
+	f.settle(func(b *Batch) { b.Move(f.q, 1, Message{}, nil) }) // or expiry, or a cancellation
+	f.q.Pause(false)
+	for id := uint64(2); id < 5000; id++ {
+		f.settle(func(b *Batch) { b.Nack(c, id, id) })
+	}
+	if n := len(f.q.state.requeued); n > 2000 {
+		t.Fatalf("%d entries for one message", n)
+	}
+}
+
+func TestHeldMessagesKeepTheirOrder(t *testing.T) {
+	f := newFixture(t, true, table("x-queue-type", "quorum"))
+	f.q.Configure(f.q.opt.Arguments.WithPolicy(map[string]any{"id-by": "header:id", "cancel-by-publish": true}))
+	for _, body := range []string{"1", "2", "3"} {
+		f.send(body, "id", "x")
+	}
+	f.send("other")
+	f.send("", "x-cancel-id", "x")
+	_, sink := f.consume(ConsumerOptions{NoAck: true})
+	f.q.Configure(f.q.opt.Arguments.WithPolicy(nil))
+	f.q.TakeTasks(1)
+	equal(t, sink.take(), "[other 1 2 3]")
+}
+
+// The queue closes, as on a loss of leadership, after the matches have been read.
+func TestCancelOnClosedQueueFails(t *testing.T) {
+	f := newFixture(t, true, table("x-id-by", "header:id"))
+	f.send("m", "id", "x")
+	f.log.beforeRead = func() { f.q.Close() }
+	if r, err := f.q.CancelByID(context.Background(), "x"); err == nil && r.Cancelled+r.HeldCount == 0 {
+		t.Fatalf("no match and no error: %+v", r)
+	}
+}
+
+func TestDropHeadWaitsForCancellations(t *testing.T) {
+	f := newFixture(t, true, table("x-id-by", "header:id", "x-cancel-by-publish", true, "x-max-length", 2))
+	f.send("live")
+	f.send("old", "id", "task")
+	f.send("", "x-cancel-id", "task")
+	f.send("new", "id", "task")
+	f.q.TakeTasks(1)
+	equal(t, f.drain(), "[live new]")
+}
