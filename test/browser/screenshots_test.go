@@ -13,7 +13,8 @@ import (
 )
 
 // TestScreenshots saves screenshots of every page for manual review: on an empty broker, with the
-// shop fixture, and with long names. "make screenshots" runs it and sets the directory.
+// shop fixture, with a work queue, and with long names.
+// "make screenshots" runs it and sets the directory.
 func TestScreenshots(t *testing.T) {
 	dir := os.Getenv("LEVERET_SCREENSHOTS")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -36,6 +37,9 @@ func TestScreenshots(t *testing.T) {
 		p := startShop(t).openUI("")
 		p.seeShopFindings()
 		p.screenshotViews(dir, shopViews())
+	})
+	t.Run("work", func(t *testing.T) {
+		startWorkQueue(t).openUI("").screenshotViews(dir, workViews())
 	})
 	t.Run("long", func(t *testing.T) {
 		p, views := longNameViews(t)

@@ -24,6 +24,29 @@ const defaults = /** @type {Record<string, string>} */ ({
 	overflow: 'drop-head',
 	'dead-letter-strategy': 'at-most-once',
 	'delayed-retry-type': 'all',
+	'group-mode': 'ordered',
+})
+
+/** @type {Partial<Spec>} */
+const selectorField = {
+	code: true,
+	suggestions: ['header:', 'routing-key', 'message-id', 'correlation-id', 'type', 'app-id', 'user-id'],
+}
+
+/** What the node's list of arguments does not say about a field, by policy key. */
+const fieldsByKey = /** @type {Record<string, Partial<Spec>>} */ ({
+	'schedule-header': { code: true },
+	'max-in-flight': { unit: 'messages' },
+	'delivery-rate': { unit: 'per period' },
+	'delivery-rate-period': { placeholder: '1000' },
+	'delivery-burst': { unit: 'messages' },
+	'group-by': selectorField,
+	'group-max-in-flight': { unit: 'messages' },
+	'group-rate': { unit: 'per period' },
+	'group-rate-period': { placeholder: '1000' },
+	'group-burst': { unit: 'messages' },
+	'group-max-length': { unit: 'messages' },
+	'id-by': selectorField,
 })
 
 /** Help for the arguments that place a queue and its replicas in a cluster. */
@@ -78,6 +101,7 @@ export function argumentField(a, name, value) {
 		min: key === 'delivery-limit' ? -1 : (a.least ?? undefined), // -1 means no limit
 		max: a.most ?? undefined,
 		...fieldsByKind[a.kind],
+		...fieldsByKey[key],
 		...(a.kind === 'choice'
 			? {
 					options: [

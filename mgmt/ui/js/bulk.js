@@ -1,6 +1,6 @@
 // Bulk actions on the selected queues.
 import { apiPath, get, request } from './api.js'
-import { archiveNote, countMessages } from './destructive.js'
+import { archiveNote, countMessages, countPurged, scheduledNote } from './destructive.js'
 import { showDialog } from './dialog.js'
 import { h, setChildren } from './dom.js'
 import { formatCount, pluralize } from './format.js'
@@ -39,9 +39,12 @@ export function bulkActions(selected, filter, rows, redraw) {
 	}
 	/** @param {'Purge' | 'Delete'} verb */
 	async function confirmDestructive(verb) {
-		const all = /** @type {any[]} */ (await get('queues?columns=vhost,name,state,messages,messages_delayed,archive'))
+		const columns = 'vhost,name,state,messages,messages_ready,messages_delayed,messages_scheduled,archive'
+		const all = /** @type {any[]} */ (await get('queues?columns=' + columns))
 		const targets = all.filter(q => selected.has(JSON.stringify([q.vhost, q.name])))
-		const { messages: n, unknownNote } = countMessages(targets)
+		const { messages, unknownNote } = countMessages(targets)
+		const n = verb === 'Purge' ? countPurged(targets) : messages
+		const emptyText = messages ? 'The queues have no ready messages.' : 'The queues are empty.'
 		const queues = pluralize(selected.size, 'queue')
 		const messageCount = pluralize(n, 'message')
 		await showDialog({
@@ -58,7 +61,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 			body: [
 				h(
 					'p',
-					n ? `${messageCount} will be deleted.` : unknownNote ? '' : 'The queues are empty.',
+					n ? `${messageCount} will be deleted.${scheduledNote(targets)}` : unknownNote ? '' : emptyText,
 					unknownNote,
 					verb === 'Delete' && archiveNote(targets),
 				),
@@ -202,7 +205,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 		element.hidden = !selected.size
 		if (!selected.size) return
 		const loaded = rows().filter(q => selected.has(JSON.stringify([q.vhost, q.name])))
-		const sum = loaded.reduce((sum, q) => sum + q.ready + q.unacked, 0)
+		const sum = loaded.reduce((sum, q) => sum + q.ready + q.unacked + q.delayed, 0)
 		setChildren(
 			summary,
 			h('b', pluralize(selected.size, 'queue')),

@@ -26,6 +26,24 @@ export function countMessages(queues) {
 	}
 }
 
+/** @typedef {{messages_ready?: number, messages_scheduled?: number}} Purgeable */
+
+/**
+ * Returns the number of messages that a purge deletes: the ready and the scheduled ones.
+ * @param {Purgeable[]} queues
+ */
+export const countPurged = queues =>
+	queues.reduce((sum, q) => sum + (q.messages_ready ?? 0) + (q.messages_scheduled ?? 0), 0)
+
+/**
+ * Returns a note on the scheduled messages that are deleted, or "". Queue lengths do not include them.
+ * @param {Purgeable[]} queues
+ */
+export function scheduledNote(queues) {
+	const n = queues.reduce((sum, q) => sum + (q.messages_scheduled ?? 0), 0)
+	return n ? ` This includes ${pluralize(n, 'scheduled message')}.` : ''
+}
+
 /**
  * Returns a note on the objects that are deleted with the queues, or "".
  * @param {Record<string, any>[]} queues
@@ -42,11 +60,11 @@ export function archiveNote(queues) {
  * @param {() => void} moveInstead opens the dialog that moves the messages
  */
 export async function confirmPurge(vhost, queue, moveInstead) {
-	const q = await get(
-		apiPath`queues/${vhost}/${queue}` + '?columns=name,node,state,messages_ready,messages_unacknowledged',
-	)
+	const columns = 'name,node,state,messages_ready,messages_scheduled,messages_unacknowledged'
+	const q = await get(apiPath`queues/${vhost}/${queue}?columns=` + columns)
 	throwIfDown(q)
-	const messageCount = pluralize(q.messages_ready, 'message')
+	const purged = countPurged([q])
+	const messageCount = pluralize(purged, 'message')
 	const unacked = q.messages_unacknowledged
 	await showDialog({
 		title: `Purge ${queue}?`,
@@ -54,7 +72,7 @@ export async function confirmPurge(vhost, queue, moveInstead) {
 		confirm: `Purge ${messageCount}`,
 		body: h(
 			'p',
-			q.messages_ready ? `${messageCount} will be deleted.` : 'The queue has no ready messages.',
+			purged ? `${messageCount} will be deleted.${scheduledNote([q])}` : 'The queue has no ready messages.',
 			unacked ? ` ${pluralize(unacked, 'unacknowledged message')} will be kept.` : '',
 		),
 		footer:
@@ -98,7 +116,9 @@ export async function confirmDeleteQueue(vhost, queue) {
 		body: h(
 			'p',
 			[
-				n ? `${pluralize(n, 'message')} will be deleted.${archiveNote([q])}` : 'The queue is empty.',
+				n
+					? `${pluralize(n, 'message')} will be deleted.${scheduledNote([q])}${archiveNote([q])}`
+					: 'The queue is empty.',
 				consumerNames.length &&
 					`${pluralize(consumerNames.length, 'consumer')} will be cancelled: ${formatList(consumerNames)}.`,
 				bindingCount && `${pluralize(bindingCount, 'binding')} will be removed.`,
@@ -125,11 +145,10 @@ export async function confirmDeleteQueue(vhost, queue) {
  */
 export async function reviewDeletedQueues(vhost, isLeaving, signal) {
 	const scope = vhost && apiPath`/${vhost}`
+	const columns = 'vhost,name,state,messages,messages_delayed,auto_delete,consumers,owner_pid_details.name'
 	/** @type {any[][]} */
 	const [queues, consumers] = await Promise.all([
-		get(`queues${scope}?columns=vhost,name,state,messages,auto_delete,consumers,owner_pid_details.name`, {
-			signal,
-		}),
+		get(`queues${scope}?columns=${columns}`, { signal }),
 		get(`consumers${scope}?columns=queue,consumer_tag,channel_details`, { signal }),
 	])
 	const leaving = Map.groupBy(

@@ -23,13 +23,15 @@ import { isSubscription } from './stream-clients.js'
  * }} Consumer
  */
 /**
- * from lists the queues that dead-letter to this queue; consumersKnown is false while the queue is down.
+ * from lists the queues that dead-letter to this queue; consumersKnown is false while the queue is down. onlyScheduled
+ * means that all delayed messages wait for their due time, and none for a retry.
  * @typedef {{
  *   bindings: Binding[],
  *   consumers: Consumer[],
  *   consumersKnown: boolean,
  *   deadLetter: {exchange: string, targets: {name: string, ready: number}[]} | null,
  *   from: string[],
+ *   onlyScheduled: boolean,
  * }} Topology
  */
 
@@ -214,7 +216,8 @@ export function flowDiagram(o) {
 	const ready = h('b.in')
 	const unacked = h('b.unacked')
 	const delayed = h('b.delayed')
-	const delayedBox = h('span', delayed, h('small', 'delayed'))
+	const delayedLabel = h('small', 'delayed')
+	const delayedBox = h('span', delayed, delayedLabel)
 	const unackedBox = h('span', unacked, h('small', 'unacknowledged'))
 	const backlog = h('p')
 	const trend = h('p.muted')
@@ -259,6 +262,7 @@ export function flowDiagram(o) {
 		},
 		/** @param {Topology} a */
 		updateTopology(a) {
+			setText(delayedLabel, a.onlyScheduled ? 'scheduled' : 'delayed')
 			bindingList.show(a.bindings, 'No bindings.')
 			consumerList.show(
 				a.consumers,

@@ -4,8 +4,8 @@ import { h, setAttr, setText, statusBadge, syncChildren, updateBadge } from './d
 import { formatCount } from './format.js'
 
 /**
- * A cell is text, a link, or a status badge with its severity and label. All cells of a column have the same kind.
- * @typedef {string | {text: string, href: string} | [string, string]} Cell
+ * A cell is text, a link, a button, or a status badge with its severity and label. Updates do not change its kind.
+ * @typedef {string | {text: string, href: string} | {text: string, onClick: () => void} | [string, string]} Cell
  */
 
 /** The default number of rows that a table shows. */
@@ -15,9 +15,14 @@ export const maxRows = 200
  * @param {HTMLElement} td
  * @param {Cell} cell
  */
-function renderCell(td, cell) {
+export function renderCell(td, cell) {
 	if (typeof cell === 'string') return setText(td, cell)
 	if (Array.isArray(cell)) return updateBadge(td.firstElementChild ?? td.appendChild(statusBadge(...cell)), ...cell)
+	if ('onClick' in cell) {
+		const button = td.querySelector('button') ?? td.appendChild(h('button.small', { type: 'button' }))
+		button.onclick = cell.onClick
+		return setText(button, cell.text)
+	}
 	const a = td.firstElementChild ?? td.appendChild(h('a'))
 	setText(a, cell.text)
 	setAttr(a, 'href', cell.href)

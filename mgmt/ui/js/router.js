@@ -16,7 +16,7 @@ const routes = [
 	{ path: /^$/, tab: 'Overview', load: () => import('./pages/overview.js') },
 	{ path: /^queues$/, tab: 'Queues', load: () => import('./pages/queues.js') },
 	{
-		path: /^queues\/[^/]+\/[^/]+(\/(messages|clients|archive|unacked|delayed|charts|settings))?$/,
+		path: /^queues\/[^/]+\/[^/]+(\/(messages|clients|archive|unacked|delayed|scheduled|groups|find|charts|settings))?$/,
 		tab: 'Queues',
 		load: () => import('./pages/queue.js'),
 	},

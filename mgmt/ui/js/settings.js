@@ -33,6 +33,21 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	'target-group-size': 'Target group size',
 	'ha-mode': 'Mirroring mode',
 	'ha-params': 'Mirroring parameters',
+	'schedule-header': 'Schedule header',
+	'max-in-flight': 'Concurrency limit',
+	'delivery-rate': 'Rate limit',
+	'delivery-rate-period': 'Rate period',
+	'delivery-burst': 'Rate burst',
+	'group-by': 'Group key',
+	'group-mode': 'Group mode',
+	'group-max-in-flight': 'Group concurrency limit',
+	'group-rate': 'Group rate limit',
+	'group-rate-period': 'Group rate period',
+	'group-burst': 'Group rate burst',
+	'group-max-length': 'Group max length',
+	'id-by': 'Message ID',
+	'cancel-by-publish': 'Cancel by publish',
+	'history-stream': 'History stream',
 })
 
 /** Keys whose values are in milliseconds. */
@@ -43,6 +58,8 @@ const durationKeys = [
 	'cache-ttl',
 	'delayed-retry-min',
 	'delayed-retry-max',
+	'delivery-rate-period',
+	'group-rate-period',
 ]
 
 /**
@@ -71,6 +88,24 @@ const lowerValueWins = [
 	'consumer-timeout',
 ]
 
+/**
+ * Returns the work queue limits that are in force, by key. They cannot be compared key by key, because the slower of
+ * two rates applies together with its period.
+ * @param {import('./pages/queue-work.js').Work} [work]
+ * @returns {Record<string, number | null | undefined>}
+ */
+const workLimits = work => ({
+	'max-in-flight': work?.limits?.max_in_flight,
+	'delivery-rate': work?.limits?.rate?.count,
+	'delivery-rate-period': work?.limits?.rate?.period_ms,
+	'delivery-burst': work?.limits?.rate?.burst,
+	'group-max-in-flight': work?.groups?.max_in_flight,
+	'group-max-length': work?.groups?.max_length,
+	'group-rate': work?.groups?.rate?.count,
+	'group-rate-period': work?.groups?.rate?.period_ms,
+	'group-burst': work?.groups?.rate?.burst,
+})
+
 /** @param {any} q a queue or an exchange as returned by the API */
 export function settingsTable(q) {
 	const policyLinks = () => [
@@ -88,12 +123,18 @@ export function settingsTable(q) {
 			q.internal && ['Internal', 'yes', 'declaration', true],
 		].filter(Boolean)
 	)
+	const limits = workLimits(q.work)
 	for (const key of new Set([...Object.keys(declared), ...Object.keys(policy)])) {
 		const inArguments = key in declared
 		const inPolicy = key in policy
-		const policyWins = inPolicy && (!inArguments || (lowerValueWins.includes(key) && policy[key] < declared[key]))
+		const inForce = limits[key]
+		const argumentWins =
+			typeof inForce === 'number'
+				? declared[key] === inForce
+				: inArguments && !(inPolicy && lowerValueWins.includes(key) && policy[key] < declared[key])
+		const policyWins = !argumentWins && (typeof inForce !== 'number' || policy[key] === inForce)
 		if (inArguments)
-			rows.push([key, declared[key], 'declaration', !policyWins, key in q.arguments ? key : 'x-' + key])
+			rows.push([key, declared[key], 'declaration', argumentWins, key in q.arguments ? key : 'x-' + key])
 		if (inPolicy) rows.push([key, policy[key], policyLinks(), policyWins])
 	}
 	return h(

@@ -2,7 +2,15 @@
 import { h, setAttr, setChildren, setText } from './dom.js'
 import { formatCount } from './format.js'
 
-/** @typedef {{name: string, label: string, render: (signal: AbortSignal) => Node | Promise<Node>}} Tab */
+/**
+ * A tab with isRelevant is offered only while that returns true, or while the user is on it.
+ * @typedef {{
+ *   name: string,
+ *   label: string,
+ *   render: (signal: AbortSignal) => Node | Promise<Node>,
+ *   isRelevant?: () => boolean,
+ * }} Tab
+ */
 
 /**
  * @param {string} baseUrl the URL of the first tab
@@ -31,6 +39,12 @@ export function createTabs(baseUrl, initialTab, signal, all) {
 		),
 	)
 	/** @param {Tab} t */
+	const isRelevant = t => t.isRelevant?.() ?? true
+	/** Shows the tabs that have become relevant, and hides the others. */
+	function update() {
+		buttons.forEach((b, i) => setAttr(b, 'hidden', !isRelevant(tabs[i]) && b.ariaSelected !== 'true'))
+	}
+	/** @param {Tab} t */
 	async function show(t) {
 		controller.abort()
 		controller = new AbortController()
@@ -40,22 +54,25 @@ export function createTabs(baseUrl, initialTab, signal, all) {
 			setAttr(b, 'aria-selected', String(isSelected))
 			setAttr(b, 'tabindex', isSelected ? 0 : -1)
 		})
+		update()
 		const content = await t.render(tabSignal)
 		if (!tabSignal.aborted) setChildren(body, content)
 	}
 	signal.addEventListener('abort', () => controller.abort())
 	const list = h('div.tabs', { role: 'tablist' }, buttons)
 	list.addEventListener('keydown', e => {
-		const i = buttons.indexOf(/** @type {any} */ (document.activeElement))
+		const visible = buttons.filter(b => !b.hidden)
+		const i = visible.indexOf(/** @type {any} */ (document.activeElement))
 		const to = { ArrowRight: i + 1, ArrowLeft: i - 1 }[e.key]
 		if (to === undefined || i < 0) return
-		const next = buttons.at(to % buttons.length)
+		const next = visible.at(to % visible.length)
 		next?.focus()
 		next?.click()
 	})
-	show(tabs.find(t => t.name === initialTab) ?? tabs[0])
+	show(tabs.find(t => t.name === initialTab && isRelevant(t)) ?? tabs[0])
 	return {
 		element: h('div', list, body),
+		update,
 		/**
 		 * @param {string} name
 		 * @param {number} n

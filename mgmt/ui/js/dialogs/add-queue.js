@@ -23,6 +23,31 @@ const basicArguments = /** @type {Record<string, Partial<import('../form.js').Fi
 	'x-max-age': { help: 'A number followed by Y, M, D, h, m or s.' },
 })
 
+/** The arguments that the node refuses without another argument. */
+const prerequisites = /** @type {Record<string, string>} */ ({
+	'x-delivery-rate-period': 'x-delivery-rate',
+	'x-delivery-burst': 'x-delivery-rate',
+	'x-group-mode': 'x-group-by',
+	'x-group-max-in-flight': 'x-group-mode',
+	'x-group-rate': 'x-group-by',
+	'x-group-rate-period': 'x-group-rate',
+	'x-group-burst': 'x-group-rate',
+	'x-group-max-length': 'x-group-by',
+	'x-cancel-by-publish': 'x-id-by',
+})
+
+/**
+ * Reports whether the form's other values allow an argument. If not, its field is hidden and its value is ignored.
+ * @param {string} name
+ * @param {Record<string, any>} v
+ * @returns {boolean}
+ */
+function isAllowed(name, v) {
+	const base = prerequisites[name]
+	if (!base) return true
+	return (base === 'x-group-mode' ? v[base] === 'fair' : !!v[base]) && isAllowed(base, v)
+}
+
 /** Returns the virtual host to preselect in a form. */
 export const defaultVhost = () => scope.vhost || session.permissions[0]?.vhost || session.vhosts[0] || '/'
 
@@ -84,9 +109,10 @@ export async function showAddQueueDialog() {
 			const notifyEdit = () => f.element.dispatchEvent(new Event('input'))
 			const syncFields = () => {
 				const type = byName['x-queue-type'].get()
-				for (const a of all) byName[a.name].show(a.types.includes(type))
+				const v = f.values()
+				for (const a of all) byName[a.name].show(a.types.includes(type) && isAllowed(a.name, v))
 				byName.transient.show(type === 'classic')
-				if (!hasLengthLimit(f.values(), type)) byName['x-overflow'].show(false)
+				if (!hasLengthLimit(v, type)) byName['x-overflow'].show(false)
 				const exchange = byName['x-dead-letter-exchange'].get()
 				const hasDeadLetterExchange = type !== 'stream' && !!exchange
 				byName['x-dead-letter-routing-key'].show(hasDeadLetterExchange)
@@ -229,7 +255,7 @@ function buildRequest(v, all) {
 	const args = /** @type {Record<string, any>} */ (
 		filledValues(
 			v,
-			all.filter(a => a.types.includes(type)).map(a => a.name),
+			all.filter(a => a.types.includes(type) && isAllowed(a.name, v)).map(a => a.name),
 		)
 	)
 	if (!hasLengthLimit(v, type)) delete args['x-overflow']

@@ -50,6 +50,13 @@ const previewBytes = 2000 // bytes of each body to load for the list
  */
 const positionOf = m => m.offset ?? m.seq
 
+/**
+ * Returns the start of a message's body, or its size if it is binary.
+ * @param {Message} m
+ */
+export const bodyPreview = m =>
+	m.payload_encoding === 'base64' ? `${formatSize(m.payload_bytes)} of binary data` : m.payload.slice(0, 300)
+
 /** @param {Message} m */
 const lastDeath = m => m.properties.headers?.['x-death']?.[0]
 
@@ -65,6 +72,62 @@ const formatAge = m =>
  * @param {number} seconds
  */
 const formatTimestamp = seconds => (seconds < 1e11 ? `${formatDateTime(seconds * 1000)} (${seconds})` : `${seconds}`)
+
+/**
+ * Renders the body, properties and headers of a message.
+ * @param {Message} m
+ * @param {...(Node | false)} controls buttons to show above the body
+ */
+export function messageDetails(m, ...controls) {
+	const death = lastDeath(m)
+	const p = m.properties
+	const { headers = {}, ...rest } = p
+	const details = /** @type {[string, string][]} */ (
+		[
+			['exchange', m.exchange || '(default)'],
+			['routing key', m.routing_key],
+			...Object.entries(rest).map(([k, v]) => [
+				k.replaceAll('_', ' '),
+				k === 'timestamp'
+					? formatTimestamp(v)
+					: k === 'delivery_mode'
+						? v === 2
+							? 'persistent'
+							: 'transient'
+						: formatValue(v),
+			]),
+			m.redelivered && ['redelivered', m.delivery_count ? pluralize(m.delivery_count, 'time') : 'yes'],
+			m.due_at && ['due', formatDateTime(m.due_at)],
+			m.expires_at && ['expires', formatDateTime(m.expires_at)],
+		].filter(Boolean)
+	)
+	return [
+		payloadView(
+			m,
+			!copyDisabledReason && h('button.small', { type: 'button', onclick: () => copy(m.payload) }, 'Copy'),
+			...controls,
+		),
+		death &&
+			h(
+				'p.death',
+				`Dead-lettered from ${death.queue} (${death.reason})` +
+					`${death.time ? ` at ${formatTime(death.time * 1000)}` : ''}. Published to ` +
+					`${death.exchange || 'the default exchange'} with routing key ` +
+					`${death['routing-keys']?.[0] ?? ''}.`,
+			),
+		h(
+			'dl.properties',
+			details.map(([k, v]) => [h('dt', k), h('dd', v)]),
+		),
+		Object.keys(headers).length > 0 && [
+			h('h3', 'Headers'),
+			h(
+				'dl.properties.code',
+				Object.entries(headers).map(([k, v]) => [h('dt', k), h('dd', formatValue(v))]),
+			),
+		],
+	]
+}
 
 /** Creates the controls that select the start position in a stream. */
 function startPositionControls() {
@@ -108,7 +171,7 @@ function startPositionControls() {
 /**
  * @param {string} vhost
  * @param {string} queue
- * @param {'ready' | 'unacked' | 'delayed' | 'stream'} state the messages to show; "stream" reads a stream
+ * @param {'ready' | 'unacked' | 'delayed' | 'scheduled' | 'stream'} state the messages to show; "stream" reads a stream
  * @param {AbortSignal} signal
  */
 export function messageBrowser(vhost, queue, state, signal) {
@@ -137,12 +200,27 @@ export function messageBrowser(vhost, queue, state, signal) {
 	)
 	const empty = h('p.empty')
 	const start = state === 'stream' ? startPositionControls() : null
+	// The node lists the next scheduled messages by due time, but it filters and pages in order of publication.
+	const order =
+		state === 'scheduled' &&
+		h(
+			'select',
+			{ 'aria-label': 'Order', onchange: () => changeOrder() },
+			h('option', { value: 'due' }, 'Next due first'),
+			h('option', { value: 'published' }, 'First published first'),
+		)
 	const params = /** @type {Record<string, string>} */ (start ? {} : { state })
 	let all = /** @type {Message[]} */ ([])
 	let next = /** @type {number | null} */ (null)
 	let selected = -1
 	let renderedMessage = ''
 	let lastRequestId = 0
+	let upcomingTotal = /** @type {number | undefined} */ (undefined) // set while the list is in order of due time
+
+	function changeOrder() {
+		if (order && order.value === 'due') textFilter.value = headerFilter.value = ''
+		load()
+	}
 
 	/** @param {boolean} [append] */
 	async function load(append) {
@@ -153,12 +231,15 @@ export function messageBrowser(vhost, queue, state, signal) {
 		if (name.trim()) q.set('header.' + name.trim(), rest.join('=').trim())
 		if (append && next !== null) q.set('after', String(next))
 		else if (start) q.set(...start.get())
+		if (order && (textFilter.value || name.trim())) order.value = 'published'
+		const endpoint = order && order.value === 'due' ? 'scheduled' : 'messages'
 		try {
 			if (start?.problem()) throw new ApiError(0, { reason: start.problem() })
-			const response = await get(apiPath`leveret/queues/${vhost}/${queue}/messages` + '?' + q, { signal })
+			const response = await get(apiPath`leveret/queues/${vhost}/${queue}/${endpoint}` + '?' + q, { signal })
 			if (requestId !== lastRequestId) return
 			all = append ? [...all, ...response.items] : response.items
-			next = response.next
+			next = response.next ?? null
+			upcomingTotal = response.total
 			render(!!append)
 		} catch (err) {
 			if (!(err instanceof ApiError)) throw err
@@ -179,7 +260,9 @@ export function messageBrowser(vhost, queue, state, signal) {
 				? ['Consumer', m => m.client_name ?? m.consumer?.tag ?? m.consumer_tag ?? '', 'key']
 				: state === 'delayed'
 					? ['Due', m => (m.due_at ? formatTime(m.due_at) : '')]
-					: all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
+					: state === 'scheduled'
+						? ['Due', m => (m.due_at ? formatDateTime(m.due_at) : ''), 'date']
+						: all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
 			isUnacked && ['Duration', m => (m.held_ms === undefined ? '' : formatDuration(m.held_ms))],
 			hasDeadLetters
 				? [
@@ -189,14 +272,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 					]
 				: all.some(m => m.routing_key) && ['Routing key', m => m.routing_key, 'key'],
 			all.some(m => m.properties.priority) && ['Priority', m => String(m.properties.priority ?? 0)],
-			[
-				'Body',
-				m =>
-					m.payload_encoding === 'base64'
-						? `${formatSize(m.payload_bytes)} of binary data`
-						: m.payload.slice(0, 300),
-				'body',
-			],
+			['Body', bodyPreview, 'body'],
 			['Size', m => formatSize(m.payload_bytes), 'num'],
 		]
 		const columns = candidates.filter(c => c !== false)
@@ -229,12 +305,17 @@ export function messageBrowser(vhost, queue, state, signal) {
 						ready: 'No ready messages.',
 						unacked: 'No unacknowledged messages.',
 						delayed: 'No delayed messages.',
+						scheduled: 'No scheduled messages.',
 						stream: 'No messages at or after this position.',
 					}[state],
 		)
+		const extent =
+			upcomingTotal && upcomingTotal > all.length
+				? `Next ${formatCount(all.length)} of ${formatCount(upcomingTotal)}`
+				: `${start ? '' : next === null ? 'All ' : 'First '}${formatCount(all.length)}`
 		setChildren(
 			status,
-			(all.length ? `${start ? '' : next === null ? 'All ' : 'First '}${formatCount(all.length)} as` : 'As') +
+			(all.length ? `${extent} as` : 'As') +
 				` of ${formatTime(Date.now())}. Browsing does not consume or requeue messages.`,
 		)
 		if (!append) list.scrollTop = 0
@@ -271,60 +352,15 @@ export function messageBrowser(vhost, queue, state, signal) {
 		const snapshot = JSON.stringify({ ...m, age_ms: 0, min_age_ms: 0, held_ms: 0 })
 		if (selected !== i || renderedMessage === snapshot) return // rendering again would close an open menu
 		renderedMessage = snapshot
-		setChildren(detail, renderDetails(m))
-	}
-
-	/** @param {Message} m */
-	function renderDetails(m) {
-		const death = lastDeath(m)
-		const p = m.properties
-		const { headers = {}, ...rest } = p
-		const details = /** @type {[string, string][]} */ (
-			[
-				['exchange', m.exchange || '(default)'],
-				['routing key', m.routing_key],
-				...Object.entries(rest).map(([k, v]) => [
-					k.replaceAll('_', ' '),
-					k === 'timestamp'
-						? formatTimestamp(v)
-						: k === 'delivery_mode'
-							? v === 2
-								? 'persistent'
-								: 'transient'
-							: formatValue(v),
-				]),
-				m.redelivered && ['redelivered', m.delivery_count ? pluralize(m.delivery_count, 'time') : 'yes'],
-				m.expires_at && ['expires', formatDateTime(m.expires_at)],
-			].filter(Boolean)
-		)
-		return [
-			payloadView(
+		setChildren(
+			detail,
+			messageDetails(
 				m,
-				!copyDisabledReason && h('button.small', { onclick: () => copy(m.payload) }, 'Copy'),
 				h('button.small', { onclick: () => showRepublishDialog(vhost, queue, m) }, 'Republish'),
 				state === 'ready' &&
 					menu({ label: '⋯', name: 'Message actions', plain: true }, () => messageMenuItems(m)).element,
 			),
-			death &&
-				h(
-					'p.death',
-					`Dead-lettered from ${death.queue} (${death.reason})` +
-						`${death.time ? ` at ${formatTime(death.time * 1000)}` : ''}. Published to ` +
-						`${death.exchange || 'the default exchange'} with routing key ` +
-						`${death['routing-keys']?.[0] ?? ''}.`,
-				),
-			h(
-				'dl.properties',
-				details.map(([k, v]) => [h('dt', k), h('dd', v)]),
-			),
-			Object.keys(headers).length > 0 && [
-				h('h3', 'Headers'),
-				h(
-					'dl.properties.code',
-					Object.entries(headers).map(([k, v]) => [h('dt', k), h('dd', formatValue(v))]),
-				),
-			],
-		]
+		)
 	}
 
 	/**
@@ -374,6 +410,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 			},
 		},
 		start?.fields,
+		order,
 		textFilter,
 		headerFilter,
 		h('button', { type: 'submit' }, start ? 'Read' : 'Refresh'),

@@ -24,8 +24,12 @@ import { streamArchive } from '../stream-archive.js'
 import { streamClients } from '../stream-clients.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
+import { messageFinder } from './queue-find.js'
+import { groupTables } from './queue-groups.js'
+import { workSummary } from './queue-work.js'
 
 /** @typedef {import('../live.js').Row} Row */
+/** @typedef {{code: string, severity?: string, evidence: Record<string, any>}} Cause */
 
 /** @type {import('../location.js').Page} */
 export default async function page(main, { args: [vhost, name, tab], query, signal }) {
@@ -156,6 +160,8 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		.join(' · ')
 	const subtitle = h('p.lead', features)
 	const nodes = h('p.lead.replicas')
+	const summary = workSummary()
+	summary.show(q)
 	main.append(
 		h(
 			'header.title',
@@ -181,9 +187,13 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		),
 		banners,
 		diagram.element,
+		summary.element,
 	)
 
 	const renderCharts = (/** @type {AbortSignal} */ s) => trafficCharts(s, apiPath`queues/${vhost}/${name}`)
+	/** Returns the number of messages that wait for a delayed retry. */
+	const retryCount = () => (q.messages_delayed ?? 0) - (q.messages_scheduled ?? 0)
+	let hadRetries = false
 	const tabs = createTabs(link('queues', vhost, name), tab, signal, [
 		mayRead && {
 			name: 'messages',
@@ -198,12 +208,31 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				label: 'Unacknowledged',
 				render: s => messageBrowser(vhost, name, 'unacked', s),
 			},
-		mayRead &&
-			q.messages_delayed > 0 && {
-				name: 'delayed',
-				label: 'Delayed',
-				render: s => messageBrowser(vhost, name, 'delayed', s),
-			},
+		mayRead && {
+			name: 'delayed',
+			label: 'Delayed',
+			render: s => messageBrowser(vhost, name, 'delayed', s),
+			// Once offered, the tab stays, because retries come and go.
+			isRelevant: () => (hadRetries ||= retryCount() > 0),
+		},
+		mayRead && {
+			name: 'scheduled',
+			label: 'Scheduled',
+			render: s => messageBrowser(vhost, name, 'scheduled', s),
+			isRelevant: () => !!q.work?.schedule,
+		},
+		mayRead && {
+			name: 'groups',
+			label: 'Groups',
+			render: s => groupTables(vhost, name, s),
+			isRelevant: () => !!q.work?.groups,
+		},
+		mayRead && {
+			name: 'find',
+			label: 'Find by ID',
+			render: s => messageFinder(vhost, name, refresh, s),
+			isRelevant: () => !!q.work?.ids,
+		},
 		{ name: 'charts', label: 'Charts', render: renderCharts },
 		{ name: 'settings', label: 'Settings', render: () => settingsTable(q) },
 	])
@@ -212,6 +241,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	let row = /** @type {Row | null} */ (null)
 	let deleted = false
 	let firstMissAt = 0
+	let causes = /** @type {Cause[] | null} */ (null) // from the latest reload
 	/** Reloads the details that are not in the live stream. */
 	async function reload() {
 		const [current, bindings, deadLetterRoutes, explanation] = await Promise.all([
@@ -221,6 +251,13 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			mayRead ? get(`${path}/explain`, { signal }).catch(() => ({ causes: [] })) : { causes: [] },
 		])
 		q = current
+		summary.show(q)
+		tabs.update()
+		if (!isDown(q)) {
+			tabs.setCount('scheduled', q.messages_scheduled)
+			tabs.setCount('groups', q.work?.groups?.count)
+			if (q.work?.schedule) tabs.setCount('delayed', retryCount())
+		}
 		if (q.moving_to && isAdmin()) trackQueueMove(vhost, name, q.moving_to, refresh)
 		deadLetterSources.splice(
 			0,
@@ -253,6 +290,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		diagram.updateTopology({
 			bindings: explicitBindings.length ? explicitBindings : bindings,
 			from: deadLetterSources,
+			onlyScheduled: !!q.work?.schedule && !retryCount(),
 			deadLetter: ownRoute ? { exchange: ownRoute.exchange, targets } : null,
 			consumersKnown: !isDown(q),
 			consumers: (q.consumer_details ?? []).map((/** @type {any} */ c) => ({
@@ -286,10 +324,10 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			describeReplicas(q),
 		)
 		setChildren(pauseButton, q.state === 'paused' ? 'Resume' : 'Pause')
-		renderBanners(explanation.causes)
+		renderBanners((causes = explanation.causes))
 	}
 
-	/** @param {{code: string, severity?: string, evidence: Record<string, any>}[]} found */
+	/** @param {Cause[]} found */
 	function renderBanners(found) {
 		const down = isDown(q) ? downReason(q) : ''
 		const all = down ? [] : [...new Set([row?.code, ...found.map(c => c.code)])]
@@ -354,7 +392,9 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		// The queue was declared again, perhaps with other settings.
 		if (deleted) return void dispatchEvent(new Event('hashchange'))
 		const previousState = row && row.state + row.availability
+		const previousCode = row?.code
 		row = w.queue
+		if (causes && row.code !== previousCode) renderBanners(causes)
 		// For example, its node went down or came back.
 		if (previousState && previousState !== row.state + row.availability) reload().catch(() => {})
 		pauseButton.disabled = moveButton.disabled = isDown(row) // the banner explains why
@@ -364,7 +404,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		diagram.updateCounts(row)
 		tabs.setCount('messages', row.ready)
 		tabs.setCount('unacked', row.unacked)
-		tabs.setCount('delayed', row.delayed)
+		if (!q.work?.schedule) tabs.setCount('delayed', row.delayed) // otherwise it includes scheduled messages
 		setChildren(moveButton, isDeadLetterQueue() ? 'Redrive' : 'Move messages')
 		moveButton.classList.toggle('primary', isDeadLetterQueue())
 		publishButton.classList.toggle('primary', !isDeadLetterQueue())

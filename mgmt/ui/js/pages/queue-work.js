@@ -1,0 +1,139 @@
+// The work queue summary on a queue's page: one panel for each feature that the queue uses.
+import { h, setText, syncChildren } from '../dom.js'
+import { formatCount, formatDateTime, formatRateLimit, pluralize } from '../format.js'
+import { renderCell } from '../live-table.js'
+import { link } from '../location.js'
+
+/** @typedef {{count: number, period_ms: number, burst: number}} Rate */
+/**
+ * The field "work" of a queue. A feature that is off is null.
+ * @typedef {{
+ *   in_flight: number,
+ *   schedule: {header: string | null, messages: number, next_due_at: number | null, invalid: number} | null,
+ *   limits: {max_in_flight: number | null, rate: Rate | null, throttled_by: string | null} | null,
+ *   groups: {
+ *     by: string,
+ *     mode: 'ordered' | 'fair',
+ *     max_in_flight: number | null,
+ *     max_length: number | null,
+ *     rate: Rate | null,
+ *     count: number,
+ *     blocked: number,
+ *     refused: number,
+ *     backlog: number,
+ *   } | null,
+ *   ids: {
+ *     by: string,
+ *     cancel_by_publish: boolean,
+ *     unindexed: number,
+ *     pending_cancellations: number,
+ *     cancelled: number,
+ *   } | null,
+ *   history: {stream: string, stream_exists: boolean, pending: number, copied: number, dropped: number} | null,
+ * }} Work
+ */
+/** @typedef {{vhost: string, messages_ready: number, messages_deliverable: number, work?: Work}} WorkQueue */
+/**
+ * The values of a panel by label. A value that is false or null is omitted. A label always has the same kind of cell.
+ * @typedef {Record<string, import('../live-table.js').Cell | false | null>} Facts
+ */
+
+/** @param {Rate} r */
+const describeRate = r => `${formatRateLimit(r.count, r.period_ms)}, burst ${formatCount(r.burst)}`
+
+/**
+ * Returns a warning badge for a counter, or false if it has counted nothing.
+ * @param {number} n
+ * @returns {[string, string] | false}
+ */
+const warningCount = n => n > 0 && ['warn', pluralize(n, 'message')]
+
+/**
+ * Returns the facts of each panel by title, and null for the features that are off.
+ * @param {WorkQueue} q
+ * @param {Work} work
+ * @returns {Record<string, Facts | null>}
+ */
+function panelsOf(q, { in_flight, schedule, limits, groups, ids, history }) {
+	const deliverable =
+		q.messages_ready > 0 && `${formatCount(q.messages_deliverable)} of ${formatCount(q.messages_ready)} ready`
+	return {
+		Schedule: schedule && {
+			Header: schedule.header ?? 'none (setting removed)',
+			Scheduled: pluralize(schedule.messages, 'message'),
+			'Next due': schedule.next_due_at !== null && formatDateTime(schedule.next_due_at),
+			'Invalid due time': warningCount(schedule.invalid),
+		},
+		Limits: limits && {
+			State: limits.throttled_by
+				? ['note', `Throttled by ${limits.throttled_by === 'rate' ? 'rate' : 'concurrency'}`]
+				: ['ok', 'Not throttled'],
+			Concurrency:
+				limits.max_in_flight !== null &&
+				`${formatCount(in_flight)} of ${formatCount(limits.max_in_flight)} in flight`,
+			Rate: limits.rate && describeRate(limits.rate),
+			Deliverable: deliverable,
+		},
+		Groups: groups && {
+			Key: groups.by,
+			Mode: groups.mode,
+			Groups: `${formatCount(groups.count)} (${formatCount(groups.blocked)} blocked)`,
+			Backlog: groups.backlog > 0 && pluralize(groups.backlog, 'older message'),
+			Concurrency: groups.max_in_flight !== null && `${formatCount(groups.max_in_flight)} per group`,
+			'Group rate': groups.rate && describeRate(groups.rate),
+			'Max length': groups.max_length !== null && `${formatCount(groups.max_length)} per group`,
+			Rejected: warningCount(groups.refused),
+			Deliverable: !limits && deliverable,
+		},
+		'Message IDs': ids && {
+			ID: ids.by,
+			Cancelled: pluralize(ids.cancelled, 'message'),
+			'Cancel by publish': ids.cancel_by_publish && `on, ${formatCount(ids.pending_cancellations)} pending`,
+			'Not indexed': ids.unindexed > 0 && pluralize(ids.unindexed, 'older message'),
+		},
+		History: history && {
+			Stream: history.stream_exists && { text: history.stream, href: link('queues', q.vhost, history.stream) },
+			'Missing stream': !history.stream_exists && ['warn', history.stream],
+			Copied: pluralize(history.copied, 'message'),
+			Pending: pluralize(history.pending, 'message'),
+			Dropped: warningCount(history.dropped),
+		},
+	}
+}
+
+/**
+ * Updates a description list in place, so that focus and selection survive.
+ * @param {Element} list
+ * @param {Facts} facts
+ */
+function showFacts(list, facts) {
+	const items = Object.entries(facts).flatMap(([label, cell]) =>
+		cell ? ['dt', 'dd'].map(tag => ({ tag, label, cell })) : [],
+	)
+	syncChildren(
+		list,
+		items,
+		i => i.tag + i.label,
+		i => h(i.tag),
+		(e, i) => (i.tag === 'dt' ? setText(e, i.label) : renderCell(e, i.cell)),
+	)
+}
+
+export function workSummary() {
+	const element = h('div.work', { hidden: true })
+	return {
+		element,
+		/** @param {WorkQueue} q */
+		show(q) {
+			const panels = Object.entries(q.work ? panelsOf(q, q.work) : {}).filter(([, facts]) => facts)
+			element.hidden = !panels.length
+			syncChildren(
+				element,
+				panels,
+				([title]) => title,
+				([title]) => h('section.box', h('h2', title), h('dl.properties')),
+				(e, [, facts]) => showFacts(e.lastElementChild, facts ?? {}),
+			)
+		},
+	}
+}
