@@ -31,7 +31,8 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 	cs, id := old.PutPolicy(new(inFlightPolicy("valid$"))), uint64(1000)
 	for name, arguments := range stored {
 		id++
-		cs = append(cs, old.PutQueue(&meta.Queue{ID: id, VHost: "/", Name: name, Durable: true, Arguments: arguments})...)
+		cs = append(cs,
+			old.PutQueue(&meta.Queue{ID: id, VHost: "/", Name: name, Durable: true, Arguments: arguments})...)
 	}
 	n.must(n.store.Commit(cs))
 	n.open()

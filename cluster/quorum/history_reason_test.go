@@ -42,7 +42,9 @@ func TestLaterDeadLetterReasonWins(t *testing.T) {
 			}
 			for i, s := range states {
 				got := ""
-				s.each(func(seq uint64, _ record) { got += fmt.Sprint(s.attr(seq), s.deliveries[seq].deadLettered, " ") })
+				s.each(func(seq uint64, _ record) {
+					got += fmt.Sprint(s.attr(seq), s.deliveries[seq].deadLettered, " ")
+				})
 				if want := "[3 1] 17 [3 2] 16 [3 3] 18 "; got != want {
 					t.Errorf("%s: node %d has the attributes and reasons %q, want %q", when, i+1, got, want)
 				}

@@ -190,7 +190,8 @@ func TestWorkPolicyChangesUnderLoad(t *testing.T) {
 	for i, q := range c.queues {
 		q.publish(i, workPublisher{count: math.MaxInt32, batch: 50,
 			headers: func(_, number int) amqp.Table {
-				return amqp.Table{keyHeader: number % 50, dueHeader: time.Now().Add(rand.N(300 * time.Millisecond)).UnixMilli()}
+				due := time.Now().Add(rand.N(300 * time.Millisecond))
+				return amqp.Table{keyHeader: number % 50, dueHeader: due.UnixMilli()}
 			},
 			after: func([]int) bool { // keep a backlog of about 500 messages
 				for !stopped.Load() && q.outstanding() > 500 && pauseFor(c.ctx, 10*time.Millisecond) {

@@ -89,6 +89,9 @@ func findMessage(r *run) error {
 	}
 	r.printBoxedList(slices.Concat(plainColumns("state"), []column{{name: "result", field: "outcome.result"}},
 		plainColumns("attempts consumer due finished payload")), rows)
+	if len(rows) == 0 {
+		fmt.Fprintln(r.errOut, "No message has this ID.")
+	}
 	r.warnIfUnindexed(found)
 	if found.get("truncated") == true {
 		fmt.Fprintln(r.errOut, "Warning: more messages have this ID than are shown")
