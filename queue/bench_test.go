@@ -192,3 +192,20 @@ func BenchmarkRoundTripWithOldUnacked(b *testing.B) {
 	q := r.queues[0]
 	b.ReportMetric(float64(len(q.state.index.blocks.ring)+len(q.state.consumers[0].unacked.ring)), "slots")
 }
+
+// BenchmarkFind searches ten million queued messages for an ID that none of them has. It reports the
+// time per step, during which the search holds the queue's mutex.
+func BenchmarkFind(b *testing.B) {
+	const n = 10_000_000
+	q := benchQueue(1, &nullLog{}, nil)
+	q.Configure(q.opt.Arguments.WithPolicy(map[string]any{"id-by": "message-id"}))
+	for seq := range uint64(n) {
+		q.state.work.ids.hashes.set(seq+1, idHash(seq*0x9e3779b97f4a7c15>>32))
+	}
+	for b.Loop() {
+		if _, err := q.Find(b.Context(), "task", 1, 0); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(b.Elapsed().Seconds()*1e3/float64(b.N)/(n/blockLen/maxIDScanBlocks), "ms/step")
+}

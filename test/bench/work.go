@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -160,7 +159,7 @@ func (w workBacklog) fill(b *broker, n int) error {
 		socket, err = net.Dial(network, addr)
 		return socket, err
 	}
-	c, err := amqp.DialConfig(b.uri(), amqp.Config{Heartbeat: time.Hour, Dial: dial})
+	c, err := amqp.DialConfig(b.uri(), amqp.Config{Dial: dial})
 	if err != nil {
 		return err
 	}
@@ -175,7 +174,7 @@ func (w workBacklog) fill(b *broker, n int) error {
 	if err := ch.QueueBind(benchQueue, "", "amq.fanout", false, nil); err != nil {
 		return err
 	}
-	out, body, groups := bufio.NewWriterSize(socket, 1<<20), bytes.Repeat([]byte{'x'}, 128), min(w.groups, n)
+	body, groups := bytes.Repeat([]byte{'x'}, 128), min(w.groups, n)
 	var frames, props []byte
 	for i := range n {
 		key := i % groups
@@ -191,14 +190,16 @@ func (w workBacklog) fill(b *broker, n int) error {
 			p.Flags, p.Headers = p.Flags|message.FlagHeaders, message.Table{{Name: "eta", Value: at}}
 		}
 		props = p.Append(props[:0])
-		frames = wire.AppendMethod(frames[:0], 1, &wire.BasicPublish{Exchange: "amq.fanout", RoutingKey: strconv.Itoa(key)})
+		frames = wire.AppendMethod(frames, 1, &wire.BasicPublish{Exchange: "amq.fanout", RoutingKey: strconv.Itoa(key)})
 		frames = wire.AppendBody(wire.AppendHeader(frames, 1, uint64(len(body)), props), 1, body, 128<<10)
-		if _, err := out.Write(frames); err != nil {
+		if len(frames) < 1<<20 && i < n-1 {
+			continue
+		}
+		// Each write holds whole frames, because amqp091-go writes heartbeats to the same socket.
+		if _, err := socket.Write(frames); err != nil {
 			return err
 		}
-	}
-	if err := out.Flush(); err != nil {
-		return err
+		frames = frames[:0]
 	}
 	_, err = ch.QueueDeclarePassive(benchQueue, true, false, false, false, nil) // waits for the publishes
 	return err
