@@ -222,7 +222,8 @@ func (n *naiveWorkQueue) allows(m *workMessage) bool {
 	case !n.ordered():
 		return n.GroupMaxInFlight == 0 || inFlight < int(n.GroupMaxInFlight)
 	case len(n.inGroup(m.key, isUnacked, isRetrying)) > 0,
-		slices.ContainsFunc(n.withStatus(isReady, isUnacked, isRetrying), func(m *workMessage) bool { return m.backlog }):
+		slices.ContainsFunc(n.withStatus(isReady, isUnacked, isRetrying),
+			func(m *workMessage) bool { return m.backlog }):
 		return false
 	case g.current != nil:
 		return g.current == m

@@ -12,7 +12,8 @@ import (
 
 // TestLaterDeadLetterReasonWins covers a finished message that awaits its history copy. Its
 // ControlDeadLettered has a reason of 16 or more, and may follow an earlier one. The reason and the
-// message's attribute must survive relocation, catch-up by snapshot, failover and recovery.
+// message's attribute must survive relocation, catch-up by snapshot, failover and recovery. The test uses
+// reasons that no result has, because a queue without a history stream removes finished messages.
 func TestLaterDeadLetterReasonWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
@@ -45,7 +46,7 @@ func TestLaterDeadLetterReasonWins(t *testing.T) {
 				s.each(func(seq uint64, _ record) {
 					got += fmt.Sprint(s.attr(seq), s.deliveries[seq].deadLettered, " ")
 				})
-				if want := "[3 1] 17 [3 2] 16 [3 3] 18 "; got != want {
+				if want := "[3 1] 33 [3 2] 32 [3 3] 34 "; got != want {
 					t.Errorf("%s: node %d has the attributes and reasons %q, want %q", when, i+1, got, want)
 				}
 			}
@@ -56,7 +57,7 @@ func TestLaterDeadLetterReasonWins(t *testing.T) {
 		lagging := 1 + tc.leader().id%3
 		wait(time.Second)
 		fs := tc.crash(lagging)
-		propose(reason(1, 17), reason(2, 16), store(3, 10), reason(3, 2), reason(3, 18))
+		propose(reason(1, 33), reason(2, 32), store(3, 10), reason(3, 2), reason(3, 34))
 		for seq := uint64(4); seq < 200; seq++ { // compacts the Raft log, and makes the cleaner run
 			propose(store(seq, 4000), op{kind: queue.ControlSettle, x: seq, y: seq})
 		}

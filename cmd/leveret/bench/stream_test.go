@@ -137,7 +137,8 @@ func tamperingProxy(t *testing.T, uri string, change func(a, b []byte) [][]byte)
 
 func TestStreamFaultsAreReported(t *testing.T) {
 	for want, change := range map[string]func(a, b []byte) [][]byte{
-		" 0 missing, 1 duplicates, 0 out of order": func(a, b []byte) [][]byte { return [][]byte{a, a, b} },
+		// The duplicate counts as a delivery, so the run may end before the last message arrives.
+		" missing, 1 duplicates, 0 out of order":   func(a, b []byte) [][]byte { return [][]byte{a, a, b} },
 		" 0 missing, 0 duplicates, 1 out of order": func(a, b []byte) [][]byte { return [][]byte{b, a} },
 		"CRC is wrong": func(a, _ []byte) [][]byte { a[len(a)-1]++; return [][]byte{a} },
 		"sent a frame of 2 bytes": func(a, _ []byte) [][]byte {
