@@ -51,7 +51,7 @@ func (s *Store) work() error {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
 	s.mu.Lock()
-	deleted, before := s.deleted, s.flushed
+	deleted, before, wasForced := s.deleted, s.flushed, s.forced
 	s.mu.Unlock()
 	if deleted {
 		return s.removeFiles()
@@ -64,7 +64,9 @@ func (s *Store) work() error {
 	}
 	s.mu.Lock()
 	owner, flushed := s.owner, s.flushed
-	s.forced = s.forced && len(s.chunks) > 0 && (err != nil || s.committed < s.end)
+	if wasForced { // otherwise a flush that was forced meanwhile has not had its turn yet
+		s.forced = s.forced && len(s.chunks) > 0 && (err != nil || s.committed < s.end)
+	}
 	s.mu.Unlock()
 	if owner != nil && flushed > before {
 		owner.Flushed(flushed)
