@@ -202,7 +202,7 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 	}
 	p, unknown, err := i.b.readPolicy(n, body)
 	if err != nil {
-		return withLocation(err, location)
+		return i.refusePolicy(n, body, withLocation(err, location))
 	}
 	if unknown != "" {
 		i.warn(section, n.VHost, n.Name, "%s are not recognised policy settings: they are stored but have no effect",
@@ -305,16 +305,14 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	if _, given := args.Get("x-queue-type"); !given && q.Type != "" && q.Type != "classic" {
 		args = append(args, message.Field{Name: "x-queue-type", Value: q.Type})
 	}
-	if _, err := parseArguments(q.VHost, q.Name, args); err != nil {
+	def := meta.Queue{VHost: q.VHost, Name: q.Name, Durable: q.Durable, AutoDelete: q.AutoDelete, Arguments: args}
+	if _, err := parseStoredArguments(&def); err != nil { // checkQueueWork validates the work settings
 		return invalidf("%s", errorText(err))
 	}
-	work := firstWorkArgument(args)
-	if work != "" {
-		name := meta.Name{VHost: q.VHost, Name: q.Name}
-		i.checks = append(i.checks, func() error { return i.checkQueueWork(name, work) })
+	if def.Work = firstWorkArgument(args) != ""; def.Work {
+		i.checks = append(i.checks, func() error { return i.checkQueueWork(&def) })
 	}
-	i.queues = append(i.queues, meta.Queue{VHost: q.VHost, Name: q.Name, Durable: q.Durable,
-		AutoDelete: q.AutoDelete, Arguments: args, Work: work != ""})
+	i.queues = append(i.queues, def)
 	return nil
 }
 

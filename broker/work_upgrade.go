@@ -1,6 +1,9 @@
 package broker
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -144,11 +147,38 @@ func (i *importer) checkPolicyWork(p *meta.Policy) error {
 	return err
 }
 
-// checkQueueWork is checkWorkSupport for an imported queue, unless that queue exists. mu must be
-// held.
-func (i *importer) checkQueueWork(name meta.Name, key string) error {
-	if i.b.meta.Queues[name] != nil {
+// refusePolicy returns err, the reason why an imported policy is invalid. If the policy has a work
+// setting, it defers that error, and skips the policy if an earlier build has stored it already.
+func (i *importer) refusePolicy(n meta.PolicyName, body json.RawMessage, err error) error {
+	fields, _ := decodeObject(body)
+	definition, _ := objectOfPairs(fields["definition"]).(map[string]any)
+	if firstWorkKey(definition) == "" {
+		return err
+	}
+	priority, _ := wholeNumber(fields["priority"])
+	i.checks = append(i.checks, func() error {
+		old := i.b.meta.Policies[n]
+		if old != nil && !old.Work && bytes.Equal(old.Definition, mustJSON(definition)) && old.Priority == priority &&
+			fields["pattern"] == old.Pattern && cmp.Or(fields["apply-to"], "all") == old.ApplyTo {
+			return nil
+		}
+		return err
+	})
+	return nil
+}
+
+// checkQueueWork validates the work settings of an imported queue, unless an earlier build has
+// declared that queue and so they do not apply. mu must be held.
+func (i *importer) checkQueueWork(def *meta.Queue) error {
+	old := i.b.meta.Queues[meta.Name{VHost: def.VHost, Name: def.Name}]
+	if old != nil && !old.Work && firstWorkArgument(old.Arguments) != "" {
 		return nil
 	}
-	return i.b.checkWorkSupport(key)
+	if _, err := parseStoredArguments(def); err != nil {
+		return invalidf("%s", errorText(err))
+	}
+	if old != nil {
+		return nil
+	}
+	return i.b.checkWorkSupport(firstWorkArgument(def.Arguments))
 }

@@ -3,6 +3,7 @@ package broker
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -54,6 +55,31 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 		if work := n.workSettingsOf(name); work == nil || *work != want {
 			t.Errorf("queue %s has the settings %+v, want %+v", name, work, want)
 		}
+	}
+}
+
+// A node that imports its definitions at startup must still start after the upgrade.
+func TestInvalidWorkSettingsOfAnEarlierBuildCanBeImportedAgain(t *testing.T) {
+	n, old := newNode(t), meta.New()
+	n.Close()
+	policy := inFlightPolicy("q")
+	policy.Definition = json.RawMessage(`{"group-by":"tenant"}`)
+	n.must(n.store.Commit(append(old.PutPolicy(&policy), old.PutQueue(&meta.Queue{ID: 1000, VHost: "/", Name: "q",
+		Durable: true, Arguments: message.Table{{Name: "x-group-by", Value: "tenant"}}})...)))
+	n.open()
+	const q = `{"queues":[{"vhost":"/","name":"%s","durable":true,"arguments":{"x-group-by":"tenant"}}]}`
+	const p = `{"policies":[{"vhost":"/","name":"%s","pattern":"%s","definition":{"group-by":"tenant"}}]}`
+	for definitions, isStored := range map[string]bool{
+		fmt.Sprintf(q, "q"): true, fmt.Sprintf(q, "new"): false,
+		fmt.Sprintf(p, "limit", "q"): true, fmt.Sprintf(p, "limit", "other"): false, fmt.Sprintf(p, "new", "q"): false,
+	} {
+		_, err := n.Import(t.Context(), json.RawMessage(definitions))
+		if isStored && err != nil || !isStored && (err == nil || !strings.Contains(err.Error(), "expected header:NAME")) {
+			t.Errorf("%s: got %v", definitions, err)
+		}
+	}
+	if n.workSettingsOf("q") != nil || n.UsesWorkSettings() {
+		t.Error("the import has enabled a work setting")
 	}
 }
 

@@ -202,6 +202,9 @@ func (c *request) findOnPeer(node, name string, query history.Query) (found foun
 // cancelByID deletes the waiting messages with an ID, and responds once that is durable.
 func (c *request) cancelByID() error {
 	return c.withQueueByID(func(_ *broker.Session, q *queue.Queue, query history.Query) error {
+		if len(c.query) > 1 { // another parameter would look like a condition
+			return badField("id", "must be the only parameter, because a cancellation deletes all waiting matches")
+		}
 		if q.IsStream() {
 			return badRequest("messages cannot be deleted from a stream; cancel the ID in the queue instead")
 		}

@@ -86,6 +86,11 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 	if replay && o.Replay == nil {
 		o.Replay = &history.Filter{}
 	}
+	if o.Replay != nil {
+		if err := checkReplayFilter(b); err != nil {
+			return o, err
+		}
+	}
 	if o.Replay != nil && o.Discard {
 		return o, badField("to", "must be a queue or an exchange for a replay, not nowhere")
 	}

@@ -21,6 +21,9 @@ const expiresFirst = 1
 // clockJitter is how far the wall clock and the monotonic clock may seem to drift without a step.
 const clockJitter = 1e6
 
+// minClockCheckInterval is the shortest time, a minute, between ticks that only read the wall clock.
+const minClockCheckInterval = 60e9
+
 // scheduled returns the number of scheduled messages.
 func (s *state) scheduled() int {
 	if s.work == nil {

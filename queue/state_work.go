@@ -261,7 +261,9 @@ func (s *state) tickWork(fx *effects) {
 func (s *state) workDeadline() int64 {
 	w, at := s.work, int64(noDeadline)
 	if w.schedule.Len() > 0 {
+		// Timers are monotonic, so only an earlier tick notices that the wall clock was set forward.
 		at = w.schedule.Next() - w.wallOffset
+		at = min(at, s.now+max((at-s.now)/16, minClockCheckInterval))
 	}
 	if w.nextToken != 0 {
 		at = min(at, w.nextToken)

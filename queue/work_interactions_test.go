@@ -76,6 +76,15 @@ func TestClockSetBackDoesNotExpireScheduledMessage(t *testing.T) {
 	equal(t, sink.take(), "[m]")
 }
 
+func TestClockSetForwardReleasesScheduledMessage(t *testing.T) {
+	f := newFixture(t, true, table("x-schedule-header", "eta"))
+	_, sink := f.consume(ConsumerOptions{NoAck: true})
+	f.send("m", "eta", f.in(time.Hour))
+	f.stepWallClock(time.Hour)
+	f.sched.advance(4 * time.Minute)
+	equal(t, sink.take(), "[m]")
+}
+
 func TestStaleFinishHistoryRemovesNothing(t *testing.T) {
 	f := newFixture(t, true, nil)
 	on := f.q.opt.Arguments.WithPolicy(map[string]any{"history-stream": "h"})

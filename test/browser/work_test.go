@@ -254,7 +254,7 @@ func findCancelAndReplay(n, viewer *node) {
 func TestWorkQueuePermissions(t *testing.T) {
 	t.Parallel()
 	for _, user := range []struct{ name, read, tabs, text string }{
-		{"nobody", "", "Charts|Settings", ""},
+		{"no-access", "", "Charts|Settings", ""},
 		{"reader", "^tasks$", allWorkTabs, "Finished messages were not searched: you need the read permission"},
 		{"auditor", ".*", allWorkTabs, "Replay requires the write permission on this queue."},
 	} {

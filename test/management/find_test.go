@@ -294,6 +294,8 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 		{"guest", "GET", queues + "q/messages?id=1&limit=0", "", 400, "limit must"},
 		{"guest", "DELETE", queues + "q/messages", "", 400, "id must"},
 		{"guest", "DELETE", queues + "q/messages?id=1&state=ready", "", 400, "state cannot"},
+		{"guest", "DELETE", queues + "q/messages?id=1&limit=1", "", 400, "only parameter"},
+		{"guest", "POST", queues + "h/redrive", `{"replay":true,"filter":{"ID":"1"}}`, 400, "only these members"},
 		{"guest", "DELETE", queues + "plain/messages?id=1", "", 400, "x-id-by"},
 		{"guest", "DELETE", queues + "h/messages?id=1", "", 400, "stream"},
 		{"guest", "POST", queues + "q/redrive", `{"replay":true}`, 400, "not a stream"},

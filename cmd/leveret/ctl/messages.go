@@ -86,6 +86,9 @@ func findMessage(r *run) error {
 	for i, m := range rows {
 		rows[i] = append(m, Pair{"due", formatMillis(m.get("due_at"))},
 			Pair{"finished", formatMillis(m.at("outcome.finished_at"))})
+		if r.formatter != "json" {
+			formatForTerminal(rows[i])
+		}
 	}
 	r.printBoxedList(slices.Concat(plainColumns("state"), []column{{name: "result", field: "outcome.result"}},
 		plainColumns("attempts consumer due finished payload")), rows)
@@ -190,6 +193,14 @@ func replay(r *run) error {
 	body, err := r.replayRequest()
 	if err != nil {
 		return err
+	}
+	// An older leader would ignore the filter, and move all messages of a queue that is not a stream.
+	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0]), nil)
+	if err != nil {
+		return explainMessageError(err)
+	}
+	if q.text("type") != "stream" {
+		return failed(exitUnavailable, fmt.Sprintf("queue %q is not a stream; name its history stream instead", r.args[0]))
 	}
 	r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
 	where, deadline := "leveret/"+path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()

@@ -37,8 +37,8 @@ var listScheduledCommand = command{
 var listGroupsCommand = command{
 	use:   "list_groups QUEUE",
 	short: "List the largest or the longest-blocked message groups of a queue",
-	long: "A blocked group has ready messages that it may not deliver. blocked_by is in_flight, retry, rate or " +
-		"backlog. Times are in UTC.",
+	long: "A blocked group has ready messages that it may not deliver. blocked_by is in_flight, retry, rate, " +
+		"held or backlog. Times are in UTC.",
 	example: "list_groups orders --blocked",
 	minArgs: 1, maxArgs: 1, do: listGroups,
 	flags: func(f *pflag.FlagSet) {
