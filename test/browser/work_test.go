@@ -154,7 +154,7 @@ func TestDeliveryLimits(t *testing.T) {
 		p.seeFact("Limits", "State", "Throttled by rate")
 		p.seeFact("Limits", "Rate", "4 per day")
 		p.clickTab("settings")
-		p.seeTexts(".overridden td:nth-child(2)", "9|2") // the policy's concurrency limit, and the argument's rate
+		p.seeTexts(".overridden td:nth-child(2)", "2|9") // the argument's rate, and the policy's concurrency limit
 	})
 }
 

@@ -124,7 +124,7 @@ export function settingsTable(q) {
 		].filter(Boolean)
 	)
 	const limits = workLimits(q.work)
-	for (const key of new Set([...Object.keys(declared), ...Object.keys(policy)])) {
+	for (const key of Object.keys({ ...declared, ...policy }).sort()) {
 		const inArguments = key in declared
 		const inPolicy = key in policy
 		const inForce = limits[key]
