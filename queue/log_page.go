@@ -100,14 +100,15 @@ func (q *Queue) PageIn() {
 
 // pageRead holds the requests and results of one PageIn.
 type pageRead struct {
-	seqs      []uint64      // the messages to read
-	locs      []uint64      // their log positions
-	sizes     []uint32      // their payload sizes
-	bytes     int           // the sum of sizes
-	page      page          // the payloads that were read
-	failed    []readFailure // the reads that failed
-	scattered bool          // see state.isScattered
-	raw       []byte        // scratch buffer for ReadBatch
+	seqs      []uint64        // the messages to read
+	locs      []uint64        // their log positions
+	sizes     []uint32        // their payload sizes
+	bytes     int             // the sum of sizes
+	page      page            // the payloads that were read
+	failed    []readFailure   // the reads that failed
+	scattered bool            // see state.isScattered
+	chosen    map[uint64]bool // seqs as a set; used only with groups
+	raw       []byte          // scratch buffer for ReadBatch
 }
 
 // reset empties r but keeps its buffers.
@@ -115,6 +116,7 @@ func (r *pageRead) reset() {
 	r.page = page{seqs: r.page.seqs[:0], at: r.page.at[:0], buf: r.page.buf[:0], hint: -1}
 	r.seqs, r.locs, r.sizes = r.seqs[:0], r.locs[:0], r.sizes[:0]
 	r.bytes, r.failed = 0, nil
+	clear(r.chosen)
 }
 
 // maxReadOverhead is the maximum number of extra bytes that ReadBatch reads per payload.

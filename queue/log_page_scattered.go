@@ -13,7 +13,7 @@ const (
 	// maxScatteredGap is the largest gap in the log that one read of scattered messages spans. The
 	// log's own limit suits a queue that shares it with others, and would read 100 times too much.
 	maxScatteredGap = 2 << 10
-	// maxScatteredSkip ends a read-ahead after this many consecutive messages that are not ready.
+	// maxScatteredSkip ends a read-ahead after this many consecutive messages that need no read.
 	maxScatteredSkip = 16
 )
 
@@ -25,10 +25,14 @@ func (s *state) isScattered() bool {
 
 // payloadCache caches the payloads of a queue whose reads are scattered.
 type payloadCache struct {
-	payloads map[uint64]cachedPayload // by sequence number
-	pages    []*cachedRead            // oldest first; may include pages that are used up
-	bytes    int                      // size of the pages that are not used up
+	// payloads is indexed by seq/payloadBucket and then by the remainder. Adjacent messages share a map
+	// entry, which saves CPU cache misses.
+	payloads map[uint64]*[payloadBucket]cachedPayload
+	pages    []*cachedRead // oldest first; may include pages that are used up
+	bytes    int           // size of the pages that are not used up
 }
+
+const payloadBucket = 8
 
 // cachedRead holds the payloads of one read.
 type cachedRead struct {
@@ -38,8 +42,8 @@ type cachedRead struct {
 }
 
 type cachedPayload struct {
-	page     *cachedRead
-	from, to int
+	page     *cachedRead // nil if the payload is not cached
+	from, to uint32
 }
 
 func (p *payloadCache) clear() {
@@ -48,9 +52,16 @@ func (p *payloadCache) clear() {
 	}
 }
 
+func (p *payloadCache) at(seq uint64) cachedPayload {
+	if bucket := p.payloads[seq/payloadBucket]; bucket != nil {
+		return bucket[seq%payloadBucket]
+	}
+	return cachedPayload{}
+}
+
 // find returns the payload of seq or nil.
 func (p *payloadCache) find(seq uint64) []byte {
-	if at, ok := p.payloads[seq]; ok {
+	if at := p.at(seq); at.page != nil {
 		return at.page.buf[at.from:at.to]
 	}
 	return nil
@@ -58,14 +69,23 @@ func (p *payloadCache) find(seq uint64) []byte {
 
 // drop forgets the payload of seq, and frees its page if that was the last one.
 func (p *payloadCache) drop(seq uint64) {
-	at, ok := p.payloads[seq]
-	if !ok {
+	bucket := p.payloads[seq/payloadBucket]
+	if bucket == nil {
 		return
 	}
-	delete(p.payloads, seq)
-	if at.page.live--; at.page.live == 0 {
-		p.bytes -= len(at.page.buf)
-		*at.page = cachedRead{}
+	if p.replace(&bucket[seq%payloadBucket], cachedPayload{}); *bucket == [payloadBucket]cachedPayload{} {
+		delete(p.payloads, seq/payloadBucket)
+	}
+}
+
+func (p *payloadCache) replace(at *cachedPayload, with cachedPayload) {
+	old := at.page
+	if *at = with; old == nil {
+		return
+	}
+	if old.live--; old.live == 0 {
+		p.bytes -= len(old.buf)
+		*old = cachedRead{}
 	}
 }
 
@@ -73,18 +93,22 @@ func (p *payloadCache) drop(seq uint64) {
 // keeps the two newest.
 func (p *payloadCache) add(read *page, limit int) {
 	if p.payloads == nil {
-		p.payloads = map[uint64]cachedPayload{}
+		p.payloads = map[uint64]*[payloadBucket]cachedPayload{}
 	}
 	added := &cachedRead{buf: slices.Clone(read.buf), seqs: slices.Clone(read.seqs), live: len(read.seqs)}
 	for i, seq := range read.seqs {
-		p.drop(seq)
-		p.payloads[seq] = cachedPayload{added, read.at[i][0], read.at[i][1]}
+		bucket := p.payloads[seq/payloadBucket]
+		if bucket == nil {
+			bucket = new([payloadBucket]cachedPayload)
+			p.payloads[seq/payloadBucket] = bucket
+		}
+		p.replace(&bucket[seq%payloadBucket], cachedPayload{added, uint32(read.at[i][0]), uint32(read.at[i][1])})
 	}
 	p.bytes += len(added.buf)
 	p.pages = append(slices.DeleteFunc(p.pages, func(page *cachedRead) bool { return page.live == 0 }), added)
 	for ; p.bytes > limit && len(p.pages) > 2; p.pages = p.pages[1:] {
 		for _, seq := range p.pages[0].seqs {
-			if p.payloads[seq].page == p.pages[0] {
+			if p.at(seq).page == p.pages[0] {
 				p.drop(seq)
 			}
 		}
@@ -112,20 +136,25 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 	size := int(q.live.bytes/int64(max(s.ready+s.unacked+s.delayed+s.leaving, 1))) + maxReadOverhead
 	// Every group gets its share of a page. A longer run pays only if one read covers it.
 	share, run := max(maxPageMessages/groups, 1), min(maxGroupRun, limit/groups/size)
-	budget, chosen := 4*maxPageMessages, map[uint64]bool{} // the budget limits the time that the mutex is held
+	budget := 4 * maxPageMessages // limits the time that the mutex is held
+	if r.chosen == nil {
+		r.chosen = map[uint64]bool{}
+	}
 	add := func(seq uint64) (added bool) {
-		budget--
+		if budget--; cache.at(seq).page != nil {
+			return false
+		}
 		e := s.index.entry(seq)
-		if added = e != nil && inLog(e.loc) && !chosen[seq] && cache.find(seq) == nil; added {
-			chosen[seq] = true
+		if added = e != nil && inLog(e.loc) && !r.chosen[seq]; added {
+			r.chosen[seq] = true
 			r.add(seq, e)
 		}
 		return added
 	}
 	hasSpace := func() bool { return !r.isFull() && budget > 0 }
-	addRun := func(gr *group, first uint64) {
+	addRun := func(number uint32, first uint64) {
 		n := 0
-		gr.lane.visit(func(seq uint64) bool {
+		g.lane(number).visit(func(seq uint64) bool {
 			if seq == first {
 				return true
 			}
@@ -142,18 +171,22 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 		add(get.seq)
 	}
 	q.visitUnsent(func(seq uint64) bool {
-		if n, _ := g.member(seq); add(seq) && n != 0 {
-			addRun(g.at(n), seq)
+		if add(seq) {
+			n, _ := g.member(seq)
+			addRun(n, seq) // the lane of number 0 is empty
 		}
 		return hasSpace()
 	})
 	if !q.hasRoomToReadAhead() {
 		return
 	}
-	g.visitEligible(func(gr *group) bool {
-		if seq := g.next(gr); seq != 0 && hasSpace() && add(seq) {
-			addRun(gr, seq)
+	skipped := 0
+	g.visitEligible(func(n uint32) bool {
+		skipped++
+		if seq := g.next(g.at(n)); seq != 0 && hasSpace() && add(seq) {
+			addRun(n, seq)
+			skipped = 0
 		}
-		return hasSpace()
+		return hasSpace() && skipped < maxScatteredSkip
 	})
 }

@@ -605,7 +605,7 @@ func (p *workRunner) finish() {
 			w.history.results.n, len(w.history.deliveries), len(w.history.deadLetters),
 			len(p.q.state.deadLetters.reasons)}, make([]int, 8))
 		if g := w.groups; g != nil {
-			p.expect("leftovers of groups", []int{len(g.numbers), g.messages.n, len(g.eligible), g.backlog, g.blocked,
+			p.expect("leftovers of groups", []int{g.keyed, g.messages.n, len(g.eligible), g.backlog, g.blocked,
 				g.throttled, g.deliverable}, make([]int, 7))
 		}
 	}

@@ -47,8 +47,8 @@ func (m memberState) isActive() bool { return m >= memberReady && m <= memberRet
 
 // group is the state of one key.
 type group struct {
-	hash uint64 // 0 for the unkeyed group and for a free slot
-	lane lane
+	hash  uint64 // 0 for the unkeyed group and for a free slot
+	first uint64 // see lane
 	// current is the message that an ordered group has delivered and that must finish before the
 	// next one starts, or 0. In fair mode it is the value of groupSet.served at the last delivery.
 	current                             uint64
@@ -63,22 +63,13 @@ const (
 	placeThrottled = -2 // groupSet.wakes has an entry for its next token
 )
 
-// unkeyed is the number of the group of messages without a key. No group has the number 0.
-const unkeyed = 1
-
-// groupChunk is the number of groups that are allocated together.
-const groupChunk = 64
-
 // groupSet holds the groups of a queue.
 type groupSet struct {
 	groupConfig
+	groupTable
 	s        *state
-	numbers  map[uint64]uint32    // group number by hash
-	chunks   []*[groupChunk]group // the groups by number
-	unused   uint32               // the lowest number that has never been used
-	free     []uint32             // numbers of freed groups
-	messages column               // group number and memberState by sequence number
-	eligible []eligibleGroup      // min-heap of the groups that can deliver; see state_groups_order.go
+	messages column          // group number and memberState by sequence number
+	eligible []eligibleGroup // min-heap of the groups that can deliver; see state_groups_order.go
 	// wakes holds the times at which throttled groups get a token, and at which the buckets of
 	// empty groups are full. Entry.Seq is a group number. Outdated entries are harmless.
 	wakes     due.Heap
@@ -94,19 +85,8 @@ type groupSet struct {
 }
 
 func newGroupSet(s *state, c groupConfig) *groupSet {
-	g := &groupSet{groupConfig: c, s: s}
-	g.clear()
-	return g
+	return &groupSet{groupConfig: c, groupTable: newGroupTable(), s: s}
 }
-
-// clear resets the table of groups, which must have no messages.
-func (g *groupSet) clear() {
-	g.numbers, g.free, g.eligible, g.wakes = map[uint64]uint32{}, nil, nil, nil
-	g.chunks, g.unused = []*[groupChunk]group{new([groupChunk]group)}, unkeyed+1
-	g.at(unkeyed).place = placeNone
-}
-
-func (g *groupSet) at(n uint32) *group { return &g.chunks[n/groupChunk][n%groupChunk] }
 
 // member returns the group number and state of a message. The number is 0 if it is in no group.
 func (g *groupSet) member(seq uint64) (uint32, memberState) {
@@ -119,12 +99,12 @@ func (g *groupSet) isOrdered(gr *group) bool { return g.Ordered && gr.hash != 0 
 
 // isFull reports whether a new message with the given key must be refused.
 func (g *groupSet) isFull(hash uint64) bool {
-	if hash == 0 || g.MaxLength == 0 && len(g.numbers) < MaxGroups {
+	if hash == 0 || g.MaxLength == 0 && g.keyed < MaxGroups {
 		return false
 	}
-	n, exists := g.numbers[hash]
-	if !exists {
-		return len(g.numbers) >= MaxGroups
+	n := g.find(hash)
+	if n == 0 {
+		return g.keyed >= MaxGroups
 	}
 	return g.MaxLength > 0 && g.at(n).ready+g.at(n).scheduled >= g.MaxLength
 }
@@ -133,8 +113,9 @@ func (g *groupSet) isFull(hash uint64) bool {
 func (g *groupSet) join(seq, hash uint64) {
 	n := uint32(unkeyed)
 	if hash != 0 {
-		if n = g.numbers[hash]; n == 0 {
-			n = g.create(hash)
+		if n = g.find(hash); n == 0 {
+			n = g.insert(hash)
+			g.at(n).bucket = g.newBucket
 		}
 	}
 	gr := g.at(n)
@@ -145,26 +126,11 @@ func (g *groupSet) join(seq, hash uint64) {
 	g.messages.set(seq, n<<memberBits)
 }
 
-func (g *groupSet) create(hash uint64) (n uint32) {
-	if last := len(g.free) - 1; last >= 0 {
-		n, g.free = g.free[last], g.free[:last]
-	} else if n, g.unused = g.unused, g.unused+1; n%groupChunk == 0 {
-		g.chunks = append(g.chunks, new([groupChunk]group))
-	}
-	gr := g.at(n)
-	gr.hash, gr.bucket, gr.place = hash, g.newBucket, placeNone
-	g.numbers[hash] = n
-	return n
-}
-
-// release frees an empty group. The table is rebuilt when its last group is freed, because a Go map
-// never shrinks.
-func (g *groupSet) release(n uint32, gr *group) {
-	delete(g.numbers, gr.hash)
-	*gr = group{lane: gr.lane.recycled()}
-	g.free = append(g.free, n)
-	if len(g.numbers) == 0 && g.messages.n == 0 && g.unused > maxIdleRingSize {
-		g.clear()
+// release frees an empty group. The table is rebuilt when its last group is freed, because it never
+// shrinks.
+func (g *groupSet) release(n uint32) {
+	if g.remove(n); g.keyed == 0 && g.messages.n == 0 && g.unused > maxIdleRingSize {
+		g.groupTable, g.eligible, g.wakes = newGroupTable(), nil, nil
 	}
 }
 
@@ -193,9 +159,9 @@ func (g *groupSet) move(seq uint64, to memberState) {
 	}
 	switch was, is := g.isInLane(gr, from), g.isInLane(gr, to); {
 	case is && !was:
-		gr.lane.add(g.laneRank(gr, seq))
+		g.addToLane(n, g.laneRank(gr, seq))
 	case was && !is:
-		g.dropStale(gr)
+		g.dropStale(n, gr)
 	}
 	switch {
 	case to == memberInFlight && from == memberReady:

@@ -14,11 +14,11 @@ const (
 	rankSeq   = 1<<rankShift - 1
 )
 
-// lane holds the ranks of a group's ready messages. Only first is always up to date: the others may
-// be stale or duplicates, and are dropped when they would become first.
+// lane refers to the ranks of a group's ready messages. Only first is always up to date: the others
+// may be stale or duplicates, and are dropped when they would become first.
 type lane struct {
-	first uint64    // the lowest rank; 0 if the lane is empty
-	rest  *laneRest // nil until the group has had two messages
+	first *uint64   // the lowest rank; 0 if the lane is empty
+	rest  *laneRest // may be nil if it would be empty
 }
 
 // laneRest holds all ranks of a lane but the first.
@@ -27,16 +27,13 @@ type laneRest struct {
 	others seqHeap
 }
 
-func (l *lane) add(rank uint64) {
-	if l.first == 0 {
-		l.first = rank
+func (l lane) add(rank uint64) {
+	if *l.first == 0 {
+		*l.first = rank
 		return
 	}
-	if l.rest == nil {
-		l.rest = new(laneRest)
-	}
-	if rank < l.first {
-		rank, l.first = l.first, rank
+	if rank < *l.first {
+		rank, *l.first = *l.first, rank
 	}
 	switch d := &l.rest.sorted; {
 	case d.n == 0 || *d.at(d.n - 1) <= rank:
@@ -49,38 +46,37 @@ func (l *lane) add(rank uint64) {
 }
 
 // pop removes the first rank.
-func (l *lane) pop() {
+func (l lane) pop() {
 	switch r := l.rest; {
 	case r == nil || r.sorted.n == 0 && len(r.others) == 0:
-		l.first = 0
+		*l.first = 0
 	case r.sorted.n == 0 || len(r.others) > 0 && r.others[0] < *r.sorted.front():
-		l.first = r.others[0]
+		*l.first = r.others[0]
 		r.others.pop()
 	default:
-		l.first = *r.sorted.front()
+		*l.first = *r.sorted.front()
 		r.sorted.pop()
 	}
 }
 
 // newest returns the sequence number of a message near the end of the lane. It may be stale.
-func (l *lane) newest() uint64 {
+func (l lane) newest() uint64 {
 	if l.rest == nil || l.rest.sorted.n == 0 {
-		return l.first & rankSeq
+		return *l.first & rankSeq
 	}
 	return *l.rest.sorted.at(l.rest.sorted.n - 1) & rankSeq
 }
 
-// recycled returns an empty lane for the next group in the same slot. It keeps only small buffers.
-func (l *lane) recycled() lane {
-	if r := l.rest; r != nil && len(r.sorted.ring)+cap(r.others) <= 4*minRingSize {
-		return lane{rest: r}
+// freeLargeBuffers leaves only small buffers of an empty lane to the next group with its number.
+func (l lane) freeLargeBuffers() {
+	if r := l.rest; r != nil && len(r.sorted.ring)+cap(r.others) > 4*minRingSize {
+		*r = laneRest{}
 	}
-	return lane{}
 }
 
 // visit visits the sequence numbers in the lane, roughly in order, until f returns false.
-func (l *lane) visit(f func(seq uint64) bool) {
-	if l.first == 0 || !f(l.first&rankSeq) || l.rest == nil {
+func (l lane) visit(f func(seq uint64) bool) {
+	if *l.first == 0 || !f(*l.first&rankSeq) || l.rest == nil {
 		return
 	}
 	for i := range l.rest.sorted.n {
@@ -117,22 +113,23 @@ func (g *groupSet) isInLane(gr *group, state memberState) bool {
 }
 
 // dropStale restores the lane's invariant after a message has left it.
-func (g *groupSet) dropStale(gr *group) {
+func (g *groupSet) dropStale(n uint32, gr *group) {
 	isLive := func(rank uint64) bool {
 		_, state := g.member(rank & rankSeq)
 		return g.isInLane(gr, state)
 	}
-	for gr.lane.first != 0 && !isLive(gr.lane.first) {
-		gr.lane.pop()
+	l := g.lane(n)
+	for gr.first != 0 && !isLive(gr.first) {
+		l.pop()
 	}
-	if r := gr.lane.rest; r != nil && r.sorted.n+len(r.others) > 4*int(gr.members)+blockLen {
+	if r := l.rest; r != nil && r.sorted.n+len(r.others) > 4*int(gr.members)+blockLen {
 		// Rebuilding the lane in order also removes duplicates.
-		old := gr.lane
-		gr.lane = lane{}
-		for last := uint64(0); old.first != 0; old.pop() {
-			if old.first != last && isLive(old.first) {
-				last = old.first
-				gr.lane.add(last)
+		first, rest := gr.first, *r
+		gr.first, *r = 0, laneRest{}
+		for old, last := (lane{&first, &rest}), uint64(0); first != 0; old.pop() {
+			if first != last && isLive(first) {
+				last = first
+				l.add(last)
 			}
 		}
 	}
@@ -141,7 +138,7 @@ func (g *groupSet) dropStale(gr *group) {
 // next returns the message that gr delivers next, or 0 if its order or its concurrency limit allows
 // none.
 func (g *groupSet) next(gr *group) uint64 {
-	seq := gr.lane.first & rankSeq
+	seq := gr.first & rankSeq
 	switch {
 	case gr.ready == 0:
 		return 0
@@ -212,7 +209,7 @@ func (g *groupSet) place(n uint32, gr *group) {
 	case int64(gr.bucket) > max(now, int64(g.newBucket)): // a new group would get more tokens
 		g.wakes.Push(due.Entry{At: int64(gr.bucket), Seq: uint64(n)})
 	default:
-		g.release(n, gr)
+		g.release(n)
 	}
 }
 
@@ -300,10 +297,10 @@ func (g *groupSet) pick(now int64) (seq uint64, ok bool) {
 	return seq, seq != 0
 }
 
-// visitEligible visits the eligible groups in order until f returns false.
-func (g *groupSet) visitEligible(f func(gr *group) bool) {
+// visitEligible visits the numbers of the eligible groups in order until f returns false.
+func (g *groupSet) visitEligible(f func(n uint32) bool) {
 	if g.waitsForBacklog() {
-		f(g.at(unkeyed))
+		f(unkeyed)
 		return
 	}
 	// The frontier of a best-first search through the heap. The key keeps the low bits of the age,
@@ -318,7 +315,7 @@ func (g *groupSet) visitEligible(f func(gr *group) bool) {
 	}
 	for push(0); len(frontier) > 0; {
 		i := int(frontier.Pop().Seq)
-		if !f(g.at(g.eligible[i].number)) {
+		if !f(g.eligible[i].number) {
 			return
 		}
 		for k := range heapArity {

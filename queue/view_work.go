@@ -62,7 +62,7 @@ func (q *Queue) workStats() *WorkStats {
 		st.NextDue = dueTime(w.schedule.Next())
 	}
 	if g := w.groups; g != nil {
-		st.Groups, st.BlockedGroups, st.ThrottledGroups, st.Backlog = len(g.numbers), g.blocked, g.throttled, g.backlog
+		st.Groups, st.BlockedGroups, st.ThrottledGroups, st.Backlog = g.keyed, g.blocked, g.throttled, g.backlog
 		if st.Deliverable = g.deliverable; g.waitsForBacklog() {
 			st.Deliverable = g.allowance(g.at(unkeyed))
 			st.BlockedGroups += len(g.eligible) - min(st.Deliverable, 1)
@@ -185,7 +185,7 @@ func (q *Queue) scanGroups(from uint32, found []GroupInfo) ([]GroupInfo, uint32)
 		}
 		if gr := g.at(n); gr.ready > 0 {
 			info := GroupInfo{Unkeyed: n == unkeyed, Ready: int(gr.ready), Scheduled: int(gr.scheduled),
-				InFlight: int(gr.inFlight), Blocked: blockedReason(g, gr), sample: gr.lane.newest()}
+				InFlight: int(gr.inFlight), Blocked: blockedReason(g, gr), sample: g.lane(n).newest()}
 			if info.Blocked == ThrottleRetry {
 				info.InFlight--
 			}
@@ -193,7 +193,7 @@ func (q *Queue) scanGroups(from uint32, found []GroupInfo) ([]GroupInfo, uint32)
 				info.BlockedSince = epoch.Add(time.Duration(gr.blockedSince-1) * time.Second)
 			}
 			if !q.state.isReady(info.sample) {
-				info.sample = gr.lane.first & rankSeq
+				info.sample = gr.first & rankSeq
 			}
 			found = append(found, info)
 		}
