@@ -153,6 +153,7 @@ const benchQueue = "bench-0"
 
 // fill declares the queue and publishes n messages. The load generator repeats a short sequence of
 // messages, and amqp091-go makes a system call for each, so fill writes the frames itself.
+// Like the row "backlog", it keeps at most 1,000 messages unconfirmed.
 func (w workBacklog) fill(b *broker, n int) error {
 	var socket net.Conn
 	dial := func(network, addr string) (_ net.Conn, err error) {
@@ -174,6 +175,11 @@ func (w workBacklog) fill(b *broker, n int) error {
 	if err := ch.QueueBind(benchQueue, "", "amq.fanout", false, nil); err != nil {
 		return err
 	}
+	const window = 1000
+	confirms, confirmed := ch.NotifyPublish(make(chan amqp.Confirmation, window)), 0
+	if err := ch.Confirm(false); err != nil {
+		return err
+	}
 	body, groups := bytes.Repeat([]byte{'x'}, 128), min(w.groups, n)
 	var frames, props []byte
 	for i := range n {
@@ -192,17 +198,20 @@ func (w workBacklog) fill(b *broker, n int) error {
 		props = p.Append(props[:0])
 		frames = wire.AppendMethod(frames, 1, &wire.BasicPublish{Exchange: "amq.fanout", RoutingKey: strconv.Itoa(key)})
 		frames = wire.AppendBody(wire.AppendHeader(frames, 1, uint64(len(body)), props), 1, body, 128<<10)
-		if len(frames) < 1<<20 && i < n-1 {
+		if (i+1)%(window/2) != 0 && i < n-1 {
 			continue
 		}
 		// Each write holds whole frames, because amqp091-go writes heartbeats to the same socket.
 		if _, err := socket.Write(frames); err != nil {
 			return err
 		}
-		frames = frames[:0]
+		for frames = frames[:0]; confirmed <= i-window/2 || i == n-1 && confirmed < n; confirmed++ {
+			if c := <-confirms; !c.Ack {
+				return fmt.Errorf("message %d was not confirmed", confirmed+1)
+			}
+		}
 	}
-	_, err = ch.QueueDeclarePassive(benchQueue, true, false, false, false, nil) // waits for the publishes
-	return err
+	return nil
 }
 
 // parseQueueArgs parses the syntax of the load generator's --queue-args.
