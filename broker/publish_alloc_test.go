@@ -3,6 +3,7 @@
 package broker
 
 import (
+	"strconv"
 	"testing"
 
 	"github.com/leveretmq/leveret/exchange"
@@ -39,5 +40,37 @@ func TestRoutingAllocatesNothing(t *testing.T) {
 				t.Errorf("%v allocations", n)
 			}
 		})
+	}
+}
+
+// A publisher with more routing keys than its cache holds allocates nothing for most messages, and
+// still caches the keys that it uses later.
+func TestManyRoutingKeysAllocateNothing(t *testing.T) {
+	s := guestSession(t)
+	declare(t, s, "x", "fanout", nil)
+	declareQueue(t, s, "q")
+	bind(t, s, "x", "q", "")
+	p := s.NewPublisher(1, nil)
+	if err := p.Check([]byte("x")); err != nil {
+		t.Fatal(err)
+	}
+	msgs, next := make([]queue.Message, 4*maxCachedRoutes), 0
+	for i := range msgs {
+		msgs[i].Route = message.AppendRoute(nil, "x", strconv.Itoa(i))
+	}
+	route := func(m *queue.Message) {
+		if p.cachedTargets(m.Route) == nil && len(p.lookup(routingInput{}, m)) != 1 {
+			t.Fatalf("route %q has no queue", m.Route)
+		}
+	}
+	if n := testing.AllocsPerRun(10*len(msgs), func() { route(&msgs[next%len(msgs)]); next++ }); n != 0 {
+		t.Errorf("%v allocations per message", n)
+	}
+	last := &msgs[len(msgs)-1]
+	for range routeMissesPerReset {
+		route(last)
+	}
+	if p.cachedTargets(last.Route) == nil {
+		t.Error("the only key in use is not cached")
 	}
 }

@@ -21,6 +21,10 @@ type cachedRoute struct {
 // routing key.
 const maxCachedRoutes = 512
 
+// routeMissesPerReset is the number of misses after which a full route cache starts again. Replacing
+// entries on every miss would make a publisher with many keys allocate for each message.
+const routeMissesPerReset = 128 * maxCachedRoutes
+
 // routingInput is a message as exchanges see it. extraKeys holds the routing keys in its CC and BCC
 // headers.
 type routingInput struct {
@@ -67,8 +71,12 @@ func (p *Publisher) lookup(m routingInput, msg *queue.Message) []*queue.Queue {
 	if len(m.extraKeys) > 0 || !routes.KeyOnly() || len(rt.visited) > 1 || len(rt.queues) == 0 || p.x.isStateful() {
 		return rt.queues
 	}
-	if len(p.cache) >= maxCachedRoutes {
+	if len(p.cache) >= maxCachedRoutes && p.cache[string(msg.Route)] == nil {
+		if p.cacheMisses++; p.cacheMisses < routeMissesPerReset {
+			return rt.queues
+		}
 		clear(p.cache)
+		p.cacheMisses = 0
 	}
 	c := &cachedRoute{route: string(msg.Route), x: p.x, routes: routes, deletedQueues: deletedQueues,
 		targets: slices.Clone(rt.queues)}
