@@ -25,6 +25,7 @@ func (s *Store) scheduleIfDue() {
 func (s *Store) force() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.forcings++
 	if s.forced = true; s.committed < s.end {
 		s.notifyLeader()
 	}
@@ -38,6 +39,7 @@ func (s *Store) Flush() error {
 		return nil
 	}
 	s.mu.Lock()
+	s.forcings++
 	if s.forced = true; s.wantsCommit() {
 		s.notifyLeader()
 	}
@@ -51,7 +53,7 @@ func (s *Store) work() error {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
 	s.mu.Lock()
-	deleted, before, wasForced := s.deleted, s.flushed, s.forced
+	deleted, before, forcings := s.deleted, s.flushed, s.forcings
 	s.mu.Unlock()
 	if deleted {
 		return s.removeFiles()
@@ -64,7 +66,7 @@ func (s *Store) work() error {
 	}
 	s.mu.Lock()
 	owner, flushed := s.owner, s.flushed
-	if wasForced { // otherwise a flush that was forced meanwhile has not had its turn yet
+	if s.forcings == forcings { // otherwise a flush that was forced meanwhile has not had its turn yet
 		s.forced = s.forced && len(s.chunks) > 0 && (err != nil || s.committed < s.end)
 	}
 	s.mu.Unlock()

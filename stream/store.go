@@ -56,6 +56,7 @@ type buffer struct {
 	chunks   []*bufferedChunk // ascending; only the last one grows
 	buffered int              // the capacity of their data
 	forced   bool             // the node is over its memory budget, so flush whatever there is
+	forcings uint32           // counts the requests that set forced
 }
 
 // bufferedChunk is a chunk in memory.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -247,6 +248,26 @@ func TestFlushLeavesNothingDue(t *testing.T) {
 		_ = s.Append(batchAt(10, 10, 8000))
 		s.Commit(20)
 		if synctest.Wait(); n.Backlogged() {
+			t.Fatalf("%+v", s.Status())
+		}
+	})
+}
+
+// TestOverlappingForcedFlushes forces a flush while another forced flush is writing.
+func TestOverlappingForcedFlushes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t, persistence.NewMemoryFS(), 1<<20)
+		s := n.open(1)
+		add(t, s, 1, 8)
+		overlap := sync.OnceFunc(func() {
+			add(t, s, 1, 8)
+			s.Force()
+		})
+		n.fs.SetFault(func(int, string, string) error { overlap(); return nil })
+		if err := s.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		if synctest.Wait(); s.Status().Flushed != 20 {
 			t.Fatalf("%+v", s.Status())
 		}
 	})
