@@ -67,13 +67,6 @@ func (l lane) newest() uint64 {
 	return *l.rest.sorted.at(l.rest.sorted.n - 1) & rankSeq
 }
 
-// freeLargeBuffers leaves only small buffers of an empty lane to the next group with its number.
-func (l lane) freeLargeBuffers() {
-	if r := l.rest; r != nil && len(r.sorted.ring)+cap(r.others) > 4*minRingSize {
-		*r = laneRest{}
-	}
-}
-
 // visit visits the sequence numbers in the lane, roughly in order, until f returns false.
 func (l lane) visit(f func(seq uint64) bool) {
 	if *l.first == 0 || !f(*l.first&rankSeq) || l.rest == nil {

@@ -3,13 +3,13 @@ package queue
 import "hash/maphash"
 
 // groupTable stores the groups of a queue, and finds them by the hashes of their keys. A queue can
-// have as many groups as messages, so a group takes about 70 bytes here, none of which the garbage
-// collector scans.
+// have as many groups as messages, so a group of one message takes about 70 bytes here, none of
+// which the garbage collector scans.
 type groupTable struct {
 	chunks []*[groupChunk]group // the groups by number
-	// rests holds the rest of each group's lane. A chunk is nil until one of its groups has had two
-	// ready messages.
-	rests  []*[groupChunk]laneRest
+	// rests holds the rest of each group's lane. A rest is nil until its group has had two ready
+	// messages, and a chunk until it has a rest.
+	rests  []*[groupChunk]*laneRest
 	unused uint32   // the lowest number that has never been used
 	free   []uint32 // numbers of freed groups
 	// slots is a hash table with linear probing. Its length is a power of two, and it is at most
@@ -35,7 +35,7 @@ func groupTag(hash uint64) uint32 { return uint32(maphash.Comparable(tagSeed, ha
 
 // newGroupTable returns a table that has only the unkeyed group.
 func newGroupTable() groupTable {
-	t := groupTable{chunks: []*[groupChunk]group{new([groupChunk]group)}, rests: []*[groupChunk]laneRest{nil},
+	t := groupTable{chunks: []*[groupChunk]group{new([groupChunk]group)}, rests: []*[groupChunk]*laneRest{nil},
 		unused: unkeyed + 1, slots: make([]groupSlot, minRingSize)}
 	t.at(unkeyed).place = placeNone
 	return t
@@ -46,16 +46,21 @@ func (t *groupTable) at(n uint32) *group { return &t.chunks[n/groupChunk][n%grou
 // lane returns the lane of group n. Use addToLane to add to it.
 func (t *groupTable) lane(n uint32) lane {
 	if rests := t.rests[n/groupChunk]; rests != nil {
-		return lane{&t.at(n).first, &rests[n%groupChunk]}
+		return lane{&t.at(n).first, rests[n%groupChunk]}
 	}
 	return lane{first: &t.at(n).first}
 }
 
 func (t *groupTable) addToLane(n uint32, rank uint64) {
-	if t.rests[n/groupChunk] == nil && t.at(n).first != 0 {
-		t.rests[n/groupChunk] = new([groupChunk]laneRest)
+	l := t.lane(n)
+	if l.rest == nil && *l.first != 0 {
+		if t.rests[n/groupChunk] == nil {
+			t.rests[n/groupChunk] = new([groupChunk]*laneRest)
+		}
+		l.rest = new(laneRest)
+		t.rests[n/groupChunk][n%groupChunk] = l.rest
 	}
-	t.lane(n).add(rank)
+	l.add(rank)
 }
 
 // find returns the number of the group with the given hash, or 0.
@@ -111,7 +116,10 @@ func (t *groupTable) remove(n uint32) {
 		}
 	}
 	t.slots[gap] = groupSlot{}
-	t.lane(n).freeLargeBuffers()
+	// The next group with this number inherits only small buffers.
+	if r := t.lane(n).rest; r != nil && len(r.sorted.ring)+cap(r.others) > 4*minRingSize {
+		t.rests[n/groupChunk][n%groupChunk] = nil
+	}
 	*t.at(n) = group{}
 	t.free = append(t.free, n)
 	t.keyed--
