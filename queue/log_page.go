@@ -164,7 +164,9 @@ func (q *Queue) planPageIn(r *pageRead) {
 		return
 	}
 	for _, g := range q.pages.gets {
-		q.addToRead(r, g.seq)
+		if !r.isFull() { // the others wait for the next read
+			q.addToRead(r, g.seq)
+		}
 	}
 	budget := 4 * maxPageMessages // limits the messages examined, because the mutex is held
 	q.visitUnsent(func(seq uint64) bool {

@@ -168,7 +168,9 @@ func (q *Queue) planGroupPageIn(r *pageRead, g *groupSet) {
 		})
 	}
 	for _, get := range q.pages.gets {
-		add(get.seq)
+		if !r.isFull() { // the others wait for the next read
+			add(get.seq)
+		}
 	}
 	q.visitUnsent(func(seq uint64) bool {
 		if add(seq) {

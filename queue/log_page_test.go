@@ -3,6 +3,8 @@ package queue
 import (
 	"fmt"
 	"testing"
+
+	"github.com/leveretmq/leveret/message"
 )
 
 // publishToDisk publishes n messages and evicts them from the log's cache.
@@ -64,6 +66,24 @@ func TestGetFromDisk(t *testing.T) {
 	f.q.Get(g, true, done)
 	f.sched.runPageIns()
 	equal(t, got, "[0/2/true 1/1/true]")
+}
+
+// Many waiting getters must not make one read exceed the size of a page.
+func TestManyGetsFromDisk(t *testing.T) {
+	const n = 3 * maxPageMessages
+	for _, args := range []message.Table{nil, table("x-group-by", "header:key")} {
+		f := newFixture(t, true, args)
+		want, got := f.publishToDisk(n), []string{}
+		for range n {
+			f.q.Get(f.q.NewGetter(), true, func(d Delivery, _ int, _ bool) { got = append(got, string(d.Body)) })
+		}
+		f.sched.pageIns = f.sched.pageIns[1:]
+		if f.q.PageIn(); f.log.reads != maxPageMessages {
+			t.Errorf("%v: one page-in read %d messages", args, f.log.reads)
+		}
+		f.sched.runPageIns()
+		equal(t, got, fmt.Sprint(want))
+	}
 }
 
 func TestGetterReleasedWhileReading(t *testing.T) {
