@@ -3,10 +3,12 @@ package mgmt
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/history"
@@ -47,6 +49,10 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		if err != nil {
 			return o, badRequest("filter must be an object")
 		}
+		err = checkMembers(f, "filter", "headers", "text", "seq", "id", "queue", "result", "since", "until")
+		if err != nil {
+			return o, err
+		}
 		if text, err = f.getString("text"); err != nil {
 			return o, err
 		}
@@ -86,8 +92,8 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 	if replay && o.Replay == nil {
 		o.Replay = &history.Filter{}
 	}
-	if o.Replay != nil {
-		if err := checkReplayFilter(b); err != nil {
+	if o.Replay != nil || o.Discard { // other redrives have always ignored unknown members, and can be undone
+		if err := checkMembers(b, "the body", "to", "filter", "limit", "rate", "copy", "replay", "dry_run"); err != nil {
 			return o, err
 		}
 	}
@@ -98,6 +104,18 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		return o, badField("copy", "requires a queue or exchange as the target, not nowhere")
 	}
 	return o, nil
+}
+
+// checkMembers refuses unknown members. Ignoring a misspelt one would select more messages than the
+// user has asked for, or turn a dry run into a real one.
+func checkMembers(b jsonBody, what string, known ...string) error {
+	for _, name := range slices.Sorted(maps.Keys(b)) {
+		if !slices.Contains(known, name) {
+			return badRequest(fmt.Sprintf("%s has the unknown member %.64q; it may have only these members: %s", what,
+				name, strings.Join(known, ", ")))
+		}
+	}
+	return nil
 }
 
 // maxRedriveSeqs limits how many messages a request can select by sequence number.

@@ -36,16 +36,3 @@ func parseReplayFilter(b jsonBody) (*history.Filter, error) {
 	}
 	return &f, nil
 }
-
-// checkReplayFilter refuses unknown members in the filter of a replay. Ignoring a misspelt one would
-// replay more than the user has asked for.
-func checkReplayFilter(body jsonBody) error {
-	known := []string{"id", "queue", "result", "since", "until", "seq", "text", "headers"}
-	filter, _ := parseObject(body["filter"]) // the filter is absent, or redriveOptions has parsed it
-	for name := range filter {
-		if !slices.Contains(known, name) {
-			return badField("filter", "may have only these members: "+strings.Join(known, ", "))
-		}
-	}
-	return nil
-}
