@@ -168,8 +168,12 @@ func messageFilter(headers map[string]string, text string) func(*queue.Content) 
 func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 	exchange, key := message.SplitRoute(m.Route)
 	p, _ := message.ParseProperties(slices.Clone(m.Props)) // validated when the message was published
-	text, encoding := string(m.Body), "string"
-	if !utf8.Valid(m.Body) {
+	body := m.Body
+	if len(body) < int(m.BodyBytes) {
+		body = message.TrimPartialRune(body)
+	}
+	text, encoding := string(body), "string"
+	if !utf8.Valid(body) {
 		text, encoding = base64.StdEncoding.EncodeToString(m.Body), "base64"
 	}
 	var age, consumer, offset any

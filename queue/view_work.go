@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/message"
 )
 
 // WorkStats is a snapshot of the work queue features of one queue.
@@ -121,7 +123,7 @@ func (q *Queue) Upcoming(ctx context.Context, limit, truncate int) (all []Browse
 
 // GroupInfo describes one group.
 type GroupInfo struct {
-	// Name is the group's key, cut off after 256 bytes. It is read from a message, and is empty for
+	// Name is the group's key, cut off after at most 256 bytes. It is read from a message, and is empty for
 	// the unkeyed group and if that message has just left the queue.
 	Name                       string
 	Unkeyed                    bool // the group of the messages without a key, and of the backlog
@@ -229,7 +231,10 @@ func (q *Queue) nameGroups(ctx context.Context, groups []GroupInfo) {
 		found, _ := q.readMessages([]uint64{groups[i].sample})
 		if len(found) > 0 && found[0].Route != nil {
 			key := settings.GroupBy.Key(found[0].Route, found[0].Props)
-			groups[i].Name = string(key[:min(len(key), maxGroupNameLen)])
+			if len(key) > maxGroupNameLen {
+				key = message.TrimPartialRune(key[:maxGroupNameLen])
+			}
+			groups[i].Name = string(key)
 		}
 		releaseBodies(found)
 	}

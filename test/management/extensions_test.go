@@ -80,6 +80,11 @@ func TestBrowse(t *testing.T) {
 	if m["state"] != "ready" || m["seq"] != 2.0 || m["redelivered"] != false || m["routing_key"] != "q" || m["expires_at"] == nil || m["payload_bytes"] != 3.0 {
 		t.Error(m)
 	}
+	b.publish(t, "amq.default", "r", "{}", "aé")
+	m = b.must(t, "GET", "/api/leveret/queues/%2F/r/messages?truncate=2", "")["items"].([]any)[0].(map[string]any)
+	if m["payload"] != "a" || m["payload_encoding"] != "string" {
+		t.Error("text that is cut inside a character:", m)
+	}
 	for _, query := range []string{"?limit=501", "?limit=-1", "?after=x", "?state=other", "?truncate=1e3"} {
 		b.checkStatus(t, "GET", path+query, "guest", "", http.StatusBadRequest)
 	}
