@@ -243,6 +243,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 			render(!!append)
 		} catch (err) {
 			if (!(err instanceof ApiError)) throw err
+			if (requestId !== lastRequestId) return
 			setChildren(empty, err.message)
 			list.hidden = detail.hidden = true
 			empty.hidden = false

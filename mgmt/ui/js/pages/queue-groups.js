@@ -26,7 +26,7 @@ const blockedTexts = /** @type {Record<string, string>} */ ({
 	retry: 'Retry delay',
 	rate: 'Group rate limit',
 	backlog: 'Backlog',
-	held: 'Move or cancellation',
+	held: 'Move, cancellation or unreadable message',
 })
 
 /** @param {Group} g */
