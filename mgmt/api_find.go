@@ -120,11 +120,11 @@ func (c *request) findFinished(q *queue.Queue, query history.Query) (foundMessag
 	for i := range r.Matches {
 		m, outcome := &r.Matches[i].BrowsedMessage, &r.Matches[i].Outcome
 		o := cache.foundObject(q, m, now)
-		setMember(o, "consumer", nullIfZero(outcome.Consumer))
+		setMember(o, "consumer", orNull(outcome.Consumer))
 		found.items = append(found.items, append(o, field{"attempts", outcome.Attempts}, field{"outcome", object{
 			{"queue", outcome.Queue}, {"id", outcome.ID}, {"result", outcome.Result}, {"attempts", outcome.Attempts},
-			{"consumer", nullIfZero(outcome.Consumer)}, {"published_at", nullIfZero(outcome.PublishedAt)},
-			{"delivered_at", nullIfZero(outcome.DeliveredAt)}, {"finished_at", nullIfZero(outcome.FinishedAt)},
+			{"consumer", orNull(outcome.Consumer)}, {"published_at", orNull(outcome.PublishedAt)},
+			{"delivered_at", orNull(outcome.DeliveredAt)}, {"finished_at", orNull(outcome.FinishedAt)},
 		}}))
 	}
 	return found, err
@@ -133,13 +133,6 @@ func (c *request) findFinished(q *queue.Queue, query history.Query) (foundMessag
 // setMember replaces the value of an existing member.
 func setMember(o object, name string, value any) {
 	o[slices.IndexFunc(o, func(f field) bool { return f.name == name })].value = value
-}
-
-func nullIfZero[T comparable](v T) any {
-	if v == *new(T) {
-		return nil
-	}
-	return v
 }
 
 // findInHistory searches a queue's history stream on the stream's leader. Its errors are meant for the user.

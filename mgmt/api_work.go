@@ -30,16 +30,16 @@ func (q *queueRow) work() any {
 			{"next_due_at", unixMillisOrNull(w.NextDue)}, {"invalid", q.InvalidSchedules}}
 	}
 	if set.MaxInFlight > 0 || set.Rate.Count > 0 {
-		limits = object{{"max_in_flight", nullIfZero(set.MaxInFlight)}, {"rate", rateObject(set.Rate)},
+		limits = object{{"max_in_flight", orNull(set.MaxInFlight)}, {"rate", rateObject(set.Rate)},
 			{"throttled_by", throttleNames[w.Throttle]}, {"next_delivery_at", unixMillisOrNull(w.NextDelivery)}}
 	}
 	if set.GroupBy != "" {
 		var maxInFlight any
 		if set.GroupMode == queue.GroupFair {
-			maxInFlight = nullIfZero(set.GroupMaxInFlight)
+			maxInFlight = orNull(set.GroupMaxInFlight)
 		}
 		groups = object{{"by", string(set.GroupBy)}, {"mode", groupMode(set)}, {"max_in_flight", maxInFlight},
-			{"max_length", nullIfZero(set.GroupMaxLength)}, {"rate", rateObject(set.GroupRate)}, {"count", w.Groups},
+			{"max_length", orNull(set.GroupMaxLength)}, {"rate", rateObject(set.GroupRate)}, {"count", w.Groups},
 			{"blocked", w.BlockedGroups}, {"refused", q.GroupRefused}, {"backlog", w.Backlog}}
 	}
 	if set.IDBy != "" {

@@ -29,12 +29,12 @@ func valueOrAbsent[T any](p *T) any {
 	return *p
 }
 
-// orNull returns name, or nil if it is empty.
-func orNull(name string) any {
-	if name == "" {
+// orNull returns v, or nil for the zero value, which JSON then shows as null.
+func orNull[T comparable](v T) any {
+	if v == *new(T) {
 		return nil
 	}
-	return name
+	return v
 }
 
 // asObject evaluates all columns of a row.
