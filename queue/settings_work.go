@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -326,7 +327,7 @@ func (s *WorkSettings) config() *workConfig {
 		mode := cmp.Or(s.GroupMode, GroupOrdered)
 		c.Groups = groupConfig{Fingerprint: fingerprint(mode + " " + string(s.GroupBy)), Ordered: mode == GroupOrdered,
 			MaxInFlight: int32(s.GroupMaxInFlight), MaxLength: int32(s.GroupMaxLength),
-			Rate: s.GroupRate.bucketConfig()}
+			Rate: s.GroupRate.bucketConfig(), Seed: groupSeed}
 	}
 	if c == (workConfig{}) {
 		return nil
@@ -336,3 +337,6 @@ func (s *WorkSettings) config() *workConfig {
 
 // fingerprint identifies a selector in stored records. It is never 0.
 func fingerprint(text string) uint32 { return max(uint32(selector.Hash([]byte(text))), 1) }
+
+// groupSeed is groupConfig.Seed for all queues of this process.
+var groupSeed = rand.Uint64()

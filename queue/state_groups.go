@@ -21,6 +21,9 @@ type groupConfig struct {
 	MaxInFlight int32 // 0 means no limit
 	MaxLength   int32 // 0 means no limit
 	Rate        bucketConfig
+	// Seed is a secret that prevents publishers from choosing keys that collide in the groupTable. It
+	// has no effect on the state machine's results.
+	Seed uint64
 }
 
 // MaxGroups is the number of groups that a queue can have. A message that would exceed it is refused.
@@ -85,7 +88,7 @@ type groupSet struct {
 }
 
 func newGroupSet(s *state, c groupConfig) *groupSet {
-	return &groupSet{groupConfig: c, groupTable: newGroupTable(), s: s}
+	return &groupSet{groupConfig: c, groupTable: newGroupTable(c.Seed), s: s}
 }
 
 // member returns the group number and state of a message. The number is 0 if it is in no group.
@@ -130,7 +133,7 @@ func (g *groupSet) join(seq, hash uint64) {
 // shrinks.
 func (g *groupSet) release(n uint32) {
 	if g.remove(n); g.keyed == 0 && g.messages.n == 0 && g.unused > maxIdleRingSize {
-		g.groupTable, g.eligible, g.wakes = newGroupTable(), nil, nil
+		g.groupTable, g.eligible, g.wakes = newGroupTable(g.Seed), nil, nil
 	}
 }
 

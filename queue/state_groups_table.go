@@ -1,7 +1,5 @@
 package queue
 
-import "hash/maphash"
-
 // groupTable stores the groups of a queue, and finds them by the hashes of their keys. A queue can
 // have as many groups as messages, so a group of one message takes about 70 bytes here, none of
 // which the garbage collector scans.
@@ -15,7 +13,8 @@ type groupTable struct {
 	// slots is a hash table with linear probing. Its length is a power of two, and it is at most
 	// three quarters full.
 	slots []groupSlot
-	keyed int // number of groups, excluding the unkeyed one
+	seed  uint64 // see groupConfig.Seed
+	keyed int    // number of groups, excluding the unkeyed one
 }
 
 // groupSlot is an entry of groupTable.slots. It is empty if number is 0.
@@ -27,16 +26,17 @@ const unkeyed = 1
 // groupChunk is the number of groups that are allocated together.
 const groupChunk = 64
 
-// tagSeed prevents publishers from choosing keys that collide in groupTable.slots. The position of
-// a slot has no effect on the state machine's results.
-var tagSeed = maphash.MakeSeed()
-
-func groupTag(hash uint64) uint32 { return uint32(maphash.Comparable(tagSeed, hash)) }
+// tag mixes a hash with the seed. It uses the finalizer of SplitMix64.
+func (t *groupTable) tag(hash uint64) uint32 {
+	hash ^= t.seed
+	hash = (hash ^ hash>>30) * 0xbf58476d1ce4e5b9
+	return uint32((hash ^ hash>>27) * 0x94d049bb133111eb >> 32)
+}
 
 // newGroupTable returns a table that has only the unkeyed group.
-func newGroupTable() groupTable {
+func newGroupTable(seed uint64) groupTable {
 	t := groupTable{chunks: []*[groupChunk]group{new([groupChunk]group)}, rests: []*[groupChunk]*laneRest{nil},
-		unused: unkeyed + 1, slots: make([]groupSlot, minRingSize)}
+		unused: unkeyed + 1, slots: make([]groupSlot, minRingSize), seed: seed}
 	t.at(unkeyed).place = placeNone
 	return t
 }
@@ -68,7 +68,7 @@ func (t *groupTable) find(hash uint64) uint32 { return t.slots[t.slotOf(hash)].n
 
 // slotOf returns the index of the slot for hash, or of an empty slot if there is no such group.
 func (t *groupTable) slotOf(hash uint64) uint32 {
-	tag, mask := groupTag(hash), uint32(len(t.slots)-1)
+	tag, mask := t.tag(hash), uint32(len(t.slots)-1)
 	for i := tag & mask; ; i = (i + 1) & mask {
 		if s := t.slots[i]; s.number == 0 || s.tag == tag && t.at(s.number).hash == hash {
 			return i
@@ -93,7 +93,7 @@ func (t *groupTable) insert(hash uint64) (n uint32) {
 			}
 		}
 	}
-	t.putSlot(groupSlot{groupTag(hash), n})
+	t.putSlot(groupSlot{t.tag(hash), n})
 	return n
 }
 

@@ -9,7 +9,7 @@ import (
 // TestGroupTableMatchesMap inserts and removes groups at random, in phases that fill and empty the table.
 func TestGroupTableMatchesMap(t *testing.T) {
 	const keys = 3000
-	rng, table, want := rand.New(rand.NewPCG(1, 2)), newGroupTable(), map[uint64]uint32{}
+	rng, table, want := rand.New(rand.NewPCG(1, 2)), newGroupTable(1), map[uint64]uint32{}
 	for step := range 200_000 {
 		hash, filling := 1+rng.Uint64N(keys), step/20_000%2 == 0
 		n := table.find(hash)
@@ -31,12 +31,12 @@ func TestGroupTableMatchesMap(t *testing.T) {
 
 // TestGroupTableSeparatesEqualTags searches for two hashes with the same 32-bit tag.
 func TestGroupTableSeparatesEqualTags(t *testing.T) {
-	table, seen := newGroupTable(), map[uint32]uint64{}
+	table, seen := newGroupTable(1), map[uint32]uint64{}
 	hash := uint64(1)
-	for ; seen[groupTag(hash)] == 0; hash++ {
-		seen[groupTag(hash)] = hash
+	for ; seen[table.tag(hash)] == 0; hash++ {
+		seen[table.tag(hash)] = hash
 	}
-	other := seen[groupTag(hash)]
+	other := seen[table.tag(hash)]
 	first := table.insert(other)
 	if n := table.find(hash); n != 0 {
 		t.Fatalf("found group %d for a hash that only has the same tag", n)
