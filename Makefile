@@ -19,8 +19,9 @@ TEST = $(GO) test -pgo=off -vet=off
 NO_PGO = GOFLAGS="$$($(GO) env GOFLAGS) -pgo=off"
 # The suites in test/ are a module of their own, which keeps their tools out of users' builds.
 SUITE = $(GO) test -C test -pgo=off -vet=off -count=1
-# The suites that run the broker inside the test process.
-IN_PROCESS = ./bench ./conformance ./login ./management
+# The suites that run the broker inside the test process. So does ./login, which has its own target for the
+# race detector.
+IN_PROCESS = ./bench ./conformance ./management
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -36,7 +37,7 @@ cluster: build ## start a three-node cluster with its data in ./data/cluster
 
 test: ## unit tests and recorded conformance sessions; needs only Go
 	$(TEST) -short -timeout 10m ./...
-	$(SUITE) -short -timeout 10m $(IN_PROCESS)
+	$(SUITE) -short -timeout 10m ./login $(IN_PROCESS)
 
 lint: ## gofmt, go vet, staticcheck, import rules, the released API and doc links; needs only Go
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo 'gofmt would change the files above'; exit 1; }
@@ -47,7 +48,7 @@ lint: ## gofmt, go vet, staticcheck, import rules, the released API and doc link
 	cd test && $(NO_PGO) ../bin/staticcheck ./...
 	$(SUITE) -timeout 10m ./lint ./systems
 
-test-race: allocs ## all unit tests and simulations at full size with the race detector; needs a C compiler
+test-race: ## all unit tests and simulations at full size with the race detector; needs a C compiler
 	$(TEST) -race -timeout 20m ./...
 	$(SUITE) -race -short -timeout 20m $(IN_PROCESS)
 
@@ -57,9 +58,6 @@ ci: test setup lint test-race quick-sim test-e2e ## everything that CI runs
 
 setup: ## install the Debian and npm packages that test-e2e needs (as root)
 	test/setup.sh
-
-allocs: ## tests of allocations and memory use, which the race detector would disturb
-	$(TEST) -count=1 -timeout 10m -run 'Allocat|IsSmall|IsCheap' ./...
 
 conformance: ## replay the sessions recorded from RabbitMQ against Leveret
 	$(SUITE) -timeout 5m ./conformance
@@ -98,10 +96,11 @@ faults: ## an hour of faults and operator commands on a cluster under load (FOR,
 sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 	$(TEST) -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)
 
-quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, and the quick mutants
+quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, the work queue model and the quick mutants
 	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200
 	$(TEST) -count=1 -timeout 10m -run TestStreams ./cluster/quorum -seeds=60
 	$(TEST) -count=1 -timeout 10m -run TestArchivedStreams ./cluster/quorum -seeds=20
+	$(TEST) -count=1 -timeout 10m -run TestWorkModel ./queue -work-seeds=400
 	$(SUITE) -timeout 10m ./mutants
 
 mutants: ## mutation tests: break each safety rule of the cluster and check that a test fails
@@ -156,6 +155,6 @@ clean: ## remove build output
 	rm -rf bin dist test/clients/node*/node_modules test/kafka/kafkajs/node_modules test/browser/types/node_modules test/browser/axe/node_modules
 
 .NOTPARALLEL:
-.PHONY: help build run cluster test lint test-race test-e2e ci setup allocs conformance oracle disks logins clients \
+.PHONY: help build run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
 	kafka migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
 	generate dist release clean archive archive-5gb

@@ -17,11 +17,7 @@ import (
 // TestWorkModel applies random operations to queues with random work queue settings, and compares
 // every delivery, count and history copy with naiveWorkQueue.
 func TestWorkModel(t *testing.T) {
-	seeds := *workSeeds
-	if testing.Short() {
-		seeds /= 4
-	}
-	for seed := range seeds {
+	for seed := range *workSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			p := newWorkRunner(t, seed)
 			for range 400 {
@@ -32,7 +28,7 @@ func TestWorkModel(t *testing.T) {
 	}
 }
 
-var workSeeds = flag.Uint64("work-seeds", 400, "number of seeds of TestWorkModel")
+var workSeeds = flag.Uint64("work-seeds", 100, "number of seeds of TestWorkModel")
 
 type workRunner struct {
 	*fixture

@@ -153,22 +153,11 @@ func TestNoUnexpectedSkips(t *testing.T) {
 }
 
 // The race detector disturbs tests of memory use, so a build constraint excludes them from
-// "make test-race". CI runs them in full only if "make allocs" selects their names.
-func TestAllocationTestsAreSelected(t *testing.T) {
-	r := load(t)
-	flag := regexp.MustCompile(`(?s)\nallocs:.*?-run '([^']+)'`).FindStringSubmatch(r.read(t, "Makefile"))
-	if flag == nil {
-		t.Fatal("the Makefile's target allocs has no -run pattern")
-	}
-	pattern := regexp.MustCompile(flag[1])
-	for _, f := range r.files {
-		if !f.test || !bytes.HasPrefix(f.source, []byte("//go:build !race")) {
-			continue
-		}
-		for _, d := range f.functions() {
-			if strings.HasPrefix(d.Name.Name, "Test") && !pattern.MatchString(d.Name.Name) {
-				t.Errorf("%s: %s does not match the pattern of make allocs, %s", r.at(d.Pos()), d.Name.Name, pattern)
-			}
+// "make test-race". CI runs them only in "make test", which passes -short.
+func TestAllocationTestsIgnoreShort(t *testing.T) {
+	for _, f := range load(t).files {
+		if bytes.HasPrefix(f.source, []byte("//go:build !race")) && bytes.Contains(f.source, []byte("testing.Short")) {
+			t.Errorf("%s uses testing.Short, so CI would never run it in full", f.path)
 		}
 	}
 }
