@@ -21,7 +21,7 @@ type cachedRoute struct {
 // routing key.
 const maxCachedRoutes = 512
 
-// routeMissesPerReset is the number of misses after which a full route cache starts again. Replacing
+// routeMissesPerReset is the number of misses after which a full route cache is cleared. Replacing
 // entries on every miss would make a publisher with many keys allocate for each message.
 const routeMissesPerReset = 128 * maxCachedRoutes
 

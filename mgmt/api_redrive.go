@@ -92,7 +92,8 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 	if replay && o.Replay == nil {
 		o.Replay = &history.Filter{}
 	}
-	if o.Replay != nil || o.Discard { // other redrives have always ignored unknown members, and can be undone
+	// Replays and discards are irreversible. Other redrives ignore unknown members, for compatibility.
+	if o.Replay != nil || o.Discard {
 		if err := checkMembers(b, "the body", "to", "filter", "limit", "rate", "copy", "replay", "dry_run"); err != nil {
 			return o, err
 		}

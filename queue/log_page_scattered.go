@@ -32,6 +32,7 @@ type payloadCache struct {
 	bytes    int           // size of the pages that are not used up
 }
 
+// payloadBucket is the number of consecutive sequence numbers per entry of payloadCache.payloads.
 const payloadBucket = 8
 
 // cachedRead holds the payloads of one read.

@@ -51,7 +51,7 @@ func (m memberState) isActive() bool { return m >= memberReady && m <= memberRet
 // group is the state of one key.
 type group struct {
 	hash  uint64 // 0 for the unkeyed group and for a free slot
-	first uint64 // see lane
+	first uint64 // rank of the first ready message, or 0; see lane
 	// current is the message that an ordered group has delivered and that must finish before the
 	// next one starts, or 0. In fair mode it is the value of groupSet.served at the last delivery.
 	current                             uint64

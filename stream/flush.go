@@ -66,7 +66,7 @@ func (s *Store) work() error {
 	}
 	s.mu.Lock()
 	owner, flushed := s.owner, s.flushed
-	if s.forcings == forcings { // otherwise a flush that was forced meanwhile has not had its turn yet
+	if s.forcings == forcings { // otherwise a newer request for a forced flush is still pending
 		s.forced = s.forced && len(s.chunks) > 0 && (err != nil || s.committed < s.end)
 	}
 	s.mu.Unlock()
