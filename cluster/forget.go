@@ -164,11 +164,15 @@ func (n *Node) replaceMember(ctx context.Context, name string) error {
 func (n *Node) disconnectForgotten(def meta.Node) {
 	n.mu.Lock()
 	p := n.peersByID[def.ID]
+	known := n.forgottenIDs[def.ID]
 	n.forgottenIDs[def.ID] = true
 	// The transport identifies peers by name. If a new node with this name is known, it needs the
 	// transport.Peer, but the current connection may still lead to the forgotten node.
 	hasSuccessor := p != nil && n.hasSuccessor(p)
 	n.mu.Unlock()
+	if !known && n.replicas != nil { // nil while the node starts
+		n.replicas.WakeReplicas()
+	}
 	if p == nil {
 		return
 	}

@@ -15,13 +15,18 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 	}
 	q.logged = q.logged || q.opt.Log != nil // a transient queue with records from Persist needs a tombstone
 	x := &q.state.index
-	if e := x.entry(index); e != nil {
-		e.loc = pos
-		return
-	}
 	e := entry{loc: pos, size: size, meta: statusReady | metaPersistent}
 	if flags&FlagDelivered != 0 {
 		e.meta |= metaDelivered
+	}
+	if index == x.tail && len(attr) == 0 { // the usual case, which decides how long a failover takes
+		q.state.restoreNext(e)
+		q.live.add(1, size, e.meta)
+		return
+	}
+	if older := x.entry(index); older != nil {
+		older.loc = pos
+		return
 	}
 	deadline := int64(noDeadline)
 	a := parseAttribute(attr)

@@ -13,11 +13,19 @@ func (s *state) restore(seq uint64, e entry, deadline int64) {
 	s.readyBytes += e.bodySize()
 }
 
+// restoreNext is restore for the next sequence number and a message without a deadline.
+func (s *state) restoreNext(e entry) {
+	s.index.push(e, noDeadline)
+	s.ready++
+	s.readyBytes += e.bodySize()
+}
+
 // recover builds the ready order from the restored messages. If the queue counts requeues, a
 // message that was unacknowledged when the node stopped counts as requeued once more.
 func (s *state) recover(fx *effects) {
 	s.rebuildExpiries()
-	if !s.config.CountRequeues && s.lists == nil && len(s.deadLetters.reasons) == 0 {
+	// Without priorities, a message that was never delivered or dead-lettered is in no list.
+	if (s.lists == nil || s.lists.priorities == nil) && len(s.redeliveries)+len(s.deadLetters.reasons) == 0 {
 		return
 	}
 	var requeued []uint64 // quorum queues only

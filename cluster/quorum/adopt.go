@@ -64,21 +64,21 @@ func (r *replica) writeOrigin() {
 // setDeliveredFlag applies the form of queue.ControlRequeue that an unreplicated queue writes to
 // flag messages as delivered: message o.x if o.y is 1, or all messages up to o.x if o.y is 0.
 func (s *appliedState) setDeliveredFlag(o *op) {
-	setFlag := func(r *record) {
-		if r.pos != 0 {
-			r.flags |= queue.FlagDelivered
+	setFlag := func(b *block, k int) {
+		if b.has(k) {
+			b.flags.set(k, b.flags.get(k)|queue.FlagDelivered)
 		}
 	}
 	if o.y != 0 {
 		if b := s.blocks[o.x/blockLen]; b != nil {
-			setFlag(&b.records[o.x%blockLen])
+			setFlag(b, int(o.x%blockLen))
 		}
 		return
 	}
 	for i, b := range s.blocks {
-		for k := range b.records {
+		for k := range blockLen {
 			if i*blockLen+uint64(k) <= o.x {
-				setFlag(&b.records[k])
+				setFlag(b, k)
 			}
 		}
 	}

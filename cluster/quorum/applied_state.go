@@ -3,6 +3,7 @@ package quorum
 import (
 	"cmp"
 	"encoding/binary"
+	"iter"
 	"maps"
 	"slices"
 
@@ -24,16 +25,6 @@ type appliedState struct {
 	// is rarely changed would keep a whole block.
 	streamState map[uint64]stateRecord
 	watermarks
-}
-
-// blockLen is the number of consecutive sequence numbers in a block.
-const blockLen = 256
-
-// block holds the records for blockLen sequence numbers. It is deleted when none of them is live.
-type block struct {
-	live    int
-	records [blockLen]record
-	attrs   packedAttrs // the queue's attribute of each message
 }
 
 // stateRecord is a state record of a stream. Its attribute holds its contents.
@@ -71,7 +62,7 @@ func (s *appliedState) find(seq uint64) record {
 		return s.streamState[seq].record
 	}
 	if b := s.blocks[seq/blockLen]; b != nil {
-		return b.records[seq%blockLen]
+		return b.get(int(seq % blockLen))
 	}
 	return record{}
 }
@@ -82,18 +73,29 @@ func (s *appliedState) attr(seq uint64) []byte {
 	if seq >= queue.StreamStateBase {
 		return s.streamState[seq].attr
 	}
-	if b := s.blocks[seq/blockLen]; b != nil && b.records[seq%blockLen].pos != 0 {
+	if b := s.blocks[seq/blockLen]; b != nil && b.has(int(seq%blockLen)) {
 		return b.attrs.get(int(seq % blockLen))
 	}
 	return nil
 }
 
+// sortedBlocks yields the blocks in sequence order, each with the sequence number of its first slot.
+func (s *appliedState) sortedBlocks() iter.Seq2[uint64, *block] {
+	return func(yield func(uint64, *block) bool) {
+		for _, i := range slices.Sorted(maps.Keys(s.blocks)) {
+			if !yield(i*blockLen, s.blocks[i]) {
+				return
+			}
+		}
+	}
+}
+
 // each calls f for each live message, in sequence order.
 func (s *appliedState) each(f func(seq uint64, r record)) {
-	for _, i := range slices.Sorted(maps.Keys(s.blocks)) {
-		for k, r := range s.blocks[i].records {
-			if r.pos != 0 {
-				f(i*blockLen+uint64(k), r)
+	for first, b := range s.sortedBlocks() {
+		for k := range blockLen {
+			if b.has(k) {
+				f(first+uint64(k), b.get(k))
 			}
 		}
 	}
@@ -113,20 +115,17 @@ func (s *appliedState) store(seq uint64, r record, attr []byte) (other record) {
 		b = &block{}
 		s.blocks[seq/blockLen] = b
 	}
-	at := &b.records[seq%blockLen]
-	if other = *at; other.pos > r.pos {
+	k := int(seq % blockLen)
+	if other = b.get(k); other.pos > r.pos {
 		return r
 	}
 	r.flags |= other.flags // the delivered flag may have been set between the two records
-	if other.pos == 0 {
-		b.live++
-	}
-	*at = r
+	b.set(k, r)
 	if len(attr) > 0 || other.pos == 0 {
-		b.attrs.set(int(seq%blockLen), attr)
+		b.attrs.set(k, attr)
 	}
-	if other.pos == 0 && (seq%blockLen == blockLen-1 || b.live == blockLen) { // the block has stopped growing
-		b.attrs.compact(&b.records)
+	if other.pos == 0 && (k == blockLen-1 || b.live == blockLen) { // the block has stopped growing
+		b.attrs.compact(b.has)
 	}
 	return other
 }
@@ -150,7 +149,7 @@ func (s *appliedState) move(seq, to uint64) {
 		s.streamState[seq] = r
 		return
 	}
-	s.blocks[seq/blockLen].records[seq%blockLen].pos = to
+	s.blocks[seq/blockLen].pos.set(int(seq%blockLen), to)
 }
 
 // settle removes the messages from from to to, inclusive, and calls onRemove for each. Its cost is
@@ -184,20 +183,16 @@ func (s *appliedState) settleInBlock(i, from, to uint64, onRemove func(seq uint6
 		return
 	}
 	for seq := max(from, i*blockLen); seq <= min(to, i*blockLen+blockLen-1); seq++ {
-		r := b.records[seq%blockLen]
-		if r.pos == 0 {
-			continue
+		if k := int(seq % blockLen); b.has(k) {
+			onRemove(seq, b.get(k))
+			b.remove(k)
+			delete(s.deliveries, seq)
 		}
-		onRemove(seq, r)
-		b.records[seq%blockLen] = record{}
-		b.live--
-		delete(s.deliveries, seq)
-		b.attrs.garbage += len(b.attrs.get(int(seq % blockLen)))
 	}
 	if b.live == 0 {
 		delete(s.blocks, i)
 	} else if b.attrs.isMostlyGarbage() {
-		b.attrs.compact(&b.records)
+		b.attrs.compact(b.has)
 	}
 }
 

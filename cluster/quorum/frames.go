@@ -119,7 +119,9 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 	switch kind {
 	case KindLeaderQuery:
 		if local := n.replica(id); local != nil {
-			local.unquiesce()
+			local.mu.Lock()
+			local.unquiesce() // the sender's replica may have started without a leader
+			local.mu.Unlock()
 		}
 		if l := n.activeLeadership(id); l != nil {
 			n.announceLeader(l, []uint64{from})
@@ -165,6 +167,8 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 		r.deferToLastVoter(m)
 		if r.contradicts(m) {
 			r.fail(errDiverged)
+		} else if m.GetType() == pb.MsgPreVote {
+			r.stepPreVote(m)
 		} else if !r.awaitsVoters(m) {
 			_ = r.raw.Step(m) // the sender retries a message that Raft rejects
 		}

@@ -130,7 +130,7 @@ func (l *leadership) beginHandover(node uint64) (*handover, error) {
 	if r.propose(true) {
 		r.processReady()
 	}
-	r.quietTicks = 0
+	r.unquiesce()
 	l.handovers++
 	l.handover = &handover{number: l.handovers, successor: r.wanted[at], index: r.last.index - uint64(len(r.staged))}
 	return l.handover, nil

@@ -63,7 +63,8 @@ func (r *replica) voterStatus(index uint64) (v VoterStatus, done bool) {
 		case id == r.self || p.RecentActive && p.State == tracker.StateReplicate && p.Match >= index:
 			v.InSync = append(v.InSync, node)
 		default:
-			r.quietTicks, done = 0, false // a quiesced group would send its next heartbeat too late
+			r.unquiesce() // only the response to a heartbeat can tell
+			done = false
 		}
 	})
 	return v, done

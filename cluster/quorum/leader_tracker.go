@@ -59,8 +59,8 @@ func (n *Node) LeaderClient(id uint64, vhost, name string) *remote.LeaderClient 
 	n.mu.Lock()
 	t := n.trackers[id]
 	if t == nil {
-		t = &leaderTracker{n: n, id: id, client: remote.NewLeaderClient(id, vhost, name)}
-		n.trackers[id] = t
+		t = &leaderTracker{n: n, id: id, client: remote.NewLeaderClient(id, vhost, name, &n.clock)}
+		n.trackers[id], n.tickingTrackers[t] = t, struct{}{}
 	}
 	n.mu.Unlock()
 	t.queryLeader()
@@ -122,6 +122,31 @@ func (t *leaderTracker) disconnect() {
 		t.connected, t.ticks = false, 0
 		t.leaderPlusOne.Store(0)
 		t.client.Disconnect()
+		t.setTicking(true)
+		if r := t.n.replica(t.id); r != nil { // a quiesced follower needs its election timeout again
+			t.n.wake(r)
+		}
+	}
+}
+
+// setTicking adds the tracker to the driver's list or removes it. t.mu must be held.
+func (t *leaderTracker) setTicking(ticking bool) {
+	t.n.mu.Lock()
+	defer t.n.mu.Unlock()
+	if ticking {
+		t.n.tickingTrackers[t] = struct{}{}
+	} else {
+		delete(t.n.tickingTrackers, t)
+	}
+}
+
+// tickTrackers ticks the trackers that have something to wait for.
+func (n *Node) tickTrackers() {
+	n.mu.Lock()
+	ticking := slices.Collect(maps.Keys(n.tickingTrackers))
+	n.mu.Unlock()
+	for _, t := range ticking {
+		t.tick()
 	}
 }
 
@@ -137,17 +162,20 @@ func (t *leaderTracker) onPeerDown(node uint64) {
 // tick expires requests that have waited too long, repeats the leader query while clients are
 // waiting, enforces forgetEpochTicks and claimTimeoutTicks, and unregisters the tracker of a
 // deleted queue once it is idle. Only the driver calls it.
-func (t *leaderTracker) tick(now time.Time) {
+func (t *leaderTracker) tick() {
 	if !t.mu.TryLock() { // a call into the client may take long, and the driver must not block
 		return
 	}
-	t.client.Expire(now)
+	t.client.Expire()
 	idle := t.client.Idle()
 	query, remove := !t.connected && !idle && !t.deleted, t.deleted && idle
 	if t.ticks++; t.ticks == forgetEpochTicks && !t.connected && !t.deleted {
 		t.epoch, query = epoch{}, true
 	}
 	claimsTimedOut, ep := t.ticks == claimTimeoutTicks && t.connected && t.leaderNode == t.n.opts.NodeID, t.epoch
+	if remove || t.connected && !t.deleted && (t.leaderNode != t.n.opts.NodeID || t.ticks >= claimTimeoutTicks) {
+		t.setTicking(false)
+	}
 	t.mu.Unlock()
 	if query {
 		t.queryLeader()
@@ -184,6 +212,7 @@ func (t *leaderTracker) onQueueDeleted() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.deleted = true
+	t.setTicking(true)
 	t.client.QueueDeleted()
 }
 

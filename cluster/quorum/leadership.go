@@ -112,9 +112,15 @@ func (l *leadership) restore(q *queue.Queue) {
 		return
 	}
 	state := l.r.state
-	q.RestoreSettled(state.nextSeq-1, state.nextSeq-1) // never reuse a sequence number
-	state.each(func(seq uint64, at record) {
-		q.Restore(at.pos, at.size, at.flags, seq, state.attr(seq))
+	for first, b := range state.sortedBlocks() {
+		for k := range blockLen {
+			if at := b.get(k); at.pos != 0 {
+				q.Restore(at.pos, at.size, at.flags, first+uint64(k), b.attrs.get(k))
+			}
+		}
+	}
+	q.RestoreSettled(state.nextSeq, state.nextSeq-1) // removes nothing, but no sequence number is reused
+	for _, seq := range slices.Sorted(maps.Keys(state.deliveries)) {
 		d := state.deliveries[seq]
 		for _, requeue := range [...]uint64{d.uncountedRequeue, d.requeue} {
 			if requeue != 0 {
@@ -127,7 +133,7 @@ func (l *leadership) restore(q *queue.Queue) {
 		if d.unacked && d.deadLettered == 0 {
 			l.unclaimed[seq] = d.index
 		}
-	})
+	}
 }
 
 // activate admits clients and announces the leadership to all connected nodes. Messages that were

@@ -117,6 +117,9 @@ func (r *replica) remove() (pos uint64) {
 		return r.last.pos
 	}
 	r.stopErr = errDeleted
+	r.n.mu.Lock()
+	delete(r.n.damaged, r)
+	r.n.mu.Unlock()
 	r.endLeadership(r.lead)
 	r.last.pos = r.writeTombstone()
 	if r.stream != nil {

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/leveretmq/leveret/stream"
@@ -20,7 +21,12 @@ var errLost = errors.New("the replica's node has lost data")
 // of them.
 func (n *Node) LostReplicas() map[uint64]uint64 {
 	lost := map[uint64]uint64{}
-	for _, r := range n.allReplicas() {
+	n.mu.Lock()
+	damaged := slices.DeleteFunc(slices.Collect(maps.Keys(n.damaged)), func(r *replica) bool {
+		return n.replicas[r.id] != r
+	})
+	n.mu.Unlock()
+	for _, r := range damaged {
 		r.mu.Lock()
 		replace := (r.stopErr != nil && !errors.Is(r.stopErr, errDeleted) ||
 			r.corruptErr != nil && !r.isNeeded()) && slices.Contains(r.wanted, r.self)
@@ -30,6 +36,13 @@ func (n *Node) LostReplicas() map[uint64]uint64 {
 		}
 	}
 	return lost
+}
+
+// noteDamaged makes LostReplicas check a replica that has stopped or is corrupt. r.mu must be held.
+func (n *Node) noteDamaged(r *replica) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.damaged[r] = struct{}{}
 }
 
 // MarkResynchronized reports that this node has current definitions again after a data loss. Until
@@ -54,6 +67,7 @@ func (n *Node) MarkResynchronized() {
 			r.stopErr = nil
 		}
 		r.restored.pending = true
+		r.setTicking(true)
 		r.mu.Unlock()
 		n.startReplica(q)
 	}
@@ -94,6 +108,7 @@ func (r *replica) markCorrupt(err error) {
 			r.stream.markCorrupt(err)
 		} else if r.corruptErr == nil {
 			r.corruptErr = err
+			r.n.noteDamaged(r)
 			r.n.opts.Logger.Error("queue replica has a corrupt message; the replica will be replaced when all other replicas are reachable", "queue", r.id, "err", err)
 		}
 		r.stepDownIfCorrupt()

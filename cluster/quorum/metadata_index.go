@@ -10,6 +10,7 @@ package quorum
 func (r *replica) notePolicyChange() {
 	if r.lead != nil {
 		r.lead.requiredMetadataIndex = r.n.opts.MetadataIndex() + 1
+		r.setTicking(true)
 	}
 }
 
@@ -23,12 +24,4 @@ func (r *replica) logMetadataIndex() {
 	}
 	l.requiredMetadataIndex = 0
 	r.n.tasks.add(func() { leaderLog{lead: l}.Begin().Commit() })
-}
-
-// WakeReplicas makes the replicas check immediately whether they can open their queues. It must be
-// called when Options.MetadataStale has become false.
-func (n *Node) WakeReplicas() {
-	for _, r := range n.allReplicas() {
-		n.wake(r)
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
+	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -124,6 +125,7 @@ type Node struct {
 	streamCatchups workQueue
 	generation     diskGeneration
 	retaining      catchUpRetention
+	clock          remote.Clock // of all LeaderClients; the driver advances it
 
 	// convertMu is held for reading while the cleaner relocates a record, and for writing while a
 	// queue hands its records to a replica. It is taken before every other lock.
@@ -134,8 +136,9 @@ type Node struct {
 	mu         sync.Mutex
 	queues     map[uint64]*Queue
 	replicas   map[uint64]*replica
-	recoveries map[uint64]*recovery // emptied by RestoreReplicas
-	orphaned   map[uint64]bool      // see awaitsRestart
+	recoveries map[uint64]*recovery  // emptied by RestoreReplicas
+	orphaned   map[uint64]bool       // see awaitsRestart
+	damaged    map[*replica]struct{} // see noteDamaged
 	trackers   map[uint64]*leaderTracker
 	peers      map[uint64]*peer
 	started    bool
@@ -145,9 +148,12 @@ type Node struct {
 
 // driverWork is the pending work of the driver (runDriver). Node.mu guards it.
 type driverWork struct {
-	woken      []*replica       // replicas with a completed fsync, or with callbacks to run
-	deferred   []*replica       // replicas with deferrable entries to propose on the next beat
-	leaderless map[*replica]int // replicas that need a leader, with their attempt counters
+	woken      []*replica             // replicas with a completed fsync, or with callbacks to run
+	deferred   []*replica             // replicas with deferrable entries to propose on the next beat
+	leaderless map[*replica]*election // replicas that need a leader
+	ticking    map[*replica]struct{}  // replicas that are not quiesced
+	// tickingTrackers has the trackers that have no leader, or have had it only for a short time.
+	tickingTrackers map[*leaderTracker]struct{}
 	// reconfiguring has the IDs of the queues whose members may differ from their definitions, each
 	// with the number of beats since the definition changed.
 	reconfiguring map[uint64]int
@@ -172,8 +178,10 @@ func New(o Options) *Node {
 	n := &Node{opts: o, stop: make(chan struct{}), wakeup: make(chan struct{}, 1),
 		queues: map[uint64]*Queue{}, replicas: map[uint64]*replica{},
 		recoveries: map[uint64]*recovery{}, trackers: map[uint64]*leaderTracker{}, peers: map[uint64]*peer{}}
-	n.leaderless, n.reconfiguring, n.removals = map[*replica]int{}, map[uint64]int{}, make(chan struct{}, 1)
-	n.orphaned = map[uint64]bool{}
+	n.driverWork = driverWork{leaderless: map[*replica]*election{}, ticking: map[*replica]struct{}{},
+		tickingTrackers: map[*leaderTracker]struct{}{}, reconfiguring: map[uint64]int{},
+		removals: make(chan struct{}, 1)}
+	n.orphaned, n.damaged = map[uint64]bool{}, map[*replica]struct{}{}
 	n.tasks.init()
 	n.catchups.init()
 	n.streamCatchups.init()
@@ -316,10 +324,7 @@ func (n *Node) startReplica(q *Queue) {
 		return
 	}
 	if q.InitialLeader == n.opts.NodeID || len(q.Replicas) == 1 { // do not wait for the election timeout
-		n.mu.Lock()
-		n.leaderless[r] = 1 - initialLeaderAttempts
-		n.mu.Unlock()
-		r.tryElection(-initialLeaderAttempts) // not runElections: startup has many replicas
+		n.startElection(r, -initialLeaderAttempts)
 	}
 }
 
@@ -438,7 +443,7 @@ func (n *Node) flushDeferred() {
 
 // runDriver is the loop of the driver, the one goroutine that keeps time for all groups. On each
 // beat it retries elections, flushes deferred entries and advances membership changes, and on each
-// tick it ticks all replicas. It also processes the replicas passed to wake, which sends the
+// tick it ticks the replicas that are not quiesced. It also processes the replicas passed to wake, which sends the
 // responses that waited for an fsync and runs commit callbacks.
 func (n *Node) runDriver() {
 	beats := time.NewTicker(beatInterval)
@@ -452,7 +457,7 @@ func (n *Node) runDriver() {
 			if count++; count%beatsPerTick == 0 {
 				n.tick(now)
 			}
-			n.runElections()
+			n.retryElections()
 			n.flushDeferred()
 			n.reconfigureAll()
 		}
@@ -489,13 +494,10 @@ func (n *Node) pause() bool {
 // tick does the driver's work for one Raft tick.
 func (n *Node) tick(now time.Time) {
 	n.watchDisk()
-	for _, r := range n.allReplicas() {
-		r.tick()
-	}
+	n.tickReplicas()
 	n.retaining.tick()
-	for _, t := range n.allTrackers() {
-		t.tick(now)
-	}
+	n.clock.Advance(now)
+	n.tickTrackers()
 }
 
 // scheduleOpen runs r.openQueue on a task goroutine. r.mu must be held.

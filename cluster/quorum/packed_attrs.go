@@ -54,13 +54,13 @@ func (p *packedAttrs) isMostlyGarbage() bool {
 }
 
 // compact drops the attributes of settled messages and the spare capacity of data.
-func (p *packedAttrs) compact(records *[blockLen]record) {
+func (p *packedAttrs) compact(isLive func(k int) bool) {
 	if len(p.ends) == 0 {
 		return
 	}
 	data, from := make([]byte, 0, max(len(p.data)-p.garbage, 0)), uint32(0)
 	for k, to := range p.ends {
-		if records[k].pos != 0 {
+		if isLive(k) {
 			data = append(data, p.data[from:to]...)
 		}
 		from, p.ends[k] = to, uint32(len(data))

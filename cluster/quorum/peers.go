@@ -1,16 +1,15 @@
 package quorum
 
-import "maps"
-
 // OnPeerUp reports a new session with a node. incarnation comes from the node's handshake, and to
 // sends frames within the session.
 func (n *Node) OnPeerUp(node, incarnation uint64, to Sender) {
 	n.mu.Lock()
 	n.peers[node] = &peer{sender: to, incarnation: incarnation}
-	for r, attempt := range n.leaderless {
-		n.leaderless[r] = min(attempt, 0) // a majority may be reachable now, so retry quickly
+	for _, e := range n.leaderless { // a majority may be reachable now, so retry quickly
+		*e = election{attempt: min(e.attempt, 0), beats: beatsPerTick}
 	}
 	n.mu.Unlock()
+	n.WakeReplicas()
 	for _, t := range n.allTrackers() {
 		t.queryLeader()
 	}
@@ -26,6 +25,8 @@ func (n *Node) SetPeerSuspect(node uint64, suspect bool) {
 	n.mu.Unlock()
 	if suspect {
 		n.markLeaderless(node)
+	} else {
+		n.WakeReplicas() // its replicas may have missed entries or an election
 	}
 }
 
@@ -49,40 +50,6 @@ func (n *Node) OnPeerDown(node uint64) {
 	}
 	for _, t := range n.allTrackers() {
 		t.onPeerDown(node)
-	}
-}
-
-// markLeaderless reports node as unreachable to all replicas, and starts elections in the groups
-// that it led.
-func (n *Node) markLeaderless(node uint64) {
-	for _, r := range n.allReplicas() {
-		if r.reportUnreachable(node) {
-			n.mu.Lock()
-			n.leaderless[r] = 0
-			n.mu.Unlock()
-		}
-	}
-	n.runElections()
-}
-
-// maxFastAttempts is the number of beats for which an election or a membership change is retried on
-// every beat. After that a majority is probably unreachable, and retries happen only once per tick:
-// a thousand leaderless queues retrying on every beat used a sixth of a core.
-const maxFastAttempts = 100
-
-// runElections makes one election attempt for each leaderless replica that is due for one, and
-// forgets the replicas that have found a leader.
-func (n *Node) runElections() {
-	n.mu.Lock()
-	all := maps.Clone(n.leaderless)
-	n.mu.Unlock()
-	for r, attempt := range all {
-		found := (attempt < maxFastAttempts || attempt%beatsPerTick == 0) && r.tryElection(attempt)
-		n.mu.Lock()
-		if n.leaderless[r]++; found {
-			delete(n.leaderless, r)
-		}
-		n.mu.Unlock()
 	}
 }
 

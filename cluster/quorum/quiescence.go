@@ -1,56 +1,123 @@
 package quorum
 
 import (
+	"maps"
+	"slices"
+
+	"github.com/leveretmq/leveret/cluster/remote"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// quiescence slows down the Raft clock of an idle group. Otherwise a thousand idle queues would
-// keep a node busy with heartbeats. Failover does not suffer, because a failed node is detected
-// through its connection and not by the election timeout.
+// An idle Raft group is quiesced: the driver does not tick its replicas, so it sends no heartbeats
+// and has no election timeout. The session between two nodes is the liveness signal for all their
+// groups instead. Ticks matter only for liveness, so quiescence cannot affect Raft's safety.
+//
+// A follower needs no heartbeat while its node's leaderTracker is connected to its leader and that
+// leader's node is reachable. Both conditions end with an event: the leader sends KindLeaderGone
+// reliably, and the transport reports a failed node. A leader needs to send none while all its
+// reachable followers have its whole log. A follower that lacks something after all, because a
+// message was lost, times out, and its pre-vote makes the leader send heartbeats again.
+//
+// Invariant: whatever can end one of these conditions calls withRaft or Node.wake. Both put the
+// replica back on the driver's list, and its next tick decides from its state whether it stays.
+
+// quiescence is the state that decides whether a replica gets Raft ticks. replica.mu guards it.
 type quiescence struct {
 	pendingTicks int    // ticks not yet given to Raft because r.mu was busy; used only by the driver
-	quietTicks   int    // ticks since the last activity
+	ticking      bool   // the replica is in driverWork.ticking
+	quietTicks   int    // ticks of a leader since the last activity
 	seenIndex    uint64 // the last log index at that time
 }
 
 const (
-	quiesceAfterTicks   = 20 // 10 s without activity
-	quiescedTickDivisor = 10 // a quiesced replica passes every tenth tick to Raft
+	// quiesceAfterTicks is how many heartbeats a leader sends after the last activity. They tell the
+	// followers the commit index.
+	quiesceAfterTicks = 2
+	// A leader with a follower that does not respond, or that predates remote.Protocol4, cannot
+	// quiesce. It sends only every tenth heartbeat after 20 s without activity. Such an earlier
+	// version slows down its election timeout by the same factor after 10 s.
+	slowAfterTicks  = 40
+	slowTickDivisor = 10
 )
 
-// skipTick reports whether the current tick should be withheld from Raft. A leader quiesces later
-// than its followers, which would otherwise miss its heartbeats. r.mu must be held.
-func (r *replica) skipTick() bool {
-	if r.raw == nil {
-		return true
+// tickReplicas ticks the replicas that are not quiesced.
+func (n *Node) tickReplicas() {
+	n.mu.Lock()
+	ticking := slices.Collect(maps.Keys(n.ticking))
+	n.mu.Unlock()
+	for _, r := range ticking {
+		r.tick()
 	}
+}
+
+// setTicking adds the replica to the driver's list or removes it. r.mu must be held.
+func (r *replica) setTicking(ticking bool) {
+	if r.ticking == ticking {
+		return
+	}
+	r.ticking = ticking
+	r.n.mu.Lock()
+	defer r.n.mu.Unlock()
+	if ticking {
+		r.n.ticking[r] = struct{}{}
+	} else {
+		delete(r.n.ticking, r)
+	}
+}
+
+// countTick decides what the current tick does. idle reports that the replica needs no Raft ticks
+// until its state changes, and skip that it does not need this one. r.mu must be held.
+func (r *replica) countTick() (skip, idle bool) {
 	st := r.raw.BasicStatus()
-	if r.last.index != r.seenIndex || st.Lead == 0 || st.LeadTransferee != 0 || r.isLeader && r.isReplicating() {
+	if st.RaftState != raft.StateLeader {
+		r.quietTicks = 0
+		idle = st.Lead != raft.None && r.applied == r.last.index && r.isConnectedTo(r.nodeOf[st.Lead])
+		return idle, idle
+	}
+	if r.last.index != r.seenIndex || r.applied != r.last.index || st.LeadTransferee != 0 || !r.reachesMajority() {
 		r.quietTicks, r.seenIndex = 0, r.last.index
-		return false
+	}
+	replicating, inSync := r.followerProgress()
+	if replicating {
+		r.quietTicks = 0
 	}
 	r.quietTicks++
-	return r.quietTicks%quiescedTickDivisor != 0 &&
-		(r.quietTicks > 2*quiesceAfterTicks || r.quietTicks > quiesceAfterTicks && !r.isLeader)
+	idle = inSync && r.quietTicks > quiesceAfterTicks && r.lead != nil && r.lead.q != nil
+	return idle || r.quietTicks > slowAfterTicks && r.quietTicks%slowTickDivisor != 0, idle
 }
 
-// isReplicating reports whether a responsive follower lacks entries. That follower's clock speeds
-// up when the entries arrive, however late, and it would then miss the heartbeats of a quiesced
-// leader. r.mu must be held.
-func (r *replica) isReplicating() (yes bool) {
-	r.raw.WithProgress(func(_ uint64, _ raft.ProgressType, p tracker.Progress) {
-		yes = yes || p.RecentActive && p.Match < r.last.index
+// isConnectedTo reports whether node is reachable and has announced that it leads the queue.
+func (r *replica) isConnectedTo(node uint64) bool {
+	leader, connected := r.n.Leader(r.id)
+	return connected && leader == node && r.n.isReachable(node)
+}
+
+// followerProgress reports whether a responsive follower lacks entries, and whether all reachable
+// followers have the whole log and can do without heartbeats. r.mu must be held.
+func (r *replica) followerProgress() (replicating, inSync bool) {
+	inSync = true
+	r.raw.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		if node := r.nodeOf[id]; id != r.self && r.n.isReachable(node) {
+			replicating = replicating || p.RecentActive && p.Match < r.last.index
+			inSync = inSync && p.State == tracker.StateReplicate && p.Match == r.last.index &&
+				remote.ProtocolOf(r.n.sender(node)) >= remote.Protocol4
+		}
 	})
-	return yes
+	return replicating, inSync
 }
 
-// unquiesce returns the clock to full speed. It is called when a node asks for the leader, a query
-// that reaches all replicas.
+// hasPeriodicWork reports whether a check in replica.tick waits for a later tick. r.mu must be held.
+func (r *replica) hasPeriodicWork() bool {
+	return r.applied != r.last.index || len(r.responses) > 0 || r.retained.bytes > idleRetainedBytes ||
+		r.restored.pending || r.restored.unanimity.ticks > 0 || r.corruptErr != nil ||
+		r.lead != nil && r.lead.requiredMetadataIndex > r.lead.loggedMetadataIndex.Load()
+}
+
+// unquiesce makes a leader send heartbeats again. r.mu must be held.
 func (r *replica) unquiesce() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	r.quietTicks = 0
+	r.setTicking(true)
 }
 
 // reachesMajority reports whether a majority of the voters is on reachable nodes. r.mu must be held.
@@ -62,4 +129,12 @@ func (r *replica) reachesMajority() bool {
 		}
 	}
 	return 2*reachable > len(r.conf.GetVoters())
+}
+
+// WakeReplicas makes all replicas check their state immediately. It must be called when
+// Options.MetadataStale has become false, and when Options.IsForgotten has changed.
+func (n *Node) WakeReplicas() {
+	for _, r := range n.allReplicas() {
+		n.wake(r)
+	}
 }

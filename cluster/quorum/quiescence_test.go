@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestQuiescedLeaderStepsDownWithoutMajority checks that the slow clock of an idle group does not
+// TestQuiescedLeaderStepsDownWithoutMajority checks that quiescence does not
 // keep a leader in office that has lost its followers.
 func TestQuiescedLeaderStepsDownWithoutMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -15,7 +15,7 @@ func TestQuiescedLeaderStepsDownWithoutMajority(t *testing.T) {
 		for _, tn := range tc.running() {
 			tn.stopClient()
 		}
-		pause(3 * quiesceAfterTicks * beatsPerTick * beatInterval)
+		pause(time.Minute)
 		leader := tc.leader()
 		for _, tn := range tc.running() {
 			if tn != leader {

@@ -18,8 +18,7 @@ import (
 // a leader confirms that the group has removed it.
 
 // reconfigureAll advances the groups whose Raft configuration differs from their definition. The
-// driver calls it on every beat, so a membership change does not wait for the slow clock of a
-// quiesced group.
+// driver calls it on every beat, so a membership change does not wait for a tick.
 func (n *Node) reconfigureAll() {
 	n.mu.Lock()
 	all := maps.Clone(n.reconfiguring)
@@ -57,7 +56,7 @@ func (r *replica) advanceMembership(q *Queue, onTick bool) (done bool) {
 		if done = r.matchesDefinition(); done {
 			return
 		}
-		r.quietTicks = 0 // the leader retries a snapshot only after a heartbeat
+		r.unquiesce() // the leader retries a snapshot only after a heartbeat
 		if !listed && onTick {
 			r.askWhetherRemoved(q)
 		}

@@ -64,6 +64,7 @@ type raftState struct {
 	pendingConfIndex   uint64            // index of the last membership change that this replica proposed
 	isLeader           bool              // it is the Raft leader and has applied an entry of its own term
 	announced          announcement
+	ignoredPreVote     *pb.Message // received since the last tick; see stepPreVote
 	restored           restoration
 	responses          []pendingResponse
 	catchingUp         bool      // a catchUp is queued or running
@@ -119,6 +120,7 @@ func (r *replica) start() bool {
 			panic(err)
 		}
 	})
+	r.setTicking(true)
 	return r.stopErr == nil
 }
 
@@ -139,6 +141,7 @@ func (r *replica) withRaftLocked(f func()) {
 	if r.raw == nil { // not started yet
 		return
 	}
+	r.setTicking(true)
 	r.catchPanic(func() {
 		f()
 		r.processReady()
@@ -161,6 +164,7 @@ func (r *replica) catchPanic(f func()) {
 	}
 	if err := raftutil.CatchPanic(f); err != nil {
 		r.fail(err)
+		r.setTicking(r.raw != nil) // the tick ends the leadership, if the caller does not
 	}
 }
 
@@ -176,6 +180,7 @@ func (r *replica) fail(err error) {
 	if r.stream != nil {
 		r.stream.updateServing()
 	}
+	r.n.noteDamaged(r)
 }
 
 // runCallbacks runs the ready commit callbacks in index order, on one goroutine at a time. The
@@ -216,6 +221,9 @@ func (r *replica) processReady() {
 			clear(r.heldCommits)
 			r.roundEnd, r.prevRoundEnd = 0, 0 // these rounds may never commit, and the replica may lead again
 			r.endLeadership(r.lead)
+		}
+		if rd.SoftState != nil && r.hasReachableLeader() {
+			r.n.endElection(r)
 		}
 		for _, m := range rd.Messages {
 			switch m.GetTo() {
@@ -389,12 +397,12 @@ func (r *replica) tick() {
 	}
 	r.compactIdle()
 	r.logMetadataIndex()
-	if r.skipTick() {
-		r.pendingTicks = 0
-		r.mu.Unlock()
-		return
-	}
+	r.ignoredPreVote = nil
+	var skip, idle bool
 	r.withRaftLocked(func() {
+		if skip, idle = r.countTick(); skip {
+			r.pendingTicks = 0
+		}
 		for ; r.pendingTicks > 0; r.pendingTicks-- {
 			r.raw.Tick()
 		}
@@ -407,58 +415,12 @@ func (r *replica) tick() {
 		r.announceMembers()
 		r.stepDownIfCorrupt()
 	})
+	if r.raw == nil || r.stopErr != nil || idle && !r.hasPeriodicWork() {
+		r.setTicking(false)
+	}
 	r.mu.Unlock()
 	r.runCallbacks()
 }
-
-// reportUnreachable tells Raft that the replicas on a node are unreachable, and reports whether one
-// of them was the leader.
-func (r *replica) reportUnreachable(node uint64) (wasLeader bool) {
-	r.withRaft(func() {
-		for id, at := range r.nodeOf {
-			if at == node {
-				r.raw.ReportUnreachable(id)
-				r.raw.ReportSnapshot(id, raft.SnapshotFailure) // a snapshot in flight would never get a result
-			}
-		}
-		if r.isLeader && !r.reachesMajority() {
-			r.quietTicks = 0 // Raft makes the leader step down, which would take ten times as long
-		}
-		lead := r.raw.BasicStatus().Lead
-		wasLeader = lead != 0 && r.nodeOf[lead] == node
-	})
-	return wasLeader
-}
-
-// tryElection makes one attempt to replace an unreachable leader without waiting for the election
-// timeout. It reports whether the group has a reachable leader, or the replica has stopped. Callers
-// repeat it until then, because a late message from the old leader makes Raft follow that leader
-// again.
-//
-// To avoid split votes, the reachable voters take turns to campaign, in the order of their IDs.
-// attempt counts from 0; a negative attempt is always this replica's turn.
-func (r *replica) tryElection(attempt int) (found bool) {
-	r.withRaft(func() {
-		st := r.raw.BasicStatus()
-		if found = st.Lead != 0 && r.n.isReachable(r.nodeOf[st.Lead]); found {
-			return
-		}
-		_ = r.raw.ForgetLeader()
-		voters := slices.DeleteFunc(slices.Clone(r.conf.GetVoters()), func(id uint64) bool {
-			return !r.n.isReachable(r.nodeOf[id])
-		})
-		slices.Sort(voters)
-		myTurn := attempt < 0 || len(voters) > 0 && voters[attempt/attemptsPerVoter%len(voters)] == r.self
-		if myTurn && st.RaftState != raft.StateCandidate {
-			_ = r.raw.Campaign()
-		}
-	})
-	return found || r.isStopped()
-}
-
-// attemptsPerVoter is how often one voter campaigns before the next takes its turn. Turns are
-// needed because a candidate does not learn that it lost for lack of entries.
-const attemptsPerVoter = 4
 
 func (r *replica) isStopped() bool {
 	r.mu.Lock()

@@ -440,13 +440,13 @@ func TestQuiescedGroupKeepsLeaderAndFailsOver(t *testing.T) {
 		for _, tn := range tc.running() {
 			tn.stopClient()
 		}
-		pause(3 * quiesceAfterTicks * beatsPerTick * beatInterval)
+		pause(time.Minute)
 		leader, term := tc.leader(), uint64(0)
 		for _, tn := range tc.running() {
 			r := tn.node.replica(testQueueID)
 			r.mu.Lock()
-			if r.quietTicks < quiesceAfterTicks {
-				t.Errorf("node %d has not quiesced, quiet ticks: %d", tn.id, r.quietTicks)
+			if r.ticking {
+				t.Errorf("node %d has not quiesced", tn.id)
 			}
 			term = max(term, r.hard.term)
 			r.mu.Unlock()

@@ -181,6 +181,8 @@ func (s *streamReplica) onApplied() {
 func (s *streamReplica) markCorrupt(err error) {
 	if s.r.corruptErr == nil {
 		s.r.corruptErr = err
+		s.r.n.noteDamaged(s.r)
+		s.r.setTicking(s.r.raw != nil)
 		s.r.n.opts.Logger.Error("stream replica has corrupt or missing messages; the replica will be replaced when all other replicas are reachable",
 			"vhost", s.name.VHost, "stream", s.name.Stream, "err", err)
 		s.updateServing()

@@ -286,7 +286,7 @@ func (rq *remoteQueue) addConsumerLocked(c *queue.Consumer) *consumerProxy {
 	cp := &consumerProxy{remote: rq, consumer: c}
 	rq.consumers[c.RemoteID()] = cp
 	if rq.leaderClient != nil {
-		cp.resume = &resumeState{since: rq.leaderClient.clock}
+		cp.resume = &resumeState{since: rq.leaderClient.clock.now()}
 	}
 	if key := c.Options().Channel; key != nil {
 		cp.channel = rq.channels[key]
@@ -373,7 +373,7 @@ func (rq *remoteQueue) Get(c *queue.Consumer, noAck bool, done func(d queue.Deli
 	if cp != nil {
 		cp.gets = append(cp.gets, pendingGet{noAck: noAck, done: done, fail: fail})
 		if rq.leaderClient != nil {
-			cp.gets[len(cp.gets)-1].since = rq.leaderClient.clock
+			cp.gets[len(cp.gets)-1].since = rq.leaderClient.clock.now()
 		}
 		_ = rq.sender.Send(msgGet, cp.appendID)
 	}
@@ -391,7 +391,7 @@ func (rq *remoteQueue) Call(request queue.Request, ifUnused, ifEmpty bool,
 	a := pendingRequest{queueRequest: queueRequest{rq.lastNumber, rq.queueID, request, ifUnused, ifEmpty},
 		remote: rq, reply: reply}
 	if rq.leaderClient != nil {
-		a.since = rq.leaderClient.clock
+		a.since = rq.leaderClient.clock.now()
 	}
 	up := rq.up
 	if up {

@@ -93,7 +93,7 @@ func newWorld(t *testing.T, seed uint64, args message.Table) *world {
 	w := &world{sharedLog: newSharedLog(), t: t, rng: rand.New(rand.NewPCG(seed, 3)), args: a,
 		now: time.Unix(1e9, 0), messages: map[uint64]*simMessage{}}
 	for i := range 3 {
-		n := &clientNode{w: w, number: i, client: NewLeaderClient(7, "/", "q")}
+		n := &clientNode{w: w, number: i, client: NewLeaderClient(7, "/", "q", new(Clock))}
 		n.q = queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Arguments: a, Clock: bubbleClock{}},
 			n.client.Remote())
 		w.nodes = append(w.nodes, n)
@@ -132,7 +132,7 @@ func (w *world) step() {
 		n.touch()
 	case 19:
 		w.now = w.now.Add(time.Second)
-		n.client.Expire(w.now)
+		n.client.expireAt(w.now)
 	case 20, 21, 22, 23, 24, 25:
 		w.commit(1 + w.rng.IntN(5))
 	default:

@@ -24,8 +24,7 @@ type LeaderClient struct {
 
 	batchLimit int // maxBatchBytes, unless a test lowers it
 	connected  bool
-	clock      time.Duration             // time as counted by Expire
-	lastTick   time.Time                 // when Expire was last called
+	clock      *Clock
 	pending    []*pendingBatch           // by number, from the oldest unacknowledged batch on
 	lastBatch  uint64                    // the last batch number used
 	leaving    map[uint32]*consumerProxy // removed consumers that still have pending settlements
@@ -41,8 +40,8 @@ var errDisconnected = errors.New("not connected to the node that hosts the queue
 func (disconnectedSender) Send(byte, func([]byte) []byte) error { return errDisconnected }
 
 // NewLeaderClient returns a disconnected LeaderClient for a queue.
-func NewLeaderClient(id uint64, vhost, name string) *LeaderClient {
-	l := &LeaderClient{batchLimit: maxBatchBytes, leaving: map[uint32]*consumerProxy{}}
+func NewLeaderClient(id uint64, vhost, name string, clock *Clock) *LeaderClient {
+	l := &LeaderClient{batchLimit: maxBatchBytes, clock: clock, leaving: map[uint32]*consumerProxy{}}
 	l.remote = &remoteQueue{NewClient("", disconnectedSender{}), id, vhost, name, l}
 	l.remote.up = true
 	return l
@@ -162,7 +161,7 @@ func (l *LeaderClient) QueueDeleted() {
 	rq.resetLocked()
 	for n, a := range requests {
 		if l.connected && a.request == queue.RequestDelete {
-			a.since = l.clock - requestTimeout + deleteResponseTimeout
+			a.since = l.clock.now() - requestTimeout + deleteResponseTimeout
 			rq.requests[n] = a
 			delete(requests, n)
 		}
@@ -191,15 +190,11 @@ const (
 // Expire fails the operations that have waited too long while the queue has no leader. Publishes
 // are nacked and requests get an error, but settlements wait indefinitely.
 //
-// Expire must be called about once a second, even while there is a leader, because it advances the
-// LeaderClient's clock. A gap between two calls counts as at most 5 s.
-func (l *LeaderClient) Expire(now time.Time) {
+// Expire must be called about once a second while the LeaderClient is disconnected or its queue is
+// deleted.
+func (l *LeaderClient) Expire() {
 	rq := l.remote
 	rq.mu.Lock()
-	if !l.lastTick.IsZero() {
-		l.clock += min(max(now.Sub(l.lastTick), 0), 5*time.Second)
-	}
-	l.lastTick = now
 	if l.connected && rq.up {
 		rq.mu.Unlock()
 		return
@@ -230,7 +225,7 @@ func (l *LeaderClient) noLeaderError() error {
 // and returns their error callbacks.
 func (l *LeaderClient) expireRequestsLocked() (callbacks []func(error)) {
 	rq := l.remote
-	timedOut := func(since time.Duration) bool { return l.clock-since >= requestTimeout }
+	timedOut := func(since time.Duration) bool { return l.clock.now()-since >= requestTimeout }
 	for n, a := range rq.requests {
 		if timedOut(a.since) {
 			delete(rq.requests, n)

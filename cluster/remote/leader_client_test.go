@@ -15,8 +15,14 @@ import (
 
 // newTestLeaderClient returns a LeaderClient and the proxy of its queue.
 func newTestLeaderClient() (*LeaderClient, *queue.Queue) {
-	l := NewLeaderClient(7, "/", "q")
+	l := NewLeaderClient(7, "/", "q", new(Clock))
 	return l, queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, l.Remote())
+}
+
+// expireAt does what a node's driver does on a tick.
+func (l *LeaderClient) expireAt(now time.Time) {
+	l.clock.Advance(now)
+	l.Expire()
 }
 
 func publishTo(q *queue.Queue, tags ...uint32) *queue.PendingWrite {
@@ -36,10 +42,10 @@ func TestLeaderClientTimesOutWithoutLeader(t *testing.T) {
 	pass := func(seconds int) {
 		for range seconds {
 			now = now.Add(time.Second)
-			l.Expire(now)
+			l.expireAt(now)
 		}
 	}
-	l.Expire(now)
+	l.expireAt(now)
 	g := q.NewGetter()
 	var errs []string
 	note := func(err error) {
@@ -61,7 +67,7 @@ func TestLeaderClientTimesOutWithoutLeader(t *testing.T) {
 		t.Errorf("%v after 10 s", errs)
 	}
 	now = now.Add(time.Hour) // as if the node had been frozen
-	l.Expire(now)
+	l.expireAt(now)
 	if _, _, done := f.Result(); done {
 		t.Error("a publish failed before 30 s")
 	}
@@ -129,7 +135,7 @@ func TestDeleteResponseAfterQueueDeleted(t *testing.T) {
 		t.Error(err, l.Idle())
 	}
 	for s := range int64(3) {
-		l.Expire(time.Unix(s, 0))
+		l.expireAt(time.Unix(s, 0))
 	}
 	if want := []string{"5 <nil>", "0 NOT_FOUND - no queue 'q' in vhost '/'"}; !slices.Equal(got, want) || !l.Idle() {
 		t.Errorf("%q, want %q; idle: %v", got, want, l.Idle())

@@ -76,7 +76,7 @@ func (l *LeaderClient) settle(s settlement) {
 
 func (l *LeaderClient) newBatchLocked(f *queue.PendingWrite) *pendingBatch {
 	l.lastBatch++
-	return &pendingBatch{number: l.lastBatch, body: binary.AppendUvarint(nil, l.lastBatch), write: f, since: l.clock}
+	return &pendingBatch{number: l.lastBatch, body: binary.AppendUvarint(nil, l.lastBatch), write: f, since: l.clock.now()}
 }
 
 // settleLocked adds a settlement to a batch. It limits the range to the deliveries that have
@@ -146,7 +146,7 @@ func (l *LeaderClient) releaseBytesLocked(size int) {
 // redelivered.
 func (l *LeaderClient) expirePublishesLocked() (lost []*queue.PendingWrite) {
 	for _, b := range l.pending {
-		if l.clock-b.since < confirmTimeout {
+		if l.clock.now()-b.since < confirmTimeout {
 			break
 		}
 		if b.acked || b.write == nil {

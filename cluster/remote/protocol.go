@@ -7,11 +7,14 @@ const Protocol2 = 2
 // Protocol3 is the first version whose nodes support work settings; see queue.IsWorkKey.
 const Protocol3 = 3
 
+// Protocol4 is the first version whose followers need no heartbeats while their Raft group is idle.
+const Protocol4 = 4
+
 // ProtocolOf returns the protocol version agreed with the node that a Sender reaches. The version
 // can change between two sessions. A Sender within this process speaks the newest version.
 func ProtocolOf(s Sender) int {
 	if peer, ok := s.(interface{ Protocol() int }); ok {
 		return peer.Protocol()
 	}
-	return Protocol3
+	return Protocol4
 }

@@ -5,6 +5,7 @@
 package raftutil
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 
@@ -42,12 +43,18 @@ func Logger(to *slog.Logger) raft.Logger { return raftLogger{to} }
 // loses its majority.
 type raftLogger struct{ to *slog.Logger }
 
+// Debugf formats only what is logged. Each election produces a dozen messages on every replica.
+func (l raftLogger) Debugf(f string, v ...any) {
+	if l.to.Enabled(context.Background(), slog.LevelDebug) {
+		l.to.Debug(fmt.Sprintf(f, v...))
+	}
+}
+
 func (l raftLogger) Debug(v ...any)              { l.to.Debug(fmt.Sprint(v...)) }
-func (l raftLogger) Debugf(f string, v ...any)   { l.to.Debug(fmt.Sprintf(f, v...)) }
-func (l raftLogger) Info(v ...any)               { l.to.Debug(fmt.Sprint(v...)) }
-func (l raftLogger) Infof(f string, v ...any)    { l.to.Debug(fmt.Sprintf(f, v...)) }
-func (l raftLogger) Warning(v ...any)            { l.to.Debug(fmt.Sprint(v...)) }
-func (l raftLogger) Warningf(f string, v ...any) { l.to.Debug(fmt.Sprintf(f, v...)) }
+func (l raftLogger) Info(v ...any)               { l.Debug(v...) }
+func (l raftLogger) Infof(f string, v ...any)    { l.Debugf(f, v...) }
+func (l raftLogger) Warning(v ...any)            { l.Debug(v...) }
+func (l raftLogger) Warningf(f string, v ...any) { l.Debugf(f, v...) }
 func (l raftLogger) Error(v ...any)              { l.to.Error(fmt.Sprint(v...)) }
 func (l raftLogger) Errorf(f string, v ...any)   { l.to.Error(fmt.Sprintf(f, v...)) }
 func (l raftLogger) Fatal(v ...any)              { panic(fmt.Sprint(v...)) }

@@ -1,0 +1,123 @@
+package quorum
+
+import (
+	"encoding/binary"
+	"math/bits"
+)
+
+// blockLen is the number of consecutive sequence numbers in a block.
+const blockLen = 256
+
+// block holds the records of blockLen consecutive sequence numbers, by slot. It is deleted when none
+// of them is live.
+//
+// Every replica has a record for each message, and the leader's queue has an index entry too. The
+// records of one block are similar, so storing them by column takes about 5 bytes each instead of 16.
+type block struct {
+	pos, size, flags packedColumn
+	attrs            packedAttrs // the queue's attribute of each message
+	isLive           [blockLen / 64]uint64
+	live             int // the number of bits in isLive
+}
+
+// has reports whether slot k holds a live message.
+func (b *block) has(k int) bool { return b.isLive[k/64]&(1<<(k%64)) != 0 }
+
+// get returns the record in slot k, or the zero record if the message is not live.
+func (b *block) get(k int) record {
+	if !b.has(k) {
+		return record{}
+	}
+	return record{b.pos.get(k), uint32(b.size.get(k)), uint8(b.flags.get(k))}
+}
+
+// set stores a live message in slot k.
+func (b *block) set(k int, r record) {
+	if b.live == 0 {
+		b.pos, b.size, b.flags = packedColumn{base: r.pos}, packedColumn{base: uint64(r.size)},
+			packedColumn{base: uint64(r.flags)}
+	}
+	if !b.has(k) {
+		b.isLive[k/64] |= 1 << (k % 64)
+		b.live++
+	}
+	b.pos.set(k, r.pos)
+	b.size.set(k, uint64(r.size))
+	b.flags.set(k, uint64(r.flags))
+}
+
+// remove empties slot k, which must hold a live message.
+func (b *block) remove(k int) {
+	b.isLive[k/64] &^= 1 << (k % 64)
+	b.live--
+	b.attrs.garbage += len(b.attrs.get(k))
+}
+
+// packedColumn stores one number for each slot of a block, as its signed difference from base. All
+// differences have the width of the largest.
+type packedColumn struct {
+	data  []byte // the differences; slots beyond its end have the value base
+	base  uint64
+	width int // 0, 1, 2, 4 or 8 bytes
+}
+
+func (c *packedColumn) get(k int) uint64 {
+	at := k * c.width
+	if at >= len(c.data) {
+		return c.base
+	}
+	switch b := c.data[at:]; c.width {
+	case 1:
+		return c.base + uint64(int8(b[0]))
+	case 2:
+		return c.base + uint64(int16(binary.LittleEndian.Uint16(b)))
+	case 4:
+		return c.base + uint64(int32(binary.LittleEndian.Uint32(b)))
+	default:
+		return c.base + binary.LittleEndian.Uint64(b)
+	}
+}
+
+func (c *packedColumn) set(k int, v uint64) {
+	diff := int64(v - c.base)
+	if diff == 0 && k*c.width >= len(c.data) {
+		return
+	}
+	size := uint(bits.Len64(uint64(diff^diff>>63))) / 8 // the bytes that diff needs with its sign, minus 1
+	if width := 1 << bits.Len(size); width > c.width {
+		c.widen(width)
+	}
+	if end := (k + 1) * c.width; end > len(c.data) {
+		c.grow(end)
+	}
+	switch b := c.data[k*c.width:]; c.width {
+	case 1:
+		b[0] = byte(diff)
+	case 2:
+		binary.LittleEndian.PutUint16(b, uint16(diff))
+	case 4:
+		binary.LittleEndian.PutUint32(b, uint32(diff))
+	default:
+		binary.LittleEndian.PutUint64(b, uint64(diff))
+	}
+}
+
+// grow extends data to at least size bytes. A queue with few messages gets an eighth of a block.
+func (c *packedColumn) grow(size int) {
+	full := blockLen * c.width
+	if size <= full/8 {
+		full /= 8
+	}
+	data := make([]byte, full)
+	copy(data, c.data)
+	c.data = data
+}
+
+// widen repacks the column with a larger width.
+func (c *packedColumn) widen(width int) {
+	old := *c
+	c.data, c.width = nil, width
+	for k := len(old.data)/max(old.width, 1) - 1; k >= 0; k-- {
+		c.set(k, old.get(k))
+	}
+}

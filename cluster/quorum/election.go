@@ -1,0 +1,166 @@
+package quorum
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// This file replaces the leaders of a failed node without waiting for election timeouts.
+//
+// A split vote costs an election timeout, so the reachable voters take turns to campaign. The order
+// depends on the queue, which spreads the new leaders over the nodes. The first attempt usually
+// succeeds, because of two rules in replica.stepPreVote. Retries are only the fallback.
+
+const (
+	// attemptsPerVoter is how often one voter campaigns before the next takes its turn. Turns are
+	// needed because a candidate does not learn that it lost for lack of entries.
+	attemptsPerVoter = 4
+	// maxFastAttempts is the number of beats for which an election or a membership change is retried
+	// on every beat. After that a majority is probably unreachable, and retries happen only once per
+	// tick: a thousand leaderless queues retrying on every beat used a sixth of a core.
+	maxFastAttempts = 100
+	// electionsPerBeat is how many elections can be expected to finish within a beat. Retries wait
+	// longer if there are more, because a retry discards the votes that are still in flight.
+	electionsPerBeat = 200
+)
+
+// election is the progress of a leaderless replica. Node.mu guards it.
+type election struct {
+	attempt int // the number of the next attempt; see tryElection
+	beats   int // since the last attempt
+}
+
+// markLeaderless reports node as unreachable to all replicas, and starts elections in the groups
+// that it led.
+func (n *Node) markLeaderless(node uint64) {
+	for _, r := range n.allReplicas() {
+		if r.reportUnreachable(node) {
+			n.startElection(r, 0)
+		}
+	}
+}
+
+// reportUnreachable tells Raft that the replicas on a node are unreachable, and reports whether one
+// of them was the leader.
+func (r *replica) reportUnreachable(node uint64) (wasLeader bool) {
+	r.withRaft(func() {
+		for id, at := range r.nodeOf {
+			if at == node {
+				r.raw.ReportUnreachable(id)
+				r.raw.ReportSnapshot(id, raft.SnapshotFailure) // a snapshot in flight would never get a result
+			}
+		}
+		lead := r.raw.BasicStatus().Lead
+		wasLeader = lead != 0 && r.nodeOf[lead] == node
+	})
+	return wasLeader
+}
+
+// startElection makes the first attempt to find a leader for r, and leaves retries to the driver.
+func (n *Node) startElection(r *replica, attempt int) {
+	n.mu.Lock()
+	n.leaderless[r] = &election{attempt: attempt + 1}
+	n.mu.Unlock()
+	r.tryElection(attempt)
+}
+
+// retryElections makes another attempt for each leaderless replica that is due for one. The driver
+// calls it on every beat.
+func (n *Node) retryElections() {
+	due := map[*replica]int{}
+	n.mu.Lock()
+	for r, e := range n.leaderless {
+		if e.beats++; e.beats >= beatsPerTick ||
+			e.attempt < maxFastAttempts && e.beats > len(n.leaderless)/electionsPerBeat {
+			due[r] = e.attempt
+			e.attempt, e.beats = e.attempt+1, 0
+		}
+	}
+	n.mu.Unlock()
+	for r, attempt := range due {
+		r.tryElection(attempt)
+	}
+}
+
+// endElection stops the retries for r. r.mu must be held, so that no failure of the new leader can
+// be reported in between.
+func (n *Node) endElection(r *replica) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.leaderless, r)
+}
+
+// tryElection makes one attempt to replace an unreachable leader. The attempts end when the group
+// has a reachable leader or the replica has stopped, and not earlier, because a late message from
+// the old leader makes Raft follow that leader again.
+//
+// attempt counts from 0; a negative attempt is always this replica's turn.
+func (r *replica) tryElection(attempt int) {
+	r.mu.Lock()
+	r.withRaftLocked(func() {
+		if r.hasReachableLeader() {
+			r.n.endElection(r)
+			return
+		}
+		_ = r.raw.ForgetLeader()
+		if m := r.ignoredPreVote; m != nil {
+			r.ignoredPreVote = nil
+			r.stepPreVote(m)
+		}
+		voters := r.campaignOrder()
+		myTurn := attempt < 0 || len(voters) > 0 && voters[attempt/attemptsPerVoter%len(voters)] == r.self
+		if myTurn && r.raw.BasicStatus().RaftState != raft.StateCandidate {
+			_ = r.raw.Campaign()
+		}
+	})
+	if r.stopErr != nil {
+		r.n.endElection(r)
+	}
+	r.mu.Unlock()
+	r.runCallbacks()
+}
+
+// hasReachableLeader reports whether Raft knows a leader on a reachable node. r.mu must be held.
+func (r *replica) hasReachableLeader() bool {
+	lead := r.raw.BasicStatus().Lead
+	return lead != raft.None && r.n.isReachable(r.nodeOf[lead])
+}
+
+// campaignOrder returns the reachable voters in the order of their turns. r.mu must be held.
+func (r *replica) campaignOrder() []uint64 {
+	voters := slices.DeleteFunc(slices.Clone(r.conf.GetVoters()), func(id uint64) bool {
+		return !r.n.isReachable(r.nodeOf[id])
+	})
+	if len(voters) == 0 {
+		return nil
+	}
+	slices.Sort(voters)
+	first := r.id * 0x9e3779b97f4a7c15 >> 32 % uint64(len(voters)) // queue IDs can have a regular stride
+	return slices.Concat(voters[first:], voters[:first])
+}
+
+// stepPreVote passes a MsgPreVote to Raft, and saves the sender a retry in two cases:
+//
+//   - Raft ignores the message while it has a leader. The sender may have noticed that leader's
+//     failure a moment earlier, so tryElection steps the message again.
+//   - If the sender lacks entries that this replica has, it cannot get this vote. This replica
+//     then campaigns immediately if the next turn is its own.
+//
+// r.mu must be held.
+func (r *replica) stepPreVote(m *pb.Message) {
+	r.unquiesce() // the sender has missed its leader
+	_ = r.raw.Step(m)
+	st := r.raw.BasicStatus()
+	if st.Lead != raft.None {
+		r.ignoredPreVote = m
+		return
+	}
+	isBehind := m.GetLogTerm() < r.last.term || m.GetLogTerm() == r.last.term && m.GetIndex() < r.last.index
+	voters := r.campaignOrder()
+	if at := slices.Index(voters, m.GetFrom()); isBehind && at >= 0 && voters[(at+1)%len(voters)] == r.self &&
+		st.RaftState == raft.StateFollower {
+		_ = r.raw.Campaign()
+	}
+}

@@ -1,0 +1,27 @@
+package remote
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// maxClockStep is the most that one call of Clock.Advance counts, so that operations do not time
+// out only because their own node was frozen.
+const maxClockStep = 5 * time.Second
+
+// Clock measures how long the operations of LeaderClients have waited. All LeaderClients of a node
+// share one, so that an idle one needs no periodic call. The zero value is ready to use.
+type Clock struct {
+	elapsed atomic.Int64 // a time.Duration
+	last    time.Time    // the argument of the last Advance
+}
+
+// Advance moves the clock forward to now. One goroutine must call it about once a second.
+func (c *Clock) Advance(now time.Time) {
+	if !c.last.IsZero() {
+		c.elapsed.Add(int64(min(max(now.Sub(c.last), 0), maxClockStep)))
+	}
+	c.last = now
+}
+
+func (c *Clock) now() time.Duration { return time.Duration(c.elapsed.Load()) }
