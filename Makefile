@@ -126,9 +126,9 @@ fuzz: ## run every fuzz target for FUZZTIME
 	@grep -rno --include=*_test.go '^func Fuzz[A-Za-z0-9_]*' . | sed -E 's|/[^/]*:[0-9]+:func | |' | while read -r dir target; do \
 		$(GO) test -C "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) </dev/null || exit 1; done
 
-bench: build ## benchmark Leveret against RabbitMQ 4.2.5 and against the commit AGAINST (ROWS selects rows)
+bench: build ## benchmark Leveret against RabbitMQ 4.2.5, NATS 2.15 and the commit AGAINST (ROWS selects rows)
 	$(GO) build -C test -o ../bin/bench ./bench
-	bin/bench -rabbitmq "$$(test/rabbitmq4.sh)" -against '$(AGAINST)' -rows '$(ROWS)'
+	bin/bench -rabbitmq "$$(test/rabbitmq4.sh)" -nats "$$(test/nats.sh)" -against '$(AGAINST)' -rows '$(ROWS)'
 
 bench-streams: build ## benchmark the stream protocol against RabbitMQ, as root (ROWS, ROUNDS, SCALE, RABBITMQ=no)
 	$(GO) build -C test -o ../bin/bench ./bench

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os/exec"
 	"path/filepath"
-	"slices"
 )
 
 // buildCommit builds a commit of this repository in dir, as `make build` does, and returns
@@ -32,18 +32,44 @@ func ratios(runs, against [][]metric) (out []metric) {
 		return nil
 	}
 	for _, f := range runs[0] {
-		var values []float64
-		for i := range min(len(runs), len(against)) {
-			same := func(o metric) bool { return o.key() == f.key() }
-			a, b := slices.IndexFunc(runs[i], same), slices.IndexFunc(against[i], same)
-			if a >= 0 && b >= 0 && against[i][b].value > 0 {
-				values = append(values, runs[i][a].value/against[i][b].value)
-			}
-		}
-		if f.unit != perSecond && len(values) > 0 {
-			slices.Sort(values)
-			out = append(out, metric{f.name, times, values[len(values)/2]})
+		if v, ok := pairedRatio(runs, against, f.key()); ok && f.unit != perSecond {
+			out = append(out, metric{f.name, times, v})
 		}
 	}
 	return out
+}
+
+// pairedRatio returns the median of one metric's ratios in adjacent runs of two products.
+func pairedRatio(runs, against [][]metric, key string) (ratio float64, ok bool) {
+	var values []float64
+	for i := range min(len(runs), len(against)) {
+		a, b := valuesOf(runs[i:i+1], key), valuesOf(against[i:i+1], key)
+		if a != nil && b != nil && b[0] > 0 {
+			values = append(values, a[0]/b[0])
+		}
+	}
+	if values == nil {
+		return 0, false
+	}
+	return quantile(values, 0.5), true
+}
+
+// A relativeLimit limits the ratio of a metric to that of another product. It is a minimum for rates
+// and a maximum for all other metrics.
+type relativeLimit struct {
+	key    string
+	factor float64
+	other  string // the product's name: RabbitMQ, or a commit
+}
+
+// check describes the limit and the measured ratio, and reports whether the limit is missed. It is not
+// missed if there is nothing to compare with.
+func (l relativeLimit) check(runs, against [][]metric) (text string, compared, missed bool) {
+	sign, miss := direction(l.key)
+	text = fmt.Sprintf("%s %s %s %s", l.key, sign, formatValue(l.factor, times), l.other)
+	ratio, ok := pairedRatio(runs, against, l.key)
+	if !ok {
+		return text + " (not compared)", false, false
+	}
+	return text + " (is " + formatValue(ratio, times) + ")", true, cmp.Compare(ratio, l.factor) == miss
 }

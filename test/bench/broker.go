@@ -19,9 +19,11 @@ import (
 
 // A product is a broker program that can be measured.
 type product struct {
-	name       string
-	isRabbitMQ bool   // RabbitMQ runs fewer operations in some rows
-	binary     string // path of Leveret's binary, or of RabbitMQ's server script
+	name        string
+	isRabbitMQ  bool   // RabbitMQ runs fewer operations in some rows
+	isNATS      bool   // NATS runs only as a cluster, and its client port takes the place of the AMQP port
+	natsOptions string // for the jetstream block of the configuration
+	binary      string // path of the server's binary, or of RabbitMQ's server script
 	// command returns the command that starts the broker on a data directory. cleanup, if not nil,
 	// must be called after the broker has exited.
 	command func(dir string, p ports) (cmd *exec.Cmd, cleanup func(), err error)
@@ -157,8 +159,12 @@ func (b *broker) start(ctx context.Context) (time.Duration, error) {
 
 // await waits until the broker responds on its AMQP port, and has opened the ports of its other protocols.
 func (b *broker) await(ctx context.Context, until time.Time) error {
+	accepts := acceptsAMQP
+	if b.product.isNATS {
+		accepts = acceptsTCP
+	}
 	for {
-		if acceptsAMQP(address(b.amqp)) && (b.stream == 0 || acceptsTCP(address(b.stream))) &&
+		if accepts(address(b.amqp)) && (b.stream == 0 || acceptsTCP(address(b.stream))) &&
 			(b.kafka == 0 || acceptsTCP(address(b.kafka))) {
 			return nil
 		}
@@ -263,9 +269,9 @@ func (b *broker) diskUse() (total int64) {
 	return total
 }
 
-// pickCount returns the number of operations to run: slow for RabbitMQ and fast for Leveret.
+// pickCount returns the number of operations to run: fast for Leveret and slow for the others.
 func (b *broker) pickCount(slow, fast int) int {
-	if b.product.isRabbitMQ {
+	if b.product.isRabbitMQ || b.product.isNATS {
 		return slow
 	}
 	return fast

@@ -22,8 +22,9 @@ type phase struct {
 }
 
 type flowStats struct {
-	Confirm  *latency `json:"confirm_latency"`
-	EndToEnd *latency `json:"end_to_end_latency"`
+	PublishedRate float64  `json:"published_per_second"`
+	Confirm       *latency `json:"confirm_latency"`
+	EndToEnd      *latency `json:"end_to_end_latency"`
 }
 
 type latency struct {

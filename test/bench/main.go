@@ -27,10 +27,11 @@ func main() {
 // settings are the values of the flags.
 type settings struct {
 	rows, generator, rabbit, scratch string
+	nats                             string // path of nats-server; empty means none
 	against                          string // commit to compare with; empty means none
 	noRabbit, list, strict, streams  bool
 	targets                          targets
-	duration                         time.Duration
+	duration, idle                   time.Duration
 	runs                             int
 	scale                            float64
 }
@@ -63,10 +64,12 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	f.StringVar(&s.generator, "generator", "bin/leveret", "build whose bench command generates the load")
 	f.StringVar(&s.rabbit, "rabbitmq", "/usr/lib/rabbitmq/bin/rabbitmq-server", "RabbitMQ's server script")
 	f.BoolVar(&s.noRabbit, "no-rabbitmq", false, "do not measure RabbitMQ")
+	f.StringVar(&s.nats, "nats", "", "nats-server binary to compare with in cluster rows (test/nats.sh builds one)")
+	f.DurationVar(&s.idle, "idle", 30*time.Second, "idle time before the idle cost or a failover is measured")
 	f.StringVar(&s.scratch, "scratch", filepath.Join("data", "bench"), "directory for the brokers' data, on the disk to measure")
 	f.DurationVar(&s.duration, "duration", 3*time.Second, "duration of one run")
 	f.IntVar(&s.runs, "runs", 3, "runs per row")
-	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages to send in rows with a fixed message count")
+	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages or queues in rows with a fixed count")
 	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met")
 	if err := f.Parse(args); err != nil {
 		return nil, err
@@ -76,6 +79,8 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	case s.duration < 100*time.Millisecond:
 		return nil, fmt.Errorf("-duration %v: must be at least 100ms", s.duration)
+	case s.idle < 100*time.Millisecond:
+		return nil, fmt.Errorf("-idle %v: must be at least 100ms", s.idle)
 	case s.runs < 1:
 		return nil, fmt.Errorf("-runs %d: must be at least 1", s.runs)
 	case s.scale <= 0 || s.scale > 1:
@@ -116,7 +121,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	}
 	if s.list {
 		for _, w := range rows() {
-			fmt.Fprintf(out, "%-20s %s\n", w.key, w.title)
+			fmt.Fprintf(out, "%-26s %s\n", w.key, w.title)
 		}
 		return nil
 	}

@@ -150,6 +150,7 @@ func TestWrongFlags(t *testing.T) {
 		{"-target x", "must be name=path"},
 		{"-rows transient,nope", `no row "nope"`},
 		{"-duration 1ms", "-duration 1ms"},
+		{"-idle 0", "-idle 0s"},
 		{"-runs 0", "-runs 0"},
 		{"-scale 2", "-scale 2"},
 	} {
@@ -169,7 +170,8 @@ func TestListNamesEveryRowOnce(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for _, w := range rows() {
-		if seen[w.key] || w.measure == nil || len(w.thresholds) == 0 || !strings.Contains(out.String(), w.title) {
+		if seen[w.key] || (w.measure == nil) == (w.measureCluster == nil) ||
+			len(w.thresholds)+len(w.relative) == 0 || !strings.Contains(out.String(), w.title) {
 			t.Errorf("row %q: duplicate key, no measure function, no thresholds, or not listed", w.key)
 		}
 		seen[w.key] = true

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // These are the units of metrics. Higher is better for rates, and lower is better for all others.
@@ -58,25 +59,41 @@ func formatValue(v float64, unit string) string {
 // combine merges the metrics of several runs. It keeps the best rate and the median of every other
 // metric.
 func combine(runs [][]metric) []metric {
-	var out []metric
-	for _, first := range runs[0] {
-		var values []float64
-		for _, r := range runs {
-			if i := slices.IndexFunc(r, func(f metric) bool { return f.key() == first.key() }); i >= 0 {
-				values = append(values, r[i].value)
-			}
-		}
-		slices.Sort(values)
-		f := first
+	out := medians(runs)
+	for i, f := range out {
 		if f.unit == perSecond {
-			f.value = values[len(values)-1]
-		} else {
-			f.value = values[len(values)/2]
+			out[i].value = slices.Max(valuesOf(runs, f.key()))
 		}
-		out = append(out, f)
 	}
 	return out
 }
+
+// medians merges the metrics of several runs. It keeps the median of every metric.
+func medians(runs [][]metric) []metric {
+	out := slices.Clone(runs[0])
+	for i, f := range out {
+		out[i].value = quantile(valuesOf(runs, f.key()), 0.5)
+	}
+	return out
+}
+
+// valuesOf returns the values of one metric in the runs that have it.
+func valuesOf(runs [][]metric, key string) (values []float64) {
+	for _, r := range runs {
+		if i := slices.IndexFunc(r, func(f metric) bool { return f.key() == key }); i >= 0 {
+			values = append(values, r[i].value)
+		}
+	}
+	return values
+}
+
+// quantile sorts values, which must not be empty, and returns their q-quantile for 0 ≤ q < 1.
+func quantile(values []float64, q float64) float64 {
+	slices.Sort(values)
+	return values[int(q*float64(len(values)))]
+}
+
+func milliseconds(d time.Duration) float64 { return d.Seconds() * 1e3 }
 
 // A threshold is the limit for the metric with the given key: factor × baseline + offset, where
 // baseline is the baseline's metric with the same unit. It is a minimum for rates and a maximum for
@@ -100,6 +117,15 @@ func (b threshold) limit(baseline []metric) (v float64, ok bool) {
 	return b.factor*baseline[i].value + b.offset, true
 }
 
+// direction returns the sign of a metric's limit, and the result of comparing a value that misses the
+// limit with the limit.
+func direction(key string) (sign string, miss int) {
+	if strings.HasSuffix(key, perSecond) {
+		return "≥", -1
+	}
+	return "≤", 1
+}
+
 // evaluate compares metrics with their thresholds. limits lists the thresholds, and verdict is
 // "met" or names the metrics that miss theirs.
 func evaluate(thresholds []threshold, metrics, baseline []metric) (limits, verdict string) {
@@ -108,10 +134,7 @@ func evaluate(thresholds []threshold, metrics, baseline []metric) (limits, verdi
 		limit, ok := b.limit(baseline)
 		i := slices.IndexFunc(metrics, func(f metric) bool { return f.key() == b.key })
 		unit := b.key[strings.LastIndex(b.key, " ")+1:]
-		sign, order := "≤", 1
-		if strings.HasSuffix(b.key, perSecond) {
-			sign, order = "≥", -1
-		}
+		sign, order := direction(b.key)
 		name := strings.TrimSpace(strings.TrimSuffix(b.key, unit))
 		want := strings.TrimSpace(fmt.Sprintf("%s %s %s", name, sign, formatValue(limit, unit)))
 		wants = append(wants, want)

@@ -9,6 +9,8 @@ import (
 	"strconv"
 )
 
+const rabbitName = "RabbitMQ"
+
 // rabbitMQ returns the product for a standalone RabbitMQ, which is started by its server script.
 // The node has its own epmd and writes only to its directory, so that it disturbs no other node.
 func rabbitMQ(script string) *product {
@@ -19,12 +21,13 @@ func rabbitMQ(script string) *product {
 		}
 		return rabbitNode{script: script, name: "bench@localhost", epmd: epmd}.command(dir, p)
 	}
-	return &product{name: "RabbitMQ", isRabbitMQ: true, binary: script, command: command}
+	return &product{name: rabbitName, isRabbitMQ: true, binary: script, command: command}
 }
 
-// rabbitCluster returns the products for three RabbitMQ nodes that share an epmd and find each other
+// rabbitCluster returns the products for RabbitMQ nodes that share an epmd and find each other
 // through their configuration.
-func rabbitCluster(script string) (nodes [3]*product, err error) {
+func rabbitCluster(script string, size int) ([]*product, error) {
+	nodes := make([]*product, size)
 	epmd, err := freePort()
 	config := "cluster_formation.peer_discovery_backend = classic_config\n"
 	for i := range nodes {

@@ -27,15 +27,21 @@ type row struct {
 	leveretOnly bool
 	// baseline, if not nil, takes a measurement without a broker before each run. Thresholds may be
 	// relative to it.
-	baseline   func(context.Context, *runner) ([]metric, error)
-	measure    measureFunc
+	baseline func(context.Context, *runner) ([]metric, error)
+	measure  measureFunc
+	// measureCluster is set instead of measure in rows that start their own brokers. Such rows report
+	// the median rate instead of the best.
+	measureCluster clusterFunc
+	// nats also measures NATS. It requires measureCluster.
+	nats       bool
 	thresholds []threshold
+	relative   []relativeLimit
 }
 
 // rows returns all rows. Metrics are per message, or per delivery in rows that have consumers.
 func rows() []row {
 	return slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
-		embeddedRows(), webRows(), clusterRows())
+		embeddedRows(), webRows(), clusterRows(), failoverRows(), sizingRows())
 }
 
 func flowRows() []row {
@@ -44,9 +50,11 @@ func flowRows() []row {
 		{key: "transient", title: "transient, auto-ack, 1 publisher 1 consumer", measure: flow("--auto-ack"),
 			thresholds: []threshold{{perSecond, 0, 1.5e6}, {micros, 0, 0.6}}},
 		{key: "persistent", title: "persistent, confirms (window 1,000), ack each, 1p 1c", measure: flow(persistent...),
-			thresholds: []threshold{{perSecond, 0, 0.7e6}, {micros, 0, 1.0}}},
+			thresholds: []threshold{{perSecond, 0, 0.7e6}, {micros, 0, 1.0}},
+			relative:   []relativeLimit{{micros, 0.72, "91e9dbe"}}},
 		{key: "ten-queues", title: "same, 10 queues 10p 10c", measure: flow(append([]string{"-x", "10", "-y", "10", "--queues", "10"}, persistent...)...),
-			thresholds: []threshold{{perSecond, 0, 0.8e6}, {micros, 0, 1.0}}},
+			thresholds: []threshold{{perSecond, 0, 0.8e6}, {micros, 0, 1.0}},
+			relative:   []relativeLimit{{micros, 0.65, "91e9dbe"}}},
 		{key: "fanout", title: "fan-out 1 to 10 queues, per delivery", measure: flow("--exchange", "fan", "--type", "fanout", "--queues", "10", "-y", "10", "--auto-ack"),
 			thresholds: []threshold{{micros, 0, 0.4}}},
 		{key: "fill-drain", title: "fill 1 M persistent, confirms / drain with acks", fresh: true, onceOnRabbitMQ: true, measure: fillDrain(128),

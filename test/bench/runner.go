@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -17,6 +18,7 @@ type runner struct {
 	generator string        // path of the binary that generates the load
 	scratch   string        // directory for the brokers' data
 	duration  time.Duration // of one run
+	idle      time.Duration // before an idle cluster is measured
 	runs      int           // per row
 	scale     float64       // shrinks the rows with a fixed number of messages
 	products  []*product
@@ -42,13 +44,16 @@ func newRunner(s *settings, progress io.Writer) (*runner, error) {
 		return nil, err
 	}
 	r := &runner{generator: generator, scratch: scratch, duration: s.duration, runs: s.runs, scale: s.scale,
-		progress: progress, brokers: map[*product]*broker{}}
+		idle: s.idle, progress: progress, brokers: map[*product]*broker{}}
 	switch _, err := exec.LookPath(s.rabbit); {
 	case s.noRabbit:
 	case err != nil:
 		fmt.Fprintf(progress, "skipping RabbitMQ: %v (test/rabbitmq4.sh fetches one)\n", err)
 	default:
 		r.products = append(r.products, rabbitMQ(s.rabbit))
+	}
+	if s.nats != "" {
+		r.products = append(r.products, natsProducts(s.nats)...)
 	}
 	r.products = append(r.products, s.targets...)
 	return r, nil
@@ -85,13 +90,15 @@ type outcome struct {
 	baseline []metric
 	metrics  map[*product][]metric
 	failed   map[*product]error
-	ratios   []metric // of the primary build to runner.against
+	runs     map[string][][]metric // by product name
+	ratios   []metric              // of the primary build to runner.against
 }
 
 // measure performs all runs of a row. The products alternate, so that noise on the machine does not
 // affect only one of them.
 func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
-	o := &outcome{row: w, metrics: map[*product][]metric{}, failed: map[*product]error{}}
+	o := &outcome{row: w, metrics: map[*product][]metric{}, failed: map[*product]error{},
+		runs: map[string][][]metric{}}
 	var baselines [][]metric
 	all := map[*product][][]metric{}
 	runs := r.runs
@@ -108,7 +115,8 @@ func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
 			baselines = append(baselines, b)
 		}
 		for _, p := range r.products {
-			if o.failed[p] != nil || p.isRabbitMQ && (w.leveretOnly || w.onceOnRabbitMQ && i > 0) {
+			if o.failed[p] != nil || p.isNATS && !w.nats ||
+				p.isRabbitMQ && (w.leveretOnly || w.onceOnRabbitMQ && i > 0) {
 				continue
 			}
 			metrics, err := r.runOnce(ctx, w, p)
@@ -124,11 +132,15 @@ func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
 			all[p] = append(all[p], metrics)
 		}
 	}
+	merge := combine
+	if w.measureCluster != nil {
+		merge = medians
+	}
 	if baselines != nil {
-		o.baseline = combine(baselines)
+		o.baseline = merge(baselines)
 	}
 	for p, f := range all {
-		o.metrics[p] = combine(f)
+		o.metrics[p], o.runs[p.name] = merge(f), f
 	}
 	if r.against != nil {
 		o.ratios = ratios(all[r.primary()], all[r.against])
@@ -138,11 +150,14 @@ func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
 
 // primary returns the first build of Leveret, to which the thresholds apply.
 func (r *runner) primary() *product {
-	return r.products[slices.IndexFunc(r.products, func(p *product) bool { return !p.isRabbitMQ })]
+	return r.products[slices.IndexFunc(r.products, func(p *product) bool { return !p.isRabbitMQ && !p.isNATS })]
 }
 
 // runOnce performs one run of a row on one product. It stops the broker if the run fails.
 func (r *runner) runOnce(ctx context.Context, w row, p *product) ([]metric, error) {
+	if w.measureCluster != nil {
+		return w.measureCluster(ctx, r, p)
+	}
 	b, err := r.broker(ctx, w, p)
 	if err != nil {
 		return nil, err
@@ -211,14 +226,14 @@ func (r *runner) table(outcomes []*outcome) (markdown string, met bool) {
 	}
 	markdown = line + " limit | |\n" + rule + "---|---|\n"
 	for _, o := range outcomes {
-		limits, verdict := evaluate(o.row.thresholds, o.metrics[primary], o.baseline)
+		limits, verdict := o.evaluate(primary)
 		if o.failed[primary] != nil {
 			verdict = "FAILED"
 		}
 		if o.baseline != nil {
 			limits += " (baseline: " + formatMetrics(o.baseline) + ")"
 		}
-		met = met && verdict == "met"
+		met = met && (verdict == "met" || verdict == "")
 		line := "| " + o.row.title + " |"
 		for _, p := range r.products {
 			line += " " + o.cell(p) + " |"
@@ -229,6 +244,25 @@ func (r *runner) table(outcomes []*outcome) (markdown string, met bool) {
 		markdown += line + " " + limits + " | " + verdict + " |\n"
 	}
 	return markdown, met
+}
+
+// evaluate checks a product's results against all limits of the row. The verdict is empty if no limit
+// could be checked.
+func (o *outcome) evaluate(p *product) (limits, verdict string) {
+	limits, verdict = evaluate(o.row.thresholds, o.metrics[p], o.baseline)
+	for _, l := range o.row.relative {
+		text, compared, missed := l.check(o.runs[p.name], o.runs[l.other])
+		limits = strings.TrimPrefix(limits+", "+text, ", ")
+		switch {
+		case missed && strings.HasPrefix(verdict, "NOT MET"):
+			verdict += ", " + text
+		case missed:
+			verdict = "NOT MET: " + text
+		case compared && verdict == "":
+			verdict = "met"
+		}
+	}
+	return limits, verdict
 }
 
 func (o *outcome) cell(p *product) string {

@@ -199,7 +199,7 @@ func startStreamNodes(ctx context.Context, w streamRow, p *product, scratch stri
 	}
 	switch {
 	case w.nodes > 1:
-		return startCluster(ctx, p, scratch, with)
+		return startCluster(ctx, p, w.nodes, scratch, with)
 	case w.amqp:
 		with = amqpOnly
 	case !p.isRabbitMQ:
