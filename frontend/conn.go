@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/nonblock"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -61,7 +62,7 @@ func (a *Acceptor) newConn(nc net.Conn) *Conn {
 		acceptor: a, nc: nc, in: newSocket(nc, &a.wakes), since: time.Now(),
 		name: nc.RemoteAddr().String() + " -> " + nc.LocalAddr().String(),
 	}
-	c.out = newWriter(nc, &a.segments, &a.opt.Broker.MemoryBudgets().Output, c.in.tryWrite)
+	c.out = newWriter(nc, &a.segments, &a.opt.Broker.MemoryBudgets().Output, nonblock.NewWriter(nc).Write)
 	c.in.flush = c.out.Flush
 	c.handler = a.opt.NewHandler(c)
 	c.in.onWakeup = c.handler.HandleWakeup

@@ -36,8 +36,6 @@ type Socket struct {
 	raw      syscall.RawConn                    // if nil, Wait reads one byte instead of peeking
 	onWakeup func() (next time.Time, err error) // Handler.HandleWakeup
 	flush    func()                             // writes the reader's output before the reader waits
-	toSend   []byte                             // the argument of send, then the part that was not sent
-	send     func(fd uintptr) bool              // sendFD, stored to save an allocation per call
 
 	// Owned by the reader.
 	heard         bool // data has arrived since the last TakeHeard
@@ -77,7 +75,7 @@ func newSocket(nc net.Conn, wakes *atomic.Uint64) *Socket {
 	s := &Socket{nc: nc, wakes: wakes, woken: make(chan struct{}, 1), flush: func() {}, cold: true}
 	if sc, ok := nc.(syscall.Conn); ok && canPeek {
 		if raw, err := sc.SyscallConn(); err == nil {
-			s.raw, s.send = raw, s.sendFD
+			s.raw = raw
 		}
 	}
 	return s
@@ -103,27 +101,6 @@ func rawConn(nc net.Conn) syscall.RawConn {
 
 // IsReset reports whether err means that the client has reset the connection.
 func IsReset(err error) bool { return errors.Is(err, errReset) }
-
-// sendFD is called by raw.Write. It always returns true, because tryWrite does not wait for the
-// socket to accept the rest.
-func (s *Socket) sendFD(fd uintptr) bool {
-	s.toSend = s.toSend[sendSome(fd, s.toSend):]
-	return true
-}
-
-// tryWrite writes as much of b as the socket accepts without blocking, and returns the number of
-// bytes written. It ignores errors, which the next blocking write returns. The Writer never calls
-// it concurrently.
-func (s *Socket) tryWrite(b []byte) int {
-	if s.raw == nil {
-		return 0
-	}
-	s.toSend = b
-	_ = s.raw.Write(s.send)
-	left := len(s.toSend)
-	s.toSend = nil
-	return len(b) - left
-}
 
 // Wake makes the reader run Handler.HandleWakeup soon. Any goroutine may call it, with any lock
 // held.

@@ -9,17 +9,6 @@ const canPeek = true
 // errReset is the error of a connection that the client has reset.
 const errReset = syscall.ECONNRESET
 
-// sendSome writes as much of b as the non-blocking fd accepts, and returns the number of bytes
-// written. It returns 0 after an error.
-func sendSome(fd uintptr, b []byte) int {
-	for {
-		n, err := syscall.Write(int(fd), b)
-		if err != syscall.EINTR {
-			return max(n, 0)
-		}
-	}
-}
-
 // readable reports whether a read of fd would return immediately, with data, the end of the stream
 // or an error. It has to peek, because the runtime's poller reports each readiness event only once.
 func readable(fd uintptr) bool {

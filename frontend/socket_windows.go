@@ -20,5 +20,3 @@ func readable(fd uintptr) bool {
 	err := syscall.WSAIoctl(syscall.Handle(fd), fionread, nil, 0, (*byte)(unsafe.Pointer(&unread)), 4, &size, nil, 0)
 	return err == nil && unread > 0
 }
-
-func sendSome(uintptr, []byte) int { return 0 }

@@ -40,6 +40,8 @@ type Writer struct {
 	confirmers []*Confirmer // have confirms to send
 	refused    []Resumer    // wait for buffer space, in the order of their refusal
 	isRefused  map[Resumer]bool
+
+	lastInlineFlush time.Time // see FlushRemoteDeliveries
 }
 
 func newWriter(nc net.Conn, pool *sync.Pool, budget *broker.Budget, tryWrite func([]byte) int) *Writer {
@@ -171,6 +173,23 @@ func (w *Writer) FlushDeliveries(now bool) {
 		w.Unlock()
 		return
 	}
+	w.mu.Unlock()
+	w.Flush()
+}
+
+// minInlineFlushGap is the least time between two writes by FlushRemoteDeliveries.
+const minInlineFlushGap = 100 * time.Microsecond
+
+// FlushRemoteDeliveries is FlushDeliveries for a queue on another node or a replicated queue. Their
+// deliveries arrive in batches, so the caller writes them itself unless the batches are frequent.
+func (w *Writer) FlushRemoteDeliveries() {
+	w.mu.Lock()
+	now := time.Now()
+	if now.Sub(w.lastInlineFlush) < minInlineFlushGap || w.cur == nil || len(w.cur.refs) > 0 {
+		w.Unlock()
+		return
+	}
+	w.lastInlineFlush = now
 	w.mu.Unlock()
 	w.Flush()
 }

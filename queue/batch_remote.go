@@ -40,6 +40,15 @@ func (p PeerBatch) Each(publish func(m *Message, to []*Queue), settle func(c *Co
 	}
 }
 
+// SizeHint estimates the bytes that an encoding of the peer's operations needs. It returns 0 if the
+// batch affects several queues, because most of the batch may then be for other peers.
+func (p PeerBatch) SizeHint() int {
+	if len(p.b.queues) > 1 {
+		return 0
+	}
+	return p.b.SizeHint()
+}
+
 // Deferrable reports whether the batch was marked with Batch.Deferrable.
 func (p PeerBatch) Deferrable() bool { return p.b.deferrable }
 

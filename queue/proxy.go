@@ -192,7 +192,7 @@ func (c *Consumer) DeliverRemote(ds []Delivery) (taken int, ended bool) {
 		c.full = taken < len(ds)
 	}
 	c.q.mu.Unlock()
-	if f, ok := c.opt.Sink.(Flusher); ok && c.opt.NoAck && taken > 0 {
+	if f, ok := c.opt.Sink.(Flusher); ok && !ended {
 		f.Flush(true)
 	}
 	return taken, ended

@@ -32,17 +32,18 @@ type heldFrame struct {
 	to    Sender
 	queue uint64
 	epoch epoch
-	index uint64 // the entry that must commit first; 0 until assignIndex
-	frame []byte // starts with its kind
+	index uint64  // the entry that must commit first; 0 until assignIndex
+	frame *buffer // starts with its kind
 	// sessionClosed points to peerClients.closed.
 	sessionClosed *atomic.Bool
 }
 
 // send wraps the frame in KindFromLeader. The frame carries its index, by which clients identify a
-// delivery when they claim it from a later leader.
+// delivery when they claim it from a later leader. A frame can be sent only once.
 func (f *heldFrame) send() error {
+	defer f.frame.recycle()
 	return f.to.Send(KindFromLeader, func(dst []byte) []byte {
-		return append(binary.AppendUvarint(f.epoch.append(f.queue, dst), f.index), f.frame...)
+		return append(binary.AppendUvarint(f.epoch.append(f.queue, dst), f.index), f.frame.b...)
 	})
 }
 

@@ -3,10 +3,10 @@ package quorum
 import (
 	"encoding/binary"
 	"errors"
-	"sync"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
+	"github.com/leveretmq/leveret/cluster/remote"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -58,10 +58,13 @@ func (n *Node) sendRaftMessage(r *replica, m *pb.Message) {
 			}
 			return dst
 		}
-		if isUrgent(m) {
+		switch {
+		case isUrgent(m):
 			err = framing.SendUrgent(to, kind, encode)
-		} else {
-			err = to.Send(kind, encode)
+		case r.isLazy(m):
+			err = framing.SendLazy(to, kind, encode)
+		default:
+			err = framing.SendNow(to, kind, encode)
 		}
 	}
 	if err != nil && len(m.GetEntries()) > 0 { // pause, because the follower would reject later entries
@@ -129,7 +132,11 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 	case KindFlush, KindFlushed:
 		return n.handleFlush(from, kind, id, ep, r)
 	case KindToLeader:
-		return n.handleClientFrame(from, id, ep, r.Rest())
+		inner := r.Byte()
+		if r.Failed() {
+			return errMalformed
+		}
+		return n.handleClientFrame(from, id, ep, inner, r.Rest())
 	case KindLeader, KindLeaderGone, KindFromLeader:
 		return n.handleLeaderFrame(from, kind, id, ep, r)
 	default:
@@ -156,6 +163,10 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 		r.handleSnapshot(from, m)
 		return nil
 	}
+	if m.GetType() == pb.MsgAppResp { // it may release confirms and deliveries for this node's clients
+		n.loopback.hold()
+		defer n.loopback.release()
+	}
 	r.withRaft(func() {
 		if r.isLeader && !r.isMember(m.GetFrom()) {
 			if r.membersDurable() { // otherwise the sender will ask again
@@ -165,6 +176,7 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 		}
 		r.nodeOf[m.GetFrom()] = from
 		r.deferToLastVoter(m)
+		r.noteResponse(from, m)
 		if r.contradicts(m) {
 			r.fail(errDiverged)
 		} else if m.GetType() == pb.MsgPreVote {
@@ -231,12 +243,12 @@ func (n *Node) activeLeadership(id uint64) *leadership {
 
 // handleClientFrame passes a frame from the clients on node from to the leader's queue. If ep is
 // not the active epoch, it drops the frame and responds with KindLeaderGone.
-func (n *Node) handleClientFrame(from, id uint64, ep epoch, body []byte) error {
+func (n *Node) handleClientFrame(from, id uint64, ep epoch, kind byte, body []byte) error {
 	n.mu.Lock()
 	p := n.peers[from]
 	n.mu.Unlock()
 	l := n.activeLeadership(id)
-	if p == nil || len(body) == 0 {
+	if p == nil {
 		return errMalformed
 	}
 	if l == nil || l.epoch != ep {
@@ -245,66 +257,13 @@ func (n *Node) handleClientFrame(from, id uint64, ep epoch, body []byte) error {
 		}
 		return nil
 	}
-	err := l.serverFor(from, p.incarnation).Handle(body[0], body[1:])
+	// Every node sends the end of its claims, but a node without clients needs no session.
+	server := l.serverFor(from, p.incarnation, !remote.IsReattachDone(kind))
+	if server == nil {
+		l.claimsDone(from)
+		return nil
+	}
+	err := server.Handle(kind, body)
 	l.noteFirstConsumer()
 	return err
-}
-
-// loopback is the Sender through which a node sends frames to itself, so that local clients take
-// the same path as remote ones. Frames are handled in order on the goroutine of run.
-type loopback struct {
-	handle func(kind byte, body []byte) error
-
-	mu      sync.Mutex // guards the fields below
-	changed sync.Cond
-	frames  [][]byte // each starts with its kind
-	closed  bool
-}
-
-func newLoopback(handle func(kind byte, body []byte) error) *loopback {
-	l := &loopback{handle: handle}
-	l.changed.L = &l.mu
-	return l
-}
-
-// Send implements Sender.
-func (l *loopback) Send(kind byte, encode func(dst []byte) []byte) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		return errUndeliverable
-	}
-	l.frames = append(l.frames, encode([]byte{kind}))
-	l.changed.Signal()
-	return nil
-}
-
-// run handles frames until the loopback is closed and drained.
-func (l *loopback) run() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for {
-		for len(l.frames) == 0 {
-			if l.closed {
-				return
-			}
-			l.changed.Wait()
-		}
-		frames := l.frames
-		l.frames = nil
-		l.mu.Unlock()
-		for _, f := range frames {
-			if err := l.handle(f[0], f[1:]); err != nil {
-				panic(err) // this node encoded the frame itself
-			}
-		}
-		l.mu.Lock()
-	}
-}
-
-func (l *loopback) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	l.changed.Signal()
 }

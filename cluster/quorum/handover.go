@@ -279,7 +279,7 @@ func (b *commitBarrier) sendBatchAcks() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.frames = slices.DeleteFunc(b.frames, func(f heldFrame) bool {
-		isAck := remote.IsBatchAck(f.frame[0])
+		isAck := remote.IsBatchAck(f.frame.b[0])
 		if isAck {
 			_ = f.send() // fails only if the session has ended; the node then resends the batch
 		}

@@ -15,6 +15,7 @@ type leaderLog struct {
 	batchID
 	session    *peerClients // the session that received the batch, or nil if there is no batch
 	deferrable bool         // no client is waiting for the batch to commit
+	sizeHint   int          // see queue.Batch.SizeHint
 }
 
 // Begin implements queue.Log. If the node's metadata index has changed since the previous entry,
@@ -24,7 +25,7 @@ func (l leaderLog) Begin() queue.Append {
 		l.session.lastLogged = l.number
 	}
 	a := &leaderAppend{lead: l.lead, batch: l.batchID, deferrable: l.deferrable,
-		data: l.batchID.append(nil), local: l.lead.r.n.log.Begin(), entry: &unappliedEntry{}}
+		data: l.batchID.append(make([]byte, 0, l.sizeHint)), local: l.lead.r.n.log.Begin(), entry: &unappliedEntry{}}
 	if index := l.lead.r.n.opts.MetadataIndex(); index != l.lead.loggedMetadataIndex.Load() {
 		l.lead.loggedMetadataIndex.Store(index)
 		a.add(&op{kind: opMetadataIndex, x: index})

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -59,7 +60,7 @@ func (n *Node) LeaderClient(id uint64, vhost, name string) *remote.LeaderClient 
 	n.mu.Lock()
 	t := n.trackers[id]
 	if t == nil {
-		t = &leaderTracker{n: n, id: id, client: remote.NewLeaderClient(id, vhost, name, &n.clock)}
+		t = &leaderTracker{n: n, id: id, client: remote.NewLeaderClient(id, vhost, name, &n.clients)}
 		n.trackers[id], n.tickingTrackers[t] = t, struct{}{}
 	}
 	n.mu.Unlock()
@@ -237,5 +238,16 @@ func (s leaderSender) Send(kind byte, encode func(dst []byte) []byte) error {
 	if to == nil {
 		return errUndeliverable
 	}
-	return to.Send(KindToLeader, func(dst []byte) []byte { return encode(append(s.epoch.append(s.id, dst), kind)) })
+	return framing.SendNow(to, KindToLeader, func(dst []byte) []byte {
+		return encode(append(s.epoch.append(s.id, dst), kind))
+	})
+}
+
+// TryHandle implements remote.LocalSender.
+func (s leaderSender) TryHandle(kind byte, body []byte) bool {
+	return s.node == s.n.opts.NodeID && s.n.loopback.ifIdle(func() {
+		if err := s.n.handleClientFrame(s.node, s.id, s.epoch, kind, body); err != nil {
+			panic(err) // this node encoded the frame itself
+		}
+	})
 }

@@ -176,28 +176,32 @@ func (l *leadership) claimsDone(node uint64) {
 	l.checkAutoDelete()
 }
 
-// serverFor returns the remote.Server for the clients on a node, creating the session on first use.
+// serverFor returns the remote.Server for the clients on a node. Without a session, it creates one
+// if create is set, and otherwise returns nil.
+//
 // If the queue has seen a higher incarnation of that node, as happens after a restore with an
 // earlier clock, serverFor makes the node raise its incarnation.
-func (l *leadership) serverFor(node, incarnation uint64) *remote.Server {
+func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *remote.Server) {
 	options := &l.r.n.opts
 	if node == options.NodeID && options.CurrentIncarnation != nil {
 		incarnation = options.CurrentIncarnation()
 	}
 	l.mu.Lock()
 	s := l.sessions[node]
-	if s == nil {
+	if s == nil && create {
 		s = &peerClients{lead: l, node: node}
 		s.server = remote.NewLeaderServer(s, s)
 		l.sessions[node] = s
 	}
-	s.incarnation = incarnation
+	if s != nil {
+		s.incarnation, server = incarnation, s.server
+	}
 	known := l.accepted.incarnationOf(node)
 	l.mu.Unlock()
 	if known > incarnation && options.OnStaleIncarnation != nil {
 		options.OnStaleIncarnation(node, known)
 	}
-	return s.server
+	return server
 }
 
 // incarnationOf returns the highest incarnation of a node from which the queue has accepted a
@@ -322,7 +326,8 @@ func (s *peerClients) HasNewerIncarnation() bool {
 // publisher gets a nack for those and a confirm for the others. A batch that changes nothing still
 // gets an entry with its ID, so that a later leader recognizes it if it is resent.
 func (s *peerClients) StoreBatch(batch uint64, b *queue.Batch, deferrable bool, stored func(refused []uint32)) {
-	log := leaderLog{lead: s.lead, batchID: batchID{s.node, s.incarnation, batch}, session: s, deferrable: deferrable}
+	log := leaderLog{lead: s.lead, batchID: batchID{s.node, s.incarnation, batch}, session: s,
+		deferrable: deferrable, sizeHint: b.SizeHint()}
 	b.Commit(log)
 	if s.lastLogged != batch {
 		log.Begin().Commit()
@@ -422,7 +427,8 @@ func (s *peerClients) Send(kind byte, encode func(dst []byte) []byte) error {
 		return errUndeliverable
 	}
 	f := heldFrame{node: s.node, to: to, queue: s.lead.r.id, epoch: s.lead.epoch,
-		frame: encode([]byte{kind}), sessionClosed: &s.closed}
+		frame: getBuffer(), sessionClosed: &s.closed}
+	f.frame.b = encode(append(f.frame.b, kind))
 	// A stream delivers only committed messages, and logs no deliveries.
 	return s.lead.barrier.send(f, remote.NeedsCommit(kind) && s.lead.r.stream == nil)
 }

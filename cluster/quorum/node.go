@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
@@ -125,7 +126,9 @@ type Node struct {
 	streamCatchups workQueue
 	generation     diskGeneration
 	retaining      catchUpRetention
-	clock          remote.Clock // of all LeaderClients; the driver advances it
+	raceFollowers  atomic.Bool   // the next round goes to all followers immediately; see thrifty.go
+	clients        remote.Shared // the driver advances its clock
+	inline         inlineResponder
 
 	// convertMu is held for reading while the cleaner relocates a record, and for writing while a
 	// queue hands its records to a replica. It is taken before every other lock.
@@ -133,16 +136,17 @@ type Node struct {
 
 	// mu guards the fields below and replica.woken. It is taken after replica.mu and the other
 	// locks of this package. peers is keyed by node ID, and the other maps by queue ID.
-	mu         sync.Mutex
-	queues     map[uint64]*Queue
-	replicas   map[uint64]*replica
-	recoveries map[uint64]*recovery  // emptied by RestoreReplicas
-	orphaned   map[uint64]bool       // see awaitsRestart
-	damaged    map[*replica]struct{} // see noteDamaged
-	trackers   map[uint64]*leaderTracker
-	peers      map[uint64]*peer
-	started    bool
-	closed     bool
+	mu              sync.Mutex
+	queues          map[uint64]*Queue
+	replicas        map[uint64]*replica
+	recoveries      map[uint64]*recovery  // emptied by RestoreReplicas
+	orphaned        map[uint64]bool       // see awaitsRestart
+	damaged         map[*replica]struct{} // see noteDamaged
+	trackers        map[uint64]*leaderTracker
+	peers           map[uint64]*peer
+	neededResponses uint64 // see noteResponse
+	started         bool
+	closed          bool
 	driverWork
 }
 
@@ -167,6 +171,7 @@ type peer struct {
 	suspect     bool // see SetPeerSuspect
 	maintenance bool // see SetMaintenance
 	disk        diskReport
+	lastNeeded  uint64 // Node.neededResponses at this node's last response that a commit needed
 }
 
 // New returns a Node that is not running yet. The caller then calls SetBroker, RestoreReplicas and
@@ -253,6 +258,7 @@ func (n *Node) Close() {
 	n.catchups.close()
 	n.streamCatchups.close()
 	n.loopback.close()
+	n.inline.close()
 	n.running.Wait()
 }
 
@@ -457,6 +463,7 @@ func (n *Node) runDriver() {
 			if count++; count%beatsPerTick == 0 {
 				n.tick(now)
 			}
+			n.raceFollowers.Store(true)
 			n.retryElections()
 			n.flushDeferred()
 			n.reconfigureAll()
@@ -496,7 +503,7 @@ func (n *Node) tick(now time.Time) {
 	n.watchDisk()
 	n.tickReplicas()
 	n.retaining.tick()
-	n.clock.Advance(now)
+	n.clients.Clock.Advance(now)
 	n.tickTrackers()
 }
 

@@ -19,13 +19,14 @@ import (
 // proposals holds the entries that the queue has appended but Raft has not received yet. replica.mu
 // guards it.
 type proposals struct {
-	staged       []*pb.Entry            // written to the message store; they follow Raft's last entry
-	stagedBytes  int                    // total size of staged
-	urgent       bool                   // a client is waiting for a staged entry
-	deferred     bool                   // the next beat makes the staged entries urgent
-	roundEnd     uint64                 // last index of the latest round
-	prevRoundEnd uint64                 // last index of the round before it
-	heldCommits  map[uint64]*pb.Message // by replica ID; see sendOrHold
+	staged        []*pb.Entry            // written to the message store; they follow Raft's last entry
+	stagedBytes   int                    // total size of staged
+	urgent        bool                   // a client is waiting for a staged entry
+	deferred      bool                   // the next beat makes the staged entries urgent
+	roundEnd      uint64                 // last index of the latest round
+	prevRoundEnd  uint64                 // last index of the round before it
+	heldCommits   map[uint64]*pb.Message // by replica ID; see sendOrHold
+	lazyFollowers []uint64               // the replicas that get the latest round late; see thrifty.go
 }
 
 // Consumer acknowledgements alone do not start a round. They join the next round, or wait for the
@@ -74,6 +75,7 @@ func (r *replica) propose(now bool) bool {
 	for i, e := range r.staged {
 		es[i] = &pb.Entry{Data: e.GetData()}
 	}
+	r.chooseLazyFollowers()
 	if r.raw.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &r.self, Entries: es}) != nil {
 		return false
 	}

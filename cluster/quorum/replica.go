@@ -246,11 +246,33 @@ func (r *replica) sendDurableResponses() {
 		return
 	}
 	durable := r.n.log.Durable()
+	var messages []*pb.Message
 	for len(r.responses) > 0 && r.responses[0].pos < durable {
-		messages := r.responses[0].messages
-		r.responses = r.responses[1:]
-		r.deliverResponses(messages)
+		if messages == nil {
+			messages = slices.Clip(r.responses[0].messages)
+		} else {
+			messages = append(messages, r.responses[0].messages...)
+		}
+		r.responses[0], r.responses = pendingResponse{}, r.responses[1:]
 	}
+	r.deliverResponses(dropSupersededAcks(messages))
+}
+
+// dropSupersededAcks removes each successful MsgAppResp that the next one makes redundant.
+func dropSupersededAcks(messages []*pb.Message) []*pb.Message {
+	var next *pb.Message
+	for i, m := range slices.Backward(messages) {
+		switch {
+		case m.GetType() != pb.MsgAppResp:
+		case m.GetReject():
+			next = nil
+		case next != nil && next.GetTo() == m.GetTo() && next.GetTerm() == m.GetTerm() && next.GetIndex() >= m.GetIndex():
+			messages[i] = nil
+		default:
+			next = m
+		}
+	}
+	return slices.DeleteFunc(messages, func(m *pb.Message) bool { return m == nil })
 }
 
 // deliverResponses steps the responses addressed to this replica and sends the others. A leader
@@ -264,10 +286,6 @@ func (r *replica) deliverResponses(messages []*pb.Message) {
 		}
 	}
 }
-
-// OnDurable is called by the message store after the fsync that persist requested. It must not
-// block, so it leaves the work to the driver.
-func (r *replica) OnDurable(uint64) { r.n.wake(r) }
 
 // persist handles a MsgStorageAppend: it writes the snapshot, entries and hard state to the message
 // store and requests an fsync. The message's responses are held until these writes and all earlier
@@ -289,8 +307,9 @@ func (r *replica) persist(m *pb.Message) {
 	if r.writtenHard.term != r.hard.term || r.writtenHard.vote != r.hard.vote {
 		r.writeState()
 	}
+	isRequested := len(r.responses) > 0 && r.responses[len(r.responses)-1].pos == r.last.pos
 	r.responses = append(r.responses, pendingResponse{r.last.pos, m.GetResponses()})
-	if r.last.pos > 0 {
+	if r.last.pos > 0 && !isRequested {
 		r.n.log.Notify(r.last.pos, r) // if it is already durable, processReady notices
 	}
 }

@@ -34,7 +34,7 @@ type pendingGet struct {
 	noAck bool
 	done  func(d queue.Delivery, remaining int, ok bool)
 	fail  func(error)
-	since time.Duration // see LeaderClient.clock
+	since time.Duration // see Clock
 }
 
 // isGetter reports whether the proxy receives messages only in response to basic.get.
@@ -190,6 +190,9 @@ func (cp *consumerProxy) sendWindowUpdate(freed int64, last uint64) {
 	defer cp.remote.mu.Unlock()
 	if cp.resume != nil {
 		cp.resume.bufferedBytes -= freed
+		if freed = cp.resume.window.accept(freed, &cp.remote.leaderClient.shared.windows); freed == 0 {
+			return
+		}
 	}
 	_ = cp.remote.sender.Send(msgWindowUpdate, func(dst []byte) []byte {
 		return binary.AppendUvarint(binary.AppendUvarint(cp.appendID(dst), uint64(freed)), last)

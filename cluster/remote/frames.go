@@ -45,6 +45,9 @@ const (
 // next append is committed.
 func NeedsCommit(kind byte) bool { return kind == msgDeliver || kind == msgGetResult }
 
+// IsReattachDone reports whether a frame ends a node's claims after a failover.
+func IsReattachDone(kind byte) bool { return kind == msgReattachDone }
+
 // IsBatchAck reports whether a frame acknowledges a batch.
 func IsBatchAck(kind byte) bool { return kind == msgBatchAck }
 

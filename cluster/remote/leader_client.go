@@ -20,11 +20,11 @@ import (
 // that still exists must therefore never be replaced by a new one.
 type LeaderClient struct {
 	remote     *remoteQueue // remote.mu guards the fields after frameIndex
-	frameIndex uint64       // Raft index of the frame that is being decoded; used only by Handle
+	shared     *Shared
+	frameIndex uint64 // Raft index of the frame that is being decoded; used only by Handle
 
 	batchLimit int // maxBatchBytes, unless a test lowers it
 	connected  bool
-	clock      *Clock
 	pending    []*pendingBatch           // by number, from the oldest unacknowledged batch on
 	lastBatch  uint64                    // the last batch number used
 	leaving    map[uint32]*consumerProxy // removed consumers that still have pending settlements
@@ -40,8 +40,8 @@ var errDisconnected = errors.New("not connected to the node that hosts the queue
 func (disconnectedSender) Send(byte, func([]byte) []byte) error { return errDisconnected }
 
 // NewLeaderClient returns a disconnected LeaderClient for a queue.
-func NewLeaderClient(id uint64, vhost, name string, clock *Clock) *LeaderClient {
-	l := &LeaderClient{batchLimit: maxBatchBytes, clock: clock, leaving: map[uint32]*consumerProxy{}}
+func NewLeaderClient(id uint64, vhost, name string, shared *Shared) *LeaderClient {
+	l := &LeaderClient{batchLimit: maxBatchBytes, shared: shared, leaving: map[uint32]*consumerProxy{}}
 	l.remote = &remoteQueue{NewClient("", disconnectedSender{}), id, vhost, name, l}
 	l.remote.up = true
 	return l
@@ -67,6 +67,7 @@ func (l *LeaderClient) Connect(to Sender) {
 		return int(int64(a.consumer.RemoteID()) - int64(b.consumer.RemoteID()))
 	})
 	for _, cp := range all {
+		cp.resume.window.reset(&l.shared.windows)
 		if cp.onAttached == nil {
 			_ = to.Send(msgReattach, cp.appendReattach)
 		}
@@ -159,9 +160,12 @@ func (l *LeaderClient) QueueDeleted() {
 	pending, requests, consumers := l.pending, rq.requests, rq.consumers
 	l.pending, l.leaving = nil, map[uint32]*consumerProxy{}
 	rq.resetLocked()
+	for _, cp := range consumers {
+		cp.resume.window.close(&l.shared.windows)
+	}
 	for n, a := range requests {
 		if l.connected && a.request == queue.RequestDelete {
-			a.since = l.clock.now() - requestTimeout + deleteResponseTimeout
+			a.since = l.shared.Clock.now() - requestTimeout + deleteResponseTimeout
 			rq.requests[n] = a
 			delete(requests, n)
 		}
@@ -225,7 +229,7 @@ func (l *LeaderClient) noLeaderError() error {
 // and returns their error callbacks.
 func (l *LeaderClient) expireRequestsLocked() (callbacks []func(error)) {
 	rq := l.remote
-	timedOut := func(since time.Duration) bool { return l.clock.now()-since >= requestTimeout }
+	timedOut := func(since time.Duration) bool { return l.shared.Clock.now()-since >= requestTimeout }
 	for n, a := range rq.requests {
 		if timedOut(a.since) {
 			delete(rq.requests, n)

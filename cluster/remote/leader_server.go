@@ -87,12 +87,12 @@ func (s *Server) handleReattach(kind byte, p *parser) {
 // rejectStaleBatch fails a batch from an outdated incarnation. Its settlements are applied, because
 // repeating a settlement does no harm.
 func (s *Server) rejectStaleBatch(r batchAck, p *parser) error {
-	detached, _ := s.decodeBatch(p, &r, func(uint64) {})
+	b := queue.NewBatch()
+	detached, _ := s.decodeBatch(p, b, &r, func(uint64) {})
 	if p.Failed() {
-		s.batch = queue.NewBatch()
 		return errMalformed
 	}
-	s.backend.Store(s.batch, func([]uint32, bool) { r.send(nil, false) })
+	s.backend.Store(b, func([]uint32, bool) { r.send(nil, false) })
 	for _, rc := range detached {
 		s.removeIfFinished(rc)
 	}

@@ -15,7 +15,7 @@ type pendingBatch struct {
 	body        []byte              // the body of the msgBatch frame
 	write       *queue.PendingWrite // nil if no caller waits for the result
 	settlements []settlement
-	since       time.Duration // see LeaderClient.clock
+	since       time.Duration // see Clock
 	acked       bool
 }
 
@@ -35,7 +35,7 @@ func (l *LeaderClient) sendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 		f.Ack(nil)
 		return
 	}
-	b := l.newBatchLocked(f)
+	b := l.newBatchLocked(f, p.SizeHint())
 	if p.Deferrable() {
 		b.body = append(b.body, opDeferrable)
 	}
@@ -67,16 +67,17 @@ func (l *LeaderClient) settle(s settlement) {
 	l.remote.mu.Lock()
 	defer l.remote.mu.Unlock()
 	if l.remote.up {
-		b := l.newBatchLocked(nil)
+		b := l.newBatchLocked(nil, 0)
 		b.body = append(b.body, opDeferrable)
 		l.settleLocked(b, s)
 		l.sendLocked(b)
 	}
 }
 
-func (l *LeaderClient) newBatchLocked(f *queue.PendingWrite) *pendingBatch {
+func (l *LeaderClient) newBatchLocked(f *queue.PendingWrite, sizeHint int) *pendingBatch {
 	l.lastBatch++
-	return &pendingBatch{number: l.lastBatch, body: binary.AppendUvarint(nil, l.lastBatch), write: f, since: l.clock.now()}
+	body := binary.AppendUvarint(make([]byte, 0, max(sizeHint, 32)), l.lastBatch)
+	return &pendingBatch{number: l.lastBatch, body: body, write: f, since: l.shared.Clock.now()}
 }
 
 // settleLocked adds a settlement to a batch. It limits the range to the deliveries that have
@@ -96,7 +97,17 @@ func (l *LeaderClient) settleLocked(b *pendingBatch, s settlement) {
 func (l *LeaderClient) sendLocked(b *pendingBatch) {
 	l.pending = append(l.pending, b)
 	l.remote.inflightBytes += len(b.body)
-	_ = l.remote.sender.Send(msgBatch, b.append)
+	if local, ok := l.remote.sender.(LocalSender); !ok || !local.TryHandle(msgBatch, b.body) {
+		_ = l.remote.sender.Send(msgBatch, b.append)
+	}
+}
+
+// LocalSender is a Sender to a leader that may be on this node.
+type LocalSender interface {
+	// TryHandle passes a frame to the leader's Server on the calling goroutine, if the leader is on
+	// this node and has handled all earlier frames. It reports whether it did. The caller holds the
+	// LeaderClient's mutex, so the Server's responses must reach the LeaderClient on another goroutine.
+	TryHandle(kind byte, body []byte) bool
 }
 
 // completeBatch marks a batch as acknowledged and returns it, or nil if it is not pending.
@@ -146,7 +157,7 @@ func (l *LeaderClient) releaseBytesLocked(size int) {
 // redelivered.
 func (l *LeaderClient) expirePublishesLocked() (lost []*queue.PendingWrite) {
 	for _, b := range l.pending {
-		if l.clock.now()-b.since < confirmTimeout {
+		if l.shared.Clock.now()-b.since < confirmTimeout {
 			break
 		}
 		if b.acked || b.write == nil {

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"encoding/binary"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 )
 
 // windowSize is how many bytes of deliveries may be in flight to one consumer, or buffered on its
-// node.
+// node. The window of a replicated queue's consumer can grow; see window.go.
 const windowSize = 256 << 10
 
 // remoteConsumer represents a consumer or getter of another node at a local queue. It implements
@@ -35,7 +36,7 @@ type remoteConsumer struct {
 
 // Deliver sends as many deliveries as the window allows.
 func (rc *remoteConsumer) Deliver(ds []queue.Delivery) int {
-	n := 0
+	n, size := 0, int64(0)
 	for frozen := rc.frozen.Load(); n < len(ds) && !frozen; {
 		if rc.window.Load() <= 0 {
 			rc.windowFull.Store(true)
@@ -44,14 +45,15 @@ func (rc *remoteConsumer) Deliver(ds []queue.Delivery) int {
 			}
 			rc.windowFull.Store(false)
 		}
-		rc.window.Add(-windowCost(&ds[n]))
-		n++
+		cost := windowCost(&ds[n])
+		rc.window.Add(-cost)
+		n, size = n+1, size+cost
 	}
 	if n == 0 {
 		return 0
 	}
 	err := rc.server.sender.Send(msgDeliver, func(dst []byte) []byte {
-		dst = binary.AppendUvarint(dst, uint64(rc.id))
+		dst = binary.AppendUvarint(slices.Grow(dst, int(size)), uint64(rc.id))
 		for i := range ds[:n] {
 			dst = rc.appendSeq(appendDelivery(dst, &ds[i]), ds[i].ID)
 		}

@@ -20,9 +20,11 @@ type resumeState struct {
 	bufferedBytes      int64             // bytes received that the consumer has not accepted yet
 	pendingSettlements int               // settlements that the leader has not acknowledged
 
+	window receiveWindow
+
 	started, shared, detached bool // see queue.ConsumerEvent
 
-	since time.Duration // when the consumer attached; see LeaderClient.clock
+	since time.Duration // when the consumer attached; see Clock
 }
 
 // unackedDelivery is a delivery that the client has not settled, or whose settlement the leader has

@@ -40,7 +40,6 @@ type Server struct {
 
 	inbox      inbox // inbox.mu also guards the following fields
 	session    *session
-	batch      *queue.Batch
 	targets    []*queue.Queue    // queues of the message that is being decoded
 	redirects  map[uint64]func() // by queue ID; called when msgRedirectAck arrives
 	batchState queueState        // highest state among the queues of the batch that is being decoded
@@ -57,7 +56,7 @@ type remoteChannel struct{ consumers int }
 
 // NewServer returns a Server for the node that is reached through to.
 func NewServer(backend Backend, to Sender) *Server {
-	return &Server{backend: backend, sender: to, session: &session{sender: to}, batch: queue.NewBatch(),
+	return &Server{backend: backend, sender: to, session: &session{sender: to},
 		consumers: map[uint32]*remoteConsumer{}, channels: map[uint32]*remoteChannel{},
 		waiting: map[uint32]*attachRequest{}}
 }
@@ -300,9 +299,11 @@ func (s *Server) handleWindowUpdate(p *parser) {
 		return
 	}
 	if rc.noAck && last > rc.lastSettled {
-		s.batch.Settle(rc.consumer, rc.lastSettled+1, last)
+		b := getBatch()
+		b.Settle(rc.consumer, rc.lastSettled+1, last)
 		rc.lastSettled = last
-		s.backend.Store(s.batch, func([]uint32, bool) {})
+		s.backend.Store(b, func([]uint32, bool) {})
+		batchPool.Put(b)
 	}
 	if rc.window.Add(freed) > 0 {
 		rc.consumer.Resume()

@@ -2,9 +2,15 @@ package remote
 
 import (
 	"encoding/binary"
+	"sync"
 
 	"github.com/leveretmq/leveret/queue"
 )
+
+// batchPool holds empty batches. A leader has a Server for each queue and node, and most are idle.
+var batchPool = sync.Pool{New: func() any { return queue.NewBatch() }}
+
+func getBatch() *queue.Batch { return batchPool.Get().(*queue.Batch) }
 
 // batchAck is the pending acknowledgement of one batch.
 type batchAck struct {
@@ -38,9 +44,9 @@ func (s *Server) handleBatch(p *parser) error {
 		}
 		return s.handleDuplicateBatch(r, p)
 	}
-	detached, deferrable := s.decodeBatch(p, &r, s.addTarget)
-	if p.Failed() || s.batchState == queueOpening {
-		s.batch = queue.NewBatch() // a batch is applied completely or not at all
+	b := getBatch()
+	detached, deferrable := s.decodeBatch(p, b, &r, s.addTarget)
+	if p.Failed() || s.batchState == queueOpening { // b is dropped: it is applied completely or not at all
 		if p.Failed() {
 			return errMalformed
 		}
@@ -48,20 +54,21 @@ func (s *Server) handleBatch(p *parser) error {
 	}
 	complete, ack := s.batchState != queueUnavailable, r
 	if s.leader != nil {
-		s.leader.StoreBatch(r.number, s.batch, deferrable, func(refused []uint32) { ack.send(refused, complete) })
+		s.leader.StoreBatch(r.number, b, deferrable, func(refused []uint32) { ack.send(refused, complete) })
 	} else {
-		s.backend.Store(s.batch, func(refused []uint32, ok bool) { ack.send(refused, ok && complete) })
+		s.backend.Store(b, func(refused []uint32, ok bool) { ack.send(refused, ok && complete) })
 	}
+	batchPool.Put(b)
 	for _, rc := range detached {
 		s.removeIfFinished(rc)
 	}
 	return nil
 }
 
-// decodeBatch reads the operations of a batch into s.batch, and calls target for each queue of each
+// decodeBatch reads the operations of a batch into b, and calls target for each queue of each
 // message. It returns the cancelled consumers whose deliveries the batch settles, and whether the
 // batch is deferrable.
-func (s *Server) decodeBatch(p *parser, r *batchAck,
+func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
 	target func(id uint64)) (detached []*remoteConsumer, deferrable bool) {
 	s.batchState = queueOpen
 	listTags := ProtocolOf(s.sender) < Protocol2
@@ -70,13 +77,13 @@ func (s *Server) decodeBatch(p *parser, r *batchAck,
 		case opPublish:
 			s.targets = s.targets[:0]
 			m := p.publish(target)
-			s.batch.Publish(m, s.targets)
+			b.Publish(m, s.targets)
 			if listTags {
 				r.tags = append(r.tags, m.Tag)
 			}
 		case opSettle:
 			st := p.settlement()
-			if rc := s.consumer(uint64(st.consumerID)); rc != nil && rc.settle(s.batch, st) && rc.detached {
+			if rc := s.consumer(uint64(st.consumerID)); rc != nil && rc.settle(b, st) && rc.detached {
 				detached = append(detached, rc)
 			}
 		case opDeferrable:

@@ -22,7 +22,7 @@ func appending(body []byte) func([]byte) []byte {
 // drain returns all unsent bytes of a queue, taken in writes of about limit bytes.
 func drain(l *sendQueue, limit int) []byte {
 	var out []byte
-	for l.hasUnsent() {
+	for l.unsentBytes() > 0 {
 		bufs, _ := l.take(nil, limit)
 		for _, b := range bufs {
 			out = append(out, b...)

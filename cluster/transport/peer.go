@@ -70,10 +70,12 @@ type Peer struct {
 	wakeWriter chan struct{} // there is something to write
 	wakeDialer chan struct{} // a new connection may be needed
 
+	writer writer
+
 	readerState              // owned by readLoop
 	idleTicks   atomic.Int32 // ticks since data was last received
-	ackPending  atomic.Bool  // ackTimer is running, or has fired and writeLoop will ack
-	ackTimer    *time.Timer
+	lazyPending atomic.Bool  // lazyTimer is running, or has fired and writeLoop will write
+	lazyTimer   *time.Timer
 
 	mu      sync.Mutex // guards the fields below and the lanes of all sessions
 	address string
@@ -88,10 +90,11 @@ type Peer struct {
 func newPeer(t *Transport, name string) *Peer {
 	peer := &Peer{transport: t, name: name,
 		wakeReader: make(chan struct{}, 1), wakeWriter: make(chan struct{}, 1), wakeDialer: make(chan struct{}, 1)}
+	peer.writer.peer = peer
 	peer.epoch = t.ids.Add(1)
 	peer.ctx, peer.cancel = context.WithCancel(t.ctx)
-	peer.ackTimer = time.AfterFunc(time.Hour, func() { signal(peer.wakeWriter) })
-	peer.ackTimer.Stop()
+	peer.lazyTimer = time.AfterFunc(time.Hour, func() { signal(peer.wakeWriter) })
+	peer.lazyTimer.Stop()
 	return peer
 }
 
@@ -129,15 +132,46 @@ func (p *Peer) SendUrgent(kind byte, encode func(dst []byte) []byte) error {
 	return p.send(Urgent, kind, encode)
 }
 
+// SendNow is like Send, but writes the frame on the caller's goroutine if the connection is idle and
+// accepts it without blocking. That saves waking writeLoop. It suits a frame that is unlikely to be
+// followed by another.
+func (p *Peer) SendNow(kind byte, encode func(dst []byte) []byte) error {
+	wake, err := p.enqueue(p.transport.classes[kind], kind, encode, 0)
+	if wake && !p.writer.tryWrite() {
+		signal(p.wakeWriter)
+	}
+	return err
+}
+
+// SendLazy is like Send, but the frame may wait up to lazyDelay for the next write.
+func (p *Peer) SendLazy(kind byte, encode func(dst []byte) []byte) error {
+	wake, err := p.enqueue(p.transport.classes[kind], kind, encode, maxLazyBytes)
+	if wake {
+		signal(p.wakeWriter)
+	} else if err == nil {
+		p.writeSoon()
+	}
+	return err
+}
+
+// writeSoon makes writeLoop write within lazyDelay.
+func (p *Peer) writeSoon() {
+	if !p.lazyPending.Swap(true) {
+		p.lazyTimer.Reset(lazyDelay)
+	}
+}
+
 func (p *Peer) send(class DeliveryClass, kind byte, encode func([]byte) []byte) error {
-	wake, err := p.enqueue(class, kind, encode)
+	wake, err := p.enqueue(class, kind, encode, 0)
 	if wake {
 		signal(p.wakeWriter)
 	}
 	return err
 }
 
-func (p *Peer) enqueue(class DeliveryClass, kind byte, encode func([]byte) []byte) (wake bool, err error) {
+// enqueue adds a frame to its lane. It asks the caller to wake writeLoop if at least wakeAt bytes of
+// that lane are then unsent.
+func (p *Peer) enqueue(class DeliveryClass, kind byte, encode func([]byte) []byte, wakeAt int) (wake bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.active
@@ -148,7 +182,7 @@ func (p *Peer) enqueue(class DeliveryClass, kind byte, encode func([]byte) []byt
 	if l.queuedBytes() >= p.transport.opts.MaxQueuedBytes && class != Reliable {
 		return false, ErrFull
 	}
-	if err = l.add(kind, encode); err != nil {
+	if err = l.add(kind, encode); err != nil || l.unsentBytes() < wakeAt {
 		return false, err
 	}
 	wake, p.writerAwake = !p.writerAwake, true
@@ -183,7 +217,7 @@ func (p *Peer) stop() {
 	defer p.mu.Unlock()
 	p.cancel()
 	p.active = nil
-	p.ackTimer.Stop()
+	p.lazyTimer.Stop()
 	if p.conn != nil {
 		closeNow(p.conn.Conn)
 	}

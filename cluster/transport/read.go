@@ -14,8 +14,6 @@ const (
 	tick         = 500 * time.Millisecond
 	suspectTicks = 4  // 2 s
 	downTicks    = 20 // 10 s
-
-	ackDelay = 5 * time.Millisecond
 )
 
 // readerState is the part of a Peer that only readLoop accesses.
@@ -171,9 +169,8 @@ func (p *Peer) readFrames(c *sessionConn) error {
 // fill schedules an acknowledgment for newly received frames and then waits for more data.
 func (p *Peer) fill(c *sessionConn, in *frameReader) error {
 	if received := c.session.received.Load(); received != c.ackScheduled {
-		if c.ackScheduled = received; !p.ackPending.Swap(true) {
-			p.ackTimer.Reset(ackDelay)
-		}
+		c.ackScheduled = received
+		p.writeSoon()
 	}
 	for {
 		if err := c.SetReadDeadline(time.Now().Add(tick)); err != nil {

@@ -53,8 +53,8 @@ type sendQueue struct {
 // queuedBytes returns the number of bytes that are unsent or unacknowledged.
 func (l *sendQueue) queuedBytes() int { return int(l.end - l.acked) }
 
-// hasUnsent reports whether any frame is waiting for the writer.
-func (l *sendQueue) hasUnsent() bool { return l.sent < l.end }
+// unsentBytes returns the number of bytes that are waiting for the writer.
+func (l *sendQueue) unsentBytes() int { return int(l.end - l.sent) }
 
 // add queues a frame. encode must append the body to its argument and return the result.
 func (l *sendQueue) add(kind byte, encode func([]byte) []byte) error {

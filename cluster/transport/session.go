@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+
+	"github.com/leveretmq/leveret/internal/nonblock"
 )
 
 // session is the frame stream between one incarnation of this node and one incarnation of a peer.
@@ -19,16 +21,25 @@ type session struct {
 	lanes             [numLanes]sendQueue // guarded by Peer.mu
 }
 
+// unsentBytes returns the bytes that are waiting for the writer. Peer.mu must be held.
+func (s *session) unsentBytes() (n int) {
+	for id := range s.lanes {
+		n += s.lanes[id].unsentBytes()
+	}
+	return n
+}
+
 // sessionConn is a connection that carries a session.
 type sessionConn struct {
 	*Conn
 	remoteIncarnation uint64
 	session           *session
-	preamble          []byte // the decider's negotiation reply; written before any frame
-	started           bool   // owned by writeLoop; preamble and controlNextSeq were sent
-	ackSent           uint64 // owned by writeLoop; last sequence number acknowledged
-	nextSeq           uint64 // owned by readLoop; of the next sequenced frame, 0 until announced
-	ackScheduled      uint64 // owned by readLoop; last sequence number with an ack scheduled
+	nonblock          *nonblock.Writer // guarded by writer.mu; nil with TLS
+	preamble          []byte           // the decider's negotiation reply; written before any frame
+	started           bool             // guarded by writer.mu; preamble and controlNextSeq were sent
+	ackSent           uint64           // guarded by writer.mu; last sequence number acknowledged
+	nextSeq           uint64           // owned by readLoop; of the next sequenced frame, 0 until announced
+	ackScheduled      uint64           // owned by readLoop; last sequence number with an ack scheduled
 }
 
 // Both nodes may dial at the same time, so each new connection starts with a negotiation. The node
@@ -141,7 +152,7 @@ func (s *session) matches(c *Conn) bool {
 // install makes c the peer's connection and closes the previous one. received is the last sequence
 // number that the other side has received. p.mu must be held.
 func (p *Peer) install(c *sessionConn, received uint64) error {
-	c.remoteIncarnation = c.Hello.Incarnation
+	c.remoteIncarnation, c.nonblock = c.Hello.Incarnation, nonblock.NewWriter(c.Conn.Conn)
 	switch {
 	case p.ctx.Err() != nil:
 		return p.ctx.Err()

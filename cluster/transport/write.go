@@ -2,11 +2,16 @@ package transport
 
 import (
 	"net"
+	"sync"
 	"time"
 )
 
 const (
 	pingInterval = 500 * time.Millisecond
+	// Acknowledgments and the frames of SendLazy wait at most lazyDelay for another write, and only
+	// while fewer than maxLazyBytes are waiting.
+	lazyDelay    = 5 * time.Millisecond
+	maxLazyBytes = 64 << 10
 	// maxLaneWriteBytes is roughly how many bytes of each lane go into one write. Pings and urgent
 	// frames wait for the write in progress, so it must be short even on a slow link.
 	maxLaneWriteBytes = 128 << 10
@@ -16,7 +21,6 @@ const (
 func (p *Peer) writeLoop() {
 	ping := time.NewTicker(pingInterval)
 	defer ping.Stop()
-	w := writer{peer: p}
 	for {
 		due := false
 		select {
@@ -26,27 +30,77 @@ func (p *Peer) writeLoop() {
 		case <-p.ctx.Done():
 			return
 		}
-		for w.write(due) {
+		for p.writer.write(due) {
 			due = false
 		}
 	}
 }
 
-// writer holds the buffers that writeLoop reuses.
+// writer writes a peer's frames, on the goroutine of writeLoop or of a caller of SendNow.
 type writer struct {
-	peer       *Peer
+	peer *Peer
+
+	mu         sync.Mutex  // held during a write; guards the fields below and is taken before Peer.mu
 	bufs       net.Buffers // empty between writes; only its capacity is kept
 	unwritten  net.Buffers // consumed by WriteTo
 	controlBuf []byte
+	lastWrite  time.Time
+	inlineBuf  []byte       // what tryWrite passes to the socket
+	rest       []byte       // the end of inlineBuf, which the socket did not accept
+	restConn   *sessionConn // the connection that must get rest before anything else
+}
+
+const (
+	// minInlineGap is how long a connection must have been idle for tryWrite to write. Frames that
+	// are more frequent are left to writeLoop, which combines them.
+	minInlineGap = 100 * time.Microsecond
+	// maxInlineBytes is the most that tryWrite copies and writes.
+	maxInlineBytes = 16 << 10
+)
+
+// tryWrite writes the unsent frames without blocking. It returns false if writeLoop must write some
+// or all of them.
+func (w *writer) tryWrite() bool {
+	if !w.mu.TryLock() {
+		return false
+	}
+	defer w.mu.Unlock()
+	now := time.Now()
+	if len(w.rest) > 0 || now.Sub(w.lastWrite) < minInlineGap {
+		return false
+	}
+	p := w.peer
+	p.mu.Lock()
+	c := p.conn
+	if c == nil || c.nonblock == nil || c.session.unsentBytes() > maxInlineBytes {
+		p.mu.Unlock()
+		return false
+	}
+	bufs := w.gatherLocked(c, false)
+	p.writerAwake = false // a later frame must wake writeLoop
+	p.mu.Unlock()
+	w.inlineBuf, w.lastWrite = w.inlineBuf[:0], now
+	for _, b := range bufs {
+		w.inlineBuf = append(w.inlineBuf, b...)
+	}
+	clear(bufs)
+	if len(w.inlineBuf) > 0 {
+		w.rest, w.restConn = w.inlineBuf[c.nonblock.Write(w.inlineBuf):], c
+	}
+	return len(w.rest) == 0
 }
 
 // write writes one batch of frames. It returns false if there was nothing to write.
 func (w *writer) write(ping bool) bool {
-	c, bufs := w.gather(ping)
-	if c == nil {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var c *sessionConn
+	if len(w.rest) > 0 {
+		c, w.unwritten, w.rest = w.restConn, net.Buffers{w.rest}, nil
+	} else if c, w.unwritten = w.gather(ping); c == nil {
 		return false
 	}
-	w.bufs, w.unwritten = bufs[:0], bufs
+	w.lastWrite = time.Now()
 	if _, err := w.unwritten.WriteTo(c.Conn.Conn); err != nil {
 		closeNow(c.Conn.Conn) // readLoop notices, and dialLoop reconnects
 	}
@@ -58,32 +112,32 @@ func (w *writer) gather(ping bool) (*sessionConn, net.Buffers) {
 	p := w.peer
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.conn
-	if c == nil {
-		p.writerAwake = false
-		return nil, nil
+	if c := p.conn; c != nil {
+		if bufs := w.gatherLocked(c, ping); len(bufs) > 0 {
+			return c, bufs
+		}
 	}
+	p.writerAwake = false
+	return nil, nil
+}
+
+// gatherLocked takes the next batch for c. It is valid until the next call. Peer.mu must be held.
+func (w *writer) gatherLocked(c *sessionConn, ping bool) net.Buffers {
 	s := c.session
 	bufs := w.bufs
-	size := 0
 	if b := w.controlFrames(c, ping); len(b) > 0 {
-		bufs, size = append(bufs, b), len(b)
+		bufs = append(bufs, b)
 	}
 	for id := laneUrgent; id < numLanes; id++ {
 		l := &s.lanes[id]
 		l.recycleReleased() // safe because no write is in progress
-		var n int
-		bufs, n = l.take(bufs, maxLaneWriteBytes)
-		size += n
+		bufs, _ = l.take(bufs, maxLaneWriteBytes)
 		if id != laneSequenced {
 			l.dropSent()
 		}
 	}
-	if size == 0 {
-		p.writerAwake = false
-		return nil, nil
-	}
-	return c, bufs
+	w.bufs = bufs[:0]
+	return bufs
 }
 
 // controlFrames returns what must precede the next batch: the preamble on a new connection, the
@@ -98,7 +152,7 @@ func (w *writer) controlFrames(c *sessionConn, ping bool) []byte {
 		b = appendControl(b, controlNextSeq, sequenced.rewind())
 		c.started, ping = true, true
 	}
-	w.peer.ackPending.Store(false)
+	w.peer.lazyPending.Store(false)
 	if received := c.session.received.Load(); received != c.ackSent || ping {
 		b = appendControl(b, controlAck, received)
 		c.ackSent = received

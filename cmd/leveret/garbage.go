@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"time"
 )
 
 // This file configures Go's garbage collector. The settings apply to the whole process, so package
@@ -33,10 +34,23 @@ const (
 	gcPercentStep     = 5 // each change stops the world, so small ones are not made
 )
 
+// Replication allocates for every round. With Go's default, a small heap is then collected several
+// times a second, and each collection delays confirms by milliseconds. A process that has allocated
+// much may therefore have more garbage than live heap. One that allocates little stays small.
+const (
+	busyGarbage         = 32 << 20 // the garbage that a small heap may have
+	allocatedPerGarbage = 4        // bytes allocated since startup for each byte of that garbage
+	minHeapGoal         = 4 << 20  // Go multiplies this by GOGC/100, and collects no smaller heap
+)
+
 // gcPercent returns GOGC for a heap with the given live bytes, of which scanned have pointers.
-func gcPercent(live, scanned uint64) int {
-	garbage := max(minGarbage, garbagePerScanned*scanned)
-	percent := int(min(100*garbage/max(live, 1), defaultGCPercent))
+// allocated is the total since startup.
+func gcPercent(live, scanned, allocated uint64) int {
+	garbage := min(max(minGarbage, garbagePerScanned*scanned), live)
+	percent := int(100 * garbage / max(live, 1))
+	if busy := min(busyGarbage, allocated/allocatedPerGarbage); busy > live {
+		percent = max(percent, int(100*busy/max(live, minHeapGoal)))
+	}
 	return max(percent-percent%gcPercentStep, minGCPercent)
 }
 
@@ -50,11 +64,68 @@ var limitGarbage = sync.OnceFunc(func() {
 // adjustGCPercent replaces the current value of GOGC, and runs again after the next collection. It
 // uses a cleanup function instead of a timer, so an idle node does not wake up for it.
 func adjustGCPercent(current int) {
-	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}}
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: allocatedMetric}}
 	metrics.Read(heap)
-	percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
+	percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64(), heap[2].Value.Uint64())
 	if percent != current {
 		debug.SetGCPercent(percent)
 	}
+	trimmer.watch()
 	runtime.AddCleanup(new(*byte), adjustGCPercent, percent) // a pointer is never batched with other objects
+}
+
+const allocatedMetric = "/gc/heap/allocs:bytes"
+
+// Go keeps enough memory for the garbage of the next collection, even if the process has become idle.
+// After a burst, such as declaring thousands of queues, that doubles the node's size indefinitely.
+const (
+	trimInterval   = 5 * time.Second
+	maxIdleAlloc   = 4 << 20  // a process that allocates less in trimInterval is idle
+	minTrimmedSize = 48 << 20 // less spare memory is not worth a collection
+)
+
+// idleTrimmer returns spare memory to the operating system once the process is idle. Its timer runs
+// only between a collection and the next idle interval.
+type idleTrimmer struct {
+	mu        sync.Mutex // guards the fields below
+	watching  bool
+	allocated uint64 // allocatedMetric at the start of the interval
+}
+
+var trimmer idleTrimmer
+
+// readHeap returns the bytes allocated since startup, and the resident heap that a collection could
+// return to the operating system.
+func readHeap() (allocated, spare uint64) {
+	s := []metrics.Sample{{Name: allocatedMetric}, {Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
+	metrics.Read(s)
+	live, resident := s[1].Value.Uint64(), s[2].Value.Uint64()+s[3].Value.Uint64()
+	return s[0].Value.Uint64(), resident - min(live, resident)
+}
+
+// watch starts the timer unless it is running.
+func (t *idleTrimmer) watch() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.watching {
+		t.watching = true
+		t.allocated, _ = readHeap()
+		time.AfterFunc(trimInterval, t.check)
+	}
+}
+
+// check ends an interval.
+func (t *idleTrimmer) check() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	allocated, spare := readHeap()
+	if allocated-t.allocated > maxIdleAlloc {
+		t.allocated = allocated
+		time.AfterFunc(trimInterval, t.check)
+		return
+	}
+	if t.watching = false; spare >= minTrimmedSize {
+		debug.FreeOSMemory()
+	}
 }

@@ -21,7 +21,8 @@ var table = map[string]allowed{
 	"cluster/internal/codec":          {},
 	"cluster/internal/framing":        {},
 	"cluster/internal/raftutil":       {third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"cluster/transport":               {},
+	"cluster/transport":               {ours: []string{"internal/nonblock"}},
+	"internal/nonblock":               {},
 	"cluster/transport/transporttest": {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
@@ -55,7 +56,7 @@ var table = map[string]allowed{
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
-	"frontend":       {ours: []string{"message", "queue", "broker"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
+	"frontend":       {ours: []string{"message", "queue", "broker", "internal/nonblock"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
@@ -86,7 +87,7 @@ var table = map[string]allowed{
 	"examples/super-stream": {third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}}, // a module of its own
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
-	"test/bench":          {ours: []string{"amqp/wire", "message", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7"}},
+	"test/bench":          {ours: []string{"amqp/wire", "message", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
 	"test/browser":        {ours: []string{"archive", "login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},

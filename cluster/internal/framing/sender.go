@@ -21,3 +21,26 @@ func SendUrgent(to Sender, kind byte, encode func(dst []byte) []byte) error {
 	}
 	return to.Send(kind, encode)
 }
+
+// SendLazy sends a frame that may wait a few milliseconds for other frames to share its write, if
+// the Sender supports that. Its order and delivery guarantee are those of Send.
+func SendLazy(to Sender, kind byte, encode func(dst []byte) []byte) error {
+	if lazy, ok := to.(interface {
+		SendLazy(kind byte, encode func(dst []byte) []byte) error
+	}); ok {
+		return lazy.SendLazy(kind, encode)
+	}
+	return to.Send(kind, encode)
+}
+
+// SendNow sends a frame that is unlikely to be followed by another. If the Sender supports that, the
+// caller's goroutine writes the frame, without blocking. Its order and delivery guarantee are those
+// of Send.
+func SendNow(to Sender, kind byte, encode func(dst []byte) []byte) error {
+	if now, ok := to.(interface {
+		SendNow(kind byte, encode func(dst []byte) []byte) error
+	}); ok {
+		return now.SendNow(kind, encode)
+	}
+	return to.Send(kind, encode)
+}

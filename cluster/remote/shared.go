@@ -9,8 +9,14 @@ import (
 // out only because their own node was frozen.
 const maxClockStep = 5 * time.Second
 
-// Clock measures how long the operations of LeaderClients have waited. All LeaderClients of a node
-// share one, so that an idle one needs no periodic call. The zero value is ready to use.
+// Shared is the state that all LeaderClients of a node share. The zero value is ready to use.
+type Shared struct {
+	Clock   Clock
+	windows windowBudget
+}
+
+// Clock measures how long the operations of LeaderClients have waited. It is shared so that an idle
+// LeaderClient needs no periodic call.
 type Clock struct {
 	elapsed atomic.Int64 // a time.Duration
 	last    time.Time    // the argument of the last Advance
