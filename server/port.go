@@ -75,7 +75,9 @@ func (s *Server) openPort(ctx context.Context, o *cluster.Options, accept bool) 
 			return err
 		}
 	}
-	if c.Port == nil {
+	if network := s.opt.Trial.Network; network != nil {
+		o.Listener, o.Dial = network.Listen(address), network.Dial
+	} else if c.Port == nil {
 		o.Listener, err = new(net.ListenConfig).Listen(ctx, "tcp", address)
 	} else if err = c.Port.port.Open(ctx, address, *o); err == nil {
 		c.Port.port.Attach(o, accept)

@@ -473,6 +473,9 @@ func (s *Server) openStore() (state startupState, err error) {
 // error.
 func (s *Server) openMeta() (state startupState, err error) {
 	path := filepath.Join(s.opt.DataDir, "meta.db")
+	if s.meta == nil {
+		s.meta = s.opt.Trial.Meta
+	}
 	if s.meta == nil && s.opt.Salvage {
 		err = s.salvageMeta(path)
 	}

@@ -2,7 +2,12 @@
 // part of Leveret's Go API; see package server.
 package trial
 
-import "github.com/leveretmq/leveret/persistence"
+import (
+	"context"
+	"net"
+
+	"github.com/leveretmq/leveret/persistence"
+)
 
 // Options are part of server.Options and servertest.Options. The zero value changes nothing.
 type Options struct {
@@ -16,4 +21,14 @@ type Options struct {
 	Shun bool
 	// FS is the file system for the log; nil means the operating system's.
 	FS persistence.FS
+	// Meta replaces the metadata store of a node that has a data directory.
+	Meta persistence.Meta
+	// Network carries the inter-node connections; nil means TCP.
+	Network Network
+}
+
+// Network is one node's access to a simulated network.
+type Network interface {
+	Listen(address string) net.Listener
+	Dial(ctx context.Context, address string) (net.Conn, error)
 }

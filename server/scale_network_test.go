@@ -1,0 +1,100 @@
+package server_test
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+)
+
+// meteredHost is one node's access to the in-memory network. It counts the node's traffic, and
+// implements trial.Network.
+type meteredHost struct {
+	network *transporttest.Net
+	address string
+	traffic atomic.Int64                       // bytes that this node has sent and received
+	dialed  [transport.ForCLI + 1]atomic.Int64 // bytes in both directions on its outgoing connections, by purpose
+
+	mu      sync.Mutex // guards the fields below
+	sockets []interface{ Close() error }
+	killed  bool
+}
+
+// Listen implements trial.Network.
+func (h *meteredHost) Listen(address string) net.Listener {
+	l := h.network.Listen(address)
+	h.own(l)
+	return meteredListener{l, h}
+}
+
+// Dial implements trial.Network.
+func (h *meteredHost) Dial(ctx context.Context, address string) (net.Conn, error) {
+	c, err := h.network.Dialer(h.address)(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	h.own(c)
+	return &meteredConn{Conn: c, host: h, outgoing: true}, nil
+}
+
+// own registers a socket for kill, or closes it if the node is already killed.
+func (h *meteredHost) own(socket interface{ Close() error }) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.sockets = append(h.sockets, socket); h.killed {
+		_ = socket.Close()
+	}
+}
+
+// kill closes all sockets, as the kernel does for a killed process.
+func (h *meteredHost) kill() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.killed = true
+	for _, socket := range h.sockets {
+		_ = socket.Close()
+	}
+}
+
+type meteredListener struct {
+	net.Listener
+	host *meteredHost
+}
+
+func (l meteredListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	l.host.own(c)
+	return &meteredConn{Conn: c, host: l.host}, nil
+}
+
+type meteredConn struct {
+	net.Conn
+	host     *meteredHost
+	outgoing bool
+	purpose  atomic.Int32 // 0 until the dialer has written its transport.Hello
+}
+
+// purposeOffset is the position of the purpose in an encoded transport.Hello.
+const purposeOffset = 12
+
+func (c *meteredConn) Write(b []byte) (int, error) {
+	if c.outgoing && c.purpose.Load() == 0 {
+		c.purpose.Store(int32(b[purposeOffset]))
+	}
+	return c.count(c.Conn.Write(b))
+}
+
+func (c *meteredConn) Read(b []byte) (int, error) { return c.count(c.Conn.Read(b)) }
+
+func (c *meteredConn) count(n int, err error) (int, error) {
+	if c.host.traffic.Add(int64(n)); c.outgoing {
+		c.host.dialed[c.purpose.Load()].Add(int64(n))
+	}
+	return n, err
+}
