@@ -171,6 +171,7 @@ type topology struct {
 	users           map[string]*userUsage // users with open sessions, by name
 	connectionCount int                   // open sessions that have a connection
 	admissions      admissions            // connections and channels that wait for the counts of other nodes
+	drift           leaderDrift           // see queuesPerNode
 	lastImport      ImportReport          // report of the last import
 	// convertedAtStartup lists the queues that got their first replica at this startup, until the
 	// other nodes are told.
@@ -188,6 +189,9 @@ type topology struct {
 	// needStateQueues is set when an exchange starts to delay messages and may lack its state
 	// queue. It does not need mu.
 	needStateQueues atomic.Bool
+	// mayNeedConversion is set when an unreplicated queue may have to get replicas; see
+	// MarkForConversion. It does not need mu.
+	mayNeedConversion atomic.Bool
 }
 
 // queueRef is a queue's entry in the topology.

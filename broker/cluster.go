@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
@@ -102,17 +103,40 @@ func (b *Broker) isAbandoned(q *queueRef) bool {
 		b.opt.Cluster.IsHomeDown(q.def)
 }
 
-// queuesPerNode returns how many queues each node hosts or leads. mu must be held.
+// leaderDrift is how far the number of queues that each node leads differs from the number of queues
+// whose home it is. Measuring it visits all queues, so a series of declares shares one measurement.
+type leaderDrift struct {
+	byNode     map[uint64]int
+	measuredAt time.Time
+	uses       int // since measuredAt
+}
+
+// A measurement of leaderDrift serves one declare for every queuesPerDriftUse queues, and expires after
+// maxDriftAge. A cluster with fewer queues therefore measures for each declare.
+const (
+	queuesPerDriftUse = 100
+	maxDriftAge       = time.Second
+)
+
+// queuesPerNode returns how many queues each node hosts or leads. It may miss the leader changes of the
+// last maxDriftAge. mu must be held for writing.
 func (b *Broker) queuesPerNode() map[uint64]int {
-	counts := map[uint64]int{}
-	for _, q := range b.meta.Queues {
-		home := q.Home
-		if leader, ok := uint64(0), false; b.isReplicated(q) {
-			if leader, ok = b.opt.Cluster.Leader(q); ok {
-				home = leader
+	d, now := &b.drift, b.Now()
+	if d.uses++; d.uses*queuesPerDriftUse >= len(b.meta.Queues) || now.Sub(d.measuredAt).Abs() >= maxDriftAge {
+		*d = leaderDrift{byNode: map[uint64]int{}, measuredAt: now}
+		for _, q := range b.meta.Queues {
+			if !b.isReplicated(q) {
+				continue
+			}
+			if leader, ok := b.opt.Cluster.Leader(q); ok && leader != q.Home {
+				d.byNode[q.Home]--
+				d.byNode[leader]++
 			}
 		}
-		counts[home]++
+	}
+	counts := b.meta.QueuesByHome()
+	for node, n := range d.byNode {
+		counts[node] += n
 	}
 	return counts
 }

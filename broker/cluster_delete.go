@@ -76,6 +76,10 @@ func (b *Broker) removeAbandoned(q *queueRef, redeclare bool) (cs []meta.Change,
 func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err error) {
 	var found []*queueRef
 	b.mu.RLock()
+	if !b.meta.HasTransientQueues(node) { // the cluster calls every second while the node is down
+		b.mu.RUnlock()
+		return nil, nil
+	}
 	for _, v := range b.vhosts {
 		for _, q := range v.queues {
 			if q.def.Home == node && b.isAbandoned(q) {

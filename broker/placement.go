@@ -128,7 +128,7 @@ func (b *Broker) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, repli
 	// has not seen some member yet, but a cluster with replicated streams admits no older node.
 	if p.Stream != nil {
 		n := streamReplicas(def.Arguments, a.settings())
-		if b.opt.Cluster.Upgraded() || b.hasReplicatedStreamsLocked() {
+		if b.opt.Cluster.Upgraded() || b.meta.HasReplicatedStreams() {
 			p.Replicas = n
 		} else if n > 1 {
 			b.opt.Logger.Warn("new stream is not replicated, because a cluster node runs an older release or has never "+

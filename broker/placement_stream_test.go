@@ -29,7 +29,7 @@ func TestNewStreamIsReplicatedUnlessOlderNodesMayExist(t *testing.T) {
 	if b.place(def, nil); c.replicas != 0 {
 		t.Errorf("%d replicas during a rolling upgrade", c.replicas)
 	}
-	b.meta.Queues[meta.Name{Name: "other"}] = &meta.Queue{Arguments: def.Arguments, Replicas: []meta.Replica{{}}}
+	b.meta.PutQueue(&meta.Queue{Name: "other", Arguments: def.Arguments, Replicas: []meta.Replica{{}}})
 	if b.place(def, nil); c.replicas != 3 {
 		t.Errorf("%d replicas beside a replicated stream", c.replicas)
 	}

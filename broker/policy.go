@@ -339,6 +339,7 @@ func (b *Broker) applyToQueues(v *vhost, qs []*queueRef) {
 	qs = slices.DeleteFunc(qs, func(q *queueRef) bool { return !q.findPolicies() })
 	for _, q := range qs {
 		b.logMissingProtections(q)
+		b.noteConversion(q)
 	}
 	b.mu.Unlock()
 	for _, q := range qs {

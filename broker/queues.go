@@ -132,6 +132,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		q.configure(q.applied)
 	}
 	b.logMissingProtections(q)
+	b.noteConversion(q)
 	q.vhost.putQueue(q)
 	if local != nil {
 		b.queuesByID[def.ID] = local

@@ -24,9 +24,10 @@ func (b *Broker) AdvanceMoves(ctx context.Context, unfit func(node uint64) strin
 	var due []uint64
 	active, self := ActiveMoves{Handovers: map[uint64]uint64{}}, b.opt.Cluster.NodeID()
 	b.mu.RLock()
-	for id, r := range b.replicas {
-		m, moving := r.ref.def.Move()
-		if !moving || m.From != self && m.To != self {
+	for def := range b.meta.QueuesInTransition() {
+		id, r := def.ID, b.replicas[def.ID]
+		m, moving := def.Move()
+		if r == nil || !moving || m.From != self && m.To != self {
 			continue
 		}
 		active.Count++

@@ -261,6 +261,7 @@ func (b *Broker) assignReplicaIDs(replicas []meta.Replica) (cs []meta.Change) {
 // setReplicas replaces the replica list of a queue. mu must be held.
 func (b *Broker) setReplicas(q *queueRef, replicas []meta.Replica) []meta.Change {
 	cs := b.meta.ReplicateQueue(q.def, replicas)
+	b.noteConversion(q) // a rollback may have removed the mark
 	if len(cs) > 0 && q.replicated != nil {
 		b.trackReplicas(q)
 	}

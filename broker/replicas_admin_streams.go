@@ -103,16 +103,7 @@ func (b *Broker) markStream(ctx context.Context, q *meta.Queue) error {
 func (b *Broker) HasReplicatedStreams() bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	return b.hasReplicatedStreamsLocked()
-}
-
-func (b *Broker) hasReplicatedStreamsLocked() bool {
-	for _, q := range b.meta.Queues {
-		if len(q.Replicas) > 0 && isStream(q) {
-			return true
-		}
-	}
-	return false
+	return b.meta.HasReplicatedStreams()
 }
 
 // PreferredNodeError means that the node that an operator has named cannot lead a stream.

@@ -58,7 +58,7 @@ func (b *Broker) markedQueues() map[*queue.Queue]bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	all := map[*queue.Queue]bool{}
-	for _, def := range b.meta.Queues {
+	for def := range b.meta.QueuesInTransition() {
 		if q := b.queuesByID[def.ID]; def.ConversionPending() && q != nil {
 			all[q] = true
 		}

@@ -102,24 +102,11 @@ const emptiedLoad = 1 << 30
 // replicaLoad implements ReplicaLoad. The load of a node is the number of queues that it stores,
 // unless an operator has emptied it with shrink. mu must be held.
 func (b *Broker) replicaLoad() map[uint64]int {
-	load, emptied := map[uint64]int{}, b.shrunkNodes()
-	for _, q := range b.meta.Queues {
-		if q.Unreplicated() {
-			load[q.Home]++
+	load := b.meta.CopiesByNode()
+	for node := range b.shrunkNodes() {
+		if !b.meta.HasRemovableReplicas(node) {
+			load[node] += emptiedLoad
 		}
-		for _, r := range q.Replicas {
-			if r.Leaving {
-				continue
-			}
-			// shrink removes neither mirrors nor the last replica of a queue.
-			load[r.Node]++
-			if emptied[r.Node] && len(q.Replicas) > 1 && (isStream(q) || LayoutOf(q, Placement{}).Quorum) {
-				delete(emptied, r.Node)
-			}
-		}
-	}
-	for node := range emptied {
-		load[node] += emptiedLoad
 	}
 	return load
 }

@@ -42,6 +42,14 @@ func (b *Broker) shouldReplicate(def *meta.Queue, a *appliedPolicies) bool {
 	return len(def.Replicas) == 0 && !def.Exclusive && b.placement(def, a).Replicas > 0
 }
 
+// noteConversion makes the next MarkForConversion look at the queues if q should get replicas. It must
+// be called when a queue is added, and when its policies or replicas change. mu must be held.
+func (b *Broker) noteConversion(q *queueRef) {
+	if b.opt.Cluster != nil && b.shouldReplicate(q.def, q.applied) {
+		b.mayNeedConversion.Store(true)
+	}
+}
+
 // announceConversions tells the other nodes which queues got their first replica at this startup.
 func (b *Broker) announceConversions(ctx context.Context) error {
 	if len(b.convertedAtStartup) == 0 {
@@ -65,13 +73,19 @@ func (b *Broker) announceConversions(ctx context.Context) error {
 // the cluster has nodes of protocol 1, only durable queues are marked, and they get their replicas
 // when this node restarts.
 func (b *Broker) MarkForConversion(timeout time.Duration) error {
-	live := b.opt.Cluster.Upgraded()
+	if !b.mayNeedConversion.Swap(false) {
+		return nil
+	}
+	live, self := b.opt.Cluster.Upgraded(), b.opt.Cluster.NodeID()
 	b.mu.RLock()
 	var found []*queueRef
 	for _, v := range b.vhosts {
 		for _, q := range v.queues {
-			if len(q.def.Replicas) == 0 && q.def.Home == b.opt.Cluster.NodeID() &&
-				(live || q.def.Durable) && b.shouldReplicate(q.def, q.applied) {
+			if q.def.Home != self || !b.shouldReplicate(q.def, q.applied) {
+				continue
+			}
+			b.mayNeedConversion.Store(true) // until a call finds the queue marked
+			if live || q.def.Durable {
 				found = append(found, q)
 			}
 		}

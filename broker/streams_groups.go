@@ -71,7 +71,7 @@ func (b *Broker) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, 
 			return nil, nil, vhostNotFound(vhost)
 		case v.states[groupsKey] != nil: // another client was faster
 			return nil, b.asStream(v.states[groupsKey]), nil
-		case !b.AllNodesUpgraded() && !b.hasReplicatedStreamsLocked():
+		case !b.AllNodesUpgraded() && !b.meta.HasReplicatedStreams():
 			return nil, nil, ErrGroupsNotUpgraded
 		}
 		replicas, _ := b.groupSize(nil, nil)

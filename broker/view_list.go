@@ -300,20 +300,6 @@ func compareBindings(x, y meta.Binding) int {
 		strings.Compare(x.Key, y.Key), cmp.Compare(len(x.Arguments), len(y.Arguments)))
 }
 
-// VisitQueues calls visit for every queue on this node, including the backing queues of stateful
-// exchanges. The order is unspecified, and no lock is held.
-func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) {
-	b.mu.RLock()
-	all := slices.AppendSeq(b.leaderQueues(), maps.Values(b.queuesByID))
-	b.mu.RUnlock()
-	var v QueueView
-	for _, q := range all {
-		v = QueueView{queue: q, usage: b.usageOf(q)}
-		b.readStats(&v)
-		visit(q.ID(), &v.Stats)
-	}
-}
-
 // VisitExchanges calls visit for every exchange. The order is unspecified, and no lock is held.
 func (b *Broker) VisitExchanges(visit func(id uint64, c PublishCounts)) {
 	b.mu.RLock()

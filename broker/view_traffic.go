@@ -62,8 +62,7 @@ func (t *Traffic) Queues() (c queue.Counters) {
 	return c
 }
 
-func (t *Traffic) addQueue(q *queue.Queue) {
-	s := q.Stats()
+func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 	t.ByType[typeIndex(q.Options().Arguments.Type)].Add(&s.Counters)
 	t.Ready += s.Ready
 	t.Unacked += s.Unacked
@@ -78,21 +77,50 @@ func (v *vhost) trafficWithoutQueues() Traffic {
 
 // Traffic returns the totals of the node and of each virtual host. The node's totals include
 // deleted virtual hosts.
-func (b *Broker) Traffic() (node Traffic, byVHost map[string]Traffic) {
+func (b *Broker) Traffic() (node Traffic, byVHost map[string]Traffic) { return b.VisitQueues(nil) }
+
+// VisitQueues calls visit for every queue on this node, including the backing queues and state queues of
+// exchanges. The order is unspecified, and no lock is held. It returns the result of Traffic, so that a
+// caller that needs both reads each queue once. visit may be nil.
+func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffic, byVHost map[string]Traffic) {
+	type entry struct {
+		q   *queue.Queue
+		sum *Traffic // nil if the queue's records are not client traffic
+	}
 	sums := map[string]*Traffic{}
-	var queues []*queueRef
+	var entries []entry
 	b.mu.RLock()
 	node = b.totals.retired
 	for name, v := range b.vhosts {
-		past := v.trafficWithoutQueues()
-		sums[name] = &past
+		sum := new(v.trafficWithoutQueues())
+		sums[name] = sum
 		for _, q := range v.queues {
-			queues = append(queues, q)
+			if q.replicated == nil {
+				entries = append(entries, entry{q.Queue, sum})
+			} else if led := q.localQueue(); led != nil { // otherwise its leader counts it
+				entries = append(entries, entry{led, sum})
+			}
+		}
+	}
+	if visit != nil {
+		for _, q := range b.hiddenQueues() {
+			entries = append(entries, entry{q: q})
 		}
 	}
 	b.mu.RUnlock()
-	for _, q := range queues {
-		sums[q.def.VHost].addQueue(q.localOrProxy())
+	var v QueueView
+	for _, e := range entries {
+		if v.Stats = e.q.Stats(); e.sum != nil {
+			e.sum.addQueue(e.q, &v.Stats)
+		}
+		if visit == nil || e.q.Remote() != nil {
+			continue
+		}
+		if e.q.IsStream() {
+			v = QueueView{queue: e.q, usage: b.usageOf(e.q)}
+			b.readStats(&v)
+		}
+		visit(e.q.ID(), &v.Stats)
 	}
 	byVHost = map[string]Traffic{}
 	for name, t := range sums {
@@ -100,4 +128,19 @@ func (b *Broker) Traffic() (node Traffic, byVHost map[string]Traffic) {
 		node.add(t)
 	}
 	return node, byVHost
+}
+
+// hiddenQueues returns the backing queues and state queues that run on this node. mu must be held.
+func (b *Broker) hiddenQueues() (all []*queue.Queue) {
+	for id := range b.exchangesByID {
+		if q := b.queuesByID[id]; q != nil {
+			all = append(all, q)
+		}
+	}
+	for _, ref := range b.stateQueues() {
+		if q := ref.localQueue(); q != nil {
+			all = append(all, q)
+		}
+	}
+	return all
 }

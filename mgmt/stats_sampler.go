@@ -274,7 +274,7 @@ func (s *sampler) sample(now time.Time) {
 	}
 	s.mu.Unlock()
 	seen := s.broker.Now().UnixMilli() // message ages use the broker's clock
-	s.broker.VisitQueues(func(id uint64, q *queue.Stats) {
+	node, byVHost := s.broker.VisitQueues(func(id uint64, q *queue.Stats) {
 		s.record(seriesKey{seriesQueue, id, ""}, at, queueVector(q))
 		s.ages.record(id, seen, q.Next, q.Oldest, q.OldestUnacked)
 	})
@@ -285,7 +285,6 @@ func (s *sampler) sample(now time.Time) {
 	for _, c := range s.conns.Connections() {
 		s.record(seriesKey{seriesConnection, 0, c.Name}, at, wireVector(c.Wire))
 	}
-	node, byVHost := s.broker.Traffic()
 	wire := s.conns.Wire()
 	for name, t := range byVHost {
 		s.record(seriesKey{seriesVHost, 0, name}, at, vhostVector(&t, wire[name]))

@@ -121,6 +121,7 @@ type State struct {
 	LoginKey         string           // signs login tokens; never listed or exported; empty until needed
 	Exchanges        map[Name]*Exchange
 	Queues           map[Name]*Queue
+	index            queueIndex
 	bySource         map[bindingEnd]bindings
 	byDest           map[bindingEnd]bindings
 	nextID, blockEnd uint64 // the next id to assign, and the end of its block
@@ -144,7 +145,7 @@ func New() *State {
 		TopicPermissions: map[[3]string]*TopicPermission{}, Policies: map[PolicyName]*Policy{},
 		Parameters: map[ParameterName]*Parameter{}, GlobalParameters: map[string]*GlobalParameter{},
 		Exchanges: map[Name]*Exchange{}, Queues: map[Name]*Queue{},
-		Nodes:    map[uint64]*Node{},
+		Nodes: map[uint64]*Node{}, index: newQueueIndex(),
 		bySource: map[bindingEnd]bindings{}, byDest: map[bindingEnd]bindings{}, nextID: 1, blockEnd: 1,
 	}
 }
@@ -254,6 +255,8 @@ func (s *State) changesToDelete(d definition, persistent bool) []Change {
 // PutQueue adds q. Only a durable queue that is not exclusive is stored.
 func (s *State) PutQueue(q *Queue) []Change {
 	notifyChange(s, s.Queues[Name{q.VHost, q.Name}], q)
+	s.index.count(s.Queues[Name{q.VHost, q.Name}], -1)
+	s.index.count(q, 1)
 	s.Queues[Name{q.VHost, q.Name}] = q
 	return s.changesToPut(q, q.isPersistent())
 }
@@ -267,10 +270,14 @@ func (s *State) PauseQueue(q *Queue, paused bool) []Change {
 	return s.changesToPut(q, q.isPersistent())
 }
 
-// ReplicateQueue replaces the replica list of q. q must be in the state.
+// ReplicateQueue replaces the replica list of q.
 func (s *State) ReplicateQueue(q *Queue, replicas []Replica) []Change {
 	if slices.Equal(q.Replicas, replicas) {
 		return nil
+	}
+	if s.Queues[Name{q.VHost, q.Name}] == q { // otherwise its deletion is about to be committed
+		s.index.count(q, -1)
+		defer s.index.count(q, 1)
 	}
 	q.Replicas = replicas
 	return s.changesToPut(q, q.isPersistent())
@@ -358,6 +365,7 @@ func (s *State) DeleteQueue(n Name) (removed []*Binding, cs []Change) {
 	removed, cs = s.deleteBindings(s.bindingList(s.byDest[bindingEnd{n, false}]))
 	if q := s.Queues[n]; q != nil {
 		notifyChange(s, q, nil)
+		s.index.count(q, -1)
 		cs = append(cs, s.changesToDelete(q, q.isPersistent())...)
 	}
 	delete(s.Queues, n)
