@@ -151,7 +151,7 @@ type ReplicatedQueue struct {
 }
 
 // AppendReplicated appends all replicated queues to dst, in no particular order. It omits classic
-// queues with a single copy, which count as unreplicated. It is cheap enough to be called every second.
+// queues with a single copy, which count as unreplicated.
 func (b *Broker) AppendReplicated(dst []ReplicatedQueue) []ReplicatedQueue {
 	from := len(dst)
 	b.mu.RLock()

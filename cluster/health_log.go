@@ -12,7 +12,8 @@ import (
 
 // Every node logs the leader changes and quorum losses that it sees, so the log of any survivor
 // tells what happened. The node polls once a second instead of listening to Raft: an idle group
-// reports a lost majority late, and a node without a replica would hear nothing.
+// reports a lost majority late, and a node without a replica would hear nothing. While all queues work
+// and no node or definition changes, it polls the queues less often; see quietQueuesPerPoll.
 
 // Durations of the health log, in polls. Polls are counted and not timed, so that a pause of this
 // process is not reported as an outage.
@@ -28,6 +29,10 @@ const (
 	linesPerEvent = 10 // lines about single queues per kind of event and period; the rest is summarized
 	summaryNames  = 5  // queues that a summary names
 )
+
+// quietQueuesPerPoll is how many queues a poll visits on average in a quiet cluster. With 10,000 queues, a
+// leader transfer is logged up to 10 s late. The failure of a node is logged without that delay.
+const quietQueuesPerPoll = 1000
 
 // healthEvent is a kind of change in a Raft group, with its log lines.
 type healthEvent struct {
@@ -104,6 +109,7 @@ func (g *groupHealth) update(s broker.QuorumState) (c healthChange) {
 type healthLog struct {
 	logger      *slog.Logger
 	polls       int
+	gate        scanGate
 	metadata    groupHealth
 	queues      map[uint64]*groupHealth
 	lines       map[*healthEvent]int // lines written in the current period
@@ -122,14 +128,24 @@ func newHealthLog(logger *slog.Logger) *healthLog {
 	return &healthLog{logger: logger, queues: map[uint64]*groupHealth{}, lines: map[*healthEvent]int{}}
 }
 
-// poll logs what has changed since the previous call.
-func (h *healthLog) poll(metadata broker.QuorumState, queues []broker.ReplicatedQueue) {
+// poll logs what has changed since the previous call. It calls list only if the queues are due.
+func (h *healthLog) poll(metadata broker.QuorumState, view clusterView, list func() []broker.ReplicatedQueue) {
 	if h.polls++; h.polls%budgetPolls == 0 {
 		clear(h.lines)
 	}
 	if c := h.metadata.update(metadata); c.healthEvent != nil {
 		h.logger.Log(context.Background(), c.level, c.metadata, c.attrs()...)
 	}
+	if h.gate.isDue(view) {
+		h.pollQueues(list())
+	}
+	if len(h.pending) > 0 && h.polls >= h.nextSummary {
+		h.flush()
+	}
+}
+
+func (h *healthLog) pollQueues(queues []broker.ReplicatedQueue) {
+	quiet := true
 	for i := range queues {
 		q := &queues[i]
 		g := h.queues[q.ID]
@@ -141,6 +157,7 @@ func (h *healthLog) poll(metadata broker.QuorumState, queues []broker.Replicated
 		if c := g.update(q.QuorumState); c.healthEvent != nil {
 			h.logQueue(q, c)
 		}
+		quiet = quiet && g.badPolls == 0
 	}
 	if len(h.queues) > len(queues) {
 		for id, g := range h.queues {
@@ -149,8 +166,8 @@ func (h *healthLog) poll(metadata broker.QuorumState, queues []broker.Replicated
 			}
 		}
 	}
-	if len(h.pending) > 0 && h.polls >= h.nextSummary {
-		h.flush()
+	if quiet {
+		h.gate.settleFor(len(queues) / quietQueuesPerPoll)
 	}
 }
 
@@ -189,14 +206,17 @@ func (n *Node) healthLogLoop() {
 	h := newHealthLog(n.opt.Logger)
 	defer h.flush()
 	var queues []broker.ReplicatedQueue
+	list := func() []broker.ReplicatedQueue {
+		queues = n.broker.AppendReplicated(queues[:0])
+		return queues
+	}
 	for {
 		select {
 		case <-t.C:
 		case <-n.stop:
 			return
 		}
-		queues = n.broker.AppendReplicated(queues[:0])
-		h.poll(broker.QuorumState{Leader: n.metadataLeaderName(), Minority: !n.HasMajority()}, queues)
+		h.poll(broker.QuorumState{Leader: n.metadataLeaderName(), Minority: !n.HasMajority()}, n.view(), list)
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 // healthLogRig polls a healthLog with queues that are all in the same state.
 type healthLogRig struct {
 	*healthLog
-	out strings.Builder
+	out  strings.Builder
+	view clusterView // changes with each run
 }
 
 func newHealthLogRig() *healthLogRig {
@@ -28,8 +29,9 @@ func (r *healthLogRig) run(n int, metadata, state broker.QuorumState, names ...s
 		queues = append(queues, broker.ReplicatedQueue{ID: uint64(i), VHost: "shop", Name: name, QuorumState: state})
 	}
 	r.out.Reset()
+	r.view.definitions++
 	for range n {
-		r.poll(metadata, queues)
+		r.poll(metadata, r.view, func() []broker.ReplicatedQueue { return queues })
 	}
 	return strings.FieldsFunc(r.out.String(), func(c rune) bool { return c == '\n' })
 }
@@ -88,4 +90,27 @@ func TestHealthLogSummarizesManyQueues(t *testing.T) {
 		!strings.Contains(lines[linesPerEvent], "queues=4990") {
 		t.Fatalf("logged %q", lines)
 	}
+}
+
+func TestHealthLogPollsQuietQueuesLessOften(t *testing.T) {
+	r, working := newHealthLogRig(), broker.QuorumState{Leader: "a"}
+	queues := make([]broker.ReplicatedQueue, 9*quietQueuesPerPoll)
+	for i := range queues {
+		queues[i].ID, queues[i].QuorumState = uint64(i), working
+	}
+	expect := func(when string, polls, want int) {
+		t.Helper()
+		scans := 0
+		for range polls {
+			r.poll(working, r.view, func() []broker.ReplicatedQueue { scans++; return queues })
+		}
+		if scans != want {
+			t.Errorf("%s: %d scans in %d polls, want %d", when, scans, polls, want)
+		}
+	}
+	expect("quiet", 25, 3)
+	r.view.peers, queues[0].Leader = []peerView{{suspect: true}}, ""
+	expect("a queue has no leader", 10, 10)
+	queues[0].Leader = "a"
+	expect("quiet again", 10, 1)
 }

@@ -69,6 +69,8 @@ type Node struct {
 	startupState
 	disk  diskState
 	usage usageQueries
+	// definitionChanges counts the changes to replicated queues, after replicas has received them.
+	definitionChanges atomic.Uint64
 
 	mu                sync.Mutex // guards the fields below; acquired after Broker.mu
 	self              identity   // the zero value until the node belongs to a cluster

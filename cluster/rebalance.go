@@ -32,6 +32,12 @@ const (
 	rebalanceTick = time.Second
 	// rebalanceIdle is the pause after the coordinator has found nothing to do.
 	rebalanceIdle = 5 * time.Second
+	// balancedQueuesPerPlan is how many queues the coordinator visits per rebalanceIdle, on average, while
+	// the leaders are balanced and no node or definition changes.
+	balancedQueuesPerPlan = 1000
+	// queuesPerLayoutUse is the number of queues for each further step that is planned from one layout. A
+	// layout that misses leader changes can therefore misdirect the steps of at most 1% of the queues.
+	queuesPerLayoutUse = 100
 	// skipDelays is how long a queue is left alone after a failed step, as a multiple of the delay.
 	skipDelays = 2
 )
@@ -44,7 +50,16 @@ type rebalancer struct {
 	incarnations map[uint64]uint64    // of the members at the last check, by node ID
 	skipped      map[uint64]time.Time // until when a queue is left alone, by queue ID
 	nextPlan     time.Time
+	scans        scanGate    // decides when to read the layout
+	current      layout      // the zero value after the leaders were found balanced
 	stable       atomic.Bool // the gate was open at the last check
+}
+
+// layout is the input of the planner. It omits the queues that have no leader.
+type layout struct {
+	nodes         []balance.Node
+	queues        []balance.Queue
+	reconfiguring bool // a replica is being replaced or removed
 }
 
 // Rebalance spreads the leaders of replicated queues until ctx is cancelled. It may be called once,
@@ -91,7 +106,9 @@ func (r *rebalancer) observe(now time.Time) (coordinates bool) {
 		}
 	}
 	r.incarnations = incarnations
-	r.stable.Store(r.gate.IsOpen(now))
+	if r.stable.Store(r.gate.IsOpen(now)); !r.gate.IsOpen(now) {
+		r.scans = scanGate{} // trouble moves leaders
+	}
 	return slices.Min(slices.Collect(maps.Keys(healthy))) == r.n.NodeID()
 }
 
@@ -120,12 +137,12 @@ func (r *rebalancer) memberHealth() (healthy map[uint64]bool, incarnations map[u
 
 // advance takes the next step, and reports whether another one may follow soon.
 func (r *rebalancer) advance(ctx context.Context) (more bool) {
-	nodes, queues, reconfiguring := r.layout()
-	step, ok := balance.Next(nodes, queues)
+	step, ok := r.plan(r.n.view(), r.readLayout)
 	if !ok {
 		return false
 	}
-	if step.MoveReplica && reconfiguring { // one replica at a time copies its queue
+	nodes, queues := r.current.nodes, r.current.queues
+	if step.MoveReplica && r.current.reconfiguring { // one replica at a time copies its queue
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
@@ -140,30 +157,47 @@ func (r *rebalancer) advance(ctx context.Context) (more bool) {
 			request.DiskHeadroom = status.DiskHeadroom
 		}
 	}
-	leader := queues[slices.IndexFunc(queues, func(q balance.Queue) bool { return q.ID == step.Queue })].Leader
-	if err := r.requestStep(ctx, leader, request); err != nil {
-		r.skipped[step.Queue] = time.Now().Add(skipDelays * r.gate.Delay)
+	q := &queues[slices.IndexFunc(queues, func(q balance.Queue) bool { return q.ID == step.Queue })]
+	if err := r.requestStep(ctx, q.Leader, request); err != nil {
+		r.skipped[step.Queue], r.scans = time.Now().Add(skipDelays*r.gate.Delay), scanGate{}
 		return false
+	}
+	if step.MoveReplica {
+		r.scans = scanGate{} // the definition may not have reached this node yet
+	} else {
+		q.Leader = step.To
 	}
 	return true
 }
 
-// layout returns the input of the planner, and whether a replica is being replaced or removed. It
-// omits the queues that have no leader.
-func (r *rebalancer) layout() (nodes []balance.Node, queues []balance.Queue, reconfiguring bool) {
+// plan returns the next step. Reading the layout is far more expensive than planning, so a large cluster
+// calls read only now and then, unless the view changes.
+func (r *rebalancer) plan(view clusterView, read func() layout) (step balance.Step, ok bool) {
+	if r.scans.isDue(view) {
+		r.current = read()
+		r.scans.settleFor(len(r.current.queues) / queuesPerLayoutUse)
+	}
+	if step, ok = balance.Next(r.current.nodes, r.current.queues); !ok && r.current.queues != nil {
+		r.scans.settleFor(len(r.current.queues) / balancedQueuesPerPlan)
+		r.current = layout{}
+	}
+	return step, ok
+}
+
+func (r *rebalancer) readLayout() (all layout) {
 	b, now := r.n.broker, time.Now()
 	maps.DeleteFunc(r.skipped, func(_ uint64, until time.Time) bool { return now.After(until) })
 	shrunk := b.ShrunkNodes()
 	for _, node := range b.Nodes() {
-		nodes = append(nodes, balance.Node{ID: node.ID, Closed: shrunk[node.ID]})
+		all.nodes = append(all.nodes, balance.Node{ID: node.ID, Closed: shrunk[node.ID]})
 	}
 	for _, l := range b.QueueLayouts() {
-		reconfiguring = reconfiguring || l.Reconfiguring
+		all.reconfiguring = all.reconfiguring || l.Reconfiguring
 		if leader, ok := r.n.replicas.Leader(l.ID); ok {
 			_, skipped := r.skipped[l.ID]
-			queues = append(queues, balance.Queue{ID: l.ID, Leader: leader, Replicas: l.Nodes, Pinned: l.Pinned,
-				Frozen: skipped || l.Reconfiguring})
+			all.queues = append(all.queues, balance.Queue{ID: l.ID, Leader: leader, Replicas: l.Nodes,
+				Pinned: l.Pinned, Frozen: skipped || l.Reconfiguring})
 		}
 	}
-	return nodes, queues, reconfiguring
+	return all
 }

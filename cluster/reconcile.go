@@ -23,14 +23,19 @@ func quorumQueue(q *meta.Queue, p broker.Placement) quorum.Queue {
 }
 
 // reconcile moves replicas to the nodes that the arguments and policies of their queues require,
-// and off forgotten nodes.
-func (n *Node) reconcile() {
+// and off forgotten nodes. It reports whether no queue has to change, whichever node leads it.
+func (n *Node) reconcile() (settled bool) {
+	settled = true
 	var load map[uint64]int // nil until a queue has to change
 	for _, q := range n.replicas.NeedsPlacement(n.isForgotten) {
 		leader, hasLeader := n.replicas.Leader(q.ID)
+		if n.desiredNodes(&q, leader, nil) == nil { // the leader decides only which replicas stay
+			continue
+		}
+		settled = false
 		// Without a leader the definition must not change: a surviving replica needs it to find out
 		// that the others are permanently lost.
-		if !hasLeader || !n.shouldReconcile(&q, leader) || n.desiredNodes(&q, leader, nil) == nil {
+		if !hasLeader || !n.shouldReconcile(&q, leader) {
 			continue
 		}
 		if load == nil {
@@ -50,9 +55,10 @@ func (n *Node) reconcile() {
 		if err != nil {
 			n.opt.Logger.Info("cannot change the replicas of a queue; will retry",
 				"queue", q.Name, "vhost", q.VHost, "err", err)
-			return
+			return false
 		}
 	}
+	return settled
 }
 
 // shouldReconcile reports whether this node is responsible for changing the replicas of a queue

@@ -39,10 +39,14 @@ func (q quorumBroker) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(
 // UpdateReplicatedQueue implements broker.Cluster.
 func (n *Node) UpdateReplicatedQueue(q *meta.Queue, p broker.Placement) {
 	n.replicas.UpdateQueue(quorumQueue(q, p))
+	n.definitionChanges.Add(1)
 }
 
 // RemoveReplicatedQueue implements broker.Cluster.
-func (n *Node) RemoveReplicatedQueue(id uint64) (pos uint64) { return n.replicas.RemoveQueue(id) }
+func (n *Node) RemoveReplicatedQueue(id uint64) (pos uint64) {
+	defer n.definitionChanges.Add(1)
+	return n.replicas.RemoveQueue(id)
+}
 
 // Leader implements broker.Cluster.
 func (n *Node) Leader(q *meta.Queue) (node uint64, ok bool) { return n.replicas.Leader(q.ID) }
@@ -98,6 +102,7 @@ func (n *Node) upNodesExcept(excluded uint64) (others []uint64) {
 func (n *Node) replicaLoop() {
 	t := time.NewTicker(replicaLoopInterval)
 	defer t.Stop()
+	var placement scanGate
 	for count := 0; ; {
 		select {
 		case <-t.C:
@@ -125,7 +130,9 @@ func (n *Node) replicaLoop() {
 		if err := n.broker.ReplicateExchangeState(metadataTimeout); err != nil {
 			n.opt.Logger.Info("cannot replicate the state of exchanges yet; retrying", "err", err)
 		}
-		n.reconcile()
+		if placement.isDue(n.view()) && n.reconcile() {
+			placement.settle()
+		}
 	}
 }
 

@@ -60,17 +60,21 @@ func (s *membershipSchedule) finishRun(now time.Time, unfinished bool) {
 func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 	o.Interval, o.TriggerInterval = cmp.Or(o.Interval, time.Hour), cmp.Or(o.TriggerInterval, 10*time.Second)
 	schedule := membershipSchedule{opt: o}
+	var scans scanGate
 	for {
-		layouts, targets := n.broker.QueueLayouts(), map[uint64]int{}
-		for _, l := range layouts {
-			if l.Quorum {
-				targets[l.ID] = max(l.TargetSize, o.TargetGroupSize)
+		if now := time.Now(); scans.isDue(n.view()) || !now.Before(schedule.due) {
+			layouts, targets := n.broker.QueueLayouts(), map[uint64]int{}
+			for _, l := range layouts {
+				if l.Quorum {
+					targets[l.ID] = max(l.TargetSize, o.TargetGroupSize)
+				}
 			}
-		}
-		running := slices.Sorted(slices.Values(n.upNodesExcept(math.MaxUint64)))
-		if schedule.isDue(time.Now(), running, targets) {
-			unfinished := n.growQueues(ctx, layouts, targets)
-			schedule.finishRun(time.Now(), unfinished)
+			running := slices.Sorted(slices.Values(n.upNodesExcept(math.MaxUint64)))
+			if schedule.isDue(now, running, targets) {
+				unfinished := n.growQueues(ctx, layouts, targets)
+				schedule.finishRun(time.Now(), unfinished)
+			}
+			scans.settle()
 		}
 		select {
 		case <-time.After(replicaLoopInterval):

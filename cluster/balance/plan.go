@@ -87,26 +87,33 @@ func Next(nodes []Node, queues []Queue) (Step, bool) {
 
 // planner holds the counts for one call of Next.
 type planner struct {
-	nodes             []Node // by number of leaders, fewest first
-	queues            []Queue
-	leaders, replicas map[uint64]int // by node
-	limit             int
+	nodes   []Node // by number of leaders, fewest first
+	queues  []Queue
+	leaders map[uint64]int // by node
+	limit   int
 }
 
 func newPlanner(nodes []Node, queues []Queue) *planner {
-	p := &planner{queues: queues, leaders: map[uint64]int{}, replicas: map[uint64]int{}}
+	p := &planner{queues: queues, leaders: map[uint64]int{}}
 	for _, q := range queues {
 		p.leaders[q.Leader]++
-		for _, node := range q.Replicas {
-			p.replicas[node]++
-		}
 	}
-	p.nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Closed && p.replicas[n.ID] == 0 })
+	p.nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Closed && p.replicas(n.ID) == 0 })
 	slices.SortFunc(p.nodes, func(x, y Node) int {
 		return cmp.Or(cmp.Compare(p.leaders[x.ID], p.leaders[y.ID]), cmp.Compare(x.ID, y.ID))
 	})
 	p.limit = Limit(len(queues), len(p.nodes))
 	return p
+}
+
+// replicas returns the number of replicas on a node. Most steps do not need it.
+func (p *planner) replicas(node uint64) (n int) {
+	for i := range p.queues {
+		if slices.Contains(p.queues[i].Replicas, node) {
+			n++
+		}
+	}
+	return n
 }
 
 // ledBy returns the first queue that a node leads, that may change, and that matches. It returns nil
@@ -130,6 +137,6 @@ func (p *planner) moveReplica(leader uint64) (Step, bool) {
 		return Step{}, false
 	}
 	followers := slices.DeleteFunc(slices.Clone(q.Replicas), func(node uint64) bool { return node == leader })
-	from := slices.MaxFunc(followers, func(x, y uint64) int { return cmp.Compare(p.replicas[x], p.replicas[y]) })
+	from := slices.MaxFunc(followers, func(x, y uint64) int { return cmp.Compare(p.replicas(x), p.replicas(y)) })
 	return Step{Queue: q.ID, From: from, To: p.nodes[to].ID, MoveReplica: true}, true
 }
