@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"math/rand/v2"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -74,7 +77,12 @@ func (n *Node) placeReplicas(q *meta.Queue, p *broker.Placement) {
 	q.Replicas = []meta.Replica{{Node: q.Home}}
 	others := n.allowedNodes(n.upNodesExcept(q.Home), p)
 	if len(others) >= p.Replicas { // otherwise every node gets a replica
-		others = sortByQueueCount(others, p.ReplicaLoad)[:p.Replicas-1]
+		// Break ties at random. Otherwise the same nodes would share all their queues, and one of them
+		// would take over all leaders of a failed node.
+		rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+		load := p.ReplicaLoad()
+		slices.SortStableFunc(others, func(x, y uint64) int { return cmp.Compare(load[x], load[y]) })
+		others = others[:p.Replicas-1]
 	}
 	for _, nodeID := range others {
 		q.Replicas = append(q.Replicas, meta.Replica{Node: nodeID})

@@ -198,7 +198,8 @@ func (c *simCluster) checkLoad() {
 	time.Sleep(15 * time.Second) // the queues become idle again
 }
 
-// checkFailover kills the last node, and publishes to all queues through the others.
+// checkFailover kills the last node, and publishes to all queues through the others. The killed node
+// keeps running without a network, so the CPU time includes its futile elections.
 func (c *simCluster) checkFailover() {
 	last := len(c.nodes) - 1
 	start := time.Now()
@@ -217,6 +218,9 @@ func (c *simCluster) checkFailover() {
 		counts = append(counts, leaders[n.name])
 	}
 	c.t.Logf("leaders per node after the failover: %v", counts)
+	if share := c.queues / len(c.nodes); slices.Max(counts) > share+share*3/4 {
+		c.t.Errorf("one node has taken over most of the %d leaders of the killed node", share)
+	}
 }
 
 // printCosts prints the cost of each operation for the whole cluster.
