@@ -12,6 +12,8 @@ SIM ?= PowerCuts|TestOperations|TestStreams|TestArchivedStreams
 AGAINST ?= bb65c89
 ROUNDS ?= 3
 SCALE ?= 1
+SCALE_NODES ?= 15
+SCALE_QUEUES ?= 50000
 
 # The PGO profile is for the released binary. With it, the tests and the linters would compile everything
 # twice. The tests skip vet, because "make lint" runs it.
@@ -96,6 +98,9 @@ faults: ## an hour of faults and operator commands on a cluster under load (FOR,
 sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 	$(TEST) -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)
 
+scale: ## simulate a large cluster in one process and print its costs (SCALE_NODES, SCALE_QUEUES)
+	$(TEST) -count=1 -timeout 0 -run 'TestScale$$' -v ./server -scale-nodes=$(SCALE_NODES) -scale-queues=$(SCALE_QUEUES)
+
 quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, the work queue model and the quick mutants
 	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200
 	$(TEST) -count=1 -timeout 10m -run TestStreams ./cluster/quorum -seeds=60
@@ -157,4 +162,4 @@ clean: ## remove build output
 .NOTPARALLEL:
 .PHONY: help build run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
 	kafka migration nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
-	generate dist release clean archive archive-5gb
+	generate dist release clean archive archive-5gb scale
