@@ -39,6 +39,9 @@ type simNode struct {
 	host *meteredHost
 }
 
+// quietTime is how long a queue needs after its last use to become idle.
+const quietTime = 11 * time.Second
+
 func simQueue(i int) string { return fmt.Sprintf("queue-%06d", i) }
 
 func startSimCluster(t *testing.T, size int) *simCluster {
@@ -135,7 +138,7 @@ func (c *simCluster) growTo(queues int) {
 		})
 	})
 	c.queues = queues
-	time.Sleep(15 * time.Second)
+	time.Sleep(quietTime)
 }
 
 // publishToAll publishes a message to every queue and waits for the confirms. Each of the nodes
@@ -207,7 +210,7 @@ func (c *simCluster) census() (leaders, replicas map[string]int, messages int) {
 // cost is the work of all nodes together.
 type cost struct {
 	bytes       float64 // between nodes, without gossip
-	gossipBytes float64
+	gossipBytes float64 // in packets; see meanExchange for the rest
 	allocations float64
 	cpu         time.Duration // includes the simulation and the clients
 }
@@ -218,7 +221,7 @@ func (c *simCluster) total() (sum cost) {
 	for _, n := range c.nodes {
 		d := &n.host.dialed
 		sum.bytes += float64(d[transport.ForFrames].Load() + d[transport.ForHTTP].Load())
-		sum.gossipBytes += float64(d[transport.ForGossip].Load() + d[transport.ForPackets].Load())
+		sum.gossipBytes += float64(n.host.probes.Load())
 	}
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -233,6 +236,15 @@ func (c *simCluster) measure(units int, f func()) cost {
 	after, n := c.total(), float64(units)
 	return cost{(after.bytes - before.bytes) / n, (after.gossipBytes - before.gossipBytes) / n,
 		(after.allocations - before.allocations) / n, (after.cpu - before.cpu) / time.Duration(units)}
+}
+
+// meanExchange returns the mean bytes of a full exchange of gossip state. Each node starts one every 30 s.
+func (c *simCluster) meanExchange() float64 {
+	var bytes, exchanges int64
+	for _, n := range c.nodes {
+		bytes, exchanges = bytes+n.host.dialed[transport.ForGossip].Load(), exchanges+n.host.exchanges.Load()
+	}
+	return float64(bytes) / float64(exchanges)
 }
 
 // liveMemory returns the bytes that the heap and the stacks of the process use after a collection.

@@ -17,6 +17,10 @@ type meteredHost struct {
 	address string
 	traffic atomic.Int64                       // bytes that this node has sent and received
 	dialed  [transport.ForCLI + 1]atomic.Int64 // bytes in both directions on its outgoing connections, by purpose
+	// probes is the bytes of gossip packets that this node has sent. It omits the handshakes of their
+	// connections, which happen at random times.
+	probes    atomic.Int64
+	exchanges atomic.Int64 // the full exchanges of gossip state that this node has started
 
 	mu      sync.Mutex // guards the fields below
 	sockets []interface{ Close() error }
@@ -77,15 +81,23 @@ type meteredConn struct {
 	net.Conn
 	host     *meteredHost
 	outgoing bool
+	writes   atomic.Int64
 	purpose  atomic.Int32 // 0 until the dialer has written its transport.Hello
 }
 
-// purposeOffset is the position of the purpose in an encoded transport.Hello.
-const purposeOffset = 12
+const (
+	purposeOffset   = 12 // in an encoded transport.Hello
+	handshakeWrites = 2  // of the dialer: its Hello and its proof
+)
 
 func (c *meteredConn) Write(b []byte) (int, error) {
-	if c.outgoing && c.purpose.Load() == 0 {
-		c.purpose.Store(int32(b[purposeOffset]))
+	switch writes := c.writes.Add(1); {
+	case c.outgoing && writes == 1:
+		if c.purpose.Store(int32(b[purposeOffset])); transport.Purpose(b[purposeOffset]) == transport.ForGossip {
+			c.host.exchanges.Add(1)
+		}
+	case writes > handshakeWrites && transport.Purpose(c.purpose.Load()) == transport.ForPackets:
+		c.host.probes.Add(int64(len(b)))
 	}
 	return c.count(c.Conn.Write(b))
 }

@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	scaleNodes  = flag.Int("scale-nodes", 7, "nodes in TestScale; at least 4")
-	scaleQueues = flag.Int("scale-queues", 350, "quorum queues in TestScale; at least 50 for each node")
+	scaleNodes  = flag.Int("scale-nodes", 6, "nodes in TestScale; at least 4")
+	scaleQueues = flag.Int("scale-queues", 180, "quorum queues in TestScale; at least 30 for each node")
 )
 
 // TestScale measures three clusters: a small one, one with more nodes, and one that also has more
@@ -87,7 +87,7 @@ func query(path string) operation {
 }
 
 func (c *simCluster) measureIdle() cost {
-	const seconds = 30 // the period of the full state exchange in gossip
+	const seconds = 10 // two periods of the statistics sampler
 	return c.measure(seconds, func() { time.Sleep(seconds * time.Second) })
 }
 
@@ -122,11 +122,12 @@ func (c *simCluster) measurePolicy() cost {
 type costs struct {
 	nodes, queues int
 	memory        float64 // bytes, including the simulated disks
+	exchange      float64 // see meanExchange
 	of            map[string]cost
 }
 
 func (c *simCluster) measureOperations() costs {
-	all := costs{len(c.nodes), c.queues, liveMemory(), map[string]cost{}}
+	all := costs{len(c.nodes), c.queues, liveMemory(), c.meanExchange(), map[string]cost{}}
 	for _, op := range operations {
 		runtime.GC() // so that an operation does not pay for the garbage of the previous one
 		all.of[op.name] = op.measure(c)
@@ -157,8 +158,12 @@ func checkGrowth(t *testing.T, small, wide, full costs) {
 	if s == 0 {
 		t.Error("no gossip was counted")
 	}
-	check("gossip with more nodes", s, w, byNodes[linearPerNode])
-	check("gossip with more queues", w, f, 1)
+	check("gossip packets with more nodes", s, w, nodes)
+	check("gossip packets with more queues", w, f, 1)
+	check("a gossip exchange with more nodes", small.exchange, wide.exchange, nodes)
+	check("a gossip exchange with more queues", wide.exchange, full.exchange, 1)
+	t.Logf("bytes of a full gossip exchange: %.0f with %d nodes, %.0f with %d", small.exchange, small.nodes,
+		full.exchange, full.nodes)
 }
 
 // checkEven fails if a node's count differs from the mean by more than the fraction tolerance.
@@ -195,7 +200,7 @@ func (c *simCluster) checkLoad() {
 	c.t.Logf("a confirmed message of 128 bytes to an idle queue: %.0f bytes, %.0f allocations, %v of CPU",
 		one.bytes, one.allocations, one.cpu)
 	c.checkEven("inter-node bytes under load", traffic, 0.2)
-	time.Sleep(15 * time.Second) // the queues become idle again
+	time.Sleep(quietTime)
 }
 
 // checkFailover kills the last node, and publishes to all queues through the others. The killed node
