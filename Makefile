@@ -99,7 +99,8 @@ sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 	$(TEST) -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)
 
 scale: ## simulate a large cluster in one process and print its costs (SCALE_NODES, SCALE_QUEUES)
-	$(TEST) -count=1 -timeout 0 -run 'TestScale$$' -v ./server -scale-nodes=$(SCALE_NODES) -scale-queues=$(SCALE_QUEUES)
+	$(TEST) -count=1 -timeout 0 -run 'TestScale$$' -v ./server -scale-quiet=30s \
+		-scale-nodes=$(SCALE_NODES) -scale-queues=$(SCALE_QUEUES)
 
 quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, the work queue model and the quick mutants
 	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200

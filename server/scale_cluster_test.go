@@ -39,9 +39,6 @@ type simNode struct {
 	host *meteredHost
 }
 
-// quietTime is how long a queue needs after its last use to become idle.
-const quietTime = 11 * time.Second
-
 func simQueue(i int) string { return fmt.Sprintf("queue-%06d", i) }
 
 func startSimCluster(t *testing.T, size int) *simCluster {
@@ -138,7 +135,7 @@ func (c *simCluster) growTo(queues int) {
 		})
 	})
 	c.queues = queues
-	time.Sleep(quietTime)
+	time.Sleep(*scaleQuiet)
 }
 
 // publishToAll publishes a message to every queue and waits for the confirms. Each of the nodes

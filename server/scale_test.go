@@ -16,6 +16,7 @@ import (
 var (
 	scaleNodes  = flag.Int("scale-nodes", 6, "nodes in TestScale; at least 4")
 	scaleQueues = flag.Int("scale-queues", 180, "quorum queues in TestScale; at least 30 for each node")
+	scaleQuiet  = flag.Duration("scale-quiet", 11*time.Second, "virtual time in which TestScale lets queues become idle")
 )
 
 // TestScale measures three clusters: a small one, one with more nodes, and one that also has more
@@ -200,7 +201,7 @@ func (c *simCluster) checkLoad() {
 	c.t.Logf("a confirmed message of 128 bytes to an idle queue: %.0f bytes, %.0f allocations, %v of CPU",
 		one.bytes, one.allocations, one.cpu)
 	c.checkEven("inter-node bytes under load", traffic, 0.2)
-	time.Sleep(quietTime)
+	time.Sleep(*scaleQuiet)
 }
 
 // checkFailover kills the last node, and publishes to all queues through the others. The killed node

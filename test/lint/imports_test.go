@@ -133,7 +133,7 @@ var alsoInTests = map[string][]string{
 	"frontend":          {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/kafka", "protocol/kafka/group", "stream/records"}, // the contract test
 	"mgmt/metrics":      {"broker/meta"},
 	"broker":            {"cluster/remote", "internal/trial"},
-	"server":            {"amqp/wire", "server/servertest"},
+	"server":            {"amqp/wire", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
 	"server/servertest": {"server/servertest"},
 	"cmd/leveret":       {"queue", "server/servertest"},
 	"cmd/leveret/logs":  {"server/servertest"},
