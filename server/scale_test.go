@@ -65,7 +65,7 @@ const idleSecond = "idle second"
 
 var operations = []operation{
 	{idleSecond, linearPerNode, linear, (*simCluster).measureIdle},
-	{"declare", linearPerNode, constant, func(c *simCluster) cost { return c.measureChanges(declareQuorum) }},
+	{"declare", linear, constant, func(c *simCluster) cost { return c.measureChanges(declareQuorum) }},
 	{"delete", linear, constant, func(c *simCluster) cost { return c.measureChanges(deleteQueue) }},
 	{"policy for all queues", linear, linear, (*simCluster).measurePolicy},
 	query("/api/overview"),

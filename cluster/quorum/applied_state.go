@@ -19,8 +19,13 @@ import (
 // may be ahead of its applied index.
 type appliedState struct {
 	// blocks holds the live messages, by sequence number divided by blockLen.
-	blocks     map[uint64]*block
-	deliveries map[uint64]deliveryState // for messages that were delivered, requeued or dead-lettered
+	blocks map[uint64]*block
+	// recent caches the last lookup in blocks, because operations come in runs of sequence numbers.
+	recent    *block
+	recentKey uint64
+	// requeues has the delivery states of messages that were requeued or dead-lettered. The blocks
+	// have those of the other delivered messages. It is nil until it is needed.
+	requeues map[uint64]deliveryState
 	// streamState holds the state records of a stream. They are not in blocks, because each one that
 	// is rarely changed would keep a whole block.
 	streamState map[uint64]stateRecord
@@ -52,8 +57,54 @@ type deliveryState struct {
 }
 
 func newAppliedState() *appliedState {
-	return &appliedState{blocks: map[uint64]*block{}, deliveries: map[uint64]deliveryState{},
-		watermarks: watermarks{nextSeq: 1}}
+	return &appliedState{blocks: map[uint64]*block{}, watermarks: watermarks{nextSeq: 1}}
+}
+
+// blockOf returns the block for a sequence number, or nil, and the slot in that block.
+func (s *appliedState) blockOf(seq uint64) (b *block, k int) {
+	if key := seq / blockLen; s.recent == nil || s.recentKey != key {
+		s.recent, s.recentKey = s.blocks[key], key
+	}
+	return s.recent, int(seq % blockLen)
+}
+
+// delivery returns the delivery state of a message. It is zero if the message was never delivered.
+func (s *appliedState) delivery(seq uint64) deliveryState {
+	if b, k := s.blockOf(seq); b != nil && b.isDelivered.has(k) {
+		return deliveryState{index: b.deliveredAt.get(k), unacked: true}
+	}
+	return s.requeues[seq]
+}
+
+// setDelivery replaces the delivery state of a message.
+func (s *appliedState) setDelivery(seq uint64, d deliveryState) {
+	b, k := s.blockOf(seq)
+	if b != nil && b.has(k) && d.index > 0 && d == (deliveryState{index: d.index, unacked: true}) {
+		b.setDelivered(k, d.index)
+		delete(s.requeues, seq)
+		return
+	}
+	if b != nil {
+		b.isDelivered.clear(k)
+	}
+	if s.requeues == nil {
+		s.requeues = map[uint64]deliveryState{}
+	}
+	s.requeues[seq] = d
+}
+
+// deliveries returns a new map with the delivery states of all messages that have one.
+func (s *appliedState) deliveries() map[uint64]deliveryState {
+	all := make(map[uint64]deliveryState, len(s.requeues))
+	maps.Copy(all, s.requeues)
+	for key, b := range s.blocks {
+		for k := 0; k < blockLen && b.isDelivered != (slotSet{}); k++ {
+			if b.isDelivered.has(k) {
+				all[key*blockLen+uint64(k)] = deliveryState{index: b.deliveredAt.get(k), unacked: true}
+			}
+		}
+	}
+	return all
 }
 
 // find returns the record of a message, or the zero record if the message is not live.
@@ -61,8 +112,8 @@ func (s *appliedState) find(seq uint64) record {
 	if seq >= queue.StreamStateBase {
 		return s.streamState[seq].record
 	}
-	if b := s.blocks[seq/blockLen]; b != nil {
-		return b.get(int(seq % blockLen))
+	if b, k := s.blockOf(seq); b != nil {
+		return b.get(k)
 	}
 	return record{}
 }
@@ -73,8 +124,8 @@ func (s *appliedState) attr(seq uint64) []byte {
 	if seq >= queue.StreamStateBase {
 		return s.streamState[seq].attr
 	}
-	if b := s.blocks[seq/blockLen]; b != nil && b.has(int(seq%blockLen)) {
-		return b.attrs.get(int(seq % blockLen))
+	if b, k := s.blockOf(seq); b != nil && b.has(k) {
+		return b.attrs.get(k)
 	}
 	return nil
 }
@@ -110,12 +161,11 @@ func (s *appliedState) store(seq uint64, r record, attr []byte) (other record) {
 	if seq >= queue.StreamStateBase {
 		return s.storeStreamState(seq, r, attr)
 	}
-	b := s.blocks[seq/blockLen]
+	b, k := s.blockOf(seq)
 	if b == nil {
 		b = &block{}
 		s.blocks[seq/blockLen] = b
 	}
-	k := int(seq % blockLen)
 	if other = b.get(k); other.pos > r.pos {
 		return r
 	}
@@ -186,11 +236,12 @@ func (s *appliedState) settleInBlock(i, from, to uint64, onRemove func(seq uint6
 		if k := int(seq % blockLen); b.has(k) {
 			onRemove(seq, b.get(k))
 			b.remove(k)
-			delete(s.deliveries, seq)
+			delete(s.requeues, seq)
 		}
 	}
 	if b.live == 0 {
 		delete(s.blocks, i)
+		s.recent = nil
 	} else if b.attrs.isMostlyGarbage() {
 		b.attrs.compact(b.has)
 	}
@@ -219,7 +270,7 @@ func (s *appliedState) applyControl(o *op, index, trailerPos uint64, onRemove fu
 		}
 		s.applyDeliveryOp(o, index, func(seq uint64) {
 			if s.find(seq).pos > trailerPos {
-				toRestate = append(toRestate, s.deliveries[seq].ops(seq)...)
+				toRestate = append(toRestate, s.delivery(seq).ops(seq)...)
 			}
 		})
 	}
@@ -235,8 +286,8 @@ func (s *appliedState) applyDeliveryOp(o *op, index uint64, f func(seq uint64)) 
 	}
 	note := func(seq uint64, at record) {
 		// The state that came with a copy may be newer than the entry.
-		if at.pos != 0 && seq >= o.x && seq <= to && index >= s.deliveries[seq].index {
-			s.deliveries[seq] = s.deliveries[seq].after(o, index)
+		if d := s.delivery(seq); at.pos != 0 && seq >= o.x && seq <= to && index >= d.index {
+			s.setDelivery(seq, d.after(o, index))
 			f(seq)
 		}
 	}
@@ -276,8 +327,8 @@ func (d *deliveryState) setRequeue(y uint64) {
 // mergeDelivery sets the delivery state of a message unless the present state comes from a later
 // entry. The Raft index decides, not the position in the message store.
 func (s *appliedState) mergeDelivery(seq uint64, d deliveryState) {
-	if d.index > 0 && d.index >= s.deliveries[seq].index {
-		s.deliveries[seq] = d
+	if d.index > 0 && d.index >= s.delivery(seq).index {
+		s.setDelivery(seq, d)
 	}
 }
 

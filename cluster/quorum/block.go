@@ -16,12 +16,21 @@ const blockLen = 256
 type block struct {
 	pos, size, flags packedColumn
 	attrs            packedAttrs // the queue's attribute of each message
-	isLive           [blockLen / 64]uint64
-	live             int // the number of bits in isLive
+	// deliveredAt is the index of the entry that recorded the delivery, for the slots in isDelivered.
+	deliveredAt         packedColumn
+	isLive, isDelivered slotSet
+	live                int // the number of slots in isLive
 }
 
+// slotSet is a set of the slots of a block.
+type slotSet [blockLen / 64]uint64
+
+func (s *slotSet) has(k int) bool { return s[k>>6]&(1<<(k&63)) != 0 }
+func (s *slotSet) add(k int)      { s[k>>6] |= 1 << (k & 63) }
+func (s *slotSet) clear(k int)    { s[k>>6] &^= 1 << (k & 63) }
+
 // has reports whether slot k holds a live message.
-func (b *block) has(k int) bool { return b.isLive[k/64]&(1<<(k%64)) != 0 }
+func (b *block) has(k int) bool { return b.isLive.has(k) }
 
 // get returns the record in slot k, or the zero record if the message is not live.
 func (b *block) get(k int) record {
@@ -38,7 +47,7 @@ func (b *block) set(k int, r record) {
 			packedColumn{base: uint64(r.flags)}
 	}
 	if !b.has(k) {
-		b.isLive[k/64] |= 1 << (k % 64)
+		b.isLive.add(k)
 		b.live++
 	}
 	b.pos.set(k, r.pos)
@@ -46,9 +55,19 @@ func (b *block) set(k int, r record) {
 	b.flags.set(k, uint64(r.flags))
 }
 
+// setDelivered records that the entry at index delivered the live message in slot k.
+func (b *block) setDelivered(k int, index uint64) {
+	if b.deliveredAt.base == 0 {
+		b.deliveredAt.base = index
+	}
+	b.deliveredAt.set(k, index)
+	b.isDelivered.add(k)
+}
+
 // remove empties slot k, which must hold a live message.
 func (b *block) remove(k int) {
-	b.isLive[k/64] &^= 1 << (k % 64)
+	b.isLive.clear(k)
+	b.isDelivered.clear(k)
 	b.live--
 	b.attrs.garbage += len(b.attrs.get(k))
 }

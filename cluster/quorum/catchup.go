@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -50,7 +49,7 @@ func (r *replica) manifest() (sm snapshotManifest, err error) {
 	if r.stopErr != nil || r.stream != nil && r.stream.store == nil {
 		return sm, errCannotServeSnapshot
 	}
-	sm = snapshotManifest{index: r.applied, conf: r.confBytes, deliveries: maps.Clone(r.state.deliveries),
+	sm = snapshotManifest{index: r.applied, conf: r.confBytes, deliveries: r.state.deliveries(),
 		watermarks: r.state.watermarks}
 	sm.term, _ = r.storage.Term(r.applied) // compaction keeps this term available
 	sm.ranges = r.state.ranges()
@@ -367,7 +366,7 @@ func (r *replica) reconcileManifest(sm *snapshotManifest) (missing []seqRange) {
 	}
 	a := r.n.log.Begin()
 	r.settleRemoved(a, sm)
-	r.last.pos = max(r.last.pos, a.Commit())
+	r.noteAppend(a.Commit())
 	return subtract(sm.ranges, r.state.ranges())
 }
 
@@ -434,7 +433,7 @@ func (r *replica) appendCopies(a *persistence.Append, in *reader) (u *unappliedE
 // applyCopies adds the result of appendCopies to the applied state, after the append was written
 // at position base. r.mu must be held.
 func (r *replica) applyCopies(base uint64, u *unappliedEntry, attrs [][]byte) {
-	r.last.pos = max(r.last.pos, base)
+	r.noteAppend(base)
 	a := r.n.log.Begin()
 	for i, p := range u.stores {
 		attr, d := parseCopiedAttr(attrs[i])
@@ -488,7 +487,7 @@ func (r *replica) installSnapshot(s *pb.Snapshot) {
 // its delivery state in its attribute.
 func (r *replica) newerDeliveryOps(sm *snapshotManifest) (out []op) {
 	for seq, d := range sm.deliveries {
-		if r.state.find(seq).pos != 0 && d.index > r.state.deliveries[seq].index {
+		if r.state.find(seq).pos != 0 && d.index > r.state.delivery(seq).index {
 			out = append(out, d.ops(seq)...)
 		}
 	}

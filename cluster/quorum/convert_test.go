@@ -104,7 +104,7 @@ func contentsOf(t *testing.T, n *Node) (all []string) {
 			t.Errorf("message %d has the wrong body: %v", seq, err)
 		}
 		all = append(all, fmt.Sprintf("%d: delivered %v, unacknowledged %v", seq,
-			at.flags&queue.FlagDelivered != 0, state.deliveries[seq].unacked))
+			at.flags&queue.FlagDelivered != 0, state.delivery(seq).unacked))
 	})
 	return all
 }

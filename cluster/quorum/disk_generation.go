@@ -18,10 +18,11 @@ const generationGroup = 1 << 54
 
 // diskGeneration tracks the newest generation record.
 type diskGeneration struct {
-	mu        sync.Mutex // guards the next three fields; taken before the message store's lock
-	pos       uint64     // position of the record; 0 means that there is none
-	value     uint64     // the generation: a Unix time in milliseconds, forced to rise
-	walSynced uint64     // see WriteDiskGeneration
+	written   atomic.Uint64 // the position of the last append of any replica
+	mu        sync.Mutex    // guards the next three fields; taken before the message store's lock
+	pos       uint64        // position of the record; 0 means that there is none
+	value     uint64        // the generation: a Unix time in milliseconds, forced to rise
+	walSynced uint64        // see WriteDiskGeneration
 
 	synced atomic.Uint64 // the highest generation that has been fsynced
 }
@@ -40,16 +41,10 @@ func (n *Node) DiskGeneration() (generation, walSynced uint64) {
 // data. WriteDiskGeneration returns the newest generation, which is above floor and may not be
 // durable yet.
 func (n *Node) WriteDiskGeneration(floor, walSynced uint64) (generation uint64) {
-	written := uint64(0)
-	for _, r := range n.allReplicas() {
-		r.mu.Lock()
-		written = max(written, r.last.pos)
-		r.mu.Unlock()
-	}
 	s := &n.generation
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if written <= s.pos && walSynced == s.walSynced && floor < s.value {
+	if s.written.Load() <= s.pos && walSynced == s.walSynced && floor < s.value {
 		return s.value
 	}
 	s.value, s.walSynced = max(s.value+1, floor+1, uint64(time.Now().UnixMilli())), walSynced
@@ -61,16 +56,18 @@ func (n *Node) WriteDiskGeneration(floor, walSynced uint64) (generation uint64) 
 	}
 	s.pos = a.Commit() + rel
 	generation = s.value
-	markSynced := func() {
-		old := s.synced.Load()
-		for old < generation && !s.synced.CompareAndSwap(old, generation) {
-			old = s.synced.Load()
-		}
-	}
+	markSynced := func() { storeMax(&s.synced, generation) }
 	if n.log.Notify(s.pos, durableFunc(markSynced)) {
 		markSynced()
 	}
 	return generation
+}
+
+// storeMax raises v to at least n.
+func storeMax(v *atomic.Uint64, n uint64) {
+	for old := v.Load(); old < n && !v.CompareAndSwap(old, n); {
+		old = v.Load()
+	}
 }
 
 // durableFunc adapts a function to the callback of persistence.Log.Notify.

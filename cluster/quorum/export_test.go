@@ -123,7 +123,7 @@ func (n *Node) Contents(queue uint64) (string, error) {
 		c, err := n.readContent(at.pos, at.size)
 		errs = append(errs, err)
 		fmt.Fprintf(&text, "%d:%x%v ", seq, crc32.ChecksumIEEE(slices.Concat(c.route, c.props, c.body)),
-			r.state.deliveries[seq])
+			r.state.delivery(seq))
 		if attr := r.state.attr(seq); len(attr) > 0 {
 			fmt.Fprintf(&text, "%q ", attr)
 		}

@@ -257,7 +257,7 @@ func (r *replica) hasStored(id, index uint64) (yes bool) {
 // hasDeadLetters reports whether a message is dead-lettered but not removed yet. The next leader
 // would publish it again.
 func (s *appliedState) hasDeadLetters() bool {
-	for _, d := range s.deliveries {
+	for _, d := range s.requeues {
 		if d.deadLettered != 0 {
 			return true
 		}

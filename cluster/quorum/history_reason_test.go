@@ -44,7 +44,7 @@ func TestLaterDeadLetterReasonWins(t *testing.T) {
 			for i, s := range states {
 				got := ""
 				s.each(func(seq uint64, _ record) {
-					got += fmt.Sprint(s.attr(seq), s.deliveries[seq].deadLettered, " ")
+					got += fmt.Sprint(s.attr(seq), s.delivery(seq).deadLettered, " ")
 				})
 				if want := "[3 1] 33 [3 2] 32 [3 3] 34 "; got != want {
 					t.Errorf("%s: node %d has the attributes and reasons %q, want %q", when, i+1, got, want)

@@ -63,17 +63,25 @@ func (n *Node) LeaderClient(id uint64, vhost, name string) *remote.LeaderClient 
 		t = &leaderTracker{n: n, id: id, client: remote.NewLeaderClient(id, vhost, name, &n.clients)}
 		n.trackers[id], n.tickingTrackers[t] = t, struct{}{}
 	}
+	isDefined := n.queues[id] != nil
 	n.mu.Unlock()
-	t.queryLeader()
+	if isDefined { // otherwise UpdateQueue asks the replicas
+		t.queryLeader()
+	}
 	return t.client
 }
 
 // queryLeader asks all connected nodes, including this one, which of them leads the queue.
 func (t *leaderTracker) queryLeader() {
 	for _, node := range t.n.connectedNodes() {
-		if to := t.n.sender(node); to != nil {
-			_ = to.Send(KindLeaderQuery, func(dst []byte) []byte { return binary.AppendUvarint(dst, t.id) })
-		}
+		t.ask(node)
+	}
+}
+
+// ask asks one node whether it leads the queue.
+func (t *leaderTracker) ask(node uint64) {
+	if to := t.n.sender(node); to != nil {
+		_ = to.Send(KindLeaderQuery, func(dst []byte) []byte { return binary.AppendUvarint(dst, t.id) })
 	}
 }
 

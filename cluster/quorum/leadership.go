@@ -120,8 +120,9 @@ func (l *leadership) restore(q *queue.Queue) {
 		}
 	}
 	q.RestoreSettled(state.nextSeq, state.nextSeq-1) // removes nothing, but no sequence number is reused
-	for _, seq := range slices.Sorted(maps.Keys(state.deliveries)) {
-		d := state.deliveries[seq]
+	deliveries := state.deliveries()
+	for _, seq := range slices.Sorted(maps.Keys(deliveries)) {
+		d := deliveries[seq]
 		for _, requeue := range [...]uint64{d.uncountedRequeue, d.requeue} {
 			if requeue != 0 {
 				q.RestoreControl(queue.ControlRequeue, seq, requeue)

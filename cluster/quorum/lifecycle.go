@@ -87,7 +87,8 @@ func (r *replica) resume(rec *recovery) error {
 	es, unapplied, err := rec.uncommittedEntries(r.n.readContent)
 	r.unappliedByIndex, r.applied, r.membersReplayed = unapplied, rec.commit, replayed
 	r.setConf(conf)
-	r.last = lastEntry{rec.lastIndex, rec.termOf(rec.lastIndex), rec.trailerPos}
+	r.last = lastEntry{index: rec.lastIndex, term: rec.termOf(rec.lastIndex)}
+	r.noteAppend(rec.trailerPos)
 	for _, u := range unapplied {
 		r.n.log.AddLiveBytes(u.controlBytes)
 	}
@@ -121,7 +122,7 @@ func (r *replica) remove() (pos uint64) {
 	delete(r.n.damaged, r)
 	r.n.mu.Unlock()
 	r.endLeadership(r.lead)
-	r.last.pos = r.writeTombstone()
+	r.noteAppend(r.writeTombstone())
 	if r.stream != nil {
 		r.stream.deleteStore(r.last.pos)
 	}

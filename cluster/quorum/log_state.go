@@ -127,7 +127,8 @@ func (r *replica) appendTrailer(a *persistence.Append, t *trailer) (rel uint64) 
 // supersedes. index is that of its entry, or 0. r.mu must be held.
 func (r *replica) trackTrailer(base, rel, index uint64) {
 	r.trailers = append(r.trailers, trailerRef{base + rel, index})
-	r.last.pos, r.writtenHard = max(r.last.pos, base), r.hard
+	r.writtenHard = r.hard
+	r.noteAppend(base)
 	r.releaseTrailers()
 }
 
@@ -217,15 +218,21 @@ func (r *replica) restate(ops []op) {
 	for _, o := range ops {
 		a.Control(o.kind, detachedBit|r.id, o.x, o.y)
 	}
-	r.last.pos = max(r.last.pos, a.Commit())
+	r.noteAppend(a.Commit())
+}
+
+// noteAppend records the position of an append of this replica. r.mu must be held.
+func (r *replica) noteAppend(pos uint64) {
+	r.last.pos = max(r.last.pos, pos)
+	storeMax(&r.n.generation.written, pos)
 }
 
 // copiedAttr returns the attribute for a detached record of the message seq: the queue's own
 // attribute with a length prefix, followed by the delivery state if there is one. It returns nil if
 // the message has neither.
 func (s *appliedState) copiedAttr(seq uint64) []byte {
-	d, has := s.deliveries[seq]
-	attr := s.attr(seq)
+	d, attr := s.delivery(seq), s.attr(seq)
+	has := d != deliveryState{}
 	if !has && len(attr) == 0 {
 		return nil
 	}

@@ -267,9 +267,14 @@ func (n *Node) Close() {
 // change.
 func (n *Node) UpdateQueue(q Queue) {
 	n.mu.Lock()
+	isNew, t, started := n.queues[q.ID] == nil, n.trackers[q.ID], n.started
 	n.queues[q.ID] = &q
-	started := n.started
 	n.mu.Unlock()
+	if isNew && t != nil { // a leader may have announced itself before the tracker existed
+		for _, r := range q.Replicas {
+			t.ask(r.Node)
+		}
+	}
 	if started {
 		n.ensureReplica(&q, false)
 		n.startReplica(&q)

@@ -11,7 +11,7 @@ func (n *Node) OnPeerUp(node, incarnation uint64, to Sender) {
 	n.mu.Unlock()
 	n.WakeReplicas()
 	for _, t := range n.allTrackers() {
-		t.queryLeader()
+		t.ask(node)
 	}
 }
 

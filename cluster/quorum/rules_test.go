@@ -96,9 +96,9 @@ func TestControlRecordsAreRestatedAfterCopies(t *testing.T) {
 		tc.restartOnlyNode()
 		r = tc.restartOnlyNode()
 		if live := r.state.find(1).pos != 0; live ||
-			r.state.deliveries[2] != (deliveryState{index: 3, unacked: true}) {
+			r.state.delivery(2) != (deliveryState{index: 3, unacked: true}) {
 			t.Errorf("message 1 is live: %v, want false; message 2 has state %+v, want unacked at index 3",
-				live, r.state.deliveries[2])
+				live, r.state.delivery(2))
 		}
 		tc.crash(1)
 	})

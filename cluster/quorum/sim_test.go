@@ -179,7 +179,7 @@ func (tc *testCluster) compareReplicas() {
 		if !maps.Equal(alive, here) {
 			tc.fail("node %d has %d messages, node 1 has %d", tn.id, len(here), len(alive))
 		}
-		if !maps.Equal(states[i].deliveries, states[0].deliveries) ||
+		if !maps.Equal(states[i].deliveries(), states[0].deliveries()) ||
 			states[i].nextSeq != states[0].nextSeq || !slices.Equal(states[i].lastBatches, states[0].lastBatches) {
 			tc.fail("node %d and node 1 differ in delivery states or watermarks", tn.id)
 		}
