@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -23,22 +24,68 @@ const (
 	maxFastAttempts = 100
 	// electionsPerBeat is how many elections can be expected to finish within a beat. Retries wait
 	// longer if there are more, because a retry discards the votes that are still in flight.
-	electionsPerBeat = 200
+	electionsPerBeat = 25
+	maxRetryBeats    = 4 * beatsPerTick
+	// maxFirstAttempts is how many elections may be in their first attempt. If thousands ran at once,
+	// all of them would finish at the very end, and each step would miss the CPU's caches.
+	maxFirstAttempts = 128
 )
 
-// election is the progress of a leaderless replica. Node.mu guards it.
+// elections holds the replicas that need a leader. Node.mu guards it.
+type elections struct {
+	leaderless    map[*replica]*election
+	firstAttempts int        // elections in leaderless that may succeed without a retry
+	queued        []*replica // wait for their first attempt, by queue ID as on the other nodes
+}
+
+// election is the progress of a leaderless replica.
 type election struct {
-	attempt int // the number of the next attempt; see tryElection
-	beats   int // since the last attempt
+	attempt int  // the number of the next attempt; see tryElection
+	beats   int  // since the last attempt
+	isFirst bool // it counts in firstAttempts
+}
+
+// endFirstAttempt lets a queued election take the place of e, which may be nil.
+func (es *elections) endFirstAttempt(e *election) {
+	if e != nil && e.isFirst {
+		e.isFirst = false
+		es.firstAttempts--
+	}
+}
+
+// remove ends the election of r, if it has one.
+func (es *elections) remove(r *replica) {
+	es.endFirstAttempt(es.leaderless[r])
+	delete(es.leaderless, r)
 }
 
 // markLeaderless reports node as unreachable to all replicas, and starts elections in the groups
 // that it led.
 func (n *Node) markLeaderless(node uint64) {
-	for _, r := range n.allReplicas() {
+	all := n.allReplicas()
+	slices.SortFunc(all, func(a, b *replica) int { return cmp.Compare(a.id, b.id) })
+	for _, r := range all {
 		if r.reportUnreachable(node) {
-			n.startElection(r, 0)
+			n.mu.Lock()
+			n.elections.queued = append(n.elections.queued, r)
+			n.mu.Unlock()
+			n.startQueuedElections()
 		}
+	}
+}
+
+// startQueuedElections starts as many queued elections as maxFirstAttempts allows.
+func (n *Node) startQueuedElections() {
+	for es := &n.elections; ; {
+		n.mu.Lock()
+		if len(es.queued) == 0 || es.firstAttempts >= maxFirstAttempts {
+			n.mu.Unlock()
+			return
+		}
+		r := es.queued[0]
+		es.queued[0], es.queued = nil, es.queued[1:]
+		n.mu.Unlock()
+		n.startElection(r, 0)
 	}
 }
 
@@ -61,7 +108,9 @@ func (r *replica) reportUnreachable(node uint64) (wasLeader bool) {
 // startElection makes the first attempt to find a leader for r, and leaves retries to the driver.
 func (n *Node) startElection(r *replica, attempt int) {
 	n.mu.Lock()
-	n.leaderless[r] = &election{attempt: attempt + 1}
+	n.elections.remove(r)
+	n.elections.leaderless[r] = &election{attempt: attempt + 1, isFirst: true}
+	n.elections.firstAttempts++
 	n.mu.Unlock()
 	r.tryElection(attempt)
 }
@@ -71,10 +120,17 @@ func (n *Node) startElection(r *replica, attempt int) {
 func (n *Node) retryElections() {
 	due := map[*replica]int{}
 	n.mu.Lock()
-	for r, e := range n.leaderless {
-		if e.beats++; e.beats >= beatsPerTick ||
-			e.attempt < maxFastAttempts && e.beats > len(n.leaderless)/electionsPerBeat {
+	es := &n.elections
+	for r, e := range es.leaderless {
+		wait := min(len(es.leaderless)/electionsPerBeat, maxRetryBeats)
+		if e.isFirst {
+			wait = es.firstAttempts / electionsPerBeat
+		} else if e.attempt >= maxFastAttempts {
+			wait = max(wait, beatsPerTick-1)
+		}
+		if e.beats++; e.beats > wait {
 			due[r] = e.attempt
+			es.endFirstAttempt(e)
 			e.attempt, e.beats = e.attempt+1, 0
 		}
 	}
@@ -89,7 +145,9 @@ func (n *Node) retryElections() {
 func (n *Node) endElection(r *replica) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.leaderless, r)
+	if n.elections.remove(r); len(n.elections.queued) > 0 {
+		n.wakeDriver()
+	}
 }
 
 // tryElection makes one attempt to replace an unreachable leader. The attempts end when the group
@@ -103,6 +161,11 @@ func (r *replica) tryElection(attempt int) {
 		if r.hasReachableLeader() {
 			r.n.endElection(r)
 			return
+		}
+		if !r.reachesMajority() { // it must not hold up the groups that can elect a leader
+			r.n.mu.Lock()
+			r.n.elections.endFirstAttempt(r.n.elections.leaderless[r])
+			r.n.mu.Unlock()
 		}
 		_ = r.raw.ForgetLeader()
 		if m := r.ignoredPreVote; m != nil {

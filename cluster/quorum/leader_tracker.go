@@ -154,8 +154,9 @@ func (n *Node) tickTrackers() {
 	n.mu.Lock()
 	ticking := slices.Collect(maps.Keys(n.tickingTrackers))
 	n.mu.Unlock()
+	queries := maxChoresPerTick
 	for _, t := range ticking {
-		t.tick()
+		t.tick(&queries)
 	}
 }
 
@@ -170,14 +171,15 @@ func (t *leaderTracker) onPeerDown(node uint64) {
 
 // tick expires requests that have waited too long, repeats the leader query while clients are
 // waiting, enforces forgetEpochTicks and claimTimeoutTicks, and unregisters the tracker of a
-// deleted queue once it is idle. Only the driver calls it.
-func (t *leaderTracker) tick() {
+// deleted queue once it is idle. Only the driver calls it. queries is what remains of
+// maxChoresPerTick.
+func (t *leaderTracker) tick(queries *int) {
 	if !t.mu.TryLock() { // a call into the client may take long, and the driver must not block
 		return
 	}
 	t.client.Expire()
 	idle := t.client.Idle()
-	query, remove := !t.connected && !idle && !t.deleted, t.deleted && idle
+	query, remove := !t.connected && !idle && !t.deleted && *queries > 0, t.deleted && idle
 	if t.ticks++; t.ticks == forgetEpochTicks && !t.connected && !t.deleted {
 		t.epoch, query = epoch{}, true
 	}
@@ -187,6 +189,7 @@ func (t *leaderTracker) tick() {
 	}
 	t.mu.Unlock()
 	if query {
+		*queries--
 		t.queryLeader()
 	}
 	if claimsTimedOut {

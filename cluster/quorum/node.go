@@ -152,10 +152,11 @@ type Node struct {
 
 // driverWork is the pending work of the driver (runDriver). Node.mu guards it.
 type driverWork struct {
-	woken      []*replica             // replicas with a completed fsync, or with callbacks to run
-	deferred   []*replica             // replicas with deferrable entries to propose on the next beat
-	leaderless map[*replica]*election // replicas that need a leader
-	ticking    map[*replica]struct{}  // replicas that are not quiesced
+	woken        []*replica // replicas with a completed fsync, or with callbacks to run
+	deferred     []*replica // replicas with deferrable entries to propose on the next beat
+	elections    elections
+	ticking      map[*replica]struct{} // replicas that are not quiesced
+	omittedTicks int                   // see tickReplicas
 	// tickingTrackers has the trackers that have no leader, or have had it only for a short time.
 	tickingTrackers map[*leaderTracker]struct{}
 	// reconfiguring has the IDs of the queues whose members may differ from their definitions, each
@@ -183,7 +184,8 @@ func New(o Options) *Node {
 	n := &Node{opts: o, stop: make(chan struct{}), wakeup: make(chan struct{}, 1),
 		queues: map[uint64]*Queue{}, replicas: map[uint64]*replica{},
 		recoveries: map[uint64]*recovery{}, trackers: map[uint64]*leaderTracker{}, peers: map[uint64]*peer{}}
-	n.driverWork = driverWork{leaderless: map[*replica]*election{}, ticking: map[*replica]struct{}{},
+	n.driverWork = driverWork{elections: elections{leaderless: map[*replica]*election{}},
+		ticking:         map[*replica]struct{}{},
 		tickingTrackers: map[*leaderTracker]struct{}{}, reconfiguring: map[uint64]int{},
 		removals: make(chan struct{}, 1)}
 	n.orphaned, n.damaged = map[uint64]bool{}, map[*replica]struct{}{}
@@ -428,6 +430,11 @@ func (n *Node) wake(r *replica) {
 		n.woken = append(n.woken, r)
 	}
 	n.mu.Unlock()
+	n.wakeDriver()
+}
+
+// wakeDriver makes the driver look for work. The caller may hold any lock.
+func (n *Node) wakeDriver() {
 	select {
 	case n.wakeup <- struct{}{}:
 	default: // a wakeup is already pending
@@ -473,6 +480,7 @@ func (n *Node) runDriver() {
 			n.flushDeferred()
 			n.reconfigureAll()
 		}
+		n.startQueuedElections()
 		n.mu.Lock()
 		woken := n.woken
 		n.woken = nil

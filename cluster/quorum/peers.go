@@ -5,8 +5,8 @@ package quorum
 func (n *Node) OnPeerUp(node, incarnation uint64, to Sender) {
 	n.mu.Lock()
 	n.peers[node] = &peer{sender: to, incarnation: incarnation}
-	for _, e := range n.leaderless { // a majority may be reachable now, so retry quickly
-		*e = election{attempt: min(e.attempt, 0), beats: beatsPerTick}
+	for _, e := range n.elections.leaderless { // a majority may be reachable now, so retry quickly
+		e.attempt, e.beats = min(e.attempt, 0), maxRetryBeats
 	}
 	n.mu.Unlock()
 	n.WakeReplicas()

@@ -16,24 +16,24 @@ import (
 // A follower needs no heartbeat while its node's leaderTracker is connected to its leader and that
 // leader's node is reachable. Both conditions end with an event: the leader sends KindLeaderGone
 // reliably, and the transport reports a failed node. A leader needs to send none while all its
-// reachable followers have its whole log. A follower that lacks something after all, because a
-// message was lost, times out, and its pre-vote makes the leader send heartbeats again.
+// reachable followers have its whole log, and its last tick has sent them the commit index. If that
+// message is lost, the follower times out, and its pre-vote makes the leader send heartbeats again.
 //
 // Invariant: whatever can end one of these conditions calls withRaft or Node.wake. Both put the
 // replica back on the driver's list, and its next tick decides from its state whether it stays.
 
 // quiescence is the state that decides whether a replica gets Raft ticks. replica.mu guards it.
 type quiescence struct {
-	pendingTicks int    // ticks not yet given to Raft because r.mu was busy; used only by the driver
-	ticking      bool   // the replica is in driverWork.ticking
-	quietTicks   int    // ticks of a leader since the last activity
-	seenIndex    uint64 // the last log index at that time
+	pendingTicks  int    // ticks not yet given to Raft because r.mu was busy; used only by the driver
+	ticking       bool   // the replica is in driverWork.ticking
+	quietTicks    int    // ticks of a leader since the last activity
+	seenIndex     uint64 // the last log index at that time
+	heartbeatsDue int    // ticks on which all followers get a heartbeat; see unquiesce
 }
 
 const (
-	// quiesceAfterTicks is how many heartbeats a leader sends after the last activity. They tell the
-	// followers the commit index.
-	quiesceAfterTicks = 2
+	// heartbeatsAfterWakeup is how many heartbeats a leader sends when a follower may have missed it.
+	heartbeatsAfterWakeup = 2
 	// A leader with a follower that does not respond, or that predates remote.Protocol4, cannot
 	// quiesce. It sends only every tenth heartbeat after 20 s without activity. Such an earlier
 	// version slows down its election timeout by the same factor after 10 s.
@@ -41,13 +41,32 @@ const (
 	slowTickDivisor = 10
 )
 
-// tickReplicas ticks the replicas that are not quiesced.
+// maxChoresPerTick limits the announcements of members, and the leader queries, that one tick starts.
+// After the failure of a node, thousands of them would delay the elections that clients wait for.
+const maxChoresPerTick = 1000
+
+// With thousands of active groups, heartbeats would be much of a node's work. The driver then omits
+// one tick for each replicasPerOmittedTick replicas, but at most maxOmittedTicks in a row, so that
+// heartbeats still arrive within the election timeout of a follower that gets all its ticks.
+const (
+	replicasPerOmittedTick = 1000
+	maxOmittedTicks        = 2
+)
+
+// tickReplicas ticks the replicas that are not quiesced. Only the driver calls it.
 func (n *Node) tickReplicas() {
 	n.mu.Lock()
+	if n.omittedTicks < min(len(n.ticking)/replicasPerOmittedTick, maxOmittedTicks) {
+		n.omittedTicks++
+		n.mu.Unlock()
+		return
+	}
+	n.omittedTicks = 0
 	ticking := slices.Collect(maps.Keys(n.ticking))
 	n.mu.Unlock()
+	announcements := maxChoresPerTick
 	for _, r := range ticking {
-		r.tick()
+		r.tick(&announcements)
 	}
 }
 
@@ -71,19 +90,18 @@ func (r *replica) setTicking(ticking bool) {
 func (r *replica) countTick() (skip, idle bool) {
 	st := r.raw.BasicStatus()
 	if st.RaftState != raft.StateLeader {
-		r.quietTicks = 0
+		r.quietTicks, r.heartbeatsDue = 0, 0
 		idle = st.Lead != raft.None && r.applied == r.last.index && r.isConnectedTo(r.nodeOf[st.Lead])
 		return idle, idle
 	}
-	if r.last.index != r.seenIndex || r.applied != r.last.index || st.LeadTransferee != 0 || !r.reachesMajority() {
+	replicating, inSync := r.followerProgress()
+	busy := replicating || r.heartbeatsDue > 0 || r.applied != r.last.index || st.LeadTransferee != 0 ||
+		!r.reachesMajority()
+	if r.quietTicks++; busy || r.last.index != r.seenIndex {
 		r.quietTicks, r.seenIndex = 0, r.last.index
 	}
-	replicating, inSync := r.followerProgress()
-	if replicating {
-		r.quietTicks = 0
-	}
-	r.quietTicks++
-	idle = inSync && r.quietTicks > quiesceAfterTicks && r.lead != nil && r.lead.q != nil
+	r.heartbeatsDue = max(r.heartbeatsDue-1, 0)
+	idle = !busy && inSync && r.lead != nil && r.lead.q != nil
 	return idle || r.quietTicks > slowAfterTicks && r.quietTicks%slowTickDivisor != 0, idle
 }
 
@@ -109,14 +127,15 @@ func (r *replica) followerProgress() (replicating, inSync bool) {
 
 // hasPeriodicWork reports whether a check in replica.tick waits for a later tick. r.mu must be held.
 func (r *replica) hasPeriodicWork() bool {
-	return r.applied != r.last.index || len(r.responses) > 0 || r.retained.bytes > idleRetainedBytes ||
+	return r.applied != r.last.index || len(r.responses) > 0 || r.mustAnnounce() ||
+		r.retained.bytes > idleRetainedBytes ||
 		r.restored.pending || r.restored.unanimity.ticks > 0 || r.corruptErr != nil ||
 		r.lead != nil && r.lead.requiredMetadataIndex > r.lead.loggedMetadataIndex.Load()
 }
 
 // unquiesce makes a leader send heartbeats again. r.mu must be held.
 func (r *replica) unquiesce() {
-	r.quietTicks = 0
+	r.quietTicks, r.heartbeatsDue = 0, heartbeatsAfterWakeup
 	r.setTicking(true)
 }
 

@@ -408,8 +408,8 @@ func (r *replica) setConf(c *pb.ConfState) { r.conf, r.confBytes = c, encodeConf
 
 // tick advances the Raft clock and runs the replica's periodic checks. Only the driver calls it. If
 // r.mu is busy, tick does not wait, and a later call makes up for the missed tick, though never for
-// enough of them to cause an election timeout.
-func (r *replica) tick() {
+// enough of them to cause an election timeout. announcements is what remains of maxChoresPerTick.
+func (r *replica) tick(announcements *int) {
 	r.pendingTicks = min(r.pendingTicks+1, electionTicks/2)
 	if !r.mu.TryLock() {
 		return
@@ -431,7 +431,10 @@ func (r *replica) tick() {
 		r.tickRestored()
 		r.tickUnanimity()
 		r.reconcileMembers()
-		r.announceMembers()
+		if *announcements > 0 && r.mustAnnounce() {
+			*announcements--
+			r.announceMembers()
+		}
 		r.stepDownIfCorrupt()
 	})
 	if r.raw == nil || r.stopErr != nil || idle && !r.hasPeriodicWork() {

@@ -123,11 +123,22 @@ func (rec *recovery) members(stored []byte, commit uint64) (conf *pb.ConfState, 
 	return conf, !sameMembers(before, conf), nil
 }
 
-// announcement identifies the last member list that a leader announced.
+// announcement identifies the last member list that all replicas are known to get: that of a new
+// queue, or one that a leader announced.
 type announcement struct {
-	term         uint64
 	incarnations uint64 // see sumOfIncarnations
 	conf         []byte
+	proposedAt   uint64 // sumOfIncarnations when this replica last proposed an announcement
+}
+
+// noteAnnounced records that the present members have been announced. Followers record that too, so
+// that a failover needs no announcement. r.mu must be held.
+func (r *replica) noteAnnounced() {
+	if r.announced.conf = r.confBytes; r.isLeader {
+		r.announced.incarnations = r.announced.proposedAt
+	} else {
+		r.announced.incarnations = r.n.sumOfIncarnations()
+	}
 }
 
 // sumOfIncarnations returns a number that changes when another node has restarted.
@@ -140,31 +151,32 @@ func (n *Node) sumOfIncarnations() (sum uint64) {
 	return sum
 }
 
-// announceMembers proposes the member list once per term and member list, and again when a node has
-// restarted: an earlier version ignores the entry, and the node may have been upgraded. The leader
-// waits until its members match the queue's definition, because its own list may be the stale one;
-// reconcileMembers corrects that first. A moving queue announces nothing, because an entry that is
-// pending when the move is aborted would add the target again. r.mu must be held.
-func (r *replica) announceMembers() {
+// mustAnnounce reports whether announceMembers is due. It is due once per member list, and
+// again when a node has restarted: an earlier version ignores the entry, and the node may have been
+// upgraded. The leader waits until its members match the queue's definition, because its own list may
+// be the stale one; reconcileMembers corrects that first. A moving queue announces nothing, because an
+// entry that is pending when the move is aborted would add the target again. r.mu must be held.
+func (r *replica) mustAnnounce() bool {
 	if !r.isLeader || r.pendingConfIndex > r.applied || len(r.wanted) < 2 || r.moving ||
 		!sameMembers(r.conf, &pb.ConfState{Voters: r.wanted}) {
-		return
+		return false
 	}
-	now := announcement{r.hard.term, r.n.sumOfIncarnations(), r.confBytes}
-	if last := r.announced; now.term == last.term && now.incarnations == last.incarnations &&
-		bytes.Equal(now.conf, last.conf) {
-		return
-	}
+	return r.n.sumOfIncarnations() != r.announced.incarnations || !bytes.Equal(r.confBytes, r.announced.conf)
+}
+
+// announceMembers proposes the member list. r.mu must be held.
+func (r *replica) announceMembers() {
 	if r.propose(true) {
 		r.processReady()
 	}
 	if len(r.staged) > 0 { // staged entries already have the next indexes
 		return
 	}
+	r.announced.proposedAt = r.n.sumOfIncarnations()
 	// The Raft library ignores a change of replica 0, so this entry is a no-op for earlier versions.
 	if r.raw.ProposeConfChange(&pb.ConfChange{Type: pb.ConfChangeUpdateNode.Enum(), Context: r.confBytes}) == nil {
 		r.processReady()
-		r.pendingConfIndex, r.announced = r.last.index, now
+		r.pendingConfIndex = r.last.index
 	}
 }
 
@@ -178,6 +190,9 @@ func (r *replica) applyMembers(e *pb.Entry) {
 		r.changeMember(c.kind, c.id)
 	case !sameMembers(r.conf, c.all):
 		r.repairMembers(c.all)
+	}
+	if c.all != nil {
+		r.noteAnnounced()
 	}
 }
 

@@ -21,7 +21,7 @@ func TestGCPercent(t *testing.T) {
 		{"many connections and queues", 400 * MiB, 100 * MiB, 100},
 		{"both", 1000 * MiB, 160 * MiB, 60},
 	} {
-		if got := gcPercent(c.live, c.scanned); got != c.want {
+		if got := gcPercent(c.live, c.scanned, 0); got != c.want {
 			t.Errorf("%s: GOGC is %d, want %d", c.name, got, c.want)
 		}
 	}
