@@ -300,7 +300,8 @@ func (b *Broker) ReplicateExchangeState(timeout time.Duration) error {
 }
 
 // storeState publishes records to a state queue. It calls done, on any goroutine, with true if a
-// majority of the replicas has synced all of them. Neither storeState nor done may block.
+// majority of the replicas has synced all of them. storeState waits only for mutexes, and done must not
+// block.
 func storeState(to *queue.Queue, records []queue.Message, done func(stored bool)) {
 	batch := queue.NewBatch()
 	for _, m := range records {

@@ -167,7 +167,7 @@ func (h *healthLog) pollQueues(queues []broker.ReplicatedQueue) {
 		}
 	}
 	if quiet {
-		h.gate.settleFor(len(queues) / quietQueuesPerPoll)
+		h.gate.suspendFor(len(queues) / quietQueuesPerPoll)
 	}
 }
 

@@ -77,6 +77,7 @@ type Node struct {
 	broker            *broker.Broker
 	group             *metalog.Group
 	earlyLockRequests []func(error) // calls of WithWriteLock before group exists
+	peerChanges       uint64        // counts the calls of setFlag
 	peerTable
 }
 

@@ -271,11 +271,12 @@ func (n *Node) onPeerDown(conn *transport.Peer) {
 	n.savePeerGenerations()
 }
 
-// setFlag sets a field that n.mu guards.
+// setFlag sets peer.up or peer.suspect.
 func (n *Node) setFlag(flag *bool, value bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	*flag = value
+	n.peerChanges++
 }
 
 // markPeersDown tells the broker, which closes next, that all other nodes are down. The broker then

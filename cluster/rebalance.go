@@ -107,7 +107,7 @@ func (r *rebalancer) observe(now time.Time) (coordinates bool) {
 	}
 	r.incarnations = incarnations
 	if r.stable.Store(r.gate.IsOpen(now)); !r.gate.IsOpen(now) {
-		r.scans = scanGate{} // trouble moves leaders
+		r.scans = scanGate{} // node failures move leaders, so read the layout again
 	}
 	return slices.Min(slices.Collect(maps.Keys(healthy))) == r.n.NodeID()
 }
@@ -175,10 +175,10 @@ func (r *rebalancer) advance(ctx context.Context) (more bool) {
 func (r *rebalancer) plan(view clusterView, read func() layout) (step balance.Step, ok bool) {
 	if r.scans.isDue(view) {
 		r.current = read()
-		r.scans.settleFor(len(r.current.queues) / queuesPerLayoutUse)
+		r.scans.suspendFor(len(r.current.queues) / queuesPerLayoutUse)
 	}
 	if step, ok = balance.Next(r.current.nodes, r.current.queues); !ok && r.current.queues != nil {
-		r.scans.settleFor(len(r.current.queues) / balancedQueuesPerPlan)
+		r.scans.suspendFor(len(r.current.queues) / balancedQueuesPerPlan)
 		r.current = layout{}
 	}
 	return step, ok

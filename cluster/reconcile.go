@@ -29,7 +29,7 @@ func (n *Node) reconcile() (settled bool) {
 	var load map[uint64]int // nil until a queue has to change
 	for _, q := range n.replicas.NeedsPlacement(n.isForgotten) {
 		leader, hasLeader := n.replicas.Leader(q.ID)
-		if n.desiredNodes(&q, leader, nil) == nil { // the leader decides only which replicas stay
+		if n.desiredNodes(&q, leader, nil) == nil { // the result is nil for any leader, or for none
 			continue
 		}
 		settled = false

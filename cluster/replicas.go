@@ -139,7 +139,7 @@ func (n *Node) replicaLoop() {
 			n.opt.Logger.Info("cannot replicate the state of exchanges yet; retrying", "err", err)
 		}
 		if placement.isDue(n.view()) && n.reconcile() {
-			placement.settle()
+			placement.suspend()
 		}
 	}
 }

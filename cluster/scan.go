@@ -12,6 +12,7 @@ import (
 // cover leaders.
 type clusterView struct {
 	definitions uint64 // see Node.definitionChanges
+	peerChanges uint64 // reveals a node that was down only between two views
 	forgotten   int
 	peers       []peerView // sorted by ID
 }
@@ -28,7 +29,8 @@ type peerView struct {
 func (n *Node) view() clusterView {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := clusterView{definitions: n.definitionChanges.Load(), forgotten: len(n.forgottenIDs)}
+	v := clusterView{definitions: n.definitionChanges.Load(), peerChanges: n.peerChanges,
+		forgotten: len(n.forgottenIDs)}
 	for _, p := range n.peersByName {
 		one := peerView{id: p.id, name: p.name, up: p.up, suspect: p.suspect, protocol: n.protocols[p.id]}
 		v.peers = append(v.peers, one)
@@ -38,27 +40,28 @@ func (n *Node) view() clusterView {
 }
 
 func (v clusterView) equal(o clusterView) bool {
-	return v.definitions == o.definitions && v.forgotten == o.forgotten && slices.Equal(v.peers, o.peers)
+	return v.definitions == o.definitions && v.peerChanges == o.peerChanges && v.forgotten == o.forgotten &&
+		slices.Equal(v.peers, o.peers)
 }
 
 // scanGate tells a loop when to visit all queues. With the zero value, a scan is due.
 type scanGate struct {
-	view    clusterView // at the last call of isDue
-	settled bool        // the last scan has left nothing to do
-	skips   int         // how many more calls of isDue may return false; negative means any number
+	view      clusterView // at the last call of isDue
+	suspended bool        // the last scan has left nothing to do
+	skips     int         // how many more calls of isDue may return false; negative means any number
 }
 
-// isDue reports whether the loop must scan now. It keeps returning true until the loop calls settle or
-// settleFor.
+// isDue reports whether the loop must scan now. It keeps returning true until the loop calls suspend or
+// suspendFor.
 func (g *scanGate) isDue(now clusterView) bool {
-	g.settled = g.settled && g.skips != 0 && g.view.equal(now)
+	g.suspended = g.suspended && g.skips != 0 && g.view.equal(now)
 	g.view, g.skips = now, g.skips-1
-	return !g.settled
+	return !g.suspended
 }
 
-// settle suspends the scans until the view changes.
-func (g *scanGate) settle() { g.settleFor(-1) }
+// suspend stops the scans until the view changes.
+func (g *scanGate) suspend() { g.suspendFor(-1) }
 
-// settleFor is settle for a loop that also depends on leaders, which can change without a change of the
+// suspendFor is suspend for a loop that also depends on leaders, which can change without a change of the
 // view. It skips at most the given number of scans.
-func (g *scanGate) settleFor(skips int) { g.settled, g.skips = true, skips }
+func (g *scanGate) suspendFor(skips int) { g.suspended, g.skips = true, skips }

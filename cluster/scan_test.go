@@ -16,7 +16,7 @@ func TestScanGateOpensWhenTheViewChanges(t *testing.T) {
 		"a node joins":        func() { n.peersByName["n@2"] = &peer{id: 2} },
 	} {
 		g.isDue(n.view())
-		g.settle()
+		g.suspend()
 		for range 3 {
 			if g.isDue(n.view()) {
 				t.Fatalf("a scan is due before %s", name)

@@ -74,7 +74,7 @@ func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 				unfinished := n.growQueues(ctx, layouts, targets)
 				schedule.finishRun(time.Now(), unfinished)
 			}
-			scans.settle()
+			scans.suspend()
 		}
 		select {
 		case <-time.After(replicaLoopInterval):

@@ -12,8 +12,9 @@ import (
 // and local queues pay nothing for the feature.
 
 // Remote forwards operations to a queue on another node. Its methods must be safe for concurrent
-// use, copy their arguments, and return without blocking. Callbacks run on other goroutines with no
-// lock held. Operations from one goroutine arrive in order.
+// use, copy their arguments, and wait for no disk and no other node. They may wait for the mutex of a
+// queue that this node leads. Callbacks run on other goroutines with no lock held.
+// Operations from one goroutine arrive in order.
 type Remote interface {
 	// Peer identifies the node that hosts the queue. A batch's operations for one peer are sent
 	// together.

@@ -34,5 +34,25 @@ $persistent
 --fill --persistent --confirm 1000 --keep
 --drain --qos 1000 --passive
 EOF
+
+# The same for the leader and a follower of a three-node cluster.
+AMQP=25680 HTTP=25683 KAFKA=25686 CLUSTER=25689 DATA=$dir/cluster test/cluster.sh >"$dir/log" 2>&1 &
+cluster=$!
+trap 'kill $broker $cluster; wait || true; rm -rf "$dir"' EXIT
+until grep -q '^node c: amqp' "$dir/log"; do
+	kill -0 $cluster || { cat "$dir/log"; exit 1; }
+	sleep 0.1
+done
+for load in '--confirm 1000' '--confirm 1'; do
+	# shellcheck disable=SC2086
+	bin/leveret bench --uri amqp://127.0.0.1:25680 --time 8s --persistent --qos 1000 $load \
+		--queue-args x-queue-type=quorum >"$dir/load" 2>&1 &
+	generator=$!
+	sleep 1
+	for node in a b; do
+		bin/leveret diagnostics --data-dir "$dir/cluster/$node" cpu_profile "$dir/$((n += 1)).prof" --seconds 3
+	done
+	wait $generator || { cat "$dir/load"; exit 1; }
+done
 go tool pprof -proto -output cmd/leveret/default.pgo "$dir"/*.prof
 ls -l cmd/leveret/default.pgo

@@ -23,9 +23,9 @@ type appliedState struct {
 	// recent caches the last lookup in blocks, because operations come in runs of sequence numbers.
 	recent    *block
 	recentKey uint64
-	// requeues has the delivery states of messages that were requeued or dead-lettered. The blocks
+	// otherDeliveries has the delivery states of messages that were requeued or dead-lettered. The blocks
 	// have those of the other delivered messages. It is nil until it is needed.
-	requeues map[uint64]deliveryState
+	otherDeliveries map[uint64]deliveryState
 	// streamState holds the state records of a stream. They are not in blocks, because each one that
 	// is rarely changed would keep a whole block.
 	streamState map[uint64]stateRecord
@@ -73,7 +73,7 @@ func (s *appliedState) delivery(seq uint64) deliveryState {
 	if b, k := s.blockOf(seq); b != nil && b.isDelivered.has(k) {
 		return deliveryState{index: b.deliveredAt.get(k), unacked: true}
 	}
-	return s.requeues[seq]
+	return s.otherDeliveries[seq]
 }
 
 // setDelivery replaces the delivery state of a message.
@@ -81,22 +81,22 @@ func (s *appliedState) setDelivery(seq uint64, d deliveryState) {
 	b, k := s.blockOf(seq)
 	if b != nil && b.has(k) && d.index > 0 && d == (deliveryState{index: d.index, unacked: true}) {
 		b.setDelivered(k, d.index)
-		delete(s.requeues, seq)
+		delete(s.otherDeliveries, seq)
 		return
 	}
 	if b != nil {
 		b.isDelivered.clear(k)
 	}
-	if s.requeues == nil {
-		s.requeues = map[uint64]deliveryState{}
+	if s.otherDeliveries == nil {
+		s.otherDeliveries = map[uint64]deliveryState{}
 	}
-	s.requeues[seq] = d
+	s.otherDeliveries[seq] = d
 }
 
 // deliveries returns a new map with the delivery states of all messages that have one.
 func (s *appliedState) deliveries() map[uint64]deliveryState {
-	all := make(map[uint64]deliveryState, len(s.requeues))
-	maps.Copy(all, s.requeues)
+	all := make(map[uint64]deliveryState, len(s.otherDeliveries))
+	maps.Copy(all, s.otherDeliveries)
 	for key, b := range s.blocks {
 		for k := 0; k < blockLen && b.isDelivered != (slotSet{}); k++ {
 			if b.isDelivered.has(k) {
@@ -236,7 +236,7 @@ func (s *appliedState) settleInBlock(i, from, to uint64, onRemove func(seq uint6
 		if k := int(seq % blockLen); b.has(k) {
 			onRemove(seq, b.get(k))
 			b.remove(k)
-			delete(s.requeues, seq)
+			delete(s.otherDeliveries, seq)
 		}
 	}
 	if b.live == 0 {

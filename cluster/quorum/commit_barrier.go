@@ -74,6 +74,16 @@ func (b *commitBarrier) awaitsAppend() bool {
 	return b.hasUnassigned
 }
 
+// heldBytes returns the size of the held frames.
+func (b *commitBarrier) heldBytes() (n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range b.frames {
+		n += len(b.frames[i].frame.b)
+	}
+	return n
+}
+
 // assignIndex makes the frames that have no index wait for the entry at index. An index of 0 means
 // that the append was rejected; the frames then stay until close drops them.
 func (b *commitBarrier) assignIndex(index uint64) {

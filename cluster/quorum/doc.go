@@ -39,13 +39,14 @@
 //     it should have. A separate Raft group, in package metalog, replicates the metadata.
 //   - Session: the lifetime of an ordered, reliable connection between two nodes.
 //   - Driver: the node's one timer goroutine (Node.runDriver). It wakes up on each beat (50 ms),
-//     and ticks Raft every 500 ms.
+//     and ticks the groups that are not idle every 500 ms.
 //
 // # How a publish is committed and confirmed
 //
 //  1. The publisher's node puts the message into a batch. Its remote.LeaderClient keeps the batch
 //     until it is confirmed, and sends it to the node that the leaderTracker knows as the leader
-//     (leader_tracker.go). Clients on the leader's own node take the same path, through a loopback.
+//     (leader_tracker.go). Clients on the leader's own node take the same path, through a loopback
+//     (loopback.go).
 //  2. On the leader, Node.handleClientFrame (frames.go) checks the epoch and passes the frame to
 //     the sender's peerClients (leadership.go). IsNewBatch filters out duplicates, and StoreBatch
 //     applies the batch to the queue.Queue.
@@ -55,10 +56,11 @@
 //     registers the confirm with replica.addCommitWaiter.
 //  4. replica.propose passes the staged entries to Raft, immediately or when the round in flight
 //     has completed (propose.go has the exceptions). replica.processReady (replica.go) sends them
-//     to the followers in a MsgApp, while replica.persist requests the leader's own fsync.
+//     to the followers in a MsgApp, while replica.persist requests the leader's own fsync. Followers
+//     that the majority does not need get the MsgApp up to 5 ms later (thrifty.go).
 //  5. Each follower steps the MsgApp in Node.handleRaftMessage. Its replica.persist writes the
 //     entries (replica.writeEntry, log_state.go), requests an fsync, and holds back the response.
-//  6. After the fsync, the message store calls replica.OnDurable, which wakes the driver, and
+//  6. After the fsync, the message store calls replica.OnDurable (durable.go), and
 //     replica.sendDurableResponses releases the response. The leader acknowledges its own copy to
 //     Raft in the same way.
 //  7. When a majority of the voters has acknowledged the entry, Raft advances the commit index.
@@ -114,8 +116,8 @@
 // # Failover
 //
 //  1. The transport reports the leader's node as suspect or down (peers.go), and the reachable
-//     voters campaign in turn (replica.tryElection). The election timeout of 2.5 to 5 s is only the
-//     fallback, and is ten times as long in an idle group (quiescence.go).
+//     voters campaign in turn (election.go). The election timeout of 2.5 to 5 s is only the
+//     fallback, and does not run in an idle group (quiescence.go).
 //  2. The winner waits until it has applied its whole log, including an entry of its own term
 //     (replica.canOpenQueue). replica.openQueue (leadership.go) then builds a queue.Queue from the
 //     applied state. A placeholder consumer holds the messages that were unacknowledged.
@@ -191,7 +193,9 @@
 //  4. Node.mu, commitBarrier.mu, the lock of the message store, or that of a stream.Store
 //
 // leaderTracker.mu belongs to the client side. It is held during calls into remote.LeaderClient,
-// and is taken before Node.mu. Commit callbacks run with no lock held, so a goroutine that holds
+// and is taken before Node.mu. The LeaderClient's mutex is taken before all of the above when a local
+// client's batch bypasses the loopback. OnDurable holds inlineResponder.mu, and only tries
+// replica.mu. Commit callbacks run with no lock held, so a goroutine that holds
 // the queue's mutex leaves them to the driver (Node.wake).
 //
 // # Files
@@ -199,7 +203,9 @@
 // The node and its connections:
 //
 //	node.go             Node, Options and the driver
-//	peers.go            session events and fast elections
+//	peers.go            session events
+//	election.go         fast elections after the failure of a node
+//	loopback.go         frames from this node to itself
 //	frames.go           frame kinds and their dispatch
 //	leader_tracker.go   the client side: finding and following the leader
 //	work_queue.go       background tasks
@@ -208,7 +214,9 @@
 //
 //	replica.go          the Raft loop: persist, apply, send
 //	propose.go          batching of proposals
-//	applied_state.go    the state machine, with packed_attrs.go
+//	thrifty.go          which followers get a round immediately
+//	durable.go          responding after an fsync
+//	applied_state.go    the state machine, with block.go and packed_attrs.go
 //	leadership.go       opening the queue, client sessions and claims
 //	metadata_index.go   giving a new leader the queue's policies
 //	leader_log.go       turning the queue's appends into entries
@@ -218,7 +226,7 @@
 //	stream.go           replicas of streams, with stream_catchup.go
 //	compact.go          limits on the entries in memory
 //	flow.go             message priority and probes
-//	quiescence.go       the slow clock of idle groups
+//	quiescence.go       stopping the ticks of idle groups
 //	stall.go            moving leaders away from a stalled disk
 //
 // Storage:

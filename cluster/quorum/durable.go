@@ -10,14 +10,18 @@ func (r *replica) OnDurable(pos uint64) {
 	}
 }
 
-// maxInlineResponses is how many replicas may delay the next fsync with their responses to one fsync.
-const maxInlineResponses = 4
+// Inline responses delay the next fsync. They are therefore limited to the first notifications of an
+// fsync, and to replicas with few unapplied entries.
+const (
+	maxInlineResponses = 4
+	maxInlineEntries   = 32
+)
 
 // inlineResponder processes replicas on the goroutine that has completed their fsync.
 type inlineResponder struct {
 	mu     sync.Mutex // guards the fields below; held while a replica is processed
 	pos    uint64     // the durable position after the latest fsync
-	count  int        // replicas that this fsync has notified
+	count  int        // notifications of that fsync so far
 	closed bool
 }
 
@@ -32,6 +36,10 @@ func (in *inlineResponder) respond(r *replica, pos uint64) bool {
 		return false
 	}
 	defer r.mu.Unlock()
+	if r.stagedBytes > maxInlineWorkBytes || r.last.index-r.applied > maxInlineEntries ||
+		r.lead != nil && r.lead.barrier.heldBytes() > maxInlineWorkBytes {
+		return false
+	}
 	r.withRaftLocked(func() {})
 	return len(r.callbacks) == 0 // a commit callback may wait for the queue's mutex
 }

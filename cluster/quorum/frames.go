@@ -163,11 +163,12 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 		r.handleSnapshot(from, m)
 		return nil
 	}
-	if m.GetType() == pb.MsgAppResp { // it may release confirms and deliveries for this node's clients
-		n.loopback.hold()
-		defer n.loopback.release()
-	}
+	mustDrain := false
 	r.withRaft(func() {
+		// The response may release confirms and deliveries for this node's clients.
+		if mustDrain = m.GetType() == pb.MsgAppResp && r.lead != nil && r.stream == nil; mustDrain {
+			n.loopback.deferWakeup()
+		}
 		if r.isLeader && !r.isMember(m.GetFrom()) {
 			if r.membersDurable() { // otherwise the sender will ask again
 				n.sendRemoved(from, id, m.GetFrom())
@@ -176,7 +177,7 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 		}
 		r.nodeOf[m.GetFrom()] = from
 		r.deferToLastVoter(m)
-		r.noteResponse(from, m)
+		r.recordQuorumAck(from, m)
 		if r.contradicts(m) {
 			r.fail(errDiverged)
 		} else if m.GetType() == pb.MsgPreVote {
@@ -185,6 +186,9 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 			_ = r.raw.Step(m) // the sender retries a message that Raft rejects
 		}
 	})
+	if mustDrain {
+		n.loopback.drain()
+	}
 	return nil
 }
 

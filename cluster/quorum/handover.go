@@ -98,7 +98,7 @@ func (n *Node) HandOver(id, node uint64) error {
 	if err != nil {
 		return err
 	}
-	err = l.quiesceClients(h)
+	err = l.drainClients(h)
 	r.withRaft(func() {
 		l.handover = nil // from here on Raft refuses proposals, unless the transfer fails
 		if err == nil && r.lead == l {
@@ -136,8 +136,8 @@ func (l *leadership) beginHandover(node uint64) (*handover, error) {
 	return l.handover, nil
 }
 
-// quiesceClients runs steps 2 and 3.
-func (l *leadership) quiesceClients(h *handover) error {
+// drainClients runs steps 2 and 3.
+func (l *leadership) drainClients(h *handover) error {
 	r, deadline := l.r, time.Now().Add(maxHandoverPause)
 	await := func(condition func() bool) bool {
 		return r.n.pollUntil(deadline, func() (done bool) {
@@ -257,7 +257,7 @@ func (r *replica) hasStored(id, index uint64) (yes bool) {
 // hasDeadLetters reports whether a message is dead-lettered but not removed yet. The next leader
 // would publish it again.
 func (s *appliedState) hasDeadLetters() bool {
-	for _, d := range s.requeues {
+	for _, d := range s.otherDeliveries {
 		if d.deadLettered != 0 {
 			return true
 		}

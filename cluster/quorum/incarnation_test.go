@@ -13,6 +13,7 @@ func TestOutdatedIncarnationIsRaised(t *testing.T) {
 	own, reported := uint64(5), map[uint64]uint64{}
 	n := &Node{opts: Options{NodeID: self, Incarnation: own, CurrentIncarnation: func() uint64 { return own },
 		OnStaleIncarnation: func(node, known uint64) { reported[node] = known }}}
+	n.tasks.init()
 	o := &leadership{r: &replica{n: n}, sessions: map[uint64]*peerClients{},
 		accepted: watermarks{lastBatches: []batchID{{self, 9, 100}, {peer, 8, 100}}}}
 	for _, node := range []uint64{self, peer} {
@@ -20,6 +21,9 @@ func TestOutdatedIncarnationIsRaised(t *testing.T) {
 		if s := o.sessions[node]; s.IsNewBatch(1) || !s.HasNewerIncarnation() {
 			t.Errorf("node %d: a batch of a stale incarnation was accepted or treated as a duplicate", node)
 		}
+	}
+	for _, task := range n.tasks.pending {
+		task()
 	}
 	if want := map[uint64]uint64{self: 9, peer: 8}; !maps.Equal(reported, want) {
 		t.Errorf("OnStaleIncarnation reported %v, want %v", reported, want)

@@ -149,12 +149,16 @@ func (t *leaderTracker) setTicking(ticking bool) {
 	}
 }
 
+// maxQueriesPerTick limits the leader queries that one tick repeats. After the failure of a node,
+// thousands at once would delay the elections.
+const maxQueriesPerTick = 200
+
 // tickTrackers ticks the trackers that have something to wait for.
 func (n *Node) tickTrackers() {
 	n.mu.Lock()
 	ticking := slices.Collect(maps.Keys(n.tickingTrackers))
 	n.mu.Unlock()
-	queries := maxChoresPerTick
+	queries := maxQueriesPerTick
 	for _, t := range ticking {
 		t.tick(&queries)
 	}
@@ -172,13 +176,16 @@ func (t *leaderTracker) onPeerDown(node uint64) {
 // tick expires requests that have waited too long, repeats the leader query while clients are
 // waiting, enforces forgetEpochTicks and claimTimeoutTicks, and unregisters the tracker of a
 // deleted queue once it is idle. Only the driver calls it. queries is what remains of
-// maxChoresPerTick.
+// maxQueriesPerTick.
 func (t *leaderTracker) tick(queries *int) {
 	if !t.mu.TryLock() { // a call into the client may take long, and the driver must not block
 		return
 	}
-	t.client.Expire()
-	idle := t.client.Idle()
+	idle := false
+	if !t.connected || t.deleted { // otherwise the client's mutex may be held until the leader's queue is free
+		t.client.Expire()
+		idle = t.client.Idle()
+	}
 	query, remove := !t.connected && !idle && !t.deleted && *queries > 0, t.deleted && idle
 	if t.ticks++; t.ticks == forgetEpochTicks && !t.connected && !t.deleted {
 		t.epoch, query = epoch{}, true

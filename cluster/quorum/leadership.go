@@ -24,6 +24,8 @@ type leadership struct {
 	loggedMetadataIndex atomic.Uint64
 	// awaitsFirstConsumer is set for an auto-delete queue that has not had a consumer yet.
 	awaitsFirstConsumer atomic.Bool
+	// hasAllClaims is set once no node's claims are outstanding.
+	hasAllClaims atomic.Bool
 
 	// replica.mu guards the fields below. q does not change after restore, so code that runs after
 	// activate reads it without the lock.
@@ -170,6 +172,7 @@ func (l *leadership) claimsDone(node uint64) {
 	holder, afterClaims := l.unclaimedHolder, l.afterClaims
 	l.awaitedNodes, l.afterClaims, l.unclaimed = nil, nil, nil
 	l.mu.Unlock()
+	l.hasAllClaims.Store(true)
 	holder.Release()
 	for _, f := range afterClaims {
 		f()
@@ -200,7 +203,11 @@ func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *r
 	known := l.accepted.incarnationOf(node)
 	l.mu.Unlock()
 	if known > incarnation && options.OnStaleIncarnation != nil {
-		options.OnStaleIncarnation(node, known)
+		if node == options.NodeID { // it writes to disk, and the caller may be a connection's reader
+			l.r.n.tasks.add(func() { options.OnStaleIncarnation(node, known) })
+		} else {
+			options.OnStaleIncarnation(node, known)
+		}
 	}
 	return server
 }
@@ -428,7 +435,10 @@ func (s *peerClients) Send(kind byte, encode func(dst []byte) []byte) error {
 		return errUndeliverable
 	}
 	f := heldFrame{node: s.node, to: to, queue: s.lead.r.id, epoch: s.lead.epoch,
-		frame: getBuffer(), sessionClosed: &s.closed}
+		frame: new(buffer), sessionClosed: &s.closed}
+	if remote.NeedsCommit(kind) { // only deliveries can be large
+		f.frame = getBuffer()
+	}
 	f.frame.b = encode(append(f.frame.b, kind))
 	// A stream delivers only committed messages, and logs no deliveries.
 	return s.lead.barrier.send(f, remote.NeedsCommit(kind) && s.lead.r.stream == nil)

@@ -8,17 +8,17 @@ import (
 // loopback is the Sender through which a node sends frames to itself, so that local clients take
 // the same path as remote ones. Frames are handled in order, by one goroutine at a time. That is
 // usually the goroutine of run. Waking it costs more than handling a small frame, so a goroutine that
-// holds no conflicting lock can take its place; see hold and ifIdle.
+// holds no conflicting lock can take its place; see drain and ifIdle.
 type loopback struct {
 	handle func(kind byte, body []byte) error
 
-	mu       sync.Mutex // guards the fields below
-	changed  sync.Cond  // wakes run
-	queued   *buffer    // frames, each with a length of 4 bytes and its kind; nil if there are none
-	draining bool       // a goroutine is handling frames
-	holders  int        // goroutines between hold and release
-	bypasses int        // calls of ifIdle in progress
-	closed   bool
+	mu          sync.Mutex // guards the fields below
+	changed     sync.Cond  // wakes run
+	queued      *buffer    // frames, each with a length of 4 bytes and its kind; nil if there are none
+	draining    bool       // a goroutine is handling frames
+	deferrals   int        // goroutines between deferWakeup and drain
+	inlineCalls int        // calls of ifIdle in progress
+	closed      bool
 }
 
 // buffer is a byte slice from bufferPool.
@@ -26,13 +26,16 @@ type buffer struct{ b []byte }
 
 var bufferPool = sync.Pool{New: func() any { return new(buffer) }}
 
-// maxPooledBuffer is the capacity above which a buffer is not reused.
-const maxPooledBuffer = 16 << 20
+// The capacities of the buffers that are reused.
+const (
+	minPooledBuffer = 128
+	maxPooledBuffer = 8 << 20
+)
 
 func getBuffer() *buffer { return bufferPool.Get().(*buffer) }
 
 func (b *buffer) recycle() {
-	if b.b = b.b[:0]; cap(b.b) <= maxPooledBuffer {
+	if b.b = b.b[:0]; cap(b.b) >= minPooledBuffer && cap(b.b) <= maxPooledBuffer {
 		bufferPool.Put(b)
 	}
 }
@@ -56,26 +59,34 @@ func (l *loopback) Send(kind byte, encode func(dst []byte) []byte) error {
 	start := len(l.queued.b)
 	b := encode(append(l.queued.b, 0, 0, 0, 0, kind))
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
-	if l.queued.b = b; l.holders == 0 && !l.draining {
+	if l.queued.b = b; l.deferrals == 0 && !l.draining {
 		l.changed.Signal()
 	}
 	return nil
 }
 
-// hold announces a call of release, so that Send need not wake run.
-func (l *loopback) hold() {
+// deferWakeup announces a call of drain, so that Send need not wake run. The caller must not block
+// in between.
+func (l *loopback) deferWakeup() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.holders++
+	l.deferrals++
 }
 
-// release handles the frames that are queued now, and leaves later ones to run. The caller must hold
-// no lock.
-func (l *loopback) release() {
+// maxInlineWorkBytes is the size of the frames or entries above which a goroutine that has other duties
+// leaves them to the loopback's goroutine or to the driver.
+const maxInlineWorkBytes = 16 << 10
+
+// drain handles the frames that are queued now if they are small, and leaves all others to run. The
+// caller must hold no lock.
+func (l *loopback) drain() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.holders--
-	if l.drainLocked(); l.queued != nil && !l.draining || l.closed {
+	l.deferrals--
+	if l.queued != nil && len(l.queued.b) <= maxInlineWorkBytes {
+		l.drainLocked()
+	}
+	if l.queued != nil && !l.draining || l.closed {
 		l.changed.Signal()
 	}
 }
@@ -88,12 +99,12 @@ func (l *loopback) ifIdle(f func()) bool {
 		l.mu.Unlock()
 		return false
 	}
-	l.bypasses++
+	l.inlineCalls++
 	l.mu.Unlock()
 	f()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.bypasses--; l.closed {
+	if l.inlineCalls--; l.closed {
 		l.changed.Signal()
 	}
 	return true
@@ -103,7 +114,7 @@ func (l *loopback) ifIdle(f func()) bool {
 func (l *loopback) run() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.closed || l.queued != nil || l.draining || l.bypasses > 0 {
+	for !l.closed || l.queued != nil || l.draining || l.inlineCalls > 0 {
 		if !l.drainLocked() {
 			l.changed.Wait()
 		}

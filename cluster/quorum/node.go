@@ -97,7 +97,7 @@ type Replica struct {
 }
 
 // The driver wakes up on every beat (50 ms) and ticks Raft on every tenth beat (500 ms). The leader
-// sends a heartbeat on each tick, and the election timeout is 2.5 to 5 s. The failure of a node is
+// of an active group sends a heartbeat on each tick, and the election timeout is 2.5 to 5 s. The failure of a node is
 // usually detected sooner, through SetPeerSuspect and OnPeerDown.
 const (
 	beatInterval  = 50 * time.Millisecond
@@ -121,14 +121,14 @@ type Node struct {
 	// These fields have their own locks. tasks runs work that the driver must not wait for, or that
 	// needs locks which the caller cannot take, such as opening and closing queues. catchups runs
 	// the snapshot transfers of queues, and streamCatchups those of streams, which can take hours.
-	tasks          workQueue
-	catchups       workQueue
-	streamCatchups workQueue
-	generation     diskGeneration
-	retaining      catchUpRetention
-	raceFollowers  atomic.Bool   // the next round goes to all followers immediately; see thrifty.go
-	clients        remote.Shared // the driver advances its clock
-	inline         inlineResponder
+	tasks              workQueue
+	catchups           workQueue
+	streamCatchups     workQueue
+	generation         diskGeneration
+	retaining          catchUpRetention
+	sendNextRoundToAll atomic.Bool      // the next round goes to all followers immediately; see thrifty.go
+	clients            remote.NodeState // the driver advances its clock
+	inline             inlineResponder
 
 	// convertMu is held for reading while the cleaner relocates a record, and for writing while a
 	// queue hands its records to a replica. It is taken before every other lock.
@@ -136,23 +136,23 @@ type Node struct {
 
 	// mu guards the fields below and replica.woken. It is taken after replica.mu and the other
 	// locks of this package. peers is keyed by node ID, and the other maps by queue ID.
-	mu              sync.Mutex
-	queues          map[uint64]*Queue
-	replicas        map[uint64]*replica
-	recoveries      map[uint64]*recovery  // emptied by RestoreReplicas
-	orphaned        map[uint64]bool       // see awaitsRestart
-	damaged         map[*replica]struct{} // see noteDamaged
-	trackers        map[uint64]*leaderTracker
-	peers           map[uint64]*peer
-	neededResponses uint64 // see noteResponse
-	started         bool
-	closed          bool
+	mu         sync.Mutex
+	queues     map[uint64]*Queue
+	replicas   map[uint64]*replica
+	recoveries map[uint64]*recovery  // emptied by RestoreReplicas
+	orphaned   map[uint64]bool       // see awaitsRestart
+	damaged    map[*replica]struct{} // see noteDamaged
+	trackers   map[uint64]*leaderTracker
+	peers      map[uint64]*peer
+	quorumAcks uint64 // see recordQuorumAck
+	started    bool
+	closed     bool
 	driverWork
 }
 
 // driverWork is the pending work of the driver (runDriver). Node.mu guards it.
 type driverWork struct {
-	woken        []*replica // replicas with a completed fsync, or with callbacks to run
+	woken        []*replica // replicas that were passed to wake
 	deferred     []*replica // replicas with deferrable entries to propose on the next beat
 	elections    elections
 	ticking      map[*replica]struct{} // replicas that are not quiesced
@@ -167,12 +167,12 @@ type driverWork struct {
 
 // peer is the connection state of a cluster node, which may be this one. Node.mu guards it.
 type peer struct {
-	sender      Sender // nil while there is no session
-	incarnation uint64
-	suspect     bool // see SetPeerSuspect
-	maintenance bool // see SetMaintenance
-	disk        diskReport
-	lastNeeded  uint64 // Node.neededResponses at this node's last response that a commit needed
+	sender        Sender // nil while there is no session
+	incarnation   uint64
+	suspect       bool // see SetPeerSuspect
+	maintenance   bool // see SetMaintenance
+	disk          diskReport
+	lastQuorumAck uint64 // Node.quorumAcks at this node's last response that a commit needed
 }
 
 // New returns a Node that is not running yet. The caller then calls SetBroker, RestoreReplicas and
@@ -461,8 +461,8 @@ func (n *Node) flushDeferred() {
 
 // runDriver is the loop of the driver, the one goroutine that keeps time for all groups. On each
 // beat it retries elections, flushes deferred entries and advances membership changes, and on each
-// tick it ticks the replicas that are not quiesced. It also processes the replicas passed to wake, which sends the
-// responses that waited for an fsync and runs commit callbacks.
+// tick it ticks the replicas that are not quiesced. It also processes the replicas passed to wake, which runs commit
+// callbacks and sends the responses that OnDurable has left to it.
 func (n *Node) runDriver() {
 	beats := time.NewTicker(beatInterval)
 	defer beats.Stop()
@@ -475,7 +475,7 @@ func (n *Node) runDriver() {
 			if count++; count%beatsPerTick == 0 {
 				n.tick(now)
 			}
-			n.raceFollowers.Store(true)
+			n.sendNextRoundToAll.Store(true)
 			n.retryElections()
 			n.flushDeferred()
 			n.reconfigureAll()

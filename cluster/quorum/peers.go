@@ -9,6 +9,13 @@ func (n *Node) OnPeerUp(node, incarnation uint64, to Sender) {
 		e.attempt, e.beats = min(e.attempt, 0), maxRetryBeats
 	}
 	n.mu.Unlock()
+	n.resumeWith(node)
+}
+
+// resumeWith restores what the groups have missed while a node was unreachable. Its replicas may lack
+// entries, and it may lead a queue, or wrongly believe so. The query makes such a leader send
+// heartbeats, whose responses depose a stale one.
+func (n *Node) resumeWith(node uint64) {
 	n.WakeReplicas()
 	for _, t := range n.allTrackers() {
 		t.ask(node)
@@ -26,7 +33,7 @@ func (n *Node) SetPeerSuspect(node uint64, suspect bool) {
 	if suspect {
 		n.markLeaderless(node)
 	} else {
-		n.WakeReplicas() // its replicas may have missed entries or an election
+		n.resumeWith(node)
 	}
 }
 

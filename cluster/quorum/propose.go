@@ -22,6 +22,7 @@ type proposals struct {
 	staged        []*pb.Entry            // written to the message store; they follow Raft's last entry
 	stagedBytes   int                    // total size of staged
 	urgent        bool                   // a client is waiting for a staged entry
+	hasPublish    bool                   // a staged entry has a message
 	deferred      bool                   // the next beat makes the staged entries urgent
 	roundEnd      uint64                 // last index of the latest round
 	prevRoundEnd  uint64                 // last index of the round before it
@@ -44,7 +45,7 @@ func (r *replica) stage(a *leaderAppend) (base uint64) {
 	r.staged = append(r.staged, e)
 	r.stagedBytes += len(a.data)
 	if !a.deferrable || a.lead.barrier.awaitsAppend() {
-		r.urgent = true
+		r.urgent, r.hasPublish = true, r.hasPublish || len(a.entry.stores) > 0
 	} else if !r.deferred && !r.urgent {
 		r.deferred = true
 		r.n.deferProposal(r)
@@ -79,18 +80,19 @@ func (r *replica) propose(now bool) bool {
 	if r.raw.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &r.self, Entries: es}) != nil {
 		return false
 	}
-	r.prevRoundEnd, r.roundEnd, r.urgent = r.roundEnd, r.last.index, false
+	r.prevRoundEnd, r.roundEnd, r.urgent, r.hasPublish = r.roundEnd, r.last.index, false, false
 	return true
 }
 
 // maxSmallRound is the largest number of entries in a small round. Two small rounds may be in
 // flight together. Without that, half of the messages at 2,000 per second waited for more than a
-// millisecond. Overlapping large rounds would only increase their number.
+// millisecond. Overlapping large rounds would only increase their number, and so would overlapping
+// the deliveries to workers that have just acknowledged.
 const maxSmallRound = 4
 
 // mustWaitForRound reports whether the staged entries must wait for a round that is in flight.
 func (r *replica) mustWaitForRound() bool {
-	small := r.roundEnd-r.prevRoundEnd <= maxSmallRound && len(r.staged) <= maxSmallRound
+	small := r.hasPublish && r.roundEnd-r.prevRoundEnd <= maxSmallRound && len(r.staged) <= maxSmallRound
 	return r.prevRoundEnd > r.applied || r.roundEnd > r.applied && !small
 }
 
@@ -145,10 +147,13 @@ func (r *replica) sendOrHold(m *pb.Message) {
 	r.n.sendRaftMessage(r, m)
 }
 
-// sendHeldCommits sends the messages that sendOrHold has held back. r.mu must be held.
+// sendHeldCommits sends the messages that sendOrHold has held back. A follower that has the whole
+// log needs none, because the heartbeat of the same tick carries the commit index. r.mu must be held.
 func (r *replica) sendHeldCommits() {
-	for _, m := range r.heldCommits {
-		r.n.sendRaftMessage(r, m)
+	for id, m := range r.heldCommits {
+		if !r.isCaughtUp(id) || !r.hasStored(id, r.last.index) {
+			r.n.sendRaftMessage(r, m)
+		}
 	}
 	clear(r.heldCommits)
 }

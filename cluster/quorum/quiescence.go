@@ -16,8 +16,9 @@ import (
 // A follower needs no heartbeat while its node's leaderTracker is connected to its leader and that
 // leader's node is reachable. Both conditions end with an event: the leader sends KindLeaderGone
 // reliably, and the transport reports a failed node. A leader needs to send none while all its
-// reachable followers have its whole log, and its last tick has sent them the commit index. If that
-// message is lost, the follower times out, and its pre-vote makes the leader send heartbeats again.
+// reachable followers have its whole log, and its last heartbeat has told them the commit index. A follower that
+// misses that heartbeat times out, and its pre-vote makes the leader send heartbeats again. If a
+// majority misses it, the group may elect another leader.
 //
 // Invariant: whatever can end one of these conditions calls withRaft or Node.wake. Both put the
 // replica back on the driver's list, and its next tick decides from its state whether it stays.
@@ -29,6 +30,7 @@ type quiescence struct {
 	quietTicks    int    // ticks of a leader since the last activity
 	seenIndex     uint64 // the last log index at that time
 	heartbeatsDue int    // ticks on which all followers get a heartbeat; see unquiesce
+	wasInSync     bool   // a leader was ready to quiesce at its previous tick
 }
 
 const (
@@ -41,32 +43,36 @@ const (
 	slowTickDivisor = 10
 )
 
-// maxChoresPerTick limits the announcements of members, and the leader queries, that one tick starts.
-// After the failure of a node, thousands of them would delay the elections that clients wait for.
-const maxChoresPerTick = 1000
+// maxAnnouncementsPerTick limits the announcements of members that one tick starts. After a node has
+// restarted, thousands at once would delay the rounds that clients wait for.
+const maxAnnouncementsPerTick = 1000
 
-// With thousands of active groups, heartbeats would be much of a node's work. The driver then omits
+// With thousands of active groups, heartbeats would be much of a node's work. Healthy leaders then omit
 // one tick for each replicasPerOmittedTick replicas, but at most maxOmittedTicks in a row, so that
-// heartbeats still arrive within the election timeout of a follower that gets all its ticks.
+// heartbeats still arrive within the election timeout.
 const (
 	replicasPerOmittedTick = 1000
 	maxOmittedTicks        = 2
 )
 
+// tickBudget is what the replicas share during one tick.
+type tickBudget struct {
+	omit          bool // healthy leaders omit this tick
+	announcements int  // what remains of maxAnnouncementsPerTick
+}
+
 // tickReplicas ticks the replicas that are not quiesced. Only the driver calls it.
 func (n *Node) tickReplicas() {
 	n.mu.Lock()
-	if n.omittedTicks < min(len(n.ticking)/replicasPerOmittedTick, maxOmittedTicks) {
-		n.omittedTicks++
-		n.mu.Unlock()
-		return
-	}
-	n.omittedTicks = 0
 	ticking := slices.Collect(maps.Keys(n.ticking))
+	budget := tickBudget{announcements: maxAnnouncementsPerTick,
+		omit: n.omittedTicks < min(len(ticking)/replicasPerOmittedTick, maxOmittedTicks)}
+	if n.omittedTicks++; !budget.omit {
+		n.omittedTicks = 0
+	}
 	n.mu.Unlock()
-	announcements := maxChoresPerTick
 	for _, r := range ticking {
-		r.tick(&announcements)
+		r.tick(&budget)
 	}
 }
 
@@ -85,24 +91,30 @@ func (r *replica) setTicking(ticking bool) {
 	}
 }
 
-// countTick decides what the current tick does. idle reports that the replica needs no Raft ticks
+// decideTick decides what the current tick does. idle reports that the replica needs no Raft ticks
 // until its state changes, and skip that it does not need this one. r.mu must be held.
-func (r *replica) countTick() (skip, idle bool) {
+func (r *replica) decideTick(omit bool) (skip, idle bool) {
 	st := r.raw.BasicStatus()
 	if st.RaftState != raft.StateLeader {
-		r.quietTicks, r.heartbeatsDue = 0, 0
+		r.quietTicks, r.heartbeatsDue, r.wasInSync = 0, 0, false
 		idle = st.Lead != raft.None && r.applied == r.last.index && r.isConnectedTo(r.nodeOf[st.Lead])
 		return idle, idle
 	}
 	replicating, inSync := r.followerProgress()
-	busy := replicating || r.heartbeatsDue > 0 || r.applied != r.last.index || st.LeadTransferee != 0 ||
-		!r.reachesMajority()
-	if r.quietTicks++; busy || r.last.index != r.seenIndex {
+	needsTick := r.heartbeatsDue > 0 || st.LeadTransferee != 0 || !r.reachesMajority()
+	busy := needsTick || replicating || r.applied != r.last.index
+	changed := r.last.index != r.seenIndex
+	if r.quietTicks++; busy || changed {
 		r.quietTicks, r.seenIndex = 0, r.last.index
 	}
 	r.heartbeatsDue = max(r.heartbeatsDue-1, 0)
-	idle = !busy && inSync && r.lead != nil && r.lead.q != nil
-	return idle || r.quietTicks > slowAfterTicks && r.quietTicks%slowTickDivisor != 0, idle
+	// The claims of all nodes prove that their trackers are connected.
+	inSync = inSync && !busy && r.lead != nil && r.lead.hasAllClaims.Load()
+	idle, r.wasInSync = inSync && r.wasInSync && !changed, inSync
+	if inSync { // the first such tick sends the last heartbeat, which carries the commit index
+		return idle, idle
+	}
+	return omit && !needsTick || r.quietTicks > slowAfterTicks && r.quietTicks%slowTickDivisor != 0, false
 }
 
 // isConnectedTo reports whether node is reachable and has announced that it leads the queue.
@@ -118,7 +130,7 @@ func (r *replica) followerProgress() (replicating, inSync bool) {
 	r.raw.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		if node := r.nodeOf[id]; id != r.self && r.n.isReachable(node) {
 			replicating = replicating || p.RecentActive && p.Match < r.last.index
-			inSync = inSync && p.State == tracker.StateReplicate && p.Match == r.last.index &&
+			inSync = inSync && p.RecentActive && p.State == tracker.StateReplicate && p.Match == r.last.index &&
 				remote.ProtocolOf(r.n.sender(node)) >= remote.Protocol4
 		}
 	})

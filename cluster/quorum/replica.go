@@ -408,8 +408,8 @@ func (r *replica) setConf(c *pb.ConfState) { r.conf, r.confBytes = c, encodeConf
 
 // tick advances the Raft clock and runs the replica's periodic checks. Only the driver calls it. If
 // r.mu is busy, tick does not wait, and a later call makes up for the missed tick, though never for
-// enough of them to cause an election timeout. announcements is what remains of maxChoresPerTick.
-func (r *replica) tick(announcements *int) {
+// enough of them to cause an election timeout.
+func (r *replica) tick(budget *tickBudget) {
 	r.pendingTicks = min(r.pendingTicks+1, electionTicks/2)
 	if !r.mu.TryLock() {
 		return
@@ -419,20 +419,22 @@ func (r *replica) tick(announcements *int) {
 	r.ignoredPreVote = nil
 	var skip, idle bool
 	r.withRaftLocked(func() {
-		if skip, idle = r.countTick(); skip {
+		if skip, idle = r.decideTick(budget.omit); skip {
 			r.pendingTicks = 0
 		}
 		for ; r.pendingTicks > 0; r.pendingTicks-- {
 			r.raw.Tick()
 		}
-		r.sendHeldCommits()
+		if !skip {
+			r.sendHeldCommits()
+		}
 		r.processReady()
 		r.forceSingleVoter()
 		r.tickRestored()
 		r.tickUnanimity()
 		r.reconcileMembers()
-		if *announcements > 0 && r.mustAnnounce() {
-			*announcements--
+		if budget.announcements > 0 && r.mustAnnounce() {
+			budget.announcements--
 			r.announceMembers()
 		}
 		r.stepDownIfCorrupt()

@@ -24,7 +24,7 @@ import (
 func (r *replica) chooseLazyFollowers() {
 	r.lazyFollowers = r.lazyFollowers[:0]
 	needed := len(r.conf.GetVoters()) / 2
-	if r.stream != nil || len(r.conf.GetVoters()) < 3 || r.n.raceFollowers.Swap(false) {
+	if r.stream != nil || len(r.conf.GetVoters()) < 3 || r.n.sendNextRoundToAll.Swap(false) {
 		return
 	}
 	r.raw.WithProgress(func(id uint64, kind raft.ProgressType, p tracker.Progress) {
@@ -34,27 +34,27 @@ func (r *replica) chooseLazyFollowers() {
 	})
 	r.n.mu.Lock()
 	defer r.n.mu.Unlock()
-	lastNeeded := func(id uint64) uint64 {
+	lastQuorumAck := func(id uint64) uint64 {
 		if p := r.n.peers[r.nodeOf[id]]; p != nil {
-			return p.lastNeeded
+			return p.lastQuorumAck
 		}
 		return 0
 	}
-	slices.SortFunc(r.lazyFollowers, func(a, b uint64) int { return cmp.Compare(lastNeeded(a), lastNeeded(b)) })
+	slices.SortFunc(r.lazyFollowers, func(a, b uint64) int { return cmp.Compare(lastQuorumAck(a), lastQuorumAck(b)) })
 	r.lazyFollowers = r.lazyFollowers[:max(len(r.lazyFollowers)-needed, 0)]
 }
 
-// noteResponse prefers the sender's node if m acknowledges entries that are not committed yet. It
+// recordQuorumAck prefers the sender's node if m acknowledges entries that are not committed yet. It
 // must be called before Raft gets m. r.mu must be held.
-func (r *replica) noteResponse(node uint64, m *pb.Message) {
+func (r *replica) recordQuorumAck(node uint64, m *pb.Message) {
 	if m.GetType() != pb.MsgAppResp || m.GetReject() || m.GetIndex() <= r.hard.commit {
 		return
 	}
 	r.n.mu.Lock()
 	defer r.n.mu.Unlock()
 	if p := r.n.peers[node]; p != nil {
-		r.n.neededResponses++
-		p.lastNeeded = r.n.neededResponses
+		r.n.quorumAcks++
+		p.lastQuorumAck = r.n.quorumAcks
 	}
 }
 

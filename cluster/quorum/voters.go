@@ -126,16 +126,16 @@ func (rec *recovery) members(stored []byte, commit uint64) (conf *pb.ConfState, 
 // announcement identifies the last member list that all replicas are known to get: that of a new
 // queue, or one that a leader announced.
 type announcement struct {
-	incarnations uint64 // see sumOfIncarnations
-	conf         []byte
-	proposedAt   uint64 // sumOfIncarnations when this replica last proposed an announcement
+	incarnations         uint64 // see sumOfIncarnations
+	conf                 []byte
+	proposedIncarnations uint64 // sumOfIncarnations when this replica last proposed an announcement
 }
 
 // noteAnnounced records that the present members have been announced. Followers record that too, so
 // that a failover needs no announcement. r.mu must be held.
 func (r *replica) noteAnnounced() {
 	if r.announced.conf = r.confBytes; r.isLeader {
-		r.announced.incarnations = r.announced.proposedAt
+		r.announced.incarnations = r.announced.proposedIncarnations
 	} else {
 		r.announced.incarnations = r.n.sumOfIncarnations()
 	}
@@ -172,7 +172,7 @@ func (r *replica) announceMembers() {
 	if len(r.staged) > 0 { // staged entries already have the next indexes
 		return
 	}
-	r.announced.proposedAt = r.n.sumOfIncarnations()
+	r.announced.proposedIncarnations = r.n.sumOfIncarnations()
 	// The Raft library ignores a change of replica 0, so this entry is a no-op for earlier versions.
 	if r.raw.ProposeConfChange(&pb.ConfChange{Type: pb.ConfChangeUpdateNode.Enum(), Context: r.confBytes}) == nil {
 		r.processReady()

@@ -286,7 +286,7 @@ func (rq *remoteQueue) addConsumerLocked(c *queue.Consumer) *consumerProxy {
 	cp := &consumerProxy{remote: rq, consumer: c}
 	rq.consumers[c.RemoteID()] = cp
 	if rq.leaderClient != nil {
-		cp.resume = &resumeState{since: rq.leaderClient.shared.Clock.now()}
+		cp.resume = &resumeState{since: rq.leaderClient.node.Clock.now()}
 	}
 	if key := c.Options().Channel; key != nil {
 		cp.channel = rq.channels[key]
@@ -356,7 +356,7 @@ func (c *Client) send(kind byte, encode func(dst []byte) []byte) {
 func (c *Client) removeLocked(number uint32, cp *consumerProxy) {
 	delete(c.consumers, number)
 	if cp.resume != nil {
-		cp.resume.window.close(&cp.remote.leaderClient.shared.windows)
+		cp.resetWindow()
 	}
 	if cp.resume != nil && cp.resume.pendingSettlements > 0 { // the next leader needs the claims that they settle
 		cp.remote.leaderClient.leaving[number] = cp
@@ -376,7 +376,7 @@ func (rq *remoteQueue) Get(c *queue.Consumer, noAck bool, done func(d queue.Deli
 	if cp != nil {
 		cp.gets = append(cp.gets, pendingGet{noAck: noAck, done: done, fail: fail})
 		if rq.leaderClient != nil {
-			cp.gets[len(cp.gets)-1].since = rq.leaderClient.shared.Clock.now()
+			cp.gets[len(cp.gets)-1].since = rq.leaderClient.node.Clock.now()
 		}
 		_ = rq.sender.Send(msgGet, cp.appendID)
 	}
@@ -394,7 +394,7 @@ func (rq *remoteQueue) Call(request queue.Request, ifUnused, ifEmpty bool,
 	a := pendingRequest{queueRequest: queueRequest{rq.lastNumber, rq.queueID, request, ifUnused, ifEmpty},
 		remote: rq, reply: reply}
 	if rq.leaderClient != nil {
-		a.since = rq.leaderClient.shared.Clock.now()
+		a.since = rq.leaderClient.node.Clock.now()
 	}
 	up := rq.up
 	if up {

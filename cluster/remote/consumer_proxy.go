@@ -183,22 +183,6 @@ func (cp *consumerProxy) deliver(ds []queue.Delivery, fromBuffer bool) {
 	}
 }
 
-// sendWindowUpdate tells the queue that the consumer has accepted the deliveries up to last, which
-// frees that much of the window.
-func (cp *consumerProxy) sendWindowUpdate(freed int64, last uint64) {
-	cp.remote.mu.Lock()
-	defer cp.remote.mu.Unlock()
-	if cp.resume != nil {
-		cp.resume.bufferedBytes -= freed
-		if freed = cp.resume.window.accept(freed, &cp.remote.leaderClient.shared.windows); freed == 0 {
-			return
-		}
-	}
-	_ = cp.remote.sender.Send(msgWindowUpdate, func(dst []byte) []byte {
-		return binary.AppendUvarint(binary.AppendUvarint(cp.appendID(dst), uint64(freed)), last)
-	})
-}
-
 // acquireCredits returns how many of n deliveries the channel's shared prefetch limit allows now.
 // The queue requests credits only once the channel has such a limit, so deliveries that it sent
 // earlier get their credits here. cp.mu must be held.

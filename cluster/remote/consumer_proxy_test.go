@@ -81,7 +81,7 @@ func (s *closingSink) Flush(bool) {
 func TestNoAckDeliveriesAreSettledBeforeRelease(t *testing.T) {
 	for _, replicated := range []bool{false, true} {
 		var to kindRecorder
-		client, leaderClient := NewClient("b", &to), NewLeaderClient(7, "/", "q", new(Shared))
+		client, leaderClient := NewClient("b", &to), NewLeaderClient(7, "/", "q", new(NodeState))
 		remote, handle, settlement := client.Remote(7, "/", "q"), client.Handle, byte(msgWindowUpdate)
 		client.OnUp()
 		if replicated {

@@ -28,7 +28,8 @@
 //   - The queue treats a no-ack consumer as one that acknowledges. Its messages are settled when
 //     the client's socket has accepted them, so none is lost between the nodes.
 //   - Deliveries that the socket has not accepted are buffered on the client's node, up to a window
-//     of 256 KiB per consumer. The rest stay in the queue.
+//     of 256 KiB per consumer, which can grow to 8 MiB for a replicated queue. The rest stay in the
+//     queue.
 //   - A prefetch limit that a channel's consumers share is counted on the channel's node. The queue
 //     requests a credit from there before each delivery.
 //
@@ -44,10 +45,12 @@
 //
 //	client.go           Client; direct_reply.go adds direct reply-to
 //	consumer_proxy.go   a consumer on the client's node
+//	window.go           its flow control, for a replicated queue
 //	server.go           Server; server_batch.go applies batches
 //	server_wait.go      frames for queues that are not open yet
 //	remote_consumer.go  a consumer on the queue's node
 //	leader_client.go    LeaderClient; pending_batch.go and resume_state.go hold what it replays
+//	node_state.go       what the LeaderClients of a node share
 //	leader_server.go    the Server's side of a failover
 //	redirect.go         moves consumers to a LeaderClient when a queue becomes replicated
 //	peer.go             Peer

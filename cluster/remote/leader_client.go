@@ -20,7 +20,7 @@ import (
 // that still exists must therefore never be replaced by a new one.
 type LeaderClient struct {
 	remote     *remoteQueue // remote.mu guards the fields after frameIndex
-	shared     *Shared
+	node       *NodeState
 	frameIndex uint64 // Raft index of the frame that is being decoded; used only by Handle
 
 	batchLimit int // maxBatchBytes, unless a test lowers it
@@ -40,8 +40,8 @@ var errDisconnected = errors.New("not connected to the node that hosts the queue
 func (disconnectedSender) Send(byte, func([]byte) []byte) error { return errDisconnected }
 
 // NewLeaderClient returns a disconnected LeaderClient for a queue.
-func NewLeaderClient(id uint64, vhost, name string, shared *Shared) *LeaderClient {
-	l := &LeaderClient{batchLimit: maxBatchBytes, shared: shared, leaving: map[uint32]*consumerProxy{}}
+func NewLeaderClient(id uint64, vhost, name string, node *NodeState) *LeaderClient {
+	l := &LeaderClient{batchLimit: maxBatchBytes, node: node, leaving: map[uint32]*consumerProxy{}}
 	l.remote = &remoteQueue{NewClient("", disconnectedSender{}), id, vhost, name, l}
 	l.remote.up = true
 	return l
@@ -67,7 +67,7 @@ func (l *LeaderClient) Connect(to Sender) {
 		return int(int64(a.consumer.RemoteID()) - int64(b.consumer.RemoteID()))
 	})
 	for _, cp := range all {
-		cp.resume.window.reset(&l.shared.windows)
+		cp.resetWindow()
 		if cp.onAttached == nil {
 			_ = to.Send(msgReattach, cp.appendReattach)
 		}
@@ -161,11 +161,11 @@ func (l *LeaderClient) QueueDeleted() {
 	l.pending, l.leaving = nil, map[uint32]*consumerProxy{}
 	rq.resetLocked()
 	for _, cp := range consumers {
-		cp.resume.window.close(&l.shared.windows)
+		cp.resetWindow()
 	}
 	for n, a := range requests {
 		if l.connected && a.request == queue.RequestDelete {
-			a.since = l.shared.Clock.now() - requestTimeout + deleteResponseTimeout
+			a.since = l.node.Clock.now() - requestTimeout + deleteResponseTimeout
 			rq.requests[n] = a
 			delete(requests, n)
 		}
@@ -229,7 +229,7 @@ func (l *LeaderClient) noLeaderError() error {
 // and returns their error callbacks.
 func (l *LeaderClient) expireRequestsLocked() (callbacks []func(error)) {
 	rq := l.remote
-	timedOut := func(since time.Duration) bool { return l.shared.Clock.now()-since >= requestTimeout }
+	timedOut := func(since time.Duration) bool { return l.node.Clock.now()-since >= requestTimeout }
 	for n, a := range rq.requests {
 		if timedOut(a.since) {
 			delete(rq.requests, n)
@@ -284,4 +284,7 @@ func (l *LeaderClient) trackDelivery(cp *consumerProxy, d *queue.Delivery, seq u
 	l.remote.mu.Lock()
 	defer l.remote.mu.Unlock()
 	cp.resume.addClaim(unackedDelivery{d.ID, seq, l.frameIndex})
+	if !cp.isGetter() {
+		cp.resume.bufferedBytes += windowCost(d)
+	}
 }

@@ -15,13 +15,13 @@ import (
 
 // newTestLeaderClient returns a LeaderClient and the proxy of its queue.
 func newTestLeaderClient() (*LeaderClient, *queue.Queue) {
-	l := NewLeaderClient(7, "/", "q", new(Shared))
+	l := NewLeaderClient(7, "/", "q", new(NodeState))
 	return l, queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, l.Remote())
 }
 
 // expireAt does what a node's driver does on a tick.
 func (l *LeaderClient) expireAt(now time.Time) {
-	l.shared.Clock.Advance(now)
+	l.node.Clock.Advance(now)
 	l.Expire()
 }
 

@@ -77,7 +77,7 @@ func (l *LeaderClient) settle(s settlement) {
 func (l *LeaderClient) newBatchLocked(f *queue.PendingWrite, sizeHint int) *pendingBatch {
 	l.lastBatch++
 	body := binary.AppendUvarint(make([]byte, 0, max(sizeHint, 32)), l.lastBatch)
-	return &pendingBatch{number: l.lastBatch, body: body, write: f, since: l.shared.Clock.now()}
+	return &pendingBatch{number: l.lastBatch, body: body, write: f, since: l.node.Clock.now()}
 }
 
 // settleLocked adds a settlement to a batch. It limits the range to the deliveries that have
@@ -157,7 +157,7 @@ func (l *LeaderClient) releaseBytesLocked(size int) {
 // redelivered.
 func (l *LeaderClient) expirePublishesLocked() (lost []*queue.PendingWrite) {
 	for _, b := range l.pending {
-		if l.shared.Clock.now()-b.since < confirmTimeout {
+		if l.node.Clock.now()-b.since < confirmTimeout {
 			break
 		}
 		if b.acked || b.write == nil {

@@ -170,7 +170,7 @@ func (c *Client) moveConsumer(old *consumerProxy, l *LeaderClient, t queue.Consu
 	cp := l.adoptLocked(t)
 	cp.onAttached, cp.gets, cp.credits, cp.buffered = old.onAttached, old.gets, old.credits, old.buffered
 	for i := range cp.gets {
-		cp.gets[i].since = l.shared.Clock.now()
+		cp.gets[i].since = l.node.Clock.now()
 	}
 	for i := range cp.buffered {
 		cp.resume.bufferedBytes += windowCost(&cp.buffered[i])

@@ -1,23 +1,25 @@
 package remote
 
 import (
+	"encoding/binary"
 	"sync/atomic"
 	"time"
 )
 
 // A delivery of a replicated queue occupies its consumer's window until it is committed. A window of
 // windowSize would limit the consumer to 256 KiB per replication round, while a publisher may send
-// 16 MiB. The consumer's node therefore enlarges the window of a consumer that reads fast, by
-// returning more bytes in msgWindowUpdate than the consumer has accepted.
+// 16 MiB. The consumer's node therefore enlarges the window of a consumer that reads fast, by granting
+// more bytes in msgWindowUpdate than the consumer has accepted. A negative grant takes them back.
 const (
 	maxWindowSize = 8 << 20
-	// maxWindowGrowth limits what all windows of a node together may exceed windowSize by. It bounds
-	// the memory that the node needs if all its fast consumers stop reading.
+	// maxWindowGrowth limits what all windows of a node together may exceed windowSize by, and with
+	// that the deliveries that the node buffers if its fast consumers stop reading.
 	maxWindowGrowth = 128 << 20
-	// A window doubles when its consumer accepts a whole window within windowPeriod, and halves after
-	// a period with less than a quarter.
-	windowPeriod = 200 * time.Millisecond
-	// minWindowUpdate is the least that a msgWindowUpdate returns. It must be below windowSize.
+	// A window doubles when its consumer accepts a whole window within growthPeriod. It returns to
+	// windowSize when the consumer accepts less than that in shrinkPeriod.
+	growthPeriod = 200 * time.Millisecond
+	shrinkPeriod = 2 * time.Second
+	// minWindowUpdate is the least that a msgWindowUpdate grants. It must be below windowSize.
 	minWindowUpdate = windowSize / 4
 )
 
@@ -36,48 +38,82 @@ func (b *windowBudget) take(n int64) bool {
 // receiveWindow is the window of a replicated queue's consumer, on the consumer's node. Client.mu
 // guards it.
 type receiveWindow struct {
-	growth      int64 // the window's size minus windowSize
-	unreturned  int64 // bytes that the leader has not been told of; negative after the window shrinks
-	accepted    int64 // bytes since periodStart
-	periodStart time.Time
-	closed      bool // the consumer was removed, and has no part of the budget
+	growth        int64 // the window's size minus windowSize
+	pendingCredit int64 // bytes that the leader has not been granted yet
+	accepted      int64 // bytes since periodStart
+	periodStart   time.Time
+	sinceCheck    int64       // bytes accepted since shrinkTimer was started
+	shrinkTimer   *time.Timer // runs while growth is positive; resetWindow stops it
 }
 
-// accept records that the consumer has accepted n bytes, and returns how many bytes to return to the
-// leader now, or 0.
-func (w *receiveWindow) accept(n int64, budget *windowBudget) (update int64) {
-	w.accepted += n
-	if w.unreturned += n; w.unreturned < minWindowUpdate {
+// creditFor records that the consumer has accepted n bytes, and returns how many bytes to grant the
+// leader now, or 0. Client.mu must be held.
+func (cp *consumerProxy) creditFor(n int64) (credit int64) {
+	w := &cp.resume.window
+	w.accepted, w.sinceCheck = w.accepted+n, w.sinceCheck+n
+	if w.pendingCredit += n; w.pendingCredit < minWindowUpdate {
 		return 0
 	}
 	size, now := windowSize+w.growth, time.Now()
-	switch elapsed := now.Sub(w.periodStart); {
-	case elapsed <= windowPeriod && w.accepted < size:
-	case elapsed <= windowPeriod:
-		if size < maxWindowSize && !w.closed && budget.take(size) {
-			w.growth, w.unreturned = w.growth+size, w.unreturned+size
-		}
-		w.accepted, w.periodStart = 0, now
-	default:
-		if w.accepted < size/4 && w.growth > 0 {
-			w.growth, w.unreturned = w.growth-size/2, w.unreturned-size/2
-			budget.used.Add(-size / 2)
+	if inTime := now.Sub(w.periodStart) <= growthPeriod; !inTime || w.accepted >= size {
+		isAttached := cp.remote.consumers[cp.consumer.RemoteID()] == cp
+		if inTime && isAttached && size < maxWindowSize && cp.remote.leaderClient.node.windows.take(size) {
+			w.growth, w.pendingCredit = w.growth+size, w.pendingCredit+size
+			if w.shrinkTimer == nil {
+				w.sinceCheck, w.shrinkTimer = 0, time.AfterFunc(shrinkPeriod, cp.shrinkIfSlow)
+			}
 		}
 		w.accepted, w.periodStart = 0, now
 	}
-	update = max(w.unreturned, 0)
-	w.unreturned -= update
-	return update
+	credit, w.pendingCredit = w.pendingCredit, 0
+	return credit
 }
 
-// reset returns the window to windowSize, with which a new leader starts.
-func (w *receiveWindow) reset(budget *windowBudget) {
-	budget.used.Add(-w.growth)
-	*w = receiveWindow{closed: w.closed}
+// shrinkIfSlow takes back the growth of a window that its consumer no longer needs. Buffered
+// deliveries keep their part of the budget.
+func (cp *consumerProxy) shrinkIfSlow() {
+	cp.remote.mu.Lock()
+	defer cp.remote.mu.Unlock()
+	w := &cp.resume.window
+	switch {
+	case w.shrinkTimer == nil:
+	case w.sinceCheck >= windowSize+w.growth || cp.resume.bufferedBytes > windowSize:
+		w.sinceCheck = 0
+		w.shrinkTimer.Reset(shrinkPeriod)
+	default:
+		cp.sendCreditLocked(w.pendingCredit-w.growth, 0)
+		cp.resetWindow()
+	}
 }
 
-// close returns the window's part of the budget permanently.
-func (w *receiveWindow) close(budget *windowBudget) {
-	w.closed = true
-	w.reset(budget)
+// resetWindow returns the window to windowSize, with which a new leader starts, and releases its part
+// of the budget. Client.mu must be held.
+func (cp *consumerProxy) resetWindow() {
+	w := &cp.resume.window
+	if w.shrinkTimer != nil {
+		w.shrinkTimer.Stop()
+	}
+	cp.remote.leaderClient.node.windows.used.Add(-w.growth)
+	*w = receiveWindow{}
+}
+
+// sendWindowUpdate tells the queue that the consumer has accepted the deliveries up to last, which
+// frees that much of the window.
+func (cp *consumerProxy) sendWindowUpdate(freed int64, last uint64) {
+	cp.remote.mu.Lock()
+	defer cp.remote.mu.Unlock()
+	if cp.resume != nil {
+		cp.resume.bufferedBytes -= freed
+		if freed = cp.creditFor(freed); freed == 0 {
+			return
+		}
+	}
+	cp.sendCreditLocked(freed, last)
+}
+
+// sendCreditLocked sends a msgWindowUpdate. Every version reads credit as a signed number.
+func (cp *consumerProxy) sendCreditLocked(credit int64, last uint64) {
+	_ = cp.remote.sender.Send(msgWindowUpdate, func(dst []byte) []byte {
+		return binary.AppendUvarint(binary.AppendUvarint(cp.appendID(dst), uint64(credit)), last)
+	})
 }

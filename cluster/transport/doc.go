@@ -35,7 +35,8 @@
 //
 // One goroutine invokes all callbacks for a peer, including Handle, in the order of the events.
 // Handle must not wait for another node, for a queue or for send capacity. That would delay all
-// later frames, and two nodes could deadlock. This is why Send never returns ErrFull for Reliable
+// later frames, and two nodes could deadlock. While a call of Handle has been running for more than
+// 10 s, nothing is written to that peer, so the peer treats this node as failed. This is why Send never returns ErrFull for Reliable
 // frames.
 //
 // # Routes
@@ -62,8 +63,8 @@
 // writeLoop and dialLoop. A dial has one for each attempt, and a relayed connection one for each
 // direction. Transport.Close stops them all.
 //
-// The lock order is Transport.mu, then Peer.mu. No callback runs with either lock held, except for
-// the encode function passed to Send.
+// Transport.mu and writer.mu are each taken before Peer.mu. No callback runs with a lock held, except
+// for the encode function passed to Send.
 //
 // # Files
 //
@@ -77,7 +78,7 @@
 //	peer.go            Peer and Send
 //	session.go         negotiation of the connection and the session that it continues
 //	read.go            readLoop: receiving, failure detection and callbacks
-//	write.go           writeLoop
+//	write.go           writeLoop, and the writes of SendNow
 //	dial.go            dialLoop; route.go races attempts, and relay.go goes through a third node
 //	frame.go           wire format of frames; control.go has the transport's own frames
 //	send_queue.go      frames that are unsent or unacknowledged

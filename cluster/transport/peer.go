@@ -72,10 +72,11 @@ type Peer struct {
 
 	writer writer
 
-	readerState              // owned by readLoop
-	idleTicks   atomic.Int32 // ticks since data was last received
-	lazyPending atomic.Bool  // lazyTimer is running, or has fired and writeLoop will write
-	lazyTimer   *time.Timer
+	readerState                // owned by readLoop
+	handlingTicks atomic.Int32 // 1 plus the pings since the current frame reached its handler, or 0
+	idleTicks     atomic.Int32 // ticks since data was last received
+	lazyPending   atomic.Bool  // lazyTimer is running, or has fired and writeLoop will write
+	lazyTimer     *time.Timer
 
 	mu      sync.Mutex // guards the fields below and the lanes of all sessions
 	address string

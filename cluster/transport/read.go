@@ -148,23 +148,34 @@ func (p *Peer) readFrames(c *sessionConn) error {
 	in := newFrameReader(c.Conn.Conn)
 	var lossy [laneSequenced]reassembler
 	for {
-		for {
-			f, ok, err := in.next()
-			if err != nil {
-				return err
-			}
-			if !ok {
-				break
-			}
-			if err = p.handleFrame(c, f, &lossy); err != nil {
-				return err
-			}
+		if err := p.handleBuffered(c, in, &lossy); err != nil {
+			return err
 		}
 		if err := p.fill(c, in); err != nil {
 			return err
 		}
 	}
 }
+
+// handleBuffered handles the complete frames in the read buffer.
+func (p *Peer) handleBuffered(c *sessionConn, in *frameReader, lossy *[laneSequenced]reassembler) error {
+	defer p.handlingTicks.Store(0)
+	for {
+		f, ok, err := in.next()
+		if !ok {
+			return err
+		}
+		p.handlingTicks.Store(1)
+		if err = p.handleFrame(c, f, lossy); err != nil {
+			return err
+		}
+	}
+}
+
+// isHung reports whether the handler of one frame has been running for downTicks. The peer then gets
+// nothing from this node, so that it fails over as if the node were frozen. Otherwise pings would keep
+// this node the leader of queues that it cannot serve.
+func (p *Peer) isHung() bool { return p.handlingTicks.Load() > downTicks }
 
 // fill schedules an acknowledgment for newly received frames and then waits for more data.
 func (p *Peer) fill(c *sessionConn, in *frameReader) error {

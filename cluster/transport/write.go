@@ -27,10 +27,13 @@ func (p *Peer) writeLoop() {
 		case <-p.wakeWriter:
 		case <-ping.C:
 			due = true
+			if ticks := p.handlingTicks.Load(); ticks > 0 && ticks <= downTicks {
+				p.handlingTicks.CompareAndSwap(ticks, ticks+1)
+			}
 		case <-p.ctx.Done():
 			return
 		}
-		for p.writer.write(due) {
+		for !p.isHung() && p.writer.write(due) {
 			due = false
 		}
 	}
@@ -61,7 +64,7 @@ const (
 // tryWrite writes the unsent frames without blocking. It returns false if writeLoop must write some
 // or all of them.
 func (w *writer) tryWrite() bool {
-	if !w.mu.TryLock() {
+	if w.peer.isHung() || !w.mu.TryLock() {
 		return false
 	}
 	defer w.mu.Unlock()

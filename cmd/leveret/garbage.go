@@ -27,7 +27,7 @@ func setGoMemoryLimit(watermark int64) {
 // By default, Go lets garbage grow as large as the live heap. That is meant to amortize the cost of a
 // collection, but the cost depends on the memory that has pointers, and message buffers have none.
 const (
-	minGarbage        = 48 << 20 // a smaller heap keeps Go's default
+	minGarbage        = 48 << 20 // a smaller heap keeps Go's default, unless the process is busy
 	garbagePerScanned = 4        // bytes of garbage for each byte that a collection must scan
 	minGCPercent      = 25
 	defaultGCPercent  = 100
@@ -35,20 +35,20 @@ const (
 )
 
 // Replication allocates for every round. With Go's default, a small heap is then collected several
-// times a second, and each collection delays confirms by milliseconds. A process that has allocated
-// much may therefore have more garbage than live heap. One that allocates little stays small.
+// times a second, and each collection delays confirms by milliseconds. A busy process may therefore
+// have more garbage than live heap. One that allocates little stays small.
 const (
-	busyGarbage         = 32 << 20 // the garbage that a small heap may have
-	allocatedPerGarbage = 4        // bytes allocated since startup for each byte of that garbage
+	smallHeapHeadroom   = 32 << 20 // the garbage that a small heap may have
+	allocatedPerGarbage = 4        // bytes allocated since the process was idle, for each byte of that garbage
 	minHeapGoal         = 4 << 20  // Go multiplies this by GOGC/100, and collects no smaller heap
 )
 
 // gcPercent returns GOGC for a heap with the given live bytes, of which scanned have pointers.
-// allocated is the total since startup.
+// allocated is the total since the process was last idle.
 func gcPercent(live, scanned, allocated uint64) int {
-	garbage := min(max(minGarbage, garbagePerScanned*scanned), live)
-	percent := int(100 * garbage / max(live, 1))
-	if busy := min(busyGarbage, allocated/allocatedPerGarbage); busy > live {
+	garbage := max(minGarbage, garbagePerScanned*scanned)
+	percent := int(min(100*garbage/max(live, 1), defaultGCPercent))
+	if busy := min(smallHeapHeadroom, allocated/allocatedPerGarbage); busy > live {
 		percent = max(percent, int(100*busy/max(live, minHeapGoal)))
 	}
 	return max(percent-percent%gcPercentStep, minGCPercent)
@@ -64,13 +64,12 @@ var limitGarbage = sync.OnceFunc(func() {
 // adjustGCPercent replaces the current value of GOGC, and runs again after the next collection. It
 // uses a cleanup function instead of a timer, so an idle node does not wake up for it.
 func adjustGCPercent(current int) {
-	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}, {Name: allocatedMetric}}
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}}
 	metrics.Read(heap)
-	percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64(), heap[2].Value.Uint64())
+	percent := gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64(), trimmer.watch())
 	if percent != current {
 		debug.SetGCPercent(percent)
 	}
-	trimmer.watch()
 	runtime.AddCleanup(new(*byte), adjustGCPercent, percent) // a pointer is never batched with other objects
 }
 
@@ -81,7 +80,7 @@ const allocatedMetric = "/gc/heap/allocs:bytes"
 const (
 	trimInterval   = 5 * time.Second
 	maxIdleAlloc   = 4 << 20  // a process that allocates less in trimInterval is idle
-	minTrimmedSize = 48 << 20 // less spare memory is not worth a collection
+	minTrimmedSize = 24 << 20 // less spare memory is not worth a collection
 )
 
 // idleTrimmer returns spare memory to the operating system once the process is idle. Its timer runs
@@ -90,6 +89,7 @@ type idleTrimmer struct {
 	mu        sync.Mutex // guards the fields below
 	watching  bool
 	allocated uint64 // allocatedMetric at the start of the interval
+	busySince uint64 // allocatedMetric when the timer was started
 }
 
 var trimmer idleTrimmer
@@ -104,15 +104,16 @@ func readHeap() (allocated, spare uint64) {
 	return s[0].Value.Uint64(), resident - min(live, resident)
 }
 
-// watch starts the timer unless it is running.
-func (t *idleTrimmer) watch() {
+// watch starts the timer unless it is running. It returns the bytes allocated since the timer started.
+func (t *idleTrimmer) watch() (whileBusy uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	allocated, _ := readHeap()
 	if !t.watching {
-		t.watching = true
-		t.allocated, _ = readHeap()
+		t.watching, t.allocated, t.busySince = true, allocated, allocated
 		time.AfterFunc(trimInterval, t.check)
 	}
+	return allocated - t.busySince
 }
 
 // check ends an interval.
@@ -125,7 +126,8 @@ func (t *idleTrimmer) check() {
 		time.AfterFunc(trimInterval, t.check)
 		return
 	}
-	if t.watching = false; spare >= minTrimmedSize {
+	// Garbage that an idle process has collected slowly is not worth additional collections.
+	if t.watching = false; spare >= minTrimmedSize && allocated-t.busySince > maxIdleAlloc {
 		debug.FreeOSMemory()
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"testing"
 	"time"
@@ -43,5 +44,37 @@ func TestGCPercentFollowsTheHeap(t *testing.T) {
 	buffer := make([]byte, 256<<20)
 	await("with a large buffer", func(percent uint64) bool { return percent < defaultGCPercent })
 	runtime.KeepAlive(buffer)
-	await("after the buffer is freed", func(percent uint64) bool { return percent == defaultGCPercent })
+	await("after the buffer is freed", func(percent uint64) bool { return percent >= defaultGCPercent })
+}
+
+func TestBusyProcessCollectsASmallHeapLessOften(t *testing.T) {
+	const MiB = 1 << 20
+	for _, c := range []struct {
+		name            string
+		live, allocated uint64
+		want            int
+	}{
+		{"at startup", 3 * MiB, 10 * MiB, 100},
+		{"busy", 8 * MiB, 1024 * MiB, 400},
+		{"below Go's smallest heap goal", MiB, 1024 * MiB, 800},
+		{"large heap", 96 * MiB, 1024 * MiB, 50},
+	} {
+		if got := gcPercent(c.live, MiB, c.allocated); got != c.want {
+			t.Errorf("%s: GOGC is %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestIdleProcessReturnsSpareMemory(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	garbage := make([]byte, 2*minTrimmedSize)
+	runtime.KeepAlive(garbage)
+	allocated, spare := readHeap()
+	if spare < minTrimmedSize {
+		t.Fatalf("%d spare bytes after %d bytes of garbage", spare, 2*minTrimmedSize)
+	}
+	(&idleTrimmer{allocated: allocated}).check()
+	if _, spare = readHeap(); spare >= minTrimmedSize {
+		t.Errorf("an idle process keeps %d spare bytes", spare)
+	}
 }

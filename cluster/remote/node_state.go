@@ -9,8 +9,8 @@ import (
 // out only because their own node was frozen.
 const maxClockStep = 5 * time.Second
 
-// Shared is the state that all LeaderClients of a node share. The zero value is ready to use.
-type Shared struct {
+// NodeState is the state that all LeaderClients of a node share. The zero value is ready to use.
+type NodeState struct {
 	Clock   Clock
 	windows windowBudget
 }
