@@ -1,9 +1,14 @@
 package quorum
 
 import (
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/cluster/remote"
+	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // TestQuiescedLeaderStepsDownWithoutMajority checks that quiescence does not
@@ -27,5 +32,247 @@ func TestQuiescedLeaderStepsDownWithoutMajority(t *testing.T) {
 			t.Error("the queue still has a leader")
 		}
 		tc.crash(leader.id)
+	})
+}
+
+// tappedLink counts the Raft messages that a leader sends to one node, and can delay or drop frames.
+type tappedLink struct {
+	*pipe
+	protocol  int
+	bulkDelay time.Duration // of all frames that are not urgent
+	lazyDelay time.Duration // of the frames of SendLazy
+	// The counters of Raft messages.
+	all, immediate, lazy atomic.Int64
+}
+
+func (l *tappedLink) Protocol() int { return l.protocol }
+
+func (l *tappedLink) after(delay time.Duration, kind byte, encode func([]byte) []byte) error {
+	if kind == KindRaft {
+		l.all.Add(1)
+	}
+	frame := encode([]byte{kind})
+	if delay == 0 {
+		return l.put(frame)
+	}
+	time.AfterFunc(delay, func() { _ = l.put(frame) })
+	return nil
+}
+
+func (l *tappedLink) SendUrgent(kind byte, encode func([]byte) []byte) error {
+	return l.after(0, kind, encode)
+}
+
+func (l *tappedLink) Send(kind byte, encode func([]byte) []byte) error {
+	if kind == KindRaft {
+		l.immediate.Add(1)
+	}
+	return l.after(l.bulkDelay, kind, encode)
+}
+
+func (l *tappedLink) SendLazy(kind byte, encode func([]byte) []byte) error {
+	l.lazy.Add(1)
+	return l.after(l.bulkDelay+l.lazyDelay, kind, encode)
+}
+
+// startQuiesced starts three nodes without clients, waits until the group is idle, and taps the
+// connections from the leader to its followers.
+func startQuiesced(protocol int) (tc *testCluster, leader *replica, links []*tappedLink) {
+	tc, leader = startThreeNodes()
+	tc.stopClients()
+	wait(15 * time.Second)
+	leader.n.mu.Lock()
+	defer leader.n.mu.Unlock()
+	for node, p := range tc.at(leader.n.opts.NodeID).out {
+		links = append(links, &tappedLink{pipe: p, protocol: protocol})
+		leader.n.peers[node].sender = links[len(links)-1]
+	}
+	return tc, leader, links
+}
+
+// appendEmptyEntry makes the leader replicate an entry, as its queue would.
+func (r *replica) appendEmptyEntry() {
+	r.mu.Lock()
+	l := r.lead
+	r.mu.Unlock()
+	leaderLog{lead: l}.Begin().Commit()
+}
+
+// expectQuiesced checks that no node has anything to tick, and that all replicas have applied the
+// leader's log in the given term.
+func (tc *testCluster) expectQuiesced(t *testing.T, leader *replica, term uint64) {
+	t.Helper()
+	for _, tn := range tc.running() {
+		n, r := tn.node, tn.node.replica(testQueueID)
+		if len(n.ticking)+len(n.tickingTrackers)+len(n.elections.leaderless)+n.elections.firstAttempts > 0 {
+			t.Errorf("node %d ticks %d replicas and %d trackers, and has the elections %+v",
+				tn.id, len(n.ticking), len(n.tickingTrackers), n.elections)
+		}
+		if r.applied != leader.last.index || r.hard.term != term {
+			t.Errorf("node %d has applied %d of %d entries in term %d, want term %d",
+				tn.id, r.applied, leader.last.index, r.hard.term, term)
+		}
+	}
+}
+
+func TestIdleGroupSendsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, leader, links := startQuiesced(remote.Protocol4)
+		defer tc.crashAll()
+		term := leader.hard.term
+		wait(10 * time.Minute)
+		if sent := links[0].all.Load(); sent > 0 {
+			t.Errorf("an idle leader sent %d messages", sent)
+		}
+		leader.appendEmptyEntry()
+		wait(10 * time.Minute)
+		if sent := links[0].all.Load(); sent > 3 {
+			t.Errorf("one entry cost %d messages to one follower, want it and at most two heartbeats", sent)
+		}
+		tc.expectQuiesced(t, leader, term)
+	})
+}
+
+// Followers before protocol 4 hold an election after 25 s without a heartbeat.
+func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, leader, links := startQuiesced(remote.Protocol3)
+		defer tc.crashAll()
+		leader.n.WakeReplicas() // as the start of a session does
+		wait(time.Minute)
+		before := links[0].all.Load()
+		wait(time.Minute)
+		if sent := links[0].all.Load() - before; sent != 12 {
+			t.Errorf("the follower got %d heartbeats in a minute, want 12", sent)
+		}
+	})
+}
+
+// The commit index must reach the followers ahead of bulk traffic. They would otherwise time out.
+func TestCongestedLinkCausesNoElectionInAnIdleGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, leader, links := startQuiesced(remote.Protocol4)
+		defer tc.crashAll()
+		for _, l := range links {
+			l.bulkDelay = 8 * time.Second
+		}
+		term := leader.hard.term
+		leader.appendEmptyEntry()
+		wait(time.Minute)
+		tc.expectQuiesced(t, leader, term)
+	})
+}
+
+// The leader's node stays reachable, so only KindLeaderGone tells the followers.
+func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, leader, _ := startQuiesced(remote.Protocol4)
+		defer tc.crashAll()
+		leader.withRaft(func() { leader.fail(errLost) })
+		wait(15 * time.Second)
+		if next := tc.leader(); next == nil || next.node == leader.n {
+			t.Error("no other replica took over")
+		}
+		if lost := leader.n.LostReplicas(); lost[testQueueID] != leader.self {
+			t.Errorf("LostReplicas returns %v, want the stopped replica", lost)
+		}
+	})
+}
+
+// The frozen leader suspects no node, and never receives the messages of the next leader's election.
+func TestQuiescedLeaderLearnsThatItWasDeposed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, old, _ := startQuiesced(remote.Protocol4)
+		defer tc.crashAll()
+		node := old.n.opts.NodeID
+		tc.isolate(node, true)
+		wait(time.Minute)
+		for _, tn := range tc.running() {
+			if p := tn.out[node]; p != nil {
+				p.mu.Lock()
+				p.frames = slices.DeleteFunc(p.frames, func(f []byte) bool { return f[0] == KindRaft })
+				p.mu.Unlock()
+			}
+		}
+		tc.isolate(node, false)
+		wait(time.Minute)
+		if old.isLeader {
+			t.Fatal("the old leader still leads")
+		}
+		next := tc.leader().node.replica(testQueueID)
+		tc.expectQuiesced(t, next, next.hard.term)
+	})
+}
+
+// The first attempt must succeed, whichever follower notices the failure first or lacks an entry.
+func TestFailoverNeedsNoRetry(t *testing.T) {
+	for variant := range 4 {
+		synctest.Test(t, func(t *testing.T) {
+			tc, leader, links := startQuiesced(remote.Protocol4)
+			defer tc.crashAll()
+			tc.lag = 0
+			links[variant%2].hold(true)
+			leader.appendEmptyEntry()
+			wait(time.Millisecond)
+			links[1-variant%2].hold(true)
+			for i := range links {
+				links[(i+variant/2)%2].to.node.SetPeerSuspect(leader.n.opts.NodeID, true)
+				synctest.Wait()
+			}
+			if r := links[1-variant%2].to.node.replica(testQueueID); !r.isLeader {
+				t.Errorf("variant %d: the follower with the longer log does not lead before the next beat", variant)
+			}
+		})
+	}
+}
+
+func TestFailoverSpreadsLeaders(t *testing.T) {
+	n := New(Options{NodeID: 1})
+	n.peers[2] = &peer{sender: n.loopback}
+	for _, stride := range []uint64{1, 2, 1024} {
+		first := 0
+		for i := range uint64(1000) {
+			r := &replica{n: n, id: i * stride, raftState: raftState{
+				conf: &pb.ConfState{Voters: []uint64{1, 2, 3}}, nodeOf: map[uint64]uint64{1: 1, 2: 2, 3: 3}}}
+			if r.campaignOrder()[0] == 1 {
+				first++
+			}
+		}
+		if first < 450 || first > 550 {
+			t.Errorf("with queue IDs %d apart, one of two nodes campaigns first for %d of 1,000 queues", stride, first)
+		}
+	}
+}
+
+func TestRoundsGoImmediatelyOnlyToTheFasterFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, leader, links := startQuiesced(remote.Protocol4)
+		defer tc.crashAll()
+		tc.lag = 0
+		term := leader.hard.term
+		const rounds = 500
+		for _, slow := range []int{0, 1} {
+			for i, l := range links {
+				l.bulkDelay, l.lazyDelay = 100*time.Microsecond, 5*time.Millisecond
+				l.immediate.Store(0)
+				if i == slow {
+					l.bulkDelay = 2 * time.Millisecond
+				}
+			}
+			for range rounds {
+				leader.appendEmptyEntry()
+				wait(10 * time.Millisecond)
+				if leader.applied != leader.last.index {
+					t.Fatal("an entry was not committed within 10 ms")
+				}
+			}
+			// Every fifth round follows a beat.
+			if fast, other := links[1-slow].immediate.Load(), links[slow].immediate.Load(); fast < rounds-5 ||
+				other > rounds/4 {
+				t.Errorf("of %d rounds, the fast follower got %d immediately, and the slow one %d", rounds, fast, other)
+			}
+		}
+		wait(time.Minute)
+		tc.expectQuiesced(t, leader, term)
 	})
 }

@@ -1,0 +1,71 @@
+package quorum
+
+import (
+	"maps"
+	"math/rand/v2"
+	"runtime"
+	"testing"
+)
+
+// The differences within a block take every width and both signs.
+func TestBlocksMatchAMap(t *testing.T) {
+	for seed := range uint64(40) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		near := func(base uint64) uint64 {
+			bits := random.UintN(uint(seed) + 2)
+			return base + random.Uint64N(1<<bits) - 1<<bits/2
+		}
+		s, records, deliveries := newAppliedState(), map[uint64]record{}, map[uint64]deliveryState{}
+		for step := range 3000 {
+			seq := 1 + random.Uint64N(2*blockLen)
+			old, live := records[seq]
+			switch action := random.IntN(40); {
+			case action == 0:
+				s.settle(seq, seq+random.Uint64N(blockLen), func(seq uint64, r record) {
+					if r != records[seq] {
+						t.Fatalf("seed %d, step %d: settled %+v, want %+v", seed, step, r, records[seq])
+					}
+					delete(records, seq)
+					delete(deliveries, seq)
+				})
+			case !live:
+				records[seq] = record{near(1 << 50), uint32(near(1 << 20)), uint8(near(0))}
+				s.store(seq, records[seq], nil)
+			case action < 20:
+				old.pos = near(1 << 50)
+				records[seq] = old
+				s.move(seq, old.pos)
+			default:
+				deliveries[seq] = deliveryState{index: near(1 << 50), unacked: action%2 == 0, requeue: uint64(action % 3)}
+				s.setDelivery(seq, deliveries[seq])
+			}
+			if s.find(seq) != records[seq] || s.delivery(seq) != deliveries[seq] {
+				t.Fatalf("seed %d, step %d: message %d is %+v %+v, want %+v %+v",
+					seed, step, seq, s.find(seq), s.delivery(seq), records[seq], deliveries[seq])
+			}
+		}
+		all := map[uint64]record{}
+		s.each(func(seq uint64, r record) { all[seq] = r })
+		if !maps.Equal(all, records) || !maps.Equal(s.deliveries(), deliveries) {
+			t.Fatalf("seed %d: the state has other records or delivery states than the maps", seed)
+		}
+	}
+}
+
+func TestReplicaNeedsFewBytesPerMessage(t *testing.T) {
+	const messages = 200_000
+	heap := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc)
+	}
+	before, s := heap(), newAppliedState()
+	for seq := uint64(1); seq <= messages; seq++ {
+		s.store(seq, record{pos: 1<<32 + seq*200, size: 140 + uint32(seq%20)}, nil)
+	}
+	if each := (heap() - before) / messages; each > 8 {
+		t.Errorf("a message takes %.1f bytes, want at most 8", each)
+	}
+	runtime.KeepAlive(s)
+}

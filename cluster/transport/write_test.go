@@ -1,0 +1,93 @@
+package transport
+
+import (
+	"bytes"
+	"encoding/binary"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLazyFrameWaitsBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var arrivals []time.Duration
+		var began time.Time
+		p := newPair(t, nil, Options{}, Options{Handle: func(*Peer, byte, []byte) {
+			arrivals = append(arrivals, time.Since(began))
+		}})
+		defer p.close()
+		expect := func(what string, want time.Duration, sends ...func(byte, func([]byte) []byte) error) {
+			t.Helper()
+			time.Sleep(pingInterval / 7)
+			synctest.Wait()
+			began, arrivals = time.Now(), nil
+			for _, send := range sends {
+				if err := send(0, appending(make([]byte, maxLazyBytes/2))); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(2 * lazyDelay)
+			if synctest.Wait(); len(arrivals) != len(sends) || arrivals[0] != want {
+				t.Errorf("%s: the frames arrived after %v, want %v", what, arrivals, want)
+			}
+		}
+		expect("alone", lazyDelay, p.toB.SendLazy)
+		expect("before another frame", 0, p.toB.SendLazy, p.toB.Send)
+		expect("above the size limit", 0, p.toB.SendLazy, p.toB.SendLazy)
+	})
+}
+
+// The receiver reads nothing until the socket is full, so one inline write is partial.
+func TestInlineWritesKeepTheOrderWhenTheSocketIsFull(t *testing.T) {
+	const size, maxFrames = maxInlineBytes - 1000, 5000
+	full, received, up := make(chan struct{}), make(chan []byte, maxFrames+100), make(chan *Peer, 1)
+	b := loopback(t, Options{Name: "b", Handle: func(_ *Peer, _ byte, body []byte) {
+		<-full
+		received <- bytes.Clone(body)
+	}})
+	loopback(t, Options{Name: "a", OnUp: func(p *Peer) { up <- p }}).Peer("b", b.Addr().String())
+	p := <-up
+	body := func(i int) []byte {
+		return binary.BigEndian.AppendUint32(bytes.Repeat([]byte{byte(i)}, size), uint32(i))
+	}
+	sent := 0
+	// The first frames that stay unsent show that the socket is full.
+	for backlog := 0; backlog < 20*size && sent < maxFrames; sent++ {
+		if p.writer.mu.TryLock() {
+			p.writer.lastWrite = time.Time{}
+			p.writer.mu.Unlock()
+		}
+		if err := p.SendNow(0, appending(body(sent))); err != nil {
+			t.Fatal(err)
+		}
+		p.mu.Lock()
+		backlog = p.active.unsentBytes()
+		p.mu.Unlock()
+	}
+	close(full)
+	for i := range sent {
+		if got := <-received; !bytes.Equal(got, body(i)) {
+			t.Fatalf("frame %d of %d is corrupt or out of order", i, sent)
+		}
+	}
+}
+
+// Pings must not keep a node in the cluster that no longer handles frames.
+func TestPeerFailsOverFromAHungHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		p := newPair(t, nil, Options{}, Options{Handle: func(*Peer, byte, []byte) { <-resume }})
+		defer p.close()
+		defer close(resume)
+		if err := p.toB.Send(0, appending(nil)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(9 * time.Second)
+		p.atA.expect(t)
+		time.Sleep(4 * time.Second)
+		synctest.Wait()
+		if events := p.atA.entries; len(events) == 0 || events[0][:len("suspect")] != "suspect" {
+			t.Errorf("the sender's events are %q, want the peer to be suspect", events)
+		}
+	})
+}
