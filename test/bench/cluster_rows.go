@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"strconv"
 )
 
@@ -72,12 +74,30 @@ func largeBodies(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 const everydayRate = 2000
 
 func everydayLoad(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	stolenBefore, allBefore, err := machineTicks()
+	if err != nil {
+		return nil, err
+	}
 	p, cpu, err := workload{queues: 1, size: 128, window: 1000, rate: everydayRate}.run(ctx, r, n)
 	if err != nil {
 		return nil, err
 	}
+	stolen, all, err := machineTicks()
 	return []metric{{"", perSecond, p.Rate}, {"", micros, cpu},
-		{"confirm p50", millis, p.Flow.Confirm.P50}, {"confirm p99", millis, p.Flow.Confirm.P99}}, nil
+		{"confirm p50", millis, p.Flow.Confirm.P50}, {"confirm p99", millis, p.Flow.Confirm.P99},
+		{"steal time", percent, 100 * (stolen - stolenBefore) / (all - allBefore)}}, err
+}
+
+// machineTicks returns the time for which the host has paused this virtual machine, and all CPU time.
+// A host that throttles the machine pauses all brokers at once, which decides their p99 latency.
+func machineTicks() (stolen, all float64, err error) {
+	stat, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return 0, 0, err
+	}
+	var user, nice, system, idle, iowait, irq, softirq float64
+	_, err = fmt.Sscan(string(stat), new(string), &user, &nice, &system, &idle, &iowait, &irq, &softirq, &stolen)
+	return stolen, user + nice + system + idle + iowait + irq + softirq + stolen, err
 }
 
 const workerCount = 20
