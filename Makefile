@@ -8,7 +8,7 @@ SEED ?= 0
 RATE ?= 300
 NODES ?= 3
 SEEDS ?= 1000
-SIM ?= PowerCuts|TestOperations|TestStreams|TestArchivedStreams
+SIM ?= PowerCuts|IdleGroupUnderFaults|TestOperations|TestStreams|TestArchivedStreams
 AGAINST ?= bb65c89
 ROUNDS ?= 3
 SCALE ?= 1
@@ -103,7 +103,7 @@ scale: ## simulate a large cluster in one process and print its costs (SCALE_NOD
 		-scale-nodes=$(SCALE_NODES) -scale-queues=$(SCALE_QUEUES)
 
 quick-sim: ## 200 seeds of the queue simulations, 60 of the stream simulation, the work queue model and the quick mutants
-	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations' ./cluster/quorum -seeds=200
+	$(TEST) -count=1 -timeout 10m -run 'PowerCuts|TestOperations|IdleGroupUnderFaults' ./cluster/quorum -seeds=200
 	$(TEST) -count=1 -timeout 10m -run TestStreams ./cluster/quorum -seeds=60
 	$(TEST) -count=1 -timeout 10m -run TestArchivedStreams ./cluster/quorum -seeds=20
 	$(TEST) -count=1 -timeout 10m -run TestWorkModel ./queue -work-seeds=400

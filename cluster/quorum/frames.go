@@ -175,7 +175,9 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 			}
 			return
 		}
-		r.nodeOf[m.GetFrom()] = from
+		if m.GetType() != pb.MsgTransferLeader { // its From is the transferee, not the sender
+			r.nodeOf[m.GetFrom()] = from
+		}
 		r.deferToLastVoter(m)
 		r.recordQuorumAck(from, m)
 		if r.contradicts(m) {

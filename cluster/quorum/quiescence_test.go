@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
@@ -95,7 +96,9 @@ func (r *replica) appendEmptyEntry() {
 	r.mu.Lock()
 	l := r.lead
 	r.mu.Unlock()
-	leaderLog{lead: l}.Begin().Commit()
+	if l != nil {
+		leaderLog{lead: l}.Begin().Commit()
+	}
 }
 
 // expectQuiesced checks that no node has anything to tick, and that all replicas have applied the
@@ -275,4 +278,42 @@ func TestRoundsGoImmediatelyOnlyToTheFasterFollower(t *testing.T) {
 		wait(time.Minute)
 		tc.expectQuiesced(t, leader, term)
 	})
+}
+
+// TestIdleGroupUnderFaults injects faults into a group without clients, whose requests would wake it.
+// After each fault, the group must find one leader, converge and quiesce by itself.
+func TestIdleGroupUnderFaults(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+*seeds && !t.Failed(); seed++ {
+		synctest.Test(t, func(t *testing.T) {
+			tc := newTestCluster(seed)
+			tc.noClients = true
+			for id := uint64(1); id <= 3; id++ {
+				tc.boot(id, persistence.NewMemoryFS())
+			}
+			defer tc.crashAll()
+			for step := 0; step < 8 && !t.Failed(); step++ {
+				f := faults{tc, map[uint64]*persistence.MemoryFS{}}
+				tc.loss.Store(int64(tc.random(2) * tc.random(400)))
+				for range 1 + tc.random(3) {
+					if tn := tc.leader(); tn != nil && tc.random(2) == 0 {
+						tn.node.replica(testQueueID).appendEmptyEntry()
+					}
+					pause(time.Duration(tc.random(3)*tc.random(2000)) * time.Millisecond)
+					f.injectRandom()
+				}
+				pause(time.Duration(tc.random(20)) * time.Second)
+				f.heal()
+				wait(time.Minute)
+				if tn := tc.leader(); tn == nil {
+					t.Error("the queue has no leader")
+				} else {
+					leader := tn.node.replica(testQueueID)
+					tc.expectQuiesced(t, leader, leader.hard.term)
+				}
+			}
+			if len(tc.violations) > 0 || t.Failed() {
+				t.Errorf("seed %d: %q after %q", seed, tc.violations, tc.trace)
+			}
+		})
+	}
 }

@@ -27,11 +27,11 @@ func (r *replica) relocate(pos uint64, refs []uint64, move func([]uint64) uint64
 		return
 	}
 	for _, u := range r.unappliedByIndex {
-		for _, p := range u.stores {
-			if p.pos == pos {
-				r.rewriteUnapplied()
-				return
-			}
+		// The cleaner asks about every record of a segment, and nearly all of them precede the entry.
+		if len(u.stores) > 0 && pos >= u.stores[0].pos &&
+			slices.ContainsFunc(u.stores, func(p location) bool { return p.pos == pos }) {
+			r.rewriteUnapplied()
+			return
 		}
 	}
 }

@@ -39,3 +39,32 @@ func TestLeaderFailoverIsTransparent(t *testing.T) {
 		}
 	}
 }
+
+// TestIdleQueuesFailOver leaves more queues idle than a node elects at a time, so that their Raft
+// groups send no heartbeats. They must fail over from a frozen leader, and then from a killed one.
+func TestIdleQueuesFailOver(t *testing.T) {
+	const queues, idleTime = 200, 2 * time.Second
+	nodes := startCluster(t, 3)
+	first, last := nodes[0].open(), nodes[2].open()
+	for i := range queues {
+		first.Declare(fmt.Sprint("idle", i), true, amqp.Table{"x-queue-type": "quorum"})
+	}
+	publishToAll := func(body string) {
+		for i := range queues {
+			last.Publish(fmt.Sprint("idle", i), amqp.Persistent, body)
+		}
+	}
+	time.Sleep(idleTime)
+	nodes[0].freeze()
+	publishToAll("frozen")
+	nodes[0].thaw()
+	time.Sleep(idleTime)
+	nodes[1].Kill() // the next confirms need the thawed node, which must have caught up
+	publishToAll("killed")
+	for i := range queues {
+		got := client.Take(t, last.Deliveries(fmt.Sprint("idle", i), true), 2)
+		if string(got[0].Body) != "frozen" || string(got[1].Body) != "killed" {
+			t.Fatalf("queue %d has the messages %q and %q", i, got[0].Body, got[1].Body)
+		}
+	}
+}
