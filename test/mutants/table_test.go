@@ -170,6 +170,20 @@ var mutants = []mutant{
 	{"a removed replica deletes its segment files before its tombstone is durable", "cluster/quorum/stream.go",
 		`s.r.n.log.Notify(pos, deletion) {`,
 		`true {`, rule("TestRemovedStreamReplicaKeepsFilesUntilTombstone")},
+	// The wakeups of quiesced groups.
+	{"a quiesced follower misses the end of its leader's leadership", "cluster/quorum/leader_tracker.go",
+		`t.n.wake(r)`,
+		`_ = r`, rule("TestQuiescedFollowersReplaceAStoppedLeader")},
+	{"a leader quiesces before it has sent the commit index", "cluster/quorum/quiescence.go",
+		`inSync && r.wasInSync && !changed, inSync`,
+		`inSync, inSync`, rule("TestCongestedLinkCausesNoElectionInAnIdleGroup")},
+	{"the groups stay quiesced when a node recovers", "cluster/quorum/peers.go",
+		`	} else {
+		n.resumeWith(node)`,
+		`	} else {`, rule("TestQuiescedLeaderLearnsThatItWasDeposed")},
+	{"a voter forgets a pre-vote that arrived before its leader failed", "cluster/quorum/election.go",
+		`r.ignoredPreVote = m`,
+		``, rule("TestFailoverNeedsNoRetry")},
 	// The invariants of the archive.
 	{"an object counts as archived although its upload has failed", "archive/upload.go",
 		`case err == nil:`,
