@@ -172,7 +172,7 @@ func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 		tc, leader, _ := startQuiesced(remote.Protocol4)
 		defer tc.crashAll()
 		leader.withRaft(func() { leader.fail(errLost) })
-		wait(15 * time.Second)
+		wait(9 * time.Second) // after 10 s, the trackers' queries would wake the followers too
 		if next := tc.leader(); next == nil || next.node == leader.n {
 			t.Error("no other replica took over")
 		}

@@ -49,7 +49,7 @@ var mutants = []mutant{
 		`if onRemove(r); r.pos > trailerPos {`,
 		`if onRemove(r); false {`, rule("TestControlRecordsAreRestatedAfterCopies")},
 	{"delivery state is merged by log position instead of Raft index", "cluster/quorum/applied_state.go",
-		`d.index >= s.deliveries[seq].index {`,
+		`d.index >= s.delivery(seq).index {`,
 		`true {`, powerCuts},
 	{"recovery does not restate control records after a copy", "cluster/quorum/recovery.go",
 		`rec.toRestate = append(rec.toRestate, rec.state.applyControl(o, e.index, e.trailerPos, func(record) {})...)`,
@@ -81,15 +81,15 @@ var mutants = []mutant{
 		`Entries: es}) != nil {
 		r.staged, r.stagedBytes = nil, 0`, powerCuts},
 	{"unapplied entries are not rewritten when the cleaner reaches them", "cluster/quorum/relocate.go",
-		`			if p.pos == pos {
-				r.rewriteUnapplied()`,
-		`			if p.pos == pos {`, rule("TestCleanerRewritesUnappliedEntries")},
+		`return p.pos == pos }) {
+			r.rewriteUnapplied()`,
+		`return p.pos == pos }) {`, rule("TestCleanerRewritesUnappliedEntries")},
 	{"a queue opens before its leader has applied an entry of the current term", "cluster/quorum/replica.go",
 		`r.isLeader && r.lead == nil && !r.openScheduled &&
 		r.applied >= r.last.index`,
 		`r.raw.BasicStatus().RaftState == raft.StateLeader && r.lead == nil && !r.openScheduled`, powerCuts},
 	{"sequence numbers are reused", "cluster/quorum/leadership.go",
-		`q.RestoreSettled(state.nextSeq-1, state.nextSeq-1)`,
+		`q.RestoreSettled(state.nextSeq, state.nextSeq-1)`,
 		``, rule("TestSequenceNumbersAreNotReused")},
 	{"resent batches are not deduplicated", "cluster/quorum/leadership.go",
 		`accepted || stale {`,
