@@ -169,10 +169,16 @@ func TestCongestedLinkCausesNoElectionInAnIdleGroup(t *testing.T) {
 // The leader's node stays reachable, so only KindLeaderGone tells the followers.
 func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, _ := startQuiesced(remote.Protocol4)
+		tc, leader, links := startQuiesced(remote.Protocol4)
 		defer tc.crashAll()
 		leader.withRaft(func() { leader.fail(errLost) })
-		wait(9 * time.Second) // after 10 s, the trackers' queries would wake the followers too
+		wait(time.Second)
+		for _, l := range links {
+			if !l.to.node.replica(testQueueID).ticking {
+				t.Errorf("the election timeout of node %d is not running", l.to.id)
+			}
+		}
+		wait(time.Minute)
 		if next := tc.leader(); next == nil || next.node == leader.n {
 			t.Error("no other replica took over")
 		}
