@@ -36,7 +36,8 @@ func TestBlocksMatchAMap(t *testing.T) {
 				records[seq] = old
 				s.move(seq, old.pos)
 			default:
-				deliveries[seq] = deliveryState{index: near(1 << 50), unacked: action%2 == 0, requeue: uint64(action % 3)}
+				deliveries[seq] = deliveryState{index: near(1 << 50), unacked: action%2 == 0,
+					requeue: uint64(action % 3)}
 				s.setDelivery(seq, deliveries[seq])
 			}
 			if s.find(seq) != records[seq] || s.delivery(seq) != deliveries[seq] {

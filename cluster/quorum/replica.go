@@ -266,7 +266,8 @@ func dropSupersededAcks(messages []*pb.Message) []*pb.Message {
 		case m.GetType() != pb.MsgAppResp:
 		case m.GetReject():
 			next = nil
-		case next != nil && next.GetTo() == m.GetTo() && next.GetTerm() == m.GetTerm() && next.GetIndex() >= m.GetIndex():
+		case next != nil && next.GetTo() == m.GetTo() && next.GetTerm() == m.GetTerm() &&
+			next.GetIndex() >= m.GetIndex():
 			messages[i] = nil
 		default:
 			next = m

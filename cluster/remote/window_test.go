@@ -96,7 +96,8 @@ func TestWindowFollowsTheConsumersSpeed(t *testing.T) {
 		if w.updates*3 > int(w.lastID) {
 			t.Errorf("%d deliveries caused %d window updates", w.lastID, w.updates)
 		}
-		if sent := w.rounds(10, 30*time.Millisecond); sent < maxWindowSize-minWindowUpdate || sent > maxWindowSize+1<<15 {
+		sent := w.rounds(10, 30*time.Millisecond)
+		if sent < maxWindowSize-minWindowUpdate || sent > maxWindowSize+1<<15 {
 			t.Errorf("a fast consumer gets %d bytes per round, want %d", sent, maxWindowSize)
 		}
 		time.Sleep(3 * shrinkPeriod)

@@ -35,9 +35,9 @@
 //
 // One goroutine invokes all callbacks for a peer, including Handle, in the order of the events.
 // Handle must not wait for another node, for a queue or for send capacity. That would delay all
-// later frames, and two nodes could deadlock. While a call of Handle has been running for more than
-// 10 s, nothing is written to that peer, so the peer treats this node as failed. This is why Send never returns ErrFull for Reliable
-// frames.
+// later frames, and two nodes could deadlock. This is why Send never returns ErrFull for Reliable
+// frames. While a call of Handle has been running for more than 10 s, nothing is written to that
+// peer, so the peer treats this node as failed.
 //
 // # Routes
 //
