@@ -53,6 +53,20 @@ func (es *elections) endFirstAttempt(e *election) {
 	}
 }
 
+// retryDelay returns the number of beats that e skips between two attempts.
+func (es *elections) retryDelay(e *election) int {
+	beats := min(len(es.leaderless)/electionsPerBeat, maxRetryBeats)
+	switch {
+	case e.isFirst:
+		return es.firstAttempts / electionsPerBeat
+	case e.attempt < 0: // the initial leader must win before the election timeout of another voter
+		return min(beats, beatsPerTick/2)
+	case e.attempt >= maxFastAttempts:
+		return max(beats, beatsPerTick-1)
+	}
+	return beats
+}
+
 // remove ends the election of r, if it has one.
 func (es *elections) remove(r *replica) {
 	es.endFirstAttempt(es.leaderless[r])
@@ -109,8 +123,10 @@ func (r *replica) reportUnreachable(node uint64) (wasLeader bool) {
 func (n *Node) startElection(r *replica, attempt int) {
 	n.mu.Lock()
 	n.elections.remove(r)
-	n.elections.leaderless[r] = &election{attempt: attempt + 1, isFirst: true}
-	n.elections.firstAttempts++
+	e := &election{attempt: attempt + 1, isFirst: attempt == 0} // an initial leader waits in no queue
+	if n.elections.leaderless[r] = e; e.isFirst {
+		n.elections.firstAttempts++
+	}
 	n.mu.Unlock()
 	r.tryElection(attempt)
 }
@@ -122,13 +138,7 @@ func (n *Node) retryElections() {
 	n.mu.Lock()
 	es := &n.elections
 	for r, e := range es.leaderless {
-		wait := min(len(es.leaderless)/electionsPerBeat, maxRetryBeats)
-		if e.isFirst {
-			wait = es.firstAttempts / electionsPerBeat
-		} else if e.attempt >= maxFastAttempts {
-			wait = max(wait, beatsPerTick-1)
-		}
-		if e.beats++; e.beats > wait {
+		if e.beats++; e.beats > es.retryDelay(e) {
 			due[r] = e.attempt
 			es.endFirstAttempt(e)
 			e.attempt, e.beats = e.attempt+1, 0

@@ -323,3 +323,20 @@ func TestIdleGroupUnderFaults(t *testing.T) {
 		})
 	}
 }
+
+// The other voters ignore a campaign until they know the queue. If the initial leader's retry came
+// after their election timeout, a burst of declares would defeat the leader locator.
+func TestInitialLeadersRetryPromptlyInABurstOfDeclares(t *testing.T) {
+	n := New(Options{NodeID: 1})
+	for id := range uint64(5000) {
+		n.startElection(&replica{n: n, id: id}, -initialLeaderAttempts)
+	}
+	for range beatsPerTick {
+		n.retryElections()
+	}
+	for r, e := range n.elections.leaderless {
+		if e.attempt < 2-initialLeaderAttempts {
+			t.Fatalf("queue %d has not retried within a tick", r.id)
+		}
+	}
+}
