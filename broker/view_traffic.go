@@ -88,8 +88,8 @@ func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffi
 		sum *Traffic // nil if the queue's records are not client traffic
 	}
 	sums := map[string]*Traffic{}
-	var entries []entry
 	b.mu.RLock()
+	entries := make([]entry, 0, len(b.meta.Queues))
 	node = b.totals.retired
 	for name, v := range b.vhosts {
 		sum := new(v.trafficWithoutQueues())
