@@ -165,6 +165,9 @@ func (n cluster) cores(ctx context.Context, delay, span time.Duration) (each []f
 		at[i] = time.Now()
 	}
 	for i := range n {
+		if used[1][i] < used[0][i] {
+			return nil, fmt.Errorf("the CPU time of %s went down: one of its processes has exited", nodeName(i))
+		}
 		each = append(each, (used[1][i]-used[0][i]).Seconds()/at[1].Sub(at[0]).Seconds())
 	}
 	return each, nil

@@ -123,16 +123,35 @@ func (n cluster) declareIdle(ctx context.Context, r *runner, queues int, queueAr
 	return n.settle(ctx, r, queues)
 }
 
-// settle checks that the first node leads all queues, and then leaves the cluster idle. The check
-// comes first, because a query may wake idle queues.
+// settle waits until the first node leads all queues, and then leaves the cluster idle. It must wait
+// because a declaration can return before the queue's first election has ended. The queries come first,
+// because they may wake idle queues.
 func (n cluster) settle(ctx context.Context, r *runner, queues int) error {
+	for deadline := time.Now().Add(10 * time.Second); ; {
+		led, err := n.ledByFirstNode(ctx)
+		if err != nil {
+			return err
+		}
+		if led == queues {
+			return sleep(ctx, r.idle)
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%s leads only %d of %d queues", nodeName(0), led, queues)
+		}
+		if err := sleep(ctx, 200*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func (n cluster) ledByFirstNode(ctx context.Context) (int, error) {
 	body, _, err := n[0].get(ctx, n[0].http, "/api/queues?columns=leader")
 	if err != nil {
-		return err
+		return 0, err
 	}
 	var list []struct{ Leader string }
 	if err := json.Unmarshal(body, &list); err != nil {
-		return err
+		return 0, err
 	}
 	led := 0
 	for _, q := range list {
@@ -140,10 +159,7 @@ func (n cluster) settle(ctx context.Context, r *runner, queues int) error {
 			led++
 		}
 	}
-	if led != queues {
-		return fmt.Errorf("%s leads only %d of %d queues", nodeName(0), led, queues)
-	}
-	return sleep(ctx, r.idle)
+	return led, nil
 }
 
 const failoverTimeout = 2 * time.Minute
