@@ -139,7 +139,8 @@ type Broker struct {
 	// It is taken before mu.
 	deletionMu sync.RWMutex
 
-	maxMessageSize atomic.Uint64 // limit for one body, in bytes
+	maxMessageSize  atomic.Uint64 // limit for one body, in bytes
+	nativeProposals atomic.Int32  // undecided changes of Session.CheckNativeMessages
 
 	channels           atomic.Int64
 	totals             totals

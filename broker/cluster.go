@@ -32,9 +32,9 @@ type Cluster interface {
 	// node may write shared state that build bb65c89 cannot read. The result becomes false again
 	// while a new member has not connected yet, or when an older node joins.
 	Upgraded() bool
-	// OutdatedNodes returns the names of the other members that were not last seen speaking protocol
-	// 3, including those that have never connected.
-	OutdatedNodes() []string
+	// OutdatedNodes returns the names of the other members that were not last seen speaking the given
+	// inter-node protocol version, including those that have never connected.
+	OutdatedNodes(protocol int) []string
 	// Place sets the Home of a new queue and, if it is to be replicated, the nodes of its Replicas.
 	// queues returns how many queues each node currently hosts or leads.
 	Place(q *meta.Queue, p Placement, queues func() map[uint64]int)

@@ -165,7 +165,7 @@ func (allRemoteCluster) Leader(*meta.Queue) (uint64, bool)                   { r
 func (allRemoteCluster) Replicas(uint64) []ReplicaState                      { return nil }
 func (allRemoteCluster) InMaintenance(uint64) bool                           { return false }
 func (allRemoteCluster) Upgraded() bool                                      { return true }
-func (allRemoteCluster) OutdatedNodes() []string                             { return nil }
+func (allRemoteCluster) OutdatedNodes(int) []string                          { return nil }
 func (allRemoteCluster) Voters(uint64) []uint64                              { return nil }
 func (allRemoteCluster) Survey(context.Context) Survey                       { return Survey{} }
 func (allRemoteCluster) HasReplica(uint64, uint64) bool                      { return false }

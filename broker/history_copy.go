@@ -184,7 +184,8 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) er
 			Consumer: f.Consumer, PublishedAt: millisOrZero(f.PublishedAt), DeliveredAt: millisOrZero(f.DeliveredAt),
 			FinishedAt: millisOrZero(f.CompletedAt)}
 		buf.props = outcome.AppendProperties(buf.props, f.Props)
-		content := queue.Content{Route: f.Route, Props: buf.props[from:], Body: f.Body, Shared: f.Shared}
+		content := queue.Content{Route: f.Route, Props: buf.props[from:], Body: f.Body, Shared: f.Shared,
+			Native: f.Native}
 		f.Shared = nil // the batch takes over the reference
 		buf.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
 	}

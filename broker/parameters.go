@@ -131,7 +131,7 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 // isHiddenName reports whether a global parameter holds state of the cluster, which users can neither
 // see nor change.
 func isHiddenName(name string) bool {
-	return name == shrunkNodesParameter || name == workSettingsParameter ||
+	return name == shrunkNodesParameter || name == workSettingsParameter || name == nativeMessagesParameter ||
 		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix)
 }
 

@@ -102,7 +102,7 @@ func (p *Publisher) addToTx(m queue.Message, pub message.Publish, headers []byte
 		t.lastAborted = p.s.b.commits.lastAborted.Load()
 	}
 	reply := p.x.def.Name == "" && p.s.b.replies.deliver(pub.RoutingKey, m.Content)
-	m.Route, m.Props = bytes.Clone(m.Route), bytes.Clone(m.Props)
+	m.Route, m.Props, m.Native = bytes.Clone(m.Route), bytes.Clone(m.Props), bytes.Clone(m.Native)
 	if m.Shared == nil {
 		m.Shared = message.NewBody(bytes.Clone(m.Body))
 		m.Body = m.Shared.Bytes()
@@ -244,7 +244,7 @@ func (p *Publisher) exceedsRemote(limit int64) bool {
 	var size int64
 	for i := range t.messages {
 		if m := &t.messages[i]; m.routeAtCommit || slices.ContainsFunc(p.queuesNamed(t.names[m.from:m.to]), isRemote) {
-			size += int64(len(m.Route) + len(m.Props) + len(m.Body) + remoteMessageOverhead +
+			size += int64(m.Size() + remoteMessageOverhead +
 				(m.to-m.from)*remoteTargetOverhead)
 		}
 	}

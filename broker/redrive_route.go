@@ -141,7 +141,8 @@ func redrivenMessage(m *queue.BrowsedMessage, p *message.Properties, d *destinat
 	p.Headers = append(kept, message.Field{Name: redriveCountHeader, Value: max(count, 0) + 1},
 		message.Field{Name: redriveFromHeader, Value: from})
 	p.Flags |= message.FlagHeaders
-	c := queue.Content{Route: message.AppendRoute(nil, d.exchange, d.keys[0]), Props: p.Append(nil), Body: m.Body}
+	c := queue.Content{Route: message.AppendRoute(nil, d.exchange, d.keys[0]), Props: p.Append(nil), Body: m.Body,
+		Native: m.Native}
 	out := queue.Message{Content: c, Persistent: p.DeliveryMode == 2, Priority: p.Priority, TTL: -1, Republished: true}
 	if p.Has(message.FlagExpiration) {
 		if ms, err := parseExpiration(p.Expiration); err == nil {

@@ -62,7 +62,7 @@ func (b *Broker) checkWorkSupport(key string) error {
 	if key == "" || b.opt.MetadataLog == nil || b.meta.GlobalParameters[workSettingsParameter] != nil {
 		return nil
 	}
-	if nodes := b.opt.Cluster.OutdatedNodes(); len(nodes) > 0 {
+	if nodes := b.opt.Cluster.OutdatedNodes(workProtocol); len(nodes) > 0 {
 		return &OutdatedNodesError{key, nodes}
 	}
 	return nil

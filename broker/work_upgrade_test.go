@@ -89,7 +89,7 @@ type mixedCluster struct {
 	outdated []string
 }
 
-func (c *mixedCluster) OutdatedNodes() []string { return c.outdated }
+func (c *mixedCluster) OutdatedNodes(int) []string { return c.outdated }
 
 func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 	cluster := &mixedCluster{outdated: []string{"old@host"}}

@@ -47,11 +47,11 @@ func (n *Node) Upgraded() bool {
 }
 
 // OutdatedNodes implements broker.Cluster.
-func (n *Node) OutdatedNodes() (names []string) {
+func (n *Node) OutdatedNodes(protocol int) (names []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range n.peersByName {
-		if !n.forgottenIDs[p.id] && n.protocols[p.id] < remote.Protocol3 {
+		if !n.forgottenIDs[p.id] && n.protocols[p.id] < protocol {
 			names = append(names, p.name)
 		}
 	}
@@ -63,14 +63,19 @@ func (n *Node) OutdatedNodes() (names []string) {
 // streams. Such a node treats a state queue as an ordinary queue: its clients and policies could
 // remove the records, and as the leader it would forward no message. It cannot read the Raft log of
 // a stream at all. A node before protocol 3 is refused from the first use of a work setting, which it
-// would ignore.
+// would ignore, and a node before protocol 5 from the first use of AMQP 1.0, whose messages it would misread.
 func (n *Node) checkProtocol(hello *transport.Hello) error {
 	n.mu.Lock()
 	b := n.broker
 	n.mu.Unlock()
 	var what string
 	switch {
-	case hello.Protocol >= remote.Protocol3 || b == nil:
+	case hello.Protocol >= remote.Protocol5 || b == nil:
+		return nil
+	case b.UsesNativeMessages():
+		return fmt.Errorf("the cluster uses AMQP 1.0, which the version of %s does not support: upgrade that node",
+			hello.Name)
+	case hello.Protocol >= remote.Protocol3:
 		return nil
 	case b.UsesWorkSettings():
 		return fmt.Errorf("the cluster uses scheduled delivery, delivery limits, groups or message IDs, "+

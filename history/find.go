@@ -183,6 +183,6 @@ func (s *search) add(b *stream.Batch) {
 	if s.Truncate >= 0 {
 		c.Body = c.Body[:min(len(c.Body), s.Truncate)]
 	}
-	m.Content = queue.Content{Route: slices.Clone(c.Route), Props: slices.Clone(c.Props), Body: slices.Clone(c.Body)}
-	s.Matches, s.bytes = append(s.Matches, Match{m, outcome}), s.bytes+len(c.Props)+len(c.Body)
+	m.Content = c.Clone()
+	s.Matches, s.bytes = append(s.Matches, Match{m, outcome}), s.bytes+len(c.Props)+len(c.Native)+len(c.Body)
 }

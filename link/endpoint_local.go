@@ -146,14 +146,14 @@ func (s *localSink) Deliver(ds []queue.Delivery) (n int) {
 	m.update(func() {
 		for ; n < len(ds) && !m.closed; n++ {
 			d := &ds[n]
-			if !m.admitLocked(len(d.Route) + len(d.Props) + len(d.Body)) {
+			if !m.admitLocked(d.Size()) {
 				break
 			}
 			if d.Shared != nil {
 				d.Shared.Retain() // never released, so that the body is not reused but garbage collected
 			}
 			m.addLocked(&client.Delivery{Tag: d.ID, Redelivered: d.Redelivered, Route: d.Route, Props: d.Props,
-				Body: d.Body, OwnsBody: d.Shared != nil})
+				Body: d.Body, OwnsBody: d.Shared != nil}, d.Native)
 		}
 	})
 	if s.t.session.Tracing() {
@@ -202,7 +202,7 @@ func (t *localTransport) publish(it *item) (blocked string, err error) {
 	if len(it.body) >= sharedBodyBytes {
 		shared = message.NewBody(it.body)
 	}
-	return "", p.Publish(&pub, it.props, &view, it.body, shared)
+	return "", p.PublishNative(&pub, it.props, &view, it.native, it.body, shared)
 }
 
 // backpressure returns why publishers must wait, or "".

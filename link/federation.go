@@ -71,9 +71,11 @@ func (f *federation) checkSelectors(u client.URI) error {
 
 const atUpstream = "upstream"
 
-// dropUserID removes the user-id property, unless the upstream is trusted to have validated it.
-func (f *federation) dropUserID(p *message.Properties) {
-	if !f.trustUserID {
+// dropUserID removes the user-id property, unless the upstream is trusted to have validated it. The envelope has
+// the user ID too, so it is removed as well.
+func (f *federation) dropUserID(it *item, p *message.Properties) {
+	if !f.trustUserID && p.Has(message.FlagUserID) {
 		p.Flags &^= message.FlagUserID
+		it.native = nil
 	}
 }

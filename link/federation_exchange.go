@@ -139,7 +139,7 @@ func (j *exchangeJob) rewriter(up *endpoint) func(*item) bool {
 			return false
 		}
 		rewriteProperties(it, func(p *message.Properties) {
-			j.dropUserID(p)
+			j.dropUserID(it, p)
 			prependHeader(p, exchange.ReceivedFromHeader, message.Table{{Name: "uri", Value: up.uri.String()},
 				{Name: "exchange", Value: d.Name}, {Name: "redelivered", Value: it.redelivered},
 				{Name: "cluster-name", Value: up.clusterName}, {Name: "vhost", Value: up.uri.VHost}})

@@ -60,7 +60,7 @@ func (j *queueJob) rewriter(uri string) func(*item) bool {
 	route, queue := message.AppendRoute(nil, "", j.r.def.Name), j.r.def.upstreamName
 	return func(it *item) bool {
 		rewriteProperties(it, func(p *message.Properties) {
-			j.dropUserID(p)
+			j.dropUserID(it, p)
 			hops := arrayField(p.Headers, exchange.ReceivedFromHeader)
 			if hops == nil { // this is the message's first hop
 				x, key := message.SplitRoute(it.route)

@@ -22,6 +22,7 @@ const (
 // item is a message on its way through a link.
 type item struct {
 	route, props, body []byte
+	native             []byte // see queue.Content.Native; only a local destination gets it
 	tag                uint64 // the source's delivery tag
 	size               int    // what the item counts towards maxBufferBytes
 	redelivered        bool
@@ -130,10 +131,13 @@ func (m *mailbox) usage() (full bool, fitted int) {
 	return m.full, m.fitted
 }
 
-// addLocked stores a copy of a delivery.
-func (m *mailbox) addLocked(d *client.Delivery) {
+// addLocked stores a copy of a delivery and of its envelope, which may be nil.
+func (m *mailbox) addLocked(d *client.Delivery, native []byte) {
 	it := item{route: m.copyLocked(d.Route), props: m.copyLocked(d.Props), body: d.Body, tag: d.Tag,
-		size: len(d.Route) + len(d.Props) + len(d.Body) + itemOverhead, redelivered: d.Redelivered}
+		size: len(d.Route) + len(d.Props) + len(native) + len(d.Body) + itemOverhead, redelivered: d.Redelivered}
+	if len(native) > 0 {
+		it.native = m.copyLocked(native)
+	}
 	if !d.OwnsBody {
 		it.body = m.copyLocked(d.Body)
 	}
@@ -174,7 +178,7 @@ func (m *mailbox) WaitForSpace(size int) {
 func (m *mailbox) Deliver(d *client.Delivery) {
 	m.update(func() {
 		if !m.closed {
-			m.addLocked(d)
+			m.addLocked(d, nil)
 		}
 	})
 }

@@ -169,6 +169,8 @@ func (j *shovelJob) rewriter(p *pump) func(*item) bool {
 	var route []byte // the last route that was built; consecutive messages usually share it
 	editsProperties := len(j.properties) > 0 || j.forwardHeaders || j.timestampHeader
 	forwardHeader := j.forwardHeader(p)
+	// An envelope would restore the overwritten properties, except those that become the AMQP 1.0 header.
+	dropsEnvelope := j.overwritten&^(message.FlagDeliveryMode|message.FlagPriority|message.FlagExpiration) != 0
 	return func(it *item) bool {
 		exchange, key := j.dest.routeOf(it.route)
 		x, k := message.SplitRoute(route)
@@ -176,6 +178,9 @@ func (j *shovelJob) rewriter(p *pump) func(*item) bool {
 			route = message.AppendRoute(nil, string(exchange), string(key))
 		}
 		it.route = route
+		if dropsEnvelope {
+			it.native = nil
+		}
 		if editsProperties {
 			rewriteProperties(it, func(props *message.Properties) {
 				for _, set := range j.properties {

@@ -25,6 +25,7 @@ type shovel struct {
 	deleteAfter  int64
 
 	properties      []func(*message.Properties) // each overwrites one property
+	overwritten     uint16                      // the flags of those properties
 	forwardHeaders  bool
 	timestampHeader bool
 	holdUnroutable  bool
@@ -127,6 +128,7 @@ func (s *shovel) readDeleteAfter(p *params) {
 func (s *shovel) readProperties(p *params) {
 	add := func(present bool, flag uint16, set func(*message.Properties)) {
 		if present {
+			s.overwritten |= flag
 			s.properties = append(s.properties, func(m *message.Properties) { m.Flags |= flag; set(m) })
 		}
 	}
@@ -147,6 +149,7 @@ func (s *shovel) readProperties(p *params) {
 func (s *shovel) readHeaders(p *params) {
 	if key, v, ok := p.get("headers"); ok {
 		headers := p.asTable(key, v)
+		s.overwritten |= message.FlagHeaders
 		s.properties = append(s.properties, func(m *message.Properties) {
 			m.Flags |= message.FlagHeaders
 			m.Headers = slices.Clone(headers) // the forward headers are added to it

@@ -13,7 +13,7 @@ import (
 
 const (
 	// FormatVersion is the data directory format that this version writes.
-	FormatVersion = 5
+	FormatVersion = 6
 
 	lockName    = "lock"
 	formatName  = "format"

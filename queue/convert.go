@@ -336,7 +336,7 @@ func (q *Queue) persist(w *workspace, m *Task, e *entry) {
 	q.now(w)
 	a, c := q.opt.Log.Begin(), &m.Content
 	rel := a.Store([]uint64{q.opt.ID, m.Seq}, 0, q.attributeOf(w, m.Seq, e).append(nil), c.Route,
-		c.storedProps(), c.Body)
+		c.storedProps(new([]byte)), c.Body)
 	if inArena(e.loc) {
 		q.arena.free(e.loc, e.size)
 	} else {

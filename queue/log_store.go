@@ -147,7 +147,7 @@ func (b *Batch) storeRecord(m *Message, flags uint8) {
 	if b.hasAttr {
 		b.attrBuf = b.recordAttr.append(b.attrBuf)
 	}
-	rel := b.append().Store(b.refs, flags, b.attrBuf, m.Route, m.storedProps(), m.Body)
+	rel := b.append().Store(b.refs, flags, b.attrBuf, m.Route, m.storedProps(&b.buf), m.Body)
 	for _, e := range b.entries {
 		b.stored = append(b.stored, storedEntry{e, rel})
 	}

@@ -143,7 +143,7 @@ func (b *Batch) addStreamRefs(o *op) {
 			ms = max(ms, b.now.UnixMilli(), q.stream.lastTime)
 		}
 	}
-	r := stream.Record{Time: ms, Count: 1, Route: m.Route, Props: m.storedProps(), Body: m.Body}
+	r := stream.Record{Time: ms, Count: 1, Route: m.Route, Props: m.storedProps(&b.buf), Body: m.Body}
 	for t := int(o.to); t < int(o.end); t++ {
 		q, seq := b.targets[t], b.seqs[t]
 		if q.stream == nil || seq == 0 {

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"context"
-	"slices"
 	"time"
 )
 
@@ -134,15 +133,15 @@ func (p *BrowsePage) isFull(o *BrowseOptions, bytes int) bool {
 }
 
 // copyTruncated replaces the message's contents with a copy whose body is truncated, and returns
-// the length of that body.
+// the length of that body and the envelope.
 func (m *BrowsedMessage) copyTruncated(truncate int) int {
 	m.BodyBytes = len(m.Body)
-	body := m.Body
-	if truncate >= 0 && len(body) > truncate {
-		body = body[:truncate]
+	c := Content{Route: m.Route, Props: m.Props, Body: m.Body, Native: m.Native}
+	if truncate >= 0 && len(c.Body) > truncate {
+		c.Body = c.Body[:truncate]
 	}
-	m.Content = Content{Route: slices.Clone(m.Route), Props: slices.Clone(m.Props), Body: slices.Clone(body)}
-	return len(body)
+	m.Content = c.Clone()
+	return len(c.Body) + len(c.Native)
 }
 
 // scan examines the next messages after the given sequence number and returns those in the

@@ -138,7 +138,7 @@ func (l *loopbackCluster) InMaintenance(uint64) bool { return false }
 func (l *loopbackCluster) Upgraded() bool { return true }
 
 // OutdatedNodes implements broker.Cluster.
-func (l *loopbackCluster) OutdatedNodes() []string { return nil }
+func (l *loopbackCluster) OutdatedNodes(int) []string { return nil }
 
 // Voters implements broker.Cluster.
 func (l *loopbackCluster) Voters(uint64) []uint64 { return nil }

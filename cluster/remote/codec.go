@@ -60,21 +60,38 @@ func appendTable(dst []byte, t message.Table) []byte {
 	return codec.AppendBytes(dst, message.AppendTable(nil, t)[4:]) // drop the table's own length prefix
 }
 
+// Flags that announce the optional parts of a message's content.
+const (
+	hasHidden = 1 << iota
+	hasNative // since Protocol5; no envelope exists while an older node is a member
+)
+
 // appendContent appends a message's content.
 func appendContent(dst []byte, c *queue.Content) []byte {
 	dst = codec.AppendBytes(codec.AppendBytes(codec.AppendBytes(dst, c.Route), c.Props), c.Body)
-	if c.Hidden == nil {
-		return append(dst, 0)
+	flags := len(dst)
+	dst = append(dst, 0)
+	if c.Hidden != nil {
+		dst[flags] |= hasHidden
+		dst = codec.AppendBytes(dst, *c.Hidden)
 	}
-	return codec.AppendBytes(append(dst, 1), *c.Hidden)
+	if len(c.Native) > 0 {
+		dst[flags] |= hasNative
+		dst = codec.AppendBytes(dst, c.Native)
+	}
+	return dst
 }
 
 // content reads what appendContent wrote. The result aliases the frame.
 func (p *parser) content() queue.Content {
 	c := queue.Content{Route: p.Bytes(), Props: p.Bytes(), Body: p.Bytes()}
-	if p.Byte() != 0 {
+	flags := p.Byte()
+	if flags&hasHidden != 0 {
 		hidden := p.string()
 		c.Hidden = &hidden
+	}
+	if flags&hasNative != 0 {
+		c.Native = p.Bytes()
 	}
 	return c
 }

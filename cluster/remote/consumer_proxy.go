@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"bytes"
 	"encoding/binary"
 	"sync"
 	"time"
@@ -178,7 +177,7 @@ func (cp *consumerProxy) deliver(ds []queue.Delivery, fromBuffer bool) {
 		return
 	}
 	for _, d := range ds[accepted:] {
-		d.Route, d.Props, d.Body = bytes.Clone(d.Route), bytes.Clone(d.Props), bytes.Clone(d.Body)
+		d.Content = d.Clone()
 		cp.buffered = append(cp.buffered, d)
 	}
 }

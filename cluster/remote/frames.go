@@ -127,7 +127,8 @@ type attachRequest struct {
 func (a *attachRequest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.consumerID)), a.queueID)
 	dst = binary.AppendUvarint(dst, uint64(a.channelID))
-	dst = appendBools(dst, a.getter, a.opt.NoAck, a.opt.Exclusive, a.opt.Global, a.opt.Shared, a.opt.Eager)
+	dst = appendBools(dst, a.getter, a.opt.NoAck, a.opt.Exclusive, a.opt.Global, a.opt.Shared, a.opt.Eager,
+		a.opt.Native)
 	if a.getter {
 		return dst
 	}
@@ -137,7 +138,7 @@ func (a *attachRequest) append(dst []byte) []byte {
 
 func (p *parser) attachRequest() (a attachRequest) {
 	a.consumerID, a.queueID, a.channelID = uint32(p.Uvarint()), p.Uvarint(), uint32(p.Uvarint())
-	p.bools(&a.getter, &a.opt.NoAck, &a.opt.Exclusive, &a.opt.Global, &a.opt.Shared, &a.opt.Eager)
+	p.bools(&a.getter, &a.opt.NoAck, &a.opt.Exclusive, &a.opt.Global, &a.opt.Shared, &a.opt.Eager, &a.opt.Native)
 	if !a.getter {
 		a.opt.Tag, a.opt.Prefetch = p.string(), uint16(p.Uvarint())
 		a.opt.Priority, a.opt.Arguments = int32(p.Varint()), p.table()
@@ -193,5 +194,5 @@ func (p *parser) delivery() (d queue.Delivery) {
 
 // windowCost returns how many bytes of a consumer's window a delivery uses.
 func windowCost(d *queue.Delivery) int64 {
-	return int64(len(d.Route) + len(d.Props) + len(d.Body) + 64)
+	return int64(d.Size() + 64)
 }

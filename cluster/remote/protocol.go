@@ -10,11 +10,15 @@ const Protocol3 = 3
 // Protocol4 is the first version whose followers need no heartbeats while their Raft group is idle.
 const Protocol4 = 4
 
+// Protocol5 is the first version whose nodes support AMQP 1.0: envelopes, link credit, annotations and
+// filter expressions. See broker.Session.CheckNativeMessages.
+const Protocol5 = 5
+
 // ProtocolOf returns the protocol version agreed with the node that a Sender reaches. The version
 // can change between two sessions. A Sender within this process speaks the newest version.
 func ProtocolOf(s Sender) int {
 	if peer, ok := s.(interface{ Protocol() int }); ok {
 		return peer.Protocol()
 	}
-	return Protocol4
+	return Protocol5
 }

@@ -1,0 +1,76 @@
+package broker
+
+import (
+	"context"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+)
+
+// A node before nativeProtocol would take the envelope of a message (see queue.Content.Native) for its
+// properties, and knows neither link credit nor annotations. So AMQP 1.0 is available only if all members
+// support it, and the cluster admits no older node afterwards.
+
+// The first inter-node protocol versions that support a feature; see Cluster.OutdatedNodes.
+const (
+	workProtocol   = 3
+	nativeProtocol = 5
+)
+
+// nativeMessagesParameter is a hidden global parameter that exists from the first use of AMQP 1.0. It is
+// never removed, because messages outlive their connection.
+const nativeMessagesParameter = "internal_native_messages"
+
+// UsesNativeMessages reports whether Session.CheckNativeMessages has ever succeeded in this cluster.
+func (b *Broker) UsesNativeMessages() bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.meta.GlobalParameters[nativeMessagesParameter] != nil
+}
+
+// CheckNativeMessages must succeed before the session creates an envelope, or uses link credit,
+// annotations or filter expressions. It refuses while a member may not support them. The first success in
+// a cluster is a metadata change, so it needs a majority and waits for the commit.
+func (s *Session) CheckNativeMessages() error {
+	b := s.b
+	b.mu.RLock()
+	// A change is visible on the node that proposes it before it is committed.
+	committed := b.meta.GlobalParameters[nativeMessagesParameter] != nil && b.nativeProposals.Load() == 0
+	b.mu.RUnlock()
+	if committed {
+		return nil
+	}
+	ctx := s.opt.Context
+	if ctx == nil {
+		ctx = context.Background()
+	}
+	done := make(chan error, 1)
+	b.nativeProposals.Add(1)
+	b.updateTopology("", func(err error) {
+		b.nativeProposals.Add(-1)
+		done <- err
+	}, b.recordNativeMessages)
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// recordNativeMessages is the change that records the first use of AMQP 1.0. mu must be held.
+func (b *Broker) recordNativeMessages() (uint64, []meta.Change, error) {
+	if b.meta.GlobalParameters[nativeMessagesParameter] != nil {
+		return 0, nil, nil
+	}
+	if b.opt.MetadataLog != nil {
+		if nodes := b.opt.Cluster.OutdatedNodes(nativeProtocol); len(nodes) > 0 {
+			return 0, nil, message.Errorf(message.PreconditionFailed,
+				"AMQP 1.0 needs all cluster nodes to run a version that supports it; upgrade and start %s",
+				strings.Join(nodes, ", "))
+		}
+	}
+	p := &meta.GlobalParameter{Name: nativeMessagesParameter, Value: []byte("true")}
+	return 0, b.meta.PutGlobalParameter(p), nil
+}
