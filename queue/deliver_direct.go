@@ -7,7 +7,8 @@ package queue
 // are enqueued normally.
 type directDelivery struct {
 	to       *Consumer
-	messages []uint32 // indexes into workspace.msgs; at most maxOfferMessages
+	messages []uint32 // indexes into workspace.msgs
+	room     int      // the length at which messages is flushed: maxOfferMessages, or less with link credit
 }
 
 // canDeliverDirect reports whether m can go straight to a consumer. If so, q.direct.to is that
@@ -27,7 +28,10 @@ func (q *Queue) canDeliverDirect(m *Message) bool {
 	if c.nextSibling != nil || !q.canSend(c) {
 		return false
 	}
-	q.direct.to = c
+	q.direct.to, q.direct.room = c, maxOfferMessages
+	if cs.link.enabled {
+		q.direct.room = int(min(cs.remainingCredit(), maxOfferMessages))
+	}
 	return true
 }
 
@@ -40,7 +44,7 @@ func (q *Queue) addDirect(w *workspace, n uint64) uint64 {
 	}
 	d.messages = append(d.messages, uint32(n))
 	seq := q.state.index.tail + uint64(len(d.messages)) - 1
-	if len(d.messages) == maxOfferMessages {
+	if len(d.messages) == d.room {
 		q.flushDirect(w)
 	}
 	return seq

@@ -11,6 +11,8 @@ type consumerSet struct {
 	// channelMapThreshold slots, because below that a linear search is cheaper than the map's
 	// memory.
 	byChannel map[any]*Consumer
+	// awaitingReply lists the consumers that are draining, or whose Grant gets its reply in this pass.
+	awaitingReply []*Consumer
 }
 
 const channelMapThreshold = 32

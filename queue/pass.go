@@ -199,6 +199,13 @@ func (q *Queue) applyEffects(w *workspace) {
 func (q *Queue) applyRareEffects(w *workspace) {
 	q.logRequeues(w, w.fx.Requeued)
 	q.reportTimeouts(w.fx.TimedOut)
+	if w.fx.ActiveChanged {
+		for _, c := range q.consumers {
+			if c != nil {
+				q.reportActive(w, c)
+			}
+		}
+	}
 	q.tasks.deadLetters = append(q.tasks.deadLetters, w.fx.DeadLetters...)
 	if q.opt.Replicated || q.state.work != nil && q.state.work.Groups.Ordered {
 		q.logDeadLetters(w)
@@ -243,6 +250,9 @@ func (q *Queue) finishPass(w *workspace) {
 	}
 	q.pages.dropIfIdle(q.state.ready)
 	q.wakePublishers()
+	if len(q.awaitingReply) > 0 {
+		q.finishGrants(w)
+	}
 	if q.state.work != nil {
 		q.finishWorkPass()
 	}

@@ -66,6 +66,7 @@ type state struct {
 	consumerCount  int              // attached consumers, excluding getters
 	exclusive      bool             // the only consumer is exclusive
 	awaitingClaims bool             // consumers may still reclaim deliveries; see holdUnclaimed
+	activeChanged  bool             // becomes effects.ActiveChanged at the end of the command
 
 	messageCounts
 	timers
@@ -127,7 +128,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.settle(c, fx)
 	case Discard:
 		s.discard(c, fx)
-	case Requeue, Nack, Reject:
+	case Requeue, Nack, Reject, Return:
 		s.requeue(s.consumers[c.Slot], c.From, c.To, causeRecover+requeueCause(c.Kind-Requeue), fx)
 		s.trimAndDispatch(c.Now, fx)
 	case doCheckout:
@@ -176,6 +177,9 @@ func (s *state) Apply(c *command, fx *effects) {
 	default:
 		s.applyConsumer(c, fx)
 	}
+	if s.activeChanged {
+		s.activeChanged, fx.ActiveChanged = false, true
+	}
 }
 
 // applyConsumer implements Apply for the commands that concern consumers.
@@ -205,6 +209,11 @@ func (s *state) applyConsumer(c *command, fx *effects) {
 		if c.More {
 			return
 		}
+	case doGrant:
+		s.grant(cs, c.To, fx)
+	case doEndDrain:
+		cs.link.limit = cs.last
+		return
 	case doDetach:
 		s.detach(cs, c.Now, fx)
 	case doRelease:

@@ -18,7 +18,7 @@ func (s *state) attach(c *command, fx *effects) {
 		return
 	}
 	cs.noAck, cs.shared.enabled, cs.prefetch, cs.ownTimeout = spec.NoAck, spec.Shared, spec.Prefetch, spec.Timeout
-	cs.tag = spec.Tag
+	cs.tag, cs.link.enabled = spec.Tag, spec.Credit
 	s.setTimeout(cs)
 	cs.passive = s.config.SingleActive && (s.consumerCount > 0 || s.awaitingClaims)
 	s.rotation.attach(cs, spec.Priority)
@@ -81,7 +81,7 @@ func (s *state) detach(cs *consumerState, now int64, fx *effects) {
 // promoteNext makes the next candidate the single active consumer.
 func (s *state) promoteNext() {
 	if next := s.nextActive(); next != nil {
-		next.passive = false
+		next.passive, s.activeChanged = false, true
 		s.rotation.relist(next)
 	}
 }

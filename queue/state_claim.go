@@ -61,7 +61,7 @@ func (s *state) finishClaims(next uint64) {
 	} else if cs = s.firstAttached(); cs == nil {
 		return
 	}
-	cs.passive = false
+	cs.passive, s.activeChanged = false, true
 	s.rotation.relist(cs)
 	if s.config.Rules43 {
 		s.updateYielding()

@@ -17,6 +17,7 @@ const (
 	Requeue                         // Slot, IDs: requeues for basic.recover
 	Nack                            // Slot, IDs: requeues for basic.nack
 	Reject                          // Slot, IDs: requeues for basic.reject
+	Return                          // Slot, IDs: like Nack, but never counts towards the delivery limit
 	doSettleRevoked                 // Slot, IDs: settles deliveries that a consumer timeout has revoked
 
 	// Consumers and getters.
@@ -31,6 +32,8 @@ const (
 	doRelease       // Slot, More, To (see finishClaims): detaches, requeues everything and frees the slot
 	doClaim         // Slot, From, To, Size: moves message To from slot Size to delivery ID From; sets N
 	doSharePrefetch // Slot: the channel now has a prefetch; see consumerSpec.Shared
+	doGrant         // Slot, To: sets the limit of the link credit, and requeues unsent messages beyond it
+	doEndDrain      // Slot: takes away the remaining link credit; the consumer has no unsent messages
 	doPause         // Pause: pauses or resumes the queue
 
 	// Other ways for messages to leave. doPurge and doDrop set Seq and More for their next step.
@@ -97,6 +100,7 @@ type consumerSpec struct {
 	NoAck     bool
 	Exclusive bool
 	Shared    bool   // the channel also has a prefetch; call state.admit before each message
+	Credit    bool   // link credit replaces the prefetch
 	Timeout   *int64 // consumer timeout in nanoseconds; 0 means none, nil the queue's
 }
 
@@ -145,6 +149,8 @@ type effects struct {
 	QueueExpired bool // the x-expires timer ran out
 	More         bool // the step limit was reached; apply doTick, or repeat the command from Seq
 
+	ActiveChanged bool // another consumer may have become the single active consumer
+
 	Touched     []uint32         // slots of the consumers that have new messages to send
 	Removed     []removedMessage // messages whose contents must be freed
 	DeadLetters []deadLetter     // messages that the broker must dead-letter
@@ -158,12 +164,13 @@ func (fx *effects) reset() {
 	fx.Refused, fx.Duplicate, fx.AutoDelete, fx.QueueExpired, fx.More = false, false, false, false, false
 	fx.Touched, fx.Removed, fx.DeadLetters = fx.Touched[:0], fx.Removed[:0], fx.DeadLetters[:0]
 	fx.Requeued, fx.TimedOut, fx.Finished = fx.Requeued[:0], fx.TimedOut[:0], fx.Finished[:0]
+	fx.ActiveChanged = false
 }
 
 // hasRare reports whether there are effects for the caller other than Removed and Touched.
 func (fx *effects) hasRare() bool {
 	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished) != 0 ||
-		fx.AutoDelete || fx.QueueExpired
+		fx.AutoDelete || fx.QueueExpired || fx.ActiveChanged
 }
 
 // touch records that the consumer in slot has something to send.

@@ -17,6 +17,7 @@ type consumerState struct {
 	placeholder bool   // holds unclaimed messages after a failover; see holdUnclaimed
 	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch
+	link        linkCredit
 	prefetch    int     // limit on outstanding; 0 means unlimited
 	tag         *string // for history copies; nil for a getter
 
@@ -43,6 +44,9 @@ type sharedPrefetch struct {
 func (cs *consumerState) canReceive() bool {
 	if !cs.open || cs.passive || cs.level == nil || cs.last-cs.sent >= maxUnsent {
 		return false
+	}
+	if cs.link.enabled {
+		return cs.last < cs.link.limit
 	}
 	return cs.noAck || cs.prefetch == 0 || cs.outstanding < cs.prefetch
 }

@@ -28,6 +28,7 @@ const (
 	causeRecover                          // the client sent basic.recover
 	causeNack                             // the client sent basic.nack with requeue
 	causeReject                           // the client sent basic.reject with requeue
+	causeReturn                           // an AMQP 1.0 client released the message
 )
 
 // readyLists holds the extra lists of a priority queue or quorum queue.

@@ -5,7 +5,7 @@ package queue
 // map instead of in the index entry.
 type redelivery struct {
 	count     uint32 // requeues that count towards the delivery limit
-	uncounted uint32 // other requeues; see Rules43
+	uncounted uint32 // other requeues; see Rules43 and Batch.Return
 	placement placement
 	// The meaning of at depends on placement:
 	//
@@ -57,7 +57,7 @@ func (s *state) setRedelivery(seq uint64, e *entry, st redelivery) {
 func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	e := s.index.entry(seq)
 	s.unacked--
-	uncounted := s.config.Rules43 && (cause == causeNack || cause == causeRecover)
+	uncounted := cause == causeReturn || s.config.Rules43 && (cause == causeNack || cause == causeRecover)
 	if cause != causeUnsent && s.config.CountRequeues && !s.countRequeue(seq, e, uncounted) {
 		s.deadLetterOrDrop(seq, e, reasonDeliveryLimit, fx)
 		return

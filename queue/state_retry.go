@@ -34,11 +34,11 @@ func (r DelayedRetry) active() *DelayedRetry {
 	return &r
 }
 
-// appliesTo reports whether a requeue with the given cause is delayed. Only basic.nack and
-// basic.reject can be.
+// appliesTo reports whether a requeue with the given cause is delayed. Only basic.nack,
+// basic.reject and their AMQP 1.0 counterparts can be.
 func (r *DelayedRetry) appliesTo(cause requeueCause) bool {
 	switch cause {
-	case causeNack:
+	case causeNack, causeReturn:
 		return r.Type != "failed"
 	case causeReject:
 		return r.Type != "returned"

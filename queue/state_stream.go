@@ -14,11 +14,11 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 		cs := s.consumers[c.Slot]
 		cs.open = c.Kind == doOpen
 		fx.touch(cs.slot)
+	case doGrant:
+		s.consumers[c.Slot].link.limit = c.To
+		fx.touch(c.Slot)
 	case doRead:
-		cs := s.consumers[c.Slot]
-		cs.last += c.To
-		cs.sent, cs.outstanding = cs.last, cs.outstanding+int(c.To)
-		s.unacked += int(c.To)
+		s.markRead(s.consumers[c.Slot], c.To)
 	case doClaim: // a delivery belongs to one consumer only, so every claim succeeds
 		cs := s.consumers[c.Slot]
 		cs.last = max(cs.last, c.From)
@@ -28,7 +28,7 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 			s.unacked++
 			fx.N = 1
 		}
-	case Settle, Discard, Requeue, Nack, Reject:
+	case Settle, Discard, Requeue, Nack, Reject, Return:
 		cs := s.consumers[c.Slot]
 		s.settleStream(cs, c.From, c.To)
 		fx.touch(cs.slot)
@@ -46,6 +46,18 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 	return true
 }
 
+// markRead records that the next n deliveries of a stream consumer were sent. The caller has put them into
+// cs.unacked. With link credit nothing depends on their settlement, and nothing would limit their number, so
+// they are forgotten immediately.
+func (s *state) markRead(cs *consumerState, n uint64) {
+	cs.last += n
+	cs.sent, cs.outstanding = cs.last, cs.outstanding+int(n)
+	s.unacked += int(n)
+	if cs.link.enabled {
+		s.settleStream(cs, cs.last-n+1, cs.last)
+	}
+}
+
 // attachReader adds a stream consumer. As in RabbitMQ, the exclusive flag is ignored. A getter also
 // gets a slot, but never uses it because streams refuse basic.get.
 func (s *state) attachReader(c *command, fx *effects) {
@@ -54,6 +66,7 @@ func (s *state) attachReader(c *command, fx *effects) {
 	fx.Slot = cs.slot
 	if spec := c.Consumer; spec != nil {
 		cs.prefetch, cs.ownTimeout, cs.passive = spec.Prefetch, spec.Timeout, false
+		cs.link.enabled, cs.noAck = spec.Credit, spec.NoAck
 		s.consumerCount++
 	}
 	s.setTimeout(cs)
@@ -79,6 +92,9 @@ func (s *state) settleStream(cs *consumerState, from, to uint64) {
 func (cs *consumerState) credit() int {
 	if !cs.open || cs.passive {
 		return 0
+	}
+	if cs.link.enabled {
+		return int(min(cs.remainingCredit(), maxUnsent))
 	}
 	return cs.prefetch - cs.outstanding
 }

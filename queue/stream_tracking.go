@@ -31,6 +31,9 @@ func (o *ConsumerOptions) trackingKey(qn queueName) (key string, err error) {
 	if v == false || o.Tag == "" || strings.HasPrefix(o.Tag, generatedTagPrefix) {
 		return "", nil
 	}
+	if o.Credit { // the stream would not know the oldest unacknowledged message
+		return "", qn.errInvalidArg(offsetTrackingArgument, "not supported with link credit")
+	}
 	return shortenKey([]byte(o.Tag)), nil
 }
 

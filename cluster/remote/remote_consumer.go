@@ -125,6 +125,8 @@ func (rc *remoteConsumer) settle(b *queue.Batch, s settlement) (known bool) {
 		b.Nack(rc.consumer, s.from, s.to)
 	case queue.Reject:
 		b.Reject(rc.consumer, s.from, s.to)
+	case queue.Return:
+		b.Return(rc.consumer, s.from, s.to)
 	default:
 		return false
 	}
