@@ -41,6 +41,7 @@ var table = map[string]allowed{
 	"cluster/remotestream": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
 	"fault":                {ours: []string{"message"}},
 	"exchange":             {ours: []string{"message"}},
+	"queue/filter":         {ours: []string{"message", "message/amqp10"}},
 	"queue/selector":       {ours: []string{"message"}},
 	"queue":                {ours: []string{"message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due", "queue/selector"}},
 	"cluster/remote":       {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
