@@ -104,6 +104,14 @@ func AppendUUID(dst []byte, v [16]byte) []byte { return append(append(dst, codeU
 // AppendBinary appends a binary.
 func AppendBinary[T Text](dst []byte, v T) []byte { return appendText(dst, codeBinary8, v) }
 
+// AppendBinaryPrefix appends what precedes the contents of a binary of the given size.
+func AppendBinaryPrefix(dst []byte, size int) []byte {
+	if size <= math.MaxUint8 {
+		return append(dst, codeBinary8, byte(size))
+	}
+	return binary.BigEndian.AppendUint32(append(dst, codeBinary8|wide), uint32(size))
+}
+
 // AppendString appends a string.
 func AppendString[T Text](dst []byte, v T) []byte { return appendText(dst, codeString8, v) }
 
@@ -125,8 +133,8 @@ func AppendDescriptor(dst []byte, code uint64) []byte {
 // compoundHeaderSize is the size of a format code with a 32-bit size and a 32-bit count.
 const compoundHeaderSize = 1 + 4 + 4
 
-// Begin starts a list or a map. The caller appends the elements to out, and then passes start to
-// EndList or EndMap.
+// Begin starts a list, a map or an array. The caller appends the elements to out, and then passes
+// start to one of the End functions.
 func Begin(dst []byte) (out []byte, start int) {
 	return append(dst, make([]byte, compoundHeaderSize)...), len(dst)
 }
@@ -141,6 +149,31 @@ func EndList(dst []byte, start, count int) []byte {
 
 // EndMap completes a map with the given number of pairs of key and value.
 func EndMap(dst []byte, start, pairs int) []byte { return end(dst, start, codeMap8, 2*pairs) }
+
+// EndStringArray completes an array whose elements were appended with AppendString.
+func EndStringArray(dst []byte, start int) []byte { return endArray(dst, start, codeString8|wide) }
+
+// EndMapArray completes an array whose elements were completed with EndMap.
+func EndMapArray(dst []byte, start int) []byte { return endArray(dst, start, codeMap8|wide) }
+
+// endArray rewrites the elements in the 32-bit encoding shared, without their own format codes.
+func endArray(dst []byte, start int, shared byte) []byte {
+	first, last, count := start+compoundHeaderSize, len(dst), 0
+	dst = append(dst, shared)
+	for elements := dst[first:last]; len(elements) > 0; count++ {
+		var data []byte
+		code := elements[0]
+		data, elements, _ = cutData(code, elements[1:])
+		if code == codeMap8 {
+			dst = binary.BigEndian.AppendUint32(dst, uint32(len(data)+3))
+			dst = append(dst, 0, 0, 0) // widens the count
+		} else {
+			dst = binary.BigEndian.AppendUint32(dst, uint32(len(data)))
+		}
+		dst = append(dst, data...)
+	}
+	return end(append(dst[:first], dst[last:]...), start, codeArray8, count)
+}
 
 // end fills in the header that Begin reserved. It moves small contents to fit the 8-bit encoding.
 func end(dst []byte, start int, code byte, count int) []byte {

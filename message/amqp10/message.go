@@ -87,6 +87,11 @@ type Message struct {
 	BodySections                  int    // number of data, amqp-sequence and amqp-value sections
 	DataSections                  int    // number of data sections
 	Data                          []byte // contents of the first data section; see AppendData
+
+	// The bare message starts at BareStart with the properties, the application properties or the body.
+	// That only holds if the message has a body and is not OutOfOrder.
+	BareStart  int
+	OutOfOrder bool // the sections are not in the order of the specification
 }
 
 // Parse validates an encoded message and fills in m, which must be zero.
@@ -96,6 +101,7 @@ type Message struct {
 // because the stream protocol stores whatever a client sends.
 func (m *Message) Parse(encoded []byte) error {
 	var seen uint
+	var previous uint64
 	metadata := 0
 	for rest := encoded; len(rest) > 0; {
 		var v Value
@@ -106,8 +112,12 @@ func (m *Message) Parse(encoded []byte) error {
 		}
 		end := len(encoded) - len(after)
 		rest = after
+		if section < SectionProperties {
+			m.BareStart = end
+		}
+		rank := section
 		if section >= SectionData && section <= SectionValue {
-			err = m.addBody(section, &v, start, end)
+			rank, err = SectionData, m.addBody(section, &v, start, end)
 		} else if bit := uint(1) << (section - SectionHeader); seen&bit != 0 {
 			err = errRepeated
 		} else if metadata += end - start; metadata > MaxMetadataSize {
@@ -116,6 +126,7 @@ func (m *Message) Parse(encoded []byte) error {
 			seen |= bit
 			m.addMetadata(section, &v, start, end)
 		}
+		m.OutOfOrder, previous = m.OutOfOrder || rank < previous, rank
 		if err == nil {
 			// The list or map of the section itself does not count as a level, so that a header may be
 			// nested exactly as deeply as in AMQP 0-9-1.
@@ -196,4 +207,15 @@ func (m *Message) AppendData(dst, encoded []byte) []byte {
 		}
 	}
 	return dst
+}
+
+// CutSection is like Cut for the section at the start of b. It also returns the numeric descriptor.
+func CutSection(b []byte) (section uint64, v Value, rest []byte, err error) {
+	if section, rest, err = v.cutSection(b); err == nil {
+		err = v.validate(-1)
+	}
+	if err != nil {
+		return 0, Value{}, nil, err
+	}
+	return section, v, rest, nil
 }

@@ -195,6 +195,9 @@ type Elements struct {
 // exactly when none is left.
 func (e *Elements) Len() int { return e.left }
 
+// Unread returns the encoding of the elements of a List or a Map that have not been read.
+func (e *Elements) Unread() []byte { return e.data }
+
 // Next returns the next element, or null after the last one.
 func (e *Elements) Next() (v Value) {
 	if e.left > 0 {

@@ -23,9 +23,16 @@ const maxPropertiesSize = 128<<10 - 1024
 // message.ScanProperties, and the two lowest bits of their flags are clear.
 func AppendAMQP091(dst, encoded []byte, stream string) (out, route, props, body []byte) {
 	var m amqp10.Message
-	if m.Parse(encoded) != nil {
-		return appendOpaque(dst, encoded, stream)
+	if m.Parse(encoded) == nil {
+		if out, route, props, body = appendParsed(dst, encoded, &m, stream); props != nil {
+			return out, route, props, body
+		}
 	}
+	return appendOpaque(dst, encoded, stream)
+}
+
+// appendParsed is AppendAMQP091 for a valid message. props are nil if they would be too large.
+func appendParsed(dst, encoded []byte, m *amqp10.Message, stream string) (out, route, props, body []byte) {
 	var a annotations
 	a.parse(m.MessageAnnotations)
 	out = appendShortString(dst, a.exchange)
@@ -35,20 +42,25 @@ func AppendAMQP091(dst, encoded []byte, stream string) (out, route, props, body 
 		out = message.AppendShortString(out, stream)
 	}
 	propsStart := len(out)
-	out = appendProperties091(out, &m, &a)
+	out = appendProperties091(out, m, &a)
 	propsEnd := len(out)
-	switch {
-	case propsEnd-propsStart > maxPropertiesSize:
-		return appendOpaque(out[:len(dst)], encoded, stream)
-	case m.DataSections < m.BodySections:
-		body = encoded[m.BodyStart:m.FooterEnd:m.FooterEnd]
-	case m.DataSections > 1:
-		out = m.AppendData(out, encoded)
-		body = out[propsEnd:len(out):len(out)]
-	default:
-		body = m.Data
+	if propsEnd-propsStart > maxPropertiesSize {
+		return dst, nil, nil, nil
 	}
+	out, body = appendBody091(out, encoded, m)
 	return out, out[len(dst):propsStart:propsStart], out[propsStart:propsEnd:propsEnd], body
+}
+
+// appendBody091 returns the body for AMQP 0-9-1. It appends to dst only to join data sections.
+func appendBody091(dst, encoded []byte, m *amqp10.Message) (out, body []byte) {
+	switch {
+	case m.DataSections < m.BodySections:
+		return dst, encoded[m.BodyStart:m.FooterEnd:m.FooterEnd]
+	case m.DataSections > 1:
+		out = m.AppendData(dst, encoded)
+		return out, out[len(dst):len(out):len(out)]
+	}
+	return dst, m.Data
 }
 
 // appendOpaque is AppendAMQP091 for bytes that become the body unchanged.
@@ -63,6 +75,11 @@ type annotations struct {
 	exchange, routingKey   []byte // nil if absent
 	typ, expiration        []byte // nil if absent
 	deliveryMode, priority optionalByte
+
+	// published means that the broker will act on the properties; see AppendEnvelope. The conversion
+	// then reports in refusal why it must not, and in claims whether it has seen one of ownedHeaders.
+	published, claims bool
+	refusal           error
 }
 
 type optionalByte struct {
@@ -87,6 +104,10 @@ func (a *annotations) parse(section amqp10.Value) {
 			if value.Type() == amqp10.String {
 				a.routingKey = shortText(value)
 			}
+		case ccAnnotation:
+			if !isStringList(value) {
+				a.refusal = ErrCC
+			}
 		case typeAnnotation:
 			a.typ = shortText(value)
 		case "x-basic-expiration":
@@ -97,6 +118,15 @@ func (a *annotations) parse(section amqp10.Value) {
 			a.priority = ubyte(value)
 		}
 	}
+}
+
+func isStringList(v amqp10.Value) bool {
+	for e := v.Elements(); e.Len() > 0; {
+		if e.Next().Type() != amqp10.String {
+			return false
+		}
+	}
+	return v.Type() == amqp10.List
 }
 
 // text returns the contents of a string, a symbol or a binary, and nil for other types. Clients do
@@ -159,10 +189,14 @@ func needsHeader(id amqp10.Value) bool {
 	return id.Type() == amqp10.Binary || len(text(id)) > maxShortString
 }
 
-func (w *propertyWriter) replyTo(dst, address []byte) []byte {
+func (w *propertyWriter) replyTo(dst, address []byte, published bool) []byte {
 	if hasPrefix(address, queuePrefix) {
 		var buf [maxShortString]byte
-		return w.shortString(dst, message.FlagReplyTo, appendUnescaped(buf[:0], address[len(queuePrefix):]))
+		address = appendUnescaped(buf[:0], address[len(queuePrefix):])
+	}
+	// The broker would take this name as a request for the direct reply-to name of a channel.
+	if published && string(address) == replyPseudoQueue {
+		return dst
 	}
 	return w.shortString(dst, message.FlagReplyTo, address)
 }
@@ -172,7 +206,7 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	start := len(dst)
 	dst = append(dst, 0, 0)
 	isEncoded := m.DataSections < m.BodySections
-	if !isEncoded && m.Header.Type() == amqp10.Null && m.MessageAnnotations.Type() == amqp10.Null &&
+	if !a.published && !isEncoded && m.Header.Type() == amqp10.Null && m.MessageAnnotations.Type() == amqp10.Null &&
 		m.Properties.Type() == amqp10.Null && m.ApplicationProperties.Type() == amqp10.Null {
 		return dst // most messages of the stream protocol
 	}
@@ -185,7 +219,7 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	deliveryMode, priority, expiration, typ := a.deliveryMode, a.priority, a.expiration, a.typ
 	if durable := h[amqp10.HeaderDurable]; durable.Bool() {
 		deliveryMode = optionalByte{2, true}
-	} else if durable.Type() == amqp10.Bool {
+	} else if durable.Type() == amqp10.Bool || a.published && deliveryMode.value != 2 {
 		deliveryMode = optionalByte{1, true}
 	}
 	if b := ubyte(h[amqp10.HeaderPriority]); b.ok {
@@ -203,14 +237,14 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	dst = w.shortString(dst, message.FlagContentType, text(p[amqp10.PropertyContentType]))
 	dst = w.shortString(dst, message.FlagContentEncoding, text(p[amqp10.PropertyContentEncoding]))
 	headersStart := len(dst)
-	dst = appendHeaders(dst, m, p[amqp10.PropertyMessageID], p[amqp10.PropertyCorrelationID])
+	dst = appendHeaders(dst, m, a, p[amqp10.PropertyMessageID], p[amqp10.PropertyCorrelationID])
 	if len(dst) > headersStart {
 		w.flags |= message.FlagHeaders
 	}
 	dst = w.uint8(dst, message.FlagDeliveryMode, deliveryMode)
 	dst = w.uint8(dst, message.FlagPriority, priority)
 	dst = w.id(dst, message.FlagCorrelationID, p[amqp10.PropertyCorrelationID])
-	dst = w.replyTo(dst, text(p[amqp10.PropertyReplyTo]))
+	dst = w.replyTo(dst, text(p[amqp10.PropertyReplyTo]), a.published)
 	dst = w.shortString(dst, message.FlagExpiration, expiration)
 	dst = w.id(dst, message.FlagMessageID, p[amqp10.PropertyMessageID])
 	if created := p[amqp10.PropertyCreationTime]; created.Type() == amqp10.Timestamp {
@@ -220,6 +254,9 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	dst = w.shortString(dst, message.FlagType, typ)
 	if user := text(p[amqp10.PropertyUserID]); isText(user) {
 		dst = w.shortString(dst, message.FlagUserID, user)
+	}
+	if w.flags&message.FlagUserID == 0 && p[amqp10.PropertyUserID].Type() != amqp10.Null {
+		a.refusal = ErrUserID
 	}
 	dst = w.shortString(dst, message.FlagAppID, text(p[amqp10.PropertyGroupID]))
 	binary.BigEndian.PutUint16(dst[start:], w.flags)

@@ -20,8 +20,8 @@ const maxTextHeader = 4096
 func AppendAMQP10(dst, route, props, body []byte) []byte {
 	var p basicProperties
 	p.parse(props)
-	dst = p.appendHeader(dst)
-	dst = p.appendAnnotations(dst, route)
+	dst = p.appendHeader(dst, true, 0)
+	dst = p.appendAnnotations(dst, route, nil)
 	dst = p.appendProperties(dst)
 	dst = p.appendApplicationProperties(dst)
 	if string(p.typ) == encodedType && isEncodedBody(body) {
@@ -51,33 +51,43 @@ type basicProperties struct {
 // parse fills in p, or leaves it empty if props are malformed.
 func (p *basicProperties) parse(props []byte) {
 	var v message.PropertyView
-	if v.Scan(props) != nil {
-		return
+	if v.Scan(props) == nil {
+		p.split(props)
 	}
-	p.flags, props = v.Flags, props[2:]
+}
+
+// split fills in p from properties that have passed message.ScanProperties.
+func (p *basicProperties) split(props []byte) {
+	flags := binary.BigEndian.Uint16(props)
+	p.flags, props = flags, props[2:]
 	fixed := func(flag uint16, size int) (value []byte) {
-		if v.Flags&flag != 0 {
+		if flags&flag != 0 {
 			value, props = props[:size], props[size:]
 		}
 		return value
 	}
-	short := func(flag uint16) []byte {
-		if v.Flags&flag == 0 {
-			return nil
+	short := func(flag uint16) (value []byte) {
+		if flags&flag != 0 {
+			end := 1 + int(props[0])
+			value, props = props[1:end], props[end:]
 		}
-		return fixed(flag, 1+int(props[0]))[1:]
+		return value
 	}
 	p.contentType, p.contentEncoding = short(message.FlagContentType), short(message.FlagContentEncoding)
-	fixed(message.FlagHeaders, 4+len(v.Headers))
-	p.headers = v.Headers
+	if flags&message.FlagHeaders != 0 {
+		p.headers = fixed(message.FlagHeaders, 4+int(binary.BigEndian.Uint32(props)))[4:]
+	}
 	p.deliveryMode, p.priority = fixed(message.FlagDeliveryMode, 1), fixed(message.FlagPriority, 1)
+	if len(props) == 0 {
+		return
+	}
 	p.correlationID, p.replyTo = short(message.FlagCorrelationID), short(message.FlagReplyTo)
 	p.expiration, p.messageID = short(message.FlagExpiration), short(message.FlagMessageID)
 	p.timestamp, p.typ = fixed(message.FlagTimestamp, 8), short(message.FlagType)
 	p.userID, p.appID = short(message.FlagUserID), short(message.FlagAppID)
 }
 
-func (p *basicProperties) appendHeader(dst []byte) []byte {
+func (p *basicProperties) appendHeader(dst []byte, firstAcquirer bool, deliveryCount uint32) []byte {
 	dst, start := amqp10.Begin(amqp10.AppendDescriptor(dst, amqp10.SectionHeader))
 	dst = amqp10.AppendBool(dst, p.deliveryMode != nil && p.deliveryMode[0] == 2)
 	if p.priority != nil {
@@ -86,8 +96,7 @@ func (p *basicProperties) appendHeader(dst []byte) []byte {
 		dst = amqp10.AppendNull(dst)
 	}
 	dst = appendTTL(dst, p.expiration)
-	dst = amqp10.AppendBool(dst, true) // first-acquirer
-	dst = amqp10.AppendUint(dst, 0)    // delivery-count
+	dst = amqp10.AppendUint(amqp10.AppendBool(dst, firstAcquirer), deliveryCount)
 	return amqp10.EndList(dst, start, amqp10.HeaderFields)
 }
 
@@ -101,8 +110,9 @@ func appendTTL(dst, expiration []byte) []byte {
 }
 
 // appendAnnotations appends the type, the headers that start with "x-", and the route. The type and
-// the route replace headers of the same name, because the keys of a map must be distinct.
-func (p *basicProperties) appendAnnotations(dst, route []byte) []byte {
+// the route replace headers of the same name, because the keys of a map must be distinct. If owned is
+// not nil, it replaces the headers that it stands for.
+func (p *basicProperties) appendAnnotations(dst, route []byte, owned *ownedValues) []byte {
 	dst, start := amqp10.Begin(amqp10.AppendDescriptor(dst, amqp10.SectionMessageAnnotations))
 	pairs := 2
 	if p.typ != nil {
@@ -113,6 +123,8 @@ func (p *basicProperties) appendAnnotations(dst, route []byte) []byte {
 		var name, value []byte
 		name, value, fields = cutField(fields)
 		switch {
+		case owned != nil && owned.replaces(name):
+			continue
 		case string(name) == ccHeader && value[0] == 'A':
 			dst = amqp10.AppendSymbol(dst, ccAnnotation)
 		case !hasPrefix(name, "x-"), string(name) == exchangeAnnotation, string(name) == routingKeyAnnotation,
@@ -124,10 +136,17 @@ func (p *basicProperties) appendAnnotations(dst, route []byte) []byte {
 		dst = appendValue10(dst, value)
 		pairs++
 	}
+	if owned != nil {
+		dst, pairs = owned.appendPairs(dst, false), pairs+owned.len()
+	}
+	return amqp10.EndMap(appendRoutePairs(dst, route), start, pairs)
+}
+
+// appendRoutePairs appends the two annotations for the exchange and the routing key.
+func appendRoutePairs(dst, route []byte) []byte {
 	exchange, routingKey := message.SplitRoute(route)
 	dst = amqp10.AppendString(amqp10.AppendSymbol(dst, exchangeAnnotation), exchange)
-	dst = amqp10.AppendString(amqp10.AppendSymbol(dst, routingKeyAnnotation), routingKey)
-	return amqp10.EndMap(dst, start, pairs)
+	return amqp10.AppendString(amqp10.AppendSymbol(dst, routingKeyAnnotation), routingKey)
 }
 
 func (p *basicProperties) appendProperties(dst []byte) []byte {

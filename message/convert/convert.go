@@ -3,8 +3,10 @@
 // also converts between both and Kafka's records.
 //
 // A stream converts a message when it is read, long after the publisher received its confirm.
-// Conversion therefore never fails. It appends to the caller's buffer, and allocates only for a
-// message with many headers.
+// That conversion therefore never fails. A message of an AMQP 1.0 publisher is converted when it is
+// published, and stored with an envelope that restores the original; see AppendEnvelope.
+//
+// All conversions append to the caller's buffer, and allocate only for a message with many headers.
 //
 // This package is not part of Leveret's Go API; see package server.
 package convert
@@ -27,6 +29,16 @@ const (
 	typeAnnotation       = "x-basic-type"
 	ccAnnotation         = "x-cc"
 	ccHeader             = "CC"
+
+	deathsAnnotation       = "x-opt-deaths"
+	deathHeader            = "x-death"
+	receivedAnnotation     = "x-opt-rabbitmq-received-time"
+	receivedHeader         = "timestamp_in_ms"
+	deliveryTimeAnnotation = "x-opt-delivery-time"
+	deliveryCountHeader    = "x-delivery-count"
+	acquiredCountHeader    = "x-acquired-count"
+
+	replyPseudoQueue = "amq.rabbitmq.reply-to"
 
 	maxShortString = 255
 )

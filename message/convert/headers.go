@@ -17,20 +17,31 @@ const offsetHeader = "x-stream-offset"
 
 // appendHeaders appends the headers table of m, or nothing if it would be empty. As in RabbitMQ, the
 // headers are sorted by name and the first of two with the same name wins.
-func appendHeaders(dst []byte, m *amqp10.Message, messageID, correlationID amqp10.Value) []byte {
+func appendHeaders(dst []byte, m *amqp10.Message, a *annotations, messageID, correlationID amqp10.Value) []byte {
 	start := len(dst)
 	dst = append(dst, 0, 0, 0, 0)
 	for e := m.MessageAnnotations.Elements(); e.Len() > 0; {
 		key, value := e.Next(), e.Next()
-		dst = appendAnnotation(dst, shortText(key), value)
+		if name := shortText(key); a.published {
+			a.claims = a.claims || ownedAnnotation(name) != notOwned
+			dst = appendPublishedAnnotation(dst, name, value)
+		} else {
+			dst = appendAnnotation(dst, name, value)
+		}
 	}
 	dst = appendIDHeader(dst, "x-correlation-id", correlationID)
 	dst = appendIDHeader(dst, "x-message-id", messageID)
 	for e := m.ApplicationProperties.Elements(); e.Len() > 0; {
 		key, value := e.Next(), e.Next()
-		if key.Type() == amqp10.String && string(key.Bytes()) != offsetHeader {
-			dst = appendField(dst, shortText(key), value)
+		if key.Type() != amqp10.String || string(key.Bytes()) == offsetHeader {
+			continue
 		}
+		name := shortText(key)
+		if a.published && misleadsBroker(name) {
+			continue
+		}
+		a.claims = a.claims || a.published && ownedHeader(name) != notOwned
+		dst = appendField(dst, name, value)
 	}
 	if len(dst) == start+4 {
 		return dst[:start]
@@ -73,19 +84,41 @@ func appendAnnotation(dst, key []byte, value amqp10.Value) []byte {
 	switch string(key) {
 	case ccAnnotation:
 		return appendField(dst, []byte(ccHeader), value)
-	case "x-opt-deaths":
+	case deathsAnnotation:
 		return appendDeaths(dst, value)
-	case "x-opt-rabbitmq-received-time":
+	case receivedAnnotation:
 		if value.Type() == amqp10.Timestamp {
-			return message.AppendUint64(appendName(dst, "timestamp_in_ms", 'l'), uint64(value.Int()))
+			return message.AppendUint64(appendName(dst, receivedHeader, 'l'), uint64(value.Int()))
 		}
-	case exchangeAnnotation, routingKeyAnnotation, offsetHeader, "x-death":
+	case exchangeAnnotation, routingKeyAnnotation, offsetHeader, deathHeader:
 		return dst
 	}
 	if !hasPrefix(key, "x-") || hasPrefix(key, "x-basic-") {
 		return dst
 	}
 	return appendField(dst, key, value)
+}
+
+// appendPublishedAnnotation is appendAnnotation for a header that the broker will act on.
+func appendPublishedAnnotation(dst, key []byte, value amqp10.Value) []byte {
+	switch {
+	case misleadsBroker(key):
+		return dst
+	case string(key) == deliveryTimeAnnotation && value.Type() == amqp10.Timestamp:
+		// With the whole seconds of an AMQP 0-9-1 timestamp, a scheduled message would be due early.
+		return message.AppendUint64(appendName(dst, deliveryTimeAnnotation, 'l'), uint64(value.Int()))
+	}
+	return appendAnnotation(dst, key, value)
+}
+
+// misleadsBroker reports whether the broker would route by a header of this name, or take it for its own
+// record. An AMQP 1.0 publisher means neither.
+func misleadsBroker(name []byte) bool {
+	switch string(name) {
+	case ccHeader, "BCC", deathHeader, deliveryCountHeader, acquiredCountHeader:
+		return true
+	}
+	return false
 }
 
 func appendIDHeader(dst []byte, name string, id amqp10.Value) []byte {
@@ -103,7 +136,7 @@ func appendDeaths(dst []byte, deaths amqp10.Value) []byte {
 	if deaths.Type() != amqp10.Array {
 		return dst
 	}
-	dst = append(appendName(dst, "x-death", 'A'), 0, 0, 0, 0)
+	dst = append(appendName(dst, deathHeader, 'A'), 0, 0, 0, 0)
 	start := len(dst) - 4
 	for e := deaths.Elements(); e.Len() > 0; {
 		if death := e.Next(); death.Type() == amqp10.Map {
