@@ -44,6 +44,7 @@ func (c *Consumer) Grant(limit uint64, drain bool, reply GrantReply) {
 	q := c.q
 	defer q.leave()
 	if remote := q.enter(); remote != nil {
+		remote.Grant(c, limit, drain, reply)
 		return
 	}
 	q.runPass(func(w *workspace) {

@@ -49,6 +49,11 @@ type ConsumerTransfer struct {
 	LastID                 uint64 // ID of the last delivery that the sink accepted
 	NextSeq                uint64 // see Consumer.NextSeq
 	Unacked                []UnackedDelivery
+
+	// The link credit and its unfinished drain; see Consumer.Grant. Only Convert sets these fields.
+	Limit    uint64
+	Draining bool
+	Replies  []GrantReply
 }
 
 // UnackedDelivery pairs the ID of an unacknowledged delivery with the message's sequence number.
@@ -268,7 +273,11 @@ func (q *Queue) exportConsumer(c *Consumer, to Successor) {
 			returner.ReturnCredit()
 		}
 	}
-	to.Consumer(q.transferState(c))
+	t := q.transferState(c)
+	if cr := c.credit; cr != nil {
+		t.Limit, t.Draining, t.Replies, cr.replies = cs.link.limit, cr.draining, cr.replies, nil
+	}
+	to.Consumer(t)
 }
 
 // Persist rewrites some of the queue's transient messages as persistent ones, because replicas keep

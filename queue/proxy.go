@@ -28,6 +28,8 @@ type Remote interface {
 	// NotifyConsumers forwards an event for consumers of one channel. Consumers that are released
 	// together requeue their messages together; see ReleaseAll.
 	NotifyConsumers(what ConsumerEvent, consumers ...*Consumer)
+	// Grant implements Consumer.Grant. It runs reply through ReplyRemote, possibly before it returns.
+	Grant(c *Consumer, limit uint64, drain bool, reply GrantReply)
 	// Get implements Queue.GetAsync.
 	Get(c *Consumer, noAck bool, done func(d Delivery, remaining int, ok bool), lost func(error))
 	// Congested reports whether too much data is in flight to the peer. The publisher must then
@@ -188,7 +190,7 @@ func (c *Consumer) RemoteID() uint32 { return c.slot }
 // delivery. If ended is true, the consumer is cancelled and the deliveries must be requeued.
 func (c *Consumer) DeliverRemote(ds []Delivery) (taken int, ended bool) {
 	c.q.mu.Lock()
-	if ended = c.cancelled; !ended && !c.full {
+	if ended = c.cancelled; !ended && !c.full && len(ds) > 0 {
 		taken = c.opt.Sink.Deliver(ds)
 		c.full = taken < len(ds)
 	}
@@ -197,6 +199,32 @@ func (c *Consumer) DeliverRemote(ds []Delivery) (taken int, ended bool) {
 		f.Flush(true)
 	}
 	return taken, ended
+}
+
+// ReplyRemote runs the reply to a Grant of a proxy's consumer, unless the consumer is cancelled.
+func (c *Consumer) ReplyRemote(reply GrantReply, last uint64, available int) {
+	c.callSink(func() { reply(last, available) })
+}
+
+// NotifyActive tells a proxy's consumer whether it is the single active consumer; see ActiveWatcher.
+func (c *Consumer) NotifyActive(active bool) {
+	if c.credit != nil {
+		c.callSink(func() { c.setActive(active) })
+	}
+}
+
+// callSink runs f like a method of the consumer's Sink, and flushes the sink. It does nothing if the consumer is
+// cancelled.
+func (c *Consumer) callSink(f func()) {
+	c.q.mu.Lock()
+	ended := c.cancelled
+	if !ended {
+		f()
+	}
+	c.q.mu.Unlock()
+	if flusher, ok := c.opt.Sink.(Flusher); ok && !ended {
+		flusher.Flush(true)
+	}
 }
 
 // Admit takes one credit from the channel-wide prefetch for a future delivery. If it returns false,

@@ -41,6 +41,10 @@ type ConsumerStatus struct {
 	QueueID           uint64        `json:"Queue"`
 	Rejected          int           `json:"Rejected"` // messages rejected without requeue since the last ack
 	Timeout           time.Duration `json:"Timeout"`  // consumer timeout; 0 means none
+	// HasLinkCredit is set if link credit replaces the prefetch; see ConsumerOptions.Credit. LinkCredit is the
+	// number of messages that the consumer may still be sent.
+	HasLinkCredit bool   `json:"HasLinkCredit,omitempty"`
+	LinkCredit    uint64 `json:"LinkCredit,omitempty"`
 	// Stream is set for the consumer of a stream, which has an Offset and a Lag; see Queue.position.
 	Stream bool   `json:"Stream,omitempty"`
 	Offset uint64 `json:"Offset,omitempty"`
@@ -49,6 +53,9 @@ type ConsumerStatus struct {
 	// then holds the consumer's RemoteID.
 	Remote bool `json:"Away"`
 }
+
+// LacksLinkCredit reports whether the consumer waits for its client to grant link credit.
+func (cs *ConsumerStatus) LacksLinkCredit() bool { return cs.HasLinkCredit && cs.LinkCredit == 0 }
 
 // Limits on the work that Diagnostics does while holding the mutex.
 const (
@@ -147,7 +154,10 @@ func (q *Queue) consumerStatus(c *Consumer) ConsumerStatus {
 	}
 	status.PrefetchExhausted = !cs.noAck && cs.prefetch > 0 && cs.outstanding >= cs.prefetch ||
 		cs.shared.enabled && !cs.open && !c.full && c.started
-	if c.full {
+	if status.HasLinkCredit = cs.link.enabled; cs.link.enabled {
+		status.LinkCredit = max(cs.link.limit, cs.sent) - cs.sent
+	}
+	if c.full && !status.LacksLinkCredit() { // without credit, the sink refuses even if its socket has room
 		status.StalledSince = q.wallTime(c.fullAt)
 	}
 	if oldest := cs.firstSent(1, cs.sent); oldest > 0 {

@@ -285,6 +285,9 @@ func (rq *remoteQueue) isUnusedIDLocked(id uint32) bool {
 func (rq *remoteQueue) addConsumerLocked(c *queue.Consumer) *consumerProxy {
 	cp := &consumerProxy{remote: rq, consumer: c}
 	rq.consumers[c.RemoteID()] = cp
+	if c.Options().Credit {
+		cp.link = new(linkCredit)
+	}
 	if rq.leaderClient != nil {
 		cp.resume = &resumeState{since: rq.leaderClient.node.Clock.now()}
 	}
@@ -426,7 +429,7 @@ func (c *Client) Handle(kind byte, body []byte) error {
 		if ok && p.err() == nil {
 			q.reply(a.messages, a.consumers, q.remote.translateError(a.err))
 		}
-	case msgAttachResult, msgDeliver, msgGetResult, msgReattachResult:
+	case msgAttachResult, msgDeliver, msgGetResult, msgReattachResult, msgGrantReply:
 		c.mu.Lock()
 		cp := c.consumers[uint32(p.Uvarint())]
 		c.mu.Unlock()
@@ -481,6 +484,8 @@ func (c *Client) handleNotify(p *parser) {
 		cp.mu.Unlock()
 	case event == eventCreditUnused:
 		cp.returnCredit()
+	case event == eventActive:
+		cp.consumer.NotifyActive(value != 0)
 	}
 }
 

@@ -18,6 +18,7 @@ type consumerProxy struct {
 	onAttached func(error)
 	gets       []pendingGet // oldest first
 	resume     *resumeState // nil unless the queue is replicated
+	link       *linkCredit  // nil unless the consumer has link credit
 
 	// mu guards the fields below. It is held while messages are delivered, to keep them in order.
 	mu            sync.Mutex
@@ -38,6 +39,10 @@ type pendingGet struct {
 
 // isGetter reports whether the proxy receives messages only in response to basic.get.
 func (cp *consumerProxy) isGetter() bool { return cp.consumer.Options().Sink == nil }
+
+// isUntracked reports whether the queue keeps no unacknowledged deliveries for the consumer; see
+// queue.ConsumerOptions.Credit.
+func (cp *consumerProxy) isUntracked() bool { return cp.link != nil && cp.consumer.Queue().IsStream() }
 
 // attachRequest returns the request that attaches the consumer or getter to its queue.
 func (cp *consumerProxy) attachRequest() *attachRequest {
@@ -96,6 +101,8 @@ func (cp *consumerProxy) handle(kind byte, p *parser) {
 			return
 		}
 		cp.handleReattachResult(p)
+	case msgGrantReply:
+		cp.handleGrantReply(p)
 	case msgGetResult:
 		cp.handleGetResult(p)
 	case msgDeliver:
@@ -167,13 +174,18 @@ func (cp *consumerProxy) deliver(ds []queue.Delivery, fromBuffer bool) {
 		for i := range ds[:accepted] {
 			freed += windowCost(&ds[i])
 		}
-		if cp.resume != nil && cp.consumer.Options().NoAck {
+		if cp.resume != nil && cp.consumer.Options().NoAck && !cp.isUntracked() {
 			cp.settle(queue.Settle, ds[0].ID, ds[accepted-1].ID)
+		}
+		if cp.link != nil {
+			cp.link.accepted = ds[accepted-1].ID
 		}
 		cp.sendWindowUpdate(freed, ds[accepted-1].ID)
 	}
 	if fromBuffer {
-		cp.buffered = ds[accepted:]
+		if cp.buffered = ds[accepted:]; cp.link != nil {
+			cp.finishDrain()
+		}
 		return
 	}
 	for _, d := range ds[accepted:] {
@@ -182,10 +194,13 @@ func (cp *consumerProxy) deliver(ds []queue.Delivery, fromBuffer bool) {
 	}
 }
 
-// acquireCredits returns how many of n deliveries the channel's shared prefetch limit allows now.
-// The queue requests credits only once the channel has such a limit, so deliveries that it sent
-// earlier get their credits here. cp.mu must be held.
+// acquireCredits returns how many of n deliveries the link credit or the channel's shared prefetch
+// limit allows now. The queue requests credits only once the channel has such a limit, so deliveries
+// that it sent earlier get their credits here. cp.mu must be held.
 func (cp *consumerProxy) acquireCredits(n int) int {
+	if cp.link != nil {
+		return cp.link.allowed(n)
+	}
 	if !cp.consumer.Options().Shared {
 		return n
 	}

@@ -46,6 +46,7 @@
 //	client.go           Client; direct_reply.go adds direct reply-to
 //	consumer_proxy.go   a consumer on the client's node
 //	window.go           its flow control, for a replicated queue
+//	link_credit.go      the link credit of AMQP 1.0 consumers, on both nodes
 //	server.go           Server; server_batch.go applies batches
 //	server_wait.go      frames for queues that are not open yet
 //	remote_consumer.go  a consumer on the queue's node

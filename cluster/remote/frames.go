@@ -39,6 +39,10 @@ const (
 	// Since Protocol2, for a queue that becomes replicated; see redirect.go.
 	msgRedirect    // to the client's node, with its consumers' unacknowledged messages
 	msgRedirectAck // the response: the consumers now use their LeaderClient
+
+	// Since Protocol5, for consumers with link credit; see link_credit.go.
+	msgGrant      // to the queue's node: sets a consumer's link credit
+	msgGrantReply // the response, if one was requested
 )
 
 // NeedsCommit reports whether a frame from a leader's Server must be held back until the queue's
@@ -59,6 +63,7 @@ const (
 	eventNeedCredit   // the queue has a message, and needs a credit of the shared prefetch
 	eventCreditUnused // another consumer got the message for which a credit was sent
 	eventPosition     // protocol 2: the sequence number at which a replicated stream's consumer starts
+	eventActive       // protocol 5: 1 if a consumer with link credit is the single active consumer, otherwise 0
 )
 
 // A msgBatch frame holds the batch number, which is 0 if the sender wants no acknowledgement,
@@ -128,7 +133,7 @@ func (a *attachRequest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.consumerID)), a.queueID)
 	dst = binary.AppendUvarint(dst, uint64(a.channelID))
 	dst = appendBools(dst, a.getter, a.opt.NoAck, a.opt.Exclusive, a.opt.Global, a.opt.Shared, a.opt.Eager,
-		a.opt.Native)
+		a.opt.Native, a.opt.Credit)
 	if a.getter {
 		return dst
 	}
@@ -138,7 +143,8 @@ func (a *attachRequest) append(dst []byte) []byte {
 
 func (p *parser) attachRequest() (a attachRequest) {
 	a.consumerID, a.queueID, a.channelID = uint32(p.Uvarint()), p.Uvarint(), uint32(p.Uvarint())
-	p.bools(&a.getter, &a.opt.NoAck, &a.opt.Exclusive, &a.opt.Global, &a.opt.Shared, &a.opt.Eager, &a.opt.Native)
+	p.bools(&a.getter, &a.opt.NoAck, &a.opt.Exclusive, &a.opt.Global, &a.opt.Shared, &a.opt.Eager, &a.opt.Native,
+		&a.opt.Credit)
 	if !a.getter {
 		a.opt.Tag, a.opt.Prefetch = p.string(), uint16(p.Uvarint())
 		a.opt.Priority, a.opt.Arguments = int32(p.Varint()), p.table()

@@ -86,8 +86,8 @@ func (l *LeaderClient) Connect(to Sender) {
 	l.resumeLocked(all)
 }
 
-// resumeLocked replays the consumers' state changes, and the pending requests and gets. It must run
-// after the pending batches are resent.
+// resumeLocked replays the consumers' state changes and link credit, and the pending requests and
+// gets. It must run after the pending batches are resent.
 func (l *LeaderClient) resumeLocked(all []*consumerProxy) {
 	rq := l.remote
 	byEvent := map[queue.ConsumerEvent][]*consumerProxy{}
@@ -106,6 +106,11 @@ func (l *LeaderClient) resumeLocked(all []*consumerProxy) {
 			_ = rq.sender.Send(msgConsumerEvent, func(dst []byte) []byte {
 				return appendConsumerEvent(dst, event, cps)
 			})
+		}
+	}
+	for _, cp := range all {
+		if cp.link != nil {
+			cp.replayGrantLocked()
 		}
 	}
 	for _, n := range slices.Sorted(maps.Keys(rq.requests)) {
@@ -283,7 +288,11 @@ func (l *LeaderClient) Handle(index uint64, kind byte, body []byte) error {
 func (l *LeaderClient) trackDelivery(cp *consumerProxy, d *queue.Delivery, seq uint64) {
 	l.remote.mu.Lock()
 	defer l.remote.mu.Unlock()
-	cp.resume.addClaim(unackedDelivery{d.ID, seq, l.frameIndex})
+	if c := (unackedDelivery{d.ID, seq, l.frameIndex}); cp.isUntracked() {
+		cp.resume.advance(c)
+	} else {
+		cp.resume.addClaim(c)
+	}
 	if !cp.isGetter() {
 		cp.resume.bufferedBytes += windowCost(d)
 	}

@@ -55,7 +55,7 @@ func (s *Server) handleReattach(kind byte, p *parser) {
 	var claims []unackedDelivery
 	for p.More() {
 		c := unackedDelivery{p.Uvarint(), p.Uvarint(), p.Uvarint()}
-		if claims = append(claims, c); c.id > last {
+		if claims = append(claims, c); c.id > last && !a.opt.Credit {
 			p.Fail()
 		}
 	}
@@ -74,7 +74,10 @@ func (s *Server) handleReattach(kind byte, p *parser) {
 		rc.window.Add(-bufferedBytes)
 		rc.consumer.ResumeAfterID(last)
 		for _, c := range claims {
-			if !s.leader.Claim(rc.consumer, c.id, c.seq, c.index) {
+			id := min(c.id, last+1) // the claims after last are renumbered; see link_credit.go
+			if s.leader.Claim(rc.consumer, id, c.seq, c.index) {
+				last = max(last, id)
+			} else {
 				lost = append(lost, c.id)
 			}
 		}

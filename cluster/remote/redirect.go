@@ -169,6 +169,9 @@ func (c *Client) moveConsumer(old *consumerProxy, l *LeaderClient, t queue.Consu
 	defer l.remote.mu.Unlock()
 	cp := l.adoptLocked(t)
 	cp.onAttached, cp.gets, cp.credits, cp.buffered = old.onAttached, old.gets, old.credits, old.buffered
+	if cp.link = old.link; cp.link != nil {
+		cp.resume.acceptedID = cp.link.accepted
+	}
 	for i := range cp.gets {
 		cp.gets[i].since = l.node.Clock.now()
 	}
@@ -194,6 +197,9 @@ func (l *LeaderClient) adoptLocked(t queue.ConsumerTransfer) *consumerProxy {
 		s.addClaim(unackedDelivery{unacked.ID, unacked.Seq, OriginIndex})
 	}
 	s.lastID, s.lastIndex, s.nextSeq = t.LastID, 0, t.NextSeq
+	if cp.link != nil {
+		cp.link, s.acceptedID = adoptedCredit(&t), t.LastID
+	}
 	if t.Active {
 		s.lastIndex = OriginIndex
 	}

@@ -15,12 +15,17 @@ type resumeState struct {
 	claims             []unackedDelivery // sorted by id; seq is 0 in a removed claim
 	live               int               // number of claims that are not removed
 	lastID             uint64            // the highest delivery ID received
+	acceptedID         uint64            // the highest delivery ID that the consumer has accepted
 	lastIndex          uint64            // Raft index of the last delivery
 	nextSeq            uint64            // where a stream's consumer continues; 0 if it is not known
 	bufferedBytes      int64             // bytes received that the consumer has not accepted yet
 	pendingSettlements int               // settlements that the leader has not acknowledged
 
 	window receiveWindow
+
+	// renumbers is set if the last msgReattach has the claims after renumberAfter renumbered; see link_credit.go.
+	renumbers     bool
+	renumberAfter uint64
 
 	started, shared, detached bool // see queue.ConsumerEvent
 
@@ -51,6 +56,11 @@ func (s *resumeState) recordEvent(event queue.ConsumerEvent) {
 func (s *resumeState) addClaim(c unackedDelivery) {
 	s.claims = append(s.claims, c)
 	s.live++
+	s.advance(c)
+}
+
+// advance records the consumer's position after a delivery.
+func (s *resumeState) advance(c unackedDelivery) {
 	s.lastID, s.lastIndex, s.nextSeq = c.id, c.index, c.seq+1
 }
 
@@ -77,14 +87,18 @@ func (cp *consumerProxy) appendReattach(dst []byte) []byte {
 	a, s := cp.attachRequest(), cp.resume
 	a.opt.Shared = a.opt.Shared || s.shared
 	if s.detached || cp.remote.consumers[a.consumerID] != cp {
-		a.getter, a.channelID = true, 0
+		a.getter, a.channelID, a.opt.Credit = true, 0, false
+	}
+	last := s.lastID
+	if s.renumbers = a.opt.Credit && !cp.isUntracked(); s.renumbers {
+		last, s.renumberAfter = s.acceptedID, s.acceptedID
 	}
 	dst = a.append(dst)
 	lastServed := s.lastIndex // see queue.ConsumerOptions
 	if cp.consumer.Queue().IsStream() {
 		lastServed = s.nextSeq
 	}
-	for _, n := range []uint64{lastServed, s.lastID, uint64(max(s.bufferedBytes, 0))} {
+	for _, n := range []uint64{lastServed, last, uint64(max(s.bufferedBytes, 0))} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, c := range s.claims {
@@ -121,6 +135,10 @@ func (cp *consumerProxy) handleReattachResult(p *parser) {
 	for id := range lost {
 		cp.resume.removeClaims(id, id)
 	}
+	var newIDs map[uint64]uint64
+	if cp.resume.renumbers {
+		newIDs = cp.resume.renumberClaims()
+	}
 	cp.remote.mu.Unlock()
 	if err != nil { // the queue has an exclusive consumer now
 		cp.cancel()
@@ -130,11 +148,15 @@ func (cp *consumerProxy) handleReattachResult(p *parser) {
 	defer cp.mu.Unlock()
 	freed := int64(0)
 	cp.buffered = slices.DeleteFunc(cp.buffered, func(d queue.Delivery) bool {
-		if lost[d.ID] {
+		isLost := lost[d.ID] || newIDs != nil && newIDs[d.ID] == 0
+		if isLost {
 			freed += windowCost(&d)
 		}
-		return lost[d.ID]
+		return isLost
 	})
+	for i := 0; newIDs != nil && i < len(cp.buffered); i++ {
+		cp.buffered[i].ID = newIDs[cp.buffered[i].ID]
+	}
 	if freed > 0 {
 		cp.sendWindowUpdate(freed, 0)
 	}
@@ -151,6 +173,9 @@ func (cp *consumerProxy) pause() {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
 	cp.claimsPending, cp.needsCredit = len(cp.buffered) > 0, false
+	if cp.link != nil { // the next leader may have more to deliver
+		cp.link.queueDrained = false
+	}
 	for ; cp.credits > len(cp.buffered); cp.credits-- {
 		cp.consumer.ReturnCredit()
 	}

@@ -87,6 +87,8 @@ func (s *Server) handle(kind byte, body []byte) error {
 		if rc := s.consumer(p.Uvarint()); rc != nil && p.err() == nil {
 			rc.addCredit()
 		}
+	case msgGrant:
+		s.handleGrant(p)
 	case msgGet:
 		s.handleGet(p)
 	case msgRequest:

@@ -104,6 +104,7 @@ func (cp *consumerProxy) sendWindowUpdate(freed int64, last uint64) {
 	defer cp.remote.mu.Unlock()
 	if cp.resume != nil {
 		cp.resume.bufferedBytes -= freed
+		cp.resume.acceptedID = max(cp.resume.acceptedID, last)
 		if freed = cp.creditFor(freed); freed == 0 {
 			return
 		}
