@@ -106,6 +106,10 @@ func (tr *taskRunner) runTask(task *queue.Task) {
 		tr.b.discardUnused(tr.q)
 	case queue.TaskHistory:
 		tr.b.copyHistory(tr.q)
+	case queue.TaskReportAnnotations:
+		o := tr.q.Options()
+		tr.b.opt.Logger.Warn("dropped annotations that an AMQP 1.0 consumer added to a message; the message is kept",
+			"vhost", o.VHost, "queue", o.Name, "seq", task.Seq, "err", task.Err)
 	case queue.TaskReportCorrupt:
 		o := tr.q.Options()
 		tr.b.opt.Logger.Error("cannot read a message from disk; it will not be delivered",

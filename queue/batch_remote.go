@@ -19,7 +19,7 @@ func (p PeerBatch) Each(publish func(m *Message, to []*Queue), settle func(c *Co
 		o := &p.b.ops[i]
 		switch {
 		case o.c != nil:
-			if p.hosts(o.c.q) {
+			if p.hosts(o.c.q) && o.kind != doAnnotate {
 				settle(o.c, o.kind, o.from, o.to)
 			}
 		case o.kind == doEnqueue:

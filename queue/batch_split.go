@@ -73,7 +73,7 @@ func (q *Queue) classifyByLog(separate []*Queue, others bool, log Log) ([]*Queue
 
 // subBatch returns a new batch with copies of the operations that affect q.
 func (b *Batch) subBatch(q *Queue) *Batch {
-	p := NewBatch()
+	p := &Batch{annotations: b.annotations}
 	for i := range b.ops {
 		switch o := &b.ops[i]; {
 		case o.c != nil:

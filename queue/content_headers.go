@@ -12,11 +12,15 @@ const deliveryCountHeader = "x-delivery-count"
 // acquiredCountHeader counts all requeues, including the uncounted ones; see Rules43.
 const acquiredCountHeader = "x-acquired-count"
 
-// addCountHeaders adds x-delivery-count and x-acquired-count to a delivery where they apply.
-// RabbitMQ 3.10 also reports a count of 0, but only for basic.get on a quorum queue.
-func (q *Queue) addCountHeaders(w *workspace, seq uint64, d *Delivery, isGet bool) {
+// addQueueHeaders adds the annotations of consumers, x-delivery-count and x-acquired-count to a
+// delivery where they apply. RabbitMQ 3.10 also reports a count of 0, but only for basic.get on a
+// quorum queue.
+func (q *Queue) addQueueHeaders(w *workspace, seq uint64, d *Delivery, isGet bool) {
 	if !q.showsCount {
 		return
+	}
+	if q.annotations != nil {
+		w.buf = d.applyAnnotations(w.buf, q.annotations.of(seq))
 	}
 	st := q.state.redeliveries[seq]
 	if st.count > 0 || isGet && q.opt.Rules == Rules310 && q.isQuorum() {

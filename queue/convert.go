@@ -152,6 +152,9 @@ func (q *Queue) Convert(remote Remote, to Successor) (converted bool) {
 		} else {
 			q.exportMessages(w, to)
 			q.exportKeys(w, to)
+			for _, r := range q.annotations.logged() {
+				to.Record(r.index, r.loc, r.size, r.attribute())
+			}
 			q.exportDeliveries(w, to)
 		}
 		to.Begin(q.nextSeq())

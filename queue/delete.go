@@ -132,7 +132,7 @@ func (q *Queue) delete(w *workspace) int {
 
 // dropState closes the queue and frees its in-memory state after it was deleted or converted.
 func (q *Queue) dropState() {
-	q.closed, q.work = true, nil
+	q.closed, q.work, q.annotations = true, nil, nil
 	q.consumerSet, q.pages, q.tasks = consumerSet{}, pageCache{scheduled: q.pages.scheduled}, pendingTasks{}
 	// Stats must keep reporting these counts after the state machine is replaced.
 	q.counters.DeadLettered, q.counters.DeadLettersConfirmed = q.state.deadLetters.counts, q.state.deadLetters.confirmed

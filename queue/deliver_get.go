@@ -62,7 +62,7 @@ func (q *Queue) serveGet(w *workspace, g *getRequest) {
 		return
 	}
 	if q.countsRequeues {
-		q.addCountHeaders(w, g.seq, &d, true)
+		q.addQueueHeaders(w, g.seq, &d, true)
 		if !g.noAck {
 			q.noteSent(cs, 1)
 		}

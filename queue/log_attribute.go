@@ -36,6 +36,8 @@ const (
 	attrID        = 12 // 4 bytes fingerprint of the selector, 4 bytes hash of the ID
 	attrCancel    = 13 // 4 bytes hash of the ID to cancel
 	attrPublished = 14 // 8 bytes
+
+	attrAnnotated = 15 // 8 bytes sequence number; the only field of an annotationRecord
 )
 
 // MessageCount returns how many sequence numbers the record with this attribute takes.

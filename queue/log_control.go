@@ -150,7 +150,8 @@ func (q *Queue) appendRequeue(a Append, now time.Time, seq uint64) {
 // A ControlRequeue record packs a redelivery into its y argument. From the low bits up, y holds the
 // count, the placement, and a value that depends on the placement:
 //
-//	placeDelayed  when the message becomes ready, in milliseconds since 2020
+//	placeDelayed  when the message becomes ready, in milliseconds since 2020, plus requestedBit
+//	              if a consumer has chosen that time
 //	placeFront    redelivery.at
 //	placeBack     redelivery.at minus the sequence number, followed by redelivery.tie
 //	placeBySeq    1 plus the number of uncounted requeues; later records do not reset it
@@ -162,6 +163,7 @@ const (
 	placementBits   = 2
 	valueShift      = countBits + placementBits
 	maxLoggedValue  = 1<<(64-valueShift) - 1
+	requestedBit    = 1 << (63 - valueShift) // the highest bit of the value; times reach it in 2089
 	tieBits         = 16
 	maxBackDistance = maxLoggedValue >> tieBits
 	dueEpoch        = 1_577_836_800_000 // 2020-01-01 in Unix milliseconds
@@ -174,7 +176,10 @@ func (q *Queue) encodeRequeue(now time.Time, seq uint64) uint64 {
 	value := int64(1)
 	switch st.placement {
 	case placeDelayed:
-		value = q.toUnixMilli(now, st.at) - dueEpoch
+		value = min(max(q.toUnixMilli(now, st.at)-dueEpoch, 1), requestedBit-1)
+		if st.requested {
+			value |= requestedBit
+		}
 	case placeFront:
 		value = st.at
 	case placeBack:
@@ -195,7 +200,7 @@ func (q *Queue) restoreRequeue(seq uint64, e *entry, y uint64) {
 	case placeBySeq:
 		st.uncounted = max(st.uncounted, uint32(min(value-1, math.MaxUint32)))
 	case placeDelayed:
-		st.at = q.fromUnixMilli(value + dueEpoch)
+		st.at, st.requested = q.fromUnixMilli(value&^requestedBit+dueEpoch), value&requestedBit != 0
 	case placeFront:
 		st.at = value
 	case placeBack:

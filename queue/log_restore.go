@@ -10,7 +10,9 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 		return
 	}
 	if index >= auxIndexBase {
-		q.restoreKey(index-auxIndexBase, pos, size, attr)
+		if !q.restoreAnnotationRecord(index, entry{loc: pos, size: size}, attr) {
+			q.restoreKey(index-auxIndexBase, pos, size, attr)
+		}
 		return
 	}
 	q.logged = q.logged || q.opt.Log != nil // a transient queue with records from Persist needs a tombstone
@@ -49,6 +51,10 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 func (q *Queue) RestoreSettled(from, to uint64) {
 	if q.stream != nil {
 		q.restoreStreamSettled(from, to)
+		return
+	}
+	if from >= auxIndexBase {
+		q.restoreSettledAnnotations(from)
 		return
 	}
 	s := q.state
@@ -105,7 +111,7 @@ func (q *Queue) restoreTombstone() {
 	s.index, s.redeliveredBelow, s.dedup = index{}, 0, nil
 	s.index.init(&q.opt.Memory.blockPools)
 	s.configureDedup(s.config.Dedup)
-	s.work, q.work, q.keys = nil, nil, nil
+	s.work, q.work, q.keys, q.annotations = nil, nil, nil, nil
 	s.configureWork(nil)
 }
 
@@ -135,6 +141,7 @@ func (q *Queue) FinishRestore(clean bool) {
 			s.redeliveredBelow = s.index.tail
 		}
 		s.next, _ = s.index.nextLive(1)
+		q.finishAnnotationRestore(w)
 		q.apply(w, &command{Kind: doRecover})
 		q.finishKeyRestore(w)
 	})

@@ -17,6 +17,9 @@ func (b *Batch) store() uint64 {
 	}
 	for _, q := range b.queues {
 		q.logLateControl(&b.workspace)
+		if b.annotations != nil {
+			b.storeAnnotations(q)
+		}
 	}
 	base := b.commit()
 	for _, s := range b.stored {

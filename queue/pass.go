@@ -228,6 +228,9 @@ func (q *Queue) applyRareEffects(w *workspace) {
 // never stored and needs neither.
 func (q *Queue) freeContent(w *workspace, m *removedMessage) {
 	q.live.add(-1, m.Size, m.Meta)
+	if q.annotations != nil {
+		q.dropAnnotations(w, m.Seq)
+	}
 	switch {
 	case inLog(m.Loc):
 		w.append().Release(m.Loc, m.Size)

@@ -96,6 +96,8 @@ type Queue struct {
 	work   *workRuntime // nil unless the queue uses work queue features
 	demand *demandWatch // nil unless the queue is federated
 	closed bool         // deleted, closed or a proxy: the queue ignores all message traffic
+	// annotations is nil until a consumer annotates a message.
+	annotations *annotationTable
 	queueStats
 }
 

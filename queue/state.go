@@ -95,6 +95,8 @@ type timers struct {
 	expiries    due.Heap      // message deadlines; used only with ExpireAnywhere
 	retries     due.Heap      // times at which delayed messages become ready
 	delayed     int           // messages with metaDelayed
+	// hasRequests is set once a consumer has requested a delay. The requeue that follows needs the time.
+	hasRequests bool
 }
 
 // newState returns an empty queue at time 0.
@@ -145,6 +147,8 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.applyMove(c, fx)
 	case doCancel, doCancelled, doCopied, doNotCopied:
 		s.applyWork(c, fx)
+	case doRequestDelay:
+		s.requestDelay(c.From, c.Now+c.TTL)
 	case doTouch:
 		s.idleSince = c.Now
 	case doTick:
@@ -161,6 +165,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		} else {
 			s.recover(fx)
 		}
+		s.endRetryDelays()
 		s.tick(c.Now, fx)
 	case doConfigure:
 		s.config, s.idleSince = *c.Config, c.Now
@@ -168,6 +173,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.configureDedup(c.Config.Dedup)
 		s.configureWork(fx)
 		s.rebuildExpiries()
+		s.endRetryDelays()
 		s.resumeDelayed(fx)
 		s.trimToLimit(c.Now, fx)
 		if s.work != nil { // a limit may have been raised

@@ -51,6 +51,11 @@ const (
 	doCopied         // To: removes finished messages up to the one with this sequence number
 	doNotCopied      // To: like doCopied for messages that cannot be read
 
+	// Annotations; see batch_annotate.go.
+
+	doAnnotate     // only an operation of a Batch
+	doRequestDelay // From, TTL: the next requeue of this unacknowledged message is delayed until Now+TTL
+
 	// Time and settings.
 
 	doTick          // runs timed work; sets QueueExpired, TimedOut

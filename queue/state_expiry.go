@@ -118,7 +118,7 @@ func (s *state) Deadline() int64 {
 // state avoids reading the clock.
 func (s *state) needsClock() bool {
 	c := &s.config
-	return s.timed > 0 || c.TTL >= 0 || c.Expires > 0 || c.Retry != nil || s.delayed > 0 ||
+	return s.timed > 0 || c.TTL >= 0 || c.Expires > 0 || c.Retry != nil || s.delayed > 0 || s.hasRequests ||
 		s.deadLetters.nextRetry != 0 || c.Dedup != nil && c.Dedup.TTL > 0 || s.work != nil
 }
 

@@ -15,6 +15,8 @@ type redelivery struct {
 	//	placeBySeq    during recovery only, its position in the order of sending
 	at  int64
 	tie uint16 // for placeBack, orders messages with equal at
+	// requested is set, for placeDelayed, if a consumer has chosen the time; see requestDelay.
+	requested bool
 }
 
 // redeliveryState holds a queue's information about requeued messages.
@@ -57,6 +59,7 @@ func (s *state) setRedelivery(seq uint64, e *entry, st redelivery) {
 func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	e := s.index.entry(seq)
 	s.unacked--
+	at, requested := s.requestedDelay(seq)
 	uncounted := cause == causeReturn || s.config.Rules43 && (cause == causeNack || cause == causeRecover)
 	if cause != causeUnsent && s.config.CountRequeues && !s.countRequeue(seq, e, uncounted) {
 		s.deadLetterOrDrop(seq, e, reasonDeliveryLimit, fx)
@@ -66,12 +69,12 @@ func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	if s.config.CountRequeues && cause != causeUnsent {
 		s.noteRequeue(seq, e, fx)
 	}
-	delays := r != nil && r.appliesTo(cause)
+	delays := requested || r != nil && r.appliesTo(cause)
 	switch {
 	case (delays || s.config.ExpireAnywhere) && s.index.deadline(seq, e) <= s.now:
 		s.deadLetterOrDrop(seq, e, reasonExpired, fx)
 	case delays:
-		s.delayRetry(seq, e, r)
+		s.delayRetry(seq, e, at, requested)
 	default:
 		s.makeReady(seq, e, cause)
 	}

@@ -8,7 +8,7 @@ import (
 
 // A queue with delayed retry redelivers a requeued message after a delay that grows with the number
 // of requeues. During the delay the message is neither ready nor unacked, and later messages
-// overtake it.
+// overtake it. In any quorum queue, a consumer can also request the delay of one requeue.
 
 // DelayedRetry holds the delayed-retry settings. A Min of 0 disables delayed retry.
 type DelayedRetry struct {
@@ -80,10 +80,32 @@ func hashFraction(x uint64) float64 {
 	return float64((x^x>>31)>>11) / (1 << 53)
 }
 
-// delayRetry delays a requeued message, but not beyond its deadline.
-func (s *state) delayRetry(seq uint64, e *entry, r *DelayedRetry) {
+// requestDelay records that the next requeue of an unacknowledged message is delayed until at.
+func (s *state) requestDelay(seq uint64, at int64) {
 	st := s.redeliveries[seq]
-	st.placement, st.at = placeDelayed, min(s.now+r.delay(seq, max(st.count, 1)), s.index.deadline(seq, e))
+	st.placement, st.at, st.requested = placeDelayed, at, true
+	s.setRedelivery(seq, s.index.entry(seq), st)
+	s.hasRequests = true
+}
+
+// requestedDelay returns the time that was passed to requestDelay. ok is false if there is none or if
+// it has passed.
+func (s *state) requestedDelay(seq uint64) (at int64, ok bool) {
+	if !s.hasRequests {
+		return 0, false
+	}
+	st := s.redeliveries[seq]
+	return st.at, st.requested && st.placement == placeDelayed && st.at > s.now
+}
+
+// delayRetry delays a requeued message, but not beyond its deadline. The delay ends at the given time
+// if a consumer has requested that, and otherwise follows from config.Retry.
+func (s *state) delayRetry(seq uint64, e *entry, at int64, requested bool) {
+	st := s.redeliveries[seq]
+	if !requested {
+		at = s.now + s.config.Retry.delay(seq, max(st.count, 1))
+	}
+	st.placement, st.at, st.requested = placeDelayed, min(at, s.index.deadline(seq, e)), requested
 	s.setRedelivery(seq, e, st)
 	s.delayUntil(seq, e, st.at)
 }
@@ -111,10 +133,26 @@ func (s *state) restoreDelay(seq uint64, e *entry) bool {
 	return true
 }
 
-// resumeDelayed makes the delayed messages that are due ready, or all of them if delayed retry has
-// been turned off. Messages whose deadline has passed expire instead.
+// endRetryDelays makes all delays due, in their present order, if delayed retry is turned off. The
+// delays that consumers have requested do not depend on that setting.
+func (s *state) endRetryDelays() {
+	if s.config.Retry != nil {
+		return
+	}
+	old := s.retries
+	s.retries = nil
+	for _, r := range old {
+		if !s.redeliveries[r.Seq].requested {
+			r.At -= 2 * maxTTL * int64(time.Millisecond) // longer than any delay
+		}
+		s.retries.Push(r)
+	}
+}
+
+// resumeDelayed makes the delayed messages that are due ready. Messages whose deadline has passed
+// expire instead.
 func (s *state) resumeDelayed(fx *effects) {
-	for n := 0; len(s.retries) > 0 && (s.retries[0].At <= s.now || s.config.Retry == nil); n++ {
+	for n := 0; len(s.retries) > 0 && s.retries[0].At <= s.now; n++ {
 		if n == maxExpireStep {
 			fx.More = true
 			return

@@ -38,10 +38,13 @@ const (
 	TaskReportCorrupt
 	// TaskHistory reports that finished messages await their copies; see Queue.PendingHistory.
 	TaskHistory
+	// TaskReportAnnotations asks the broker to report that annotations of a message were dropped. A
+	// queue returns at most one a minute.
+	TaskReportAnnotations
 )
 
-// Task is a unit of work that a queue delegates to the broker. Seq is set for TaskDeadLetter and
-// TaskReportCorrupt, and Err for TaskReportCorrupt. The other fields apply to TaskDeadLetter.
+// Task is a unit of work that a queue delegates to the broker. Seq is set for TaskDeadLetter, and Seq
+// and Err for TaskReportCorrupt and TaskReportAnnotations. The other fields apply to TaskDeadLetter.
 type Task struct {
 	Kind    TaskKind
 	Seq     uint64
@@ -54,6 +57,7 @@ type Task struct {
 	AcceptedBy  []uint64 // IDs of the queues that have already accepted the dead letter
 	Err         error
 	cause       deadLetterReason
+	annotations []byte // those that consumers have added; TakeTasks merges them into Content
 }
 
 // pendingTasks holds the tasks that the broker has not taken yet.
@@ -61,6 +65,7 @@ type pendingTasks struct {
 	deadLetters []deadLetter
 	acceptedBy  map[uint64][]uint64 // by sequence number; see Task.AcceptedBy
 	corrupt     []readFailure
+	annotations *Task // a TaskReportAnnotations, or nil
 	autoDelete  bool
 	expired     bool
 	history     bool
@@ -71,7 +76,7 @@ type pendingTasks struct {
 // markScheduled reports whether Scheduler.ScheduleTasks must be called. After returning true, it
 // returns false until TakeTasks has drained all tasks.
 func (p *pendingTasks) markScheduled() bool {
-	if p.scheduled ||
+	if p.scheduled || p.annotations == nil &&
 		len(p.deadLetters) == 0 && len(p.corrupt) == 0 && !p.autoDelete && !p.expired && !p.history && !p.cancel {
 		return false
 	}
@@ -95,10 +100,15 @@ func (q *Queue) TakeTasks(max int) []Task {
 		q.mu.Lock()
 		tasks, reads := q.takeTasksLocked(max)
 		q.mu.Unlock()
+		if len(reads.indexes) > 0 {
+			q.readTaskContents(tasks, &reads)
+		}
+		for i := range tasks {
+			tasks[i].Content.applyAnnotations(nil, tasks[i].annotations)
+		}
 		if len(reads.indexes) == 0 {
 			return tasks
 		}
-		q.readTaskContents(tasks, &reads)
 		// A task has no kind if the queue was deleted during the read.
 		if tasks = slices.DeleteFunc(tasks, func(t Task) bool { return t.Kind == 0 }); len(tasks) > 0 {
 			return tasks
@@ -141,7 +151,10 @@ func (p *pendingTasks) takeReports() (tasks []Task) {
 	for _, f := range p.corrupt {
 		tasks = append(tasks, Task{Kind: TaskReportCorrupt, Seq: f.seq, Err: f.err})
 	}
-	p.autoDelete, p.expired, p.history, p.corrupt = false, false, false, nil
+	if p.annotations != nil {
+		tasks = append(tasks, *p.annotations)
+	}
+	p.autoDelete, p.expired, p.history, p.corrupt, p.annotations = false, false, false, nil, nil
 	return tasks
 }
 
@@ -162,7 +175,7 @@ func (q *Queue) takeDeadLetters(tasks []Task, max int) ([]Task, taskReads) {
 		}
 		task := Task{Kind: TaskDeadLetter, Seq: dead.Seq, Reason: dead.Reason.String(), cause: dead.Reason,
 			AtLeastOnce: q.state.config.AtLeastOnce, Retry: q.state.deadLetters.reasons[dead.Seq] != 0,
-			AcceptedBy: p.acceptedBy[dead.Seq]}
+			AcceptedBy: p.acceptedBy[dead.Seq], annotations: q.annotations.of(dead.Seq)}
 		delete(p.acceptedBy, dead.Seq)
 		if !q.copyContent(e, &task) {
 			reads.indexes = append(reads.indexes, len(tasks))

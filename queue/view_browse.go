@@ -64,6 +64,7 @@ type BrowsedMessage struct {
 	PublishedAt time.Time // known only for streams
 	loc         uint64
 	size        uint32
+	annotations []byte // those that consumers have added; readBrowsed does not merge them
 }
 
 // BrowsePage is the result of one call to Browse.
@@ -115,6 +116,7 @@ func (p *BrowsePage) addMatches(o *BrowseOptions, found []BrowsedMessage, bytes 
 	for i := range found {
 		m := &found[i]
 		shared := m.Shared
+		m.applyAnnotations(nil, m.annotations)
 		if hasMore = hasMore || p.isFull(o, *bytes); !hasMore && m.Route != nil &&
 			(o.Match == nil || o.Match(&m.Content)) {
 			*bytes += m.copyTruncated(o.Truncate)
@@ -234,7 +236,7 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 // locateContent returns a message with its contents if they are in the arena, and otherwise with
 // the location from which readBrowsed reads them. q.mu must be held.
 func (q *Queue) locateContent(seq uint64, e *entry) BrowsedMessage {
-	m := BrowsedMessage{Seq: seq, loc: e.loc, size: e.size}
+	m := BrowsedMessage{Seq: seq, loc: e.loc, size: e.size, annotations: q.annotations.of(seq)}
 	if inArena(e.loc) {
 		c := q.arena.at(e.loc, e.size)
 		m.Content = parseContent(append(c.appendHead(make([]byte, 0, e.size)), unsharedBody(&c)...))

@@ -146,6 +146,7 @@ func (rq *remoteQueue) SendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 		return
 	}
 	rq.sendTracked(msgBatch, f, func(dst []byte) []byte {
+		dst = appendAnnotations(dst, p)
 		p.Each(func(m *queue.Message, to []*queue.Queue) { dst = appendPublish(dst, m, to) },
 			func(c *queue.Consumer, kind queue.Kind, from, to uint64) {
 				dst = settlement{c.RemoteID(), kind, from, to}.append(dst)

@@ -72,6 +72,7 @@ const (
 	opPublish = iota + 1
 	opSettle
 	opDeferrable // the batch is not urgent, so its commit may be delayed briefly
+	opAnnotate   // protocol 5: see annotation
 )
 
 // appendPublish appends a message and the IDs of its queues.

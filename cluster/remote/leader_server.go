@@ -121,6 +121,8 @@ func (s *Server) handleDuplicateBatch(r batchAck, p *parser) error {
 			}
 		case opSettle:
 			p.settlement()
+		case opAnnotate:
+			p.annotation()
 		case opDeferrable:
 		default:
 			p.Fail()

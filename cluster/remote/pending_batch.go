@@ -15,6 +15,7 @@ type pendingBatch struct {
 	body        []byte              // the body of the msgBatch frame
 	write       *queue.PendingWrite // nil if no caller waits for the result
 	settlements []settlement
+	annotations []byte        // the encoded annotations of settlements
 	since       time.Duration // see Clock
 	acked       bool
 }
@@ -39,6 +40,8 @@ func (l *LeaderClient) sendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 	if p.Deferrable() {
 		b.body = append(b.body, opDeferrable)
 	}
+	b.annotations = appendAnnotations(nil, p)
+	b.body = append(b.body, b.annotations...)
 	p.Each(func(m *queue.Message, to []*queue.Queue) { b.body = appendPublish(b.body, m, to) },
 		func(c *queue.Consumer, kind queue.Kind, from, to uint64) {
 			l.settleLocked(b, settlement{c.RemoteID(), kind, from, to})
@@ -56,7 +59,7 @@ func (l *LeaderClient) sendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 
 // dropPublishes reduces the batch to its settlements. The caller must fail the pending write.
 func (b *pendingBatch) dropPublishes() {
-	b.write, b.body = nil, binary.AppendUvarint(nil, b.number)
+	b.write, b.body = nil, append(binary.AppendUvarint(nil, b.number), b.annotations...)
 	for _, s := range b.settlements {
 		b.body = s.append(b.body)
 	}

@@ -86,6 +86,11 @@ func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
 			if rc := s.consumer(uint64(st.consumerID)); rc != nil && rc.settle(b, st) && rc.detached {
 				detached = append(detached, rc)
 			}
+		case opAnnotate:
+			a := p.annotation()
+			if rc := s.consumer(uint64(a.consumerID)); rc != nil {
+				b.Annotate(rc.consumer, a.deliveryID, a.encoded)
+			}
 		case opDeferrable:
 			deferrable = true
 		default:

@@ -42,8 +42,8 @@ var table = map[string]allowed{
 	"fault":                {ours: []string{"message"}},
 	"exchange":             {ours: []string{"message"}},
 	"queue/filter":         {ours: []string{"message", "message/amqp10"}},
-	"queue/selector":       {ours: []string{"message"}},
-	"queue":                {ours: []string{"message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due", "queue/selector"}},
+	"queue/selector":       {ours: []string{"message", "message/convert"}},
+	"queue":                {ours: []string{"message/amqp10", "message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due", "queue/selector"}},
 	"cluster/remote":       {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
 	"internal/pcre":        {ours: []string{"internal/lazyregexp"}, third: []string{"github.com/dlclark/regexp2"}},
 	"internal/archivetest": {ours: []string{"archive"}},
@@ -52,7 +52,7 @@ var table = map[string]allowed{
 	"history":              {ours: []string{"message", "queue", "stream"}},
 	// layer 2
 	"broker/meta": {ours: []string{"message"}},
-	"broker":      {ours: []string{"fault", "archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "broker/meta"}},
+	"broker":      {ours: []string{"fault", "archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "queue/selector", "broker/meta"}},
 	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},

@@ -1,0 +1,78 @@
+package queue
+
+import (
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/message/amqp10"
+)
+
+// MaxAnnotationBytes limits the encoded size of all annotations that consumers have added to one
+// message.
+const MaxAnnotationBytes = 4 << 10
+
+// deliveryTimeKey is the annotation that sets when a requeued message becomes ready.
+const deliveryTimeKey = "x-opt-delivery-time"
+
+// Annotate adds the message annotations of an AMQP 1.0 modified outcome to delivery id of c. It must
+// precede the Discard, Reject or Return of that delivery in the same batch. annotations is an encoded
+// map, which Annotate copies. Only quorum queues keep annotations.
+//
+// If the message would exceed MaxAnnotationBytes, or the queue MaxQueueAnnotationBytes, the message
+// keeps only its earlier annotations. The outcome and x-opt-delivery-time still take effect.
+func (b *Batch) Annotate(c *Consumer, id uint64, annotations []byte) {
+	b.ops = append(b.ops, op{kind: doAnnotate, c: c, from: id, seq: uint64(len(b.annotations))})
+	b.annotations = append(b.annotations, slices.Clone(annotations))
+}
+
+// EachAnnotation visits the peer's calls to Batch.Annotate. The peer must apply them before the
+// settlements of Each.
+func (p PeerBatch) EachAnnotation(visit func(c *Consumer, id uint64, annotations []byte)) {
+	if p.b.annotations == nil {
+		return
+	}
+	for i := range p.b.ops {
+		if o := &p.b.ops[i]; o.kind == doAnnotate && p.hosts(o.c.q) {
+			visit(o.c, o.from, p.b.annotations[o.seq])
+		}
+	}
+}
+
+// annotateDelivery implements Batch.Annotate. Like a settlement, it ignores an ID that is not
+// unacknowledged.
+func (q *Queue) annotateDelivery(w *workspace, c *Consumer, id uint64, encoded []byte) {
+	if q.closed || c.released || !q.isQuorum() {
+		return
+	}
+	cs := q.state.consumers[c.slot]
+	added, _, err := amqp10.Cut(encoded)
+	if pairs := added.Elements(); err != nil || added.Type() != amqp10.Map || pairs.Len() == 0 ||
+		cs.firstSent(id, id) == 0 {
+		return
+	}
+	seq := cs.seq(id)
+	if ms := deliveryTimeOf(added); ms > 0 {
+		now := q.now(w)
+		if delay := ms - w.now.UnixMilli(); delay > 0 && delay <= maxTTL {
+			q.apply(w, &command{Kind: doRequestDelay, Now: now, From: seq, TTL: delay * int64(time.Millisecond)})
+		}
+	}
+	if len(encoded) > MaxAnnotationBytes || !q.addAnnotations(seq, added) {
+		q.reportDroppedAnnotations(w, seq, errAnnotationLimit)
+	}
+}
+
+// deliveryTimeOf returns x-opt-delivery-time in Unix milliseconds. The result is not positive if the
+// annotation is missing or is not a time.
+func deliveryTimeOf(annotations amqp10.Value) (ms int64) {
+	for pairs := annotations.Elements(); pairs.Len() > 0; {
+		switch key, v := pairs.Next(), pairs.Next(); {
+		case string(key.Bytes()) != deliveryTimeKey:
+		case v.Type() == amqp10.Ulong:
+			ms = int64(v.Uint())
+		default: // the smaller unsigned types cannot hold a time after 1970
+			ms = v.Int()
+		}
+	}
+	return ms
+}
