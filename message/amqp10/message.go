@@ -90,8 +90,10 @@ type Message struct {
 
 	// The bare message starts at BareStart with the properties, the application properties or the body.
 	// That only holds if the message has a body and is not OutOfOrder.
-	BareStart  int
-	OutOfOrder bool // the sections are not in the order of the specification
+	BareStart int
+	// OutOfOrder means that the sections are not in the order of the specification. As in RabbitMQ, the
+	// header and the annotations may precede the bare message in any order.
+	OutOfOrder bool
 }
 
 // Parse validates an encoded message and fills in m, which must be zero.
@@ -112,10 +114,10 @@ func (m *Message) Parse(encoded []byte) error {
 		}
 		end := len(encoded) - len(after)
 		rest = after
-		if section < SectionProperties {
-			m.BareStart = end
-		}
 		rank := section
+		if section < SectionProperties {
+			rank, m.BareStart = SectionHeader, end
+		}
 		if section >= SectionData && section <= SectionValue {
 			rank, err = SectionData, m.addBody(section, &v, start, end)
 		} else if bit := uint(1) << (section - SectionHeader); seen&bit != 0 {

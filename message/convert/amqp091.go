@@ -206,7 +206,7 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	start := len(dst)
 	dst = append(dst, 0, 0)
 	isEncoded := m.DataSections < m.BodySections
-	if !a.published && !isEncoded && m.Header.Type() == amqp10.Null && m.MessageAnnotations.Type() == amqp10.Null &&
+	if !isEncoded && m.Header.Type() == amqp10.Null && m.MessageAnnotations.Type() == amqp10.Null &&
 		m.Properties.Type() == amqp10.Null && m.ApplicationProperties.Type() == amqp10.Null {
 		return dst // most messages of the stream protocol
 	}
@@ -219,8 +219,8 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	deliveryMode, priority, expiration, typ := a.deliveryMode, a.priority, a.expiration, a.typ
 	if durable := h[amqp10.HeaderDurable]; durable.Bool() {
 		deliveryMode = optionalByte{2, true}
-	} else if durable.Type() == amqp10.Bool || a.published && deliveryMode.value != 2 {
-		deliveryMode = optionalByte{1, true}
+	} else if durable.Type() == amqp10.Bool {
+		deliveryMode = optionalByte{1, !a.published} // RabbitMQ's queues leave it out, and its streams do not
 	}
 	if b := ubyte(h[amqp10.HeaderPriority]); b.ok {
 		priority = b

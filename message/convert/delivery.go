@@ -118,9 +118,9 @@ func (e *envelope) resolveClaims(dst []byte, owned *ownedValues) (out []byte, st
 		return dst, stale
 	}
 	for properties := e.section(amqp10.SectionApplicationProperties).Elements(); properties.Len() > 0; {
-		name, value := properties.Next().Bytes(), properties.Next()
-		if i := ownedHeader(name); i != notOwned && seen&(1<<i) == 0 && !misleadsBroker(name) &&
-			string(name) != offsetHeader && unchanged(i, appendField(dst, name, value)) {
+		key, value := properties.Next(), properties.Next()
+		name := applicationHeader(key, true)
+		if i := ownedHeader(name); i != notOwned && seen&(1<<i) == 0 && unchanged(i, appendField(dst, name, value)) {
 			owned.remove(i)
 		}
 	}

@@ -33,13 +33,7 @@ func appendHeaders(dst []byte, m *amqp10.Message, a *annotations, messageID, cor
 	dst = appendIDHeader(dst, "x-message-id", messageID)
 	for e := m.ApplicationProperties.Elements(); e.Len() > 0; {
 		key, value := e.Next(), e.Next()
-		if key.Type() != amqp10.String || string(key.Bytes()) == offsetHeader {
-			continue
-		}
-		name := shortText(key)
-		if a.published && misleadsBroker(name) {
-			continue
-		}
+		name := applicationHeader(key, a.published)
 		a.claims = a.claims || a.published && ownedHeader(name) != notOwned
 		dst = appendField(dst, name, value)
 	}
@@ -47,6 +41,15 @@ func appendHeaders(dst []byte, m *amqp10.Message, a *annotations, messageID, cor
 		return dst[:start]
 	}
 	return endSized(sortFields(dst, start+4, false), start)
+}
+
+// applicationHeader returns the name of the header that an application property becomes, or nil.
+func applicationHeader(key amqp10.Value, published bool) []byte {
+	name := shortText(key)
+	if key.Type() != amqp10.String || string(name) == offsetHeader || published && misleadsBroker(name) {
+		return nil
+	}
+	return name
 }
 
 // sortFields sorts the fields from dst[start] on by name, and keeps the first or the last field of

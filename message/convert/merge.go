@@ -29,11 +29,11 @@ func MergeAnnotations(dst, props, native, annotations []byte) (out, mergedProps,
 	changed := make(map[string]bool, 8)
 	var pairs, fields []byte
 	for e := changes.Elements(); e.Len() > 0; {
-		pair := e.Unread()
-		key, value := e.Next(), e.Next()
-		if name := shortText(key); key.Type() == amqp10.Symbol && isModifiable(name) && !changed[string(name)] {
+		name := shortText(e.Next()) // some clients send a string in place of a symbol
+		encoded := e.Unread()
+		if value := e.Next(); isModifiable(name) && !changed[string(name)] {
 			changed[string(name)] = true
-			pairs = append(pairs, pair[:len(pair)-len(e.Unread())]...)
+			pairs = append(amqp10.AppendSymbol(pairs, name), encoded[:len(encoded)-len(e.Unread())]...)
 			fields = appendPublishedAnnotation(fields, name, value)
 		}
 	}

@@ -59,6 +59,10 @@ func ownedHeader(name []byte) int {
 	return notOwned
 }
 
+// IsOwnedHeader reports whether a change to a header reaches the AMQP 1.0 consumer of a message with an
+// envelope. Code that changes another header for all consumers must drop the envelope.
+func IsOwnedHeader(name string) bool { return ownedHeader([]byte(name)) != notOwned }
+
 // ownedAnnotation returns the position of an annotation in ownedHeaders, or notOwned.
 func ownedAnnotation(key []byte) int {
 	for i := range ownedHeaders {

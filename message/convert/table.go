@@ -1,0 +1,18 @@
+package convert
+
+import (
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/amqp10"
+)
+
+// Table converts an AMQP 1.0 map, such as the arguments of a queue, to a field table. It leaves out the pairs that
+// have no equivalent. Null gives an empty table.
+func Table(m amqp10.Value) (message.Table, error) {
+	t, _, err := message.ParseTable(appendTable091(nil, m))
+	return t, err
+}
+
+// AppendMap appends a field table as an AMQP 1.0 map with string keys.
+func AppendMap(dst []byte, t message.Table) []byte {
+	return appendMap10(dst, message.AppendTable(nil, t)[4:])
+}
