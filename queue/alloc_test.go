@@ -226,3 +226,15 @@ func featureAllocations(t *testing.T, log Log, args message.Table, next func(n u
 	}
 	return per
 }
+
+func TestGrantNeitherLogsNorAllocates(t *testing.T) {
+	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), replicated: true}
+	f.q = f.queue(1, true, table("x-queue-type", "quorum"))
+	l, appends, replies := f.attachLink(ConsumerOptions{}), f.log.appends, 0
+	reply := func(uint64, int) { replies++ }
+	allocations := testing.AllocsPerRun(100, func() {
+		l.c.Grant(5, false, nil)
+		l.c.Grant(9, true, reply)
+	})
+	equal(t, []any{f.log.appends - appends, allocations, replies}, "[0 0 101]")
+}

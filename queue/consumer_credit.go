@@ -97,7 +97,7 @@ func (q *Queue) finishGrants(w *workspace) {
 func (q *Queue) isDrained(c *Consumer, cs *consumerState) bool {
 	r := c.reader
 	switch {
-	case cs.sent >= cs.link.limit:
+	case cs.sent >= cs.creditLimit:
 		return true
 	case r == nil:
 		return q.state.hasDeliveredAll(cs)

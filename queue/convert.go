@@ -272,13 +272,13 @@ func (q *Queue) exportConsumer(c *Consumer, to Successor) {
 	}
 	cs := q.state.consumers[c.slot]
 	if returner, ok := c.opt.Sink.(CreditReturner); ok && cs.shared.enabled && !c.cancelled {
-		for range cs.shared.spareCredits + int(cs.last-cs.sent) {
+		for range int(cs.shared.spareCredits) + int(cs.last-cs.sent) {
 			returner.ReturnCredit()
 		}
 	}
 	t := q.transferState(c)
 	if cr := c.credit; cr != nil {
-		t.Limit, t.Draining, t.Replies, cr.replies = cs.link.limit, cr.draining, cr.replies, nil
+		t.Limit, t.Draining, t.Replies, cr.replies = cs.creditLimit, cr.draining, cr.replies, nil
 	}
 	to.Consumer(t)
 }

@@ -29,7 +29,7 @@ func (q *Queue) canDeliverDirect(m *Message) bool {
 		return false
 	}
 	q.direct.to, q.direct.room = c, maxOfferMessages
-	if cs.link.enabled {
+	if cs.hasCredit {
 		q.direct.room = int(min(cs.remainingCredit(), maxOfferMessages))
 	}
 	return true

@@ -119,6 +119,20 @@ type naiveConsumer struct {
 	unacked    map[uint64]*naiveMessage
 	last       uint64 // the highest delivery id
 	lastServed int    // step of its last delivery
+
+	hasLinkCredit bool
+	limit         uint64 // of the link credit
+}
+
+// credit returns how many more messages the consumer can receive.
+func (c *naiveConsumer) credit() int {
+	switch {
+	case c.hasLinkCredit:
+		return int(c.limit - c.last)
+	case c.noAck || c.prefetch == 0:
+		return 1 << 30
+	}
+	return c.prefetch - len(c.unacked)
 }
 
 func (n *naiveQueue) head() *naiveMessage {
@@ -153,12 +167,12 @@ func (n *naiveQueue) requeue(m *naiveMessage, cause requeueCause) {
 	if n.rules43 {
 		m.acquired++
 	}
-	if n.rules43 && (cause == causeNack || cause == causeRecover) {
+	if cause == causeReturn || n.rules43 && (cause == causeNack || cause == causeRecover) {
 		m.sentLogged, m.placement = false, placeBySeq
 	} else if (n.quorum || n.deliveryLimit >= 0) && !n.countRequeue(m) {
 		return
 	}
-	isDelayed := cause == causeNack && n.retry > 0
+	isDelayed := (cause == causeNack || cause == causeReturn) && n.retry > 0
 	if (isDelayed || n.expireAnywhere) && m.deadline != 0 && m.deadline <= n.now {
 		n.deadLetter(m, "expired")
 		return
@@ -327,10 +341,7 @@ func (n *naiveQueue) credit() (credit int) {
 		if n.singleActive && (c != n.active || n.yielding) {
 			continue
 		}
-		if c.noAck || c.prefetch == 0 {
-			return 1 << 30
-		}
-		credit += c.prefetch - len(c.unacked)
+		credit = min(credit+c.credit(), 1<<30)
 	}
 	return credit
 }

@@ -27,6 +27,8 @@ type modelRunner struct {
 	channel channelSink // shared by some of the consumers
 	targets []*Queue    // targets for at-least-once dead letters
 	epoch   int         // number of restarts
+
+	linkCredit bool // most consumers have link credit; see model_credit_test.go
 }
 
 func (p *modelRunner) logStep(format string, args ...any) {
@@ -76,7 +78,7 @@ func (p *modelRunner) check(want []*naiveMessage) {
 		p.fail("%d deliveries, want %v", got, texts(want))
 	}
 	for _, c := range p.model.consumers {
-		if !p.model.singleActive && c.priority > lowest && (c.noAck || c.prefetch == 0 || len(c.unacked) < c.prefetch) {
+		if !p.model.singleActive && c.priority > lowest && c.credit() > 0 {
 			p.fail("a consumer of priority %d was served before one of %d", lowest, c.priority)
 		}
 	}
@@ -125,6 +127,9 @@ func (p *modelRunner) recordDelivery(c *naiveConsumer, m *naiveMessage, id uint6
 	if id <= c.last {
 		p.fail("%s has delivery ID %d, want more than %d", m.body, id, c.last)
 	}
+	if c.hasLinkCredit && (id != c.last+1 || id > c.limit) {
+		p.fail("%s has delivery ID %d after %d, with the limit %d", m.body, id, c.last, c.limit)
+	}
 	c.last, c.lastServed = id, p.model.step
 	m.consumer, m.delivered = c, true
 	m.sentLogged = !c.noAck
@@ -148,6 +153,9 @@ func (p *modelRunner) checkCounts() {
 
 // step applies one random operation.
 func (p *modelRunner) step() {
+	if p.linkCredit && p.r.IntN(3) == 0 {
+		p.grantSome()
+	}
 	switch p.r.IntN(16) {
 	case 0, 1, 2, 3:
 		p.publishSome()
@@ -236,8 +244,11 @@ func (p *modelRunner) settleSome() {
 	to := from + uint64(p.r.IntN(4))
 	b := NewBatch()
 	op := p.r.IntN(5)
+	if c.hasLinkCredit && op == 2 { // AMQP 1.0 has no basic.recover
+		op = 5
+	}
 	p.logStep("settle op %d ids %d-%d", op, from, to)
-	[]func(*Consumer, uint64, uint64){b.Settle, b.Discard, b.Requeue, b.Nack, b.Reject}[op](c.c, from, to)
+	[]func(*Consumer, uint64, uint64){b.Settle, b.Discard, b.Requeue, b.Nack, b.Reject, b.Return}[op](c.c, from, to)
 	b.Commit(p.log)
 	p.sched.runPageIns()
 	for _, id := range ids {
@@ -252,7 +263,7 @@ func (p *modelRunner) settleSome() {
 		case 1:
 			p.model.deadLetter(m, "rejected")
 		default:
-			p.model.requeue(m, []requeueCause{2: causeRecover, causeNack, causeReject}[op])
+			p.model.requeue(m, []requeueCause{2: causeRecover, causeNack, causeReject, causeReturn}[op])
 		}
 	}
 	p.model.activate()
@@ -271,7 +282,9 @@ func (p *modelRunner) attach() {
 	c.sink = newSink()
 	c.sink.step = &p.model.step
 	o := ConsumerOptions{Prefetch: uint16(c.prefetch), Priority: c.priority, NoAck: c.noAck, Sink: c.sink}
-	if p.r.IntN(2) == 0 {
+	if p.linkCredit && p.r.IntN(4) > 0 {
+		o.Credit, c.hasLinkCredit, c.prefetch = true, true, 0
+	} else if p.r.IntN(2) == 0 {
 		c.sink.channel, o.Channel = &p.channel, &p.channel
 	}
 	c.c, _ = p.q.Attach(o)

@@ -218,7 +218,7 @@ func (s *state) applyConsumer(c *command, fx *effects) {
 	case doGrant:
 		s.grant(cs, c.To, fx)
 	case doEndDrain:
-		cs.link.limit = cs.last
+		cs.creditLimit = cs.last
 		return
 	case doDetach:
 		s.detach(cs, c.Now, fx)
@@ -505,7 +505,7 @@ func (s *state) requeue(cs *consumerState, from, to uint64, cause requeueCause, 
 // The client has not seen their delivery IDs, so the IDs are reused.
 func (s *state) recallUnsent(cs *consumerState, fx *effects) {
 	if cs.shared.enabled && !cs.noAck {
-		cs.shared.spareCredits += int(cs.last - cs.sent)
+		cs.shared.spareCredits += int32(cs.last - cs.sent)
 	}
 	for ; cs.last > cs.sent; cs.last-- {
 		s.requeueMessage(cs.remove(cs.last), causeUnsent, fx)

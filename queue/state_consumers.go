@@ -14,12 +14,15 @@ type consumerState struct {
 	passive     bool // not the single active consumer
 	yielding    bool // passive, but its successor waits until it has settled everything
 	noAck       bool
+	hasCredit   bool
 	placeholder bool   // holds unclaimed messages after a failover; see holdUnclaimed
 	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch
-	link        linkCredit
 	prefetch    int     // limit on outstanding; 0 means unlimited
 	tag         *string // for history copies; nil for a getter
+
+	// Link credit replaces the prefetch if hasCredit is set; see state_credit.go.
+	creditLimit uint64 // highest delivery ID that may be assigned
 
 	ackTimeout
 
@@ -34,8 +37,8 @@ type consumerState struct {
 
 // sharedPrefetch is a consumer's share of the channel-wide prefetch.
 type sharedPrefetch struct {
-	enabled      bool // the channel has a prefetch; see state.admit
-	spareCredits int  // credits taken for messages that were later recalled
+	enabled      bool  // the channel has a prefetch; see state.admit
+	spareCredits int32 // credits taken for messages that were later recalled
 }
 
 // canReceive reports whether another message can be assigned to the consumer. As in RabbitMQ, the
@@ -45,8 +48,8 @@ func (cs *consumerState) canReceive() bool {
 	if !cs.open || cs.passive || cs.level == nil || cs.last-cs.sent >= maxUnsent {
 		return false
 	}
-	if cs.link.enabled {
-		return cs.last < cs.link.limit
+	if cs.hasCredit {
+		return cs.last < cs.creditLimit
 	}
 	return cs.noAck || cs.prefetch == 0 || cs.outstanding < cs.prefetch
 }

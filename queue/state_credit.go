@@ -1,18 +1,14 @@
 package queue
 
-// linkCredit is the flow control of an AMQP 1.0 consumer. Unlike a prefetch, it is not renewed by
-// settling. The limit is an absolute delivery ID, so repeating a grant changes nothing.
-type linkCredit struct {
-	enabled bool   // link credit replaces the prefetch
-	limit   uint64 // highest delivery ID that may be assigned
-}
+// Link credit is the flow control of an AMQP 1.0 consumer. Unlike a prefetch, it is not renewed by settling. Its
+// limit is an absolute delivery ID, so repeating a grant changes nothing.
 
 // remainingCredit returns how many more messages the consumer's link credit allows.
-func (cs *consumerState) remainingCredit() uint64 { return max(cs.link.limit, cs.last) - cs.last }
+func (cs *consumerState) remainingCredit() uint64 { return max(cs.creditLimit, cs.last) - cs.last }
 
 // grant sets the limit of cs and recalls the unsent messages beyond it.
 func (s *state) grant(cs *consumerState, limit uint64, fx *effects) {
-	cs.link.limit = limit
+	cs.creditLimit = limit
 	for ; cs.last > max(cs.sent, limit); cs.last-- {
 		s.requeueMessage(cs.remove(cs.last), causeUnsent, fx)
 	}

@@ -15,7 +15,7 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 		cs.open = c.Kind == doOpen
 		fx.touch(cs.slot)
 	case doGrant:
-		s.consumers[c.Slot].link.limit = c.To
+		s.consumers[c.Slot].creditLimit = c.To
 		fx.touch(c.Slot)
 	case doRead:
 		s.markRead(s.consumers[c.Slot], c.To)
@@ -53,7 +53,7 @@ func (s *state) markRead(cs *consumerState, n uint64) {
 	cs.last += n
 	cs.sent, cs.outstanding = cs.last, cs.outstanding+int(n)
 	s.unacked += int(n)
-	if cs.link.enabled {
+	if cs.hasCredit {
 		s.settleStream(cs, cs.last-n+1, cs.last)
 	}
 }
@@ -66,7 +66,7 @@ func (s *state) attachReader(c *command, fx *effects) {
 	fx.Slot = cs.slot
 	if spec := c.Consumer; spec != nil {
 		cs.prefetch, cs.ownTimeout, cs.passive = spec.Prefetch, spec.Timeout, false
-		cs.link.enabled, cs.noAck = spec.Credit, spec.NoAck
+		cs.hasCredit, cs.noAck = spec.Credit, spec.NoAck
 		s.consumerCount++
 	}
 	s.setTimeout(cs)
@@ -93,7 +93,7 @@ func (cs *consumerState) credit() int {
 	if !cs.open || cs.passive {
 		return 0
 	}
-	if cs.link.enabled {
+	if cs.hasCredit {
 		return int(min(cs.remainingCredit(), maxUnsent))
 	}
 	return cs.prefetch - cs.outstanding

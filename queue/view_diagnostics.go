@@ -154,8 +154,8 @@ func (q *Queue) consumerStatus(c *Consumer) ConsumerStatus {
 	}
 	status.PrefetchExhausted = !cs.noAck && cs.prefetch > 0 && cs.outstanding >= cs.prefetch ||
 		cs.shared.enabled && !cs.open && !c.full && c.started
-	if status.HasLinkCredit = cs.link.enabled; cs.link.enabled {
-		status.LinkCredit = max(cs.link.limit, cs.sent) - cs.sent
+	if status.HasLinkCredit = cs.hasCredit; cs.hasCredit {
+		status.LinkCredit = max(cs.creditLimit, cs.sent) - cs.sent
 	}
 	if c.full && !status.LacksLinkCredit() { // without credit, the sink refuses even if its socket has room
 		status.StalledSince = q.wallTime(c.fullAt)

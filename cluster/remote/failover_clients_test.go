@@ -20,6 +20,8 @@ type simConsumer struct {
 	// shared is true if the consumer uses its channel's shared prefetch.
 	shared   bool
 	admitted int // credits granted without a delivery so far
+
+	link *simLink // nil without link credit
 }
 
 // sharedPrefetch is the prefetch limit of a shared simConsumer.
@@ -87,6 +89,9 @@ func (r *simConsumer) receive(d *queue.Delivery) {
 		}
 		w.active = r
 	}
+	if r.link != nil {
+		r.noteDelivery(d.ID)
+	}
 	if r.shared {
 		r.admitted--
 	}
@@ -111,14 +116,16 @@ func (n *clientNode) newGetter() {
 }
 
 func (n *clientNode) attach() {
-	if len(n.consumers) > 2 {
+	w := n.w
+	if len(n.consumers) > 2 || w.soleConsumer && (n.number > 0 || len(n.consumers) > 0) {
 		return
 	}
-	w := n.w
 	r := &simConsumer{n: n, noAck: w.rng.IntN(5) == 0, capacity: w.rng.IntN(20),
 		unacked: map[uint64]*simMessage{}, last: map[int]uint64{}}
 	o := queue.ConsumerOptions{Tag: "r", Sink: r, NoAck: r.noAck, Channel: r, Prefetch: uint16(w.rng.IntN(6))}
 	switch {
+	case w.linkCredit:
+		o.Credit, r.link = true, new(simLink)
 	case w.args.SingleActive:
 	case w.rng.IntN(3) == 0:
 		r.shared = w.args.Type == "classic" && !r.noAck
@@ -148,7 +155,7 @@ func (n *clientNode) removeConsumer() {
 	}
 	i := n.w.rng.IntN(len(n.consumers))
 	r := n.consumers[i]
-	if r.c == nil && !r.ended {
+	if !r.ended && (r.c == nil || n.w.soleConsumer) {
 		return
 	}
 	n.consumers = slices.Delete(n.consumers, i, i+1)
@@ -238,7 +245,11 @@ func (n *clientNode) settleSome(r *simConsumer, how, limit int) {
 		case 0, 1:
 			b.Settle(r.c, id, id)
 		case 2:
-			b.Nack(r.c, id, id)
+			if r.link != nil {
+				b.Return(r.c, id, id)
+			} else {
+				b.Nack(r.c, id, id)
+			}
 		case 3:
 			b.Discard(r.c, id, id)
 		}
@@ -264,6 +275,9 @@ func (n *clientNode) settleSome(r *simConsumer, how, limit int) {
 }
 
 func (n *clientNode) get() {
+	if n.w.soleConsumer {
+		return
+	}
 	n.pendingOps++
 	noAck := n.w.rng.IntN(3) == 0
 	n.q.GetAsync(n.getter, noAck, func(d queue.Delivery, _ int, ok bool) {

@@ -26,6 +26,9 @@ type world struct {
 	next      uint64
 	elections int
 	active    *simConsumer // with a single active consumer, the one that got the last message
+
+	linkCredit   bool // the consumers have link credit; see failover_credit_test.go
+	soleConsumer bool // only one consumer ever attaches, and there is no basic.get
 }
 
 // simMessage is a message as the clients have observed it.
@@ -205,6 +208,9 @@ func (w *world) drain() {
 					continue
 				}
 				n.settleSome(r, 0, 1<<30)
+				if l := r.link; l != nil && l.limit < l.last+10 {
+					r.grant(100, false, false)
+				}
 				if (r.capacity < 10 || r.shared) && r != n.getSink {
 					r.capacity = 100
 					r.c.Resume()

@@ -98,6 +98,9 @@ func FuzzFrames(f *testing.F) {
 	f.Add(byte(msgReplyLookup), []byte{1, 1, 'n'})
 	f.Add(byte(msgDeliver), []byte{1, 1, 0, 0, 0, 0, 0})
 	f.Add(byte(msgDeliver), []byte{1, 1, 0, 0, 0, 0, 0, 5}) // for a getter, with a sequence number
+	f.Add(byte(msgGrant), grant{1, 5, 1, true}.append(nil))
+	f.Add(byte(msgGrantReply), []byte{1, 1, 0, 1}) // for a getter
+	f.Add(byte(msgNotify), []byte{eventActive, 1, 1})
 	f.Add(byte(msgReattachResult), appendReattachResult(nil, 1, nil, []uint64{1}))
 	f.Add(byte(msgReattach), append((&attachRequest{consumerID: 1, queueID: 7, getter: true}).append(nil),
 		1, 2, 3, 1, 1, 1, 2, 2, 1))
