@@ -18,11 +18,11 @@ const (
 	nativeProtocol = 5
 )
 
-// nativeMessagesParameter is a hidden global parameter that exists from the first use of AMQP 1.0. It is
-// never removed, because messages outlive their connection.
+// nativeMessagesParameter is a hidden global parameter that exists from the first use of AMQP 1.0 or of
+// the selector group-id. It is never removed, because messages outlive their connection.
 const nativeMessagesParameter = "internal_native_messages"
 
-// UsesNativeMessages reports whether Session.CheckNativeMessages has ever succeeded in this cluster.
+// UsesNativeMessages reports whether the cluster has ever used AMQP 1.0 or the selector group-id.
 func (b *Broker) UsesNativeMessages() bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -61,16 +61,10 @@ func (s *Session) CheckNativeMessages() error {
 
 // recordNativeMessages is the change that records the first use of AMQP 1.0. mu must be held.
 func (b *Broker) recordNativeMessages() (uint64, []meta.Change, error) {
-	if b.meta.GlobalParameters[nativeMessagesParameter] != nil {
-		return 0, nil, nil
+	if nodes := b.nodesWithout(nativeMessagesParameter, nativeProtocol); len(nodes) > 0 {
+		return 0, nil, message.Errorf(message.PreconditionFailed,
+			"AMQP 1.0 needs all cluster nodes to run a version that supports it; upgrade and start %s",
+			strings.Join(nodes, ", "))
 	}
-	if b.opt.MetadataLog != nil {
-		if nodes := b.opt.Cluster.OutdatedNodes(nativeProtocol); len(nodes) > 0 {
-			return 0, nil, message.Errorf(message.PreconditionFailed,
-				"AMQP 1.0 needs all cluster nodes to run a version that supports it; upgrade and start %s",
-				strings.Join(nodes, ", "))
-		}
-	}
-	p := &meta.GlobalParameter{Name: nativeMessagesParameter, Value: []byte("true")}
-	return 0, b.meta.PutGlobalParameter(p), nil
+	return 0, b.recordFirstUse(nativeMessagesParameter), nil
 }

@@ -66,7 +66,7 @@ func (b *Broker) PutPolicy(ctx context.Context, p meta.Policy) (created bool, er
 				return nil, false, err
 			}
 		}
-		cs := append(b.recordWorkSettings(p.Work), b.putPolicy(&p)...)
+		cs := append(b.recordWorkSettings(activeWorkUse(p)), b.putPolicy(&p)...)
 		return append(cs, b.recordPolicyUser(ctx, &p)...), created, nil
 	})
 }

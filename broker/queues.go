@@ -370,14 +370,14 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	if err := s.b.checkNewQueue(s.vhost.name, name, m.Arguments); err != nil {
 		return nil, err
 	}
-	work := firstWorkArgument(m.Arguments)
+	work := workUseOf(m.Arguments)
 	if err := s.b.checkWorkSupport(work); err != nil {
 		return nil, message.Errorf(message.PreconditionFailed, "cannot declare queue '%s' in vhost '%s': %s",
 			name, s.vhost.name, err)
 	}
 	id, cs := s.b.meta.NextID()
 	def := &meta.Queue{ID: id, VHost: s.vhost.name, Name: name, Arguments: m.Arguments, User: s.opt.User.Name(),
-		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Work: work != ""}
+		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Work: work.key != ""}
 	var owner *Session
 	if m.Exclusive {
 		owner = s
@@ -392,7 +392,7 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	s.b.totals.created.Add(1)
 	q.registerWithOwner()
-	cs = append(cs, s.b.recordWorkSettings(def.Work)...)
+	cs = append(cs, s.b.recordWorkSettings(work)...)
 	return append(cs, s.b.meta.PutQueue(def)...), nil
 }
 

@@ -120,7 +120,7 @@ func (b *Broker) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []m
 			b.opt.Logger.Error("a key of a default operator policy has no effect; set the policy again later",
 				"vhost", vhost, "policy", p.Name, "err", err)
 		}
-		cs = append(append(cs, b.recordWorkSettings(def.Work)...), b.putPolicy(def)...)
+		cs = append(append(cs, b.recordWorkSettings(activeWorkUse(*def))...), b.putPolicy(def)...)
 	}
 	return cs
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // Work settings are the arguments and policy keys for scheduling, limits, groups, IDs and history; see
@@ -33,12 +34,38 @@ func (b *Broker) UsesWorkSettings() bool {
 	return b.meta.GlobalParameters[workSettingsParameter] != nil
 }
 
-// recordWorkSettings records the first use of a work setting if used is true. mu must be held.
-func (b *Broker) recordWorkSettings(used bool) []meta.Change {
-	if !used || b.meta.GlobalParameters[workSettingsParameter] != nil {
+// workUse describes the work settings of one definition.
+type workUse struct {
+	key        string // the first work setting, or "" if there is none
+	groupIDKey string // a setting with the selector group-id, which needs nativeProtocol, or ""
+}
+
+// recordWorkSettings records the first use of the work settings in u. mu must be held.
+func (b *Broker) recordWorkSettings(u workUse) (cs []meta.Change) {
+	if u.key != "" {
+		cs = b.recordFirstUse(workSettingsParameter)
+	}
+	if u.groupIDKey != "" {
+		cs = append(cs, b.recordFirstUse(nativeMessagesParameter)...)
+	}
+	return cs
+}
+
+// recordFirstUse creates the hidden global parameter of a feature, unless it exists. mu must be held.
+func (b *Broker) recordFirstUse(parameter string) []meta.Change {
+	if b.meta.GlobalParameters[parameter] != nil {
 		return nil
 	}
-	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: workSettingsParameter, Value: []byte("true")})
+	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: parameter, Value: []byte("true")})
+}
+
+// nodesWithout returns the members that may not support a feature, given its hidden global parameter and
+// its protocol version. After the first use there are none, because the cluster refuses them. mu must be held.
+func (b *Broker) nodesWithout(parameter string, protocol int) []string {
+	if b.opt.MetadataLog == nil || b.meta.GlobalParameters[parameter] != nil {
+		return nil
+	}
+	return b.opt.Cluster.OutdatedNodes(protocol)
 }
 
 // OutdatedNodesError means that a work setting was refused because a member may not support it.
@@ -56,16 +83,32 @@ func (e *OutdatedNodesError) Error() string {
 // Unwrap returns the equivalent *Error of kind Invalid.
 func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
 
-// checkWorkSupport refuses the work setting key while a member may not support it. An empty key is
-// accepted. mu must be held.
-func (b *Broker) checkWorkSupport(key string) error {
-	if key == "" || b.opt.MetadataLog == nil || b.meta.GlobalParameters[workSettingsParameter] != nil {
+// checkWorkSupport refuses the work settings in u while a member may not support them. mu must be held.
+func (b *Broker) checkWorkSupport(u workUse) error {
+	if u.key == "" {
 		return nil
 	}
-	if nodes := b.opt.Cluster.OutdatedNodes(workProtocol); len(nodes) > 0 {
-		return &OutdatedNodesError{key, nodes}
+	if nodes := b.nodesWithout(workSettingsParameter, workProtocol); len(nodes) > 0 {
+		return &OutdatedNodesError{u.key, nodes}
+	}
+	if u.groupIDKey == "" {
+		return nil
+	}
+	if nodes := b.nodesWithout(nativeMessagesParameter, nativeProtocol); len(nodes) > 0 {
+		return &OutdatedNodesError{u.groupIDKey + ": " + string(selector.GroupID), nodes}
 	}
 	return nil
+}
+
+// workUseOf returns the work settings among the arguments of a queue.
+func workUseOf(t message.Table) workUse {
+	u := workUse{key: firstWorkArgument(t)}
+	for _, name := range [...]string{"x-group-by", "x-id-by"} {
+		if v, _ := t.Get(name); v == string(selector.GroupID) {
+			u.groupIDKey = name
+		}
+	}
+	return u
 }
 
 func isWorkArgument(f message.Field) bool {
@@ -91,12 +134,25 @@ func firstWorkKey(definition map[string]any) (first string) {
 	return first
 }
 
-// enableWork sets p.Work if the policy has a work setting, and returns the first such key, or "".
-func enableWork(p *meta.Policy) (key string) {
+// enableWork sets p.Work if the policy has a work setting, and returns its work settings.
+func enableWork(p *meta.Policy) workUse {
 	definition, _ := decodeObject(p.Definition)
-	key = firstWorkKey(definition)
-	p.Work = key != ""
-	return key
+	u := workUse{key: firstWorkKey(definition)}
+	for _, key := range [...]string{"group-by", "id-by"} {
+		if definition[key] == string(selector.GroupID) {
+			u.groupIDKey = key
+		}
+	}
+	p.Work = u.key != ""
+	return u
+}
+
+// activeWorkUse returns the work settings of a policy, unless they do not apply.
+func activeWorkUse(p meta.Policy) workUse {
+	if !p.Work {
+		return workUse{}
+	}
+	return enableWork(&p)
 }
 
 // parseStoredArguments is parseArguments for a definition, whose work settings may not apply.
@@ -127,7 +183,7 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 		}
 	}
 	for _, p := range b.meta.Policies {
-		if key := enableWork(new(*p)); key != "" && !p.Work {
+		if key := enableWork(new(*p)).key; key != "" && !p.Work {
 			b.opt.Logger.Warn("policy key has no effect, because an earlier build stored the policy; "+
 				"set the policy again when all nodes are upgraded", "key", key, "vhost", p.VHost, "policy", p.Name)
 		}
@@ -180,5 +236,5 @@ func (i *importer) checkQueueWork(def *meta.Queue) error {
 	if old != nil {
 		return nil
 	}
-	return i.b.checkWorkSupport(firstWorkArgument(def.Arguments))
+	return i.b.checkWorkSupport(workUseOf(def.Arguments))
 }

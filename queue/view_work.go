@@ -230,7 +230,7 @@ func (q *Queue) nameGroups(ctx context.Context, groups []GroupInfo) {
 		}
 		found, _ := q.readMessages([]uint64{groups[i].sample})
 		if len(found) > 0 && found[0].Route != nil {
-			key := settings.GroupBy.Key(found[0].Route, found[0].Props)
+			key := settings.GroupBy.Key(found[0].Route, found[0].Props, found[0].Native)
 			if len(key) > maxGroupNameLen {
 				key = message.TrimPartialRune(key[:maxGroupNameLen])
 			}

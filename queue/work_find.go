@@ -43,6 +43,7 @@ func (q *Queue) Find(ctx context.Context, id string, limit, truncate int) (r Fin
 				return false
 			}
 			m := matches[i]
+			m.applyAnnotations(nil, m.annotations)
 			bytes += m.copyTruncated(truncate)
 			r.Items = append(r.Items, m)
 		}
@@ -79,6 +80,7 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, r *CancelResult) {
 			if e := q.state.index.entry(m.Seq); e != nil && q.findState(m.Seq, e) != StateFinished {
 				if r.HeldCount++; len(r.Held) < maxHeldReported {
 					m.State = q.findState(m.Seq, e)
+					m.applyAnnotations(nil, m.annotations)
 					m.copyTruncated(0)
 					r.Held = append(r.Held, m)
 				}
@@ -152,7 +154,7 @@ func (q *Queue) verify(
 		var candidates []BrowsedMessage
 		candidates, seqs = q.readMessages(seqs)
 		matches := slices.DeleteFunc(slices.Clone(candidates), func(m BrowsedMessage) bool {
-			return m.Route == nil || m.Seq >= ids[string(by.Key(m.Route, m.Props))]
+			return m.Route == nil || m.Seq >= ids[string(by.Key(m.Route, m.Props, m.Native))]
 		})
 		more = len(matches) == 0 || found(matches)
 		releaseBodies(candidates)
@@ -203,7 +205,7 @@ func (q *Queue) runCancellations() {
 		requests, seqs = q.readMessages(seqs)
 		for i := range requests {
 			if m := &requests[i]; m.Route != nil {
-				ids[string(cancelHeader.Key(m.Route, m.Props))] = m.Seq
+				ids[string(cancelHeader.Key(m.Route, m.Props, m.Native))] = m.Seq
 			} else {
 				q.reportUnreadable(m.Seq)
 			}

@@ -37,7 +37,8 @@ func (q *Queue) PendingHistory(max int) []Finished {
 		n := 0
 		for ; n < len(all) && contents[n].Route != nil; n++ {
 			all[n].Content = contents[n].Content
-			all[n].ID = string(settings.IDBy.Key(all[n].Route, all[n].Props))
+			all[n].ID = string(settings.IDBy.Key(all[n].Route, all[n].Props, all[n].Native))
+			all[n].applyAnnotations(nil, contents[n].annotations) // they cannot change the ID
 		}
 		if releaseBodies(contents[n:]); n > 0 {
 			return all[:n]

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
 )
 
 // Selector names the part of a message that holds a key: "header:NAME", "routing-key", or one of
@@ -17,7 +18,10 @@ import (
 type Selector string
 
 // Syntax lists the valid selectors for error messages.
-const Syntax = "header:NAME, routing-key, message-id, correlation-id, type, app-id or user-id"
+const Syntax = "header:NAME, routing-key, message-id, correlation-id, type, app-id, group-id or user-id"
+
+// GroupID selects the group-id of an AMQP 1.0 message, which AMQP 0-9-1 knows as app-id.
+const GroupID Selector = "group-id"
 
 const (
 	headerPrefix = "header:"
@@ -44,7 +48,7 @@ func (s Selector) flag() uint16 {
 		return message.FlagCorrelationID
 	case "type":
 		return message.FlagType
-	case "app-id":
+	case "app-id", GroupID:
 		return message.FlagAppID
 	case "user-id":
 		return message.FlagUserID
@@ -53,18 +57,23 @@ func (s Selector) flag() uint16 {
 }
 
 // Key returns the key of a message, or an empty slice if it has none. Strings and byte arrays are
-// keys, and integers count as their decimal text. The result may alias route or props.
-func (s Selector) Key(route, props []byte) []byte { return s.key(nil, route, props) }
+// keys, and integers count as their decimal text. native is the message's envelope, if it has one. The
+// result may alias the arguments.
+func (s Selector) Key(route, props, native []byte) []byte { return s.key(nil, route, props, native) }
 
 // key is Key with a buffer for the text of an integer.
-func (s Selector) key(buf, route, props []byte) []byte {
+func (s Selector) key(buf, route, props, native []byte) []byte {
 	if s == routingKey {
 		_, key := message.SplitRoute(route)
 		return key
 	}
 	name, isHeader := strings.CutPrefix(string(s), headerPrefix)
 	if !isHeader {
-		return property(props, s.flag())
+		key := property(props, s.flag())
+		if key == nil && s == GroupID { // it may be too long for app-id
+			return convert.GroupID(native)
+		}
+		return key
 	}
 	typ, value := header(props, name)
 	if n, ok := integer(typ, value); ok {
@@ -74,9 +83,9 @@ func (s Selector) key(buf, route, props []byte) []byte {
 }
 
 // KeyHash returns the Hash of the message's key, or 0 if it has no key.
-func (s Selector) KeyHash(route, props []byte) uint64 {
+func (s Selector) KeyHash(route, props, native []byte) uint64 {
 	var buf [20]byte // fits any int64
-	if key := s.key(buf[:0], route, props); len(key) > 0 {
+	if key := s.key(buf[:0], route, props, native); len(key) > 0 {
 		return Hash(key)
 	}
 	return 0

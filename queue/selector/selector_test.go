@@ -2,10 +2,13 @@ package selector
 
 import (
 	"math"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/message/convert"
 )
 
 func withHeader(v any) []byte {
@@ -14,17 +17,33 @@ func withHeader(v any) []byte {
 		Headers: headers}).Append(nil)
 }
 
+func TestGroupIDBeyondAppID(t *testing.T) {
+	for _, id := range []string{"", "short", strings.Repeat("g", 300)} {
+		encoded, start := amqp10.Begin(amqp10.AppendDescriptor(nil, amqp10.SectionProperties))
+		for range amqp10.PropertyGroupID {
+			encoded = amqp10.AppendNull(encoded)
+		}
+		encoded = amqp10.EndList(amqp10.AppendString(encoded, id), start, amqp10.PropertyGroupID+1)
+		encoded = amqp10.AppendBinary(amqp10.AppendDescriptor(encoded, amqp10.SectionData), "body")
+		_, route, props, native, _ := convert.AppendStreamEnvelope(nil, encoded, "q")
+		if got := GroupID.Key(route, props, native); string(got) != id || native == nil {
+			t.Errorf("got %q, want %q", got, id)
+		}
+	}
+}
+
 func TestKey(t *testing.T) {
 	route := message.AppendRoute(nil, "exchange", "key")
 	all := (&message.Properties{Flags: 0xfffc, ContentType: "1", ContentEncoding: "2", DeliveryMode: 2,
 		Headers: message.Table{{Name: "h", Value: "header"}}, CorrelationID: "correlation", ReplyTo: "3",
 		Expiration: "4", MessageID: "message", Timestamp: 5, Type: "type", UserID: "user", AppID: "app"}).Append(nil)
 	for s, want := range map[Selector]string{"header:h": "header", "routing-key": "key", "message-id": "message",
-		"correlation-id": "correlation", "type": "type", "app-id": "app", "user-id": "user", "header:other": ""} {
-		if got := string(s.Key(route, all)); got != want || !s.Valid() {
+		"correlation-id": "correlation", "type": "type", "app-id": "app", "user-id": "user", "header:other": "",
+		"group-id": "app"} {
+		if got := string(s.Key(route, all, nil)); got != want || !s.Valid() {
 			t.Errorf("%s selects %q, want %q", s, got, want)
 		}
-		if got := s.Key(route, []byte{0, 0}); len(got) > 0 && s != "routing-key" {
+		if got := s.Key(route, []byte{0, 0}, nil); len(got) > 0 && s != "routing-key" {
 			t.Errorf("%s selects %q from a message without properties", s, got)
 		}
 	}
@@ -35,17 +54,17 @@ func TestKey(t *testing.T) {
 	}
 	const h Selector = "header:h"
 	for _, v := range []any{int8(42), uint8(42), int16(42), uint16(42), int32(42), uint32(42), int64(42), []byte("42")} {
-		if props := withHeader(v); h.KeyHash(route, props) != Hash([]byte("42")) {
-			t.Errorf("%T selects %q", v, h.Key(route, props))
+		if props := withHeader(v); h.KeyHash(route, props, nil) != Hash([]byte("42")) {
+			t.Errorf("%T selects %q", v, h.Key(route, props, nil))
 		}
 	}
 	for _, v := range []any{"", nil, true, 4.2, message.Table{}} {
-		if h.KeyHash(route, withHeader(v)) != 0 {
+		if h.KeyHash(route, withHeader(v), nil) != 0 {
 			t.Errorf("%#v is a key", v)
 		}
 	}
 	props := withHeader(int64(math.MinInt64))
-	if n := testing.AllocsPerRun(10, func() { h.KeyHash(route, props) }); n > 0 {
+	if n := testing.AllocsPerRun(10, func() { h.KeyHash(route, props, nil) }); n > 0 {
 		t.Errorf("KeyHash allocates %v times", n)
 	}
 }
@@ -89,7 +108,7 @@ func FuzzSelect(f *testing.F) {
 	f.Add(withHeader("2026-12-29T09:34:01.25+01:00"), "2026-12-29T09:34:01.25+01:00")
 	f.Fuzz(func(t *testing.T, props []byte, text string) {
 		for _, s := range []Selector{"header:h", "app-id"} {
-			if key := s.Key(nil, props); (len(key) == 0) != (s.KeyHash(nil, props) == 0) {
+			if key := s.Key(nil, props, nil); (len(key) == 0) != (s.KeyHash(nil, props, nil) == 0) {
 				t.Errorf("%s: the key %q does not match its hash", s, key)
 			}
 		}

@@ -30,7 +30,7 @@ const defaults = /** @type {Record<string, string>} */ ({
 /** @type {Partial<Spec>} */
 const selectorField = {
 	code: true,
-	suggestions: ['header:', 'routing-key', 'message-id', 'correlation-id', 'type', 'app-id', 'user-id'],
+	suggestions: ['header:', 'routing-key', 'message-id', 'correlation-id', 'type', 'app-id', 'group-id', 'user-id'],
 }
 
 /** What the node's list of arguments does not say about a field, by policy key. */
