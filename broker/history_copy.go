@@ -121,7 +121,7 @@ func (c *historyCopier) step() (more bool, err error) {
 		return false, nil
 	}
 	for i := range finished {
-		size += len(finished[i].Props) + len(finished[i].Body)
+		size += len(finished[i].Props) + len(finished[i].Native) + len(finished[i].Body)
 	}
 	switch {
 	case err != nil:

@@ -268,7 +268,7 @@ func (r *redrive) waitForRateLimit() error { return r.pause(r.nextBatchAt.Sub(r.
 func (r *redrive) waitForLog(items []queue.BrowsedMessage) (err error) {
 	size := 0
 	for i := range items {
-		size += len(items[i].Route) + len(items[i].Props) + len(items[i].Body)
+		size += items[i].Size()
 	}
 	for err == nil && r.s.b.throttleMove(size) {
 		err = r.pause(diskFullPause)
@@ -372,7 +372,7 @@ func (r *redrive) browse(n int, tally *RedriveJob) (all queue.BrowsePage, err er
 			tally.Missed++
 		}
 		for _, m := range p.Items {
-			size += len(m.Body)
+			size += len(m.Body) + len(m.Native)
 		}
 		all.Items, all.Scanned, all.Next = append(all.Items, p.Items...), all.Scanned+p.Scanned, r.opt.Seqs[0]
 		r.opt.Seqs = r.opt.Seqs[1:]

@@ -24,7 +24,7 @@ func (d *dedup) sendToLeader(
 	if key, _ := dedupKey(m.Headers); key == "" || !rt.b.reachesQueue(x, m) {
 		return true
 	}
-	e := envelope{republished: msg.Republished, extraKeys: m.extraKeys}
+	e := recordPrefix{republished: msg.Republished, extraKeys: m.extraKeys}
 	for _, visited := range rt.visited {
 		if visited != x {
 			e.visited = append(e.visited, visited.def.ID)
@@ -39,7 +39,7 @@ func (d *dedup) sendToLeader(
 // queues in rt. It skips the exchanges that the publisher's node has visited, because bindings may
 // form a cycle. It returns false if the record is corrupt.
 func (b *Broker) routeUnique(rt *router, x *exchangeRef, task *queue.Task) (queue.Message, bool) {
-	e, props, err := unwrapEnvelope(task.Content.Props)
+	e, props, err := parseRecordPrefix(task.Content.Props)
 	var m queue.Message
 	var r routingInput
 	if err == nil {
@@ -152,7 +152,7 @@ func (l *dedupLeader) Deliver(ds []queue.Delivery) int {
 			continue
 		}
 		u := pendingKey{id: ds[i].ID}
-		if e, props, err := unwrapEnvelope(ds[i].Props); err == nil {
+		if e, props, err := parseRecordPrefix(ds[i].Props); err == nil {
 			if _, m, err := restoreMessage(ds[i].Content, props, e.extraKeys); err == nil {
 				u.key, u.ttl = dedupKey(m.Headers)
 			}

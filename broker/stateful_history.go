@@ -53,7 +53,7 @@ func (h *recentHistory) intercept(rt *router, x *exchangeRef, m routingInput, ms
 	switch state := x.stateQueue(historyState); {
 	case hasNoStoreHeader(m.Headers):
 	case state != nil:
-		e := envelope{republished: msg.Republished, extraKeys: m.extraKeys}
+		e := recordPrefix{republished: msg.Republished, extraKeys: m.extraKeys}
 		rt.effects.records = append(rt.effects.records,
 			stateRecord{Message: e.wrap(msg.Content), queue: state.clientQueue, always: true})
 	default:
@@ -67,7 +67,7 @@ func (h *recentHistory) add(msg *queue.Message, extraKeys []string, id uint64) (
 	k := historyEntry{*msg, extraKeys, id}
 	buf := slices.Concat(msg.Route, msg.Props)
 	k.Route, k.Props = buf[:len(msg.Route)], buf[len(msg.Route):]
-	k.Body, k.Shared = bytes.Clone(msg.Body), nil
+	k.Body, k.Shared, k.Native = bytes.Clone(msg.Body), nil, bytes.Clone(msg.Native)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if int64(len(h.ring)) < h.maxMessages {

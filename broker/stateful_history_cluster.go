@@ -61,7 +61,7 @@ func (l *historyLeader) Deliver(ds []queue.Delivery) int {
 // add adds a message to the history. It returns the id of the delivery that is no longer needed, or
 // 0.
 func (l *historyLeader) add(d *queue.Delivery) (obsolete uint64) {
-	e, props, err := unwrapEnvelope(d.Props)
+	e, props, err := parseRecordPrefix(d.Props)
 	if err != nil {
 		return d.ID
 	}
@@ -154,7 +154,7 @@ func (h *recentHistory) migrate(_ *Broker, to *queue.Queue) {
 	}
 	var records []queue.Message
 	for _, k := range h.messages() {
-		records = append(records, (&envelope{republished: k.Republished, extraKeys: k.extraKeys}).wrap(k.Content))
+		records = append(records, (&recordPrefix{republished: k.Republished, extraKeys: k.extraKeys}).wrap(k.Content))
 	}
 	if len(records) == 0 {
 		h.migrating.Store(false)

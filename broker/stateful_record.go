@@ -20,15 +20,15 @@ const (
 
 var errCorruptRecord = errors.New("the record in the state queue is corrupt")
 
-// envelope is what a state queue stores before the properties of a message.
-type envelope struct {
+// recordPrefix is what a state queue stores before the properties of a message.
+type recordPrefix struct {
 	republished bool     // see queue.Message.Republished
 	visited     []uint64 // the exchanges that have already seen the message
 	extraKeys   []string // the routing keys of its CC and BCC headers
 }
 
 // wrap returns the record for a message. The record has its own reference to the body.
-func (e *envelope) wrap(c queue.Content) queue.Message {
+func (e *recordPrefix) wrap(c queue.Content) queue.Message {
 	b := make([]byte, 1, 16+len(c.Props))
 	if b[0] = recordMessage; e.republished {
 		b[0] = recordBrokerMessage
@@ -44,8 +44,8 @@ func (e *envelope) wrap(c queue.Content) queue.Message {
 	return queue.Message{Content: c, Persistent: true, TTL: -1}
 }
 
-// unwrapEnvelope parses the properties of a record that wrap created.
-func unwrapEnvelope(b []byte) (e envelope, props []byte, err error) {
+// parseRecordPrefix parses the properties of a record that wrap created.
+func parseRecordPrefix(b []byte) (e recordPrefix, props []byte, err error) {
 	if len(b) == 0 || b[0] != recordMessage && b[0] != recordBrokerMessage {
 		return e, nil, errCorruptRecord
 	}

@@ -319,17 +319,17 @@ func TestHistorySurvivesFailover(t *testing.T) {
 }
 
 func FuzzStateRecord(f *testing.F) {
-	f.Add((&envelope{
+	f.Add((&recordPrefix{
 		visited: []uint64{1, 1 << 63}, extraKeys: []string{strings.Repeat("k", 255)},
 	}).wrap(queue.Content{Props: []byte{0, 0}}).Props)
 	f.Add(replayRecord(exchange.Dest{ID: 7, Exchange: true}, "").Props)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, isReplay := parseReplay(b)
-		e, props, err := unwrapEnvelope(b)
+		e, props, err := parseRecordPrefix(b)
 		if err != nil {
 			return
 		}
-		again, same, err := unwrapEnvelope(e.wrap(queue.Content{Props: props}).Props)
+		again, same, err := parseRecordPrefix(e.wrap(queue.Content{Props: props}).Props)
 		if isReplay || err != nil || string(same) != string(props) || len(again.visited) != len(e.visited) ||
 			len(again.extraKeys) != len(e.extraKeys) {
 			t.Fatalf("%x is read as %+v, and then as %+v: %v", b, e, again, err)

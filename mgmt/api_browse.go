@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -186,13 +187,17 @@ func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 	if m.State == queue.StateUnacked {
 		consumer = m.Consumer
 	}
+	var protocol, native any
+	if len(m.Native) > 0 && m.Native[0] == convert.KindAMQP10 {
+		protocol, native = "AMQP 1-0", base64.StdEncoding.EncodeToString(m.Native)
+	}
 	return object{
 		{"seq", m.Seq}, {"offset", offset}, {"state", m.State}, {"age_ms", age}, {"exchange", string(exchange)},
 		{"routing_key", string(key)},
 		{"redelivered", m.Redelivered}, {"delivery_count", int(m.RequeueCount)},
 		{"expires_at", unixMillisOrNull(m.Expires)}, {"due_at", unixMillisOrNull(m.Due)},
 		{"properties", propertiesObject(&p)}, {"payload_bytes", m.BodyBytes}, {"payload", text},
-		{"payload_encoding", encoding}, {"consumer", consumer},
+		{"payload_encoding", encoding}, {"consumer", consumer}, {"protocol", protocol}, {"native", native},
 	}
 }
 

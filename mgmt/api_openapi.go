@@ -258,7 +258,8 @@ func extensionSpecs() map[string]operationSpec {
 // browsedItemsSchema describes a list of browsed messages.
 func browsedItemsSchema() object {
 	return arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
-		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string?", field{"properties", anySchema()}))
+		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string? "+
+		"protocol:string? native:string?", field{"properties", anySchema()}))
 }
 
 // streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.

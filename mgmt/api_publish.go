@@ -40,6 +40,7 @@ type publishRequest struct {
 	exchange, key string
 	properties    []byte // in AMQP encoding
 	payload       []byte
+	native        []byte // the envelope of a republished message; see queue.Content.Native
 }
 
 func (c *request) parsePublish(b jsonBody) (m publishRequest, err error) {
@@ -114,7 +115,7 @@ func (c *request) publishConfirmed(s *broker.Session, m publishRequest) (routed 
 	if err := c.waitForDiskSpace(s, p, len(m.payload)); err != nil {
 		return false, err
 	}
-	if err := p.Publish(&pub, m.properties, &view, m.payload, nil); err != nil {
+	if err := p.PublishNative(&pub, m.properties, &view, m.native, m.payload, nil); err != nil {
 		return false, fromAMQPErrorWithCode(err)
 	}
 	acked, err := c.waitForConfirm(p, ready)

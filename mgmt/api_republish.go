@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -77,7 +79,7 @@ func messageChecksum(m *queue.BrowsedMessage) any {
 		return nil
 	}
 	var sum uint32
-	for _, part := range [][]byte{m.Route, m.Props, m.Body} {
+	for _, part := range [][]byte{m.Route, m.Props, m.Native, m.Body} {
 		sum = crc32.Update(sum, crc32.IEEETable, part)
 	}
 	return fmt.Sprintf("%08x", sum)
@@ -109,8 +111,27 @@ func editMessage(original *queue.Content, b jsonBody) (m publishRequest, err err
 			return m, err
 		}
 	}
-	m.properties, err = editProperties(original.Props, b)
-	return m, err
+	if m.properties, err = editProperties(original.Props, b); err != nil {
+		return m, err
+	}
+	if bytes.Equal(m.payload, original.Body) && !editsBareMessage(b) {
+		m.native = original.Native
+	}
+	return m, nil
+}
+
+// editsBareMessage reports whether a valid request edits a property or a header that an envelope would
+// restore, so that AMQP 1.0 consumers would not see the edit.
+func editsBareMessage(b jsonBody) bool {
+	editsOther := func(member string, isOutside func(name string) bool) bool {
+		set, names, _ := parseEdits(b, member)
+		return slices.ContainsFunc(slices.AppendSeq(names, maps.Keys(set)), func(name string) bool {
+			return !isOutside(name)
+		})
+	}
+	return editsOther("headers", convert.IsOwnedHeader) || editsOther("properties", func(name string) bool {
+		return name == "delivery_mode" || name == "priority" || name == "expiration"
+	})
 }
 
 // parseEdits reads a member that maps names to new values. The value null removes the name.

@@ -331,7 +331,8 @@ func (d *delivery) entriesOf(b *stream.Batch) (data []byte, wanted bool) {
 			return nil, false
 		}
 		start := len(d.converted)
-		d.converted = convert.AppendAMQP10(append(d.converted, 0, 0, 0, 0), m.Route, m.Props, m.Body)
+		d.converted = convert.AppendStreamMessage(append(d.converted, 0, 0, 0, 0),
+			&convert.Stored{Route: m.Route, Props: m.Props, Native: m.Native, Body: m.Body})
 		data = d.converted[start:]
 		binary.BigEndian.PutUint32(data, uint32(len(data)-4))
 		return data, true
