@@ -84,7 +84,7 @@ func (m *MemoryPool) getStreamPage() *streamPage {
 
 // putStreamPage recycles a page, unless large messages have made it large.
 func (m *MemoryPool) putStreamPage(p *streamPage) {
-	if cap(p.buf)+cap(p.scratch) <= 4*maxConvertedBytes {
+	if cap(p.buf)+cap(p.scratch)+cap(p.encoded) <= 4*maxConvertedBytes {
 		m.streamPages.Put(p)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/filter"
 )
 
 // Queue type bits, used to specify which types support an argument or policy key.
@@ -54,6 +55,9 @@ var consumeArguments = []argument{
 	{"x-priority", Classic | Quorum, valueSpec{check: checkInt}, ""},
 	{"x-cancel-on-ha-failover", Classic, boolValue, ""},
 	{offsetArgument, Stream, valueSpec{}, ""},
+	{filter.SQLArgument, Stream, valueSpec{}, ""},
+	{filter.PropertiesArgument, Stream, valueSpec{}, ""},
+	{filter.ApplicationPropertiesArgument, Stream, valueSpec{}, ""},
 }
 
 // declareArguments lists the arguments of queue.declare in RabbitMQ's validation order

@@ -1,8 +1,6 @@
 package queue
 
 import (
-	"encoding/binary"
-
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -19,7 +17,17 @@ type streamPage struct {
 	// buf holds the stream.Page as it was read, followed by the payloads of converted messages.
 	buf     []byte
 	scratch []byte
+	native  bool // converted messages get an envelope; see ConsumerOptions.Native
+
+	// These fields serve filter expressions.
+	now      int64  // the value of UTC()
+	encoded  []byte // the message that is being evaluated
+	filtered int    // see work
 }
+
+// work measures in bytes what reading the page has cost so far. Filter expressions add to it even if
+// nothing matches, so that they cannot occupy the goroutines that page in for all queues.
+func (p *streamPage) work() int { return len(p.buf) + p.filtered }
 
 // pageMessage is a message whose payload is streamPage.buf[from:to].
 type pageMessage struct {
@@ -44,7 +52,7 @@ const maxSubBatchPageBytes = 8 << 20
 // read fills p with the next messages of a stream from offset on that pass filter, which may be nil.
 // It blocks on disk I/O, and must be called without the queue's mutex.
 func (p *streamPage) read(store *stream.Store, name string, offset uint64, filter *streamFilter) error {
-	p.messages, p.end = p.messages[:0], offset
+	p.messages, p.end, p.filtered = p.messages[:0], offset, 0
 	in, err := store.Read(offset, &p.buf)
 	if err != nil || in.Empty() {
 		return err
@@ -53,7 +61,11 @@ func (p *streamPage) read(store *stream.Store, name string, offset uint64, filte
 	for b := range in.Batches() {
 		switch b.Format {
 		case stream.FormatMessage:
-			if filter == nil || filter.matches(MessageContent(b).Props) {
+			if p.filtered >= maxConvertedBytes {
+				p.end = b.Offset
+				return nil
+			}
+			if filter == nil || p.admitsMessage(filter, b) {
 				from := indexIn(raw, b.Data)
 				p.messages = append(p.messages, pageMessage{b.Offset, b.Time, from, from + len(b.Data)})
 			}
@@ -63,7 +75,7 @@ func (p *streamPage) read(store *stream.Store, name string, offset uint64, filte
 			}
 		case stream.FormatKafka:
 			if (filter == nil || filter.matchesHash(stream.NoFilter)) &&
-				!p.convertRecords(b, name, offset, len(raw)+maxConvertedBytes) {
+				!p.convertRecords(b, name, offset, filter, len(raw)+maxConvertedBytes) {
 				return nil
 			}
 		}
@@ -76,7 +88,7 @@ func (p *streamPage) read(store *stream.Store, name string, offset uint64, filte
 func indexIn(whole, part []byte) int { return cap(whole) - cap(part) }
 
 // convertBatch adds the messages of b from offset on. It returns false if it stopped at p.end because
-// p.buf has reached limit.
+// p.work has reached limit.
 func (p *streamPage) convertBatch(b *stream.Batch, name string, offset uint64, filter *streamFilter, limit int) bool {
 	next := b.Offset
 	for i, data := 0, b.Data; ; i++ {
@@ -84,7 +96,7 @@ func (p *streamPage) convertBatch(b *stream.Batch, name string, offset uint64, f
 		if !ok {
 			return true
 		}
-		if len(p.buf) >= limit {
+		if p.work() >= limit {
 			p.end = next
 			return false
 		}
@@ -94,15 +106,15 @@ func (p *streamPage) convertBatch(b *stream.Batch, name string, offset uint64, f
 		}
 		// The entry was checked when it arrived, and the chunk's checksum has protected it since.
 		_ = e.Messages(func(encoded []byte) {
-			if len(p.buf) >= limit+maxSubBatchPageBytes {
+			if p.work() >= limit+maxSubBatchPageBytes {
 				return
 			}
-			if at >= offset && at < end {
+			if at >= offset && at < end && p.admitsEncoded(filter, encoded) {
 				p.addConverted(at, b.Time, encoded, name)
 			}
 			at++
 		})
-		if len(p.buf) >= limit+maxSubBatchPageBytes {
+		if p.work() >= limit+maxSubBatchPageBytes {
 			p.end = at
 			return false
 		}
@@ -110,8 +122,8 @@ func (p *streamPage) convertBatch(b *stream.Batch, name string, offset uint64, f
 }
 
 // convertRecords is convertBatch for a Kafka batch.
-func (p *streamPage) convertRecords(b *stream.Batch, name string, offset uint64, limit int) bool {
-	if len(p.buf) >= limit {
+func (p *streamPage) convertRecords(b *stream.Batch, name string, offset uint64, filter *streamFilter, limit int) bool {
+	if p.work() >= limit {
 		p.end = b.Offset
 		return false
 	}
@@ -119,12 +131,14 @@ func (p *streamPage) convertRecords(b *stream.Batch, name string, offset uint64,
 	// The batch was validated when it arrived, and the chunk's checksum has protected it since.
 	_ = records.Batch(b.Data).Records(func(r records.Record) bool {
 		at := b.Offset + uint64(r.OffsetDelta)
-		if len(p.buf) >= limit+maxSubBatchPageBytes {
+		if p.work() >= limit+maxSubBatchPageBytes {
 			p.end, complete = at, false
 		} else if at >= offset {
-			var route, props, body []byte
-			p.scratch, route, props, body = convert.AppendKafkaAsAMQP091(p.scratch[:0], &r, name)
-			p.add(at, b.Time, route, props, body)
+			var c Content
+			p.scratch, c.Route, c.Props, c.Body = convert.AppendKafkaAsAMQP091(p.scratch[:0], &r, name)
+			if p.admitsRecord(filter, &c) {
+				p.add(at, b.Time, &c)
+			}
 		}
 		return complete
 	})
@@ -133,14 +147,17 @@ func (p *streamPage) convertRecords(b *stream.Batch, name string, offset uint64,
 
 // addConverted adds an AMQP 1.0 message.
 func (p *streamPage) addConverted(offset uint64, ms int64, encoded []byte, name string) {
-	var route, props, body []byte
-	p.scratch, route, props, body = convert.AppendAMQP091(p.scratch[:0], encoded, name)
-	p.add(offset, ms, route, props, body)
+	var c Content
+	if p.native {
+		p.scratch, c.Route, c.Props, c.Native, c.Body = convert.AppendStreamEnvelope(p.scratch[:0], encoded, name)
+	} else {
+		p.scratch, c.Route, c.Props, c.Body = convert.AppendAMQP091(p.scratch[:0], encoded, name)
+	}
+	p.add(offset, ms, &c)
 }
 
-func (p *streamPage) add(offset uint64, ms int64, route, props, body []byte) {
+func (p *streamPage) add(offset uint64, ms int64, c *Content) {
 	from := len(p.buf)
-	p.buf = binary.LittleEndian.AppendUint32(append(p.buf, route...), uint32(len(props)))
-	p.buf = append(append(p.buf, props...), body...)
+	p.buf = append(c.appendHead(p.buf), c.Body...)
 	p.messages = append(p.messages, pageMessage{offset, ms, from, len(p.buf)})
 }

@@ -140,9 +140,10 @@ func (p *parser) list() []*node {
 }
 
 func (p *parser) pattern() *pattern {
-	at, source, escape := p.tokens[0], p.string(), noEscape
+	at, source := p.string()
+	escape := noEscape
 	if p.accept("ESCAPE") {
-		at, s := p.tokens[0], p.string()
+		at, s := p.string()
 		if escape, _ = utf8.DecodeRuneInString(s); utf8.RuneCountInString(s) != 1 {
 			p.fail(at, errors.New("ESCAPE needs exactly one character"))
 		}
@@ -156,14 +157,14 @@ func (p *parser) pattern() *pattern {
 	return compiled
 }
 
-func (p *parser) string() string {
-	t := p.tokens[0]
+func (p *parser) string() (t token, s string) {
+	t = p.tokens[0]
 	if t.leaf == nil || t.source[0] != '\'' && t.source[0] != '"' {
 		p.expected("a string")
-		return ""
+		return t, ""
 	}
 	p.tokens = p.tokens[1:]
-	return string(t.leaf.value.bytes)
+	return t, string(t.leaf.value.bytes)
 }
 
 func (p *parser) sum() *node {
