@@ -2,7 +2,11 @@
 
 package convert
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/leveretmq/leveret/message/amqp10"
+)
 
 func TestConversionDoesNotAllocate(t *testing.T) {
 	buf := make([]byte, 0, 16<<10)
@@ -14,6 +18,27 @@ func TestConversionDoesNotAllocate(t *testing.T) {
 	for _, r := range load(t, "to-amqp10") {
 		if n := testing.AllocsPerRun(10, func() { AppendAMQP10(buf, r.Route, r.Props, r.Body) }); n != 0 {
 			t.Errorf("%s to AMQP 1.0: %v allocations", r.Name, n)
+		}
+	}
+}
+
+func TestEnvelopeDoesNotAllocate(t *testing.T) {
+	buf := make([]byte, 0, 16<<10)
+	for _, r := range loadQueued(t) {
+		s, err := r.store(t)
+		if err != nil {
+			continue
+		}
+		n := testing.AllocsPerRun(10, func() {
+			var m amqp10.Message
+			if m.Parse(r.Published) == nil {
+				_, _, _, _, _ = AppendEnvelope(buf, r.Published, &m)
+			}
+			AppendDelivery(buf, &s)
+			GroupID(s.Native)
+		})
+		if n != 0 {
+			t.Errorf("%s: %v allocations", r.Name, n)
 		}
 	}
 }

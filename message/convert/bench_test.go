@@ -20,13 +20,12 @@ func samples() []sample {
 	data := section(amqp10.SectionData, amqp10.AppendBinary(nil, make([]byte, 128)))
 	properties := section(amqp10.SectionProperties, list(7, slices.Concat(str("4d1f6c0e-order-1234"),
 		bytes.Repeat(amqp10.AppendNull(nil), 5), amqp10.AppendSymbol(nil, "application/json"))))
-	application := section(amqp10.SectionApplicationProperties,
-		pairs(str("tenant"), str("acme"), str("attempt"), amqp10.AppendInt(nil, 1)))
+	headers := application(str("tenant"), str("acme"), str("attempt"), amqp10.AppendInt(nil, 1))
 	return []sample{
 		{"data", data},
 		{"durable", slices.Concat(header, data)},
 		{"properties", slices.Concat(header, properties, data)},
-		{"every section", slices.Concat(header, annotated("x-opt-trace", str("abc")), properties, application, data)},
+		{"every section", slices.Concat(header, annotated("x-opt-trace", str("abc")), properties, headers, data)},
 	}
 }
 

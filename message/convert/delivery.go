@@ -93,38 +93,39 @@ func (e *envelope) appendHead(dst []byte, s *Stored, p *basicProperties, plainDe
 // the broker has left alone, so that the consumer gets the originals. It returns the annotations that the
 // broker has changed or removed since, as bits. It uses the capacity of dst for conversions.
 func (e *envelope) resolveClaims(dst []byte, owned *ownedValues) (out []byte, stale uint32) {
-	var seen uint32
-	unchanged := func(i int, converted []byte) bool {
-		var published []byte
-		if field := converted[len(dst):]; len(field) > 0 {
-			if _, published, _ = cutField(field); !isConvertible(i, published[0]) {
-				published = nil
-			}
+	var seen, changed uint32
+	// compare takes the header that the publisher's value became, if any. The first of a name applies.
+	compare := func(i int, converted []byte) {
+		field := converted[len(dst):]
+		if dst = converted[:len(dst)]; len(field) == 0 || seen&(1<<i) != 0 {
+			return
 		}
-		dst, seen = converted[:len(dst)], seen|1<<i
-		return bytes.Equal(published, owned.value(i))
-	}
-	for pair, key, value, rest := cutPair(e.annotations); pair != nil; pair, key, value, rest = cutPair(rest) {
-		if i := ownedAnnotation(key); i == notOwned || seen&(1<<i) != 0 {
-			continue
-		} else if unchanged(i, appendPublishedAnnotation(dst, key, value)) {
+		name, published, _ := cutField(field)
+		if string(name) != ownedHeaders[i].header || !isConvertible(i, published[0]) {
+			return
+		}
+		if seen |= 1 << i; bytes.Equal(published, owned.value(i)) {
 			owned.remove(i)
 		} else {
-			stale |= 1 << i
+			changed |= 1 << i
 		}
 	}
+	for pair, key, value, rest := cutPair(e.annotations); pair != nil; pair, key, value, rest = cutPair(rest) {
+		if i := ownedAnnotation(key); i != notOwned {
+			compare(i, appendPublishedAnnotation(dst, key, value))
+		}
+	}
+	stale = changed
 	// After a dead-lettering, a header may be the broker's although it equals an application property.
-	if owned.present == 0 || owned.has(ownedDeaths) {
-		return dst, stale
-	}
-	for properties := e.section(amqp10.SectionApplicationProperties).Elements(); properties.Len() > 0; {
-		key, value := properties.Next(), properties.Next()
-		name := applicationHeader(key, true)
-		if i := ownedHeader(name); i != notOwned && seen&(1<<i) == 0 && unchanged(i, appendField(dst, name, value)) {
-			owned.remove(i)
+	if owned.present != 0 && !owned.has(ownedDeaths) {
+		for properties := e.section(amqp10.SectionApplicationProperties).Elements(); properties.Len() > 0; {
+			name, value := applicationHeader(properties.Next(), true), properties.Next()
+			if i := ownedHeader(name); i != notOwned {
+				compare(i, appendField(dst, name, value))
+			}
 		}
 	}
-	return dst, stale
+	return dst, stale | owned.present
 }
 
 // appendBare appends the bare message and the footer; see AppendDelivery for the results. ok is false if
