@@ -52,6 +52,7 @@ var allChecks = []func(d *diagnosis) Finding{
 	findUndeliverableDeadLetters,
 	findRejectingConsumer,
 	findPrefetchFull,
+	findNoLinkCredit,
 	findSingleActiveFull,
 	findOverflow,
 	findPaused,
@@ -189,6 +190,28 @@ func findPrefetchFull(d *diagnosis) (f Finding) {
 	return Finding{"prefetch_full", oldestDelivery(consumers), "every consumer has reached its prefetch limit",
 		d.evidenceWithRates("consumers", consumerTags(consumers, anyConsumer)),
 		"acknowledge sooner, raise the prefetch limit, or start more consumers", consumers}
+}
+
+// findNoLinkCredit finds AMQP 1.0 consumers that get no messages because their clients grant no link credit. Any
+// other consumers must have reached their prefetch limit.
+func findNoLinkCredit(d *diagnosis) (f Finding) {
+	if Deliverable(&d.Stats) == 0 || d.SingleActive && d.Consumers > 1 || !d.hasLongWait() {
+		return f
+	}
+	var consumers []queue.ConsumerStatus
+	for _, cs := range d.activeConsumers() {
+		if cs.LacksLinkCredit() && (!cs.Stream || cs.Lag > 0) {
+			consumers = append(consumers, cs)
+		} else if !cs.PrefetchExhausted {
+			return f
+		}
+	}
+	if consumers == nil {
+		return f
+	}
+	return Finding{"no_link_credit", oldestDelivery(consumers), "the AMQP 1.0 consumers have no link credit",
+		d.evidenceWithRates("consumers", consumerTags(consumers, anyConsumer)),
+		"check whether the clients are paused or busy, grant more link credit, or start more consumers", consumers}
 }
 
 // oldestDelivery returns the time of the consumers' oldest unacknowledged delivery, or the zero

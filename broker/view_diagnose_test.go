@@ -74,6 +74,17 @@ func TestDiagnoseQueue(t *testing.T) {
 		{"no_consumers", func(s *diagnosisRig) { s.queue(); s.publish(1) }, func(s *diagnosisRig) { s.queue(); s.consume(9, largePrefetch); s.publish(1) }},
 		{"paused", func(s *diagnosisRig) { s.queue(); s.must(s.c.pause("q", true)) }, func(s *diagnosisRig) { s.queue() }},
 		{"prefetch_full", func(s *diagnosisRig) { s.queue(); s.consume(9, one); s.publish(2) }, func(s *diagnosisRig) { s.queue(); s.consume(9, one); s.publish(1) }},
+		{"no_link_credit", func(s *diagnosisRig) {
+			s.queue()
+			s.consume(9, one)
+			s.consume(9, queue.ConsumerOptions{Credit: true}).Grant(1, false, nil)
+			s.publish(3)
+		}, func(s *diagnosisRig) {
+			s.queue()
+			s.consume(9, queue.ConsumerOptions{Credit: true})
+			s.consume(0, queue.ConsumerOptions{Credit: true}).Grant(1, false, nil)
+			s.publish(3)
+		}},
 		{"sac_active_full", func(s *diagnosisRig) {
 			s.queue("x-single-active-consumer", true)
 			s.consume(9, one)

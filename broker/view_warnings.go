@@ -46,6 +46,7 @@ var (
 		findUndeliverableDeadLetters,
 		findRejectingConsumer,
 		findPrefetchFull,
+		findNoLinkCredit,
 		findSingleActiveFull,
 		findOverflow,
 	}

@@ -80,6 +80,7 @@ var severityByCode = map[string]string{
 	"dead_letter_undeliverable": severityBad,
 	"dead_letters":              severityWarn,
 	"prefetch_full":             severityWarn,
+	"no_link_credit":            severityWarn,
 	"sac_active_full":           severityWarn,
 	"overflow_dropping":         severityWarn,
 	"rejects_all":               severityWarn,

@@ -189,6 +189,13 @@ export const findingTexts = {
 		describe: e =>
 			e.out ? estimatedWait(e) : `${readyMessages(e.ready)}; every consumer has reached its prefetch limit.`,
 	},
+	no_link_credit: {
+		title: 'Backlog',
+		headline: 'The AMQP 1.0 consumers have no link credit.',
+		advice: 'Check whether the clients are paused or busy, grant more link credit, or add consumers.',
+		action: 'View consumers',
+		describe: e => (e.out ? estimatedWait(e) : `${readyMessages(e.ready)}; the consumers have no link credit.`),
+	},
 	sac_active_full: {
 		title: 'Backlog',
 		headline: 'The single active consumer cannot accept more messages.',
