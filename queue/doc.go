@@ -18,6 +18,8 @@
 //     its slot. Each consumer numbers its deliveries consecutively from 1, and acknowledgements
 //     refer to these delivery IDs. After a failover, consumers reclaim their unacknowledged
 //     deliveries under the same IDs; see Queue.HoldUnclaimed.
+//   - A consumer with link credit (AMQP 1.0) is limited by a delivery ID instead of a prefetch; see
+//     Consumer.Grant.
 //   - A stream is a queue that keeps messages after they are acknowledged. Each of its consumers
 //     reads from its own position. Its messages are in a stream.Store, and other protocols write to it
 //     through a stream.Leader; see Queue.ConnectStream.
@@ -83,7 +85,7 @@
 // holding it, the package calls only methods that copy their arguments and return without blocking:
 // those of Sink, Scheduler and Append, and Log.Begin, Log.Cached and Log.Notify. Bodies are read
 // from disk without the mutex, and only by PageIn, TakeTasks, Persist, PendingHistory, CancelByID
-// and the methods that return messages for display.
+// and the methods that return messages for display. Only FinishRestore reads with the mutex held.
 //
 // This package is not part of Leveret's Go API; see package server.
 package queue
