@@ -272,3 +272,36 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestOrderOfSections(t *testing.T) {
+	const header, annotations, properties = "\x00Sp\x45", "\x00Sr\xc1\x01\x00", "\x00Ss\x45"
+	const data, value, footer = "\x00Su\xa0\x00", "\x00Sw\x40", "\x00Sx\xc1\x01\x00"
+	for _, c := range []struct {
+		head, bare string
+		outOfOrder bool
+	}{
+		{"", data, false},
+		{header + annotations, properties + data + data + footer, false},
+		{annotations + header, value + data, false},
+		{"", properties + annotations + data, true},
+		{"", data + properties, true},
+		{"", footer + data, true},
+	} {
+		var m Message
+		err := m.Parse([]byte(c.head + c.bare))
+		if err != nil || m.OutOfOrder != c.outOfOrder || !c.outOfOrder && m.BareStart != len(c.head) {
+			t.Errorf("%q: out of order is %v, and the bare message starts at %d: %v", c.head+c.bare, m.OutOfOrder,
+				m.BareStart, err)
+		}
+	}
+}
+
+func TestElementsOfArrayShareDescriptor(t *testing.T) {
+	v, _, err := Cut([]byte("\xe0\x0b\x02\x00\xa3\x01d\xa1\x01a\x02bc"))
+	e := v.Elements()
+	for _, want := range []string{"a", "bc"} {
+		if got := e.Next(); err != nil || string(got.Bytes()) != want || string(got.Descriptor().Bytes()) != "d" {
+			t.Errorf("got %q described by %q, want %q: %v", got.Bytes(), got.Descriptor().Bytes(), want, err)
+		}
+	}
+}

@@ -25,7 +25,7 @@ var (
 // Cut validates the first value of b, including everything nested in it, and returns it with the
 // bytes that follow it. It takes time in proportion to the size of the value.
 func Cut(b []byte) (v Value, rest []byte, err error) {
-	if rest, err = v.cut(b); err == nil {
+	if v, rest, err = cut(b); err == nil && v.code >= codeList8 {
 		err = v.validate(0)
 	}
 	if err != nil {
@@ -34,37 +34,48 @@ func Cut(b []byte) (v Value, rest []byte, err error) {
 	return v, rest, nil
 }
 
-// cut reads the first value of b into v, which must be zero. It does not look at nested values.
-func (v *Value) cut(b []byte) (rest []byte, err error) {
-	if b, err = v.cutConstructor(b); err != nil {
-		return nil, err
+// cut reads the first value of b. It does not look at nested values.
+func cut(b []byte) (v Value, rest []byte, err error) {
+	if len(b) > 0 && (types[b[0]] != Null || b[0] == codeNull) { // not described
+		data, rest, err := cutData(b[0], b[1:])
+		return Value{span: data, code: b[0]}, rest, err
 	}
-	v.data, rest, err = cutData(v.code, b)
-	return rest, err
+	code, rest, err := cutConstructor(b)
+	if err != nil {
+		return Value{}, nil, err
+	}
+	return cutDescribed(code, b[1:], rest)
 }
 
-// cutConstructor reads the descriptors and the format code at the start of b into v.
-func (v *Value) cutConstructor(b []byte) (rest []byte, err error) {
+// cutDescribed reads the data of a described value from the start of b. described ends with b, and starts
+// with the descriptor.
+func cutDescribed(code byte, described, b []byte) (v Value, rest []byte, err error) {
+	data, rest, err := cutData(code, b)
+	if err != nil {
+		return Value{}, nil, err
+	}
+	end := len(described) - len(rest)
+	return Value{span: described[:end:end], dataAt: uint32(end - len(data)), code: code}, rest, nil
+}
+
+// cutConstructor reads the descriptors and the format code at the start of b.
+func cutConstructor(b []byte) (code byte, rest []byte, err error) {
 	for len(b) > 1 && b[0] == codeDescribed {
 		// The specification reserves descriptors of other types.
 		if t := types[b[1]]; t != Ulong && t != Symbol {
-			return nil, errDescriptor
+			return 0, nil, errDescriptor
 		}
-		if _, rest, err = cutData(b[1], b[2:]); err != nil {
-			return nil, err
+		if _, b, err = cutData(b[1], b[2:]); err != nil {
+			return 0, nil, err
 		}
-		if v.descriptor == nil {
-			v.descriptor = b[1 : len(b)-len(rest)]
-		}
-		b = rest
 	}
 	if len(b) == 0 || b[0] == codeDescribed {
-		return nil, errTruncated
+		return 0, nil, errTruncated
 	}
-	if v.code = b[0]; types[v.code] == Null && v.code != codeNull {
-		return nil, errCode
+	if types[b[0]] == Null && b[0] != codeNull {
+		return 0, nil, errCode
 	}
-	return b[1:], nil
+	return b[0], b[1:], nil
 }
 
 // cutData splits b, which follows a known format code, after the data of that value.
@@ -92,19 +103,20 @@ func cutSize(code byte, b []byte) (n uint32, rest []byte, err error) {
 	return 0, nil, errTruncated
 }
 
-// elements reads the count of a compound value, and the constructor of an array.
-func (v *Value) elements() (e Elements, err error) {
-	if v.code < codeList8 {
-		return e, nil
-	}
-	count, data, err := cutSize(v.code, v.data)
+// open reads the count of a list, a map or an array other than the empty list, and the constructor of an
+// array. e must be zero.
+func (e *Elements) open(v Value) error {
+	count, data, err := cutSize(v.code, v.data())
 	if err != nil {
-		return Elements{}, err
+		return err
 	}
 	// Some encoders omit the constructor of an empty array.
 	if v.Type() == Array && len(data) > 0 {
-		if data, err = e.shared.cutConstructor(data); err != nil {
-			return Elements{}, err
+		if data[0] == codeDescribed {
+			e.described = data[1:]
+		}
+		if e.shared, data, err = cutConstructor(data); err != nil {
+			return err
 		}
 	}
 	// The .NET stream client counts pairs that it leaves out. As in RabbitMQ, such a map ends with its data.
@@ -114,34 +126,36 @@ func (v *Value) elements() (e Elements, err error) {
 	// This also refuses arrays whose elements take no bytes, because ten bytes could otherwise stand
 	// for four billion elements.
 	if uint(count) > uint(len(data)) {
-		return Elements{}, errCount
+		return errCount
 	}
 	e.left, e.data = int(count), data
-	return e, nil
+	return nil
 }
 
-// next reads the next element into v, which must be zero.
-func (e *Elements) next(v *Value) (err error) {
+// next reads the next element.
+func (e *Elements) next() (v Value, err error) {
 	e.left--
-	if e.shared.code == 0 {
-		if e.data, err = v.cut(e.data); e.isMap && len(e.data) == 0 {
+	switch {
+	case e.shared == 0:
+		if v, e.data, err = cut(e.data); e.isMap && len(e.data) == 0 {
 			e.left = 0
 		}
-		return err
+	case e.described != nil:
+		v, e.data, err = cutDescribed(e.shared, e.described, e.data)
+	default:
+		v.code = e.shared
+		v.span, e.data, err = cutData(e.shared, e.data)
 	}
-	*v = e.shared
-	v.data, e.data, err = cutData(v.code, e.data)
-	return err
+	return v, err
 }
 
 // validate checks the values nested in v. depth is the number of compound values that enclose v.
-// With a pointer receiver, the recursion would move each element to the heap.
 func (v Value) validate(depth int) error {
 	if v.code < codeList8 {
 		return nil
 	}
-	e, err := v.elements()
-	switch {
+	var e Elements
+	switch err := e.open(v); {
 	case err != nil:
 		return err
 	case e.left > 0 && depth >= MaxNesting:
@@ -149,11 +163,11 @@ func (v Value) validate(depth int) error {
 	}
 	count := 0
 	for ; e.left > 0; count++ {
-		var element Value
-		if err := e.next(&element); err != nil {
-			return err
+		element, err := e.next()
+		if err == nil && element.code >= codeList8 {
+			err = element.validate(depth + 1)
 		}
-		if err := element.validate(depth + 1); err != nil {
+		if err != nil {
 			return err
 		}
 	}

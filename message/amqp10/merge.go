@@ -40,8 +40,8 @@ func keyOf(v Value) mapKey {
 	case Ulong:
 		return mapKey{kind: t, number: v.Uint()}
 	case Symbol, String:
-		return mapKey{kind: t, data: string(v.data)}
+		return mapKey{kind: t, data: string(v.data())}
 	default:
-		return mapKey{t, uint64(v.code), string(v.data)}
+		return mapKey{t, uint64(v.code), string(v.data())}
 	}
 }

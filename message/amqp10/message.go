@@ -106,9 +106,8 @@ func (m *Message) Parse(encoded []byte) error {
 	var previous uint64
 	metadata := 0
 	for rest := encoded; len(rest) > 0; {
-		var v Value
 		start := len(encoded) - len(rest)
-		section, after, err := v.cutSection(rest)
+		section, v, after, err := cutSection(rest)
 		if err != nil {
 			return err
 		}
@@ -119,14 +118,14 @@ func (m *Message) Parse(encoded []byte) error {
 			rank, m.BareStart = SectionHeader, end
 		}
 		if section >= SectionData && section <= SectionValue {
-			rank, err = SectionData, m.addBody(section, &v, start, end)
+			rank, err = SectionData, m.addBody(section, v, start, end)
 		} else if bit := uint(1) << (section - SectionHeader); seen&bit != 0 {
 			err = errRepeated
 		} else if metadata += end - start; metadata > MaxMetadataSize {
 			err = ErrMetadataTooLarge
 		} else {
 			seen |= bit
-			m.addMetadata(section, &v, start, end)
+			m.addMetadata(section, v, start, end)
 		}
 		m.OutOfOrder, previous = m.OutOfOrder || rank < previous, rank
 		if err == nil {
@@ -141,30 +140,39 @@ func (m *Message) Parse(encoded []byte) error {
 	return nil
 }
 
-// cutSection reads the section at the start of b into v, and returns its numeric descriptor.
-func (v *Value) cutSection(b []byte) (section uint64, rest []byte, err error) {
-	if rest, err = v.cut(b); err != nil {
-		return 0, nil, err
+// cutSection reads the section at the start of b, and returns its numeric descriptor.
+func cutSection(b []byte) (section uint64, v Value, rest []byte, err error) {
+	if len(b) > 3 && b[0] == codeDescribed && b[1] == codeSmallUlong && types[b[3]] != Null { // as most clients send it
+		section = uint64(b[2])
+		v, rest, err = cutDescribed(b[3], b[1:], b[4:])
+	} else if v, rest, err = cut(b); err == nil {
+		section = sectionOf(v.Descriptor())
 	}
-	descriptor := v.Descriptor()
-	section = descriptor.Uint()
+	if err != nil {
+		return 0, Value{}, nil, err
+	}
+	if section < SectionHeader || section > SectionFooter {
+		return 0, Value{}, nil, errNoSection
+	}
+	if want := sections[section-SectionHeader].typ; want != Null && v.Type() != want && v.Type() != Null {
+		return 0, Value{}, nil, errSectionType
+	}
+	return section, v, rest, nil
+}
+
+// sectionOf returns the numeric form of a descriptor, or 0 for a symbol that names no section.
+func sectionOf(descriptor Value) uint64 {
 	if descriptor.Type() == Symbol {
 		for i := range sections {
-			if sections[i].name == string(descriptor.data) {
-				section = SectionHeader + uint64(i)
+			if sections[i].name == string(descriptor.data()) {
+				return SectionHeader + uint64(i)
 			}
 		}
 	}
-	if section < SectionHeader || section > SectionFooter {
-		return 0, nil, errNoSection
-	}
-	if want := sections[section-SectionHeader].typ; want != Null && v.Type() != want && v.Type() != Null {
-		return 0, nil, errSectionType
-	}
-	return section, rest, nil
+	return descriptor.Uint()
 }
 
-func (m *Message) addBody(section uint64, v *Value, start, end int) error {
+func (m *Message) addBody(section uint64, v Value, start, end int) error {
 	if m.BodySections == 0 {
 		m.BodyStart = start
 	} else if start != m.BodyEnd {
@@ -174,26 +182,26 @@ func (m *Message) addBody(section uint64, v *Value, start, end int) error {
 	m.BodySections++
 	if section == SectionData {
 		if m.DataSections++; m.DataSections == 1 {
-			m.Data = v.data
+			m.Data = v.data()
 		}
 	}
 	return nil
 }
 
-func (m *Message) addMetadata(section uint64, v *Value, start, end int) {
+func (m *Message) addMetadata(section uint64, v Value, start, end int) {
 	switch section {
 	case SectionHeader:
-		m.Header = *v
+		m.Header = v
 	case SectionDeliveryAnnotations:
-		m.DeliveryAnnotations = *v
+		m.DeliveryAnnotations = v
 	case SectionMessageAnnotations:
-		m.MessageAnnotations = *v
+		m.MessageAnnotations = v
 	case SectionProperties:
-		m.Properties = *v
+		m.Properties = v
 	case SectionApplicationProperties:
-		m.ApplicationProperties = *v
+		m.ApplicationProperties = v
 	case SectionFooter:
-		if m.Footer = *v; m.BodySections > 0 && start == m.BodyEnd {
+		if m.Footer = v; m.BodySections > 0 && start == m.BodyEnd {
 			m.FooterEnd = end
 		}
 	}
@@ -202,10 +210,9 @@ func (m *Message) addMetadata(section uint64, v *Value, start, end int) {
 // AppendData appends the contents of all data sections. encoded is what m was parsed from.
 func (m *Message) AppendData(dst, encoded []byte) []byte {
 	for body := encoded[m.BodyStart:m.BodyEnd]; len(body) > 0; {
-		var v Value
-		var section uint64
-		if section, body, _ = v.cutSection(body); section == SectionData {
-			dst = append(dst, v.data...)
+		section, v, rest, _ := cutSection(body)
+		if body = rest; section == SectionData {
+			dst = append(dst, v.data()...)
 		}
 	}
 	return dst
@@ -213,7 +220,7 @@ func (m *Message) AppendData(dst, encoded []byte) []byte {
 
 // CutSection is like Cut for the section at the start of b. It also returns the numeric descriptor.
 func CutSection(b []byte) (section uint64, v Value, rest []byte, err error) {
-	if section, rest, err = v.cutSection(b); err == nil {
+	if section, v, rest, err = cutSection(b); err == nil {
 		err = v.validate(-1)
 	}
 	if err != nil {

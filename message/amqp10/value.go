@@ -106,30 +106,35 @@ var types = [256]Type{
 // Value is a validated value that points into its encoding. The zero Value is null. An accessor
 // returns its zero result for a type that it does not name.
 type Value struct {
-	code       byte
-	descriptor []byte // encoded; nil unless the value is described
-	data       []byte // what follows the format code and the size
+	// The compiler keeps a struct of up to four words in registers. A larger Value takes twice as long to
+	// decode.
+	span   []byte // ends with the data, and starts with the data or with the encoded descriptor
+	dataAt uint32 // 0 unless the value is described
+	code   byte
 }
+
+// data returns what follows the format code and the size.
+func (v Value) data() []byte { return v.span[v.dataAt:] }
 
 // Type returns the type of v. For a described value, that is the type of the underlying value.
 func (v Value) Type() Type { return types[v.code] }
 
 // Descriptor returns the outermost descriptor of v, a Ulong or a Symbol. It is null if v has none.
 func (v Value) Descriptor() (d Value) {
-	if v.descriptor != nil {
-		d.code = v.descriptor[0]
-		d.data, _, _ = cutData(d.code, v.descriptor[1:])
+	if v.dataAt > 0 {
+		d.code = v.span[0]
+		d.span, _, _ = cutData(d.code, v.span[1:])
 	}
 	return d
 }
 
 // Bool returns a Bool.
-func (v Value) Bool() bool { return v.code == codeTrue || v.code == codeBool && v.data[0] != 0 }
+func (v Value) Bool() bool { return v.code == codeTrue || v.code == codeBool && v.data()[0] != 0 }
 
 // Uint returns a Ubyte, Ushort, Uint or Ulong, or the code point of a Char.
 func (v Value) Uint() (n uint64) {
 	if t := v.Type(); t >= Ubyte && t <= Ulong || t == Char {
-		for _, b := range v.data {
+		for _, b := range v.data() {
 			n = n<<8 | uint64(b)
 		}
 	}
@@ -139,8 +144,9 @@ func (v Value) Uint() (n uint64) {
 // Int returns a Byte, Short, Int or Long, or a Timestamp in Unix milliseconds.
 func (v Value) Int() (n int64) {
 	if t := v.Type(); t >= Byte && t <= Long || t == Timestamp {
-		n = int64(int8(v.data[0]))
-		for _, b := range v.data[1:] {
+		data := v.data()
+		n = int64(int8(data[0]))
+		for _, b := range data[1:] {
 			n = n<<8 | int64(b)
 		}
 	}
@@ -151,9 +157,9 @@ func (v Value) Int() (n int64) {
 func (v Value) Float() float64 {
 	switch v.code {
 	case codeFloat:
-		return float64(math.Float32frombits(binary.BigEndian.Uint32(v.data)))
+		return float64(math.Float32frombits(binary.BigEndian.Uint32(v.data())))
 	case codeDouble:
-		return math.Float64frombits(binary.BigEndian.Uint64(v.data))
+		return math.Float64frombits(binary.BigEndian.Uint64(v.data()))
 	}
 	return 0
 }
@@ -162,33 +168,41 @@ func (v Value) Float() float64 {
 // has not been checked for valid UTF-8.
 func (v Value) Bytes() []byte {
 	if t := v.Type(); t >= UUID && t <= Symbol || t == Decimal {
-		return v.data
+		return v.data()
 	}
 	return nil
 }
 
 // Elements returns a cursor over a List or an Array, or over the alternating keys and values of a
 // Map.
-func (v Value) Elements() Elements {
-	e, _ := v.elements()
+func (v Value) Elements() (e Elements) {
+	if v.code >= codeList8 {
+		_ = e.open(v) // v has been validated
+	}
 	return e
 }
 
 // Fields stores the first len(fields) elements of a List in fields. An encoder may omit the trailing
 // null fields of a composite type; they are stored as null.
 func (v Value) Fields(fields []Value) {
-	e := v.Elements()
-	for i := range fields {
-		fields[i] = e.Next()
+	var e Elements
+	if v.code >= codeList8 {
+		_ = e.open(v) // v has been validated
 	}
+	i := 0
+	for ; i < len(fields) && e.left > 0; i++ {
+		fields[i], _ = e.next()
+	}
+	clear(fields[i:])
 }
 
 // Elements is a cursor over the elements of a compound value.
 type Elements struct {
-	left   int
-	data   []byte
-	isMap  bool
-	shared Value // the constructor of an array's elements; its code is 0 in a list or a map
+	left      int
+	data      []byte
+	isMap     bool
+	shared    byte   // the format code of an array's elements; 0 in a list or a map
+	described []byte // from the descriptor of an array's elements to the end of the array, if they have one
 }
 
 // Len returns the number of elements that have not been read. A Map may have fewer, but Len is 0
@@ -201,7 +215,7 @@ func (e *Elements) Unread() []byte { return e.data }
 // Next returns the next element, or null after the last one.
 func (e *Elements) Next() (v Value) {
 	if e.left > 0 {
-		_ = e.next(&v) // the compound value has been validated
+		v, _ = e.next() // the compound value has been validated
 	}
 	return v
 }

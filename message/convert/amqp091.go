@@ -206,14 +206,13 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	start := len(dst)
 	dst = append(dst, 0, 0)
 	isEncoded := m.DataSections < m.BodySections
-	if !isEncoded && m.Header.Type() == amqp10.Null && m.MessageAnnotations.Type() == amqp10.Null &&
-		m.Properties.Type() == amqp10.Null && m.ApplicationProperties.Type() == amqp10.Null {
+	isPlain := !isEncoded && m.MessageAnnotations.Type() == amqp10.Null && m.Properties.Type() == amqp10.Null &&
+		m.ApplicationProperties.Type() == amqp10.Null
+	if isPlain && m.Header.Type() == amqp10.Null {
 		return dst // most messages of the stream protocol
 	}
 	var h [amqp10.HeaderTTL + 1]amqp10.Value
-	var p [amqp10.PropertyGroupID + 1]amqp10.Value
 	m.Header.Fields(h[:])
-	m.Properties.Fields(p[:])
 
 	// The header section takes precedence over the annotations.
 	deliveryMode, priority, expiration, typ := a.deliveryMode, a.priority, a.expiration, a.typ
@@ -234,6 +233,14 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 	}
 
 	var w propertyWriter
+	if isPlain {
+		dst = w.uint8(w.uint8(dst, message.FlagDeliveryMode, deliveryMode), message.FlagPriority, priority)
+		dst = w.shortString(dst, message.FlagExpiration, expiration)
+		binary.BigEndian.PutUint16(dst[start:], w.flags)
+		return dst
+	}
+	var p [amqp10.PropertyGroupID + 1]amqp10.Value
+	m.Properties.Fields(p[:])
 	dst = w.shortString(dst, message.FlagContentType, text(p[amqp10.PropertyContentType]))
 	dst = w.shortString(dst, message.FlagContentEncoding, text(p[amqp10.PropertyContentEncoding]))
 	headersStart := len(dst)

@@ -93,7 +93,7 @@ func appendNative(dst, encoded []byte, m *amqp10.Message, claims bool) []byte {
 	if claims {
 		dst[start+1] = flagClaims
 	}
-	dst = appendKeptAnnotations(dst, &m.MessageAnnotations)
+	dst = appendKeptAnnotations(dst, m.MessageAnnotations)
 	if m.DataSections < m.BodySections {
 		return appendPiece(dst, encoded[m.BareStart:m.BodyStart], m.FooterEnd-m.BodyStart)
 	}
@@ -116,7 +116,7 @@ func appendNative(dst, encoded []byte, m *amqp10.Message, claims bool) []byte {
 
 // appendKeptAnnotations appends the pairs and annotations of an envelope. It leaves out the route, which
 // every delivery replaces.
-func appendKeptAnnotations(dst []byte, section *amqp10.Value) []byte {
+func appendKeptAnnotations(dst []byte, section amqp10.Value) []byte {
 	if section.Type() == amqp10.Null {
 		return append(dst, 0, 0)
 	}
