@@ -56,8 +56,11 @@ func (p *basicProperties) parse(props []byte) {
 	}
 }
 
-// split fills in p from properties that have passed message.ScanProperties.
+// split fills in p from properties that have passed message.ScanProperties, or are empty.
 func (p *basicProperties) split(props []byte) {
+	if len(props) == 0 {
+		return
+	}
 	flags := binary.BigEndian.Uint16(props)
 	p.flags, props = flags, props[2:]
 	fixed := func(flag uint16, size int) (value []byte) {

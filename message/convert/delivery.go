@@ -10,7 +10,7 @@ import (
 // Stored is a message as a queue delivers it.
 type Stored struct {
 	Route       []byte // as message.AppendRoute encodes it
-	Props       []byte // must have passed message.ScanProperties
+	Props       []byte // must have passed message.ScanProperties, or be empty
 	Native      []byte // the envelope, or nil
 	Body        []byte
 	Redelivered bool

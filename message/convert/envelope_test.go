@@ -270,3 +270,9 @@ func TestGroupID(t *testing.T) {
 		t.Errorf("got %q from a message without properties", got)
 	}
 }
+
+func TestDeliveryOfEmptyContent(t *testing.T) {
+	if got, want := joinDelivery(t, &Stored{}), AppendAMQP10(nil, nil, nil, nil); !bytes.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

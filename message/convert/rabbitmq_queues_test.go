@@ -169,11 +169,9 @@ var differentDeliveries = map[string]func(d *delivered){
 	"0-9-1 timestamp_in_ms": func(d *delivered) { d.Annotations[receivedAnnotation] = "timestamp 1700000000999" },
 	"0-9-1 persistent, intercepted": func(d *delivered) {
 		ms, _ := strconv.ParseInt(strings.TrimPrefix(d.Annotations[receivedAnnotation], "timestamp "), 10, 64)
-		created := append(bytes.Repeat(amqp10.AppendNull(nil), amqp10.PropertyCreationTime),
-			amqp10.AppendTimestamp(nil, ms/1000*1000)...)
-		d.Bare = string(section(amqp10.SectionProperties, list(amqp10.PropertyCreationTime+1, created))) +
-			string(section(amqp10.SectionApplicationProperties, pairs(str(receivedHeader), amqp10.AppendLong(nil, ms)))) +
-			d.Bare
+		created := amqp10.AppendTimestamp(nil, ms/1000*1000)
+		d.Bare = string(withField(amqp10.PropertyCreationTime, created)) +
+			string(application(str(receivedHeader), long(ms))) + d.Bare
 	},
 
 	// A dead letter has neither a TTL nor a delivery count.
@@ -219,7 +217,8 @@ func TestDeliveriesMatchRabbitMQ(t *testing.T) {
 		}
 		want := decode(t, r.AMQP10)
 		if strings.HasSuffix(r.Name, "rejected") {
-			want.Annotations[deathsAnnotation] = milliseconds.ReplaceAllString(want.Annotations[deathsAnnotation], "${1}000")
+			deaths := want.Annotations[deathsAnnotation]
+			want.Annotations[deathsAnnotation] = milliseconds.ReplaceAllString(deaths, "${1}000")
 		}
 		if change := differentDeliveries[r.Name]; change != nil {
 			change(&want)
