@@ -58,6 +58,11 @@ const (
 	version8Spec   = "AMQP\x01\x01\x09\x01"
 )
 
+// isAMQP10 reports whether a header starts AMQP 1.0, with or without SASL.
+func isAMQP10(header string) bool {
+	return header == "AMQP\x03\x01\x00\x00" || header == "AMQP\x00\x01\x00\x00"
+}
+
 // serverCapabilities returns the capabilities announced in connection.start.
 func serverCapabilities() message.Table {
 	var t message.Table
@@ -113,6 +118,10 @@ func (c *conn) readProtocolHeader() error {
 		return err
 	}
 	got := string(b)
+	if c.srv.amqp10 != nil && isAMQP10(got) {
+		c.base.HandOver(c.srv.amqp10, c.r.TakeBuffered())
+		return errHandedOver
+	}
 	c.version8 = (got == version8Header || got == version8Spec) && c.srv.opt.Broker.AllowsAMQP08()
 	if got != protocolHeader && got != oldHeader && !c.version8 {
 		s := c.out.Lock()

@@ -1,10 +1,8 @@
 package amqp
 
 import (
-	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
@@ -14,60 +12,6 @@ import (
 // bodies share a memory budget (broker.MemoryBudgets). When the budget is exhausted, a reader waits
 // before it grows a body. One connection is always exempt, which guarantees progress. While other
 // connections wait, or during a memory alarm, a body that makes no progress closes its channel.
-
-// stalledBodyTimeout is how long a body may make no progress while memory is low.
-const stalledBodyTimeout = time.Minute
-
-// bodyAdmission selects the connection that may exceed the budget for partial bodies. mu guards all
-// fields.
-type bodyAdmission struct {
-	mu      sync.Mutex
-	exempt  *conn          // may exceed the budget; if nil, the next connection to ask becomes exempt
-	waiting map[*conn]bool // wait for the budget
-}
-
-// mayGrow reports whether c may allocate memory for more of a body. If not, c is woken when it
-// should ask again. firstWaiter is true if no connection was waiting before.
-func (r *bodyAdmission) mayGrow(c *conn, budget *broker.Budget) (ok, firstWaiter bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.exempt == nil && budget.Exhausted() {
-		r.exempt = c
-	}
-	if r.exempt == c || !budget.Exhausted() {
-		delete(r.waiting, c)
-		return true, false
-	}
-	if r.waiting == nil {
-		r.waiting = map[*conn]bool{}
-	}
-	firstWaiter = len(r.waiting) == 0
-	r.waiting[c] = true
-	return false, firstWaiter
-}
-
-// finished is called when a partial body of c is complete or dropped, or when c closes. last is
-// true if c has no other partial body.
-func (r *bodyAdmission) finished(c *conn, last bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if last {
-		delete(r.waiting, c)
-		if r.exempt == c {
-			r.exempt = nil
-		}
-	}
-	for other := range r.waiting {
-		other.in.Wake()
-	}
-}
-
-// hasWaiters reports whether a connection waits for the budget.
-func (r *bodyAdmission) hasWaiters() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.waiting) > 0
-}
 
 // awaitMemory waits until the connection may allocate memory for more of the channel's body.
 func (c *conn) awaitMemory(ch *channel) error {
@@ -85,14 +29,14 @@ func (c *conn) awaitMemory(ch *channel) error {
 		return nil
 	}
 	err := c.stall(func() bool {
-		ok, firstWaiter := s.bodyAdmission.mayGrow(c, budget)
+		ok, firstWaiter := s.bodyAdmission.MayGrow(c.in, budget)
 		if firstWaiter {
 			s.WakeAll() // runs closeStalledBodies
 		}
 		return !ok && ch.asm.busy()
 	})
 	if !ch.asm.busy() {
-		s.bodyAdmission.finished(c, c.cycle.partialBytes == 0)
+		s.bodyAdmission.Finished(c.in, c.cycle.partialBytes == 0)
 	}
 	return err
 }
@@ -109,7 +53,7 @@ func (ch *channel) countBody(size int) {
 func (ch *channel) uncountBody() {
 	if ch.asm.counted > 0 {
 		ch.countBody(0)
-		ch.conn.srv.bodyAdmission.finished(ch.conn, ch.conn.cycle.partialBytes == 0)
+		ch.conn.srv.bodyAdmission.Finished(ch.conn.in, ch.conn.cycle.partialBytes == 0)
 	}
 }
 
@@ -119,10 +63,10 @@ type progress struct {
 	at        time.Time
 }
 
-// closeStalledBodies closes the channels whose bodies have made no progress for stalledBodyTimeout
+// closeStalledBodies closes the channels whose bodies have made no progress for frontend.StalledBodyTimeout
 // while memory is low. It returns when it must run again, or the zero time if it need not.
 func (c *conn) closeStalledBodies(now time.Time) (next time.Time) {
-	if c.cycle.partialBytes == 0 || !c.srv.bodyAdmission.hasWaiters() && !c.srv.LowOnMemory() {
+	if c.cycle.partialBytes == 0 || !c.srv.bodyAdmission.HasWaiters() && !c.srv.LowOnMemory() {
 		return next
 	}
 	for _, ch := range c.channels.open {
@@ -133,14 +77,14 @@ func (c *conn) closeStalledBodies(now time.Time) (next time.Time) {
 		if a.seen.at.IsZero() || a.seen.remaining != a.remaining {
 			a.seen = progress{a.remaining, now}
 		}
-		end := a.seen.at.Add(stalledBodyTimeout)
+		end := a.seen.at.Add(frontend.StalledBodyTimeout)
 		if now.Before(end) {
 			next = frontend.Earlier(next, end)
 			continue
 		}
 		err := message.Errorf(message.PreconditionFailed,
 			"low on memory, and a message has not been completed for %d s; send large messages one at a time",
-			stalledBodyTimeout/time.Second)
+			frontend.StalledBodyTimeout/time.Second)
 		err.Connection = a.reading // no other frame can be read before the rest of this one
 		c.fail(ch, classBasic, basicPublish, err)
 		if c.state != running {

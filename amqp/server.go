@@ -116,9 +116,16 @@ type Server struct {
 	opt           Options
 	auth          frontend.Authenticator
 	bodies        message.BodyPool // memory for large bodies that are being received
-	bodyAdmission bodyAdmission
-	accepted      atomic.Uint64 // the number of connections so far, for their IDs in the log
+	bodyAdmission frontend.BodyAdmission
+	amqp10        *frontend.Acceptor // see ShareListeners
+	accepted      atomic.Uint64      // the number of connections so far, for their IDs in the log
 }
+
+// Options returns the server's options, with the defaults filled in.
+func (s *Server) Options() Options { return s.opt }
+
+// ShareListeners passes the clients that send an AMQP 1.0 protocol header to a. It must precede Serve.
+func (s *Server) ShareListeners(a *frontend.Acceptor) { s.amqp10 = a }
 
 // New returns a Server for opt.Broker.
 func New(opt Options) *Server {

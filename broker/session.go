@@ -87,6 +87,11 @@ func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 	return s, nil
 }
 
+// HasVHostAccess repeats the check of OpenSession, for credentials that Renew has replaced. It may block.
+func (s *Session) HasVHostAccess() bool {
+	return s.b.CanAccessVHost(s.context(), s.opt.User, s.vhost.name, s.opt.clientIP())
+}
+
 // clientIP returns the client's IP address, which is at the start of the connection name.
 func (o *SessionOptions) clientIP() string {
 	address, _, _ := strings.Cut(o.Name, " ")

@@ -29,6 +29,7 @@ type ConnectionView struct {
 	Channels    int
 	Wire        WireCounts
 	TLS         *tls.ConnectionState // nil without TLS
+	ContainerID string               // empty unless Protocol is AMQP10Protocol
 	Stream      *StreamClientsView   // nil unless Protocol is StreamProtocol
 }
 
@@ -64,6 +65,8 @@ type ChannelView struct {
 	Consumers            []ConsumerView
 	Deliveries           map[string]DeliverCounts // by queue
 	OtherDeliveries      DeliverCounts            // totals for the queues that did not fit in Deliveries
+	// Session is set if this is an AMQP 1.0 session, which has consumers and totals but is not listed as a channel.
+	Session *AMQP10SessionView
 }
 
 // ConsumerView is a snapshot of a consumer.

@@ -128,12 +128,13 @@ func (a *Acceptor) isClosing() bool {
 
 // ServeConn serves one connection on a new goroutine and returns immediately. After Shutdown, it
 // only closes nc.
-func (a *Acceptor) ServeConn(nc net.Conn) {
-	c := a.newConn(nc)
+func (a *Acceptor) ServeConn(nc net.Conn) { a.serve(a.newConn(nc)) }
+
+func (a *Acceptor) serve(c *Conn) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closing {
-		nc.Close()
+		c.nc.Close()
 		return
 	}
 	a.conns[c] = struct{}{}

@@ -19,7 +19,7 @@ type Confirmer struct {
 // number tag, and of all earlier ones if multiple is true. It is called with the writer locked.
 func (w *Writer) NewConfirmer(p *broker.Publisher, encode func(s *Segment, tag uint64, multiple, ack bool)) *Confirmer {
 	c := &Confirmer{w: w}
-	c.emit = func(tag uint64, multiple, ack bool) { encode(w.cur, tag, multiple, ack) }
+	c.emit = func(tag uint64, multiple, ack bool) { encode(w.SegmentLocked(), tag, multiple, ack) }
 	p.SelectConfirms(c.onDurable)
 	c.confirms = p.Confirms()
 	return c
@@ -52,7 +52,15 @@ func (c *Confirmer) Stop() {
 	c.w.mu.Unlock()
 }
 
-// appendLocked appends the confirms that are ready to w.cur, which must not be nil.
+// FinishLocked appends the confirms that are ready, and then acts like Stop.
+func (c *Confirmer) FinishLocked() {
+	if !c.stopped && !c.w.discarding {
+		c.confirms.Take(c.emit)
+	}
+	c.stopped = true
+}
+
+// appendLocked appends the confirms that are ready to w.cur.
 func (c *Confirmer) appendLocked() {
 	c.scheduled = false
 	if !c.stopped && !c.w.discarding {

@@ -50,6 +50,7 @@ type Conn struct {
 	name     string
 	since    time.Time // when the connection was accepted
 	read     readProgress
+	unread   []byte // see TakeUnread
 
 	// Other goroutines may read the next three once listed is true, because they no longer change.
 	user, vhost string

@@ -130,6 +130,21 @@ func (u *Unacked) Span(tag uint64, multiple bool) (from, to int, ok bool) {
 	return i, i, true
 }
 
+// LastTag returns the last tag that was assigned.
+func (u *Unacked) LastTag() uint64 { return u.last }
+
+// Range returns the indexes from which and up to which (exclusive) the entries have tags in [first, last]. Unlike with
+// Span, the tags need not belong to open deliveries.
+func (u *Unacked) Range(first, last uint64) (from, end int) {
+	if u.n > 0 && first > u.At(0).tag {
+		from = sort.Search(u.n, func(i int) bool { return u.At(i).tag >= first })
+	}
+	for end = from; end < u.n && u.At(end).tag <= last; {
+		end++
+	}
+	return from, end
+}
+
 // Drop removes a settled delivery. The caller calls Trim after it has dropped one or more.
 func (u *Unacked) Drop(e *Delivery) {
 	e.state = free

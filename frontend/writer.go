@@ -32,6 +32,7 @@ type Writer struct {
 	writing    bool       // the goroutine is running, or Flush is writing
 	discarding bool       // all output is dropped
 	closed     bool       // the socket is closed
+	disowned   bool       // another Writer owns the socket
 	waiting    bool       // the reader is in WaitDrained
 	sent       uint64     // bytes taken from cur to be written
 	writes     uint64     // the number of segments that these were
@@ -56,11 +57,15 @@ func newWriter(nc net.Conn, pool *sync.Pool, budget *broker.Budget, tryWrite fun
 // UnlockBuffered.
 func (w *Writer) Lock() *Segment {
 	w.mu.Lock()
-	return w.segmentLocked()
+	return w.SegmentLocked()
 }
 
-// segmentLocked returns the segment that is being filled.
-func (w *Writer) segmentLocked() *Segment {
+// LockState locks the writer like Lock, for a protocol that guards state of its own with the writer's lock. It takes
+// no segment, which an idle connection would keep if nothing is appended.
+func (w *Writer) LockState() { w.mu.Lock() }
+
+// SegmentLocked returns the segment that is being filled.
+func (w *Writer) SegmentLocked() *Segment {
 	if w.cur == nil {
 		w.cur = w.pool.Get().(*Segment)
 	}
@@ -203,7 +208,7 @@ func (w *Writer) SendHeartbeat(appendFrame func([]byte) []byte) {
 		w.idleMark = w.sent
 		return
 	}
-	s := w.segmentLocked()
+	s := w.SegmentLocked()
 	s.Extend(appendFrame(s.b))
 	w.idleMark += uint64(s.size)
 }
@@ -257,7 +262,7 @@ func (w *Writer) swap(done *Segment) *Segment {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.confirmers) > 0 {
-		s := w.segmentLocked()
+		s := w.SegmentLocked()
 		before := len(s.b)
 		for _, c := range w.confirmers {
 			c.appendLocked()
@@ -340,9 +345,19 @@ func (w *Writer) signalDrained() {
 func (w *Writer) abort() {
 	w.Discard()
 	w.mu.Lock()
+	owned := !w.disowned
 	w.closed = true
 	w.mu.Unlock()
-	w.nc.Close()
+	if owned {
+		w.nc.Close()
+	}
+}
+
+// disown keeps the Writer from closing the socket, which another Writer has taken over.
+func (w *Writer) disown() {
+	w.mu.Lock()
+	w.disowned = true
+	w.mu.Unlock()
 }
 
 // WaitDrained waits until at most limit bytes are pending. With limit 0, it waits until all output

@@ -83,6 +83,8 @@ type Options struct {
 	Proxies []netip.Prefix
 	// Protocol holds the limits and timeouts of AMQP. Start overwrites its Broker and Logger.
 	Protocol amqp.Options
+	// AMQP10 holds the limits that only AMQP 1.0 has. The AMQP listeners always serve that protocol too.
+	AMQP10 AMQP10
 	// Stream configures the RabbitMQ stream protocol. With the zero value, streams are available only
 	// over AMQP.
 	Stream Stream

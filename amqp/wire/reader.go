@@ -65,6 +65,12 @@ func (r *Reader) Close() {
 	r.largeBuf = nil
 }
 
+// TakeBuffered returns a copy of the unconsumed data, of which there must be some, and calls Close.
+func (r *Reader) TakeBuffered() []byte {
+	defer r.Close()
+	return append([]byte(nil), r.buf[r.r:r.w]...)
+}
+
 // fill reads until n bytes are buffered. It may overwrite consumed data, which invalidates slices
 // returned earlier.
 func (r *Reader) fill(n int) error {

@@ -14,5 +14,11 @@ func Table(m amqp10.Value) (message.Table, error) {
 
 // AppendMap appends a field table as an AMQP 1.0 map with string keys.
 func AppendMap(dst []byte, t message.Table) []byte {
-	return appendMap10(dst, message.AppendTable(nil, t)[4:])
+	dst, start := amqp10.Begin(dst)
+	for fields := message.AppendTable(nil, t)[4:]; len(fields) > 0; {
+		var name, value []byte
+		name, value, fields = cutField(fields)
+		dst = appendValue10(amqp10.AppendString(dst, name), value)
+	}
+	return amqp10.EndMap(dst, start, len(t))
 }

@@ -63,6 +63,8 @@ var table = map[string]allowed{
 	"amqp/client": {ours: []string{"amqp/wire", "message"}},
 	"link":        {ours: []string{"amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "queue"}},
 
+	"protocol/amqp10proto/wire": {ours: []string{"message/amqp10"}},
+	"protocol/amqp10proto":      {ours: []string{"protocol/amqp10proto/wire", "frontend", "message", "message/amqp10", "message/convert", "queue", "queue/filter", "broker", "broker/meta", "fault"}},
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
 	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries", "stream/records"}},
 	"protocol/kafka/recordset":  {ours: []string{"message/convert", "queue", "stream", "stream/entries", "stream/records"}},
@@ -77,7 +79,7 @@ var table = map[string]allowed{
 	"mgmt/metrics": {ours: []string{"link", "protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
 	"mgmt":         {ours: []string{"link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"server":            {ours: []string{"link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs", "cmd/leveret/migrate"},

@@ -1,0 +1,123 @@
+package amqp10proto
+
+import (
+	"bytes"
+	"sync"
+
+	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+)
+
+// An attach or a management request may wait for the disk, the cluster or an authorization backend. It runs on a
+// goroutine of its own, and its channel is parked meanwhile: the reader defers that channel's frames and continues with
+// the other sessions and with heartbeats. Deliveries and confirms of the parked session continue too.
+
+// maxParkedBytes is the size of a connection's deferred frames from which the reader stops reading.
+const maxParkedBytes = 1 << 20
+
+// frameOverhead is what a deferred frame counts in addition to its body.
+const frameOverhead = 64
+
+type parkedChannel struct {
+	waiting bool     // an operation is running
+	frames  [][]byte // deferred frame bodies, oldest first
+}
+
+// requests holds the work that other goroutines have left for the reader.
+type requests struct {
+	mu   sync.Mutex // guards list
+	list []func() error
+}
+
+// post makes the reader run f soon, even if the connection closes first. An error closes the connection. Any goroutine
+// may call post, with any lock held.
+func (c *conn) post(f func() error) {
+	c.requests.mu.Lock()
+	c.requests.list = append(c.requests.list, f)
+	c.requests.mu.Unlock()
+	c.in.Wake()
+}
+
+// runRequests runs all posted functions, and returns the first error.
+func (c *conn) runRequests() (first error) {
+	c.requests.mu.Lock()
+	list := c.requests.list
+	c.requests.list = nil
+	c.requests.mu.Unlock()
+	for _, f := range list {
+		if err := f(); first == nil {
+			first = err
+		}
+	}
+	return first
+}
+
+// await runs work on another goroutine, where it must not touch what the reader owns. The reader then calls finish,
+// even if the session has ended by then, and handles the deferred frames. An error closes the connection.
+func (s *session) await(work func(), finish func() error) {
+	c := s.conn
+	p := c.parked[s.channel]
+	if p == nil {
+		p = new(parkedChannel)
+		if c.parked == nil {
+			c.parked = make(map[uint16]*parkedChannel)
+		}
+		c.parked[s.channel] = p
+	}
+	p.waiting = true
+	c.work.Go(func() { // ends when the broker responds or gives up
+		work()
+		c.post(func() error {
+			p.waiting = false
+			if err := finish(); err != nil {
+				return err
+			}
+			return c.unpark(s.channel, p)
+		})
+	})
+}
+
+func (c *conn) deferFrame(f wire.Frame) {
+	p := c.parked[f.Channel]
+	p.frames = append(p.frames, bytes.Clone(f.Body))
+	c.parkedBytes += len(f.Body) + frameOverhead
+}
+
+// unpark handles deferred frames until one of them parks the channel again.
+func (c *conn) unpark(channel uint16, p *parkedChannel) error {
+	for c.running && !p.waiting && len(p.frames) > 0 {
+		body := p.frames[0]
+		p.frames[0], p.frames = nil, p.frames[1:]
+		c.parkedBytes -= len(body) + frameOverhead
+		if err := c.dispatch(channel, body); err != nil {
+			return err
+		}
+	}
+	if !p.waiting {
+		delete(c.parked, channel)
+	}
+	return nil
+}
+
+// finishAwaited waits for the operations of a closed connection, whose finish functions undo them.
+func (c *conn) finishAwaited() {
+	c.work.Wait()
+	_ = c.runRequests() // the connection is closed already
+}
+
+// wait turns a call with a callback into one that blocks.
+func wait(call func(reply func(error))) error {
+	done := make(chan error, 1)
+	call(func(err error) { done <- err })
+	return <-done
+}
+
+// waitFor is wait for a call that has a result.
+func waitFor[T any](call func(reply func(T, error))) (result T, err error) {
+	err = wait(func(reply func(error)) {
+		call(func(v T, err error) {
+			result = v
+			reply(err)
+		})
+	})
+	return result, err
+}

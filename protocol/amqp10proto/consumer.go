@@ -1,0 +1,317 @@
+package amqp10proto
+
+import (
+	"slices"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// consumerLink is a link on which the server sends. It implements queue.Sink, and never accepts more deliveries than
+// its credit and the session's window allow, whatever limit the queue knows.
+type consumerLink struct {
+	link
+
+	// The following fields do not change once the link is attached.
+	consumer   *queue.Consumer // nil for a management link and for direct reply-to
+	queueName  string
+	unregister func() // ends direct reply-to
+	filters    []broker.AMQP10Filter
+
+	touched bool // listed in readCycle.consumers; owned by the reader
+
+	// Guarded by the lock.
+	lastID    uint64 // the queue's ID of the last delivery
+	flows     uint64 // counts the client's flows, so that a reply to an outdated drain is recognized
+	granted   uint64 // the value of flows that the queue knows
+	drain     bool   // the client has asked for a drain that has not ended
+	echo      bool   // the client has asked for the link's state, and the queue has not been asked yet
+	refused   bool   // the queue waits for Resume
+	tooLarge  bool   // the next message exceeds maxMessageSize, so the link is about to be detached
+	active    *bool  // whether this is the single active consumer; nil if the queue has not said
+	unsettled int
+	counts    broker.DeliverCounts
+}
+
+func (l *consumerLink) start() {
+	if l.consumer != nil {
+		l.consumer.Start()
+	}
+}
+
+func (l *consumerLink) checkAccess() error {
+	if l.consumer == nil {
+		return nil
+	}
+	return l.s.conn.broker.CheckQueueAccess(l.queueName, broker.Read)
+}
+
+func (l *consumerLink) flowLocked(f *wire.Flow) {
+	if f.LinkCredit.Set {
+		l.credit = wire.Remaining(f.DeliveryCount.N, f.LinkCredit.N, l.deliveryCount)
+	}
+	l.flows++
+	l.drain, l.echo = f.Drain, l.echo || f.Echo
+	if l.flows == 1 && l.active != nil {
+		l.reportActiveLocked()
+	}
+	switch {
+	case l.consumer != nil:
+		l.touch()
+	case l.drain || l.echo: // nothing is ever waiting to be sent
+		l.replyLocked(l.flows, l.echo, 0)
+		l.echo = false
+	}
+}
+
+// touch makes the end of the read call updateQueue.
+func (l *consumerLink) touch() {
+	if !l.touched {
+		l.touched = true
+		l.s.conn.cycle.consumers = append(l.s.conn.cycle.consumers, l)
+	}
+}
+
+// updateQueue tells the queue about new credit, and about space in the session's window.
+func (l *consumerLink) updateQueue() {
+	w := l.s.conn.out
+	w.LockState()
+	limit, flows, drain, echo := l.lastID+uint64(l.credit), l.flows, l.drain, l.echo
+	grant, resume := flows != l.granted, l.refused && l.credit > 0 && l.s.canSendLocked()
+	if l.refused && l.credit > 0 && !resume {
+		l.s.refuseLocked(l)
+	}
+	l.touched, l.granted, l.echo, l.refused = false, flows, false, l.refused && !resume
+	w.UnlockBuffered()
+	if grant && (drain || echo) {
+		l.consumer.Grant(limit, drain, func(_ uint64, available int) {
+			w.LockState()
+			defer w.Unlock()
+			l.replyLocked(flows, echo, available)
+		})
+	} else if grant {
+		l.consumer.Grant(limit, false, nil)
+	}
+	if resume {
+		l.consumer.Resume()
+	}
+}
+
+// replyLocked responds to the client's flow with the given number. A drain ends only if no later flow has replaced it.
+func (l *consumerLink) replyLocked(flow uint64, echo bool, available int) {
+	drained := l.drain && flow == l.flows
+	if l.closed || !drained && !echo {
+		return
+	}
+	if drained {
+		l.deliveryCount, l.credit, l.drain = l.deliveryCount+l.credit, 0, false
+	}
+	f := l.flowFrameLocked()
+	f.Available, f.Drain = wire.Some(uint32(available)), drained
+	l.s.sendInOrderLocked(&l.link, &f)
+}
+
+// SetActive implements queue.ActiveWatcher.
+func (l *consumerLink) SetActive(active bool) {
+	w := l.s.conn.out
+	w.LockState()
+	defer w.Unlock()
+	if l.active = &active; l.flows > 0 && !l.closed {
+		l.reportActiveLocked()
+	}
+}
+
+func (l *consumerLink) reportActiveLocked() {
+	f := l.flowFrameLocked()
+	b, start := amqp10.Begin(nil)
+	f.Properties = amqp10.EndMap(amqp10.AppendBool(amqp10.AppendSymbol(b, "rabbitmq:active"), *l.active), start, 1)
+	l.s.sendInOrderLocked(&l.link, &f)
+}
+
+// Deliver implements queue.Sink.
+func (l *consumerLink) Deliver(ds []queue.Delivery) (n int) {
+	c := l.s.conn
+	c.out.LockState()
+	for limit := c.out.DeliveryLimit(); n < len(ds) && l.mayDeliverLocked(limit); n++ {
+		d := &ds[n]
+		m := convert.Stored{Route: d.Route, Props: d.Props, Native: d.Native, Body: d.Body, Redelivered: d.Redelivered}
+		if err := l.sendLocked(&m, d.Shared, d.ID); err != nil {
+			l.tooLarge = true
+			l.failLater(err)
+			break
+		}
+		if l.lastID = d.ID; d.Redelivered {
+			l.counts.Redelivered++
+		}
+	}
+	if n > 0 {
+		c.out.CountDeliveriesLocked(0) // confirms must not overtake transfers, because flows come with them
+	}
+	if l.settleMode == wire.SettleSettled {
+		l.counts.NoAck += uint64(n)
+	} else {
+		l.counts.Delivered += uint64(n)
+	}
+	if l.settleMode == wire.SettleSettled || l.consumer.Queue().Remote() != nil {
+		c.out.UnlockBuffered() // Flush follows
+	} else {
+		c.out.Unlock()
+	}
+	if c.broker.Tracing() {
+		c.broker.TraceDeliveries(l.s.channel, l.consumer.Queue(), ds[:n])
+	}
+	return n
+}
+
+// mayDeliverLocked reports whether the link can take a delivery. If not, it arranges for the queue to be resumed.
+func (l *consumerLink) mayDeliverLocked(outputLimit int) bool {
+	switch w := l.s.conn.out; {
+	case l.closed || l.tooLarge || w.DiscardingLocked():
+	case l.credit == 0:
+		l.refused = true
+	case !l.s.canSendLocked():
+		l.refused = true
+		l.s.refuseLocked(l)
+	case w.SegmentLocked().Size() >= outputLimit:
+		w.ResumeLaterLocked(l.consumer)
+	default:
+		return true
+	}
+	return false
+}
+
+// refuseLocked makes the flow that opens the session's window resume l.
+func (s *session) refuseLocked(l *consumerLink) {
+	if !slices.Contains(s.refused, l) {
+		s.refused = append(s.refused, l)
+	}
+}
+
+// Flush implements queue.Flusher.
+func (l *consumerLink) Flush(now bool) {
+	if w := l.s.conn.out; l.consumer.Queue().Remote() != nil {
+		w.FlushRemoteDeliveries()
+	} else {
+		w.FlushDeliveries(now)
+	}
+}
+
+// Admit implements queue.Sink. AMQP 1.0 has no shared prefetch.
+func (l *consumerLink) Admit() bool { return true }
+
+// Cancelled implements queue.Sink.
+func (l *consumerLink) Cancelled() {
+	l.failLater(wire.Errorf(wire.ResourceDeleted, "queue '%s' in vhost '%s' was deleted or is unavailable",
+		l.queueName, l.s.conn.peer.vhost))
+}
+
+func (l *consumerLink) closeLocked() {
+	s := l.s
+	l.closed = true
+	s.delivered.Add(&l.counts)
+	s.refused = slices.DeleteFunc(s.refused, func(other *consumerLink) bool { return other == l })
+	s.dropOutboxLocked(&l.link)
+	if l.unsettled > 0 {
+		for i, end := s.unsettled.Range(0, s.unsettled.LastTag()); i < end; i++ {
+			if d := s.unsettled.At(i); d.IsOpen() && d.Slot() == l.handle {
+				s.unsettled.Drop(d)
+			}
+		}
+		s.unsettled.Trim()
+	}
+}
+
+func (l *consumerLink) release() *queue.Consumer {
+	if l.unregister != nil {
+		l.unregister()
+	}
+	return l.consumer
+}
+
+// disposition handles the client's outcomes for deliveries.
+func (s *session) disposition(body []byte) error {
+	var d wire.Disposition
+	if err := d.Parse(body); err != nil {
+		return err
+	}
+	state := &d.State
+	switch undecided := state.Code == 0 || state.Code == wire.Received; {
+	case !d.Receiver: // the server settles a publish together with its outcome
+		return nil
+	case undecided && !d.Settled:
+		return nil
+	case undecided:
+		state.Code = wire.Released // the default outcome
+	case state.Code < wire.Accepted || state.Code > wire.Modified:
+		s.fail(wire.Errorf(wire.InvalidField, "Unrecognised state: %s in DISPOSITION", wire.Name(state.Code)))
+		return nil
+	}
+	if int32(d.Last-d.First) < 0 {
+		s.fail(wire.Errorf(wire.InvalidField, "last (%d) precedes first (%d) in DISPOSITION", d.Last, d.First))
+		return nil
+	}
+	c := s.conn
+	if c.cycle.outcomes == nil {
+		c.cycle.outcomes = queue.NewBatch()
+	}
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	s.settleRangeLocked(&d)
+	if !d.Settled {
+		d.Receiver, d.Settled = false, true
+		seg := c.out.SegmentLocked()
+		seg.Extend(d.Append(seg.Bytes(), s.channel))
+	}
+	return nil
+}
+
+// settleRangeLocked adds the outcomes of a disposition to the read cycle's batch, which does not call a queue yet.
+func (s *session) settleRangeLocked(d *wire.Disposition) {
+	u := &s.unsettled
+	first := int64(u.LastTag()) + int64(int32(d.First-uint32(u.LastTag()-1)))
+	last := first + int64(d.Last-d.First)
+	var l *consumerLink
+	var from, to uint64 // a run of consecutive deliveries to l
+	for i, end := u.Range(uint64(max(first, 0)), uint64(max(last, 0))); i < end; i++ {
+		e := u.At(i)
+		if !e.IsOpen() {
+			continue
+		}
+		if l == nil || e.Slot() != l.handle || e.ID() != to+1 {
+			l.settleLocked(&d.State, from, to)
+			l, from = s.links[e.Slot()].(*consumerLink), e.ID()
+		}
+		to = e.ID()
+		u.Drop(e)
+	}
+	l.settleLocked(&d.State, from, to)
+	u.Trim()
+}
+
+// settleLocked applies an outcome to the deliveries with the queue's IDs in [from, to]. It does nothing if l is nil.
+func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
+	if l == nil {
+		return
+	}
+	b := l.s.conn.cycle.outcomes
+	l.unsettled -= int(to - from + 1)
+	if state.Code == wire.Accepted || l.consumer.Queue().IsStream() { // a stream keeps its messages anyway
+		l.counts.Acknowledged += to - from + 1
+		b.Settle(l.consumer, from, to)
+		return
+	}
+	for id := from; state.Annotations != nil && id <= to; id++ {
+		b.Annotate(l.consumer, id, state.Annotations)
+	}
+	switch {
+	case state.Code == wire.Rejected || state.UndeliverableHere:
+		b.Discard(l.consumer, from, to)
+	case state.DeliveryFailed:
+		b.Reject(l.consumer, from, to)
+	default:
+		b.Return(l.consumer, from, to)
+	}
+}

@@ -1,0 +1,126 @@
+package amqp10proto
+
+import (
+	"errors"
+	"io"
+	"net"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// readCycle is the work that a connection collects from the frames of one read. flush does it once for all of them.
+type readCycle struct {
+	publishers []*publisherLink // have received transfers
+	consumers  []*consumerLink  // have new credit, or can be resumed
+	scratch    *[]byte          // converted properties and envelopes, which publishers read until they are flushed
+	outcomes   *queue.Batch     // nil until the first disposition
+	bytes      int              // received since the last runtime.Gosched
+}
+
+// yieldBytes is how many bytes a reader handles before it yields to other goroutines. A reader whose socket always has
+// data never blocks, and the runtime would preempt it only after 10 ms.
+const yieldBytes = 128 << 10
+
+const maxPooledScratchBytes = 1 << 20
+
+var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
+
+// flush commits the publishes, then the outcomes, and then passes new credit to the queues. A client that forwards
+// messages publishes the copy before it accepts the original, so a crash in between loses nothing. A message that a
+// client releases before it grants credit is the next one that it receives.
+func (c *conn) flush() {
+	cy := &c.cycle
+	for _, l := range cy.publishers {
+		l.commit()
+	}
+	if b := cy.scratch; b != nil {
+		if cy.scratch, *b = nil, (*b)[:0]; cap(*b) <= maxPooledScratchBytes {
+			scratchPool.Put(b)
+		}
+	}
+	c.commitOutcomes()
+	for _, l := range cy.consumers {
+		l.updateQueue()
+	}
+	for _, l := range cy.publishers {
+		l.renewAfterRead() // last, because it may wait for a few milliseconds
+	}
+	clear(cy.publishers)
+	clear(cy.consumers)
+	cy.publishers, cy.consumers = cy.publishers[:0], cy.consumers[:0]
+}
+
+func (c *conn) commitOutcomes() {
+	if b := c.cycle.outcomes; b != nil && !b.Empty() {
+		b.Commit(nil) // nil selects the queues' own log
+	}
+}
+
+// endRead runs before each read from the socket. It does the collected work and applies backpressure.
+func (c *conn) endRead() error {
+	published := len(c.cycle.publishers) > 0
+	c.flush()
+	if c.cycle.bytes >= yieldBytes {
+		c.cycle.bytes = 0
+		runtime.Gosched()
+	}
+	// An alarm stops publishers through their windows, and the reader must continue to handle outcomes.
+	for published && c.broker.DiskBacklogged() && c.srv.Alarm() == "" {
+		timer := time.AfterFunc(time.Second, c.in.Wake)
+		c.broker.WaitForDisk(c.in.Woken())
+		timer.Stop()
+		if err := c.handleStalledWakeup(); err != nil {
+			return err
+		}
+	}
+	if limit := c.out.PendingLimit(); c.out.Pending() > limit {
+		for !c.out.WaitDrained(limit/2, time.Second) {
+			if err := c.handleStalledWakeup(); err != nil {
+				return err
+			}
+		}
+	}
+	if c.parkedBytes <= maxParkedBytes && c.partial.bytes == 0 {
+		return nil
+	}
+	return c.stall(func() bool { return c.parkedBytes > maxParkedBytes || !c.mayGrowMessages() })
+}
+
+// stall stops reading as long as cond returns true. It checks cond when the reader is woken, and once a second.
+func (c *conn) stall(cond func() bool) error {
+	for cond() {
+		c.out.Flush()
+		wait := time.Second
+		if c.idle.sendInterval > 0 {
+			wait = min(wait, c.idle.sendInterval)
+		}
+		select {
+		case <-c.in.Woken():
+		case <-time.After(wait):
+		}
+		if err := c.handleStalledWakeup(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// handleStalledWakeup runs HandleWakeup for a reader that has stopped reading. The client's heartbeats and the rest of
+// its messages are queued behind the unread data, so the pause does not count against it.
+func (c *conn) handleStalledWakeup() error {
+	c.idle.missed, c.partial.since = 0, time.Time{}
+	if err := c.in.RunWakeup(); err != nil {
+		return err
+	}
+	if c.out.Flush(); c.out.IsClosed() {
+		return net.ErrClosed
+	}
+	// What a client has sent before it closed the socket can still be read.
+	if err := c.in.CheckClient(2 * c.srv.opt.Heartbeat); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,75 @@
+// Package amqp10proto serves AMQP 1.0 as RabbitMQ 4 does. It has no listeners: package amqp hands over the clients
+// that send its protocol header. Package wire has the frames, and package convert the messages.
+//
+// # Structure
+//
+// A conn has sessions, and a session has links. A client publishes on a publisherLink, which owns a broker.Publisher,
+// and consumes on a consumerLink, which is a queue.Sink. The management node and direct reply-to use the same two
+// types. The server uses the client's channel numbers and handles for its own frames.
+//
+// # Goroutines and locks
+//
+// The connection's reader handles all frames. An operation that may wait for the disk, the cluster or an
+// authorization backend runs on a goroutine of its own, while the reader defers that session's frames; see await.go.
+//
+// Queues deliver, and the log confirms, on their own goroutines. Whatever they touch decides what is written next, so
+// the lock of the connection's frontend.Writer guards it. This package calls it "the lock". Methods whose names end
+// in Locked need it, and code that holds it must not call a queue.
+//
+// This package is not part of Leveret's Go API; see package server.
+package amqp10proto
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
+)
+
+// Options configures the server. Fields without a stated default are required; package amqp has their defaults.
+type Options struct {
+	Broker *broker.Broker
+	Logger *slog.Logger
+
+	Mechanisms                       []string // those that package frontend does not implement are left out
+	AnonymousUser, AnonymousPassword string
+	CertificateName                  frontend.CertificateName
+	VHost                            string // for clients that name none; "" means "/"
+
+	MaxSessions               uint16        // per connection; 0 means 64
+	MaxLinks                  uint32        // per session; 0 means 256
+	FrameMax, InitialFrameMax uint32        // bytes per frame after and before open
+	Heartbeat                 time.Duration // a client is closed after twice this time of silence; 0 means never
+	HandshakeTimeout          time.Duration
+	SilentClose               time.Duration // delays the response to a failed login
+	CloseTimeout              time.Duration // how long to wait for the client's close
+}
+
+type server struct {
+	*frontend.Acceptor
+	opt       Options
+	auth      frontend.Authenticator
+	bodies    message.BodyPool // memory for large messages that are being received
+	admission frontend.BodyAdmission
+}
+
+// New returns the front end.
+func New(opt Options) *frontend.Acceptor {
+	opt.MaxSessions, opt.MaxLinks, opt.VHost = cmp.Or(opt.MaxSessions, 64), cmp.Or(opt.MaxLinks, 256), cmp.Or(opt.VHost, "/")
+	s := &server{opt: opt, auth: frontend.Authenticator{
+		Mechanisms:    slices.DeleteFunc(slices.Clone(opt.Mechanisms), func(m string) bool { return m == "AMQPLAIN" }),
+		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword, CertificateName: opt.CertificateName,
+	}}
+	s.Acceptor = frontend.NewAcceptor(frontend.Options{
+		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.AMQP10Protocol, Label: "amqp10",
+		CloseTimeout: opt.CloseTimeout,
+		NewHandler: func(base *frontend.Conn) frontend.Handler {
+			return &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()}
+		},
+	})
+	return s.Acceptor
+}
