@@ -214,6 +214,21 @@ func TestStreamForgetsDeliveriesWithLinkCredit(t *testing.T) {
 	}
 }
 
+func TestRefusedClaimUsesNoDeliveryID(t *testing.T) {
+	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), replicated: true}
+	f.q = f.queue(1, true, nil)
+	placeholder := f.q.HoldUnclaimed(nil)
+	f.q.FinishRestore(true)
+	f.publish("a")
+	s := newSink()
+	c, _ := f.q.Attach(ConsumerOptions{Credit: true, Sink: s})
+	c.ResumeAfterID(3)
+	equal(t, f.q.Claim(c, 4, 1, placeholder), false)
+	c.Start()
+	c.Grant(4, false, nil)
+	equal(t, s.ids, "[4]")
+}
+
 func TestDrainWaitsForStartAndClaims(t *testing.T) {
 	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), replicated: true}
 	f.q = f.queue(1, true, nil)

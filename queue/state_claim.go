@@ -27,15 +27,14 @@ func (s *state) holdUnclaimed(seqs []uint64) uint32 {
 
 // claim transfers message c.To from the placeholder to a returning consumer under its original
 // delivery ID c.From, and makes the consumer's later IDs higher than that. If c.To is 0, it only
-// advances the IDs.
+// advances the IDs. A refused claim leaves the IDs alone, because link credit counts them.
 func (s *state) claim(c *command, fx *effects) {
 	cs := s.consumers[c.Slot]
-	cs.last = max(cs.last, c.From)
-	cs.sent = cs.last
-	if c.To == 0 {
-		return
-	}
-	if from := s.consumers[c.Size]; from != nil && from.seq(c.To) != 0 && cs.seq(c.From) == 0 {
+	if c.To != 0 {
+		from := s.consumers[c.Size]
+		if from == nil || from.seq(c.To) == 0 || cs.seq(c.From) != 0 {
+			return
+		}
 		from.remove(c.To)
 		cs.unacked.set(c.From, c.To)
 		cs.outstanding++
@@ -44,6 +43,8 @@ func (s *state) claim(c *command, fx *effects) {
 			s.work.history.noteDelivery(c.To, lastDelivery{consumer: cs.tag})
 		}
 	}
+	cs.last = max(cs.last, c.From)
+	cs.sent = cs.last
 }
 
 // finishClaims runs when the placeholder is released. Until then there is no single active

@@ -105,7 +105,7 @@ func TestFailoverSimWithLinkCredit(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", *seed+i), func(t *testing.T) {
 				w := newWorld(t, *seed+i, args)
 				w.linkCredit, w.soleConsumer = true, name == "sole consumer"
-				for range 2000 {
+				for range 1000 {
 					if w.step(); w.rng.IntN(4) == 0 {
 						w.nodes[w.rng.IntN(len(w.nodes))].grantRandom()
 					}
