@@ -136,7 +136,7 @@ func TestInvalidFilterExpressionIsRefused(t *testing.T) {
 
 // A costly filter ends pages early, and the next page must continue exactly there.
 func TestCostlyFilterShortensPages(t *testing.T) {
-	const rounds, misses = 6, 100
+	const rounds, misses = 4, 2100
 	costly := mustParseFilter(t, "color = 'red' OR color LIKE '%"+strings.Repeat("_", 4000)+"%'")
 	for _, w := range colorWriters {
 		f := newFilesFixture(t)

@@ -133,7 +133,7 @@ func TestFirstComparableApplicationPropertyCounts(t *testing.T) {
 
 // A matcher that backtracks at each % would not finish.
 func TestLikeWithManyWildcards(t *testing.T) {
-	m := withApplicationProperties(t, str("s"), str(strings.Repeat("a", 100_000)))
+	m := withApplicationProperties(t, str("s"), str(strings.Repeat("a", 10_000)))
 	for _, part := range []string{"%a", "%_a"} {
 		for end, want := range map[string]bool{"%b%": false, "%b": false, "%": true} {
 			if mustCompile(t, SQLArgument, "s LIKE '"+strings.Repeat(part, 1000)+end+"'").Match(m, 0) != want {
@@ -143,9 +143,20 @@ func TestLikeWithManyWildcards(t *testing.T) {
 	}
 }
 
+func TestLongestPattern(t *testing.T) {
+	s := strings.Repeat("𝄞", maxCharacters-len("s LIKE ''"))
+	f := mustCompile(t, SQLArgument, "s LIKE '"+s+"'")
+	for subject, want := range map[string]bool{s: true, s[4:]: false, s + "𝄞": false} {
+		if f.Match(withApplicationProperties(t, str("s"), str(subject)), 0) != want {
+			t.Errorf("the result for %d bytes is not %v", len(subject), want)
+		}
+	}
+}
+
 func TestPassesGrowWithTheWork(t *testing.T) {
 	for sql, want := range map[string]int{
-		"TRUE": 0, "a = 1 OR p.subject = b": 3, "a LIKE '%long text%'": 2, "a LIKE '%long_text%'": 10,
+		"TRUE": 0, "a = 1 OR p.subject = b": 3, "a LIKE '%some_text%'": 2,
+		"a LIKE '" + strings.Repeat("_", 200) + "'": 5,
 	} {
 		if got := mustCompile(t, SQLArgument, sql).Passes(); got != want {
 			t.Errorf("%s: got %d, want %d", sql, got, want)

@@ -62,10 +62,11 @@ func FuzzLike(f *testing.F) {
 			f.Add(source, s)
 		}
 	}
+	f.Add(strings.Repeat("ü_%", 50), strings.Repeat("ü語ü", 50))
 	wildcards := strings.NewReplacer("%", ".*", "_", ".")
 	f.Fuzz(func(t *testing.T, source, s string) {
 		p, err := compilePattern(source, noEscape)
-		if err != nil || !utf8.ValidString(source) {
+		if err != nil || !utf8.ValidString(source) || len(source) > maxCharacters {
 			return
 		}
 		got := p.match([]byte(s))

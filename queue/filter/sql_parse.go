@@ -153,7 +153,7 @@ func (p *parser) pattern() *pattern {
 		p.fail(at, err)
 		return nil
 	}
-	p.passes += compiled.passes()
+	p.passes += len(compiled.words)
 	return compiled
 }
 
