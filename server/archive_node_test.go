@@ -186,3 +186,17 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 		n.expectReadable(200)
 	})
 }
+
+func TestArchiveKeepsEnvelope(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		newNativeClient(n.t, n.session()).Publish("", "s", EncodeNative())
+		n.published++
+		n.write(50)
+		n.wait(time.Hour)
+		n.restartNode()
+		n.wait(time.Minute)
+		n.expect("the message has left the disk", n.status().LocalStart > 0)
+		newNativeClient(n.t, n.session()).ExpectOriginal("s", FromFirst)
+		n.expectExportedOnce()
+	})
+}

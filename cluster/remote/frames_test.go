@@ -10,14 +10,15 @@ import (
 
 func TestFramesRoundTrip(t *testing.T) {
 	hidden := "bcc"
-	content := queue.Content{Route: []byte("\x01x\x01k"), Props: []byte{0, 0}, Body: []byte("body"), Hidden: &hidden}
+	content := queue.Content{Route: []byte("\x01x\x01k"), Props: []byte{0, 0}, Body: []byte("body"), Hidden: &hidden,
+		Native: []byte("\x01native")}
 	for name, k := range map[string]struct {
 		sent   any
 		append func([]byte) []byte
 		read   func(*parser) any
 	}{
 		"attach": {attachRequest{7, 1 << 40, 3, false, queue.ConsumerOptions{Tag: "t", NoAck: true, Exclusive: true, Global: true, Shared: true, Prefetch: 9, Priority: -4,
-			Arguments: message.Table{{Name: "x-stream-offset", Value: int64(5)}}}}, nil,
+			Arguments: message.Table{{Name: "x-stream-offset", Value: int64(5)}}, Native: true}}, nil,
 			func(p *parser) any { return p.attachRequest() }},
 		"getter":     {attachRequest{consumerID: 7, queueID: 2, getter: true}, nil, func(p *parser) any { return p.attachRequest() }},
 		"request":    {queueRequest{1, 2, queue.RequestDelete, true, false}, nil, func(p *parser) any { return p.queueRequest() }},
