@@ -214,6 +214,18 @@ func TestStreamForgetsDeliveriesWithLinkCredit(t *testing.T) {
 	}
 }
 
+func TestDrainWaitsForPendingCancellation(t *testing.T) {
+	f := newFixture(t, true, table("x-id-by", "header:id", "x-cancel-by-publish", true))
+	f.send("cancelled", "id", "1")
+	f.send("", "x-cancel-id", "1")
+	f.send("kept", "id", "2")
+	l := f.attachLink(ConsumerOptions{})
+	l.drain(9)
+	equal(t, l.take(), "[kept]")
+	f.q.TakeTasks(1)
+	equal(t, l.take(), "[drained:1/0]")
+}
+
 func TestRefusedClaimUsesNoDeliveryID(t *testing.T) {
 	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), replicated: true}
 	f.q = f.queue(1, true, nil)
