@@ -176,10 +176,10 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.endRetryDelays()
 		s.resumeDelayed(fx)
 		s.trimToLimit(c.Now, fx)
-		if s.work != nil { // a limit may have been raised
+		if s.work != nil {
 			s.work.wallOffset = c.Wall - c.Now
-			s.dispatchWork(c.Now, fx)
 		}
+		s.dispatch(c.Now, fx) // a limit may have been raised, or delays may have ended
 	default:
 		s.applyConsumer(c, fx)
 	}

@@ -255,3 +255,12 @@ func TestRetryArguments(t *testing.T) {
 	equal(t, a.CheckEquivalent("v", "n", args[:1]),
 		"PRECONDITION_FAILED - inequivalent arg 'x-delivery-limit' for queue 'n' in vhost 'v': received none but current is the value '7' of type 'signedint'")
 }
+
+func TestTurningRetryOffServesWaitingConsumers(t *testing.T) {
+	f := newRetryFixture(t)
+	c, s := f.consume(ConsumerOptions{})
+	f.publish("m")
+	f.settle(func(b *Batch) { b.Nack(c, 1, 1) })
+	f.q.Configure(Settings{})
+	equal(t, len(s.take()), 2)
+}
