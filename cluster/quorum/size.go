@@ -2,7 +2,7 @@ package quorum
 
 // Messages returns the number of live records in this node's replica of queue id, or 0 if it has
 // none. During a snapshot transfer, that includes the messages copied so far. Deduplication keys
-// count as messages.
+// and annotation records count as messages.
 func (n *Node) Messages(id uint64) int {
 	r := n.replica(id)
 	if r == nil {
