@@ -159,7 +159,8 @@ func (c *conn) ensureQueue(n node, t *wire.Terminus) error {
 
 // declareTemporaryQueue creates the exclusive queue that lives as long as l. It may block.
 func (l *link) declareTemporaryQueue(prefix string) error {
-	info, err := waitFor(func(reply func(broker.QueueInfo, error)) { l.s.conn.broker.DeclareTemporaryQueue(prefix, reply) })
+	c := l.s.conn
+	info, err := waitFor(func(reply func(broker.QueueInfo, error)) { c.broker.DeclareTemporaryQueue(prefix, reply) })
 	if err == nil {
 		l.temporaryQueue = info.Name
 	}

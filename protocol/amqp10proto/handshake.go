@@ -130,7 +130,8 @@ func (c *conn) open() error {
 	}
 	opt := &c.srv.opt
 	reply := wire.Open{ContainerID: opt.Broker.ClusterName(), MaxFrameSize: wire.Some(opt.FrameMax),
-		ChannelMax: wire.Some(uint32(c.peer.channelMax)), IdleTimeout: wire.Some(uint32(opt.Heartbeat.Milliseconds() / 2)),
+		ChannelMax:          wire.Some(uint32(c.peer.channelMax)),
+		IdleTimeout:         wire.Some(uint32(opt.Heartbeat.Milliseconds() / 2)),
 		OfferedCapabilities: []string{"LINK_PAIR_V1_0", "ANONYMOUS-RELAY"}, Properties: c.srv.properties()}
 	c.r.MaxFrameSize = opt.FrameMax
 	c.running, c.deadline, c.expires = true, time.Time{}, c.broker.ExpiresAt()

@@ -51,7 +51,8 @@ func (l *link) common() *link { return l }
 
 // flowFrameLocked returns a flow with the link's state.
 func (l *link) flowFrameLocked() wire.Flow {
-	return wire.Flow{Handle: wire.Some(l.handle), DeliveryCount: wire.Some(l.deliveryCount), LinkCredit: wire.Some(l.credit)}
+	return wire.Flow{Handle: wire.Some(l.handle), DeliveryCount: wire.Some(l.deliveryCount),
+		LinkCredit: wire.Some(l.credit)}
 }
 
 func (s *session) attach(body []byte) error {

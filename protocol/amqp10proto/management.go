@@ -129,7 +129,8 @@ func parseRequest(encoded []byte) (r *request, id []byte, err error) {
 	}
 	var fields [amqp10.PropertyReplyTo + 1]amqp10.Value
 	m.Properties.Fields(fields[:])
-	r = &request{method: string(fields[amqp10.PropertySubject].Bytes()), path: string(fields[amqp10.PropertyTo].Bytes())}
+	r = &request{method: string(fields[amqp10.PropertySubject].Bytes()),
+		path: string(fields[amqp10.PropertyTo].Bytes())}
 	if r.method == "" || r.path == "" || string(fields[amqp10.PropertyReplyTo].Bytes()) != "$me" {
 		return nil, nil, wire.Errorf(wire.InvalidField,
 			"a management request needs its method in subject, its path in to, and $me in reply-to")

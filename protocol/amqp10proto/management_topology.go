@@ -236,7 +236,8 @@ func (r *request) postBinding() error {
 			s.BindExchange(&broker.ExchangeBind{Source: b.Source, Destination: b.Dest, RoutingKey: b.Key,
 				Arguments: b.Arguments}, reply)
 		} else {
-			s.BindQueue(&broker.QueueBind{Exchange: b.Source, Queue: b.Dest, RoutingKey: b.Key, Arguments: b.Arguments}, reply)
+			s.BindQueue(&broker.QueueBind{Exchange: b.Source, Queue: b.Dest, RoutingKey: b.Key,
+				Arguments: b.Arguments}, reply)
 		}
 	})
 }

@@ -75,8 +75,8 @@ func (l *consumerLink) sendLocked(m *convert.Stored, shared *message.Body, id ui
 		return nil
 	}
 	around := bytes.Clone(b[payload:])
-	s.transmitLocked(outgoing{link: &l.link, head: head, parts: [3][]byte{around[:at-payload], body, around[at-payload:]},
-		shared: shared})
+	parts := [3][]byte{around[:at-payload], body, around[at-payload:]}
+	s.transmitLocked(outgoing{link: &l.link, head: head, parts: parts, shared: shared})
 	return nil
 }
 

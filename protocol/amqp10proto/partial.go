@@ -27,7 +27,8 @@ type partialMessages struct {
 // assemble adds a frame to the link's partial message. After the last frame, it stores the message in m.
 func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 	if l.partial == nil {
-		l.partial = &partialMessage{incoming: incoming{id: m.id, tag: bytes.Clone(m.tag[:min(len(m.tag), maxTagBytes)])}}
+		tag := bytes.Clone(m.tag[:min(len(m.tag), maxTagBytes)])
+		l.partial = &partialMessage{incoming: incoming{id: m.id, tag: tag}}
 		l.countPartials(1)
 	}
 	p := l.partial
@@ -44,7 +45,8 @@ func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 			return err
 		}
 	}
-	p.encoded, p.settled, p.grown = append(p.encoded, t.Payload...), p.settled || m.settled, p.grown || len(t.Payload) > 0
+	p.encoded = append(p.encoded, t.Payload...)
+	p.settled, p.grown = p.settled || m.settled, p.grown || len(t.Payload) > 0
 	if !t.More {
 		*m, p.shared = p.incoming, nil
 		l.endPartial()
@@ -56,7 +58,8 @@ func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 func (l *publisherLink) grow(size int, more bool) error {
 	c, p := l.s.conn, l.partial
 	budget := &c.srv.opt.Broker.MemoryBudgets().PartialBodies
-	if others := c.partial.bytes - cap(p.encoded); others > 0 && int64(others) >= budget.Limit() && c.srv.LowOnMemory() {
+	others := c.partial.bytes - cap(p.encoded)
+	if others > 0 && int64(others) >= budget.Limit() && c.srv.LowOnMemory() {
 		return wire.Errorf(wire.ResourceLimitExceeded, "low on memory, and this connection has %d bytes of unfinished "+
 			"messages; send large messages one at a time", others)
 	}

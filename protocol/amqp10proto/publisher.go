@@ -242,7 +242,8 @@ func (l *publisherLink) confirmLocked(_ *frontend.Segment, last uint64, _, ack b
 
 // settleLocked tells the client the outcome of its deliveries from first to last.
 func (s *session) settleLocked(first, last uint32, state wire.State) {
-	d, seg := wire.Disposition{Receiver: true, First: first, Last: last, Settled: true, State: state}, s.conn.out.SegmentLocked()
+	d := wire.Disposition{Receiver: true, First: first, Last: last, Settled: true, State: state}
+	seg := s.conn.out.SegmentLocked()
 	seg.Extend(d.Append(seg.Bytes(), s.channel))
 }
 

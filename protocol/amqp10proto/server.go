@@ -59,10 +59,12 @@ type server struct {
 
 // New returns the front end.
 func New(opt Options) *frontend.Acceptor {
-	opt.MaxSessions, opt.MaxLinks, opt.VHost = cmp.Or(opt.MaxSessions, 64), cmp.Or(opt.MaxLinks, 256), cmp.Or(opt.VHost, "/")
+	opt.MaxSessions, opt.MaxLinks = cmp.Or(opt.MaxSessions, 64), cmp.Or(opt.MaxLinks, 256)
+	opt.VHost = cmp.Or(opt.VHost, "/")
 	s := &server{opt: opt, auth: frontend.Authenticator{
 		Mechanisms:    slices.DeleteFunc(slices.Clone(opt.Mechanisms), func(m string) bool { return m == "AMQPLAIN" }),
-		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword, CertificateName: opt.CertificateName,
+		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword,
+		CertificateName: opt.CertificateName,
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.AMQP10Protocol, Label: "amqp10",

@@ -110,8 +110,13 @@ func (l *link) checkSize(size int) error {
 
 // errMessage returns the error for a message that cannot be parsed or stored.
 func errMessage(err error) *wire.Error {
-	if errors.Is(err, amqp10.ErrMetadataTooLarge) {
+	switch {
+	case errors.Is(err, amqp10.ErrMetadataTooLarge), errors.Is(err, convert.ErrTooLarge):
 		return wire.Errorf(wire.MessageSizeExceeded, "%v", err)
+	case errors.Is(err, convert.ErrNoBody):
+		return wire.Errorf(wire.DecodeError, "message has no body")
+	case errors.Is(err, convert.ErrUserID):
+		return wire.Errorf(wire.UnauthorizedAccess, "%v", err)
 	}
 	return wire.Errorf(wire.DecodeError, "%v", err)
 }
@@ -127,6 +132,9 @@ func (l *publisherLink) publish(m *incoming) error {
 		cy.scratch = scratchPool.Get().(*[]byte)
 	}
 	out, props, native, body, err := convert.AppendEnvelope(*cy.scratch, m.encoded, &parsed)
+	if errors.Is(err, convert.ErrCC) {
+		return l.refuse(m, wire.Errorf(wire.InvalidField, "bad value for 'x-cc' message-annotation: expected a list of strings"))
+	}
 	if err != nil {
 		return errMessage(err)
 	}

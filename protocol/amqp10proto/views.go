@@ -33,6 +33,7 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 	type consuming struct {
 		session *broker.ChannelView
 		link    *consumerLink
+		credit  uint32
 	}
 	var consumers []consuming
 	c.out.LockState()
@@ -45,7 +46,7 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 		for _, l := range s.sortedLinks() {
 			view.Session.Links = append(view.Session.Links, l.viewLocked(view))
 			if l, ok := l.(*consumerLink); ok && l.consumer != nil {
-				consumers = append(consumers, consuming{view, l})
+				consumers = append(consumers, consuming{view, l, l.credit})
 			}
 		}
 		all = append(all, view)
@@ -56,14 +57,15 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 		o, status := qc.Options(), qc.Status()
 		k.session.Consumers = append(k.session.Consumers, broker.ConsumerView{Channel: k.session, Queue: k.link.queueName,
 			Tag: o.Tag, NoAck: o.NoAck, Priority: o.Priority, Arguments: o.Arguments, Active: status.Active, Status: status,
-			SingleActive: qc.Queue().Options().Arguments.SingleActive})
+			LinkCredit: k.credit, SingleActive: qc.Queue().Options().Arguments.SingleActive})
 	}
 	return all
 }
 
 func (l *link) commonViewLocked() broker.AMQP10LinkView {
-	return broker.AMQP10LinkView{Handle: l.handle, Name: l.name, Address: l.address, SettleMode: settleModes[l.settleMode],
-		MaxMessageSize: l.maxMessageSize, DeliveryCount: l.deliveryCount, Credit: l.credit}
+	return broker.AMQP10LinkView{Handle: l.handle, Name: l.name, Address: l.address, Management: l.management,
+		SettleMode: settleModes[l.settleMode], MaxMessageSize: l.maxMessageSize, DeliveryCount: l.deliveryCount,
+		Credit: l.credit}
 }
 
 func (l *publisherLink) viewLocked(session *broker.ChannelView) broker.AMQP10LinkView {
@@ -78,8 +80,8 @@ func (l *publisherLink) viewLocked(session *broker.ChannelView) broker.AMQP10Lin
 
 func (l *publisherLink) addCountsLocked(sum *broker.PublishCounts) {
 	n := l.publisher.Counts()
-	sum.Published, sum.Routed, sum.WithConfirms = sum.Published+n.Published, sum.Routed+n.Routed, sum.WithConfirms+n.WithConfirms
-	sum.Returned, sum.Dropped, sum.Confirmed = sum.Returned+n.Returned, sum.Dropped+n.Dropped, sum.Confirmed+l.accepted
+	n.Confirmed = l.accepted
+	sum.Add(&n)
 }
 
 func (l *consumerLink) viewLocked(session *broker.ChannelView) broker.AMQP10LinkView {

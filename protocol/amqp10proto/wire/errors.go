@@ -49,6 +49,7 @@ func Errorf(condition, format string, args ...any) *Error {
 	return &Error{Condition: condition, Description: strings.ToValidUTF8(text, "?")}
 }
 
+// Error returns the condition and the description.
 func (e *Error) Error() string {
 	if e.Description == "" {
 		return e.Condition
