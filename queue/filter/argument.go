@@ -77,7 +77,7 @@ func fieldTable(v amqp10.Value, isProperties bool) (t message.Table, err error) 
 			return nil, fmt.Errorf("field %q: the value has the wrong type", name)
 		}
 		// Only strings have modifiers, and a table cannot tell a symbol from a string.
-		if s, ok := field.Value.(string); ok && !isProperties && want.Type() == amqp10.Symbol && strings.HasPrefix(s, "&") {
+		if s, _ := field.Value.(string); !isProperties && want.Type() == amqp10.Symbol && strings.HasPrefix(s, "&") {
 			field.Value = "&" + s
 		}
 		t = append(t, field)

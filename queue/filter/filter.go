@@ -41,6 +41,7 @@ type Error struct {
 	Reason   error
 }
 
+// Error implements error.
 func (e *Error) Error() string { return fmt.Sprintf("invalid %s: %v", e.Argument, e.Reason) }
 
 // Filter holds the compiled filter expressions of one consumer. It is immutable.
