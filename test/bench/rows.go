@@ -41,7 +41,7 @@ type row struct {
 // rows returns all rows. Metrics are per message, or per delivery in rows that have consumers.
 func rows() []row {
 	return slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
-		embeddedRows(), webRows(), shovelRows(), clusterRows(), failoverRows(), sizingRows())
+		embeddedRows(), webRows(), amqp10Rows(), shovelRows(), clusterRows(), failoverRows(), sizingRows())
 }
 
 func flowRows() []row {

@@ -61,7 +61,9 @@ var table = map[string]allowed{
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"amqp/client": {ours: []string{"amqp/wire", "message"}},
-	"link":        {ours: []string{"amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "queue"}},
+	"link":        {ours: []string{"amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "message/amqp10", "message/convert", "protocol/amqp10proto/client", "protocol/amqp10proto/wire", "queue"}},
+
+	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
 	"protocol/amqp10proto/wire": {ours: []string{"message/amqp10"}},
 	"protocol/amqp10proto":      {ours: []string{"protocol/amqp10proto/wire", "frontend", "message", "message/amqp10", "message/convert", "queue", "queue/filter", "broker", "broker/meta", "fault"}},
@@ -92,11 +94,12 @@ var table = map[string]allowed{
 	"cmd/leveret/bench":     {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"deploy/dist":           {third: []string{"github.com/goreleaser/nfpm/v2"}},                 // a module of its own
 	"examples/super-stream": {third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}}, // a module of its own
+	"examples/amqp-1.0":     {third: []string{"github.com/rabbitmq/rabbitmq-amqp-go-client", "github.com/Azure/go-amqp"}},
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
-	"test/bench":          {ours: []string{"amqp/wire", "message", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
+	"test/bench":          {ours: []string{"amqp/wire", "message", "message/amqp10", "protocol/amqp10proto/wire", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
 	"test/browser":        {ours: []string{"archive", "login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
-	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}},
+	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
 	"test/crash":          {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
