@@ -1,7 +1,6 @@
 package amqp
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -19,9 +18,6 @@ import (
 // connFaults is the state of fault injection for one connection.
 type connFaults struct {
 	rules *fault.Set
-	// interruption is the hit that freezes or drops the connection. While it is set, consumers get no
-	// deliveries. Only conn.interrupt sets it.
-	interruption atomic.Pointer[fault.Hit]
 	// block is the hit that blocks the connection's publishes like an alarm.
 	block atomic.Pointer[fault.Hit]
 }
@@ -41,49 +37,21 @@ func (c *conn) startFaults(session *broker.Session) error {
 	return nil
 }
 
-// interrupt makes the reader freeze or drop the connection before it reads again. Any goroutine may call it.
-// A freeze never replaces a pending reset, whose channel may have stopped reading permanently.
-func (c *conn) interrupt(hit *fault.Hit) {
-	if hit.Action == fault.Freeze {
-		c.faults.interruption.CompareAndSwap(nil, hit)
-	} else {
-		c.faults.interruption.Store(hit)
-	}
-	c.in.Wake()
-}
-
-// handleInterruption freezes the connection for the duration of the pending interruption, if there is one.
-// Unless the action is freeze, it then returns an error, which closes the socket with a reset.
+// handleInterruption freezes the connection if a fault has asked for that. An error closes the socket.
 func (c *conn) handleInterruption() error {
-	hit := c.faults.interruption.Load()
-	if hit == nil || c.state != running {
+	if !c.base.IsInterrupted() || c.state != running {
 		return nil
 	}
-	var over atomic.Bool
-	hit.After(c, func() {
-		over.Store(true)
-		c.in.Wake()
-	})
-	closing := false
-	err := c.base.Freeze(func() bool {
+	if err := c.base.HandleInterruption(func() bool {
 		c.requests.mu.Lock()
 		defer c.requests.mu.Unlock()
-		closing = c.requests.err != nil
-		return closing || over.Load()
-	})
-	if err != nil {
+		return c.requests.err != nil
+	}); err != nil {
 		return err
-	}
-	if hit.Action != fault.Freeze {
-		c.out.Discard()
-		c.base.EnableReset()
-		return fmt.Errorf("connection reset by %s", printable(hit.String()))
 	}
 	c.heartbeat.resetMissed()
 	c.resetBodyTimers()
-	if !closing && c.faults.interruption.CompareAndSwap(hit, nil) {
-		c.resumeConsumers()
-	}
+	c.resumeConsumers()
 	return nil
 }
 
@@ -105,7 +73,7 @@ func (c *conn) resumeConsumers() {
 func (k *consumer) deliverWithFaults(s *frontend.Segment, ds []queue.Delivery) int {
 	c := k.ch.conn
 	for i := range ds {
-		if k.cancelledByFault || c.faults.interruption.Load() != nil || k.deliver(s, ds[i:i+1]) == 0 {
+		if k.cancelledByFault || c.base.IsInterrupted() || k.deliver(s, ds[i:i+1]) == 0 {
 			return i
 		}
 		switch hit := c.faults.rules.On(fault.Deliver, k.queueName()); {
@@ -114,7 +82,7 @@ func (k *consumer) deliverWithFaults(s *frontend.Segment, ds []queue.Delivery) i
 			k.cancelledByFault = true
 			k.requestCancel(hit.String())
 		default:
-			c.interrupt(hit)
+			c.base.Interrupt(hit)
 		}
 	}
 	return len(ds)
@@ -123,9 +91,9 @@ func (k *consumer) deliverWithFaults(s *frontend.Segment, ds []queue.Delivery) i
 // injectAfterGet applies the deliver rules to a message that basic.get has just returned. It is called with
 // the writer locked.
 func (g *consumer) injectAfterGet() {
-	if c := g.ch.conn; c.faults.interruption.Load() == nil {
+	if c := g.ch.conn; !c.base.IsInterrupted() {
 		if hit := c.faults.rules.On(fault.Get, g.queueName()); hit != nil {
-			c.interrupt(hit)
+			c.base.Interrupt(hit)
 		}
 	}
 }

@@ -112,7 +112,7 @@ func (ch *channel) withholdConfirm(hit *fault.Hit, publish func() error) error {
 	}
 	ch.stopReading()
 	if ch.mode == plainMode {
-		c.interrupt(hit) // the reader commits the message first
+		c.base.Interrupt(hit) // the reader commits the message first
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (ch *channel) appendConfirmWithFaults(s *frontend.Segment, tag uint64, _, a
 	}
 	ch.sendReleasedConfirms(s)
 	if f.drop != nil && tag >= f.held[len(f.held)-1] { // the message is durable now
-		ch.conn.interrupt(f.drop)
+		ch.conn.base.Interrupt(f.drop)
 	}
 }
 
@@ -188,7 +188,7 @@ func (ch *channel) reserveCommitFault() (committed func()) {
 	hit := ch.faults.atCommit
 	if hit.Action == fault.DropBeforeConfirm {
 		ch.stopReading()
-		return func() { ch.conn.interrupt(hit) }
+		return func() { ch.conn.base.Interrupt(hit) }
 	}
 	delay := ch.reserveReply(&wire.TxCommit{}, true)
 	hit.After(ch.conn, func() { delay.complete(nil, nil) })

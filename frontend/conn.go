@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/internal/nonblock"
 	"github.com/leveretmq/leveret/message"
 )
@@ -40,7 +41,7 @@ type Handler interface {
 
 // Conn is the protocol-independent part of a client connection. The Acceptor creates it and passes
 // it to Options.NewHandler. Only the reader may call its methods, except for Name, Socket, Writer,
-// LocalAddr and IsTLS.
+// LocalAddr, IsTLS, Interrupt and IsInterrupted.
 type Conn struct {
 	acceptor *Acceptor
 	handler  Handler
@@ -51,6 +52,8 @@ type Conn struct {
 	since    time.Time // when the connection was accepted
 	read     readProgress
 	unread   []byte // see TakeUnread
+
+	interruption atomic.Pointer[fault.Hit] // see Interrupt
 
 	// Other goroutines may read the next three once listed is true, because they no longer change.
 	user, vhost string

@@ -1,6 +1,13 @@
 package frontend
 
-import "time"
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/fault"
+)
 
 // This file has the socket operations of fault injection.
 
@@ -11,10 +18,49 @@ const (
 	frozenCheckInterval = 20 * time.Millisecond
 )
 
-// Freeze writes the pending output, and then neither reads nor writes until done returns true. It checks
+// Interrupt makes the reader freeze or reset the connection before it reads again. Any goroutine may call it, with
+// any lock held. A freeze never replaces a pending reset, because the protocol may already be dropping messages.
+func (c *Conn) Interrupt(hit *fault.Hit) {
+	if hit.Action == fault.Freeze {
+		c.interruption.CompareAndSwap(nil, hit)
+	} else {
+		c.interruption.Store(hit)
+	}
+	c.in.Wake()
+}
+
+// IsInterrupted reports whether an interruption is pending or running. Consumers must then accept no deliveries. Any
+// goroutine may call it.
+func (c *Conn) IsInterrupted() bool { return c.interruption.Load() != nil }
+
+// HandleInterruption freezes the connection for the duration of the pending interruption, which must exist, or until
+// closing returns true. Handler.HandleWakeup calls it, and then resumes the consumers. It returns an error if the
+// client has closed the socket or the action is a reset. The Handler owns the timer; see fault.Set.Cancel.
+func (c *Conn) HandleInterruption(closing func() bool) error {
+	hit := c.interruption.Load()
+	var over atomic.Bool
+	hit.After(c.handler, func() {
+		over.Store(true)
+		c.in.Wake()
+	})
+	if err := c.freeze(func() bool { return over.Load() || closing() }); err != nil {
+		return err
+	}
+	if hit.Action != fault.Freeze {
+		c.out.Discard()
+		c.enableReset()
+		return fmt.Errorf("connection reset by %s", broker.EscapeForLog(hit.String()))
+	}
+	if !closing() {
+		c.interruption.CompareAndSwap(hit, nil)
+	}
+	return nil
+}
+
+// freeze writes the pending output, and then neither reads nor writes until done returns true. It checks
 // done after each Socket.Wake. It returns an error if the client closes the socket, whose unread data must
-// then be dropped. Handler.HandleWakeup calls it, and is called again for the wake-ups in between.
-func (c *Conn) Freeze(done func() bool) error {
+// then be dropped. Handler.HandleWakeup is called again for the wake-ups in between.
+func (c *Conn) freeze(done func() bool) error {
 	if c.out.suspend() {
 		defer c.out.resume()
 	}
@@ -62,8 +108,8 @@ func (w *Writer) resume() {
 	w.Unlock()
 }
 
-// EnableReset makes closing the socket a TCP reset, whatever the listener's linger option is.
-func (c *Conn) EnableReset() {
+// enableReset makes closing the socket a TCP reset, whatever the listener's linger option is.
+func (c *Conn) enableReset() {
 	if tcp, ok := belowTLS(c.nc).(interface{ SetLinger(sec int) error }); ok {
 		_ = tcp.SetLinger(0) // an error means that the socket is already closed
 	}

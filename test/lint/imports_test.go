@@ -57,7 +57,7 @@ var table = map[string]allowed{
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
-	"frontend":       {ours: []string{"message", "queue", "broker", "internal/nonblock"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
+	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"amqp/client": {ours: []string{"amqp/wire", "message"}},
