@@ -11,7 +11,25 @@ type quiesce struct {
 	open    bool            // the handshake is complete; a TLS handshake must not be interrupted
 	waiting []chan struct{} // closed the next time that the reader has no work
 	retries int             // how often the client had sent more data by then
+
+	// Owned by the reader; see Socket.BeginOperation.
+	operations int
+	giveUpAt   time.Time
 }
+
+// maxOperationWait bounds the wait for an operation, which may itself be waiting for the clock that the caller of
+// Registry.Settle is about to advance.
+const maxOperationWait = 5 * time.Second
+
+// BeginOperation makes Registry.Settle wait for work that the reader has passed to another goroutine. That goroutine
+// must call Wake when it is done, and the reader then EndOperation.
+func (s *Socket) BeginOperation() {
+	s.quiesce.operations++
+	s.quiesce.giveUpAt = time.Now().Add(maxOperationWait)
+}
+
+// EndOperation undoes one BeginOperation.
+func (s *Socket) EndOperation() { s.quiesce.operations-- }
 
 // maxQuiesceRetries bounds the wait for a client that sends continuously.
 const maxQuiesceRetries = 50
@@ -60,14 +78,18 @@ func (q *quiesce) notifyLocked() {
 	q.waiting, q.retries = nil, 0
 }
 
-// reportQuiet is called when the reader has nothing left to do but read. If the client has sent more
-// data, the reader must handle it first, and retry is when to call reportQuiet again.
+// reportQuiet is called when the reader has nothing left to do but read. If an operation is running or
+// the client has sent more data, the reader must handle that first, and retry is when to call
+// reportQuiet again.
 func (s *Socket) reportQuiet() (retry time.Time) {
 	q := &s.quiesce
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.waiting) == 0 {
 		return retry
+	}
+	if q.operations > 0 && time.Now().Before(q.giveUpAt) {
+		return q.giveUpAt
 	}
 	if q.retries < maxQuiesceRetries && s.hasData() {
 		q.retries++

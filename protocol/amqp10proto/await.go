@@ -64,10 +64,12 @@ func (s *session) await(work func(), finish func() error) {
 		c.parked[s.channel] = p
 	}
 	p.waiting = true
+	c.in.BeginOperation()
 	c.work.Go(func() { // ends when the broker responds or gives up
 		work()
 		c.post(func() error {
 			p.waiting = false
+			c.in.EndOperation()
 			if err := finish(); err != nil {
 				return err
 			}
