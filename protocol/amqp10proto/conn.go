@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -28,6 +29,7 @@ type conn struct {
 	// The following fields do not change once the connection is open.
 	peer   peer
 	broker *broker.Session
+	faults *connFaults // nil unless the node is in testing mode
 
 	running  bool      // between open and close
 	deadline time.Time // of the handshake or of the wait for the client's close
@@ -41,6 +43,7 @@ type conn struct {
 	parkedBytes int
 	work        sync.WaitGroup // the goroutines of session.await
 	requests    requests
+	forced      atomic.Bool // ForceClose has been called, which ends a freeze
 
 	// The reader changes the following fields with the lock held.
 	sessions map[uint16]*session
@@ -142,6 +145,7 @@ func (c *conn) close(cause error) {
 	c.base.MarkClosed()
 	c.flush()
 	c.releaseSessions()
+	c.stopFaults()
 	c.srv.admission.Finished(c.in, true)
 	if len(c.parked) == 0 {
 		c.broker.Close() // before the reply, so that the client finds its exclusive queues gone
@@ -203,6 +207,7 @@ func (c *conn) setTimeout(d time.Duration) {
 
 // ForceClose implements frontend.Handler.
 func (c *conn) ForceClose(err *message.Error) {
+	c.forced.Store(true)
 	c.post(func() error {
 		if !c.running && c.broker != nil {
 			return nil // the connection is closing already
@@ -214,6 +219,9 @@ func (c *conn) ForceClose(err *message.Error) {
 // HandleWakeup implements frontend.Handler.
 func (c *conn) HandleWakeup() (next time.Time, err error) {
 	if err := c.runRequests(); err != nil {
+		return next, err
+	}
+	if err := c.handleInterruption(); err != nil {
 		return next, err
 	}
 	now := time.Now()

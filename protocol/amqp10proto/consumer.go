@@ -30,7 +30,7 @@ type consumerLink struct {
 	drain     bool   // the client has asked for a drain that has not ended
 	echo      bool   // the client has asked for the link's state, and the queue has not been asked yet
 	refused   bool   // the queue waits for Resume
-	tooLarge  bool   // the next message exceeds maxMessageSize, so the link is about to be detached
+	failing   bool   // the link is about to be detached, so it takes no deliveries
 	active    *bool  // whether this is the single active consumer; nil if the queue has not said
 	unsettled int
 	counts    broker.DeliverCounts
@@ -139,7 +139,7 @@ func (l *consumerLink) Deliver(ds []queue.Delivery) (n int) {
 		d := &ds[n]
 		m := convert.Stored{Route: d.Route, Props: d.Props, Native: d.Native, Body: d.Body, Redelivered: d.Redelivered}
 		if err := l.sendLocked(&m, d.Shared, d.ID); err != nil {
-			l.tooLarge = true
+			l.failing = true
 			l.failLater(err)
 			break
 		}
@@ -169,7 +169,7 @@ func (l *consumerLink) Deliver(ds []queue.Delivery) (n int) {
 // mayDeliverLocked reports whether the link can take a delivery. If not, it arranges for the queue to be resumed.
 func (l *consumerLink) mayDeliverLocked(outputLimit int) bool {
 	switch w := l.s.conn.out; {
-	case l.closed || l.tooLarge || w.DiscardingLocked():
+	case l.closed || l.failing || w.DiscardingLocked():
 	case l.credit == 0:
 		l.refused = true
 	case !l.s.canSendLocked():
@@ -178,7 +178,7 @@ func (l *consumerLink) mayDeliverLocked(outputLimit int) bool {
 	case w.SegmentLocked().Size() >= outputLimit:
 		w.ResumeLaterLocked(l.consumer)
 	default:
-		return true
+		return l.s.conn.faults == nil || l.injectDeliveryLocked()
 	}
 	return false
 }
@@ -300,7 +300,11 @@ func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
 	l.unsettled -= int(to - from + 1)
 	if state.Code == wire.Accepted || l.consumer.Queue().IsStream() { // a stream keeps its messages anyway
 		l.counts.Acknowledged += to - from + 1
-		b.Settle(l.consumer, from, to)
+		if l.s.conn.faults == nil {
+			b.Settle(l.consumer, from, to)
+		} else {
+			l.acceptWithFaults(b, from, to)
+		}
 		return
 	}
 	for id := from; state.Annotations != nil && id <= to; id++ {

@@ -180,7 +180,10 @@ func (c *conn) openVHost() error {
 	if err != nil {
 		return describe(err)
 	}
-	if err := session.CheckNativeMessages(); err != nil {
+	if err = session.CheckNativeMessages(); err == nil {
+		err = c.startFaults(session)
+	}
+	if err != nil {
 		session.Close()
 		return describe(err)
 	}

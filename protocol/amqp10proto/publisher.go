@@ -26,12 +26,13 @@ type publisherLink struct {
 	publisher  *broker.Publisher // nil for a management link
 	confirmer  *frontend.Confirmer
 	target     node
-	route      message.Publish // of target
-	anonymous  bool            // each message has its address; target is that of the last one
-	lastTo     string          // the address of target, if anonymous is set
-	partial    *partialMessage // nil between messages
-	touched    bool            // listed in readCycle.publishers
-	unroutable bool            // the publisher has returned the current message
+	route      message.Publish  // of target
+	anonymous  bool             // each message has its address; target is that of the last one
+	lastTo     string           // the address of target, if anonymous is set
+	partial    *partialMessage  // nil between messages
+	touched    bool             // listed in readCycle.publishers
+	unroutable bool             // the publisher has returned the current message
+	faults     *publisherFaults // nil unless the node is in testing mode
 
 	// Guarded by the lock.
 	unconfirmed []unconfirmed // from head on, in the order of publication
@@ -60,6 +61,9 @@ func (l *publisherLink) resolve(a, reply *wire.Attach) error {
 		return l.resolveManagement(a, reply)
 	}
 	l.publisher = c.broker.NewLinkPublisher(l.s.channel, l)
+	if c.faults != nil {
+		l.faults = &publisherFaults{held: map[uint64]bool{}}
+	}
 	var err error
 	switch {
 	case a.Target == nil:
@@ -181,7 +185,11 @@ func (l *publisherLink) expectConfirm(id uint32, settled bool) {
 			return
 		}
 		l.commit() // the publisher would count the earlier messages
-		l.confirmer = w.NewConfirmer(l.publisher, l.confirmLocked)
+		confirm := l.confirmLocked
+		if l.faults != nil {
+			confirm = l.confirmWithFaultsLocked
+		}
+		l.confirmer = w.NewConfirmer(l.publisher, confirm)
 	}
 	u := unconfirmed{id: id}
 	if !settled {
@@ -274,6 +282,7 @@ func (l *publisherLink) closeLocked() {
 
 func (l *publisherLink) release() *queue.Consumer {
 	l.dropPartial()
+	l.stopFaults()
 	if l.publisher != nil {
 		l.publisher.Close()
 	}

@@ -232,7 +232,7 @@ func (s *session) updateWindowLocked() {
 
 // followAlarm closes or opens the windows after the node's alarms have changed.
 func (c *conn) followAlarm() {
-	alarmed := c.srv.Alarm() != ""
+	alarmed := c.srv.Alarm() != "" || c.faults != nil && c.faults.blocks.Load() > 0
 	if alarmed == c.alarmed {
 		return
 	}

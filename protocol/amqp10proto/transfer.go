@@ -159,7 +159,12 @@ func (l *publisherLink) publish(m *incoming) error {
 	// A link to a queue learns from a returned message that the queue is gone. A direct reply counts as routed.
 	route.Mandatory = (!m.settled || l.target.isQueue && !l.anonymous) && !l.isReply()
 	l.expectConfirm(m.id, m.settled)
-	if err := l.publisher.PublishNative(&route, props, &view, native, body, shared); err != nil {
+	if l.faults == nil {
+		err = l.publisher.PublishNative(&route, props, &view, native, body, shared)
+	} else {
+		err = l.publishWithFaults(m.settled, &route, props, &view, native, body, shared)
+	}
+	if err != nil {
 		l.cancelConfirm()
 		if hasCode(err, message.NotFound) {
 			return l.refuse(m, err)
