@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -172,9 +173,29 @@ func linkRecordName(n meta.ParameterName) meta.ParameterName {
 	return meta.ParameterName{Component: componentLinkRecord, VHost: n.VHost, Name: n.Component + "/" + n.Name}
 }
 
+// linkDigest returns LinkRecord.Digest. Builds without AMQP 1.0 approved imported amqp10 shovels, and did not run them.
+// The prefix makes those dormant here, and makes the ones that this build approves dormant there.
 func linkDigest(value []byte) string {
 	sum := sha256.Sum256(value)
+	if bytes.Contains(value, []byte("amqp10")) { // saves the decoding for most links
+		if keys, _ := decodeObject(value); keys["src-protocol"] == "amqp10" || keys["dest-protocol"] == "amqp10" {
+			return "amqp10:" + hex.EncodeToString(sum[:])
+		}
+	}
 	return hex.EncodeToString(sum[:])
+}
+
+// CheckAMQP10 is Session.CheckNativeMessages for a shovel, which may have no session.
+func (s LinkStore) CheckAMQP10(ctx context.Context) error { return s.b.checkNativeMessages(ctx) }
+
+// WhyNoAMQP10 returns the reason why CheckAMQP10 would refuse, or "". It does not block.
+func (s LinkStore) WhyNoAMQP10() string {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	if err := s.b.refuseNativeMessages(); err != nil {
+		return err.Text
+	}
+	return ""
 }
 
 // linkRecord returns the record of a link parameter, and whether it approves p's value. mu must be held.

@@ -32,8 +32,9 @@ func (b *Broker) UsesNativeMessages() bool {
 // CheckNativeMessages must succeed before the session creates an envelope, or uses link credit,
 // annotations or filter expressions. It refuses while a member may not support them. The first success in
 // a cluster is a metadata change, so it needs a majority and waits for the commit.
-func (s *Session) CheckNativeMessages() error {
-	b := s.b
+func (s *Session) CheckNativeMessages() error { return s.b.checkNativeMessages(s.opt.Context) }
+
+func (b *Broker) checkNativeMessages(ctx context.Context) error {
 	b.mu.RLock()
 	// A change is visible on the node that proposes it before it is committed.
 	committed := b.meta.GlobalParameters[nativeMessagesParameter] != nil && b.nativeProposals.Load() == 0
@@ -41,7 +42,6 @@ func (s *Session) CheckNativeMessages() error {
 	if committed {
 		return nil
 	}
-	ctx := s.opt.Context
 	if ctx == nil {
 		ctx = context.Background()
 	}
@@ -61,10 +61,18 @@ func (s *Session) CheckNativeMessages() error {
 
 // recordNativeMessages is the change that records the first use of AMQP 1.0. mu must be held.
 func (b *Broker) recordNativeMessages() (uint64, []meta.Change, error) {
+	if err := b.refuseNativeMessages(); err != nil {
+		return 0, nil, err
+	}
+	return 0, b.recordFirstUse(nativeMessagesParameter), nil
+}
+
+// refuseNativeMessages returns an error if a member may not support AMQP 1.0. mu must be held.
+func (b *Broker) refuseNativeMessages() *message.Error {
 	if nodes := b.nodesWithout(nativeMessagesParameter, nativeProtocol); len(nodes) > 0 {
-		return 0, nil, message.Errorf(message.PreconditionFailed,
+		return message.Errorf(message.PreconditionFailed,
 			"AMQP 1.0 needs all cluster nodes to run a version that supports it; upgrade and start %s",
 			strings.Join(nodes, ", "))
 	}
-	return 0, b.recordFirstUse(nativeMessagesParameter), nil
+	return nil
 }

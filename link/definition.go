@@ -63,6 +63,11 @@ func (d *definition) replacesResources(next *definition) bool {
 	return d.upstreamName != next.upstreamName || d.upstream.uris[0].VHost != next.upstream.uris[0].VHost
 }
 
+// usesAMQP10 reports whether the link is a valid shovel with an AMQP 1.0 endpoint.
+func (d *definition) usesAMQP10() bool {
+	return d.shovel != nil && (d.shovel.source.amqp10 != nil || d.shovel.dest.amqp10 != nil)
+}
+
 // connectionName returns the name under which other brokers list the link's connections.
 func (d *definition) connectionName() string {
 	if d.Kind.IsShovel() {
@@ -122,8 +127,12 @@ func (e *shovelEnd) status() EndpointStatus {
 		}
 		return &value
 	}
-	return EndpointStatus{e.protocol, e.uris[0].String(),
-		optional(e.hasQueue, e.queue), optional(e.hasExchange, e.exchange), optional(e.hasKey, e.key)}
+	s := EndpointStatus{e.protocol, e.uris[0].String(),
+		optional(e.hasQueue, e.queue), optional(e.hasExchange, e.exchange), optional(e.hasKey, e.key), nil}
+	if e.amqp10 != nil {
+		s.Address = &e.amqp10.Address
+	}
+	return s
 }
 
 // digest returns a hexadecimal hash of strings, or of lists of strings. The names of queues contain such hashes, so

@@ -8,8 +8,8 @@
 //   - A runner is the goroutine of one link. It calls the link's job again after each failure.
 //   - A job connects and declares what its kind of link needs: shovelJob, exchangeJob or queueJob.
 //   - A pump moves the messages. It is the same for all kinds of links.
-//   - An endpoint is a connection to another broker, or a session in this one. Its mailbox holds what that broker has
-//     sent, and bounds the link's memory.
+//   - An endpoint is an AMQP 0-9-1 or 1.0 connection to another broker, or a session in this one. Its mailbox holds
+//     what that broker has sent, and bounds the link's memory.
 //
 // Two nodes may run the same link for a moment, for example during a network partition. They then consume from the
 // same named queue, so messages may be reordered, but none is lost.

@@ -12,8 +12,8 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// transport is a connection to a broker: localTransport or remoteTransport. It reports deliveries, confirms and
-// failures to the endpoint's mailbox. One goroutine may use call while the pump uses the other methods.
+// transport is a connection to a broker: localTransport, remoteTransport or amqp10Transport. It reports deliveries,
+// confirms and failures to the endpoint's mailbox. One goroutine may use call while the pump uses the other methods.
 type transport interface {
 	// call runs methods of the classes exchange or queue, and returns the reply to the last one. The others must have
 	// the flag no-wait. A refusal is a *message.Error.
@@ -61,7 +61,7 @@ func (r *runner) connect(ctx context.Context, t target, next *int) (*endpoint, e
 	for range t.uris {
 		u := t.uris[*next%len(t.uris)]
 		*next++
-		e, err := r.connectTo(ctx, u, t.isLocal(u))
+		e, err := r.connectTo(ctx, t, u)
 		if err == nil || ctx.Err() != nil {
 			return e, err
 		}
@@ -70,12 +70,15 @@ func (r *runner) connect(ctx context.Context, t target, next *int) (*endpoint, e
 	return nil, errors.New(strings.Join(errs, "; "))
 }
 
-func (r *runner) connectTo(ctx context.Context, u client.URI, local bool) (e *endpoint, err error) {
+func (r *runner) connectTo(ctx context.Context, t target, u client.URI) (e *endpoint, err error) {
 	e = &endpoint{mailbox: newMailbox(r.wake), uri: u}
-	if local {
+	switch {
+	case t.amqp10 != nil:
+		e.transport, err = r.dialAMQP10(ctx, u, *t.amqp10, e.mailbox)
+	case t.isLocal(u):
 		e.clusterName = r.m.broker.ClusterName()
 		e.transport, err = r.openLocal(ctx, u, e.mailbox)
-	} else {
+	default:
 		e.transport, e.clusterName, err = r.dial(ctx, u, e.mailbox)
 	}
 	if err != nil {
@@ -86,11 +89,15 @@ func (r *runner) connectTo(ctx context.Context, u client.URI, local bool) (e *en
 
 // checkLoopback keeps a user from logging in as a loopback-only user, such as guest, through a link.
 func (r *runner) checkLoopback(u client.URI, c net.Conn) error {
-	from, _ := c.LocalAddr().(*net.TCPAddr)
-	if r.def.user != "" && r.m.broker.IsLoopbackUser(u.User) && (from == nil || from.IP.IsLoopback()) {
+	if r.def.user != "" && r.m.broker.IsLoopbackUser(u.User) && isLoopback(c) {
 		return fmt.Errorf("only a link that an administrator has set may log in as '%s' on this machine", u.User)
 	}
 	return nil
+}
+
+func isLoopback(c net.Conn) bool {
+	from, _ := c.LocalAddr().(*net.TCPAddr)
+	return from == nil || from.IP.IsLoopback()
 }
 
 // describe returns the text of an error, with the reply code if it has one.

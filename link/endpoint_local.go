@@ -24,6 +24,7 @@ type localTransport struct {
 	mailbox *mailbox
 	session *broker.Session
 	expiry  *time.Timer // nil unless the login expires
+	native  bool        // see queue.ConsumerOptions.Native
 
 	consumer *queue.Consumer // nil if there is none
 	acks     *queue.Batch
@@ -51,7 +52,7 @@ func (r *runner) openLocal(ctx context.Context, u client.URI, m *mailbox) (trans
 	if err != nil {
 		return nil, err
 	}
-	t := &localTransport{m: r.m, mailbox: m, session: session}
+	t := &localTransport{m: r.m, mailbox: m, session: session, native: r.def.usesAMQP10()}
 	if at := session.ExpiresAt(); !at.IsZero() {
 		t.expiry = time.AfterFunc(time.Until(at), func() { m.Failed(errors.New("the credentials have expired")) })
 	}
@@ -105,7 +106,7 @@ func (t *localTransport) consume(_ context.Context, m *wire.BasicConsume, prefet
 	t.releaseConsumer()
 	sink := &localSink{t: t}
 	c, err := t.session.Consume(m.Queue, queue.ConsumerOptions{Tag: m.ConsumerTag, Prefetch: prefetch,
-		Arguments: m.Arguments, Sink: sink, Channel: sink, Eager: true})
+		Arguments: m.Arguments, Sink: sink, Channel: sink, Eager: true, Native: t.native})
 	if err != nil {
 		return err
 	}

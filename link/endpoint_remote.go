@@ -28,12 +28,19 @@ type remoteTransport struct {
 	confirms    bool
 }
 
-func (r *runner) dial(ctx context.Context, u client.URI, m *mailbox) (t transport, clusterName string, err error) {
+var errStopped = errors.New("the link has stopped")
+
+// withTLSDefaults returns u with the node's TLS options.
+func (r *runner) withTLSDefaults(u client.URI) client.URI {
 	defaults := r.m.tls
 	if r.def.user != "" { // the node's certificate is a login, which only an administrator may use
 		defaults.CertFile, defaults.KeyFile = "", ""
 	}
-	u = u.WithDefaults(defaults)
+	return u.WithDefaults(defaults)
+}
+
+func (r *runner) dial(ctx context.Context, u client.URI, m *mailbox) (t transport, clusterName string, err error) {
+	u = r.withTLSDefaults(u)
 	conn, err := client.Dial(ctx, u, client.Options{Handler: m, Name: r.def.connectionName(), Version: broker.Version,
 		CheckSocket: func(c net.Conn) error { return r.checkLoopback(u, c) }})
 	if err != nil {
@@ -42,7 +49,7 @@ func (r *runner) dial(ctx context.Context, u client.URI, m *mailbox) (t transpor
 	v, _ := conn.ServerProperties.Get("cluster_name")
 	clusterName, _ = v.(string)
 	// Only closing the socket ends a write to a broker that does not read.
-	stop := context.AfterFunc(r.abort, func() { conn.Abort(errors.New("the link has stopped")) })
+	stop := context.AfterFunc(r.abort, func() { conn.Abort(errStopped) })
 	return &remoteTransport{conn: conn, stopAbort: stop}, cmp.Or(clusterName, "unknown"), nil
 }
 

@@ -25,7 +25,7 @@ func (f *federation) connect(ctx context.Context) (*pump, error) {
 		if err != nil {
 			return nil, err
 		}
-		return f.r.connectTo(ctx, local, true)
+		return f.r.connectTo(ctx, target{forceLocal: true}, local)
 	})
 	if err != nil {
 		return nil, err

@@ -113,7 +113,7 @@ func (x *internalExchange) withoutStalling(ctx context.Context, f func(context.C
 			return err
 		}
 	}
-	up, err := j.r.connectTo(ctx, consumer.uri, j.isLocal(consumer.uri))
+	up, err := j.r.connectTo(ctx, j.target, consumer.uri)
 	if err != nil {
 		return err
 	}

@@ -22,9 +22,10 @@ const (
 // item is a message on its way through a link.
 type item struct {
 	route, props, body []byte
-	native             []byte // see queue.Content.Native; only a local destination gets it
+	native             []byte // see queue.Content.Native; a remote AMQP 0-9-1 destination does not get it
 	tag                uint64 // the source's delivery tag
 	size               int    // what the item counts towards maxBufferBytes
+	invalid            error  // why the message cannot be published; usually nil
 	redelivered        bool
 	state              itemState
 }
@@ -36,6 +37,11 @@ type outcome struct {
 	tag           uint64
 	multiple, ack bool
 	returned      string // the route of an unroutable message
+
+	// Only an AMQP 1.0 destination sets the following fields.
+	first      uint64 // the outcome covers the tags from first to tag
+	unroutable bool   // the messages are dropped on purpose
+	failure    error  // why ack is false
 }
 
 var errConsumerCancelled = errors.New("the broker cancelled the consumer, probably because the queue was deleted")
@@ -197,10 +203,10 @@ func (m *mailbox) Confirmed(tag uint64, multiple, ack bool) {
 	m.update(func() { m.addOutcomeLocked(outcome{tag: tag, multiple: multiple, ack: ack}, 0) })
 }
 
-// addOutcomeLocked stores an outcome whose route takes routeBytes of new memory. Each outcome is smaller than its item,
-// so only a broker that sends outcomes for nothing reaches the limit.
-func (m *mailbox) addOutcomeLocked(o outcome, routeBytes int) {
-	if m.outcomeBytes += int(unsafe.Sizeof(o)) + routeBytes; m.outcomeBytes <= 4*maxBufferBytes {
+// addOutcomeLocked stores an outcome whose route or failure takes textBytes of new memory. The limit leaves room for
+// an outcome for each item, so only a broker that sends outcomes for nothing reaches it.
+func (m *mailbox) addOutcomeLocked(o outcome, textBytes int) {
+	if m.outcomeBytes += int(unsafe.Sizeof(o)) + textBytes; m.outcomeBytes <= 4*maxBufferBytes {
 		m.outcomes = append(m.outcomes, o)
 	} else if m.err == nil {
 		m.err = errors.New("the broker has sent more confirms or returns than there are messages")

@@ -223,7 +223,8 @@ func (m *Manager) view() (v *clusterView, stored []broker.LinkNode) {
 	}
 	majority = majority && !m.behind.Load() // first, so that the records are at least as recent
 	stored = m.store.Nodes()
-	v = &clusterView{self: m.broker.NodeName(), nodes: slices.Clone(stored), majority: majority}
+	v = &clusterView{self: m.broker.NodeName(), nodes: slices.Clone(stored), majority: majority,
+		noAMQP10: m.store.WhyNoAMQP10()}
 	i := slices.IndexFunc(v.nodes, func(n broker.LinkNode) bool { return n.Name == v.self })
 	if i < 0 { // a standalone node
 		i, v.nodes = len(v.nodes), append(v.nodes, broker.LinkNode{Name: v.self, Online: true})

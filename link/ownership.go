@@ -20,6 +20,8 @@ type clusterView struct {
 	self     string
 	nodes    []broker.LinkNode // including this node
 	majority bool              // this node reaches a majority
+	// noAMQP10 says why AMQP 1.0 shovels must wait, or is empty. A node of an earlier build would not run one.
+	noAMQP10 string
 }
 
 // assignment is the node that should run a link, or the reason why no node can.
@@ -43,6 +45,8 @@ func (v *clusterView) assign(d *definition, host broker.QueueHost) assignment {
 			reason: "an earlier version stored this link without running it; set or restart it to run it"}
 	case d.invalid != "":
 		return assignment{state: Stopped, reason: d.invalid}
+	case d.usesAMQP10() && v.noAMQP10 != "":
+		return waiting(v.noAMQP10)
 	case d.Kind == StaticShovel:
 		host = broker.QueueHost{Exists: true, Node: v.self}
 	}

@@ -10,6 +10,9 @@ import (
 
 const validShovel = `"src-uri":"amqp://","dest-uri":"amqp://","src-queue":"a"`
 
+const validAMQP10 = `"src-protocol":"amqp10","src-uri":"amqp://u:s3cret@h","src-address":"a",
+	"dest-protocol":"amqp10","dest-uri":"amqp://h","dest-address":"b"`
+
 var invalidParameters = [][3]string{
 	{"shovel", `{}`, `Key "src-uri" not found in n`},
 	{"shovel", `"amqp://u:s3cret@h"`, "n should be an object"},
@@ -29,7 +32,19 @@ var invalidParameters = [][3]string{
 	{"shovel", `{` + validShovel + `,"dest-queue":"` + strings.Repeat("x", 256) + `"}`, "dest-queue is too long"},
 	{"shovel", `{` + validShovel + `,"dest-queue":null}`, "without null"},
 	{"shovel", `{` + validShovel + `,"dest-publish-properties":{"x":1}}`, `Unrecognised terms [<<"x">>] in dest-publish-properties`},
-	{"shovel", `{` + validShovel + `,"dest-protocol":"amqp10"}`, "amqp10 is not supported"},
+	{"shovel", `{` + validShovel + `,"dest-protocol":"amqp10"}`, `Key "dest-address" not found in n`},
+	{"shovel", `{` + validShovel + `,"dest-protocol":"amqp10","dest-address":"a"}`, "AMQP 1.0 needs a host"},
+	{"shovel", `{` + validShovel + `,"dest-address":"a"}`, `Unrecognised terms [<<"dest-address">>]`},
+	{"shovel", `{` + validAMQP10 + `,"src-queue":"a"}`, `Unrecognised terms [<<"src-queue">>]`},
+	{"shovel", `{` + validAMQP10 + `,"dest-publish-properties":{}}`, "Unrecognised terms"},
+	{"shovel", `{` + validAMQP10 + `,"src-delete-after":"queue-length"}`, `or "never", actually was`},
+	{"shovel", `{` + validAMQP10 + `,"dest-properties":{"subject":1}}`, "dest-properties.subject should be binary"},
+	{"shovel", `{` + validAMQP10 + `,"dest-properties":{"group_sequence":-1}}`, "between 0 and 4294967295"},
+	{"shovel", `{` + validAMQP10 + `,"dest-message-annotations":{"a":[]}}`, "a string, a number or a boolean"},
+	{"shovel", `{` + strings.Replace(validAMQP10, `"a"`, `""`, 1) + `}`, "src-address must have between 1 and"},
+	{"shovel", `{` + strings.Replace(validAMQP10, "@h", "@h?sasl=s3cret", 1) + `}`, "sasl must be plain, anon"},
+	{"shovel", `{` + strings.Replace(validAMQP10, "@h", "@h?idle_time_out=x", 1) + `}`, "idle_time_out must be"},
+	{"shovel", `{` + strings.Replace(validAMQP10, "//h", "//h?sasl=plain", 1) + `}`, "needs a user name"},
 	{"federation-upstream", `{"uri":[]}`, "uri should list between 1 and 64 URIs"},
 	{"federation-upstream", `{"uri":{"u":"amqp://u:s3cret@h"}}`, "uri should be list"},
 	{"federation-upstream", `{"uri":"amqp://u:s3cret/x@h"}`, "uri is not a valid URI"},

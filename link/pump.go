@@ -3,7 +3,6 @@ package link
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -28,7 +27,21 @@ const (
 
 const unlimited = math.MaxInt
 
-var errNacked = errors.New("the destination rejected a message (basic.nack), probably because a queue is full")
+// rejection is a failure after which the destination remains usable, so the pump retries without reconnecting.
+type rejection struct {
+	text       string
+	byExchange bool // the address of an AMQP 1.0 destination is an exchange
+}
+
+func (r *rejection) Error() string { return r.text }
+
+var errNacked error = &rejection{
+	text: "the destination rejected a message (basic.nack), probably because a queue is full"}
+
+func isRejection(err error) bool {
+	_, ok := err.(*rejection)
+	return ok
+}
 
 // pump moves messages from a source to a destination. Only the runner's goroutine uses it.
 //
@@ -57,6 +70,7 @@ type pump struct {
 	failure   error // why publishing has paused
 	retries   backoff
 	retryAt   <-chan time.Time // non-nil while publishing waits for a timer
+	polling   bool             // that timer polls a blocked destination
 	pollDelay time.Duration
 	downSince time.Time // since when reconnecting to the destination has failed; otherwise zero
 	unhealthy bool      // the status shows a problem that the next confirmed message ends
@@ -169,7 +183,7 @@ func (p *pump) receive() (ended bool, err error) {
 		return false, inStep(atSource, got.err)
 	}
 	for i := first; p.rewrite != nil && i < len(p.items); i++ {
-		if !p.rewrite(&p.items[i]) {
+		if p.items[i].invalid == nil && !p.rewrite(&p.items[i]) {
 			p.items[i].state = done
 		}
 	}
@@ -189,9 +203,17 @@ func (p *pump) takeOutcomes() {
 			p.handleReturn(o.returned)
 			continue
 		}
-		completed, failed := p.confirm(o.tag, o.multiple, o.ack)
+		var completed, failed int
+		if o.first == 0 {
+			completed, failed = p.confirm(o.tag, o.multiple, o.ack)
+		} else {
+			completed, failed = p.confirmRange(o.first, o.tag, o.ack)
+		}
 		if failed > 0 {
-			p.fail(errNacked)
+			p.fail(cmp.Or(o.failure, errNacked))
+		}
+		if o.unroutable {
+			p.r.status.countUnroutable(completed)
 		}
 		p.succeeded(completed)
 	}
@@ -213,7 +235,7 @@ func (p *pump) handleReturn(route string) {
 	if p.confirms && (len(exchange) == 0 || p.holdUnroutable) {
 		p.markReturned(route)
 	} else {
-		p.r.status.countUnroutable()
+		p.r.status.countUnroutable(1)
 	}
 }
 
@@ -266,14 +288,17 @@ func (p *pump) publishOrRetry(ctx context.Context) error {
 	if p.failure == nil && p.destMail.blocked == "" { // connection.unblocked wakes the pump
 		blocked = p.publish()
 	}
+	if p.failure != nil && p.polling { // that timer would recover before the status shows the failure
+		p.retryAt, p.polling = nil, false
+	}
 	switch {
 	case p.pending > 0 && blocked == "":
 	case p.pending == 0 && ctx.Err() != nil && (p.failure != nil || blocked != "" || p.destMail.blocked != ""):
 		return ctx.Err()
 	case p.retryAt != nil:
 	case p.failure != nil:
-		if p.failure == errNacked {
-			p.r.status.block(errNacked.Error())
+		if isRejection(p.failure) {
+			p.r.status.block(p.failure.Error())
 		} else if p.reconnectDelay == 0 {
 			return p.failure
 		} else {
@@ -285,7 +310,7 @@ func (p *pump) publishOrRetry(ctx context.Context) error {
 			p.unhealthy = true
 			p.r.status.block(blocked)
 		}
-		p.retryAt = time.After(p.pollDelay)
+		p.retryAt, p.polling = time.After(p.pollDelay), true
 	}
 	return nil
 }
@@ -293,10 +318,14 @@ func (p *pump) publishOrRetry(ctx context.Context) error {
 // retryDelay returns the delay before the next attempt after a failure.
 func (p *pump) retryDelay() time.Duration {
 	p.retries.limit = cmp.Or(p.reconnectDelay, defaultReconnectDelay) // a nack is no reason to stop
+	r, _ := p.failure.(*rejection)
+	byExchange := r != nil && r.byExchange
 	if it := p.nextUnsent(unlimited); p.failure == errNacked && it != nil {
-		if exchange, _ := message.SplitRoute(it.route); len(exchange) > 0 {
-			p.retries.limit = max(p.retries.limit, exchangeRetryLimit)
-		}
+		exchange, _ := message.SplitRoute(it.route)
+		byExchange = len(exchange) > 0
+	}
+	if byExchange {
+		p.retries.limit = max(p.retries.limit, exchangeRetryLimit)
 	}
 	return p.retries.next()
 }
@@ -305,6 +334,10 @@ func (p *pump) retryDelay() time.Duration {
 func (p *pump) publish() (blocked string) {
 	n := 0
 	for it := p.nextUnsent(p.remaining); it != nil && p.pending < p.maxFlight; it = p.nextUnsent(p.remaining) {
+		if it.invalid != nil {
+			p.fail(it.invalid)
+			break
+		}
 		var err error
 		if blocked, err = p.dest.publish(it); err != nil {
 			p.fail(inStep(atDestination, err))
@@ -335,10 +368,10 @@ func (p *pump) publish() (blocked string) {
 // Publishing then resumes with one message in flight, and doubles that number with each round of confirms. A message
 // that the destination always refuses thus ends up alone, instead of causing duplicates of its neighbours forever.
 func (p *pump) recoverDest(ctx context.Context) error {
-	if p.retryAt = nil; p.failure == nil || p.pending > 0 {
+	if p.retryAt, p.polling = nil, false; p.failure == nil || p.pending > 0 {
 		return nil
 	}
-	if p.failure != errNacked {
+	if !isRejection(p.failure) {
 		if p.reconnectDelay == 0 {
 			return p.failure
 		}

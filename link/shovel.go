@@ -24,6 +24,7 @@ type shovelJob struct {
 
 func newShovelJob(r *runner) job {
 	j := &shovelJob{shovel: r.def.shovel, r: r, remaining: unlimited, stream: newStreamReader(r)}
+	r.warnOfIgnored()
 	if j.deleteAfter >= 0 {
 		j.remaining = int(min(j.deleteAfter, unlimited-1))
 	}
@@ -46,6 +47,11 @@ func (j *shovelJob) run(ctx context.Context) error {
 
 // move forwards messages. It returns nil once remaining is 0.
 func (j *shovelJob) move(ctx context.Context) error {
+	if j.r.def.usesAMQP10() {
+		if err := j.r.m.store.CheckAMQP10(ctx); err != nil {
+			return err
+		}
+	}
 	p, err := j.r.newPump(ctx, j.transfer, j.connectDest)
 	if err != nil {
 		if j.source.hasExchange {
@@ -166,6 +172,9 @@ func (j *shovelJob) awaitEmpty(ctx context.Context, source *endpoint, queue stri
 
 // rewriter returns the pump's rewrite function.
 func (j *shovelJob) rewriter(p *pump) func(*item) bool {
+	if j.dest.amqp10 != nil { // its transport edits each message while it encodes it
+		return func(*item) bool { return true }
+	}
 	var route []byte // the last route that was built; consecutive messages usually share it
 	editsProperties := len(j.properties) > 0 || j.forwardHeaders || j.timestampHeader
 	forwardHeader := j.forwardHeader(p)

@@ -8,6 +8,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/message"
+	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
 )
 
 // Values of shovel.deleteAfter that are not a number of messages.
@@ -29,6 +30,10 @@ type shovel struct {
 	forwardHeaders  bool
 	timestampHeader bool
 	holdUnroutable  bool
+
+	// Only an AMQP 1.0 destination has the following settings.
+	sections     sectionEdits
+	dropReleased bool // dest-unroutable is drop, which is not its default here
 }
 
 // shovelEnd is the source or the destination of a shovel.
@@ -49,12 +54,10 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 	return s, parse(name, value, func(p *params) {
 		s.source.read(p, "src", static)
 		s.dest.read(p, "dest", static)
-		if !s.source.hasQueue && !s.source.hasExchange {
-			p.problem("Must specify 'src-exchange' or 'src-queue'")
+		if s.source.amqp10 == nil {
+			s.readConsumer(p)
 		}
 		ackMode := s.transfer.read(p, "src-prefetch-count", "prefetch-count")
-		p.text(&s.consumerTag, "src-consumer-name")
-		p.table(&s.consumerArgs, "src-consumer-args")
 		s.readDeleteAfter(p)
 		s.checkStreamSource(p)
 		if ackMode == "no-ack" && s.deleteAfter >= 0 {
@@ -62,7 +65,9 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 		}
 		p.flag(&s.forwardHeaders, "dest-add-forward-headers", "add-forward-headers")
 		p.flag(&s.timestampHeader, "dest-add-timestamp-header", "add-timestamp-header")
-		if key, v, ok := p.get("dest-publish-properties", "publish-properties"); ok {
+		if s.dest.amqp10 != nil {
+			s.sections.read(p)
+		} else if key, v, ok := p.get("dest-publish-properties", "publish-properties"); ok {
 			p.object(key, v, func(p *params) {
 				s.readProperties(p)
 				if static {
@@ -72,18 +77,27 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 		}
 		var unroutable string
 		p.choice(&unroutable, "dest-unroutable", "drop", "hold")
-		s.holdUnroutable = unroutable == "hold"
+		s.holdUnroutable, s.dropReleased = unroutable == "hold", unroutable == "drop"
 		p.get("internal", "internal_owner") // RabbitMQ's own plugins set these
 	})
+}
+
+func (s *shovel) readConsumer(p *params) {
+	if !s.source.hasQueue && !s.source.hasExchange {
+		p.problem("Must specify 'src-exchange' or 'src-queue'")
+	}
+	p.text(&s.consumerTag, "src-consumer-name")
+	p.table(&s.consumerArgs, "src-consumer-args")
 }
 
 func (e *shovelEnd) read(p *params, prefix string, static bool) {
 	e.protocol = "amqp091"
 	p.choice(&e.protocol, prefix+"-protocol", "amqp091", "amqp10", "local")
-	if e.protocol == "amqp10" {
-		p.problem("%s-protocol amqp10 is not supported; use amqp091", prefix)
-	}
 	e.target = target{uris: p.uris(prefix+"-uri", "/"), forceLocal: e.protocol == "local"}
+	if e.protocol == "amqp10" {
+		e.readAddress(p, prefix)
+		return
+	}
 	e.hasQueue, e.hasExchange = p.text(&e.queue, prefix+"-queue"), p.text(&e.exchange, prefix+"-exchange")
 	e.hasKey = p.text(&e.key, prefix+"-exchange-key")
 	if e.hasQueue && e.hasExchange {
@@ -95,6 +109,27 @@ func (e *shovelEnd) read(p *params, prefix string, static bool) {
 		e.predeclared, e.declarations = true, readDeclarations(p, prefix+"-declarations")
 	} else if v, _ := p.fields.Get(prefix + "-queue"); v == "" {
 		p.problem("%s-queue must not be empty", prefix)
+	}
+}
+
+// maxAddressBytes leaves room for an exchange and a routing key in which every byte is percent-encoded.
+const maxAddressBytes = 2048
+
+// readAddress reads an AMQP 1.0 endpoint, which has an address instead of a queue or an exchange.
+func (e *shovelEnd) readAddress(p *params, prefix string) {
+	p.require(prefix + "-address")
+	key, v, ok := p.get(prefix + "-address")
+	address, isText := v.(string)
+	if ok && !isText {
+		p.wrong(key, "binary", v)
+	} else if ok && (address == "" || len(address) > maxAddressBytes) {
+		p.problem("%s must have between 1 and %d bytes", key, maxAddressBytes)
+	}
+	e.amqp10 = &client10.Link{Address: address, Receiver: prefix == "src"}
+	for _, u := range e.uris {
+		if _, err := client10.ParseSettings(u); err != nil && u.String() != "" { // an empty one is already reported
+			p.problem("%s-uri is not a valid URI: %v", prefix, err)
+		}
 	}
 }
 
@@ -116,10 +151,12 @@ func (s *shovel) readDeleteAfter(p *params) {
 	key, v, ok := p.get("src-delete-after", "delete-after")
 	switch n, isInt := v.(int64); {
 	case !ok, v == "never":
-	case v == "queue-length":
-		s.deleteAfter = deleteQueueLength
 	case isInt && n >= 0:
 		s.deleteAfter = n
+	case s.source.amqp10 != nil: // AMQP 1.0 has no way to ask for the length of a queue
+		p.wrong(key, `a number greater than or equal to 0 or "never"`, v)
+	case v == "queue-length":
+		s.deleteAfter = deleteQueueLength
 	default:
 		p.wrong(key, `a number greater than or equal to 0, "never" or "queue-length"`, v)
 	}
@@ -217,7 +254,8 @@ func readDeclaration(p *params) wire.Method {
 // target is the broker at one end of a link. The link uses the first URI that it can connect to.
 type target struct {
 	uris       []client.URI
-	forceLocal bool // the protocol is local, so hosts in the URIs are ignored
+	forceLocal bool           // the protocol is local, so hosts in the URIs are ignored
+	amqp10     *client10.Link // nil unless the protocol is amqp10; all URIs have a host then
 }
 
 func (t target) isLocal(u client.URI) bool { return t.forceLocal || u.Host == "" }

@@ -74,7 +74,7 @@ type EndpointStatus struct {
 	Protocol string
 	URI      string // the URI in use, or else the first one; without login and query
 	// These fields are nil unless the link's definition has them.
-	Queue, Exchange, RoutingKey *string
+	Queue, Exchange, RoutingKey, Address *string
 }
 
 // rateInterval is the shortest period over which Status.Rate is measured.
@@ -151,7 +151,9 @@ func (t *statusTracker) connected(sourceURI, destURI string) {
 	t.change(func(s *Status) { s.State, s.Reason, s.Source.URI, s.Destination.URI = Running, "", sourceURI, destURI })
 }
 
-func (t *statusTracker) countUnroutable() { t.change(func(s *Status) { s.Unroutable++ }) }
+func (t *statusTracker) countUnroutable(n int) {
+	t.change(func(s *Status) { s.Unroutable += uint64(n) })
+}
 func (t *statusTracker) setPending(n int) { t.change(func(s *Status) { s.Pending = n }) }
 
 func (t *statusTracker) progress(forwarded, pending, remaining int) {

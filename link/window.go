@@ -53,14 +53,16 @@ func (w *window) confirm(tag uint64, multiple, ack bool) (completed, failed int)
 	if tag == 0 && multiple { // all outstanding publishes
 		tag = w.firstTag + uint64(len(w.flights)) - 1
 	}
-	if tag < w.firstTag || tag-w.firstTag >= uint64(len(w.flights)) {
-		return 0, 0
+	if multiple && tag < w.firstTag+uint64(len(w.flights)) {
+		return w.confirmRange(w.firstTag, tag, ack)
 	}
-	first, last := int(tag-w.firstTag), int(tag-w.firstTag)
-	if multiple {
-		first = 0
-	}
-	for i := first; i <= last; i++ {
+	return w.confirmRange(tag, tag, ack)
+}
+
+// confirmRange is like confirm for the tags from first to last.
+func (w *window) confirmRange(first, last uint64, ack bool) (completed, failed int) {
+	for tag := max(first, w.firstTag); tag <= last && tag-w.firstTag < uint64(len(w.flights)); tag++ {
+		i := tag - w.firstTag
 		if w.flights[i] == resolved {
 			continue
 		}

@@ -42,6 +42,8 @@ var shovelColumns = append([]column[*link.Status]{
 	{"src_queue", func(s *link.Status) any { return valueOrAbsent(s.Source.Queue) }},
 	{"src_exchange", func(s *link.Status) any { return valueOrAbsent(s.Source.Exchange) }},
 	{"src_exchange_key", func(s *link.Status) any { return valueOrAbsent(s.Source.RoutingKey) }},
+	{"src_address", func(s *link.Status) any { return valueOrAbsent(s.Source.Address) }},
+	{"dest_address", func(s *link.Status) any { return valueOrAbsent(s.Destination.Address) }},
 	{"dest_queue", func(s *link.Status) any { return valueOrAbsent(s.Destination.Queue) }},
 	{"dest_exchange", func(s *link.Status) any { return valueOrAbsent(s.Destination.Exchange) }},
 	{"dest_exchange_key", func(s *link.Status) any { return valueOrAbsent(s.Destination.RoutingKey) }},

@@ -30,22 +30,13 @@ type Options struct {
 
 // Dial connects, logs in and opens the data channel. ctx bounds only these steps.
 func Dial(ctx context.Context, u URI, o Options) (*Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, u.connectTimeout,
-		fmt.Errorf("no response within %v (connection_timeout)", u.connectTimeout))
-	defer cancel()
-	tcp, err := new(net.Dialer).DialContext(ctx, "tcp", u.address())
-	if err != nil {
-		return nil, err
-	}
-	c := &Conn{socket: tcp, tcp: tcp, handler: o.Handler, control: dataChannel + 1, done: make(chan struct{})}
+	c := &Conn{handler: o.Handler, control: dataChannel + 1, done: make(chan struct{})}
 	r := newReader(c)
-	stop := context.AfterFunc(ctx, func() { _ = tcp.Close() })
-	err = c.handshake(r, u, o)
-	if !stop() {
-		err = context.Cause(ctx)
-	}
+	err := u.Connect(ctx, o.CheckSocket, func(tcp, socket net.Conn) error {
+		c.tcp, c.socket = tcp, socket
+		return c.handshake(r, u, o)
+	})
 	if err != nil {
-		_ = tcp.Close()
 		return nil, err
 	}
 	c.scheduleHeartbeat()
@@ -53,23 +44,50 @@ func Dial(ctx context.Context, u URI, o Options) (*Conn, error) {
 	return c, nil
 }
 
+// Connect opens a connection for any version of AMQP, and calls handshake with it. socket is tcp, or its TLS
+// connection. Connect closes the connection after an error, and if ctx or connection_timeout ends before handshake has
+// returned. For check, see Options.CheckSocket.
+func (u URI) Connect(ctx context.Context, check func(net.Conn) error, handshake func(tcp, socket net.Conn) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, u.connectTimeout,
+		fmt.Errorf("no response within %v (connection_timeout)", u.connectTimeout))
+	defer cancel()
+	tcp, err := new(net.Dialer).DialContext(ctx, "tcp", u.address())
+	if err != nil {
+		return err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = tcp.Close() })
+	if check != nil {
+		err = check(tcp)
+	}
+	socket := tcp
+	if err == nil && u.secure {
+		socket, err = u.startTLS(tcp)
+	}
+	if err == nil {
+		err = handshake(tcp, socket)
+	}
+	if !stop() {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		_ = tcp.Close()
+	}
+	return err
+}
+
+func (u URI) startTLS(tcp net.Conn) (net.Conn, error) {
+	config, err := u.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	secured := tls.Client(tcp, config)
+	if err := secured.Handshake(); err != nil {
+		return nil, fmt.Errorf("TLS handshake failed: %w", err)
+	}
+	return secured, nil
+}
+
 func (c *Conn) handshake(r *reader, u URI, o Options) error {
-	if o.CheckSocket != nil {
-		if err := o.CheckSocket(c.tcp); err != nil {
-			return err
-		}
-	}
-	if u.secure {
-		config, err := u.tlsConfig()
-		if err != nil {
-			return err
-		}
-		secured := tls.Client(c.tcp, config)
-		if err := secured.Handshake(); err != nil {
-			return fmt.Errorf("TLS handshake failed: %w", err)
-		}
-		c.socket = secured
-	}
 	c.out = append(c.out, "AMQP\x00\x00\x09\x01"...)
 	c.Flush()
 	start, err := expect[*wire.ConnectionStart](r)

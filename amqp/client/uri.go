@@ -26,6 +26,7 @@ const (
 type URI struct {
 	Host     string // empty if the URI names no host
 	VHost    string
+	HasVHost bool // the URI has a path
 	HasLogin bool // the URI has a user name; otherwise the login is guest:guest
 	User     string
 	Password string
@@ -41,7 +42,8 @@ type URI struct {
 	verify                    string // verify_peer, verify_none or empty
 	minVersion, maxVersion    uint16
 
-	text string // see String
+	query url.Values
+	text  string // see String
 }
 
 // ParseURI parses an amqp or amqps URI. defaultVHost applies if the URI has no path. Errors never quote the URI,
@@ -77,7 +79,7 @@ func ParseURI(s, defaultVHost string) (URI, error) {
 		return URI{}, errors.New("a slash in the virtual host must be written as %2F")
 	}
 	if path != "" {
-		u.VHost = parsed.Path[1:]
+		u.VHost, u.HasVHost = parsed.Path[1:], true
 	}
 	if len(u.VHost) > 255 {
 		return URI{}, errors.New("its virtual host is longer than 255 bytes")
@@ -141,7 +143,7 @@ func (u *URI) parseQuery(raw string) error {
 		return errors.New("verify must be verify_peer or verify_none")
 	}
 	u.caFile, u.certFile, u.keyFile = q.Get("cacertfile"), q.Get("certfile"), q.Get("keyfile")
-	u.serverName = q.Get("server_name_indication")
+	u.serverName, u.query = q.Get("server_name_indication"), q
 	return nil
 }
 
@@ -168,6 +170,12 @@ func (u URI) WithDefaults(d TLSDefaults) URI {
 
 // String returns the URI without its login and its query, both of which may hold passwords.
 func (u URI) String() string { return u.text }
+
+// Query returns the value of a query parameter, or "".
+func (u URI) Query(name string) string { return u.query.Get(name) }
+
+// Heartbeat returns the heartbeat timeout that the URI asks for. 0 turns heartbeats off.
+func (u URI) Heartbeat() time.Duration { return u.heartbeat }
 
 // ReadsFiles reports whether connecting reads files that the URI names.
 func (u URI) ReadsFiles() bool { return u.caFile != "" || u.certFile != "" || u.keyFile != "" }

@@ -46,7 +46,7 @@ func TestStaticShovelMovesMessages(t *testing.T) {
 		"\nssl_options.verify = verify_peer\n"+
 		strings.ReplaceAll(files, "PREFIX", "ssl_options")+strings.ReplaceAll(files, "PREFIX", "amqp_client.ssl_options"),
 		"RABBITMQ_ADVANCED_CONFIG_FILE="+advanced, "RABBITMQ_ENABLED_PLUGINS=rabbitmq_shovel")
-	r.await("[error] <0.1.0> " + advanced + ": static shovel 'other' does not run: source.protocol amqp10")
+	r.await("[error] <0.1.0> " + advanced + ": static shovel 'other' does not run: source.uris is missing")
 	r.await("link connected")
 	conn, err := amqp.Dial("amqp://guest:guest@127.0.0.1:" + plain + "/")
 	if err != nil {

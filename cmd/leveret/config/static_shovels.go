@@ -121,10 +121,23 @@ func (t *shovelTranslator) readCurrent(top *section) {
 	source, dest := t.child(top, "source"), t.child(top, "destination")
 	t.copy(source, "protocol", "src-protocol", t.protocol)
 	t.copy(dest, "protocol", "dest-protocol", t.protocol)
-	t.readEnd(source, "uris", "src", t.uris)
+	if t.definition["src-protocol"] == "amqp10" {
+		t.readAddress(source, "source_address", "src")
+		t.readLimits(source)
+	} else {
+		t.readEnd(source, "uris", "src", t.uris)
+		t.readConsumer(source)
+		t.copy(source, "consumer_args", "src-consumer-args", t.table)
+	}
+	if t.definition["dest-protocol"] == "amqp10" {
+		t.readAddress(dest, "target_address", "dest")
+		t.readHeaderFlags(dest)
+		t.copy(dest, "properties", "dest-properties", t.pairs)
+		t.copy(dest, "application_properties", "dest-application-properties", t.pairs)
+		t.copy(dest, "message_annotations", "dest-message-annotations", t.pairs)
+		return
+	}
 	t.readEnd(dest, "uris", "dest", t.uris)
-	t.readConsumer(source)
-	t.copy(source, "consumer_args", "src-consumer-args", t.table)
 	t.readPublisher(dest)
 	t.copy(dest, "dest_exchange", "dest-exchange", t.scalar) // the protocol local has these two keys
 	t.copy(dest, "dest_routing_key", "dest-exchange-key", t.scalar)
@@ -154,11 +167,28 @@ func (t *shovelTranslator) readEnd(s *section, uriKey, prefix string, uris conve
 	t.copy(s, "declarations", prefix+"-declarations", t.declarations)
 }
 
+// readAddress reads an end whose protocol is amqp10.
+func (t *shovelTranslator) readAddress(s *section, addressKey, prefix string) {
+	t.require(s, "uris")
+	t.copy(s, "uris", prefix+"-uri", t.uris)
+	t.require(s, addressKey)
+	t.copy(s, addressKey, prefix+"-address", t.scalar)
+}
+
+func (t *shovelTranslator) readLimits(s *section) {
+	t.copy(s, "prefetch_count", "src-prefetch-count", t.scalar)
+	t.copy(s, "delete_after", "src-delete-after", t.scalar)
+}
+
+func (t *shovelTranslator) readHeaderFlags(s *section) {
+	t.copy(s, "add_forward_headers", "dest-add-forward-headers", t.scalar)
+	t.copy(s, "add_timestamp_header", "dest-add-timestamp-header", t.scalar)
+}
+
 func (t *shovelTranslator) readConsumer(s *section) {
 	t.require(s, "queue")
 	t.copy(s, "queue", "src-queue", t.scalar)
-	t.copy(s, "prefetch_count", "src-prefetch-count", t.scalar)
-	t.copy(s, "delete_after", "src-delete-after", t.scalar)
+	t.readLimits(s)
 	declarations, _ := t.definition["src-declarations"].([]jsonObject)
 	if t.definition["src-queue"] == "" &&
 		!slices.ContainsFunc(declarations, func(d jsonObject) bool { return d["method"] == "queue.declare" }) {
@@ -168,8 +198,7 @@ func (t *shovelTranslator) readConsumer(s *section) {
 
 func (t *shovelTranslator) readPublisher(s *section) {
 	t.copy(s, "publish_properties", "dest-publish-properties", t.properties)
-	t.copy(s, "add_forward_headers", "dest-add-forward-headers", t.scalar)
-	t.copy(s, "add_timestamp_header", "dest-add-timestamp-header", t.scalar)
+	t.readHeaderFlags(s)
 	if s.has("publish_fields") {
 		fields := t.child(s, "publish_fields")
 		t.copy(fields, "exchange", "dest-exchange", t.scalar)

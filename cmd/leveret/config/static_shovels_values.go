@@ -50,10 +50,7 @@ func atomValue(word string) any {
 }
 
 func (t *shovelTranslator) protocol(path string, term any) any {
-	if term == atom("amqp10") { // its other keys differ, so they would cause misleading errors
-		t.fail(path, "amqp10 is not supported; use amqp091")
-	}
-	return t.oneOf(path, term, "amqp091", "local")
+	return t.oneOf(path, term, "amqp091", "amqp10", "local")
 }
 
 func (t *shovelTranslator) ackMode(path string, term any) any {
@@ -116,6 +113,22 @@ func (t *shovelTranslator) properties(path string, term any) any {
 		}
 	}
 	return t.record(path, term, "headers")
+}
+
+// pairs converts the fields of an AMQP 1.0 section, whose keys are atoms or binaries.
+func (t *shovelTranslator) pairs(path string, term any) any {
+	terms, ok := term.(list)
+	fields := jsonObject{}
+	for n, term := range terms {
+		key, value, isPair := pair(term)
+		if ok = ok && isPair; ok {
+			fields[key] = t.scalar(path+"."+listIndex(n), value)
+		}
+	}
+	if !ok {
+		t.fail(path, "must be a list of {key, value}")
+	}
+	return fields
 }
 
 // record converts the fields of a method or of the message properties. The field tableKey is a field table.

@@ -78,6 +78,7 @@ var shovelDetailColumns = append([]column{
 	{name: "source_exchange", field: "src_exchange"}, {name: "source_exchange_key", field: "src_exchange_key"},
 	{name: "destination_exchange", field: "dest_exchange"},
 	{name: "destination_exchange_key", field: "dest_exchange_key"},
+	{name: "source_address", field: "src_address"}, {name: "destination_address", field: "dest_address"},
 }, plainColumns("remaining remaining_unacked")...)
 
 func shovelStatus(r *run) error {

@@ -55,7 +55,8 @@ const shovelSettings = [
 	}),
 	...transferSettings('src-prefetch-count'),
 	setting('dest-unroutable', 'Unroutable messages', {
-		...oneOf('drop', 'hold'),
+		kind: 'select',
+		options: [['', 'drop, or hold for AMQP 1.0 (default)'], 'drop', 'hold'],
 		help: 'With hold, the shovel retries a message that the destination exchange cannot route.',
 	}),
 	setting('dest-add-forward-headers', 'Add the x-shovelled header', { kind: 'check' }),
@@ -140,6 +141,7 @@ const reviewReplacement = (component, noun, describeLoss) => async (v, signal) =
 
 /**
  * Returns the fields for one end of a shovel. The value of the broker field is a local URI, or "" for another broker.
+ * Only another broker has a protocol, which is "" for AMQP 0-9-1.
  * @param {'src' | 'dest'} end
  * @param {string} label
  * @returns {Spec[]}
@@ -155,7 +157,22 @@ const endFields = (end, label) => [
 		],
 		value: localUri(defaultVhost()),
 	},
+	{
+		name: `${end}-protocol`,
+		key: `${end}-protocol`,
+		label: `${label} protocol`,
+		kind: 'select',
+		options: [
+			['', 'AMQP 0-9-1'],
+			['amqp10', 'AMQP 1.0'],
+		],
+	},
 	...remoteBrokerFields(`${end}-uri`, label),
+	setting(`${end}-address`, `${label} address`, {
+		advanced: false,
+		placeholder: '/queues/orders',
+		help: 'The shovel does not declare a queue that has an address of this form.',
+	}),
 	{
 		name: `${end}-type`,
 		label: `${label} type`,
@@ -175,13 +192,20 @@ const endFields = (end, label) => [
 ]
 
 /**
+ * @param {Record<string, any>} v
+ * @param {string} end
+ */
+const isAmqp10 = (v, end) => !v[`${end}-broker`] && v[`${end}-protocol`] === 'amqp10'
+
+/**
  * Returns the parameter keys for one end of a shovel.
  * @param {Record<string, any>} v
  * @param {string} end
  */
 function endKeys(v, end) {
-	const type = v[`${end}-type`]
+	const type = isAmqp10(v, end) ? 'address' : v[`${end}-type`]
 	return {
+		...(type === 'address' && { [`${end}-protocol`]: 'amqp10' }),
 		[`${end}-uri`]: v[`${end}-broker`] || remoteUri(v, `${end}-uri`),
 		...(type && { [`${end}-${type}`]: requiredValue(v, `${end}-${type}`) }),
 		...(type === 'exchange' && filledValues(v, [`${end}-exchange-key`])),
@@ -205,8 +229,11 @@ export const showAddShovelDialog = onChange =>
 				const v = f.values()
 				for (const end of ['src', 'dest']) {
 					showRemoteBroker(f, `${end}-uri`, !v[`${end}-broker`])
-					for (const key of ['queue', 'exchange', 'exchange-key'])
-						f.byName[`${end}-${key}`].show(key.split('-')[0] === v[`${end}-type`])
+					const type = isAmqp10(v, end) ? 'address' : v[`${end}-type`]
+					f.byName[`${end}-protocol`].show(!v[`${end}-broker`])
+					f.byName[`${end}-type`].show(type !== 'address')
+					for (const key of ['queue', 'exchange', 'exchange-key', 'address'])
+						f.byName[`${end}-${key}`].show(key.split('-')[0] === type)
 				}
 			}
 			f.element.addEventListener('input', syncFields)

@@ -81,6 +81,8 @@ function stateParts(s, restartPath, description, onChange) {
  * @returns {LinkRow['cells'][0]}
  */
 function shovelEndCell(s, end) {
+	const address = s[`${end}_address`]
+	if (address !== undefined) return [`address ${formatValue(address)}`, describeBroker(s[`${end}_uri`])]
 	const [queue, exchange, key] = ['queue', 'exchange', 'exchange_key'].map(field => s[`${end}_${field}`])
 	const target =
 		queue !== undefined
