@@ -1,5 +1,7 @@
 package queue
 
+import "slices"
+
 // directDelivery is the fast path for an empty queue with a single waiting no-ack consumer.
 // Messages go in groups from the publisher straight to the consumer's sink, and the state machine
 // only learns how many there were. Indexing, assigning and removing each message within the same
@@ -57,10 +59,12 @@ func (q *Queue) flushDirect(w *workspace) {
 	q.direct = directDelivery{}
 	id := q.state.consumers[c.slot].last
 	clear(w.out) // drop references to old bodies
-	w.out = w.out[:0]
-	for _, n := range list {
+	w.out = slices.Grow(w.out[:0], len(list))[:len(list)]
+	for i, n := range list {
 		id++
-		w.out = append(w.out, Delivery{Content: w.msgs[n].Content, ID: id})
+		d := &w.out[i] // a literal would be built separately and then copied
+		d.Content = w.msgs[n].Content
+		d.ID, d.Redelivered = id, false
 	}
 	taken := q.offer(w, c)
 	q.counters.Published += uint64(taken)
