@@ -52,6 +52,15 @@ func TestEnvelopeInEveryLocation(t *testing.T) {
 		"spilled":   {before: func(f *fixture) { f.q.opt.ArenaBytes = 1 }},
 		"log cache": {persistent: true},
 		"disk":      {persistent: true, after: func(f *fixture) { f.log.cached = f.log.end }},
+		"made persistent for replication": {after: func(f *fixture) {
+			for next := uint64(1); next != 0; {
+				var err error
+				next, err = f.q.Persist(next)
+				equal(t, err, nil)
+			}
+			f.q = f.queue(1, true, nil)
+			f.log.restore(map[uint64]*Queue{1: f.q}, true)
+		}},
 		"restart": {persistent: true, after: func(f *fixture) {
 			f.q = f.queue(1, true, nil)
 			f.log.restore(map[uint64]*Queue{1: f.q}, true)

@@ -1,0 +1,54 @@
+package cluster
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/cluster/transport"
+)
+
+// discardedMeta is a metadata store that keeps nothing.
+type discardedMeta struct{}
+
+func (discardedMeta) Load(func(key, value []byte) error) error { return nil }
+func (discardedMeta) Commit([]meta.Change) error               { return nil }
+
+// stoppedClock is a clock whose timers never fire.
+type stoppedClock struct{}
+
+func (stoppedClock) Now() time.Time { return time.Unix(1_700_000_000, 0) }
+func (stoppedClock) AfterFunc(time.Duration, func()) (stop func() bool) {
+	return func() bool { return true }
+}
+
+func TestOlderNodeIsRefusedAfterUseOfAMQP10(t *testing.T) {
+	must := func(err error) {
+		if t.Helper(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b, err := broker.Open(broker.Options{Meta: discardedMeta{}, Clock: stoppedClock{}, Rand: rand.Reader,
+		Logger: slog.New(slog.DiscardHandler)})
+	must(err)
+	defer b.Close()
+	n, older := &Node{broker: b}, &transport.Hello{Name: "old@host", Protocol: remote.Protocol4}
+	must(n.checkProtocol(older))
+
+	user, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	must(err)
+	s, err := b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
+	must(err)
+	defer s.Close()
+	must(s.CheckNativeMessages())
+	const want = "the cluster uses AMQP 1.0, which the version of old@host does not support"
+	if err := n.checkProtocol(older); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+	must(n.checkProtocol(&transport.Hello{Name: "new@host", Protocol: transport.MaxProtocol}))
+}
