@@ -32,7 +32,7 @@ type Content struct {
 	Route  []byte // exchange and routing key, each an AMQP short string
 	Props  []byte // property flags and list
 	Body   []byte
-	Shared *message.Body // reference-counted owner of Body; if nil, Body must be copied
+	Shared *message.Body // reference-counted memory that contains Body; if nil, Body must be copied
 	Hidden *string       // broker metadata that consumers must not see; almost always nil
 	// Native is the envelope of a message that was published in another protocol than AMQP 0-9-1: a
 	// kind byte, and what package convert needs to restore the original around Body. It is opaque here,

@@ -26,6 +26,7 @@ type chunk struct {
 	used int           // bytes of buf in use
 	live int           // number of live messages
 	body *message.Body // the shared body; nil if buf holds whole messages
+	part []byte        // the message's body, which is only a part of body if an AMQP 1.0 message surrounds it
 }
 
 // size returns the number of bytes that k keeps allocated.
@@ -43,7 +44,7 @@ func (a *arena) put(c *Content) uint64 {
 	size := c.payloadSize()
 	if c.Shared != nil && len(c.Body) >= minSharedBodySize {
 		head := c.appendHead(make([]byte, 0, size-len(c.Body)))
-		return a.addSingle(&chunk{buf: head, used: len(head), body: c.Shared.Retain()}, size)
+		return a.addSingle(&chunk{buf: head, used: len(head), body: c.Shared.Retain(), part: c.Body}, size)
 	}
 	k := a.current()
 	if k == nil || k.used+size > len(k.buf) {
@@ -118,7 +119,7 @@ func (a *arena) at(loc uint64, size uint32) Content {
 	k := *a.chunks.at(a.chunkNumber(loc))
 	if k.body != nil {
 		c := parseContent(k.buf)
-		c.Body, c.Shared = k.body.Bytes(), k.body
+		c.Body, c.Shared = k.part, k.body
 		return c
 	}
 	at := uint32(loc)

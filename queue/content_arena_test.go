@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,7 +39,9 @@ func TestArenaKeepsContents(t *testing.T) {
 		}
 		c := content(fmt.Sprint(i, strings.Repeat("x", 1<<r.IntN(18))))
 		if r.IntN(2) == 0 {
-			c.Shared = message.NewBody(c.Body)
+			around := r.IntN(2) * 10 // an AMQP 1.0 message has other sections around its body
+			c.Shared = message.NewBody(slices.Concat(make([]byte, around), c.Body, make([]byte, around)))
+			c.Body = c.Shared.Bytes()[around:][:len(c.Body)]
 		}
 		live[a.put(&c)] = string(c.Body)
 		total += int64(c.payloadSize())
