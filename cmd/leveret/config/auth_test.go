@@ -124,6 +124,24 @@ auth_oauth2.oauth_providers.p.https.peer_verification = verify_none`)
 	}
 }
 
+// The key of a JWK is usually random bytes, which are not valid UTF-8.
+func TestOAuth2BinarySecret(t *testing.T) {
+	dir := writeFiles(t, map[string]string{"advanced.config": `[{rabbitmq_auth_backend_oauth2, [{key_config,
+		[{signing_keys, #{<<"k1">> => {map, #{<<"kty">> => <<"oct">>, <<"k">> => <<"_wD-">>}}}}]}]}].`})
+	o, err := Load(Sources{Root: dir, Default: Default()})
+	if want := login.SharedSecret + "\xff\x00\xfe"; err != nil || o.Auth.OAuth2.Keys["k1"] != want {
+		t.Errorf("keys = %q (error: %v), want %q", o.Auth.OAuth2.Keys, err, want)
+	}
+}
+
+func TestAddressV1IsNotIgnored(t *testing.T) {
+	o, err := load(t, "deprecated_features.permit.amqp_address_v1 = false")
+	if want := []string{"amqp_address_v1"}; err != nil || !reflect.DeepEqual(o.DeniedFeatures, want) ||
+		len(o.Warnings) > 0 {
+		t.Errorf("denied %q with the warnings %q (error: %v)", o.DeniedFeatures, o.Warnings, err)
+	}
+}
+
 func TestLDAP(t *testing.T) {
 	o, err := load(t, `auth_ldap.servers.1 = a.example
 auth_ldap.servers.2 = b.example

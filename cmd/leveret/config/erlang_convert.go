@@ -17,6 +17,7 @@ var applications = map[string]string{
 	"rabbitmq_management":        "management.",
 	"rabbitmq_management_agent":  "management_agent.",
 	"rabbitmq_prometheus":        "prometheus.",
+	amqp10Plugin:                 "amqp1_0.",
 	StreamPlugin:                 "stream.",
 	ShovelPlugin:                 "shovel.",
 	"amqp_client":                "amqp_client.",
@@ -272,8 +273,8 @@ func (c *termConverter) convertTagged(name string, value any) bool {
 		c.addNonEmpty(name+".timeout", text)
 	case tag == "pem", tag == "pem_file":
 		c.addNonEmpty(name, text)
-	case tag == "map": // a shared secret that signs tokens
-		c.addNonEmpty(name, sharedSecret(inner))
+	case tag == "map": // a shared secret that signs tokens; it bypasses add, because it may be any bytes
+		c.settings = append(c.settings, Setting{Key: name, Value: sharedSecret(inner), Origin: c.origin})
 	case tag == "encrypted":
 		c.addNonEmpty(name, encryptedPrefix+text)
 	case tag == "file" && name == "config_entry_decoder.passphrase":

@@ -64,11 +64,11 @@ func (l *loader) finishPasswords() {
 }
 
 // finishFeatures handles the deprecated features that are denied. The broker itself enforces
-// transient_nonexcl_queues and global_qos.
+// transient_nonexcl_queues, global_qos and amqp_address_v1.
 func (l *loader) finishFeatures() {
 	for _, name := range l.options.DeniedFeatures {
 		switch name {
-		case "transient_nonexcl_queues", "global_qos":
+		case "transient_nonexcl_queues", "global_qos", "amqp_address_v1":
 		case "management_metrics_collection":
 			l.options.Management.DisableStats = true
 		default:
