@@ -126,11 +126,13 @@ func testFullDestination(t *testing.T, b brokers) {
 
 func testMemoryAlarm(t *testing.T, b brokers) {
 	from, deleted, to := b.leveret.newVHost(t), b.leveret.newVHost(t), b.rabbit.newVHost(t)
+	from10, to10 := b.leveret.newVHost(t), b.rabbit.newVHost(t)
+	to10.ch.Declare("dest", true, nil)
 	sent := numbered("src", 0, 3000)
 	for i := range sent { // more than the sockets' buffers hold, so that the shovels' writes block
 		sent[i].body = fmt.Appendf(nil, "%-10000d", i)
 	}
-	for _, v := range []*vhost{from, deleted} {
+	for _, v := range []*vhost{from, deleted, from10} {
 		v.ch.Declare("src", true, nil)
 		v.publish(sent...)
 	}
@@ -143,6 +145,9 @@ func testMemoryAlarm(t *testing.T, b brokers) {
 		}
 	}
 
+	from10.shovel(from10, to10, with10(nil, to10, nil))
+	from10.awaitField("shovels", "link_state", "blocked")
+
 	// A blocked shovel can be deleted, and requeues its messages.
 	deleted.delete("parameters/shovel", "s")
 	deleted.awaitReady("src", len(sent))
@@ -151,4 +156,6 @@ func testMemoryAlarm(t *testing.T, b brokers) {
 	to.consume("dest").expectAtLeastOnce(sent)
 	from.awaitForwarded(len(sent))
 	from.awaitField("shovels", "link_state", "running")
+	from10.awaitForwarded(len(sent))
+	to10.awaitReady("dest", len(sent))
 }

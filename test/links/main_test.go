@@ -43,6 +43,10 @@ func TestWithPlugins(t *testing.T) {
 		"ShovelUserID":                 testShovelUserID,
 		"DestinationQueueDeleted":      testDestinationQueueDeleted,
 		"DestinationDeletedWithCC":     testDestinationQueueDeletedWithCC,
+		"AMQP10KeepsTheBareMessage":    testAMQP10KeepsTheBareMessage,
+		"AMQP10HeadersMatchRabbitMQ":   testAMQP10HeadersMatchRabbitMQ,
+		"AMQP10MovesABacklog":          testAMQP10MovesABacklog,
+		"AMQP10RefusalsLoseNothing":    testAMQP10RefusalsLoseNothing,
 		"WrongPassword":                testWrongPassword,
 		"FullDestination":              testFullDestination,
 	} {

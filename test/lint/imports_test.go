@@ -27,6 +27,7 @@ var table = map[string]allowed{
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
 	"internal/streamtest":             {},
+	"internal/amqp10test":             {ours: []string{"message/amqp10", "protocol/amqp10proto/wire"}},
 	"internal/testport":               {},
 	"queue/due":                       {},
 	"stream":                          {},
@@ -98,25 +99,26 @@ var table = map[string]allowed{
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
 	"test/bench":          {ours: []string{"amqp/wire", "message", "message/amqp10", "protocol/amqp10proto/wire", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
-	"test/browser":        {ours: []string{"archive", "login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
+	"test/browser":        {ours: []string{"archive", "login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
-	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
+	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
 	"test/crash":          {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
-	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}},
+	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}, third: []string{"github.com/Azure/go-amqp"}},
 	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client", "broker"}, third: []string{"go.yaml.in/yaml/v3", "golang.org/x/net/dns/dnsmessage"}},
 	"test/harness":        {ours: []string{"internal/testport"}},
 	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
-	"test/links":          {ours: []string{"amqp/client", "amqp/wire", "message", "test/harness", "test/harness/client"}},
+	"test/links":          {ours: []string{"amqp/client", "amqp/wire", "message", "test/harness", "test/harness/client", "test/harness/raw10"}},
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
 	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue"}},
-	"test/shovels":        {ours: []string{"broker", "server", "server/servertest"}},
+	"test/harness/raw10":  {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
+	"test/shovels":        {ours: []string{"broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},
 	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
-	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
+	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
 
 	"test/kafka":             {ours: []string{"server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/IBM/sarama"}},
 	"test/harness/kafkaload": {third: []string{"github.com/twmb/franz-go"}},
@@ -128,7 +130,8 @@ var table = map[string]allowed{
 
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
-	module + "/internal/archivetest", module + "/internal/streamtest"}
+	module + "/internal/archivetest", module + "/internal/streamtest", module + "/internal/amqp10test",
+	module + "/protocol/amqp10proto/wire"}
 
 // alsoInTests lists which of our packages the tests of one package may also import.
 var alsoInTests = map[string][]string{
@@ -143,7 +146,7 @@ var alsoInTests = map[string][]string{
 	"queue/selector":    {"message/amqp10"},
 	"stream":            {"persistence"},
 	"history":           {"persistence"},
-	"frontend":          {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/kafka", "protocol/kafka/group", "stream/records"}, // the contract test
+	"frontend":          {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "stream/records"}, // the contract test
 	"mgmt/metrics":      {"broker/meta"},
 	"broker":            {"cluster/remote", "internal/trial"},
 	"server":            {"amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
@@ -151,7 +154,7 @@ var alsoInTests = map[string][]string{
 	"cmd/leveret":       {"queue", "server/servertest"},
 	"cmd/leveret/logs":  {"server/servertest"},
 	"cmd/leveret/bench": {"server", "server/servertest"},
-	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metadata
+	"test/cluster":      {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metada, third: []string{"github.com/Azure/go-amqp"}},
 
 	"cmd/leveret/migrate":      {"server", "server/servertest"},
 	"protocol/kafka/recordset": {"message", "message/amqp10"},
