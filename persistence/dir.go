@@ -66,17 +66,21 @@ func checkFormat(fsys FS) (fresh bool, err error) {
 
 // upgradeFormat raises the format version of an older directory to FormatVersion. Existing data is
 // not converted; the new number keeps out older versions, which would misread new records.
-func upgradeFormat(fsys FS) error {
-	text := strconv.Itoa(FormatVersion) + "\n"
+// pending is true if the disk is full, because a node must be able to start and drain it.
+func upgradeFormat(fsys FS) (pending bool, err error) {
 	b, err := readFile(fsys, formatName, 64)
-	if err != nil || string(b) == text {
-		return err
+	if err != nil || string(b) == strconv.Itoa(FormatVersion)+"\n" {
+		return false, err
 	}
-	// a node must be able to start and drain a full disk
-	if err := writeFile(fsys, formatName, []byte(text)); !IsNoSpace(err) {
-		return err
+	return tryWriteFormat(fsys)
+}
+
+// tryWriteFormat writes FormatVersion. pending is true if the disk is full.
+func tryWriteFormat(fsys FS) (pending bool, err error) {
+	if err := writeFile(fsys, formatName, []byte(strconv.Itoa(FormatVersion)+"\n")); !IsNoSpace(err) {
+		return false, err
 	}
-	return nil
+	return true, nil
 }
 
 // readFile returns up to max bytes of a file, or nil if the file does not exist.

@@ -73,6 +73,31 @@ func TestDiskFull(t *testing.T) {
 	})
 }
 
+func TestFormatIsRaisedOnceDiskHasSpace(t *testing.T) {
+	fs := NewMemoryFS()
+	if err := writeFile(fs, formatName, []byte("2\n")); err != nil {
+		t.Fatal(err)
+	}
+	var full atomic.Bool
+	full.Store(true)
+	fs.SetFault(func(_ int, op, name string) error {
+		if full.Load() && op == "write" && name == formatName {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	l, w := open(t, Options{FS: fs})
+	defer l.Close()
+	for i, want := range []string{"2\n", fmt.Sprintln(FormatVersion)} {
+		w.publish([]uint64{1, uint64(i) + 1}, 0, "", 10)
+		await(t, l, everything)
+		if got, err := readFile(fs, formatName, 64); string(got) != want {
+			t.Errorf("the format is %q (%v), want %q", got, err, want)
+		}
+		full.Store(false)
+	}
+}
+
 // When the reserve is exhausted too, appends stay in memory until there is space.
 func TestAppendsWaitInMemoryWhenReserveIsExhausted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

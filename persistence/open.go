@@ -43,7 +43,9 @@ func (l *Log) open() error {
 	}
 	l.cleanShutdown = fresh
 	r := recovery{log: l}
-	if err := cmp.Or(r.run(), upgradeFormat(l.opts.FS)); err != nil {
+	recoverErr := r.run()
+	l.oldFormat, err = upgradeFormat(l.opts.FS)
+	if err := cmp.Or(recoverErr, err); err != nil {
 		return err
 	}
 	return l.start(r.end, r.hasMarker)
