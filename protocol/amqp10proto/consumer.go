@@ -83,6 +83,8 @@ func (l *consumerLink) updateQueue() {
 	grant, resume := flows != l.granted, l.refused && l.credit > 0 && l.s.canSendLocked()
 	if l.refused && l.credit > 0 && !resume {
 		l.s.refuseLocked(l)
+	} else if l.refused {
+		l.s.forgetRefusalLocked(l)
 	}
 	l.touched, l.granted, l.echo, l.refused = false, flows, false, l.refused && !resume
 	w.UnlockBuffered()
@@ -190,6 +192,10 @@ func (s *session) refuseLocked(l *consumerLink) {
 	}
 }
 
+func (s *session) forgetRefusalLocked(l *consumerLink) {
+	s.refused = slices.DeleteFunc(s.refused, func(other *consumerLink) bool { return other == l })
+}
+
 // Flush implements queue.Flusher.
 func (l *consumerLink) Flush(now bool) {
 	if w := l.s.conn.out; l.consumer.Queue().Remote() != nil {
@@ -212,7 +218,7 @@ func (l *consumerLink) closeLocked() {
 	s := l.s
 	l.closed = true
 	s.delivered.Add(&l.counts)
-	s.refused = slices.DeleteFunc(s.refused, func(other *consumerLink) bool { return other == l })
+	s.forgetRefusalLocked(l)
 	s.dropOutboxLocked(&l.link)
 	if l.unsettled > 0 {
 		for i, end := s.unsettled.Range(0, s.unsettled.LastTag()); i < end; i++ {
@@ -296,7 +302,8 @@ func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
 	if l == nil {
 		return
 	}
-	b := l.s.conn.cycle.outcomes
+	cy := &l.s.conn.cycle
+	b := cy.outcomes
 	l.unsettled -= int(to - from + 1)
 	if state.Code == wire.Accepted || l.consumer.Queue().IsStream() { // a stream keeps its messages anyway
 		l.counts.Acknowledged += to - from + 1
@@ -308,6 +315,9 @@ func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
 		return
 	}
 	for id := from; state.Annotations != nil && id <= to; id++ {
+		if cy.annotated += len(state.Annotations); cy.annotated > maxAnnotatedBytes {
+			break
+		}
 		b.Annotate(l.consumer, id, state.Annotations)
 	}
 	switch {

@@ -232,8 +232,8 @@ func (l *consumerLink) respond(id []byte, r response) {
 	w.LockState()
 	defer w.UnlockBuffered()
 	head := l.nextHeadLocked()
-	l.beginDeliveryLocked(0)
-	l.s.transmitLocked(outgoing{link: &l.link, head: head, parts: [3][]byte{b}})
+	needsID := l.beginDeliveryLocked(0)
+	l.s.transmitLocked(outgoing{link: &l.link, head: head, parts: [3][]byte{b}, needsID: needsID})
 }
 
 // putToken replaces the connection's credentials.

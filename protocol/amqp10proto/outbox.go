@@ -28,7 +28,8 @@ type outgoing struct {
 	parts   [3][]byte     // what precedes the body, the body, and what follows it
 	shared  *message.Body // the memory of the body, or nil
 	flow    *wire.Flow
-	counted int // bytes in outbox.bytes
+	counted int  // bytes in outbox.bytes
+	needsID bool // see beginDeliveryLocked
 }
 
 func (o *outgoing) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o.parts[2]) }
@@ -36,16 +37,27 @@ func (o *outgoing) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o
 // canSendLocked reports whether a transfer could be sent now.
 func (s *session) canSendLocked() bool { return s.remoteWindow > 0 && len(s.outbox.items) == 0 }
 
+// maxTrackedDeliveries is the number of a session's unsettled deliveries from which those of streams are no longer
+// tracked. Their outcomes only count in the statistics, and no consumer timeout makes a client send them.
+const maxTrackedDeliveries = 1 << 16
+
 // beginDeliveryLocked takes a credit and a delivery ID. id is the queue's ID of an unsettled delivery.
-func (l *consumerLink) beginDeliveryLocked(id uint64) {
+//
+// A reply that must wait in the outbox gets its delivery ID only with its first frame. Its link may be detached before
+// that, and clients refuse a gap in the IDs.
+func (l *consumerLink) beginDeliveryLocked(id uint64) (needsID bool) {
 	l.credit--
 	l.deliveryCount++
-	if l.settleMode == wire.SettleSettled {
-		l.s.unsettled.NextTag()
-	} else {
-		l.s.unsettled.Push(l.handle, id)
+	switch u := &l.s.unsettled; {
+	case !l.s.canSendLocked(): // never the case for a queue's delivery
+		return true
+	case l.settleMode == wire.SettleSettled, u.Len() >= maxTrackedDeliveries && l.consumer.Queue().IsStream():
+		u.NextTag()
+	default:
+		u.Push(l.handle, id)
 		l.unsettled++
 	}
+	return false
 }
 
 func (l *consumerLink) nextHeadLocked() wire.TransferHead {
@@ -65,8 +77,8 @@ func (l *consumerLink) sendLocked(m *convert.Stored, shared *message.Body, id ui
 	if err := l.checkSize(size); err != nil {
 		return err
 	}
-	l.beginDeliveryLocked(id)
-	if at == len(b) && size <= s.conn.peer.maxPayload && s.canSendLocked() {
+	needsID := l.beginDeliveryLocked(id)
+	if at == len(b) && size <= s.conn.peer.maxPayload && !needsID {
 		wire.FinishTransfer(b[start:], size, false)
 		seg.Extend(b)
 		appendBody(seg, body, shared)
@@ -76,7 +88,7 @@ func (l *consumerLink) sendLocked(m *convert.Stored, shared *message.Body, id ui
 	}
 	around := bytes.Clone(b[payload:])
 	parts := [3][]byte{around[:at-payload], body, around[at-payload:]}
-	s.transmitLocked(outgoing{link: &l.link, head: head, parts: parts, shared: shared})
+	s.transmitLocked(outgoing{link: &l.link, head: head, parts: parts, shared: shared, needsID: needsID})
 	return nil
 }
 
@@ -107,6 +119,9 @@ func (s *session) transmitLocked(o outgoing) {
 func (s *session) sendFramesLocked(o *outgoing) (done bool) {
 	for ; !done && s.remoteWindow > 0; s.remoteWindow, s.nextOutgoingID = s.remoteWindow-1, s.nextOutgoingID+1 {
 		seg, size := s.conn.out.SegmentLocked(), min(o.size(), s.conn.peer.maxPayload)
+		if o.needsID {
+			o.head.DeliveryID, o.needsID = uint32(s.unsettled.NextTag()-1), false
+		}
 		done = size == o.size()
 		b := o.head.Append(seg.Bytes())
 		wire.FinishTransfer(b[len(seg.Bytes()):], size, !done)

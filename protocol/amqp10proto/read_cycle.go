@@ -2,6 +2,7 @@ package amqp10proto
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"runtime"
@@ -17,12 +18,20 @@ type readCycle struct {
 	consumers  []*consumerLink  // have new credit, or can be resumed
 	scratch    *[]byte          // converted properties and envelopes, which publishers read until they are flushed
 	outcomes   *queue.Batch     // nil until the first disposition
+	annotated  int              // bytes of annotations in outcomes; above maxAnnotatedBytes if some were left out
 	bytes      int              // received since the last runtime.Gosched
 }
 
 // yieldBytes is how many bytes a reader handles before it yields to other goroutines. A reader whose socket always has
 // data never blocks, and the runtime would preempt it only after 10 ms.
 const yieldBytes = 128 << 10
+
+// maxAnnotatedBytes limits the annotations in the outcomes of one read. A disposition for a range has them copied for
+// each delivery, and sent to the queue's node as often.
+const maxAnnotatedBytes = 16 << 20
+
+var errTooManyAnnotations = fmt.Errorf("together they exceed %d MiB; settle fewer deliveries with one disposition",
+	maxAnnotatedBytes>>20)
 
 const maxPooledScratchBytes = 1 << 20
 
@@ -57,6 +66,10 @@ func (c *conn) commitOutcomes() {
 	if b := c.cycle.outcomes; b != nil && !b.Empty() {
 		b.Commit(nil) // nil selects the queues' own log
 	}
+	if c.cycle.annotated > maxAnnotatedBytes {
+		c.warn("ignoring annotations of AMQP 1.0 modified outcomes", errTooManyAnnotations)
+	}
+	c.cycle.annotated = 0
 }
 
 // endRead runs before each read from the socket. It does the collected work and applies backpressure.

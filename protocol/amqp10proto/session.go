@@ -190,13 +190,13 @@ func (s *session) flow(body []byte) error {
 	return nil
 }
 
-// resumeLocked sends what has waited for the window, and lets the end of the read resume the links that have.
+// resumeLocked sends what has waited for the window, and lets the end of the read resume the links that have. A link
+// keeps its place in s.refused until it is resumed, so the links take turns if the first one uses up the window.
 func (s *session) resumeLocked() {
 	if s.sendOutboxLocked(); s.canSendLocked() {
 		for _, l := range s.refused {
 			l.touch()
 		}
-		s.refused = nil
 	}
 }
 

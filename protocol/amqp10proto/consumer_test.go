@@ -1,0 +1,103 @@
+package amqp10proto
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+)
+
+func TestLinksTakeTurnsInSmallWindow(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		n.publish("/queues/a", 100)
+		n.publish("/queues/b", 100)
+		c := n.connect(512)
+		c.exchange(beginFrame(0, 0))
+		for handle, queue := range []string{"a", "b", "a"} {
+			c.exchange(receiverFrame(uint32(handle), wire.Terminus{Address: "/queues/" + queue}, wire.SettleUnsettled),
+				creditFrame(0, uint32(handle), 30))
+		}
+		var counts [3]int
+		for i := range uint32(9) {
+			for _, d := range n.transfers(c.exchange(windowFrame(2*i, 2))) {
+				counts[d.Handle]++
+			}
+		}
+		if counts != [3]int{6, 6, 6} {
+			n.t.Errorf("the links received %v messages, want 6 each", counts)
+		}
+	})
+}
+
+// Proton closes a connection whose delivery IDs have a gap.
+func TestUnsentReplyTakesNoDeliveryID(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		n.publish("/queues/a", 1)
+		c := n.connect(1 << 20)
+		c.exchange(beginFrame(0, 0), receiverFrame(0, wire.Terminus{Address: "/queues/a"}, wire.SettleUnsettled),
+			creditFrame(0, 0, 1))
+		for handle := uint32(1); handle <= 2; handle++ {
+			var reply wire.Attach
+			n.must(reply.Parse(c.exchange(receiverFrame(handle, replySource, wire.SettleSettled),
+				creditFrame(0, handle, 1))[0].Body))
+			source, _ := wire.ParseSource(reply.Source)
+			n.publish(source.Address, 1)
+		}
+		got := n.transfers(c.exchange(detachFrame(1), windowFrame(0, 10)))
+		if len(got) != 2 || got[0].Handle != 2 || got[0].DeliveryID.N != 0 || got[1].DeliveryID.N != 1 {
+			n.t.Fatalf("got %+v, want the second reply and the queue's message with the IDs 0 and 1", got)
+		}
+		c.exchange(outcomeFrame(1, 1, wire.State{Code: wire.Accepted}), detachFrame(0))
+		if ready := n.ready("a"); ready != 0 {
+			n.t.Errorf("%d messages are ready after the only one was accepted", ready)
+		}
+	})
+}
+
+func TestUnsettledStreamDeliveriesAreBounded(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		const links = 16
+		const each = maxTrackedDeliveries/links + 1
+		c := n.connect(1 << 20)
+		c.exchange(beginFrame(0, 0))
+		for handle := range uint32(links) {
+			c.exchange(receiverFrame(handle, wire.Terminus{Address: "/queues/s"}, wire.SettleUnsettled),
+				creditFrame(1<<30, handle, each))
+		}
+		n.publish("/queues/s", each)
+		if got := n.transfers(c.exchange()); len(got) != links*each {
+			n.t.Fatalf("received %d messages, want %d", len(got), links*each)
+		}
+		if got := n.unsettled(); got != maxTrackedDeliveries {
+			n.t.Errorf("the session tracks %d deliveries, want %d", got, maxTrackedDeliveries)
+		}
+		c.exchange(outcomeFrame(0, links*each-1, wire.State{Code: wire.Accepted}))
+		if got := n.unsettled(); got != 0 {
+			n.t.Errorf("the session tracks %d deliveries after all were accepted", got)
+		}
+	})
+}
+
+func TestAnnotationsOfRangeAreBounded(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		const count = 2000
+		n.publish("/queues/a", count)
+		c := n.connect(1 << 20)
+		c.exchange(beginFrame(0, 0), receiverFrame(0, wire.Terminus{Address: "/queues/a"}, wire.SettleUnsettled),
+			creditFrame(count, 0, count))
+		b, start := amqp10.Begin(nil)
+		b = amqp10.EndMap(amqp10.AppendBinary(amqp10.AppendSymbol(b, "x-opt-a"), make([]byte, 100<<10)), start, 1)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		c.exchange(outcomeFrame(0, count-1, wire.State{Code: wire.Modified, Annotations: b}))
+		runtime.ReadMemStats(&after)
+		if got := after.TotalAlloc - before.TotalAlloc; got > 3*maxAnnotatedBytes {
+			n.t.Errorf("one disposition allocated %d MiB", got>>20)
+		}
+		if ready := n.ready("a"); ready != count || !strings.Contains(n.log.String(), "ignoring annotations") {
+			n.t.Errorf("%d of %d messages were requeued, and the log is:\n%s", ready, count, &n.log)
+		}
+	})
+}
