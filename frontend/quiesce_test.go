@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 )
 
 // Settle relies on hasData to wait for frames that a client has sent but the reader has not read.
@@ -33,5 +34,25 @@ func TestSocketReportsUnreadData(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestSettleWaitsForOperations(t *testing.T) {
+	for name, end := range map[string]func(*Socket){
+		"finished": (*Socket).EndOperation,
+		"overdue":  func(s *Socket) { s.quiesce.giveUpAt = time.Now() },
+	} {
+		near, _ := loopback(t)
+		s, _ := newTestSocket(near)
+		s.quiesce.start()
+		s.quiesce.subscribe()
+		s.BeginOperation()
+		s.quiesce.giveUpAt = s.quiesce.giveUpAt.Add(time.Hour) // the test may be stalled
+		if s.reportQuiet().IsZero() || len(s.quiesce.waiting) == 0 {
+			t.Errorf("%s: the reader is quiet during an operation", name)
+		}
+		if end(s); !s.reportQuiet().IsZero() || len(s.quiesce.waiting) > 0 {
+			t.Errorf("%s: the reader is not quiet after the operation", name)
+		}
 	}
 }
