@@ -59,6 +59,7 @@ require (
 tool honnef.co/go/tools/cmd/staticcheck
 
 require (
+	github.com/Azure/go-amqp v1.7.0
 	github.com/IBM/sarama v1.62.0
 	github.com/leveretmq/leveret v0.0.0
 	github.com/minio/minio-go/v7 v7.4.1
