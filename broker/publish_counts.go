@@ -12,6 +12,16 @@ type PublishCounts struct {
 	Dropped      uint64 // other unroutable messages
 }
 
+// Add adds the counts of o.
+func (c *PublishCounts) Add(o *PublishCounts) {
+	c.Published += o.Published
+	c.Routed += o.Routed
+	c.WithConfirms += o.WithConfirms
+	c.Confirmed += o.Confirmed
+	c.Returned += o.Returned
+	c.Dropped += o.Dropped
+}
+
 // publishCounts is PublishCounts with atomic fields.
 type publishCounts struct{ published, routed, withConfirms, confirmed, returned, dropped atomic.Uint64 }
 
@@ -69,9 +79,17 @@ func (p *Publisher) flushCounts() {
 	}
 	p.counts.add(&p.tally)
 	p.x.counts.add(&p.tally)
-	p.s.vhost.counts.add(&p.tally)
-	p.s.b.totals.sizes.take(&p.sizes)
+	p.s.vhost.countsOf(p.isLink).add(&p.tally)
+	p.s.b.totals.sizesOf(p.isLink).take(&p.sizes)
 	p.tally = PublishCounts{}
+}
+
+// countsOf returns the totals of the virtual host's AMQP 1.0 links, or those of its other publishers.
+func (v *vhost) countsOf(links bool) *publishCounts {
+	if links {
+		return &v.linkCounts
+	}
+	return &v.counts
 }
 
 // Counts returns the totals of the channel. Confirms.Counts has the number of confirms.

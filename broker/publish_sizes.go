@@ -51,11 +51,23 @@ func (m *messageSizes) take(s *sizeTally) {
 	s.bytes = 0
 }
 
-// MessageSizes returns the histogram of all messages since startup.
-func (b *Broker) MessageSizes() MessageSizes {
-	s := MessageSizes{Bytes: b.totals.sizes.bytes.Load()}
+func (m *messageSizes) load() MessageSizes {
+	s := MessageSizes{Bytes: m.bytes.Load()}
 	for i := range s.Counts {
-		s.Counts[i] = b.totals.sizes.counts[i].Load()
+		s.Counts[i] = m.counts[i].Load()
 	}
 	return s
 }
+
+func (t *totals) sizesOf(links bool) *messageSizes {
+	if links {
+		return &t.linkSizes
+	}
+	return &t.sizes
+}
+
+// MessageSizes returns the histogram of the messages since startup, except those of LinkMessageSizes.
+func (b *Broker) MessageSizes() MessageSizes { return b.totals.sizes.load() }
+
+// LinkMessageSizes returns the histogram of the messages of AMQP 1.0 publishers since startup.
+func (b *Broker) LinkMessageSizes() MessageSizes { return b.totals.linkSizes.load() }

@@ -42,6 +42,7 @@ type vhost struct {
 	tracing atomic.Bool
 
 	counts      publishCounts
+	linkCounts  publishCounts // of AMQP 1.0 links; not part of counts
 	unroutables unroutables
 	retired     [len(QueueTypes)]queue.Counters // final counters of deleted queues, by type
 }

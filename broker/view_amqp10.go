@@ -19,6 +19,8 @@ type AMQP10LinkView struct {
 	Incoming bool   // the client publishes on it
 	Address  string // of the target if Incoming, and of the source otherwise; empty for the anonymous terminus
 	Queue    string // the queue that an outgoing link consumes from
+	// Management is set for a link of the management node, which neither publishes nor consumes.
+	Management bool
 	// SettleMode is the sender's settle mode: "unsettled", "settled" or "mixed".
 	SettleMode            string
 	MaxMessageSize        uint64 // 0 means no limit

@@ -77,6 +77,7 @@ type ConsumerView struct {
 	NoAck        bool
 	Exclusive    bool
 	Prefetch     int
+	LinkCredit   uint32 // of an AMQP 1.0 consumer
 	Priority     int32
 	Arguments    message.Table
 	Active       bool // the consumer may currently receive messages

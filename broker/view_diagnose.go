@@ -231,8 +231,12 @@ func findSingleActiveFull(d *diagnosis) (f Finding) {
 		consumers[0].Ready || !d.hasLongWait() {
 		return f
 	}
+	cause := "cannot accept more messages"
+	if consumers[0].LacksLinkCredit() {
+		cause = "has no link credit"
+	}
 	return Finding{"sac_active_full", oldestDelivery(consumers),
-		"the single active consumer cannot accept more messages, and the other consumers are on standby",
+		"the single active consumer " + cause + ", and the other consumers are on standby",
 		evidence("ready", d.Ready, "active", consumers[0].Tag, "unacked", consumers[0].Unacked,
 			"waiting", d.Consumers-1, "in", d.In, "out", d.Out, "growth", d.Growth),
 		"check the active consumer, or cancel it so that a standby consumer takes over", consumers[:1]}

@@ -13,7 +13,7 @@ type Churn struct{ QueuesDeclared, QueuesCreated, QueuesDeleted uint64 }
 // totals holds the node-wide counters, including those of deleted objects.
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
-	sizes                      messageSizes
+	sizes, linkSizes           messageSizes
 	stream                     StreamCounters
 	kafka                      KafkaCounters
 	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
@@ -33,19 +33,17 @@ func typeIndex(kind string) int { return max(slices.Index(QueueTypes[:], kind), 
 // queues, including closed and deleted ones, and the messages that are currently in the queues.
 type Traffic struct {
 	Publish PublishCounts
-	ByType  [len(QueueTypes)]queue.Counters
-	Ready   int
-	Unacked int
-	Bytes   int64
+	// LinkPublish is the part of Publish that came from AMQP 1.0 links.
+	LinkPublish PublishCounts
+	ByType      [len(QueueTypes)]queue.Counters
+	Ready       int
+	Unacked     int
+	Bytes       int64
 }
 
 func (t *Traffic) add(o *Traffic) {
-	t.Publish.Published += o.Publish.Published
-	t.Publish.Routed += o.Publish.Routed
-	t.Publish.WithConfirms += o.Publish.WithConfirms
-	t.Publish.Confirmed += o.Publish.Confirmed
-	t.Publish.Returned += o.Publish.Returned
-	t.Publish.Dropped += o.Publish.Dropped
+	t.Publish.Add(&o.Publish)
+	t.LinkPublish.Add(&o.LinkPublish)
 	for i := range t.ByType {
 		t.ByType[i].Add(&o.ByType[i])
 	}
@@ -72,7 +70,9 @@ func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 // trafficWithoutQueues returns the traffic of a virtual host without its current queues. mu must be
 // held.
 func (v *vhost) trafficWithoutQueues() Traffic {
-	return Traffic{Publish: v.counts.load(), ByType: v.retired}
+	t := Traffic{Publish: v.counts.load(), LinkPublish: v.linkCounts.load(), ByType: v.retired}
+	t.Publish.Add(&t.LinkPublish)
+	return t
 }
 
 // Traffic returns the totals of the node and of each virtual host. The node's totals include

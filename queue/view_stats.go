@@ -21,7 +21,11 @@ type Counters struct {
 	Cancelled            uint64 // messages cancelled by their ID
 	HistoryCopied        uint64 // finished messages that the history stream has stored
 	HistoryDropped       uint64 // finished messages that got no copy; see MaxPendingHistory
+	Link                 LinkCounters
 }
+
+// LinkCounters holds the part of the Counters with the same names that belongs to consumers with link credit.
+type LinkCounters struct{ Delivered, NoAck, Redelivered, Acknowledged uint64 }
 
 // Add adds the counters in o to c.
 func (c *Counters) Add(o *Counters) {
@@ -44,6 +48,14 @@ func (c *Counters) Add(o *Counters) {
 	c.Cancelled += o.Cancelled
 	c.HistoryCopied += o.HistoryCopied
 	c.HistoryDropped += o.HistoryDropped
+	c.Link.add(o.Link)
+}
+
+func (c *LinkCounters) add(o LinkCounters) {
+	c.Delivered += o.Delivered
+	c.NoAck += o.NoAck
+	c.Redelivered += o.Redelivered
+	c.Acknowledged += o.Acknowledged
 }
 
 // Stats is a snapshot of a queue's statistics. As in RabbitMQ, byte counts cover message bodies
@@ -123,15 +135,20 @@ func (l *liveTotals) add(n int, size, meta uint32) {
 
 // countDeliveries counts the deliveries that the sink of c has accepted.
 func (q *Queue) countDeliveries(c *Consumer, ds []Delivery) {
-	n := uint64(len(ds))
-	q.counters.Delivered += n
+	n := LinkCounters{Delivered: uint64(len(ds))}
 	if c.opt.NoAck {
-		q.counters.NoAck += n
+		n.NoAck = n.Delivered
 	}
 	for i := range ds {
 		if ds[i].Redelivered {
-			q.counters.Redelivered++
+			n.Redelivered++
 		}
+	}
+	q.counters.Delivered += n.Delivered
+	q.counters.NoAck += n.NoAck
+	q.counters.Redelivered += n.Redelivered
+	if c.opt.Credit {
+		q.counters.Link.add(n)
 	}
 }
 

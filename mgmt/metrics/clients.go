@@ -64,7 +64,7 @@ var connectionPackets = []connectionMetric{
 var connectionGauges = []connectionMetric{
 	{"connection_pending_packets", gauge, "Bytes waiting to be sent",
 		func(c *broker.ConnectionView) float64 { return float64(c.Wire.Pending) }},
-	{"connection_channels", gauge, "Channels on a connection",
+	{"connection_channels", gauge, "Channels or AMQP 1.0 sessions on a connection",
 		func(c *broker.ConnectionView) float64 { return float64(c.Channels) }},
 }
 

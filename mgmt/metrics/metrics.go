@@ -96,6 +96,7 @@ type scrape struct {
 	includesVHost func(vhost string) bool // selects the requested virtual hosts
 	queues        []broker.QueueRef
 	channels      []*broker.ChannelView
+	sessions      []*broker.ChannelView // of AMQP 1.0
 	connections   []broker.ConnectionView
 }
 
@@ -103,11 +104,17 @@ func (e *Exporter) newScrape(w io.Writer) *scrape {
 	return &scrape{textWriter: textWriter{w: w, prefix: "rabbitmq_"}, src: &e.src}
 }
 
-// collect lists the local queues of the selected virtual hosts, and all channels and connections.
+// collect lists the local queues of the selected virtual hosts, and all channels, sessions and connections.
 func (x *scrape) collect(in func(vhost string) bool) {
 	x.includesVHost = in
 	x.queues = x.src.Broker.LocalQueueRefs(in)
-	x.channels = x.src.Clients.Channels()
+	for _, ch := range x.src.Clients.Channels() {
+		if ch.Session != nil {
+			x.sessions = append(x.sessions, ch)
+		} else {
+			x.channels = append(x.channels, ch)
+		}
+	}
 	x.connections = x.src.Clients.Connections()
 }
 
@@ -128,8 +135,8 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Traffic()
 	queues := node.Queues()
-	d := DeliverCounts(&queues)
-	writeSingle(&x.textWriter, channelPublishes, &node.Publish)
+	d, _ := splitDeliveries(&queues)
+	writeSingle(&x.textWriter, channelPublishes, publishesWithoutLinks(&node))
 	writeSingle(&x.textWriter, channelDeliveries, &d)
 	writeSingle(&x.textWriter, slices.Concat(connectionBytes, connectionPackets), x.totalTraffic())
 	writeSingle(&x.textWriter, slices.Concat(exchangePublishes, exchangeConfirms), &node.Publish)

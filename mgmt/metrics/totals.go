@@ -18,6 +18,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 			publishers++
 		}
 	}
+	linkConsumers, linkPublishers := x.countAMQP10Clients()
 	streams := x.src.Broker.StreamCounters()
 	subscriptions := streams.Consumers.Load()
 	for _, n := range []struct {
@@ -25,19 +26,22 @@ func (x *scrape) totals(node *broker.Traffic) {
 		n          int
 	}{
 		{"connections", "Open connections", len(x.connections)}, {"channels", "Open channels", len(x.channels)},
-		{"consumers", "Consumers", consumers + int(subscriptions)}, {"queues", "Queues", len(x.queues)},
+		{"consumers", "Consumers", consumers + linkConsumers + int(subscriptions)}, {"queues", "Queues", len(x.queues)},
 	} {
 		x.family(n.name, gauge, n.help)
 		x.sample(n.name, "", float64(n.n))
 	}
 	x.family("global_consumers", gauge, "Consumers")
 	x.sample("global_consumers", "{"+amqp091+"}", float64(consumers))
+	x.sample("global_consumers", "{"+amqp10+"}", float64(linkConsumers))
 	x.streamSample("global_consumers", streamProtocol, uint64(subscriptions))
-	x.family("global_publishers", gauge, "Open channels that have published a message, and stream protocol publishers")
+	x.family("global_publishers", gauge,
+		"Open channels that have published a message, incoming AMQP 1.0 links and stream protocol publishers")
 	x.sample("global_publishers", "{"+amqp091+"}", float64(publishers))
+	x.sample("global_publishers", "{"+amqp10+"}", float64(linkPublishers))
 	x.streamSample("global_publishers", streamProtocol, uint64(streams.Publishers.Load()))
 	x.messageSizes()
-	x.globalPublishes(&node.Publish)
+	x.globalPublishes(publishesWithoutLinks(node), &node.LinkPublish)
 	x.globalDeliveries(node)
 	x.deadLetters(node)
 	x.streamErrors()
@@ -49,8 +53,12 @@ func (x *scrape) totals(node *broker.Traffic) {
 
 func (x *scrape) messageSizes() {
 	const name = "message_size_bytes"
-	sizes := x.src.Broker.MessageSizes()
 	x.family(name, histogram, "Size of messages received from publishers")
+	x.sizeHistogram(name, amqp091, x.src.Broker.MessageSizes())
+	x.sizeHistogram(name, amqp10, x.src.Broker.LinkMessageSizes())
+}
+
+func (x *scrape) sizeHistogram(name, protocol string, sizes broker.MessageSizes) {
 	messages := uint64(0)
 	for i, n := range sizes.Counts {
 		messages += n
@@ -58,28 +66,33 @@ func (x *scrape) messageSizes() {
 		if i < len(broker.SizeLimits) {
 			limit = strconv.Itoa(broker.SizeLimits[i])
 		}
-		x.sample(name+"_bucket", "{"+amqp091+`,le="`+limit+`"}`, float64(messages))
+		x.sample(name+"_bucket", "{"+protocol+`,le="`+limit+`"}`, float64(messages))
 	}
-	x.sample(name+"_count", "{"+amqp091+"}", float64(messages))
-	x.sample(name+"_sum", "{"+amqp091+"}", float64(sizes.Bytes))
+	x.sample(name+"_count", "{"+protocol+"}", float64(messages))
+	x.sample(name+"_sum", "{"+protocol+"}", float64(sizes.Bytes))
 }
 
-func (x *scrape) globalPublishes(c *broker.PublishCounts) {
+func (x *scrape) globalPublishes(c, links *broker.PublishCounts) {
 	streams, kafka := x.src.Broker.StreamCounters(), x.src.Broker.KafkaCounters()
 	received := streams.Received.Load() // the stream protocol confirms every message, and does not route
 	for _, n := range []struct {
-		name, help       string
-		n, stream, kafka uint64
+		name, help              string
+		n, links, stream, kafka uint64
 	}{
-		{"global_messages_received_total", "Messages received from publishers", c.Published, received, kafka.Received.Load()},
-		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms", c.WithConfirms, received, kafka.WithAcks.Load()},
-		{"global_messages_confirmed_total", "Messages confirmed to publishers", c.Confirmed, streams.Confirmed.Load(), kafka.Confirmed.Load()},
-		{"global_messages_routed_total", "Messages routed to queues", c.Routed, 0, 0},
-		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped, 0, 0},
-		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers", c.Returned, 0, 0},
+		{"global_messages_received_total", "Messages received from publishers",
+			c.Published, links.Published, received, kafka.Received.Load()},
+		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms",
+			c.WithConfirms, links.WithConfirms, received, kafka.WithAcks.Load()},
+		{"global_messages_confirmed_total", "Messages confirmed to publishers",
+			c.Confirmed, links.Confirmed, streams.Confirmed.Load(), kafka.Confirmed.Load()},
+		{"global_messages_routed_total", "Messages routed to queues", c.Routed, links.Routed, 0, 0},
+		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped, links.Dropped, 0, 0},
+		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers",
+			c.Returned, links.Returned, 0, 0},
 	} {
 		x.family(n.name, counter, n.help)
 		x.sample(n.name, "{"+amqp091+"}", float64(n.n))
+		x.sample(n.name, "{"+amqp10+"}", float64(n.links))
 		x.streamSample(n.name, streamProtocol, n.stream)
 		x.kafkaSample(n.name, kafkaProtocol, n.kafka)
 	}
@@ -140,8 +153,10 @@ func (x *scrape) globalDeliveries(node *broker.Traffic) {
 	} {
 		x.family(m.name, m.kind, m.help)
 		for i, kind := range broker.QueueTypes {
-			x.sample(m.name, "{"+amqp091+`,queue_type="rabbit_`+kind+`_queue"}`,
-				m.value(DeliverCounts(&node.ByType[i])))
+			queueType := `,queue_type="rabbit_` + kind + `_queue"}`
+			others, links := splitDeliveries(&node.ByType[i])
+			x.sample(m.name, "{"+amqp091+queueType, m.value(others))
+			x.sample(m.name, "{"+amqp10+queueType, m.value(links))
 		}
 		x.streamSample(m.name, streamDeliveries, uint64(m.value(toSubscriptions)))
 		x.kafkaSample(m.name, kafkaDeliveries, uint64(m.value(toKafka)))
