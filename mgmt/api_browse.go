@@ -189,7 +189,7 @@ func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 	}
 	var protocol, native any
 	if len(m.Native) > 0 && m.Native[0] == convert.KindAMQP10 {
-		protocol, native = "AMQP 1-0", base64.StdEncoding.EncodeToString(m.Native)
+		protocol, native = broker.AMQP10Protocol, base64.StdEncoding.EncodeToString(m.Native)
 	}
 	return object{
 		{"seq", m.Seq}, {"offset", offset}, {"state", m.State}, {"age_ms", age}, {"exchange", string(exchange)},

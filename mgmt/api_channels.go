@@ -9,7 +9,7 @@ import (
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
-// channelRow is a row in a list of channels.
+// channelRow is a row in a list of channels or AMQP 1.0 sessions.
 type channelRow struct {
 	*broker.ChannelView
 	c *request
@@ -54,11 +54,11 @@ func connectionDetails(c *broker.ConnectionView) object {
 	return object{{"name", c.Name}, {"peer_host", host}, {"peer_port", port}}
 }
 
-// channelDetails identifies a channel inside another object, such as a consumer.
+// channelDetails identifies a channel or an AMQP 1.0 session inside another object, such as a consumer.
 func channelDetails(ch *broker.ChannelView, node string) object {
 	host, port := peerHostPort(ch.Connection)
 	name := "" // a stream protocol consumer has no channel
-	if ch.Number != 0 {
+	if ch.Number != 0 || ch.Session != nil {
 		name = metrics.ChannelName(ch)
 	}
 	return object{{"connection_name", ch.Connection.Name}, {"name", name}, {"node", node},
@@ -103,9 +103,14 @@ func (ch *channelRow) deliveries() []object {
 
 // channelRows returns the local channels that match the path and that the user may see.
 func (c *request) channelRows() []*channelRow {
+	return slices.DeleteFunc(c.visibleRows(c.channelViews()), func(ch *channelRow) bool { return ch.Session != nil })
+}
+
+// visibleRows returns the channels and sessions that match the path and that the user may see.
+func (c *request) visibleRows(views []*broker.ChannelView) []*channelRow {
 	vhost, byVHost := c.vars["vhost"]
 	var all []*channelRow
-	for _, ch := range c.channelViews() {
+	for _, ch := range views {
 		if c.canSeeUser(ch.Connection.User) && (!byVHost || ch.Connection.VHost == vhost) {
 			all = append(all, &channelRow{ch, c})
 		}
@@ -124,7 +129,7 @@ func (c *request) vhostChannels() error {
 
 func (c *request) getChannel() error {
 	for _, ch := range c.channelViews() {
-		if metrics.ChannelName(ch) != c.vars["channel"] {
+		if ch.Session != nil || metrics.ChannelName(ch) != c.vars["channel"] {
 			continue
 		}
 		if !c.canSeeUser(ch.Connection.User) {
@@ -159,6 +164,7 @@ var consumerColumns = []column[*consumerRow]{
 	{"oldest_delivery_at", func(k *consumerRow) any { return unixMillisOrNull(k.oldestDelivery()) }},
 	{"offset", func(k *consumerRow) any { offset, _ := k.position(); return offset }},
 	{"offset_lag", func(k *consumerRow) any { _, lag := k.position(); return lag }},
+	{"link_credit", func(k *consumerRow) any { return onlyAMQP10(k.Channel.Connection, int64(k.LinkCredit)) }},
 }
 
 // oldestDelivery returns when the consumer's oldest unacknowledged message was delivered, or a
@@ -190,7 +196,7 @@ func (c *request) consumers() error {
 		return err
 	}
 	var all []*consumerRow
-	for _, ch := range c.channelRows() {
+	for _, ch := range c.visibleRows(c.channelViews()) {
 		for i := range ch.Consumers {
 			all = append(all, &consumerRow{ConsumerView: &ch.Consumers[i], srv: c.srv})
 		}
@@ -203,7 +209,7 @@ func (c *request) consumers() error {
 
 // cancelConsumer cancels a consumer. It requires the same permission as closing the consumer's
 // connection. Unacknowledged messages stay with the channel, unless the client does not support
-// basic.cancel, in which case the channel is closed.
+// basic.cancel, in which case the channel is closed. An AMQP 1.0 link is detached, which requeues its messages.
 func (c *request) cancelConsumer() error {
 	for _, ch := range c.channelViews() {
 		if ch.Connection.VHost != c.vhost() || metrics.ChannelName(ch) != c.vars["channel"] {

@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -28,6 +29,7 @@ var connectionColumns = []column[*connectionRow]{
 	{"state", func(c *connectionRow) any { return c.State }},
 	{"type", func(*connectionRow) any { return "network" }},
 	{"protocol", func(c *connectionRow) any { return c.Protocol }},
+	{"container_id", func(c *connectionRow) any { return onlyAMQP10(&c.ConnectionView, c.ContainerID) }},
 	{"auth_mechanism", func(c *connectionRow) any { return c.Mechanism }},
 	{"peer_host", func(c *connectionRow) any { host, _ := peerHostPort(&c.ConnectionView); return host }},
 	{"peer_port", func(c *connectionRow) any { _, port := hostPort(c.Peer); return port }},
@@ -71,15 +73,15 @@ func (c *connectionRow) providedName() any {
 // consists only of addresses.
 func (c *connectionRow) alias() string { return clientName(&c.ConnectionView) }
 
-// clientName returns the client-provided name of a connection, or the connection's own name if
-// there is none.
+// clientName returns the client-provided name of a connection, or else its container ID, or else the connection's own
+// name.
 func clientName(c *broker.ConnectionView) string {
 	if v, ok := c.Properties.Get("connection_name"); ok {
 		if name, ok := v.(string); ok && name != "" {
 			return name
 		}
 	}
-	return c.Name
+	return cmp.Or(c.ContainerID, c.Name)
 }
 
 func (c *connectionRow) byteDetails(counters ...int) any {

@@ -197,7 +197,7 @@ func (c *request) protocolHealth() error {
 // protocolName maps common aliases of a protocol to RabbitMQ's name for it.
 func protocolName(name string) string {
 	switch strings.ToLower(name) {
-	case "amqp091", "amqp0.9.1", "amqp0-9-1", "amqp", "amqp10", "amqp1.0":
+	case "amqp091", "amqp0.9.1", "amqp0-9-1", "amqp", "amqp10", "amqp1.0", "amqp1-0", "amqp1_0":
 		return "amqp"
 	case "amqps", "amqp/ssl", "amqps091":
 		return "amqp/ssl"

@@ -156,6 +156,9 @@ func specFor(method, path string) (d operationSpec, ok bool) {
 		if method == http.MethodPost && strings.HasPrefix(path, "/api/definitions") {
 			d.query = "dry_run:boolean"
 		}
+		if path == "/api/connections/{connection}/sessions" {
+			d.response = sessionsSchema("")
+		}
 		return d, false
 	}
 	d, ok = extensionSpecs()[method+" "+rest]
@@ -219,6 +222,8 @@ func extensionSpecs() map[string]operationSpec {
 		"GET arguments": {response: arraySchema(objectSchema("name:string policy:string? for:string kind:string least:integer? most:integer? effect:boolean text:string",
 			field{"types", stringList}, field{"choices", stringList}))},
 		"GET logs": {query: "level:string", response: typeSchema("string"), mediaType: "text/event-stream"},
+		"GET amqp10/sessions": {response: sessionsSchema("connection_name:string container_id:string user:string " +
+			"vhost:string node:string")},
 		"DELETE consumers/{vhost}/{channel}/{tag}": {},
 		"PUT alarms/{alarm}":                       {status: "204"},
 		"DELETE alarms/{alarm}":                    {},

@@ -186,9 +186,11 @@ func (c *request) objectTotals(all bool) object {
 	}
 	channels := 0
 	for _, ch := range c.srv.opt.Clients.Channels() {
-		if c.canSeeUser(ch.Connection.User) {
+		if !c.canSeeUser(ch.Connection.User) {
+			continue
+		}
+		if consumers += len(ch.Consumers); ch.Session == nil {
 			channels++
-			consumers += len(ch.Consumers)
 		}
 	}
 	o = append(o, field{"channels", channels})

@@ -235,7 +235,9 @@ func (w *watcher) countClients() (connections, channels int) {
 	for _, v := range w.c.srv.opt.Clients.Connections() {
 		if w.c.canSeeUser(v.User) && (w.vhost == "" || w.vhost == v.VHost) {
 			connections++
-			channels += v.Channels
+			if v.Protocol != broker.AMQP10Protocol { // its sessions are not channels
+				channels += v.Channels
+			}
 		}
 	}
 	return connections, channels

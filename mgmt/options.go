@@ -36,7 +36,8 @@ type Options struct {
 // Connections gives the API access to the client connections of all protocols. frontend.Registry
 // implements it.
 type Connections interface {
-	// Connections and Channels list the open connections and channels, sorted by name.
+	// Connections and Channels list the open connections and channels, sorted by name. The channels include
+	// AMQP 1.0 sessions, which have consumers but must not be shown or counted as channels.
 	Connections() []broker.ConnectionView
 	Channels() []*broker.ChannelView
 	// CloseConnection closes the named connection, and reports whether it existed.

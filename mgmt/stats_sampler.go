@@ -301,7 +301,9 @@ func (s *sampler) sampleRates(at int64) {
 		s.record(seriesKey{seriesExchange, id, ""}, at, exchangeVector(&c))
 	})
 	for _, ch := range s.conns.Channels() {
-		s.record(channelSeries(ch), at, channelVector(ch))
+		if ch.Session == nil {
+			s.record(channelSeries(ch), at, channelVector(ch))
+		}
 		for name, d := range ch.Deliveries {
 			s.record(deliverySeries(ch, name), at, deliveryVector(&d))
 		}

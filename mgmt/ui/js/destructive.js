@@ -182,10 +182,14 @@ export async function reviewDeletedQueues(vhost, isLeaving, signal) {
  *   queue: string,
  *   unacked?: number,
  *   others?: number,
- * }} c others counts the queue's other consumers
+ *   isLink?: boolean,
+ * }} c others counts the queue's other consumers; isLink is set for an AMQP 1.0 consumer
  */
-export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unacked = 0, others }) {
-	const isSingle = unacked === 1
+export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unacked = 0, others, isLink }) {
+	const messages = pluralize(unacked, 'unacknowledged message')
+	const unackedText = isLink
+		? `Its link will be detached, which requeues ${messages}. `
+		: `It keeps ${messages} until it acknowledges ${unacked === 1 ? 'it' : 'them'} or its channel closes. `
 	return showDialog({
 		title: `Cancel consumer ${client}?`,
 		danger: true,
@@ -195,10 +199,7 @@ export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unac
 			h(
 				'p',
 				`The consumer will receive no more messages from ${queue}. ` +
-					(unacked
-						? `It keeps ${pluralize(unacked, 'unacknowledged message')} until it acknowledges ` +
-							`${isSingle ? 'it' : 'them'} or its channel closes. `
-						: '') +
+					(unacked ? unackedText : '') +
 					'Its connection stays open.',
 			),
 			others === 0 && h('p', h('b', 'This is the only consumer of the queue.'), ' New messages will accumulate.'),

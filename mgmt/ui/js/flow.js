@@ -4,7 +4,7 @@ import { formatCount, formatRate, pluralize } from './format.js'
 import { link } from './location.js'
 import { menu } from './menu.js'
 import { describeBacklog, hasTrend } from './status.js'
-import { isSubscription } from './stream-clients.js'
+import { isLink, isSubscription } from './stream-clients.js'
 
 /** @typedef {import('./live.js').Row} Row */
 /** @typedef {import('./dialogs/bind.js').Binding} Binding */
@@ -13,6 +13,7 @@ import { isSubscription } from './stream-clients.js'
  *   consumer_tag: string,
  *   channel_details: Record<string, any>,
  *   prefetch_count: number,
+ *   link_credit?: number,
  *   ack_required: boolean,
  *   active: boolean,
  *   activity_status: string,
@@ -203,6 +204,7 @@ export function flowDiagram(o) {
 			meter.firstChild.style.width = `${Math.min(100, (unackedBox / (prefetch || 1)) * 100)}%`
 			const usage = [
 				!isSubscription(c) && label,
+				isLink(c) && `link credit ${formatCount(c.link_credit ?? 0)}`,
 				c.active && c.offset_lag !== undefined && `lag ${formatCount(c.offset_lag)}`,
 				c.rate !== undefined && `${formatRate(c.rate)}/s`,
 				!c.active && 'standby',

@@ -90,3 +90,9 @@ export function formatList(names, max = 3) {
  * @param {any} v
  */
 export const formatValue = v => (typeof v === 'string' ? v : stringifyJson(v))
+
+/**
+ * Formats the protocol of a connection or a message in the HTTP API.
+ * @param {string} protocol
+ */
+export const formatProtocol = protocol => ({ stream: 'Stream', 'AMQP 1-0': 'AMQP 1.0' })[protocol] ?? protocol

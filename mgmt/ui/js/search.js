@@ -33,9 +33,9 @@ const searchTargets = [
 	{
 		kind: 'Connection',
 		path: 'connections',
-		columns: 'name,user_provided_name,vhost',
+		columns: 'name,user_provided_name,container_id,vhost',
 		toResult: (/** @type {any} */ c) => ({
-			name: c.user_provided_name ?? c.name,
+			name: c.user_provided_name ?? (c.container_id || c.name),
 			vhost: c.vhost,
 			href: link('connections', c.name),
 		}),

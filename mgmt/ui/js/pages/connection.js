@@ -1,4 +1,5 @@
-// The page of one connection: its channels and consumers, or its stream protocol clients, and its properties.
+// The page of one connection: its channels, AMQP 1.0 sessions or stream protocol clients, and its properties.
+import { connectionSessions } from '../amqp10-sessions.js'
 import { apiPath, get } from '../api.js'
 import { confirmCancelConsumer, confirmCloseConnection } from '../destructive.js'
 import { h, setChildren, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
@@ -6,6 +7,7 @@ import {
 	formatCount,
 	formatDateTime,
 	formatDuration,
+	formatProtocol,
 	formatRate,
 	formatSize,
 	formatValue,
@@ -28,13 +30,14 @@ const formatTraffic = (total, rate) => `${formatSize(total)}, ${formatSize(Math.
 export default async function page(main, { args, signal }) {
 	const name = args[args.length - 1].replace(/ \(\d+\)$/, '') // a channel's URL opens its connection
 	const c = await get(apiPath`connections/${name}`, { signal })
-	const client = c.user_provided_name ?? c.name
+	const client = c.user_provided_name ?? (c.container_id || c.name)
 	const state = statusBadge('ok', '')
 	const subtitle = h('p.lead')
 	const banner = h('div.banners')
 	const rows = h('tbody')
 	const properties = h('dl.properties')
 	const streamTables = c.protocol === 'stream' ? connectionClients(c.vhost, name, signal) : null
+	const sessionTables = c.protocol === 'AMQP 1-0' ? connectionSessions(c, client, signal) : null
 	main.append(
 		h(
 			'header.title',
@@ -65,10 +68,10 @@ export default async function page(main, { args, signal }) {
 			),
 		),
 		banner,
-		streamTables?.element ?? '',
+		(streamTables ?? sessionTables)?.element ?? '',
 		h(
 			'section.box.settings',
-			{ hidden: !!streamTables || c.protocol === 'Kafka' },
+			{ hidden: !!streamTables || !!sessionTables || c.protocol === 'Kafka' },
 			h('h2', 'Channels'),
 			h(
 				'div.scrollable',
@@ -148,9 +151,10 @@ export default async function page(main, { args, signal }) {
 		})
 
 	async function reload() {
-		const [current, channels] = await Promise.all([
+		const [current, channels, unsettled] = await Promise.all([
 			get(apiPath`connections/${name}`, { signal }),
 			get(apiPath`connections/${name}/channels`, { signal }),
+			sessionTables?.reload(),
 			streamTables?.reload(),
 		])
 		const details = await Promise.all(
@@ -158,7 +162,9 @@ export default async function page(main, { args, signal }) {
 				.slice(0, 50)
 				.map((/** @type {any} */ ch) => get(apiPath`channels/${ch.name}`, { signal }).catch(() => ch)),
 		)
-		unacked = channels.reduce((/** @type {number} */ n, /** @type {any} */ ch) => n + ch.messages_unacknowledged, 0)
+		unacked =
+			unsettled ??
+			channels.reduce((/** @type {number} */ n, /** @type {any} */ ch) => n + ch.messages_unacknowledged, 0)
 		updateBadge(state, ...connectionStatus({ name, client, state: current.state }))
 		setText(
 			subtitle,
@@ -169,7 +175,8 @@ export default async function page(main, { args, signal }) {
 			properties,
 			Object.entries({
 				Address: current.name,
-				Protocol: current.protocol === 'stream' ? 'Stream' : current.protocol,
+				Protocol: formatProtocol(current.protocol),
+				...(sessionTables && { 'Container ID': current.container_id }),
 				'Connected at': formatDateTime(current.connected_at),
 				'From client': formatTraffic(current.recv_oct, current.recv_oct_details?.rate),
 				'To client': formatTraffic(current.send_oct, current.send_oct_details?.rate),

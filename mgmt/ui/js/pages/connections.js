@@ -1,7 +1,7 @@
 // The connection list. Connections with the same client-provided name are grouped into one expandable row.
 import { get } from '../api.js'
 import { h, setAttr, setText, statusBadge, updateBadge } from '../dom.js'
-import { formatCount, formatDateTime, formatDuration, formatSize, pluralize } from '../format.js'
+import { formatCount, formatDateTime, formatDuration, formatProtocol, formatSize, pluralize } from '../format.js'
 import { live, watch } from '../live.js'
 import { link, scope } from '../location.js'
 import { polledList } from '../polled-list.js'
@@ -25,6 +25,7 @@ import { linkCell, numberCell, textColumn } from '../table.js'
  *   peer: string,
  *   tls: string,
  *   protocol: string,
+ *   container: string,
  *   group?: Connection[],
  * }} Connection
  */
@@ -32,7 +33,7 @@ import { linkCell, numberCell, textColumn } from '../table.js'
 const columns =
 	'name,node,user_provided_name,user,vhost,state,channels,connected_at,client_properties.product,' +
 	'client_properties.version,client_properties.platform,recv_oct_details.rate,send_oct_details.rate,' +
-	'peer_host,peer_port,ssl,ssl_protocol,protocol'
+	'peer_host,peer_port,ssl,ssl_protocol,protocol,container_id'
 
 /**
  * @param {AbortSignal} signal
@@ -43,17 +44,20 @@ async function loadConnections(signal) {
 		get('connections?columns=' + columns, { signal }),
 		get('channels?columns=connection_details.name,messages_unacknowledged', { signal }),
 	])
+	const sessions = connections.some((/** @type {any} */ c) => c.protocol === 'AMQP 1-0')
+		? await get('leveret/amqp10/sessions?columns=connection_name,outgoing_unsettled_deliveries', { signal })
+		: []
 	const unackedByConnection = /** @type {Map<string, number>} */ (new Map())
-	for (const c of channels)
-		unackedByConnection.set(
-			c.connection_details?.name,
-			(unackedByConnection.get(c.connection_details?.name) ?? 0) + c.messages_unacknowledged,
-		)
+	const addUnacked = (/** @type {string} */ name, /** @type {number} */ n) =>
+		unackedByConnection.set(name, (unackedByConnection.get(name) ?? 0) + n)
+	for (const c of channels) addUnacked(c.connection_details?.name, c.messages_unacknowledged)
+	for (const s of sessions) addUnacked(s.connection_name, s.outgoing_unsettled_deliveries)
 	return connections
 		.filter((/** @type {any} */ c) => !scope.vhost || c.vhost === scope.vhost)
 		.map((/** @type {any} */ c) => ({
 			name: c.name,
-			client: c.user_provided_name ?? '',
+			client: c.user_provided_name ?? c.container_id ?? '',
+			container: c.container_id ?? '',
 			user: c.user,
 			vhost: c.vhost,
 			state: c.state,
@@ -66,7 +70,7 @@ async function loadConnections(signal) {
 			node: c.node,
 			peer: `${String(c.peer_host).includes(':') ? `[${c.peer_host}]` : c.peer_host}:${c.peer_port}`,
 			tls: c.ssl ? String(c.ssl_protocol).replace(/^tlsv/i, '') : 'no',
-			protocol: c.protocol === 'stream' ? 'Stream' : c.protocol,
+			protocol: formatProtocol(c.protocol),
 		}))
 }
 
@@ -164,7 +168,7 @@ export default function page(main, { query, signal }) {
 					: column === 'state'
 						? connectionStatus(c)[1]
 						: /** @type {any} */ (c)[column],
-			searchTexts: c => [c.client, c.name, c.user, c.protocol].filter(Boolean),
+			searchTexts: c => [c.client, c.name, c.user, c.protocol, c.container].filter(Boolean),
 			onLoad(all) {
 				setText(
 					subtitle,
@@ -194,6 +198,7 @@ export default function page(main, { query, signal }) {
 				{
 					name: 'channels',
 					header: 'Channels',
+					title: 'Channels, or the sessions of an AMQP 1.0 connection',
 					num: true,
 					render: (td, c) => numberCell(td, formatCount(c.channels)),
 				},

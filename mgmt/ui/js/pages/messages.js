@@ -8,6 +8,7 @@ import {
 	formatCount,
 	formatDateTime,
 	formatDuration,
+	formatProtocol,
 	formatSize,
 	formatTime,
 	formatValue,
@@ -28,6 +29,7 @@ import { payloadBytes, payloadView } from '../payload.js'
  *   exchange: string,
  *   routing_key: string,
  *   redelivered: boolean,
+ *   protocol?: string | null,
  *   delivery_count: number,
  *   expires_at: number | null,
  *   due_at: number | null,
@@ -86,6 +88,7 @@ export function messageDetails(m, ...controls) {
 		[
 			['exchange', m.exchange || '(default)'],
 			['routing key', m.routing_key],
+			m.protocol && ['published with', formatProtocol(m.protocol)],
 			...Object.entries(rest).map(([k, v]) => [
 				k.replaceAll('_', ' '),
 				k === 'timestamp'

@@ -22,7 +22,7 @@ import { hasPermission, isAdmin, isPolicymaker } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
 import { streamArchive } from '../stream-archive.js'
-import { streamClients } from '../stream-clients.js'
+import { isLink, streamClients } from '../stream-clients.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
 import { messageFinder } from './queue-find.js'
@@ -149,6 +149,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				client: c.client_name || c.consumer_tag,
 				unacked: c.messages_unacknowledged,
 				others: q.consumers - 1,
+				isLink: isLink(c),
 			}).then(reload),
 	})
 	const features = [
