@@ -49,7 +49,7 @@ configuration files. See "leveret config --help" for the exact order.`,
 	f := c.Flags()
 	f.String("config", "", "configuration `FILE` in rabbitmq.conf format")
 	f.String("data-dir", config.DefaultDataDir, "store messages and metadata in `DIR`")
-	f.String("amqp", ":5672", "AMQP 0-9-1 listen address as `HOST:PORT`; overrides listeners.tcp")
+	f.String("amqp", ":5672", "AMQP 0-9-1 and 1.0 listen address as `HOST:PORT`; overrides listeners.tcp")
 	f.String("http", ":15672", "management UI and HTTP API listen address as `HOST:PORT`; port 0 disables it")
 	f.String("metrics", ":15692", "Prometheus metrics listen address as `HOST:PORT`; port 0 disables it")
 	f.String("log-level", "info",

@@ -94,6 +94,8 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
 	so.Events = eventVHost(o)
 	so.Listeners, so.Stream = listeners(o.Listen.TCP, o.Listen.TLS), streamOptions(o)
+	so.AMQP10 = server.AMQP10{MaxSessions: o.AMQP10.MaxSessions, MaxLinks: o.AMQP10.MaxLinks, VHost: o.AMQP10.VHost,
+		RefuseAnonymous: o.AMQP10RefusesAnonymous()}
 	so.Kafka, so.Links = kafkaOptions(o), linkOptions(o)
 	if len(so.Listeners) == 0 {
 		so.AMQP = "none"

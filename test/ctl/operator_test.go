@@ -175,7 +175,7 @@ func TestCertificateCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	cli.expect(t, []toolCase{
-		{"rabbitmq-diagnostics certificates", "Certificates of node rabbit@host ...\nInterface: 127.0.0.1, port: " + port + ", protocol: amqp/ssl, purpose: AMQP 0-9-1 over TLS\n" + string(text), "", 0},
+		{"rabbitmq-diagnostics certificates", "Certificates of node rabbit@host ...\nInterface: 127.0.0.1, port: " + port + ", protocol: amqp/ssl, purpose: AMQP 0-9-1 and AMQP 1.0 over TLS\n" + string(text), "", 0},
 		{"rabbitmq-diagnostics -q check_certificate_expiration", "", "Error:\nSome certificates expire within 4 weeks:\namqp/ssl on port " + port, 69},
 		{"rabbitmq-diagnostics -q check_certificate_expiration --within 1 --unit weeks", "No certificates are expiring within 1 week.\n", "", 0},
 		{"rabbitmq-diagnostics -q check_certificate_expiration --within 5 --unit fortnights", "", "Error (argument validation): ", 64},

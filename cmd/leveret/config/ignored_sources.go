@@ -9,7 +9,6 @@ import (
 
 // The reasons that a plugin shares with its keys.
 const (
-	noAMQP10      = "Leveret does not support AMQP 1.0"
 	noMQTT        = "Leveret does not support MQTT"
 	noSTOMP       = "Leveret does not support STOMP"
 	noTracing     = "Leveret does not write trace files"
@@ -17,12 +16,13 @@ const (
 	trustStoreFix = "list only the trusted certificates in ssl_options.cacertfile, set ssl_options.verify = " +
 		"verify_peer and ssl_options.fail_if_no_peer_cert = true, and remove the setting"
 
+	amqp10ClientTLS     = "AMQP 1.0 shovels take their TLS settings from amqp_client.ssl_options and from their URIs"
 	federationInternals = "it tunes how RabbitMQ supervises and stops its federation links"
 )
 
 // BuiltInPlugins are the RabbitMQ plugins whose features are always on in Leveret.
 var BuiltInPlugins = []string{
-	"rabbitmq_auth_backend_cache", "rabbitmq_auth_backend_http", "rabbitmq_auth_backend_ldap",
+	amqp10Plugin, "rabbitmq_auth_backend_cache", "rabbitmq_auth_backend_http", "rabbitmq_auth_backend_ldap",
 	"rabbitmq_auth_backend_oauth2", "rabbitmq_auth_mechanism_ssl", "rabbitmq_consistent_hash_exchange",
 	"rabbitmq_delayed_message_exchange", "rabbitmq_management", "rabbitmq_management_agent",
 	"rabbitmq_message_deduplication", "rabbitmq_peer_discovery_common", "rabbitmq_peer_discovery_k8s",
@@ -33,7 +33,6 @@ var BuiltInPlugins = []string{
 func ignoredPlugins() []key {
 	return slices.Concat(
 		internal("it lists Erlang processes", "rabbitmq_top"),
-		missing(noAMQP10, "rabbitmq_amqp1_0"),
 		missing(noMQTT, "rabbitmq_{mqtt,web_mqtt,web_mqtt_examples}"),
 		missing(noSTOMP, "rabbitmq_{stomp,web_stomp,web_stomp_examples}"),
 		missing("Leveret does not have this exchange type", "rabbitmq_{jms_topic_exchange,sharding}"),
@@ -86,6 +85,8 @@ func (l *loader) ignoreApplication(file, name string, settings list) {
 		k = key{class: Internal, ignoreReason: "it tunes Erlang or a RabbitMQ component that Leveret does not have"}
 	case PluginEnabled([]string{name}, federationCommonPlugin):
 		k = key{class: Internal, ignoreReason: federationInternals}
+	case name == "amqp10_client":
+		k = key{class: Missing, ignoreReason: amqp10ClientTLS}
 	case name == "ssl":
 		k = key{class: Protection, ignoreReason: "its limits on TLS versions and cipher suites do not apply",
 			fix: "set versions and ciphers for each listener, as in ssl_options.versions.1, and remove the setting"}

@@ -24,6 +24,7 @@ type key struct {
 func keys(o *Options) (all []key) {
 	for _, group := range [][]key{
 		listenKeys(o),
+		amqp10Keys(&o.AMQP10),
 		streamKeys(&o.Stream),
 		kafkaKeys(&o.Kafka),
 		linkKeys(&o.Links),

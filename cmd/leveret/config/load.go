@@ -67,6 +67,7 @@ func Default() Options {
 			AnonymousPassword: "guest",
 			Passwords:         Passwords{MinLength: defaultMinPasswordLength},
 		},
+		AMQP10: AMQP10{MaxSessions: 64, MaxLinks: 256},
 		Limits: Limits{
 			Heartbeat:       time.Minute,
 			FrameMax:        131072,
@@ -295,6 +296,7 @@ func (l *loader) finish() {
 		o.FirstBoot.Tags = []string{"administrator"}
 	}
 	l.finishMechanisms()
+	l.finishAMQP10()
 	l.finishAuth()
 	l.finishPasswords()
 	l.finishFeatures()

@@ -23,6 +23,7 @@ type Options struct {
 	Plugins        []string
 
 	Listen                   Listen
+	AMQP10                   AMQP10
 	Stream                   Stream
 	Kafka                    Kafka
 	Links                    Links

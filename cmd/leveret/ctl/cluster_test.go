@@ -134,7 +134,7 @@ func TestFailedChecksInJSON(t *testing.T) {
 		"GET /api/health/checks/reached-target-cluster-size":  `503 {"error":"service_unavailable","reason":"node_unreachable"}`,
 	}}
 	dir := n.serve(t)
-	const listener = `{"interface":"[::]","node":"n@h","port":1,"protocol":"amqp","purpose":"AMQP 0-9-1"}`
+	const listener = `{"interface":"[::]","node":"n@h","port":1,"protocol":"amqp","purpose":"AMQP 0-9-1 and AMQP 1.0"}`
 	for words, want := range map[string]string{
 		"check_if_node_is_quorum_critical":          `{"message":"r","queues":` + queues + `,"result":"error"}`,
 		"check_if_node_is_mirror_sync_critical":     `{"message":"r","queues":` + queues + `,"result":"error"}`,

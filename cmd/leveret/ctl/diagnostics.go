@@ -298,6 +298,7 @@ func checkPort(r *run) error {
 // protocolAliases maps alternative protocol names to those that the API uses.
 var protocolAliases = map[string]string{
 	"amqp091": "amqp", "amqp0.9.1": "amqp", "amqp0-9-1": "amqp", "amqp10": "amqp", "amqps": "amqp/ssl",
+	"amqp1.0": "amqp", "amqp1-0": "amqp", "amqp1_0": "amqp",
 	"amqp+ssl": "amqp/ssl", "prometheus": "http/prometheus",
 	"streams": "stream", "stream+ssl": "stream/ssl", "stream+tls": "stream/ssl", "streams+ssl": "stream/ssl",
 	"kafka+ssl": "kafka/ssl", "kafka+tls": "kafka/ssl",

@@ -17,6 +17,7 @@ type listing struct {
 	timeout           bool   // print the timeout before the banner, as RabbitMQ does
 	path              func(*run) string
 	rows              func(*run) ([]Table, error) // replaces path; the listing is then printed in a box
+	unboxed           bool                        // print the result of rows like that of path
 	columns           []column
 	defaults          string // default columns; "" means that the columns cannot be selected
 	flags             func(*pflag.FlagSet)
@@ -42,7 +43,9 @@ func fixedPath(of string) func(*run) string { return func(*run) string { return 
 
 // listings returns all listings. Scripts parse their output more than any other, so it must match
 // RabbitMQ's.
-func listings() []listing { return slices.Concat(messagingListings(), administrationListings()) }
+func listings() []listing {
+	return slices.Concat(messagingListings(), amqp10Listings(), administrationListings())
+}
 
 // messagingListings returns the listings of the topology and of the clients that use it.
 func messagingListings() []listing {
@@ -246,7 +249,7 @@ func bindingColumns() []column {
 }
 
 func consumerColumns() []column {
-	return append(plainColumns("consumer_tag ack_required prefetch_count active activity_status exclusive"),
+	return append(plainColumns("consumer_tag ack_required prefetch_count active activity_status exclusive link_credit"),
 		column{name: "queue_name", field: "queue.name"}, column{name: "channel_pid", field: "channel_details.name"},
 		column{name: "arguments", field: "arguments", shape: shapeTable})
 }
@@ -256,7 +259,7 @@ func consumerColumns() []column {
 func connectionColumns() []column {
 	return append(plainColumns(`name user vhost state channels channel_max frame_max timeout connected_at auth_mechanism peer_port port
 		recv_oct recv_cnt send_oct send_cnt send_pend ssl ssl_protocol ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject
-		peer_cert_issuer peer_cert_validity user_provided_name node`), column{name: "pid", field: "name"},
+		peer_cert_issuer peer_cert_validity user_provided_name node container_id`), column{name: "pid", field: "name"},
 		column{name: "peer_host", field: "peer_host", shape: shapeAddress},
 		column{name: "host", field: "host", shape: shapeAddress},
 		column{name: "protocol", field: "protocol", shape: shapeProtocol},
@@ -306,7 +309,9 @@ func (l *listing) print(r *run) error {
 	r.banner("%s", strings.ReplaceAll(l.banner, "%s", r.vhost))
 	if l.rows != nil {
 		rows, err := l.rows(r)
-		if err == nil {
+		if err == nil && l.unboxed {
+			r.printStreamed(columns, rows)
+		} else if err == nil {
 			r.printBoxedList(columns, rows)
 		}
 		return err

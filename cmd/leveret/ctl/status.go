@@ -31,10 +31,9 @@ func (f *nodeInfo) number(field string) int64 {
 	return i
 }
 
-// purposes describes each protocol. RabbitMQ's text for amqp also names AMQP 1.0, even if that is
-// disabled.
+// purposes describes each protocol.
 var purposes = map[string]string{
-	"amqp": "AMQP 0-9-1", "amqp/ssl": "AMQP 0-9-1 over TLS", "http": "HTTP API",
+	"amqp": "AMQP 0-9-1 and AMQP 1.0", "amqp/ssl": "AMQP 0-9-1 and AMQP 1.0 over TLS", "http": "HTTP API",
 	"clustering": "inter-node and CLI tool communication", "https": "HTTP API over TLS (HTTPS)",
 	"http/prometheus":  "Prometheus exporter API over HTTP",
 	"https/prometheus": "Prometheus exporter API over TLS (HTTPS)",

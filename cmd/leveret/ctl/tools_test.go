@@ -63,7 +63,7 @@ func TestTools(t *testing.T) {
 		{"diagnostics -q check_local_alarms", "", 69, "Error:\nFree disk space alarm on node n@h"},
 		{"diagnostics -q check_alarms", "", 69, "Free disk space alarm on node n@h"},
 		{"diagnostics alarms --formatter json", `{"global":[],"local":["Free disk space alarm on node n@h"],"message":"Node n@h reported alarms","result":"ok"}` + "\n", 0, ""},
-		{"diagnostics -q listeners", "Interface: [::], port: 1, protocol: amqp, purpose: AMQP 0-9-1\n", 0, ""},
+		{"diagnostics -q listeners", "Interface: [::], port: 1, protocol: amqp, purpose: AMQP 0-9-1 and AMQP 1.0\n", 0, ""},
 		{"diagnostics -q check_port_listener 1", "A listener for port 1 is running on node n@h.\n", 0, ""},
 		{"diagnostics -q check_port_listener 2", "", 69, "No listener for port 2 is active on node n@h. Found listeners that use the following ports: 1"},
 		{"diagnostics -q check_protocol_listener stomp", "", 69, "Error:\nNo listener for protocol stomp is active on node n@h"},

@@ -1,0 +1,49 @@
+package config
+
+import (
+	"cmp"
+	"math"
+)
+
+// amqp10Plugin adds AMQP 1.0 to RabbitMQ 3. RabbitMQ 4 and Leveret serve the protocol without it.
+const amqp10Plugin = "rabbitmq_amqp1_0"
+
+// AMQP10 configures AMQP 1.0.
+type AMQP10 struct {
+	MaxSessions uint16 // per connection
+	MaxLinks    uint32 // per session
+	VHost       string // for clients that name none; "" means FirstBoot.VHost
+	DefaultUser string // the only user that a client without credentials may become; "" means Login.AnonymousUser
+}
+
+func amqp10Keys(a *AMQP10) []key {
+	return lenient(
+		key{name: "session_max_per_connection", set: integer(&a.MaxSessions, 1, math.MaxUint16)},
+		key{name: "link_max_per_session", set: integer(&a.MaxLinks, 1, math.MaxUint32)},
+		key{name: "amqp1_0.default_vhost", set: anyString(&a.VHost)},
+		key{name: "amqp1_0.default_user", set: anyString(&a.DefaultUser)},
+	)
+}
+
+// AMQP10RefusesAnonymous reports whether AMQP 1.0 clients need credentials because of amqp1_0.default_user. RabbitMQ 3
+// logs them in as that user without a password. Leveret always needs the password, and has only that of
+// anonymous_login_user, who may have more permissions.
+func (o *Options) AMQP10RefusesAnonymous() bool {
+	user := o.AMQP10.DefaultUser
+	return user == "none" || user != "" && user != o.Login.AnonymousUser
+}
+
+func (l *loader) finishAMQP10() {
+	o := l.options
+	if user := o.AMQP10.DefaultUser; user != "" && user != "none" &&
+		(o.AMQP10RefusesAnonymous() || o.Login.AnonymousDisabled()) {
+		l.warn("%s: AMQP 1.0 clients without credentials are refused; to log them in as amqp1_0.default_user, "+
+			"also set anonymous_login_user = %s and anonymous_login_pass", l.origin("amqp1_0.default_user"), user)
+	}
+}
+
+// amqp10Values returns the settings of amqp10Plugin for rabbitmqctl environment.
+func (o *Options) amqp10Values() Values {
+	return Values{"default_user": cmp.Or(o.AMQP10.DefaultUser, o.Login.AnonymousUser),
+		"default_vhost": cmp.Or(o.AMQP10.VHost, o.FirstBoot.VHost)}
+}
