@@ -200,6 +200,9 @@ const maxLoggedBytes = 4096
 // unprintable characters by \xNN, so that the text can end neither its quotes nor the line.
 func EscapeForLog(text string) string { return escape(text, `'"`) }
 
+// EscapeErrorForLog is EscapeForLog for the text of an error, which keeps the single quotes around its names.
+func EscapeErrorForLog(text string) string { return escape(text, `"`) }
+
 func escape(text, quotes string) string {
 	var out strings.Builder
 	for i := 0; i < len(text); {

@@ -1,6 +1,7 @@
 package amqp10proto
 
 import (
+	"cmp"
 	"net/url"
 	"strings"
 
@@ -135,7 +136,8 @@ func (c *conn) declareQueue(m *broker.QueueDeclare) (broker.QueueInfo, error) {
 }
 
 // ensureQueue checks that the queue of an address exists, or creates it for a version 1 address. It may block.
-func (c *conn) ensureQueue(n node, t *wire.Terminus) error {
+// mayUse checks the link's own permission, so that a refused link leaves no queue behind.
+func (c *conn) ensureQueue(n node, t *wire.Terminus, mayUse func() error) error {
 	if strings.HasPrefix(n.key, replyPrefix) {
 		_, err := c.declareQueue(&broker.QueueDeclare{Queue: n.key, Passive: true})
 		return err
@@ -143,7 +145,7 @@ func (c *conn) ensureQueue(n node, t *wire.Terminus) error {
 	if !n.declares {
 		return c.findQueue(n.key)
 	}
-	if err := c.broker.CheckQueueAccess(n.key, broker.Configure); err != nil {
+	if err := cmp.Or(c.broker.CheckQueueAccess(n.key, broker.Configure), mayUse()); err != nil {
 		return err
 	}
 	if err := c.findQueue(n.key); !hasCode(err, message.NotFound) {

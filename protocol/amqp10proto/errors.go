@@ -70,7 +70,7 @@ func (c *conn) log(level slog.Level, event string, args ...any) {
 // warn logs an error that ends a link, a session or the connection.
 func (c *conn) warn(event string, err error, args ...any) {
 	args = append(args, "user", broker.EscapeForLog(c.peer.user), "vhost", broker.EscapeForLog(c.peer.vhost),
-		"err", broker.EscapeForLog(err.Error()))
+		"err", broker.EscapeErrorForLog(err.Error()))
 	if e, ok := errors.AsType[*message.Error](err); ok && e.Cause != nil {
 		args = append(args, "cause", e.Cause)
 	}
@@ -80,9 +80,9 @@ func (c *conn) warn(event string, err error, args ...any) {
 // logOpened has RabbitMQ's text, because people and tools search logs for it.
 func (c *conn) logOpened() {
 	p := &c.peer
-	c.log(slog.LevelInfo, broker.EscapeForLog(fmt.Sprintf("Connection from AMQP 1.0 container '%s': user '%s' "+
+	c.log(slog.LevelInfo, fmt.Sprintf("Connection from AMQP 1.0 container '%s': user '%s' "+
 		"authenticated using SASL mechanism %s and granted access to vhost '%s'",
-		p.containerID, p.user, p.mechanism, p.vhost)))
+		logName(p.containerID), logName(p.user), p.mechanism, logName(p.vhost)))
 }
 
 func (c *conn) logClosed(cause error) {

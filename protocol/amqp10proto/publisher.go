@@ -79,7 +79,7 @@ func (l *publisherLink) resolve(a, reply *wire.Attach) error {
 		return nil
 	default:
 		if l.target, err = c.parseAddress(l.address); err == nil && l.target.isQueue {
-			err = c.ensureQueue(l.target, &target)
+			err = c.ensureQueue(l.target, &target, l.checkAccess)
 		}
 	}
 	if err == nil {

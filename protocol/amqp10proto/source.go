@@ -87,7 +87,7 @@ func (l *consumerLink) resolveQueue(source *wire.Terminus) (err error) {
 		return err
 	case n.isQueue:
 		l.queueName = n.key
-		return c.ensureQueue(n, source)
+		return c.ensureQueue(n, source, func() error { return c.broker.CheckQueueAccess(n.key, broker.Read) })
 	case isV2(source.Address) || n.exchange == "":
 		return wire.Errorf(wire.InvalidField, "Attach refused: the source must be /queues/QUEUE, not %.100q", source.Address)
 	}
@@ -149,6 +149,8 @@ func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStre
 		arg, err := filterArgument(name, v)
 		if _, repeated := args.Get(arg.Name); repeated && err == nil {
 			err = wire.Errorf(wire.InvalidField, "the link already has a filter of this kind")
+		} else if key == nil {
+			err = wire.Errorf(wire.InvalidField, "the name of the filter is null")
 		}
 		if err == nil {
 			err = filter.Check(append(slices.Clone(args), arg))
