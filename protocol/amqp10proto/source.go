@@ -139,12 +139,16 @@ const maxFilters = 16
 // applyFilters appends the consumer arguments for a filter set, and returns the filters that are in effect. The
 // specification leaves it to the client to notice that a filter is missing there.
 func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStream bool) (message.Table, wire.Raw) {
-	effective, start := amqp10.Begin(nil)
-	examined := 0
+	var pairs [][2]wire.Raw
 	for key, value := range desired.Pairs() {
-		if examined++; examined > maxFilters || !isStream {
+		if len(pairs) == maxFilters || !isStream {
 			break
 		}
+		pairs = append(pairs, [2]wire.Raw{key, value})
+	}
+	var kept []byte
+	for _, pair := range slices.Backward(pairs) { // as in RabbitMQ, the last of two conflicting filters applies
+		key, value := pair[0], pair[1]
 		name, v := string(key.Value().Bytes()), value.Value()
 		arg, err := filterArgument(name, v)
 		if _, repeated := args.Get(arg.Name); repeated && err == nil {
@@ -159,14 +163,15 @@ func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStre
 			l.s.conn.warn("ignoring a filter of an AMQP 1.0 link", err, "link", logName(l.name), "filter", logName(name))
 			continue
 		}
-		args, effective = append(args, arg), append(append(effective, key...), value...)
+		args, kept = append(args, arg), slices.Concat(key, value, kept)
 		view := broker.AMQP10Filter{Name: name, Descriptor: string(v.Descriptor().Bytes()), Value: arg.Value}
 		if v.Descriptor().Type() == amqp10.Ulong {
 			view.Descriptor = v.Descriptor().Uint()
 		}
-		l.filters = append(l.filters, view)
+		l.filters = slices.Insert(l.filters, 0, view)
 	}
-	return args, amqp10.EndMap(effective, start, len(l.filters))
+	effective, start := amqp10.Begin(nil)
+	return args, amqp10.EndMap(append(effective, kept...), start, len(l.filters))
 }
 
 // filterArgument returns the consumer argument for one filter of a stream.
