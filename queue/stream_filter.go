@@ -91,7 +91,9 @@ func (f *streamFilter) matches(props []byte) bool {
 		if string(name) != filterHeader || typ != 'S' {
 			return true
 		}
-		matches = slices.ContainsFunc(f.values, func(want string) bool { return want == string(value[4:]) })
+		value = value[4:] // as in RabbitMQ, an empty value counts as none
+		matches = f.unfiltered && len(value) == 0 ||
+			slices.ContainsFunc(f.values, func(want string) bool { return want == string(value) })
 		return false
 	})
 	return matches

@@ -130,7 +130,7 @@ func TestStreamFilter(t *testing.T) {
 	f := newStreamFixture(t)
 	send := func(body, value string) {
 		m := newMessage(body, true)
-		if value != "" {
+		if value != "none" {
 			m.Props = (&message.Properties{Flags: message.FlagHeaders,
 				Headers: message.Table{{Name: "x", Value: "y"}, {Name: filterHeader, Value: value}}}).Append(nil)
 		}
@@ -140,15 +140,16 @@ func TestStreamFilter(t *testing.T) {
 	}
 	send("0", "a")
 	send("1", "b")
-	send("2", "")
+	send("2", "none")
 	send("3", "c")
+	send("4", "")
 	for _, c := range []struct {
 		args []any
 		want string
 	}{
 		{[]any{filterArgument, "a"}, "[0]"},
 		{[]any{filterArgument, message.Array{"a", "c"}}, "[0 3]"},
-		{[]any{filterArgument, "b", unfilteredArgument, true}, "[1 2]"},
+		{[]any{filterArgument, "b", unfilteredArgument, true}, "[1 2 4]"},
 		{[]any{filterArgument, "z"}, "[]"},
 	} {
 		_, s := f.attachReader(append(c.args, offsetArgument, "first")...)
