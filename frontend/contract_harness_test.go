@@ -39,7 +39,15 @@ type protocol struct {
 	// pulls is set if clients read streams by offset. Such a protocol has no queues, channels, consumers or
 	// acks, and the server sends nothing unasked. Its tests get a stream as "q".
 	pulls bool
+	// sessions is set if clients have sessions, which are listed as channels but do not count as channels. An alarm
+	// closes their windows, so a client is blocked before it publishes, and is not told why.
+	sessions bool
+	// overhead is how many bytes of the client's messages count towards the size limit in addition to the body.
+	overhead int
 }
+
+// hasChannels reports whether the protocol has channels, and notifies a blocked publisher.
+func (p protocol) hasChannels() bool { return !p.pulls && !p.sessions }
 
 // channels returns the number of channels that a client of p has.
 func (p protocol) channels() int {
@@ -206,8 +214,11 @@ func startNode(t *testing.T, tested protocol) *node {
 	return startNodeWith(t, tested, broker.Options{})
 }
 
-// startNodeWith adds the required options to o and starts a node.
-func startNodeWith(t *testing.T, tested protocol, o broker.Options) *node {
+// startNodeWith adds the required options to o and starts a node with the given front ends, or else all of them.
+func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ...protocol) *node {
+	if frontEnds == nil {
+		frontEnds = protocols
+	}
 	o.Meta, o.Clock, o.Rand, o.Logger, o.NodeName = nopMetaStore{}, wallClock{}, rand.Reader, quiet, "test"
 	b, err := broker.Open(o)
 	if err != nil {
@@ -215,7 +226,7 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options) *node {
 	}
 	t.Cleanup(func() { b.Close() })
 	n := &node{t: t, stream: tested.pulls, broker: b, addrs: map[string]string{}}
-	for _, p := range protocols {
+	for _, p := range frontEnds {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -347,10 +358,15 @@ func (n *node) awaitConnections(what string, done func([]connectionRow) bool) {
 	}
 }
 
-// expectBlocked waits until an alarm has blocked the publisher c, and checks that it is listed as blocked.
-func (n *node) expectBlocked(p protocol, c *client, reason string) {
+// publishBlocked publishes to "q" during an alarm, and checks that c is listed as blocked.
+func (n *node) publishBlocked(p protocol, c *client, body, reason string) {
 	n.t.Helper()
-	if !p.pulls {
+	if p.sessions {
+		defer c.publish("q", body)
+	} else {
+		c.publish("q", body)
+	}
+	if p.hasChannels() {
 		c.expect("blocked " + reason)
 	}
 	n.awaitConnections("one that is blocked", func(all []connectionRow) bool {

@@ -21,13 +21,16 @@ const maxMessageBytes = 1000
 
 // protocols lists every front end. All of them run side by side on one broker in each test.
 var protocols = []protocol{
-	{"AMQP 0-9-1", "amqp091", dialAMQP, func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
-		return amqp.New(amqp.Options{Broker: b, Logger: quiet, SilentClose: 1}).Acceptor
-	}, false},
-	{"Line 1", "line", dialLine, func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
+	{name: "AMQP 0-9-1", label: "amqp091", dial: dialAMQP, start: startAMQP},
+	{name: "Line 1", label: "line", dial: dialLine, start: func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
 		return lineproto.New(b, quiet)
-	}, false},
-	{broker.KafkaProtocol, "kafka", dialKafka, startKafka, true},
+	}},
+	{name: broker.KafkaProtocol, label: "kafka", dial: dialKafka, start: startKafka, pulls: true},
+	amqp10Protocol(unchanged),
+}
+
+func startAMQP(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
+	return amqp.New(amqp.Options{Broker: b, Logger: quiet, SilentClose: 1}).Acceptor
 }
 
 // TestContract checks the behaviour that every front end must have.
@@ -48,7 +51,7 @@ func TestContract(t *testing.T) {
 		}
 	}
 	for _, p := range protocols {
-		if !p.pulls {
+		if p.hasChannels() {
 			t.Run("channel limit/"+p.label, func(t *testing.T) { testChannelLimit(t, startNode(t, p), p) })
 		}
 	}
@@ -175,7 +178,7 @@ func testConnectionLimit(t *testing.T, n *node, p protocol) {
 	for _, other := range protocols {
 		// Kafka has one error for every refused login, and amqp091-go reports a refused connection.open as 403.
 		want := "error 403"
-		if other.label == "line" {
+		if other.label == "line" || other.sessions {
 			want = "error 530"
 		}
 		n.dial(other, "guest", "guest").expect(want)
@@ -192,9 +195,9 @@ func testChannelLimit(t *testing.T, n *node, p protocol) {
 
 func testSizeLimit(t *testing.T, n *node, p protocol) {
 	c := n.connect(p, "guest")
-	c.publish("q", strings.Repeat("x", maxMessageBytes))
+	c.publish("q", strings.Repeat("x", maxMessageBytes-p.overhead))
 	c.expect("confirm 1")
-	c.publish("q", strings.Repeat("x", maxMessageBytes+1))
+	c.publish("q", strings.Repeat("x", maxMessageBytes-p.overhead+1))
 	c.expect("error 406")
 }
 
@@ -205,8 +208,7 @@ func testAlarm(t *testing.T, n *node, p protocol) {
 	publisher.expect("confirm 1")
 
 	n.broker.SetAlarm(broker.MemoryAlarm, true)
-	publisher.publish("q", "during")
-	n.expectBlocked(p, publisher, "low on memory")
+	n.publishBlocked(p, publisher, "during", "low on memory")
 	consumer := n.connect(p, "guest")
 	consumer.consume("q")
 	consumer.expect("message 1 before")
@@ -223,7 +225,7 @@ func testAlarm(t *testing.T, n *node, p protocol) {
 	}
 
 	n.broker.SetAlarm(broker.MemoryAlarm, false)
-	if p.pulls {
+	if !p.hasChannels() {
 		publisher.expect("confirm 2")
 	} else {
 		publisher.expect("unblocked", "confirm 2")
@@ -266,7 +268,7 @@ func testListing(t *testing.T, n *node, p protocol) {
 		t.Errorf("connections %+v after the close, want %+v", got, want)
 	}
 	if got := n.registry.Churn(); got.Opened != uint64(len(protocols)) || got.Closed != 1 ||
-		got.ChannelsClosed != uint64(p.channels()) {
+		got.ChannelsClosed != map[bool]uint64{true: 1}[p.hasChannels()] {
 		t.Errorf("churn %+v", got)
 	}
 	if got := n.registry.Wire()["/"]; got.Received == 0 || got.Sent == 0 {
@@ -282,8 +284,7 @@ func testShutdown(t *testing.T, n *node, p protocol) {
 	publisher.expect("confirm 1")
 	consumer.expect("message 1 unacked")
 	n.broker.SetAlarm(broker.DiskAlarm, true)
-	publisher.publish("q", "blocked")
-	n.expectBlocked(p, publisher, "low on disk")
+	n.publishBlocked(p, publisher, "blocked", "low on disk")
 
 	if err := n.registry.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)

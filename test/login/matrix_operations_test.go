@@ -31,7 +31,8 @@ const (
 )
 
 func operations() []operation {
-	return slices.Concat(amqpPublishes(), amqpMethods(), httpOperations(), redrives(), eventStreams())
+	return slices.Concat(amqpPublishes(), amqpMethods(), amqp10Links(), amqp10Messages(), amqp10Management(),
+		httpOperations(), redrives(), eventStreams())
 }
 
 // actor is a user that runs one operation. An error other than a refusal fails the test.

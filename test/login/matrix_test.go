@@ -27,7 +27,16 @@ import (
 //	tag:NAME       a tag
 //	RIGHT:NAME     configure, write or read on a queue or exchange
 //	RIGHT:NAME/KEY a routing key of a topic exchange
+//
+// A NAME that ends in * stands for all names with that prefix.
 type grants []string
+
+func (g grants) has(needed string) bool {
+	return slices.ContainsFunc(g, func(one string) bool {
+		prefix, wildcard := strings.CutSuffix(one, "*")
+		return one == needed || wildcard && strings.HasPrefix(needed, prefix)
+	})
+}
 
 // named returns the remainders of the grants that have the prefix.
 func (g grants) named(prefix string) (names []string) {
@@ -58,7 +67,7 @@ func (r *registry) answerHTTP(path string, form url.Values) (int, string) {
 	case "topic":
 		needed += "/" + form.Get("routing_key")
 	}
-	return http.StatusOK, map[bool]string{true: "allow", false: "deny"}[slices.Contains(g, needed)]
+	return http.StatusOK, map[bool]string{true: "allow", false: "deny"}[g.has(needed)]
 }
 
 // ldapOptions makes each grant a group of a mock directory.
@@ -71,9 +80,9 @@ func (r *registry) ldapOptions(t *testing.T) login.LDAP {
 		return q
 	}
 	o := login.LDAP{Servers: []string{"127.0.0.1"},
-		Port:  mockDirectory(t, func(user, group string) bool { return slices.Contains(r.of(user), group) }),
+		Port:  mockDirectory(t, func(user, group string) bool { return r.of(user).has(group) }),
 		VHost: inGroup("vhost"), Resource: inGroup("${permission}:${name}"), Topic: inGroup("${permission}:${name}/${routing_key}")}
-	for _, tag := range []string{"management", "monitoring", "policymaker", "administrator"} {
+	for _, tag := range []string{"management", "monitoring", "policymaker", "administrator", "impersonator"} {
 		o.Tags = append(o.Tags, login.TagFor{Tag: tag, If: inGroup("tag:" + tag)})
 	}
 	return o
@@ -140,7 +149,8 @@ func (m *matrix) user(g grants) account {
 		administrator.must(m.t, m.host, "PUT", path, string(text))
 	}
 	pattern := func(prefix string) string {
-		return "^(" + strings.ReplaceAll(regexp.QuoteMeta(strings.Join(g.named(prefix), " ")), " ", "|") + ")$"
+		names := regexp.QuoteMeta(strings.Join(g.named(prefix), " "))
+		return "^(" + strings.NewReplacer(" ", "|", `\*`, ".*").Replace(names) + ")$"
 	}
 	password := map[bool]string{true: a.password, false: "not used"}[m.backend.Authn == "internal"]
 	put("users/"+a.name, map[string]any{"password": password, "tags": strings.Join(g.named("tag:"), ",")})
