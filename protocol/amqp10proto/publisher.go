@@ -215,10 +215,15 @@ func (l *publisherLink) cancelConfirm() {
 // Return implements broker.Returner for the message that is being published.
 func (l *publisherLink) Return(message.Code, string, queue.Content) {
 	l.unroutable = true
+	l.setOutcome(wire.Released)
+}
+
+// setOutcome changes the outcome of the message that is being published, unless the client has settled it.
+func (l *publisherLink) setOutcome(outcome uint8) {
 	if w := l.s.conn.out; l.confirmer != nil {
 		w.LockState()
 		if u := &l.unconfirmed[len(l.unconfirmed)-1]; u.outcome != 0 {
-			u.outcome = wire.Released
+			u.outcome = outcome
 		}
 		w.UnlockBuffered()
 	}

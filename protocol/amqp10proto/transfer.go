@@ -193,6 +193,7 @@ func (l *publisherLink) checkQueueExists() error {
 	if _, ok := l.s.conn.broker.QueueRefByName(l.target.key); ok {
 		return nil
 	}
+	l.setOutcome(0) // clients must see the detach, as with RabbitMQ, and not take the message for merely unroutable
 	return l.s.conn.errQueueDeleted(l.target.key)
 }
 
