@@ -31,7 +31,7 @@ func parseV2(address string) (n node, ok bool) {
 	if name, isQueue := strings.CutPrefix(address, "/queues/"); isQueue {
 		n.key, ok = unescape(name)
 		n.isQueue = true
-		return n, ok && name != ""
+		return n, ok && name != "" && !strings.Contains(name, "/")
 	}
 	rest, isExchange := strings.CutPrefix(address, "/exchanges/")
 	exchange, key, _ := strings.Cut(rest, "/")
@@ -63,7 +63,7 @@ func parseV1(address string) (n node, ok bool) {
 	last := parts[len(parts)-1]
 	switch kind := parts[min(1, len(parts)-1)]; {
 	case len(parts) == 1:
-		n = node{key: address, isQueue: true, declares: true}
+		n = node{key: last, isQueue: true, declares: true}
 	case parts[0] != "":
 		return n, false
 	case kind == "queue" && len(parts) == 2:

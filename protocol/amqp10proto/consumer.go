@@ -223,6 +223,9 @@ func (l *consumerLink) closeLocked() {
 	if l.unsettled > 0 {
 		for i, end := s.unsettled.Range(0, s.unsettled.LastTag()); i < end; i++ {
 			if d := s.unsettled.At(i); d.IsOpen() && d.Slot() == l.handle {
+				if l.detachedByClient { // a release would count towards the delivery limit
+					l.settleLocked(&wire.State{Code: wire.Released}, d.ID(), d.ID())
+				}
 				s.unsettled.Drop(d)
 			}
 		}
@@ -260,9 +263,6 @@ func (s *session) disposition(body []byte) error {
 		return nil
 	}
 	c := s.conn
-	if c.cycle.outcomes == nil {
-		c.cycle.outcomes = queue.NewBatch()
-	}
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
 	s.settleRangeLocked(&d)
@@ -303,6 +303,9 @@ func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
 		return
 	}
 	cy := &l.s.conn.cycle
+	if cy.outcomes == nil {
+		cy.outcomes = queue.NewBatch()
+	}
 	b := cy.outcomes
 	l.unsettled -= int(to - from + 1)
 	if state.Code == wire.Accepted || l.consumer.Queue().IsStream() { // a stream keeps its messages anyway

@@ -24,6 +24,9 @@ type link struct {
 	temporaryQueue string // deleted with the link
 	earlyFailure   error  // see failLater; owned by the reader
 
+	// detachedByClient means that the unsettled deliveries have not failed. It is owned by the reader.
+	detachedByClient bool
+
 	// Guarded by the lock. Only the reader changes closed, so it may read it without the lock.
 	deliveryCount, credit uint32
 	closed                bool
@@ -78,6 +81,9 @@ func (s *session) attach(body []byte) error {
 	s.await(func() { err = l.resolve(a, reply) }, func() error {
 		if err == nil {
 			err = l.common().earlyFailure
+		}
+		if err == nil && l.common().management {
+			err = s.checkPair(l)
 		}
 		if err == nil && c.renewals != renewals {
 			err = l.checkAccess()
@@ -163,6 +169,7 @@ func (s *session) detach(body []byte) error {
 		if d.Error != nil {
 			s.conn.warn("AMQP 1.0 client detached a link with an error", d.Error, "link", logName(l.common().name))
 		}
+		l.common().detachedByClient = true
 		s.remove(l, wire.Detach{Handle: d.Handle, Closed: d.Closed})
 	}
 	s.conn.out.LockState()
@@ -205,6 +212,7 @@ func (s *session) remove(l attached, d wire.Detach) {
 	s.updateWindowLocked()
 	s.resumeLocked() // other links may have waited behind the link's last message
 	c.out.UnlockBuffered()
+	c.commitOutcomes()
 	c.releaseLinks([]attached{l})
 	c.send(func(b []byte) []byte { return d.Append(b, s.channel) })
 }

@@ -30,6 +30,18 @@ func (l *link) resolveManagement(a, reply *wire.Attach) error {
 	return nil
 }
 
+// checkPair refuses a management link whose pair already has a link in its direction.
+func (s *session) checkPair(l attached) error {
+	_, receives := l.(*publisherLink)
+	for _, other := range s.links {
+		if _, otherReceives := other.(*publisherLink); other != nil && otherReceives == receives &&
+			other.common().management && other.common().name == l.common().name {
+			return wire.Errorf(wire.PreconditionFailed, "the management link pair already has a link in this direction")
+		}
+	}
+	return nil
+}
+
 // request is a management request.
 type request struct {
 	c            *conn

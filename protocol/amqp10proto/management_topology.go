@@ -115,7 +115,7 @@ func (r *request) errQueueNotFound(name string) error {
 
 func (r *request) describeQueue(status int, info broker.QueueInfo) (response, error) {
 	b := r.c.srv.opt.Broker
-	def, kind := meta.Queue{Exclusive: true, AutoDelete: true}, "rabbit_volatile_queue"
+	def, kind := meta.Queue{AutoDelete: true}, "rabbit_volatile_queue"
 	leader, replicas := b.NodeName(), []string{b.NodeName()}
 	if q, ok := b.Queue(r.c.peer.vhost, info.Name); ok {
 		def, kind, leader = q.Queue, q.Type(), b.LeaderOf(&q.Queue)
@@ -162,6 +162,14 @@ func (r *request) putQueue(name string) (response, error) {
 		status = 200
 	}
 	info, err := r.c.declareQueue(m)
+	if hasCode(err, message.PreconditionFailed) { // 409, except for these two
+		if text := describe(err).Description; strings.HasPrefix(text, "invalid property ") {
+			err = failure(400, "%s", text)
+		} else if strings.HasPrefix(text, "invalid type ") {
+			text, _, _ = strings.Cut(text, " in queue '")
+			err = failure(400, "%s", text)
+		}
+	}
 	if err != nil {
 		return response{}, err
 	}
@@ -220,12 +228,15 @@ func (r *request) deleteExchange(name string) error {
 
 func (r *request) postBinding() error {
 	var b meta.Binding
-	var exchange string
+	const noDestination = "\n" // not a valid name
+	exchange := noDestination
 	if err := r.decode("binding field", map[string]any{"source": &b.Source, "destination_queue": &b.Dest,
 		"destination_exchange": &exchange, "binding_key": &b.Key, "arguments": &b.Arguments}); err != nil {
 		return err
 	}
-	if b.ToExchange = b.Dest == ""; b.ToExchange {
+	if b.ToExchange = b.Dest == ""; b.ToExchange && exchange == noDestination {
+		return failure(400, "a binding needs a destination_queue or a destination_exchange")
+	} else if b.ToExchange {
 		b.Dest = exchange
 	}
 	if err := checkNames(b.Source, b.Dest); err != nil {

@@ -36,6 +36,10 @@ func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 		return wire.Errorf(wire.InvalidField,
 			"delivery-id of continuation transfer (%d) differs from delivery-id on first transfer (%d)", t.DeliveryID.N, p.id)
 	}
+	if p.settled && t.Settled.Set && !m.settled {
+		return wire.Errorf(wire.InvalidField, "field 'settled' of continuation transfer (false) differs from "+
+			"(interpreted) field 'settled' on first transfer (true)")
+	}
 	size := len(p.encoded) + len(t.Payload)
 	if err := l.checkSize(size); err != nil {
 		return err

@@ -28,10 +28,10 @@ func (l *consumerLink) resolve(a, reply *wire.Attach) error {
 		l.settleMode = wire.SettleUnsettled
 	}
 	l.maxMessageSize = a.MaxMessageSize
-	reply.Target, reply.MaxMessageSize, reply.InitialDeliveryCount = a.Target, a.MaxMessageSize, wire.Some(0)
+	reply.MaxMessageSize, reply.InitialDeliveryCount = a.MaxMessageSize, wire.Some(0)
 	reply.SenderSettleMode, reply.ReceiverSettleMode = wire.Some(l.settleMode), a.ReceiverSettleMode
 	if l.address == managementAddress {
-		reply.Source = a.Source
+		reply.Source, reply.Target = a.Source, a.Target // RabbitMQ returns the client's target only here
 		return l.resolveManagement(a, reply)
 	}
 	outcomes := source.Outcomes
@@ -80,6 +80,8 @@ func (l *consumerLink) resolveQueue(source *wire.Terminus) (err error) {
 			"or %s with settled deliveries and the expiry policy link-detach", temporaryCapability, volatileCapability)
 	case !source.HasAddress:
 		return wire.Errorf(wire.InvalidField, "Attach refused: a receiver's attach needs a source with an address")
+	case source.Address == "/queues/":
+		return c.errNoQueue("")
 	}
 	n, err := c.parseAddress(source.Address)
 	switch {
@@ -105,6 +107,10 @@ func (l *consumerLink) resolveQueue(source *wire.Terminus) (err error) {
 func (l *consumerLink) consume(a, reply *wire.Attach, source *wire.Terminus) error {
 	c := l.s.conn
 	q, err := c.broker.Queue(l.queueName, broker.Read)
+	if hasCode(err, message.ResourceLocked) {
+		return wire.Errorf(wire.ResourceLocked, "cannot obtain exclusive access to locked queue '%s' in vhost '%s'",
+			l.queueName, c.peer.vhost)
+	}
 	if err != nil {
 		return err
 	}

@@ -26,12 +26,10 @@ func (s *session) transfer(body []byte) error {
 	if err := t.Parse(body); err != nil {
 		return err
 	}
-	found := s.lookUp(t.Handle)
+	found, known := s.links[t.Handle]
 	l, isPublisher := found.(*publisherLink)
-	if found != nil && !isPublisher {
-		s.fail(wire.Errorf(wire.UnattachedHandle, "received a transfer on link handle %d, on which the server sends", t.Handle))
-	}
-	if s.ended {
+	if !known || found != nil && !isPublisher {
+		s.fail(wire.Errorf(wire.UnattachedHandle, "Unknown link handle: %d", t.Handle))
 		return nil
 	}
 	w := s.conn.out
@@ -118,6 +116,9 @@ func errMessage(err error) *wire.Error {
 	case errors.Is(err, convert.ErrUserID):
 		return wire.Errorf(wire.UnauthorizedAccess, "%v", err)
 	}
+	if errors.Is(err, convert.ErrNoBody) {
+		return wire.Errorf(wire.DecodeError, "message has no body")
+	}
 	return wire.Errorf(wire.DecodeError, "%v", err)
 }
 
@@ -132,6 +133,10 @@ func (l *publisherLink) publish(m *incoming) error {
 		cy.scratch = scratchPool.Get().(*[]byte)
 	}
 	out, props, native, body, err := convert.AppendEnvelope(*cy.scratch, m.encoded, &parsed)
+	if errors.Is(err, convert.ErrCC) {
+		return l.refuse(m, wire.Errorf(wire.InvalidField,
+			"bad value for 'x-cc' message-annotation: expected a list of strings"))
+	}
 	if errors.Is(err, convert.ErrCC) {
 		return l.refuse(m, wire.Errorf(wire.InvalidField, "bad value for 'x-cc' message-annotation: expected a list of strings"))
 	}

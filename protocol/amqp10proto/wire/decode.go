@@ -262,6 +262,14 @@ func (d *decoder) string() string {
 	return string(v.Bytes())
 }
 
+func (d *decoder) requiredString() string {
+	v, _ := d.typed(amqp10.String, "a string")
+	if v.Type() == amqp10.Null {
+		d.fail("set")
+	}
+	return string(v.Bytes())
+}
+
 func (d *decoder) symbol() string {
 	v, _ := d.typed(amqp10.Symbol, "a symbol")
 	return string(v.Bytes())

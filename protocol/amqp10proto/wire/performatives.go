@@ -88,7 +88,7 @@ type Open struct {
 // Parse decodes a frame body.
 func (p *Open) Parse(body []byte) error {
 	code, d := open(body)
-	*p = Open{ContainerID: d.string(), Hostname: d.string(), MaxFrameSize: d.uint(), ChannelMax: d.ushort(),
+	*p = Open{ContainerID: d.requiredString(), Hostname: d.string(), MaxFrameSize: d.uint(), ChannelMax: d.ushort(),
 		IdleTimeout: d.uint()}
 	d.raw() // outgoing-locales
 	d.raw() // incoming-locales
@@ -169,7 +169,7 @@ type Attach struct {
 // Parse decodes a frame body.
 func (p *Attach) Parse(body []byte) error {
 	code, d := open(body)
-	*p = Attach{d.string(), d.required(d.uint()), d.required(d.flag()) != 0, d.ubyte(), d.ubyte(), d.raw(), d.raw(),
+	*p = Attach{d.requiredString(), d.required(d.uint()), d.required(d.flag()) != 0, d.ubyte(), d.ubyte(), d.raw(), d.raw(),
 		d.rawMap(), d.bool(), d.uint(), d.ulong(), d.symbols(), d.symbols(), d.rawMap()}
 	return d.result(code)
 }
