@@ -68,6 +68,7 @@ func (a *allowance) take() bool {
 type modelLink struct {
 	credit   allowance
 	draining bool
+	maySkip  bool   // the response to a drain may be outstanding, even if a later flow has replaced the drain
 	partial  []byte // of message number
 	number   int
 }
@@ -102,9 +103,10 @@ func (m *flowModel) attach(handle uint32) {
 func (m *flowModel) grant(handle, credit uint32, drain bool) {
 	l := &m.links[handle]
 	l.credit.set(credit)
-	l.draining = drain
-	f := wire.Flow{NextIncomingID: wire.Some(m.frames.count), IncomingWindow: m.frames.left(), Handle: wire.Some(handle),
-		DeliveryCount: wire.Some(l.credit.count), LinkCredit: wire.Some(credit), Drain: drain, Echo: m.rng.IntN(4) == 0}
+	l.draining, l.maySkip = drain, l.maySkip || drain
+	f := wire.Flow{NextIncomingID: wire.Some(m.frames.count), IncomingWindow: m.frames.left(),
+		Handle: wire.Some(handle), DeliveryCount: wire.Some(l.credit.count), LinkCredit: wire.Some(credit),
+		Drain: drain, Echo: m.rng.IntN(4) == 0}
 	m.pending = append(m.pending, f.Append(nil, 0))
 }
 
@@ -169,7 +171,7 @@ func (m *flowModel) run() {
 	m.frames.highest = m.frames.limit
 	for handle := range m.links {
 		l := &m.links[handle]
-		l.credit.highest = l.credit.limit
+		l.credit.highest, l.maySkip = l.credit.limit, l.maySkip && m.frames.left() == 0
 		if m.frames.left() > 0 && (l.partial != nil || l.draining || l.credit.left() > 0 && len(m.ready) > 0) {
 			m.t.Fatalf("link %d waits with an open window: %d credits, draining %t, %d bytes of a message, %d ready",
 				handle, l.credit.left(), l.draining, len(l.partial), len(m.ready))
@@ -200,7 +202,7 @@ func (m *flowModel) handle(f wire.Frame, detaching wire.Optional) {
 			return
 		}
 		l := &m.links[flow.Handle.N]
-		if skipped := int32(flow.DeliveryCount.N - l.credit.count); skipped < 0 || skipped > 0 && !flow.Drain ||
+		if skipped := int32(flow.DeliveryCount.N - l.credit.count); skipped < 0 || skipped > 0 && !l.maySkip ||
 			flow.NextOutgoingID != m.frames.count {
 			m.t.Fatalf("got %+v at delivery count %d after %d frames", flow, l.credit.count, m.frames.count)
 		}

@@ -55,9 +55,10 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 	for _, k := range consumers { // without the lock, because Status locks the queue
 		qc := k.link.consumer
 		o, status := qc.Options(), qc.Status()
-		k.session.Consumers = append(k.session.Consumers, broker.ConsumerView{Channel: k.session, Queue: k.link.queueName,
-			Tag: o.Tag, NoAck: o.NoAck, Priority: o.Priority, Arguments: o.Arguments, Active: status.Active, Status: status,
-			LinkCredit: k.credit, SingleActive: qc.Queue().Options().Arguments.SingleActive})
+		k.session.Consumers = append(k.session.Consumers, broker.ConsumerView{Channel: k.session,
+			Queue: k.link.queueName, Tag: o.Tag, NoAck: o.NoAck, Priority: o.Priority, Arguments: o.Arguments,
+			Active: status.Active, Status: status, LinkCredit: k.credit,
+			SingleActive: qc.Queue().Options().Arguments.SingleActive})
 	}
 	return all
 }
