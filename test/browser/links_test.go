@@ -135,6 +135,24 @@ func TestShovelPage(t *testing.T) {
 	n.awaitAPI("parameters", `^\[\]`)
 }
 
+func TestShovelToAMQP10(t *testing.T) {
+	n, other := startWithLinks(t)
+	n.Declare("orders", true, nil)
+	n.Publish("orders", amqp.Persistent, "a")
+	other.Declare("imported", true, nil)
+	p := n.openUI("#/shovels")
+	p.click("Add shovel")
+	p.fill("Name", "out")
+	p.fill("Source queue", "orders")
+	p.selectOption("Destination broker", "Another broker")
+	p.selectOption("Destination protocol", "AMQP 1.0")
+	p.fillRemoteBroker(n, "Destination", linkPassword)
+	p.fill("Destination address", "/queues/imported")
+	p.click("Add shovel")
+	p.seeRow("Shovels", "Running", "address /queues/imported", "|1|0|")
+	p.wantNoPassword()
+}
+
 func TestShovelFromExchange(t *testing.T) {
 	n, other := startWithLinks(t)
 	other.Exchange("events", "topic")

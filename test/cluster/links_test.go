@@ -30,8 +30,8 @@ type linkCluster struct {
 func startLinkCluster(t *testing.T) *linkCluster {
 	c := &linkCluster{t: t, nodes: startClusterWith(t, 3, linkConfig),
 		peer:      prepareStandalone(t, reserveAddresses(1), 0),
-		following: []string{"local", "pull", "push", "fq"}}
-	c.peer.appendConfig(linkConfig)
+		following: []string{"local", "pull", "push", "pull10", "push10", "fq"}}
+	c.peer.appendConfig(linkConfig + "heartbeat = 10\n") // an AMQP 1.0 client cannot lower it
 	c.peer.Start()
 	awaitVoters(t, c.nodes)
 	awaitLinkPlugins(t, c.nodes)
@@ -49,8 +49,8 @@ func startLinkCluster(t *testing.T) *linkCluster {
 		"src-queue-args": quorumArguments(3), "dest-uri": "amqp://", "dest-exchange": "copies"})}
 
 	for n, queues := range map[*node][]string{
-		c.owner: {"plain", "local.in", "local.out", "pull.out", "push.in", "fq"},
-		c.peer:  {"pull.in", "push.out", "fq"},
+		c.owner: {"plain", "local.in", "local.out", "pull.out", "push.in", "pull10.out", "push10.in", "fq"},
+		c.peer:  {"pull.in", "push.out", "pull10.in", "push10.out", "fq"},
 	} {
 		for _, queue := range queues {
 			n.declareFilled(queue, quorumArguments(3), 0)
@@ -62,6 +62,10 @@ func startLinkCluster(t *testing.T) *linkCluster {
 		c.owner.setLink("shovel", name,
 			object{"src-uri": uris[0], "src-queue": name + ".in", "dest-uri": uris[1], "dest-queue": name + ".out"})
 	}
+	c.owner.setLink("shovel", "pull10", object{"src-protocol": "amqp10", "src-uri": remote,
+		"src-address": "/queues/pull10.in", "dest-uri": "amqp://", "dest-queue": "pull10.out"})
+	c.owner.setLink("shovel", "push10", object{"src-uri": "amqp://", "src-queue": "push10.in",
+		"dest-protocol": "amqp10", "dest-uri": remote, "dest-address": "/queues/push10.out"})
 	c.owner.federate("fq", "queues", object{"uri": remote})
 	c.awaitOwner(true, c.all()...)
 	c.peer.awaitResponse(":15672/api/exchanges/%2f/fx/bindings/source", "federation: fx")
@@ -74,6 +78,8 @@ func startLinkCluster(t *testing.T) *linkCluster {
 		startLinkFlow(t, "local shovel", here("local.in"), here("local.out")),
 		startLinkFlow(t, "shovel from the peer", there("pull.in"), here("pull.out")),
 		startLinkFlow(t, "shovel to the peer", here("push.in"), there("push.out")),
+		startLinkFlow(t, "shovel from AMQP 1.0", there("pull10.in"), here("pull10.out")),
+		startLinkFlow(t, "shovel to AMQP 1.0", here("push10.in"), there("push10.out")),
 		startLinkFlow(t, "shovel from an exchange", flowEnd{node: c.other, exchange: "events"}, here("copies.out")),
 		startLinkFlow(t, "federated exchange", flowEnd{node: c.peer, exchange: "fx"}, here("fx.out")),
 		startLinkFlow(t, "federated queue", there("fq"), here("fq")),

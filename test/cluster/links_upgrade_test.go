@@ -13,7 +13,7 @@ import (
 
 // TestLinksDuringRollingUpgrade runs links while one node of the cluster is still a release that has none. That node
 // must get no link, must store and replicate the links' hidden records, and must not see the exchange type
-// x-federation-upstream. A shovel that it imports must stay dormant.
+// x-federation-upstream. A shovel that it imports must stay dormant, and an AMQP 1.0 shovel must wait for its upgrade.
 func TestLinksDuringRollingUpgrade(t *testing.T) {
 	nodes := prepareCluster(t, 3, linkConfig)
 	for _, n := range nodes {
@@ -47,6 +47,9 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	first.declareFilled("out", quorumArguments(3), 0)
 	first.declareFanout("fx", "fx.out")
 	first.setLink("shovel", "moving", shovel("in", "out"))
+	first.declareFilled("in10", quorumArguments(3), 3)
+	first.setLink("shovel", "amqp10", object{"src-protocol": "amqp10", "src-uri": first.URL(),
+		"src-address": "/queues/in10", "dest-uri": "amqp://", "dest-queue": "out10"})
 	first.federate("fx", "exchanges", object{"uri": "amqp://", "exchange": "upstream", "queue-type": "quorum"})
 	running := []string{"moving", "fx"}
 	for i := range 8 {
@@ -88,8 +91,11 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	})
 	awaitAll()
 
+	first.awaitLinks("waiting", "amqp10")
 	upgrade(old)
 	awaitLinkPlugins(t, nodes)
+	first.awaitLinks("running", "amqp10")
+	consumeRange(first, "out10", 3)
 	eventually(t, "a restarted link uses x-federation-upstream", func() bool {
 		if all, _ := first.links(); len(all["fx"]) == 1 && all["fx"][0].State == "running" {
 			// The link may have moved since, and the next attempt then finds it.

@@ -72,8 +72,8 @@ func testAMQP10HeadersMatchRabbitMQ(t *testing.T, b brokers) {
 				strings.Replace(string(v.Bytes()), from.broker.name, "OWNER", 1), len(fmt.Sprint(v.Int()))))
 		}
 		slices.Sort(lines)
-		status := from.awaitField("shovels", "state", "running")
-		return fmt.Sprintln(strings.Join(lines, "\n"), m.Data, status["dest_protocol"], status["dest_address"])
+		status := from.awaitField("shovels", "dest_address", "/queues/dest")
+		return fmt.Sprintln(strings.Join(lines, "\n"), m.Data, status["dest_protocol"])
 	})
 }
 
