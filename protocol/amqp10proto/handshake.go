@@ -92,7 +92,8 @@ func (c *conn) authenticate() error {
 	if err != nil {
 		return err
 	}
-	user, name, err := auth.Authenticate(c.base, c.peer.mechanism, string(response))
+	credentials := withoutOwnIdentity(c.peer.mechanism, string(response))
+	user, name, err := auth.Authenticate(c.base, c.peer.mechanism, credentials)
 	if err != nil {
 		c.out.Flush()
 		select { // slows down password guessing
@@ -110,6 +111,16 @@ func (c *conn) authenticate() error {
 	c.setTimeout(c.srv.opt.HandshakeTimeout) // time spent in a backend does not count against the client
 	c.send(func(b []byte) []byte { return wire.AppendSASLOutcome(b, wire.SASLOK) })
 	return nil
+}
+
+// withoutOwnIdentity removes the authorization identity of a PLAIN response if it only repeats the user name, as Proton
+// does with Cyrus SASL. The login fails with any other identity.
+func withoutOwnIdentity(mechanism, response string) string {
+	identity, rest, _ := strings.Cut(response, "\x00")
+	if mechanism == "PLAIN" && strings.HasPrefix(rest, identity+"\x00") {
+		return response[len(identity):]
+	}
+	return response
 }
 
 // open exchanges the open frames.
