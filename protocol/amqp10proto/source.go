@@ -114,6 +114,12 @@ func (l *consumerLink) consume(a, reply *wire.Attach, source *wire.Terminus) err
 	if err != nil {
 		return err
 	}
+	// A browser would delete what it reads. A durable JMS subscriber also asks for copies, but of its topic.
+	if source.DistributionMode == "copy" && !q.IsStream() && l.temporaryQueue == "" &&
+		!slices.Contains(source.Capabilities, "topic") {
+		return wire.Errorf(wire.NotImplemented, "distribution-mode copy is not supported by queue '%s', which removes "+
+			"the messages that it delivers; use a stream, or browse the queue in the management UI", l.queueName)
+	}
 	var args message.Table
 	if priority := a.Properties.Lookup("rabbitmq:priority"); priority.Type() == amqp10.Int {
 		args = append(args, message.Field{Name: "x-priority", Value: int32(priority.Int())})
@@ -147,7 +153,7 @@ const maxFilters = 16
 func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStream bool) (message.Table, wire.Raw) {
 	var pairs [][2]wire.Raw
 	for key, value := range desired.Pairs() {
-		if len(pairs) == maxFilters || !isStream {
+		if len(pairs) == maxFilters {
 			break
 		}
 		pairs = append(pairs, [2]wire.Raw{key, value})
@@ -157,7 +163,10 @@ func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStre
 		key, value := pair[0], pair[1]
 		name, v := string(key.Value().Bytes()), value.Value()
 		arg, err := filterArgument(name, v)
-		if _, repeated := args.Get(arg.Name); repeated && err == nil {
+		if !isStream {
+			err = wire.Errorf(wire.NotImplemented,
+				"queue '%s' is not a stream, so the link receives its messages unfiltered", l.queueName)
+		} else if _, repeated := args.Get(arg.Name); repeated && err == nil {
 			err = wire.Errorf(wire.InvalidField, "the link already has a filter of this kind")
 		} else if key == nil {
 			err = wire.Errorf(wire.InvalidField, "the name of the filter is null")
