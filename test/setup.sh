@@ -15,6 +15,7 @@ gcc                                         gcc
 /usr/lib/python3/dist-packages/pika         python3-pika
 /usr/lib/python3/dist-packages/aio_pika     python3-aio-pika
 /usr/lib/python3/dist-packages/celery       python3-celery
+/usr/lib/python3/dist-packages/proton       python3-qpid-proton
 /usr/bin/php                                php-cli
 /usr/share/php/PhpAmqpLib/autoload.php      php-amqplib
 /usr/bin/ruby                               ruby
@@ -97,6 +98,8 @@ go mod download
 go -C test mod download
 go -C deploy/dist mod download
 go -C examples/super-stream mod download
+go -C examples/amqp-1.0 mod download
+go -C test/clients/testdata/amqp10-suite mod download
 # The upgrade tests build the released commits without a network, and those need other versions of some modules.
 for commit in $(sed -n 's/^\tRelease[0-9]* = "\([0-9a-f]*\)".*/\1/p' test/harness/released.go); do
 	released=$(mktemp -d)
