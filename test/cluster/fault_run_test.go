@@ -150,7 +150,8 @@ func chosenWorkloads(t *testing.T) []workload {
 	if err != nil {
 		t.Fatalf("-omit: %v", err)
 	}
-	return slices.DeleteFunc(slices.Concat(allWorkloads(), workWorkloads(), linkWorkloads()), func(w workload) bool {
+	all := slices.Concat(allWorkloads(), workWorkloads(), linkWorkloads(), amqp10Workloads())
+	return slices.DeleteFunc(all, func(w workload) bool {
 		return *faultsOmit != "" && omit.MatchString(w.queue)
 	})
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/amqp10test"
 )
 
 // load runs one workload: a publisher on every node, and two consumers that reconnect to random nodes. It records
@@ -87,15 +89,23 @@ func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 	for node, url := range l.urls {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
-				withChannel(ctx, url, func(ch *amqp.Channel) { l.publish(ctx, ch, node) })
+				if l.amqp10 {
+					withSession(ctx, url, func(s *amqp10test.Session) { l.publishAMQP10(ctx, s, node) })
+				} else {
+					withChannel(ctx, url, func(ch *amqp.Channel) { l.publish(ctx, ch, node) })
+				}
 			}
 		})
 	}
 	for range 2 {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
-				if !l.backlog.Load() {
-					withChannel(ctx, l.urls[rand.IntN(len(l.urls))], l.consume)
+				switch url := l.urls[rand.IntN(len(l.urls))]; {
+				case l.backlog.Load():
+				case l.amqp10:
+					withSession(ctx, url, l.consumeAMQP10)
+				default:
+					withChannel(ctx, url, l.consume)
 				}
 			}
 		})
@@ -155,19 +165,26 @@ func (l *load) pace() (batch int, interval time.Duration) {
 	return batch, time.Second * time.Duration(batch*len(l.urls)) / time.Duration(l.rate)
 }
 
-// publish publishes batches until the channel fails. It never gives up on a confirm, because late confirms are
-// the ones most likely to be wrong.
+// publish publishes until the channel fails.
 func (l *load) publish(ctx context.Context, ch *amqp.Channel, node int) {
 	if l.transactional && ch.Tx() != nil || !l.transactional && ch.Confirm(false) != nil {
 		return
 	}
+	l.publishBatches(ctx, node, func(channel int, numbers []int) bool {
+		return l.send(ch, channel, numbers) == nil && !ch.IsClosed()
+	})
+}
+
+// publishBatches calls send, also with empty batches, until it returns false. send must never give up on a confirm,
+// because late confirms are the ones most likely to be wrong.
+func (l *load) publishBatches(ctx context.Context, node int, send func(channel int, numbers []int) (ok bool)) {
 	l.mu.Lock()
 	l.channels++
 	channel := l.channels
 	l.mu.Unlock()
-	for batch, _ := l.pace(); !ch.IsClosed(); {
+	for batch, _ := l.pace(); ; {
 		numbers := l.reserve(batch, node)
-		if l.send(ch, channel, numbers) != nil {
+		if !send(channel, numbers) {
 			return
 		}
 		_, interval := l.pace()
@@ -217,13 +234,17 @@ func (l *load) send(ch *amqp.Channel, channel int, numbers []int) (err error) {
 	}
 	for i, c := range pending {
 		if l.transactional && err == nil || !l.transactional && c.Wait() {
-			l.update(numbers[i], func(m *messageHistory) {
-				m.confirmed, m.confirmedAt = true, l.now()
-				l.confirms[m.node] = numbers[i] + 1
-			})
+			l.recordConfirm(numbers[i])
 		}
 	}
 	return err
+}
+
+func (l *load) recordConfirm(number int) {
+	l.update(number, func(m *messageHistory) {
+		m.confirmed, m.confirmedAt = true, l.now()
+		l.confirms[m.node] = number + 1
+	})
 }
 
 // body returns the content of a message, which follows from its number.

@@ -16,6 +16,7 @@ const parkedCount = 200
 // TestRollingUpgrade replaces the nodes of a released cluster one at a time under all workloads. In each mixed
 // state, old and new nodes change definitions and restart. After the upgrade all nodes restart, one node is restored
 // from a backup that the release took, and the messages that the release stored are read back.
+// AMQP 1.0 must be refused until the last node is upgraded.
 func TestRollingUpgrade(t *testing.T) {
 	nodes := prepareCluster(t, 3, "")
 	release := harness.Released(t, harness.Release2)
@@ -44,7 +45,12 @@ func TestRollingUpgrade(t *testing.T) {
 		}})
 		if i < len(nodes)-1 {
 			f.useMixedCluster(nodes[i], nodes[i+1])
+			nodes[i].expectAMQP10Refused(t, f.nameOf(nodes[len(nodes)-1]))
 		}
+	}
+
+	for i, queue := range parked[:3] { // one of each type
+		nodes[i].peekOverAMQP10(queue)
 	}
 
 	f.locator, f.probes = "random", []probe{probeExclusive, probeReplies, probeNewQueues}

@@ -31,6 +31,7 @@ type workload struct {
 	sampled       bool // the broker is not Leveret, and its API reports message counts that are seconds old
 
 	scheduled, limited, grouped bool // see workWorkloads
+	amqp10                      bool // the clients use AMQP 1.0; see amqp10Workloads
 }
 
 // The queues that operations act on.
