@@ -188,7 +188,8 @@ func readDifferences(t *testing.T) (list differenceList) {
 
 func (list differenceList) apply(scenario, transcript string) string {
 	for _, d := range list {
-		if (len(d.scenarios) == 0 || slices.Contains(d.scenarios, scenario)) && strings.Contains(transcript, d.rabbitMQ) {
+		inScope := len(d.scenarios) == 0 || slices.Contains(d.scenarios, scenario)
+		if inScope && strings.Contains(transcript, d.rabbitMQ) {
 			transcript, d.used = strings.ReplaceAll(transcript, d.rabbitMQ, d.leveret), true
 		}
 	}

@@ -169,8 +169,8 @@ type Attach struct {
 // Parse decodes a frame body.
 func (p *Attach) Parse(body []byte) error {
 	code, d := open(body)
-	*p = Attach{d.requiredString(), d.required(d.uint()), d.required(d.flag()) != 0, d.ubyte(), d.ubyte(), d.raw(), d.raw(),
-		d.rawMap(), d.bool(), d.uint(), d.ulong(), d.symbols(), d.symbols(), d.rawMap()}
+	*p = Attach{d.requiredString(), d.required(d.uint()), d.required(d.flag()) != 0, d.ubyte(), d.ubyte(),
+		d.raw(), d.raw(), d.rawMap(), d.bool(), d.uint(), d.ulong(), d.symbols(), d.symbols(), d.rawMap()}
 	return d.result(code)
 }
 
