@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -33,5 +35,27 @@ func TestLinksAreSignalledAfterAPolicyIsApplied(t *testing.T) {
 	case <-changed:
 	default:
 		t.Error("no signal after the policy was applied")
+	}
+}
+
+// Builds without AMQP 1.0 store the plain hash of a value in its record, and accept no other.
+func TestAMQP10ShovelOfAnEarlierBuildIsDormant(t *testing.T) {
+	b := newNode(t).Broker
+	for value, want := range map[string]bool{`{"src-protocol":"amqp10"}`: false, `{"dest-protocol":"amqp10"}`: false,
+		`{"src-protocol":[],"src-queue":"amqp10"}`: true} {
+		p := meta.Parameter{ParameterName: meta.ParameterName{Component: ComponentShovel, VHost: "/", Name: "s"},
+			Value: []byte(value)}
+		var before, after bool
+		err := b.administer(t.Context(), func() ([]meta.Change, error) {
+			changes := b.storeLink(&p, "")
+			_, before = b.linkRecord(&p)
+			plain := LinkRecord{Digest: fmt.Sprintf("%x", sha256.Sum256(p.Value))}
+			changes = append(changes, b.storeLinkRecord(p.ParameterName, plain)...)
+			_, after = b.linkRecord(&p)
+			return changes, nil
+		})
+		if err != nil || !before || after != want {
+			t.Errorf("%s: active: %t with this record, %t with an earlier one (%v)", value, before, after, err)
+		}
 	}
 }

@@ -163,7 +163,8 @@ func (e *sectionEdits) apply(dst, head []byte) (out, rest []byte) {
 	}
 	// The delivery annotations were meant for the shovel.
 	header, annotations, properties, application := sections[0], sections[2], sections[3], sections[4]
-	dst = e.annotations.apply(append(dst, header.encoded...), amqp10.SectionMessageAnnotations, annotations, e.timestamp)
+	dst = append(dst, header.encoded...)
+	dst = e.annotations.apply(dst, amqp10.SectionMessageAnnotations, annotations, e.timestamp)
 	if e.hasProperties {
 		dst = e.appendProperties(dst, properties.value)
 	} else {

@@ -47,7 +47,9 @@ func Dial(ctx context.Context, u URI, o Options) (*Conn, error) {
 // Connect opens a connection for any version of AMQP, and calls handshake with it. socket is tcp, or its TLS
 // connection. Connect closes the connection after an error, and if ctx or connection_timeout ends before handshake has
 // returned. For check, see Options.CheckSocket.
-func (u URI) Connect(ctx context.Context, check func(net.Conn) error, handshake func(tcp, socket net.Conn) error) error {
+func (u URI) Connect(
+	ctx context.Context, check func(net.Conn) error, handshake func(tcp, socket net.Conn) error,
+) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, u.connectTimeout,
 		fmt.Errorf("no response within %v (connection_timeout)", u.connectTimeout))
 	defer cancel()

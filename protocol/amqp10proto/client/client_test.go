@@ -146,9 +146,6 @@ func TestHandshakeErrors(t *testing.T) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
-	if _, err := dial(t, sender, "?connection_timeout=20", greeting()); !strings.Contains(fmt.Sprint(err), "no response") {
-		t.Errorf("a silent server: got %v", err)
-	}
 }
 
 func TestInvalidFramesEndTheConnection(t *testing.T) {

@@ -171,7 +171,7 @@ const endFields = (end, label) => [
 	setting(`${end}-address`, `${label} address`, {
 		advanced: false,
 		placeholder: '/queues/orders',
-		help: 'The shovel does not declare a queue that has an address of this form.',
+		help: 'The queue or exchange must exist. Percent-encode its name.',
 	}),
 	{
 		name: `${end}-type`,
