@@ -288,7 +288,8 @@ func findIdleLowPriorityConsumers(d *diagnosis) (f Finding) {
 	return Finding{"lower_priority_waits", time.Time{},
 		"lower-priority consumers are idle because higher-priority consumers receive all messages",
 		evidence("priority", int64(high.Priority), "consumers", consumerTags(d.ConsumerStatuses, matches)),
-		"give the consumers the same priority, or set a prefetch limit on the higher-priority consumers", nil}
+		"give the consumers the same priority, or limit the prefetch or link credit of the higher-priority consumers",
+		nil}
 }
 
 func findStarvedPriorities(d *diagnosis) (f Finding) {
@@ -476,6 +477,7 @@ func findSlowConsumer(d *diagnosis) Finding {
 // findLongDelivery explains an unacknowledged message that is no reason for concern yet.
 func findLongDelivery(d *diagnosis) Finding {
 	return d.deliveryFinding("long_running_delivery", "a consumer is still processing a message",
-		"no action is needed if jobs take this long; a lower prefetch limit leaves more messages for other consumers",
+		"no action is needed if jobs take this long; a lower prefetch limit or link credit leaves more messages for "+
+			"other consumers",
 		func(cs *queue.ConsumerStatus) bool { return d.deliveryAge(cs) >= minUnackedTime && !d.isOverdue(cs) })
 }

@@ -46,6 +46,16 @@ func TestScreenshots(t *testing.T) {
 		n.addLinks(other)
 		n.openUI("").screenshotViews(dir, linkViews())
 	})
+	t.Run("amqp10", func(t *testing.T) {
+		n := start(t)
+		n.addAMQP10Client()
+		p := n.openUI("#/connections")
+		p.see("AMQP 1.0")
+		p.screenshot(dir, view{name: "amqp10-connections"})
+		p.click("app" + markup)
+		p.see("Container ID")
+		p.screenshot(dir, view{name: "amqp10-connection"})
+	})
 	t.Run("long", func(t *testing.T) {
 		p, views := longNameViews(t)
 		p.screenshotViews(dir, views)
