@@ -84,8 +84,8 @@ func filterObject(f broker.AMQP10Filter) object {
 	return object{{"name", f.Name}, {"descriptor", f.Descriptor}, {"value", f.Value}}
 }
 
-// sessionRows returns the local sessions that the user may see. It asks no other node, because a session's fields do not
-// include the status of its consumers.
+// sessionRows returns the local sessions that the user may see. It asks no other node, because a session's fields do
+// not include the status of its consumers.
 func (c *request) sessionRows() []*channelRow {
 	return slices.DeleteFunc(c.visibleRows(c.srv.opt.Clients.Channels()), func(s *channelRow) bool {
 		return s.Session == nil
@@ -112,7 +112,8 @@ func sessionsSchema(fields string) object {
 	const common = "handle:integer link_name:string delivery_count:integer credit:integer "
 	sizeLimit := field{"max_message_size", object{{"type", list{"integer", "string"}}}}
 	filter := objectSchema("name:string", field{"descriptor", anySchema()}, field{"value", anySchema()})
-	incoming := objectSchema(common+"snd_settle_mode:string target_address:string? unconfirmed_messages:integer", sizeLimit)
+	incoming := objectSchema(common+"snd_settle_mode:string target_address:string? unconfirmed_messages:integer",
+		sizeLimit)
 	outgoing := objectSchema(common+"source_address:string queue_name:string send_settled:boolean "+
 		"unsettled_deliveries:integer", sizeLimit, field{"filter", arraySchema(filter)})
 	return arraySchema(objectSchema(fields+" channel_number:integer handle_max:integer next_incoming_id:integer "+
