@@ -308,7 +308,9 @@ func TestAMQP10Tracing(t *testing.T) {
 }
 
 func TestAMQP10SilentClientsAreClosed(t *testing.T) {
-	n := startAMQP10Node(t, broker.Options{}, func(o *amqp10proto.Options) { o.HandshakeTimeout = 10 * time.Millisecond })
+	n := startAMQP10Node(t, broker.Options{}, func(o *amqp10proto.Options) {
+		o.HandshakeTimeout = 10 * time.Millisecond
+	})
 	nc := n.dialTCP("amqp10")
 	_, err := io.WriteString(nc, wire.SASLHeader)
 	n.check(cmp.Or(err, nc.SetDeadline(time.Now().Add(30*time.Second))))

@@ -135,8 +135,9 @@ func (d *Delivery) parse() error {
 	m.Header.Fields(header[:])
 	m.Properties.Fields(properties[:])
 	text := func(i int) string { return string(properties[i].Bytes()) }
-	d.Message = Message{ID: text(amqp10.PropertyMessageID), UserID: text(amqp10.PropertyUserID), To: text(amqp10.PropertyTo),
-		Subject: text(amqp10.PropertySubject), ReplyTo: text(amqp10.PropertyReplyTo), GroupID: text(amqp10.PropertyGroupID)}
+	d.Message = Message{ID: text(amqp10.PropertyMessageID), UserID: text(amqp10.PropertyUserID),
+		To: text(amqp10.PropertyTo), Subject: text(amqp10.PropertySubject), ReplyTo: text(amqp10.PropertyReplyTo),
+		GroupID: text(amqp10.PropertyGroupID)}
 	d.Bare, d.Redelivered = d.encoded[m.BareStart:], !header[amqp10.HeaderFirstAcquirer].Bool()
 	for rest := d.encoded[m.BodyStart:m.BodyEnd]; len(rest) > 0; {
 		_, v, after, err := amqp10.CutSection(rest)

@@ -42,7 +42,8 @@ func amqp10Flow(load amqp10Load, flags ...string) measureFunc {
 		if err := load.run(ctx, b, queue, max(count/5, 1)); err != nil { // warms up
 			return nil, err
 		}
-		if fs, err = (cluster{b}).timed("", count, 0, func() error { return load.run(ctx, b, queue, count) }); err != nil {
+		fs, err = cluster{b}.timed("", count, 0, func() error { return load.run(ctx, b, queue, count) })
+		if err != nil {
 			return nil, err
 		}
 		if _, err := ch.QueueDelete(queue, false, false, false); err != nil || flags == nil {

@@ -191,7 +191,8 @@ func (l amqp10Load) consume(c *amqp10Conn, count uint32) error {
 			return err
 		}
 		if id := t.DeliveryID.N; l.durable {
-			d := wire.Disposition{Receiver: true, First: id, Last: id, Settled: true, State: wire.State{Code: wire.Accepted}}
+			d := wire.Disposition{Receiver: true, First: id, Last: id, Settled: true,
+				State: wire.State{Code: wire.Accepted}}
 			c.out = d.Append(c.out, 0)
 		}
 		if received++; received%(credit/2) == 0 {

@@ -24,8 +24,9 @@ func examples() []performative {
 	source := Terminus{Address: "/queues/q", Filter: smallMap, Outcomes: []string{"a", "b"}}
 	return []performative{
 		&Begin{Some(3), 1, 2, math.MaxUint32, Some(0)},
-		&Attach{Name: strings.Repeat("n", 300), Handle: 7, Receiver: true, SenderSettleMode: Some(0), Source: source.Source(),
-			InitialDeliveryCount: Some(0), MaxMessageSize: 1 << 40, DesiredCapabilities: []string{"c"}, Properties: smallMap},
+		&Attach{Name: strings.Repeat("n", 300), Handle: 7, Receiver: true, SenderSettleMode: Some(0),
+			Source: source.Source(), InitialDeliveryCount: Some(0), MaxMessageSize: 1 << 40,
+			DesiredCapabilities: []string{"c"}, Properties: smallMap},
 		&Attach{},
 		&Flow{IncomingWindow: 400},
 		&Flow{Some(1), 2, 3, 4, Some(5), Some(600), Some(0), Some(8), true, true, smallMap},
@@ -123,7 +124,8 @@ func TestReaderContinuesAfterATimeoutAndWithLargeFrames(t *testing.T) {
 }
 
 func TestRemainingWrapsAround(t *testing.T) {
-	for _, c := range [][4]uint32{{0, 10, 3, 7}, {0, 3, 10, 0}, {math.MaxUint32, 10, 2, 7}, {5, math.MaxUint32, 6, math.MaxUint32 - 1}} {
+	for _, c := range [][4]uint32{{0, 10, 3, 7}, {0, 3, 10, 0}, {math.MaxUint32, 10, 2, 7},
+		{5, math.MaxUint32, 6, math.MaxUint32 - 1}} {
 		if got := Remaining(c[0], c[1], c[2]); got != c[3] {
 			t.Errorf("Remaining(%d, %d, %d) = %d, want %d", c[0], c[1], c[2], got, c[3])
 		}
@@ -136,7 +138,7 @@ func TestCloseWithALongErrorFitsTheSmallestFrame(t *testing.T) {
 	}
 }
 
-// FuzzPerformatives checks that no body causes a panic, and that what is accepted keeps its meaning when encoded again.
+// FuzzPerformatives checks that no body causes a panic, and that an accepted one can be encoded again.
 func FuzzPerformatives(f *testing.F) {
 	for _, p := range examples() {
 		f.Add(p.Append(nil, 0)[HeaderSize:])
