@@ -30,13 +30,19 @@ type Link struct {
 
 // Attach attaches a link. It sets the handle, and a name if a has none.
 func (s *Session) Attach(a wire.Attach) (*Link, error) {
+	l := s.BeginAttach(a)
+	return l, l.await(func() bool { return l.attached })
+}
+
+// BeginAttach is like Attach, but does not wait for the server. The methods of the link report a refusal.
+func (s *Session) BeginAttach(a wire.Attach) *Link {
 	l := &Link{s: s, receiver: a.Receiver}
 	s.c.write(func() []byte {
 		l.handle, s.links = uint32(len(s.links)), append(s.links, l)
 		a.Handle, a.Name, a.InitialDeliveryCount = l.handle, cmp.Or(a.Name, fmt.Sprint("link", l.handle)), wire.Some(0)
 		return a.Append(nil, s.channel)
 	})
-	return l, l.await(func() bool { return l.attached })
+	return l
 }
 
 // Sender attaches a link to a target. The empty address is the anonymous terminus.
@@ -55,7 +61,8 @@ func (s *Session) Receiver(address string) (*Link, error) {
 // ReplyReceiver attaches a link for direct reply-to, without credit.
 func (s *Session) ReplyReceiver() (*Link, error) {
 	source := wire.Terminus{Dynamic: true, ExpiryPolicy: "link-detach", Capabilities: []string{"rabbitmq:volatile-queue"}}
-	return s.Attach(wire.Attach{Receiver: true, Source: source.Source(), SenderSettleMode: wire.Some(wire.SettleSettled)})
+	return s.Attach(wire.Attach{Receiver: true, Source: source.Source(),
+		SenderSettleMode: wire.Some(wire.SettleSettled)})
 }
 
 func (l *Link) failure() error               { return cmp.Or(l.err, l.s.failure()) }
@@ -261,7 +268,8 @@ func (l *Link) ReceiveWithin(timeout time.Duration) (d Delivery, err error) {
 
 // Settle settles a delivery with wire.Accepted, wire.Rejected or wire.Released.
 func (l *Link) Settle(d Delivery, outcome uint64) {
-	settled := wire.Disposition{Receiver: true, First: d.id, Last: d.id, Settled: true, State: wire.State{Code: outcome}}
+	settled := wire.Disposition{Receiver: true, First: d.id, Last: d.id, Settled: true,
+		State: wire.State{Code: outcome}}
 	l.s.c.write(func() []byte { return settled.Append(nil, l.s.channel) })
 }
 

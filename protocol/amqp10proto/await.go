@@ -20,6 +20,11 @@ const frameOverhead = 64
 type parkedChannel struct {
 	waiting bool     // an operation is running
 	frames  [][]byte // deferred frame bodies, oldest first
+
+	// See overtake.go.
+	operations int      // counts the calls of await
+	slow       bool     // the running operation may be overtaken
+	held       [][]byte // deferred frames that others have overtaken; they precede frames
 }
 
 // requests holds the work that other goroutines have left for the reader.
@@ -64,11 +69,12 @@ func (s *session) await(work func(), finish func() error) {
 		c.parked[s.channel] = p
 	}
 	p.waiting = true
+	p.operations++
 	c.in.BeginOperation()
 	c.work.Go(func() { // ends when the broker responds or gives up
 		work()
 		c.post(func() error {
-			p.waiting = false
+			p.waiting, p.slow = false, false
 			c.in.EndOperation()
 			if err := finish(); err != nil {
 				return err
@@ -78,19 +84,27 @@ func (s *session) await(work func(), finish func() error) {
 	})
 }
 
-func (c *conn) deferFrame(f wire.Frame) {
+func (c *conn) deferFrame(f wire.Frame) error {
 	p := c.parked[f.Channel]
 	p.frames = append(p.frames, bytes.Clone(f.Body))
 	c.parkedBytes += len(f.Body) + frameOverhead
+	if s := c.sessions[f.Channel]; s != nil && p.slow {
+		return s.overtake(p)
+	}
+	return nil
 }
 
 // unpark handles deferred frames until one of them parks the channel again.
 func (c *conn) unpark(channel uint16, p *parkedChannel) error {
-	for c.running && !p.waiting && len(p.frames) > 0 {
-		body := p.frames[0]
-		p.frames[0], p.frames = nil, p.frames[1:]
+	for c.running && !p.waiting && len(p.held)+len(p.frames) > 0 {
+		list, dispatch := &p.frames, c.dispatch
+		if len(p.held) > 0 {
+			list, dispatch = &p.held, c.dispatchHeld
+		}
+		body := (*list)[0]
+		(*list)[0], *list = nil, (*list)[1:]
 		c.parkedBytes -= len(body) + frameOverhead
-		if err := c.dispatch(channel, body); err != nil {
+		if err := dispatch(channel, body); err != nil {
 			return err
 		}
 	}

@@ -117,8 +117,7 @@ func (c *conn) handle(f wire.Frame) error {
 		}
 		return errClosedByClient
 	case len(c.parked) > 0 && c.parked[f.Channel] != nil:
-		c.deferFrame(f)
-		return nil
+		return c.deferFrame(f)
 	}
 	return c.dispatch(f.Channel, f.Body)
 }

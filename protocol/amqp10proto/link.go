@@ -78,7 +78,9 @@ func (s *session) attach(body []byte) error {
 		return nil
 	}
 	reply := &wire.Attach{Name: a.Name, Handle: a.Handle, Receiver: !a.Receiver}
+	var stopTimer func() bool
 	s.await(func() { err = l.resolve(a, reply) }, func() error {
+		stopTimer()
 		if err == nil {
 			err = l.common().earlyFailure
 		}
@@ -100,6 +102,7 @@ func (s *session) attach(body []byte) error {
 		l.start()
 		return nil
 	})
+	stopTimer = s.overtakeIfSlow(a)
 	return nil
 }
 

@@ -171,23 +171,28 @@ func (s *session) flow(body []byte) error {
 			return nil
 		}
 	}
+	s.applyFlow(&f, l)
+	return nil
+}
+
+// applyFlow applies a flow to the session and, unless l is nil, to its link.
+func (s *session) applyFlow(f *wire.Flow, l attached) {
 	w := s.conn.out
 	w.LockState()
 	if seen, sent := f.NextIncomingID.N, s.nextOutgoingID; f.NextIncomingID.Set && int32(seen-sent) > 0 {
 		w.UnlockBuffered()
 		s.fail(wire.Errorf(wire.WindowViolation, "next-incoming-id from FLOW (%d) leads next-outgoing-id (%d)", seen, sent))
-		return nil
+		return
 	}
 	defer w.UnlockBuffered()
 	s.remoteWindow = wire.Remaining(f.NextIncomingID.N, f.IncomingWindow, s.nextOutgoingID)
 	s.remoteOutgoingWindow = f.OutgoingWindow
 	s.resumeLocked()
 	if l != nil {
-		l.flowLocked(&f)
+		l.flowLocked(f)
 	} else if f.Echo && !f.Handle.Set {
 		s.sendFlowLocked(&wire.Flow{})
 	}
-	return nil
 }
 
 // resumeLocked sends what has waited for the window, and lets the end of the read resume the links that have. A link

@@ -197,7 +197,8 @@ func TestAMQP10DrainsBacklogOnDisk(t *testing.T) {
 }
 
 // TestAMQP10StalledLinkDelaysNoOther takes the majority from a queue whose links share a session with those of a
-// healthy queue. The healthy links transfer more than the session's window and their own credit.
+// healthy queue. The healthy links transfer more than the session's window and their own credit, and continue while
+// a further consumer waits for the queue to get a leader.
 func TestAMQP10StalledLinkDelaysNoOther(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
@@ -213,7 +214,7 @@ func TestAMQP10StalledLinkDelaysNoOther(t *testing.T) {
 	out, in := here.attach(s.Sender, "/queues/healthy"), here.attach(s.Receiver, "/queues/healthy")
 	stalledOut.publish(m[0])
 
-	follower.freeze()
+	follower.Kill()
 	stalledIn.Grant(1)
 	var pending []uint32
 	for _, message := range m[1:201] {
@@ -232,15 +233,33 @@ func TestAMQP10StalledLinkDelaysNoOther(t *testing.T) {
 		t.Error("a message has an outcome although its queue has no majority")
 	}
 
-	follower.thaw()
+	eventually(t, "the queue has no leader", func() bool { return here.queueInfo("stalled").Leader == "" })
+	source := wire.Terminus{Address: "/queues/stalled"}
+	late := amqp10Link{s.BeginAttach(wire.Attach{Receiver: true, Source: source.Source()}), t}
+	late.Grant(1)
+	in.Grant(1)
+	out.publish(m[0])
+	in.expect(m[0])
+	if _, err := late.ReceiveWithin(0); err != amqp10test.ErrTimeout {
+		t.Fatalf("the other links have waited for the end of an attach: %v", err)
+	}
+
+	follower.Start()
 	for _, id := range pending {
 		if err := stalledOut.Outcome(id); err != nil {
 			t.Fatal(err)
 		}
 	}
-	stalledIn.Grant(len(pending))
-	for _, want := range m[:201] {
-		stalledIn.expect(want)
+	// The late link has the credit that the other frames have overtaken, unless the election took too long for it.
+	want := 1 + len(pending)
+	if _, err := late.Receive(); err == nil {
+		want--
+	} else if !strings.Contains(err.Error(), "has no leader") {
+		t.Error(err)
+	}
+	t.Logf("the late link has received %d messages", 1+len(pending)-want)
+	if got, err := stalledIn.Drain(len(m)); len(got) != want || err != nil {
+		t.Errorf("the stalled link has received %d messages (%v), want %d", len(got), err, want)
 	}
 }
 
