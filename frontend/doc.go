@@ -50,7 +50,8 @@
 //   - Credential expiry. Close the connection at Session.ExpiresAt, and read that time again after
 //     Session.Renew. Otherwise a consumer keeps receiving messages after its token has expired.
 //   - Channel and consumer limits. Call Session.CheckChannelLimit before Session.NewPublisher, and
-//     Session.CheckConsumerLimit before a channel gets a further consumer.
+//     Session.CheckConsumerLimit before a channel gets a further consumer. As in RabbitMQ, AMQP 1.0
+//     sessions and links are not channels, and have limits of their own.
 //   - Consumer timeout. Call queue.Consumer.OnTimeout before Start, and release the consumer when
 //     the timeout is reported.
 //   - Disk space. Call Publisher.Reserve before publishing a large body, and

@@ -338,7 +338,8 @@ func TestAMQP10WorkSettings(t *testing.T) {
 
 		const annotation = "x-opt-delivery-time"
 		due := time.Now().Add(time.Second).Truncate(time.Millisecond)
-		m[0].Annotations, m[1].Annotations = amqp10test.Fields{annotation: due.Add(time.Hour)}, amqp10test.Fields{annotation: due}
+		m[0].Annotations = amqp10test.Fields{annotation: due.Add(time.Hour)}
+		m[1].Annotations = amqp10test.Fields{annotation: due}
 		l = start("scheduled", amqp.Table{"x-schedule-header": annotation}, m[:2]...)
 		if l.expect(m[1]); time.Now().Before(due) {
 			t.Errorf("%s delivered a message before its time", l.Address)
