@@ -149,6 +149,7 @@ bench-streams: build ## benchmark the stream protocol against RabbitMQ, as root 
 		$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$(test/rabbitmq4.sh)")
 
 profile: build ## regenerate the profile for profile-guided optimization
+	$(GO) build -C test -o ../bin/bench ./bench
 	test/profile.sh
 
 screenshots: ## save screenshots of every page of the management UI in screenshots/

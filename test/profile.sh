@@ -35,6 +35,11 @@ $persistent
 --drain --qos 1000 --passive
 EOF
 
+bin/bench -amqp10-load "${address#*:}" -duration 8s &
+sleep 1
+bin/leveret diagnostics --data-dir "$dir/data" cpu_profile "$dir/$((n += 1)).prof" --seconds 6
+wait $!
+
 # The same for the leader and a follower of a three-node cluster.
 AMQP=25680 HTTP=25683 KAFKA=25686 CLUSTER=25689 DATA=$dir/cluster test/cluster.sh >"$dir/log" 2>&1 &
 cluster=$!

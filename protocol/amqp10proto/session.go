@@ -9,8 +9,9 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// incomingWindow is how many transfer frames a client may send on a session before the server's next flow.
-const incomingWindow = 400
+// incomingWindow is how many transfer frames a client may send on a session before the server's next flow. It exceeds
+// publisherCredit, so that a client that misses the closing of the window runs out of credit before it violates it.
+const incomingWindow = 2048
 
 // session is one session. The lock guards its variable fields. Only the reader changes links and ended, so it may read
 // those without the lock.

@@ -29,24 +29,20 @@ func amqp10Rows() []row {
 // also measures that load over AMQP 0-9-1.
 func amqp10Flow(load amqp10Load, flags ...string) measureFunc {
 	return func(ctx context.Context, r *runner, b *broker) (fs []metric, err error) {
-		c, ch, err := b.channel()
+		c, ch, err := declareAMQP10Queue(b)
 		if err != nil {
 			return nil, err
 		}
 		defer c.Close()
-		const queue = "bench-amqp10"
-		if _, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{}); err != nil {
-			return nil, err
-		}
 		count := r.scaled(b.pickCount(200_000, 3_000_000))
-		if err := load.run(ctx, b, queue, max(count/5, 1)); err != nil { // warms up
+		if err := load.run(ctx, b, max(count/5, 1)); err != nil { // warms up
 			return nil, err
 		}
-		fs, err = cluster{b}.timed("", count, 0, func() error { return load.run(ctx, b, queue, count) })
+		fs, err = cluster{b}.timed("", count, 0, func() error { return load.run(ctx, b, count) })
 		if err != nil {
 			return nil, err
 		}
-		if _, err := ch.QueueDelete(queue, false, false, false); err != nil || flags == nil {
+		if _, err := ch.QueueDelete(amqp10Queue, false, false, false); err != nil || flags == nil {
 			return fs, err
 		}
 		other, err := flow(flags...)(ctx, r, b)
@@ -56,6 +52,35 @@ func amqp10Flow(load amqp10Load, flags ...string) measureFunc {
 		// A run that is too short for the kernel's CPU ticks must not divide by zero.
 		return append(fs, metric{"CPU to AMQP 0-9-1", times, fs[1].value / max(other[1].value, 0.001)}), nil
 	}
+}
+
+const amqp10Queue = "bench-amqp10"
+
+// declareAMQP10Queue declares the queue of amqp10Load. Close the connection after use.
+func declareAMQP10Queue(b *broker) (*amqp.Connection, *amqp.Channel, error) {
+	c, ch, err := b.channel()
+	if err != nil {
+		return nil, nil, err
+	}
+	if _, err := ch.QueueDeclare(amqp10Queue, true, false, false, false, nil); err != nil {
+		return nil, nil, errors.Join(err, c.Close())
+	}
+	return c, ch, nil
+}
+
+// loadWithAMQP10 runs the loads in turn against a running broker, for its CPU profile.
+func loadWithAMQP10(ctx context.Context, port int, duration time.Duration) error {
+	b := &broker{ports: ports{amqp: port}}
+	c, _, err := declareAMQP10Queue(b)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	loads := []amqp10Load{{}, {}, {durable: true}, {durable: true, properties: true}}
+	for i, end := 0, time.Now().Add(duration); err == nil && time.Now().Before(end); i++ {
+		err = loads[i%len(loads)].run(ctx, b, 200_000)
+	}
+	return err
 }
 
 func idleAMQP10Connections(ctx context.Context, r *runner, b *broker) ([]metric, error) {

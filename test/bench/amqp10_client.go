@@ -100,7 +100,7 @@ func (l amqp10Load) message() (b []byte) {
 }
 
 // run publishes and consumes count messages, on two connections.
-func (l amqp10Load) run(ctx context.Context, b *broker, queue string, count int) error {
+func (l amqp10Load) run(ctx context.Context, b *broker, count int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var group sync.WaitGroup
@@ -113,7 +113,7 @@ func (l amqp10Load) run(ctx context.Context, b *broker, queue string, count int)
 			break
 		}
 		context.AfterFunc(ctx, func() { c.Close() })
-		c.out = l.attach(queue, i == 0).Append(c.out, 0)
+		c.out = l.attach(i == 0).Append(c.out, 0)
 		group.Go(func() {
 			if errs[i] = run(c, uint32(count)); errs[i] != nil {
 				cancel()
@@ -124,8 +124,8 @@ func (l amqp10Load) run(ctx context.Context, b *broker, queue string, count int)
 	return errors.Join(errs[:]...)
 }
 
-func (l amqp10Load) attach(queue string, receiver bool) *wire.Attach {
-	node, own := wire.Terminus{Address: "/queues/" + queue}, wire.Terminus{}
+func (l amqp10Load) attach(receiver bool) *wire.Attach {
+	node, own := wire.Terminus{Address: "/queues/" + amqp10Queue}, wire.Terminus{}
 	a := &wire.Attach{Name: "bench", Receiver: receiver, SenderSettleMode: wire.Some(wire.SettleSettled),
 		Source: node.Source(), Target: own.Target()}
 	if !receiver {
@@ -170,9 +170,13 @@ func (l amqp10Load) publish(c *amqp10Conn, count uint32) error {
 	return c.flush()
 }
 
-// consume keeps between 500 and 1,000 credits, and accepts each unsettled delivery with a disposition of its own.
+// consume accepts each unsettled delivery with a disposition of its own, and renews its credit when half is used. The
+// credit corresponds to the prefetch of the AMQP 0-9-1 rows, which is unlimited with automatic acknowledgement.
 func (l amqp10Load) consume(c *amqp10Conn, count uint32) error {
-	const credit = 1000
+	credit := uint32(100_000)
+	if l.durable {
+		credit = 1000
+	}
 	grant := func(received uint32) {
 		c.out = (&wire.Flow{NextIncomingID: wire.Some(received), IncomingWindow: math.MaxInt32, Handle: wire.Some(0),
 			DeliveryCount: wire.Some(received), LinkCredit: wire.Some(credit)}).Append(c.out, 0)

@@ -32,7 +32,7 @@ type settings struct {
 	noRabbit, list, strict, streams  bool
 	targets                          targets
 	duration, idle                   time.Duration
-	runs                             int
+	runs, amqp10Port                 int
 	scale                            float64
 }
 
@@ -70,6 +70,7 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	f.DurationVar(&s.duration, "duration", 3*time.Second, "duration of one run")
 	f.IntVar(&s.runs, "runs", 3, "runs per row")
 	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages or queues in rows with a fixed count")
+	f.IntVar(&s.amqp10Port, "amqp10-load", 0, "only send AMQP 1.0 load to this local port for -duration; see test/profile.sh")
 	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met")
 	if err := f.Parse(args); err != nil {
 		return nil, err
@@ -115,6 +116,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	}
 	if err != nil {
 		return err
+	}
+	if s.amqp10Port != 0 {
+		return loadWithAMQP10(ctx, s.amqp10Port, s.duration)
 	}
 	if s.streams {
 		return runStreams(ctx, s, out, progress)
