@@ -91,6 +91,12 @@ func (p *basicProperties) split(props []byte) {
 }
 
 func (p *basicProperties) appendHeader(dst []byte, firstAcquirer bool, deliveryCount uint32) []byte {
+	if firstAcquirer && deliveryCount == 0 && p.priority == nil && p.expiration == nil { // nearly every delivery
+		if p.deliveryMode != nil && p.deliveryMode[0] == 2 {
+			return append(dst, "\x00\x53\x70\xc0\x06\x05\x41\x40\x40\x41\x43"...)
+		}
+		return append(dst, "\x00\x53\x70\xc0\x06\x05\x42\x40\x40\x41\x43"...)
+	}
 	dst, start := amqp10.Begin(amqp10.AppendDescriptor(dst, amqp10.SectionHeader))
 	dst = amqp10.AppendBool(dst, p.deliveryMode != nil && p.deliveryMode[0] == 2)
 	if p.priority != nil {

@@ -50,7 +50,9 @@ func AppendEnvelope(dst, encoded []byte, m *amqp10.Message) (out, props, native,
 		return dst, nil, nil, nil, ErrOutOfOrder
 	}
 	a := annotations{published: true}
-	a.parse(m.MessageAnnotations)
+	if m.MessageAnnotations.Type() != amqp10.Null {
+		a.parse(m.MessageAnnotations)
+	}
 	out = appendProperties091(dst, m, &a)
 	if a.refusal != nil {
 		return dst, nil, nil, nil, a.refusal

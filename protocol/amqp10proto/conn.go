@@ -39,6 +39,8 @@ type conn struct {
 	cycle    readCycle
 	partial  partialMessages
 
+	lastSession *session // saves a map lookup for most frames; may have ended
+
 	parked      map[uint16]*parkedChannel // see await.go
 	parkedBytes int
 	work        sync.WaitGroup // the goroutines of session.await
@@ -124,7 +126,11 @@ func (c *conn) handle(f wire.Frame) error {
 
 // dispatch handles a frame of a session. It never waits, so it may run inside HandleWakeup.
 func (c *conn) dispatch(channel uint16, body []byte) error {
-	code, s := wire.Code(body), c.sessions[channel]
+	code, s := wire.Code(body), c.lastSession
+	if s == nil || s.channel != channel || s.ended {
+		s = c.sessions[channel]
+		c.lastSession = s
+	}
 	switch {
 	case code == wire.CodeOpen:
 		return wire.Errorf(wire.IllegalState, "the connection is already open")
