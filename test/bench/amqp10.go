@@ -20,7 +20,7 @@ func amqp10Rows() []row {
 			thresholds: twice, measure: amqp10Flow(amqp10Load{durable: true}, persistent...)},
 		{key: "amqp10-properties", title: "same, with a message-id and two application properties", relative: tenth,
 			measure: amqp10Flow(amqp10Load{durable: true, properties: true})},
-		{key: "amqp10-idle", title: "1,000 idle AMQP 1.0 connections with a session", fresh: true,
+		{key: "amqp10-idle", title: "1,000 idle AMQP 1.0 connections with a session", fresh: true, leveretOnly: true,
 			measure: idleAMQP10Connections, thresholds: []threshold{{"each " + kilobytes, 0, 16}}},
 	}
 }
