@@ -283,6 +283,9 @@ func (cp *consumerProxy) cancel() {
 func (cp *consumerProxy) dropBuffered() {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
+	if n := len(cp.buffered); n > 0 && cp.link != nil { // the release would count them towards the delivery limit
+		cp.settle(queue.Return, cp.buffered[0].ID, cp.buffered[n-1].ID)
+	}
 	cp.buffered = nil
 }
 

@@ -20,11 +20,6 @@ const frameOverhead = 64
 type parkedChannel struct {
 	waiting bool     // an operation is running
 	frames  [][]byte // deferred frame bodies, oldest first
-
-	// See overtake.go.
-	operations int      // counts the calls of await
-	slow       bool     // the running operation may be overtaken
-	held       [][]byte // deferred frames that others have overtaken; they precede frames
 }
 
 // requests holds the work that other goroutines have left for the reader.
@@ -57,8 +52,9 @@ func (c *conn) runRequests() (first error) {
 }
 
 // await runs work on another goroutine, where it must not touch what the reader owns. The reader then calls finish,
-// even if the session has ended by then, and handles the deferred frames. An error closes the connection.
-func (s *session) await(work func(), finish func() error) {
+// even if the session has ended by then, and handles the deferred frames. An error closes the connection. The reader
+// may call unpark to handle the frames earlier.
+func (s *session) await(work func(), finish func() error) (unpark func() error) {
 	c := s.conn
 	p := c.parked[s.channel]
 	if p == nil {
@@ -69,42 +65,43 @@ func (s *session) await(work func(), finish func() error) {
 		c.parked[s.channel] = p
 	}
 	p.waiting = true
-	p.operations++
+	unparked := false
+	unpark = func() error {
+		if unparked { // p may wait for another operation by now
+			return nil
+		}
+		unparked, p.waiting = true, false
+		return c.unpark(s.channel, p)
+	}
+	c.operations++
 	c.in.BeginOperation()
 	c.work.Go(func() { // ends when the broker responds or gives up
 		work()
 		c.post(func() error {
-			p.waiting, p.slow = false, false
+			c.operations--
 			c.in.EndOperation()
 			if err := finish(); err != nil {
 				return err
 			}
-			return c.unpark(s.channel, p)
+			return unpark()
 		})
 	})
+	return unpark
 }
 
-func (c *conn) deferFrame(f wire.Frame) error {
+func (c *conn) deferFrame(f wire.Frame) {
 	p := c.parked[f.Channel]
 	p.frames = append(p.frames, bytes.Clone(f.Body))
 	c.parkedBytes += len(f.Body) + frameOverhead
-	if s := c.sessions[f.Channel]; s != nil && p.slow {
-		return s.overtake(p)
-	}
-	return nil
 }
 
 // unpark handles deferred frames until one of them parks the channel again.
 func (c *conn) unpark(channel uint16, p *parkedChannel) error {
-	for c.running && !p.waiting && len(p.held)+len(p.frames) > 0 {
-		list, dispatch := &p.frames, c.dispatch
-		if len(p.held) > 0 {
-			list, dispatch = &p.held, c.dispatchHeld
-		}
-		body := (*list)[0]
-		(*list)[0], *list = nil, (*list)[1:]
+	for c.running && !p.waiting && len(p.frames) > 0 {
+		body := p.frames[0]
+		p.frames[0], p.frames = nil, p.frames[1:]
 		c.parkedBytes -= len(body) + frameOverhead
-		if err := dispatch(channel, body); err != nil {
+		if err := c.dispatch(channel, body); err != nil {
 			return err
 		}
 	}

@@ -44,6 +44,7 @@ type conn struct {
 	parked      map[uint16]*parkedChannel // see await.go
 	parkedBytes int
 	work        sync.WaitGroup // the goroutines of session.await
+	operations  int            // those whose finish function has not run
 	requests    requests
 	forced      atomic.Bool // ForceClose has been called, which ends a freeze
 
@@ -119,7 +120,8 @@ func (c *conn) handle(f wire.Frame) error {
 		}
 		return errClosedByClient
 	case len(c.parked) > 0 && c.parked[f.Channel] != nil:
-		return c.deferFrame(f)
+		c.deferFrame(f)
+		return nil
 	}
 	return c.dispatch(f.Channel, f.Body)
 }
@@ -152,7 +154,7 @@ func (c *conn) close(cause error) {
 	c.releaseSessions()
 	c.stopFaults()
 	c.srv.admission.Finished(c.in, true)
-	if len(c.parked) == 0 {
+	if c.operations == 0 {
 		c.broker.Close() // before the reply, so that the client finds its exclusive queues gone
 	} else {
 		defer c.broker.Close()

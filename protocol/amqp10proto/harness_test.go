@@ -42,12 +42,15 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return tim
 
 // withNode runs test in a synctest bubble, which fails if a goroutine remains. It also checks that the connections
 // have returned their memory budgets.
-func withNode(t *testing.T, test func(n *testNode)) {
+func withNode(t *testing.T, test func(n *testNode)) { withBackend(t, nil, test) }
+
+// withBackend is withNode with an authentication backend.
+func withBackend(t *testing.T, auth broker.AuthProvider, test func(n *testNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &testNode{t: t}
 		logger := slog.New(slog.NewTextHandler(&n.log, nil))
 		b, err := broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: bubbleClock{}, Rand: rand.Reader,
-			Logger: logger, NodeName: "test"})
+			Logger: logger, NodeName: "test", Auth: auth})
 		n.must(err)
 		defer b.Close()
 		user, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
@@ -117,7 +120,7 @@ func (n *testNode) connect(maxFrame uint32) *rawClient {
 	got := c.exchange(wire.AppendSASLInit([]byte(wire.SASLHeader), "PLAIN", []byte("\x00guest\x00guest")),
 		open.Append([]byte(wire.AMQPHeader)))
 	if len(got) != 3 || wire.Code(got[2].Body) != wire.CodeOpen {
-		n.t.Fatalf("the handshake ended with %q", got)
+		n.t.Fatalf("the handshake ended with %v", got)
 	}
 	return c
 }

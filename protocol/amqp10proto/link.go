@@ -67,7 +67,7 @@ func (s *session) attach(body []byte) error {
 		s.fail(wire.Errorf(wire.FramingError, "link handle value (%d) exceeds maximum link handle value (%d)",
 			a.Handle, s.handleMax))
 		return nil
-	case s.links[a.Handle] != nil:
+	case s.links[a.Handle] != nil || s.slow[a.Handle] != nil:
 		s.fail(wire.Errorf(wire.HandleInUse, "handle %d is already in use by another link", a.Handle))
 		return nil
 	}
@@ -78,9 +78,9 @@ func (s *session) attach(body []byte) error {
 		return nil
 	}
 	reply := &wire.Attach{Name: a.Name, Handle: a.Handle, Receiver: !a.Receiver}
-	var stopTimer func() bool
-	s.await(func() { err = l.resolve(a, reply) }, func() error {
-		stopTimer()
+	pending := &pendingAttach{Attach: a}
+	unpark := s.await(func() { err = l.resolve(a, reply) }, func() error {
+		s.finishPending(pending)
 		if err == nil {
 			err = l.common().earlyFailure
 		}
@@ -90,19 +90,24 @@ func (s *session) attach(body []byte) error {
 		if err == nil && c.renewals != renewals {
 			err = l.checkAccess()
 		}
-		if err != nil || s.ended {
-			c.releaseLinks([]attached{l})
-			s.refuse(a, err)
+		if err != nil || s.ended || pending.abandoned {
+			if c.releaseLinks([]attached{l}); !pending.abandoned {
+				s.refuse(a, err)
+			}
 			return nil
 		}
 		c.send(func(b []byte) []byte {
 			s.links[a.Handle] = l
 			return reply.Append(b, s.channel)
 		})
-		l.start()
+		if l.start(); pending.flow != nil {
+			c.out.LockState()
+			l.flowLocked(pending.flow)
+			c.out.UnlockBuffered()
+		}
 		return nil
 	})
-	stopTimer = s.overtakeIfSlow(a)
+	s.backgroundIfSlow(pending, unpark)
 	return nil
 }
 
@@ -125,7 +130,7 @@ func (s *session) newLink(a *wire.Attach) (attached, error) {
 		common.deliveryCount = a.InitialDeliveryCount.N
 		return &publisherLink{link: common}, nil
 	}
-	consumers := 0
+	consumers := len(s.slow)
 	for _, l := range s.links {
 		if l, ok := l.(*consumerLink); ok && !l.management {
 			consumers++
@@ -146,6 +151,10 @@ func (s *session) refuse(a *wire.Attach, err error) {
 		return
 	}
 	s.conn.warn("refusing AMQP 1.0 link", err, "link", logName(a.Name))
+	s.sendRefusal(a, wire.Detach{Handle: a.Handle, Closed: true, Error: describe(err)})
+}
+
+func (s *session) sendRefusal(a *wire.Attach, detach wire.Detach) {
 	reply := wire.Attach{Name: a.Name, Handle: a.Handle, Receiver: !a.Receiver,
 		SenderSettleMode: a.SenderSettleMode, ReceiverSettleMode: a.ReceiverSettleMode}
 	if a.Receiver {
@@ -153,7 +162,6 @@ func (s *session) refuse(a *wire.Attach, err error) {
 	} else {
 		reply.Source = a.Source
 	}
-	detach := wire.Detach{Handle: a.Handle, Closed: true, Error: describe(err)}
 	s.conn.send(func(b []byte) []byte {
 		s.links[a.Handle] = nil
 		return detach.Append(reply.Append(b, s.channel), s.channel)
@@ -168,7 +176,9 @@ func (s *session) detach(body []byte) error {
 	if err := d.Parse(body); err != nil {
 		return err
 	}
-	if l := s.links[d.Handle]; l != nil {
+	if p := s.slow[d.Handle]; p != nil {
+		s.abandon(p, d.Closed)
+	} else if l := s.links[d.Handle]; l != nil {
 		if d.Error != nil {
 			s.conn.warn("AMQP 1.0 client detached a link with an error", d.Error, "link", logName(l.common().name))
 		}
@@ -215,6 +225,11 @@ func (s *session) remove(l attached, d wire.Detach) {
 	s.updateWindowLocked()
 	s.resumeLocked() // other links may have waited behind the link's last message
 	c.out.UnlockBuffered()
+	if k, ok := l.(*consumerLink); ok && k.consumer != nil {
+		// Otherwise a queue on another node would send the released messages to this link again. lastID no longer
+		// changes, because the link is closed.
+		k.consumer.Grant(k.lastID, false, nil)
+	}
 	c.commitOutcomes()
 	c.releaseLinks([]attached{l})
 	c.send(func(b []byte) []byte { return d.Append(b, s.channel) })

@@ -20,7 +20,8 @@ type session struct {
 	channel   uint16
 	handleMax uint32
 
-	links map[uint32]attached // by handle; nil for a link that the server has detached and the client has not
+	links map[uint32]attached       // by handle; nil for a link that the server has detached and the client has not
+	slow  map[uint32]*pendingAttach // by handle; owned by the reader; see slow_attach.go
 	ended bool
 
 	// The transfers from the client.
@@ -167,7 +168,9 @@ func (s *session) flow(body []byte) error {
 		return err
 	}
 	var l attached
-	if f.Handle.Set {
+	if p := s.slow[f.Handle.N]; f.Handle.Set && p != nil {
+		p.keepFlow(&f)
+	} else if f.Handle.Set {
 		if l = s.lookUp(f.Handle.N); s.ended {
 			return nil
 		}

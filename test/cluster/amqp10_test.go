@@ -250,7 +250,7 @@ func TestAMQP10StalledLinkDelaysNoOther(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The late link has the credit that the other frames have overtaken, unless the election took too long for it.
+	// The late link has the credit that it got during its attach, unless the election took too long for it.
 	want := 1 + len(pending)
 	if _, err := late.Receive(); err == nil {
 		want--

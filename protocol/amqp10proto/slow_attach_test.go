@@ -1,0 +1,65 @@
+package amqp10proto
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+)
+
+// slowBackend is an authorization backend that allows everything, but takes 5 s for the queue "a".
+type slowBackend struct{}
+
+func (b slowBackend) Login(context.Context, broker.LoginAttempt) (*broker.User, error) {
+	return broker.NewExternalUser("guest", nil, b), nil
+}
+
+func (slowBackend) Authorize(_ context.Context, q broker.AccessRequest) error {
+	if q.Name == "a" && q.Permission == "read" {
+		<-time.After(5 * time.Second)
+	}
+	return nil
+}
+
+func (slowBackend) NonBlocking() bool                   { return true } // keeps the broker from sharing a request
+func (slowBackend) ExpiresAt() (never time.Time)        { return never }
+func (slowBackend) Renew(context.Context, string) error { return nil }
+func (slowBackend) ClearCache()                         {}
+func (slowBackend) Close()                              {}
+
+func TestSlowAttachesDelayNoOtherLink(t *testing.T) {
+	withBackend(t, slowBackend{}, func(n *testNode) {
+		n.publish("/queues/a", 10)
+		n.publish("/queues/b", 10)
+		c := n.connect(1 << 20)
+		frames := [][]byte{beginFrame(0, 100)}
+		for handle, queue := range []string{"missing", "a", "a", "b"} {
+			frames = append(frames, receiverFrame(uint32(handle), wire.Terminus{Address: "/queues/" + queue}, 0))
+		}
+		for handle := range uint32(4) {
+			frames = append(frames, creditFrame(100, handle, 1))
+		}
+		// The client answers the refusal of link 0, changes the credit of link 1 and gives up on link 2.
+		got := c.exchange(append(frames, detachFrame(0), creditFrame(100, 1, 2), detachFrame(2))...)
+		handlesAfter := func(d time.Duration) (handles []uint32) {
+			<-time.After(d)
+			for _, transfer := range n.transfers(append(got, c.exchange()...)) {
+				handles = append(handles, transfer.Handle)
+			}
+			got = nil
+			return handles
+		}
+		if handles := handlesAfter(time.Second); !slices.Equal(handles, []uint32{3}) {
+			n.t.Errorf("during the slow attaches, the links %v got a message, want link 3", handles)
+		}
+		if handles := handlesAfter(time.Minute); !slices.Equal(handles, []uint32{1, 1}) {
+			n.t.Errorf("after the slow attaches, the links %v got a message, want link 1 twice", handles)
+		}
+		if info := n.declare(&broker.QueueDeclare{Queue: "a", Passive: true}); info.Consumers != 1 {
+			n.t.Errorf("the queue has %d consumers, want 1", info.Consumers)
+		}
+	})
+}
