@@ -273,6 +273,11 @@ func (l *Link) Settle(d Delivery, outcome uint64) {
 	l.s.c.write(func() []byte { return settled.Append(nil, l.s.channel) })
 }
 
+// Detach closes the link, without waiting for the server.
+func (l *Link) Detach() {
+	l.s.c.write(func() []byte { return (&wire.Detach{Handle: l.handle, Closed: true}).Append(nil, l.s.channel) })
+}
+
 // Request makes a management request. A status of 300 or higher is an error. The calls of a session must not overlap.
 func (s *Session) Request(method, path string, body any) (err error) {
 	if s.requests == nil {

@@ -163,14 +163,14 @@ func settlementRangeWraps(r *scenarioRun) {
 
 // One message has more frames than either session window, so the windows must reopen in the middle of it.
 func messageExceedsWindows(r *scenarioRun) {
-	const chunk, frames = 400, 1000
+	const chunk, frames = 400, 5000
 	r.queue("q", "classic")
 	s := r.open(with{"max-frame-size": 512})
 	s.window = 7
 	s.quietly(s.beginFrame(), "begin")
 	body := data(strings.Repeat("0123456789", chunk*frames/10)[8:])
 	message, l := encodeAll(body), s.publisher("/queues/q")
-	windowEnd := 400 // as the broker's begin has announced
+	windowEnd := 2048 // as the broker's begin has announced
 	for p := l.transferFrame(); len(message) > 0; p = compose("transfer", with{"handle": l.handle}) {
 		p.fields["more"] = len(message) > chunk
 		s.put(s.frame(p, message[:chunk]))

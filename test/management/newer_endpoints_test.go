@@ -234,7 +234,8 @@ func TestLoginAttempts(t *testing.T) {
 			t.Fatal(err)
 		}
 		var all []map[string]any
-		if err := json.Unmarshal(a.body, &all); err != nil || len(all) != 2 || all[0]["protocol"] != "http" || all[1]["protocol"] != "amqp091" {
+		if err := json.Unmarshal(a.body, &all); err != nil || len(all) != 3 || all[0]["protocol"] != "http" ||
+			all[1]["protocol"] != "amqp091" || all[2]["protocol"] != "amqp10" {
 			t.Fatalf("%v %s", err, a.body)
 		}
 		if got := fmt.Sprint(all[1]["auth_attempts"], all[1]["auth_attempts_succeeded"], all[1]["auth_attempts_failed"]); got != want {
