@@ -158,7 +158,8 @@ func FuzzPerformatives(f *testing.F) {
 				source.Filter.Lookup("key")
 				_, _ = ParseTarget(a.Target)
 			}
-			if err := p.Parse(bytes.Clone(encoded[HeaderSize:])); err != nil || !bytes.Equal(p.Append(nil, 0), encoded) {
+			err := p.Parse(bytes.Clone(encoded[HeaderSize:]))
+			if err != nil || !bytes.Equal(p.Append(nil, 0), encoded) {
 				t.Errorf("%T changes when it is encoded again: %v", p, err)
 			}
 		}
