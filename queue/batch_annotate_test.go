@@ -275,7 +275,7 @@ func TestAnnotationLimitOfQueue(t *testing.T) {
 	equal(t, f.q.annotations.bytes, used)
 	f.q.annotations.bytes = MaxQueueAnnotationBytes
 	f.modify((*Batch).Nack, "x-opt-b", "1")
-	f.modify((*Batch).Nack, "x-opt-a", "2") // takes no more memory
+	f.modify((*Batch).Nack, "x-opt-a", "2") // memory use stays the same
 	equal(t, []any{f.browseAnnotated(), len(f.droppedReports())}, "[[a a=2 b] 1]")
 }
 

@@ -109,12 +109,7 @@ func (tc *testCluster) leaderQueue() *queue.Queue {
 func TestAnnotationsAreReplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pause(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // the log has no due times before 2020
-		tc := newTestCluster(1)
-		tc.noClients = true
-		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
-		}
-		wait(time.Second)
+		tc := bootThreeWithoutClients()
 		leader := tc.leader().id
 		lagging, a := 1+leader%3, annotatorAt(t, tc.at(1+(leader+1)%3))
 		a.publish(1, 10)
@@ -179,12 +174,7 @@ func TestAnnotationsAreReplicated(t *testing.T) {
 // than a publish would wait.
 func TestAnnotationsAreResentAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc := newTestCluster(1)
-		tc.noClients = true
-		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
-		}
-		wait(time.Second)
+		tc := bootThreeWithoutClients()
 		leader := tc.leader().id
 		other, client := 1+leader%3, 1+(leader+1)%3
 		a := annotatorAt(t, tc.at(client))
@@ -309,4 +299,15 @@ func TestAnnotationsSurviveConversion(t *testing.T) {
 			tc.crash(1)
 		})
 	}
+}
+
+// bootThreeWithoutClients starts three nodes and waits for their election.
+func bootThreeWithoutClients() *testCluster {
+	tc := newTestCluster(1)
+	tc.noClients = true
+	for id := uint64(1); id <= 3; id++ {
+		tc.boot(id, persistence.NewMemoryFS())
+	}
+	wait(time.Second)
+	return tc
 }

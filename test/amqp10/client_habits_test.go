@@ -92,7 +92,7 @@ func jmsSource(fields with) with {
 	}, fields).fields
 }
 
-// Proton with Cyrus SASL repeats the user name as the authorization identity. Nobody may act as another user.
+// Proton with Cyrus SASL repeats the user name as the authorization identity. Any other identity is refused.
 func authorizationIdentity(r *scenarioRun) {
 	login := func(identity, password string) composite {
 		return compose("sasl-init", with{"mechanism": symbol("PLAIN"),
@@ -294,7 +294,7 @@ func largestCredit(r *scenarioRun, s *rawSession) {
 	l.expectBodies("c")
 }
 
-// A link's name and handle are free as soon as its detach is sent, and what it has not settled is requeued in order.
+// A client can reuse a link's name and handle right after its detach. Unsettled deliveries are requeued in order.
 func reattachInALoop(_ *scenarioRun, s *rawSession) {
 	const rounds = 10 // below the delivery limit of a quorum queue
 	var frames []byte

@@ -296,7 +296,7 @@ func TestAMQP10BareMessageAcrossNodes(t *testing.T) {
 	c.Close()
 	eventually(t, "the dead letter is requeued", func() bool {
 		ready, _ := nodes[2].open().Ready("dead")
-		return ready >= 1 // a kill before the source has removed the original duplicates the dead letter
+		return ready == 1 || ready == 2 // a kill before the source has removed the original duplicates the dead letter
 	})
 	if _, err := nodes[2].request(http.MethodPost, ":15672/api/leveret/queues/%2f/dead/redrive", `{"to":"queue"}`); err != nil {
 		t.Fatal(err)

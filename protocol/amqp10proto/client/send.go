@@ -18,8 +18,8 @@ const (
 const blockedAfter = 250 * time.Millisecond
 
 // Send buffers the message that consists of parts until Flush. It sends nothing if it returns an error, or the reason
-// why the caller should try again after Handler.Credited. Once it has begun a message, it blocks while the server
-// takes no more of it. Handler.Failed reports write errors.
+// why the caller should try again after Handler.Credited. Once it has begun a message, it blocks while the server's
+// session window is closed or the socket is full. Handler.Failed reports write errors.
 func (c *Conn) Send(parts ...[]byte) (blocked string, err error) {
 	size := 0
 	for _, p := range parts {
