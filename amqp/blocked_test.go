@@ -2,6 +2,8 @@ package amqp
 
 import (
 	"bytes"
+	"cmp"
+	"io"
 	"runtime"
 	"testing"
 
@@ -123,4 +125,33 @@ func TestCloseAfterBlockedPublishes(t *testing.T) {
 	if m := want[*wire.QueueDeclareOk](other); m.MessageCount != 2 {
 		t.Errorf("%d messages, want 2", m.MessageCount)
 	}
+}
+
+// TestUnblockedPrecedesTheBacklog clears the alarm in the middle of a wake-up: after the connection
+// has checked the alarm, and before the blocked channel does.
+func TestUnblockedPrecedesTheBacklog(t *testing.T) {
+	s := startServer(t, Options{})
+	ch, c := newBareConn(t, s)
+	ch.conn.peer.can.blocked = true
+	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
+	frames := wire.AppendMethod(appendPublish(nil, 1, "results", []byte("done")), 1, &wire.BasicQos{})
+	for r := wire.NewReader(bytes.NewReader(frames)); ; {
+		h, err := r.Head()
+		if err == io.EOF {
+			break
+		}
+		payload, err := r.Payload()
+		if err = cmp.Or(err, ch.conn.handle(h, payload)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ch.conn.unblock()
+	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+	if err := ch.resume(); err != nil {
+		t.Fatal(err)
+	}
+	ch.conn.runIfWoken()
+	want[*wire.ConnectionBlocked](c)
+	want[*wire.ConnectionUnblocked](c)
+	want[*wire.BasicQosOk](c)
 }

@@ -200,6 +200,9 @@ func (ch *channel) resume() error {
 		ch.addWaiting()
 		return nil
 	}
+	if p.blocked {
+		ch.conn.unblock() // the alarm may have cleared after resumeChannels checked it
+	}
 	p.parked, p.blocked = false, false
 	return ch.replay()
 }
