@@ -105,11 +105,29 @@ func (q *Queue) storeKey(w *workspace, seq uint64, key string) {
 	}
 }
 
-// releaseKeys releases the records of the keys that were evicted from the window.
+// releaseKeys releases the records of the keys that were evicted from the window. Replicas remove a
+// record only when it is settled, so a replicated queue also settles them.
 func (q *Queue) releaseKeys(w *workspace) {
 	first := q.state.firstKeySeq()
+	// A range must not span the index of an annotation record, which lies in a gap between keys.
+	mayBridgeGaps := q.annotations == nil || len(q.annotations.byIndex) == 0
+	var evicted seqRange
 	for ks := &q.keys.list; ks.n > 0 && ks.front().seq < first; ks.pop() {
-		w.append().Release(ks.front().loc, ks.front().size)
+		k := ks.front()
+		w.append().Release(k.loc, k.size)
+		if evicted.from == 0 || k.seq != evicted.to+1 && !mayBridgeGaps {
+			q.settleKeys(w, evicted)
+			evicted.from = k.seq
+		}
+		evicted.to = k.seq
+	}
+	q.settleKeys(w, evicted)
+}
+
+// settleKeys removes the key records of the messages in r from the replicas, if there are any.
+func (q *Queue) settleKeys(w *workspace, r seqRange) {
+	if q.opt.Replicated && r.from != 0 {
+		w.append().Control(ControlSettle, q.opt.ID, auxIndexBase+r.from, auxIndexBase+r.to)
 	}
 }
 
