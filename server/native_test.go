@@ -5,8 +5,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/streamtest"
@@ -205,5 +208,84 @@ func TestEnvelopeInHTTPAPI(t *testing.T) {
 			(got.Protocol != "") != edit.keeps {
 			t.Errorf("%s: got %+v", edit.members, got)
 		}
+	}
+}
+
+// put sends a PUT request to the HTTP API.
+func put(t *testing.T, s *server.Server, path, body string) {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), "PUT", "http://guest:guest@"+s.HTTPAddr()+"/api/"+path,
+		strings.NewReader(body))
+	succeed(t, err)
+	resp, err := http.DefaultClient.Do(req)
+	succeed(t, err)
+	if _ = resp.Body.Close(); resp.StatusCode >= 300 {
+		t.Fatalf("PUT %s: status %d", path, resp.StatusCode)
+	}
+}
+
+// checkConverted checks that m is the AMQP 0-9-1 form of BareMessage, without an envelope.
+func checkConverted(t *testing.T, m queue.Content) {
+	t.Helper()
+	p, err := message.ParseProperties(m.Props)
+	if k, _ := p.Headers.Get("k"); err != nil || p.MessageID != "id" || k != int32(7) || string(m.Body) != "body" ||
+		len(m.Native) > 0 {
+		t.Errorf("got the properties %+v, the body %q and the envelope %q: %v", p, m.Body, m.Native, err)
+	}
+}
+
+func TestFederationAndEnvelope(t *testing.T) {
+	s := start(t, server.Options{HTTP: "127.0.0.1:0", Links: server.Links{Federation: true}})
+	c := server.NewNativeClient(t, s)
+	for name, uri := range map[string]string{"local": "amqp://", "remote": "amqp://guest:guest@" + s.Addr()} {
+		c.Declare(name)
+		c.Declare(name + ".upstream")
+		c.Publish("", name+".upstream", server.EncodeNative())
+		put(t, s, "parameters/federation-upstream/%2F/"+name,
+			`{"value":{"uri":"`+uri+`","queue":"`+name+`.upstream"}}`)
+		put(t, s, "policies/%2F/"+name, `{"pattern":"^`+name+`$","definition":{"federation-upstream":"`+name+`"}}`)
+	}
+	c.ExpectOriginal("local")
+	checkConverted(t, c.Receive("remote", (*queue.Batch).Settle))
+}
+
+func TestTraceHasTheConvertedMessage(t *testing.T) {
+	s := start(t, server.Options{HTTP: "127.0.0.1:0"})
+	c := server.NewNativeClient(t, s)
+	c.Declare("q")
+	c.Declare("trace")
+	done := make(chan error, 1)
+	c.BindQueue(&broker.QueueBind{Queue: "trace", Exchange: "amq.rabbitmq.trace", RoutingKey: "publish.#"},
+		func(err error) { done <- err })
+	succeed(t, <-done)
+	put(t, s, "vhosts/%2F", `{"tracing":true}`)
+	c.Publish("", "q", server.EncodeNative())
+	c.ExpectOriginal("q")
+	trace := c.Receive("trace", (*queue.Batch).Settle)
+	p, err := message.ParseProperties(trace.Props)
+	succeed(t, err)
+	traced, _ := p.Headers.Get("properties")
+	table, _ := traced.(message.Table)
+	if id, _ := table.Get("message_id"); id != "id" || string(trace.Body) != "body" || len(trace.Native) > 0 {
+		t.Errorf("got the properties %v, the body %q and the envelope %q", traced, trace.Body, trace.Native)
+	}
+}
+
+func TestKafkaConsumerGetsTheConvertedMessage(t *testing.T) {
+	s := start(t, server.Options{Kafka: server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: new(true)}})
+	c := server.NewNativeClient(t, s)
+	c.Declare("topic", "x-queue-type", "stream")
+	c.Publish("", "topic", server.EncodeNative("x-kafka-key", "key"))
+	resp, err := askKafka(dialKafka(t, s.KafkaAddr()), &kmsg.FetchRequest{Version: 4, ReplicaID: -1,
+		MaxWaitMillis: 30_000, MinBytes: 1, MaxBytes: 1 << 20, Topics: []kmsg.FetchRequestTopic{{Topic: "topic",
+			Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}}}})
+	succeed(t, err)
+	var batch kmsg.RecordBatch
+	var r kmsg.Record
+	succeed(t, batch.ReadFrom(resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches))
+	succeed(t, r.ReadFrom(batch.Records))
+	if string(r.Key) != "key" || string(r.Value) != "body" ||
+		!slices.ContainsFunc(r.Headers, func(h kmsg.Header) bool { return h.Key == "k" && string(h.Value) == "7" }) {
+		t.Errorf("got the record %+v", r)
 	}
 }
