@@ -1,10 +1,14 @@
 package amqp10proto
 
 import (
+	"bytes"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
@@ -52,6 +56,45 @@ func TestUnsentReplyTakesNoDeliveryID(t *testing.T) {
 		c.exchange(outcomeFrame(1, 1, wire.State{Code: wire.Accepted}), detachFrame(0))
 		if ready := n.ready("a"); ready != 0 {
 			n.t.Errorf("%d messages are ready after the only one was accepted", ready)
+		}
+	})
+}
+
+// The session window closes in the middle of the first message. The rest of that message waits in the outbox, and the
+// second message waits in the queue, which has assigned it to the link. One failed delivery would drop either message.
+func TestDetachReleasesBufferedDeliveries(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		n.declare(&broker.QueueDeclare{Queue: "q", Durable: true, Arguments: message.Table{
+			{Name: "x-queue-type", Value: "quorum"}, {Name: "x-delivery-limit", Value: int64(0)}}})
+		bodies := [][]byte{bytes.Repeat([]byte("1"), 2000), []byte("second")}
+		other := n.connect(1 << 20)
+		other.exchange(beginFrame(0, 10), senderFrame(0, 0, "/queues/q"))
+		for _, body := range bodies {
+			other.exchange(other.transferFrames(0, 0, dataSection(body), 4096))
+		}
+		source := wire.Terminus{Address: "/queues/q"}
+		c := n.connect(512)
+		got := n.transfers(c.exchange(beginFrame(0, 1), receiverFrame(0, source, wire.SettleUnsettled),
+			creditFrame(1, 0, 10)))
+		if len(got) != 1 || !got[0].More {
+			n.t.Fatalf("got %+v, want only the first frame of a message", got)
+		}
+
+		if got := n.transfers(c.exchange(detachFrame(0), windowFrame(1, 10))); len(got) != 0 {
+			n.t.Errorf("the detached link received %d more frames", len(got))
+		}
+		if got := n.unsettled(); got != 0 {
+			n.t.Errorf("the session tracks %d deliveries after the detach", got)
+		}
+		got = n.transfers(other.exchange(receiverFrame(1, source, wire.SettleUnsettled), creditFrame(10, 1, 10)))
+		if len(got) != len(bodies) {
+			n.t.Fatalf("the next consumer received %d messages, want %d", len(got), len(bodies))
+		}
+		for i, body := range bodies {
+			hasBody := func(d wire.Transfer) bool { return bytes.HasSuffix(d.Payload, dataSection(body)) }
+			if !slices.ContainsFunc(got, hasBody) {
+				n.t.Errorf("the next consumer did not receive all of message %d", i+1)
+			}
 		}
 	})
 }
