@@ -127,10 +127,10 @@ func TestCloseAfterBlockedPublishes(t *testing.T) {
 	}
 }
 
-// TestUnblockedPrecedesTheBacklog clears the alarm in the middle of a wake-up: after the connection
-// has checked the alarm, and before the blocked channel does.
-func TestUnblockedPrecedesTheBacklog(t *testing.T) {
-	s := startServer(t, Options{})
+// newBlockedChannel raises an alarm, and returns a channel without a reader whose backlog has a
+// publish and a basic.qos.
+func newBlockedChannel(t *testing.T, s *Server) (*channel, *client) {
+	t.Helper()
 	ch, c := newBareConn(t, s)
 	ch.conn.peer.can.blocked = true
 	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
@@ -145,6 +145,14 @@ func TestUnblockedPrecedesTheBacklog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	return ch, c
+}
+
+// TestUnblockedPrecedesTheBacklog clears the alarm in the middle of a wake-up: after the connection
+// has checked the alarm, and before the blocked channel does.
+func TestUnblockedPrecedesTheBacklog(t *testing.T) {
+	s := startServer(t, Options{})
+	ch, c := newBlockedChannel(t, s)
 	ch.conn.unblock()
 	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
 	if err := ch.resume(); err != nil {
@@ -154,4 +162,24 @@ func TestUnblockedPrecedesTheBacklog(t *testing.T) {
 	want[*wire.ConnectionBlocked](c)
 	want[*wire.ConnectionUnblocked](c)
 	want[*wire.BasicQosOk](c)
+}
+
+// TestAlarmThatReturnsBlocksAgain raises the alarm again in the middle of the wake-up that has sent
+// connection.unblocked.
+func TestAlarmThatReturnsBlocksAgain(t *testing.T) {
+	s := startServer(t, Options{})
+	ch, c := newBlockedChannel(t, s)
+	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+	ch.conn.unblock()
+	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
+	if err := ch.resume(); err != nil {
+		t.Fatal(err)
+	}
+	if !ch.conn.blocked.Load() {
+		t.Fatal("a publish waits for the alarm, but the connection is not blocked")
+	}
+	ch.conn.runIfWoken()
+	want[*wire.ConnectionBlocked](c)
+	want[*wire.ConnectionUnblocked](c)
+	want[*wire.ConnectionBlocked](c)
 }

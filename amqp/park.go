@@ -196,12 +196,13 @@ func (ch *channel) resume() error {
 	if ch.state == channelClosing || ch.conn.state != running {
 		return nil
 	}
-	if len(p.replies) > 0 || p.blocked && ch.conn.alarm() != "" {
+	// The alarm may have changed since resumeChannels checked it, and the client must learn of that.
+	if len(p.replies) > 0 || p.blocked && ch.mustBlockPublish() {
 		ch.addWaiting()
 		return nil
 	}
 	if p.blocked {
-		ch.conn.unblock() // the alarm may have cleared after resumeChannels checked it
+		ch.conn.unblock()
 	}
 	p.parked, p.blocked = false, false
 	return ch.replay()
