@@ -146,7 +146,7 @@ func (s *state) headOfLists() uint64 {
 		l.back.pop()
 	}
 	seq, ok := s.nextFresh()
-	// In a quorum queue, this heap holds only scheduled messages that became due.
+	// In a quorum queue, this heap holds only unsent messages and scheduled messages that became due.
 	for ; len(s.requeued) > 0; s.requeued.pop() {
 		if due := s.requeued[0]; s.isReady(due) && !s.isOutOfOrder(due, s.index.entry(due)) {
 			seq, ok = due, true
@@ -252,6 +252,10 @@ func (s *state) reinsert(seq uint64, e *entry, cause requeueCause) {
 		p := &l.priorities[e.priority()]
 		if p.fresh.n == 0 || *p.fresh.front() > seq { // otherwise it is still in fresh
 			p.requeued.push(seq)
+		}
+	case cause == causeUnsent && !s.isOutOfOrder(seq, e): // must not overtake the front list
+		if seq < s.next {
+			s.requeued.push(seq)
 		}
 	case cause == causeUnsent:
 		l.front.pushFront(seq)

@@ -82,7 +82,19 @@ func TestQuorumRequeueOrder(t *testing.T) {
 	}
 }
 
-// TestQuorumUnsentIsNotCounted checks that unsent messages go back to the very front and do not
+// TestQuorumUnsentFollowsRequeued checks that messages that no client has seen do not overtake
+// those that a lost consumer had received.
+func TestQuorumUnsentFollowsRequeued(t *testing.T) {
+	f := newQuorum(t, 9)
+	s := newSink()
+	s.capacity = 2
+	c, _ := f.consume(ConsumerOptions{Sink: s, Prefetch: 4})
+	f.publish("a", "b", "c", "d", "e")
+	c.Release()
+	equal(t, f.drain(), "[a*#1 b*#1 c#0 d#0 e#0]")
+}
+
+// TestQuorumUnsentIsNotCounted checks that unsent messages go back to their positions and do not
 // count as requeued.
 func TestQuorumUnsentIsNotCounted(t *testing.T) {
 	f := newQuorum(t, -1)

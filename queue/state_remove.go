@@ -133,15 +133,9 @@ func (s *state) unreserve(seq uint64, fx *effects) {
 	}
 	e := s.index.entry(seq)
 	s.clearReservation(seq, e)
-	switch {
-	case s.index.deadline(seq, e) <= s.now:
+	if s.index.deadline(seq, e) <= s.now {
 		s.deadLetterOrDrop(seq, e, reasonExpired, fx)
-	case s.lists != nil && s.lists.priorities == nil && seq >= s.next && !s.isOutOfOrder(seq, e):
-		// The message is still among the fresh messages and needs no list entry.
-		e.meta |= statusReady
-		s.ready++
-		s.readyBytes += e.bodySize()
-	default:
+	} else {
 		s.makeReady(seq, e, causeUnsent)
 	}
 }

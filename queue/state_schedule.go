@@ -93,16 +93,7 @@ func (s *state) releaseMessage(seq uint64, wallTime int64, fx *effects) {
 		s.deadLetterOrDrop(seq, e, reasonExpired, fx)
 		return
 	}
-	if s.lists != nil && s.lists.priorities == nil { // reinsert would put it before older messages
-		e.meta |= statusReady
-		s.ready++
-		s.readyBytes += e.bodySize()
-		if seq < s.next {
-			s.requeued.push(seq)
-		}
-	} else {
-		s.makeReady(seq, e, causeUnsent)
-	}
+	s.makeReady(seq, e, causeUnsent)
 	if lastChance {
 		if s.assignIfNext(seq, fx); s.isReady(seq) {
 			s.takeAnywhere(e)
