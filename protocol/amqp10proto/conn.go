@@ -154,9 +154,11 @@ func (c *conn) close(cause error) {
 	c.releaseSessions()
 	c.stopFaults()
 	c.srv.admission.Finished(c.in, true)
+	// The exclusive queues are deleted before the reply, so that a client that reconnects finds their names free.
 	if c.operations == 0 {
-		c.broker.Close() // before the reply, so that the client finds its exclusive queues gone
+		c.broker.Close()
 	} else {
+		c.broker.DeleteExclusiveQueues()
 		defer c.broker.Close()
 		defer c.finishAwaited()
 	}

@@ -2,11 +2,14 @@ package amqp10proto
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -61,5 +64,33 @@ func TestSlowAttachesDelayNoOtherLink(t *testing.T) {
 		if info := n.declare(&broker.QueueDeclare{Queue: "a", Passive: true}); info.Consumers != 1 {
 			n.t.Errorf("the queue has %d consumers, want 1", info.Consumers)
 		}
+	})
+}
+
+// A client that reconnects after close must find the names of its exclusive queues free.
+func TestCloseDuringSlowAttachDeletesExclusiveQueues(t *testing.T) {
+	withBackend(t, slowBackend{}, func(n *testNode) {
+		c := n.connect(1 << 20)
+		got := c.exchange(beginFrame(0, 100),
+			receiverFrame(0, wire.Terminus{Dynamic: true, Capabilities: []string{temporaryCapability}}, 0))
+		var attach wire.Attach
+		n.must(attach.Parse(got[1].Body))
+		source, invalid := wire.ParseSource(attach.Source)
+		if invalid != nil {
+			n.t.Fatal(invalid)
+		}
+		c.exchange(receiverFrame(1, wire.Terminus{Address: "/queues/a"}, 0), wire.AppendClose(nil, nil))
+		<-time.After(2 * slowAttach)
+		if got := c.exchange(); len(got) == 0 || wire.Code(got[len(got)-1].Body) != wire.CodeClose {
+			n.t.Fatalf("got %v, want the reply to close", got)
+		}
+		_, err := waitFor(func(reply func(broker.QueueInfo, error)) {
+			n.session.DeclareQueue(&broker.QueueDeclare{Queue: strings.TrimPrefix(source.Address, "/queues/"),
+				Passive: true}, reply)
+		})
+		if e, ok := errors.AsType[*message.Error](err); !ok || e.Code != message.NotFound {
+			n.t.Errorf("declaring the exclusive queue: got %v, want 404", err)
+		}
+		<-time.After(time.Minute) // the attach ends
 	})
 }
