@@ -208,7 +208,8 @@ func (pb PeerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(
 	}
 	pb.b.mu.RUnlock()
 	if ref == nil || ref.localQueue() != q {
-		reply(0, queueNotOnNode())
+		// The queue's deletion may not be committed yet, and the requesting node may still list it.
+		pb.b.readBarrier(0, func(error) { reply(0, queueNotOnNode()) })
 		return
 	}
 	if r := ref.replicated; r != nil && ifUnused { // see checkDeletions

@@ -212,3 +212,37 @@ func TestDeadLetterWaitsForItsQueuesDefinition(t *testing.T) {
 		}
 	})
 }
+
+// The queue starts its own auto-delete while the consumer's node asks for it too. That node must not
+// send cancel-ok until the deletion is committed, or its client could still find the queue.
+func TestSecondAutoDeleteWaitsForTheFirst(t *testing.T) {
+	for name, autoDelete := range map[string]func(b *Broker, q *queue.Queue){
+		"local consumer": func(b *Broker, q *queue.Queue) { b.discardUnused(q) },
+		"remote consumer": func(b *Broker, q *queue.Queue) {
+			_ = wait(func(reply func(error)) { // the result is "not found"
+				b.PeerBackend().DeleteQueue(q.ID(), true, false, func(_ int, err error) { reply(err) })
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRollbackRig(t)
+				r.must(r.c.declare(QueueDeclare{Queue: "q", AutoDelete: true}))
+				q, err := r.c.Queue("q", Read)
+				r.must(err)
+				commit := r.metaLog.startUndecided(nil, func() error { r.discardUnused(q); return nil })
+				var returned atomic.Bool
+				go func() { // exits when the deletion is committed
+					autoDelete(r.Broker, q)
+					returned.Store(true)
+				}()
+				if synctest.Wait(); returned.Load() {
+					t.Error("the second auto-delete returned before the first was committed")
+				}
+				if commit(); !returned.Load() || !q.Deleted() {
+					t.Errorf("after the commit: returned %v, deleted %v", returned.Load(), q.Deleted())
+				}
+			})
+		})
+	}
+}

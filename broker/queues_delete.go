@@ -212,6 +212,7 @@ func (b *Broker) discard(qs []*queueRef, by string, ifUnused bool) {
 func (b *Broker) discardUnused(qs ...*queue.Queue) {
 	qs = deleteUnusedRemote(qs)
 	refs := make([]*queueRef, 0, len(qs))
+	var unlisted []*queue.Queue
 	b.mu.RLock()
 	for _, q := range qs {
 		o := q.Options()
@@ -220,9 +221,18 @@ func (b *Broker) discardUnused(qs ...*queue.Queue) {
 				r.expiring.Store(q)
 			}
 			refs = append(refs, v.queues[o.Name])
+		} else {
+			unlisted = append(unlisted, q)
 		}
 	}
 	b.mu.RUnlock()
+	// In a cluster, a queue leaves this node's topology before its deletion is committed. Until then,
+	// the other nodes still serve it.
+	if b.opt.MetadataLog != nil && slices.ContainsFunc(unlisted, func(q *queue.Queue) bool { return !q.Deleted() }) {
+		decided := make(chan struct{})
+		b.readBarrier(0, func(error) { close(decided) })
+		<-decided
+	}
 	slices.SortFunc(refs, compareQueueIDs)
 	b.discard(slices.Compact(refs), internalUser, true)
 }
