@@ -121,6 +121,7 @@ func TestCrossSiteRequestIsRejected(t *testing.T) {
 	p.see("orders")
 	forms := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
+		w.Header().Set("Server", "forms")
 		// With text/plain encoding, the field's name, "=" and its value form valid JSON.
 		_, _ = w.Write([]byte(`<!doctype html><title>Win a hare</title><link rel=icon href="data:,"><form method=post enctype=text/plain action="` + n.uiURL() + `api/exchanges/%2F/amq.default/publish">
 			<input type=hidden name='{"routing_key":"orders","payload_encoding":"string","properties":{},"payload":"' value='"}'><button>Open</button></form>`))
@@ -137,7 +138,8 @@ func TestCrossSiteRequestIsRejected(t *testing.T) {
 		other.allowError("status of 40")
 		statuses := make(chan int64, 9)
 		if err := chromedp.Listen(other.ctx, func(event any) {
-			if e, ok := event.(*network.EventResponseReceivedExtraInfo); ok {
+			// The browser may report the response that carried the form only now.
+			if e, ok := event.(*network.EventResponseReceivedExtraInfo); ok && e.Headers["Server"] != "forms" {
 				statuses <- e.StatusCode
 			}
 		}); err != nil {
