@@ -32,11 +32,12 @@ func (g *consumerGroup) runMember(ctx context.Context, node int, address string)
 		if err != nil {
 			continue
 		}
-		c.OnUpdate = func(_ byte, active bool) uint64 { return g.setActive(node, active) }
+		// When ctx ends, the sockets close before their members notice, and the broker activates the next member.
+		c.OnUpdate = func(_ byte, active bool) uint64 { return g.setActive(node, active && ctx.Err() == nil) }
 		err = c.Subscribe(0, g.partition, 0, "single-active-consumer", "true", "name", "billing", "super-stream", "orders")
 		for err == nil {
 			var chunk streams.Chunk
-			if chunk, err = c.Next(); err == nil {
+			if chunk, err = c.Next(); err == nil && ctx.Err() == nil {
 				g.process(node, chunk)
 			}
 		}
