@@ -9,10 +9,10 @@ import (
 // Confirms tracks the publisher confirms of one channel. Publishes are numbered from 1. Unconfirmed
 // publishes are grouped into runs that become durable together, oldest first.
 type Confirms struct {
-	b      *Broker
-	vhost  *vhost
-	isLink bool // see NewLinkPublisher
-	ready  func()
+	b        *Broker
+	vhost    *vhost
+	protocol Protocol
+	ready    func()
 	// dependency is, in a cluster, the ticket of the last metadata change that the next publishes
 	// depend on. Only the publisher's goroutine uses it.
 	dependency uint64
@@ -53,7 +53,7 @@ type remoteWrite struct {
 // called, on any goroutine, when Confirms.Take has something to send.
 func (p *Publisher) SelectConfirms(ready func()) {
 	if p.confirms == nil {
-		p.confirms = &Confirms{b: p.s.b, vhost: p.s.vhost, isLink: p.isLink, ready: ready}
+		p.confirms = &Confirms{b: p.s.b, vhost: p.s.vhost, protocol: p.protocol, ready: ready}
 	}
 }
 
@@ -227,7 +227,7 @@ func (c *Confirms) emit(r *confirmRun, emit func(tag uint64, multiple, ack bool)
 	emit(r.last, r.last > c.acked+1, !r.refused)
 	if !r.refused {
 		c.confirmed += r.last - c.acked
-		c.vhost.countsOf(c.isLink).confirmed.Add(r.last - c.acked)
+		c.vhost.counts[c.protocol].confirmed.Add(r.last - c.acked)
 	}
 	c.acked = r.last
 }

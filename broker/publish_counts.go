@@ -79,17 +79,9 @@ func (p *Publisher) flushCounts() {
 	}
 	p.counts.add(&p.tally)
 	p.x.counts.add(&p.tally)
-	p.s.vhost.countsOf(p.isLink).add(&p.tally)
-	p.s.b.totals.sizesOf(p.isLink).take(&p.sizes)
+	p.s.vhost.counts[p.protocol].add(&p.tally)
+	p.s.b.totals.sizes[p.protocol].take(&p.sizes)
 	p.tally = PublishCounts{}
-}
-
-// countsOf returns the totals of the virtual host's AMQP 1.0 links, or those of its other publishers.
-func (v *vhost) countsOf(links bool) *publishCounts {
-	if links {
-		return &v.linkCounts
-	}
-	return &v.counts
 }
 
 // Counts returns the totals of the channel. Confirms.Counts has the number of confirms.

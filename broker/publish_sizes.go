@@ -59,15 +59,19 @@ func (m *messageSizes) load() MessageSizes {
 	return s
 }
 
-func (t *totals) sizesOf(links bool) *messageSizes {
-	if links {
-		return &t.linkSizes
+// MessageSizes returns the histogram of the messages since startup, except those of LinkMessageSizes and
+// MQTTMessageSizes.
+func (b *Broker) MessageSizes() MessageSizes {
+	s, stomp := b.totals.sizes[protocolAMQP091].load(), b.totals.sizes[ProtocolSTOMP].load()
+	s.Bytes += stomp.Bytes
+	for i, n := range stomp.Counts {
+		s.Counts[i] += n
 	}
-	return &t.sizes
+	return s
 }
 
-// MessageSizes returns the histogram of the messages since startup, except those of LinkMessageSizes.
-func (b *Broker) MessageSizes() MessageSizes { return b.totals.sizes.load() }
-
 // LinkMessageSizes returns the histogram of the messages of AMQP 1.0 publishers since startup.
-func (b *Broker) LinkMessageSizes() MessageSizes { return b.totals.linkSizes.load() }
+func (b *Broker) LinkMessageSizes() MessageSizes { return b.totals.sizes[protocolAMQP10].load() }
+
+// MQTTMessageSizes returns the histogram of the messages that were published with one of MQTTProtocols since startup.
+func (b *Broker) MQTTMessageSizes(p Protocol) MessageSizes { return b.totals.sizes[p].load() }

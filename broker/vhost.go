@@ -41,8 +41,7 @@ type vhost struct {
 	// tracing is true while messages are copied to amq.rabbitmq.trace.
 	tracing atomic.Bool
 
-	counts      publishCounts
-	linkCounts  publishCounts // of AMQP 1.0 links; not part of counts
+	counts      [protocols]publishCounts
 	unroutables unroutables
 	retired     [len(QueueTypes)]queue.Counters // final counters of deleted queues, by type
 }

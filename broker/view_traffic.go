@@ -13,7 +13,8 @@ type Churn struct{ QueuesDeclared, QueuesCreated, QueuesDeleted uint64 }
 // totals holds the node-wide counters, including those of deleted objects.
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
-	sizes, linkSizes           messageSizes
+	sizes                      [protocols]messageSizes
+	dropped                    [protocols]atomic.Uint64 // see Session.CountDropped
 	stream                     StreamCounters
 	kafka                      KafkaCounters
 	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
@@ -35,6 +36,8 @@ type Traffic struct {
 	Publish PublishCounts
 	// LinkPublish is the part of Publish that came from AMQP 1.0 links.
 	LinkPublish PublishCounts
+	// MQTTPublish has the parts of Publish that came from MQTT clients, in the order of MQTTProtocols.
+	MQTTPublish [len(MQTTProtocols)]PublishCounts
 	ByType      [len(QueueTypes)]queue.Counters
 	Ready       int
 	Unacked     int
@@ -44,6 +47,9 @@ type Traffic struct {
 func (t *Traffic) add(o *Traffic) {
 	t.Publish.Add(&o.Publish)
 	t.LinkPublish.Add(&o.LinkPublish)
+	for i := range t.MQTTPublish {
+		t.MQTTPublish[i].Add(&o.MQTTPublish[i])
+	}
 	for i := range t.ByType {
 		t.ByType[i].Add(&o.ByType[i])
 	}
@@ -70,8 +76,16 @@ func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 // trafficWithoutQueues returns the traffic of a virtual host without its current queues. mu must be
 // held.
 func (v *vhost) trafficWithoutQueues() Traffic {
-	t := Traffic{Publish: v.counts.load(), LinkPublish: v.linkCounts.load(), ByType: v.retired}
-	t.Publish.Add(&t.LinkPublish)
+	t := Traffic{ByType: v.retired}
+	var counts [protocols]PublishCounts
+	for p := range counts {
+		counts[p] = v.counts[p].load()
+		t.Publish.Add(&counts[p])
+	}
+	t.LinkPublish = counts[protocolAMQP10]
+	for i, p := range MQTTProtocols {
+		t.MQTTPublish[i] = counts[p]
+	}
 	return t
 }
 
