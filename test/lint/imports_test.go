@@ -66,6 +66,10 @@ var table = map[string]allowed{
 
 	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
+	"protocol/stomp":      {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}},
+	"protocol/stomp/wire": {},
+	"internal/stomptest":  {},
+
 	"protocol/amqp10proto/wire": {ours: []string{"message/amqp10"}},
 	"protocol/amqp10proto":      {ours: []string{"protocol/amqp10proto/wire", "frontend", "message", "message/amqp10", "message/convert", "queue", "queue/filter", "broker", "broker/meta", "fault"}},
 	"protocol/streamproto/wire": {ours: []string{"stream/entries"}},
@@ -132,7 +136,7 @@ var table = map[string]allowed{
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
 	module + "/internal/archivetest", module + "/internal/streamtest", module + "/internal/amqp10test",
-	module + "/protocol/amqp10proto/wire"}
+	module + "/internal/stomptest", module + "/protocol/amqp10proto/wire"}
 
 // alsoInTests lists which of our packages the tests of one package may also import.
 var alsoInTests = map[string][]string{
