@@ -1,10 +1,10 @@
 // Package convert converts messages between AMQP 0-9-1 and AMQP 1.0, the encoding of the stream
 // protocol. It follows RabbitMQ 4.2; docs/message-conversion.md has the tables and the differences. It
-// also converts between both and Kafka's records.
+// also converts between both and MQTT, and between both and Kafka's records.
 //
 // A stream converts a message when it is read, long after the publisher received its confirm.
-// That conversion therefore never fails. A message of an AMQP 1.0 publisher is converted when it is
-// published, and stored with an envelope that restores the original; see AppendEnvelope.
+// That conversion therefore never fails. A message of an AMQP 1.0 or MQTT publisher is converted when it is
+// published, and stored with an envelope that restores the original; see AppendEnvelope and AppendMQTTEnvelope.
 //
 // All conversions append to the caller's buffer, and allocate only for a message with many headers.
 //

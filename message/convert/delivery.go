@@ -16,12 +16,20 @@ type Stored struct {
 	Redelivered bool
 }
 
+func (s *Stored) isMQTT() bool { return len(s.Native) > 0 && s.Native[0] == KindMQTT }
+
 // AppendDelivery encodes a message for an AMQP 1.0 consumer. The message is out[len(dst):at], then body,
 // then out[at:]. body is s.Body, or nil if that was copied into out.
 //
-// With an envelope, the bare message and the footer are the publisher's bytes. A message whose envelope is
-// missing, of another kind or does not match the body is converted from AMQP 0-9-1.
+// With an AMQP 1.0 envelope, the bare message and the footer are the publisher's bytes. An MQTT message is
+// converted from its envelope. A message whose envelope is missing, of another kind or does not match the body
+// is converted from AMQP 0-9-1.
 func AppendDelivery(dst []byte, s *Stored) (out []byte, at int, body []byte) {
+	if s.isMQTT() {
+		if out, ok := appendMQTTAsAMQP10(dst, s, false); ok {
+			return out, len(out), s.Body
+		}
+	}
 	var p basicProperties
 	var e envelope
 	p.split(s.Props)
@@ -43,6 +51,11 @@ func AppendDelivery(dst []byte, s *Stored) (out []byte, at int, body []byte) {
 // AppendStreamMessage is AppendAMQP10 for a message that may have an envelope. It appends the whole message
 // for a consumer of the stream protocol.
 func AppendStreamMessage(dst []byte, s *Stored) []byte {
+	if s.isMQTT() {
+		if out, ok := appendMQTTAsAMQP10(dst, s, true); ok {
+			return append(out, s.Body...)
+		}
+	}
 	var e envelope
 	if e.parse(s.Native) {
 		var p basicProperties

@@ -29,7 +29,7 @@ func appendHeaders(dst []byte, m *amqp10.Message, a *annotations, messageID, cor
 			dst = appendAnnotation(dst, name, value)
 		}
 	}
-	dst = appendIDHeader(dst, "x-correlation-id", correlationID)
+	dst = appendIDHeader(dst, correlationHeader, correlationID)
 	dst = appendIDHeader(dst, "x-message-id", messageID)
 	for e := m.ApplicationProperties.Elements(); e.Len() > 0; {
 		key, value := e.Next(), e.Next()
@@ -115,7 +115,7 @@ func appendPublishedAnnotation(dst, key []byte, value amqp10.Value) []byte {
 }
 
 // misleadsBroker reports whether the broker would route by a header of this name, or take it for its own
-// record. An AMQP 1.0 publisher means neither.
+// record. An AMQP 1.0 or MQTT publisher means neither.
 func misleadsBroker(name []byte) bool {
 	switch string(name) {
 	case ccHeader, "BCC", deathHeader, deliveryCountHeader, acquiredCountHeader:

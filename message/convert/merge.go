@@ -12,8 +12,8 @@ var errNoMap = errors.New("AMQP 1.0 message annotations are not a map")
 
 // MergeAnnotations applies the message-annotations of a modified outcome, an encoded map, to the valid
 // properties and the envelope of a message. Each annotation replaces the annotation and the header of its
-// name. Annotations that a consumer may not set are ignored; see isModifiable. A message without an envelope
-// gets none, because its headers become annotations on delivery.
+// name. Annotations that a consumer may not set are ignored; see isModifiable. A message without an AMQP 1.0
+// envelope gets none, and an MQTT envelope stays as it is, because the headers become annotations on delivery.
 //
 // The results point into out, which extends dst, or are the arguments. They are the arguments after an
 // error, which means that the map is invalid or the message would have too much metadata.
