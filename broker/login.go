@@ -44,6 +44,7 @@ type LoginAttempt struct {
 	Loopback         bool   // the client is on this machine
 	Web              bool   // the login is for the management API
 	VHost            string // the virtual host of a management API request; may be empty
+	ClientID         string `json:",omitempty"` // of an MQTT client
 }
 
 // AuthProvider authenticates users, including users that are not in the metadata.

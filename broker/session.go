@@ -20,6 +20,8 @@ type SessionOptions struct {
 	VHost string
 	// Name is the connection's name, e.g. "127.0.0.1:1 -> 127.0.0.1:2".
 	Name string
+	// ClientID is the client ID of an MQTT connection, which topic permissions may refer to.
+	ClientID string
 	// Context is cancelled when the session's caller stops waiting, which also cancels requests to
 	// the authorization backend. If it is nil, only the backend's own timeouts apply.
 	Context context.Context

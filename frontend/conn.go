@@ -3,6 +3,7 @@ package frontend
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -52,6 +53,7 @@ type Conn struct {
 	since    time.Time // when the connection was accepted
 	read     readProgress
 	unread   []byte // see TakeUnread
+	clientID string // see SetClientID
 
 	interruption atomic.Pointer[fault.Hit] // see Interrupt
 
@@ -115,9 +117,26 @@ func (c *Conn) LookUpPeer() {
 	}
 }
 
+// SetClientID sets the MQTT client ID that the login and the session's permission checks use. The reader calls it
+// before the login.
+func (c *Conn) SetClientID(id string) { c.clientID = id }
+
+var errCrossSiteCertificate = errors.New("the client certificate is not accepted")
+
 func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
-	attempt.Loopback = c.isLoopback()
-	return c.acceptor.opt.Broker.Login(c.acceptor.ctx, attempt)
+	var page pageTrust
+	if c.IsWebSocket() {
+		page = c.in.ws.page
+	}
+	if attempt.Preauthenticated && page.crossSite {
+		return nil, page.explain(errCrossSiteCertificate)
+	}
+	attempt.Loopback, attempt.ClientID = c.isLoopback() && page.foreign == "", c.clientID
+	user, err := c.acceptor.opt.Broker.Login(c.acceptor.ctx, attempt)
+	if err != nil && page.foreign != "" && (c.isLoopback() || page.crossSite) {
+		err = page.explain(err)
+	}
+	return user, err
 }
 
 // OpenSession opens the connection's session in a virtual host. The broker checks the user's access
@@ -126,6 +145,7 @@ func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
 func (c *Conn) OpenSession(user *broker.User, vhost string) (*broker.Session, error) {
 	session, err := c.acceptor.opt.Broker.OpenSession(broker.SessionOptions{
 		User: user, VHost: vhost, Name: c.name, Context: c.acceptor.ctx, Close: c.handler.ForceClose,
+		ClientID: c.clientID,
 	})
 	if err == nil {
 		c.user, c.vhost = user.Name(), vhost
@@ -203,3 +223,14 @@ func (c *Conn) view() *broker.ConnectionView {
 
 // HasCertificate reports whether the client has presented a TLS certificate.
 func (c *Conn) HasCertificate() bool { return c.certificate() != nil }
+
+// CertificateName returns the part of the client's certificate that n selects. It returns false if the client has no
+// certificate, or the certificate has no such part.
+func (c *Conn) CertificateName(n CertificateName) (string, bool) {
+	cert := c.certificate()
+	if cert == nil {
+		return "", false
+	}
+	name, err := n.of(cert)
+	return name, err == nil
+}

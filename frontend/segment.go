@@ -73,6 +73,15 @@ func (s *Segment) overtake(n int) {
 	copy(s.b, confirms[:added])
 }
 
+// segmentEnd is the length that a segment had at some time.
+type segmentEnd struct{ bytes, refs, size int }
+
+// truncate drops what was appended after end.
+func (s *Segment) truncate(end segmentEnd) {
+	clear(s.refs[end.refs:])
+	s.b, s.refs, s.size = s.b[:end.bytes], s.refs[:end.refs], end.size
+}
+
 // writeTo writes the whole segment to nc.
 func (s *Segment) writeTo(nc net.Conn) error {
 	if len(s.refs) == 0 {

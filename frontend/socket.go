@@ -47,6 +47,7 @@ type Socket struct {
 	coldAt        time.Time // when a warm socket becomes cold if no data arrives
 	coldReads     readCount
 	received      traffic
+	ws            *webSocket // nil unless the connection uses WebSocket
 
 	quiesce quiesce
 	woken   chan struct{}  // has capacity 1; wakes a reader that waits outside Read
@@ -159,6 +160,14 @@ func (s *Socket) TakeHeard() bool {
 // Read reads the available data like a net.Conn. Before it waits, it flushes the connection's
 // Writer. While it waits, it handles wake-ups, and returns the error of Handler.HandleWakeup.
 func (s *Socket) Read(b []byte) (int, error) {
+	if s.ws != nil {
+		return s.ws.read(b)
+	}
+	return s.readRaw(b)
+}
+
+// readRaw is Read below WebSocket.
+func (s *Socket) readRaw(b []byte) (int, error) {
 	if s.hasFirst && len(b) > 0 {
 		s.hasFirst = false
 		return copy(b, s.first[:]), nil
@@ -184,7 +193,7 @@ func (s *Socket) Read(b []byte) (int, error) {
 // Wait blocks until data can be read, if the socket is cold. The caller needs no read buffer until
 // then. For a warm socket Wait returns immediately, and Read blocks instead.
 func (s *Socket) Wait() error {
-	for s.cold {
+	for s.cold && (s.ws == nil || !s.ws.ready()) {
 		s.flush()
 		err := s.awaitReadable()
 		if err == nil {

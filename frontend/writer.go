@@ -41,6 +41,7 @@ type Writer struct {
 	confirmers []*Confirmer // have confirms to send
 	refused    []Resumer    // wait for buffer space, in the order of their refusal
 	isRefused  map[Resumer]bool
+	end        *segmentEnd // if not nil, output beyond this point of cur is dropped; see seal
 
 	lastInlineFlush time.Time // see FlushRemoteDeliveries
 }
@@ -97,9 +98,9 @@ func (w *Writer) startLocked() {
 	}
 }
 
-// DiscardingLocked reports whether output is dropped, because the socket has failed or Discard was
-// called. A queue.Sink must then accept no deliveries.
-func (w *Writer) DiscardingLocked() bool { return w.discarding }
+// DiscardingLocked reports whether output is dropped, because the socket has failed, Discard was
+// called or a WebSocket close frame was sent. A queue.Sink must then accept no deliveries.
+func (w *Writer) DiscardingLocked() bool { return w.discarding || w.end != nil }
 
 // CountDeliveriesLocked records that the last n bytes appended are deliveries. Deliveries count
 // against the memory budget immediately, and confirms may overtake them.
@@ -117,7 +118,7 @@ type Resumer interface {
 // ResumeLaterLocked makes the writer goroutine resume c once the buffer has space again. A
 // queue.Sink calls it when it has accepted fewer deliveries than the queue offered.
 func (w *Writer) ResumeLaterLocked(c Resumer) {
-	if w.discarding || w.isRefused[c] {
+	if w.DiscardingLocked() || w.isRefused[c] {
 		return
 	}
 	if w.isRefused == nil {
@@ -276,6 +277,10 @@ func (w *Writer) swap(done *Segment) *Segment {
 		w.signalDrained()
 	}
 	full := w.cur
+	if w.end != nil && full != nil && !w.discarding {
+		full.truncate(*w.end)
+		*w.end = segmentEnd{}
+	}
 	if w.discarding || full == nil || full.size == 0 {
 		w.writing, w.cur, w.usage.writing = false, nil, 0
 		w.usage.count(0)
@@ -330,6 +335,22 @@ func (w *Writer) Discard() {
 	w.discarding, w.refused, w.isRefused = true, nil, nil
 	w.signalDrained()
 	w.mu.Unlock()
+}
+
+// seal appends the last bytes of the output. All that is appended later is dropped. Only the first call has an effect.
+func (w *Writer) seal(last []byte) {
+	w.mu.Lock()
+	defer w.Unlock()
+	if w.end != nil {
+		return
+	}
+	s := w.SegmentLocked()
+	for _, c := range w.confirmers {
+		c.appendLocked()
+	}
+	w.confirmers = nil
+	s.Extend(append(s.b, last...))
+	w.end = &segmentEnd{len(s.b), len(s.refs), s.size}
 }
 
 // signalDrained wakes WaitDrained.

@@ -28,6 +28,7 @@ var table = map[string]allowed{
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
 	"internal/streamtest":             {},
 	"internal/amqp10test":             {ours: []string{"message/amqp10", "protocol/amqp10proto/wire"}},
+	"internal/wstest":                 {third: []string{"github.com/gobwas/ws"}},
 	"internal/testport":               {},
 	"queue/due":                       {},
 	"stream":                          {},
@@ -58,7 +59,7 @@ var table = map[string]allowed{
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
-	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
+	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"github.com/gobwas/ws", "golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"amqp/client": {ours: []string{"amqp/wire", "message"}},
@@ -135,6 +136,7 @@ var table = map[string]allowed{
 
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
+	module + "/internal/wstest",
 	module + "/internal/archivetest", module + "/internal/streamtest", module + "/internal/amqp10test",
 	module + "/internal/stomptest", module + "/protocol/amqp10proto/wire"}
 
