@@ -14,7 +14,8 @@ type Attempt struct {
 	Preauthenticated bool   // there is no password; a client certificate, for example, proved the name
 	Loopback         bool   // the client connects from localhost
 	Web              bool   // the login is for the management API
-	VHost            string // virtual host that the management API request refers to; may be empty
+	VHost            string // virtual host of a management API request or an MQTT client; may be empty
+	ClientID         string // of an MQTT client; empty for other protocols
 }
 
 // AccessRequest describes an operation to authorize.
