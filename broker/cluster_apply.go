@@ -210,8 +210,8 @@ func (a *changeApplier) put(d any) error {
 	return nil
 }
 
-// putQueue creates or updates a queue. Only the replicas and the paused state of an existing queue
-// can change.
+// putQueue creates or updates a queue. Only the replicas, the paused state and x-expires of an
+// existing queue can change.
 func (a *changeApplier) putQueue(d *meta.Queue) error {
 	b, v := a.b, a.b.vhosts[d.VHost]
 	if q := v.queueOf(d); q != nil {
@@ -222,6 +222,11 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 			return a.replicate(q, d)
 		}
 		b.pauseQueue(q, d.Paused)
+		if expiresOf(d.Arguments) != expiresOf(q.def.Arguments) {
+			if _, err := b.setQueueArguments(q, d.Arguments); err != nil {
+				return err
+			}
+		}
 		replicas := d.Replicas
 		if d.ConversionPending() && q.replicated != nil {
 			// This node has created the first replica, which cannot be undone. Any further replicas

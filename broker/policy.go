@@ -262,7 +262,7 @@ func (q *queueRef) findPolicies() bool {
 // the queue, because that node configures it.
 func (q *queueRef) configure(a *appliedPolicies) {
 	if s := q.localQueue(); s != nil {
-		args := s.Options().Arguments
+		args := q.Arguments()
 		s.Configure(args.WithPolicy(a.settings()))
 	}
 }

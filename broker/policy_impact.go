@@ -96,7 +96,7 @@ func (p *policy) name() string {
 // queueImpact compares the settings of a queue under two effective policy definitions. hasTargets
 // caches the results of exchangeHasTargets.
 func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets map[string]bool) QueueImpact {
-	args := q.Options().Arguments
+	args := q.Arguments()
 	before, after := args.WithPolicy(old), args.WithPolicy(now)
 	b.mu.RLock()
 	impact, local := QueueImpact{Name: q.def.Name, Node: b.opt.NodeName}, q.localQueue()

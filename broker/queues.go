@@ -112,6 +112,10 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory, Archiver: b.archive,
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.compat.rules}
 	b.compat.quorum.apply(&o)
+	if isTable(def) { // its rows do not start with properties
+		o.DefaultPriority = 0
+	}
+	b.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back
 	if local == nil && b.isHomeNode(def) {
 		if local, err = b.newLocalQueue(o); err != nil {
@@ -414,7 +418,7 @@ func (s *Session) checkEquivalent(q *queueRef, m *QueueDeclare) error {
 		return lockedError(q)
 	}
 	if s.b.opt.Rules.relaxesRedeclare(q, m.Arguments) {
-		return q.Options().Arguments.CheckRelaxed(q.def.VHost, q.def.Name, m.Arguments)
+		return q.Arguments().CheckRelaxed(q.def.VHost, q.def.Name, m.Arguments)
 	}
 	durable := m.Durable
 	if q.def.Exclusive { // RabbitMQ does not compare durable for an exclusive queue

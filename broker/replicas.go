@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
@@ -99,6 +100,7 @@ func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error)
 		return nil, queueNotOnNode()
 	}
 	o, config := r.ref.Options(), r.ref.config()
+	o.Arguments = r.ref.Arguments()
 	state, isState := stateKeyOf(r.ref.def)
 	o.ConsumerTimeout = max(b.opt.ConsumerTimeout, 0)
 	b.mu.RUnlock()
@@ -110,22 +112,26 @@ func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error)
 	// Durable is always set, because the replicas keep every message even for a transient queue.
 	o.Log, o.Scheduler, o.Replicated, o.Durable = log, ls, true, true
 	q := queue.New(o)
-	return q, config.applyTo(q, queueConfig{})
+	return q, config.applyTo(q, queueConfig{expires: config.expires})
 }
 
 // queueConfig holds the settings of a queue that can change after it is declared.
 type queueConfig struct {
 	policies *appliedPolicies
 	paused   bool
+	expires  time.Duration // x-expires
 }
 
 // config returns the queue's current settings. mu must be held.
-func (q *queueRef) config() queueConfig { return queueConfig{q.applied, q.def.Paused} }
+func (q *queueRef) config() queueConfig {
+	return queueConfig{q.applied, q.def.Paused, q.Arguments().Expires}
+}
 
 // applyTo applies to q the settings that differ from before.
 func (c queueConfig) applyTo(q *queue.Queue, before queueConfig) error {
-	if c.policies != before.policies {
+	if c.policies != before.policies || c.expires != before.expires {
 		args := q.Options().Arguments
+		args.Expires = c.expires
 		q.Configure(args.WithPolicy(c.policies.settings()))
 	}
 	if c.paused != before.paused {
@@ -159,6 +165,7 @@ func (b *Broker) ActivateLeaderQueue(
 	if exists {
 		ls.remoteConsumers = remoteConsumers
 		ls.replicated.leaderQueue.Store(q)
+		b.noteTableChange(ls.replicated.ref.def)
 	}
 	timeout := max(b.opt.ConsumerTimeout, 0)
 	b.mu.Unlock()
@@ -185,6 +192,7 @@ func (b *Broker) CloseLeaderQueue(id uint64, q *queue.Queue) {
 	b.mu.Lock()
 	if ls.replicated.leaderQueue.CompareAndSwap(q, nil) {
 		b.retainCounters(ls.replicated.ref, &s.Counters)
+		b.noteTableChange(ls.replicated.ref.def)
 	}
 	b.mu.Unlock()
 	ls.end(q)

@@ -80,6 +80,7 @@ type Queue struct {
 	users    atomic.Int32               // callers between enter and leave; negative during an exclusive pass
 	listedIn atomic.Pointer[Batch]      // the batch that last listed this queue; see Batch.addQueue
 	proxy    atomic.Pointer[proxyState] // nil if this node hosts the queue; changes only under mu
+	amended  atomic.Pointer[Arguments]  // replaces opt.Arguments if not nil; see SetArguments
 
 	mu sync.Mutex // guards the fields below
 	timing
@@ -95,6 +96,7 @@ type Queue struct {
 	stream *streamState // nil unless the queue is a stream
 	work   *workRuntime // nil unless the queue uses work queue features
 	demand *demandWatch // nil unless the queue is federated
+	table  TableIndex   // nil unless the queue is a table whose index is loaded
 	closed bool         // deleted, closed or a proxy: the queue ignores all message traffic
 	// annotations is nil until a consumer annotates a message.
 	annotations *annotationTable
@@ -226,6 +228,18 @@ func (q *Queue) ID() uint64 { return q.opt.ID }
 // Options returns the options that the queue was created with.
 func (q *Queue) Options() Options { return q.opt }
 
+// Arguments returns the queue's current arguments. Only x-expires can differ from those in Options.
+func (q *Queue) Arguments() Arguments {
+	if a := q.amended.Load(); a != nil {
+		return *a
+	}
+	return q.opt.Arguments
+}
+
+// SetArguments records arguments with a new x-expires. It does not lock the queue, and the expiry
+// takes effect only with the next call of Configure.
+func (q *Queue) SetArguments(a Arguments) { q.amended.Store(&a) }
+
 // Counts returns the message and consumer counts for the management API. unacked includes messages
 // that are waiting for space in a consumer's socket. For a stream, only ready is set, as in
 // RabbitMQ.
@@ -311,7 +325,7 @@ func (q *Queue) CheckEquivalent(durable, autoDelete bool, received message.Table
 	if autoDelete != q.opt.AutoDelete {
 		return qn.errInequivalentFlag("auto_delete", autoDelete)
 	}
-	a := q.opt.Arguments
+	a := q.Arguments()
 	if q.opt.Rules == Rules43 { // in RabbitMQ 4.3, every queue has an x-queue-type even if none was declared
 		a.Table, received = withQueueType(a.Table, a.Type), withQueueType(received, "classic")
 	}

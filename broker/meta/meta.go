@@ -8,7 +8,7 @@
 // with [DecodeChanges] and [State.Compare]. The package does no I/O.
 //
 // State has no lock, so its caller must guard it. A definition in the State is immutable, and an
-// update replaces it. The only exceptions are Queue.Paused and Queue.Replicas.
+// update replaces it. The only exceptions are Queue.Paused, Queue.Replicas and Queue.Arguments.
 //
 // This package is not part of Leveret's Go API; see package server.
 package meta
@@ -267,6 +267,12 @@ func (s *State) PauseQueue(q *Queue, paused bool) []Change {
 		return nil
 	}
 	q.Paused = paused
+	return s.changesToPut(q, q.isPersistent())
+}
+
+// SetQueueArguments replaces the arguments of q, which must be in the state and keep its type.
+func (s *State) SetQueueArguments(q *Queue, args message.Table) []Change {
+	q.Arguments = args
 	return s.changesToPut(q, q.isPersistent())
 }
 

@@ -24,6 +24,7 @@ var table = map[string]allowed{
 	"cluster/transport":               {ours: []string{"internal/nonblock"}},
 	"internal/nonblock":               {},
 	"cluster/transport/transporttest": {},
+	"internal/listenername":           {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
 	"internal/streamtest":             {},
@@ -81,6 +82,8 @@ var table = map[string]allowed{
 	"protocol/mqtt/wire":        {},
 	"protocol/mqtt/topic":       {},
 	"internal/mqtttest":         {},
+	"protocol/mqtt/session":     {ours: []string{"protocol/mqtt/topic", "protocol/mqtt/wire", "message", "broker", "broker/meta"}},
+	"protocol/mqtt/takeover":    {},
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
 
@@ -88,7 +91,7 @@ var table = map[string]allowed{
 	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
 
 	"mgmt/metrics": {ours: []string{"link", "protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
-	"mgmt":         {ours: []string{"link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
+	"mgmt":         {ours: []string{"link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "internal/listenername", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
 	"server":            {ours: []string{"link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
@@ -97,7 +100,7 @@ var table = map[string]allowed{
 		third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/sys"}},
 	"cmd/leveret/admin":     {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/config":    {ours: []string{"link", "archive/s3", "internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
-	"cmd/leveret/ctl":       {ours: []string{"internal/lazyregexp", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
+	"cmd/leveret/ctl":       {ours: []string{"internal/lazyregexp", "internal/listenername", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"cmd/leveret/migrate":   {ours: []string{"amqp/client", "amqp/wire", "message", "cmd/leveret/ctl"}, third: []string{"golang.org/x/term", "github.com/spf13/cobra"}},
 	"cmd/leveret/logs":      {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
 	"cmd/leveret/bench":     {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},

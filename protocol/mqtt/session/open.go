@@ -1,0 +1,151 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+)
+
+// Open resumes or discards the stored session of a client ID, and reports whether it has resumed one.
+// The caller must have claimed the client ID; see package takeover.
+//
+// Unless o.CleanStart is set, Open never replaces a stored session by an empty one. It fails with
+// wire.ServerUnavailable if the session is on a node that is down, or if this node cannot tell whether
+// there is one.
+func Open(ctx context.Context, bs *broker.Session, o Options) (s *Session, present bool, err error) {
+	s = &Session{bs: bs, opt: o}
+	// A change is normally applied on all nodes before its client gets a reply, but not on a node that
+	// lags. That is enough for a session that starts and ends with its connection, and lets it connect
+	// without a majority: its first subscription replaces any queue that it has missed here.
+	var catchUpErr error
+	if bs.Clustered() && (!o.CleanStart || o.Expiry != 0) {
+		catchUpErr = bs.EditTopology(ctx, func(*broker.TopologyEdit) error { return nil })
+		if ctx.Err() != nil {
+			return nil, false, ctx.Err()
+		}
+	}
+	old := s.load()
+	ended := slices.ContainsFunc(old.all(), func(q broker.QueueState) bool { return q.Expires == connectionExpires })
+	switch {
+	case len(old.all()) == 0 && !o.CleanStart:
+		err = catchUpErr
+	case o.CleanStart || ended:
+		err = s.discardStored(ctx, old)
+	default:
+		present, err = true, s.resume(ctx, old)
+	}
+	if err != nil {
+		return nil, false, translate(err)
+	}
+	return s, present, nil
+}
+
+// stored is a session as the topology has it.
+type stored struct {
+	queues [2]broker.QueueState // indexed by slotOf; zero if the queue does not exist
+	subs   []Subscription
+}
+
+func (st *stored) all() (queues []broker.QueueState) {
+	for _, q := range st.queues {
+		if q.Name != "" {
+			queues = append(queues, q)
+		}
+	}
+	return queues
+}
+
+// load returns the stored session. It ignores exclusive queues: they belong to a session that has ended
+// with its connection, even if that connection's node has not deleted them.
+func (s *Session) load() (st stored) {
+	var bindings [2][]*meta.Binding
+	s.bs.ViewTopology(func(v broker.TopologyView) {
+		for slot := range st.queues {
+			if q, ok := v.Queue(s.queueName(slot)); ok && !q.Exclusive && !q.Abandoned {
+				st.queues[slot], bindings[slot] = q, v.Bindings(s.opt.Exchange, q.Name)
+			}
+		}
+	})
+	for slot, all := range bindings {
+		for _, bd := range all {
+			if sub, ok := s.subscriptionOf(bd, slot); ok {
+				st.subs = append(st.subs, sub)
+			}
+		}
+	}
+	// Imported definitions can have several bindings for one filter. The highest QoS applies.
+	slices.SortFunc(st.subs, func(x, y Subscription) int {
+		return cmp.Or(strings.Compare(x.Filter, y.Filter), cmp.Compare(y.QoS, x.QoS), cmp.Compare(y.ID, x.ID))
+	})
+	st.subs = slices.CompactFunc(st.subs, func(x, y Subscription) bool { return x.Filter == y.Filter })
+	return st
+}
+
+// discardStored ends a stored session, which needs configure permission on its queues.
+func (s *Session) discardStored(ctx context.Context, old stored) error {
+	queues := old.all()
+	if len(queues) == 0 {
+		return nil
+	}
+	for _, q := range queues {
+		if err := s.bs.CheckQueueAccess(q.Name, broker.Configure); err != nil {
+			return err
+		}
+	}
+	return s.discard(ctx, queues, old.subs)
+}
+
+// resume continues a stored session. Another user may have created it, so this user needs the
+// permissions to receive the messages of each subscription.
+func (s *Session) resume(ctx context.Context, old stored) error {
+	if err := s.checkResumeAccess(old); err != nil {
+		return err
+	}
+	changed := false
+	for slot, q := range old.queues {
+		if q.NodeDown {
+			return nodeDownError(q.Name)
+		}
+		s.queues[slot] = ownQueue{name: q.Name, id: q.ID}
+		changed = changed || q.Name != "" && q.Expires != expiresFor(s.opt.Expiry)
+	}
+	s.subs = old.subs
+	if s.opt.Version == wire.V31 || s.opt.Version == wire.V311 {
+		for i, sub := range s.subs {
+			s.subs[i].Subscription = wire.Subscription{Filter: sub.Filter, QoS: sub.QoS}
+		}
+	}
+	if err := s.rejoinGroups(ctx); err != nil || !changed {
+		return err
+	}
+	return s.bs.EditTopology(ctx, s.applyExpiry)
+}
+
+func (s *Session) checkResumeAccess(old stored) error {
+	for _, q := range old.all() {
+		if err := s.bs.CheckQueueAccess(q.Name, broker.Read); err != nil {
+			return err
+		}
+	}
+	if len(old.subs) > 0 {
+		if err := s.bs.CheckExchangeAccess(s.opt.Exchange, broker.Read); err != nil {
+			return err
+		}
+	}
+	for _, sub := range old.subs {
+		if err := s.bs.CheckBindingKey(s.opt.Exchange, sub.Key); err != nil {
+			return err
+		}
+		if sub.Shared {
+			if err := s.bs.CheckQueueAccess(sub.Queue, broker.Read); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

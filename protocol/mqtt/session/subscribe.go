@@ -1,0 +1,343 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+)
+
+// maxFiltersPerChange limits the filters of one metadata change, and so how long it holds the broker's
+// lock.
+const maxFiltersPerChange = 256
+
+// Result is the outcome for one filter of a SUBSCRIBE or UNSUBSCRIBE.
+type Result struct {
+	Err     error
+	Existed bool // the session had a subscription with this filter
+}
+
+// Subscribe adds or replaces subscriptions, and returns a result for each. The filters must be valid,
+// and QoS must be the granted one. Queues and bindings are created in one metadata change, in which a
+// replaced subscription also loses its old binding, so it misses no message.
+func (s *Session) Subscribe(ctx context.Context, subs []wire.Subscription) []Result {
+	results := make([]Result, len(subs))
+	known := s.byFilter()
+	var batch []Subscription
+	var indexes []int // of the results for batch
+	flush := func() {
+		for i, err := range s.addEach(ctx, batch) {
+			results[indexes[i]].Err = translate(err)
+			if err != nil && results[indexes[i]].Existed {
+				known[batch[i].Filter] = s.find(batch[i].Filter)
+			} else if err != nil {
+				delete(known, batch[i].Filter)
+			}
+		}
+		batch, indexes = nil, nil
+	}
+	for i, w := range subs {
+		repeated := slices.ContainsFunc(batch, func(sub Subscription) bool { return sub.Filter == w.Filter })
+		if repeated || len(batch) == maxFiltersPerChange {
+			flush()
+		}
+		old, existed := known[w.Filter]
+		sub, err := s.describe(w)
+		if limit := s.opt.MaxSubscriptions; err == nil && !existed && limit > 0 && len(known) >= limit {
+			err = wire.Errorf(wire.QuotaExceeded, "the session has reached its limit of %d subscriptions", limit)
+		}
+		if err == nil {
+			err = s.checkSubscribeAccess(sub)
+		}
+		if err == nil && existed && slotOf(old.QoS) != slotOf(w.QoS) {
+			err = s.bs.CheckQueueAccess(s.queueName(slotOf(old.QoS)), broker.Write)
+		}
+		// Many clients repeat their subscriptions after they have resumed a session.
+		if results[i] = (Result{err, existed}); err == nil && (!existed || old != w) {
+			known[w.Filter], batch, indexes = w, append(batch, sub), append(indexes, i)
+		}
+	}
+	flush()
+	return results
+}
+
+func (s *Session) byFilter() map[string]wire.Subscription {
+	m := make(map[string]wire.Subscription, len(s.subs))
+	for _, sub := range s.subs {
+		m[sub.Filter] = sub.Subscription
+	}
+	return m
+}
+
+// indexOf returns the index of a filter's subscription in subs, or -1.
+func indexOf(subs []Subscription, filter string) int {
+	return slices.IndexFunc(subs, func(sub Subscription) bool { return sub.Filter == filter })
+}
+
+// find returns an existing subscription.
+func (s *Session) find(filter string) wire.Subscription {
+	return s.subs[indexOf(s.subs, filter)].Subscription
+}
+
+// ownDefinition returns the definition of one of the session's queues.
+func (s *Session) ownDefinition(slot int) broker.NewQueue {
+	if s.opt.Expiry == 0 && !s.hasPersistentQueue() {
+		return broker.NewQueue{Name: s.queueName(slot), Exclusive: true}
+	}
+	return broker.NewQueue{Name: s.queueName(slot), Quorum: s.opt.Quorum && slot == 1, Expires: expiresFor(s.opt.Expiry)}
+}
+
+func (s *Session) hasPersistentQueue() bool {
+	return slices.ContainsFunc(s.queues[:], func(q ownQueue) bool { return q.name != "" && !q.exclusive })
+}
+
+// checkSubscribeAccess checks the permissions that RabbitMQ requires: those for declaring, binding and
+// consuming from the session's queue.
+func (s *Session) checkSubscribeAccess(sub Subscription) error {
+	slot := slotOf(sub.QoS)
+	if s.queues[slot].name == "" {
+		if err := s.bs.PrepareQueue(s.ownDefinition(slot)); err != nil {
+			return err
+		}
+	}
+	if err := s.checkQueueUse(s.queueName(slot)); err != nil {
+		return err
+	}
+	if err := s.checkSource(sub); err != nil || !sub.Shared {
+		return err
+	}
+	return s.checkGroupAccess(sub)
+}
+
+// checkQueueUse checks the permissions to bind a queue and to consume from it.
+func (s *Session) checkQueueUse(name string) error {
+	if err := s.bs.CheckQueueAccess(name, broker.Write); err != nil {
+		return err
+	}
+	return s.bs.CheckQueueAccess(name, broker.Read)
+}
+
+// checkSource checks the permissions to read a subscription's topics from the exchange.
+func (s *Session) checkSource(sub Subscription) error {
+	if err := s.bs.CheckExchangeAccess(s.opt.Exchange, broker.Read); err != nil {
+		return err
+	}
+	return s.bs.CheckBindingKey(s.opt.Exchange, sub.Key)
+}
+
+// addEach is add with an error for each subscription. If the failure may concern only some of them, it
+// adds them one by one.
+func (s *Session) addEach(ctx context.Context, subs []Subscription) []error {
+	if len(subs) == 0 {
+		return nil
+	}
+	err := s.add(ctx, subs)
+	errs := slices.Repeat([]error{err}, len(subs))
+	if len(subs) > 1 && (errors.Is(err, broker.ErrQueueLimit) || errors.As(err, new(*wire.Error))) {
+		for i := range subs {
+			errs[i] = s.add(ctx, subs[i:i+1])
+		}
+	}
+	return errs
+}
+
+// maxAttempts limits how often add deletes queues that are in its way.
+const maxAttempts = 3
+
+// add stores authorized subscriptions with distinct filters.
+func (s *Session) add(ctx context.Context, subs []Subscription) error {
+	for attempt := 1; ; attempt++ {
+		var obstacles []broker.QueueState
+		queues := s.queues
+		var editErr error
+		err := s.bs.EditTopology(ctx, func(e *broker.TopologyEdit) (err error) {
+			if obstacles, editErr = s.findObstacles(e.TopologyView, subs); editErr == nil && len(obstacles) == 0 {
+				editErr = s.bind(e, subs, &queues)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		s.queues = queues // a queue may have been created before the edit failed
+		switch {
+		case editErr != nil:
+			return editErr
+		case len(obstacles) == 0:
+			s.remember(subs)
+			return nil
+		case attempt == maxAttempts:
+			return message.Errorf(message.ResourceLocked, "another connection keeps declaring queue '%s'", obstacles[0].Name)
+		}
+		if err := s.bs.DiscardQueues(ctx, obstacles...); err != nil {
+			return err
+		}
+	}
+}
+
+// findObstacles returns the queues that must be deleted because subs need their names. A queue of this
+// client ID that the session does not know is left from an earlier session.
+func (s *Session) findObstacles(v broker.TopologyView, subs []Subscription) (found []broker.QueueState, err error) {
+	if err := v.CheckExchange(s.opt.Exchange); err != nil {
+		return nil, err
+	}
+	for slot, own := range s.queues {
+		if own.name != "" {
+			if err := own.check(v); err != nil {
+				return nil, err
+			}
+		} else if slices.ContainsFunc(subs, func(sub Subscription) bool { return slotOf(sub.QoS) == slot }) {
+			if q, exists := v.Queue(s.queueName(slot)); exists && !q.Abandoned {
+				found = append(found, q)
+			}
+		}
+	}
+	for _, sub := range subs {
+		if sub.Shared {
+			q, obsolete, err := s.inspectGroup(v, sub.Queue)
+			if err != nil {
+				return nil, err
+			} else if obsolete {
+				found = append(found, q)
+			}
+		}
+	}
+	return found, nil
+}
+
+// bind creates the queues and bindings of subs, and records the session's new queues in queues. The
+// queues come first, so that a queue limit leaves no subscription half made.
+func (s *Session) bind(e *broker.TopologyEdit, subs []Subscription, queues *[2]ownQueue) error {
+	for _, sub := range subs {
+		if slot := slotOf(sub.QoS); queues[slot].name == "" {
+			def := s.ownDefinition(slot)
+			id, err := e.CreateQueue(def)
+			if err != nil {
+				return err
+			}
+			queues[slot] = ownQueue{def.Name, id, def.Exclusive}
+		}
+	}
+	for _, sub := range subs {
+		if sub.Shared {
+			if err := s.joinGroup(e, sub); err != nil {
+				return err
+			}
+		}
+	}
+	if slices.ContainsFunc(subs, func(sub Subscription) bool { return indexOf(s.subs, sub.Filter) >= 0 }) {
+		if err := s.unbind(e, subs); err != nil {
+			return err
+		}
+	}
+	for _, sub := range subs {
+		key := s.bindingKey(sub)
+		if err := e.Bind(s.opt.Exchange, queues[slotOf(sub.QoS)].name, key, s.arguments(sub, key)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unbind removes the bindings of the session's queues that have the filters of subs.
+func (s *Session) unbind(e *broker.TopologyEdit, subs []Subscription) error {
+	keys := make(map[string]bool, len(subs))
+	for _, sub := range subs {
+		if i := indexOf(s.subs, sub.Filter); i >= 0 {
+			keys[s.bindingKey(s.subs[i])] = true
+		}
+	}
+	var old []*meta.Binding
+	for _, q := range s.queues {
+		if q.name != "" {
+			old = append(old, e.Bindings(s.opt.Exchange, q.name)...)
+		}
+	}
+	for _, bd := range old {
+		if keys[bd.Key] && indexOf(subs, s.filterOf(bd)) >= 0 {
+			if err := e.Unbind(bd); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// remember adds or replaces subscriptions in a new snapshot.
+func (s *Session) remember(subs []Subscription) {
+	all := append(make([]Subscription, 0, len(s.subs)+len(subs)), s.subs...)
+	for _, sub := range subs {
+		if !sub.Shared {
+			sub.Queue = s.queues[slotOf(sub.QoS)].name // all subscriptions share one copy of the name
+		}
+		if i := indexOf(s.subs, sub.Filter); i >= 0 {
+			all[i] = sub
+		} else {
+			all = append(all, sub)
+		}
+	}
+	s.subs = all
+}
+
+// Unsubscribe removes subscriptions, and returns a result for each filter. The session's queues stay,
+// with the messages that they hold.
+func (s *Session) Unsubscribe(ctx context.Context, filters []string) []Result {
+	results := make([]Result, len(filters))
+	for start := 0; start < len(filters); start += maxFiltersPerChange {
+		var batch []Subscription
+		var indexes []int // of the results for batch
+		for i := start; i < min(start+maxFiltersPerChange, len(filters)); i++ {
+			at := indexOf(s.subs, filters[i])
+			if at < 0 || indexOf(batch, filters[i]) >= 0 {
+				continue
+			}
+			if results[i] = (Result{s.checkUnsubscribeAccess(s.subs[at]), true}); results[i].Err == nil {
+				batch, indexes = append(batch, s.subs[at]), append(indexes, i)
+			}
+		}
+		err := translate(s.remove(ctx, batch))
+		for _, i := range indexes {
+			results[i].Err = err
+		}
+	}
+	return results
+}
+
+// checkUnsubscribeAccess checks the permissions that RabbitMQ requires, which are those of an unbind.
+func (s *Session) checkUnsubscribeAccess(sub Subscription) error {
+	if err := s.bs.CheckQueueAccess(s.queueName(slotOf(sub.QoS)), broker.Write); err != nil {
+		return err
+	}
+	return s.checkSource(sub)
+}
+
+// remove deletes existing subscriptions in one metadata change.
+func (s *Session) remove(ctx context.Context, subs []Subscription) error {
+	if len(subs) == 0 {
+		return nil
+	}
+	err := s.bs.EditTopology(ctx, func(e *broker.TopologyEdit) error {
+		for _, q := range s.queues {
+			if q.name != "" {
+				if err := q.check(e.TopologyView); err != nil {
+					return err
+				}
+			}
+		}
+		err := s.unbind(e, subs)
+		for _, sub := range subs {
+			if sub.Shared && err == nil {
+				err = s.afterLeaving(e, sub)
+			}
+		}
+		return err
+	})
+	if err == nil {
+		s.subs = slices.DeleteFunc(slices.Clone(s.subs), func(sub Subscription) bool { return indexOf(subs, sub.Filter) >= 0 })
+	}
+	return err
+}

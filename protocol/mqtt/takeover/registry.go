@@ -1,0 +1,240 @@
+// Package takeover ensures that each MQTT client ID of a virtual host has one connection in the
+// cluster.
+//
+// A connection makes a [Claim] before it opens its session. The claim closes the connections that have
+// the client ID, on this node and on all reachable nodes, and waits until they have released their
+// queues. No node stores the claims of another, so a claim writes nothing to disk, and a network
+// partition can leave one connection on each side.
+//
+// Every claim has a stamp, and evicts only claims with lower stamps. Of concurrent claims, the one with
+// the highest stamp therefore survives, however long their requests are delayed. Stamps come from a
+// logical clock that follows the wall clock, so correctness does not depend on synchronized clocks.
+//
+// This package is not part of Leveret's Go API; see package server.
+package takeover
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// responseTimeout is how long a claim waits for a node that does not respond.
+	responseTimeout = time.Second
+	// releaseTimeout is how long a claim waits for connections that are closing.
+	releaseTimeout = 5 * time.Second
+)
+
+// ErrLost is the error of a claim that a concurrent claim of the same client ID has beaten.
+var ErrLost = errors.New("another connection with this client ID has taken over")
+
+// Options connects a Registry to the other nodes. The zero value is for a standalone node.
+type Options struct {
+	// Peers returns the names of the other nodes that are up.
+	Peers func() []string
+	// Transport sends a request to the node whose name is the request's Host. That node serves Path
+	// with its Registry.
+	Transport http.RoundTripper
+}
+
+// Holder is the connection that has made a claim.
+type Holder interface {
+	// TakeOver starts closing the connection, which must then call Claim.Release. cleanStart is the
+	// flag of the new connection. It is called at most once, possibly before Claim has returned, and
+	// must not block.
+	TakeOver(cleanStart bool)
+}
+
+// key identifies a client ID in a virtual host. It is a hash, so that claims and requests have a fixed
+// size.
+type key [16]byte
+
+func keyOf(vhost, clientID string) key {
+	var buffer [128]byte
+	b := binary.AppendUvarint(buffer[:0], uint64(len(vhost)))
+	sum := sha256.Sum256(append(append(b, vhost...), clientID...))
+	return key(sum[:])
+}
+
+// stamp orders the claims of a client ID.
+type stamp struct {
+	time   uint64
+	origin uint64 // breaks ties between nodes
+}
+
+func (s stamp) before(t stamp) bool {
+	return s.time < t.time || s.time == t.time && s.origin < t.origin
+}
+
+// Registry holds the claims of one node. It is safe for concurrent use.
+type Registry struct {
+	opt    Options
+	origin uint64
+	now    func() time.Time
+	// The timeouts are fields for the sake of tests.
+	responseTimeout, releaseTimeout time.Duration
+
+	closing context.Context // ends with Close
+	cancel  context.CancelFunc
+	senders sync.WaitGroup
+
+	mu       sync.Mutex           // guards the following fields, and the mutable ones of claims
+	clock    uint64               // the highest time of all stamps that this node has seen
+	claims   map[key][]*Claim     // those not yet released; at most one of a key is not evicted
+	outboxes map[string][]inquiry // unsent inquiries by node; an entry exists while its sender runs
+}
+
+// New returns an empty Registry.
+func New(o Options) *Registry {
+	r := &Registry{opt: o, origin: rand.Uint64(), now: time.Now,
+		responseTimeout: responseTimeout, releaseTimeout: releaseTimeout,
+		claims: map[key][]*Claim{}, outboxes: map[string][]inquiry{}}
+	r.closing, r.cancel = context.WithCancel(context.Background())
+	return r
+}
+
+// Close cancels the requests to other nodes and waits for their goroutines. Later claims affect only
+// this node.
+func (r *Registry) Close() {
+	r.mu.Lock()
+	r.cancel()
+	r.mu.Unlock()
+	r.senders.Wait()
+}
+
+// Claim is a connection's right to its client ID.
+type Claim struct {
+	r      *Registry
+	key    key
+	holder Holder
+
+	stamp    stamp
+	evicted  bool
+	lost     chan struct{} // closed by the eviction of a pending claim; nil once the claim is granted
+	released chan struct{} // closed by Release; nil until the claim is evicted
+}
+
+// Claim closes every other connection with a client ID in the cluster, and waits until they have called
+// Release. It waits at most 1 s for a node that does not respond, and at most 5 s in all. It returns
+// ErrLost if a concurrent claim wins, or the error of ctx.
+func (r *Registry) Claim(ctx context.Context, vhost, clientID string, cleanStart bool, h Holder) (*Claim, error) {
+	c := &Claim{r: r, key: keyOf(vhost, clientID), holder: h, lost: make(chan struct{})}
+	r.mu.Lock()
+	c.stamp = r.nextStamp(0)
+	var evictions evictions
+	r.evict(request{c.key, c.stamp, cleanStart}, &evictions)
+	r.claims[c.key] = append(r.claims[c.key], c)
+	r.mu.Unlock()
+	evictions.notify()
+
+	err := c.wait(ctx, cleanStart, evictions.releases)
+	r.mu.Lock()
+	if err == nil && c.evicted {
+		err = ErrLost
+	} else if err == nil {
+		c.lost = nil
+	}
+	r.mu.Unlock()
+	if err != nil {
+		c.Release()
+		return nil, err
+	}
+	return c, nil
+}
+
+// nextStamp returns a stamp that is later than the given time and all stamps seen so far. mu must be
+// held.
+func (r *Registry) nextStamp(after uint64) stamp {
+	r.clock = max(r.clock+1, after+1, uint64(max(r.now().UnixNano(), 0)))
+	return stamp{r.clock, r.origin}
+}
+
+// wait evicts the claims of the other nodes, and waits for those and for the local releases.
+func (c *Claim) wait(ctx context.Context, cleanStart bool, releases []chan struct{}) error {
+	var peers []string
+	if c.r.opt.Peers != nil {
+		peers = c.r.opt.Peers()
+	}
+	if len(peers) == 0 && len(releases) == 0 {
+		return nil
+	}
+	deadline := time.Now().Add(c.r.releaseTimeout)
+	if err := c.askPeers(ctx, peers, cleanStart, deadline); err != nil {
+		return err
+	}
+	timeout := time.NewTimer(time.Until(deadline))
+	defer timeout.Stop()
+	for _, released := range releases {
+		select {
+		case <-released:
+		case <-timeout.C:
+			return nil
+		case <-c.lost:
+			return ErrLost
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// evictions collects the effects of evict, which follow after mu is released.
+type evictions struct {
+	takeOvers []func()
+	releases  []chan struct{} // of the evicted claims, including those that were evicted earlier
+}
+
+func (e *evictions) notify() {
+	for _, f := range e.takeOvers {
+		f()
+	}
+}
+
+// evict evicts this node's claim of a client ID, unless it is later than the request. In that case it
+// returns the claim. mu must be held.
+func (r *Registry) evict(q request, e *evictions) (later *Claim) {
+	r.clock = max(r.clock, q.stamp.time)
+	for _, c := range r.claims[q.key] {
+		if !c.evicted {
+			if q.stamp.before(c.stamp) {
+				return c
+			}
+			c.evicted, c.released = true, make(chan struct{})
+			if c.lost != nil {
+				close(c.lost)
+			} else {
+				e.takeOvers = append(e.takeOvers, func() { c.holder.TakeOver(q.cleanStart) })
+			}
+		}
+		e.releases = append(e.releases, c.released)
+	}
+	return nil
+}
+
+// Release gives up the client ID. The connection calls it when it has released its queues and handled
+// its will. Further calls do nothing.
+func (c *Claim) Release() {
+	r := c.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := r.claims[c.key]
+	i := slices.Index(all, c)
+	if i < 0 {
+		return
+	}
+	if len(all) == 1 {
+		delete(r.claims, c.key)
+	} else {
+		r.claims[c.key] = slices.Delete(all, i, i+1)
+	}
+	if c.evicted {
+		close(c.released)
+	}
+}
