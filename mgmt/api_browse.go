@@ -188,8 +188,11 @@ func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 		consumer = m.Consumer
 	}
 	var protocol, native any
-	if len(m.Native) > 0 && m.Native[0] == convert.KindAMQP10 {
+	if len(m.Native) > 0 {
 		protocol, native = broker.AMQP10Protocol, base64.StdEncoding.EncodeToString(m.Native)
+		if m.Native[0] == convert.KindMQTT {
+			protocol = "MQTT" // the envelope does not have the version
+		}
 	}
 	return object{
 		{"seq", m.Seq}, {"offset", offset}, {"state", m.State}, {"age_ms", age}, {"exchange", string(exchange)},

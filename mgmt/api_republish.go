@@ -121,7 +121,7 @@ func editMessage(original *queue.Content, b jsonBody) (m publishRequest, err err
 }
 
 // editsBareMessage reports whether a valid request edits a property or a header that an envelope would
-// restore, so that AMQP 1.0 consumers would not see the edit.
+// restore, so that AMQP 1.0 and MQTT consumers would not see the edit.
 func editsBareMessage(b jsonBody) bool {
 	editsOther := func(member string, isOutside func(name string) bool) bool {
 		set, names, _ := parseEdits(b, member)

@@ -42,3 +42,22 @@ func TestEnvelopeDoesNotAllocate(t *testing.T) {
 		}
 	}
 }
+
+func TestMQTTDoesNotAllocate(t *testing.T) {
+	buf, now := make([]byte, 0, 16<<10), func() int64 { return arrival + 5000 }
+	for name, published := range mqttSamples() {
+		s := mustPublishMQTT(t, published)
+		sources := []Stored{s, {Props: s.Props}, mustPublish(t, joinDelivery(t, &s))}
+		n := testing.AllocsPerRun(10, func() {
+			var m MQTT
+			_, _, _, _ = AppendMQTTEnvelope(buf, published, "amq.topic")
+			AppendDelivery(buf, &s)
+			for i := range sources {
+				AppendMQTTDelivery(buf, &sources[i], &m, "amq.topic", true, now)
+			}
+		})
+		if n != 0 {
+			t.Errorf("%s: %v allocations", name, n)
+		}
+	}
+}

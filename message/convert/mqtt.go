@@ -58,7 +58,8 @@ type MQTT struct {
 	Mapping TopicMapping
 }
 
-// TopicMapping converts between MQTT topics and routing keys.
+// TopicMapping converts between MQTT topics and routing keys. AppendTopic must turn a routing key that is a valid
+// topic name into a valid topic name.
 type TopicMapping interface {
 	AppendRoutingKey(dst, name []byte) []byte
 	AppendTopic(dst, routingKey []byte) []byte

@@ -185,6 +185,8 @@ func useEnvelope(t *testing.T, s Stored) {
 	t.Helper()
 	s.Props = edit(t, s.Props, func(p *message.Properties) { setHeader(p, "x-delay", int32(-1)) })
 	GroupID(s.Native)
+	MQTTExpiry(s.Native)
+	deliverMQTT(t, &s, 1000)
 	AppendStreamMessage(nil, &s)
 	if _, _, _, err := MergeAnnotations(nil, s.Props, s.Native, pairs("x-a", long(1))); err != nil &&
 		len(s.Native) < maxEnvelopeSize/2 {
@@ -196,9 +198,13 @@ func useEnvelope(t *testing.T, s Stored) {
 }
 
 func TestCorruptEnvelope(t *testing.T) {
-	s := mustPublish(t, annotated("x-delay", long(1), "x-a", list(1, str("v"))),
+	corruptEnvelope(t, mustPublishMQTT(t, mqttSamples()["every property"]))
+	corruptEnvelope(t, mustPublish(t, annotated("x-delay", long(1), "x-a", list(1, str("v"))),
 		withField(amqp10.PropertyGroupID, str("g")), application(str("x-outcome"), str("v")), dataSection, dataSection,
-		footerSection)
+		footerSection))
+}
+
+func corruptEnvelope(t *testing.T, s Stored) {
 	valid := s.Native
 	for i := range valid {
 		s.Native = valid[:i]
@@ -214,6 +220,7 @@ func FuzzCorruptEnvelope(f *testing.F) {
 	for seed := range uint64(20) {
 		s := mustPublish(f, generator{rand.New(rand.NewPCG(seed, 0))}.message())
 		f.Add(s.Native, s.Body)
+		f.Add(mustPublishMQTT(f, generator{rand.New(rand.NewPCG(seed, 0))}.mqtt()).Native, s.Body)
 	}
 	f.Fuzz(func(t *testing.T, native, body []byte) {
 		useEnvelope(t, Stored{Props: []byte{0, 0}, Native: native, Body: body})

@@ -242,9 +242,13 @@ func appendUserProperty(dst, name, value []byte) []byte {
 }
 
 func (m *MQTT) appendResponseTopic(dst, routingKey []byte) []byte {
+	// A mapping would replace the invalid characters, and the response would then get another routing key.
+	if len(routingKey) == 0 || !isText(routingKey) || bytes.ContainsAny(routingKey, "+#") {
+		return dst
+	}
 	out := m.appendTopic(append(dst, propResponseTopic, 0, 0), routingKey)
 	name := out[len(dst)+3:]
-	if len(name) == 0 || !isMQTTString(name) || bytes.ContainsAny(name, "+#") {
+	if len(name) > maxMQTTString {
 		return out[:len(dst)]
 	}
 	binary.BigEndian.PutUint16(out[len(dst)+1:], uint16(len(name)))
