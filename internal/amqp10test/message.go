@@ -125,6 +125,9 @@ type Delivery struct {
 	encoded []byte
 }
 
+// Encoded returns the whole message as it was received.
+func (d Delivery) Encoded() []byte { return d.encoded }
+
 func (d *Delivery) parse() error {
 	var m amqp10.Message
 	if err := m.Parse(d.encoded); err != nil {
