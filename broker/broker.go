@@ -140,7 +140,9 @@ type Broker struct {
 	deletionMu sync.RWMutex
 
 	maxMessageSize  atomic.Uint64 // limit for one body, in bytes
-	nativeProposals atomic.Int32  // undecided changes of Session.CheckNativeMessages
+	nativeProposals atomic.Int32  // undecided changes of Broker.checkFirstUse
+	mqttRecorded    atomic.Bool   // Session.CheckMQTT has succeeded
+	tablesChanged   chan struct{} // has capacity 1; see TablesChanged
 
 	channels           atomic.Int64
 	totals             totals
@@ -217,7 +219,8 @@ type queueRef struct {
 // log, the caller must then replay its records (see restore.go) and call FinishRestore. The queues
 // deliver nothing until then.
 func Open(o Options) (*Broker, error) {
-	b := &Broker{opt: o, alarms: alarms{raised: map[Alarm]alarmSources{}}, closing: make(chan struct{})}
+	b := &Broker{opt: o, alarms: alarms{raised: map[Alarm]alarmSources{}}, closing: make(chan struct{}),
+		tablesChanged: make(chan struct{}, 1)}
 	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, users: map[string]*userUsage{},
 		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{},
 		streams: map[uint64]*streamIdentity{}}

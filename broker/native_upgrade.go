@@ -35,9 +35,17 @@ func (b *Broker) UsesNativeMessages() bool {
 func (s *Session) CheckNativeMessages() error { return s.b.checkNativeMessages(s.opt.Context) }
 
 func (b *Broker) checkNativeMessages(ctx context.Context) error {
+	return b.checkFirstUse(ctx, nativeMessagesParameter, b.recordNativeMessages)
+}
+
+// checkFirstUse returns nil once the hidden global parameter of a feature is committed. If necessary, it
+// makes the change record, which creates the parameter or refuses the feature.
+func (b *Broker) checkFirstUse(
+	ctx context.Context, parameter string, record func() (uint64, []meta.Change, error),
+) error {
 	b.mu.RLock()
 	// A change is visible on the node that proposes it before it is committed.
-	committed := b.meta.GlobalParameters[nativeMessagesParameter] != nil && b.nativeProposals.Load() == 0
+	committed := b.meta.GlobalParameters[parameter] != nil && b.nativeProposals.Load() == 0
 	b.mu.RUnlock()
 	if committed {
 		return nil
@@ -50,7 +58,7 @@ func (b *Broker) checkNativeMessages(ctx context.Context) error {
 	b.updateTopology("", func(err error) {
 		b.nativeProposals.Add(-1)
 		done <- err
-	}, b.recordNativeMessages)
+	}, record)
 	select {
 	case err := <-done:
 		return err

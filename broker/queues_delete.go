@@ -155,9 +155,9 @@ func (b *Broker) retainCounters(q *queueRef, last *queue.Counters) {
 	}
 	sum := &q.vhost.retired
 	if b.vhosts[q.vhost.name] != q.vhost {
-		sum = &b.totals.retired.ByType
+		sum = &b.totals.retired
 	}
-	sum[typeIndex(q.Options().Arguments.Type)].Add(last)
+	sum.addCounters(q.Queue, last)
 }
 
 // removeQueue removes a queue from the topology. It returns the bindings that were deleted with it,
@@ -171,6 +171,7 @@ func (b *Broker) removeQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Ch
 func (b *Broker) unlistQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Change) {
 	v := q.vhost
 	v.deleteQueue(q)
+	b.noteTableChange(q.def)
 	b.onCommit(func() { // until the commit, the log may look the queue up, and a rollback may restore it
 		delete(b.queuesByID, q.def.ID)
 		delete(b.proxies, q.def.ID)

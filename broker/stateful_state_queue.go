@@ -198,7 +198,7 @@ func (b *Broker) stateQueues() (all []*queueRef) {
 }
 
 // StateQueues returns the definitions of the hidden quorum queues that store the state of exchanges,
-// and of the group streams.
+// of the group streams and of the tables.
 func (b *Broker) StateQueues() (all []meta.Queue) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -227,7 +227,7 @@ func (b *Broker) QueueOrState(vhost, name string) (QueueView, bool) {
 func (b *Broker) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
 	for _, q := range b.stateQueues() {
 		key, _ := stateKeyOf(q.def)
-		if x := b.exchangesByID[key.exchange]; key != groupsKey && (x == nil || x.deleted.Load()) {
+		if x := b.exchangesByID[key.exchange]; key.exchange != 0 && (x == nil || x.deleted.Load()) {
 			orphans = append(orphans, q)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/queue"
 )
 
 // vhost is a virtual host's entry in the topology. Broker.mu guards its fields, except those that
@@ -43,7 +42,7 @@ type vhost struct {
 
 	counts      [protocols]publishCounts
 	unroutables unroutables
-	retired     [len(QueueTypes)]queue.Counters // final counters of deleted queues, by type
+	retired     Traffic // final counters of deleted queues
 }
 
 func newVHost(name string) *vhost {
@@ -269,8 +268,8 @@ func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
 func (b *Broker) emptyVHost(ctx context.Context, v *vhost) {
 	b.mu.RLock()
 	qs := slices.Collect(maps.Values(v.queues))
-	if q := v.states[groupsKey]; q != nil && b.opt.MetadataLog == nil { // dropVHost would not wait for the log
-		qs = append(qs, q)
+	if b.opt.MetadataLog == nil { // dropVHost would not wait for the log
+		qs = slices.AppendSeq(qs, maps.Values(v.states))
 	}
 	b.mu.RUnlock()
 	b.discard(qs, actorFrom(ctx), false)

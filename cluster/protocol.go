@@ -63,14 +63,20 @@ func (n *Node) OutdatedNodes(protocol int) (names []string) {
 // streams. Such a node treats a state queue as an ordinary queue: its clients and policies could
 // remove the records, and as the leader it would forward no message. It cannot read the Raft log of
 // a stream at all. A node before protocol 3 is refused from the first use of a work setting, which it
-// would ignore, and a node before protocol 5 from the first use of AMQP 1.0, whose messages it would misread.
+// would ignore. A node before protocol 5 is refused from the first use of AMQP 1.0, and one before protocol 6
+// from the first use of MQTT, because it would misread their messages.
 func (n *Node) checkProtocol(hello *transport.Hello) error {
 	n.mu.Lock()
 	b := n.broker
 	n.mu.Unlock()
 	var what string
 	switch {
-	case hello.Protocol >= remote.Protocol5 || b == nil:
+	case hello.Protocol >= remote.Protocol6 || b == nil:
+		return nil
+	case b.UsesMQTT():
+		return fmt.Errorf("the cluster uses MQTT, which the version of %s does not support: upgrade that node",
+			hello.Name)
+	case hello.Protocol >= remote.Protocol5:
 		return nil
 	case b.UsesNativeMessages():
 		return fmt.Errorf("the cluster uses AMQP 1.0, which the version of %s does not support: upgrade that node",

@@ -13,7 +13,7 @@ import (
 
 const (
 	// FormatVersion is the data directory format that this version writes.
-	FormatVersion = 6
+	FormatVersion = 7
 
 	lockName    = "lock"
 	formatName  = "format"

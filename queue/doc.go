@@ -49,6 +49,7 @@
 //	replicated         hooks for the log of a replicated queue
 //	convert            converting a running queue to a replicated queue
 //	stream             streams
+//	table              queues whose messages are the rows of a key-value store
 //	view               statistics, diagnostics and browsing
 //
 // # Message lifecycle

@@ -14,11 +14,15 @@ const Protocol4 = 4
 // filter expressions. See broker.Session.CheckNativeMessages.
 const Protocol5 = 5
 
+// Protocol6 is the first version whose nodes support MQTT: its envelopes, sessions, takeover requests and
+// retained messages. See broker.Session.CheckMQTT.
+const Protocol6 = 6
+
 // ProtocolOf returns the protocol version agreed with the node that a Sender reaches. The version
 // can change between two sessions. A Sender within this process speaks the newest version.
 func ProtocolOf(s Sender) int {
 	if peer, ok := s.(interface{ Protocol() int }); ok {
 		return peer.Protocol()
 	}
-	return Protocol5
+	return Protocol6
 }

@@ -78,6 +78,7 @@ var table = map[string]allowed{
 	"protocol/streamproto":      {ours: []string{"protocol/streamproto/wire", "frontend", "message", "message/convert", "queue", "broker", "stream", "stream/entries", "stream/records"}},
 	"protocol/kafka/recordset":  {ours: []string{"message/convert", "queue", "stream", "stream/entries", "stream/records"}},
 	"protocol/kafka":            {ours: []string{"protocol/kafka/group", "protocol/kafka/recordset", "frontend", "message", "queue", "broker", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"protocol/mqtt/state":       {ours: []string{"broker", "message", "message/convert", "protocol/mqtt/topic", "queue"}, third: []string{"github.com/google/btree"}},
 	"protocol/kafka/group":      {ours: []string{"broker", "stream"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"protocol/mqtt/wire":        {},
 	"protocol/mqtt/topic":       {},

@@ -1,0 +1,256 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// A virtual host keeps MQTT's retained messages and delayed wills in two tables; see queue.TableIndex. Like
+// the group stream, a table is a state queue that belongs to no exchange, is created on first use, and also
+// exists on a standalone node. The broker only stores the rows. Package protocol/mqtt/state knows their keys.
+
+// TableKind identifies a table within its virtual host.
+type TableKind string
+
+// The kinds of tables.
+const (
+	RetainedTable TableKind = "retained"
+	WillTable     TableKind = "wills"
+)
+
+var tableKinds = [...]TableKind{RetainedTable, WillTable}
+
+// key returns the key of the table's state queue. No exchange has the id 0.
+func (k TableKind) key() stateKey { return stateKey{kind: stateKind(k)} }
+
+// QueueName returns the name of the table's state queue.
+func (k TableKind) QueueName() string { return statePrefix + string(k) + ".mqtt" }
+
+func isTable(def *meta.Queue) bool {
+	key, ok := stateKeyOf(def)
+	return ok && key.exchange == 0 && slices.Contains(tableKinds[:], TableKind(key.kind))
+}
+
+// ErrTableUnavailable means that the outcome of an operation on a table is unknown, because the table has
+// lost its leader or its node.
+var ErrTableUnavailable = errors.New("the state queue has no leader; a majority of its replicas must be online")
+
+// Table is a snapshot of where a table is.
+type Table struct {
+	VHost string
+	Kind  TableKind
+	// Leader is the name of the node that hosts or leads the table, or "" if none is known.
+	Leader string
+	// Local is the running queue if that node is this one. Each leadership has a new one.
+	Local *queue.Queue
+
+	b      *Broker
+	client *queue.Queue
+}
+
+// HasTable reports whether this node knows of a table. It is cheaper than Table.
+func (b *Broker) HasTable(vhost string, kind TableKind) bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	v := b.vhosts[vhost]
+	return v != nil && v.states[kind.key()] != nil
+}
+
+// Table returns a table, or false if this node knows of none.
+func (b *Broker) Table(vhost string, kind TableKind) (Table, bool) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.tableLocked(b.vhosts[vhost], kind)
+}
+
+func (b *Broker) tableLocked(v *vhost, kind TableKind) (Table, bool) {
+	if v == nil || v.states[kind.key()] == nil {
+		return Table{}, false
+	}
+	q := v.states[kind.key()]
+	t := Table{VHost: v.name, Kind: kind, Leader: b.opt.NodeName, Local: q.localQueue(), b: b, client: q.clientQueue}
+	if t.Local == nil {
+		t.Leader = b.leaderNameLocked(q.def)
+	}
+	return t, true
+}
+
+// LocalTables returns the tables that this node hosts or leads.
+func (b *Broker) LocalTables() (all []Table) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, v := range b.vhosts {
+		for _, kind := range tableKinds {
+			if t, ok := b.tableLocked(v, kind); ok && t.Local != nil {
+				all = append(all, t)
+			}
+		}
+	}
+	return all
+}
+
+// TablesChanged returns a channel, for one receiver, that signals a possible change of LocalTables.
+func (b *Broker) TablesChanged() <-chan struct{} { return b.tablesChanged }
+
+// noteTableChange signals TablesChanged if def is a table. mu must be held, so that the receiver sees the
+// whole change.
+func (b *Broker) noteTableChange(def *meta.Queue) {
+	if isTable(def) {
+		select {
+		case b.tablesChanged <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// CreateTable creates a table unless it exists. It is refused while a member may not support tables.
+func (b *Broker) CreateTable(ctx context.Context, vhost string, kind TableKind) error {
+	return b.applyChange(ctx, func() ([]meta.Change, error) {
+		v := b.vhosts[vhost]
+		if v == nil || v.deleted {
+			return nil, vhostNotFound(vhost)
+		}
+		_, cs, err := b.recordMQTT()
+		if err != nil || v.states[kind.key()] != nil {
+			return cs, err
+		}
+		id, reserved := b.meta.NextID()
+		cs = append(cs, reserved...)
+		def := &meta.Queue{ID: id, VHost: vhost, Name: kind.QueueName(), Durable: true, User: internalUser,
+			Arguments: message.Table{{Name: "x-queue-type", Value: "quorum"}, {Name: stateArgument, Value: int64(0)}}}
+		if b.opt.Cluster != nil {
+			b.place(def, nil)
+			cs = append(cs, b.assignReplicaIDs(def.Replicas)...)
+		}
+		if _, err := b.addQueue(def, nil); err != nil {
+			return cs, err
+		}
+		return append(cs, b.meta.PutQueue(def)...), nil
+	})
+}
+
+// Write publishes rows to the table, and waits until they are fsynced, on a majority of the replicas in a
+// cluster. They take effect once and in order, also across a failover, which Write waits for. It returns the
+// sorted indexes of the rows that the table has refused.
+func (t Table) Write(ctx context.Context, rows []queue.Content) (refused []uint32, err error) {
+	batch, targets := queue.NewBatch(), []*queue.Queue{t.client}
+	for i := range rows {
+		batch.Publish(queue.Message{Content: rows[i], Persistent: true, Tag: uint32(i), TTL: -1}, targets)
+	}
+	ticket := t.b.commits.dependencyTicket(targets)
+	batch.Commit(t.b.log())
+	if write := batch.PendingWrite(); write != nil {
+		if err := await(ctx, write.OnDone); err != nil {
+			return nil, err
+		}
+		refused, failed, _ := write.Result()
+		if failed {
+			return nil, ErrTableUnavailable
+		}
+		return refused, nil
+	}
+	if err := await(ctx, func(done func()) { t.b.commits.whenStored(ticket, done) }); err != nil {
+		return nil, err
+	}
+	// Not only up to this batch: a row that deletes a key appends nothing if an earlier one has done so.
+	return batch.Refused(), t.b.awaitLog(ctx, math.MaxUint64)
+}
+
+// await calls start, and waits until it has called done or ctx has ended.
+func await(ctx context.Context, start func(done func())) error {
+	done := make(chan struct{})
+	start(func() { close(done) })
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// awaitLog waits until this node's log is durable up to pos.
+func (b *Broker) awaitLog(ctx context.Context, pos uint64) error {
+	return await(ctx, func(done func()) {
+		if pos == 0 || b.opt.Log == nil || b.opt.Log.Notify(pos, durableFunc(done)) {
+			done()
+		}
+	})
+}
+
+// Confirm waits until a majority of the replicas has everything that t.Local has written, which proves that
+// this node was the leader until now. For an unreplicated table, it waits for the fsync if changed is set.
+// ctx must end with the leadership.
+func (t Table) Confirm(ctx context.Context, changed bool) error {
+	ls := leaderSchedulerOf(t.Local)
+	if ls == nil && changed {
+		return t.b.awaitLog(ctx, math.MaxUint64)
+	} else if ls == nil {
+		return nil
+	}
+	err := await(ctx, func(done func()) {
+		if !ls.afterReplicated(t.Local, done) {
+			done()
+		}
+	})
+	if ls.hasEnded() {
+		return ErrTableUnavailable
+	}
+	return err
+}
+
+// Forward publishes a message whose permissions were checked earlier to the exchange in its Route, and waits
+// until its queues have stored it. It skips the queues in served, and returns served with the queues that
+// need no further attempt. If the error is not nil, the caller should try again with that list.
+func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([]uint64, error) {
+	b, batch, rt := t.b, queue.NewBatch(), router{}
+	m, input, err := restoreMessage(c, c.Props, nil)
+	if err != nil {
+		b.opt.Logger.Error("dropping a corrupt delayed will", "vhost", t.VHost, "err", err)
+		return served, nil
+	}
+	name, _ := message.SplitRoute(c.Route)
+	lastAborted := b.commits.lastAborted.Load()
+	b.mu.RLock()
+	if v := b.vhosts[t.VHost]; v != nil && v.exchanges[string(name)] != nil {
+		rt.reset(b)
+		rt.isRetry = len(served) > 0
+		rt.route(v.exchanges[string(name)], input, &m)
+		rt.send(batch, &m, rt.remainingTargets(rt.queues, served))
+	}
+	b.mu.RUnlock()
+	targets := slices.Clone(batch.Targets())
+	ticket := b.commits.dependencyTicketSince(lastAborted, targets)
+	pos := batch.Commit(b.log())
+	rt.committed(pos)
+	write := batch.PendingWrite()
+	if err := errors.Join(b.awaitLog(ctx, pos), await(ctx, func(done func()) {
+		afterWrite(write, func(_, _ bool) { b.commits.whenStored(ticket, done) })
+	})); err != nil {
+		return served, err
+	}
+	if ticket > 0 && b.commits.isAborted(ticket) {
+		return served, errForwardIncomplete
+	}
+	for _, q := range targets {
+		if write != nil && isRemote(q) && write.FailedFor(q) {
+			err = errForwardIncomplete
+		} else {
+			served = append(served, q.ID())
+		}
+	}
+	return served, err
+}
+
+var errForwardIncomplete = errors.New("a queue is unavailable")
+
+// AfterFunc calls f after d has passed on the clock of Now, unless stop is called first.
+func (b *Broker) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	return b.opt.Clock.AfterFunc(d, f)
+}

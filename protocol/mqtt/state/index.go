@@ -1,0 +1,137 @@
+package state
+
+import (
+	"github.com/google/btree"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// entry is the index entry of one row.
+type entry struct {
+	key      string
+	seq      uint64 // of the row in the queue
+	size     int64
+	deadline int64      // see header.deadline; changed only by index.setDeadline
+	will     *willState // nil for a retained message
+}
+
+// limits bounds a table.
+type limits struct {
+	rows  int
+	bytes int64
+}
+
+// compactEvery is the least number of rows that are added between two compactions.
+const compactEvery = 1 << 15
+
+// index is the queue.TableIndex of a table. The queue's mutex guards it.
+type index struct {
+	limits     limits
+	byKey      *btree.BTreeG[*entry]
+	byDeadline *btree.BTreeG[*entry] // the entries that have a deadline
+	bytes      int64                 // of all rows
+	added      int                   // rows since the last compaction
+	refused    uint64
+	probe      entry  // saves an allocation in each lookup
+	wake       func() // reports a new earliest deadline, or that compaction is due
+}
+
+// treeDegree is half the number of entries in a full node of a tree.
+const treeDegree = 32
+
+func newIndex(l limits, wake func()) *index {
+	return &index{limits: l, wake: wake,
+		byKey: btree.NewG(treeDegree, func(a, b *entry) bool { return a.key < b.key }),
+		byDeadline: btree.NewG(treeDegree, func(a, b *entry) bool {
+			return a.deadline < b.deadline || a.deadline == b.deadline && a.key < b.key
+		})}
+}
+
+// get returns the entry of a key, or nil.
+func (x *index) get(key string) *entry {
+	x.probe.key = key
+	e, _ := x.byKey.Get(&x.probe)
+	return e
+}
+
+// Admit implements queue.TableIndex. A row that does not make the table larger is always admitted.
+func (x *index) Admit(c *queue.Content) bool {
+	growth := int64(c.Size())
+	if x.byKey.Len() < x.limits.rows && x.bytes+growth <= x.limits.bytes {
+		return true
+	}
+	h, _, ok := unwrap(*c)
+	if !ok || h.kind == rowDeletion {
+		return true
+	}
+	if e := x.get(string(h.key)); e != nil && (growth <= e.size || x.bytes+growth-e.size <= x.limits.bytes) {
+		return true
+	}
+	x.refused++
+	return false
+}
+
+// Add implements queue.TableIndex.
+func (x *index) Add(seq uint64, c *queue.Content) (replaced uint64, keep bool) {
+	h, _, ok := unwrap(*c)
+	if !ok {
+		return 0, false
+	}
+	if x.added++; x.needsCompaction() {
+		x.wake()
+	}
+	key := string(h.key)
+	e := x.get(key)
+	if e != nil {
+		replaced = e.seq
+		if e.will != nil && e.will.stamp == h.stamp { // compaction has moved the will, which may be in flight
+			e.seq = seq
+			return replaced, true
+		}
+		if e.will != nil || h.kind == rowDeletion {
+			x.remove(e)
+			e = nil
+		}
+	}
+	if h.kind == rowDeletion {
+		return replaced, false
+	}
+	if e == nil {
+		if e = (&entry{key: key}); h.kind != rowRetained {
+			e.will = &willState{stamp: h.stamp}
+		}
+		x.byKey.ReplaceOrInsert(e)
+	}
+	x.bytes += int64(c.Size()) - e.size
+	e.seq, e.size = seq, int64(c.Size())
+	x.setDeadline(e, h.deadline)
+	return replaced, true
+}
+
+// needsCompaction reports whether enough rows were added to pay for a pass over the queue's index.
+func (x *index) needsCompaction() bool { return x.added >= max(compactEvery, x.byKey.Len()/4) }
+
+func (x *index) setDeadline(e *entry, deadline int64) {
+	if e.deadline != 0 {
+		x.byDeadline.Delete(e)
+	}
+	if e.deadline = deadline; deadline == 0 {
+		return
+	}
+	if x.byDeadline.ReplaceOrInsert(e); x.earliest() == e {
+		x.wake()
+	}
+}
+
+// earliest returns the entry with the earliest deadline, or nil.
+func (x *index) earliest() *entry {
+	e, _ := x.byDeadline.Min()
+	return e
+}
+
+// remove removes an entry. Its row is the caller's concern.
+func (x *index) remove(e *entry) {
+	x.setDeadline(e, 0)
+	x.byKey.Delete(e)
+	x.bytes -= e.size
+}

@@ -1,0 +1,224 @@
+package state
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+const (
+	// maxBatchOps and maxBatchBytes limit what a lane sends at a time. A single row may be larger.
+	maxBatchOps   = 4096
+	maxBatchBytes = 4 << 20
+	// maxLaneBytes limits what waits in a lane. Connections limit their own share, but those that have closed
+	// while the table had no leader leave theirs behind.
+	maxLaneBytes = 256 << 20
+	opOverhead   = 512 // about the memory of an operation without its row
+
+	leaderTimeout = 12 * time.Second // how long a caller waits for a leader
+	retryInterval = 50 * time.Millisecond
+)
+
+var errLaneFull = fmt.Errorf("%w: too many changes wait for the state queue", ErrLimit)
+
+// op is an operation on a table: a row to store, or else a call.
+type op struct {
+	row     queue.Content
+	creates bool // the row needs the table, which a deletion does not
+	call    *call
+	// ctx, if not nil, ends when nobody needs the answer any more.
+	ctx    context.Context
+	answer answer
+	done   func(error) // may be nil
+}
+
+func (o *op) size() int { return opOverhead + o.row.Size() }
+
+func finish(ops []*op, err error) {
+	for _, o := range ops {
+		if o.done != nil {
+			o.done(err)
+		}
+	}
+}
+
+// lane holds a node's unfinished operations on one table. It exists, with its goroutine, only while there are
+// any. That goroutine sends one batch at a time, so the operations that arrive meanwhile share the next fsync.
+type lane struct {
+	id      tableID
+	waiting []*op
+	bytes   int
+}
+
+// submit adds an operation to the lane of a table. It does not block.
+func (st *Store) submit(id tableID, o *op) {
+	var err error
+	st.mu.Lock()
+	switch l := st.lanes[id]; {
+	case st.closed:
+		err = ErrClosed
+	case l == nil:
+		l = &lane{id: id, waiting: []*op{o}, bytes: o.size()}
+		st.lanes[id] = l
+		st.lanesDone.Go(func() { st.drain(l) })
+	case l.bytes >= maxLaneBytes:
+		err = errLaneFull
+	default:
+		l.waiting, l.bytes = append(l.waiting, o), l.bytes+o.size()
+	}
+	st.mu.Unlock()
+	if err != nil {
+		finish([]*op{o}, err)
+	}
+}
+
+// isUnused reports whether a table does not exist, and no earlier operation of this node is about to create it.
+func (st *Store) isUnused(id tableID) bool {
+	st.mu.Lock()
+	idle := st.lanes[id] == nil
+	st.mu.Unlock()
+	return idle && !st.b.HasTable(id.VHost, id.Kind)
+}
+
+// await submits an operation and waits for it, but for no longer than timeout. The operation may continue
+// afterwards, so its answer is valid only if the error is nil.
+func (st *Store) await(ctx context.Context, id tableID, o *op, timeout time.Duration) error {
+	done := make(chan error, 1)
+	o.done = func(err error) { done <- err }
+	st.submit(id, o)
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	select {
+	case err := <-done:
+		return err
+	case <-timer.C:
+		return ErrUnavailable
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// call returns the leader's answer to a call that changes nothing. A table that does not exist gives the zero answer.
+func (st *Store) call(ctx context.Context, id tableID, c call) (answer, error) {
+	if st.isUnused(id) {
+		return answer{}, nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	o := &op{call: new(c), ctx: ctx}
+	if err := st.await(ctx, id, o, leaderTimeout); err != nil {
+		return answer{}, err
+	}
+	return o.answer, nil
+}
+
+// drain runs the operations of a lane until none is left.
+func (st *Store) drain(l *lane) {
+	for {
+		rows, calls := st.take(l)
+		if len(rows)+len(calls) == 0 {
+			return
+		}
+		if len(rows) > 0 {
+			st.write(l.id, rows)
+		}
+		st.send(l.id, calls)
+	}
+}
+
+// take removes the next batch from a lane. If there is none, it removes the lane.
+func (st *Store) take(l *lane) (rows, calls []*op) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	n, bytes := 0, 0
+	for ; n < min(len(l.waiting), maxBatchOps) && (n == 0 || bytes+l.waiting[n].size() <= maxBatchBytes); n++ {
+		o := l.waiting[n]
+		if bytes += o.size(); o.call != nil {
+			calls = append(calls, o)
+		} else {
+			rows = append(rows, o)
+		}
+	}
+	clear(l.waiting[:n])
+	if l.waiting, l.bytes = l.waiting[n:], l.bytes-bytes; n == 0 {
+		delete(st.lanes, l.id)
+	}
+	return rows, calls
+}
+
+// write stores rows, and finishes their operations.
+func (st *Store) write(id tableID, ops []*op) {
+	if !st.b.HasTable(id.VHost, id.Kind) && slices.ContainsFunc(ops, func(o *op) bool { return o.creates }) {
+		if err := st.b.CreateTable(st.ctx, id.VHost, id.Kind); err != nil {
+			finish(ops, st.orClosed(err))
+			return
+		}
+	}
+	// A leader checks the limits only once it has loaded its index, and answers no earlier.
+	ready, cancel := context.WithTimeout(st.ctx, leaderTimeout)
+	for _, err := st.ask(ready, id, nil); err != nil && sleep(ready, retryInterval); {
+		_, err = st.ask(ready, id, nil)
+	}
+	cancel()
+	t, ok := st.b.Table(id.VHost, id.Kind)
+	if !ok { // there is nothing to delete, or the virtual host is gone
+		finish(ops, nil)
+		return
+	}
+	rows := make([]queue.Content, len(ops))
+	for i, o := range ops {
+		rows[i] = o.row
+	}
+	refused, err := t.Write(st.ctx, rows)
+	for i := range ops {
+		if _, found := slices.BinarySearch(refused, uint32(i)); found {
+			finish(ops[i:i+1], ErrLimit)
+		} else {
+			finish(ops[i:i+1], st.orClosed(err))
+		}
+	}
+}
+
+// send makes calls until each is answered or abandoned, and finishes their operations.
+func (st *Store) send(id tableID, ops []*op) {
+	for {
+		if ops = slices.DeleteFunc(ops, func(o *op) bool { return o.ctx != nil && o.ctx.Err() != nil }); len(ops) == 0 {
+			return
+		}
+		calls := make([]*call, len(ops))
+		for i, o := range ops {
+			calls[i] = o.call
+		}
+		answers, err := st.ask(st.ctx, id, calls)
+		if err != nil && !sleep(st.ctx, retryInterval) {
+			finish(ops, ErrClosed)
+			return
+		}
+		for i := range answers {
+			ops[i].answer = answers[i]
+		}
+		finish(ops[:len(answers)], nil)
+		ops = ops[len(answers):]
+	}
+}
+
+// orClosed replaces an error that Close has caused with ErrClosed.
+func (st *Store) orClosed(err error) error {
+	if err != nil && st.ctx.Err() != nil {
+		return ErrClosed
+	}
+	return err
+}
+
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

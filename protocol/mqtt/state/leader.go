@@ -1,0 +1,201 @@
+package state
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
+)
+
+const (
+	// maxSteps limits the keys that are examined or removed while the queue's mutex is held.
+	maxSteps = 4096
+	// maxServeBytes and maxServeSteps limit the work for one batch of calls. Its other calls are sent again.
+	maxServeBytes = 4 << 20
+	maxServeSteps = 1 << 18
+	// maxTimerWait makes a leader notice a change of the wall clock, in which deadlines are stored.
+	maxTimerWait = time.Minute
+)
+
+// leader runs a table while this node hosts or leads its queue.
+type leader struct {
+	st     *Store
+	table  broker.Table
+	q      *queue.Queue
+	ctx    context.Context // ends with the leadership
+	cancel context.CancelFunc
+	loaded chan struct{} // closed when the index is complete
+	wakeup chan struct{} // has capacity 1
+
+	flightsDone sync.WaitGroup
+	// The queue's mutex guards the fields below.
+	index   *index
+	flights limits // the wills that are being published
+	// holdUntil delays the wills that a new leader has loaded; see willGrace.
+	holdUntil int64
+}
+
+func newLeader(st *Store, t broker.Table) *leader {
+	l := &leader{st: st, table: t, q: t.Local, loaded: make(chan struct{}), wakeup: make(chan struct{}, 1)}
+	l.ctx, l.cancel = context.WithCancel(st.ctx)
+	l.index = newIndex(limits{st.opt.MaxMessages, st.opt.MaxBytes}, l.wake)
+	return l
+}
+
+func (l *leader) wake() {
+	select {
+	case l.wakeup <- struct{}{}:
+	default:
+	}
+}
+
+func (l *leader) now() int64 { return l.st.b.Now().UnixMilli() }
+
+// run loads the index, and then handles deadlines and compaction until the leadership ends.
+func (l *leader) run() {
+	defer l.flightsDone.Wait()
+	defer l.q.WithLock(l.cancel) // no flight starts from here on
+	// The caller's snapshot may be older than the last signal of Broker.TablesChanged.
+	if now, _ := l.st.b.Table(l.table.VHost, l.table.Kind); now.Local != l.q || l.load() != nil {
+		return
+	}
+	for {
+		next, err := l.step()
+		if err != nil {
+			return
+		}
+		stop := func() bool { return false }
+		if next != 0 {
+			wait := min(next-l.now(), maxTimerWait.Milliseconds())
+			stop = l.st.b.AfterFunc(time.Duration(wait)*time.Millisecond, l.wake)
+		}
+		select {
+		case <-l.wakeup:
+		case <-l.ctx.Done():
+		}
+		if stop(); l.ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+func (l *leader) load() error {
+	unreadable, err := l.q.LoadTable(l.ctx, l.index)
+	if unreadable > 0 {
+		l.st.opt.Logger.Error("cannot read MQTT retained messages or delayed wills from disk; they will not be delivered",
+			"vhost", l.table.VHost, "queue", l.table.Kind.QueueName(), "count", unreadable)
+	}
+	if err != nil {
+		return err
+	}
+	defer close(l.loaded)
+	_, err = l.q.UseTable(func(*queue.Table) {
+		if l.table.Kind == broker.WillTable && l.index.byKey.Len() > 0 {
+			l.holdUntil = l.now() + willGrace.Milliseconds()
+		}
+	})
+	return err
+}
+
+// step does some of the work that is due. It returns when more is, or 0 if a wakeup will tell.
+func (l *leader) step() (next int64, err error) {
+	now, compact := l.now(), false
+	_, err = l.q.UseTable(func(t *queue.Table) {
+		if compact = l.index.needsCompaction(); compact {
+			l.index.added = 0
+		}
+		next = l.handleDue(t, now)
+	})
+	if err == nil && compact {
+		err = l.compact()
+	}
+	return next, err
+}
+
+// handleDue removes expired messages and starts to publish the wills that are due.
+func (l *leader) handleDue(t *queue.Table, now int64) (next int64) {
+	for range maxSteps {
+		switch e := l.index.earliest(); {
+		case e == nil:
+			return 0
+		case max(e.deadline, l.holdUntil) > now:
+			return max(e.deadline, l.holdUntil)
+		case e.will == nil:
+			l.remove(t, e)
+		case l.flights.rows >= maxFlights || l.flights.bytes >= maxFlightBytes:
+			return 0
+		default:
+			l.startFlight(e)
+		}
+	}
+	l.wake()
+	return 0
+}
+
+func (l *leader) remove(t *queue.Table, e *entry) {
+	l.index.remove(e)
+	t.Remove(e.seq)
+}
+
+// compact packs the rows that keep nearly empty blocks of the queue's index in memory.
+func (l *leader) compact() (err error) {
+	for from, until := uint64(1), l.q.LastSeq(); from < until && err == nil; {
+		if from, err = l.q.CompactTable(from, until); err == nil {
+			err = l.table.Confirm(l.ctx, true) // no faster than the disks
+		}
+	}
+	return err
+}
+
+func (l *leader) usage() (u Usage, err error) {
+	_, err = l.q.UseTable(func(*queue.Table) { u = Usage{l.index.byKey.Len(), l.index.bytes, l.index.refused} })
+	return u, err
+}
+
+// work accumulates what the calls of one batch have done.
+type work struct {
+	bytes, steps int
+	changed      bool
+	flights      []chan struct{} // see endWill
+}
+
+// serve implements Store.ask on the leader's node.
+func (l *leader) serve(ctx context.Context, calls []*call) (answers []answer, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.ctx, cancel)()
+	select {
+	case <-l.loaded:
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil || l.ctx.Err() != nil {
+		return nil, ErrUnavailable
+	} else if len(calls) == 0 {
+		return nil, nil
+	}
+	var w work
+	for _, c := range calls {
+		var a answer
+		switch {
+		case c != nil && c.Search != nil:
+			a, err = l.search(c.Search, &w)
+		case c != nil && c.EndWill != nil:
+			err = l.endWill(c.EndWill, &w)
+		default:
+			a.Usage, err = l.usage()
+		}
+		if err != nil {
+			return nil, err
+		}
+		if answers = append(answers, a); w.bytes >= maxServeBytes || w.steps >= maxServeSteps {
+			break
+		}
+	}
+	awaitFlights(ctx, w.flights)
+	if err := l.table.Confirm(ctx, w.changed); err != nil {
+		return nil, err
+	}
+	return answers, nil
+}

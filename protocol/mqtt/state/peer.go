@@ -1,0 +1,125 @@
+package state
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"sync"
+
+	"github.com/leveretmq/leveret/broker"
+)
+
+// PeerPath is the inter-node endpoint at which a Store answers the calls of other nodes.
+const PeerPath = "/mqtt/state"
+
+// maxRequestBytes is more than a batch of calls can take.
+const maxRequestBytes = 32 << 20
+
+// call is a request to the leader of a table. Making it twice does no harm. With no field set, it asks for the
+// table's Usage. The JSON forms of the types in this file are part of the inter-node protocol.
+type call struct {
+	Search  *searchCall  `json:",omitempty"`
+	EndWill *endWillCall `json:",omitempty"`
+}
+
+type searchCall struct {
+	Filter, After string
+	Limit         int
+	Truncate      int // the bytes to return of each payload; negative means all
+}
+
+type endWillCall struct {
+	ClientID string
+	Publish  bool
+	Before   int64 // a will with a later stamp belongs to a later connection
+}
+
+type answer struct {
+	Messages []Message `json:",omitempty"`
+	More     bool      `json:",omitempty"`
+	Usage    Usage     `json:",omitzero"`
+}
+
+type request struct {
+	Table tableID
+	Calls []*call
+}
+
+// ask sends calls to the leader of a table, and returns the answers to one or more of the first. Without calls,
+// it only waits until the leader has loaded its index. A table that does not exist gives zero answers.
+func (st *Store) ask(ctx context.Context, id tableID, calls []*call) ([]answer, error) {
+	t, ok := st.b.Table(id.VHost, id.Kind)
+	switch {
+	case !ok:
+		return make([]answer, len(calls)), nil
+	case t.Local != nil:
+		return st.askLocal(ctx, t, calls)
+	case t.Leader == "" || st.opt.Peers == nil:
+		return nil, ErrUnavailable
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() { // a leader that is partitioned never answers
+		for sleep(ctx, retryInterval) {
+			if now, _ := st.b.Table(id.VHost, id.Kind); now.Leader != t.Leader {
+				cancel()
+			}
+		}
+	})
+	return st.askNode(ctx, t.Leader, request{id, calls})
+}
+
+func (st *Store) askLocal(ctx context.Context, t broker.Table, calls []*call) ([]answer, error) {
+	l := st.leaderOf(t)
+	if l == nil {
+		return nil, ErrClosed
+	}
+	return l.serve(ctx, calls)
+}
+
+func (st *Store) askNode(ctx context.Context, node string, req request) (answers []answer, err error) {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, PeerPath, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	r.Host = node
+	response, err := st.opt.Peers.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	if body, err = io.ReadAll(response.Body); err != nil {
+		return nil, err
+	}
+	if response.StatusCode != http.StatusOK || json.Unmarshal(body, &answers) != nil ||
+		len(answers) > len(req.Calls) || len(answers) == 0 && len(req.Calls) > 0 {
+		return nil, ErrUnavailable
+	}
+	return answers, nil
+}
+
+// ServeHTTP answers the calls of another node.
+func (st *Store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var req request
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&req); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	answers, err := []answer(nil), ErrUnavailable
+	if t, _ := st.b.Table(req.Table.VHost, req.Table.Kind); t.Local != nil {
+		answers, err = st.askLocal(r.Context(), t, req.Calls)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(answers) // after an error, the other node asks again
+}

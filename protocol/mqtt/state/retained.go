@@ -1,0 +1,144 @@
+package state
+
+import (
+	"context"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// A page has at most MaxPageMessages messages, and ends with the message that takes it beyond maxPageBytes.
+const (
+	MaxPageMessages = 1000
+	maxPageBytes    = 1 << 20
+)
+
+// Message is a retained message. It owns its memory.
+type Message struct {
+	Topic string
+	queue.Content
+	// PayloadBytes is the size of the payload, of which List may return only the start.
+	PayloadBytes int
+	// Expires is in Unix milliseconds, or 0 if the message does not expire.
+	Expires int64 `json:",omitempty"`
+}
+
+// Retain makes m the retained message of a topic, or deletes that message if m.Body is empty. It copies its
+// arguments and does not block. Changes take effect in the order of the calls.
+//
+// done may be nil. Otherwise it is called once, on any goroutine including this one, and must not block. It
+// gets nil when the change is fsynced, on a majority in a cluster, and ErrLimit if a limit has refused it.
+func (st *Store) Retain(vhost string, topic []byte, m queue.Content, done func(error)) {
+	h := header{kind: rowRetained, key: topic}
+	if len(m.Body) == 0 {
+		h.kind, m = rowDeletion, queue.Content{}
+	} else if at, ok := convert.MQTTExpiry(m.Native); ok {
+		h.deadline = max(at, 1)
+	}
+	st.submit(tableID{vhost, broker.RetainedTable}, &op{row: h.wrap(m), creates: h.kind == rowRetained, done: done})
+}
+
+// Match returns the next page of the retained messages that match a valid filter, sorted by topic. after is the
+// last Topic of the previous page, or "". If more is true, the page is not empty.
+//
+// Match sees every Retain that was called earlier on this node, and every Retain that is done on any node. It
+// fails with ErrUnavailable if there is no leader for 12 seconds.
+func (st *Store) Match(ctx context.Context, vhost, filter, after string) (page []Message, more bool, err error) {
+	return st.List(ctx, vhost, Query{Filter: filter, After: after, Limit: MaxPageMessages, Truncate: -1})
+}
+
+// Query selects the messages that List returns.
+type Query struct {
+	Filter   string // a valid filter, or "" for all topics, including those that start with $
+	After    string
+	Limit    int // at most MaxPageMessages
+	Truncate int // the bytes to return of each payload; negative means all
+}
+
+// List is Match for operators.
+func (st *Store) List(ctx context.Context, vhost string, q Query) (page []Message, more bool, err error) {
+	id := tableID{vhost, broker.RetainedTable}
+	if st.isUnused(id) { // saves the allocation of the call
+		return nil, false, nil
+	}
+	a, err := st.call(ctx, id, call{Search: new(searchCall(q))})
+	return a.Messages, a.More, err
+}
+
+// Delete deletes the retained messages that match a filter (see Query.Filter) and for whose topic allowed returns
+// true. It returns their number, also with an error. It works in pages, so it may miss a concurrent Retain.
+func (st *Store) Delete(ctx context.Context, vhost, filter string, allowed func(topic string) bool) (n int, _ error) {
+	for q := (Query{Filter: filter, Limit: MaxPageMessages}); ; {
+		page, more, err := st.List(ctx, vhost, q)
+		if err != nil {
+			return n, err
+		}
+		results, pending := make(chan error, len(page)), 0
+		for _, m := range page {
+			if q.After = m.Topic; allowed(m.Topic) {
+				st.Retain(vhost, []byte(m.Topic), queue.Content{}, func(err error) { results <- err })
+				pending++
+			}
+		}
+		for ; pending > 0; pending, n = pending-1, n+1 {
+			select {
+			case err = <-results:
+			case <-ctx.Done():
+				err = ctx.Err()
+			}
+			if err != nil {
+				return n, err
+			}
+		}
+		if !more {
+			return n, nil
+		}
+	}
+}
+
+// search answers a searchCall. It releases the queue's mutex after every maxSteps keys.
+func (l *leader) search(c *searchCall, w *work) (a answer, _ error) {
+	from, limit, now, bytes := c.After+"\x00", min(max(c.Limit, 1), MaxPageMessages), l.now(), int64(0)
+	for more := true; more && !a.More; {
+		steps, count := maxSteps, len(a.Messages)
+		rows, err := l.q.UseTable(func(t *queue.Table) {
+			from, more = l.index.search(c.Filter, from, &steps, func(e *entry) bool {
+				if e.deadline != 0 && e.deadline <= now {
+					return true
+				}
+				if a.More = count == limit || bytes >= maxPageBytes; !a.More {
+					t.Select(e.seq)
+					count, bytes = count+1, bytes+e.size
+				}
+				return !a.More
+			})
+		})
+		if err != nil {
+			return a, err
+		}
+		w.steps += maxSteps - steps
+		for i := range rows {
+			a.Messages = l.appendMessage(a.Messages, &rows[i], c.Truncate)
+		}
+		if len(a.Messages) == 0 { // the rows were unreadable, and an empty page could not be continued
+			a.More, bytes = false, 0
+		}
+	}
+	w.bytes += int(bytes)
+	return a, nil
+}
+
+func (l *leader) appendMessage(page []Message, row *queue.BrowsedMessage, truncate int) []Message {
+	h, c, ok := unwrap(row.Content)
+	if !ok {
+		l.st.opt.Logger.Error("cannot read an MQTT retained message from disk; publish to its topic again",
+			"vhost", l.table.VHost, "seq", row.Seq)
+		return page
+	}
+	m := Message{Topic: string(h.key), Content: c, PayloadBytes: len(c.Body), Expires: h.deadline}
+	if truncate >= 0 {
+		m.Body = m.Body[:min(len(m.Body), truncate)]
+	}
+	return append(page, m)
+}

@@ -1,0 +1,191 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
+)
+
+const (
+	// endWillTimeout is how long a CONNECT waits for the leader. The call continues in the background.
+	endWillTimeout = time.Second
+	// flightWait is how long the leader lets that call wait for a will that is being published.
+	flightWait = endWillTimeout / 2
+	// willGrace is how long a new leader holds back the wills that it has loaded, so that the calls for the
+	// clients that have reconnected in the meantime arrive first.
+	willGrace = 2 * time.Second
+	// willRetry is the pause before a will is published again to the queues that were unavailable.
+	willRetry = 5 * time.Second
+
+	// maxFlights and maxFlightBytes limit the wills of a virtual host that are being published.
+	maxFlights     = 1024
+	maxFlightBytes = 32 << 20
+)
+
+// Will is a will that waits for its delay to pass.
+type Will struct {
+	queue.Content
+	Topic  string
+	Retain bool
+	Due    time.Time // on the clock of Broker.Now
+}
+
+// DelayWill stores the will of a client, whose permissions the caller has checked. When it is due, it is published
+// at least once to the exchange and key in its Route. DelayWill returns when the will is fsynced, on a majority
+// in a cluster, or with ErrLimit. After ErrUnavailable or the end of ctx, the Store keeps trying.
+func (st *Store) DelayWill(ctx context.Context, vhost, clientID string, w Will) error {
+	h := header{kind: rowWill, deadline: max(w.Due.UnixMilli()+1, 1), stamp: st.stamp(), key: []byte(clientID),
+		topic: []byte(w.Topic)}
+	if w.Retain {
+		h.kind = rowRetainedWill
+	}
+	return st.await(ctx, tableID{vhost, broker.WillTable}, &op{row: h.wrap(w.Content), creates: true}, leaderTimeout)
+}
+
+// stamp returns the time in Unix nanoseconds, but never the same twice.
+func (st *Store) stamp() int64 {
+	now := st.b.Now().UnixNano()
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.lastStamp = max(now, st.lastStamp+1)
+	return st.lastStamp
+}
+
+// EndWillDelay cancels the stored will of a client that has connected again or, if publish is set, publishes it
+// now. If the leader has not done so within a second, EndWillDelay returns nil and the Store keeps trying. It
+// fails only if ctx ends.
+func (st *Store) EndWillDelay(ctx context.Context, vhost, clientID string, publish bool) error {
+	id := tableID{vhost, broker.WillTable}
+	if st.isUnused(id) {
+		return nil
+	}
+	// The new connection can leave a will only after this function has returned. If the call is still being
+	// made by then, the timeout has passed. The margin also covers the difference between the nodes' clocks.
+	c := &endWillCall{ClientID: clientID, Publish: publish, Before: st.stamp() + endWillTimeout.Nanoseconds()}
+	_ = st.await(ctx, id, &op{call: &call{EndWill: c}}, endWillTimeout) // see above
+	return ctx.Err()
+}
+
+// willState is what a leader knows about a will besides its row. The queue's mutex guards it.
+type willState struct {
+	stamp int64
+	// flight is not nil while the will is being published, and is closed afterwards. Meanwhile, the will has no
+	// deadline, and the fields below belong to the goroutine that publishes it.
+	flight   chan struct{}
+	retained bool
+	served   []uint64 // see broker.Table.Forward
+}
+
+// endWill answers an endWillCall. A will that is being published should arrive before anything that the new
+// connection publishes, so it adds the flight to w.
+func (l *leader) endWill(c *endWillCall, w *work) error {
+	_, err := l.q.UseTable(func(t *queue.Table) {
+		e := l.index.get(c.ClientID)
+		if e == nil || e.will == nil || e.will.stamp > c.Before {
+			return
+		}
+		switch w.changed = true; {
+		case !c.Publish:
+			l.remove(t, e)
+		case e.will.flight != nil:
+		case l.flights.rows < maxFlights+maxBatchOps && l.flights.bytes < 2*maxFlightBytes:
+			l.startFlight(e)
+		default:
+			l.index.setDeadline(e, 1)
+		}
+		if e.will.flight != nil {
+			w.flights = append(w.flights, e.will.flight)
+		}
+	})
+	return err
+}
+
+// awaitFlights waits until wills are published, but for no longer than flightWait.
+func awaitFlights(ctx context.Context, flights []chan struct{}) {
+	if len(flights) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flightWait)
+	defer cancel()
+	for _, flight := range flights {
+		select {
+		case <-flight:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// startFlight starts to publish a will. Each has a goroutine, so that an unavailable queue delays only the wills
+// for that queue. The queue's mutex must be held.
+func (l *leader) startFlight(e *entry) {
+	if l.ctx.Err() != nil { // run may be waiting for the flights already
+		return
+	}
+	l.index.setDeadline(e, 0)
+	flight := make(chan struct{})
+	e.will.flight, l.flights = flight, limits{l.flights.rows + 1, l.flights.bytes + e.size}
+	l.flightsDone.Go(func() {
+		defer close(flight)
+		err := l.publishWill(e)
+		retryAt := l.now() + willRetry.Milliseconds()
+		_, _ = l.q.UseTable(func(t *queue.Table) { // after an error, the next leader publishes the will again
+			e.will.flight, l.flights = nil, limits{l.flights.rows - 1, l.flights.bytes - e.size}
+			if l.index.get(e.key) != e {
+				return
+			} else if err == nil {
+				l.remove(t, e)
+			} else {
+				l.index.setDeadline(e, retryAt)
+			}
+		})
+		l.wake()
+	})
+}
+
+// publishWill publishes a will, unless it has been cancelled. After an error it must be called again.
+func (l *leader) publishWill(e *entry) error {
+	// A deposed leader does not know that the client has reconnected.
+	if err := l.table.Confirm(l.ctx, false); err != nil {
+		return err
+	}
+	rows, err := l.q.UseTable(func(t *queue.Table) {
+		if l.index.get(e.key) == e {
+			t.Select(e.seq)
+		}
+	})
+	if len(rows) == 0 {
+		return err
+	}
+	h, c, ok := unwrap(rows[0].Content)
+	if !ok {
+		l.st.opt.Logger.Error("cannot read a delayed MQTT will from disk; it will not be published",
+			"vhost", l.table.VHost, "client_id", e.key)
+		return nil
+	}
+	// Retain first, so that a client that subscribes meanwhile gets the will one way or the other.
+	if h.kind == rowRetainedWill && !e.will.retained {
+		if err := l.retainWill(h.topic, c); errors.Is(err, ErrLimit) {
+			l.st.opt.Logger.Warn("MQTT will is not retained; raise mqtt.max_retained_messages or mqtt.max_retained_bytes",
+				"vhost", l.table.VHost, "client_id", e.key, "err", err)
+		} else if err != nil {
+			return err
+		}
+		e.will.retained = true
+	}
+	e.will.served, err = l.table.Forward(l.ctx, c, e.will.served)
+	return err
+}
+
+func (l *leader) retainWill(topic []byte, c queue.Content) error {
+	done := make(chan error, 1)
+	l.st.Retain(l.table.VHost, topic, c, func(err error) { done <- err })
+	select {
+	case err := <-done:
+		return err
+	case <-l.ctx.Done():
+		return l.ctx.Err()
+	}
+}
