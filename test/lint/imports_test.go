@@ -80,6 +80,7 @@ var table = map[string]allowed{
 	"protocol/kafka":            {ours: []string{"protocol/kafka/group", "protocol/kafka/recordset", "frontend", "message", "queue", "broker", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"protocol/mqtt/state":       {ours: []string{"broker", "message", "message/convert", "protocol/mqtt/topic", "queue"}, third: []string{"github.com/google/btree"}},
 	"protocol/kafka/group":      {ours: []string{"broker", "stream"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"protocol/mqtt":             {ours: []string{"protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/mqtt/wire", "frontend", "message", "message/convert", "queue", "broker"}},
 	"protocol/mqtt/wire":        {},
 	"protocol/mqtt/topic":       {},
 	"internal/mqtttest":         {},

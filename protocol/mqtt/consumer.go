@@ -1,0 +1,209 @@
+package mqtt
+
+import (
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/mqtt/session"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// consumerTag is RabbitMQ's tag for all MQTT consumers.
+const consumerTag = "mqtt"
+
+// consumer consumes one queue of the session, and implements queue.Sink.
+type consumer struct {
+	conn  *conn
+	queue session.Queue
+	qc    *queue.Consumer
+
+	// Owned by the reader.
+	cancelled bool // the client has unsubscribed, but may still acknowledge deliveries
+	backlog   int  // messages in a lossy queue at the last check; see watchBacklog
+
+	// Guarded by the lock.
+	subs     []session.Subscription // those that this queue serves
+	uniform  bool                   // subs differ only in their filters, and have no option that needs a match
+	waiting  bool                   // has refused a delivery, and the reader must resume it
+	inFlight int
+	skip     int          // how many of the next messages are dropped
+	settled  []settlement // for the reader to commit
+	counts   broker.DeliverCounts
+}
+
+// settlement is a run of deliveries that are acknowledged, or dead-lettered if discard is set.
+type settlement struct {
+	from, to uint64
+	discard  bool
+}
+
+// attach starts the consumer.
+func (k *consumer) attach() (err error) {
+	c := k.conn
+	o := queue.ConsumerOptions{Tag: consumerTag, NoAck: k.queue.NoAck, Sink: k, Native: true}
+	if !o.NoAck {
+		o.Prefetch = uint16(c.client.window)
+	}
+	if k.qc, err = c.broker.Consume(k.queue.Name, o); err != nil {
+		if codeOf(err, 0) == wire.NotAuthorized {
+			return err
+		}
+		return wire.Errorf(wire.ServerUnavailable, "%v", err)
+	}
+	k.qc.OnTimeout(func(timeout time.Duration) {
+		c.fail(wire.Errorf(wire.UnspecifiedError, "a message from queue '%s' was not acknowledged within the "+
+			"consumer timeout of %v", k.queue.Name, timeout))
+	})
+	c.out.LockState()
+	c.outbound.consumers = append(c.outbound.consumers, k)
+	c.out.UnlockBuffered()
+	k.qc.Start()
+	return nil
+}
+
+// setSubscriptions selects the consumer's subscriptions from those of the session.
+func (k *consumer) setSubscriptions(all []session.Subscription) {
+	foreign := func(s session.Subscription) bool { return s.Queue != k.queue.Name }
+	subs := all
+	if slices.ContainsFunc(all, foreign) {
+		subs = slices.Clone(slices.DeleteFunc(slices.Clone(all), foreign))
+	}
+	uniform := !k.conn.srv.opt.Mapping.Strict && !slices.ContainsFunc(subs, func(s session.Subscription) bool {
+		return s.ID != 0 || s.NoLocal || s.RetainAsPublished || s.QoS != subs[0].QoS
+	})
+	k.conn.out.LockState()
+	k.subs, k.uniform = subs, uniform && len(subs) > 0
+	k.conn.out.UnlockBuffered()
+}
+
+// cancel stops the deliveries. flushAcks releases the consumer once the client has acknowledged the earlier ones.
+func (k *consumer) cancel() {
+	k.cancelled = true
+	k.conn.broker.Cancel(k.qc)
+	k.conn.out.LockState()
+	k.conn.outbound.dirty = true
+	k.conn.out.UnlockBuffered()
+}
+
+// releaseConsumers requeues the unacknowledged deliveries of a closing connection.
+func (c *conn) releaseConsumers() {
+	c.holdDeliveries()
+	c.flushAcks()
+	for _, k := range c.outbound.consumers {
+		c.broker.Release(k.qc)
+	}
+}
+
+// Cancelled implements queue.Sink. MQTT cannot end a single subscription, so the client must reconnect to learn that
+// its session is gone.
+func (k *consumer) Cancelled() {
+	k.conn.fail(wire.Errorf(wire.UnspecifiedError, "queue '%s' was deleted or is unavailable", k.queue.Name))
+}
+
+// Admit implements queue.Sink. It is not called, because the consumer does not share its prefetch with the queue.
+func (k *consumer) Admit() bool { return true }
+
+// Flush implements queue.Flusher.
+func (k *consumer) Flush(now bool) {
+	if k.qc.Queue().Remote() != nil {
+		k.conn.out.FlushRemoteDeliveries()
+	} else {
+		k.conn.out.FlushDeliveries(now)
+	}
+}
+
+// Deliver implements queue.Sink.
+func (k *consumer) Deliver(ds []queue.Delivery) int {
+	c, w := k.conn, k.conn.out
+	scratch := scratchPool.Get().(*[]byte)
+	s := w.Lock()
+	before, limit, n, wake := s.Size(), w.DeliveryLimit(), 0, false
+	if k.skip > 0 {
+		n = min(k.skip, len(ds))
+		k.skip -= n
+		c.broker.CountDropped(c.protocol(), n)
+	}
+	first := n
+	for ; n < len(ds) && !c.outbound.held && s.Size() < limit && !w.DiscardingLocked(); n++ {
+		result := k.deliverLocked(&ds[n], scratch)
+		if result == windowFull {
+			break
+		}
+		if result != inFlight && !k.queue.NoAck {
+			wake = wake || len(k.settled) == 0
+			k.settleLocked(ds[n].ID, result == undeliverable)
+		}
+	}
+	w.CountDeliveriesLocked(s.Size() - before)
+	if n < len(ds) {
+		if s.Size() >= limit {
+			w.ResumeLaterLocked(k.qc)
+		} else {
+			k.waiting = true
+		}
+		if (s.Size() >= limit || k.queue.Lossy) && !c.outbound.watched {
+			c.outbound.watched, wake = true, true
+		}
+	}
+	if k.queue.NoAck || k.qc.Queue().Remote() != nil {
+		w.UnlockBuffered() // Flush follows
+	} else {
+		w.Unlock()
+	}
+	putScratch(scratch)
+	if wake {
+		c.in.Wake()
+	}
+	if c.broker.Tracing() {
+		c.broker.TraceDeliveries(0, k.qc.Queue(), ds[first:n])
+	}
+	return n
+}
+
+// settleLocked leaves the outcome of a delivery for the reader's next flush.
+func (k *consumer) settleLocked(id uint64, discard bool) {
+	k.conn.outbound.dirty = true
+	if n := len(k.settled); n > 0 && k.settled[n-1].to+1 == id && k.settled[n-1].discard == discard {
+		k.settled[n-1].to = id
+	} else {
+		k.settled = append(k.settled, settlement{id, id, discard})
+	}
+}
+
+// backlogInterval is how long a client may be behind before it loses messages with QoS 0.
+const backlogInterval = 500 * time.Millisecond
+
+// watchBacklog drops the oldest messages of a lossy queue that has exceeded Options.MailboxLimit at two consecutive
+// checks. A burst that the client can read in time is thus delivered in full. It returns when to check again.
+func (c *conn) watchBacklog(now time.Time) (next time.Time) {
+	o, limit := &c.outbound, c.srv.opt.MailboxLimit
+	if now.Before(o.nextCheck) {
+		return o.nextCheck
+	}
+	c.out.LockState()
+	watched := o.watched
+	o.watched = false // the next refusal sets it again
+	c.out.UnlockBuffered()
+	behind := false
+	for _, k := range o.consumers {
+		if !k.queue.Lossy || limit < 0 || !watched && o.nextCheck.IsZero() {
+			continue
+		}
+		ready, unsent, _ := k.qc.Queue().Counts()
+		excess := min(k.backlog, ready+unsent) - limit
+		k.backlog, behind = ready+unsent, behind || ready+unsent > 0
+		if excess > 0 && !o.retained.takeProgress() {
+			k.backlog -= excess
+			c.out.LockState()
+			k.skip = excess
+			c.out.UnlockBuffered()
+			k.qc.Resume()
+		}
+	}
+	if o.nextCheck = (time.Time{}); watched || behind {
+		o.nextCheck = now.Add(backlogInterval)
+	}
+	return o.nextCheck
+}

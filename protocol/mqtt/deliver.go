@@ -1,0 +1,222 @@
+package mqtt
+
+import (
+	"bytes"
+	"encoding/binary"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/mqtt/session"
+	"github.com/leveretmq/leveret/protocol/mqtt/topic"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// result is what became of a message that was offered to the client.
+type result uint8
+
+const (
+	done          result = iota // sent with QoS 0, expired, or not meant for this client
+	inFlight                    // sent, and the client must acknowledge it
+	windowFull                  // not sent yet
+	undeliverable               // too large for the client, or its routing key is not a valid topic
+)
+
+// outgoing is a PUBLISH for the client.
+type outgoing struct {
+	convert.MQTT
+	ids     []byte // encoded subscription identifiers
+	payload []byte
+	shared  *message.Body // holds payload, or is nil
+	dup     bool
+}
+
+// decode fills m from a stored message, and reports whether that has not expired. m then refers to scratch.
+func (c *conn) decode(m *outgoing, from *queue.Content, scratch *[]byte) bool {
+	stored := convert.Stored{Route: from.Route, Props: from.Props, Native: from.Native, Body: from.Body}
+	var expired bool
+	*scratch, m.payload, expired = convert.AppendMQTTDelivery((*scratch)[:0], &stored, &m.MQTT, c.srv.opt.Exchange,
+		c.client.version == wire.V5, c.srv.now)
+	if len(m.payload) >= frontend.MinRefBytes && len(m.payload) == len(from.Body) && &m.payload[0] == &from.Body[0] {
+		m.shared = from.Shared
+	}
+	return !expired
+}
+
+func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte) result {
+	c := k.conn
+	var m outgoing
+	if !c.decode(&m, &d.Content, scratch) || d.Redelivered && m.QoS == 0 && m.Topic != nil { // at most once
+		return done
+	}
+	// The publisher's topic counts only while it agrees with the routing key, which dead-lettering may have changed.
+	key, mapping, start := d.Route[2+int(d.Route[0]):], c.srv.opt.Mapping, len(*scratch)
+	*scratch = mapping.AppendTopic(*scratch, key)
+	derived, original := (*scratch)[start:], m.Topic
+	m.Topic = derived
+	plain := original != nil && bytes.Equal(original, derived)
+	if !plain && original != nil {
+		start = len(*scratch)
+		if *scratch = mapping.AppendRoutingKey(*scratch, original); !bytes.Equal((*scratch)[start:], key) {
+			original = nil
+		}
+	}
+	if k.uniform && (plain || original == nil) && !isReserved(derived) {
+		m.QoS, m.Retain = min(m.QoS, k.subs[0].QoS), false
+	} else if !k.matchLocked(&m, key, original, scratch) {
+		return done
+	}
+	if !plain && !isValidTopic(m.Topic) {
+		return undeliverable
+	}
+	if k.queue.NoAck {
+		m.QoS = 0
+	}
+	m.dup = d.Redelivered && m.QoS > 0
+	r := c.publishLocked(&m, k, d.ID)
+	switch r {
+	case done:
+		k.counts.NoAck++
+	case inFlight:
+		k.counts.Delivered++
+	default:
+		return r
+	}
+	if d.Redelivered {
+		k.counts.Redelivered++
+	}
+	return r
+}
+
+// matchLocked applies the options of the subscriptions that match a message, and reports whether the client wants it.
+// m.Topic is the topic that the routing key stands for, and original is the publisher's topic or nil.
+func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byte) bool {
+	c, derived, start := k.conn, m.Topic, len(*scratch)
+	var bound, wanted, keepsRetain bool
+	var qos byte
+	for i := range k.subs {
+		sub := &k.subs[i]
+		if !topic.KeyMatches(sub.Key, key) {
+			continue
+		}
+		bound = true
+		switch filter := innerFilter(sub); {
+		case sub.NoLocal && m.Client == c.client.hash:
+			continue
+		case original != nil && topic.Matches(filter, original):
+			m.Topic = original
+		case topic.Matches(filter, derived):
+		case c.srv.opt.Mapping.Strict || isReserved(derived) && filter[0] != '$':
+			continue
+		} // otherwise the filter has a dot or an asterisk, and matches as in RabbitMQ
+		wanted, keepsRetain, qos = true, keepsRetain || sub.RetainAsPublished, max(qos, sub.QoS)
+		*scratch = c.appendSubscriptionID(*scratch, sub.ID)
+	}
+	if !bound && !isReserved(derived) {
+		// The message was queued before an UNSUBSCRIBE, or routed by a binding that an operator has added.
+		wanted, qos = true, 1
+	}
+	if c.outbound.persistent {
+		qos = min(qos, 1)
+	}
+	m.QoS, m.Retain, m.ids = min(m.QoS, qos), m.Retain && keepsRetain, (*scratch)[start:]
+	return wanted
+}
+
+// innerFilter returns the filter of a subscription without "$share/group/".
+func innerFilter(sub *session.Subscription) string {
+	if !sub.Shared {
+		return sub.Filter
+	}
+	_, filter, _ := strings.Cut(sub.Filter[len("$share/"):], "/")
+	return filter
+}
+
+// isReserved reports whether a topic is hidden from filters that begin with a wildcard.
+func isReserved(name []byte) bool { return len(name) > 0 && name[0] == '$' }
+
+// isValidTopic reports whether a client must accept a topic. Another protocol's routing key can be anything.
+func isValidTopic(name []byte) bool {
+	return len(name) > 0 && !bytes.ContainsAny(name, "+#\x00") && utf8.Valid(name)
+}
+
+func (c *conn) appendSubscriptionID(dst []byte, id uint32) []byte {
+	if id == 0 || c.client.version != wire.V5 {
+		return dst
+	}
+	return wire.AppendVarint(append(dst, wire.PropSubscriptionID), int(id))
+}
+
+// publishLocked appends a PUBLISH. k and id identify the delivery; k is nil for a retained message.
+func (c *conn) publishLocked(m *outgoing, k *consumer, id uint64) result {
+	o := &c.outbound
+	if m.QoS > 0 && o.flights.len() >= c.client.window {
+		return windowFull
+	}
+	name, alias, isNew := m.Topic, uint16(0), false
+	if c.client.topicAliasMaximum > 0 {
+		if alias = o.aliases[string(name)]; alias != 0 {
+			name = nil
+		} else if len(o.aliases) < c.client.topicAliasMaximum && len(name) > 1 {
+			alias, isNew = uint16(len(o.aliases)+1), true
+		}
+	}
+	properties, remaining := len(m.Properties)+len(m.ids), 2+len(name)+len(m.payload)
+	if alias != 0 {
+		properties += 3
+	}
+	if c.client.version == wire.V5 {
+		remaining += wire.VarintSize(properties) + properties
+	}
+	if m.QoS > 0 {
+		remaining += 2
+	}
+	size := 1 + wire.VarintSize(min(remaining, wire.MaxRemaining)) + remaining
+	if size > c.client.maxPacketSize {
+		return undeliverable
+	}
+	s := c.out.SegmentLocked()
+	b := s.Bytes()
+	if c.web {
+		b = frontend.AppendWebSocketHeader(b, false, size)
+	}
+	b = wire.AppendVarint(append(b, m.firstByte()), remaining)
+	b = append(binary.BigEndian.AppendUint16(b, uint16(len(name))), name...)
+	r := done
+	if m.QoS > 0 {
+		b, r = binary.BigEndian.AppendUint16(b, o.flights.add(k, id, m.QoS)), inFlight
+	}
+	if c.client.version == wire.V5 {
+		b = append(append(wire.AppendVarint(b, properties), m.Properties...), m.ids...)
+	}
+	if alias != 0 {
+		b = binary.BigEndian.AppendUint16(append(b, wire.PropTopicAlias), alias)
+	}
+	if isNew {
+		if o.aliases == nil {
+			o.aliases = map[string]uint16{}
+		}
+		o.aliases[string(name)] = alias
+	}
+	if m.shared == nil {
+		s.Extend(append(b, m.payload...))
+	} else {
+		s.Extend(b)
+		s.AppendRef(m.payload, m.shared)
+	}
+	return r
+}
+
+func (m *outgoing) firstByte() byte {
+	b := byte(wire.TypePublish)<<4 | m.QoS<<1
+	if m.Retain {
+		b |= 1
+	}
+	if m.dup {
+		b |= 8
+	}
+	return b
+}

@@ -1,0 +1,132 @@
+package mqtt
+
+import (
+	"bytes"
+	"fmt"
+	"sync/atomic"
+	"time"
+)
+
+// During an alarm, the reader parks a client's publishes and handles its other packets, so that the client can still
+// acknowledge deliveries and keep its connection alive. It stops reading once too much is parked.
+
+const (
+	maxParkedBytes = 64 << 10
+	parkedOverhead = 64 // bytes per packet
+
+	// The reader also stops while this many publishes wait for their acknowledgement, or this many bytes of retained
+	// messages wait to be stored.
+	maxPendingAcks          = 16 << 10
+	maxPendingRetainedBytes = 1 << 20
+)
+
+func (c *conn) park(p *packet) error {
+	in := c.inbound
+	in.blocked.Store(true)
+	in.parked = append(in.parked, packet{Header: p.Header, body: bytes.Clone(p.body)})
+	if in.parkedBytes += len(p.body) + parkedOverhead; in.parkedBytes > maxParkedBytes {
+		return c.finishParked()
+	}
+	return nil
+}
+
+func (c *conn) mayReplayParked() bool {
+	return c.inbound != nil && c.inbound.parked != nil && c.acceptor.Alarm() == ""
+}
+
+// replayParked publishes the parked messages if the alarm has cleared.
+func (c *conn) replayParked() error {
+	if !c.mayReplayParked() {
+		return nil
+	}
+	return c.inbound.publishParked()
+}
+
+// finishParked waits until the alarm has cleared, and publishes the parked messages.
+func (c *conn) finishParked() error {
+	if c.inbound == nil || c.inbound.parked == nil {
+		return nil
+	}
+	if err := c.stallDuringAlarm(); err != nil {
+		return err
+	}
+	return c.inbound.publishParked()
+}
+
+func (in *inbound) publishParked() error {
+	parked := in.parked
+	in.parked, in.parkedBytes = nil, 0
+	in.blocked.Store(false)
+	for i := range parked {
+		if err := in.publish(&parked[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *conn) dropParked() {
+	if n := len(c.inbound.parked); n > 0 {
+		c.inbound.parked = nil
+		c.warn("dropping unacknowledged messages of an MQTT client",
+			fmt.Errorf("its connection ended while an alarm blocked %d publishes", n))
+	}
+}
+
+func (c *conn) stallDuringAlarm() error {
+	c.startPublishing()
+	c.flush()
+	c.inbound.blocked.Store(true)
+	defer c.inbound.blocked.Store(false)
+	return c.stall(func() bool { return c.acceptor.Alarm() != "" })
+}
+
+// reserve waits until the disk has space for a large message.
+func (in *inbound) reserve(size int) (err error) {
+	in.flush() // a later flush would release the reservation
+	if stalled := in.conn.stall(func() bool {
+		var ok bool
+		ok, err = in.publisher.Reserve(size)
+		in.blocked.Store(!ok && err == nil)
+		return !ok && err == nil
+	}); stalled != nil {
+		return stalled
+	}
+	return err
+}
+
+// waitForCapacity slows down a client that has just published, if the queues, the disk or the store of retained
+// messages cannot keep up.
+func (c *conn) waitForCapacity() error {
+	in := c.inbound
+	in.published = false
+	if remote := in.publisher.WaitForCapacity(); remote != nil {
+		var ready atomic.Bool
+		remote.OnCapacity(func() {
+			ready.Store(true)
+			c.in.Wake()
+		})
+		if err := c.stall(func() bool { return !ready.Load() }); err != nil {
+			return err
+		}
+	}
+	for c.broker.DiskBacklogged() && c.acceptor.Alarm() == "" {
+		c.out.Flush()
+		timer := time.AfterFunc(time.Second, c.in.Wake)
+		c.broker.WaitForDisk(c.in.Woken())
+		timer.Stop()
+		if err := c.handleStalledWakeup(); err != nil {
+			return err
+		}
+	}
+	return c.stall(func() bool {
+		c.out.LockState()
+		defer c.out.UnlockBuffered()
+		in.acks.readerWaits = in.acks.backloggedLocked()
+		return in.acks.readerWaits
+	})
+}
+
+func (a *acks) backloggedLocked() bool {
+	return len(a.pending)-a.head > maxPendingAcks || a.retainedBytes > maxPendingRetainedBytes
+}

@@ -1,0 +1,210 @@
+package mqtt
+
+import (
+	"errors"
+	"io"
+	"net"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+)
+
+const (
+	// readBufferBytes is the size of a read buffer. A larger packet gets memory of its own.
+	readBufferBytes = 64 << 10
+	// yieldBytes is how many bytes a reader handles before it yields to other goroutines. A reader whose socket always
+	// has data never blocks, and the runtime would preempt it only after 10 ms.
+	yieldBytes = 128 << 10
+)
+
+var readBuffers = sync.Pool{New: func() any { return new([readBufferBytes]byte) }}
+
+// packet is a received packet. Its body is valid until the next flush.
+type packet struct {
+	wire.Header
+	body   []byte
+	shared *message.Body // holds the body of a large packet, and must be released; otherwise nil
+}
+
+// input is the read side of a connection. An idle connection has no buffer.
+type input struct {
+	buffer        *[readBufferBytes]byte
+	start, end    int          // of the unhandled data in buffer
+	large         *largePacket // nil unless one is being read
+	sinceYield    int          // bytes
+	heard         bool         // the client has been active since the keepalive deadline was set
+	interruptible bool         // HandleWakeup may return errWork
+	released      bool         // the connection only waits for the client to close the socket
+}
+
+// nextPacket returns the next packet. Before each read from the socket, it does the work that earlier packets left.
+func (c *conn) nextPacket() (p packet, err error) {
+	for in := &c.input; ; {
+		if in.start < in.end {
+			data := in.buffer[in.start:in.end]
+			var complete bool
+			if p.Header, complete, err = wire.ParseHeader(data); err == nil && complete {
+				err = c.checkHeader(p.Header)
+			}
+			switch size := p.Size + p.Remaining; {
+			case err != nil:
+				return p, err
+			case !complete:
+			case size <= len(data):
+				in.start += size
+				p.body = data[p.Size:size:size]
+				return p, nil
+			case size > readBufferBytes:
+				return p, c.readLargePacket(&p)
+			}
+		}
+		if c.running {
+			if err := c.endRead(); err != nil {
+				return p, err
+			}
+		}
+		if err := c.fill(); err != nil && err != frontend.ErrIdle && err != errWork {
+			return p, err
+		}
+	}
+}
+
+// checkHeader refuses a packet before its body is read.
+func (c *conn) checkHeader(h wire.Header) error {
+	limit := c.srv.opt.MaxConnectBytes
+	if c.running {
+		limit = c.maxPacketBytes()
+	} else if h.Type != wire.TypeConnect {
+		return wire.Errorf(wire.ProtocolError, "expected CONNECT, got %s; check that the client uses MQTT", h.Type)
+	}
+	if size := h.Size + h.Remaining; size > limit {
+		return wire.Errorf(wire.PacketTooLarge, "%s has %d bytes; the limit is %d", h.Type, size, limit)
+	}
+	return wire.CheckFlags(h, c.client.version)
+}
+
+// maxPacketBytes is the limit for the packets of a client that has logged in.
+func (c *conn) maxPacketBytes() int {
+	if n := c.srv.opt.MaxPacketBytes; n > 0 {
+		return min(n, wire.MaxRemaining)
+	}
+	return int(min(c.srv.opt.Broker.MaxMessageSize(), wire.MaxRemaining))
+}
+
+// fill reads more data into the buffer. No slice of the buffer may be in use.
+func (c *conn) fill() error {
+	in := &c.input
+	c.renewKeepAlive()
+	in.interruptible = true
+	c.in.SetBetweenFrames(in.start == in.end)
+	defer func() {
+		in.interruptible = false
+		c.in.SetBetweenFrames(false)
+	}()
+	if in.start == in.end {
+		in.releaseBuffer()
+		if err := c.in.Wait(); err != nil {
+			return err
+		}
+		in.buffer = readBuffers.Get().(*[readBufferBytes]byte)
+	}
+	in.start, in.end = 0, copy(in.buffer[:], in.buffer[in.start:in.end])
+	n, err := c.in.Read(in.buffer[in.end:])
+	in.end, in.sinceYield, in.heard = in.end+n, in.sinceYield+n, n > 0
+	return err
+}
+
+// renewKeepAlive starts the keepalive interval if the client has been active. The reader calls it when it begins to
+// wait for the client, so that the time it has spent on other things does not count.
+func (c *conn) renewKeepAlive() {
+	if c.input.heard && c.running && c.client.keepAlive > 0 {
+		c.deadline, c.input.heard = time.Now().Add(c.client.keepAlive*3/2), false
+	}
+}
+
+func (in *input) releaseBuffer() {
+	if in.buffer != nil {
+		readBuffers.Put(in.buffer)
+	}
+	in.buffer, in.start, in.end = nil, 0, 0
+}
+
+func (c *conn) releaseInput() {
+	c.input.releaseBuffer()
+	c.input.released = true
+}
+
+// flush commits the publishes and then the acknowledgements. A client that forwards messages publishes the copy before
+// it acknowledges the original, so a crash in between loses nothing.
+func (c *conn) flush() {
+	if c.inbound != nil {
+		c.inbound.flush()
+	}
+	c.flushAcks()
+}
+
+// endRead does the work that the packets of one read have left, and applies backpressure.
+func (c *conn) endRead() error {
+	if err := c.replayParked(); err != nil {
+		return err
+	}
+	c.flush()
+	if c.input.sinceYield >= yieldBytes {
+		c.input.sinceYield = 0
+		runtime.Gosched()
+	}
+	if err := c.sendRetained(); err != nil {
+		return err
+	}
+	if limit := c.out.PendingLimit(); c.out.Pending() > limit {
+		for !c.out.WaitDrained(limit/2, time.Second) {
+			if err := c.handleStalledWakeup(); err != nil {
+				return err
+			}
+		}
+	}
+	if c.inbound == nil || !c.inbound.published {
+		return nil
+	}
+	return c.waitForCapacity()
+}
+
+// stall stops reading as long as cond returns true. It checks cond when the reader is woken, and once a second.
+func (c *conn) stall(cond func() bool) error {
+	for cond() {
+		c.out.Flush()
+		select {
+		case <-c.in.Woken():
+		case <-time.After(time.Second):
+		}
+		if err := c.handleStalledWakeup(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// handleStalledWakeup runs HandleWakeup for a reader that has stopped reading. The client's pings are queued behind the
+// unread data, so the pause does not count against it.
+func (c *conn) handleStalledWakeup() error {
+	c.input.heard = true
+	c.renewKeepAlive()
+	if c.input.large != nil {
+		c.input.large.since = time.Time{}
+	}
+	if err := c.in.RunWakeup(); err != nil {
+		return err
+	}
+	if c.out.Flush(); c.out.IsClosed() {
+		return net.ErrClosed
+	}
+	// What a client has sent before it closed the socket can still be read.
+	if err := c.in.CheckClient(0); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}

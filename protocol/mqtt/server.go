@@ -1,0 +1,115 @@
+// Package mqtt serves MQTT 3.1, 3.1.1 and 5.0, over TCP and WebSocket, with RabbitMQ's mapping: a client publishes to a
+// topic exchange, and its subscriptions are bindings of queues that belong to its session.
+//
+// # Structure
+//
+// Package wire has the packets, and package topic maps topics to routing keys. Package session keeps the queues and
+// bindings of a client, package takeover ensures one connection for each client ID, and package state stores retained
+// messages and delayed wills. This package is the connection.
+//
+// # Goroutines and locks
+//
+// The connection's reader handles all packets, in order. It waits for the cluster and for authorization backends
+// itself, because MQTT has no channels that could continue meanwhile.
+//
+// Queues deliver, and the log confirms, on their own goroutines. Whatever they touch decides what is written next, so
+// the lock of the connection's frontend.Writer guards it. This package calls it "the lock". Methods whose names end
+// in Locked need it, and code that holds it must not call a queue.
+//
+// This package is not part of Leveret's Go API; see package server.
+package mqtt
+
+import (
+	"cmp"
+	"log/slog"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
+	"github.com/leveretmq/leveret/protocol/mqtt/topic"
+)
+
+// Options configures the server. Broker, Logger, State and ClientIDs are required. A zero value elsewhere selects the
+// stated default.
+type Options struct {
+	Broker    *broker.Broker
+	Logger    *slog.Logger
+	State     *state.Store
+	ClientIDs *takeover.Registry
+	WebSocket frontend.WebSocket // for Server.WebAcceptor
+
+	// A client without credentials logs in as AnonymousUser, or is refused if that is empty.
+	AnonymousUser, AnonymousPassword string
+	// CertificateLogin logs a client with a certificate in as the user that CertificateName selects.
+	CertificateLogin bool
+	CertificateName  frontend.CertificateName
+	// CertificateClientID, if not nil, selects the part of a client's certificate that its client ID must equal.
+	CertificateClientID *frontend.CertificateName
+	// IgnoreColons keeps a user name of the form vhost:user from selecting the virtual host.
+	IgnoreColons bool
+	// StayConnected answers an unauthorized PUBLISH or SUBSCRIBE without closing the connection.
+	StayConnected bool
+
+	VHost    string // for clients that select none; "/"
+	Exchange string // "amq.topic"
+	Mapping  topic.Mapping
+	Quorum   bool // persistent sessions use quorum queues
+
+	Prefetch          uint16 // unacknowledged deliveries per connection; 10
+	MailboxLimit      int    // QoS 0 messages that wait for a slow client; 200, or no limit if negative
+	TopicAliasMaximum int    // 16, or no aliases if negative
+	MaxSubscriptions  int    // per session; 1,000
+	// MaxSessionExpiry is in seconds. Nil means 86,400, and 0xFFFFFFFF means that sessions may last forever.
+	MaxSessionExpiry *uint32
+	// MaxConnectBytes and MaxPacketBytes limit a packet before and after the login. The defaults are 64 KiB and the
+	// broker's maximum message size.
+	MaxConnectBytes, MaxPacketBytes int
+
+	HandshakeTimeout time.Duration // until CONNECT has arrived; 10 s
+	TLSTimeout       time.Duration // 5 s
+	SilentClose      time.Duration // delays the response to a failed login; 3 s, or none if negative
+	CloseTimeout     time.Duration // how long to wait for a client to read its last packets; 5 s
+	ReverseDNS       bool
+}
+
+// Server is the MQTT front end of a node.
+type Server struct {
+	// Acceptor serves MQTT over TCP, and WebAcceptor over WebSocket.
+	Acceptor, WebAcceptor *frontend.Acceptor
+
+	opt       Options
+	auth      frontend.Authenticator
+	bodies    message.BodyPool // memory for large packets that are being received
+	admission frontend.BodyAdmission
+
+	vhostMappings vhostMappings
+}
+
+// New returns the front end.
+func New(opt Options) *Server {
+	opt.VHost, opt.Exchange = cmp.Or(opt.VHost, "/"), cmp.Or(opt.Exchange, "amq.topic")
+	opt.Prefetch, opt.MailboxLimit = cmp.Or(opt.Prefetch, 10), cmp.Or(opt.MailboxLimit, 200)
+	opt.TopicAliasMaximum = min(max(cmp.Or(opt.TopicAliasMaximum, 16), 0), 0xFFFF)
+	opt.MaxSubscriptions, opt.MaxConnectBytes = cmp.Or(opt.MaxSubscriptions, 1000), cmp.Or(opt.MaxConnectBytes, 64<<10)
+	opt.MaxSessionExpiry = cmp.Or(opt.MaxSessionExpiry, new(uint32(86400)))
+	opt.HandshakeTimeout = cmp.Or(opt.HandshakeTimeout, 10*time.Second)
+	opt.TLSTimeout, opt.CloseTimeout = cmp.Or(opt.TLSTimeout, 5*time.Second), cmp.Or(opt.CloseTimeout, 5*time.Second)
+	opt.SilentClose = cmp.Or(opt.SilentClose, 3*time.Second)
+	s := &Server{opt: opt,
+		auth: frontend.Authenticator{Mechanisms: []string{"EXTERNAL"}, CertificateName: opt.CertificateName}}
+	s.Acceptor, s.WebAcceptor = s.newAcceptor("MQTT", false), s.newAcceptor("Web MQTT", true)
+	return s
+}
+
+func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
+	a = frontend.NewAcceptor(frontend.Options{
+		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "mqtt", CloseTimeout: s.opt.CloseTimeout,
+		NewHandler: func(base *frontend.Conn) frontend.Handler {
+			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
+		},
+	})
+	return a
+}
