@@ -106,7 +106,7 @@ func (c *conn) connect(m *wire.Connect) error {
 		TopicAliasMaximum: uint16(opt.TopicAliasMaximum), MaxPacketSize: uint32(c.maxPacketBytes())}
 	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
 		Exchange: opt.Exchange, Mapping: opt.Mapping, CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum,
-		MaxSubscriptions: opt.MaxSubscriptions})
+		MaxSubscriptions: opt.MaxSubscriptions, Version: m.Version})
 	if err != nil {
 		return err
 	}
