@@ -43,7 +43,7 @@ type LoginAttempt struct {
 	Preauthenticated bool   `json:"Proved"`
 	Loopback         bool   // the client is on this machine
 	Web              bool   // the login is for the management API
-	VHost            string // the virtual host of a management API request; may be empty
+	VHost            string // the virtual host of a management API request or an MQTT client; may be empty
 	ClientID         string `json:",omitempty"` // of an MQTT client
 }
 

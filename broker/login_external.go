@@ -31,6 +31,7 @@ type AccessRequest struct {
 	Permission string // "configure", "write" or "read"
 	Key        string // the routing key, if Kind is "topic"
 	ClientIP   string // set only for access to the virtual host
+	ClientID   string // of an MQTT client
 }
 
 // NewExternalUser returns a user whose permissions a decides. The user need not be in the metadata.
@@ -74,13 +75,17 @@ func (u *User) AuthenticatedExternally() *User {
 // CanAccessVHost reports whether a user may access a virtual host. It may wait for the user's
 // authorization backend.
 func (b *Broker) CanAccessVHost(ctx context.Context, u *User, vhost, clientIP string) bool {
+	return b.canAccessVHost(ctx, u, AccessRequest{VHost: vhost, ClientIP: clientIP})
+}
+
+func (b *Broker) canAccessVHost(ctx context.Context, u *User, q AccessRequest) bool {
 	switch {
 	case u.operator:
 		return true
 	case u.authorizer != nil:
-		return b.authorizeExternal(ctx, u, AccessRequest{VHost: vhost, ClientIP: clientIP}) == nil
+		return b.authorizeExternal(ctx, u, q) == nil
 	}
-	_, err := b.Permission(vhost, u.Name())
+	_, err := b.Permission(q.VHost, u.Name())
 	return err == nil
 }
 
@@ -96,7 +101,7 @@ func (b *Broker) HasPermission(user string, q AccessRequest) bool {
 	patterns := perms.patterns
 	if q.Kind == "topic" {
 		name = q.Key
-		patterns, limited = perms.topics[q.Name]
+		patterns, limited = perms.topicsFor(q.ClientID)[q.Name]
 	}
 	found, _ := patterns[access].Try(name)
 	return found || !limited

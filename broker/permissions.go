@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"strings"
 	"sync/atomic"
 
@@ -38,6 +37,8 @@ type sharedPermissions struct {
 type permissions struct {
 	patterns [3]*pcre.Pattern         // indexed by Access
 	topics   map[string]topicPatterns // by exchange; nil if the user has no topic permissions
+	// perClient holds the topic permissions with a pattern that contains {client_id}; see topicsFor.
+	perClient []meta.TopicPermission
 
 	// An external user has a cache of backend decisions instead of patterns.
 	cache      *authzCache
@@ -97,7 +98,7 @@ func (b *Broker) compilePermissions(vhost, user string) *permissions {
 	}
 	r := &permissions{patterns: [3]*pcre.Pattern{Configure: compilePermissionPattern(p.Configure),
 		Write: compilePermissionPattern(p.Write), Read: compilePermissionPattern(p.Read)}}
-	names := strings.NewReplacer("{username}", regexp.QuoteMeta(user), "{vhost}", regexp.QuoteMeta(vhost))
+	names := topicVariables(user, vhost, "")
 	for k, t := range b.meta.TopicPermissions {
 		if k[0] != user || k[1] != vhost {
 			continue
@@ -107,6 +108,9 @@ func (b *Broker) compilePermissions(vhost, user string) *permissions {
 		}
 		r.topics[t.Exchange] = topicPatterns{Write: compilePermissionPattern(names.Replace(t.Write)),
 			Read: compilePermissionPattern(names.Replace(t.Read))}
+		if strings.Contains(t.Write, clientIDVariable) || strings.Contains(t.Read, clientIDVariable) {
+			r.perClient = append(r.perClient, *t)
+		}
 	}
 	return r
 }
@@ -201,7 +205,7 @@ func (s *Session) checkRoutingKey(r Access, exchange, key string) error {
 			return nil
 		}
 	} else {
-		t, limited := perms.topics[exchange]
+		t, limited := s.topics(perms)[exchange]
 		found, timedOut := t[r].Try(key)
 		if found || !limited {
 			return nil

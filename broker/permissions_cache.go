@@ -81,7 +81,9 @@ func (a *authzCache) fetch(ctx context.Context, q AccessRequest) bool {
 	a.inFlight.Add(1)
 	defer a.inFlight.Add(-1)
 	defer a.touch()
-	denial := a.s.b.authorizeExternal(ctx, a.s.opt.User, q)
+	asked := q // the cache belongs to one session, so its keys need no client ID
+	asked.ClientID = a.s.opt.ClientID
+	denial := a.s.b.authorizeExternal(ctx, a.s.opt.User, asked)
 	now := a.s.b.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -38,8 +38,9 @@ type Session struct {
 	vhost  *vhost
 	opt    SessionOptions
 	access *sharedPermissions
-	usage  *userUsage // the user's open sessions and channels
-	open   bool       // guarded by Broker.mu
+	client atomic.Pointer[clientTopics] // see topics
+	usage  *userUsage                   // the user's open sessions and channels
+	open   bool                         // guarded by Broker.mu
 
 	channelReserved atomic.Bool // usage counts a channel that is about to open; see reserveChannel
 
@@ -59,7 +60,7 @@ type Session struct {
 func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 	s := &Session{b: b, opt: o, owned: map[*queueRef]bool{}}
 	refused := o.User.authorizer != nil && b.hasVHost(o.VHost) &&
-		!b.CanAccessVHost(s.context(), o.User, o.VHost, o.clientIP())
+		!s.HasVHostAccess()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := b.vhosts[o.VHost]
@@ -91,7 +92,9 @@ func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 
 // HasVHostAccess repeats the check of OpenSession, for credentials that Renew has replaced. It may block.
 func (s *Session) HasVHostAccess() bool {
-	return s.b.CanAccessVHost(s.context(), s.opt.User, s.vhost.name, s.opt.clientIP())
+	o := &s.opt
+	return s.b.canAccessVHost(s.context(), o.User,
+		AccessRequest{VHost: o.VHost, ClientIP: o.clientIP(), ClientID: o.ClientID})
 }
 
 // clientIP returns the client's IP address, which is at the start of the connection name.
@@ -221,6 +224,14 @@ func (s *Session) LocalQueue(name string, r Access) (*queue.Queue, error) {
 // exchange need not exist.
 func (s *Session) CheckExchangeAccess(exchange string, r Access) error {
 	return s.checkAccess(r, "exchange", exchange)
+}
+
+// CheckTopicAccess is CheckExchangeAccess, and also checks the topic permission for a routing key.
+func (s *Session) CheckTopicAccess(exchange, key string, r Access) error {
+	if err := s.checkAccess(r, "exchange", exchange); err != nil || s.isOtherThanTopic(exchange) {
+		return err
+	}
+	return s.checkRoutingKey(r, exchange, key)
 }
 
 // Consume attaches a consumer to a queue. The caller must start the consumer.

@@ -121,6 +121,10 @@ func (c *Conn) LookUpPeer() {
 // before the login.
 func (c *Conn) SetClientID(id string) { c.clientID = id }
 
+// SetLoginVHost sets the virtual host that an MQTT client has selected, which the HTTP backend gets with the login.
+// The reader calls it before the login.
+func (c *Conn) SetLoginVHost(vhost string) { c.vhost = vhost }
+
 var errCrossSiteCertificate = errors.New("the client certificate is not accepted")
 
 func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
@@ -131,7 +135,10 @@ func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
 	if attempt.Preauthenticated && page.crossSite {
 		return nil, page.explain(errCrossSiteCertificate)
 	}
-	attempt.Loopback, attempt.ClientID = c.isLoopback() && page.foreign == "", c.clientID
+	attempt.Loopback = c.isLoopback() && page.foreign == ""
+	if c.clientID != "" {
+		attempt.ClientID, attempt.VHost = c.clientID, c.vhost
+	}
 	user, err := c.acceptor.opt.Broker.Login(c.acceptor.ctx, attempt)
 	if err != nil && page.foreign != "" && (c.isLoopback() || page.crossSite) {
 		err = page.explain(err)

@@ -70,7 +70,8 @@ func (c *cacheBackend) Lookup(ctx context.Context, a *Attempt) (*Identity, error
 }
 
 func (c *cacheBackend) cachedIdentity(op string, a *Attempt, fetch func() (*User, error)) (*Identity, error) {
-	u, err := c.getOrFetch(fetch, op, a.User, a.Password, a.VHost, boolKey(a.Preauthenticated), boolKey(a.Loopback))
+	u, err := c.getOrFetch(fetch, op, a.User, a.Password, a.VHost, a.ClientID,
+		boolKey(a.Preauthenticated), boolKey(a.Loopback))
 	if err != nil {
 		return nil, err
 	}
@@ -94,6 +95,7 @@ func (c *cacheBackend) Authorize(ctx context.Context, e *Identity, q AccessReque
 		} else {
 			key := []string{
 				"allows", strconv.Itoa(i), v.identity.Name, q.VHost, q.Kind, q.Name, q.Permission, q.Key, q.ClientIP,
+				q.ClientID,
 			}
 			_, err = c.getOrFetch(fetch, append(key, v.identity.Tags...)...)
 		}

@@ -70,8 +70,11 @@ func (h *httpBackend) Login(ctx context.Context, a *Attempt) (*Identity, error) 
 	if !a.Preauthenticated {
 		params.add("password", a.Password)
 	}
-	if a.Web && a.VHost != "" {
+	if (a.Web || a.ClientID != "") && a.VHost != "" {
 		params.add("vhost", a.VHost)
+	}
+	if a.ClientID != "" {
+		params.add("client_id", a.ClientID)
 	}
 	tags, err := h.query(ctx, h.opt.UserPath, params)
 	if err != nil {
@@ -104,11 +107,15 @@ func (h *httpBackend) Authorize(ctx context.Context, e *Identity, q AccessReques
 		path = h.opt.ResourcePath
 	}
 	params.add("tags", tags)
+	clientIDName := "client_id"
 	if q.Kind == "topic" {
 		params.add("routing_key", q.Key)
 		params.add("variable_map.username", e.Name)
 		params.add("variable_map.vhost", q.VHost)
-		path = h.opt.TopicPath
+		path, clientIDName = h.opt.TopicPath, "variable_map.client_id"
+	}
+	if q.ClientID != "" {
+		params.add(clientIDName, q.ClientID)
 	}
 	extra, err := h.query(ctx, path, params)
 	if err == nil && len(extra) > 0 {

@@ -238,6 +238,9 @@ func (b *ldapBackend) Authorize(ctx context.Context, e *Identity, q AccessReques
 	m, query := e.BackendData.(*ldapUser), b.opt.Resource
 	vars := maps.Clone(m.vars)
 	vars["vhost"] = q.VHost
+	if q.ClientID != "" { // RabbitMQ has the second name in topic queries, and the first in the others
+		vars["client_id"], vars["variable_map.client_id"] = q.ClientID, q.ClientID
+	}
 	switch q.Kind {
 	case "":
 		query = b.opt.VHost

@@ -133,7 +133,8 @@ func compileLogic(name Atom, arg any) (condition, error) {
 }
 
 // queryVariables are the variables that a query can refer to.
-var queryVariables = []string{"username", "user_dn", "vhost", "resource", "name", "permission", "routing_key", "ad_domain", "ad_user"}
+var queryVariables = []string{"username", "user_dn", "vhost", "resource", "name", "permission", "routing_key",
+	"ad_domain", "ad_user", "client_id", "variable_map.client_id"}
 
 // compileFor compiles a for query, which evaluates the first clause whose variable has the given
 // value.

@@ -26,6 +26,7 @@ type AccessRequest struct {
 	Permission string // "configure", "write" or "read"
 	Key        string // routing key, if Kind is "topic"
 	ClientIP   string // the client's IP address, if Kind is empty
+	ClientID   string // of an MQTT client; empty for other protocols
 }
 
 // Identity is one backend's record of a user that it has accepted.
