@@ -31,6 +31,11 @@ type ConnectionView struct {
 	TLS         *tls.ConnectionState // nil without TLS
 	ContainerID string               // empty unless Protocol is AMQP10Protocol
 	Stream      *StreamClientsView   // nil unless Protocol is StreamProtocol
+	MQTT        *MQTTView            // nil for other protocols
+	STOMP       *STOMPView           // nil for other protocols
+	// Subscriptions lists the subscriptions of an MQTT or STOMP client, and is nil for other protocols. It is a
+	// function because most readers of the view do not need the list.
+	Subscriptions func() []SubscriptionView
 }
 
 // WireCounts counts what a socket has transferred.
@@ -68,6 +73,10 @@ type ChannelView struct {
 	// Session is set if this is an AMQP 1.0 session, which has consumers and totals but is not listed as a channel.
 	Session *AMQP10SessionView
 }
+
+// IsChannel reports whether ch is listed and counted as a channel. Otherwise it holds the consumers and totals of an
+// AMQP 1.0 session or an MQTT connection. As in RabbitMQ, a STOMP connection has one channel.
+func (ch *ChannelView) IsChannel() bool { return ch.Session == nil && ch.Connection.MQTT == nil }
 
 // ConsumerView is a snapshot of a consumer.
 type ConsumerView struct {

@@ -17,8 +17,20 @@ const (
 // MQTTProtocols lists the versions of MQTT, oldest first.
 var MQTTProtocols = [...]Protocol{ProtocolMQTT31, ProtocolMQTT311, ProtocolMQTT5}
 
-// CountDropped counts QoS 0 messages that were dropped because their subscriber reads too slowly.
-func (s *Session) CountDropped(p Protocol, n int) { s.b.totals.dropped[p].Add(uint64(n)) }
+// SubscriptionView is a snapshot of a subscription of an MQTT or STOMP client.
+type SubscriptionView struct {
+	Destination string // the MQTT topic filter, or the STOMP destination
+	Queue       string // the queue that the client consumes it from
+	ID          string // MQTT's subscription identifier, or STOMP's id header; may be empty
+	AckMode     string // only for STOMP: auto, client or client-individual
+	// The rest is only for MQTT.
+	QoS                        byte
+	NoLocal, RetainAsPublished bool
+}
 
-// Dropped returns the sum of Session.CountDropped since startup.
-func (b *Broker) Dropped(p Protocol) uint64 { return b.totals.dropped[p].Load() }
+// STOMPView is the part of a ConnectionView that only STOMP has.
+type STOMPView struct {
+	SessionID string
+	Version   string // such as "1.2"
+	Implicit  bool   // the client has logged in without a CONNECT frame
+}

@@ -14,7 +14,7 @@ type Churn struct{ QueuesDeclared, QueuesCreated, QueuesDeleted uint64 }
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
 	sizes                      [protocols]messageSizes
-	dropped                    [protocols]atomic.Uint64 // see Session.CountDropped
+	mqtt                       MQTTCounters
 	stream                     StreamCounters
 	kafka                      KafkaCounters
 	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
@@ -39,9 +39,12 @@ type Traffic struct {
 	// MQTTPublish has the parts of Publish that came from MQTT clients, in the order of MQTTProtocols.
 	MQTTPublish [len(MQTTProtocols)]PublishCounts
 	ByType      [len(QueueTypes)]queue.Counters
-	Ready       int
-	Unacked     int
-	Bytes       int64
+	// FromMQTTQueues has the parts of ByType that the queues of MQTT subscriptions have delivered. MQTTCounters counts
+	// them again, by version and on the client's node.
+	FromMQTTQueues [len(QueueTypes)]DeliverCounts
+	Ready          int
+	Unacked        int
+	Bytes          int64
 }
 
 func (t *Traffic) add(o *Traffic) {
@@ -52,6 +55,7 @@ func (t *Traffic) add(o *Traffic) {
 	}
 	for i := range t.ByType {
 		t.ByType[i].Add(&o.ByType[i])
+		t.FromMQTTQueues[i].Add(&o.FromMQTTQueues[i])
 	}
 	t.Ready += o.Ready
 	t.Unacked += o.Unacked
@@ -66,8 +70,17 @@ func (t *Traffic) Queues() (c queue.Counters) {
 	return c
 }
 
+func (t *Traffic) addCounters(q *queue.Queue, c *queue.Counters) {
+	o := q.Options()
+	i := typeIndex(o.Arguments.Type)
+	t.ByType[i].Add(c)
+	if isMQTTQueue(o.Name) {
+		t.FromMQTTQueues[i].Add(new(mqttPart(c)))
+	}
+}
+
 func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
-	t.ByType[typeIndex(q.Options().Arguments.Type)].Add(&s.Counters)
+	t.addCounters(q, &s.Counters)
 	t.Ready += s.Ready
 	t.Unacked += s.Unacked
 	t.Bytes += s.Bytes
@@ -76,7 +89,7 @@ func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 // trafficWithoutQueues returns the traffic of a virtual host without its current queues. mu must be
 // held.
 func (v *vhost) trafficWithoutQueues() Traffic {
-	t := Traffic{ByType: v.retired}
+	t := v.retired
 	var counts [protocols]PublishCounts
 	for p := range counts {
 		counts[p] = v.counts[p].load()

@@ -141,12 +141,17 @@ func (r Registry) Churn() (sum broker.ConnectionChurn) {
 	return sum
 }
 
-// Logins returns the login attempts of each protocol, in the order of the registry.
+// Logins returns the login attempts of each protocol, in the order of the registry. Acceptors with the same label, such
+// as those of one protocol over TCP and WebSocket, have one entry.
 func (r Registry) Logins() []broker.LoginCounts {
-	all := make([]broker.LoginCounts, len(r))
-	for i, a := range r {
-		c := &a.counters
-		all[i] = broker.LoginCounts{Protocol: a.opt.Label, Succeeded: c.logins.Load(), Failed: c.failedLogins.Load()}
+	all := make([]broker.LoginCounts, 0, len(r))
+	for _, a := range r {
+		i := slices.IndexFunc(all, func(n broker.LoginCounts) bool { return n.Protocol == a.opt.Label })
+		if i < 0 {
+			i, all = len(all), append(all, broker.LoginCounts{Protocol: a.opt.Label})
+		}
+		all[i].Succeeded += a.counters.logins.Load()
+		all[i].Failed += a.counters.failedLogins.Load()
 	}
 	return all
 }

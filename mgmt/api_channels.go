@@ -57,7 +57,7 @@ func connectionDetails(c *broker.ConnectionView) object {
 // channelDetails identifies a channel or an AMQP 1.0 session inside another object, such as a consumer.
 func channelDetails(ch *broker.ChannelView, node string) object {
 	host, port := peerHostPort(ch.Connection)
-	name := "" // a stream protocol consumer has no channel
+	name := "" // a stream protocol or MQTT consumer has no channel
 	if ch.Number != 0 || ch.Session != nil {
 		name = metrics.ChannelName(ch)
 	}
@@ -103,7 +103,7 @@ func (ch *channelRow) deliveries() []object {
 
 // channelRows returns the local channels that match the path and that the user may see.
 func (c *request) channelRows() []*channelRow {
-	return slices.DeleteFunc(c.visibleRows(c.channelViews()), func(ch *channelRow) bool { return ch.Session != nil })
+	return slices.DeleteFunc(c.visibleRows(c.channelViews()), func(ch *channelRow) bool { return !ch.IsChannel() })
 }
 
 // visibleRows returns the channels and sessions that match the path and that the user may see.
@@ -129,7 +129,7 @@ func (c *request) vhostChannels() error {
 
 func (c *request) getChannel() error {
 	for _, ch := range c.channelViews() {
-		if ch.Session != nil || metrics.ChannelName(ch) != c.vars["channel"] {
+		if !ch.IsChannel() || metrics.ChannelName(ch) != c.vars["channel"] {
 			continue
 		}
 		if !c.canSeeUser(ch.Connection.User) {

@@ -30,6 +30,8 @@ var connectionColumns = []column[*connectionRow]{
 	{"type", func(*connectionRow) any { return "network" }},
 	{"protocol", func(c *connectionRow) any { return c.Protocol }},
 	{"container_id", func(c *connectionRow) any { return onlyAMQP10(&c.ConnectionView, c.ContainerID) }},
+	{"mqtt", func(c *connectionRow) any { return mqttDetails(c.MQTT) }},
+	{"stomp", func(c *connectionRow) any { return stompDetails(c.STOMP) }},
 	{"auth_mechanism", func(c *connectionRow) any { return c.Mechanism }},
 	{"peer_host", func(c *connectionRow) any { host, _ := peerHostPort(&c.ConnectionView); return host }},
 	{"peer_port", func(c *connectionRow) any { _, port := hostPort(c.Peer); return port }},
@@ -73,13 +75,16 @@ func (c *connectionRow) providedName() any {
 // consists only of addresses.
 func (c *connectionRow) alias() string { return clientName(&c.ConnectionView) }
 
-// clientName returns the client-provided name of a connection, or else its container ID, or else the connection's own
-// name.
+// clientName returns the client-provided name of a connection, or else its container ID or MQTT client ID, or else the
+// connection's own name.
 func clientName(c *broker.ConnectionView) string {
 	if v, ok := c.Properties.Get("connection_name"); ok {
 		if name, ok := v.(string); ok && name != "" {
 			return name
 		}
+	}
+	if c.MQTT != nil {
+		return c.MQTT.ClientID
 	}
 	return cmp.Or(c.ContainerID, c.Name)
 }

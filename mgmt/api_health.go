@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/listenername"
 )
 
 var healthyResponse = object{{"status", "ok"}}
@@ -202,7 +203,7 @@ func protocolName(name string) string {
 	case "amqps", "amqp/ssl", "amqps091":
 		return "amqp/ssl"
 	}
-	return name
+	return listenername.Resolve(name)
 }
 
 func (c *request) certificateHealth() error {

@@ -183,6 +183,11 @@ func extensionSpecs() map[string]operationSpec {
 		"POST kafka/groups/{vhost}/{group}/reset": {status: "200", response: moves,
 			request: withoutRequired(objectSchema("to:string offset:integer time:integer topic:string partitions:array dry_run:boolean"))},
 
+		"GET mqtt/retained/{vhost}": {query: "filter:string after:string limit:integer truncate:integer",
+			response: retainedSchema()},
+		"DELETE mqtt/retained/{vhost}": {query: "filter:string dry_run:boolean", status: "200",
+			response: objectSchema("deleted:integer refused:integer dry_run:boolean")},
+
 		"GET faults/{vhost}": faultsSpec(),
 		"POST clock/advance": {request: objectSchema("ms:integer"), status: "200", response: objectSchema("now:integer offset_ms:integer")},
 
@@ -222,6 +227,9 @@ func extensionSpecs() map[string]operationSpec {
 		"GET arguments": {response: arraySchema(objectSchema("name:string policy:string? for:string kind:string least:integer? most:integer? effect:boolean text:string",
 			field{"types", stringList}, field{"choices", stringList}))},
 		"GET logs": {query: "level:string", response: typeSchema("string"), mediaType: "text/event-stream"},
+
+		"GET connections/{connection}/subscriptions": {response: subscriptionsSchema()},
+
 		"GET amqp10/sessions": {response: sessionsSchema("connection_name:string container_id:string user:string " +
 			"vhost:string node:string")},
 		"DELETE consumers/{vhost}/{channel}/{tag}": {},

@@ -189,7 +189,7 @@ func (c *request) objectTotals(all bool) object {
 		if !c.canSeeUser(ch.Connection.User) {
 			continue
 		}
-		if consumers += len(ch.Consumers); ch.Session == nil {
+		if consumers += len(ch.Consumers); ch.IsChannel() {
 			channels++
 		}
 	}

@@ -96,6 +96,7 @@ var severityByCode = map[string]string{
 	"link_waiting":              severityWarn,
 	"link_dormant":              severityWarn,
 	"federation_policy":         severityWarn,
+	"spring_user_queues":        severityWarn,
 	"paused":                    severityNote,
 }
 
@@ -164,6 +165,7 @@ type diagnosis struct {
 	vhost             string        // the virtual host that deadLetterSources describes
 	deadLetterSources map[string][]string
 	consumers         map[resourceName][]*broker.ConsumerView // loaded on first use
+	springUserQueues  map[resourceName]int                    // by destination; see countSpringUserQueue
 }
 
 // begin starts a diagnosis that updates set. liveFeed.mu must be held until finish returns.
@@ -198,6 +200,7 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 	if !d.due {
 		return
 	}
+	d.countSpringUserQueue(v, row)
 	if d.deadLetterSources == nil || d.vhost != row.vhost {
 		d.vhost, d.deadLetterSources = row.vhost, d.broker.DeadLetterQueues(row.vhost)
 	}

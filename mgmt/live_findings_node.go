@@ -24,6 +24,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.testingModeFindings()...)
 	all = append(all, d.missingProtectionFindings()...)
 	all = append(all, d.kafkaFindings()...)
+	all = append(all, d.springFindings()...)
 	all = append(all, d.linkFindings()...)
 	all = append(all, archiveFindings(d.broker.NodeName(), d.broker.Archive().Stats(), d.broker.Archive().Streams())...)
 	if f, open := d.guestLoginFinding(); open {

@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
 )
 
 // Options configure a Server.
@@ -31,13 +32,15 @@ type Options struct {
 	// node's name. It fails immediately for a node that is known to be down. Peers is nil on a
 	// standalone node.
 	Peers http.RoundTripper
+	// MQTTState holds the retained messages. If it is nil, their endpoints respond with 404.
+	MQTTState *state.Store
 }
 
 // Connections gives the API access to the client connections of all protocols. frontend.Registry
 // implements it.
 type Connections interface {
 	// Connections and Channels list the open connections and channels, sorted by name. The channels include
-	// AMQP 1.0 sessions, which have consumers but must not be shown or counted as channels.
+	// views that have consumers but must not be shown or counted as channels; see ChannelView.IsChannel.
 	Connections() []broker.ConnectionView
 	Channels() []*broker.ChannelView
 	// CloseConnection closes the named connection, and reports whether it existed.
@@ -91,7 +94,8 @@ type Listener struct {
 }
 
 func (l *Listener) isTLS() bool {
-	return l.Protocol == "https" || strings.HasSuffix(l.Protocol, "/ssl")
+	return l.Protocol == "https" || strings.HasPrefix(l.Protocol, "https/web-") ||
+		strings.HasSuffix(l.Protocol, "/ssl")
 }
 
 func (l *Listener) ipPort() (ip string, port int) {

@@ -301,7 +301,7 @@ func (s *sampler) sampleRates(at int64) {
 		s.record(seriesKey{seriesExchange, id, ""}, at, exchangeVector(&c))
 	})
 	for _, ch := range s.conns.Channels() {
-		if ch.Session == nil {
+		if ch.IsChannel() {
 			s.record(channelSeries(ch), at, channelVector(ch))
 		}
 		for name, d := range ch.Deliveries {

@@ -5,8 +5,8 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// The broker's totals cover AMQP 0-9-1 and AMQP 1.0 together, and the same snapshot has the part of AMQP 1.0. The
-// difference therefore never decreases.
+// The broker's totals cover all protocols together, and the same snapshot has the parts of AMQP 1.0 and MQTT. The
+// difference therefore never decreases. As in RabbitMQ, it counts STOMP as AMQP 0-9-1.
 
 const amqp10 = `protocol="amqp10"`
 
@@ -23,22 +23,30 @@ func (x *scrape) countAMQP10Clients() (consumers, publishers int) {
 	return consumers, publishers
 }
 
-// publishesWithoutLinks returns the publishes of all but AMQP 1.0 clients.
-func publishesWithoutLinks(t *broker.Traffic) *broker.PublishCounts {
-	all, l := &t.Publish, &t.LinkPublish
+// channelPublishCounts returns the publishes of all but AMQP 1.0 and MQTT clients.
+func channelPublishCounts(t *broker.Traffic) *broker.PublishCounts {
+	all, l := &t.Publish, t.LinkPublish
+	for i := range t.MQTTPublish {
+		l.Add(&t.MQTTPublish[i])
+	}
 	return &broker.PublishCounts{Published: all.Published - l.Published, Routed: all.Routed - l.Routed,
 		WithConfirms: all.WithConfirms - l.WithConfirms, Confirmed: all.Confirmed - l.Confirmed,
 		Returned: all.Returned - l.Returned, Dropped: all.Dropped - l.Dropped}
 }
 
-// splitDeliveries separates the deliveries to AMQP 1.0 consumers from the others.
-func splitDeliveries(c *queue.Counters) (others, links broker.DeliverCounts) {
+// splitDeliveries separates the deliveries to AMQP 1.0 consumers from those to channels. mqtt has the parts of c that
+// belong to neither.
+func splitDeliveries(c *queue.Counters, mqtt ...broker.DeliverCounts) (channels, links broker.DeliverCounts) {
 	links = broker.DeliverCounts{Delivered: c.Link.Delivered - c.Link.NoAck, NoAck: c.Link.NoAck,
 		Redelivered: c.Link.Redelivered, Acknowledged: c.Link.Acknowledged}
-	others = DeliverCounts(c)
-	others.Delivered -= links.Delivered
-	others.NoAck -= links.NoAck
-	others.Redelivered -= links.Redelivered
-	others.Acknowledged -= links.Acknowledged
-	return others, links
+	channels = DeliverCounts(c)
+	others := links
+	for i := range mqtt {
+		others.Add(&mqtt[i])
+	}
+	channels.Delivered -= others.Delivered
+	channels.NoAck -= others.NoAck
+	channels.Redelivered -= others.Redelivered
+	channels.Acknowledged -= others.Acknowledged
+	return channels, links
 }

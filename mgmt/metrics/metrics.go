@@ -26,6 +26,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -46,6 +47,8 @@ type Sources struct {
 	MessageAge func(queueID, seq uint64, now int64) float64
 	// KafkaGroups returns the consumer groups that the node coordinates in some virtual hosts. It may be nil.
 	KafkaGroups func(in func(vhost string) bool) []group.View
+	// MQTTState returns, by virtual host, the retained messages and delayed wills that the node leads. It may be nil.
+	MQTTState func() map[string]state.Stats
 	// Links returns the shovels and federation links that the node reports, and its enabled plugins. It may be nil.
 	Links func() ([]link.Status, link.Plugins)
 }
@@ -97,6 +100,7 @@ type scrape struct {
 	queues        []broker.QueueRef
 	channels      []*broker.ChannelView
 	sessions      []*broker.ChannelView // of AMQP 1.0
+	mqttClients   []*broker.ChannelView
 	connections   []broker.ConnectionView
 }
 
@@ -109,10 +113,13 @@ func (x *scrape) collect(in func(vhost string) bool) {
 	x.includesVHost = in
 	x.queues = x.src.Broker.LocalQueueRefs(in)
 	for _, ch := range x.src.Clients.Channels() {
-		if ch.Session != nil {
-			x.sessions = append(x.sessions, ch)
-		} else {
+		switch {
+		case ch.IsChannel():
 			x.channels = append(x.channels, ch)
+		case ch.Session != nil:
+			x.sessions = append(x.sessions, ch)
+		default:
+			x.mqttClients = append(x.mqttClients, ch)
 		}
 	}
 	x.connections = x.src.Clients.Connections()
@@ -129,14 +136,15 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics(), x.workState()))
 	x.aggregatedLag()
 	x.aggregatedKafkaGroups()
+	x.mqttState()
 	x.aggregatedArchives()
 	x.aggregatedLinks()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Traffic()
 	queues := node.Queues()
-	d, _ := splitDeliveries(&queues)
-	writeSingle(&x.textWriter, channelPublishes, publishesWithoutLinks(&node))
+	d, _ := splitDeliveries(&queues, node.FromMQTTQueues[:]...)
+	writeSingle(&x.textWriter, channelPublishes, channelPublishCounts(&node))
 	writeSingle(&x.textWriter, channelDeliveries, &d)
 	writeSingle(&x.textWriter, slices.Concat(connectionBytes, connectionPackets), x.totalTraffic())
 	writeSingle(&x.textWriter, slices.Concat(exchangePublishes, exchangeConfirms), &node.Publish)
@@ -157,6 +165,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.eachWorkQueue()
 	x.eachLag()
 	x.eachKafkaGroup()
+	x.mqttState()
 	x.eachArchive()
 	x.linkTotals()
 	x.eachLink()

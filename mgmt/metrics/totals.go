@@ -19,6 +19,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 		}
 	}
 	linkConsumers, linkPublishers := x.countAMQP10Clients()
+	mqtt := x.countMQTTClients()
 	streams := x.src.Broker.StreamCounters()
 	subscriptions := streams.Consumers.Load()
 	for _, n := range []struct {
@@ -26,7 +27,8 @@ func (x *scrape) totals(node *broker.Traffic) {
 		n          int
 	}{
 		{"connections", "Open connections", len(x.connections)}, {"channels", "Open channels", len(x.channels)},
-		{"consumers", "Consumers", consumers + linkConsumers + int(subscriptions)}, {"queues", "Queues", len(x.queues)},
+		{"consumers", "Consumers", consumers + linkConsumers + mqtt.consumers + int(subscriptions)},
+		{"queues", "Queues", len(x.queues)},
 	} {
 		x.family(n.name, gauge, n.help)
 		x.sample(n.name, "", float64(n.n))
@@ -34,14 +36,16 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.family("global_consumers", gauge, "Consumers")
 	x.sample("global_consumers", "{"+amqp091+"}", float64(consumers))
 	x.sample("global_consumers", "{"+amqp10+"}", float64(linkConsumers))
+	x.mqttGauge("global_consumers", mqtt.subscribers)
 	x.streamSample("global_consumers", streamProtocol, uint64(subscriptions))
 	x.family("global_publishers", gauge,
-		"Open channels that have published a message, incoming AMQP 1.0 links and stream protocol publishers")
+		"Open channels and MQTT connections that have published, incoming AMQP 1.0 links and stream protocol publishers")
 	x.sample("global_publishers", "{"+amqp091+"}", float64(publishers))
 	x.sample("global_publishers", "{"+amqp10+"}", float64(linkPublishers))
+	x.mqttGauge("global_publishers", mqtt.publishers)
 	x.streamSample("global_publishers", streamProtocol, uint64(streams.Publishers.Load()))
 	x.messageSizes()
-	x.globalPublishes(publishesWithoutLinks(node), &node.LinkPublish)
+	x.globalPublishes(node)
 	x.globalDeliveries(node)
 	x.deadLetters(node)
 	x.streamErrors()
@@ -56,6 +60,9 @@ func (x *scrape) messageSizes() {
 	x.family(name, histogram, "Size of messages received from publishers")
 	x.sizeHistogram(name, amqp091, x.src.Broker.MessageSizes())
 	x.sizeHistogram(name, amqp10, x.src.Broker.LinkMessageSizes())
+	for i, protocol := range x.mqttLabels() {
+		x.sizeHistogram(name, protocol, x.src.Broker.MQTTMessageSizes(broker.MQTTProtocols[i]))
+	}
 }
 
 func (x *scrape) sizeHistogram(name, protocol string, sizes broker.MessageSizes) {
@@ -72,27 +79,33 @@ func (x *scrape) sizeHistogram(name, protocol string, sizes broker.MessageSizes)
 	x.sample(name+"_sum", "{"+protocol+"}", float64(sizes.Bytes))
 }
 
-func (x *scrape) globalPublishes(c, links *broker.PublishCounts) {
+func (x *scrape) globalPublishes(node *broker.Traffic) {
 	streams, kafka := x.src.Broker.StreamCounters(), x.src.Broker.KafkaCounters()
 	received := streams.Received.Load() // the stream protocol confirms every message, and does not route
+	type counts = *broker.PublishCounts
 	for _, n := range []struct {
-		name, help              string
-		n, links, stream, kafka uint64
+		name, help    string
+		of            func(counts) uint64
+		stream, kafka uint64
 	}{
 		{"global_messages_received_total", "Messages received from publishers",
-			c.Published, links.Published, received, kafka.Received.Load()},
+			func(c counts) uint64 { return c.Published }, received, kafka.Received.Load()},
 		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms",
-			c.WithConfirms, links.WithConfirms, received, kafka.WithAcks.Load()},
+			func(c counts) uint64 { return c.WithConfirms }, received, kafka.WithAcks.Load()},
 		{"global_messages_confirmed_total", "Messages confirmed to publishers",
-			c.Confirmed, links.Confirmed, streams.Confirmed.Load(), kafka.Confirmed.Load()},
-		{"global_messages_routed_total", "Messages routed to queues", c.Routed, links.Routed, 0, 0},
-		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped", c.Dropped, links.Dropped, 0, 0},
+			func(c counts) uint64 { return c.Confirmed }, streams.Confirmed.Load(), kafka.Confirmed.Load()},
+		{"global_messages_routed_total", "Messages routed to queues", func(c counts) uint64 { return c.Routed }, 0, 0},
+		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped",
+			func(c counts) uint64 { return c.Dropped }, 0, 0},
 		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers",
-			c.Returned, links.Returned, 0, 0},
+			func(c counts) uint64 { return c.Returned }, 0, 0},
 	} {
 		x.family(n.name, counter, n.help)
-		x.sample(n.name, "{"+amqp091+"}", float64(n.n))
-		x.sample(n.name, "{"+amqp10+"}", float64(n.links))
+		x.sample(n.name, "{"+amqp091+"}", float64(n.of(channelPublishCounts(node))))
+		x.sample(n.name, "{"+amqp10+"}", float64(n.of(&node.LinkPublish)))
+		for i, protocol := range x.mqttLabels() {
+			x.sample(n.name, "{"+protocol+"}", float64(n.of(&node.MQTTPublish[i])))
+		}
 		x.streamSample(n.name, streamProtocol, n.stream)
 		x.kafkaSample(n.name, kafkaProtocol, n.kafka)
 	}
@@ -107,6 +120,9 @@ func (x *scrape) deadLetters(node *broker.Traffic) {
 	} {
 		name := "global_messages_dead_lettered_" + m.name + "_total"
 		x.family(name, counter, m.help)
+		if m.name == "maxlen" {
+			x.mqttDrops(name)
+		}
 		for t, kind := range broker.QueueTypes[:2] {
 			for s, strategy := range queue.DeadLetterStrategies {
 				quorumOnly := strategy == "at_least_once" || m.name == "delivery_limit"
@@ -154,10 +170,11 @@ func (x *scrape) globalDeliveries(node *broker.Traffic) {
 		x.family(m.name, m.kind, m.help)
 		for i, kind := range broker.QueueTypes {
 			queueType := `,queue_type="rabbit_` + kind + `_queue"}`
-			others, links := splitDeliveries(&node.ByType[i])
+			others, links := splitDeliveries(&node.ByType[i], node.FromMQTTQueues[i])
 			x.sample(m.name, "{"+amqp091+queueType, m.value(others))
 			x.sample(m.name, "{"+amqp10+queueType, m.value(links))
 		}
+		x.mqttDeliveries(m)
 		x.streamSample(m.name, streamDeliveries, uint64(m.value(toSubscriptions)))
 		x.kafkaSample(m.name, kafkaDeliveries, uint64(m.value(toKafka)))
 	}

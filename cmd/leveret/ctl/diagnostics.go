@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/internal/listenername"
 )
 
 // healthCheckCommands returns the checks of the broker, its listeners and its certificates.
@@ -314,7 +316,7 @@ func checkProtocol(r *run) error {
 	have := f.listenerField("protocol")
 	slices.Sort(have)
 	have = slices.Compact(have)
-	wanted := strings.ToLower(name)
+	wanted := listenername.Resolve(strings.ToLower(name))
 	if known, ok := protocolAliases[wanted]; ok {
 		wanted = known
 	}

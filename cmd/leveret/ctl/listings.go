@@ -21,6 +21,7 @@ type listing struct {
 	columns           []column
 	defaults          string // default columns; "" means that the columns cannot be selected
 	flags             func(*pflag.FlagSet)
+	verbose           bool // the flag --verbose selects all columns
 	allowMissingVHost bool // treat a missing virtual host as empty
 }
 
@@ -44,7 +45,8 @@ func fixedPath(of string) func(*run) string { return func(*run) string { return 
 // listings returns all listings. Scripts parse their output more than any other, so it must match
 // RabbitMQ's.
 func listings() []listing {
-	return slices.Concat(messagingListings(), amqp10Listings(), administrationListings())
+	return slices.Concat(messagingListings(), amqp10Listings(), mqttListings(), stompListings(),
+		administrationListings())
 }
 
 // messagingListings returns the listings of the topology and of the clients that use it.
@@ -280,6 +282,9 @@ func policyColumns() []column {
 // command returns the listing as a command.
 func (l listing) command() command {
 	k := command{use: l.name, short: l.short, example: l.example, flags: l.flags, do: l.print}
+	if l.verbose {
+		k.flags = func(f *pflag.FlagSet) { f.BoolP("verbose", "V", false, "print all columns") }
+	}
 	if l.defaults != "" {
 		k.use, k.maxArgs = l.name+" [COLUMN ...]", unlimitedArgs
 		k.long = l.columnHelp()
@@ -361,6 +366,9 @@ func addClassicLeaders(rows []Table) {
 // selectColumns returns the columns that the arguments name, or the default columns.
 func (l *listing) selectColumns(r *run) ([]column, error) {
 	if l.defaults == "" {
+		return l.columns, nil
+	}
+	if verbose, _ := r.cmd.Flags().GetBool("verbose"); verbose && l.verbose {
 		return l.columns, nil
 	}
 	names := r.args

@@ -39,6 +39,9 @@ var purposes = map[string]string{
 	"https/prometheus": "Prometheus exporter API over TLS (HTTPS)",
 	"stream":           "stream", "stream/ssl": "stream/ssl",
 	"kafka": "Kafka", "kafka/ssl": "Kafka over TLS",
+	"mqtt": "MQTT", "mqtt/ssl": "MQTT over TLS", "stomp": "STOMP", "stomp/ssl": "STOMP over TLS",
+	"http/web-mqtt": "MQTT over WebSocket", "https/web-mqtt": "MQTT over WebSocket and TLS (HTTPS)",
+	"http/web-stomp": "STOMP over WebSocket", "https/web-stomp": "STOMP over WebSocket and TLS (HTTPS)",
 }
 
 // listeners returns the node's listeners in the form of RabbitMQ's tools.

@@ -1,0 +1,58 @@
+package mgmt
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/lazyregexp"
+)
+
+// Spring's STOMP relay turns the destination /user/queue/NAME into the queue NAME-userSESSION, one for each WebSocket
+// session. The queue is durable by default, and nothing deletes it when the session ends.
+
+// springSession matches the end of such a name: a SockJS session ID or a UUID.
+const springSession = `-user([a-z0-9_]{8}|[0-9a-f-]{36})$`
+
+// springUserQueue captures NAME. It accepts only characters that are harmless in the suggested command.
+var springUserQueue = lazyregexp.New(`^([\w./-]+)` + springSession)
+
+// minSpringUserQueues keeps names that match by chance, such as app-userprofiles, from being reported.
+const minSpringUserQueues = 10
+
+// countSpringUserQueue counts a queue if it is named like a Spring user queue, is unused and will never be deleted.
+func (d *diagnosis) countSpringUserQueue(v *broker.QueueView, row *feedRow) {
+	if row.consumers > 0 || v.Exclusive || v.AutoDelete || !strings.Contains(row.name, "-user") {
+		return
+	}
+	if _, expires := v.Arguments.Get("x-expires"); expires || v.Effective["expires"] != nil {
+		return
+	}
+	if m := springUserQueue().FindStringSubmatch(row.name); m != nil {
+		if d.springUserQueues == nil {
+			d.springUserQueues = map[resourceName]int{}
+		}
+		d.springUserQueues[resourceName{row.vhost, m[1]}]++
+	}
+}
+
+// springFindings returns one finding for each user destination that has left queues behind.
+func (d *diagnosis) springFindings() (all []finding) {
+	for at, n := range d.springUserQueues {
+		if n < minSpringUserQueues {
+			continue
+		}
+		pattern := "^" + regexp.QuoteMeta(at.name) + springSession
+		f := nodeFinding("spring_user_queues",
+			fmt.Sprintf("%d queues named %s-user... in virtual host %q have no consumers and never expire; "+
+				"Spring leaves one behind for each WebSocket session", n, at.name, at.vhost),
+			fmt.Sprintf("delete them and their messages after 30 unused minutes: leveret ctl set_policy --vhost %q "+
+				"--apply-to queues 'expire-%s' '%s' '{\"expires\":1800000}'. If a policy already applies to them, "+
+				"add expires to that policy instead", at.vhost, at.name, pattern),
+			object{{"queues", n}, {"pattern", pattern}})
+		f.queue.vhost, f.key = at.vhost, at.name
+		all = append(all, f)
+	}
+	return all
+}
