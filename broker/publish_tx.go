@@ -85,12 +85,25 @@ func (t *transaction) grow(size int, budget *Budget) error {
 		return message.Errorf(message.PreconditionFailed,
 			"transaction has more than %d bytes; commit after fewer messages", maxTransactionBytes)
 	}
-	if limit := budget.Limit(); budget.Exhausted() && int64(t.memory) > limit/smallTxDivisor {
-		return message.Errorf(message.PreconditionFailed,
-			"open transactions use more than %d bytes of memory; commit after fewer messages", limit)
+	if err := checkTransaction(budget, t.memory); err != nil {
+		return err
 	}
 	t.memory += size + txOverhead
 	budget.Add(size + txOverhead)
+	return nil
+}
+
+// CheckTransaction returns an error if a client that has used bytes of the budget for transactions may not add to them.
+// It serves protocols that hold the messages of a transaction themselves.
+func (m *MemoryBudgets) CheckTransaction(used int) error {
+	return checkTransaction(&m.Transactions, used)
+}
+
+func checkTransaction(budget *Budget, used int) error {
+	if limit := budget.Limit(); budget.Exhausted() && int64(used) > limit/smallTxDivisor {
+		return message.Errorf(message.PreconditionFailed,
+			"open transactions use more than %d bytes of memory; commit after fewer messages", limit)
+	}
 	return nil
 }
 

@@ -20,6 +20,8 @@ type SessionOptions struct {
 	VHost string
 	// Name is the connection's name, e.g. "127.0.0.1:1 -> 127.0.0.1:2".
 	Name string
+	// Protocol is the ConnectionView.Protocol of an MQTT or STOMP connection, for its events.
+	Protocol string
 	// ClientID is the client ID of an MQTT connection, which topic permissions may refer to.
 	ClientID string
 	// Context is cancelled when the session's caller stops waiting, which also cancels requests to
@@ -175,6 +177,10 @@ func (s *Session) updateTopology(reply func(error), f func() ([]meta.Change, err
 		return 0, cs, err
 	})
 }
+
+// QueueDeletions returns a number that changes whenever a queue of the virtual host is deleted. It takes no lock, so a
+// protocol can call it for each message to learn that a queue still exists.
+func (s *Session) QueueDeletions() uint64 { return s.vhost.deletedQueues.Load() }
 
 // Queue returns a queue if the user has the permission r on it.
 func (s *Session) Queue(name string, r Access) (*queue.Queue, error) {

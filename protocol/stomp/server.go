@@ -65,10 +65,11 @@ type Server struct {
 	// Acceptor serves STOMP over TCP, and WebAcceptor over WebSocket.
 	Acceptor, WebAcceptor *frontend.Acceptor
 
-	opt       Options
-	auth      frontend.Authenticator
-	bodies    message.BodyPool // memory for large frames that are being received
-	admission frontend.BodyAdmission
+	opt           Options
+	topicExchange []byte // opt.TopicExchange
+	auth          frontend.Authenticator
+	bodies        message.BodyPool // memory for large frames that are being received
+	admission     frontend.BodyAdmission
 }
 
 // New returns the front end.
@@ -78,7 +79,7 @@ func New(opt Options) *Server {
 	opt.HandshakeTimeout = cmp.Or(opt.HandshakeTimeout, 10*time.Second)
 	opt.SilentClose = cmp.Or(opt.SilentClose, 3*time.Second)
 	opt.TLSTimeout, opt.CloseTimeout = cmp.Or(opt.TLSTimeout, 5*time.Second), cmp.Or(opt.CloseTimeout, 5*time.Second)
-	s := &Server{opt: opt}
+	s := &Server{opt: opt, topicExchange: []byte(opt.TopicExchange)}
 	s.auth.Mechanisms, s.auth.CertificateName = []string{"EXTERNAL"}, opt.CertificateName
 	s.Acceptor, s.WebAcceptor = s.newAcceptor("STOMP", false), s.newAcceptor("Web STOMP", true)
 	return s

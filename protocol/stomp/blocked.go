@@ -1,0 +1,137 @@
+package stomp
+
+import (
+	"errors"
+	"time"
+
+	"github.com/leveretmq/leveret/protocol/stomp/wire"
+)
+
+// An alarm blocks a connection from its first SEND or COMMIT. That frame and the following ones wait in the backlog,
+// except for ACK and NACK, which may be all that can clear the alarm. When the backlog is full, the reader stops
+// reading.
+
+const (
+	maxBacklogBytes = 128 << 10
+	// abandonedTimeout is how long frames may wait after their client has closed the socket, so that clients in a
+	// restart loop do not use up the node's file descriptors.
+	abandonedTimeout = time.Minute
+)
+
+// errUnblocked interrupts a read because the backlog can run.
+var errUnblocked = errors.New("stomp: unblocked")
+
+// backlog holds the frames that an alarm blocks.
+type backlog struct {
+	frames    []byte // as they were received; they count in MemoryBudgets.BlockedPublishes
+	hasAcks   bool   // an ACK or NACK of a transaction is among them, which later ones must not overtake
+	abandoned bool   // the client has closed the socket
+}
+
+// isBlocked reports whether an alarm blocks f.
+func (c *conn) isBlocked(f *wire.Frame) bool {
+	return c.acceptor.Alarm() != "" && c.session != nil && (string(f.Command) == "SEND" || string(f.Command) == "COMMIT")
+}
+
+// receive handles a frame from the socket, or adds it to the backlog.
+func (c *conn) receive(f *wire.Frame) error {
+	b := &c.backlog
+	if len(b.frames) == 0 && !c.isBlocked(f) {
+		return c.handle(f)
+	}
+	if string(f.Command) == "ACK" || string(f.Command) == "NACK" {
+		if b.hasAcks = b.hasAcks || f.Header(wire.Transaction) != nil; !b.hasAcks {
+			return c.handle(f)
+		}
+	}
+	budget := &c.srv.opt.Broker.MemoryBudgets().BlockedPublishes
+	b.frames = append(b.frames, f.Raw...)
+	budget.Add(len(f.Raw))
+	c.blocked.Store(true)
+	if len(b.frames) >= maxBacklogBytes || budget.Exhausted() {
+		return c.drainBacklog()
+	}
+	return nil
+}
+
+// runBacklog handles the frames of the backlog, up to the first one that an alarm still blocks.
+func (c *conn) runBacklog() (err error) {
+	rest := c.backlog.frames
+	if len(rest) == 0 || c.acceptor.Alarm() != "" {
+		return nil
+	}
+	c.blocked.Store(false)
+	var parser wire.Parser
+	for len(rest) > 0 && err == nil {
+		f, n, _ := parser.Next(rest, len(rest)) // it was parsed before
+		if c.isBlocked(f) {
+			break
+		}
+		err, rest = c.handle(f), rest[n:]
+	}
+	c.flush()
+	c.keepBacklog(rest)
+	return err
+}
+
+// keepBacklog removes the frames before rest from the backlog.
+func (c *conn) keepBacklog(rest []byte) {
+	b := &c.backlog
+	c.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(len(rest) - len(b.frames))
+	if b.frames = rest; len(rest) == 0 {
+		b.frames, b.hasAcks = nil, false
+	}
+	c.blocked.Store(len(rest) > 0)
+}
+
+// drainBacklog stops reading until the backlog is empty and no alarm is raised.
+func (c *conn) drainBacklog() error {
+	for len(c.backlog.frames) > 0 || c.acceptor.Alarm() != "" {
+		if err := c.awaitAlarm(); err != nil {
+			return err
+		}
+		if err := c.runBacklog(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitAlarm stops reading until no alarm is raised.
+func (c *conn) awaitAlarm() error {
+	c.flush()
+	c.blocked.Store(true)
+	defer c.blocked.Store(false)
+	return c.stall(func() bool { return c.acceptor.Alarm() != "" })
+}
+
+// reserve calls try, which is Publisher.Reserve or Publisher.ReserveCommit, until the disk has space.
+func (c *conn) reserve(try func() (bool, error)) error {
+	for {
+		if ok, err := try(); ok || err != nil {
+			return err
+		}
+		c.flush()
+		first := true // the refusal may not have raised the disk alarm yet
+		if err := c.stall(func() (wait bool) { wait, first = first, false; return wait }); err != nil {
+			return err
+		}
+		if err := c.awaitAlarm(); err != nil {
+			return err
+		}
+	}
+}
+
+// abandon is called when a client whose SENDs are waiting has closed its socket. It will acknowledge nothing, so its
+// messages are requeued now. The SENDs are kept for abandonedTimeout.
+func (c *conn) abandon() {
+	if c.backlog.abandoned {
+		return
+	}
+	c.backlog.abandoned = true
+	c.out.Discard() // the client's kernel would respond to data with a reset
+	c.mute()
+	c.session.DeleteExclusiveQueues()
+	c.releaseSubscriptions()
+	c.setTimeout(abandonedTimeout)
+}

@@ -1,0 +1,90 @@
+package stomp
+
+import (
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/stomp/wire"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// send handles SEND.
+func (c *conn) send(f *wire.Frame) error {
+	if f.Header(wire.MessageID) != nil {
+		return refuse("Invalid header", "'message-id' is not allowed on 'SEND'.\n")
+	}
+	d, err := c.destinationOf(f)
+	if err == nil && d.kind == toQueue {
+		err = c.ensureQueue(d.key, f)
+	}
+	if h := f.Header(wire.ReplyTo); err == nil && h != nil {
+		err = c.resolveReplyTo(h)
+	}
+	if err != nil {
+		return err
+	}
+	if id, ok := f.Get(wire.Transaction); ok {
+		return c.sendInTransaction(id, &d, f)
+	}
+	return c.publish(&d, f)
+}
+
+// publish publishes a message outside a transaction.
+func (c *conn) publish(d *destination, f *wire.Frame) error {
+	if err := c.awaitCapacity(); err != nil {
+		return err
+	}
+	if c.input.large != nil {
+		c.flush() // which would end the reservation
+		if err := c.reserve(func() (bool, error) { return c.publisher.Reserve(len(f.Body)) }); err != nil {
+			return err
+		}
+	}
+	if c.cycle.scratch == nil {
+		c.cycle.scratch = scratchPool.Get().(*[]byte)
+	}
+	start := len(*c.cycle.scratch)
+	b, err := appendProperties(appendRoute(*c.cycle.scratch, d), f)
+	if err != nil {
+		return err
+	}
+	*c.cycle.scratch, c.cycle.published = b, true
+	if id, wanted := f.Get(wire.Receipt); wanted {
+		c.queueReceipt(id, c.publisher.NextConfirmTag())
+	}
+	var shared *message.Body
+	if c.input.large != nil {
+		shared = c.input.large.Retain()
+	}
+	return publishEncoded(c.publisher, b[start:], f.Body, shared)
+}
+
+// awaitCapacity stops reading while another node cannot keep up with the connection's publishes.
+func (c *conn) awaitCapacity() error {
+	if !c.congested.Load() {
+		return nil
+	}
+	c.flush()
+	return c.stall(c.congested.Load)
+}
+
+// appendRoute is message.AppendRoute for a destination.
+func appendRoute(dst []byte, d *destination) []byte {
+	dst = append(append(dst, byte(len(d.exchange))), d.exchange...)
+	return append(append(dst, byte(len(d.key))), d.key...)
+}
+
+// publishEncoded publishes a message whose route and properties follow each other in head.
+func publishEncoded(p *broker.Publisher, head, body []byte, shared *message.Body) error {
+	key := 2 + int(head[0])
+	end := key + int(head[key-1])
+	pub := message.Publish{Exchange: head[1 : key-1], RoutingKey: head[key:end], Route: head[:end:end]}
+	props := head[end:len(head):len(head)]
+	var view message.PropertyView
+	if err := view.Scan(props); err != nil {
+		return err
+	}
+	return brokerError(p.Publish(&pub, props, &view, body, shared))
+}
+
+// Return implements broker.Returner. It is never called, because no publish is mandatory.
+func (c *conn) Return(message.Code, string, queue.Content) {}

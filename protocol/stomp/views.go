@@ -1,0 +1,99 @@
+package stomp
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+)
+
+// channelNumber is the one channel as which the management API shows a connection, as in RabbitMQ.
+const channelNumber = 1
+
+var clientProperties = message.Table{{Name: "product", Value: "STOMP client"}}
+
+// Describe implements frontend.Handler.
+func (c *conn) Describe(v *broker.ConnectionView) {
+	v.STOMP = &broker.STOMPView{SessionID: c.peer.sessionID, Version: string(c.peer.version), Implicit: c.peer.implicit}
+	v.Subscriptions = c.describeSubscriptions
+	v.Mechanism, v.Properties, v.Heartbeat = c.peer.mechanism, clientProperties, c.peer.receiveInterval
+	v.Channels, v.ChannelMax = 1, 1
+	if c.blocked.Load() {
+		v.State = "blocked"
+	} else if c.congested.Load() {
+		v.State = "flow"
+	}
+}
+
+func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	for _, sub := range c.subs.byTag {
+		v := broker.SubscriptionView{Destination: sub.destination, Queue: sub.queue}
+		if id, ok := strings.CutPrefix(sub.tag, idTagPrefix); ok {
+			v.ID = id
+		}
+		for name, mode := range ackModes {
+			if mode == sub.mode {
+				v.AckMode = name
+			}
+		}
+		all = append(all, v)
+	}
+	return all
+}
+
+// Channels implements frontend.Handler.
+func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
+	view := &broker.ChannelView{Connection: v, Number: channelNumber, Publish: c.publisher.Counts(),
+		UncommittedPublishes: c.tx.sends.Load(), UncommittedSettles: int(c.tx.acks.Load()),
+		Deliveries: map[string]broker.DeliverCounts{}}
+	view.Publish.Confirmed, view.Unconfirmed = c.publisher.Confirms().Counts()
+	if p := c.tx.publisher.Load(); p != nil {
+		committed := p.Counts()
+		view.Publish.Add(&committed)
+	}
+	for _, sub := range c.describeDeliveries(view) { // without the lock, because Status locks the queue
+		o, status := sub.consumer.Options(), sub.consumer.Status()
+		view.Consumers = append(view.Consumers, broker.ConsumerView{Channel: view, Queue: sub.queue, Tag: o.Tag,
+			NoAck: o.NoAck, Prefetch: int(o.Prefetch), Priority: o.Priority, Arguments: o.Arguments, Status: status,
+			Active: status.Active, SingleActive: sub.consumer.Queue().Options().Arguments.SingleActive})
+	}
+	return []*broker.ChannelView{view}
+}
+
+// describeDeliveries fills in the fields of view that the lock guards. It returns the subscriptions that consume from
+// a queue, sorted by tag.
+func (c *conn) describeDeliveries(view *broker.ChannelView) (consuming []*subscription) {
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	view.Confirm, view.OtherDeliveries = c.receipts.watched > 0, c.subs.retired
+	view.Prefetch = int(c.subs.prefetch)
+	for _, tag := range slices.Sorted(maps.Keys(c.subs.byTag)) {
+		if sub := c.subs.byTag[tag]; sub.consumer != nil {
+			consuming = append(consuming, sub)
+		}
+	}
+	for _, sub := range slices.Concat(consuming, c.subs.ended) {
+		sum := view.Deliveries[sub.queue]
+		sum.Add(&sub.counts)
+		view.Deliveries[sub.queue] = sum
+		view.Unacked += sub.unacked.Len()
+	}
+	return consuming
+}
+
+// CancelConsumer implements frontend.Handler.
+func (c *conn) CancelConsumer(channel uint16, tag, _ string) (found bool) {
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	for _, sub := range c.subs.byTag {
+		if channel == channelNumber && sub.consumer != nil && sub.brokerTag() == tag {
+			sub.cancelLocked()
+			found = true
+		}
+	}
+	return found
+}
