@@ -96,6 +96,7 @@ func ctlCommands() []command {
 	all = append(all, linkCommands()...)
 	all = append(all, faultCommands()...)
 	all = append(all, contentCommands()...)
+	all = append(all, retainedCommands()...)
 	all = append(all, backupCommands()...)
 	return append(all, connectionCommands()...)
 }

@@ -66,33 +66,33 @@ func (st *Store) List(ctx context.Context, vhost string, q Query) (page []Messag
 	return a.Messages, a.More, err
 }
 
-// Delete deletes the retained messages that match a filter (see Query.Filter) and for whose topic allowed returns
-// true. It returns their number, also with an error. It works in pages, so it may miss a concurrent Retain.
-func (st *Store) Delete(ctx context.Context, vhost, filter string, allowed func(topic string) bool) (n int, _ error) {
+// Delete deletes the retained messages that match a filter (see Query.Filter) and that selected, which sees no
+// payload, returns true for. It works in pages, so it may miss a concurrent Retain, and fail halfway.
+func (st *Store) Delete(ctx context.Context, vhost, filter string, selected func(*Message) bool) error {
 	for q := (Query{Filter: filter, Limit: MaxPageMessages}); ; {
 		page, more, err := st.List(ctx, vhost, q)
 		if err != nil {
-			return n, err
+			return err
 		}
 		results, pending := make(chan error, len(page)), 0
 		for _, m := range page {
-			if q.After = m.Topic; allowed(m.Topic) {
+			if q.After = m.Topic; selected(&m) {
 				st.Retain(vhost, []byte(m.Topic), queue.Content{}, func(err error) { results <- err })
 				pending++
 			}
 		}
-		for ; pending > 0; pending, n = pending-1, n+1 {
+		for ; pending > 0; pending-- {
 			select {
 			case err = <-results:
 			case <-ctx.Done():
 				err = ctx.Err()
 			}
 			if err != nil {
-				return n, err
+				return err
 			}
 		}
 		if !more {
-			return n, nil
+			return nil
 		}
 	}
 }
