@@ -63,6 +63,11 @@ type client struct {
 	topicAliasMaximum int           // for packets to the client
 	window            int           // how many deliveries may be unacknowledged
 	properties        message.Table
+
+	// For listings, as of CONNECT.
+	certificateLogin bool
+	expiry           uint32
+	will             *broker.MQTTWillView
 }
 
 // Serve implements frontend.Handler.

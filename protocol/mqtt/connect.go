@@ -121,6 +121,7 @@ func (c *conn) connect(m *wire.Connect) error {
 		ack.AssignedClientID = c.client.id
 	}
 	c.will, c.running, c.input.heard = m.Will, true, true
+	c.client.expiry, c.client.will = c.expiry, describeWill(m.Will)
 	c.base.MarkOpen()
 	c.send(func(b []byte) []byte { return wire.AppendConnack(b, m.Version, &ack) })
 	c.resumeDeliveries()
@@ -178,6 +179,7 @@ func (e *loginError) Unwrap() error { return e.cause }
 // login authenticates the client and opens its virtual host.
 func (c *conn) login(m *wire.Connect) error {
 	c.base.SetClientID(c.client.id)
+	c.base.SetVersion(versionNames[m.Version])
 	user, err := c.authenticate(m)
 	code := wire.BadUserNameOrPassword
 	if err == nil {
@@ -212,6 +214,7 @@ func (c *conn) authenticate(m *wire.Connect) (*broker.User, error) {
 		}
 	case opt.CertificateLogin && certified != "":
 		c.client.user, c.client.vhost = certified, cmp.Or(c.mappedVHost(certified), opt.VHost)
+		c.client.certificateLogin = true
 		user, _, err := auth.Authenticate(c.base, "EXTERNAL", "")
 		return user, err
 	case opt.AnonymousUser == "":

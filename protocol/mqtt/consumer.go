@@ -15,9 +15,10 @@ const consumerTag = "mqtt"
 
 // consumer consumes one queue of the session, and implements queue.Sink.
 type consumer struct {
-	conn  *conn
-	queue session.Queue
-	qc    *queue.Consumer
+	conn   *conn
+	queue  session.Queue
+	qc     *queue.Consumer
+	totals *broker.MQTTDeliveries // of the node
 
 	// Owned by the reader.
 	cancelled bool // the client has unsubscribed, but may still acknowledge deliveries
@@ -31,6 +32,7 @@ type consumer struct {
 	skip     int          // how many of the next messages are dropped
 	settled  []settlement // for the reader to commit
 	counts   broker.DeliverCounts
+	newAcks  uint32 // the part of counts.Acknowledged that is not in totals yet
 }
 
 // settlement is a run of deliveries that are acknowledged, or dead-lettered if discard is set.
@@ -52,6 +54,7 @@ func (k *consumer) attach() (err error) {
 		}
 		return wire.Errorf(wire.ServerUnavailable, "%v", err)
 	}
+	k.totals = c.broker.MQTTDeliveries(c.protocol(), k.qc.Queue(), k.queue.Lossy)
 	k.qc.OnTimeout(func(timeout time.Duration) {
 		c.fail(wire.Errorf(wire.UnspecifiedError, "a message from queue '%s' was not acknowledged within the "+
 			"consumer timeout of %v", k.queue.Name, timeout))
@@ -125,7 +128,7 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 		k.skip -= n
 		c.broker.CountDropped(c.protocol(), n)
 	}
-	first := n
+	first, counted := n, k.counts
 	for ; n < len(ds) && !c.outbound.held && s.Size() < limit && !w.DiscardingLocked(); n++ {
 		result := k.deliverLocked(&ds[n], scratch)
 		if result == windowFull {
@@ -136,6 +139,7 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 			k.settleLocked(ds[n].ID, result == undeliverable)
 		}
 	}
+	k.totals.AddSince(&counted, &k.counts)
 	w.CountDeliveriesLocked(s.Size() - before)
 	if n < len(ds) {
 		if s.Size() >= limit {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
@@ -22,7 +21,7 @@ const (
 	done          result = iota // sent with QoS 0, expired, or not meant for this client
 	inFlight                    // sent, and the client must acknowledge it
 	windowFull                  // not sent yet
-	undeliverable               // too large for the client, or its routing key is not a valid topic
+	undeliverable               // too large for the client
 )
 
 // outgoing is a PUBLISH for the client.
@@ -68,9 +67,6 @@ func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte) result {
 		m.QoS, m.Retain = min(m.QoS, k.subs[0].QoS), false
 	} else if !k.matchLocked(&m, key, original, scratch) {
 		return done
-	}
-	if !plain && !isValidTopic(m.Topic) {
-		return undeliverable
 	}
 	if k.queue.NoAck {
 		m.QoS = 0
@@ -137,11 +133,6 @@ func innerFilter(sub *session.Subscription) string {
 
 // isReserved reports whether a topic is hidden from filters that begin with a wildcard.
 func isReserved(name []byte) bool { return len(name) > 0 && name[0] == '$' }
-
-// isValidTopic reports whether a client must accept a topic. Another protocol's routing key can be anything.
-func isValidTopic(name []byte) bool {
-	return len(name) > 0 && !bytes.ContainsAny(name, "+#\x00") && utf8.Valid(name)
-}
 
 func (c *conn) appendSubscriptionID(dst []byte, id uint32) []byte {
 	if id == 0 || c.client.version != wire.V5 {

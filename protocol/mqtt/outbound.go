@@ -128,6 +128,7 @@ func (c *conn) handleAck(t wire.Type, id uint16, code wire.Code) error {
 	if k := f.consumer; k != nil {
 		k.inFlight--
 		k.counts.Acknowledged++
+		k.newAcks++
 		k.settleLocked(f.delivery, failed)
 	}
 	if t == wire.TypePubrec && !failed {
@@ -155,6 +156,10 @@ func (c *conn) flushAcks() {
 	b := batches.Get().(*queue.Batch)
 	var resumed, finished []*consumer
 	for _, k := range o.consumers {
+		if k.newAcks > 0 {
+			k.totals.Acknowledged.Add(uint64(k.newAcks))
+			k.newAcks = 0
+		}
 		for _, s := range k.settled {
 			if s.discard {
 				b.Discard(k.qc, s.from, s.to)

@@ -1,22 +1,53 @@
 package mqtt
 
 import (
+	"strconv"
+
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
-var versionNames = [...]string{wire.V31: " 3-1-0", wire.V311: " 3-1-1", wire.V5: " 5-0"}
+var versionNames = [...]string{wire.V31: "3-1", wire.V311: "3-1-1", wire.V5: "5-0"}
 
 // Describe implements frontend.Handler.
 func (c *conn) Describe(v *broker.ConnectionView) {
 	p := &c.client
-	v.Protocol += versionNames[p.version]
-	v.Properties, v.Heartbeat = p.properties, p.keepAlive
+	v.Mechanism, v.Properties, v.Heartbeat = "none", p.properties, p.keepAlive
+	v.MQTT = &broker.MQTTView{Protocol: c.protocol(), ClientID: p.id, CertificateLogin: p.certificateLogin,
+		CleanStart: p.cleanStart, SessionExpiry: p.expiry, Exchange: c.srv.opt.Exchange, Prefetch: p.window, Will: p.will}
+	v.Subscriptions = c.describeSubscriptions
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
-	if c.inbound != nil && c.inbound.blocked.Load() {
-		v.State = "blocked"
+	v.MQTT.Unacked = c.outbound.flights.len()
+	if in := c.inbound; in != nil {
+		if v.MQTT.Unconfirmed = len(in.acks.pending) - in.acks.head; in.blocked.Load() {
+			v.State = "blocked"
+		}
 	}
+}
+
+// describeWill returns nil for a client without a will.
+func describeWill(w *wire.Will) *broker.MQTTWillView {
+	if w == nil {
+		return nil
+	}
+	return &broker.MQTTWillView{Topic: string(w.Topic), QoS: w.QoS, Retain: w.Retain, Delay: w.Delay}
+}
+
+func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	for _, k := range c.outbound.consumers {
+		for _, s := range k.subs {
+			v := broker.SubscriptionView{Destination: s.Filter, Queue: s.Queue, QoS: s.QoS, NoLocal: s.NoLocal,
+				RetainAsPublished: s.RetainAsPublished}
+			if s.ID != 0 {
+				v.ID = strconv.Itoa(int(s.ID))
+			}
+			all = append(all, v)
+		}
+	}
+	return all
 }
 
 // Channels implements frontend.Handler. It describes the connection's consumers and totals as one channel.

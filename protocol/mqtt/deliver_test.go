@@ -1,0 +1,123 @@
+package mqtt
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/protocol/mqtt/topic"
+)
+
+func TestDeliveredTopic(t *testing.T) {
+	for _, tc := range []struct {
+		filter, topic, key string // of an MQTT or an AMQP publisher
+		want, wantStrict   string // "" means no delivery
+	}{
+		{filter: "a/b", topic: "a/b", want: "a/b", wantStrict: "a/b"},
+		{filter: "a.b", topic: "a.b", want: "a.b", wantStrict: "a.b"},
+		{filter: "#", topic: "v1.2/x", want: "v1.2/x", wantStrict: "v1.2/x"},
+		{filter: "a/b", topic: "a.b", want: "a/b"},
+		{filter: "a.b", topic: "a/b", want: "a/b"},
+		{filter: "+/x", topic: "v1.2/x", wantStrict: "v1.2/x"},
+		{filter: "a/*", topic: "a/b", want: "a/b"},
+		{filter: "a/*", topic: "a/*", want: "a/*", wantStrict: "a/*"},
+		{filter: "#", topic: "$SYS/a"},
+		{filter: "$SYS/#", topic: "$SYS/a", want: "$SYS/a", wantStrict: "$SYS/a"},
+		{filter: "$share/g/a", topic: "$share/g/a"},
+		{filter: "a/+", key: "a.b", want: "a/b", wantStrict: "a/b"},
+		{filter: "#", key: "a.#", want: "a/_", wantStrict: "a/_"},
+		{filter: "#", key: "a.\xff", want: "a/_", wantStrict: "a/_"},
+		{filter: "#", key: "", want: "_", wantStrict: "_"},
+	} {
+		for strict, want := range map[bool]string{false: tc.want, true: tc.wantStrict} {
+			withNode(t, Options{Mapping: topic.Mapping{Strict: strict}}, func(n *testNode) {
+				c := n.connect(v311, "c")
+				if c.Subscribe(tc.filter, 1); tc.topic != "" {
+					c.Publish(mqtttest.Packet{Topic: tc.topic, QoS: 1})
+				} else {
+					n.publishAMQP(tc.key, "")
+				}
+				pass(0)
+				c.Send(mqtttest.Packet{Type: mqtttest.Disconnect})
+				got := ""
+				for _, p := range c.ExpectClose() {
+					got += p.Topic
+				}
+				if got != want {
+					t.Errorf("%+v, strict=%t: got %q", tc, strict, got)
+				}
+			})
+		}
+	}
+}
+
+func TestMessagesWithoutAckAreSettled(t *testing.T) {
+	withNode(t, Options{Prefetch: 2}, func(n *testNode) {
+		c := n.connect(v311, "c")
+		c.Subscribe("a", 1)
+		publishNumbered(n.connect(v311, "pub"), "a", 50)
+		if got := len(receiveUntil(n.t, c, 49)); got != 50 || n.messages("mqtt-subscription-cqos1") != 0 {
+			t.Errorf("received %d of 50 messages; %d are still queued", got, n.messages("mqtt-subscription-cqos1"))
+		}
+	})
+}
+
+func TestQueuesShareTheWindowFairly(t *testing.T) {
+	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+		c, pub := n.connect(v311, "c"), n.connect(v311, "pub")
+		c.Subscribe("busy", 1)
+		c.Subscribe("$share/g/quiet", 1)
+		for range 100 {
+			pub.Publish(mqtttest.Packet{Topic: "busy", QoS: 1})
+		}
+		pub.Publish(mqtttest.Packet{Topic: "quiet", QoS: 1})
+		var topics []string
+		for range 101 {
+			topics = append(topics, c.Receive().Topic)
+		}
+		if i := slices.Index(topics, "quiet"); i != 1 {
+			t.Errorf("the message of the second queue came at position %d", i)
+		}
+	})
+}
+
+func TestRetainedMessagesPrecedeLiveOnes(t *testing.T) {
+	for qos := range byte(2) {
+		withNode(t, Options{}, func(n *testNode) {
+			pub, c := n.connect(v311, "pub"), n.connect(v311, "c")
+			const count = 600 // more than the output buffer holds
+			for i := range count {
+				pub.Publish(mqtttest.Packet{Topic: "a/" + strconv.Itoa(i), QoS: 1, Retain: true,
+					Payload: strings.Repeat("x", 4096)})
+			}
+			c.Subscribe("a/+", qos)
+			pub.Publish(mqtttest.Packet{Topic: "a/live", QoS: 1})
+			for i := range count + 1 {
+				if p := c.Receive(); p.Retain != (i < count) {
+					n.t.Fatalf("message %d has the topic %s and retain=%t", i, p.Topic, p.Retain)
+				}
+			}
+		})
+	}
+}
+
+func TestPacketIDsSkipThoseInUse(t *testing.T) {
+	var f flights
+	held := []uint16{f.add(nil, 0, 1), f.add(nil, 0, 1)}
+	for i := range 3 * maxPacketID {
+		id := f.add(nil, 0, 1)
+		if id == 0 || slices.Contains(held, id) {
+			t.Fatalf("delivery %d got the packet ID %d while %v are in use", i, id, held)
+		}
+		if i%50000 == 0 {
+			held = append(held, id)
+		} else {
+			f.remove(f.find(id))
+		}
+	}
+	if f.len() != len(held) {
+		t.Errorf("%d deliveries are in flight, want %d", f.len(), len(held))
+	}
+}
