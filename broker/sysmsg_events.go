@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -129,9 +131,31 @@ func (s *Session) connectionEvent(key string) {
 		return
 	}
 	user := s.opt.User.Name()
-	s.b.Event(key, stringHeader("name", s.opt.Name), stringHeader("user", user),
+	fields := []message.Field{stringHeader("name", s.opt.Name), stringHeader("user", user),
 		stringHeader("vhost", s.vhost.name), stringHeader("node", s.b.opt.NodeName),
-		stringHeader("type", "network"), stringHeader("user_who_performed_action", user))
+		stringHeader("type", "network"), stringHeader("user_who_performed_action", user)}
+	if s.opt.Protocol != "" {
+		fields = append(fields, stringHeader("protocol", protocolTerm(s.opt.Protocol)))
+	}
+	if id := s.opt.ClientID; id != "" {
+		// RabbitMQ has the ID only inside an Erlang term, which is hard to parse.
+		fields = append(fields, stringHeader("client_id", id), message.Field{Name: "client_properties",
+			Value: message.Array{"{client_id,longstr,<<" + strconv.Quote(id) + ">>}"}})
+	}
+	s.b.Event(key, fields...)
+}
+
+// protocolTerm formats a protocol such as "MQTT 5-0" or "Web STOMP 1.2" as an Erlang term, like RabbitMQ's plugin.
+func protocolTerm(protocol string) string {
+	i := strings.LastIndexByte(protocol, ' ')
+	name, version := protocol[:max(i, 0)], protocol[i+1:]
+	if version == "3-1" {
+		version += "-0"
+	}
+	if strings.Contains(version, ".") {
+		return fmt.Sprintf("{'%s',%q}", name, version)
+	}
+	return fmt.Sprintf("{'%s',{%s}}", name, strings.ReplaceAll(version, "-", ","))
 }
 
 // channelEvent publishes the event of a channel that was opened or closed.

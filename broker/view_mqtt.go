@@ -32,7 +32,18 @@ type MQTTWillView struct {
 }
 
 // MQTTQueueTypes lists RabbitMQ's names for the types of the queues that MQTT clients consume from.
-var MQTTQueueTypes = [...]string{"rabbit_classic_queue", "rabbit_quorum_queue", "rabbit_mqtt_qos0_queue"}
+var MQTTQueueTypes = [...]string{"rabbit_classic_queue", "rabbit_quorum_queue", mqttQoS0Type}
+
+const mqttQoS0Type = "rabbit_mqtt_qos0_queue"
+
+// ListedType is Type, except that it has RabbitMQ's type for the QoS 0 queue of an MQTT session that ends with its
+// connection. That queue is a classic queue in every other respect.
+func (v *QueueView) ListedType() string {
+	if v.Exclusive && strings.HasPrefix(v.Name, mqttSessionPrefix) && strings.HasSuffix(v.Name, "qos0") {
+		return mqttQoS0Type
+	}
+	return v.Type()
+}
 
 // MQTTCounters holds the node's totals for MQTT since startup.
 type MQTTCounters struct {
@@ -44,6 +55,19 @@ type MQTTCounters struct {
 
 // MQTTDeliveries counts the deliveries to MQTT clients. The fields are those of DeliverCounts.
 type MQTTDeliveries struct{ Delivered, NoAck, Redelivered, Acknowledged atomic.Uint64 }
+
+// AddSince adds the deliveries by which the counts of a consumer have grown from before to now.
+func (d *MQTTDeliveries) AddSince(before, now *DeliverCounts) {
+	if n := now.Delivered - before.Delivered; n > 0 {
+		d.Delivered.Add(n)
+	}
+	if n := now.NoAck - before.NoAck; n > 0 {
+		d.NoAck.Add(n)
+	}
+	if n := now.Redelivered - before.Redelivered; n > 0 {
+		d.Redelivered.Add(n)
+	}
+}
 
 // Load returns the counts.
 func (d *MQTTDeliveries) Load() DeliverCounts {
@@ -71,9 +95,11 @@ func (s *Session) MQTTDeliveries(p Protocol, q *queue.Queue, lossy bool) *MQTTDe
 	return &byType[0]
 }
 
+const mqttSessionPrefix = "mqtt-subscription-"
+
 // isMQTTQueue reports whether a queue belongs to an MQTT session or to a shared subscription.
 func isMQTTQueue(name string) bool {
-	return strings.HasPrefix(name, "mqtt-subscription-") || strings.HasPrefix(name, "mqtt-share-")
+	return strings.HasPrefix(name, mqttSessionPrefix) || strings.HasPrefix(name, "mqtt-share-")
 }
 
 // mqttPart returns the deliveries of such a queue that go to MQTT clients. A queue does not know the protocols of its

@@ -1,6 +1,7 @@
 package frontend
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -54,6 +55,7 @@ type Conn struct {
 	read     readProgress
 	unread   []byte // see TakeUnread
 	clientID string // see SetClientID
+	version  string // see SetVersion
 
 	interruption atomic.Pointer[fault.Hit] // see Interrupt
 
@@ -121,6 +123,18 @@ func (c *Conn) LookUpPeer() {
 // before the login.
 func (c *Conn) SetClientID(id string) { c.clientID = id }
 
+// SetVersion sets the version of the protocol that the client uses, such as "5-0". Listings and events append it to
+// Options.Protocol. The reader calls it before OpenSession.
+func (c *Conn) SetVersion(version string) { c.version = version }
+
+// versionedProtocol returns the protocol with the version from SetVersion, or "" if there is none.
+func (c *Conn) versionedProtocol() string {
+	if c.version == "" {
+		return ""
+	}
+	return c.acceptor.opt.Protocol + " " + c.version
+}
+
 // SetLoginVHost sets the virtual host that an MQTT client has selected, which the HTTP backend gets with the login.
 // The reader calls it before the login.
 func (c *Conn) SetLoginVHost(vhost string) { c.vhost = vhost }
@@ -152,7 +166,7 @@ func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
 func (c *Conn) OpenSession(user *broker.User, vhost string) (*broker.Session, error) {
 	session, err := c.acceptor.opt.Broker.OpenSession(broker.SessionOptions{
 		User: user, VHost: vhost, Name: c.name, Context: c.acceptor.ctx, Close: c.handler.ForceClose,
-		ClientID: c.clientID,
+		ClientID: c.clientID, Protocol: c.versionedProtocol(),
 	})
 	if err == nil {
 		c.user, c.vhost = user.Name(), vhost
@@ -217,7 +231,8 @@ func (c *Conn) traffic() broker.WireCounts {
 // view describes a connection that has been listed. Any goroutine may call it.
 func (c *Conn) view() *broker.ConnectionView {
 	v := &broker.ConnectionView{
-		Name: c.name, Protocol: c.acceptor.opt.Protocol, User: c.user, VHost: c.vhost, State: "running",
+		Name: c.name, Protocol: cmp.Or(c.versionedProtocol(), c.acceptor.opt.Protocol),
+		User: c.user, VHost: c.vhost, State: "running",
 		Peer: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Since: c.since, Wire: c.traffic(), PeerHost: c.peerHost,
 	}
 	if t, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {

@@ -215,7 +215,7 @@ const (
 var queueBasicColumns = []column[*queueRow]{
 	{"name", func(q *queueRow) any { return q.Name }},
 	{"vhost", func(q *queueRow) any { return q.VHost }},
-	{"type", func(q *queueRow) any { return q.Type() }},
+	{"type", func(q *queueRow) any { return q.ListedType() }},
 	{"durable", func(q *queueRow) any { return q.Durable }},
 	{"auto_delete", func(q *queueRow) any { return q.AutoDelete }},
 	{"exclusive", func(q *queueRow) any { return q.Exclusive }},

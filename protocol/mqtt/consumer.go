@@ -83,10 +83,9 @@ func (k *consumer) setSubscriptions(all []session.Subscription) {
 
 // cancel stops the deliveries. flushAcks releases the consumer once the client has acknowledged the earlier ones.
 func (k *consumer) cancel() {
-	k.cancelled = true
 	k.conn.broker.Cancel(k.qc)
 	k.conn.out.LockState()
-	k.conn.outbound.dirty = true
+	k.cancelled, k.conn.outbound.dirty = true, true // under the lock, for describeSubscriptions
 	k.conn.out.UnlockBuffered()
 }
 

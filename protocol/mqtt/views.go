@@ -38,6 +38,9 @@ func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
 	for _, k := range c.outbound.consumers {
+		if k.cancelled {
+			continue
+		}
 		for _, s := range k.subs {
 			v := broker.SubscriptionView{Destination: s.Filter, Queue: s.Queue, QoS: s.QoS, NoLocal: s.NoLocal,
 				RetainAsPublished: s.RetainAsPublished}
