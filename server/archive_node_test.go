@@ -190,13 +190,15 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 func TestArchiveKeepsEnvelope(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		newNativeClient(n.t, n.session()).Publish("", "s", EncodeNative())
-		n.published++
+		newNativeClient(n.t, n.session()).PublishMQTT("", "s")
+		n.published += 2
 		n.write(50)
 		n.wait(time.Hour)
 		n.restartNode()
 		n.wait(time.Minute)
-		n.expect("the message has left the disk", n.status().LocalStart > 0)
+		n.expect("the messages have left the disk", n.status().LocalStart > 1)
 		newNativeClient(n.t, n.session()).ExpectOriginal("s", FromFirst)
+		newNativeClient(n.t, n.session()).ExpectMQTT("s", message.Field{Name: "x-stream-offset", Value: int64(1)})
 		n.expectExportedOnce()
 	})
 }

@@ -54,7 +54,8 @@ func (o Options) checkCertificates() error {
 	if slices.ContainsFunc(o.Listeners, usesTLS) {
 		all = append(all, o.TLS)
 	}
-	for _, p := range []pluginOptions{o.streamOptions(), o.kafkaOptions()} {
+	for _, p := range []pluginOptions{o.streamOptions(), o.kafkaOptions(), o.mqttOptions(), o.webMQTTOptions(),
+		o.stompOptions(), o.webSTOMPOptions()} {
 		if !p.disabled && !p.optional && slices.ContainsFunc(p.listeners, usesTLS) {
 			all = append(all, p.tls)
 		}

@@ -100,7 +100,7 @@ func (s *Server) serveHTTP() {
 		return
 	}
 	m := mgmt.Options{Broker: s.broker, Clients: s.frontends, Node: s.mgmtNode(), API: o.Web.API,
-		Metrics: o.Web.Metrics, Groups: s.groups, Links: s.links,
+		Metrics: o.Web.Metrics, Groups: s.groups, MQTTState: s.mqttState, Links: s.links,
 		Logger: o.Logger, Log: &s.web.logTail}
 	m.SignOn = s.singleSignOn()
 	if s.clusterNode != nil { // other nodes query this one even if it has no HTTP listener
@@ -210,7 +210,7 @@ func (s *Server) mgmtNode() mgmt.Node {
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.enabledPlugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
 		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus, AdvanceClock: s.advanceClock,
-		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.stream.problems, s.kafka.problems)}
+		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.pluginProblems())}
 }
 
 // mgmtListeners describes all listeners for the management API.

@@ -57,7 +57,7 @@ func (o *Options) kafkaOptions() pluginOptions {
 	t := &o.Kafka
 	return pluginOptions{protocol: "kafka", title: "Kafka", noun: "Kafka", plugin: "leveret_kafka",
 		listeners: t.Listeners, disabled: t.Disabled, optional: t.Optional, tls: o.tlsOrDefault(t.TLS),
-		sockets: t.Sockets, maxConnections: t.MaxConnections,
+		sockets: t.Sockets, maxConnections: t.MaxConnections, advertises: true,
 		advertised: nodeAddresses{Plain: frontend.Address{Host: t.AdvertisedHost, Port: t.AdvertisedPort},
 			TLS: frontend.Address{Host: t.AdvertisedTLSHost, Port: t.AdvertisedTLSPort}}}
 }

@@ -14,7 +14,7 @@ type maintenance struct {
 	paused   atomic.Bool // see pauseInMinority
 
 	mu          sync.Mutex        // guards the fields below
-	listeners   []*clientListener // AMQP, stream protocol, management API and metrics
+	listeners   []*clientListener // all messaging protocols, management API and metrics
 	suspendedBy suspendReason     // also applies to a listener that is added later
 }
 
@@ -67,7 +67,7 @@ func (m *maintenance) isSuspended() bool {
 	return m.suspendedBy != 0
 }
 
-// SuspendListeners closes the ports for AMQP, the stream protocol, Kafka, the management API and the
+// SuspendListeners closes the ports for all messaging protocols, the management API and the
 // Prometheus endpoint, so that new clients are refused. Existing connections and the control socket
 // stay open. It corresponds to rabbitmqctl suspend_listeners.
 func (s *Server) SuspendListeners() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/mqtttest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
@@ -29,6 +30,11 @@ func EncodeNative(annotations ...string) []byte {
 	}
 	return append(amqp10.EndMap(b, start, len(annotations)/2), BareMessage...)
 }
+
+// RepeatedProperties are MQTT properties that no conversion would reproduce: their names repeat, and they are in no
+// order.
+var RepeatedProperties = mqtttest.Properties{mqtttest.User("k", "2"), mqtttest.Text(mqtttest.ResponseTopic, "a.b/c"),
+	mqtttest.User("a", ""), mqtttest.User("k", "1"), mqtttest.Int(mqtttest.PayloadFormat, 1), mqtttest.User("k", "2")}
 
 // NativeClient publishes and consumes AMQP 1.0 messages through a session, as a front end does.
 type NativeClient struct {
@@ -67,6 +73,24 @@ func (c *NativeClient) Declare(name string, args ...any) {
 // Publish publishes a message and waits for its confirm.
 func (c *NativeClient) Publish(exchange, key string, encoded []byte) {
 	c.t.Helper()
+	c.confirmed(func(p *broker.Publisher) []byte { return c.Add(p, exchange, key, encoded) })
+}
+
+// PublishMQTT is Publish for an MQTT message with RepeatedProperties.
+func (c *NativeClient) PublishMQTT(exchange, key string) {
+	c.t.Helper()
+	buf, props, native, err := convert.AppendMQTTEnvelope(nil,
+		&convert.MQTT{QoS: 1, Topic: []byte(key), Properties: RepeatedProperties.Encode()}, exchange)
+	c.must(err)
+	c.confirmed(func(p *broker.Publisher) []byte {
+		c.add(p, exchange, key, queue.Content{Props: props, Native: native, Body: []byte("body")})
+		return buf
+	})
+}
+
+// confirmed waits for the confirm of the message that add adds. add returns the buffer that holds the envelope.
+func (c *NativeClient) confirmed(add func(*broker.Publisher) []byte) {
+	c.t.Helper()
 	p, ready := c.NewPublisher(1, discardReturns{}), make(chan struct{}, 1)
 	defer p.Close()
 	p.SelectConfirms(func() {
@@ -75,7 +99,7 @@ func (c *NativeClient) Publish(exchange, key string, encoded []byte) {
 		default:
 		}
 	})
-	buf := c.Add(p, exchange, key, encoded)
+	buf := add(p)
 	p.Flush()
 	clear(buf) // as a front end reuses its buffer
 	for confirmed := false; ; <-ready {
@@ -97,12 +121,17 @@ func (c *NativeClient) Add(p *broker.Publisher, exchange, key string, encoded []
 	c.must(m.Parse(encoded))
 	buf, props, native, body, err := convert.AppendEnvelope(make([]byte, 0, 2*len(encoded)), encoded, &m)
 	c.must(err)
-	view, err := message.ScanProperties(props)
+	c.add(p, exchange, key, queue.Content{Props: props, Native: native, Body: body})
+	return buf
+}
+
+func (c *NativeClient) add(p *broker.Publisher, exchange, key string, m queue.Content) {
+	c.t.Helper()
+	view, err := message.ScanProperties(m.Props)
 	c.must(err)
 	pub := message.Publish{Exchange: []byte(exchange), RoutingKey: []byte(key),
 		Route: message.AppendRoute(nil, exchange, key)}
-	c.must(p.PublishNative(&pub, props, &view, native, body, nil))
-	return buf
+	c.must(p.PublishNative(&pub, m.Props, &view, m.Native, m.Body, nil))
 }
 
 // firstDelivery is a Sink that keeps the first delivery.
@@ -150,6 +179,17 @@ func (c *NativeClient) CheckOriginal(what string, m queue.Content) {
 		&convert.Stored{Route: m.Route, Props: m.Props, Native: m.Native, Body: m.Body})
 	if got := slices.Concat(out[:at], body, out[at:]); !bytes.HasSuffix(got, []byte(BareMessage)) {
 		c.t.Errorf("%s: got %q, want it to end with %q", what, got, BareMessage)
+	}
+}
+
+// ExpectMQTT acknowledges the next message of a queue, which must have RepeatedProperties for an MQTT subscriber.
+func (c *NativeClient) ExpectMQTT(name string, args ...message.Field) {
+	c.t.Helper()
+	var got convert.MQTT
+	m := c.Receive(name, (*queue.Batch).Settle, args...)
+	convert.AppendMQTTDelivery(nil, &convert.Stored{Props: m.Props, Native: m.Native}, &got, "", true, nil)
+	if want := RepeatedProperties.Encode(); !bytes.Equal(got.Properties, want) {
+		c.t.Errorf("%s: got the properties %q, want %q", name, got.Properties, want)
 	}
 }
 

@@ -18,10 +18,15 @@ import (
 
 // pluginOptions configures pluginListeners. The fields of Stream explain the settings.
 type pluginOptions struct {
-	protocol string // as in the API; also the prefix of the configuration keys
+	protocol string // as in the API
 	title    string // as in "started Stream TCP listener"
 	noun     string // as in "stream clients"
 	plugin   string // as in enabled_plugins
+
+	webSocket      bool
+	secureProtocol string // the protocol with TLS; "" means protocol + "/ssl"
+	prefix         string // of the configuration keys; "" means protocol
+	advertises     bool   // clients are told the addresses of the other nodes
 
 	listeners          []Listener
 	disabled, optional bool
@@ -34,9 +39,24 @@ type pluginOptions struct {
 // protocolOf returns the protocol of a listener, in the form of RabbitMQ's API.
 func (o *pluginOptions) protocolOf(l Listener) string {
 	if l.TLS {
-		return o.protocol + "/ssl"
+		return cmp.Or(o.secureProtocol, o.protocol+"/ssl")
 	}
 	return o.protocol
+}
+
+// key returns the configuration key with the given name.
+func (o *pluginOptions) key(name string) string { return cmp.Or(o.prefix, o.protocol) + "." + name }
+
+// startedLine returns the log line about a listener that is now served. It is RabbitMQ's, because tools wait for it.
+func (o *pluginOptions) startedLine(l *pluginListener) string {
+	kind, scheme := "TCP", "HTTP"
+	if l.config.TLS {
+		kind, scheme = "TLS (SSL)", "HTTPS"
+	}
+	if o.webSocket {
+		return "rabbit_" + o.prefix + ": listening for " + scheme + " connections on " + l.Addr().String()
+	}
+	return "started " + o.title + " " + kind + " listener on " + l.Addr().String()
 }
 
 // tlsOrDefault returns t, or Options.TLS if t has no certificate.
@@ -47,8 +67,8 @@ func (o *Options) tlsOrDefault(t TLS) TLS {
 	return t
 }
 
-// pluginListeners holds the listeners of a protocol that can be enabled and disabled at run time, and
-// tells the other cluster nodes their addresses. The zero value serves nothing.
+// pluginListeners holds the listeners of a protocol that can be enabled and disabled at run time. If the
+// protocol advertises addresses, it tells them to the other cluster nodes. The zero value serves nothing.
 //
 // A protocol calls bind, creates its server and sets acceptor. The fields above mu are constant from then
 // on, or synchronize themselves.
@@ -79,7 +99,29 @@ type pluginListener struct {
 }
 
 // protocolPlugins returns the listeners of all protocols except AMQP.
-func (s *Server) protocolPlugins() []*pluginListeners { return []*pluginListeners{&s.stream, &s.kafka} }
+func (s *Server) protocolPlugins() []*pluginListeners {
+	return []*pluginListeners{&s.stream, &s.kafka, &s.mqtt, &s.webMQTT, &s.stomp, &s.webSTOMP}
+}
+
+// pluginProblems returns the optional listeners that did not open at startup.
+func (s *Server) pluginProblems() (all []mgmt.ConfigProblem) {
+	for _, p := range s.protocolPlugins() {
+		all = append(all, p.problems...)
+	}
+	return all
+}
+
+// anonymousLogin returns the login of a protocol's clients without credentials: the given one, or else that of AMQP.
+// The user is empty if such clients are refused.
+func (s *Server) anonymousLogin(refuse bool, user, password string) (string, string) {
+	switch a := s.amqp.Options().Anonymous; {
+	case refuse, user == "" && a.Off:
+		return "", ""
+	case user == "":
+		return a.User, a.Password
+	}
+	return user, password
+}
 
 // bind opens the listeners at startup. It must run after the AMQP and HTTP listeners are open, so that an
 // optional listener never takes one of their ports.
@@ -94,15 +136,20 @@ func (p *pluginListeners) bind(ctx context.Context, s *Server, o pluginOptions) 
 			if !o.optional {
 				return err
 			}
-			key := o.protocol + ".listeners"
+			key := o.key("listeners")
+			if o.webSocket {
+				key = o.key("tcp.port")
+			}
 			problem := mgmt.ConfigProblem{Origin: key, Text: o.noun + " clients cannot connect: " + err.Error(),
 				Fix: "give each node its own port in " + key + ", correct ssl_options, or disable the plugin " + o.plugin}
 			s.opt.Logger.Error(problem.Text + "; the node starts without this listener; " + problem.Fix)
 			p.problems = append(p.problems, problem)
 		}
 	}
-	p.advertised = nodeAddresses{Plain: p.advertisedAddress(false), TLS: p.advertisedAddress(true)}
-	p.directory.path, p.directory.changed = "/"+o.protocol+"-addresses", make(chan struct{}, 1)
+	if o.advertises {
+		p.advertised = nodeAddresses{Plain: p.advertisedAddress(false), TLS: p.advertisedAddress(true)}
+		p.directory.path, p.directory.changed = "/"+o.protocol+"-addresses", make(chan struct{}, 1)
+	}
 	return nil
 }
 
@@ -142,7 +189,7 @@ func (p *pluginListeners) open(ctx context.Context, config Listener) (*pluginLis
 	if o.maxConnections > 0 {
 		l = &refusingListener{Listener: l, limit: int64(o.maxConnections), open: &p.connections, log: s.opt.Logger,
 			warning: "refusing " + o.noun + " connections: the limit is reached; close connections or raise " +
-				o.protocol + ".max_connections"}
+				o.key("max_connections")}
 	}
 	if config.TLS {
 		l = tls.NewListener(l, p.certs.config())
@@ -186,15 +233,14 @@ func (p *pluginListeners) serve() {
 	p.mu.Lock()
 	p.serveOpened()
 	p.mu.Unlock()
-	if s, d := p.node, &p.directory; s.clusterNode != nil {
+	if s, d := p.node, &p.directory; s.clusterNode != nil && p.opt.advertises {
 		d.cluster, d.name, d.own = s.clusterNode, s.opt.NodeName, p.reachableAddresses
 		s.clusterNode.Handle(d.path, d)
 		s.wg.Go(func() { d.run(s.backup.ctx) }) // exits at shutdown
 	}
 }
 
-// serveOpened serves the open listeners that are not served yet. The log lines are RabbitMQ's, because
-// tools wait for them. mu must be held.
+// serveOpened serves the open listeners that are not served yet. mu must be held.
 func (p *pluginListeners) serveOpened() {
 	s := p.node
 	for _, l := range p.listeners {
@@ -202,11 +248,7 @@ func (p *pluginListeners) serveOpened() {
 			continue
 		}
 		l.served = true
-		kind := "TCP"
-		if l.config.TLS {
-			kind = "TLS (SSL)"
-		}
-		s.opt.Logger.Info("started " + p.opt.title + " " + kind + " listener on " + l.Addr().String())
+		s.opt.Logger.Info(p.opt.startedLine(l))
 		s.wg.Go(func() { // exits when disable or Shutdown closes the listener
 			if err := p.acceptor.Serve(l.Listener); err != nil && !errors.Is(err, net.ErrClosed) {
 				s.fail(err)
@@ -315,6 +357,18 @@ func (p *pluginListeners) addrs() (all []string) {
 		all = append(all, l.Addr().String())
 	}
 	return all
+}
+
+// firstURL returns a URL for the first open listener, or "" if there is none. userinfo is empty or ends with @.
+func (p *pluginListeners) firstURL(scheme, tlsScheme, userinfo, path string) string {
+	all := p.openListeners()
+	if len(all) == 0 {
+		return ""
+	}
+	if all[0].config.TLS {
+		scheme = tlsScheme
+	}
+	return scheme + "://" + userinfo + all[0].Addr().String() + path
 }
 
 // firstAddr returns the first of addrs, or "" if there is none.

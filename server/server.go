@@ -1,6 +1,6 @@
 // Package server runs a Leveret node, a RabbitMQ-compatible message broker, inside a Go program. It
 // wires together the message store and the metadata store, the broker, the AMQP listeners, the
-// management API and, optionally, the stream protocol, the Kafka protocol and clustering. Any number of
+// management API and, optionally, the stream protocol, Kafka, MQTT, STOMP and clustering. Any number of
 // nodes can run in one process.
 //
 // [Start] starts a node, and [Server.Shutdown] stops it:
@@ -58,6 +58,8 @@ import (
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -90,6 +92,12 @@ type Options struct {
 	Stream Stream
 	// Kafka configures the Kafka protocol. The zero value does not serve it.
 	Kafka Kafka
+	// MQTT and STOMP configure these protocols, and WebMQTT and WebSTOMP their WebSocket listeners. The zero
+	// values open no port.
+	MQTT     MQTT
+	WebMQTT  WebSocket
+	STOMP    STOMP
+	WebSTOMP WebSocket
 	// Links configures shovels and federation.
 	Links Links
 	// Archive holds the object stores that the policy keys archive and export can name.
@@ -229,6 +237,12 @@ type Server struct {
 	stream      pluginListeners
 	kafka       pluginListeners
 	groups      *group.Service
+	mqttState   *state.Store
+	clientIDs   *takeover.Registry
+	mqtt        pluginListeners
+	webMQTT     pluginListeners
+	stomp       pluginListeners
+	webSTOMP    pluginListeners
 	links       *link.Manager
 	web         webServer
 	maintenance maintenance
@@ -602,6 +616,12 @@ func (s *Server) release(ctx context.Context) error {
 	s.wg.Wait()
 	if s.groups != nil {
 		s.groups.Close()
+	}
+	if s.clientIDs != nil {
+		s.clientIDs.Close()
+	}
+	if s.mqttState != nil {
+		s.mqttState.Close()
 	}
 	s.backup.stop()
 	if s.broker != nil { // before the cluster, on which its changes wait

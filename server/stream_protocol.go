@@ -47,7 +47,7 @@ func (o *Options) streamOptions() pluginOptions {
 	t := &o.Stream
 	return pluginOptions{protocol: "stream", title: "Stream", noun: "stream", plugin: "rabbitmq_stream",
 		listeners: t.Listeners, disabled: t.Disabled, optional: t.Optional, tls: o.tlsOrDefault(t.TLS),
-		sockets: t.Sockets, maxConnections: t.MaxConnections,
+		sockets: t.Sockets, maxConnections: t.MaxConnections, advertises: true,
 		advertised: nodeAddresses{Plain: streamproto.Address{Host: t.AdvertisedHost, Port: t.AdvertisedPort},
 			TLS: streamproto.Address{Host: t.AdvertisedTLSHost, Port: t.AdvertisedTLSPort}}}
 }
@@ -93,13 +93,5 @@ func (s *Server) StreamAddr() string { return s.stream.firstAddr() }
 // StreamURL returns a URL for the first open stream listener, with the credentials guest:guest and the
 // virtual host "/", for stream clients on this machine. It returns "" if there is no such listener.
 func (s *Server) StreamURL() string {
-	all := s.stream.openListeners()
-	if len(all) == 0 {
-		return ""
-	}
-	scheme := "rabbitmq-stream"
-	if all[0].config.TLS {
-		scheme += "+tls"
-	}
-	return scheme + "://guest:guest@" + all[0].Addr().String() + "/%2f"
+	return s.stream.firstURL("rabbitmq-stream", "rabbitmq-stream+tls", "guest:guest@", "/%2f")
 }

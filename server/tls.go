@@ -255,7 +255,11 @@ func (o TLS) fileVersions() (all tlsFileVersions) {
 // changes nothing.
 func (s *Server) Reload(ctx context.Context) error {
 	err := s.importDefinitions(ctx)
-	for _, certs := range []*reloadableTLS{&s.certs, &s.stream.certs, &s.kafka.certs} {
+	all := []*reloadableTLS{&s.certs}
+	for _, p := range s.protocolPlugins() {
+		all = append(all, &p.certs)
+	}
+	for _, certs := range all {
 		if certs.current.Load() != nil {
 			err = errors.Join(certs.load(), err)
 		}

@@ -353,7 +353,14 @@ func switchProtocols(ctx context.Context, s *server.Server, before, after []stri
 		plugin  string
 		enable  func(context.Context) error
 		disable func()
-	}{{config.StreamPlugin, s.EnableStream, s.DisableStream}, {config.KafkaPlugin, s.EnableKafka, s.DisableKafka}} {
+	}{
+		{config.StreamPlugin, s.EnableStream, s.DisableStream},
+		{config.KafkaPlugin, s.EnableKafka, s.DisableKafka},
+		{config.MQTTPlugin, s.EnableMQTT, s.DisableMQTT},
+		{config.WebMQTTPlugin, s.EnableWebMQTT, s.DisableWebMQTT},
+		{config.STOMPPlugin, s.EnableSTOMP, s.DisableSTOMP},
+		{config.WebSTOMPPlugin, s.EnableWebSTOMP, s.DisableWebSTOMP},
+	} {
 		switch was, is := config.PluginEnabled(before, p.plugin), config.PluginEnabled(after, p.plugin); {
 		case is && !was:
 			err = errors.Join(err, withListenerHint(p.enable(ctx)))

@@ -21,6 +21,10 @@ var listenerSettings = map[string]string{
 	"clustering": "cluster.listen",
 	"stream":     "stream.listeners.tcp", "stream/ssl": "stream.listeners.ssl",
 	"kafka": "kafka.listeners.tcp", "kafka/ssl": "kafka.listeners.ssl",
+	"mqtt": "mqtt.listeners.tcp", "mqtt/ssl": "mqtt.listeners.ssl",
+	"stomp": "stomp.listeners.tcp", "stomp/ssl": "stomp.listeners.ssl",
+	"http/web-mqtt": "web_mqtt.tcp.port", "https/web-mqtt": "web_mqtt.ssl.port",
+	"http/web-stomp": "web_stomp.tcp.port", "https/web-stomp": "web_stomp.ssl.port",
 }
 
 // withListenerHint extends a listen error with the setting that changes the address. It returns

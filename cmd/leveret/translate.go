@@ -97,6 +97,8 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	so.AMQP10 = server.AMQP10{MaxSessions: o.AMQP10.MaxSessions, MaxLinks: o.AMQP10.MaxLinks, VHost: o.AMQP10.VHost,
 		RefuseAnonymous: o.AMQP10RefusesAnonymous()}
 	so.Kafka, so.Links = kafkaOptions(o), linkOptions(o)
+	so.MQTT, so.WebMQTT = mqttOptions(o), webSocketOptions(o, o.WebMQTT, config.WebMQTTPlugin)
+	so.STOMP, so.WebSTOMP = stompOptions(o), webSocketOptions(o, o.WebSTOMP, config.WebSTOMPPlugin)
 	if len(so.Listeners) == 0 {
 		so.AMQP = "none"
 	}

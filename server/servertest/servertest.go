@@ -43,6 +43,12 @@ type Options struct {
 	// use [server.Server.KafkaAddr] as their bootstrap server and need no SASL. Topics are created on
 	// first use, with one partition, and a new consumer group starts without a delay.
 	Kafka string
+	// MQTT and STOMP are the addresses for these protocols, such as "127.0.0.1:0". Empty disables the listener.
+	// Clients connect to [server.Server.MQTTAddr] or [server.Server.STOMPAddr], and need no credentials.
+	MQTT, STOMP string
+	// WebMQTT and WebSTOMP are the addresses for these protocols over WebSocket. Empty disables the listener.
+	// Clients connect to [server.Server.WebMQTTURL] or [server.Server.WebSTOMPURL].
+	WebMQTT, WebSTOMP string
 	// Links enables shovels and federation, which are set through the HTTP API as in RabbitMQ.
 	Links server.Links
 	// Clock is a fake clock for the broker. Nil means the system clock.
@@ -64,11 +70,14 @@ func Start(t testing.TB, o ...Options) *server.Server {
 	}
 	so := server.Options{DataDir: opt.Dir, Compatibility: opt.Compatibility, HTTP: opt.HTTP, Metrics: opt.Metrics,
 		NodeName: opt.NodeName, Links: opt.Links, Testing: opt.Testing, Trial: opt.Trial}
-	if opt.Stream != "" {
-		so.Stream.Listeners = []server.Listener{{Addr: opt.Stream}}
-	}
+	so.Stream.Listeners = listeners(opt.Stream)
+	graceful := server.Sockets{Linger: -1} // a reset could discard the last packet, which has the error
+	so.MQTT = server.MQTT{Listeners: listeners(opt.MQTT), Sockets: graceful}
+	so.WebMQTT = server.WebSocket{Listeners: listeners(opt.WebMQTT), Sockets: graceful}
+	so.STOMP = server.STOMP{Listeners: listeners(opt.STOMP), Sockets: graceful}
+	so.WebSTOMP = server.WebSocket{Listeners: listeners(opt.WebSTOMP), Sockets: graceful}
 	if opt.Kafka != "" {
-		so.Kafka = server.Kafka{Listeners: []server.Listener{{Addr: opt.Kafka}}, AllowAnonymous: new(true),
+		so.Kafka = server.Kafka{Listeners: listeners(opt.Kafka), AllowAnonymous: new(true),
 			AutoCreateTopics: true, InitialRebalanceDelay: -1}
 	}
 	if opt.Clock != nil {
@@ -88,4 +97,12 @@ func Start(t testing.TB, o ...Options) *server.Server {
 		}
 	})
 	return s
+}
+
+// listeners returns a listener on addr, or none if addr is empty.
+func listeners(addr string) []server.Listener {
+	if addr == "" {
+		return nil
+	}
+	return []server.Listener{{Addr: addr}}
 }

@@ -24,11 +24,15 @@ func (o *Options) Applications() map[string]Values {
 		"rabbitmq_prometheus": {"path": p.Path, "return_per_object_metrics": p.PerObject,
 			"tcp_config": Values{"ip": p.IP, "port": p.Port},
 			"ssl_config": p.TLS.values(p.TLSIP, p.TLSPort)},
-		amqp10Plugin:  o.amqp10Values(),
-		StreamPlugin:  o.Stream.values(),
-		KafkaPlugin:   o.Kafka.values(),
-		ShovelPlugin:  o.Links.shovelValues(),
-		"amqp_client": o.Links.clientValues(),
+		amqp10Plugin:   o.amqp10Values(),
+		StreamPlugin:   o.Stream.values(),
+		KafkaPlugin:    o.Kafka.values(),
+		MQTTPlugin:     o.MQTT.values(),
+		WebMQTTPlugin:  o.WebMQTT.values(),
+		STOMPPlugin:    o.STOMP.values(),
+		WebSTOMPPlugin: o.webSTOMPValues(),
+		ShovelPlugin:   o.Links.shovelValues(),
+		"amqp_client":  o.Links.clientValues(),
 	}
 }
 

@@ -19,6 +19,10 @@ var applications = map[string]string{
 	"rabbitmq_prometheus":        "prometheus.",
 	amqp10Plugin:                 "amqp1_0.",
 	StreamPlugin:                 "stream.",
+	MQTTPlugin:                   "mqtt.",
+	WebMQTTPlugin:                "web_mqtt.",
+	STOMPPlugin:                  "stomp.",
+	WebSTOMPPlugin:               "web_stomp.",
 	ShovelPlugin:                 "shovel.",
 	"amqp_client":                "amqp_client.",
 	"rabbitmq_auth_backend_http": "auth_http.", "rabbitmq_auth_backend_cache": "auth_cache.",
@@ -144,11 +148,26 @@ var confNames = map[string]string{
 
 	"stream.num_tcp_acceptors": "stream.num_acceptors.tcp", "stream.num_ssl_acceptors": "stream.num_acceptors.ssl",
 
+	"mqtt.num_tcp_acceptors": "mqtt.num_acceptors.tcp", "mqtt.num_ssl_acceptors": "mqtt.num_acceptors.ssl",
+	"stomp.num_tcp_acceptors": "stomp.num_acceptors.tcp", "stomp.num_ssl_acceptors": "stomp.num_acceptors.ssl",
+	"stomp.default_user.login": "stomp.default_user", "stomp.default_user.passcode": "stomp.default_pass",
+
+	"web_mqtt.tcp_config": "web_mqtt.tcp", "web_stomp.tcp_config": "web_stomp.tcp",
+	"web_mqtt.ssl_config": "web_mqtt.ssl", "web_stomp.ssl_config": "web_stomp.ssl",
+	"web_mqtt.cowboy_ws_opts": "web_mqtt.ws_opts", "web_stomp.cowboy_ws_opts": "web_stomp.ws_opts",
+	"web_mqtt.num_tcp_acceptors":  "web_mqtt.num_acceptors.tcp",
+	"web_mqtt.num_ssl_acceptors":  "web_mqtt.num_acceptors.ssl",
+	"web_stomp.num_tcp_acceptors": "web_stomp.num_acceptors.tcp",
+	"web_stomp.num_ssl_acceptors": "web_stomp.num_acceptors.ssl",
+
 	"quorum_relaxed_checks_on_redeclaration": "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
 
 	"incoming_message_interceptors.set_header_timestamp":    "message_interceptors.incoming.set_header_timestamp.overwrite",
 	"incoming_message_interceptors.set_header_routing_node": "message_interceptors.incoming.set_header_routing_node.overwrite",
 }
+
+// listenerPrefixes are the key prefixes of the applications that have tcp_listeners and ssl_listeners.
+var listenerPrefixes = []string{"", "stream.", "mqtt.", "stomp."}
 
 // termConverter converts the Erlang terms of one source into settings.
 type termConverter struct {
@@ -204,14 +223,25 @@ func (c *termConverter) convert(prefix, key string, value any) {
 		name = other
 	}
 	text, isScalar := scalar(value)
+	values, isList := value.(list)
+	isUndefined, isEmpty := value == atom("undefined"), isList && len(values) == 0
 	switch {
-	case value == atom("undefined") || key == "load_definitions" && text == "none":
+	case name == "stomp.default_user" && (isEmpty || isUndefined): // refuses clients without credentials
+		c.add(name, "")
+		return
+	case name == "mqtt.subscription_ttl" && isUndefined: // sessions never expire
+		c.add(name, text)
+		return
+	case (name == "web_mqtt.tcp" || name == "web_stomp.tcp") && isEmpty:
+		c.add(name+".listener", "none")
+		return
+	case isUndefined || key == "load_definitions" && text == "none":
 		c.drop(name) // revert to the default
 		if name == "consumer_timeout" {
 			c.addNonEmpty(name, "infinity")
 		}
 		return
-	case (prefix == "" || prefix == "stream.") && (key == "tcp_listeners" || key == "ssl_listeners"):
+	case slices.Contains(listenerPrefixes, prefix) && (key == "tcp_listeners" || key == "ssl_listeners"):
 		c.listeners(prefix+"listeners."+strings.TrimSuffix(key, "_listeners"), value)
 		return
 	case prefix == "" && (key == "vm_memory_high_watermark" || key == "disk_free_limit"):
@@ -245,8 +275,7 @@ func (c *termConverter) convert(prefix, key string, value any) {
 	if c.convertLDAP(name, value) || c.convertTagged(name, value) {
 		return
 	}
-	values, ok := value.(list)
-	if !ok {
+	if !isList {
 		c.addNonEmpty(name, unrepresentable)
 		return
 	}
@@ -268,7 +297,7 @@ func (c *termConverter) convertTagged(name string, value any) bool {
 	tag, inner, _ := pair(value)
 	text, _ := scalar(inner)
 	switch {
-	case name == "tcp_listen_options.linger", name == "stream.tcp_listen_options.linger":
+	case strings.HasSuffix(name, "tcp_listen_options.linger"):
 		c.addNonEmpty(name+".on", tag)
 		c.addNonEmpty(name+".timeout", text)
 	case tag == "pem", tag == "pem_file":

@@ -37,6 +37,11 @@ func (l *loader) finishAlarms() {
 	}
 }
 
+// isSet reports whether any source sets key.
+func (l *loader) isSet(key string) bool {
+	return slices.ContainsFunc(l.options.Settings, func(s Setting) bool { return s.Key == key })
+}
+
 // hasNonZero reports whether key is set to a value other than 0.
 func (l *loader) hasNonZero(key string) bool {
 	return slices.ContainsFunc(l.options.Settings, func(s Setting) bool { return s.Key == key && s.Value != "0" })

@@ -115,6 +115,9 @@ func (l *loader) reject(k key, s Setting, err error) {
 	if isStreamListenerKey(s.Key) {
 		consequence = "the listener stays closed"
 	}
+	if k.invalid != nil {
+		*k.invalid, consequence = true, "the plugin's listeners stay closed"
+	}
 	l.problem(s.Origin, s.Key+" is invalid, so "+consequence+": "+cause, "correct or remove the setting")
 }
 

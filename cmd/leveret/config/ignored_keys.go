@@ -179,8 +179,6 @@ func ignoredPluginKeys() []key {
 		missing(amqp10ClientTLS, "amqp10_client.*"),
 		missing("several AMQP 1.0 connections can always have the same container ID",
 			"sole_connection.{tick_interval,leader_wait_retry_timeout,default_timeout}"),
-		missing(noMQTT, "mqtt.*", "web_mqtt.*"),
-		missing(noSTOMP, "stomp.*", "web_stomp.*"),
 		missing("Leveret does not call AWS services", "aws.*"),
 		missing(noTracing, "tracing.*"),
 		protection(noTrustStore, trustStoreFix, nil, "trust_store.*"),

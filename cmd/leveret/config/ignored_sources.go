@@ -9,8 +9,6 @@ import (
 
 // The reasons that a plugin shares with its keys.
 const (
-	noMQTT        = "Leveret does not support MQTT"
-	noSTOMP       = "Leveret does not support STOMP"
 	noTracing     = "Leveret does not write trace files"
 	noTrustStore  = "Leveret has no trust store, so it accepts every client certificate that cacertfile verifies"
 	trustStoreFix = "list only the trusted certificates in ssl_options.cacertfile, set ssl_options.verify = " +
@@ -33,8 +31,6 @@ var BuiltInPlugins = []string{
 func ignoredPlugins() []key {
 	return slices.Concat(
 		internal("it lists Erlang processes", "rabbitmq_top"),
-		missing(noMQTT, "rabbitmq_{mqtt,web_mqtt,web_mqtt_examples}"),
-		missing(noSTOMP, "rabbitmq_{stomp,web_stomp,web_stomp_examples}"),
 		missing("Leveret does not have this exchange type", "rabbitmq_{jms_topic_exchange,sharding}"),
 		missing("Leveret has no AWS, Consul or etcd peer discovery; use classic_config, dns or k8s",
 			"rabbitmq_peer_discovery_{aws,consul,etcd}"),

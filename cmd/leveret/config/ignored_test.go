@@ -8,15 +8,15 @@ import (
 // TestClasses checks how each class of ignored setting is reported, and that none prevents startup.
 func TestClasses(t *testing.T) {
 	for text, want := range map[string][3]int{ // warnings, those that fail the doctor, and problems
-		"hipe_compile = true":                                {1, 0, 0},
-		"mqtt.vhost = /":                                     {1, 1, 0},
-		"cluster_partition_handling = pause":                 {0, 0, 1},
-		"definitions.skip_if_unchanged = yes":                {0, 0, 1},
-		"trust_store.directory = /certs":                     {0, 0, 1},
-		"enabled_plugins = rabbitmq_management":              {0, 0, 0},
-		"enabled_plugins = rabbitmq_top, rabbitmq_mqtt, own": {3, 2, 0},
-		"enabled_plugins = rabbitmq_trust_store":             {0, 0, 1},
-		"cluster_formation.peer_discovery_backend = consul":  {0, 0, 1},
+		"hipe_compile = true":                                   {1, 0, 0},
+		"tracing.directory = /":                                 {1, 1, 0},
+		"cluster_partition_handling = pause":                    {0, 0, 1},
+		"definitions.skip_if_unchanged = yes":                   {0, 0, 1},
+		"trust_store.directory = /certs":                        {0, 0, 1},
+		"enabled_plugins = rabbitmq_management":                 {0, 0, 0},
+		"enabled_plugins = rabbitmq_top, rabbitmq_tracing, own": {3, 2, 0},
+		"enabled_plugins = rabbitmq_trust_store":                {0, 0, 1},
+		"cluster_formation.peer_discovery_backend = consul":     {0, 0, 1},
 	} {
 		o, err := load(t, text)
 		if got := [3]int{len(o.Warnings), len(o.ActionableWarnings()), len(o.Problems)}; err != nil || got != want {

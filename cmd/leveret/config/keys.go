@@ -12,6 +12,7 @@ type key struct {
 	name    string // $x matches any one word, and * all remaining words
 	set     setter // nil if the key is ignored
 	lenient bool   // see the function lenient
+	invalid *bool  // see keepClosed
 
 	// The other fields describe an ignored key. See the functions internal, missing and protection.
 	class        Class
@@ -27,6 +28,10 @@ func keys(o *Options) (all []key) {
 		amqp10Keys(&o.AMQP10),
 		streamKeys(&o.Stream),
 		kafkaKeys(&o.Kafka),
+		mqttKeys(&o.MQTT),
+		o.WebMQTT.keys("web_mqtt"),
+		stompKeys(&o.STOMP, &o.WebSTOMP),
+		o.WebSTOMP.keys("web_stomp"),
 		linkKeys(&o.Links),
 		allTLSKeys("ssl_options", &o.TLS),
 		loginKeys(o),

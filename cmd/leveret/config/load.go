@@ -52,6 +52,10 @@ func Default() Options {
 		},
 		Stream:            defaultStream(),
 		Kafka:             defaultKafka(),
+		MQTT:              defaultMQTT(),
+		WebMQTT:           defaultWebSocket(),
+		STOMP:             defaultSTOMP(),
+		WebSTOMP:          defaultWebSocket(),
 		TLS:               TLS{Depth: 10},
 		RemoteDefinitions: RemoteDefinitions{TLS: TLS{VerifyPeer: true}},
 		FirstBoot: FirstBoot{
@@ -341,9 +345,12 @@ func (l *loader) finish() {
 	l.checkPorts()
 	l.finishKafka()
 	l.finishStream()
+	l.finishMQTT()
+	l.finishSTOMP()
 	l.finishLinks()
 	l.finishCluster()
-	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol && !o.Stream.ProxyProtocol && !o.Kafka.ProxyProtocol {
+	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol && !o.Stream.ProxyProtocol && !o.Kafka.ProxyProtocol &&
+		!o.MQTT.ProxyProtocol && !o.WebMQTT.ProxyProtocol && !o.STOMP.ProxyProtocol && !o.WebSTOMP.ProxyProtocol {
 		l.fail(errors.New("proxy_protocol_trusted requires proxy_protocol = true"))
 	}
 }

@@ -240,13 +240,13 @@ func TestCertificatesRequired(t *testing.T) {
 
 func TestIgnoredSettings(t *testing.T) {
 	o, err := load(t,
-		"hipe_compile = true\nmqtt.default_user = x\nheartbeat = 7\nhipe_compile = false\ndeprecated_features.permit.ram_node_type = false")
+		"hipe_compile = true\ntracing.username = x\nheartbeat = 7\nhipe_compile = false\ndeprecated_features.permit.ram_node_type = false")
 	if err != nil || len(o.Warnings) != 3 {
 		t.Fatalf("%v, %q", err, o.Warnings)
 	}
 	for n, want := range []string{
 		"rabbitmq.conf:4: hipe_compile is ignored: it tunes Erlang's processes, garbage collector or compiler",
-		"rabbitmq.conf:2: mqtt.default_user is ignored: Leveret does not support MQTT",
+		"rabbitmq.conf:2: tracing.username is ignored: Leveret does not write trace files",
 		"deprecated_features.permit.ram_node_type = false is ignored: Leveret does not have that feature",
 	} {
 		if !strings.HasSuffix(o.Warnings[n], want) {

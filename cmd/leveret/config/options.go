@@ -26,6 +26,9 @@ type Options struct {
 	AMQP10                   AMQP10
 	Stream                   Stream
 	Kafka                    Kafka
+	MQTT                     MQTT
+	STOMP                    STOMP
+	WebMQTT, WebSTOMP        WebSocket
 	Links                    Links
 	TLS                      TLS
 	Login                    Login

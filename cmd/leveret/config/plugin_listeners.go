@@ -33,16 +33,22 @@ func defaultPluginListeners() PluginListeners { return PluginListeners{NoDelay: 
 
 // keys returns the keys of the settings, below a prefix such as "stream".
 func (t *PluginListeners) keys(prefix string) []key {
+	return append(t.socketKeys(prefix), []key{
+		{name: prefix + ".advertised_host", set: hostName(&t.AdvertisedHost)},
+		{name: prefix + ".advertised_tls_host", set: hostName(&t.AdvertisedTLSHost)},
+		{name: prefix + ".advertised_port", set: integer(&t.AdvertisedPort, 1, math.MaxUint16)},
+		{name: prefix + ".advertised_tls_port", set: integer(&t.AdvertisedTLSPort, 1, math.MaxUint16)},
+	}...)
+}
+
+// socketKeys returns the keys for a protocol that advertises no address.
+func (t *PluginListeners) socketKeys(prefix string) []key {
 	socket := prefix + ".tcp_listen_options."
 	return []key{
 		{name: prefix + ".listeners.tcp", set: emptyList(&t.TCP)},
 		{name: prefix + ".listeners.tcp.$name", set: listener(&t.TCP)},
 		{name: prefix + ".listeners.ssl", set: emptyList(&t.TLS)},
 		{name: prefix + ".listeners.ssl.$name", set: listener(&t.TLS)},
-		{name: prefix + ".advertised_host", set: hostName(&t.AdvertisedHost)},
-		{name: prefix + ".advertised_tls_host", set: hostName(&t.AdvertisedTLSHost)},
-		{name: prefix + ".advertised_port", set: integer(&t.AdvertisedPort, 1, math.MaxUint16)},
-		{name: prefix + ".advertised_tls_port", set: integer(&t.AdvertisedTLSPort, 1, math.MaxUint16)},
 		{name: prefix + ".max_connections", set: limitOrUnlimited(&t.MaxConnections)},
 		{name: prefix + ".proxy_protocol", set: boolean(&t.ProxyProtocol)},
 		{name: socket + "nodelay", set: boolean(&t.NoDelay)},
@@ -56,6 +62,52 @@ func (t *PluginListeners) keys(prefix string) []key {
 		{name: socket + "priority", set: linuxOnly(integer(&t.Priority, 0, 6))},
 		{name: socket + "dontroute", set: linuxOnly(boolean(&t.DontRoute))},
 	}
+}
+
+// The reasons that the listeners of all plugins share.
+const (
+	erlangProcesses = "it tunes Erlang's processes, garbage collector or compiler"
+	largestBacklog  = "every listener has the largest backlog that the operating system allows"
+)
+
+// ignoredSocketKeys returns the listener keys below prefix that have no effect.
+func ignoredSocketKeys(prefix string) []key {
+	socket := prefix + ".tcp_listen_options"
+	return slices.Concat(
+		internal("it tunes Erlang's socket driver", socket, socket+".{buffer,delay_send,exit_on_close,fd,port}",
+			socket+".{high_msgq_watermark,high_watermark,low_msgq_watermark,low_watermark}"),
+		internal(erlangProcesses, prefix+".num_acceptors.{ssl,tcp}"),
+		internal(largestBacklog, socket+".backlog"),
+		internal("a connection is always closed after a send timeout", socket+".send_timeout_close"),
+	)
+}
+
+// keepClosed marks the keys of a plugin that earlier releases ignored, so that no value may prevent the node from
+// starting. An invalid value sets *invalid, and the plugin then opens no listener. The default must not apply instead,
+// because it may allow what the operator meant to forbid, such as anonymous clients.
+func keepClosed(invalid *bool, keys []key) []key {
+	for n := range keys {
+		keys[n].lenient, keys[n].invalid = true, invalid
+	}
+	return keys
+}
+
+// checkPluginTLS drops the TLS listeners of a plugin if the TLS options below source are unusable. The node still
+// starts, as it did when it ignored the plugin. listenerKey names the listeners in the report.
+func (l *loader) checkPluginTLS(listeners *[]string, listenerKey, source string, t TLS) {
+	if len(*listeners) == 0 || source == "ssl_options" && len(l.options.Listen.TLS) > 0 {
+		return // an error in the options of the AMQP listeners is fatal
+	}
+	before, sameText := len(l.errs), func(a, b error) bool { return a.Error() == b.Error() }
+	l.checkTLS(source, t)
+	if source != "ssl_options" {
+		l.checkCiphers(&t, source)
+	}
+	for _, err := range slices.CompactFunc(l.errs[before:], sameText) { // one file may hold the certificate and its key
+		l.problem("configuration", listenerKey+" is ignored: "+err.Error(), "correct "+source)
+		*listeners = nil
+	}
+	l.errs = l.errs[:before]
 }
 
 // hostName accepts a host name or an IP address, without a port.
@@ -101,9 +153,15 @@ func isAllInterfaces(addr string) bool {
 
 // values returns the settings by the names that RabbitMQ's plugins use.
 func (t *PluginListeners) values() Values {
+	v := t.socketValues()
+	v["advertised_host"], v["advertised_port"] = t.AdvertisedHost, t.AdvertisedPort
+	v["advertised_tls_host"], v["advertised_tls_port"] = t.AdvertisedTLSHost, t.AdvertisedTLSPort
+	return v
+}
+
+// socketValues returns the settings of socketKeys.
+func (t *PluginListeners) socketValues() Values {
 	return Values{"tcp_listeners": t.TCP, "ssl_listeners": t.TLS, "max_connections": limitOrInfinity(t.MaxConnections),
-		"advertised_host": t.AdvertisedHost, "advertised_port": t.AdvertisedPort,
-		"advertised_tls_host": t.AdvertisedTLSHost, "advertised_tls_port": t.AdvertisedTLSPort,
 		"proxy_protocol": t.ProxyProtocol,
 		"tcp_listen_options": Values{"keepalive": t.KeepAlive, "nodelay": t.NoDelay,
 			"linger": Values{"on": t.Linger, "timeout": t.LingerTimeout}}}

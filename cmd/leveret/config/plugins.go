@@ -10,6 +10,12 @@ const (
 
 const federationCommonPlugin = "rabbitmq_federation_common"
 
+// These plugins only enable the WebSocket plugins that they depend on. Leveret serves no example pages.
+const (
+	webMQTTExamplesPlugin  = "rabbitmq_web_mqtt_examples"
+	webSTOMPExamplesPlugin = "rabbitmq_web_stomp_examples"
+)
+
 // The plugins that enable shovels, and those that enable federation.
 var (
 	shovelPlugins     = []string{ShovelPlugin, "rabbitmq_shovel_management", "rabbitmq_shovel_prometheus"}
@@ -20,12 +26,17 @@ var (
 // ConfigurablePlugins are the plugins whose features are on if enabled_plugins lists them.
 var ConfigurablePlugins = slices.Concat(
 	[]string{KafkaPlugin, "rabbitmq_event_exchange", StreamPlugin, StreamManagementPlugin},
-	shovelPlugins, federationPlugins, []string{federationCommonPlugin})
+	shovelPlugins, federationPlugins, []string{federationCommonPlugin},
+	[]string{MQTTPlugin, STOMPPlugin, WebMQTTPlugin, WebSTOMPPlugin, webMQTTExamplesPlugin, webSTOMPExamplesPlugin})
 
 // enablingPlugins lists, for a plugin, the plugins that enable it too. RabbitMQ can federate exchanges without queues,
 // and queues without exchanges. Leveret cannot, so either plugin is another name for rabbitmq_federation.
 var enablingPlugins = map[string][]string{
 	StreamPlugin:                   {StreamManagementPlugin},
+	MQTTPlugin:                     {WebMQTTPlugin, webMQTTExamplesPlugin},
+	WebMQTTPlugin:                  {webMQTTExamplesPlugin},
+	STOMPPlugin:                    {WebSTOMPPlugin, webSTOMPExamplesPlugin},
+	WebSTOMPPlugin:                 {webSTOMPExamplesPlugin},
 	ShovelPlugin:                   shovelPlugins,
 	FederationPlugin:               federationPlugins,
 	"rabbitmq_exchange_federation": federationPlugins,

@@ -39,13 +39,8 @@ func streamKeys(t *Stream) []key {
 
 // ignoredStreamKeys returns the other keys below "stream". The last one matches every key.
 func ignoredStreamKeys() []key {
-	const socket = "stream.tcp_listen_options"
 	return slices.Concat(
-		internal("it tunes Erlang's socket driver", socket, socket+".{buffer,delay_send,exit_on_close,fd,port}",
-			socket+".{high_msgq_watermark,high_watermark,low_msgq_watermark,low_watermark}"),
-		internal("it tunes Erlang's processes, garbage collector or compiler", "stream.num_acceptors.{ssl,tcp}"),
-		internal("every listener has the largest backlog that the operating system allows", socket+".backlog"),
-		internal("a connection is always closed after a send timeout", socket+".send_timeout_close"),
+		ignoredSocketKeys("stream"),
 		internal("Leveret limits a stream publisher by its unconfirmed bytes, and not by credits",
 			"stream.{initial_credits,credits_required_for_unblocking}"),
 		internal("a stream client logs in with its certificate if auth_mechanisms lists EXTERNAL",
@@ -83,15 +78,7 @@ func (t *Stream) heartbeat(s Setting) error {
 func (l *loader) finishStream() {
 	o, t := l.options, &l.options.Stream
 	l.finishPluginListeners(&t.PluginListeners, StreamPlugin, "stream", "5552")
-	if len(t.TLS) > 0 && len(o.Listen.TLS) == 0 { // otherwise an error in ssl_options has always been fatal
-		before := len(l.errs)
-		l.checkTLS("ssl_options", o.TLS)
-		for _, err := range l.errs[before:] {
-			l.problem("configuration", "stream.listeners.ssl is ignored: "+err.Error(), "correct ssl_options")
-			t.TLS = nil
-		}
-		l.errs = l.errs[:before]
-	}
+	l.checkPluginTLS(&t.TLS, "stream.listeners.ssl", "ssl_options", o.TLS)
 }
 
 // values returns the settings by their names in RabbitMQ's application rabbitmq_stream.

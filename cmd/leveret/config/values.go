@@ -115,6 +115,19 @@ func integer[T number](at *T, minValue, maxValue int64) setter {
 	}
 }
 
+// capped accepts an integer of at least minValue, and lowers it to maxValue. It is for keys that have no upper bound in
+// RabbitMQ.
+func capped[T number](at *T, minValue, maxValue int64) setter {
+	return func(s Setting) error {
+		var n int64
+		err := integer(&n, minValue, math.MaxInt64)(s)
+		if err == nil {
+			*at = T(min(n, maxValue))
+		}
+		return err
+	}
+}
+
 // limitOrUnlimited accepts a positive integer, or infinity, which is stored as 0.
 func limitOrUnlimited(at *int) setter {
 	return func(s Setting) error {

@@ -29,8 +29,8 @@ func pluginCommands() []command {
 		{
 			use:   "enable PLUGIN ...",
 			short: "Enable plugins",
-			long: "Only leveret_kafka, rabbitmq_event_exchange, rabbitmq_federation, rabbitmq_shovel, " +
-				"rabbitmq_stream and their companions, such as rabbitmq_shovel_management, " +
+			long: "Only leveret_kafka, rabbitmq_event_exchange, rabbitmq_federation, rabbitmq_mqtt, rabbitmq_shovel, " +
+				"rabbitmq_stomp, rabbitmq_stream and their companions, such as rabbitmq_web_mqtt, " +
 				"can be switched; Leveret's other plugins are built in and always on. " +
 				"The command warns about plugins that Leveret does not have, and exits with code 70 for unknown names.",
 			example: "enable rabbitmq_stream",

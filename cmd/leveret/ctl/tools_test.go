@@ -137,7 +137,7 @@ func TestTools(t *testing.T) {
 			"rabbitmq_auth_backend_http\nrabbitmq_auth_backend_ldap\nrabbitmq_peer_discovery_k8s\n", 0, ""},
 		{"plugins -q is_enabled rabbitmq_shovel", "", 69, "Error:\nPlugin rabbitmq_shovel is not enabled on node n@h. Enabled plugins and dependencies: "},
 		{"plugins -q enable nosuch", "", 70, "Error:\n{:plugins_not_found, [:nosuch]}"},
-		{"plugins -q enable rabbitmq_mqtt", "The following plugins have been configured:\n  rabbitmq_mqtt\nApplying plugin configuration to n@h...\nPlugin configuration unchanged.\n", 0, ""},
+		{"plugins -q enable rabbitmq_tracing", "The following plugins have been configured:\n  rabbitmq_tracing\nApplying plugin configuration to n@h...\nPlugin configuration unchanged.\n", 0, ""},
 		{"ctl -q list_vhost_limits", `{"max-queues":2}` + "\n", 0, ""},
 		{"ctl list_vhost_limits --formatter json", `{"node":"n@h","result":"ok","value":"{\"max-queues\":2}"}` + "\n", 0, ""},
 		{"ctl -q list_vhost_limits --global", "vhost\tlimits\n/\t{\"max-queues\":2}\n", 0, ""},

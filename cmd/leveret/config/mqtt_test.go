@@ -1,0 +1,237 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+const webPluginsEnabled = "enabled_plugins = rabbitmq_web_mqtt, rabbitmq_web_stomp\n"
+
+// loadQuietly loads settings that must cause no error, warning or problem.
+func loadQuietly(t *testing.T, text string) Options {
+	t.Helper()
+	o, err := load(t, webPluginsEnabled+text)
+	if err != nil || len(o.Warnings)+len(o.Problems) > 0 {
+		t.Fatalf("%s: error %v, warnings %q, problems %q", text, err, o.Warnings, o.Problems)
+	}
+	return o
+}
+
+// messagingListeners returns the addresses of MQTT, Web MQTT, STOMP and Web STOMP, separated by "|".
+func messagingListeners(o Options) string {
+	var all []string
+	for _, l := range []PluginListeners{o.MQTT.PluginListeners, o.WebMQTT.PluginListeners, o.STOMP.PluginListeners,
+		o.WebSTOMP.PluginListeners} {
+		text := strings.Join(l.TCP, ",")
+		if len(l.TLS) > 0 {
+			text += " tls " + strings.Join(l.TLS, ",")
+		}
+		all = append(all, strings.ReplaceAll(text, "[::]", ""))
+	}
+	return strings.Join(all, "|")
+}
+
+func TestMQTTSettings(t *testing.T) {
+	o := loadQuietly(t, `mqtt.listeners.tcp.1 = 127.0.0.1:1884
+mqtt.max_connections = 9
+mqtt.proxy_protocol = true
+proxy_protocol_trusted.1 = 192.0.2.1
+mqtt.allow_anonymous = false
+mqtt.ssl_cert_login = true
+mqtt.ssl_cert_client_id_from = subject_alternative_name
+mqtt.ssl_cert_login_san_type = uri
+mqtt.ssl_cert_login_san_index = 1
+mqtt.disconnect_on_unauthorized = false
+mqtt.login_timeout = 2000
+mqtt.vhost = iot
+mqtt.exchange = devices
+mqtt.sparkplug = true
+mqtt.strict_topics = true
+mqtt.durable_queue_type = quorum
+mqtt.prefetch = 100000
+mqtt.mailbox_soft_limit = 0
+mqtt.topic_alias_maximum = 3
+mqtt.max_subscriptions = 4
+mqtt.max_retained_messages = 5
+mqtt.max_retained_bytes = 2kB
+mqtt.max_session_expiry_interval_seconds = infinity
+mqtt.max_packet_size_unauthenticated = 600
+mqtt.max_packet_size_authenticated = 536870912`)
+	want := MQTT{PluginListeners: PluginListeners{TCP: []string{"127.0.0.1:1884"}, MaxConnections: 9,
+		ProxyProtocol: true, NoDelay: true, KeepAlive: true},
+		CertificateLogin: true, ClientIDFrom: "subject_alternative_name", SANType: "uri", SANIndex: 1,
+		LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,
+		QuorumQueues: true, Prefetch: 65535, TopicAliasMaximum: 3, MaxSubscriptions: 4, MaxRetained: 5,
+		MaxRetainedBytes: 2000, MaxSessionExpiry: mqttNeverExpires,
+		MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}
+	if !reflect.DeepEqual(o.MQTT, want) {
+		t.Errorf("got %+v", o.MQTT)
+	}
+}
+
+func TestSTOMPSettings(t *testing.T) {
+	o := loadQuietly(t, `stomp.listeners.tcp = none
+stomp.default_user = u
+stomp.default_pass = p
+stomp.ssl_cert_login = true
+stomp.implicit_connect = true
+stomp.login_timeout = 2000
+stomp.hide_server_info = true
+stomp.default_vhost = v
+stomp.default_topic_exchange = x
+stomp.default_nack_requeue = false
+stomp.max_frame_size = 1000
+web_stomp.ws_frame = binary
+web_stomp.use_http_auth = true
+web_stomp.ws_path = /stomp
+web_stomp.allow_origins.1 = https://a.example
+web_stomp.allow_origins.2 = https://b.example`)
+	want := STOMP{PluginListeners: PluginListeners{TCP: []string{}, NoDelay: true, KeepAlive: true},
+		DefaultUser: "u", DefaultPassword: "p", CertificateLogin: true, ImplicitConnect: true,
+		LoginTimeout: 2 * time.Second, HideServerInfo: true, VHost: "v", TopicExchange: "x", MaxFrameBytes: 1000,
+		BinaryFrames: true, HTTPAuth: true}
+	if !reflect.DeepEqual(o.STOMP, want) {
+		t.Errorf("got %+v", o.STOMP)
+	}
+	if w := o.WebSTOMP; w.Path != "/stomp" ||
+		!slices.Equal(w.AllowOrigins, []string{"https://a.example", "https://b.example"}) {
+		t.Errorf("got %+v", w)
+	}
+}
+
+func TestMQTTSessionExpiry(t *testing.T) {
+	for text, want := range map[string]uint32{
+		"":                                  86400,
+		"mqtt.subscription_ttl = 1500":      2,
+		"mqtt.subscription_ttl = undefined": mqttNeverExpires,
+		"mqtt.subscription_ttl = 1500\nmqtt.max_session_expiry_interval_seconds = 0": 0,
+	} {
+		if got := loadQuietly(t, text).MQTT.MaxSessionExpiry; got != want {
+			t.Errorf("%q: %d, want %d", text, got, want)
+		}
+	}
+}
+
+func TestAnonymousMQTTAndSTOMPClients(t *testing.T) {
+	for text, want := range map[string]string{ // the MQTT login and the STOMP user
+		"":                            "guest:guest guest",
+		"anonymous_login_user = none": ": ",
+		"anonymous_login_user = a\nanonymous_login_pass = b":                         "a:b guest",
+		"mqtt.default_user = m\nmqtt.default_pass = p":                               "m:p guest",
+		"mqtt.default_user = m\nmqtt.allow_anonymous = false":                        ": guest",
+		"anonymous_login_user = none\nmqtt.default_user = m\nstomp.default_user = s": "m:guest s",
+	} {
+		o := loadQuietly(t, text)
+		if user, password := o.MQTTAnonymous(); user+":"+password+" "+o.STOMP.DefaultUser != want {
+			t.Errorf("%q: %s:%s %s, want %s", text, user, password, o.STOMP.DefaultUser, want)
+		}
+	}
+}
+
+func TestMQTTAndSTOMPListeners(t *testing.T) {
+	file := filepath.Join(writeFiles(t, map[string]string{"cert.pem": ""}), "cert.pem")
+	shared := "ssl_options.certfile = " + file + "\n"
+	for _, c := range [][2]string{
+		{"", ":1883|:15675|:61613|:15674"},
+		{"web_mqtt.tcp.ip = 127.0.0.1\nweb_stomp.port = 1", ":1883|127.0.0.1:15675|:61613|:1"},
+		{"web_mqtt.tcp.listener = none\nweb_stomp.port = 1\nweb_stomp.tcp.port = 2", ":1883||:61613|:2"},
+		{"web_stomp.tcp.listener = 127.0.0.1:3", ":1883|:15675|:61613|127.0.0.1:3"},
+		{shared + "mqtt.listeners.ssl.1 = 8883\nweb_mqtt.ssl.port = 4", ":1883 tls :8883|:15675 tls :4|:61613|:15674"},
+		{"web_stomp.ssl.certfile = " + file, ":1883|:15675|:61613|:15674 tls :15673"},
+		{"web_stomp.ssl.listener = none\nweb_stomp.ssl.certfile = " + file, ":1883|:15675|:61613|:15674"},
+	} {
+		if got := messagingListeners(loadQuietly(t, c[0])); got != c[1] {
+			t.Errorf("%q: %s, want %s", c[0], got, c[1])
+		}
+	}
+}
+
+// TestInvalidMQTTAndSTOMPSettings checks that the node starts with any value, as it did when it ignored these keys, and
+// opens no port that the value might have protected.
+func TestInvalidMQTTAndSTOMPSettings(t *testing.T) {
+	file := filepath.Join(writeFiles(t, map[string]string{"cert.pem": ""}), "cert.pem")
+	const all = ":1883|:15675|:61613|:15674"
+	for _, c := range [][3]string{
+		{"mqtt.allow_anonymous = no", "||:61613|:15674", "the plugin's listeners stay closed: must be true or false"},
+		{"stomp.listeners.tcp.1 = host:1", ":1883|:15675||", "must have an IP address"},
+		{"web_mqtt.tcp.ip = eth0", ":1883||:61613|:15674", "must be an IP address"},
+		{"web_stomp.ws_path = ws", ":1883|:15675|:61613|", "must be a URL path"},
+		{"mqtt.listeners.ssl.1 = 8883", all, "ssl_options.certfile is missing"},
+		{"web_mqtt.ssl.certfile = /nonexistent.pem", all, "/nonexistent.pem"},
+		{"ssl_options.certfile = " + file + "\nweb_mqtt.ssl.port = 1\nweb_mqtt.ssl.verify = verify_peer\n" +
+			"web_mqtt.ssl.cacertfile = " + file, all, "web_mqtt.ssl.certfile is missing"},
+	} {
+		o, err := load(t, webPluginsEnabled+c[0])
+		if got := messagingListeners(o); err != nil || got != c[1] || len(o.Problems) != 1 ||
+			!strings.Contains(o.Problems[0].Text, c[2]) {
+			t.Errorf("%q: %s, problems %q, error %v; want %s and %q", c[0], got, o.Problems, err, c[1], c[2])
+		}
+	}
+}
+
+func TestMQTTAndSTOMPWarnings(t *testing.T) {
+	const local = webPluginsEnabled + "listeners.tcp.1 = 127.0.0.1:5672"
+	for _, c := range [][2]string{
+		{"mqtt.listeners.tcp.1 = 1883", "until the plugin rabbitmq_mqtt is enabled"},
+		{"web_stomp.tcp.port = 1", "until the plugin rabbitmq_web_stomp is enabled"},
+		{"mqtt.alow_anonymous = false", "check its spelling"},
+		{local, "opens port 61613 without TLS on all interfaces"},
+		{local, "opens port 15675 without TLS on all interfaces"},
+	} {
+		if o, err := load(t, c[0]); err != nil || !strings.Contains(strings.Join(o.Warnings, "\n"), c[1]) {
+			t.Errorf("%q: warnings %q, error %v; want a warning with %q", c[0], o.Warnings, err, c[1])
+		}
+	}
+}
+
+func TestMQTTAndSTOMPInAdvancedConfig(t *testing.T) {
+	for terms, conf := range map[string]string{
+		`{rabbitmq_mqtt, [{tcp_listeners, [{"127.0.0.1", 1}]}, {vhost, <<"v">>}, {subscription_ttl, undefined},
+			{tcp_listen_options, [{linger, {true, 3}}]}]}`: "mqtt.listeners.tcp.1 = 127.0.0.1:1\nmqtt.vhost = v\n" +
+			"mqtt.subscription_ttl = undefined\nmqtt.tcp_listen_options.linger.on = true\n" +
+			"mqtt.tcp_listen_options.linger.timeout = 3",
+		`{rabbitmq_stomp, [{default_user, [{login, "u"}, {passcode, "p"}]}, {tcp_listeners, []}]}`: "" +
+			"stomp.default_user = u\nstomp.default_pass = p\nstomp.listeners.tcp = none",
+		`{rabbitmq_stomp, [{default_user, []}]}`:  "anonymous_login_user = none",
+		`{rabbitmq_web_mqtt, [{tcp_config, []}]}`: "web_mqtt.tcp.listener = none",
+		`{rabbitmq_web_stomp, [{tcp_config, [{ip, "::1"}, {port, 2}]}, {allow_origins, ["https://a.example"]}]}`: "" +
+			"web_stomp.tcp.ip = ::1\nweb_stomp.tcp.port = 2\nweb_stomp.allow_origins.1 = https://a.example",
+	} {
+		dir := writeFiles(t, map[string]string{"advanced.config": "[" + terms + "]."})
+		got, err := Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()})
+		want := loadQuietly(t, conf)
+		parts := func(o Options) []any {
+			return []any{o.MQTT.values(), o.WebMQTT.values(), o.STOMP, o.WebSTOMP.values()}
+		}
+		if err != nil || len(got.Problems) > 0 || !reflect.DeepEqual(parts(got), parts(want)) {
+			t.Errorf("%s: %v, %q\n got %+v\nwant %+v", terms, err, got.Problems, parts(got), parts(want))
+		}
+	}
+}
+
+// TestMQTTAndSTOMPKeysAreKnown checks that no key of RabbitMQ's plugins is reported as misspelled.
+func TestMQTTAndSTOMPKeysAreKnown(t *testing.T) {
+	text, err := os.ReadFile("testdata/rabbitmq_keys.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := Default()
+	table, checked := newKeyTable(&o), 0
+	for name := range strings.FieldsSeq(string(text)) {
+		if plugin, _, _ := strings.Cut(strings.TrimPrefix(name, "web_"), "."); plugin != "mqtt" && plugin != "stomp" {
+			continue
+		}
+		checked++
+		if k, _ := table.find(name); strings.Contains(k.ignoreReason, "spelling") {
+			t.Errorf("%s is neither applied nor ignored with a reason", name)
+		}
+	}
+	if checked < 170 {
+		t.Errorf("only %d keys were checked", checked)
+	}
+}
