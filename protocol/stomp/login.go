@@ -30,8 +30,8 @@ var subprotocols = []string{"v12.stomp", "v11.stomp", "v10.stomp"}
 type peer struct {
 	user, vhost, mechanism        string
 	version                       version
+	implicit                      bool // the client has sent no CONNECT
 	sessionID                     string
-	implicit                      bool                       // the client has not sent CONNECT
 	sendInterval, receiveInterval time.Duration              // of heart-beats; 0 means none
 	httpAuth                      *frontend.WebSocketRequest // nil unless Options.UseHTTPAuth applies
 }
