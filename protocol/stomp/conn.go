@@ -153,7 +153,7 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 	if c.input.reading && len(c.backlog.frames) > 0 && c.acceptor.Alarm() == "" {
 		return next, errUnblocked
 	}
-	unread, unreadErr := c.base.CheckUnreadOutput(now)
+	unread, unreadErr := c.base.CheckStalledOutput(now)
 	stalled, stalledErr := c.checkLargeFrame(now)
 	beat, beatErr := c.checkHeartbeats(now)
 	for _, t := range [...]time.Time{c.deadline, c.expires, unread, stalled, beat} {

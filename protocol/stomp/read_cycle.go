@@ -1,9 +1,6 @@
 package stomp
 
 import (
-	"errors"
-	"io"
-	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -55,16 +52,12 @@ func (c *conn) endRead() error {
 	if c.cycle.published {
 		c.cycle.published = false
 		c.watchCapacity(c.publisher.WaitForCapacity())
-		if err := c.awaitDisk(); err != nil {
+		if err := c.base.AwaitDisk(c, c.session); err != nil {
 			return err
 		}
 	}
-	if limit := c.out.PendingLimit(); c.out.Pending() > limit {
-		for !c.out.WaitDrained(limit/2, c.stallInterval()) {
-			if err := c.handleStalledWakeup(); err != nil {
-				return err
-			}
-		}
+	if err := c.base.AwaitOutput(c); err != nil {
+		return err
 	}
 	return c.stall(c.hasTooManyReceipts)
 }
@@ -78,19 +71,6 @@ func (c *conn) watchCapacity(congested queue.Remote) {
 			c.in.Wake()
 		})
 	}
-}
-
-// awaitDisk stops reading until the disk has caught up. An alarm ends the wait, because ACKs must then be read.
-func (c *conn) awaitDisk() error {
-	for c.session.DiskBacklogged() && c.acceptor.Alarm() == "" {
-		timer := time.AfterFunc(c.stallInterval(), c.in.Wake)
-		c.session.WaitForDisk(c.in.Woken())
-		timer.Stop()
-		if err := c.handleStalledWakeup(); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // await starts an operation of the broker and stops reading until it calls done. If the connection fails meanwhile,
@@ -113,56 +93,31 @@ func (c *conn) await(start func(done func(error))) error {
 	return brokerError(*result.Load())
 }
 
-// stall stops reading as long as cond returns true. It checks cond when the reader is woken, and at least once a
-// second. The caller must have flushed.
-func (c *conn) stall(cond func() bool) error {
-	for cond() {
-		c.out.Flush()
-		select {
-		case <-c.in.Woken():
-		case <-time.After(c.stallInterval()):
-		}
-		if err := c.handleStalledWakeup(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+// stall stops reading as long as cond returns true. The caller must have flushed.
+func (c *conn) stall(cond func() bool) error { return c.base.Stall(c, cond) }
 
-// stallInterval is how often a reader that has stopped reading runs HandleWakeup.
-func (c *conn) stallInterval() time.Duration {
+// StallInterval implements frontend.Staller.
+func (c *conn) StallInterval() time.Duration {
 	if c.peer.sendInterval > 0 {
-		return time.Second / 4 // the shortest interval is a second
+		return time.Second / 4 // the shortest interval of heart-beats is a second
 	}
 	return time.Second
 }
 
-// handleStalledWakeup runs HandleWakeup for a reader that has stopped reading. The client's heart-beats are queued
-// behind the unread data, so the pause does not count against it.
-func (c *conn) handleStalledWakeup() error {
+// HandleStalledWakeup implements frontend.Staller.
+func (c *conn) HandleStalledWakeup() error {
 	c.heartbeat.silent = 0
-	if err := c.in.RunWakeup(); err != nil {
-		return err
-	}
-	if c.out.Flush(); c.out.IsClosed() {
-		return net.ErrClosed
-	}
-	if c.backlog.abandoned {
-		return nil
-	}
 	var timeout time.Duration
-	if !c.muted { // a client that has sent DISCONNECT need not send heart-beats
+	if !c.muted { // a client that is leaving need not send heart-beats
 		timeout = 2 * c.peer.receiveInterval
 	}
-	err := c.in.CheckClient(timeout)
-	if !errors.Is(err, io.EOF) {
-		return err
-	}
-	// What the client has sent before it closed the socket can still be read.
-	if c.blocked.Load() || c.congested.Load() {
+	gone, err := c.base.RunStalledWakeup(timeout)
+	switch {
+	case !gone || c.closing:
+	case c.blocked.Load() || c.congested.Load():
 		c.abandon()
-	} else if c.deadline.IsZero() {
+	case c.deadline.IsZero():
 		c.setTimeout(abandonedTimeout)
 	}
-	return nil
+	return err
 }
