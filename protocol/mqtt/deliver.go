@@ -37,6 +37,7 @@ type outgoing struct {
 func (c *conn) decode(m *outgoing, from *queue.Content, scratch *[]byte) bool {
 	stored := convert.Stored{Route: from.Route, Props: from.Props, Native: from.Native, Body: from.Body}
 	var expired bool
+	m.Mapping = &c.srv.opt.Mapping
 	*scratch, m.payload, expired = convert.AppendMQTTDelivery((*scratch)[:0], &stored, &m.MQTT, c.srv.opt.Exchange,
 		c.client.version == wire.V5, c.srv.now)
 	if len(m.payload) >= frontend.MinRefBytes && len(m.payload) == len(from.Body) && &m.payload[0] == &from.Body[0] {

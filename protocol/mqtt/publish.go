@@ -100,6 +100,7 @@ func (c *conn) convert(dst []byte, from *convert.MQTT, m *converted) (out []byte
 	m.Route, from.Client = out[start:len(out):len(out)], c.client.hash
 	m.route = message.Publish{Route: m.Route, Exchange: m.Route[1 : 1+len(exchange)],
 		RoutingKey: m.Route[2+len(exchange):], Mandatory: from.QoS > 0}
+	from.Mapping = &c.srv.opt.Mapping
 	if out, m.Props, m.Native, err = convert.AppendMQTTEnvelope(out, from, exchange); err == nil {
 		m.view, err = message.ScanProperties(m.Props)
 	}
