@@ -27,7 +27,7 @@ func (stoppedClock) AfterFunc(time.Duration, func()) (stop func() bool) {
 	return func() bool { return true }
 }
 
-func TestOlderNodeIsRefusedAfterUseOfAMQP10(t *testing.T) {
+func TestOlderNodeIsRefusedAfterUseOfAMQP10OrMQTT(t *testing.T) {
 	must := func(err error) {
 		if t.Helper(); err != nil {
 			t.Fatal(err)
@@ -49,6 +49,14 @@ func TestOlderNodeIsRefusedAfterUseOfAMQP10(t *testing.T) {
 	const want = "the cluster uses AMQP 1.0, which the version of old@host does not support"
 	if err := n.checkProtocol(older); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
+	}
+
+	older.Protocol = remote.Protocol5
+	must(n.checkProtocol(older))
+	must(s.CheckMQTT())
+	const wantMQTT = "the cluster uses MQTT, which the version of old@host does not support"
+	if err := n.checkProtocol(older); err == nil || !strings.Contains(err.Error(), wantMQTT) {
+		t.Errorf("got %v, want %q", err, wantMQTT)
 	}
 	must(n.checkProtocol(&transport.Hello{Name: "new@host", Protocol: transport.MaxProtocol}))
 }

@@ -70,7 +70,7 @@ func TestWorkSettingsNeedAllNodesUpgraded(t *testing.T) {
 	nodes[2].UseBinary(release)
 	nodes[2].Launch()
 	nodes[2].AwaitEnd()
-	expectText(t, nodes[2].Output(), "format 6")
+	expectText(t, nodes[2].Output(), "format 7")
 	nodes[2].removeData("")
 	nodes[2].Launch()
 	eventually(t, "the release is told why it cannot join", func() bool {

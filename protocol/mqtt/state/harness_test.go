@@ -1,0 +1,166 @@
+package state
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/queue"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+type nopMetaStore struct{}
+
+func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
+func (nopMetaStore) Commit([]meta.Change) error               { return nil }
+
+// testClock moves only in advance.
+type testClock struct {
+	mu     sync.Mutex // guards the fields below
+	now    time.Time
+	timers map[*func()]time.Time
+}
+
+func (c *testClock) Now() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.now
+}
+
+func (c *testClock) AfterFunc(d time.Duration, f func()) func() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.timers[&f] = c.now.Add(d)
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		_, pending := c.timers[&f]
+		delete(c.timers, &f)
+		return pending
+	}
+}
+
+func (c *testClock) advance(d time.Duration) {
+	var due []func()
+	c.mu.Lock()
+	c.now = c.now.Add(d)
+	for f, at := range c.timers {
+		if !at.After(c.now) {
+			due = append(due, *f)
+			delete(c.timers, f)
+		}
+	}
+	c.mu.Unlock()
+	for _, f := range due {
+		f()
+	}
+}
+
+// fixture is a Store on a broker without disks.
+type fixture struct {
+	*Store
+	t     testing.TB
+	clock *testClock
+}
+
+func newFixture(t testing.TB, o Options) *fixture {
+	f := &fixture{t: t, clock: &testClock{now: time.Unix(1_700_000_000, 0), timers: map[*func()]time.Time{}}}
+	o.Logger = slog.New(slog.DiscardHandler)
+	var err error
+	o.Broker, err = broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: f.clock, Rand: rand.Reader,
+		Logger: o.Logger, NodeName: "test"})
+	f.check(err)
+	o.Broker.FinishRestore(true)
+	f.Store = New(o)
+	t.Cleanup(func() { f.Close(); o.Broker.Close() })
+	return f
+}
+
+func (f *fixture) check(err error) {
+	if f.t.Helper(); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func equal[T comparable](t testing.TB, what string, got []T, want ...T) {
+	if t.Helper(); !slices.Equal(got, want) {
+		t.Fatalf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// content returns a message as the front end converts it. properties are those of PUBLISH.
+func (f *fixture) content(topic, payload string, properties ...byte) queue.Content {
+	m := convert.MQTT{QoS: 1, Retain: true, Arrived: f.clock.Now().UnixMilli(), Topic: []byte(topic),
+		Properties: properties}
+	_, props, native, err := convert.AppendMQTTEnvelope(nil, &m, "amq.topic")
+	f.check(err)
+	return queue.Content{Route: message.AppendRoute(nil, "amq.topic", topic), Props: props, Native: native,
+		Body: []byte(payload)}
+}
+
+// retain waits for the result of a Retain in the default virtual host.
+func (f *fixture) retain(topic, payload string, properties ...byte) error {
+	done := make(chan error, 1)
+	f.Retain("/", []byte(topic), f.content(topic, payload, properties...), func(err error) { done <- err })
+	return <-done
+}
+
+// match returns all pages of a filter, as topic=payload.
+func (f *fixture) match(filter string) (all []string) {
+	f.t.Helper()
+	for after, more := "", true; more; {
+		page, hasMore, err := f.Match(f.t.Context(), "/", filter, after)
+		f.check(err)
+		for _, m := range page {
+			all, after = append(all, m.Topic+"="+string(m.Body)), m.Topic
+		}
+		more = hasMore
+	}
+	return all
+}
+
+func (f *fixture) stats() Stats {
+	f.t.Helper()
+	s, err := f.Stats(f.t.Context(), "/")
+	f.check(err)
+	return s
+}
+
+// rows returns the number of messages in the queue of a table.
+func (f *fixture) rows(kind broker.TableKind) int {
+	t, _ := f.b.Table("/", kind)
+	ready, _, _ := t.Local.Counts()
+	return ready
+}
+
+// eventually waits for work in the background. It moves the clock a little, because a leader may set its timer
+// just after the test has advanced the clock.
+func (f *fixture) eventually(what string, reached func() bool) {
+	f.t.Helper()
+	poll, timeout := time.NewTicker(time.Millisecond), time.After(time.Minute)
+	defer poll.Stop()
+	for !reached() {
+		select {
+		case <-poll.C:
+			f.clock.advance(10 * time.Millisecond)
+		case <-timeout:
+			f.t.Fatal("timed out waiting for " + what)
+		}
+	}
+}
+
+// reopen replaces the Store, which makes a new leader load the tables.
+func (f *fixture) reopen() {
+	f.Close()
+	f.Store = New(f.opt)
+}

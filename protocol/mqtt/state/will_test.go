@@ -1,0 +1,128 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
+)
+
+func (f *fixture) session() *broker.Session {
+	user, err := f.b.Login(f.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	f.check(err)
+	s, err := f.b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
+	f.check(err)
+	f.t.Cleanup(s.Close)
+	return s
+}
+
+// subscribe binds a queue to all topics, and returns a function that lists the payloads in it.
+func (f *fixture) subscribe() func() []string {
+	_, err := f.b.Import(f.t.Context(), []byte(`{"queues":[{"vhost":"/","name":"q"}],"bindings":[{"vhost":"/",
+		"source":"amq.topic","destination":"q","destination_type":"queue","routing_key":"#"}]}`))
+	f.check(err)
+	q, err := f.session().Queue("q", broker.Read)
+	f.check(err)
+	return func() (payloads []string) {
+		p, err := q.Browse(f.t.Context(), queue.BrowseOptions{Limit: 10, Truncate: -1})
+		f.check(err)
+		for _, m := range p.Items {
+			payloads = append(payloads, string(m.Body))
+		}
+		return payloads
+	}
+}
+
+func (f *fixture) delay(clientID, payload string, d time.Duration, retain bool) error {
+	return f.DelayWill(f.t.Context(), "/", clientID,
+		Will{Content: f.content(clientID, payload), Topic: clientID, Retain: retain, Due: f.clock.Now().Add(d)})
+}
+
+func (f *fixture) awaitWills(n int) {
+	f.t.Helper()
+	f.eventually(fmt.Sprint(n, " waiting wills"), func() bool { return f.stats().Wills.Count == n })
+}
+
+// end is EndWillDelay without its timeouts, which a slow machine could reach.
+func (f *fixture) end(clientID string, publish bool) {
+	f.check(f.EndWillDelay(f.t.Context(), "/", clientID, publish))
+	f.stats()
+}
+
+func TestWillIsPublishedWhenDue(t *testing.T) {
+	f := newFixture(t, Options{})
+	received := f.subscribe()
+	f.check(errors.Join(f.delay("a", "replaced", time.Second, false), f.delay("a", "first", time.Hour, true),
+		f.delay("b", "second", 2*time.Hour, false)))
+	f.clock.advance(time.Hour - time.Second)
+	f.reopen()
+	equal(t, "wills", []int{f.stats().Wills.Count, len(received())}, 2, 0)
+	f.clock.advance(time.Second)
+	f.awaitWills(1)
+	equal(t, "published", received(), "first")
+	f.clock.advance(time.Hour)
+	f.awaitWills(0)
+	equal(t, "published", received(), "first", "second")
+	equal(t, "retained", f.match("#"), "a=first")
+	equal(t, "rows", []int{f.rows(broker.WillTable)}, 0)
+}
+
+func TestEndWillDelay(t *testing.T) {
+	f := newFixture(t, Options{})
+	received := f.subscribe()
+	f.check(errors.Join(f.delay("resumes", "cancelled", time.Hour, true), f.delay("restarts", "now", time.Hour, true)))
+	f.end("resumes", false)
+	f.end("restarts", true)
+	f.end("unknown", true)
+	f.awaitWills(0)
+	equal(t, "published", received(), "now")
+	equal(t, "retained", f.match("#"), "restarts=now")
+}
+
+// A call that has waited for a leader must not cancel the will of a later connection.
+func TestLateEndSparesNewerWill(t *testing.T) {
+	f := newFixture(t, Options{})
+	late := call{EndWill: &endWillCall{ClientID: "a", Before: f.stamp() + endWillTimeout.Nanoseconds()}}
+	f.clock.advance(2 * endWillTimeout)
+	f.check(f.delay("a", "bye", time.Hour, false))
+	_, err := f.call(t.Context(), tableID{"/", broker.WillTable}, late)
+	f.check(err)
+	equal(t, "wills", []int{f.stats().Wills.Count}, 1)
+}
+
+// The clients that have reconnected while there was no leader must be able to cancel their wills.
+func TestNewLeaderHoldsOverdueWills(t *testing.T) {
+	f := newFixture(t, Options{})
+	received := f.subscribe()
+	f.check(errors.Join(f.delay("back", "cancelled", time.Second, false), f.delay("gone", "bye", time.Second, false)))
+	f.Close()
+	f.clock.advance(time.Minute)
+	f.reopen()
+	f.end("back", false)
+	f.awaitWills(0)
+	equal(t, "published", received(), "bye")
+}
+
+func TestWillsAreLimited(t *testing.T) {
+	f := newFixture(t, Options{MaxMessages: 1})
+	received := f.subscribe()
+	equal(t, "results", []error{f.retain("full", "x"), f.delay("a", "bye", time.Hour, true),
+		f.delay("b", "refused", time.Hour, false)}, nil, nil, ErrLimit)
+	f.clock.advance(time.Hour)
+	f.awaitWills(0)
+	equal(t, "published", received(), "bye")
+	equal(t, "retained", f.match("#"), "full=x")
+}
+
+func TestManyWillsAtOnce(t *testing.T) {
+	f := newFixture(t, Options{})
+	for i := range 3 * maxFlights {
+		f.check(f.delay(fmt.Sprint(i), "bye", time.Hour, true))
+	}
+	f.clock.advance(time.Hour)
+	f.awaitWills(0)
+	equal(t, "retained", []int{f.stats().Retained.Count}, 3*maxFlights)
+}
