@@ -23,7 +23,7 @@ NO_PGO = GOFLAGS="$$($(GO) env GOFLAGS) -pgo=off"
 SUITE = $(GO) test -C test -pgo=off -vet=off -count=1
 # The suites that run the broker inside the test process. So does ./login, which has its own target for the
 # race detector.
-IN_PROCESS = ./amqp10 ./bench ./conformance ./management ./shovels
+IN_PROCESS = ./amqp10 ./bench ./conformance ./management ./mqtt ./shovels
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -139,9 +139,10 @@ fuzz: ## run every fuzz target for FUZZTIME
 	@grep -rno --include=*_test.go '^func Fuzz[A-Za-z0-9_]*' . | sed -E 's|/[^/]*:[0-9]+:func | |' | while read -r dir target; do \
 		$(GO) test -C "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) </dev/null || exit 1; done
 
-bench: build ## benchmark Leveret against RabbitMQ 4.2.5, NATS 2.15 and the commit AGAINST (ROWS selects rows)
+bench: build ## benchmark Leveret against RabbitMQ 4.2.5, NATS 2.15, Mosquitto and the commit AGAINST (ROWS selects rows)
 	$(GO) build -C test -o ../bin/bench ./bench
-	bin/bench -rabbitmq "$$(test/rabbitmq4.sh)" -nats "$$(test/nats.sh)" -against '$(AGAINST)' -rows '$(ROWS)'
+	bin/bench -rabbitmq "$$(test/rabbitmq4.sh)" -nats "$$(test/nats.sh)" -against '$(AGAINST)' -rows '$(ROWS)' \
+		-mosquitto "$$(command -v mosquitto)"
 
 bench-streams: build ## benchmark the stream protocol against RabbitMQ, as root (ROWS, ROUNDS, SCALE, RABBITMQ=no)
 	$(GO) build -C test -o ../bin/bench ./bench

@@ -6,8 +6,17 @@ cd "$(dirname "$0")/.."
 address=127.0.0.1:25678
 streams=127.0.0.1:25679
 dir=$(mktemp -d)
-echo "stream.listeners.tcp.1 = $streams" >"$dir/leveret.conf"
-echo '[rabbitmq_stream].' >"$dir/enabled_plugins"
+mqtt=25674
+cat >"$dir/leveret.conf" <<EOF
+stream.listeners.tcp.1 = $streams
+mqtt.listeners.tcp.1 = 127.0.0.1:$mqtt
+stomp.listeners.tcp.1 = 127.0.0.1:$((mqtt + 1))
+web_mqtt.tcp.listener = 127.0.0.1:$((mqtt + 2))
+web_stomp.tcp.listener = 127.0.0.1:$((mqtt + 3))
+mqtt.prefetch = 1000
+mqtt.mailbox_soft_limit = 2000
+EOF
+echo '[rabbitmq_stream,rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_web_mqtt,rabbitmq_web_stomp].' >"$dir/enabled_plugins"
 RABBITMQ_ENABLED_PLUGINS_FILE="$dir/enabled_plugins" bin/leveret server --config "$dir/leveret.conf" \
 	--data-dir "$dir/data" --amqp $address --http :0 --metrics :0 >"$dir/log" 2>&1 &
 broker=$!
@@ -35,10 +44,12 @@ $persistent
 --drain --qos 1000 --passive
 EOF
 
-bin/bench -amqp10-load "${address#*:}" -duration 8s &
-sleep 1
-bin/leveret diagnostics --data-dir "$dir/data" cpu_profile "$dir/$((n += 1)).prof" --seconds 6
-wait $!
+for load in -amqp10-load="${address#*:}" -mqtt-stomp-load=$mqtt; do
+	bin/bench "$load" -duration 8s &
+	sleep 1
+	bin/leveret diagnostics --data-dir "$dir/data" cpu_profile "$dir/$((n += 1)).prof" --seconds 6
+	wait $!
+done
 
 # The same for the leader and a follower of a three-node cluster.
 AMQP=25680 HTTP=25683 KAFKA=25686 CLUSTER=25689 DATA=$dir/cluster test/cluster.sh >"$dir/log" 2>&1 &

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -22,6 +23,7 @@ type product struct {
 	name        string
 	isRabbitMQ  bool   // RabbitMQ runs fewer operations in some rows
 	isNATS      bool   // NATS runs only as a cluster, and its client port takes the place of the AMQP port
+	isMosquitto bool   // Mosquitto has only the MQTT ports
 	natsOptions string // for the jetstream block of the configuration
 	binary      string // path of the server's binary, or of RabbitMQ's server script
 	// command returns the command that starts the broker on a data directory. cleanup, if not nil,
@@ -29,9 +31,12 @@ type product struct {
 	command func(dir string, p ports) (cmd *exec.Cmd, cleanup func(), err error)
 }
 
+func (p *product) isLeveret() bool { return !p.isRabbitMQ && !p.isNATS && !p.isMosquitto }
+
 // ports are the ports that a broker listens on; 0 means disabled.
 type ports struct {
 	amqp, http, metrics, stream, kafka int
+	mqtt, stomp, webMQTT, webSTOMP     int
 	shovels                            bool // enables the shovel plugin
 }
 
@@ -44,6 +49,7 @@ const (
 	withStreams           // also the stream protocol
 	withKafka             // also the stream protocol and Kafka's
 	withShovels           // also the management API, to define shovels
+	withPlugins           // also MQTT and STOMP, over TCP and WebSocket
 )
 
 // streamListener returns the configuration of a stream protocol listener, for both brokers.
@@ -63,7 +69,13 @@ func leveret(name, binary string) *product {
 		if p.shovels {
 			cmd.Env = append(os.Environ(), "RABBITMQ_ENABLED_PLUGINS=rabbitmq_shovel")
 		}
-		return cmd, nil, nil
+		if p.mqtt == 0 {
+			return cmd, nil, nil
+		}
+		config := filepath.Join(dir, "leveret.conf")
+		cmd.Args = append(cmd.Args, "--config", config)
+		cmd.Env = append(os.Environ(), "RABBITMQ_ENABLED_PLUGINS="+pluginsEnabled)
+		return cmd, nil, os.WriteFile(config, []byte(pluginConfig(p)), 0o600)
 	}}
 }
 
@@ -124,6 +136,8 @@ func newBroker(ctx context.Context, p *product, scratch string, with listeners) 
 		free = append(free, &b.stream)
 	case withKafka:
 		free = append(free, &b.stream, &b.kafka)
+	case withPlugins:
+		free = append(free, &b.mqtt, &b.stomp, &b.webMQTT, &b.webSTOMP)
 	case withShovels:
 		free, b.shovels = append(free, &b.http), true
 	}
@@ -169,13 +183,17 @@ func (b *broker) start(ctx context.Context) (time.Duration, error) {
 
 // await waits until the broker responds on its AMQP port, and has opened the ports of its other protocols.
 func (b *broker) await(ctx context.Context, until time.Time) error {
-	accepts := acceptsAMQP
-	if b.product.isNATS {
+	accepts, first := acceptsAMQP, b.amqp
+	others := []int{b.stream, b.kafka, b.mqtt, b.stomp, b.webMQTT, b.webSTOMP}
+	switch {
+	case b.product.isNATS:
 		accepts = acceptsTCP
+	case b.product.isMosquitto:
+		accepts, first, others = acceptsTCP, b.mqtt, []int{b.webMQTT}
 	}
+	isClosed := func(port int) bool { return port != 0 && !acceptsTCP(address(port)) }
 	for {
-		if accepts(address(b.amqp)) && (b.stream == 0 || acceptsTCP(address(b.stream))) &&
-			(b.kafka == 0 || acceptsTCP(address(b.kafka))) {
+		if accepts(address(first)) && !slices.ContainsFunc(others, isClosed) {
 			return nil
 		}
 		select {
@@ -279,9 +297,23 @@ func (b *broker) diskUse() (total int64) {
 	return total
 }
 
+// anonymousMemory returns the resident anonymous memory of the broker's process group, in kB. The group includes the
+// node that RabbitMQ's script has started.
+func (b *broker) anonymousMemory() (total float64, _ error) {
+	processes, err := os.ReadDir("/proc")
+	for _, p := range processes {
+		pid, _ := strconv.Atoi(p.Name())
+		if group, err := syscall.Getpgid(pid); pid > 0 && err == nil && group == b.pid() {
+			kibibytes, _ := procValue(pid, "status", "RssAnon:") // 0 for a process that has exited
+			total += kibibytes * 1.024
+		}
+	}
+	return total, err
+}
+
 // pickCount returns the number of operations to run: fast for Leveret and slow for the others.
 func (b *broker) pickCount(slow, fast int) int {
-	if b.product.isRabbitMQ || b.product.isNATS {
+	if !b.product.isLeveret() {
 		return slow
 	}
 	return fast

@@ -1,7 +1,7 @@
 // Bench runs Leveret's benchmarks and prints a Markdown table. Each row shows the results of one
 // case, the limits that Leveret must meet, and whether it meets them. RabbitMQ is measured too if
-// it is installed, and NATS JetStream in some cluster rows if -nats is set. Run it from the
-// repository root:
+// it is installed, NATS JetStream in some cluster rows if -nats is set, and Mosquitto in the MQTT
+// rows if -mosquitto is set. Run it from the repository root:
 //
 //	go build -C test -o ../bin/bench ./bench
 //	bin/bench                          # every row, with bin/leveret

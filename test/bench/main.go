@@ -28,11 +28,12 @@ func main() {
 type settings struct {
 	rows, generator, rabbit, scratch string
 	nats                             string // path of nats-server; empty means none
+	mosquitto                        string // path of mosquitto; empty means none
 	against                          string // commit to compare with; empty means none
 	noRabbit, list, strict, streams  bool
 	targets                          targets
 	duration, idle                   time.Duration
-	runs, amqp10Port                 int
+	runs, amqp10Port, pluginsPort    int
 	scale                            float64
 }
 
@@ -65,12 +66,14 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	f.StringVar(&s.rabbit, "rabbitmq", "/usr/lib/rabbitmq/bin/rabbitmq-server", "RabbitMQ's server script")
 	f.BoolVar(&s.noRabbit, "no-rabbitmq", false, "do not measure RabbitMQ")
 	f.StringVar(&s.nats, "nats", "", "nats-server binary to compare with in cluster rows (test/nats.sh builds one)")
+	f.StringVar(&s.mosquitto, "mosquitto", "", "mosquitto binary to compare with in MQTT rows")
 	f.DurationVar(&s.idle, "idle", 30*time.Second, "idle time before the idle cost or a failover is measured")
 	f.StringVar(&s.scratch, "scratch", filepath.Join("data", "bench"), "directory for the brokers' data, on the disk to measure")
 	f.DurationVar(&s.duration, "duration", 3*time.Second, "duration of one run")
 	f.IntVar(&s.runs, "runs", 3, "runs per row")
 	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages or queues in rows with a fixed count")
 	f.IntVar(&s.amqp10Port, "amqp10-load", 0, "only send AMQP 1.0 load to this local port for -duration; see test/profile.sh")
+	f.IntVar(&s.pluginsPort, "mqtt-stomp-load", 0, "like -amqp10-load, to four local ports from this one on")
 	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met")
 	if err := f.Parse(args); err != nil {
 		return nil, err
@@ -119,6 +122,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	}
 	if s.amqp10Port != 0 {
 		return loadWithAMQP10(ctx, s.amqp10Port, s.duration)
+	}
+	if s.pluginsPort != 0 {
+		return loadPlugins(ctx, s.pluginsPort, s.duration)
 	}
 	if s.streams {
 		return runStreams(ctx, s, out, progress)

@@ -82,6 +82,10 @@ func (n rabbitNode) command(dir string, p ports) (*exec.Cmd, func(), error) {
 		plugins = "[rabbitmq_stream]."
 		n.config += streamListener(p.stream)
 	}
+	if p.mqtt > 0 {
+		plugins = "[" + pluginsEnabled + "]."
+		n.config += pluginConfig(p)
+	}
 	stopEpmd := func() {
 		epmd := filepath.Join(filepath.Dir(n.script), "epmd") // test/rabbitmq4.sh links it there
 		if _, err := os.Stat(epmd); err != nil {

@@ -23,6 +23,10 @@ type row struct {
 	onceOnRabbitMQ bool
 	// web enables the management API and the metrics. It requires fresh.
 	web bool
+	// plugins enables MQTT and STOMP.
+	plugins bool
+	// mosquitto also measures Mosquitto. It requires plugins.
+	mosquitto bool
 	// leveretOnly skips RabbitMQ.
 	leveretOnly bool
 	// baseline, if not nil, takes a measurement without a broker before each run. Thresholds may be
@@ -41,7 +45,8 @@ type row struct {
 // rows returns all rows. Metrics are per message, or per delivery in rows that have consumers.
 func rows() []row {
 	return slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
-		embeddedRows(), webRows(), amqp10Rows(), shovelRows(), clusterRows(), failoverRows(), sizingRows())
+		embeddedRows(), webRows(), amqp10Rows(), mqttRows(), stompRows(),
+		shovelRows(), clusterRows(), failoverRows(), sizingRows())
 }
 
 func flowRows() []row {

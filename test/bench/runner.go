@@ -55,6 +55,9 @@ func newRunner(s *settings, progress io.Writer) (*runner, error) {
 	if s.nats != "" {
 		r.products = append(r.products, natsProducts(s.nats)...)
 	}
+	if s.mosquitto != "" {
+		r.products = append(r.products, mosquitto(s.mosquitto))
+	}
 	r.products = append(r.products, s.targets...)
 	return r, nil
 }
@@ -115,7 +118,7 @@ func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
 			baselines = append(baselines, b)
 		}
 		for _, p := range r.products {
-			if o.failed[p] != nil || p.isNATS && !w.nats ||
+			if o.failed[p] != nil || p.isNATS && !w.nats || p.isMosquitto && !w.mosquitto ||
 				p.isRabbitMQ && (w.leveretOnly || w.onceOnRabbitMQ && i > 0) {
 				continue
 			}
@@ -150,7 +153,7 @@ func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
 
 // primary returns the first build of Leveret, to which the thresholds apply.
 func (r *runner) primary() *product {
-	return r.products[slices.IndexFunc(r.products, func(p *product) bool { return !p.isRabbitMQ && !p.isNATS })]
+	return r.products[slices.IndexFunc(r.products, (*product).isLeveret)]
 }
 
 // runOnce performs one run of a row on one product. It stops the broker if the run fails.
@@ -172,7 +175,7 @@ func (r *runner) runOnce(ctx context.Context, w row, p *product) ([]metric, erro
 // broker returns a running broker of the product. It starts a new one if the row requires that or
 // none exists.
 func (r *runner) broker(ctx context.Context, w row, p *product) (*broker, error) {
-	if b := r.brokers[p]; b != nil && !w.fresh {
+	if b := r.brokers[p]; b != nil && !w.fresh && w.plugins == (b.mqtt != 0) {
 		return b, b.resume()
 	}
 	if err := r.drop(p); err != nil {
@@ -181,6 +184,8 @@ func (r *runner) broker(ctx context.Context, w row, p *product) (*broker, error)
 	with := amqpOnly
 	if w.web {
 		with = withWeb
+	} else if w.plugins {
+		with = withPlugins
 	}
 	b, err := newBroker(ctx, p, r.scratch, with)
 	if err != nil {

@@ -156,14 +156,18 @@ func (n cluster) peakRSS() (metric, error) {
 
 // procValue returns the number after a label in one of the process's files in /proc.
 func (b *broker) procValue(file, label string) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", b.pid(), file))
+	return procValue(b.pid(), file, label)
+}
+
+func procValue(pid int, file, label string) (float64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 	if err != nil {
 		return 0, err
 	}
 	words := strings.Fields(string(text))
 	i := slices.Index(words, label)
 	if i < 0 || i+1 == len(words) {
-		return 0, fmt.Errorf("/proc/%d/%s has no value %s", b.pid(), file, label)
+		return 0, fmt.Errorf("/proc/%d/%s has no value %s", pid, file, label)
 	}
 	return strconv.ParseFloat(words[i+1], 64)
 }
