@@ -68,7 +68,7 @@ var table = map[string]allowed{
 
 	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
-	"protocol/stomp":      {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}},
+	"protocol/stomp":      {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}, third: []string{"github.com/gobwas/ws"}},
 	"protocol/stomp/wire": {},
 	"internal/stomptest":  {},
 
@@ -123,12 +123,14 @@ var table = map[string]allowed{
 	"test/harness":        {ours: []string{"internal/testport"}},
 	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/links":          {ours: []string{"amqp/client", "amqp/wire", "message", "test/harness", "test/harness/client", "test/harness/raw10"}},
+	"test/mqtt":           {ours: []string{"broker", "server", "server/servertest"}, third: []string{"github.com/gobwas/ws"}},
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
 	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue"}},
 	"test/harness/raw10":  {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
 	"test/shovels":        {ours: []string{"broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},
+	"test/stomp":          {ours: []string{"server/servertest", "test/harness"}},
 	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
@@ -144,7 +146,7 @@ var table = map[string]allowed{
 
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
-	module + "/internal/wstest",
+	module + "/internal/wstest", module + "/internal/mqtttest",
 	module + "/internal/archivetest", module + "/internal/streamtest", module + "/internal/amqp10test",
 	module + "/internal/stomptest", module + "/protocol/amqp10proto/wire"}
 
@@ -162,7 +164,7 @@ var alsoInTests = map[string][]string{
 	"protocol/mqtt/topic": {"exchange"},
 	"stream":              {"persistence"},
 	"history":             {"persistence"},
-	"frontend":            {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "stream/records"}, // the contract test
+	"frontend":            {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "protocol/mqtt", "protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/wire", "protocol/stomp", "stream/records"}, // the contract test
 	"mgmt/metrics":        {"broker/meta"},
 	"broker":              {"cluster/remote", "internal/trial"},
 	"server":              {"amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
@@ -173,6 +175,7 @@ var alsoInTests = map[string][]string{
 	"test/cluster":        {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metada, third: []string{"github.com/Azure/go-amqp"}},
 
 	"cmd/leveret/migrate":      {"server", "server/servertest"},
+	"protocol/stomp":           {"broker/meta", "server"},
 	"protocol/kafka/recordset": {"message", "message/amqp10"},
 	"protocol/kafka":           {"broker/meta"},
 	"protocol/streamproto":     {"amqp", "message/amqp10", "broker/meta", "internal/trial", "server", "server/servertest"},
