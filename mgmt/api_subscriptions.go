@@ -31,6 +31,14 @@ func stompDetails(s *broker.STOMPView) any {
 	return object{{"session_id", s.SessionID}, {"version", s.Version}, {"implicit_connect", s.Implicit}}
 }
 
+// onlyMQTTOrSTOMP returns value for a connection of these protocols, and absent for any other.
+func onlyMQTTOrSTOMP(c *broker.ConnectionView, value any) any {
+	if c.MQTT == nil && c.STOMP == nil {
+		return absent{}
+	}
+	return value
+}
+
 // connectionSubscriptions lists the subscriptions of an MQTT or STOMP connection, sorted by destination.
 func (c *request) connectionSubscriptions() error {
 	v, err := c.findConnection()

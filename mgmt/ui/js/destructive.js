@@ -2,7 +2,7 @@
 import { ApiError, apiPath, get, request } from './api.js'
 import { showDialog } from './dialog.js'
 import { h } from './dom.js'
-import { formatList, formatSize, pluralize } from './format.js'
+import { formatList, formatProtocol, formatSize, pluralize } from './format.js'
 import { notify } from './notifications.js'
 import { downReason, isDown } from './status.js'
 
@@ -223,7 +223,10 @@ export function confirmCancelConsumer({ vhost, channel, tag, client, queue, unac
  */
 export function confirmCloseConnection(vhost, connection, client, detail = '', protocol = '') {
 	const requeues = protocol !== 'Kafka' && protocol !== 'stream'
-	const help = protocol === 'Kafka' ? "Written to the node's log. Kafka clients do not get it." : 'Sent to the client.'
+	const isSilent = protocol === 'Kafka' || protocol.includes('MQTT 3')
+	const help = isSilent
+		? `Written to the node's log. ${formatProtocol(protocol)} clients do not get it.`
+		: 'Sent to the client.'
 	return showDialog({
 		title: `Close connection ${client}?`,
 		danger: true,

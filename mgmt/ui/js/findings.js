@@ -55,6 +55,7 @@ const findingKey = (/** @type {Finding} */ f) =>
 			: [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.evidence.alarm ?? f.evidence.port ?? f.evidence.store]),
 		...(f.code.startsWith('link_') ? [f.evidence.upstream || f.evidence.name] : []),
 		...(f.code === 'federation_policy' ? [f.evidence.policy] : []),
+		...(f.code === 'spring_user_queues' ? [f.evidence.pattern] : []),
 	].join('\n')
 const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getItem(storageKey) ?? '[]')))
 
@@ -63,7 +64,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
  * @returns {string} the URL that the finding's button opens
  */
 function actionUrl(f) {
-	if (['missing_protection', 'federation_policy'].includes(f.code)) return link('policies')
+	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
 	if (f.code.startsWith('link_')) return link(f.evidence.upstream ? 'federation' : 'shovels')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

@@ -183,7 +183,7 @@ export function flowDiagram(o) {
 				h('span.meter', { role: 'meter' }, h('i')),
 				h('span.usage'),
 				menu({ label: '⋯', name: `Actions for ${c.client_name || c.consumer_tag}`, plain: true }, () => [
-					!isSubscription(c) && { text: 'Cancel consumer…', danger: true, onSelect: () => o.cancel(c) },
+					!!c.channel_details.name && { text: 'Cancel consumer…', danger: true, onSelect: () => o.cancel(c) },
 					{ text: 'Close connection…', danger: true, onSelect: () => o.close(c) },
 				]).element,
 			),

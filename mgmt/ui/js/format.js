@@ -95,4 +95,13 @@ export const formatValue = v => (typeof v === 'string' ? v : stringifyJson(v))
  * Formats the protocol of a connection or a message in the HTTP API.
  * @param {string} protocol
  */
-export const formatProtocol = protocol => ({ stream: 'Stream', 'AMQP 1-0': 'AMQP 1.0' })[protocol] ?? protocol
+export const formatProtocol = protocol =>
+	protocol.includes('MQTT')
+		? protocol.replaceAll('-', '.')
+		: ({ stream: 'Stream', 'AMQP 1-0': 'AMQP 1.0' }[protocol] ?? protocol)
+
+/**
+ * Returns the client ID of an MQTT connection. Other clients may have a property of this name, which means nothing.
+ * @param {{protocol: string, client_properties?: {client_id?: string}}} c
+ */
+export const clientId = c => (c.protocol.includes('MQTT') ? c.client_properties?.client_id : undefined)

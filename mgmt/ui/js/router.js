@@ -30,6 +30,7 @@ const routes = [
 		tab: 'Exchanges',
 		load: () => import('./pages/exchange.js'),
 	},
+	{ path: /^mqtt\/retained\/[^/]+$/, tab: 'Exchanges', load: () => import('./pages/retained.js') },
 	{ path: /^map$/, tab: 'Exchanges', load: () => import('./pages/map.js') },
 	{ path: /^(stream\/)?connections$/, tab: 'Connections', load: () => import('./pages/connections.js') },
 	{ path: /^channels$/, tab: 'Connections', load: () => import('./pages/channels.js') },

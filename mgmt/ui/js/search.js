@@ -1,6 +1,7 @@
 // Global search for queues, exchanges, users and connections by a part of their name.
 import { get } from './api.js'
 import { h, setChildren, svg } from './dom.js'
+import { clientId } from './format.js'
 import { link, scope } from './location.js'
 import { isAdmin } from './session.js'
 
@@ -33,9 +34,9 @@ const searchTargets = [
 	{
 		kind: 'Connection',
 		path: 'connections',
-		columns: 'name,user_provided_name,container_id,vhost',
+		columns: 'name,user_provided_name,container_id,client_properties.client_id,protocol,vhost',
 		toResult: (/** @type {any} */ c) => ({
-			name: c.user_provided_name ?? (c.container_id || c.name),
+			name: c.user_provided_name ?? clientId(c) ?? (c.container_id || c.name),
 			vhost: c.vhost,
 			href: link('connections', c.name),
 		}),

@@ -284,6 +284,13 @@ export const findingTexts = {
 		action: 'View policies',
 		describe: e => `${e.key} has no effect on ${e.queue}${e.queues > 1 ? ` and ${e.queues - 1} more` : ''}.`,
 	},
+	spring_user_queues: {
+		title: 'Unused Spring user queues',
+		headline: 'Spring has left user queues behind.',
+		advice: 'Add a policy with the key expires. leveret doctor prints the command.',
+		action: 'View policies',
+		describe: () => null, // the server's text names the queues
+	},
 	configuration_error: {
 		title: 'Setting not in effect',
 		headline: 'A node runs without a configured setting.',

@@ -34,9 +34,9 @@ const publisherColumns = [
 
 /**
  * Reports whether an entry of consumer_details uses the stream protocol, which has no channels.
- * @param {{channel_details: Record<string, any>, link_credit?: number}} c
+ * @param {{channel_details: Record<string, any>, link_credit?: number, protocol?: string}} c
  */
-export const isSubscription = c => c.channel_details.number === 0 && !isLink(c)
+export const isSubscription = c => c.channel_details.number === 0 && !isLink(c) && !c.protocol
 
 /**
  * Reports whether an entry of consumer_details is an AMQP 1.0 link. Its channel is a session, which may have number 0.
@@ -76,7 +76,7 @@ export function streamClients(vhost, name, signal) {
 			JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag]),
 		columns: [
 			['Client', c => ({ text: c.client_name, href: link('connections', c.channel_details.connection_name) })],
-			['Protocol', c => (isSubscription(c) ? 'Stream' : isLink(c) ? 'AMQP 1.0' : 'AMQP 0-9-1')],
+			['Protocol', c => (isSubscription(c) ? 'Stream' : isLink(c) ? 'AMQP 1.0' : (c.protocol ?? 'AMQP 0-9-1'))],
 			['Name', c => (isSubscription(c) && c.arguments.name) || c.consumer_tag],
 			inCluster && ['Node', c => c.channel_details.node],
 			...positionColumns,

@@ -1,9 +1,11 @@
-// The page of one connection: its channels, AMQP 1.0 sessions or stream protocol clients, and its properties.
+// The page of one connection: its channels, AMQP 1.0 sessions, subscriptions or stream protocol clients, and its
+// properties.
 import { connectionSessions } from '../amqp10-sessions.js'
 import { apiPath, get } from '../api.js'
 import { confirmCancelConsumer, confirmCloseConnection } from '../destructive.js'
 import { h, setChildren, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
 import {
+	clientId,
 	formatCount,
 	formatDateTime,
 	formatDuration,
@@ -18,6 +20,7 @@ import { link } from '../location.js'
 import { menu } from '../menu.js'
 import { session } from '../session.js'
 import { connectionClients } from '../stream-clients.js'
+import { connectionSubscriptions, sessionProperties } from './connection-subscriptions.js'
 import { connectionStatus } from './connections.js'
 
 /**
@@ -30,7 +33,7 @@ const formatTraffic = (total, rate) => `${formatSize(total)}, ${formatSize(Math.
 export default async function page(main, { args, signal }) {
 	const name = args[args.length - 1].replace(/ \(\d+\)$/, '') // a channel's URL opens its connection
 	const c = await get(apiPath`connections/${name}`, { signal })
-	const client = c.user_provided_name ?? (c.container_id || c.name)
+	const client = c.user_provided_name ?? clientId(c) ?? (c.container_id || c.name)
 	const state = statusBadge('ok', '')
 	const subtitle = h('p.lead')
 	const banner = h('div.banners')
@@ -38,6 +41,7 @@ export default async function page(main, { args, signal }) {
 	const properties = h('dl.properties')
 	const streamTables = c.protocol === 'stream' ? connectionClients(c.vhost, name, signal) : null
 	const sessionTables = c.protocol === 'AMQP 1-0' ? connectionSessions(c, client, signal) : null
+	const subscriptions = c.mqtt || c.stomp ? connectionSubscriptions(c, signal) : null
 	main.append(
 		h(
 			'header.title',
@@ -49,6 +53,7 @@ export default async function page(main, { args, signal }) {
 			),
 			h(
 				'div.actions',
+				c.mqtt && h('a.button', { href: link('mqtt', 'retained', c.vhost) }, 'Show retained messages'),
 				h(
 					'button.danger',
 					{
@@ -68,10 +73,10 @@ export default async function page(main, { args, signal }) {
 			),
 		),
 		banner,
-		(streamTables ?? sessionTables)?.element ?? '',
+		(streamTables ?? sessionTables ?? subscriptions)?.element ?? '',
 		h(
 			'section.box.settings',
-			{ hidden: !!streamTables || !!sessionTables || c.protocol === 'Kafka' },
+			{ hidden: !!streamTables || !!sessionTables || !!c.mqtt || c.protocol === 'Kafka' },
 			h('h2', 'Channels'),
 			h(
 				'div.scrollable',
@@ -156,6 +161,7 @@ export default async function page(main, { args, signal }) {
 			get(apiPath`connections/${name}/channels`, { signal }),
 			sessionTables?.reload(),
 			streamTables?.reload(),
+			subscriptions?.reload(),
 		])
 		const details = await Promise.all(
 			channels
@@ -164,6 +170,7 @@ export default async function page(main, { args, signal }) {
 		)
 		unacked =
 			unsettled ??
+			current.mqtt?.messages_unacknowledged ??
 			channels.reduce((/** @type {number} */ n, /** @type {any} */ ch) => n + ch.messages_unacknowledged, 0)
 		updateBadge(state, ...connectionStatus({ name, client, state: current.state }))
 		setText(
@@ -177,14 +184,15 @@ export default async function page(main, { args, signal }) {
 				Address: current.name,
 				Protocol: formatProtocol(current.protocol),
 				...(sessionTables && { 'Container ID': current.container_id }),
+				...sessionProperties(current),
 				'Connected at': formatDateTime(current.connected_at),
 				'From client': formatTraffic(current.recv_oct, current.recv_oct_details?.rate),
 				'To client': formatTraffic(current.send_oct, current.send_oct_details?.rate),
 				...(current.protocol !== 'Kafka' && {
-					Heartbeat: current.timeout ? `${current.timeout} s` : 'none',
-					'Frame max': formatSize(current.frame_max),
+					[c.mqtt ? 'Keepalive' : 'Heartbeat']: current.timeout ? `${current.timeout} s` : 'none',
+					...(!subscriptions && { 'Frame max': formatSize(current.frame_max) }),
 				}),
-				Authentication: current.auth_mechanism,
+				...(!c.mqtt && { Authentication: current.auth_mechanism }),
 				TLS: current.ssl ? `${current.ssl_protocol}, ${current.ssl_cipher}` : 'no',
 			}).map(([consumer, v]) => [h('dt', consumer), h('dd', v)]),
 		)

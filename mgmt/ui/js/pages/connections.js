@@ -1,7 +1,15 @@
 // The connection list. Connections with the same client-provided name are grouped into one expandable row.
 import { get } from '../api.js'
 import { h, setAttr, setText, statusBadge, updateBadge } from '../dom.js'
-import { formatCount, formatDateTime, formatDuration, formatProtocol, formatSize, pluralize } from '../format.js'
+import {
+	clientId,
+	formatCount,
+	formatDateTime,
+	formatDuration,
+	formatProtocol,
+	formatSize,
+	pluralize,
+} from '../format.js'
 import { live, watch } from '../live.js'
 import { link, scope } from '../location.js'
 import { polledList } from '../polled-list.js'
@@ -33,7 +41,8 @@ import { linkCell, numberCell, textColumn } from '../table.js'
 const columns =
 	'name,node,user_provided_name,user,vhost,state,channels,connected_at,client_properties.product,' +
 	'client_properties.version,client_properties.platform,recv_oct_details.rate,send_oct_details.rate,' +
-	'peer_host,peer_port,ssl,ssl_protocol,protocol,container_id'
+	'peer_host,peer_port,ssl,ssl_protocol,protocol,container_id,client_properties.client_id,' +
+	'mqtt.messages_unacknowledged'
 
 /**
  * @param {AbortSignal} signal
@@ -56,13 +65,13 @@ async function loadConnections(signal) {
 		.filter((/** @type {any} */ c) => !scope.vhost || c.vhost === scope.vhost)
 		.map((/** @type {any} */ c) => ({
 			name: c.name,
-			client: c.user_provided_name ?? c.container_id ?? '',
+			client: c.user_provided_name ?? clientId(c) ?? c.container_id ?? '',
 			container: c.container_id ?? '',
 			user: c.user,
 			vhost: c.vhost,
 			state: c.state,
 			channels: c.channels,
-			unacked: unackedByConnection.get(c.name) ?? 0,
+			unacked: c.mqtt?.messages_unacknowledged ?? unackedByConnection.get(c.name) ?? 0,
 			in: c.recv_oct_details?.rate ?? 0,
 			out: c.send_oct_details?.rate ?? 0,
 			library: [c.client_properties?.product, c.client_properties?.version].filter(Boolean).join(' '),
@@ -180,7 +189,7 @@ export default function page(main, { query, signal }) {
 			columns: [
 				{ name: 'client', header: 'Client', showOnPhone: true, width: '14%', render: renderName },
 				{ ...textColumn('peer', 'Peer address'), width: '12%' },
-				{ ...textColumn('protocol', 'Protocol'), width: '100px', wideOnly: true },
+				{ ...textColumn('protocol', 'Protocol'), width: '124px', wideOnly: true },
 				{ ...textColumn('tls', 'TLS'), width: '56px', title: 'TLS version' },
 				textColumn('user', 'User'),
 				showVhost && { ...textColumn('vhost', 'Virtual host'), width: '96px' },

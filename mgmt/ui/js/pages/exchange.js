@@ -249,6 +249,8 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			),
 			h(
 				'div.actions',
+				name === 'amq.topic' &&
+					h('a.button', { href: link('mqtt', 'retained', vhost) }, 'Show retained messages'),
 				x.arguments['x-super-stream'] &&
 					h('a.button', { href: link('stream', 'super-streams', vhost, name) }, 'Show partitions'),
 				!x.internal &&

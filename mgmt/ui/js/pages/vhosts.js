@@ -142,6 +142,7 @@ async function vhostPage(body, name, signal) {
 			name,
 			[v.description, isProtected && 'protected from deletion'].filter(Boolean).join(' · '),
 			h('a.button', { href: `#/queues?vhost=${encodeURIComponent(name)}` }, 'View queues'),
+			h('a.button', { href: link('mqtt', 'retained', name) }, 'View retained messages'),
 			h('button', { onclick: () => showVhostDialog(v).then(done => done && redraw()) }, 'Edit'),
 			h('button', { onclick: toggleProtection }, isProtected ? 'Unprotect' : 'Protect'),
 			h(
