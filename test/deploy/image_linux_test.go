@@ -108,11 +108,12 @@ func dockerfileWord(t *testing.T, instruction string) string {
 // has RabbitMQ's ports and volume.
 func TestDockerfile(t *testing.T) {
 	for instruction, want := range map[string]string{
-		"FROM":       "scratch",
-		"COPY":       "--from=build /rootfs /",
-		"USER":       "",
-		"VOLUME":     "/var/lib/rabbitmq",
-		"EXPOSE":     "5551 5552 5671 5672 9092 9093 15671 15672 15691 15692 25672",
+		"FROM":   "scratch",
+		"COPY":   "--from=build /rootfs /",
+		"USER":   "",
+		"VOLUME": "/var/lib/rabbitmq",
+		"EXPOSE": "1883 5551 5552 5671 5672 8883 9092 9093 15671 15672 15673 15674 15675 " +
+			"15676 15691 15692 25672 61613 61614",
 		"CMD":        `["rabbitmq-server"]`,
 		"ENV":        "PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq",
 		"STOPSIGNAL": "SIGTERM",
