@@ -193,7 +193,7 @@ func (c *conn) login(m *wire.Connect) error {
 			}
 		}
 	} else if errors.Is(err, broker.ErrLoopback) {
-		code, err = wire.NotAuthorized, fmt.Errorf("user '%s' can only connect via localhost", c.client.user)
+		code, err = wire.NotAuthorized, fmt.Errorf("user '%s': %w", c.client.user, err)
 	}
 	select { // slows down password guessing
 	case <-time.After(c.srv.opt.SilentClose):
@@ -215,6 +215,7 @@ func (c *conn) authenticate(m *wire.Connect) (*broker.User, error) {
 	case opt.CertificateLogin && certified != "":
 		c.client.user, c.client.vhost = certified, cmp.Or(c.mappedVHost(certified), opt.VHost)
 		c.client.certificateLogin = true
+		c.base.SetLoginVHost(c.client.vhost)
 		user, _, err := auth.Authenticate(c.base, "EXTERNAL", "")
 		return user, err
 	case opt.AnonymousUser == "":
@@ -230,6 +231,7 @@ func (c *conn) authenticate(m *wire.Connect) (*broker.User, error) {
 		c.client.vhost = cmp.Or(vhost, opt.VHost)
 	}
 	c.client.user = name
+	c.base.SetLoginVHost(c.client.vhost)
 	return auth.Login(c.base, name, password)
 }
 

@@ -98,6 +98,7 @@ func New(opt Options) *Server {
 	opt.HandshakeTimeout = cmp.Or(opt.HandshakeTimeout, 10*time.Second)
 	opt.TLSTimeout, opt.CloseTimeout = cmp.Or(opt.TLSTimeout, 5*time.Second), cmp.Or(opt.CloseTimeout, 5*time.Second)
 	opt.SilentClose = cmp.Or(opt.SilentClose, 3*time.Second)
+	opt.WebSocket.BinaryOnly = true
 	s := &Server{opt: opt,
 		auth: frontend.Authenticator{Mechanisms: []string{"EXTERNAL"}, CertificateName: opt.CertificateName}}
 	s.Acceptor, s.WebAcceptor = s.newAcceptor("MQTT", false), s.newAcceptor("Web MQTT", true)
