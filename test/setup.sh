@@ -20,6 +20,8 @@ gcc                                         gcc
 /usr/share/php/PhpAmqpLib/autoload.php      php-amqplib
 /usr/bin/ruby                               ruby
 /usr/share/rubygems-integration/all/gems/bunny-*  ruby-bunny
+/usr/lib/python3/dist-packages/stomp        python3-stomp
+mosquitto_pub                               mosquitto-clients
 amqp-publish                                amqp-tools
 kcat                                        kcat
 javac                                       default-jdk-headless
@@ -83,7 +85,7 @@ test/conda.sh >/dev/null
 test/rabbitmq4.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
-for node in test/clients/node test/clients/node-stream test/kafka/kafkajs test/browser/types test/browser/axe; do
+for node in test/clients/node test/clients/node-messaging test/clients/node-stream test/kafka/kafkajs test/browser/types test/browser/axe; do
 	if [ ! -e $node/node_modules/.package-lock.json ] || [ $node/package-lock.json -nt $node/node_modules/.package-lock.json ]; then
 		echo "setup: npm ci in $node"
 		npm ci --prefix $node --no-audit --no-fund --loglevel error >/dev/null || {
