@@ -6,8 +6,10 @@ import (
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 )
 
-// maxPendingProposals is the number of proposals in flight at which lock requests start to wait.
-const maxPendingProposals = 4096
+// maxPendingProposals is the number of proposals in flight at which lock requests start to wait. It
+// also limits the requests that one grant serves while another node waits for the lock. So many changes
+// must commit within maxContendedHold even on a busy node, or the next grant aborts them.
+const maxPendingProposals = 512
 
 // resendInterval is how long a proposal may stay uncommitted before it is sent again.
 const resendInterval = 500 * time.Millisecond
@@ -19,6 +21,7 @@ type proposalState struct {
 	// owedRequests counts the lockRequests that were already waiting at the current grant. They are
 	// served even if another node has requested the lock.
 	owedRequests int
+	lastCommit   time.Time // when a proposal of this node last committed
 	pending      []proposal
 	lastProgress time.Time // when pending was last sent, or one of its proposals committed
 }
@@ -37,8 +40,8 @@ type proposal struct {
 
 // WithWriteLock calls f when this node holds the write lock and has applied all earlier changes.
 // Calls are served in order. f must propose its changes before it returns. If no majority is
-// reachable, f gets ErrNoMajority after at most 10 s. It also gets an error if the group is closed
-// or has failed.
+// reachable, f gets ErrNoMajority after at most 10 s. It waits longer only while this node's earlier
+// changes keep committing. It also gets an error if the group is closed or has failed.
 func (g *Group) WithWriteLock(f func(err error)) {
 	at := time.Now()
 	if !g.enqueue(func() { g.lockRequests = append(g.lockRequests, lockRequest{at, f}) }) {
@@ -107,6 +110,7 @@ func (g *Group) completeProposal(index uint64, e entry) bool {
 	}
 	p := g.pending[0]
 	g.pending, g.lastProgress = g.pending[1:], time.Now()
+	g.lastCommit = g.lastProgress
 	p.done(index, nil)
 	return true
 }
@@ -115,7 +119,7 @@ func (g *Group) completeProposal(index uint64, e entry) bool {
 // under the previous grant.
 func (g *Group) onGrant() {
 	g.failPending(ErrAborted)
-	g.owedRequests, g.grantedAt = len(g.lockRequests), time.Now()
+	g.owedRequests, g.grantedAt = min(len(g.lockRequests), maxPendingProposals), time.Now()
 	if p := g.peers[g.holder]; p != nil {
 		p.requestedAt = g.grantedAt // the holder's next request queues after all others
 	}
@@ -146,7 +150,7 @@ func (g *Group) checkTimeouts() {
 	}
 	noMajority := g.leader == 0 && now.Sub(g.leaderChangedAt) >= requestTimeout
 	g.failLockRequests(ErrNoMajority, func(w lockRequest) bool {
-		return noMajority || now.Sub(w.requestedAt) >= requestTimeout
+		return noMajority || min(now.Sub(w.requestedAt), now.Sub(g.lastCommit)) >= requestTimeout
 	})
 	if g.pendingConf != nil && now.Sub(g.pendingConf.requestedAt) >= requestTimeout {
 		g.finishConfChange(ErrNoMajority)

@@ -17,6 +17,9 @@ const (
 	maxMessageBytes  = 1 << 20 // in one Raft message
 	maxInflightBytes = 8 << 20 // in flight to one follower
 	maxLogBytes      = 8 << 20 // since the last snapshot; more triggers a new snapshot
+	// A snapshot above largeSnapshotBytes is replaced only when the log has grown as large. Otherwise the
+	// cost of a series of changes would be quadratic in the number of definitions.
+	largeSnapshotBytes = 1 << 20
 )
 
 // replica wraps the Raft node and its log. Raft panics if it finds that the storage has lost
@@ -30,6 +33,7 @@ type replica struct {
 	applied       uint64
 	appliedTerm   uint64 // term of the last entry applied since Open
 	snapshotIndex uint64 // index of the last snapshot
+	snapshotBytes int    // its size
 	logBytes      int    // size of the entries since the last snapshot
 	// snapshotConfStale is set when the last snapshot has an outdated configuration. A new member
 	// would reject a snapshot that does not list it.
@@ -103,7 +107,7 @@ func (r *replica) updateMemoryLog(m *pb.Message) error {
 		if err := r.log.ApplySnapshot(s); err != nil {
 			return err
 		}
-		r.snapshotIndex, r.logBytes = s.GetMetadata().GetIndex(), 0
+		r.snapshotIndex, r.snapshotBytes, r.logBytes = s.GetMetadata().GetIndex(), len(s.GetData()), 0
 	}
 	for _, e := range m.GetEntries() {
 		r.logBytes += len(e.GetData())
@@ -202,11 +206,13 @@ func (r *replica) persist(m *pb.Message, synced func(error)) {
 // stays in memory for followers that lag slightly.
 func (r *replica) compact(entries uint64, data func() []byte, synced func(error)) {
 	from := r.snapshotIndex
-	if r.err != nil || r.applied <= from ||
-		r.applied-from < entries && r.logBytes < maxLogBytes && !r.snapshotConfStale {
+	due := (r.applied-from >= entries || r.logBytes >= maxLogBytes) &&
+		(r.snapshotBytes <= largeSnapshotBytes || r.logBytes >= r.snapshotBytes)
+	if r.err != nil || r.applied <= from || !due && !r.snapshotConfStale {
 		return
 	}
 	snapshot := data()
+	r.snapshotBytes = len(snapshot)
 	var records [][]byte
 	r.guard(func() {
 		s, err := r.log.CreateSnapshot(r.applied, r.conf, snapshot)
