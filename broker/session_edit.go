@@ -188,7 +188,8 @@ func (e *TopologyEdit) Bind(source, queue, key string, args message.Table) error
 	if err := checkNotDefault(source); err != nil {
 		return err
 	}
-	cs, err := e.s.bind(&meta.Binding{VHost: e.s.vhost.name, Source: source, Dest: queue, Key: key, Arguments: args}, nil)
+	bd := &meta.Binding{VHost: e.s.vhost.name, Source: source, Dest: queue, Key: key, Arguments: args}
+	cs, err := e.s.bind(bd, nil)
 	e.changes = append(e.changes, cs...)
 	return err
 }

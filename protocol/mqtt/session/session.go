@@ -35,10 +35,11 @@ const connectionExpires = 10*time.Second + time.Millisecond
 
 // expiresFor returns the x-expires for a session expiry. 0 means none.
 func expiresFor(seconds uint32) time.Duration {
-	switch seconds {
-	case 0:
+	const maxSeconds = 10 * 365 * 24 * 3600 // the limit of x-expires; a longer expiry means never
+	switch {
+	case seconds == 0:
 		return connectionExpires
-	case NeverExpires:
+	case seconds > maxSeconds:
 		return 0
 	}
 	return time.Duration(seconds) * time.Second

@@ -129,7 +129,8 @@ func (s *Session) afterLeaving(e *broker.TopologyEdit, sub Subscription) error {
 	needed, members := endedGroupExpires, 0
 	// A binding matches its own key, so routing finds the members without a scan of all bindings.
 	for _, name := range e.RoutedQueues(s.opt.Exchange, s.bindingKey(sub)) {
-		if !strings.HasPrefix(name, queuePrefix) || !slices.ContainsFunc(e.Bindings(s.opt.Exchange, name), isMembership) {
+		if !strings.HasPrefix(name, queuePrefix) ||
+			!slices.ContainsFunc(e.Bindings(s.opt.Exchange, name), isMembership) {
 			continue
 		}
 		member, _ := e.Queue(name)

@@ -88,7 +88,8 @@ func (s *Session) ownDefinition(slot int) broker.NewQueue {
 	if s.opt.Expiry == 0 && !s.hasPersistentQueue() {
 		return broker.NewQueue{Name: s.queueName(slot), Exclusive: true}
 	}
-	return broker.NewQueue{Name: s.queueName(slot), Quorum: s.opt.Quorum && slot == 1, Expires: expiresFor(s.opt.Expiry)}
+	return broker.NewQueue{Name: s.queueName(slot), Quorum: s.opt.Quorum && slot == 1,
+		Expires: expiresFor(s.opt.Expiry)}
 }
 
 func (s *Session) hasPersistentQueue() bool {
@@ -171,7 +172,8 @@ func (s *Session) add(ctx context.Context, subs []Subscription) error {
 			s.remember(subs)
 			return nil
 		case attempt == maxAttempts:
-			return message.Errorf(message.ResourceLocked, "another connection keeps declaring queue '%s'", obstacles[0].Name)
+			return message.Errorf(message.ResourceLocked, "another connection keeps declaring queue '%s'",
+				obstacles[0].Name)
 		}
 		if err := s.bs.DiscardQueues(ctx, obstacles...); err != nil {
 			return err
@@ -337,7 +339,8 @@ func (s *Session) remove(ctx context.Context, subs []Subscription) error {
 		return err
 	})
 	if err == nil {
-		s.subs = slices.DeleteFunc(slices.Clone(s.subs), func(sub Subscription) bool { return indexOf(subs, sub.Filter) >= 0 })
+		removed := func(sub Subscription) bool { return indexOf(subs, sub.Filter) >= 0 }
+		s.subs = slices.DeleteFunc(slices.Clone(s.subs), removed)
 	}
 	return err
 }
