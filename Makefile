@@ -23,7 +23,7 @@ NO_PGO = GOFLAGS="$$($(GO) env GOFLAGS) -pgo=off"
 SUITE = $(GO) test -C test -pgo=off -vet=off -count=1
 # The suites that run the broker inside the test process. So does ./login, which has its own target for the
 # race detector.
-IN_PROCESS = ./amqp10 ./bench ./conformance ./management ./mqtt ./shovels ./stomp
+IN_PROCESS = ./amqp10 ./bench ./conformance ./conversion ./management ./mqtt ./shovels ./stomp
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14

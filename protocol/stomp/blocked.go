@@ -24,7 +24,7 @@ var errUnblocked = errors.New("stomp: unblocked")
 // backlog holds the frames that an alarm blocks.
 type backlog struct {
 	frames    []byte // as they were received; they count in MemoryBudgets.BlockedPublishes
-	hasAcks   bool   // an ACK or NACK of a transaction is among them, which later ones must not overtake
+	hasAcks   bool   // they may commit a transaction's ACK or NACK, which later ones must not overtake
 	abandoned bool   // the client has closed the socket
 }
 
@@ -39,7 +39,10 @@ func (c *conn) receive(f *wire.Frame) error {
 	if len(b.frames) == 0 && !c.isBlocked(f) {
 		return c.handle(f)
 	}
-	if string(f.Command) == "ACK" || string(f.Command) == "NACK" {
+	switch string(f.Command) {
+	case "COMMIT":
+		b.hasAcks = b.hasAcks || c.tx.acks.Load() > 0
+	case "ACK", "NACK":
 		if b.hasAcks = b.hasAcks || f.Header(wire.Transaction) != nil; !b.hasAcks {
 			return c.handle(f)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
 
-// This file converts between STOMP headers and AMQP 0-9-1 properties. The order of the headers is RabbitMQ's, because
-// the first of two headers with one name applies.
+// This file converts between STOMP headers and AMQP 0-9-1 properties. As in RabbitMQ, the header table precedes the
+// properties in a MESSAGE frame. That matters because the first of two headers with one name applies.
 
 // properties lists the properties in the order of their encoding and of their flags, from the highest bit down.
 var properties = [...]struct {
@@ -89,7 +89,7 @@ func errLongValue(name string) error {
 func appendHeaderTable(dst []byte, headers []wire.Header) ([]byte, error) {
 	start := len(dst)
 	dst = append(dst, 0, 0, 0, 0)
-	for i := range slices.Backward(headers) {
+	for i := range headers {
 		h := &headers[i]
 		if h.Key >= wire.Destination {
 			continue

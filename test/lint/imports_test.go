@@ -117,6 +117,7 @@ var table = map[string]allowed{
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
+	"test/conversion":     {ours: []string{"internal/testport", "message/amqp10", "server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go"}},
 	"test/crash":          {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
 	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}, third: []string{"github.com/Azure/go-amqp"}},
 	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client", "broker"}, third: []string{"go.yaml.in/yaml/v3", "golang.org/x/net/dns/dnsmessage"}},

@@ -1,0 +1,99 @@
+package stomp_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/server"
+)
+
+func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {
+	seeds, results := testport.Addresses(t, len(nodes)), make(chan error)
+	// A node's start, and its shutdown, wait for the others.
+	onAll := func(f func(i int) error) (err error) {
+		for i := range nodes {
+			go func() { results <- f(i) }()
+		}
+		for range nodes {
+			err = errors.Join(err, <-results)
+		}
+		return err
+	}
+	dirs := [...]string{t.TempDir(), t.TempDir(), t.TempDir()}
+	t.Cleanup(func() {
+		_ = onAll(func(i int) error { // the test has stopped one
+			if nodes[i] == nil {
+				return nil
+			}
+			return nodes[i].Shutdown(context.Background())
+		})
+	})
+	if err := onAll(func(i int) (err error) {
+		nodes[i], err = server.Start(t.Context(), server.Options{NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
+			STOMP:   server.STOMP{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}},
+			Cluster: server.Cluster{Seeds: seeds, Listen: seeds[i], Secret: []byte("secret")},
+			DataDir: dirs[i], Logger: slog.New(slog.DiscardHandler)})
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return nodes
+}
+
+// TestFailover stops the node that leads a quorum queue and hosts a classic one, while clients use them through the
+// other nodes.
+func TestFailover(t *testing.T) {
+	nodes := startThreeNodes(t)
+	connect := func(i int) *stomptest.Client { return stomptest.Dial(t, nodes[i].STOMPAddr()).Connect() }
+	first, publisher, consumer := connect(0), connect(1), connect(2)
+	first.Do("SEND", "old", "destination:/queue/quorum", "x-queue-type:quorum")
+	first.Do("SEND", "remote", "destination:/queue/classic")
+
+	// A transaction moves a message from the remote queue to the replicated one.
+	consumer.Do("SUBSCRIBE", "", "id:c", "destination:/queue/classic", "ack:client")
+	id := consumer.ExpectMessage("remote").Get("ack")
+	consumer.Do("BEGIN", "", "transaction:t")
+	consumer.Send("SEND", "moved", "destination:/amq/queue/quorum", "transaction:t")
+	consumer.Send("ACK", "", "id:"+id, "transaction:t")
+	consumer.Do("COMMIT", "", "transaction:t")
+	consumer.Do("UNSUBSCRIBE", "", "id:c")
+
+	consumer.Do("SUBSCRIBE", "", "id:q", "destination:/amq/queue/quorum", "ack:client", "prefetch-count:2")
+	consumer.ExpectMessage("old")
+	held := consumer.ExpectMessage("moved").Get("ack")
+
+	const messages = 200
+	stopped := make(chan error, 1)
+	for i := range messages {
+		if i == messages/2 {
+			go func() { stopped <- nodes[0].Shutdown(context.Background()) }()
+			first.Expect("ERROR", "message:connection_forced")
+			first.Close()
+		}
+		publisher.Send("SEND", strconv.Itoa(i), "destination:/amq/queue/quorum", "receipt:"+strconv.Itoa(i))
+	}
+	if err := <-stopped; err != nil {
+		t.Fatal(err)
+	}
+	publisher.Send("SEND", "last", "destination:/amq/queue/quorum")
+	publisher.Send("DISCONNECT", "", "receipt:"+strconv.Itoa(messages))
+	for i := range messages + 1 {
+		publisher.Expect("RECEIPT", "receipt-id:"+strconv.Itoa(i))
+	}
+	for i := range messages {
+		consumer.Send("ACK", "", "id:"+held)
+		held = consumer.ExpectMessage(strconv.Itoa(i)).Get("ack")
+	}
+	consumer.ExpectMessage("last")
+
+	// The classic queue is down, so there is no receipt.
+	publisher = connect(1)
+	publisher.Send("SEND", "lost", "destination:/amq/queue/classic", "receipt:r")
+	publisher.Expect("ERROR", "message:Message refused", "receipt-id:r")
+}
