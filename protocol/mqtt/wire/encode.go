@@ -76,13 +76,10 @@ func returnCode(c Code) (code byte, ok bool) {
 
 // connackCode replaces a code that CONNACK cannot carry (MQTT-3.2.2-8).
 func connackCode(c Code) Code {
-	switch c {
-	case ServerShuttingDown, AdministrativeAction, SessionTakenOver:
+	if c == ServerShuttingDown || c == AdministrativeAction || c == SessionTakenOver {
 		return ServerUnavailable
-	case KeepAliveTimeout, TopicFilterInvalid, MaximumConnectTime:
-		return UnspecifiedError
 	}
-	return c
+	return carried(c, connackFailures)
 }
 
 // AppendAck appends a PUBACK, PUBREC, PUBREL or PUBCOMP packet. Before 5.0 the code is not sent.
@@ -91,6 +88,9 @@ func AppendAck(dst []byte, v Version, t Type, id uint16, code Code) []byte {
 	if v != V5 || code == Success {
 		return append(dst, first, 2, byte(id>>8), byte(id))
 	}
+	if t == TypePuback || t == TypePubrec {
+		code = carried(code, publishFailures)
+	}
 	return append(dst, first, 3, byte(id>>8), byte(id), byte(code))
 }
 
@@ -98,10 +98,10 @@ func AppendAck(dst []byte, v Version, t Type, id uint16, code Code) []byte {
 func AppendSuback(dst []byte, v Version, id uint16, codes []Code) []byte {
 	dst = appendListHeader(dst, v, TypeSuback, id, len(codes))
 	for _, c := range codes {
-		if c.Failed() && (v != V5 || !slices.Contains(subackFailures, c)) {
+		if c.Failed() && v != V5 {
 			c = UnspecifiedError
 		}
-		dst = append(dst, byte(c))
+		dst = append(dst, byte(carried(c, subackFailures)))
 	}
 	return dst
 }
@@ -114,16 +114,27 @@ func AppendUnsuback(dst []byte, v Version, id uint16, codes []Code) []byte {
 	}
 	dst = appendListHeader(dst, v, TypeUnsuback, id, len(codes))
 	for _, c := range codes {
-		if c.Failed() && !slices.Contains(unsubackFailures, c) {
-			c = UnspecifiedError
-		}
-		dst = append(dst, byte(c))
+		dst = append(dst, byte(carried(c, unsubackFailures)))
 	}
 	return dst
 }
 
-// The specific failures that these packets can carry (MQTT-3.9.3-2, MQTT-3.11.3-2).
+// carried replaces a failure that is not among those of a packet type, because strict clients would reject the packet.
+func carried(c Code, failures []Code) Code {
+	if c.Failed() && !slices.Contains(failures, c) {
+		return UnspecifiedError
+	}
+	return c
+}
+
+// The specific failures that the packet types can carry.
 var (
+	connackFailures = []Code{MalformedPacket, ProtocolError, ImplementationSpecificError, UnsupportedProtocolVersion,
+		ClientIDNotValid, BadUserNameOrPassword, NotAuthorized, ServerUnavailable, ServerBusy, Banned,
+		BadAuthenticationMethod, TopicNameInvalid, PacketTooLarge, QuotaExceeded, PayloadFormatInvalid,
+		RetainNotSupported, QoSNotSupported, UseAnotherServer, ServerMoved, ConnectionRateExceeded}
+	publishFailures = []Code{ImplementationSpecificError, NotAuthorized, TopicNameInvalid, PacketIDInUse, QuotaExceeded,
+		PayloadFormatInvalid}
 	subackFailures = []Code{ImplementationSpecificError, NotAuthorized, TopicFilterInvalid, PacketIDInUse,
 		QuotaExceeded, SharedSubscriptionsNotSupported, SubscriptionIDsNotSupported, WildcardSubscriptionsNotSupported}
 	unsubackFailures = []Code{ImplementationSpecificError, NotAuthorized, TopicFilterInvalid, PacketIDInUse}
