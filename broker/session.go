@@ -61,8 +61,7 @@ type Session struct {
 // also waits for the other nodes if the user or the virtual host has a connection limit.
 func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 	s := &Session{b: b, opt: o, owned: map[*queueRef]bool{}}
-	refused := o.User.authorizer != nil && b.hasVHost(o.VHost) &&
-		!s.HasVHostAccess()
+	refused := o.User.authorizer != nil && b.hasVHost(o.VHost) && !s.HasVHostAccess()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := b.vhosts[o.VHost]

@@ -13,6 +13,8 @@
 //   - Writer is the write side. Any goroutine appends encoded frames to its current Segment.
 //   - Confirmer sends publisher confirms, and Unacked tracks unacknowledged deliveries.
 //   - Authenticator implements the SASL mechanisms PLAIN, EXTERNAL and ANONYMOUS.
+//   - WebSocket configures Conn.UpgradeWebSocket, after which the Socket yields the payload of the
+//     client's messages. The protocol frames its own output with AppendWebSocketHeader.
 //
 // Locks are taken in this order: the queue's mutex, the protocol's own mutexes, the Writer, the
 // Socket. All types on the path of a message are concrete, so sharing them costs no interface call.
