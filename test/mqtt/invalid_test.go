@@ -62,7 +62,8 @@ var invalidPackets = []struct {
 	{"string in user property", covers{v5: "1.5.7-1"}, malformedPacket, slices.Concat(
 		each(badStrings, func(s string) m.Packet { return msg("t", "", 0, m.User(s, "v")) }),
 		each(badStrings, func(s string) m.Packet { return msg("t", "", 0, m.User("k", s)) }))},
-	{"string in response topic", covers{v5: "3.3.2-13"}, malformedPacket, each(badStrings, inProperty(m.ResponseTopic))},
+	{"string in response topic", covers{v5: "3.3.2-13"}, malformedPacket,
+		each(badStrings, inProperty(m.ResponseTopic))},
 	{"string in content type", covers{v5: "3.3.2-19"}, malformedPacket, each(badStrings, inProperty(m.ContentType))},
 	{"padded length", covers{v5: "1.5.5-1"}, malformedPacket,
 		[]encoder{raw(0xC0, 0x80, 0), raw(0x30, 5, 0, 1, 't', 0x80, 0)}},
@@ -105,7 +106,8 @@ var invalidPackets = []struct {
 		each([]string{"$share//t", "$share/g", "$share/g/", "$share/+/t", "$share/g#/t", "$share/g/a#"}, asFilter)},
 	{"No Local on a shared subscription", covers{v5: "3.8.3-4"}, protocolError,
 		[]encoder{subscribe(m.Filter{Topic: "$share/g/t", NoLocal: true}).Encode}},
-	{"SUBSCRIBE without a filter", covers{v311: "3.8.3-3", v5: "3.8.3-2"}, protocolError, []encoder{subscribe().Encode}},
+	{"SUBSCRIBE without a filter", covers{v311: "3.8.3-3", v5: "3.8.3-2"}, protocolError,
+		[]encoder{subscribe().Encode}},
 	{"UNSUBSCRIBE without a filter", covers{v311: "3.10.3-2", v5: "3.10.3-2"}, protocolError,
 		[]encoder{unsubscribe().Encode}},
 	{"reserved subscription options", covers{v311: "3.8.3-4", v5: "3.8.3-5"}, malformedPacket, []encoder{
@@ -136,9 +138,9 @@ func TestInvalidPacket(t *testing.T) {
 					c := b.dial().Connect(withWill(msg("will", "gone", 1)))
 					c.SendRaw(append(encode(b.version), m.Packet{Type: m.Pingreq}.Encode(b.version)...))
 					got := c.ExpectClose()
-					if b.version != m.V5 && len(got) > 0 ||
-						b.version == m.V5 && (len(got) != 1 || got[0].Type != m.Disconnect || got[0].Code != invalid.code) {
-						t.Errorf("packet %d: received %v before the close; the 5.0 code is 0x%02X", i, got, invalid.code)
+					told := len(got) == 1 && got[0].Type == m.Disconnect && got[0].Code == invalid.code
+					if b.version == m.V5 && !told || b.version != m.V5 && len(got) > 0 {
+						t.Errorf("packet %d: received %v; the code in 5.0 is 0x%02X", i, got, invalid.code)
 					}
 					want(t, "will", watcher.Receive().Payload, "gone")
 				}
@@ -184,9 +186,11 @@ var invalidConnects = []struct {
 		[]encoder{toggle(0x08, connectPacket), toggle(0x10, connectPacket)}},
 	{"will QoS 3", covers{v311: "3.1.2-14", v5: "3.1.2-12"}, []encoder{withWill(msg("t", "", 3)).Encode}},
 	{"will retain without a will", covers{v311: "3.1.2-15", v5: "3.1.2-13"}, []encoder{toggle(0x20, connectPacket)}},
-	{"user name without its flag", covers{v311: "3.1.2-18", v5: "3.1.2-16"}, []encoder{toggle(0x80, withLogin("u", ""))}},
+	{"user name without its flag", covers{v311: "3.1.2-18", v5: "3.1.2-16"},
+		[]encoder{toggle(0x80, withLogin("u", ""))}},
 	{"user name flag only", covers{v311: "3.1.2-19", v5: "3.1.2-17"}, []encoder{toggle(0x80, connectPacket)}},
-	{"password without its flag", covers{v311: "3.1.2-20", v5: "3.1.2-18"}, []encoder{toggle(0x40, withLogin("u", "p"))}},
+	{"password without its flag", covers{v311: "3.1.2-20", v5: "3.1.2-18"},
+		[]encoder{toggle(0x40, withLogin("u", "p"))}},
 	{"password flag only", covers{v311: "3.1.2-21", v5: "3.1.2-19"}, []encoder{toggle(0x40, withLogin("u", ""))}},
 	{"password without a user name", covers{v311: "3.1.2-22"}, []encoder{withLogin("", "p").Encode}},
 	{"no client ID", covers{v311: "3.1.3-3", v5: "3.1.3-3"}, []encoder{func(v m.Version) []byte {

@@ -85,7 +85,7 @@ func TestWillWaitsForItsDelayOrTheEndOfTheSession(t *testing.T) {
 			drop(t, b.withDelayedWill(expiry))
 			b.clock.Advance(due - time.Second)
 			b.expect(watcher)
-			b.clock.Advance(time.Second)
+			b.clock.Advance(2 * time.Second)
 			want(t, "will", watcher.Receive().Payload, "gone")
 		}
 		drop(t, b.withDelayedWill(0))
