@@ -20,10 +20,10 @@ type proposalState struct {
 	lockRequests  []lockRequest // calls of WithWriteLock that are waiting, oldest first
 	// owedRequests counts the lockRequests that were already waiting at the current grant. They are
 	// served even if another node has requested the lock.
-	owedRequests int
-	lastCommit   time.Time // when a proposal of this node last committed
-	pending      []proposal
-	lastProgress time.Time // when pending was last sent, or one of its proposals committed
+	owedRequests   int
+	backlogMovedAt time.Time // when a proposal last committed while more than one grant's worth were waiting
+	pending        []proposal
+	lastProgress   time.Time // when pending was last sent, or one of its proposals committed
 }
 
 type lockRequest struct {
@@ -40,8 +40,8 @@ type proposal struct {
 
 // WithWriteLock calls f when this node holds the write lock and has applied all earlier changes.
 // Calls are served in order. f must propose its changes before it returns. If no majority is
-// reachable, f gets ErrNoMajority after at most 10 s. It waits longer only while this node's earlier
-// changes keep committing. It also gets an error if the group is closed or has failed.
+// reachable, f gets ErrNoMajority after at most 10 s. It waits longer only behind a backlog of this
+// node's changes that keep committing. It also gets an error if the group is closed or has failed.
 func (g *Group) WithWriteLock(f func(err error)) {
 	at := time.Now()
 	if !g.enqueue(func() { g.lockRequests = append(g.lockRequests, lockRequest{at, f}) }) {
@@ -110,7 +110,9 @@ func (g *Group) completeProposal(index uint64, e entry) bool {
 	}
 	p := g.pending[0]
 	g.pending, g.lastProgress = g.pending[1:], time.Now()
-	g.lastCommit = g.lastProgress
+	if len(g.pending)+len(g.lockRequests) >= maxPendingProposals {
+		g.backlogMovedAt = g.lastProgress
+	}
 	p.done(index, nil)
 	return true
 }
@@ -150,7 +152,7 @@ func (g *Group) checkTimeouts() {
 	}
 	noMajority := g.leader == 0 && now.Sub(g.leaderChangedAt) >= requestTimeout
 	g.failLockRequests(ErrNoMajority, func(w lockRequest) bool {
-		return noMajority || min(now.Sub(w.requestedAt), now.Sub(g.lastCommit)) >= requestTimeout
+		return noMajority || min(now.Sub(w.requestedAt), now.Sub(g.backlogMovedAt)) >= requestTimeout
 	})
 	if g.pendingConf != nil && now.Sub(g.pendingConf.requestedAt) >= requestTimeout {
 		g.finishConfChange(ErrNoMajority)
