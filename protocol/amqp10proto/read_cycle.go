@@ -1,10 +1,7 @@
 package amqp10proto
 
 import (
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"runtime"
 	"sync"
 	"time"
@@ -80,21 +77,13 @@ func (c *conn) endRead() error {
 		c.cycle.bytes = 0
 		runtime.Gosched()
 	}
-	// An alarm stops publishers through their windows, and the reader must continue to handle outcomes.
-	for published && c.broker.DiskBacklogged() && c.srv.Alarm() == "" {
-		timer := time.AfterFunc(time.Second, c.in.Wake)
-		c.broker.WaitForDisk(c.in.Woken())
-		timer.Stop()
-		if err := c.handleStalledWakeup(); err != nil {
+	if published { // an alarm stops publishers through their windows instead
+		if err := c.base.AwaitDisk(c, c.broker); err != nil {
 			return err
 		}
 	}
-	if limit := c.out.PendingLimit(); c.out.Pending() > limit {
-		for !c.out.WaitDrained(limit/2, time.Second) {
-			if err := c.handleStalledWakeup(); err != nil {
-				return err
-			}
-		}
+	if err := c.base.AwaitOutput(c); err != nil {
+		return err
 	}
 	if c.parkedBytes <= maxParkedBytes && c.partial.bytes == 0 {
 		return nil
@@ -102,38 +91,21 @@ func (c *conn) endRead() error {
 	return c.stall(func() bool { return c.parkedBytes > maxParkedBytes || !c.mayGrowMessages() })
 }
 
-// stall stops reading as long as cond returns true. It checks cond when the reader is woken, and once a second.
-func (c *conn) stall(cond func() bool) error {
-	for cond() {
-		c.out.Flush()
-		wait := time.Second
-		if c.idle.sendInterval > 0 {
-			wait = min(wait, c.idle.sendInterval)
-		}
-		select {
-		case <-c.in.Woken():
-		case <-time.After(wait):
-		}
-		if err := c.handleStalledWakeup(); err != nil {
-			return err
-		}
+// stall stops reading as long as cond returns true.
+func (c *conn) stall(cond func() bool) error { return c.base.Stall(c, cond) }
+
+// StallInterval implements frontend.Staller.
+func (c *conn) StallInterval() time.Duration {
+	if c.idle.sendInterval > 0 {
+		return min(time.Second, c.idle.sendInterval)
 	}
-	return nil
+	return time.Second
 }
 
-// handleStalledWakeup runs HandleWakeup for a reader that has stopped reading. The client's heartbeats and the rest of
-// its messages are queued behind the unread data, so the pause does not count against it.
-func (c *conn) handleStalledWakeup() error {
+// HandleStalledWakeup implements frontend.Staller. The rest of the client's messages is queued behind the unread data
+// too, so the pause does not count against them.
+func (c *conn) HandleStalledWakeup() error {
 	c.idle.missed, c.partial.since = 0, time.Time{}
-	if err := c.in.RunWakeup(); err != nil {
-		return err
-	}
-	if c.out.Flush(); c.out.IsClosed() {
-		return net.ErrClosed
-	}
-	// What a client has sent before it closed the socket can still be read.
-	if err := c.in.CheckClient(2 * c.srv.opt.Heartbeat); !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
+	_, err := c.base.RunStalledWakeup(2 * c.srv.opt.Heartbeat)
+	return err
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"sync/atomic"
-	"time"
 )
 
 // During an alarm, the reader parks a client's publishes and handles its other packets, so that the client can still
@@ -110,14 +109,8 @@ func (c *conn) waitForCapacity() error {
 			return err
 		}
 	}
-	for c.broker.DiskBacklogged() && c.acceptor.Alarm() == "" {
-		c.out.Flush()
-		timer := time.AfterFunc(time.Second, c.in.Wake)
-		c.broker.WaitForDisk(c.in.Woken())
-		timer.Stop()
-		if err := c.handleStalledWakeup(); err != nil {
-			return err
-		}
+	if err := c.base.AwaitDisk(c, c.broker); err != nil {
+		return err
 	}
 	return c.stall(func() bool {
 		c.out.LockState()

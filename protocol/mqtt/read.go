@@ -1,9 +1,6 @@
 package mqtt
 
 import (
-	"errors"
-	"io"
-	"net"
 	"runtime"
 	"sync"
 	"time"
@@ -160,12 +157,8 @@ func (c *conn) endRead() error {
 	if err := c.sendRetained(); err != nil {
 		return err
 	}
-	if limit := c.out.PendingLimit(); c.out.Pending() > limit {
-		for !c.out.WaitDrained(limit/2, time.Second) {
-			if err := c.handleStalledWakeup(); err != nil {
-				return err
-			}
-		}
+	if err := c.base.AwaitOutput(c); err != nil {
+		return err
 	}
 	if c.inbound == nil || !c.inbound.published {
 		return nil
@@ -174,37 +167,18 @@ func (c *conn) endRead() error {
 }
 
 // stall stops reading as long as cond returns true. It checks cond when the reader is woken, and once a second.
-func (c *conn) stall(cond func() bool) error {
-	for cond() {
-		c.out.Flush()
-		select {
-		case <-c.in.Woken():
-		case <-time.After(time.Second):
-		}
-		if err := c.handleStalledWakeup(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (c *conn) stall(cond func() bool) error { return c.base.Stall(c, cond) }
 
-// handleStalledWakeup runs HandleWakeup for a reader that has stopped reading. The client's pings are queued behind the
-// unread data, so the pause does not count against it.
-func (c *conn) handleStalledWakeup() error {
+// StallInterval implements frontend.Staller.
+func (c *conn) StallInterval() time.Duration { return time.Second }
+
+// HandleStalledWakeup implements frontend.Staller.
+func (c *conn) HandleStalledWakeup() error {
 	c.input.heard = true
 	c.renewKeepAlive()
 	if c.input.large != nil {
 		c.input.large.since = time.Time{}
 	}
-	if err := c.in.RunWakeup(); err != nil {
-		return err
-	}
-	if c.out.Flush(); c.out.IsClosed() {
-		return net.ErrClosed
-	}
-	// What a client has sent before it closed the socket can still be read.
-	if err := c.in.CheckClient(0); !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
+	_, err := c.base.RunStalledWakeup(0)
+	return err
 }
