@@ -153,7 +153,12 @@ type pair struct {
 }
 
 func startPair(t *testing.T) *pair {
-	p := &pair{t: t, source: startNode(t, "old@host", server.Links{}), target: startNode(t, "new@host", server.Links{Shovel: true})}
+	return connectPair(t, startNode(t, "old@host", server.Links{}), startNode(t, "new@host", server.Links{Shovel: true}))
+}
+
+// connectPair prepares the login of the command on source.
+func connectPair(t *testing.T, source, target node) *pair {
+	p := &pair{t: t, source: source, target: target}
 	p.source.do("PUT", "users/mover", `{"password": "`+secret+`", "tags": "administrator"}`)
 	p.source.do("PUT", "permissions/%2F/mover", `{"configure": "^$", "write": "^$", "read": ".*"}`)
 	p.url, p.uri = "http://mover:"+secret+"@"+p.source.HTTPAddr(), "http://guest:guest@"+p.target.HTTPAddr()

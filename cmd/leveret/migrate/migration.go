@@ -62,6 +62,9 @@ func (m *migration) run(ctx context.Context) error {
 	if m.finish {
 		return m.finishShovels(ctx)
 	}
+	if err := m.checkProtocols(ctx); err != nil {
+		return err
+	}
 	if m.record.Imported != nil && !m.reimport {
 		m.out.line("Resuming with %s. Only new definitions are imported.", count(int64(len(shovels)), "shovel"))
 	}
@@ -157,6 +160,9 @@ func (m *migration) addQueues(listed map[object]*queueInfo) {
 func (m *migration) whySkipped(q *queueInfo) string {
 	if !m.selection.hasQueue(q.object) {
 		return cmp.Or(q.whyTemporary(), "not selected")
+	}
+	if q.isMQTTSession() {
+		return cmp.Or(q.whyTemporary(), "MQTT session")
 	}
 	return q.whyTemporary()
 }
