@@ -2,15 +2,12 @@ package server_test
 
 import (
 	"bytes"
-	"log/slog"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/mqtttest"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
@@ -48,6 +45,16 @@ func bindToTopic(t *testing.T, c *server.NativeClient, name, key string) {
 	succeed(t, <-done)
 }
 
+func awaitReadyMessage(t *testing.T, c *server.NativeClient, name string) {
+	t.Helper()
+	await(t, name+" has a ready message", func() bool {
+		ready := make(chan bool, 1)
+		c.DeclareQueue(&broker.QueueDeclare{Queue: name, Passive: true},
+			func(q broker.QueueInfo, err error) { ready <- err == nil && q.Messages > 0 })
+		return <-ready
+	})
+}
+
 // checkMQTTPaths declares through owner, publishes through from and subscribes through to.
 func checkMQTTPaths(t *testing.T, owner, from, to *server.Server) {
 	c, publisher := server.NewNativeClient(t, owner), connectSession(t, from, "publisher")
@@ -55,8 +62,9 @@ func checkMQTTPaths(t *testing.T, owner, from, to *server.Server) {
 	subscriber.Subscribe("out/#", 1)
 	redrive := func(name string) {
 		t.Helper()
-		c.Receive(name, (*queue.Batch).Reject) // waits for the message
-		_, err := c.Redrive(name, broker.RedriveOptions{Exchange: new("amq.topic"), RoutingKey: new("out.redriven")})
+		awaitReadyMessage(t, c, name)
+		_, err := server.NewNativeClient(t, owner).Redrive(name, // the job closes the session
+			broker.RedriveOptions{Exchange: new("amq.topic"), RoutingKey: new("out.redriven")})
 		succeed(t, err)
 	}
 	// Dead-lettering removes the interval.
@@ -91,17 +99,11 @@ func TestMQTTPropertiesOnStandaloneNode(t *testing.T) {
 }
 
 func TestMQTTPropertiesInCluster(t *testing.T) {
-	seeds, nodes := testport.Addresses(t, 3), make([]*server.Server, 3)
-	var wg sync.WaitGroup
-	for i := range nodes {
-		wg.Go(func() {
-			nodes[i] = start(t, server.Options{DataDir: t.TempDir(), NodeName: nodeNames[i],
-				Logger:  slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", i),
-				MQTT:    server.MQTT{Listeners: anyLoopbackPort, QuorumQueues: true},
-				Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")}})
-		})
+	options := seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true})
+	for i := range options {
+		options[i].MQTT = server.MQTT{Listeners: anyLoopbackPort, QuorumQueues: true}
 	}
-	wg.Wait()
+	nodes := startTogether(t, options)
 	checkMQTTPaths(t, nodes[0], nodes[1], nodes[2])
 
 	subscriber := connectSession(t, nodes[0], "failover") // its node leads the queue
@@ -109,7 +111,7 @@ func TestMQTTPropertiesInCluster(t *testing.T) {
 	subscriber.Disconnect()
 	publishRepeated(connectSession(t, nodes[1], "publisher"), "failover")
 	succeed(t, nodes[0].Shutdown(t.Context()))
-	server.NewNativeClient(t, nodes[2]).Receive("mqtt-subscription-failoverqos1", (*queue.Batch).Reject) // a new leader
+	awaitReadyMessage(t, server.NewNativeClient(t, nodes[2]), "mqtt-subscription-failoverqos1")
 	expectRepeated(t, "after a failover", connectSession(t, nodes[2], "failover"))
 }
 
@@ -120,14 +122,16 @@ func TestMQTTPropertiesSurviveRestart(t *testing.T) {
 		subscriber := connectSession(t, s, "subscriber")
 		subscriber.Subscribe("#", 1)
 		subscriber.Disconnect()
-		publishRepeated(connectSession(t, s, "publisher"), "a.b/c")
+		publisher := connectSession(t, s, "publisher")
+		publishRepeated(publisher, "a.b/c")
+		publisher.Disconnect()
 		succeed(t, s.Shutdown(t.Context()))
 		expectRepeated(t, "after a restart", connectSession(t, start(t, o), "subscriber"))
 	}
 }
 
-// An MQTT message that has expired in a queue reaches the subscribers of its dead-letter exchange, although the interval
-// in its envelope has ended.
+// An MQTT message that has expired in a queue reaches the subscribers of its dead-letter exchange, although the
+// interval in its envelope has ended.
 func TestExpiredMQTTMessageIsDeliveredAsDeadLetter(t *testing.T) {
 	clock := servertest.NewClock(time.Now())
 	s := servertest.Start(t, servertest.Options{MQTT: "127.0.0.1:0", Clock: clock})
