@@ -185,12 +185,14 @@ func exampleTable(t *testing.T, name string, examples ...string) string {
 
 func ignoredValuesSection(t *testing.T) string {
 	return "These keys work, except with some values. For some keys, an invalid value is reported like an ignored\n" +
-		"protection and the default applies; for all others, it prevents startup.\n\n" + exampleTable(t, "rabbitmq.conf",
+		"protection and the default applies, or the listeners of its plugin stay closed. For all others, it prevents\n" +
+		"startup.\n\n" + exampleTable(t, "rabbitmq.conf",
 		"cluster_formation.peer_discovery_backend = consul",
 		"cluster_formation.classic_config.nodes.1 = rabbit@host1",
 		"cluster_partition_handling = pause_if_all_down",
 		"ssl_options.supported_groups.1 = ffdhe2048",
 		"channel_tx_message_max = many",
+		"mqtt.allow_anonymous = no",
 		"distribution.listener.interface = eth0",
 		"auth_mechanisms.1 = RABBIT-CR-DEMO\nauth_mechanisms.2 = PLAIN",
 		"auth_mechanisms.1 = ANONYMOUS\nauth_mechanisms.2 = PLAIN",
