@@ -57,6 +57,8 @@ type Conn struct {
 	clientID string // see SetClientID
 	version  string // see SetVersion
 
+	ackedAtWrites uint64 // Writer.writes when SkipDelayedAck last took effect
+
 	interruption atomic.Pointer[fault.Hit] // see Interrupt
 
 	// Other goroutines may read the next three once listed is true, because they no longer change.

@@ -63,3 +63,12 @@ func (s *Socket) bytesAcked() (n uint64) {
 	}
 	return n
 }
+
+// sendAck makes the kernel send the TCP acknowledgement that it is delaying.
+func (s *Socket) sendAck() {
+	if raw := rawConn(s.nc); raw != nil {
+		_ = raw.Control(func(fd uintptr) { // an error means that the socket is closed, or not TCP
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1)
+		})
+	}
+}

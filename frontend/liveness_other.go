@@ -10,3 +10,6 @@ func (s *Socket) CheckClient(time.Duration) error { return nil }
 
 // bytesAcked is unknown on this system, so only completed writes show that the client reads.
 func (s *Socket) bytesAcked() uint64 { return 0 }
+
+// sendAck does nothing, because only Linux can send a delayed TCP acknowledgement early.
+func (s *Socket) sendAck() {}

@@ -133,12 +133,14 @@ func TestLargeFrames(t *testing.T) {
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/q")
 		var bodies []string
 		var frames string
-		for i, size := range []int{bufferBytes - 27, bufferBytes - 26, 5, 3 << 20, 5, 5, 2*bufferBytes - 26, 3 << 20, 5} {
+		const fits = bufferBytes - 28 // with its headers, exactly the read buffer
+		for i, size := range []int{fits, fits + 1, 5, 3 << 20, 5, 5, fits + bufferBytes, 3 << 20, 5} {
 			body := strings.Repeat("abcdefg"[i%7:][:1], size)
 			if i > 5 {
 				body = "\x00" + body // which needs a content-length
 			}
-			bodies, frames = append(bodies, body), frames+stomptest.NewFrame("SEND", body, "destination:/queue/q").Encode()
+			bodies = append(bodies, body)
+			frames += stomptest.NewFrame("SEND", body, "destination:/queue/q").Encode()
 		}
 		go c.WriteString(frames)
 		for _, body := range bodies {

@@ -30,7 +30,8 @@ type backlog struct {
 
 // isBlocked reports whether an alarm blocks f.
 func (c *conn) isBlocked(f *wire.Frame) bool {
-	return c.acceptor.Alarm() != "" && c.session != nil && (string(f.Command) == "SEND" || string(f.Command) == "COMMIT")
+	return c.acceptor.Alarm() != "" && c.session != nil &&
+		(string(f.Command) == "SEND" || string(f.Command) == "COMMIT")
 }
 
 // receive handles a frame from the socket, or adds it to the backlog.

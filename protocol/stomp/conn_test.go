@@ -54,7 +54,8 @@ func TestSettings(t *testing.T) {
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/topic/k", "ack:client", "x-queue-name:q")
 		for _, body := range []string{"small", strings.Repeat("x", 2*bufferBytes)} {
 			n.dial().Do("SEND", body, "destination:/topic/k") // without CONNECT
-			c.Send("NACK", "", "id:"+c.ExpectMessage(body, "destination:/exchange/amq.direct/k").Get("ack"), "requeue:true")
+			m := c.ExpectMessage(body, "destination:/exchange/amq.direct/k")
+			c.Send("NACK", "", "id:"+m.Get("ack"), "requeue:true")
 			c.Do("NACK", "", "id:"+c.ExpectMessage(body, "redelivered:true").Get("ack"))
 		}
 		c.Do("BEGIN", "", "transaction:t") // no MESSAGE precedes its receipt

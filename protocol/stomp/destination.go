@@ -61,7 +61,8 @@ func (c *conn) destinationOf(f *wire.Frame) (d destination, err error) {
 	case d.kind == toTempQueue:
 		err = refuse("Invalid destination", "'%s' is not a valid destination for '%s'\n", clip(text), f.Command)
 	case len(d.exchange) > maxNameBytes || len(d.key) > maxNameBytes:
-		err = refuse("Invalid destination", "A name or routing key in a destination has at most %d bytes\n", maxNameBytes)
+		err = refuse("Invalid destination", "A name or routing key in a destination has at most %d bytes\n",
+			maxNameBytes)
 	}
 	return d, err
 }

@@ -22,12 +22,15 @@ func FuzzConnection(f *testing.F) {
 	)
 	for _, seed := range []string{
 		subscribe + send + send + "!ACK|id:T_1@@$@@2|receipt:a||\x00" + send + "!NACK|id:T_1@@$@@3|requeue:false||\x00",
-		subscribe + send + "!!" + begin + "ACK|id:T_1@@$@@1|transaction:t||\x00UNSUBSCRIBE|id:1||\x00COMMIT|transaction:t||\x00",
-		begin + "SEND|destination:/topic/a|transaction:t|reply-to:/temp-queue/t||\x00!COMMIT|transaction:t||\x00" + send,
+		subscribe + send + "!!" + begin + "ACK|id:T_1@@$@@1|transaction:t||\x00" +
+			"UNSUBSCRIBE|id:1||\x00COMMIT|transaction:t||\x00",
+		begin + "SEND|destination:/topic/a|transaction:t|reply-to:/temp-queue/t||\x00!COMMIT|transaction:t||\x00" +
+			send,
 		"SUBSCRIBE|id:d|destination:/topic/#|durable:true|x-max-length:1||\x00UNSUBSCRIBE|id:d|durable:true||\x00",
 		"SUBSCRIBE|destination:/exchange/amq.direct/a%2F|x-queue-name:q|x-priority:1||\x00DISCONNECT|receipt:r||\x00",
 		"SUBSCRIBE|destination:s|x-queue-type:stream|ack:client|prefetch-count:1|x-stream-offset:offset=0||\x00",
-		"SUBSCRIBE|destination:/amq/queue/amq.rabbitmq.reply-to||\x00SEND|destination:q|reply-to:amq.rabbitmq.reply-to||\x00",
+		"SUBSCRIBE|destination:/amq/queue/amq.rabbitmq.reply-to||\x00" +
+			"SEND|destination:q|reply-to:amq.rabbitmq.reply-to||\x00",
 	} {
 		f.Add(seed)
 	}
@@ -55,7 +58,8 @@ func FuzzConnection(f *testing.F) {
 // FuzzMessageHeaders checks that any stored properties give well-formed headers.
 func FuzzMessageHeaders(f *testing.F) {
 	all := message.Properties{Flags: 0xfffc, ReplyTo: "a:\n", DeliveryMode: 2, Headers: message.Table{
-		{Name: "s\n", Value: "\r\\"}, {Name: "i", Value: int32(1)}, {Name: "l", Value: int64(1)}, {Name: "t", Value: true}}}
+		{Name: "s\n", Value: "\r\\"}, {Name: "i", Value: int32(1)}, {Name: "l", Value: int64(1)},
+		{Name: "t", Value: true}}}
 	f.Add(all.Append(nil))
 	f.Fuzz(func(t *testing.T, props []byte) {
 		b := append(appendMessageHeaders([]byte("MESSAGE\n"), props), "\n\x00"...)

@@ -48,7 +48,8 @@ func startNode(t testing.TB, opt Options) *node {
 		_, _ = n.Acceptor.Shutdown(context.Background()), n.WebAcceptor.Shutdown(context.Background())
 		b.SetMemoryBudgets(1) // every limit is then 1 byte
 		all := b.MemoryBudgets()
-		for i, budget := range []*broker.Budget{&all.PartialBodies, &all.BlockedPublishes, &all.Output, &all.Transactions} {
+		budgets := []*broker.Budget{&all.PartialBodies, &all.BlockedPublishes, &all.Output, &all.Transactions}
+		for i, budget := range budgets {
 			positive := budget.Exhausted()
 			if budget.Add(1); positive || !budget.Exhausted() {
 				t.Errorf("budget %d is not zero; positive: %t", i, positive)

@@ -173,7 +173,7 @@ func (c *conn) grow() error {
 		c.srv.admission.Finished(c.in, true)
 		return err
 	}
-	capacity := min(2*len(in.data), c.srv.opt.MaxFrameBytes+1)
+	capacity := min(2*len(in.data)-1, c.srv.opt.MaxFrameBytes) + 1 // one byte more shows that the frame is too large
 	if size > 0 {
 		capacity = min(max(capacity, initialLargeBytes), size)
 	}
@@ -209,6 +209,6 @@ func (c *conn) checkLargeFrame(now time.Time) (next time.Time, err error) {
 	if next = in.seenAt.Add(frontend.StalledBodyTimeout); now.Before(next) {
 		return next, nil
 	}
-	return next, message.Errorf(message.PreconditionFailed, "low on memory, and a frame has not been completed for %d s",
-		frontend.StalledBodyTimeout/time.Second)
+	return next, message.Errorf(message.PreconditionFailed,
+		"low on memory, and a frame has not been completed for %d s", frontend.StalledBodyTimeout/time.Second)
 }

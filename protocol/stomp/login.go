@@ -81,7 +81,8 @@ func (c *conn) connect(f *wire.Frame) error {
 		accepted = string(version10)
 	}
 	versions := []version{version12, version11, version10}
-	i := slices.IndexFunc(versions, func(v version) bool { return strings.Contains(","+accepted+",", ","+string(v)+",") })
+	offered := strings.Split(accepted, ",")
+	i := slices.IndexFunc(versions, func(v version) bool { return slices.Contains(offered, string(v)) })
 	if i < 0 {
 		return refuse("Version mismatch", "Supported versions are %s\n", supportedVersions)
 	}

@@ -15,6 +15,7 @@ type readCycle struct {
 	acks      *queue.Batch // nil until the first ACK or NACK
 	run       settlement   // the latest acknowledgements, which are not in acks yet
 	published bool         // since the last endRead
+	receipted bool         // one of those SENDs will get a receipt
 	bytes     int          // handled since the last runtime.Gosched
 }
 
@@ -50,7 +51,10 @@ func (c *conn) endRead() error {
 		runtime.Gosched()
 	}
 	if c.cycle.published {
-		c.cycle.published = false
+		if c.cycle.published = false; !c.cycle.receipted {
+			c.base.SkipDelayedAck() // stomp.py, for one, does not set TCP_NODELAY
+		}
+		c.cycle.receipted = false
 		c.watchCapacity(c.publisher.WaitForCapacity())
 		if err := c.base.AwaitDisk(c, c.session); err != nil {
 			return err
@@ -114,7 +118,7 @@ func (c *conn) HandleStalledWakeup() error {
 	gone, err := c.base.RunStalledWakeup(timeout)
 	switch {
 	case !gone || c.closing:
-	case c.blocked.Load() || c.congested.Load():
+	case c.blocked.Load():
 		c.abandon()
 	case c.deadline.IsZero():
 		c.setTimeout(abandonedTimeout)

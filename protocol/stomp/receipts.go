@@ -95,11 +95,12 @@ func errRefused(id []byte) error {
 	return e
 }
 
-// waitsFor returns the result of cond. If that is true, the next confirm wakes the reader.
+// waitsFor returns the result of cond. If that is true, the next confirm wakes the reader. A connection whose output is
+// discarded gets no confirms, and waits for none.
 func (c *conn) waitsFor(cond func(r *receipts) bool) bool {
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
-	c.receipts.wake = cond(&c.receipts)
+	c.receipts.wake = !c.out.DiscardingLocked() && cond(&c.receipts)
 	return c.receipts.wake
 }
 

@@ -49,6 +49,7 @@ func (c *conn) publish(d *destination, f *wire.Frame) error {
 	}
 	*c.cycle.scratch, c.cycle.published = b, true
 	if id, wanted := f.Get(wire.Receipt); wanted {
+		c.cycle.receipted = true
 		c.queueReceipt(id, c.publisher.NextConfirmTag())
 	}
 	var shared *message.Body

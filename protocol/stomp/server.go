@@ -87,7 +87,8 @@ func New(opt Options) *Server {
 
 func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
 	a = frontend.NewAcceptor(frontend.Options{
-		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "stomp", CloseTimeout: s.opt.CloseTimeout,
+		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "stomp",
+		CloseTimeout: s.opt.CloseTimeout,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
 			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
 		},

@@ -39,7 +39,7 @@ type subscription struct {
 	destination string // as the client wrote it
 	opening     []byte // a MESSAGE frame up to the value of its destination
 	idPrefix    []byte // a message ID up to its number, escaped
-	// base is added to the tags of unacked. Message IDs are then unique although a client can reuse a subscription's ID.
+	// base is added to the tags of unacked. Message IDs then stay unique if a client reuses a subscription ID.
 	base uint64
 
 	started    bool   // the reader owns it
@@ -56,7 +56,8 @@ func (s *subscription) brokerTag() string { return s.tag[:min(len(s.tag), maxNam
 // newSubscription returns a subscription that is not listed yet.
 func (c *conn) newSubscription(tag string, mode ackMode) (*subscription, error) {
 	if c.subs.byTag[tag] != nil {
-		return nil, fatal("Duplicated subscription identifier", "A subscription identified by '%s' already exists.", tag)
+		return nil, fatal("Duplicated subscription identifier",
+			"A subscription identified by '%s' already exists.", tag)
 	}
 	if err := c.session.CheckConsumerLimit(len(c.subs.byTag)); err != nil {
 		return nil, err
@@ -147,12 +148,14 @@ func (c *conn) endCancelled() {
 		if c.subs.byTag[sub.tag] != sub {
 			continue // the client has unsubscribed
 		}
+		c.flush() // the acknowledgements that have arrived still count
 		c.end(sub, func(consumer *queue.Consumer) { c.session.Release(consumer) })
 		if q := c.declared.byName[sub.queue]; q != nil {
 			q.deleted = sub.consumer.Queue().Deleted()
 		}
 		e := refuse("Server cancelled subscription",
-			"The server has canceled a subscription.\nNo more messages will be delivered for %s.\n", describeTag(sub.tag))
+			"The server has canceled a subscription.\nNo more messages will be delivered for %s.\n",
+			describeTag(sub.tag))
 		e.header = [2]string{"subscription", sub.tag[len(idTagPrefix):]}
 		c.sendError(e)
 	}

@@ -24,7 +24,8 @@ var messages = map[string]amqp.Publishing{
 		UserId: "guest", AppId: "app", Headers: amqp.Table{"content-type": "shadow"}, Body: []byte("a\x00b")},
 	"transient": {DeliveryMode: 1, ReplyTo: "/topic/back", Headers: amqp.Table{"content-length": "99"}},
 	"types": {Headers: amqp.Table{"bool": true, "byte": int8(1), "short": int16(2), "int": int32(-3), "float": 1.5,
-		"bytes": []byte("b"), "table": amqp.Table{"a": "b"}, "array": []any{"a"}, "time": time.Unix(1, 0), "void": nil}},
+		"bytes": []byte("b"), "table": amqp.Table{"a": "b"}, "array": []any{"a"}, "time": time.Unix(1, 0),
+		"void": nil}},
 	"long":    {Headers: amqp.Table{"long": int64(-1 << 40)}},
 	"escapes": {Headers: amqp.Table{"a:b\\c": "d\ne\rf:"}},
 	"shadow":  {Headers: amqp.Table{"reply-to": "back"}},
@@ -128,7 +129,7 @@ func (r *run) useAMQP(words []string) string {
 	if words[0] == "reply" {
 		publish("", m.ReplyTo, messages["plain"])
 	}
-	return fmt.Sprintf("%q %q %q headers=%q mode=%d priority=%d time=%d %q", m.Exchange, m.RoutingKey, m.Body, m.Headers,
-		m.DeliveryMode, m.Priority, max(m.Timestamp.Unix(), 0), []string{m.ContentType, m.ContentEncoding,
+	return fmt.Sprintf("%q %q %q headers=%q mode=%d priority=%d time=%d %q", m.Exchange, m.RoutingKey, m.Body,
+		m.Headers, m.DeliveryMode, m.Priority, max(m.Timestamp.Unix(), 0), []string{m.ContentType, m.ContentEncoding,
 			m.CorrelationId, m.ReplyTo, m.Expiration, m.MessageId, m.Type, m.UserId, m.AppId})
 }

@@ -99,7 +99,8 @@ func play(t *testing.T, at addresses, s *session) {
 		}
 		want := step.want()
 		if got := r.do(step.input, want); !slices.Equal(got, want) {
-			t.Fatalf("after %s\nexpected:\n%s\nLeveret:\n%s", step.input, strings.Join(want, "\n"), strings.Join(got, "\n"))
+			t.Fatalf("after %s\nexpected:\n%s\nLeveret:\n%s", step.input,
+				strings.Join(want, "\n"), strings.Join(got, "\n"))
 		}
 		if step.leveret != nil && slices.Equal(want, step.rabbitMQ) {
 			t.Errorf("the difference after %s is none", step.input)
@@ -118,7 +119,8 @@ func startBroker(t *testing.T) addresses {
 	}
 	stomp, http := "127.0.0.1:"+testport.Reserve(t), testport.Reserve(t)
 	config := filepath.Join(t.TempDir(), "rabbitmq.conf")
-	text := fmt.Sprintf("stomp.listeners.tcp.1 = %s\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %s\n", stomp, http)
+	text := fmt.Sprintf("stomp.listeners.tcp.1 = %s\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %s\n",
+		stomp, http)
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// parseAll parses input in pieces of step bytes, which it moves in memory as a reader does. The last result is the error,
-// if there is one.
+// parseAll parses input in pieces of step bytes, which it moves in memory as a reader does. The last result is the
+// error, if there is one.
 func parseAll(input []byte, step, maxBytes int) (results []string) {
 	var p Parser
 	var have []byte
