@@ -197,9 +197,10 @@ func (in *inbound) route(pub *wire.Publish, m *converted) error {
 // refuse handles the error of a publish, and returns it if the connection must close.
 func (in *inbound) refuse(pub *wire.Publish, err error) error {
 	c := in.conn
-	stays := c.srv.opt.StayConnected && codeOf(err, 0) == wire.NotAuthorized
+	unauthorized := codeOf(err, 0) == wire.NotAuthorized
+	stays := unauthorized && c.srv.opt.StayConnected
 	if pub.QoS > 0 {
-		in.cancelAck(stays)
+		in.cancelAck(stays || unauthorized && c.client.version == wire.V5)
 	}
 	if !stays {
 		return err
