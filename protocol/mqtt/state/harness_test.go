@@ -143,8 +143,7 @@ func (f *fixture) rows(kind broker.TableKind) int {
 	return ready
 }
 
-// eventually waits for work in the background. It moves the clock a little, because a leader may set its timer
-// just after the test has advanced the clock.
+// eventually waits for work in the background. It moves the clock a little, so that short pauses end.
 func (f *fixture) eventually(what string, reached func() bool) {
 	f.t.Helper()
 	poll, timeout := time.NewTicker(time.Millisecond), time.After(time.Minute)

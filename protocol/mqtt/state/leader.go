@@ -68,8 +68,7 @@ func (l *leader) run() {
 		}
 		stop := func() bool { return false }
 		if next != 0 {
-			wait := min(next-l.now(), maxTimerWait.Milliseconds())
-			stop = l.st.b.AfterFunc(time.Duration(wait)*time.Millisecond, l.wake)
+			stop = l.wakeAt(next)
 		}
 		select {
 		case <-l.wakeup:
@@ -79,6 +78,16 @@ func (l *leader) run() {
 			return
 		}
 	}
+}
+
+// wakeAt sets a timer for a time in Unix milliseconds.
+func (l *leader) wakeAt(at int64) (stop func() bool) {
+	now := l.now()
+	stop = l.st.b.AfterFunc(time.Duration(min(at-now, maxTimerWait.Milliseconds()))*time.Millisecond, l.wake)
+	if l.now() > now+1 { // the clock of testing mode may have jumped before the timer was set
+		l.wake()
+	}
+	return stop
 }
 
 func (l *leader) load() error {

@@ -28,7 +28,8 @@ func FuzzUnwrap(f *testing.F) {
 		if !ok {
 			return
 		}
-		if again, rest, ok := unwrap(h.wrap(c)); !ok || !reflect.DeepEqual(again, h) || string(rest.Props) != string(c.Props) {
+		again, rest, ok := unwrap(h.wrap(c))
+		if !ok || !reflect.DeepEqual(again, h) || string(rest.Props) != string(c.Props) {
 			t.Errorf("%+v became %+v", h, again)
 		}
 	})

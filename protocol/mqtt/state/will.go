@@ -35,7 +35,7 @@ type Will struct {
 
 // DelayWill stores the will of a client, whose permissions the caller has checked. When it is due, it is published
 // at least once to the exchange and key in its Route. DelayWill returns when the will is fsynced, on a majority
-// in a cluster, or with ErrLimit. After ErrUnavailable or the end of ctx, the Store keeps trying.
+// in a cluster, or with ErrLimit. After ErrUnavailable or the end of ctx, it may still be stored.
 func (st *Store) DelayWill(ctx context.Context, vhost, clientID string, w Will) error {
 	h := header{kind: rowWill, deadline: max(w.Due.UnixMilli()+1, 1), stamp: st.stamp(), key: []byte(clientID),
 		topic: []byte(w.Topic)}
