@@ -12,7 +12,7 @@ const mosquittoName = "Mosquitto"
 // mosquitto returns the product for Eclipse Mosquitto. It keeps all sessions in memory, and never waits for the disk.
 func mosquitto(binary string) *product {
 	command := func(dir string, p ports) (*exec.Cmd, func(), error) {
-		config := fmt.Sprintf("log_type error\nallow_anonymous true\nset_tcp_nodelay true\n"+
+		config := fmt.Sprintf("log_type error\nallow_anonymous true\n"+
 			"max_inflight_messages %d\nmax_queued_messages %d\n"+
 			"listener %d 127.0.0.1\nlistener %d 127.0.0.1\nprotocol websockets\nsocket_domain ipv4\n",
 			flowWindow, flowCycle, p.mqtt, p.webMQTT)
