@@ -92,9 +92,23 @@ func (k *consumer) cancel() {
 // releaseConsumers requeues the unacknowledged deliveries of a closing connection.
 func (c *conn) releaseConsumers() {
 	c.holdDeliveries()
+	c.abandonSharedQoS2()
 	c.flushAcks()
 	for _, k := range c.outbound.consumers {
 		c.broker.Release(k.qc)
+	}
+}
+
+// abandonSharedQoS2 dead-letters the deliveries of shared subscriptions that await PUBREC. The client may have
+// processed them, so no other member of the group may receive them (5.0: MQTT-4.8.2-5).
+func (c *conn) abandonSharedQoS2() {
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	flights := &c.outbound.flights
+	for _, f := range flights.all[flights.head:] {
+		if f.awaits == wire.TypePubrec && f.consumer != nil && f.consumer.queue.Shared {
+			f.consumer.settleLocked(f.delivery, true)
+		}
 	}
 }
 

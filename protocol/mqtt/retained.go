@@ -92,7 +92,11 @@ func (c *conn) sendRetained() error {
 		if failure := c.failure.Load(); failure != nil {
 			return failure
 		}
-		c.out.Flush()
+		// SUBACK stays in the buffer until the first page has been read. Otherwise a message that is published after
+		// the client has seen SUBACK could arrive twice, as a retained and as a live one.
+		if r.after != "" {
+			c.out.Flush()
+		}
 		page, more, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, r.subs[0].Filter, r.after)
 		if err != nil {
 			return wire.Errorf(wire.ImplementationSpecificError, "cannot read the retained messages: %v", err)
