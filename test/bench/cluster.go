@@ -116,6 +116,8 @@ func configuredNode(binary, config string) *product {
 		if p.kafka > 0 {
 			config += "enabled_plugins = rabbitmq_stream,leveret_kafka\nkafka.allow_anonymous = true\n" + streamListener(p.stream) +
 				"kafka.listeners.tcp.1 = " + address(p.kafka) + "\nkafka.advertised_host = 127.0.0.1\n"
+		} else if p.mqtt > 0 {
+			config += "enabled_plugins = " + pluginsEnabled + "\n" + pluginConfig(p)
 		} else if p.stream > 0 {
 			config += "enabled_plugins = rabbitmq_stream\n" + streamListener(p.stream)
 		}

@@ -46,7 +46,7 @@ type row struct {
 func rows() []row {
 	return slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
 		embeddedRows(), webRows(), amqp10Rows(), mqttRows(), stompRows(),
-		shovelRows(), clusterRows(), failoverRows(), sizingRows())
+		shovelRows(), clusterRows(), stormRows(), failoverRows(), sizingRows())
 }
 
 func flowRows() []row {
