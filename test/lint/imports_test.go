@@ -113,7 +113,7 @@ var table = map[string]allowed{
 	// black-box suites, which do not import the core
 	"test/amqp10":         {ours: []string{"broker", "internal/amqp10test", "internal/testport", "internal/trial", "message/amqp10", "server", "server/servertest", "test/harness"}},
 	"test/bench":          {ours: []string{"amqp/wire", "message", "message/amqp10", "protocol/amqp10proto/wire", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
-	"test/browser":        {ours: []string{"archive", "login", "server", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
+	"test/browser":        {ours: []string{"archive", "login", "server", "server/servertest", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
 	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
