@@ -32,7 +32,7 @@ var quiet = slog.New(slog.DiscardHandler)
 
 // protocol is a front end with a client for it.
 type protocol struct {
-	name, label string // as in frontend.Options
+	name, label string // as in frontend.Options; see loginLabel
 	// dial logs in over c.nc, sets the functions of c, and reports the event "open" or an error.
 	dial  func(c *client, user, password string)
 	start func(*testing.T, *broker.Broker) *frontend.Acceptor
@@ -44,10 +44,27 @@ type protocol struct {
 	sessions bool
 	// overhead is how many bytes of the client's messages count towards the size limit in addition to the body.
 	overhead int
+	// terse is set if a blocked publisher is not told, and a connection is listed with one channel that the client
+	// does not open itself.
+	terse bool
+	// topics is set if clients consume only by subscribing to topics. For its tests, "q" stands for the queue of a
+	// shared subscription. Its connections do not count as channels.
+	topics bool
+	web    bool // over WebSocket
+	// piped makes a node serve pipes instead of sockets, so that its test can use a simulated clock.
+	piped bool
+	// beginPublish returns the start of a publish to "q", up to its body of size bytes.
+	beginPublish func(size int) string
 }
 
+// loginLabel returns the label of the protocol's login statistics, which do not tell transports apart.
+func (p protocol) loginLabel() string { return strings.TrimPrefix(p.label, "web-") }
+
 // hasChannels reports whether the protocol has channels, and notifies a blocked publisher.
-func (p protocol) hasChannels() bool { return !p.pulls && !p.sessions }
+func (p protocol) hasChannels() bool { return !p.pulls && !p.sessions && !p.terse }
+
+// countsAsChannel reports whether a client of p uses up one channel of a limit.
+func (p protocol) countsAsChannel() bool { return !p.pulls && !p.sessions && !p.topics }
 
 // channels returns the number of channels that a client of p has.
 func (p protocol) channels() int {
@@ -67,6 +84,8 @@ type client struct {
 	publish func(queue, body string)
 	consume func(queue string)
 	ack     func(tag uint64)
+
+	keepAlive uint16 // seconds; only MQTT and STOMP clients announce it, and they send no heartbeats
 }
 
 func (c *client) report(format string, args ...any) { c.events <- fmt.Sprintf(format, args...) }
@@ -177,7 +196,9 @@ type node struct {
 	stream   bool // "q" is a stream
 	broker   *broker.Broker
 	registry frontend.Registry
-	addrs    map[string]string // by protocol label
+	queue    string                        // the name of "q" in the broker
+	addrs    map[string]string             // by protocol label
+	piped    map[string]*frontend.Acceptor // by protocol label; replaces addrs
 	api      http.Handler
 	serving  sync.WaitGroup
 }
@@ -225,8 +246,14 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { b.Close() })
-	n := &node{t: t, stream: tested.pulls, broker: b, addrs: map[string]string{}}
+	n := &node{t: t, stream: tested.pulls, broker: b, queue: "q", addrs: map[string]string{},
+		piped: map[string]*frontend.Acceptor{}}
 	for _, p := range frontEnds {
+		if tested.piped {
+			n.piped[p.label] = p.start(t, b)
+			n.registry = append(n.registry, n.piped[p.label])
+			continue
+		}
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -252,12 +279,20 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 		}
 		n.serving.Wait()
 	})
+	if tested.topics {
+		n.queue = n.declareSharedSubscription()
+		return n
+	}
 	n.declareQueue()
+	session, bound := n.openSession(), make(chan error, 1)
+	defer session.Close()
+	session.BindQueue(&broker.QueueBind{Queue: "q", Exchange: "amq.topic", RoutingKey: "q"}, // for MQTT publishers
+		func(err error) { bound <- err })
+	n.check(<-bound)
 	return n
 }
 
-// declareQueue declares the queue "q" and returns its counts.
-func (n *node) declareQueue() broker.QueueInfo {
+func (n *node) openSession() *broker.Session {
 	n.t.Helper()
 	user, err := n.broker.Login(n.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err != nil {
@@ -267,9 +302,16 @@ func (n *node) declareQueue() broker.QueueInfo {
 	if err != nil {
 		n.t.Fatal(err)
 	}
+	return session
+}
+
+// declareQueue declares the queue "q" and returns its counts.
+func (n *node) declareQueue() broker.QueueInfo {
+	n.t.Helper()
+	session := n.openSession()
 	defer session.Close()
 	result := make(chan broker.QueueInfo, 1)
-	declare := &broker.QueueDeclare{Queue: "q", Durable: true}
+	declare := &broker.QueueDeclare{Queue: n.queue, Durable: true, Passive: n.queue != "q"}
 	if n.stream {
 		declare.Arguments = message.Table{{Name: "x-queue-type", Value: "stream"}}
 	}
@@ -282,12 +324,13 @@ func (n *node) declareQueue() broker.QueueInfo {
 	return <-result
 }
 
-// addUser adds a user whose password is its name.
+// addUser adds a user whose password is its name. It may also declare and bind the queues of MQTT sessions.
 func (n *node) addUser(name, write, read string) {
 	n.t.Helper()
 	_, err := n.broker.PutUser(n.t.Context(), broker.UserOptions{Name: name, Password: &name})
 	if err == nil {
-		permission := meta.Permission{User: name, VHost: "/", Configure: "^$", Write: write, Read: read}
+		permission := meta.Permission{User: name, VHost: "/", Configure: "^mqtt-", Write: write + "|^mqtt-",
+			Read: read}
 		_, err = n.broker.PutPermission(n.t.Context(), permission)
 	}
 	if err != nil {
@@ -297,6 +340,12 @@ func (n *node) addUser(name, write, read string) {
 
 func (n *node) dialTCP(label string) net.Conn {
 	n.t.Helper()
+	if a := n.piped[label]; a != nil {
+		near, far := net.Pipe()
+		n.t.Cleanup(func() { near.Close() })
+		a.ServeConn(far)
+		return near
+	}
 	nc, err := net.Dial("tcp", n.addrs[label])
 	if err != nil {
 		n.t.Fatal(err)
@@ -308,7 +357,18 @@ func (n *node) dialTCP(label string) net.Conn {
 func (n *node) dial(p protocol, user, password string) *client {
 	n.t.Helper()
 	c := &client{t: n.t, nc: n.dialTCP(p.label), events: make(chan string, 100)}
+	return n.login(p, c, user, password)
+}
+
+// login is dial for a client that the test has prepared.
+func (n *node) login(p protocol, c *client, user, password string) *client {
+	n.t.Helper()
 	p.dial(c, user, password)
+	if n.queue != "q" && !p.topics {
+		publish, consume, rename := c.publish, c.consume, strings.NewReplacer("q", n.queue).Replace
+		c.publish = func(queue, body string) { publish(rename(queue), body) }
+		c.consume = func(queue string) { consume(rename(queue)) }
+	}
 	return c
 }
 

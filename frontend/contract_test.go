@@ -27,6 +27,7 @@ var protocols = []protocol{
 	}},
 	{name: broker.KafkaProtocol, label: "kafka", dial: dialKafka, start: startKafka, pulls: true},
 	amqp10Protocol(unchanged),
+	mqttProtocol(false, quiet), mqttProtocol(true, quiet), stompProtocol(false, quiet), stompProtocol(true, quiet),
 }
 
 func startAMQP(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
@@ -51,7 +52,7 @@ func TestContract(t *testing.T) {
 		}
 	}
 	for _, p := range protocols {
-		if p.hasChannels() {
+		if p.countsAsChannel() {
 			t.Run("channel limit/"+p.label, func(t *testing.T) { testChannelLimit(t, startNode(t, p), p) })
 		}
 	}
@@ -89,6 +90,9 @@ func testMessages(t *testing.T, n *node, p protocol) {
 	consumer.consume("q")
 	publishers := slices.DeleteFunc(slices.Clone(protocols),
 		func(from protocol) bool { return from.pulls && !n.stream })
+	if p.topics { // the others send transient messages, which have QoS 0, so they come last and are not requeued
+		slices.SortStableFunc(publishers, func(a, b protocol) int { return count(b.topics) - count(a.topics) })
+	}
 	for i, from := range publishers {
 		publisher := n.connect(from, "guest")
 		publisher.publish("q", from.label)
@@ -106,9 +110,13 @@ func testMessages(t *testing.T, n *node, p protocol) {
 	next := n.connect(p, "guest")
 	next.consume("q")
 	for i, from := range publishers[1:] {
-		next.expect(fmt.Sprintf("message %d %s", i+1, from.label))
+		if !p.topics || from.topics {
+			next.expect(fmt.Sprintf("message %d %s", i+1, from.label))
+		}
 	}
 }
+
+func count(b bool) int { return map[bool]int{true: 1}[b] }
 
 func testLogin(t *testing.T, n *node, p protocol) {
 	n.dial(p, "guest", "wrong").expect("error 403")
@@ -119,12 +127,16 @@ func testLogin(t *testing.T, n *node, p protocol) {
 		Succeeded int `json:"auth_attempts_succeeded"`
 	}
 	n.get("/api/auth/attempts/test", &attempts)
-	if len(attempts) != 1+len(protocols) {
+	labels := map[string]bool{}
+	for _, each := range protocols {
+		labels[each.loginLabel()] = true
+	}
+	if len(attempts) != 1+len(labels) {
 		t.Fatalf("login attempts %+v, want HTTP and each protocol", attempts)
 	}
 	for _, a := range attempts[1:] {
 		want := 0
-		if a.Protocol == p.label {
+		if a.Protocol == p.loginLabel() {
 			want = 1
 		}
 		if a.Failed != want || a.Succeeded != want {
@@ -176,9 +188,10 @@ func testConnectionLimit(t *testing.T, n *node, p protocol) {
 	}
 	n.connect(p, "guest")
 	for _, other := range protocols {
-		// Kafka has one error for every refused login, and amqp091-go reports a refused connection.open as 403.
+		// Kafka and STOMP have one error for every refused login, and amqp091-go reports a refused connection.open as
+		// 403.
 		want := "error 403"
-		if other.label == "line" || other.sessions {
+		if other.label == "line" || other.sessions || other.topics {
 			want = "error 530"
 		}
 		n.dial(other, "guest", "guest").expect(want)
@@ -239,7 +252,11 @@ func testListing(t *testing.T, n *node, p protocol) {
 	var victim *client
 	for _, each := range protocols {
 		c := n.connect(each, "guest")
-		want = append(want, connectionRow{c.name(), each.name, "guest", "/", "running", "PLAIN", each.channels()})
+		row := connectionRow{c.name(), each.name, "guest", "/", "running", "PLAIN", each.channels()}
+		if each.topics { // as in RabbitMQ
+			row.Mechanism, row.Channels = "none", 0
+		}
+		want = append(want, row)
 		if each.label == p.label {
 			victim = c
 		}
@@ -257,8 +274,9 @@ func testListing(t *testing.T, n *node, p protocol) {
 		} `json:"channel_details"`
 	}
 	n.get("/api/consumers", &consumers)
-	if len(consumers) != p.channels() || !p.pulls && consumers[0].Channel.Connection != victim.name() {
-		t.Errorf("consumers %+v, want %d on %s", consumers, p.channels(), victim.name())
+	wantConsumers := p.channels() + count(p.topics) // a session also consumes from its own queue
+	if len(consumers) != wantConsumers || !p.pulls && consumers[0].Channel.Connection != victim.name() {
+		t.Errorf("consumers %+v, want %d on %s", consumers, wantConsumers, victim.name())
 	}
 
 	n.request(http.MethodDelete, "/api/connections/"+url.PathEscape(victim.name()))
@@ -268,7 +286,7 @@ func testListing(t *testing.T, n *node, p protocol) {
 		t.Errorf("connections %+v after the close, want %+v", got, want)
 	}
 	if got := n.registry.Churn(); got.Opened != uint64(len(protocols)) || got.Closed != 1 ||
-		got.ChannelsClosed != map[bool]uint64{true: 1}[p.hasChannels()] {
+		got.ChannelsClosed != uint64(count(p.countsAsChannel())) {
 		t.Errorf("churn %+v", got)
 	}
 	if got := n.registry.Wire()["/"]; got.Received == 0 || got.Sent == 0 {

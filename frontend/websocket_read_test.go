@@ -98,7 +98,7 @@ func frameCases() map[string]frameCase {
 		"unexpected continuation":        {frames(frame(fin, "a")), "", "", 1002},
 		"missing continuation":           {frames(frame(binaryOp, "a"), frame(fin|binaryOp, "b")), "a", "", 1002},
 		"length is not minimal":          {frames([]byte("\x82\xfe\x00\x01maska")), "", "", 1002},
-		"length is negative":             {frames([]byte("\x82\xff\x80\x00\x00\x00\x00\x00\x00\x00mask")), "", "", 1002},
+		"length is negative":             {frames([]byte("\x82\xff\x80-------mask")), "", "", 1002},
 		"length is huge": {frames([]byte("\x82\xff\x7f\xff\xff\xff\xff\xff\xff\xff\x00\x00\x00\x00a")),
 			"a", "", 0},
 		"invalid text":    {frames(frame(fin|textOp, "\xff")), "", "", 1007},
@@ -179,7 +179,8 @@ func FuzzWebSocketFrames(f *testing.F) {
 			whole, split = whole[:n], split[:n]
 		}
 		if whole != split || wholeOutput != splitOutput || wholeErr.Error() != splitErr.Error() {
-			t.Errorf("whole: %q, %q, %v\nsplit: %q, %q, %v", whole, wholeOutput, wholeErr, split, splitOutput, splitErr)
+			t.Errorf("whole: %q, %q, %v\nsplit: %q, %q, %v",
+				whole, wholeOutput, wholeErr, split, splitOutput, splitErr)
 		}
 	})
 }
