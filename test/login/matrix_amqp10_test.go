@@ -56,11 +56,9 @@ func (c *amqp10Client) consume(address string) error {
 
 func isUnauthorized(err error) bool { return amqp10test.Condition(err) == wire.UnauthorizedAccess }
 
-// overAMQP10 builds an operation. needs are separated by spaces; the user always has those that start with +.
+// overAMQP10 builds an operation; see newOperation.
 func overAMQP10(name string, changes bool, needs string, run func(c *amqp10Client) error) operation {
-	all := grants(strings.Fields("vhost " + needs))
-	op := operation{name: "AMQP 1.0: " + name, also: all.named("+"), changes: changes}
-	op.needs = slices.DeleteFunc(all, func(one string) bool { return one[0] == '+' })
+	op := newOperation("AMQP 1.0: "+name, changes, needs)
 	op.run = func(a *actor) bool {
 		c, err := a.openAMQP10(a.m.entry)
 		if err == nil {
@@ -70,9 +68,8 @@ func overAMQP10(name string, changes bool, needs string, run func(c *amqp10Clien
 		if err != nil && !isUnauthorized(err) {
 			a.t.Errorf("%s: %v", op.name, err)
 		}
-		// In a cluster, the other node learns a moment later that a temporary queue is gone.
-		for tries := 0; strings.Contains(needs, "*") && tries < 500 && a.m.state() != a.m.initial; tries++ {
-			time.Sleep(10 * time.Millisecond)
+		if strings.Contains(needs, "*") {
+			a.awaitTemporaryQueues()
 		}
 		return err == nil
 	}

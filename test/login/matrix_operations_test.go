@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	client "github.com/rabbitmq/amqp091-go"
 )
@@ -30,9 +31,18 @@ const (
 	changes = true
 )
 
+// newOperation returns an operation without its function. needs are separated by spaces; the user always has those
+// that start with +.
+func newOperation(name string, changes bool, needs string) operation {
+	all := grants(strings.Fields("vhost " + needs))
+	op := operation{name: name, also: all.named("+"), changes: changes}
+	op.needs = slices.DeleteFunc(all, func(one string) bool { return one[0] == '+' })
+	return op
+}
+
 func operations() []operation {
 	return slices.Concat(amqpPublishes(), amqpMethods(), amqp10Links(), amqp10Messages(), amqp10Management(),
-		httpOperations(), redrives(), eventStreams())
+		mqttPublishes(), mqttSubscriptions(), stompOperations(), httpOperations(), redrives(), eventStreams())
 }
 
 // actor is a user that runs one operation. An error other than a refusal fails the test.
@@ -40,6 +50,14 @@ type actor struct {
 	t *testing.T
 	m *matrix
 	account
+}
+
+// awaitTemporaryQueues waits for the initial state. In a cluster, the other node learns a moment later that a temporary
+// queue is gone.
+func (a *actor) awaitTemporaryQueues() {
+	for tries := 0; tries < 500 && a.m.state() != a.m.initial; tries++ {
+		time.Sleep(10 * time.Millisecond)
+	}
 }
 
 // corkedConn can buffer frames, so that the broker receives them in one read.

@@ -108,6 +108,10 @@ func startNode(t testing.TB, o server.Options) *server.Server {
 	o.Stream.Listeners = []server.Listener{{Addr: "127.0.0.1:0"}}
 	o.Kafka.Listeners, o.Kafka.InitialRebalanceDelay = []server.Listener{{Addr: "127.0.0.1:0"}}, -1
 	o.Kafka.AutoCreateTopics = true
+	listener := []server.Listener{{Addr: "127.0.0.1:0", TLS: o.TLS.CertFile != ""}}
+	o.MQTT.Listeners, o.WebMQTT.Listeners = listener, listener
+	o.STOMP.Listeners, o.WebSTOMP.Listeners = listener, listener
+	o.MQTT.Exchange, o.STOMP.TopicExchange = "topic", "topic" // as in matrixTopology
 	s, err := server.Start(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
