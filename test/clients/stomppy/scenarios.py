@@ -97,7 +97,7 @@ def acknowledgements():
     c.close()
     c = Client()
     c.do("subscribe", "/queue/work", id="s")
-    assert [c.next().body, c.next().body] == ["2", "3"]
+    assert {c.next().body, c.next().body} == {"2", "3"}  # the requeue may follow the new subscription
     c.close()
 
 
