@@ -35,6 +35,15 @@ type MetadataLog interface {
 	HasMajority() bool
 }
 
+// AbortedError wraps an error of MetadataLog.Propose if the changes are certain never to commit.
+type AbortedError struct{ Err error }
+
+// Error returns the text of the wrapped error.
+func (e AbortedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the wrapped error.
+func (e AbortedError) Unwrap() error { return e.Err }
+
 // proposal is an entry in committer.proposed: a change that has not been queued for storing yet, or
 // a caller that waits for the changes before it.
 type proposal struct {

@@ -90,8 +90,26 @@ type TopologyEdit struct {
 // error, or a 541 error if the cluster did not commit the change.
 //
 // If ctx ends before f starts, f never runs. Once f has started, EditTopology waits for the outcome, so
-// that no change follows the return.
+// that no change follows the return. If the change is aborted, it is rolled back and f may run again.
 func (s *Session) EditTopology(ctx context.Context, f func(*TopologyEdit) error) error {
+	return retryAborted(func() error { return s.editTopologyOnce(ctx, f) })
+}
+
+// maxAbortedAttempts is how often retryAborted tries a change.
+const maxAbortedAttempts = 3
+
+// retryAborted repeats a change that has lost the metadata write lock. That happens to an overloaded node, whose
+// load would only grow if its clients had to reconnect.
+func retryAborted(change func() error) (err error) {
+	for range maxAbortedAttempts {
+		if err = change(); !errors.As(err, new(AbortedError)) {
+			break
+		}
+	}
+	return err
+}
+
+func (s *Session) editTopologyOnce(ctx context.Context, f func(*TopologyEdit) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -217,6 +235,10 @@ func (e *TopologyEdit) SetExpires(queue string, d time.Duration) error {
 // their nodes are down. It skips a queue that no longer has the given ID, and checks no permission. If
 // ctx ends first, the deletion continues.
 func (s *Session) DiscardQueues(ctx context.Context, queues ...QueueState) error {
+	return retryAborted(func() error { return s.discardQueuesOnce(ctx, queues) })
+}
+
+func (s *Session) discardQueuesOnce(ctx context.Context, queues []QueueState) error {
 	var found []*queueRef
 	s.b.mu.RLock()
 	for _, state := range queues {

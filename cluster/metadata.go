@@ -85,6 +85,8 @@ func (n *Node) Propose(cs []meta.Change, done func(uint64, error)) {
 	n.group.Propose(meta.AppendChanges(nil, cs), func(index uint64, err error) {
 		if err == nil {
 			n.updatePeers(meta.NodesIn(cs))
+		} else if errors.Is(err, metalog.ErrAborted) {
+			err = broker.AbortedError{Err: err}
 		}
 		done(index, err)
 	})

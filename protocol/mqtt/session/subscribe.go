@@ -153,9 +153,10 @@ const maxAttempts = 3
 func (s *Session) add(ctx context.Context, subs []Subscription) error {
 	for attempt := 1; ; attempt++ {
 		var obstacles []broker.QueueState
-		queues := s.queues
+		var queues [2]ownQueue
 		var editErr error
-		err := s.bs.EditTopology(ctx, func(e *broker.TopologyEdit) (err error) {
+		err := s.bs.EditTopology(ctx, func(e *broker.TopologyEdit) error {
+			queues = s.queues
 			if obstacles, editErr = s.findObstacles(e.TopologyView, subs); editErr == nil && len(obstacles) == 0 {
 				editErr = s.bind(e, subs, &queues)
 			}
