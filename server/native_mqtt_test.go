@@ -99,6 +99,7 @@ func TestMQTTPropertiesOnStandaloneNode(t *testing.T) {
 }
 
 func TestMQTTPropertiesInCluster(t *testing.T) {
+	t.Parallel() // it mostly waits until the new nodes are voters
 	options := seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true})
 	for i := range options {
 		options[i].MQTT = server.MQTT{Listeners: anyLoopbackPort, QuorumQueues: true}
@@ -110,6 +111,8 @@ func TestMQTTPropertiesInCluster(t *testing.T) {
 	subscriber.Subscribe("failover", 1)
 	subscriber.Disconnect()
 	publishRepeated(connectSession(t, nodes[1], "publisher"), "failover")
+	awaitVoter(t, nodes[1])
+	awaitVoter(t, nodes[2])
 	succeed(t, nodes[0].Shutdown(t.Context()))
 	awaitReadyMessage(t, server.NewNativeClient(t, nodes[2]), "mqtt-subscription-failoverqos1")
 	expectRepeated(t, "after a failover", connectSession(t, nodes[2], "failover"))

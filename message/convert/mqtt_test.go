@@ -91,7 +91,8 @@ func validMQTT(properties []byte) bool {
 // Envelopes are on disk, so these bytes must keep their meaning.
 func TestStoredMQTTEnvelope(t *testing.T) {
 	for stored, m := range map[string]*MQTT{
-		"0206" + "0102030405060708" + "612f62": {QoS: 2, Retain: true, Client: 0x0102030405060708, Topic: []byte("a/b")},
+		"0206" + "0102030405060708" + "612f62": {QoS: 2, Retain: true, Client: 0x0102030405060708,
+			Topic: []byte("a/b")},
 		"0239" + "0000000000000007" + "0000018bcfe569f4" + "0000003c" + "0b020000003c080003722f73" +
 			"09616d712e746f706963" + "03722e73" + "612f62": withProperties(expiry(60), responseTopic("r/s")),
 	} {

@@ -86,8 +86,8 @@ func TestEveryProtocolPair(t *testing.T) {
 	if *record {
 		broker = startRabbitMQ(t)
 	} else {
-		s := servertest.Start(t, servertest.Options{Dir: t.TempDir(), Compatibility: "4.3", HTTP: anyPort, MQTT: anyPort,
-			STOMP: anyPort, Stream: anyPort, Kafka: anyPort, Links: server.Links{Shovel: true}})
+		s := servertest.Start(t, servertest.Options{Dir: t.TempDir(), Compatibility: "4.3", HTTP: anyPort,
+			MQTT: anyPort, STOMP: anyPort, Stream: anyPort, Kafka: anyPort, Links: server.Links{Shovel: true}})
 		broker = listeners{s.Addr(), s.HTTPAddr(), s.MQTTAddr(), s.STOMPAddr(), s.StreamAddr(), s.KafkaAddr()}
 	}
 	got := map[string]string{}

@@ -106,7 +106,8 @@ func amqp10Samples() []sample {
 			amqp10.AppendUint(nil, 3600000)),
 		section(amqp10.SectionMessageAnnotations, symbol("x-k"), str("v")),
 		section(amqp10.SectionProperties, str("m"), amqp10.AppendBinary(nil, "guest"), nil, str("subject"),
-			str("/exchanges/amq.topic/r.s%20t"), str("c"), symbol("text/plain"), symbol("gzip"), nil, created, str("g")),
+			str("/exchanges/amq.topic/r.s%20t"), str("c"), symbol("text/plain"), symbol("gzip"), nil, created,
+			str("g")),
 		section(amqp10.SectionApplicationProperties, str("k"), str("v"), str("a"), str("")), data)
 	values := slices.Concat(withProperties(str("/queues/replies"), uuid),
 		section(amqp10.SectionApplicationProperties, str("bool"), amqp10.AppendBool(nil, true),
