@@ -1,5 +1,7 @@
 // Package wstest is a small WebSocket client for tests. Its Conn is a net.Conn, so a test client of any protocol can
 // run over it.
+//
+// This package is not part of Leveret's Go API.
 package wstest
 
 import (
@@ -47,6 +49,7 @@ type StatusError struct {
 	Body   string
 }
 
+// Error returns the status and the body.
 func (e *StatusError) Error() string { return fmt.Sprintf("HTTP status %d: %s", e.Status, e.Body) }
 
 // Dial connects to the path /ws of a TCP address, and offers the subprotocols.
