@@ -109,8 +109,8 @@ func retainedObject(m *state.Message) object {
 	}
 	exchange, key := message.SplitRoute(m.Route)
 	var published convert.MQTT
-	convert.AppendMQTTDelivery(nil, &convert.Stored{Props: m.Props, Native: m.Native}, &published, string(exchange), false,
-		func() int64 { return 0 })
+	convert.AppendMQTTDelivery(nil, &convert.Stored{Props: m.Props, Native: m.Native}, &published, string(exchange),
+		false, func() int64 { return 0 })
 	return object{{"topic", m.Topic}, {"qos", int(published.QoS)}, {"exchange", string(exchange)},
 		{"routing_key", string(key)}, {"expires_at", knownOrNull(m.Expires, m.Expires != 0)},
 		{"payload_bytes", m.PayloadBytes}, {"payload", text}, {"payload_encoding", encoding}}

@@ -168,6 +168,7 @@ var alsoInTests = map[string][]string{
 	"frontend":            {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "protocol/mqtt", "protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/wire", "protocol/stomp", "stream/records"}, // the contract test
 	"mgmt/metrics":        {"broker/meta"},
 	"broker":              {"cluster/remote", "internal/trial"},
+	"protocol/mqtt/state": {"broker/meta"},
 	"server":              {"amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
 	"server/servertest":   {"server/servertest"},
 	"cmd/leveret":         {"queue", "server/servertest"},

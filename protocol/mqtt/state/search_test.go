@@ -55,7 +55,8 @@ func TestSearchAgreesWithMatches(t *testing.T) {
 		if topic.CheckFilter(filter) != nil {
 			continue
 		}
-		want := slices.DeleteFunc(slices.Clone(topics), func(s string) bool { return !topic.Matches(filter, []byte(s)) })
+		differs := func(s string) bool { return !topic.Matches(filter, []byte(s)) }
+		want := slices.DeleteFunc(slices.Clone(topics), differs)
 		got, _ := searchAll(x, filter, 1+i%7)
 		equal(t, filter, got, want...)
 	}
