@@ -177,6 +177,6 @@ func TestLargePacketsShareTheBudget(t *testing.T) {
 		if n.messages("out") != 1 || time.Since(start) != time.Minute {
 			t.Errorf("%d messages after %v, want one after the timeout", n.messages("out"), time.Since(start))
 		}
-		stuck[0].ExpectDisconnect(0x97)
+		stuck[1].ExpectDisconnect(0x97)
 	})
 }

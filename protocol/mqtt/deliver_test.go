@@ -103,6 +103,22 @@ func TestRetainedMessagesPrecedeLiveOnes(t *testing.T) {
 	}
 }
 
+func TestMessageRetainedAfterSubackArrivesOnce(t *testing.T) {
+	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+		pub, c := n.connect(v311, "pub"), n.connect(v311, "c")
+		for _, name := range []string{"old/1", "old/2"} { // they fill the window, which delays the second filter
+			pub.Publish(mqtttest.Packet{Topic: name, QoS: 1, Retain: true, Payload: "x"})
+		}
+		c.TrySubscribe(nil, mqtttest.Filter{Topic: "old/+", QoS: 1}, mqtttest.Filter{Topic: "new", QoS: 1})
+		pub.Publish(mqtttest.Packet{Topic: "new", QoS: 1, Retain: true, Payload: "x"})
+		c.Receive()
+		c.Receive()
+		if p := c.Receive(); p.Topic != "new" || p.Retain {
+			t.Errorf("got %v, want the live message", p)
+		}
+	})
+}
+
 func TestPacketIDsSkipThoseInUse(t *testing.T) {
 	var f flights
 	held := []uint16{f.add(nil, 0, 1), f.add(nil, 0, 1)}

@@ -108,8 +108,8 @@ func (f *flights) remove(i int) {
 	}
 }
 
-// handleAck handles a PUBACK, PUBREC or PUBCOMP. As in RabbitMQ, an unknown packet ID is ignored, and a reason code that
-// is an error dead-letters the message.
+// handleAck handles a PUBACK, PUBREC or PUBCOMP. As in RabbitMQ, an unknown packet ID is ignored, and a reason code
+// that is an error dead-letters the message.
 func (c *conn) handleAck(t wire.Type, id uint16, code wire.Code) error {
 	o, failed := &c.outbound, code >= wire.UnspecifiedError
 	c.out.LockState()

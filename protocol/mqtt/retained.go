@@ -11,11 +11,16 @@ import (
 // retainedDelivery sends the retained messages of new subscriptions, one page at a time and as fast as the client
 // reads and acknowledges them. Live messages are held meanwhile, so that no retained message follows a newer one.
 type retainedDelivery struct {
-	subs       []wire.Subscription // the first one is being served
-	page       []state.Message     // what remains of its current page
-	after      string              // the last topic that was fetched for it
-	last       bool                // there is no further page
-	progressed bool                // since takeProgress
+	searches   []retainedSearch // the first one is being sent
+	progressed bool             // since takeProgress
+}
+
+// retainedSearch finds the retained messages of one subscription.
+type retainedSearch struct {
+	wire.Subscription
+	page  []state.Message // what remains of the current page
+	after string          // the last topic that was fetched
+	last  bool            // there is no further page
 }
 
 // queueRetained makes sendRetained send the retained messages that match a subscription.
@@ -27,19 +32,48 @@ func (c *conn) queueRetained(sub *wire.Subscription) {
 	if c.outbound.retained == nil {
 		c.outbound.retained = &retainedDelivery{}
 	}
-	c.outbound.retained.subs = append(c.outbound.retained.subs, *sub)
+	c.outbound.retained.searches = append(c.outbound.retained.searches, retainedSearch{Subscription: *sub})
 }
 
 func (c *conn) cancelRetained(filter string) {
-	r := c.outbound.retained
-	if r == nil {
-		return
+	if r := c.outbound.retained; r != nil {
+		r.searches = slices.DeleteFunc(r.searches, func(s retainedSearch) bool { return s.Filter == filter })
 	}
-	if i := slices.IndexFunc(r.subs, func(s wire.Subscription) bool { return s.Filter == filter }); i == 0 {
-		*r = retainedDelivery{subs: r.subs[1:]}
-	} else if i > 0 {
-		r.subs = slices.Delete(r.subs, i, i+1)
+}
+
+// maxPrefetchedBytes is the size of the fetched pages from which prefetchRetained fetches no more.
+const maxPrefetchedBytes = 1 << 20
+
+// prefetchRetained fetches the first pages before SUBACK is sent. A message that is published in response to the SUBACK
+// would otherwise arrive twice, as a retained and as a live message.
+func (c *conn) prefetchRetained() error {
+	r, size := c.outbound.retained, 0
+	for i := 0; r != nil && i < len(r.searches) && size < maxPrefetchedBytes; i++ {
+		s := &r.searches[i]
+		if s.after == "" && !s.last {
+			if err := c.fetchPage(s); err != nil {
+				return err
+			}
+		}
+		for j := range s.page {
+			size += s.page[j].Size()
+		}
 	}
+	return nil
+}
+
+func (c *conn) fetchPage(s *retainedSearch) error {
+	if failure := c.failure.Load(); failure != nil {
+		return failure
+	}
+	page, more, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, s.Filter, s.after)
+	if err != nil {
+		return wire.Errorf(wire.ImplementationSpecificError, "cannot read the retained messages: %v", err)
+	}
+	if s.page, s.last, c.input.heard = page, !more || len(page) == 0, true; len(page) > 0 {
+		s.after = page[len(page)-1].Topic
+	}
+	return nil
 }
 
 // takeProgress reports whether a retained message has been sent since the last call. r may be nil.
@@ -81,28 +115,18 @@ func (c *conn) sendRetained() error {
 	if !c.outbound.held {
 		return nil
 	}
-	for r := c.outbound.retained; r != nil && len(r.subs) > 0; {
-		if len(r.page) > 0 && !c.sendPage(r) {
+	for r := c.outbound.retained; r != nil && len(r.searches) > 0; {
+		s := &r.searches[0]
+		if len(s.page) > 0 && !c.sendPage(r) {
 			return nil
 		}
-		if r.last {
-			*r = retainedDelivery{subs: r.subs[1:], progressed: true}
+		if s.page = nil; s.last {
+			r.searches = r.searches[1:]
 			continue
 		}
-		if failure := c.failure.Load(); failure != nil {
-			return failure
-		}
-		// SUBACK stays in the buffer until the first page has been read. Otherwise a message that is published after
-		// the client has seen SUBACK could arrive twice, as a retained and as a live one.
-		if r.after != "" {
-			c.out.Flush()
-		}
-		page, more, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, r.subs[0].Filter, r.after)
-		if err != nil {
-			return wire.Errorf(wire.ImplementationSpecificError, "cannot read the retained messages: %v", err)
-		}
-		if r.page, r.last, c.input.heard = page, !more || len(page) == 0, true; len(page) > 0 {
-			r.after = page[len(page)-1].Topic
+		c.out.Flush()
+		if err := c.fetchPage(s); err != nil {
+			return err
 		}
 	}
 	c.outbound.retained = nil
@@ -116,18 +140,18 @@ func (c *conn) sendPage(r *retainedDelivery) bool {
 	defer putScratch(scratch)
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
-	sub := &r.subs[0]
-	ids := c.appendSubscriptionID(nil, sub.ID)
-	for ; len(r.page) > 0; r.page, r.progressed = r.page[1:], true {
+	s := &r.searches[0]
+	ids := c.appendSubscriptionID(nil, s.ID)
+	for ; len(s.page) > 0; s.page, r.progressed = s.page[1:], true {
 		if !c.hasRoomLocked() {
 			c.in.Wake() // HandleWakeup then watches whether the client reads
 			return false
 		}
 		m := outgoing{ids: ids}
-		if !c.decode(&m, &r.page[0].Content, scratch) || sub.NoLocal && m.Client == c.client.hash {
+		if !c.decode(&m, &s.page[0].Content, scratch) || s.NoLocal && m.Client == c.client.hash {
 			continue
 		}
-		m.Topic, m.QoS, m.Retain = []byte(r.page[0].Topic), min(m.QoS, sub.QoS), true
+		m.Topic, m.QoS, m.Retain = []byte(s.page[0].Topic), min(m.QoS, s.QoS), true
 		if c.publishLocked(&m, nil, 0) == windowFull {
 			return false
 		}

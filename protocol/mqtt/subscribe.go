@@ -38,7 +38,8 @@ func (c *conn) handleSubscribe(body []byte) error {
 			continue
 		}
 		code := codeOf(result.Err, wire.UnspecifiedError)
-		if codes[positions[i]] = code; code != wire.QuotaExceeded && (code != wire.NotAuthorized || !c.srv.opt.StayConnected) {
+		codes[positions[i]] = code
+		if code != wire.QuotaExceeded && (code != wire.NotAuthorized || !c.srv.opt.StayConnected) {
 			fatal = cmp.Or(fatal, result.Err)
 		} else if i == len(valid)-1 || i == 0 { // limits the log lines for one packet
 			c.warn("refusing the subscription of an MQTT client", result.Err)
@@ -46,6 +47,9 @@ func (c *conn) handleSubscribe(body []byte) error {
 	}
 	if err := c.updateConsumers(); err != nil {
 		return err
+	}
+	if fatal == nil {
+		fatal = c.prefetchRetained()
 	}
 	c.send(func(b []byte) []byte { return wire.AppendSuback(b, c.client.version, id, codes) })
 	return fatal
