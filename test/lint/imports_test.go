@@ -169,6 +169,7 @@ var alsoInTests = map[string][]string{
 	"mgmt/metrics":        {"broker/meta"},
 	"broker":              {"cluster/remote", "internal/trial"},
 	"protocol/mqtt/state": {"broker/meta"},
+	"protocol/mqtt":       {"broker/meta"},
 	"server":              {"amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
 	"server/servertest":   {"server/servertest"},
 	"cmd/leveret":         {"queue", "server/servertest"},
