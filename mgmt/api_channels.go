@@ -164,7 +164,7 @@ var consumerColumns = []column[*consumerRow]{
 	{"oldest_delivery_at", func(k *consumerRow) any { return unixMillisOrNull(k.oldestDelivery()) }},
 	{"offset", func(k *consumerRow) any { offset, _ := k.position(); return offset }},
 	{"offset_lag", func(k *consumerRow) any { _, lag := k.position(); return lag }},
-	{"protocol", func(k *consumerRow) any { return onlyMQTTOrSTOMP(k.Channel.Connection, k.Channel.Connection.Protocol) }},
+	{"protocol", func(k *consumerRow) any { return mqttOrSTOMPProtocol(k.Channel.Connection) }},
 	{"link_credit", func(k *consumerRow) any { return onlyAMQP10(k.Channel.Connection, int64(k.LinkCredit)) }},
 }
 

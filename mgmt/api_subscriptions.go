@@ -31,12 +31,12 @@ func stompDetails(s *broker.STOMPView) any {
 	return object{{"session_id", s.SessionID}, {"version", s.Version}, {"implicit_connect", s.Implicit}}
 }
 
-// onlyMQTTOrSTOMP returns value for a connection of these protocols, and absent for any other.
-func onlyMQTTOrSTOMP(c *broker.ConnectionView, value any) any {
+// mqttOrSTOMPProtocol returns the protocol of an MQTT or STOMP connection, and absent for any other.
+func mqttOrSTOMPProtocol(c *broker.ConnectionView) any {
 	if c.MQTT == nil && c.STOMP == nil {
 		return absent{}
 	}
-	return value
+	return c.Protocol
 }
 
 // connectionSubscriptions lists the subscriptions of an MQTT or STOMP connection, sorted by destination.

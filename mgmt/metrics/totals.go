@@ -39,7 +39,8 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.mqttGauge("global_consumers", mqtt.subscribers)
 	x.streamSample("global_consumers", streamProtocol, uint64(subscriptions))
 	x.family("global_publishers", gauge,
-		"Open channels and MQTT connections that have published, incoming AMQP 1.0 links and stream protocol publishers")
+		"Open channels and MQTT connections that have published, incoming AMQP 1.0 links "+
+			"and stream protocol publishers")
 	x.sample("global_publishers", "{"+amqp091+"}", float64(publishers))
 	x.sample("global_publishers", "{"+amqp10+"}", float64(linkPublishers))
 	x.mqttGauge("global_publishers", mqtt.publishers)

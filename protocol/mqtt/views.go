@@ -14,7 +14,8 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 	p := &c.client
 	v.Mechanism, v.Properties, v.Heartbeat = "none", p.properties, p.keepAlive
 	v.MQTT = &broker.MQTTView{Protocol: c.protocol(), ClientID: p.id, CertificateLogin: p.certificateLogin,
-		CleanStart: p.cleanStart, SessionExpiry: p.expiry, Exchange: c.srv.opt.Exchange, Prefetch: p.window, Will: p.will}
+		CleanStart: p.cleanStart, SessionExpiry: p.expiry, Exchange: c.srv.opt.Exchange, Prefetch: p.window,
+		Will: p.will}
 	v.Subscriptions = c.describeSubscriptions
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
@@ -55,10 +56,16 @@ func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
 
 // Channels implements frontend.Handler. It describes the connection's consumers and totals as one channel.
 func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
-	view := &broker.ChannelView{Connection: v, Prefetch: c.client.window, Deliveries: map[string]broker.DeliverCounts{}}
+	view := &broker.ChannelView{Connection: v, Prefetch: c.client.window}
 	c.out.LockState()
 	consumers := c.outbound.consumers
 	for _, k := range consumers {
+		if k.counts == (broker.DeliverCounts{}) {
+			continue // an entry costs a time series, and most devices are idle
+		}
+		if view.Deliveries == nil {
+			view.Deliveries = map[string]broker.DeliverCounts{}
+		}
 		view.Deliveries[k.queue.Name] = k.counts
 	}
 	view.Unacked = c.outbound.flights.len()

@@ -24,7 +24,7 @@ func mqttRows() []row {
 		{key: "mqtt-persistent", title: "same, persistent session", relative: tenth,
 			measure: mqttFlow(mqttLoad{name: "persistent", qos: 1, persistent: true}, false, 1)},
 		{key: "mqtt-prefetch-10", title: "MQTT QoS 1, clean session, 10 deliveries in flight (the default), 1p 1c",
-			measure: mqttFlow(mqttLoad{name: "prefetch", qos: 1, inFlight: 10}, false, 1)},
+			relative: tenth, measure: mqttFlow(mqttLoad{name: "prefetch", qos: 1, inFlight: 10}, false, 1)},
 		{key: "mqtt-web", title: "MQTT over WebSocket, QoS 0, 1p 1c", relative: fifth,
 			measure: mqttFlow(mqttLoad{name: "web"}, true, 1)},
 		{key: "mqtt-fanout", title: "MQTT QoS 0, fan-out 1 to 100 subscribers, per delivery",
@@ -105,7 +105,8 @@ func idleSubscribers(qos byte) measureFunc {
 				after, err = settledMemory(ctx, r, b)
 			}
 			have = want
-			fs = append(fs, metric{idleMetricName(idleSubscriberCounts[i]), kilobytes, (after - before) / float64(have)})
+			each := (after - before) / float64(have)
+			fs = append(fs, metric{idleMetricName(idleSubscriberCounts[i]), kilobytes, each})
 		}
 		return fs, err
 	}

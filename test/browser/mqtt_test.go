@@ -69,7 +69,8 @@ func TestMQTTAndSTOMPConnections(t *testing.T) {
 	p.seeRow("Subscriptions", "/queue/jobs|client|"+markup+"|jobs")
 
 	p.fill("Search", "lamp")
-	p.clickElement("the search result", `[...document.querySelectorAll('#hits a')].find(a => a.text.startsWith('Conn'))`)
+	p.clickElement("the search result",
+		`[...document.querySelectorAll('#hits a')].find(a => a.text.startsWith('Conn'))`)
 	p.see("Client ID")
 	p.click("Close…")
 	p.click("Close connection")

@@ -19,7 +19,8 @@ func TestMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 		var c *mqtttest.Client
 		eventuallySucceeds(t, func() error { // until the nodes know each other's versions
 			c = mqtttest.Dial(t, ip+":1883", mqtttest.V311)
-			if code := c.TryConnect(mqtttest.Packet{ClientID: "lamp", UserName: "guest", Password: "guest"}).Code; code != 0 {
+			p := mqtttest.Packet{ClientID: "lamp", UserName: "guest", Password: "guest"}
+			if code := c.TryConnect(p).Code; code != 0 {
 				return fmt.Errorf("CONNACK has the return code %d", code)
 			}
 			return nil
@@ -45,7 +46,8 @@ func TestMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 			`"client_name":"lamp","messages_unacknowledged":1`)
 		n.awaitResponse(":15672/api/overview", `"channels":0`, `"consumers":1`, `"protocol":"mqtt"`)
 	}
-	const delivered = `rabbitmq_global_messages_delivered_total{protocol="%s",queue_type="rabbit_classic_queue"} %d` + "\n"
+	const delivered = `rabbitmq_global_messages_delivered_total{protocol="%s",` +
+		`queue_type="rabbit_classic_queue"} %d` + "\n"
 	host.awaitResponse(":15692/metrics", fmt.Sprintf(delivered, "mqtt311", 0), fmt.Sprintf(delivered, "amqp091", 0))
 	other.awaitResponse(":15692/metrics", fmt.Sprintf(delivered, "mqtt311", 1), fmt.Sprintf(delivered, "amqp091", 0))
 

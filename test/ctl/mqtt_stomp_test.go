@@ -12,8 +12,8 @@ import (
 
 // The columns that --verbose prints in RabbitMQ 4.2.5.
 const (
-	mqttColumns = `pid protocol host port peer_host peer_port ssl ssl_protocol ssl_key_exchange ssl_cipher ssl_hash vhost
-		user client_id conn_name user_property connection_state ssl_login_name recv_cnt recv_oct send_cnt send_oct
+	mqttColumns = `pid protocol host port peer_host peer_port ssl ssl_protocol ssl_key_exchange ssl_cipher ssl_hash
+		vhost user client_id conn_name user_property connection_state ssl_login_name recv_cnt recv_oct send_cnt send_oct
 		send_pend clean_sess will_msg retainer_pid exchange prefetch messages_unconfirmed messages_unacknowledged`
 	stompColumns = `conn_name connection connection_state session_id channel version implicit_connect auth_login
 		auth_mechanism peer_addr host port peer_host peer_port protocol channels channel_max frame_max client_properties
@@ -34,7 +34,8 @@ func TestMQTTAndSTOMPListings(t *testing.T) {
 	stomptest.Dial(t, stomp).Connect()
 	all := func(columns string) string { return strings.Join(strings.Fields(columns), " ") }
 	cli.expect(t, []toolCase{
-		{"rabbitmqctl list_mqtt_connections", "Listing MQTT connections ...\nclient_id\tconn_name\nlamp\t127.0.0.1:", "", 0},
+		{"rabbitmqctl list_mqtt_connections",
+			"Listing MQTT connections ...\nclient_id\tconn_name\nlamp\t127.0.0.1:", "", 0},
 		{"rabbitmqctl -s list_mqtt_connections client_id protocol user clean_sess exchange prefetch ssl_login_name",
 			"lamp\tMQTT 3-1-1\tguest\tfalse\tamq.topic\t10\tnone\n", "", 0},
 		{"rabbitmqctl -s list_web_mqtt_connections client_id clean_sess", "page\ttrue\n", "", 0},

@@ -49,8 +49,8 @@ func TestMQTTConnection(t *testing.T) {
 	} {
 		t.Run(c.label, func(t *testing.T) {
 			b := startWithPlugins(t)
-			lamp := mqtttest.Dial(t, b.MQTTAddr(), c.version).Connect(mqtttest.Packet{ClientID: "lamp", CleanStart: true,
-				KeepAlive: 600, Will: &mqtttest.Packet{Topic: "gone", Payload: "secret"}})
+			lamp := mqtttest.Dial(t, b.MQTTAddr(), c.version).Connect(mqtttest.Packet{ClientID: "lamp",
+				CleanStart: true, KeepAlive: 600, Will: &mqtttest.Packet{Topic: "gone", Payload: "secret"}})
 			lamp.Subscribe("a/+", 0)
 			lamp.Subscribe("b/#", 1)
 			lamp.Publish(mqtttest.Packet{Topic: "nowhere"})

@@ -51,7 +51,8 @@ func mqttConnections(protocol string) func(*run) ([]Table, error) {
 // connectionsOf returns the connections of all versions of a protocol, such as "Web MQTT".
 func (r *run) connectionsOf(protocol string) ([]Table, error) {
 	all, err := r.list("connections")
-	return slices.DeleteFunc(all, func(c Table) bool { return !strings.HasPrefix(c.text("protocol"), protocol+" ") }), err
+	isOther := func(c Table) bool { return !strings.HasPrefix(c.text("protocol"), protocol+" ") }
+	return slices.DeleteFunc(all, isOther), err
 }
 
 // clientColumns returns the columns that the listings of MQTT and STOMP connections share.
@@ -59,7 +60,8 @@ func clientColumns() []column {
 	return append([]column{
 		{name: "conn_name", field: "name"}, {name: "connection_state", field: "state"},
 		{name: "protocol", field: "protocol"}, {name: "node", field: "node"},
-		{name: "host", field: "host", shape: shapeAddress}, {name: "peer_host", field: "peer_host", shape: shapeAddress},
+		{name: "host", field: "host", shape: shapeAddress},
+		{name: "peer_host", field: "peer_host", shape: shapeAddress},
 	}, plainColumns("port peer_port ssl ssl_protocol ssl_key_exchange ssl_cipher ssl_hash")...)
 }
 
