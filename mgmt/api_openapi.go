@@ -227,9 +227,7 @@ func extensionSpecs() map[string]operationSpec {
 		"GET arguments": {response: arraySchema(objectSchema("name:string policy:string? for:string kind:string least:integer? most:integer? effect:boolean text:string",
 			field{"types", stringList}, field{"choices", stringList}))},
 		"GET logs": {query: "level:string", response: typeSchema("string"), mediaType: "text/event-stream"},
-
 		"GET connections/{connection}/subscriptions": {response: subscriptionsSchema()},
-
 		"GET amqp10/sessions": {response: sessionsSchema("connection_name:string container_id:string user:string " +
 			"vhost:string node:string")},
 		"DELETE consumers/{vhost}/{channel}/{tag}": {},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -26,6 +27,7 @@ func TestSpringUserQueuesAreFoundUntilTheyExpire(t *testing.T) {
 
 		ts.do("PUT", path+"price.updates-user0f8fad5b-d9cb-469f-a165-70867728950e", `{"durable":true}`)
 		time.Sleep(2 * diagnoseInterval)
+		synctest.Wait()
 		all := ts.findings()
 		if len(all) != 1 || all[0].Code != "spring_user_queues" || all[0].Evidence["queues"] != 10.0 {
 			t.Fatalf("%+v", all)
@@ -38,6 +40,7 @@ func TestSpringUserQueuesAreFoundUntilTheyExpire(t *testing.T) {
 		quoted, _ := json.Marshal(pattern)
 		ts.do("PUT", "/api/policies/%2F/p", `{"pattern":`+string(quoted)+`,"definition":{"expires":1800000}}`)
 		time.Sleep(2 * diagnoseInterval)
+		synctest.Wait()
 		if all := ts.findings(); len(all) != 0 {
 			t.Errorf("with the suggested policy: %+v", all)
 		}
