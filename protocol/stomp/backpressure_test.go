@@ -193,3 +193,46 @@ func TestTransactionBudget(t *testing.T) {
 		n.expectReady("q", 0)
 	})
 }
+
+func TestAlarmEndsWhileOutputStopsTheReader(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		c, publisher := n.dial().Connect(), n.dial().Connect()
+		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/in")
+		if err := c.WriteString("SEND\ndestination:/queue/out\n\nm"); err != nil {
+			t.Fatal(err)
+		}
+		bodies := []string{strings.Repeat("x", 64<<10), strings.Repeat("x", 3<<20)} // one is written, one is pending
+		for _, body := range bodies {
+			publisher.Do("SEND", body, "destination:/queue/in")
+			synctest.Wait()
+		}
+		n.broker.SetAlarm(broker.DiskAlarm, true)
+		if err := c.WriteString("\x00"); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		n.broker.SetAlarm(broker.DiskAlarm, false)
+		pass(2 * time.Second) // the stalled reader uses up the wake-up
+		for _, body := range bodies {
+			c.ExpectMessage(body)
+		}
+		n.expectReady("out", 1)
+	})
+}
+
+func TestTransactionOfClientThatLeftStaysAtomic(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		c, id := consumeOne(n)
+		c.Do("BEGIN", "", "transaction:t")
+		n.broker.SetAlarm(broker.DiskAlarm, true)
+		c.Send("SEND", "copy", "destination:/queue/out", "transaction:t")
+		c.Send("ACK", "", id, "transaction:t")
+		c.Send("COMMIT", "", "transaction:t")
+		c.Send("SEND", "m", "destination:/queue/later")
+		c.Close()
+		n.expectReady("in", 1)
+		n.broker.SetAlarm(broker.DiskAlarm, false)
+		n.expectReady("out", 0)
+		n.expectReady("later", 1)
+	})
+}

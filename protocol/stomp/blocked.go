@@ -58,12 +58,15 @@ func (c *conn) receive(f *wire.Frame) error {
 	return nil
 }
 
+// canRunBacklog reports whether frames wait although no alarm is raised.
+func (c *conn) canRunBacklog() bool { return len(c.backlog.frames) > 0 && c.acceptor.Alarm() == "" }
+
 // runBacklog handles the frames of the backlog, up to the first one that an alarm still blocks.
 func (c *conn) runBacklog() (err error) {
-	rest := c.backlog.frames
-	if len(rest) == 0 || c.acceptor.Alarm() != "" {
+	if !c.canRunBacklog() {
 		return nil
 	}
+	rest := c.backlog.frames
 	c.blocked.Store(false)
 	var parser wire.Parser
 	for len(rest) > 0 && err == nil {

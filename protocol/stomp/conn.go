@@ -84,6 +84,9 @@ func (c *conn) handle(f *wire.Frame) error {
 	if e, ok := err.(*errorFrame); ok && !e.fatal {
 		c.logRefused(e)
 		c.sendError(e)
+		if id, ok := f.Get(wire.Transaction); ok && c.backlog.abandoned {
+			c.abort(string(id)) // its ACKs fail because the messages are requeued, so it must not commit the rest
+		}
 		return nil
 	}
 	return err
@@ -150,7 +153,7 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 		return next, message.Errorf(message.ConnectionForced, "credential expired")
 	}
 	c.endCancelled()
-	if c.input.reading && len(c.backlog.frames) > 0 && c.acceptor.Alarm() == "" {
+	if c.input.reading && c.canRunBacklog() {
 		return next, errUnblocked
 	}
 	unread, unreadErr := c.base.CheckStalledOutput(now)

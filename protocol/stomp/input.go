@@ -94,6 +94,9 @@ func (c *conn) maxFrameBytes() int {
 
 // read reads from the socket once. The frames of earlier reads must have been flushed.
 func (c *conn) read() (err error) {
+	if c.canRunBacklog() { // a stall may have used up the wake-up for the end of the alarm
+		return errUnblocked
+	}
 	in := &c.input
 	if in.large == nil && len(in.data) > 0 && cap(in.data) < bufferBytes {
 		in.data = append(in.buffer.bytes[:0], in.data...)
