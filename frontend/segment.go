@@ -73,6 +73,10 @@ func (s *Segment) overtake(n int) {
 	copy(s.b, confirms[:added])
 }
 
+// KeepOrder keeps the confirms that are being appended from overtaking deliveries. Only the encode function of a
+// Confirmer may call it.
+func (s *Segment) KeepOrder() { s.deliveries = 0 }
+
 // segmentEnd is the length that a segment had at some time.
 type segmentEnd struct{ bytes, refs, size int }
 

@@ -1,6 +1,7 @@
 package stomp
 
 import (
+	"bytes"
 	"crypto/md5"
 	"encoding/binary"
 	"maps"
@@ -24,12 +25,18 @@ type declaredQueue struct {
 	deleted bool   // the server has cancelled a subscription to it, which happens before the deletion is complete
 }
 
+// lineBreaks are removed from the name of a queue when it is declared, but not when it is used.
+const lineBreaks = "\r\n"
+
 // ensureQueue declares the queue of a /queue destination, unless the connection has done so and it still exists.
 func (c *conn) ensureQueue(name []byte, f *wire.Frame) (err error) {
 	known, deletions := c.declared.byName[string(name)], c.session.QueueDeletions()
 	if known != nil && !known.deleted && (known.checked == deletions || c.queueExists(known.request.Queue)) {
 		known.checked = deletions
 		return nil
+	}
+	if bytes.ContainsAny(name, lineBreaks) {
+		return refuse("Invalid destination", "The name of a queue may not contain a line break\n")
 	}
 	q := &declaredQueue{checked: deletions}
 	if known != nil && string(f.Command) == "SEND" {
@@ -129,6 +136,8 @@ func subscriptionQueue(key []byte, f *wire.Frame) (string, error) {
 	const prefix = "stomp-subscription"
 	if name, ok := f.Lookup("x-queue-name"); len(name) > maxNameBytes {
 		return "", errLongValue("x-queue-name")
+	} else if strings.ContainsAny(name, lineBreaks) {
+		return "", refuse("Invalid header", "The value of 'x-queue-name' may not contain a line break\n")
 	} else if ok {
 		return name, nil
 	}

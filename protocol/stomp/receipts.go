@@ -73,7 +73,9 @@ func (c *conn) confirmLocked(s *frontend.Segment, tag uint64, _, accepted bool) 
 		r.failed, r.waiting, r.head = true, nil, 0
 	}
 	for publish, id, ok := r.first(); ok && publish <= tag; publish, id, ok = r.first() {
-		c.appendReceiptLocked(s, id)
+		if c.appendReceiptLocked(s, id); publish == 0 {
+			s.KeepOrder() // a client stops listening to a subscription at the receipt of UNSUBSCRIBE
+		}
 		r.head += receiptPrefixBytes + len(id)
 	}
 	if r.head > len(r.waiting)/2 {

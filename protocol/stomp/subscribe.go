@@ -233,7 +233,7 @@ func (c *conn) unsubscribe(f *wire.Frame) error {
 		return nil
 	}
 	name, err := subscriptionQueue([]byte(sub.topic), f)
-	if err != nil {
+	if err != nil || name != sub.queue { // the headers may name the queue of another client
 		return err
 	}
 	return c.deleteQueue(name)

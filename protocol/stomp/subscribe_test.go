@@ -1,0 +1,52 @@
+package stomp
+
+import (
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/stomptest"
+)
+
+func TestNoMessageFollowsTheReceiptOfUnsubscribe(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		c := n.dial().Connect()
+		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/q")
+		frames := stomptest.NewFrame("SEND", "m", "destination:/queue/q", "receipt:send").Encode() +
+			stomptest.NewFrame("UNSUBSCRIBE", "", "id:1", "receipt:unsubscribe").Encode()
+		if err := c.WriteString(frames); err != nil {
+			t.Fatal(err)
+		}
+		c.ExpectMessage("m")
+		c.Expect("RECEIPT", "receipt-id:send")
+		c.Expect("RECEIPT", "receipt-id:unsubscribe")
+	})
+}
+
+func TestUnsubscribeDeletesOnlyItsOwnQueue(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		c := n.dial().Connect()
+		c.Do("SEND", "m", "destination:/queue/other")
+		for _, step := range []struct {
+			name string
+			own  int
+		}{{"other", 0}, {"own", -1}} {
+			c.Do("SUBSCRIBE", "", "id:1", "destination:/topic/t", "durable:true", "auto-delete:false",
+				"x-queue-name:own")
+			c.Do("UNSUBSCRIBE", "", "id:1", "durable:true", "x-queue-name:"+step.name)
+			n.expectReady("other", 1)
+			n.expectReady("own", step.own)
+		}
+	})
+}
+
+func TestQueueNameWithLineBreakIsRefused(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		c := n.dial().Connect()
+		for _, name := range []string{"a\nb", "ab\r"} {
+			c.Send("SEND", "m", "destination:/queue/"+name, "receipt:r")
+			c.Expect("ERROR", "message:Invalid destination")
+			c.Send("SUBSCRIBE", "", "id:1", "destination:/topic/t", "x-queue-name:"+name, "receipt:r")
+			c.Expect("ERROR", "message:Invalid header")
+		}
+		n.expectReady("ab", -1)
+	})
+}
