@@ -66,7 +66,7 @@ func (c *conn) checkSubscription(sub *wire.Subscription) (wire.Code, error) {
 	}
 	switch {
 	case err != nil:
-		return 0, wire.Errorf(wire.TopicFilterInvalid, "invalid topic filter %.100q: %v", sub.Filter, err)
+		return 0, wire.Errorf(wire.TopicFilterInvalid, "invalid topic filter '%.100s': %v", sub.Filter, err)
 	case shared && sub.NoLocal:
 		return 0, wire.Errorf(wire.ProtocolError, "a shared subscription cannot have the option No Local")
 	case len(sub.Filter) > topic.MaxBytes || len(c.srv.opt.Mapping.BindingKey(sub.Filter)) > topic.MaxBytes:

@@ -79,7 +79,7 @@ func (r *reader) version() Version {
 	case name == "MQTT" || name == "MQIsdp":
 		r.fail(UnsupportedProtocolVersion, "protocol %s level %d is not supported; use MQTT 3.1, 3.1.1 or 5.0", name, v)
 	default:
-		r.fail(MalformedPacket, "the protocol name is %.16q, expected \"MQTT\" or \"MQIsdp\"", name)
+		r.fail(MalformedPacket, "the protocol name is '%.16s', expected 'MQTT' or 'MQIsdp'", name)
 	}
 	return 0
 }
