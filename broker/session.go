@@ -122,6 +122,10 @@ func (s *Session) context() context.Context {
 	return s.opt.Context
 }
 
+// SetContext replaces SessionOptions.Context, for work that must be authorized after that has ended. No other
+// goroutine may be checking a permission of the session.
+func (s *Session) SetContext(ctx context.Context) { s.opt.Context = ctx }
+
 // Close closes the session and deletes its exclusive queues. Once it returns, lookups no longer
 // find these queues.
 func (s *Session) Close() {

@@ -180,3 +180,20 @@ func TestLargePacketsShareTheBudget(t *testing.T) {
 		stuck[1].ExpectDisconnect(0x97)
 	})
 }
+
+func TestPubrelDoesNotOvertakeParkedDuplicate(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		n.bind("out", "b", nil)
+		c, p := n.connect(v311, "c"), mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", QoS: 2, ID: 7}
+		c.Send(p)
+		c.Expect(mqtttest.Pubrec)
+		n.broker.ForceAlarm(broker.DiskAlarm, true)
+		p.Dup = true
+		c.Send(p, mqtttest.Packet{Type: mqtttest.Pubrel, ID: 7})
+		pass(time.Second)
+		n.broker.ForceAlarm(broker.DiskAlarm, false)
+		if c.Expect(mqtttest.Pubcomp); n.messages("out") != 1 {
+			t.Errorf("the message was published %d times", n.messages("out"))
+		}
+	})
+}

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"sync/atomic"
@@ -103,6 +104,9 @@ func (c *conn) handle(p *packet) error {
 		switch {
 		case err != nil:
 			return err
+		case p.Type == wire.TypePubrel && c.inbound != nil && c.inbound.parked != nil:
+			// A parked duplicate of its PUBLISH would otherwise count as a new message.
+			return c.park(&packet{Header: p.Header, body: binary.BigEndian.AppendUint16(nil, id)})
 		case p.Type == wire.TypePubrel:
 			c.handlePubrel(id)
 			return nil

@@ -102,18 +102,15 @@ func (c *conn) connect(m *wire.Connect) error {
 		}
 		return err
 	}
-	ack := wire.Connack{SessionExpiry: c.expiry, HasSessionExpiry: true, ReceiveMaximum: receiveMaximum,
+	ack := wire.Connack{HasSessionExpiry: true, ReceiveMaximum: receiveMaximum,
 		TopicAliasMaximum: uint16(opt.TopicAliasMaximum), MaxPacketSize: uint32(c.maxPacketBytes())}
 	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
 		Exchange: opt.Exchange, Mapping: opt.Mapping, CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum,
-		MaxSubscriptions: opt.MaxSubscriptions, Version: m.Version})
-	if err != nil {
+		MaxSubscriptions: opt.MaxSubscriptions, Version: m.Version, Attach: c.attachSession})
+	if err != nil { // c.session is nil, so close does not end a stored session
 		return err
 	}
-	c.outbound.init(c.expiry > 0)
-	if err := c.updateConsumers(); err != nil {
-		return err
-	}
+	ack.SessionExpiry = c.expiry
 	if err := opt.State.EndWillDelay(ctx, c.client.vhost, c.client.id, m.CleanStart); err != nil {
 		c.warn("cannot cancel the delayed will of an MQTT client's last connection, which may be published", err)
 	}
@@ -128,6 +125,13 @@ func (c *conn) connect(m *wire.Connect) error {
 	c.in.Wake() // HandleWakeup then sets the read deadline
 	c.log(slog.LevelInfo, "Accepted MQTT connection")
 	return nil
+}
+
+// attachSession starts the consumers of a session that is being opened.
+func (c *conn) attachSession(s *session.Session) error {
+	c.session, c.expiry = s, s.Expiry()
+	c.outbound.init(c.expiry > 0)
+	return c.updateConsumers()
 }
 
 // checkConnect makes the checks that need no login, and settles the client ID.
@@ -148,7 +152,7 @@ func (c *conn) checkConnect(m *wire.Connect) error {
 	}
 	if from := c.srv.opt.CertificateClientID; from != nil && c.base.HasCertificate() {
 		if id, ok := c.base.CertificateName(*from); !ok || id != m.ClientID {
-			return wire.Errorf(wire.ClientIDNotValid, "the client ID %q is not the one in the certificate", m.ClientID)
+			return wire.Errorf(wire.ClientIDNotValid, "the client ID '%s' is not that of the certificate", m.ClientID)
 		}
 	}
 	p := &c.client

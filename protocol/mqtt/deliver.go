@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
@@ -156,17 +157,11 @@ func (c *conn) publishLocked(m *outgoing, k *consumer, id uint64) result {
 			alias, isNew = uint16(len(o.aliases)+1), true
 		}
 	}
-	properties, remaining := len(m.Properties)+len(m.ids), 2+len(name)+len(m.payload)
-	if alias != 0 {
-		properties += 3
+	properties, remaining, size := c.measure(m, name, alias)
+	if size > c.client.maxPacketSize && alias != 0 { // the message may fit without the alias
+		name, alias, isNew = m.Topic, 0, false
+		properties, remaining, size = c.measure(m, name, alias)
 	}
-	if c.client.version == wire.V5 {
-		remaining += wire.VarintSize(properties) + properties
-	}
-	if m.QoS > 0 {
-		remaining += 2
-	}
-	size := 1 + wire.VarintSize(min(remaining, wire.MaxRemaining)) + remaining
 	if size > c.client.maxPacketSize {
 		return undeliverable
 	}
@@ -200,6 +195,21 @@ func (c *conn) publishLocked(m *outgoing, k *consumer, id uint64) result {
 		s.AppendRef(m.payload, m.shared)
 	}
 	return r
+}
+
+// measure returns the bytes of a PUBLISH's properties, of all that follows its fixed header, and of the whole packet.
+func (c *conn) measure(m *outgoing, name []byte, alias uint16) (properties, remaining, size int) {
+	properties, remaining = len(m.Properties)+len(m.ids), 2+len(name)+len(m.payload)
+	if alias != 0 {
+		properties += 3
+	}
+	if c.client.version == wire.V5 {
+		remaining += wire.VarintSize(properties) + properties
+	}
+	if m.QoS > 0 {
+		remaining += 2
+	}
+	return properties, remaining, 1 + wire.VarintSize(min(remaining, wire.MaxRemaining)) + remaining
 }
 
 func (m *outgoing) firstByte() byte {

@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,4 +137,72 @@ func TestPacketIDsSkipThoseInUse(t *testing.T) {
 	if f.len() != len(held) {
 		t.Errorf("%d deliveries are in flight, want %d", f.len(), len(held))
 	}
+}
+
+// Topic permissions are checked against the binding key, so a filter must not reach further than its key.
+func TestRetainedMessagesMatchTheBindingKey(t *testing.T) {
+	for strict, want := range map[bool]string{false: "v1/x", true: "v1.2/x"} {
+		withNode(t, Options{Mapping: topic.Mapping{Strict: strict}}, func(n *testNode) {
+			c := n.connect(v311, "c")
+			for _, name := range []string{"v1.2/x", "v1/x"} {
+				c.Publish(mqtttest.Packet{Topic: name, QoS: 1, Retain: true, Payload: "x"})
+			}
+			c.Subscribe("+/x", 0)
+			if got := c.Receive().Topic; got != want {
+				t.Errorf("strict=%t: the first topic is %s, want %s", strict, got, want)
+			}
+		})
+	}
+}
+
+func TestSubscribersShareLargeRetainedPayloads(t *testing.T) {
+	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+		heap := func() int64 {
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.GC() // empties the pools
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc)
+		}
+		const size, subscribers = 2 << 20, 20
+		pub, payload := n.connect(v311, "pub"), strings.Repeat("x", size)
+		pub.Publish(mqtttest.Packet{Topic: "a/1", QoS: 1, Retain: true, Payload: "small"})
+		pub.Publish(mqtttest.Packet{Topic: "a/2", QoS: 1, Retain: true, Payload: payload})
+		before := heap()
+		var clients []*mqtttest.Client
+		for i := range subscribers {
+			c := n.connect(v311, strconv.Itoa(i))
+			c.Subscribe("a/+", byte(i%2)) // the payload waits in the output buffer, or for the window
+			clients = append(clients, c)
+		}
+		pass(0)
+		if grown := heap() - before; grown > subscribers*size/4 {
+			t.Errorf("%d subscribers hold %d bytes for a payload of %d", subscribers, grown, size)
+		}
+		pub.Publish(mqtttest.Packet{Topic: "a/2", QoS: 1, Retain: true, Payload: "y" + payload[1:]})
+		late := n.connect(v311, "late")
+		late.Subscribe("a/2", 0)
+		if late.Receive().Payload != "y"+payload[1:] {
+			t.Error("a new subscriber got the replaced payload")
+		}
+		for _, c := range clients[:2] {
+			if c.Receive().Payload != "small" || c.Receive().Payload != payload {
+				t.Error("a subscriber got the wrong payloads")
+			}
+		}
+	})
+}
+
+func TestTopicAliasDoesNotMakeAMessageTooLarge(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		p := mqtttest.Packet{Type: mqtttest.Publish, Topic: "topic", Payload: strings.Repeat("x", 100)}
+		c := n.dial(v5).Connect(mqtttest.Packet{ClientID: "c", CleanStart: true, Properties: mqtttest.Properties{
+			mqtttest.Int(mqtttest.TopicAliasMaximum, 1),
+			mqtttest.Int(mqtttest.MaxPacketSize, uint32(len(p.Encode(v5))))}})
+		c.Subscribe("topic", 0)
+		c.Send(p, mqtttest.Packet{Type: mqtttest.Publish, Topic: "topic"})
+		if c.Receive().Payload != p.Payload {
+			t.Error("a message of the maximum size was dropped")
+		}
+	})
 }

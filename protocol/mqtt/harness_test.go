@@ -47,10 +47,15 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return tim
 // withNode runs test in a synctest bubble, which fails if a goroutine remains. It also checks that the connections
 // have returned their memory budgets.
 func withNode(t *testing.T, opt Options, test func(n *testNode)) {
+	withAuthNode(t, opt, nil, test)
+}
+
+// withAuthNode is withNode with an authentication backend, which may be nil.
+func withAuthNode(t *testing.T, opt Options, auth broker.AuthProvider, test func(n *testNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n, logger := &testNode{t: t}, slog.New(slog.DiscardHandler)
 		b, err := broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: bubbleClock{}, Rand: rand.Reader,
-			Logger: logger, NodeName: "test"})
+			Logger: logger, NodeName: "test", Auth: auth})
 		n.must(err)
 		defer b.Close()
 		user, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})

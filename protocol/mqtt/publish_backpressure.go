@@ -2,8 +2,11 @@ package mqtt
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"sync/atomic"
+
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
 // During an alarm, the reader parks a client's publishes and handles its other packets, so that the client can still
@@ -57,18 +60,27 @@ func (in *inbound) publishParked() error {
 	in.parked, in.parkedBytes = nil, 0
 	in.blocked.Store(false)
 	for i := range parked {
-		if err := in.publish(&parked[i]); err != nil {
+		if err := in.conn.replay(&parked[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// replay handles a parked PUBLISH, or a parked PUBREL, whose body is its packet ID.
+func (c *conn) replay(p *packet) error {
+	if p.Type == wire.TypePubrel {
+		c.handlePubrel(binary.BigEndian.Uint16(p.body))
+		return nil
+	}
+	return c.inbound.publish(p)
+}
+
 func (c *conn) dropParked() {
 	if n := len(c.inbound.parked); n > 0 {
 		c.inbound.parked = nil
 		c.warn("dropping unacknowledged messages of an MQTT client",
-			fmt.Errorf("its connection ended while an alarm blocked %d publishes", n))
+			fmt.Errorf("its connection ended while an alarm blocked %d packets", n))
 	}
 }
 

@@ -56,7 +56,8 @@ func (c *conn) nextPacket() (p packet, err error) {
 				p.body = data[p.Size:size:size]
 				return p, nil
 			case size > readBufferBytes:
-				return p, c.readLargePacket(&p)
+				err = c.readLargePacket(&p)
+				return p, err
 			}
 		}
 		if c.running {

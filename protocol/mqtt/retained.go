@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
@@ -72,8 +73,21 @@ func (c *conn) fetchPage(s *retainedSearch) error {
 	}
 	if s.page, s.last, c.input.heard = page, !more || len(page) == 0, true; len(page) > 0 {
 		s.after = page[len(page)-1].Topic
+		s.page = c.dropUnbound(page, s.Filter)
+		c.srv.payloads.share(s.page)
 	}
 	return nil
+}
+
+// dropUnbound removes the messages that the exchange would not route to a filter that they match, because a dot in
+// their topic starts a level. The topic permission has been checked only for the filter's binding key.
+func (c *conn) dropUnbound(page []state.Message, filter string) []state.Message {
+	mapping := c.srv.opt.Mapping
+	bindingKey, key := mapping.BindingKey(filter), []byte(nil)
+	return slices.DeleteFunc(page, func(m state.Message) bool {
+		key = mapping.AppendRoutingKey(key[:0], []byte(m.Topic))
+		return !topic.KeyMatches(bindingKey, key)
+	})
 }
 
 // takeProgress reports whether a retained message has been sent since the last call. r may be nil.

@@ -84,6 +84,7 @@ type Server struct {
 	auth      frontend.Authenticator
 	bodies    message.BodyPool // memory for large packets that are being received
 	admission frontend.BodyAdmission
+	payloads  sharedPayloads
 
 	vhostMappings vhostMappings
 }

@@ -20,6 +20,7 @@ func (c *conn) sendWill(ctx context.Context, cause error) {
 	case cause == errTakenOver && delay > 0: // the session continues
 		return
 	}
+	c.broker.SetContext(ctx) // a shutdown has ended the context in which an authorization backend is asked
 	publisher := c.broker.NewProtocolPublisher(c.protocol(), nil)
 	defer publisher.Close()
 	m, err := c.convertWill(publisher, delay)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -39,10 +40,20 @@ func Open(ctx context.Context, bs *broker.Session, o Options) (s *Session, prese
 	default:
 		present, err = true, s.resume(ctx, old)
 	}
+	if err == nil && !present {
+		err = s.attach()
+	}
 	if err != nil {
 		return nil, false, translate(err)
 	}
 	return s, present, nil
+}
+
+func (s *Session) attach() error {
+	if s.opt.Attach == nil {
+		return nil
+	}
+	return s.opt.Attach(s)
 }
 
 // stored is a session as the topology has it.
@@ -58,6 +69,18 @@ func (st *stored) all() (queues []broker.QueueState) {
 		}
 	}
 	return queues
+}
+
+// expiry returns the longest expiry of the queues, in seconds.
+func (st *stored) expiry() uint32 {
+	d := time.Second
+	for _, q := range st.all() {
+		d = longer(d, q.Expires)
+	}
+	if d == 0 {
+		return NeverExpires
+	}
+	return uint32(d / time.Second)
 }
 
 // load returns the stored session. It ignores exclusive queues: they belong to a session that has ended
@@ -114,13 +137,19 @@ func (s *Session) resume(ctx context.Context, old stored) error {
 		s.queues[slot] = ownQueue{name: q.Name, id: q.ID}
 		changed = changed || q.Name != "" && q.Expires != expiresFor(s.opt.Expiry)
 	}
+	if changed && s.checkConfigureAccess() != nil {
+		s.opt.Expiry, changed = old.expiry(), false
+	}
 	s.subs = old.subs
 	if s.opt.Version == wire.V31 || s.opt.Version == wire.V311 {
 		for i, sub := range s.subs {
 			s.subs[i].Subscription = wire.Subscription{Filter: sub.Filter, QoS: sub.QoS}
 		}
 	}
-	if err := s.rejoinGroups(ctx); err != nil || !changed {
+	if err := s.rejoinGroups(ctx); err != nil {
+		return err
+	}
+	if err := s.attach(); err != nil || !changed {
 		return err
 	}
 	return s.bs.EditTopology(ctx, s.applyExpiry)

@@ -60,6 +60,9 @@ type Options struct {
 	Expiry uint32
 	// MaxSubscriptions limits the session's subscriptions. 0 means no limit.
 	MaxSubscriptions int
+	// Attach, if not nil, starts the consumers of a session. Open calls it before it changes the expiry, so
+	// that an error leaves a stored session as it was.
+	Attach func(*Session) error
 }
 
 // Subscription is a subscription of a session.
@@ -125,6 +128,22 @@ func (s *Session) Queues() (all []Queue) {
 	return all
 }
 
+// Expiry returns how many seconds the session outlives its connection. It differs from Options.Expiry if the
+// user may not change the expiry of a resumed session.
+func (s *Session) Expiry() uint32 { return s.opt.Expiry }
+
+// checkConfigureAccess checks the permission to change the expiry, which can also end the session.
+func (s *Session) checkConfigureAccess() error {
+	for _, q := range s.queues {
+		if q.name != "" {
+			if err := s.bs.CheckQueueAccess(q.name, broker.Configure); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // SetExpiry changes how long the session outlives its connection. A session that was opened with an
 // expiry of 0 cannot get another one.
 func (s *Session) SetExpiry(ctx context.Context, seconds uint32) error {
@@ -133,6 +152,9 @@ func (s *Session) SetExpiry(ctx context.Context, seconds uint32) error {
 	}
 	if s.opt.Expiry == 0 {
 		return wire.Errorf(wire.ProtocolError, "the session expiry interval was 0 in CONNECT and cannot be raised")
+	}
+	if err := s.checkConfigureAccess(); err != nil {
+		return err
 	}
 	before := s.opt.Expiry
 	s.opt.Expiry = seconds
