@@ -56,15 +56,15 @@ type MQTTCounters struct {
 // MQTTDeliveries counts the deliveries to MQTT clients. The fields are those of DeliverCounts.
 type MQTTDeliveries struct{ Delivered, NoAck, Redelivered, Acknowledged atomic.Uint64 }
 
-// AddSince adds the deliveries by which the counts of a consumer have grown from before to now.
-func (d *MQTTDeliveries) AddSince(before, now *DeliverCounts) {
-	if n := now.Delivered - before.Delivered; n > 0 {
+// Add counts deliveries. It skips the counters that do not change, because many goroutines share them.
+func (d *MQTTDeliveries) Add(c *DeliverCounts) {
+	if n := c.Delivered; n > 0 {
 		d.Delivered.Add(n)
 	}
-	if n := now.NoAck - before.NoAck; n > 0 {
+	if n := c.NoAck; n > 0 {
 		d.NoAck.Add(n)
 	}
-	if n := now.Redelivered - before.Redelivered; n > 0 {
+	if n := c.Redelivered; n > 0 {
 		d.Redelivered.Add(n)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Options configures an Acceptor. All fields are required.
+// Options configures an Acceptor. All fields except NoRates are required.
 type Options struct {
 	Broker *broker.Broker
 	Logger *slog.Logger
@@ -25,6 +25,9 @@ type Options struct {
 	Protocol string
 	// Label identifies the protocol in login statistics and their metrics, such as "amqp091".
 	Label string
+	// NoRates leaves the protocol's channels out of Registry.Sample. It suits a protocol with many idle connections,
+	// whose channels are not listed.
+	NoRates bool
 	// CloseTimeout is how long Shutdown waits for clients to disconnect.
 	CloseTimeout time.Duration
 	// NewHandler returns the handler of a new connection. It must not block, or acquire anything

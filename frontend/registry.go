@@ -54,6 +54,20 @@ func (r Registry) Channels() []*broker.ChannelView {
 	return all
 }
 
+// Sample passes the traffic of each open connection to wire and, unless channel is nil, the open channels to channel.
+// It runs every few seconds, so it builds no view that it does not pass on: that garbage would double the memory of
+// idle connections.
+func (r Registry) Sample(wire func(connection string, n broker.WireCounts), channel func(*broker.ChannelView)) {
+	for c := range r.open() {
+		wire(c.name, c.traffic())
+		if channel != nil && !c.acceptor.opt.NoRates {
+			for _, ch := range c.handler.Channels(c.view()) {
+				channel(ch)
+			}
+		}
+	}
+}
+
 // CloseConnection closes the named connection with code 320 (connection-forced) and the given
 // reason. It reports whether the connection exists.
 func (r Registry) CloseConnection(name, reason string) (found bool) {

@@ -249,6 +249,9 @@ func openFiles() int {
 		return 0
 	}
 	defer d.Close()
+	if info, err := d.Stat(); err == nil && info.Size() > 0 { // Linux 6.2 and later, which saves reading every name
+		return int(info.Size())
+	}
 	names, _ := d.Readdirnames(-1) // on error, count the names that were read
 	return len(names)
 }

@@ -44,6 +44,8 @@ func (noConnections) CloseConnection(string, string) bool  { return false }
 func (noConnections) CancelConsumer(string, uint16, string, string) bool {
 	return false
 }
+func (noConnections) Sample(func(string, broker.WireCounts), func(*broker.ChannelView)) {}
+
 func (noConnections) Churn() (c broker.ConnectionChurn)  { return c }
 func (noConnections) Logins() []broker.LoginCounts       { return nil }
 func (noConnections) Wire() map[string]broker.WireCounts { return nil }

@@ -43,6 +43,8 @@ type Connections interface {
 	// views that have consumers but must not be shown or counted as channels; see ChannelView.IsChannel.
 	Connections() []broker.ConnectionView
 	Channels() []*broker.ChannelView
+	// Sample visits the traffic of the connections and, unless channel is nil, the channels that have message rates.
+	Sample(wire func(connection string, n broker.WireCounts), channel func(*broker.ChannelView))
 	// CloseConnection closes the named connection, and reports whether it existed.
 	CloseConnection(name, reason string) bool
 	// CancelConsumer cancels a channel's consumer, and reports whether it existed.

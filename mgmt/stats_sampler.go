@@ -279,12 +279,16 @@ func (s *sampler) sample(now time.Time) {
 		s.ages.record(id, seen, q.Next, q.Oldest, q.OldestUnacked)
 	})
 	s.ages.prune(seen)
-	if !s.noRates {
-		s.sampleRates(at)
+	var sampleChannel func(*broker.ChannelView)
+	if !s.noRates { // the only statistics of exchanges and channels are message rates
+		s.broker.VisitExchanges(func(id uint64, c broker.PublishCounts) {
+			s.record(seriesKey{seriesExchange, id, ""}, at, exchangeVector(&c))
+		})
+		sampleChannel = func(ch *broker.ChannelView) { s.sampleChannel(ch, at) }
 	}
-	for _, c := range s.conns.Connections() {
-		s.record(seriesKey{seriesConnection, 0, c.Name}, at, wireVector(c.Wire))
-	}
+	s.conns.Sample(func(name string, n broker.WireCounts) {
+		s.record(seriesKey{seriesConnection, 0, name}, at, wireVector(n))
+	}, sampleChannel)
 	wire := s.conns.Wire()
 	for name, t := range byVHost {
 		s.record(seriesKey{seriesVHost, 0, name}, at, vhostVector(&t, wire[name]))
@@ -295,18 +299,12 @@ func (s *sampler) sample(now time.Time) {
 	s.afterSample()
 }
 
-// sampleRates samples exchanges and channels, whose only statistics are message rates.
-func (s *sampler) sampleRates(at int64) {
-	s.broker.VisitExchanges(func(id uint64, c broker.PublishCounts) {
-		s.record(seriesKey{seriesExchange, id, ""}, at, exchangeVector(&c))
-	})
-	for _, ch := range s.conns.Channels() {
-		if ch.IsChannel() {
-			s.record(channelSeries(ch), at, channelVector(ch))
-		}
-		for name, d := range ch.Deliveries {
-			s.record(deliverySeries(ch, name), at, deliveryVector(&d))
-		}
+func (s *sampler) sampleChannel(ch *broker.ChannelView, at int64) {
+	if ch.IsChannel() {
+		s.record(channelSeries(ch), at, channelVector(ch))
+	}
+	for name, d := range ch.Deliveries {
+		s.record(deliverySeries(ch, name), at, deliveryVector(&d))
 	}
 }
 

@@ -79,8 +79,8 @@ const allocatedMetric = "/gc/heap/allocs:bytes"
 // After a burst, such as declaring thousands of queues, that doubles the node's size indefinitely.
 const (
 	trimInterval   = 5 * time.Second
-	maxIdleAlloc   = 4 << 20  // a process that allocates less in trimInterval is idle
-	minTrimmedSize = 24 << 20 // less spare memory is not worth a collection
+	maxIdleAlloc   = 4 << 20 // a process that allocates less in trimInterval is idle
+	minTrimmedSize = 4 << 20 // less spare memory is not worth a collection
 )
 
 // idleTrimmer returns spare memory to the operating system once the process is idle. Its timer runs

@@ -67,14 +67,15 @@ func TestBusyProcessCollectsASmallHeapLessOften(t *testing.T) {
 
 func TestIdleProcessReturnsSpareMemory(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	garbage := make([]byte, 2*minTrimmedSize)
+	garbage := make([]byte, 48<<20)
 	runtime.KeepAlive(garbage)
 	allocated, spare := readHeap()
-	if spare < minTrimmedSize {
-		t.Fatalf("%d spare bytes after %d bytes of garbage", spare, 2*minTrimmedSize)
+	const half = 24 << 20
+	if spare < half {
+		t.Fatalf("%d spare bytes after %d bytes of garbage", spare, 2*half)
 	}
 	(&idleTrimmer{allocated: allocated}).check()
-	if _, spare = readHeap(); spare >= minTrimmedSize {
+	if _, spare = readHeap(); spare >= half {
 		t.Errorf("an idle process keeps %d spare bytes", spare)
 	}
 }

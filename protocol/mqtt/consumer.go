@@ -31,8 +31,7 @@ type consumer struct {
 	inFlight int
 	skip     int          // how many of the next messages are dropped
 	settled  []settlement // for the reader to commit
-	counts   broker.DeliverCounts
-	newAcks  uint32 // the part of counts.Acknowledged that is not in totals yet
+	newAcks  uint32       // acknowledgements that are not in totals yet
 }
 
 // settlement is a run of deliveries that are acknowledged, or dead-lettered if discard is set.
@@ -141,9 +140,10 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 		k.skip -= n
 		c.broker.CountDropped(c.protocol(), n)
 	}
-	first, counted := n, k.counts
+	first := n
+	var counts broker.DeliverCounts
 	for ; n < len(ds) && !c.outbound.held && s.Size() < limit && !w.DiscardingLocked(); n++ {
-		result := k.deliverLocked(&ds[n], scratch)
+		result := k.deliverLocked(&ds[n], scratch, &counts)
 		if result == windowFull {
 			break
 		}
@@ -152,7 +152,7 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 			k.settleLocked(ds[n].ID, result == undeliverable)
 		}
 	}
-	k.totals.AddSince(&counted, &k.counts)
+	k.totals.Add(&counts)
 	w.CountDeliveriesLocked(s.Size() - before)
 	if n < len(ds) {
 		if s.Size() >= limit {

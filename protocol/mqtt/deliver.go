@@ -47,7 +47,7 @@ func (c *conn) decode(m *outgoing, from *queue.Content, scratch *[]byte) bool {
 	return !expired
 }
 
-func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte) result {
+func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *broker.DeliverCounts) result {
 	c := k.conn
 	var m outgoing
 	if !c.decode(&m, &d.Content, scratch) || d.Redelivered && m.QoS == 0 && m.Topic != nil { // at most once
@@ -77,14 +77,14 @@ func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte) result {
 	r := c.publishLocked(&m, k, d.ID)
 	switch r {
 	case done:
-		k.counts.NoAck++
+		counts.NoAck++
 	case inFlight:
-		k.counts.Delivered++
+		counts.Delivered++
 	default:
 		return r
 	}
 	if d.Redelivered {
-		k.counts.Redelivered++
+		counts.Redelivered++
 	}
 	return r
 }

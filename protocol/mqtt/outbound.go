@@ -127,7 +127,6 @@ func (c *conn) handleAck(t wire.Type, id uint16, code wire.Code) error {
 	}
 	if k := f.consumer; k != nil {
 		k.inFlight--
-		k.counts.Acknowledged++
 		k.newAcks++
 		k.settleLocked(f.delivery, failed)
 	}

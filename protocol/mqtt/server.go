@@ -109,6 +109,7 @@ func New(opt Options) *Server {
 func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
 	a = frontend.NewAcceptor(frontend.Options{
 		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "mqtt", CloseTimeout: s.opt.CloseTimeout,
+		NoRates: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
 			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
 		},

@@ -59,15 +59,6 @@ func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
 	view := &broker.ChannelView{Connection: v, Prefetch: c.client.window}
 	c.out.LockState()
 	consumers := c.outbound.consumers
-	for _, k := range consumers {
-		if k.counts == (broker.DeliverCounts{}) {
-			continue // an entry costs a time series, and most devices are idle
-		}
-		if view.Deliveries == nil {
-			view.Deliveries = map[string]broker.DeliverCounts{}
-		}
-		view.Deliveries[k.queue.Name] = k.counts
-	}
 	view.Unacked = c.outbound.flights.len()
 	if in := c.inbound; in != nil {
 		view.Publish, view.Unconfirmed = in.publisher.Counts(), uint64(len(in.acks.pending)-in.acks.head)

@@ -131,9 +131,9 @@ func addSubscribers(ctx context.Context, b *broker, qos byte, from, to int) erro
 }
 
 // settledMemory returns the anonymous memory of a broker's processes in kB, once idle connections have had time to
-// release their buffers.
+// release their buffers, and the broker to return the garbage of their logins.
 func settledMemory(ctx context.Context, r *runner, b *broker) (float64, error) {
-	if err := sleep(ctx, min(r.idle, 10*time.Second)); err != nil {
+	if err := sleep(ctx, min(r.idle, 15*time.Second)); err != nil {
 		return 0, err
 	}
 	return b.anonymousMemory()
