@@ -98,7 +98,8 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
-	nodes := prepareCluster(t, *faultsNodes, strings.Replace(kafkaConfig, "\n", ","+linkPlugins+"\n", 1)+
+	plugins := "," + linkPlugins + "," + messagingPlugins + "\n"
+	nodes := prepareCluster(t, *faultsNodes, strings.Replace(kafkaConfig, "\n", plugins, 1)+messagingConfig+
 		"disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
 	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
@@ -107,6 +108,7 @@ func TestFaults(t *testing.T) {
 	}
 	launchCluster(t, nodes)
 	f.begin(chosenWorkloads(t))
+	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
 	f.beginKafka(seeds)
 	order, end := rand.New(rand.NewPCG(f.seed, 0)), time.Now().Add(*faultsFor)
@@ -150,7 +152,8 @@ func chosenWorkloads(t *testing.T) []workload {
 	if err != nil {
 		t.Fatalf("-omit: %v", err)
 	}
-	all := slices.Concat(allWorkloads(), workWorkloads(), linkWorkloads(), amqp10Workloads())
+	all := slices.Concat(allWorkloads(), workWorkloads(), linkWorkloads(), amqp10Workloads(), mqttWorkloads(),
+		[]workload{stompWorkload()})
 	return slices.DeleteFunc(all, func(w workload) bool {
 		return *faultsOmit != "" && omit.MatchString(w.queue)
 	})
@@ -192,6 +195,9 @@ func (f *faultRun) begin(workloads []workload) {
 		if w.policy != nil {
 			definition, _ := json.Marshal(w.policy)
 			f.retryCommand(f.nodes[0], "ctl", "set_policy", w.queue, "^"+regexp.QuoteMeta(w.queue)+"$", string(definition))
+		}
+		if w.mqtt != nil {
+			f.subscribeMQTT(w.mqtt)
 		}
 		f.await("declare "+w.queue, func() error { return f.use(ctx, i%len(f.urls), w.declare) })
 		if w.link != noLink {

@@ -17,6 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/amqp10test"
+	"github.com/leveretmq/leveret/internal/stomptest"
 )
 
 // load runs one workload: a publisher on every node, and two consumers that reconnect to random nodes. It records
@@ -89,21 +90,34 @@ func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 	for node, url := range l.urls {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
-				if l.amqp10 {
+				switch {
+				case l.amqp10:
 					withSession(ctx, url, func(s *amqp10test.Session) { l.publishAMQP10(ctx, s, node) })
-				} else {
+				case l.mqtt != nil:
+					l.publishMQTT(ctx, node)
+				case l.stomp:
+					withSTOMP(ctx, url, func(c *stomptest.Conn) { l.publishSTOMP(ctx, c, node) })
+				default:
 					withChannel(ctx, url, func(ch *amqp.Channel) { l.publish(ctx, ch, node) })
 				}
 			}
 		})
 	}
-	for range 2 {
+	consumers := 2
+	if l.mqtt != nil {
+		consumers = len(l.mqtt.subscribers)
+	}
+	for i := range consumers {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
 				switch url := l.urls[rand.IntN(len(l.urls))]; {
 				case l.backlog.Load():
 				case l.amqp10:
 					withSession(ctx, url, l.consumeAMQP10)
+				case l.mqtt != nil:
+					l.untilBacklog(ctx, func(ctx context.Context) { l.consumeMQTT(ctx, url, l.mqtt.subscribers[i]) })
+				case l.stomp:
+					l.untilBacklog(ctx, func(ctx context.Context) { withSTOMP(ctx, url, l.consumeSTOMP) })
 				default:
 					withChannel(ctx, url, l.consume)
 				}
@@ -334,7 +348,7 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 		}
 		if m.seenUnflagged {
 			l.t.Errorf("%s: %s was delivered again without the redelivered flag", l.queue, l.describe(number))
-		} else if number < last[channel] && !l.large && !l.scheduled && !l.grouped &&
+		} else if number < last[channel] && !l.large && !l.scheduled && !l.grouped && l.mqtt == nil &&
 			!l.mayHaveWaitedForLostConsumer(m) {
 			// A large message can wait, unsent, behind the full window of one consumer while other
 			// consumers get later messages. If that consumer is lost, the message arrives late, and

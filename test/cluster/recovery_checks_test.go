@@ -111,6 +111,7 @@ func (f *faultRun) awaitRecovery() {
 	}
 	f.awaitConfirms(func(l *load) bool { return !l.large })
 	f.awaitLinks()
+	f.awaitSessions()
 	f.awaitStreams()
 	f.awaitTopics()
 }

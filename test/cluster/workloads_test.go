@@ -32,6 +32,9 @@ type workload struct {
 
 	scheduled, limited, grouped bool // see workWorkloads
 	amqp10                      bool // the clients use AMQP 1.0; see amqp10Workloads
+	stomp                       bool // the clients use STOMP
+
+	mqtt *mqttWorkload // if set, the clients use MQTT, and their subscription creates queue
 }
 
 // The queues that operations act on.
@@ -101,6 +104,10 @@ func (w *workload) queues() []string {
 }
 
 func (w *workload) declare(ch *amqp.Channel) error {
+	if w.mqtt != nil {
+		_, err := ch.QueueDeclarePassive(w.queue, true, false, false, false, nil)
+		return err
+	}
 	_, err := ch.QueueDeclare(w.queue, true, false, false, false, w.arguments)
 	if err == nil && w.source != "" {
 		_, err = ch.QueueDeclare(w.source, true, false, false, false, w.sourceArguments)
