@@ -328,8 +328,9 @@ func (s *State) PutBinding(b *Binding) ([]Change, bool) {
 		return nil, false
 	}
 	notifyChange(s, nil, b)
-	addToIndex(s.bySource, src, string(k), b)
-	addToIndex(s.byDest, dst, string(k), b)
+	key := string(k) // both indexes share its memory
+	addToIndex(s.bySource, src, key, b)
+	addToIndex(s.byDest, dst, key, b)
 	return s.changesToPut(b, s.isPersistentBinding(b)), true
 }
 

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"sync"
+
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
@@ -52,21 +54,31 @@ func (s *Session) bindingKey(sub Subscription) string {
 // arguments returns the arguments of a subscription's binding with the given key.
 func (s *Session) arguments(sub Subscription, key string) (args message.Table) {
 	if s.opt.Version == wire.V5 || sub.Subscription != (wire.Subscription{Filter: sub.Filter, QoS: min(sub.QoS, 1)}) {
-		options := make(message.Table, 0, 5)
-		if sub.ID != 0 {
-			options = append(options, message.Field{Name: "id", Value: sub.ID})
-		}
-		options = append(options,
-			message.Field{Name: "no-local", Value: sub.NoLocal},
-			message.Field{Name: "qos", Value: sub.QoS},
-			message.Field{Name: "retain-as-published", Value: sub.RetainAsPublished},
-			message.Field{Name: "retain-handling", Value: sub.RetainHandling})
-		args = message.Table{{Name: bindingKeyArg, Value: key}, {Name: optionsArg, Value: options}}
+		args = message.Table{{Name: bindingKeyArg, Value: key}, {Name: optionsArg, Value: optionsOf(sub.Subscription)}}
 	}
 	if s.opt.Mapping.Filter(key) != sub.Filter {
 		args = append(args, message.Field{Name: filterArg, Value: sub.Filter})
 	}
 	return args
+}
+
+// sharedOptions holds the options of subscriptions without an identifier, by wire.Subscription without its filter. It
+// has at most 36 entries. The arguments of a binding never change, so all subscribers can share them.
+var sharedOptions sync.Map
+
+// optionsOf returns the message.Table for optionsArg.
+func optionsOf(w wire.Subscription) any {
+	w.Filter = ""
+	if options, ok := sharedOptions.Load(w); ok {
+		return options
+	}
+	options := message.Table{{Name: "id", Value: w.ID}, {Name: "no-local", Value: w.NoLocal}, {Name: "qos", Value: w.QoS},
+		{Name: "retain-as-published", Value: w.RetainAsPublished}, {Name: "retain-handling", Value: w.RetainHandling}}
+	if w.ID != 0 {
+		return options
+	}
+	shared, _ := sharedOptions.LoadOrStore(w, options[1:])
+	return shared
 }
 
 // filterOf returns the topic filter of a binding. It ignores a filter argument that does not yield the
