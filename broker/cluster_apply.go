@@ -74,6 +74,9 @@ func (b *Broker) prematchChanges(r meta.ChangeSet) {
 type changeApplier struct {
 	b       *Broker
 	removed []*queueRef // queues that have left the topology but still have messages and consumers
+
+	indexed  *vhost
+	sessions map[string]*Session // those of indexed, by connection name
 }
 
 // run applies the changes to the topology. mu must be held.
@@ -238,7 +241,7 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 	}
 	var owner *Session
 	if d.Owner != "" && b.isHomeNode(d) {
-		owner = v.session(d.Owner)
+		owner = a.session(v, d.Owner)
 	}
 	q, err := b.addQueue(d, owner)
 	if err != nil {
@@ -250,14 +253,16 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 	return nil
 }
 
-// session returns the session of the named connection, or nil. mu must be held.
-func (v *vhost) session(name string) *Session {
-	for s := range v.sessions {
-		if s.opt.Name == name {
-			return s
+// session returns the session of the named connection, or nil. It indexes the sessions, because one
+// rollback may restore the queues of hundreds of them. mu must be held.
+func (a *changeApplier) session(v *vhost, name string) *Session {
+	if a.indexed != v {
+		a.indexed, a.sessions = v, make(map[string]*Session, len(v.sessions))
+		for s := range v.sessions {
+			a.sessions[s.opt.Name] = s
 		}
 	}
-	return nil
+	return a.sessions[name]
 }
 
 // deleteQueues deletes the contents of the removed queues, and waits until the deletion is durable
