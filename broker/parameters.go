@@ -132,7 +132,8 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 // see nor change.
 func isHiddenName(name string) bool {
 	return name == shrunkNodesParameter || name == workSettingsParameter || name == nativeMessagesParameter ||
-		name == mqttParameter || strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix)
+		name == mqttParameter || strings.HasPrefix(name, archiveParameterPrefix) ||
+		strings.HasPrefix(name, linkNodePrefix)
 }
 
 // isHidden reports whether a definition is a link record, or a global parameter with a hidden name.

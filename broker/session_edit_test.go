@@ -37,7 +37,9 @@ func TestShorterExpiryWaitsForTheCommit(t *testing.T) {
 			declare := QueueDeclare{Queue: "q", Durable: true, Arguments: evidence("x-expires", int64(3_600_000))}
 			r.must(r.c.declare(declare))
 			decide := r.metaLog.startUndecided(outcome, func() error {
-				return r.c.EditTopology(t.Context(), func(e *TopologyEdit) error { return e.SetExpires("q", time.Second) })
+				return r.c.EditTopology(t.Context(), func(e *TopologyEdit) error {
+					return e.SetExpires("q", time.Second)
+				})
 			})
 			advanceTime(time.Minute)
 			decide()

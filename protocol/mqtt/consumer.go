@@ -211,11 +211,13 @@ func (c *conn) watchBacklog(now time.Time) (next time.Time) {
 		ready, unsent, _ := k.qc.Queue().Counts()
 		excess := min(k.backlog, ready+unsent) - limit
 		k.backlog, behind = ready+unsent, behind || ready+unsent > 0
-		if excess > 0 && !o.retained.takeProgress() {
-			k.backlog -= excess
-			c.out.LockState()
-			k.skip = excess
-			c.out.UnlockBuffered()
+		if excess < 0 || o.retained.takeProgress() {
+			excess = 0
+		}
+		c.out.LockState()
+		k.skip = excess // also clears what the last check has left, if the client has caught up by itself
+		c.out.UnlockBuffered()
+		if k.backlog -= excess; excess > 0 {
 			k.qc.Resume()
 		}
 	}

@@ -120,6 +120,7 @@ var expectedSkips = map[string]string{
 	"server/full_disk_linux_test.go":     "the kernel may be unable to mount btrfs",
 	"test/crash/stream_protocol_test.go": "an external broker, which CI never uses, is not configured by the test",
 	"test/crash/links_test.go":           "an external broker, which CI never uses, is not configured by the test",
+	"test/crash/mqtt_test.go":            "an external broker, which CI never uses, is not configured by the test",
 }
 
 // A test may skip under -short, because CI also runs it without that flag, and a fuzz target may
