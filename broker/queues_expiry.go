@@ -8,7 +8,7 @@ import (
 )
 
 // expiresArg is the only argument of a queue that can change, because an MQTT client chooses the
-// expiry of its session anew with each connection.
+// expiry of its session again with each connection.
 const expiresArg = "x-expires"
 
 // expiresOf returns the x-expires of a queue's arguments, or 0 if there is none.
