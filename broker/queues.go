@@ -112,8 +112,10 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory, Archiver: b.archive,
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.compat.rules}
 	b.compat.quorum.apply(&o)
-	if isTable(def) { // its rows do not start with properties
-		o.DefaultPriority = 0
+	if isTable(def) {
+		o.DefaultPriority = 0 // its rows do not start with properties
+		// Its index refuses rows, so a new leader must not report a resent batch as accepted.
+		o.Arguments.Overflow = "reject-publish"
 	}
 	b.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

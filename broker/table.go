@@ -136,9 +136,17 @@ func (b *Broker) CreateTable(ctx context.Context, vhost string, kind TableKind) 
 	})
 }
 
+// CatchUpTables waits until this node knows of every table that another node has created.
+func (b *Broker) CatchUpTables(ctx context.Context) error {
+	if b.opt.MetadataLog == nil {
+		return nil
+	}
+	return b.applyChange(ctx, func() ([]meta.Change, error) { return nil, nil })
+}
+
 // Write publishes rows to the table, and waits until they are fsynced, on a majority of the replicas in a
 // cluster. They take effect once and in order, also across a failover, which Write waits for. It returns the
-// sorted indexes of the rows that the table has refused.
+// sorted indexes of the rows that the table has refused. If a failover has lost the result, that is all rows.
 func (t Table) Write(ctx context.Context, rows []queue.Content) (refused []uint32, err error) {
 	batch, targets := queue.NewBatch(), []*queue.Queue{t.client}
 	for i := range rows {

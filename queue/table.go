@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"errors"
+	"slices"
 )
 
 // A table is a queue without consumers whose messages are the rows of a key-value store: a new message
@@ -27,12 +28,16 @@ type TableIndex interface {
 var ErrTableClosed = errors.New("the table's queue is closed")
 
 // LoadTable passes the stored messages to index, and from then on every new one. It may block on disk
-// I/O. It skips messages that are unreadable, and returns their number.
-func (q *Queue) LoadTable(ctx context.Context, index TableIndex) (unreadable int, err error) {
+// I/O. If a message is unreadable, LoadTable calls retry, and reads it again if that returns true. Otherwise it
+// skips the message. It returns the number of skipped messages.
+func (q *Queue) LoadTable(ctx context.Context, index TableIndex, retry func() bool) (unreadable int, err error) {
 	var rows []BrowsedMessage
 	for next, loaded := uint64(1), false; !loaded; q.readBrowsed(rows) {
 		if ctx.Err() != nil {
 			return unreadable, ctx.Err()
+		}
+		if slices.ContainsFunc(rows, func(m BrowsedMessage) bool { return m.Route == nil }) && retry() {
+			next, rows = rows[0].Seq, nil
 		}
 		if _, err = q.UseTable(func(t *Table) {
 			for i := range rows {

@@ -29,7 +29,7 @@ func (x *testTable) Add(seq uint64, c *Content) (replaced uint64, keep bool) {
 
 func (f *fixture) loadTable(limit int) (x *testTable, unreadable int) {
 	x = &testTable{map[string]uint64{}, limit}
-	unreadable, err := f.q.LoadTable(f.t.Context(), x)
+	unreadable, err := f.q.LoadTable(f.t.Context(), x, func() bool { return false })
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -76,6 +76,18 @@ func TestLoadTableSkipsUnreadableRows(t *testing.T) {
 	if _, err := f.q.UseTable(func(*Table) { t.Error("a deleted table is used") }); !errors.Is(err, ErrTableClosed) {
 		t.Errorf("got %v, want ErrTableClosed", err)
 	}
+}
+
+func TestLoadTableRetriesUnreadableRows(t *testing.T) {
+	f := newFixture(t, true, nil)
+	f.publish("a=1")
+	f.publish("b=1")
+	f.log.corrupt[f.q.state.index.entry(1).loc] = true
+	x := &testTable{map[string]uint64{}, 10}
+	if _, err := f.q.LoadTable(t.Context(), x, func() bool { clear(f.log.corrupt); return true }); err != nil {
+		t.Fatal(err)
+	}
+	equal(t, x.seqs, map[string]uint64{"a": 1, "b": 2})
 }
 
 func TestCompactTableFreesIndexBlocks(t *testing.T) {

@@ -179,6 +179,7 @@ const sessionEndTimeout = 5 * time.Second
 func (c *conn) endSession(cause error) {
 	ctx, cancel := context.WithTimeout(context.Background(), sessionEndTimeout) // also during a shutdown
 	defer cancel()
+	c.awaitRetained(ctx)
 	if c.will != nil {
 		c.sendWill(ctx, cause)
 	}

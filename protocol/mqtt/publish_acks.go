@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -117,6 +118,24 @@ func (in *inbound) retain(pub *wire.Publish, m queue.Content) {
 			c.warn("cannot retain the message of an MQTT client", err)
 		}
 	})
+}
+
+// awaitRetained waits until the retained messages of a closed connection are stored. They could otherwise replace the
+// newer ones that the client publishes through another node.
+func (c *conn) awaitRetained(ctx context.Context) {
+	for c.inbound != nil {
+		c.out.LockState()
+		stored := c.inbound.acks.retainedBytes == 0
+		c.out.UnlockBuffered()
+		if stored {
+			return
+		}
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // confirmLocked handles the confirms of the messages up to the publisher's number last.

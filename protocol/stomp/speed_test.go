@@ -24,6 +24,9 @@ func roundTrips(t testing.TB, ack, headers string) func() {
 	in, out, received := make([]byte, 256<<10), []byte{}, int64(0)
 	return func() {
 		_, err := c.Write(append(out, sends...))
+		if err != nil {
+			t.Fatal(err)
+		}
 		for n, frames := 0, 0; frames < perSend*roundMessages; frames += bytes.Count(in[:n], []byte{0}) {
 			if n, err = c.Read(in); err != nil {
 				t.Fatal(err)

@@ -40,7 +40,11 @@ func (c *webClient) send(text string) {
 
 func (c *webClient) expect(op ws.OpCode, prefix, suffix string) {
 	c.t.Helper()
-	f, err := ws.ReadFrame(c.r)
+	var f ws.Frame
+	var err error
+	if f.Header, err = ws.ReadHeader(c.r); err == nil {
+		f.Payload, err = io.ReadAll(io.LimitReader(c.r, f.Header.Length))
+	}
 	got := string(f.Payload)
 	if err != nil || f.Header.OpCode != op || !strings.HasPrefix(got, prefix) || !strings.HasSuffix(got, suffix) {
 		c.t.Fatalf("got opcode %d and %.200q, error %v; want opcode %d and %q", f.Header.OpCode, got, err, op, prefix)

@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -22,7 +23,10 @@ const (
 	retryInterval = 50 * time.Millisecond
 )
 
-var errLaneFull = fmt.Errorf("%w: too many changes wait for the state queue", ErrLimit)
+var (
+	errLaneFull   = fmt.Errorf("%w: too many changes wait for the state queue", ErrLimit)
+	errResultLost = errors.New("the state queue has failed over, and does not know whether it has stored the change")
+)
 
 // op is an operation on a table: a row to store, or else a call.
 type op struct {
@@ -151,11 +155,30 @@ func (st *Store) take(l *lane) (rows, calls []*op) {
 
 // write stores rows, and finishes their operations.
 func (st *Store) write(id tableID, ops []*op) {
-	if !st.b.HasTable(id.VHost, id.Kind) && slices.ContainsFunc(ops, func(o *op) bool { return o.creates }) {
-		if err := st.b.CreateTable(st.ctx, id.VHost, id.Kind); err != nil {
-			finish(ops, st.orClosed(err))
-			return
+	refused, err := st.writeOnce(id, ops)
+	if err == errResultLost { // storing a row twice does no harm
+		refused, err = st.writeOnce(id, ops)
+	}
+	for i := range ops {
+		if _, found := slices.BinarySearch(refused, uint32(i)); found {
+			finish(ops[i:i+1], ErrLimit)
+		} else {
+			finish(ops[i:i+1], st.orClosed(err))
 		}
+	}
+}
+
+func (st *Store) writeOnce(id tableID, ops []*op) (refused []uint32, err error) {
+	creates := slices.ContainsFunc(ops, func(o *op) bool { return o.creates })
+	switch {
+	case st.b.HasTable(id.VHost, id.Kind):
+	case creates:
+		err = st.b.CreateTable(st.ctx, id.VHost, id.Kind)
+	default: // a node that lags must not report that there is nothing to delete
+		err = st.b.CatchUpTables(st.ctx)
+	}
+	if err != nil {
+		return nil, err
 	}
 	// A leader checks the limits only once it has loaded its index, and answers no earlier.
 	ready, cancel := context.WithTimeout(st.ctx, leaderTimeout)
@@ -164,22 +187,21 @@ func (st *Store) write(id tableID, ops []*op) {
 	}
 	cancel()
 	t, ok := st.b.Table(id.VHost, id.Kind)
-	if !ok { // there is nothing to delete, or the virtual host is gone
-		finish(ops, nil)
-		return
+	if !ok && creates { // it was removed with its virtual host or its node
+		return nil, ErrUnavailable
+	} else if !ok {
+		return nil, nil
 	}
 	rows := make([]queue.Content, len(ops))
 	for i, o := range ops {
 		rows[i] = o.row
 	}
-	refused, err := t.Write(st.ctx, rows)
-	for i := range ops {
-		if _, found := slices.BinarySearch(refused, uint32(i)); found {
-			finish(ops[i:i+1], ErrLimit)
-		} else {
-			finish(ops[i:i+1], st.orClosed(err))
+	if refused, err = t.Write(st.ctx, rows); len(refused) == len(rows) {
+		if now, _ := st.b.Table(id.VHost, id.Kind); now.Leader != t.Leader {
+			return nil, errResultLost
 		}
 	}
+	return refused, err
 }
 
 // send makes calls until each is answered or abandoned, and finishes their operations.

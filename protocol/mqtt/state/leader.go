@@ -91,7 +91,13 @@ func (l *leader) wakeAt(at int64) (stop func() bool) {
 }
 
 func (l *leader) load() error {
-	unreadable, err := l.q.LoadTable(l.ctx, l.index)
+	// A read can fail temporarily, for example while the node has no free file descriptor. A skipped row is not
+	// replaced or deleted, and would return after the next failover.
+	retries := 10
+	unreadable, err := l.q.LoadTable(l.ctx, l.index, func() bool {
+		retries--
+		return retries >= 0 && sleep(l.ctx, time.Second)
+	})
 	if unreadable > 0 {
 		l.st.opt.Logger.Error("cannot read MQTT retained messages or delayed wills from disk; they will not be delivered",
 			"vhost", l.table.VHost, "queue", l.table.Kind.QueueName(), "count", unreadable)

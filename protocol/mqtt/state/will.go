@@ -159,9 +159,14 @@ func (l *leader) publishWill(e *entry) error {
 	if len(rows) == 0 {
 		return err
 	}
+	if rows[0].Route == nil {
+		l.st.opt.Logger.Error("cannot read a delayed MQTT will from disk; trying again",
+			"vhost", l.table.VHost, "client_id", e.key)
+		return ErrUnavailable
+	}
 	h, c, ok := unwrap(rows[0].Content)
 	if !ok {
-		l.st.opt.Logger.Error("cannot read a delayed MQTT will from disk; it will not be published",
+		l.st.opt.Logger.Error("a delayed MQTT will is corrupt; it will not be published",
 			"vhost", l.table.VHost, "client_id", e.key)
 		return nil
 	}
