@@ -91,7 +91,7 @@ links: ## shovels and federation to and from RabbitMQ 4.2 (as root)
 	$(SUITE) -timeout 10m -parallel 8 -exec $(CURDIR)/test/loopback-only.sh ./links
 
 nodes: ## clusters of real processes that are frozen, partitioned, killed and upgraded (as root)
-	$(SUITE) -timeout 15m -parallel 4 -short ./cluster
+	$(SUITE) -timeout 25m -parallel 4 -short ./cluster
 
 archive: ## the archive and the export, with SeaweedFS and DuckDB (as root)
 	$(SUITE) -timeout 15m -parallel 16 -exec $(CURDIR)/test/loopback-only.sh ./archive

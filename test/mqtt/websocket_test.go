@@ -25,16 +25,18 @@ func (w *webSocket) Write(b []byte) (int, error) {
 
 func (w *webSocket) Read(b []byte) (int, error) {
 	for len(w.unread) == 0 {
-		frame, err := ws.ReadFrame(w.Conn)
+		header, err := ws.ReadHeader(w.Conn)
 		switch {
 		case err != nil:
 			return 0, err
-		case frame.Header.OpCode == ws.OpClose:
+		case header.OpCode == ws.OpClose:
 			return 0, io.EOF
-		case frame.Header.OpCode != ws.OpBinary:
+		case header.OpCode != ws.OpBinary:
 			return 0, errors.New("the broker sent a frame that is not binary")
 		}
-		w.unread = frame.Payload
+		if w.unread, err = io.ReadAll(io.LimitReader(w.Conn, header.Length)); err != nil {
+			return 0, err
+		}
 	}
 	n := copy(b, w.unread)
 	w.unread = w.unread[n:]
