@@ -59,7 +59,8 @@ func (c *Conn) AwaitOutput(s Staller) error {
 }
 
 // RunStalledWakeup runs Handler.HandleWakeup for a reader that has stopped reading, and checks the client as
-// Socket.CheckClient does. If the client has closed the socket, gone is true, and what it has sent can still be read.
+// Socket.CheckClient does. The first result reports that the client has closed the socket. Its remaining data can
+// still be read.
 func (c *Conn) RunStalledWakeup(timeout time.Duration) (gone bool, err error) {
 	if err := c.in.RunWakeup(); err != nil {
 		return false, err

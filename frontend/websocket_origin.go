@@ -14,7 +14,7 @@ import (
 // to pages that the browser has loaded from its own machine.
 type pageTrust struct {
 	// foreign is the origin of any other page. Its connection does not count as loopback. That includes a page from
-	// the host that the request names: whoever owns a host name can make it resolve to 127.0.0.1 (DNS rebinding).
+	// the host that the request names: the owner of a host name can make it resolve to 127.0.0.1 (DNS rebinding).
 	foreign string
 	// crossSite is true if the foreign page is not from that host either. It may then use neither the client
 	// certificate nor the Authorization header. DNS rebinding obtains neither, since they are bound to the host name.

@@ -201,7 +201,7 @@ func TestWebSocketFramesWithRequest(t *testing.T) {
 	h := sendHandshake(t, WebSocket{}, false, plainHandshake+string(wstest.Frame(fin|binaryOp, []byte("ab"))))
 	for _, want := range []byte("ab") {
 		b := make([]byte, 1)
-		if err := h.server.in.Wait(); err != nil { // the socket itself has no more data
+		if err := h.server.in.Wait(); err != nil { // the socket itself is empty
 			t.Fatal(err)
 		}
 		if _, err := h.server.in.Read(b); err != nil || b[0] != want {

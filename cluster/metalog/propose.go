@@ -7,8 +7,8 @@ import (
 )
 
 // maxPendingProposals is the number of proposals in flight at which lock requests start to wait. It
-// also limits the requests that one grant serves while another node waits for the lock. So many changes
-// must commit within maxContendedHold even on a busy node, or the next grant aborts them.
+// also limits the requests that one grant serves while another node waits for the lock. Even a busy node
+// must commit this number of changes within maxContendedHold, or the next grant aborts them.
 const maxPendingProposals = 512
 
 // resendInterval is how long a proposal may stay uncommitted before it is sent again.

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// ReadFrame reads the bytes of one packet and no more.
+// ReadFrame reads exactly one packet.
 func ReadFrame(r io.Reader) ([]byte, error) {
 	b := make([]byte, 2, 5)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -64,7 +64,7 @@ func DecodeProperties(b []byte) (Properties, error) {
 	return ps, d.err
 }
 
-// decoder keeps its first error, and has no more input after it.
+// decoder records its first error, and then discards the remaining input.
 type decoder struct {
 	b       []byte
 	version Version

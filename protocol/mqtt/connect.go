@@ -27,7 +27,7 @@ const receiveMaximum = 1024
 
 var subprotocols = []string{"mqtt", "mqttv3.1"}
 
-// handshake handles everything up to CONNACK. After an error, close releases what it has acquired.
+// handshake reads CONNECT and sends CONNACK. If it fails, conn.close releases the session and the client ID.
 func (c *conn) handshake() error {
 	opt := &c.srv.opt
 	if err := c.base.HandshakeTLS(opt.TLSTimeout); err != nil {

@@ -42,7 +42,7 @@ func (c *conn) cancelRetained(filter string) {
 	}
 }
 
-// maxPrefetchedBytes is the size of the fetched pages from which prefetchRetained fetches no more.
+// maxPrefetchedBytes is the total size of fetched pages at which prefetchRetained stops.
 const maxPrefetchedBytes = 1 << 20
 
 // prefetchRetained fetches the first pages before SUBACK is sent. A message that is published in response to the SUBACK

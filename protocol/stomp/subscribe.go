@@ -193,7 +193,7 @@ func (c *conn) subscribeToExchange(sub *subscription, d *destination, f *wire.Fr
 // consume attaches a subscription to a queue and lists it. Nothing is delivered before start.
 func (c *conn) consume(sub *subscription, name string, o queue.ConsumerOptions) error {
 	o.Tag, o.NoAck, o.Sink, o.Channel = sub.brokerTag(), sub.mode == ackAuto, sub, c
-	// If the connection fails during the wait, whoever comes second releases the consumer.
+	// If the connection fails during the wait, the reader or the callback, whichever runs last, releases the consumer.
 	var consumer *queue.Consumer
 	var arrivals atomic.Int32
 	err := c.await(func(done func(error)) {

@@ -15,7 +15,7 @@ import (
 // in a classic queue, must keep its subscription and its messages, and each topic its last retained message.
 func TestMQTTKill(t *testing.T) {
 	if harness.External() {
-		t.Skip("this test does not apply to an external broker")
+		t.Skip("LEVERET_TARGET_CMD is set, and this test cannot enable MQTT on an external broker")
 	}
 	t.Parallel()
 	file, address := filepath.Join(t.TempDir(), "leveret.conf"), "127.0.0.1:"+testport.Reserve(t)

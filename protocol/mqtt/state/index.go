@@ -21,8 +21,8 @@ type limits struct {
 	bytes int64
 }
 
-// compactEvery is the least number of rows that are added between two compactions.
-const compactEvery = 1 << 15
+// compactionRows is the minimum number of rows added between two compactions.
+const compactionRows = 1 << 15
 
 // index is the queue.TableIndex of a table. The queue's mutex guards it.
 type index struct {
@@ -109,7 +109,7 @@ func (x *index) Add(seq uint64, c *queue.Content) (replaced uint64, keep bool) {
 }
 
 // needsCompaction reports whether enough rows were added to pay for a pass over the queue's index.
-func (x *index) needsCompaction() bool { return x.added >= max(compactEvery, x.byKey.Len()/4) }
+func (x *index) needsCompaction() bool { return x.added >= max(compactionRows, x.byKey.Len()/4) }
 
 func (x *index) setDeadline(e *entry, deadline int64) {
 	if e.deadline != 0 {

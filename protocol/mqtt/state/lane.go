@@ -33,7 +33,7 @@ type op struct {
 	row     queue.Content
 	creates bool // the row needs the table, which a deletion does not
 	call    *call
-	// ctx, if not nil, ends when nobody needs the answer any more.
+	// ctx, if not nil, is cancelled when the caller stops waiting for the response.
 	ctx    context.Context
 	answer answer
 	done   func(error) // may be nil

@@ -138,7 +138,7 @@ func TestLoadAppliesRowsInOrder(t *testing.T) {
 
 func TestCompactionPacksScatteredRows(t *testing.T) {
 	f := newFixture(t, Options{})
-	const cold, gap = compactEvery / 200, 200
+	const cold, gap = compactionRows / 200, 200
 	hot := f.content("hot", "x")
 	for i := range cold + 2 {
 		f.check(f.retain(fmt.Sprint("cold/", i), "x"))

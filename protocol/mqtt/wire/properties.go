@@ -36,15 +36,15 @@ type propertySet uint64
 
 // The properties that a client may send, by packet.
 const (
-	inEvery   propertySet = 1 << PropUserProperty
-	inMessage             = inEvery | 1<<PropPayloadFormat | 1<<PropMessageExpiry | 1<<PropContentType |
+	inAll     propertySet = 1 << PropUserProperty
+	inMessage             = inAll | 1<<PropPayloadFormat | 1<<PropMessageExpiry | 1<<PropContentType |
 		1<<PropResponseTopic | 1<<PropCorrelationData
-	inConnect = inEvery | 1<<PropSessionExpiry | 1<<PropAuthMethod | 1<<PropAuthData | 1<<PropRequestProblemInfo |
+	inConnect = inAll | 1<<PropSessionExpiry | 1<<PropAuthMethod | 1<<PropAuthData | 1<<PropRequestProblemInfo |
 		1<<PropRequestResponseInfo | 1<<PropReceiveMaximum | 1<<PropTopicAliasMaximum | 1<<PropMaxPacketSize
 	inWill       = inMessage | 1<<PropWillDelay
 	inPublish    = inMessage | 1<<PropTopicAlias | 1<<PropSubscriptionID // ParsePublish refuses the last
-	inAck        = inEvery | 1<<PropReasonString
-	inSubscribe  = inEvery | 1<<PropSubscriptionID
+	inAck        = inAll | 1<<PropReasonString
+	inSubscribe  = inAll | 1<<PropSubscriptionID
 	inDisconnect = inAck | 1<<PropSessionExpiry | 1<<PropServerReference
 )
 

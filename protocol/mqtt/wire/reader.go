@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// reader consumes the fields of a packet. It keeps the first error and has no more input after it, so a decoder
+// reader consumes the fields of a packet. After the first error it discards the remaining input, so a decoder
 // checks once, at its end. The argument "field" of its methods names the field in errors.
 type reader struct {
 	b      []byte
@@ -81,7 +81,7 @@ func (r *reader) packetID() uint16 {
 	return id
 }
 
-// end returns the result of decoding a packet that has no more fields.
+// end returns the result of decoding a packet. Call it after the last field.
 func (r *reader) end() error {
 	if len(r.b) > 0 {
 		r.fail(MalformedPacket, "%d bytes follow the last field", len(r.b))

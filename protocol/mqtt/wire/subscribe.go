@@ -54,7 +54,7 @@ func ParseUnsubscribe(body []byte, v Version) (id uint16, filters []string, err 
 	r := reader{b: body, packet: TypeUnsubscribe}
 	id = r.packetID()
 	if v == V5 {
-		p := r.properties(inEvery)
+		p := r.properties(inAll)
 		r.finish(&p)
 	}
 	for r.moreFilters(len(filters)) {
