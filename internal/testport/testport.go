@@ -1,4 +1,5 @@
-// Package testport reserves TCP ports for tests that must know a port before a broker listens on it.
+// Package testport reserves TCP ports for tests that must know a port before a broker listens on it, and
+// directories for Unix sockets.
 //
 // This package is not part of Leveret's Go API; see package server.
 package testport

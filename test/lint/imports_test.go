@@ -31,6 +31,8 @@ var table = map[string]allowed{
 	"internal/amqp10test":             {ours: []string{"message/amqp10", "protocol/amqp10proto/wire"}},
 	"internal/wstest":                 {third: []string{"github.com/gobwas/ws"}},
 	"internal/testport":               {},
+	"internal/testsize":               {},
+	"internal/testwait":               {},
 	"queue/due":                       {},
 	"stream":                          {},
 	"stream/entries":                  {third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
@@ -147,7 +149,7 @@ var table = map[string]allowed{
 
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
-	module + "/internal/wstest", module + "/internal/mqtttest",
+	module + "/internal/wstest", module + "/internal/mqtttest", module + "/internal/testsize", module + "/internal/testwait",
 	module + "/internal/archivetest", module + "/internal/streamtest", module + "/internal/amqp10test",
 	module + "/internal/stomptest", module + "/protocol/amqp10proto/wire"}
 
