@@ -15,12 +15,11 @@ SCALE ?= 1
 SCALE_NODES ?= 15
 SCALE_QUEUES ?= 50000
 
-# The PGO profile is for the released binary. With it, the tests and the linters would compile everything
-# twice. The tests skip vet, because "make lint" runs it.
-TEST = $(GO) test -pgo=off -vet=off
-NO_PGO = GOFLAGS="$$($(GO) env GOFLAGS) -pgo=off"
+# Everything except "make build", releases and benchmarks is compiled with the flags in this script.
+QUICK = test/go.sh
+TEST = $(QUICK) test
 # The suites in test/ are a module of their own, which keeps their tools out of users' builds.
-SUITE = $(GO) test -C test -pgo=off -vet=off -count=1
+SUITE = $(TEST) -C test -count=1
 # The suites that run the broker inside the test process. So does ./login, which has its own target for the
 # race detector.
 IN_PROCESS = ./amqp10 ./bench ./conformance ./conversion ./management ./mqtt ./shovels ./stomp
@@ -28,13 +27,18 @@ IN_PROCESS = ./amqp10 ./bench ./conformance ./conversion ./management ./mqtt ./s
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
 
-build: ## build a static binary, bin/leveret
+build: ## build the optimized static binary, bin/leveret
+	@test ! -L bin/leveret || rm bin/leveret
 	CGO_ENABLED=0 $(GO) build -trimpath -o bin/leveret ./cmd/leveret
 
-run: build ## start a broker with its data in ./data and AMQP on port 5672
-	bin/leveret server --data-dir ./data
+quick: ## build bin/quick/leveret without PGO and debug information; bin/leveret links to it until "make build"
+	$(QUICK) build -o bin/quick/leveret ./cmd/leveret
+	@test -e bin/leveret || ln -s quick/leveret bin/leveret
 
-cluster: build ## start a three-node cluster with its data in ./data/cluster
+run: quick ## start a broker with its data in ./data and AMQP on port 5672
+	bin/quick/leveret server --data-dir ./data
+
+cluster: quick ## start a three-node cluster with its data in ./data/cluster
 	@test/cluster.sh
 
 test: ## unit tests and recorded conformance sessions; needs only Go
@@ -43,11 +47,9 @@ test: ## unit tests and recorded conformance sessions; needs only Go
 
 lint: ## gofmt, go vet, staticcheck, import rules, the released API and doc links; needs only Go
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo 'gofmt would change the files above'; exit 1; }
-	$(GO) vet -pgo=off -tags integration ./...
-	$(GO) vet -C test -pgo=off ./...
-	$(GO) build -C test -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
-	$(NO_PGO) bin/staticcheck -tags integration ./...
-	cd test && $(NO_PGO) ../bin/staticcheck ./...
+	$(QUICK) vet -tags integration ./...
+	$(QUICK) vet -C test ./...
+	$(QUICK) tool -C test staticcheck -tags integration github.com/leveretmq/leveret/...
 	$(SUITE) -timeout 10m ./lint ./systems
 
 test-race: ## all unit tests and simulations at full size with the race detector; needs a C compiler
@@ -170,6 +172,6 @@ clean: ## remove build output
 	rm -rf bin dist test/clients/node*/node_modules test/kafka/kafkajs/node_modules test/browser/types/node_modules test/browser/axe/node_modules
 
 .NOTPARALLEL:
-.PHONY: help build run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
+.PHONY: help build quick run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
 	kafka migration migration-full nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
 	generate dist release clean archive archive-5gb scale links

@@ -34,7 +34,7 @@ cluster.seeds.2 = 127.0.0.1:$((cluster + 1))
 cluster.seeds.3 = 127.0.0.1:$((cluster + 2))
 cluster.secret = for this machine only
 CONF
-  bin/leveret server --config "$data/$name.conf" >>"$data/$name.log" 2>&1 &
+  bin/quick/leveret server --config "$data/$name.conf" >>"$data/$name.log" 2>&1 &
   pids+=($!) nodes+=("$name $((amqp + n)) $((http + n)) $((kafka + n))")
 done
 for n in "${!pids[@]}"; do

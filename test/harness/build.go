@@ -37,10 +37,10 @@ var binary = sync.OnceValues(func() (string, error) {
 	return build(root)
 })
 
-// build writes bin/leveret. The test processes of several packages call it concurrently, so a file
-// lock serializes the builds; all but the first find the binary up to date.
+// build writes bin/quick/leveret. The test processes of several packages call it concurrently, so a
+// file lock serializes the builds; all but the first find the binary up to date.
 func build(root string) (string, error) {
-	bin := filepath.Join(root, "bin")
+	bin := filepath.Join(root, "bin", "quick")
 	if err := os.MkdirAll(bin, 0o755); err != nil {
 		return "", err
 	}
@@ -50,9 +50,8 @@ func build(root string) (string, error) {
 	}
 	defer lock.Close()
 	path := filepath.Join(bin, "leveret")
-	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "./cmd/leveret")
+	cmd := exec.Command(filepath.Join(root, "test", "go.sh"), "build", "-o", path, "./cmd/leveret")
 	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build ./cmd/leveret: %w\n%s", err, out)
 	}

@@ -1,0 +1,10 @@
+#!/bin/sh
+# Runs the go command with the flags of "make run" and of all tests, so that they share one set of compiled
+# packages, also between clones. Any go command that a test starts inherits the flags. They omit PGO and
+# debug information, which take much of the compile time, and vet, which "make lint" runs.
+export GOFLAGS='-buildvcs=false -trimpath -pgo=off -vet=off -gcflags=all=-dwarf=false -ldflags=-w'
+case " $* " in
+*" -race "*) export CGO_ENABLED=1 ;;
+*) export CGO_ENABLED=0 ;;
+esac
+exec "${GO:-go}" "$@"
