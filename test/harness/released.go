@@ -5,32 +5,47 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"testing"
 )
 
-// The released commits, whose data and cluster protocol every later version must support.
+// The released commits, whose data, cluster protocol and Go API every later version must support.
 const (
-	Release1 = "91e9dbe" // data format 1; standalone nodes only
-	Release2 = "bb65c89" // data format 2; inter-node protocol 1
+	Release1 = "91e9dbe"  // data format 1; standalone nodes only
+	Release2 = "bb65c89"  // data format 2; inter-node protocol 1
+	Release3 = "9b2fe6a0" // data format 7; inter-node protocol 6
 )
 
-// Released returns the path of the binary of a released commit. It builds the binary from the Git
-// history on first use and keeps it in bin/released.
+// Releases lists the released commits, oldest first.
+var Releases = []string{Release1, Release2, Release3}
+
+// Released is like BuildReleased, and fails the test on an error.
 func Released(t testing.TB, commit string) string {
 	t.Helper()
-	path, err := buildReleased(commit, t.TempDir())
+	path, err := BuildReleased(commit)
 	if err != nil {
-		t.Fatalf("build release %s (in a shallow clone, run git fetch --unshallow first): %v", commit, err)
+		t.Fatal(err)
 	}
 	return path
 }
 
-func buildReleased(commit, scratch string) (string, error) {
-	root, err := moduleRoot()
+// BuildReleased returns the path of the binary of a released commit, which it builds on first use. The build
+// inherits GOFLAGS, so that the standard library and unchanged packages come from Go's build cache.
+func BuildReleased(commit string) (string, error) {
+	return ReleasedFile(commit, "leveret", func(source, path string) error {
+		return runIn(source, "go", "build", "-buildvcs=false", "-trimpath", "-pgo=off", "-o", path, "./cmd/leveret")
+	})
+}
+
+// ReleasedFile returns the path of a file that is derived from a released commit. All clones share these files in the
+// user's cache directory, by commit, platform and name. If the file is missing, create must write it to path; source
+// is a temporary copy of the commit from the Git history.
+func ReleasedFile(commit, name string, create func(source, path string) error) (string, error) {
+	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(root, "bin", "released")
+	dir := filepath.Join(cache, "leveret", "released", commit+"-"+runtime.GOOS+"-"+runtime.GOARCH)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
@@ -39,21 +54,41 @@ func buildReleased(commit, scratch string) (string, error) {
 		return "", err
 	}
 	defer lock.Close()
-	path := filepath.Join(dir, "leveret-"+commit)
+	path := filepath.Join(dir, name)
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	archive := filepath.Join(scratch, "source.tar")
-	for _, step := range [][]string{
-		{"git", "-C", root, "archive", "-o", archive, commit},
-		{"tar", "-xf", archive},
-		{"go", "build", "-trimpath", "-pgo=off", "-o", path + ".new", "./cmd/leveret"},
-	} {
-		cmd := exec.Command(step[0], step[1:]...)
-		cmd.Dir, cmd.Env = scratch, append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("%s: %w\n%s", cmd, err, out)
-		}
+	source, err := os.MkdirTemp("", "leveret-"+commit)
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(source)
+	if err := extractCommit(commit, source); err != nil {
+		return "", fmt.Errorf("check out release %s (in a shallow clone, run git fetch --unshallow): %w", commit, err)
+	}
+	if err := create(source, path+".new"); err != nil {
+		return "", fmt.Errorf("build %s of release %s: %w", name, commit, err)
 	}
 	return path, os.Rename(path+".new", path)
+}
+
+func extractCommit(commit, dir string) error {
+	root, err := moduleRoot()
+	if err != nil {
+		return err
+	}
+	archive := filepath.Join(dir, "source.tar")
+	if err := runIn(root, "git", "archive", "-o", archive, commit); err != nil {
+		return err
+	}
+	return runIn(dir, "tar", "-xf", archive)
+}
+
+func runIn(dir, name string, arguments ...string) error {
+	cmd := exec.Command(name, arguments...)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
 }
