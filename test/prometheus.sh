@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
 # Prints the path of promtool. If promtool is not installed, the script unpacks Debian's prometheus
-# package into bin/prometheus. It does not install the package, because that would start a service.
+# package into the user's cache directory. Installing the package would start a service.
 set -euo pipefail
 
 if command -v promtool; then
 	exit
 fi
-mkdir -p "$(dirname "$0")/../bin"
-dir=$(cd "$(dirname "$0")/../bin" && pwd)/prometheus
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/leveret
+mkdir -p "$cache"
+dir=$cache/prometheus
+exec 9>"$dir.lock"
+flock 9
 if [ ! -x "$dir/usr/bin/promtool" ]; then
 	new=$(mktemp -d "$dir.XXXXXX")
 	trap 'rm -rf "$new"' EXIT

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints the path of the rabbitmq-server script that the tests compare Leveret with. If RabbitMQ is not
-# installed, the script unpacks Debian's packages, including the CLI tools, into bin/rabbitmq. It does
-# not install them, because rabbitmq-server and erlang-base would start services at every boot.
+# installed, the script unpacks Debian's packages, including the CLI tools, into the user's cache directory,
+# and links bin/rabbitmq to them. Installed, rabbitmq-server and erlang-base would start services at every boot.
 set -euo pipefail
 
 installed=/usr/lib/rabbitmq/bin/rabbitmq-server
@@ -9,8 +9,17 @@ if [ -x "$installed" ]; then
 	echo "$installed"
 	exit
 fi
-mkdir -p "$(dirname "$0")/../bin"
-dir=$(cd "$(dirname "$0")/../bin" && pwd)/rabbitmq
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/leveret
+mkdir -p "$cache"
+dir=$cache/rabbitmq
+exec 9>"$dir.lock"
+flock 9
+bin=$(dirname "$0")/../bin
+if [ "$(readlink "$bin/rabbitmq")" != "$dir" ]; then
+	mkdir -p "$bin"
+	rm -rf "$bin/rabbitmq"
+	ln -s "$dir" "$bin/rabbitmq"
+fi
 server=$dir/rabbitmq-server
 if [ -x "$server" ] && [ -x "$dir/rabbitmqctl" ]; then
 	echo "$server"

@@ -35,6 +35,7 @@ node                                        nodejs
 npm                                         npm
 chromium                                    chromium
 strace                                      strace
+/lib/systemd/systemd                        systemd
 /usr/sbin/tc                                iproute2
 qemu-arm-static                             qemu-user-static
 '
@@ -85,15 +86,34 @@ test/conda.sh >/dev/null
 test/rabbitmq4.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
+
+# copy replaces the directory $2 with a copy of $1, made of hard links if both are on one file system.
+copy() {
+	rm -rf "$2"
+	cp -al "$1" "$2" 2>/dev/null || { rm -rf "$2" && cp -a "$1" "$2"; }
+}
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/leveret
+mkdir -p "$cache"
+exec 9>"$cache/npm.lock"
+flock 9
 for node in test/clients/node test/clients/node-messaging test/clients/node-stream test/kafka/kafkajs test/browser/types test/browser/axe; do
-	if [ ! -e $node/node_modules/.package-lock.json ] || [ $node/package-lock.json -nt $node/node_modules/.package-lock.json ]; then
+	# Clones share the packages through the user's cache directory. Each gets a real directory, because Node.js
+	# and the tests resolve paths relative to it.
+	key=npm-$(cat $node/package.json $node/package-lock.json <(node --version) | cksum | cut -d ' ' -f 1)
+	[ ! -e "$node/node_modules/.$key" ] || continue
+	if [ -d "$cache/$key" ]; then
+		copy "$cache/$key" $node/node_modules
+	else
 		echo "setup: npm ci in $node"
-		npm ci --prefix $node --no-audit --no-fund --loglevel error >/dev/null || {
+		npm ci --prefix $node --prefer-offline --no-audit --no-fund --loglevel error >/dev/null || {
 			echo "setup: could not install the npm packages of $node" >&2
 			exit 1
 		}
-		touch $node/node_modules/.package-lock.json
+		copy $node/node_modules "$cache/$key.new"
+		mv "$cache/$key.new" "$cache/$key"
 	fi
+	touch "$node/node_modules/.$key"
 done
 
 go mod download
@@ -103,7 +123,8 @@ go -C examples/super-stream mod download
 go -C examples/amqp-1.0 mod download
 go -C test/clients/testdata/amqp10-suite mod download
 # The upgrade tests build the released commits without a network, and those need other versions of some modules.
-for commit in $(sed -n 's/^\tRelease[0-9]* = "\([0-9a-f]*\)".*/\1/p' test/harness/released.go); do
+commits=$(sed -n 's/^\tRelease[0-9]* = "\([0-9a-f]*\)".*/\1/p' test/harness/released.go)
+for commit in ${commits:?test/harness/released.go names no release}; do
 	released=$(mktemp -d)
 	git archive "$commit" go.mod go.sum | tar -x -C "$released"
 	go -C "$released" mod download
