@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Starts a three-node cluster on this machine, skipping nodes that are already running. Ctrl-C stops
 # the nodes that this script started. AMQP, HTTP, KAFKA and CLUSTER set the first node's ports, and
-# DATA sets the directory for the data, configuration and logs of all nodes.
+# DATA sets the directory for the data, configuration and logs of all nodes. LEVERET_BIN selects the binary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 amqp=${AMQP:-5672} http=${HTTP:-15672} kafka=${KAFKA:-9092} cluster=${CLUSTER:-25672} data=${DATA:-data/cluster}
@@ -34,7 +34,7 @@ cluster.seeds.2 = 127.0.0.1:$((cluster + 1))
 cluster.seeds.3 = 127.0.0.1:$((cluster + 2))
 cluster.secret = for this machine only
 CONF
-  bin/quick/leveret server --config "$data/$name.conf" >>"$data/$name.log" 2>&1 &
+  "${LEVERET_BIN:-bin/quick/leveret}" server --config "$data/$name.conf" >>"$data/$name.log" 2>&1 &
   pids+=($!) nodes+=("$name $((amqp + n)) $((http + n)) $((kafka + n))")
 done
 for n in "${!pids[@]}"; do

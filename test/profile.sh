@@ -52,7 +52,7 @@ for load in -amqp10-load="${address#*:}" -mqtt-stomp-load=$mqtt; do
 done
 
 # The same for the leader and a follower of a three-node cluster.
-AMQP=25680 HTTP=25683 KAFKA=25686 CLUSTER=25689 DATA=$dir/cluster test/cluster.sh >"$dir/log" 2>&1 &
+LEVERET_BIN=bin/leveret AMQP=25680 HTTP=25683 KAFKA=25686 CLUSTER=25689 DATA=$dir/cluster test/cluster.sh >"$dir/log" 2>&1 &
 cluster=$!
 trap 'kill $broker $cluster; wait || true; rm -rf "$dir"' EXIT
 until grep -q '^node c: amqp' "$dir/log"; do
