@@ -49,7 +49,7 @@ func (n *adminNode) run(t *testing.T, args ...string) (out, errOut string, exit 
 		all = append(all, strings.ReplaceAll(a, "DIR", n.dir))
 	}
 	cmd := exec.Command(n.program, all...)
-	cmd.Env = []string{"HOME=" + n.dir, "PATH=/usr/bin:/bin", "PYTHONIOENCODING=utf-8"}
+	cmd.Env = []string{"HOME=" + n.dir, "PATH=/usr/bin:/bin", "PYTHONIOENCODING=utf-8", harness.CoverageEnv()}
 	cmd.Stdin = strings.NewReader("from standard input\n")
 	var o, e bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &o, &e
@@ -141,18 +141,18 @@ var adminSteps = []struct{ args, want string }{ // read-only
 	{"delete queue name=nosuch", wantRefused},
 }
 
-// TestAdmin runs adminSteps with the leveret binary invoked as rabbitmqadmin. If RabbitMQ's script
-// is installed, the test also runs the steps with the script against a second node, and requires
-// identical output and exit codes.
+// TestAdmin runs adminSteps with the leveret binary invoked as rabbitmqadmin. It also runs them with
+// RabbitMQ's script against a second node, and requires identical output and exit codes.
 func TestAdmin(t *testing.T) {
 	t.Parallel()
 	ours := startAdmin(t, adminSymlink(t))
-	nodes := []*adminNode{ours}
-	if script, err := exec.LookPath("rabbitmqadmin"); err == nil {
-		nodes = append(nodes, startAdmin(t, script))
-	} else {
-		t.Log("RabbitMQ's rabbitmqadmin is not installed; skipping the comparison")
+	// PATH is not searched, because Leveret installs a command of the same name.
+	script, _ := filepath.Abs("../../bin/rabbitmq/usr/bin/rabbitmqadmin") // unpacked by test/rabbitmq.sh
+	if installed, _ := filepath.Glob("/usr/lib/rabbitmq/lib/*/plugins/*/priv/www/cli/rabbitmqadmin"); installed != nil {
+		script = installed[0]
 	}
+	requireInstalled(t, "rabbitmq-server", script)
+	nodes := []*adminNode{ours, startAdmin(t, script)}
 	for _, n := range nodes {
 		ch := client.Open(t, n.URL())
 		if _, err := ch.QueueDeclare("work", false, false, false, false, nil); err != nil {

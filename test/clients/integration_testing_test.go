@@ -17,8 +17,7 @@ import (
 // block is a complete program if it starts with a package clause.
 func TestIntegrationTestingPage(t *testing.T) {
 	if harness.External() {
-		t.Log("not run against an external broker: the programs start Leveret themselves")
-		return
+		t.Skip("not run against an external broker: the programs start Leveret themselves")
 	}
 	programs := map[string]string{}
 	for _, b := range codeBlocks(t, "../../docs/integration-testing.md") {

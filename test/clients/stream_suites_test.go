@@ -70,7 +70,7 @@ func checkGoStreamSuite(t *testing.T) {
 		`\b(WithTimeout|Within)\([^(),]*\)`, "$1(30 * time.Second)")
 	packages := []string{"stream", "ha", "integration_test"}
 	build := exec.Command("go", "test", "-c", "-vet=off", "-o", ".", "./pkg/stream", "./pkg/ha", "./pkg/integration_test")
-	build.Dir, build.Env = s.dir, append(os.Environ(), "GOFLAGS=-mod=mod -trimpath", "GOWORK=off")
+	build.Dir, build.Env = s.dir, append(os.Environ(), suiteFlags(), "GOWORK=off")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the suite: %v\n%s", err, out)
 	}

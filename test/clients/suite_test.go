@@ -30,6 +30,9 @@ var goSuiteSkipped = []string{ // read-only
 	"^TestNotifyClosesAllChansAfterConnectionClose$",
 }
 
+// suiteFlags lets go update the copy of a module. It keeps the other flags, so that compiled packages are reused.
+func suiteFlags() string { return "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=mod -trimpath" }
+
 // copyRequired copies a module that go.mod requires, and returns the directory of the copy.
 func copyRequired(t *testing.T, module string) string {
 	t.Helper()
@@ -77,7 +80,7 @@ func TestGoClientRecovery(t *testing.T) {
 	run := func(name string, arguments ...string) string {
 		cmd := exec.Command(name, arguments...)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "AMQP_URL="+b.URL()+"/", "GOFLAGS=-mod=mod", "GOWORK=off")
+		cmd.Env = append(os.Environ(), "AMQP_URL="+b.URL()+"/", suiteFlags(), "GOWORK=off")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Errorf("%s %s: %v\n%s", name, arguments, err, out)
@@ -145,7 +148,7 @@ func runSuite(t *testing.T, dir string, want int, env string, arguments ...strin
 	t.Helper()
 	cmd := exec.Command("go", append([]string{"test", "-json", "-count=1", "-timeout", "5m"}, arguments...)...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), env, "GOFLAGS=-mod=mod", "GOWORK=off")
+	cmd.Env = append(os.Environ(), env, suiteFlags(), "GOWORK=off")
 	out, runErr := cmd.Output()
 	passed, failed, skipped := testResults(t, out)
 	if runErr != nil || len(failed) > 0 {

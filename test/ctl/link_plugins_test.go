@@ -30,7 +30,7 @@ func TestLinkPlugins(t *testing.T) {
 	expect := func(command string, succeeds bool, want string) {
 		t.Helper()
 		cmd := harness.Command(t, strings.Fields(command)...)
-		cmd.Dir, cmd.Env = etc, env
+		cmd.Dir, cmd.Env = etc, append([]string{harness.CoverageEnv()}, env...)
 		out, err := cmd.CombinedOutput()
 		if text := string(out); (err == nil) != succeeds || !strings.Contains(text, want) ||
 			strings.Contains(text, "Warning") || strings.Contains(text+node.Output(), "s3cret") {

@@ -62,7 +62,7 @@ func TestEnableStreamPluginOffline(t *testing.T) {
 		{"disable --offline rabbitmq_stream", "[].\n"},
 	} {
 		cmd := harness.Command(t, append([]string{"plugins"}, strings.Fields(c.command)...)...)
-		cmd.Dir, cmd.Env = t.TempDir(), []string{"RABBITMQ_ENABLED_PLUGINS_FILE=" + file}
+		cmd.Dir, cmd.Env = t.TempDir(), []string{"RABBITMQ_ENABLED_PLUGINS_FILE=" + file, harness.CoverageEnv()}
 		output, err := cmd.CombinedOutput()
 		if got, _ := os.ReadFile(file); err != nil || string(got) != c.want || strings.Contains(string(output), "Warning") {
 			t.Errorf("%s: %v: %s\nthe file has %q, want %q", c.command, err, output, got, c.want)

@@ -89,7 +89,7 @@ func TestEnablePluginOffline(t *testing.T) {
 		{"disable rabbitmq_event_exchange", "[rabbitmq_management].\n"},
 	} {
 		cmd := harness.Command(t, append([]string{"plugins"}, strings.Fields(c.command)...)...)
-		cmd.Dir, cmd.Env = t.TempDir(), []string{"RABBITMQ_ENABLED_PLUGINS_FILE=" + file}
+		cmd.Dir, cmd.Env = t.TempDir(), []string{"RABBITMQ_ENABLED_PLUGINS_FILE=" + file, harness.CoverageEnv()}
 		output, err := cmd.CombinedOutput()
 		if got, _ := os.ReadFile(file); err != nil || string(got) != c.want {
 			t.Errorf("%s: %v: %s\nthe file has %q, want %q", c.command, err, output, got, c.want)

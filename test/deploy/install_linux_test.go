@@ -41,7 +41,7 @@ func TestInstallPage(t *testing.T) {
 	t.Run("package lifecycle", func(t *testing.T) { testPackageLifecycle(t, files) })
 	for name, commands := range methods {
 		if why := skippedMethods[name]; why != "" {
-			t.Logf("%s was not run: it %s", name, why)
+			t.Run(name, func(t *testing.T) { t.Skip(why) })
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestInstallPage(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				runCommand(t, "env", "GOBIN="+dir, "CGO_ENABLED=0", "go", "install", "-C", root, "-trimpath", "./cmd/leveret")
+				runCommand(t, "env", releaseFlags, "GOBIN="+dir, "CGO_ENABLED=0", "go", "install", "-C", root, "-trimpath", "./cmd/leveret")
 				commands = "PATH=$PWD:$PATH\n" + commands[strings.Index(commands, "\n")+1:]
 			}
 			commands = strings.ReplaceAll(commands, "sudo ", "")

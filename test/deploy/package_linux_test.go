@@ -7,8 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/leveretmq/leveret/test/harness"
 )
 
 // testPackageLifecycle installs, upgrades and removes the Debian package.
@@ -49,13 +47,15 @@ func repack(t *testing.T, dir, name, field string) {
 	runCommand(t, "dpkg-deb", "-Znone", "-b", tree, tree+".deb")
 }
 
+// releaseFlags replaces the flags of test/go.sh, so that the packages are built with PGO, as for a release.
+const releaseFlags = "GOFLAGS=-buildvcs=false -trimpath"
+
 // buildDistribution builds the files of `make dist` for this architecture only, and returns their
 // directory.
 func buildDistribution(t *testing.T) string {
 	t.Helper()
-	harness.Command(t) // build the binary first, under the harness's lock, to fill the build cache
 	out := t.TempDir()
-	runCommand(t, "go", "run", "-C", "../../deploy/dist", ".", "-out", out, "-systems", "linux/"+strings.TrimSpace(runCommand(t, "go", "env", "GOARCH")))
+	runCommand(t, "env", releaseFlags, "go", "run", "-C", "../../deploy/dist", ".", "-out", out, "-systems", "linux/"+strings.TrimSpace(runCommand(t, "go", "env", "GOARCH")))
 	return out
 }
 

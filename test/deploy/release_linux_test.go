@@ -7,22 +7,20 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-
-	"github.com/leveretmq/leveret/test/harness"
 )
 
 // TestRelease checks that two builds of one commit produce identical files, including the release
 // notes and the SBOM. A release with uncommitted changes, or with a version that differs from the
 // source's, must be refused.
 func TestRelease(t *testing.T) {
-	harness.Command(t) // build the binary first, under the harness's lock, to fill the build cache
 	dir := t.TempDir()
 	checkout := filepath.Join(dir, "checkout")
 	runCommand(t, "git", "clone", "--quiet", "--shared", "../..", checkout)
 	release := func(out string, more ...string) (string, error) {
-		args := append([]string{"run", "-C", filepath.Join(checkout, "deploy", "dist"), ".", "-root", checkout, "-out", filepath.Join(dir, out),
+		args := append([]string{releaseFlags, "go", "run", "-C", filepath.Join(checkout, "deploy", "dist"), ".",
+			"-root", checkout, "-out", filepath.Join(dir, out),
 			"-release", "-systems", "linux/" + strings.TrimSpace(runCommand(t, "go", "env", "GOARCH"))}, more...)
-		printed, err := exec.Command("go", args...).CombinedOutput()
+		printed, err := exec.Command("env", args...).CombinedOutput()
 		return string(printed), err
 	}
 	var sums []string
@@ -55,11 +53,10 @@ func TestRelease(t *testing.T) {
 
 // TestDistOnOtherHosts builds on a machine without dpkg, whose Go has no licence file in GOROOT.
 func TestDistOnOtherHosts(t *testing.T) {
-	harness.Command(t) // fill the build cache
 	tools, out := t.TempDir(), t.TempDir()
 	runCommand(t, "sh", "-ec", `cd "$0"; mkdir goroot; ln -s "$(go env GOROOT)"/* goroot; rm -f goroot/LICENSE goroot/PATENTS
 		printf '#!/bin/sh\nexit 127\n' >dpkg-query; chmod +x dpkg-query`, tools)
-	printed := runCommand(t, "env", "PATH="+tools+":"+os.Getenv("PATH"), "GOROOT="+tools+"/goroot",
+	printed := runCommand(t, "env", releaseFlags, "PATH="+tools+":"+os.Getenv("PATH"), "GOROOT="+tools+"/goroot",
 		"go", "run", "-C", "../../deploy/dist", "-trimpath", ".", "-out", out, "-systems", "linux/"+runtime.GOARCH)
 	if !strings.Contains(printed, "docker build") || !strings.Contains(printed, "the image is not built") {
 		t.Errorf("the output does not explain the missing image:\n%s", printed)

@@ -26,6 +26,9 @@ func Command(t testing.TB, arguments ...string) *exec.Cmd {
 	return exec.Command(path, arguments...)
 }
 
+// CoverageEnv returns the variable that a command with its own environment needs under "make coverage".
+func CoverageEnv() string { return "GOCOVERDIR=" + os.Getenv("GOCOVERDIR") }
+
 var binary = sync.OnceValues(func() (string, error) {
 	if path := os.Getenv("LEVERET_BIN"); path != "" {
 		return filepath.Abs(path)

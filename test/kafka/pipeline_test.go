@@ -15,8 +15,8 @@ import (
 func TestPipelineExample(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(limited(t), "../loopback-only.sh", "../../examples/pipeline/run.sh")
-	cmd.Env = []string{"HOME=" + t.TempDir(), "PATH=" + strings.Join([]string{filepath.Dir(harness.Command(t).Path),
-		filepath.Dir(condaProgram(t, "python")), os.Getenv("PATH")}, ":")}
+	cmd.Env = []string{harness.CoverageEnv(), "HOME=" + t.TempDir(), "PATH=" + strings.Join([]string{
+		filepath.Dir(harness.Command(t).Path), filepath.Dir(condaProgram(t, "python")), os.Getenv("PATH")}, ":")}
 	// On a timeout, kill the whole process group, which includes the servers.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -116,15 +116,14 @@ func TestNoUnfinishedWork(t *testing.T) {
 
 // expectedSkips lists the files whose tests may skip in CI, with the reason.
 var expectedSkips = map[string]string{
-	"persistence/disks_linux_test.go":    "the kernel may be unable to mount xfs or btrfs",
-	"server/full_disk_linux_test.go":     "the kernel may be unable to mount btrfs",
-	"test/crash/stream_protocol_test.go": "an external broker, which CI never uses, is not configured by the test",
-	"test/crash/links_test.go":           "an external broker, which CI never uses, is not configured by the test",
-	"test/crash/mqtt_test.go":            "an external broker, which CI never uses, is not configured by the test",
+	"test/deploy/install_linux_test.go": "two installation methods need other operating systems",
+	"persistence/disks_linux_test.go":   "the kernel may be unable to mount xfs or btrfs",
+	"server/full_disk_linux_test.go":    "the kernel may be unable to mount btrfs",
 }
 
-// A test may skip under -short, because CI also runs it without that flag, and a fuzz target may
-// skip an input. Any other skip could hide a test from CI.
+// A test may skip under -short, because "make ci-full" also runs it without that flag, and against an
+// external broker, which CI never uses. A fuzz target may skip an input.
+// Any other skip could hide a test from CI.
 func TestNoUnexpectedSkips(t *testing.T) {
 	r := load(t)
 	used := map[string]bool{}
@@ -135,7 +134,8 @@ func TestNoUnexpectedSkips(t *testing.T) {
 				return !strings.HasPrefix(n.Name.Name, "Fuzz")
 			case *ast.IfStmt:
 				call, ok := n.Cond.(*ast.CallExpr)
-				return !ok || !isSelector(call.Fun, "testing", "Short") || n.Else != nil
+				return !ok || n.Else != nil ||
+					!isSelector(call.Fun, "testing", "Short") && !isSelector(call.Fun, "harness", "External")
 			}
 			for _, receiver := range []string{"t", "b", "tb"} {
 				if isSelector(n, receiver, "Skip", "Skipf", "SkipNow") {

@@ -45,8 +45,7 @@ var normalizeWording = strings.NewReplacer("configure access", "access", "write 
 // accept the same credentials, grant the same permissions and return the same errors.
 func TestAuthMatchesRabbitMQ(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	directory, _ := harness.StartLDAP(t, harness.Directory{File: "../login/testdata/ldap/directory.ldif", Anonymous: "auth"})
 	service := httptest.NewServer(http.HandlerFunc(serveHTTPAuth))

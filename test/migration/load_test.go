@@ -32,8 +32,7 @@ const (
 // interrupted and resumed. Every confirmed message must arrive exactly once.
 func TestMigrationUnderLoad(t *testing.T) {
 	if harness.External() {
-		t.Log("not run against an external broker: the test starts both brokers itself")
-		return
+		t.Skip("not run against an external broker: the test starts both brokers itself")
 	}
 	t.Parallel()
 	rabbit, broker := startRabbit(t, true), harness.Start(t)

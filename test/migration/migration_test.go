@@ -22,8 +22,7 @@ var pageRabbitMQ4 = flag.Bool("page-rabbitmq4", false, "follow the page with Rab
 // publisher and its consumer were connected to.
 func TestMigration(t *testing.T) {
 	if harness.External() {
-		t.Log("not run against an external broker: the test starts both brokers itself")
-		return
+		t.Skip("not run against an external broker: the test starts both brokers itself")
 	}
 	t.Parallel()
 	rabbit := startRabbit(t, *pageRabbitMQ4)

@@ -15,8 +15,7 @@ import (
 
 func TestSoak(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test depends on Leveret's runtime metrics")
-		return
+		t.Skip("this test depends on Leveret's runtime metrics")
 	}
 	length, seed := settings(t)
 	api, metrics := "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t)

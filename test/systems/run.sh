@@ -6,7 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
-export WINEPREFIX=$work/wine WINEDEBUG=-all CGO_ENABLED=0 GOFLAGS=-pgo=off
+GOFLAGS=$(test/go.sh env GOFLAGS)
+export WINEPREFIX=$work/wine WINEDEBUG=-all CGO_ENABLED=0 GOFLAGS
 wine() { /usr/lib/wine/wine64 "$@" </dev/null; }
 end() {
 	[ ! -d "$WINEPREFIX" ] || /usr/lib/wine/wineserver64 -k -w || true # kills all processes in this Wine prefix
@@ -17,6 +18,14 @@ trap end EXIT
 # The storage tests that open real files. The others use an in-memory file system, which is portable.
 files='LockDir|Format|FileSystems|Inspect|Reopen|Meta|Snapshot|Backup|Restore|StreamsLeft'
 
+# run runs a test binary in the directory $1. It fails if no test passes, as after a rename.
+run() {
+	(cd "$1" && "${@:2}" -test.v -test.timeout 10m) >"$work/output" 2>&1 && grep -q '^--- PASS' "$work/output" || {
+		cat "$work/output"
+		return 1
+	}
+}
+
 # check vets the code for GOOS and GOARCH. If its arguments name an emulator, it also runs the tests in it.
 check() {
 	echo "systems: $GOOS/$GOARCH"
@@ -25,9 +34,9 @@ check() {
 	go test -c -o "$work/log.exe" ./persistence
 	go test -c -o "$work/frontend.exe" ./frontend
 	go test -c -o "$work/nodes.exe" ./server/servertest
-	(cd persistence && "$@" "$work/log.exe" -test.short -test.timeout 10m -test.run "$files")
-	(cd frontend && "$@" "$work/frontend.exe" -test.timeout 10m -test.run Socket)
-	(cd server/servertest && "$@" "$work/nodes.exe" -test.timeout 10m)
+	run persistence "$@" "$work/log.exe" -test.short -test.run "$files"
+	run frontend "$@" "$work/frontend.exe" -test.run Socket
+	run server/servertest "$@" "$work/nodes.exe"
 }
 
 GOOS=darwin GOARCH=arm64 check
