@@ -127,6 +127,7 @@ var table = map[string]allowed{
 	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/links":          {ours: []string{"amqp/client", "amqp/wire", "message", "test/harness", "test/harness/client", "test/harness/raw10"}},
 	"test/mqtt":           {ours: []string{"broker", "server", "server/servertest"}, third: []string{"github.com/gobwas/ws"}},
+	"test/ci":             {ours: []string{"test/harness"}},
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
 	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},

@@ -2,16 +2,12 @@ package mutants
 
 import (
 	"encoding/json"
-	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
-
-var all = flag.Bool("all", false, "run all mutants, not only the quick ones")
 
 // mutant is a small change to one file that breaks a safety rule. It replaces the only occurrence
 // of old with replacement.
@@ -25,37 +21,72 @@ type mutant struct {
 // test selects the test that a mutant must make fail.
 type test struct {
 	pkg, run  string
-	arguments []string
-	quick     bool // also runs without -all
+	arguments []string // for a simulation, the number of seeds
 }
 
-// testTimeout limits each test. A timeout counts as a failure, because a mutant can cause a hang.
-const testTimeout = 2 * time.Minute
+// TestMutantsApply compiles nothing, so CI can notice immediately that a change has made a mutant stale.
+func TestMutantsApply(t *testing.T) {
+	for _, m := range mutants {
+		t.Run(m.name, func(t *testing.T) { m.writeOverlay(t) })
+	}
+}
 
 func TestMutants(t *testing.T) {
+	passes := map[string]bool{} // the tests that are known to pass without a mutant
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
-			overlay := m.writeOverlay(t)
-			if !m.test.quick && !*all {
-				return
+			if key := m.test.pkg + " " + m.test.run; !passes[key] {
+				if out, err := m.test.execute(); err != nil || !strings.Contains(out, "\n--- PASS") {
+					t.Fatalf("%s does not pass without the mutant (error: %v):\n%s", key, err, out)
+				}
+				passes[key] = true
 			}
-			began := time.Now()
-			args := append([]string{
-				"test", "-count=1", "-vet=off", "-pgo=off", "-timeout=" + testTimeout.String(),
-				"-overlay=" + overlay, "-run=" + m.test.run, "./" + m.test.pkg,
-			}, m.test.arguments...)
-			cmd := exec.Command("go", args...)
-			cmd.Dir = filepath.Join("..", "..")
-			out, err := cmd.CombinedOutput()
-			switch text := string(out); {
-			case err == nil:
-				t.Errorf("the mutant survived: go %s\n%s", strings.Join(args, " "), text)
-			case strings.Contains(text, "[build failed]") || strings.Contains(text, "[setup failed]"):
-				t.Errorf("the mutant does not compile:\n%s", text)
-			default:
-				t.Logf("%s killed the mutant after %v", m.test.run, time.Since(began).Round(time.Second/10))
+			out, err := m.test.execute(append([]string{"-overlay=" + m.writeOverlay(t)}, m.test.arguments...)...)
+			if err == nil || !m.test.detected(out) {
+				t.Errorf("%s did not detect the mutant (error: %v):\n%s", m.test.run, err, out[max(0, len(out)-20_000):])
 			}
 		})
+	}
+}
+
+func (c test) execute(flags ...string) (string, error) {
+	timeout := "-timeout=2m"
+	if c.arguments != nil {
+		timeout = "-timeout=15m"
+	}
+	cmd := exec.Command("test/go.sh",
+		append([]string{"test", "./" + c.pkg, "-v", "-failfast", "-count=1", timeout, "-run=" + c.run}, flags...)...)
+	cmd.Dir = filepath.Join("..", "..")
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// detected reports whether the output of a failed run shows that a test failed, crashed or hung. The timeout of a
+// simulation proves nothing, because a slow machine may simply not have finished the seeds.
+func (c test) detected(out string) bool {
+	switch {
+	case !strings.Contains(out, "=== RUN"):
+		return false
+	case strings.Contains(out, "--- FAIL"):
+		return true
+	case strings.Contains(out, "panic: test timed out"):
+		return c.arguments == nil
+	}
+	return strings.Contains(out, "\npanic: ") || strings.Contains(out, "\nfatal error: ")
+}
+
+func TestOnlyFailedTestsDetectMutants(t *testing.T) {
+	for out, want := range map[string]bool{
+		"=== RUN TestX\n--- FAIL: TestX":                 true,
+		"=== RUN TestX\npanic: index out of range":       true,
+		"=== RUN TestX\npanic: test timed out after 15m": false,
+		"=== RUN TestX\nsignal: killed":                  false,
+		"flag provided but not defined: -seeds":          false,
+		"FAIL [build failed]":                            false,
+	} {
+		if got := operations.detected(out); got != want {
+			t.Errorf("detected(%q) = %v, want %v", out, got, want)
+		}
 	}
 }
 

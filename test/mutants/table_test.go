@@ -13,17 +13,11 @@ var streams = test{pkg: "cluster/quorum", run: "TestStreams", arguments: []strin
 // rule selects a test of one safety rule in cluster/quorum.
 func rule(name string) test { return test{pkg: "cluster/quorum", run: name} }
 
-// quick marks a test as fast enough to run without -all.
-func quick(t test) test {
-	t.quick = true
-	return t
-}
-
 // Each mutant is named for the bug that it introduces.
 var mutants = []mutant{
 	{"a restart skips committed membership changes", "cluster/quorum/lifecycle.go",
 		`rec.members(rec.trailer.conf, rec.commit)`,
-		`rec.members(rec.trailer.conf, 0)`, quick(operations)},
+		`rec.members(rec.trailer.conf, 0)`, operations},
 	{"a replica that is being removed does not restart", "cluster/quorum/reconfigure.go",
 		`r.Node == n.opts.NodeID }); i >= 0 {
 		return q.Replicas[i], true
@@ -32,10 +26,10 @@ var mutants = []mutant{
 		`r.Node == n.opts.NodeID && (!r.Leaving || r.Lost) }); i >= 0 {
 		return q.Replicas[i], true
 	}
-	if false {`, quick(operations)},
+	if false {`, operations},
 	{"a queue that is not open yet counts as deleted", "cluster/remote/server_wait.go",
 		`return nil, s.missingState(id)`,
-		`return nil, queueDeleted`, quick(operations)},
+		`return nil, queueDeleted`, operations},
 	{"a new replica starts before its definition is stored", "cluster/quorum/definition.go",
 		`if !started || n.opts.AfterStored == nil {`,
 		`if !started || true {`, rule("TestNewReplicaWaitsForItsDefinition")},
@@ -72,10 +66,10 @@ var mutants = []mutant{
 		``, rule("TestQueueDoesNotOpenWithOlderDefinitions")},
 	{"a snapshot does not discard uncommitted entries", "cluster/quorum/recovery.go",
 		`if i <= t.prev {`,
-		`if true {`, quick(rule("TestSnapshotDiscardsUncommittedEntries"))},
+		`if true {`, rule("TestSnapshotDiscardsUncommittedEntries")},
 	{"appends from an earlier leadership are not fenced", "cluster/quorum/leader_log.go",
 		`if r.lead == a.lead && r.hard.term == a.lead.epoch.term {`,
-		`if true {`, quick(rule("TestEarlierLeadershipCannotAppend"))},
+		`if true {`, rule("TestEarlierLeadershipCannotAppend")},
 	{"entries that Raft temporarily refuses are dropped", "cluster/quorum/propose.go",
 		`Entries: es}) != nil {`,
 		`Entries: es}) != nil {
@@ -111,7 +105,7 @@ var mutants = []mutant{
 		`_ = m`, test{pkg: "cluster/remote", run: "TestFailoverSim/refuses", arguments: []string{"-seeds=200"}}},
 	{"an incarnation is reused", "cluster/transport/incarnation.go",
 		`if next <= stored {`,
-		`if false {`, quick(test{pkg: "cluster/transport", run: "TestIncarnationsRise"})},
+		`if false {`, test{pkg: "cluster/transport", run: "TestIncarnationsRise"}},
 	{"a policy is applied before its commit", "broker/cluster_commit.go",
 		`	if b.opt.MetadataLog == nil {
 		f()`,
@@ -125,7 +119,7 @@ var mutants = []mutant{
 		``, test{pkg: "cluster/metalog", run: "TestSimulation", arguments: []string{"-seeds=200"}}},
 	{"an id is assigned from a block whose reservation was rolled back", "broker/meta/changeset.go",
 		`s.blockEnd = 0`,
-		``, quick(test{pkg: "broker/meta", run: "TestRolledBackReservationIsNotUsed"})},
+		``, test{pkg: "broker/meta", run: "TestRolledBackReservationIsNotUsed"}},
 	{"a resent frame is delivered twice", "cluster/transport/read.go",
 		`if seq <= c.session.received.Load() {`,
 		`if false {`, test{pkg: "cluster/transport", run: "TestSim", arguments: []string{"-seeds=200"}}},

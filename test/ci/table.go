@@ -1,0 +1,104 @@
+package main
+
+import "github.com/leveretmq/leveret/test/harness"
+
+// The stages. All but the last form the tier that .ci/run runs, and "make ci-full" adds the last.
+const (
+	unit  = "test"
+	setup = "setup"
+	lint  = "lint"
+	race  = "test-race"
+	sim   = "quick-sim"
+	e2e   = "test-e2e"
+	full  = "full"
+)
+
+var stages = []string{unit, setup, lint, race, sim, e2e, full} // read-only
+
+const (
+	// suite tests packages of the module in test/. Go's test cache cannot see what their child processes read.
+	suite = "go test -C=test -count=1 "
+	// isolated keeps other projects' programs away from the network.
+	isolated = " -exec=$PWD/test/loopback-only.sh"
+
+	inProcess  = "./cluster ./login ./conformance ./amqp10 ./conversion ./management ./mqtt ./shovels ./stomp"
+	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker/... ./fault ./frontend ./history " +
+		"./link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
+		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
+		"./protocol/streamproto ./queue ./stream"
+
+	// These tests divide a suite between the tiers.
+	clientSuites = "TestGoClientSuite|TestGoClientRecovery|TestWatermillSuite"
+	packaging    = "TestInstallPage|TestRelease|TestDistOnOtherHosts|Cluster|TestKubernetes|TestJavaTLS"
+	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
+		"TestLongNamesDoNotOverflow|TestTenThousandQueues"
+	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|" +
+		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$"
+)
+
+var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only
+
+// table lists everything that the two tiers run. Rows run one at a time, and those with real processes have one
+// package or -p=1, so that no test binary is compiled beside a test with real deadlines.
+var table = []row{ // read-only
+	{unit, "", "go test ./... -short"},
+	{unit, "", suite + inProcess + " -short"},
+
+	{setup, "", "test/setup.sh"},
+
+	{lint, "", `files=$(gofmt -l .) && test -z "$files" || { echo "gofmt would change: $files"; false; }`},
+	{lint, "", "test/go.sh vet -tags=integration ./..."},
+	{lint, "", "test/go.sh vet -C=test -tags=screenshots ./..."},
+	{lint, "", "test/go.sh build -C=test -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck"},
+	{lint, "", "bin/staticcheck -tags=integration ./..."},
+	{lint, "", "(cd test && ../bin/staticcheck ./...)"},
+	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
+
+	{race, "", "go test " + concurrent + " -race -short"},
+	{race, "", suite + "./cluster ./shovels -race -short -timeout=20m"},
+
+	{sim, "", suite + "./cluster -run=TestFaults$"},
+	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=40"},
+	{sim, "", "go test ./cluster/quorum -run=TestStreams|TestArchivedStreams -seeds=10"},
+	// These two seeds have found bugs.
+	{sim, "", "go test ./cluster/quorum -run=TestOperations -seeds=1 -seed=3992"},
+	{sim, "", "go test ./cluster/quorum -run=TestOperations -seeds=1 -seed=4035"},
+
+	{e2e, "disks", "go test ./persistence ./server -p=1 -count=1 -tags=integration -run=RealFilesystems|TestUnshare|FullBtrfs"},
+	{e2e, "", suite + "./login -run=LDAP|ActiveDirectory|TestBackendsInOrder|TestNoSecretIsLogged"},
+	{e2e, "", suite + "./management -run=TestRabbitMQAdmin"},
+	{e2e, "clients", suite + "./clients -parallel=4 -skip=" + clientSuites + "|TestStreamClients/-suite|TestAMQP10Clients/-suite" + isolated},
+	{e2e, "clients", suite + "./ctl"},
+	{e2e, "clients", suite + "./deploy -parallel=2 -skip=" + packaging},
+	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=TestFranzGoSuite|TestLargestTopicInCluster" + isolated},
+	{e2e, "", suite + "./cluster -short -parallel=2 -run=" + lastUpgrade + "|" + realClusters + " -processes"},
+	{e2e, "kill", suite + "./crash"},
+	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
+	// These cover the parts of "leveret migrate" and of the S3 client that need a real server.
+	{e2e, "migration", suite + "./migration -run=TestMigrationUnderLoad"},
+	{e2e, "archive", suite + "./archive -run=TestOperation" + isolated},
+
+	{full, "", "go test ./... -timeout=30m"},
+	{full, "", "go test ./... -race -timeout=40m"},
+	{full, "", suite + "./cluster -timeout=30m"},
+	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./shovels ./stomp -race -timeout=20m"},
+	{full, "", suite + "./bench ./streamload -race"},
+	{full, "logins", suite + "./login -race"},
+	{full, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=200"},
+	{full, "", "go test ./cluster/quorum -run=TestStreams -seeds=60"},
+	{full, "", "go test ./cluster/quorum -run=TestArchivedStreams -seeds=20"},
+	{full, "", "go test ./queue -run=TestWorkModel -work-seeds=400"},
+	{full, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
+	{full, "clients", suite + "./clients -timeout=15m -run=" + clientSuites + "|TestStreamClients|TestAMQP10Clients" + isolated},
+	{full, "clients", suite + "./deploy -timeout=30m -parallel=2 -run=" + packaging},
+	{full, "kafka", suite + "./kafka -timeout=15m -run=TestFranzGoSuite|TestLargestTopicInCluster" + isolated},
+	{full, "", suite + "./cluster -timeout=2h -parallel=2 -processes"},
+	{full, "kill", suite + "./soak ./harness/... -p=1"},
+	{full, "ui", suite + "./browser -parallel=4 -run=" + slowPages},
+	{full, "", "LEVERET_SCREENSHOTS=$PWD/bin/screenshots " + suite + "./browser -timeout=30m -tags=screenshots -run=TestScreenshots"},
+	{full, "migration", suite + "./migration -skip=TestMigrationUnderLoad"},
+	{full, "links", suite + "./links -parallel=8" + isolated},
+	{full, "archive", suite + "./archive -timeout=15m -parallel=16 -skip=TestOperation" + isolated},
+	{full, "systems", "test/systems/run.sh"},
+	{full, "unprivileged", "test/unprivileged.sh"},
+}
