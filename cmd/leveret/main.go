@@ -1,76 +1,14 @@
-// Command leveret is the broker and its CLI tools in one binary.
-//
-// "leveret server" loads the configuration (package config), translates it into server.Options
-// (translate.go) and runs the node (node.go). The process outlives the broker, so that stop_app and
-// start_app work: control_commands.go handles these and the other commands that the CLI tools send
-// over the control socket.
-//
-// The tools are in the packages ctl, admin, bench and migrate. When the binary is invoked through a
-// link such as rabbitmqctl, it acts as that tool (aliases.go).
+// Command leveret is the broker and its CLI tools in one binary. Its code is in package program,
+// which tests can import.
 package main
 
 import (
-	"errors"
-	"fmt"
 	"os"
 
-	"github.com/spf13/cobra"
-
-	"github.com/leveretmq/leveret/cmd/leveret/admin"
-	"github.com/leveretmq/leveret/cmd/leveret/bench"
-	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/cmd/leveret/ctl"
-	"github.com/leveretmq/leveret/cmd/leveret/migrate"
+	"github.com/leveretmq/leveret/cmd/leveret/program"
 )
 
-//go:generate go test -pgo=off -run ^TestCLIReference$ . -update
-//go:generate go test -pgo=off -run ^TestIgnoredSettingsPage$ . -update
+//go:generate go test -run ^TestCLIReference$ ./program -update
+//go:generate go test -run ^TestIgnoredSettingsPage$ ./program -update
 
-func main() {
-	args := rootArgs(os.Args)
-	if err := dropRootInImage(args); err != nil {
-		os.Exit(printError(err))
-	}
-	root := rootCommand()
-	root.SetArgs(args)
-	if err := root.Execute(); err != nil {
-		os.Exit(printError(err))
-	}
-}
-
-// rootCommand returns the tree of all commands. docs/cli-reference.md is generated from it.
-func rootCommand() *cobra.Command {
-	root := &cobra.Command{
-		Use:   "leveret",
-		Short: "A RabbitMQ-compatible work-queue message broker",
-		Long: `Leveret is a RabbitMQ-compatible work-queue message broker. This binary contains
-the broker and its CLI tools.
-
-When invoked through a link named rabbitmq-server, rabbitmqctl,
-rabbitmq-diagnostics, rabbitmq-plugins, rabbitmq-queues, rabbitmq-streams,
-rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
-		Example:       "  leveret server --data-dir ./data",
-		Version:       versionText(), // no custom template: it would keep every exported method, 4 MB
-		SilenceUsage:  true,
-		SilenceErrors: true,
-	}
-	configuration := config.Command(asRabbitMQ, checkStartup)
-	configuration.AddCommand(loginCommand())
-	root.AddCommand(serverCommand(), versionCommand(), configuration, bench.Command(), admin.Command(), namesCommand())
-	root.AddCommand(ctl.Commands(locateNode)...)
-	root.AddCommand(migrate.Command(locateNode))
-	return root
-}
-
-// printError prints err to standard error and returns the exit code for it.
-func printError(err error) int {
-	var e *ctl.Exit
-	if errors.As(err, &e) {
-		if e.Text != "" { // otherwise the command has already printed its error
-			fmt.Fprintln(os.Stderr, e.Text)
-		}
-		return e.Code
-	}
-	fmt.Fprintln(os.Stderr, "leveret:", err)
-	return 1
-}
+func main() { os.Exit(program.Main()) }

@@ -100,7 +100,8 @@ var table = map[string]allowed{
 	"server":            {ours: []string{"protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
-	"cmd/leveret": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs", "cmd/leveret/migrate"},
+	"cmd/leveret": {ours: []string{"cmd/leveret/program"}},
+	"cmd/leveret/program": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs", "cmd/leveret/migrate"},
 		third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/sys"}},
 	"cmd/leveret/admin":     {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/config":    {ours: []string{"link", "archive/s3", "internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
@@ -175,7 +176,7 @@ var alsoInTests = map[string][]string{
 	"protocol/mqtt":       {"broker/meta"},
 	"server":              {"amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
 	"server/servertest":   {"server/servertest"},
-	"cmd/leveret":         {"queue", "server/servertest"},
+	"cmd/leveret/program": {"queue", "server/servertest"},
 	"cmd/leveret/logs":    {"server/servertest"},
 	"cmd/leveret/bench":   {"server", "server/servertest"},
 	"test/cluster":        {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metada, third: []string{"github.com/Azure/go-amqp"}},

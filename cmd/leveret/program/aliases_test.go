@@ -1,0 +1,40 @@
+package program
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRootArgs(t *testing.T) {
+	for argv, want := range map[string]string{
+		"/usr/bin/leveret ctl ping":             "ctl ping",
+		"/usr/sbin/rabbitmqctl -q ping":         "ctl --as-rabbitmq -q ping",
+		"rabbitmq-server":                       "server --as-rabbitmq",
+		"rabbitmq-server -detached":             "server --as-rabbitmq --detached",
+		"rabbitmqctl eval -detached":            "ctl --as-rabbitmq eval -detached",
+		"rabbitmqctl __complete list_":          "__complete ctl --as-rabbitmq list_",
+		"rabbitmq-diagnostics __completeNoDesc": "__completeNoDesc diagnostics --as-rabbitmq",
+	} {
+		if got := strings.Join(rootArgs(strings.Fields(argv)), " "); got != want {
+			t.Errorf("%s: %s, want %s", argv, got, want)
+		}
+	}
+}
+
+// TestServerPositionalArgs checks that "start" is accepted, as by rabbitmq-server, and that other
+// arguments are rejected with a hint.
+func TestServerPositionalArgs(t *testing.T) {
+	for args, want := range map[string]string{
+		"": "", "start": "",
+		"stop":       "to stop a running node, use `leveret ctl stop` or `rabbitmqctl stop`",
+		"start here": `unexpected argument "start": the server takes only flags; see --help`,
+	} {
+		got := ""
+		if err := serverCommand().Args(nil, strings.Fields(args)); err != nil {
+			got = err.Error()
+		}
+		if got != want {
+			t.Errorf("%q: %q, want %q", args, got, want)
+		}
+	}
+}

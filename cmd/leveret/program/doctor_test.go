@@ -1,0 +1,43 @@
+//go:build unix
+
+package program
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// doctor runs `leveret doctor` for the node, with file as the configuration.
+func (r *testNode) doctor(file string) (output string, err error) {
+	var out strings.Builder
+	root := rootCommand()
+	root.SetOut(&out)
+	root.SetErr(&out)
+	root.SetArgs([]string{"doctor", "--data-dir", filepath.Join(filepath.Dir(r.file), "data"), "--config", file})
+	err = root.Execute()
+	return out.String(), err
+}
+
+// TestIgnoredProtection checks that a node starts without a protection that it cannot give, logs an
+// error, and fails the doctor whether it is running or not.
+func TestIgnoredProtection(t *testing.T) {
+	r := startNode(t, ephemeralPorts+"trust_store.directory = /certs\nhipe_compile = true")
+	problem := r.file + ":4: trust_store.directory is ignored: Leveret has no trust store"
+	r.await("[error] <0.1.0> " + problem)
+	r.await("Server startup complete")
+	check := func(when, file string) {
+		out, err := r.doctor(file)
+		if err == nil || strings.Count(out, "configuration_error: ") != 1 || !strings.Contains(out, problem) ||
+			!strings.Contains(out, "ssl_options.cacertfile") || strings.Contains(out, "hipe_compile") {
+			t.Errorf("%s: %v\n%s", when, err, out)
+		}
+	}
+	check("running", r.file)
+	check("reported only by the node", "/dev/null")
+	r.stop()
+	if err := <-r.err; err != nil {
+		t.Fatal(err)
+	}
+	check("offline", r.file)
+}

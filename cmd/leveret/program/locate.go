@@ -1,0 +1,66 @@
+package program
+
+import (
+	"cmp"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/server"
+)
+
+// controlSocket returns the path of the Unix socket for the command-line tools.
+func controlSocket(o config.Options) string { return filepath.Join(o.DataDir, "ctl.sock") }
+
+// nodeName returns the configured node name, or leveret@HOSTNAME if none is set.
+func nodeName(o config.Options) string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "localhost"
+	}
+	return cmp.Or(o.NodeName, "leveret@"+host)
+}
+
+// locateNode tells the CLI tools where to find the node that this environment configures. It
+// ignores configuration errors, which the server and the doctor report.
+func locateNode(asRabbit bool) ctl.NodeLocation { return locateWithConfig("", asRabbit) }
+
+func locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
+	o, _ := loadWithoutFlags(file, asRabbit)
+	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o),
+		Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
+		Plugins: o.Plugins, PluginsFile: o.PluginsFile,
+		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
+		WithConfig: func(file string) ctl.NodeLocation { return locateWithConfig(file, asRabbit) },
+		Config: func(file string, asRabbit bool) ctl.Config {
+			o, err := loadWithoutFlags(file, asRabbit)
+			return ctl.Config{Err: err, Warnings: o.ActionableWarnings(), Problems: o.Problems}
+		}}
+}
+
+// targetNode resolves NAME@HOST or HOST, each with an optional port. The result has no addresses if
+// node is invalid.
+func targetNode(c config.Cluster, node string) server.Target {
+	t := server.Target{Addresses: c.Addresses(node)}
+	if name, rest, named := strings.Cut(node, "@"); named {
+		if host, _, err := net.SplitHostPort(rest); err == nil {
+			rest = host
+		}
+		t.Name = name + "@" + rest
+	}
+	return t
+}
+
+// loadWithoutFlags loads the configuration that a node started without flags would use. An empty
+// file selects the default configuration file.
+func loadWithoutFlags(file string, asRabbit bool) (config.Options, error) {
+	src := config.Sources{File: file, Environ: os.Environ(), Default: config.Default()}
+	src.Default.DataDir = "data"
+	if asRabbit {
+		asRabbitMQ(&src)
+	}
+	return config.Load(src)
+}

@@ -1,0 +1,270 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/cmd/leveret/logs"
+	"github.com/leveretmq/leveret/server"
+)
+
+// shutdownTimeout limits a graceful shutdown of the broker.
+const shutdownTimeout = 10 * time.Second
+
+// node is the process of `leveret server`. It outlives the broker, which the CLI tools can stop and
+// start. Only the goroutine that calls run modifies its fields.
+type node struct {
+	out, errOut io.Writer
+	// configure loads the configuration. It is called at every broker start and on SIGHUP. The
+	// changed settings override all other sources.
+	configure func(changed ...config.Setting) (config.Options, error)
+
+	logs         *logs.Logs
+	logger       *slog.Logger
+	server       *server.Server // nil while the broker is stopped
+	stoppedStub  *controlStub   // serves the control socket while the broker is stopped
+	startupStub  *controlStub   // serves the control socket while startup waits for other nodes
+	commands     controlQueue
+	port         *server.Port // the inter-node port; open only if the node has a secret
+	joins        joinRequests
+	promoted     bool   // the broker is restarting as the first node of a cluster
+	wasClustered bool   // the broker was a cluster node when it last stopped
+	terminate    func() // has the effect of SIGTERM
+	// options is the configuration in effect.
+	options config.Options
+	// overrides are the settings made by the CLI tools. They last until the broker starts again.
+	overrides             []config.Setting
+	name, dataDir, socket string
+	// messageCounts holds the message counts at the last stop_app, by queue ID, for reset to
+	// report.
+	messageCounts map[uint64]int
+	// delayed lists the delayed messages that only this node stored at the last stop_app.
+	delayed  []server.QueueLoss
+	bootData bootData
+	// logExchange publishes the log to amq.rabbitmq.log. It is nil unless log.exchange is set.
+	logExchange *broker.LogExchange
+}
+
+// run runs the node until SIGTERM, SIGINT or a fatal error.
+func (n *node) run(ctx context.Context) error {
+	o, err := n.configure()
+	if err == nil {
+		err = checkNoOtherNode(o)
+	}
+	if err != nil {
+		return err
+	}
+	if n.logs, err = logs.Open(o.Log, n.out, n.errOut); err != nil {
+		return err
+	}
+	defer n.logs.Close()
+	limitGarbage()
+	n.logger = n.logs.Logger()
+	n.commands, n.name, n.dataDir, n.socket = make(controlQueue), nodeName(o), o.DataDir, controlSocket(o)
+	if o.Log.Exchange {
+		n.logExchange = broker.NewFormattedLogExchange(n.logger.Handler(), n.logs.ExchangeHandler)
+		n.logger = slog.New(n.logExchange)
+	}
+	if o.PIDFile != "" {
+		err := os.MkdirAll(filepath.Dir(o.PIDFile), 0o750)
+		if err == nil {
+			err = os.WriteFile(o.PIDFile, fmt.Appendln(nil, os.Getpid()), 0o644)
+		}
+		switch {
+		case err == nil:
+			defer os.Remove(o.PIDFile)
+		case o.PIDFile == defaultPIDFile(o): // the parent of a mounted data directory is often not writable
+			n.logger.Warn("cannot write the PID file; if a script needs it, set RABBITMQ_PID_FILE", "err", err)
+		default:
+			return err
+		}
+	}
+	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	defer cancel()
+	n.terminate, n.joins.pending = cancel, make(chan string, 1)
+	_ = os.Remove(ctl.RestartMarker(n.socket)) // exists only after a crash, and would stall the CLI tools
+	n.port = server.NewPort(n.socket, func(node string) error { return n.joins.request(n.name, node) }, n.logger)
+	defer n.port.Close()
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	defer signal.Stop(hangup)
+	err = n.start(ctx, o)
+	if errors.Is(err, context.Canceled) && ctx.Err() != nil { // startup was waiting for other nodes
+		n.notice("SIGTERM received - shutting down")
+		return nil
+	} else if err != nil && !errors.Is(err, errStartAborted) {
+		n.logger.Error("node failed to start", "err", err)
+	}
+	if err = n.stopBrokerOn(err); err != nil {
+		return err
+	}
+	failure := n.eventLoop(ctx, hangup)
+	notify("STOPPING=1")
+	if n.stoppedStub != nil {
+		n.stoppedStub.close()
+	}
+	if n.server == nil {
+		return failure
+	}
+	stopping, done := context.WithTimeout(context.Background(), shutdownTimeout)
+	defer done()
+	return errors.Join(failure, n.server.Shutdown(stopping))
+}
+
+// start starts the broker. It prints RabbitMQ's startup lines in RabbitMQ's order, because external
+// tools wait for them.
+func (n *node) start(ctx context.Context, o config.Options) error {
+	out := n.logs.Stdout()
+	fmt.Fprintf(out, "\n  ##  ##      Leveret %s, compatible with RabbitMQ\n  Starting broker...\n", broker.Version)
+	n.logger.Info("Starting RabbitMQ-compatible Leveret " + versionText())
+	n.logMOTD(o.Tuning.MOTDFile)
+	for _, file := range o.Files {
+		n.logger.Info("config file(s) : " + file)
+	}
+	for _, w := range slices.Concat(o.Warnings, foreignDataWarnings(o), dataDirWarnings(rabbitHome, o.DataDir)) {
+		n.logger.Warn(w)
+	}
+	n.options = o
+	o.Problems = slices.Concat(o.Problems, n.logs.Problems())
+	for _, p := range o.Problems {
+		n.logger.Error(p.String())
+	}
+	n.joins.setState(false, nil)
+	so := n.serverOptions(o)
+	waiting, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	so.Cluster.Waiting = func(reason string) { n.setWaitReason(reason, abort) }
+	so.LogExchange, so.Web.LogFiles, so.Web.API.Process = n.logExchange, n.logs.Files(), n.commands
+	so.Web.API.AccessLog = n.logs.AccessLog()
+	setGoMemoryLimit(so.Watermarks.Memory)
+	first := importsFirst(o)
+	n.bootData.unchanged = false
+	s, err := server.Start(waiting, so)
+	if n.server = s; context.Cause(waiting) == errStartAborted {
+		return errStartAborted // even if it has just become ready; stopBrokerOn stops it
+	} else if err != nil {
+		return withListenerHint(err)
+	}
+	if first {
+		n.bootData.started(s)
+	}
+	fmt.Fprintf(out, " completed with %d plugins.\n", len(o.Plugins))
+	done := fmt.Sprintf("Server startup complete; %d plugins started.", len(o.Plugins))
+	if !n.logs.ConsoleEnabled(slog.LevelInfo) { // tools wait for this line on standard output
+		fmt.Fprintln(out, done)
+	}
+	for _, name := range o.Plugins {
+		done += "\n * " + name
+	}
+	n.logger.Info(done)
+	notify(readyNotification)
+	return nil
+}
+
+// serverOptions translates o, and adds the process's inter-node port.
+func (n *node) serverOptions(o config.Options) server.Options {
+	so := serverOptions(o, n.logger)
+	so.Cluster.Port, so.Cluster.Promoted = n.port, n.promoted
+	if o.Cluster.NoStandby {
+		n.port.Release()
+		so.Cluster.Port = nil
+	}
+	return so
+}
+
+// eventLoop handles signals, control commands and broker failures until the process must exit. It
+// returns the fatal error, or nil after a shutdown signal.
+func (n *node) eventLoop(ctx context.Context, hangup <-chan os.Signal) error {
+	for {
+		var failed <-chan error // nil while the broker is stopped
+		if n.server != nil {
+			failed = n.server.Err()
+		}
+		select {
+		case <-ctx.Done():
+			n.notice("SIGTERM received - shutting down")
+			return nil
+		case err := <-failed:
+			if server.Mends(err) {
+				err = n.restartBroker(ctx)
+			}
+			if err = n.stopBrokerOn(err); err != nil {
+				return err
+			}
+		case cmd := <-n.commands:
+			if err := n.handleCommand(ctx, cmd); err != nil {
+				return err
+			}
+		case joining := <-n.joins.pending:
+			if err := n.stopBrokerOn(n.promote(ctx, joining)); err != nil && !errors.Is(err, context.Canceled) {
+				return err
+			}
+		case <-hangup:
+			n.reload(ctx)
+		}
+	}
+}
+
+// errStartAborted reports that stop_app interrupted a startup that was waiting for other nodes.
+var errStartAborted = errors.New("startup aborted by stop_app")
+
+// stopBrokerOn stops the broker but keeps the process, as stop_app does, if err means that this
+// node was removed from its cluster or that the operator aborted startup. The operator can then
+// join a cluster or start the broker again. Any other err is returned unchanged.
+func (n *node) stopBrokerOn(err error) error {
+	switch {
+	case server.Forgotten(err):
+		notify("READY=1\nSTATUS=removed from the cluster; see the log")
+	case errors.Is(err, errStartAborted):
+		n.notice("broker stopped by stop_app; run start_app to start it again")
+		notify("READY=1\nSTATUS=stopped by the operator")
+	default:
+		return err
+	}
+	return n.stopBroker()
+}
+
+// restartBroker shuts the broker down and starts it again, after a failure that recovery repairs.
+func (n *node) restartBroker(ctx context.Context) error {
+	stopping, done := context.WithTimeout(context.Background(), shutdownTimeout)
+	defer done()
+	err := n.server.Shutdown(stopping)
+	if n.server = nil; err != nil {
+		return err
+	}
+	return n.start(ctx, n.options)
+}
+
+// reload loads the configuration again and applies the settings that can change at runtime. If the
+// configuration is invalid, nothing changes.
+func (n *node) reload(ctx context.Context) {
+	o, err := n.configure(n.overrides...)
+	if err == nil {
+		err = n.applyRuntimeOptions(ctx, o)
+		if n.server != nil {
+			err = errors.Join(err, n.server.Reload(ctx))
+		}
+	}
+	if err != nil {
+		n.logger.Error("configuration reload failed", "err", strings.ReplaceAll(err.Error(), "\n", "; "))
+		return
+	}
+	n.notice("configuration reloaded")
+}
+
+func (n *node) notice(text string) {
+	n.logger.Log(context.Background(), logs.Level("notice"), text)
+}
