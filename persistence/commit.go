@@ -3,8 +3,9 @@ package persistence
 import (
 	"encoding/binary"
 	"fmt"
-	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 // batch is a range of the log that is written together and ends with a COMMIT record. Recovery
@@ -21,7 +22,7 @@ type batch struct {
 // on the committer's goroutine, but also on that of a caller of TrySyncInline, and Close runs the
 // last round after the goroutine has exited.
 type committer struct {
-	roundMu sync.Mutex // held for a whole round; guards the fields below
+	roundMu iolock.Mutex // held for a whole round; guards the fields below
 	log     *Log
 
 	seg        *segment // segment being written; nil if the last one is sealed

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path/filepath"
 	"strconv"
 	"strings"
 )
@@ -25,11 +24,15 @@ const (
 // LockDir locks the data directory for this process and checks that this version can read its
 // format. If another process holds the lock, the error wraps ErrLocked and names that process. A
 // node calls LockDir before it opens any file in the directory, and then sets Options.Locked.
-func LockDir(dir string) (io.Closer, error) {
-	for _, subdir := range []string{".", logDir, streamDir} { // older versions did not disable it
-		disableCOW(filepath.Join(dir, subdir))
+func LockDir(dir string) (io.Closer, error) { return LockFS(OS(dir)) }
+
+// LockFS is like LockDir, for any file system.
+func LockFS(fsys FS) (io.Closer, error) {
+	if dir, ok := fsys.(osFS); ok {
+		for _, subdir := range []string{".", logDir, streamDir} { // older versions did not disable it
+			disableCOW(dir.path(subdir))
+		}
 	}
-	fsys := OS(dir)
 	lock, err := fsys.Lock(lockName)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 // maxOpenFiles limits how many files of sealed segments stay open for readers.
@@ -27,11 +29,11 @@ func (h *segmentFile) writeAt(b []byte, off uint32) error {
 // fileManager opens and closes segment files, and owns the spare files.
 type fileManager struct {
 	fs     FS
-	prepMu sync.Mutex    // held while a file is prepared or recycled, including I/O; taken before mu
+	prepMu iolock.Mutex  // held while a file is prepared or recycled, including I/O; taken before mu
 	pool   sparePool     // guarded by prepMu
 	freed  chan struct{} // signalled after a file is recycled
 
-	lastSpareBytes atomic.Int64 // last result of spareBytes, for callers that cannot wait for prepMu
+	lastSpareBytes atomic.Int64 // the size of pool when prepMu was last released
 
 	mu     sync.Mutex // guards the fields below
 	idle   sync.Cond  // signalled when a segment loses its last user
@@ -138,7 +140,7 @@ func (f *fileManager) attach(s *segment, sp spare) {
 // close closes the spares and the files of segs. An element of segs may be nil.
 func (f *fileManager) close(segs []*segment) error {
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
+	defer f.unlockPrep()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var errs []error

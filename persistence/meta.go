@@ -123,6 +123,9 @@ func (m *boltMeta) Snapshot(atSnapshot func()) ([]byte, error) {
 
 func (m *boltMeta) Close() error { return m.db.Close() }
 
+// SkipMetaSyncs turns off the fsyncs of a store from OpenMeta, for tests that simulate them.
+func SkipMetaSyncs(m Meta) { m.(*boltMeta).db.NoSync = true }
+
 // MemoryMeta is an in-memory Meta, for tests and for nodes without a data directory. Clone
 // simulates a crash, which keeps everything committed.
 type MemoryMeta struct {

@@ -59,7 +59,7 @@ func (l *Log) ensureFile(s *segment) error {
 		return nil
 	}
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
+	defer f.unlockPrep()
 	size := planned()
 	if have := s.allocated.Load(); have == size {
 		return nil

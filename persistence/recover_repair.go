@@ -15,6 +15,7 @@ func (r *recovery) repair() error {
 			return err
 		}
 	}
+	l.files.lastSpareBytes.Store(l.files.pool.size())
 	for len(l.segs.all) > 0 && !l.segs.active().sealed && l.segs.active().end == segHeaderSize {
 		s := l.segs.pop()
 		l.files.release(s)

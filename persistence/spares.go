@@ -25,20 +25,29 @@ type sparePool struct {
 const maxSpares = 2
 
 // spareBytes returns the total size of the spares. It may block while a file is being prepared.
-func (f *fileManager) spareBytes() (n int64) {
+func (f *fileManager) spareBytes() int64 {
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
-	for _, s := range f.pool.list {
+	defer f.unlockPrep()
+	return f.pool.size()
+}
+
+func (p *sparePool) size() (n int64) {
+	for _, s := range p.list {
 		n += s.size
 	}
-	f.lastSpareBytes.Store(n)
 	return n
+}
+
+// unlockPrep publishes the size of the spares and releases prepMu.
+func (f *fileManager) unlockPrep() {
+	f.lastSpareBytes.Store(f.pool.size())
+	f.prepMu.Unlock()
 }
 
 // ensureReserve makes sure that there is a spare of at least the given size.
 func (f *fileManager) ensureReserve(size int64) error {
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
+	defer f.unlockPrep()
 	for _, s := range f.pool.list {
 		if s.size >= size {
 			return nil
@@ -127,7 +136,7 @@ func (f *fileManager) openSpare(i int, size int64) (spare, error) {
 // the size of the next segment that will be needed.
 func (f *fileManager) recycle(s *segment, file File, want int64) error {
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
+	defer f.unlockPrep()
 	f.pool.serial++
 	sp := spare{name: spareName(f.pool.serial), size: s.size, file: file, written: s.size}
 	err := f.fs.Rename(segmentName(s.number), sp.name)
@@ -158,7 +167,7 @@ func (f *fileManager) recycle(s *segment, file File, want int64) error {
 // shrinkReserve reduces the pool to at most one spare of at most size bytes.
 func (f *fileManager) shrinkReserve(size int64) error {
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
+	defer f.unlockPrep()
 	if err := f.trimSpares(1, size); err != nil || len(f.pool.list) == 0 || f.pool.list[0].size <= size {
 		return err
 	}
@@ -229,7 +238,7 @@ func (c *committer) releaseUnusedFiles() bool {
 	_ = c.recycleUnused()
 	f := &l.files
 	f.prepMu.Lock()
-	defer f.prepMu.Unlock()
+	defer f.unlockPrep()
 	before := len(f.pool.list)
 	_ = f.trimSpares(0, 0)
 	return len(f.pool.list) < before

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -27,7 +28,7 @@ type Streams struct {
 
 	// appendMu is held for reading during an append, and for writing while a backup records the
 	// sizes of the files. It is taken before mu.
-	appendMu sync.RWMutex
+	appendMu iolock.Mutex
 
 	mu               sync.Mutex          // guards the fields below
 	unopened         map[uint64][]uint64 // for each unopened stream, the first message number of each file

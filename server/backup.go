@@ -4,15 +4,15 @@ import (
 	"context"
 	"errors"
 	"io"
-	"sync"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/persistence"
 )
 
 // backupGuard allows one backup at a time, and none after shutdown.
 type backupGuard struct {
-	running sync.Mutex      // held during a backup, and permanently after stop
+	running iolock.Mutex    // held during a backup, and permanently after stop
 	ctx     context.Context // cancelled at shutdown; other background work uses it too
 	cancel  context.CancelFunc
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 // Owner holds the records in the message store that a Store has not flushed yet. Its methods are
@@ -27,8 +29,8 @@ type Store struct {
 
 	queued bool // the Store is in Stores.queue; guarded by Stores.mu
 
-	ioMu    sync.Mutex // held while files are written or deleted; guards removed
-	removed bool       // all files are deleted
+	ioMu    iolock.Mutex // held while files are written or deleted; guards removed
+	removed bool         // all files are deleted
 
 	mu    sync.Mutex // guards the fields below
 	owner Owner

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -71,7 +72,7 @@ type Conn struct {
 	heartbeat time.Duration // 0 if heartbeats are off
 	done      chan struct{} // closed when the reader has exited
 
-	writeMu sync.Mutex // guards out and writes to the socket, which may block; the reader never waits for it
+	writeMu iolock.Mutex // guards out and writes to the socket, which may block; the reader never waits for it
 	out     []byte
 
 	callMu      sync.Mutex // serializes calls, and guards the following fields
@@ -216,7 +217,7 @@ func (c *Conn) scheduleHeartbeat() {
 		return
 	}
 	interval := c.heartbeat / 2
-	c.timer = time.AfterFunc(interval-time.Since(processStart)%interval, func() {
+	c.timer = time.AfterFunc(interval-time.Duration(time.Now().UnixNano()).Abs()%interval, func() {
 		if c.writeMu.TryLock() { // otherwise another write is in progress, which serves as a heartbeat
 			c.out = wire.AppendHeartbeat(c.out)
 			c.flushLocked()
@@ -225,8 +226,6 @@ func (c *Conn) scheduleHeartbeat() {
 		c.scheduleHeartbeat()
 	})
 }
-
-var processStart = time.Now()
 
 // Err returns why the connection has ended, or nil if it is open.
 func (c *Conn) Err() error {

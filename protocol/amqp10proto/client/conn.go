@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -68,7 +69,7 @@ type Conn struct {
 	needFlow signal         // the reader asks keepAlive to send a flow, because it must never wait for a write
 	opened   signal         // the server's session window may have opened
 
-	writeMu sync.Mutex // guards out and writes to the socket, which may block; taken before mu
+	writeMu iolock.Mutex // guards out and writes to the socket, which may block; taken before mu
 	out     []byte
 
 	mu      sync.Mutex // guards the following fields
