@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // PortOptions configures a Port.
@@ -35,9 +36,10 @@ type Port struct {
 	tasks   sync.WaitGroup // the accept loop and the CLI connections
 	cliSlot chan struct{}  // holds one element for each CLI connection
 
-	address  string       // as passed to Open
-	listener net.Listener // nil while the port is not open
-	standby  *standby     // nil while the port is not open
+	network  hostnet.Network // set once, by the first Open
+	address  string          // as passed to Open
+	listener net.Listener    // nil while the port is not open
+	standby  *standby        // nil while the port is not open
 
 	mu                sync.Mutex // guards the fields below
 	toNode, toStandby *portListener
@@ -62,10 +64,13 @@ func (p *Port) Open(ctx context.Context, address string, o Options) error {
 	if p.listener != nil && address != p.address {
 		p.Release()
 	}
+	if p.network == nil {
+		p.network = hostnet.Of(ctx)
+	}
 	l := p.listener
 	if l == nil {
 		var err error
-		if l, err = new(net.ListenConfig).Listen(ctx, "tcp", address); err != nil {
+		if l, err = p.network.Listen(ctx, "tcp", address); err != nil {
 			return err
 		}
 		p.address, p.listener = address, l
@@ -201,7 +206,7 @@ func (p *Port) dialControlSocket() (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, controlSocketWait)
 	defer cancel()
 	for {
-		c, err := new(net.Dialer).DialContext(ctx, "unix", p.opt.ControlSocket)
+		c, err := p.network.DialContext(ctx, "unix", p.opt.ControlSocket)
 		if err == nil {
 			return c, nil
 		}

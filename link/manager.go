@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 const (
@@ -50,6 +51,7 @@ type Options struct {
 	// Predeclared is the default of a shovel's src-predeclared and dest-predeclared.
 	Predeclared bool
 	TLS         client.TLSDefaults
+	Network     hostnet.Network // nil means the operating system's
 }
 
 // Manager runs the links that this node owns.
@@ -94,7 +96,7 @@ func NewManager(o Options) (*Manager, error) {
 		stop: func() {}, runners: map[Key]*runner{}, stopping: map[Key]*runner{}}
 	m.predeclared, m.tls = o.Predeclared, o.TLS
 	m.planner.accessDigest = m.store.AccessDigest
-	m.abort, m.abortNow = context.WithCancel(context.Background())
+	m.abort, m.abortNow = context.WithCancel(hostnet.With(context.Background(), o.Network))
 	m.SetPlugins(o.Plugins)
 	o.Broker.OnAlarm(func(reason string) { m.alarm.Store(&reason) })
 	return m, nil

@@ -66,7 +66,7 @@ func (m *Manager) startRunner(def *definition, q *queue.Queue, predecessor *runn
 		bindingsChanged: newSignal(), done: make(chan struct{}), maxPrefetch: unlimited}
 	r.status.init(def.status(m.broker.NodeName(), Starting, ""))
 	r.setBindings(def.bindings)
-	ctx, stop := context.WithCancel(context.Background())
+	ctx, stop := context.WithCancel(context.WithoutCancel(m.abort)) // keeps Options.Network
 	r.stop = stop
 	r.abort, r.abortNow = context.WithCancel(m.abort)
 	var previous chan struct{}

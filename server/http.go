@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/mgmt"
-	"github.com/leveretmq/leveret/persistence"
 )
 
 // Web holds the remaining options of the management API, the management UI and the Prometheus
@@ -48,9 +47,9 @@ type WebConnections struct{ HTTP, HTTPS, Metrics, SecureMetrics int }
 type webServer struct {
 	mgmt      *mgmt.Server // nil if not started
 	listeners []*webListener
-	control   *controlSocket // nil if there is no control socket
-	reserved  reservedConns  // shared by all listeners
-	logTail   mgmt.LogTail   // the most recent lines of the node's log
+	control   net.Listener  // nil if there is no control socket
+	reserved  reservedConns // shared by all listeners
+	logTail   mgmt.LogTail  // the most recent lines of the node's log
 }
 
 // webListener is a listener of the management API or of the Prometheus endpoint.
@@ -89,10 +88,15 @@ func (s *Server) bindHTTP(ctx context.Context) error {
 }
 
 // serveHTTP opens the control socket, and starts serving it and the listeners that bindHTTP has opened.
-func (s *Server) serveHTTP() {
+func (s *Server) serveHTTP(ctx context.Context) {
 	o := &s.opt
 	var err error
-	if s.web.control, err = openControl(o.ControlSocket, o.Logger); err != nil {
+	if network := o.Trial.Network; network != nil && o.ControlSocket != "" {
+		s.web.control, err = network.Listen(ctx, "unix", o.ControlSocket)
+	} else if o.ControlSocket != "" {
+		s.web.control, err = ControlSocket(o.ControlSocket, o.Logger)
+	}
+	if err != nil {
 		// The path may be too long, for example. The node works without the socket.
 		s.opt.Logger.Warn("CLI tools must connect with --uri: " + err.Error())
 	}
@@ -263,7 +267,7 @@ func (s *Server) resources() mgmt.Resources {
 	r := mgmt.Resources{MemoryUsed: memoryUsed(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
 		LowFileDescriptors: lowOnDescriptors()}
 	if s.opt.DataDir != "" {
-		r.DiskFree, _ = persistence.DiskFree(s.opt.DataDir) // 0 means unknown
+		r.DiskFree, _ = s.disk().Free() // 0 means unknown
 		log := s.log.Stats()
 		r.LogWrites, r.LogWritten, r.LogSyncs, r.LogSyncTime = log.Writes, log.Written, log.Syncs, log.SyncTime
 		r.DiskStall = s.diskStall()

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/persistence"
 )
 
 // Watermarks holds the thresholds of the memory and disk alarms. As in RabbitMQ, publishers are
@@ -131,7 +130,7 @@ func (s *Server) startMonitor() {
 			s.broker.AdjustForSuspend(after)
 		}
 	}
-	s.monitor.diskFree = func() (int64, error) { return persistence.DiskFree(s.opt.DataDir) }
+	s.monitor.diskFree = s.disk().Free
 	s.monitor.diskFull = func() bool { return s.log != nil && s.log.Full() }
 	s.monitor.setLowDisk = func(low bool) {
 		if s.log != nil {

@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // Port is an inter-node port that outlives the nodes that a program starts with it; see
@@ -53,7 +54,7 @@ func (s *Server) openStandby(ctx context.Context) {
 		c.Port.port.Release()
 	default:
 		o := cluster.Options{Name: s.opt.NodeName, Secret: c.Secret, TLS: c.TLS}
-		if err := c.Port.port.Open(ctx, c.defaultListen(), o); err != nil {
+		if err := c.Port.port.Open(hostnet.With(ctx, s.opt.Trial.Network), c.defaultListen(), o); err != nil {
 			s.opt.Logger.Warn("cannot open the inter-node port, so other nodes cannot join this node and remote CLI tools cannot reach it; "+
 				"free the port, or set RABBITMQ_DIST_PORT or distribution.listener.port_range.min", "err", err)
 			return
@@ -75,10 +76,11 @@ func (s *Server) openPort(ctx context.Context, o *cluster.Options, accept bool) 
 			return err
 		}
 	}
-	if network := s.opt.Trial.Network; network != nil {
-		o.Listener, o.Dial = network.Listen(address), network.Dial
-	} else if c.Port == nil {
-		o.Listener, err = new(net.ListenConfig).Listen(ctx, "tcp", address)
+	ctx = hostnet.With(ctx, s.opt.Trial.Network)
+	network := hostnet.Of(ctx)
+	o.Dial = func(ctx context.Context, to string) (net.Conn, error) { return network.DialContext(ctx, "tcp", to) }
+	if c.Port == nil {
+		o.Listener, err = network.Listen(ctx, "tcp", address)
 	} else if err = c.Port.port.Open(ctx, address, *o); err == nil {
 		c.Port.port.Attach(o, accept)
 	}

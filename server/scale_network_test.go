@@ -11,7 +11,7 @@ import (
 )
 
 // meteredHost is one node's access to the in-memory network. It counts the node's traffic, and
-// implements trial.Network.
+// implements hostnet.Network.
 type meteredHost struct {
 	network *transporttest.Net
 	address string
@@ -27,15 +27,15 @@ type meteredHost struct {
 	killed  bool
 }
 
-// Listen implements trial.Network.
-func (h *meteredHost) Listen(address string) net.Listener {
+// Listen implements hostnet.Network.
+func (h *meteredHost) Listen(_ context.Context, _, address string) (net.Listener, error) {
 	l := h.network.Listen(address)
 	h.own(l)
-	return meteredListener{l, h}
+	return meteredListener{l, h}, nil
 }
 
-// Dial implements trial.Network.
-func (h *meteredHost) Dial(ctx context.Context, address string) (net.Conn, error) {
+// DialContext implements hostnet.Network.
+func (h *meteredHost) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	c, err := h.network.Dialer(h.address)(ctx, address)
 	if err != nil {
 		return nil, err

@@ -209,7 +209,9 @@ func (o Options) withDefaults() Options {
 	if o.Clock == nil {
 		o.Clock = wallClock{}
 	}
-	if o.Trial.FS == nil {
+	if o.Trial.Disk != nil {
+		o.Trial.FS = o.Trial.Disk
+	} else if o.Trial.FS == nil {
 		o.Trial.FS = persistence.OS(o.DataDir)
 	}
 	return o
@@ -477,7 +479,7 @@ func (s *Server) openStore() (state startupState, err error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return state, err
 	}
-	if s.lock, err = persistence.LockDir(dir); err != nil {
+	if s.lock, err = persistence.LockFS(s.disk()); err != nil {
 		return state, err
 	}
 	state, err = s.openMeta()
@@ -494,6 +496,18 @@ func (s *Server) openStore() (state startupState, err error) {
 	return state, err
 }
 
+// disk returns the disk of the data directory.
+func (s *Server) disk() trial.Disk {
+	if d := s.opt.Trial.Disk; d != nil {
+		return d
+	}
+	return systemDisk{persistence.OS(s.opt.DataDir)}
+}
+
+type systemDisk struct{ persistence.FS }
+
+func (systemDisk) OpenMeta(file string) (persistence.Meta, error) { return persistence.OpenMeta(file) }
+
 // openMeta opens the metadata store and increments the incarnation. It may be called again after an
 // error.
 func (s *Server) openMeta() (state startupState, err error) {
@@ -505,7 +519,7 @@ func (s *Server) openMeta() (state startupState, err error) {
 		err = s.salvageMeta(path)
 	}
 	if s.meta == nil && err == nil {
-		s.meta, err = persistence.OpenMeta(path)
+		s.meta, err = s.disk().OpenMeta(path)
 	}
 	if err != nil {
 		return state, err

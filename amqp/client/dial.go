@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -53,7 +54,7 @@ func (u URI) Connect(
 	ctx, cancel := context.WithTimeoutCause(ctx, u.connectTimeout,
 		fmt.Errorf("no response within %v (connection_timeout)", u.connectTimeout))
 	defer cancel()
-	tcp, err := new(net.Dialer).DialContext(ctx, "tcp", u.address())
+	tcp, err := hostnet.Dial(ctx, "tcp", u.address())
 	if err != nil {
 		return err
 	}

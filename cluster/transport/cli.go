@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // cliName is the name in the Hello of a CLI tool. It has no @, so it is not the name of a node.
@@ -28,7 +30,7 @@ func DialCLI(ctx context.Context, address string, secret []byte, config *tls.Con
 }
 
 func dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
+	return hostnet.Dial(ctx, "tcp", address)
 }
 
 // IsWrongSecret reports whether a dial failed because the two sides have different secrets.

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -54,7 +55,7 @@ type Conn struct {
 
 // Dial opens a connection to a TCP address.
 func Dial(address string, o Options) (*Conn, error) {
-	nc, err := net.DialTimeout("tcp", address, 3*time.Second)
+	nc, err := testnet.Dial(address)
 	if err != nil {
 		return nil, err
 	}

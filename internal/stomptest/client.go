@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // Frame is a frame with unescaped headers.
@@ -162,7 +164,7 @@ func New(t testing.TB, nc net.Conn) *Client {
 // Dial returns a client that has connected to a TCP address, and has not logged in.
 func Dial(t testing.TB, address string) *Client {
 	t.Helper()
-	nc, err := net.Dial("tcp", address)
+	nc, err := testnet.Dial(address)
 	if err != nil {
 		t.Fatal(err)
 	}

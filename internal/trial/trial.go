@@ -3,9 +3,7 @@
 package trial
 
 import (
-	"context"
-	"net"
-
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -23,12 +21,15 @@ type Options struct {
 	FS persistence.FS
 	// Meta replaces the metadata store of a node that has a data directory.
 	Meta persistence.Meta
-	// Network carries the inter-node connections; nil means TCP.
-	Network Network
+	// Disk replaces FS and Meta with a simulated disk that holds the whole data directory.
+	Disk Disk
+	// Network carries the node's listeners, inter-node connections and links; nil means the operating
+	// system's network.
+	Network hostnet.Network
 }
 
-// Network is one node's access to a simulated network.
-type Network interface {
-	Listen(address string) net.Listener
-	Dial(ctx context.Context, address string) (net.Conn, error)
+// Disk is one process's access to a simulated disk.
+type Disk interface {
+	persistence.FS
+	OpenMeta(file string) (persistence.Meta, error)
 }

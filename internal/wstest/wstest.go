@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/gobwas/ws"
+
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // Options describes the handshake. The zero value requests /ws without a subprotocol.
@@ -54,7 +56,7 @@ func (e *StatusError) Error() string { return fmt.Sprintf("HTTP status %d: %s", 
 
 // Dial connects to the path /ws of a TCP address, and offers the subprotocols.
 func Dial(address string, subprotocols ...string) (*Conn, error) {
-	nc, err := net.Dial("tcp", address)
+	nc, err := testnet.Dial(address)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -14,14 +15,17 @@ const pipeSize = 256 << 10
 
 // pipe is one direction of a connection.
 type pipe struct {
-	net *Net
-	dir direction
+	net            *Net
+	dir            direction
+	writer, reader *Host // nil for the connections of Net.Listen and Net.Dialer
 
 	mu            sync.Mutex // guards the following
 	changed       sync.Cond
 	segments      []segment
 	size          int
-	blocked       bool // by Partition or Stall
+	rate          int         // bytes per second; 0 means no limit
+	arrival       *time.Timer // wakes the reader when the first segment is due
+	blocked       bool        // by Partition or Stall
 	readerClosed  bool
 	writerClosed  bool // after a reset, not even EOF is delivered
 	err           error
@@ -44,8 +48,12 @@ type segment struct {
 }
 
 // wakeAt wakes all blocked readers and writers at the given time.
-func (p *pipe) wakeAt(at time.Time) *time.Timer {
-	return time.AfterFunc(time.Until(at), func() {
+func (p *pipe) wakeAt(timer **time.Timer, at time.Time) {
+	if *timer != nil {
+		(*timer).Reset(time.Until(at))
+		return
+	}
+	*timer = time.AfterFunc(time.Until(at), func() {
 		p.mu.Lock() // otherwise a goroutine about to wait would miss the broadcast
 		defer p.mu.Unlock()
 		p.changed.Broadcast()
@@ -56,6 +64,7 @@ func (p *pipe) read(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for {
+		flowing := !p.blocked && !p.writer.isFrozen() && !p.reader.isFrozen() && len(p.segments) > 0
 		switch {
 		case p.err != nil:
 			return 0, p.err
@@ -63,11 +72,11 @@ func (p *pipe) read(b []byte) (int, error) {
 			return 0, net.ErrClosed
 		case p.readDeadline.passed():
 			return 0, os.ErrDeadlineExceeded
-		case !p.blocked && len(p.segments) > 0 && !p.segments[0].due.After(time.Now()):
+		case flowing && !p.segments[0].due.After(time.Now()):
 			return p.take(b)
 		}
-		if !p.blocked && len(p.segments) > 0 {
-			p.wakeAt(p.segments[0].due)
+		if flowing {
+			p.wakeAt(&p.arrival, p.segments[0].due)
 		}
 		p.changed.Wait()
 	}
@@ -92,15 +101,15 @@ func (p *pipe) write(b []byte) (int, error) {
 	defer p.mu.Unlock()
 	for {
 		switch {
-		case p.writerClosed:
+		case p.writerClosed || p.writer.isClosed():
 			return 0, net.ErrClosed
 		case p.readerClosed && !p.blocked:
 			return 0, syscall.ECONNRESET
 		case p.writeDeadline.passed():
 			return 0, os.ErrDeadlineExceeded
-		case p.size < pipeSize:
-			if len(b) > 0 {
-				p.push(append(make([]byte, 0, len(b)), b...))
+		case p.size < pipeSize || p.writer != nil && p.writer.Unbounded:
+			for part := range slices.Chunk(b, pipeSize) { // on a slow link, the first part arrives early
+				p.push(slices.Clone(part))
 			}
 			return len(b), nil
 		}
@@ -114,18 +123,24 @@ func (p *pipe) push(data []byte) {
 	if n := len(p.segments); n > 0 && due.Before(p.segments[n-1].due) {
 		due = p.segments[n-1].due
 	}
+	if p.rate > 0 {
+		due = due.Add(time.Duration(len(data)) * time.Second / time.Duration(p.rate))
+	}
 	p.segments = append(p.segments, segment{data, due})
 	p.size += len(data)
 	p.changed.Broadcast()
 }
 
 // conn is one end of a connection.
-type conn struct{ in, out *pipe }
+type conn struct {
+	in, out       *pipe
+	local, remote net.Addr
+}
 
 func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
-func (c *conn) LocalAddr() net.Addr         { return addr(c.in.dir.to) }
-func (c *conn) RemoteAddr() net.Addr        { return addr(c.in.dir.from) }
+func (c *conn) LocalAddr() net.Addr         { return c.local }
+func (c *conn) RemoteAddr() net.Addr        { return c.remote }
 
 func (c *conn) Close() error {
 	c.out.mu.Lock()
@@ -139,6 +154,7 @@ func (c *conn) Close() error {
 	c.in.mu.Unlock()
 	c.in.changed.Broadcast()
 	c.releasePipes()
+	c.out.writer.forget(c)
 	return nil
 }
 
@@ -177,7 +193,7 @@ func (p *pipe) setDeadline(d *deadline, t time.Time) error {
 	// No timer is started for a past deadline, because the race detector crashes when two
 	// goroutines of a synctest bubble start timers that are already due.
 	if d.at = t; !t.IsZero() && !d.passed() {
-		d.timer = p.wakeAt(t)
+		p.wakeAt(&d.timer, t)
 	}
 	p.changed.Broadcast()
 	return nil

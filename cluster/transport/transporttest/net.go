@@ -7,18 +7,25 @@ package transporttest
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
 
 // Net is an in-memory network. Each address represents one machine.
 type Net struct {
+	names sync.Map      // from host name to IP address
+	ports atomic.Uint32 // counts the ephemeral ports
+
 	mu         sync.Mutex // guards the following
 	listeners  map[string]*listener
 	pipes      map[*pipe]struct{}
 	partitions map[direction]bool
+	isolated   map[string]bool
+	rates      map[string]int // see LimitBandwidth
 	delay      func() time.Duration
 }
 
@@ -31,60 +38,80 @@ func New(delay func() time.Duration) *Net {
 		delay = func() time.Duration { return 0 }
 	}
 	return &Net{listeners: map[string]*listener{}, pipes: map[*pipe]struct{}{}, partitions: map[direction]bool{},
-		delay: delay}
+		isolated: map[string]bool{}, rates: map[string]int{}, delay: delay}
 }
 
 // Listen accepts connections at an address.
-func (n *Net) Listen(address string) net.Listener {
-	l := &listener{net: n, address: addr(address), conns: make(chan net.Conn, 16), closed: make(chan struct{})}
+func (n *Net) Listen(address string) net.Listener { return n.listen(nil, addr(address), address) }
+
+// backlog is how many connections can wait for Accept.
+const backlog = 1024
+
+func (n *Net) listen(h *Host, address net.Addr, keys ...string) *listener {
+	l := &listener{net: n, host: h, address: address, keys: keys, conns: make(chan net.Conn, backlog),
+		closed: make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.listeners[address] = l
+	for _, key := range keys {
+		n.listeners[key] = l
+	}
 	return l
 }
 
+func (n *Net) isListening(key string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.listeners[key] != nil
+}
+
 // Dialer returns a dial function for the machine at from. Dialing a closed port fails immediately,
-// and dialing across a partition blocks until ctx is done.
+// and dialing across a partition blocks until it heals or ctx is done.
 func (n *Net) Dialer(from string) func(ctx context.Context, to string) (net.Conn, error) {
 	return func(ctx context.Context, to string) (net.Conn, error) {
-		l, err := n.findListener(from, to)
-		if l == nil {
-			if err == nil {
-				<-ctx.Done()
-				err = ctx.Err()
+		return n.dial(ctx, nil, direction{from, to}, addr(from), addr(to))
+	}
+}
+
+// dial connects h, which may be nil, to the listener at remote. Like TCP, it repeats a lost request every second.
+func (n *Net) dial(ctx context.Context, h *Host, dir direction, local, remote net.Addr) (net.Conn, error) {
+	for ctx.Err() == nil {
+		near, far, err := n.connect(h, dir, local, remote)
+		if near != nil {
+			if h.adopt(near) && far.out.writer.adopt(far) {
+				return near, nil
 			}
-			return nil, &net.OpError{Op: "dial", Net: "memory", Addr: addr(to), Err: err}
+			err = errors.Join(syscall.ECONNREFUSED, near.Close(), far.Close())
 		}
-		out, in := n.newPipe(from, to), n.newPipe(to, from)
+		if err != nil {
+			return nil, &net.OpError{Op: "dial", Net: remote.Network(), Addr: remote, Err: err}
+		}
 		select {
-		case l.conns <- &conn{in: out, out: in}:
-			return &conn{in: in, out: out}, nil
-		case <-l.closed:
-			return nil, &net.OpError{Op: "dial", Net: "memory", Addr: addr(to), Err: syscall.ECONNREFUSED}
+		case <-time.After(time.Second):
 		case <-ctx.Done():
-			return nil, ctx.Err()
 		}
 	}
+	return nil, &net.OpError{Op: "dial", Net: remote.Network(), Addr: remote, Err: ctx.Err()}
 }
 
-// findListener returns the listener at to. It returns nil and no error if the two addresses are
-// partitioned.
-func (n *Net) findListener(from, to string) (*listener, error) {
+// connect returns both ends of a new connection, or no connection and no error if the request is lost.
+func (n *Net) connect(h *Host, dir direction, local, remote net.Addr) (near, far *conn, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.partitions[direction{from, to}] || n.partitions[direction{to, from}] {
-		return nil, nil
+	l, back := n.listeners[remote.String()], direction{dir.to, dir.from}
+	switch {
+	case n.isCutLocked(dir) || n.isCutLocked(back) || h.isFrozen() || l != nil && len(l.conns) == backlog:
+		return nil, nil, nil
+	case l == nil || h.isClosed():
+		return nil, nil, syscall.ECONNREFUSED
 	}
-	if l := n.listeners[to]; l != nil {
-		return l, nil
-	}
-	return nil, syscall.ECONNREFUSED
+	out, in := n.newPipeLocked(dir, h, l.host), n.newPipeLocked(back, l.host, h)
+	near, far = &conn{in, out, local, remote}, &conn{out, in, remote, local}
+	l.conns <- far
+	return near, far, nil
 }
 
-func (n *Net) newPipe(from, to string) *pipe {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	p := &pipe{net: n, dir: direction{from, to}, blocked: n.partitions[direction{from, to}]}
+func (n *Net) newPipeLocked(dir direction, writer, reader *Host) *pipe {
+	p := &pipe{net: n, dir: dir, writer: writer, reader: reader, rate: n.rates[dir.to]}
 	p.changed.L = &p.mu
 	n.pipes[p] = struct{}{}
 	return p
@@ -98,9 +125,33 @@ func (n *Net) Partition(from, to string, blocked bool) {
 	n.mu.Unlock()
 	n.updatePipes(func(p *pipe) {
 		if p.dir == (direction{from, to}) {
-			p.blocked = blocked
+			p.blocked = n.isCutLocked(p.dir)
 		}
 	})
+}
+
+// Isolate is like Partition, for both directions between an address and all others.
+func (n *Net) Isolate(address string, isolated bool) {
+	n.mu.Lock()
+	n.isolated[address] = isolated
+	n.mu.Unlock()
+	n.updatePipes(func(p *pipe) {
+		if p.dir.from == address || p.dir.to == address {
+			p.blocked = n.isCutLocked(p.dir)
+		}
+	})
+}
+
+func (n *Net) isCutLocked(d direction) bool {
+	return d.from != d.to && (n.partitions[d] || n.isolated[d.from] || n.isolated[d.to])
+}
+
+// LimitBandwidth limits the bytes per second that each connection carries to an address. 0 removes the limit.
+func (n *Net) LimitBandwidth(to string, rate int) {
+	n.mu.Lock()
+	n.rates[to] = rate
+	n.mu.Unlock()
+	n.updatePipes(func(p *pipe) { p.rate = n.rates[p.dir.to] })
 }
 
 // Stall blocks the existing connections between two addresses, like a firewall that has dropped
@@ -145,7 +196,9 @@ func (a addr) String() string { return string(a) }
 
 type listener struct {
 	net     *Net
-	address addr
+	host    *Host // may be nil
+	address net.Addr
+	keys    []string // in Net.listeners
 	conns   chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
@@ -163,8 +216,10 @@ func (l *listener) Accept() (net.Conn, error) {
 func (l *listener) Close() error {
 	l.once.Do(func() {
 		l.net.mu.Lock()
-		if l.net.listeners[string(l.address)] == l {
-			delete(l.net.listeners, string(l.address))
+		for _, key := range l.keys {
+			if l.net.listeners[key] == l {
+				delete(l.net.listeners, key)
+			}
 		}
 		l.net.mu.Unlock()
 		close(l.closed)

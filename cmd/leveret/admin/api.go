@@ -17,10 +17,13 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // apiClient is a client of a node's HTTP API.
 type apiClient struct {
+	network        hostnet.Network
 	http           *http.Client
 	base           string // scheme, host and port
 	prefix         string // path prefix of all requests, ending in /api
@@ -33,8 +36,8 @@ type apiClient struct {
 const maxResponseBytes = 1 << 30
 
 // newAPIClient returns a client for the node that s names. It writes warnings to warn.
-func newAPIClient(s settings, warn io.Writer) (*apiClient, error) {
-	a := &apiClient{host: s["hostname"], user: s["username"], password: s["password"]}
+func newAPIClient(network hostnet.Network, s settings, warn io.Writer) (*apiClient, error) {
+	a := &apiClient{network: network, host: s["hostname"], user: s["username"], password: s["password"]}
 	scheme, port := "http", s["port"]
 	if s.on("ssl") {
 		scheme = "https"
@@ -74,7 +77,7 @@ func (a *apiClient) makeClient(s settings) error {
 	if err != nil {
 		return usageError("request_timeout %s is not a number of seconds", s["request_timeout"])
 	}
-	t := &http.Transport{DialContext: dial, DisableKeepAlives: true}
+	t := &http.Transport{DialContext: a.dial, DisableKeepAlives: true}
 	if strings.HasPrefix(a.base, "https:") {
 		if t.TLSClientConfig, err = tlsConfig(s); err != nil {
 			return err
@@ -89,15 +92,14 @@ func (a *apiClient) makeClient(s settings) error {
 }
 
 // dial connects to addr. It does not resolve localhost, because a scratch image has no /etc/hosts.
-func dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	var d net.Dialer
+func (a *apiClient) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	port, local := strings.CutPrefix(addr, "localhost:")
 	if !local {
-		return d.DialContext(ctx, network, addr)
+		return a.network.DialContext(ctx, network, addr)
 	}
-	c, err := d.DialContext(ctx, network, net.JoinHostPort("127.0.0.1", port))
+	c, err := a.network.DialContext(ctx, network, net.JoinHostPort("127.0.0.1", port))
 	if err != nil {
-		if c6, err6 := d.DialContext(ctx, network, net.JoinHostPort("::1", port)); err6 == nil {
+		if c6, err6 := a.network.DialContext(ctx, network, net.JoinHostPort("::1", port)); err6 == nil {
 			return c6, nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // Program is RabbitMQ's name for the tool.
@@ -45,7 +46,8 @@ func Command() *cobra.Command {
 		SilenceErrors:      true,
 		SilenceUsage:       true,
 		RunE: func(c *cobra.Command, words []string) error {
-			r := &run{in: c.InOrStdin(), out: c.OutOrStdout(), errOut: c.ErrOrStderr(), version: c.Root().Version}
+			r := &run{network: hostnet.Of(c.Context()),
+				in: c.InOrStdin(), out: c.OutOrStdout(), errOut: c.ErrOrStderr(), version: c.Root().Version}
 			return r.execute(words)
 		},
 	}
@@ -58,6 +60,7 @@ type run struct {
 	version     string // Leveret's version
 	settings    settings
 	args        []string // arguments of the subcommand
+	network     hostnet.Network
 	api         *apiClient
 }
 
@@ -136,7 +139,7 @@ func (r *run) connect(given settings) error {
 	if r.settings, err = given.withDefaults(file); err != nil {
 		return err
 	}
-	r.api, err = newAPIClient(r.settings, r.errOut)
+	r.api, err = newAPIClient(r.network, r.settings, r.errOut)
 	return err
 }
 

@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // apiClient is a client of a node's management API.
@@ -27,13 +29,17 @@ const nodeBase = "http://node"
 const maxResponseBytes = 1 << 30
 
 // newAPIClient returns a client for the API at uri, or at the Unix socket if uri is empty.
-func newAPIClient(uri, socket string, limit time.Duration) (*apiClient, error) {
+func newAPIClient(ctx context.Context, uri, socket string, limit time.Duration) (*apiClient, error) {
 	a := &apiClient{base: nodeBase, http: &http.Client{Timeout: limit}}
+	network := hostnet.Of(ctx)
 	if uri == "" {
 		a.http.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialSocket(ctx, socket)
+			return dialSocket(ctx, network, socket)
 		}}
 		return a, nil
+	}
+	if hostnet.IsSimulated(ctx) {
+		a.http.Transport = &http.Transport{DialContext: network.DialContext}
 	}
 	u, err := url.Parse(uri)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestConnectionErrorOmitsPlaceholderURL(t *testing.T) {
-	api, err := newAPIClient("", filepath.Join(t.TempDir(), "none"), 0)
+	api, err := newAPIClient(t.Context(), "", filepath.Join(t.TempDir(), "none"), 0)
 	if err != nil {
 		t.Fatal(err)
 	}

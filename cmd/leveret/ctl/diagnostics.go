@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/listenername"
 )
 
@@ -243,7 +245,9 @@ func (r *run) dialListener(host, port string) (net.Conn, error) {
 	}
 	var errs []error
 	for _, host := range hosts {
-		c, err := net.DialTimeout("tcp", net.JoinHostPort(host, port), dialTimeout)
+		ctx, cancel := context.WithTimeout(r.cmd.Context(), dialTimeout)
+		c, err := hostnet.Dial(ctx, "tcp", net.JoinHostPort(host, port))
+		cancel()
 		if err == nil {
 			return c, nil
 		}

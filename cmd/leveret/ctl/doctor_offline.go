@@ -28,7 +28,7 @@ func (d *diagnosis) findNode() (err error) {
 	}
 	d.banner("%s does not exist. Checking %s instead ...", here, dir)
 	d.dataDir, d.asRabbitMQ, d.location.Socket = dir, asRabbitMQ, filepath.Join(dir, "ctl.sock")
-	if d.api, err = newAPIClient("", d.location.Socket, d.timeout()); err == nil {
+	if d.api, err = newAPIClient(d.cmd.Context(), "", d.location.Socket, d.timeout()); err == nil {
 		d.info, err = d.run.nodeInfo()
 	}
 	return err

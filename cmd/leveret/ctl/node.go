@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 func ctlCommands() []command {
@@ -179,7 +181,7 @@ func stop(r *run) error {
 	case down, err != nil && unreachable == nil && !isBrokerStopped(err):
 		return err
 	}
-	if r.remote != nil {
+	if r.remote != nil || hostnet.IsSimulated(r.cmd.Context()) { // no signal can reach the node
 		return r.stopRemote(name)
 	}
 	pid, err := peerPID(r.location.Socket)

@@ -36,7 +36,7 @@ func (n *NodeAPI) Open() (err error) {
 	if r.location = r.find(r.asRabbitMQ); r.dataDir != "" {
 		r.location.Socket = filepath.Join(r.dataDir, "ctl.sock")
 	}
-	if r.api, err = newAPIClient(r.uri, r.location.Socket, r.timeout()); err != nil {
+	if r.api, err = newAPIClient(r.cmd.Context(), r.uri, r.location.Socket, r.timeout()); err != nil {
 		return err
 	}
 	return r.selectNode()

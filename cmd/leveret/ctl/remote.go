@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -118,7 +119,7 @@ func (r *run) useRemote(secret string, askLocal bool) error {
 	}
 	r.api.http.CloseIdleConnections()
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return server.DialControl(ctx, target, []byte(secret), config)
+		return server.DialControl(hostnet.With(ctx, hostnet.Of(r.cmd.Context())), target, []byte(secret), config)
 	}
 	r.api = &apiClient{base: r.api.base,
 		http: &http.Client{Timeout: r.timeout(), Transport: &http.Transport{DialContext: dial}}}

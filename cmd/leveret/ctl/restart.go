@@ -5,6 +5,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // RestartMarker returns the path of the file that a node keeps beside its control socket while it
@@ -16,7 +18,7 @@ func RestartMarker(socket string) string { return socket + ".restarting" }
 const maxRestartWait = 30 * time.Second
 
 // dialSocket connects to a control socket, after any restart that is in progress.
-func dialSocket(ctx context.Context, socket string) (net.Conn, error) {
+func dialSocket(ctx context.Context, network hostnet.Network, socket string) (net.Conn, error) {
 	for ctx.Err() == nil {
 		marker, err := os.Stat(RestartMarker(socket))
 		if err != nil || time.Since(marker.ModTime()).Abs() > maxRestartWait {
@@ -24,5 +26,5 @@ func dialSocket(ctx context.Context, socket string) (net.Conn, error) {
 		}
 		time.Sleep(pollInterval)
 	}
-	return new(net.Dialer).DialContext(ctx, "unix", socket)
+	return network.DialContext(ctx, "unix", socket)
 }

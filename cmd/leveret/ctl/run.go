@@ -121,7 +121,7 @@ func (k *command) run(r *run) error {
 		r.location.Socket = filepath.Join(r.dataDir, "ctl.sock")
 	}
 	var err error
-	if r.api, err = newAPIClient(r.uri, r.location.Socket, r.timeout()); err != nil {
+	if r.api, err = newAPIClient(r.cmd.Context(), r.uri, r.location.Socket, r.timeout()); err != nil {
 		return err
 	}
 	defer func() { r.api.http.CloseIdleConnections() }()

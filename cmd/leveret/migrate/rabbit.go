@@ -19,6 +19,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -60,7 +61,8 @@ func newRabbit(address, amqpURI, caFile string, prompt func(user string) (string
 			return nil, err
 		}
 	}
-	r.http = &http.Client{Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: config},
+	r.http = &http.Client{Timeout: requestTimeout,
+		Transport:     &http.Transport{TLSClientConfig: config, DialContext: hostnet.Dial},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	return r, nil
 }

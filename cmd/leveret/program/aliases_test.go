@@ -30,7 +30,7 @@ func TestServerPositionalArgs(t *testing.T) {
 		"start here": `unexpected argument "start": the server takes only flags; see --help`,
 	} {
 		got := ""
-		if err := serverCommand().Args(nil, strings.Fields(args)); err != nil {
+		if err := new(Process).serverCommand().Args(nil, strings.Fields(args)); err != nil {
 			got = err.Error()
 		}
 		if got != want {

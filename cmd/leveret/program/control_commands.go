@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -130,7 +129,7 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 		return nil, n.overrideSettings(ctx, all)
 	case "environment":
 		return map[string]any{"applications": n.options.Applications(),
-			"variables": config.Variables(os.Environ())}, nil
+			"variables": config.Variables(n.process.Environ)}, nil
 	case "config_file":
 		return n.configFile(), nil
 	case "force_gc":
@@ -200,7 +199,7 @@ type controlStub struct {
 // startControlStub starts serving the control socket. With a non-empty waitReason, the stub rejects
 // the requests that need the event loop, and stop calls abort to interrupt startup.
 func (n *node) startControlStub(waitReason string, abort context.CancelCauseFunc) (*controlStub, error) {
-	l, err := server.ControlSocket(n.socket, n.logger)
+	l, err := n.listenForTools()
 	if err != nil {
 		return nil, err
 	}
@@ -231,6 +230,13 @@ func (n *node) startControlStub(waitReason string, abort context.CancelCauseFunc
 	})}
 	stub.wg.Go(func() { _ = stub.http.Serve(l) }) // ends when the listener is closed
 	return stub, nil
+}
+
+func (n *node) listenForTools() (net.Listener, error) {
+	if n.network != nil {
+		return n.network.Listen(context.Background(), "unix", n.socket)
+	}
+	return server.ControlSocket(n.socket, n.logger)
 }
 
 // setWaitReason tells the CLI tools what startup is waiting for. An empty reason means that the
@@ -333,7 +339,7 @@ func (n *node) applyRuntimeOptions(ctx context.Context, o config.Options) error 
 	n.logs.SetLevels(o.Log)
 	if n.server != nil {
 		marks := watermarks(o.Alarms, o.Compatibility, server.MemoryTotal())
-		setGoMemoryLimit(marks.Memory)
+		n.process.setGoMemoryLimit(marks.Memory)
 		n.server.SetWatermarks(marks)
 		n.server.SetConsumerTimeout(o.Limits.ConsumerTimeout)
 		if !slices.Equal(before, o.Plugins) {

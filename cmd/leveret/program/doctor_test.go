@@ -11,7 +11,7 @@ import (
 // doctor runs `leveret doctor` for the node, with file as the configuration.
 func (r *testNode) doctor(file string) (output string, err error) {
 	var out strings.Builder
-	root := rootCommand()
+	root := new(Process).rootCommand()
 	root.SetOut(&out)
 	root.SetErr(&out)
 	root.SetArgs([]string{"doctor", "--data-dir", filepath.Join(filepath.Dir(r.file), "data"), "--config", file})

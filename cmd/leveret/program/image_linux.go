@@ -47,7 +47,7 @@ func dropRootInImage(args []string) error {
 
 // statDataDir returns the status of the configured data directory, or zeros if it does not exist.
 func statDataDir() (dir syscall.Stat_t) {
-	o, _ := loadWithoutFlags("", true) // the server and the doctor report configuration errors
+	o, _ := Process{Environ: os.Environ()}.loadWithoutFlags("", true) // the server and the doctor report errors
 	_ = syscall.Stat(o.DataDir, &dir)
 	return dir
 }

@@ -26,17 +26,17 @@ func nodeName(o config.Options) string {
 
 // locateNode tells the CLI tools where to find the node that this environment configures. It
 // ignores configuration errors, which the server and the doctor report.
-func locateNode(asRabbit bool) ctl.NodeLocation { return locateWithConfig("", asRabbit) }
+func (p Process) locateNode(asRabbit bool) ctl.NodeLocation { return p.locateWithConfig("", asRabbit) }
 
-func locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
-	o, _ := loadWithoutFlags(file, asRabbit)
+func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
+	o, _ := p.loadWithoutFlags(file, asRabbit)
 	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o),
 		Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
 		Plugins: o.Plugins, PluginsFile: o.PluginsFile,
 		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
-		WithConfig: func(file string) ctl.NodeLocation { return locateWithConfig(file, asRabbit) },
+		WithConfig: func(file string) ctl.NodeLocation { return p.locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool) ctl.Config {
-			o, err := loadWithoutFlags(file, asRabbit)
+			o, err := p.loadWithoutFlags(file, asRabbit)
 			return ctl.Config{Err: err, Warnings: o.ActionableWarnings(), Problems: o.Problems}
 		}}
 }
@@ -56,8 +56,8 @@ func targetNode(c config.Cluster, node string) server.Target {
 
 // loadWithoutFlags loads the configuration that a node started without flags would use. An empty
 // file selects the default configuration file.
-func loadWithoutFlags(file string, asRabbit bool) (config.Options, error) {
-	src := config.Sources{File: file, Environ: os.Environ(), Default: config.Default()}
+func (p Process) loadWithoutFlags(file string, asRabbit bool) (config.Options, error) {
+	src := config.Sources{File: file, Environ: p.Environ, Default: config.Default()}
 	src.Default.DataDir = "data"
 	if asRabbit {
 		asRabbitMQ(&src)

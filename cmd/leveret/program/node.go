@@ -7,17 +7,16 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -27,11 +26,13 @@ const shutdownTimeout = 10 * time.Second
 // node is the process of `leveret server`. It outlives the broker, which the CLI tools can stop and
 // start. Only the goroutine that calls run modifies its fields.
 type node struct {
+	process     Process
 	out, errOut io.Writer
 	// configure loads the configuration. It is called at every broker start and on SIGHUP. The
 	// changed settings override all other sources.
 	configure func(changed ...config.Setting) (config.Options, error)
 
+	network      hostnet.Network // nil unless the process is simulated
 	logs         *logs.Logs
 	logger       *slog.Logger
 	server       *server.Server // nil while the broker is stopped
@@ -62,7 +63,7 @@ type node struct {
 func (n *node) run(ctx context.Context) error {
 	o, err := n.configure()
 	if err == nil {
-		err = checkNoOtherNode(o)
+		err = checkNoOtherNode(ctx, o)
 	}
 	if err != nil {
 		return err
@@ -71,7 +72,11 @@ func (n *node) run(ctx context.Context) error {
 		return err
 	}
 	defer n.logs.Close()
-	limitGarbage()
+	if n.process.Simulate == nil {
+		limitGarbage()
+	} else {
+		n.network = hostnet.Of(ctx)
+	}
 	n.logger = n.logs.Logger()
 	n.commands, n.name, n.dataDir, n.socket = make(controlQueue), nodeName(o), o.DataDir, controlSocket(o)
 	if o.Log.Exchange {
@@ -92,15 +97,14 @@ func (n *node) run(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	ctx, hangup, stopSignals := n.process.watchSignals(ctx)
+	defer stopSignals()
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n.terminate, n.joins.pending = cancel, make(chan string, 1)
 	_ = os.Remove(ctl.RestartMarker(n.socket)) // exists only after a crash, and would stall the CLI tools
 	n.port = server.NewPort(n.socket, func(node string) error { return n.joins.request(n.name, node) }, n.logger)
 	defer n.port.Close()
-	hangup := make(chan os.Signal, 1)
-	signal.Notify(hangup, syscall.SIGHUP)
-	defer signal.Stop(hangup)
 	err = n.start(ctx, o)
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil { // startup was waiting for other nodes
 		n.notice("SIGTERM received - shutting down")
@@ -149,7 +153,7 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	so.Cluster.Waiting = func(reason string) { n.setWaitReason(reason, abort) }
 	so.LogExchange, so.Web.LogFiles, so.Web.API.Process = n.logExchange, n.logs.Files(), n.commands
 	so.Web.API.AccessLog = n.logs.AccessLog()
-	setGoMemoryLimit(so.Watermarks.Memory)
+	n.process.setGoMemoryLimit(so.Watermarks.Memory)
 	first := importsFirst(o)
 	n.bootData.unchanged = false
 	s, err := server.Start(waiting, so)
@@ -181,6 +185,10 @@ func (n *node) serverOptions(o config.Options) server.Options {
 	if o.Cluster.NoStandby {
 		n.port.Release()
 		so.Cluster.Port = nil
+	}
+	if n.process.Simulate != nil {
+		so.Trial.Network = n.network
+		n.process.Simulate(&so)
 	}
 	return so
 }

@@ -12,6 +12,7 @@
 package program
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -27,20 +28,16 @@ import (
 
 // Main runs the process's command line, and returns its exit code.
 func Main() int {
+	p := Process{Environ: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}
 	args := rootArgs(os.Args)
 	if err := dropRootInImage(args); err != nil {
-		return printError(err)
+		return p.printError(err)
 	}
-	root := rootCommand()
-	root.SetArgs(args)
-	if err := root.Execute(); err != nil {
-		return printError(err)
-	}
-	return 0
+	return p.Run(context.Background(), args)
 }
 
 // rootCommand returns the tree of all commands. docs/cli-reference.md is generated from it.
-func rootCommand() *cobra.Command {
+func (p Process) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "leveret",
 		Short: "A RabbitMQ-compatible work-queue message broker",
@@ -57,21 +54,22 @@ rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
 	}
 	configuration := config.Command(asRabbitMQ, checkStartup)
 	configuration.AddCommand(loginCommand())
-	root.AddCommand(serverCommand(), versionCommand(), configuration, bench.Command(), admin.Command(), namesCommand())
-	root.AddCommand(ctl.Commands(locateNode)...)
-	root.AddCommand(migrate.Command(locateNode))
+	root.AddCommand(p.serverCommand(), versionCommand(), configuration, bench.Command(), admin.Command(),
+		namesCommand())
+	root.AddCommand(ctl.Commands(p.locateNode)...)
+	root.AddCommand(migrate.Command(p.locateNode))
 	return root
 }
 
 // printError prints err to standard error and returns the exit code for it.
-func printError(err error) int {
+func (p Process) printError(err error) int {
 	var e *ctl.Exit
 	if errors.As(err, &e) {
 		if e.Text != "" { // otherwise the command has already printed its error
-			fmt.Fprintln(os.Stderr, e.Text)
+			fmt.Fprintln(p.Stderr, e.Text)
 		}
 		return e.Code
 	}
-	fmt.Fprintln(os.Stderr, "leveret:", err)
+	fmt.Fprintln(p.Stderr, "leveret:", err)
 	return 1
 }

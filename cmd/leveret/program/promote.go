@@ -61,7 +61,8 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	n.logger.Warn("another node is joining; restarting the broker as the first node of a cluster, which disconnects its clients once",
 		"node", joining)
 	marker := ctl.RestartMarker(n.socket)
-	_ = os.WriteFile(marker, nil, 0o600) // without the marker, the CLI tools fail instead of waiting
+	_ = os.WriteFile(marker, nil, 0o600)            // without the marker, the CLI tools fail instead of waiting
+	_ = os.Chtimes(marker, time.Time{}, time.Now()) // the file system may have another clock
 	defer os.Remove(marker)
 	time.Sleep(commandGrace)
 	stopRefusing := n.refuseCommands()

@@ -63,7 +63,7 @@ func TestCLIReferenceIsMachineIndependent(t *testing.T) {
 
 // cliReference returns the contents of docs/cli-reference.md.
 func cliReference(t *testing.T) string {
-	root := rootCommand()
+	root := new(Process).rootCommand()
 	w := &referenceWriter{t: t, firstUse: map[string]*cobra.Command{}}
 	w.WriteString(referenceIntro)
 	w.writeIndex(root)
@@ -135,7 +135,7 @@ func (w *referenceWriter) helpOf(c *cobra.Command) string {
 // run executes a command line and returns its standard output.
 func (w *referenceWriter) run(args ...string) string {
 	var out strings.Builder
-	root := rootCommand()
+	root := new(Process).rootCommand()
 	root.SetOut(&out)
 	root.SetArgs(args)
 	if err := root.Execute(); err != nil {

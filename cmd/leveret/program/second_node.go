@@ -1,18 +1,21 @@
 package program
 
 import (
+	"context"
 	"fmt"
-	"net"
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // checkNoOtherNode fails if another process serves the control socket of the data directory. The lock
 // on the directory is not enough: a node releases it at stop_app, and a second process would take over
 // its socket and its PID file, so that no CLI tool could reach the first process again.
-func checkNoOtherNode(o config.Options) error {
-	c, err := net.DialTimeout("unix", controlSocket(o), time.Second)
+func checkNoOtherNode(ctx context.Context, o config.Options) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	c, err := hostnet.Dial(ctx, "unix", controlSocket(o))
 	if err != nil {
 		return nil // there is no socket, or a crash has left it behind
 	}

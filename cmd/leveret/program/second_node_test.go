@@ -38,7 +38,7 @@ func TestSecondNodeRefused(t *testing.T) {
 	}
 	first.SetUnlinkOnClose(false)
 	first.Close()
-	if err := checkNoOtherNode(o); err != nil {
+	if err := checkNoOtherNode(t.Context(), o); err != nil {
 		t.Errorf("a stale socket blocks the start: %v", err)
 	}
 }

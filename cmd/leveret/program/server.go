@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"os/signal"
 	"slices"
 	"strconv"
@@ -19,7 +18,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
 )
 
-func serverCommand() *cobra.Command {
+func (p Process) serverCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "server",
 		Short: "Run a broker node",
@@ -39,9 +38,9 @@ configuration files. See "leveret config --help" for the exact order.`,
 			return nil
 		},
 		RunE: func(c *cobra.Command, _ []string) error {
-			n := node{out: c.OutOrStdout(), errOut: c.ErrOrStderr(),
+			n := node{process: p, out: c.OutOrStdout(), errOut: c.ErrOrStderr(),
 				configure: func(changed ...config.Setting) (config.Options, error) {
-					return loadConfig(c.Flags(), os.Environ(), changed...)
+					return loadConfig(c.Flags(), p.Environ, changed...)
 				}}
 			return runServer(c, &n)
 		},
@@ -70,7 +69,9 @@ configuration files. See "leveret config --help" for the exact order.`,
 // runServer runs the node and prints the error that ended it. The reader of the output may stall or
 // exit: the node never blocks on its output, and ignores SIGPIPE.
 func runServer(c *cobra.Command, n *node) error {
-	signal.Ignore(syscall.SIGPIPE)
+	if n.process.Simulate == nil {
+		signal.Ignore(syscall.SIGPIPE)
+	}
 	serve := n.run
 	if background, _ := c.Flags().GetBool("detached"); background {
 		serve = n.detach

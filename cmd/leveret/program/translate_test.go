@@ -26,7 +26,7 @@ func loadServerOptions(t *testing.T, text string, environ []string, arguments ..
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	flags := serverCommand().Flags()
+	flags := new(Process).serverCommand().Flags()
 	if err := flags.Parse(append([]string{"--config", file}, arguments...)); err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestInvalidFlags(t *testing.T) {
 			t.Errorf("%q: got %v, want %s", arguments, err, want)
 		}
 	}
-	flags := serverCommand().Flags()
+	flags := new(Process).serverCommand().Flags()
 	if err := flags.Parse([]string{"--config", "no-such-file"}); err != nil {
 		t.Fatal(err)
 	}
