@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/internal/amqp10test"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // amqp10Link is a link whose methods fail the test after an error.
@@ -107,7 +108,9 @@ func declareEachType(t *testing.T, nodes []*node) []string {
 
 // TestAMQP10CreditAcrossFailover gives one credit at a time to local and remote links. One credit is unused when the
 // leader is killed, and must yield exactly one delivery afterwards.
-func TestAMQP10CreditAcrossFailover(t *testing.T) {
+func TestAMQP10CreditAcrossFailover(t *testing.T) { testcluster.Run(t, testAMQP10CreditAcrossFailover) }
+
+func testAMQP10CreditAcrossFailover(t *testing.T) {
 	nodes := startCluster(t, 3)
 	queues, m := declareEachType(t, nodes), numberedMessages(5, 10)
 	// expectOne also checks that the queue has not set aside more messages for the link than the one delivered.
@@ -162,7 +165,9 @@ func TestAMQP10CreditAcrossFailover(t *testing.T) {
 
 // TestAMQP10DrainsBacklogOnDisk restarts all nodes, so that no body is in memory. A drain must then end only when its
 // credit is used up or the queue is empty, through the leader and through the other nodes.
-func TestAMQP10DrainsBacklogOnDisk(t *testing.T) {
+func TestAMQP10DrainsBacklogOnDisk(t *testing.T) { testcluster.Run(t, testAMQP10DrainsBacklogOnDisk) }
+
+func testAMQP10DrainsBacklogOnDisk(t *testing.T) {
 	nodes := startCluster(t, 3)
 	queues, m := declareEachType(t, nodes), numberedMessages(1500, 4<<10)
 	for _, queue := range queues {
@@ -200,6 +205,10 @@ func TestAMQP10DrainsBacklogOnDisk(t *testing.T) {
 // healthy queue. The healthy links transfer more than the session's window and their own credit, and continue while
 // a further consumer waits for the queue to get a leader.
 func TestAMQP10StalledLinkDelaysNoOther(t *testing.T) {
+	testcluster.Run(t, testAMQP10StalledLinkDelaysNoOther)
+}
+
+func testAMQP10StalledLinkDelaysNoOther(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	here := nodes[0]
@@ -266,6 +275,10 @@ func TestAMQP10StalledLinkDelaysNoOther(t *testing.T) {
 // TestAMQP10BareMessageAcrossNodes moves a message from node to node by delay, dead-lettering and redrive. The leader
 // of its queues is killed on the way.
 func TestAMQP10BareMessageAcrossNodes(t *testing.T) {
+	testcluster.Run(t, testAMQP10BareMessageAcrossNodes)
+}
+
+func testAMQP10BareMessageAcrossNodes(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	ch, arguments := nodes[0].open(), quorumArguments(3)
@@ -298,7 +311,7 @@ func TestAMQP10BareMessageAcrossNodes(t *testing.T) {
 		ready, _ := nodes[2].open().Ready("dead")
 		return ready == 1 || ready == 2 // a kill before the source has removed the original duplicates the dead letter
 	})
-	if _, err := nodes[2].request(http.MethodPost, ":15672/api/leveret/queues/%2f/dead/redrive", `{"to":"queue"}`); err != nil {
+	if _, err := nodes[2].Request(http.MethodPost, ":15672/api/leveret/queues/%2f/dead/redrive", `{"to":"queue"}`); err != nil {
 		t.Fatal(err)
 	}
 	work.Grant(1)
@@ -306,7 +319,9 @@ func TestAMQP10BareMessageAcrossNodes(t *testing.T) {
 }
 
 // TestAMQP10WorkSettings checks that a queue on another node withholds messages from a link that has credit for them.
-func TestAMQP10WorkSettings(t *testing.T) {
+func TestAMQP10WorkSettings(t *testing.T) { testcluster.Run(t, testAMQP10WorkSettings) }
+
+func testAMQP10WorkSettings(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	for _, kind := range []string{"classic", "quorum"} {
@@ -350,7 +365,9 @@ func TestAMQP10WorkSettings(t *testing.T) {
 }
 
 // TestAMQP10DirectReplyTo has the requester, the request queue and the responder on three nodes.
-func TestAMQP10DirectReplyTo(t *testing.T) {
+func TestAMQP10DirectReplyTo(t *testing.T) { testcluster.Run(t, testAMQP10DirectReplyTo) }
+
+func testAMQP10DirectReplyTo(t *testing.T) {
 	nodes := startCluster(t, 3)
 	requester, responder := nodes[1], nodes[2]
 	nodes[0].open().Declare("requests", true, nil)

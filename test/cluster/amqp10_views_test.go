@@ -8,11 +8,18 @@ import (
 	"testing"
 
 	amqp10 "github.com/Azure/go-amqp"
+
+	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestAMQP10SessionsCoverTheCluster connects a client to a node that does not host its queue, and checks what each node
 // reports about it.
 func TestAMQP10SessionsCoverTheCluster(t *testing.T) {
+	testcluster.Run(t, testAMQP10SessionsCoverTheCluster)
+}
+
+func testAMQP10SessionsCoverTheCluster(t *testing.T) {
 	nodes := startClusterWith(t, 2, "")
 	host, other := nodes[0], nodes[1]
 	host.put("queues/%2F/jobs", `{"durable":true}`)
@@ -23,7 +30,12 @@ func TestAMQP10SessionsCoverTheCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	conn, err := amqp10.Dial(t.Context(), other.URL(), &amqp10.ConnOptions{ContainerID: "app"})
+	socket, err := testnet.Dial(other.Address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn, err := amqp10.NewConn(t.Context(), socket,
+		&amqp10.ConnOptions{ContainerID: "app", SASLType: amqp10.SASLTypePlain("guest", "guest")})
 	check(err)
 	defer conn.Close()
 	s, err := conn.NewSession(t.Context(), nil)
@@ -37,7 +49,7 @@ func TestAMQP10SessionsCoverTheCluster(t *testing.T) {
 	check(err)
 	check(receiver.IssueCredit(2))
 
-	body, err := host.request(http.MethodGet, ":15672/api/connections", "")
+	body, err := host.Request(http.MethodGet, ":15672/api/connections", "")
 	check(err)
 	var connections [1]struct{ Name string }
 	check(json.Unmarshal(body, &connections))
@@ -56,7 +68,7 @@ func TestAMQP10SessionsCoverTheCluster(t *testing.T) {
 	other.awaitResponse(":15692/metrics", fmt.Sprintf(delivered, "amqp091", 0),
 		`rabbitmq_global_messages_confirmed_total{protocol="amqp10"} 3`)
 
-	_, err = host.request(http.MethodDelete, ":15672/api/leveret/consumers/%2F/"+name+"%20(0)/1", "")
+	_, err = host.Request(http.MethodDelete, ":15672/api/leveret/consumers/%2F/"+name+"%20(0)/1", "")
 	check(err)
 	host.awaitResponse(":15672/api/queues/%2F/jobs", `"consumers":0`, `"messages_ready":3`)
 }

@@ -10,11 +10,16 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestDefinitionsAreVisibleOnAllNodes checks that a queue that was declared through one node can be
 // used through the other nodes immediately.
 func TestDefinitionsAreVisibleOnAllNodes(t *testing.T) {
+	testcluster.Run(t, testDefinitionsAreVisibleOnAllNodes)
+}
+
+func testDefinitionsAreVisibleOnAllNodes(t *testing.T) {
 	nodes := startCluster(t, 3)
 	a, b, c := nodes[0].open(), nodes[1].open(), nodes[2].open()
 	for i := range 20 {
@@ -25,8 +30,8 @@ func TestDefinitionsAreVisibleOnAllNodes(t *testing.T) {
 			t.Fatalf("%s has %q", q, d.Body)
 		}
 	}
-	t.Run("different arguments", func(t *testing.T) { declareConcurrently(t, nodes) })
-	t.Run("calls", func(t *testing.T) { runRPC(t, nodes) })
+	declareConcurrently(t, nodes)
+	runRPC(t, nodes)
 }
 
 // declareConcurrently declares the same queue through all nodes simultaneously, with different
@@ -61,6 +66,10 @@ func declareConcurrently(t *testing.T, nodes []*node) {
 // the home node of a durable queue is down, and that the queue has every message when the node
 // returns.
 func TestClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
+	testcluster.Run(t, testClassicQueueIsUnavailableWhileItsNodeIsDown)
+}
+
+func testClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home, here := nodes[1], nodes[0].open()
 	home.open().Declare("work", true, nil)
@@ -121,8 +130,12 @@ func TestClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
 // TestExclusiveQueueNameIsFreedWhenItsNodeDies checks that a client whose node has died can declare
 // its exclusive queue again through another node.
 func TestExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
+	testcluster.Run(t, testExclusiveQueueNameIsFreedWhenItsNodeDies)
+}
+
+func testExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
 	nodes := startCluster(t, 3)
-	ch, err := amqp.Dial(nodes[2].URL())
+	ch, err := client.Dial(nodes[2].URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,6 +168,10 @@ func TestExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
 // queues of a dead node are nacked until the cluster has deleted these queues, with their bindings
 // and auto-delete exchanges.
 func TestTransientQueuesAreDeletedWithTheirNode(t *testing.T) {
+	testcluster.Run(t, testTransientQueuesAreDeletedWithTheirNode)
+}
+
+func testTransientQueuesAreDeletedWithTheirNode(t *testing.T) {
 	nodes := startCluster(t, 3)
 	doomed, survivor := nodes[2].open(), nodes[0].open()
 	if err := survivor.ExchangeDeclare("news", "fanout", false, true, false, false, nil); err != nil {
@@ -180,6 +197,10 @@ func TestTransientQueuesAreDeletedWithTheirNode(t *testing.T) {
 // TestNodeServesLocalQueuesWithoutMajority kills all nodes and starts one. It must serve its
 // classic queues before the other nodes return.
 func TestNodeServesLocalQueuesWithoutMajority(t *testing.T) {
+	testcluster.Run(t, testNodeServesLocalQueuesWithoutMajority)
+}
+
+func testNodeServesLocalQueuesWithoutMajority(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[1].open().Declare("work", true, nil)
 	nodes[1].open().Publish("work", amqp.Persistent, "kept")
@@ -199,7 +220,9 @@ func TestNodeServesLocalQueuesWithoutMajority(t *testing.T) {
 
 // TestListsAgree checks that every node reports the same queues and consumers, wherever the queues
 // and their clients are.
-func TestListsAgree(t *testing.T) {
+func TestListsAgree(t *testing.T) { testcluster.Run(t, testListsAgree) }
+
+func testListsAgree(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home, near, far := nodes[0].open(), nodes[1].open(), nodes[2].open()
 	single := amqp.Table{"x-single-active-consumer": true}

@@ -13,12 +13,17 @@ import (
 
 	"github.com/anishathalye/porcupine"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestDefinitionsAreLinearizable lets clients on all nodes declare, bind and delete the same queues
 // while nodes are frozen, partitioned and killed. The history must be linearizable: each operation
 // appears to take effect at one instant between its request and its response.
-func TestDefinitionsAreLinearizable(t *testing.T) {
+func TestDefinitionsAreLinearizable(t *testing.T) { testcluster.Run(t, testDefinitionsAreLinearizable) }
+
+func testDefinitionsAreLinearizable(t *testing.T) {
 	nodes := startCluster(t, 3)
 	p := &scenario{began: time.Now()}
 	p.nextPhase()
@@ -40,16 +45,16 @@ func TestDefinitionsAreLinearizable(t *testing.T) {
 		victim := nodes[rand.IntN(3)]
 		p.victim.Store(victim)
 		fault := []string{"frozen", "partitioned", "killed"}[round%3]
-		t.Logf("%v: node %d is %s", time.Since(p.began), victim.number, fault)
+		t.Logf("%v: node %d is %s", time.Since(p.began), victim.Number, fault)
 		switch fault {
 		case "frozen":
-			victim.freeze()
+			victim.Freeze()
 			time.Sleep(2500 * time.Millisecond)
-			victim.thaw()
+			victim.Thaw()
 		case "partitioned":
-			victim.partition()
+			victim.Partition()
 			time.Sleep(2500 * time.Millisecond)
-			victim.heal()
+			victim.Heal()
 		default:
 			victim.Kill()
 			victim.Start()
@@ -270,7 +275,7 @@ func (c *historyClient) run() {
 func (c *historyClient) connect() bool {
 	var err error
 	if c.conn == nil || c.conn.IsClosed() {
-		if c.conn, err = amqp.Dial(c.node.URL()); err != nil {
+		if c.conn, err = client.Dial(c.node.URL()); err != nil {
 			c.conn = nil
 			return false
 		}

@@ -6,12 +6,16 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestDeleteUnavailableQueues checks that queues whose node is down can be deleted and declared
 // again, but cannot be deleted with if-empty. It also checks that a mirrored auto-delete queue is
 // deleted when it loses its leader and its only consumer together.
-func TestDeleteUnavailableQueues(t *testing.T) {
+func TestDeleteUnavailableQueues(t *testing.T) { testcluster.Run(t, testDeleteUnavailableQueues) }
+
+func testDeleteUnavailableQueues(t *testing.T) {
 	nodes := startCluster(t, 3)
 	lost, survivor := nodes[2], nodes[0]
 	survivor.put("vhosts/other", "")
@@ -39,13 +43,13 @@ func TestDeleteUnavailableQueues(t *testing.T) {
 	if _, err := survivor.open().QueueDelete("classic", false, true, false); replyCode(err) != amqp.NotFound {
 		t.Errorf("queue.delete with if-empty returned %v, want 404", err)
 	}
-	if _, err := survivor.request(http.MethodDelete, ":15672/api/queues/%2f/mirrored", ""); err != nil {
+	if _, err := survivor.Request(http.MethodDelete, ":15672/api/queues/%2f/mirrored", ""); err != nil {
 		t.Error(err)
 	}
 	if output, err := survivor.ctl("delete_queue classic"); err != nil || !strings.Contains(output, "number of messages is unknown") {
 		t.Error(err, output)
 	}
-	if _, err := survivor.request(http.MethodDelete, ":15672/api/vhosts/other", ""); err != nil {
+	if _, err := survivor.Request(http.MethodDelete, ":15672/api/vhosts/other", ""); err != nil {
 		t.Error(err)
 	}
 	for name, want := range map[string]int{"quorum": 0, "stream": 0, "all-counted": 3} {

@@ -16,6 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // snapshotDataDir copies the node's data directory and returns the path of the copy.
@@ -70,7 +71,7 @@ func awaitInSync(t *testing.T, nodes []*node, queue string) {
 // quorumStatus returns the node's JSON report on the replicas of a queue, or "" if the request
 // fails.
 func (n *node) quorumStatus(queue string) string {
-	s, err := n.request(http.MethodGet, ":15672/api/queues/quorum/%2F/"+queue+"/status", "")
+	s, err := n.Request(http.MethodGet, ":15672/api/queues/quorum/%2F/"+queue+"/status", "")
 	if err != nil {
 		return ""
 	}
@@ -92,7 +93,9 @@ func consumeRange(n *node, queue string, count int) {
 // TestStaleNodeResynchronizes restarts a node from an old copy of its data directory. Together with
 // the node that lacks the newest messages, it would form a majority. It must therefore not vote,
 // and must resynchronize from the node that has these messages.
-func TestStaleNodeResynchronizes(t *testing.T) {
+func TestStaleNodeResynchronizes(t *testing.T) { testcluster.Run(t, testStaleNodeResynchronizes) }
+
+func testStaleNodeResynchronizes(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	publishRange(nodes[0], "work", 0, 100)
@@ -274,7 +277,9 @@ func (n *node) startOrSalvage() {
 
 // TestCorruptNodeResynchronizes corrupts the files of one node in several ways. Each time, its
 // replicas must return to being in sync, and no confirmed message may be lost.
-func TestCorruptNodeResynchronizes(t *testing.T) {
+func TestCorruptNodeResynchronizes(t *testing.T) { testcluster.Run(t, testCorruptNodeResynchronizes) }
+
+func testCorruptNodeResynchronizes(t *testing.T) {
 	nodes := startCluster(t, 3)
 	victim := nodes[2]
 	victim.open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
@@ -305,6 +310,10 @@ func TestCorruptNodeResynchronizes(t *testing.T) {
 // times. The stale nodes wait, and do not vote, until the operator declares with force_boot that no
 // newer data exists.
 func TestRestoreAllNodesFromSnapshots(t *testing.T) {
+	testcluster.Run(t, testRestoreAllNodesFromSnapshots)
+}
+
+func testRestoreAllNodesFromSnapshots(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group

@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestDowngradedNodeIsRefusedWhileStateQueuesExist replaces the binary of one node with the
 // previous build, which would treat a state queue as an ordinary queue. The cluster must refuse
 // the node until the stateful exchanges are deleted.
 func TestDowngradedNodeIsRefusedWhileStateQueuesExist(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	released := harness.Released(t, harness.Release2)
 	nodes := prepareCluster(t, 3, "")
 	launchCluster(t, nodes)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // declareStateful declares the exchanges "later", "once" and "history". The first two are bound to quorum queues
@@ -63,7 +64,7 @@ func (n *node) delayedIDs(count int, wanted func(id int64) bool) (ids []int64) {
 			Items []struct{ ID int64 }
 			Total int
 		}
-		body, err := n.request(http.MethodGet, ":15672/api/leveret/exchanges/%2F/later/delayed", "")
+		body, err := n.Request(http.MethodGet, ":15672/api/leveret/exchanges/%2F/later/delayed", "")
 		if err != nil || json.Unmarshal(body, &list) != nil {
 			return false
 		}
@@ -85,7 +86,7 @@ func inStateQueue(id int64) bool { return id&(1<<39) != 0 }
 func (n *node) fireDelayed(count int) {
 	n.t.Helper()
 	for _, id := range n.delayedIDs(count, inStateQueue) {
-		if _, err := n.request(http.MethodPost, fmt.Sprint(":15672/api/leveret/exchanges/%2F/later/delayed/", id), ""); err != nil {
+		if _, err := n.Request(http.MethodPost, fmt.Sprint(":15672/api/leveret/exchanges/%2F/later/delayed/", id), ""); err != nil {
 			n.t.Fatal(err)
 		}
 	}
@@ -129,6 +130,10 @@ func checkLocalRandom(t *testing.T, nodes []*node) {
 
 // TestExchangeStateSurvivesItsNode kills and forgets the node that declared the exchanges and leads their state.
 func TestExchangeStateSurvivesItsNode(t *testing.T) {
+	testcluster.Run(t, testExchangeStateSurvivesItsNode)
+}
+
+func testExchangeStateSurvivesItsNode(t *testing.T) {
 	nodes := startCluster(t, 3)
 	declareStateful(t, nodes[2].open())
 	for i, n := range nodes {
@@ -149,6 +154,7 @@ func TestExchangeStateSurvivesItsNode(t *testing.T) {
 // TestExchangeStateMigratesAfterUpgrade stores state on a released node, upgrades the nodes one by one, and then
 // kills that node.
 func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	released := harness.Released(t, harness.Release2)
 	nodes[2].UseBinary(released)
@@ -170,6 +176,10 @@ func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
 
 // TestStateQueuesFollowOperatorCommands shrinks a state queue to one replica, and then forgets that replica's node.
 func TestStateQueuesFollowOperatorCommands(t *testing.T) {
+	testcluster.Run(t, testStateQueuesFollowOperatorCommands)
+}
+
+func testStateQueuesFollowOperatorCommands(t *testing.T) {
 	const state = "amq.state.delayed.later"
 	nodes := startCluster(t, 3)
 	ch := nodes[0].open()

@@ -3,6 +3,7 @@ package cluster
 import (
 	"flag"
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -32,8 +33,9 @@ func runExternalFaults(t *testing.T) {
 			node := f.random.IntN(len(f.urls))
 			for i, action := range actions {
 				f.note("%s node %d", action, node)
-				if err := sh(fmt.Sprint(*externalControl, " ", action, " ", node)); err != nil {
-					t.Fatal(err)
+				control := exec.Command("sh", "-ec", fmt.Sprint(*externalControl, " ", action, " ", node))
+				if out, err := control.CombinedOutput(); err != nil {
+					t.Fatalf("%v: %s", err, out)
 				}
 				if i == 0 {
 					f.awaitAvailableExcept([]int{node})

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/amqp10test"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -39,7 +39,7 @@ func amqp10Workloads() []workload {
 
 // withSession is withChannel for AMQP 1.0. Only the end of ctx interrupts a call that the node never answers.
 func withSession(ctx context.Context, url string, use func(s *amqp10test.Session)) {
-	nc, err := net.DialTimeout("tcp", url[strings.LastIndexByte(url, '@')+1:], 3*time.Second)
+	nc, err := testnet.Dial(url[strings.LastIndexByte(url, '@')+1:])
 	if err != nil {
 		return
 	}

@@ -9,11 +9,13 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestFaultInjection runs two nodes in testing mode, and a third that is first an earlier release and then a
 // current node outside testing mode.
 func TestFaultInjection(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	nodes[2].UseBinary(harness.Released(t, harness.Release2))
 	nodes[0].Launch("--testing")
@@ -45,7 +47,7 @@ func TestFaultInjection(t *testing.T) {
 	expectText(t, output, "use a standalone node")
 
 	// The earlier release stores a rule without checking it.
-	if _, err := nodes[2].request("POST", ":15672/api/definitions",
+	if _, err := nodes[2].Request("POST", ":15672/api/definitions",
 		`{"parameters":[{"component":"fault","vhost":"/","name":"bad","value":7}]}`); err != nil {
 		t.Fatal(err)
 	}

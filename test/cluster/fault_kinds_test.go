@@ -1,14 +1,7 @@
 package cluster
 
 import (
-	"fmt"
-	"os"
-	"os/exec"
 	"slices"
-	"strconv"
-	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -25,8 +18,8 @@ var faults = []fault{ // read-only
 	{name: "restart", do: func(f *faultRun) { f.randomNode().Restart() }},
 	{name: "freeze", do: func(f *faultRun) {
 		n := f.randomNode()
-		n.freeze()
-		defer n.thaw()
+		n.Freeze()
+		defer n.Thaw()
 		f.awaitAvailable(n)
 		f.holdFault(15)
 	}},
@@ -35,15 +28,15 @@ var faults = []fault{ // read-only
 		defer f.allowRequeueSince(time.Now())
 		n := f.randomNode()
 		other := f.randomNodeExcept(n)
-		other.freeze()
-		defer other.thaw()
+		other.Freeze()
+		defer other.Thaw()
 		n.Restart()
 		f.awaitAvailable(other)
 	}},
 	{name: "partition", do: func(f *faultRun) {
 		n := f.randomNode()
-		n.partition()
-		defer n.heal()
+		n.Partition()
+		defer n.Heal()
 		f.awaitAvailable(n)
 		f.holdFault(30)
 	}},
@@ -69,10 +62,9 @@ var faults = []fault{ // read-only
 		f.holdFault(15)
 	}},
 	{name: "slow-link", connected: true, do: func(f *faultRun) {
-		n, rate := f.randomNode(), []string{"20mbit", "50mbit", "100mbit"}[f.random.IntN(3)]
-		f.note("receives at most %s", rate)
-		n.shell(fmt.Sprintf("tc qdisc replace dev nodes%d root tbf rate %s burst 128k latency 50ms", n.number, rate))
-		defer n.shell(fmt.Sprintf("tc qdisc del dev nodes%d root", n.number))
+		n, rate := f.randomNode(), []int{20, 50, 100}[f.random.IntN(3)]
+		f.note("receives at most %d Mbit/s", rate)
+		defer n.LimitBandwidth(rate)()
 		f.awaitAvailable(n)
 		f.holdFault(20)
 	}},
@@ -147,15 +139,7 @@ func (n *node) dropPacketsTo(other *node) (heal func()) {
 	if n == other {
 		return func() {}
 	}
-	at := fmt.Sprintf("nsenter -t %d -n ip neigh", n.holder.Process.Pid)
-	n.shell(fmt.Sprintf("%s replace %s%d lladdr 02:00:00:00:00:01 dev nodes nud permanent", at, nodeSubnet, other.number))
-	return func() { n.shell(fmt.Sprintf("%s del %s%d dev nodes", at, nodeSubnet, other.number)) }
-}
-
-// mountSmallDisk mounts a 768 MB tmpfs on the node's data directory.
-func (n *node) mountSmallDisk() {
-	n.shell(fmt.Sprintf("mkdir -p %s; mount -t tmpfs -o size=768m tmpfs %s", n.Dir(), n.Dir()))
-	n.t.Cleanup(func() { n.shell("umount -l " + n.Dir()) })
+	return n.DropPacketsTo(other.NodeIP())
 }
 
 // fillDisks keeps the nodes' small disks full for a while. It repeatedly claims the space that a
@@ -163,36 +147,18 @@ func (n *node) mountSmallDisk() {
 func (f *faultRun) fillDisks(nodes ...*node) {
 	for range 3 {
 		for _, n := range nodes {
-			n.shell(fmt.Sprintf("dd if=/dev/zero of=%s/ballast bs=1M oflag=append conv=notrunc 2>/dev/null || true", n.Dir()))
+			n.FillDisk()
 		}
 		f.holdFault(3)
 	}
 	for _, n := range nodes {
-		n.shell("rm " + n.Dir() + "/ballast")
+		n.FreeDisk()
 	}
 }
 
-// delaySyncs uses strace to delay each fsync and fdatasync of a node until restore is called.
+// delaySyncs delays each fsync and fdatasync of a node until restore is called.
 func (f *faultRun) delaySyncs(n *node, delay time.Duration) (restore func()) {
 	f.t.Helper()
 	f.note("each fsync of %s takes %v", f.nameOf(n), delay)
-	tracer := exec.Command("strace", "-qq", "-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", "signal=none",
-		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%d", delay.Microseconds()), "-p", strconv.Itoa(n.PID()))
-	tracer.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := tracer.Start(); err != nil {
-		f.t.Fatalf("start strace (test/setup.sh installs it): %v", err)
-	}
-	restore = sync.OnceFunc(func() {
-		_ = tracer.Process.Kill() // it has already exited if the node has
-		_ = tracer.Wait()
-	})
-	f.t.Cleanup(restore)
-	f.await("strace attaches", func() error {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
-		if err == nil && strings.Contains(string(status), "TracerPid:\t0\n") {
-			err = fmt.Errorf("process %d is not traced", n.PID())
-		}
-		return err
-	})
-	return restore
+	return n.DelaySyncs(n.Process(), delay)
 }

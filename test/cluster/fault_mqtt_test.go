@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // The plugins and settings that the MQTT and STOMP workloads need.
@@ -57,7 +58,7 @@ func mqttWorkloads() []workload {
 // connection, and nothing else interrupts a call that the node never answers.
 func withSocket(ctx context.Context, url, port string, use func(nc net.Conn) error) error {
 	host := url[strings.LastIndexByte(url, '@')+1 : strings.LastIndexByte(url, ':')]
-	nc, err := net.DialTimeout("tcp", host+":"+port, 3*time.Second)
+	nc, err := testnet.Dial(host + ":" + port)
 	if err != nil {
 		return err
 	}

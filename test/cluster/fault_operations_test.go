@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,7 +13,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // operations are the procedures of an administrator, run with the CLI tools. Each also runs as NAME+crash, in
@@ -40,15 +37,6 @@ var operations = []fault{ // read-only
 	{name: "restore-all", do: (*faultRun).restoreAll},
 }
 
-// cliCommand returns a CLI command for a node. It uses the same binary as the node.
-func (f *faultRun) cliCommand(ctx context.Context, n *node, words []string) *exec.Cmd {
-	path := f.binary[n]
-	if path == "" {
-		path = harness.Command(f.t).Path
-	}
-	return exec.CommandContext(ctx, path, slices.Concat(words[:1], []string{"--data-dir", n.Dir()}, words[1:])...)
-}
-
 // execute runs a command once.
 func (f *faultRun) execute(n *node, words ...string) (string, error) {
 	return f.executeDuring(func() {}, n, words)
@@ -56,20 +44,14 @@ func (f *faultRun) execute(n *node, words ...string) (string, error) {
 
 // executeDuring runs a command, and calls meanwhile as soon as the command has started.
 func (f *faultRun) executeDuring(meanwhile func(), n *node, words []string) (string, error) {
-	ctx, cancel := context.WithTimeout(f.t.Context(), 2*client.Timeout)
-	defer cancel()
-	var out strings.Builder
-	cmd := f.cliCommand(ctx, n, words)
-	cmd.Stdout, cmd.Stderr = &out, &out
-	err := cmd.Start()
-	if err == nil {
-		meanwhile()
-		err = cmd.Wait()
-	}
+	wait := n.StartCLI(harness.Program{Binary: f.binary[n],
+		Arguments: slices.Concat(words[:1], []string{"--data-dir", n.Dir()}, words[1:])})
+	meanwhile()
+	out, err := wait()
 	if err != nil {
-		err = fmt.Errorf("%s on %s: %w: %s", strings.Join(words, " "), f.nameOf(n), err, strings.TrimSpace(out.String()))
+		err = fmt.Errorf("%s on %s: %w: %s", strings.Join(words, " "), f.nameOf(n), err, strings.TrimSpace(out))
 	}
-	return out.String(), err
+	return out, err
 }
 
 // retryCommand repeats a command until it succeeds.
@@ -139,7 +121,7 @@ func (f *faultRun) prepareCrash() (crash func()) {
 	return func() {
 		time.Sleep(delay)
 		f.note("kill %s %v after the command began", f.nameOf(victim), delay)
-		victim.signal(syscall.SIGKILL)
+		victim.Signal(syscall.SIGKILL)
 		restore()
 		victim.AwaitEnd()
 		victim.Launch()
@@ -389,7 +371,15 @@ func (f *faultRun) replaceDisk() {
 }
 
 // wipe empties the data directory of a stopped node. The directory itself may be a mount point.
-func (f *faultRun) wipe(n *node) { n.shell("find " + n.Dir() + " -mindepth 1 -delete") }
+func (f *faultRun) wipe(n *node) {
+	entries, err := os.ReadDir(n.Dir())
+	for _, e := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(n.Dir(), e.Name())))
+	}
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
 
 // nodeBackup is a backup file, which contains every message that was confirmed before began.
 type nodeBackup struct {

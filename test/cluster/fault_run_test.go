@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,16 +16,15 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/streams"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 var (
 	faultsFor   = flag.Duration("for", 0, "how long TestFaults runs; 0 runs each kind once")
-	faultsSeed  = flag.Uint64("seed", 0, "seed of the schedule; 0 picks one")
 	faultsKinds = flag.String("kinds", "", "comma-separated kinds to run, such as kill,reset+crash; empty runs all")
 	faultsOmit  = flag.String("omit", "", "regular expression for the queues, streams and topics whose workloads do not run, such as large|delayed")
 	faultsRate  = flag.Int("rate", 30, "messages per second of each workload; 0 is unlimited")
 	faultsNodes = flag.Int("nodes", 3, "number of nodes in TestFaults, from 3 to 5")
-	faultsLogs  = flag.String("logs", "", "directory for the nodes' logs; by default, only a failed run keeps them, in a temporary directory")
 )
 
 // shortKinds are the kinds that run with -short, in about a minute.
@@ -83,7 +80,9 @@ type stepState struct {
 
 // TestFaults runs faults and operations in a seeded order under all workloads. After each step the
 // cluster must recover completely: see step. docs/testing.md lists the kinds and the flags.
-func TestFaults(t *testing.T) {
+func TestFaults(t *testing.T) { testcluster.Run(t, testFaults) }
+
+func testFaults(t *testing.T) {
 	if *externalURLs != "" {
 		runExternalFaults(t)
 		return
@@ -92,11 +91,6 @@ func TestFaults(t *testing.T) {
 		t.Fatalf("-nodes is %d, want 3, 4 or 5", *faultsNodes)
 	}
 	kinds := chosenKinds(t)
-	if slices.ContainsFunc(kinds, func(k fault) bool { return strings.HasPrefix(k.name, "clock-") }) {
-		if _, err := steppableBinary(); err != nil { // a build during a step would starve the nodes
-			t.Fatalf("build the binary with an adjustable clock: %v", err)
-		}
-	}
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
 	plugins := "," + linkPlugins + "," + messagingPlugins + "\n"
 	nodes := prepareCluster(t, *faultsNodes, strings.Replace(kafkaConfig, "\n", plugins, 1)+messagingConfig+
@@ -104,7 +98,11 @@ func TestFaults(t *testing.T) {
 	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {
-		n.mountSmallDisk()
+		n.UseSmallDisk()
+	}
+	if slices.ContainsFunc(kinds, func(k fault) bool { return strings.HasPrefix(k.name, "clock-") }) {
+		nodes[0].UseAdjustableClock(true) // builds a binary, which would starve the nodes during a step
+		nodes[0].UseAdjustableClock(false)
 	}
 	launchCluster(t, nodes)
 	f.begin(chosenWorkloads(t))
@@ -161,18 +159,14 @@ func chosenWorkloads(t *testing.T) []workload {
 
 // newFaultRun prepares a run on nodes that have not started yet.
 func newFaultRun(t *testing.T, nodes []*node) *faultRun {
-	f := &faultRun{t: t, nodes: nodes, seed: *faultsSeed, rate: *faultsRate, locator: "random",
+	f := &faultRun{t: t, nodes: nodes, seed: testcluster.Seed(), rate: *faultsRate, locator: "random",
 		probes: []probe{probeExclusive, probeReplies, probeNewQueues}, binary: map[*node]string{},
 		times: map[string][]time.Duration{}, pauses: map[string][]time.Duration{}, probed: map[string]int{}}
-	if f.seed == 0 {
-		f.seed = 1 + rand.Uint64N(1e6)
-	}
 	f.random = rand.New(rand.NewPCG(f.seed, 0))
 	for _, n := range nodes {
-		f.urls, f.apis = append(f.urls, n.URL()), append(f.apis, n.api())
+		f.urls, f.apis = append(f.urls, n.URL()), append(f.apis, n.API())
 	}
 	t.Logf("seed %d", f.seed)
-	t.Cleanup(f.keepLogs)
 	return f
 }
 
@@ -320,24 +314,4 @@ func (f *faultRun) report() {
 		lines = append(lines, fmt.Sprintf("%-16s %8d checked", name, f.probed[name]))
 	}
 	f.t.Log(strings.Join(lines, "\n"))
-}
-
-// keepLogs writes the nodes' complete logs to files if the test failed or -logs is set.
-func (f *faultRun) keepLogs() {
-	if len(f.nodes) == 0 || !f.t.Failed() && *faultsLogs == "" {
-		return
-	}
-	dir := *faultsLogs
-	if dir == "" {
-		dir = filepath.Join(os.TempDir(), fmt.Sprintf("leveret-%s-%d", f.t.Name(), f.seed))
-	}
-	err := os.MkdirAll(dir, 0o755)
-	for i := 0; i < len(f.nodes) && err == nil; i++ {
-		err = os.WriteFile(filepath.Join(dir, fmt.Sprintf("n%d.log", i)), []byte(f.nodes[i].Output()), 0o644)
-	}
-	if err != nil {
-		f.t.Errorf("save the nodes' logs: %v", err)
-		return
-	}
-	f.t.Logf("the nodes' logs are in %s; -seed=%d repeats the schedule", dir, f.seed)
 }

@@ -15,7 +15,7 @@ import (
 const streamConfig = "enabled_plugins = rabbitmq_stream\nstream.listeners.tcp.default = 0.0.0.0:5552\n"
 
 // streamAddress is the address on which a node with streamConfig serves the stream protocol.
-func (n *node) streamAddress() string { return fmt.Sprint(clientSubnet, n.number, ":5552") }
+func (n *node) streamAddress() string { return n.ClientIP() + ":5552" }
 
 // streamNodes returns the addresses of nodes with streamConfig.
 func streamNodes(nodes ...*node) (all []streams.Node) {
@@ -59,7 +59,7 @@ func (f *faultRun) awaitStreams() {
 // checkStreamReplicas requires that exactly the given nodes have a replica of a stream, and that all of
 // these replicas run and vote.
 func (n *node) checkStreamReplicas(stream string, members []string) error {
-	body, err := n.request(http.MethodGet, ":15672/api/leveret/queues/%2F/"+stream+"/replicas", "")
+	body, err := n.Request(http.MethodGet, ":15672/api/leveret/queues/%2F/"+stream+"/replicas", "")
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // feature tests one feature of quorum queues across a failover. prepare uses the queue through two
@@ -199,6 +200,10 @@ func expectBodies(t *testing.T, ch *client.Channel, queue, want string) {
 // TestQueueFeaturesSurviveFailover checks that each feature of quorum queues keeps its state and
 // its behaviour when the leader is killed.
 func TestQueueFeaturesSurviveFailover(t *testing.T) {
+	testcluster.Run(t, testQueueFeaturesSurviveFailover)
+}
+
+func testQueueFeaturesSurviveFailover(t *testing.T) {
 	nodes := startClusterWith(t, 3, "compatibility = 4.3\n")
 	home := nodes[0].open()
 	checks := make([]func(*testing.T), len(features))
@@ -219,9 +224,7 @@ func TestQueueFeaturesSurviveFailover(t *testing.T) {
 	nodes[0].Kill()
 	killed := time.Now()
 	for i, f := range features {
-		t.Run(f.name, func(t *testing.T) {
-			checks[i](t)
-			t.Logf("%v after the kill", time.Since(killed).Round(time.Millisecond))
-		})
+		checks[i](t)
+		t.Logf("checked %s %v after the kill", f.name, time.Since(killed).Round(time.Millisecond))
 	}
 }

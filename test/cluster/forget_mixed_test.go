@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestForgetNamesUnreplicatedDelayedMessages removes the last node of the previous build during a
 // rolling upgrade. Until the upgrade completes, each node has the only copy of the delayed messages
 // that were published to it, so the command must warn.
 func TestForgetNamesUnreplicatedDelayedMessages(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	released := harness.Released(t, harness.Release2)
 	nodes := prepareCluster(t, 3, "")
 	nodes[2].UseBinary(released)

@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -13,8 +12,10 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // Log lines of the first node of a cluster.
@@ -25,8 +26,10 @@ const (
 
 // TestJoinWithCookieOnly lets two nodes join a standalone node at the same time, and a fourth join
 // through one of them. The first node must keep everything that RabbitMQ would keep.
-func TestJoinWithCookieOnly(t *testing.T) {
-	all := prepareContainers(t, 1, 4, "")
+func TestJoinWithCookieOnly(t *testing.T) { testcluster.Run(t, testJoinWithCookieOnly) }
+
+func testJoinWithCookieOnly(t *testing.T) {
+	all := prepareContainers(t, 4, "")
 	first := all[0]
 	startContainers(all...)
 	ch := client.Open(t, first.URL())
@@ -86,7 +89,11 @@ func TestJoinWithCookieOnly(t *testing.T) {
 
 // TestPromotionKeepsDelayedMessages covers the messages that an exchange holds.
 func TestPromotionKeepsDelayedMessages(t *testing.T) {
-	all := prepareContainers(t, 2, 2, "")
+	testcluster.Run(t, testPromotionKeepsDelayedMessages)
+}
+
+func testPromotionKeepsDelayedMessages(t *testing.T) {
+	all := prepareContainers(t, 2, "")
 	startContainers(all...)
 	ch := client.Open(t, all[0].URL())
 	exchanges := map[string]bool{"durable": true, "transient": false}
@@ -107,14 +114,16 @@ func TestPromotionKeepsDelayedMessages(t *testing.T) {
 }
 
 // TestRefusedJoinChangesNothing checks that no refused request disturbs a standalone node's clients.
-func TestRefusedJoinChangesNothing(t *testing.T) {
-	all := prepareContainers(t, 3, 3, "")
+func TestRefusedJoinChangesNothing(t *testing.T) { testcluster.Run(t, testRefusedJoinChangesNothing) }
+
+func testRefusedJoinChangesNothing(t *testing.T) {
+	all := prepareContainers(t, 3, "")
 	first, second := all[0], all[1]
-	second.configure("cluster.secret = wrong\n")
+	second.Configure("cluster.secret = wrong\n")
 	startContainers(first, second)
 	ch := client.Open(t, first.URL())
 	client.Open(t, second.URL()).Declare("mine", true, nil)
-	garbage, err := net.Dial("tcp", first.ip+":25672")
+	garbage, err := testnet.Dial(first.ip + ":25672")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +134,7 @@ func TestRefusedJoinChangesNothing(t *testing.T) {
 	second.expect("ctl join_cluster rabbit@mq-0", 69, "run reset first")
 	second.run("reset")
 	second.expect("ctl join_cluster rabbit@mq-0", 69, "use the same Erlang cookie or cluster.secret")
-	second.configure("")
+	second.Configure("")
 	second.expect("ctl join_cluster hare@mq-0", 69, "is named rabbit@mq-0, not hare@mq-0")
 	second.expect("ctl join_cluster rabbit@mq-2", 69, "check that the node is running")
 	second.run("-n rabbit@mq-0 status")
@@ -144,7 +153,9 @@ func TestRefusedJoinChangesNothing(t *testing.T) {
 }
 
 // TestJoinDiscardsNoData gives each joining node one kind of data that is easy to overlook.
-func TestJoinDiscardsNoData(t *testing.T) {
+func TestJoinDiscardsNoData(t *testing.T) { testcluster.Run(t, testJoinDiscardsNoData) }
+
+func testJoinDiscardsNoData(t *testing.T) {
 	definitions := filepath.Join(t.TempDir(), "definitions.json")
 	if err := os.WriteFile(definitions, []byte(`{"vhosts":[{"name":"/"}],
 		"users":[{"name":"guest","password":"guest","tags":""}],
@@ -153,11 +164,11 @@ func TestJoinDiscardsNoData(t *testing.T) {
 			{"name":"stream","vhost":"/","durable":true,"arguments":{"x-queue-type":"stream"}}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	all := prepareContainers(t, 10, 8, "")
+	all := prepareContainers(t, 8, "")
 	imports := "load_definitions = " + definitions + "\n"
-	all[4].configure(imports + "cluster.listen = " + all[4].ip + ":25672\n")
+	all[4].Configure(imports + "cluster.listen = " + all[4].ip + ":25672\n")
 	for _, c := range all[5:] {
-		c.configure(imports)
+		c.Configure(imports)
 	}
 	startContainers(all...)
 	all[1].run("change_password guest new")
@@ -175,10 +186,12 @@ func TestJoinDiscardsNoData(t *testing.T) {
 }
 
 // TestPromotionWithStalledClient keeps an HTTP request unfinished during the first join.
-func TestPromotionWithStalledClient(t *testing.T) {
-	all := prepareContainers(t, 11, 2, "")
+func TestPromotionWithStalledClient(t *testing.T) { testcluster.Run(t, testPromotionWithStalledClient) }
+
+func testPromotionWithStalledClient(t *testing.T) {
+	all := prepareContainers(t, 2, "")
 	startContainers(all...)
-	stalled, err := net.Dial("tcp", all[0].ip+":15672")
+	stalled, err := testnet.Dial(all[0].ip + ":15672")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,20 +203,22 @@ func TestPromotionWithStalledClient(t *testing.T) {
 }
 
 // TestCrashDuringPromotion kills the first node while it restarts its broker for the first join.
-func TestCrashDuringPromotion(t *testing.T) {
-	all := prepareContainers(t, 12, 2, "")
+func TestCrashDuringPromotion(t *testing.T) { testcluster.Run(t, testCrashDuringPromotion) }
+
+func testCrashDuringPromotion(t *testing.T) {
+	all := prepareContainers(t, 2, "")
 	startContainers(all...)
 	ch := client.Open(t, all[0].URL())
 	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum"})
 	ch.Publish("q", amqp.Persistent, "a")
-	stalled, err := net.Dial("tcp", all[0].ip+":15672") // prolongs the restart
+	stalled, err := testnet.Dial(all[0].ip + ":15672") // prolongs the restart
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer stalled.Close()
 	all[1].run("stop_app")
 	var joining sync.WaitGroup
-	joining.Go(func() { _ = all[1].tool("ctl join_cluster rabbit@mq-0").Run() }) // it may or may not succeed
+	joining.Go(func() { _ = all[1].succeeds("ctl join_cluster rabbit@mq-0") }) // it may or may not succeed
 	eventually(t, "the promotion is recorded", func() bool {
 		_, err := os.Stat(filepath.Join(all[0].Dir(), "cluster", "first"))
 		return err == nil
@@ -221,16 +236,18 @@ func TestCrashDuringPromotion(t *testing.T) {
 
 // TestJoinVariants lets nodes join a standalone node through peer discovery, as a single-node
 // cluster, and with the definitions of their first start.
-func TestJoinVariants(t *testing.T) {
+func TestJoinVariants(t *testing.T) { testcluster.Run(t, testJoinVariants) }
+
+func testJoinVariants(t *testing.T) {
 	definitions := filepath.Join(t.TempDir(), "definitions.json")
 	if err := os.WriteFile(definitions, []byte(`{"vhosts":[{"name":"/"}],
 		"users":[{"name":"app","password":"old","tags":""}],
 		"queues":[{"name":"q","vhost":"/","durable":true,"auto_delete":false,"arguments":{}}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	all := prepareContainers(t, 4, 5, "load_definitions = "+definitions+"\n")
-	all[1].configure("cluster_formation.classic_config.nodes.1 = rabbit@mq-0\n")
-	all[2].configure("cluster.listen = " + all[2].ip + ":25673\n")
+	all := prepareContainers(t, 5, "load_definitions = "+definitions+"\n")
+	all[1].Configure("cluster_formation.classic_config.nodes.1 = rabbit@mq-0\n")
+	all[2].Configure("cluster.listen = " + all[2].ip + ":25673\n")
 	startContainers(all[0], all[2], all[3], all[4])
 	all[0].run("change_password app new")
 	all[1].Start()
@@ -243,16 +260,18 @@ func TestJoinVariants(t *testing.T) {
 	all[0].run("-n rabbit@mq-2 ping") // the local node knows the port
 
 	// A member keeps the port at which the other members dial it.
-	all[3].configure("distribution.listener.port_range.min = 25999\n")
+	all[3].Configure("distribution.listener.port_range.min = 25999\n")
 	all[3].Restart()
 	all[3].expect("diagnostics check_port_listener 25672", 0, "")
 }
 
 // TestStandaloneInterNodePort checks that a busy port is only a warning, and that the port follows
 // RabbitMQ's setting.
-func TestStandaloneInterNodePort(t *testing.T) {
-	all := prepareContainers(t, 5, 2, "distribution.listener.port_range.min = 25680\n")
-	busy, err := net.Listen("tcp", all[0].ip+":25680")
+func TestStandaloneInterNodePort(t *testing.T) { testcluster.Run(t, testStandaloneInterNodePort) }
+
+func testStandaloneInterNodePort(t *testing.T) {
+	all := prepareContainers(t, 2, "distribution.listener.port_range.min = 25680\n")
+	busy, err := all[0].Listen(all[0].ip + ":25680")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -266,11 +285,13 @@ func TestStandaloneInterNodePort(t *testing.T) {
 }
 
 // TestToolsReachAnotherNode runs the tools in a container whose own node is not running.
-func TestToolsReachAnotherNode(t *testing.T) {
-	all := prepareContainers(t, 6, 3, "")
+func TestToolsReachAnotherNode(t *testing.T) { testcluster.Run(t, testToolsReachAnotherNode) }
+
+func testToolsReachAnotherNode(t *testing.T) {
+	all := prepareContainers(t, 3, "")
 	peer, tools, waiting := all[0], all[1], all[2]
 	tools.expect("ctl -n rabbit@mq-0 ping", 69, "connection refused")
-	waiting.configure("cluster.seeds.1 = mq-1\ncluster.seeds.2 = mq-2\n")
+	waiting.Configure("cluster.seeds.1 = mq-1\ncluster.seeds.2 = mq-2\n")
 	waiting.Launch()
 	peer.Start()
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -304,7 +325,7 @@ func TestToolsReachAnotherNode(t *testing.T) {
 		t.Errorf("the backup is missing (%v), or a tool was taken for a joining node", err)
 	}
 
-	eventually(t, "the waiting node responds", func() bool { return waiting.tool("ctl ping").Run() == nil })
+	eventually(t, "the waiting node responds", func() bool { return waiting.succeeds("ctl ping") })
 	for _, from := range []*container{waiting, tools} {
 		from.expect("diagnostics -n rabbit@mq-2 ping", 0, "Ping succeeded")
 		from.expect("diagnostics -n rabbit@mq-2 is_booting", 0, "is booting")
@@ -320,8 +341,9 @@ func TestToolsReachAnotherNode(t *testing.T) {
 
 // TestToolsAndOlderNode checks the error for a node that has no CLI connections.
 func TestToolsAndOlderNode(t *testing.T) {
-	all := prepareContainers(t, 7, 2, "")
-	all[0].configure("cluster.listen = " + all[0].ip + ":25672\n")
+	testcluster.NeedProcesses(t, "a released binary")
+	all := prepareContainers(t, 2, "")
+	all[0].Configure("cluster.listen = " + all[0].ip + ":25672\n")
 	all[0].UseBinary(harness.Released(t, harness.Release2))
 	all[0].Start()
 	all[1].expect("ctl -n rabbit@mq-0 status", 69, "it may run an older version")
@@ -332,11 +354,13 @@ func TestToolsAndOlderNode(t *testing.T) {
 
 // TestOperatorScalesCluster uses the settings and probes of RabbitMQ's cluster operator, which does
 // not restart the existing pods when it adds new ones.
-func TestOperatorScalesCluster(t *testing.T) {
-	all := prepareContainers(t, 8, 5, "")
+func TestOperatorScalesCluster(t *testing.T) { testcluster.Run(t, testOperatorScalesCluster) }
+
+func testOperatorScalesCluster(t *testing.T) {
+	all := prepareContainers(t, 5, "")
 	scaleTo := func(size int) {
 		for _, c := range all {
-			c.configure(fmt.Sprintf(`queue_master_locator = min-masters
+			c.Configure(fmt.Sprintf(`queue_master_locator = min-masters
 cluster_partition_handling = pause_minority
 cluster_formation.peer_discovery_backend = rabbit_peer_discovery_k8s
 cluster_formation.k8s.host = kubernetes.default
@@ -390,12 +414,16 @@ cluster_name = mq
 
 // TestSeedsOfAnotherClusterAreLogged gives a member the seeds of another cluster.
 func TestSeedsOfAnotherClusterAreLogged(t *testing.T) {
-	all := prepareContainers(t, 9, 2, "")
+	testcluster.Run(t, testSeedsOfAnotherClusterAreLogged)
+}
+
+func testSeedsOfAnotherClusterAreLogged(t *testing.T) {
+	all := prepareContainers(t, 2, "")
 	for i, c := range all {
-		c.configure(fmt.Sprintf("cluster.seeds.1 = mq-%d\n", i))
+		c.Configure(fmt.Sprintf("cluster.seeds.1 = mq-%d\n", i))
 	}
 	startContainers(all...)
-	all[1].configure("cluster.seeds.1 = mq-0\ncluster.seeds.2 = mq-1\n")
+	all[1].Configure("cluster.seeds.1 = mq-0\ncluster.seeds.2 = mq-1\n")
 	all[1].Restart()
 	all[1].awaitLog("the seeds are ignored because this node's data belongs to a different cluster")
 }
@@ -403,14 +431,18 @@ func TestSeedsOfAnotherClusterAreLogged(t *testing.T) {
 // TestMemberWithoutDataIsNotReady recreates the first container of a cluster without its volume. It
 // starts standalone, so a load balancer must not use it until it has joined again.
 func TestMemberWithoutDataIsNotReady(t *testing.T) {
-	all := prepareContainers(t, 40, 3, "")
+	testcluster.Run(t, testMemberWithoutDataIsNotReady)
+}
+
+func testMemberWithoutDataIsNotReady(t *testing.T) {
+	all := prepareContainers(t, 3, "")
 	startContainers(all...)
 	for _, c := range all[1:] {
 		c.run("stop_app", "join_cluster rabbit@mq-0", "start_app")
 	}
 	wiped := all[0]
 	eventually(t, "the cluster can lose its first node", func() bool {
-		return wiped.tool("queues check_if_node_is_quorum_critical").Run() == nil
+		return wiped.succeeds("queues check_if_node_is_quorum_critical")
 	})
 	wiped.Kill()
 	if err := errors.Join(os.RemoveAll(wiped.Dir()), os.Mkdir(wiped.Dir(), 0o700)); err != nil {

@@ -14,12 +14,13 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // findTask returns the distinct states and results of the messages with an ID, because a failover can
 // copy a message to the history twice. After an error it returns its text.
 func (n *node) findTask(queue, id string) string {
-	body, err := n.request(http.MethodGet, ":15672/api/leveret/queues/%2f/"+queue+"/messages?id="+id, "")
+	body, err := n.Request(http.MethodGet, ":15672/api/leveret/queues/%2f/"+queue+"/messages?id="+id, "")
 	var found struct {
 		Items []struct {
 			State   string
@@ -62,6 +63,10 @@ func submitTasks(t *testing.T, ch *client.Channel, queue string, ids ...string) 
 // TestTaskHistorySurvivesFailover finds, cancels and replays through nodes that host neither the queue nor
 // its stream, and kills the nodes that do.
 func TestTaskHistorySurvivesFailover(t *testing.T) {
+	testcluster.Run(t, testTaskHistorySurvivesFailover)
+}
+
+func testTaskHistorySurvivesFailover(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[0].put("policies/%2f/ha", `{"pattern":"^mirrored$","definition":{"ha-mode":"all"}}`)
@@ -84,7 +89,7 @@ func TestTaskHistorySurvivesFailover(t *testing.T) {
 			len(nodes[0].queueInfo("history").Online) == 3
 	})
 	for queue := range queues {
-		body, err := nodes[2].request(http.MethodDelete, ":15672/api/leveret/queues/%2f/"+queue+"/messages?id=cancelled", "")
+		body, err := nodes[2].Request(http.MethodDelete, ":15672/api/leveret/queues/%2f/"+queue+"/messages?id=cancelled", "")
 		if err != nil || !strings.Contains(string(body), `"cancelled":1`) {
 			t.Fatalf("cancel in %s: %s, %v", queue, body, err)
 		}
@@ -104,7 +109,7 @@ func TestTaskHistorySurvivesFailover(t *testing.T) {
 		}
 		nodes[0].awaitTask(queue, "later", "finished acked")
 	}
-	_, err := nodes[0].request(http.MethodPost, ":15672/api/leveret/queues/%2f/history/redrive", `{"filter":{"id":"failed"}}`)
+	_, err := nodes[0].Request(http.MethodPost, ":15672/api/leveret/queues/%2f/history/redrive", `{"filter":{"id":"failed"}}`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,6 +124,10 @@ func TestTaskHistorySurvivesFailover(t *testing.T) {
 // TestPendingHistorySurvivesConversion mirrors a queue whose copies wait for a missing stream, and then
 // kills its leader.
 func TestPendingHistorySurvivesConversion(t *testing.T) {
+	testcluster.Run(t, testPendingHistorySurvivesConversion)
+}
+
+func testPendingHistorySurvivesConversion(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	const policy = `{"pattern":"^q$","definition":{"id-by":"message-id","history-stream":"history"%s}}`
@@ -132,7 +141,7 @@ func TestPendingHistorySurvivesConversion(t *testing.T) {
 	ch.Ready("q") // the broker has now processed the acknowledgement
 	nodes[0].put("policies/%2f/p", fmt.Sprintf(policy, `,"ha-mode":"all"`))
 	eventually(t, "the queue has mirrors", func() bool { return len(nodes[1].queueInfo("q").InSync) == 2 })
-	if _, err := nodes[1].request(http.MethodDelete, ":15672/api/leveret/queues/%2f/q/messages?id=after", ""); err != nil {
+	if _, err := nodes[1].Request(http.MethodDelete, ":15672/api/leveret/queues/%2f/q/messages?id=after", ""); err != nil {
 		t.Fatal(err)
 	}
 	nodes[0].Kill()
@@ -146,7 +155,9 @@ var historyTasks = flag.Int("history-tasks", 2000, "messages per phase of TestHi
 
 // TestHistoryStreamDown checks that consumers continue while the node of an unreplicated history stream
 // is down, and that the copies arrive afterwards. It logs their throughput.
-func TestHistoryStreamDown(t *testing.T) {
+func TestHistoryStreamDown(t *testing.T) { testcluster.Run(t, testHistoryStreamDown) }
+
+func testHistoryStreamDown(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[1].open().Declare("history", true,
 		amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 1, "x-queue-leader-locator": "client-local"})

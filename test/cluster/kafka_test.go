@@ -19,8 +19,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 var kafkaKills = flag.Int("kafka-kills", 0, "kills in TestKafkaSurvivesKills; 0 means 20, or 6 with -short")
@@ -30,13 +32,11 @@ const kafkaConfig = "enabled_plugins = rabbitmq_stream,leveret_kafka\nstream.lis
 
 var kafkaOrders = kafkaload.Options{Topic: "orders", Partitions: 3, Rate: 1000}
 
-func (n *node) kafkaHost() string { return fmt.Sprint(clientSubnet, n.number) }
-
 // appendConfig extends the configuration for the next start.
 func (n *node) appendConfig(text string) {
 	n.t.Helper()
-	old, err := os.ReadFile(n.configFile)
-	if err = errors.Join(err, os.WriteFile(n.configFile, append(old, text...), 0o600)); err != nil {
+	old, err := os.ReadFile(n.ConfigFile)
+	if err = errors.Join(err, os.WriteFile(n.ConfigFile, append(old, text...), 0o600)); err != nil {
 		n.t.Fatal(err)
 	}
 }
@@ -45,17 +45,16 @@ func (n *node) appendConfig(text string) {
 func listenForKafka(nodes ...*node) (seeds []string) {
 	for _, n := range nodes {
 		n.appendConfig("kafka.listeners.tcp.default = 0.0.0.0:9092\nkafka.allow_anonymous = true\n" +
-			"kafka.initial_rebalance_delay = 100\nkafka.advertised_host = " + n.kafkaHost() + "\n")
-		seeds = append(seeds, n.kafkaHost()+":9092")
+			"kafka.initial_rebalance_delay = 100\nkafka.advertised_host = " + n.ClientIP() + "\n")
+		seeds = append(seeds, n.ClientIP()+":9092")
 	}
 	return seeds
 }
 
-// startKafkaCluster starts three nodes, and returns them with their Kafka addresses. It does not mark the
-// test as parallel.
+// startKafkaCluster starts three nodes, and returns them with their Kafka addresses.
 func startKafkaCluster(t *testing.T, extraConfig ...string) (nodes []*node, seeds []string) {
 	t.Helper()
-	first := reserveAddresses(3)
+	first := testcluster.Reserve(3)
 	for i := range 3 {
 		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+kafkaConfig+strings.Join(extraConfig, "")))
 	}
@@ -67,7 +66,7 @@ func startKafkaCluster(t *testing.T, extraConfig ...string) (nodes []*node, seed
 
 func newKafkaClient(t *testing.T, seeds []string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...))...)
+	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.Dialer(testnet.DialContext))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,8 +87,9 @@ func partitionLeader(ctx context.Context, admin *kadm.Client, topic string, part
 }
 
 // TestKafkaSurvivesKills kills the leader of a partition and the group's coordinator in turn.
-func TestKafkaSurvivesKills(t *testing.T) {
-	t.Parallel()
+func TestKafkaSurvivesKills(t *testing.T) { testcluster.Run(t, testKafkaSurvivesKills) }
+
+func testKafkaSurvivesKills(t *testing.T) {
 	nodes, seeds := startKafkaCluster(t)
 	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
 	l.Start()
@@ -111,7 +111,7 @@ func TestKafkaSurvivesKills(t *testing.T) {
 			host = coordinator.Host
 			return coordinator.Err
 		})
-		victim := nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.kafkaHost() == host })]
+		victim := nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.ClientIP() == host })]
 		victim.Kill()
 		killed := time.Now()
 		l.AwaitProgress()
@@ -126,8 +126,9 @@ func TestKafkaSurvivesKills(t *testing.T) {
 }
 
 // TestKafkaCoordinatorFreezes checks that the errors before the failover do not blame the configuration.
-func TestKafkaCoordinatorFreezes(t *testing.T) {
-	t.Parallel()
+func TestKafkaCoordinatorFreezes(t *testing.T) { testcluster.Run(t, testKafkaCoordinatorFreezes) }
+
+func testKafkaCoordinatorFreezes(t *testing.T) {
 	nodes, seeds := startKafkaCluster(t)
 	request := &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}
 	locate := func(through int, check func(*kmsg.FindCoordinatorResponse) bool) {
@@ -140,23 +141,26 @@ func TestKafkaCoordinatorFreezes(t *testing.T) {
 	var first int
 	for i := range nodes { // afterwards, every node knows the coordinator's address
 		locate(i, func(r *kmsg.FindCoordinatorResponse) bool {
-			first = slices.IndexFunc(nodes, func(n *node) bool { return n.kafkaHost() == r.Host })
+			first = slices.IndexFunc(nodes, func(n *node) bool { return n.ClientIP() == r.Host })
 			return r.ErrorCode == 0
 		})
 	}
-	nodes[first].freeze()
-	defer nodes[first].thaw()
+	nodes[first].Freeze()
+	defer nodes[first].Thaw()
 	locate((first+1)%len(nodes), func(r *kmsg.FindCoordinatorResponse) bool {
 		if r.ErrorMessage != nil && strings.Contains(*r.ErrorMessage, "plugin") {
 			t.Fatalf("the node responded: %s", *r.ErrorMessage)
 		}
-		return r.ErrorCode == 0 && r.Host != nodes[first].kafkaHost()
+		return r.ErrorCode == 0 && r.Host != nodes[first].ClientIP()
 	})
 }
 
 // A client forgets the brokers that Metadata omits, so it could never leave a node that lists only itself.
 func TestKafkaMinorityListsTheOtherNodes(t *testing.T) {
-	t.Parallel()
+	testcluster.Run(t, testKafkaMinorityListsTheOtherNodes)
+}
+
+func testKafkaMinorityListsTheOtherNodes(t *testing.T) {
 	nodes, seeds := startKafkaCluster(t)
 	asked := newKafkaClient(t, seeds[:1]).SeedBrokers()[0]
 	listsAll := func() bool {
@@ -199,6 +203,10 @@ func expectBatchOffset(t *testing.T, l *kafkaload.Load, seeds []string, sequence
 // TestKafkaStateSurvivesRestartAndRestore checks topics, records and group offsets under load. A second topic
 // has a producer that repeats its last batch after each step, which must not be stored again.
 func TestKafkaStateSurvivesRestartAndRestore(t *testing.T) {
+	testcluster.Run(t, testKafkaStateSurvivesRestartAndRestore)
+}
+
+func testKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 	nodes := prepareCluster(t, 3, kafkaConfig)
 	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
@@ -244,6 +252,7 @@ func TestKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 // TestKafkaWaitsForRollingUpgrade checks that a cluster refuses Kafka writes while it has a node that could
 // not read them, and accepts them without a restart once that node is upgraded.
 func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	for _, n := range nodes {
 		n.UseBinary(harness.Released(t, harness.Release2))
@@ -307,7 +316,7 @@ func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
 func awaitGroupTerm(n *node, after int) int {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		var replicas []struct{ Term int }
-		body, err := n.request(http.MethodGet, ":15672/api/queues/quorum/%2F/amq.state.groups.kafka/status", "")
+		body, err := n.Request(http.MethodGet, ":15672/api/queues/quorum/%2F/amq.state.groups.kafka/status", "")
 		if err != nil || json.Unmarshal(body, &replicas) != nil {
 			continue
 		}
@@ -323,13 +332,15 @@ func awaitGroupTerm(n *node, after int) int {
 // TestKafkaLargeGroup forms a group of 100 members on 1,000 partitions. Then one member leaves. The test
 // is not parallel, because it needs all of a small machine: starved nodes hold elections, in any test.
 // The benchmark kafka-rebalance-3 does the same with the clients' default timeouts.
-func TestKafkaLargeGroup(t *testing.T) {
+func TestKafkaLargeGroup(t *testing.T) { testcluster.RunAlone(t, testKafkaLargeGroup) }
+
+func testKafkaLargeGroup(t *testing.T) {
 	const topic, partitions, members = "wide", 1000, 100
 	const timeout = 2 * time.Minute // of requests and sessions
 	nodes, seeds := startKafkaCluster(t, fmt.Sprintln("handshake_timeout =", timeout.Milliseconds()))
 	ctx, cancel := context.WithTimeout(t.Context(), 4*timeout)
 	defer cancel()
-	patient := []kgo.Opt{kgo.DialTimeout(timeout), kgo.RequestTimeoutOverhead(timeout), kgo.RetryTimeout(timeout)}
+	patient := []kgo.Opt{kgo.Dialer(testnet.DialContext), kgo.RequestTimeoutOverhead(timeout), kgo.RetryTimeout(timeout)}
 	c := newKafkaClient(t, seeds, append(patient, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	admin, began := kadm.NewClient(c), time.Now()
 	admin.SetTimeoutMillis(int32(timeout.Milliseconds()))

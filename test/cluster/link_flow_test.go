@@ -35,7 +35,7 @@ func (n *node) setLink(component, name string, value object) {
 
 func (n *node) deleteShovel(name string) {
 	n.t.Helper()
-	if _, err := n.request(http.MethodDelete, ":15672/api/parameters/shovel/%2f/"+name, ""); err != nil {
+	if _, err := n.Request(http.MethodDelete, ":15672/api/parameters/shovel/%2f/"+name, ""); err != nil {
 		n.t.Fatal(err)
 	}
 }
@@ -76,7 +76,7 @@ func (n *node) links() (map[string][]linkStatus, error) {
 	all := map[string][]linkStatus{}
 	for _, path := range []string{"shovels", "federation-links"} {
 		var listed []linkStatus
-		body, err := n.request(http.MethodGet, ":15672/api/"+path, "")
+		body, err := n.Request(http.MethodGet, ":15672/api/"+path, "")
 		if err == nil {
 			err = json.Unmarshal(body, &listed)
 		}

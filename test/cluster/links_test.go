@@ -8,6 +8,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // linkStandby is how long a node that was down must be stable before it takes its hashed links back.
@@ -29,7 +31,7 @@ type linkCluster struct {
 
 func startLinkCluster(t *testing.T) *linkCluster {
 	c := &linkCluster{t: t, nodes: startClusterWith(t, 3, linkConfig),
-		peer:      prepareStandalone(t, reserveAddresses(1), 0),
+		peer:      prepareStandalone(t, testcluster.Reserve(1), 0),
 		following: []string{"local", "pull", "push", "pull10", "push10", "fq"}}
 	c.peer.appendConfig(linkConfig + "heartbeat = 10\n") // an AMQP 1.0 client cannot lower it
 	c.peer.Start()
@@ -164,13 +166,12 @@ func (c *linkCluster) expectNoDuplicates(event string, since time.Time) {
 // over and lose nothing. The node must not bring back a link that was deleted meanwhile, and must wait before it takes
 // its hashed links back.
 func TestLinksFailOver(t *testing.T) {
-	t.Parallel()
 	for name, fault := range map[string]struct{ begin, end func(*node) }{
 		"kill":      {(*node).Kill, (*node).Start},
-		"freeze":    {(*node).freeze, (*node).thaw},
-		"partition": {(*node).partition, (*node).heal},
+		"freeze":    {(*node).Freeze, (*node).Thaw},
+		"partition": {(*node).Partition, (*node).Heal},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testcluster.RunCase(t, name, func(t *testing.T) {
 			c := startLinkCluster(t)
 			// Both its ends are on the peer, so the owner could run this shovel without the other nodes.
 			deleted := c.setHashedShovel("deleted", object{"src-uri": c.peer.URL(), "src-queue": "deleted.in",
@@ -239,7 +240,9 @@ func (n *node) countLogLines(parts ...string) (count int) {
 }
 
 // TestLinksMoveWithoutDuplicates moves the links in each planned way. Every message must arrive exactly once.
-func TestLinksMoveWithoutDuplicates(t *testing.T) {
+func TestLinksMoveWithoutDuplicates(t *testing.T) { testcluster.Run(t, testLinksMoveWithoutDuplicates) }
+
+func testLinksMoveWithoutDuplicates(t *testing.T) {
 	c := startLinkCluster(t)
 	for _, step := range []struct {
 		name string

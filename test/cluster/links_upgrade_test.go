@@ -9,12 +9,14 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestLinksDuringRollingUpgrade runs links while one node of the cluster is still a release that has none. That node
 // must get no link, must store and replicate the links' hidden records, and must not see the exchange type
 // x-federation-upstream. A shovel that it imports must stay dormant, and an AMQP 1.0 shovel must wait for its upgrade.
 func TestLinksDuringRollingUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, linkConfig)
 	for _, n := range nodes {
 		n.UseBinary(harness.Released(t, harness.Release2))
@@ -27,7 +29,7 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	}
 	importShovel := func(name string) {
 		old.declareFilled(name, quorumArguments(3), 3)
-		if _, err := old.request(http.MethodPost, ":15672/api/definitions", jsonText(object{"parameters": []object{
+		if _, err := old.Request(http.MethodPost, ":15672/api/definitions", jsonText(object{"parameters": []object{
 			{"vhost": "/", "component": "shovel", "name": name, "value": shovel(name, name+".out")}}})); err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +101,7 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	eventually(t, "a restarted link uses x-federation-upstream", func() bool {
 		if all, _ := first.links(); len(all["fx"]) == 1 && all["fx"][0].State == "running" {
 			// The link may have moved since, and the next attempt then finds it.
-			_, _ = first.request(http.MethodDelete,
+			_, _ = first.Request(http.MethodDelete,
 				":15672/api/federation-links/vhost/%2f/"+all["fx"][0].ID+"/"+all["fx"][0].Node+"/restart", "")
 		}
 		awaitAll()

@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // orderedTraffic publishes numbered messages through every node. The queue "busy" has consumers on
@@ -115,7 +116,9 @@ func (o *orderedTraffic) finish(n *node) {
 // TestMirrorRunningQueue mirrors queues that are in use through a policy, and then moves them by
 // changing the policy. No message may be lost, duplicated or reordered, no consumer may be
 // cancelled, and deliveries from before the change can still be settled.
-func TestMirrorRunningQueue(t *testing.T) {
+func TestMirrorRunningQueue(t *testing.T) { testcluster.Run(t, testMirrorRunningQueue) }
+
+func testMirrorRunningQueue(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home := nodes[0]
 	home.open().Declare("held", false, nil)
@@ -162,7 +165,9 @@ func TestMirrorRunningQueue(t *testing.T) {
 // TestConvertedQueueRestarts checks that the message store rebuilds a converted queue after a
 // crash, including the transient messages that were in memory or spilled to disk, their priorities,
 // and their redelivered flags.
-func TestConvertedQueueRestarts(t *testing.T) {
+func TestConvertedQueueRestarts(t *testing.T) { testcluster.Run(t, testConvertedQueueRestarts) }
+
+func testConvertedQueueRestarts(t *testing.T) {
 	n := startCluster(t, 2)[0]
 	ch := n.open()
 	ch.Declare("work", true, amqp.Table{"x-max-priority": 5})

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/amqp10test"
 	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // load runs one workload: a publisher on every node, and two consumers that reconnect to random nodes. It records
@@ -138,14 +138,7 @@ func pauseFor(ctx context.Context, d time.Duration) bool {
 
 // dialNode opens a connection that is dropped when ctx ends. This also interrupts calls that the node never answers.
 func dialNode(ctx context.Context, url string) (*amqp.Connection, error) {
-	return amqp.DialConfig(url,
-		amqp.Config{Heartbeat: 10 * time.Second, Dial: func(network, address string) (net.Conn, error) {
-			c, err := amqp.DefaultDial(3*time.Second)(network, address)
-			if err == nil {
-				context.AfterFunc(ctx, func() { c.Close() })
-			}
-			return c, err
-		}})
+	return client.DialUntil(ctx, url, 3*time.Second)
 }
 
 // withChannel calls use with a channel on a new connection, if the node accepts one.

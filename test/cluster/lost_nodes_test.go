@@ -8,12 +8,14 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestForgetOneOfTwoReplicas permanently loses one of the two nodes that store a queue. Once that
 // node is forgotten, the queue must continue on the other node, and gain a replica on the third.
-func TestForgetOneOfTwoReplicas(t *testing.T) {
+func TestForgetOneOfTwoReplicas(t *testing.T) { testcluster.Run(t, testForgetOneOfTwoReplicas) }
+
+func testForgetOneOfTwoReplicas(t *testing.T) {
 	nodes := startCluster(t, 3)
 	ch := nodes[1].open()
 	ch.Declare("pair", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2})
@@ -27,7 +29,8 @@ func TestForgetOneOfTwoReplicas(t *testing.T) {
 	}
 	nodes[lost].Kill()
 	eventually(t, "the stopped node is forgotten", func() bool {
-		return harness.Command(t, "ctl", "--data-dir", nodes[1].Dir(), "forget_cluster_node", nodes[lost].name(lost)).Run() == nil
+		_, err := nodes[1].ctl("forget_cluster_node " + nodes[lost].name(lost))
+		return err == nil
 	})
 	eventually(t, "the queue has a new second replica", func() bool {
 		s := nodes[1].queueInfo("pair")
@@ -39,6 +42,10 @@ func TestForgetOneOfTwoReplicas(t *testing.T) {
 // TestForgetOneOfTwoReplicasWhileBothAreDown forgets one of a queue's two nodes while the other is
 // down too. When the other node returns, the queue must continue there with its messages.
 func TestForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
+	testcluster.Run(t, testForgetOneOfTwoReplicasWhileBothAreDown)
+}
+
+func testForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
 	nodes := startCluster(t, 5)
 	ch := nodes[0].open()
 	ch.Declare("pair", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2})
@@ -58,7 +65,8 @@ func TestForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
 	pair[0].Kill()
 	pair[1].Kill()
 	eventually(t, "the stopped node is forgotten", func() bool {
-		return harness.Command(t, "ctl", "--data-dir", others[0].Dir(), "forget_cluster_node", lost).Run() == nil
+		_, err := others[0].ctl("forget_cluster_node " + lost)
+		return err == nil
 	})
 	time.Sleep(3 * time.Second) // long enough for the other nodes to create new replicas, if they wrongly would
 	pair[1].Start()
@@ -72,7 +80,9 @@ func TestForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
 // TestRecoverFromLossOfMajority permanently loses two of three nodes. After the documented
 // procedure, the third node must continue alone with all confirmed messages, and new nodes can join
 // it.
-func TestRecoverFromLossOfMajority(t *testing.T) {
+func TestRecoverFromLossOfMajority(t *testing.T) { testcluster.Run(t, testRecoverFromLossOfMajority) }
+
+func testRecoverFromLossOfMajority(t *testing.T) {
 	nodes := startCluster(t, 3)
 	first, third := nodes[0].open(), nodes[2].open()
 	first.Declare("work", true, amqp.Table{"x-queue-type": "quorum"})

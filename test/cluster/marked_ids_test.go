@@ -9,12 +9,14 @@ import (
 
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestUpgradeOfQueuesWithMarkedIDs covers a bug of the previous build, which could move its id
 // counter above 2^55 and then lost the logs of newer replicated queues at each startup. This
 // version must read those logs, and its own queues must survive a restart too.
 func TestUpgradeOfQueuesWithMarkedIDs(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	restart := func(binary string, stopped func(n *node)) {
 		for _, n := range nodes {

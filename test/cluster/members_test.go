@@ -8,11 +8,15 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestReplicaManagementAPI adds and removes replicas of quorum queues, and rebalances their
 // leaders, through the management API.
-func TestReplicaManagementAPI(t *testing.T) {
+func TestReplicaManagementAPI(t *testing.T) { testcluster.Run(t, testReplicaManagementAPI) }
+
+func testReplicaManagementAPI(t *testing.T) {
 	nodes := startCluster(t, 3)
 	ch := nodes[0].open()
 	for i := range 6 {
@@ -21,7 +25,7 @@ func TestReplicaManagementAPI(t *testing.T) {
 	publishRange(nodes[0], "q0", 0, 100)
 	replicas := func(method, queue, action string, node int, want string) {
 		t.Helper()
-		_, err := nodes[0].request(method, ":15672/api/queues/quorum/%2F/"+queue+"/replicas/"+action, fmt.Sprintf(`{"node":%q}`, nodes[node].name(node)))
+		_, err := nodes[0].Request(method, ":15672/api/queues/quorum/%2F/"+queue+"/replicas/"+action, fmt.Sprintf(`{"node":%q}`, nodes[node].name(node)))
 		if got := fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s %s on node %d: %s, want %s", action, queue, node, got, want)
 		}
@@ -29,7 +33,7 @@ func TestReplicaManagementAPI(t *testing.T) {
 	critical := func(node int, want string) {
 		t.Helper()
 		eventually(t, fmt.Sprintf("the quorum-critical check of node %d returns %s", node, want), func() bool {
-			_, err := nodes[node].request(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "")
+			_, err := nodes[node].Request(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "")
 			return strings.Contains(fmt.Sprint(err), want)
 		})
 	}
@@ -37,7 +41,7 @@ func TestReplicaManagementAPI(t *testing.T) {
 
 	// A rebalance that is planned while queues are still moving may have to be repeated.
 	eventually(t, "each node leads two queues", func() bool {
-		if _, err := nodes[1].request(http.MethodPost, ":15672/api/rebalance/queues", ""); err != nil {
+		if _, err := nodes[1].Request(http.MethodPost, ":15672/api/rebalance/queues", ""); err != nil {
 			t.Fatal(err)
 		}
 		all := string(nodes[0].get(":15672/api/queues?columns=name,leader"))
@@ -67,12 +71,12 @@ func TestReplicaManagementAPI(t *testing.T) {
 	replicas(http.MethodDelete, "q0", "delete", 1, "the queue would lose its quorum")
 	nodes[1].Start()
 	eventually(t, "the replica of the second node can be removed", func() bool {
-		_, err := nodes[0].request(http.MethodDelete, ":15672/api/queues/quorum/%2F/q0/replicas/delete", fmt.Sprintf(`{"node":%q}`, nodes[1].name(1)))
+		_, err := nodes[0].Request(http.MethodDelete, ":15672/api/queues/quorum/%2F/q0/replicas/delete", fmt.Sprintf(`{"node":%q}`, nodes[1].name(1)))
 		return err == nil
 	})
 	replicas(http.MethodDelete, "q0", "delete", 0, "last_node")
 	for _, i := range []int{1, 2} {
-		if _, err := nodes[0].request(http.MethodPost, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/%s/grow", nodes[i].name(i)), `{"vhost_pattern":".*","queue_pattern":"^q0$","strategy":"all"}`); err != nil {
+		if _, err := nodes[0].Request(http.MethodPost, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/%s/grow", nodes[i].name(i)), `{"vhost_pattern":".*","queue_pattern":"^q0$","strategy":"all"}`); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -81,7 +85,7 @@ func TestReplicaManagementAPI(t *testing.T) {
 
 	nodes[2].Kill()
 	eventually(t, "the replicas of a dead node can be removed", func() bool {
-		_, err := nodes[0].request(http.MethodDelete, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/%s/shrink", nodes[2].name(2)), "")
+		_, err := nodes[0].Request(http.MethodDelete, fmt.Sprintf(":15672/api/queues/quorum/replicas/on/%s/shrink", nodes[2].name(2)), "")
 		return err == nil && !strings.Contains(string(nodes[0].get(":15672/api/queues?columns=members")), "n2@")
 	})
 	nodes[2].Start()
@@ -89,13 +93,15 @@ func TestReplicaManagementAPI(t *testing.T) {
 
 // TestStatusNamesAwaitedNodes checks that the status command names the nodes that a starting node
 // waits for.
-func TestStatusNamesAwaitedNodes(t *testing.T) {
+func TestStatusNamesAwaitedNodes(t *testing.T) { testcluster.Run(t, testStatusNamesAwaitedNodes) }
+
+func testStatusNamesAwaitedNodes(t *testing.T) {
 	nodes := prepareCluster(t, 3, "")
 	nodes[0].Launch()
 	eventually(t, "status names the missing nodes", func() bool {
 		output, err := nodes[0].ctl("status")
 		return err != nil && strings.Contains(output, "it is waiting for: ") &&
-			strings.Contains(output, fmt.Sprint(nodeSubnet, nodes[1].number, ":25672 is unreachable")) &&
+			strings.Contains(output, nodes[1].NodeIP()+":25672 is unreachable") &&
 			strings.Contains(output, "start the missing nodes")
 	})
 	nodes[1].Launch()

@@ -6,13 +6,18 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestFaultsDuringMetadataChanges freezes, partitions or kills a node while clients on that node
 // and on the others declare and delete queues. In the end all nodes must have the same definitions,
 // and the queues on the other nodes must have delivered every message exactly once.
 func TestFaultsDuringMetadataChanges(t *testing.T) {
+	testcluster.Run(t, testFaultsDuringMetadataChanges)
+}
+
+func testFaultsDuringMetadataChanges(t *testing.T) {
 	nodes := startCluster(t, 3)
 	all := startTraffic(t, nodes[:2])
 	r := rand.New(rand.NewPCG(1, uint64(time.Now().UnixNano())))
@@ -35,13 +40,13 @@ func TestFaultsDuringMetadataChanges(t *testing.T) {
 		time.Sleep(time.Duration(r.IntN(40)) * time.Millisecond)
 		switch fault := round % 3; fault {
 		case 0:
-			victim.freeze()
+			victim.Freeze()
 			time.Sleep(500 * time.Millisecond)
-			victim.thaw()
+			victim.Thaw()
 		case 1:
-			victim.partition()
+			victim.Partition()
 			time.Sleep(time.Second)
-			victim.heal()
+			victim.Heal()
 		default:
 			victim.Kill()
 			victim.Start()
@@ -59,7 +64,7 @@ func TestFaultsDuringMetadataChanges(t *testing.T) {
 // declareAndDelete declares, binds and deletes queues through a node. It returns at the first error
 // without failing the test, because the node may be down.
 func declareAndDelete(t *testing.T, n *node, name string) {
-	c, err := amqp.Dial(n.URL())
+	c, err := client.Dial(n.URL())
 	if err != nil {
 		return
 	}

@@ -2,23 +2,23 @@ package cluster
 
 import (
 	"errors"
-	"net"
 	"net/http"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 func (n *node) isReady() bool {
-	_, err := n.request(http.MethodGet, ":15672/api/health/checks/ready-to-serve-clients", "")
+	_, err := n.Request(http.MethodGet, ":15672/api/health/checks/ready-to-serve-clients", "")
 	return err == nil
 }
 
 func (n *node) acceptsAMQP() bool {
-	c, err := net.DialTimeout("tcp", n.Address(), 5*time.Second)
+	c, err := testnet.Dial(n.Address())
 	if err == nil {
 		c.Close()
 	}
@@ -29,18 +29,22 @@ func (n *node) acceptsAMQP() bool {
 // pause_minority or pause_if_all_down, the node also closes its client connections and its AMQP port
 // until the partition heals.
 func TestMinorityIsNotReadyAndPauses(t *testing.T) {
+	testcluster.Run(t, testMinorityIsNotReadyAndPauses)
+}
+
+func testMinorityIsNotReadyAndPauses(t *testing.T) {
 	nodes := prepareCluster(t, 3, fixedLeaders)
 	pausing, other := nodes[2], nodes[1]
-	pausing.configure(clusterConfig(nodes[0].number, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
+	pausing.Configure(clusterConfig(nodes[0].Number, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
 	for i := range 2 { // both list the node other, which therefore never pauses
-		nodes[i].configure(clusterConfig(nodes[0].number, i, 3, "secret") + "cluster_partition_handling = pause_if_all_down\n" +
+		nodes[i].Configure(clusterConfig(nodes[0].Number, i, 3, "secret") + "cluster_partition_handling = pause_if_all_down\n" +
 			"cluster_partition_handling.pause_if_all_down.nodes.1 = " + other.name(1) + "\n")
 	}
 	launchCluster(t, nodes)
 	for _, n := range nodes {
 		eventually(t, "the node is ready", n.isReady)
 	}
-	c, err := amqp.Dial(pausing.URL())
+	c, err := client.Dial(pausing.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,8 +52,8 @@ func TestMinorityIsNotReadyAndPauses(t *testing.T) {
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
 	other.declareFilled("input", nil, 1)
 
-	pausing.partition()
-	other.partition()
+	pausing.Partition()
+	other.Partition()
 	eventually(t, "both nodes fail the readiness check", func() bool { return !pausing.isReady() && !other.isReady() })
 	eventually(t, "the client is disconnected", c.IsClosed)
 	if e := <-closed; e == nil || e.Code != amqp.ConnectionForced {
@@ -73,8 +77,8 @@ func TestMinorityIsNotReadyAndPauses(t *testing.T) {
 	}
 	refuseTransaction(t, other)
 
-	pausing.heal()
-	other.heal()
+	pausing.Heal()
+	other.Heal()
 	for _, n := range nodes {
 		eventually(t, "the node is ready again", n.isReady)
 	}

@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // queueInfo is the placement of a queue as the management API reports it.
@@ -41,17 +42,21 @@ func (n *node) queueInfo(queue string) (s queueInfo) {
 // put sends a PUT request to the management API, and fails the test on an error.
 func (n *node) put(path, body string) {
 	n.t.Helper()
-	if _, err := n.request(http.MethodPut, ":15672/api/"+path, body); err != nil {
+	if _, err := n.Request(http.MethodPut, ":15672/api/"+path, body); err != nil {
 		n.t.Fatal(err)
 	}
 }
 
 // name returns the node's name in the cluster. i is its index.
-func (n *node) name(i int) string { return fmt.Sprintf("n%d@%s%d", i, nodeSubnet, n.number) }
+func (n *node) name(i int) string { return fmt.Sprintf("n%d@%s", i, n.NodeIP()) }
 
 // TestMirroredQueuesSurviveFailover checks that ha-mode policies replicate classic queues, and that
 // these queues keep their classic behaviour and survive the loss of a node.
 func TestMirroredQueuesSurviveFailover(t *testing.T) {
+	testcluster.Run(t, testMirroredQueuesSurviveFailover)
+}
+
+func testMirroredQueuesSurviveFailover(t *testing.T) {
 	nodes := startCluster(t, 3)
 	names := make([]string, 3)
 	for i, n := range nodes {
@@ -75,7 +80,7 @@ func TestMirroredQueuesSurviveFailover(t *testing.T) {
 			at := append([]string{got.Node}, got.InSync...)
 			if len(got.Mirrors) != mirrors || len(got.Recoverable) != mirrors || mirrors > 0 && got.Policy != queue ||
 				slices.Contains(at, names[0]) != (queue != "nodes") || queue != "nodes" && got.Node != names[0] {
-				t.Errorf("node %d reports %s as %+v", n.number, queue, got)
+				t.Errorf("node %d reports %s as %+v", n.Number, queue, got)
 			}
 		}
 	}
@@ -121,7 +126,7 @@ func TestMirroredQueuesSurviveFailover(t *testing.T) {
 		t.Errorf("the other queue has %s", got)
 	}
 	checkShortLived()
-	if output, err := nodes[1].request(http.MethodGet, ":15672/api/health/checks/node-is-mirror-sync-critical", ""); err == nil || !strings.Contains(string(output), `"name":"all"`) {
+	if output, err := nodes[1].Request(http.MethodGet, ":15672/api/health/checks/node-is-mirror-sync-critical", ""); err == nil || !strings.Contains(string(output), `"name":"all"`) {
 		t.Errorf("with two of three nodes left, the mirror-sync check returned %s", output)
 	}
 	if got := nodes[1].queueInfo("all"); len(got.Mirrors) != 1 || len(got.Recoverable) != 2 {
@@ -174,7 +179,9 @@ func declareShortLivedMirrors(t *testing.T, doomed, survivor *node) (check func(
 
 // TestPolicyMirrorsExistingQueue checks that a queue that is older than its policy gains mirrors
 // and keeps its messages and bindings, even if its home node restarts during the conversion.
-func TestPolicyMirrorsExistingQueue(t *testing.T) {
+func TestPolicyMirrorsExistingQueue(t *testing.T) { testcluster.Run(t, testPolicyMirrorsExistingQueue) }
+
+func testPolicyMirrorsExistingQueue(t *testing.T) {
 	nodes := startCluster(t, 3)
 	ch := nodes[1].open()
 	ch.Declare("work", true, nil)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 type moveStatus struct {
@@ -36,7 +37,7 @@ func (n *node) moveStatus(queue string) (s moveStatus) {
 func (n *node) startMove(queue, to string) {
 	n.t.Helper()
 	eventually(n.t, "the move of "+queue+" starts", func() bool {
-		_, err := n.request(http.MethodPost, movePath(queue), fmt.Sprintf(`{"node":%q}`, to))
+		_, err := n.Request(http.MethodPost, movePath(queue), fmt.Sprintf(`{"node":%q}`, to))
 		if err != nil && !strings.HasPrefix(err.Error(), "409") && !strings.HasPrefix(err.Error(), "503") {
 			n.t.Fatal(err)
 		}
@@ -68,7 +69,9 @@ func (n *node) mustRun(name, words string) string {
 
 // TestMoveRunningQueue moves queues there and back under load. No message may be nacked, lost,
 // duplicated or reordered, and consumers keep their subscriptions and unacknowledged messages.
-func TestMoveRunningQueue(t *testing.T) {
+func TestMoveRunningQueue(t *testing.T) { testcluster.Run(t, testMoveRunningQueue) }
+
+func testMoveRunningQueue(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home := nodes[0]
 	home.open().Declare("held", true, nil)
@@ -119,7 +122,9 @@ func TestMoveRunningQueue(t *testing.T) {
 
 // TestMoveSurvivesKill kills the source or the target in each phase. The move ends on one of the two
 // nodes, with every message.
-func TestMoveSurvivesKill(t *testing.T) {
+func TestMoveSurvivesKill(t *testing.T) { testcluster.Run(t, testMoveSurvivesKill) }
+
+func testMoveSurvivesKill(t *testing.T) {
 	nodes := startCluster(t, 3)
 	observer, phases := nodes[2], []string{"preparing", "copying", "switching", ""}
 	for step, phase := range phases[:3] {
@@ -151,7 +156,9 @@ func TestMoveSurvivesKill(t *testing.T) {
 
 // TestMoveIsAborted checks that the queue stays on its node and keeps working if the operator
 // cancels the move, or the target gets an alarm or stays down.
-func TestMoveIsAborted(t *testing.T) {
+func TestMoveIsAborted(t *testing.T) { testcluster.Run(t, testMoveIsAborted) }
+
+func testMoveIsAborted(t *testing.T) {
 	nodes := startCluster(t, 3)
 	source, target, to := nodes[0], nodes[1], nodes[1].name(1)
 	awaitVoters(t, nodes)
@@ -167,7 +174,7 @@ func TestMoveIsAborted(t *testing.T) {
 	source.startMove("work", to)
 	target.put("leveret/alarms/disk", "")
 	expectAtSource("the target node has a disk alarm")
-	if _, err := target.request(http.MethodDelete, ":15672/api/leveret/alarms/disk", ""); err != nil {
+	if _, err := target.Request(http.MethodDelete, ":15672/api/leveret/alarms/disk", ""); err != nil {
 		t.Fatal(err)
 	}
 
@@ -196,7 +203,9 @@ func TestMoveIsAborted(t *testing.T) {
 }
 
 // TestMoveRefusals checks that each refusal names its cause and changes nothing.
-func TestMoveRefusals(t *testing.T) {
+func TestMoveRefusals(t *testing.T) { testcluster.Run(t, testMoveRefusals) }
+
+func testMoveRefusals(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home, target, to := nodes[0], nodes[1], nodes[1].name(1)
 	awaitVoters(t, nodes)
@@ -226,7 +235,7 @@ func TestMoveRefusals(t *testing.T) {
 	for _, alarm := range []string{"disk", "memory"} {
 		target.put("leveret/alarms/"+alarm, "")
 		refused("move work "+to, "has a "+alarm+" alarm")
-		if _, err := target.request(http.MethodDelete, ":15672/api/leveret/alarms/"+alarm, ""); err != nil {
+		if _, err := target.Request(http.MethodDelete, ":15672/api/leveret/alarms/"+alarm, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -244,6 +253,7 @@ func TestMoveRefusals(t *testing.T) {
 }
 
 func TestMoveRefusedDuringUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 2, "")
 	nodes[1].UseBinary(harness.Released(t, harness.Release2))
 	launchCluster(t, nodes)
@@ -257,7 +267,9 @@ func TestMoveRefusedDuringUpgrade(t *testing.T) {
 
 // TestDrainMovesQueues empties a node with drain, and then checks the moved queues across a crash
 // and a restore of their new node.
-func TestDrainMovesQueues(t *testing.T) {
+func TestDrainMovesQueues(t *testing.T) { testcluster.Run(t, testDrainMovesQueues) }
+
+func testDrainMovesQueues(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[0].declareFilled("classic", nil, 50)

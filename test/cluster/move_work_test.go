@@ -8,11 +8,14 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestMoveKeepsScheduleAndGroups moves a queue there and back while it has a scheduled message and
 // a blocked group, and reads their state with the CLI on a third node.
-func TestMoveKeepsScheduleAndGroups(t *testing.T) {
+func TestMoveKeepsScheduleAndGroups(t *testing.T) { testcluster.Run(t, testMoveKeepsScheduleAndGroups) }
+
+func testMoveKeepsScheduleAndGroups(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home, observer := nodes[0], nodes[1]
 	home.open().Declare("q", true, amqp.Table{"x-schedule-header": "at", "x-group-by": "header:k", "x-max-in-flight": 5})

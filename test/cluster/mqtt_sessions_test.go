@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // This file tests MQTT's sessions, client ID takeover and shared subscriptions.
@@ -77,6 +78,10 @@ func (n *node) awaitMQTTQueues(prefixes ...string) {
 }
 
 func TestMQTTSessionMovesBetweenNodes(t *testing.T) {
+	testcluster.Run(t, testMQTTSessionMovesBetweenNodes)
+}
+
+func testMQTTSessionMovesBetweenNodes(t *testing.T) {
 	nodes := startClusterWith(t, 3, sessionConfig)
 	c := nodes[0].connectMQTT5(persistentConnect("lamp", 600))
 	c.Subscribe("room/+", 1, mqtttest.Int(mqtttest.SubscriptionID, 7))
@@ -108,6 +113,10 @@ func TestMQTTSessionMovesBetweenNodes(t *testing.T) {
 }
 
 func TestMQTTSessionsOfANodeThatIsDown(t *testing.T) {
+	testcluster.Run(t, testMQTTSessionsOfANodeThatIsDown)
+}
+
+func testMQTTSessionsOfANodeThatIsDown(t *testing.T) {
 	nodes := startClusterWith(t, 3, sessionConfig)
 	awaitVoters(t, nodes)
 	for _, id := range []string{"kept", "discarded"} {
@@ -144,24 +153,30 @@ func TestMQTTSessionsOfANodeThatIsDown(t *testing.T) {
 
 // The other nodes still consider a frozen node to be up, so its exclusive queue is not abandoned.
 func TestMQTTCleanSessionLeavesAFrozenNode(t *testing.T) {
+	testcluster.Run(t, testMQTTCleanSessionLeavesAFrozenNode)
+}
+
+func testMQTTCleanSessionLeavesAFrozenNode(t *testing.T) {
 	nodes := startClusterWith(t, 3, sessionConfig)
 	awaitVoters(t, nodes)
 	connect := mqtttest.Packet{ClientID: "clean", CleanStart: true}
 	old := nodes[2].connectMQTT5(connect)
 	old.Subscribe("old", 1)
-	nodes[2].freeze()
+	nodes[2].Freeze()
 	var c *mqtttest.Client
 	eventually(t, "the client has subscribed on another node", func() bool { // an election may abort the change
 		c = nodes[1].connectMQTT5(connect)
 		return c.TrySubscribe(nil, mqtttest.Filter{Topic: "new", QoS: 1})[0] == 1
 	})
-	nodes[2].thaw()
+	nodes[2].Thaw()
 	old.ExpectClose()
 	nodes[0].publishMQTT("new", "after")
 	expectPayloads(t, c, "after")
 }
 
-func TestMQTTQuorumSessionFailsOver(t *testing.T) {
+func TestMQTTQuorumSessionFailsOver(t *testing.T) { testcluster.Run(t, testMQTTQuorumSessionFailsOver) }
+
+func testMQTTQuorumSessionFailsOver(t *testing.T) {
 	nodes := startClusterWith(t, 3, quorumSessionConfig)
 	awaitVoters(t, nodes)
 	for _, id := range []string{"lamp", "short"} {
@@ -208,7 +223,7 @@ func raceClient(t *testing.T, c *mqtttest.Client, answered func(), receive func(
 
 func TestMQTTClientIDRacesOnThreeNodes(t *testing.T) {
 	for name, config := range map[string]string{"classic": sessionConfig, "quorum": quorumSessionConfig} {
-		t.Run(name, func(t *testing.T) {
+		testcluster.RunCase(t, name, func(t *testing.T) {
 			nodes := startClusterWith(t, 3, config)
 			first := nodes[0].connectMQTT5(persistentConnect("racer", 600))
 			first.Subscribe("race", 1)
@@ -223,7 +238,7 @@ func TestMQTTClientIDRacesOnThreeNodes(t *testing.T) {
 			for round := range rounds {
 				var answers sync.WaitGroup
 				for i := range 2 * len(nodes) {
-					c := mqtttest.Dial(t, fmt.Sprint(clientSubnet, nodes[i%len(nodes)].number, ":1883"), mqtttest.V5)
+					c := mqtttest.Dial(t, nodes[i%len(nodes)].ClientIP()+":1883", mqtttest.V5)
 					answers.Add(1)
 					open.Add(1)
 					readers.Go(func() {
@@ -255,6 +270,10 @@ func TestMQTTClientIDRacesOnThreeNodes(t *testing.T) {
 }
 
 func TestMQTTSharedSubscriptionAcrossNodes(t *testing.T) {
+	testcluster.Run(t, testMQTTSharedSubscriptionAcrossNodes)
+}
+
+func testMQTTSharedSubscriptionAcrossNodes(t *testing.T) {
 	nodes := startClusterWith(t, 3, sessionConfig)
 	const filter = "$share/workers/jobs/#"
 	var members []*mqtttest.Client

@@ -9,9 +9,14 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 func TestMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
+	testcluster.Run(t, testMQTTConnectionsAreListedOnEveryNode)
+}
+
+func testMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 	nodes := startClusterWith(t, 2, "enabled_plugins = rabbitmq_mqtt\nmqtt.listeners.tcp.1 = 0.0.0.0:1883\n")
 	host, other := nodes[0], nodes[1]
 	connect := func(n *node) *mqtttest.Client {
@@ -33,7 +38,7 @@ func TestMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 	lamp = connect(other) // its queue stays on host
 	lamp.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "room/1", QoS: 1, ID: 1, Payload: "on"})
 
-	body, err := host.request(http.MethodGet, ":15672/api/connections", "")
+	body, err := host.Request(http.MethodGet, ":15672/api/connections", "")
 	var connections [1]struct{ Name string }
 	if err != nil || json.Unmarshal(body, &connections) != nil {
 		t.Fatalf("%s, %v", body, err)
@@ -51,7 +56,7 @@ func TestMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 	host.awaitResponse(":15692/metrics", fmt.Sprintf(delivered, "mqtt311", 0), fmt.Sprintf(delivered, "amqp091", 0))
 	other.awaitResponse(":15692/metrics", fmt.Sprintf(delivered, "mqtt311", 1), fmt.Sprintf(delivered, "amqp091", 0))
 
-	if _, err := host.request(http.MethodDelete, ":15672/api/"+path, ""); err != nil {
+	if _, err := host.Request(http.MethodDelete, ":15672/api/"+path, ""); err != nil {
 		t.Fatal(err)
 	}
 	lamp.ExpectClose()

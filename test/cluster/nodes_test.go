@@ -4,35 +4,32 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"reflect"
-	"strings"
-	"syscall"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
-// node is one broker process in its own network namespace.
+func TestMain(m *testing.M) { testcluster.Main(m) }
+
+// node adds the helpers of these tests to a node of the harness.
 type node struct {
-	*harness.Broker
-	*namespace
-	t          testing.TB
-	configFile string
+	*testcluster.Node
+	t testing.TB
 }
+
+var eventually = testwait.Eventually
 
 // fixedLeaders is the configuration for tests that rely on leaders staying where they are, however
 // slowly the test runs. Earlier releases reject the key.
 const fixedLeaders = "queue_leader_rebalancing = false\n"
 
-// startCluster starts a cluster of count nodes, and marks the test as parallel. The cluster has
-// formed when startCluster returns.
+// startCluster starts a cluster of count nodes, and waits until it has formed.
 func startCluster(t *testing.T, count int) []*node {
 	t.Helper()
 	return startClusterWith(t, count, "")
@@ -47,12 +44,10 @@ func startClusterWith(t *testing.T, count int, extraConfig string) []*node {
 	return nodes
 }
 
-// prepareCluster configures the nodes of a cluster without starting them, and marks the test as
-// parallel.
+// prepareCluster configures the nodes of a cluster without starting them.
 func prepareCluster(t *testing.T, count int, extraConfig string) []*node {
 	t.Helper()
-	t.Parallel()
-	nodes, first := make([]*node, count), reserveAddresses(count)
+	nodes, first := make([]*node, count), testcluster.Reserve(count)
 	for i := range nodes {
 		nodes[i] = prepareNode(t, first, i, count, "secret", extraConfig)
 	}
@@ -76,62 +71,36 @@ func launchCluster(t *testing.T, nodes []*node) {
 	})
 }
 
-// prepareNode configures node i of a cluster without starting it. first comes from reserveAddresses.
+// prepareNode configures node i of a cluster without starting it. first comes from testcluster.Reserve.
 // It appends extraConfig to the configuration.
 func prepareNode(t testing.TB, first, i, count int, secret, extraConfig string) *node {
 	t.Helper()
 	n := prepareStandalone(t, first+i, i)
-	n.configure(clusterConfig(first, i, count, secret) + extraConfig)
+	n.Configure(clusterConfig(first, i, count, secret) + extraConfig)
 	return n
 }
 
 // prepareStandalone configures a standalone node without starting it.
 func prepareStandalone(t testing.TB, number, i int) *node {
 	t.Helper()
-	ns := newNamespace(t, number)
-	host, file := fmt.Sprint(clientSubnet, number), filepath.Join(t.TempDir(), "leveret.conf")
-	b := harness.Prepare(t, harness.Options{
-		Host:      host,
-		Arguments: []string{"--config", file, "--http", host + ":15672", "--metrics", host + ":15692"},
-		Under:     ns.commandPrefix(),
-	})
-	n := &node{b, ns, t, file}
-	n.configure(fmt.Sprintf("node_name = n%d@%s%d\n", i, nodeSubnet, number))
+	n := &node{testcluster.NewNode(t, number), t}
+	n.Configure("node_name = " + n.name(i) + "\n")
 	return n
 }
 
 // clusterConfig returns the configuration of node i in a cluster of count nodes.
 func clusterConfig(first, i, count int, secret string) string {
-	text := fmt.Sprintf("node_name = n%d@%s%d\ncluster.listen = %s%d:25672\ncluster.secret = %s\n", i, nodeSubnet, first+i, nodeSubnet, first+i, secret)
+	text := fmt.Sprintf("node_name = n%d@%s\ncluster.listen = %[2]s:25672\ncluster.secret = %s\n", i, testcluster.NodeIP(first+i), secret)
 	for k := range count {
-		text += fmt.Sprintf("cluster.seeds.%d = %s%d:25672\n", k+1, nodeSubnet, first+k)
+		text += fmt.Sprintf("cluster.seeds.%d = %s:25672\n", k+1, testcluster.NodeIP(first+k))
 	}
 	return text
-}
-
-// configure writes the configuration for the next start.
-func (n *node) configure(text string) {
-	n.t.Helper()
-	if err := os.WriteFile(n.configFile, []byte(text+"loopback_users = none\n"), 0o600); err != nil {
-		n.t.Fatal(err)
-	}
 }
 
 // open opens a channel on the node.
 func (n *node) open() *client.Channel {
 	n.t.Helper()
 	return client.Open(n.t, n.URL())
-}
-
-// freeze suspends the node's process, and thaw resumes it.
-func (n *node) freeze() { n.signal(syscall.SIGSTOP) }
-func (n *node) thaw()   { n.signal(syscall.SIGCONT) }
-
-func (n *node) signal(s syscall.Signal) {
-	n.t.Helper()
-	if err := syscall.Kill(n.PID(), s); err != nil {
-		n.t.Fatal(err)
-	}
 }
 
 // definitions returns the definitions that the node exports.
@@ -147,31 +116,11 @@ func (n *node) definitions() (all map[string]any) {
 // get returns the body of a GET request, and fails the test on an error.
 func (n *node) get(portAndPath string) []byte {
 	n.t.Helper()
-	body, err := n.request(http.MethodGet, portAndPath, "")
+	body, err := n.Request(http.MethodGet, portAndPath, "")
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	return body
-}
-
-// request sends an HTTP request to the node. It returns an error if the connection fails or the
-// status is 300 or higher; in the latter case the error contains the response body.
-func (n *node) request(method, portAndPath, body string) ([]byte, error) {
-	r, err := http.NewRequest(method, fmt.Sprint("http://", clientSubnet, n.number, portAndPath), strings.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	r.SetBasicAuth("guest", "guest")
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	responseBody, err := io.ReadAll(response.Body)
-	if err == nil && response.StatusCode >= 300 {
-		err = fmt.Errorf("%s: %s", response.Status, responseBody)
-	}
-	return responseBody, err
 }
 
 // awaitSameDefinitions waits until all running nodes have the same definitions.

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // awaitResponse waits until the response to a GET request contains all parts.
@@ -18,7 +20,7 @@ func (n *node) awaitResponse(portAndPath string, parts ...string) {
 		}
 	}()
 	eventually(n.t, portAndPath+" has "+strings.Join(parts, " and "), func() bool {
-		body, _ = n.request("GET", portAndPath, "")
+		body, _ = n.Request("GET", portAndPath, "")
 		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(string(body), part) })
 	})
 }
@@ -43,6 +45,7 @@ func (n *node) runCtl(words string) {
 // TestOperatorsSeeFailures takes a cluster through real failures. It checks what the log, the HTTP
 // API, the doctor and the shipped alert rules say about each.
 func TestOperatorsSeeFailures(t *testing.T) {
+	testcluster.NeedProcesses(t, "promtool")
 	nodes := startCluster(t, 3)
 	first, second, third := nodes[0], nodes[1], nodes[2]
 	awaitVoters(t, nodes)
@@ -99,10 +102,10 @@ func TestOperatorsSeeFailures(t *testing.T) {
 func checkAuditLog(t *testing.T, nodes []*node) {
 	nodes[1].put("users/by-http", `{"password":"hunter2","tags":""}`)
 	nodes[2].runCtl("add_user by-cli hunter2")
-	if _, err := nodes[0].request("POST", ":15672/api/definitions", `{"vhosts":[{"name":"imported"}]}`); err != nil {
+	if _, err := nodes[0].Request("POST", ":15672/api/definitions", `{"vhosts":[{"name":"imported"}]}`); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nodes[0].request("POST", ":15672/api/users/bulk-delete", `{"users":["by-http"]}`); err != nil {
+	if _, err := nodes[0].Request("POST", ":15672/api/users/bulk-delete", `{"users":["by-http"]}`); err != nil {
 		t.Fatal(err)
 	}
 	for line, n := range map[string]*node{

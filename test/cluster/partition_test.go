@@ -3,6 +3,8 @@ package cluster
 import (
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // startTraffic declares one classic queue on each node, and starts a publisher and a consumer for
@@ -19,12 +21,16 @@ func startTraffic(t *testing.T, nodes []*node) (all []*traffic) {
 // TestShortPartitionOnlyPausesClients partitions a node for 5 s under load. The inter-node sessions
 // resume afterwards, so clients see only a pause.
 func TestShortPartitionOnlyPausesClients(t *testing.T) {
+	testcluster.Run(t, testShortPartitionOnlyPausesClients)
+}
+
+func testShortPartitionOnlyPausesClients(t *testing.T) {
 	nodes := startCluster(t, 3)
 	all := startTraffic(t, nodes)
 	time.Sleep(time.Second)
-	nodes[1].partition()
+	nodes[1].Partition()
 	time.Sleep(5 * time.Second)
-	nodes[1].heal()
+	nodes[1].Heal()
 	time.Sleep(2 * time.Second)
 	for _, r := range all {
 		r.finish()
@@ -35,7 +41,9 @@ func TestShortPartitionOnlyPausesClients(t *testing.T) {
 // TestLongPartitionLosesNothing partitions a node for longer than the session timeout of 10 s. No
 // confirmed message may be lost. Messages that consumers on the other side of the partition had not
 // acknowledged must be delivered again with the redelivered flag.
-func TestLongPartitionLosesNothing(t *testing.T) {
+func TestLongPartitionLosesNothing(t *testing.T) { testcluster.Run(t, testLongPartitionLosesNothing) }
+
+func testLongPartitionLosesNothing(t *testing.T) {
 	long := 30 * time.Second
 	if testing.Short() {
 		long = 12 * time.Second
@@ -43,9 +51,9 @@ func TestLongPartitionLosesNothing(t *testing.T) {
 	nodes := startCluster(t, 3)
 	all := startTraffic(t, nodes)
 	time.Sleep(time.Second)
-	nodes[1].partition()
+	nodes[1].Partition()
 	time.Sleep(long)
-	nodes[1].heal()
+	nodes[1].Heal()
 	healed := time.Now()
 	for _, r := range all {
 		r.awaitProgress()

@@ -9,11 +9,15 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestQueueLocators checks how arguments, policies and settings choose the node that hosts a new
 // queue, and the number of its replicas.
-func TestQueueLocators(t *testing.T) {
+func TestQueueLocators(t *testing.T) { testcluster.Run(t, testQueueLocators) }
+
+func testQueueLocators(t *testing.T) {
 	nodes := startClusterWith(t, 3, "queue_master_locator = min-masters\nquorum_queue.initial_cluster_size = 2\n")
 	nodes[0].put("policies/%2f/near", `{"pattern":"^near","definition":{"queue-master-locator":"client-local"}}`)
 	nodes[0].put("policies/%2f/spread", `{"pattern":"^spread","definition":{"queue-leader-locator":"balanced","target-group-size":3}}`)
@@ -57,7 +61,9 @@ func TestQueueLocators(t *testing.T) {
 
 // TestNodesAgreeOnQueueStatus checks that all nodes report the same leader and replicas for a
 // queue, also after a failover and while a node is down.
-func TestNodesAgreeOnQueueStatus(t *testing.T) {
+func TestNodesAgreeOnQueueStatus(t *testing.T) { testcluster.Run(t, testNodesAgreeOnQueueStatus) }
+
+func testNodesAgreeOnQueueStatus(t *testing.T) {
 	nodes := startCluster(t, 3)
 	var names []string
 	for i, n := range nodes {
@@ -96,7 +102,7 @@ func TestNodesAgreeOnQueueStatus(t *testing.T) {
 	agree("without the first leader", names[0], names[2])
 	check := func() string {
 		// A failing check responds with an error status.
-		output, _ := nodes[0].request(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "")
+		output, _ := nodes[0].Request(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "")
 		return string(output)
 	}
 	if body := check(); !strings.Contains(body, `"readable_name":"queue 'work' in vhost '/'"`) || !strings.Contains(body, `"name":"rabbitmq_metadata"`) {
@@ -126,7 +132,7 @@ func (n *node) nodesInRaftState(queue, state string) (names []string) {
 		Node  string `json:"Node Name"`
 		State string `json:"Raft State"`
 	}
-	output, err := n.request(http.MethodGet, ":15672/api/queues/quorum/%2f/"+queue+"/status", "")
+	output, err := n.Request(http.MethodGet, ":15672/api/queues/quorum/%2f/"+queue+"/status", "")
 	if err != nil || json.Unmarshal(output, &all) != nil {
 		return nil // the queue has no leader
 	}

@@ -9,6 +9,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // These tests run the commands of the routine procedures as the documentation prints them: upgrades,
@@ -32,10 +34,9 @@ func (n *node) runProcedure(page, heading, password string) (output string) {
 			n.Launch(strings.Fields(flags)...)
 			n.Await()
 		} else if arguments, isCommand := strings.CutPrefix(line, "leveret "); isCommand {
-			cmd := harness.Command(n.t, strings.Fields(placeholders.Replace(arguments))...)
-			cmd.Stdin = strings.NewReader(password + "\n")
-			out, err := cmd.CombinedOutput()
-			if output += string(out); err != nil {
+			words := strings.Fields(placeholders.Replace(arguments))
+			out, err := n.StartCLI(harness.Program{Arguments: words, Input: password + "\n"})()
+			if output += out; err != nil {
 				n.t.Fatalf("%s: %v: %s", line, err, out)
 			}
 			if strings.HasSuffix(line, " stop") {
@@ -48,7 +49,9 @@ func (n *node) runProcedure(page, heading, password string) (output string) {
 
 // TestRollingUpgradeProcedure restarts each node by the documented steps, and checks that no message
 // is lost. TestRollingUpgrade covers the change of version.
-func TestRollingUpgradeProcedure(t *testing.T) {
+func TestRollingUpgradeProcedure(t *testing.T) { testcluster.Run(t, testRollingUpgradeProcedure) }
+
+func testRollingUpgradeProcedure(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[1].declareFilled("own", nil, 5)
@@ -67,9 +70,10 @@ func TestRollingUpgradeProcedure(t *testing.T) {
 
 // TestStandaloneProcedures checks that messages survive the documented upgrade, salvage, backup and
 // restore of a standalone node.
-func TestStandaloneProcedures(t *testing.T) {
-	t.Parallel()
-	n := prepareStandalone(t, reserveAddresses(1), 0)
+func TestStandaloneProcedures(t *testing.T) { testcluster.Run(t, testStandaloneProcedures) }
+
+func testStandaloneProcedures(t *testing.T) {
+	n := prepareStandalone(t, testcluster.Reserve(1), 0)
 	n.Start()
 	n.declareFilled("work", nil, 50)
 	expectText(t, n.runProcedure("upgrading.md", "Upgrade a standalone node", ""), "work\t50")
@@ -84,15 +88,16 @@ func TestStandaloneProcedures(t *testing.T) {
 
 // TestAccessControlProcedures checks that the documented user has only the documented permissions,
 // and that a password reset locks out the old password and closes its connections.
-func TestAccessControlProcedures(t *testing.T) {
-	t.Parallel()
+func TestAccessControlProcedures(t *testing.T) { testcluster.Run(t, testAccessControlProcedures) }
+
+func testAccessControlProcedures(t *testing.T) {
 	const page = "access-control.md"
-	n := prepareStandalone(t, reserveAddresses(1), 0)
+	n := prepareStandalone(t, testcluster.Reserve(1), 0)
 	n.Start()
 	expectText(t, n.runProcedure(page, "Create an administrator", "secret"), "admin\t[administrator]")
 	n.runProcedure(page, "Create a user with permissions", "old")
 	dial := func(password string) (*amqp.Connection, error) {
-		return amqp.Dial("amqp://orders:" + password + "@" + n.Address() + "/shop")
+		return client.Dial("amqp://orders:" + password + "@" + n.Address() + "/shop")
 	}
 	conn, err := dial("old")
 	if err != nil {

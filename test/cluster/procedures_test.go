@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // These tests run the commands of the recovery procedures as the documentation prints them.
@@ -60,7 +62,7 @@ func docSection(t *testing.T, page, heading string) string {
 	return section
 }
 
-func (n *node) backupFile() string { return n.configFile + ".backup" }
+func (n *node) backupFile() string { return n.ConfigFile + ".backup" }
 
 func (n *node) backUp() {
 	n.t.Helper()
@@ -90,7 +92,7 @@ func (n *node) declareFilled(queue string, arguments amqp.Table, count int) {
 func awaitVoters(t *testing.T, nodes []*node) {
 	t.Helper()
 	eventually(t, "all nodes vote", func() bool {
-		output, _ := nodes[0].request("GET", ":15672/api/nodes", "")
+		output, _ := nodes[0].Request("GET", ":15672/api/nodes", "")
 		return strings.Count(string(output), `"voter"`) == len(nodes)
 	})
 }
@@ -108,7 +110,9 @@ var quorumType = amqp.Table{"x-queue-type": "quorum"}
 
 // TestRestoreAllNodes restores backups that were taken at different times. The last backup has the
 // newest definitions.
-func TestRestoreAllNodes(t *testing.T) {
+func TestRestoreAllNodes(t *testing.T) { testcluster.Run(t, testRestoreAllNodes) }
+
+func testRestoreAllNodes(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[0].declareFilled("own", nil, 5)
@@ -128,7 +132,9 @@ func TestRestoreAllNodes(t *testing.T) {
 }
 
 // TestRestoreAsNewCluster restores the only remaining backup, and joins new nodes to that node.
-func TestRestoreAsNewCluster(t *testing.T) {
+func TestRestoreAsNewCluster(t *testing.T) { testcluster.Run(t, testRestoreAsNewCluster) }
+
+func testRestoreAsNewCluster(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].declareFilled("lost", nil, 5)
 	nodes[1].declareFilled("work", quorumType, 50)
@@ -148,7 +154,9 @@ func TestRestoreAsNewCluster(t *testing.T) {
 
 // TestRemoveLostNodeOfTwo checks that the survivor of a two-node cluster can remove the lost node
 // and become available again.
-func TestRemoveLostNodeOfTwo(t *testing.T) {
+func TestRemoveLostNodeOfTwo(t *testing.T) { testcluster.Run(t, testRemoveLostNodeOfTwo) }
+
+func testRemoveLostNodeOfTwo(t *testing.T) {
 	nodes := startCluster(t, 2)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[0].declareFilled("lost", nil, 5)
@@ -165,7 +173,9 @@ func TestRemoveLostNodeOfTwo(t *testing.T) {
 
 // TestRestoreOneNodeOfTwo restores one node of a two-node cluster. The other node is not a
 // majority, but it has all the data.
-func TestRestoreOneNodeOfTwo(t *testing.T) {
+func TestRestoreOneNodeOfTwo(t *testing.T) { testcluster.Run(t, testRestoreOneNodeOfTwo) }
+
+func testRestoreOneNodeOfTwo(t *testing.T) {
 	nodes := startCluster(t, 2)
 	nodes[0].declareFilled("work", quorumType, 50)
 	nodes[0].declareFilled("own", nil, 5)
@@ -180,7 +190,9 @@ func TestRestoreOneNodeOfTwo(t *testing.T) {
 
 // TestRemoveRunningNode checks that the procedure keeps the node's queues and streams, and that the
 // node can be added again.
-func TestRemoveRunningNode(t *testing.T) {
+func TestRemoveRunningNode(t *testing.T) { testcluster.Run(t, testRemoveRunningNode) }
+
+func testRemoveRunningNode(t *testing.T) {
 	nodes := startCluster(t, 3)
 	leaving := nodes[2]
 	leaving.declareFilled("work", quorumType, 50)

@@ -25,6 +25,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // production is a cluster that is set up as the production checklist says, behind HAProxy.
@@ -32,7 +33,7 @@ type production struct {
 	t        *testing.T
 	nodes    []*node
 	dir      string // stands for /etc/leveret
-	balancer *namespace
+	balancer *node
 	release  string // the binary of the nodes that are not upgraded yet
 	upgraded int    // the nodes below this index run the current build
 	loads    []*load
@@ -42,8 +43,9 @@ type production struct {
 // upgrades them by the manual's rolling upgrade while clients publish and consume through HAProxy. It
 // then runs the checklist's checks and kills a node. No confirmed message may be lost.
 func TestProductionProcedures(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
-	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: newNamespace(t, reserveAddresses(1)),
+	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: prepareStandalone(t, testcluster.Reserve(1), 0),
 		release: harness.Released(t, harness.Release2)}
 	p.writeCertificate()
 	p.writeFile(filepath.Join(p.dir, "cluster.secret"), "a long random string\n")
@@ -63,7 +65,7 @@ func TestProductionProcedures(t *testing.T) {
 
 	for i, n := range nodes { // "Before you upgrade"
 		p.run(i, "leveret ctl --data-dir DIR backup "+n.backupFile())
-		if output, err := n.runCommand("leveret config check " + n.configFile); err != nil {
+		if output, err := n.runCommand("leveret config check " + n.ConfigFile); err != nil {
 			t.Fatal(err, output)
 		}
 	}
@@ -90,9 +92,9 @@ func (p *production) configure(i int) {
 	replacements := []string{"leveret@host1", p.nodes[i].name(i), "/etc/leveret", p.dir,
 		"2GB", "10MB"} // the test does not depend on the free space of this machine
 	for k, n := range p.nodes {
-		replacements = append(replacements, fmt.Sprint("host", k+1), fmt.Sprint(nodeSubnet, n.number))
+		replacements = append(replacements, fmt.Sprint("host", k+1), n.NodeIP())
 	}
-	p.writeFile(p.nodes[i].configFile, strings.NewReplacer(replacements...).Replace(example))
+	p.writeFile(p.nodes[i].ConfigFile, strings.NewReplacer(replacements...).Replace(example))
 }
 
 func (p *production) writeFile(name, text string) {
@@ -103,9 +105,9 @@ func (p *production) writeFile(name, text string) {
 
 // writeCertificate creates one self-signed certificate for all addresses, which is also the CA.
 func (p *production) writeCertificate() {
-	addresses := []net.IP{net.ParseIP(fmt.Sprint(clientSubnet, p.balancer.number))}
+	addresses := []net.IP{net.ParseIP(p.balancer.ClientIP())}
 	for _, n := range p.nodes {
-		addresses = append(addresses, net.ParseIP(fmt.Sprint(nodeSubnet, n.number)))
+		addresses = append(addresses, net.ParseIP(n.NodeIP()))
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -138,21 +140,20 @@ func (p *production) startHAProxy() {
 	replacements := []string{"5672", "5671", "parse-resolv-conf", "nameserver unused 127.0.0.1:53",
 		"default-server ", "default-server check-ssl ca-file " + filepath.Join(p.dir, "ca.pem") + " "}
 	for k, n := range p.nodes {
-		replacements = append(replacements, fmt.Sprintf("rabbit%d:", k+1), fmt.Sprint(nodeSubnet, n.number, ":"))
+		replacements = append(replacements, fmt.Sprintf("rabbit%d:", k+1), n.NodeIP()+":")
 	}
 	file := filepath.Join(p.dir, "haproxy.cfg")
 	p.writeFile(file, strings.NewReplacer(replacements...).Replace(string(shipped)))
 
-	words := append(p.balancer.commandPrefix(), "/usr/sbin/haproxy", "-db", "-f", file)
 	var output strings.Builder
-	cmd := exec.Command(words[0], words[1:]...)
-	cmd.Stderr, cmd.SysProcAttr = &output, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
+	haproxy, err := p.balancer.Execute(harness.Program{Binary: "/usr/sbin/haproxy", Output: &output,
+		Arguments: []string{"-db", "-f", file}})
+	if err != nil {
 		p.t.Fatal(err)
 	}
 	p.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		if _ = cmd.Wait(); p.t.Failed() {
+		_ = haproxy.Signal(syscall.SIGKILL) // fails if it has exited
+		if <-haproxy.Done(); p.t.Failed() {
 			p.t.Log("output of HAProxy:\n", output.String())
 		}
 	})
@@ -161,7 +162,7 @@ func (p *production) startHAProxy() {
 // startClients starts three publishers and two consumers for each queue. They know only the load
 // balancer, and reconnect when their connection closes.
 func (p *production) startClients() {
-	url := fmt.Sprintf("amqps://shop:password@%s%d:5671/?cacertfile=%s/ca.pem", clientSubnet, p.balancer.number, p.dir)
+	url := fmt.Sprintf("amqps://shop:password@%s:5671/?cacertfile=%s/ca.pem", p.balancer.ClientIP(), p.dir)
 	f := &faultRun{t: p.t, urls: []string{url, url, url}, rate: 300}
 	ctx, stop := context.WithCancel(context.Background())
 	p.t.Cleanup(func() {
@@ -187,7 +188,7 @@ func (p *production) startClients() {
 
 // awaitVoters waits until the new cluster can tolerate the loss of a node.
 func (p *production) awaitVoters() {
-	url := "http://admin:replace-with-a-long-random-string@" + p.nodes[0].api() + "/api/nodes"
+	url := "http://admin:replace-with-a-long-random-string@" + p.nodes[0].API() + "/api/nodes"
 	eventually(p.t, "all nodes vote", func() bool {
 		response, err := http.Get(url)
 		if err != nil {
@@ -203,7 +204,7 @@ func (p *production) awaitVoters() {
 func (p *production) follow(i int, page, heading string) {
 	p.t.Helper()
 	n, ran := p.nodes[i], 0
-	paths := strings.NewReplacer("/etc/leveret/leveret.conf", n.configFile, "/var/lib/leveret", "DIR")
+	paths := strings.NewReplacer("/etc/leveret/leveret.conf", n.ConfigFile, "/var/lib/leveret", "DIR")
 	for line := range strings.Lines(docSection(p.t, page, heading)) {
 		switch line = strings.TrimSpace(line); {
 		case strings.HasPrefix(line, "leveret server "):

@@ -7,11 +7,14 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestCancelOnFailover checks that a failover cancels exactly the consumers that ask for it with
 // x-cancel-on-ha-failover, and that they can still acknowledge their messages.
-func TestCancelOnFailover(t *testing.T) {
+func TestCancelOnFailover(t *testing.T) { testcluster.Run(t, testCancelOnFailover) }
+
+func testCancelOnFailover(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[1].put("policies/%2f/all", `{"pattern":"^work","definition":{"ha-mode":"all"}}`)
@@ -40,7 +43,9 @@ func TestCancelOnFailover(t *testing.T) {
 
 // TestMissingProtections checks that a queue argument or policy key that asks for a protection
 // in vain is logged as an error and fails the doctor.
-func TestMissingProtections(t *testing.T) {
+func TestMissingProtections(t *testing.T) { testcluster.Run(t, testMissingProtections) }
+
+func testMissingProtections(t *testing.T) {
 	nodes := startCluster(t, 2)
 	ch := nodes[0].open()
 	ch.Declare("events", true, amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 3}) // misses nothing

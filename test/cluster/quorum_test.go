@@ -5,13 +5,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/test/harness/client"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestLeaderFailoverIsTransparent kills the leader of a quorum queue. Clients on other nodes must
 // keep their channels, consumers and unacknowledged deliveries, and see no redelivery.
 func TestLeaderFailoverIsTransparent(t *testing.T) {
+	testcluster.Run(t, testLeaderFailoverIsTransparent)
+}
+
+func testLeaderFailoverIsTransparent(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].open().Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	here, worker := nodes[1].open(), nodes[2].open()
@@ -42,7 +48,9 @@ func TestLeaderFailoverIsTransparent(t *testing.T) {
 
 // TestIdleQueuesFailOver leaves more queues idle than a node elects at a time, so that their Raft
 // groups send no heartbeats. They must fail over from a frozen leader, and then from a killed one.
-func TestIdleQueuesFailOver(t *testing.T) {
+func TestIdleQueuesFailOver(t *testing.T) { testcluster.Run(t, testIdleQueuesFailOver) }
+
+func testIdleQueuesFailOver(t *testing.T) {
 	const queues, idleTime = 200, 2 * time.Second
 	nodes := startCluster(t, 3)
 	first, last := nodes[0].open(), nodes[2].open()
@@ -55,9 +63,9 @@ func TestIdleQueuesFailOver(t *testing.T) {
 		}
 	}
 	time.Sleep(idleTime)
-	nodes[0].freeze()
+	nodes[0].Freeze()
 	publishToAll("frozen")
-	nodes[0].thaw()
+	nodes[0].Thaw()
 	time.Sleep(idleTime)
 	nodes[1].Kill() // the next confirms need the thawed node, which must have caught up
 	publishToAll("killed")

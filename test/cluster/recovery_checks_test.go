@@ -16,6 +16,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -66,7 +67,7 @@ func (f *faultRun) awaitQueue(queue string, node int) {
 
 // fetch returns the body of a GET request.
 func (f *faultRun) fetch(address, path string) ([]byte, error) {
-	c := http.Client{Timeout: 15 * time.Second}
+	c := testnet.HTTPClient(15 * time.Second)
 	response, err := c.Get("http://guest:guest@" + address + path)
 	if err != nil {
 		return nil, err
@@ -81,7 +82,7 @@ func (f *faultRun) fetch(address, path string) ([]byte, error) {
 
 // query decodes a response of a node's management API.
 func (f *faultRun) query(n *node, path string, into any) error {
-	body, err := f.fetch(n.api(), "/api/"+path)
+	body, err := f.fetch(n.API(), "/api/"+path)
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.nameOf(n), err)
 	}
@@ -90,7 +91,7 @@ func (f *faultRun) query(n *node, path string, into any) error {
 
 // nameOf returns the name of a node in the cluster.
 func (f *faultRun) nameOf(n *node) string {
-	return fmt.Sprintf("n%d@%s%d", slices.Index(f.nodes, n), nodeSubnet, n.number)
+	return n.name(slices.Index(f.nodes, n))
 }
 
 // awaitRecovery waits until the cluster is healthy and every queue confirms messages through every
@@ -372,7 +373,7 @@ func (f *faultRun) heapOf(n *node) int64 {
 	f.t.Helper()
 	var size float64
 	f.await("the metrics report the heap", func() error {
-		body, err := f.fetch(strings.Replace(n.api(), ":15672", ":15692", 1), "/metrics")
+		body, err := f.fetch(strings.Replace(n.API(), ":15672", ":15692", 1), "/metrics")
 		if found := heapMetric.FindSubmatch(body); found != nil {
 			size, err = strconv.ParseFloat(string(found[1]), 64)
 		} else if err == nil {

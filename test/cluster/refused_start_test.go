@@ -9,13 +9,16 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestRefusedWhileStarting starts a node that lost data while the other nodes are down, so it
 // cannot ask them for the last timestamp of its disk. That timestamp is in the future, because the
 // node's clock was once ahead. The other nodes refuse the node in the middle of its startup. It
 // must restart instead of waiting for them forever.
-func TestRefusedWhileStarting(t *testing.T) {
+func TestRefusedWhileStarting(t *testing.T) { testcluster.Run(t, testRefusedWhileStarting) }
+
+func testRefusedWhileStarting(t *testing.T) {
 	nodes := startCluster(t, 3)
 	f := newFaultRun(t, nodes)
 	nodes[0].open().Declare("work", true, quorumArguments(3))

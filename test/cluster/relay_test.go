@@ -6,12 +6,15 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestOneBrokenLink creates a partial partition: nodes 0 and 1 cannot reach each other, and both
 // reach node 2. Clients of both nodes must be able to declare queues and to use the queues of the
 // other node, whether replicated or not.
-func TestOneBrokenLink(t *testing.T) {
+func TestOneBrokenLink(t *testing.T) { testcluster.Run(t, testOneBrokenLink) }
+
+func testOneBrokenLink(t *testing.T) {
 	nodes := startCluster(t, 3)
 	a, b := nodes[0].open(), nodes[1].open()
 	a.Declare("quorum", true, amqp.Table{"x-queue-type": "quorum"})

@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"fmt"
-	"net"
 	"regexp"
 	"strings"
 	"testing"
@@ -10,13 +8,19 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestRemovedNodeRefusesClientsAndCanRejoin forgets a node while it is down. When the node returns,
 // it must refuse clients, and the commands in its log must join it again. Before that, force_boot
 // --alone starts it as a single-node cluster, so that its messages can be recovered.
 func TestRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
+	testcluster.Run(t, testRemovedNodeRefusesClientsAndCanRejoin)
+}
+
+func testRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
 	nodes := startCluster(t, 3)
 	removed := nodes[2]
 	ch := removed.open()
@@ -44,23 +48,23 @@ func TestRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
 // soon as they learn that they were removed.
 func TestRemovedNodeStopsServingWhenItFindsOut(t *testing.T) {
 	for _, name := range []string{"started", "running"} {
-		t.Run(name, func(t *testing.T) {
+		testcluster.RunCase(t, name, func(t *testing.T) {
 			nodes := startCluster(t, 3)
 			removed := nodes[2]
 			if name == "started" {
 				removed.killAndForget(nodes[1])
-				removed.partition()
+				removed.Partition()
 				removed.Start()
 			} else {
-				removed.partition()
+				removed.Partition()
 				removed.forgetThrough(nodes[1])
 			}
-			c, err := amqp.Dial(removed.URL())
+			c, err := client.Dial(removed.URL())
 			if err != nil {
 				t.Fatal(err)
 			}
 			closed := c.NotifyClose(make(chan *amqp.Error, 1))
-			removed.heal()
+			removed.Heal()
 			if err := <-closed; replyCode(err) != amqp.ConnectionForced {
 				t.Errorf("the connection closed with %v, want 320", err)
 			}
@@ -73,6 +77,10 @@ func TestRemovedNodeStopsServingWhenItFindsOut(t *testing.T) {
 // TestMistakenForceBootDoesNotStopOtherNodes runs force_boot --alone on one node while the others
 // are running. The others must keep serving when that node reports them as removed.
 func TestMistakenForceBootDoesNotStopOtherNodes(t *testing.T) {
+	testcluster.Run(t, testMistakenForceBootDoesNotStopOtherNodes)
+}
+
+func testMistakenForceBootDoesNotStopOtherNodes(t *testing.T) {
 	nodes := startCluster(t, 3)
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group
 	forced := nodes[0]
@@ -124,11 +132,11 @@ func (n *node) awaitRemoved() {
 		output, _ := n.ctl("status")
 		return strings.Contains(output, "requires the 'rabbit' app to be running")
 	})
-	if c, err := net.Dial("tcp", n.Address()); err == nil {
+	if c, err := testnet.Dial(n.Address()); err == nil {
 		c.Close()
 		n.t.Error("the node accepts clients")
 	}
-	if output, err := n.ctl(fmt.Sprintf("join_cluster n0@%s%d", nodeSubnet, n.number-2)); err == nil || !strings.Contains(output, "was removed from the cluster") {
+	if output, err := n.ctl("join_cluster n0@" + testcluster.NodeIP(n.Number-2)); err == nil || !strings.Contains(output, "was removed from the cluster") {
 		n.t.Errorf("join_cluster before the reset was not refused as expected: %v, %s", err, output)
 	}
 }
@@ -150,8 +158,7 @@ func (n *node) rejoin() {
 
 // runCommand runs a command line that starts with "leveret", and returns its combined output.
 func (n *node) runCommand(command string) (output string, err error) {
-	out, err := harness.Command(n.t, strings.Fields(command)[1:]...).CombinedOutput()
-	return string(out), err
+	return n.CLI(strings.Fields(command)[1:]...)
 }
 
 // ctl runs a "leveret ctl" command on the node.

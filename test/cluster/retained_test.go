@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // This file tests MQTT's retained messages and delayed wills.
@@ -23,7 +24,7 @@ const (
 // tryMQTT5 sends CONNECT as guest, and returns the client with its CONNACK.
 func (n *node) tryMQTT5(connect mqtttest.Packet) *mqtttest.Client {
 	n.t.Helper()
-	c := mqtttest.Dial(n.t, fmt.Sprint(clientSubnet, n.number, ":1883"), mqtttest.V5)
+	c := mqtttest.Dial(n.t, n.ClientIP()+":1883", mqtttest.V5)
 	connect.UserName, connect.Password = "guest", "guest"
 	c.TryConnect(connect)
 	return c
@@ -98,7 +99,7 @@ func stateLeader(t *testing.T, nodes []*node, queue string) (leader *node, other
 	eventually(t, queue+" has a leader", func() bool {
 		names := nodes[0].nodesInRaftState(queue, "leader")
 		i = slices.IndexFunc(nodes, func(n *node) bool {
-			return len(names) == 1 && strings.HasSuffix(names[0], fmt.Sprint("@", nodeSubnet, n.number))
+			return len(names) == 1 && strings.HasSuffix(names[0], "@"+n.NodeIP())
 		})
 		return i >= 0
 	})
@@ -124,7 +125,7 @@ func (n *node) leaveWill(id string, wills int) {
 // retainedCounts returns the numbers of retained messages and delayed wills, or -1 if they are unavailable.
 func (n *node) retainedCounts() (retained, wills int) {
 	var state struct{ Count, Wills int }
-	body, err := n.request(http.MethodGet, ":15672/api/leveret/mqtt/retained/%2F?limit=0", "")
+	body, err := n.Request(http.MethodGet, ":15672/api/leveret/mqtt/retained/%2F?limit=0", "")
 	if err != nil || json.Unmarshal(body, &state) != nil {
 		return -1, -1
 	}
@@ -142,8 +143,12 @@ func (n *node) awaitWills(count int) {
 // TestRetainedTopicsSurviveLeaderKills kills the leader twice while retained messages are in flight. The test is
 // not parallel, because it needs all of a small machine.
 func TestRetainedTopicsSurviveLeaderKills(t *testing.T) {
+	testcluster.RunAlone(t, testRetainedTopicsSurviveLeaderKills)
+}
+
+func testRetainedTopicsSurviveLeaderKills(t *testing.T) {
 	const topics = 100_000
-	first := reserveAddresses(3)
+	first := testcluster.Reserve(3)
 	var nodes []*node
 	for i := range 3 {
 		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+retainedConfig))
@@ -178,6 +183,10 @@ func TestRetainedTopicsSurviveLeaderKills(t *testing.T) {
 
 // TestDelayedWillsSurviveFailover kills the leader of the wills, on whose node one of the clients was connected.
 func TestDelayedWillsSurviveFailover(t *testing.T) {
+	testcluster.Run(t, testDelayedWillsSurviveFailover)
+}
+
+func testDelayedWillsSurviveFailover(t *testing.T) {
 	nodes := startClusterWith(t, 3, retainedConfig+"mqtt.durable_queue_type = quorum\n")
 	awaitVoters(t, nodes)
 	nodes[0].leaveWill("resumes", 1)
@@ -202,7 +211,9 @@ func TestDelayedWillsSurviveFailover(t *testing.T) {
 }
 
 // TestRetainedStateIsRestored restarts a cluster, and then restores it from backups.
-func TestRetainedStateIsRestored(t *testing.T) {
+func TestRetainedStateIsRestored(t *testing.T) { testcluster.Run(t, testRetainedStateIsRestored) }
+
+func testRetainedStateIsRestored(t *testing.T) {
 	nodes := startClusterWith(t, 3, retainedConfig)
 	awaitVoters(t, nodes)
 	large := strings.Repeat("x", 3<<20)
@@ -233,8 +244,11 @@ func TestRetainedStateIsRestored(t *testing.T) {
 // TestRetainedStateOfStandaloneNode kills a standalone node, makes it the first node of a cluster, and then removes
 // it from that cluster.
 func TestRetainedStateOfStandaloneNode(t *testing.T) {
-	t.Parallel()
-	first := reserveAddresses(3)
+	testcluster.Run(t, testRetainedStateOfStandaloneNode)
+}
+
+func testRetainedStateOfStandaloneNode(t *testing.T) {
+	first := testcluster.Reserve(3)
 	n := prepareStandalone(t, first, 0)
 	n.appendConfig(retainedConfig)
 	n.Start()
@@ -249,7 +263,7 @@ func TestRetainedStateOfStandaloneNode(t *testing.T) {
 	n.awaitWills(1)
 	n.Stop()
 
-	n.configure(clusterConfig(first, 0, 3, "secret") + retainedConfig)
+	n.Configure(clusterConfig(first, 0, 3, "secret") + retainedConfig)
 	nodes := []*node{n, prepareNode(t, first, 1, 3, "secret", retainedConfig),
 		prepareNode(t, first, 2, 3, "secret", retainedConfig)}
 	launchCluster(t, nodes)
@@ -273,26 +287,30 @@ func TestRetainedStateOfStandaloneNode(t *testing.T) {
 func (n *node) awaitQuorumCritical(queue string) {
 	n.t.Helper()
 	eventually(n.t, "the node is critical for "+queue, func() bool {
-		_, err := n.request(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "")
+		_, err := n.Request(http.MethodGet, ":15672/api/health/checks/node-is-quorum-critical", "")
 		return err != nil && strings.Contains(err.Error(), queue)
 	})
 }
 
 // TestDeposedLeaderServesNoStaleRetainedMessage asks a leader that was frozen while it was replaced.
 func TestDeposedLeaderServesNoStaleRetainedMessage(t *testing.T) {
+	testcluster.Run(t, testDeposedLeaderServesNoStaleRetainedMessage)
+}
+
+func testDeposedLeaderServesNoStaleRetainedMessage(t *testing.T) {
 	nodes := startClusterWith(t, 3, retainedConfig)
 	awaitVoters(t, nodes)
 	nodes[0].cleanMQTT5().Publish(retainedPublish("a", "old"))
 	nodes[0].awaitVoterCount(retainedQueue, 3)
 	leader, others := stateLeader(t, nodes, retainedQueue)
 	c := others[0].cleanMQTT5()
-	leader.freeze()
+	leader.Freeze()
 	c.Publish(retainedPublish("a", "new"))
-	leader.thaw()
+	leader.Thaw()
 	var body []byte
 	eventually(t, "the old leader responds", func() bool {
 		var err error
-		body, err = leader.request(http.MethodGet, ":15672/api/leveret/mqtt/retained/%2F", "")
+		body, err = leader.Request(http.MethodGet, ":15672/api/leveret/mqtt/retained/%2F", "")
 		return err == nil
 	})
 	expectText(t, string(body), `"payload":"new"`)
@@ -300,6 +318,7 @@ func TestDeposedLeaderServesNoStaleRetainedMessage(t *testing.T) {
 
 // TestMQTTNeedsAllNodesUpgraded upgrades a cluster of the release. Afterwards, the release cannot join.
 func TestMQTTNeedsAllNodesUpgraded(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	release := harness.Released(t, harness.Release2)
 	for _, n := range nodes {
@@ -326,7 +345,7 @@ func TestMQTTNeedsAllNodesUpgraded(t *testing.T) {
 
 	nodes[2].Stop()
 	nodes[2].UseBinary(release)
-	nodes[2].configure(clusterConfig(nodes[0].number, 2, 3, "secret"))
+	nodes[2].Configure(clusterConfig(nodes[0].Number, 2, 3, "secret"))
 	nodes[2].removeData("")
 	nodes[2].Launch()
 	eventually(t, "the release is told why it cannot join", func() bool {

@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // parkedCount is how many messages stay in each parked queue from before the upgrade until the test ends.
@@ -18,11 +19,12 @@ const parkedCount = 200
 // from a backup that the release took, and the messages that the release stored are read back.
 // AMQP 1.0 must be refused until the last node is upgraded.
 func TestRollingUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	release := harness.Released(t, harness.Release2)
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {
-		n.mountSmallDisk()
+		n.UseSmallDisk()
 		n.UseBinary(release)
 		f.binary[n] = release
 	}

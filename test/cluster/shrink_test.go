@@ -7,15 +7,19 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestKillAfterDeleteMember checks that the queue no longer needs a node once delete_member has
 // returned.
-func TestKillAfterDeleteMember(t *testing.T) { killAfterDeleteMember(t, startCluster(t, 2)) }
+func TestKillAfterDeleteMember(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) { killAfterDeleteMember(t, startCluster(t, 2)) })
+}
 
 // TestKillAfterDeleteMemberMixed checks the same when the other node runs the previous build,
 // which cannot read the flag of a leaving replica.
 func TestKillAfterDeleteMemberMixed(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 2, "")
 	nodes[1].UseBinary(harness.Released(t, harness.Release2))
 	launchCluster(t, nodes)

@@ -10,18 +10,18 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // growStandalone forms a cluster from a standalone node and two empty nodes. It first calls before,
 // which uses the standalone node and must stop it.
 func growStandalone(t *testing.T, before func(n *node)) []*node {
 	t.Helper()
-	t.Parallel()
-	first := reserveAddresses(3)
+	first := testcluster.Reserve(3)
 	nodes := []*node{prepareStandalone(t, first, 0)}
 	nodes[0].Start()
 	before(nodes[0])
-	nodes[0].configure(clusterConfig(first, 0, 3, "secret"))
+	nodes[0].Configure(clusterConfig(first, 0, 3, "secret"))
 	for i := 1; i < 3; i++ {
 		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", ""))
 	}
@@ -44,7 +44,7 @@ func (n *node) awaitVoterCount(queue string, replicas int) {
 			Last       int    `json:"Last Written"`
 			Commit     int    `json:"Commit Index"`
 		}
-		body, err := n.request(http.MethodGet, ":15672/api/queues/quorum/%2f/"+queue+"/status", "")
+		body, err := n.Request(http.MethodGet, ":15672/api/queues/quorum/%2f/"+queue+"/status", "")
 		if err != nil || json.Unmarshal(body, &states) != nil || len(states) != replicas {
 			return false
 		}
@@ -61,7 +61,7 @@ func (n *node) awaitVoterCount(queue string, replicas int) {
 // then kills it. The other nodes must have all messages of its quorum queues.
 func TestStandaloneNodeGrowsIntoCluster(t *testing.T) {
 	for i, end := range []func(*node){(*node).Kill, (*node).Stop} {
-		t.Run([]string{"killed", "stopped"}[i], func(t *testing.T) {
+		testcluster.RunCase(t, []string{"killed", "stopped"}[i], func(t *testing.T) {
 			var left []string
 			nodes := growStandalone(t, func(n *node) {
 				left = fillQueues(n)
@@ -90,15 +90,18 @@ func TestStandaloneNodeGrowsIntoCluster(t *testing.T) {
 // TestSingleReplicaQueueGrowsWhenNodeJoins declares a quorum queue in a single-node cluster. When a
 // second node joins, the queue must gain a replica while clients use it.
 func TestSingleReplicaQueueGrowsWhenNodeJoins(t *testing.T) {
-	t.Parallel()
-	first := prepareNode(t, reserveAddresses(2), 0, 1, "secret", "")
+	testcluster.Run(t, testSingleReplicaQueueGrowsWhenNodeJoins)
+}
+
+func testSingleReplicaQueueGrowsWhenNodeJoins(t *testing.T) {
+	first := prepareNode(t, testcluster.Reserve(2), 0, 1, "secret", "")
 	first.Start()
 	ch := first.open()
 	ch.Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	deliveries := ch.Deliveries("work", false)
 	ch.Publish("work", amqp.Persistent, "a", "b")
 	held := client.Take(t, deliveries, 2)
-	second := prepareNode(t, first.number, 1, 2, "secret", "")
+	second := prepareNode(t, first.Number, 1, 2, "secret", "")
 	second.Start()
 	second.awaitVoterCount("work", 2)
 	if got := second.queueInfo("work"); len(got.Online) != 2 || got.Leader != first.name(0) {

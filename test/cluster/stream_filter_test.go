@@ -8,10 +8,15 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestStreamFilterThroughFailover consumes with a filter expression through another node than the leader's.
 func TestStreamFilterThroughFailover(t *testing.T) {
+	testcluster.Run(t, testStreamFilterThroughFailover)
+}
+
+func testStreamFilterThroughFailover(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	leader, other := nodes[0], nodes[1]

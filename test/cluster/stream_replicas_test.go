@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // streamWithReplicas returns the arguments of a stream with small segments.
@@ -100,7 +101,7 @@ func (n *node) awaitStreamReplicas(stream string, end int, names ...string) {
 			Node, Role, Membership string
 			Offset                 *int
 		}
-		body, _ = n.request("GET", ":15672/api/leveret/queues/%2f/"+stream+"/replicas", "")
+		body, _ = n.Request("GET", ":15672/api/leveret/queues/%2f/"+stream+"/replicas", "")
 		_ = json.Unmarshal(body, &rows) // an error leaves no rows
 		var ready []string
 		for _, r := range rows {
@@ -122,6 +123,10 @@ func allNames(nodes []*node) (names []string) {
 // TestChangeStreamReplicasUnderLoad grows a stream, changes its leader and removes its first replica
 // while a publisher and a consumer use it.
 func TestChangeStreamReplicasUnderLoad(t *testing.T) {
+	testcluster.Run(t, testChangeStreamReplicasUnderLoad)
+}
+
+func testChangeStreamReplicasUnderLoad(t *testing.T) {
 	nodes := startCluster(t, 3)
 	names, operator := allNames(nodes), nodes[2]
 	awaitVoters(t, nodes)
@@ -168,6 +173,10 @@ func TestChangeStreamReplicasUnderLoad(t *testing.T) {
 // consumers and a publisher use it. It then restores the first node from a backup of the
 // unreplicated stream.
 func TestReplicateStreamOfStandaloneNode(t *testing.T) {
+	testcluster.Run(t, testReplicateStreamOfStandaloneNode)
+}
+
+func testReplicateStreamOfStandaloneNode(t *testing.T) {
 	nodes := growStandalone(t, func(n *node) {
 		n.declareFilled("events", streamWithReplicas(3), 500)
 		n.declareFilled("moved", streamWithReplicas(3), 50)
@@ -205,7 +214,9 @@ func TestReplicateStreamOfStandaloneNode(t *testing.T) {
 }
 
 // TestStreamsThroughMaintenance drains a node, rebalances the leaders, and removes the node.
-func TestStreamsThroughMaintenance(t *testing.T) {
+func TestStreamsThroughMaintenance(t *testing.T) { testcluster.Run(t, testStreamsThroughMaintenance) }
+
+func testStreamsThroughMaintenance(t *testing.T) {
 	nodes := startCluster(t, 3)
 	names, leaving, operator := allNames(nodes), nodes[2], nodes[0]
 	awaitVoters(t, nodes)
@@ -253,6 +264,7 @@ func TestStreamsThroughMaintenance(t *testing.T) {
 // TestStreamReplicasNeedUpgradedNodes checks that add_replica waits for the end of a rolling upgrade,
 // and that the previous build cannot return afterwards.
 func TestStreamReplicasNeedUpgradedNodes(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	released, nodes := harness.Released(t, harness.Release2), prepareCluster(t, 3, "")
 	old, names := nodes[2], allNames(nodes)
 	old.UseBinary(released)
@@ -290,6 +302,10 @@ func TestStreamReplicasNeedUpgradedNodes(t *testing.T) {
 // TestStreamsRebalanceAutomatically checks that the cluster hands over the leaders of streams in use.
 // It then empties the disk of a node, whose replicas must be replaced.
 func TestStreamsRebalanceAutomatically(t *testing.T) {
+	testcluster.Run(t, testStreamsRebalanceAutomatically)
+}
+
+func testStreamsRebalanceAutomatically(t *testing.T) {
 	nodes := prepareCluster(t, 3, "queue_leader_rebalancing_delay = 2000\n")
 	launchCluster(t, nodes)
 	names, streams := allNames(nodes), []string{"a", "b", "c", "d"}

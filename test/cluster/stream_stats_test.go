@@ -6,11 +6,16 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/streams"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestStreamStatisticsCoverTheCluster connects clients to a node without a replica, and checks what
 // each node reports about them.
 func TestStreamStatisticsCoverTheCluster(t *testing.T) {
+	testcluster.Run(t, testStreamStatisticsCoverTheCluster)
+}
+
+func testStreamStatisticsCoverTheCluster(t *testing.T) {
 	nodes := startClusterWith(t, 2, streamConfig)
 	leader, other := nodes[0], nodes[1]
 	leader.put("queues/%2F/events", `{"durable":true,"arguments":{"x-queue-type":"stream","x-initial-cluster-size":1}}`)

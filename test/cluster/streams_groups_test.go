@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/test/harness/streams"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // consumerGroup is a single active consumer group on one partition, with a member on each node. The members
@@ -85,6 +86,10 @@ func (g *consumerGroup) state() (node int, next uint64) {
 // TestSingleActiveConsumersOfSuperStream kills each node in turn. A partition must never have two active
 // consumers on running nodes, and its messages must be processed without gaps.
 func TestSingleActiveConsumersOfSuperStream(t *testing.T) {
+	testcluster.Run(t, testSingleActiveConsumersOfSuperStream)
+}
+
+func testSingleActiveConsumersOfSuperStream(t *testing.T) {
 	nodes := startClusterWith(t, 3, streamConfig)
 	nodes[0].put("stream/super-streams/%2F/orders", `{"partitions":3}`)
 	awaitSameDefinitions(t, nodes)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/test/harness/streams"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // smallMessages and largeMessages are the loads of the stream tests. The second fills segment files quickly:
@@ -102,7 +103,9 @@ func (c *streamCluster) awaitSegmentFiles(count int) {
 
 // TestStreamSurvivesLeaderKills kills the leader 20 times. The named publisher's messages must each be stored
 // once, and both protocols must read the same body at each offset.
-func TestStreamSurvivesLeaderKills(t *testing.T) {
+func TestStreamSurvivesLeaderKills(t *testing.T) { testcluster.Run(t, testStreamSurvivesLeaderKills) }
+
+func testStreamSurvivesLeaderKills(t *testing.T) {
 	c := startStreamCluster(t, 3, smallMessages)
 	for range 20 {
 		leader := c.leader()
@@ -119,6 +122,10 @@ func TestStreamSurvivesLeaderKills(t *testing.T) {
 // TestNodeWithoutReplicaServesStream also checks that the readers on the other nodes keep their subscriptions
 // through a failover.
 func TestNodeWithoutReplicaServesStream(t *testing.T) {
+	testcluster.Run(t, testNodeWithoutReplicaServesStream)
+}
+
+func testNodeWithoutReplicaServesStream(t *testing.T) {
 	c := startStreamCluster(t, 4, smallMessages)
 	leader := c.leader()
 	c.nodes[leader].Kill()
@@ -132,6 +139,10 @@ func TestNodeWithoutReplicaServesStream(t *testing.T) {
 }
 
 func TestStreamFollowerServesReadsWithoutLeader(t *testing.T) {
+	testcluster.Run(t, testStreamFollowerServesReadsWithoutLeader)
+}
+
+func testStreamFollowerServesReadsWithoutLeader(t *testing.T) {
 	c := startStreamCluster(t, 3, largeMessages)
 	c.awaitSegmentFiles(2)
 	c.readAlone((c.leader() + 1) % 3)
@@ -139,13 +150,15 @@ func TestStreamFollowerServesReadsWithoutLeader(t *testing.T) {
 
 // TestFrozenStreamLeader checks that a leader that resumes after a failover confirms and delivers nothing that
 // the new leader lacks.
-func TestFrozenStreamLeader(t *testing.T) {
+func TestFrozenStreamLeader(t *testing.T) { testcluster.Run(t, testFrozenStreamLeader) }
+
+func testFrozenStreamLeader(t *testing.T) {
 	c := startStreamCluster(t, 3, smallMessages)
 	leader := c.leader()
-	c.nodes[leader].freeze()
+	c.nodes[leader].Freeze()
 	c.AwaitMessages(500)
 	c.AwaitProgress(leader)
-	c.nodes[leader].thaw()
+	c.nodes[leader].Thaw()
 	c.AwaitProgress()
 	c.Verify()
 }
@@ -153,9 +166,8 @@ func TestFrozenStreamLeader(t *testing.T) {
 // TestStreamFollowerCatchesUp writes 20 MiB while a follower is down, which is more than the leader keeps of
 // its Raft log. With retention, the leader also no longer has the follower's next offset.
 func TestStreamFollowerCatchesUp(t *testing.T) {
-	t.Parallel()
 	for name, maxBytes := range map[string]int{"from segments": 0, "beyond retention": 8 << 20} {
-		t.Run(name, func(t *testing.T) {
+		testcluster.RunCase(t, name, func(t *testing.T) {
 			o := largeMessages
 			o.MaxBytes = maxBytes
 			c := startStreamCluster(t, 3, o)
@@ -177,7 +189,6 @@ func TestStreamFollowerCatchesUp(t *testing.T) {
 // TestStreamSegmentIsRestoredFromReplica damages one segment file. Readers must skip nothing, and the replica
 // must get the messages back.
 func TestStreamSegmentIsRestoredFromReplica(t *testing.T) {
-	t.Parallel()
 	remove := func(n *node, file string) {
 		if err := os.Remove(file); err != nil {
 			n.t.Fatal(err)
@@ -195,7 +206,7 @@ func TestStreamSegmentIsRestoredFromReplica(t *testing.T) {
 			n.Start()
 		}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testcluster.RunCase(t, name, func(t *testing.T) {
 			c := startStreamCluster(t, 3, largeMessages)
 			c.awaitSegmentFiles(3)
 			c.Verify()
@@ -218,7 +229,9 @@ func TestStreamSegmentIsRestoredFromReplica(t *testing.T) {
 	}
 }
 
-func TestDeletedStreamLeavesNoFiles(t *testing.T) {
+func TestDeletedStreamLeavesNoFiles(t *testing.T) { testcluster.Run(t, testDeletedStreamLeavesNoFiles) }
+
+func testDeletedStreamLeavesNoFiles(t *testing.T) {
 	c := startStreamCluster(t, 3, largeMessages)
 	c.awaitSegmentFiles(2)
 	c.Stop()
@@ -239,7 +252,9 @@ func TestDeletedStreamLeavesNoFiles(t *testing.T) {
 }
 
 // TestStreamBackups restores one node and then all nodes from backups that were taken under load.
-func TestStreamBackups(t *testing.T) {
+func TestStreamBackups(t *testing.T) { testcluster.Run(t, testStreamBackups) }
+
+func testStreamBackups(t *testing.T) {
 	nodes := prepareCluster(t, 3, streamConfig)
 	f := newFaultRun(t, nodes)
 	f.probes, f.rate = nil, 1000

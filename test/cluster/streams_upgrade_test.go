@@ -5,11 +5,13 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/streams"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestReleasedStreamGetsReplicas keeps using a stream of a released cluster during a rolling upgrade. The stream
 // then gets replicas under load, and must survive the loss of its first node with unchanged offsets.
 func TestReleasedStreamGetsReplicas(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, streamConfig)
 	for _, n := range nodes {
 		n.UseBinary(harness.Released(t, harness.Release2))

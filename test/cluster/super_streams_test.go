@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 const superStreams = ":15672/api/stream/super-streams/%2F"
@@ -41,7 +42,9 @@ func (n *node) awaitPartitions(name string, replicas int) (leaders map[string]in
 
 // TestSuperStreamsInCluster checks that partitions are replicated and that their leaders are spread,
 // even if the nodes have different numbers of queues. It deletes a super stream while a node is down.
-func TestSuperStreamsInCluster(t *testing.T) {
+func TestSuperStreamsInCluster(t *testing.T) { testcluster.Run(t, testSuperStreamsInCluster) }
+
+func testSuperStreamsInCluster(t *testing.T) {
 	nodes := startClusterWith(t, 3, "queue_leader_rebalancing = false\n")
 	awaitVoters(t, nodes)
 	ch := nodes[0].open()
@@ -66,7 +69,7 @@ func TestSuperStreamsInCluster(t *testing.T) {
 
 	nodes[2].Kill()
 	eventually(t, "the super stream is deleted", func() bool {
-		_, _ = nodes[1].request("DELETE", superStreams+"/orders", "") // fails while the metadata has no leader
+		_, _ = nodes[1].Request("DELETE", superStreams+"/orders", "") // fails while the metadata has no leader
 		return string(nodes[1].get(superStreams+"?columns=name")) == `[{"name":"local"}]`
 	})
 	nodes[2].Start()
@@ -91,6 +94,7 @@ func (n *node) readStream(name string, prefetch int) <-chan amqp.Delivery {
 // TestSuperStreamsDuringUpgrade checks that a node of the previous build can host a partition, and
 // that the stream routes respond although that node does not have them.
 func TestSuperStreamsDuringUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 2, "")
 	nodes[1].UseBinary(harness.Released(t, harness.Release2))
 	launchCluster(t, nodes)
@@ -112,7 +116,7 @@ func TestSuperStreamsDuringUpgrade(t *testing.T) {
 	for _, list := range []string{"connections", "publishers", "consumers/%2F/orders-0"} {
 		nodes[0].awaitResponse(":15672/api/stream/"+list, "[]")
 	}
-	if _, err := nodes[0].request("DELETE", superStreams+"/orders", ""); err != nil {
+	if _, err := nodes[0].Request("DELETE", superStreams+"/orders", ""); err != nil {
 		t.Fatal(err)
 	}
 	nodes[1].awaitResponse(":15672/api/queues", "[]")

@@ -14,6 +14,8 @@ import (
 	"github.com/rabbitmq/rabbitmq-stream-go-client/pkg/message"
 	"github.com/rabbitmq/rabbitmq-stream-go-client/pkg/stream"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // mixedMessage is what every protocol must show at an offset.
@@ -39,10 +41,11 @@ const (
 // TestThreeProtocolsShareStream writes one stream with three protocols and every codec. Each protocol must
 // then read the same message at each offset, from any starting offset, also after a failover and a restart.
 func TestThreeProtocolsShareStream(t *testing.T) {
+	testcluster.NeedProcesses(t, "a client library that opens its own sockets")
 	nodes := prepareCluster(t, 3, fixedLeaders+kafkaConfig)
 	s := &mixedStream{t: t, nodes: nodes, seeds: listenForKafka(nodes...)}
 	for _, n := range nodes {
-		n.appendConfig("stream.advertised_host = " + n.kafkaHost() + "\n")
+		n.appendConfig("stream.advertised_host = " + n.ClientIP() + "\n")
 	}
 	launchCluster(t, nodes)
 	awaitVoters(t, nodes)

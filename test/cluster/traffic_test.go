@@ -173,7 +173,7 @@ func (r *traffic) finish() {
 	r.t.Helper()
 	r.stop.Store(true)
 	r.publisher.Wait()
-	err := awaitEmpty(r.queue, r.home.api())
+	err := awaitEmpty(r.queue, r.home.API())
 	close(r.drained)
 	r.consumer.Wait()
 	if err != nil {
@@ -198,9 +198,6 @@ func (r *traffic) finish() {
 	r.t.Logf("%s: %d sent, %d confirmed, %d delivered, %d consumer cancellations",
 		r.queue, r.sent, len(r.confirmed), len(r.got), r.cancelled)
 }
-
-// api is the address of the node's management API.
-func (n *node) api() string { return fmt.Sprint(clientSubnet, n.number, ":15672") }
 
 // awaitEmpty polls the management APIs in turn until one reports that the queue is empty. It fails
 // when the queue has not become shorter for a minute. The queue is then stuck, which does not prove

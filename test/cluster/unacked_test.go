@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // consumerRow is a consumer, or one of its unacknowledged messages, as the management API lists it.
@@ -27,6 +29,10 @@ type consumerRow struct {
 // a replicated queue, before and after a change of leader. The consumers are on the leader, on a
 // follower and on a node without a replica.
 func TestEveryNodeReportsUnackedMessages(t *testing.T) {
+	testcluster.Run(t, testEveryNodeReportsUnackedMessages)
+}
+
+func testEveryNodeReportsUnackedMessages(t *testing.T) {
 	nodes := startCluster(t, 3)
 	nodes[0].put("policies/%2f/two", `{"pattern":"^mirrored","definition":{"ha-mode":"exactly","ha-params":2}}`)
 	home, quorum := nodes[0].open(), amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2}
@@ -52,7 +58,7 @@ func TestEveryNodeReportsUnackedMessages(t *testing.T) {
 			return allReportFullPrefetch(nodes, queue)
 		})
 	}
-	if _, err := nodes[1].request(http.MethodPost, ":15672/api/rebalance/queues?queue_pattern=quorum|mirrored", ""); err != nil {
+	if _, err := nodes[1].Request(http.MethodPost, ":15672/api/rebalance/queues?queue_pattern=quorum|mirrored", ""); err != nil {
 		t.Fatal(err)
 	}
 	for _, queue := range []string{"mirrored", "quorum"} {
@@ -66,7 +72,7 @@ func TestEveryNodeReportsUnackedMessages(t *testing.T) {
 
 		stuck := nodes[0].rowsByConsumerTag("queues/%2f/"+queue, "consumer_details")[queue+"0"]
 		path := ":15672/api/connections/" + url.PathEscape(stuck[0].Channel.Connection)
-		if _, err := nodes[1].request(http.MethodDelete, path, ""); err != nil {
+		if _, err := nodes[1].Request(http.MethodDelete, path, ""); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the deliveries of the closed connection are requeued", func() bool {

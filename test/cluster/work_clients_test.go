@@ -228,7 +228,7 @@ func (q *workQueue) awaitProgress(counter *atomic.Int64, value int) {
 func (q *workQueue) leader() (leader *node) {
 	eventually(q.t, "queue "+q.name+" has a leader and all its replicas", func() bool {
 		var info queueInfo
-		body, err := q.nodes[0].request("GET", ":15672/api/queues/%2f/"+q.name, "")
+		body, err := q.nodes[0].Request("GET", ":15672/api/queues/%2f/"+q.name, "")
 		if err != nil || json.Unmarshal(body, &info) != nil {
 			return false
 		}
@@ -274,7 +274,7 @@ func (c *workCluster) overlapsOutage(from, to time.Time) bool {
 func (q *workQueue) finish() {
 	q.t.Helper()
 	q.publishers.Wait()
-	if err := awaitEmpty(q.name, q.nodes[0].api()); err != nil {
+	if err := awaitEmpty(q.name, q.nodes[0].API()); err != nil {
 		q.t.Fatal(err)
 	}
 	q.mu.Lock()
@@ -296,7 +296,7 @@ func (q *workQueue) finish() {
 
 // backlog returns the number of messages in the queue, or -1 if the node cannot tell.
 func (n *node) backlog(queue string) int {
-	count, err := client.Backlog(n.api(), queue)
+	count, err := client.Backlog(n.API(), queue)
 	if err != nil {
 		return -1
 	}

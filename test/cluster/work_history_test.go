@@ -8,12 +8,15 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestWorkPendingHistorySurvives finishes messages while the node of their history stream is down. The pending copies
 // must survive the conversion to a mirrored queue, a leader kill and the restore of all nodes, and their messages must
 // not be delivered again.
-func TestWorkPendingHistorySurvives(t *testing.T) {
+func TestWorkPendingHistorySurvives(t *testing.T) { testcluster.Run(t, testWorkPendingHistorySurvives) }
+
+func testWorkPendingHistorySurvives(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[2].open().Declare("history", true, amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 1})
@@ -39,7 +42,7 @@ func TestWorkPendingHistorySurvives(t *testing.T) {
 	}
 	eventually(t, "both dead letters have arrived", func() bool { return nodes[0].backlog("dead") == 2 })
 	eventually(t, "the policy is set", func() bool {
-		_, err := nodes[0].request("PUT", ":15672/api/policies/%2f/ha", `{"pattern":"^classic$","definition":{"ha-mode":"all"}}`)
+		_, err := nodes[0].Request("PUT", ":15672/api/policies/%2f/ha", `{"pattern":"^classic$","definition":{"ha-mode":"all"}}`)
 		return err == nil
 	})
 	eventually(t, "the classic queue has a mirror", func() bool { return len(nodes[0].queueInfo("classic").InSync) > 0 })

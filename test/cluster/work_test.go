@@ -12,10 +12,16 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestWorkScheduledThroughLeaderKills publishes messages with random due times. None may be lost or early.
 func TestWorkScheduledThroughLeaderKills(t *testing.T) {
+	testcluster.Run(t, testWorkScheduledThroughLeaderKills)
+}
+
+func testWorkScheduledThroughLeaderKills(t *testing.T) {
 	c := startWork(t, map[string]any{"schedule-header": dueHeader}, "quorum", "mirrored")
 	count := scaled(2000, 1_000_000)
 	spread := time.Duration(scaled(4, 100)) * time.Second
@@ -62,7 +68,9 @@ func TestWorkScheduledThroughLeaderKills(t *testing.T) {
 
 // TestWorkRateLimitAcrossNodes lets twenty consumers on three nodes share a rate limit, first undisturbed and then
 // with leader kills.
-func TestWorkRateLimitAcrossNodes(t *testing.T) {
+func TestWorkRateLimitAcrossNodes(t *testing.T) { testcluster.Run(t, testWorkRateLimitAcrossNodes) }
+
+func testWorkRateLimitAcrossNodes(t *testing.T) {
 	const rate, burst, consumers = 100, 1, 20 // the burst is the default
 	c := startWork(t, map[string]any{"delivery-rate": rate}, "quorum", "mirrored")
 	seconds, kills := scaled(2, 60), scaled(2, 10)
@@ -117,6 +125,10 @@ type overlap struct {
 // TestWorkOrderedKeysThroughLeaderKills consumes ordered groups with nacks, delayed retries, consumer churn and
 // leader kills. No key may be out of order, or be held by two live channels.
 func TestWorkOrderedKeysThroughLeaderKills(t *testing.T) {
+	testcluster.Run(t, testWorkOrderedKeysThroughLeaderKills)
+}
+
+func testWorkOrderedKeysThroughLeaderKills(t *testing.T) {
 	c := startWork(t, map[string]any{"group-by": "header:" + keyHeader, "delayed-retry-type": "all",
 		"delayed-retry-min": 10, "delayed-retry-max": 20}, "quorum", "mirrored")
 	keys, count := 100, scaled(4000, 1_000_000)
@@ -175,7 +187,9 @@ func TestWorkOrderedKeysThroughLeaderKills(t *testing.T) {
 
 // TestWorkPolicyChangesUnderLoad enables, changes and removes work settings while the queues have a backlog, and
 // restarts their nodes. No confirmed message may be lost or stuck.
-func TestWorkPolicyChangesUnderLoad(t *testing.T) {
+func TestWorkPolicyChangesUnderLoad(t *testing.T) { testcluster.Run(t, testWorkPolicyChangesUnderLoad) }
+
+func testWorkPolicyChangesUnderLoad(t *testing.T) {
 	c := startWork(t, nil, "classic", "quorum", "mirrored")
 	byKey := "header:" + keyHeader
 	policies := []map[string]any{
@@ -243,6 +257,10 @@ func (q *workQueue) outstanding() (count int) {
 // A consumer whose node is killed may have received a message that was then requeued and cancelled, so only
 // consumers that outlive the cancellation count.
 func TestWorkCancelRacesWithDelivery(t *testing.T) {
+	testcluster.Run(t, testWorkCancelRacesWithDelivery)
+}
+
+func testWorkCancelRacesWithDelivery(t *testing.T) {
 	c := startWork(t, map[string]any{"id-by": "message-id"}, "quorum", "mirrored")
 	count := scaled(1000, 100_000)
 	type race struct {
@@ -297,7 +315,7 @@ func TestWorkCancelRacesWithDelivery(t *testing.T) {
 // cancel cancels the message with an ID, and reports whether the queue has removed it.
 func (n *node) cancel(queue string, id int) (cancelled bool, err error) {
 	var result struct{ Cancelled int }
-	body, err := n.request(http.MethodDelete, fmt.Sprintf(":15672/api/leveret/queues/%%2f/%s/messages?id=%d", queue, id), "")
+	body, err := n.Request(http.MethodDelete, fmt.Sprintf(":15672/api/leveret/queues/%%2f/%s/messages?id=%d", queue, id), "")
 	if err == nil {
 		err = json.Unmarshal(body, &result)
 	}

@@ -9,12 +9,14 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // TestWorkSettingsNeedAllNodesUpgraded upgrades a released cluster whose queues and policies already have the names of
 // work settings, which the release ignored. They must stay without effect, new ones must be refused until the last
 // node is upgraded, and afterwards the release must not join.
 func TestWorkSettingsNeedAllNodesUpgraded(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
 	release := harness.Released(t, harness.Release2)
 	nodes := prepareCluster(t, 3, "")
 	for _, n := range nodes {
@@ -32,7 +34,7 @@ func TestWorkSettingsNeedAllNodesUpgraded(t *testing.T) {
 	}
 	const oldPolicy = `{"policies":[{"vhost":"/","name":"old","pattern":"^policy$","apply-to":"queues","priority":0,
 		"definition":{"delivery-rate":1,"delivery-rate-period":3600000}}]}`
-	if _, err := nodes[0].request(http.MethodPost, ":15672/api/definitions", oldPolicy); err != nil {
+	if _, err := nodes[0].Request(http.MethodPost, ":15672/api/definitions", oldPolicy); err != nil {
 		t.Fatal(err)
 	}
 	upgrade := func(n *node) {
@@ -43,7 +45,7 @@ func TestWorkSettingsNeedAllNodesUpgraded(t *testing.T) {
 	upgrade(nodes[0])
 	upgrade(nodes[1])
 	expectText(t, nodes[0].Output(), "queue argument has no effect", "policy key has no effect")
-	if _, err := nodes[0].request(http.MethodPost, ":15672/api/definitions", oldPolicy); err != nil {
+	if _, err := nodes[0].Request(http.MethodPost, ":15672/api/definitions", oldPolicy); err != nil {
 		t.Errorf("a repeated import is refused: %v", err)
 	}
 
@@ -84,7 +86,7 @@ func workSettingUses(n *node) map[string]func() error {
 	const policy = `"pattern":"^new","definition":{"max-in-flight":3}`
 	call := func(method, path, body string) func() error {
 		return func() error {
-			_, err := n.request(method, ":15672/api/"+path, body)
+			_, err := n.Request(method, ":15672/api/"+path, body)
 			return err
 		}
 	}
@@ -104,6 +106,10 @@ func workSettingUses(n *node) map[string]func() error {
 // TestWorkPolicyAppliesFromStartup sets a policy while the only node of two queues is down, and publishes through
 // another node while it starts. The node must not accept a message before it has the policy.
 func TestWorkPolicyAppliesFromStartup(t *testing.T) {
+	testcluster.Run(t, testWorkPolicyAppliesFromStartup)
+}
+
+func testWorkPolicyAppliesFromStartup(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	home, other := nodes[2], nodes[0]
@@ -113,7 +119,7 @@ func TestWorkPolicyAppliesFromStartup(t *testing.T) {
 	}
 	home.Kill()
 	eventually(t, "the policy is set", func() bool {
-		_, err := other.request(http.MethodPut, ":15672/api/policies/%2f/later",
+		_, err := other.Request(http.MethodPut, ":15672/api/policies/%2f/later",
 			`{"pattern":"^work","definition":{"schedule-header":"due"}}`)
 		return err == nil
 	})

@@ -4,7 +4,7 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -27,6 +27,9 @@ type Options struct {
 	Arguments []string // extra arguments of `leveret server`; ignored for an external broker
 	Under     []string // command prefix, such as nsenter; ignored for an external broker
 	Binary    string   // binary to run, such as one from Released; "" means the current source
+	Port      string   // of the AMQP listener; "" means a free port
+	Environ   []string // additional variables
+	Executor  Executor // replaces Under
 }
 
 // Broker is a broker process with a data directory and a port, both of which are kept across
@@ -38,11 +41,12 @@ type Broker struct {
 	host      string
 	port      string
 	arguments []string
-	prefix    []string
+	executor  Executor
+	environ   []string
 	binary    string
 	log       *output
-	process   *process // the most recently started process
-	from      int      // offset in log at which that process's output begins
+	process   Process // the most recently started process
+	from      int     // offset in log at which that process's output begins
 }
 
 // Start starts a broker with an empty data directory on a free port. The broker is killed when the
@@ -69,9 +73,15 @@ func Prepare(t testing.TB, o Options) *Broker {
 	if o.Host == "" {
 		o.Host = "127.0.0.1"
 	}
+	if o.Port == "" {
+		o.Port = testport.Reserve(t)
+	}
+	if o.Executor == nil {
+		o.Executor = Under(o.Under)
+	}
 	b := &Broker{
-		t: t, dir: o.Dir, host: o.Host, port: testport.Reserve(t),
-		arguments: o.Arguments, prefix: o.Under, binary: o.Binary, log: newOutput(),
+		t: t, dir: o.Dir, host: o.Host, port: o.Port, environ: o.Environ,
+		arguments: o.Arguments, executor: o.Executor, binary: o.Binary, log: newOutput(),
 	}
 	t.Cleanup(b.cleanup)
 	return b
@@ -88,7 +98,7 @@ func (b *Broker) URL() string { return "amqp://guest:guest@" + b.Address() }
 func (b *Broker) Dir() string { return b.dir }
 
 // PID returns the ID of the most recently started process.
-func (b *Broker) PID() int { return b.process.cmd.Process.Pid }
+func (b *Broker) PID() int { return b.process.PID() }
 
 // Output returns everything that the broker's processes have printed so far, across restarts.
 func (b *Broker) Output() string {
@@ -119,7 +129,7 @@ func (b *Broker) Await() {
 func (b *Broker) Launch(more ...string) {
 	b.t.Helper()
 	b.from = b.log.len()
-	p, err := launch(b.command(more), b.log)
+	p, err := b.execute(more)
 	if err != nil {
 		b.t.Fatalf("start the broker: %v", err)
 	}
@@ -137,23 +147,30 @@ func (b *Broker) Stop() {
 // Terminate sends SIGTERM and returns the exit code. It fails the test if the broker does not exit.
 func (b *Broker) Terminate() int {
 	b.t.Helper()
-	if err := syscall.Kill(b.PID(), syscall.SIGTERM); err != nil {
-		b.t.Fatalf("SIGTERM: %v", err)
-	}
-	if !b.process.wait(processTimeout) {
+	b.Signal(syscall.SIGTERM)
+	if !Wait(b.process, processTimeout) {
 		b.t.Fatalf("the broker is still running %v after SIGTERM", processTimeout)
 	}
-	return b.process.cmd.ProcessState.ExitCode()
+	return b.process.ExitCode()
 }
 
 // Kill sends SIGKILL and waits until the process has exited.
 func (b *Broker) Kill() {
 	b.t.Helper()
-	if err := b.process.signal(syscall.SIGKILL); err != nil {
-		b.t.Fatalf("SIGKILL: %v", err)
-	}
-	if !b.process.wait(processTimeout) {
+	b.Signal(syscall.SIGKILL)
+	if !Wait(b.process, processTimeout) {
 		b.t.Fatalf("the broker is still running %v after SIGKILL", processTimeout)
+	}
+}
+
+// Process returns the most recently started process.
+func (b *Broker) Process() Process { return b.process }
+
+// Signal sends a signal to the broker.
+func (b *Broker) Signal(s syscall.Signal) {
+	b.t.Helper()
+	if err := b.process.Signal(s); err != nil {
+		b.t.Fatalf("send signal %d to the broker: %v", s, err)
 	}
 }
 
@@ -170,7 +187,7 @@ func (b *Broker) Restart() {
 // Alive reports whether the most recently started process is still running.
 func (b *Broker) Alive() bool {
 	select {
-	case <-b.process.done:
+	case <-b.process.Done():
 		return false
 	default:
 		return true
@@ -181,31 +198,21 @@ func (b *Broker) Alive() bool {
 func (b *Broker) AwaitEnd() {
 	b.t.Helper()
 	select {
-	case <-b.process.done:
+	case <-b.process.Done():
 	case <-time.After(processTimeout):
 		b.t.Fatal("timed out waiting for the broker to exit")
 	}
 }
 
-func (b *Broker) command(more []string) *exec.Cmd {
+func (b *Broker) execute(more []string) (Process, error) {
 	if External() {
-		script := strings.Fields(os.Getenv("LEVERET_TARGET_CMD"))
-		script = append(script, b.port, b.dir)
-		cmd := exec.Command(script[0], script[1:]...)
-		cmd.Env = environment()
-		return cmd
+		script := append(strings.Fields(os.Getenv("LEVERET_TARGET_CMD")), b.port, b.dir)
+		return Under{}.Execute(Program{Binary: script[0], Arguments: script[1:], Output: b.log})
 	}
-	arguments := append([]string{"server", "--data-dir", b.dir, "--amqp", b.Address(),
-		"--http", b.host + ":0", "--metrics", b.host + ":0"}, b.arguments...)
-	cmd := Command(b.t, append(arguments, more...)...)
-	if b.binary != "" {
-		cmd = exec.Command(b.binary, cmd.Args[1:]...)
-	}
-	if len(b.prefix) > 0 {
-		cmd = exec.Command(b.prefix[0], append(b.prefix[1:len(b.prefix):len(b.prefix)], cmd.Args...)...)
-	}
-	cmd.Env = append(environment(), "HOME="+b.dir) // the real home directory may contain an Erlang cookie
-	return cmd
+	return b.executor.Execute(Program{Binary: b.binary, Output: b.log,
+		Environ: append([]string{"HOME=" + b.dir}, b.environ...), // the real home may contain an Erlang cookie
+		Arguments: slices.Concat([]string{"server", "--data-dir", b.dir, "--amqp", b.Address(),
+			"--http", b.host + ":0", "--metrics", b.host + ":0"}, b.arguments, more)})
 }
 
 // awaitLine waits until the output after offset from contains readyLine.
@@ -219,8 +226,8 @@ func (b *Broker) awaitLine(from int) {
 		}
 		select {
 		case <-more:
-		case <-b.process.done:
-			b.t.Fatalf("the broker exited with code %d during startup", b.process.cmd.ProcessState.ExitCode())
+		case <-b.process.Done():
+			b.t.Fatalf("the broker exited with code %d during startup", b.process.ExitCode())
 		case <-deadline:
 			b.t.Fatalf("the broker did not print %q within %v", readyLine, processTimeout)
 		}
@@ -237,7 +244,7 @@ func (b *Broker) awaitConnectionStart() {
 			return
 		}
 		if !b.Alive() {
-			b.t.Fatalf("the external broker exited with code %d during startup", b.process.cmd.ProcessState.ExitCode())
+			b.t.Fatalf("the external broker exited with code %d during startup", b.process.ExitCode())
 		}
 	}
 	b.t.Fatalf("the external broker did not respond on %s within %v", b.Address(), timeout)
@@ -261,10 +268,10 @@ func speaksAMQP(address string) bool {
 // cleanup kills the broker, and logs the end of its output if the test has failed.
 func (b *Broker) cleanup() {
 	if b.process != nil && b.Alive() {
-		_ = b.process.signal(syscall.SIGKILL) // fails if the process has just exited
-		b.process.wait(processTimeout)
+		_ = b.process.Signal(syscall.SIGKILL) // fails if the process has just exited
+		Wait(b.process, processTimeout)
 	}
-	if b.t.Failed() {
+	if b.process != nil && b.t.Failed() {
 		b.t.Logf("output of the broker on %s:\n%s", b.Address(), b.log.tail(logLines))
 	}
 }

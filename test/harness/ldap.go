@@ -68,8 +68,8 @@ func StartLDAP(t testing.TB, d Directory) (port, securePort string) {
 		t.Fatalf("start slapd: %v", err)
 	}
 	t.Cleanup(func() {
-		_ = p.signal(syscall.SIGKILL) // fails if slapd has already exited
-		if !p.wait(processTimeout) {
+		_ = p.Signal(syscall.SIGKILL) // fails if slapd has already exited
+		if !Wait(p, processTimeout) {
 			t.Errorf("slapd is still running %v after SIGKILL", processTimeout)
 		}
 	})

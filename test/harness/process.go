@@ -3,25 +3,66 @@ package harness
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 )
 
-// process is a child process and its output.
+// Program is a command line with its input and output.
+type Program struct {
+	Binary    string // "" means leveret, built from the current source
+	Arguments []string
+	Environ   []string // additional variables
+	Input     string
+	Output    io.Writer // receives both streams
+}
+
+// Executor starts programs.
+type Executor interface {
+	Execute(Program) (Process, error)
+}
+
+// Process is a real or simulated process.
+type Process interface {
+	Signal(syscall.Signal) error
+	Done() <-chan struct{} // closed when the process has exited
+	ExitCode() int         // valid after Done
+	PID() int
+}
+
+// Under is the Executor for real processes. Its elements are a command prefix, such as nsenter.
+type Under []string
+
+// Execute implements Executor.
+func (prefix Under) Execute(p Program) (_ Process, err error) {
+	if p.Binary == "" {
+		if p.Binary, err = binary(); err != nil {
+			return nil, err
+		}
+	}
+	words := slices.Concat(prefix, []string{p.Binary}, p.Arguments)
+	cmd := exec.Command(words[0], words[1:]...)
+	if cmd.Env = append(environment(), p.Environ...); p.Input != "" {
+		cmd.Stdin = strings.NewReader(p.Input)
+	}
+	return launch(cmd, p.Output)
+}
+
+// process is a child process.
 type process struct {
 	cmd  *exec.Cmd
-	log  *output
 	done chan struct{} // closed when the process has exited and cmd.ProcessState is set
 }
 
 // launch starts the command in its own process group.
-func launch(cmd *exec.Cmd, log *output) (*process, error) {
-	p := &process{cmd: cmd, log: log, done: make(chan struct{})}
+func launch(cmd *exec.Cmd, log io.Writer) (*process, error) {
+	p := &process{cmd: cmd, done: make(chan struct{})}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = attributes()
 	cmd.WaitDelay = 2 * time.Second
@@ -43,15 +84,22 @@ func (p *process) run(started chan<- error) {
 	close(p.done)
 }
 
-// signal signals the whole process group, so that it reaches both a start script and its children.
-func (p *process) signal(s syscall.Signal) error {
-	return syscall.Kill(-p.cmd.Process.Pid, s)
+// Signal sends SIGKILL to the whole process group, so that it reaches both a start script and its children.
+func (p *process) Signal(s syscall.Signal) error {
+	if s == syscall.SIGKILL {
+		return syscall.Kill(-p.PID(), s)
+	}
+	return p.cmd.Process.Signal(s)
 }
 
-// wait reports whether the process exited within limit.
-func (p *process) wait(limit time.Duration) bool {
+func (p *process) Done() <-chan struct{} { return p.done }
+func (p *process) ExitCode() int         { return p.cmd.ProcessState.ExitCode() }
+func (p *process) PID() int              { return p.cmd.Process.Pid }
+
+// Wait reports whether the process exited within limit.
+func Wait(p Process, limit time.Duration) bool {
 	select {
-	case <-p.done:
+	case <-p.Done():
 		return true
 	case <-time.After(limit):
 		return false

@@ -141,8 +141,8 @@ func (r *RabbitMQ) await(t testing.TB) {
 
 // cleanup kills the node and its epmd. The node's data is discarded, so it needs no clean shutdown.
 func (r *RabbitMQ) cleanup(t testing.TB) {
-	_ = r.process.signal(syscall.SIGKILL) // fails if the node has already exited
-	if !r.process.wait(processTimeout) {
+	_ = r.process.Signal(syscall.SIGKILL) // fails if the node has already exited
+	if !Wait(r.process, processTimeout) {
 		t.Errorf("RabbitMQ is still running %v after SIGKILL", processTimeout)
 	}
 	epmd := exec.Command("sh", "-c", "epmd -kill") // sh searches the node's PATH

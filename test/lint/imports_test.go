@@ -21,20 +21,23 @@ var table = map[string]allowed{
 	"cluster/internal/codec":          {},
 	"cluster/internal/framing":        {},
 	"cluster/internal/raftutil":       {third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"cluster/transport":               {ours: []string{"internal/nonblock"}},
+	"cluster/transport":               {ours: []string{"internal/hostnet", "internal/nonblock"}},
+	"internal/hostnet":                {},
+	"internal/iolock":                 {},
+	"internal/testnet":                {ours: []string{"internal/hostnet"}},
 	"internal/nonblock":               {},
 	"cluster/transport/transporttest": {},
 	"internal/listenername":           {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
 	"internal/streamtest":             {},
-	"internal/amqp10test":             {ours: []string{"message/amqp10", "protocol/amqp10proto/wire"}},
-	"internal/wstest":                 {third: []string{"github.com/gobwas/ws"}},
+	"internal/amqp10test":             {ours: []string{"internal/testnet", "message/amqp10", "protocol/amqp10proto/wire"}},
+	"internal/wstest":                 {ours: []string{"internal/testnet"}, third: []string{"github.com/gobwas/ws"}},
 	"internal/testport":               {},
 	"internal/testsize":               {},
 	"internal/testwait":               {},
 	"queue/due":                       {},
-	"stream":                          {},
+	"stream":                          {ours: []string{"internal/iolock"}},
 	"stream/entries":                  {third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
 	"stream/records":                  {ours: []string{"stream/entries"}, third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}}, // tests compress
 	// layer 1
@@ -42,7 +45,7 @@ var table = map[string]allowed{
 	"cluster/bootstrap":    {ours: []string{"cluster/transport"}},
 	"cluster/gossip":       {ours: []string{"cluster/transport"}, third: []string{"github.com/hashicorp/memberlist"}},
 	"cluster/metalog":      {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "persistence"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"persistence":          {ours: []string{"stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
+	"persistence":          {ours: []string{"internal/iolock", "stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	"cluster/remotestream": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
 	"fault":                {ours: []string{"message"}},
 	"exchange":             {ours: []string{"message"}},
@@ -52,7 +55,7 @@ var table = map[string]allowed{
 	"cluster/remote":       {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
 	"internal/pcre":        {ours: []string{"internal/lazyregexp"}, third: []string{"github.com/dlclark/regexp2"}},
 	"internal/archivetest": {ours: []string{"archive"}},
-	"internal/trial":       {ours: []string{"persistence", "queue"}},
+	"internal/trial":       {ours: []string{"internal/hostnet", "persistence", "queue"}},
 	"mgmt/ui":              {ours: []string{"internal/lazyregexp"}},
 	"history":              {ours: []string{"message", "queue", "stream"}},
 	// layer 2
@@ -61,18 +64,18 @@ var table = map[string]allowed{
 	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"cluster":        {ours: []string{"stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
+	"cluster":        {ours: []string{"internal/hostnet", "stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
 	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"github.com/gobwas/ws", "golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
-	"amqp/client": {ours: []string{"amqp/wire", "message"}},
-	"link":        {ours: []string{"amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "message/amqp10", "message/convert", "protocol/amqp10proto/client", "protocol/amqp10proto/wire", "queue"}},
+	"amqp/client": {ours: []string{"internal/iolock", "internal/hostnet", "amqp/wire", "message"}},
+	"link":        {ours: []string{"internal/hostnet", "amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "message/amqp10", "message/convert", "protocol/amqp10proto/client", "protocol/amqp10proto/wire", "queue"}},
 
-	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
+	"protocol/amqp10proto/client": {ours: []string{"internal/iolock", "amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
 	"protocol/stomp":      {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}, third: []string{"github.com/gobwas/ws"}},
 	"protocol/stomp/wire": {},
-	"internal/stomptest":  {},
+	"internal/stomptest":  {ours: []string{"internal/testnet"}},
 
 	"protocol/amqp10proto/wire": {ours: []string{"message/amqp10"}},
 	"protocol/amqp10proto":      {ours: []string{"protocol/amqp10proto/wire", "frontend", "message", "message/amqp10", "message/convert", "queue", "queue/filter", "broker", "broker/meta", "fault"}},
@@ -85,7 +88,7 @@ var table = map[string]allowed{
 	"protocol/mqtt":             {ours: []string{"protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/mqtt/wire", "frontend", "message", "message/convert", "queue", "broker"}},
 	"protocol/mqtt/wire":        {},
 	"protocol/mqtt/topic":       {},
-	"internal/mqtttest":         {},
+	"internal/mqtttest":         {ours: []string{"internal/testnet"}},
 	"protocol/mqtt/session":     {ours: []string{"protocol/mqtt/topic", "protocol/mqtt/wire", "message", "broker", "broker/meta"}},
 	"protocol/mqtt/takeover":    {},
 	// The test protocol. It must not import amqp or amqp/wire.
@@ -97,16 +100,16 @@ var table = map[string]allowed{
 	"mgmt/metrics": {ours: []string{"protocol/mqtt/state", "link", "protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
 	"mgmt":         {ours: []string{"protocol/mqtt/state", "protocol/mqtt/topic", "link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "internal/listenername", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"server":            {ours: []string{"internal/iolock", "internal/hostnet", "protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"cmd/leveret/program"}},
-	"cmd/leveret/program": {ours: []string{"archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs", "cmd/leveret/migrate"},
+	"cmd/leveret/program": {ours: []string{"internal/hostnet", "archive", "server", "amqp", "broker", "mgmt", "cmd/leveret/admin", "cmd/leveret/bench", "cmd/leveret/config", "cmd/leveret/ctl", "cmd/leveret/logs", "cmd/leveret/migrate"},
 		third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/sys"}},
-	"cmd/leveret/admin":     {ours: []string{"cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
+	"cmd/leveret/admin":     {ours: []string{"internal/hostnet", "cmd/leveret/ctl"}, third: []string{"github.com/spf13/cobra"}},
 	"cmd/leveret/config":    {ours: []string{"link", "archive/s3", "internal/lazyregexp", "internal/sealed", "login"}, third: []string{"github.com/spf13/cobra"}},
-	"cmd/leveret/ctl":       {ours: []string{"internal/lazyregexp", "internal/listenername", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
-	"cmd/leveret/migrate":   {ours: []string{"amqp/client", "amqp/wire", "message", "cmd/leveret/ctl"}, third: []string{"golang.org/x/term", "github.com/spf13/cobra"}},
+	"cmd/leveret/ctl":       {ours: []string{"internal/hostnet", "internal/lazyregexp", "internal/listenername", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
+	"cmd/leveret/migrate":   {ours: []string{"internal/hostnet", "amqp/client", "amqp/wire", "message", "cmd/leveret/ctl"}, third: []string{"golang.org/x/term", "github.com/spf13/cobra"}},
 	"cmd/leveret/logs":      {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
 	"cmd/leveret/bench":     {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"deploy/dist":           {third: []string{"github.com/goreleaser/nfpm/v2"}},                 // a module of its own
@@ -118,14 +121,14 @@ var table = map[string]allowed{
 	"test/bench":          {ours: []string{"amqp/wire", "message", "message/amqp10", "protocol/amqp10proto/wire", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
 	"test/browser":        {ours: []string{"archive", "login", "server", "server/servertest", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
-	"test/cluster":        {ours: []string{"test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
+	"test/cluster":        {ours: []string{"internal/testnet", "test/harness/testcluster", "test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
 	"test/conversion":     {ours: []string{"internal/testport", "message/amqp10", "server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go"}},
 	"test/crash":          {ours: []string{"test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
 	"test/ctl":            {ours: []string{"test/harness", "test/harness/client"}, third: []string{"github.com/Azure/go-amqp"}},
 	"test/deploy":         {ours: []string{"server/servertest", "test/harness", "test/harness/client", "broker"}, third: []string{"go.yaml.in/yaml/v3", "golang.org/x/net/dns/dnsmessage"}},
 	"test/harness":        {ours: []string{"internal/testport"}},
-	"test/harness/client": {third: []string{"github.com/rabbitmq/amqp091-go"}},
+	"test/harness/client": {ours: []string{"internal/testnet"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 	"test/links":          {ours: []string{"amqp/client", "amqp/wire", "message", "test/harness", "test/harness/client", "test/harness/raw10"}},
 	"test/mqtt":           {ours: []string{"broker", "server", "server/servertest"}, third: []string{"github.com/gobwas/ws"}},
 	"test/ci":             {ours: []string{"test/harness"}},
@@ -133,7 +136,7 @@ var table = map[string]allowed{
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
 	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue"}},
-	"test/harness/raw10":  {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
+	"test/harness/raw10":  {ours: []string{"internal/testnet", "amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
 	"test/shovels":        {ours: []string{"broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},
 	"test/stomp":          {ours: []string{"server/servertest", "test/harness"}},
 	"test/streamload":     {},
@@ -142,11 +145,13 @@ var table = map[string]allowed{
 	"test/management":     {ours: []string{"server", "server/servertest", "test/harness/client"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/michaelklishin/rabbit-hole/v2", "github.com/prometheus/client_golang"}},
 
 	"test/kafka":             {ours: []string{"server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/IBM/sarama"}},
-	"test/harness/kafkaload": {third: []string{"github.com/twmb/franz-go"}},
+	"test/harness/kafkaload": {ours: []string{"internal/testnet"}, third: []string{"github.com/twmb/franz-go"}},
+
+	"test/harness/testcluster": {ours: []string{"archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
 
 	"test/archive":         {ours: []string{"archive/s3", "test/harness", "test/harness/client", "test/harness/seaweed", "test/harness/streams"}, third: []string{"github.com/minio/minio-go/v7", "github.com/twmb/franz-go"}},
 	"test/harness/seaweed": {ours: []string{"internal/testport"}, third: []string{"github.com/minio/minio-go/v7"}},
-	"test/harness/streams": {ours: []string{"test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
+	"test/harness/streams": {ours: []string{"internal/testnet", "test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 }
 
 // inTests lists what the tests of every package may also import.
@@ -179,7 +184,7 @@ var alsoInTests = map[string][]string{
 	"cmd/leveret/program": {"queue", "server/servertest"},
 	"cmd/leveret/logs":    {"server/servertest"},
 	"cmd/leveret/bench":   {"server", "server/servertest"},
-	"test/cluster":        {"persistence", "server"}, // clock_test.go writes an incarnation into a node's metada, third: []string{"github.com/Azure/go-amqp"}},
+	"test/cluster":        {"persistence"}, // clock_test.go writes an incarnation into a node's metadata
 
 	"cmd/leveret/migrate":      {"server", "server/servertest"},
 	"protocol/stomp":           {"broker/meta", "server"},

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // Backlog asks the management API at address (host:port) how many messages a queue of the default
@@ -40,7 +42,7 @@ func Delayed(address, exchange string) (int, error) {
 }
 
 func getJSON(address, path string, into any) error {
-	c := http.Client{Timeout: 10 * time.Second}
+	c := testnet.HTTPClient(10 * time.Second)
 	response, err := c.Get("http://guest:guest@" + address + "/api/" + path)
 	if err != nil {
 		return err

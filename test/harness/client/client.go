@@ -7,11 +7,14 @@ package client
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // Timeout is how long a test waits for an expected event. It is long enough that only a stuck
@@ -33,10 +36,27 @@ func isConnectionLost(err error) bool {
 	return errors.Is(err, amqp.ErrClosed) || errors.As(err, &e) && !e.Server && e.Code == amqp.FrameError
 }
 
+// Dial is amqp.Dial on the network of package testnet.
+func Dial(url string) (*amqp.Connection, error) { return DialUntil(context.Background(), url, Timeout) }
+
+// DialUntil opens a connection whose handshake may take timeout. The connection is dropped when ctx
+// ends, which also interrupts calls that the node never responds to.
+func DialUntil(ctx context.Context, url string, timeout time.Duration) (*amqp.Connection, error) {
+	return amqp.DialConfig(url, amqp.Config{Locale: "en_US", Heartbeat: 10 * time.Second,
+		Dial: func(network, address string) (net.Conn, error) {
+			c, err := testnet.DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			context.AfterFunc(ctx, func() { c.Close() })
+			return c, c.SetDeadline(time.Now().Add(timeout))
+		}})
+}
+
 // Open opens a connection and a channel, both closed when the test ends.
 func Open(t testing.TB, url string) *Channel {
 	t.Helper()
-	connection, err := amqp.Dial(url)
+	connection, err := Dial(url)
 	if err != nil {
 		t.Fatal(err)
 	}

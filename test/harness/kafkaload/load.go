@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 const (
@@ -83,7 +85,7 @@ func (l *Load) newClient(more ...kgo.Opt) *kgo.Client {
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(l.seeds...), kgo.AlwaysRetryEOF(),
 		kgo.MetadataMinAge(100 * time.Millisecond), kgo.MetadataMaxAge(2 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
-		kgo.DialTimeout(2 * time.Second), kgo.RequestTimeoutOverhead(2 * time.Second),
+		kgo.Dialer(testnet.DialContext), kgo.RequestTimeoutOverhead(2 * time.Second),
 		kgo.FetchMaxWait(500 * time.Millisecond)}, more...)...)
 	if err != nil {
 		l.t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 const (
@@ -37,7 +39,7 @@ type Conn struct {
 // Dial connects as the user guest to the default virtual host. The connection is dropped when ctx
 // ends, which also interrupts a call.
 func Dial(ctx context.Context, address string) (*Conn, error) {
-	socket, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", address)
+	socket, err := testnet.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

@@ -3,10 +3,11 @@ package streams
 import (
 	"context"
 	"errors"
-	"net"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const (
@@ -65,14 +66,7 @@ func (l *Load) recordConfirm(k *task, p *publisher, number uint32) {
 
 // openChannel returns a channel whose connection is dropped when ctx ends.
 func openChannel(ctx context.Context, url string) (*amqp.Channel, error) {
-	c, err := amqp.DialConfig(url, amqp.Config{Heartbeat: 10 * time.Second,
-		Dial: func(network, address string) (net.Conn, error) {
-			socket, err := amqp.DefaultDial(10*time.Second)(network, address)
-			if err == nil {
-				context.AfterFunc(ctx, func() { socket.Close() })
-			}
-			return socket, err
-		}})
+	c, err := client.DialUntil(ctx, url, 10*time.Second)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,197 @@
+package testcluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/cmd/leveret/program"
+	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/test/harness"
+)
+
+// latency is the delay of every write to a socket. Without it, a busy client would keep time from advancing.
+const latency = 500 * time.Microsecond
+
+// simulation is the state of one virtual scenario.
+type simulation struct {
+	seed      uint64
+	network   *transporttest.Net
+	stores    map[string]archive.ObjectStore
+	pids      atomic.Int64
+	processes sync.WaitGroup // includes killed processes, which wind down unobserved
+}
+
+// current is the running virtual scenario, or nil. It changes only between scenarios.
+var current *simulation
+
+func runVirtual(t *testing.T, scenario func(*testing.T)) {
+	watchdog := startWatchdog(t.Name())
+	defer watchdog.stop()
+	synctest.Test(t, func(t *testing.T) {
+		watchdog.observe(t)
+		s := &simulation{seed: Seed(), network: transporttest.New(func() time.Duration { return latency })}
+		clients := s.network.Host(ClientIP(clientsNumber), NodeIP(clientsNumber))
+		clients.Unbounded = true
+		testnet.Use(t, clients)
+		current, nextNumber = s, firstNumber
+		t.Cleanup(func() {
+			if current = nil; t.Failed() {
+				t.Logf("repeat with -run '^%s$' -seed=%d -count=50", t.Name(), s.seed)
+			}
+			clients.Close()
+			s.processes.Wait()
+			time.Sleep(2 * time.Minute) // a goroutine that outlasts this has leaked, and fails the test
+		})
+		scenario(t)
+	})
+}
+
+// virtualMachine implements Machine in virtual time.
+type virtualMachine struct {
+	*simulation
+	disk
+	number      int
+	adjustable  atomic.Bool
+	clockOffset atomic.Int64
+}
+
+func newVirtualMachine(t testing.TB, number int, dir string) Machine {
+	if current == nil {
+		t.Fatal("a node must be created inside testcluster.Run, or after testcluster.NeedProcesses")
+	}
+	return &virtualMachine{simulation: current, number: number,
+		disk: disk{dir: dir, free: diskSize, random: rand.New(rand.NewPCG(current.seed, uint64(number)))}}
+}
+
+func (m *virtualMachine) newHost() *transporttest.Host {
+	return m.network.Host(ClientIP(m.number), NodeIP(m.number))
+}
+
+func (m *virtualMachine) Listen(address string) (net.Listener, error) {
+	return m.newHost().Listen(context.Background(), "tcp", address)
+}
+
+func (m *virtualMachine) AddHostName(name, ip string) { m.network.AddName(name, ip) }
+
+func (m *virtualMachine) Partition() { m.network.Isolate(NodeIP(m.number), true) }
+func (m *virtualMachine) Heal()      { m.network.Isolate(NodeIP(m.number), false) }
+
+func (m *virtualMachine) DropPacketsTo(ip string) (heal func()) {
+	m.network.Partition(NodeIP(m.number), ip, true)
+	return func() { m.network.Partition(NodeIP(m.number), ip, false) }
+}
+
+func (m *virtualMachine) LimitBandwidth(megabits int) (restore func()) {
+	m.network.LimitBandwidth(NodeIP(m.number), megabits*1e6/8)
+	return func() { m.network.LimitBandwidth(NodeIP(m.number), 0) }
+}
+
+func (m *virtualMachine) DelaySyncs(p harness.Process, delay time.Duration) (restore func()) {
+	files := p.(*virtualProcess).files
+	files.update(func() { files.syncDelay = delay })
+	return func() { files.update(func() { files.syncDelay = 0 }) }
+}
+
+func (m *virtualMachine) UseAdjustableClock(on bool)          { m.adjustable.Store(on) }
+func (m *virtualMachine) SetClockOffset(offset time.Duration) { m.clockOffset.Store(int64(offset)) }
+
+// offsetClock implements queue.Clock.
+type offsetClock struct{ offset *atomic.Int64 }
+
+func (c offsetClock) Now() time.Time { return time.Now().Add(time.Duration(c.offset.Load())) }
+
+func (offsetClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
+
+// virtualProcess is one run of the leveret command. It implements harness.Process.
+type virtualProcess struct {
+	pid       int
+	sockets   *transporttest.Host
+	files     *mount
+	terminate context.CancelFunc
+	done      chan struct{}
+
+	mu     sync.Mutex // guards the fields below
+	output io.Writer  // nil once the process has ended
+	code   int
+}
+
+func (m *virtualMachine) Execute(spec harness.Program) (harness.Process, error) {
+	if spec.Binary != "" {
+		return nil, fmt.Errorf("%s cannot run in virtual time; call testcluster.NeedProcesses", spec.Binary)
+	}
+	p := &virtualProcess{pid: int(m.pids.Add(1)), sockets: m.newHost(), files: m.mount(), output: spec.Output,
+		done: make(chan struct{})}
+	ctx, cancel := context.WithCancel(hostnet.With(context.Background(), p.sockets))
+	p.terminate = cancel
+	adjustable := m.adjustable.Load()
+	command := program.Process{Environ: spec.Environ, Stdin: strings.NewReader(spec.Input), Stdout: p, Stderr: p,
+		Simulate: func(o *server.Options) {
+			if o.Trial.Disk, o.Archive = p.files, m.stores; adjustable {
+				o.Clock = offsetClock{&m.clockOffset}
+			}
+		}}
+	m.processes.Go(func() { p.end(command.Run(ctx, spec.Arguments)) })
+	return p, nil
+}
+
+// end cuts the process off from its output and the network, and reports its exit.
+func (p *virtualProcess) end(code int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.output != nil {
+		p.output, p.code = nil, code
+		p.sockets.Close()
+		close(p.done)
+	}
+}
+
+func (p *virtualProcess) Write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return cmp.Or(p.output, io.Discard).Write(b)
+}
+
+func (p *virtualProcess) Signal(s syscall.Signal) (err error) {
+	select {
+	case <-p.done:
+		return os.ErrProcessDone
+	default:
+	}
+	switch s {
+	case syscall.SIGTERM:
+		p.terminate()
+	case syscall.SIGKILL:
+		p.end(-1) // first, so that nobody sees how the node reacts to its failed disk
+		err = p.files.cutPower()
+		p.terminate()
+		time.Sleep(time.Microsecond) // lets file operations that bypass the mount finish before a restart
+	case syscall.SIGSTOP, syscall.SIGCONT:
+		p.sockets.Freeze(s == syscall.SIGSTOP)
+		p.files.update(func() { p.files.frozen = s == syscall.SIGSTOP })
+	default:
+		err = fmt.Errorf("signal %v is not simulated", s)
+	}
+	return err
+}
+
+func (p *virtualProcess) Done() <-chan struct{} { return p.done }
+func (p *virtualProcess) ExitCode() int         { return p.code }
+
+// PID returns a number that no real process has, because Linux allows at most 1<<22.
+func (p *virtualProcess) PID() int { return 1<<30 + p.pid }
