@@ -29,7 +29,7 @@ func (r *runner) coverage(rows []row) error {
 		r.stage = row.stage
 		r.buildBinaries(g, dir+"/leveret", cover+" ")
 		// The go command points GOCOVERDIR at a directory that it deletes, so -exec sets the variable again.
-		r.test(g.with(cover, "-race=false", "-exec=env GOCOVERDIR=$PWD/"+counters+" "+g.value("-exec"),
+		r.test(g.with(cover, "-count=1", "-race=false", "-exec=env GOCOVERDIR=$PWD/"+counters+" "+g.value("-exec"),
 			"-test.gocoverdir=$PWD/"+counters))
 	}
 	flags := " -i=" + counters + " -pkg=" + strings.Join(strings.Fields(string(packages)), ",")

@@ -131,3 +131,19 @@ func TestStressRepeatsChangedTests(t *testing.T) {
 		}
 	}
 }
+
+func TestCoverageAddsUpTestsAndProcesses(t *testing.T) {
+	enterSample(t)
+	t.Setenv("LEVERET_BIN", "stale")
+	write(t, "cmd/leveret/main.go", "package main\nfunc main() { print() }\nfunc f() { print() }\nfunc g() { print() }")
+	write(t, "cmd/leveret/main_test.go", `package main; import "testing"; func TestF(*testing.T) { f() }`)
+	write(t, "test/go.mod", "module "+module+"/test\ngo 1.26\n")
+	write(t, "test/s/s_test.go", `package s; import ("os"; "os/exec"; "testing")
+func TestProcess(*testing.T) { exec.Command(os.Getenv("LEVERET_BIN")).Run() }`)
+	var out strings.Builder
+	r := &runner{out: &out}
+	err := r.coverage([]row{{unit, "", "go test ./cmd/..."}, {e2e, "", suite + "./s"}})
+	if err != nil || !summarize(&out, r.results) || !strings.Contains(out.String(), "66.7%") {
+		t.Errorf("want two of three statements covered (error: %v):\n%s", err, &out)
+	}
+}
