@@ -17,8 +17,7 @@ import (
 // the same link must be able to send it once there is space.
 func TestAMQP10FullDisk(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	broker := startOnSmallDisk(t)
 	client.Open(t, broker.URL()).Declare("q", true, nil)

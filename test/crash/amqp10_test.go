@@ -42,8 +42,7 @@ func expectBare(t *testing.T, s *amqp10test.Session, queue string, outcome uint6
 // exchange. Both the restarted broker and a restored backup must deliver them unchanged, and again as dead letters.
 func TestAMQP10BareMessage(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	broker := harness.Start(t)
 	c := client.Open(t, broker.URL())

@@ -101,8 +101,7 @@ func must(t *testing.T, err error) {
 // RabbitMQ starts with fewer messages.
 func TestCorruption(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test depends on Leveret's storage format")
-		return
+		t.Skip("this test depends on Leveret's storage format")
 	}
 	intact := populatedDataDir(t)
 	for _, c := range []struct {

@@ -97,8 +97,7 @@ func messageNumber(t *testing.T, d amqp.Delivery) int {
 // eventually arrive, and none may arrive twice.
 func TestFeaturesKill(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: an external broker gives weaker guarantees")
-		return
+		t.Skip("an external broker gives weaker guarantees")
 	}
 	api := "127.0.0.1:" + testport.Reserve(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})

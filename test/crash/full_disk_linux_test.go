@@ -42,8 +42,7 @@ func startOnSmallDisk(t *testing.T) *harness.Broker {
 // to declare queues and free space, and no confirmed message may be lost.
 func TestFullDisk(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	broker := startOnSmallDisk(t)
 	publisher := client.Open(t, broker.URL())
@@ -101,8 +100,7 @@ func TestFullDisk(t *testing.T) {
 // space.
 func TestFullDiskForLargeMessage(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	broker := startOnSmallDisk(t)
 	publisher, consumer := client.Open(t, broker.URL()), client.Open(t, broker.URL())

@@ -157,8 +157,8 @@ const (
 	upstreamFQ = `{"uri": "amqp://", "queue": "fq.in"}`
 )
 
-// TestImportedLinksStayDormant lets each release import links, which it never runs. After the upgrade they must stay
-// dormant, even though each start imports the same file again, until they are set or restarted.
+// TestImportedLinksStayDormant imports links with the releases that cannot run them. After the upgrade they must
+// stay dormant, even though each start imports the same file again, until they are set or restarted.
 func TestImportedLinksStayDormant(t *testing.T) {
 	t.Parallel()
 	for _, release := range []string{harness.Release1, harness.Release2} {

@@ -99,8 +99,7 @@ func (d *freezableConn) Read(b []byte) (int, error) {
 // TestSecondProcess starts a broker on a data directory that is in use.
 func TestSecondProcess(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	broker := harness.Start(t)
 	channel := client.Open(t, broker.URL())
@@ -119,8 +118,7 @@ func TestSecondProcess(t *testing.T) {
 // TestNewerFormat starts a broker on a directory that a later version wrote.
 func TestNewerFormat(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	broker := harness.Start(t)
 	broker.Stop()

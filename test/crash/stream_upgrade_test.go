@@ -15,7 +15,7 @@ import (
 func TestStreamUpgrade(t *testing.T) {
 	t.Parallel()
 	ends := map[string]func(*harness.Broker){"stopped": (*harness.Broker).Stop, "killed": (*harness.Broker).Kill}
-	for _, release := range []string{harness.Release1, harness.Release2} {
+	for _, release := range harness.Releases {
 		for name, end := range ends {
 			t.Run(release+"/"+name, func(t *testing.T) {
 				t.Parallel()

@@ -14,8 +14,10 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/olddata"
 )
 
 // TestUpgrade lets each release write a data directory, which the current version takes over after a
@@ -23,27 +25,18 @@ import (
 // LEVERET_UPGRADE_SEED selects another workload.
 func TestUpgrade(t *testing.T) {
 	if harness.External() {
-		t.Log("skipped: this test does not apply to an external broker")
-		return
+		t.Skip("this test does not apply to an external broker")
 	}
 	seed, _ := strconv.ParseUint(os.Getenv("LEVERET_UPGRADE_SEED"), 10, 64) // 0 if unset
-	for r, release := range []string{harness.Release1, harness.Release2} {
-		for h, handover := range []string{"stopped", "killed", "backup"} {
+	for r, release := range harness.Releases {
+		for h, handover := range handovers {
 			t.Run(release+"/"+handover, func(t *testing.T) {
 				old := harness.Released(t, release)
 				b := harness.StartWith(t, harness.Options{Binary: old})
 				m := &upgradeModel{t: t, random: rand.New(rand.NewPCG(seed, uint64(3*r+h))),
 					queues: map[string][]string{}}
 				m.work(b, 60)
-				switch handover {
-				case "stopped":
-					b.Stop()
-				case "killed":
-					b.Kill()
-				case "backup":
-					b = restoreBackup(t, b, old)
-				}
-				b.UseBinary("")
+				b = handOver(t, b, handover, harness.Options{Binary: old})
 				for range 4 {
 					b.Start()
 					m.work(b, 15)
@@ -60,20 +53,77 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// restoreBackup takes a backup with the old binary and restores it with the current one. It returns a
-// broker for the restored directory that is not started.
-func restoreBackup(t *testing.T, b *harness.Broker, old string) *harness.Broker {
-	file, dir := filepath.Join(t.TempDir(), "backup"), t.TempDir()
-	for _, cmd := range []*exec.Cmd{
-		exec.Command(old, "ctl", "--data-dir", b.Dir(), "backup", file),
-		harness.Command(t, "ctl", "restore", file, "--data-dir", dir),
-	} {
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", cmd, err, out)
+// TestUpgradeAllFeatures lets a release write the data of every protocol and work queue feature. The current version
+// takes it over, adds to it before a kill and before a stop, and reads everything back.
+func TestUpgradeAllFeatures(t *testing.T) {
+	if harness.External() {
+		t.Skip("this test does not apply to an external broker")
+	}
+	t.Parallel()
+	for _, release := range harness.Releases[slices.Index(harness.Releases, harness.Release3):] {
+		for _, handover := range handovers {
+			t.Run(release+"/"+handover, func(t *testing.T) {
+				t.Parallel()
+				n, arguments := serveAllProtocols(t)
+				o := harness.Options{Binary: harness.Released(t, release), Arguments: arguments}
+				b := harness.StartWith(t, o)
+				n.AMQP = b.Address()
+				data := olddata.Write(t, n)
+				b = handOver(t, b, handover, o)
+				n.AMQP = b.Address()
+				for _, end := range []func(){b.Kill, b.Stop} {
+					b.Start()
+					data.Extend(t, n)
+					end()
+				}
+				b.Start()
+				data.Verify(t, n)
+			})
 		}
 	}
-	b.Kill()
-	return harness.Prepare(t, harness.Options{Dir: dir})
+}
+
+// serveAllProtocols returns an address for each listener except AMQP, and the broker's arguments that open them.
+func serveAllProtocols(t *testing.T) (olddata.Node, []string) {
+	config := "enabled_plugins = " + olddata.Plugins + "\nkafka.allow_anonymous = true\n"
+	listen := func(protocol string) string {
+		address := "127.0.0.1:" + testport.Reserve(t)
+		config += protocol + ".listeners.tcp.default = " + address + "\n"
+		return address
+	}
+	n := olddata.Node{HTTP: "127.0.0.1:" + testport.Reserve(t), Stream: listen("stream"), Kafka: listen("kafka"),
+		MQTT: listen("mqtt"), STOMP: listen("stomp")}
+	file := filepath.Join(t.TempDir(), "leveret.conf")
+	must(t, os.WriteFile(file, []byte(config), 0o600))
+	return n, []string{"--config", file, "--http", n.HTTP}
+}
+
+// handovers are the ways in which the current version gets the data of a release.
+var handovers = []string{"stopped", "killed", "backup"}
+
+// handOver ends a release that was started with o. It returns a broker of the current version that has the data and is
+// not started. The release takes the backup, and the current version restores it.
+func handOver(t *testing.T, b *harness.Broker, handover string, o harness.Options) *harness.Broker {
+	switch handover {
+	case "stopped":
+		b.Stop()
+	case "killed":
+		b.Kill()
+	case "backup":
+		file, dir := filepath.Join(t.TempDir(), "backup"), t.TempDir()
+		for _, cmd := range []*exec.Cmd{
+			exec.Command(o.Binary, "ctl", "--data-dir", b.Dir(), "backup", file),
+			harness.Command(t, "ctl", "restore", file, "--data-dir", dir),
+		} {
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Fatalf("%s: %v\n%s", cmd, err, out)
+			}
+		}
+		b.Kill()
+		b = harness.Prepare(t, harness.Options{Dir: dir, Arguments: o.Arguments})
+	}
+	b.UseBinary("")
+	return b
 }
 
 // upgradeModel holds the confirmed messages that each queue must contain, in order. A queue's name
