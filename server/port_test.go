@@ -24,7 +24,7 @@ import (
 // newPort returns options for a standalone node whose Port fails the test at a join.
 func newPort(t *testing.T, secret string) server.Options {
 	t.Helper()
-	dir := t.TempDir()
+	dir := testport.SocketDir(t)
 	o := server.Options{DataDir: dir, NodeName: "a@127.0.0.1", ControlSocket: filepath.Join(dir, "s")}
 	port := server.NewPort(o.ControlSocket, func(node string) error {
 		t.Errorf("%s was taken for a joining node", node)

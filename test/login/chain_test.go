@@ -15,6 +15,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -246,7 +247,7 @@ func TestManagementAPIHasOwnBackends(t *testing.T) {
 		}
 		return http.StatusOK, "allow"
 	})
-	socket := filepath.Join(t.TempDir(), "ctl.sock")
+	socket := filepath.Join(testport.SocketDir(t), "ctl.sock")
 	s := startNode(t, server.Options{
 		Logins:        login.Options{Backends: onlyBackend("http"), Web: onlyBackend("internal"), HTTP: web.options()},
 		ControlSocket: socket,

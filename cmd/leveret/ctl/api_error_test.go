@@ -5,10 +5,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testport"
 )
 
 func TestConnectionErrorOmitsPlaceholderURL(t *testing.T) {
-	api, err := newAPIClient(t.Context(), "", filepath.Join(t.TempDir(), "none"), 0)
+	api, err := newAPIClient(t.Context(), "", filepath.Join(testport.SocketDir(t), "none"), 0)
 	if err != nil {
 		t.Fatal(err)
 	}

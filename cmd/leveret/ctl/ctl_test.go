@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testport"
 )
 
 // fakeNode serves canned management API responses on a control socket.
@@ -41,7 +43,7 @@ func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve starts the node and returns the data directory that contains its socket.
 func (n *fakeNode) serve(t *testing.T) string {
 	t.Helper()
-	dir := t.TempDir()
+	dir := testport.SocketDir(t)
 	l, err := net.Listen("unix", filepath.Join(dir, "ctl.sock"))
 	if err != nil {
 		t.Fatal(err)
