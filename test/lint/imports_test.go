@@ -65,7 +65,7 @@ var table = map[string]allowed{
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"internal/hostnet", "stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
-	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"github.com/gobwas/ws", "golang.org/x/sys", "github.com/twmb/franz-go/pkg/kmsg"}},
+	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"github.com/gobwas/ws", "golang.org/x/sys"}},
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"amqp/client": {ours: []string{"internal/iolock", "internal/hostnet", "amqp/wire", "message"}},
@@ -93,6 +93,7 @@ var table = map[string]allowed{
 	"protocol/mqtt/takeover":    {},
 	// The test protocol. It must not import amqp or amqp/wire.
 	"frontend/internal/lineproto": {ours: []string{"frontend", "message", "queue", "broker"}},
+	"frontend/internal/contract":  {ours: []string{"amqp", "broker/meta", "broker", "frontend", "message", "queue", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "protocol/mqtt", "protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/wire", "protocol/stomp", "stream/records"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 
 	"archive/export": {ours: []string{"archive", "message", "message/convert", "queue", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/klauspost/compress"}},
 	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
@@ -138,7 +139,7 @@ var table = map[string]allowed{
 	"test/lint":           {ours: []string{"queue", "test/harness"}, third: []string{"golang.org/x/exp/apidiff"}},
 	"test/harness/raw10":  {ours: []string{"internal/testnet", "amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
 	"test/shovels":        {ours: []string{"broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},
-	"test/stomp":          {ours: []string{"server/servertest", "test/harness"}},
+	"test/stomp":          {ours: []string{"server", "server/servertest", "test/harness"}},
 	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
 	"test/systems":        {},
@@ -175,7 +176,6 @@ var alsoInTests = map[string][]string{
 	"protocol/mqtt/topic": {"exchange"},
 	"stream":              {"persistence"},
 	"history":             {"persistence"},
-	"frontend":            {"amqp", "broker/meta", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "protocol/mqtt", "protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/wire", "protocol/stomp", "stream/records"}, // the contract test
 	"mgmt/metrics":        {"broker/meta"},
 	"broker":              {"cluster/remote", "internal/trial"},
 	"protocol/mqtt/state": {"broker/meta"},
@@ -188,7 +188,7 @@ var alsoInTests = map[string][]string{
 	"test/cluster":        {"persistence"}, // clock_test.go writes an incarnation into a node's metadata
 
 	"cmd/leveret/migrate":      {"server", "server/servertest"},
-	"protocol/stomp":           {"broker/meta", "server"},
+	"protocol/stomp":           {"broker/meta"},
 	"protocol/kafka/recordset": {"message", "message/amqp10"},
 	"protocol/kafka":           {"broker/meta"},
 	"protocol/streamproto":     {"amqp", "message/amqp10", "broker/meta", "internal/trial", "server", "server/servertest"},

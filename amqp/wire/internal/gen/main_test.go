@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -12,11 +11,7 @@ import (
 
 // The committed methods_gen.go matches the generator's output.
 func TestGeneratedFileIsCurrent(t *testing.T) {
-	out := filepath.Join(t.TempDir(), "methods_gen.go")
-	if b, err := exec.Command("go", "run", ".", "-o", out).CombinedOutput(); err != nil {
-		t.Fatalf("generate: %v\n%s", err, b)
-	}
-	fresh, err := os.ReadFile(out)
+	fresh, err := generate()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package frontend_test
+package contract_test
 
 import (
 	"encoding/binary"

@@ -1,4 +1,6 @@
-package frontend_test
+// Package contract_test checks the rules that every protocol server must follow. It is separate from the tests of
+// package frontend, because Go would otherwise compile all protocol servers a second time.
+package contract_test
 
 import (
 	"encoding/base64"
