@@ -273,9 +273,7 @@ func (c *client) get(queue, settle string, requeue bool) (body string) {
 // either succeed or close only its own channel.
 func TestArbitraryArguments(t *testing.T) {
 	t.Parallel()
-	if externalBroker() != nil {
-		return // RabbitMQ closes the connection for some of these inputs
-	}
+	skipIfExternal(t, "RabbitMQ closes the connection for some of these inputs")
 	d := generator{rand.New(rand.NewPCG(arbitrarySeed, 1))}
 	c := newClient(t, servertest.Start(t).Addr())
 	types := []string{"direct", "fanout", "topic", "headers", "x-consistent-hash", "x-modulus-hash", "x-random", "x-local-random", "x-recent-history", "x-message-deduplication", "x-delayed-message"}
@@ -316,9 +314,7 @@ func isStream(declare map[string]any) bool {
 // working, before and after the restart.
 func TestArbitraryMessages(t *testing.T) {
 	t.Parallel()
-	if externalBroker() != nil {
-		return // RabbitMQ does not have all of these types
-	}
+	skipIfExternal(t, "RabbitMQ does not have all of these types")
 	dir := t.TempDir()
 	t.Run("messages", func(t *testing.T) {
 		s := servertest.Start(t, servertest.Options{Dir: dir, HTTP: "127.0.0.1:0"})

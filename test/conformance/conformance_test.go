@@ -31,7 +31,7 @@ func TestRecordedScenarios(t *testing.T) {
 func TestNewestScenarios(t *testing.T) {
 	t.Parallel()
 	if f := externalBroker(); f != nil && f.level != newestLevel {
-		return
+		skipIfExternal(t, "the broker has another compatibility level")
 	}
 	scenarios, _ := loadNewest(t)
 	list, err := loadDifferences(testdata, "testdata/levels/newest.json")
@@ -71,9 +71,7 @@ func TestOwnScenarios(t *testing.T) {
 // again with every queue replicated where possible. Clients must not see a difference.
 func TestRemoteQueues(t *testing.T) {
 	t.Parallel()
-	if externalBroker() != nil {
-		return // these options require an in-process broker
-	}
+	skipIfExternal(t, "these options require an in-process broker")
 	for _, k := range []struct{ scenarios, differences, skipped string }{
 		{"testdata", "levels/recorded.json", "not-yet.txt"},
 		{"testdata/own", "levels/own.json", "own-not-yet.txt"},
@@ -194,8 +192,8 @@ func loadNewest(t *testing.T) (list []scenario, byName map[string]scenario) {
 func mustLoad(t *testing.T, dir string) []scenario {
 	t.Helper()
 	scenarios, err := loadScenarios(testdata, dir)
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(scenarios) == 0 {
+		t.Fatalf("%s has %d scenarios: %v", dir, len(scenarios), err)
 	}
 	return scenarios
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // TestRandomSessions runs random sessions against RabbitMQ and Leveret, and prints a minimized
-// session for each difference. It does nothing unless it is run by oracle.sh, which starts
+// session for each difference. It is skipped unless it is run by oracle.sh, which starts
 // RabbitMQ. It tests 100 consecutive seeds, starting at LEVERET_SEED.
 //
 //	./oracle.sh -timeout 1h -run Random -parallel 8 -count 20
@@ -24,7 +24,7 @@ import (
 func TestRandomSessions(t *testing.T) {
 	oracle := externalBroker()
 	if oracle == nil || !oracle.oracle {
-		return
+		t.Skip("needs RabbitMQ; run it with oracle.sh")
 	}
 	first, err := strconv.ParseInt(os.Getenv("LEVERET_SEED"), 10, 64)
 	if err != nil {

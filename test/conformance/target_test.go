@@ -25,6 +25,14 @@ func externalBroker() *broker {
 	}
 }
 
+// skipIfExternal skips a test that does not apply to the broker at LEVERET_TARGET.
+func skipIfExternal(t *testing.T, reason string) {
+	t.Helper()
+	if externalBroker() != nil {
+		t.Skip(reason)
+	}
+}
+
 // target returns the broker under test. That is the external broker if there is one, and otherwise
 // a new in-process broker with a fake clock and, if http is set, the management API.
 func target(t *testing.T, o servertest.Options, http bool) broker {

@@ -14,9 +14,7 @@ import (
 // one node, and the other node hosts all queues.
 func TestTwoNodes(t *testing.T) {
 	t.Parallel()
-	if externalBroker() != nil {
-		return
-	}
+	skipIfExternal(t, "the test starts its own cluster")
 	const level = "3.13"
 	list, err := loadDifferences(testdata, "testdata/levels/recorded.json")
 	if err != nil {

@@ -119,6 +119,9 @@ var expectedSkips = map[string]string{
 	"test/deploy/install_linux_test.go": "two installation methods need other operating systems",
 	"persistence/disks_linux_test.go":   "the kernel may be unable to mount xfs or btrfs",
 	"server/full_disk_linux_test.go":    "the kernel may be unable to mount btrfs",
+	"cmd/leveret/admin/admin_test.go":   "the machine may have no IPv6",
+	"test/conformance/random_test.go":   "only oracle.sh starts the RabbitMQ that it compares with",
+	"test/conformance/target_test.go":   "some tests do not apply to the RabbitMQ that oracle.sh starts",
 }
 
 // A test may skip under -short, because "make ci-full" also runs it without that flag, and against an

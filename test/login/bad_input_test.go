@@ -103,9 +103,6 @@ func TestMalformedLDAPResponsesAreRefused(t *testing.T) {
 // Special characters in names are escaped in DNs, search filters and patterns.
 func TestLDAPEscapesSpecialCharacters(t *testing.T) {
 	s := startLDAP(t, "auth")
-	if s == nil {
-		return
-	}
 	common := fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, `, s.port)
 	const lookup = `{dn_lookup_attribute, "uid"}, {dn_lookup_base, "dc=example,dc=org"}, {dn_lookup_bind, {"cn=reader,dc=example,dc=org", "reader-pw"}}`
 	for _, settings := range []string{defaultDNPattern, lookup} {

@@ -102,9 +102,7 @@ func TestBackendsInOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			directory := &ldapServer{port: 1}
 			if strings.Contains(name, "ldap") {
-				if directory = startLDAP(t, "auth"); directory == nil {
-					return
-				}
+				directory = startLDAP(t, "auth")
 			}
 			web := newAuthService(t, c.respond)
 			o, err := parseConfig(t, "rabbitmq.conf", c.file(web, directory, keys))

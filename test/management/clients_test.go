@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net/http"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -156,7 +157,7 @@ func TestRabbitHoleCloses(t *testing.T) {
 func (b *node) runAdmin(t *testing.T, script string, args ...string) string {
 	t.Helper()
 	host, port, _ := strings.Cut(b.HTTPAddr(), ":")
-	cmd := exec.CommandContext(t.Context(), script, append([]string{"-H", host, "-P", port}, args...)...)
+	cmd := exec.CommandContext(t.Context(), "python3", append([]string{script, "-H", host, "-P", port}, args...)...)
 	var errs bytes.Buffer
 	cmd.Stderr = &errs
 	out, err := cmd.Output()
@@ -166,12 +167,19 @@ func (b *node) runAdmin(t *testing.T, script string, args ...string) string {
 	return string(out)
 }
 
-// TestRabbitMQAdmin drives the API with RabbitMQ's rabbitmqadmin script, if it is installed.
+// TestRabbitMQAdmin drives the API with RabbitMQ's rabbitmqadmin script.
 func TestRabbitMQAdmin(t *testing.T) {
-	script, err := exec.LookPath("rabbitmqadmin")
+	if testing.Short() {
+		t.Skip("needs Python and RabbitMQ's rabbitmqadmin")
+	}
+	// PATH is not searched, because Leveret installs a command of the same name.
+	script, err := exec.LookPath("../../bin/rabbitmq/usr/bin/rabbitmqadmin")
 	if err != nil {
-		t.Log("rabbitmqadmin is not installed")
-		return
+		installed, _ := filepath.Glob("/usr/lib/rabbitmq/lib/*/plugins/*/priv/www/cli/rabbitmqadmin") // a valid pattern
+		if len(installed) == 0 {
+			t.Fatalf("rabbitmqadmin is missing: run test/rabbitmq.sh: %v", err)
+		}
+		script = installed[0]
 	}
 	b := startNode(t)
 	file := t.TempDir() + "/definitions.json"

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"context"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -220,19 +219,21 @@ func TestRequestTimeout(t *testing.T) {
 // TestLocalhost checks that localhost reaches both IPv4 and IPv6 loopback without the resolver.
 func TestLocalhost(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:0", "[::1]:0"} {
-		l, err := net.Listen("tcp", addr)
-		if err != nil {
-			t.Logf("%s: %v", addr, err) // a machine without IPv6
-			continue
-		}
-		_, port, _ := net.SplitHostPort(l.Addr().String())
-		c, err := dial(context.Background(), "tcp", "localhost:"+port)
-		if err != nil {
-			t.Errorf("%s: %v", addr, err)
-		} else {
+		t.Run(addr, func(t *testing.T) {
+			l, err := net.Listen("tcp", addr)
+			if err != nil && addr == "[::1]:0" {
+				t.Skipf("this machine has no IPv6: %v", err)
+			} else if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			_, port, _ := net.SplitHostPort(l.Addr().String())
+			c, err := dial(t.Context(), "tcp", "localhost:"+port)
+			if err != nil {
+				t.Fatal(err)
+			}
 			c.Close()
-		}
-		l.Close()
+		})
 	}
 }
 
