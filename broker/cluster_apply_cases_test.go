@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -286,9 +286,7 @@ func TestPolicyWaitsForTheCommit(t *testing.T) {
 		})
 		done <- err
 	}()
-	for len(n.Policies(false)) == 0 {
-		runtime.Gosched()
-	}
+	testwait.Eventually(t, "the policy is proposed", func() bool { return len(n.Policies(false)) > 0 })
 	if v, _ := n.Queue("/", "q"); v.Effective["max-length"] != nil {
 		t.Errorf("before the commit the policy is %v", v.Effective)
 	}

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 // newTestStore combines l with a new metadata file and the streams of fs.
@@ -100,27 +102,8 @@ func TestBackupDuringAppends(t *testing.T) {
 			step()
 		}
 		await(t, l, everything)
-		if !waitFor(func() bool { return oldestSegment(l) > oldestThen }) {
-			t.Error("nothing is reclaimed after the backup")
-		}
+		testwait.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > oldestThen })
 	}
-}
-
-// waitFor yields to the log's goroutines until done returns true, and reports whether it did.
-func waitFor(done func() bool) bool {
-	for range 1_000_000 {
-		if done() {
-			return true
-		}
-		<-yieldChan()
-	}
-	return done()
-}
-
-func yieldChan() <-chan struct{} {
-	c := make(chan struct{})
-	go close(c)
-	return c
 }
 
 // While a backup waits for a slow reader, appends continue and the segments that the backup needs
@@ -152,9 +135,7 @@ func TestBackupPinsSegments(t *testing.T) {
 	if err := s.Backup(t.Context(), out); err != nil {
 		t.Fatal(err)
 	}
-	if !waitFor(func() bool { return oldestSegment(l) > first }) {
-		t.Error("nothing is reclaimed after the backup")
-	}
+	testwait.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > first })
 	_, r, _ := restoredLog(t, out.Bytes())
 	if r.check(t); len(r.live) != 1000 {
 		t.Errorf("%d messages, want the 1000 from before the backup", len(r.live))

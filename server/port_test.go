@@ -18,6 +18,7 @@ import (
 	"weak"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -131,11 +132,10 @@ func TestPortDoesNotKeepAStoppedNodeInMemory(t *testing.T) {
 				t.Fatal(err)
 			}
 			stopped := weak.Make(s)
-			for deadline := time.Now().Add(30 * time.Second); stopped.Value() != nil; runtime.Gosched() {
-				if runtime.GC(); time.Now().After(deadline) {
-					t.Fatal("the stopped node is still in memory")
-				}
-			}
+			testwait.Eventually(t, "the stopped node is freed", func() bool {
+				runtime.GC()
+				return stopped.Value() == nil
+			})
 		})
 	}
 }

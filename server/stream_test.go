@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -224,11 +225,5 @@ func fillStream(t *testing.T, s *Server, name string) {
 // awaitFiles waits until files returns want names.
 func awaitFiles(t *testing.T, files func() []string, want int) {
 	t.Helper()
-	for late := time.After(time.Minute); len(files()) != want; {
-		select {
-		case <-late:
-			t.Fatalf("%v, want %d files", files(), want)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
+	testwait.Value(t, fmt.Sprint(want, " files"), files, func(got []string) bool { return len(got) == want })
 }

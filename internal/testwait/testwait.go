@@ -16,12 +16,29 @@ const Limit = time.Minute
 // testing/synctest bubble it waits in virtual time.
 func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
+	if !poll(condition) {
+		t.Fatalf("timed out after %v waiting for: %s", Limit, what)
+	}
+}
+
+// Value polls get until it returns a value that is wanted, and returns that value. It waits like Eventually, and
+// reports the last value after a timeout.
+func Value[T any](t testing.TB, what string, get func() T, wanted func(T) bool) (last T) {
+	t.Helper()
+	if !poll(func() bool { last = get(); return wanted(last) }) {
+		t.Fatalf("timed out after %v waiting for: %s; got %+v", Limit, what, last)
+	}
+	return last
+}
+
+func poll(condition func() bool) bool {
 	for start := time.Now(); !condition(); {
 		waited := time.Since(start)
 		if waited > Limit {
-			t.Fatalf("timed out after %v waiting for: %s", Limit, what)
+			return false
 		}
 		// The pause grows, so that a short wait ends promptly and a long one uses little CPU.
 		time.Sleep(min(time.Millisecond+waited/10, 50*time.Millisecond))
 	}
+	return true
 }

@@ -5,7 +5,6 @@ import (
 	"io"
 	"math"
 	"net"
-	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -88,9 +88,7 @@ func TestCloseWithUnreadRequestsDoesNotReset(t *testing.T) {
 	sync := <-log.held
 	c.write(bytes.Repeat(encodeRequest(&kmsg.MetadataRequest{}, 3), baseBufferSize/16))
 	f.registry.CloseConnections("test")
-	for len(f.registry.Connections()) > 0 {
-		runtime.Gosched()
-	}
+	testwait.Eventually(t, "the connection is closed", func() bool { return len(f.registry.Connections()) == 0 })
 	sync()
 	_, err = io.Copy(io.Discard, c.nc)
 	check(t, err)

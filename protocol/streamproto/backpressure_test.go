@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
@@ -83,7 +84,7 @@ func TestUnconfirmedBytesAreLimited(t *testing.T) {
 		written <- err
 	}()
 	published := func() uint64 { return n.view(c).Stream.Publishers[0].Published }
-	eventually(t, "8 MiB are unconfirmed", func() bool { return published() >= 80 })
+	testwait.Eventually(t, "8 MiB are unconfirmed", func() bool { return published() >= 80 })
 	c.next(wire.Heartbeat) // gives the server time to read more than it should
 	if got := published(); got > 85 || len(c.backlog) > 0 {
 		t.Errorf("the server has read %d messages of 100 KiB and sent %v, but has synced none", got, c.backlog)
@@ -102,7 +103,7 @@ func TestPublishersWaitForDisk(t *testing.T) {
 	disk.backlogged.Store(true)
 	c.publish(0, 1, "a")
 	c.send(publishFrame(0, 2, "b"))
-	eventually(t, "the reader keeps waiting", func() bool { return disk.waits.Load() > 2 })
+	testwait.Eventually(t, "the reader keeps waiting", func() bool { return disk.waits.Load() > 2 })
 	equal(t, "messages read during the backlog", published(), 1)
 	disk.backlogged.Store(false)
 	c.expectConfirms(0, 2)
@@ -110,7 +111,7 @@ func TestPublishersWaitForDisk(t *testing.T) {
 	large := strings.Repeat("x", 1<<20)
 	disk.full.Store(true)
 	c.send(publishFrame(0, 3, large))
-	eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
+	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
 	equal(t, "messages read while the disk is full", published(), 2)
 	disk.full.Store(false)
 	c.expectConfirms(0, 3)

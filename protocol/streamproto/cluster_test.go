@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
@@ -52,10 +53,10 @@ func TestFailover(t *testing.T) {
 	for attempt := 0; len(p.replicas) < 2; attempt++ { // streams are replicated once all nodes have joined
 		admin.call(admin.request(wire.Delete).Text("s"))
 		admin.create("s").is(wire.OK)
-		eventually(t, "the stream has a leader", func() bool { p = admin.metadata("s")["s"]; return p.leader.Port != 0 })
+		testwait.Eventually(t, "the stream has a leader", func() bool { p = admin.metadata("s")["s"]; return p.leader.Port != 0 })
 		equal(t, "the stream is replicated within 100 attempts", attempt < 100, true)
 	}
-	eventually(t, "Metadata names three nodes", func() bool {
+	testwait.Eventually(t, "Metadata names three nodes", func() bool {
 		p = admin.metadata("s")["s"]
 		return len(p.replicas) == 2 && p.replicas[0] != p.replicas[1] && !slices.Contains(p.replicas, p.leader)
 	})
@@ -79,7 +80,7 @@ func TestFailover(t *testing.T) {
 	member.expectMetadataUpdate("s")
 	publisher.send(publishFrame(0, 3, "would hide a retry"))
 	publisher.expectPublishError(wire.PublisherDoesNotExist, 3)
-	eventually(t, "the stream has a new leader", func() bool { return publisher.declare(0, "app", "s").code == wire.OK })
+	testwait.Eventually(t, "the stream has a new leader", func() bool { return publisher.declare(0, "app", "s").code == wire.OK })
 	publisher.publish(0, 1, "before", "after")
 	consumer.expectMessages(1, "after")
 	equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 2)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
 )
@@ -75,7 +76,7 @@ func TestFramesOfEverySize(t *testing.T) {
 			c.publish(0, uint64(len(all)), bodies...)
 			all = append(all, bodies...)
 		}
-		eventually(t, "the buffers are released", func() bool { return !n.broker.MemoryBudgets().PartialBodies.Exhausted() })
+		testwait.Eventually(t, "the buffers are released", func() bool { return !n.broker.MemoryBudgets().PartialBodies.Exhausted() })
 		n.broker.SetMemoryBudgets(0)
 	}
 	c.subscribe(0, "s", first, 1000).is(wire.OK)
@@ -88,9 +89,9 @@ func TestPartialFrameCountsInBudget(t *testing.T) {
 	budget := &n.broker.MemoryBudgets().PartialBodies
 	c := n.connect()
 	c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:500<<10])
-	eventually(t, "the frame is counted", budget.Exhausted)
+	testwait.Eventually(t, "the frame is counted", budget.Exhausted)
 	c.nc.Close()
-	eventually(t, "the frame is released", func() bool { return !budget.Exhausted() })
+	testwait.Eventually(t, "the frame is released", func() bool { return !budget.Exhausted() })
 }
 
 // subBatch encodes a sub-batch entry that declares count messages.
@@ -186,7 +187,7 @@ func TestAlarmBlocksOnlyPublishers(t *testing.T) {
 	publisher.publish(0, 1, "before")
 	n.broker.SetAlarm(broker.MemoryAlarm, true)
 	publisher.send(publishFrame(0, 2, "during"))
-	eventually(t, "the publisher is blocked", func() bool { return n.view(publisher).State == "blocked" })
+	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(publisher).State == "blocked" })
 	consumer.subscribe(0, "s", first, 10).is(wire.OK)
 	consumer.expectMessages(0, "before")
 	equal(t, "last offset", consumer.stats("s")["committed_offset"], 0)

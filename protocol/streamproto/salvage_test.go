@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
@@ -70,7 +71,7 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	errs := make([]error, len(nodes))
 	eachNode(func(i int) { errs[i] = start(i, options[i]) })
 	check(t, errors.Join(errs...))
-	eventually(t, "the other nodes can form a majority", func() bool { return !isQuorumCritical(t, nodes[0]) })
+	testwait.Eventually(t, "the other nodes can form a majority", func() bool { return !isQuorumCritical(t, nodes[0]) })
 	c := connect()
 	if !createStandalone {
 		c.create(name, "initial-cluster-size", "1", "queue-leader-locator", "client-local").is(wire.OK)
@@ -86,7 +87,7 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	o.Salvage = true
 	check(t, start(0, o))
 	c = connect()
-	eventually(t, "the node has the definition", func() bool {
+	testwait.Eventually(t, "the node has the definition", func() bool {
 		code := c.metadata(name)[name].code
 		return code == wire.OK || code == wire.StreamNotAvailable && c.metadata("none")["none"].code != code
 	})

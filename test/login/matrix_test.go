@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -217,8 +218,8 @@ func (m *matrix) try(op *operation, g grants) (allowed, changed bool) {
 	m.reset()
 	allowed = op.run(&actor{m.t, m, m.user(append(slices.Clone(g), op.also...))})
 	// A queue on another node settles a no-ack delivery a moment after the client has received it.
-	for tries := 0; allowed && op.changes && tries < 500 && m.state() == m.initial; tries++ {
-		time.Sleep(10 * time.Millisecond)
+	if allowed && op.changes {
+		testwait.Eventually(m.t, op.name+" changes v", func() bool { return m.state() != m.initial })
 	}
 	if changed = m.state() != m.initial; changed {
 		m.initial = ""

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/streamtest"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -142,11 +143,9 @@ func TestStoreOffsetNeedsPermission(t *testing.T) {
 	}
 	store("refused", "configure:s")
 	store("permitted", "read:s", "write:s")
-	for deadline := time.Now().Add(time.Minute); admin.Call(streamtest.QueryOffset, "permitted", "s") != nil; {
-		if time.Sleep(10 * time.Millisecond); time.Now().After(deadline) {
-			t.Fatal("the permitted offset was not stored")
-		}
-	}
+	testwait.Eventually(t, "the permitted offset is stored", func() bool {
+		return admin.Call(streamtest.QueryOffset, "permitted", "s") == nil
+	})
 	if err := admin.Call(streamtest.QueryOffset, "refused", "s"); err != streamtest.NoOffset {
 		t.Errorf("the offset of a user without permission: %v", err)
 	}

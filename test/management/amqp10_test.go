@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"os"
@@ -11,13 +12,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	amqp10 "github.com/Azure/go-amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server/servertest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // amqp10Client is an AMQP 1.0 connection with two sessions and links of every kind. testdata/amqp10_sessions.json has
@@ -116,17 +116,16 @@ func attachSpecialLinks(t *testing.T, s *amqp10.Session) {
 // await repeats a GET until the response contains all parts, and returns it.
 func (b *node) await(t *testing.T, path string, parts ...string) response {
 	t.Helper()
-	for deadline := time.Now().Add(client.Timeout); ; time.Sleep(5 * time.Millisecond) {
-		a, err := b.request(t.Context(), http.MethodGet, path, "guest", nil, nil)
+	var last response
+	testwait.Value(t, fmt.Sprint(parts, " in ", path), func() string {
+		var err error
+		last, err = b.request(t.Context(), http.MethodGet, path, "guest", nil, nil)
 		noError(t, err)
-		i := slices.IndexFunc(parts, func(part string) bool { return !strings.Contains(string(a.body), part) })
-		if i < 0 {
-			return a
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s lacks %s: %s", path, parts[i], a.body)
-		}
-	}
+		return string(last.body)
+	}, func(got string) bool {
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(got, part) })
+	})
+	return last
 }
 
 // comparableSessions decodes sessions without what depends on the broker's flow control and defaults. It sorts links

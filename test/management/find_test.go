@@ -13,6 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
@@ -89,11 +90,8 @@ func (b *taskNode) find(queue, id string) string {
 // awaitFound waits until a search of q has the given result.
 func (b *taskNode) awaitFound(id, want string) {
 	b.t.Helper()
-	for end := time.Now().Add(client.Timeout); b.find("q", id) != want; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			b.t.Fatalf("%s: found %q, want %q", id, b.find("q", id), want)
-		}
-	}
+	testwait.Value(b.t, id+" is "+want, func() string { return b.find("q", id) },
+		func(got string) bool { return got == want })
 }
 
 // replay runs a redrive of h to its end, and returns the job.
@@ -373,9 +371,5 @@ func TestHistoryIndexIsRebuiltAfterRestore(t *testing.T) {
 	b.awaitFound("7", "acked 1")
 	b.awaitFound("pending", "rejected 1")
 	b.must(t, "DELETE", "/api/queues/%2F/h", "")
-	for end := time.Now().Add(client.Timeout); indexFiles(restored) > 0; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the index outlasts its stream")
-		}
-	}
+	testwait.Eventually(t, "the index is deleted with its stream", func() bool { return indexFiles(restored) == 0 })
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -105,15 +106,8 @@ func (n *kafkaNode) expect(method, path, body, want string) {
 // await repeats a GET until its response contains want.
 func (n *kafkaNode) await(path, want string) string {
 	n.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		got := n.send("guest", "GET", path, "")
-		if strings.Contains(got, want) {
-			return got
-		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("GET %s: got %.2000s, want %s", path, got, want)
-		}
-	}
+	return testwait.Value(n.t, want+" in "+path, func() string { return n.send("guest", "GET", path, "") },
+		func(got string) bool { return strings.Contains(got, want) })
 }
 
 func (n *kafkaNode) client(options ...kgo.Opt) *kgo.Client {

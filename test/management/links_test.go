@@ -7,14 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const localShovel = `{"src-uri":"amqp://","src-queue":"a","dest-uri":"amqp://","dest-queue":"b"}`
@@ -32,15 +31,8 @@ func (b *node) bodyFor(t *testing.T, user, path string) string {
 // awaitBody waits until a response contains a text.
 func (b *node) awaitBody(t *testing.T, path, part string) {
 	t.Helper()
-	for deadline := time.Now().Add(client.Timeout); ; time.Sleep(5 * time.Millisecond) {
-		body := b.bodyFor(t, "guest", path)
-		if strings.Contains(body, part) {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %s, want %s", path, body, part)
-		}
-	}
+	testwait.Value(t, part+" in "+path, func() string { return b.bodyFor(t, "guest", path) },
+		func(got string) bool { return strings.Contains(got, part) })
 }
 
 func (b *node) putLink(t *testing.T, componentPath, value string) {

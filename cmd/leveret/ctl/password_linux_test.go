@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 // terminal opens a pseudoterminal (pts(4)). The test types on master, and the command uses slave.
@@ -61,9 +62,7 @@ func TestPasswordIsNotEchoed(t *testing.T) {
 			}
 		}
 	}()
-	for echoes(t, program) {
-		runtime.Gosched()
-	}
+	testwait.Eventually(t, "echo is disabled", func() bool { return !echoes(t, program) })
 	if _, err := master.WriteString("s3cret\n"); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -65,17 +66,8 @@ func (n node) do(method, path, body string) string {
 // await waits until the response from a path contains a text.
 func (n node) await(path, text string) {
 	n.t.Helper()
-	for deadline := time.After(20 * time.Second); ; {
-		got := n.do("GET", path, "")
-		if strings.Contains(got, text) {
-			return
-		}
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-deadline:
-			n.t.Fatalf("GET %s: %s, want %q", path, got, text)
-		}
-	}
+	testwait.Value(n.t, text+" in "+path, func() string { return n.do("GET", path, "") },
+		func(got string) bool { return strings.Contains(got, text) })
 }
 
 // expect checks for each path whether it exists.

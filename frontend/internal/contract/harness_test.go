@@ -24,6 +24,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt"
 )
@@ -409,13 +410,7 @@ type connectionRow struct {
 // awaitConnections waits until the list of connections satisfies done.
 func (n *node) awaitConnections(what string, done func([]connectionRow) bool) {
 	n.t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(30 * time.Second); !done(n.connections()); <-tick.C {
-		if time.Now().After(deadline) {
-			n.t.Fatalf("connections %+v, want %s", n.connections(), what)
-		}
-	}
+	testwait.Value(n.t, what, n.connections, done)
 }
 
 // publishBlocked publishes to "q" during an alarm, and checks that c is listed as blocked.
