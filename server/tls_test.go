@@ -6,6 +6,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"io"
 	"net"
 	"net/url"
 	"os"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -320,34 +322,29 @@ func TestInvalidTLSFilesFailStartup(t *testing.T) {
 // do not delay others.
 func TestBadClientsDoNotBlockTLSListener(t *testing.T) {
 	a := servertest.NewAuthority(t, "ca")
-	// Long enough for the honest client's handshake on a busy machine.
-	s := startWithTLS(t, a, server.Options{Protocol: amqp.Options{TLSTimeout: 2 * time.Second}})
-	silent, err := net.Dial("tcp", s.Addr())
-	if err != nil {
-		t.Fatal(err)
+	send := func(s *server.Server, text string) net.Conn {
+		c, err := net.Dial("tcp", s.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		if _, err := io.WriteString(c, text); err != nil {
+			t.Fatal(err)
+		}
+		return c
 	}
-	defer silent.Close()
-	clear, err := net.Dial("tcp", s.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer clear.Close()
-	if _, err := clear.Write([]byte("AMQP\x00\x00\x09\x01")); err != nil {
-		t.Fatal(err)
-	}
+	// The timeout has a node of its own, so that it cannot end the valid client's handshake on a busy machine.
+	s := startWithTLS(t, a, server.Options{Protocol: amqp.Options{TLSTimeout: time.Hour}})
+	impatient := startWithTLS(t, a, server.Options{Protocol: amqp.Options{TLSTimeout: 10 * time.Millisecond}})
+	send(s, "")
+	plaintext := send(s, "AMQP\x00\x00\x09\x01")
 	if err := roundTrip(s.URL(), clientTLSConfig(t, a, nil, x509.Certificate{}), false); err != nil {
 		t.Error(err)
 	}
-	var b [100]byte
-	for _, c := range []net.Conn{clear, silent} {
-		c.SetDeadline(time.Now().Add(10 * time.Second))
-		for {
-			if _, err := c.Read(b[:]); err != nil {
-				if errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Error("the socket stays open")
-				}
-				break
-			}
+	for _, c := range []net.Conn{plaintext, send(impatient, "")} {
+		c.SetDeadline(time.Now().Add(testwait.Limit))
+		if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Error("the socket stays open")
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -147,12 +148,13 @@ func TestHandshakeTimeout(t *testing.T) {
 }
 
 func TestHeartbeats(t *testing.T) {
-	t.Parallel()
-	c := dial(t, startNode(t).addr)
-	c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
-	c.open("/", 1).is(wire.OK)
-	c.next(wire.Heartbeat)
-	c.expectDisconnect() // the client sends none
+	synctest.Test(t, func(t *testing.T) {
+		c := startVirtualNode(t, broker.Options{}, streamproto.Options{}).dial()
+		c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
+		c.open("/", 1).is(wire.OK)
+		c.next(wire.Heartbeat)
+		c.expectDisconnect() // the client sends none
+	})
 }
 
 // tokens is an authentication backend. A password that is a number is a token which expires after
@@ -202,19 +204,21 @@ func (k *token) Renew(_ context.Context, secret string) error {
 }
 
 func TestSecretUpdate(t *testing.T) {
-	n := startNodeWith(t, broker.Options{Auth: tokens{}}, streamproto.Options{})
-	c := n.connect()
-	c.declare(0, "", "s").is(wire.OK)
-	c.authenticate("PLAIN", plain("guest", "read-only")).is(wire.OK)
-	c.expectMetadataUpdate("s")
-	c.declare(0, "", "s").is(wire.AccessRefused)
-	c.authenticate("PLAIN", plain("guest", "50")).is(wire.OK)
-	c.expectDisconnect() // the new token expires
+	synctest.Test(t, func(t *testing.T) {
+		n := startVirtualNode(t, broker.Options{Auth: tokens{}}, streamproto.Options{})
+		c := n.connect()
+		c.declare(0, "", "s").is(wire.OK)
+		c.authenticate("PLAIN", plain("guest", "read-only")).is(wire.OK)
+		c.expectMetadataUpdate("s")
+		c.declare(0, "", "s").is(wire.AccessRefused)
+		c.authenticate("PLAIN", plain("guest", "50")).is(wire.OK)
+		c.expectDisconnect() // the new token expires
 
-	c = dial(t, n.addr)
-	c.authenticate("PLAIN", plain("guest", "50")).is(wire.OK)
-	c.open("/", 0).is(wire.OK)
-	c.expectDisconnect()
+		c = n.dial()
+		c.authenticate("PLAIN", plain("guest", "50")).is(wire.OK)
+		c.open("/", 0).is(wire.OK)
+		c.expectDisconnect()
+	})
 }
 
 func TestRefusedSecretUpdate(t *testing.T) {
@@ -233,20 +237,21 @@ func TestRefusedSecretUpdate(t *testing.T) {
 
 // TestHeartbeatsDuringBlockedCommand keeps a command blocked for longer than the heartbeat timeout.
 func TestHeartbeatsDuringBlockedCommand(t *testing.T) {
-	t.Parallel()
-	backend := tokens{blocked: make(chan struct{})}
-	c := dial(t, startNodeWith(t, broker.Options{Auth: backend}, streamproto.Options{}).addr)
-	c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
-	c.open("/", 1).is(wire.OK)
-	c.send(c.request(wire.DeclarePublisher).Uint8(0).Text("").Text("slow"))
-	for range 6 {
-		c.next(wire.Heartbeat)
-		c.send(command(wire.Heartbeat))
-	}
-	close(backend.blocked)
-	r := c.next(wire.DeclarePublisher | wire.Response)
-	r.Uint32()
-	equal(t, "code", r.Code(), wire.StreamDoesNotExist)
+	synctest.Test(t, func(t *testing.T) {
+		backend := tokens{blocked: make(chan struct{})}
+		c := startVirtualNode(t, broker.Options{Auth: backend}, streamproto.Options{}).dial()
+		c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
+		c.open("/", 1).is(wire.OK)
+		c.send(c.request(wire.DeclarePublisher).Uint8(0).Text("").Text("slow"))
+		for range 6 {
+			c.next(wire.Heartbeat)
+			c.send(command(wire.Heartbeat))
+		}
+		close(backend.blocked)
+		r := c.next(wire.DeclarePublisher | wire.Response)
+		r.Uint32()
+		equal(t, "code", r.Code(), wire.StreamDoesNotExist)
+	})
 }
 
 // TestForcedClose checks that an operator or a shutdown causes no Close frame, after which client

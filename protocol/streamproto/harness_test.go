@@ -16,6 +16,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
@@ -50,6 +51,7 @@ type node struct {
 	server   *streamproto.Server
 	registry frontend.Registry
 	addr     string
+	network  *transporttest.Net // nil for real sockets
 }
 
 // startNode starts a node that has the stream "s".
@@ -118,7 +120,30 @@ func (n *node) view(c *client) *broker.ConnectionView {
 	return nil
 }
 
-func (n *node) connect() *client { return dial(n.t, n.addr).login("guest") }
+// startVirtualNode is startNodeWith on an in-memory network, for a test in virtual time.
+func startVirtualNode(t testing.TB, bo broker.Options, so streamproto.Options) *node {
+	t.Helper()
+	n := newNode(t, bo, so)
+	n.network = transporttest.New(func() time.Duration { return 0 })
+	n.addr = "127.0.0.1:5552"
+	n.serve(n.server.Acceptor, n.network.Listen(n.addr))
+	admin := n.connect()
+	admin.create("s").is(wire.OK)
+	admin.close()
+	return n
+}
+
+func (n *node) connect() *client { return n.dial().login("guest") }
+
+func (n *node) dial() *client {
+	if n.network == nil {
+		return dial(n.t, n.addr)
+	}
+	nc, err := n.network.Dialer("127.0.0.1:1")(n.t.Context(), n.addr)
+	check(n.t, err)
+	n.t.Cleanup(func() { nc.Close() })
+	return &client{t: n.t, nc: nc}
+}
 
 func check(t testing.TB, err error) {
 	t.Helper()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -275,10 +276,12 @@ func TestPartitionMovesAfterResponse(t *testing.T) {
 }
 
 func TestUnresponsiveConsumerIsDisconnected(t *testing.T) {
-	n := startNodeWith(t, broker.Options{}, streamproto.Options{RequestTimeout: 50 * time.Millisecond})
-	a, b := n.connect(), n.connect()
-	a.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
-	b.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
-	a.expectDisconnect()
-	b.expectUpdate(0, true)
+	synctest.Test(t, func(t *testing.T) {
+		n := startVirtualNode(t, broker.Options{}, streamproto.Options{RequestTimeout: 50 * time.Millisecond})
+		a, b := n.connect(), n.connect()
+		a.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
+		b.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
+		a.expectDisconnect()
+		b.expectUpdate(0, true)
+	})
 }

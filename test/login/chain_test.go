@@ -16,6 +16,7 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -45,7 +46,12 @@ var backendOverrides = map[string]string{
 
 // file returns the configuration file of the case.
 func (c *orderCase) file(web *authService, directory *ldapServer, keys string) string {
-	lines := []string{"auth_http.http_method = post", "auth_http.request_timeout = 200", "auth_oauth2.resource_server_id = mq", "auth_oauth2.signing_keys.k = " + keys,
+	timeout := testwait.Limit
+	if c.Answers["user"] == "hang" {
+		timeout = hangTimeout
+	}
+	lines := []string{"auth_http.http_method = post", fmt.Sprint("auth_http.request_timeout = ", timeout.Milliseconds()),
+		"auth_oauth2.resource_server_id = mq", "auth_oauth2.signing_keys.k = " + keys,
 		"auth_ldap.servers.1 = 127.0.0.1", "auth_ldap.user_dn_pattern = uid=${username},ou=people,dc=example,dc=org", fmt.Sprint("auth_ldap.port = ", directory.port)}
 	for _, path := range []string{"user", "vhost", "resource", "topic"} {
 		lines = append(lines, fmt.Sprintf("auth_http.%s_path = %s/%[1]s", path, web.URL))
@@ -83,6 +89,7 @@ var orderDeviations = map[string]func(*orderCase){
 // With several backends, the test checks which logins succeed, with which permissions, and which
 // requests the service receives.
 func TestBackendsInOrder(t *testing.T) {
+	t.Parallel()
 	by, tokens := newIssuer(t), map[string][]string{}
 	keys := filepath.Join(t.TempDir(), "k.pem")
 	if err := os.WriteFile(keys, []byte(by.public), 0o600); err != nil {

@@ -9,11 +9,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -147,15 +149,38 @@ var httpDeviations = map[string]string{
 	"301": "login refused", "302": "login refused", "307": "login refused", "308": "login refused",
 }
 
+// hangTimeout is the request timeout of a case in which the service never responds. The requests before
+// that one must finish within it.
+const hangTimeout = 2 * time.Second
+
 // TestHTTPResponses checks how each response of the service is interpreted.
 func TestHTTPResponses(t *testing.T) {
+	t.Parallel()
 	cases := loadRecorded[httpCases](t, "http.json")
 	web := newAuthService(t, allowAll)
-	o := web.options()
-	o.RequestTimeout = 200 * time.Millisecond
-	s := startNode(t, server.Options{Logins: login.Options{Backends: onlyBackend("http"), HTTP: o}})
+	start := func(web *authService, timeout time.Duration) *server.Server {
+		o := web.options()
+		o.RequestTimeout = timeout
+		return startNode(t, server.Options{Logins: login.Options{Backends: onlyBackend("http"), HTTP: o}})
+	}
+	shared := start(web, testwait.Limit)
+	var hanging sync.WaitGroup
+	defer hanging.Wait()
+	// A case that waits for the timeout has a node of its own, so that no other case can time out.
+	run := func(path string, c httpResponseCase, check func(*server.Server)) {
+		if !strings.HasPrefix(c.Server, "never") {
+			defer web.respondOnPath(path, c)()
+			check(shared)
+			return
+		}
+		own := newAuthService(t, allowAll)
+		s := start(own, hangTimeout)
+		hanging.Go(func() {
+			defer own.respondOnPath(path, c)()
+			check(s)
+		})
+	}
 	for _, c := range cases.User {
-		release := web.respondOnPath("user", c)
 		wantTags := slices.Clone(c.Tags)
 		switch instead := httpDeviations[cmp.Or(c.Body, strconv.Itoa(c.Status))]; {
 		case c.Status >= 300 && c.Status < 400, instead == "login refused":
@@ -165,16 +190,17 @@ func TestHTTPResponses(t *testing.T) {
 		case instead != "":
 			wantTags = strings.Fields(instead)
 		}
-		err := withChannel(s, "ann", "pw", nil)
-		if want := map[string]int{"allowed": 0, "login refused": client.AccessRefused}[c.Result]; codeOf(err) != want {
-			t.Errorf("%d %q %s: login gave %v, want code %d", c.Status, c.Body, c.Server, err, want)
-		}
-		if c.Server == "" {
-			if status, tags := whoami(t, s, "ann", "pw"); status != c.Whoami || !slices.Equal(tags, wantTags) {
-				t.Errorf("%d %q: whoami gave %d %q, want %d %q", c.Status, c.Body, status, tags, c.Whoami, wantTags)
+		run("user", c, func(s *server.Server) {
+			err := withChannel(s, "ann", "pw", nil)
+			if want := map[string]int{"allowed": 0, "login refused": client.AccessRefused}[c.Result]; codeOf(err) != want {
+				t.Errorf("%d %q %s: login gave %v, want code %d", c.Status, c.Body, c.Server, err, want)
 			}
-		}
-		release()
+			if c.Server == "" {
+				if status, tags := whoami(t, s, "ann", "pw"); status != c.Whoami || !slices.Equal(tags, wantTags) {
+					t.Errorf("%d %q: whoami gave %d %q, want %d %q", c.Status, c.Body, status, tags, c.Whoami, wantTags)
+				}
+			}
+		})
 	}
 	declare := func(ch *client.Channel) error {
 		return ch.ExchangeDeclare("e", "topic", false, false, false, false, nil)
@@ -189,15 +215,15 @@ func TestHTTPResponses(t *testing.T) {
 		{"vhost", cases.VHost, nil, client.NotAllowed}, {"resource", cases.Resource, declare, client.AccessRefused}, {"topic", cases.Topic, send, client.AccessRefused},
 	} {
 		for _, c := range path.cases {
-			release := web.respondOnPath(path.name, c)
 			want := path.code
 			if c.Result == "allowed" && c.Status < 300 || c.Body == "allow\n" {
 				want = 0
 			}
-			if err := withChannel(s, "ann", "pw", path.do); codeOf(err) != want {
-				t.Errorf("%s: %d %q %s: %v, want code %d", path.name, c.Status, c.Body, c.Server, err, want)
-			}
-			release()
+			run(path.name, c, func(s *server.Server) {
+				if err := withChannel(s, "ann", "pw", path.do); codeOf(err) != want {
+					t.Errorf("%s: %d %q %s: %v, want code %d", path.name, c.Status, c.Body, c.Server, err, want)
+				}
+			})
 		}
 	}
 }

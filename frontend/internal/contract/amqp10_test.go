@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -308,18 +309,18 @@ func TestAMQP10Tracing(t *testing.T) {
 }
 
 func TestAMQP10SilentClientsAreClosed(t *testing.T) {
-	n := startAMQP10Node(t, broker.Options{}, func(o *amqp10proto.Options) {
-		o.HandshakeTimeout = 10 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		n := startNodeWith(t, protocol{piped: true}, broker.Options{}, amqp10Protocol(func(o *amqp10proto.Options) {
+			o.HandshakeTimeout, o.Heartbeat, o.CloseTimeout = time.Second, time.Second, time.Second
+		}))
+		nc := n.dialTCP("amqp10")
+		_, err := io.WriteString(nc, wire.SASLHeader)
+		n.check(cmp.Or(err, nc.SetDeadline(time.Now().Add(30*time.Second))))
+		if _, err := io.Copy(io.Discard, nc); err != nil {
+			t.Errorf("a client that never logs in: %v", err)
+		}
+		n.expectCondition("a client without heartbeats", n.connectAMQP10().Wait(), wire.ResourceLimitExceeded)
 	})
-	nc := n.dialTCP("amqp10")
-	_, err := io.WriteString(nc, wire.SASLHeader)
-	n.check(cmp.Or(err, nc.SetDeadline(time.Now().Add(30*time.Second))))
-	if _, err := io.Copy(io.Discard, nc); err != nil && !frontend.IsReset(err) {
-		t.Errorf("a client that never logs in: %v", err)
-	}
-
-	n = startAMQP10Node(t, broker.Options{}, func(o *amqp10proto.Options) { o.Heartbeat = 100 * time.Millisecond })
-	n.expectCondition("a client without heartbeats", n.connectAMQP10().Wait(), wire.ResourceLimitExceeded)
 }
 
 // logLines is the output of a logger.
