@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // storedState returns the metadata as the next startup would load it.
@@ -49,7 +50,7 @@ func TestStoreAgreesWithMemory(t *testing.T) {
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			for round := range 1000 {
+			for round := range testsize.Pick(1000, 200, 100) {
 				var wg sync.WaitGroup
 				var err error
 				wg.Go(func() { err = do.one() })

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // The model is a destination that stores, returns or rejects each publish, confirms in any order, and sometimes loses
@@ -13,7 +15,7 @@ func TestWindowAcknowledgesOnlyStoredMessages(t *testing.T) {
 		tag, message uint64
 		route        string
 	}
-	for seed := range uint64(300) {
+	for seed := range testsize.Seeds[uint64](0, 300, 60) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		var w window
 		var open []publish

@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -30,13 +31,17 @@ import (
 // signers are the keys of testdata/tokens.json.
 type signers map[string]any
 
+// rsaKeys are shared by all tests, because generating them is slow.
+var rsaKeys = sync.OnceValues(func() (keys [2]*rsa.PrivateKey, err error) {
+	for i := 0; i < len(keys) && err == nil; i++ {
+		keys[i], err = rsa.GenerateKey(rand.Reader, 2048)
+	}
+	return keys, err
+})
+
 func newSigners(t *testing.T) signers {
 	t.Helper()
-	one, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
-	other, err := rsa.GenerateKey(rand.Reader, 2048)
+	keys, err := rsaKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +53,7 @@ func newSigners(t *testing.T) signers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return signers{"rsa1": one, "other": other, "ec": ec, "ed": ed, "mac": []byte("0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef")}
+	return signers{"rsa1": keys[0], "other": keys[1], "ec": ec, "ed": ed, "mac": []byte("0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef")}
 }
 
 // pem returns a public key in PEM format.

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // buildMetaFile creates a metadata file with many pages, some of them free. It returns the file's
@@ -58,7 +60,7 @@ func formatChanges(found []Change) string {
 
 // readMeta reads a valid file of any size exactly as bbolt does.
 func TestReadMetaMatchesBolt(t *testing.T) {
-	for _, keys := range []int{0, 10, 100, 3000, 30_000} {
+	for _, keys := range []int{0, 10, 100, 3000, testsize.Pick(30_000, 10_000, 5000)} {
 		b, want, _ := buildMetaFile(t, rand.New(rand.NewPCG(1, 1)), keys)
 		if found, corruption := readMeta(b); corruption != "" || formatChanges(found) != want {
 			t.Errorf("%d keys: %s; %d are read", keys, corruption, len(found))
@@ -72,7 +74,7 @@ func TestCorruptMeta(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	valid, all, before := buildMetaFile(t, random, 1000)
 	path := filepath.Join(t.TempDir(), metaName)
-	refused, total := 0, 40
+	refused, total := 0, testsize.Pick(40, 20, 20)
 	if os.Getenv("LEVERET_CRASH") == "all" {
 		total = 1000
 	}

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // op is the effect of one append on the set of live messages.
@@ -314,7 +316,7 @@ func (d *driver) tombstone() {
 }
 
 func TestModelCleanRestarts(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range testsize.Seeds[uint64](0, 6, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			d := newDriver(t, seed)
 			var moved int64
@@ -404,7 +406,7 @@ func awaitOrStop(l *Log, pos uint64) {
 }
 
 func TestCrash(t *testing.T) {
-	seeds := uint64(40)
+	seeds := testsize.Seeds[uint64](0, 40, 15)
 	if os.Getenv("LEVERET_CRASH") == "all" {
 		seeds = 2000
 	}

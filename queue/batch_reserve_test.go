@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // TestReserveHidesMessage checks that a reserved message is not delivered. Unreserve restores its
@@ -33,7 +35,7 @@ func TestReserveHidesMessage(t *testing.T) {
 // TestRandomReservationsLoseNothing mixes reservations with other operations and checks that every
 // remaining message is delivered exactly once at the end.
 func TestRandomReservationsLoseNothing(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range testsize.Seeds[uint64](0, 60, 20) {
 		args := [][]any{nil, {"x-queue-type", "quorum"}, {"x-max-priority", int32(3)}}[seed%3]
 		f, rng := newFixture(t, true, table(args...)), rand.New(rand.NewPCG(seed, 1))
 		live, reserved := map[string]uint64{}, []uint64{}

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // slowSinkTest drives consumers whose sinks are usually full, with a log that is mostly on disk. It
@@ -147,7 +149,7 @@ func (p *slowSinkTest) settleSome() {
 }
 
 func TestSlowSinks(t *testing.T) {
-	for seed := range uint64(80) {
+	for seed := range testsize.Seeds[uint64](0, 80, 20) {
 		p := &slowSinkTest{fixture: newFixture(t, seed%2 == 0, nil), r: rand.New(rand.NewPCG(seed, 2)),
 			settled: map[string]bool{}, delivered: map[string]bool{}}
 		for range 400 {

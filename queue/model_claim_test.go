@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -32,7 +33,7 @@ func TestClaimsAgainstNaiveModel(t *testing.T) {
 			"reject-publish"), quorumArg, dlx, ttl)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for seed := range uint64(12) {
+			for seed := range testsize.Seeds[uint64](0, 12, 4) {
 				rules := []Rules{Rules310, Rules43}[seed%2]
 				p := &modelRunner{fixture: &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(),
 					rules: rules, replicated: true},

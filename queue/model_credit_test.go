@@ -3,11 +3,13 @@ package queue
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // TestLinkCreditAgainstModel runs the model test with consumers that have link credit.
 func TestLinkCreditAgainstModel(t *testing.T) {
-	for seed := range uint64(150) {
+	for seed := range testsize.Seeds[uint64](0, 150, 30) {
 		durable, args := randomArguments(rand.New(rand.NewPCG(seed, 3)))
 		rules := []Rules{Rules310, Rules43}[seed%2]
 		p := &modelRunner{fixture: newFixtureWithRules(t, rules, durable, args), r: rand.New(rand.NewPCG(seed, 1)),

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -202,7 +203,7 @@ func TestRestartMatchesLosingConsumers(t *testing.T) {
 		{"single active", 3, append(table("x-single-active-consumer", true), dlx)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for seed := range uint64(6) {
+			for seed := range testsize.Seeds[uint64](0, 6, 2) {
 				for steps := int(seed % 2); steps < 40; steps += 2 { // other seeds cover the steps in between
 					want := outcomeWithoutConsumers(t, c.args, seed, steps, 3)
 					compareRestart(t, c.args, seed, steps, 3, true, want)

@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 )
 
 // TestWorkModel applies random operations to queues with random work queue settings, and compares
 // every delivery, count and history copy with naiveWorkQueue.
 func TestWorkModel(t *testing.T) {
-	for seed := range *workSeeds {
+	for seed := range testsize.Seeds(*workSeeds, 100, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			p := newWorkRunner(t, seed)
 			for range 400 {
@@ -28,7 +29,7 @@ func TestWorkModel(t *testing.T) {
 	}
 }
 
-var workSeeds = flag.Uint64("work-seeds", 100, "number of seeds of TestWorkModel")
+var workSeeds = flag.Uint64("work-seeds", 0, "number of seeds of TestWorkModel; the default depends on -short")
 
 type workRunner struct {
 	*fixture

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // commandLog generates a random but valid command sequence. It applies the commands to a scratch
@@ -85,7 +87,7 @@ func TestStateIsDeterministic(t *testing.T) {
 }
 
 func checkDeterministic(t *testing.T, config config) {
-	for seed := range uint64(30) {
+	for seed := range testsize.Seeds[uint64](0, 30, 10) {
 		log := commandLog(seed, config, 500)
 		a := newState(config, new(blockPools), func(uint32) bool { return true })
 		b := newState(config, new(blockPools), func(uint32) bool { return true })

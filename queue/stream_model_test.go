@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -232,7 +233,7 @@ func (m *streamModel) finish() {
 }
 
 func TestStreamAgainstModel(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range testsize.Seeds[uint64](0, 60, 15) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := &streamModel{random: rand.New(rand.NewPCG(seed, 1)),
 				args: []any{"x-queue-type", "stream", segmentArgument, int32(2000)}}

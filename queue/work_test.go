@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/selector"
 )
@@ -205,7 +206,8 @@ func TestGroupList(t *testing.T) {
 
 // TestGroupsReadEachMessageOnce drains many groups from disk, in both orders of publication.
 func TestGroupsReadEachMessageOnce(t *testing.T) {
-	const groups, each = 3000, 20
+	const groups = 3000
+	each := testsize.Pick(20, 5, 2)
 	for _, mode := range []string{GroupOrdered, GroupFair} {
 		for _, interleaved := range []bool{true, false} {
 			f := newFixture(t, true, table("x-group-by", "header:key", "x-group-mode", mode))
@@ -219,7 +221,7 @@ func TestGroupsReadEachMessageOnce(t *testing.T) {
 			f.log.cached = f.log.end
 			c, sink := f.consume(ConsumerOptions{Prefetch: 500})
 			pageIns := 0
-			for acked := uint64(0); acked < groups*each; {
+			for acked := uint64(0); acked < uint64(groups*each); {
 				for ; len(f.sched.pageIns) > 0; pageIns++ {
 					f.sched.pageIns = f.sched.pageIns[1:]
 					f.q.PageIn()

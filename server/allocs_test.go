@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -48,10 +49,11 @@ func TestMessagesAllocateNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 			k.open(t, s.Addr())
-			for range 100 {
+			runs := testsize.Pick(100, 25, 25)
+			for range runs {
 				k.run(t)
 			}
-			perRun := testing.AllocsPerRun(100, func() { k.run(t) })
+			perRun := testing.AllocsPerRun(runs, func() { k.run(t) })
 			t.Logf("%.1f allocations for %d messages, %d deliveries", perRun, messagesPerRun, messagesPerRun*k.queues)
 			if got := perRun / messagesPerRun; got >= max(k.cleanerAllocs, 0.1) {
 				t.Errorf("%.3f allocations per message", got)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // TestScrapeAllocatesLittlePerQueue bounds the bytes that each metrics endpoint allocates per
@@ -27,7 +29,7 @@ func TestScrapeAllocatesLittlePerQueue(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	const few, more = 1000, 20_000
+	few, more := 1000, testsize.Pick(20_000, 5000, 5000)
 	allocated := func(path string) int64 {
 		const rounds = 5
 		scrapeAll(t, s, path)
@@ -49,7 +51,7 @@ func TestScrapeAllocatesLittlePerQueue(t *testing.T) {
 	}
 	declareMany(t, s, few, more)
 	for path, limit := range paths {
-		per := (allocated(path) - base[path]) / (more - few)
+		per := (allocated(path) - base[path]) / int64(more-few)
 		t.Logf("%s: %d bytes per queue, baseline %d", path, per, base[path])
 		if per > limit {
 			t.Errorf("%s allocates %d bytes per queue, want at most %d", path, per, limit)

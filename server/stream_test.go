@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
@@ -55,7 +56,7 @@ func (n *node) readAll(s *broker.Session, name, tag string) int {
 // Every durable message must be recovered exactly once, and a reader must resume no later than its
 // last acknowledged offset.
 func TestStreamSurvivesPowerCuts(t *testing.T) {
-	for cut := 10; cut < 400; cut += 13 {
+	for cut := 10; cut < 400; cut += testsize.Pick(13, 52, 130) {
 		t.Run(fmt.Sprint("call ", cut), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { checkStreamAfterPowerCut(t, cut) })

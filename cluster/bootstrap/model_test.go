@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // world is one state of a model in which nodes form a cluster by this package's rules. The network
@@ -386,9 +388,10 @@ type scenario struct {
 // messages, wait, stop, lose a disk, and be forced to bootstrap. There must never be two live
 // clusters.
 func TestAllInterleavings(t *testing.T) {
+	agreeing := testsize.Pick("abc abc abc", "ab ab", "ab ab")
 	scenarios := []scenario{
-		{name: "one stops and may lose its disk", lists: "abc abc abc", stops: 1, wipes: 1},
-		{name: "another one has data", lists: "abc abc abc", data: "b"},
+		{name: "one stops and may lose its disk", lists: agreeing, stops: 1, wipes: 1},
+		{name: "another one has data", lists: agreeing, data: "b"},
 		{name: "two that disagree", lists: "ab ba", stops: 1, wipes: 1, noCluster: true},
 		{name: "two are forced to bootstrap", lists: "ab ab", forces: 2},
 		{name: "two with data are forced to bootstrap", lists: "ab ab", data: "ab", forces: 2},
@@ -428,7 +431,7 @@ func TestAllInterleavings(t *testing.T) {
 // and a node that stops and may lose its disk, or a lossless network with data and forced
 // bootstraps.
 func TestFiveNodes(t *testing.T) {
-	walks, bootstrapped := 100, 0
+	walks, bootstrapped := testsize.Pick(100, 20, 10), 0
 	if *thorough {
 		walks = 40_000
 	}

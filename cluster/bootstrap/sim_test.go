@@ -8,10 +8,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 var (
-	seeds = flag.Int("seeds", 20, "how many simulations TestSim runs")
+	seeds = flag.Int("seeds", 0, "how many simulations TestSim runs; the default depends on -short")
 	seed  = flag.Uint64("seed", 0, "the first seed of TestSim")
 )
 
@@ -19,7 +21,7 @@ var (
 // expects them to form one cluster. Then one node, usually the first, loses its disk and must
 // rejoin that cluster.
 func TestSim(t *testing.T) {
-	for n := *seed; n < *seed+uint64(*seeds); n++ {
+	for n := *seed; n < *seed+uint64(testsize.Seeds(*seeds, 20, 6)); n++ {
 		synctest.Test(t, func(t *testing.T) {
 			s := &simulation{testEnv: newTestEnv(t), r: rand.New(rand.NewPCG(n, 0))}
 			s.run()

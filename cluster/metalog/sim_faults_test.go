@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/metalog"
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 var (
 	firstSeed = flag.Int("first", 1, "first seed of the simulations")
-	seeds     = flag.Int("seeds", 2, "number of seeds to simulate")
+	seeds     = flag.Int("seeds", 0, "number of seeds to simulate; the default depends on -short")
 )
 
 // addAllVoters makes every node a voter.
@@ -207,7 +208,7 @@ func simulate(seed uint64, nodes int) (violations []string, summary string) {
 
 func TestSimulation(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
-		for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+		for seed := *firstSeed; seed < *firstSeed+testsize.Seeds(*seeds, 2, 1); seed++ {
 			synctest.Test(t, func(t *testing.T) {
 				violations, sum := simulate(uint64(seed), nodes)
 				t.Logf("%d nodes, seed %d: %s", nodes, seed, sum)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -80,7 +81,7 @@ func (n *standaloneBroker) Relocate(pos uint64, refs []uint64, move func([]uint6
 // unreplicated queue, wherever the power fails during the adoption. A second queue, which stays
 // unreplicated, shares the same records.
 func TestAdoptionSurvivesPowerCuts(t *testing.T) {
-	for seed := range max(3, *seeds) {
+	for seed := range max(testsize.Seeds(*seeds, 10, 3), testsize.Pick[uint64](3, 3, 2)) {
 		synctest.Test(t, func(t *testing.T) { runAdoption(t, seed) })
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

@@ -5,11 +5,13 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // The differences within a block take every width and both signs.
 func TestBlocksMatchAMap(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testsize.Seeds[uint64](0, 40, 10) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		near := func(base uint64) uint64 {
 			bits := random.UintN(uint(seed) + 2)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -232,6 +233,7 @@ func (tn *testNode) runClient(q *queue.Queue) {
 	if tn.incarnation%2 == 0 {
 		b.Deferrable()
 	}
+	maxPause := testsize.Pick(30, 90, 90) // milliseconds; this traffic is most of the cost of a test
 	for {
 		select {
 		case <-tn.off:
@@ -243,7 +245,7 @@ func (tn *testNode) runClient(q *queue.Queue) {
 				c.Start()
 			}
 			continue
-		case <-time.After(time.Duration(1+tn.tc.random(30)) * time.Millisecond):
+		case <-time.After(time.Duration(1+tn.tc.random(maxPause)) * time.Millisecond):
 		}
 		var sent []uint64
 		for range tn.tc.random(5) {

@@ -9,13 +9,15 @@ import (
 	"strings"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // This file gives the operations simulation (package quorum_test) a view of the replicas. That
 // simulation runs whole nodes, whose packages import this one.
 
 // Seeds returns the range of seeds that the flags -seed and -seeds select.
-func Seeds() (from, count uint64) { return *firstSeed, *seeds }
+func Seeds() (from, count uint64) { return *firstSeed, testsize.Seeds(*seeds, 10, 2) }
 
 // KeepEntries lowers Options.RetainedEntries, so that replicas often need a snapshot. It must be
 // called before RestoreReplicas.

@@ -35,7 +35,8 @@ func TestOperations(t *testing.T) { runSeeds(t, newSimulation) }
 
 // runSeeds runs the simulation that create returns for each seed.
 func runSeeds(t *testing.T, create func(seed uint64) *simulation) {
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	percent := debug.SetGCPercent(400)
+	t.Cleanup(func() { debug.SetGCPercent(percent) }) // a deferred call would precede the parallel subtests
 	const parallel = 2
 	from, count := quorum.Seeds()
 	var failed atomic.Bool

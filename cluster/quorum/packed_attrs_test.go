@@ -6,11 +6,13 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // Catch-up and recovery store messages in any order, and a message may be stored twice.
 func TestPackedAttributesMatchAMap(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testsize.Seeds[uint64](0, 20, 5) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		s, want := newAppliedState(), map[uint64][]byte{}
 		for pos := uint64(1); pos <= 5000; pos++ {

@@ -11,11 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/persistence"
 )
 
 var (
-	seeds     = flag.Uint64("seeds", 10, "number of seeds to simulate")
+	seeds     = flag.Uint64("seeds", 0, "number of seeds to simulate; the default depends on -short")
 	firstSeed = flag.Uint64("seed", 0, "first seed to simulate")
 )
 
@@ -24,11 +25,12 @@ var (
 // consumers at a time, that no message is redelivered after its ack was committed, and that all
 // replicas converge.
 func TestPowerCuts(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	percent := debug.SetGCPercent(400)
+	t.Cleanup(func() { debug.SetGCPercent(percent) }) // a deferred call would precede the parallel subtests
 	for i := range uint64(parallelClusters) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
-			for n := i; n < *seeds; n += parallelClusters {
+			for n := i; n < testsize.Seeds(*seeds, 10, 3); n += parallelClusters {
 				if synctest.Test(t, func(t *testing.T) { simulate(t, *firstSeed+n) }); t.Failed() {
 					t.Fatalf("seed %d", *firstSeed+n)
 				}

@@ -14,11 +14,12 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/queue"
 )
 
 var (
-	seeds = flag.Int("seeds", 20, "number of seeds that each simulation runs")
+	seeds = flag.Int("seeds", 0, "number of seeds that each simulation runs; the default depends on -short")
 	seed  = flag.Uint64("seed", 0, "first seed of the simulations")
 )
 
@@ -307,7 +308,7 @@ func (s *sim) drain(r *testConsumer) {
 
 // Clients of one node use a queue on another node over an unreliable connection.
 func TestSim(t *testing.T) {
-	for i := range uint64(*seeds) {
+	for i := range uint64(testsize.Seeds(*seeds, 20, 6)) {
 		t.Run(fmt.Sprint(*seed+i), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rng := rand.New(rand.NewPCG(*seed+i, 1))

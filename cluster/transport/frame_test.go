@@ -8,6 +8,8 @@ import (
 	"net"
 	"testing"
 	"testing/iotest"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // filledBody returns size bytes that all have the value byte(seq).
@@ -87,7 +89,7 @@ func TestFramesOfAllSizes(t *testing.T) {
 // TestSendQueueMatchesModel compares a sendQueue with a plain list of frames while frames are
 // added, written and acknowledged in random order, and connections break.
 func TestSendQueueMatchesModel(t *testing.T) {
-	for seed := range uint64(200) {
+	for seed := range testsize.Seeds[uint64](0, 200, 30) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		l := sendQueue{lane: laneSequenced}
 		var received [][]byte // each frame as it was first written

@@ -15,10 +15,11 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 var (
-	seeds = flag.Int("seeds", 20, "how many simulations TestSim runs")
+	seeds = flag.Int("seeds", 0, "how many simulations TestSim runs; the default depends on -short")
 	seed  = flag.Uint64("seed", 0, "the first seed of TestSim")
 )
 
@@ -187,7 +188,7 @@ func (n *node) restart(network *transporttest.Net, other string) {
 // arrive at most once, that no frame crosses into another session, and that both nodes end up in
 // the same session.
 func TestSim(t *testing.T) {
-	for n := range *seeds {
+	for n := range testsize.Seeds(*seeds, 20, 6) {
 		s := *seed + uint64(n)
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { simulate(t, rand.New(rand.NewPCG(s, 0))) })

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
@@ -63,24 +64,27 @@ func TestContract(t *testing.T) {
 // TestContractTimeouts checks the timeouts that the broker leaves to each front end.
 func TestContractTimeouts(t *testing.T) {
 	for _, p := range protocols {
+		p.piped = true
 		t.Run("credential expiry/"+p.label, func(t *testing.T) {
-			t.Parallel()
-			n := startNodeWith(t, p, broker.Options{Auth: expiringLogins{3 * time.Second}})
-			consumer := n.connect(p, "guest")
-			consumer.consume("q")
-			consumer.expect("error 320")
+			synctest.Test(t, func(t *testing.T) {
+				n := startNodeWith(t, p, broker.Options{Auth: expiringLogins{3 * time.Second}}, p)
+				consumer := n.connect(p, "guest")
+				consumer.consume("q")
+				consumer.expect("error 320")
+			})
 		})
 		if p.pulls {
 			continue
 		}
 		t.Run("consumer timeout/"+p.label, func(t *testing.T) {
-			t.Parallel()
-			n := startNodeWith(t, p, broker.Options{ConsumerTimeout: time.Second})
-			c := n.connect(p, "guest")
-			c.publish("q", "unacked")
-			c.expect("confirm 1")
-			c.consume("q")
-			c.expect("message 1 unacked", "error 406")
+			synctest.Test(t, func(t *testing.T) {
+				n := startNodeWith(t, p, broker.Options{ConsumerTimeout: time.Second}, p)
+				c := n.connect(p, "guest")
+				c.publish("q", "unacked")
+				c.expect("confirm 1")
+				c.consume("q")
+				c.expect("message 1 unacked", "error 406")
+			})
 		})
 	}
 }
