@@ -289,7 +289,7 @@ func (m *matrix) kafkaLeader(path string) *server.Server {
 }
 
 func TestKafkaPermissionMatrix(t *testing.T) {
-	for _, kind := range userKinds {
+	for _, kind := range matrixKinds() {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
 			m := newMatrix(t, kind)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
@@ -99,14 +100,17 @@ type userKind struct {
 
 var userKinds = []userKind{
 	{name: "internal", backend: onlyBackend("internal")[0], internal: true},
-	{name: "http", backend: onlyBackend("http")[0]},
+	{name: "http in a cluster", backend: onlyBackend("http")[0], cluster: true},
+	{name: "cached oauth2", backend: onlyBackend("cache")[0], cached: onlyBackend("oauth2")[0], token: true},
 	{name: "ldap", backend: onlyBackend("ldap")[0]},
+	{name: "http", backend: onlyBackend("http")[0]},
 	{name: "oauth2", backend: onlyBackend("oauth2")[0], token: true},
 	{name: "cached http", backend: onlyBackend("cache")[0], cached: onlyBackend("http")[0]},
-	{name: "cached oauth2", backend: onlyBackend("cache")[0], cached: onlyBackend("oauth2")[0], token: true},
 	{name: "http with internal permissions", backend: login.Step{Authn: "http", Authz: []string{"internal"}}, internal: true},
-	{name: "http in a cluster", backend: onlyBackend("http")[0], cluster: true},
 }
+
+// matrixKinds returns the kinds of users for this run. The first four include every backend and the cache.
+func matrixKinds() []userKind { return userKinds[:testsize.Pick(len(userKinds), 4, 2)] }
 
 // matrix is the broker for one kind of user.
 type matrix struct {
@@ -228,7 +232,7 @@ func (m *matrix) try(op *operation, g grants) (allowed, changed bool) {
 }
 
 func TestPermissionMatrix(t *testing.T) {
-	for _, kind := range userKinds {
+	for _, kind := range matrixKinds() {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
 			m := newMatrix(t, kind)

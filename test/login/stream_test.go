@@ -85,7 +85,7 @@ var streamOperations = []struct {
 // TestStreamPermissionMatrix runs each operation without each permission that it needs, and then with
 // all of them. The permitted run would fail if a refused one had created or deleted anything.
 func TestStreamPermissionMatrix(t *testing.T) {
-	for _, kind := range userKinds {
+	for _, kind := range matrixKinds() {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
 			m := newMatrix(t, kind)
