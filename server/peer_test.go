@@ -30,7 +30,7 @@ func TestControlSocketChecksPeerUID(t *testing.T) {
 	users := []struct {
 		uid int
 		err error
-	}{{own, nil}, {0, nil}, {own + 1, nil}, {own, errors.New("not known")}, {65534, nil}, {-1, nil}, {own, nil}}
+	}{{own, nil}, {0, nil}, {own + 1, nil}, {own, errors.New("not known")}, {own + 1000, nil}, {-1, nil}, {own, nil}}
 	real, next := c.peerUID, 0
 	c.peerUID = func(conn *net.UnixConn) (int, error) {
 		if uid, err := real(conn); err != nil || uid != own {
