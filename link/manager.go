@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 const (
@@ -76,7 +77,7 @@ type Manager struct {
 	abortNow func()
 
 	// planMu guards planner. It is held while definitions are loaded, so that links never go back to older ones.
-	planMu  sync.Mutex
+	planMu  iolock.Mutex
 	planner planner
 	records recordKeeper
 

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 // liveFeed supplies the endpoints live, watch and attention with the state of the local queues. One
@@ -19,7 +19,7 @@ type liveFeed struct {
 	subscribers      atomic.Int32 // clients of live and watch
 	deltaSubscribers atomic.Int32 // clients of live, which need the changes between scans
 
-	mu            sync.Mutex // guards the following fields, and serializes scans
+	mu            iolock.Mutex // guards the following fields, and serializes scans
 	latest        *scan
 	rows          []feedRow         // sorted by virtual host and name; replaced, never modified
 	vhostJSON     map[string][]byte // cache of queuesJSON for the latest scan

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gorilla/mux"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/mgmt/ui"
 )
 
@@ -20,7 +21,7 @@ type Server struct {
 	opt                    Options
 	endpoints              []*endpoint
 	api                    func() http.Handler // returns the router, which is built on first use
-	peerRequests           sync.RWMutex        // read-locked during each request from another node
+	peerRequests           iolock.RWMutex      // read-locked during each request from another node
 	http, https            *http.Server
 	metrics, secureMetrics *http.Server
 	control                *http.Server

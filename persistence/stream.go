@@ -28,7 +28,7 @@ type Streams struct {
 
 	// appendMu is held for reading during an append, and for writing while a backup records the
 	// sizes of the files. It is taken before mu.
-	appendMu iolock.Mutex
+	appendMu iolock.RWMutex
 
 	mu               sync.Mutex          // guards the fields below
 	unopened         map[uint64][]uint64 // for each unopened stream, the first message number of each file

@@ -1,8 +1,9 @@
 #!/bin/sh
 # Runs the go command with the flags of "make run" and of all tests, so that they share one set of compiled
 # packages, also between clones. Any go command that a test starts inherits the flags. They omit PGO and
-# debug information, which take much of the compile time, and vet, which "make lint" runs.
-export GOFLAGS='-buildvcs=false -trimpath -pgo=off -vet=off -gcflags=all=-dwarf=false -ldflags=-w'
+# debug information, which take much of the compile time, and vet, which "make lint" runs. The tag makes the locks
+# of franz-go work in virtual time.
+export GOFLAGS='-buildvcs=false -trimpath -pgo=off -vet=off -tags=synctests -gcflags=all=-dwarf=false -ldflags=-w'
 case " $* " in
 *" -race "*) export CGO_ENABLED=1 ;;
 *) export CGO_ENABLED=0 ;;

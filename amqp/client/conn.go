@@ -75,8 +75,8 @@ type Conn struct {
 	writeMu iolock.Mutex // guards out and writes to the socket, which may block; the reader never waits for it
 	out     []byte
 
-	callMu      sync.Mutex // serializes calls, and guards the following fields
-	control     uint16     // number of the control channel
+	callMu      iolock.Mutex // serializes calls, and guards the following fields
+	control     uint16       // number of the control channel
 	controlOpen bool
 
 	mu      sync.Mutex // guards the following fields

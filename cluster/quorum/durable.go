@@ -1,6 +1,6 @@
 package quorum
 
-import "sync"
+import "github.com/leveretmq/leveret/internal/iolock"
 
 // OnDurable is called by the message store after the fsync that persist requested. It must not
 // block. It sends the responses itself if that is quick, and otherwise wakes the driver.
@@ -19,9 +19,9 @@ const (
 
 // inlineResponder processes replicas on the goroutine that has completed their fsync.
 type inlineResponder struct {
-	mu     sync.Mutex // guards the fields below; held while a replica is processed
-	pos    uint64     // the durable position after the latest fsync
-	count  int        // notifications of that fsync so far
+	mu     iolock.Mutex // guards the fields below; held while a replica is processed
+	pos    uint64       // the durable position after the latest fsync
+	count  int          // notifications of that fsync so far
 	closed bool
 }
 

@@ -3,12 +3,13 @@ package quorum
 import (
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 // replica is this node's member of the Raft group of one queue. It has no goroutine of its own.
@@ -26,7 +27,7 @@ type replica struct {
 
 	// mu guards the fields below, except quiescence.pendingTicks. It is taken after the queue's
 	// mutex and before Node.mu.
-	mu sync.Mutex
+	mu iolock.Mutex
 	raftState
 	proposals
 	logState

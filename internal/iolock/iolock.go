@@ -1,78 +1,125 @@
-// Package iolock provides the lock for critical sections that wait for a disk or a network.
+// Package iolock provides the locks for critical sections that may wait for a disk or a network.
 //
-// The virtual time of testing/synctest stands still while a goroutine waits for a sync.Mutex, so a
-// test would hang if the holder were waiting for simulated I/O. Waiting for a sync.Cond lets time
-// advance.
+// They are the locks of package sync, except in a test process that has called [Simulate]. The virtual
+// time of testing/synctest stands still while a goroutine waits for a sync.Mutex, so a test would
+// hang if the holder were waiting for simulated I/O. Waiting for a sync.Cond lets time advance.
 //
 // This package is not part of Leveret's Go API; see package server.
 package iolock
 
 import "sync"
 
-// Mutex is a reader/writer lock that is granted in the order of the requests, so that a loop that
-// takes it again immediately starves nobody. The zero value is unlocked.
+var simulated bool
+
+// Simulate makes all locks work in virtual time. Call it before any is used, as in TestMain.
+func Simulate() { simulated = true }
+
+// Mutex is a sync.Mutex that may be held during I/O.
 type Mutex struct {
-	mu      sync.Mutex // guards the fields below
+	mu    sync.Mutex // the lock itself; after Simulate, it only guards queue
+	queue *ticketQueue
+}
+
+// ticketQueue grants a lock in the order of the requests, so that a loop that takes it again
+// immediately starves nobody.
+type ticketQueue struct {
 	changed sync.Cond
-	next    uint32 // the ticket of the next request
-	serving uint32 // the ticket of the oldest request that is waiting, or of the writer
-	readers uint32
+	next    int // the ticket of the next request
+	serving int // the ticket of the exclusive holder, or of the oldest waiting request
+	readers int
 }
 
-// awaitTicketLocked waits until all earlier writers have unlocked.
-func (m *Mutex) awaitTicketLocked() {
-	if m.changed.L == nil {
-		m.changed.L = &m.mu
+// update calls change with the queue locked, and then wakes the waiting requests.
+func (m *Mutex) update(change func(*ticketQueue)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.queue == nil {
+		m.queue = &ticketQueue{changed: sync.Cond{L: &m.mu}}
 	}
-	ticket := m.next
-	for m.next++; m.serving != ticket; {
-		m.changed.Wait()
+	change(m.queue)
+	m.queue.changed.Broadcast()
+}
+
+func (q *ticketQueue) await(exclusive bool) {
+	ticket := q.next
+	for q.next++; q.serving != ticket || exclusive && q.readers > 0; {
+		q.changed.Wait()
 	}
 }
 
-// Lock takes the lock exclusively.
+// Lock locks m.
 func (m *Mutex) Lock() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for m.awaitTicketLocked(); m.readers > 0; {
-		m.changed.Wait()
+	if simulated {
+		m.update(func(q *ticketQueue) { q.await(true) })
+	} else {
+		m.mu.Lock()
 	}
 }
 
-// TryLock takes the lock exclusively if that needs no waiting, and reports whether it did.
-func (m *Mutex) TryLock() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.next != m.serving || m.readers > 0 {
-		return false
+// TryLock locks m if that needs no waiting, and reports whether it did.
+func (m *Mutex) TryLock() (locked bool) {
+	if !simulated {
+		return m.mu.TryLock()
 	}
-	m.next++
-	return true
+	m.update(func(q *ticketQueue) {
+		if locked = q.next == q.serving; locked {
+			q.next++
+		}
+	})
+	return locked
 }
 
-// Unlock releases an exclusive lock.
+// Unlock unlocks m.
 func (m *Mutex) Unlock() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.serving++
-	m.changed.Broadcast()
+	if simulated {
+		m.update(func(q *ticketQueue) { q.serving++ })
+	} else {
+		m.mu.Unlock()
+	}
 }
 
-// RLock takes a shared lock.
-func (m *Mutex) RLock() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.awaitTicketLocked()
-	m.readers++
-	m.serving++
-	m.changed.Broadcast()
+// RWMutex is a sync.RWMutex that may be held during I/O.
+type RWMutex struct {
+	real    sync.RWMutex
+	virtual Mutex
 }
 
-// RUnlock releases a shared lock.
-func (m *Mutex) RUnlock() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.readers--; m.readers == 0 {
-		m.changed.Broadcast()
+// Lock locks m for writing.
+func (m *RWMutex) Lock() {
+	if simulated {
+		m.virtual.Lock()
+	} else {
+		m.real.Lock()
+	}
+}
+
+// Unlock undoes Lock.
+func (m *RWMutex) Unlock() {
+	if simulated {
+		m.virtual.Unlock()
+	} else {
+		m.real.Unlock()
+	}
+}
+
+// RLock locks m for reading.
+func (m *RWMutex) RLock() {
+	if !simulated {
+		m.real.RLock()
+		return
+	}
+	m.virtual.update(func(q *ticketQueue) {
+		q.await(false)
+		q.readers++
+		q.serving++
+	})
+}
+
+// RUnlock undoes RLock.
+func (m *RWMutex) RUnlock() {
+	if simulated {
+		m.virtual.update(func(q *ticketQueue) { q.readers-- })
+	} else {
+		m.real.RUnlock()
 	}
 }

@@ -48,5 +48,6 @@ func Dial(address string) (net.Conn, error) { return DialContext(context.Backgro
 
 // HTTPClient returns a client that keeps no connection open. A timeout of 0 means no limit.
 func HTTPClient(timeout time.Duration) *http.Client {
-	return &http.Client{Timeout: timeout, Transport: &http.Transport{DialContext: DialContext, DisableKeepAlives: true}}
+	return &http.Client{Timeout: timeout,
+		Transport: &http.Transport{DialContext: DialContext, DisableKeepAlives: true, DisableCompression: true}}
 }

@@ -340,7 +340,8 @@ func testKafkaLargeGroup(t *testing.T) {
 	nodes, seeds := startKafkaCluster(t, fmt.Sprintln("handshake_timeout =", timeout.Milliseconds()))
 	ctx, cancel := context.WithTimeout(t.Context(), 4*timeout)
 	defer cancel()
-	patient := []kgo.Opt{kgo.Dialer(testnet.DialContext), kgo.RequestTimeoutOverhead(timeout), kgo.RetryTimeout(timeout)}
+	patient := []kgo.Opt{kgo.Dialer(testnet.DialContext), kgo.RequestTimeoutOverhead(timeout),
+		kgo.RetryTimeout(timeout)}
 	c := newKafkaClient(t, seeds, append(patient, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	admin, began := kadm.NewClient(c), time.Now()
 	admin.SetTimeoutMillis(int32(timeout.Milliseconds()))

@@ -130,7 +130,7 @@ func (n *node) awaitRemoved() {
 	n.t.Helper()
 	eventually(n.t, "status reports that the application is stopped", func() bool {
 		output, _ := n.ctl("status")
-		return strings.Contains(output, "requires the 'rabbit' app to be running")
+		return strings.Contains(output, "requires the 'rabbit' app to be running") && !strings.Contains(output, "starting")
 	})
 	if c, err := testnet.Dial(n.Address()); err == nil {
 		c.Close()

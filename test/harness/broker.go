@@ -267,6 +267,10 @@ func speaksAMQP(address string) bool {
 
 // cleanup kills the broker, and logs the end of its output if the test has failed.
 func (b *Broker) cleanup() {
+	if _, isReal := b.process.(*process); isReal && os.Getenv("GOCOVERDIR") != "" {
+		_ = b.process.Signal(syscall.SIGTERM) // a killed process writes no coverage counters
+		Wait(b.process, 15*time.Second)
+	}
 	if b.process != nil && b.Alive() {
 		_ = b.process.Signal(syscall.SIGKILL) // fails if the process has just exited
 		Wait(b.process, processTimeout)

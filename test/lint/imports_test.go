@@ -45,7 +45,7 @@ var table = map[string]allowed{
 	"cluster/bootstrap":    {ours: []string{"cluster/transport"}},
 	"cluster/gossip":       {ours: []string{"cluster/transport"}, third: []string{"github.com/hashicorp/memberlist"}},
 	"cluster/metalog":      {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "persistence"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"persistence":          {ours: []string{"internal/iolock", "stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
+	"persistence":          {ours: []string{"stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
 	"cluster/remotestream": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
 	"fault":                {ours: []string{"message"}},
 	"exchange":             {ours: []string{"message"}},
@@ -68,10 +68,10 @@ var table = map[string]allowed{
 	"frontend":       {ours: []string{"fault", "message", "queue", "broker", "internal/nonblock"}, third: []string{"github.com/gobwas/ws", "golang.org/x/sys"}},
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
-	"amqp/client": {ours: []string{"internal/iolock", "internal/hostnet", "amqp/wire", "message"}},
+	"amqp/client": {ours: []string{"internal/hostnet", "amqp/wire", "message"}},
 	"link":        {ours: []string{"internal/hostnet", "amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "message/amqp10", "message/convert", "protocol/amqp10proto/client", "protocol/amqp10proto/wire", "queue"}},
 
-	"protocol/amqp10proto/client": {ours: []string{"internal/iolock", "amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
+	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
 	"protocol/stomp":      {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}, third: []string{"github.com/gobwas/ws"}},
 	"protocol/stomp/wire": {},
@@ -101,7 +101,7 @@ var table = map[string]allowed{
 	"mgmt/metrics": {ours: []string{"protocol/mqtt/state", "link", "protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
 	"mgmt":         {ours: []string{"protocol/mqtt/state", "protocol/mqtt/topic", "link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "internal/listenername", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"internal/iolock", "internal/hostnet", "protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"server":            {ours: []string{"internal/hostnet", "protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"cmd/leveret/program"}},
@@ -229,6 +229,9 @@ func TestImportsFollowTable(t *testing.T) {
 func (a allowed) allows(f *file, name string) bool {
 	under := func(prefix string) bool { return name == prefix || strings.HasPrefix(name, prefix+"/") }
 	if f.test && slices.ContainsFunc(inTests, under) {
+		return true
+	}
+	if name == module+"/internal/iolock" { // stands in for package sync
 		return true
 	}
 	if ours, ok := strings.CutPrefix(name, module+"/"); ok {

@@ -18,10 +18,12 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -69,6 +71,9 @@ func Main(m *testing.M) {
 			fmt.Fprintln(os.Stderr, "cannot create the network for -processes; run the tests as root on Linux:", err)
 			os.Exit(1)
 		}
+	} else {
+		iolock.Simulate()
+		debug.SetGCPercent(400) // the heap is small, and each scenario replaces it
 	}
 	os.Exit(m.Run())
 }
