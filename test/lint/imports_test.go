@@ -135,7 +135,7 @@ var table = map[string]allowed{
 	"test/ci":             {ours: []string{"test/harness"}},
 	"test/mutants":        {},
 	"test/migration":      {ours: []string{"test/harness", "test/harness/client"}},
-	"test/login":          {ours: []string{"amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
+	"test/login":          {ours: []string{"cluster/transport/transporttest", "internal/hostnet", "internal/testnet", "amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue", "test/harness"}, third: []string{"golang.org/x/exp/apidiff"}},
 	"test/harness/raw10":  {ours: []string{"internal/testnet", "amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
 	"test/shovels":        {ours: []string{"broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},

@@ -232,35 +232,35 @@ func TestAMQP10LinksFollowTheirToken(t *testing.T) {
 // TestAMQP10ConnectionFollowsItsToken checks that a connection closes when its token expires, unless the client has
 // replaced it, and when the new token is invalid or belongs to another user.
 func TestAMQP10ConnectionFollowsItsToken(t *testing.T) {
-	t.Parallel()
-	m := newMatrix(t, userKind{backend: onlyBackend("oauth2")[0], token: true})
-	m.reset()
-	open := func(lifetime time.Duration) *amqp10Client {
-		c, err := account{"", m.issuer.token("ann", lifetime, "read:v/q")}.openAMQP10(m.entry)
-		if err != nil {
+	withTokensInVirtualTime(t, func(t *testing.T, m *matrix) {
+		m.reset()
+		open := func(lifetime time.Duration) *amqp10Client {
+			c, err := account{"", m.issuer.token("ann", lifetime, "read:v/q")}.openAMQP10(m.entry)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(c.conn.Close)
+			return c
+		}
+		renew := func(c *amqp10Client, user string, lifetime time.Duration) error {
+			return c.Request("PUT", "/auth/tokens", []byte(m.issuer.token(user, lifetime, "read:v/q")))
+		}
+		renewed, expiring, shortened := open(5*time.Second), open(5*time.Second), open(time.Hour)
+		if err := cmp.Or(renew(renewed, "ann", time.Hour), renew(shortened, "ann", 5*time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(c.conn.Close)
-		return c
-	}
-	renew := func(c *amqp10Client, user string, lifetime time.Duration) error {
-		return c.Request("PUT", "/auth/tokens", []byte(m.issuer.token(user, lifetime, "read:v/q")))
-	}
-	renewed, expiring, shortened := open(5*time.Second), open(5*time.Second), open(time.Hour)
-	if err := cmp.Or(renew(renewed, "ann", time.Hour), renew(shortened, "ann", 5*time.Second)); err != nil {
-		t.Fatal(err)
-	}
-	for name, err := range map[string]error{
-		"another user's token": renew(open(time.Hour), "bob", time.Hour),
-		"an expired token":     renew(open(time.Hour), "ann", -time.Hour),
-		"the first token":      expiring.conn.Wait(),
-		"a shorter token":      shortened.conn.Wait(),
-	} {
-		if !isUnauthorized(err) || !strings.HasPrefix(err.Error(), "connection closed") {
-			t.Errorf("with %s: %v", name, err)
+		for name, err := range map[string]error{
+			"another user's token": renew(open(time.Hour), "bob", time.Hour),
+			"an expired token":     renew(open(time.Hour), "ann", -time.Hour),
+			"the first token":      expiring.conn.Wait(),
+			"a shorter token":      shortened.conn.Wait(),
+		} {
+			if !isUnauthorized(err) || !strings.HasPrefix(err.Error(), "connection closed") {
+				t.Errorf("with %s: %v", name, err)
+			}
 		}
-	}
-	if err := renewed.consume("/queues/q"); err != nil {
-		t.Errorf("with the renewed token: %v", err)
-	}
+		if err := renewed.consume("/queues/q"); err != nil {
+			t.Errorf("with the renewed token: %v", err)
+		}
+	})
 }

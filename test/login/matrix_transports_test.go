@@ -15,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/internal/mqtttest"
 	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/wstest"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
@@ -49,7 +50,7 @@ func (via transport) dial(t *testing.T, s *server.Server, r *route) net.Conn {
 	if r == nil {
 		r = &route{}
 	}
-	nc, err := net.Dial("tcp", via.addr(s))
+	nc, err := testnet.Dial(via.addr(s))
 	if err == nil && r.from != "" {
 		_, err = fmt.Fprintf(nc, "PROXY TCP4 %s 127.0.0.1 1000 2000\r\n", r.from)
 	}
@@ -190,28 +191,28 @@ func TestCertificateLoginOverMQTTAndSTOMP(t *testing.T) {
 
 // Neither protocol can renew a token, so an idle subscriber must be disconnected when its token expires.
 func TestTokenExpiryOverMQTTAndSTOMP(t *testing.T) {
-	t.Parallel()
-	m := newMatrix(t, userKind{backend: onlyBackend("oauth2")[0], token: true})
-	m.reset()
-	var awaitClose []func()
-	for _, via := range transports {
-		a := account{"", m.issuer.token("ann", 5*time.Second, "configure:v/*", "write:v/*", "read:v/*/*")}
-		if via.mqtt {
-			c := mqttActor{&actor{t, m, a}, via}.connect(mqttPacket{CleanStart: true, ClientID: via.title})
-			c.Subscribe("key", 1)
-			awaitClose = append(awaitClose, func() { c.ExpectDisconnect(0xA0) }) // maximum connect time
-			continue
+	withTokensInVirtualTime(t, func(t *testing.T, m *matrix) {
+		m.reset()
+		var awaitClose []func()
+		for _, via := range transports {
+			a := account{"", m.issuer.token("ann", 5*time.Second, "configure:v/*", "write:v/*", "read:v/*/*")}
+			if via.mqtt {
+				c := mqttActor{&actor{t, m, a}, via}.connect(mqttPacket{CleanStart: true, ClientID: via.title})
+				c.Subscribe("key", 1)
+				awaitClose = append(awaitClose, func() { c.ExpectDisconnect(0xA0) }) // maximum connect time
+				continue
+			}
+			c := stomptest.New(t, via.dial(t, m.entry, nil)).Connect("host:v", "login:", "passcode:"+a.password)
+			c.Do("SUBSCRIBE", "", "id:1", "destination:/topic/key")
+			awaitClose = append(awaitClose, func() {
+				c.Expect("ERROR", "message:connection_forced")
+				c.ExpectClosed()
+			})
 		}
-		c := stomptest.New(t, via.dial(t, m.entry, nil)).Connect("host:v", "login:", "passcode:"+a.password)
-		c.Do("SUBSCRIBE", "", "id:1", "destination:/topic/key")
-		awaitClose = append(awaitClose, func() {
-			c.Expect("ERROR", "message:connection_forced")
-			c.ExpectClosed()
-		})
-	}
-	for _, await := range awaitClose {
-		await()
-	}
+		for _, await := range awaitClose {
+			await()
+		}
+	})
 }
 
 // Each backend lets a client publish only to the topic that is its client ID.

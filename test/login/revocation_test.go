@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
@@ -34,7 +35,7 @@ func (a account) send(t *testing.T, s *server.Server, method, path, body string)
 		r.Header.Set("Authorization", "Bearer "+a.password)
 	}
 	r.Close = true
-	resp, err := (&http.Client{Timeout: time.Minute}).Do(r)
+	resp, err := testnet.HTTPClient(time.Minute).Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -19,6 +20,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -108,6 +111,9 @@ func startNode(t testing.TB, o server.Options) *server.Server {
 	o.Stream.Listeners = []server.Listener{{Addr: "127.0.0.1:0"}}
 	o.Kafka.Listeners, o.Kafka.InitialRebalanceDelay = []server.Listener{{Addr: "127.0.0.1:0"}}, -1
 	o.Kafka.AutoCreateTopics = true
+	if ctx := testnet.Context(t.Context()); hostnet.IsSimulated(ctx) {
+		o.Trial.Network = hostnet.Of(ctx)
+	}
 	listener := []server.Listener{{Addr: "127.0.0.1:0", TLS: o.TLS.CertFile != ""}}
 	o.MQTT.Listeners, o.WebMQTT.Listeners = listener, listener
 	o.STOMP.Listeners, o.WebSTOMP.Listeners = listener, listener
@@ -150,6 +156,7 @@ func parseConfig(t *testing.T, name, text string) (login.Options, error) {
 // dial connects with a name and a password.
 func dial(s *server.Server, user, password string) (*client.Connection, error) {
 	return client.DialConfig("amqp://"+s.Addr()+"/", client.Config{
+		Dial: func(_, address string) (net.Conn, error) { return testnet.Dial(address) },
 		SASL: []client.Authentication{&client.PlainAuth{Username: user, Password: password}},
 	})
 }

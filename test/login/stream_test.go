@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/streamtest"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 )
@@ -18,7 +18,7 @@ import (
 // openStream opens a stream protocol connection to the virtual host v.
 func (a account) openStream(t *testing.T, s *server.Server) (*streamtest.Client, error) {
 	t.Helper()
-	nc, err := net.Dial("tcp", s.StreamAddr())
+	nc, err := testnet.Dial(s.StreamAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,31 +187,31 @@ func TestStreamAccessEndsWithItsGrant(t *testing.T) {
 // TestStreamConnectionFollowsItsToken checks that a connection closes when its token expires, unless the
 // client has renewed the token, and that a renewed token's permissions apply.
 func TestStreamConnectionFollowsItsToken(t *testing.T) {
-	t.Parallel()
-	m := newMatrix(t, userKind{backend: onlyBackend("oauth2")[0], token: true})
-	admin := m.createStream()
-	defer admin.Close()
-	short := account{"", m.issuer.token("ann", 5*time.Second, "read:v/s")}
-	renewed, narrowed := short.mustOpenStream(t, m.entry), short.mustOpenStream(t, m.entry)
-	expiring := short.mustOpenStream(t, m.entry)
-	err := cmp.Or(renewed.Authenticate("", m.issuer.token("ann", time.Hour, "read:v/s")), narrowed.Subscribe("s"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := narrowed.Chunk(); err != nil {
-		t.Fatal(err)
-	}
-	_ = narrowed.Authenticate("", m.issuer.token("ann", time.Hour, "read:v/other")) // may close the connection
-	if !expiring.AwaitClose() {
-		t.Error("the connection with the expired token stays open")
-	}
-	if err := cmp.Or(renewed.Subscribe("s"), admin.Publish("later")); err != nil {
-		t.Errorf("with the renewed token: %v", err)
-	}
-	if chunk, err := narrowed.Chunk(); err == nil {
-		t.Errorf("received %q with a token that does not grant the stream", chunk)
-	}
-	for _, c := range []*streamtest.Client{renewed, narrowed, expiring} {
-		_ = c.Close()
-	}
+	withTokensInVirtualTime(t, func(t *testing.T, m *matrix) {
+		admin := m.createStream()
+		defer admin.Close()
+		short := account{"", m.issuer.token("ann", 5*time.Second, "read:v/s")}
+		renewed, narrowed := short.mustOpenStream(t, m.entry), short.mustOpenStream(t, m.entry)
+		expiring := short.mustOpenStream(t, m.entry)
+		err := cmp.Or(renewed.Authenticate("", m.issuer.token("ann", time.Hour, "read:v/s")), narrowed.Subscribe("s"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := narrowed.Chunk(); err != nil {
+			t.Fatal(err)
+		}
+		_ = narrowed.Authenticate("", m.issuer.token("ann", time.Hour, "read:v/other")) // may close the connection
+		if !expiring.AwaitClose() {
+			t.Error("the connection with the expired token stays open")
+		}
+		if err := cmp.Or(renewed.Subscribe("s"), admin.Publish("later")); err != nil {
+			t.Errorf("with the renewed token: %v", err)
+		}
+		if chunk, err := narrowed.Chunk(); err == nil {
+			t.Errorf("received %q with a token that does not grant the stream", chunk)
+		}
+		for _, c := range []*streamtest.Client{renewed, narrowed, expiring} {
+			_ = c.Close()
+		}
+	})
 }

@@ -9,11 +9,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -85,27 +88,44 @@ func (i *issuer) tokenFor(audience, user string, lifetime time.Duration, scopes 
 
 var allScopes = []string{"configure:*/*", "write:*/*/*", "read:*/*/*"}
 
+// withTokensInVirtualTime runs test with a node that accepts tokens. In real time, a short-lived token
+// could expire before a busy machine has used it.
+func withTokensInVirtualTime(t *testing.T, test func(t *testing.T, m *matrix)) {
+	synctest.Test(t, func(t *testing.T) {
+		host := transporttest.New(nil).Host("127.0.0.1")
+		host.Unbounded = true
+		testnet.Use(t, host)
+		m := &matrix{t: t, issuer: newIssuer(t)}
+		o := m.issuer.options()
+		o.Backends = append(onlyBackend("internal"), o.Backends...)
+		m.host = startNode(t, server.Options{Logins: o})
+		m.entry = m.host
+		test(t, m)
+	})
+}
+
 // A publisher's connection is closed when its token expires, unless it has sent a new token.
 func TestConnectionClosesWhenTokenExpires(t *testing.T) {
-	by := newIssuer(t)
-	s := startNode(t, server.Options{Logins: by.options()})
-	const lifetime = 2 * time.Second
-	renewed, first := openChannel(t, s, "", by.token("ann", lifetime, allScopes...))
-	ends, second := openChannel(t, s, "ignored", by.token("ann", lifetime, allScopes...))
-	for _, ch := range []*client.Channel{first, second} {
-		if err := publish(ch, "amq.topic", "a.b"); err != nil {
+	withTokensInVirtualTime(t, func(t *testing.T, m *matrix) {
+		by, s := m.issuer, m.entry
+		const lifetime = 2 * time.Second
+		renewed, first := openChannel(t, s, "", by.token("ann", lifetime, allScopes...))
+		ends, second := openChannel(t, s, "ignored", by.token("ann", lifetime, allScopes...))
+		for _, ch := range []*client.Channel{first, second} {
+			if err := publish(ch, "amq.topic", "a.b"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := renewed.UpdateSecret(by.token("ann", time.Hour, allScopes...), "a new token"); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := renewed.UpdateSecret(by.token("ann", time.Hour, allScopes...), "a new token"); err != nil {
-		t.Fatal(err)
-	}
-	if e := <-ends.NotifyClose(make(chan *client.Error, 1)); e == nil || e.Code != 320 || e.Reason != "CONNECTION_FORCED - credential expired" {
-		t.Errorf("when the token expires: %v", e)
-	}
-	if err := publish(first, "amq.topic", "a.b"); err != nil {
-		t.Errorf("with a new token: %v", err)
-	}
+		if e := <-ends.NotifyClose(make(chan *client.Error, 1)); e == nil || e.Code != 320 || e.Reason != "CONNECTION_FORCED - credential expired" {
+			t.Errorf("when the token expires: %v", e)
+		}
+		if err := publish(first, "amq.topic", "a.b"); err != nil {
+			t.Errorf("with a new token: %v", err)
+		}
+	})
 }
 
 // updateSecretCase is a step of testdata/update-secret.json.
