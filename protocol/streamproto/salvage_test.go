@@ -11,8 +11,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
@@ -21,23 +24,24 @@ import (
 // TestSalvageKeepsOnlyCopyOfStream corrupts the definition of a stream on the only node that has its
 // messages. The node gets the definition back from the cluster after it has replayed its log.
 func TestSalvageKeepsOnlyCopyOfStream(t *testing.T) {
-	t.Parallel()
 	for _, kind := range []string{"one replica", "unreplicated"} {
 		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			checkSalvage(t, kind == "unreplicated")
+			synctest.Test(t, func(t *testing.T) { checkSalvage(t, kind == "unreplicated") })
 		})
 	}
 }
 
 func checkSalvage(t *testing.T, createStandalone bool) {
 	const name = "only-copy"
-	seeds := testport.Addresses(t, 3)
+	host := transporttest.New(func() time.Duration { return time.Millisecond }).Host("127.0.0.1")
+	testnet.Use(t, host)
+	seeds := []string{"127.0.0.1:25672", "127.0.0.1:25673", "127.0.0.1:25674"}
 	nodes, options := make([]*server.Server, len(seeds)), make([]server.Options, len(seeds))
 	for i := range options {
 		options[i] = server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logger: quiet,
 			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
 			Stream:  server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
+		options[i].Trial.Network = host
 	}
 	options[0].HTTP = "127.0.0.1:0"
 	eachNode := func(f func(i int)) {
@@ -47,6 +51,7 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 		}
 		running.Wait()
 	}
+	defer time.Sleep(time.Minute) // the last gossip probes outlive their nodes
 	defer eachNode(func(i int) {
 		if nodes[i] != nil {
 			_ = nodes[i].Shutdown(context.Background()) // the test may have stopped it
@@ -121,7 +126,7 @@ func corruptDefinition(t *testing.T, dir, name string) {
 }
 
 func isQuorumCritical(t *testing.T, s *server.Server) bool {
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	client := testnet.HTTPClient(patience)
 	r, err := client.Get("http://guest:guest@" + s.HTTPAddr() + "/api/health/checks/node-is-quorum-critical")
 	check(t, err)
 	check(t, r.Body.Close())

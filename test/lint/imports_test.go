@@ -191,7 +191,7 @@ var alsoInTests = map[string][]string{
 	"protocol/stomp":           {"broker/meta"},
 	"protocol/kafka/recordset": {"message", "message/amqp10"},
 	"protocol/kafka":           {"broker/meta"},
-	"protocol/streamproto":     {"amqp", "message/amqp10", "broker/meta", "cluster/transport/transporttest", "internal/trial", "server", "server/servertest"},
+	"protocol/streamproto":     {"amqp", "message/amqp10", "broker/meta", "cluster/transport/transporttest", "internal/testnet", "internal/trial", "server", "server/servertest"},
 }
 
 type allowed struct{ ours, third []string }
