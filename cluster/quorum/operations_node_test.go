@@ -1,18 +1,18 @@
 package quorum_test
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
@@ -20,10 +20,16 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 )
+
+func TestMain(m *testing.M) {
+	iolock.Simulate()
+	os.Exit(m.Run())
+}
 
 // disk is a node's data directory.
 type disk struct {
@@ -173,9 +179,7 @@ func (p *process) access(op, name string) error {
 
 func (p *process) awaitSync() {
 	delay := max(time.Duration(p.syncTime.Load()), time.Until(time.Unix(0, p.stalledUntil.Load())))
-	// The message store prepares a segment under a mutex, and virtual time stands still while
-	// another goroutine waits for it.
-	if delay > 0 && !p.crashed.Load() && !bytes.Contains(debug.Stack(), []byte("persistence/prepare.go")) {
+	if delay > 0 && !p.crashed.Load() {
 		pause(delay)
 	}
 }
@@ -338,10 +342,6 @@ func (m brokerMeta) Commit(cs []meta.Change) error {
 type brokerLog struct{ *persistence.Log }
 
 func (l *brokerLog) Begin() queue.Append { return l.Log.Begin() }
-
-// TrySyncInline declines. It would hold a mutex during a slow fsync, and virtual time stands still
-// while a goroutine waits for a mutex.
-func (l *brokerLog) TrySyncInline(uint64) bool { return false }
 
 // nodeLog copies a node's warnings and errors to the trace.
 type nodeLog struct{ p *process }

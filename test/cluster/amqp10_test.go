@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/amqp10test"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -169,7 +170,7 @@ func TestAMQP10DrainsBacklogOnDisk(t *testing.T) { testcluster.Run(t, testAMQP10
 
 func testAMQP10DrainsBacklogOnDisk(t *testing.T) {
 	nodes := startCluster(t, 3)
-	queues, m := declareEachType(t, nodes), numberedMessages(1500, 4<<10)
+	queues, m := declareEachType(t, nodes), numberedMessages(testsize.Pick(1500, 500, 100), 4<<10)
 	for _, queue := range queues {
 		nodes[1].sender("/queues/" + queue).publish(m...)
 	}
@@ -185,7 +186,7 @@ func testAMQP10DrainsBacklogOnDisk(t *testing.T) {
 	for _, queue := range queues {
 		left := m
 		for _, n := range nodes {
-			credit := 600 // more than is left for the last node
+			credit := len(m) * 2 / 5 // more than is left for the last node
 			if queue == "stream" {
 				left, credit = m, 2000
 			}

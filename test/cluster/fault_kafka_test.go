@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 )
@@ -12,7 +11,7 @@ import (
 // leave the topic out.
 func (f *faultRun) beginKafka(seeds []string) {
 	o := kafkaload.Options{Topic: "kafka.orders", Partitions: 3, MaxBytes: 16 << 20, Rate: cmp.Or(f.rate, 5000)}
-	if *faultsOmit != "" && regexp.MustCompile(*faultsOmit).MatchString(o.Topic) {
+	if f.omits(o.Topic) {
 		return
 	}
 	l := kafkaload.NewLoad(f.t, o, seeds...)

@@ -18,15 +18,15 @@ import (
 // operations are the procedures of an administrator, run with the CLI tools. Each also runs as NAME+crash, in
 // which a node is killed during a command. Like an administrator, the test then repeats the command.
 var operations = []fault{ // read-only
-	{name: "resize", connected: true, do: (*faultRun).resize},
-	{name: "move", do: (*faultRun).move},
-	{name: "move-queue", connected: true, do: (*faultRun).moveQueue},
-	{name: "stream-replicas", do: (*faultRun).moveStreamReplica},
+	{name: "resize", needs: []string{resizedQueue}, connected: true, do: (*faultRun).resize},
+	{name: "move", needs: []string{singleQueue}, do: (*faultRun).move},
+	{name: "move-queue", needs: []string{movedQueue, singleQueue}, connected: true, do: (*faultRun).moveQueue},
+	{name: "stream-replicas", needs: []string{"events.long", "events.short"}, do: (*faultRun).moveStreamReplica},
 	{name: "shrink", do: (*faultRun).shrinkAndGrow},
 	{name: "rebalance", connected: true, do: func(f *faultRun) { f.retryOperation(f.randomNode(), "queues", "rebalance", "all") }},
 	{name: "drain", do: (*faultRun).drainAndRevive},
-	{name: "policy", connected: true, do: (*faultRun).changePolicy},
-	{name: "redeclare", connected: true, do: func(f *faultRun) {
+	{name: "policy", needs: []string{policyQueue}, connected: true, do: (*faultRun).changePolicy},
+	{name: "redeclare", needs: []string{redeclaredQueue}, connected: true, do: func(f *faultRun) {
 		f.retryOperation(f.randomNode(), "ctl", "delete_queue", redeclaredQueue)
 		f.deletionOutput += redeclaredQueue + "\n"
 	}},

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"strconv"
 	"sync"
 	"time"
@@ -29,7 +28,7 @@ type retainedHistory struct {
 // beginRetained adds the probe of retained messages, unless -omit leaves it out. It retains the first messages
 // immediately, so that their state queue has its replicas before the first fault.
 func (f *faultRun) beginRetained() {
-	if *faultsOmit != "" && regexp.MustCompile(*faultsOmit).MatchString(retainedName) {
+	if f.omits(retainedName) {
 		return
 	}
 	h := &retainedHistory{acknowledged: map[string]int{}, unacknowledged: map[int]string{}}

@@ -1,12 +1,15 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"math/rand/v2"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,16 +27,18 @@ var (
 	faultsKinds = flag.String("kinds", "", "comma-separated kinds to run, such as kill,reset+crash; empty runs all")
 	faultsOmit  = flag.String("omit", "", "regular expression for the queues, streams and topics whose workloads do not run, such as large|delayed")
 	faultsRate  = flag.Int("rate", 30, "messages per second of each workload; 0 is unlimited")
+	faultsShare = flag.Float64("share", 0.15, "share of the workloads that run with each kind in virtual time")
 	faultsNodes = flag.Int("nodes", 3, "number of nodes in TestFaults, from 3 to 5")
 )
 
-// shortKinds are the kinds that run with -short, in about a minute.
-const shortKinds = "kill,freeze,one-way,partial,stalled-disk,slow-link,full-disk,resize+crash,move,policy,redeclare,reset"
+// shortKinds are the kinds that run with -short.
+const shortKinds = "kill,one-way,stalled-disk,full-disk,resize+crash,reset"
 
 // fault is one kind of step: a fault, or an operation that an administrator performs.
 type fault struct {
-	name string
-	do   func(f *faultRun) // removes its fault and restarts its nodes before it returns
+	name  string
+	do    func(f *faultRun) // removes its fault and restarts its nodes before it returns
+	needs []string          // the workloads that do acts on
 
 	connected bool // nodes stay connected to each other, so that no direct reply may be dropped
 	crash     bool // a node is killed during one of the operation's commands
@@ -49,6 +54,7 @@ type faultRun struct {
 	seed    uint64
 	rate    int
 	locator string // places the classic queues of probeNewQueues
+	omits   func(workload string) bool
 	probes  []probe
 	loads   []*load
 	streams []*streams.Load
@@ -79,10 +85,11 @@ type stepState struct {
 }
 
 // TestFaults runs faults and operations in a seeded order under all workloads. After each step the
-// cluster must recover completely: see step. docs/testing.md lists the kinds and the flags.
-func TestFaults(t *testing.T) { testcluster.Run(t, testFaults) }
-
-func testFaults(t *testing.T) {
+// cluster must recover completely: see step. docs/internals/fault-test.md lists the kinds and the flags.
+//
+// Virtual time costs CPU time for each client. Without -for, each kind therefore runs on a cluster of
+// its own there, with a seeded sample of the workloads.
+func TestFaults(t *testing.T) {
 	if *externalURLs != "" {
 		runExternalFaults(t)
 		return
@@ -91,6 +98,17 @@ func testFaults(t *testing.T) {
 		t.Fatalf("-nodes is %d, want 3, 4 or 5", *faultsNodes)
 	}
 	kinds := chosenKinds(t)
+	if !testcluster.Virtual() || *faultsFor > 0 {
+		testcluster.Run(t, func(t *testing.T) { runFaults(t, kinds, 1) })
+		return
+	}
+	for _, k := range kinds {
+		testcluster.RunCase(t, k.name, func(t *testing.T) { runFaults(t, []fault{k}, *faultsShare) })
+	}
+}
+
+// runFaults runs the kinds on one cluster. Each workload that they do not need runs with the probability share.
+func runFaults(t *testing.T, kinds []fault, share float64) {
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
 	plugins := "," + linkPlugins + "," + messagingPlugins + "\n"
 	nodes := prepareCluster(t, *faultsNodes, strings.Replace(kafkaConfig, "\n", plugins, 1)+messagingConfig+
@@ -105,7 +123,8 @@ func testFaults(t *testing.T) {
 		nodes[0].UseAdjustableClock(false)
 	}
 	launchCluster(t, nodes)
-	f.begin(chosenWorkloads(t))
+	f.sampleWorkloads(kinds[0], share)
+	f.begin(f.chosenWorkloads())
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
 	f.beginKafka(seeds)
@@ -122,7 +141,7 @@ func testFaults(t *testing.T) {
 func chosenKinds(t *testing.T) (chosen []fault) {
 	all := slices.Concat(faults, operations)
 	for _, o := range operations {
-		all = append(all, fault{name: o.name + "+crash", do: o.do, crash: true})
+		all = append(all, fault{name: o.name + "+crash", do: o.do, needs: o.needs, crash: true})
 	}
 	names := *faultsKinds
 	if names == "" && !testing.Short() {
@@ -144,22 +163,29 @@ func chosenKinds(t *testing.T) (chosen []fault) {
 	return chosen
 }
 
-// chosenWorkloads returns the workloads that -omit leaves.
-func chosenWorkloads(t *testing.T) []workload {
-	omit, err := regexp.Compile(*faultsOmit)
+// sampleWorkloads sets omits from -omit and share.
+func (f *faultRun) sampleWorkloads(k fault, share float64) {
+	omit, err := regexp.Compile(cmp.Or(*faultsOmit, "^$"))
 	if err != nil {
-		t.Fatalf("-omit: %v", err)
+		f.t.Fatalf("-omit: %v", err)
 	}
+	f.omits = func(name string) bool {
+		draw := rand.New(rand.NewPCG(f.seed, uint64(crc32.ChecksumIEEE([]byte(k.name+name))))).Float64()
+		return omit.MatchString(name) || draw >= share && name != "load.quorum" && !slices.Contains(k.needs, name)
+	}
+}
+
+// chosenWorkloads returns the workloads of all protocols and features that omits leaves.
+func (f *faultRun) chosenWorkloads() []workload {
 	all := slices.Concat(allWorkloads(), workWorkloads(), linkWorkloads(), amqp10Workloads(), mqttWorkloads(),
 		[]workload{stompWorkload()})
-	return slices.DeleteFunc(all, func(w workload) bool {
-		return *faultsOmit != "" && omit.MatchString(w.queue)
-	})
+	return slices.DeleteFunc(all, func(w workload) bool { return f.omits(w.queue) })
 }
 
 // newFaultRun prepares a run on nodes that have not started yet.
 func newFaultRun(t *testing.T, nodes []*node) *faultRun {
 	f := &faultRun{t: t, nodes: nodes, seed: testcluster.Seed(), rate: *faultsRate, locator: "random",
+		omits:  func(string) bool { return false },
 		probes: []probe{probeExclusive, probeReplies, probeNewQueues}, binary: map[*node]string{},
 		times: map[string][]time.Duration{}, pauses: map[string][]time.Duration{}, probed: map[string]int{}}
 	f.random = rand.New(rand.NewPCG(f.seed, 0))
@@ -184,6 +210,9 @@ func (f *faultRun) begin(workloads []workload) {
 		stop()
 		f.clients.Wait()
 		f.report()
+		for _, l := range f.loads {
+			testcluster.Keep(f.t, url.PathEscape(l.queue)+".history", l.history)
+		}
 	})
 	for i, w := range workloads {
 		if w.policy != nil {

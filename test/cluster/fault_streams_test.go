@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 
 	"github.com/leveretmq/leveret/test/harness/streams"
@@ -33,7 +32,7 @@ func (f *faultRun) chosenStreams() []streams.Options {
 		{Stream: "events.long", BodyBytes: 16, SegmentBytes: 1 << 20, MaxBytes: 160 << 20, Rate: cmp.Or(f.rate, 20_000)},
 		{Stream: "events.short", BodyBytes: 4000, SegmentBytes: 256 << 10, MaxBytes: 8 << 20, Rate: cmp.Or(f.rate, 2000)},
 	}, func(o streams.Options) bool {
-		return *faultsOmit != "" && regexp.MustCompile(*faultsOmit).MatchString(o.Stream)
+		return f.omits(o.Stream)
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -335,7 +336,8 @@ func awaitGroupTerm(n *node, after int) int {
 func TestKafkaLargeGroup(t *testing.T) { testcluster.RunAlone(t, testKafkaLargeGroup) }
 
 func testKafkaLargeGroup(t *testing.T) {
-	const topic, partitions, members = "wide", 1000, 100
+	const topic = "wide"
+	partitions, members := testsize.Pick(1000, 100, 50), testsize.Pick(100, 20, 10)
 	const timeout = 2 * time.Minute // of requests and sessions
 	nodes, seeds := startKafkaCluster(t, fmt.Sprintln("handshake_timeout =", timeout.Milliseconds()))
 	ctx, cancel := context.WithTimeout(t.Context(), 4*timeout)
@@ -345,7 +347,7 @@ func testKafkaLargeGroup(t *testing.T) {
 	c := newKafkaClient(t, seeds, append(patient, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	admin, began := kadm.NewClient(c), time.Now()
 	admin.SetTimeoutMillis(int32(timeout.Milliseconds()))
-	if created, err := admin.CreateTopic(ctx, partitions, 3, nil, topic); err != nil {
+	if created, err := admin.CreateTopic(ctx, int32(partitions), 3, nil, topic); err != nil {
 		t.Fatalf("create the topic: %v: %s", err, created.ErrMessage)
 	}
 	t.Logf("created after %v", time.Since(began))

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testsize"
 )
 
 // linkPlugins are the plugins that make a node run shovels and federation links.
@@ -126,9 +128,7 @@ func eventuallySucceeds(t testing.TB, f func() error) {
 		}
 	}()
 	eventually(t, "a check succeeds", func() bool {
-		if err = f(); err != nil {
-			time.Sleep(50 * time.Millisecond)
-		}
+		err = f()
 		return err == nil
 	})
 }
@@ -212,7 +212,7 @@ func (f *linkFlow) publish(
 	ctx context.Context, ch *amqp.Channel, to flowEnd, confirms chan<- *amqp.DeferredConfirmation,
 ) {
 	defer close(confirms)
-	for number := 0; number%4 > 0 || pauseFor(ctx, 40*time.Millisecond); number++ {
+	for number := 0; number%4 > 0 || pauseFor(ctx, testsize.Pick[time.Duration](40, 400, 400)*time.Millisecond); number++ {
 		f.mu.Lock()
 		f.messages = append(f.messages, flowMessage{sent: time.Now()})
 		f.mu.Unlock()

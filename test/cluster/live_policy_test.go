@@ -7,9 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -53,7 +55,7 @@ func startOrderedTraffic(t *testing.T, nodes []*node) *orderedTraffic {
 
 func (o *orderedTraffic) publish(ch *client.Channel, publisher int) {
 	err := ch.Confirm(false)
-	for next := 0; err == nil && !o.stop.Load(); {
+	for next := 0; err == nil && !o.stop.Load(); time.Sleep(testsize.Pick[time.Duration](0, 20, 50) * time.Millisecond) {
 		confirms := make([]*amqp.DeferredConfirmation, 20)
 		for i := 0; i < len(confirms) && err == nil; i, next = i+1, next+1 {
 			confirms[i], err = ch.PublishWithDeferredConfirm("amq.fanout", "", false, false,

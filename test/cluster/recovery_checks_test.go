@@ -24,7 +24,7 @@ import (
 func (f *faultRun) await(what string, check func() error) {
 	f.t.Helper()
 	var last error
-	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+	for began := time.Now(); ; time.Sleep(min(200*time.Millisecond+time.Since(began)/5, time.Second)) {
 		err := check()
 		if waited := time.Since(began); err == nil {
 			if waited > 5*time.Second && last != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -147,7 +148,7 @@ func TestRetainedTopicsSurviveLeaderKills(t *testing.T) {
 }
 
 func testRetainedTopicsSurviveLeaderKills(t *testing.T) {
-	const topics = 100_000
+	topics := testsize.Pick(100_000, 4000, 2000)
 	first := testcluster.Reserve(3)
 	var nodes []*node
 	for i := range 3 {

@@ -57,7 +57,7 @@ func upgradeAllProtocols(t *testing.T, commit string) {
 	f.rate /= 3 // with this many workloads, the usual rate starves the nodes on a busy machine
 	f.await("all nodes vote", f.checkNodes)
 	data := olddata.Write(t, listeners(nodes[0])) // not on the node that is restored, which loses its later messages
-	f.begin(chosenWorkloads(t))
+	f.begin(f.chosenWorkloads())
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
 	f.beginKafka(seeds)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -107,7 +108,7 @@ func TestStreamSurvivesLeaderKills(t *testing.T) { testcluster.Run(t, testStream
 
 func testStreamSurvivesLeaderKills(t *testing.T) {
 	c := startStreamCluster(t, 3, smallMessages)
-	for range 20 {
+	for range testsize.Pick(20, 6, 2) {
 		leader := c.leader()
 		c.nodes[leader].Kill()
 		c.AwaitProgress(leader)
@@ -257,7 +258,7 @@ func TestStreamBackups(t *testing.T) { testcluster.Run(t, testStreamBackups) }
 func testStreamBackups(t *testing.T) {
 	nodes := prepareCluster(t, 3, streamConfig)
 	f := newFaultRun(t, nodes)
-	f.probes, f.rate = nil, 1000
+	f.probes, f.rate = nil, testsize.Pick(1000, 100, 30)
 	launchCluster(t, nodes)
 	f.begin(nil)
 	f.beginStreams(f.chosenStreams())

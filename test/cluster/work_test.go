@@ -13,6 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -131,7 +132,7 @@ func TestWorkOrderedKeysThroughLeaderKills(t *testing.T) {
 func testWorkOrderedKeysThroughLeaderKills(t *testing.T) {
 	c := startWork(t, map[string]any{"group-by": "header:" + keyHeader, "delayed-retry-type": "all",
 		"delayed-retry-min": 10, "delayed-retry-max": 20}, "quorum", "mirrored")
-	keys, count := 100, scaled(4000, 1_000_000)
+	keys, count := 100, scaled(testsize.Pick(4000, 1600, 1600), 1_000_000)
 	if *workScale > 0 {
 		keys = 1000
 	}
@@ -262,7 +263,7 @@ func TestWorkCancelRacesWithDelivery(t *testing.T) {
 
 func testWorkCancelRacesWithDelivery(t *testing.T) {
 	c := startWork(t, map[string]any{"id-by": "message-id"}, "quorum", "mirrored")
-	count := scaled(1000, 100_000)
+	count := scaled(testsize.Pick(1000, 400, 400), 100_000)
 	type race struct {
 		attempts    atomic.Int64
 		cancelledAt map[int]time.Time

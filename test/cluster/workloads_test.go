@@ -220,3 +220,14 @@ func (l *load) summary() string {
 	}
 	return fmt.Sprintf("%-16s %8d published %8d confirmed %6d deleted by commands", l.queue, len(l.messages), confirmed, deleted)
 }
+
+// history lists what the clients saw of each message. Times are milliseconds since the first line.
+func (l *load) history() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	text := fmt.Appendln(nil, l.began.Format(timeFormat))
+	for number, m := range l.messages {
+		text = fmt.Appendf(text, "%d %+v\n", number, m)
+	}
+	return string(text)
+}

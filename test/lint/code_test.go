@@ -116,6 +116,8 @@ func TestNoUnfinishedWork(t *testing.T) {
 
 // expectedSkips lists the files whose tests may skip in CI, with the reason.
 var expectedSkips = map[string]string{
+	"test/harness/testcluster/testcluster.go": "the test runs with -processes instead",
+
 	"test/deploy/install_linux_test.go": "two installation methods need other operating systems",
 	"persistence/disks_linux_test.go":   "the kernel may be unable to mount xfs or btrfs",
 	"server/full_disk_linux_test.go":    "the kernel may be unable to mount btrfs",

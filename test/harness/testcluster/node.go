@@ -27,6 +27,7 @@ type Node struct {
 
 	t       testing.TB
 	environ []string
+	http    http.Client // keeps its connections, which still work while a drain suspends the listeners
 }
 
 // NewNode returns a node that has not started. number comes from Reserve, and environ holds
@@ -44,6 +45,9 @@ func NewNode(t testing.TB, number int, environ ...string) *Node {
 		Executor: n.Machine, Environ: environ,
 		Arguments: []string{"--config", n.ConfigFile, "--http", n.API(), "--metrics", n.ClientIP() + ":15692"}})
 	n.Configure("")
+	n.http = http.Client{Timeout: commandTimeout,
+		Transport: &http.Transport{DialContext: testnet.DialContext, DisableCompression: true}}
+	t.Cleanup(n.http.CloseIdleConnections)
 	t.Cleanup(func() { Keep(t, n.NodeIP()+".log", n.Output) })
 	return n
 }
@@ -98,7 +102,7 @@ func (n *Node) Request(method, portAndPath, body string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	response, err := testnet.HTTPClient(commandTimeout).Do(r)
+	response, err := n.http.Do(r)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +117,7 @@ func (n *Node) Request(method, portAndPath, body string) ([]byte, error) {
 // ExitCode is the error of a command that has failed.
 type ExitCode int
 
+// Error implements error.
 func (c ExitCode) Error() string { return fmt.Sprint("exit status ", int(c)) }
 
 // CLI runs leveret with the given arguments on the node's machine, and returns the combined output.

@@ -44,6 +44,8 @@ func runVirtual(t *testing.T, scenario func(*testing.T)) {
 	watchdog := startWatchdog(t.Name())
 	defer watchdog.stop()
 	synctest.Test(t, func(t *testing.T) {
+		// A bubble begins in 2000, and the message store cannot represent due times before 2020.
+		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
 		watchdog.observe(t)
 		s := &simulation{seed: Seed(), network: transporttest.New(func() time.Duration { return latency })}
 		clients := s.network.Host(ClientIP(clientsNumber), NodeIP(clientsNumber))
