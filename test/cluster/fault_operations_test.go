@@ -136,7 +136,7 @@ func (f *faultRun) postponeCrash() bool {
 	return later
 }
 
-// awaitReplicaNodes waits until a queue is stored on exactly the given nodes.
+// awaitReplicaNodes waits until a queue is stored on exactly the given nodes. It asks the first of them.
 func (f *faultRun) awaitReplicaNodes(queue string, want ...*node) {
 	f.t.Helper()
 	var names []string
@@ -196,7 +196,8 @@ func (f *faultRun) checkAsLeader(n *node, queue string, holders []*node) {
 		}
 		return err
 	})
-	f.awaitReplicaNodes(queue, holders...)
+	at := slices.Index(holders, n) // a drained node accepts no HTTP connection
+	f.awaitReplicaNodes(queue, slices.Concat(holders[at:], holders[:at])...)
 	for _, other := range rest {
 		f.retryCommand(other, "upgrade", "revive")
 	}

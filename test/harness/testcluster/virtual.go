@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,7 +55,7 @@ func runVirtual(t *testing.T, scenario func(*testing.T)) {
 		current, nextNumber = s, firstNumber
 		t.Cleanup(func() {
 			if current = nil; t.Failed() {
-				t.Logf("repeat with -run '^%s$' -seed=%d -count=50", t.Name(), s.seed)
+				t.Logf("repeat with -run '^%s$' -seed=%d -count=50", regexp.QuoteMeta(t.Name()), s.seed)
 			}
 			clients.Close()
 			s.processes.Wait()

@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// TestMonitoringDuringStalledDisk stalls the disk under a publish and a declare. The endpoints from which an
+// operator learns of the stall must keep responding.
+func TestMonitoringDuringStalledDisk(t *testing.T) {
+	testcluster.RunCase(t, "cluster", func(t *testing.T) { monitorStalledDisk(t, startCluster(t, 3)[0]) })
+	testcluster.RunCase(t, "standalone", func(t *testing.T) {
+		n := prepareStandalone(t, testcluster.Reserve(1), 0)
+		n.Start()
+		monitorStalledDisk(t, n)
+	})
+}
+
+func monitorStalledDisk(t *testing.T, n *node) {
+	publisher, declarer := n.open(), n.open()
+	publisher.Declare("q", true, nil)
+	var declaring sync.WaitGroup
+	defer declaring.Wait()
+	restore := n.DelaySyncs(n.Process(), time.Hour)
+	defer restore()
+	// The first message also makes the message store preallocate its next segment.
+	publisher.Send("", "q", amqp.Publishing{DeliveryMode: amqp.Persistent})
+	declaring.Go(func() { _, _ = declarer.QueueDeclare("new", true, false, false, false, quorumType) })
+	eventually(t, "the node is not ready", func() bool {
+		for _, path := range []string{"nodes", "overview", "queues", "health/checks/alarms",
+			"health/checks/local-alarms", "health/checks/virtual-hosts", "health/checks/port-listener/5672"} {
+			n.get(":15672/api/" + path)
+		}
+		n.get(":15692/metrics")
+		return !n.isReady()
+	})
+	restore()
+	eventually(t, "the node is ready", n.isReady)
+}
