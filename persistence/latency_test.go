@@ -4,6 +4,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 func TestLatency(t *testing.T) {
@@ -39,4 +41,26 @@ func TestLatency(t *testing.T) {
 	expect("while the disk is full", Latency{3001 * ms, true})
 	round(ms, true, nil)
 	expect("when there is space again", Latency{})
+}
+
+// The management API reads Stats, and must respond while the disk hangs. An idle committer has no
+// slow round that would reveal the stall.
+func TestStatsDoesNotWaitForPreallocation(t *testing.T) {
+	l, _ := open(t, Options{FS: NewMemoryFS()})
+	before := l.Stats().Bytes
+	if err := l.files.ensureReserve(8 << 20); err != nil {
+		t.Fatal(err)
+	}
+	l.files.prepMu.Lock()
+	defer l.files.unlockPrep()
+	stats := make(chan Stats, 1)
+	go func() { stats <- l.Stats() }()
+	select {
+	case s := <-stats:
+		if s.Bytes < before+8<<20 {
+			t.Errorf("a spare file of 8 MiB took the log from %d to %d bytes", before, s.Bytes)
+		}
+	case <-time.After(testwait.Limit):
+		t.Error("Stats waits for the preallocation")
+	}
 }
