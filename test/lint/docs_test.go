@@ -12,7 +12,7 @@ import (
 // pages returns the Markdown files for users and contributors, relative to the repository's root.
 func (r *repository) pages(t *testing.T) (pages []string) {
 	t.Helper()
-	for _, dir := range []string{".", "docs", "docs/decisions", "examples"} {
+	for _, dir := range []string{".", "docs", "docs/decisions", "docs/internals", "examples"} {
 		found, err := filepath.Glob(filepath.Join(r.root, filepath.FromSlash(dir), "*.md"))
 		if err != nil || len(found) == 0 {
 			t.Fatalf("no pages in %s: %v", dir, err)
