@@ -1,10 +1,13 @@
-// Package streamtest is a minimal, synchronous client of the RabbitMQ stream protocol, for tests of
-// listeners, logins and permissions. It shares no code with the server's codec.
+// Package streamtest is a minimal, synchronous client of the RabbitMQ stream protocol, for tests. It
+// shares no code with the server's codec. Client sends single commands, and Conn builds publishers and
+// consumers on it.
 //
 // This package is not part of Leveret's Go API; see package server.
 package streamtest
 
 import (
+	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -24,6 +27,7 @@ const (
 	QuerySequence     uint16 = 0x05
 	subscribe         uint16 = 0x07
 	deliver           uint16 = 0x08
+	credit            uint16 = 0x09
 	StoreOffset       uint16 = 0x0a
 	QueryOffset       uint16 = 0x0b
 	Create            uint16 = 0x0d
@@ -37,6 +41,7 @@ const (
 	open              uint16 = 0x15
 	closeKey          uint16 = 0x16
 	heartbeat         uint16 = 0x17
+	consumerUpdate    uint16 = 0x1a
 	StreamStats       uint16 = 0x1c
 	CreateSuperStream uint16 = 0x1d
 	DeleteSuperStream uint16 = 0x1e
@@ -59,6 +64,9 @@ const (
 // Error returns the code as the protocol's documentation writes it.
 func (c Code) Error() string { return fmt.Sprintf("response code 0x%02x", uint16(c)) }
 
+// ErrMalformed means that the server has violated the protocol. No fault excuses it.
+var ErrMalformed = errors.New("malformed frame")
+
 // timeout is exceeded only if the server is stuck.
 const timeout = time.Minute
 
@@ -69,8 +77,13 @@ type Client struct {
 	FrameMax, Heartbeat uint32
 	Advertised          string
 
-	published uint64 // the last publishing ID
-	pending   []frame
+	published   uint64 // the last publishing ID
+	correlation uint32 // of the last request
+	in          *bufio.Reader
+	pending     []frame
+	untimed     bool // the caller sets the deadlines
+	// handle, if set, gets the server's commands, so that await sees only responses.
+	handle func(key uint16, body *decoder) error
 }
 
 type frame struct {
@@ -83,7 +96,9 @@ type frame struct {
 func (c *Client) Send(key uint16, fields ...any) error {
 	b := appendFields(make([]byte, 4), append([]any{key, uint16(1)}, fields...)...)
 	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
-	_ = c.SetWriteDeadline(time.Now().Add(timeout)) // if this fails, so does the write
+	if !c.untimed {
+		_ = c.SetWriteDeadline(time.Now().Add(timeout)) // if this fails, so does the write
+	}
 	_, err := c.Write(b)
 	return err
 }
@@ -114,7 +129,7 @@ func appendFields(b []byte, fields ...any) []byte {
 // server sends Close, the error wraps its Code.
 func (c *Client) await(keys ...uint16) (frame, error) {
 	for n := 0; ; n++ {
-		if n == len(c.pending) {
+		for n == len(c.pending) {
 			if err := c.readFrame(); err != nil {
 				return frame{}, err
 			}
@@ -127,29 +142,42 @@ func (c *Client) await(keys ...uint16) (frame, error) {
 			}
 		}
 		if f.key == closeKey {
-			f.body.uint32()
-			code := Code(f.body.uint16())
-			return frame{}, fmt.Errorf("the server closed the connection with %w: %s", code, f.body.string())
+			return frame{}, closeError(f.body)
 		}
 	}
 }
 
+func closeError(d decoder) error {
+	d.uint32()
+	return fmt.Errorf("the server closed the connection with %w: %s", Code(d.uint16()), d.string())
+}
+
 func (c *Client) readFrame() error {
-	_ = c.SetReadDeadline(time.Now().Add(timeout)) // if this fails, so does the read
+	if !c.untimed {
+		_ = c.SetReadDeadline(time.Now().Add(timeout)) // if this fails, so does the read
+	}
+	if c.in == nil {
+		c.in = bufio.NewReaderSize(c.Conn, 64<<10)
+	}
 	for {
 		var size uint32
-		if err := binary.Read(c, binary.BigEndian, &size); err != nil {
+		if err := binary.Read(c.in, binary.BigEndian, &size); err != nil {
 			return err
 		}
-		if size < 4 || size > 1<<24 {
-			return fmt.Errorf("invalid frame size %d", size)
+		if size < 4 || size > 64<<20 {
+			return fmt.Errorf("%w: its size is %d", ErrMalformed, size)
 		}
-		b := make(decoder, size)
-		if _, err := io.ReadFull(c, b); err != nil {
+		d := decoder{rest: make([]byte, size)}
+		if _, err := io.ReadFull(c.in, d.rest); err != nil {
 			return err
 		}
-		if key := b.uint16(); key != heartbeat {
-			c.pending = append(c.pending, frame{key, b[2:]})
+		switch key, _ := d.uint16(), d.uint16(); {
+		case key == heartbeat:
+		case c.handle != nil && key&response == 0:
+			err := c.handle(key, &d)
+			return cmp.Or(err, d.err)
+		default:
+			c.pending = append(c.pending, frame{key, d})
 			return nil
 		}
 	}
@@ -167,21 +195,21 @@ func (c *Client) Call(key uint16, fields ...any) error {
 	return err
 }
 
+// call returns the fields that follow the code of the response.
 func (c *Client) call(key uint16, fields ...any) (decoder, error) {
-	if err := c.Send(key, append([]any{uint32(1)}, fields...)...); err != nil {
-		return nil, err
+	c.correlation++
+	if err := c.Send(key, append([]any{c.correlation}, fields...)...); err != nil {
+		return decoder{}, err
 	}
 	f, err := c.await(key | response)
-	if err != nil {
-		return nil, err
+	switch {
+	case err != nil:
+	case f.body.uint32() != c.correlation:
+		err = fmt.Errorf("%w: the response to command 0x%02x has a wrong correlation ID", ErrMalformed, key)
+	case key != metadata: // its response has no code
+		err = f.body.code()
 	}
-	if f.body.uint32(); key == metadata { // its response has no code
-		return f.body, nil
-	}
-	if code := Code(f.body.uint16()); code != codeOK {
-		return nil, code
-	}
-	return f.body, nil
+	return f.body, err
 }
 
 // Authenticate logs in with PLAIN, or with EXTERNAL if user and password are empty. On an open
@@ -195,7 +223,7 @@ func (c *Client) Authenticate(user, password string) error {
 
 // Open performs the handshake, and turns heartbeats off.
 func (c *Client) Open(user, password, vhost string) error {
-	err := c.Call(peerProperties, uint32(0))
+	err := c.Call(peerProperties, uint32(1), "product", "leveret-tests")
 	if err == nil {
 		err = c.Call(saslHandshake)
 	}
@@ -210,7 +238,7 @@ func (c *Client) Open(user, password, vhost string) error {
 		return err
 	}
 	c.FrameMax, c.Heartbeat = f.body.uint32(), f.body.uint32()
-	if err := c.Send(tune, c.FrameMax, uint32(0)); err != nil {
+	if err := cmp.Or(f.body.err, c.Send(tune, c.FrameMax, uint32(0))); err != nil {
 		return err
 	}
 	d, err := c.call(open, vhost)
@@ -218,12 +246,12 @@ func (c *Client) Open(user, password, vhost string) error {
 		return err
 	}
 	properties := map[string]string{}
-	for range d.uint32() {
+	for n := d.uint32(); n > 0 && d.err == nil; n-- {
 		key := d.string()
 		properties[key] = d.string()
 	}
 	c.Advertised = net.JoinHostPort(properties["advertised_host"], properties["advertised_port"])
-	return nil
+	return d.err
 }
 
 // Members returns the HOST:PORT of a stream's leader and of its other replicas.
@@ -233,20 +261,20 @@ func (c *Client) Members(stream string) (leader string, replicas []string, err e
 		return "", nil, err
 	}
 	nodes := map[uint16]string{}
-	for range d.uint32() {
+	for n := d.uint32(); n > 0 && d.err == nil; n-- {
 		reference := d.uint16()
 		nodes[reference] = net.JoinHostPort(d.string(), strconv.Itoa(int(d.uint32())))
 	}
 	d.uint32()
 	d.string()
-	if code := Code(d.uint16()); code != codeOK {
-		return "", nil, code
+	if err := d.code(); err != nil {
+		return "", nil, err
 	}
 	leader = nodes[d.uint16()]
-	for range d.uint32() {
+	for n := d.uint32(); n > 0 && d.err == nil; n-- {
 		replicas = append(replicas, nodes[d.uint16()])
 	}
-	return leader, replicas, nil
+	return leader, replicas, d.err
 }
 
 // Publish sends a message with publisher 0, which the caller has declared, and waits for its confirm.
@@ -281,18 +309,35 @@ func (c *Client) Chunk() (string, error) {
 		return "", Code(f.body.uint16())
 	}
 	f.body.take(1 + 48) // the subscription and the chunk header
-	return string(f.body), nil
+	return string(f.body.rest), f.body.err
 }
 
-// decoder holds the unread part of a frame. It panics, and so fails the test, if the frame is too short.
-type decoder []byte
+// decoder holds the unread part of a frame. Past the end it returns zeros and sets err.
+type decoder struct {
+	rest []byte
+	err  error
+}
 
-func (d *decoder) take(n int) []byte {
-	b := (*d)[:n:len(*d)]
-	*d = (*d)[n:]
+func (d *decoder) take(n int) (b []byte) {
+	if n > len(d.rest) {
+		d.rest, d.err = nil, fmt.Errorf("%w: it is truncated", ErrMalformed)
+		return make([]byte, 8)
+	}
+	b, d.rest = d.rest[:n], d.rest[n:]
 	return b
 }
 
+// code reads a response code, and returns nil for OK.
+func (d *decoder) code() error {
+	if code := Code(d.uint16()); code != codeOK {
+		return cmp.Or(d.err, error(code))
+	}
+	return nil
+}
+
+func (d *decoder) uint8() uint8   { return d.take(1)[0] }
 func (d *decoder) uint16() uint16 { return binary.BigEndian.Uint16(d.take(2)) }
 func (d *decoder) uint32() uint32 { return binary.BigEndian.Uint32(d.take(4)) }
+func (d *decoder) uint64() uint64 { return binary.BigEndian.Uint64(d.take(8)) }
+func (d *decoder) bytes() []byte  { return d.take(int(d.uint32())) }
 func (d *decoder) string() string { return string(d.take(int(d.uint16()))) }

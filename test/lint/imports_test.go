@@ -30,7 +30,7 @@ var table = map[string]allowed{
 	"internal/listenername":           {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
-	"internal/streamtest":             {},
+	"internal/streamtest":             {ours: []string{"internal/testnet"}},
 	"internal/amqp10test":             {ours: []string{"internal/testnet", "message/amqp10", "protocol/amqp10proto/wire"}},
 	"internal/wstest":                 {ours: []string{"internal/testnet"}, third: []string{"github.com/gobwas/ws"}},
 	"internal/testport":               {},
@@ -61,7 +61,7 @@ var table = map[string]allowed{
 	// layer 2
 	"broker/meta": {ours: []string{"message"}},
 	"broker":      {ours: []string{"fault", "archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "queue/selector", "broker/meta"}},
-	"login":       {third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
+	"login":       {ours: []string{"internal/hostnet"}, third: []string{"github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	// layer 3
 	"cluster/quorum": {ours: []string{"stream", "cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "message", "cluster/remote", "persistence", "queue"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster":        {ours: []string{"internal/hostnet", "stream", "cluster/remotestream", "broker", "broker/meta", "cluster/balance", "cluster/internal/codec", "cluster/remote", "cluster/bootstrap", "cluster/transport", "cluster/gossip", "cluster/quorum", "cluster/metalog", "persistence", "queue"}},
@@ -112,7 +112,7 @@ var table = map[string]allowed{
 	"cmd/leveret/ctl":       {ours: []string{"internal/hostnet", "internal/lazyregexp", "internal/listenername", "server", "broker/meta", "internal/sealed", "cmd/leveret/config"}, third: []string{"golang.org/x/sys", "golang.org/x/term", "github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"cmd/leveret/migrate":   {ours: []string{"internal/hostnet", "amqp/client", "amqp/wire", "message", "cmd/leveret/ctl"}, third: []string{"golang.org/x/term", "github.com/spf13/cobra"}},
 	"cmd/leveret/logs":      {ours: []string{"cmd/leveret/config", "internal/lazyregexp", "server"}, third: []string{"golang.org/x/sys"}},
-	"cmd/leveret/bench":     {ours: []string{"amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
+	"cmd/leveret/bench":     {ours: []string{"internal/hostnet", "amqp/wire", "message", "exchange", "protocol/streamproto/wire", "stream/entries"}, third: []string{"github.com/spf13/cobra", "github.com/spf13/pflag"}},
 	"deploy/dist":           {third: []string{"github.com/goreleaser/nfpm/v2"}},                 // a module of its own
 	"examples/super-stream": {third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client"}}, // a module of its own
 	"examples/amqp-1.0":     {third: []string{"github.com/rabbitmq/rabbitmq-amqp-go-client", "github.com/Azure/go-amqp"}},
@@ -153,7 +153,7 @@ var table = map[string]allowed{
 	"test/archive":         {ours: []string{"archive/s3", "test/harness", "test/harness/client", "test/harness/seaweed", "test/harness/streams"}, third: []string{"github.com/minio/minio-go/v7", "github.com/twmb/franz-go"}},
 	"test/harness/olddata": {ours: []string{"internal/amqp10test", "internal/mqtttest", "internal/stomptest", "internal/testwait", "test/harness/client", "test/harness/kafkaload", "test/harness/streams"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},
 	"test/harness/seaweed": {ours: []string{"internal/testport"}, third: []string{"github.com/minio/minio-go/v7"}},
-	"test/harness/streams": {ours: []string{"internal/testnet", "test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
+	"test/harness/streams": {ours: []string{"internal/streamtest", "test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 }
 
 // inTests lists what the tests of every package may also import.
@@ -184,7 +184,7 @@ var alsoInTests = map[string][]string{
 	"server/servertest":   {"server/servertest"},
 	"cmd/leveret/program": {"queue", "server/servertest"},
 	"cmd/leveret/logs":    {"server/servertest"},
-	"cmd/leveret/bench":   {"server", "server/servertest"},
+	"cmd/leveret/bench":   {"cluster/transport/transporttest", "server", "server/servertest"},
 	"test/cluster":        {"persistence"}, // clock_test.go writes an incarnation into a node's metadata
 
 	"cmd/leveret/migrate":      {"server", "server/servertest"},

@@ -13,10 +13,20 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/streamtest"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const timeFormat = "15:04:05.000"
+
+// Conn is a stream protocol connection.
+type Conn = streamtest.Conn
+
+// Chunk is one delivery to a Conn.
+type Chunk = streamtest.Chunk
+
+// Dial calls [streamtest.Dial].
+func Dial(ctx context.Context, address string) (*Conn, error) { return streamtest.Dial(ctx, address) }
 
 // Options describe a stream and the load on it.
 type Options struct {
@@ -155,7 +165,7 @@ func (l *Load) run(ctx context.Context, k *task, nodes []Node, session func(cont
 		disconnect()
 		l.mu.Lock()
 		k.lastErr = fmt.Errorf("%s at %s: %w", nodes[node].Name, time.Now().Format(timeFormat), err)
-		if errors.Is(err, ErrMalformed) || errors.As(err, new(violation)) {
+		if errors.Is(err, streamtest.ErrMalformed) || errors.As(err, new(violation)) {
 			l.fail(fmt.Errorf("%s: %w", k.description, k.lastErr))
 		}
 		l.mu.Unlock()
