@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // Dependencies is what package login needs from the node.
@@ -20,6 +22,8 @@ type Dependencies struct {
 	// Logger receives events that belong to no single login, such as the failure of a server. nil
 	// discards them.
 	Logger *slog.Logger
+	// Network is a simulated network for the HTTP backend, or nil.
+	Network hostnet.Network
 }
 
 func (d *Dependencies) logger() *slog.Logger {
@@ -97,7 +101,7 @@ func (l *Chain) backend(name string, o *Options, node *Dependencies) (Backend, e
 func (l *Chain) newBackend(name string, o *Options, node *Dependencies) (Backend, error) {
 	switch name {
 	case "http":
-		h, err := newHTTP(o.HTTP, node.TLS)
+		h, err := newHTTP(o.HTTP, node.TLS, node.Network)
 		if err != nil {
 			return nil, err
 		}

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // httpBackend calls an HTTP service, using the protocol of RabbitMQ's rabbit_auth_backend_http.
@@ -27,7 +29,7 @@ const (
 	maxIdleHTTPConns     = 64
 )
 
-func newHTTP(o HTTP, config func(TLS) (*tls.Config, error)) (*httpBackend, error) {
+func newHTTP(o HTTP, config func(TLS) (*tls.Config, error), simulated hostnet.Network) (*httpBackend, error) {
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, defaultHTTPTimeout)
 	o.ConnectTimeout = cmp.Or(o.ConnectTimeout, defaultHTTPTimeout)
 	secure := false
@@ -49,6 +51,9 @@ func newHTTP(o HTTP, config func(TLS) (*tls.Config, error)) (*httpBackend, error
 		MaxIdleConns: maxIdleHTTPConns, MaxIdleConnsPerHost: maxIdleHTTPConns,
 		MaxResponseHeaderBytes: maxHTTPResponseBytes,
 		DisableCompression:     true,
+	}
+	if simulated != nil {
+		t.DialContext = simulated.DialContext
 	}
 	if secure {
 		var err error

@@ -23,7 +23,7 @@ func (s *Server) openAuth() (broker.AuthProvider, error) {
 	}
 	internal := internalBackend{s}
 	l, err := login.New(s.opt.Logins, login.Dependencies{Internal: internal, TLS: clientTLS, Now: s.opt.Clock.Now,
-		Logger: s.opt.Logger})
+		Logger: s.opt.Logger, Network: s.opt.Trial.Network})
 	if err != nil {
 		return nil, err
 	}

@@ -89,7 +89,6 @@ var orderDeviations = map[string]func(*orderCase){
 // With several backends, the test checks which logins succeed, with which permissions, and which
 // requests the service receives.
 func TestBackendsInOrder(t *testing.T) {
-	t.Parallel()
 	by, tokens := newIssuer(t), map[string][]string{}
 	keys := filepath.Join(t.TempDir(), "k.pem")
 	if err := os.WriteFile(keys, []byte(by.public), 0o600); err != nil {
@@ -106,7 +105,7 @@ func TestBackendsInOrder(t *testing.T) {
 		if change := orderDeviations[name]; change != nil {
 			change(&c)
 		}
-		t.Run(name, func(t *testing.T) {
+		test := func(t *testing.T) {
 			directory := &ldapServer{port: 1}
 			if strings.Contains(name, "ldap") {
 				directory = startLDAP(t, "auth")
@@ -127,7 +126,12 @@ func TestBackendsInOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.run(t, startNode(t, server.Options{Logins: o, Definitions: internalUsers(t)}), web)
-		})
+		}
+		if c.Answers["user"] == "hang" {
+			t.Run(name, func(t *testing.T) { inVirtualTime(t, test) })
+		} else {
+			t.Run(name, test)
+		}
 	}
 	for name, left := range tokens {
 		if len(left) > 0 {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -149,35 +148,30 @@ var httpDeviations = map[string]string{
 	"301": "login refused", "302": "login refused", "307": "login refused", "308": "login refused",
 }
 
-// hangTimeout is the request timeout of a case in which the service never responds. The requests before
-// that one must finish within it.
+// hangTimeout is the request timeout of a case in which the service never responds. These cases run in
+// virtual time, so that no other request can exceed it.
 const hangTimeout = 2 * time.Second
 
 // TestHTTPResponses checks how each response of the service is interpreted.
 func TestHTTPResponses(t *testing.T) {
-	t.Parallel()
 	cases := loadRecorded[httpCases](t, "http.json")
 	web := newAuthService(t, allowAll)
-	start := func(web *authService, timeout time.Duration) *server.Server {
+	start := func(t *testing.T, web *authService, timeout time.Duration) *server.Server {
 		o := web.options()
 		o.RequestTimeout = timeout
 		return startNode(t, server.Options{Logins: login.Options{Backends: onlyBackend("http"), HTTP: o}})
 	}
-	shared := start(web, testwait.Limit)
-	var hanging sync.WaitGroup
-	defer hanging.Wait()
-	// A case that waits for the timeout has a node of its own, so that no other case can time out.
-	run := func(path string, c httpResponseCase, check func(*server.Server)) {
+	shared := start(t, web, testwait.Limit)
+	run := func(path string, c httpResponseCase, check func(*testing.T, *server.Server)) {
 		if !strings.HasPrefix(c.Server, "never") {
 			defer web.respondOnPath(path, c)()
-			check(shared)
+			check(t, shared)
 			return
 		}
-		own := newAuthService(t, allowAll)
-		s := start(own, hangTimeout)
-		hanging.Go(func() {
+		inVirtualTime(t, func(t *testing.T) {
+			own := newAuthService(t, allowAll)
 			defer own.respondOnPath(path, c)()
-			check(s)
+			check(t, start(t, own, hangTimeout))
 		})
 	}
 	for _, c := range cases.User {
@@ -190,7 +184,7 @@ func TestHTTPResponses(t *testing.T) {
 		case instead != "":
 			wantTags = strings.Fields(instead)
 		}
-		run("user", c, func(s *server.Server) {
+		run("user", c, func(t *testing.T, s *server.Server) {
 			err := withChannel(s, "ann", "pw", nil)
 			if want := map[string]int{"allowed": 0, "login refused": client.AccessRefused}[c.Result]; codeOf(err) != want {
 				t.Errorf("%d %q %s: login gave %v, want code %d", c.Status, c.Body, c.Server, err, want)
@@ -219,7 +213,7 @@ func TestHTTPResponses(t *testing.T) {
 			if c.Result == "allowed" && c.Status < 300 || c.Body == "allow\n" {
 				want = 0
 			}
-			run(path.name, c, func(s *server.Server) {
+			run(path.name, c, func(t *testing.T, s *server.Server) {
 				if err := withChannel(s, "ann", "pw", path.do); codeOf(err) != want {
 					t.Errorf("%s: %d %q %s: %v, want code %d", path.name, c.Status, c.Body, c.Server, err, want)
 				}

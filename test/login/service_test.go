@@ -14,11 +14,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	client "github.com/rabbitmq/amqp091-go"
 	"go.uber.org/goleak"
 
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/testnet"
@@ -29,6 +31,17 @@ import (
 func TestMain(m *testing.M) {
 	// memberlist's Shutdown does not wait for a running probe, which ends at its own timeout.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+}
+
+// inVirtualTime runs test with its nodes, services and clients on a simulated network. Neither t nor its
+// parents may be parallel.
+func inVirtualTime(t *testing.T, test func(t *testing.T)) {
+	synctest.Test(t, func(t *testing.T) {
+		host := transporttest.New(nil).Host("127.0.0.1")
+		host.Unbounded = true
+		testnet.Use(t, host)
+		test(t)
+	})
 }
 
 // authService is a mock HTTP authentication service.
@@ -45,7 +58,7 @@ type authService struct {
 func newAuthService(t testing.TB, answer func(path string, form url.Values) (status int, body string)) *authService {
 	t.Helper()
 	s := &authService{respond: answer, released: make(chan struct{})}
-	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		raw := r.URL.RawQuery
 		if r.Method == http.MethodPost {
 			body, _ := io.ReadAll(r.Body)
@@ -75,7 +88,13 @@ func newAuthService(t testing.TB, answer func(path string, form url.Values) (sta
 		}
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
-	}))
+	})
+	l, err := hostnet.Of(testnet.Context(t.Context())).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Server = &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+	s.Start()
 	t.Cleanup(s.Close)
 	return s
 }
@@ -164,7 +183,7 @@ func dial(s *server.Server, user, password string) (*client.Connection, error) {
 // whoami calls /api/whoami as the given user.
 func whoami(t *testing.T, s *server.Server, user, password string) (status int, tags []string) {
 	t.Helper()
-	return whoamiBy(t, http.DefaultClient, s.HTTPAddr(), user, password)
+	return whoamiBy(t, testnet.HTTPClient(0), s.HTTPAddr(), user, password)
 }
 
 func whoamiBy(t *testing.T, by *http.Client, address, user, password string) (status int, tags []string) {

@@ -9,14 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/cluster/transport/transporttest"
-	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -91,10 +88,7 @@ var allScopes = []string{"configure:*/*", "write:*/*/*", "read:*/*/*"}
 // withTokensInVirtualTime runs test with a node that accepts tokens. In real time, a short-lived token
 // could expire before a busy machine has used it.
 func withTokensInVirtualTime(t *testing.T, test func(t *testing.T, m *matrix)) {
-	synctest.Test(t, func(t *testing.T) {
-		host := transporttest.New(nil).Host("127.0.0.1")
-		host.Unbounded = true
-		testnet.Use(t, host)
+	inVirtualTime(t, func(t *testing.T) {
 		m := &matrix{t: t, issuer: newIssuer(t)}
 		o := m.issuer.options()
 		o.Backends = append(onlyBackend("internal"), o.Backends...)
