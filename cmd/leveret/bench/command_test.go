@@ -79,11 +79,12 @@ func TestWrongFlagsAreNamed(t *testing.T) {
 }
 
 func TestCommandRuns(t *testing.T) {
-	out, _, err := invoke(t, "--uri", newFakeBroker(t).uri(), "--messages", "20", "--confirm", "5", "--qos", "10")
+	out, _, err := invoke(t, "--uri", newFakeBroker(t).uri(), "--grace", "1m", "--messages", "20",
+		"--confirm", "5", "--qos", "10")
 	if err != nil || !strings.Contains(out, "run: 20 in") {
 		t.Errorf("output %q, error %v", out, err)
 	}
-	out, _, err = invoke(t, "--uri", newFakeBroker(t).uri(), "--messages", "20", "--json")
+	out, _, err = invoke(t, "--uri", newFakeBroker(t).uri(), "--grace", "1m", "--messages", "20", "--json")
 	if err != nil || !strings.Contains(out, `"mode": "flow"`) {
 		t.Errorf("output %q, error %v", out, err)
 	}
@@ -92,7 +93,7 @@ func TestCommandRuns(t *testing.T) {
 func TestCommandFailsWhenVerificationDoes(t *testing.T) {
 	p := newFakeBroker(t)
 	p.deliver = func(n int, b []byte) [][]byte { return [][]byte{b, b} }
-	out, _, err := invoke(t, "--uri", p.uri(), "--messages", "20")
+	out, _, err := invoke(t, "--uri", p.uri(), "--grace", "1m", "--messages", "20")
 	if err == nil || !strings.Contains(err.Error(), "verification failed: 0 missing, 20 duplicates") ||
 		!strings.Contains(out, "20 duplicates") {
 		t.Errorf("output %q, error %v", out, err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -54,8 +55,11 @@ func dial(ctx context.Context, o brokerOptions, bufSize int) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := net.Dialer{Timeout: dialTimeout, KeepAlive: -1}
-	nc, err := d.DialContext(ctx, "tcp", t.address)
+	connect := (&net.Dialer{Timeout: dialTimeout, KeepAlive: -1}).DialContext
+	if hostnet.IsSimulated(ctx) {
+		connect = hostnet.Dial
+	}
+	nc, err := connect(ctx, "tcp", t.address)
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)
 	}

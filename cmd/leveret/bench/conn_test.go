@@ -7,15 +7,15 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 func optionsFor(p *fakeBroker) options {
 	o := defaultOptions()
 	o.Broker.URI = p.uri()
-	o.Length.Grace = 5 * time.Second
+	o.Length.Grace = testwait.Limit
 	return o
 }
 
@@ -37,7 +37,7 @@ func TestDialNegotiates(t *testing.T) {
 			if conn.frameMax != c.want || conn.channelMax != 50 {
 				t.Errorf("frame_max %d, channel_max %d; want %d, 50", conn.frameMax, conn.channelMax, c.want)
 			}
-			if err := conn.closeAndReset(time.Second); err != nil {
+			if err := conn.closeAndReset(testwait.Limit); err != nil {
 				t.Error(err)
 			}
 		})

@@ -1,12 +1,16 @@
 package bench
 
 import (
+	"context"
 	"io"
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -49,7 +53,23 @@ type fakeConsumer struct {
 // newFakeBroker listens until the test ends.
 func newFakeBroker(t *testing.T) *fakeBroker {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	return startFakeBroker(t.Context(), t)
+}
+
+// inVirtualTime runs a test that waits for --grace to expire. In real time, a busy machine would look
+// like a stalled broker. ctx has the simulated network on which p listens.
+func inVirtualTime(t *testing.T, test func(ctx context.Context, t *testing.T, p *fakeBroker)) {
+	synctest.Test(t, func(t *testing.T) {
+		host := transporttest.New(nil).Host("127.0.0.1")
+		host.Unbounded = true
+		ctx := hostnet.With(t.Context(), host)
+		test(ctx, t, startFakeBroker(ctx, t))
+	})
+}
+
+func startFakeBroker(ctx context.Context, t *testing.T) *fakeBroker {
+	t.Helper()
+	l, err := hostnet.Of(ctx).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,12 +62,10 @@ func TestFlow(t *testing.T) {
 	}
 }
 
-// stallTimeout is long enough that, even on a busy machine, silence means that the fake broker will
-// send nothing more.
+// stallTimeout is the value of --grace in virtual time.
 const stallTimeout = 2 * time.Second
 
 func TestFlowDetectsBrokerFaults(t *testing.T) {
-	t.Parallel()
 	for _, c := range []struct {
 		name    string
 		deliver func() func(n int, body []byte) [][]byte
@@ -112,21 +110,21 @@ func TestFlowDetectsBrokerFaults(t *testing.T) {
 		}, verification{Checked: 99, Missing: 1, Foreign: 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			p := newFakeBroker(t)
-			p.deliver = c.deliver()
-			o := flowOptions(p, 100)
-			o.Length.Grace = stallTimeout
-			r, err := run(t.Context(), o, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if *r.Verification != c.want {
-				t.Errorf("verification = %+v, want %+v", *r.Verification, c.want)
-			}
-			if err := r.verificationError(); err == nil || !strings.Contains(err.Error(), "verification failed") {
-				t.Errorf("fault = %v", err)
-			}
+			inVirtualTime(t, func(ctx context.Context, t *testing.T, p *fakeBroker) {
+				p.deliver = c.deliver()
+				o := flowOptions(p, 100)
+				o.Length.Grace = stallTimeout
+				r, err := run(ctx, o, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if *r.Verification != c.want {
+					t.Errorf("verification = %+v, want %+v", *r.Verification, c.want)
+				}
+				if err := r.verificationError(); err == nil || !strings.Contains(err.Error(), "verification failed") {
+					t.Errorf("fault = %v", err)
+				}
+			})
 		})
 	}
 }
@@ -211,15 +209,15 @@ func TestNacksAreCounted(t *testing.T) {
 }
 
 func TestMissingConfirmsAreAnError(t *testing.T) {
-	t.Parallel()
-	p := newFakeBroker(t)
-	p.mute = func(n uint64) bool { return n > 90 }
-	o := flowOptions(p, 110)
-	o.Length.Grace = stallTimeout
-	_, err := run(t.Context(), o, nil)
-	if err == nil || !strings.Contains(err.Error(), "20 publishes are not confirmed") {
-		t.Errorf("error = %v, want the 20 publishes of the window", err)
-	}
+	inVirtualTime(t, func(ctx context.Context, t *testing.T, p *fakeBroker) {
+		p.mute = func(n uint64) bool { return n > 90 }
+		o := flowOptions(p, 110)
+		o.Length.Grace = stallTimeout
+		_, err := run(ctx, o, nil)
+		if err == nil || !strings.Contains(err.Error(), "20 publishes are not confirmed") {
+			t.Errorf("error = %v, want the 20 publishes of the window", err)
+		}
+	})
 }
 
 func TestTimedRunEnds(t *testing.T) {
@@ -255,23 +253,27 @@ func TestInterruptIsNoError(t *testing.T) {
 
 // TestInterruptEndsWork checks that an interrupt does not wait for a consumer's simulated work.
 func TestInterruptEndsWork(t *testing.T) {
-	t.Parallel()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	p := newFakeBroker(t)
-	p.deliver = func(_ int, body []byte) [][]byte {
-		cancel()
-		return [][]byte{body}
-	}
-	o := flowOptions(p, 1)
-	o.Load.ConsumerLatency, o.Length.Grace = time.Hour, stallTimeout
-	r, err := run(ctx, o, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.verificationError(); err != nil || r.Verification.Checked != 1 {
-		t.Errorf("verification = %+v, fault %v", *r.Verification, err)
-	}
+	inVirtualTime(t, func(ctx context.Context, t *testing.T, p *fakeBroker) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		p.deliver = func(_ int, body []byte) [][]byte {
+			cancel()
+			return [][]byte{body}
+		}
+		o := flowOptions(p, 1)
+		o.Load.ConsumerLatency, o.Length.Grace = time.Hour, stallTimeout
+		began := time.Now()
+		r, err := run(ctx, o, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := r.verificationError(); err != nil || r.Verification.Checked != 1 {
+			t.Errorf("verification = %+v, fault %v", *r.Verification, err)
+		}
+		if took := time.Since(began); took > 2*stallTimeout {
+			t.Errorf("the interrupted run took %v", took)
+		}
+	})
 }
 
 func TestResultAsJSONAndText(t *testing.T) {

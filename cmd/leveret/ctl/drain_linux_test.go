@@ -6,12 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/spf13/cobra"
 )
 
-// TestDrainAsksOnTerminal checks that drain moves a queue only after a yes, and does not wait
-// forever for an answer. The node refuses the move, so the exit code shows whether drain tried it.
+// TestDrainAsksOnTerminal checks that drain moves a queue only after a yes. The node refuses the move,
+// so the exit code shows whether drain tried it.
 func TestDrainAsksOnTerminal(t *testing.T) {
 	n := &fakeNode{responses: map[string]string{
 		"GET /api/overview":                   `200 {"node":"n@h"}`,
@@ -21,7 +23,7 @@ func TestDrainAsksOnTerminal(t *testing.T) {
 		"POST /api/leveret/queues/%2F/q/move": `400 {"reason":"a mirroring policy places it"}`,
 	}}
 	socket := filepath.Join(n.serve(t), "ctl.sock")
-	for answer, tries := range map[string]bool{"y\n": true, "\n": false, "": false} {
+	for answer, tries := range map[string]bool{"y\n": true, "\n": false} {
 		master, program := terminal(t)
 		if _, err := master.WriteString(answer); err != nil {
 			t.Fatal(err)
@@ -31,14 +33,27 @@ func TestDrainAsksOnTerminal(t *testing.T) {
 		root.SetIn(program)
 		root.SetErr(program)
 		root.SetOut(io.Discard)
-		if root.SetArgs([]string{"upgrade", "drain"}); answer == "" {
-			root.SetArgs([]string{"upgrade", "drain", "--timeout", "2"})
-		}
+		root.SetArgs([]string{"upgrade", "drain"})
 		err := root.Execute()
 		exit, failed := errors.AsType[*Exit](err)
 		if (err != nil) != tries || tries && (!failed || exit.Code != exitUnavailable ||
 			!strings.Contains(exit.Text, "1 of 1 queues were not moved")) {
 			t.Errorf("answer %q: %v", answer, err)
 		}
+	}
+}
+
+// TestDrainTakesSilenceAsNo reads from a pipe, because a read from a terminal stops virtual time.
+func TestDrainTakesSilenceAsNo(t *testing.T) {
+	for seconds, want := range map[float64]time.Duration{2: 2 * time.Second, 0: maxAnswerWait, 3600: maxAnswerWait} {
+		synctest.Test(t, func(t *testing.T) {
+			in, keyboard := io.Pipe()
+			defer keyboard.Close()
+			r := &run{settings: settings{timeoutSeconds: seconds}, in: in, errOut: io.Discard}
+			began := time.Now()
+			if yes := r.askToMove(); yes || time.Since(began) != want {
+				t.Errorf("--timeout %v: got %t after %v, want false after %v", seconds, yes, time.Since(began), want)
+			}
+		})
 	}
 }
