@@ -115,14 +115,23 @@ func TestQueueType(t *testing.T) {
 }
 
 func TestSeveralListeners(t *testing.T) {
-	s := start(t, server.Options{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}, {Addr: "[::1]:0"}}})
-	if addrs := s.Addrs(); len(addrs) != 2 || s.Addr() != addrs[0] {
-		t.Fatalf("addresses %q, the first is %s", addrs, s.Addr())
-	}
-	for _, addr := range s.Addrs() {
-		if err := login("amqp://guest:guest@" + addr + "/"); err != nil {
-			t.Errorf("%s: %v", addr, err)
-		}
+	for name, second := range map[string]string{"IPv4": "127.0.0.1:0", "IPv6": "[::1]:0"} {
+		t.Run(name, func(t *testing.T) {
+			if l, err := net.Listen("tcp", second); err == nil {
+				l.Close()
+			} else if name == "IPv6" {
+				t.Skipf("this machine has no IPv6 loopback: %v", err)
+			}
+			s := start(t, server.Options{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}, {Addr: second}}})
+			if addrs := s.Addrs(); len(addrs) != 2 || s.Addr() != addrs[0] {
+				t.Fatalf("addresses %q, the first is %s", addrs, s.Addr())
+			}
+			for _, addr := range s.Addrs() {
+				if err := login("amqp://guest:guest@" + addr + "/"); err != nil {
+					t.Errorf("%s: %v", addr, err)
+				}
+			}
+		})
 	}
 }
 

@@ -12,12 +12,13 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/testport"
 )
 
 // TestSecondNodeRefused starts a node beside one that holds only its control socket, as after stop_app.
 func TestSecondNodeRefused(t *testing.T) {
 	o := config.Default()
-	o.DataDir = t.TempDir()
+	o.DataDir = testport.SocketDir(t)
 	o.PIDFile = filepath.Join(o.DataDir, "pid")
 	if err := os.WriteFile(o.PIDFile, []byte("1\n"), 0o600); err != nil {
 		t.Fatal(err)
