@@ -13,7 +13,8 @@ import (
 // on the directory is not enough: a node releases it at stop_app, and a second process would take over
 // its socket and its PID file, so that no CLI tool could reach the first process again.
 func checkNoOtherNode(ctx context.Context, o config.Options) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	// A cancelled dial would look like a stale socket.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	c, err := hostnet.Dial(ctx, "unix", controlSocket(o))
 	if err != nil {
