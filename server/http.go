@@ -267,7 +267,7 @@ func (s *Server) resources() mgmt.Resources {
 	r := mgmt.Resources{MemoryUsed: memoryUsed(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
 		LowFileDescriptors: lowOnDescriptors()}
 	if s.opt.DataDir != "" {
-		r.DiskFree, _ = s.disk().Free() // 0 means unknown
+		r.DiskFree = s.freeSpace.read(s.disk())
 		log := s.log.Stats()
 		r.LogWrites, r.LogWritten, r.LogSyncs, r.LogSyncTime = log.Writes, log.Written, log.Syncs, log.SyncTime
 		r.DiskStall = s.diskStall()

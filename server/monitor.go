@@ -1,11 +1,14 @@
 package server
 
 import (
+	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // Watermarks holds the thresholds of the memory and disk alarms. As in RabbitMQ, publishers are
@@ -74,6 +77,7 @@ func (m *resourceMonitor) checkSuspend() {
 
 // check compares memory and disk with the watermarks and sets the alarms.
 func (m *resourceMonitor) check() {
+	free, err := m.diskFree() // can hang, and the management API needs mu
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	high := false
@@ -85,13 +89,10 @@ func (m *resourceMonitor) check() {
 	}
 	m.setAlarm(broker.MemoryAlarm, high)
 	low := false
-	if m.marks.DiskFree > 0 {
-		free, err := m.diskFree()
-		if err == nil {
-			low = free < m.marks.DiskFree
-			m.logTransition(&m.diskLow, low, "Free disk space is "+either(low, "insufficient", "sufficient"),
-				"free", free, "limit", m.marks.DiskFree, "folder", m.dir)
-		}
+	if m.marks.DiskFree > 0 && err == nil {
+		low = free < m.marks.DiskFree
+		m.logTransition(&m.diskLow, low, "Free disk space is "+either(low, "insufficient", "sufficient"),
+			"free", free, "limit", m.marks.DiskFree, "folder", m.dir)
 	}
 	m.setLowDisk(low) // otherwise the log's spare files could keep the alarm raised
 	m.setAlarm(broker.DiskAlarm, low || m.diskFull())
@@ -119,6 +120,52 @@ func (m *resourceMonitor) watermarks() Watermarks {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.marks
+}
+
+// freeSpaceWait is how long the management API waits for the file system to report its free space.
+const freeSpaceWait = time.Second
+
+// freeSpace keeps a file system that hangs, such as an unreachable NFS share, from blocking the management API.
+type freeSpace struct {
+	query sync.WaitGroup
+	last  atomic.Int64 // in bytes; 0 means unknown
+
+	mu      sync.Mutex // guards the fields below
+	closed  bool
+	pending context.Context // ends when the running query returns or is overdue; nil if none runs
+}
+
+// close waits for the running query. A request that outlives the shutdown starts no other.
+func (f *freeSpace) close() {
+	f.mu.Lock()
+	f.closed = true
+	f.mu.Unlock()
+	f.query.Wait()
+}
+
+// read returns the free space of a disk, or its last known value if the disk does not respond.
+func (f *freeSpace) read(disk persistence.FS) int64 {
+	f.mu.Lock()
+	if f.closed {
+		f.mu.Unlock()
+		return f.last.Load()
+	}
+	if f.pending == nil {
+		ctx, finish := context.WithTimeout(context.Background(), freeSpaceWait)
+		f.pending = ctx
+		f.query.Go(func() {
+			defer finish()
+			free, _ := disk.Free() // 0 after an error
+			f.last.Store(free)
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.pending = nil
+		})
+	}
+	done := f.pending.Done()
+	f.mu.Unlock()
+	<-done
+	return f.last.Load()
 }
 
 // startMonitor sets up the resource monitor, and starts it if the options contain watermarks.

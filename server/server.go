@@ -18,9 +18,9 @@
 //
 // # API stability
 //
-// Leveret's Go API consists of this package, package servertest, and the types of other packages
-// that their declarations name, such as amqp.Options and broker.FirstBoot. Everything else in this
-// module may change at any time.
+// Leveret's Go API consists of this package, the packages servertest and archive/s3, and the types of
+// other packages that their declarations name, such as amqp.Options and broker.FirstBoot. Everything
+// else in this module may change at any time.
 //
 // The type broker.Broker is reachable only as the field amqp.Options.Broker, which Start
 // overwrites. No function of the API returns a broker.Broker, so its methods are internal.
@@ -249,6 +249,7 @@ type Server struct {
 	web         webServer
 	maintenance maintenance
 	monitor     resourceMonitor
+	freeSpace   freeSpace
 	wg          sync.WaitGroup // tracks the node's background goroutines
 	clock       *fault.Clock   // nil unless the clock can be advanced
 	failed      chan error     // buffers the error that made the node unusable
@@ -628,6 +629,7 @@ func (s *Server) release(ctx context.Context) error {
 		p.stop()
 	}
 	s.wg.Wait()
+	s.freeSpace.close()
 	if s.groups != nil {
 		s.groups.Close()
 	}

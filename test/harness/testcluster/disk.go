@@ -22,8 +22,8 @@ const (
 )
 
 // disk simulates fsyncs, free space and power cuts on a real directory. Real files let reset, restore
-// and tests that damage a file work as they do on processes. Directory changes and truncations are
-// durable immediately; persistence.MemoryFS simulates their loss too.
+// and tests that damage a file work as they do on processes. Directory changes, truncations and the
+// writes of a process that has exited by itself are durable; persistence.MemoryFS can lose those too.
 type disk struct {
 	dir string
 
@@ -90,11 +90,13 @@ func (m *mount) do(operation func() error) error {
 	return operation()
 }
 
-// sync waits for the duration of an fsync, and then calls do.
-func (m *mount) sync(operation func() error) error {
+func (m *mount) sync(operation func() error) error { return m.after(syncTime, operation) }
+
+// after waits for d and any injected delay, and then calls do.
+func (m *mount) after(d time.Duration, operation func() error) error {
 	for began := time.Now(); ; {
 		m.mu.Lock()
-		left, updated, off := syncTime+m.syncDelay-time.Since(began), m.updated, m.off
+		left, updated, off := d+m.syncDelay-time.Since(began), m.updated, m.off
 		if m.frozen {
 			left = time.Hour
 		}
@@ -191,10 +193,10 @@ func (m *mount) Remove(name string) error {
 
 func (m *mount) SyncDir(string) error { return m.sync(func() error { return nil }) }
 
-func (m *mount) Free() (int64, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.free, nil
+// Free is as slow as a delayed fsync, as on a network file system.
+func (m *mount) Free() (free int64, err error) {
+	err = m.after(0, func() error { free = m.free; return nil })
+	return free, err
 }
 
 func (m *mount) Lock(name string) (lock io.Closer, err error) {
