@@ -8,9 +8,9 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -169,8 +169,8 @@ type remoteClients struct {
 	queue     uint64
 	consumers []consumerKey // in the order of the names in the evidence
 
-	once     sync.Once // guards evidence
-	evidence object    // the finding's evidence with all client names
+	mu       iolock.Mutex // guards evidence; held while the other nodes are asked
+	evidence object       // the finding's evidence with all client names; nil until it is first shown
 }
 
 // resolvedEvidence returns the evidence of a finding, including the client names that only other
@@ -180,7 +180,9 @@ func (c *request) resolvedEvidence(f *finding) object {
 	if s == nil {
 		return f.evidence
 	}
-	s.once.Do(func() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.evidence == nil {
 		clients, names, connection := map[consumerKey]consumerClient{}, []string{}, ""
 		c.addRemoteClients(s.queue, clients)
 		known, _ := member(f.evidence, "consumers").([]string)
@@ -193,7 +195,7 @@ func (c *request) resolvedEvidence(f *finding) object {
 		if _, ok := s.evidence.get("connection"); !ok && connection != "" {
 			s.evidence = append(s.evidence, field{"connection", connection})
 		}
-	})
+	}
 	return s.evidence
 }
 

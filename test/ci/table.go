@@ -34,7 +34,7 @@ const (
 	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
 		"TestLongNamesDoNotOverflow|TestTenThousandQueues"
 	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|" +
-		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$"
+		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$"
 )
 
 var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only
@@ -59,6 +59,7 @@ var table = []row{ // read-only
 	{race, "", suite + "./cluster ./shovels -race -short -timeout=20m"},
 
 	{sim, "", suite + "./cluster -run=TestFaults$"},
+	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill,kill-all -share=1"},
 	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=40"},
 	{sim, "", "go test ./cluster/quorum -run=TestStreams|TestArchivedStreams -seeds=10"},
 	// These two seeds have found bugs.
@@ -81,7 +82,9 @@ var table = []row{ // read-only
 
 	{full, "", "go test ./... -timeout=30m"},
 	{full, "", "go test ./... -race -timeout=40m"},
-	{full, "", suite + "./cluster -timeout=30m"},
+	{full, "", suite + "./cluster -timeout=1h -share=1"},
+	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
+	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
 	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./shovels ./stomp -race -timeout=20m"},
 	{full, "", suite + "./bench ./streamload -race"},
 	{full, "logins", suite + "./login -race"},

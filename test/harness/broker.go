@@ -227,7 +227,9 @@ func (b *Broker) awaitLine(from int) {
 		select {
 		case <-more:
 		case <-b.process.Done():
-			b.t.Fatalf("the broker exited with code %d during startup", b.process.ExitCode())
+			if text, _ = b.log.after(from); !strings.Contains(text, readyLine) {
+				b.t.Fatalf("the broker exited with code %d during startup", b.process.ExitCode())
+			}
 		case <-deadline:
 			b.t.Fatalf("the broker did not print %q within %v", readyLine, processTimeout)
 		}

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // TestParse checks that options may appear anywhere and may be abbreviated.
@@ -228,7 +229,7 @@ func TestLocalhost(t *testing.T) {
 			}
 			defer l.Close()
 			_, port, _ := net.SplitHostPort(l.Addr().String())
-			c, err := dial(t.Context(), "tcp", "localhost:"+port)
+			c, err := (&apiClient{network: hostnet.Of(t.Context())}).dial(t.Context(), "tcp", "localhost:"+port)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -97,9 +98,8 @@ func (n *node) run(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, hangup, stopSignals := n.process.watchSignals(ctx)
-	defer stopSignals()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, hangup, cancel := n.process.watchSignals(ctx)
+	defer signal.Stop(hangup)
 	defer cancel()
 	n.terminate, n.joins.pending = cancel, make(chan string, 1)
 	_ = os.Remove(ctl.RestartMarker(n.socket)) // exists only after a crash, and would stall the CLI tools

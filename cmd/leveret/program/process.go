@@ -38,15 +38,13 @@ func (p Process) Run(ctx context.Context, args []string) int {
 }
 
 // watchSignals returns a context that ends at SIGTERM or SIGINT, and a channel for SIGHUP.
-func (p Process) watchSignals(ctx context.Context) (_ context.Context, hangup chan os.Signal, stop func()) {
-	if p.Simulate != nil {
-		return ctx, nil, func() {}
-	}
-	ctx, cancel := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+func (p Process) watchSignals(ctx context.Context) (_ context.Context, hangup chan os.Signal, cancel func()) {
 	hangup = make(chan os.Signal, 1)
-	signal.Notify(hangup, syscall.SIGHUP)
-	return ctx, hangup, func() {
-		signal.Stop(hangup)
-		cancel()
+	if p.Simulate != nil {
+		ctx, cancel = context.WithCancel(ctx)
+	} else {
+		ctx, cancel = signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+		signal.Notify(hangup, syscall.SIGHUP)
 	}
+	return ctx, hangup, cancel
 }

@@ -64,7 +64,11 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	_ = os.WriteFile(marker, nil, 0o600)            // without the marker, the CLI tools fail instead of waiting
 	_ = os.Chtimes(marker, time.Time{}, time.Now()) // the file system may have another clock
 	defer os.Remove(marker)
-	time.Sleep(commandGrace)
+	select {
+	case <-time.After(commandGrace):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	stopRefusing := n.refuseCommands()
 	err := n.server.Promote(ctx)
 	stopRefusing()

@@ -55,7 +55,8 @@ func runVirtual(t *testing.T, scenario func(*testing.T)) {
 		current, nextNumber = s, firstNumber
 		t.Cleanup(func() {
 			if current = nil; t.Failed() {
-				t.Logf("repeat with -run '^%s$' -seed=%d -count=50", regexp.QuoteMeta(t.Name()), s.seed)
+				t.Logf("repeat with -run '^%s$' -short=%v -seed=%d -count=50",
+					regexp.QuoteMeta(t.Name()), testing.Short(), s.seed)
 			}
 			clients.Close()
 			s.processes.Wait()
