@@ -212,7 +212,8 @@ func (f *linkFlow) publish(
 	ctx context.Context, ch *amqp.Channel, to flowEnd, confirms chan<- *amqp.DeferredConfirmation,
 ) {
 	defer close(confirms)
-	for number := 0; number%4 > 0 || pauseFor(ctx, testsize.Pick[time.Duration](40, 400, 400)*time.Millisecond); number++ {
+	pause := testsize.Pick[time.Duration](40, 400, 400) * time.Millisecond
+	for number := 0; number%4 > 0 || pauseFor(ctx, pause); number++ {
 		f.mu.Lock()
 		f.messages = append(f.messages, flowMessage{sent: time.Now()})
 		f.mu.Unlock()

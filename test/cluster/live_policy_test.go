@@ -55,7 +55,8 @@ func startOrderedTraffic(t *testing.T, nodes []*node) *orderedTraffic {
 
 func (o *orderedTraffic) publish(ch *client.Channel, publisher int) {
 	err := ch.Confirm(false)
-	for next := 0; err == nil && !o.stop.Load(); time.Sleep(testsize.Pick[time.Duration](0, 20, 50) * time.Millisecond) {
+	pause := testsize.Pick[time.Duration](0, 20, 50) * time.Millisecond
+	for next := 0; err == nil && !o.stop.Load(); time.Sleep(pause) {
 		confirms := make([]*amqp.DeferredConfirmation, 20)
 		for i := 0; i < len(confirms) && err == nil; i, next = i+1, next+1 {
 			confirms[i], err = ch.PublishWithDeferredConfirm("amq.fanout", "", false, false,
