@@ -225,14 +225,16 @@ func reduceToAPI(packages map[string]*types.Package) map[string]*types.Package {
 	api := apiObjects{}
 	for dir, pkg := range packages {
 		for _, name := range pkg.Scope().Names() {
-			if token.IsExported(name) && slices.Contains(apiPackages, dir) || slices.Contains(otherReleasedNames[dir], name) {
+			if token.IsExported(name) && slices.Contains(apiPackages, dir) ||
+				slices.Contains(otherReleasedNames[dir], name) {
 				api.add(pkg.Scope().Lookup(name))
 			}
 		}
 	}
 	for dir, pkg := range packages {
 		all := pkg.Scope()
-		*pkg = *types.NewPackage(pkg.Path(), pkg.Name()) // in place, because apidiff compares the objects' pointers to it
+		// In place, because apidiff compares the objects' pointers to it.
+		*pkg = *types.NewPackage(pkg.Path(), pkg.Name())
 		for _, name := range all.Names() {
 			if o := all.Lookup(name); api[o] || api.isValueOfType(o) {
 				pkg.Scope().Insert(o)

@@ -18,7 +18,8 @@ type queueKind string
 
 func queueFeatures() (all []feature) {
 	for _, k := range []queueKind{"classic", "mirrored", "quorum"} {
-		features := []feature{k.amqp091(), k.amqp10(), k.retry(), k.deliveryCount(), k.deduplication(), k.orderedGroups(),
+		features := []feature{k.amqp091(), k.amqp10(), k.retry(), k.deliveryCount(), k.deduplication(),
+			k.orderedGroups(),
 			k.fairGroups(), k.rateLimit(), k.concurrencyLimit(), k.history(), k.paused(), k.scheduled()}
 		if k != "quorum" { // quorum queues have no priorities at the default compatibility level
 			features = append(features, k.priorities())
