@@ -24,6 +24,7 @@ var table = map[string]allowed{
 	"cluster/transport":               {ours: []string{"internal/hostnet", "internal/nonblock"}},
 	"internal/hostnet":                {},
 	"internal/iolock":                 {},
+	"internal/testbubble":             {ours: []string{"cluster/transport/transporttest", "internal/hostnet", "internal/testnet"}},
 	"internal/testnet":                {ours: []string{"internal/hostnet"}},
 	"internal/nonblock":               {},
 	"cluster/transport/transporttest": {},
@@ -96,7 +97,7 @@ var table = map[string]allowed{
 	"frontend/internal/contract":  {ours: []string{"amqp", "broker/meta", "broker", "frontend", "message", "queue", "frontend/internal/lineproto", "mgmt", "protocol/amqp10proto", "protocol/kafka", "protocol/kafka/group", "protocol/mqtt", "protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/wire", "protocol/stomp", "stream/records"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 
 	"archive/export": {ours: []string{"archive", "message", "message/convert", "queue", "stream", "stream/entries", "stream/records"}, third: []string{"github.com/klauspost/compress"}},
-	"archive/s3":     {ours: []string{"archive"}, third: []string{"github.com/minio/minio-go/v7"}},
+	"archive/s3":     {ours: []string{"internal/hostnet", "archive"}, third: []string{"github.com/minio/minio-go/v7"}},
 
 	"mgmt/metrics": {ours: []string{"protocol/mqtt/state", "link", "protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
 	"mgmt":         {ours: []string{"protocol/mqtt/state", "protocol/mqtt/topic", "link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "internal/listenername", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
@@ -122,7 +123,7 @@ var table = map[string]allowed{
 	"test/bench":          {ours: []string{"amqp/wire", "message", "message/amqp10", "protocol/amqp10proto/wire", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
 	"test/browser":        {ours: []string{"archive", "login", "server", "server/servertest", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
-	"test/cluster":        {ours: []string{"test/harness/olddata", "internal/testnet", "test/harness/testcluster", "test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
+	"test/cluster":        {ours: []string{"server/servertest", "test/harness/olddata", "internal/testnet", "test/harness/testcluster", "test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
 	"test/conversion":     {ours: []string{"internal/testport", "message/amqp10", "server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go"}},
 	"test/crash":          {ours: []string{"test/harness/olddata", "test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
@@ -138,7 +139,7 @@ var table = map[string]allowed{
 	"test/login":          {ours: []string{"cluster/transport/transporttest", "internal/hostnet", "internal/testnet", "amqp", "login", "server", "server/servertest", "cmd/leveret/config", "test/harness"}, third: []string{"github.com/twmb/franz-go", "github.com/go-jose/go-jose/v4", "github.com/go-ldap/ldap/v3", "github.com/go-asn1-ber/asn1-ber"}},
 	"test/lint":           {ours: []string{"queue", "test/harness"}, third: []string{"golang.org/x/exp/apidiff"}},
 	"test/harness/raw10":  {ours: []string{"internal/testnet", "amqp/client", "message/amqp10", "protocol/amqp10proto/client", "protocol/amqp10proto/wire"}},
-	"test/shovels":        {ours: []string{"broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},
+	"test/shovels":        {ours: []string{"internal/testbubble", "internal/testnet", "test/harness/client", "broker", "message/amqp10", "test/harness/raw10", "server", "server/servertest"}},
 	"test/stomp":          {ours: []string{"server", "server/servertest", "test/harness"}},
 	"test/streamload":     {},
 	"test/soak":           {ours: []string{"test/harness"}},
@@ -148,7 +149,7 @@ var table = map[string]allowed{
 	"test/kafka":             {ours: []string{"server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/IBM/sarama"}},
 	"test/harness/kafkaload": {ours: []string{"internal/testnet"}, third: []string{"github.com/twmb/franz-go"}},
 
-	"test/harness/testcluster": {ours: []string{"archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
+	"test/harness/testcluster": {ours: []string{"internal/archivetest", "archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
 
 	"test/archive":         {ours: []string{"archive/s3", "test/harness", "test/harness/client", "test/harness/seaweed", "test/harness/streams"}, third: []string{"github.com/minio/minio-go/v7", "github.com/twmb/franz-go"}},
 	"test/harness/olddata": {ours: []string{"internal/amqp10test", "internal/mqtttest", "internal/stomptest", "internal/testwait", "test/harness/client", "test/harness/kafkaload", "test/harness/streams"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},
@@ -180,7 +181,7 @@ var alsoInTests = map[string][]string{
 	"broker":              {"cluster/remote", "internal/trial"},
 	"protocol/mqtt/state": {"broker/meta"},
 	"protocol/mqtt":       {"broker/meta"},
-	"server":              {"amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
+	"server":              {"internal/testbubble", "internal/testnet", "amqp/wire", "message/amqp10", "message/convert", "cluster/transport", "cluster/transport/transporttest", "server/servertest"},
 	"server/servertest":   {"server/servertest"},
 	"cmd/leveret/program": {"queue", "server/servertest"},
 	"cmd/leveret/logs":    {"server/servertest"},

@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -24,6 +25,10 @@ func (n *node) setAs(user, component, body string) {
 }
 
 func TestUserCannotSetALinkBeyondTheirPermissions(t *testing.T) {
+	testbubble.Run(t, testUserCannotSetALinkBeyondTheirPermissions)
+}
+
+func testUserCannotSetALinkBeyondTheirPermissions(t *testing.T) {
 	n := start(t)
 	n.call("PUT", "vhosts/other", "")
 	n.addUser("pol", "policymaker", "^[ab]$", `^amq\.default$`, "^a$")
@@ -44,6 +49,10 @@ func TestUserCannotSetALinkBeyondTheirPermissions(t *testing.T) {
 }
 
 func TestLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
+	testbubble.Run(t, testLinkRunsWithItsUsersCurrentPermissions)
+}
+
+func testLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
 	n := start(t)
 	n.addUser("pol", "policymaker", "^[ab]$", `^amq\.default$`, "^a$")
 	n.setAs("pol", "shovel", shovelBody("amqp://", "amqp://", aToB))
@@ -66,6 +75,10 @@ func TestLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
 
 // The link looks up a remote queue before it publishes a message with a CC header.
 func TestCCMessageWaitsWhileTheLookupIsRefused(t *testing.T) {
+	testbubble.Run(t, testCCMessageWaitsWhileTheLookupIsRefused)
+}
+
+func testCCMessageWaitsWhileTheLookupIsRefused(t *testing.T) {
 	from, to := start(t), start(t, func(o *server.Options) { o.Compatibility = "4.3" })
 	to.declare("b", nil)
 	to.addUser("link", "", "", `^amq\.default$`, "")
@@ -85,6 +98,10 @@ func TestCCMessageWaitsWhileTheLookupIsRefused(t *testing.T) {
 }
 
 func TestUserCannotLogInAsGuestThroughALink(t *testing.T) {
+	testbubble.Run(t, testUserCannotLogInAsGuestThroughALink)
+}
+
+func testUserCannotLogInAsGuestThroughALink(t *testing.T) {
 	n := start(t)
 	n.addUser("pol", "policymaker", ".*", ".*", ".*")
 	n.setAs("pol", "shovel", shovelBody("amqp://"+n.Addr(), "amqp://", aToB))
@@ -94,6 +111,10 @@ func TestUserCannotLogInAsGuestThroughALink(t *testing.T) {
 }
 
 func TestFederationPublishesWithItsUsersPermissions(t *testing.T) {
+	testbubble.Run(t, testFederationPublishesWithItsUsersPermissions)
+}
+
+func testFederationPublishesWithItsUsersPermissions(t *testing.T) {
 	up, n := start(t), start(t)
 	up.addUser("link", "", ".*", ".*", ".*")
 	n.addUser("pol", "policymaker", "", "", "")
@@ -105,6 +126,10 @@ func TestFederationPublishesWithItsUsersPermissions(t *testing.T) {
 }
 
 func TestUserCannotPointAnAdministratorsUpstreamAtAnotherQueue(t *testing.T) {
+	testbubble.Run(t, testUserCannotPointAnAdministratorsUpstreamAtAnotherQueue)
+}
+
+func testUserCannotPointAnAdministratorsUpstreamAtAnotherQueue(t *testing.T) {
 	for _, viaSet := range []bool{false, true} {
 		n := start(t)
 		n.call("PUT", "vhosts/other", "")

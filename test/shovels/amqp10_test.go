@@ -13,6 +13,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -47,8 +49,7 @@ func forEachAMQP10Pair(t *testing.T, with091 bool, test func(t *testing.T, n *no
 		{"0-9-1 to 1.0", push10, false, false}, {"1.0 to 0-9-1", pull10, false, false},
 	} {
 		if with091 || !strings.Contains(c.name, "0-9-1") {
-			t.Run(c.name, func(t *testing.T) {
-				t.Parallel()
+			testbubble.RunCase(t, c.name, func(t *testing.T) {
 				n := startWithQueues(t)
 				uris := map[bool]string{true: "amqp://", false: n.uri()}
 				test(t, n, func(keys string) { n.shovel(uris[c.localSource], uris[c.localDest], c.keys+keys) })
@@ -99,7 +100,9 @@ func TestAMQP10DeleteAfter(t *testing.T) {
 	})
 }
 
-func TestAMQP10DestinationEdits(t *testing.T) {
+func TestAMQP10DestinationEdits(t *testing.T) { testbubble.Run(t, testAMQP10DestinationEdits) }
+
+func testAMQP10DestinationEdits(t *testing.T) {
 	n := startWithQueues(t, named("here"))
 	raw10.Send(t, n.uri(), "/queues/a", raw10.BareMessages()[1])
 	n.shovel("amqp://", n.uri(), push10+`,"dest-add-forward-headers":true,"dest-add-timestamp-header":true,
@@ -125,6 +128,10 @@ func TestAMQP10DestinationEdits(t *testing.T) {
 }
 
 func TestAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
+	testbubble.Run(t, testAMQP10SourceKeepsTheOriginalRoute)
+}
+
+func testAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
 	from, n := startWithQueues(t), startWithQueues(t)
 	from.check(from.ch.QueueBind("a", "k", "amq.direct", false, nil))
 	n.check(n.ch.QueueBind("b", "k", "amq.direct", false, nil))
@@ -134,8 +141,9 @@ func TestAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
 }
 
 // A requeue would drop the messages, because the source has a delivery limit of 0.
-func TestAMQP10HoldsRefusedMessages(t *testing.T) {
-	t.Parallel()
+func TestAMQP10HoldsRefusedMessages(t *testing.T) { testbubble.Run(t, testAMQP10HoldsRefusedMessages) }
+
+func testAMQP10HoldsRefusedMessages(t *testing.T) {
 	from, to := start(t), start(t)
 	from.declare("a", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0})
 	to.declare("b", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
@@ -155,7 +163,9 @@ func TestAMQP10HoldsRefusedMessages(t *testing.T) {
 	from.awaitForwarded(5)
 }
 
-func TestAMQP10ReleasedMessages(t *testing.T) {
+func TestAMQP10ReleasedMessages(t *testing.T) { testbubble.Run(t, testAMQP10ReleasedMessages) }
+
+func testAMQP10ReleasedMessages(t *testing.T) {
 	n := startWithQueues(t)
 	keys := strings.Replace(push10, "/queues/b", "/exchanges/amq.direct/k", 1)
 	n.send("", "a", numbered(0, 3)...)
@@ -171,7 +181,9 @@ func TestAMQP10ReleasedMessages(t *testing.T) {
 	n.eventually("two dropped messages", func() bool { return n.await("running", "").Unroutable == 2 })
 }
 
-func TestAMQP10SourceQueueIsDeleted(t *testing.T) {
+func TestAMQP10SourceQueueIsDeleted(t *testing.T) { testbubble.Run(t, testAMQP10SourceQueueIsDeleted) }
+
+func testAMQP10SourceQueueIsDeleted(t *testing.T) {
 	n := startWithQueues(t)
 	n.shovel(n.uri(), "amqp://", pull10)
 	n.await("running", "")
@@ -183,7 +195,10 @@ func TestAMQP10SourceQueueIsDeleted(t *testing.T) {
 }
 
 func TestAMQP10BufferIsBoundedDuringAnAlarm(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testAMQP10BufferIsBoundedDuringAnAlarm)
+}
+
+func testAMQP10BufferIsBoundedDuringAnAlarm(t *testing.T) {
 	from, to := startWithQueues(t), startWithQueues(t)
 	from.sendLarge("", "a", 24)
 	to.SetAlarm(broker.MemoryAlarm, true)
@@ -196,7 +211,7 @@ func TestAMQP10BufferIsBoundedDuringAnAlarm(t *testing.T) {
 
 // freezableProxy forwards connections to n, and discards their data while frozen is set.
 func (n *node) freezableProxy(frozen *atomic.Bool) (address string) {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	l := testbubble.Listen(n.t)
 	var wg sync.WaitGroup
 	n.t.Cleanup(func() { _ = l.Close(); n.stop(); wg.Wait() })
 	pipe := func(to, from net.Conn) {
@@ -213,7 +228,7 @@ func (n *node) freezableProxy(frozen *atomic.Bool) (address string) {
 	}
 	wg.Go(func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-			if s, err := net.Dial("tcp", n.Addr()); err == nil {
+			if s, err := testnet.Dial(n.Addr()); err == nil {
 				wg.Go(func() { pipe(s, c) })
 				wg.Go(func() { pipe(c, s) })
 			} else {
@@ -225,7 +240,10 @@ func (n *node) freezableProxy(frozen *atomic.Bool) (address string) {
 }
 
 func TestAMQP10HeartbeatsDetectAFrozenDestination(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testAMQP10HeartbeatsDetectAFrozenDestination)
+}
+
+func testAMQP10HeartbeatsDetectAFrozenDestination(t *testing.T) {
 	var frozen atomic.Bool
 	to := startWithQueues(t)
 	address, n := to.freezableProxy(&frozen), startWithQueues(t)
@@ -243,8 +261,9 @@ func TestAMQP10HeartbeatsDetectAFrozenDestination(t *testing.T) {
 	to.expect("b", 0, 5)
 }
 
-func TestAMQP10Logins(t *testing.T) {
-	t.Parallel()
+func TestAMQP10Logins(t *testing.T) { testbubble.Run(t, testAMQP10Logins) }
+
+func testAMQP10Logins(t *testing.T) {
 	ca := servertest.NewAuthority(t, "ca")
 	cert, key := ca.Issue("app", x509.Certificate{})
 	n := startWithQueues(t, func(o *server.Options) {

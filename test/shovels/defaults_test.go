@@ -6,11 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
-func TestPredeclaredByDefault(t *testing.T) {
+func TestPredeclaredByDefault(t *testing.T) { testbubble.Run(t, testPredeclaredByDefault) }
+
+func testPredeclaredByDefault(t *testing.T) {
 	n := start(t, func(o *server.Options) { o.Links.Predeclared = true })
 	n.shovel("amqp://", "amqp://", `"src-queue":"a","dest-queue":"b"`)
 	n.await("failed", "no queue 'b'")
@@ -20,7 +23,9 @@ func TestPredeclaredByDefault(t *testing.T) {
 	n.await("running", "")
 }
 
-func TestTLSDefaults(t *testing.T) {
+func TestTLSDefaults(t *testing.T) { testbubble.Run(t, testTLSDefaults) }
+
+func testTLSDefaults(t *testing.T) {
 	ca, other := servertest.NewAuthority(t, "ca"), servertest.NewAuthority(t, "other")
 	cert, key := ca.Issue("node", x509.Certificate{})
 	peer := start(t, func(o *server.Options) {

@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -34,7 +35,9 @@ func (n *node) awaitBindings(want int) {
 	})
 }
 
-func TestFederatedExchange(t *testing.T) {
+func TestFederatedExchange(t *testing.T) { testbubble.Run(t, testFederatedExchange) }
+
+func testFederatedExchange(t *testing.T) {
 	for _, plugin := range []bool{true, false} {
 		up, n := start(t, named("up"), func(o *server.Options) { o.Links.Federation = plugin }), start(t, named("down"))
 		n.addUpstream("u", up.uri(), "")
@@ -69,6 +72,10 @@ func TestFederatedExchange(t *testing.T) {
 }
 
 func TestReconnectKeepsBacklogAndClearsStaleBindings(t *testing.T) {
+	testbubble.Run(t, testReconnectKeepsBacklogAndClearsStaleBindings)
+}
+
+func testReconnectKeepsBacklogAndClearsStaleBindings(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
@@ -95,6 +102,10 @@ func (n *node) addUpstreamWhileDisabled(uri string) {
 }
 
 func TestNoMessageIsLostWhileTheLinkRestarts(t *testing.T) {
+	testbubble.Run(t, testNoMessageIsLostWhileTheLinkRestarts)
+}
+
+func testNoMessageIsLostWhileTheLinkRestarts(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
@@ -108,7 +119,9 @@ func TestNoMessageIsLostWhileTheLinkRestarts(t *testing.T) {
 	n.expect("q", 0, 400)
 }
 
-func TestRingDeliversOncePerBroker(t *testing.T) {
+func TestRingDeliversOncePerBroker(t *testing.T) { testbubble.Run(t, testRingDeliversOncePerBroker) }
+
+func testRingDeliversOncePerBroker(t *testing.T) {
 	ring := []*node{start(t, named("a")), start(t, named("b")), start(t, named("c"))}
 	for _, n := range ring {
 		n.federateExchange()
@@ -127,7 +140,9 @@ func TestRingDeliversOncePerBroker(t *testing.T) {
 	}
 }
 
-func TestPoliciesSelectUpstreams(t *testing.T) {
+func TestPoliciesSelectUpstreams(t *testing.T) { testbubble.Run(t, testPoliciesSelectUpstreams) }
+
+func testPoliciesSelectUpstreams(t *testing.T) {
 	n := start(t)
 	for _, name := range []string{"eu1", "eu2", "us"} {
 		n.call("PUT", "vhosts/"+name, "")
@@ -148,6 +163,10 @@ func TestPoliciesSelectUpstreams(t *testing.T) {
 }
 
 func TestFederatedQueuePullsOnlyOnDemand(t *testing.T) {
+	testbubble.Run(t, testFederatedQueuePullsOnlyOnDemand)
+}
+
+func testFederatedQueuePullsOnlyOnDemand(t *testing.T) {
 	up, n := start(t), start(t)
 	n.declare("fq", nil)
 	n.addUpstream("u", up.uri(), `,"prefetch-count":5`)

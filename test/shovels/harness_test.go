@@ -7,19 +7,27 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"go.uber.org/goleak"
 
+	"github.com/leveretmq/leveret/internal/iolock"
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	iolock.Simulate()
+	goleak.VerifyTestMain(m)
+}
 
 // node is a broker with both plugins, and a channel in confirm mode in its virtual host /.
 type node struct {
@@ -51,11 +59,16 @@ func start(t *testing.T, change ...func(*server.Options)) *node {
 	n := &node{t: t}
 	o := server.Options{HTTP: "127.0.0.1:0", Links: server.Links{Shovel: true, Federation: true},
 		Logger: slog.New(slog.NewTextHandler(&n.log, nil))}
+	o.Trial.Network = testbubble.Network()
 	for _, f := range change {
 		f(&o)
 	}
 	n.Server = must(server.Start(t.Context(), o))
-	t.Cleanup(n.stop)
+	t.Cleanup(func() {
+		if n.stop(); t.Failed() {
+			t.Logf("log of %s:\n%s", n.Addr(), n.log.String())
+		}
+	})
 	n.ch = n.channel("")
 	return n
 }
@@ -81,7 +94,7 @@ func (n *node) check(err error) {
 }
 
 func (n *node) channel(vhost string) *amqp.Channel {
-	conn := must(amqp.Dial("amqp://guest:guest@" + n.Addr() + "/" + vhost))
+	conn := must(client.Dial("amqp://guest:guest@" + n.Addr() + "/" + vhost))
 	n.t.Cleanup(func() { _ = conn.Close() })
 	ch := must(conn.Channel())
 	n.check(ch.Confirm(false))
@@ -95,8 +108,7 @@ func (n *node) uri() string { return "amqp://guest:guest@" + n.Addr() + "/%2F" }
 func (n *node) callAs(user, method, path, body string) (status int, response string) {
 	r := must(http.NewRequest(method, "http://"+n.HTTPAddr()+"/api/"+path, strings.NewReader(body)))
 	r.SetBasicAuth(user, user)
-	r.Close = true
-	resp := must(http.DefaultClient.Do(r))
+	resp := must(testnet.HTTPClient(testwait.Limit).Do(r))
 	defer resp.Body.Close()
 	return resp.StatusCode, string(must(io.ReadAll(resp.Body)))
 }
@@ -136,27 +148,17 @@ func (n *node) links() (all []status) {
 }
 
 // await waits until the node has links, and all of them are in a state, with a reason that contains a text.
-func (n *node) await(state, reason string) (s status) {
+func (n *node) await(state, reason string) status {
 	n.t.Helper()
-	n.eventually(fmt.Sprintf("state %s with reason %q", state, reason), func() bool {
-		all := n.links()
-		for _, s = range all {
-			if s.State != state || !strings.Contains(s.Reason, reason) {
-				return false
-			}
-		}
-		return len(all) > 0
-	})
-	return s
+	differs := func(s status) bool { return s.State != state || !strings.Contains(s.Reason, reason) }
+	all := testwait.Value(n.t, fmt.Sprintf("state %s with reason %q", state, reason), n.links,
+		func(all []status) bool { return len(all) > 0 && !slices.ContainsFunc(all, differs) })
+	return all[len(all)-1]
 }
 
 func (n *node) eventually(what string, cond func() bool) {
 	n.t.Helper()
-	for deadline := time.Now().Add(90 * time.Second); !cond(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			n.t.Fatalf("timed out waiting for %s; links: %+v\n%s", what, n.links(), n.log.String())
-		}
-	}
+	testwait.Eventually(n.t, what, cond)
 }
 
 func (n *node) declare(name string, args amqp.Table) {
@@ -187,7 +189,7 @@ func numbered(from, to int) (ms []amqp.Publishing) {
 
 // ready returns the number of ready messages of a queue, or -1 if it does not exist.
 func (n *node) ready(queue string) int {
-	conn := must(amqp.Dial(n.uri()))
+	conn := must(client.Dial(n.uri()))
 	defer conn.Close()
 	q, err := must(conn.Channel()).QueueDeclarePassive(queue, false, false, false, false, nil)
 	if err != nil {
@@ -225,6 +227,6 @@ func (n *node) expect(queue string, from, to int) {
 
 // forEachEndpoint runs a test with a local and with a remote endpoint. uri reaches n in that way.
 func forEachEndpoint(t *testing.T, test func(t *testing.T, n *node, uri string), change ...func(*server.Options)) {
-	t.Run("local", func(t *testing.T) { t.Parallel(); test(t, start(t, change...), "amqp://") })
-	t.Run("remote", func(t *testing.T) { t.Parallel(); n := start(t, change...); test(t, n, n.uri()) })
+	testbubble.RunCase(t, "local", func(t *testing.T) { test(t, start(t, change...), "amqp://") })
+	testbubble.RunCase(t, "remote", func(t *testing.T) { n := start(t, change...); test(t, n, n.uri()) })
 }

@@ -2,7 +2,6 @@ package shovels
 
 import (
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -21,8 +21,8 @@ func (n *node) sendLarge(exchange, key string, count int) {
 }
 
 // Each connection that the source closes counts as a delivery of all its messages.
+// This test uses real sockets and time, because the kernel implements the send timeout.
 func TestPrefetchShrinksAfterTheSourceClosesAStalledConnection(t *testing.T) {
-	t.Parallel()
 	from, n := start(t, func(o *server.Options) { o.Sockets.SendTimeout = 200 * time.Millisecond }), start(t)
 	from.declare("a", nil)
 	from.sendLarge("", "a", 60)
@@ -37,7 +37,10 @@ func TestPrefetchShrinksAfterTheSourceClosesAStalledConnection(t *testing.T) {
 }
 
 func TestMessagesAreHeldWhileTheDestinationRestarts(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testMessagesAreHeldWhileTheDestinationRestarts)
+}
+
+func testMessagesAreHeldWhileTheDestinationRestarts(t *testing.T) {
 	from, to := start(t), start(t)
 	from.declare("a", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0})
 	from.send("", "a", numbered(0, 5)...)
@@ -50,19 +53,24 @@ func TestMessagesAreHeldWhileTheDestinationRestarts(t *testing.T) {
 }
 
 func TestExchangeSourceOutlivesADestinationOutage(t *testing.T) {
-	t.Parallel()
-	n, free := start(t), must(net.Listen("tcp", "127.0.0.1:0"))
-	n.check(free.Close())
-	n.shovel("amqp://", "amqp://"+free.Addr().String(),
+	testbubble.Run(t, testExchangeSourceOutlivesADestinationOutage)
+}
+
+func testExchangeSourceOutlivesADestinationOutage(t *testing.T) {
+	n, free := start(t), testbubble.FreeAddress(t)
+	n.shovel("amqp://", "amqp://"+free,
 		`"src-exchange":"amq.fanout","src-queue-args":{"x-expires":1500},"dest-queue":"b","reconnect-delay":0.1`)
 	n.await("failed", "cannot connect")
 	n.send("amq.fanout", "", numbered(0, 5)...)
 	n.eventually("the expiry time to pass", func() bool { return n.await("failed", "").Failures > 25 })
-	start(t, func(o *server.Options) { o.AMQP = free.Addr().String() }).awaitReady("b", 5)
+	start(t, func(o *server.Options) { o.AMQP = free }).awaitReady("b", 5)
 }
 
 func TestBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testBindingsReturnAfterTheSourceExchangeIsRecreated)
+}
+
+func testBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
 	n.shovel(up.uri(), "amqp://", `"src-exchange":"fx","src-exchange-key":"k","dest-queue":"b"`)
@@ -77,7 +85,10 @@ func TestBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
 }
 
 func TestBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testBindingsPropagateWhileTheBufferIsFull)
+}
+
+func testBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
@@ -92,7 +103,10 @@ func TestBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
 }
 
 func TestLinksWithTheSameNamesShareAnInternalExchange(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testLinksWithTheSameNamesShareAnInternalExchange)
+}
+
+func testLinksWithTheSameNamesShareAnInternalExchange(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
@@ -112,6 +126,10 @@ func TestLinksWithTheSameNamesShareAnInternalExchange(t *testing.T) {
 }
 
 func TestInvalidUpstreamSetKeepsTheBacklog(t *testing.T) {
+	testbubble.Run(t, testInvalidUpstreamSetKeepsTheBacklog)
+}
+
+func testInvalidUpstreamSetKeepsTheBacklog(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
@@ -127,6 +145,10 @@ func TestInvalidUpstreamSetKeepsTheBacklog(t *testing.T) {
 }
 
 func TestFederatedQueueDeclaresNoAutoDeleteUpstream(t *testing.T) {
+	testbubble.Run(t, testFederatedQueueDeclaresNoAutoDeleteUpstream)
+}
+
+func testFederatedQueueDeclaresNoAutoDeleteUpstream(t *testing.T) {
 	up, n := start(t), start(t)
 	must(n.ch.QueueDeclare("fq", true, true, false, false, nil))
 	n.addUpstream("u", up.uri(), "")
@@ -147,6 +169,10 @@ func (n *node) pauseShovels(f func()) {
 }
 
 func TestStreamSourceFromNextSkipsNothingBeforeItsFirstMessage(t *testing.T) {
+	testbubble.Run(t, testStreamSourceFromNextSkipsNothingBeforeItsFirstMessage)
+}
+
+func testStreamSourceFromNextSkipsNothingBeforeItsFirstMessage(t *testing.T) {
 	n := start(t)
 	n.declare("a", amqp.Table{"x-queue-type": "stream"})
 	n.shovel("amqp://", "amqp://", aToB+`,"src-consumer-args":{"x-stream-offset":"next"}`)
@@ -156,6 +182,10 @@ func TestStreamSourceFromNextSkipsNothingBeforeItsFirstMessage(t *testing.T) {
 }
 
 func TestRecreatedStreamIsReadFromItsStart(t *testing.T) {
+	testbubble.Run(t, testRecreatedStreamIsReadFromItsStart)
+}
+
+func testRecreatedStreamIsReadFromItsStart(t *testing.T) {
 	n, stream := start(t), amqp.Table{"x-queue-type": "stream"}
 	n.declare("a", stream)
 	n.send("", "a", numbered(0, 10)...)
@@ -170,6 +200,10 @@ func TestRecreatedStreamIsReadFromItsStart(t *testing.T) {
 }
 
 func TestChangingTheVirtualHostRemovesTheOldInternalQueue(t *testing.T) {
+	testbubble.Run(t, testChangingTheVirtualHostRemovesTheOldInternalQueue)
+}
+
+func testChangingTheVirtualHostRemovesTheOldInternalQueue(t *testing.T) {
 	n := start(t)
 	n.call("PUT", "vhosts/old", "")
 	n.call("PUT", "vhosts/new", "")

@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -53,6 +54,10 @@ func TestMessageArrivesUnchanged(t *testing.T) {
 }
 
 func TestShovelRewritesRouteAndProperties(t *testing.T) {
+	testbubble.Run(t, testShovelRewritesRouteAndProperties)
+}
+
+func testShovelRewritesRouteAndProperties(t *testing.T) {
 	n := start(t)
 	n.declare("b", nil)
 	n.check(n.ch.QueueBind("b", "#", "amq.topic", false, nil))
@@ -69,6 +74,10 @@ func TestShovelRewritesRouteAndProperties(t *testing.T) {
 }
 
 func TestCCHeaderIsKeptButDoesNotRouteAgain(t *testing.T) {
+	testbubble.Run(t, testCCHeaderIsKeptButDoesNotRouteAgain)
+}
+
+func testCCHeaderIsKeptButDoesNotRouteAgain(t *testing.T) {
 	from, n := start(t), start(t)
 	from.declare("a", nil)
 	n.declare("copy", nil)
@@ -109,6 +118,10 @@ func TestCCQueueDoesNotHideADeletedDestinationQueue(t *testing.T) {
 }
 
 func TestMissingQueueOfTheOriginalRouteHoldsMessages(t *testing.T) {
+	testbubble.Run(t, testMissingQueueOfTheOriginalRouteHoldsMessages)
+}
+
+func testMissingQueueOfTheOriginalRouteHoldsMessages(t *testing.T) {
 	from, n := start(t), start(t)
 	from.declare("a", nil)
 	from.send("", "a", numbered(0, 10)...)
@@ -155,6 +168,10 @@ func TestFullDestinationDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 }
 
 func TestRefusedMessageStopsCausingDuplicates(t *testing.T) {
+	testbubble.Run(t, testRefusedMessageStopsCausingDuplicates)
+}
+
+func testRefusedMessageStopsCausingDuplicates(t *testing.T) {
 	from, to := start(t), start(t, func(o *server.Options) { o.Protocol.MaxMessageSize = 100 })
 	from.declare("a", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
 	from.send("", "a", append(numbered(0, 50), amqp.Publishing{Body: make([]byte, 101)})...)
@@ -171,6 +188,10 @@ func TestRefusedMessageStopsCausingDuplicates(t *testing.T) {
 }
 
 func TestBlockedLinkBuffersAtMost16MiB(t *testing.T) {
+	testbubble.Run(t, testBlockedLinkBuffersAtMost16MiB)
+}
+
+func testBlockedLinkBuffersAtMost16MiB(t *testing.T) {
 	for _, remoteSource := range []bool{false, true} {
 		from, to := start(t), start(t)
 		from.declare("a", nil)
@@ -215,6 +236,10 @@ func TestDeleteAfter(t *testing.T) {
 }
 
 func TestQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
+	testbubble.Run(t, testQueueLengthShovelEndsWhenOthersEmptyTheQueue)
+}
+
+func testQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
 	from, n := start(t), start(t)
 	from.declare("a", nil)
 	from.send("", "a", numbered(0, 10)...)
@@ -228,6 +253,10 @@ func TestQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
 }
 
 func TestExchangeSourceCollectsMessagesWhileTheShovelIsDown(t *testing.T) {
+	testbubble.Run(t, testExchangeSourceCollectsMessagesWhileTheShovelIsDown)
+}
+
+func testExchangeSourceCollectsMessagesWhileTheShovelIsDown(t *testing.T) {
 	from, dir := start(t), t.TempDir()
 	inDir := func(o *server.Options) { o.DataDir = dir }
 	n := start(t, inDir)
@@ -242,6 +271,10 @@ func TestExchangeSourceCollectsMessagesWhileTheShovelIsDown(t *testing.T) {
 }
 
 func TestExchangeSourceFallsBackToAServerNamedQueue(t *testing.T) {
+	testbubble.Run(t, testExchangeSourceFallsBackToAServerNamedQueue)
+}
+
+func testExchangeSourceFallsBackToAServerNamedQueue(t *testing.T) {
 	n := start(t)
 	n.addUser("app", "", `^amq\.gen`, `^amq\.gen`, ".*")
 	n.shovel("amqp://app:app@"+n.Addr(), "amqp://", `"src-exchange":"amq.fanout","dest-queue":"b"`)
@@ -251,6 +284,10 @@ func TestExchangeSourceFallsBackToAServerNamedQueue(t *testing.T) {
 }
 
 func TestStreamSourceResumesAfterRestart(t *testing.T) {
+	testbubble.Run(t, testStreamSourceResumesAfterRestart)
+}
+
+func testStreamSourceResumesAfterRestart(t *testing.T) {
 	from, dir := start(t), t.TempDir()
 	inDir := func(o *server.Options) { o.DataDir = dir }
 	from.declare("a", amqp.Table{"x-queue-type": "stream"})
@@ -264,14 +301,16 @@ func TestStreamSourceResumesAfterRestart(t *testing.T) {
 }
 
 func TestStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
+	testbubble.Run(t, testStatusShowsTheRealErrorWithoutPasswords)
+}
+
+func testStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
 	ca := servertest.NewAuthority(t, "ca")
 	cert, key := ca.Issue("server", x509.Certificate{DNSNames: []string{"localhost"}})
 	n := start(t, func(o *server.Options) {
 		o.Listeners = []server.Listener{{Addr: "127.0.0.1:0"}, {Addr: "127.0.0.1:0", TLS: true}}
 		o.TLS = server.TLS{CertFile: cert, KeyFile: key}
 	})
-	closed := must(net.Listen("tcp", "127.0.0.1:0"))
-	n.check(closed.Close())
 	n.call("PUT", "users/app", `{"password":"s3cret","tags":""}`)
 	n.call("PUT", "permissions/%2F/app", `{"configure":".*","write":".*","read":".*"}`)
 	_, port, _ := net.SplitHostPort(n.Addrs()[1])
@@ -279,7 +318,7 @@ func TestStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
 	for _, c := range [][3]string{
 		{"amqp://guest:s3cret@" + n.Addr(), "failed", "403 ACCESS_REFUSED"},
 		{"amqp://guest:s3cret@/", "failed", "invalid credentials"},
-		{"amqp://app:s3cret@" + closed.Addr().String(), "failed", "refused"},
+		{"amqp://app:s3cret@" + testbubble.FreeAddress(t), "failed", "refused"},
 		{"amqp://app:s3cret@" + n.Addr() + "/nowhere", "failed", "530 NOT_ALLOWED"},
 		{"amqp://app:s3cret@" + n.HTTPAddr() + "?connection_timeout=200", "failed", "no "},
 		{secure + "?password=s3cret", "failed", "unknown authority"},
@@ -298,15 +337,20 @@ func TestStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
 }
 
 func TestLinkThatNeverConnectsCanBeDeleted(t *testing.T) {
-	n, silent := start(t), must(net.Listen("tcp", "127.0.0.1:0"))
-	defer silent.Close()
+	testbubble.Run(t, testLinkThatNeverConnectsCanBeDeleted)
+}
+
+func testLinkThatNeverConnectsCanBeDeleted(t *testing.T) {
+	n, silent := start(t), testbubble.Listen(t)
 	n.shovel(fmt.Sprintf("amqp://%s?connection_timeout=600000", silent.Addr()), "amqp://", aToB)
 	defer must(silent.Accept()).Close()
 	n.call("DELETE", "parameters/shovel/%2F/s", "")
 	n.eventually("the link to stop", func() bool { return strings.Contains(n.log.String(), "link stopped") })
 }
 
-func TestShovelUsesTheNextURI(t *testing.T) {
+func TestShovelUsesTheNextURI(t *testing.T) { testbubble.Run(t, testShovelUsesTheNextURI) }
+
+func testShovelUsesTheNextURI(t *testing.T) {
 	first, second, n := start(t), start(t), start(t)
 	n.call("PUT", "parameters/shovel/%2F/s",
 		fmt.Sprintf(`{"value":{"src-uri":"amqp://","dest-uri":[%q,%q],%s}}`, first.uri(), second.uri(), aToB))
@@ -317,6 +361,10 @@ func TestShovelUsesTheNextURI(t *testing.T) {
 }
 
 func TestReconnectDelayZeroStopsTheLink(t *testing.T) {
+	testbubble.Run(t, testReconnectDelayZeroStopsTheLink)
+}
+
+func testReconnectDelayZeroStopsTheLink(t *testing.T) {
 	n := start(t)
 	n.shovel("amqp://", "amqp://", aToB+`,"src-predeclared":true,"reconnect-delay":0`)
 	n.await("stopped", "no queue 'a'")
@@ -325,7 +373,9 @@ func TestReconnectDelayZeroStopsTheLink(t *testing.T) {
 	n.await("running", "")
 }
 
-func TestPluginSwitchesLinks(t *testing.T) {
+func TestPluginSwitchesLinks(t *testing.T) { testbubble.Run(t, testPluginSwitchesLinks) }
+
+func testPluginSwitchesLinks(t *testing.T) {
 	n := start(t)
 	n.shovel("amqp://", "amqp://", aToB)
 	n.await("running", "")
@@ -342,6 +392,10 @@ func TestPluginSwitchesLinks(t *testing.T) {
 }
 
 func TestImportedLinksRunAndRecordsStayHidden(t *testing.T) {
+	testbubble.Run(t, testImportedLinksRunAndRecordsStayHidden)
+}
+
+func testImportedLinksRunAndRecordsStayHidden(t *testing.T) {
 	n := start(t)
 	n.call("POST", "definitions", `{"parameters":[{"component":"shovel","vhost":"/","name":"s",
 		"value":{"src-uri":"amqp://","dest-uri":"amqp://",`+aToB+`}}]}`)
@@ -358,6 +412,10 @@ func TestImportedLinksRunAndRecordsStayHidden(t *testing.T) {
 
 // A finished shovel's successor often has the same value, and may be set before the node has noticed the deletion.
 func TestSettingTheSameValueStartsTheLinkAgain(t *testing.T) {
+	testbubble.Run(t, testSettingTheSameValueStartsTheLinkAgain)
+}
+
+func testSettingTheSameValueStartsTheLinkAgain(t *testing.T) {
 	n := start(t)
 	keys := aToB + `,"src-predeclared":true,"reconnect-delay":0`
 	n.shovel("amqp://", "amqp://", keys)

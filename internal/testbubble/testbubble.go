@@ -1,0 +1,72 @@
+// Package testbubble runs a test of embedded nodes in virtual time, on one simulated machine with the address
+// 127.0.0.1. A test that needs only clients, HTTP and the CLI tools uses test/harness/testcluster instead.
+//
+// This package is not part of Leveret's Go API; see package server.
+package testbubble
+
+import (
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/testnet"
+)
+
+// latency is the delay of every write to a socket. Without it, a busy client would keep time from advancing.
+const latency = 500 * time.Microsecond
+
+// servers is the network of the running test's servers, or nil. It changes only between tests.
+var servers hostnet.Network
+
+// Run runs a test, which must call neither t.Run nor t.Parallel. Its clients connect with package testnet.
+// TestMain must have called iolock.Simulate.
+func Run(t *testing.T, test func(*testing.T)) {
+	synctest.Test(t, func(t *testing.T) {
+		// A bubble begins in 2000, and the message store cannot represent due times before 2020.
+		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
+		network := transporttest.New(func() time.Duration { return latency })
+		clients := network.Host("127.0.0.1")
+		clients.Unbounded = true
+		testnet.Use(t, clients)
+		servers = network.Host("127.0.0.1")
+		t.Cleanup(func() {
+			servers = nil
+			clients.Close()
+			time.Sleep(2 * time.Minute) // a goroutine that outlasts this has leaked, and fails the test
+		})
+		test(t)
+	})
+}
+
+// RunCase is like Run, for a subtest.
+func RunCase(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { Run(t, test) })
+}
+
+// Network returns the value for a node's option Trial.Network. It is nil outside of Run.
+func Network() hostnet.Network { return servers }
+
+// Listen opens a free port until the test ends.
+func Listen(t testing.TB) net.Listener {
+	t.Helper()
+	if servers == nil {
+		t.Fatal("the test must run inside testbubble.Run")
+	}
+	l, err := servers.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() }) // cannot fail
+	return l
+}
+
+// FreeAddress returns an address that refuses connections until the test listens on it.
+func FreeAddress(t testing.TB) string {
+	t.Helper()
+	l := Listen(t)
+	defer l.Close()
+	return l.Addr().String()
+}
