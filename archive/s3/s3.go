@@ -34,6 +34,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // Store is a bucket, or a directory in one. It implements archive.ObjectStore. It repeats no request,
@@ -60,7 +61,7 @@ const (
 // New validates o and reads the files that it names. It does not contact the store, so a node can start
 // during an outage.
 func New(o Options) (*Store, error) {
-	return newStore(o, (&net.Dialer{}).DialContext)
+	return newStore(o, hostnet.Dial)
 }
 
 func newStore(o Options, dial func(ctx context.Context, network, address string) (net.Conn, error)) (*Store, error) {

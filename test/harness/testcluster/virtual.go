@@ -17,7 +17,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/program"
 	"github.com/leveretmq/leveret/internal/hostnet"
@@ -33,7 +32,6 @@ const latency = 500 * time.Microsecond
 type simulation struct {
 	seed      uint64
 	network   *transporttest.Net
-	stores    map[string]archive.ObjectStore
 	pids      atomic.Int64
 	processes sync.WaitGroup // includes killed processes, which wind down unobserved
 }
@@ -146,7 +144,7 @@ func (m *virtualMachine) Execute(spec harness.Program) (harness.Process, error) 
 	adjustable := m.adjustable.Load()
 	command := program.Process{Environ: spec.Environ, Stdin: strings.NewReader(spec.Input), Stdout: p, Stderr: p,
 		Simulate: func(o *server.Options) {
-			if o.Trial.Disk, o.Archive = p.files, m.stores; adjustable {
+			if o.Trial.Disk, o.Archive = p.files, storesOn(p.sockets, o.Archive); adjustable {
 				o.Clock = offsetClock{&m.clockOffset}
 			}
 		}}

@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/server/servertest"
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// TestMessageCrossesTLSCluster publishes with leveret admin over HTTPS, and consumes over AMQPS on another node.
+func TestMessageCrossesTLSCluster(t *testing.T) { testcluster.Run(t, testMessageCrossesTLSCluster) }
+
+func testMessageCrossesTLSCluster(t *testing.T) {
+	ca, nodes := servertest.NewAuthority(t, "ca"), prepareCluster(t, 2, "")
+	for _, n := range nodes {
+		cert, key := ca.Issue(n.NodeIP(),
+			x509.Certificate{IPAddresses: []net.IP{net.ParseIP(n.ClientIP()), net.ParseIP(n.NodeIP())}})
+		n.appendConfig("listeners.ssl.default = 0.0.0.0:5671\nmanagement.ssl.ip = 0.0.0.0\nmanagement.ssl.port = 15671\n")
+		for _, prefix := range []string{"cluster.tls", "ssl_options", "management.ssl"} {
+			n.appendConfig(fmt.Sprintf("%[1]s.certfile = %[2]s\n%[1]s.keyfile = %[3]s\n%[1]s.cacertfile = %[4]s\n",
+				prefix, cert, key, ca.File))
+		}
+	}
+	launchCluster(t, nodes)
+	admin := func(trusted *servertest.Authority, words string) (string, error) {
+		return nodes[1].CLI(append([]string{"admin", "--host", nodes[0].ClientIP(), "--port", "15671", "--ssl",
+			"--ssl-ca-cert-file", trusted.File}, strings.Fields(words)...)...)
+	}
+	output, err := admin(servertest.NewAuthority(t, "other"), "list queues")
+	if err == nil || !strings.Contains(output, "unknown authority") {
+		t.Errorf("with another CA: got %v: %s", err, output)
+	}
+	for _, words := range []string{"declare queue name=q durable=true", "publish routing_key=q payload=hello"} {
+		if output, err := admin(ca, words); err != nil {
+			t.Fatalf("%s: %v: %s", words, err, output)
+		}
+	}
+	ch := client.Open(t, "amqps://guest:guest@"+nodes[1].ClientIP()+":5671/?cacertfile="+ca.File)
+	if got := client.Bodies(client.Take(t, ch.Deliveries("q", true), 1)); got != "hello" {
+		t.Errorf("got %q, want hello", got)
+	}
+
+	socket, err := testnet.Dial(nodes[0].NodeIP() + ":25672")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	// In TLS 1.3, a client completes its handshake before the server refuses it for the missing certificate.
+	if err := tls.Client(socket, &tls.Config{RootCAs: ca.Pool(), ServerName: nodes[0].NodeIP()}).Handshake(); err != nil {
+		t.Error("the inter-node port does not use TLS:", err)
+	}
+}
