@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"maps"
 	"net/http"
-	"slices"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,46 +16,14 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
 
 // rebalancingDelay is the shortest delay that a node accepts.
 const rebalancingDelay = 2 * time.Second
-
-// seededOptions returns the options of count nodes that form a cluster.
-func seededOptions(t *testing.T, count int, b server.Balancing) []server.Options {
-	t.Helper()
-	seeds, all := testport.Addresses(t, count), make([]server.Options, count)
-	for i := range all {
-		all[i] = server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
-			HTTP: "127.0.0.1:0", Metrics: "127.0.0.1:0",
-			Logger:  slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", i),
-			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret"), Balancing: b}}
-	}
-	return all
-}
-
-// startTogether starts nodes concurrently, and waits until each reaches all others.
-func startTogether(t *testing.T, options []server.Options) []*server.Server {
-	t.Helper()
-	nodes := make([]*server.Server, len(options))
-	var wg sync.WaitGroup
-	for i, o := range options {
-		wg.Go(func() { nodes[i] = start(t, o) })
-	}
-	if wg.Wait(); t.Failed() {
-		t.FailNow()
-	}
-	for _, n := range nodes {
-		await(t, "the node reaches all others", func() bool {
-			rows := getJSON[[]nodeRow](t, n, "/api/nodes")
-			return len(rows) == len(nodes) && !slices.ContainsFunc(rows, func(r nodeRow) bool { return !r.Running })
-		})
-	}
-	return nodes
-}
 
 // changeByAPI sends a request with a JSON body to a node's management API, and requires success.
 func changeByAPI(t *testing.T, n *server.Server, method, path, body string) {
@@ -67,7 +33,7 @@ func changeByAPI(t *testing.T, n *server.Server, method, path, body string) {
 		t.Fatal(err)
 	}
 	r.SetBasicAuth("guest", "guest")
-	response, err := http.DefaultClient.Do(r)
+	response, err := apiClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,8 +87,10 @@ func awaitLeaderLimit(t *testing.T, n *server.Server, queues, limit int) {
 func sumOfMetric(t *testing.T, nodes []*server.Server, name string) (sum int) {
 	t.Helper()
 	for _, n := range nodes {
-		_, body := fetch(t, http.DefaultClient, "GET", "http://"+n.MetricsAddr()+"/metrics", false, nil)
-		_, rest, _ := strings.Cut(body, "\n"+name+" ")
+		_, metrics := server.Handlers(n) // a drained node has closed its port
+		response := httptest.NewRecorder()
+		metrics.ServeHTTP(response, httptest.NewRequest("GET", "/metrics", nil))
+		_, rest, _ := strings.Cut(response.Body.String(), "\n"+name+" ")
 		line, _, _ := strings.Cut(rest, "\n")
 		value, err := strconv.Atoi(line)
 		if err != nil {
@@ -169,6 +137,8 @@ func startNumberedStream(ctx context.Context, t *testing.T, queue string, from, 
 		}
 	})
 	s.publishing.Go(func() {
+		// At the full size, every sync of a slow disk overlaps a publish.
+		pace := time.Tick(testsize.Pick[time.Duration](10, 250, 250) * time.Millisecond)
 		for ctx.Err() == nil {
 			sent, err := publisher.PublishWithDeferredConfirm("", queue, false, false,
 				client.Publishing{Body: fmt.Append(nil, s.confirmed.Load())})
@@ -176,7 +146,9 @@ func startNumberedStream(ctx context.Context, t *testing.T, queue string, from, 
 				t.Errorf("%s: a message was not confirmed: %v", queue, err)
 				return
 			}
-			s.confirmed.Add(1)
+			if s.confirmed.Add(1) > heldMessages {
+				<-pace
+			}
 		}
 	})
 	t.Cleanup(s.close)
@@ -209,8 +181,10 @@ func (s *numberedStream) close() {
 // TestLeadersSpreadWithoutRedeliveries restarts a node and then adds one, while all queues are under
 // load and have unacknowledged messages. It then empties the new node, which must stay empty.
 func TestLeadersSpreadWithoutRedeliveries(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
+	testbubble.Run(t, testLeadersSpreadWithoutRedeliveries)
+}
+
+func testLeadersSpreadWithoutRedeliveries(t *testing.T) {
 	const queues = 10
 	options := seededOptions(t, 4, server.Balancing{LeaderRebalancingDelay: rebalancingDelay})
 	for i := range options {
@@ -277,9 +251,9 @@ func TestLeadersSpreadWithoutRedeliveries(t *testing.T) {
 
 // TestRebalancingPauses checks that no leader moves while one node, which neither coordinates nor
 // leads, has rebalancing turned off, is drained, or has an alarm.
-func TestRebalancingPauses(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
+func TestRebalancingPauses(t *testing.T) { testbubble.Run(t, testRebalancingPauses) }
+
+func testRebalancingPauses(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{LeaderRebalancingDelay: rebalancingDelay})
 	options[2].Cluster.Balancing.DisableLeaderRebalancing = true
 	nodes := startTogether(t, options)
@@ -306,57 +280,4 @@ func TestRebalancingPauses(t *testing.T) {
 	expectNoTransfer("a node had an alarm")
 	nodes[2].SetWatermarks(server.Watermarks{})
 	awaitLeaderLimit(t, nodes[0], 4, 2)
-}
-
-// TestReplicasAreSpreadAtDeclaration declares all queues through one node of five.
-func TestReplicasAreSpreadAtDeclaration(t *testing.T) {
-	t.Parallel()
-	nodes := startTogether(t, seededOptions(t, 5, server.Balancing{DisableLeaderRebalancing: true}))
-	for i := range 8 {
-		declareWith(t, nodes[0], fmt.Sprint("q", i), quorumArgs(3), 0)
-	}
-	_, replicas := countByNode(t, nodes[0])
-	if got := slices.Sorted(maps.Values(replicas)); !slices.Equal(got, []int{4, 4, 4, 4, 8}) {
-		t.Errorf("replicas by node: %v", replicas)
-	}
-}
-
-// TestMembershipReconciliation checks that a quorum queue grows to the configured size, and grows
-// back after an operator has removed a replica.
-func TestMembershipReconciliation(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
-	nodes := startTogether(t, seededOptions(t, 3, server.Balancing{Reconciliation: server.Reconciliation{
-		Enabled: true, TargetGroupSize: 3, Interval: 2 * time.Second, TriggerInterval: time.Millisecond}}))
-	declareWith(t, nodes[0], "q", quorumArgs(1), 3)
-	hasThreeVoters := func() bool {
-		type row struct{ Membership string }
-		rows := getJSON[[]row](t, nodes[0], "/api/queues/quorum/%2F/q/status")
-		return slices.Equal(rows, slices.Repeat([]row{{"voter"}}, 3))
-	}
-	await(t, "the queue has grown", hasThreeVoters)
-	changeByAPI(t, nodes[0], "DELETE", "/api/queues/quorum/%2F/q/replicas/delete", `{"node":"`+nodeNames[2]+`"}`)
-	await(t, "the queue has grown back", hasThreeVoters)
-}
-
-// TestMirroredQueueReportsRemovedMessages purges and deletes a mirrored queue through its leader's
-// node and through another node.
-func TestMirroredQueueReportsRemovedMessages(t *testing.T) {
-	t.Parallel()
-	nodes := startTogether(t, seededOptions(t, 3, server.Balancing{}))
-	changeByAPI(t, nodes[0], "PUT", "/api/policies/%2F/ha", `{"pattern":"","definition":{"ha-mode":"all"}}`)
-	for i, n := range nodes[:2] {
-		c, ch := dialNode(t, n)
-		defer c.Close()
-		for name, remove := range map[string]func() (int, error){
-			"purge":            func() (int, error) { return ch.QueuePurge("q", false) },
-			"delete":           func() (int, error) { return ch.QueueDelete("q", false, false, false) },
-			"delete if unused": func() (int, error) { return ch.QueueDelete("q", true, false, false) },
-		} {
-			declareWith(t, nodes[0], "q", nil, 3)
-			if count, err := remove(); count != 3 || err != nil {
-				t.Errorf("%s through node %d: got %d messages and the error %v, want 3", name, i, count, err)
-			}
-		}
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -49,8 +50,7 @@ func awaitSpreadDefinitions(t *testing.T, n *server.Server, limit int) {
 // Nodes that start together wait for each other before they create queues, with or without a hint.
 func TestDefinitionsAreSpreadAtFirstStart(t *testing.T) {
 	for _, hint := range []int{0, 3} {
-		t.Run(fmt.Sprint("hint=", hint), func(t *testing.T) {
-			t.Parallel()
+		testbubble.RunCase(t, fmt.Sprint("hint=", hint), func(t *testing.T) {
 			b := server.Balancing{DisableLeaderRebalancing: true, TargetClusterSize: hint}
 			awaitSpreadDefinitions(t, startTogether(t, withDefinitions(t, seededOptions(t, 3, b)))[0], 3)
 		})
@@ -60,7 +60,10 @@ func TestDefinitionsAreSpreadAtFirstStart(t *testing.T) {
 // A node that served clients before it has its queues would confirm their publishes and drop them.
 // So it starts with all queues when the second node has joined, even if that node has no definitions.
 func TestDefinitionsWaitForTheHintedNodes(t *testing.T) {
-	t.Parallel()
+	testbubble.Run(t, testDefinitionsWaitForTheHintedNodes)
+}
+
+func testDefinitionsWaitForTheHintedNodes(t *testing.T) {
 	options := seededOptions(t, 2, server.Balancing{DisableLeaderRebalancing: true, TargetClusterSize: 2})
 	options[0].Cluster.Seeds, options[1].Cluster.Seeds = nil, nil
 	var waiting atomic.Bool
@@ -101,8 +104,10 @@ func TestDefinitionsWaitForTheHintedNodes(t *testing.T) {
 
 // A cluster does not wait forever for a missing node, and does not wait again after a restart.
 func TestDefinitionsAreImportedWithoutAMissingNode(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
+	testbubble.Run(t, testDefinitionsAreImportedWithoutAMissingNode)
+}
+
+func testDefinitionsAreImportedWithoutAMissingNode(t *testing.T) {
 	options := withDefinitions(t, seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true}))
 	nodes := startTogether(t, options[:2])
 	awaitSpreadDefinitions(t, nodes[0], 6)

@@ -4,48 +4,24 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 )
-
-// clusterNodeOptions returns the options of a cluster node on free ports, and its inter-node
-// address.
-func clusterNodeOptions(t *testing.T, name string) (server.Options, string) {
-	t.Helper()
-	ports := testport.Addresses(t, 2)
-	return server.Options{DataDir: t.TempDir(), NodeName: name + "@127.0.0.1", HTTP: ports[1],
-		Logger:  slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", name),
-		Cluster: server.Cluster{Listen: ports[0], Secret: []byte("secret")}}, ports[0]
-}
 
 // members returns the cluster members that a node lists, and whether each is running.
 func members(t *testing.T, o server.Options) map[string]bool {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
-		"http://"+o.HTTP+"/api/nodes?columns=name,running", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("guest", "guest")
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	var rows []struct {
-		Name    string
-		Running bool
-	}
-	if err := json.NewDecoder(response.Body).Decode(&rows); err != nil {
+	_, body := fetch(t, apiClient, "GET", "http://"+o.HTTP+"/api/nodes?columns=name,running", true, nil)
+	var rows []nodeRow
+	if err := json.Unmarshal([]byte(body), &rows); err != nil {
 		t.Fatal(err)
 	}
 	all := map[string]bool{}
@@ -62,7 +38,9 @@ func stop(t *testing.T, s *server.Server) {
 	}
 }
 
-func TestJoinAndLeaveCluster(t *testing.T) {
+func TestJoinAndLeaveCluster(t *testing.T) { testbubble.Run(t, testJoinAndLeaveCluster) }
+
+func testJoinAndLeaveCluster(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
 	second, _ := clusterNodeOptions(t, "b")
 	a := start(t, first)
@@ -98,8 +76,9 @@ func TestJoinAndLeaveCluster(t *testing.T) {
 
 // TestForgottenNode checks that a removed node serves no clients until it is reset, whether it
 // learns of its removal at startup or later.
-func TestForgottenNode(t *testing.T) {
-	skipIfShort(t)
+func TestForgottenNode(t *testing.T) { testbubble.Run(t, testForgottenNode) }
+
+func testForgottenNode(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
 	second, _ := clusterNodeOptions(t, "b")
 	a := start(t, first)
@@ -111,8 +90,7 @@ func TestForgottenNode(t *testing.T) {
 		t.Error("ForgetNode removed a running node")
 	}
 	stop(t, b)
-	for members(t, first)["b@127.0.0.1"] { // spin until node a notices
-	}
+	await(t, "the node is down", func() bool { return !members(t, first)["b@127.0.0.1"] })
 	if err := a.ForgetNode(t.Context(), "b@127.0.0.1"); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +126,9 @@ func TestForgottenNode(t *testing.T) {
 
 // TestClusterDrain checks that a node in maintenance mode hands over the leadership of its quorum
 // queues, and leads no new ones until it is revived.
-func TestClusterDrain(t *testing.T) {
+func TestClusterDrain(t *testing.T) { testbubble.Run(t, testClusterDrain) }
+
+func testClusterDrain(t *testing.T) {
 	nodes := startCluster(t, 3)
 	declare := func(n *server.Server, name, locator string) {
 		t.Helper()
@@ -175,14 +155,15 @@ func TestClusterDrain(t *testing.T) {
 	await(t, "the node leads its queues", func() bool { return leads() == 3 })
 	nodes[0].Drain()
 	await(t, "other nodes lead the queues", func() bool { return leads() == 0 })
-	if resp, body := fetch(t, http.DefaultClient, "POST", "http://"+nodes[1].HTTPAddr()+"/api/rebalance/queues",
+	if resp, body := fetch(t, apiClient, "POST", "http://"+nodes[1].HTTPAddr()+"/api/rebalance/queues",
 		true, nil); resp.StatusCode != http.StatusNoContent {
 		t.Fatal(body)
 	}
 	declare(nodes[1], "d", "balanced")
-	count := 0
-	await(t, "the new queue has a leader", func() bool { count = leads(); return count >= 0 })
-	if count != 0 {
+	leadsAfterElection := func() int {
+		return testwait.Value(t, "the new queue has a leader", leads, func(count int) bool { return count >= 0 })
+	}
+	if leadsAfterElection() != 0 {
 		t.Error("a node in maintenance leads a queue")
 	}
 	if err := nodes[0].Revive(t.Context()); err != nil {
@@ -191,18 +172,6 @@ func TestClusterDrain(t *testing.T) {
 	await(t, "the node gets queues again", func() bool { // the other nodes must learn of it first
 		declare(nodes[1], fmt.Sprint("e", len(getJSON[[]struct{}](t, nodes[1], "/api/queues?columns=name"))),
 			"balanced")
-		return leads() > 0
+		return leadsAfterElection() > 0
 	})
-}
-
-// await polls cond for up to a minute.
-func await(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.After(time.Minute); !cond(); {
-		select {
-		case <-deadline:
-			t.Fatalf("timed out waiting until %s", what)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
 }

@@ -10,13 +10,13 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 )
 
 // startPair starts a cluster of two nodes without seeds.
 func startPair(t *testing.T) (first, second server.Options, a, b *server.Server) {
 	t.Helper()
-	t.Parallel()
 	first, address := clusterNodeOptions(t, "a")
 	second, _ = clusterNodeOptions(t, "b")
 	a = start(t, first)
@@ -75,9 +75,9 @@ func expectLosses(t *testing.T, want string, losses []server.QueueLoss, err erro
 
 // TestEmptiedNodeRejoins checks the case in which the node that bootstrapped the cluster loses its
 // disk. Its only seed is itself, so it learns of the cluster only when the other member dials it.
-func TestEmptiedNodeRejoins(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
+func TestEmptiedNodeRejoins(t *testing.T) { testbubble.Run(t, testEmptiedNodeRejoins) }
+
+func testEmptiedNodeRejoins(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
 	second, _ := clusterNodeOptions(t, "b")
 	first.Cluster.Seeds, second.Cluster.Seeds = []string{address}, []string{address}
@@ -104,7 +104,9 @@ func awaitVoter(t *testing.T, n *server.Server) {
 
 // TestResetNodeDoesNotRejoin checks that a node without seeds stays out of its old cluster after a
 // reset.
-func TestResetNodeDoesNotRejoin(t *testing.T) {
+func TestResetNodeDoesNotRejoin(t *testing.T) { testbubble.Run(t, testResetNodeDoesNotRejoin) }
+
+func testResetNodeDoesNotRejoin(t *testing.T) {
 	_, second, _, b := startPair(t)
 	stop(t, b)
 	// force_boot must have no effect on an empty node.
@@ -119,7 +121,9 @@ func TestResetNodeDoesNotRejoin(t *testing.T) {
 
 // TestLastReplica checks that an empty node cannot replace the member that has the only replica of
 // a queue. Removing that member lists the queue as a loss and deletes it.
-func TestLastReplica(t *testing.T) {
+func TestLastReplica(t *testing.T) { testbubble.Run(t, testLastReplica) }
+
+func testLastReplica(t *testing.T) {
 	first, second, a, b := startPair(t)
 	declareWith(t, b, "single", quorumArgs(1), 2)
 	declareWith(t, a, "elsewhere", nil, 1)
@@ -154,8 +158,9 @@ func TestLastReplica(t *testing.T) {
 
 // TestLeavePair checks that when one of two voters leaves, the other keeps working, also after a
 // restart.
-func TestLeavePair(t *testing.T) {
-	skipIfShort(t)
+func TestLeavePair(t *testing.T) { testbubble.Run(t, testLeavePair) }
+
+func testLeavePair(t *testing.T) {
 	first, second, a, b := startPair(t)
 	declareWith(t, b, "q", quorumArgs(2), 3)
 	awaitVoter(t, b)
@@ -181,7 +186,9 @@ func TestLeavePair(t *testing.T) {
 
 // TestRenamedNode checks that a member refuses to start under another name. After force_boot
 // --alone it accepts that name and any later one, and keeps its queues.
-func TestRenamedNode(t *testing.T) {
+func TestRenamedNode(t *testing.T) { testbubble.Run(t, testRenamedNode) }
+
+func testRenamedNode(t *testing.T) {
 	first, second, a, b := startPair(t)
 	declareWith(t, a, "classic", nil, 2)
 	declareWith(t, a, "single", quorumArgs(1), 2)
@@ -214,13 +221,5 @@ func TestRenamedNode(t *testing.T) {
 			t.Error("the queues have", got)
 		}
 		stop(t, a)
-	}
-}
-
-// skipIfShort skips a test that waits for the cluster's real timeouts. make test-race runs it.
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("waits for timeouts of 10 s or more; run it without -short")
 	}
 }

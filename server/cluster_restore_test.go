@@ -6,13 +6,16 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 )
 
 // TestForcedNodeKeepsItsQueues restores a node from a backup and forces it to start while the other
 // node still has the metadata Raft log. That log's snapshot is older than the restored node's
 // queue, which must survive.
-func TestForcedNodeKeepsItsQueues(t *testing.T) {
+func TestForcedNodeKeepsItsQueues(t *testing.T) { testbubble.Run(t, testForcedNodeKeepsItsQueues) }
+
+func testForcedNodeKeepsItsQueues(t *testing.T) {
 	first, second, a, b := startPair(t)
 	declareWith(t, b, "classic", nil, 3)
 	stop(t, b)

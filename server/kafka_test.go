@@ -16,13 +16,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
 func dialKafka(t *testing.T, addr string) net.Conn {
 	t.Helper()
-	nc, err := net.Dial("tcp", addr)
+	nc, err := testnet.Dial(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,8 +198,9 @@ func TestCompactedTopicIsReportedAfterARestart(t *testing.T) {
 }
 
 // TestKafkaFindingsInCluster has two nodes with the same advertised address, and one without the plugin.
-func TestKafkaFindingsInCluster(t *testing.T) {
-	t.Parallel()
+func TestKafkaFindingsInCluster(t *testing.T) { testbubble.Run(t, testKafkaFindingsInCluster) }
+
+func testKafkaFindingsInCluster(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{})
 	for i := range 2 {
 		options[i].Kafka = server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: new(true),

@@ -13,12 +13,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
 	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/internal/wstest"
 	"github.com/leveretmq/leveret/server"
@@ -317,18 +317,13 @@ func TestWillsAreStoredAtShutdown(t *testing.T) {
 
 // TestMQTTStateOnNodesWithoutMQTT checks that a node without MQTT listeners can lead retained messages and wills.
 func TestMQTTStateOnNodesWithoutMQTT(t *testing.T) {
-	t.Parallel()
-	seeds, nodes := testport.Addresses(t, 3), make([]*server.Server, 3)
-	var starts sync.WaitGroup
-	for i := range nodes {
-		o := server.Options{DataDir: t.TempDir(), NodeName: nodeNames[i], Metrics: "127.0.0.1:0",
-			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")}}
-		if i == 0 {
-			o.MQTT.Listeners = anyLoopbackPort
-		}
-		starts.Go(func() { nodes[i] = start(t, o) })
-	}
-	starts.Wait()
+	testbubble.Run(t, testMQTTStateOnNodesWithoutMQTT)
+}
+
+func testMQTTStateOnNodesWithoutMQTT(t *testing.T) {
+	options := seededOptions(t, 3, server.Balancing{})
+	options[0].MQTT.Listeners = anyLoopbackPort
+	nodes := startTogether(t, options)
 	c := mqtttest.Dial(t, nodes[0].MQTTAddr(), mqtttest.V5).Connect(mqtttest.Packet{CleanStart: true})
 	c.Publish(mqtttest.Packet{Topic: "status", Payload: "ok", QoS: 1, Retain: true})
 	c.Close()
@@ -337,7 +332,7 @@ func TestMQTTStateOnNodesWithoutMQTT(t *testing.T) {
 	nodes[0].Drain() // disconnects the client, and moves the leaders to the other nodes
 	await(t, "a node without MQTT has published the will and leads the retained messages", func() bool {
 		return slices.ContainsFunc(nodes[1:], func(n *server.Server) bool {
-			_, metrics := fetch(t, http.DefaultClient, "GET", "http://"+n.MetricsAddr()+"/metrics", false, nil)
+			_, metrics := fetch(t, apiClient, "GET", "http://"+n.MetricsAddr()+"/metrics", false, nil)
 			return strings.Contains(metrics, `rabbitmq_mqtt_retained_messages{vhost="/"} 2`)
 		})
 	})

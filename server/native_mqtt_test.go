@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
@@ -98,8 +99,9 @@ func TestMQTTPropertiesOnStandaloneNode(t *testing.T) {
 	checkMQTTPaths(t, s, s, s)
 }
 
-func TestMQTTPropertiesInCluster(t *testing.T) {
-	t.Parallel() // it mostly waits until the new nodes are voters
+func TestMQTTPropertiesInCluster(t *testing.T) { testbubble.Run(t, testMQTTPropertiesInCluster) }
+
+func testMQTTPropertiesInCluster(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true})
 	for i := range options {
 		options[i].MQTT = server.MQTT{Listeners: anyLoopbackPort, QuorumQueues: true}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/streamtest"
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"
@@ -90,7 +91,9 @@ func TestEnvelopeOnStandaloneNode(t *testing.T) {
 	checkEnvelopePaths(t, c, c, c)
 }
 
-func TestEnvelopeInCluster(t *testing.T) {
+func TestEnvelopeInCluster(t *testing.T) { testbubble.Run(t, testEnvelopeInCluster) }
+
+func testEnvelopeInCluster(t *testing.T) {
 	nodes := startCluster(t, 3)
 	owner, from, to := server.NewNativeClient(t, nodes[0]), server.NewNativeClient(t, nodes[1]),
 		server.NewNativeClient(t, nodes[2])

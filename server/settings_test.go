@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -56,8 +57,9 @@ func TestAccessLog(t *testing.T) {
 }
 
 // TestConfigProblemsInCluster checks that a node reports the configuration problems of its peers.
-func TestConfigProblemsInCluster(t *testing.T) {
-	t.Parallel()
+func TestConfigProblemsInCluster(t *testing.T) { testbubble.Run(t, testConfigProblemsInCluster) }
+
+func testConfigProblemsInCluster(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
 	second, _ := clusterNodeOptions(t, "b")
 	first.Web.ConfigProblems = []mgmt.ConfigProblem{{Origin: "file:1", Text: "key is ignored", Fix: "remove it"}}

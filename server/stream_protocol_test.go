@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/streamtest"
+	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -28,7 +29,7 @@ var anyLoopbackPort = []server.Listener{{Addr: "127.0.0.1:0"}}
 // the client certificate.
 func openStream(t *testing.T, addr string, config *tls.Config) (*streamtest.Client, error) {
 	t.Helper()
-	nc, err := net.Dial("tcp", addr)
+	nc, err := testnet.Dial(addr)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,140 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// TestQueuesAreSharedAcrossNodes declares a queue on one node, publishes on the second and consumes
+// on the third. It also checks that an exclusive queue is locked on all nodes until its connection
+// closes.
+func TestQueuesAreSharedAcrossNodes(t *testing.T) { testcluster.Run(t, testQueuesAreSharedAcrossNodes) }
+
+func testQueuesAreSharedAcrossNodes(t *testing.T) {
+	nodes := startCluster(t, 3)
+	channels := []*client.Channel{nodes[0].open(), nodes[1].open(), nodes[2].open()}
+	channels[0].Declare("q", true, nil)
+	channels[1].Publish("q", amqp.Transient, "hello")
+	d := client.Take(t, channels[2].Deliveries("q", false), 1)[0]
+	if string(d.Body) != "hello" {
+		t.Fatalf("got %q", d.Body)
+	}
+	if err := d.Ack(false); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := channels[0].QueueDeclare("mine", false, false, true, false, nil); err != nil {
+		t.Fatal(err)
+	}
+	_, err := channels[1].QueueDeclarePassive("mine", false, false, true, false, nil)
+	if replyCode(err) != amqp.ResourceLocked {
+		t.Fatalf("the exclusive queue of another node: %v", err)
+	}
+	channels[0].Close()
+	if _, err := channels[2].QueueDeclare("mine", false, false, true, false, nil); err != nil {
+		t.Errorf("the exclusive queue has outlived its connection: %v", err)
+	}
+}
+
+// TestHistoryPrecedesBindOk checks that a new binding's queue has the history when the bind
+// returns, whichever nodes the client, the queue and the leader of the state queue are on.
+func TestHistoryPrecedesBindOk(t *testing.T) { testcluster.Run(t, testHistoryPrecedesBindOk) }
+
+func testHistoryPrecedesBindOk(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	nodes := startCluster(t, 2)
+	channels := []*client.Channel{nodes[0].open(), nodes[1].open()}
+	must(channels[0].ExchangeDeclare("h", "x-recent-history", true, false, false, false, nil))
+	must(channels[0].Confirm(false))
+	sent, err := channels[0].PublishWithDeferredConfirmWithContext(t.Context(), "h", "", false, false,
+		amqp.Publishing{})
+	if err != nil || !sent.Wait() {
+		t.Fatal("the message was not confirmed", err)
+	}
+	for i := range 40 {
+		home, binder, name := channels[i%2], channels[i/2%2], fmt.Sprint("q", i)
+		_, err := home.QueueDeclare(name, true, false, false, false, nil)
+		must(err)
+		must(binder.QueueBind(name, "", "h", false, nil))
+		if _, found, err := home.Get(name, true); !found {
+			t.Fatalf("queue %s is empty after the bind (error: %v)", name, err)
+		}
+	}
+}
+
+// TestReplicasAreSpreadAtDeclaration declares all queues through one node of five.
+func TestReplicasAreSpreadAtDeclaration(t *testing.T) {
+	testcluster.Run(t, testReplicasAreSpreadAtDeclaration)
+}
+
+func testReplicasAreSpreadAtDeclaration(t *testing.T) {
+	nodes := startCluster(t, 5)
+	ch, replicas := nodes[0].open(), map[string]int{}
+	for i := range 8 {
+		ch.Declare(fmt.Sprint("q", i), true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 3})
+	}
+	for _, q := range getJSON[[]queueInfo](nodes[0], "/api/queues?columns=members") {
+		for _, member := range q.Members {
+			replicas[member]++
+		}
+	}
+	if got := slices.Sorted(maps.Values(replicas)); !slices.Equal(got, []int{4, 4, 4, 4, 8}) {
+		t.Errorf("replicas by node: %v", replicas)
+	}
+}
+
+// TestMembershipReconciliation checks that a quorum queue grows to the configured size, and grows
+// back after an operator has removed a replica.
+func TestMembershipReconciliation(t *testing.T) { testcluster.Run(t, testMembershipReconciliation) }
+
+func testMembershipReconciliation(t *testing.T) {
+	const key = "quorum_queue.continuous_membership_reconciliation."
+	nodes := startClusterWith(t, 3,
+		key+"enabled = true\n"+key+"target_group_size = 3\n"+key+"interval = 2000\n"+key+"trigger_interval = 1\n")
+	nodes[0].open().Declare("q", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
+	publishRange(nodes[0], "q", 0, 3)
+	hasThreeVoters := func() bool {
+		type row struct{ Membership string }
+		rows := getJSON[[]row](nodes[0], "/api/queues/quorum/%2F/q/status")
+		return slices.Equal(rows, slices.Repeat([]row{{"voter"}}, 3))
+	}
+	eventually(t, "the queue has grown", hasThreeVoters)
+	nodes[0].deleteByAPI("queues/quorum/%2F/q/replicas/delete", `{"node":"`+nodes[2].name(2)+`"}`)
+	eventually(t, "the queue has grown back", hasThreeVoters)
+}
+
+// TestMirroredQueueReportsRemovedMessages purges and deletes a mirrored queue through its leader's
+// node and through another node.
+func TestMirroredQueueReportsRemovedMessages(t *testing.T) {
+	testcluster.Run(t, testMirroredQueueReportsRemovedMessages)
+}
+
+func testMirroredQueueReportsRemovedMessages(t *testing.T) {
+	nodes := startCluster(t, 3)
+	nodes[0].put("policies/%2F/ha", `{"pattern":"","definition":{"ha-mode":"all"}}`)
+	for i, n := range nodes[:2] {
+		ch := n.open()
+		for name, remove := range map[string]func() (int, error){
+			"purge":            func() (int, error) { return ch.QueuePurge("q", false) },
+			"delete":           func() (int, error) { return ch.QueueDelete("q", false, false, false) },
+			"delete if unused": func() (int, error) { return ch.QueueDelete("q", true, false, false) },
+		} {
+			nodes[0].open().Declare("q", true, nil)
+			publishRange(nodes[0], "q", 0, 3)
+			if count, err := remove(); count != 3 || err != nil {
+				t.Errorf("%s through node %d: got %d messages and the error %v, want 3", name, i, count, err)
+			}
+		}
+	}
+}
