@@ -53,7 +53,8 @@ func testMessageCrossesTLSCluster(t *testing.T) {
 	}
 	defer socket.Close()
 	// In TLS 1.3, a client completes its handshake before the server refuses it for the missing certificate.
-	if err := tls.Client(socket, &tls.Config{RootCAs: ca.Pool(), ServerName: nodes[0].NodeIP()}).Handshake(); err != nil {
+	secure := tls.Client(socket, &tls.Config{RootCAs: ca.Pool(), ServerName: nodes[0].NodeIP()})
+	if err := secure.Handshake(); err != nil {
 		t.Error("the inter-node port does not use TLS:", err)
 	}
 }
