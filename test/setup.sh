@@ -117,11 +117,11 @@ for node in test/clients/node test/clients/node-messaging test/clients/node-stre
 done
 
 go mod download
-go -C test mod download
+GOWORK=off go -C test mod download
 go -C deploy/dist mod download
 go -C examples/super-stream mod download
 go -C examples/amqp-1.0 mod download
-go -C test/clients/testdata/amqp10-suite mod download
+GOWORK=off go -C test/clients/testdata/amqp10-suite mod download
 # The upgrade tests build the released commits without a network, and those need other versions of some modules.
 commits=$(sed -n 's/^\tRelease[0-9]* = "\([0-9a-f]*\)".*/\1/p' test/harness/released.go)
 for commit in ${commits:?test/harness/released.go names no release}; do

@@ -89,7 +89,9 @@ const tokenAttempts = 6
 func checkGoAMQP10Suite(t *testing.T) {
 	const library = "github.com/rabbitmq/rabbitmq-amqp-go-client"
 	pinned := func(arguments ...string) string {
-		out, err := exec.Command("go", append([]string{"-C", "testdata/amqp10-suite"}, arguments...)...).CombinedOutput()
+		cmd := exec.Command("go", append([]string{"-C", "testdata/amqp10-suite"}, arguments...)...)
+		cmd.Env = append(os.Environ(), "GOWORK=off")
+		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("go %s (test/setup.sh fetches the modules): %v\n%s", arguments, err, out)
 		}
