@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -49,7 +48,7 @@ func TestMessagesAllocateNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 			k.open(t, s.Addr())
-			runs := testsize.Pick(100, 25, 25)
+			const runs = 100 // with fewer, the first small log segments dominate the average
 			for range runs {
 				k.run(t)
 			}

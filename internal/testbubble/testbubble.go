@@ -24,20 +24,30 @@ var servers hostnet.Network
 // Run runs a test, which must call neither t.Run nor t.Parallel. Its clients connect with package testnet.
 // TestMain must have called iolock.Simulate.
 func Run(t *testing.T, test func(*testing.T)) {
+	RunOn(t, []string{"127.0.0.1"}, func(t *testing.T, network *transporttest.Net) {
+		servers = network.Host("127.0.0.1")
+		t.Cleanup(func() { servers = nil })
+		test(t)
+	})
+}
+
+// RunOn is like Run, for a test that adds machines to the network. The clients have the given addresses.
+func RunOn(t *testing.T, clientIPs []string, test func(*testing.T, *transporttest.Net)) {
+	watchdog := startWatchdog(t.Name())
+	defer watchdog.stop()
 	synctest.Test(t, func(t *testing.T) {
 		// A bubble begins in 2000, and the message store cannot represent due times before 2020.
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
+		watchdog.observe(t)
 		network := transporttest.New(func() time.Duration { return latency })
-		clients := network.Host("127.0.0.1")
+		clients := network.Host(clientIPs...)
 		clients.Unbounded = true
 		testnet.Use(t, clients)
-		servers = network.Host("127.0.0.1")
 		t.Cleanup(func() {
-			servers = nil
 			clients.Close()
 			time.Sleep(2 * time.Minute) // a goroutine that outlasts this has leaked, and fails the test
 		})
-		test(t)
+		test(t, network)
 	})
 }
 

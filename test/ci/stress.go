@@ -115,7 +115,9 @@ func (r *runner) stressPackage(tests []testFunc, run string, count int) error {
 	if err != nil {
 		return err
 	}
-	usesSynctest := func(name string) bool { return strings.Contains(texts[name], "synctest.") }
+	usesSynctest := func(name string) bool {
+		return strings.Contains(texts[name], "synctest.") || strings.Contains(texts[name], "testbubble.Run")
+	}
 	for _, row := range table {
 		g, ok := row.goTest()
 		if !ok || row.stage == race {

@@ -149,7 +149,7 @@ var table = map[string]allowed{
 	"test/kafka":             {ours: []string{"server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/IBM/sarama"}},
 	"test/harness/kafkaload": {ours: []string{"internal/testnet"}, third: []string{"github.com/twmb/franz-go"}},
 
-	"test/harness/testcluster": {ours: []string{"internal/archivetest", "archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
+	"test/harness/testcluster": {ours: []string{"internal/testbubble", "internal/archivetest", "archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
 
 	"test/archive":         {ours: []string{"archive/s3", "test/harness", "test/harness/client", "test/harness/seaweed", "test/harness/streams"}, third: []string{"github.com/minio/minio-go/v7", "github.com/twmb/franz-go"}},
 	"test/harness/olddata": {ours: []string{"internal/amqp10test", "internal/mqtttest", "internal/stomptest", "internal/testwait", "test/harness/client", "test/harness/kafkaload", "test/harness/streams"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},

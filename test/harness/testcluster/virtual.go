@@ -14,19 +14,15 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/program"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness"
 )
-
-// latency is the delay of every write to a socket. Without it, a busy client would keep time from advancing.
-const latency = 500 * time.Microsecond
 
 // simulation is the state of one virtual scenario.
 type simulation struct {
@@ -40,25 +36,16 @@ type simulation struct {
 var current *simulation
 
 func runVirtual(t *testing.T, scenario func(*testing.T)) {
-	watchdog := startWatchdog(t.Name())
-	defer watchdog.stop()
-	synctest.Test(t, func(t *testing.T) {
-		// A bubble begins in 2000, and the message store cannot represent due times before 2020.
-		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
-		watchdog.observe(t)
-		s := &simulation{seed: Seed(), network: transporttest.New(func() time.Duration { return latency })}
-		clients := s.network.Host(ClientIP(clientsNumber), NodeIP(clientsNumber))
-		clients.Unbounded = true
-		testnet.Use(t, clients)
+	clientIPs := []string{ClientIP(clientsNumber), NodeIP(clientsNumber)}
+	testbubble.RunOn(t, clientIPs, func(t *testing.T, network *transporttest.Net) {
+		s := &simulation{seed: Seed(), network: network}
 		current, nextNumber = s, firstNumber
 		t.Cleanup(func() {
 			if current = nil; t.Failed() {
 				t.Logf("repeat with -run '^%s$' -short=%v -seed=%d -count=50",
 					regexp.QuoteMeta(t.Name()), testing.Short(), s.seed)
 			}
-			clients.Close()
 			s.processes.Wait()
-			time.Sleep(2 * time.Minute) // a goroutine that outlasts this has leaked, and fails the test
 		})
 		scenario(t)
 	})
