@@ -72,3 +72,18 @@ func TestReplicaNeedsFewBytesPerMessage(t *testing.T) {
 	}
 	runtime.KeepAlive(s)
 }
+
+// The cleaner copies a message with its delivery state, so recovery can read an older state after a newer one.
+func TestDeliveryStateOfLatestEntryWins(t *testing.T) {
+	delivered, requeued := deliveryState{index: 5, unacked: true}, deliveryState{index: 9, requeue: 1}
+	for _, order := range [][]deliveryState{{delivered, requeued}, {requeued, delivered}} {
+		s := newAppliedState()
+		s.store(1, record{pos: 1 << 32, size: 10}, nil)
+		for _, d := range order {
+			s.mergeDelivery(1, d)
+		}
+		if got := s.delivery(1); got != requeued {
+			t.Errorf("merging %+v results in %+v", order, got)
+		}
+	}
+}

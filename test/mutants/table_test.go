@@ -44,7 +44,7 @@ var mutants = []mutant{
 		`if onRemove(r); false {`, rule("TestControlRecordsAreRestatedAfterCopies")},
 	{"delivery state is merged by log position instead of Raft index", "cluster/quorum/applied_state.go",
 		`d.index >= s.delivery(seq).index {`,
-		`true {`, powerCuts},
+		`true {`, rule("TestDeliveryStateOfLatestEntryWins")},
 	{"recovery does not restate control records after a copy", "cluster/quorum/recovery.go",
 		`rec.toRestate = append(rec.toRestate, rec.state.applyControl(o, e.index, e.trailerPos, func(record) {})...)`,
 		`rec.state.applyControl(o, e.index, e.trailerPos, func(record) {})`,
