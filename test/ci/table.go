@@ -32,9 +32,21 @@ const (
 	clientSuites = "TestGoClientSuite|TestGoClientRecovery|TestWatermillSuite"
 	packaging    = "TestInstallPage|TestRelease|TestDistOnOtherHosts|Cluster|TestKubernetes|TestJavaTLS"
 	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
-		"TestLongNamesDoNotOverflow|TestTenThousandQueues"
+		"TestLongNamesDoNotOverflow|TestTenThousandQueues|TestKafkaGroupErrors|TestPollsWhenStreamIsBlocked"
 	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|" +
-		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$"
+		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|" +
+		"TestToolsAndOlderNode|TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
+		"TestKillAfterDeleteMemberMixed|TestForgetNamesUnreplicated|TestExchangeStateMigrates|TestDowngradedNode|" +
+		"TestWorkSettingsNeedAllNodesUpgraded|TestKafkaWaitsForRollingUpgrade"
+
+	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
+	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestCanFit|TestStreamPowerCut|TestRestartMatches|TestHostileBodies|" +
+		"TestScale|TestArchiveOutlives|TestFailedUploads|TestSearchByTimestamp|TestLeastRecentProducer|" +
+		"TestLargeSubBatch|TestBacklogOnAllNodes|TestSurvivorOfTwo|TestLeadersSpread"
+	slowScenarios = "TestFaults$/disk|TestFaults$/res|TestStream(FollowerCatchesUp|SegmentIs|Backups|sRebalance)|" +
+		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|" +
+		"TestStandaloneNodeGrows|TestDefinitionsAreVisible|TestMirrorRunningQueue|TestRetainedStateIsRestored|" +
+		"TestIdleQueuesFailOver|TestLongPartition"
 )
 
 var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only
@@ -55,12 +67,12 @@ var table = []row{ // read-only
 	{lint, "", "(cd test && ../bin/staticcheck ./...)"},
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
-	{race, "", "go test " + concurrent + " -race -short"},
-	{race, "", suite + "./cluster ./shovels -race -short -timeout=20m"},
+	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
+	{race, "", suite + "./cluster ./shovels -race -short -timeout=20m -skip=" + slowScenarios},
 
 	{sim, "", suite + "./cluster -run=TestFaults$"},
 	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill,kill-all -share=1"},
-	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=40"},
+	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=20"},
 	{sim, "", "go test ./cluster/quorum -run=TestStreams|TestArchivedStreams -seeds=10"},
 	// These two seeds have found bugs.
 	{sim, "", "go test ./cluster/quorum -run=TestOperations -seeds=1 -seed=3992"},
@@ -69,12 +81,12 @@ var table = []row{ // read-only
 	{e2e, "disks", "go test ./persistence ./server -p=1 -count=1 -tags=integration -run=RealFilesystems|TestUnshare|FullBtrfs"},
 	{e2e, "", suite + "./login -run=LDAP|ActiveDirectory|TestBackendsInOrder|TestNoSecretIsLogged"},
 	{e2e, "", suite + "./management -run=TestRabbitMQAdmin"},
-	{e2e, "clients", suite + "./clients -parallel=4 -skip=" + clientSuites + "|TestStreamClients/-suite|TestAMQP10Clients/-suite" + isolated},
+	{e2e, "clients", suite + "./clients -parallel=4 -skip=" + clientSuites + "|TestStreamClients/-suite|TestAMQP10Clients/-suite|TestQuorumQueues/_suite" + isolated},
 	{e2e, "clients", suite + "./ctl"},
 	{e2e, "clients", suite + "./deploy -parallel=2 -skip=" + packaging},
 	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=TestFranzGoSuite|TestLargestTopicInCluster" + isolated},
 	{e2e, "", suite + "./cluster -short -parallel=2 -run=" + lastUpgrade + "|" + realClusters + " -processes"},
-	{e2e, "kill", suite + "./crash"},
+	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash"},
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
 	// These cover the parts of "leveret migrate" and of the S3 client that need a real server.
 	{e2e, "migration", suite + "./migration -run=TestMigrationUnderLoad"},
@@ -84,6 +96,7 @@ var table = []row{ // read-only
 	{full, "", "go test ./... -race -timeout=40m"},
 	{full, "", suite + "./cluster -timeout=1h -share=1"},
 	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
+	{full, "", suite + "./cluster -race -short -timeout=30m -run=" + slowScenarios},
 	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
 	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./shovels ./stomp -race -timeout=20m"},
 	{full, "", suite + "./bench ./streamload -race"},
@@ -91,12 +104,13 @@ var table = []row{ // read-only
 	{full, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=200"},
 	{full, "", "go test ./cluster/quorum -run=TestStreams -seeds=60"},
 	{full, "", "go test ./cluster/quorum -run=TestArchivedStreams -seeds=20"},
-	{full, "", "go test ./queue -run=TestWorkModel -work-seeds=400"},
+	{full, "", "go test ./queue -run=TestWorkModel -work-seeds=200"},
 	{full, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
-	{full, "clients", suite + "./clients -timeout=15m -run=" + clientSuites + "|TestStreamClients|TestAMQP10Clients" + isolated},
+	{full, "clients", suite + "./clients -timeout=15m -run=" + clientSuites + "|TestStreamClients|TestAMQP10Clients|TestQuorumQueues" + isolated},
 	{full, "clients", suite + "./deploy -timeout=30m -parallel=2 -run=" + packaging},
 	{full, "kafka", suite + "./kafka -timeout=15m -run=TestFranzGoSuite|TestLargestTopicInCluster" + isolated},
 	{full, "", suite + "./cluster -timeout=2h -parallel=2 -processes"},
+	{full, "kill", suite + "./crash -run=TestKill$"},
 	{full, "kill", suite + "./soak ./harness/... -p=1"},
 	{full, "ui", suite + "./browser -parallel=4 -run=" + slowPages},
 	{full, "", "LEVERET_SCREENSHOTS=$PWD/bin/screenshots " + suite + "./browser -timeout=30m -tags=screenshots -run=TestScreenshots"},

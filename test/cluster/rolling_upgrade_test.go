@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/olddata"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -42,7 +43,7 @@ func upgradeRelease2(t *testing.T) {
 }
 
 // upgradeAllProtocols runs the workloads of all protocols and features. The release also writes the data set of package
-// olddata, which both versions extend in each mixed state.
+// olddata, which both versions extend in each mixed state. With -short, only a sample of the workloads runs.
 func upgradeAllProtocols(t *testing.T, commit string) {
 	t.Parallel()
 	nodes := prepareCluster(t, 3, fixedLeaders+messagingConfig+"enabled_plugins = "+olddata.Plugins+
@@ -57,6 +58,7 @@ func upgradeAllProtocols(t *testing.T, commit string) {
 	f.rate /= 3 // with this many workloads, the usual rate starves the nodes on a busy machine
 	f.await("all nodes vote", f.checkNodes)
 	data := olddata.Write(t, listeners(nodes[0])) // not on the node that is restored, which loses its later messages
+	f.sampleWorkloads(fault{needs: []string{redeclaredQueue}}, testsize.Pick(1, *faultsShare, *faultsShare))
 	f.begin(f.chosenWorkloads())
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
