@@ -129,3 +129,18 @@ func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 		}
 	})
 }
+
+// Raft sends nothing to a follower until it learns the result of its snapshot.
+func TestUndeliverableSnapshotIsSentAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r := startThreeNodes()
+		far := 1 + r.n.opts.NodeID%3
+		fs := tc.crash(far)
+		wait(10 * time.Second) // the leader drops the entries that the follower lacks
+		tc.refuseSnapshot.Store(true)
+		tc.boot(far, fs)
+		if tc.verifyAndStop(t); tc.refuseSnapshot.Load() {
+			t.Error("the follower caught up without a snapshot")
+		}
+	})
+}

@@ -33,6 +33,7 @@ type testCluster struct {
 	history        *history
 	lag            time.Duration            // the maximum delay of a Raft message
 	loss           atomic.Int64             // lost Raft messages, per thousand
+	refuseSnapshot atomic.Bool              // sending the next snapshot fails
 	dropTimeoutNow atomic.Bool              // the Raft message that completes a leadership transfer is lost
 	staleMetadata  atomic.Bool              // all nodes have outdated definitions
 	forgotten      atomic.Uint64            // the ID of the forgotten node
@@ -327,7 +328,7 @@ type pipe struct {
 // Send implements Sender.
 func (p *pipe) Send(kind byte, encode func([]byte) []byte) error {
 	frame := encode([]byte{kind})
-	if p.from.crashed.Load() {
+	if p.from.crashed.Load() || kind == KindSnapshot && p.from.tc.refuseSnapshot.Swap(false) {
 		return errUndeliverable
 	}
 	if kind != KindRaft {

@@ -96,7 +96,7 @@ var mutants = []mutant{
 		`case false:`, rule("TestResponsesWaitForEarlierCommits")},
 	{"a lost snapshot is not reported to Raft", "cluster/quorum/frames.go",
 		`if err != nil && kind == KindSnapshot {`,
-		`if err != nil && false {`, powerCuts},
+		`if err != nil && false {`, rule("TestUndeliverableSnapshotIsSentAgain")},
 	{"responses from an earlier session reach a restarted node", "cluster/quorum/commit_barrier.go",
 		`b.closed || f.sessionClosed.Load()`,
 		`b.closed`, rule("TestRestartedNodeGetsNoStaleResponses")},
