@@ -173,7 +173,7 @@ func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 		tc, leader, links := startQuiesced(remote.Protocol4)
 		defer tc.crashAll()
 		leader.withRaft(func() { leader.fail(errLost) })
-		wait(time.Second)
+		synctest.Wait() // at the next tick, a query for the leader would wake the followers too
 		for _, l := range links {
 			if !l.to.node.replica(testQueueID).ticking {
 				t.Errorf("the election timeout of node %d is not running", l.to.id)
