@@ -18,6 +18,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // await polls check until it succeeds, and ends the test with the last error after a minute.
@@ -386,8 +387,11 @@ func (f *faultRun) heapOf(n *node) int64 {
 
 // checkMemory requires that a node with drained queues has released its memory.
 func (f *faultRun) checkMemory(n *node) error {
-	size := f.heapOf(n)
-	if size <= f.heap+heapAllowance {
+	size, owners := f.heapOf(n), 1
+	if testcluster.Virtual() { // all nodes and the clients share one heap
+		owners += len(f.nodes)
+	}
+	if size <= f.heap+int64(owners)*heapAllowance {
 		return nil
 	}
 	_, err := f.execute(n, "ctl", "force_gc")
