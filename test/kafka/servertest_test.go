@@ -50,7 +50,7 @@ func TestHighWatermarkIncludesConfirmedMessages(t *testing.T) {
 	_, err := ch.QueueDeclare("events", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	must(t, "declare", err)
 	for published := int64(1); published <= 3; published++ {
-		ch.Send("", "events", amqp.Publishing{DeliveryMode: amqp.Persistent})
+		ch.Publish("events", amqp.Persistent, "event")
 		c, err := kgo.NewClient(kgo.SeedBrokers(s.KafkaAddr()), kgo.ConsumePartitions(
 			map[string]map[int32]kgo.Offset{"events": {0: kgo.NewOffset().At(0)}}))
 		must(t, "create a client", err)
