@@ -322,13 +322,15 @@ func (c *historyClient) do(op queueOp) outcome {
 // message is unroutable.
 func (c *historyClient) publish(queue string) outcome {
 	confirm, err := c.ch.PublishWithDeferredConfirm("amq.direct", queue, true, false, amqp.Publishing{})
-	if err != nil || !confirm.Wait() {
+	confirmed, result := err == nil && confirm.Wait(), outcomeOK
+	// A message is returned and then nacked if the deletion of its queue is rolled back. That return must not be left
+	// for the next publish.
+	if len(c.returns) > 0 {
+		<-c.returns
+		result = outcomeNotFound
+	}
+	if !confirmed {
 		return outcomeUnknown
 	}
-	select {
-	case <-c.returns:
-		return outcomeNotFound
-	default:
-		return outcomeOK
-	}
+	return result
 }
