@@ -190,7 +190,7 @@
 //
 //  1. Node.convertMu or leadership.mu
 //  2. the mutex of the leader's queue.Queue
-//  3. replica.mu
+//  3. replica.lifecycleMu, then replica.mu
 //  4. Node.mu, commitBarrier.mu, the lock of the message store, or that of a stream.Store
 //
 // leaderTracker.mu belongs to the client side. It is held during calls into remote.LeaderClient,

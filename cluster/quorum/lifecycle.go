@@ -113,6 +113,8 @@ func (rec *recovery) termOf(index uint64) uint64 {
 // remove stops a replica whose queue was deleted or whose group has removed it, and deletes its
 // records. It returns the position of the tombstone. r.mu must not be held.
 func (r *replica) remove() (pos uint64) {
+	r.lifecycleMu.Lock()
+	defer r.lifecycleMu.Unlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stopErr == errDeleted { // a second tombstone would delete the records of a successor

@@ -25,6 +25,9 @@ type replica struct {
 
 	woken bool // the replica is in driverWork.woken; guarded by Node.mu
 
+	// lifecycleMu is held during start and remove, because start releases mu while it opens a stream's files.
+	lifecycleMu iolock.Mutex
+
 	// mu guards the fields below, except quiescence.pendingTicks. It is taken after the queue's
 	// mutex and before Node.mu.
 	mu iolock.Mutex
@@ -88,6 +91,8 @@ const (
 // start makes the writes that initialization had to postpone, and creates the Raft instance. It
 // returns false if the replica is already running, has stopped, or is waiting for its definition.
 func (r *replica) start() bool {
+	r.lifecycleMu.Lock()
+	defer r.lifecycleMu.Unlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.raw != nil || r.stopErr != nil || r.awaitsDefinition {

@@ -44,17 +44,12 @@ func (s *streamReplica) setLimits(limits stream.Limits) {
 }
 
 // open opens the Store when the replica starts, and passes it the applied records that are not in its
-// files. A replica that waits for its first snapshot deletes what a predecessor may have left. It
-// panics on an error, so it must run inside catchPanic. r.mu must be held.
+// files. It panics on an error, so it must run inside catchPanic. r.lifecycleMu and r.mu must be held.
 func (s *streamReplica) open() {
-	r, stores := s.r, s.r.n.opts.Streams
+	r, voters := s.r, len(s.r.conf.GetVoters())
 	var err error
-	if s.behind = len(r.conf.GetVoters()) == 0; s.behind {
-		s.store, err = stores.Create(r.id, s.name)
-	} else { // with other voters, corrupt files are replaced and need not stop the replica
-		s.store, err = stores.Open(r.id, s.name, len(r.conf.GetVoters()) > 1)
-	}
-	if err != nil {
+	s.behind = voters == 0
+	if s.store, err = s.openFiles(voters); err != nil {
 		panic(fmt.Errorf("open the segment files of stream %q: %w", s.name.Stream, err))
 	}
 	s.store.SetLimits(s.limits)
@@ -73,6 +68,17 @@ func (s *streamReplica) open() {
 	s.store.SetOwner(s)
 	s.release(s.store.Status().Flushed)
 	s.updateServing()
+}
+
+// openFiles releases r.mu while it waits for the disk, because health checks and the readers of connections take it.
+func (s *streamReplica) openFiles(voters int) (*stream.Store, error) {
+	s.r.mu.Unlock()
+	defer s.r.mu.Lock()
+	stores := s.r.n.opts.Streams
+	if voters == 0 { // the replica waits for its first snapshot, and deletes what a predecessor may have left
+		return stores.Create(s.r.id, s.name)
+	}
+	return stores.Open(s.r.id, s.name, voters > 1) // with other voters, corrupt files are replaced
 }
 
 // deleteStore deletes the segment files once the tombstone at pos is durable. After a crash before

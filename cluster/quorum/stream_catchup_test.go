@@ -4,11 +4,17 @@ import (
 	"encoding/binary"
 	"log/slog"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // TestCatchUpsShareTheRetainedEntries checks that the memory of a leader does not grow with the number
@@ -84,6 +90,63 @@ func TestQueueCatchesUpWhileStreamsDo(t *testing.T) {
 		}
 		if want := []uint64{0, 1, queueID}; !slices.Equal(got, want) {
 			t.Errorf("the replicas %v are catching up, want %v", got, want)
+		}
+	})
+}
+
+// stalledDirectory blocks the removal of files until resume is closed.
+type stalledDirectory struct {
+	stream.Directory
+	resume chan struct{}
+}
+
+func (d stalledDirectory) Remove(id uint64) error {
+	<-d.resume
+	return d.Directory.Remove(id)
+}
+
+// A new replica deletes the files of its predecessor. Health checks read its voters meanwhile, with the broker locked.
+func TestReplicaStartsOnStalledDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, fs, own := newTestCluster(1), persistence.NewMemoryFS(), newStandaloneBroker("classic")
+		files, err := persistence.OpenStreams(fs, false, discardLogger)
+		if err != nil {
+			t.Fatal(err)
+		}
+		disk := stalledDirectory{files, make(chan struct{})}
+		stores := stream.NewStores(stream.Options{Directory: disk, Logger: discardLogger})
+		defer stores.Close()
+		n := New(Options{NodeID: 1, MetadataIndex: tc.metadataIndex, IsForgotten: tc.isForgotten, Streams: stores,
+			Logger: discardLogger})
+		n.SetBroker(&testNode{tc: tc, Owner: own})
+		if err := own.open(fs, 1, n); err != nil {
+			t.Fatal(err)
+		}
+		defer own.Log.Close()
+		n.RestoreReplicas(own.Log, false)
+		n.Start()
+		defer n.Close()
+
+		var calls sync.WaitGroup
+		var answered atomic.Bool
+		for _, call := range []func(){
+			func() {
+				n.UpdateQueue(Queue{ID: testQueueID, Stream: &stream.Limits{},
+					Replicas: []Replica{{Node: 2, ID: 11}, {Node: 1, ID: 12, Added: true}}})
+			},
+			func() { answered.Store(n.Voters(testQueueID) == nil) },
+			func() { n.RemoveQueue(testQueueID) },
+		} {
+			calls.Go(call)
+			synctest.Wait()
+		}
+		if !answered.Load() {
+			t.Error("Voters waits for the disk")
+		}
+		close(disk.resume)
+		calls.Wait()
+		if time.Sleep(time.Second); stores.Find(testQueueID) != nil {
+			t.Error("the stream was deleted during the start, but its store is open")
 		}
 	})
 }
