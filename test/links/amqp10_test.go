@@ -43,14 +43,19 @@ func remote10(from, to *vhost, more object) object {
 func testAMQP10KeepsTheBareMessage(t *testing.T, b brokers) {
 	sent := raw10.BareMessages()
 	eachSide(t, b, nil, func(t *testing.T, from, to, owner *vhost) {
-		all := []object{with10(from, to, object{"src-delete-after": len(sent)})}
-		if owner.broker.rabbit == nil {
-			all = append(all, remote10(from, to, object{"src-delete-after": len(sent)}))
-		}
-		for _, options := range all {
+		move := func(options object) {
 			raw10.Send(t, from.uri10(), "/queues/src", sent...)
 			owner.shovel(from, to, options)
 			raw10.ExpectBare(t, to.uri10(), "/queues/dest", sent)
+		}
+		if owner.broker.rabbit != nil { // with src-delete-after, it can end before it has settled the last message
+			move(with10(from, to, nil))
+			await(t, "messages in src", "0", func() string { return fmt.Sprint(from.list("queues")[0]["messages"]) })
+			return
+		}
+		once := object{"src-delete-after": len(sent)}
+		for _, options := range []object{with10(from, to, once), remote10(from, to, once)} {
+			move(options)
 			await(t, "shovels", 0, func() int { return len(owner.list("parameters/shovel")) })
 			from.awaitReady("src", 0)
 		}
