@@ -11,6 +11,9 @@ import (
 	"testing"
 )
 
+// blockedPort is the only port in the range of Reserve that browsers and the fetch of Node.js refuse to connect to.
+const blockedPort = "10080"
+
 // Reserve returns an unused TCP port that no other call, in any process, returns before t ends.
 //
 // The port is below the ephemeral range. Otherwise a client that reconnects while the broker is down
@@ -18,7 +21,7 @@ import (
 func Reserve(t testing.TB) string {
 	t.Helper()
 	for range 200 {
-		if port := strconv.Itoa(10000 + rand.IntN(20000)); tryReserve(t, port) {
+		if port := strconv.Itoa(10000 + rand.IntN(20000)); port != blockedPort && tryReserve(t, port) {
 			return port
 		}
 	}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -18,15 +18,7 @@ import (
 func newCluster(t *testing.T) []*node {
 	t.Helper()
 	t.Parallel()
-	var seeds []string
-	for range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close() // frees the port before the nodes start
-		seeds = append(seeds, l.Addr().String())
-	}
+	seeds := testport.Addresses(t, 3)
 	nodes := make([]*node, len(seeds))
 	for i := range seeds {
 		nodes[i] = &node{t: t, clock: &clock{}, options: server.Options{DataDir: t.TempDir(), HTTP: "127.0.0.1:0",
@@ -56,6 +48,7 @@ func startCluster(t *testing.T, nodes []*node) {
 	for _, n := range nodes {
 		t.Cleanup(n.stop)
 		n.options.HTTP, n.options.AMQP = n.server.HTTPAddr(), n.server.Addr()
+		client.AwaitNodes(t, n.options.HTTP, len(nodes))
 		n.Channel = client.Open(t, n.server.URL())
 	}
 }

@@ -82,6 +82,9 @@ func startCluster(t testing.TB) *testCluster {
 			c.stop(i)
 		}
 	})
+	for _, n := range c.nodes {
+		client.AwaitNodes(t, n.HTTPAddr(), len(c.nodes))
+	}
 	c.checkQuorumDefault()
 	return c
 }

@@ -5,12 +5,9 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/login"
-	"github.com/leveretmq/leveret/server"
 )
 
 // A node shows an external user the connections and queues on other nodes, as far as the backend
@@ -20,20 +17,12 @@ func TestExternalUserSeesAllNodes(t *testing.T) {
 		switch {
 		case path == "user" && form.Get("username") == "ann":
 			return http.StatusOK, "allow management"
+		case path == "user": // guest, for twoNodes
+			return http.StatusOK, "allow monitoring"
 		}
 		return http.StatusOK, "allow"
 	})
-	seeds := testport.Addresses(t, 2)
-	nodes := make([]*server.Server, len(seeds))
-	var all sync.WaitGroup
-	for i := range nodes {
-		all.Go(func() {
-			nodes[i] = startNode(t, server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
-				Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
-				Logins:  login.Options{Backends: onlyBackend("http"), HTTP: web.options()}})
-		})
-	}
-	all.Wait()
+	nodes := twoNodes(t, login.Options{Backends: onlyBackend("http"), HTTP: web.options()})
 	for i, n := range nodes {
 		_, ch := openChannel(t, n, "ann", "pw")
 		if _, err := ch.QueueDeclare(fmt.Sprint("q", i), true, false, false, false, nil); err != nil {

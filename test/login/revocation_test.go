@@ -17,6 +17,7 @@ import (
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // account is a client of the HTTP API. Without a name, the password is a bearer token.
@@ -194,5 +195,8 @@ func twoNodes(t *testing.T, o login.Options) []*server.Server {
 		})
 	}
 	all.Wait()
+	for _, n := range nodes {
+		client.AwaitNodes(t, n.HTTPAddr(), len(nodes))
+	}
 	return nodes
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/internal/stomptest"
 	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {
@@ -38,10 +39,13 @@ func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {
 		nodes[i], err = server.Start(t.Context(), server.Options{NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
 			STOMP:   server.STOMP{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}},
 			Cluster: server.Cluster{Seeds: seeds, Listen: seeds[i], Secret: []byte("secret")},
-			DataDir: dirs[i], Logger: slog.New(slog.DiscardHandler)})
+			DataDir: dirs[i], HTTP: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
 		return err
 	}); err != nil {
 		t.Fatal(err)
+	}
+	for _, n := range nodes {
+		client.AwaitNodes(t, n.HTTPAddr(), len(nodes))
 	}
 	return nodes
 }
