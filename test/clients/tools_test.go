@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const toolsPackage = "amqp-tools"
@@ -64,6 +66,12 @@ func TestToolsRequeue(t *testing.T) {
 		}
 	}
 	runTool(t, "", "amqp-consume", "--url", url, "--queue", "tools.requeue", "--count", "1", "false")
+	// amqp-consume can die of SIGPIPE without closing its connection, which the broker notices later.
+	observer := client.Open(t, url)
+	testwait.Eventually(t, "the message is requeued", func() bool {
+		ready, _ := observer.Ready("tools.requeue")
+		return ready == 1
+	})
 	if out, code := runTool(t, "", "amqp-get", "--url", url, "--queue", "tools.requeue"); code != 0 || out != "again" {
 		t.Errorf("after a failed amqp-consume: exit code %d, output %q, want the message", code, out)
 	}

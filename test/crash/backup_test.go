@@ -39,6 +39,7 @@ func TestBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	time.Sleep(1500 * time.Millisecond)
+	tr.keepAcked.Store(true) // the backup can contain a message that is both published and acked while it runs
 	before := tr.clone()
 	file := filepath.Join(t.TempDir(), "backup.tar")
 	began := time.Now()
@@ -51,12 +52,6 @@ func TestBackup(t *testing.T) {
 			old.delivered != m.delivered {
 			before.messages[id] = m
 			m.confirmed = false // the backup need not contain it
-		}
-	}
-	current := tr.clone().messages
-	for id, m := range before.messages {
-		if current[id] == nil { // its ack became durable during the backup
-			m.confirmed = false
 		}
 	}
 	time.Sleep(300 * time.Millisecond)

@@ -12,6 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -211,9 +212,9 @@ func checkCorruptMessageWithheld(t *testing.T, dir string, at int64) {
 	if _, ok, err := c.Get("q", true); ok || err != nil {
 		t.Errorf("unexpected extra message: %v, %v", ok, err)
 	}
-	if out := b.Output(); !strings.Contains(out, "cannot read a message from disk") || !strings.Contains(out, filepath.Base(name)) {
-		t.Errorf("the corruption was not logged: %s", out)
-	}
+	testwait.Value(t, "the corruption is logged", b.Output, func(out string) bool {
+		return strings.Contains(out, "cannot read a message from disk") && strings.Contains(out, filepath.Base(name))
+	})
 }
 
 // checkSalvage checks that --salvage starts the broker with the messages that remain readable.

@@ -3,13 +3,15 @@ package crash
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // tracker records what the clients know about every message across all rounds, and collects
 // violations of the broker's guarantees. mu guards the fields that follow it.
 type tracker struct {
-	losesRedelivered  bool // the broker may lose redelivered flags, as RabbitMQ 3.10 sometimes does
+	losesRedelivered  bool        // the broker may lose redelivered flags, as RabbitMQ 3.10 sometimes does
+	keepAcked         atomic.Bool // suspends markAcksDurable
 	mu                sync.Mutex
 	next              int
 	messages          map[int]*message // messages not known to be durably acked
@@ -85,6 +87,9 @@ func (tr *tracker) ack(id int) {
 func (tr *tracker) markAcksDurable(ids []int) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
+	if tr.keepAcked.Load() {
+		return
+	}
 	for _, id := range ids {
 		delete(tr.messages, id)
 	}

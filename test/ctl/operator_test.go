@@ -66,6 +66,7 @@ func TestDrainAndRevive(t *testing.T) {
 func TestLogCommands(t *testing.T) {
 	cli := startNode(t, "log.file = node.log", "log.file.level = info")
 	file := filepath.Join(cli.node.Dir(), "logs", "node.log")
+	cli.await(t, "rabbitmq-diagnostics -q log_tail", "Server startup complete") // the file can lag behind the console
 	cli.expect(t, []toolCase{
 		{"rabbitmq-diagnostics log_location", "Log file location(s) on node rabbit@host ...\n" + file + "\n", "", 0},
 		{"rabbitmq-diagnostics -q log_location --all", file + "\n<stdout>\n", "", 0},

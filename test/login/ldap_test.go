@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
@@ -117,7 +118,9 @@ func TestLDAPLogins(t *testing.T) {
 		if c.Keys["servers"] == "undefined" || c.Setting == "silent server, no timeout" {
 			continue // the first fails at startup; the second takes 15 s
 		}
-		keys := map[string]string{"servers": `["127.0.0.1"]`, "port": strconv.Itoa(s.port), "user_dn_pattern": `"uid=${username},ou=people,dc=example,dc=org"`, "timeout": "1500"}
+		keys := map[string]string{"servers": `["127.0.0.1"]`, "port": strconv.Itoa(s.port),
+			"user_dn_pattern": `"uid=${username},ou=people,dc=example,dc=org"`,
+			"timeout":         fmt.Sprint(testwait.Limit.Milliseconds())}
 		for name, value := range c.Keys {
 			if port := ports[value]; port != 0 {
 				value = strconv.Itoa(port)

@@ -101,7 +101,8 @@ func TestSingleSignOn(t *testing.T) {
 		t.Fatalf("afterwards: %d %v", status, who)
 	}
 	for _, place := range append(seen, cookiesOf(t, p)) {
-		if strings.Contains(place, "eyJ") { // every JWT starts with eyJ
+		// Every JWT starts with eyJ, which the random PKCE challenge can contain too.
+		if strings.Contains(strings.ReplaceAll(place, by.challenge, ""), "eyJ") {
 			t.Errorf("the browser has a token: %s", place)
 		}
 	}

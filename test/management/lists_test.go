@@ -5,6 +5,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // listNames requests a list, or a page of one, and returns the names in it, separated by spaces.
@@ -32,7 +35,9 @@ func (b *node) listNames(t *testing.T, path string) string {
 
 // TestSortedQueues checks that lists and pages are sorted by the queues' current values.
 func TestSortedQueues(t *testing.T) {
-	b := startNode(t)
+	var o server.Options
+	o.Web.API.SampleEvery = time.Hour // all rates are 0 until the queues are sampled
+	b := startWithOptions(t, o)
 	for name, messages := range map[string]int{"a": 2, "b": 0, "c": 12, "d": 2} {
 		b.must(t, "PUT", "/api/queues/%2F/"+name, "{}")
 		for range messages {
