@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
@@ -344,12 +345,14 @@ func (q *queueRow) headTimestamp() any {
 	if q.Oldest == 0 || q.cache.headReadTime > headReadBudget {
 		return nil
 	}
-	started := time.Now()
-	at, ok := q.HeadTimestamp()
-	q.cache.headReadTime += time.Since(started)
-	if !ok {
+	started, view := time.Now(), *q.QueueView
+	at, _ := diskwait.Read(&q.cache.c.srv.messageReads, func() any {
+		if at, ok := view.HeadTimestamp(); ok {
+			return at
+		}
 		return nil
-	}
+	})
+	q.cache.headReadTime += time.Since(started)
 	return at
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/link"
 )
 
@@ -150,6 +151,7 @@ type diagnoser struct {
 	conns   Connections
 	node    *Node
 	links   *link.Manager // may be nil
+	reads   *diskwait.Group
 }
 
 // diagnosis is the state of one scan of the live feed. It always updates the rates of the queues,
@@ -225,8 +227,13 @@ func (d *diagnosis) sampleDeadLetters(ref broker.QueueRef, v *broker.QueueView, 
 		row.deadLetterSample = &broker.DeadLetterSample{}
 	}
 	if d.samplingTime < headReadBudget {
-		started := time.Now()
-		ref.SampleDeadLetters(v, row.deadLetterSample)
+		started, view, sample := time.Now(), *v, *row.deadLetterSample
+		if updated, ok := diskwait.Read(d.reads, func() *broker.DeadLetterSample {
+			ref.SampleDeadLetters(&view, &sample)
+			return &sample
+		}); ok {
+			*row.deadLetterSample = *updated
+		}
 		d.samplingTime += time.Since(started)
 	}
 	return *row.deadLetterSample

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gorilla/mux"
 
+	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/mgmt/ui"
 )
@@ -31,6 +32,7 @@ type Server struct {
 	samples                *sampler
 	compressors            sync.Pool          // of *flate.Writer
 	limiter                *renderLimiter     // limits concurrent rendering of long responses
+	messageReads           diskwait.Group     // for lists and findings, which hold a render slot or the feed's lock
 	shutdownCtx            context.Context    // cancelled by Shutdown
 	stop                   context.CancelFunc // cancels shutdownCtx
 	wg                     sync.WaitGroup
@@ -60,7 +62,7 @@ func New(opt Options) *Server {
 	s.samples = newSampler(&s.opt.API)
 	s.samples.broker, s.samples.conns, s.samples.usage, s.samples.afterSample = opt.Broker, opt.Clients,
 		s.resourceUsage, s.feed.resetIfIdle
-	s.feed.diagnoser = &diagnoser{opt.Broker, s.samples, opt.Clients, &s.opt.Node, opt.Links}
+	s.feed.diagnoser = &diagnoser{opt.Broker, s.samples, opt.Clients, &s.opt.Node, opt.Links, &s.messageReads}
 	s.shutdownCtx, s.stop = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.samples.run(s.shutdownCtx) })
 	if opt.Peers != nil {
@@ -116,6 +118,7 @@ func serve(h *http.Server, l net.Listener) error {
 // their connections.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.stop()
+	defer s.messageReads.Close()
 	defer s.wg.Wait()
 	s.peerRequests.Lock() // waits for peer requests in flight
 	defer s.peerRequests.Unlock()

@@ -267,7 +267,7 @@ func (s *Server) resources() mgmt.Resources {
 	r := mgmt.Resources{MemoryUsed: memoryUsed(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
 		LowFileDescriptors: lowOnDescriptors()}
 	if s.opt.DataDir != "" {
-		r.DiskFree = s.freeSpace.read(s.disk())
+		r.DiskFree, _ = s.freeSpace.read(s.disk()) // 0 if unknown
 		log := s.log.Stats()
 		r.LogWrites, r.LogWritten, r.LogSyncs, r.LogSyncTime = log.Writes, log.Written, log.Syncs, log.SyncTime
 		r.DiskStall = s.diskStall()

@@ -1,13 +1,16 @@
 package server
 
 import (
-	"context"
+	"cmp"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/diskwait"
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -31,7 +34,7 @@ const monitorInterval = time.Second
 // resourceMonitor raises and clears the memory and disk alarms, and detects system suspends. Its
 // function fields let tests replace the machine.
 type resourceMonitor struct {
-	mu         sync.Mutex // guards marks, memoryHigh and diskLow, and serializes checks
+	mu         iolock.Mutex // guards marks, memoryHigh and diskLow, and serializes checks
 	marks      Watermarks
 	started    sync.Once
 	memoryUsed func() int64          // in bytes
@@ -77,7 +80,6 @@ func (m *resourceMonitor) checkSuspend() {
 
 // check compares memory and disk with the watermarks and sets the alarms.
 func (m *resourceMonitor) check() {
-	free, err := m.diskFree() // can hang, and the management API needs mu
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	high := false
@@ -89,10 +91,12 @@ func (m *resourceMonitor) check() {
 	}
 	m.setAlarm(broker.MemoryAlarm, high)
 	low := false
-	if m.marks.DiskFree > 0 && err == nil {
-		low = free < m.marks.DiskFree
-		m.logTransition(&m.diskLow, low, "Free disk space is "+either(low, "insufficient", "sufficient"),
-			"free", free, "limit", m.marks.DiskFree, "folder", m.dir)
+	if m.marks.DiskFree > 0 {
+		if free, err := m.diskFree(); err == nil {
+			low = free < m.marks.DiskFree
+			m.logTransition(&m.diskLow, low, "Free disk space is "+either(low, "insufficient", "sufficient"),
+				"free", free, "limit", m.marks.DiskFree, "folder", m.dir)
+		}
 	}
 	m.setLowDisk(low) // otherwise the log's spare files could keep the alarm raised
 	m.setAlarm(broker.DiskAlarm, low || m.diskFull())
@@ -122,50 +126,25 @@ func (m *resourceMonitor) watermarks() Watermarks {
 	return m.marks
 }
 
-// freeSpaceWait is how long the management API waits for the file system to report its free space.
-const freeSpaceWait = time.Second
-
-// freeSpace keeps a file system that hangs, such as an unreachable NFS share, from blocking the management API.
+// freeSpace reads the free space of a disk that may hang.
 type freeSpace struct {
-	query sync.WaitGroup
-	last  atomic.Int64 // in bytes; 0 means unknown
-
-	mu      sync.Mutex // guards the fields below
-	closed  bool
-	pending context.Context // ends when the running query returns or is overdue; nil if none runs
-}
-
-// close waits for the running query. A request that outlives the shutdown starts no other.
-func (f *freeSpace) close() {
-	f.mu.Lock()
-	f.closed = true
-	f.mu.Unlock()
-	f.query.Wait()
+	reads diskwait.Group
+	last  atomic.Pointer[int64] // in bytes; nil means unknown
 }
 
 // read returns the free space of a disk, or its last known value if the disk does not respond.
-func (f *freeSpace) read(disk persistence.FS) int64 {
-	f.mu.Lock()
-	if f.closed {
-		f.mu.Unlock()
-		return f.last.Load()
+func (f *freeSpace) read(disk persistence.FS) (int64, error) {
+	err, _ := diskwait.Read(&f.reads, func() error {
+		free, err := disk.Free()
+		if err == nil {
+			f.last.Store(&free)
+		}
+		return err
+	})
+	if free := f.last.Load(); free != nil && err == nil {
+		return *free, nil
 	}
-	if f.pending == nil {
-		ctx, finish := context.WithTimeout(context.Background(), freeSpaceWait)
-		f.pending = ctx
-		f.query.Go(func() {
-			defer finish()
-			free, _ := disk.Free() // 0 after an error
-			f.last.Store(free)
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.pending = nil
-		})
-	}
-	done := f.pending.Done()
-	f.mu.Unlock()
-	<-done
-	return f.last.Load()
+	return 0, cmp.Or(err, os.ErrDeadlineExceeded)
 }
 
 // startMonitor sets up the resource monitor, and starts it if the options contain watermarks.
@@ -177,7 +156,7 @@ func (s *Server) startMonitor() {
 			s.broker.AdjustForSuspend(after)
 		}
 	}
-	s.monitor.diskFree = s.disk().Free
+	s.monitor.diskFree = func() (int64, error) { return s.freeSpace.read(s.disk()) }
 	s.monitor.diskFull = func() bool { return s.log != nil && s.log.Full() }
 	s.monitor.setLowDisk = func(low bool) {
 		if s.log != nil {

@@ -629,7 +629,7 @@ func (s *Server) release(ctx context.Context) error {
 		p.stop()
 	}
 	s.wg.Wait()
-	s.freeSpace.close()
+	s.freeSpace.reads.Close()
 	if s.groups != nil {
 		s.groups.Close()
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // TestMonitoringDuringStalledDisk stalls the disk under a publish and a declare. The endpoints from which an
-// operator learns of the stall must keep responding.
+// operator learns of the stall must keep responding, and the memory alarm must work.
 func TestMonitoringDuringStalledDisk(t *testing.T) {
 	testcluster.RunCase(t, "cluster", func(t *testing.T) { monitorStalledDisk(t, startCluster(t, 3)[0]) })
 	testcluster.RunCase(t, "standalone", func(t *testing.T) {
@@ -22,8 +22,11 @@ func TestMonitoringDuringStalledDisk(t *testing.T) {
 }
 
 func monitorStalledDisk(t *testing.T, n *node) {
+	n.declareFilled("stored", nil, 10)
+	n.Restart() // lists and findings now read these messages from the disk
+	eventually(t, "the node is ready", n.isReady)
 	publisher, declarer := n.open(), n.open()
-	publisher.Declare("q", true, nil)
+	publisher.Declare("q", true, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "stored"})
 	var declaring sync.WaitGroup
 	defer declaring.Wait()
 	restore := n.DelaySyncs(n.Process(), time.Hour)
@@ -32,13 +35,15 @@ func monitorStalledDisk(t *testing.T, n *node) {
 	publisher.Send("", "q", amqp.Publishing{DeliveryMode: amqp.Persistent})
 	declaring.Go(func() { _, _ = declarer.QueueDeclare("new", true, false, false, false, quorumType) })
 	eventually(t, "the node is not ready", func() bool {
-		for _, path := range []string{"nodes", "overview", "queues", "health/checks/alarms",
+		for _, path := range []string{"nodes", "overview", "queues", "leveret/attention", "health/checks/alarms",
 			"health/checks/local-alarms", "health/checks/virtual-hosts", "health/checks/port-listener/5672"} {
 			n.get(":15672/api/" + path)
 		}
 		n.get(":15692/metrics")
 		return !n.isReady()
 	})
+	n.mustRun("ctl", "set_vm_memory_high_watermark absolute 1000")
+	expectText(t, string(n.get(":15672/api/nodes?columns=mem_alarm")), "true")
 	restore()
 	eventually(t, "the node is ready", n.isReady)
 }

@@ -23,6 +23,7 @@ var table = map[string]allowed{
 	"cluster/internal/raftutil":       {third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
 	"cluster/transport":               {ours: []string{"internal/hostnet", "internal/nonblock"}},
 	"internal/hostnet":                {},
+	"internal/diskwait":               {},
 	"internal/iolock":                 {},
 	"internal/testbubble":             {ours: []string{"cluster/transport/transporttest", "internal/hostnet", "internal/testnet"}},
 	"internal/testnet":                {ours: []string{"internal/hostnet"}},
@@ -100,9 +101,9 @@ var table = map[string]allowed{
 	"archive/s3":     {ours: []string{"internal/hostnet", "archive"}, third: []string{"github.com/minio/minio-go/v7"}},
 
 	"mgmt/metrics": {ours: []string{"protocol/mqtt/state", "link", "protocol/kafka/group", "archive", "broker", "queue"}, third: []string{"github.com/prometheus/client_golang"}},
-	"mgmt":         {ours: []string{"protocol/mqtt/state", "protocol/mqtt/topic", "link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "internal/listenername", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
+	"mgmt":         {ours: []string{"internal/diskwait", "protocol/mqtt/state", "protocol/mqtt/topic", "link", "fault", "history", "protocol/kafka/group", "archive", "internal/lazyregexp", "internal/listenername", "message", "message/convert", "exchange", "queue", "broker", "broker/meta", "mgmt/metrics", "mgmt/ui"}, third: []string{"github.com/gorilla/mux"}},
 	// layer 4
-	"server":            {ours: []string{"internal/hostnet", "protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
+	"server":            {ours: []string{"internal/diskwait", "internal/hostnet", "protocol/mqtt", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/stomp", "link", "amqp/client", "fault", "history", "protocol/kafka/group", "archive", "archive/export", "stream", "amqp", "frontend", "message", "broker", "broker/meta", "cluster/remote", "cluster", "internal/trial", "exchange", "login", "mgmt", "persistence", "protocol/amqp10proto", "protocol/kafka", "protocol/streamproto", "queue"}, third: []string{"github.com/twmb/franz-go/pkg/kmsg"}},
 	"server/servertest": {ours: []string{"server", "internal/trial"}},
 	// layer 5
 	"cmd/leveret": {ours: []string{"cmd/leveret/program"}},

@@ -246,11 +246,17 @@ func (f *file) resize(size int64) error {
 	return nil
 }
 
+// ReadAt is as slow as a delayed fsync, as if nothing were cached.
+func (f *file) ReadAt(b []byte, offset int64) (int, error) {
+	_ = f.m.after(0, func() error { return nil }) // a read after a power cut is harmless
+	return f.File.ReadAt(b, offset)
+}
+
 func (f *file) WriteAt(b []byte, offset int64) (n int, err error) {
 	err = f.m.do(func() (err error) {
 		before := overwrite{offset, f.size, make([]byte, len(b))}
 		if offset < f.size {
-			if _, err := f.ReadAt(before.data, offset); err != nil && err != io.EOF {
+			if _, err := f.File.ReadAt(before.data, offset); err != nil && err != io.EOF {
 				return err
 			}
 		}

@@ -120,7 +120,8 @@ type ExitCode int
 // Error implements error.
 func (c ExitCode) Error() string { return fmt.Sprint("exit status ", int(c)) }
 
-// CLI runs leveret with the given arguments on the node's machine, and returns the combined output.
+// CLI runs leveret with the given arguments on the node's machine, and returns the combined output. A tool
+// finds the node through the argument --data-dir with the value Dir().
 func (n *Node) CLI(arguments ...string) (string, error) {
 	return n.StartCLI(harness.Program{Arguments: arguments})()
 }

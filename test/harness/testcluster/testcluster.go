@@ -50,7 +50,7 @@ type Machine interface {
 	// LimitBandwidth limits what the machine receives from other nodes until restore is called.
 	LimitBandwidth(megabits int) (restore func())
 
-	// DelaySyncs delays each fsync of a process until restore is called.
+	// DelaySyncs delays each fsync of a process until restore is called. In virtual time, it also delays reads.
 	DelaySyncs(p harness.Process, delay time.Duration) (restore func())
 	// UseSmallDisk prepares for FillDisk. It must precede the first start.
 	UseSmallDisk()
