@@ -93,7 +93,7 @@ func (s *Server) PeerHandler() http.Handler {
 		if client := r.Header.Values(clientHeader); client != nil {
 			r.RemoteAddr = client[0]
 		}
-		s.api().ServeHTTP(w, r)
+		s.api.ServeHTTP(w, r)
 	})
 }
 

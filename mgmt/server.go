@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,8 +22,8 @@ import (
 type Server struct {
 	opt                    Options
 	endpoints              []*endpoint
-	api                    func() http.Handler // returns the router, which is built on first use
-	peerRequests           iolock.RWMutex      // read-locked during each request from another node
+	api                    http.Handler
+	peerRequests           iolock.RWMutex // read-locked during each request from another node
 	http, https            *http.Server
 	metrics, secureMetrics *http.Server
 	control                *http.Server
@@ -68,13 +69,10 @@ func New(opt Options) *Server {
 	if opt.Peers != nil {
 		s.wg.Go(func() { s.reportStreams(s.shutdownCtx) })
 	}
-	// Compiling the route patterns takes some milliseconds, which should not delay startup for AMQP
-	// clients.
-	s.api = sync.OnceValue(s.router)
-	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.api().ServeHTTP(w, r) })
-	public := opt.API.withAccessLog(opt.API.withPrefix(h))
+	s.api = s.router()
+	public := opt.API.withAccessLog(opt.API.withPrefix(s.api))
 	s.http, s.https = s.newTunedServer(public, opt.API.HTTP), s.newTunedServer(public, opt.API.HTTPS)
-	s.control = s.newHTTPServer(opt.API.withProcessHandler(h))
+	s.control = s.newHTTPServer(opt.API.withProcessHandler(s.api))
 	s.control.BaseContext = func(net.Listener) context.Context {
 		return context.WithValue(context.Background(), controlKey{}, true)
 	}
@@ -133,18 +131,56 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 // router returns the handler for the route table, the sign-on paths and the management UI.
+//
+// Compiling and trying all patterns would dominate short requests, so each section of the API, such as /api/queues, has
+// a router of its own, which is built on first use.
 func (s *Server) router() http.Handler {
+	sections, pages := map[string]func() *mux.Router{}, sync.OnceValue(s.pageRouter)
+	for _, e := range s.endpoints {
+		if name := sectionOf(e.path); sections[name] == nil {
+			sections[name] = sync.OnceValue(func() *mux.Router { return s.sectionRouter(name) })
+		}
+	}
+	return trimTrailingSlash(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		router := sections[sectionOf(r.URL.EscapedPath())]
+		if router == nil {
+			router = pages
+		}
+		router().ServeHTTP(w, r)
+	}))
+}
+
+// sectionOf returns the segment that follows /api/ in a path, or "". No route has a variable there.
+func sectionOf(path string) string {
+	name, _, _ := strings.Cut(strings.TrimPrefix(path, "/api/"), "/")
+	return name
+}
+
+func (s *Server) newRouter() *mux.Router {
 	m := mux.NewRouter().UseEncodedPath().SkipClean(true)
 	m.NotFoundHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.newRequest(w, r).fail(notFound())
 	})
+	return m
+}
+
+func (s *Server) sectionRouter(name string) *mux.Router {
+	m := s.newRouter()
 	for _, e := range s.endpoints {
+		if sectionOf(e.path) != name {
+			continue
+		}
 		m.HandleFunc(e.path, func(w http.ResponseWriter, r *http.Request) {
 			c := s.newRequest(w, r)
 			defer func() { logUser(w, c.user) }()
 			e.serve(c)
 		})
 	}
+	return m
+}
+
+func (s *Server) pageRouter() *mux.Router {
+	m := s.newRouter()
 	m.Path("/api/").HandlerFunc(s.serveReference)
 	m.Path("/api/index.html").HandlerFunc(s.serveReference)
 	m.PathPrefix("/cli").HandlerFunc(s.serveCLI)
@@ -155,7 +191,7 @@ func (s *Server) router() http.Handler {
 	assets := &ui.Handler{SetHeaders: s.opt.API.setHeaders, AcceptsGzip: acceptsGzip, NotFound: m.NotFoundHandler}
 	m.Path("/").Handler(assets)
 	m.PathPrefix("/ui/").Handler(assets)
-	return trimTrailingSlash(m)
+	return m
 }
 
 // trimTrailingSlash removes one trailing slash from the path, because RabbitMQ ignores it.

@@ -22,8 +22,8 @@ type key struct {
 }
 
 // keys returns every valid configuration key. The setters store their values in o.
-func keys(o *Options) (all []key) {
-	for _, group := range [][]key{
+func keys(o *Options) []key {
+	return slices.Concat(
 		listenKeys(o),
 		amqp10Keys(&o.AMQP10),
 		streamKeys(&o.Stream),
@@ -56,10 +56,7 @@ func keys(o *Options) (all []key) {
 		uiLoginKeys(&o.Auth.Page),
 		objectStoreKeys(&o.ObjectStores),
 		ignoredKeys(),
-	} {
-		all = append(all, group...)
-	}
-	return all
+	)
 }
 
 func listenKeys(o *Options) []key {
