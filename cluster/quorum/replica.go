@@ -25,7 +25,8 @@ type replica struct {
 
 	woken bool // the replica is in driverWork.woken; guarded by Node.mu
 
-	// lifecycleMu is held during start and remove, because start releases mu while it opens a stream's files.
+	// lifecycleMu is held during start and remove, because start releases mu while it opens a stream's files. Both
+	// can wait for the disk, so their callers must not hold the broker's lock.
 	lifecycleMu iolock.Mutex
 
 	// mu guards the fields below, except quiescence.pendingTicks. It is taken after the queue's

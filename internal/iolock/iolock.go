@@ -21,7 +21,7 @@ type Mutex struct {
 }
 
 // ticketQueue grants a lock in the order of the requests, so that a loop that takes it again
-// immediately starves nobody.
+// immediately starves no other request.
 type ticketQueue struct {
 	changed sync.Cond
 	next    int // the ticket of the next request
@@ -72,7 +72,11 @@ func (m *Mutex) TryLock() (locked bool) {
 // Unlock unlocks m.
 func (m *Mutex) Unlock() {
 	if simulated {
-		m.update(func(q *ticketQueue) { q.serving++ })
+		m.update(func(q *ticketQueue) {
+			if q.serving++; q.serving > q.next {
+				panic("iolock: Unlock of an unlocked lock")
+			}
+		})
 	} else {
 		m.mu.Unlock()
 	}
@@ -118,7 +122,11 @@ func (m *RWMutex) RLock() {
 // RUnlock undoes RLock.
 func (m *RWMutex) RUnlock() {
 	if simulated {
-		m.virtual.update(func(q *ticketQueue) { q.readers-- })
+		m.virtual.update(func(q *ticketQueue) {
+			if q.readers--; q.readers < 0 {
+				panic("iolock: RUnlock of an unlocked lock")
+			}
+		})
 	} else {
 		m.real.RUnlock()
 	}

@@ -166,7 +166,7 @@ func (p *virtualProcess) Signal(s syscall.Signal) (err error) {
 	case syscall.SIGTERM:
 		p.terminate()
 	case syscall.SIGKILL:
-		p.end(-1) // first, so that nobody sees how the node reacts to its failed disk
+		p.end(-1) // first, so that no client or peer sees how the node reacts to its failed disk
 		err = p.files.cutPower()
 		p.terminate()
 		time.Sleep(time.Microsecond) // lets file operations that bypass the mount finish before a restart
