@@ -38,7 +38,7 @@ func poll(condition func() bool) bool {
 			return false
 		}
 		// The pause grows, so that a short wait ends promptly and a long one uses little CPU.
-		time.Sleep(min(time.Millisecond+waited/5, 500*time.Millisecond))
+		time.Sleep(min(2*time.Millisecond+waited/3, 500*time.Millisecond))
 	}
 	return true
 }

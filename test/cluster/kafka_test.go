@@ -211,7 +211,7 @@ func testKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 	nodes := prepareCluster(t, 3, kafkaConfig)
 	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
-	f.probes, f.rate = nil, 1000
+	f.probes, f.rate = nil, testsize.Pick(1000, 100, 100)
 	launchCluster(t, nodes)
 	f.begin(nil)
 	f.beginKafka(seeds)

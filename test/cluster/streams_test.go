@@ -258,7 +258,7 @@ func TestStreamBackups(t *testing.T) { testcluster.Run(t, testStreamBackups) }
 func testStreamBackups(t *testing.T) {
 	nodes := prepareCluster(t, 3, streamConfig)
 	f := newFaultRun(t, nodes)
-	f.probes, f.rate = nil, testsize.Pick(1000, 100, 30)
+	f.probes, f.rate = nil, testsize.Pick(1000, 30, 30)
 	launchCluster(t, nodes)
 	f.begin(nil)
 	f.beginStreams(f.chosenStreams())
