@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -78,6 +79,7 @@ func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 		repeat := ""
 		if outcome == fail {
 			fmt.Fprintf(r.out, "%s", running[dir][test])
+			repeatMessages(r.out, string(running[dir][test]))
 			again := g.only(dir).with("-count=1")
 			if top, _, _ := strings.Cut(test, "/"); top != "" {
 				again = again.with("-run=^" + top + "$")
@@ -128,5 +130,14 @@ func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 			}
 			finish(dir, "", fail, e.Elapsed)
 		}
+	}
+}
+
+var testMessage = regexp.MustCompile(`(?m)^ *(\w+_test\.go:\d+: |WARNING: DATA RACE|panic: ).{0,300}`)
+
+// repeatMessages prints the last messages of a test again if its output is long, because the nodes' logs bury them.
+func repeatMessages(out io.Writer, output string) {
+	if all := testMessage.FindAllString(output, -1); all != nil && strings.Count(output, "\n") > 50 {
+		fmt.Fprintf(out, "Its last messages:\n%s\n", strings.Join(all[max(0, len(all)-5):], "\n"))
 	}
 }

@@ -147,3 +147,13 @@ func TestProcess(*testing.T) { exec.Command(os.Getenv("LEVERET_BIN")).Run() }`)
 		t.Errorf("want two of three statements covered (error: %v):\n%s", err, &out)
 	}
 }
+
+func TestBuriedMessageIsRepeated(t *testing.T) {
+	const cause = "    p_test.go:1: the cause\n"
+	var out strings.Builder
+	repeatMessages(&out, cause)
+	repeatMessages(&out, cause+strings.Repeat("        a log line\n", 100))
+	if out.String() != "Its last messages:\n"+cause {
+		t.Errorf("got %q", &out)
+	}
+}

@@ -192,7 +192,9 @@ func newFaultRun(t *testing.T, nodes []*node) *faultRun {
 	for _, n := range nodes {
 		f.urls, f.apis = append(f.urls, n.URL()), append(f.apis, n.API())
 	}
-	t.Logf("seed %d", f.seed)
+	if !testcluster.Virtual() { // otherwise the harness has logged it
+		t.Log("seed", f.seed)
+	}
 	return f
 }
 

@@ -40,6 +40,7 @@ func runVirtual(t *testing.T, scenario func(*testing.T)) {
 	testbubble.RunOn(t, clientIPs, func(t *testing.T, network *transporttest.Net) {
 		s := &simulation{seed: Seed(), network: network}
 		current, nextNumber = s, firstNumber
+		t.Log("seed", s.seed) // a hang or a panic skips the cleanup
 		t.Cleanup(func() {
 			if current = nil; t.Failed() {
 				t.Logf("repeat with -run '^%s$' -short=%v -seed=%d -count=50",
