@@ -214,7 +214,7 @@ func testWorkPolicyChangesUnderLoad(t *testing.T) {
 				return !stopped.Load()
 			}})
 		q.consume(4, 10, func(_ *workConsumer, d *amqp.Delivery, _ bool) bool {
-			time.Sleep(testsize.Pick[time.Duration](1, 20, 20) * time.Millisecond)
+			time.Sleep(time.Millisecond)
 			if rand.IntN(20) == 0 {
 				return d.Nack(false, true) == nil
 			}
