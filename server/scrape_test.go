@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -32,6 +33,9 @@ func TestScrapeAllocatesLittlePerQueue(t *testing.T) {
 	few, more := 1000, testsize.Pick(20_000, 5000, 5000)
 	allocated := func(path string) int64 {
 		const rounds = 5
+		// After a collection or on another processor, the pool may have no compressor, which takes a megabyte.
+		defer debug.SetGCPercent(debug.SetGCPercent(-1))
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 		scrapeAll(t, s, path)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
