@@ -189,7 +189,9 @@ func TestHostileBodies(t *testing.T) {
 		_, _ = z.Write(make([]byte, 1<<20)) // cannot fail: it writes to memory
 	}
 	_ = z.Close()
-	s.asOperator(t, "GET", "/api/whoami", nil) // the first request compiles the routes
+	for _, r := range routesWithBody() { // the first request to a section of the API compiles its routes
+		s.asOperator(t, http.MethodOptions, fillPath(r.path, "n"), nil)
+	}
 	for what, body := range map[string]string{
 		"brackets": deep("[", "]", 100_000), "objects": deep(`{"a":`, "}", 100_000)[:500_000], "open brackets": strings.Repeat("[", 200_000),
 		"deep value":   `{"value":` + deep("[", "]", 9_990) + `,"arguments":` + deep("[", "]", 9_990) + `,"definition":{"max-length":` + deep("[", "]", 9_000) + `},"pattern":""}`,
