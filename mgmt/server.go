@@ -116,7 +116,6 @@ func serve(h *http.Server, l net.Listener) error {
 // their connections.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.stop()
-	defer s.messageReads.Close()
 	defer s.wg.Wait()
 	s.peerRequests.Lock() // waits for peer requests in flight
 	defer s.peerRequests.Unlock()
@@ -129,6 +128,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	return all
 }
+
+// WaitForDisk waits, after Shutdown, for the disk reads that requests have abandoned.
+func (s *Server) WaitForDisk() { s.messageReads.Close() }
 
 // router returns the handler for the route table, the sign-on paths and the management UI.
 //

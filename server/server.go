@@ -629,7 +629,10 @@ func (s *Server) release(ctx context.Context) error {
 		p.stop()
 	}
 	s.wg.Wait()
-	s.freeSpace.reads.Close()
+	s.freeSpace.reads.Close() // after the front ends, so that a disk that hangs keeps no client connected
+	if s.web.mgmt != nil {
+		s.web.mgmt.WaitForDisk()
+	}
 	if s.groups != nil {
 		s.groups.Close()
 	}
