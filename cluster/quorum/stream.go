@@ -131,7 +131,8 @@ func (s *streamReplica) confirmStart() {
 }
 
 // refill passes the applied message records to the Store. A stream that was just converted may have
-// records that are not durable; the first apply commits those.
+// records that are not durable; the first apply commits those. In any other stream, such a record is the
+// cleaner's copy of a committed message, which followers may need before the next entry can commit.
 func (s *streamReplica) refill() {
 	r, durable := s.r, s.r.n.log.Durable()
 	r.state.each(func(seq uint64, at record) {
@@ -145,7 +146,7 @@ func (s *streamReplica) refill() {
 		case err != nil && !errors.Is(err, stream.ErrGap): // Expect judges the gaps
 			panic(err)
 		}
-		if at.pos < durable {
+		if r.applied > originIndex || at.pos < durable {
 			s.store.Commit(seq - 1 + uint64(max(count, 1)))
 		}
 	})

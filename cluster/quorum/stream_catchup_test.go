@@ -105,28 +105,34 @@ func (d stalledDirectory) Remove(id uint64) error {
 	return d.Directory.Remove(id)
 }
 
+// startStreamNode starts a node without queues on a stalledDirectory.
+func startStreamNode(t *testing.T, resume chan struct{}) *Node {
+	tc, fs, own := newTestCluster(1), persistence.NewMemoryFS(), newStandaloneBroker("classic")
+	files, err := persistence.OpenStreams(fs, false, discardLogger)
+	if err != nil {
+		t.Fatal(err)
+	}
+	disk := stalledDirectory{files, resume}
+	stores := stream.NewStores(stream.Options{Directory: disk, Logger: discardLogger})
+	t.Cleanup(stores.Close)
+	n := New(Options{NodeID: 1, MetadataIndex: tc.metadataIndex, IsForgotten: tc.isForgotten, Streams: stores,
+		Logger: discardLogger})
+	n.SetBroker(&testNode{tc: tc, Owner: own})
+	if err := own.open(fs, 1, n); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = own.Log.Close() })
+	n.RestoreReplicas(own.Log, false)
+	n.Start()
+	t.Cleanup(n.Close)
+	return n
+}
+
 // A new replica deletes the files of its predecessor. Health checks read its voters meanwhile, with the broker locked.
 func TestReplicaStartsOnStalledDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, fs, own := newTestCluster(1), persistence.NewMemoryFS(), newStandaloneBroker("classic")
-		files, err := persistence.OpenStreams(fs, false, discardLogger)
-		if err != nil {
-			t.Fatal(err)
-		}
-		disk := stalledDirectory{files, make(chan struct{})}
-		stores := stream.NewStores(stream.Options{Directory: disk, Logger: discardLogger})
-		defer stores.Close()
-		n := New(Options{NodeID: 1, MetadataIndex: tc.metadataIndex, IsForgotten: tc.isForgotten, Streams: stores,
-			Logger: discardLogger})
-		n.SetBroker(&testNode{tc: tc, Owner: own})
-		if err := own.open(fs, 1, n); err != nil {
-			t.Fatal(err)
-		}
-		defer own.Log.Close()
-		n.RestoreReplicas(own.Log, false)
-		n.Start()
-		defer n.Close()
-
+		resume := make(chan struct{})
+		n := startStreamNode(t, resume)
 		var calls sync.WaitGroup
 		var answered atomic.Bool
 		for _, call := range []func(){
@@ -143,10 +149,33 @@ func TestReplicaStartsOnStalledDisk(t *testing.T) {
 		if !answered.Load() {
 			t.Error("Voters waits for the disk")
 		}
-		close(disk.resume)
+		close(resume)
 		calls.Wait()
-		if time.Sleep(time.Second); stores.Find(testQueueID) != nil {
+		if time.Sleep(time.Second); n.opts.Streams.Find(testQueueID) != nil {
 			t.Error("the stream was deleted during the start, but its store is open")
 		}
 	})
+}
+
+// The cleaner can copy an applied record just before its replica starts. A leader must serve that message before it
+// applies another entry, because it commits nothing while all its followers need a snapshot.
+func TestAppliedMessageIsServedBeforeItsCopyIsDurable(t *testing.T) {
+	for applied, wantEnd := range map[uint64]uint64{originIndex + 1: 1, originIndex: 0 /* just converted */} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startStreamNode(t, nil)
+			q := Queue{ID: testQueueID, Stream: &stream.DefaultLimits, Replicas: []Replica{{Node: 1, ID: 11}}}
+			r := n.newReplica(&q, q.Replicas[0], nil)
+			copied := op{kind: opStore, x: 1, content: content{route: []byte{0, 0}, props: []byte{0, 0}}}
+			if _, err := r.storeChunk(applied+1, copied.append(nil)); err != nil {
+				t.Fatal(err)
+			}
+			r.mu.Lock()
+			r.applied, r.state.nextSeq = applied, 2
+			r.stream.open()
+			r.mu.Unlock()
+			if page, err := r.stream.store.ReadLocal(0, new([]byte)); err != nil || page.End != wantEnd {
+				t.Errorf("at index %d, the page ends at %d (%v), want %d", applied, page.End, err, wantEnd)
+			}
+		})
+	}
 }
