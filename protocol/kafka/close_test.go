@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"math"
 	"net"
@@ -22,6 +23,7 @@ type slowLog struct {
 	broker.Log // nil; the tests do not read
 	end        atomic.Uint64
 	holds      atomic.Bool
+	backlogged atomic.Bool
 	held       chan func() // completes one fsync
 }
 
@@ -35,7 +37,12 @@ func (l *slowLog) Notify(pos uint64, w interface{ OnDurable(uint64) }) bool {
 
 func (l *slowLog) Begin() queue.Append { return nopAppend{l} }
 func (l *slowLog) Durable() uint64     { return l.end.Load() + 1 }
-func (*slowLog) Backlogged() bool      { return false }
+func (l *slowLog) Backlogged() bool    { return l.backlogged.Load() }
+
+func (*slowLog) Wait(_ int, stop <-chan struct{}) error {
+	<-stop
+	return context.Canceled
+}
 
 type nopAppend struct{ log *slowLog }
 

@@ -273,6 +273,22 @@ func TestAlarmBlocksProduceButNotFetch(t *testing.T) {
 }
 
 // The request's buffer can be what keeps the memory alarm raised.
+func TestDiskBacklogDelaysTheNextProduce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, log := newSlowFixture(t)
+		log.holds.Store(false)
+		log.backlogged.Store(true)
+		c, r := f.connect(), produceRequest("t", 0, batchOf("a"))
+		c.write(append(encodeRequest(r, 1), encodeRequest(r, 2)...))
+		equal(t, "first Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+		stored := log.end.Load()
+		time.Sleep(5 * time.Second)
+		equal(t, "appends during the backlog", log.end.Load(), stored)
+		log.backlogged.Store(false)
+		equal(t, "second Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "1")
+	})
+}
+
 func TestAlarmDoesNotBlockALargeProduceThatHasBegun(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c, r := f.connect(), produceRequest("t", 0, batchOf(strings.Repeat("x", 4<<20)))
