@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 )
 
@@ -25,6 +26,10 @@ func (r *runner) coverage(rows []row) error {
 		// These rows run no product code, or only repeat other rows.
 		if !ok || row.stage == lint || row.target == "mutants" || row.stage == race || g.has("-race") && g.module == "." {
 			continue
+		}
+		if slices.Contains(g.packages, "./deploy") {
+			// In the image, a process cannot write counters, and these tests notice its warning.
+			g = g.with("-skip=" + strings.TrimPrefix(g.value("-skip")+"|TestExec|TestImageUsers|TestImageVolumes", "|"))
 		}
 		r.stage = row.stage
 		r.buildBinaries(g, dir+"/leveret", cover+" ")
