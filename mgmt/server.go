@@ -129,8 +129,8 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return all
 }
 
-// WaitForDisk waits, after Shutdown, for the disk reads that requests have abandoned.
-func (s *Server) WaitForDisk() { s.messageReads.Close() }
+// CloseDiskReads waits, after Shutdown, for the disk reads that requests have abandoned.
+func (s *Server) CloseDiskReads() { s.messageReads.Close() }
 
 // router returns the handler for the route table, the sign-on paths and the management UI.
 //

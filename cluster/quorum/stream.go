@@ -130,9 +130,9 @@ func (s *streamReplica) confirmStart() {
 	s.store.ConfirmStart(confirmed)
 }
 
-// refill passes the applied message records to the Store. A stream that was just converted may have
-// records that are not durable; the first apply commits those. In any other stream, such a record is the
-// cleaner's copy of a committed message, which followers may need before the next entry can commit.
+// refill passes the applied message records to the Store. At originIndex, a converted stream may have records that are
+// not durable. It is the only voter, so its first apply commits them. At a later index, such a record is the cleaner's
+// copy of a committed message, which followers may need before the next entry can commit.
 func (s *streamReplica) refill() {
 	r, durable := s.r, s.r.n.log.Durable()
 	r.state.each(func(seq uint64, at record) {

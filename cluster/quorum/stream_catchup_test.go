@@ -125,6 +125,7 @@ func startStreamNode(t *testing.T, resume chan struct{}) *Node {
 	n.RestoreReplicas(own.Log, false)
 	n.Start()
 	t.Cleanup(n.Close)
+	synctest.Wait()
 	return n
 }
 
