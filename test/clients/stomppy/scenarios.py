@@ -12,6 +12,9 @@ from stomp.exception import ConnectFailedException
 
 port, tls_port, authority, certificate, key = sys.argv[1:]
 logging.disable(logging.CRITICAL)  # the library logs the failures that the scenarios provoke
+# The library uses one TLS socket from two threads, so a session ticket of TLS 1.3 races with its CONNECT frame. It
+# ignores the version in set_ssl.
+stomp.transport.DEFAULT_SSL_VERSION = ssl.PROTOCOL_TLSv1_2
 
 
 class Client(stomp.ConnectionListener):
@@ -24,7 +27,7 @@ class Client(stomp.ConnectionListener):
             options["vhost"] = "/"
         self.c = version(address, reconnect_attempts_max=1, **options)
         if tls is not None:
-            self.c.set_ssl(address, ca_certs=authority, ssl_version=ssl.PROTOCOL_TLSv1_2, **tls)
+            self.c.set_ssl(address, ca_certs=authority, **tls)
         self.c.set_listener("test", self)
         self.c.connect(*login, wait=True)
 
@@ -156,6 +159,7 @@ def errors():
 
 def tls():
     for c in Client(tls={}), Client(login=(), tls={"cert_file": certificate, "key_file": key}):
+        assert c.c.transport.socket.version() == "TLSv1.2"
         c.do("subscribe", "/topic/tls", id="s")
         c.do("send", "/topic/tls", "x" * 100_000)
         assert c.next().body == "x" * 100_000
