@@ -178,7 +178,7 @@ func (l *Load) publishBatch(c *Conn, k *task, p *publisher, first uint32, bodies
 // tracking records the offsets that were stored under offsetName. They ascend.
 type tracking struct {
 	sent, stored uint64          // the last offset that was sent, and the last one that a query returned
-	inDoubt      map[uint64]bool // offsets that were sent and never returned; they may still take effect
+	inDoubt      map[uint64]bool // offsets that their own connection has not read back; they may still take effect
 }
 
 // storeOffsets stores ascending offsets. The protocol does not confirm them, so an offset counts as stored
@@ -188,13 +188,13 @@ func (l *Load) storeOffsets(ctx context.Context, k *task, n Node) error {
 	if err != nil {
 		return err
 	}
-	for range 20 {
+	for i := range 20 {
 		c.SetTimeout(patience)
 		got, err := c.Offset(l.Stream, offsetName)
 		if err != nil {
 			return err
 		}
-		next, err := l.recordOffset(k, got)
+		next, err := l.recordOffset(k, got, i > 0)
 		if err == nil && sleep(ctx, 2*batchInterval) {
 			err = c.StoreOffset(l.Stream, offsetName, next)
 		}
@@ -205,8 +205,9 @@ func (l *Load) storeOffsets(ctx context.Context, k *task, n Node) error {
 	return errors.New("the client has changed its node")
 }
 
-// recordOffset checks the result of a query, and returns the offset to store next.
-func (l *Load) recordOffset(k *task, got uint64) (next uint64, err error) {
+// recordOffset checks the result of a query, and returns the offset to store next. sentLast is set if the query's
+// connection has sent the last offset. Only that ends the doubt: a node that has missed the commit repeats the offset.
+func (l *Load) recordOffset(k *task, got uint64, sentLast bool) (next uint64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.tracking
@@ -216,7 +217,9 @@ func (l *Load) recordOffset(k *task, got uint64) (next uint64, err error) {
 	if got > t.stored {
 		k.progress++
 	}
-	delete(t.inDoubt, got)
+	if sentLast && got == t.sent {
+		delete(t.inDoubt, got)
+	}
 	t.stored, t.sent = got, t.sent+1
 	t.inDoubt[t.sent] = true
 	return t.sent, nil
