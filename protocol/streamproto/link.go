@@ -253,6 +253,9 @@ func (l *link) query(q stream.Query) (stream.Answer, wire.Code, error) {
 		if err := l.c.awaitClosed(done); err != nil {
 			return stream.Answer{}, 0, err
 		}
+		if failure == nil { // the answer follows the commit of everything that the session has sent
+			l.offsets.forget(l.offsets.stored)
+		}
 		if !errors.Is(failure, stream.ErrUnavailable) {
 			return answer, codeOf(failure), nil
 		}

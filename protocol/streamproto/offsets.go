@@ -73,9 +73,7 @@ func (c *conn) storeOffset(r *wire.Request) error {
 	if inFlight < maxPendingOffsets {
 		return nil
 	}
-	if _, code, err = l.query(stream.Query{}); code == wire.OK {
-		p.forget(p.stored)
-	} else if err == nil {
+	if _, code, err = l.query(stream.Query{}); code != wire.OK && err == nil {
 		l.dropOffsets(stream.ErrUnavailable)
 	}
 	return err

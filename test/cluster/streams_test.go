@@ -265,3 +265,34 @@ func testStreamBackups(t *testing.T) {
 	f.step(fault{name: "restore", do: (*faultRun).restoreOne})
 	f.step(fault{name: "restore-all", do: (*faultRun).restoreAll})
 }
+
+// TestQueriedOffsetIsNotRepeated checks that a failover does not bring back an offset that its connection has read.
+func TestQueriedOffsetIsNotRepeated(t *testing.T) { testcluster.Run(t, testQueriedOffsetIsNotRepeated) }
+
+func testQueriedOffsetIsNotRepeated(t *testing.T) {
+	nodes := startClusterWith(t, 3, streamConfig)
+	awaitVoters(t, nodes)
+	nodes[0].open().Declare("events", true, streamWithReplicas(3))
+	nodes[0].awaitStreamReplicas("events", 0, allNames(nodes)...)
+	expect := func(c *streams.Conn, want uint64) {
+		t.Helper()
+		if got, err := c.Offset("events", "billing"); got != want || err != nil {
+			t.Fatalf("got the offset %d (%v), want %d", got, err, want)
+		}
+	}
+	store := func(n *node, offset uint64) *streams.Conn {
+		c, err := streams.Dial(t.Context(), n.streamAddress())
+		if err == nil {
+			err = c.StoreOffset("events", "billing", offset)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		expect(c, offset)
+		return c
+	}
+	earlier := store(nodes[1], 5)
+	store(nodes[0], 9)
+	nodes[0].Kill()
+	expect(earlier, 9)
+}
