@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"errors"
 	"strings"
 	"testing"
 )
@@ -49,5 +50,20 @@ func TestLossIsCounted(t *testing.T) {
 	}
 	if got := g.firstUnread(); g.unread != 1 || !strings.HasPrefix(got, "message 1 ") {
 		t.Errorf("%d messages are unread, the first is %q; want only message 1", g.unread, got)
+	}
+}
+
+// TestOffsetChecks checks that the stored offset may go back only to one that its own connection has not read back.
+func TestOffsetChecks(t *testing.T) {
+	for _, ownConnection := range []bool{true, false} {
+		l, k := NewLoad(t, Options{BodyBytes: 20}), &task{}
+		first := l.nextOffset()
+		err := errors.Join(l.recordOffset(k, first, ownConnection), l.recordOffset(k, l.nextOffset(), true))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := l.recordOffset(k, first, false); (err != nil) != ownConnection {
+			t.Errorf("read back by its own connection: %v; going back to it: %v", ownConnection, err)
+		}
 	}
 }

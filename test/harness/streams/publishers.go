@@ -188,31 +188,42 @@ func (l *Load) storeOffsets(ctx context.Context, k *task, n Node) error {
 	if err != nil {
 		return err
 	}
-	for i := range 20 {
+	for i := 0; ; i++ {
 		c.SetTimeout(patience)
 		got, err := c.Offset(l.Stream, offsetName)
 		if err != nil {
 			return err
 		}
-		next, err := l.recordOffset(k, got, i > 0)
-		if err == nil && sleep(ctx, 2*batchInterval) {
-			err = c.StoreOffset(l.Stream, offsetName, next)
+		if err := l.recordOffset(k, got, i > 0); err != nil {
+			return err
 		}
-		if err != nil {
+		// Ending with a query leaves no offset in doubt unless a fault has interrupted the connection.
+		if i == 20 || !sleep(ctx, 2*batchInterval) {
+			return errors.New("the client has changed its node")
+		}
+		if err := c.StoreOffset(l.Stream, offsetName, l.nextOffset()); err != nil {
 			return err
 		}
 	}
-	return errors.New("the client has changed its node")
 }
 
-// recordOffset checks the result of a query, and returns the offset to store next. sentLast is set if the query's
-// connection has sent the last offset. Only that ends the doubt: a node that has missed the commit repeats the offset.
-func (l *Load) recordOffset(k *task, got uint64, sentLast bool) (next uint64, err error) {
+// nextOffset returns the offset to store next.
+func (l *Load) nextOffset() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.tracking.sent++
+	l.tracking.inDoubt[l.tracking.sent] = true
+	return l.tracking.sent
+}
+
+// recordOffset checks the result of a query. sentLast is set if the query's connection has sent the last offset.
+// Only that ends the doubt: a node that has missed the commit repeats the offset.
+func (l *Load) recordOffset(k *task, got uint64, sentLast bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.tracking
 	if got > t.sent || got < t.stored && !t.inDoubt[got] {
-		return 0, violationf("the stored offset is %d, but it was %d before and %d was sent last", got, t.stored, t.sent)
+		return violationf("the stored offset is %d, but it was %d before and %d was sent last", got, t.stored, t.sent)
 	}
 	if got > t.stored {
 		k.progress++
@@ -220,7 +231,6 @@ func (l *Load) recordOffset(k *task, got uint64, sentLast bool) (next uint64, er
 	if sentLast && got == t.sent {
 		delete(t.inDoubt, got)
 	}
-	t.stored, t.sent = got, t.sent+1
-	t.inDoubt[t.sent] = true
-	return t.sent, nil
+	t.stored = got
+	return nil
 }
