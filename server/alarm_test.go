@@ -20,8 +20,8 @@ import (
 )
 
 // TestFullDiskBlocksPublishersButNotConsumers checks that a full disk blocks the publisher with
-// connection.blocked while a consumer on the same connection drains the queue. The blocked messages
-// arrive once space is free.
+// connection.blocked while a consumer on the same connection drains the queue. The blocked message
+// arrives once space is free.
 func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 	var full atomic.Bool
 	fs := persistence.NewMemoryFS()
@@ -52,27 +52,26 @@ func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 		if err := pub.PublishWithContext(t.Context(), "", "q", false, false, m); err != nil {
 			t.Fatal(err)
 		}
+		// If the publish is blocked, connection.blocked precedes this reply.
+		if err := sub.Qos(0, 0, false); err != nil {
+			t.Fatal(err)
+		}
 	}
 	publish(0)
 	full.Store(true)
 	n := 1
-	for waiting := true; waiting; n++ {
+	for ; len(blocked) == 0; n++ {
 		publish(n)
-		select {
-		case b := <-blocked:
-			if !b.Active || b.Reason != "low on disk" {
-				t.Fatalf("blocked %+v", b)
-			}
-			waiting = false
-		case <-time.After(time.Millisecond):
-		}
+	}
+	if b := <-blocked; !b.Active || b.Reason != "low on disk" {
+		t.Fatalf("blocked %+v", b)
 	}
 	deliveries, err := sub.Consume("q", "", false, false, false, false, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range n {
-		if i == n/2 { // another program frees disk space
+		if i == n-1 { // only the blocked message is left, and another program frees disk space
 			full.Store(false)
 		}
 		d := <-deliveries
