@@ -7,8 +7,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 // One message that is never acknowledged must not keep later segments from being reclaimed.
@@ -202,7 +205,9 @@ func TestReadDuringRelocation(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
-	var moved, read int
+	var read atomic.Bool
+	defer wg.Wait()
+	defer close(stop)
 	wg.Go(func() {
 		for i := uint64(0); ; i++ {
 			select {
@@ -217,7 +222,6 @@ func TestReadDuringRelocation(t *testing.T) {
 			got, err := l.Read(e.pos, e.size, nil)
 			switch {
 			case errors.Is(err, ErrMoved):
-				moved++
 			case err != nil:
 				t.Errorf("read %v: %v", p, err)
 				return
@@ -225,10 +229,11 @@ func TestReadDuringRelocation(t *testing.T) {
 				t.Errorf("%v is %.30q", p, got)
 				return
 			default:
-				read++
+				read.Store(true)
 			}
 		}
 	})
+	testwait.Eventually(t, "the reader has read a message", read.Load)
 	for i := uint64(1000); i < 5000 || l.Stats().Relocated < keep; i++ {
 		w.publish([]uint64{1, i}, 0, "", 200)
 		w.settle(1, i, i)
@@ -236,11 +241,8 @@ func TestReadDuringRelocation(t *testing.T) {
 			await(t, l, w.settle(1, i, i))
 		}
 	}
-	close(stop)
-	wg.Wait()
-	if read == 0 {
-		t.Errorf("%d read, %d moved under the reader, %d relocated", read, moved, l.Stats().Relocated)
-	}
+	read.Store(false)
+	testwait.Eventually(t, "the reader has read a relocated message", read.Load)
 }
 
 // annotatingOwner is an owner that records which copies are reported as corrupt.

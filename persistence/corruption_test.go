@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/internal/testsize"
 )
@@ -67,7 +68,7 @@ func segmentsOf(t testing.TB, m *MemoryFS) []string {
 func writeBatches(t testing.TB, n int) (fs *MemoryFS, name string, ends []uint32) {
 	t.Helper()
 	fs = NewMemoryFS()
-	l, w := open(t, Options{FS: fs, SegmentSize: 32 << 10})
+	l, w := open(t, Options{FS: fs, SegmentSize: 32 << 10, SyncInterval: time.Hour}) // only await ends a batch
 	for i := range uint64(n) {
 		w.publish([]uint64{1, 2*i + 1}, 0, "", 40)
 		await(t, l, w.publish([]uint64{1, 2*i + 2}, 0, "12345678", 60))

@@ -335,7 +335,8 @@ func TestBadClientsDoNotBlockTLSListener(t *testing.T) {
 	}
 	// The timeout has a node of its own, so that it cannot end the valid client's handshake on a busy machine.
 	s := startWithTLS(t, a, server.Options{Protocol: amqp.Options{TLSTimeout: time.Hour}})
-	impatient := startWithTLS(t, a, server.Options{Protocol: amqp.Options{TLSTimeout: 10 * time.Millisecond}})
+	impatient := startWithTLS(t, a, server.Options{Protocol: amqp.Options{TLSTimeout: 10 * time.Millisecond},
+		Sockets: server.Sockets{Linger: -1}}) // a reset could make the dial fail
 	send(s, "")
 	plaintext := send(s, "AMQP\x00\x00\x09\x01")
 	if err := roundTrip(s.URL(), clientTLSConfig(t, a, nil, x509.Certificate{}), false); err != nil {

@@ -50,12 +50,12 @@ func TestFailover(t *testing.T) {
 	nodes := startCluster(t)
 	admin := dial(t, nodes[0].StreamAddr()).login("guest")
 	var p placement
-	for attempt := 0; len(p.replicas) < 2; attempt++ { // streams are replicated once all nodes have joined
+	testwait.Eventually(t, "all nodes have joined, so that a new stream is replicated", func() bool {
 		admin.call(admin.request(wire.Delete).Text("s"))
 		admin.create("s").is(wire.OK)
 		testwait.Eventually(t, "the stream has a leader", func() bool { p = admin.metadata("s")["s"]; return p.leader.Port != 0 })
-		equal(t, "the stream is replicated within 100 attempts", attempt < 100, true)
-	}
+		return len(p.replicas) >= 2
+	})
 	testwait.Eventually(t, "Metadata names three nodes", func() bool {
 		p = admin.metadata("s")["s"]
 		return len(p.replicas) == 2 && p.replicas[0] != p.replicas[1] && !slices.Contains(p.replicas, p.leader)

@@ -230,9 +230,9 @@ func TestSingleActiveConsumer(t *testing.T) {
 	a.declare(0, "", "s").is(wire.OK)
 	a.publish(0, 0, "0")
 	a.subscribe(1, "s", first, 10, inGroup...).is(wire.OK)
+	update := a.expectUpdate(1, true) // the response to Subscribe can precede the join
 	b.subscribe(2, "s", first, 10, inGroup...).is(wire.OK)
 	c.subscribe(3, "s", next, 10, inGroup...).is(wire.OK)
-	update := a.expectUpdate(1, true)
 	a.expectNothing() // no delivery precedes the response
 	a.send(updated(update, wire.OffsetSpec{}))
 	a.expectMessages(0, "0")

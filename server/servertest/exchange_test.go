@@ -2,6 +2,7 @@ package servertest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -56,14 +58,25 @@ func countReady(t *testing.T, ch *amqp.Channel, queue string) int {
 	return q.Messages
 }
 
+// copyRunning copies the directory of a running broker, whose log may rename a spare file meanwhile.
+func copyRunning(t *testing.T, dir string) (copied string) {
+	t.Helper()
+	testwait.Eventually(t, "no file is renamed during the copy", func() bool {
+		copied = t.TempDir()
+		err := os.CopyFS(copied, os.DirFS(dir))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
+	return copied
+}
+
 // stoppedDirs returns two versions of a data directory: a copy taken while the broker runs, as kill
 // -9 would leave it, and the directory itself after a clean shutdown.
 func stoppedDirs(t *testing.T, dir string, clean func() error) map[string]string {
 	t.Helper()
-	killed := t.TempDir()
-	if err := os.CopyFS(killed, os.DirFS(dir)); err != nil {
-		t.Fatal(err)
-	}
+	killed := copyRunning(t, dir)
 	if err := clean(); err != nil {
 		t.Fatal(err)
 	}
@@ -222,11 +235,7 @@ func TestDelayedKilledWhileReleasing(t *testing.T) {
 				t.Fatal("nothing is released")
 			}
 		}
-		copied := t.TempDir()
-		if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
-			t.Fatal(err)
-		}
-		killed = append(killed, copied)
+		killed = append(killed, copyRunning(t, dir))
 	}
 	for _, dir := range killed {
 		ch := open(t, servertest.Start(t, servertest.Options{Dir: dir}))

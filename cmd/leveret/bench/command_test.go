@@ -93,7 +93,8 @@ func TestCommandRuns(t *testing.T) {
 func TestCommandFailsWhenVerificationDoes(t *testing.T) {
 	p := newFakeBroker(t)
 	p.deliver = func(n int, b []byte) [][]byte { return [][]byte{b, b} }
-	out, _, err := invoke(t, "--uri", p.uri(), "--grace", "1m", "--messages", "20")
+	// Without confirms, the run could end after ten messages and their duplicates.
+	out, _, err := invoke(t, "--uri", p.uri(), "--grace", "1m", "--messages", "20", "--confirm", "5")
 	if err == nil || !strings.Contains(err.Error(), "verification failed: 0 missing, 20 duplicates") ||
 		!strings.Contains(out, "20 duplicates") {
 		t.Errorf("output %q, error %v", out, err)

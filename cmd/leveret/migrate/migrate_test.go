@@ -187,10 +187,12 @@ func TestShovelWaitsWhileLeveretWouldDrop(t *testing.T) {
 
 	p.target.do("DELETE", "policies/%2F/p", "")
 	p.succeeds("--until caught-up", "Created 1 shovel")
+	p.target.await("queues/%2F/short?columns=messages_ready", `"messages_ready":5`) // the shovel may still hold some
 	p.target.expectLength("/", "short", 5)
 	p.target.consume("ttl")
 	p.succeeds("--until caught-up", "Created 1 shovel")
 	p.succeeds("--cancel", "Removed 2 shovels")
+	p.source.await("queues/%2F/short?columns=consumers", `"consumers":0`) // a shovel stops after its removal
 
 	p.target.do("PUT", "policies/%2F/p", `{"pattern": "short", "definition": {"max-length": 5}}`)
 	p.source.fill("/", "short", nil, 1)

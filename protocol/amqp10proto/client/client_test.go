@@ -190,6 +190,15 @@ func TestAcceptSettlesOnlyTheDeliveredIDs(t *testing.T) {
 	p.send(transfer(math.MaxUint32, "a", true), transfer(math.MaxUint32, "b", false), transfer(0, "c", false),
 		transfer(1, "lost", true), []byte(aborted), transfer(2, "d", false), transfer(3, "e", false))
 	p.expect(t, "1=ab", "2=c", "3=d", "4=e")
+	// Wait for the flows of Consume and of the aborted delivery. Another goroutine sends the second.
+	descriptor, buf := flow(0, 0, 0)[8:11], make([]byte, 1024)
+	for seen := []byte(nil); bytes.Count(seen, descriptor) < 2; {
+		n, err := p.server.Read(buf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen = append(seen, buf[:n]...)
+	}
 	p.Cancel()
 	p.send(flow(0, 1, 0))
 	p.expect(t, "cancelled")
