@@ -232,6 +232,7 @@ func TestSingleActiveConsumer(t *testing.T) {
 	a.subscribe(1, "s", first, 10, inGroup...).is(wire.OK)
 	update := a.expectUpdate(1, true) // the response to Subscribe can precede the join
 	b.subscribe(2, "s", first, 10, inGroup...).is(wire.OK)
+	b.expectNothing()
 	c.subscribe(3, "s", next, 10, inGroup...).is(wire.OK)
 	a.expectNothing() // no delivery precedes the response
 	a.send(updated(update, wire.OffsetSpec{}))
