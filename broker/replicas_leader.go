@@ -153,7 +153,7 @@ func (ls *leaderScheduler) hasEnded() bool {
 // it returns false and does not call then. then is never called if the leadership ends first.
 func (ls *leaderScheduler) afterReplicated(q *queue.Queue, then func()) (waits bool) {
 	log := q.Options().Log
-	return !log.Notify(log.Begin().Commit(), durableFunc(then))
+	return !log.Notify(q.CommitEmpty(log), durableFunc(then))
 }
 
 // waitReplicated is the blocking form of afterReplicated. It returns false if the leadership ends

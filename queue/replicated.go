@@ -3,13 +3,21 @@ package queue
 import "encoding/binary"
 
 // This file has the hooks that the log of a replicated queue needs, because that log relocates the
-// queue's records itself.
+// queue's records itself, and has entries of its own.
 
 // WithLock calls f with the queue's mutex held.
 func (q *Queue) WithLock(f func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	f()
+}
+
+// CommitEmpty commits an append without records to the log of a replicated queue, and returns its position. It takes
+// the queue's mutex, because that log attributes each delivery to the next append that is committed.
+func (q *Queue) CommitEmpty(log Log) uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return log.Begin().Commit()
 }
 
 // UpdatePosition records that the log record of message seq has moved from one position to another.

@@ -29,7 +29,7 @@ func (l *leadership) setUsed(used bool) {
 	}
 	l.mu.Unlock()
 	if before != used {
-		leaderLog{lead: l, batchID: next}.Begin().Commit()
+		l.q.CommitEmpty(leaderLog{lead: l, batchID: next})
 	}
 }
 

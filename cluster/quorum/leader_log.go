@@ -99,7 +99,7 @@ func (a *leaderAppend) Release(uint64, uint32) {}
 // propose it. It waits for neither the fsync nor the Raft commit.
 //
 // Deliveries that the queue made since its previous append are held until this entry is committed.
-// The caller holds the queue's mutex, so Commit leaves commit callbacks to the driver.
+// The caller must therefore hold the queue's mutex, and Commit leaves commit callbacks to the driver.
 //
 // Commit is also the fence against stale leaders. If the leadership has ended, Commit discards the
 // append. The old queue object then diverges from the group, which is harmless: the next leadership

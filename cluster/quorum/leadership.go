@@ -338,7 +338,7 @@ func (s *peerClients) StoreBatch(batch uint64, b *queue.Batch, deferrable bool, 
 		deferrable: deferrable, sizeHint: b.SizeHint()}
 	b.Commit(log)
 	if s.lastLogged != batch {
-		log.Begin().Commit()
+		s.lead.q.CommitEmpty(log)
 	}
 	refused := slices.Clone(b.Refused())
 	if !s.lead.r.addCommitWaiter(s.lead, deferrable, func() { stored(refused) }) {

@@ -18,10 +18,10 @@ func (r *replica) notePolicyChange() {
 // carried the index in the meantime. r.mu must be held.
 func (r *replica) logMetadataIndex() {
 	l := r.lead
-	if l == nil || l.requiredMetadataIndex <= l.loggedMetadataIndex.Load() ||
+	if l == nil || l.q == nil || l.requiredMetadataIndex <= l.loggedMetadataIndex.Load() ||
 		l.requiredMetadataIndex > r.n.opts.MetadataIndex() {
 		return
 	}
 	l.requiredMetadataIndex = 0
-	r.n.tasks.add(func() { leaderLog{lead: l}.Begin().Commit() })
+	r.n.tasks.add(func() { l.q.CommitEmpty(leaderLog{lead: l}) })
 }

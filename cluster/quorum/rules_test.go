@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -464,4 +465,50 @@ func TestQuiescedGroupKeepsLeaderAndFailsOver(t *testing.T) {
 			tc.crash(tn.id)
 		}
 	})
+}
+
+// TestEmptyEntriesWaitForThePass stops the queue between a delivery and the append that records it. An entry that
+// was committed at that point would release the delivery too early, and under an index that no claim matches.
+func TestEmptyEntriesWaitForThePass(t *testing.T) {
+	for name, commit := range map[string]func(*leadership){
+		"batch without effect": func(l *leadership) {
+			(&peerClients{lead: l, node: 9, incarnation: 1}).StoreBatch(1, queue.NewBatch(), false, func([]uint32) {})
+		},
+		"first consumer": func(l *leadership) { l.setUsed(true) },
+		"policy change": func(l *leadership) {
+			l.r.mu.Lock()
+			defer l.r.mu.Unlock()
+			l.requiredMetadataIndex = l.r.n.opts.MetadataIndex()
+			l.r.logMetadataIndex()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				tc, r := startThreeNodes()
+				tc.stopClients()
+				wait(2 * time.Second)
+				l, before := r.lead, r.last.index
+				appended := func() bool {
+					r.mu.Lock()
+					defer r.mu.Unlock()
+					return r.last.index > before
+				}
+				l.q.WithLock(func() {
+					go commit(l)
+					for range 20_000 { // synctest.Wait does not return while a goroutine waits for the mutex
+						runtime.Gosched()
+					}
+					if appended() {
+						t.Error("the entry was appended in the middle of a pass")
+					}
+				})
+				if synctest.Wait(); !appended() {
+					t.Error("the entry was not appended after the pass")
+				}
+				for id := uint64(1); id <= 3; id++ {
+					tc.crash(id)
+				}
+			})
+		})
+	}
 }
