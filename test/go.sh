@@ -5,7 +5,8 @@
 # of franz-go work in virtual time.
 export GOFLAGS='-buildvcs=false -trimpath -pgo=off -vet=off -tags=synctests -gcflags=all=-dwarf=false -ldflags=-w'
 case " $* " in
-*" -race "*) export CGO_ENABLED=1 ;;
+# Go's race detector can crash if two threads fire timers of one synctest bubble: https://go.dev/issue/78156.
+*" -race "*) export CGO_ENABLED=1 GOFLAGS="$GOFLAGS -cpu=1" ;;
 *) export CGO_ENABLED=0 ;;
 esac
 exec "${GO:-go}" "$@"

@@ -97,3 +97,12 @@ func reaches(texts map[string]string, name string, found func(name string) bool)
 	}
 	return false
 }
+
+// isVirtual reports whether the test uses virtual time by default. texts has the declarations of its package.
+func (t testFunc) isVirtual(texts map[string]string) bool {
+	return t.dir == "test/cluster" || reaches(texts, t.name, func(name string) bool {
+		return startsBubble.MatchString(texts[name])
+	})
+}
+
+var startsBubble = regexp.MustCompile(`synctest\.|(testbubble|testcluster)\.Run`)

@@ -115,9 +115,6 @@ func (r *runner) stressPackage(tests []testFunc, run string, count int) error {
 	if err != nil {
 		return err
 	}
-	usesSynctest := func(name string) bool {
-		return strings.Contains(texts[name], "synctest.") || strings.Contains(texts[name], "testbubble.Run")
-	}
 	for _, row := range table {
 		g, ok := row.goTest()
 		if !ok || row.stage == race {
@@ -127,7 +124,7 @@ func (r *runner) stressPackage(tests []testFunc, run string, count int) error {
 		for _, t := range tests {
 			if g.runs(t) {
 				runs := cmp.Or(count, realRuns)
-				if !g.has("-processes") && (dir == "test/cluster" || reaches(texts, t.name, usesSynctest)) {
+				if !g.has("-processes") && t.isVirtual(texts) {
 					runs = cmp.Or(count, virtualRuns)
 				}
 				patterns[runs] = append(patterns[runs], narrow(run, t)...)

@@ -68,6 +68,8 @@ var table = []row{ // read-only
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
 	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
+	// With -race, test/go.sh uses one thread. Only tests in real time can have more.
+	{race, "", "go test ./amqp ./broker ./cluster/remote ./persistence ./queue -race -short -cpu=4 -run=Concurrent"},
 	{race, "", suite + "./cluster ./shovels -race -short -timeout=20m -skip=" + slowScenarios},
 
 	{sim, "", suite + "./cluster -run=TestFaults$"},
@@ -98,8 +100,9 @@ var table = []row{ // read-only
 	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
 	{full, "", suite + "./cluster -race -short -timeout=30m -run=" + slowScenarios},
 	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
-	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./shovels ./stomp -race -timeout=20m"},
-	{full, "", suite + "./bench ./streamload -race"},
+	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m"},
+	{full, "", suite + "./shovels -race"},
+	{full, "", suite + "./bench ./streamload -race -cpu=2"},
 	{full, "logins", suite + "./login -race"},
 	{full, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=200"},
 	{full, "", "go test ./cluster/quorum -run=TestStreams -seeds=60"},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -62,6 +63,31 @@ func TestMakefileHasEveryTarget(t *testing.T) {
 		for _, name := range []string{r.stage, r.target} {
 			if name != "" && name != full && !strings.Contains(string(text), "\n"+name+":") {
 				t.Errorf("the Makefile has no target %s", name)
+			}
+		}
+	}
+}
+
+// See test/go.sh.
+func TestRaceDetectorHasOneThreadInVirtualTime(t *testing.T) {
+	tests := repositoryTests(t)
+	flags, err := exec.Command("env", "GO=sh", "test/go.sh", "-c", `echo "$GOFLAGS"`, "-race").Output()
+	if !slices.Contains(strings.Fields(string(flags)), "-cpu=1") {
+		t.Errorf("with -race, GOFLAGS is %s (error: %v)", flags, err)
+	}
+	for _, r := range table {
+		g, ok := r.goTest()
+		if !ok || !g.has("-race") || g.value("-cpu") == "" {
+			continue
+		}
+		for _, test := range tests {
+			if !g.runs(test) {
+				continue
+			}
+			if texts, err := readPackage(test.dir); err != nil {
+				t.Fatal(err)
+			} else if test.isVirtual(texts) {
+				t.Errorf("%s uses virtual time in: %s", test.name, r.command)
 			}
 		}
 	}
