@@ -44,19 +44,26 @@ func mountTempFS(t *testing.T, kind string, megabytes int64) string {
 	return dir
 }
 
-// consumeDiskSpace grows a file until about left bytes remain free on the disk that holds dir.
-func consumeDiskSpace(t *testing.T, dir string, left int64) (name string) {
+// newFiller creates an empty file for consumeDiskSpace. On XFS, even that needs free space.
+func newFiller(t *testing.T, dir string) *os.File {
 	t.Helper()
 	file, err := os.CreateTemp(dir, "others")
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = file.Close() }) // normally closed already
+	return file
+}
+
+// consumeDiskSpace grows a file until about left bytes remain free on its disk, and closes it.
+func consumeDiskSpace(t *testing.T, file *os.File, left int64) {
+	t.Helper()
 	size := int64(0)
 	for piece := int64(8 << 20); piece >= 4096; {
 		if err := unix.Syncfs(int(file.Fd())); err != nil { // otherwise btrfs does not count the last allocation
 			t.Fatal(err)
 		}
-		free, err := DiskFree(dir)
+		free, err := DiskFree(filepath.Dir(file.Name()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +80,6 @@ func consumeDiskSpace(t *testing.T, dir string, left int64) (name string) {
 	if err := errors.Join(file.Sync(), file.Close()); err != nil {
 		t.Fatal(err)
 	}
-	return file.Name()
 }
 
 // Other processes fill the disk that holds the log. On every kind of file system, publishers block,
@@ -99,7 +105,7 @@ func TestDiskFullOnRealFilesystems(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := mountTempFS(t, tt.kind, tt.megabytes)
-			consumeDiskSpace(t, dir, 30<<20)
+			consumeDiskSpace(t, newFiller(t, dir), 30<<20)
 			if tt.prepare != nil {
 				tt.prepare(t, dir)
 			}
@@ -135,9 +141,11 @@ func fillAndDrain(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	defer lock.Close()
+	others := []*os.File{newFiller(t, dir), newFiller(t, dir)}
 	l, w := open(t, o)
+	defer func() { kill(l) }() // an open log would prevent the unmount
 	first := uint64(1)
-	for _, killed := range []bool{false, true} {
+	for i, killed := range []bool{false, true} {
 		last := publishUntilFull(l, w, first)
 		for !<-full {
 		}
@@ -145,7 +153,7 @@ func fillAndDrain(t *testing.T, dir string) {
 		if killed { // recovery needs some space on btrfs, where truncating a file frees none
 			left = 1 << 20
 		}
-		others := consumeDiskSpace(t, dir, left)
+		consumeDiskSpace(t, others[i], left)
 		if killed {
 			await(t, l, everything)
 			kill(l)
@@ -169,7 +177,7 @@ func fillAndDrain(t *testing.T, dir string) {
 		if err := l.Err(); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Remove(others); err != nil {
+		if err := os.Remove(others[i].Name()); err != nil {
 			t.Fatal(err)
 		}
 		await(t, l, w.publish([]uint64{2, last}, 0, "", 1000))
@@ -179,7 +187,6 @@ func fillAndDrain(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	l, w = open(t, o)
-	defer l.Close()
 	if len(w.live) != 2 {
 		t.Errorf("%d live messages, want 2", len(w.live))
 	}
@@ -229,7 +236,7 @@ func TestUnshare(t *testing.T) {
 	if err := file.Unshare(); err != nil {
 		t.Fatal(err)
 	}
-	consumeDiskSpace(t, dir, 0)
+	consumeDiskSpace(t, newFiller(t, dir), 0)
 	if err := write(); err != nil {
 		t.Error(err)
 	}
