@@ -24,6 +24,7 @@ type result struct {
 	seconds                   float64
 	stage, outcome, dir, test string
 	command                   string // repeats a failure
+	messages                  string // of a failed test, with tabs between them
 }
 
 func (r result) failed() bool { return r.outcome == fail }
@@ -31,7 +32,8 @@ func (r result) failed() bool { return r.outcome == fail }
 func save(name string, results []result) error {
 	var text []byte
 	for _, r := range results {
-		text = fmt.Appendf(text, "%.2f\t%s\t%s\t%s\t%s\t%s\n", r.seconds, r.stage, r.outcome, r.dir, r.test, r.command)
+		text = fmt.Appendf(text, "%.2f\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			r.seconds, r.stage, r.outcome, r.dir, r.test, r.command, r.messages)
 	}
 	return errors.Join(os.MkdirAll(resultsDir, 0o755), os.WriteFile(resultsDir+name+".tsv", text, 0o644))
 }
@@ -44,12 +46,12 @@ func load(stage string) (results []result) {
 		return missing
 	}
 	for line := range strings.Lines(string(text)) {
-		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+		f := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 7)
 		seconds, err := strconv.ParseFloat(f[0], 64)
-		if err != nil || len(f) != 6 {
+		if err != nil || len(f) != 7 {
 			return missing
 		}
-		results = append(results, result{seconds, f[1], f[2], f[3], f[4], f[5]})
+		results = append(results, result{seconds, f[1], f[2], f[3], f[4], f[5], f[6]})
 	}
 	return results
 }
@@ -105,6 +107,13 @@ func summarize(out io.Writer, results []result) bool {
 	// The other stages leave tests to the last one by design.
 	if names[skip] != nil && slices.ContainsFunc(results, func(r result) bool { return r.stage == full }) {
 		fmt.Fprintf(out, "\nSkipped in every run:\n  %s\n", strings.Join(names[skip], "\n  "))
+	}
+	// The nodes' logs bury these messages, and a CI service may keep only the end of the output.
+	for _, r := range results {
+		if r.messages != "" {
+			fmt.Fprintf(out, "\nLast messages of %s:\n  %s\n",
+				strings.TrimSpace(r.dir+" "+r.test), strings.ReplaceAll(r.messages, "\t", "\n  "))
+		}
 	}
 	if repeat != nil {
 		fmt.Fprintf(out, "\nTo repeat the failures:\n  %s\n", strings.Join(repeat, "\n  "))

@@ -39,7 +39,7 @@ func (r *runner) step(command string, do func() error) {
 		fmt.Fprintln(r.out, "FAIL:", err)
 		outcome = fail
 	}
-	r.results = append(r.results, result{time.Since(began).Seconds(), r.stage, outcome, "", "", command})
+	r.results = append(r.results, result{time.Since(began).Seconds(), r.stage, outcome, "", "", command, ""})
 }
 
 // test runs a Go test command and returns the results of its tests and packages. The command's own result is a
@@ -76,10 +76,10 @@ func (r *runner) test(g goTest) (results []result) {
 func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 	running := map[string]map[string][]byte{} // output by directory and test; the test "" is the package itself
 	finish := func(dir, test, outcome string, seconds float64) {
-		repeat := ""
+		var repeat, messages string
 		if outcome == fail {
 			fmt.Fprintf(r.out, "%s", running[dir][test])
-			repeatMessages(r.out, string(running[dir][test]))
+			messages = lastMessages(string(running[dir][test]))
 			again := g.only(dir).with("-count=1")
 			if top, _, _ := strings.Cut(test, "/"); top != "" {
 				again = again.with("-run=^" + top + "$")
@@ -87,7 +87,7 @@ func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 			repeat = again.String()
 		}
 		delete(running[dir], test)
-		results = append(results, result{seconds, r.stage, outcome, dir, test, repeat})
+		results = append(results, result{seconds, r.stage, outcome, dir, test, repeat, messages})
 	}
 	for lines := bufio.NewReader(events); ; {
 		line, err := lines.ReadBytes('\n')
@@ -133,11 +133,11 @@ func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 	}
 }
 
-var testMessage = regexp.MustCompile(`(?m)^ *(\w+_test\.go:\d+: |WARNING: DATA RACE|panic: ).{0,300}`)
+var testMessage = regexp.MustCompile(
+	`(?m)^ *(\w+_test\.go:\d+: |WARNING: DATA RACE|(panic|fatal error|SIG[A-Z]+|ThreadSanitizer): ).{0,300}`)
 
-// repeatMessages prints the last messages of a test again if its output is long, because the nodes' logs bury them.
-func repeatMessages(out io.Writer, output string) {
-	if all := testMessage.FindAllString(output, -1); all != nil && strings.Count(output, "\n") > 50 {
-		fmt.Fprintf(out, "Its last messages:\n%s\n", strings.Join(all[max(0, len(all)-5):], "\n"))
-	}
+// lastMessages returns the lines of a failed test's output that most likely name the cause, with tabs between them.
+func lastMessages(output string) string {
+	all := testMessage.FindAllString(output, -1)
+	return strings.Join(all[max(0, len(all)-5):], "\t")
 }

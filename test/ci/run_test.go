@@ -17,7 +17,7 @@ func TestVirtual(t *testing.T) { bubble(t) }
 func TestPass(t *testing.T) { t.Log("hidden") }
 func TestLong(t *testing.T) { if testing.Short() { t.SkipNow() } }
 func TestFail(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Error("the cause") }) }
-func TestCrash(t *testing.T) { println("last words"); os.Exit(3) }
+func TestCrash(t *testing.T) { println("last words\nSIGSEGV: crash"); os.Exit(3) }
 `
 
 func write(t *testing.T, name, text string) {
@@ -53,8 +53,12 @@ func TestFailuresAreReported(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	logged := out.Len()
 	if summarize(&out, append(load(unit), load(lint)...)) || strings.Contains(out.String(), "hidden") {
 		t.Errorf("the run passed, or shows the output of a test that passed:\n%s", &out)
+	}
+	if summary := out.String()[logged:]; !strings.Contains(summary, "the cause") || !strings.Contains(summary, "SIGSEGV") {
+		t.Errorf("the summary omits a cause:\n%s", summary)
 	}
 	for _, want := range []string{"the cause", "last words", "undefined: missing", "not defined: -no-such-flag",
 		`no test matches "TestVirtual/renamed"`, `
@@ -145,15 +149,5 @@ func TestProcess(*testing.T) { exec.Command(os.Getenv("LEVERET_BIN")).Run() }`)
 	err := r.coverage([]row{{unit, "", "go test ./cmd/..."}, {e2e, "", suite + "./s"}})
 	if err != nil || !summarize(&out, r.results) || !strings.Contains(out.String(), "66.7%") {
 		t.Errorf("want two of three statements covered (error: %v):\n%s", err, &out)
-	}
-}
-
-func TestBuriedMessageIsRepeated(t *testing.T) {
-	const cause = "    p_test.go:1: the cause\n"
-	var out strings.Builder
-	repeatMessages(&out, cause)
-	repeatMessages(&out, cause+strings.Repeat("        a log line\n", 100))
-	if out.String() != "Its last messages:\n"+cause {
-		t.Errorf("got %q", &out)
 	}
 }
