@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 // mountTempFS mounts a new file system of the given kind and returns its directory. It skips the
@@ -119,7 +121,7 @@ func reflinkLog(t *testing.T, dir string) {
 	t.Helper()
 	l, w := open(t, Options{FS: OS(dir), SegmentSize: 4 << 20})
 	for i := range uint64(200) {
-		await(t, l, w.publish([]uint64{1, 1_000_000 + i}, 0, "", 50_000))
+		awaitOrFail(t, l, w.publish([]uint64{1, 1_000_000 + i}, 0, "", 50_000))
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -134,8 +136,7 @@ func reflinkLog(t *testing.T, dir string) {
 // messages. It does so twice, the second time with a process kill before the drain.
 func fillAndDrain(t *testing.T, dir string) {
 	t.Helper()
-	full := make(chan bool, 100)
-	o := Options{FS: OS(dir), Locked: true, SegmentSize: 4 << 20, OnFull: func(now bool) { full <- now }}
+	o := Options{FS: OS(dir), Locked: true, SegmentSize: 4 << 20}
 	lock, err := LockDir(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -147,15 +148,13 @@ func fillAndDrain(t *testing.T, dir string) {
 	first := uint64(1)
 	for i, killed := range []bool{false, true} {
 		last := publishUntilFull(l, w, first)
-		for !<-full {
-		}
 		left := int64(0)
 		if killed { // recovery needs some space on btrfs, where truncating a file frees none
 			left = 1 << 20
 		}
 		consumeDiskSpace(t, others[i], left)
 		if killed {
-			await(t, l, everything)
+			awaitOrFail(t, l, everything)
 			kill(l)
 			l, w = open(t, o)
 			w.check(t)
@@ -166,21 +165,16 @@ func fillAndDrain(t *testing.T, dir string) {
 		w.settle(1, 1_000_000, 1_000_200) // see reflinkLog
 		for range 2 {                     // the log regains space although the other file stays
 			w.settle(1, first, last)
-			awaitOrStop(l, everything)
-			for l.Full() {
-				<-full
-			}
+			awaitOrFail(t, l, everything)
+			testwait.Eventually(t, "the log has space again", func() bool { return !l.Full() || l.Err() != nil })
 			first, last = last, publishUntilFull(l, w, last+1)
 		}
 		w.settle(1, first, last)
-		awaitOrStop(l, everything)
-		if err := l.Err(); err != nil {
-			t.Fatal(err)
-		}
+		awaitOrFail(t, l, everything)
 		if err := os.Remove(others[i].Name()); err != nil {
 			t.Fatal(err)
 		}
-		await(t, l, w.publish([]uint64{2, last}, 0, "", 1000))
+		awaitOrFail(t, l, w.publish([]uint64{2, last}, 0, "", 1000))
 		first = last
 	}
 	if err := l.Close(); err != nil {
@@ -204,6 +198,14 @@ func publishUntilFull(l *Log, w *owner, next uint64) uint64 {
 		next++
 	}
 	return next
+}
+
+// awaitOrFail waits until pos is durable, and ends the test if the log fails.
+func awaitOrFail(t *testing.T, l *Log, pos uint64) {
+	t.Helper()
+	if awaitOrStop(l, pos); l.Err() != nil {
+		t.Fatal(l.Err())
+	}
 }
 
 // kill stops the log as a process kill would.
