@@ -109,8 +109,10 @@ func summarize(out io.Writer, results []result) bool {
 		fmt.Fprintf(out, "\nSkipped in every run:\n  %s\n", strings.Join(names[skip], "\n  "))
 	}
 	// The nodes' logs bury these messages, and a CI service may keep only the end of the output.
+	shown := map[string]bool{}
 	for _, r := range results {
-		if r.messages != "" {
+		if top, _, _ := strings.Cut(r.test, "/"); r.messages != "" && !shown[r.dir+" "+top] {
+			shown[r.dir+" "+top] = true
 			fmt.Fprintf(out, "\nLast messages of %s:\n  %s\n",
 				strings.TrimSpace(r.dir+" "+r.test), strings.ReplaceAll(r.messages, "\t", "\n  "))
 		}

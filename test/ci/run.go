@@ -134,10 +134,10 @@ func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 }
 
 var testMessage = regexp.MustCompile(
-	`(?m)^ *(\w+_test\.go:\d+: |WARNING: DATA RACE|(panic|fatal error|SIG[A-Z]+|ThreadSanitizer): ).{0,300}`)
+	`(?m)^ *(\w+\.go:\d+: |WARNING: DATA RACE|(panic|fatal error|SIG[A-Z]+|ThreadSanitizer): ).{0,300}`)
 
 // lastMessages returns the lines of a failed test's output that most likely name the cause, with tabs between them.
 func lastMessages(output string) string {
 	all := testMessage.FindAllString(output, -1)
-	return strings.Join(all[max(0, len(all)-5):], "\t")
+	return strings.Join(all[max(0, len(all)-10):], "\t")
 }
