@@ -12,7 +12,8 @@ import (
 // Further replicas are added afterwards.
 //
 // In a cluster, the definition is marked first. Until a node learns that the replica exists, its
-// clients use the queue as before, which works as long as the home node is the leader.
+// clients use the queue as before, which works as long as the home node is the leader. New consumers
+// wait, because they could not follow the next leader.
 
 // convertAtStartup gives queues their first replicas. It runs before the log is replayed, because
 // the metadata determines how the log's records are treated.

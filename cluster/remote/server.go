@@ -163,6 +163,12 @@ func (s *Server) remove(rc *remoteConsumer) {
 // handleAttach attaches a consumer, immediately or when the leader is ready for new consumers.
 func (s *Server) handleAttach(a *attachRequest) error {
 	q, state := s.lookup(a.queueID)
+	// The other node did not know yet that the queue is replicated. Only a LeaderClient takes a consumer to the next
+	// leader, so that node must try again with one. A getter is replaced as soon as its node knows.
+	_, isPeer := s.backend.(Redirector) // neither a leader's Server nor a Loopback, whose leaders never change
+	if isPeer && q != nil && !a.getter && q.Options().Replicated {
+		q, state = nil, queueUnavailable
+	}
 	switch {
 	case state == queueOpening:
 		return errOpening

@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -151,6 +153,43 @@ func testMoveSurvivesKill(t *testing.T) {
 			publishRange(observer, queue, 500, 510)
 			consumeRange(observer, queue, 510)
 		}
+	}
+}
+
+// TestWaitingConsumersFollowAMove restarts the source before the queue has its first replica. The consumers that
+// waited for the source reach it before their nodes learn of that replica.
+func TestWaitingConsumersFollowAMove(t *testing.T) {
+	testcluster.Run(t, testWaitingConsumersFollowAMove)
+}
+
+func testWaitingConsumersFollowAMove(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	source, target := nodes[2], nodes[1]
+	source.open().Declare("q", true, nil)
+	source.startMove("q", target.name(1))
+	time.Sleep(100 * time.Millisecond) // the source stores the move
+	source.Kill()
+	var subscribing sync.WaitGroup
+	var deliveries [2]<-chan amqp.Delivery
+	var errs [2]error
+	for i, n := range nodes[:2] {
+		defer n.DelaySyncs(n.Process(), 100*time.Millisecond)() // delays the new definition
+		ch := n.open()
+		ch.Prefetch(1)
+		subscribing.Go(func() { deliveries[i], errs[i] = ch.Consume("q", "", false, false, false, false, nil) })
+	}
+	source.Start()
+	subscribing.Wait()
+	if err := errors.Join(errs[:]...); err != nil {
+		t.Fatal(err)
+	}
+	if target.awaitMoveEnd("q") != target.name(1) { // the restart can abort the move
+		target.mustRun("queues", "move q "+target.name(1))
+	}
+	target.open().Publish("q", amqp.Persistent, "a", "b")
+	for _, d := range deliveries {
+		client.Take(t, d, 1)
 	}
 }
 
