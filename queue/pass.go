@@ -199,6 +199,9 @@ func (q *Queue) applyEffects(w *workspace) {
 func (q *Queue) applyRareEffects(w *workspace) {
 	q.logRequeues(w, w.fx.Requeued)
 	q.reportTimeouts(w.fx.TimedOut)
+	if w.fx.Overflowed {
+		q.fullUntil = q.now(w) + int64(fullAfterOverflow)
+	}
 	if w.fx.ActiveChanged {
 		for _, c := range q.consumers {
 			if c != nil {

@@ -75,7 +75,7 @@ func NewProxy(o Options, remote Remote) *Queue {
 	if o.Memory == nil {
 		o.Memory = new(MemoryPool)
 	}
-	q := &Queue{opt: o, closed: true, timing: timing{o.Clock.Now(), noDeadline}}
+	q := &Queue{opt: o, traits: traits{closed: true}, timing: timing{o.Clock.Now(), noDeadline, 0}}
 	q.proxy.Store(&proxyState{Remote: remote})
 	q.settings = o.Arguments.Settings
 	q.initStream()

@@ -97,19 +97,19 @@ type Queue struct {
 	work   *workRuntime // nil unless the queue uses work queue features
 	demand *demandWatch // nil unless the queue is federated
 	table  TableIndex   // nil unless the queue is a table whose index is loaded
-	closed bool         // deleted, closed or a proxy: the queue ignores all message traffic
 	// annotations is nil until a consumer annotates a message.
 	annotations *annotationTable
 	queueStats
 }
 
-// traits caches flags that the message path checks. Most are computed by Queue.deriveConfig.
+// traits holds the flags that the message path checks. Most are computed by Queue.deriveConfig.
 type traits struct {
 	nodeTimeout    time.Duration // Options.ConsumerTimeout, or the value from SetConsumerTimeout
 	countsRequeues bool          // same as config.CountRequeues
 	plain          bool          // publishing can skip applyFeatures
 	persistAll     bool          // see Persist
 	showsCount     bool          // deliveries carry x-delivery-count
+	closed         bool          // deleted, closed or a proxy: the queue ignores all message traffic
 }
 
 // New returns an empty queue. To recover a durable queue at startup, replay its log records with
@@ -122,7 +122,7 @@ func New(o Options) *Queue {
 		o.ArenaBytes = defaultArenaBytes
 	}
 	q := &Queue{opt: o, logged: o.Durable && !o.Exclusive && o.Log != nil,
-		timing: timing{o.Clock.Now(), noDeadline}, traits: traits{nodeTimeout: o.ConsumerTimeout}}
+		timing: timing{o.Clock.Now(), noDeadline, 0}, traits: traits{nodeTimeout: o.ConsumerTimeout}}
 	q.settings = o.Arguments.Settings
 	q.initStream()
 	config := q.deriveConfig()

@@ -155,6 +155,7 @@ type effects struct {
 	More         bool // the step limit was reached; apply doTick, or repeat the command from Seq
 
 	ActiveChanged bool // another consumer may have become the single active consumer
+	Overflowed    bool // the length limit refused or displaced a message
 
 	Touched     []uint32         // slots of the consumers that have new messages to send
 	Removed     []removedMessage // messages whose contents must be freed
@@ -169,13 +170,13 @@ func (fx *effects) reset() {
 	fx.Refused, fx.Duplicate, fx.AutoDelete, fx.QueueExpired, fx.More = false, false, false, false, false
 	fx.Touched, fx.Removed, fx.DeadLetters = fx.Touched[:0], fx.Removed[:0], fx.DeadLetters[:0]
 	fx.Requeued, fx.TimedOut, fx.Finished = fx.Requeued[:0], fx.TimedOut[:0], fx.Finished[:0]
-	fx.ActiveChanged = false
+	fx.ActiveChanged, fx.Overflowed = false, false
 }
 
 // hasRare reports whether there are effects for the caller other than Removed and Touched.
 func (fx *effects) hasRare() bool {
 	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished) != 0 ||
-		fx.AutoDelete || fx.QueueExpired || fx.ActiveChanged
+		fx.AutoDelete || fx.QueueExpired || fx.ActiveChanged || fx.Overflowed
 }
 
 // touch records that the consumer in slot has something to send.

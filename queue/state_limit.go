@@ -47,7 +47,7 @@ func (s *state) refuseIfFull(c *command, fx *effects) bool {
 	if l.Overflow == DropHead || !s.wouldOverflow(bodySize(c.Size, c.Meta)) {
 		return false
 	}
-	fx.Refused = true
+	fx.Refused, fx.Overflowed = true, true
 	if l.Overflow == RejectPublishDLX && s.config.DeadLetter {
 		fx.Seq, _ = s.index.push(entry{c.Loc, c.Size, c.Meta&^metaPersistent | statusLeaving}, noDeadline)
 		s.leaving++
@@ -74,6 +74,7 @@ func (s *state) trimToLimit(now int64, fx *effects) {
 		e := s.index.entry(seq)
 		s.takeHead(seq, e, statusFree)
 		s.deadLetterOrDrop(seq, e, reasonMaxLength, fx)
+		fx.Overflowed = true
 	}
 	if s.timed > 0 {
 		s.expire(now, fx)

@@ -48,6 +48,25 @@ func TestDropHead(t *testing.T) {
 	equal(t, f.log.liveRefs(), 0)
 }
 
+// A queue that keeps overflowing is below its limit after each delivery.
+func TestQueueCountsAsFullJustAfterAnOverflow(t *testing.T) {
+	for _, overflow := range []string{"drop-head", "reject-publish", "reject-publish-dlx"} {
+		for _, limit := range []string{"x-max-length", "x-max-length-bytes"} {
+			f := newFixture(t, true, table(limit, int32(2), "x-overflow", overflow))
+			f.publish("1")
+			equal(t, f.q.Diagnostics().Full, false)
+			f.publish("2", "3")
+			f.get(f.q.NewGetter(), true)
+			equal(t, f.q.Diagnostics().Full, true)
+			f.sched.advance(time.Second)
+			equal(t, f.q.Diagnostics().Full, false)
+			f.publish("4", "5")
+			f.q.Purge()
+			equal(t, f.q.Diagnostics().Full, false)
+		}
+	}
+}
+
 // TestDropHeadByBytes checks that only body bytes count, and that a single message can be too large
 // for the queue, as observed in RabbitMQ.
 func TestDropHeadByBytes(t *testing.T) {

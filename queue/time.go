@@ -17,8 +17,9 @@ type Clock interface {
 
 // timing holds a queue's time base and its scheduled Tick.
 type timing struct {
-	epoch    time.Time // the origin of state machine time
-	nextTick int64     // time of the scheduled Tick, or noDeadline
+	epoch     time.Time // the origin of state machine time
+	nextTick  int64     // time of the scheduled Tick, or noDeadline
+	fullUntil int64     // see fullAfterOverflow
 }
 
 // now returns the time of the pass in state machine time. The clock is read at most once per pass,

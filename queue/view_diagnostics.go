@@ -11,7 +11,7 @@ type Diagnostics struct {
 	Exclusive        bool             // the queue has an exclusive consumer
 	SingleActive     bool             // the queue has a single active consumer
 	Limit            *Limit           // length limit; nil means none
-	Full             bool             // even a message with an empty body would exceed the limit
+	Full             bool             // any message would exceed the limit, or one has just exceeded it
 	ConsumerStatuses []ConsumerStatus // at most 1000 consumers
 	Priorities       []PriorityCount  // priorities that have ready messages, highest first
 	// ExpiredBehindHead is the number of ready messages that are past their deadline but cannot
@@ -64,6 +64,10 @@ const (
 	maxRedeliveryScan   = 4096
 )
 
+// fullAfterOverflow is how long a queue counts as full after it has overflowed. A snapshot alone would miss it: each
+// delivery makes space for a moment, and a limit in bytes is never exceeded between two passes.
+const fullAfterOverflow = time.Second
+
 // Diagnostics returns a snapshot of the queue. It has no side effects.
 func (q *Queue) Diagnostics() Diagnostics { return q.diagnostics(true) }
 
@@ -82,7 +86,7 @@ func (q *Queue) diagnostics(scanMessages bool) Diagnostics {
 		d.NoConsumersSince = q.wallTime(s.unusedSince)
 	}
 	if d.Limit != nil {
-		d.Full = s.wouldOverflow(0)
+		d.Full = s.wouldOverflow(0) || s.ready > 0 && int64(d.Now.Sub(q.epoch)) < q.fullUntil
 	}
 	if len(s.retries) > 0 && s.delayed > s.scheduled() {
 		d.NextRetry = q.wallTime(s.retries[0].At)
