@@ -79,10 +79,15 @@ func (l *tappedLink) SendLazy(kind byte, encode func([]byte) []byte) error {
 
 // startQuiesced starts three nodes without clients, waits until the group is idle, and taps the
 // connections from the leader to its followers.
-func startQuiesced(protocol int) (tc *testCluster, leader *replica, links []*tappedLink) {
+func startQuiesced(t *testing.T, protocol int) (tc *testCluster, leader *replica, links []*tappedLink) {
+	t.Helper()
 	tc, leader = startThreeNodes()
+	term := leader.hard.term
 	tc.stopClients()
 	wait(15 * time.Second)
+	if leader.hard.term != term {
+		t.Error("the group held an election while it became idle")
+	}
 	leader.n.mu.Lock()
 	defer leader.n.mu.Unlock()
 	for node, p := range tc.at(leader.n.opts.NodeID).out {
@@ -121,7 +126,7 @@ func (tc *testCluster) expectQuiesced(t *testing.T, leader *replica, term uint64
 
 func TestIdleGroupSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(remote.Protocol4)
+		tc, leader, links := startQuiesced(t, remote.Protocol4)
 		defer tc.crashAll()
 		term := leader.hard.term
 		wait(10 * time.Minute)
@@ -140,7 +145,7 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 // Followers before protocol 4 hold an election after 25 s without a heartbeat.
 func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(remote.Protocol3)
+		tc, leader, links := startQuiesced(t, remote.Protocol3)
 		defer tc.crashAll()
 		leader.n.WakeReplicas() // as the start of a session does
 		wait(time.Minute)
@@ -153,24 +158,27 @@ func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
 }
 
 // The commit index must reach the followers ahead of bulk traffic. They would otherwise time out.
+// Whether they do depends on their random timeouts, so the test tries several delays.
 func TestCongestedLinkCausesNoElectionInAnIdleGroup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(remote.Protocol4)
-		defer tc.crashAll()
-		for _, l := range links {
-			l.bulkDelay = 8 * time.Second
-		}
-		term := leader.hard.term
-		leader.appendEmptyEntry()
-		wait(time.Minute)
-		tc.expectQuiesced(t, leader, term)
-	})
+	for delay := 8 * time.Second; delay < 9*time.Second; delay += 100 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			tc, leader, links := startQuiesced(t, remote.Protocol4)
+			defer tc.crashAll()
+			for _, l := range links {
+				l.bulkDelay = delay
+			}
+			term := leader.hard.term
+			leader.appendEmptyEntry()
+			wait(time.Minute)
+			tc.expectQuiesced(t, leader, term)
+		})
+	}
 }
 
 // The leader's node stays reachable, so only KindLeaderGone tells the followers.
 func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(remote.Protocol4)
+		tc, leader, links := startQuiesced(t, remote.Protocol4)
 		defer tc.crashAll()
 		leader.withRaft(func() { leader.fail(errLost) })
 		synctest.Wait() // at the next tick, a query for the leader would wake the followers too
@@ -192,7 +200,7 @@ func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 // The frozen leader suspects no node, and never receives the messages of the next leader's election.
 func TestQuiescedLeaderLearnsThatItWasDeposed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, old, _ := startQuiesced(remote.Protocol4)
+		tc, old, _ := startQuiesced(t, remote.Protocol4)
 		defer tc.crashAll()
 		node := old.n.opts.NodeID
 		tc.isolate(node, true)
@@ -218,7 +226,7 @@ func TestQuiescedLeaderLearnsThatItWasDeposed(t *testing.T) {
 func TestFailoverNeedsNoRetry(t *testing.T) {
 	for variant := range 4 {
 		synctest.Test(t, func(t *testing.T) {
-			tc, leader, links := startQuiesced(remote.Protocol4)
+			tc, leader, links := startQuiesced(t, remote.Protocol4)
 			defer tc.crashAll()
 			tc.lag = 0
 			links[variant%2].hold(true)
@@ -256,7 +264,7 @@ func TestFailoverSpreadsLeaders(t *testing.T) {
 
 func TestRoundsGoImmediatelyOnlyToTheFasterFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(remote.Protocol4)
+		tc, leader, links := startQuiesced(t, remote.Protocol4)
 		defer tc.crashAll()
 		tc.lag = 0
 		term := leader.hard.term
