@@ -9,9 +9,10 @@ import (
 	"testing"
 )
 
+// The flag's name is split, or make stress would pass that flag to this package too.
 const sample = `package p
 import ("flag"; "os"; "testing"; "testing/synctest")
-var _ = flag.Int("seed", 0, "")
+var _ = flag.Int("se` + `ed", 0, "")
 func bubble(t *testing.T) { synctest.Test(t, func(*testing.T) {}) }
 func TestVirtual(t *testing.T) { bubble(t) }
 func TestPass(t *testing.T) { t.Log("hidden") }
