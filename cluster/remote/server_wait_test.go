@@ -195,3 +195,15 @@ func TestConfirmOfAnEarlierSessionIsDropped(t *testing.T) {
 		t.Errorf("the frames are %v, want one msgBatchFailed", to)
 	}
 }
+
+func TestReplicatedQueueRefusesAPeersConsumer(t *testing.T) {
+	l := NewLoopback()
+	l.Start(struct {
+		Backend
+		Redirector
+	}{Backend: newStableLeader().oneQueue})
+	defer l.Close()
+	r := sendRequests(queue.NewProxy(queueOptions(nil), l.Remote(7, "/", "q")))
+	l.Settle()
+	r.expect(t, "ok", "retry", "ok")
+}
