@@ -13,7 +13,7 @@ import (
 //
 // In a cluster, the definition is marked first. Until a node learns that the replica exists, its
 // clients use the queue as before, which works as long as the home node is the leader. New consumers
-// wait, because they could not follow the next leader.
+// could not follow the next leader, so they wait, or get an error on a node of protocol 1.
 
 // convertAtStartup gives queues their first replicas. It runs before the log is replayed, because
 // the metadata determines how the log's records are treated.
