@@ -198,28 +198,31 @@ func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 }
 
 // The frozen leader suspects no node, and never receives the messages of the next leader's election.
+// That leader's announcement sometimes wakes the group by itself, so one variant drops it too.
 func TestQuiescedLeaderLearnsThatItWasDeposed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		tc, old, _ := startQuiesced(t, remote.Protocol4)
-		defer tc.crashAll()
-		node := old.n.opts.NodeID
-		tc.isolate(node, true)
-		wait(time.Minute)
-		for _, tn := range tc.running() {
-			if p := tn.out[node]; p != nil {
-				p.mu.Lock()
-				p.frames = slices.DeleteFunc(p.frames, func(f []byte) bool { return f[0] == KindRaft })
-				p.mu.Unlock()
+	for _, lost := range [][]byte{{KindRaft}, {KindRaft, KindLeader}} {
+		synctest.Test(t, func(t *testing.T) {
+			tc, old, _ := startQuiesced(t, remote.Protocol4)
+			defer tc.crashAll()
+			node := old.n.opts.NodeID
+			tc.isolate(node, true)
+			wait(time.Minute)
+			for _, tn := range tc.running() {
+				if p := tn.out[node]; p != nil {
+					p.mu.Lock()
+					p.frames = slices.DeleteFunc(p.frames, func(f []byte) bool { return slices.Contains(lost, f[0]) })
+					p.mu.Unlock()
+				}
 			}
-		}
-		tc.isolate(node, false)
-		wait(time.Minute)
-		if old.isLeader {
-			t.Fatal("the old leader still leads")
-		}
-		next := tc.leader().node.replica(testQueueID)
-		tc.expectQuiesced(t, next, next.hard.term)
-	})
+			tc.isolate(node, false)
+			wait(time.Minute)
+			if old.isLeader {
+				t.Fatal("the old leader still leads")
+			}
+			next := tc.leader().node.replica(testQueueID)
+			tc.expectQuiesced(t, next, next.hard.term)
+		})
+	}
 }
 
 // The first attempt must succeed, whichever follower notices the failure first or lacks an entry.
