@@ -29,7 +29,7 @@ func (q *queueRef) info() QueueInfo {
 // queue is being deleted, it returns false and does not call reply.
 func (s *Session) touch(q *queueRef, m *QueueDeclare, reply func(QueueInfo, error)) bool {
 	if q.clientQueue.Remote() != nil {
-		s.b.retryWhileHomeDown(func(retry func(error) bool) { s.touchRemote(q, m, retry, reply) })
+		s.retryWhileHomeDown(func(retry func(error) bool) { s.touchRemote(q, m, retry, reply) })
 		return true
 	}
 	if !q.Touch() {

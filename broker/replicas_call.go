@@ -20,12 +20,16 @@ const (
 	// in RabbitMQ 4. A restarting node is back within that time, and an error would stop some
 	// clients permanently, such as Celery workers.
 	homeNodeTimeout = time.Minute
+	// abandonedWait is what remains of that time once the session's context has ended. At shutdown, the
+	// client thus sees its connection close, and not the error.
+	abandonedWait = time.Second
 )
 
 // retryWhileHomeDown calls try, which passes its error to retry. If the error means that the
 // queue's home node is down and homeNodeTimeout has not passed, retry schedules another call of try
 // and returns true. Otherwise it returns false, and try must report its result.
-func (b *Broker) retryWhileHomeDown(try func(retry func(error) bool)) {
+func (s *Session) retryWhileHomeDown(try func(retry func(error) bool)) {
+	b, ctx := s.b, s.context()
 	until := b.opt.Clock.Now().Add(homeNodeTimeout)
 	var retry func(error) bool
 	retry = func(err error) bool {
@@ -34,6 +38,9 @@ func (b *Broker) retryWhileHomeDown(try func(retry func(error) bool)) {
 		homeDown := errors.As(err, &e) && e.Code == message.NotFound && errors.Is(err, queue.ErrNodeDown)
 		if !homeDown || b.opt.Clock.Now().After(until) || b.isClosing() {
 			return false
+		}
+		if soon := b.opt.Clock.Now().Add(abandonedWait); ctx.Err() != nil && soon.Before(until) {
+			until = soon // a shutdown waits for the sessions before it closes the broker
 		}
 		b.opt.Clock.AfterFunc(leaderRetryInterval, func() {
 			if b.isClosing() {

@@ -25,7 +25,7 @@ type SessionOptions struct {
 	// ClientID is the client ID of an MQTT connection, which topic permissions may refer to.
 	ClientID string
 	// Context is cancelled when the session's caller stops waiting, which also cancels requests to
-	// the authorization backend. If it is nil, only the backend's own timeouts apply.
+	// the authorization backend and waits for a home node. If it is nil, only their own timeouts apply.
 	Context context.Context
 	// Close closes the connection with an error, and may be called from any goroutine. It is nil
 	// for a session without a connection. Such a session is exempt from connection limits and
@@ -114,7 +114,7 @@ func (b *Broker) hasVHost(vhost string) bool {
 	return b.vhosts[vhost] != nil
 }
 
-// context returns the context for blocking requests to the authorization backend.
+// context returns the context for the session's waits; see SessionOptions.Context.
 func (s *Session) context() context.Context {
 	if s.opt.Context == nil {
 		return context.Background()
@@ -257,7 +257,7 @@ func (s *Session) Consume(name string, o queue.ConsumerOptions) (c *queue.Consum
 // ConsumeAsync is like Consume, for callers that must not block. It calls reply once the consumer
 // is attached: immediately for a local queue, or on another goroutine for a remote one.
 func (s *Session) ConsumeAsync(name string, o queue.ConsumerOptions, reply func(*queue.Consumer, error)) {
-	s.b.retryWhileHomeDown(func(retry func(error) bool) {
+	s.retryWhileHomeDown(func(retry func(error) bool) {
 		q, err := s.Queue(name, Read)
 		if err != nil {
 			reply(nil, err)

@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/amqp10test"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -136,5 +140,51 @@ func testMirroredQueueReportsRemovedMessages(t *testing.T) {
 				t.Errorf("%s through node %d: got %d messages and the error %v, want 3", name, i, count, err)
 			}
 		}
+	}
+}
+
+// Declares and new consumers wait a minute for the home node of their queue, but must not delay a shutdown.
+func TestShutdownEndsTheWaitForAHomeNode(t *testing.T) {
+	for name, request := range map[string]func(n *node, waiting *sync.WaitGroup){
+		"AMQP 0-9-1": func(n *node, waiting *sync.WaitGroup) {
+			ch := n.open()
+			waiting.Go(func() {
+				_, err := ch.Consume("q", "", false, false, false, false, nil)
+				if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.ConnectionForced {
+					n.t.Errorf("basic.consume returned %v, want code 320", err)
+				}
+			})
+		},
+		"AMQP 1.0 attach": func(n *node, waiting *sync.WaitGroup) {
+			s := n.dialAMQP10().Begin()
+			waiting.Go(func() { _, _ = s.Receiver("/queues/q") })
+		},
+		"AMQP 1.0 declare": func(n *node, waiting *sync.WaitGroup) {
+			s := n.dialAMQP10().Begin()
+			waiting.Go(func() { _ = s.Request("PUT", "/queues/q", amqp10test.Map{"durable": true}) })
+		},
+		"shovel": func(n *node, _ *sync.WaitGroup) {
+			n.setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "q", "src-predeclared": true,
+				"dest-uri": "amqp://", "dest-exchange": "amq.fanout"})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
+				nodes := startClusterWith(t, 3, "enabled_plugins = rabbitmq_shovel\n")
+				awaitVoters(t, nodes)
+				nodes[2].open().Declare("q", true, nil)
+				nodes[2].Stop()
+				var waiting sync.WaitGroup
+				defer waiting.Wait()
+				request(nodes[0], &waiting)
+				time.Sleep(5 * time.Second)
+				began := time.Now()
+				nodes[0].Stop()
+				nodes[1].Stop() // the shovel runs on either node
+				if took := time.Since(began); took > 40*time.Second {
+					t.Errorf("the nodes stopped only after %v", took)
+				}
+			})
+		})
 	}
 }
