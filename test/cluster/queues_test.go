@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -163,7 +164,15 @@ func TestShutdownEndsTheWaitForAHomeNode(t *testing.T) {
 			s := n.dialAMQP10().Begin()
 			waiting.Go(func() { _ = s.Request("PUT", "/queues/q", amqp10test.Map{"durable": true}) })
 		},
-		"shovel": func(n *node, _ *sync.WaitGroup) {
+		"HTTP declare": func(n *node, waiting *sync.WaitGroup) {
+			waiting.Go(func() {
+				_, err := n.Request("PUT", ":15672/api/queues/%2f/q", `{"durable":true}`)
+				if err == nil || !strings.Contains(err.Error(), "503") {
+					n.t.Errorf("the request returned %v, want status 503", err)
+				}
+			})
+		},
+		"shovel declare": func(n *node, _ *sync.WaitGroup) {
 			n.setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "q", "src-predeclared": true,
 				"dest-uri": "amqp://", "dest-exchange": "amq.fanout"})
 		},
