@@ -1,8 +1,6 @@
 package mgmt
 
 import (
-	"time"
-
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
@@ -60,9 +58,6 @@ func (c *request) readObjectInVHost(required ...string) (jsonBody, error) {
 	return c.readObject(required...)
 }
 
-// shutdownGrace is how long a shutdown waits for a topology change, which may itself wait a minute for another node.
-const shutdownGrace = 2 * time.Second
-
 // changeTopology runs a topology change in a new session, and waits until the change is stored.
 func (c *request) changeTopology(change func(s *broker.Session, reply func(error))) error {
 	s, err := c.openSession()
@@ -77,13 +72,6 @@ func (c *request) changeTopology(change func(s *broker.Session, reply func(error
 		return fromAMQPError(err)
 	case <-c.r.Context().Done():
 		return c.r.Context().Err()
-	case <-c.srv.shutdownCtx.Done():
-	}
-	select {
-	case err := <-done:
-		return fromAMQPError(err)
-	case <-time.After(shutdownGrace):
-		return unavailable("the node is shutting down, and the change may not be stored; repeat the request")
 	}
 }
 

@@ -233,6 +233,54 @@ func TestShutdownEndsStreams(t *testing.T) {
 	})
 }
 
+// A request may finish during a shutdown. One that does not must leave the rest of the deadline to links and clients.
+func TestShutdownAbortsSlowRequests(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		quick, slow := ts.dial(), ts.dial()
+		for _, c := range []net.Conn{quick, slow} {
+			send(c, "PUT /api/queues/%2f/q"+asGuest+"Content-Length: 2\r\n\r\n{")
+		}
+		synctest.Wait()
+		response := make(chan []byte, 1)
+		time.AfterFunc(2*time.Second, func() {
+			send(quick, "}")
+			all, _ := io.ReadAll(quick)
+			response <- all
+		})
+		ctx, cancel := context.WithTimeout(ts.t.Context(), 4*time.Second)
+		defer cancel()
+		if err := ts.Shutdown(ctx); err != nil {
+			ts.t.Error(err)
+		}
+		if got := string(<-response); !strings.HasPrefix(got, "HTTP/1.1 201") {
+			ts.t.Errorf("the quick request got %q, want status 201", got)
+		}
+		if got, _ := io.ReadAll(slow); len(got) > 0 {
+			ts.t.Errorf("the slow request got %q, want a closed connection", got)
+		}
+	})
+}
+
+// A handler that has not read the request's body does not learn from package http that the connection is closed.
+func TestWaitOutlastsAbortedRequests(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		finished := false
+		ts.http.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			<-r.Context().Done()
+			time.Sleep(time.Second)
+			finished = true
+		})
+		send(ts.dial(), "POST /"+asGuest+"Content-Length: 2\r\n\r\n{}")
+		synctest.Wait()
+		if err := ts.Shutdown(ts.t.Context()); err != nil {
+			ts.t.Error(err)
+		}
+		if ts.Wait(); !finished {
+			ts.t.Error("the handler is still running")
+		}
+	})
+}
+
 // TestEventStreamsAreLimited checks the limit on event streams, and that a stream frees its slot
 // when the client disconnects or the user is deleted.
 func TestEventStreamsAreLimited(t *testing.T) {

@@ -38,7 +38,7 @@ func TestInactivityTimeout(t *testing.T) {
 		{"handler with its own deadline", 2 * time.Minute, time.Hour, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &Server{opt: Options{Logger: slog.New(slog.DiscardHandler)}}
+			s := &Server{requestCtx: t.Context(), opt: Options{Logger: slog.New(slog.DiscardHandler)}}
 			h := s.newTunedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				if c.ownDeadline > 0 {
 					_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(c.ownDeadline))

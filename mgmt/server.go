@@ -36,6 +36,9 @@ type Server struct {
 	messageReads           diskwait.Group     // for lists and findings, which hold a render slot or the feed's lock
 	shutdownCtx            context.Context    // cancelled by Shutdown
 	stop                   context.CancelFunc // cancels shutdownCtx
+	requestCtx             context.Context    // the parent of the contexts of clients' requests
+	abortRequests          context.CancelFunc // cancels requestCtx
+	connections            sync.WaitGroup     // counts a connection until its last handler has returned
 	wg                     sync.WaitGroup
 }
 
@@ -47,6 +50,7 @@ const (
 	readTimeout         = time.Minute
 	writeTimeout        = 5 * time.Minute
 	idleTimeout         = time.Minute
+	shutdownGrace       = 3 * time.Second
 )
 
 // New returns a Server for opt.Broker. The Server samples statistics in the background until
@@ -65,6 +69,7 @@ func New(opt Options) *Server {
 		s.resourceUsage, s.feed.resetIfIdle
 	s.feed.diagnoser = &diagnoser{opt.Broker, s.samples, opt.Clients, &s.opt.Node, opt.Links, &s.messageReads}
 	s.shutdownCtx, s.stop = context.WithCancel(context.Background())
+	s.requestCtx, s.abortRequests = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.samples.run(s.shutdownCtx) })
 	if opt.Peers != nil {
 		s.wg.Go(func() { s.reportStreams(s.shutdownCtx) })
@@ -74,7 +79,7 @@ func New(opt Options) *Server {
 	s.http, s.https = s.newTunedServer(public, opt.API.HTTP), s.newTunedServer(public, opt.API.HTTPS)
 	s.control = s.newHTTPServer(opt.API.withProcessHandler(s.api))
 	s.control.BaseContext = func(net.Listener) context.Context {
-		return context.WithValue(context.Background(), controlKey{}, true)
+		return context.WithValue(s.requestCtx, controlKey{}, true)
 	}
 	scrapes := s.MetricsHandler()
 	s.metrics = s.newTunedServer(scrapes, opt.Metrics.HTTP)
@@ -87,7 +92,17 @@ func (s *Server) newHTTPServer(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: readHeaderTimeout,
 		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
-		ErrorLog: slog.NewLogLogger(s.opt.Logger.Handler(), slog.LevelDebug),
+		ErrorLog:    slog.NewLogLogger(s.opt.Logger.Handler(), slog.LevelDebug),
+		BaseContext: func(net.Listener) context.Context { return s.requestCtx },
+		ConnState: func(_ net.Conn, state http.ConnState) {
+			switch state {
+			case http.StateNew:
+				s.connections.Add(1)
+			case http.StateClosed, http.StateHijacked:
+				s.connections.Done()
+			case http.StateActive, http.StateIdle:
+			}
+		},
 	}
 }
 
@@ -112,25 +127,32 @@ func serve(h *http.Server, l net.Listener) error {
 	return nil
 }
 
-// Shutdown stops the Server. It waits for requests in flight until ctx is done, and then closes
-// their connections.
+// Shutdown stops the Server. It waits for requests in flight for shutdownGrace, and then closes their connections:
+// a request may wait indefinitely, and links and clients need the rest of the node's deadline. It fails only if ctx
+// ends first.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.stop()
 	defer s.wg.Wait()
-	s.peerRequests.Lock() // waits for peer requests in flight
-	defer s.peerRequests.Unlock()
-	var all error
+	defer s.abortRequests() // after the connections are closed, so that no client gets a partial result
+	grace, cancel := context.WithTimeout(ctx, shutdownGrace)
+	defer cancel()
+	var err error
 	for _, h := range []*http.Server{s.http, s.https, s.metrics, s.secureMetrics, s.control} {
-		if err := h.Shutdown(ctx); err != nil {
-			all = errors.Join(all, err)
+		if h.Shutdown(grace) != nil {
+			err = ctx.Err()
 			_ = h.Close() // abort the remaining requests
 		}
 	}
-	return all
+	return err
 }
 
-// CloseDiskReads waits, after Shutdown, for the disk reads that requests have abandoned.
-func (s *Server) CloseDiskReads() { s.messageReads.Close() }
+// Wait waits, after Shutdown, for aborted requests and for the disk reads that requests have abandoned.
+func (s *Server) Wait() {
+	s.peerRequests.Lock() // waits for peer requests in flight
+	defer s.peerRequests.Unlock()
+	s.connections.Wait()
+	s.messageReads.Close()
+}
 
 // router returns the handler for the route table, the sign-on paths and the management UI.
 //

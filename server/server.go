@@ -631,7 +631,7 @@ func (s *Server) release(ctx context.Context) error {
 	s.wg.Wait()
 	s.freeSpace.reads.Close() // after the front ends, so that a disk that hangs keeps no client connected
 	if s.web.mgmt != nil {
-		s.web.mgmt.CloseDiskReads()
+		s.web.mgmt.Wait()
 	}
 	if s.groups != nil {
 		s.groups.Close()

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -166,9 +165,8 @@ func TestShutdownEndsTheWaitForAHomeNode(t *testing.T) {
 		},
 		"HTTP declare": func(n *node, waiting *sync.WaitGroup) {
 			waiting.Go(func() {
-				_, err := n.Request("PUT", ":15672/api/queues/%2f/q", `{"durable":true}`)
-				if err == nil || !strings.Contains(err.Error(), "503") {
-					n.t.Errorf("the request returned %v, want status 503", err)
+				if _, err := n.Request("PUT", ":15672/api/queues/%2f/q", `{"durable":true}`); err == nil {
+					n.t.Error("the request succeeded")
 				}
 			})
 		},

@@ -21,8 +21,9 @@ import (
 	"github.com/leveretmq/leveret/server"
 )
 
-// shutdownTimeout limits a graceful shutdown of the broker.
-const shutdownTimeout = 10 * time.Second
+// shutdownTimeout limits a graceful shutdown of the broker. It exceeds the sum of the waits for HTTP requests (3 s),
+// links (5 s) and clients (5 s).
+const shutdownTimeout = 15 * time.Second
 
 // node is the process of `leveret server`. It outlives the broker, which the CLI tools can stop and
 // start. Only the goroutine that calls run modifies its fields.
