@@ -19,7 +19,7 @@ services:
     volumes:
       - data:/var/lib/rabbitmq
     restart: unless-stopped
-    stop_grace_period: 15s
+    stop_grace_period: 30s
     ulimits:
       nofile: 1048576
 

@@ -56,7 +56,7 @@ func (s *Server) PeerHandler() http.Handler {
 		}
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
-		defer context.AfterFunc(s.shutdownCtx, func() { // Wait waits for this request
+		defer context.AfterFunc(s.shutdownCtx, func() { // the request must not delay a shutdown
 			cancel()
 			out := http.NewResponseController(w)
 			_, _ = out.SetReadDeadline(time.Unix(1, 0)), out.SetWriteDeadline(time.Unix(1, 0))

@@ -137,7 +137,7 @@ func TestCompose(t *testing.T) {
 			t.Errorf("port %s is mapped to %s; the image exposes %q", m[1], m[2], exposed)
 		}
 	}
-	for _, want := range []string{"build: .", `"127.0.0.1:5672:5672"`, ":" + strings.Join(dockerfileValues(t, "VOLUME"), ""), "RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS", "stop_grace_period: 15s"} {
+	for _, want := range []string{"build: .", `"127.0.0.1:5672:5672"`, ":" + strings.Join(dockerfileValues(t, "VOLUME"), ""), "RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS", "stop_grace_period: 30s"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%q is missing", want)
 		}
