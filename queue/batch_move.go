@@ -71,17 +71,24 @@ func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
 // Reserve hides a ready message from consumers while it is being moved to another node. The caller
 // must then either remove it with Batch.Move or call Unreserve. Reserve returns false if the
 // message is no longer ready.
-func (q *Queue) Reserve(seq uint64) (reserved bool) {
+func (q *Queue) Reserve(seq uint64) bool { return q.reserve(doReserve, seq) }
+
+// ReserveDelayed is Reserve for a message that is scheduled or waits for a retry. It also returns false
+// if the message expires before it is due, or is a retry in a queue with ordered groups.
+func (q *Queue) ReserveDelayed(seq uint64) bool { return q.reserve(doReserveDelayed, seq) }
+
+func (q *Queue) reserve(kind Kind, seq uint64) (reserved bool) {
 	q.runPass(func(w *workspace) {
 		if !q.closed {
-			q.apply(w, &command{Kind: doReserve, From: seq})
+			q.apply(w, &command{Kind: kind, From: seq})
 			reserved = w.fx.Seq != 0
 		}
 	})
 	return reserved
 }
 
-// Unreserve makes a reserved message ready again at its original position.
+// Unreserve makes a reserved message ready again at its original position, or lets it wait for
+// the rest of its delay.
 func (q *Queue) Unreserve(seq uint64) {
 	q.runPass(func(w *workspace) {
 		if !q.closed {

@@ -143,7 +143,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.keepDeadLetter(c, fx)
 	case doWithhold:
 		s.withhold(c, fx)
-	case doMove, doReserve, doUnreserve:
+	case doMove, doReserve, doReserveDelayed, doUnreserve:
 		s.applyMove(c, fx)
 	case doCancel, doCancelled, doCopied, doNotCopied:
 		s.applyWork(c, fx)

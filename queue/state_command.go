@@ -42,7 +42,8 @@ const (
 	doDrop           // From: like doPurge for messages in any status; used to delete the queue
 	doMove           // From: removes a ready or reserved message; sets Seq, or 0 if it is neither
 	doReserve        // From: reserves a ready message for a move; sets Seq, or 0 if it is not ready
-	doUnreserve      // From: makes a reserved message ready again
+	doReserveDelayed // From: like doReserve for a message that is scheduled or waits for a retry
+	doUnreserve      // From: ends a reservation
 	doDeadLettered   // From: removes a leaving message whose dead letter was accepted
 	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk

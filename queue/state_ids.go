@@ -128,7 +128,7 @@ func (s *state) holdIfCancelling(seq uint64) bool {
 func (s *state) cancel(seq uint64, fx *effects) bool {
 	e := s.index.entry(seq)
 	switch {
-	case e == nil || s.reserved[seq] == reservedForMove:
+	case e == nil || s.isBeingMoved(seq):
 		return false
 	case e.meta&statusMask == statusReady:
 		s.takeAnywhere(e)

@@ -74,6 +74,8 @@ func (s *state) applyMove(c *command, fx *effects) {
 			s.reserve(c.From)
 			fx.Seq = c.From
 		}
+	case doReserveDelayed:
+		s.reserveDelayed(c.From, fx)
 	case doUnreserve:
 		s.unreserve(c.From, fx)
 		s.trimAndDispatch(c.Now, fx)
@@ -83,7 +85,7 @@ func (s *state) applyMove(c *command, fx *effects) {
 // move removes a ready or reserved message from any position in the queue.
 func (s *state) move(seq uint64, fx *effects) {
 	e := s.index.entry(seq)
-	if s.reserved[seq] == reservedForMove {
+	if s.isBeingMoved(seq) {
 		s.clearReservation(seq, e)
 		e.meta |= statusReady
 		s.ready++
@@ -102,7 +104,45 @@ type reservation uint8
 const (
 	reservedForMove reservation = iota + 1
 	reservedForCancel
+	reservedWhileDelayed // for a move; it becomes reservedForMove when the delay ends
 )
+
+func (s *state) isBeingMoved(seq uint64) bool {
+	return s.reserved[seq] == reservedForMove || s.reserved[seq] == reservedWhileDelayed
+}
+
+// reserveDelayed reserves a message that is scheduled or waits for a retry. Its delay keeps running.
+func (s *state) reserveDelayed(seq uint64, fx *effects) {
+	e := s.index.entry(seq)
+	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving|metaDelayed || s.reserved[seq] != 0 ||
+		s.mayBeCancelled(seq) || !s.canWaitElsewhere(seq, e) {
+		return
+	}
+	if s.reserved == nil {
+		s.reserved = map[uint64]reservation{}
+	}
+	s.reserved[seq], fx.Seq = reservedWhileDelayed, seq
+}
+
+// canWaitElsewhere reports whether a due time is all that another queue must know about a delayed message. That queue
+// would revive a message that expires before it is due, and let an ordered group overtake its retry.
+func (s *state) canWaitElsewhere(seq uint64, e *entry) bool {
+	if s.isScheduled(seq) {
+		return s.work.schedule.Get(seq)&expiresFirst == 0
+	}
+	isOrdered := s.work != nil && s.work.groups != nil && s.work.groups.Ordered
+	return !isOrdered && s.redeliveries[seq].at < s.index.deadline(seq, e)
+}
+
+// staysReserved is called when the delay of a message ends, and reports whether a move keeps it from becoming ready.
+func (s *state) staysReserved(seq uint64) bool {
+	if s.reserved[seq] != reservedWhileDelayed {
+		return false
+	}
+	s.reserved[seq] = reservedForMove
+	s.regroup(seq, memberHidden)
+	return true
+}
 
 // reserve hides a ready message until it is moved or unreserved. The message counts as delayed. Its
 // number stays in the ready order unless head reaches and discards it.
@@ -126,9 +166,11 @@ func (s *state) clearReservation(seq uint64, e *entry) {
 	e.meta &^= metaDelayed | statusMask
 }
 
-// unreserve makes a reserved message ready again, or expires it if its deadline has passed.
+// unreserve makes a reserved message ready again, or expires it if its deadline has passed. A message
+// whose delay has not ended keeps waiting.
 func (s *state) unreserve(seq uint64, fx *effects) {
-	if s.reserved[seq] == 0 {
+	if r := s.reserved[seq]; r == 0 || r == reservedWhileDelayed {
+		delete(s.reserved, seq)
 		return
 	}
 	e := s.index.entry(seq)

@@ -163,6 +163,9 @@ func (s *state) resumeDelayed(fx *effects) {
 		if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving|metaDelayed { // cancelled
 			continue
 		}
+		if s.staysReserved(seq) {
+			continue
+		}
 		s.uncount(statusLeaving, e)
 		e.meta &^= metaDelayed | statusMask
 		if s.index.deadline(seq, e) <= s.now {

@@ -78,7 +78,9 @@ func (s *state) releaseScheduled(fx *effects) {
 // releaseMessage makes a message that has left the schedule ready, or expires it.
 func (s *state) releaseMessage(seq uint64, wallTime int64, fx *effects) {
 	e := s.index.entry(seq)
-	s.work.schedule.bytes -= e.bodySize()
+	if s.work.schedule.bytes -= e.bodySize(); s.staysReserved(seq) {
+		return
+	}
 	s.uncount(statusLeaving, e)
 	e.meta &^= metaDelayed | statusMask
 	at, expired := wallTime-s.work.wallOffset, wallTime&expiresFirst != 0
