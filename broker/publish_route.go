@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -31,6 +32,24 @@ type routingInput struct {
 	exchange.Message
 	extraKeys []string
 	mandatory bool
+}
+
+// PublishMoved publishes a mandatory message to a queue through the default exchange, but stores it with the route that
+// it already has. Consumers and dead-lettering take that route for the publisher's, so the user needs the permissions
+// for both routes. The route cache knows only c.Route, so all messages of the Publisher must go to this queue.
+func (p *Publisher) PublishMoved(name []byte, c queue.Content, v *message.PropertyView) error {
+	cc, err := parseCC(v.Headers)
+	if err != nil {
+		return err
+	}
+	from, key := message.SplitRoute(c.Route)
+	for _, key := range append(cc.keys, string(key)) {
+		if err := p.s.CheckTopicAccess(string(from), key, Write); err != nil {
+			return err
+		}
+	}
+	pub := message.Publish{Route: c.Route, RoutingKey: name, Mandatory: true}
+	return p.PublishNative(&pub, c.Props, v, c.Native, c.Body, c.Shared)
 }
 
 // cachedTargets returns the cached queues for a route, or nil if the route must be looked up. Most

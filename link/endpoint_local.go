@@ -32,6 +32,7 @@ type localTransport struct {
 
 	publisher *broker.Publisher // nil until the first publish or selectConfirms
 	congested queue.Remote      // a node for which the next publish must wait
+	route     []byte            // of the item that is being published
 }
 
 // openLocal opens a session as the URI's user, or else as the link's user.
@@ -203,6 +204,10 @@ func (t *localTransport) publish(it *item) (blocked string, err error) {
 	if len(it.body) >= sharedBodyBytes {
 		shared = message.NewBody(it.body)
 	}
+	if t.route = it.route; it.keptRoute != nil {
+		return "", p.PublishMoved(pub.RoutingKey, queue.Content{Route: it.keptRoute, Props: it.props, Native: it.native,
+			Body: it.body, Shared: shared}, &view)
+	}
 	return "", p.PublishNative(&pub, it.props, &view, it.native, it.body, shared)
 }
 
@@ -235,10 +240,8 @@ func (t *localTransport) poll() {
 	}
 }
 
-// Return implements broker.Returner.
-func (t *localTransport) Return(_ message.Code, _ string, c queue.Content) {
-	t.mailbox.Returned(c.Route)
-}
+// Return implements broker.Returner. It is called during the publish.
+func (t *localTransport) Return(message.Code, string, queue.Content) { t.mailbox.Returned(t.route) }
 
 func (t *localTransport) close() error {
 	if t.expiry != nil {

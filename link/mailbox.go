@@ -23,6 +23,7 @@ const (
 type item struct {
 	route, props, body []byte
 	native             []byte // see queue.Content.Native; a remote AMQP 0-9-1 destination does not get it
+	keptRoute          []byte // what a local destination stores instead of route; usually nil
 	tag                uint64 // the source's delivery tag
 	size               int    // what the item counts towards maxBufferBytes
 	invalid            error  // why the message cannot be published; usually nil

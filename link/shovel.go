@@ -63,6 +63,9 @@ func (j *shovelJob) move(ctx context.Context) error {
 	if p.source, err = j.r.connect(ctx, j.source.target, &j.nextSource); err != nil {
 		return inStep(atSource, err)
 	}
+	if j.scheduleHeader != "" {
+		p.source.transport = newDelayedTransport(p.source.transport.(*localTransport), j.scheduleHeader)
+	}
 	queue, err := j.prepareSource(ctx, p.source)
 	if err != nil || j.remaining == 0 {
 		return inStep(atSource, err)
@@ -93,6 +96,9 @@ func (j *shovelJob) connectDest(ctx context.Context) (*endpoint, error) {
 		return nil, err
 	}
 	_, err = j.dest.prepare(ctx, e, j.r.m.predeclared)
+	if err == nil && j.inlet != "" {
+		err = j.declareInlet(ctx, e)
+	}
 	if err == nil && j.dest.exchange != "" {
 		err = e.ensure(ctx, &wire.ExchangeDeclare{Exchange: j.dest.exchange, Passive: true}, nil)
 	}
@@ -181,7 +187,10 @@ func (j *shovelJob) rewriter(p *pump) func(*item) bool {
 	// An envelope would restore the overwritten properties, except those that become the AMQP 1.0 header.
 	dropsEnvelope := j.overwritten&^(message.FlagDeliveryMode|message.FlagPriority|message.FlagExpiration) != 0
 	return func(it *item) bool {
-		exchange, key := j.dest.routeOf(it.route)
+		if j.keepRoute && j.inlet == "" {
+			it.keptRoute = it.route
+		}
+		exchange, key := j.routeOf(it)
 		x, k := message.SplitRoute(route)
 		if route == nil || string(x) != string(exchange) || string(k) != string(key) {
 			route = message.AppendRoute(nil, string(exchange), string(key))

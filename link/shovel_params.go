@@ -30,6 +30,9 @@ type shovel struct {
 	forwardHeaders  bool
 	timestampHeader bool
 	holdUnroutable  bool
+	keepRoute       bool
+	inlet           string // see declareInlet; empty if the shovel needs none
+	scheduleHeader  string // empty unless the shovel moves delayed messages
 
 	// Only an AMQP 1.0 destination has the following settings.
 	sections     sectionEdits
@@ -78,6 +81,8 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 		var unroutable string
 		p.choice(&unroutable, "dest-unroutable", "drop", "hold")
 		s.holdUnroutable, s.dropReleased = unroutable == "hold", unroutable == "drop"
+		s.readKeepRoute(p)
+		s.readDelayed(p)
 		p.get("internal", "internal_owner") // RabbitMQ's own plugins set these
 	})
 }

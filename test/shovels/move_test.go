@@ -1,0 +1,150 @@
+package shovels
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testbubble"
+)
+
+const (
+	keepRoute   = aToB + `,"dest-keep-route":true`
+	moveDelayed = aToB + `,"src-messages":"delayed","dest-schedule-header":"eta"`
+)
+
+func TestMovedMessageIsDeadLetteredByItsOwnKeys(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		for _, name := range []string{"a", "work", "copy"} {
+			n.declare(name, nil)
+		}
+		n.check(n.ch.QueueBind("a", "", "amq.fanout", false, nil))
+		n.shovel("amqp://", uri, keepRoute+`,"dest-queue-args":{"x-message-ttl":1000,"x-dead-letter-exchange":""}`)
+		n.await("running", "")
+		for range 2 { // the second message finds the queue deleted
+			n.send("amq.fanout", "work", amqp.Publishing{Headers: amqp.Table{"CC": []any{"copy"}}})
+			for _, name := range []string{"work", "copy"} {
+				want := map[bool]string{true: "amq.fanout", false: "shovel to: b"}[uri == "amqp://"]
+				if h := n.receive(name).Headers; h["x-first-death-exchange"] != want {
+					t.Errorf("%s got %v, want a dead letter from exchange %q", name, h, want)
+				}
+			}
+			must(n.ch.QueueDelete("b", false, false, false))
+		}
+	})
+}
+
+func TestKeptRouteNeedsItsPermissions(t *testing.T) {
+	testbubble.Run(t, testKeptRouteNeedsItsPermissions)
+}
+
+func testKeptRouteNeedsItsPermissions(t *testing.T) {
+	n := start(t)
+	n.declare("a", nil)
+	n.check(n.ch.QueueBind("a", "#", "amq.topic", false, nil))
+	n.send("amq.topic", "key", amqp.Publishing{Headers: amqp.Table{"CC": []any{"copy"}}})
+	allowTopics := func(pattern string) {
+		n.call("PUT", "topic-permissions/%2F/pol", `{"exchange":"amq.topic","read":"","write":"`+pattern+`"}`)
+	}
+	n.addUser("pol", "policymaker", "^b$", "default", "^a$")
+	n.setAs("pol", "shovel", shovelBody("amqp://", "amqp://", keepRoute))
+	n.await("failed", "access to exchange 'amq.topic'")
+	allowTopics("copy")
+	n.addUser("pol", "policymaker", "^b$", "default|topic", "^a$")
+	n.await("failed", "topic 'key'")
+	allowTopics("key")
+	n.await("failed", "topic 'copy'")
+	n.addUser("pol", "policymaker", "^b$", "topic", "^a$")
+	allowTopics(".*")
+	n.await("failed", "access to exchange 'amq.default'")
+	n.addUser("pol", "policymaker", "^b$", "default|topic", "^a$")
+	if d := n.receive("b"); d.Exchange != "amq.topic" || d.RoutingKey != "key" {
+		t.Errorf("got exchange %q and key %q", d.Exchange, d.RoutingKey)
+	}
+}
+
+// delayTasks declares the queue a. Its message 0 is retried in 10 s, and messages 1 to 3 are due in 20, 30 and 40 s.
+func (n *node) delayTasks(args amqp.Table) (began time.Time) {
+	args["x-schedule-header"], args["x-delayed-retry-type"], args["x-delayed-retry-min"] = "eta", "all", 10_000
+	n.declare("a", args)
+	began, ms := time.Now(), numbered(0, 4)
+	for i := 1; i < len(ms); i++ {
+		ms[i].Headers = amqp.Table{"eta": began.UnixMilli() + int64(i+1)*10_000 + 1}
+	}
+	n.send("", "a", ms...)
+	d, _, err := n.ch.Get("a", false)
+	n.check(err)
+	n.check(d.Nack(false, true))
+	n.awaitDelayed("a", "4")
+	return began
+}
+
+func (n *node) awaitDelayed(queue, want string) {
+	n.t.Helper()
+	n.eventually(want+" delayed messages in "+queue, func() bool {
+		return strings.Contains(n.call("GET", "queues/%2F/"+queue+"?columns=messages_delayed", ""), ":"+want+"}")
+	})
+}
+
+// expectDue checks that the messages of delayTasks, starting with first, become ready on time.
+func (n *node) expectDue(queue string, began time.Time, first int) {
+	n.t.Helper()
+	for i := first; i < 4; i++ {
+		for want, offset := range []time.Duration{-time.Second, time.Second} {
+			time.Sleep(time.Until(began.Add(time.Duration(i+1)*10*time.Second + offset)))
+			if got := n.ready(queue); got != want {
+				n.t.Fatalf("%s has %d ready messages %v after message %d is due", queue, got, offset, i)
+			}
+		}
+		n.expect(queue, i, i+1)
+	}
+}
+
+func TestDelayedMessagesMoveWithTheirDueTimes(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		began := n.delayTasks(amqp.Table{"x-queue-type": "quorum"})
+		n.send("", "a", amqp.Publishing{})
+		n.declare("b", amqp.Table{"x-schedule-header": "eta"})
+		n.shovel("amqp://", uri, moveDelayed+`,"src-prefetch-count":2,"src-delete-after":"queue-length"`)
+		n.eventually("the end of the shovel", func() bool { return len(n.links()) == 0 })
+		n.awaitDelayed("a", "0")
+		n.expectDue("b", began, 0)
+		n.awaitReady("a", 1)
+	})
+}
+
+func TestDelayedMessagesStayIfTheShovelGivesUp(t *testing.T) {
+	for name, args := range map[string]amqp.Table{"plain": {}, "groups": {"x-group-by": "routing-key"}} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			n := start(t)
+			began := n.delayTasks(args)
+			n.declare("b", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+			n.shovel("amqp://", "amqp://", moveDelayed)
+			n.await("blocked", "")
+			time.Sleep(time.Until(began.Add(21 * time.Second)))
+			if n.expect("a", 0, 1); n.ready("a") != 0 {
+				t.Error("a message became ready while the shovel had it")
+			}
+			n.call("DELETE", "parameters/shovel/%2F/s", "")
+			n.expect("a", 1, 2)
+			n.expectDue("a", began, 2)
+		})
+	}
+}
+
+// At the destination, the rest of its group would overtake the retry, and the TTL would start again.
+func TestOrderedRetryAndExpiringMessageStay(t *testing.T) {
+	testbubble.Run(t, testOrderedRetryAndExpiringMessageStay)
+}
+
+func testOrderedRetryAndExpiringMessageStay(t *testing.T) {
+	n := start(t)
+	began := n.delayTasks(amqp.Table{"x-group-by": "routing-key"})
+	n.send("", "a", amqp.Publishing{Expiration: "5000", Headers: amqp.Table{"eta": began.UnixMilli() + 6000}})
+	n.declare("b", amqp.Table{"x-schedule-header": "eta"})
+	n.shovel("amqp://", "amqp://", moveDelayed)
+	n.expectDue("b", began, 1)
+	n.expect("a", 0, 1)
+}
