@@ -250,6 +250,7 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"messages_details", func(q *queueRow) any { return q.lengthDetails(statReady, statUnacked) }},
 	{"messages_ready_details", func(q *queueRow) any { return q.lengthDetails(statReady) }},
 	{"messages_unacknowledged_details", func(q *queueRow) any { return q.lengthDetails(statUnacked) }},
+	{"messages_stored", func(q *queueRow) any { return q.Stats.Stored() }},
 	{"messages_delayed", func(q *queueRow) any { return q.forTypes(q.Delayed, classic, quorum) }},
 	{"messages_scheduled", func(q *queueRow) any { return q.forTypes(broker.Scheduled(&q.Stats), classic, quorum) }},
 	{"messages_deliverable", func(q *queueRow) any { return q.forTypes(broker.Deliverable(&q.Stats), classic, quorum) }},

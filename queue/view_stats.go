@@ -80,6 +80,16 @@ type Stats struct {
 	Work                        *WorkStats `json:",omitempty"` // nil if the queue uses no work queue feature
 }
 
+// Stored returns the number of messages in any state: ready, unacknowledged, scheduled, or waiting for a retry, to be
+// dead-lettered or to be copied to the history stream. Only if it is 0 does the deletion of the queue lose nothing.
+func (s *Stats) Stored() int {
+	n := s.Ready + s.Unacked + s.Delayed + s.Leaving
+	if s.Work != nil {
+		n += s.Work.PendingHistory
+	}
+	return n
+}
+
 // Stats returns the queue's current statistics.
 func (q *Queue) Stats() Stats {
 	q.mu.Lock()
