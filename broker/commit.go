@@ -292,6 +292,13 @@ func (c *committer) store(b *commitBatch) error {
 
 var errLogFailed = errors.New("the message store has failed")
 
+// whenDurable calls f once the log is durable up to pos.
+func (c *committer) whenDurable(pos uint64, f func()) {
+	if pos == 0 || c.log == nil || c.log.Notify(pos, durableFunc(f)) {
+		f()
+	}
+}
+
 // waitDurable waits until the log is durable up to pos. It returns an error if the log has failed.
 func (c *committer) waitDurable(pos uint64) error {
 	done := make(chan struct{})

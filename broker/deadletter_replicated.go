@@ -71,7 +71,7 @@ func (ls *leaderScheduler) takeTasks(q *queue.Queue) {
 
 // publishDeadLetters publishes the dead letters in work, and runs the other tasks.
 func (ls *leaderScheduler) publishDeadLetters(q *queue.Queue, work []queue.Task) {
-	db := &deadLetterBatch{leader: ls, q: q, batch: queue.NewBatch(), lastAborted: ls.b.commits.lastAborted.Load()}
+	db := &deadLetterBatch{leader: ls, q: q, batch: queue.NewBatch(), receipt: ls.b.commits.newReceipt()}
 	isLeader := ls.runIfLeader(func() {
 		for i := range work {
 			if work[i].Kind == queue.TaskDeadLetter {
@@ -89,7 +89,7 @@ func (ls *leaderScheduler) publishDeadLetters(q *queue.Queue, work []queue.Task)
 			tr.runTask(&work[i])
 		}
 	}
-	db.await()
+	db.receipt.OnDone(db.finish)
 }
 
 // finishDeadLetters records that no dead letters are in flight, and schedules the queue in case it
@@ -106,17 +106,13 @@ func (ls *leaderScheduler) finishDeadLetters(q *queue.Queue) {
 
 // deadLetterBatch is a set of dead letters that are in flight from a replicated queue.
 type deadLetterBatch struct {
-	leader        *leaderScheduler
-	q             *queue.Queue
-	batch         *queue.Batch
-	router        router
-	letters       []pendingDeadLetter
-	lastTag       uint32                // last tag assigned
-	pos           uint64                // this node's log must be durable up to here
-	ticket        uint64                // the last metadata change that the routes depend on
-	lastAborted   uint64                // committer.lastAborted before the routing
-	pendingWrites []*queue.PendingWrite // writes to other nodes and to replicated queues
-	refused       []uint32              // tags that a full queue refused
+	leader  *leaderScheduler
+	q       *queue.Queue
+	batch   *queue.Batch
+	router  router
+	letters []pendingDeadLetter
+	lastTag uint32 // last tag assigned
+	receipt *receipt
 }
 
 // pendingDeadLetter is a dead letter that is in flight, with its targets.
@@ -179,66 +175,23 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 	}
 }
 
-func (db *deadLetterBatch) commit() {
-	b := db.leader.b
-	// Check an empty batch too, because a rollback may restore a deleted target.
-	if b.opt.MetadataLog != nil {
-		db.ticket = max(db.ticket, b.commits.dependencyTicketSince(db.lastAborted, db.batch.Targets()))
-	}
-	if db.batch.Empty() {
-		return
-	}
-	pos := db.batch.Commit(b.log())
-	db.router.committed(pos)
-	db.pos = max(db.pos, pos)
-	db.refused = append(db.refused, db.batch.Refused()...)
-	if write := db.batch.PendingWrite(); write != nil {
-		db.pendingWrites = append(db.pendingWrites, write)
-	}
-}
-
-// await arranges for finish to be called, on any goroutine, once all targets have responded.
-func (db *deadLetterBatch) await() {
-	b := db.leader.b
-	stored := func() {
-		afterAllWrites(db.pendingWrites, func() { b.commits.whenStored(db.ticket, db.finish) })
-	}
-	if db.pos == 0 || b.opt.Log.Notify(db.pos, durableFunc(stored)) {
-		stored()
-	}
-}
-
-// afterAllWrites calls then once all writes are done.
-func afterAllWrites(writes []*queue.PendingWrite, then func()) {
-	if len(writes) == 0 {
-		then()
-		return
-	}
-	writes[0].OnDone(func() { afterAllWrites(writes[1:], then) })
-}
+func (db *deadLetterBatch) commit() { db.router.committed(db.receipt.commit(db.batch)) }
 
 // finish removes the messages whose dead letters all targets have stored. A dead letter is retried
 // if a target was unreachable, if its routes were rolled back, or, with the at-least-once strategy,
 // if a target was full.
 func (db *deadLetterBatch) finish() {
-	b := db.leader.b
-	for _, write := range db.pendingWrites {
-		refused, _, _ := write.Result()
-		db.refused = append(db.refused, refused...)
-	}
-	b.countDrops(db.refused)
-	slices.Sort(db.refused)
-	aborted := db.ticket > 0 && b.commits.isAborted(db.ticket)
+	r := db.receipt
+	db.leader.b.countDrops(r.refused)
 	batch := queue.NewBatch()
 	for i := range db.letters {
 		l := &db.letters[i]
-		accepted, retry := l.routed && !aborted, l.AtLeastOnce || aborted
+		accepted, retry := l.routed && !r.rolledBack, l.AtLeastOnce || r.rolledBack
 		for _, a := range l.targets {
-			_, full := slices.BinarySearch(db.refused, a.tag)
 			switch {
-			case aborted || db.failedFor(a.Queue):
+			case r.FailedFor(a.Queue):
 				accepted, retry = false, true
-			case full && l.AtLeastOnce:
+			case r.Refused(a.tag) && l.AtLeastOnce:
 				accepted = false
 			default:
 				l.AcceptedBy = append(l.AcceptedBy, a.ID())
@@ -251,12 +204,4 @@ func (db *deadLetterBatch) finish() {
 		batch.Commit(nil) // to the queue's own log
 	}
 	db.leader.finishDeadLetters(db.q)
-}
-
-// failedFor reports whether a write to q failed, so that it is unknown whether q received its dead
-// letters.
-func (db *deadLetterBatch) failedFor(q *queue.Queue) bool {
-	return isRemote(q) && slices.ContainsFunc(db.pendingWrites, func(write *queue.PendingWrite) bool {
-		return write.FailedFor(q)
-	})
 }

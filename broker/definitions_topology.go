@@ -175,7 +175,7 @@ func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 	if added {
 		i.b.addRoute(&bd)
 		if r := v.replayFor(&bd); r.state != nil {
-			i.b.onCommit(r.send)
+			i.b.onCommit(func() { r.send(i.b.commits) })
 		}
 	}
 	return cs

@@ -72,7 +72,7 @@ func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
 	if len(sent) == 0 { // all messages were missed
 		return nil
 	}
-	refused, write, err := r.publish(b)
+	result, err := r.publish(b)
 	if err != nil {
 		if !r.opt.Copy {
 			for _, x := range sent {
@@ -81,47 +81,30 @@ func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
 		}
 		return cmp.Or(r.checkQueue(), err) // checkQueue describes a deleted queue better
 	}
-	r.finishTwoPhase(refused, write, sent, tally)
+	r.finishTwoPhase(result, sent, tally)
 	return nil
 }
 
-// publish commits a batch and waits until all its queues have stored it. It returns the tags of the
-// messages that a full queue refused. An error means that this node no longer leads the source
-// queue, or that its log has failed.
-func (r *redrive) publish(b *queue.Batch) (refused []uint32, write *queue.PendingWrite, err error) {
-	pos := uint64(0)
-	commit := func() {
-		pos = b.Commit(r.s.b.log())
-		refused, write = slices.Clone(b.Refused()), b.PendingWrite()
-	}
+// publish commits a batch and waits until all its queues have responded. An error means that this
+// node no longer leads the source queue, or that its log has failed.
+func (r *redrive) publish(b *queue.Batch) (*receipt, error) {
+	result := r.s.b.commits.newReceipt()
+	commit := func() { result.commitRouted(b) }
 	if ls := leaderSchedulerOf(r.q); ls == nil {
 		commit()
 	} else if !ls.waitReplicated(r.q) || !ls.runIfLeader(commit) {
-		return nil, nil, queueNotOnNode()
+		return nil, queueNotOnNode()
 	}
-	if write != nil {
-		acked := make(chan struct{})
-		write.OnDone(func() { close(acked) })
-		<-acked // done at the latest when the connection to the node is closed
-		remoteRefused, _, _ := write.Result()
-		refused = append(refused, remoteRefused...)
-		slices.Sort(refused)
-	}
-	if r.movesFromReplicated() && pos > 0 {
-		err = r.s.b.commits.waitDurable(pos)
-	}
-	return refused, write, err
+	return result, result.Wait(nil) // done at the latest when the connection to the node is closed
 }
 
 // finishTwoPhase removes the messages that all first-phase targets have accepted, and releases the
 // reservation of the others.
-func (r *redrive) finishTwoPhase(refused []uint32, write *queue.PendingWrite, sent []twoPhaseMove, tally *RedriveJob) {
+func (r *redrive) finishTwoPhase(result *receipt, sent []twoPhaseMove, tally *RedriveJob) {
 	batch, seqs := queue.NewBatch(), []uint64{}
 	for i := range sent {
 		x := &sent[i]
-		_, full := slices.BinarySearch(refused, uint32(i+1))
-		failed := func(q *queue.Queue) bool { return isRemote(q) && write.FailedFor(q) }
-		if full || slices.ContainsFunc(x.targets, failed) {
+		if result.Refused(uint32(i+1)) || slices.ContainsFunc(x.targets, result.FailedFor) {
 			r.q.Unreserve(x.seq)
 			tally.Refused++
 			continue

@@ -83,7 +83,7 @@ func (d *dedup) migrate(b *Broker, to *queue.Queue) {
 	if len(keys) == 0 {
 		return
 	}
-	storeState(to, records, func(stored bool) {
+	b.commits.storeState(to, records, func(stored bool) {
 		d.mu.Lock()
 		for i := 0; stored && i < len(keys); i++ {
 			d.forget(keys[i])

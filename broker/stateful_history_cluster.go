@@ -81,12 +81,12 @@ func (l *historyLeader) step(batch *queue.Batch) {
 	l.mu.Unlock()
 	for _, r := range replays {
 		var rt router
-		out := queue.NewBatch()
+		out, result := queue.NewBatch(), l.b.commits.newReceipt()
 		l.b.mu.RLock()
 		rt.replay(l.b, out, r.messages, r.to, true)
 		l.b.mu.RUnlock()
-		rt.committed(out.Commit(l.b.log()))
-		afterWrite(out.PendingWrite(), func(_, _ bool) {
+		rt.committed(result.commit(out))
+		result.OnDone(func() {
 			l.b.replies.deliver(r.replyTo, queue.Content{Route: message.AppendRoute(nil, "", ""),
 				Props: new(message.Properties).Append(nil)})
 		})
@@ -124,8 +124,8 @@ func (v *vhost) replayFor(bd *meta.Binding) replayRequest {
 }
 
 // send publishes the request without waiting for the replay.
-func (r replayRequest) send() {
-	storeState(r.state, []queue.Message{replayRecord(r.to, "")}, func(bool) {})
+func (r replayRequest) send(c *committer) {
+	c.storeState(r.state, []queue.Message{replayRecord(r.to, "")}, func(bool) {})
 }
 
 // await publishes the request, and calls done once: when the destination has the history, or when
@@ -138,7 +138,7 @@ func (r replayRequest) await(s *Session, done func()) {
 	done = sync.OnceFunc(done)
 	replyTo, unregister := s.RegisterReplyTo(func(queue.Content) bool { done(); return true })
 	finish := func() { unregister(); done() }
-	storeState(r.state, []queue.Message{replayRecord(r.to, replyTo)}, func(stored bool) {
+	s.b.commits.storeState(r.state, []queue.Message{replayRecord(r.to, replyTo)}, func(stored bool) {
 		if stored {
 			time.AfterFunc(replayReplyTimeout, finish)
 		} else {
@@ -148,7 +148,7 @@ func (r replayRequest) await(s *Session, done func()) {
 }
 
 // migrate moves the history of this node into the state queue.
-func (h *recentHistory) migrate(_ *Broker, to *queue.Queue) {
+func (h *recentHistory) migrate(b *Broker, to *queue.Queue) {
 	if h.migrating.Swap(true) {
 		return
 	}
@@ -160,7 +160,7 @@ func (h *recentHistory) migrate(_ *Broker, to *queue.Queue) {
 		h.migrating.Store(false)
 		return
 	}
-	storeState(to, records, func(stored bool) {
+	b.commits.storeState(to, records, func(stored bool) {
 		if stored { // no message was added meanwhile: publishers use the state queue
 			h.mu.Lock()
 			h.ring, h.oldest = nil, 0

@@ -302,11 +302,12 @@ func (b *Broker) ReplicateExchangeState(timeout time.Duration) error {
 // storeState publishes records to a state queue. It calls done, on any goroutine, with true if a
 // majority of the replicas has synced all of them. storeState waits only for mutexes, and done must not
 // block.
-func storeState(to *queue.Queue, records []queue.Message, done func(stored bool)) {
+func (c *committer) storeState(to *queue.Queue, records []queue.Message, done func(stored bool)) {
 	batch := queue.NewBatch()
 	for _, m := range records {
 		batch.Publish(m, []*queue.Queue{to})
 	}
-	batch.Commit(nil)
-	afterWrite(batch.PendingWrite(), func(refused, lost bool) { done(!refused && !lost) })
+	r := c.newReceipt()
+	r.commitRouted(batch)
+	r.OnDone(func() { done(r.StoredIn(to)) })
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -152,23 +153,21 @@ func (t Table) Write(ctx context.Context, rows []queue.Content) (refused []uint3
 	for i := range rows {
 		batch.Publish(queue.Message{Content: rows[i], Persistent: true, Tag: uint32(i), TTL: -1}, targets)
 	}
-	ticket := t.b.commits.dependencyTicket(targets)
-	batch.Commit(t.b.log())
-	if write := batch.PendingWrite(); write != nil {
-		if err := await(ctx, write.OnDone); err != nil {
-			return nil, err
-		}
-		refused, failed, _ := write.Result()
-		if failed {
-			return nil, ErrTableUnavailable
-		}
-		return refused, nil
+	r := t.b.commits.newReceipt()
+	if isRemote(t.client) {
+		r.commitRouted(batch)
+	} else {
+		r.commit(batch)
+		// Not only up to this batch: a row that deletes a key appends nothing if an earlier one has done so.
+		r.pos = math.MaxUint64
 	}
-	if err := await(ctx, func(done func()) { t.b.commits.whenStored(ticket, done) }); err != nil {
-		return nil, err
+	if err := r.Wait(ctx.Done()); err != nil {
+		return nil, cmp.Or(ctx.Err(), err)
 	}
-	// Not only up to this batch: a row that deletes a key appends nothing if an earlier one has done so.
-	return batch.Refused(), t.b.awaitLog(ctx, math.MaxUint64)
+	if r.FailedFor(t.client) {
+		return nil, ErrTableUnavailable
+	}
+	return r.refused, nil
 }
 
 // await calls start, and waits until it has called done or ctx has ended.
@@ -183,22 +182,13 @@ func await(ctx context.Context, start func(done func())) error {
 	}
 }
 
-// awaitLog waits until this node's log is durable up to pos.
-func (b *Broker) awaitLog(ctx context.Context, pos uint64) error {
-	return await(ctx, func(done func()) {
-		if pos == 0 || b.opt.Log == nil || b.opt.Log.Notify(pos, durableFunc(done)) {
-			done()
-		}
-	})
-}
-
 // Confirm waits until a majority of the replicas has everything that t.Local has written, which proves that
 // this node was the leader until now. For an unreplicated table, it waits for the fsync if changed is set.
 // ctx must end with the leadership.
 func (t Table) Confirm(ctx context.Context, changed bool) error {
 	ls := leaderSchedulerOf(t.Local)
 	if ls == nil && changed {
-		return t.b.awaitLog(ctx, math.MaxUint64)
+		return await(ctx, func(done func()) { t.b.commits.whenDurable(math.MaxUint64, done) })
 	} else if ls == nil {
 		return nil
 	}
@@ -224,7 +214,7 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 		return served, nil
 	}
 	name, _ := message.SplitRoute(c.Route)
-	lastAborted := b.commits.lastAborted.Load()
+	r := b.commits.newReceipt()
 	b.mu.RLock()
 	if v := b.vhosts[t.VHost]; v != nil && v.exchanges[string(name)] != nil {
 		rt.reset(b)
@@ -234,20 +224,15 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 	}
 	b.mu.RUnlock()
 	targets := slices.Clone(batch.Targets())
-	ticket := b.commits.dependencyTicketSince(lastAborted, targets)
-	pos := batch.Commit(b.log())
-	rt.committed(pos)
-	write := batch.PendingWrite()
-	if err := errors.Join(b.awaitLog(ctx, pos), await(ctx, func(done func()) {
-		afterWrite(write, func(_, _ bool) { b.commits.whenStored(ticket, done) })
-	})); err != nil {
-		return served, err
+	rt.committed(r.commit(batch))
+	if err := r.Wait(ctx.Done()); err != nil {
+		return served, cmp.Or(ctx.Err(), err)
 	}
-	if ticket > 0 && b.commits.isAborted(ticket) {
+	if r.rolledBack {
 		return served, errForwardIncomplete
 	}
 	for _, q := range targets {
-		if write != nil && isRemote(q) && write.FailedFor(q) {
+		if r.FailedFor(q) {
 			err = errForwardIncomplete
 		} else {
 			served = append(served, q.ID())
