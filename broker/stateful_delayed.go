@@ -209,14 +209,10 @@ func (d *delayed) close() {
 }
 
 // count returns the number of waiting messages. After startup it includes those that are not read
-// from the log yet, and in a state queue those that are waiting for their targets.
+// from the log yet. It also includes due messages that are waiting for their targets.
 func (d *delayed) count() int {
-	if leaderSchedulerOf(d.backing.Queue) != nil {
-		s := d.backing.Stats()
-		return s.Ready + s.Unacked + s.Leaving
-	}
-	ready, unacked, _ := d.backing.Counts()
-	return ready + unacked
+	s := d.backing.Stats()
+	return s.Ready + s.Unacked + s.Leaving
 }
 
 // rejectDue rejects up to taskBatchSize due messages from the backing queue. If all is true, every
@@ -242,7 +238,7 @@ func (d *delayed) rejectDue(batch *queue.Batch, all bool) {
 }
 
 // publishDue adds the publish of a due message, and its removal from the backing queue, to the
-// batch.
+// batch. The message waits for a full queue, and is dropped if it matches no binding.
 func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task *queue.Task) {
 	q := x.delayed().backing.Queue
 	m, ok := b.routeDelayed(rt, x, task, false)
@@ -250,7 +246,9 @@ func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task
 		batch.FinishDeadLetter(q, task.Seq)
 		return
 	}
-	found := rt.send(batch, &m, rt.remainingTargets(rt.queues, task.AcceptedBy)) || len(task.AcceptedBy) > 0
+	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
+	task.AtLeastOnce = len(targets) > 0
+	found := rt.send(batch, &m, targets) || len(task.AcceptedBy) > 0
 	if !found {
 		b.droppedDeadLetters.Add(1)
 	}

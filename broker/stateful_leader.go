@@ -124,10 +124,10 @@ func (b *Broker) routeForwarded(rt *router, key stateKey, task *queue.Task) (*qu
 		return nil, nil
 	}
 	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
-	// A queue with reject-publish-dlx dead-letters what it refuses, so each retry would add a dead
-	// letter.
-	task.AtLeastOnce = len(targets) > 0 && !slices.ContainsFunc(targets, func(q *queue.Queue) bool {
-		return q.Settings().Overflow == "reject-publish-dlx"
+	task.AtLeastOnce = len(targets) > 0
+	// A queue with reject-publish-dlx would dead-letter each retry of a client's message.
+	m.Republished = m.Republished || !slices.ContainsFunc(targets, func(q *queue.Queue) bool {
+		return q.Settings().Dedup.Enabled
 	})
 	return &m, targets
 }

@@ -111,21 +111,40 @@ func TestDelayedMessagesSurviveFailover(t *testing.T) {
 	}
 }
 
+// bothRigs runs a test on a node that keeps the state of exchanges itself, and on one with state queues.
+func bothRigs(t *testing.T, kind string, args message.Table, test func(s *replicaRig)) {
+	t.Run("local", func(t *testing.T) {
+		s, _ := newUpgradingRig(t)
+		s.declareStateful(kind, args, "open")
+		test(s)
+	})
+	t.Run("replicated", func(t *testing.T) {
+		s := newReplicaRig(t)
+		s.declareStateful(kind, args, "open")
+		s.elect()
+		test(s)
+	})
+}
+
 func TestDueMessageWaitsForItsTarget(t *testing.T) {
-	s := newReplicaRig(t)
-	s.declareStateful(exchange.DelayedMessage, delayedFanout, "open")
-	s.declareBound("full", "x-max-length", int32(1), "x-overflow", "reject-publish")
-	s.elect()
-	s.send("full", "other")
-	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
-	s.advanceTime(time.Second)
-	s.expect("full", "other")
-	s.expectDelayed(1)
-	_, err := s.c.purge("full")
-	s.must(err)
-	s.advanceTime(time.Minute)
-	s.expect("full", "m")
-	s.expect("open", "m")
+	bothRigs(t, exchange.DelayedMessage, delayedFanout, func(s *replicaRig) {
+		s.declareBound("full", "x-max-length", int32(1), "x-overflow", "reject-publish")
+		s.declareBound("spills", "x-max-length", int32(0), "x-overflow", "reject-publish-dlx",
+			"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")
+		s.must(s.c.declare(QueueDeclare{Queue: "dead"}))
+		s.send("full", "other")
+		s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
+		s.advanceTime(time.Second)
+		s.expect("full", "other")
+		s.expectDelayed(1)
+		_, err := s.c.purge("full")
+		s.must(err)
+		s.advanceTime(time.Minute)
+		s.expect("full", "m")
+		s.expect("open", "m")
+		s.expect("dead", "m")
+		s.expectDelayed(0)
+	})
 }
 
 func TestDelayedMessageIDsOfAnEarlierLeaderAreInvalid(t *testing.T) {
