@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"bytes"
 	"crypto/sha256"
+	"slices"
 
 	"github.com/leveretmq/leveret/message"
 )
@@ -41,6 +43,22 @@ func (d *Deduplication) key(props []byte) string {
 		return key == ""
 	})
 	return key
+}
+
+// isReturningDeadLetter reports whether a message was dead-lettered from q, whose window may still have its key.
+// A shovel or an application that sends it back must not lose it as a duplicate of itself.
+func (q *Queue) isReturningDeadLetter(props []byte) bool {
+	if d := q.state.dedup; d == nil || !d.hasWindow() || !bytes.Contains(props, []byte("x-death")) {
+		return false
+	}
+	p, _ := message.ParseProperties(props) // unreadable properties have no header
+	deaths, _ := p.Headers.Get("x-death")
+	list, _ := deaths.(message.Array)
+	return slices.ContainsFunc(list, func(death any) bool {
+		t, _ := death.(message.Table)
+		name, _ := t.Get("queue")
+		return name == q.opt.Name
+	})
 }
 
 func shortenKey(key []byte) string {

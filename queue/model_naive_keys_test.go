@@ -32,11 +32,15 @@ func newNaiveKeys(args message.Table) *naiveKeys {
 }
 
 // isDuplicate reports whether a message with the key is a duplicate, and whether the model is
-// certain of that. Without a window, it is a duplicate while another message with the key is in the
-// queue. With a window, it is a duplicate if the key is within the size and age limits.
-func (k *naiveKeys) isDuplicate(n *naiveQueue, key string) (dup, certain bool) {
+// certain of that. Without a window, it is a duplicate while another message with the key can still be
+// delivered. With a window, it is a duplicate if the key is within the size and age limits. A
+// transient message in the queue never replaces a persistent one.
+func (k *naiveKeys) isDuplicate(n *naiveQueue, key string, persistent bool) (dup, certain bool) {
 	if k.size == 0 && k.ttl == 0 {
-		return slices.ContainsFunc(n.messages, func(m *naiveMessage) bool { return m.key == key }), true
+		return slices.ContainsFunc(n.messages, func(m *naiveMessage) bool {
+			expired := m.consumer == nil && m.deadline != 0 && m.deadline <= n.now
+			return m.key == key && !m.leaving && !expired && (m.persistent || !persistent)
+		}), true
 	}
 	certain = true
 	kept, lost := 0, 0 // keys published after c
@@ -46,7 +50,7 @@ func (k *naiveKeys) isDuplicate(n *naiveQueue, key string) (dup, certain bool) {
 		}
 		if c.key == key {
 			if !c.lost && (k.size == 0 || kept+lost < k.size) {
-				return true, true
+				return c.message.persistent || !persistent || !slices.Contains(n.messages, c.message), true
 			}
 			certain = false
 		}
@@ -69,7 +73,8 @@ func (k *naiveKeys) restart(n *naiveQueue) {
 // assignKey usually gives a message a key, provided that the model can predict the outcome.
 func (p *modelRunner) assignKey(m *Message, nm *naiveMessage) {
 	key := fmt.Sprint("k", p.r.IntN(6))
-	if _, certain := p.model.keys.isDuplicate(p.model, key); !certain || p.r.IntN(4) == 0 {
+	nm.persistent = nm.persistent && p.durable
+	if _, certain := p.model.keys.isDuplicate(p.model, key, nm.persistent); !certain || p.r.IntN(4) == 0 {
 		return
 	}
 	nm.key, nm.republished = key, p.r.IntN(6) == 0

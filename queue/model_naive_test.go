@@ -415,14 +415,14 @@ func (n *naiveQueue) trim() {
 
 func (n *naiveQueue) publish(m *naiveMessage, credit int) []*naiveMessage {
 	if n.keys != nil && m.key != "" && !m.republished {
-		if dup, _ := n.keys.isDuplicate(n, m.key); dup {
+		if dup, _ := n.keys.isDuplicate(n, m.key, m.persistent); dup {
 			return nil
 		}
 	}
 	if n.overflow != "" && n.exceedsLimit(1, len(m.body)) {
 		m.refused = true
 		if n.overflow == "reject-publish-dlx" && n.hasDLX {
-			m.persistent, m.key = false, ""
+			m.persistent, m.refused, m.key = m.persistent && m.republished, !m.republished, ""
 			n.messages = append(n.messages, m)
 			n.deadLetter(m, "maxlen")
 		}

@@ -27,13 +27,14 @@ type dedupCache struct {
 	seen      map[string]keyInfo // the remembered keys
 	keys      map[uint64]string  // keys of the messages in the queue, by sequence number
 	window    deque[windowKey]   // the remembered keys, oldest first; used only with a window
+	// shared has all messages of each key that several messages in the queue have; used only without a window.
+	shared map[string]map[uint64]bool
 }
 
 // keyInfo describes the newest message with a given key.
 type keyInfo struct {
-	seq     uint64
-	at      int64 // publish time
-	inQueue int   // number of queued messages with the key; used only without a window
+	seq uint64
+	at  int64 // publish time
 }
 
 // windowKey is one entry of the deduplication window.
@@ -51,7 +52,8 @@ func (s *state) configureDedup(d *Deduplication) {
 		s.dedup = nil
 		return
 	case s.dedup == nil:
-		s.dedup = &dedupCache{seen: map[string]keyInfo{}, keys: map[uint64]string{}}
+		s.dedup = &dedupCache{seen: map[string]keyInfo{}, keys: map[uint64]string{},
+			shared: map[string]map[uint64]bool{}}
 	}
 	s.dedup.size, s.dedup.ttl = d.Size, int64(d.TTL)
 }
@@ -67,12 +69,40 @@ func (s *state) recoverKeys(now int64) {
 // isDuplicate reports whether the message in c is a duplicate, and sets fx accordingly.
 func (s *state) isDuplicate(c *command, fx *effects) bool {
 	if s.dedup != nil && !c.Key.Republished {
-		fx.Seq, fx.Duplicate = s.dedup.lookup(c.Key.Value, c.Now)
-		// The message may be the replacement of one that is about to be cancelled.
-		fx.Duplicate = fx.Duplicate && (s.dedup.hasWindow() || !s.mayBeCancelled(fx.Seq))
+		fx.Seq, fx.Duplicate = s.findOriginal(c)
 		fx.Refused = fx.Duplicate
 	}
 	return fx.Duplicate
+}
+
+// findOriginal returns a message that makes c a duplicate.
+func (s *state) findOriginal(c *command) (seq uint64, found bool) {
+	seq, found = s.dedup.lookup(c.Key.Value, c.Now)
+	if !found || s.replacesDuplicate(seq, c) {
+		return seq, found
+	}
+	seq = 0
+	for other := range s.dedup.shared[c.Key.Value] {
+		if other > seq && s.replacesDuplicate(other, c) {
+			seq = other
+		}
+	}
+	return seq, seq != 0
+}
+
+// replacesDuplicate reports whether the message seq justifies the confirm of its duplicate c. While it is in the queue,
+// it must be stored as safely as c would be. Without a window, it must also be on its way to a consumer.
+func (s *state) replacesDuplicate(seq uint64, c *command) bool {
+	e := s.index.entry(seq)
+	switch {
+	case e != nil && c.Meta&^e.meta&metaPersistent != 0:
+		return false
+	case s.dedup.hasWindow():
+		return true
+	case e == nil || e.meta&(statusMask|metaDelayed) == statusLeaving || s.mayBeCancelled(seq):
+		return false
+	}
+	return e.meta&statusMask == statusUnacked || s.index.deadline(seq, e) > c.Now
 }
 
 func (d *dedupCache) hasWindow() bool { return d.size > 0 || d.ttl > 0 }
@@ -89,8 +119,14 @@ func (d *dedupCache) lookup(key string, now int64) (first uint64, found bool) {
 // add remembers the key of a new message.
 func (d *dedupCache) add(seq uint64, key string, at int64) {
 	d.keys[seq] = key
-	d.seen[key] = keyInfo{seq, at, d.seen[key].inQueue + 1} // inQueue exceeds 1 only for republished messages
+	old, known := d.seen[key]
+	d.seen[key] = keyInfo{seq, at}
 	if !d.hasWindow() {
+		if all := d.shared[key]; all != nil {
+			all[seq] = true
+		} else if known && d.keys[old.seq] == key {
+			d.shared[key] = map[uint64]bool{old.seq: true, seq: true}
+		}
 		return
 	}
 	d.window.push(windowKey{key, seq, at})
@@ -156,13 +192,10 @@ func (d *dedupCache) forget(seq uint64) {
 		return
 	}
 	delete(d.keys, seq)
-	if d.hasWindow() {
+	if delete(d.shared[key], seq); len(d.shared[key]) > 0 {
 		return
 	}
-	if f := d.seen[key]; f.inQueue > 1 {
-		f.inQueue--
-		d.seen[key] = f
-	} else {
+	if delete(d.shared, key); !d.hasWindow() {
 		delete(d.seen, key)
 	}
 }

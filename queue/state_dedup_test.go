@@ -306,3 +306,48 @@ func TestDedupKeysOutliveMessageRecords(t *testing.T) {
 		equal(t, f.log.liveRefs(), 0)
 	}
 }
+
+func TestDuplicateNeedsSafeOriginal(t *testing.T) {
+	window := table("x-cache-size", int32(10))
+	transient, expiring := keyedMessage("1", "k"), keyedMessage("1", "k")
+	transient.Persistent, expiring.TTL = false, 100
+	for name, c := range map[string]struct {
+		args     message.Table
+		original Message
+		rejected bool
+	}{
+		"transient":               {original: transient},
+		"transient with a window": {args: window, original: transient},
+		"expired behind the head": {original: expiring},
+		"waiting dead letter":     {table("x-dead-letter-exchange", "x"), keyedMessage("1", "k"), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newDedupFixture(t, c.args...)
+			f.publish("head")
+			f.settle(func(b *Batch) { b.Publish(c.original, []*Queue{f.q}) })
+			if c.rejected {
+				g := f.q.NewGetter()
+				f.getN(g, 2)
+				f.settle(func(b *Batch) { b.Discard(g, 2, 2) })
+			}
+			f.advanceInSteps(time.Second, time.Second)
+			f.publishKeyed("2", "k")
+			f.publishKeyed("3", "k")
+			if got := f.drain(); !slices.Contains(got, "2") || slices.Contains(got, "3") {
+				t.Errorf("delivered %v, want 2 but not its duplicate 3", got)
+			}
+		})
+	}
+}
+
+func TestReturningDeadLetterIsNoDuplicate(t *testing.T) {
+	f := newDedupFixture(t, table("x-cache-size", int32(10))...)
+	f.publishKeyed("original", "k")
+	for body, from := range map[string]string{"other": "another queue", "own": f.q.opt.Name} {
+		m := newMessage(body, true)
+		m.Props = (&message.Properties{Flags: message.FlagHeaders,
+			Headers: table(dedupHeader, "k", "x-death", message.Array{table("queue", from)})}).Append(nil)
+		f.settle(func(b *Batch) { b.Publish(m, []*Queue{f.q}) })
+	}
+	equal(t, f.drain(), "[original own]")
+}
