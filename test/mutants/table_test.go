@@ -109,6 +109,12 @@ var mutants = []mutant{
 	{"an incarnation is reused", "cluster/transport/incarnation.go",
 		`if next <= stored {`,
 		`if false {`, test{pkg: "cluster/transport", run: "TestIncarnationsRise"}},
+	{"an internal write does not wait for the log", "broker/receipt.go",
+		`r.c.whenDurable(r.pos, `, `r.c.whenDurable(0, `, test{pkg: "broker", run: "TestReceipt"}},
+	{"an internal write does not wait for other nodes", "broker/receipt.go",
+		`r.afterWrites(r.writes, `, `r.afterWrites(nil, `, test{pkg: "broker", run: "TestReceipt"}},
+	{"an internal write does not wait for its routes", "broker/receipt.go",
+		`r.c.whenStored(r.ticket, `, `r.c.whenStored(0, `, test{pkg: "broker", run: "TestReceipt"}},
 	{"a policy is applied before its commit", "broker/cluster_commit.go",
 		`	if b.opt.MetadataLog == nil {
 		f()`,
