@@ -105,7 +105,7 @@ func (c *request) fetch(s *broker.Session, q *queue.Queue, opts getOptions) ([]o
 	}
 	for int64(len(all)) < opts.count && size < maxResponsePayloadBytes {
 		m, err := c.getOne(q, g, noAck, opts)
-		if err != nil {
+		if err != nil && (!noAck || len(all) == 0) { // messages that are already removed must reach the client
 			return nil, err
 		}
 		if m == nil {
