@@ -38,14 +38,44 @@ func (ch *channel) txCommit(m *wire.TxCommit) error {
 	}
 	a := ch.reserveReply(m, false)
 	committed := false // a refused commit leaves the deliveries unacknowledged
+	held := ch.holdTxConsumers()
 	ch.publisher.Commit(
 		func(b *queue.Batch) { addSettles(b, ch.acks.tx); committed = true },
-		func(err error) { injectFault(); a.complete(&wire.TxCommitOk{}, err) },
+		func(err error) {
+			if err == nil {
+				ch.releaseTxConsumers(held)
+			}
+			injectFault()
+			a.complete(&wire.TxCommitOk{}, err)
+		},
 	)
 	ch.finishTx(committed)
 	ch.resumeStarved()
 	ch.sendReplies()
 	return nil
+}
+
+// holdTxConsumers keeps the consumers that the transaction settles in the channel until the commit has succeeded. A
+// failed commit may discard the acks, and closing the channel must then requeue the messages of ended consumers too.
+func (ch *channel) holdTxConsumers() (held []*consumer) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	for _, s := range ch.acks.tx {
+		s.k.unacked++
+		held = append(held, s.k)
+	}
+	return held
+}
+
+// releaseTxConsumers undoes holdTxConsumers. Any goroutine may call it.
+func (ch *channel) releaseTxConsumers(held []*consumer) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	for _, k := range held {
+		if k.unacked--; k.unacked == 0 && k.ended {
+			ch.slots.remove(k)
+		}
+	}
 }
 
 // txRollback handles tx.rollback. Deliveries that were acked in the transaction are

@@ -148,9 +148,6 @@ func (pb PeerBackend) whenReplicated(q *queue.Queue, pos uint64, then func(ok bo
 // same append. lastAborted is the value of committer.lastAborted before the routing. If the result
 // is false, the caller must not use the routes.
 func (b *Broker) awaitRoutes(lastAborted uint64, targets []*queue.Queue) bool {
-	if b.opt.MetadataLog == nil {
-		return true
-	}
 	c := b.commits
 	ticket := c.dependencyTicketSince(lastAborted, targets)
 	if ticket == 0 {

@@ -175,7 +175,7 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 	}
 }
 
-func (db *deadLetterBatch) commit() { db.router.committed(db.receipt.commit(db.batch)) }
+func (db *deadLetterBatch) commit() { db.router.committed(db.batch, db.receipt.commit(db.batch)) }
 
 // finish removes the messages whose dead letters all targets have stored. A dead letter is retried
 // if a target was unreachable, if its routes were rolled back, or, with the at-least-once strategy,

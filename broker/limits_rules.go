@@ -33,6 +33,9 @@ type Rules struct {
 	GlobalNameLength, GlobalValueSize int
 	// TxMessages limits the publishes in one transaction. 0 means no limit.
 	TxMessages int
+	// TxRequeuesOnRefusal discards the acknowledgements of a transaction if a queue refuses one of its
+	// publishes, so that the acknowledged messages are requeued. RabbitMQ commits them.
+	TxRequeuesOnRefusal bool
 	// RelaxedRedeclare lets a client declare an existing quorum queue as a classic queue, so that
 	// applications keep working after their queues were migrated.
 	RelaxedRedeclare bool

@@ -161,8 +161,9 @@ func (p *Publisher) resolve(m routingInput, msg *queue.Message) bool {
 
 // Commit handles tx.commit. The publishes and the acknowledgements that settle adds form one batch,
 // which is atomic across a crash. reply is called once the batch is durable. It receives RabbitMQ's
-// 406 if a full queue refused a message; the rest of the transaction is still committed. Commit
-// calls settle before it returns, unless it refuses the whole transaction.
+// 406 if a full queue refused a message; the rest of the transaction is still committed, except for
+// the acknowledgements with Rules.TxRequeuesOnRefusal. Commit calls settle before it returns, unless
+// it refuses the whole transaction. After an error, the caller must release the consumers.
 //
 // If one of the queues is on another node, the acknowledgements are committed only after the
 // publishes are durable on all nodes. A crash may therefore undo acknowledgements, but loses no
@@ -175,6 +176,7 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 	}
 	for i := range p.tx.messages {
 		m := &p.tx.messages[i]
+		m.Tag = uint32(i + 1)
 		if p.x != m.x {
 			p.flushCounts()
 			p.x = m.x
@@ -185,14 +187,21 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 			p.publishTxMessage(m)
 		}
 	}
-	acks := p.deferredAcks(settle)
-	if acks == nil {
+	acks, requeues := p.deferredAcks(settle), p.s.b.opt.Rules.TxRequeuesOnRefusal
+	switch {
+	case acks != nil:
+	case !requeues:
 		settle(p.batch)
+	case !p.tx.refused:
+		p.batch.SettleIfAccepted(settle)
 	}
 	pos := p.commit()
 	p.x = nil // make the next publish check its exchange again
-	b, partial, write := p.s.b, p.tx.refused || len(p.batch.Refused()) > 0, p.batch.PendingWrite()
+	b, partial, write := p.s.b, p.tx.refused || len(p.takeRefused()) > 0, p.batch.PendingWrite()
 	publishes, lastAborted := len(p.tx.messages) > 0, p.tx.lastAborted
+	if partial && acks == nil && !requeues && !settlements(settle).Empty() {
+		b.totals.partialCommitAt.Store(b.opt.Clock.Now().UnixMilli())
+	}
 	p.Rollback()
 	respond := func(err error) {
 		if err == nil && partial {
@@ -208,9 +217,12 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 				partial, lost = true, true
 			}
 			// After an error the channel is closed, and its unacknowledged messages are requeued.
-			if acks == nil || lost || err != nil {
+			if acks == nil || lost || err != nil || partial && requeues {
 				respond(err)
 				return
+			}
+			if partial {
+				b.totals.partialCommitAt.Store(b.opt.Clock.Now().UnixMilli())
 			}
 			pos := acks.Commit(b.log())
 			afterWrite(acks.PendingWrite(), func(_, lost bool) {
@@ -265,16 +277,23 @@ func (p *Publisher) exceedsRemote(limit int64) bool {
 }
 
 // deferredAcks returns the transaction's acknowledgements as a separate batch if they must wait for
-// its publishes, because a queue is on another node or a rollback may still undo the routes.
-// Otherwise it returns nil.
+// its publishes: a queue is on another node, a rollback may still undo the routes, or the original
+// of a duplicate may still be refused. Otherwise it returns nil.
 func (p *Publisher) deferredAcks(settle func(*queue.Batch)) *queue.Batch {
-	if p.s.b.opt.Cluster == nil {
+	undecided := p.router.awaitsOriginal()
+	if p.s.b.opt.Cluster == nil && !undecided {
 		return nil
 	}
+	acks := settlements(settle)
+	if acks.Empty() || !undecided && !acks.HasRemoteQueues() && !p.batch.HasRemoteQueues() && !p.routesUndecided() {
+		return nil
+	}
+	return acks
+}
+
+func settlements(settle func(*queue.Batch)) *queue.Batch {
 	acks := queue.NewBatch()
-	if settle(acks); acks.Empty() || !acks.HasRemoteQueues() && !p.batch.HasRemoteQueues() && !p.routesUndecided() {
-		return nil
-	}
+	settle(acks)
 	return acks
 }
 

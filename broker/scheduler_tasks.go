@@ -63,7 +63,7 @@ type taskRunner struct {
 	state       *queue.Queue // the state queue to which the delayed messages migrate, or nil
 	batch       *queue.Batch
 	router      router
-	routed      []*queue.Task       // in a cluster, the dead letters and delayed messages in batch
+	routed      []*queue.Task       // the messages in batch that wait for their routes; see keepForReroute
 	lastAborted uint64              // committer.lastAborted before the first of them was routed
 	congested   *queue.PendingWrite // a write to a congested node; q continues when it is done
 }
@@ -133,7 +133,7 @@ func (tr *taskRunner) commit() {
 		task.Content.Shared.Release()
 	}
 	tr.routed = nil
-	tr.router.committed(tr.batch.Commit(tr.b.log()))
+	tr.router.committed(tr.batch, tr.batch.Commit(tr.b.log()))
 	tr.b.countDrops(tr.batch.Refused())
 	if write := tr.batch.PendingWrite(); write != nil {
 		write.OnDone(func() {
@@ -146,10 +146,11 @@ func (tr *taskRunner) commit() {
 	}
 }
 
-// keepForReroute remembers a message before it is routed in a cluster. It takes a second reference
-// to the body, because routing releases the first one if an exchange drops the message.
+// keepForReroute remembers a message before it is routed, so that commit waits for its routes. It
+// takes a second reference to the body, because routing releases the first one if an exchange drops
+// the message.
 func (tr *taskRunner) keepForReroute(task *queue.Task) {
-	if tr.b.opt.MetadataLog == nil {
+	if tr.b.opt.MetadataLog == nil && !task.AtLeastOnce { // without its new target, it would have been dropped
 		return
 	}
 	if len(tr.routed) == 0 {

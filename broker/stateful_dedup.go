@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"math"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -22,7 +23,7 @@ const (
 )
 
 // dedup caches the keys of an x-message-deduplication exchange, with a TTL and a size limit. A key
-// is added as soon as its message is routed, and removed again if the message is unroutable.
+// is added as soon as its message is routed, and removed again if the message is unroutable or refused.
 //
 // With x-cache-persistence "disk", the keys are also stored in the exchange's backing queue. Each
 // key is written in the same batch as its message.
@@ -50,6 +51,8 @@ type dedupEntry struct {
 	deliveryID uint64 // delivery id of its record in the backing queue; 0 until it is delivered
 	pos        uint64 // log position of its message, once committed
 	committed  bool
+	failed     bool // not all queues have its message, so its duplicates get a nack
+	transient  bool // its message is transient, and so does not replace a persistent one
 	forgotten  bool
 	element    *list.Element
 }
@@ -61,6 +64,7 @@ type dedupMark struct {
 	d     *dedup
 	entry *dedupEntry
 	fresh bool
+	tag   uint32 // the message's tag in its batch
 }
 
 const neverExpires = math.MaxInt64
@@ -97,7 +101,7 @@ func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.
 	if state := x.stateQueue(dedupState); state != nil {
 		return d.sendToLeader(rt, x, state.clientQueue, m, &msg)
 	}
-	if d.isDuplicate(rt, m) {
+	if d.isDuplicate(rt, m, !msg.Persistent) {
 		rt.effects.accepted = true
 		return false
 	}
@@ -117,7 +121,7 @@ func (d *dedup) fillView(v *ExchangeView) {
 
 // isDuplicate reports whether the key of m is in the cache, and adds it if it is not. A message
 // without a key is never a duplicate.
-func (d *dedup) isDuplicate(rt *router, m routingInput) bool {
+func (d *dedup) isDuplicate(rt *router, m routingInput, transient bool) bool {
 	key, ttl := dedupKey(m.Headers)
 	if key == "" {
 		return false
@@ -125,30 +129,39 @@ func (d *dedup) isDuplicate(rt *router, m routingInput) bool {
 	if ttl < 0 {
 		ttl = d.ttl
 	}
-	e, fresh := d.findOrAdd(key, ttl)
-	rt.effects.marks = append(rt.effects.marks, dedupMark{d, e, fresh})
-	if !fresh && rt.isRetry { // the key is from an earlier attempt with the same message
+	e, fresh := d.findOrAdd(key, ttl, transient)
+	// The key of a retry is from an earlier attempt. Only a client can wait for the original's result, and get a nack.
+	if !fresh && (rt.isRetry || !rt.fromClient && !d.isStored(e)) {
 		return false
 	}
+	rt.effects.marks = append(rt.effects.marks, dedupMark{d: d, entry: e, fresh: fresh})
 	if !fresh {
 		d.duplicates.Add(1)
 		return true
 	}
 	if d.backing != nil {
-		rt.effects.records = append(rt.effects.records, stateRecord{Message: d.encodeRecord(e), queue: d.backing.Queue})
+		rt.effects.records = append(rt.effects.records,
+			stateRecord{Message: d.encodeRecord(e), queue: d.backing.Queue, isKey: true})
 		rt.effects.acks = d.takeStale(rt.effects.acks)
 	}
 	return false
 }
 
-// findOrAdd returns the entry for a key, and adds it if it is absent or expired. A ttl of 0 means
-// that the key never expires.
-func (d *dedup) findOrAdd(key string, ttl time.Duration) (e *dedupEntry, fresh bool) {
+// isStored reports whether the queues have accepted the message of e.
+func (d *dedup) isStored(e *dedupEntry) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return e.committed && !e.failed
+}
+
+// findOrAdd returns the entry for a key, and adds it if it is absent or expired, or if a persistent message follows
+// a transient one. A ttl of 0 means that the key never expires.
+func (d *dedup) findOrAdd(key string, ttl time.Duration, transient bool) (e *dedupEntry, fresh bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.now()
 	if e := d.entries[key]; e != nil {
-		if e.expiresAt > now {
+		if e.expiresAt > now && (transient || !e.transient) {
 			return e, false
 		}
 		d.forget(e)
@@ -157,7 +170,9 @@ func (d *dedup) findOrAdd(key string, ttl time.Duration) (e *dedupEntry, fresh b
 	if ttl > 0 {
 		until = now + int64(ttl)
 	}
-	return d.add(key, until, now), true
+	e = d.add(key, until, now)
+	e.transient = transient
+	return e, true
 }
 
 // now returns the nanoseconds since the cache was created.
@@ -198,45 +213,69 @@ func (d *dedup) forget(e *dedupEntry) {
 func dropMarks(marks []dedupMark) {
 	for _, m := range marks {
 		if m.fresh {
-			m.d.mu.Lock()
-			m.d.forget(m.entry)
-			m.d.commit(m.entry, 0)
-			m.d.mu.Unlock()
+			m.d.commit(m.entry, 0, true)
 		}
 	}
 }
 
-// commitMarks records that the batch with the marked messages was committed at pos.
-func commitMarks(marks []dedupMark, pos uint64) {
+// commitMarks records that the batch with the marked messages was committed at pos. It removes the keys of
+// refused messages, so that their publishers can send them again.
+func commitMarks(marks []dedupMark, batch *queue.Batch, pos uint64) {
+	write := batch.PendingWrite() // only in a cluster that has no state queue yet
+	for _, m := range marks {
+		switch refused := slices.Contains(batch.Refused(), m.tag); {
+		case !m.fresh:
+		case refused || write == nil:
+			m.d.commit(m.entry, pos, refused)
+		default:
+			write.OnDone(func() { m.commitRemote(write, pos) })
+		}
+	}
+}
+
+// commitRemote is commitMarks for a message whose other nodes have responded. Its key is already in the backing queue.
+func (m dedupMark) commitRemote(write *queue.PendingWrite, pos uint64) {
+	refused, failed, _ := write.Result()
+	failed = failed || slices.Contains(refused, m.tag)
+	if m.d.commit(m.entry, pos, failed); failed && m.d.backing != nil {
+		batch := queue.NewBatch()
+		m.d.settleStale(batch)
+		batch.Commit(nil) // to the queue's own log
+	}
+}
+
+// awaitMarks waits until the original of every marked duplicate is committed. It returns the log position, pos or
+// later, that covers these originals, and the tags of the duplicates whose originals have failed. A publisher commits
+// its own batch before it calls awaitMarks, so two publishers cannot deadlock.
+func awaitMarks(marks []dedupMark, pos uint64) (_ uint64, nacked []uint32) {
 	for _, m := range marks {
 		if m.fresh {
-			m.d.mu.Lock()
-			m.d.commit(m.entry, pos)
-			m.d.mu.Unlock()
+			continue
 		}
-	}
-}
-
-// awaitMarks returns the log position, pos or later, that covers the first message of every marked
-// key. For a duplicate, it waits until that first message is committed. A publisher commits its own
-// batch before it calls awaitMarks, so two publishers cannot deadlock.
-func awaitMarks(marks []dedupMark, pos uint64) uint64 {
-	for _, m := range marks {
 		m.d.mu.Lock()
 		for !m.entry.committed {
 			m.d.cond.Wait()
 		}
-		pos = max(pos, m.entry.pos)
+		if pos = max(pos, m.entry.pos); m.entry.failed {
+			nacked = append(nacked, m.tag)
+		}
 		m.d.mu.Unlock()
 	}
-	return pos
+	return pos, nacked
 }
 
-// commit records the log position of a key's message. d.mu must be held.
-func (d *dedup) commit(e *dedupEntry, pos uint64) {
-	e.committed, e.pos = true, pos
+// commit records the log position of a key's message, and removes the key if the message has failed.
+func (d *dedup) commit(e *dedupEntry, pos uint64, failed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if e.committed, e.pos, e.failed = true, pos, failed; failed {
+		d.forget(e)
+	}
 	d.cond.Broadcast()
 }
+
+// transientKey is the routing key of the record of a key whose message is transient.
+const transientKey = "t"
 
 // encodeRecord returns the backing queue record for a key. Its body is the expiry time in Unix
 // milliseconds, or 0 for never, followed by the key.
@@ -247,7 +286,11 @@ func (d *dedup) encodeRecord(e *dedupEntry) queue.Message {
 		ms = wall + (e.expiresAt-int64(since)+1e6-1)/1e6
 	}
 	body := append(binary.LittleEndian.AppendUint64(nil, uint64(ms)), e.key...)
-	return queue.Message{Content: queue.Content{Route: message.AppendRoute(nil, "", ""), Body: body},
+	mode := ""
+	if e.transient {
+		mode = transientKey
+	}
+	return queue.Message{Content: queue.Content{Route: message.AppendRoute(nil, "", mode), Body: body},
 		Persistent: true, TTL: -1}
 }
 
@@ -302,7 +345,7 @@ func (s *dedupSink) Deliver(ds []queue.Delivery) int {
 	since, wall := d.clock.read()
 	d.backing.delivered.Add(int64(len(ds)))
 	for i := range ds {
-		d.applyRecord(ds[i].ID, ds[i].Body, int64(since), wall)
+		d.applyRecord(&ds[i], int64(since), wall)
 	}
 	d.cond.Broadcast()
 	return len(ds)
@@ -310,7 +353,10 @@ func (s *dedupSink) Deliver(ds []queue.Delivery) int {
 
 // applyRecord links a delivered record to its cache entry, or restores the entry after a restart.
 // d.mu must be held.
-func (d *dedup) applyRecord(id uint64, record []byte, now, wall int64) {
+func (d *dedup) applyRecord(r *queue.Delivery, now, wall int64) {
+	id, record := r.ID, r.Body
+	_, mode := message.SplitRoute(r.Route)
+	transient := string(mode) == transientKey
 	if len(record) < 8 {
 		d.stale = append(d.stale, id)
 		return
@@ -321,13 +367,13 @@ func (d *dedup) applyRecord(id uint64, record []byte, now, wall int64) {
 	}
 	e := d.entries[key]
 	switch {
-	case e != nil && e.deliveryID == 0:
+	case e != nil && e.deliveryID == 0 && e.transient == transient:
 	case until <= now || e != nil:
 		d.stale = append(d.stale, id)
 		return
 	default:
 		e = d.add(key, until, now)
-		e.committed = true
+		e.committed, e.transient = true, transient
 	}
 	e.deliveryID = id
 }

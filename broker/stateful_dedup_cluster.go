@@ -122,9 +122,10 @@ type dedupLeader struct {
 
 // pendingKey is a message in the state queue whose key has not been looked up yet.
 type pendingKey struct {
-	id  uint64 // delivery id
-	key string
-	ttl time.Duration // negative means the exchange's default
+	id        uint64 // delivery id
+	key       string
+	ttl       time.Duration // negative means the exchange's default
+	transient bool
 }
 
 func (b *Broker) newDedupLeader(def *meta.Exchange, s *backingQueue, wake func()) *dedupLeader {
@@ -153,8 +154,9 @@ func (l *dedupLeader) Deliver(ds []queue.Delivery) int {
 		}
 		u := pendingKey{id: ds[i].ID}
 		if e, props, err := parseRecordPrefix(ds[i].Props); err == nil {
-			if _, m, err := restoreMessage(ds[i].Content, props, e.extraKeys); err == nil {
+			if msg, m, err := restoreMessage(ds[i].Content, props, e.extraKeys); err == nil {
 				u.key, u.ttl = dedupKey(m.Headers)
+				u.transient = !msg.Persistent
 			}
 		}
 		l.pending = append(l.pending, u)
@@ -185,7 +187,7 @@ func (l *dedupLeader) step(batch *queue.Batch) {
 			u.ttl = d.ttl
 		}
 		if u.key != "" { // otherwise the record is corrupt, which routeUnique logs
-			e, fresh := d.findOrAdd(u.key, u.ttl)
+			e, fresh := d.findOrAdd(u.key, u.ttl, u.transient)
 			if !fresh {
 				l.local.duplicates.Add(1)
 				batch.Settle(s.consumer, u.id, u.id)

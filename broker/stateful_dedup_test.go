@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -52,7 +53,7 @@ func TestDedupCache(t *testing.T) {
 					clock.advance(time.Duration(ms) * time.Millisecond)
 					continue
 				}
-				if _, fresh := d.findOrAdd(word, d.ttl); fresh {
+				if _, fresh := d.findOrAdd(word, d.ttl, false); fresh {
 					passed = append(passed, word)
 				}
 			}
@@ -228,4 +229,27 @@ func TestDedupConcurrentPublishers(t *testing.T) {
 	if got := readyCount(t, s, "q"); got != 100 {
 		t.Fatalf("%d messages, want 100", got)
 	}
+}
+
+// A duplicate that arrives while its original is being committed shares the original's result.
+func TestDuplicateOfFailedOriginalIsNacked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, send := newDedupExchange(t)
+		bind(t, s, "x", "q", "")
+		d := s.vhost.exchanges["x"].stateful()[0].(*dedup)
+		key, _ := dedupKey(message.AppendTable(nil, message.Table{{Name: dedupHeader, Value: "k"}})[4:])
+		original, _ := d.findOrAdd(key, 0, false)
+		p := s.NewPublisher(1, nil)
+		p.SelectConfirms(func() {})
+		go send(p, "k")
+		synctest.Wait()
+		dropMarks([]dedupMark{{d: d, entry: original, fresh: true}})
+		synctest.Wait()
+		send(p, "k")
+		var got []bool
+		p.Confirms().Take(func(_ uint64, _, ok bool) { got = append(got, ok) })
+		if fmt.Sprint(got) != "[false true]" || readyCount(t, s, "q") != 1 {
+			t.Errorf("confirms %v and %d messages, want a nack, an ack and one message", got, readyCount(t, s, "q"))
+		}
+	})
 }

@@ -36,6 +36,7 @@ type stateRecord struct {
 	queue.Message
 	queue  *queue.Queue
 	always bool // store the record even if the message is unroutable
+	isKey  bool // a deduplication key, which must not outlive a refused message
 }
 
 // stateAck identifies a delivery from a backing queue that is to be acknowledged.
@@ -70,7 +71,14 @@ func (rt *router) send(batch *queue.Batch, m *queue.Message, targets []*queue.Qu
 	}
 	for _, x := range s.records {
 		x.Tag = m.Tag // if a state queue refuses its record, the message counts as refused
-		batch.Publish(x.Message, []*queue.Queue{x.queue})
+		if x.isKey {
+			batch.PublishIfAccepted(x.Message, x.queue)
+		} else {
+			batch.Publish(x.Message, []*queue.Queue{x.queue})
+		}
+	}
+	for i := s.firstMark; i < len(s.marks); i++ {
+		s.marks[i].tag = m.Tag
 	}
 	for _, x := range s.acks {
 		batch.Settle(x.consumer, x.id, x.id)
@@ -83,25 +91,32 @@ func (rt *router) send(batch *queue.Batch, m *queue.Message, targets []*queue.Qu
 // caller should commit soon, because other publishers may be waiting for the same keys.
 func (rt *router) hasMarks() bool { return rt.effects != nil && len(rt.effects.marks) > 0 }
 
+// awaitsOriginal reports whether the batch drops a duplicate of a message that another publisher has not stored.
+func (rt *router) awaitsOriginal() bool {
+	if !rt.hasMarks() {
+		return false
+	}
+	own := map[*dedupEntry]bool{}
+	return slices.ContainsFunc(rt.effects.marks, func(m dedupMark) bool {
+		own[m.entry] = own[m.entry] || m.fresh
+		return !own[m.entry] && !m.d.isStored(m.entry)
+	})
+}
+
 // committed records that the batch was committed at log position pos.
-func (rt *router) committed(pos uint64) {
+func (rt *router) committed(batch *queue.Batch, pos uint64) {
 	if rt.hasMarks() {
-		commitMarks(rt.effects.marks, pos)
+		commitMarks(rt.effects.marks, batch, pos)
 		rt.effects.clearMarks()
 	}
 }
 
-// confirmPosition is like committed, for a publisher that sends confirms. It returns the log
-// position that must be durable before the batch is confirmed. That is after pos if a message was
-// dropped as a duplicate of one that was committed later. It may wait for another publisher's
-// commit, so the caller must hold no lock.
-func (rt *router) confirmPosition(pos uint64) uint64 {
-	if rt.hasMarks() {
-		commitMarks(rt.effects.marks, pos)
-		pos = awaitMarks(rt.effects.marks, pos)
-		rt.effects.clearMarks()
-	}
-	return pos
+// confirmPosition is like committed, for a publisher that has marks. It returns the results of awaitMarks. It may wait
+// for another publisher's commit, so the caller must hold no lock.
+func (rt *router) confirmPosition(batch *queue.Batch, pos uint64) (_ uint64, nacked []uint32) {
+	defer rt.effects.clearMarks()
+	commitMarks(rt.effects.marks, batch, pos)
+	return awaitMarks(rt.effects.marks, pos)
 }
 
 // clearMarks removes all marks.

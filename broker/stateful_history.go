@@ -106,7 +106,7 @@ func (h *recentHistory) onBind(b *Broker, d exchange.Dest) {
 	var rt router
 	batch := queue.NewBatch()
 	rt.replay(b, batch, h.messages(), d, false)
-	rt.committed(batch.Commit(b.log()))
+	rt.committed(batch, batch.Commit(b.log()))
 }
 
 // replay adds the messages of a history to the batch, for one destination. forwarded sets

@@ -85,7 +85,7 @@ func (l *historyLeader) step(batch *queue.Batch) {
 		l.b.mu.RLock()
 		rt.replay(l.b, out, r.messages, r.to, true)
 		l.b.mu.RUnlock()
-		rt.committed(result.commit(out))
+		rt.committed(out, result.commit(out))
 		result.OnDone(func() {
 			l.b.replies.deliver(r.replyTo, queue.Content{Route: message.AppendRoute(nil, "", ""),
 				Props: new(message.Properties).Append(nil)})

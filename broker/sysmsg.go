@@ -81,10 +81,10 @@ func (p *systemPublisher) run() {
 		for i := range work {
 			p.publish(&rt, batch, &work[i])
 			if i%taskBatchSize == taskBatchSize-1 || rt.hasMarks() {
-				rt.committed(batch.Commit(p.b.log()))
+				rt.committed(batch, batch.Commit(p.b.log()))
 			}
 		}
-		rt.committed(batch.Commit(p.b.log()))
+		rt.committed(batch, batch.Commit(p.b.log()))
 	}
 }
 

@@ -224,7 +224,7 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 	}
 	b.mu.RUnlock()
 	targets := slices.Clone(batch.Targets())
-	rt.committed(r.commit(batch))
+	rt.committed(batch, r.commit(batch))
 	if err := r.Wait(ctx.Done()); err != nil {
 		return served, cmp.Or(ctx.Err(), err)
 	}

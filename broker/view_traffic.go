@@ -7,12 +7,18 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// Churn counts queue declarations, creations and deletions.
-type Churn struct{ QueuesDeclared, QueuesCreated, QueuesDeleted uint64 }
+// Churn counts queue declarations, creations and deletions, and dates the last partial transaction.
+type Churn struct {
+	QueuesDeclared, QueuesCreated, QueuesDeleted uint64
+	// PartialCommitAt is when a transaction last acknowledged messages although a publish was refused, in Unix
+	// milliseconds, or 0.
+	PartialCommitAt int64
+}
 
 // totals holds the node-wide counters, including those of deleted objects.
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
+	partialCommitAt            atomic.Int64
 	sizes                      [protocols]messageSizes
 	mqtt                       MQTTCounters
 	stream                     StreamCounters
@@ -22,7 +28,8 @@ type totals struct {
 
 // Churn returns the counts since startup.
 func (b *Broker) Churn() Churn {
-	return Churn{b.totals.declared.Load(), b.totals.created.Load(), b.totals.deleted.Load()}
+	t := &b.totals
+	return Churn{t.declared.Load(), t.created.Load(), t.deleted.Load(), t.partialCommitAt.Load()}
 }
 
 // QueueTypes lists the queue types in the order of Traffic.ByType.

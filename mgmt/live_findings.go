@@ -87,6 +87,7 @@ var severityByCode = map[string]string{
 	"rejects_all":               severityWarn,
 	"no_ack_consumer":           severityWarn,
 	"history_stream_missing":    severityWarn,
+	"partial_transaction":       severityWarn,
 	"unroutable":                severityWarn,
 	"guest":                     severityWarn,
 	"certificate":               severityWarn,

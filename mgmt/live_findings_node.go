@@ -30,6 +30,13 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}
+	if at := time.UnixMilli(d.broker.Churn().PartialCommitAt); d.now.Sub(at) <= unroutableWindow {
+		f := nodeFinding("partial_transaction", "a transaction acknowledged messages although a full queue refused "+
+			"one of its publishes, most recently at "+at.UTC().Format(time.RFC3339),
+			"set channel_tx_requeue_on_refusal = true to requeue such messages", object{{"last_at", at.UnixMilli()}})
+		f.access = accessMonitor
+		all = append(all, f)
+	}
 	for _, v := range d.broker.VHosts() {
 		all = append(all, d.unroutableFindings(v.Name)...)
 	}

@@ -20,6 +20,7 @@ type Tuning struct {
 	StampTime, StampNode string
 
 	TxMessages                        int // per transaction; 0 means no limit
+	TxRequeuesOnRefusal               bool
 	GlobalNameLength, GlobalValueSize int // of a global parameter, in bytes; 0 means no limit
 	InitialFrameMax                   uint64
 	ConsumerTimeoutResponse           string
@@ -55,6 +56,7 @@ func tuningKeys(t *Tuning) []key {
 		{name: incoming + "set_header_timestamp.overwrite", set: oneOf(&t.StampTime, "true", "false")},
 		{name: incoming + "set_header_routing_node.overwrite", set: oneOf(&t.StampNode, "true", "false")},
 		{name: "channel_tx_message_max", set: limitOrUnlimited(&t.TxMessages)},
+		{name: "channel_tx_requeue_on_refusal", set: boolean(&t.TxRequeuesOnRefusal)},
 		{name: "runtime_parameters.global.max_name_length", set: limitOrUnlimited(&t.GlobalNameLength)},
 		{name: "runtime_parameters.global.max_value_size", set: limitOrUnlimited(&t.GlobalValueSize)},
 		{name: "initial_frame_max", set: t.initialFrameMax},

@@ -14,6 +14,7 @@ func applyTuning(so *server.Options, t config.Tuning) {
 	}
 	r := &so.Rules
 	r.RelaxedRedeclare, r.TxMessages = t.RelaxedRedeclare, t.TxMessages
+	r.TxRequeuesOnRefusal = t.TxRequeuesOnRefusal
 	r.GlobalNameLength, r.GlobalValueSize = t.GlobalNameLength, t.GlobalValueSize
 	r.Interceptors = broker.Interceptors{Timestamp: interceptor(t.StampTime), RoutingNode: interceptor(t.StampNode)}
 

@@ -261,6 +261,13 @@ export const findingTexts = {
 		hasDetail: true,
 		describe: e => `The history stream ${e.stream} does not exist.`,
 	},
+	partial_transaction: {
+		title: 'Partial transaction',
+		headline: 'A transaction acknowledged messages although its publish was refused.',
+		advice: 'Set channel_tx_requeue_on_refusal = true to requeue such messages instead.',
+		action: 'View node',
+		describe: () => 'A commit failed with partial tx completion in the last hour.',
+	},
 	unroutable: {
 		title: 'Unroutable',
 		headline: 'Messages match no binding.',

@@ -1,0 +1,121 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// standaloneAndClustered runs a scenario on a standalone node, and on a cluster of one node, whose quorum queues and
+// exchange state are in Raft logs.
+func standaloneAndClustered(t *testing.T, name, config string, scenario func(*testing.T, *node)) {
+	testcluster.RunCase(t, name+"/standalone", func(t *testing.T) {
+		n := prepareStandalone(t, testcluster.Reserve(1), 0)
+		n.Configure(config)
+		n.Start()
+		scenario(t, n)
+	})
+	testcluster.RunCase(t, name+"/cluster", func(t *testing.T) { scenario(t, startClusterWith(t, 1, config)[0]) })
+}
+
+// declareFull declares a queue that refuses publishes until its message "first" is consumed.
+func declareFull(ch *client.Channel, name, kind string) {
+	ch.Declare(name, true, amqp.Table{"x-queue-type": kind, "x-max-length": 1, "x-overflow": "reject-publish"})
+	ch.Publish(name, amqp.Persistent, "first")
+}
+
+func TestRefusedTransaction(t *testing.T) {
+	for _, requeue := range []bool{false, true} {
+		config := fmt.Sprintln("channel_tx_requeue_on_refusal =", requeue)
+		standaloneAndClustered(t, fmt.Sprint(requeue), config, func(t *testing.T, n *node) {
+			ch := n.open()
+			declareFull(ch, "results", "quorum")
+			ch.Declare("tasks", true, nil)
+			ch.Publish("tasks", amqp.Persistent, "task")
+			conn, err := client.Dial(n.URL())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			worker, err := conn.Channel()
+			if err != nil {
+				t.Fatal(err)
+			}
+			tasks, err := worker.Consume("tasks", "worker", false, false, false, false, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			task := <-tasks
+			for _, err := range []error{worker.Cancel("worker", false), worker.Tx(), task.Ack(false),
+				worker.Publish("", "results", false, false, amqp.Publishing{})} {
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := worker.TxCommit(); err == nil || !strings.Contains(err.Error(), "partial tx completion") {
+				t.Fatalf("commit: %v", err)
+			}
+			if requeue {
+				expectDeliveries(t, ch, "tasks", "task")
+				return
+			}
+			eventually(t, "the doctor names the setting", func() bool {
+				out, _ := n.CLI("doctor", "--data-dir", n.Dir()) // the exit code depends on other findings
+				return strings.Contains(out, "channel_tx_requeue_on_refusal")
+			})
+			if left := ch.Drain("tasks"); len(left) > 0 {
+				t.Error("the acknowledgement was not committed")
+			}
+		})
+	}
+}
+
+// Neither a nacked message nor a transient one leaves a key that drops a persistent copy, also after a restart.
+func TestDeduplicationKeyNeedsItsMessage(t *testing.T) {
+	standaloneAndClustered(t, "disk", "", func(t *testing.T, n *node) {
+		ch := n.open()
+		declareFull(ch, "jobs", "classic")
+		arguments := amqp.Table{"x-cache-size": 100, "x-cache-persistence": "disk"}
+		if err := ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false, arguments); err != nil {
+			t.Fatal(err)
+		}
+		if err := ch.QueueBind("jobs", "", "once", false, nil); err != nil {
+			t.Fatal(err)
+		}
+		send := func(key string, mode uint8) {
+			if err := ch.Confirm(false); err != nil {
+				t.Fatal(err)
+			}
+			sent, err := ch.PublishWithDeferredConfirm("once", "", false, false, amqp.Publishing{
+				DeliveryMode: mode, Headers: amqp.Table{"x-deduplication-header": key}, Body: []byte(key)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			sent.Wait() // a standalone node nacks while the queue is full; a cluster keeps the message
+		}
+		restart := func() {
+			ch.Close()
+			n.Restart()
+			ch = n.open()
+		}
+		send("refused", amqp.Persistent)
+		restart()
+		send("refused", amqp.Persistent)
+		if err := ch.Pull("jobs").Ack(false); err != nil {
+			t.Fatal(err)
+		}
+		send("refused", amqp.Persistent)
+		expectDeliveries(t, ch, "jobs", "refused")
+
+		send("twice", amqp.Transient)
+		eventually(t, "the transient message has arrived", func() bool { ready, _ := ch.Ready("jobs"); return ready == 1 })
+		restart()
+		send("twice", amqp.Persistent)
+		expectDeliveries(t, ch, "jobs", "twice")
+	})
+}
