@@ -224,7 +224,7 @@ func (s *state) applyConsumer(c *command, fx *effects) {
 		s.detach(cs, c.Now, fx)
 	case doRelease:
 		s.detach(cs, c.Now, fx)
-		s.requeue(cs, 1, cs.sent, causeConsumerLost, fx)
+		s.requeue(cs, 1, cs.sent, cs.releaseCause(), fx)
 		if cs.placeholder {
 			s.finishClaims(c.To)
 		}

@@ -18,7 +18,7 @@ func (s *state) attach(c *command, fx *effects) {
 		return
 	}
 	cs.noAck, cs.shared.enabled, cs.prefetch, cs.ownTimeout = spec.NoAck, spec.Shared, spec.Prefetch, spec.Timeout
-	cs.tag, cs.hasCredit = spec.Tag, spec.Credit
+	cs.tag, cs.hasCredit, cs.forwarding = spec.Tag, spec.Credit, spec.Forwarding
 	s.setTimeout(cs)
 	cs.passive = s.config.SingleActive && (s.consumerCount > 0 || s.awaitingClaims)
 	s.rotation.attach(cs, spec.Priority)

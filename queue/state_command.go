@@ -108,6 +108,8 @@ type consumerSpec struct {
 	Shared    bool   // the channel also has a prefetch; call state.admit before each message
 	Credit    bool   // link credit replaces the prefetch
 	Timeout   *int64 // consumer timeout in nanoseconds; 0 means none, nil the queue's
+
+	Forwarding bool // see ForwardingArgument
 }
 
 // removedMessage describes a message that was permanently removed from the queue.

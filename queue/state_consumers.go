@@ -15,6 +15,7 @@ type consumerState struct {
 	yielding    bool // passive, but its successor waits until it has settled everything
 	noAck       bool
 	hasCredit   bool
+	forwarding  bool   // see ForwardingArgument
 	placeholder bool   // holds unclaimed messages after a failover; see holdUnclaimed
 	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch

@@ -25,6 +25,7 @@ type requeueCause uint8
 const (
 	causeUnsent       requeueCause = iota // the message was never sent to the client
 	causeConsumerLost                     // the channel was closed, or the delivery timed out
+	causeLinkLost                         // like causeConsumerLost, for a consumer with ForwardingArgument
 	causeRecover                          // the client sent basic.recover
 	causeNack                             // the client sent basic.nack with requeue
 	causeReject                           // the client sent basic.reject with requeue

@@ -60,7 +60,8 @@ func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	e := s.index.entry(seq)
 	s.unacked--
 	at, requested := s.requestedDelay(seq)
-	uncounted := cause == causeReturn || s.config.Rules43 && (cause == causeNack || cause == causeRecover)
+	uncounted := cause == causeReturn || cause == causeLinkLost ||
+		s.config.Rules43 && (cause == causeNack || cause == causeRecover)
 	if cause != causeUnsent && s.config.CountRequeues && !s.countRequeue(seq, e, uncounted) {
 		s.deadLetterOrDrop(seq, e, reasonDeliveryLimit, fx)
 		return
@@ -78,6 +79,22 @@ func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	default:
 		s.makeReady(seq, e, cause)
 	}
+}
+
+// releaseCause returns why the messages of cs are requeued when it is released.
+func (cs *consumerState) releaseCause() requeueCause {
+	if cs.forwarding {
+		return causeLinkLost
+	}
+	return causeConsumerLost
+}
+
+// hidesDelivery reports whether the delivery of message seq to cs stays out of the log. The log does not name the
+// consumer, so a crash counts every logged delivery. A link's deliveries are logged only while that would be the
+// message's first count and within the limit, which lets the link keep them when the leader changes.
+func (s *state) hidesDelivery(cs *consumerState, seq uint64) bool {
+	limit := s.config.DeliveryLimit
+	return cs.forwarding && (limit == 0 || limit > 0 && s.redeliveries[seq].count > 0)
 }
 
 // makeReady makes a message ready again. The caller must already have subtracted it from the counts

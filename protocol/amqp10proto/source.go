@@ -124,6 +124,9 @@ func (l *consumerLink) consume(a, reply *wire.Attach, source *wire.Terminus) err
 	if priority := a.Properties.Lookup("rabbitmq:priority"); priority.Type() == amqp10.Int {
 		args = append(args, message.Field{Name: "x-priority", Value: int32(priority.Int())})
 	}
+	if forwarding := a.Properties.Lookup(queue.ForwardingArgument); forwarding.Type() == amqp10.Bool {
+		args = append(args, message.Field{Name: queue.ForwardingArgument, Value: forwarding.Bool()})
+	}
 	if q.IsStream() {
 		reply.OfferedCapabilities = []string{"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0"}
 	}
