@@ -88,6 +88,11 @@ func (a *changeApplier) run(r meta.ChangeSet) (err error) {
 	events := a.b.meta.OnChange
 	a.b.meta.OnChange = nil // the originating node publishes the events
 	defer func() { a.b.meta.OnChange = events }()
+	for _, e := range edits {
+		if x, ok := e.Old.(*meta.Exchange); ok && e.New == nil {
+			a.b.LinkStore().rememberBindings(x)
+		}
+	}
 	for _, e := range slices.Backward(edits) {
 		a.remove(e)
 	}

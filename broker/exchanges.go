@@ -149,6 +149,7 @@ func (b *Broker) newExchange(def meta.Exchange) []meta.Change {
 	def.ID, def.User = id, b.events.actor
 	b.addExchange(&def)
 	cs = append(cs, b.meta.PutExchange(&def)...)
+	cs = append(cs, b.LinkStore().restoreBindings(&def)...)
 	return append(cs, b.createStateQueues(b.exchangesByID[id])...)
 }
 
@@ -260,6 +261,7 @@ func (x *exchangeRef) name() meta.Name { return meta.Name{VHost: x.def.VHost, Na
 // dropExchange deletes x, and then every auto-delete exchange that loses its last binding as a
 // result. mu must be held.
 func (b *Broker) dropExchange(x *exchangeRef) []meta.Change {
+	b.LinkStore().rememberBindings(x.def)
 	removed, cs := b.removeExchange(x)
 	cs = append(cs, b.deleteStateQueues(x)...)
 	return append(cs, b.removeRoutes(removed, exchange.Dest{ID: x.def.ID, Exchange: true})...)

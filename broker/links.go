@@ -49,6 +49,14 @@ type LinkRecord struct {
 	// User is the user whose permissions limit the link. It is empty if an administrator has set the parameter.
 	User     string         `json:"user,omitempty"`
 	Position StreamPosition `json:"position,omitzero"`
+	Queue    ShovelQueue    `json:"queue,omitzero"`
+}
+
+// ShovelQueue is the internal queue of a shovel whose source is an exchange.
+type ShovelQueue struct {
+	Name string `json:"name"`
+	// Bindings lists the exchange and the key of each binding that the queue may have, because AMQP cannot list them.
+	Bindings [][2]string `json:"bindings"`
 }
 
 // StreamPosition is where a shovel resumes reading a stream.
@@ -56,6 +64,10 @@ type StreamPosition struct {
 	Source  string `json:"source"`  // identifies the stream and the consumer arguments
 	Next    int64  `json:"next"`    // the offset of the first message that is not acknowledged, or -1 if it is not known
 	Started int64  `json:"started"` // when the shovel first consumed, in seconds since 1970
+	// Checked is a time, in seconds since 1970, at which Next still referred to the stream of that name, or 0.
+	Checked int64 `json:"checked,omitempty"`
+	// NoStream is set if the source has turned out to be a queue of another type.
+	NoStream bool `json:"no_stream,omitempty"`
 }
 
 // linkState is the broker's state for links. Its fields need no lock.
@@ -64,6 +76,7 @@ type linkState struct {
 	// watchTopology is true while link parameters exist. Other changes than theirs matter only then.
 	watchTopology atomic.Bool
 	federation    atomic.Bool // the federation plugin is enabled on this node
+	suspended     atomic.Bool // LinkStore.Suspend has not stored its change
 }
 
 func (l *linkState) signal() {
@@ -122,15 +135,15 @@ func (s LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, 
 	})
 }
 
-// SavePosition stores the stream position of a shovel, unless the shovel was deleted.
-func (s LinkStore) SavePosition(ctx context.Context, n meta.ParameterName, position StreamPosition) error {
+// UpdateRecord changes the record of a shovel, unless the shovel was deleted.
+func (s LinkStore) UpdateRecord(ctx context.Context, n meta.ParameterName, update func(*LinkRecord)) error {
 	return s.b.administer(ctx, func() ([]meta.Change, error) {
 		p := s.b.meta.Parameters[n]
 		if p == nil {
 			return nil, nil
 		}
 		r, _ := s.b.linkRecord(p)
-		r.Position = position
+		update(&r)
 		return s.b.storeLinkRecord(n, r), nil
 	})
 }
@@ -148,12 +161,45 @@ func (s LinkStore) CatchUp(ctx context.Context) error {
 	return b.applyChange(ctx, func() ([]meta.Change, error) { return b.storeLinkNode(id, b.linkNodeRecord(id)), nil })
 }
 
-// Position returns the stored stream position of a shovel.
-func (s LinkStore) Position(p meta.Parameter) StreamPosition {
+// Record returns the record of a shovel.
+func (s LinkStore) Record(p meta.Parameter) LinkRecord {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
 	r, _ := s.b.linkRecord(&p)
-	return r.Position
+	return r
+}
+
+// linksSuspendedParameter names the hidden global parameter that exists from Suspend until Resume.
+const linksSuspendedParameter = "internal_links_suspended"
+
+// Suspend stops the cluster's links to other brokers until Resume. After an error it applies only to this node, until
+// the node restarts.
+func (s LinkStore) Suspend(ctx context.Context) error {
+	err := s.b.administer(ctx, func() ([]meta.Change, error) {
+		mark := &meta.GlobalParameter{Name: linksSuspendedParameter, Value: mustJSON(true)}
+		return s.b.meta.PutGlobalParameter(mark), nil
+	})
+	s.b.links.suspended.Store(err != nil)
+	return err
+}
+
+// Resume undoes Suspend, and reports whether the links were suspended.
+func (s LinkStore) Resume(ctx context.Context) (resumed bool, err error) {
+	resumed, err = administerResult(ctx, s.b, func() ([]meta.Change, bool, error) {
+		if !s.isSuspended() {
+			return nil, false, nil
+		}
+		return s.b.meta.DeleteGlobalParameter(linksSuspendedParameter), true, nil
+	})
+	if err == nil {
+		s.b.links.suspended.Store(false)
+	}
+	return resumed, err
+}
+
+// isSuspended needs mu to be held.
+func (s LinkStore) isSuspended() bool {
+	return s.b.links.suspended.Load() || s.b.meta.GlobalParameters[linksSuspendedParameter] != nil
 }
 
 // User returns the user as whom a link uses this cluster: a stored user, or for an empty name a user who has all

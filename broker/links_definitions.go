@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -14,6 +15,7 @@ import (
 type LinkDefinitions struct {
 	Parameters []LinkParameter
 	Federated  []FederatedResource
+	Suspended  bool // see LinkStore.Suspend
 }
 
 // LinkParameter is a shovel, an upstream or an upstream set.
@@ -37,6 +39,67 @@ type FederatedResource struct {
 // InternalPurposeArgument marks the queues and exchanges that links declare for themselves. They are never
 // federated.
 const InternalPurposeArgument = "x-internal-purpose"
+
+// belongsToLink reports whether a link, of this or another cluster, has declared a queue or exchange for itself.
+func belongsToLink(args message.Table) bool {
+	purpose, _ := args.Get(InternalPurposeArgument)
+	return purpose == "shovel" || purpose == "federation"
+}
+
+// linkBinding is a link's binding to an exchange that was deleted. Declaring the exchange again restores it in the same
+// step, because the link would miss the messages that are published until it notices. It is kept only in memory.
+type linkBinding struct {
+	*meta.Binding
+	kind   string // of the exchange; another type may need other permissions
+	destID uint64
+}
+
+// linkDestination returns the ID of a binding's destination if that belongs to a link, or else 0. mu must be held.
+func (v *vhost) linkDestination(bd *meta.Binding) uint64 {
+	if x := v.exchanges[bd.Dest]; bd.ToExchange && x != nil && belongsToLink(x.def.Arguments) {
+		return x.def.ID
+	}
+	if q := v.queues[bd.Dest]; !bd.ToExchange && q != nil && belongsToLink(q.def.Arguments) {
+		return q.def.ID
+	}
+	return 0
+}
+
+// rememberBindings must be called before an exchange and its bindings are deleted. A link reads one exchange, so only
+// the last one is kept for each destination, which bounds the memory. mu must be held.
+func (s LinkStore) rememberBindings(x *meta.Exchange) {
+	v := s.b.vhosts[x.VHost]
+	if v == nil || belongsToLink(x.Arguments) {
+		return
+	}
+	var added []linkBinding
+	replaced := map[uint64]bool{}
+	for _, bd := range s.b.meta.BindingsFrom(meta.Name{VHost: x.VHost, Name: x.Name}) {
+		if id := v.linkDestination(bd); id != 0 {
+			added, replaced[id] = append(added, linkBinding{bd, x.Kind, id}), true
+		}
+	}
+	v.linkBindings = append(slices.DeleteFunc(v.linkBindings, func(l linkBinding) bool {
+		return l.Source == x.Name || replaced[l.destID] || v.linkDestination(l.Binding) != l.destID
+	}), added...)
+}
+
+// restoreBindings gives a new exchange the bindings that links had to its predecessor. mu must be held.
+func (s LinkStore) restoreBindings(x *meta.Exchange) (all []meta.Change) {
+	v := s.b.vhosts[x.VHost]
+	for _, l := range v.linkBindings {
+		b := exchange.Binding{Dest: exchange.Dest{Exchange: l.ToExchange}, Key: l.Key, Args: l.Arguments}
+		if l.Source != x.Name || l.kind != x.Kind || v.linkDestination(l.Binding) != l.destID ||
+			exchange.CheckBinding(x.Kind, x.Arguments, b) != nil {
+			continue
+		}
+		if cs, added := s.b.meta.PutBinding(l.Binding); added {
+			s.b.addRoute(l.Binding)
+			all = append(all, cs...)
+		}
+	}
+	return all
+}
 
 var errUncommitted = errors.New("a metadata change was rolled back")
 
@@ -64,6 +127,7 @@ func (s LinkStore) Definitions(ctx context.Context) (LinkDefinitions, error) {
 func (b *Broker) linkDefinitions() (d LinkDefinitions) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
+	d.Suspended = b.LinkStore().isSuspended()
 	hasUpstreams := map[*vhost]bool{}
 	for _, p := range b.meta.Parameters {
 		if !IsLinkComponent(p.Component) {
@@ -75,7 +139,7 @@ func (b *Broker) linkDefinitions() (d LinkDefinitions) {
 			hasUpstreams[v] = true
 		}
 	}
-	b.links.watchTopology.Store(len(d.Parameters) > 0)
+	b.links.watchTopology.Store(len(d.Parameters) > 0 || d.Suspended)
 	users := map[*policy]string{}
 	userOf := func(p *policy) string { // p is not nil, because operator policies cannot name upstreams
 		if _, known := users[p]; !known {

@@ -90,6 +90,7 @@ func (b *Broker) allowsFederationExchanges() bool {
 // QueueHost says where a queue runs.
 type QueueHost struct {
 	Exists bool
+	Stream bool
 	Node   string       // the node that hosts or leads the queue; empty during a leader election
 	Local  *queue.Queue // the running queue if that is this node; another leadership term has another Queue
 }
@@ -104,7 +105,7 @@ func (s LinkStore) QueueHost(n meta.Name) QueueHost {
 		return QueueHost{}
 	}
 	q := v.queues[n.Name]
-	h := QueueHost{Exists: true, Node: b.opt.NodeName, Local: q.localQueue()}
+	h := QueueHost{Exists: true, Stream: q.IsStream(), Node: b.opt.NodeName, Local: q.localQueue()}
 	if b.opt.MetadataLog != nil {
 		h.Node = b.leaderNameLocked(q.def)
 	}

@@ -133,7 +133,7 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 func isHiddenName(name string) bool {
 	return name == shrunkNodesParameter || name == workSettingsParameter || name == nativeMessagesParameter ||
 		name == mqttParameter || strings.HasPrefix(name, archiveParameterPrefix) ||
-		strings.HasPrefix(name, linkNodePrefix)
+		strings.HasPrefix(name, linkNodePrefix) || name == linksSuspendedParameter
 }
 
 // isHidden reports whether a definition is a link record, or a global parameter with a hidden name.

@@ -73,6 +73,10 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 		byPolicy("queue-master-locator"), o.MasterLocator, o.LeaderLocator)}
 	if !def.Exclusive {
 		p.applyMirrorPolicy(policy)
+		// Otherwise the failure of one node would stop the link, and fail every publish to the link's exchange.
+		if p.Replicas == 0 && def.Durable && belongsToLink(def.Arguments) {
+			p.Replicas = defaultQuorumReplicas
+		}
 		p.Exact = p.Replicas > 0
 	}
 	return p

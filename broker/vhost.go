@@ -25,6 +25,8 @@ type vhost struct {
 	sessions  map[*Session]bool
 	access    map[string]*sharedPermissions // by user
 	policies  *policySet
+	// linkBindings holds the bindings that links had to deleted exchanges.
+	linkBindings []linkBinding
 	// loggedProtections lists the keys that logMissingProtections has reported.
 	loggedProtections []string
 	// changedPolicies lists the old and new policy of each change since the last

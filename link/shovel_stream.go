@@ -57,7 +57,7 @@ func (s *streamReader) forgetIfDeleted(ctx context.Context, err error) {
 
 // load adopts the position that an earlier owner has stored, unless this one has started reading.
 func (s *streamReader) load() broker.StreamPosition {
-	stored := s.r.m.store.Position(s.r.def.parameter)
+	stored := s.r.m.store.Record(s.r.def.parameter).Position
 	return s.update(func(p *broker.StreamPosition) {
 		if p.Started == 0 && stored.Source == p.Source {
 			*p = stored
@@ -68,8 +68,8 @@ func (s *streamReader) load() broker.StreamPosition {
 // save stores the position. An error is harmless: the next owner starts earlier, and repeats messages.
 func (s *streamReader) save(ctx context.Context) {
 	store, d := s.r.m.store, s.r.def
-	if p := s.update(func(*broker.StreamPosition) {}); d.Kind == DynamicShovel && p != store.Position(d.parameter) {
-		_ = store.SavePosition(ctx, d.parameter.ParameterName, p)
+	if p := s.update(func(*broker.StreamPosition) {}); d.Kind == DynamicShovel && p != store.Record(d.parameter).Position {
+		_ = store.UpdateRecord(ctx, d.parameter.ParameterName, func(r *broker.LinkRecord) { r.Position = p })
 	}
 }
 
