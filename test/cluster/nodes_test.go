@@ -3,7 +3,6 @@ package cluster
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"reflect"
 	"testing"
@@ -88,14 +87,7 @@ func prepareStandalone(t testing.TB, number, i int) *node {
 	return n
 }
 
-// clusterConfig returns the configuration of node i in a cluster of count nodes.
-func clusterConfig(first, i, count int, secret string) string {
-	text := fmt.Sprintf("node_name = n%d@%s\ncluster.listen = %[2]s:25672\ncluster.secret = %s\n", i, testcluster.NodeIP(first+i), secret)
-	for k := range count {
-		text += fmt.Sprintf("cluster.seeds.%d = %s:25672\n", k+1, testcluster.NodeIP(first+k))
-	}
-	return text
-}
+var clusterConfig = testcluster.ClusterConfig
 
 // open opens a channel on the node.
 func (n *node) open() *client.Channel {

@@ -16,10 +16,10 @@ import (
 	"github.com/leveretmq/leveret/persistence"
 )
 
-const (
-	diskSize = 1 << 40
-	syncTime = 2 * time.Millisecond
-)
+// DiskSize is the capacity of a simulated disk, in bytes.
+const DiskSize int64 = 1 << 40
+
+const syncTime = 2 * time.Millisecond
 
 // disk simulates fsyncs, free space and power cuts on a real directory. Real files let reset, restore
 // and tests that damage a file work as they do on processes. Directory changes, truncations and the
@@ -34,7 +34,7 @@ type disk struct {
 
 func (d *disk) UseSmallDisk() {} // a simulated disk of any size fills immediately
 func (d *disk) FillDisk()     { d.setFree(0) }
-func (d *disk) FreeDisk()     { d.setFree(diskSize) }
+func (d *disk) FreeDisk()     { d.setFree(DiskSize) }
 
 func (d *disk) setFree(n int64) {
 	d.mu.Lock()

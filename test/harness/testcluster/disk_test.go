@@ -15,7 +15,7 @@ import (
 )
 
 func openOnNewDisk(t *testing.T, seed uint64) (*mount, persistence.File) {
-	m := (&disk{dir: t.TempDir(), free: diskSize, random: rand.New(rand.NewPCG(seed, 0))}).mount()
+	m := (&disk{dir: t.TempDir(), free: DiskSize, random: rand.New(rand.NewPCG(seed, 0))}).mount()
 	f, err := m.OpenFile("file", true)
 	if err != nil {
 		t.Fatal(err)

@@ -52,6 +52,15 @@ func NewNode(t testing.TB, number int, environ ...string) *Node {
 	return n
 }
 
+// ClusterConfig returns the configuration of node i in a cluster of count nodes. first comes from Reserve.
+func ClusterConfig(first, i, count int, secret string) string {
+	text := fmt.Sprintf("node_name = n%d@%s\ncluster.listen = %[2]s:25672\ncluster.secret = %s\n", i, NodeIP(first+i), secret)
+	for k := range count {
+		text += fmt.Sprintf("cluster.seeds.%d = %s:25672\n", k+1, NodeIP(first+k))
+	}
+	return text
+}
+
 // Keep saves a file with the given contents if the test has failed or -logs is set.
 func Keep(t testing.TB, name string, contents func() string) {
 	if !t.Failed() && *logsDir == "" {

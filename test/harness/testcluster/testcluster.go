@@ -93,7 +93,7 @@ func Run(t *testing.T, scenario func(*testing.T)) {
 // RunAlone is like Run, for a scenario that needs all processors.
 func RunAlone(t *testing.T, scenario func(*testing.T)) {
 	if Virtual() {
-		runVirtual(t, scenario)
+		RunVirtual(t, Seed(), scenario)
 	} else {
 		scenario(t)
 	}

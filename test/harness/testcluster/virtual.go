@@ -35,10 +35,11 @@ type simulation struct {
 // current is the running virtual scenario, or nil. It changes only between scenarios.
 var current *simulation
 
-func runVirtual(t *testing.T, scenario func(*testing.T)) {
+// RunVirtual is like Run, for a scenario that has its own seed and works only in virtual time.
+func RunVirtual(t *testing.T, seed uint64, scenario func(*testing.T)) {
 	clientIPs := []string{ClientIP(clientsNumber), NodeIP(clientsNumber)}
 	testbubble.RunOn(t, clientIPs, func(t *testing.T, network *transporttest.Net) {
-		s := &simulation{seed: Seed(), network: network}
+		s := &simulation{seed: seed, network: network}
 		current, nextNumber = s, firstNumber
 		t.Log("seed", s.seed) // a hang or a panic skips the cleanup
 		t.Cleanup(func() {
@@ -66,7 +67,7 @@ func newVirtualMachine(t testing.TB, number int, dir string) Machine {
 		t.Fatal("a node must be created inside testcluster.Run, or after testcluster.NeedProcesses")
 	}
 	return &virtualMachine{simulation: current, number: number,
-		disk: disk{dir: dir, free: diskSize, random: rand.New(rand.NewPCG(current.seed, uint64(number)))}}
+		disk: disk{dir: dir, free: DiskSize, random: rand.New(rand.NewPCG(current.seed, uint64(number)))}}
 }
 
 func (m *virtualMachine) newHost() *transporttest.Host {
