@@ -120,6 +120,8 @@ type Options struct {
 // Broker is the core of one node. No released function returns a Broker, so its methods are
 // internal and may change.
 type Broker struct {
+	Protocol7 ProtocolGate
+
 	opt       Options
 	compat    compatLevel
 	memory    queue.MemoryPool
@@ -255,6 +257,7 @@ func Open(o Options) (*Broker, error) {
 	if b.opt.ConsumerTimeout == 0 {
 		b.opt.ConsumerTimeout = defaultConsumerTimeout
 	}
+	b.Protocol7.init(b)
 	b.commits = newCommitter(o)
 	b.redrives.idle.L = &b.redrives.mu
 	b.scheduler = newScheduler(b)

@@ -132,7 +132,7 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 // see nor change.
 func isHiddenName(name string) bool {
 	return name == shrunkNodesParameter || name == workSettingsParameter || name == nativeMessagesParameter ||
-		name == mqttParameter || strings.HasPrefix(name, archiveParameterPrefix) ||
+		name == mqttParameter || name == gateParameter || strings.HasPrefix(name, archiveParameterPrefix) ||
 		strings.HasPrefix(name, linkNodePrefix) || name == linksSuspendedParameter
 }
 

@@ -204,6 +204,7 @@ func (n *Node) admit(hello transport.Hello) error {
 	case hello.ClusterID == "" && hello.Purpose != transport.ForHTTP:
 		return errors.New("a node that is not a cluster member may only send HTTP requests")
 	case hello.ClusterID == "":
+		n.noteJoiner(&hello)
 		return nil
 	case hello.Purpose == transport.ForFrames:
 		if err := n.checkProtocol(&hello); err != nil {

@@ -90,6 +90,9 @@ func (n *Node) handleJoin(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		nodeID, err = b.AddNode(r.Context(), hello.Name, hello.Address)
 	}
+	if err == nil { // this node may have lagged behind the change that excludes older nodes
+		err = n.checkProtocol(&hello)
+	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return

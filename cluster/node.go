@@ -104,12 +104,13 @@ type peerTable struct {
 	forgottenIDs map[uint64]bool           // IDs of the nodes that were removed from the cluster
 	abandoned    []string                  // names of the nodes that force_boot --alone has yet to remove
 	protocols    map[uint64]int            // the last protocol version agreed with each node, by ID
+	olderJoiners map[string]time.Time      // by name; see noteJoiner
 	maintenance  bool                      // this node is in maintenance mode; see SetMaintenance
 }
 
 func newPeerTable() peerTable {
 	return peerTable{peersByName: map[string]*peer{}, peersByID: map[uint64]*peer{},
-		sessions: map[*transport.Peer]*peer{}, forgottenIDs: map[uint64]bool{}}
+		sessions: map[*transport.Peer]*peer{}, forgottenIDs: map[uint64]bool{}, olderJoiners: map[string]time.Time{}}
 }
 
 // Open loads the node's membership state and opens the inter-node port. From then on the node
@@ -152,7 +153,7 @@ func Open(o Options) (*Node, error) {
 	if len(seeds) == 0 {
 		seeds = []string{o.Address}
 	}
-	n.discovery, err = bootstrap.Open(bootstrap.Options{Transport: n.transport, Seeds: seeds,
+	n.discovery, err = bootstrap.Open(bootstrap.Options{Transport: n.transport, Seeds: seeds, OnSeed: n.noteJoiner,
 		HasData: stored.hasData, Cluster: stored.clusterID, Logger: o.Logger, OnWaiting: o.OnWaiting})
 	if err != nil {
 		return nil, errors.Join(err, n.transport.Close())
@@ -227,6 +228,7 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 	n.tasks.Go(n.conversionLoop)
 	n.tasks.Go(n.replicaLoop)
 	n.tasks.Go(n.moveLoop)
+	n.tasks.Go(n.gateLoop)
 	n.tasks.Go(n.healthLogLoop)
 	if n.bootstraps {
 		return nil
@@ -264,11 +266,17 @@ func (n *Node) untilClosed() (ctx context.Context, cancel context.CancelFunc) {
 
 // bootstrapCluster creates a new cluster with this node as its only member.
 func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
+	wasStandalone := b.ClusterID() != "" // its queues may hold anything that this version writes
 	if err := b.InitCluster(ctx, nil); err != nil {
 		return err
 	}
 	if _, err := b.AddNode(ctx, n.opt.Name, n.opt.Address); err != nil {
 		return err
+	}
+	if wasStandalone || !n.awaitsOlderJoiner() {
+		if err := b.Protocol7.TryOpen(ctx); err != nil {
+			return err
+		}
 	}
 	close(n.writable)
 	id := b.ClusterID()

@@ -12,7 +12,7 @@ import (
 
 const (
 	// FormatVersion is the data directory format that this version writes.
-	FormatVersion = 7
+	FormatVersion = 8
 
 	lockName    = "lock"
 	formatName  = "format"

@@ -41,6 +41,8 @@ type Options struct {
 	Cluster string
 	// OnWaiting, if set, is called once a second with a description of what Decide is waiting for.
 	OnWaiting func(reason string)
+	// OnSeed, if set, is called with the handshake of each seed that this node polls.
+	OnSeed func(*transport.Hello)
 }
 
 // Discovery exchanges announcements with the seeds and decides whether this node bootstraps a
@@ -49,6 +51,7 @@ type Discovery struct {
 	transport *transport.Transport
 	logger    *slog.Logger
 	onWaiting func(reason string)
+	onSeed    func(*transport.Hello)
 	changed   chan struct{} // wakes Decide after the view has changed
 
 	mu   sync.Mutex // guards view
@@ -78,7 +81,7 @@ func Open(o Options) (*Discovery, error) {
 	if len(o.Seeds) < minReliableSeeds {
 		v.dialWait = memberDialWait
 	}
-	return &Discovery{transport: o.Transport, logger: o.Logger, onWaiting: o.OnWaiting,
+	return &Discovery{transport: o.Transport, logger: o.Logger, onWaiting: o.OnWaiting, onSeed: o.OnSeed,
 		changed: make(chan struct{}, 1), view: v}, nil
 }
 
@@ -242,6 +245,9 @@ func (d *Discovery) exchange(ctx context.Context, address string, local announce
 		return remote, err
 	}
 	defer conn.Close()
+	if c, ok := conn.(*transport.Conn); ok && d.onSeed != nil {
+		d.onSeed(&c.Hello)
+	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	if err = request.Write(conn); err != nil {
 		return remote, fmt.Errorf("send discovery request to the node at %s: %w", address, err)

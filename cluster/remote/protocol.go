@@ -18,11 +18,14 @@ const Protocol5 = 5
 // retained messages. See broker.Session.CheckMQTT.
 const Protocol6 = 6
 
+// Protocol7 is the first version whose nodes read data format 8. See broker.ProtocolGate.
+const Protocol7 = 7
+
 // ProtocolOf returns the protocol version agreed with the node that a Sender reaches. The version
 // can change between two sessions. A Sender within this process speaks the newest version.
 func ProtocolOf(s Sender) int {
 	if peer, ok := s.(interface{ Protocol() int }); ok {
 		return peer.Protocol()
 	}
-	return Protocol6
+	return Protocol7
 }

@@ -16,7 +16,7 @@ import (
 // of frames. Build bb65c89 speaks only version 1.
 const (
 	MinProtocol = 1
-	MaxProtocol = 6
+	MaxProtocol = 7
 )
 
 // Purpose identifies what a connection carries.

@@ -10,10 +10,9 @@ import (
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
-// TestDowngradedNodeIsRefusedWhileStateQueuesExist replaces the binary of one node with the
-// previous build, which would treat a state queue as an ordinary queue. The cluster must refuse
-// the node until the stateful exchanges are deleted.
-func TestDowngradedNodeIsRefusedWhileStateQueuesExist(t *testing.T) {
+// TestDowngradedNodeIsRefused replaces the binary of one node with an earlier build, which would treat a
+// state queue as an ordinary queue, and misread the Raft entries of any queue.
+func TestDowngradedNodeIsRefused(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	released := harness.Released(t, harness.Release2)
 	nodes := prepareCluster(t, 3, "")
@@ -38,6 +37,10 @@ func TestDowngradedNodeIsRefusedWhileStateQueuesExist(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	nodes[2].Await()
-	awaitSameDefinitions(t, nodes)
+	nodes[2].Kill()
+	nodes[2].Launch()
+	eventually(t, "the downgraded node is still refused", func() bool {
+		return strings.Contains(nodes[2].Output(), "the cluster uses inter-node protocol 7")
+	})
+	nodes[2].Kill()
 }
