@@ -2,8 +2,9 @@ package queue
 
 import "slices"
 
-// A queue has demand while it has no ready message and a consumer of priority 0 or more could receive one. A
-// federated queue pulls from its upstreams only then. Links consume with priority -1, so they cause no demand.
+// A queue has demand while a consumer of priority 0 or more could receive a message, and no message is ready outside
+// blocked groups. A federated queue pulls from its upstreams only then. Links consume with priority -1, so they cause
+// no demand.
 
 // demandWatch holds the watchers of a queue's demand. Queue.mu guards it.
 type demandWatch struct {
@@ -33,7 +34,7 @@ func (q *Queue) WatchDemand(f func(demand bool)) (stop func()) {
 }
 
 func (q *Queue) hasDemand() bool {
-	return !q.closed && q.state.ready == 0 && q.state.hasWaitingConsumer()
+	return !q.closed && (q.state.ready == 0 || q.state.lacksOtherGroups()) && q.state.hasWaitingConsumer()
 }
 
 // reportDemand notifies the watchers if the pass has changed the demand.

@@ -316,3 +316,14 @@ func (g *groupSet) visitEligible(f func(n uint32) bool) {
 		}
 	}
 }
+
+// lacksOtherGroups reports whether all ready messages are in blocked groups, and the queue has room to look for other
+// keys upstream. That can bring any number of blocked messages, so it stops at half of the length limit, and leaves the
+// other half for those that are on their way.
+func (s *state) lacksOtherGroups() bool {
+	if s.work == nil || s.work.groups == nil {
+		return false
+	}
+	g, l := s.work.groups, s.config.Limit
+	return g.deliverable == 0 && !g.waitsForBacklog() && (l == nil || !l.exceeded(2*s.ready, 2*s.readyBytes))
+}

@@ -150,3 +150,21 @@ func TestDropHeadWaitsForCancellations(t *testing.T) {
 	f.q.TakeTasks(1)
 	equal(t, f.drain(), "[live new]")
 }
+
+func TestBlockedGroupLeavesDemand(t *testing.T) {
+	f := newFixture(t, true, table("x-group-by", "header:key", "x-max-length", 4, "x-max-in-flight", 2))
+	var demand bool
+	defer f.q.WatchDemand(func(now bool) { demand = now })()
+	c, _ := f.consume(ConsumerOptions{})
+	demandAfter := func(keys ...string) bool {
+		for _, key := range keys {
+			f.send("m", "key", key)
+		}
+		return demand
+	}
+	equal(t, demandAfter("a", "a"), true)
+	equal(t, demandAfter("b", "c"), false) // the queue's own limit holds c back
+	f.settle(func(b *Batch) { b.Settle(c, 2, 2) })
+	equal(t, demandAfter("a"), true)
+	equal(t, demandAfter("a"), false) // drop-head must not lose what the link pulls
+}
