@@ -25,6 +25,8 @@ const (
 	// under a stopped test clock too.
 	minHistoryRetry = 50 * time.Millisecond
 	maxHistoryRetry = 5 * time.Second
+	// historyAlarmGrace is how long a copy may be pending during an alarm, so that a brief alarm leaves no gap.
+	historyAlarmGrace = 5 * time.Second
 )
 
 var (
@@ -34,10 +36,11 @@ var (
 
 // historyCopier copies the finished messages of one queue.
 type historyCopier struct {
-	b      *Broker
-	q      *queue.Queue
-	leader *leaderScheduler // nil if the queue is not replicated
-	ended  <-chan struct{}  // closed when the leadership ends; nil if there is none
+	b          *Broker
+	q          *queue.Queue
+	leader     *leaderScheduler // nil if the queue is not replicated
+	ended      <-chan struct{}  // closed when the leadership ends; nil if there is none
+	hasDropped bool             // relieveAlarm has logged its warning
 }
 
 // historyBuffers holds a batch of copies and their properties. Copiers are short-lived, so they share a pool.
@@ -77,9 +80,22 @@ func (c *historyCopier) run() {
 			delay = minHistoryRetry
 			continue
 		}
+		c.relieveAlarm()
 		c.pause(delay)
 		delay = min(2*delay, maxHistoryRetry)
 	}
+}
+
+// relieveAlarm drops the copies that cannot be stored during an alarm. Their messages may be what keeps the alarm
+// raised, and no consumer can remove them.
+func (c *historyCopier) relieveAlarm() {
+	if len(c.b.Alarms()) == 0 || c.q.DropHistory(historyAlarmGrace) == 0 || c.hasDropped {
+		return
+	}
+	c.hasDropped = true
+	o := c.q.Options()
+	c.b.opt.Logger.Warn("dropping finished messages without a copy in the history stream, so that the alarm can clear; "+
+		"free disk space or memory, and check the stream", "vhost", o.VHost, "queue", o.Name, "stream", HistoryStreamOf(c.q))
 }
 
 func (c *historyCopier) mustStop() bool {

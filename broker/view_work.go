@@ -219,5 +219,5 @@ func findDroppedHistory(d *diagnosis) (f Finding) {
 	return Finding{"history_dropped", time.Time{},
 		"the history is incomplete, because the stream did not accept finished messages in time",
 		evidence("stream", d.Work.Settings.HistoryStream, "dropped", int64(d.HistoryDropped)),
-		"check that the stream exists and is available", nil}
+		"check that the stream exists and is available, and that no node has a disk alarm", nil}
 }

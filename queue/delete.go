@@ -11,7 +11,10 @@ import (
 // Purge removes all ready and scheduled messages. As in RabbitMQ, they are not dead-lettered. It returns their
 // number and the log position that must be durable before the client gets a reply.
 func (q *Queue) Purge() (n int, pos uint64) {
-	pos = q.runPass(func(w *workspace) { n = q.removeAll(w, doPurge) })
+	pos = q.runPass(func(w *workspace) {
+		n = q.removeAll(w, doPurge)
+		q.dropHistory(w, purgedHistoryAge)
+	})
 	return n, pos
 }
 

@@ -48,13 +48,17 @@ func (s *state) loggedReason(seq uint64) deadLetterReason {
 	return s.deadLetters.reasons[seq]
 }
 
-// MaxPendingHistory is the number of finished messages that a queue keeps for its history stream.
-// Beyond it the oldest are dropped, so that an unavailable stream never stops the work.
-const MaxPendingHistory = 100_000
+// Limits on the finished messages that a queue keeps for its history stream. Beyond them the oldest
+// are dropped, so that an unavailable stream never stops the work.
+const (
+	MaxPendingHistory      = 100_000
+	maxPendingHistoryBytes = 1 << 30 // more than the largest message
+)
 
 // history holds the finished messages, and what their copies will say about unfinished ones.
 type history struct {
 	pending     deque[finishedMessage] // oldest first
+	bytes       int64                  // stored size of the messages in pending
 	results     column                 // the result of each message in pending
 	deliveries  map[uint64]lastDelivery
 	deadLetters map[uint64]result // messages that finish when their dead letter is accepted
@@ -120,7 +124,9 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 	if !isLogged {
 		fx.Finished = append(fx.Finished, seq)
 	}
-	if h.pending.push(m); h.pending.n > MaxPendingHistory {
+	h.pending.push(m)
+	h.bytes += int64(e.size)
+	for h.pending.n > MaxPendingHistory || h.bytes > maxPendingHistoryBytes {
 		s.work.counts.historyDropped += s.removeFinished(h.pending.front().seq, fx)
 	}
 }
@@ -133,6 +139,7 @@ func (s *state) removeFinished(last uint64, fx *effects) (n uint64) {
 		*h.pending.front() = finishedMessage{}
 		h.pending.pop()
 		h.results.remove(seq)
+		h.bytes -= int64(s.index.entry(seq).size)
 		s.removeRetained(seq, fx)
 		n++
 	}

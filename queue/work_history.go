@@ -92,6 +92,28 @@ func (q *Queue) FinishHistory(copied []Finished) {
 	}
 }
 
+// DropHistory gives up the copies that have been pending for at least age, and returns their number.
+func (q *Queue) DropHistory(age time.Duration) (n int) {
+	q.runPass(func(w *workspace) { n = q.dropHistory(w, age) })
+	return n
+}
+
+// purgedHistoryAge is the age from which a purge drops a pending copy. Younger ones are probably on their way into a
+// healthy stream.
+const purgedHistoryAge = time.Second
+
+func (q *Queue) dropHistory(w *workspace, age time.Duration) int {
+	if q.closed || q.state.work == nil {
+		return 0
+	}
+	pending, latest := &q.state.work.history.pending, q.now(w)-int64(age)
+	n := sort.Search(pending.n, func(i int) bool { return pending.at(i).at > latest })
+	if n > 0 {
+		q.apply(w, &command{Kind: doNotCopied, To: pending.at(n - 1).seq})
+	}
+	return n
+}
+
 // publishTimes remembers when messages were published, without memory per message. It keeps one
 // checkpoint for every 10 ms in which messages arrived. Beyond maxPublishTimes, it drops every
 // second checkpoint of the older half.

@@ -168,3 +168,23 @@ func TestBlockedGroupLeavesDemand(t *testing.T) {
 	equal(t, demandAfter("a"), true)
 	equal(t, demandAfter("a"), false) // drop-head must not lose what the link pulls
 }
+
+func TestPurgeDropsOverdueHistory(t *testing.T) {
+	f := newFixture(t, true, table("x-history-stream", "h"))
+	f.consume(ConsumerOptions{NoAck: true})
+	f.publish("overdue")
+	f.sched.advance(purgedHistoryAge)
+	f.publish("on its way")
+	f.q.Purge()
+	equal(t, []any{f.q.Stats().HistoryDropped, f.log.liveRefs()}, "[1 1]")
+	f.crashAndRecover()
+	equal(t, string(f.q.PendingHistory(1)[0].Body), "on its way")
+}
+
+func TestPendingHistoryIsBoundedInBytes(t *testing.T) {
+	s, fx := newState(config{Work: &workConfig{History: true}}, new(blockPools), nil), new(effects)
+	for range 5 { // each message expires immediately
+		s.Apply(&command{Kind: doEnqueue, Size: maxPendingHistoryBytes / 3}, fx)
+	}
+	equal(t, []any{s.work.history.pending.n, s.work.counts.historyDropped}, "[3 2]")
+}

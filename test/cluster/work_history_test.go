@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -76,4 +77,34 @@ func testWorkPendingHistorySurvives(t *testing.T) {
 			t.Fatalf("the history has the queue, body and result %q", got)
 		}
 	}
+}
+
+// TestWorkHistoryYieldsToAlarms checks that finished messages do not hold the space that an alarm waits for.
+func TestWorkHistoryYieldsToAlarms(t *testing.T) { testcluster.Run(t, testWorkHistoryYieldsToAlarms) }
+
+func testWorkHistoryYieldsToAlarms(t *testing.T) {
+	n := startCluster(t, 1)[0]
+	request := func(method, path string) string {
+		body, err := n.Request(method, ":15672/api/"+path, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(body)
+	}
+	ch := n.open()
+	ch.Declare("history", true, amqp.Table{"x-queue-type": "stream"})
+	ch.Declare("q", true, amqp.Table{"x-history-stream": "history"})
+	ch.Publish("q", amqp.Persistent, "1", "2", "3")
+	finishDuring := func(alarm, want string) {
+		request("PUT", "leveret/alarms/"+alarm)
+		if err := ch.Pull("q").Ack(false); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, want, func() bool { return strings.Contains(request("GET", "queues/%2f/q"), want) })
+		request("DELETE", "leveret/alarms/"+alarm)
+	}
+	finishDuring("disk", `"pending":0,"copied":0,"dropped":1`)
+	finishDuring("memory", `"pending":0,"copied":1,"dropped":1`)
+	request("DELETE", "queues/%2f/history")
+	finishDuring("memory", `"pending":0,"copied":1,"dropped":2`)
 }
