@@ -10,10 +10,10 @@ import (
 // and searches it for every decision. Times are in milliseconds.
 type naiveWorkQueue struct {
 	WorkSettings
-	quorum, deadLetter bool
-	ttl, retryDelay    int64 // 0 means none
-	maxLength          int   // 0 means none
-	rejectPublish      bool
+	quorum, deadLetter            bool
+	ttl, retryDelay               int64 // 0 means none
+	maxLength                     int   // 0 means none
+	rejectPublish, countsRequeues bool
 
 	now        int64
 	recovering bool           // expiry waits for the length limit
@@ -82,23 +82,34 @@ func (n *naiveWorkQueue) grouping() string {
 	return cmp.Or(n.GroupMode, GroupOrdered)
 }
 
-// recoverKeys gives messages their stored keys back, if the settings are again those of that time.
-func (n *naiveWorkQueue) recoverKeys() {
+// deriveKeys gives messages their stored keys if the settings are those of their publication. The keys thus depend
+// only on the settings and the messages, and never on earlier settings or on a restart.
+func (n *naiveWorkQueue) deriveKeys() {
 	backlog := false
-	for _, g := range n.groups {
-		g.current = nil
-	}
 	for _, m := range slices.Backward(n.messages) {
 		backlog = backlog || m.stored.grouping != n.grouping()
-		if m.key, m.backlog = m.stored.key, backlog; backlog {
+		if m.id = m.stored.id; n.IDBy == "" {
+			m.id = ""
+		}
+		if m.backlog && !backlog {
+			m.key = m.stored.key
+			n.rejoin(m)
+		}
+		if m.backlog = backlog; backlog {
 			m.key = ""
 		}
-		if n.IDBy != "" {
-			m.id = m.stored.id
-		}
-		if g := n.group(m.key); m.status == isUnacked || m.requeues > 0 {
-			g.current = m
-		}
+	}
+}
+
+// rejoin notes that m has left the backlog. It must be called for newer messages first.
+func (n *naiveWorkQueue) rejoin(m *workMessage) {
+	g := n.group(m.key)
+	if len(n.inGroup(m.key)) == 1 {
+		n.served++
+		g.served = n.served
+	}
+	if m.status == isUnacked || m.requeues > 0 {
+		g.current = m
 	}
 }
 
@@ -162,6 +173,7 @@ func (n *naiveWorkQueue) remove(m *workMessage, result string) {
 	if g := n.group(m.key); g.current == m {
 		g.current = nil
 	}
+	n.deriveKeys()
 	switch {
 	case result == "" || n.HistoryStream == "":
 	case n.deadLetter && result != "acked" && result != "cancelled":
@@ -173,7 +185,10 @@ func (n *naiveWorkQueue) remove(m *workMessage, result string) {
 
 func (n *naiveWorkQueue) requeue(m *workMessage, delayed bool) {
 	m.consumer, m.status, m.atFront = nil, isReady, n.quorum && n.GroupBy == ""
-	if m.requeues++; delayed && n.retryDelay > 0 {
+	if n.countsRequeues {
+		m.requeues++
+	}
+	if delayed && n.retryDelay > 0 {
 		m.status, m.wake = isRetrying, n.now+n.retryDelay
 	}
 	if m.deadline <= n.now && !n.recovering {

@@ -162,12 +162,16 @@ func (p *workRunner) configure() {
 		if regrouped {
 			m.key, m.backlog, m.atFront = "", true, false
 		}
-		if n.IDBy != old.IDBy {
-			m.id = ""
-		}
 	}
 	if regrouped {
 		clear(n.groups)
+	}
+	n.countsRequeues = p.q.countsRequeues
+	if n.deriveKeys(); regrouped {
+		for _, m := range slices.Backward(n.messages) { // fair groups take turns by their oldest messages
+			n.group(m.key).served = n.served + m.seq
+		}
+		n.served += p.q.LastSeq()
 	}
 	p.check()
 }
@@ -538,7 +542,6 @@ func (p *workRunner) restart() {
 		p.consumers = nil
 		p.q.FinishRestore(false)
 	}
-	n.recoverKeys()
 	if p.q.LastSeq() > 0 || !p.replicated {
 		n.bucket, n.newGroup = emptyNaiveBucket(n.Rate, n.now), emptyNaiveBucket(n.GroupRate, n.now)
 	}
@@ -601,6 +604,7 @@ func (p *workRunner) finish() {
 		p.expect("leftovers", []int{w.retained, int(w.retainedBytes), int(w.schedule.bytes), w.ids.hashes.n,
 			w.history.results.n, len(w.history.deliveries), len(w.history.deadLetters),
 			len(p.q.state.deadLetters.reasons)}, make([]int, 8))
+		p.expect("dormant keys", w.dormantGroups.isEmpty() && w.dormantIDs.isEmpty(), true)
 		if g := w.groups; g != nil {
 			p.expect("leftovers of groups", []int{g.keyed, g.messages.n, len(g.eligible), g.backlog, g.blocked,
 				g.throttled, g.deliverable}, make([]int, 7))

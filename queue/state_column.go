@@ -52,3 +52,45 @@ func (c *column) remove(seq uint64) {
 		c.blocks.drop(seq >> blockShift)
 	}
 }
+
+// keyColumn maps sequence numbers to the hash of a key, and to the fingerprint of the selector that produced it. The
+// zero value is empty.
+type keyColumn struct{ fingerprints, low, high column }
+
+// add records the key of a message that has none yet. It ignores a fingerprint of 0.
+func (c *keyColumn) add(seq uint64, fingerprint uint32, hash uint64) {
+	if fingerprint == 0 {
+		return
+	}
+	c.fingerprints.set(seq, fingerprint)
+	if low := uint32(hash); low != 0 {
+		c.low.set(seq, low)
+	}
+	if high := uint32(hash >> 32); high != 0 {
+		c.high.set(seq, high)
+	}
+}
+
+// get returns the key of seq, or zeros.
+func (c *keyColumn) get(seq uint64) (fingerprint uint32, hash uint64) {
+	return c.fingerprints.get(seq), uint64(c.high.get(seq))<<32 | uint64(c.low.get(seq))
+}
+
+// take removes and returns the hash of seq if it has the given fingerprint.
+func (c *keyColumn) take(seq uint64, fingerprint uint32) (hash uint64, ok bool) {
+	stored, hash := c.get(seq)
+	if ok = stored != 0 && stored == fingerprint; ok {
+		c.remove(seq)
+	}
+	return hash, ok
+}
+
+func (c *keyColumn) remove(seq uint64) {
+	if !c.isEmpty() {
+		c.fingerprints.remove(seq)
+		c.low.remove(seq)
+		c.high.remove(seq)
+	}
+}
+
+func (c *keyColumn) isEmpty() bool { return c.fingerprints.n == 0 }

@@ -80,6 +80,8 @@ type groupSet struct {
 	served    uint64 // counts deliveries and new groups
 	building  bool   // regroup only removes messages, because buildGroups will follow
 
+	// masked lists the backlog from its first message that has a key under the present settings; see shrinkBacklog.
+	masked      []uint64
 	backlogEnd  uint64 // sequence number of the last message of the backlog
 	backlog     int    // active messages of the backlog; in ordered mode, they block all keyed groups
 	blocked     int    // groups that have ready messages but cannot deliver
@@ -140,11 +142,64 @@ func (g *groupSet) release(n uint32) {
 // regroup tells the groups, if the queue has any, that a message has a new state.
 func (s *state) regroup(seq uint64, to memberState) {
 	if s.work != nil && s.work.groups != nil {
-		s.work.groups.move(seq, to)
+		s.work.groups.update(seq, to)
 	}
 }
 
-// move implements regroup.
+// update implements regroup.
+func (g *groupSet) update(seq uint64, to memberState) {
+	if g.move(seq, to); to == memberGone && seq == g.backlogEnd {
+		g.shrinkBacklog()
+	}
+}
+
+// shrinkBacklog returns to their groups the messages that no message with an unknown key follows any more. Recovery
+// would not count them as backlog either.
+func (g *groupSet) shrinkBacklog() {
+	for i := len(g.masked) - 1; i >= 0; i-- {
+		seq := g.masked[i]
+		n, state := g.member(seq)
+		if n == 0 {
+			continue
+		}
+		hash, ok := g.s.work.dormantGroups.take(seq, g.Fingerprint)
+		if !ok {
+			g.masked, g.backlogEnd = g.masked[:i+1], seq
+			return
+		}
+		g.move(seq, memberGone)
+		g.backlogEnd = seq - 1
+		g.join(seq, hash)
+		g.resume(seq, state)
+	}
+	g.masked = nil
+}
+
+// resume gives a message that has joined its group the state that it already has in the queue.
+func (g *groupSet) resume(seq uint64, state memberState) {
+	// A delivery is logged, so the current message is the oldest one that has a redelivery state.
+	if n, _ := g.member(seq); n != 0 && state != memberGone && g.isOrdered(g.at(n)) {
+		wasDelivered := state == memberInFlight || g.s.index.entry(seq).meta&(metaRequeued|metaSentLogged) != 0
+		if gr := g.at(n); wasDelivered && (gr.current == 0 || seq < gr.current) {
+			gr.current = seq
+		}
+	}
+	g.move(seq, state)
+}
+
+// suspendKey makes the key of a message dormant, if the message is in a group.
+func (g *groupSet) suspendKey(seq uint64) {
+	if n, _ := g.member(seq); n != 0 {
+		g.s.work.dormantGroups.add(seq, g.Fingerprint, g.at(n).hash)
+	}
+}
+
+// hasKey reports whether a message that buildGroups has not placed yet was published under the present settings.
+func (g *groupSet) hasKey(seq uint64) bool {
+	return g.messages.get(seq) != 0 || g.s.work.dormantGroups.fingerprints.get(seq) == g.Fingerprint
+}
+
+// move changes the state of a message.
 func (g *groupSet) move(seq uint64, to memberState) {
 	n, from := g.member(seq)
 	if n == 0 || g.building && to != memberGone {
@@ -233,13 +288,24 @@ func (s *state) configureGroups() {
 	case g != nil && g.Fingerprint == w.Groups.Fingerprint:
 		g.setLimits(w.Groups)
 	case w.Groups.Fingerprint == 0:
-		w.groups = nil
+		s.dropGroups()
 		s.rebuildOrder()
 	default:
+		s.dropGroups()
 		w.groups = newGroupSet(s, w.Groups)
 		s.rebuildOrder()
 		s.buildGroups()
 	}
+}
+
+// dropGroups removes the groups, if there are any, and keeps the keys of their messages.
+func (s *state) dropGroups() {
+	if g := s.work.groups; g != nil {
+		for seq, e := s.index.nextLive(g.backlogEnd + 1); e != nil; seq, e = s.index.nextLive(seq + 1) {
+			g.suspendKey(seq)
+		}
+	}
+	s.work.groups = nil
 }
 
 // setLimits changes the limits of the existing groups.
@@ -297,24 +363,24 @@ func (s *state) buildGroups() {
 	g := s.work.groups
 	g.building, g.backlogEnd = false, 0
 	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
-		if g.messages.get(seq) == 0 && s.memberStateOf(seq, e) != memberGone {
+		if !g.hasKey(seq) && s.memberStateOf(seq, e) != memberGone {
 			g.backlogEnd = seq
 		}
 	}
 	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
 		state := s.memberStateOf(seq, e)
 		if seq <= g.backlogEnd && state != memberGone {
+			if g.suspendKey(seq); g.hasKey(seq) || len(g.masked) > 0 {
+				g.masked = append(g.masked, seq)
+			}
 			g.move(seq, memberGone)
 			g.join(seq, 0)
+		} else if hash, ok := s.work.dormantGroups.take(seq, g.Fingerprint); ok {
+			g.join(seq, hash)
 		}
 		if n, _ := g.member(seq); n != 0 && state != memberGone {
-			gr := g.at(n)
-			gr.bucket = g.newBucket
-			// A delivery is logged, so the current message is the one that has a redelivery state.
-			if g.isOrdered(gr) && gr.current == 0 && e.meta&(metaRequeued|metaSentLogged) != 0 {
-				gr.current = seq
-			}
+			g.at(n).bucket = g.newBucket
 		}
-		g.move(seq, state)
+		g.resume(seq, state)
 	}
 }

@@ -108,8 +108,8 @@ func (g *groupSet) isInLane(gr *group, state memberState) bool {
 // dropStale restores the lane's invariant after a message has left it.
 func (g *groupSet) dropStale(n uint32, gr *group) {
 	isLive := func(rank uint64) bool {
-		_, state := g.member(rank & rankSeq)
-		return g.isInLane(gr, state)
+		number, state := g.member(rank & rankSeq)
+		return number == n && g.isInLane(gr, state)
 	}
 	l := g.lane(n)
 	for gr.first != 0 && !isLive(gr.first) {

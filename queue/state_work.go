@@ -33,6 +33,9 @@ type workState struct {
 	groups     *groupSet // nil without x-group-by
 	ids        idIndex
 	history    history
+	// A message's record keeps its keys whatever the settings become, and recovery uses them if the settings match
+	// again. To agree with that, the running queue keeps the keys that are not in use here.
+	dormantGroups, dormantIDs keyColumn
 	// Cancellation requests and finished messages have statusLeaving, but are not dead letters.
 	retained      int
 	retainedBytes int64
@@ -63,17 +66,42 @@ func (s *state) configureWork(fx *effects) {
 	w.workConfig, w.nextToken = c, 0
 	w.bucket = w.bucket.convert(&old.Rate, &c.Rate, s.now)
 	if c.IDs != old.IDs {
-		w.ids.hashes = column{}
+		s.switchIDs(old.IDs)
 	}
 	if !c.History {
 		s.stopHistory(fx)
+	} else if !old.History {
+		for seq, why := range s.deadLetters.reasons { // as recovery would
+			w.history.noteDeadLetter(seq, why)
+		}
 	}
 	s.configureGroups()
 }
 
+// switchIDs replaces the ID hashes of the selector old by those of the present one.
+func (s *state) switchIDs(old uint32) {
+	w := s.work
+	if w.ids.hashes.n == 0 && w.dormantIDs.isEmpty() {
+		return
+	}
+	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
+		if hash := w.ids.hashes.get(seq); hash != 0 {
+			w.ids.hashes.remove(seq)
+			w.dormantIDs.add(seq, old, uint64(hash))
+		} else if hash, ok := w.dormantIDs.take(seq, w.IDs); ok {
+			w.ids.hashes.set(seq, uint32(hash))
+		}
+	}
+}
+
+// usesWork reports whether a work queue feature affects the queue or one of its messages now.
+func (s *state) usesWork() bool {
+	return s.work != nil && (s.config.Work != nil || s.work.schedule.Len() > 0 || s.work.retained > 0)
+}
+
 // releaseWorkIfUnused drops the work state once nothing depends on it.
 func (s *state) releaseWorkIfUnused() {
-	if s.config.Work == nil && s.work.schedule.Len() == 0 && s.work.retained == 0 {
+	if !s.usesWork() && s.work.dormantGroups.isEmpty() && s.work.dormantIDs.isEmpty() {
 		s.work = nil
 	}
 }
@@ -279,6 +307,8 @@ func (s *state) dropWorkMetadata(seq uint64, e *entry) {
 	w := s.work
 	s.unschedule(seq, e)
 	s.regroup(seq, memberGone)
+	w.dormantGroups.remove(seq)
+	w.dormantIDs.remove(seq)
 	if w.IDs != 0 {
 		w.ids.hashes.remove(seq)
 	}
@@ -309,9 +339,6 @@ func (s *state) removeRetained(seq uint64, fx *effects) {
 // restoreWork records the keys of a restored message. The fingerprints identify the selectors with
 // which its hashes were computed.
 func (s *state) restoreWork(seq uint64, keys workKeySet, groupFingerprint, idFingerprint uint32) {
-	if s.work == nil && keys.Due == 0 && !keys.IsCancel {
-		return
-	}
 	w := s.needWork()
 	if keys.IsCancel {
 		w.ids.requests = append(w.ids.requests, cancellation{seq, keys.ID})
@@ -323,9 +350,13 @@ func (s *state) restoreWork(seq uint64, keys workKeySet, groupFingerprint, idFin
 	}
 	if w.IDs != 0 && idFingerprint == w.IDs {
 		w.ids.hashes.set(seq, max(keys.ID, noID))
+	} else {
+		w.dormantIDs.add(seq, idFingerprint, uint64(max(keys.ID, noID)))
 	}
 	if w.groups != nil && groupFingerprint == w.groups.Fingerprint {
 		w.groups.join(seq, keys.Group)
+	} else {
+		w.dormantGroups.add(seq, groupFingerprint, keys.Group)
 	}
 }
 

@@ -48,10 +48,10 @@ const (
 	ThrottleBacklog  = "backlog" // see WorkStats.Backlog
 )
 
-// workStats returns nil if the queue has no work state. q.mu must be held.
+// workStats returns nil if the queue uses no work queue feature. q.mu must be held.
 func (q *Queue) workStats() *WorkStats {
 	s, w := q.state, q.state.work
-	if w == nil {
+	if !s.usesWork() {
 		return nil
 	}
 	st := &WorkStats{Scheduled: w.schedule.Len(), ScheduledBytes: w.schedule.bytes, InFlight: s.unacked,

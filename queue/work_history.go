@@ -122,11 +122,11 @@ type publishTimes struct {
 	unsorted    bool // recovery has added checkpoints out of order
 }
 
-// publishTime says that message seq, and the messages up to the next checkpoint, were published at
-// about ms.
+// publishTime says that the messages from seq to last were published at about ms, unless a later
+// checkpoint covers them.
 type publishTime struct {
-	seq uint64
-	ms  int64
+	seq, last uint64
+	ms        int64
 }
 
 const (
@@ -138,11 +138,12 @@ func (p *publishTimes) add(seq uint64, ms int64) {
 	if n := len(p.checkpoints); n > 0 {
 		last := p.checkpoints[n-1]
 		if seq >= last.seq && ms >= last.ms && ms < last.ms+publishTimeResolution {
+			p.checkpoints[n-1].last = max(last.last, seq)
 			return
 		}
-		p.unsorted = p.unsorted || seq < last.seq
+		p.unsorted = p.unsorted || seq < last.last
 	}
-	if p.checkpoints = append(p.checkpoints, publishTime{seq, ms}); len(p.checkpoints) < maxPublishTimes {
+	if p.checkpoints = append(p.checkpoints, publishTime{seq, seq, ms}); len(p.checkpoints) < maxPublishTimes {
 		return
 	}
 	p.sort()
@@ -150,6 +151,8 @@ func (p *publishTimes) add(seq uint64, ms int64) {
 	for i, c := range p.checkpoints {
 		if i%2 == 0 || i > maxPublishTimes/2 {
 			kept = append(kept, c)
+		} else {
+			kept[len(kept)-1].last = c.last
 		}
 	}
 	p.checkpoints = kept
@@ -158,6 +161,9 @@ func (p *publishTimes) add(seq uint64, ms int64) {
 func (p *publishTimes) sort() {
 	if p.unsorted {
 		slices.SortFunc(p.checkpoints, func(a, b publishTime) int { return cmp.Compare(a.seq, b.seq) })
+		for i := 1; i < len(p.checkpoints); i++ { // a relocated record can split the range of another checkpoint
+			p.checkpoints[i].last = max(p.checkpoints[i].last, p.checkpoints[i-1].last)
+		}
 		p.unsorted = false
 	}
 }
@@ -170,11 +176,16 @@ func (p *publishTimes) index(seq uint64) int {
 
 // at returns when message seq was published in Unix milliseconds, or 0 if that is unknown.
 func (p *publishTimes) at(seq uint64) int64 {
-	if i := p.index(seq); i >= 0 {
+	if i := p.index(seq); i >= 0 && seq <= p.checkpoints[i].last {
 		return p.checkpoints[i].ms
 	}
 	return 0
 }
 
 // trim drops the checkpoints that only messages before oldest need.
-func (p *publishTimes) trim(oldest uint64) { p.checkpoints = p.checkpoints[max(p.index(oldest), 0):] }
+func (p *publishTimes) trim(oldest uint64) {
+	p.sort()
+	for len(p.checkpoints) > 0 && p.checkpoints[0].last < oldest {
+		p.checkpoints = p.checkpoints[1:]
+	}
+}

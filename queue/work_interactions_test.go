@@ -188,3 +188,48 @@ func TestPendingHistoryIsBoundedInBytes(t *testing.T) {
 	}
 	equal(t, []any{s.work.history.pending.n, s.work.counts.historyDropped}, "[3 2]")
 }
+
+func (f *fixture) setPolicy(policy map[string]any) {
+	f.q.Configure(f.q.opt.Arguments.WithPolicy(policy))
+}
+
+// recoverWith replaces the queue by one that has the policy and is recovered from the log.
+func (f *fixture) recoverWith(policy map[string]any, clean bool) {
+	delete(f.sched.ticks, f.q)
+	f.q = f.queue(1, true, f.q.opt.Arguments.Table)
+	f.setPolicy(policy)
+	f.log.restore(map[uint64]*Queue{1: f.q}, clean)
+}
+
+// moveWith is recoverWith from only what Convert hands over.
+func (f *fixture) moveWith(policy map[string]any) {
+	next := newMemoryLog()
+	next.end = f.log.end + 1<<20
+	equal(f.t, f.q.Convert(nil, recordingSuccessor{f.log, next}), true)
+	f.log = next
+	f.recoverWith(policy, true)
+}
+
+func TestKeysOutliveTheirPolicy(t *testing.T) {
+	policy := map[string]any{"group-by": "header:key", "id-by": "header:id", "history-stream": "h"}
+	for name, meanwhile := range map[string]func(f *fixture){
+		"other keys": func(f *fixture) { f.setPolicy(map[string]any{"group-by": "type", "id-by": "type"}) },
+		"restart":    func(f *fixture) { f.recoverWith(nil, true) },
+		"move":       func(f *fixture) { f.moveWith(nil) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, true, nil)
+			f.setPolicy(policy)
+			for _, step := range []string{"placed", "paid", "refunded"} {
+				f.send(step, "key", "order", "id", step)
+			}
+			f.setPolicy(nil)
+			meanwhile(f)
+			f.setPolicy(policy)
+			r, _ := f.q.CancelByID(context.Background(), "refunded")
+			_, sink := f.consume(ConsumerOptions{})
+			equal(t, []any{sink.take(), r.Cancelled}, "[[placed] 1]")
+			equal(t, f.q.PendingHistory(1)[0].PublishedAt.UnixMilli(), f.sched.now.UnixMilli())
+		})
+	}
+}
