@@ -350,7 +350,7 @@ func (s *state) memberStateOf(seq uint64, e *entry) memberState {
 		return memberInFlight
 	case e.meta&metaDelayed == 0:
 		return memberGone
-	case s.reserved[seq] != 0:
+	case s.reserved[seq] != 0 && s.reserved[seq] != reservedWhileDelayed:
 		return memberHidden
 	case s.isScheduled(seq):
 		return memberScheduled
