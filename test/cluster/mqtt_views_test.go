@@ -6,6 +6,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/mqtttest"
@@ -60,4 +63,32 @@ func testMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	lamp.ExpectClose()
+}
+
+func TestToolsEscapeControlCharacters(t *testing.T) {
+	testcluster.Run(t, testToolsEscapeControlCharacters)
+}
+
+func testToolsEscapeControlCharacters(t *testing.T) {
+	n := startClusterWith(t, 1, sessionConfig)[0]
+	const id, escaped = "meter\x1b[2J\u009b", `meter\u001b[2J\u009b`
+	n.connectMQTT5(persistentConnect(id, 600)).Subscribe("a", 1)
+	dir := " --data-dir " + n.Dir()
+	for _, line := range []string{
+		"ctl list_mqtt_connections" + dir, "ctl list_queues --formatter json" + dir, "ctl purge_queue " + id + dir,
+		"admin list queues -H " + n.ClientIP(), "config check " + id,
+	} {
+		out, _ := n.CLI(strings.Fields(line)...)
+		if strings.ContainsAny(out, "\x1b\u009b") || !strings.Contains(out, escaped) {
+			t.Errorf("%q prints %q", line, out)
+		}
+	}
+	backup, _ := n.CLI(strings.Fields("ctl backup -" + dir)...)
+	file := filepath.Join(t.TempDir(), "backup")
+	if err := os.WriteFile(file, []byte(backup), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := n.CLI("ctl", "restore", file, "--data-dir", t.TempDir()); err != nil {
+		t.Errorf("cannot restore a backup from standard output: %v, %s", err, out)
+	}
 }

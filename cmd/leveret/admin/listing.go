@@ -181,7 +181,7 @@ func (s *layout) grid(items []any) (*grid, error) {
 		row := make([]string, len(g.columns))
 		s.walk("", 1, item.(ctl.Table), func(name, cell string) {
 			if i, ok := positions[name]; ok {
-				row[i] = cell
+				row[i] = ctl.Escape(cell) // before the table measures it
 			}
 		})
 		g.rows = append(g.rows, row)

@@ -36,7 +36,7 @@ func backup(r *run) error {
 	name := r.args[0]
 	r.api.http.Timeout = 0 // the duration depends on the amount of data
 	if name == "-" {
-		return r.api.stream("leveret/backup", r.out)
+		return r.api.stream("leveret/backup", r.binaryOut())
 	}
 	r.banner("Writing a backup of node %s to %q ...", r.nodeName(), name)
 	var streamErr error

@@ -107,6 +107,9 @@ func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool
 func isDeleted(q server.QueueLoss) bool { return !q.AtRisk }
 
 func isTerminal(stream any) bool {
+	if w, ok := stream.(io.Writer); ok {
+		stream = RawOutput(w)
+	}
 	f, ok := stream.(*os.File)
 	return ok && tty.IsTerminal(int(f.Fd()))
 }

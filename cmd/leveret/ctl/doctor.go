@@ -152,7 +152,7 @@ func (d *diagnosis) report() error {
 		fmt.Fprintln(d.out, string(appendJSON(nil, Table{{"node", d.nodeName()}, {"findings", all}})))
 	} else {
 		for _, f := range d.findings {
-			fmt.Fprintf(d.out, "%s: %s. %s.\n", f.code, f.text, capitalize(f.fix))
+			fmt.Fprintf(d.out, "%s: %s. %s.\n", f.code, EscapeLine(f.text), EscapeLine(capitalize(f.fix)))
 		}
 		if len(d.findings) == 0 && !d.quiet && !d.silent {
 			fmt.Fprintf(d.out, "Node %s is healthy.\n", d.nodeName())

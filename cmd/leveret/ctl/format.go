@@ -77,7 +77,7 @@ func (c *column) stringCell(s string) string {
 	case shapeJSON:
 		return string(appendJSON(nil, s))
 	}
-	return cellEscaper.Replace(s)
+	return EscapeLine(s)
 }
 
 // elixirPairs formats t as Elixir tuples of atoms, as RabbitMQ's tools do.
@@ -88,9 +88,6 @@ func elixirPairs(t Table) string {
 	}
 	return strings.Join(all, ", ")
 }
-
-// cellEscaper escapes the characters that would end a cell or a row.
-var cellEscaper = strings.NewReplacer("\t", `\t`, "\n", `\n`, "\r", `\r`)
 
 func toStrings(all []any) []string {
 	out := make([]string, len(all))

@@ -51,7 +51,7 @@ func (r *run) messagesPath() string {
 // the next step.
 func explainMessageError(err error) error {
 	if hasStatus(err, http.StatusNotFound) || hasStatus(err, http.StatusBadRequest) {
-		return failed(exitUnavailable, cellEscaper.Replace(err.Error()))
+		return failed(exitUnavailable, EscapeLine(err.Error()))
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func findMessage(r *run) error {
 		fmt.Fprintln(r.errOut, "Warning: more messages have this ID than are shown")
 	}
 	if problem := found.text("history.error"); problem != "" {
-		fmt.Fprintf(r.errOut, "Warning: finished messages were not searched: %s\n", cellEscaper.Replace(problem))
+		fmt.Fprintf(r.errOut, "Warning: finished messages were not searched: %s\n", EscapeLine(problem))
 	}
 	if n := found.at("history.unindexed"); isPositive(n) {
 		fmt.Fprintf(r.errOut, "Warning: %v finished messages are not indexed, and were not searched\n", n)
@@ -232,7 +232,7 @@ func (r *run) reportReplay(job Table) error {
 	case job.text("state") == "cancelled":
 		return failed(exitUnavailable, "the replay was cancelled before its end")
 	case job.text("state") != "done":
-		return failed(exitUnavailable, "the replay failed: "+cellEscaper.Replace(job.text("reason")))
+		return failed(exitUnavailable, "the replay failed: "+EscapeLine(job.text("reason")))
 	case isPositive(job.get("unroutable")) || isPositive(job.get("refused")):
 		return failed(exitUnavailable, fmt.Sprintf("not replayed: %v messages whose queue no longer exists, and %v whose "+
 			"queue is full, down or not writable for this user; fix the queue and replay them with --queue",

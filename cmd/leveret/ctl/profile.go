@@ -23,7 +23,7 @@ func cpuProfile(r *run) error {
 	path := "leveret/profile?seconds=" + strconv.Itoa(seconds)
 	r.api.http.Timeout = 0
 	if r.args[0] == "-" {
-		return r.api.stream(path, r.out)
+		return r.api.stream(path, r.binaryOut())
 	}
 	r.banner("Taking a CPU profile of node %s for %d seconds ...", r.nodeName(), seconds)
 	return writeAtomically(r.args[0], func(w io.Writer) error { return r.api.stream(path, w) })

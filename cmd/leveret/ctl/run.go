@@ -149,6 +149,14 @@ func (w *trackingWriter) Write(b []byte) (int, error) {
 	return w.Writer.Write(b)
 }
 
+// binaryOut returns standard output for a result that is not text.
+func (r *run) binaryOut() io.Writer {
+	if w, ok := r.out.(*trackingWriter); ok {
+		w.written = true
+	}
+	return RawOutput(r.cmd.OutOrStdout())
+}
+
 // checkNames rejects an empty virtual host or first argument. An unset shell variable produces one,
 // and the API would treat the resulting path as the whole collection.
 func (r *run) checkNames() error {

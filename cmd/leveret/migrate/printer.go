@@ -9,9 +9,10 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"golang.org/x/term"
+
+	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 )
 
 const (
@@ -38,7 +39,7 @@ type printer struct {
 
 func newPrinter(w io.Writer) *printer {
 	p := &printer{w: w, warned: map[string]bool{}, logged: map[object]string{}}
-	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb" {
+	if f, ok := ctl.RawOutput(w).(*os.File); ok && term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb" {
 		p.size = func() (int, int) {
 			width, height, err := term.GetSize(int(f.Fd()))
 			if err != nil || width == 0 {
@@ -53,14 +54,14 @@ func newPrinter(w io.Writer) *printer {
 // erase removes the progress from the terminal.
 func (p *printer) erase() {
 	if p.drawn > 0 {
-		fmt.Fprintf(p.w, "\r\x1b[%dA\x1b[J", p.drawn)
+		fmt.Fprintf(ctl.RawOutput(p.w), "\r\x1b[%dA\x1b[J", p.drawn)
 		p.drawn = 0
 	}
 }
 
 func (p *printer) line(format string, values ...any) {
 	p.erase()
-	fmt.Fprintln(p.w, printable(fmt.Sprintf(format, values...)))
+	fmt.Fprintln(p.w, ctl.EscapeLine(fmt.Sprintf(format, values...)))
 }
 
 func (p *printer) warn(format string, values ...any) {
@@ -178,7 +179,7 @@ func align(rows [][]string) []string {
 			if r := []rune(cell); len(r) > maxCellWidth && i < len(row)-1 {
 				cell = string(r[:maxCellWidth/2]) + "..." + string(r[len(r)-maxCellWidth/2+3:])
 			}
-			fmt.Fprint(w, printable(cell), "\t")
+			fmt.Fprint(w, ctl.EscapeLine(cell), "\t")
 		}
 		fmt.Fprintln(w)
 	}
@@ -188,16 +189,6 @@ func align(rows [][]string) []string {
 		lines[i] = strings.TrimRight(lines[i], " ")
 	}
 	return lines
-}
-
-// printable replaces the control characters in a text. Any client can put them into the name of a queue.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return unicode.ReplacementChar
-		}
-		return r
-	}, s)
 }
 
 // number formats a count with thousands separators.

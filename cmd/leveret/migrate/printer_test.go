@@ -20,9 +20,9 @@ func TestTerminalProgressIsRedrawnAndFits(t *testing.T) {
 	p := newPrinter(&out)
 	p.size = func() (int, int) { return 60, 8 }
 	const progress = `
-VHOST  QUEUE  STATE    MOVED  BACKLOG  CONSUMERS  NOTE
-/      c      failed   0      0        0          the cause
-/      b�[2J  copying  0      1,000    0
+VHOST  QUEUE       STATE    MOVED  BACKLOG  CONSUMERS  NOTE
+/      c           failed   0      0        0          the 
+/      b\u001b[2J  copying  0      1,000    0
 ... and 1 more
 1,234,567 messages moved, 1,000 left, 0/s. Queues: 1 failed
 Next: fix the queues that are failed or blocked.

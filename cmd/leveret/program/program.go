@@ -51,6 +51,10 @@ rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
 		Version:       versionText(), // no custom template: it would keep every exported method, 4 MB
 		SilenceUsage:  true,
 		SilenceErrors: true,
+		PersistentPreRun: func(c *cobra.Command, _ []string) {
+			c.SetOut(ctl.EscapeOutput(c.OutOrStdout()))
+			c.SetErr(ctl.EscapeOutput(c.ErrOrStderr()))
+		},
 	}
 	configuration := config.Command(asRabbitMQ, checkStartup)
 	configuration.AddCommand(loginCommand())
@@ -66,10 +70,10 @@ func (p Process) printError(err error) int {
 	var e *ctl.Exit
 	if errors.As(err, &e) {
 		if e.Text != "" { // otherwise the command has already printed its error
-			fmt.Fprintln(p.Stderr, e.Text)
+			fmt.Fprintln(p.Stderr, ctl.Escape(e.Text))
 		}
 		return e.Code
 	}
-	fmt.Fprintln(p.Stderr, "leveret:", err)
+	fmt.Fprintln(p.Stderr, "leveret:", ctl.Escape(err.Error()))
 	return 1
 }

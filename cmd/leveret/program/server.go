@@ -37,6 +37,7 @@ configuration files. See "leveret config --help" for the exact order.`,
 			}
 			return nil
 		},
+		PersistentPreRun: func(*cobra.Command, []string) {}, // the log has colors, and does its own escaping
 		RunE: func(c *cobra.Command, _ []string) error {
 			n := node{process: p, out: c.OutOrStdout(), errOut: c.ErrOrStderr(),
 				configure: func(changed ...config.Setting) (config.Options, error) {
