@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"math"
+	"slices"
 )
 
 // amqp10Plugin adds AMQP 1.0 to RabbitMQ 3. RabbitMQ 4 and Leveret serve the protocol without it.
@@ -14,15 +15,22 @@ type AMQP10 struct {
 	MaxLinks    uint32 // per session
 	VHost       string // for clients that name none; "" means FirstBoot.VHost
 	DefaultUser string // the only user that a client without credentials may become; "" means Login.AnonymousUser
+
+	invalid bool // see catchMisspellings
 }
 
 func amqp10Keys(a *AMQP10) []key {
-	return lenient(
+	known := lenient(
 		key{name: "session_max_per_connection", set: integer(&a.MaxSessions, 1, math.MaxUint16)},
 		key{name: "link_max_per_session", set: integer(&a.MaxLinks, 1, math.MaxUint32)},
 		key{name: "amqp1_0.default_vhost", set: anyString(&a.VHost)},
 		key{name: "amqp1_0.default_user", set: anyString(&a.DefaultUser)},
 	)
+	const noStrictMode = "like RabbitMQ 4, Leveret has no strict mode for AMQP 1.0"
+	const oldPlugin = "it belongs to RabbitMQ 3's AMQP 1.0 plugin, and Leveret serves AMQP 1.0 as RabbitMQ 4 does"
+	return slices.Concat(known, harmlessWith(missing(noStrictMode, "amqp1_0.protocol_strict_mode"), "false"),
+		// The listeners stay open, because they also serve AMQP 0-9-1.
+		catchMisspellings(&a.invalid, "AMQP 1.0 clients need credentials", missing(oldPlugin, "amqp1_0.*")))
 }
 
 // AMQP10RefusesAnonymous reports whether AMQP 1.0 clients need credentials because of amqp1_0.default_user. RabbitMQ 3
@@ -30,7 +38,7 @@ func amqp10Keys(a *AMQP10) []key {
 // anonymous_login_user, who may have more permissions.
 func (o *Options) AMQP10RefusesAnonymous() bool {
 	user := o.AMQP10.DefaultUser
-	return user == "none" || user != "" && user != o.Login.AnonymousUser
+	return o.AMQP10.invalid || user == "none" || user != "" && user != o.Login.AnonymousUser
 }
 
 func (l *loader) finishAMQP10() {

@@ -37,7 +37,7 @@ certificates, keys and definitions that it refers to. FILE overrides the file
 that RABBITMQ_CONFIG_FILE names.
 
 Warnings and errors go to standard output. The exit code is 1 if a node would
-refuse to start, and 0 otherwise.`,
+refuse to start or a key that restricts access is misspelled, and 0 otherwise.`,
 		Example: "  leveret config check /etc/leveret/leveret.conf",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -83,6 +83,9 @@ func report(o Options, err error, out io.Writer) error {
 	}
 	if len(o.Problems) > 0 {
 		fmt.Fprintln(out, "a node would start, but it would log the errors above and fail `leveret doctor`")
+		if o.misspelled {
+			return errors.New("a key that restricts access is misspelled")
+		}
 		return nil
 	}
 	fmt.Fprintln(out, "the configuration is valid")

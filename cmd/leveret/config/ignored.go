@@ -116,7 +116,7 @@ func (l *loader) reject(k key, s Setting, err error) {
 		consequence = "the listener stays closed"
 	}
 	if k.invalid != nil {
-		*k.invalid, consequence = true, "the plugin's listeners stay closed"
+		*k.invalid, consequence = true, listenersClosed
 	}
 	l.problem(s.Origin, s.Key+" is invalid, so "+consequence+": "+cause, "correct or remove the setting")
 }

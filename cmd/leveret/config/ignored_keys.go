@@ -173,9 +173,6 @@ func ignoredLinkKeys() []key {
 
 func ignoredPluginKeys() []key {
 	return slices.Concat(
-		harmlessWith(missing("like RabbitMQ 4, Leveret has no strict mode for AMQP 1.0", "amqp1_0.protocol_strict_mode"),
-			"false"),
-		missing("it belongs to RabbitMQ 3's AMQP 1.0 plugin, and Leveret serves AMQP 1.0 as RabbitMQ 4 does", "amqp1_0.*"),
 		missing(amqp10ClientTLS, "amqp10_client.*"),
 		missing("several AMQP 1.0 connections can always have the same container ID",
 			"sole_connection.{tick_interval,leader_wait_retry_timeout,default_timeout}"),

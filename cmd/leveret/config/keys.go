@@ -13,6 +13,7 @@ type key struct {
 	set     setter // nil if the key is ignored
 	lenient bool   // see the function lenient
 	invalid *bool  // see keepClosed
+	closes  string // see catchMisspellings
 
 	// The other fields describe an ignored key. See the functions internal, missing and protection.
 	class        Class

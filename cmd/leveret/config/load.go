@@ -264,6 +264,10 @@ func (l *loader) set(t keyTable, s Setting) {
 	switch {
 	case !known:
 		l.fail(fmt.Errorf("%s: unknown key %s%s", s.Origin, s.Key, t.hint(s.Key)))
+	case k.closes != "" && resemblesAccessKey(s.Key):
+		*k.invalid, l.options.misspelled = true, true
+		l.problem(s.Origin, s.Key+" is unknown, but resembles a key that restricts access, so "+k.closes,
+			"check its spelling, or remove the setting"+t.hint(s.Key))
 	case k.set == nil:
 		l.ignore(k, s)
 	case k.lenient && s.Value == unrepresentable:

@@ -85,11 +85,11 @@ func mqttKeys(t *MQTT) []key {
 		{name: "mqtt.subscription_ttl", set: t.setSubscriptionTTL},
 		{name: "mqtt.max_packet_size_unauthenticated", set: capped(&t.MaxConnectBytes, 1, maxMQTTPacketBytes)},
 		{name: "mqtt.max_packet_size_authenticated", set: capped(&t.MaxPacketBytes, 1, maxMQTTPacketBytes)},
-	}...)), ignoredMQTTKeys()...)
+	}...)), ignoredMQTTKeys(t)...)
 }
 
 // ignoredMQTTKeys returns the other keys below "mqtt". The last one matches every key.
-func ignoredMQTTKeys() []key {
+func ignoredMQTTKeys(t *MQTT) []key {
 	const retained = "Leveret always stores retained messages on disk, and replicates them in a cluster"
 	return slices.Concat(
 		ignoredSocketKeys("mqtt"),
@@ -97,7 +97,7 @@ func ignoredMQTTKeys() []key {
 		internal("Leveret syncs a retained message to disk before it acknowledges the message",
 			"mqtt.retained_message_store_dets_sync_interval"),
 		missing("Leveret does not add the client ID to messages", "mqtt.message_interceptors.*"),
-		missing("Leveret does not know this setting of the MQTT plugin; check its spelling", "mqtt.*"),
+		unknownPluginKeys("MQTT", "mqtt", &t.invalid),
 	)
 }
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -179,7 +180,7 @@ func TestMQTTAndSTOMPWarnings(t *testing.T) {
 	for _, c := range [][2]string{
 		{"mqtt.listeners.tcp.1 = 1883", "until the plugin rabbitmq_mqtt is enabled"},
 		{"web_stomp.tcp.port = 1", "until the plugin rabbitmq_web_stomp is enabled"},
-		{"mqtt.alow_anonymous = false", "check its spelling"},
+		{"mqtt.prefech = 5", "check its spelling"},
 		{local, "opens port 61613 without TLS on all interfaces"},
 		{local, "opens port 15675 without TLS on all interfaces"},
 	} {
@@ -233,5 +234,34 @@ func TestMQTTAndSTOMPKeysAreKnown(t *testing.T) {
 	}
 	if checked < 170 {
 		t.Errorf("only %d keys were checked", checked)
+	}
+}
+
+func TestMisspelledAccessKeys(t *testing.T) {
+	const all, noMQTT, noSTOMP = ":1883|:15675|:61613|:15674", "||:61613|:15674", ":1883|:15675||"
+	for line, want := range map[string]string{
+		"mqtt.allow_anonymus = false":          noMQTT,
+		"mqtt.allowAnonymous = false":          noMQTT,
+		"mqtt.allow.anonymous = false":         noMQTT,
+		"mqtt.listener.tcp.1 = 127.0.0.1:1":    noMQTT,
+		"stomp.allow_anonymous = false":        noSTOMP,
+		"stomp.default_password = x":           noSTOMP,
+		"web_mqtt.ssl.verfy = verify_peer":     ":1883||:61613|:15674",
+		"web_stomp.allowed_origins.1 = a":      ":1883|:15675|:61613|",
+		"stream.listeners.tpc.1 = 127.0.0.1:1": all,
+		"stream.listner.tcp = none":            all,
+		"amqp1_0.default_usr = none":           all,
+	} {
+		o, err := load(t, webPluginsEnabled+line)
+		if got := messagingListeners(o); err != nil || got != want || report(o, nil, io.Discard) == nil ||
+			strings.HasPrefix(line, "stream") != (o.Stream.TCP == nil) ||
+			strings.HasPrefix(line, "amqp1_0") != o.AMQP10RefusesAnonymous() {
+			t.Errorf("%q: %s and %q, problems %q, error %v; want %s", line, got, o.Stream.TCP, o.Problems, err, want)
+		}
+	}
+	for _, name := range []string{"mqtt.prefech", "web_mqtt.tcp.ipv6_v6only", "mqtt.tcp_listen_options.reuseaddr"} {
+		if o, err := load(t, webPluginsEnabled+name+" = 1"); err != nil || len(o.Problems) > 0 {
+			t.Errorf("%s: problems %q, error %v", name, o.Problems, err)
+		}
 	}
 }

@@ -58,7 +58,8 @@ type Options struct {
 	Warnings []string
 	harmless []string // the Warnings about settings of class Internal
 	// Problems are the settings that the node logs as errors, but starts with.
-	Problems []Problem
+	Problems   []Problem
+	misspelled bool // one of the Problems is a misspelled key that restricts access
 }
 
 // Listen configures the AMQP listeners.

@@ -92,6 +92,47 @@ func keepClosed(invalid *bool, keys []key) []key {
 	return keys
 }
 
+const listenersClosed = "the plugin's listeners stay closed"
+
+// catchMisspellings marks the key that matches all unknown keys of a protocol. A setting that resembles one of
+// accessKeys then sets *invalid, like an invalid value. consequence says what follows from that.
+func catchMisspellings(invalid *bool, consequence string, keys []key) []key {
+	keys[0].invalid, keys[0].closes = invalid, consequence
+	return keys
+}
+
+// unknownPluginKeys returns the key that matches all other keys below a plugin's prefix.
+func unknownPluginKeys(plugin, prefix string, invalid *bool) []key {
+	return catchMisspellings(invalid, listenersClosed,
+		missing("Leveret does not know this setting of the "+plugin+" plugin; check its spelling", prefix+".*"))
+}
+
+// accessKeys are the keys that decide who can connect and what a client can reach, without the protocol's prefix. All
+// protocols share the list, because an operator may also borrow the key of another protocol.
+var accessKeys = []string{
+	"allow_anonymous", "default_user", "default_pass", "use_http_auth", "vhost", "default_vhost", "exchange",
+	"default_topic_exchange", "ssl_cert_login", "ssl_cert_client_id_from", "ssl_cert_login_san_type",
+	"ssl_cert_login_san_index", "listeners", "tcp_listeners", "proxy_protocol", "max_connections", "allow_origins",
+	"tcp.ip", "tcp.port", "tcp.listener", "ssl.ip", "ssl.listener", "ssl.verify", "ssl.fail_if_no_peer_cert",
+	"ssl.cacertfile", "ssl.crl_check", "ssl.versions", "ssl.ciphers",
+	// Likely guesses that are too far from the right key:
+	"anonymous", "anonymous_login_user", "default_username", "default_password", "ssl.verify_peer",
+}
+
+// resemblesAccessKey reports whether an unknown key, or its first words, are a near miss of one of accessKeys.
+func resemblesAccessKey(name string) bool {
+	words := splitKey(strings.ToLower(name))[1:]
+	for n := range words {
+		start := strings.Join(words[:n+1], ".")
+		for _, known := range accessKeys {
+			if limit := max(2, len(known)/5); editDistance(start, known, limit) <= limit {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // checkPluginTLS drops the TLS listeners of a plugin if the TLS options below source are unusable. The node still
 // starts, as it did when it ignored the plugin. listenerKey names the listeners in the report.
 func (l *loader) checkPluginTLS(listeners *[]string, listenerKey, source string, t TLS) {

@@ -58,7 +58,7 @@ func stompKeys(t *STOMP, web *WebSocket) []key {
 		}),
 		ignoredSocketKeys("stomp"),
 		harmlessWith(missing("Leveret always sends a line feed after a frame", "stomp.trailing_lf"), "true"),
-		missing("Leveret does not know this setting of the STOMP plugin; check its spelling", "stomp.*"),
+		unknownPluginKeys("STOMP", "stomp", &t.invalid),
 	)
 }
 

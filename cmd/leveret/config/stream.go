@@ -21,6 +21,8 @@ type Stream struct {
 	PluginListeners
 	FrameMax  uint32        // 0 means no limit
 	Heartbeat time.Duration // 0 disables heartbeats
+
+	invalid bool // see catchMisspellings
 }
 
 func defaultStream() Stream {
@@ -34,11 +36,11 @@ func streamKeys(t *Stream) []key {
 	return append(lenient(append(t.keys("stream"),
 		key{name: "stream.frame_max", set: t.frameMax},
 		key{name: "stream.heartbeat", set: t.heartbeat},
-	)...), ignoredStreamKeys()...)
+	)...), ignoredStreamKeys(t)...)
 }
 
 // ignoredStreamKeys returns the other keys below "stream". The last one matches every key.
-func ignoredStreamKeys() []key {
+func ignoredStreamKeys(t *Stream) []key {
 	return slices.Concat(
 		ignoredSocketKeys("stream"),
 		internal("Leveret limits a stream publisher by its unconfirmed bytes, and not by credits",
@@ -50,7 +52,7 @@ func ignoredStreamKeys() []key {
 		internal("Leveret always reads a stream in large blocks", "stream.{read_ahead,read_ahead_limit}"),
 		missing("all queues and streams are stored in the data directory; set RABBITMQ_MNESIA_DIR to move it",
 			"stream.data_dir"),
-		missing("Leveret does not know this setting of the stream plugin; check its spelling", "stream.*"),
+		unknownPluginKeys("stream", "stream", &t.invalid),
 	)
 }
 
@@ -79,6 +81,9 @@ func (l *loader) finishStream() {
 	o, t := l.options, &l.options.Stream
 	l.finishPluginListeners(&t.PluginListeners, StreamPlugin, "stream", "5552")
 	l.checkPluginTLS(&t.TLS, "stream.listeners.ssl", "ssl_options", o.TLS)
+	if t.invalid {
+		t.TCP, t.TLS = nil, nil
+	}
 }
 
 // values returns the settings by their names in RabbitMQ's application rabbitmq_stream.

@@ -72,7 +72,6 @@ func TestInvalidStreamSettingsDoNotPreventStartup(t *testing.T) {
 	}{
 		{"stream.listeners.tcp.1 = internal.example.com:5552", "is invalid, so the listener stays closed", nil},
 		{"stream.listeners.tcp = 5553", "is invalid, so the listener stays closed", nil},
-		{"stream.listeners.tpc.1 = 127.0.0.1:5552", "check its spelling", nil},
 		{"stream.listeners.tcp.1 = 99999\nstream.listeners.tcp.2 = 5553", "stays closed", []string{"[::]:5553"}},
 		{"stream.listeners.ssl.1 = 5551", "stream.listeners.ssl is ignored: ssl_options.certfile is missing", usual},
 		{"stream.listeners.ssl.1 = 5551\nssl_options.certfile = missing.pem", "missing.pem", usual},

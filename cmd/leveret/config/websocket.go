@@ -53,7 +53,7 @@ func (w *WebSocket) keys(prefix string) []key {
 			p+"ws_opts.idle_timeout"),
 		internal("Leveret never buffers a WebSocket frame; the size limits of MQTT packets and STOMP frames apply",
 			p+"ws_opts.max_frame_size"),
-		missing("Leveret does not know this setting of the WebSocket plugin; check its spelling", p+"*"),
+		unknownPluginKeys("WebSocket", prefix, &w.invalid),
 	)
 }
 
