@@ -177,14 +177,14 @@ func (ch *channel) countBacklog(size int) {
 	ch.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(size)
 }
 
-// backlogFull reports whether the reader must stop reading because of this channel. During an
-// alarm, it also stops if the backlogs of all connections together exceed their budget.
+// backlogFull reports whether the reader must stop reading because of this channel. It stops
+// earlier if the backlogs of all connections together exceed their budget.
 func (ch *channel) backlogFull() bool {
-	p := &ch.park
+	p, budget := &ch.park, &ch.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes
 	if p.blocked {
-		return len(p.backlog) > maxBlockedBytes || ch.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Exhausted()
+		return len(p.backlog) > maxBlockedBytes || budget.Exhausted()
 	}
-	return len(p.backlog) > maxBacklogBytes
+	return len(p.backlog) > budget.PerClient(maxBacklogBytes)
 }
 
 // resume sends the replies that have completed. It unparks the channel if no reply is pending and

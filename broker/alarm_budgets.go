@@ -13,7 +13,7 @@ type MemoryBudgets struct {
 	// PartialBodies counts partly received messages. Over the limit, all readers but one wait.
 	PartialBodies Budget
 	// BlockedPublishes counts publishes that an alarm has blocked. Over the limit, a reader waits
-	// from its first blocked publish.
+	// from its first blocked publish. It also counts the frames that wait for an earlier request.
 	BlockedPublishes Budget
 	// Output counts data that clients have not read. Over the limit, consumers get only a little
 	// more.
@@ -21,6 +21,9 @@ type MemoryBudgets struct {
 	// Transactions counts uncommitted publishes. Over the limit, a publish fails along with its
 	// transaction.
 	Transactions Budget
+	// Retained counts the retained MQTT messages that were read for new subscriptions. Over the limit,
+	// they are read in small pages.
+	Retained Budget
 }
 
 // Budget is one of the MemoryBudgets: a byte count with a limit.
@@ -38,6 +41,17 @@ func (b *Budget) Exhausted() bool {
 	return limit > 0 && b.used.Load() >= limit
 }
 
+// TightLimit is how many bytes a client may buffer while a budget is exhausted, so that it still makes progress.
+const TightLimit = 16 << 10
+
+// PerClient returns normal, or TightLimit if the budget is exhausted.
+func (b *Budget) PerClient(normal int) int {
+	if b.Exhausted() {
+		return TightLimit
+	}
+	return normal
+}
+
 // MemoryBudgets returns the node's budgets, which are safe for concurrent use.
 func (b *Broker) MemoryBudgets() *MemoryBudgets { return &b.alarms.budgets }
 
@@ -50,6 +64,7 @@ func (b *Broker) SetMemoryBudgets(watermark int64) {
 		&budgets.BlockedPublishes: 8,
 		&budgets.Output:           8,
 		&budgets.Transactions:     4,
+		&budgets.Retained:         16,
 	}
 	for budget, divisor := range divisors {
 		budget.limit.Store((watermark + divisor - 1) / divisor)

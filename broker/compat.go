@@ -78,7 +78,9 @@ func (r *quorumRules) apply(o *queue.Options) {
 		}
 		return
 	}
-	o.DeliveryLimit = r.deliveryLimit
+	if !isMQTTQueue(o.Name) { // MQTT resends a message after every reconnect, however many (MQTT-4.4.0-1)
+		o.DeliveryLimit = r.deliveryLimit
+	}
 	o.Arguments.MaxPriority, o.DefaultPriority = r.maxPriority, r.defaultPriority
 }
 

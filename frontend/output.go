@@ -20,7 +20,7 @@ const (
 	pendingLimit = 2 << 20
 	// tightLimit replaces both limits while the budget is exhausted. It is also the granularity of
 	// outputUsage.count, so that small amounts of output do not touch the shared counter.
-	tightLimit = 16 << 10
+	tightLimit = broker.TightLimit
 	// unreadTimeout is how long a client may read nothing while its output keeps an alarm raised.
 	unreadTimeout = time.Minute
 )
@@ -43,20 +43,12 @@ func (o *outputUsage) count(filled int) {
 	}
 }
 
-// limit returns normal, or tightLimit if the budget is exhausted.
-func (o *outputUsage) limit(normal int) int {
-	if o.budget.Exhausted() {
-		return tightLimit
-	}
-	return normal
-}
-
 // DeliveryLimit returns the segment size at which a queue.Sink must stop accepting deliveries.
-func (w *Writer) DeliveryLimit() int { return w.usage.limit(deliveryLimit) }
+func (w *Writer) DeliveryLimit() int { return w.usage.budget.PerClient(deliveryLimit) }
 
 // PendingLimit returns the value of Pending above which the reader must stop reading, so that a
 // client that does not read its replies cannot exhaust memory.
-func (w *Writer) PendingLimit() int { return w.usage.limit(pendingLimit) }
+func (w *Writer) PendingLimit() int { return w.usage.budget.PerClient(pendingLimit) }
 
 // backlog reports whether the connection uses part of the budget, and returns a number that changes
 // with each write.

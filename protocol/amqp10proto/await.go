@@ -92,7 +92,7 @@ func (s *session) await(work func(), finish func() error) (unpark func() error) 
 func (c *conn) deferFrame(f wire.Frame) {
 	p := c.parked[f.Channel]
 	p.frames = append(p.frames, bytes.Clone(f.Body))
-	c.parkedBytes += len(f.Body) + frameOverhead
+	c.countParked(len(f.Body) + frameOverhead)
 }
 
 // unpark handles deferred frames until one of them parks the channel again.
@@ -100,7 +100,7 @@ func (c *conn) unpark(channel uint16, p *parkedChannel) error {
 	for c.running && !p.waiting && len(p.frames) > 0 {
 		body := p.frames[0]
 		p.frames[0], p.frames = nil, p.frames[1:]
-		c.parkedBytes -= len(body) + frameOverhead
+		c.countParked(-len(body) - frameOverhead)
 		if err := c.dispatch(channel, body); err != nil {
 			return err
 		}
@@ -133,4 +133,14 @@ func waitFor[T any](call func(reply func(T, error))) (result T, err error) {
 		})
 	})
 	return result, err
+}
+
+func (c *conn) countParked(bytes int) {
+	c.parkedBytes += bytes
+	c.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(bytes)
+}
+
+// parkedFull reports whether the reader must stop reading until deferred frames have been handled.
+func (c *conn) parkedFull() bool {
+	return c.parkedBytes > c.srv.opt.Broker.MemoryBudgets().BlockedPublishes.PerClient(maxParkedBytes)
 }

@@ -65,6 +65,7 @@ type peer struct {
 
 // Serve implements frontend.Handler.
 func (c *conn) Serve() {
+	defer func() { c.countParked(-c.parkedBytes) }()
 	c.r = wire.NewReader(c.in, c.base.TakeUnread(), c.srv.opt.InitialFrameMax)
 	defer c.r.Close()
 	if err := c.handshake(); err != nil {

@@ -73,7 +73,8 @@ func (n *testNode) shutDown() {
 	n.must(n.acceptor.Shutdown(context.Background()))
 	n.broker.SetMemoryBudgets(1) // every limit is then 1 byte
 	all := n.broker.MemoryBudgets()
-	for name, budget := range map[string]*broker.Budget{"output": &all.Output, "partial bodies": &all.PartialBodies} {
+	for name, budget := range map[string]*broker.Budget{"output": &all.Output, "partial bodies": &all.PartialBodies,
+		"deferred frames": &all.BlockedPublishes} {
 		leaked := budget.Exhausted()
 		if budget.Add(1); leaked || !budget.Exhausted() {
 			n.t.Errorf("the budget for %s is not zero; positive: %t", name, leaked)

@@ -85,10 +85,10 @@ func (c *conn) endRead() error {
 	if err := c.base.AwaitOutput(c); err != nil {
 		return err
 	}
-	if c.parkedBytes <= maxParkedBytes && c.partial.bytes == 0 {
+	if !c.parkedFull() && c.partial.bytes == 0 {
 		return nil
 	}
-	return c.stall(func() bool { return c.parkedBytes > maxParkedBytes || !c.mayGrowMessages() })
+	return c.stall(func() bool { return c.parkedFull() || !c.mayGrowMessages() })
 }
 
 // stall stops reading as long as cond returns true.

@@ -197,3 +197,15 @@ func TestPubrelDoesNotOvertakeParkedDuplicate(t *testing.T) {
 		}
 	})
 }
+
+func TestParkedPublishesCountInBudget(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		n.broker.SetMemoryBudgets(8 * 4096)
+		c := n.connect(v311, "c")
+		n.broker.ForceAlarm(broker.DiskAlarm, true)
+		c.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", Payload: strings.Repeat("x", 4096)})
+		if pass(0); !n.broker.MemoryBudgets().BlockedPublishes.Exhausted() {
+			t.Error("a blocked publish does not count in the budget")
+		}
+	})
+}

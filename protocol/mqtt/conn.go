@@ -50,7 +50,8 @@ type conn struct {
 	inbound  *inbound // nil until the client publishes
 	outbound outbound
 
-	failure atomic.Pointer[wire.Error] // see fail
+	failure   atomic.Pointer[wire.Error] // see fail
+	lostGroup atomic.Bool                // the queue of a shared subscription has cancelled its consumer
 }
 
 // client is what the server knows about a client.
@@ -161,6 +162,7 @@ func (c *conn) close(cause error) {
 	c.flush()
 	c.stopPublishing()
 	c.releaseConsumers()
+	c.endRetained()
 	if reason := reasonOf(cause); wasRunning && reason != nil && c.client.version == wire.V5 {
 		c.send(func(b []byte) []byte { return wire.AppendDisconnect(b, reason.Code, c.reasonString(reason)) })
 	}
@@ -184,6 +186,9 @@ func (c *conn) endSession(cause error) {
 		c.sendWill(ctx, cause)
 	}
 	if c.session != nil {
+		if c.lostGroup.Load() || codeOf(cause, 0) == wire.ServerUnavailable {
+			c.session.Interrupt()
+		}
 		c.session.Close(ctx)
 	}
 	if c.broker != nil {

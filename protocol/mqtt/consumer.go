@@ -114,6 +114,9 @@ func (c *conn) abandonSharedQoS2() {
 // Cancelled implements queue.Sink. MQTT cannot end a single subscription, so the client must reconnect to learn that
 // its session is gone.
 func (k *consumer) Cancelled() {
+	if k.queue.Shared {
+		k.conn.lostGroup.Store(true)
+	}
 	k.conn.fail(wire.Errorf(wire.UnspecifiedError, "queue '%s' was deleted or is unavailable", k.queue.Name))
 }
 

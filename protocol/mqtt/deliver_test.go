@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"fmt"
 	"runtime"
 	"slices"
 	"strconv"
@@ -157,13 +158,6 @@ func TestRetainedMessagesMatchTheBindingKey(t *testing.T) {
 
 func TestSubscribersShareLargeRetainedPayloads(t *testing.T) {
 	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
-		heap := func() int64 {
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.GC() // empties the pools
-			runtime.ReadMemStats(&m)
-			return int64(m.HeapAlloc)
-		}
 		const size, subscribers = 2 << 20, 20
 		pub, payload := n.connect(v311, "pub"), strings.Repeat("x", size)
 		pub.Publish(mqtttest.Packet{Topic: "a/1", QoS: 1, Retain: true, Payload: "small"})
@@ -205,4 +199,43 @@ func TestTopicAliasDoesNotMakeAMessageTooLarge(t *testing.T) {
 			t.Error("a message of the maximum size was dropped")
 		}
 	})
+}
+
+func heap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+func TestRetainedPagesShareABudget(t *testing.T) {
+	for size, count := range map[int]int{4000: 250, 500_000: 2} {
+		withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+			n.broker.SetMemoryBudgets(16 << 20)
+			pub, clients := n.connect(v311, "pub"), make([]*mqtttest.Client, 20)
+			name := func(client, i int) string { return fmt.Sprintf("%d/%03d", client, i) }
+			for k := range clients {
+				for i := range count {
+					pub.Publish(mqtttest.Packet{Topic: name(k, i), QoS: 1, Retain: true,
+						Payload: name(k, i) + strings.Repeat("x", size*min(i, 1))})
+				}
+				clients[k] = n.connect(v311, strconv.Itoa(k))
+			}
+			before := heap()
+			for k, c := range clients {
+				c.Subscribe(strconv.Itoa(k)+"/#", 1)
+			}
+			if pass(0); heap()-before > 4<<20 {
+				t.Errorf("waiting messages of %d bytes take %d bytes, with a budget of 1 MiB", size, heap()-before)
+			}
+			for _, k := range []int{len(clients) - 1, 0} {
+				for i := range count {
+					if got := clients[k].Receive().Topic; got != name(k, i) {
+						n.t.Fatalf("got %s, want %s", got, name(k, i))
+					}
+				}
+			}
+		})
+	}
 }

@@ -80,7 +80,8 @@ func (n *testNode) shutDown() {
 	n.must(n.server.WebAcceptor.Shutdown(context.Background()))
 	n.broker.SetMemoryBudgets(1) // every limit is then 1 byte
 	all := n.broker.MemoryBudgets()
-	for name, budget := range map[string]*broker.Budget{"output": &all.Output, "partial bodies": &all.PartialBodies} {
+	for name, budget := range map[string]*broker.Budget{"output": &all.Output, "partial bodies": &all.PartialBodies,
+		"blocked publishes": &all.BlockedPublishes, "retained messages": &all.Retained} {
 		leaked := budget.Exhausted()
 		if budget.Add(1); leaked || !budget.Exhausted() {
 			n.t.Errorf("the budget for %s is not zero; positive: %t", name, leaked)

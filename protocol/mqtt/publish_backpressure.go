@@ -26,7 +26,9 @@ func (c *conn) park(p *packet) error {
 	in := c.inbound
 	in.blocked.Store(true)
 	in.parked = append(in.parked, packet{Header: p.Header, body: bytes.Clone(p.body)})
-	if in.parkedBytes += len(p.body) + parkedOverhead; in.parkedBytes > maxParkedBytes {
+	size, budget := len(p.body)+parkedOverhead, &c.srv.opt.Broker.MemoryBudgets().BlockedPublishes
+	budget.Add(size)
+	if in.parkedBytes += size; in.parkedBytes > maxParkedBytes || budget.Exhausted() {
 		return c.finishParked()
 	}
 	return nil
@@ -55,9 +57,14 @@ func (c *conn) finishParked() error {
 	return c.inbound.publishParked()
 }
 
+func (in *inbound) takeParked() (parked []packet) {
+	in.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(-in.parkedBytes)
+	parked, in.parked, in.parkedBytes = in.parked, nil, 0
+	return parked
+}
+
 func (in *inbound) publishParked() error {
-	parked := in.parked
-	in.parked, in.parkedBytes = nil, 0
+	parked := in.takeParked()
 	in.blocked.Store(false)
 	for i := range parked {
 		if err := in.conn.replay(&parked[i]); err != nil {
@@ -77,8 +84,7 @@ func (c *conn) replay(p *packet) error {
 }
 
 func (c *conn) dropParked() {
-	if n := len(c.inbound.parked); n > 0 {
-		c.inbound.parked = nil
+	if n := len(c.inbound.takeParked()); n > 0 {
 		c.warn("dropping unacknowledged messages of an MQTT client",
 			fmt.Errorf("its connection ended while an alarm blocked %d packets", n))
 	}

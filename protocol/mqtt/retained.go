@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
@@ -14,6 +15,8 @@ import (
 type retainedDelivery struct {
 	searches   []retainedSearch // the first one is being sent
 	progressed bool             // since takeProgress
+	counted    int              // the bytes of all pages, as added to MemoryBudgets.Retained
+	tight      bool             // a page was evicted, so further ones stay small
 }
 
 // retainedSearch finds the retained messages of one subscription.
@@ -22,6 +25,10 @@ type retainedSearch struct {
 	page  []state.Message // what remains of the current page
 	after string          // the last topic that was fetched
 	last  bool            // there is no further page
+	bytes int             // of the whole page, whose messages may be parts of one allocation
+	sent  string          // the last topic that was sent or skipped
+	// evicted is set if the page was dropped to save memory. It is fetched again when the client can receive it.
+	evicted bool
 }
 
 // queueRetained makes sendRetained send the retained messages that match a subscription.
@@ -38,26 +45,60 @@ func (c *conn) queueRetained(sub *wire.Subscription) {
 
 func (c *conn) cancelRetained(filter string) {
 	if r := c.outbound.retained; r != nil {
-		r.searches = slices.DeleteFunc(r.searches, func(s retainedSearch) bool { return s.Filter == filter })
+		if i := slices.IndexFunc(r.searches, func(s retainedSearch) bool { return s.Filter == filter }); i >= 0 {
+			c.setPage(&r.searches[i], nil)
+			r.searches = slices.Delete(r.searches, i, i+1)
+		}
 	}
 }
 
-// maxPrefetchedBytes is the total size of fetched pages at which prefetchRetained stops.
-const maxPrefetchedBytes = 1 << 20
+func (c *conn) retainedBudget() *broker.Budget { return &c.srv.opt.Broker.MemoryBudgets().Retained }
+
+// setPage replaces the page of a search, and updates the node's budget.
+func (c *conn) setPage(s *retainedSearch, page []state.Message) {
+	size := 0
+	for i := range page {
+		size += page[i].Size() + state.MessageOverhead
+	}
+	c.retainedBudget().Add(size - s.bytes)
+	c.outbound.retained.counted += size - s.bytes
+	s.page, s.bytes = page, size
+}
+
+// endRetained drops all searches.
+func (c *conn) endRetained() {
+	if r := c.outbound.retained; r != nil {
+		c.retainedBudget().Add(-r.counted)
+		c.outbound.retained = nil
+	}
+}
+
+// evictPages drops the large pages of a client that cannot receive them now, if the budget is exhausted. Small pages
+// alone would not limit the memory, because each has at least one message of any size.
+func (c *conn) evictPages(r *retainedDelivery) {
+	const large = 4 * broker.TightLimit
+	for i := 0; i < len(r.searches) && r.counted > large && c.retainedBudget().Exhausted(); i++ {
+		if s := &r.searches[i]; s.bytes > 0 {
+			c.setPage(s, nil)
+			s.after, s.last, s.evicted = s.sent, false, true
+			r.tight = true
+		}
+	}
+}
+
+// pageBytes is the size of a page, and the total size of fetched pages at which prefetchRetained stops.
+const pageBytes = 1 << 20
 
 // prefetchRetained fetches the first pages before SUBACK is sent. A message that is published in response to the SUBACK
 // would otherwise arrive twice, as a retained and as a live message.
 func (c *conn) prefetchRetained() error {
-	r, size := c.outbound.retained, 0
-	for i := 0; r != nil && i < len(r.searches) && size < maxPrefetchedBytes; i++ {
+	r := c.outbound.retained
+	for i := 0; r != nil && i < len(r.searches) && r.counted < c.retainedBudget().PerClient(pageBytes); i++ {
 		s := &r.searches[i]
-		if s.after == "" && !s.last {
+		if s.after == "" && !s.last && !s.evicted {
 			if err := c.fetchPage(s); err != nil {
 				return err
 			}
-		}
-		for j := range s.page {
-			size += s.page[j].Size()
 		}
 	}
 	return nil
@@ -67,11 +108,19 @@ func (c *conn) fetchPage(s *retainedSearch) error {
 	if failure := c.failure.Load(); failure != nil {
 		return failure
 	}
-	page, more, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, s.Filter, s.after)
+	budget := c.retainedBudget()
+	size := budget.PerClient(pageBytes)
+	if c.outbound.retained.tight {
+		size = broker.TightLimit
+	}
+	budget.Add(size) // many clients may wait for their pages at once
+	defer budget.Add(-size)
+	page, more, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, s.Filter, s.after, size)
 	if err != nil {
 		return wire.Errorf(wire.ImplementationSpecificError, "cannot read the retained messages: %v", err)
 	}
-	if s.page, s.last, c.input.heard = page, !more || len(page) == 0, true; len(page) > 0 {
+	c.setPage(s, page)
+	if s.evicted, s.last, c.input.heard = false, !more || len(page) == 0, true; len(page) > 0 {
 		s.after = page[len(page)-1].Topic
 		s.page = c.dropUnbound(page, s.Filter)
 		c.srv.payloads.share(s.page)
@@ -131,10 +180,11 @@ func (c *conn) sendRetained() error {
 	}
 	for r := c.outbound.retained; r != nil && len(r.searches) > 0; {
 		s := &r.searches[0]
-		if len(s.page) > 0 && !c.sendPage(r) {
+		if len(s.page) > 0 && !c.sendPage(r) || s.evicted && !c.maySendRetained() {
+			c.evictPages(r)
 			return nil
 		}
-		if s.page = nil; s.last {
+		if c.setPage(s, nil); s.last {
 			r.searches = r.searches[1:]
 			continue
 		}
@@ -143,7 +193,7 @@ func (c *conn) sendRetained() error {
 			return err
 		}
 	}
-	c.outbound.retained = nil
+	c.endRetained()
 	c.resumeDeliveries()
 	return nil
 }
@@ -156,7 +206,7 @@ func (c *conn) sendPage(r *retainedDelivery) bool {
 	defer c.out.UnlockBuffered()
 	s := &r.searches[0]
 	ids := c.appendSubscriptionID(nil, s.ID)
-	for ; len(s.page) > 0; s.page, r.progressed = s.page[1:], true {
+	for ; len(s.page) > 0; s.sent, s.page, r.progressed = s.page[0].Topic, s.page[1:], true {
 		if !c.hasRoomLocked() {
 			c.in.Wake() // HandleWakeup then watches whether the client reads
 			return false

@@ -125,7 +125,6 @@ func testMQTTSessionsOfANodeThatIsDown(t *testing.T) {
 	subscribeClean := func(n *node) *mqtttest.Client {
 		c := n.connectMQTT5(mqtttest.Packet{ClientID: "clean", CleanStart: true})
 		c.Subscribe("live", 1)
-		c.Subscribe("$share/g/jobs", 1)
 		return c
 	}
 	subscribeClean(nodes[0])
@@ -136,8 +135,6 @@ func testMQTTSessionsOfANodeThatIsDown(t *testing.T) {
 	clean := subscribeClean(nodes[1])
 	nodes[2].publishMQTT("live", "after")
 	expectPayloads(t, clean, "after")
-	nodes[2].publishMQTT("jobs", "job")
-	expectPayloads(t, clean, "job")
 	if got := nodes[1].tryMQTT5(persistentConnect("kept", 600)).Connack; got.Code != codeServerUnavailable {
 		t.Errorf("got %v for a session whose node is down", got)
 	}
@@ -148,7 +145,7 @@ func testMQTTSessionsOfANodeThatIsDown(t *testing.T) {
 	if nodes[0].connectMQTT5(persistentConnect("discarded", 600)).Connack.SessionPresent {
 		t.Error("a discarded session has returned with its node")
 	}
-	nodes[0].awaitMQTTQueues("mqtt-subscription-keptqos1", "mqtt-subscription-cleanqos1", "mqtt-share-g-")
+	nodes[0].awaitMQTTQueues("mqtt-subscription-keptqos1", "mqtt-subscription-cleanqos1")
 }
 
 // The other nodes still consider a frozen node to be up, so its exclusive queue is not abandoned.
@@ -321,4 +318,58 @@ func testMQTTSharedSubscriptionAcrossNodes(t *testing.T) {
 	last.Unsubscribe(filter)
 	nodes[0].awaitMQTTQueues("mqtt-subscription-worker2qos1")
 	last.Ping()
+}
+
+// The worker loses its clean session with the node of one group. The backlogs of both of its groups must wait for it.
+func TestMQTTGroupsOutlastANodeThatIsDown(t *testing.T) {
+	testcluster.Run(t, testMQTTGroupsOutlastANodeThatIsDown)
+}
+
+func testMQTTGroupsOutlastANodeThatIsDown(t *testing.T) {
+	nodes := startClusterWith(t, 3, sessionConfig)
+	awaitVoters(t, nodes)
+	const far, near = "$share/g/far", "$share/g/near"
+	first, worker := nodes[0].cleanMQTT5(), nodes[1].cleanMQTT5()
+	first.Subscribe(far, 1)
+	worker.Subscribe(far, 1)
+	worker.Subscribe(near, 1)
+	first.Disconnect()
+	for _, topic := range []string{"far", "near"} {
+		nodes[2].publishMQTT(topic, topic)
+		worker.Expect(mqtttest.Publish)
+	}
+	nodes[0].Stop()
+	worker.ExpectDisconnect(0x80)
+
+	worker = nodes[1].cleanMQTT5()
+	codes := worker.TrySubscribe(nil, mqtttest.Filter{Topic: near, QoS: 1}, mqtttest.Filter{Topic: far, QoS: 1})
+	if codes[1] != 0x80 { // SUBACK has no code for an unavailable server
+		t.Fatalf("got the codes %x while the node of the second group is down", codes)
+	}
+	nodes[0].Start()
+	<-time.After(15 * time.Second) // the worker's backoff
+	worker = nodes[1].cleanMQTT5()
+	for _, topic := range []string{"far", "near"} {
+		worker.Subscribe("$share/g/"+topic, 1)
+		expectPayloads(t, worker, topic)
+	}
+}
+
+func TestMQTTHasNoDefaultDeliveryLimit(t *testing.T) {
+	testcluster.Run(t, testMQTTHasNoDefaultDeliveryLimit)
+}
+
+func testMQTTHasNoDefaultDeliveryLimit(t *testing.T) {
+	n := startClusterWith(t, 1, quorumSessionConfig+"compatibility = 4.3\n")[0]
+	c := n.connectMQTT5(persistentConnect("device", 600))
+	c.Subscribe("commands", 1)
+	c.Subscribe("$share/g/commands", 1)
+	n.publishMQTT("commands", "open")
+	for range 25 {
+		c.Expect(mqtttest.Publish)
+		c.Expect(mqtttest.Publish)
+		c.Close()
+		c = n.resumeSession("device", 600)
+	}
+	expectPayloads(t, c, "open", "open")
 }

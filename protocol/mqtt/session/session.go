@@ -88,6 +88,8 @@ type Session struct {
 	opt    Options
 	queues [2]ownQueue // indexed by slotOf
 	subs   []Subscription
+
+	interrupted bool // see Interrupt
 }
 
 // ownQueue is the qos0 or qos1 queue of a session. The zero value means that it does not exist.
@@ -211,7 +213,7 @@ func (s *Session) Close(ctx context.Context) {
 		}
 	}
 	// If this fails, the broker's session deletes the exclusive queues, and the others expire.
-	_ = s.discard(ctx, queues, s.subs)
+	_ = s.discard(ctx, queues, s.groupsToLeave())
 	s.queues, s.subs = [2]ownQueue{}, nil
 }
 

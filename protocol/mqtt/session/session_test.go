@@ -358,10 +358,10 @@ func TestGroupLastsAsLongAsItsMembers(t *testing.T) {
 		const z = "zqos1 exclusive [#]"
 		clean := n.open(Options{ClientID: "a", CleanStart: true}).subscribe(sub(filter, 0))
 		const a = "aqos0 rabbit_mqtt_qos0_queue exclusive [$share.g.a.#]"
-		n.expectQueues(a, "group g 10001ms [a.#]", z)
+		n.expectQueues(a, "group g 300000ms [a.#]", z)
 		forever := n.open(Options{ClientID: "b", Expiry: NeverExpires}).subscribe(sub(filter, 1))
-		short := n.open(Options{Expiry: 60}).subscribe(sub(filter, 1))
-		n.expectQueues(a, "bqos1 [$share.g.a.#]", "cqos1 60000ms [$share.g.a.#]", "group g [a.#]", z)
+		short := n.open(Options{Expiry: 600}).subscribe(sub(filter, 1))
+		n.expectQueues(a, "bqos1 [$share.g.a.#]", "cqos1 600000ms [$share.g.a.#]", "group g [a.#]", z)
 		name := clean.Subscriptions()[0].Queue
 		for _, c := range []*client{clean, forever, short} {
 			if got := c.Queues()[1]; got != (Queue{Name: name, Shared: true}) || c.Subscriptions()[0].Key != "a.#" {
@@ -369,9 +369,9 @@ func TestGroupLastsAsLongAsItsMembers(t *testing.T) {
 			}
 		}
 		forever.unsubscribe(filter)
-		n.expectQueues(a, "bqos1 []", "cqos1 60000ms [$share.g.a.#]", "group g 60000ms [a.#]", z)
+		n.expectQueues(a, "bqos1 []", "cqos1 600000ms [$share.g.a.#]", "group g 600000ms [a.#]", z)
 		n.open(Options{CleanStart: true})
-		n.expectQueues(a, "bqos1 []", "group g 10001ms [a.#]", z)
+		n.expectQueues(a, "bqos1 []", "group g 300000ms [a.#]", z)
 		clean.close()
 		n.expectQueues("bqos1 []", "group g 1000ms []", z)
 

@@ -19,6 +19,9 @@ import (
 // member's session. The x-expires of the group's queue is at least that of every member. When the last
 // member leaves, the queue loses its binding and expires. It is never bound again: a later member
 // replaces it, and gets none of its messages.
+//
+// An unavailable queue never ends a group. Its members are disconnected and refused, but they have not
+// chosen to leave, so only x-expires deletes the messages that they have yet to process.
 
 const (
 	sharedPrefix = "mqtt-share-"
@@ -27,7 +30,18 @@ const (
 	hashBytes     = 16
 	// endedGroupExpires is the x-expires of a group's queue after its last member has left.
 	endedGroupExpires = time.Second
+	// interruptedGroupExpires is how long a group waits for members that have lost their sessions through a
+	// failure. Client libraries wait up to two minutes between attempts to reconnect.
+	interruptedGroupExpires = 5 * time.Minute
 )
+
+// groupExpiresFor returns the x-expires that a group needs for a member with the given x-expires.
+func groupExpiresFor(member time.Duration) time.Duration {
+	if member == connectionExpires {
+		return interruptedGroupExpires
+	}
+	return member
+}
 
 // sharedQueueName returns the name of the queue of a shared subscription. filter includes the group.
 func sharedQueueName(group, filter string) string {
@@ -38,7 +52,7 @@ func sharedQueueName(group, filter string) string {
 
 // groupQueue returns the definition of a group's queue for this session as its first member.
 func (s *Session) groupQueue(sub Subscription) broker.NewQueue {
-	return broker.NewQueue{Name: sub.Queue, Quorum: s.opt.Quorum, Expires: expiresFor(s.opt.Expiry)}
+	return broker.NewQueue{Name: sub.Queue, Quorum: s.opt.Quorum, Expires: groupExpiresFor(expiresFor(s.opt.Expiry))}
 }
 
 // checkGroupAccess checks the permissions to declare, bind and consume from a group's queue.
@@ -49,15 +63,14 @@ func (s *Session) checkGroupAccess(sub Subscription) error {
 	return s.checkQueueUse(sub.Queue)
 }
 
-// inspectGroup reports whether a group's queue exists, and whether a new member must replace it. That is
-// the case if the group has ended, or if its node is down and no member's session outlives its
-// connection.
+// inspectGroup reports whether a group's queue exists, and whether a new member must replace it because
+// the group has ended.
 func (s *Session) inspectGroup(v broker.TopologyView, name string) (q broker.QueueState, obsolete bool, err error) {
 	q, exists := v.Queue(name)
 	switch {
 	case !exists:
 		return q, false, nil
-	case q.Exclusive || len(v.Bindings(s.opt.Exchange, name)) == 0 || q.NodeDown && q.Expires == connectionExpires:
+	case q.Exclusive || len(v.Bindings(s.opt.Exchange, name)) == 0:
 		return q, true, nil
 	case q.NodeDown:
 		return q, false, nodeDownError(name)
@@ -82,7 +95,7 @@ func (s *Session) extendGroup(e *broker.TopologyEdit, name string) error {
 	if !exists {
 		return nil
 	}
-	return e.SetExpires(name, longer(q.Expires, expiresFor(s.opt.Expiry)))
+	return e.SetExpires(name, longer(q.Expires, groupExpiresFor(expiresFor(s.opt.Expiry))))
 }
 
 // longer returns the longer of two values of x-expires, where 0 means none.
@@ -118,6 +131,23 @@ func (s *Session) rejoinGroups(ctx context.Context) (err error) {
 	return s.add(ctx, lost)
 }
 
+// Interrupt records that the connection ends because a queue is unavailable. Close then ends no group.
+func (s *Session) Interrupt() { s.interrupted = true }
+
+// groupsToLeave returns the shared subscriptions that end with the connection.
+func (s *Session) groupsToLeave() (subs []Subscription) {
+	for _, sub := range s.subs {
+		if sub.Shared && !s.interrupted {
+			s.bs.ViewTopology(func(v broker.TopologyView) {
+				if q, _ := v.Queue(sub.Queue); !q.NodeDown {
+					subs = append(subs, sub)
+				}
+			})
+		}
+	}
+	return subs
+}
+
 // afterLeaving lowers the x-expires of a group's queue to what its remaining members need, or ends the
 // group if there are none. The leaving member's binding must be gone.
 func (s *Session) afterLeaving(e *broker.TopologyEdit, sub Subscription) error {
@@ -137,7 +167,8 @@ func (s *Session) afterLeaving(e *broker.TopologyEdit, sub Subscription) error {
 		if member.Exclusive {
 			member.Expires = connectionExpires
 		}
-		if needed, members = longer(needed, member.Expires), members+1; longer(needed, group.Expires) == needed {
+		needed, members = longer(needed, groupExpiresFor(member.Expires)), members+1
+		if longer(needed, group.Expires) == needed {
 			return nil
 		}
 	}

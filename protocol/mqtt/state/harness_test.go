@@ -119,7 +119,7 @@ func (f *fixture) retain(topic, payload string, properties ...byte) error {
 func (f *fixture) match(filter string) (all []string) {
 	f.t.Helper()
 	for after, more := "", true; more; {
-		page, hasMore, err := f.Match(f.t.Context(), "/", filter, after)
+		page, hasMore, err := f.Match(f.t.Context(), "/", filter, after, maxPageBytes)
 		f.check(err)
 		for _, m := range page {
 			all, after = append(all, m.Topic+"="+string(m.Body)), m.Topic

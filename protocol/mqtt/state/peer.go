@@ -28,6 +28,7 @@ type searchCall struct {
 	Filter, After string
 	Limit         int
 	Truncate      int // the bytes to return of each payload; negative means all
+	Bytes         int `json:",omitempty"` // a leader before protocol 7 ignores it
 }
 
 type endWillCall struct {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/leveretmq/leveret/broker"
@@ -13,6 +14,9 @@ const (
 	MaxPageMessages = 1000
 	maxPageBytes    = 1 << 20
 )
+
+// MessageOverhead approximates the memory of a Message apart from its content.
+const MessageOverhead = 256
 
 // Message is a retained message. It owns its memory.
 type Message struct {
@@ -40,12 +44,13 @@ func (st *Store) Retain(vhost string, topic []byte, m queue.Content, done func(e
 }
 
 // Match returns the next page of the retained messages that match a valid filter, sorted by topic. after is the
-// last Topic of the previous page, or "". If more is true, the page is not empty.
+// last Topic of the previous page, or "". If more is true, the page is not empty. The page has about the given size.
 //
 // Match sees every Retain that was called earlier on this node, and every Retain that is done on any node. It
 // fails with ErrUnavailable if there is no leader for 12 seconds.
-func (st *Store) Match(ctx context.Context, vhost, filter, after string) (page []Message, more bool, err error) {
-	return st.List(ctx, vhost, Query{Filter: filter, After: after, Limit: MaxPageMessages, Truncate: -1})
+func (st *Store) Match(ctx context.Context, vhost, filter, after string, bytes int) (_ []Message, more bool, _ error) {
+	return st.List(ctx, vhost, Query{Filter: filter, After: after, Limit: bytes / MessageOverhead, Truncate: -1,
+		Bytes: bytes})
 }
 
 // Query selects the messages that List returns.
@@ -54,6 +59,7 @@ type Query struct {
 	After    string
 	Limit    int // at most MaxPageMessages
 	Truncate int // the bytes to return of each payload; negative means all
+	Bytes    int // lowers maxPageBytes unless it is 0
 }
 
 // List is Match for operators.
@@ -100,6 +106,7 @@ func (st *Store) Delete(ctx context.Context, vhost, filter string, selected func
 // search answers a searchCall. It releases the queue's mutex after every maxSteps keys.
 func (l *leader) search(c *searchCall, w *work) (a answer, _ error) {
 	from, limit, now, bytes := c.After+"\x00", min(max(c.Limit, 1), MaxPageMessages), l.now(), int64(0)
+	maxBytes := int64(min(cmp.Or(max(c.Bytes, 0), maxPageBytes), maxPageBytes))
 	for more := true; more && !a.More; {
 		steps, count := maxSteps, len(a.Messages)
 		rows, err := l.q.UseTable(func(t *queue.Table) {
@@ -107,7 +114,7 @@ func (l *leader) search(c *searchCall, w *work) (a answer, _ error) {
 				if e.deadline != 0 && e.deadline <= now {
 					return true
 				}
-				if a.More = count == limit || bytes >= maxPageBytes; !a.More {
+				if a.More = count == limit || bytes >= maxBytes; !a.More {
 					t.Select(e.seq)
 					count, bytes = count+1, bytes+e.size
 				}

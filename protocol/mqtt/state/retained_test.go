@@ -26,7 +26,7 @@ func TestRetainReplacesAndDeletes(t *testing.T) {
 	equal(t, "$SYS/+", f.match("$SYS/+"), "$SYS/x=s")
 	equal(t, "rows", []int{f.rows(broker.RetainedTable), f.stats().Retained.Count}, 3, 3)
 
-	page, _, err := f.Match(t.Context(), "/", "a/2", "")
+	page, _, err := f.Match(t.Context(), "/", "a/2", "", maxPageBytes)
 	if want := f.content("a/2", "two"); err != nil || !reflect.DeepEqual(page[0].Content, want) {
 		t.Errorf("got %+v and %v, want %+v", page, err, want)
 	}
@@ -38,7 +38,7 @@ func TestUnusedStateCostsNothing(t *testing.T) {
 	f.eventually("the lane to end", func() bool { return f.isUnused(tableID{"/", broker.RetainedTable}) })
 	ctx := t.Context()
 	if n := testing.AllocsPerRun(100, func() {
-		page, _, err := f.Match(ctx, "/", "#", "")
+		page, _, err := f.Match(ctx, "/", "#", "", maxPageBytes)
 		if err = errors.Join(err, f.EndWillDelay(ctx, "/", "client", true)); err != nil || page != nil {
 			t.Errorf("got %v and %v", page, err)
 		}
@@ -58,7 +58,7 @@ func TestPagesAreBounded(t *testing.T) {
 	}
 	sizes := func(filter string) (all []int) {
 		for after, more := "", true; more; {
-			page, hasMore, err := f.Match(t.Context(), "/", filter, after)
+			page, hasMore, err := f.Match(t.Context(), "/", filter, after, maxPageBytes)
 			f.check(err)
 			all, after, more = append(all, len(page)), page[len(page)-1].Topic, hasMore
 		}
@@ -193,7 +193,7 @@ func TestClose(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.Retain("/", []byte("a"), f.content("a", "1"), nil)
 	f.Close()
-	_, _, err := f.Match(context.Background(), "/", "#", "")
+	_, _, err := f.Match(context.Background(), "/", "#", "", maxPageBytes)
 	equal(t, "errors", []error{f.retain("b", "2"), err}, ErrClosed, ErrClosed)
 	f.reopen()
 	equal(t, "#", f.match("#"), "a=1")
