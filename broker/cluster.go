@@ -215,7 +215,7 @@ func (pb PeerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(
 	if r := ref.replicated; r != nil && ifUnused { // see checkDeletions
 		r.expiring.Store(q)
 	}
-	drop := func() { pb.b.deleteQueues([]*queueRef{ref}, internalUser, ifUnused, ifEmpty, reply) }
+	drop := func() { deleteHosted(pb.b, ref, internalUser, ifUnused, ifEmpty, reply) }
 	ls := leaderSchedulerOf(q)
 	if ls == nil || !ifUnused && !ifEmpty || q.CheckDelete(ifUnused, ifEmpty) != nil {
 		drop()

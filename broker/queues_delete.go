@@ -46,7 +46,30 @@ func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
 		s.b.deleteRemote(q, s.opt.User.Name(), m, done)
 		return
 	}
-	s.b.deleteQueues([]*queueRef{q}, s.opt.User.Name(), m.IfUnused, m.IfEmpty, done)
+	deleteHosted(s.b, q, s.opt.User.Name(), m.IfUnused, m.IfEmpty, done)
+}
+
+// deleteHosted is deleteQueues for a client's request to delete a queue that this node hosts or leads. It
+// extends ifUnused to the readers of a stream that its Queue does not know.
+func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, reply func(int, error)) {
+	drop := func() { b.deleteQueues([]*queueRef{q}, by, ifUnused, ifEmpty, reply) }
+	if !ifUnused || !q.IsStream() {
+		drop()
+		return
+	}
+	check := func(peers map[string]bool) {
+		if q.streamUsage().hasReaders(peers, b.Now()) {
+			reply(0, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use",
+				q.Options().Name, q.Options().VHost))
+			return
+		}
+		drop()
+	}
+	if c, ok := b.opt.Cluster.(ReaderFinder); ok {
+		b.scheduler.spawn(func() { check(c.PeerReaders(q.ID())) })
+	} else {
+		check(nil)
+	}
 }
 
 // deleteMissing replies to the delete of a queue that does not exist, or no longer exists.
@@ -217,6 +240,9 @@ func (b *Broker) discardUnused(qs ...*queue.Queue) {
 	b.mu.RLock()
 	for _, q := range qs {
 		o := q.Options()
+		if !o.AutoDelete && isIsolated(b.opt.Cluster) {
+			continue
+		}
 		if v := b.vhosts[o.VHost]; v != nil && v.queues[o.Name] != nil && v.queues[o.Name].localQueue() == q {
 			if r := v.queues[o.Name].replicated; r != nil {
 				r.expiring.Store(q)

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -39,4 +41,29 @@ func (b *Broker) setQueueArguments(q *queueRef, table message.Table) ([]meta.Cha
 	q.SetArguments(args)
 	b.onCommit(func() { b.afterUnlock = append(b.afterUnlock, func() { q.configure(q.applied) }) })
 	return b.meta.SetQueueArguments(q.def, table), nil
+}
+
+// IsolationReporter is implemented by a Cluster whose nodes can lose their majority.
+type IsolationReporter interface {
+	// Isolated reports whether this node cannot reach a majority. Its queues do not expire meanwhile,
+	// because their consumers may be waiting on the other side of a network partition. The cluster calls
+	// PeerBackend.RestartExpiry before the result becomes false again.
+	Isolated() bool
+}
+
+func isIsolated(c Cluster) bool {
+	r, ok := c.(IsolationReporter)
+	return ok && r.Isolated()
+}
+
+// RestartExpiry restarts the x-expires timers of the queues that this node hosts or leads.
+func (pb PeerBackend) RestartExpiry() {
+	pb.b.mu.RLock()
+	all := slices.AppendSeq(pb.b.leaderQueues(), maps.Values(pb.b.queuesByID))
+	pb.b.mu.RUnlock()
+	for _, q := range all {
+		if q.Settings().Expires > 0 {
+			q.Touch()
+		}
+	}
 }

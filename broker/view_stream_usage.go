@@ -22,6 +22,8 @@ type StreamUsage struct {
 	// StreamCounters, whose changes trigger the reports.
 	Consumers atomic.Int64
 	Delivered atomic.Uint64
+	// Fetchers is the number of this node's Kafka connections that read the stream.
+	Fetchers atomic.Int64
 
 	mu        sync.Mutex             // guards the following fields
 	announced bool                   // the last report had consumers
@@ -42,6 +44,42 @@ func (q *queueRef) streamUsage() *StreamUsage {
 		q.usage.CompareAndSwap(nil, &StreamUsage{peers: map[string]peerReaders{}})
 	}
 	return q.usage.Load()
+}
+
+// ReaderFinder is implemented by a Cluster whose other nodes can read a stream from their own replicas.
+type ReaderFinder interface {
+	// PeerReaders returns the result of PeerBackend.HasReaders on each other node, by node name. It omits
+	// the nodes that are down or too old to respond, and waits for a few seconds at most.
+	PeerReaders(id uint64) map[string]bool
+}
+
+// HasReaders reports whether a stream protocol or Kafka client of this node reads a stream.
+func (pb PeerBackend) HasReaders(id uint64) bool {
+	pb.b.mu.RLock()
+	defer pb.b.mu.RUnlock()
+	st := pb.b.streams[id]
+	return st != nil && st.ref.Load().streamUsage().hasLocalReaders()
+}
+
+func (u *StreamUsage) hasLocalReaders() bool { return u.Consumers.Load() > 0 || u.Fetchers.Load() > 0 }
+
+// hasReaders reports whether any node has a reader. For a node that is not in current, the last report counts.
+func (u *StreamUsage) hasReaders(current map[string]bool, now time.Time) bool {
+	found := u.hasLocalReaders()
+	for _, reads := range current {
+		found = found || reads
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for node, p := range u.peers {
+		_, responded := current[node]
+		found = found || !responded && p.isReading(now)
+	}
+	return found
+}
+
+func (p peerReaders) isReading(now time.Time) bool {
+	return p.consumers > 0 && now.Sub(p.at) < StreamUsageTimeout
 }
 
 // StreamReport is what a node tells the leader of a stream. Nodes exchange it as JSON, so the field
@@ -156,7 +194,7 @@ func (b *Broker) readStats(v *QueueView) {
 	v.Delivered, v.NoAck = v.Delivered+delivered, v.NoAck+delivered
 	v.Consumers += int(u.Consumers.Load())
 	for node, p := range u.peers {
-		if p.consumers > 0 && now.Sub(p.at) < StreamUsageTimeout {
+		if p.isReading(now) {
 			if v.Stream.PeerReaders == nil {
 				v.Stream.PeerReaders = map[string]int{}
 			}

@@ -26,6 +26,7 @@ func (n *Node) downNodeLoop() {
 		case <-n.stop:
 			return
 		}
+		n.trackIsolation()
 		before := unreachable
 		unreachable = map[*peer]int{}
 		for _, p := range n.peerList() {

@@ -27,6 +27,11 @@ const (
 	ForceReset = "reset"
 )
 
+// leftFile replaces a ForceFile that has taken the node out of its cluster; see LeftOnPurpose.
+const leftFile = "cluster/left"
+
+func leavesCluster(force string) bool { return force == ForceAlone || force == ForceReset }
+
 // forceBoot is what readForce returns for an empty ForceFile.
 const forceBoot = "boot"
 
@@ -67,10 +72,16 @@ func (n *Node) applyForceBoot() (forced, alone bool, err error) {
 // file for the next start. The removal is fsynced, so that the instruction never applies to later
 // members.
 func (n *Node) removeForce() error {
-	if n.force == "" {
+	var err error
+	switch {
+	case n.force == "":
 		return nil
+	case leavesCluster(n.force):
+		err = n.opt.FS.Rename(ForceFile, leftFile)
+	default:
+		err = n.opt.FS.Remove(ForceFile)
 	}
-	if err := n.opt.FS.Remove(ForceFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return n.opt.FS.SyncDir(path.Dir(ForceFile))

@@ -19,7 +19,8 @@ import (
 
 // ForgottenError means that the other nodes have removed this node from the cluster. Its value is
 // their explanation. A forgotten node must not serve clients: it would confirm messages for queues
-// that the cluster no longer has, and its reset would delete those messages.
+// that the cluster no longer has, and its reset would delete those messages. The same applies to a node
+// that another cluster claims; see lost_membership.go.
 type ForgottenError string
 
 // Error implements error.
@@ -227,9 +228,14 @@ const ctlCommand = "leveret ctl "
 
 // rejoinAdvice returns the text that tells a forgotten node how to join again.
 func (n *Node) rejoinAdvice(name string) string {
-	own, _, _ := strings.Cut(n.opt.Name, "@")
-	member := own + "@" + strings.TrimSuffix(n.opt.Address, ":25672") // the default port of join_cluster
-	return fmt.Sprintf("%s was removed from the cluster; to join it again: %[2]sstop_app && %[2]sreset && %[2]sjoin_cluster %[3]s && %[2]sstart_app", name, ctlCommand, member)
+	return name + " was removed from the cluster; to join it again: " + rejoinCommands(n.opt.Name, n.opt.Address)
+}
+
+// rejoinCommands returns the commands that empty a node and join it to the member with this name and address.
+func rejoinCommands(name, address string) string {
+	own, _, _ := strings.Cut(name, "@")
+	member := own + "@" + strings.TrimSuffix(address, ":25672") // the default port of join_cluster
+	return fmt.Sprintf("%[1]sstop_app && %[1]sreset && %[1]sjoin_cluster %[2]s && %[1]sstart_app", ctlCommand, member)
 }
 
 // checkForgotten is called when a peer refuses this node as forgotten. It asks all peers, and stops

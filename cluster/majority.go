@@ -19,3 +19,22 @@ func (n *Node) HasMajority() bool {
 	}
 	return reachable > len(voters)/2
 }
+
+// isolatedAfterSeconds is how long a node must have been without a majority to count as isolated. It is less than
+// the time after which the node drops the consumers of unreachable nodes.
+const isolatedAfterSeconds = 3
+
+// Isolated implements broker.IsolationReporter.
+func (n *Node) Isolated() bool { return n.minoritySeconds.Load() >= isolatedAfterSeconds }
+
+// trackIsolation is called once a second.
+func (n *Node) trackIsolation() {
+	if !n.HasMajority() {
+		n.minoritySeconds.Add(1)
+		return
+	}
+	if n.Isolated() {
+		n.broker.PeerBackend().RestartExpiry()
+	}
+	n.minoritySeconds.Store(0)
+}

@@ -71,6 +71,8 @@ type Node struct {
 	usage usageQueries
 	// definitionChanges counts the changes to replicated queues, after replicas has received them.
 	definitionChanges atomic.Uint64
+	minoritySeconds   atomic.Int64 // see trackIsolation
+	claims            claimSeries
 
 	mu                sync.Mutex // guards the fields below; acquired after Broker.mu
 	self              identity   // the zero value until the node belongs to a cluster
@@ -144,7 +146,8 @@ func Open(o Options) (*Node, error) {
 		Secret: o.Secret, Listener: o.Listener, Dial: o.Dial, TLS: o.TLS, Admit: n.admit, Classes: deliveryClasses(),
 		Handle: n.handleFrame, OnUp: n.onPeerUp, OnSuspect: n.onPeerSuspect, OnRecover: n.onPeerRecover,
 		OnDown: n.onPeerDown, ServeCLI: o.ServeCLI, Logger: o.Logger,
-		DiskGeneration: n.disk.startGeneration.Load, StorageEpoch: n.disk.storageEpoch.Load, OnRefused: n.onRefused})
+		DiskGeneration: n.disk.startGeneration.Load, StorageEpoch: n.disk.storageEpoch.Load, OnRefused: n.onRefused,
+		Claim: n.claim, OnClaimed: n.onClaimed})
 	if err != nil {
 		return nil, err
 	}

@@ -35,6 +35,7 @@ type Port struct {
 	cancel  context.CancelFunc
 	tasks   sync.WaitGroup // the accept loop and the CLI connections
 	cliSlot chan struct{}  // holds one element for each CLI connection
+	claims  claimSeries
 
 	network  hostnet.Network // set once, by the first Open
 	address  string          // as passed to Open
@@ -43,9 +44,9 @@ type Port struct {
 
 	mu                sync.Mutex // guards the fields below
 	toNode, toStandby *portListener
-	standalone        bool      // the broker runs without a Node; see SetStandalone
-	dialedBy          string    // the member that last dialed the standalone node
-	dialedAt          time.Time // when it did
+	stopStandalone    func(error) // see SetStandalone
+	dialedBy          string      // the member that last dialed the standalone node
+	dialedAt          time.Time   // when it did
 }
 
 // maxCLIConnections limits the concurrent connections of CLI tools through one Port.
@@ -122,7 +123,7 @@ func (p *Port) Addr() net.Addr {
 // Accept, and returns the port to the standby when it is closed. The transport of a stopped node
 // only sends requests, so with accept set to false the standby keeps the port.
 func (p *Port) Attach(o *Options, accept bool) {
-	p.SetStandalone(false)
+	p.SetStandalone(nil)
 	l := p.newListener()
 	if accept {
 		l.onAccept = sync.OnceFunc(func() {

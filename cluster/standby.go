@@ -31,7 +31,8 @@ func openStandby(p *Port, l net.Listener, o Options) (*standby, error) {
 	s := &standby{port: p, name: o.Name, secret: o.Secret, hasTLS: o.TLS != nil}
 	var err error
 	s.transport, err = transport.Open(transport.Options{Name: o.Name, Secret: o.Secret, TLS: o.TLS, Listener: l,
-		Admit: admitHTTP, ServeCLI: p.serveCLI, OnDialingMember: p.noteDialingMember, Logger: p.opt.Logger})
+		Admit: admitHTTP, ServeCLI: p.serveCLI, OnDialingMember: p.noteDialingMember, OnClaimed: p.onClaimed,
+		Logger: p.opt.Logger})
 	if err != nil {
 		return nil, err
 	}

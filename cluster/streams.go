@@ -2,6 +2,11 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+	"sync"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/stream"
@@ -30,4 +35,57 @@ func (b peerBackend) ConnectStream(ctx context.Context, id uint64, events stream
 // StreamSource implements remotestream.Backend.
 func (b peerBackend) StreamSource(id uint64) (stream.Source, error) {
 	return b.node.broker.PeerBackend().StreamSource(id)
+}
+
+// readersPath is the endpoint that reports whether a node's clients read a stream. Nodes before protocol 7
+// respond with 404.
+const readersPath = "/stream-readers"
+
+// PeerReaders implements broker.ReaderFinder. A running node that does not respond counts as having readers.
+func (n *Node) PeerReaders(id uint64) map[string]bool {
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout)
+	defer cancel()
+	var mu sync.Mutex // guards found
+	found := map[string]bool{}
+	var wg sync.WaitGroup
+	for _, p := range n.Peers() {
+		if !n.Running(p.Name) {
+			continue
+		}
+		wg.Go(func() {
+			if reads, err := n.requestReaders(ctx, p.Name, id); err != errOlderVersion {
+				mu.Lock()
+				defer mu.Unlock()
+				found[p.Name] = reads || err != nil
+			}
+		})
+	}
+	wg.Wait()
+	return found
+}
+
+func (n *Node) requestReaders(ctx context.Context, node string, id uint64) (reads bool, err error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint(readersPath, "?id=", id), nil)
+	if err != nil {
+		return false, err
+	}
+	r.Host = node
+	response, err := n.RoundTrip(r)
+	if err != nil {
+		return false, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode == http.StatusNotFound {
+		return false, errOlderVersion
+	}
+	err = json.NewDecoder(response.Body).Decode(&reads)
+	return reads, err
+}
+
+func (n *Node) handleReaders(w http.ResponseWriter, r *http.Request) {
+	if id, err := strconv.ParseUint(r.URL.Query().Get("id"), 10, 64); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	} else if _, b := n.beginRequest(w, r); b != nil {
+		_ = json.NewEncoder(w).Encode(b.PeerBackend().HasReaders(id)) // the caller notices a truncated response
+	}
 }

@@ -296,7 +296,8 @@ func Mends(err error) bool { return errors.Is(err, cluster.ErrDataLoss) }
 // Forgotten reports whether an error from [Start] or [Server.Err] means that the other nodes have
 // removed this node from their cluster, as forget_cluster_node does. The node cannot serve clients
 // until it has been reset. To make it a member again, call [LeaveCluster], [Reset] and
-// [JoinCluster].
+// [JoinCluster]. Forgotten is also true for a node that has started without its data while its cluster
+// still lists it.
 func Forgotten(err error) bool {
 	_, is := errors.AsType[cluster.ForgottenError](err)
 	return is

@@ -59,7 +59,9 @@ func (s *Server) openStandby(ctx context.Context) {
 				"free the port, or set RABBITMQ_DIST_PORT or distribution.listener.port_range.min", "err", err)
 			return
 		}
-		c.Port.port.SetStandalone(true)
+		if !cluster.LeftOnPurpose(s.opt.Trial.FS) {
+			c.Port.port.SetStandalone(s.fail)
+		}
 		s.opt.Logger.Info("this node is standalone, and accepts joins and CLI tools that have its secret on the inter-node port",
 			"address", c.Port.port.Addr().String())
 	}

@@ -616,6 +616,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // release stops the components that were started, in reverse order.
 func (s *Server) release(ctx context.Context) error {
 	close(s.stopped)
+	if p := s.opt.Cluster.Port; p != nil {
+		p.port.SetStandalone(nil)
+	}
 	s.backup.cancel() // first, because web.close waits for a running backup request
 	errs := []error{s.web.close(ctx)}
 	if s.links != nil { // before the front ends, to which links may be connected

@@ -78,7 +78,7 @@ func (t *Transport) dial(ctx context.Context, address string, purpose Purpose) (
 func (t *Transport) handshake(ctx context.Context, raw net.Conn, address string, purpose Purpose) (*Conn, error) {
 	var c *Conn
 	err := withHandshakeTimeout(ctx, raw, func() (err error) {
-		c, err = t.clientHandshake(t.tlsClient(raw, address), purpose)
+		c, err = t.clientHandshake(t.tlsClient(raw, address), address, purpose)
 		return err
 	})
 	if err != nil {
@@ -90,8 +90,13 @@ func (t *Transport) handshake(ctx context.Context, raw net.Conn, address string,
 
 // clientHandshake is the dialer's side of the handshake. It exchanges Hellos, sends its proof, and
 // then reads and verifies the acceptor's proof and result.
-func (t *Transport) clientHandshake(nc net.Conn, purpose Purpose) (*Conn, error) {
+func (t *Transport) clientHandshake(nc net.Conn, address string, purpose Purpose) (*Conn, error) {
 	self := t.localHello(purpose)
+	if purpose == ForFrames && t.opts.Claim != nil {
+		if p := t.peerAt(address); p != nil {
+			self.Claim = t.opts.Claim(p.name)
+		}
+	}
 	localHello := self.encode()
 	if _, err := nc.Write(localHello); err != nil {
 		return nil, stripAddresses(err)
@@ -163,6 +168,9 @@ func (t *Transport) serverHandshake(nc net.Conn) (*Conn, error) {
 // checkHello decides whether an authenticated node may connect. It returns nil if so.
 func (t *Transport) checkHello(self, hello *Hello) *Refusal {
 	member := hello.ClusterID != "" && hello.ClusterID == self.ClusterID
+	if !member && hello.Claim.Name == self.Name && t.opts.OnClaimed != nil {
+		t.opts.OnClaimed(*hello)
+	}
 	switch {
 	case hello.Purpose == ForCLI && t.opts.ServeCLI == nil:
 		return refuse(ReasonNotAllowed, "%s does not accept CLI tools", self.Name)

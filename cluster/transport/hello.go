@@ -42,8 +42,17 @@ type Hello struct {
 	Incarnation    uint64
 	DiskGeneration uint64 // lower than previously reported means that data was lost
 	StorageEpoch   uint64 // initially 0; changes when the node resynchronizes after data loss
+	Claim          Claim
 	// Protocol is the highest version that both nodes speak. It is set only in a received Hello.
 	Protocol int
+}
+
+// Claim is a dialer's assurance that the node that it dials is a member of its cluster. A dial alone does not prove
+// that: the dialer's metadata may be stale, or the address may have passed to another node. The zero value claims
+// nothing.
+type Claim struct {
+	Name    string // of the dialed member
+	Running uint8  // how many members of the dialer's cluster are running
 }
 
 // Wire format of a Hello. The fields up to and including the length are the same in all versions.
@@ -56,6 +65,7 @@ type Hello struct {
 //	node ID u32, incarnation u64, disk generation u64
 //	cluster ID, name, address: each a u8 length and a string
 //	storage epoch  u64; earlier versions omit it
+//	claim          optional: u8 running members, u8 length, name
 const (
 	magic           = "LEVERET\n"
 	preambleLength  = len(magic) + 4
@@ -82,6 +92,9 @@ func (hello *Hello) encode() []byte {
 		b = append(append(b, byte(len(text))), text...)
 	}
 	b = binary.BigEndian.AppendUint64(b, hello.StorageEpoch)
+	if c := hello.Claim; c.Name != "" {
+		b = append(append(b, c.Running, byte(len(c.Name))), c.Name...)
+	}
 	binary.BigEndian.PutUint16(b[preambleLength-2:], uint16(len(b)-preambleLength))
 	return b
 }
@@ -106,7 +119,10 @@ func parseHello(b []byte) (hello Hello, err error) {
 		*text, b = string(b[1:end]), b[end:]
 	}
 	if len(b) >= 8 {
-		hello.StorageEpoch = binary.BigEndian.Uint64(b)
+		hello.StorageEpoch, b = binary.BigEndian.Uint64(b), b[8:]
+		if len(b) > 2 && b[1] > 0 && len(b) >= 2+int(b[1]) {
+			hello.Claim = Claim{Name: string(b[2 : 2+int(b[1])]), Running: b[0]}
+		}
 	}
 	if hello.Name == "" {
 		return hello, errMalformedHandshake

@@ -42,6 +42,10 @@ type Options struct {
 	OnRefused func(r *Refusal)
 	// OnDialingMember, if set, is called with each new value of LastDialingMember. It must not block.
 	OnDialingMember func(member Hello)
+	// Claim, if set, returns the Claim to send when this node dials the named peer.
+	Claim func(name string) Claim
+	// OnClaimed, if set, is called when an authenticated node claims this node for a cluster that it is not in.
+	OnClaimed func(by Hello)
 	// ServeCLI takes over the connection of a CLI tool that knows the secret, unless it returns an
 	// error. It must not block. If it is nil, CLI tools are refused.
 	ServeCLI func(c *Conn) error

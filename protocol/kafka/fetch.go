@@ -100,6 +100,8 @@ func (f *fetcher) open() {
 			}
 			if err != nil {
 				f.fail(&p, err)
+			} else {
+				p.setFetched(true)
 			}
 			f.partitions = append(f.partitions, p)
 		}

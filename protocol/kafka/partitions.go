@@ -41,14 +41,27 @@ type cachedTopic struct {
 
 // partition is a connection's session with a stream that this node leads. It implements stream.Events.
 type partition struct {
-	stream *broker.Stream
-	leader stream.LocalLeader
-	usage  *broker.StreamUsage
-	usedAt time.Time
+	stream  *broker.Stream
+	leader  stream.LocalLeader
+	usage   *broker.StreamUsage
+	usedAt  time.Time
+	fetched bool // counted in usage.Fetchers
 
 	inFlight atomic.Int32 // batches without a result
 	ended    atomic.Bool
 	wake     chan<- struct{} // partitionCache.ended
+}
+
+// setFetched counts the connection as a reader of the stream, or no longer. Kafka has no subscriptions, so a
+// reader counts from its first Fetch until its session with the partition ends.
+func (p *partition) setFetched(fetched bool) {
+	switch {
+	case fetched && !p.fetched:
+		p.usage.Fetchers.Add(1)
+	case !fetched && p.fetched:
+		p.usage.Fetchers.Add(-1)
+	}
+	p.fetched = fetched
 }
 
 // SetActive implements stream.Events. Kafka's groups do not use single active consumers.
@@ -72,6 +85,7 @@ func (pc *partitionCache) begin() {
 	pc.topics, pc.expires = map[string]cachedTopic{}, pc.now.Add(topicCacheLifetime)
 	for id, p := range pc.byID {
 		if pc.now.Sub(p.usedAt) >= partitionLifetime && p.inFlight.Load() == 0 {
+			p.setFetched(false)
 			p.leader.Close()
 			delete(pc.byID, id)
 		}
@@ -81,6 +95,7 @@ func (pc *partitionCache) begin() {
 // close ends all sessions. Their batches in flight get an error, but may still be stored.
 func (pc *partitionCache) close() {
 	for _, p := range pc.byID {
+		p.setFetched(false)
 		p.leader.Close()
 	}
 }
@@ -138,6 +153,7 @@ func (c *conn) openPartition(topic string, index int32, access broker.Access) (*
 		return nil, err
 	}
 	if p != nil && p.ended.Load() {
+		p.setFetched(false)
 		delete(pc.byID, st.ID())
 		return nil, stream.ErrUnavailable
 	}

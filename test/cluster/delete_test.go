@@ -4,9 +4,12 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -69,5 +72,81 @@ func testDeleteUnavailableQueues(t *testing.T) {
 		if q := lost.open().Declare(name, true, arguments); q.Messages != 0 {
 			t.Errorf("%d messages of the deleted queue %s have reappeared", q.Messages, name)
 		}
+	}
+}
+
+func TestQueueDoesNotExpireInAPartition(t *testing.T) {
+	testcluster.Run(t, testQueueDoesNotExpireInAPartition)
+}
+
+func testQueueDoesNotExpireInAPartition(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	ch := nodes[2].open()
+	ch.Declare("work", true, amqp.Table{"x-expires": 10_000})
+	ch.Publish("work", amqp.Persistent, "task")
+	nodes[0].open().Deliveries("work", false)
+	nodes[2].Partition()
+	<-time.After(28 * time.Second)
+	nodes[2].Heal()
+	<-time.After(6 * time.Second)
+	expectBodies(t, nodes[0].open(), "work", "task")
+	nodes[0].awaitResponse(":15672/api/queues?columns=name", "[]")
+}
+
+func TestEveryReaderKeepsAStreamInUse(t *testing.T) {
+	testcluster.Run(t, testEveryReaderKeepsAStreamInUse)
+}
+
+func testEveryReaderKeepsAStreamInUse(t *testing.T) {
+	nodes, seeds := startKafkaCluster(t, "enabled_plugins = rabbitmq_stream,leveret_kafka,rabbitmq_shovel\n")
+	subscribeAt := func(n *node) func(string) func() {
+		return func(name string) func() {
+			c, err := streams.Dial(t.Context(), n.streamAddress())
+			if err == nil {
+				err = c.Subscribe(1, name, 0)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c.Close
+		}
+	}
+	for name, read := range map[string]func(name string) (stop func()){
+		"at-leader":   subscribeAt(nodes[0]),
+		"at-follower": subscribeAt(nodes[1]),
+		"kafka": func(name string) func() {
+			c := newKafkaClient(t, seeds, kgo.ConsumeTopics(name))
+			c.PollFetches(t.Context())
+			return c.Close
+		},
+		"amqp10": func(name string) func() {
+			l := nodes[1].receiver(name)
+			l.expectNothing()
+			return func() { l.Detach() }
+		},
+		"shovel": func(name string) func() {
+			const path = "parameters/shovel/%2F/copy"
+			nodes[1].put(path, `{"value":{"src-uri":"amqp://","src-queue":"`+name+`","dest-uri":"amqp://",
+				"dest-queue":"copy","src-consumer-args":{"x-stream-offset":"first"}}}`)
+			nodes[1].awaitResponse(":15672/api/queues?columns=name,messages", `"copy"`)
+			nodes[1].awaitResponse(":15672/api/queues/%2F/copy?columns=messages", `"messages":1`)
+			return func() { nodes[1].deleteByAPI(path, "") }
+		},
+	} {
+		ch := nodes[0].open()
+		ch.Declare(name, true, amqp.Table{"x-queue-type": "stream"})
+		ch.Publish(name, amqp.Persistent, "event")
+		stop := read(name)
+		for i, n := range nodes {
+			if _, err := n.open().QueueDelete(name, true, false, false); replyCode(err) != amqp.PreconditionFailed {
+				t.Errorf("%s: deleting the stream through node %d: %v, want 406", name, i, err)
+			}
+		}
+		stop()
+		eventuallySucceeds(t, func() error {
+			_, err := nodes[2].Request(http.MethodDelete, ":15672/api/queues/%2F/"+name+"?if-unused=true", "")
+			return err
+		})
 	}
 }

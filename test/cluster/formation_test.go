@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -453,10 +454,97 @@ func testMemberWithoutDataIsNotReady(t *testing.T) {
 	if status, body := wiped.probe("ready-to-serve-clients"); status != http.StatusServiceUnavailable {
 		t.Errorf("the readiness check responds with %d %s", status, body)
 	}
+	wiped.awaitStoppedByClaim()
 	wiped.run("stop_app", "join_cluster rabbit@mq-1", "start_app")
 	awaitMembers(t, all...)
 	eventually(t, "the node is ready", func() bool {
 		status, _ := wiped.probe("ready-to-serve-clients")
 		return status == http.StatusOK
+	})
+}
+
+const claimed = "has started without that member's data"
+
+func (c *container) awaitStoppedByClaim() {
+	c.t.Helper()
+	c.awaitLog(claimed)
+	eventually(c.t, "the broker is stopped", func() bool {
+		output, _ := c.tool("ctl status")
+		return strings.Contains(output, "requires the 'rabbit' app") && !strings.Contains(output, "starting")
+	})
+}
+
+// TestSecondCluster lets the first node, which is its own only seed, bootstrap again while its cluster is stopped.
+func TestSecondCluster(t *testing.T) {
+	start := func(t *testing.T, count int) []*container {
+		all := prepareContainers(t, count, "cluster_formation.classic_config.nodes.1 = rabbit@mq-0\n")
+		startContainers(all...)
+		awaitMembers(t, all...)
+		if count > 2 {
+			eventually(t, "the cluster can lose its first node", func() bool {
+				return all[0].succeeds("queues check_if_node_is_quorum_critical")
+			})
+		}
+		return all
+	}
+	startEmpty := func(c *container) {
+		c.Kill()
+		if err := errors.Join(os.RemoveAll(c.Dir()), os.Mkdir(c.Dir(), 0o700)); err != nil {
+			c.t.Fatal(err)
+		}
+		c.Start()
+	}
+	stop := func(all ...*container) {
+		for _, c := range all {
+			c.Stop()
+		}
+	}
+	expectRunning := func(all ...*container) {
+		<-time.After(10 * time.Second)
+		for _, c := range all {
+			c.run("list_users")
+		}
+	}
+	testcluster.RunCase(t, "emptied", func(t *testing.T) {
+		all := start(t, 3)
+		first, others := all[0], all[1:]
+		stop(others...)
+		startEmpty(first)
+		ch := client.Open(t, first.URL())
+		ch.Declare("work", true, nil)
+		ch.Publish("work", amqp.Persistent, "task")
+		startContainers(others...)
+		first.awaitStoppedByClaim()
+		if first.succeeds("ctl start_app") {
+			t.Error("the node has started again")
+		}
+		first.run("force_boot --alone", "start_app")
+		expectRunning(all...)
+		expectBodies(t, client.Open(t, first.URL()), "work", "task")
+		others[0].run("forget_cluster_node rabbit@mq-0")
+		first.run("stop_app", "reset", "join_cluster rabbit@mq-1", "start_app")
+		awaitMembers(t, all...)
+	})
+	testcluster.RunCase(t, "emptied-of-two", func(t *testing.T) {
+		all := start(t, 2)
+		stop(all[1])
+		startEmpty(all[0])
+		all[1].Start()
+		all[0].awaitStoppedByClaim()
+		expectRunning(all[1])
+	})
+	testcluster.RunCase(t, "reset", func(t *testing.T) {
+		all := start(t, 3)
+		stop(all[1:]...)
+		all[0].run("stop_app", "force_reset", "start_app", "stop_app", "start_app")
+		startContainers(all[1:]...)
+		expectRunning(all...)
+	})
+	testcluster.RunCase(t, "stale-peer", func(t *testing.T) {
+		all := start(t, 3)
+		stop(all[1:]...)
+		startEmpty(all[0])
+		all[2].Start() // it cannot know whether the others have removed the first node
+		expectRunning(all[0])
 	})
 }
