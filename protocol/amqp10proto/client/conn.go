@@ -55,6 +55,10 @@ type Handler interface {
 
 // Conn is an open connection. Abort and Err are safe for concurrent use; one goroutine may call the other methods.
 type Conn struct {
+	// FromStream is set if the source offers the capabilities of a stream, as in Leveret and since RabbitMQ 4.2.
+	// OffsetIgnored is set if the source does not apply Link.StreamOffset.
+	FromStream, OffsetIgnored bool
+
 	socket  net.Conn // TLS or TCP
 	tcp     net.Conn // closing it never waits for the peer, unlike closing a TLS connection
 	handler Handler
@@ -83,8 +87,9 @@ type Conn struct {
 	sent uint64 // the tag of the last message that Send has taken; its delivery ID is one less
 
 	prefetch    uint32      // 0 unless the client is consuming
-	unsettled   []uint32    // the delivery IDs of the tags after accepted
-	accepted    uint64      // the last tag that was passed to Accept
+	unsettled   []uint32    // the delivery IDs that are not accepted yet
+	tags        []uint64    // their tags, in ascending order
+	received    uint64      // the last tag
 	cancelTimer *time.Timer // non-nil after Cancel
 }
 

@@ -65,6 +65,10 @@ type Link struct {
 	Address  string
 	Receiver bool // the client receives
 	Settled  bool // the client sends settled messages, which get no outcome
+
+	// Only a receiver has the following fields.
+	Properties   wire.Raw // a map, or nil
+	StreamOffset wire.Raw // where to start reading a stream: a number, a timestamp or nil
 }
 
 // Options configures a connection.
@@ -211,11 +215,24 @@ func (r *reader) open(s Settings, o Options) (time.Duration, error) {
 // durableTerminus makes a version 1 address of RabbitMQ declare a durable queue.
 const durableTerminus = 2
 
+const offsetFilter = "rabbitmq:stream-offset-spec"
+
+// filters returns the filter set of the link's source, or nil.
+func (l *Link) filters() wire.Raw {
+	if l.StreamOffset == nil {
+		return nil
+	}
+	const described = 0 // the constructor of a value with a descriptor
+	set, start := amqp10.Begin(nil)
+	set = amqp10.AppendSymbol(append(amqp10.AppendSymbol(set, offsetFilter), described), offsetFilter)
+	return amqp10.EndMap(append(set, l.StreamOffset...), start, 1)
+}
+
 func (r *reader) attach() error {
 	c := r.c
 	node := wire.Terminus{Address: c.link.Address, Durable: wire.Some(durableTerminus),
-		DefaultOutcome: wire.State{Code: wire.Released}.Raw()}
-	a := wire.Attach{Name: "shovel-" + rand.Text(), Receiver: c.link.Receiver,
+		DefaultOutcome: wire.State{Code: wire.Released}.Raw(), Filter: c.link.filters()}
+	a := wire.Attach{Name: "shovel-" + rand.Text(), Receiver: c.link.Receiver, Properties: c.link.Properties,
 		SenderSettleMode: wire.Some(wire.SettleUnsettled), ReceiverSettleMode: wire.Some(wire.SettleFirst)}
 	if c.link.Receiver {
 		a.Source, a.Target = node.Source(), new(wire.Terminus).Target()
@@ -242,6 +259,9 @@ func (r *reader) attach() error {
 		return r.dispatch(body)
 	case c.link.Receiver:
 		c.deliveryCount = a.InitialDeliveryCount.N
+		source, _ := wire.ParseSource(a.Source) // a malformed source has no filter
+		c.OffsetIgnored = c.link.StreamOffset != nil && source.Filter.Lookup(offsetFilter).Type() == amqp10.Null
+		c.FromStream = slices.Contains(a.OfferedCapabilities, "AMQP_FILTEX_PROP_V1_0")
 	case a.ReceiverSettleMode.N == wire.SettleSecond:
 		return errors.New("the server requires the rcv-settle-mode second, which is not supported")
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	amqp091 "github.com/leveretmq/leveret/amqp/client"
@@ -37,11 +38,20 @@ func (c *Conn) Cancel() {
 }
 
 // Accept settles the deliveries up to tag as accepted.
-func (c *Conn) Accept(tag uint64) {
+func (c *Conn) Accept(tag uint64) { c.accept(0, tag) }
+
+// AcceptOne settles one delivery as accepted.
+func (c *Conn) AcceptOne(tag uint64) { c.accept(tag, tag) }
+
+func (c *Conn) accept(first, last uint64) {
 	c.write(func(b []byte) []byte {
-		n := tag - c.accepted
-		b = appendDispositions(b, c.unsettled[:n], wire.Accepted)
-		c.unsettled, c.accepted = c.unsettled[n:], tag
+		from, _ := slices.BinarySearch(c.tags, first)
+		to, _ := slices.BinarySearch(c.tags, last+1)
+		if b = appendDispositions(b, c.unsettled[from:to], wire.Accepted); from == 0 {
+			c.unsettled, c.tags = c.unsettled[to:], c.tags[to:]
+		} else {
+			c.unsettled, c.tags = slices.Delete(c.unsettled, from, to), slices.Delete(c.tags, from, to)
+		}
 		if c.prefetch > 0 && c.credit <= c.prefetch/2 { // each grant costs a replicated queue a log entry
 			b = c.appendFlowLocked(b, false)
 		}
@@ -107,7 +117,8 @@ func (c *Conn) countTransfer(id uint32, last, aborted bool) (tag uint64, err err
 		return 0, errors.New("the server sent more messages than its link credit allows")
 	}
 	if !aborted {
-		c.unsettled = append(c.unsettled, id)
+		c.received++
+		c.unsettled, c.tags = append(c.unsettled, id), append(c.tags, c.received)
 	}
-	return c.accepted + uint64(len(c.unsettled)), nil
+	return c.received, nil
 }
