@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // linkNodePrefix, followed by a node's ID, names the hidden global parameter that holds its LinkNodeRecord. A node of
@@ -110,4 +111,18 @@ func (s LinkStore) QueueHost(n meta.Name) QueueHost {
 		h.Node = b.leaderNameLocked(q.def)
 	}
 	return h
+}
+
+// LimitedGroups returns the group-by of a queue that limits the length of its message groups, or "".
+func (s LinkStore) LimitedGroups(n meta.Name) selector.Selector {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	if v := s.b.vhosts[n.VHost]; v != nil && v.queues[n.Name] != nil {
+		q := v.queues[n.Name]
+		args, _ := argumentsOf(q.def) // the declaration has checked them
+		if w := args.WithPolicy(q.applied.settings()).Work; w != nil && w.GroupMaxLength > 0 {
+			return w.GroupBy
+		}
+	}
+	return ""
 }

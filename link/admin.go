@@ -3,6 +3,8 @@ package link
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
@@ -125,12 +127,40 @@ func (m *Manager) Restart(key Key) bool {
 // Activate sets the parameter of a dormant link again, on behalf of a user as in Set. For a federation link, that
 // starts all links of its upstream. It does nothing if the link is not dormant.
 func (m *Manager) Activate(ctx context.Context, user *broker.User, key Key) error {
-	m.mu.Lock()
-	d := m.links[key]
-	m.mu.Unlock()
+	d := m.definition(key)
 	if d == nil || !d.dormant {
 		return nil
 	}
 	_, err := m.Set(ctx, user, d.parameter)
 	return err
+}
+
+// definition returns the current definition of a link, or nil.
+func (m *Manager) definition(key Key) *definition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.links[key]
+}
+
+// Suspend stops the cluster's links to other brokers until Resume, if it has any. A node that was restored from a backup
+// calls it before Start, because it may be a copy that would take the messages of its original.
+func (m *Manager) Suspend(ctx context.Context) error {
+	found := slices.ContainsFunc(slices.Collect(maps.Values(m.static)), (*definition).isRemote)
+	for _, component := range []string{broker.ComponentShovel, broker.ComponentUpstream} {
+		for _, p := range m.broker.Parameters(component) {
+			targets := parseParameter(broker.LinkParameter{Parameter: p}).targets()
+			found = found || slices.ContainsFunc(targets, target.isRemote)
+		}
+	}
+	if !found {
+		return nil
+	}
+	m.logger.Warn(suspendedReason + "; run `leveret ctl resume_links`, unless the original node or cluster still runs")
+	return m.store.Suspend(ctx)
+}
+
+// Resume undoes Suspend, and reports whether the links were suspended.
+func (m *Manager) Resume(ctx context.Context) (resumed bool, err error) {
+	defer m.Refresh(ctx)
+	return m.store.Resume(ctx)
 }

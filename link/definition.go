@@ -1,12 +1,15 @@
 package link
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
@@ -49,18 +52,30 @@ func (d *definition) newJob(r *runner) job {
 	return newShovelJob(r)
 }
 
-// replacesResources reports whether next, a new definition of the same link, no longer uses the internal queue of d.
+// replacesResources reports whether next, a new definition of the same link, may not use the internal queue of d.
 // Another host does not count, because it may belong to the same cluster.
 func (d *definition) replacesResources(next *definition) bool {
 	switch {
 	case next.invalid != "":
 		return false
 	case d.shovel != nil:
-		old, now := &d.shovel.source, &next.shovel.source
-		return old.hasExchange != now.hasExchange || old.exchange != now.exchange || old.key != now.key ||
-			old.uris[0].VHost != now.uris[0].VHost
+		return d.revision != next.revision // see shovelJob.cleanUp
 	}
 	return d.upstreamName != next.upstreamName || d.upstream.uris[0].VHost != next.upstream.uris[0].VHost
+}
+
+// movesLike reports whether next, a new definition of the same link, moves the same messages in the same way.
+func (d *definition) movesLike(next *definition) bool {
+	return d.user == next.user && bytes.Equal(d.parameter.Value, next.parameter.Value)
+}
+
+// isRemote reports whether a valid link can connect to another broker.
+func (d *definition) isRemote() bool {
+	return slices.ContainsFunc((&parsedParameter{shovel: d.shovel, upstream: d.upstream}).targets(), target.isRemote)
+}
+
+func (t target) isRemote() bool {
+	return slices.ContainsFunc(t.uris, func(u client.URI) bool { return !t.isLocal(u) })
 }
 
 // usesAMQP10 reports whether the link is a valid shovel with an AMQP 1.0 endpoint.
@@ -108,6 +123,7 @@ func (d *definition) status(node string, state State, reason string) Status {
 	}
 	if s.ConsumerTag = d.consumerTag(); d.shovel != nil {
 		s.Source, s.Destination = d.shovel.source.status(), d.shovel.dest.status()
+		s.DropsByDefault = !d.shovel.holdUnroutable && !d.shovel.dropReleased && d.Kind == DynamicShovel
 		s.Remaining = int(min(max(d.shovel.deleteAfter, -1), unlimited))
 		return s
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -25,6 +26,7 @@ type transport interface {
 	cancel()
 	// ack acknowledges all deliveries up to tag.
 	ack(tag uint64)
+	ackOne(tag uint64)
 	// resume is called when the mailbox has space again.
 	resume()
 
@@ -45,6 +47,7 @@ type endpoint struct {
 	transport
 	*mailbox
 	uri         client.URI
+	local       bool // it is a session in this broker
 	clusterName string
 	published   uint64 // number of the last publish, which is its confirm's tag
 }
@@ -70,13 +73,18 @@ func (r *runner) connect(ctx context.Context, t target, next *int) (*endpoint, e
 	return nil, errors.New(strings.Join(errs, "; "))
 }
 
-func (r *runner) connectTo(ctx context.Context, t target, u client.URI) (e *endpoint, err error) {
-	e = &endpoint{mailbox: newMailbox(r.wake), uri: u}
+func (r *runner) connectTo(ctx context.Context, t target, u client.URI) (*endpoint, error) {
+	return r.open(ctx, t, u, r.wake)
+}
+
+// open returns an endpoint whose mailbox notifies wake.
+func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) (e *endpoint, err error) {
+	e = &endpoint{mailbox: newMailbox(wake), uri: u}
 	switch {
 	case t.amqp10 != nil:
 		e.transport, err = r.dialAMQP10(ctx, u, *t.amqp10, e.mailbox)
 	case t.isLocal(u):
-		e.clusterName = r.m.broker.ClusterName()
+		e.local, e.clusterName = true, r.m.broker.ClusterName()
 		e.transport, err = r.openLocal(ctx, u, e.mailbox)
 	default:
 		e.transport, e.clusterName, err = r.dial(ctx, u, e.mailbox)
@@ -135,6 +143,11 @@ func hasCode(err error, code message.Code) bool {
 	return ok && e.Code == code
 }
 
+// isRefusalOf reports whether err is a 406 PRECONDITION_FAILED that names subject.
+func isRefusalOf(err error, subject string) bool {
+	return hasCode(err, message.PreconditionFailed) && strings.Contains(err.Error(), subject)
+}
+
 // run calls each of methods, until one fails.
 func (e *endpoint) run(ctx context.Context, methods ...wire.Method) error {
 	for _, m := range methods {
@@ -174,15 +187,27 @@ func (e *endpoint) ensure(ctx context.Context, passive, declare wire.Method) err
 	}
 }
 
-// deleteUnusedQueue deletes a queue that a link has declared for itself, unless another link consumes from it. It
-// reports whether the queue is gone. RabbitMQ does not support the flag if-unused for quorum queues.
-func (e *endpoint) deleteUnusedQueue(ctx context.Context, name string) (gone bool, err error) {
+// retireQueue stops the flow into the internal queue of a removed link, by the methods in unbind, unless another link
+// consumes from that queue. It then deletes the queue if it is empty, or if discard is set. RabbitMQ supports neither
+// if-unused nor if-empty for quorum queues.
+func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, discard bool, unbind ...wire.Method) error {
 	q, err := e.inspectQueue(ctx, name)
-	if hasCode(err, message.NotFound) {
-		return true, nil
+	missing := hasCode(err, message.NotFound)
+	if !missing && (err != nil || q.ConsumerCount > 0) {
+		return err
 	}
-	if err != nil || q.ConsumerCount > 0 {
-		return false, err
+	if err := e.run(ctx, unbind...); err != nil || missing {
+		return err
 	}
-	return true, e.run(ctx, &wire.QueueDelete{Queue: name})
+	if q, err = e.inspectQueue(ctx, name); err != nil {
+		return err
+	}
+	// The source may still be requeueing the link's last messages.
+	if n := max(int64(q.MessageCount), int64(r.requeued)); n > 0 && !discard {
+		r.logger.Warn("the internal queue of a removed link stays, because it has messages that were not forwarded; "+
+			"move them with a shovel from that queue, or delete it on the source broker",
+			"source", e.uri.String(), "queue", broker.EscapeForLog(name), "messages", n)
+		return nil
+	}
+	return e.run(ctx, &wire.QueueDelete{Queue: name})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/message/convert"
 	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
 	wire10 "github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // maxScratchBytes is the largest buffer that a transport keeps between messages.
@@ -40,6 +41,9 @@ func (r *runner) dialAMQP10(ctx context.Context, u client.URI, l client10.Link, 
 	t := &amqp10Transport{mailbox: m, shovel: r.def.shovel}
 	if !l.Receiver {
 		l.Settled, t.edits = !t.shovel.confirms, r.sectionEdits()
+	} else {
+		b, start := amqp10.Begin(nil)
+		l.Properties = amqp10.EndMap(amqp10.AppendBool(amqp10.AppendSymbol(b, queue.ForwardingArgument), true), start, 1)
 	}
 	settings, err := client10.ParseSettings(u)
 	if err != nil {
@@ -65,6 +69,9 @@ func (t *amqp10Transport) call(_ context.Context, ms ...wire.Method) (wire.Metho
 }
 
 func (t *amqp10Transport) consume(_ context.Context, _ *wire.BasicConsume, prefetch uint16) error {
+	if t.conn.OffsetIgnored {
+		return message.Errorf(message.PreconditionFailed, "the source does not support %s", streamOffset)
+	}
 	t.conn.Consume(prefetch)
 	return nil
 }
@@ -74,6 +81,8 @@ func (t *amqp10Transport) ack(tag uint64) { t.conn.Accept(tag) }
 func (t *amqp10Transport) resume()        {} // the reader waits in mailbox.WaitForSpace
 func (t *amqp10Transport) flush()         { t.conn.Flush() }
 func (t *amqp10Transport) poll()          {}
+
+func (t *amqp10Transport) ackOne(tag uint64) { t.conn.AcceptOne(tag) }
 
 func (t *amqp10Transport) selectConfirms(context.Context) error { return nil } // the attach has done that
 
@@ -114,10 +123,35 @@ func (t *amqp10Transport) Deliver(tag uint64, encoded []byte, owned bool) {
 	t.update(func() {
 		if !t.closed {
 			t.addLocked(&d, native)
-			t.items[len(t.items)-1].invalid = err
+			it := &t.items[len(t.items)-1]
+			if it.invalid = err; err == nil {
+				it.redelivered, it.nextOffset = isRedelivered(m.Header), nextOffset(m.MessageAnnotations)
+			}
 		}
 	})
 	t.trimBuffers()
+}
+
+// isRedelivered reports whether a message's header says that it was delivered before.
+func isRedelivered(header amqp10.Value) bool {
+	const firstAcquirer, deliveryCount = 3, 4
+	for i, e := 0, header.Elements(); e.Len() > 0; i++ {
+		v := e.Next()
+		if i == firstAcquirer && v.Type() == amqp10.Bool && !v.Bool() || i == deliveryCount && v.Uint() > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// nextOffset returns item.nextOffset for a message with the given annotations.
+func nextOffset(annotations amqp10.Value) int64 {
+	for e := annotations.Elements(); e.Len() > 0; {
+		if name, value := e.Next().Bytes(), e.Next(); string(name) == streamOffset {
+			return value.Int() + int64(value.Uint()) + 1 // one of them is 0
+		}
+	}
+	return 0
 }
 
 func (t *amqp10Transport) trimBuffers() {

@@ -192,9 +192,12 @@ func (t *delayedTransport) take(first, last uint64) (seqs []uint64) {
 	return seqs
 }
 
-func (t *delayedTransport) ack(tag uint64) {
+func (t *delayedTransport) ack(tag uint64)    { t.remove(1, tag) }
+func (t *delayedTransport) ackOne(tag uint64) { t.remove(tag, tag) }
+
+func (t *delayedTransport) remove(first, last uint64) {
 	b := queue.NewBatch()
-	for _, seq := range t.take(1, tag) {
+	for _, seq := range t.take(first, last) {
 		b.Move(t.q, seq, queue.Message{}, nil)
 	}
 	b.Commit(nil)

@@ -84,6 +84,8 @@ func (t *localTransport) callOne(ctx context.Context, m wire.Method) (wire.Metho
 		t.session.DeleteQueue(new(broker.QueueDelete(*m)), func(_ int, err error) { finish(err) })
 	case *wire.QueueBind:
 		t.session.BindQueue(new(broker.QueueBind(*m)), finish)
+	case *wire.QueueUnbind:
+		t.session.UnbindQueue(new(broker.QueueUnbind(*m)), finish)
 	case *wire.ExchangeDeclare:
 		t.session.DeclareExchange(new(broker.ExchangeDeclare(*m)), finish)
 	case *wire.ExchangeDelete:
@@ -125,6 +127,11 @@ func (t *localTransport) ack(tag uint64) {
 	t.acks.Settle(t.consumer, t.acked+1, tag)
 	t.acks.Commit(nil)
 	t.acked = tag
+}
+
+func (t *localTransport) ackOne(tag uint64) {
+	t.acks.Settle(t.consumer, tag, tag)
+	t.acks.Commit(nil)
 }
 
 func (t *localTransport) resume() { t.consumer.Resume() }

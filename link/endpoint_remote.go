@@ -83,6 +83,8 @@ func (t *remoteTransport) resume() {} // the reader waits in mailbox.WaitForSpac
 func (t *remoteTransport) flush()  { t.conn.Flush() }
 func (t *remoteTransport) poll()   {}
 
+func (t *remoteTransport) ackOne(tag uint64) { t.conn.Send(&wire.BasicAck{DeliveryTag: tag}) }
+
 func (t *remoteTransport) selectConfirms(ctx context.Context) error {
 	t.confirms = true
 	_, err := t.call(ctx, &wire.ConfirmSelect{})

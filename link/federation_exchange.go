@@ -162,9 +162,6 @@ func (j *exchangeJob) cleanUp(ctx context.Context) error {
 	if j.internalQueue == "" && j.chooseNames(up) != nil || len(j.internalQueue+" A") > maxNameBytes {
 		return nil // the link has declared nothing
 	}
-	if gone, err := up.deleteUnusedQueue(ctx, j.internalQueue); !gone || err != nil {
-		return err
-	}
-	return up.run(ctx, &wire.ExchangeDelete{Exchange: j.internalQueue + " A"},
+	return j.r.retireQueue(ctx, up, j.internalQueue, false, &wire.ExchangeDelete{Exchange: j.internalQueue + " A"},
 		&wire.ExchangeDelete{Exchange: j.internalQueue + " B"})
 }

@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -28,6 +29,13 @@ func (j *queueJob) run(ctx context.Context) error {
 		&wire.QueueDeclare{Queue: name, Durable: local.Durable, Arguments: local.Arguments}); err != nil {
 		return inStep(atUpstream, err)
 	}
+	autoDelete := j.isAutoDelete(ctx, p.source)
+	p.destQueue = j.r.def.Name
+	if len(j.r.unsettled.items) > 0 {
+		if err := p.awaitDestination(ctx, name); err != nil {
+			return err
+		}
+	}
 	var demand atomic.Bool
 	defer j.r.queue.WatchDemand(func(now bool) {
 		demand.Store(now)
@@ -37,12 +45,19 @@ func (j *queueJob) run(ctx context.Context) error {
 	// The low priority makes the upstream prefer its own consumers.
 	consume := &wire.BasicConsume{Queue: name, ConsumerTag: j.consumerTag,
 		Arguments: message.Table{{Name: "x-priority", Value: int64(-1)}}}
-	j.r.connected(p.source, p.dest)
+	if !demand.Load() { // otherwise forward does it, unless the link fails first
+		j.r.connected(p.source, p.dest)
+	}
 	for {
 		if _, err := p.receive(); err != nil { // notices a lost connection while the link is paused
 			return err
 		}
 		if demand.Load() {
+			if autoDelete {
+				if err := j.checkOtherConsumers(ctx, p.source); err != nil {
+					return inStep(atUpstream, err)
+				}
+			}
 			if err := p.forward(ctx, consume, func() bool { return !demand.Load() }); err != nil {
 				return err
 			}
@@ -54,6 +69,28 @@ func (j *queueJob) run(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// isAutoDelete reports whether the upstream queue is known to be auto-delete. AMQP reveals that only in the refusal of a
+// declaration, which names the first difference in the order durable, auto_delete, arguments.
+func (j *queueJob) isAutoDelete(ctx context.Context, up *endpoint) bool {
+	d := j.r.def
+	err := up.run(ctx, &wire.QueueDeclare{Queue: d.upstreamName, Durable: true, Arguments: d.queue.Arguments})
+	if isRefusalOf(err, "arg 'durable'") {
+		err = up.run(ctx, &wire.QueueDeclare{Queue: d.upstreamName})
+	}
+	return isRefusalOf(err, "arg 'auto_delete'")
+}
+
+// checkOtherConsumers fails unless an auto-delete upstream queue has consumers. If the link is the last one to leave
+// such a queue, the others would have deleted it anyway.
+func (j *queueJob) checkOtherConsumers(ctx context.Context, up *endpoint) error {
+	q, err := up.inspectQueue(ctx, j.r.def.upstreamName)
+	if err == nil && q.ConsumerCount == 0 {
+		err = fmt.Errorf("queue '%s' is auto-delete and has no other consumer, so the link's first pause would delete "+
+			"it with its messages; declare it without auto-delete", q.Queue)
+	}
+	return err
 }
 
 func (j *queueJob) rewriter(uri string) func(*item) bool {

@@ -27,6 +27,9 @@ type item struct {
 	tag                uint64 // the source's delivery tag
 	size               int    // what the item counts towards maxBufferBytes
 	invalid            error  // why the message cannot be published; usually nil
+	received           []byte // props before the link has edited them
+	nextOffset         int64  // 1 plus the stream offset that an AMQP 1.0 source has sent, or 0
+	detached           bool   // its slices are in no shared chunk
 	redelivered        bool
 	state              itemState
 }
@@ -142,7 +145,7 @@ func (m *mailbox) usage() (full bool, fitted int) {
 func (m *mailbox) addLocked(d *client.Delivery, native []byte) {
 	it := item{route: m.copyLocked(d.Route), props: m.copyLocked(d.Props), body: d.Body, tag: d.Tag,
 		size: len(d.Route) + len(d.Props) + len(native) + len(d.Body) + itemOverhead, redelivered: d.Redelivered}
-	if len(native) > 0 {
+	if it.received = it.props; len(native) > 0 {
 		it.native = m.copyLocked(native)
 	}
 	if !d.OwnsBody {

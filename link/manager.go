@@ -85,6 +85,8 @@ type Manager struct {
 	links    map[Key]*definition
 	runners  map[Key]*runner
 	stopping map[Key]*runner // runners that were told to stop, and may not have exited
+	// suspended is broker.LinkDefinitions.Suspended.
+	suspended bool
 }
 
 // NewManager returns a manager that runs nothing until Start. It fails if a static shovel is invalid.
@@ -199,7 +201,7 @@ func (m *Manager) load(ctx context.Context) bool {
 	maps.Copy(links, m.static)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.links = links
+	m.links, m.suspended = links, d.Suspended
 	for key, r := range m.runners {
 		if d := links[key]; d != nil && d.Kind == FederatedExchange && d.invalid == "" {
 			r.setBindings(d.bindings)
@@ -249,7 +251,7 @@ func (m *Manager) reconcile(ctx context.Context) (again bool) {
 	v, stored := m.view()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.stopping, func(_ Key, r *runner) bool { return r.hasExited() })
+	v.suspended = m.suspended
 	for key, r := range m.runners {
 		if m.links[key] == nil {
 			m.stopLocked(r, true)
@@ -271,6 +273,7 @@ func (m *Manager) reconcile(ctx context.Context) (again bool) {
 			m.runners[key] = m.startRunner(d, host.Local, m.stopping[key])
 		}
 	}
+	maps.DeleteFunc(m.stopping, func(_ Key, r *runner) bool { return r.hasExited() })
 	u, outdated := m.records.next(v, stored, m.Plugins(), hasHashedLinks || !v.majority, time.Now())
 	if outdated {
 		m.updateRecord(ctx, u)
@@ -278,7 +281,7 @@ func (m *Manager) reconcile(ctx context.Context) (again bool) {
 	return stored != nil && (len(m.links) > 0 && m.Plugins() != Plugins{} || outdated || !v.majority)
 }
 
-// stopLocked tells a runner to stop. If removed is true, the runner also deletes its internal queue.
+// stopLocked tells a runner to stop. If removed is true, the runner also retires its internal queue.
 func (m *Manager) stopLocked(r *runner, removed bool) {
 	r.removed.Store(removed)
 	r.stop()
@@ -322,6 +325,7 @@ func (m *Manager) Complete(reported []Status) []Status {
 	v, _ := m.view()
 	m.mu.Lock()
 	links := m.links
+	v.suspended = m.suspended
 	m.mu.Unlock()
 	seen := map[Key]bool{}
 	all := slices.DeleteFunc(slices.Clone(reported), func(s Status) bool {

@@ -22,6 +22,8 @@ type clusterView struct {
 	majority bool              // this node reaches a majority
 	// noAMQP10 says why AMQP 1.0 shovels must wait, or is empty. A node of an earlier build would not run one.
 	noAMQP10 string
+	// suspended stops the links to other brokers; see Manager.Suspend.
+	suspended bool
 }
 
 // assignment is the node that should run a link, or the reason why no node can.
@@ -45,6 +47,8 @@ func (v *clusterView) assign(d *definition, host broker.QueueHost) assignment {
 			reason: "an earlier version stored this link without running it; set or restart it to run it"}
 	case d.invalid != "":
 		return assignment{state: Stopped, reason: d.invalid}
+	case v.suspended && d.isRemote():
+		return assignment{state: Stopped, reason: suspendedReason}
 	case d.usesAMQP10() && v.noAMQP10 != "":
 		return waiting(v.noAMQP10)
 	case d.Kind == StaticShovel:

@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // A blocked local destination is polled, at intervals that double from minPoll to maxPoll.
@@ -48,6 +51,7 @@ func isRejection(err error) bool {
 // A message that the destination does not take stays in the window and is published again. Requeueing it would count
 // towards the delivery limit of the source queue, which would drop it in the end. The pump gives up, and so requeues,
 // only if it cannot connect to the destination for holdTimeout; the link then consumes nothing until it can.
+// See unsettled for a source that takes its messages back.
 type pump struct {
 	r *runner
 	transfer
@@ -63,6 +67,12 @@ type pump struct {
 	holdUnroutable bool
 	// remaining is the number of messages after which forward returns, or unlimited.
 	remaining int
+	// destQueue is the queue that gets all messages. It is empty if an exchange routes them.
+	destQueue string
+	// rereads is set if the source is a stream, which has no delivery limit.
+	rereads bool
+	// consumed is set once the pump has started a consumer. Until then its items are those of an earlier connection.
+	consumed bool
 
 	window
 	destMail  mail
@@ -74,6 +84,9 @@ type pump struct {
 	pollDelay time.Duration
 	downSince time.Time // since when reconnecting to the destination has failed; otherwise zero
 	unhealthy bool      // the status shows a problem that the next confirmed message ends
+
+	groupRetries backoff
+	groupRetryAt <-chan time.Time // non-nil while window.credits is not empty
 }
 
 // newPump connects to the destination. The caller must set source, and close the pump.
@@ -110,6 +123,7 @@ func (p *pump) closeDest() {
 // close closes both endpoints. It returns an error if acknowledgements may have been lost.
 func (p *pump) close() (err error) {
 	if p.source != nil {
+		p.keepUnsettled()
 		err = inStep(atSource, p.source.close())
 		p.source = nil
 	}
@@ -124,6 +138,14 @@ func (p *pump) close() (err error) {
 // When ctx ends, forward still completes the messages that it has, unless the destination does not take them or the
 // runner aborts.
 func (p *pump) forward(ctx context.Context, consume *wire.BasicConsume, paused func() bool) error {
+	if err := p.awaitDestination(ctx, consume.Queue); err != nil {
+		return err
+	}
+	if _, set := consume.Arguments.Get(queue.ForwardingArgument); !set { // other brokers ignore it
+		consume.Arguments = append(slices.Clip(consume.Arguments),
+			message.Field{Name: queue.ForwardingArgument, Value: true})
+	}
+	p.consumed = true
 	prefetch := uint16(p.prefetch)
 	if limit := min(p.remaining, p.r.maxPrefetch); limit < math.MaxUint16 && (prefetch == 0 || int(prefetch) > limit) {
 		prefetch = uint16(limit)
@@ -152,21 +174,33 @@ func (p *pump) forward(ctx context.Context, consume *wire.BasicConsume, paused f
 		if p.remaining == 0 || ended && len(p.items) == 0 {
 			return ctx.Err()
 		}
-		if err := p.publishOrRetry(ctx); err != nil {
+		if err := p.publishAndWait(ctx, stopping, nil); err != nil {
 			return err
 		}
-		select {
-		case <-p.r.wake:
-		case <-p.retryAt:
-			if err := p.recoverDest(ctx); err != nil {
-				return err
-			}
-		case <-stopping:
+		if ctx.Err() != nil {
 			stopping = nil
-		case <-p.r.abort.Done():
-			return context.Canceled
 		}
 	}
+}
+
+// publishAndWait publishes what it can, and waits for the next event. Either channel may be nil.
+func (p *pump) publishAndWait(ctx context.Context, stopping <-chan struct{}, poll <-chan time.Time) error {
+	if err := p.publishOrRetry(ctx); err != nil {
+		return err
+	}
+	select {
+	case <-p.r.wake:
+	case <-poll:
+	case <-stopping:
+	case <-p.retryAt:
+		return p.recoverDest(ctx)
+	case <-p.groupRetryAt:
+		p.groupRetryAt = nil
+		p.retryGroups()
+	case <-p.r.abort.Done():
+		return context.Canceled
+	}
+	return nil
 }
 
 // receive moves new deliveries into the window, and reports whether they were the consumer's last.
@@ -174,18 +208,20 @@ func (p *pump) receive() (ended bool, err error) {
 	first := len(p.items)
 	got := mail{items: p.items}
 	p.source.take(&got)
-	if p.items = got.items; got.err != nil {
+	p.items = got.items
+	for i := first; i < len(p.items); i++ {
+		it := &p.items[i]
+		if it.invalid == nil && (p.rewrite != nil && !p.rewrite(it) || p.r.unsettled.wasForwarded(it)) {
+			it.state = done
+		}
+	}
+	if got.err != nil {
 		// A broker closes a connection that is not read for a while, and that counts as a delivery of all its messages.
 		// Limit the prefetch of later connections to the number of messages that fit in the mailbox.
 		if _, fitted := p.source.usage(); fitted > 0 {
 			p.r.maxPrefetch = min(p.r.maxPrefetch, fitted)
 		}
 		return false, inStep(atSource, got.err)
-	}
-	for i := first; p.rewrite != nil && i < len(p.items); i++ {
-		if p.items[i].invalid == nil && !p.rewrite(&p.items[i]) {
-			p.items[i].state = done
-		}
 	}
 	return got.ended, nil
 }
@@ -202,6 +238,9 @@ func (p *pump) takeOutcomes() {
 		if o.returned != "" {
 			p.handleReturn(o.returned)
 			continue
+		}
+		if !o.ack {
+			p.lookUpGroups()
 		}
 		var completed, failed int
 		if o.first == 0 {
@@ -220,6 +259,21 @@ func (p *pump) takeOutcomes() {
 	if err := p.destMail.err; err != nil {
 		p.failure = inStep(atDestination, err)
 		p.closeDest()
+	}
+}
+
+// localDest returns the destination queue if it runs on this node, or else nil.
+func (p *pump) localDest() *queue.Queue {
+	if p.dest == nil || !p.dest.local {
+		return nil
+	}
+	return p.r.m.store.QueueHost(meta.Name{VHost: p.dest.uri.VHost, Name: p.destQueue}).Local
+}
+
+// lookUpGroups sets groupBy for a destination queue in this cluster, whose policy may change at any time.
+func (p *pump) lookUpGroups() {
+	if p.dest.local {
+		p.groupBy = p.r.m.store.LimitedGroups(meta.Name{VHost: p.dest.uri.VHost, Name: p.destQueue})
 	}
 }
 
@@ -253,7 +307,7 @@ func (p *pump) succeeded(n int) {
 	}
 	p.maxFlight += min(n, unlimited-p.maxFlight)
 	p.retries.reset()
-	if p.unhealthy && p.destMail.blocked == "" {
+	if p.unhealthy && p.destMail.blocked == "" && !p.hasPausedGroup() {
 		p.markHealthy()
 	}
 }
@@ -263,22 +317,42 @@ func (p *pump) markHealthy() {
 	p.r.connected(p.source, p.dest)
 }
 
-// acknowledge acknowledges the done items at the start of the window.
+// acknowledge acknowledges the done items at the start of the window, and those that have overtaken a paused group.
 func (p *pump) acknowledge() {
-	n := p.doneCount(p.remaining)
+	n, size := p.doneCount(p.remaining), 0
 	if n > 0 {
 		p.source.ack(p.items[n-1].tag)
 		if p.acknowledged != nil {
 			p.acknowledged(&p.items[n-1])
 		}
-		if p.source.release(n, p.drop(n)) {
-			p.source.resume()
-		}
-		if p.remaining != unlimited {
-			p.remaining -= n
-		}
+		size = p.drop(n)
+	}
+	if len(p.credits) > 0 && p.pending == 0 {
+		more, moreSize := p.dropOvertakers(p.remaining-n, p.source.ackOne)
+		n, size = n+more, size+moreSize
+	}
+	if n > 0 && p.source.release(n, size) {
+		p.source.resume()
+	}
+	if p.remaining != unlimited {
+		p.remaining -= n
 	}
 	p.r.status.progress(n, len(p.items), p.remaining)
+}
+
+// scheduleGroupRetry starts the timer of the paused groups. It reports whether only they have items to publish.
+func (p *pump) scheduleGroupRetry() (waiting bool) {
+	if len(p.credits) == 0 {
+		return false
+	}
+	if p.groupRetryAt == nil || p.groupResumed && p.groupRetries.last > firstRetry {
+		if p.groupResumed {
+			p.groupRetries.reset()
+		}
+		p.groupRetries.limit = cmp.Or(p.reconnectDelay, defaultReconnectDelay)
+		p.groupRetryAt, p.groupResumed = time.After(p.groupRetries.next()), false
+	}
+	return p.pending == 0 && p.hasPausedGroup()
 }
 
 // publishOrRetry publishes the unsent items. After a failure it waits for the outstanding confirms instead, and then
@@ -291,9 +365,11 @@ func (p *pump) publishOrRetry(ctx context.Context) error {
 	if p.failure != nil && p.polling { // that timer would recover before the status shows the failure
 		p.retryAt, p.polling = nil, false
 	}
+	groupsWait := p.scheduleGroupRetry()
 	switch {
 	case p.pending > 0 && blocked == "":
-	case p.pending == 0 && ctx.Err() != nil && (p.failure != nil || blocked != "" || p.destMail.blocked != ""):
+	case p.pending == 0 && ctx.Err() != nil &&
+		(p.failure != nil || blocked != "" || p.destMail.blocked != "" || groupsWait):
 		return ctx.Err()
 	case p.retryAt != nil:
 	case p.failure != nil:
@@ -311,6 +387,9 @@ func (p *pump) publishOrRetry(ctx context.Context) error {
 			p.r.status.block(blocked)
 		}
 		p.retryAt, p.polling = time.After(p.pollDelay), true
+	case groupsWait:
+		p.unhealthy = true
+		p.r.status.block("the destination rejected a message (basic.nack), probably because its group is full")
 	}
 	return nil
 }

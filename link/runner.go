@@ -58,6 +58,8 @@ type runner struct {
 	everUp      bool   // the link has connected at least once
 	lastError   string // the last error that was logged
 	wasUp       bool   // the link has connected since that error
+	requeued    int    // how many messages the link had when it last disconnected from its source
+	unsettled   unsettled
 }
 
 // startRunner starts a link once its predecessor, which may be nil, has exited. Manager.wg tracks the goroutine.
@@ -69,15 +71,15 @@ func (m *Manager) startRunner(def *definition, q *queue.Queue, predecessor *runn
 	ctx, stop := context.WithCancel(context.WithoutCancel(m.abort)) // keeps Options.Network
 	r.stop = stop
 	r.abort, r.abortNow = context.WithCancel(m.abort)
-	var previous chan struct{}
-	if predecessor != nil {
-		previous = predecessor.done
-	}
 	m.wg.Go(func() {
 		defer m.wake.notify() // the manager forgets runners that have exited
 		defer close(r.done)
-		if previous != nil {
-			<-previous
+		if predecessor != nil {
+			<-predecessor.done
+			if predecessor.def.movesLike(def) {
+				r.unsettled = predecessor.unsettled
+			}
+			predecessor = nil // frees its messages
 		}
 		r.run(ctx)
 	})

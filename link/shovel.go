@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -19,12 +20,17 @@ type shovelJob struct {
 	r                    *runner
 	nextSource, nextDest int           // see runner.connect
 	remaining            int           // see pump.remaining
-	stream               *streamReader // nil unless the source is a stream
+	stream               *streamReader // nil if the source cannot be a stream
+
+	queue broker.ShovelQueue // zero unless the source is an exchange
 }
 
 func newShovelJob(r *runner) job {
 	j := &shovelJob{shovel: r.def.shovel, r: r, remaining: unlimited, stream: newStreamReader(r)}
 	r.warnOfIgnored()
+	if j.source.hasExchange {
+		j.queue = r.m.exchangeQueue(r.def)
+	}
 	if j.deleteAfter >= 0 {
 		j.remaining = int(min(j.deleteAfter, unlimited-1))
 	}
@@ -32,8 +38,8 @@ func newShovelJob(r *runner) job {
 }
 
 func (j *shovelJob) run(ctx context.Context) error {
-	if j.remaining > 0 {
-		if err := j.move(ctx); err != nil {
+	for j.remaining > 0 {
+		if err := j.move(ctx); err != nil && err != errRepositioned {
 			return err
 		}
 	}
@@ -60,7 +66,11 @@ func (j *shovelJob) move(ctx context.Context) error {
 		return err
 	}
 	defer p.close()
-	if p.source, err = j.r.connect(ctx, j.source.target, &j.nextSource); err != nil {
+	from := j.source.target
+	if j.stream != nil {
+		from = from.atOffset(j.stream.start())
+	}
+	if p.source, err = j.r.connect(ctx, from, &j.nextSource); err != nil {
 		return inStep(atSource, err)
 	}
 	if j.scheduleHeader != "" {
@@ -71,11 +81,12 @@ func (j *shovelJob) move(ctx context.Context) error {
 		return inStep(atSource, err)
 	}
 	p.rewrite, p.holdUnroutable, p.remaining = j.rewriter(p), j.holdUnroutable, j.remaining
+	p.destQueue, p.groupBy = j.dest.queue, j.groupBy
 	consume := &wire.BasicConsume{Queue: queue, ConsumerTag: j.r.def.consumerTag(), Arguments: j.consumerArgs}
 	forward := func(ctx context.Context) error { return p.forward(ctx, consume, nil) }
 	source := p.source
 	switch {
-	case j.stream != nil:
+	case j.stream != nil && j.stream.mayRead(source, queue):
 		err = j.stream.forward(ctx, p, consume)
 	case j.deleteAfter == deleteQueueLength:
 		err = alongside(ctx, func(ctx context.Context) error { return j.awaitEmpty(ctx, source, queue) }, forward)

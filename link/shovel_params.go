@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/message"
 	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // Values of shovel.deleteAfter that are not a number of messages.
@@ -21,6 +22,7 @@ const (
 type shovel struct {
 	transfer
 	source, dest shovelEnd
+	groupBy      selector.Selector // of a destination queue on another broker
 	consumerTag  string
 	consumerArgs message.Table
 	deleteAfter  int64
@@ -78,6 +80,7 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 				}
 			})
 		}
+		s.readGroupBy(p)
 		var unroutable string
 		p.choice(&unroutable, "dest-unroutable", "drop", "hold")
 		s.holdUnroutable, s.dropReleased = unroutable == "hold", unroutable == "drop"
@@ -85,6 +88,16 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 		s.readDelayed(p)
 		p.get("internal", "internal_owner") // RabbitMQ's own plugins set these
 	})
+}
+
+func (s *shovel) readGroupBy(p *params) {
+	switch {
+	case !p.text((*string)(&s.groupBy), "dest-group-by"):
+	case !s.groupBy.Valid():
+		p.problem("dest-group-by should be %s", selector.Syntax)
+	case !s.dest.hasQueue:
+		p.problem("Cannot specify 'dest-group-by' without 'dest-queue'")
+	}
 }
 
 func (s *shovel) readConsumer(p *params) {

@@ -2,42 +2,74 @@ package link
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/amqp10"
 )
 
 const (
 	streamOffset = "x-stream-offset"
 	// positionInterval is how often a shovel from a stream stores its position.
 	positionInterval = 5 * time.Second
+	// verifyWait is how long a shovel waits for the check of its position before it starts reading there.
+	verifyWait = time.Second
 )
 
-// streamReader tracks the position of a shovel whose source is a stream. A stream keeps no position for its consumers,
-// so without it every reconnect would repeat or skip messages.
-type streamReader struct {
-	r *runner
+// errRepositioned makes a shovel connect again immediately.
+var errRepositioned = errors.New("the shovel's position in its source has changed")
 
-	mu       sync.Mutex // guards position
+// streamReader tracks the position of a shovel whose source may be a stream. A stream keeps no position for its
+// consumers, so without it every reconnect would repeat or skip messages.
+//
+// AMQP does not tell the type of a queue. A source counts as a stream until it delivers a message without an offset, or
+// refuses to start at one.
+//
+// Nor does AMQP tell that a stream was deleted and declared again, which starts its offsets anew. The shovel therefore
+// resumes at the stored offset, or at the first message since StreamPosition.Checked if that has a lower one.
+type streamReader struct {
+	r          *runner
+	configured any  // the consumer argument x-stream-offset, or nil
+	offset     any  // what the current connection sends instead
+	refused    bool // the source has refused an offset, so the offsets in its messages are mere headers
+
+	mu       sync.Mutex // guards the following fields
 	position broker.StreamPosition
+	movedAt  int64 // when the current connection last set position.Next, in seconds since 1970, or 0
+	verified bool  // the position is known to belong to the stream of the current connection
 }
 
-// newStreamReader returns nil unless the shovel's consumer has the argument x-stream-offset.
+// newStreamReader returns nil if the shovel's definition rules out a stream.
 func newStreamReader(r *runner) *streamReader {
 	s := r.def.shovel
-	if _, ok := s.consumerArgs.Get(streamOffset); !ok {
+	configured, _ := s.consumerArgs.Get(streamOffset)
+	_, hasPriority := s.consumerArgs.Get("x-priority")
+	if configured == nil && (hasPriority || s.source.hasExchange || s.deleteAfter == deleteQueueLength) {
 		return nil
 	}
-	u := s.source.uris[0]
-	source := digest(u.VHost, u.Host, s.source.queue, message.Terms(s.consumerArgs))
-	return &streamReader{r: r, position: broker.StreamPosition{Source: source, Next: -1}}
+	u, name := s.source.uris[0], s.source.queue
+	if s.source.amqp10 != nil {
+		name = u.Query("hostname") + s.source.amqp10.Address
+	}
+	source := digest(u.VHost, u.Host, name, message.Terms(s.consumerArgs))
+	return &streamReader{r: r, configured: configured, position: broker.StreamPosition{Source: source, Next: -1}}
 }
 
+// mayRead returns false for a local queue that is not a stream.
+func (s *streamReader) mayRead(source *endpoint, queue string) bool {
+	return !source.local || s.configured != nil ||
+		s.r.m.store.QueueHost(meta.Name{VHost: source.uri.VHost, Name: queue}).Stream
+}
+
+// update calls change with mu held, and returns the position.
 func (s *streamReader) update(change func(*broker.StreamPosition)) broker.StreamPosition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,43 +81,63 @@ func (s *streamReader) update(change func(*broker.StreamPosition)) broker.Stream
 // another text, when the stream's node is down.
 func (s *streamReader) forgetIfDeleted(ctx context.Context, err error) {
 	if hasCode(err, message.NotFound) && strings.Contains(err.Error(), "no queue") {
-		s.load()
 		s.update(func(p *broker.StreamPosition) { p.Next = -1 })
 		s.save(ctx)
 	}
 }
 
-// load adopts the position that an earlier owner has stored, unless this one has started reading.
-func (s *streamReader) load() broker.StreamPosition {
+// start returns where the next connection starts reading, or nil. It adopts the position that an earlier owner has
+// stored, unless this one has started reading.
+func (s *streamReader) start() any {
 	stored := s.r.m.store.Record(s.r.def.parameter).Position
-	return s.update(func(p *broker.StreamPosition) {
-		if p.Started == 0 && stored.Source == p.Source {
+	from := s.update(func(p *broker.StreamPosition) {
+		if s.movedAt = 0; p.Started == 0 && stored.Source == p.Source {
 			*p = stored
 		}
 	})
+	switch s.offset = s.configured; {
+	case from.Started == 0, from.NoStream:
+	case from.Next >= 0:
+		s.offset = from.Next
+	case s.offset == nil, s.offset == "next", s.offset == "last": // these would skip what was published in the meantime
+		s.offset = message.Timestamp(from.Started)
+	}
+	return s.offset
+}
+
+// atOffset returns a target that starts reading at offset. Only AMQP 1.0 needs that when it connects.
+func (t target) atOffset(offset any) target {
+	if t.amqp10 == nil {
+		return t
+	}
+	t.amqp10 = new(*t.amqp10)
+	switch v := offset.(type) {
+	case int64:
+		t.amqp10.StreamOffset = amqp10.AppendUlong(nil, uint64(v))
+	case message.Timestamp:
+		t.amqp10.StreamOffset = amqp10.AppendTimestamp(nil, int64(v)*1000)
+	}
+	return t
 }
 
 // save stores the position. An error is harmless: the next owner starts earlier, and repeats messages.
 func (s *streamReader) save(ctx context.Context) {
+	p := s.update(func(p *broker.StreamPosition) {
+		if s.verified && s.movedAt != 0 {
+			p.Checked = min(s.movedAt+1, time.Now().Unix())
+		}
+	})
 	store, d := s.r.m.store, s.r.def
-	if p := s.update(func(*broker.StreamPosition) {}); d.Kind == DynamicShovel && p != store.Record(d.parameter).Position {
+	if d.Kind == DynamicShovel && p.Started != 0 && p != store.Record(d.parameter).Position {
 		_ = store.UpdateRecord(ctx, d.parameter.ParameterName, func(r *broker.LinkRecord) { r.Position = p })
 	}
 }
 
-// forward runs the pump from the position that the shovel has reached.
+// forward runs the pump from the position that start has returned.
 func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.BasicConsume) error {
-	from := s.load()
-	consume.Arguments = slices.Clone(consume.Arguments)
-	offset := &consume.Arguments[slices.IndexFunc(consume.Arguments,
-		func(f message.Field) bool { return f.Name == streamOffset })].Value
-	switch {
-	case from.Started == 0:
-		s.update(func(p *broker.StreamPosition) { p.Started = time.Now().Unix() })
-	case from.Next >= 0:
-		*offset = from.Next
-	case *offset == "next" || *offset == "last": // these would skip what was published in the meantime
-		*offset = message.Timestamp(from.Started)
+	if s.offset != nil {
+		consume.Arguments = append(slices.DeleteFunc(slices.Clone(consume.Arguments),
+			func(f message.Field) bool { return f.Name == streamOffset }), message.Field{Name: streamOffset, Value: s.offset})
 	}
 	s.track(p)
 	err := alongside(ctx, func(ctx context.Context) error {
@@ -93,29 +145,121 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 			s.save(ctx)
 		}
 		return nil
-	}, func(ctx context.Context) error { return p.forward(ctx, consume, nil) })
+	}, func(ctx context.Context) error { return s.verifyAndForward(ctx, p, consume) })
+	if s.configured == nil && s.offset != nil && isRefusalOf(err, streamOffset) {
+		s.refused, err = true, errRepositioned
+		s.update(func(p *broker.StreamPosition) { p.NoStream, p.Next = true, -1 })
+	}
+	if ctx.Err() != nil { // timestamps have whole seconds, so the next owner would repeat the messages of this second
+		sleep(s.r.abort, min(time.Until(time.Unix(s.movedAt+1, 0)), time.Second))
+	}
 	saveCtx, cancel := context.WithTimeout(s.r.abort, time.Second)
 	defer cancel()
 	s.save(saveCtx)
 	return err
 }
 
+// verifyAndForward runs the pump, and ends it with errRepositioned if the position turns out to be too high. That check
+// has no result until the stream has a new message, so the pump cannot wait for it.
+func (s *streamReader) verifyAndForward(ctx context.Context, p *pump, consume *wire.BasicConsume) error {
+	from := s.update(func(p *broker.StreamPosition) { s.verified = p.Next <= 0 || p.Checked == 0 })
+	if s.verified {
+		return p.forward(ctx, consume, nil)
+	}
+	u, probe, first := p.source.uri, *consume, from.Next
+	verified := make(chan struct{})
+	err := alongside(ctx, func(ctx context.Context) error {
+		offset, err := s.firstOffsetSince(ctx, u, probe, message.Timestamp(from.Checked))
+		if err != nil {
+			return inStep(atSource, err)
+		}
+		if offset >= 0 && offset < from.Next {
+			first = offset
+			return errRepositioned
+		}
+		s.update(func(*broker.StreamPosition) { s.verified = true })
+		close(verified)
+		return nil
+	}, func(ctx context.Context) error {
+		select {
+		case <-verified:
+		case <-time.After(verifyWait):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		return p.forward(ctx, consume, nil)
+	})
+	if first < from.Next {
+		s.r.logger.Info("shovel resumes before its stored offset, because the stream may have been declared again",
+			"offset", first, "stored", from.Next)
+		s.update(func(p *broker.StreamPosition) { p.Next = first })
+		s.r.unsettled.forwarded = nil
+	}
+	return err
+}
+
+// firstOffsetSince waits for the first message that was published at or after a time, and returns its offset or -1.
+func (s *streamReader) firstOffsetSince(
+	ctx context.Context, u client.URI, consume wire.BasicConsume, since message.Timestamp,
+) (int64, error) {
+	e, err := s.r.open(ctx, s.r.def.shovel.source.atOffset(since), u, newSignal())
+	if err != nil {
+		return 0, err
+	}
+	defer e.close()
+	consume.Arguments = message.Table{{Name: streamOffset, Value: since}}
+	got := mail{err: e.consume(ctx, &consume, 1)}
+	for got.err == nil {
+		select {
+		case <-e.wake:
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+		if e.take(&got); len(got.items) > 0 {
+			return got.items[0].offset(), nil
+		}
+	}
+	return 0, got.err
+}
+
+// offset returns the item's offset in its stream, or -1.
+func (it *item) offset() int64 {
+	props, _ := message.ParseProperties(it.received) // malformed properties have no offset
+	v, _ := props.Headers.Get(streamOffset)
+	if offset, ok := message.Int(v); ok {
+		return offset
+	}
+	return it.nextOffset - 1
+}
+
 // track makes the pump update the position. The first delivery turns a relative offset into an absolute one.
 func (s *streamReader) track(p *pump) {
+	t, isAMQP10 := p.source.transport.(*amqp10Transport)
+	p.rereads = s.configured != nil || isAMQP10 && t.conn.FromStream
+	s.update(func(position *broker.StreamPosition) {
+		if position.Started == 0 { // other AMQP 1.0 brokers must not get a filter that they do not know
+			position.Started, position.NoStream = time.Now().Unix(), isAMQP10 && !p.rereads
+		}
+	})
 	set := func(it *item, plus int64) {
-		props, _ := message.ParseProperties(it.props) // malformed properties have no offset
-		v, _ := props.Headers.Get(streamOffset)
-		if offset, ok := message.Int(v); ok {
-			s.update(func(p *broker.StreamPosition) { p.Next = offset + plus })
+		if offset := it.offset(); offset >= 0 {
+			s.update(func(p *broker.StreamPosition) {
+				p.Next, p.NoStream, s.movedAt = offset+plus, false, time.Now().Unix()
+			})
 		}
 	}
 	rewrite, first := p.rewrite, true
 	p.rewrite = func(it *item) bool {
-		if first {
-			first = false
+		switch {
+		case !first:
+		case it.offset() >= 0 && !s.refused:
 			set(it, 0)
+			p.acknowledged = func(it *item) { set(it, 1) }
+		default:
+			s.update(func(p *broker.StreamPosition) { p.NoStream, p.Next = true, -1 })
 		}
+		// A stream flags no redeliveries, but the offset makes each fingerprint unique.
+		first, it.redelivered = false, it.redelivered || p.acknowledged != nil
 		return rewrite(it)
 	}
-	p.acknowledged = func(it *item) { set(it, 1) }
 }

@@ -64,7 +64,15 @@ type Status struct {
 	Pending    int     // messages received and not yet acknowledged
 	Remaining  int     // messages until a shovel deletes itself; -1 if there is no limit, or it is not known yet
 	Rate       float64 // forwarded messages per second, over the last few seconds
+
+	// DropsByDefault is set for a dynamic shovel that has no dest-unroutable.
+	DropsByDefault bool
 }
+
+const suspendedReason = "links to other brokers are suspended, because a backup was restored"
+
+// IsSuspended reports whether a link waits for Manager.Resume.
+func (s *Status) IsSuspended() bool { return s.State == Stopped && s.Reason == suspendedReason }
 
 // IsFinished reports whether a shovel has stopped because it has moved all its messages.
 func (s *Status) IsFinished() bool { return s.State == Stopped && s.Reason == errFinished.Error() }

@@ -1,6 +1,12 @@
 package link
 
-import "slices"
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/leveretmq/leveret/queue/selector"
+)
 
 // itemState is the progress of an item.
 type itemState uint8
@@ -17,12 +23,20 @@ const (
 type window struct {
 	items []item // in delivery order
 	base  uint64 // position of items[0]; positions count all items that the window has ever held
-	next  int    // no item before this index is unsent
+	next  int    // no item before this index is unsent, unless its group has no credit
 
 	// flights holds, for the publishes from firstTag on, the position of the item, or resolved once it is confirmed.
 	flights  []uint64
 	firstTag uint64
 	pending  int // entries of flights that are not resolved
+
+	// If the destination limits its message groups, a nack pauses only the item's group, and other groups overtake it.
+	// credits holds how many items each such group may publish. Like pump.maxFlight, that doubles with each round of
+	// confirms.
+	groupBy selector.Selector
+	credits map[uint64]int
+	// groupResumed is set when a confirm gives credit to a group that had none. The pump clears it.
+	groupResumed bool
 }
 
 const resolved = ^uint64(0)
@@ -30,7 +44,7 @@ const resolved = ^uint64(0)
 // nextUnsent returns the first unsent item among the first limit items, or nil.
 func (w *window) nextUnsent(limit int) *item {
 	for ; w.next < min(len(w.items), limit); w.next++ {
-		if it := &w.items[w.next]; it.state == unsent {
+		if it := &w.items[w.next]; it.state == unsent && w.hasCredit(it) {
 			return it
 		}
 	}
@@ -43,12 +57,13 @@ func (w *window) sent(tag uint64) {
 		w.firstTag = tag
 	}
 	w.items[w.next].state = inFlight
+	w.addCredit(&w.items[w.next], -1)
 	w.flights = append(w.flights, w.base+uint64(w.next))
 	w.pending++
 }
 
 // confirm applies a basic.ack or basic.nack, and returns how many items it has completed and how many are unsent
-// again. It ignores unknown tags.
+// again without pausing their group. It ignores unknown tags.
 func (w *window) confirm(tag uint64, multiple, ack bool) (completed, failed int) {
 	if tag == 0 && multiple { // all outstanding publishes
 		tag = w.firstTag + uint64(len(w.flights)) - 1
@@ -69,14 +84,17 @@ func (w *window) confirmRange(first, last uint64, ack bool) (completed, failed i
 		index := int(w.flights[i] - w.base)
 		if it := &w.items[index]; ack && it.state == inFlight {
 			it.state = done
+			w.addCredit(it, 2)
 			completed++
 		} else {
 			it.state, w.next = unsent, min(w.next, index)
-			failed++
+			if ack || !w.pauseGroup(it) {
+				failed++
+			}
 		}
 		w.flights[i] = resolved
+		w.pending--
 	}
-	w.pending -= completed + failed
 	for len(w.flights) > 0 && w.flights[0] == resolved {
 		w.flights = w.flights[1:]
 		w.firstTag++
@@ -122,4 +140,97 @@ func (w *window) drop(n int) (bytes int) {
 	w.base += uint64(n)
 	w.next = max(0, w.next-n)
 	return bytes
+}
+
+// dropOvertakers removes the done items among the first limit items, passes their tags to ack, and returns their number
+// and size. No publish may be pending, because the positions change.
+func (w *window) dropOvertakers(limit int, ack func(tag uint64)) (n, size int) {
+	for i, it := range w.items {
+		if i < limit && it.state == done {
+			ack(it.tag)
+			n, size = n+1, size+it.size
+			continue
+		}
+		if !it.detached && !w.hasCredit(&it) { // or each waiting item could keep a whole chunk in memory
+			for _, b := range [...]*[]byte{&it.route, &it.keptRoute, &it.props, &it.received, &it.native, &it.body} {
+				if len(*b) <= maxPackedBytes {
+					*b = bytes.Clone(*b)
+				}
+			}
+			it.detached = true
+		}
+		w.items[i-n] = it
+	}
+	if n > 0 {
+		w.items, w.next = slices.Delete(w.items, len(w.items)-n, len(w.items)), 0
+	}
+	return n, size
+}
+
+// group returns the hash of an item's group at the destination, or 0 if it has none.
+func (w *window) group(it *item) uint64 {
+	if w.groupBy == "" {
+		return 0
+	}
+	if it.keptRoute != nil {
+		return w.groupBy.KeyHash(it.keptRoute, it.props, it.native)
+	}
+	return w.groupBy.KeyHash(it.route, it.props, it.native)
+}
+
+func (w *window) hasCredit(it *item) bool {
+	if len(w.credits) == 0 {
+		return true
+	}
+	credit, limited := w.credits[w.group(it)]
+	return !limited || credit > 0
+}
+
+func (w *window) addCredit(it *item, n int) {
+	if len(w.credits) == 0 {
+		return
+	}
+	g := w.group(it)
+	if credit, limited := w.credits[g]; limited {
+		if w.credits[g] += n; credit == 0 {
+			w.next, w.groupResumed = 0, true
+		}
+	}
+}
+
+// pauseGroup takes the credit of an item's group. It returns false if the item has no group.
+func (w *window) pauseGroup(it *item) bool {
+	g := w.group(it)
+	if g == 0 {
+		return false
+	}
+	if w.credits == nil {
+		w.credits = map[uint64]int{}
+	}
+	w.credits[g] = 0
+	return true
+}
+
+func (w *window) hasPausedGroup() bool {
+	for _, credit := range w.credits {
+		if credit == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// retryGroups lets each paused group publish one item, and lifts the limit of the groups that have caught up.
+func (w *window) retryGroups() {
+	waiting := map[uint64]bool{}
+	for i := range w.items {
+		if it := &w.items[i]; it.state == unsent {
+			waiting[w.group(it)] = true
+		}
+	}
+	maps.DeleteFunc(w.credits, func(g uint64, _ int) bool { return !waiting[g] })
+	for g, credit := range w.credits {
+		w.credits[g] = max(credit, 1)
+	}
+	w.next = 0
 }

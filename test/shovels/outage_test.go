@@ -25,9 +25,10 @@ func (n *node) sendLarge(exchange, key string, count int) {
 func TestPrefetchShrinksAfterTheSourceClosesAStalledConnection(t *testing.T) {
 	from, n := start(t, func(o *server.Options) { o.Sockets.SendTimeout = 200 * time.Millisecond }), start(t)
 	from.declare("a", nil)
-	from.sendLarge("", "a", 60)
 	n.SetAlarm(broker.MemoryAlarm, true)
 	n.shovel(from.uri(), "amqp://", aToB)
+	n.await("running", "")
+	from.sendLarge("", "a", 60)
 	n.await("blocked", "")
 	n.eventually("the source to give up", func() bool { return from.call("GET", "consumers", "") == "[]" })
 	n.SetAlarm(broker.MemoryAlarm, false)

@@ -195,15 +195,14 @@ func testBlockedLinkBuffersAtMost16MiB(t *testing.T) {
 	for _, remoteSource := range []bool{false, true} {
 		from, to := start(t), start(t)
 		from.declare("a", nil)
-		for range 40 {
-			from.send("", "a", amqp.Publishing{Body: make([]byte, 1<<20)})
-		}
 		to.SetAlarm(broker.MemoryAlarm, true)
 		owner, source, dest := from, "amqp://", to.uri()
 		if remoteSource {
 			owner, source, dest = to, from.uri(), "amqp://"
 		}
 		owner.shovel(source, dest, aToB)
+		owner.await("running", "")
+		from.sendLarge("", "a", 40)
 		owner.eventually("a full buffer", func() bool {
 			return from.ready("a") <= 25 && (!remoteSource || to.links()[0].Pending >= 15)
 		})
@@ -244,7 +243,7 @@ func testQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
 	from.declare("a", nil)
 	from.send("", "a", numbered(0, 10)...)
 	n.SetAlarm(broker.MemoryAlarm, true)
-	n.shovel(from.uri(), "amqp://", aToB+`,"src-delete-after":"queue-length","src-prefetch-count":2`)
+	n.shovel(from.uri(), n.uri(), aToB+`,"src-delete-after":"queue-length","src-prefetch-count":2`)
 	n.await("blocked", "")
 	must(from.ch.QueuePurge("a", false))
 	n.SetAlarm(broker.MemoryAlarm, false)

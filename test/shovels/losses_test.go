@@ -1,0 +1,295 @@
+package shovels
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/server"
+)
+
+// likeRabbitMQ makes the source treat a shovel like any other consumer.
+const likeRabbitMQ = `,"src-consumer-args":{"x-forwarding":false}`
+
+var streamType = amqp.Table{"x-queue-type": "stream"}
+
+func deliveryLimit(n int) amqp.Table {
+	return amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": n}
+}
+
+func capacity(n int) amqp.Table { return amqp.Table{"x-max-length": n, "x-overflow": "reject-publish"} }
+
+func shortConsumerTimeout(o *server.Options) { o.ConsumerTimeout = time.Second }
+
+// forEachSource runs a test with each kind of source. set sets a shovel from the queue a to the local queue b.
+func forEachSource(t *testing.T, test func(t *testing.T, n *node, set func(keys string))) {
+	for name, keys := range map[string]string{"local": aToB, "0-9-1": aToB, "1.0": pull10} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			n := start(t, shortConsumerTimeout)
+			uri := n.uri()
+			if name == "local" {
+				uri = "amqp://"
+			}
+			test(t, n, func(more string) { n.shovel(uri, "amqp://", keys+more) })
+		})
+	}
+}
+
+func (n *node) awaitPending(want int) {
+	n.t.Helper()
+	n.eventually(fmt.Sprint(want, " held messages"), func() bool { return n.await("blocked", "").Pending == want })
+}
+
+// expectOnly is like expect, but allows no further message.
+func (n *node) expectOnly(queue string, from, to int) {
+	n.t.Helper()
+	n.expect(queue, from, to)
+	if time.Sleep(10 * time.Second); n.ready(queue) != 0 {
+		n.t.Fatalf("%s has the further message %s", queue, n.receive(queue).Body)
+	}
+}
+
+// names lists the names of the queues or connections that contain a text.
+func (n *node) names(path, text string) (all []string) {
+	var rows []json.RawMessage
+	n.check(json.Unmarshal([]byte(n.call("GET", path, "")), &rows))
+	for _, row := range rows {
+		var r struct{ Name string }
+		if n.check(json.Unmarshal(row, &r)); strings.Contains(string(row), text) {
+			all = append(all, r.Name)
+		}
+	}
+	return all
+}
+
+func TestBlockedLinkCountsNoDelivery(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", deliveryLimit(0))
+		n.declare("b", capacity(1))
+		n.send("", "a", numbered(0, 5)...)
+		set("")
+		n.awaitPending(4)
+		if time.Sleep(5 * time.Second); n.await("blocked", "").Failures > 0 {
+			t.Error("the link's consumer has timed out")
+		}
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.expectOnly("a", 1, 5)
+	})
+}
+
+func TestSlowDestinationOutlastsTheConsumerTimeouts(t *testing.T) {
+	for limit := range 2 {
+		testbubble.RunCase(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
+			from, n := start(t, shortConsumerTimeout), start(t)
+			from.declare("a", deliveryLimit(limit))
+			n.declare("b", capacity(1))
+			from.send("", "a", numbered(0, 8)...)
+			n.shovel(from.uri(), n.uri(), aToB+likeRabbitMQ)
+			for i := range 8 {
+				time.Sleep(5 * time.Second)
+				n.call("DELETE", "shovels/vhost/%2F/s/restart", "")
+				n.expect("b", i, i+1)
+			}
+			from.send("", "a", numbered(7, 8)...) // it equals an earlier message, but is no redelivery
+			n.expectOnly("b", 7, 8)
+		})
+	}
+}
+
+func TestRedeliveriesOverAMQP10AreNotRepeated(t *testing.T) {
+	for name, keys := range map[string]string{"to 0-9-1": pull10, "to 1.0": both10} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			from, n := start(t), start(t)
+			from.declare("a", deliveryLimit(0))
+			n.declare("b", capacity(1))
+			from.send("", "a", numbered(0, 3)...)
+			n.shovel(from.uri(), n.uri(), keys)
+			n.awaitPending(2)
+			from.call("DELETE", "connections/"+url.PathEscape(from.names("connections", "Shovel s")[0]), "")
+			time.Sleep(time.Second)
+			n.expectOnly("b", 0, 3)
+		})
+	}
+}
+
+func TestRestartedNodeWaitsForItsDestination(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		from, dir := start(t), t.TempDir()
+		inDir := func(o *server.Options) { o.DataDir = dir }
+		n := start(t, inDir)
+		from.declare("a", deliveryLimit(1))
+		n.declare("b", capacity(1))
+		from.send("", "a", numbered(0, 3)...)
+		n.shovel(from.uri(), "amqp://", aToB+likeRabbitMQ)
+		for range 3 {
+			n.await("blocked", "")
+			n.stop()
+			n = start(t, inDir)
+		}
+		n.expectOnly("b", 0, 3)
+	})
+}
+
+func TestStreamSourceNeedsNoOffset(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", streamType)
+		set("")
+		n.await("running", "")
+		for i := 0; i < 6; i += 2 {
+			n.pauseShovels(func() { n.send("", "a", numbered(i, i+2)...) })
+			n.expect("b", i, i+2)
+		}
+		n.pauseShovels(func() {})
+		n.expectOnly("b", 0, 0)
+	})
+}
+
+func TestQueueIsNotMistakenForAStream(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", nil)
+		set("")
+		for i, m := range numbered(0, 4) {
+			n.await("running", "")
+			m.Headers = amqp.Table{"x-stream-offset": int64(9 - i)}
+			n.pauseShovels(func() { n.send("", "a", m) })
+			n.expect("b", i, i+1)
+		}
+		if strings.Contains(n.log.String(), "link failed") {
+			t.Error("the link has failed")
+		}
+	})
+}
+
+func TestStreamIsRecreatedWhileTheShovelIsStopped(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", streamType)
+		set("")
+		n.await("running", "")
+		n.send("", "a", numbered(0, 3)...)
+		n.expect("b", 0, 3)
+		for _, length := range []int{3, 5, 2, 0} {
+			n.pauseShovels(func() {
+				must(n.ch.QueueDelete("a", false, false, false))
+				n.declare("a", streamType)
+				n.send("", "a", numbered(0, length)...)
+			})
+			n.expectOnly("b", 0, length)
+		}
+		n.send("", "a", numbered(0, 1)...)
+		n.expectOnly("b", 0, 1)
+	})
+}
+
+func TestRecreatedExchangeLeavesNoGap(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		up, n := start(t, named("up")), start(t, named("down"))
+		n.addUpstream("u", up.uri(), "")
+		n.federateExchange()
+		n.shovel(up.uri(), "amqp://", `"src-exchange":"fx","src-exchange-key":"k","dest-queue":"b"`)
+		n.await("running", "")
+		up.declare("app", nil)
+		up.check(up.ch.QueueBind("app", "k", "fx", false, nil))
+		up.check(up.ch.ExchangeDelete("fx", false, false))
+		up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+		up.send("fx", "k", numbered(0, 1)...)
+		n.expect("b", 0, 1)
+		n.expect("q", 0, 1)
+		up.awaitReady("app", 0)
+	})
+}
+
+func TestChangedBindingKeepsTheBacklog(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		n.declare("b", capacity(1))
+		for i, exchange := range []string{"amq.topic", "amq.topic", "amq.direct"} {
+			n.shovel(uri, "amqp://", fmt.Sprintf(`"src-exchange":%q,"src-exchange-key":"%d","dest-queue":"b"`, exchange, i))
+			time.Sleep(time.Second)
+			n.send(exchange, fmt.Sprint(i), numbered(2*i, 2*i+2)...)
+		}
+		n.send("amq.topic", "1", numbered(9, 10)...)
+		n.expectOnly("b", 0, 6)
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.eventually("the cleanup", func() bool { return n.names("queues", "x-internal-purpose") == nil })
+	})
+}
+
+func TestRemovedLinksLeaveTheirBacklog(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		up, n := start(t, named("up")), start(t, named("down"))
+		n.addUpstream("u", up.uri(), "")
+		n.federateExchange()
+		n.shovel(up.uri(), "amqp://", `"src-exchange":"fx","src-exchange-key":"k","dest-queue":"b"`)
+		n.await("running", "")
+		queues := up.names("queues", "x-internal-purpose")
+		n.SetAlarm(broker.MemoryAlarm, true)
+		up.send("fx", "k", numbered(0, 3)...)
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.call("DELETE", "policies/%2F/p", "")
+		n.eventually("two warnings", func() bool { return strings.Count(n.log.String(), "messages=3") == 2 })
+		up.send("fx", "k", numbered(3, 4)...)
+		if expiring := up.names("queues", "x-expires"); expiring != nil {
+			t.Errorf("%q would expire", expiring)
+		}
+		up.expectOnly(queues[0], 0, 3)
+		up.expectOnly(queues[1], 0, 3)
+	})
+}
+
+func TestLinkDoesNotDeleteAnAutoDeleteUpstream(t *testing.T) {
+	for _, durable := range []bool{true, false} {
+		testbubble.RunCase(t, fmt.Sprint("durable ", durable), func(t *testing.T) {
+			up, n := start(t), start(t)
+			must(up.ch.QueueDeclare("fq", durable, true, false, false, nil))
+			up.send("", "fq", numbered(0, 5)...)
+			n.declare("fq", nil)
+			n.addUpstream("u", up.uri(), "")
+			n.call("PUT", "policies/%2F/p", `{"pattern":"^fq","definition":{"federation-upstream":"u"}}`)
+			deliveries := must(n.ch.Consume("fq", "", true, false, false, false, nil))
+			n.await("failed", "is auto-delete")
+			up.awaitReady("fq", 5)
+			up.check(up.ch.Qos(1, 0, false))
+			<-must(up.ch.Consume("fq", "", false, false, false, false, nil))
+			n.awaitForwarded(4)
+			for range 4 {
+				<-deliveries
+			}
+		})
+	}
+}
+
+func TestFullGroupDoesNotStopOtherGroups(t *testing.T) {
+	test := func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", deliveryLimit(0))
+		n.declare("b", amqp.Table{"x-group-by": "type", "x-group-max-length": 1})
+		ms := numbered(0, 40)
+		for i := range ms {
+			if ms[i].Type = fmt.Sprint(i); i%10 == 0 {
+				ms[i].Type = "busy"
+			}
+		}
+		n.send("", "a", ms...)
+		set(`,"src-prefetch-count":6`)
+		n.awaitReady("b", 37)
+		n.awaitPending(3)
+		must(n.ch.QueuePurge("b", false))
+		for i := 10; i < 40; i += 10 {
+			n.expect("b", i, i+1)
+		}
+		n.awaitForwarded(40)
+		n.await("running", "")
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.expectOnly("a", 0, 0)
+	}
+	forEachSource(t, test)
+	testbubble.RunCase(t, "remote destination", func(t *testing.T) {
+		n := start(t)
+		test(t, n, func(keys string) { n.shovel("amqp://", n.uri(), aToB+keys+`,"dest-group-by":"type"`) })
+	})
+}
