@@ -242,7 +242,9 @@ func (q *Queue) exportDeliveries(w *workspace, to Successor) {
 		}
 	}
 	for _, d := range q.tasks.deadLetters {
-		to.Control(ControlDeadLettered, d.Seq, uint64(d.Reason))
+		if s.index.entry(d.Seq) != nil { // otherwise it was purged or moved
+			to.Control(ControlDeadLettered, d.Seq, uint64(d.Reason))
+		}
 	}
 	for _, c := range q.consumers {
 		if c != nil {
