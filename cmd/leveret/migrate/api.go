@@ -96,6 +96,14 @@ type queueInfo struct {
 	Consumers  int64
 }
 
+// length returns Messages, or 0 if that or q is nil.
+func (q *queueInfo) length() int64 {
+	if q == nil || q.Messages == nil {
+		return 0
+	}
+	return *q.Messages
+}
+
 // The queries of /api/queues.
 const (
 	queueColumns = "columns=vhost,name,type,exclusive,auto_delete,arguments,effective_policy_definition"

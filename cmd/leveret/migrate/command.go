@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -33,7 +34,7 @@ The command imports the definitions, creates one shovel per queue in Leveret,
 and shows the state of each queue until all are done:
 
   checking           the shovel is connecting, or its figures are not yet known
-  failed, blocked    no messages move; the note gives the cause
+  failed, blocked    messages do not move; the note gives the cause
   copying            RabbitMQ has a backlog
   switch consumers   restart the queue's consumers with Leveret's address
   switch publishers  RabbitMQ has no consumers left; restart the publishers
@@ -50,10 +51,22 @@ The exit code is 0 on success, 75 after --timeout and 130 after an interrupt.`
 type options struct {
 	dryRun, finish, cancel          bool
 	withLinks, reimport, allowDrops bool
+	withSessions                    bool
+	leaveBehind                     []string
 	amqpURI, caFile, until          string
 	quietPeriod, timeout            time.Duration
 	selection                       selection
 }
+
+// The values of --leave-behind.
+const (
+	leaveDelayed  = "delayed"
+	leaveRetained = "retained"
+	leaveSkipped  = "skipped"
+	leaveStreams  = "streams"
+)
+
+func (o *options) mayLeave(kind string) bool { return slices.Contains(o.leaveBehind, kind) }
 
 // goals maps the values of --until to the state that every queue must reach. With "imported", no shovel is created.
 var goals = map[string]state{"imported": failed, "started": blocked, "caught-up": switchConsumers, "done": done}
@@ -75,7 +88,8 @@ func newCommand(find func(bool) ctl.NodeLocation, minQuiet time.Duration) *cobra
 	}
 	o, f := &options{}, c.Flags()
 	f.BoolVar(&o.dryRun, "dry-run", false, "check both brokers and show the plan, without changing either")
-	f.BoolVar(&o.finish, "finish", false, "remove the shovels if all queues are done, and fail otherwise")
+	f.BoolVar(&o.finish, "finish", false,
+		"remove the shovels if all queues are done and no message stays behind, and fail otherwise")
 	f.BoolVar(&o.cancel, "cancel", false,
 		"remove the shovels now; moved messages stay in Leveret. Without URL, cancel all migrations")
 	f.StringVar(&o.until, "until", "done",
@@ -93,6 +107,10 @@ func newCommand(find func(bool) ctl.NodeLocation, minQuiet time.Duration) *cobra
 	f.StringVar(&o.caFile, "ca-file", "", "PEM `FILE` with the CA of RabbitMQ's certificates; for amqps, every "+
 		"Leveret node needs the file at the same path")
 	f.BoolVar(&o.withLinks, "with-links", false, "also import RabbitMQ's own shovels and federation upstreams")
+	f.BoolVar(&o.withSessions, "with-sessions", false,
+		"also move the messages of persistent MQTT sessions; use it when no MQTT client returns to RabbitMQ")
+	f.StringSliceVar(&o.leaveBehind, "leave-behind", nil, "succeed although messages of this `KIND` stay on RabbitMQ: "+
+		"delayed (in exchanges), retained (MQTT), skipped (queues) or streams (incomplete copies); repeatable")
 	f.BoolVar(&o.reimport, "reimport", false,
 		"import all definitions again, which overwrites or restores those changed or deleted on Leveret")
 	f.BoolVar(&o.allowDrops, "allow-drops", false,
@@ -122,7 +140,12 @@ func (o *options) validate(c *cobra.Command, args []string, minQuiet time.Durati
 	case o.timeout < 0:
 		return errors.New("--timeout must not be negative")
 	}
-	for _, name := range []string{"until", "with-links", "reimport", "allow-drops"} {
+	for _, kind := range o.leaveBehind {
+		if !slices.Contains([]string{leaveDelayed, leaveRetained, leaveSkipped, leaveStreams}, kind) {
+			return fmt.Errorf("invalid --leave-behind %q: expected delayed, retained, skipped or streams", kind)
+		}
+	}
+	for _, name := range []string{"until", "with-links", "with-sessions", "reimport", "allow-drops"} {
 		if (o.finish || o.cancel) && c.Flags().Changed(name) {
 			return fmt.Errorf("--%s has no effect with --finish or --cancel; use it in a run of its own", name)
 		}

@@ -243,8 +243,8 @@ func (m *migration) warnAbout(source definitions, links []definition) {
 	}
 	for _, d := range source["exchanges"] {
 		if d.text("type") == "x-delayed-message" {
-			m.out.warn("exchange %v keeps its delayed messages on RabbitMQ until they are due, and this command "+
-				"cannot see them; do not finish before then", object{d.text("vhost"), d.text("name")})
+			m.out.warn("exchange %v keeps its delayed messages on RabbitMQ until they are due, so --finish "+
+				"fails until then", object{d.text("vhost"), d.text("name")})
 		}
 	}
 }

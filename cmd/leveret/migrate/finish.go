@@ -8,10 +8,19 @@ import (
 	"time"
 )
 
-// finishShovels removes the shovels if all queues stay empty and unused for the quiet period.
+// finishShovels removes the shovels if all queues stay empty and unused for the quiet period, and nothing is left.
 func (m *migration) finishShovels(ctx context.Context) error {
+	// A delayed message that falls due during the quiet period must show in this count or in its queue.
+	left, err := m.delayedLeftovers(ctx)
+	if err != nil {
+		return err
+	}
 	m.out.line("Checking that RabbitMQ's queues stay empty for %v.", m.quietPeriod)
 	if err := m.awaitQuiet(ctx); err != nil {
+		return err
+	}
+	complete, err := m.checkLeftovers(ctx, left)
+	if err != nil {
 		return err
 	}
 	shovels, err := m.leveret.shovelParameters(ctx, m.id)
@@ -30,11 +39,14 @@ func (m *migration) finishShovels(ctx context.Context) error {
 		return err
 	}
 	m.out.line("Removed %s.", count(int64(len(shovels)), "shovel"))
-	if err := m.checkLeftovers(ctx); err != nil {
+	m.warnAboutClients(ctx)
+	if err := m.checkStillEmpty(ctx); err != nil {
 		return err
 	}
-	if left := int64(all - len(shovels)); left > 0 {
-		m.out.line("The selected queues are finished. Other queues still have %s.", count(left, "shovel"))
+	if others := int64(all - len(shovels)); others > 0 {
+		m.out.line("The selected queues are finished. Other queues still have %s.", count(others, "shovel"))
+	} else if !complete {
+		m.out.line("The selected queues are finished. The messages that the warnings list stay on RabbitMQ.")
 	} else {
 		m.out.line("The migration is finished.")
 	}
@@ -43,9 +55,10 @@ func (m *migration) finishShovels(ctx context.Context) error {
 
 // awaitQuiet returns nil when all queues are done, and an error as soon as one is still in use.
 func (m *migration) awaitQuiet(ctx context.Context) error {
-	// The limits are for a queue that stays in the state checking. A slow broker gets a minimum of polls.
+	// The limits are for a queue that stays in the state checking, or a stream whose last offsets never arrive.
+	// A slow broker gets a minimum of polls.
 	const minPolls = 5
-	deadline := time.Now().Add(3 * m.quietPeriod)
+	deadline := time.Now().Add(4 * m.quietPeriod)
 	for polls := 1; ; polls++ {
 		began := time.Now()
 		if err := m.poll(ctx); err != nil {
@@ -56,7 +69,8 @@ func (m *migration) awaitQuiet(ctx context.Context) error {
 		}
 		late := polls >= minPolls && began.After(deadline)
 		busy := slices.DeleteFunc(m.moving(), func(q *queue) bool {
-			return q.state == done || !late && !q.arrivals && (q.state == checking || q.state == switchPublishers)
+			return q.state == done || !late && !q.arrivals &&
+				(q.state == checking || q.state == switchPublishers || q.state == copying && q.isStream())
 		})
 		for _, q := range busy {
 			if q.arrivals && q.state == switchPublishers {
@@ -74,19 +88,105 @@ func (m *migration) awaitQuiet(ctx context.Context) error {
 	}
 }
 
-// checkLeftovers warns about the messages and clients that remain on RabbitMQ. It fails if a message has arrived
-// while the shovels were being removed.
-func (m *migration) checkLeftovers(ctx context.Context) error {
+// leftover describes messages that no shovel moves.
+type leftover struct {
+	kind         string // the value of --leave-behind that accepts them; empty if the selection does
+	what, remedy string
+}
+
+// maxListedLeftovers bounds the error, because every MQTT session can be a leftover.
+const maxListedLeftovers = 20
+
+// checkLeftovers fails if messages stay on RabbitMQ that the operator has not accepted, and warns about the others.
+// earlier is an earlier result of delayedLeftovers. complete is true if nothing stays.
+func (m *migration) checkLeftovers(ctx context.Context, earlier []leftover) (complete bool, err error) {
+	all, err := m.delayedLeftovers(ctx)
+	if err != nil {
+		return false, err
+	} else if len(all) == 0 {
+		all = earlier
+	}
+	if m.rabbit.servesMQTT() {
+		all = append(all, leftover{leaveRetained, "RabbitMQ may have retained MQTT messages, which it cannot list",
+			"publish them again on Leveret, and then"})
+	}
 	totals, err := listQueues(ctx, m.rabbit, withTotals)
 	if err != nil {
-		return err
+		return false, err
 	}
 	for _, q := range m.queues {
-		if t := totals[q.object]; q.skip != "" && !q.isStream() && t != nil && t.Messages != nil && *t.Messages > 0 {
-			m.out.warn("the skipped queue %v has %s on RabbitMQ", q.object, count(*t.Messages, "message"))
+		if l := m.leftoverOf(q, totals[q.object]); l.what != "" {
+			all = append(all, l)
 		}
 	}
-	m.warnAboutClients(ctx)
+	var refused []string
+	for _, l := range all {
+		if l.kind == "" || m.mayLeave(l.kind) {
+			m.out.warn("%s", l.what)
+		} else {
+			refused = append(refused, fmt.Sprintf("%s; %s pass --leave-behind %s", l.what, l.remedy, l.kind))
+		}
+	}
+	if more := len(refused) - maxListedLeftovers; more > 0 {
+		refused = append(refused[:maxListedLeftovers], fmt.Sprintf("and %d more", more))
+	}
+	if len(refused) > 0 {
+		return false, fmt.Errorf("cannot finish, because messages would stay on RabbitMQ; no shovel was removed:\n  %s",
+			strings.Join(refused, "\n  "))
+	}
+	return len(all) == 0, nil
+}
+
+// leftoverOf returns what stays in a queue, or the zero value. total is nil if RabbitMQ no longer has the queue.
+func (m *migration) leftoverOf(q *queue, total *queueInfo) leftover {
+	switch {
+	case q.missing > 0: // without --leave-behind, the stream would not be done
+		return leftover{what: fmt.Sprintf("the copy of stream %v lacks %s", q.object, count(q.missing, "offset"))}
+	case q.skip == "" || total == nil || total.Messages != nil && *total.Messages == 0:
+		return leftover{}
+	case q.Exclusive && total.Messages == nil: // such as an MQTT QoS 0 queue, which stores nothing
+		return leftover{}
+	}
+	amount := "an unknown number of messages"
+	if total.Messages != nil {
+		amount = count(*total.Messages, "message")
+	}
+	what := fmt.Sprintf("the skipped queue %v has %s on RabbitMQ", q.object, amount)
+	switch {
+	case !m.selection.hasQueue(q.object):
+		return leftover{what: what}
+	case q.skip == mqttSession:
+		return leftover{leaveSkipped, what, "run the command with --with-sessions, or"}
+	case q.skip == streamNotEmpty:
+		return leftover{leaveStreams, what, "delete the stream on Leveret and run the command with --reimport, or"}
+	}
+	return leftover{leaveSkipped, what, "let its consumer empty it, or"}
+}
+
+// delayedLeftovers returns the delayed message exchanges that are not known to be empty.
+func (m *migration) delayedLeftovers(ctx context.Context) (all []leftover, err error) {
+	var exchanges []struct {
+		object
+		Type    string
+		Delayed *int64 `json:"messages_delayed"`
+	}
+	err = m.rabbit.get(ctx, "exchanges?columns=vhost,name,type,messages_delayed", &exchanges)
+	for _, x := range exchanges {
+		switch {
+		case x.Type != "x-delayed-message" || !m.selection.hasVHost(x.VHost):
+		case x.Delayed == nil:
+			all = append(all, leftover{leaveDelayed, fmt.Sprintf("RabbitMQ does not report the delayed messages of "+
+				"exchange %v", x.object), "wait for the longest delay, and then"})
+		case *x.Delayed > 0:
+			all = append(all, leftover{leaveDelayed, fmt.Sprintf("exchange %v has %s on RabbitMQ", x.object,
+				count(*x.Delayed, "delayed message")), "wait until they are due, or"})
+		}
+	}
+	return all, err
+}
+
+// checkStillEmpty fails if a message has arrived while the shovels were being removed.
+func (m *migration) checkStillEmpty(ctx context.Context) error {
 	for _, q := range m.moving() {
 		if q.isStream() || q.last.deleted {
 			continue

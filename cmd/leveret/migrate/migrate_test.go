@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -79,6 +80,56 @@ func TestFinishRefusesQueueInUse(t *testing.T) {
 	p.fails("--finish", "has received 1 message on RabbitMQ since the check")
 	p.succeeds("")
 	p.target.expectLength("/", "q", 2)
+}
+
+func TestRetryQueueKeepsRoutingKeys(t *testing.T) {
+	p := startPair(t)
+	p.source.fill("/", "work", nil, 0)
+	p.source.fill("/", "wait", amqp.Table{"x-dead-letter-exchange": ""}, 0)
+	p.source.do("POST", "bindings/%2F/e/amq.fanout/q/wait", "{}")
+	p.source.do("POST", "exchanges/%2F/amq.fanout/publish",
+		`{"routing_key": "work", "properties": {}, "payload": "", "payload_encoding": "string"}`)
+	p.succeeds("")
+	p.target.do("POST", "queues/%2F/wait/get", `{"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"}`)
+	p.target.await("queues/%2F/work?columns=messages_ready", `"messages_ready":1`)
+
+	old := regexp.MustCompile(`"dest-keep-route": ?true,`).ReplaceAllString(p.target.do("GET", "parameters/shovel", ""), "")
+	p.target.do("POST", "definitions", `{"parameters": `+old+`}`)
+	p.succeeds("--until started", `"wait" in vhost "/" now keeps the exchange and routing key`)
+}
+
+func TestFinishRefusesLeftovers(t *testing.T) {
+	p := startPair(t)
+	p.source.fill("/", "q", nil, 0)
+	p.source.do("PUT", "queues/%2F/temporary", `{"durable": true, "auto_delete": true}`)
+	p.source.do("PUT", "exchanges/%2F/later",
+		`{"type": "x-delayed-message", "durable": true, "arguments": {"x-delayed-type": "fanout"}}`)
+	p.source.do("POST", "bindings/%2F/e/later/q/q", "{}")
+	p.succeeds("--until started")
+	p.succeeds("--finish --dry-run")
+	for _, exchange := range []string{"later", "amq.default"} {
+		p.source.do("POST", "exchanges/%2F/"+exchange+"/publish", `{"routing_key": "temporary",
+			"properties": {"headers": {"x-delay": 3600000}}, "payload": "", "payload_encoding": "string"}`)
+	}
+	p.fails("--finish --leave-behind skipped", "has 1 delayed message on RabbitMQ; wait")
+	p.fails("--finish --leave-behind delayed", `"temporary" in vhost "/" has 1 message on RabbitMQ; let`)
+	p.succeeds("--finish --leave-behind delayed,skipped", "Removed 1 shovel", "stay on RabbitMQ")
+}
+
+func TestVersionThatNeedsConfigurePermission(t *testing.T) {
+	p := startPair(t)
+	p.source.fill("/", "q", nil, 0)
+	overview := regexp.MustCompile(`"rabbitmq_version":"[^"]*"`).ReplaceAllString(p.source.do("GET", "overview", ""),
+		`"rabbitmq_version":"4.2.6"`)
+	mux := http.NewServeMux()
+	mux.Handle("/", proxyTo(p.source))
+	mux.HandleFunc("/api/overview", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, overview) })
+	web := httptest.NewServer(mux)
+	defer web.Close()
+	p.url = "http://mover:" + secret + "@" + web.Listener.Addr().String()
+	p.fails("--dry-run", `may not configure queue "q"`, `'mover' '.*' '^$' '.*'`)
+	p.source.do("PUT", "permissions/%2F/mover", `{"configure": ".*", "write": "^$", "read": ".*"}`)
+	p.succeeds("--dry-run")
 }
 
 func TestDefinitionsThatStayBehind(t *testing.T) {
@@ -171,6 +222,7 @@ func TestStreamIsCopiedOnce(t *testing.T) {
 	p.succeeds("--cancel", "Removed 1 shovel")
 	p.url = address
 	p.succeeds("", "log skipped")
+	p.fails("--finish", "pass --leave-behind streams")
 	p.target.expectShovels(0)
 	p.source.expectLength("/", "log", 7)
 	p.target.expectLength("/", "log", 7)
@@ -320,6 +372,7 @@ func TestBadInput(t *testing.T) {
 		{good, "--ca-file " + os.DevNull, "holds no PEM certificate"},
 		{good, "--include (", "invalid --include"},
 		{good, "--exclude=", "must not be empty"},
+		{good, "--leave-behind all", "expected delayed, retained, skipped or streams"},
 		{good, "--until never", "expected imported, started, caught-up or done"},
 		{good, "--quiet-period 1ms", "must be at least"},
 		{good, "--finish --cancel", "cannot be combined"},

@@ -80,6 +80,9 @@ func (m *migration) run(ctx context.Context) error {
 	if err := m.repairShovels(ctx, shovels); err != nil {
 		return err
 	}
+	if err := m.upgradeShovels(ctx, shovels); err != nil {
+		return err
+	}
 	return m.watch(ctx)
 }
 
@@ -133,6 +136,9 @@ func (m *migration) prepare(ctx context.Context, source definitions, shovels []s
 			"shovels with: leveret ctl shovel_status", count(outside, "shovel"))
 	}
 	m.addQueues(listed)
+	if err := m.selectSessions(ctx); err != nil {
+		return err
+	}
 	if n := len(m.moving()); n > manyShovels {
 		m.out.warn("%d shovels need as many connections to RabbitMQ; if that exceeds its limits, migrate in "+
 			"batches with --include", n)
@@ -162,7 +168,7 @@ func (m *migration) whySkipped(q *queueInfo) string {
 		return cmp.Or(q.whyTemporary(), "not selected")
 	}
 	if q.isMQTTSession() {
-		return cmp.Or(q.whyTemporary(), "MQTT session")
+		return cmp.Or(q.whyTemporary(), mqttSession)
 	}
 	return q.whyTemporary()
 }
@@ -182,10 +188,13 @@ func (m *migration) checkAccess(ctx context.Context, source definitions) error {
 		return fmt.Errorf("the shovels run on %s, where %s is not this machine; pass an address at which Leveret "+
 			"reaches RabbitMQ with --amqp-uri", host, r.amqp.Hostname())
 	}
-	readable := map[string]*regexp.Regexp{} // nil if RabbitMQ alone can tell, as with LDAP or a lookahead
+	// By virtual host and permission; nil if RabbitMQ alone can tell, as with LDAP or a lookahead.
+	allowed := map[object]*regexp.Regexp{}
 	for _, p := range source["permissions"] {
-		if pattern := p.text("read"); p.text("user") == r.amqp.User.Username() && !strings.Contains(pattern, "{") {
-			readable[p.text("vhost")], _ = regexp.Compile(cmp.Or(pattern, "^$"))
+		for _, name := range r.neededPermissions() {
+			if pattern := p.text(name); p.text("user") == r.amqp.User.Username() && !strings.Contains(pattern, "{") {
+				allowed[object{p.text("vhost"), name}], _ = regexp.Compile(cmp.Or(pattern, "^$"))
+			}
 		}
 	}
 	var problems []error
@@ -198,9 +207,11 @@ func (m *migration) checkAccess(ctx context.Context, source definitions) error {
 		if err != nil && !isRefusedVHost(err) {
 			return err
 		}
-		if re := readable[q.VHost]; err == nil && re != nil && !re.MatchString(q.Name) {
-			err = fmt.Errorf("the RabbitMQ user %q may not read queue %v; %s, or skip the queue with --exclude",
-				r.amqp.User.Username(), q.object, r.grantAdvice(q.VHost))
+		for _, name := range r.neededPermissions() {
+			if re := allowed[object{q.VHost, name}]; err == nil && re != nil && !re.MatchString(q.Name) {
+				err = fmt.Errorf("the RabbitMQ user %q may not %s queue %v; %s, or skip the queue with --exclude",
+					r.amqp.User.Username(), name, q.object, r.grantAdvice(q.VHost))
+			}
 		}
 		problems, reported[q.VHost] = append(problems, err), err != nil
 	}

@@ -22,6 +22,12 @@ func TestMQTTAndSTOMP(t *testing.T) {
 			t.Errorf("error %v; want %q in the output: %t\n%s", err, text, want, out)
 		}
 	}
-	p.succeeds("--until imported")
+	p.source.fill("/", "mqtt-subscription-emptyqos1", nil, 0)
+	p.succeeds("")
 	p.target.expectLength("/", session, 0)
+	p.fails("--finish --leave-behind retained", "has 1 message on RabbitMQ; run the command with --with-sessions")
+	p.succeeds("--with-sessions", "Created 1 shovel")
+	p.target.expectLength("/", session, 1)
+	p.fails("--finish", "may have retained MQTT messages")
+	p.succeeds("--finish --leave-behind retained", "Removed 1 shovel")
 }

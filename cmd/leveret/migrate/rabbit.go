@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -197,9 +198,21 @@ func (r *rabbit) connect(ctx context.Context, vhost string) (*client.Conn, error
 
 func isRefusedVHost(err error) bool { return hasCode(err, message.NotAllowed) }
 
+// neededPermissions returns what the user needs on each queue. Two releases require configure for a passive declare.
+func (r *rabbit) neededPermissions() []string {
+	if r.Version == "4.2.6" || r.Version == "4.3.0" {
+		return []string{"configure", "read"}
+	}
+	return []string{"read"}
+}
+
 func (r *rabbit) grantAdvice(vhost string) string {
-	return fmt.Sprintf("grant read permission with: rabbitmqctl set_permissions -p %s %s '^$' '^$' '.*'",
-		shellWord(vhost), shellWord(r.amqp.User.Username()))
+	needed, configure := r.neededPermissions(), "^$"
+	if slices.Contains(needed, "configure") {
+		configure = ".*"
+	}
+	return fmt.Sprintf("grant %s permission with: rabbitmqctl set_permissions -p %s %s '%s' '^$' '.*'",
+		strings.Join(needed, " and "), shellWord(vhost), shellWord(r.amqp.User.Username()), configure)
 }
 
 func shellWord(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -55,10 +56,11 @@ type queue struct {
 	backlog    int64 // messages that the shovel has not yet received
 	others     int64 // consumers on RabbitMQ, except the shovel
 	moved      int64
+	missing    int64 // offsets of a stream that RabbitMQ has not delivered, although the shovel has asked for them
 	caughtUp   bool
 	arrivals   bool      // a message has arrived or moved since the first sample
 	runSince   time.Time // when the shovel was first seen in its present run
-	idlePolls  int       // consecutive samples in which the shovel had no message in flight
+	idleSince  time.Time // since when the shovel has neither held nor moved a message
 	quietSince time.Time // since when the queue is empty and unused; zero if it is not
 }
 
@@ -83,7 +85,7 @@ func (q *queue) forget() {
 }
 
 // observe updates the queue from a sample that was complete at now.
-func (q *queue) observe(s sample, now time.Time, quietPeriod time.Duration) {
+func (q *queue) observe(s sample, now time.Time, o *options) {
 	var before, shovel shovelStatus
 	if q.last.shovel != nil {
 		before = *q.last.shovel
@@ -100,10 +102,10 @@ func (q *queue) observe(s sample, now time.Time, quietPeriod time.Duration) {
 	// Unless the shovel was connected before the consumers were counted, it is unknown whether it is among them.
 	steady := !q.runSince.IsZero() && shovel.shovelRun == before.shovelRun
 	if !steady {
-		q.runSince, q.idlePolls = now, 0
+		q.runSince = now
 	}
-	if q.idlePolls++; shovel.Pending > 0 {
-		q.idlePolls = 0
+	if !steady || shovel.Pending > 0 || progress > 0 {
+		q.idleSince = now
 	}
 	q.last, q.backlog, q.others = s, s.ready, s.consumers
 	if shovel.State == "running" || shovel.State == "blocked" {
@@ -111,11 +113,12 @@ func (q *queue) observe(s sample, now time.Time, quietPeriod time.Duration) {
 	}
 	q.others = max(q.others, s.listed, 0)
 	if q.isStream() && s.target != nil {
-		q.backlog = max(s.ready-s.target.Ready, 0)
-	}
-	// Retention makes the lengths of two streams differ, so a copy is complete when its shovel has nothing to do.
-	if q.isStream() && shovel.State == "running" && q.idlePolls > 2 {
-		q.backlog = 0
+		// The length of the copy is a last resort: it also reflects publishers, duplicates and retention on Leveret.
+		copied := *cmp.Or(shovel.Copied, &s.target.Ready)
+		q.backlog, q.missing = max(s.ready-copied-shovel.Skipped, 0), shovel.Skipped
+		if shovel.State == "running" && now.Sub(q.idleSince) >= o.quietPeriod {
+			q.backlog, q.missing = 0, q.missing+q.backlog
+		}
 	}
 	q.caughtUp = steady && (q.backlog == 0 || q.caughtUp && q.backlog <= maxLag)
 
@@ -127,8 +130,14 @@ func (q *queue) observe(s sample, now time.Time, quietPeriod time.Duration) {
 	case q.quietSince.IsZero():
 		q.quietSince = now
 	}
-	if !hasProblem {
-		q.state, q.note = q.stage(s, quietPeriod)
+	switch {
+	case hasProblem:
+	case q.missing > 0 && !o.mayLeave(leaveStreams):
+		q.state, q.note = blocked, fmt.Sprintf("RabbitMQ has not delivered %s: compressed sub-batches, stored "+
+			"consumer offsets, retention or a stall; to accept the copy, pass --leave-behind streams",
+			count(q.missing, "offset"))
+	default:
+		q.state, q.note = q.stage(s, o.quietPeriod)
 	}
 }
 
@@ -177,9 +186,8 @@ func (q *queue) stage(s sample, quietPeriod time.Duration) (state, string) {
 		return switchPublishers, "no consumers on Leveret"
 	case !q.isDue(s.at, quietPeriod):
 		return switchPublishers, ""
-	case q.isStream() && s.target.Ready < s.ready:
-		return done, fmt.Sprintf("the copy is %s shorter, through retention or stored consumer offsets",
-			count(s.ready-s.target.Ready, "message"))
+	case q.missing > 0:
+		return done, "the copy lacks " + count(q.missing, "offset")
 	case q.isStream():
 		return done, ""
 	case s.total == nil:

@@ -9,9 +9,11 @@ import (
 // TestReadiness feeds a queue one sample a second. The samples are those of an empty queue whose shovel is its only
 // consumer, after change has edited them. want has the state after some of the seconds.
 func TestReadiness(t *testing.T) {
+	stream := queueInfo{Type: "stream"}
 	singleActive := queueInfo{Type: "quorum", Arguments: table{"x-single-active-consumer": true}}
 	for name, c := range map[string]struct {
 		info   queueInfo
+		leave  []string
 		change func(second int64, s *sample)
 		want   map[int64]state
 	}{
@@ -43,15 +45,26 @@ func TestReadiness(t *testing.T) {
 		"a stream with an old count": {info: queueInfo{Type: "stream"}, change: func(n int64, s *sample) {
 			s.ready, s.consumers, s.shovel.Pending = 5000*min(n/5, 1), 0, 1
 		}, want: map[int64]state{4: checking, 5: copying, 29: copying}},
-		"a stream that retention has shortened": {info: queueInfo{Type: "stream"}, change: func(_ int64, s *sample) { s.ready = 5000 },
-			want: map[int64]state{1: copying, 12: done}},
+		"a stream that retention has shortened": {info: stream, change: func(_ int64, s *sample) {
+			s.ready, s.shovel.Copied = 5000, new(int64(5000))
+		}, want: map[int64]state{12: done}},
+		"a stalled stream": {info: stream, change: func(_ int64, s *sample) { s.ready = 5000 },
+			want: map[int64]state{9: copying, 10: blocked, 29: blocked}},
+		"a stall behind publishers on Leveret": {info: stream, change: func(_ int64, s *sample) {
+			s.ready, s.target.Ready, s.shovel.Copied = 30, 99, new(int64(20))
+		}, want: map[int64]state{29: blocked}},
+		"a gap behind retention on RabbitMQ": {info: stream, change: func(_ int64, s *sample) {
+			s.ready, s.shovel.Copied, s.shovel.Skipped = 5, new(int64(20)), 10
+		}, want: map[int64]state{1: blocked, 29: blocked}},
+		"an accepted short copy": {info: stream, leave: []string{leaveStreams},
+			change: func(_ int64, s *sample) { s.ready = 5 }, want: map[int64]state{9: copying, 20: done}},
 	} {
 		q := &queue{queueInfo: c.info}
 		for second := range int64(30) {
 			s := sample{at: time.Unix(second, 0), total: new(int64), consumers: 1, target: &queueInfo{},
 				shovel: &shovelStatus{shovelRun: shovelRun{State: "running"}}}
 			c.change(second, &s)
-			q.observe(s, s.at, minQuietPeriod)
+			q.observe(s, s.at, &options{quietPeriod: minQuietPeriod, leaveBehind: c.leave})
 			if want, ok := c.want[second]; ok && q.state != want {
 				t.Errorf("%s: %v (%s) after %d s, want %v", name, q.state, q.note, second, want)
 			}

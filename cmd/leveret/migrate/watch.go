@@ -113,7 +113,7 @@ func (m *migration) poll(ctx context.Context) error {
 			q.skip = streamNotEmpty
 			m.out.warn("stream %v is skipped: %s; to copy it, delete it on Leveret and pass --reimport", q.object, q.skip)
 		}
-		q.observe(s, now, m.quietPeriod)
+		q.observe(s, now, m.options)
 	}
 	return nil
 }
