@@ -68,7 +68,7 @@ func (r *redrive) narrowReplay() {
 // is the destination of an ordinary redrive.
 func (r *redrive) prepareReplayed(m *queue.BrowsedMessage, p *message.Properties, to destination) destination {
 	p.Headers = history.WithoutOutcome(p.Headers)
-	if r.opt.Exchange != nil {
+	if r.opt.Exchange != nil || r.opt.Queue != nil {
 		return to
 	}
 	exchange, key := message.SplitRoute(m.Route)

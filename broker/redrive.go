@@ -14,7 +14,7 @@ import (
 )
 
 // RedriveOptions selects the messages of a queue that a redrive moves, and their destination. If
-// neither ToExchange nor Exchange is set, each message returns to the queue that dead-lettered it,
+// no destination is set, each message returns to the queue that dead-lettered it,
 // which is named in the newest entry of its x-death header.
 type RedriveOptions struct {
 	// ToExchange sends each message to the exchange to which it was published before it was
@@ -23,6 +23,8 @@ type RedriveOptions struct {
 	// Exchange, if not nil, receives all messages. RoutingKey, if not nil, replaces their routing
 	// keys.
 	Exchange, RoutingKey *string
+	// Queue, if not nil, receives all messages, which keep their exchange and routing key.
+	Queue *string
 	// Discard drops the messages.
 	Discard bool
 	Copy    bool                        // leave the messages in the source queue too

@@ -20,6 +20,9 @@ type destination struct {
 func (r *redrive) destination(p *message.Properties, route []byte) (d destination) {
 	from, key := message.SplitRoute(route)
 	d.exchange, d.keys = string(from), []string{string(key)}
+	if d.queue = r.opt.Queue; d.queue != nil {
+		return d
+	}
 	if r.opt.Exchange != nil {
 		d.exchange = *r.opt.Exchange
 		if r.opt.RoutingKey != nil {

@@ -136,11 +136,12 @@ func parseSeqs(raw json.RawMessage) (seqs []uint64, err error) {
 	return slices.Compact(seqs), nil
 }
 
-// parseRedriveTarget parses the member "to": "queue", "exchange", "nowhere", or an object with an
-// exchange and a routing key.
+// parseRedriveTarget parses the member "to": "queue", "exchange", "nowhere", or an object with a
+// queue, or with an exchange and a routing key.
 func parseRedriveTarget(raw json.RawMessage, o *broker.RedriveOptions) error {
 	var word string
 	var target struct {
+		Queue      *string `json:"queue"`
 		Exchange   *string `json:"exchange"`
 		RoutingKey *string `json:"routing_key"`
 	}
@@ -156,8 +157,11 @@ func parseRedriveTarget(raw json.RawMessage, o *broker.RedriveOptions) error {
 			*target.Exchange = ""
 		}
 		o.Exchange, o.RoutingKey = target.Exchange, target.RoutingKey
+	case json.Unmarshal(raw, &target) == nil && target.Queue != nil && target.RoutingKey == nil:
+		o.Queue = target.Queue
 	default:
-		return badRequest(`to must be "queue", "exchange", "nowhere", or an object with exchange and routing_key`)
+		return badRequest(`to must be "queue", "exchange", "nowhere", or an object with exchange and routing_key, ` +
+			`or with only queue`)
 	}
 	return nil
 }

@@ -341,6 +341,29 @@ func TestMoveToAnotherVHost(t *testing.T) {
 	n.wantAPI("parameters", "[]")
 }
 
+func TestMoveKeepsTheKeysThatDeadLetteringNeeds(t *testing.T) {
+	n, other := startWithLinks(t)
+	for _, name := range []string{"first", "second"} {
+		n.Declare(name, true, amqp.Table{"x-dead-letter-exchange": ""})
+	}
+	n.Publish("first", amqp.Persistent, "a")
+	p := n.openUI("#/queues/%2F/first")
+	p.allowError("status of 404") // the missing destination, and the finished shovel
+	p.click("Move messages")
+	p.fill("Queue", "second")
+	p.click("Move 1 message")
+	p.see("Moved 1 message")
+	p.navigate("#/queues/%2F/second")
+	p.click("Move messages")
+	p.selectOption("Destination", "Queue in another virtual host")
+	p.fill("Queue", "third")
+	p.click("Move 1 message")
+	p.see("has ended.")
+	if key := other.Pull("third").RoutingKey; key != "first" {
+		t.Errorf("the routing key is %q", key)
+	}
+}
+
 // TestMoveToAnotherBrokerStops stops two moves: one with a wrong password, and one whose destination is full.
 func TestMoveToAnotherBrokerStops(t *testing.T) {
 	n, other := startWithLinks(t)

@@ -82,6 +82,22 @@ async function showShovelPreview(vhost, queue, v, d, signal) {
 }
 
 /**
+ * Reports whether a queue dead-letters each message with the message's own routing key.
+ * @param {string} vhost
+ * @param {string} queue
+ */
+async function deadLettersByOwnKey(vhost, queue) {
+	const path = apiPath`queues/${vhost}/${queue}` + '?columns=arguments,effective_policy_definition'
+	const q = await get(path).catch(() => ({})) // the preview reports a queue that cannot be read
+	const has = (/** @type {string} */ key) =>
+		(q.arguments?.['x-' + key] ?? q.effective_policy_definition?.[key]) !== undefined
+	return has('dead-letter-exchange') && !has('dead-letter-routing-key')
+}
+
+/** @param {Record<string, any>} v */
+const otherQueue = v => (v.keepRoute ? { queue: v.target } : { exchange: 'amq.default', routing_key: v.target })
+
+/**
  * Opens the dialog that moves messages. isDeadLetter marks a dead-letter queue, and from lists its source queues. only
  * restricts the job to these sequence numbers, and mode preselects moving or copying.
  * @param {string} vhost
@@ -90,6 +106,7 @@ async function showShovelPreview(vhost, queue, v, d, signal) {
  * @returns {Promise<boolean>} whether a job was started
  */
 export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from = [], only, mode }) {
+	const needsKeys = deadLettersByOwnKey(vhost, queue)
 	const otherQueues = (
 		await get(apiPath`queues/${vhost}` + '?page=1&page_size=200&columns=name').catch(() => ({ items: [] }))
 	).items
@@ -99,7 +116,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 	let expected = 0
 	/** @param {Record<string, any>} v */
 	const buildRequest = v => ({
-		to: v.destination === 'to' ? { exchange: 'amq.default', routing_key: v.target } : v.destination,
+		to: v.destination === 'to' ? otherQueue(v) : v.destination,
 		...(v.copy && v.destination !== 'nowhere' ? { copy: true } : {}),
 		...(v.text || only ? { filter: { ...(v.text ? { text: v.text } : {}), ...(only ? { seq: only } : {}) } } : {}),
 		...(v.rate ? { rate: v.rate } : {}),
@@ -129,6 +146,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 			},
 			...shovelMoveFields(vhost),
 			{ name: 'target', label: 'Queue', suggestions: otherQueues },
+			{ name: 'keepRoute', label: 'Keep the routing keys', kind: 'check', value: await needsKeys },
 			{ name: 'text', label: 'Body text filter', placeholder: 'all messages' },
 			{ name: 'limit', label: 'Limit', kind: 'number', min: 1, placeholder: 'all', unit: 'messages' },
 			{ name: 'rate', label: 'Rate limit', kind: 'number', min: 1, placeholder: 'unlimited', unit: 'messages/s' },
@@ -140,7 +158,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 				const v = f.values()
 				f.byName.targetVhost.show(v.destination === 'vhost')
 				showRemoteBroker(f, 'dest-uri', v.destination === 'broker')
-				f.byName.target.show(v.destination === 'to' || usesShovel(v))
+				for (const name of ['target', 'keepRoute']) f.byName[name].show(v.destination === 'to' || usesShovel(v))
 				for (const name of ['text', 'limit', 'rate']) f.byName[name].show(!only && !usesShovel(v))
 				f.byName.copy.show(!only && !usesShovel(v) && v.destination !== 'nowhere')
 			}

@@ -17,7 +17,7 @@ import { runAction } from '../notifications.js'
 import { isMonitor, session } from '../session.js'
 
 /** @typedef {import('./common.js').Parameter} Parameter */
-/** @typedef {{type: string, state: string, messages_ready: number}} SourceQueue */
+/** @typedef {{type: string, state: string, messages_ready: number, messages_delayed?: number}} SourceQueue */
 
 /** Starts the name of each shovel that this module creates. */
 const namePrefix = 'move-messages-'
@@ -39,7 +39,7 @@ export const shovelMoveFields = vhost => [
  * @returns {Promise<SourceQueue>}
  */
 const loadQueue = (vhost, queue, signal) =>
-	get(apiPath`queues/${vhost}/${queue}` + '?columns=type,state,messages_ready', { signal })
+	get(apiPath`queues/${vhost}/${queue}` + '?columns=type,state,messages_ready,messages_delayed', { signal })
 
 /**
  * Describes what a move would do. count is 0 if it cannot start, and targetExists is true only for a local queue.
@@ -70,6 +70,8 @@ export async function previewShovelMove(vhost, queue, v, signal) {
 		isLocal
 			? !target && h('p', h('b', `${v.target} does not exist in ${v.targetVhost}.`), ` It will be ${declaration}`)
 			: h('p', `If ${v.target} does not exist, it will be ${declaration} Its length limit is not checked.`),
+		!!source.messages_delayed &&
+			h('p', `${pluralize(source.messages_delayed, 'scheduled or retrying message')} will stay in ${queue}.`),
 		source.state === 'paused' && h('p', h('b', `${queue} is paused.`), ' The move starts when you resume it.'),
 	]
 	return { content, count, targetExists: !!target }
@@ -90,6 +92,7 @@ export async function startShovelMove(vhost, queue, v) {
 		'dest-uri': v.destination === 'vhost' ? localUri(v.targetVhost) : remoteUri(v, 'dest-uri'),
 		'dest-queue': v.target,
 		'dest-queue-args': { 'x-queue-type': (await loadQueue(vhost, queue)).type },
+		...(v.keepRoute ? { 'dest-keep-route': true } : {}),
 	}
 	const name = namePrefix + crypto.getRandomValues(new BigUint64Array(1))[0].toString(36)
 	const shovel = { component: 'shovel', vhost, name, value }
