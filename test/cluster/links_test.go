@@ -277,3 +277,33 @@ func testLinksMoveWithoutDuplicates(t *testing.T) {
 		}
 	}
 }
+
+func TestScheduledMessagesMoveAcrossFailover(t *testing.T) {
+	testcluster.Run(t, testScheduledMessagesMoveAcrossFailover)
+}
+
+func testScheduledMessagesMoveAcrossFailover(t *testing.T) {
+	nodes := startClusterWith(t, 3, linkConfig)
+	awaitVoters(t, nodes)
+	awaitLinkPlugins(t, nodes)
+	arguments := amqp.Table{"x-queue-type": "quorum", "x-schedule-header": "eta"}
+	nodes[0].declareFilled("from", arguments, 0)
+	ch := nodes[1].open()
+	for range 5 {
+		ch.Send("", "from", amqp.Publishing{Headers: amqp.Table{"eta": time.Now().Add(time.Hour)}})
+	}
+	ch.Declare("to", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	nodes[1].setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "from", "src-messages": "delayed",
+		"dest-uri": "amqp://", "dest-queue": "to", "dest-queue-args": arguments, "dest-schedule-header": "eta",
+		"dest-keep-route": true})
+	nodes[1].awaitLinks("blocked", "s")
+
+	nodes[0].Kill()
+	nodes[1].awaitResponse(":15672/api/queues/%2f/from", `"messages_scheduled":5`)
+	nodes[0].Start()
+	if _, err := ch.QueueDelete("to", false, false, false); err != nil {
+		t.Fatal(err)
+	}
+	nodes[1].awaitResponse(":15672/api/queues/%2f/from", `"messages_stored":0`)
+	nodes[1].awaitResponse(":15672/api/queues/%2f/to", `"messages_scheduled":5`)
+}

@@ -66,7 +66,7 @@ func messagingListings() []listing {
 			example: "list_exchanges name type durable",
 			banner:  "Listing exchanges for vhost %s ...",
 			path:    inVHost("exchanges"),
-			columns: append(plainColumns("name type durable auto_delete internal policy"),
+			columns: append(plainColumns("name type durable auto_delete internal policy messages_delayed"),
 				column{name: "arguments", field: "arguments", shape: shapeTable}),
 			defaults: "name type", allowMissingVHost: true,
 		},
