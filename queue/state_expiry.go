@@ -98,7 +98,7 @@ func (s *state) Deadline() int64 {
 	if s.deadLetters.nextRetry != 0 {
 		at = min(at, s.deadLetters.nextRetry)
 	}
-	if len(s.expiries) > 0 {
+	if s.timed > 0 && len(s.expiries) > 0 { // otherwise all entries are stale, and no tick removes them
 		at = min(at, s.expiries[0].At)
 	} else if s.timed > 0 && s.ready > 0 && !s.config.ExpireAnywhere {
 		seq := s.head()

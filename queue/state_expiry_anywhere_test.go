@@ -36,6 +36,14 @@ func TestExpireAnywhere(t *testing.T) {
 	}
 }
 
+// A deadline that no tick removes would make the scheduler spin once it has passed.
+func TestExpireAnywhereIdlesWhenEmpty(t *testing.T) {
+	f := newFixture(t, true, table("x-expire-anywhere", true, "x-message-ttl", int32(100)))
+	f.publish("a")
+	equal(t, len(f.drain()), 1)
+	equal(t, f.q.state.Deadline(), int64(noDeadline))
+}
+
 // TestExpireAnywhereUnacked checks that an unacked message does not expire, but that it expires
 // instead of being redelivered if it is requeued after its deadline.
 func TestExpireAnywhereUnacked(t *testing.T) {
