@@ -39,6 +39,7 @@ const (
 	Unreachable   Cause = "unreachable"    // the connection failed or timed out
 	Corrupt       Cause = "object_corrupt" // an object is truncated or has a wrong checksum
 	NotConfigured Cause = "not_configured" // this node's configuration has no store of that name
+	ColdStorage   Cause = "object_in_cold_storage"
 	Other         Cause = "other"
 )
 

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -22,6 +24,8 @@ import (
 const (
 	keyFileInterval    = 5 * time.Second // how long the keys from files are used before they are read again
 	maxCredentialBytes = 64 << 10
+	// renewalInterval is the pause after a failed renewal of keys that are still valid.
+	renewalInterval = time.Minute
 )
 
 // provider returns the source of credentials that o selects. Requests for credentials use client.
@@ -40,11 +44,15 @@ func (o *Options) provider(endpoint *url.URL, region string, client *http.Client
 	case AuthWebIdentity:
 		return o.webIdentity(endpoint, region, client)
 	case AuthInstance:
+		p := &credentials.IAM{Client: client, Endpoint: o.AuthEndpoint, Region: region}
+		if os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "" { // p then asks that service instead
+			return &issued{Provider: p, service: "security token service", timeout: client.Timeout}, nil
+		}
 		// The metadata service answers only its own machine, and a proxy must not see its responses.
 		direct := client.Transport.(*http.Transport).Clone()
 		direct.Proxy, direct.DisableKeepAlives = nil, true
 		client.Transport = direct
-		return issued{&credentials.IAM{Client: client, Endpoint: o.AuthEndpoint, Region: region}, "metadata service"}, nil
+		return &issued{Provider: p, service: "metadata service", timeout: client.Timeout}, nil
 	}
 	return o.staticKeys()
 }
@@ -173,18 +181,49 @@ func (o *Options) webIdentity(endpoint *url.URL, region string, client *http.Cli
 		p.STSEndpoint = "https://sts." + region + ".amazonaws.com"
 	}
 	_, err := p.GetWebIDTokenExpiry()
-	return issued{p, "security token service"}, err
+	return &issued{Provider: p, service: "security token service", timeout: client.Timeout}, err
 }
 
-// issued provides the temporary credentials of a service. It replaces the service's errors, which can
-// quote the token or the response.
+// issued provides the temporary credentials of a service. Provider renews them early, so they outlast a
+// short outage of the service. credentials.Credentials serializes the calls of its methods.
 type issued struct {
 	credentials.Provider
 	service string
+	timeout time.Duration // of the request that waits for a renewal
+
+	current credentials.Value
+	retryAt time.Time   // after a failed renewal
+	refused atomic.Bool // the store has called the keys expired; any request may set it
+}
+
+func (p *issued) isValid() bool { return !p.refused.Load() && time.Now().Before(p.current.Expiration) }
+
+// IsExpired implements credentials.Provider.
+func (p *issued) IsExpired() bool {
+	return !p.isValid() || p.Provider.IsExpired() && !time.Now().Before(p.retryAt)
 }
 
 // RetrieveWithCredContext implements credentials.Provider.
-func (p issued) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+func (p *issued) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	if p.isValid() { // the request must have time left to use the current keys
+		ctx, cancel := context.WithTimeout(cmp.Or(cc.Context, context.Background()), p.timeout/2)
+		defer cancel()
+		cc = &credentials.CredContext{Context: ctx}
+	}
+	switch v, err := p.request(cc); {
+	case err == nil:
+		p.current = v
+		p.refused.Store(false)
+	case p.isValid():
+		p.retryAt = time.Now().Add(renewalInterval)
+	default:
+		return v, err
+	}
+	return p.current, nil
+}
+
+// request asks the service for keys. It replaces the service's errors, which can quote the token or the response.
+func (p *issued) request(cc *credentials.CredContext) (credentials.Value, error) {
 	v, err := p.Provider.RetrieveWithCredContext(cc)
 	if _, isOurs := errors.AsType[*archive.Error](err); isOurs || err == nil && v.SecretAccessKey != "" {
 		return v, err

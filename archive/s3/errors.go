@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/minio/minio-go/v7"
 
@@ -46,7 +47,8 @@ func (s *Store) explain(ctx context.Context, key string, err error) error {
 
 func (s *Store) explainResponse(key string, r *minio.ErrorResponse) error {
 	status := fmt.Sprint("HTTP ", r.StatusCode)
-	if isCode(r.Code) {
+	code, isFromKMS := strings.CutPrefix(r.Code, "KMS.")
+	if isCode(code) {
 		status += " " + r.Code
 	}
 	switch r.Code {
@@ -54,7 +56,15 @@ func (s *Store) explainResponse(key string, r *minio.ErrorResponse) error {
 		return failure(archive.NoBucket, "the bucket %s does not exist at %s (%s)", s.bucket, s.host, status)
 	case "NoSuchKey":
 		return failure(archive.NotFound, "the object %s does not exist (%s)", s.describe(key), status)
-	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken", "TokenRefreshRequired":
+	case "InvalidObjectState":
+		return failure(archive.ColdStorage, "the object %s is in a storage class that cannot be read immediately (%s)",
+			s.describe(key), status)
+	case "InvalidToken", "ExpiredToken", "TokenRefreshRequired":
+		if s.issued != nil {
+			s.issued.refused.Store(true)
+		}
+		fallthrough
+	case "InvalidAccessKeyId", "SignatureDoesNotMatch":
 		return failure(archive.Denied, "%s refused the credentials (%s)", s.host, status)
 	case "RequestTimeTooSkewed":
 		return failure(archive.Denied, "the clocks of this node and of %s differ too much (%s)", s.host, status)
@@ -62,11 +72,14 @@ func (s *Store) explainResponse(key string, r *minio.ErrorResponse) error {
 		return failure(archive.Other, "the upload of %s arrived corrupt, and was refused (%s)", s.describe(key), status)
 	}
 	switch {
+	case isFromKMS && !isThrottling(code):
+		return failure(archive.Other, "%s cannot use the encryption key of %s; check the state and the policy of that "+
+			"KMS key (%s)", s.host, s.describe(key), status)
 	case r.Region != s.region && isCode(r.Region) && r.StatusCode <= http.StatusBadRequest:
 		return failure(archive.NoBucket, "the bucket %s is in the region %s, not in %s (%s)", s.bucket, r.Region, s.region, status)
 	case r.StatusCode == http.StatusUnauthorized || r.StatusCode == http.StatusForbidden:
 		return failure(archive.Denied, "%s denied access to %s (%s)", s.host, s.describe(key), status)
-	case r.StatusCode == http.StatusTooManyRequests || isThrottling(r.Code):
+	case r.StatusCode == http.StatusTooManyRequests || isThrottling(code):
 		return failure(archive.Throttled, "%s is throttling requests (%s)", s.host, status)
 	case r.StatusCode == http.StatusRequestedRangeNotSatisfiable:
 		return failure(archive.Corrupt, "the object %s is truncated (%s)", s.describe(key), status)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
@@ -47,6 +48,12 @@ type Options struct {
 	// AuthEndpoint (auth_endpoint) is the URL of the service that issues the credentials of AuthWebIdentity
 	// or AuthInstance. The default is Amazon's, which AuthWebIdentity uses only for an Amazon S3 endpoint.
 	AuthEndpoint string
+
+	// ServerSideEncryption (server_side_encryption) is "AES256" or "aws:kms", and KMSKeyID (kms_key_id) selects
+	// the key for "aws:kms". Empty values leave the choice to the store.
+	ServerSideEncryption, KMSKeyID string
+	// StorageClass (storage_class) is the class of new objects, such as STANDARD_IA, or empty for the default.
+	StorageClass string
 }
 
 // Values of Options.Auth. A store never falls back from one source to another.
@@ -131,6 +138,27 @@ func (o *Options) lookup() (minio.BucketLookupType, error) {
 		return minio.BucketLookupDNS, nil
 	}
 	return 0, errors.New("addressing must be auto, path or virtual_host")
+}
+
+// putOptions returns the options of all uploads.
+func (o *Options) putOptions() (put minio.PutObjectOptions, err error) {
+	// The signature covers the header Content-MD5, which makes a second hash of the data unnecessary.
+	put = minio.PutObjectOptions{DisableContentSha256: true, StorageClass: o.StorageClass}
+	switch {
+	case !isWord(o.StorageClass, "-_") || o.StorageClass == "GLACIER" || o.StorageClass == "DEEP_ARCHIVE":
+		err = errors.New("storage_class must be a class whose objects can be read immediately, such as STANDARD_IA")
+	case !isWord(o.KMSKeyID, "-_:/."):
+		err = errors.New("kms_key_id must be the ID, the alias or the ARN of a key")
+	case o.ServerSideEncryption == "aws:kms":
+		put.ServerSideEncryption, err = encrypt.NewSSEKMS(o.KMSKeyID, nil)
+	case o.KMSKeyID != "":
+		err = errors.New("kms_key_id needs server_side_encryption = aws:kms")
+	case o.ServerSideEncryption == "AES256":
+		put.ServerSideEncryption = encrypt.NewSSE()
+	case o.ServerSideEncryption != "":
+		err = errors.New("server_side_encryption must be AES256 or aws:kms")
+	}
+	return put, err
 }
 
 func (o *Options) tlsConfig(endpoint *url.URL) (*tls.Config, error) {

@@ -7,12 +7,15 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/leveretmq/leveret/archive"
 )
@@ -41,6 +44,10 @@ func TestInvalidOptions(t *testing.T) {
 		"prefix must be":                    func(o *Options) { o.Prefix = "a/../b" },
 		"region must be":                    func(o *Options) { o.Region = "a/b" },
 		"addressing must be":                func(o *Options) { o.Addressing = "dns" },
+		"storage_class must be":             func(o *Options) { o.StorageClass = "GLACIER" },
+		"server_side_encryption must be":    func(o *Options) { o.ServerSideEncryption = "true" },
+		"kms_key_id needs":                  func(o *Options) { o.KMSKeyID = "alias/events" },
+		"kms_key_id must be":                func(o *Options) { o.KMSKeyID = "a b" },
 		"timeout must be":                   func(o *Options) { o.Timeout = -1 },
 		"cacertfile needs":                  func(o *Options) { o.Endpoint, o.CAFile = "http://store.test", "ca.pem" },
 		"cacertfile cannot be read":         func(o *Options) { o.CAFile = t.TempDir() },
@@ -117,6 +124,79 @@ func TestKeyFilesAreReadAgain(t *testing.T) {
 	})
 }
 
+// issueKeys responds as a security token service.
+func issueKeys(w http.ResponseWriter, token string) {
+	fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
+		<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey>
+		<SessionToken>%s</SessionToken><Expiration>%s</Expiration></Credentials>
+		</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
+		testID, testSecret, token, time.Now().Add(time.Hour).Format(time.RFC3339))
+}
+
+// hangingService is a transport without connections that issues keys once, and then never responds.
+type hangingService struct{ requests int }
+
+func (s *hangingService) RoundTrip(r *http.Request) (*http.Response, error) {
+	if s.requests++; s.requests > 1 {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	w := httptest.NewRecorder()
+	issueKeys(w, "session")
+	return w.Result(), nil
+}
+
+func TestValidKeysOutlastTheTokenService(t *testing.T) {
+	clearEnvironment(t)
+	synctest.Test(t, func(t *testing.T) {
+		o := Options{Auth: AuthWebIdentity, AuthEndpoint: "http://sts.test", WebIdentityTokenFile: writeFile(t, "t")}
+		service := &hangingService{}
+		p, err := o.provider(nil, "", &http.Client{Transport: service, Timeout: DefaultTimeout})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := &Store{keys: credentials.New(p), renewing: make(chan struct{}, 1), timeout: DefaultTimeout}
+		start := time.Now()
+		for ; err == nil && time.Since(start) < 2*time.Hour; time.Sleep(time.Second) {
+			err = s.request(t.Context(), "k", func(ctx context.Context, _ *watchdog) error { return ctx.Err() })
+		}
+		wantFailure(t, err, archive.Denied, "security token service")
+		if d := time.Since(start); d.Truncate(time.Minute) != time.Hour || service.requests > 15 {
+			t.Errorf("keys for an hour worked for %v, and the service got %d requests", d, service.requests)
+		}
+	})
+}
+
+func TestRefusedKeysAreRenewed(t *testing.T) {
+	clearEnvironment(t)
+	var count atomic.Int32
+	service := serve(t, func(w http.ResponseWriter, _ *http.Request) { issueKeys(w, fmt.Sprint(count.Add(1))) })
+	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if accept(w, r); r.Header.Get("X-Amz-Security-Token") != "2" {
+			http.Error(w, "<Error><Code>ExpiredToken</Code></Error>", http.StatusBadRequest)
+		}
+	})
+	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL,
+		WebIdentityTokenFile: writeFile(t, testToken)}, server, service)
+	wantFailure(t, put(t, s), archive.Denied, "ExpiredToken")
+	if err := errors.Join(put(t, s), put(t, s)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTokenFileOfAnInstanceUsesTheProxy(t *testing.T) {
+	clearEnvironment(t)
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", writeFile(t, testToken))
+	direct := serve(t, http.NotFound)
+	proxy := serve(t, func(w http.ResponseWriter, _ *http.Request) { issueKeys(w, "session") })
+	s := open(t, Options{Endpoint: direct.URL, Bucket: "events", Auth: AuthInstance, AuthEndpoint: direct.URL},
+		direct, proxy)
+	s.transport.Proxy = func(*http.Request) (*url.URL, error) { return url.Parse(proxy.URL) }
+	if err := s.renewKeys(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestWebIdentity(t *testing.T) {
 	clearEnvironment(t)
 	t.Setenv("AWS_ROLE_ARN", "role")
@@ -128,10 +208,7 @@ func TestWebIdentity(t *testing.T) {
 			fmt.Fprintf(w, "<Error><Code>InvalidIdentityToken</Code><Message>%s</Message></Error>", token)
 			return
 		}
-		fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">`+
-			`<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey>`+
-			`<SessionToken>session</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration></Credentials>`+
-			`</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, testID, testSecret)
+		issueKeys(w, "session")
 	})
 	server := storeFor(t, "session")
 	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL},

@@ -47,8 +47,10 @@ type Store struct {
 	prefix    string // empty, or with a final slash
 	region    string
 	timeout   time.Duration
+	put       *minio.PutObjectOptions
 
 	keys     *credentials.Credentials
+	issued   *issued       // the provider of keys, or nil if they are not temporary
 	renewing chan struct{} // a semaphore that is held while keys are renewed
 }
 
@@ -79,6 +81,11 @@ func newStore(o Options, dial func(ctx context.Context, network, address string)
 	if s.region, err = o.region(endpoint); err != nil {
 		return nil, err
 	}
+	put, err := o.putOptions()
+	if err != nil {
+		return nil, err
+	}
+	s.put = &put
 	lookup, err := o.lookup()
 	if err != nil {
 		return nil, err
@@ -94,6 +101,7 @@ func newStore(o Options, dial func(ctx context.Context, network, address string)
 	if err != nil {
 		return nil, err
 	}
+	s.issued, _ = provider.(*issued)
 	s.keys, s.renewing = credentials.New(provider), make(chan struct{}, 1)
 	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{Creds: s.keys, Region: s.region,
 		Secure: endpoint.Scheme == "https", Transport: s.transport, BucketLookup: lookup, MaxRetries: 1})
@@ -186,9 +194,8 @@ func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]
 	return s.request(ctx, key, func(ctx context.Context, w *watchdog) error {
 		body := &upload{watchdog: w, rest: data}
 		defer body.release()
-		// The signature covers the header Content-MD5, which makes a second hash of the data unnecessary.
 		info, err := s.client.PutObject(ctx, s.bucket, s.prefix+key, body, int64(len(data)),
-			base64.StdEncoding.EncodeToString(sum[:]), "", minio.PutObjectOptions{DisableContentSha256: true})
+			base64.StdEncoding.EncodeToString(sum[:]), "", *s.put)
 		if err == nil && info.ETag == "" { // a web server or a proxy may accept any request, and store nothing
 			return failure(archive.Other, "the response of %s to an upload has no ETag; check that the endpoint is "+
 				"that of an S3 store", s.host)

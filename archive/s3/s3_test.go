@@ -117,6 +117,24 @@ func TestUploadIsSignedWithItsChecksum(t *testing.T) {
 	}
 }
 
+func TestUploadSelectsEncryptionAndStorageClass(t *testing.T) {
+	for _, want := range [][3]string{{}, {"AES256", "", "STANDARD_IA"}, {"aws:kms"}, {"aws:kms", "alias/events"}} {
+		server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			accept(w, r)
+			const sse = "X-Amz-Server-Side-Encryption"
+			h := r.Header
+			if got := [3]string{h.Get(sse), h.Get(sse + "-Aws-Kms-Key-Id"), h.Get("X-Amz-Storage-Class")}; got != want {
+				t.Errorf("got the headers %q, want %q", got, want)
+			}
+		})
+		o := staticOptions(server.URL)
+		o.ServerSideEncryption, o.KMSKeyID, o.StorageClass = want[0], want[1], want[2]
+		if err := put(t, open(t, o, server)); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // The messages of a successful upload leave the local disk.
 func TestUploadToAWebServerFails(t *testing.T) {
 	server := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>Welcome</html>") })
@@ -140,6 +158,9 @@ func TestErrorsNameTheCauseWithoutCredentials(t *testing.T) {
 		{429, "", archive.Throttled, "throttling"},
 		{502, "", archive.Unreachable, "is unavailable (HTTP 502)"},
 		{400, "BadDigest", archive.Other, "arrived corrupt"},
+		{403, "InvalidObjectState", archive.ColdStorage, "storage class"},
+		{400, "KMS.DisabledException", archive.Other, "KMS key (HTTP 400 KMS.DisabledException)"},
+		{503, "KMS.ThrottlingException", archive.Throttled, "throttling"},
 		{418, "", archive.Other, "(HTTP 418)"},
 	} {
 		t.Run(fmt.Sprint(c.status, c.code), func(t *testing.T) {

@@ -40,6 +40,9 @@ func objectStoreKeys(stores *[]ObjectStore) (all []key) {
 	add("addressing", func(o *s3.Options) setter { return nonEmptyString(&o.Addressing) })
 	add("cacertfile", func(o *s3.Options) setter { return nonEmptyString(&o.CAFile) })
 	add("timeout", func(o *s3.Options) setter { return storeTimeout(&o.Timeout) })
+	add("server_side_encryption", func(o *s3.Options) setter { return nonEmptyString(&o.ServerSideEncryption) })
+	add("kms_key_id", func(o *s3.Options) setter { return nonEmptyString(&o.KMSKeyID) })
+	add("storage_class", func(o *s3.Options) setter { return nonEmptyString(&o.StorageClass) })
 	add("auth", func(o *s3.Options) setter { return nonEmptyString(&o.Auth) })
 	add("auth_endpoint", func(o *s3.Options) setter { return nonEmptyString(&o.AuthEndpoint) })
 	add("access_key_id", func(o *s3.Options) setter { return nonEmptyString(&o.AccessKeyID) })
@@ -82,7 +85,8 @@ func (o *Options) objectStoreValues() Values {
 		}
 		s := store.options
 		all[store.Name] = Values{"endpoint": s.Endpoint, "bucket": s.Bucket, "prefix": s.Prefix, "region": s.Region,
-			"addressing": s.Addressing, "cacertfile": s.CAFile, "auth": s.Auth}
+			"addressing": s.Addressing, "cacertfile": s.CAFile, "auth": s.Auth, "storage_class": s.StorageClass,
+			"server_side_encryption": s.ServerSideEncryption, "kms_key_id": s.KMSKeyID}
 	}
 	return all
 }
