@@ -14,17 +14,18 @@
 //     before it begins. It therefore knows all uploads of its own and earlier epochs, and all descriptors
 //     that earlier epochs will ever commit. It deletes such an object only if no committed or pending
 //     descriptor names it, which stays correct after it is deposed. Any other object comes from a copy of
-//     the stream, such as a cloned disk. It makes the archive read-only, and is deleted only once an
-//     operator has resumed the archive.
+//     the stream, such as a cloned disk. It makes the archive read-only, and is deleted only if the
+//     operator who resumes the archive asks for that.
 //  4. The metadata has the stream's archive ID and the store before the first upload to that store, so
-//     the deletion of the stream leaves a tombstone for all its objects.
+//     the deletion of the stream leaves a tombstone for all objects below its current prefix.
 //  5. The range of an exported file is committed before the file is written, so every leader writes the
 //     same offsets under its key.
 //  6. A read returns the requested offset or an error. It never skips.
+//  7. The export passes an offset only in the commit that records its file or counts it as missed.
 //
 // # Goroutines and locks
 //
-// Each archived stream has one goroutine per job, so an unreachable store delays neither retention nor
+// Each archived stream has one goroutine per job, so an unreachable store does not delay
 // the other store. Node.Close waits for all goroutines. The queue calls a streamArchive with its mutex
 // held, so no mutex of this package is held while waiting for the queue.
 //
@@ -41,6 +42,7 @@
 //	read.go, cache.go reads
 //	export.go         exports; export_format.go has the interface to package archive/export
 //	sweep.go          the deletion of objects; tombstone.go deletes those of deleted streams
+//	resume.go         the end of the read-only mode
 //	status.go         statistics
 //
 // This package is not part of Leveret's Go API, except for ObjectStore; see package server.

@@ -20,6 +20,10 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 	if policy.Export == "" {
 		return untilWoken, nil
 	}
+	from := s.export.next()
+	if start := a.store.Status().Start; (start > from || !s.hasExport) && a.invalid == nil && a.n.meta.Upgraded() {
+		return again, a.skipTo(start) // needs no store, so a gap shows during the outage that causes it
+	}
 	b, err := a.n.bucket(policy.Export)
 	if err != nil {
 		return 0, err
@@ -27,7 +31,6 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 	if a.n.opt.Export == nil {
 		return 0, errors.New("this node has no export format")
 	}
-	from := max(s.export.End, a.store.Status().Start)
 	to, wait := a.due(policy.SegmentAge)
 	if s.export.Planned == nil && from >= to {
 		return wait, nil
@@ -50,25 +53,82 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 		if err := e.encodeNew(buf, from, to); err != nil {
 			return err
 		}
-		if err := a.commitExport(exportState{End: s.export.End, Planned: e.plan}); err != nil {
+		if err := a.skipTo(e.plan.First); err != nil {
+			return err
+		}
+		if err := e.commitPlan(); err != nil {
 			return err
 		}
 		return b.put(a.ctx, OpExport, e.key(), buf.Bytes())
 	}); err != nil || e.plan == nil {
 		return again, err
 	}
-	return again, a.commitExport(exportState{End: e.plan.End})
+	return again, a.editExport(gap{e.plan.First, e.plan.End, e.plan.Lacks}, func(s *exportState) {
+		s.End, s.Planned = e.plan.End, nil
+	})
 }
 
-func (a *streamArchive) commitExport(s exportState) error {
-	if err := a.commit(encodeValue(exportKey, s)); err != nil {
+// gap says how many messages of a range of offsets will never be exported.
+type gap struct{ first, end, count uint64 }
+
+// skipTo begins the export at offset, or accounts for the messages below offset that it has not reached.
+func (a *streamArchive) skipTo(offset uint64) error {
+	var missed gap
+	if _, s := a.snapshot(); s.hasExport {
+		from := s.export.next()
+		if from >= offset {
+			return nil
+		}
+		missed = gap{from, offset, offset - from}
+	}
+	return a.editExport(missed, func(s *exportState) { s.Skipped = offset })
+}
+
+// editExport commits a change of the export's progress together with the gap that it leaves; see invariant 7.
+// Only the export job calls it.
+func (a *streamArchive) editExport(missed gap, edit func(*exportState)) error {
+	_, s := a.snapshot()
+	if edit(&s.export); missed.count > 0 {
+		s.export.Missed, s.export.MissedAt = s.export.Missed+missed.count, a.n.clock.Now().UnixMilli()
+	}
+	if err := a.commit(encodeValue(exportKey, s.export)); err != nil {
 		return err
 	}
+	a.reportGap(missed, "retention or a client has removed them, or they are corrupt")
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.export = s
+	a.export, a.hasExport = s.export, true
 	a.Wake()
 	return nil
+}
+
+func (a *streamArchive) reportGap(missed gap, cause string) {
+	if missed.count > 0 {
+		a.n.exportMissed.Add(missed.count)
+		a.n.opt.Logger.Warn("messages are missing from a stream's export; run leveret doctor for the fix",
+			"vhost", a.name.VHost, "stream", a.name.Stream, "messages", missed.count, "first_offset", missed.first,
+			"last_offset", missed.end-1, "cause", cause)
+	}
+}
+
+// reportDeletion reports the messages below end that were not exported, if the leadership has ended with err
+// because the stream is deleted. They include those of a file whose upload was not confirmed.
+func (a *streamArchive) reportDeletion(err error, start, end uint64) {
+	policy, s := a.snapshot()
+	if s.hasExport {
+		start = s.export.next()
+	}
+	missed := gap{start, end, end - min(start, end)}
+	if p := s.export.Planned; p != nil {
+		missed.first, missed.count = p.First, missed.count+p.End-p.First
+	}
+	// A replica ends its leadership without saying why.
+	if policy.Export == "" || missed.count == 0 || !errors.Is(err, stream.ErrDeleted) && a.n.meta.Exists(a.id) {
+		return
+	}
+	a.reportGap(missed, "the stream was deleted")
+	a.n.deletedGap.Store(&ExportGap{VHost: a.name.VHost, Stream: a.name.Stream, Messages: s.export.Missed + missed.count,
+		Time: a.n.clock.Now()})
 }
 
 // export is one attempt to write a file.
@@ -89,6 +149,20 @@ func (e *export) file() ExportFile {
 
 func (e *export) key() string { return e.a.n.opt.Export.Key(e.file()) }
 
+func (e *export) commitPlan() error {
+	return e.a.editExport(gap{}, func(s *exportState) { s.Planned = e.plan })
+}
+
+// intact returns how many messages of p are not lost to corruption.
+func intact(p stream.Page) (count uint64) {
+	for b := range p.Batches() {
+		if b.Format != stream.FormatLost {
+			count += uint64(b.Count)
+		}
+	}
+	return count
+}
+
 // encodeNew encodes the messages from the offset from on, and sets e.plan to their range. The file ends
 // at to, when it is full, or before the first message of another day.
 func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
@@ -108,6 +182,7 @@ func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
 		if err := encoder.Encode(sameDay); err != nil {
 			return err
 		}
+		e.plan.Lacks += sameDay.End - p.Offset - intact(sameDay)
 		e.plan.End, input = sameDay.End, input+len(p.Data)
 		if sameDay.End < p.End || !e.a.retains(p.End, to) || input >= maxExportInput || buf.Len() >= objectBytes {
 			break
@@ -133,7 +208,7 @@ func endOfDay(p stream.Page, ms int64) uint64 {
 // an earlier attempt has written is better, and stays.
 func (e *export) repeat(buf *bytes.Buffer) error {
 	encoder := e.a.n.opt.Export.NewEncoder(buf, e.file())
-	next, complete, empty := e.plan.First, true, true
+	next, written := e.plan.First, uint64(0)
 	for next < e.plan.End && e.a.store.Status().Start < e.plan.End {
 		p, err := e.a.store.Next(e.a.ctx, next, &e.scratch)
 		if err != nil {
@@ -146,17 +221,36 @@ func (e *export) repeat(buf *bytes.Buffer) error {
 		if err := encoder.Encode(p); err != nil {
 			return err
 		}
-		next, complete, empty = p.End, complete && p.Offset <= next, false
+		next, written = p.End, written+intact(p)
 	}
-	if err := encoder.Close(); err != nil || empty {
+	if err := encoder.Close(); err != nil {
 		return err
 	}
-	if !complete || next < e.plan.End {
-		exists := false
-		err := e.b.list(e.a.ctx, OpExport, e.key(), func(string) { exists = true })
-		if err != nil || exists {
+	if lacks := e.plan.End - min(e.plan.First+written, e.plan.End); lacks > e.plan.Lacks {
+		// Credentials that may only write must not stop the export at a file of which nothing is left.
+		if exists, err := e.exists(); exists || err != nil && (written > 0 || CauseOf(err) != Denied) {
+			return err
+		}
+		e.plan = new(*e.plan) // snapshots share the old one
+		e.plan.Lacks = lacks
+		if err := e.commitPlan(); err != nil {
 			return err
 		}
 	}
-	return e.b.put(e.a.ctx, OpExport, e.key(), buf.Bytes())
+	if written == 0 {
+		return nil
+	}
+	err := e.b.put(e.a.ctx, OpExport, e.key(), buf.Bytes())
+	if err != nil && CauseOf(err) != Unreachable && CauseOf(err) != Throttled {
+		if exists, _ := e.exists(); exists { // a write-once bucket refuses to replace an earlier attempt
+			return nil
+		}
+	}
+	return err
+}
+
+func (e *export) exists() (exists bool, err error) {
+	key := e.key()
+	err = e.b.list(e.a.ctx, OpExport, key, func(found string) { exists = exists || found == key })
+	return exists, err
 }

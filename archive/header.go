@@ -4,6 +4,8 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"slices"
+	"strings"
+	"time"
 )
 
 // maxRecordedEpochs bounds header.Uploads.
@@ -13,13 +15,26 @@ const maxRecordedEpochs = 32
 // Its slices are never overwritten, so a copy is a snapshot.
 type header struct {
 	// ID is random, because queue IDs repeat after a reset, and cluster IDs are copied with definitions.
+	// It changes when the stream leaves its prefix to a copy; see takeOver.
 	ID     string   `json:"id"`
 	Epoch  uint64   `json:"epoch"`
 	Stores []string `json:"stores,omitempty"` // all that may have objects of the stream
 	// Uploads has the last upload of each of the latest epochs that have begun one, oldest first.
 	Uploads []uploadID `json:"uploads,omitempty"`
-	// Resumed is the Metadata.Resumed of the last time that the stream took over all objects of its prefix.
-	Resumed string `json:"resumed,omitempty"`
+	// Resumed is the last Metadata.Resumed that the stream has acted on.
+	Resumed Resumption `json:"resumed,omitempty"`
+	// PolicyRemoved is since when the stream has objects but no policy key archive, in Unix milliseconds, or 0.
+	PolicyRemoved int64 `json:"policy_removed,omitempty"`
+}
+
+// retentionResumes returns the end of the pause of policyGrace, or a time long ago.
+func (h *header) retentionResumes() time.Time {
+	return time.UnixMilli(h.PolicyRemoved).Add(policyGrace)
+}
+
+// hasLeft reports whether an object is below a former prefix of the stream, which no sweep lists.
+func (h *header) hasLeft(d *descriptor) bool {
+	return !strings.HasPrefix(d.Key, Location{ID: h.ID}.Prefix())
 }
 
 // uploadID identifies one attempt to upload an object, and is a part of the object's key.

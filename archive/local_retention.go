@@ -18,15 +18,15 @@ func (a *streamArchive) retainLocally() (time.Duration, error) {
 		return untilWoken, nil
 	}
 	from := a.store.Status().LocalStart
-	maxBytes, before := policy.Local.At(a.n.clock.Now())
-	expired, oldest := a.store.Expired(maxBytes, before)
+	cutoff := policy.Local.At(a.n.clock.Now())
+	expired, oldest := a.store.Expired(cutoff)
 	archived, _ := s.objects.gap(from)
 	to := min(expired, archived)
 	if policy.Export != "" {
 		to = min(to, s.export.End)
 	}
 	if to <= from {
-		return untilExpiry(oldest, before), nil
+		return untilExpiry(oldest, cutoff.Before), nil
 	}
 	if wait, ok := a.mayWrite(); !ok { // the objects may belong to another cluster, which may delete them
 		return wait, nil

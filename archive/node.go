@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -40,11 +41,13 @@ type Metadata interface {
 	// ReadOnly reports whether the archive awaits an operator, because another cluster may be using it.
 	ReadOnly() bool
 	// Suspend makes the archive read-only for the whole cluster, unless Resumed has changed from resumed.
-	Suspend(ctx context.Context, resumed string) error
+	Suspend(ctx context.Context, resumed Resumption) error
 	// Resumed returns a value that changes each time an operator ends the read-only mode.
-	Resumed() string
+	Resumed() Resumption
 	// Upgraded reports whether all nodes know the archive.
 	Upgraded() bool
+	// Exists reports whether the stream with this queue ID is not deleted.
+	Exists(id uint64) bool
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.
 	Register(ctx context.Context, id uint64, l Location) error
 	// Tombstones returns the IDs of the deleted streams that have locations, and whether this node is
@@ -58,16 +61,18 @@ type Metadata interface {
 // Node archives and exports the streams that this node hosts or leads. It implements stream.Archiver.
 type Node struct {
 	// These fields are immutable.
-	opt      Options
-	meta     Metadata
-	clock    Clock
-	buckets  map[string]*bucket
-	ctx      context.Context // ends at Close
-	cancel   context.CancelFunc
-	deletion chan struct{} // signals a new tombstone
+	opt     Options
+	meta    Metadata
+	clock   Clock
+	buckets map[string]*bucket
+	ctx     context.Context // ends at Close
+	cancel  context.CancelFunc
+	changed chan struct{} // see MetadataChanged
 
-	cache   cache
-	running sync.WaitGroup
+	cache        cache
+	running      sync.WaitGroup
+	exportMissed atomic.Uint64
+	deletedGap   atomic.Pointer[ExportGap]
 
 	mu      sync.Mutex // guards streams, and orders running.Go before the end of ctx
 	streams map[*streamArchive]bool
@@ -75,7 +80,7 @@ type Node struct {
 
 // New returns a Node. It starts no goroutine before Start or Open.
 func New(o Options, meta Metadata, clock Clock) *Node {
-	n := &Node{opt: o, meta: meta, clock: clock, buckets: map[string]*bucket{}, deletion: make(chan struct{}, 1),
+	n := &Node{opt: o, meta: meta, clock: clock, buckets: map[string]*bucket{}, changed: make(chan struct{}, 1),
 		streams: map[*streamArchive]bool{}}
 	if o.Logger == nil {
 		n.opt.Logger = slog.New(slog.DiscardHandler)
@@ -87,10 +92,10 @@ func New(o Options, meta Metadata, clock Clock) *Node {
 	return n
 }
 
-// Start begins to delete the objects of deleted streams.
+// Start begins to delete the objects of deleted streams, and to tell streams when the archive is resumed.
 func (n *Node) Start() {
 	if len(n.buckets) > 0 {
-		n.spawn(n.sweepTombstones)
+		n.spawn(n.watchMetadata)
 	}
 }
 
@@ -163,7 +168,8 @@ func (n *Node) Stream(id uint64) (StreamStatus, bool) {
 // Stats returns the node's statistics.
 func (n *Node) Stats() Stats {
 	deleted, _ := n.meta.Tombstones()
-	s := Stats{ReadOnly: n.meta.ReadOnly(), DeletedStreams: len(deleted)}
+	s := Stats{ReadOnly: n.meta.ReadOnly(), DeletedStreams: len(deleted), ExportMissed: n.exportMissed.Load(),
+		DeletedGap: n.deletedGap.Load().ifRecent(n.clock.Now())}
 	s.CacheBytes, s.CacheHits, s.CacheMisses = n.cache.stats()
 	for _, name := range slices.Sorted(maps.Keys(n.buckets)) {
 		s.Stores = append(s.Stores, n.buckets[name].snapshot())

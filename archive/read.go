@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -64,7 +65,7 @@ func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (s
 	_, s := a.snapshot()
 	at := s.objects.from(offset).firstBlock(func(b block) bool { return b.End > offset })
 	if at.first() > offset {
-		return stream.Page{}, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", offset)})
+		return stream.Page{}, a.readError(ctx, offset, errNoObject(offset))
 	}
 	b, err := a.n.download(at.key())
 	if err == nil {
@@ -75,7 +76,7 @@ func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (s
 		err = a.n.cache.wait(ctx, b)
 	}
 	if err != nil {
-		return stream.Page{}, a.readError(ctx, err)
+		return stream.Page{}, a.readError(ctx, offset, err)
 	}
 	a.report(OpRead, nil)
 	i := sort.Search(len(b.chunks), func(i int) bool { return b.chunks[i].End > offset })
@@ -94,9 +95,9 @@ func (a *streamArchive) OffsetAtTime(ctx context.Context, ms int64, from, to uin
 	at, previousEnd := s.objects.searchTime(ms, from)
 	switch {
 	case s.objects.end() < to: // this node's leadership is over, or the descriptors are lost
-		return 0, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", to-1)})
+		return 0, a.readError(ctx, to-1, errNoObject(to-1))
 	case len(at.objects) > 0 && at.i == 0 && previousEnd < min(at.first(), to): // the message may be in that gap
-		return 0, a.readError(ctx, &Error{NotFound, fmt.Errorf("no object holds offset %d", previousEnd)})
+		return 0, a.readError(ctx, previousEnd, errNoObject(previousEnd))
 	case at.first() >= to:
 		return to, nil
 	}
@@ -105,7 +106,7 @@ func (a *streamArchive) OffsetAtTime(ctx context.Context, ms int64, from, to uin
 		err = a.n.cache.wait(ctx, b)
 	}
 	if err != nil {
-		return 0, a.readError(ctx, err)
+		return 0, a.readError(ctx, max(at.first(), from), err)
 	}
 	a.n.finish(b) // a search in many partitions must not take a turn for each
 	for _, p := range b.chunks {
@@ -118,15 +119,52 @@ func (a *streamArchive) OffsetAtTime(ctx context.Context, ms int64, from, to uin
 	return max(at.first(), from), nil // the block has only lost messages
 }
 
+func errNoObject(offset uint64) error {
+	return &Error{NotFound, fmt.Errorf("no object holds offset %d", offset)}
+}
+
 // readError records a failed read, and returns the error for the reader. It does not wrap the cause, so
 // that no reader takes it for its own timeout or for a corruption that may be skipped.
-func (a *streamArchive) readError(ctx context.Context, err error) error {
+func (a *streamArchive) readError(ctx context.Context, offset uint64, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case a.ctx.Err() != nil:
 		return stream.ErrUnavailable
 	}
+	a.mu.Lock()
+	a.unreadable = offset
+	a.mu.Unlock()
 	a.report(OpRead, err)
 	return fmt.Errorf("%w: %v", stream.ErrArchive, err)
+}
+
+// corruptRereadInterval is longer than maxBackoff, because each attempt downloads a whole block.
+const corruptRereadInterval = 10 * time.Minute
+
+// reread is the step that repeats the last failed read, so that the failure ends with its cause even if the
+// reader has left.
+func (a *streamArchive) reread() (time.Duration, error) {
+	a.mu.Lock()
+	f, offset, s := a.failures[OpRead], a.unreadable, a.state
+	a.mu.Unlock()
+	now := a.n.clock.Now()
+	switch {
+	case f == nil:
+		return untilWoken, nil
+	case offset < a.store.Status().Start:
+		a.report(OpRead, nil)
+		return again, nil
+	case now.Before(a.rereadAt):
+		return a.rereadAt.Sub(now), nil
+	}
+	if a.rereadAt = now.Add(maxBackoff); f.Cause == Corrupt {
+		a.rereadAt = now.Add(corruptRereadInterval)
+	}
+	_, err := a.Read(a.ctx, offset, new([]byte)) // reports its result
+	objects := s.objects.from(offset)
+	if err != nil && f.Cause == NotFound && len(objects) > 0 && (a.n.meta.ReadOnly() || s.header.hasLeft(objects[0])) {
+		_ = a.skipDeleted() // the read's failure stays, and causes another attempt
+	}
+	return again, nil
 }

@@ -2,11 +2,22 @@ package archive
 
 import (
 	"cmp"
+	"math"
 	"time"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
-// maxRetentionWait keeps the sum of a time and an age limit from overflowing.
-const maxRetentionWait = 365 * 24 * time.Hour
+const (
+	// maxRetentionWait keeps the sum of a time and an age limit from overflowing.
+	maxRetentionWait = 365 * 24 * time.Hour
+	// storeGrace is how long total retention waits for a store. A small limit expires a segment at the moment
+	// at which it becomes due, so without a wait no store would be fast enough.
+	storeGrace = 5 * time.Minute
+	// policyGrace is how long total retention pauses when a stream with objects loses the policy key archive.
+	// The limits that apply then were usually meant for the disk, and would delete the archive.
+	policyGrace = 24 * time.Hour
+)
 
 // untilExpiry returns how long it takes until the time oldest, which may be 0 for none, is below before.
 func untilExpiry(oldest, before int64) time.Duration {
@@ -16,27 +27,109 @@ func untilExpiry(oldest, before int64) time.Duration {
 	return time.Duration(max(min(oldest-before+1, maxRetentionWait.Milliseconds()), 1)) * time.Millisecond
 }
 
-// retain is the step that applies total retention. It makes no requests, so no store can delay it.
+// retain is the step that applies total retention. It makes no requests, so a store delays it only as
+// awaitStores decides.
 func (a *streamArchive) retain() (time.Duration, error) {
-	policy, _ := a.snapshot()
-	start := a.store.Status().Start
-	maxBytes, before := policy.Total.At(a.n.clock.Now())
-	first, oldest := a.Expired(maxBytes, before)
+	policy, s := a.snapshot()
+	start, now := a.store.Status().Start, a.n.clock.Now()
+	if removed := policy.Archive == "" && s.objects.end() > start; removed != (s.header.PolicyRemoved != 0) {
+		return again, a.recordPolicy(removed, now)
+	}
+	if left := s.header.retentionResumes().Sub(now); left > 0 {
+		a.setFull(false)
+		return left, nil
+	}
+	cutoff := policy.Total.At(now)
+	expired, oldest := a.Expired(cutoff)
+	first, wait := a.awaitStores(policy, s, start, expired)
 	switch {
 	case first > start:
 		return again, a.call(func(done func(error)) { a.leader.Retain(first, first, done) })
+	case first < expired:
+		return wait, nil
 	case policy.Total.MaxAge > 0:
-		return untilExpiry(oldest, before), nil
+		return untilExpiry(oldest, cutoff.Before), nil
 	}
 	return untilWoken, nil
 }
 
+// recordPolicy begins or ends the pause of policyGrace. Its start is committed, so that a new leader neither
+// shortens nor extends it.
+func (a *streamArchive) recordPolicy(removed bool, now time.Time) error {
+	var since int64
+	if removed {
+		since = now.UnixMilli()
+		a.n.opt.Logger.Warn("no policy sets archive for a stream with archived messages, so its retention pauses; "+
+			"restore the policy, or the stream's current limits will apply to its archive",
+			"vhost", a.name.VHost, "stream", a.name.Stream, "until", now.Add(policyGrace))
+	}
+	if a.invalid != nil { // the stored header must not change
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.header.PolicyRemoved = since
+		return nil
+	}
+	_, err := a.editHeader(func(h *header) { h.PolicyRemoved = since })
+	return err
+}
+
+// awaitStores returns the offset below which the expired messages, from start to expired, may be removed now,
+// and how long the others wait. It also decides whether the stream is full.
+func (a *streamArchive) awaitStores(policy stream.ArchivePolicy, s state, start, expired uint64) (first uint64,
+	wait time.Duration) {
+	first = expired
+	if policy.Export != "" {
+		first = min(first, max(s.export.End, start))
+	}
+	if policy.Archive != "" && policy.RejectPublish {
+		archived, _ := s.objects.gap(a.store.Status().LocalStart)
+		first = min(first, archived)
+	}
+	if first == expired {
+		a.awaited = 0
+		a.setFull(false)
+		return first, untilWoken
+	}
+	now := a.n.clock.Now()
+	if first >= a.awaited {
+		a.awaited, a.awaitedUntil = expired, now.Add(storeGrace)
+	}
+	if wait = a.awaitedUntil.Sub(now); wait <= 0 {
+		if wait = untilWoken; !policy.RejectPublish {
+			first = min(expired, a.awaited)
+		}
+	}
+	bySize := policy.Total.At(now)
+	bySize.Before = math.MinInt64 // refusing publishes makes no message younger
+	needed, _ := a.Expired(bySize)
+	a.setFull(policy.RejectPublish && needed > first && (wait == untilWoken || a.cannotWrite()))
+	return first, wait
+}
+
+// cannotWrite reports whether the last upload or export has failed, or none may begin.
+func (a *streamArchive) cannotWrite() bool {
+	a.mu.Lock()
+	failing := a.failures[OpUpload] != nil || a.failures[OpExport] != nil
+	a.mu.Unlock()
+	return failing || !a.n.writable()
+}
+
+func (a *streamArchive) setFull(full bool) {
+	if was := a.full.Swap(full); full && !was {
+		a.n.opt.Logger.Warn("a stream at its size limit refuses publishes until its oldest messages are archived "+
+			"and exported; run leveret doctor for the cause", "vhost", a.name.VHost, "stream", a.name.Stream)
+	}
+}
+
+// Full implements stream.Archive.
+func (a *streamArchive) Full() bool { return a.full.Load() }
+
 // Expired implements stream.Archive. An object counts towards the size only once none of its messages
 // is in a local segment, so no message counts twice.
-func (a *streamArchive) Expired(maxBytes, before int64) (first uint64, oldest int64) {
+func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
 	status := a.store.Status()
 	oldestSegment, _ := a.store.EndSegments()
-	expired, oldest := a.store.Expired(maxBytes, before)
+	expired, oldest := a.store.Expired(c)
 	if expired > a.store.Status().LocalStart { // the local messages alone exceed a limit
 		return expired, oldest
 	}
@@ -54,7 +147,7 @@ func (a *streamArchive) Expired(maxBytes, before int64) (first uint64, oldest in
 		if first >= status.LocalStart {
 			break
 		}
-		if last.Newest >= before && (bytes <= maxBytes || last.End > remoteOnly) {
+		if last.Newest >= c.Before && (c.Keeps(bytes, last.Limit) || last.End > remoteOnly) {
 			return first, min(last.Newest, cmp.Or(oldest, last.Newest))
 		}
 		first, bytes = min(last.End, status.LocalStart), bytes-last.Limit

@@ -23,14 +23,28 @@ const (
 type exportState struct {
 	End     uint64       `json:"end"` // the offset after the last exported message
 	Planned *plannedFile `json:"planned,omitempty"`
+	// Skipped is the offset below which every message is exported, planned, counted in Missed, or was removed
+	// before the export began.
+	Skipped  uint64 `json:"skipped,omitempty"`
+	Missed   uint64 `json:"missed,omitempty"`
+	MissedAt int64  `json:"missed_at,omitempty"` // when Missed last rose, in Unix milliseconds
+}
+
+// next returns the first offset that is not accounted for.
+func (s exportState) next() uint64 {
+	if s.Planned != nil {
+		return max(s.Planned.End, s.Skipped)
+	}
+	return max(s.End, s.Skipped)
 }
 
 // plannedFile is a file that may or may not have been written.
 type plannedFile struct {
 	First uint64 `json:"first"`
 	End   uint64 `json:"end"`
-	Time  int64  `json:"time"`  // of the first message, in Unix milliseconds
-	Epoch uint64 `json:"epoch"` // of the leader that has planned the file
+	Time  int64  `json:"time"`            // of the first message, in Unix milliseconds
+	Epoch uint64 `json:"epoch"`           // of the leader that has planned the file
+	Lacks uint64 `json:"lacks,omitempty"` // how many messages of the range the last attempt could not read
 }
 
 // descriptor names an object, and is its index. It is immutable once the object is complete.
@@ -119,9 +133,10 @@ func (c catalog) with(d *descriptor) catalog {
 
 // state holds the committed values of a stream.
 type state struct {
-	header  header
-	export  exportState
-	objects catalog
+	header    header
+	export    exportState
+	hasExport bool // the export has begun
+	objects   catalog
 }
 
 // decodeState returns all values that are valid, and an error if there are others.
@@ -132,7 +147,7 @@ func decodeState(values []stream.Value) (s state, invalid error) {
 		case v.Key == headerKey:
 			err = json.Unmarshal(v.Data, &s.header)
 		case v.Key == exportKey:
-			err = json.Unmarshal(v.Data, &s.export)
+			s.hasExport, err = true, json.Unmarshal(v.Data, &s.export)
 		case strings.HasPrefix(v.Key, descriptorPrefix):
 			d := new(descriptor)
 			if err = json.Unmarshal(v.Data, d); err == nil && !d.valid() {

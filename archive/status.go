@@ -1,5 +1,11 @@
 package archive
 
+import (
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
 // StreamStatus describes the archive and the export of a stream. Only the stream's leader has it.
 type StreamStatus struct {
 	VHost, Name string
@@ -17,6 +23,31 @@ type StreamStatus struct {
 	ArchiveBacklog, ExportBacklog uint64
 	ReadOnly                      bool      // see Stats.ReadOnly
 	Failures                      []Failure // at most one for each Operation
+
+	ExportMissed uint64     // the messages that the export will always lack
+	ExportGap    *ExportGap // nil unless ExportMissed has risen within gapReportPeriod
+	Full         bool       // see stream.Archive
+	Argument     stream.ArgumentLimit
+	// RetentionResumes is zero unless retention would remove messages, but pauses after the removal of a policy.
+	RetentionResumes time.Time
+}
+
+// ExportGap describes the messages that are missing from the export of a stream.
+type ExportGap struct {
+	VHost, Stream string
+	Messages      uint64
+	Time          time.Time // of the last loss
+}
+
+// gapReportPeriod is how long a status has a gap. Nothing can fill a gap, so its report must end by itself.
+const gapReportPeriod = 24 * time.Hour
+
+// ifRecent returns g, or nil if g is nil or too old to report.
+func (g *ExportGap) ifRecent(now time.Time) *ExportGap {
+	if g == nil || now.Sub(g.Time) >= gapReportPeriod {
+		return nil
+	}
+	return g
 }
 
 // Stats is a snapshot of a node's archive. The counters start at 0 when the node starts.
@@ -29,6 +60,9 @@ type Stats struct {
 	DeletedStreams         int
 	CacheBytes             int64 // at most CacheBytes, unless a single message is larger
 	CacheHits, CacheMisses uint64
+	ExportMissed           uint64 // the messages that exports have missed
+	// DeletedGap is that of the last stream that was deleted before its export, within gapReportPeriod, or nil.
+	DeletedGap *ExportGap
 }
 
 // StoreStats has the counters of one store.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/stream"
@@ -57,27 +58,36 @@ type streamArchive struct {
 	hasEpoch bool // state.header has the epoch of this leadership; guarded by claiming
 
 	// Only the upload job uses these fields.
-	registered map[string]bool // the stores that the metadata has
-	maxObjects int             // the number of objects at which the stream has refused another, or 0
+	registered map[Location]bool // those that the metadata has
+	maxObjects int               // the number of objects at which the stream has refused another, or 0
 
-	// listAt says when each store is next listed. It lacks those that have not been swept successfully.
-	// Only the sweep job uses it.
-	listAt map[string]time.Time
+	// Only the sweep job uses these fields. listAt says when each store is next listed, and lacks those that
+	// have not been swept successfully.
+	listAt          map[string]time.Time
+	failedTakeovers int
+
+	// Only the retention job changes these fields. It waits until the stores have the offsets below awaited.
+	awaited      uint64
+	awaitedUntil time.Time
+	full         atomic.Bool
+
+	rereadAt time.Time // only the job reread uses it
 
 	mu     sync.Mutex // guards the fields below; taken after the queue's mutex
 	policy stream.ArchivePolicy
 	state
-	writeAt   time.Time // see mayWrite
-	uploading string    // the key of the object whose descriptor may be about to be committed
-	failures  map[Operation]*Failure
-	loggedAt  map[Operation]time.Time
+	writeAt    time.Time // see mayWrite
+	uploading  string    // the key of the object whose descriptor may be about to be committed
+	unreadable uint64    // the offset of the last read that has failed
+	failures   map[Operation]*Failure
+	loggedAt   map[Operation]time.Time
 }
 
 // Open implements stream.Archiver.
 func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, values []stream.Value,
 	policy stream.ArchivePolicy) stream.Archive {
 	a := &streamArchive{n: n, id: id, name: name, leader: leader, store: leader.Store(), policy: policy,
-		registered: map[string]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
+		registered: map[Location]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
 	a.claiming, a.listAt = make(chan struct{}, 1), map[string]time.Time{}
 	a.state, a.invalid = decodeState(values)
 	if len(a.header.Stores) > 0 {
@@ -85,7 +95,7 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 	}
 	a.ctx, a.cancel = context.WithCancel(n.ctx)
 	a.jobs = []job{{op: OpUpload, step: a.upload}, {op: OpExport, step: a.exportFile}, {op: OpSweep, step: a.sweep},
-		{op: opRetain, step: a.retain}, {op: OpCheck, step: a.retainLocally}}
+		{op: opInternal, step: a.retain}, {op: OpCheck, step: a.retainLocally}, {op: opInternal, step: a.reread}}
 	for i := range a.jobs {
 		a.jobs[i].woken, a.jobs[i].reconfigured = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
@@ -110,12 +120,14 @@ func (a *streamArchive) recoverFirst() {
 	}
 }
 
-// opRetain fails only when the leadership ends, so it never appears in a Failure.
-const opRetain Operation = "retain"
+// opInternal fails only when the leadership ends, so it never appears in a Failure.
+const opInternal Operation = "internal"
 
 // Ended implements stream.Events.
-func (a *streamArchive) Ended(error) {
+func (a *streamArchive) Ended(err error) {
 	a.cancel()
+	local := a.store.Status()
+	a.n.spawn(func() { a.reportDeletion(err, local.Start, local.End) })
 	a.store.DetachArchive(a)
 	a.n.mu.Lock()
 	defer a.n.mu.Unlock()
@@ -187,8 +199,9 @@ func (a *streamArchive) await(j job, limit time.Duration) {
 func (a *streamArchive) mayWrite() (wait time.Duration, ok bool) {
 	a.mu.Lock()
 	wait = a.writeAt.Sub(a.n.clock.Now()) // before the read-only mode, which the listing may turn on
+	h := a.header
 	a.mu.Unlock()
-	if !a.n.writable() {
+	if !a.n.writable() || h.mustTakeOver(a.n.meta.Resumed()) {
 		return untilWritable, false
 	}
 	return wait, wait <= 0
@@ -221,6 +234,9 @@ func (a *streamArchive) report(op Operation, err error) {
 		a.loggedAt[op] = time.Now()
 	}
 	a.mu.Unlock()
+	if previous == nil {
+		a.Wake() // retain and reread depend on the failures
+	}
 	if logs {
 		a.n.opt.Logger.Error(consequences[op], "vhost", a.name.VHost, "stream", a.name.Stream, "store", f.Store,
 			"cause", f.Cause, "err", err)
@@ -297,7 +313,15 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 	local := a.store.Status()
 	status := StreamStatus{VHost: a.name.VHost, Name: a.name.Stream, Archive: policy.Archive, Export: policy.Export,
 		Start: local.Start, LocalStart: local.LocalStart, ArchivedEnd: s.objects.end(), ExportedEnd: s.export.End,
-		ReadOnly: a.n.meta.ReadOnly()}
+		ReadOnly: a.n.meta.ReadOnly(), ExportMissed: s.export.Missed, Full: a.Full(), Argument: policy.Argument}
+	now := a.n.clock.Now()
+	status.ExportGap = (&ExportGap{VHost: a.name.VHost, Stream: a.name.Stream, Messages: s.export.Missed,
+		Time: time.UnixMilli(s.export.MissedAt)}).ifRecent(now)
+	if at := s.header.retentionResumes(); at.After(now) {
+		if first, _ := a.Expired(policy.Total.At(at)); first > local.Start {
+			status.RetentionResumes = at
+		}
+	}
 	for _, d := range s.objects.from(local.Start) {
 		status.Objects, status.Bytes = status.Objects+1, status.Bytes+d.last().Limit
 	}

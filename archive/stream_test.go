@@ -75,7 +75,8 @@ type testStream struct {
 }
 
 func (*testStream) ReadOnly() bool                                   { return false }
-func (*testStream) Resumed() string                                  { return "" }
+func (*testStream) Resumed() Resumption                              { return "" }
+func (*testStream) Exists(uint64) bool                               { return true }
 func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
 func (*testStream) Now() time.Time                                   { return time.Now() }
@@ -242,6 +243,35 @@ func TestStartWithinABatch(t *testing.T) {
 		if status := s.store.Status(); err != nil || p.Offset > 3 || p.End < 5 || status.Start != 3 ||
 			status.LocalStart != 6 {
 			t.Errorf("read the offsets %d to %d (%v), and the status is %+v", p.Offset, p.End, err, status)
+		}
+	})
+}
+
+func TestCorruptMessagesAreAnExportGap(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		batch := stream.Batch{Time: time.Now().UnixMilli(), Count: 5, Format: stream.FormatLost}
+		if err := s.store.Append(new(batch.Record(nil))); err != nil {
+			t.Fatal(err)
+		}
+		s.write(t, 2)
+		s.lead(stream.ArchivePolicy{Export: "cold"})
+		if status, _ := s.node.Stream(1); status.ExportMissed != 5 {
+			t.Errorf("the status is %+v", status)
+		}
+	})
+}
+
+func TestMinimumSizeIncludesTheArchive(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		s.write(t, 1)
+		policy := archiveEverything
+		policy.Total = stream.Retention{MaxBytes: new(s.store.Status().Bytes + 1), IsMinimum: func() bool { return true }}
+		s.lead(policy)
+		s.write(t, 4)
+		s.archive.Wake()
+		synctest.Wait()
+		if status := s.store.Status(); status.Start != 3 || status.LocalStart != 4 {
+			t.Errorf("the status is %+v, want one archived and one local message", status)
 		}
 	})
 }

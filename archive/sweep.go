@@ -23,7 +23,11 @@ func (a *streamArchive) sweep() (time.Duration, error) {
 	_, s := a.snapshot()
 	expired := s.objects[:len(s.objects)-len(s.objects.from(a.store.Status().Start))]
 	due, wait := a.dueStores(s.header.Stores)
-	switch {
+	switch resumed := a.n.meta.Resumed(); {
+	case s.header.mustTakeOver(resumed) && !a.n.writable():
+		return untilWritable, nil
+	case s.header.mustTakeOver(resumed):
+		return again, a.takeOver(resumed)
 	case len(s.header.Stores) == 0:
 		return untilWoken, nil
 	case len(expired) == 0 && len(due) == 0:
@@ -41,7 +45,7 @@ func (a *streamArchive) sweep() (time.Duration, error) {
 			return again, err
 		}
 	}
-	return again, errors.Join(err, a.deleteExpired(expired))
+	return again, errors.Join(err, a.deleteExpired(h, expired))
 }
 
 // dueStores returns the stores that must be listed now, and the time until the next of the others.
@@ -61,15 +65,19 @@ func (a *streamArchive) dueStores(stores []string) (due []string, wait time.Dura
 // using them, it makes the archive read-only instead. Nothing may be deleted unless ours is true.
 func (a *streamArchive) search(h header, stores []string) (ours bool, err error) {
 	resumed := a.n.meta.Resumed() // before the listing, so an operator has not resumed after seeing less
-	takesOver := resumed != h.Resumed
+	if h.mustTakeOver(resumed) {
+		return false, nil
+	}
+	takesOver := resumed != h.Resumed // and the operator has chosen to delete the objects of copies
+	var skipErr error
 	if takesOver {
-		stores = h.Stores
+		stores, skipErr = h.Stores, a.skipDeleted() // while those objects still show that the bucket is the right one
 	}
 	for _, name := range stores {
 		delete(a.listAt, name)
 	}
 	unreferenced, foreign, err := a.listUnreferenced(h.ID, stores)
-	if foreign != "" || takesOver {
+	if err = errors.Join(err, skipErr); foreign != "" || takesOver {
 		// Only a current leader can tell that no later leader has uploaded an object.
 		if _, err := a.editHeader(func(*header) {}); err != nil {
 			return false, err
@@ -179,12 +187,26 @@ func (a *streamArchive) forget(objects catalog) error {
 
 // deleteExpired removes the descriptors of the oldest objects, and then the objects. It leaves those in a
 // store that is not listed or that fails, where the next listing finds them unreferenced.
-func (a *streamArchive) deleteExpired(expired catalog) (err error) {
+//
+// No listing finds an object below a former prefix, so its descriptor stays until the object is deleted.
+func (a *streamArchive) deleteExpired(h header, expired catalog) (err error) {
+	failed := map[*bucket]error{}
+	expired = slices.DeleteFunc(slices.Clone(expired), func(d *descriptor) (stays bool) {
+		b := a.n.buckets[d.Store]
+		if b == nil || !h.hasLeft(d) {
+			return false
+		}
+		if failed[b] == nil {
+			failed[b] = b.delete(a.ctx, d.Key)
+			err = errors.Join(err, failed[b])
+		}
+		return failed[b] != nil
+	})
 	if err := a.forget(expired); err != nil {
 		return err
 	}
 	for _, d := range expired {
-		if b := a.n.buckets[d.Store]; b != nil && !a.listAt[d.Store].IsZero() {
+		if b := a.n.buckets[d.Store]; b != nil && !h.hasLeft(d) && !a.listAt[d.Store].IsZero() {
 			if deleteErr := b.delete(a.ctx, d.Key); deleteErr != nil {
 				delete(a.listAt, d.Store)
 				err = errors.Join(err, deleteErr)

@@ -17,8 +17,8 @@ const (
 	unconfiguredWait = 24 * time.Hour
 )
 
-// NoteTombstone tells the Node that Metadata.Tombstones may have changed. It does not block.
-func (n *Node) NoteTombstone() { signal(n.deletion) }
+// MetadataChanged tells the Node that Metadata.Tombstones or Metadata.Resumed may have changed. It does not block.
+func (n *Node) MetadataChanged() { signal(n.changed) }
 
 // tombstone is a deleted stream whose objects this node deletes.
 type tombstone struct {
@@ -28,9 +28,16 @@ type tombstone struct {
 	failing   bool
 }
 
-// sweepTombstones deletes the objects of deleted streams, until the Node is closed.
-func (n *Node) sweepTombstones() {
-	for known := map[uint64]*tombstone{}; n.ctx.Err() == nil; pause(n.ctx, tombstoneInterval, n.deletion) {
+// watchMetadata does the work of Start, until the Node is closed.
+func (n *Node) watchMetadata() {
+	var resumed Resumption
+	for known := map[uint64]*tombstone{}; n.ctx.Err() == nil; pause(n.ctx, tombstoneInterval, n.changed) {
+		if now := n.meta.Resumed(); now != resumed {
+			resumed = now
+			for _, a := range n.openStreams() {
+				a.Wake()
+			}
+		}
 		ids, responsible := n.meta.Tombstones()
 		previous := known
 		if known = map[uint64]*tombstone{}; !responsible || len(ids) == 0 || !n.writable() {

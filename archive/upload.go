@@ -37,11 +37,11 @@ func (a *streamArchive) upload() (time.Duration, error) {
 		return 0, err
 	}
 	at := Location{Store: b.name, ID: h.ID}
-	if !a.registered[b.name] {
+	if !a.registered[at] {
 		if err := a.n.meta.Register(a.ctx, a.id, at); err != nil {
 			return 0, err
 		}
-		a.registered[b.name] = true
+		a.registered[at] = true
 	}
 	d := &descriptor{Store: b.name}
 	err = b.write(a.ctx, func(buf *bytes.Buffer) error {

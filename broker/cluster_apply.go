@@ -201,6 +201,7 @@ func (a *changeApplier) put(d any) error {
 		b.storeParameter(d)
 	case *meta.GlobalParameter:
 		b.meta.PutGlobalParameter(d)
+		b.archive.MetadataChanged()
 		b.Protocol7.committed(d.Name)
 	case *meta.Node:
 		b.meta.PutNode(d)

@@ -117,6 +117,9 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		// Its index refuses rows, so a new leader must not report a resent batch as accepted.
 		o.Arguments.Overflow = "reject-publish"
 	}
+	if args.Type == "stream" {
+		o.SizeIsMinimum = b.vhosts[def.VHost].isSizedPartition(def.Name)
+	}
 	b.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back
 	if local == nil && b.isHomeNode(def) {

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -21,7 +20,7 @@ const (
 	archiveParameterPrefix   = "internal_archive_"
 	archiveRecordPrefix      = archiveParameterPrefix + "stream_" // followed by the queue ID
 	archiveReadOnlyParameter = archiveParameterPrefix + "read_only"
-	archiveResumedParameter  = archiveParameterPrefix + "resumed" // a random string; see archive.Metadata
+	archiveResumedParameter  = archiveParameterPrefix + "resumed" // an archive.Resumption
 )
 
 // archiveRecord says where a stream has objects.
@@ -102,22 +101,30 @@ func (b *Broker) putArchiveReadOnly() []meta.Change {
 }
 
 // archiveResumed implements archive.Metadata.Resumed. mu must be held.
-func (b *Broker) archiveResumed() (token string) {
+func (b *Broker) archiveResumed() (token archive.Resumption) {
 	if p := b.meta.GlobalParameters[archiveResumedParameter]; p != nil {
 		_ = json.Unmarshal(p.Value, &token) // only ResumeArchive writes it
 	}
 	return token
 }
 
-// ResumeArchive ends the read-only mode of the archive for the whole cluster, which then takes over the
-// objects of its streams from any copy. It reports whether the archive was read-only.
-func (b *Broker) ResumeArchive(ctx context.Context) (resumed bool, err error) {
+// ResumeArchive ends the read-only mode of the archive for the whole cluster. Objects that only a copy of
+// the cluster knows stay unless deleteUnknown is set. It reports whether the archive was read-only.
+func (b *Broker) ResumeArchive(ctx context.Context, deleteUnknown bool) (resumed bool, err error) {
 	resumed, err = administerResult(ctx, b, func() ([]meta.Change, bool, error) {
 		if b.meta.GlobalParameters[archiveReadOnlyParameter] == nil && !b.restored.Load() {
 			return nil, false, nil
 		}
-		token := &meta.GlobalParameter{Name: archiveResumedParameter, Value: mustJSON(rand.Text())}
-		cs := b.meta.PutGlobalParameter(token)
+		var cs []meta.Change
+		if !deleteUnknown {
+			if !b.Protocol7.IsOpen() {
+				return nil, false, &Error{Kind: Refused, Text: "nodes of an earlier version would delete the archive's " +
+					"unknown objects; start and upgrade all nodes first"}
+			}
+			cs = archiveMetadata{b}.dropRecords()
+		}
+		token := mustJSON(archive.NewResumption(deleteUnknown))
+		cs = append(cs, b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveResumedParameter, Value: token})...)
 		return append(cs, b.meta.DeleteGlobalParameter(archiveReadOnlyParameter)...), true, nil
 	})
 	if err == nil {
@@ -129,6 +136,49 @@ func (b *Broker) ResumeArchive(ctx context.Context) (resumed bool, err error) {
 // archiveMetadata implements archive.Metadata.
 type archiveMetadata struct{ b *Broker }
 
+// recordIDs returns the queue IDs that have an archiveRecord, in ascending order. mu must be held.
+func (m archiveMetadata) recordIDs() (ids []uint64) {
+	for name := range m.b.meta.GlobalParameters {
+		if text, isRecord := strings.CutPrefix(name, archiveRecordPrefix); isRecord {
+			if id, err := strconv.ParseUint(text, 10, 64); err == nil {
+				ids = append(ids, id)
+			}
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// dropRecords deletes all records and tombstones; see archive.NewResumption. mu must be held.
+func (m archiveMetadata) dropRecords() (cs []meta.Change) {
+	for _, id := range m.recordIDs() {
+		if r := m.b.archiveRecord(id); r.Deleted {
+			for _, l := range r.Locations {
+				m.b.opt.Logger.Warn("the objects of a deleted stream stay, because a copy may have added to them; "+
+					"delete them in the object store unless you need them", "store", l.Store, "prefix", l.Prefix())
+			}
+		}
+		cs = append(cs, m.b.meta.DeleteGlobalParameter(archiveRecordName(id))...)
+	}
+	return cs
+}
+
+// exists implements Exists. mu must be held.
+func (m archiveMetadata) exists(id uint64) bool {
+	identity := m.b.streams[id]
+	if identity == nil {
+		return false
+	}
+	q := identity.ref.Load()
+	return q.vhost.queues[q.def.Name] == q
+}
+
+func (m archiveMetadata) Exists(id uint64) bool {
+	m.b.mu.RLock()
+	defer m.b.mu.RUnlock()
+	return m.exists(id)
+}
+
 func (m archiveMetadata) ReadOnly() bool {
 	if m.b.restored.Load() { // first, because SuspendArchive clears it last
 		return true
@@ -138,7 +188,7 @@ func (m archiveMetadata) ReadOnly() bool {
 	return m.b.meta.GlobalParameters[archiveReadOnlyParameter] != nil
 }
 
-func (m archiveMetadata) Suspend(ctx context.Context, resumed string) error {
+func (m archiveMetadata) Suspend(ctx context.Context, resumed archive.Resumption) error {
 	return m.b.administer(ctx, func() ([]meta.Change, error) {
 		if m.b.archiveResumed() != resumed {
 			return nil, nil
@@ -147,7 +197,7 @@ func (m archiveMetadata) Suspend(ctx context.Context, resumed string) error {
 	})
 }
 
-func (m archiveMetadata) Resumed() string {
+func (m archiveMetadata) Resumed() archive.Resumption {
 	m.b.mu.RLock()
 	defer m.b.mu.RUnlock()
 	return m.b.archiveResumed()
@@ -159,11 +209,7 @@ func (m archiveMetadata) Upgraded() bool { return m.b.opt.Cluster == nil || m.b.
 func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Location) error {
 	b := m.b
 	return b.administer(ctx, func() ([]meta.Change, error) {
-		identity := b.streams[id]
-		if identity == nil {
-			return nil, stream.ErrDeleted
-		}
-		if q := identity.ref.Load(); q.vhost.queues[q.def.Name] != q {
+		if !m.exists(id) {
 			return nil, stream.ErrDeleted
 		}
 		r := b.archiveRecord(id)
@@ -178,17 +224,7 @@ func (m archiveMetadata) Tombstones() (ids []uint64, responsible bool) {
 	responsible, _ = m.b.MetadataRole()
 	m.b.mu.RLock()
 	defer m.b.mu.RUnlock()
-	for name := range m.b.meta.GlobalParameters {
-		text, isRecord := strings.CutPrefix(name, archiveRecordPrefix)
-		if !isRecord {
-			continue
-		}
-		if id, err := strconv.ParseUint(text, 10, 64); err == nil && m.b.archiveRecord(id).Deleted {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids, responsible
+	return slices.DeleteFunc(m.recordIDs(), func(id uint64) bool { return !m.b.archiveRecord(id).Deleted }), responsible
 }
 
 // ConfirmTombstone commits the tombstone again. Until then, the deletion could be rolled back.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
@@ -177,6 +178,27 @@ func topicConfig(x *exchangeRef) (config map[string]string) {
 		}
 	}
 	return config
+}
+
+// noteTopic adds a new exchange to sizedTopics if it belongs there.
+func (v *vhost) noteTopic(x *exchangeRef) {
+	if size := strings.TrimSpace(topicConfig(x)["retention.bytes"]); size != "" && size != "-1" && isSuperStream(x) {
+		v.sizedTopics.Store(x.def.Name, nil)
+	}
+}
+
+// isSizedPartition returns a function that reports whether a stream is a partition of one of sizedTopics, or nil
+// if its name rules that out. The result can change, because a partition may be created before its exchange.
+func (v *vhost) isSizedPartition(name string) func() bool {
+	topic, ok := strings.CutSuffix(strings.TrimRight(name, "0123456789"), "-")
+	if !ok || strings.HasSuffix(name, "-") {
+		return nil
+	}
+	var key any = topic // converted once, because the stream asks after each append
+	return func() bool {
+		_, found := v.sizedTopics.Load(key)
+		return found
+	}
 }
 
 // TopicsWithConfig returns the topics whose Kafka configuration is accepted by match, sorted by virtual

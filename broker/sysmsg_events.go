@@ -185,7 +185,7 @@ func (b *Broker) loginEvent(user string, err error) {
 // is nil for a new definition, and now is nil for a deleted one. meta.State calls it with mu held.
 func (b *Broker) definitionChanged(old, now any) {
 	if isHidden(old) || isHidden(now) {
-		b.archive.NoteTombstone()
+		b.archive.MetadataChanged()
 		return
 	}
 	b.events.audit.record(old, now)

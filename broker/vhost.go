@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -39,6 +40,8 @@ type vhost struct {
 	// sorted caches the queues sorted by name, for listings. It is reset to nil when a queue is
 	// added or removed.
 	sorted atomic.Pointer[[]*queueRef]
+	// sizedTopics has the names of the Kafka topics with retention.bytes as keys. Streams read it without mu.
+	sizedTopics sync.Map
 	// tracing is true while messages are copied to amq.rabbitmq.trace.
 	tracing atomic.Bool
 

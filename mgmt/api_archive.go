@@ -26,7 +26,7 @@ func (q *queueRow) archiveStatus() any {
 		{"archived_end_offset", s.ArchivedEnd}, {"exported_end_offset", s.ExportedEnd},
 		{"objects", s.Objects}, {"bytes", s.Bytes},
 		{"archive_backlog", s.ArchiveBacklog}, {"export_backlog", s.ExportBacklog},
-		{"read_only", s.ReadOnly}, {"failures", failures}}
+		{"export_missed", s.ExportMissed}, {"full", s.Full}, {"read_only", s.ReadOnly}, {"failures", failures}}
 }
 
 func failureObject(f *archive.Failure) any {
@@ -48,7 +48,8 @@ func (c *request) archiveNodes() error {
 			{"errors", s.Errors}, {"failure", failureObject(s.Failure)}})
 	}
 	nodes := list{materialize(object{{"node", c.srv.nodeName()}, {"read_only", stats.ReadOnly},
-		{"deleted_streams", stats.DeletedStreams}, {"cache_bytes", stats.CacheBytes}, {"stores", stores}})}
+		{"deleted_streams", stats.DeletedStreams}, {"cache_bytes", stats.CacheBytes},
+		{"export_missed", stats.ExportMissed}, {"stores", stores}})}
 	for _, peer := range c.peerResponses {
 		remote, _ := peer.body.(list)
 		nodes = append(nodes, remote...)
@@ -59,7 +60,11 @@ func (c *request) archiveNodes() error {
 
 // resumeArchive ends the read-only mode of the archive.
 func (c *request) resumeArchive() error {
-	resumed, err := c.broker().ResumeArchive(c.r.Context())
+	deleteUnknown := cmp.Or(c.query.Get("delete_unknown"), "false")
+	if deleteUnknown != "true" && deleteUnknown != "false" {
+		return badField("delete_unknown", "must be true or false")
+	}
+	resumed, err := c.broker().ResumeArchive(c.r.Context(), deleteUnknown == "true")
 	if err != nil {
 		return fromAMQPError(err)
 	}
@@ -73,5 +78,6 @@ func archiveSpec() operationSpec {
 	store := objectSchema("name:string uploaded_objects:integer uploaded_bytes:integer exported_files:integer "+
 		"exported_bytes:integer downloaded_bytes:integer deleted_objects:integer errors:integer", field{"failure", failure})
 	return operationSpec{response: arraySchema(objectSchema(
-		"node:string read_only:boolean deleted_streams:integer cache_bytes:integer", field{"stores", arraySchema(store)}))}
+		"node:string read_only:boolean deleted_streams:integer cache_bytes:integer export_missed:integer",
+		field{"stores", arraySchema(store)}))}
 }

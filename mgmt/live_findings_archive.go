@@ -3,6 +3,7 @@ package mgmt
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/archive"
 )
@@ -22,6 +23,8 @@ var archiveProblems = map[archive.Cause]struct{ code, fix string }{
 		"restore the object from a backup or an earlier version in %[1]s.bucket; readers wait at its messages until then"},
 	archive.NotFound: {"archive_object_not_found",
 		"check %[1]s.bucket and %[1]s.prefix, or restore the object; readers wait at its messages until then"},
+	archive.ColdStorage: {"archive_object_in_cold_storage",
+		"restore the object to a readable storage class, and remove the lifecycle rule of %[1]s.bucket that moves it"},
 	archive.NotConfigured: {"archive_not_configured",
 		"add %[1]s.* to the node's configuration and restart the node, or correct the name in the policy"},
 	archive.Other: {"archive_failed", "check the node's log and the log of the store at %[1]s.endpoint"},
@@ -30,7 +33,7 @@ var archiveProblems = map[archive.Cause]struct{ code, fix string }{
 // archiveFindings returns the problems of this node's archive. They name streams of all virtual hosts,
 // so only users with the tag monitoring see them.
 func archiveFindings(node string, stats archive.Stats, streams []archive.StreamStatus) (all []finding) {
-	all = archiveFailureFindings(node, stats, streams)
+	all = append(archiveFailureFindings(node, stats, streams), archiveRetentionFindings(node, stats, streams)...)
 	if f, found := archiveBacklogFinding(node, streams); found {
 		all = append(all, f)
 	}
@@ -83,6 +86,58 @@ func archiveFailureFindings(node string, stats archive.Stats, streams []archive.
 	return all
 }
 
+// archiveRetentionFindings reports what retention has done or will do against an operator's likely intent. Each
+// finding describes its first stream, because one policy often affects many.
+func archiveRetentionFindings(node string, stats archive.Stats, streams []archive.StreamStatus) (all []finding) {
+	counts := map[findingKey]int{}
+	add := func(code, severity, vhost, name, problem, fix string) {
+		key := findingKey{code: code, key: severity}
+		if counts[key]++; counts[key] == 1 {
+			f := nodeFinding(code, fmt.Sprintf("node %s: stream %q in virtual host %q %s", node, name, vhost, problem),
+				fix, nil)
+			f.findingKey, f.severity = key, severity
+			all = append(all, f)
+		}
+	}
+	addGap := func(g *archive.ExportGap, fix string) {
+		if g != nil {
+			add("archive_export_gap", severityWarn, g.VHost, g.Stream, fmt.Sprintf(
+				"has lost %d messages before their export, most recently at %s", g.Messages,
+				g.Time.UTC().Format(time.RFC3339)), fix+". The log has the offsets, and this finding ends after a day")
+		}
+	}
+	for _, s := range streams {
+		addGap(s.ExportGap, "raise the stream's retention, or set archive-overflow to reject-publish in its policy")
+		if s.Full {
+			add("archive_stream_full", severityBad, s.VHost, s.Name,
+				"refuses publishes, because it has reached its size limit and a store lacks its oldest messages",
+				"fix the other findings about the archive, give the store more bandwidth, or raise max-length-bytes")
+		}
+		if at := s.RetentionResumes; !at.IsZero() {
+			add("archive_policy_removed", severityWarn, s.VHost, s.Name,
+				"has lost the policy key archive. Its retention is paused, and will delete archived messages at "+
+					at.UTC().Format(time.RFC3339),
+				"restore the policy to keep the messages; to delete them now, set archive together with the lower limit")
+		}
+		if key, severity := s.Argument.Key, severityNote; key != "" {
+			if s.Argument.Conflicts {
+				severity = severityWarn
+			}
+			add("archive_limited_by_argument", severity, s.VHost, s.Name,
+				"has the argument x-"+key+", which also deletes its archived messages",
+				"set "+key+" in the policy that sets archive; a lower argument then limits only the local disk")
+		}
+	}
+	addGap(stats.DeletedGap, "before you delete a stream, wait until its export_backlog is 0")
+	for i := range all {
+		n := counts[all[i].findingKey]
+		if all[i].evidence = (object{{"streams", n}}); n > 1 {
+			all[i].text += fmt.Sprintf(" (%d streams in all)", n)
+		}
+	}
+	return all
+}
+
 // archiveBacklogFinding reports the messages that local retention cannot delete.
 func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f finding, found bool) {
 	var count, total, most uint64
@@ -102,7 +157,8 @@ func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f findi
 		text += fmt.Sprintf(", and %d of other streams,", total-most)
 	}
 	f = nodeFinding("archive_backlog", text+" are waiting for the archive or the export, so local retention cannot delete them",
-		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space meanwhile",
+		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space meanwhile. "+
+			"Total retention deletes such messages unless the policy sets archive-overflow to reject-publish",
 		object{{"streams", count}, {"count", total}})
 	f.severity = severityWarn
 	return f, true

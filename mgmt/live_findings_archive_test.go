@@ -45,8 +45,24 @@ func TestArchiveFindings(t *testing.T) {
 	}
 }
 
+func TestArchiveRetentionFindings(t *testing.T) {
+	streams := []archive.StreamStatus{{Full: true, ExportGap: &archive.ExportGap{}}, {RetentionResumes: time.Unix(1, 0)}}
+	streams[0].Argument.Key = "max-age"
+	streams[1].Argument.Key, streams[1].Argument.Conflicts = "max-age", true
+	var got []string
+	for _, f := range archiveFindings("n", archive.Stats{DeletedGap: &archive.ExportGap{}}, streams) {
+		_, more, _ := strings.Cut(f.text, " (2")
+		got = append(got, f.severity+" "+f.code+more)
+	}
+	if !slices.Equal(got, []string{"warn archive_export_gap streams in all)", "bad archive_stream_full",
+		"note archive_limited_by_argument", "warn archive_policy_removed", "warn archive_limited_by_argument"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestArchiveFindingsAreDocumentedAndShown(t *testing.T) {
-	codes := []string{"archive_backlog", "archive_read_only"}
+	codes := []string{"archive_backlog", "archive_read_only", "archive_export_gap", "archive_stream_full",
+		"archive_policy_removed", "archive_limited_by_argument"}
 	for _, problem := range archiveProblems {
 		codes = append(codes, problem.code)
 	}

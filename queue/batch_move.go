@@ -63,7 +63,7 @@ func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
 	}
 	l := q.state.config.Limit
 	if q.closed || l == nil || l.Overflow == DropHead {
-		return !q.closed && (q.stream == nil || !q.stream.failed)
+		return !q.closed && (q.stream == nil || !q.stream.failed && !q.stream.isFull())
 	}
 	return !q.state.wouldOverflow(int64(len(m.Body)))
 }

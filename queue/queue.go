@@ -39,8 +39,11 @@ type Options struct {
 	Arguments       Arguments
 	Log             Log // if nil, messages are kept only in memory
 	// Stream holds the messages of an unreplicated stream. It may be nil only if Log is nil.
-	Stream    *stream.Store
-	Archiver  stream.Archiver // if nil, a stream ignores its ArchiveSettings
+	Stream   *stream.Store
+	Archiver stream.Archiver // if nil, a stream ignores its ArchiveSettings
+
+	SizeIsMinimum func() bool // for a stream; see stream.Retention.IsMinimum
+
 	Clock     Clock
 	Scheduler Scheduler
 	Memory    *MemoryPool // shared by the queues of a broker; if nil, the queue creates its own
@@ -215,7 +218,7 @@ func (q *Queue) configure(change func()) {
 		if q.stream != nil {
 			q.stream.store.SetLimits(q.settings.StreamLimits())
 			if a := q.stream.archive; a != nil {
-				a.Configure(q.settings.archivePolicy())
+				a.Configure(q.archivePolicy())
 			}
 			q.applyRetention(w)
 		}

@@ -27,6 +27,8 @@ type PolicyKey struct {
 var policyKeys = withWorkPolicyKeys([]PolicyKey{
 	{"alternate-exchange", AllTypes, false, is[string], "is not a valid alternate exchange name", nil},
 	{"archive", Stream, false, isStoreName, "is not a valid archive; " + storeNameHint, mergeArchive},
+	{"archive-overflow", Stream, false, isOneOf("drop-head", "reject-publish"),
+		"is not a valid archive overflow value; expected drop-head or reject-publish", mergeArchiveOverflow},
 	{"consumer-disconnected-timeout", Quorum, false, isNonNegative,
 		"is not a valid consumer disconnected timeout", nil},
 	{"consumer-timeout", Classic | Quorum, false, isNonNegative, "is not a valid consumer timeout",
@@ -121,6 +123,7 @@ func (a *Arguments) WithPolicy(policy map[string]any) Settings {
 		}
 		k.merge(&s, v)
 	}
+	s.extendArchive(policy)
 	if work := workPolicy(policy); work != nil && a.Type != "stream" {
 		var args workValues
 		if a.Work != nil { // otherwise Table can have arguments that an earlier build stored and ignored

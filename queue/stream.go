@@ -124,7 +124,7 @@ func (q *Queue) streamLength() int {
 // Batch.addStreamRefs stores the message.
 func (q *Queue) publishToStream(w *workspace, n uint64) uint64 {
 	s := q.stream
-	if s.failed {
+	if s.failed || s.isFull() {
 		w.noteRefused(w.msgs[n].Tag)
 		return 0
 	}

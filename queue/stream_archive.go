@@ -13,10 +13,12 @@ import (
 // ArchiveSettings holds the settings of a stream's archive and export. Only policies set them, because
 // any client can choose a queue's arguments.
 type ArchiveSettings struct {
-	Store       string        // archive; "" means none
-	Export      string        // export; "" means none
-	LocalMaxAge time.Duration // local-max-age; 0 means one day
-	LocalBytes  *int64        // local-max-length-bytes; nil means no limit
+	Store         string        // archive; "" means none
+	Export        string        // export; "" means none
+	LocalMaxAge   time.Duration // local-max-age; 0 means one day
+	LocalBytes    *int64        // local-max-length-bytes; nil means no limit
+	RejectPublish bool          // archive-overflow
+	argument      stream.ArgumentLimit
 }
 
 const (
@@ -59,6 +61,40 @@ func mergeExport(s *Settings, v any)      { s.editArchive().Export = v.(string) 
 func mergeLocalMaxAge(s *Settings, v any) { s.editArchive().LocalMaxAge, _ = parseAge(v.(string)) }
 func localBytes(s *Settings) **int64      { return &s.editArchive().LocalBytes }
 
+func mergeArchiveOverflow(s *Settings, v any) { s.editArchive().RejectPublish = v == "reject-publish" }
+
+// extendArchive lets the limits of a policy with an archive exceed the arguments, which then limit the local
+// disk. An argument cannot change, so its stream could otherwise never have a longer archive. s has the lower
+// of each argument and its policy key.
+func (s *Settings) extendArchive(policy map[string]any) {
+	if s.archive().Store == "" {
+		return
+	}
+	a := s.editArchive()
+	text, _ := policy["max-age"].(string)
+	age, hasAge := parseAge(text)
+	bytes, hasBytes := policy["max-length-bytes"].(int64)
+	switch {
+	case s.MaxAge == 0:
+	case !hasAge:
+		a.argument = stream.ArgumentLimit{Key: "max-age", Conflicts: hasBytes}
+	case age > s.MaxAge:
+		a.LocalMaxAge, s.MaxAge = min(cmp.Or(a.LocalMaxAge, defaultLocalMaxAge), s.MaxAge), age
+	}
+	switch local := s.MaxLengthBytes; {
+	case local == nil:
+	case !hasBytes:
+		a.argument = stream.ArgumentLimit{Key: "max-length-bytes", Conflicts: hasAge}
+	case bytes > *local:
+		if s.MaxLengthBytes = new(bytes); isLowerLimit(local, a.LocalBytes) {
+			a.LocalBytes = local
+		}
+	}
+}
+
+// isFull reports whether a stream refuses publishes until its stores have caught up.
+func (s *streamState) isFull() bool { return s.archive != nil && s.archive.Full() }
+
 func (a ArchiveSettings) namesStore() bool { return a.Store != "" || a.Export != "" }
 
 // adjust applies the defaults of an archived stream to the limits of its segments. The newest segment
@@ -72,10 +108,10 @@ func (a ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
 	}
 }
 
-func (s *Settings) archivePolicy() stream.ArchivePolicy {
-	a := s.archive()
+func (q *Queue) archivePolicy() stream.ArchivePolicy {
+	s, a := &q.settings, q.settings.archive()
 	return stream.ArchivePolicy{Archive: a.Store, Export: a.Export, SegmentAge: s.StreamLimits().SegmentAge,
-		Total: s.retention(),
+		Total: q.retention(s), RejectPublish: a.RejectPublish, Argument: a.argument,
 		Local: stream.Retention{MaxBytes: a.LocalBytes, MaxAge: cmp.Or(a.LocalMaxAge, defaultLocalMaxAge)}}
 }
 
@@ -89,7 +125,7 @@ func (q *Queue) openArchive() {
 	}
 	session := &streamSession{q: q, store: s.store}
 	s.archive = q.opt.Archiver.Open(q.opt.ID, stream.Name{VHost: q.opt.VHost, Stream: q.opt.Name}, session,
-		s.table.values(stream.SpaceArchive), q.settings.archivePolicy())
+		s.table.values(stream.SpaceArchive), q.archivePolicy())
 	if session.events = s.archive; s.sessions == nil {
 		s.sessions = map[*streamSession]bool{}
 	}

@@ -1,7 +1,10 @@
 package queue
 
 import (
+	"cmp"
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -11,6 +14,7 @@ type testArchive struct {
 	stream.Archive
 	leader stream.ArchiveLeader
 	start  uint64 // the first retained offset at the last Wake
+	full   bool
 }
 
 func (a *testArchive) Open(_ uint64, _ stream.Name, leader stream.ArchiveLeader, _ []stream.Value,
@@ -19,7 +23,8 @@ func (a *testArchive) Open(_ uint64, _ stream.Name, leader stream.ArchiveLeader,
 	return a
 }
 
-func (a *testArchive) Wake() { a.start = a.leader.Store().Status().Start }
+func (a *testArchive) Full() bool { return a.full }
+func (a *testArchive) Wake()      { a.start = a.leader.Store().Status().Start }
 
 func (f *fixture) archive() *testArchive {
 	a := &testArchive{}
@@ -50,4 +55,38 @@ func TestRecoveredFirstOffsetIsLogged(t *testing.T) {
 	a.leader.Retain(0, 6, func(error) {})
 	status := s.store.Status()
 	equal(t, []uint64{status.Start, status.LocalStart}, "[2 6]")
+}
+
+func TestFullStreamRefusesSessions(t *testing.T) {
+	f := newFilesFixture(t)
+	kafka, s := f.connect(), f.connect()
+	kafka.produce(1, 0, 0, 1)
+	a := f.archive()
+	a.full = true
+	equal(t, kafka.produce(1, 0, 0, 1), "0*")
+	equal(t, kafka.produce(1, 0, 1, 1), stream.ErrFull.Error())
+	equal(t, kafka.produce(1, 0, 2, 1), stream.ErrFull.Error())
+	s.append("p", 1)
+	a.full = false
+	s.append("p", 2) // must not overtake the refused batch
+	equal(t, kafka.produce(1, 0, 1, 1), "1")
+	f.checkCounts(2, 0)
+}
+
+func TestArchivePolicyExceedsArguments(t *testing.T) {
+	args := Arguments{Type: "stream", Settings: Settings{MaxAge: time.Hour, MaxLengthBytes: new(int64(5))}}
+	for want, policy := range map[string]map[string]any{
+		"1h0m0s 5, local 0s 0, { false}":     {"export": "x", "max-age": "9h", "max-length-bytes": int64(9)},
+		"1s 1, local 0s 0, { false}":         {"archive": "x", "max-age": "1s", "max-length-bytes": int64(1)},
+		"9h0m0s 9, local 1h0m0s 5, { false}": {"archive": "x", "max-age": "9h", "max-length-bytes": int64(9)},
+
+		"9h0m0s 5, local 1s 0, {max-length-bytes true}":  {"archive": "x", "max-age": "9h", "local-max-age": "1s"},
+		"1h0m0s 9, local 0s 5, {max-age true}":           {"archive": "x", "max-length-bytes": int64(9)},
+		"1h0m0s 5, local 0s 0, {max-length-bytes false}": {"archive": "x"},
+	} {
+		s := args.WithPolicy(policy)
+		a := s.archive()
+		equal(t, fmt.Sprintf("%v %d, local %v %d, %v", s.MaxAge, *s.MaxLengthBytes, a.LocalMaxAge,
+			*cmp.Or(a.LocalBytes, new(int64)), a.argument), want)
+	}
 }

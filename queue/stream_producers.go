@@ -112,10 +112,11 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 	t, key := &q.stream.table, stateKey{kind: stateKafkaProducer}
 	var before, after [producerHeaderSize + producerBatches*producerBatchSize]byte
 	var producer kafkaProducer
+	full := q.stream.isFull() // then the batches behind a refused one are not out of order
 	if p.ProducerID >= 0 {
 		key.name = string(binary.LittleEndian.AppendUint64(before[:0], uint64(p.ProducerID)))
 		producer = before[:copy(before[:], t.getData(key))]
-		if result, err := producer.check(p); err != nil || result.Duplicate {
+		if result, err := producer.check(p); err != nil && !full || result.Duplicate {
 			if result.Duplicate {
 				q.counters.Deduplicated += uint64(p.Count)
 			} else if err == stream.ErrUnknownProducer && producer.sinceRefused(p) < 0 {
@@ -124,6 +125,9 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 			}
 			return result, err
 		}
+	}
+	if full {
+		return stream.Produced{}, stream.ErrFull
 	}
 	b := stream.Batch{Format: stream.FormatKafka, Count: p.Count, Entries: 1, Data: p.Data}
 	q.appendBatch(w, &b)

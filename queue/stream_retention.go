@@ -33,8 +33,8 @@ func (s *Settings) StreamLimits() stream.Limits {
 	return l
 }
 
-func (s *Settings) retention() stream.Retention {
-	return stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge}
+func (q *Queue) retention(s *Settings) stream.Retention {
+	return stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge, IsMinimum: q.opt.SizeIsMinimum}
 }
 
 // applyRetention removes the segments that exceed the stream's size or age limit.
@@ -51,11 +51,11 @@ func (q *Queue) applyRetention(w *workspace) {
 		return
 	}
 	now := q.now(w)
-	maxBytes, before := q.settings.retention().At(w.now)
-	start, oldest := s.store.Expired(maxBytes, before)
+	cutoff := q.retention(&q.settings).At(w.now)
+	start, oldest := s.store.Expired(cutoff)
 	if oldest != 0 && q.settings.MaxAge > 0 {
 		const year = 365 * 24 * time.Hour // a later Tick sets the rest, so that the sum cannot overflow
-		s.expiresAt = now + min(oldest-before+1, year.Milliseconds())*int64(time.Millisecond)
+		s.expiresAt = now + min(oldest-cutoff.Before+1, year.Milliseconds())*int64(time.Millisecond)
 	}
 	if !q.opt.Replicated {
 		s.store.Trim(start)

@@ -91,7 +91,7 @@ func (c *streamSession) finishFirst(err error) {
 }
 
 // run calls f in a pass, and done when the log has committed that pass and all earlier ones. If f
-// returns false, the operation is invalid and the session ends.
+// returns false, the operation is refused and the session ends.
 func (c *streamSession) run(f func(w *workspace) (ok bool), done func(error)) {
 	q, op := c.q, &pendingOp{session: c, done: done}
 	var err error
@@ -148,6 +148,9 @@ func (c *streamSession) Append(a *stream.Append, done func(error)) {
 		b, s := a.Batch, q.stream
 		if b.Format != stream.FormatEntries || b.Count == 0 || len(a.Producer) > stream.MaxNameBytes ||
 			a.Producer != "" && (len(a.IDs) != int(b.Entries) || b.Entries == 0) {
+			return false
+		}
+		if s.isFull() { // the session must end, or a later batch would make a retry of this one look duplicated
 			return false
 		}
 		if key := (stateKey{stateProducer, a.Producer}); a.Producer != "" {

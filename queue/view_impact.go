@@ -46,7 +46,7 @@ func (q *Queue) streamSurplus(s *Settings, now time.Time) int {
 		expired = a.Expired
 	}
 	q.mu.Unlock()
-	after, _ := expired(s.retention().At(now))
+	after, _ := expired(q.retention(s).At(now))
 	return int(after - before)
 }
 

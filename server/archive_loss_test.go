@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/internal/archivetest"
 	"github.com/leveretmq/leveret/message"
 )
@@ -35,8 +36,9 @@ func (n *archivedNode) expectObjects(what string, want map[string][]byte) {
 	}
 }
 
+// resume ends the read-only mode, and deletes the unknown objects.
 func (n *archivedNode) resume() {
-	resumed, err := n.b.ResumeArchive(n.t.Context())
+	resumed, err := n.b.ResumeArchive(n.t.Context(), true)
 	n.must(err)
 	n.expect("the archive was read-only", resumed)
 }
@@ -173,5 +175,184 @@ func TestClientsCannotChooseAStore(t *testing.T) {
 			message.Field{Name: "x-archive", Value: "cold"}, message.Field{Name: "x-export", Value: "cold"})
 		n.write(1)
 		n.expect("only the stream with a policy is archived", len(n.b.Archive().Streams()) == 1)
+	})
+}
+
+func TestRetentionWaitsForTheExport(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.setPolicy(`{"export":"cold","max-length-bytes":1}`)
+		n.write(20)
+		n.store.SetFault(archivetest.Down) // for a minute
+		n.write(20)
+		n.store.SetFault(archivetest.None)
+		n.wait(time.Hour)
+		n.expectExportedOnce()
+		n.expect("retention follows the export", n.status().Start == 35 && n.status().ExportMissed == 0)
+	})
+}
+
+func TestEveryExportGapIsCounted(t *testing.T) {
+	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.LoseAnswer} {
+		for _, limit := range []string{"1", "260000"} { // the second leaves a part of the planned file
+			runArchivedNode(t, func(n *archivedNode) {
+				n.setPolicy(`{"max-length-bytes":210000}`)
+				n.write(30)
+				n.store.SetFault(fault)
+				n.setPolicy(`{"export":"cold","max-length-bytes":` + limit + `}`)
+				n.wait(time.Second)
+				before := n.status().Start // what was removed before the export began is no gap
+				n.write(11)
+				n.wait(11 * time.Minute)
+				s := n.status()
+				n.expect("retention has stopped waiting", before == 10 && s.Start > before)
+				n.expect("the gap shows during the outage", limit != "1" || fault != archivetest.Down ||
+					s.ExportGap != nil && n.b.Archive().Stats().ExportMissed == s.ExportMissed)
+				n.restartNode()
+				n.store.SetFault(archivetest.None)
+				n.wait(25 * time.Hour)
+				n.expectExportedExcept(before + n.status().ExportMissed)
+				n.expect("the report ends", n.status().ExportGap == nil)
+			})
+		}
+	}
+}
+
+func TestFullStreamWaitsForItsStore(t *testing.T) {
+	for _, key := range []string{"archive", "export"} {
+		runArchivedNode(t, func(n *archivedNode) {
+			policy := `{"` + key + `":"cold","archive-overflow":"reject-publish",`
+			n.setPolicy(policy + `"max-age":"1s"}`)
+			n.store.SetFault(archivetest.Down)
+			n.write(20)
+			n.wait(time.Hour)
+			n.expect("an age limit refuses nothing", !n.status().Full)
+			n.setPolicy(policy + `"max-length-bytes":1}`)
+			n.restartNode()
+			n.wait(time.Hour)
+			n.write(20)
+			n.expectReadable(20)
+			n.store.SetFault(archivetest.None)
+			n.wait(time.Minute)
+			n.write(20)
+			s := n.status()
+			n.expect("publishes and retention continue", !s.Full && s.Start == 35 && s.ExportMissed == 0)
+		})
+	}
+}
+
+func TestRemovedPolicyKeepsTheArchive(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.write(30)
+		for range 2 { // each removal gets the whole pause
+			n.setPolicy(`{"max-length-bytes":1}`)
+			n.wait(23 * time.Hour)
+			n.expect("the status announces the deletion", time.Until(n.status().RetentionResumes).Round(time.Minute) ==
+				time.Hour)
+			n.setPolicy(archivePolicy)
+			n.expectReadable(30)
+			n.wait(time.Minute)
+		}
+		n.setPolicy(`{"archive":"cold","max-length-bytes":1}`)
+		n.wait(time.Second)
+		n.expectReadable(5)
+	})
+}
+
+// outdatedCopy archives 32 messages, takes a snapshot, and archives 20 more. It then replaces the node by that
+// snapshot, whose archive is read-only, and returns the objects that only the original knows.
+func (n *archivedNode) outdatedCopy() (c *archivedNode, unknown map[string][]byte) {
+	for range 4 {
+		n.write(8)
+	}
+	c, known := n.clone(), n.store.Objects("")
+	n.write(20)
+	n.must(n.stop())
+	unknown = n.store.Objects("streams/")
+	maps.DeleteFunc(unknown, func(key string, _ []byte) bool { return known[key] != nil })
+	c.start()
+	c.b.Archive().Start()
+	c.wait(time.Minute)
+	c.expect("the copy is read-only", c.status().ReadOnly && len(unknown) > 0)
+	return c, unknown
+}
+
+func TestResumeKeepsUnknownObjects(t *testing.T) {
+	for _, fault := range []archivetest.Fault{archivetest.None, archivetest.Down} {
+		runArchivedNode(t, func(n *archivedNode) {
+			c, unknown := n.outdatedCopy()
+			c.store.SetFault(fault)
+			_, err := c.b.ResumeArchive(n.t.Context(), false)
+			c.must(err)
+			c.write(20)
+			c.wait(10 * time.Minute)
+			c.store.SetFault(archivetest.None)
+			c.restartNode()
+			c.wait(2 * time.Hour)
+			c.expectReadable(52)
+			c.expect("the archive continues", !c.status().ReadOnly && c.status().ArchivedEnd == 52)
+
+			c.store.SetFault(fault)
+			c.setPolicy(`{"archive":"cold","max-age":"1s"}`)
+			c.wait(time.Minute)
+			c.store.SetFault(archivetest.None)
+			c.wait(time.Minute)
+			c.must(c.b.DeleteVHost(n.t.Context(), "/"))
+			c.wait(time.Hour)
+			c.expect("only the unknown objects stay", maps.EqualFunc(unknown, c.store.Objects("streams/"), bytes.Equal))
+		})
+	}
+}
+
+func TestDeletionBeforeResumeKeepsUnknownObjects(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		c, unknown := n.outdatedCopy()
+		c.must(c.b.DeleteVHost(n.t.Context(), "/"))
+		_, err := c.b.ResumeArchive(n.t.Context(), false)
+		c.must(err)
+		c.wait(time.Hour)
+		c.expectObjects("the unknown objects stay", unknown)
+	})
+}
+
+func TestResumeWithoutACopyKeepsThePrefix(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.write(30)
+		_, err := n.b.SuspendArchive(n.t.Context())
+		n.must(err)
+		_, err = n.b.ResumeArchive(n.t.Context(), false)
+		n.must(err)
+		n.wait(time.Second)
+		n.must(n.b.DeleteVHost(n.t.Context(), "/"))
+		n.wait(time.Minute)
+		n.expect("all objects are deleted", len(n.store.Objects("streams/")) == 0)
+	})
+}
+
+func TestRestoredStreamSkipsDeletedObjects(t *testing.T) {
+	for _, mode := range []string{"read-only", "keep", "delete"} {
+		runArchivedNode(t, func(n *archivedNode) {
+			n.setPolicy(`{"archive":"cold","local-max-length-bytes":1,"max-length-bytes":350000}`)
+			c, _ := n.outdatedCopy()
+			if mode != "read-only" {
+				_, err := c.b.ResumeArchive(n.t.Context(), mode == "delete")
+				c.must(err)
+			}
+			k := c.startReader(c.session(), "s", "")
+			c.wait(time.Minute)
+			_, seen, _ := k.state()
+			c.expect(mode+": the reader gets what still exists", seen == 12 && len(c.status().Failures) == 0)
+		})
+	}
+}
+
+func TestWrongBucketSkipsNothing(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		c, _ := n.outdatedCopy()
+		c.configureStores(map[string]archive.ObjectStore{"cold": archivetest.New()})
+		_, err := c.b.ResumeArchive(n.t.Context(), false)
+		c.must(err)
+		c.wait(time.Minute)
+		c.configureStores(map[string]archive.ObjectStore{"cold": c.store})
+		c.expectReadable(32)
 	})
 }

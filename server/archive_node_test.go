@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/export"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/archivetest"
 	"github.com/leveretmq/leveret/message"
@@ -84,6 +85,11 @@ func (n *archivedNode) expectReadable(count int) {
 
 func (n *archivedNode) expectExportedOnce() {
 	n.t.Helper()
+	n.expectExportedExcept(0)
+}
+
+func (n *archivedNode) expectExportedExcept(missed uint64) {
+	n.t.Helper()
 	rows, offsets := 0, map[uint64]bool{}
 	for _, data := range n.store.Objects("vhost=") {
 		r, err := gzip.NewReader(bytes.NewReader(data))
@@ -94,7 +100,7 @@ func (n *archivedNode) expectExportedOnce() {
 			offsets[row.Offset] = true
 		}
 	}
-	n.expect("each offset is exported once", rows == n.published && len(offsets) == rows)
+	n.expect("each offset is exported once", rows+int(missed) == n.published && len(offsets) == rows)
 }
 
 func TestArchiveOutlivesRestartAndPolicy(t *testing.T) {
@@ -107,6 +113,9 @@ func TestArchiveOutlivesRestartAndPolicy(t *testing.T) {
 		n.setPolicy(`{"max-age":"2h"}`)
 		n.restartNode()
 		n.expectReadable(2002)
+		n.wait(23 * time.Hour)
+		n.restartNode()
+		n.expectReadable(2002) // retention pauses for a day without the key archive, however often the node restarts
 		n.write(10)
 		n.wait(time.Hour)
 		n.expectReadable(12) // the last two old messages share a segment with new ones
@@ -151,6 +160,33 @@ func TestReadersWaitForTheArchive(t *testing.T) {
 	}
 }
 
+func TestReadFailureEndsWithItsCause(t *testing.T) {
+	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.FlipBit} {
+		runArchivedNode(t, func(n *archivedNode) {
+			n.write(30)
+			n.store.SetFault(fault)
+			q, err := n.session().Queue("s", broker.Read)
+			n.must(err)
+			_, err = q.StreamStore().Read(0, new([]byte))
+			n.wait(15 * time.Minute)
+			n.expect("the failure outlasts its reader", err != nil && len(n.status().Failures) == 1)
+			n.store.SetFault(archivetest.None)
+			n.wait(10 * time.Minute)
+			n.expect("the failure ends", len(n.status().Failures) == 0 && n.b.Archive().Stats().Stores[0].Failure == nil)
+		})
+	}
+}
+
+func TestExportToAWriteOnceBucket(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.store.SetFault(archivetest.LoseAnswer)
+		n.write(20)
+		n.store.SetFault(archivetest.WriteOnce)
+		n.wait(time.Hour)
+		n.expectExportedOnce()
+	})
+}
+
 func TestDeletedStreamLeavesTombstone(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.write(100)
@@ -179,7 +215,7 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 		n.setPolicy(archivePolicy)
 		n.write(100)
 		n.expect("nothing is written or removed", len(n.store.Objects("")) == 0 && n.status().LocalStart == 0)
-		_, err = n.b.ResumeArchive(n.t.Context())
+		_, err = n.b.ResumeArchive(n.t.Context(), false)
 		n.must(err)
 		n.wait(time.Minute)
 		n.expect("local retention continues", n.status().LocalStart > 100)

@@ -22,18 +22,37 @@ var ErrArchive = errors.New("cannot read archived messages")
 type Retention struct {
 	MaxBytes *int64        // nil means no limit
 	MaxAge   time.Duration // 0 means no limit
+	// IsMinimum, unless nil, reports whether MaxBytes is the size that must remain, as Kafka's retention.bytes
+	// is. It must not block.
+	IsMinimum func() bool
 }
 
-// At returns the arguments of Store.Expired at the time now.
-func (r Retention) At(now time.Time) (maxBytes, before int64) {
-	maxBytes, before = math.MaxInt64, math.MinInt64
+// Cutoff is a Retention at one point in time.
+type Cutoff struct {
+	Before    int64 // older messages have expired, in Unix milliseconds
+	bytes     int64
+	isMinimum bool
+}
+
+// At returns the Cutoff at the time now.
+func (r Retention) At(now time.Time) Cutoff {
+	c := Cutoff{Before: math.MinInt64, bytes: math.MaxInt64}
 	if r.MaxBytes != nil {
-		maxBytes = *r.MaxBytes
+		c.bytes, c.isMinimum = *r.MaxBytes, r.IsMinimum != nil && r.IsMinimum()
 	}
 	if r.MaxAge > 0 {
-		before = now.UnixMilli() - r.MaxAge.Milliseconds()
+		c.Before = now.UnixMilli() - r.MaxAge.Milliseconds()
 	}
-	return maxBytes, before
+	return c
+}
+
+// Keeps reports whether the size limit lets a stream of total bytes keep its oldest segment or object, which
+// has oldest bytes.
+func (c Cutoff) Keeps(total, oldest int64) bool {
+	if c.isMinimum {
+		return total-oldest < c.bytes
+	}
+	return total <= c.bytes
 }
 
 // ArchivePolicy holds the settings of a stream that concern its archive.
@@ -41,6 +60,15 @@ type ArchivePolicy struct {
 	Archive, Export string // the names of stores, or ""
 	Total, Local    Retention
 	SegmentAge      time.Duration // positive if a store is named
+	// RejectPublish makes total retention keep the messages that a store lacks; see Archive.Full.
+	RejectPublish bool
+	Argument      ArgumentLimit
+}
+
+// ArgumentLimit is a queue argument that limits an archive, because the policy lacks the corresponding key.
+type ArgumentLimit struct {
+	Key       string // the policy key, or "" if there is no such argument
+	Conflicts bool   // the policy sets the other limit, which the archive may then never reach
 }
 
 // ArchiveLeader is the session through which an Archive changes its stream; see LocalLeader.
@@ -71,7 +99,10 @@ type Archive interface {
 	// to qualifies, it returns to.
 	OffsetAtTime(ctx context.Context, ms int64, from, to uint64) (uint64, error)
 	// Expired is Store.Expired for the archived and the local messages together.
-	Expired(maxBytes, before int64) (first uint64, oldest int64)
+	Expired(Cutoff) (first uint64, oldest int64)
+	// Full reports whether the stream must refuse publishes, because only the removal of messages that a
+	// store lacks would make room.
+	Full() bool
 	// Go runs f, which may wait for the archive, on a goroutine of its own. It does nothing once the node
 	// is shutting down.
 	Go(f func())

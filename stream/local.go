@@ -9,7 +9,7 @@ type LocalLeader interface {
 	Leader
 	// Store returns the leader's replica, for reads.
 	Store() *Store
-	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrOutOfOrder, ErrFenced
+	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrFull, ErrOutOfOrder, ErrFenced
 	// or ErrUnknownProducer, which store no message and do not end the session. An unknown producer may
 	// start at any sequence that it repeats, so a caller that fails a batch must also fail the producer's
 	// later batches until the failed one is repeated.
@@ -32,6 +32,7 @@ type LocalLeader interface {
 var (
 	ErrOutOfOrder = errors.New("the producer has skipped or reused a sequence number")
 	ErrFenced     = errors.New("the producer's epoch is older than its stored epoch")
+	ErrFull       = errors.New("the stream is full until its object store has its oldest messages; run leveret doctor")
 	ErrValueLimit = errors.New("a state value is too large, or the stream has too many")
 	ErrOutOfRange = errors.New("the offset is beyond the end of the stream")
 	// ErrUnknownProducer asks a producer to send its batches again, from the oldest unacknowledged one.

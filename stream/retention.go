@@ -56,16 +56,16 @@ func (s *Store) isComplete(g *Segment, ms int64) bool {
 }
 
 // Expired returns the start offset that results from removing the oldest segment for as long as the
-// stream has more than maxBytes or that segment's last message is older than before. It changes
+// stream is too large for c or that segment's last message is too old. It changes
 // nothing. oldest is the time of the last message of the segment that is removed next, or 0 if only
 // the newest segment is left.
-func (s *Store) Expired(maxBytes, before int64) (start uint64, oldest int64) {
+func (s *Store) Expired(c Cutoff) (start uint64, oldest int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	start, bytes := s.start, s.bytes
 	for i := 0; i+1 < len(s.segments); i++ {
 		g := &s.segments[i]
-		if bytes <= maxBytes && g.Newest >= before {
+		if c.Keeps(bytes, g.Bytes) && g.Newest >= c.Before {
 			return start, g.Newest
 		}
 		start, bytes = max(start, s.segments[i+1].Start), bytes-g.Bytes

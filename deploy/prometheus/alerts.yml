@@ -131,6 +131,13 @@ groups:
           summary: "Node {{ $labels.instance }} cannot use an object store, so local data grows or readers wait"
           next_step: "Run `leveret doctor` for the store and the cause."
 
+      - alert: LeveretExportIncomplete
+        expr: increase(rabbitmq_archive_export_missed_messages_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has removed messages of a stream before they were exported"
+          next_step: "Run `leveret doctor` for the stream. The node's log has the offsets."
+
       - alert: LeveretArchiveReadOnly
         expr: rabbitmq_archive_read_only == 1
         for: 15m

@@ -25,6 +25,7 @@ const (
 	Hang             // requests wait until the fault ends
 	LoseAnswer       // Put stores the object and then fails
 	FlipBit          // Get returns a wrong byte
+	WriteOnce        // Put refuses to replace an object
 )
 
 var errDown = &archive.Error{Cause: archive.Unreachable, Err: errors.New("the store is down")}
@@ -95,6 +96,9 @@ func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]
 	return s.request(ctx, func() error {
 		if md5.Sum(data) != sum {
 			return errors.New("wrong MD5 checksum")
+		}
+		if s.fault == WriteOnce && s.objects[key] != nil {
+			return &archive.Error{Cause: archive.Denied, Err: errors.New("the object exists")}
 		}
 		if s.objects[key] = slices.Clone(data); s.fault == LoseAnswer {
 			return errDown

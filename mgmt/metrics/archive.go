@@ -22,6 +22,8 @@ var archiveNodeMetrics = []metric[*archive.Stats]{
 		return 0
 	}},
 	{"archive_deleted_streams", gauge, "Deleted streams whose objects are not all deleted yet", func(s *archive.Stats) float64 { return float64(s.DeletedStreams) }},
+	{"archive_export_missed_messages_total", counter, "Messages that were removed before they were exported",
+		func(s *archive.Stats) float64 { return float64(s.ExportMissed) }},
 	{"archive_cache_bytes", gauge, "Memory used by the cache for reads from the archive", func(s *archive.Stats) float64 { return float64(s.CacheBytes) }},
 	{"archive_cache_hits_total", counter, "Reads from the archive that the cache has served", func(s *archive.Stats) float64 { return float64(s.CacheHits) }},
 	{"archive_cache_misses_total", counter, "Reads from the archive that needed a download", func(s *archive.Stats) float64 { return float64(s.CacheMisses) }},

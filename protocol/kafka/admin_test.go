@@ -246,6 +246,19 @@ func TestTopicConfiguration(t *testing.T) {
 	equal(t, "forbidden", requestConfig(f.connectAs("stranger"), kmsg.ConfigResourceTypeTopic, "t1"), "TOPIC_AUTHORIZATION_FAILED")
 }
 
+func TestTopicKeepsAtLeastRetentionBytes(t *testing.T) {
+	f := startFixture(t, Options{})
+	c := f.connect()
+	requestTopics(c, false, topicToCreate("t", 1, "retention.bytes=4000", "segment.bytes=4000"))
+	var kept []int
+	for range 9 {
+		call[*kmsg.ProduceResponse](c, produceRequest("t", 0, batchOf(strings.Repeat("x", 1000))))
+		q, _ := f.broker.Queue("/", "t-0")
+		kept = append(kept, q.Ready)
+	}
+	equal(t, "records", fmt.Sprint(kept), "[1 2 3 4 5 6 7 4 5]")
+}
+
 func TestTopicLimitsTheSizeOfBatches(t *testing.T) {
 	c := startFixture(t, Options{}).connect()
 	expectPrefix(t, "invalid", requestTopics(c, false, topicToCreate("t", 1, "max.message.bytes=-1")), "INVALID_CONFIG")

@@ -45,6 +45,8 @@ func codeOf(err error) int16 {
 		return codeNotLeaderOrFollower
 	case errors.Is(err, stream.ErrOutOfOrder):
 		return codeOutOfOrderSequenceNumber
+	case errors.Is(err, stream.ErrFull):
+		return codeKafkaStorageError
 	case errors.Is(err, stream.ErrFenced):
 		return codeInvalidProducerEpoch
 	case errors.Is(err, stream.ErrOutOfRange):

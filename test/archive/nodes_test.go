@@ -250,7 +250,7 @@ func query(t *testing.T, store *seaweed.Server, prefix, sql string) string {
 	must(t, err)
 	cmd := exec.CommandContext(t.Context(), duckdb, "-csv", "-noheader", "-c", fmt.Sprintf(`
 		SET autoinstall_known_extensions = false;
-		CREATE VIEW exported AS FROM read_json('%s/vhost=*/*/*/*.jsonl.gz', hive_partitioning = true);
+		CREATE VIEW exported AS FROM read_json('%s/vhost=*/*/*/*.jsonl.gz', hive_partitioning = true, filename = true);
 		%s`, prefix, sql))
 	cmd.Dir = t.TempDir()
 	for key := range objects(t, store, prefix+"/") {

@@ -74,7 +74,8 @@ func testRestore(t *testing.T, store *seaweed.Server) {
 		t.Errorf("the restored node has changed the objects from %v to %v", original, now)
 	}
 
-	expectText(t, a.tool("ctl", "resume_archive"), "Warning: resume_archive deletes", "has resumed")
+	expectText(t, a.tool("ctl", "resume_archive", "--delete-unknown"), "Warning: resume_archive deletes",
+		"has resumed")
 	a.await(events, "local retention continues", func(s status) bool { return s.Archive.LocalFirst >= inBackup })
 	a.awaitNoOrphans(store, "restore/cold/")
 	a.Restart() // empties the cache
@@ -208,8 +209,10 @@ func testExport(t *testing.T, store *seaweed.Server) {
 	got := query(t, store, "export/lake", `
 		SELECT vhost, coalesce(stream, 'missing'), count(*), bool_and(date - timestamp::DATE IN (0)) FROM exported GROUP BY ALL ORDER BY 3;
 		SELECT sum((body->>'total')::INT), sum((headers->>'n')::INT) FROM exported WHERE stream = 'NULL' AND body IS NOT NULL;
-		SELECT headers->>'n', headers->>'$.new.a[1]', properties->>'message_id', key IS NOT NULL FROM exported WHERE body_base64 IS NOT NULL`)
-	want := fmt.Sprintf("/,\"%s\",1,true\n/,NULL,%d,true\n%d,%d\ntext,b,id,true", odd, uniform+1, 2*uniform, uniform*(uniform-1)/2)
+		SELECT headers->>'n', headers->>'$.new.a[1]', properties->>'message_id', key IS NOT NULL FROM exported WHERE body_base64 IS NOT NULL;
+		SELECT count(DISTINCT left(parse_filename(filename), 32)) FROM exported`)
+	want := fmt.Sprintf("/,\"%s\",1,true\n/,NULL,%d,true\n%d,%d\ntext,b,id,true\n2",
+		odd, uniform+1, 2*uniform, uniform*(uniform-1)/2)
 	if got != want {
 		t.Errorf("DuckDB returns\n%s\nwant\n%s", got, want)
 	}

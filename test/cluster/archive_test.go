@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/internal/archivetest"
 	"github.com/leveretmq/leveret/internal/testwait"
@@ -109,4 +111,33 @@ func testArchiveSurvivesFailoverAndOutage(t *testing.T) {
 	survivor.deleteByAPI("queues/%2F/s", "")
 	eventually(t, "the archive is deleted", func() bool { return len(store.Objects("streams/")) == 0 })
 	expectExportedOnce(t, store, total)
+}
+
+// TestDeletingAnArchivedStream deletes through each node, because only one deletes objects, and only one leads.
+func TestDeletingAnArchivedStream(t *testing.T) { testcluster.Run(t, testDeletingAnArchivedStream) }
+
+func testDeletingAnArchivedStream(t *testing.T) {
+	store := testcluster.StartObjectStore(t)
+	nodes := startClusterWith(t, 3, store.Config("cold"))
+	leader := nodes[0]
+	leader.put("policies/%2F/p", `{"pattern":"^s","definition":{"archive":"cold","export":"cold"}}`)
+	for i, n := range nodes {
+		name := fmt.Sprint("s", i)
+		leader.open().Declare(name, true, streamWithReplicas(3))
+		publishRange(leader, name, 0, 300)
+		leader.awaitArchive(name, "an upload", func(s archiveStatus) bool { return s.Archived > 0 && s.Exported > 0 })
+		publishRange(leader, name, 300, 301)
+		if out, err := n.ctl("delete_queue " + name); err != nil || !strings.Contains(out, "not exported yet") {
+			t.Fatalf("delete_queue returned %v:\n%s", err, out)
+		}
+		deleted := time.Now()
+		eventually(t, "the archive is deleted", func() bool { return len(store.Objects("streams/")) == 0 })
+		if d := time.Since(deleted); d > 20*time.Second {
+			t.Errorf("the objects of %s stayed for %v", name, d)
+		}
+		eventually(t, "doctor reports the gap", func() bool {
+			out, _ := n.CLI("doctor")
+			return strings.Contains(out, "archive_export_gap") && strings.Contains(out, `"`+name+`"`)
+		})
+	}
 }

@@ -13,11 +13,14 @@ var resumeArchiveCommand = command{
 	short: "Let a read-only archive upload, export and delete again",
 	long: "The archive becomes read-only after a restore, after force_boot, and when it finds objects that a copy of " +
 		"the node or cluster has uploaded, such as a cloned VM. Run this command only if no other copy ever runs " +
-		"again: the archive then deletes the objects that only the other copies know, with their messages. On a " +
+		"again. The objects that only the other copies know stay in the bucket, and the log names their prefix. On a " +
 		"terminal the command asks for confirmation, unless you pass --yes.",
 	example: "resume_archive --yes",
 	do:      resumeArchive,
-	flags:   func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+	flags: func(f *pflag.FlagSet) {
+		f.BoolP("yes", "y", false, "do not ask for confirmation")
+		f.Bool("delete-unknown", false, "delete the objects that only other copies know, with their messages")
+	},
 }
 
 func resumeArchive(r *run) error {
@@ -32,24 +35,41 @@ func resumeArchive(r *run) error {
 		r.printResult("The archive is not read-only; nothing was changed")
 		return nil
 	}
-	fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that other copies of this node or "+
-		"cluster have uploaded, such as the original since its backup. No other copy may ever run again.")
+	deleteUnknown, _ := r.cmd.Flags().GetBool("delete-unknown")
+	switch {
+	case deleteUnknown:
+		fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that other copies of this node "+
+			"or cluster have uploaded, such as the original since its backup. No other copy may ever run again.")
+	case slices.ContainsFunc(nodes, func(n Table) bool { return n.get("export_missed") == nil }):
+		// The versions without that field ignore the parameter delete_unknown.
+		return failed(exitUnavailable, "a node runs a version that deletes the archive's unknown objects; "+
+			"upgrade all nodes first, or pass --delete-unknown")
+	default:
+		fmt.Fprintln(r.errOut, "Warning: after resume_archive, retention deletes objects that other copies of this "+
+			"node or cluster also use. No other copy may ever run again.")
+	}
 	if err := r.askToContinue(); err != nil {
 		return err
 	}
-	if _, err := r.api.call(http.MethodPost, "leveret/archive/resume", nil); err != nil {
+	where := fmt.Sprintf("leveret/archive/resume?delete_unknown=%t", deleteUnknown)
+	if _, err := r.api.call(http.MethodPost, where, nil); err != nil {
 		return err
 	}
 	r.printResult("The archive has resumed")
 	return nil
 }
 
-// warnIfArchived says that deleting a queue also deletes its objects. q is the queue as the API returns it.
+// warnIfArchived says that deleting a queue also deletes its objects and ends its export. q is the queue as
+// the API returns it.
 func (r *run) warnIfArchived(name string, q Table) {
 	archive, _ := q.get("archive").(Table)
 	if objects := archive.get("objects"); objects != nil && fmt.Sprint(objects) != "0" {
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes its archived messages from the object store "+
 			"(objects: %v, bytes: %v). Exported files stay.\n", name, objects, archive.get("bytes"))
+	}
+	if backlog := archive.get("export_backlog"); backlog != nil && fmt.Sprint(backlog) != "0" {
+		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes %v messages that are not exported yet.\n",
+			name, backlog)
 	}
 }
 

@@ -45,13 +45,15 @@ export function scheduledNote(queues) {
 }
 
 /**
- * Returns a note on the objects that are deleted with the queues, or "".
+ * Returns a note on the objects and the unexported messages that are deleted with the queues, or "".
  * @param {Record<string, any>[]} queues
  */
 export function archiveNote(queues) {
 	const bytes = queues.reduce((sum, q) => sum + (q.archive?.bytes ?? 0), 0)
-	if (!bytes) return ''
-	return ` Archived messages (${formatSize(bytes)}) will be deleted from the object store. Exported files stay.`
+	const backlog = queues.reduce((sum, q) => sum + (q.archive?.export_backlog ?? 0), 0)
+	const gap = backlog ? ` ${pluralize(backlog, 'message')} will be missing from the export.` : ''
+	if (!bytes) return gap
+	return ` Archived messages (${formatSize(bytes)}) will be deleted from the object store. Exported files stay.${gap}`
 }
 
 /**

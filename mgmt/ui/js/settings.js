@@ -19,6 +19,7 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	'max-age': 'Max age',
 	archive: 'Archive store',
 	export: 'Export store',
+	'archive-overflow': 'Archive overflow',
 	'local-max-age': 'Local max age',
 	'local-max-length-bytes': 'Local max length in bytes',
 	'alternate-exchange': 'Alternate exchange',

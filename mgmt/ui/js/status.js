@@ -347,6 +347,11 @@ export const findingTexts = {
 	archive_object_not_found: archiveText('Archive object missing'),
 	archive_not_configured: archiveText('Unknown object store'),
 	archive_failed: archiveText('Archive error'),
+	archive_object_in_cold_storage: archiveText('Archive object in cold storage'),
+	archive_export_gap: archiveText('Export incomplete'),
+	archive_stream_full: archiveText('Stream full'),
+	archive_policy_removed: archiveText('Archive policy removed'),
+	archive_limited_by_argument: archiveText('Archive limited by an argument'),
 	archive_backlog: archiveText('Archive backlog'),
 	archive_read_only: archiveText('Archive read-only'),
 	certificate: {

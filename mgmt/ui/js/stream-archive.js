@@ -38,7 +38,9 @@ function locations({ archive: a, committed_offset: last }) {
 		rows.push({
 			place: 'Export',
 			store: a.export_store,
-			offsets: a.exported_end_offset ? `up to ${formatCount(a.exported_end_offset - 1)}` : 'none',
+			offsets:
+				(a.exported_end_offset ? `up to ${formatCount(a.exported_end_offset - 1)}` : 'none') +
+				(a.export_missed ? `, ${pluralize(a.export_missed, 'message')} missed` : ''),
 			size: '–',
 			backlog: a.export_backlog,
 		})

@@ -79,6 +79,12 @@ const archiveKeys = /** @type {PolicyKey[]} */ (
 			least: 0,
 			text: 'Size in bytes beyond which archived messages are removed from the local disk.',
 		},
+		{
+			policy: 'archive-overflow',
+			kind: 'choice',
+			choices: ['drop-head', 'reject-publish'],
+			text: 'What a full stream does while a store lacks its oldest messages. Default: drop-head.',
+		},
 	].map(k => ({ ...k, name: k.policy, for: 'queue', types: ['stream'] }))
 )
 
