@@ -1,6 +1,9 @@
 package queue
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // pendingDeadLetter tracks a message whose dead letter has been published, and which targets have
 // accepted it.
@@ -8,6 +11,7 @@ type pendingDeadLetter struct {
 	q             *Queue
 	seq           uint64
 	reason        deadLetterReason
+	fate          Removal        // as far as it is known
 	atLeastOnce   bool           // see Task.AtLeastOnce
 	acceptedBy    []uint64       // IDs of the queues that need no retry
 	allAccepted   bool           // no local queue needs a retry
@@ -36,6 +40,28 @@ func (p PeerBatch) eachTarget(o *op, publish func(m *Message, to []*Queue)) {
 	}
 }
 
+// deadLetterFate returns how to count the message of operation i if it leaves its queue now. A dead letter that only
+// some of its targets have accepted counts as refused.
+func (b *Batch) deadLetterFate(i int) Removal {
+	task := b.ops[i].task
+	switch {
+	case task == nil:
+		return DeadLetterUnreadable
+	case !b.ops[i].routed:
+		return cmp.Or(task.Loss, deadLetterUnroutable)
+	case task.Loss == DeadLetterRefused:
+		return DeadLetterRefused
+	}
+	for i--; i >= 0 && b.ops[i].kind != doDeadLettered; i-- {
+		for o, t := &b.ops[i], b.ops[i].to; o.kind == doEnqueue && t < uint64(o.end); t++ {
+			if b.seqs[t] == 0 && b.targets[t].proxy.Load() == nil {
+				return DeadLetterRefused
+			}
+		}
+	}
+	return Removal(task.cause)
+}
+
 // deadLetterWrite is a pending write that carries dead letters.
 type deadLetterWrite struct {
 	*PendingWrite
@@ -49,14 +75,19 @@ func (w deadLetterWrite) finish() {
 	b := NewBatch()
 	for _, dl := range w.deadLetters {
 		for _, t := range dl.remoteTargets {
-			if _, full := slices.BinarySearch(refused, t.tag); full && dl.atLeastOnce || w.FailedFor(t.Queue) {
+			_, full := slices.BinarySearch(refused, t.tag)
+			if full {
+				dl.fate = DeadLetterRefused
+			}
+			if full && dl.atLeastOnce || w.FailedFor(t.Queue) {
 				dl.allAccepted = false
 			} else {
 				dl.acceptedBy = append(dl.acceptedBy, t.opt.ID)
 			}
 		}
 		b.FinishDeadLetterIfAccepted(dl.q,
-			&Task{Seq: dl.seq, AtLeastOnce: true, AcceptedBy: dl.acceptedBy, cause: dl.reason}, dl.allAccepted)
+			&Task{Seq: dl.seq, AtLeastOnce: true, AcceptedBy: dl.acceptedBy, Loss: dl.fate, cause: dl.reason},
+			dl.allAccepted)
 	}
 	b.Commit(nil)
 }

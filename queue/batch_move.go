@@ -10,15 +10,21 @@ const (
 	MoveRefused             // a target is full or deleted; the message was not moved
 )
 
-// Move atomically removes the ready or reserved message seq from a queue and publishes its
+// Move atomically removes the ready or waiting message seq from a queue and publishes its
 // replacement m to each of targets. With no targets, it just removes the message. Move does nothing
-// if the message is no longer ready or a target would refuse it. MoveOutcomes reports the result.
+// if the message is in neither state or a target would refuse it. MoveOutcomes reports the result.
 func (b *Batch) Move(from *Queue, seq uint64, m Message, targets []*Queue) {
 	at := len(b.targets)
 	b.targets = append(b.targets, targets...)
 	b.ops = append(b.ops, op{kind: doMove, q: from, from: uint64(len(b.msgs)), to: uint64(at),
 		end: uint32(len(b.targets)), seq: seq})
 	b.msgs = append(b.msgs, m)
+}
+
+// Drop is like Move for a message that goes nowhere. It counts as purged.
+func (b *Batch) Drop(from *Queue, seq uint64) {
+	b.Move(from, seq, Message{}, nil)
+	b.ops[len(b.ops)-1].removal = removedByPurge
 }
 
 // Copy is like Move but removes no message.
@@ -38,7 +44,8 @@ func (b *Batch) move(o *op) {
 		}
 	}
 	if outcome == MoveDone && o.q != nil {
-		if o.q.apply(&b.workspace, &command{Kind: doMove, From: o.seq}); b.fx.Seq == 0 || o.q.closed {
+		o.q.apply(&b.workspace, &command{Kind: doMove, From: o.seq, To: uint64(o.removal)})
+		if b.fx.Seq == 0 || o.q.closed {
 			outcome = MoveMissed
 		}
 	}
@@ -70,7 +77,7 @@ func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
 
 // Reserve hides a ready message from consumers while it is being moved to another node. The caller
 // must then either remove it with Batch.Move or call Unreserve. Reserve returns false if the
-// message is no longer ready.
+// message is neither ready nor a waiting dead letter.
 func (q *Queue) Reserve(seq uint64) bool { return q.reserve(doReserve, seq) }
 
 // ReserveDelayed is Reserve for a message that is scheduled or waits for a retry. It also returns false

@@ -8,18 +8,19 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Purge removes all ready and scheduled messages. As in RabbitMQ, they are not dead-lettered. It returns their
+// Purge removes all ready and waiting messages. As in RabbitMQ, they are not dead-lettered. It returns their
 // number and the log position that must be durable before the client gets a reply.
 func (q *Queue) Purge() (n int, pos uint64) {
 	pos = q.runPass(func(w *workspace) {
 		n = q.removeAll(w, doPurge)
+		q.tasks.acceptedBy = nil
 		q.dropHistory(w, purgedHistoryAge)
 	})
 	return n, pos
 }
 
 // removeAll applies doPurge or doDrop to the whole queue in bounded steps. It returns the number of
-// ready messages removed.
+// ready and waiting messages removed.
 func (q *Queue) removeAll(w *workspace, kind Kind) (n int) {
 	c := command{Kind: kind, From: 1}
 	for {
@@ -65,7 +66,7 @@ func DeleteAll(list []Deletion, ifUnused, ifEmpty bool) (pos uint64) {
 		next++
 		if d.Err = q.checkDelete(ifUnused, ifEmpty); d.Err == nil {
 			d.Ready = q.delete(w)
-			d.Counters = q.counters
+			d.Counters = q.allCounters()
 		}
 	})
 	for i := range list {
@@ -96,18 +97,22 @@ func (q *Queue) checkDelete(ifUnused, ifEmpty bool) error {
 	return nil
 }
 
-// hasMessages reports whether the queue has ready or delayed messages. Unacknowledged messages do
+// hasMessages reports whether the queue has ready or waiting messages. Unacknowledged messages do
 // not count.
 func (q *Queue) hasMessages() bool {
 	if q.stream != nil {
 		return q.streamLength() > 0
 	}
-	return q.state.ready+q.state.delayed > 0
+	return q.state.ready+q.state.waiting() > 0
 }
 
 // delete implements Delete. It returns the number of ready messages, which is 0 for a stream, as in
 // RabbitMQ.
 func (q *Queue) delete(w *workspace) int {
+	s := q.stats()
+	if unfinished := s.Ready + s.Unacked + s.Delayed + s.Leaving; unfinished > 0 {
+		q.state.countRemoval(removedWithQueue, uint64(unfinished))
+	}
 	n := q.removeAll(w, doDrop)
 	if q.stream != nil {
 		n = 0
@@ -138,8 +143,9 @@ func (q *Queue) dropState() {
 	q.closed, q.work, q.annotations = true, nil, nil
 	q.consumerSet, q.pages, q.tasks = consumerSet{}, pageCache{scheduled: q.pages.scheduled}, pendingTasks{}
 	// Stats must keep reporting these counts after the state machine is replaced.
-	q.counters.DeadLettered, q.counters.DeadLettersConfirmed = q.state.deadLetters.counts, q.state.deadLetters.confirmed
+	removals := q.state.removals
 	q.state = newState(config{TTL: -1}, &q.opt.Memory.blockPools, q.admit)
+	q.state.removals = removals
 	q.arena.releaseAll()
 	if q.nextTick != noDeadline {
 		q.opt.Scheduler.ScheduleTick(q, time.Time{})

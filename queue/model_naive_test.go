@@ -79,6 +79,9 @@ func newNaive(rules Rules, args message.Table) *naiveQueue {
 	}
 	n.keys = newNaiveKeys(args)
 	n.atLeastOnce = n.atLeastOnce && n.quorum && n.hasDLX && n.overflow == "reject-publish"
+	if keep, _ := args.Get("x-dead-letter-at-least-once"); keep == true {
+		n.atLeastOnce = n.hasDLX
+	}
 	return n
 }
 
@@ -109,6 +112,8 @@ type naiveMessage struct {
 }
 
 func (m *naiveMessage) ready() bool { return m.consumer == nil && !m.leaving && m.due == 0 }
+
+func (m *naiveMessage) retrying() bool { return m.due != 0 && !m.leaving }
 
 type naiveConsumer struct {
 	c          *Consumer
@@ -395,7 +400,8 @@ func (n *naiveQueue) serve() (out []*naiveMessage) {
 // limit.
 func (n *naiveQueue) exceedsLimit(more, size int) bool {
 	for _, m := range n.messages {
-		if m.ready() || n.atLeastOnce && m.leaving {
+		if m.ready() || m.retrying() && n.overflow != "" ||
+			m.leaving && n.atLeastOnce && n.overflow == "reject-publish" {
 			more++
 			size += len(m.body)
 		}

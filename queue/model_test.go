@@ -26,7 +26,8 @@ type modelRunner struct {
 	history []string
 	channel channelSink // shared by some of the consumers
 	targets []*Queue    // targets for at-least-once dead letters
-	epoch   int         // number of restarts
+	ledger  ledger
+	epoch   int // number of restarts
 
 	linkCredit bool // most consumers have link credit; see model_credit_test.go
 }
@@ -146,6 +147,9 @@ func (p *modelRunner) checkCounts() {
 	if r, u, c := p.q.Counts(); r != ready || u != unacked || c != len(p.model.consumers) {
 		p.fail("ready %d unacked %d consumers %d, want %d %d %d", r, u, c, ready, unacked, len(p.model.consumers))
 	}
+	if n := p.ledger.unaccounted(p.q); n != 0 {
+		p.fail("%d messages are neither acknowledged, removed nor stored: %+v", n, p.q.Stats())
+	}
 	if have, want := p.q.live, p.q.recountTotals(); have != want {
 		p.fail("totals %+v, want %+v", have, want)
 	}
@@ -185,9 +189,13 @@ func (p *modelRunner) advance(d time.Duration) {
 	p.sched.advance(d)
 	p.sched.runPageIns()
 	p.model.resume()
+	var first []*naiveMessage
+	if p.model.overflow == "" && p.model.exceedsLimit(0, 0) {
+		first = p.model.dispatch(p.model.credit())
+	}
 	p.model.trim()
 	p.model.tick()
-	p.check(p.model.dispatch(p.model.credit()))
+	p.check(append(first, p.model.dispatch(p.model.credit()-len(first))...))
 }
 
 func (p *modelRunner) publishSome() {
@@ -220,6 +228,9 @@ func (p *modelRunner) publishSome() {
 		if want = append(want, out...); nm.refused {
 			refused = append(refused, m.Tag)
 		}
+		if nm.reason == "maxlen" && p.model.overflow != "" {
+			p.ledger.extra++
+		}
 	}
 	b.Commit(p.log)
 	if !slices.Equal(b.Refused(), refused) {
@@ -248,9 +259,12 @@ func (p *modelRunner) settleSome() {
 		op = 5
 	}
 	p.logStep("settle op %d ids %d-%d", op, from, to)
+	acked := p.q.Stats().Acknowledged
 	[]func(*Consumer, uint64, uint64){b.Settle, b.Discard, b.Requeue, b.Nack, b.Reject, b.Return}[op](c.c, from, to)
 	b.Commit(p.log)
 	p.sched.runPageIns()
+	// The counter trusts the range, which here, unlike that of a channel, can include settled IDs.
+	p.ledger.extra += int(p.q.Stats().Acknowledged - acked)
 	for _, id := range ids {
 		if id < from || id > to {
 			continue
@@ -259,6 +273,7 @@ func (p *modelRunner) settleSome() {
 		delete(c.unacked, id)
 		switch m.consumer = nil; op {
 		case 0:
+			p.ledger.extra--
 			p.model.remove(m)
 		case 1:
 			p.model.deadLetter(m, "rejected")
@@ -435,11 +450,18 @@ func (p *modelRunner) rareStep() {
 	switch p.r.IntN(4) {
 	case 0:
 		p.logStep("purge")
-		ready, _ := p.model.counts()
-		if n, _ := p.q.Purge(); n != ready {
-			p.fail("purged %d of %d", n, ready)
+		want := 0
+		for _, m := range slices.Clone(p.model.messages) {
+			if m.ready() || m.retrying() || m.deadLetterRefused {
+				want++
+				p.model.remove(m)
+				p.model.deadLetters = slices.DeleteFunc(p.model.deadLetters,
+					func(d string) bool { return d == m.body+" "+m.reason })
+			}
 		}
-		p.model.messages = slices.DeleteFunc(p.model.messages, func(m *naiveMessage) bool { return m.ready() })
+		if n, _ := p.q.Purge(); n != want {
+			p.fail("purged %d of %d", n, want)
+		}
 		p.model.front = nil
 		p.check(nil)
 	case 1:

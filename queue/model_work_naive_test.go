@@ -16,6 +16,7 @@ type naiveWorkQueue struct {
 	rejectPublish, countsRequeues bool
 
 	now        int64
+	fellDue    bool           // the length limit waits for the next dispatch
 	recovering bool           // expiry waits for the length limit
 	messages   []*workMessage // in publish order
 	bucket     naiveBucket
@@ -142,8 +143,12 @@ func (n *naiveWorkQueue) publish(m *workMessage, due, expiration int64) (accepte
 	if n.GroupBy == "" {
 		m.key = ""
 	}
-	if m.key != "" && n.GroupMaxLength > 0 && len(n.inGroup(m.key, isReady, isScheduled)) >= int(n.GroupMaxLength) ||
-		n.rejectPublish && n.maxLength > 0 && len(n.withStatus(isReady, isScheduled)) >= n.maxLength {
+	inGroup := len(n.inGroup(m.key, isReady, isScheduled, isReserved, isCancelling))
+	if !n.ordered() { // the retry of an ordered group is still in flight
+		inGroup += len(n.inGroup(m.key, isRetrying))
+	}
+	if m.key != "" && n.GroupMaxLength > 0 && inGroup >= int(n.GroupMaxLength) ||
+		n.rejectPublish && n.maxLength > 0 && len(n.messages)-len(n.withStatus(isUnacked)) >= n.maxLength {
 		return false
 	}
 	if m.wake, m.deadline = n.now, math.MaxInt64; n.ScheduleHeader != "" && due > n.now {
@@ -197,17 +202,17 @@ func (n *naiveWorkQueue) requeue(m *workMessage, delayed bool) {
 }
 
 // tick releases and expires messages.
-func (n *naiveWorkQueue) tick(trim bool) {
+func (n *naiveWorkQueue) tick(trim, hasCredit bool) {
 	for _, m := range n.withStatus(isRetrying, isScheduled) {
 		switch {
 		case m.deadline <= n.now:
 			n.remove(m, "expired")
 		case m.wake <= n.now:
 			m.atFront = m.status == isRetrying && n.quorum && n.GroupBy == ""
-			m.status = isReady
+			m.status, n.fellDue = isReady, true
 		}
 	}
-	if trim { // as in RabbitMQ, the length limit applies before expiry
+	if trim && !(n.fellDue && hasCredit) { // as in RabbitMQ, the length limit applies before expiry
 		n.trim()
 	}
 	for _, m := range n.withStatus(isReady) {

@@ -40,6 +40,7 @@ type workRunner struct {
 	start     time.Time
 	consumers []*workConsumer
 	serial    int
+	ledger    ledger
 	steps     []string
 }
 
@@ -193,8 +194,12 @@ func (p *workRunner) check() {
 			delivered[string(d.Body)] = true
 		}
 	}
-	n.tick(false)
+	n.tick(false, false)
 	want := n.dispatch(p.credit(), delivered)
+	if n.fellDue {
+		n.fellDue = false
+		n.trim()
+	}
 	slices.Sort(want)
 	p.expect("deliveries", slices.Sorted(maps.Keys(delivered)), want)
 	for _, c := range p.consumers {
@@ -211,6 +216,7 @@ func (p *workRunner) check() {
 		[]int{len(n.withStatus(isReady)), len(n.withStatus(isUnacked)),
 			len(n.withStatus(isRetrying, isScheduled, isReserved, isCancelling)), len(n.withStatus(isScheduled))})
 	p.expect("pending history", work.PendingHistory, len(n.results))
+	p.expect("unaccounted messages", p.ledger.unaccounted(p.q), 0)
 	p.expect("totals", p.q.live, p.q.recountTotals())
 	if n.ordered() && n.MaxInFlight == 0 && n.Rate.Count == 0 {
 		p.expect("deliverable", work.Deliverable, len(n.filter(func(m *workMessage) bool {
@@ -222,7 +228,7 @@ func (p *workRunner) check() {
 // checkTrimmed is check after an operation that enforces drop-head before it dispatches.
 func (p *workRunner) checkTrimmed() {
 	p.t.Helper()
-	p.model.tick(true)
+	p.model.tick(true, p.credit() > 0)
 	p.check()
 }
 
@@ -409,6 +415,7 @@ func (p *workRunner) requestCancellation() {
 		r := &workMessage{id: fmt.Sprint(p.r.IntN(12))}
 		p.expect("accepted", p.send(r, message.Table{{Name: "x-cancel-id", Value: r.id}}, 0), true)
 		n.requests = append(n.requests, r)
+		p.ledger.extra--
 		p.q.Tick(p.sched.now) // holds back the next message now, as the model does
 		p.check()
 	}
@@ -470,7 +477,7 @@ func (p *workRunner) reserve() {
 	case m != nil:
 		p.note("unreserve %s", m.body)
 		p.q.Unreserve(m.seq)
-		if m.status = isReady; m.deadline <= n.now {
+		if m.status, n.fellDue = isReady, true; m.deadline <= n.now {
 			n.remove(m, "expired")
 		}
 	default:
@@ -486,7 +493,7 @@ func (p *workRunner) reserve() {
 
 func (p *workRunner) purge() {
 	p.note("purge")
-	all := p.model.withStatus(isReady, isScheduled, isCancelling)
+	all := p.model.withStatus(isReady, isRetrying, isScheduled, isCancelling)
 	purged, _ := p.q.Purge()
 	p.expect("purged", purged, len(all))
 	for _, m := range all {

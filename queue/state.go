@@ -10,7 +10,7 @@ type config struct {
 	AutoDelete bool  // the queue is deleted when its last consumer leaves
 	DeadLetter bool  // the queue has a dead-letter exchange
 	// AtLeastOnce keeps a dead letter in the queue until its targets have accepted it. Until then
-	// it counts towards the length limit.
+	// it counts towards a reject-publish limit.
 	AtLeastOnce bool
 	// ExpireAnywhere expires a message at its deadline regardless of its position. Otherwise a
 	// message expires only at the head of the queue, as in RabbitMQ.
@@ -66,12 +66,14 @@ type state struct {
 	consumerCount  int              // attached consumers, excluding getters
 	exclusive      bool             // the only consumer is exclusive
 	awaitingClaims bool             // consumers may still reclaim deliveries; see holdUnclaimed
+	fellDue        bool             // consumers have not yet had their chance at messages whose wait has ended; see trimToLimit
 	activeChanged  bool             // becomes effects.ActiveChanged at the end of the command
 
 	messageCounts
 	timers
 	dedup       *dedupCache       // nil if deduplication is off
 	deadLetters deadLetterTracker // dead letters that await a retry
+	removals    *RemovalCounters  // nil if all are 0
 	work        *workState        // nil if the queue uses no work queue feature
 }
 
@@ -88,13 +90,14 @@ type messageCounts struct {
 // timers holds the state machine's timestamps and scheduled events. Times are in nanoseconds since
 // the queue's epoch.
 type timers struct {
-	now         int64         // time of the current command
-	idleSince   int64         // start of the x-expires timer, which runs while there is no consumer
-	unusedSince int64         // when the last consumer left
-	checks      timeoutChecks // schedule of consumer timeout checks
-	expiries    due.Heap      // message deadlines; used only with ExpireAnywhere
-	retries     due.Heap      // times at which delayed messages become ready
-	delayed     int           // messages with metaDelayed
+	now          int64         // time of the current command
+	idleSince    int64         // start of the x-expires timer, which runs while there is no consumer
+	unusedSince  int64         // when the last consumer left
+	checks       timeoutChecks // schedule of consumer timeout checks
+	expiries     due.Heap      // message deadlines; used only with ExpireAnywhere
+	retries      due.Heap      // times at which delayed messages become ready
+	delayed      int           // messages with metaDelayed
+	delayedBytes int64         // total size of their bodies
 	// hasRequests is set once a consumer has requested a delay. The requeue that follows needs the time.
 	hasRequests bool
 }
@@ -138,7 +141,7 @@ func (s *state) Apply(c *command, fx *effects) {
 	case doPurge, doDrop:
 		s.purge(c, fx)
 	case doDeadLettered:
-		s.finishDeadLetter(c.From, fx)
+		s.finishDeadLetter(c.From, Removal(c.To), fx)
 	case doKeepDeadLetter:
 		s.keepDeadLetter(c, fx)
 	case doWithhold:
@@ -393,6 +396,9 @@ func (s *state) markSent(c *command, fx *effects) {
 	}
 	s.refreshConsumer(cs)
 	s.dispatch(c.Now, fx)
+	if s.fellDue {
+		s.trimToLimit(c.Now, fx)
+	}
 }
 
 // settle removes acknowledged messages.
@@ -428,6 +434,13 @@ func (s *state) discard(c *command, fx *effects) {
 	s.dispatch(c.Now, fx)
 }
 
+// markDelayed counts a message as delayed. The caller must already have subtracted it from the counts.
+func (s *state) markDelayed(e *entry) {
+	e.meta |= statusLeaving | metaDelayed
+	s.delayed++
+	s.delayedBytes += e.bodySize()
+}
+
 // uncount subtracts a message from the counts for the given status.
 func (s *state) uncount(status uint32, e *entry) {
 	switch status {
@@ -439,6 +452,8 @@ func (s *state) uncount(status uint32, e *entry) {
 	case statusLeaving:
 		if e.meta&metaDelayed != 0 {
 			s.delayed--
+			s.delayedBytes -= e.bodySize()
+			s.idleSince = s.now // the x-expires timer does not run while messages are delayed
 		} else {
 			s.leaving--
 			s.leavingBytes -= e.bodySize()
@@ -450,7 +465,7 @@ func (s *state) uncount(status uint32, e *entry) {
 // dead-lettering if the queue has a dead-letter exchange, and removes it otherwise. The caller must
 // already have subtracted it from the counts.
 func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx *effects) {
-	s.deadLetters.counts[s.config.strategy()][why-1]++
+	s.needRemovals().DeadLettered[s.config.strategy()][why-1]++
 	if !s.config.DeadLetter {
 		delete(s.deadLetters.reasons, seq)
 		s.finish(seq, e, result(why), fx)

@@ -38,13 +38,13 @@ const (
 
 	// Other ways for messages to leave. doPurge and doDrop set Seq and More for their next step.
 
-	doPurge          // From: removes ready messages starting at From, examining at most maxPurgeStep
+	doPurge          // From: removes ready and waiting messages from there, examining at most maxPurgeStep
 	doDrop           // From: like doPurge for messages in any status; used to delete the queue
-	doMove           // From: removes a ready or reserved message; sets Seq, or 0 if it is neither
+	doMove           // From, To (a Removal): removes a ready or waiting message; sets Seq, or 0 if it is neither
 	doReserve        // From: reserves a ready message for a move; sets Seq, or 0 if it is not ready
 	doReserveDelayed // From: like doReserve for a message that is scheduled or waits for a retry
 	doUnreserve      // From: ends a reservation
-	doDeadLettered   // From: removes a leaving message whose dead letter was accepted
+	doDeadLettered   // From, To (a Removal): removes a message whose dead letter was accepted or dropped
 	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
 	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
@@ -150,7 +150,7 @@ type effects struct {
 	Seq          uint64
 	ID           uint64
 	Slot         uint32
-	N            int  // doPurge: ready messages removed; doKeepDeadLetter: 1 on first failure; doClaim: 1 if claimed
+	N            int  // doPurge: messages removed; doKeepDeadLetter: 1 on first failure; doClaim: 1 if claimed
 	Duplicate    bool // doEnqueue: refused as a duplicate of Seq, which may already be removed
 	Refused      bool // doAttach: the queue is in exclusive use; doEnqueue: it is full, or see Duplicate
 	AutoDelete   bool // the last consumer of an auto-delete queue left

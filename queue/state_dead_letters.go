@@ -25,6 +25,9 @@ func (c *DeadLetterCounts) Rejected() (n uint64) {
 	return n
 }
 
+// DroppedAtDeliveryLimit returns the number of messages that exceeded that limit without a dead-letter exchange.
+func (c *DeadLetterCounts) DroppedAtDeliveryLimit() uint64 { return c[0][reasonDeliveryLimit-1] }
+
 func (c *DeadLetterCounts) add(o *DeadLetterCounts) {
 	for i := range c {
 		for k := range c[i] {
@@ -44,7 +47,7 @@ func (c *config) strategy() int {
 	return 0
 }
 
-// deadLetterTracker counts dead letters and retries those that not every target has accepted,
+// deadLetterTracker retries the dead letters that not every target has accepted,
 // because a target is full, its node is down, or there is no target. It hands them to the broker
 // again, oldest first.
 type deadLetterTracker struct {
@@ -54,9 +57,7 @@ type deadLetterTracker struct {
 	// reasons maps each dead letter that has failed at least once and is still in the queue to its
 	// reason. The reason is also logged, so that after a restart the message is dead-lettered again
 	// instead of being delivered.
-	reasons   map[uint64]deadLetterReason
-	counts    DeadLetterCounts
-	confirmed uint64 // at-least-once dead letters that their targets accepted
+	reasons map[uint64]deadLetterReason
 }
 
 const (
@@ -84,8 +85,8 @@ func (s *state) keepDeadLetter(c *command, fx *effects) {
 	}
 }
 
-// finishDeadLetter removes a leaving message whose dead letter has been accepted.
-func (s *state) finishDeadLetter(seq uint64, fx *effects) {
+// finishDeadLetter removes a leaving message whose dead letter has been accepted or dropped.
+func (s *state) finishDeadLetter(seq uint64, how Removal, fx *effects) {
 	e := s.index.entry(seq)
 	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.resultOf(seq) != 0 {
 		return
@@ -97,8 +98,9 @@ func (s *state) finishDeadLetter(seq uint64, fx *effects) {
 		r = s.work.history.deadLetters[seq]
 	}
 	s.finish(seq, e, r, fx)
+	s.countRemoval(how, 1)
 	if s.config.AtLeastOnce {
-		s.deadLetters.confirmed++
+		s.removals.DeadLettersConfirmed++
 	}
 	if s.config.AtLeastOnce || len(s.deadLetters.pending) > 0 {
 		s.deadLetters.resetBackoff(s.now)
@@ -117,6 +119,9 @@ func (t *deadLetterTracker) resetBackoff(now int64) {
 func (t *deadLetterTracker) retry(now int64, fx *effects) {
 	if t.nextRetry == 0 || t.nextRetry > now {
 		return
+	}
+	for len(t.pending) > 0 && t.reasons[t.pending[0].Seq] == 0 { // moved to another queue
+		t.pending = t.pending[1:]
 	}
 	n := min(len(t.pending), maxDeadLetterRetryBatch)
 	fx.DeadLetters = append(fx.DeadLetters, t.pending[:n]...)

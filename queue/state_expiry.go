@@ -74,9 +74,9 @@ func (s *state) tick(now int64, fx *effects) {
 }
 
 // queueDeadline returns when the queue expires under x-expires, or noDeadline if it has consumers
-// or scheduled messages, or does not expire.
+// or messages that no client could have fetched, or does not expire.
 func (s *state) queueDeadline() int64 {
-	if s.config.Expires <= 0 || s.consumerCount > 0 || s.scheduled() > 0 {
+	if s.config.Expires <= 0 || s.consumerCount > 0 || s.waiting() > 0 {
 		return noDeadline
 	}
 	return s.idleSince + s.config.Expires

@@ -111,7 +111,7 @@ func (g *groupSet) isFull(hash uint64) bool {
 	if n == 0 {
 		return g.keyed >= MaxGroups
 	}
-	return g.MaxLength > 0 && g.at(n).ready+g.at(n).scheduled >= g.MaxLength
+	return g.MaxLength > 0 && g.at(n).members-g.at(n).inFlight >= g.MaxLength
 }
 
 // join adds a message to the group of its key as memberNew.

@@ -1,6 +1,8 @@
 package queue
 
-// Limit is a queue's length limit. It applies to ready messages.
+import "slices"
+
+// Limit is a queue's length limit. It applies to ready messages and, if it refuses publishes, to waiting ones.
 type Limit struct {
 	Length   int64 // maximum number of messages
 	Bytes    int64 // maximum total size of their bodies
@@ -24,15 +26,14 @@ func (l *Limit) exceeded(n int, bytes int64) bool { return int64(n) > l.Length |
 // The queue must have a limit.
 func (s *state) wouldOverflow(body int64) bool {
 	n, bytes := s.ready+1, s.readyBytes+body
-	if s.config.AtLeastOnce { // RabbitMQ counts pending dead letters
-		n, bytes = n+s.leaving, bytes+s.leavingBytes
+	if s.config.Limit.Overflow != DropHead { // drop-head sees a message only once it is due
+		n, bytes = n+s.delayed, bytes+s.delayedBytes
 	}
-	if w := s.work; w != nil {
-		if s.config.AtLeastOnce {
+	// RabbitMQ counts pending dead letters. With the other modes, the overflow itself would add to them.
+	if s.config.AtLeastOnce && s.config.Limit.Overflow == RejectPublish {
+		n, bytes = n+s.leaving, bytes+s.leavingBytes
+		if w := s.work; w != nil {
 			n, bytes = n-w.retained, bytes-w.retainedBytes
-		}
-		if s.config.Limit.Overflow != DropHead { // drop-head sees a message only once it is due
-			n, bytes = n+w.schedule.Len(), bytes+w.schedule.bytes
 		}
 	}
 	return s.config.Limit.exceeded(n, bytes)
@@ -52,7 +53,7 @@ func (s *state) refuseIfFull(c *command, fx *effects) bool {
 		fx.Seq, _ = s.index.push(entry{c.Loc, c.Size, c.Meta&^metaPersistent | statusLeaving}, noDeadline)
 		s.leaving++
 		s.leavingBytes += bodySize(c.Size, c.Meta)
-		s.deadLetters.counts[s.config.strategy()][reasonMaxLength-1]++
+		s.needRemovals().DeadLettered[s.config.strategy()][reasonMaxLength-1]++
 		fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: fx.Seq, Reason: reasonMaxLength})
 	}
 	return true
@@ -60,10 +61,20 @@ func (s *state) refuseIfFull(c *command, fx *effects) bool {
 
 // trimToLimit dead-letters or drops messages from the head until the queue is within a drop-head
 // limit. As in RabbitMQ, a priority queue thus loses its highest-priority messages first.
+//
+// Messages whose wait ends arrive in bursts that no publisher could slow down. Consumers therefore first take all that
+// they have room for, even if that needs several commands.
 func (s *state) trimToLimit(now int64, fx *effects) {
 	l := s.config.Limit
 	if l == nil || l.Overflow != DropHead || !l.exceeded(s.ready, s.readyBytes) {
+		s.fellDue = false
 		return
+	}
+	if s.fellDue {
+		if s.dispatch(now, fx); fx.More || s.awaitingClaims || slices.ContainsFunc(s.consumers, isSending) {
+			return
+		}
+		s.fellDue = false
 	}
 	for s.ready > 0 && l.exceeded(s.readyAfterCancellations()) {
 		if len(fx.Removed)+len(fx.DeadLetters) >= maxExpireStep {
@@ -80,3 +91,6 @@ func (s *state) trimToLimit(now int64, fx *effects) {
 		s.expire(now, fx)
 	}
 }
+
+// isSending reports whether cs may take more messages after its next doSent.
+func isSending(cs *consumerState) bool { return cs != nil && cs.open && cs.last-cs.sent >= maxUnsent }

@@ -1,28 +1,42 @@
 package queue
 
+import "cmp"
+
 // maxPurgeStep limits the number of entries that one doPurge, doDrop or doCut command examines.
 const maxPurgeStep = 4096
 
-// purge removes the ready and scheduled messages, or for doDrop all messages, starting at c.From.
+// waiting returns the number of messages that are delayed, or whose dead letters wait for a target.
+func (s *state) waiting() int { return s.delayed + len(s.deadLetters.reasons) }
+
+// isWaiting reports whether waiting counts message seq. A dead letter on its first attempt has left the queue as far as
+// clients can tell, so a purge that follows a rejection does not take it back.
+func (s *state) isWaiting(seq uint64, e *entry) bool {
+	return e.meta&statusMask == statusLeaving && (e.meta&metaDelayed != 0 || s.deadLetters.reasons[seq] != 0)
+}
+
+// purge removes the ready and waiting messages, or for doDrop all messages, starting at c.From.
 // While fx.More is true, the caller must repeat the command from fx.Seq.
 func (s *state) purge(c *command, fx *effects) {
 	seq, e := s.index.nextLive(c.From)
 	for ; e != nil && seq-c.From < maxPurgeStep && len(fx.Removed) < maxPurgeStep; seq, e = s.index.nextLive(seq + 1) {
 		status := e.meta & statusMask
-		isWaiting := status == statusReady || s.isScheduled(seq) || s.reserved[seq] == reservedForCancel
-		if c.Kind == doPurge && !isWaiting {
-			continue
-		}
-		if isWaiting {
+		if status == statusReady || s.isWaiting(seq, e) && s.reserved[seq] != reservedForMove {
 			fx.N++
 			delete(s.reserved, seq)
+			delete(s.deadLetters.reasons, seq)
+		} else if c.Kind == doPurge {
+			continue
 		}
 		s.uncount(status, e)
 		s.remove(seq, e, fx)
 	}
 	fx.Seq, fx.More = seq, e != nil
+	if c.Kind == doPurge && fx.N > 0 {
+		s.countRemoval(removedByPurge, uint64(fx.N))
+	}
 	if !fx.More {
 		s.readyOrder.reset(s.index.tail)
+		s.retries, s.deadLetters = nil, deadLetterTracker{}
 	}
 }
 
@@ -66,12 +80,14 @@ func (s *state) recallUnsentWith(seq uint64, fx *effects) {
 func (s *state) applyMove(c *command, fx *effects) {
 	switch c.Kind {
 	case doMove:
-		if s.move(c.From, fx); s.work != nil { // the message may have blocked its group
+		if s.move(c.From, Removal(c.To), fx); s.work != nil { // the message may have blocked its group
 			s.dispatchWork(c.Now, fx)
 		}
 	case doReserve:
 		if s.isReady(c.From) {
 			s.reserve(c.From)
+			fx.Seq = c.From
+		} else if s.deadLetters.reasons[c.From] != 0 { // consumers cannot see it anyway
 			fx.Seq = c.From
 		}
 	case doReserveDelayed:
@@ -82,18 +98,20 @@ func (s *state) applyMove(c *command, fx *effects) {
 	}
 }
 
-// move removes a ready or reserved message from any position in the queue.
-func (s *state) move(seq uint64, fx *effects) {
+// move removes a ready or waiting message from any position in the queue.
+func (s *state) move(seq uint64, how Removal, fx *effects) {
 	e := s.index.entry(seq)
-	if s.isBeingMoved(seq) {
+	switch {
+	case s.isReady(seq):
+		s.takeAnywhere(e)
+	case e != nil && s.isWaiting(seq, e) && s.reserved[seq] != reservedForCancel:
 		s.clearReservation(seq, e)
-		e.meta |= statusReady
-		s.ready++
-		s.readyBytes += e.bodySize()
-	} else if !s.isReady(seq) {
+		s.noteStale()
+		delete(s.deadLetters.reasons, seq)
+	default:
 		return
 	}
-	s.takeAnywhere(e)
+	s.countRemoval(cmp.Or(how, removedByMove), 1)
 	s.remove(seq, e, fx)
 	fx.Seq = seq
 }
@@ -149,8 +167,7 @@ func (s *state) staysReserved(seq uint64) bool {
 func (s *state) reserve(seq uint64) {
 	e := s.index.entry(seq)
 	s.uncount(statusReady, e)
-	e.meta |= statusLeaving | metaDelayed
-	s.delayed++
+	s.markDelayed(e)
 	if s.reserved == nil {
 		s.reserved = map[uint64]reservation{}
 	}
@@ -179,5 +196,6 @@ func (s *state) unreserve(seq uint64, fx *effects) {
 		s.deadLetterOrDrop(seq, e, reasonExpired, fx)
 	} else {
 		s.makeReady(seq, e, causeUnsent)
+		s.fellDue = true
 	}
 }

@@ -113,8 +113,7 @@ func (s *state) delayRetry(seq uint64, e *entry, at int64, requested bool) {
 // delayUntil marks a message as delayed until at. The caller must already have subtracted it from
 // the counts.
 func (s *state) delayUntil(seq uint64, e *entry, at int64) {
-	e.meta |= statusLeaving | metaDelayed
-	s.delayed++
+	s.markDelayed(e)
 	s.regroup(seq, memberRetrying)
 	s.retries.Push(due.Entry{At: at, Seq: seq})
 	s.retries.Compact(s.delayed, func(seq uint64) bool { return s.index.entry(seq) != nil })
@@ -125,6 +124,7 @@ func (s *state) delayUntil(seq uint64, e *entry, at int64) {
 func (s *state) restoreDelay(seq uint64, e *entry) bool {
 	st := s.redeliveries[seq]
 	if st.placement != placeDelayed || st.at <= s.now {
+		s.fellDue = s.fellDue || st.placement == placeDelayed
 		return false
 	}
 	s.uncount(statusReady, e)
@@ -173,6 +173,7 @@ func (s *state) resumeDelayed(fx *effects) {
 			continue
 		}
 		s.makeReady(seq, e, causeConsumerLost)
+		s.fellDue = true
 		if s.isOutOfOrder(seq, e) {
 			s.noteRequeue(seq, e, fx)
 		}

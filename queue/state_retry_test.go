@@ -140,9 +140,9 @@ func TestRetryLimit(t *testing.T) {
 	}
 }
 
-// TestRetryInteractsWithLimitPurgeAndTTL checks that a delayed message does not count towards
-// max-length and is not purged, but that it can expire and makes a delete with if-empty fail.
-func TestRetryInteractsWithLimitPurgeAndTTL(t *testing.T) {
+// TestRetryInteractsWithLimitAndTTL checks that a delayed message does not count towards
+// a drop-head limit, but that it can expire and makes a delete with if-empty fail.
+func TestRetryInteractsWithLimitAndTTL(t *testing.T) {
 	f := newRetryFixture(t, message.Field{Name: "x-max-length", Value: int32(1)})
 	g := f.q.NewGetter()
 	f.publishTTL("short", 500)
@@ -153,8 +153,7 @@ func TestRetryInteractsWithLimitPurgeAndTTL(t *testing.T) {
 	f.publish("b")
 	f.checkCounts(1, 0)
 	equal(t, f.q.Stats().Delayed, 2)
-	n, _ := f.q.Purge()
-	equal(t, n, 1)
+	equal(t, f.drain(), "[b]")
 	_, _, err := f.q.Delete(false, true)
 	equal(t, err, "PRECONDITION_FAILED - queue 'q' in vhost '/' not empty")
 	f.sched.advance(500 * time.Millisecond)

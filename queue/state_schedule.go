@@ -45,8 +45,7 @@ func (s *state) scheduleMessage(seq uint64, e *entry, at, deadline int64) {
 	} else {
 		at += s.work.wallOffset
 	}
-	e.meta |= statusLeaving | metaDelayed
-	s.delayed++
+	s.markDelayed(e)
 	s.work.schedule.Add(seq, at)
 	s.work.schedule.bytes += e.bodySize()
 	s.regroup(seq, memberScheduled)
@@ -56,7 +55,6 @@ func (s *state) scheduleMessage(seq uint64, e *entry, at, deadline int64) {
 func (s *state) unschedule(seq uint64, e *entry) {
 	if sc := &s.work.schedule; sc.Len() > 0 && sc.Remove(seq) {
 		sc.bytes -= e.bodySize()
-		s.idleSince = s.now // the x-expires timer does not run while messages are scheduled
 	}
 }
 
@@ -68,7 +66,7 @@ func (s *state) releaseScheduled(fx *effects) {
 			fx.More = true
 			return
 		}
-		sc.popped, s.idleSince = sc.PopDue(wall, sc.popped[:0]), s.now
+		sc.popped = sc.PopDue(wall, sc.popped[:0])
 		for _, m := range sc.popped {
 			s.releaseMessage(m.Seq, m.At, fx)
 		}
@@ -96,6 +94,7 @@ func (s *state) releaseMessage(seq uint64, wallTime int64, fx *effects) {
 		return
 	}
 	s.makeReady(seq, e, causeUnsent)
+	s.fellDue = true
 	if lastChance {
 		if s.assignIfNext(seq, fx); s.isReady(seq) {
 			s.takeAnywhere(e)
@@ -115,11 +114,11 @@ func (s *state) recoverSchedule() {
 		at, wasDelivered := sc.Get(seq), e.meta&metaDelivered != 0
 		if at <= s.now+s.work.wallOffset && at&expiresFirst == 0 || wasDelivered || s.deadLetters.reasons[seq] != 0 {
 			s.unschedule(seq, e)
+			s.fellDue = s.fellDue || at != 0
 			continue
 		}
 		s.uncount(statusReady, e)
-		e.meta |= statusLeaving | metaDelayed
-		s.delayed++
+		s.markDelayed(e)
 	}
 	// After a crash, any message may have been delivered except those that are still scheduled.
 	below := s.redeliveredBelow

@@ -15,6 +15,8 @@ import (
 
 // streamRecords locates the records of an unreplicated stream's messages in the log.
 type streamRecords struct {
+	countedStart uint64 // the removal of the messages before this offset is counted, or preceded recovery
+
 	records []loggedRecord // ascending
 	// unresolved is how many of the last records are in the current append. Their positions are
 	// relative to it.
@@ -155,7 +157,7 @@ func (q *Queue) restoreStream(w *workspace) {
 		// With this record, a replica can tell a missing first file from one that retention deleted.
 		s.table.set(stateKey{kind: stateStart}, s.store.Status().LocalStart)
 	}
-	s.active = true
+	s.active, s.countedStart = true, s.store.Status().Start
 	q.applyRetention(w)
 }
 

@@ -55,6 +55,8 @@ type Task struct {
 	AtLeastOnce bool
 	Retry       bool     // an earlier attempt failed
 	AcceptedBy  []uint64 // IDs of the queues that have already accepted the dead letter
+	// Loss is set by the broker if it knows why the dead letter has no target, or that one has refused it.
+	Loss        Removal
 	Err         error
 	cause       deadLetterReason
 	annotations []byte // those that consumers have added; TakeTasks merges them into Content
@@ -278,7 +280,7 @@ func (q *Queue) keepDeadLetter(w *workspace, task *Task, acceptedBy []uint64) {
 	if e := q.state.index.entry(task.Seq); isNew && e.meta&metaPersistent != 0 && q.logged {
 		w.append().Control(ControlDeadLettered, q.opt.ID, task.Seq, uint64(task.cause))
 	}
-	if len(acceptedBy) > 0 {
+	if len(acceptedBy) > 0 && q.state.index.entry(task.Seq) != nil {
 		if q.tasks.acceptedBy == nil {
 			q.tasks.acceptedBy = map[uint64][]uint64{}
 		}

@@ -19,10 +19,11 @@ const (
 
 // Message states reported by Browse.
 const (
-	StateReady     = "ready"
-	StateUnacked   = "unacked"   // assigned to a consumer and not yet settled
-	StateDelayed   = "delayed"   // waiting for a delayed retry
-	StateScheduled = "scheduled" // waiting for its due time
+	StateReady      = "ready"
+	StateUnacked    = "unacked"     // assigned to a consumer and not yet settled
+	StateDelayed    = "delayed"     // waiting for a delayed retry
+	StateScheduled  = "scheduled"   // waiting for its due time
+	StateDeadLetter = "dead_letter" // waiting for a dead-letter target to accept it
 	// StateFinished is reported only by Find: the message is being dead-lettered or copied to the
 	// history stream, or is unreadable.
 	StateFinished = "finished"
@@ -193,7 +194,7 @@ func (q *Queue) nextSeq() uint64 {
 	return q.state.index.tail
 }
 
-// browseState returns the state of a message, or "" if it is being dead-lettered or is unreadable.
+// browseState returns the state of a message, or "" if it is about to leave the queue or is unreadable.
 func (q *Queue) browseState(seq uint64, e *entry) string {
 	switch {
 	case e.meta&statusMask == statusReady || q.state.reserved[seq] == reservedForCancel:
@@ -204,6 +205,8 @@ func (q *Queue) browseState(seq uint64, e *entry) string {
 		return StateScheduled
 	case e.meta&metaDelayed != 0:
 		return StateDelayed
+	case q.state.isWaiting(seq, e):
+		return StateDeadLetter
 	}
 	return ""
 }

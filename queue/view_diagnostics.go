@@ -10,6 +10,7 @@ type Diagnostics struct {
 	NoConsumersSince time.Time        // zero if the queue has a consumer
 	Exclusive        bool             // the queue has an exclusive consumer
 	SingleActive     bool             // the queue has a single active consumer
+	AtLeastOnce      bool             // dead letters wait for their targets
 	Limit            *Limit           // length limit; nil means none
 	Full             bool             // any message would exceed the limit, or one has just exceeded it
 	ConsumerStatuses []ConsumerStatus // at most 1000 consumers
@@ -81,7 +82,7 @@ func (q *Queue) diagnostics(scanMessages bool) Diagnostics {
 	defer q.mu.Unlock()
 	s := q.state
 	d := Diagnostics{Stats: stats, Now: q.opt.Clock.Now(), Exclusive: s.exclusive, SingleActive: s.config.SingleActive,
-		Limit: s.config.Limit, PendingDeadLetters: len(s.deadLetters.pending)}
+		AtLeastOnce: s.config.AtLeastOnce, Limit: s.config.Limit, PendingDeadLetters: len(s.deadLetters.pending)}
 	if s.consumerCount == 0 {
 		d.NoConsumersSince = q.wallTime(s.unusedSince)
 	}

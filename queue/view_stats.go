@@ -2,26 +2,60 @@ package queue
 
 // Counters holds a queue's totals since it was created.
 type Counters struct {
-	Published            uint64
-	Delivered            uint64 // to consumers and by basic.get, redeliveries included
-	NoAck                uint64 // part of Delivered: to no-ack consumers
-	Gets                 uint64 // part of Delivered: by basic.get with acknowledgement
-	GetsNoAck            uint64 // part of Delivered: by basic.get with no-ack
-	GetsEmpty            uint64 // basic.get calls that found no message; not part of Delivered
-	Redelivered          uint64
-	Acknowledged         uint64
-	Settled              uint64 // messages removed: acknowledged, rejected, dropped, expired or purged
-	DeadLetters          uint64
-	Deduplicated         uint64 // publishes that were duplicates
-	Corrupt              uint64 // stored bodies that could not be read
-	DeadLettered         DeadLetterCounts
-	DeadLettersConfirmed uint64 // at-least-once dead letters that their targets accepted
-	InvalidSchedules     uint64 // schedule headers that were not a time, or more than ten years ahead
-	GroupRefused         uint64 // publishes refused because of group-max-length or MaxGroups
-	Cancelled            uint64 // messages cancelled by their ID
-	HistoryCopied        uint64 // finished messages that the history stream has stored
-	HistoryDropped       uint64 // finished messages that got no copy; see MaxPendingHistory
-	Link                 LinkCounters
+	TrafficCounters
+	RemovalCounters
+}
+
+// RemovalCount is the number of messages that have left for one reason without a consumer's acknowledgement.
+type RemovalCount struct {
+	Reason              string
+	Dropped             uint64
+	Forwarded           uint64 // dead-lettered or moved, and accepted by their targets
+	CanDrop, CanForward bool   // whether the reason has that outcome
+}
+
+// Removals accounts for every message that the queue has accepted, and that was neither acknowledged nor is still
+// stored. It always returns the same reasons in the same order.
+func (c *Counters) Removals() [14]RemovalCount {
+	either := func(why deadLetterReason) RemovalCount {
+		return RemovalCount{why.String(), c.DeadLettered[0][why-1], c.removed[why], true, true}
+	}
+	dropped := func(reason string, n uint64) RemovalCount { return RemovalCount{reason, n, 0, true, false} }
+	return [...]RemovalCount{
+		either(reasonRejected), either(reasonExpired), either(reasonMaxLength), either(reasonDeliveryLimit),
+		dropped("dead_letter_unroutable", c.removed[deadLetterUnroutable]),
+		dropped("dead_letter_refused", c.removed[DeadLetterRefused]),
+		dropped("dead_letter_cycle", c.removed[DeadLetterCycle]),
+		dropped("unreadable", c.removed[DeadLetterUnreadable]),
+		dropped("purged", c.removed[removedByPurge]),
+		dropped("cancelled", c.Cancelled),
+		dropped("duplicate", c.Deduplicated),
+		dropped("retention", c.removed[removedByRetention]),
+		dropped("queue_deleted", c.removed[removedWithQueue]),
+		{Reason: "moved", Forwarded: c.removed[removedByMove], CanForward: true},
+	}
+}
+
+// TrafficCounters is the part of Counters that the Queue keeps.
+type TrafficCounters struct {
+	Published        uint64
+	Delivered        uint64 // to consumers and by basic.get, redeliveries included
+	NoAck            uint64 // part of Delivered: to no-ack consumers
+	Gets             uint64 // part of Delivered: by basic.get with acknowledgement
+	GetsNoAck        uint64 // part of Delivered: by basic.get with no-ack
+	GetsEmpty        uint64 // basic.get calls that found no message; not part of Delivered
+	Redelivered      uint64
+	Acknowledged     uint64
+	Settled          uint64 // messages removed: acknowledged, rejected, dropped, expired or purged
+	DeadLetters      uint64
+	Deduplicated     uint64 // publishes that were duplicates
+	Corrupt          uint64 // stored bodies that could not be read
+	InvalidSchedules uint64 // schedule headers that were not a time, or more than ten years ahead
+	GroupRefused     uint64 // publishes refused because of group-max-length or MaxGroups
+	Cancelled        uint64 // messages cancelled by their ID
+	HistoryCopied    uint64 // finished messages that the history stream has stored
+	HistoryDropped   uint64 // finished messages that got no copy; see MaxPendingHistory
+	Link             LinkCounters
 }
 
 // LinkCounters holds the part of the Counters with the same names that belongs to consumers with link credit.
@@ -41,8 +75,7 @@ func (c *Counters) Add(o *Counters) {
 	c.DeadLetters += o.DeadLetters
 	c.Deduplicated += o.Deduplicated
 	c.Corrupt += o.Corrupt
-	c.DeadLettered.add(&o.DeadLettered)
-	c.DeadLettersConfirmed += o.DeadLettersConfirmed
+	c.RemovalCounters.add(&o.RemovalCounters)
 	c.InvalidSchedules += o.InvalidSchedules
 	c.GroupRefused += o.GroupRefused
 	c.Cancelled += o.Cancelled
@@ -65,6 +98,7 @@ type Stats struct {
 	Counters
 	Ready, Unacked, Leaving, Consumers int   // see the package comment for the statuses
 	Delayed                            int   // messages waiting for a delayed retry or their due time
+	WaitingDeadLetters                 int   // part of Leaving: dead letters that a target has not accepted
 	Paused                             bool  // see Queue.Pause
 	Persistent                         int   // messages that survive a restart
 	Segments                           int   // number of segments of a stream
@@ -78,6 +112,16 @@ type Stats struct {
 	Next, Oldest, OldestUnacked uint64
 	DeliveryLimit               int64      // how often a message may be requeued; negative means no limit
 	Work                        *WorkStats `json:",omitempty"` // nil if the queue uses no work queue feature
+}
+
+// Length returns what RabbitMQ calls "messages": the messages that are ready or unacknowledged, or wait for a retry
+// or for a dead-letter target. Autoscalers read it, so it leaves out scheduled messages.
+func (s *Stats) Length() int {
+	n := s.Ready + s.Unacked + s.Delayed + s.WaitingDeadLetters
+	if s.Work != nil {
+		n -= s.Work.Scheduled
+	}
+	return n
 }
 
 // Stored returns the number of messages in any state: ready, unacknowledged, scheduled, or waiting for a retry, to be
@@ -94,23 +138,25 @@ func (s *Stats) Stored() int {
 func (q *Queue) Stats() Stats {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.stats()
+}
+
+// stats is Stats for callers that hold q.mu.
+func (q *Queue) stats() Stats {
 	s := q.state
 	if q.stream != nil {
 		n, status := q.streamLength(), q.stream.store.Status()
-		return Stats{Counters: q.counters, Ready: n, Consumers: s.consumerCount, Persistent: n,
+		return Stats{Counters: q.allCounters(), Ready: n, Consumers: s.consumerCount, Persistent: n,
 			Segments: status.Segments, ReadyBytes: status.Bytes, Bytes: status.Bytes, PersistentBytes: status.Bytes,
 			ArenaBytes: int64(status.Buffered)}
 	}
-	counters := q.counters
-	counters.DeadLettered.add(&s.deadLetters.counts)
-	counters.DeadLettersConfirmed += s.deadLetters.confirmed
 	oldest, unacked := s.oldest()
 	stats := Stats{
-		Counters: counters, Consumers: s.consumerCount, Paused: s.rotation.paused,
+		Counters: q.allCounters(), Consumers: s.consumerCount, Paused: s.rotation.paused,
 		Ready: s.ready, Unacked: s.unacked, Leaving: s.leaving, Delayed: s.delayed, Persistent: q.live.persistent,
 		ReadyBytes: s.readyBytes, Bytes: q.live.bytes, PersistentBytes: q.live.persistentBytes,
 		ArenaBytes: q.arena.allocated, Next: s.index.tail, Oldest: oldest, OldestUnacked: unacked,
-		DeliveryLimit: s.config.DeliveryLimit, Work: q.workStats(),
+		DeliveryLimit: s.config.DeliveryLimit, WaitingDeadLetters: len(s.deadLetters.reasons), Work: q.workStats(),
 	}
 	if s.work != nil { // finished messages and cancellation requests are no longer messages of the queue
 		stats.Leaving -= s.work.retained
@@ -121,9 +167,25 @@ func (q *Queue) Stats() Stats {
 	return stats
 }
 
+// allCounters returns the queue's totals. q.mu must be held.
+func (q *Queue) allCounters() Counters {
+	// Retention, the archive and the replica all trim the Store, so only its start tells what a stream has lost.
+	if s := q.stream; s != nil && s.active && !q.closed {
+		if start := s.store.Status().Start; start > s.countedStart {
+			q.state.countRemoval(removedByRetention, start-s.countedStart)
+			s.countedStart = start
+		}
+	}
+	c := Counters{TrafficCounters: q.counters}
+	if r := q.state.removals; r != nil {
+		c.RemovalCounters = *r
+	}
+	return c
+}
+
 // queueStats holds the statistics that the state machine does not track.
 type queueStats struct {
-	counters Counters
+	counters TrafficCounters
 	live     liveTotals
 }
 

@@ -14,13 +14,13 @@ func TestGetCounters(t *testing.T) {
 	c, _ := f.consume(ConsumerOptions{NoAck: true})
 	c.Cancel()
 	f.settle(func(b *Batch) { b.Settle(g, 1, 1) })
-	equal(t, f.q.Stats().Counters, Counters{Published: 3, Delivered: 3, NoAck: 1, Gets: 1, GetsNoAck: 1,
+	equal(t, f.q.Stats().TrafficCounters, TrafficCounters{Published: 3, Delivered: 3, NoAck: 1, Gets: 1, GetsNoAck: 1,
 		GetsEmpty: 1, Acknowledged: 1, Settled: 3})
 	var sum Counters
 	one := f.q.Stats().Counters
 	sum.Add(&one)
 	sum.Add(&one)
-	equal(t, sum, Counters{Published: 6, Delivered: 6, NoAck: 2, Gets: 2, GetsNoAck: 2, GetsEmpty: 2,
+	equal(t, sum.TrafficCounters, TrafficCounters{Published: 6, Delivered: 6, NoAck: 2, Gets: 2, GetsNoAck: 2, GetsEmpty: 2,
 		Acknowledged: 2, Settled: 6})
 }
 

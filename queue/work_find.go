@@ -92,7 +92,7 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, r *CancelResult) {
 
 // findState is browseState for a search, which also reports messages that are leaving the queue.
 func (q *Queue) findState(seq uint64, e *entry) string {
-	if state := q.browseState(seq, e); state != "" {
+	if state := q.browseState(seq, e); state != "" && state != StateDeadLetter {
 		return state
 	}
 	return StateFinished
