@@ -96,6 +96,8 @@ var severityByCode = map[string]string{
 	"link_stopped":              severityBad,
 	"link_blocked":              severityWarn,
 	"link_waiting":              severityWarn,
+	"links_suspended":           severityWarn,
+	"link_unroutable":           severityWarn,
 	"link_dormant":              severityWarn,
 	"federation_policy":         severityWarn,
 	"spring_user_queues":        severityWarn,
