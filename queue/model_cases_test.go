@@ -61,6 +61,8 @@ func TestAgainstNaiveModel(t *testing.T) {
 		{"dedup with time window", true, append(table("x-message-deduplication", true, "x-cache-ttl", int32(50)), dlx)},
 		{"quorum with dedup size and time window", true, append(table("x-message-deduplication", true,
 			"x-cache-size", int32(3), "x-cache-ttl", int32(70)), dlx, quorumArg)},
+		{"at-least-once with drop-head", true, table("x-dead-letter-at-least-once", true,
+			"x-dead-letter-exchange", "dlx", "x-max-length", int32(6))},
 		{"at-least-once dead letters", true, append(table("x-dead-letter-strategy", "at-least-once",
 			"x-overflow", "reject-publish"), quorumArg, dlx, ttl)},
 		{"at-least-once dead letters with limits", true,

@@ -146,7 +146,7 @@ func (q *Queue) deriveConfig() config {
 		DeliveryLimit: -1, Rules43: rules43, Retry: s.Retry.active(),
 		ConsumerTimeout: int64(q.nodeTimeout), Replicated: q.opt.Replicated,
 	}
-	c.AtLeastOnce = c.Quorum && c.DeadLetter && s.asksForAtLeastOnce()
+	c.AtLeastOnce = c.DeadLetter && (c.Quorum || s.KeepDeadLetters) && s.asksForAtLeastOnce()
 	if s.Dedup.Enabled {
 		c.Dedup = new(s.Dedup)
 	}
@@ -189,7 +189,7 @@ func (q *Queue) deriveConfig() config {
 // asksForAtLeastOnce reports whether the settings select at-least-once dead-lettering. Without
 // reject-publish, RabbitMQ falls back to at-most-once.
 func (s *Settings) asksForAtLeastOnce() bool {
-	return s.DeadLetterStrategy == "at-least-once" && s.Overflow == "reject-publish"
+	return s.KeepDeadLetters || s.DeadLetterStrategy == "at-least-once" && s.Overflow == "reject-publish"
 }
 
 // isQuorum reports whether the queue has quorum queue semantics. Such a queue is stored like any

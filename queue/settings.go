@@ -16,6 +16,7 @@ type Settings struct {
 	TTL                  time.Duration // message-ttl if HasTTL is set; 0 is a valid TTL
 	HasTTL               bool
 	ExpireAnywhere       bool          // expire-anywhere
+	KeepDeadLetters      bool          // see KeepDeadLettersKey
 	Expires              time.Duration // expires; 0 means never
 	DeadLetterExchange   *string       // "" is the default exchange
 	DeadLetterRoutingKey *string
@@ -35,7 +36,16 @@ type Settings struct {
 	Work                 *WorkSettings    // nil if all are unset; immutable
 }
 
+// KeepDeadLettersKey is the policy key that selects at-least-once dead-lettering for any queue type and overflow mode.
+// RabbitMQ's dead-letter-strategy cannot serve, because applications may rely on the cases in which it has no effect.
+const KeepDeadLettersKey = "dead-letter-at-least-once"
+
 const segmentAgeArgument = "x-stream-max-segment-age"
+
+// DropsRetriesByDefault reports whether failing messages are lost to a delivery limit that nobody has chosen.
+func (s *Settings) DropsRetriesByDefault() bool {
+	return s.DeliveryLimit == nil && s.DeadLetterExchange == nil && s.Retry.active() != nil
+}
 
 // readSettings extracts the settings from a validated argument table.
 func readSettings(t message.Table) (s Settings) {
@@ -60,6 +70,8 @@ func readSettings(t message.Table) (s Settings) {
 	s.MaxAge, s.SegmentAge = ageOrZero(t, "x-max-age"), ageOrZero(t, segmentAgeArgument)
 	anywhere, _ := t.Get("x-expire-anywhere")
 	s.ExpireAnywhere = anywhere == true
+	keep, _ := t.Get("x-" + KeepDeadLettersKey)
+	s.KeepDeadLetters = keep == true
 	if ms := consumerTimeoutArg(t); ms != nil {
 		d := time.Duration(*ms) * time.Millisecond
 		s.ConsumerTimeout = &d

@@ -109,6 +109,8 @@ var declareArguments = withWorkArguments([]argument{
 		"Maximum time for a consumer to acknowledge a delivery."},
 	{"x-expire-anywhere", Classic | Quorum, boolValue,
 		"Expires messages anywhere in the queue, not only when they reach the head."},
+	{"x-" + KeepDeadLettersKey, Classic | Quorum, boolValue,
+		"Keeps and retries a dead letter until its target queues accept it, with any overflow mode."},
 	{"x-consumer-timeout-action", Classic | Quorum, oneOf("invalid_consumer_timeout_action", "return"),
 		"Requeues a delivery that exceeds the consumer timeout instead of closing the channel."},
 	{"x-delayed-retry-type", Classic | Quorum,

@@ -35,6 +35,8 @@ var policyKeys = withWorkPolicyKeys([]PolicyKey{
 		mergeConsumerTimeout},
 	{"consumer-timeout-action", Classic | Quorum, false, isOneOf("return"),
 		"is not a valid consumer timeout action", mergeTimeoutAction},
+	{KeepDeadLettersKey, Classic | Quorum, false, is[bool], "is not a valid dead-letter-at-least-once value",
+		mergeKeepDeadLetters},
 	{"dead-letter-exchange", Classic | Quorum, false, is[string], "is not a valid dead letter exchange name",
 		mergeString(deadLetterExchange)},
 	{"dead-letter-routing-key", Classic | Quorum, false, is[string], "is not a valid dead letter routing key",
@@ -316,5 +318,6 @@ func retryMin(r *DelayedRetry) *time.Duration { return &r.Min }
 func retryMax(r *DelayedRetry) *time.Duration { return &r.Max }
 func retryMultiplier(r *DelayedRetry) *int64  { return &r.Multiplier }
 func retryJitter(r *DelayedRetry) *int64      { return &r.Jitter }
+func mergeKeepDeadLetters(s *Settings, v any) { s.KeepDeadLetters = v.(bool) }
 func mergeExpireAnywhere(s *Settings, v any)  { s.ExpireAnywhere = v.(bool) }
 func mergeDeduplication(s *Settings, v any)   { s.Dedup.Enabled = v.(bool) }

@@ -183,6 +183,20 @@ func TestAtLeastOnceRequiresRejectPublish(t *testing.T) {
 	}
 }
 
+func TestAtLeastOnceOnAnyQueue(t *testing.T) {
+	for _, kind := range []string{"classic", "quorum"} {
+		args := []any{"x-queue-type", kind, "x-dead-letter-exchange", "x", "x-max-length", 1,
+			"x-dead-letter-at-least-once", true}
+		f := newFixture(t, true, table(args...))
+		f.publish("0", "1", "2")
+		f.publishDeadLetters(f.queue(2, true, table("x-max-length", 0, "x-overflow", "reject-publish")))
+		f.restartWith(false, args...)
+		f.checkCounts(1, 0)
+		equal(t, f.publishDeadLetters(f.queue(3, true, nil)), "[0 maxlen [] 1 maxlen []]")
+		equal(t, removals(f.q), "[maxlen 0/2]")
+	}
+}
+
 // TestDeadLetterCounts checks that rejected, expired and dropped messages are counted by strategy
 // and reason, even without a dead-letter exchange.
 func TestDeadLetterCounts(t *testing.T) {
