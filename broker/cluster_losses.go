@@ -95,7 +95,7 @@ func (b *Broker) MessageCounts() map[uint64]int {
 	for _, r := range refs {
 		if q := r.q.localQueue(); q != nil {
 			s := q.Stats()
-			counts[q.ID()] = s.Ready + s.Unacked + s.Delayed + s.Leaving
+			counts[q.ID()] = s.Stored()
 		}
 	}
 	return counts

@@ -193,6 +193,9 @@ func (db *deadLetterBatch) finish() {
 				accepted, retry = false, true
 			case r.Refused(a.tag) && l.AtLeastOnce:
 				accepted = false
+			case !l.AtLeastOnce && r.Refused(a.tag|atMostOnceTag):
+				l.Loss = queue.DeadLetterRefused
+				fallthrough
 			default:
 				l.AcceptedBy = append(l.AcceptedBy, a.ID())
 			}

@@ -115,7 +115,7 @@ func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets ma
 		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
 	if local != nil {
 		s := local.Stats()
-		impact.Counted, impact.Messages = true, s.Ready+s.Unacked+s.Delayed
+		impact.Counted, impact.Messages = true, s.Stored()
 		impact.Surplus = local.Surplus(&after, b.Now())
 	}
 	return impact

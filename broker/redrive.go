@@ -28,6 +28,7 @@ type RedriveOptions struct {
 	// Discard drops the messages.
 	Discard bool
 	Copy    bool                        // leave the messages in the source queue too
+	State   string                      // queue.StateDelayed or queue.StateDeadLetter; by default, ready
 	Seqs    []uint64                    // ascending sequence numbers; nil means all
 	Match   func(c *queue.Content) bool // nil matches all messages
 	Limit   int                         // maximum number of messages; 0 means all that were in the queue
@@ -355,7 +356,7 @@ func (t *RedriveJob) count(o queue.MoveOutcome) {
 
 // browse returns the messages of the next batch.
 func (r *redrive) browse(n int, tally *RedriveJob) (all queue.BrowsePage, err error) {
-	o := queue.BrowseOptions{After: r.after, Until: r.until, State: queue.StateReady,
+	o := queue.BrowseOptions{After: r.after, Until: r.until, State: cmp.Or(r.opt.State, queue.StateReady),
 		Limit: n, Bytes: redriveBatchBytes, Truncate: -1, Match: r.opt.Match}
 	if r.opt.DryRun {
 		o.Truncate = 0 // routing does not depend on the body
@@ -410,7 +411,7 @@ func (r *redrive) addMove(m *queue.BrowsedMessage, tally *RedriveJob) {
 		if r.opt.DryRun {
 			tally.Moved++
 		} else {
-			r.batch.Move(r.q, m.Seq, queue.Message{}, nil)
+			r.batch.Drop(r.q, m.Seq)
 		}
 		return
 	}

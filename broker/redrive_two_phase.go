@@ -57,7 +57,7 @@ func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
 	var sent []twoPhaseMove
 	b := queue.NewBatch()
 	for _, x := range r.twoPhase {
-		if !r.opt.Copy && !r.q.Reserve(x.seq) {
+		if !r.opt.Copy && !r.q.Reserve(x.seq) && !r.q.ReserveDelayed(x.seq) {
 			tally.Missed++
 			continue
 		}

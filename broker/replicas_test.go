@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -457,5 +458,39 @@ func TestImportedReplicas(t *testing.T) {
 	}
 	if reserved() == before {
 		t.Error("the replica's ID is not reserved in the store")
+	}
+}
+
+// The source queue counts what became of each dead letter, wherever the source and the target run.
+func TestFateOfDeadLettersIsCounted(t *testing.T) {
+	s := newReplicaRig(t)
+	full := []any{"x-max-length", int32(0), "x-overflow", "reject-publish"}
+	s.must(s.c.declare(QueueDeclare{Queue: "open"}))
+	s.must(s.c.declare(QueueDeclare{Queue: "full", Arguments: evidence(full...)}))
+	s.quorum("far")
+	s.lead("far")
+	s.quorum("far and full", full...)
+	s.lead("far and full")
+	for target, want := range map[string]string{"open": "expired", "far": "expired", "full": "dead_letter_refused",
+		"far and full": "dead_letter_refused", "none": "dead_letter_unroutable", "": "dead_letter_cycle"} {
+		for _, kind := range []string{"classic", "quorum"} {
+			name := kind + " to " + target
+			args := []any{"x-dead-letter-exchange", "", "x-dead-letter-routing-key", cmp.Or(target, name),
+				"x-message-ttl", int32(0)}
+			if kind == "quorum" {
+				s.quorum(name, args...)
+				s.lead(name)
+			} else {
+				s.must(s.c.declare(QueueDeclare{Queue: name, Arguments: evidence(args...)}))
+			}
+			s.send(name, "m")
+			s.expect(name, "")
+			stats := s.vhosts["/"].queues[name].localQueue().Stats()
+			for _, r := range stats.Removals() {
+				if n := r.Dropped + r.Forwarded; n > 1 || (n == 1) != (r.Reason == want) {
+					t.Errorf("%s: %+v, want only one %s", name, r, want)
+				}
+			}
+		}
 	}
 }

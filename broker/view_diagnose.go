@@ -63,6 +63,8 @@ var allChecks = []func(d *diagnosis) Finding{
 	findExpiredBehindHead,
 	findDelayedInExchange,
 	findRetryWaiting,
+	findDefaultDeliveryLimit,
+	findRefusedDeadLetters,
 	findLongDelivery,
 }
 
@@ -353,6 +355,27 @@ func findRetryWaiting(d *diagnosis) (f Finding) {
 	return Finding{"retry_waiting", time.Time{}, "requeued messages are waiting for their retry delay",
 		evidence("waiting", d.retrying(), "next_at", d.NextRetry.UnixMilli()),
 		"check why consumers requeue the messages, or lower x-delayed-retry-max", nil}
+}
+
+func findDefaultDeliveryLimit(d *diagnosis) (f Finding) {
+	dropped := d.DeadLettered.DroppedAtDeliveryLimit()
+	if set := d.q.Settings(); !set.DropsRetriesByDefault() || d.retrying() == 0 && dropped == 0 {
+		return f
+	}
+	return Finding{"default_delivery_limit", time.Time{},
+		fmt.Sprintf("the queue drops a message after %d retries, the default with delayed retry", d.DeliveryLimit),
+		evidence("limit", d.DeliveryLimit, "dropped", int64(dropped)),
+		"set a dead-letter exchange, or choose a delivery-limit; x-delivery-limit -1 retries forever", nil}
+}
+
+func findRefusedDeadLetters(d *diagnosis) (f Finding) {
+	dropped := d.Removed(queue.DeadLetterRefused)
+	if set := d.q.Settings(); dropped == 0 || set.DeadLetterExchange == nil || d.AtLeastOnce {
+		return f
+	}
+	return Finding{"dead_letters_refused", time.Time{}, "dead letters were dropped because a target queue was full",
+		evidence("dropped", int64(dropped)),
+		"set " + queue.KeepDeadLettersKey + " to true in a policy, so that dead letters wait for their targets", nil}
 }
 
 func findRequeueLoop(d *diagnosis) (f Finding) {

@@ -61,6 +61,20 @@ func (s *diagnosisRig) nack(k *queue.Consumer, n uint64) {
 	}
 }
 
+func (s *diagnosisRig) retry(args ...any) {
+	s.queue(append(args, "x-delayed-retry-min", 60000)...)
+	s.publish(1)
+	s.nack(s.consume(9, largePrefetch), 1)
+}
+
+func (s *diagnosisRig) deadLetterToFullQueue(atLeastOnce bool) {
+	s.must(s.c.declare(QueueDeclare{Queue: "d", Arguments: evidence("x-max-length", 0, "x-overflow", "reject-publish")}))
+	s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "d", "x-message-ttl", 0,
+		"x-dead-letter-at-least-once", atLeastOnce)
+	s.publish(1)
+	synctest.Wait()
+}
+
 var largePrefetch = queue.ConsumerOptions{Prefetch: 1000, Tag: "c"}
 
 // For each finding, one queue must report it, and a similar queue must not.
@@ -137,6 +151,10 @@ func TestDiagnoseQueue(t *testing.T) {
 			s.queue()
 			s.c.publish("", "q", "now", message.Table{{Name: "x-delay", Value: int32(60_000)}})
 		}},
+		{"default_delivery_limit", func(s *diagnosisRig) { s.retry() },
+			func(s *diagnosisRig) { s.retry("x-delivery-limit", 20) }},
+		{"dead_letters_refused", func(s *diagnosisRig) { s.deadLetterToFullQueue(false) },
+			func(s *diagnosisRig) { s.deadLetterToFullQueue(true) }},
 		{"retry_waiting", func(s *diagnosisRig) {
 			s.queue("x-delayed-retry-min", 60000)
 			s.publish(1)

@@ -132,6 +132,9 @@ func (r QueueRef) Identity() (vhost, name, kind string) {
 // Counts returns three counts of the queue. It is cheaper than View.
 func (r QueueRef) Counts() (ready, unacked, consumers int) { return r.q.localOrProxy().Counts() }
 
+// Length returns queue.Stats.Length. It is cheaper than View.
+func (r QueueRef) Length() int { return new(r.q.localOrProxy().Stats()).Length() }
+
 // QueueRefs returns the queues in the virtual hosts for which in returns true, sorted by virtual
 // host and name. It returns references instead of views, because there may be very many queues.
 func (b *Broker) QueueRefs(in func(vhost string) bool) (refs []QueueRef) {

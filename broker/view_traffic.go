@@ -51,6 +51,7 @@ type Traffic struct {
 	FromMQTTQueues [len(QueueTypes)]DeliverCounts
 	Ready          int
 	Unacked        int
+	Length         int // see queue.Stats.Length
 	Bytes          int64
 }
 
@@ -66,6 +67,7 @@ func (t *Traffic) add(o *Traffic) {
 	}
 	t.Ready += o.Ready
 	t.Unacked += o.Unacked
+	t.Length += o.Length
 	t.Bytes += o.Bytes
 }
 
@@ -90,6 +92,7 @@ func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 	t.addCounters(q, &s.Counters)
 	t.Ready += s.Ready
 	t.Unacked += s.Unacked
+	t.Length += s.Length()
 	t.Bytes += s.Bytes
 }
 

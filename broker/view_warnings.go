@@ -49,6 +49,8 @@ var (
 		findNoLinkCredit,
 		findSingleActiveFull,
 		findOverflow,
+		findDefaultDeliveryLimit,
+		findRefusedDeadLetters,
 	}
 	pausedWarningChecks = []func(d *diagnosis) Finding{findUndeliverableDeadLetters, findOverflow, findPaused}
 )
@@ -58,8 +60,8 @@ var (
 func (r QueueRef) Findings(v *QueueView, rates QueueRates) []Finding {
 	q := r.q.localOrProxy()
 	set := q.Settings()
-	if v.Ready+v.Unacked+v.Leaving == 0 && !v.Stats.Paused && set.DeadLetterExchange == nil &&
-		v.DeadLettered.Rejected() < warnRejects && v.Stats.Work == nil {
+	if v.Stats.Stored() == 0 && !v.Stats.Paused && set.DeadLetterExchange == nil &&
+		v.DeadLettered.Rejected() < warnRejects && v.DeadLettered.DroppedAtDeliveryLimit() == 0 && v.Stats.Work == nil {
 		return nil
 	}
 	d := &diagnosis{q.QuickDiagnostics(), rates, r.b, q, meta.Name{VHost: v.VHost, Name: v.Name}}

@@ -94,9 +94,9 @@ func browseOptions(query url.Values) (o queue.BrowseOptions, err error) {
 	o = queue.BrowseOptions{State: query.Get("state"), Limit: defaultBrowseLimit,
 		Bytes: maxResponsePayloadBytes, Truncate: -1}
 	switch o.State {
-	case "", queue.StateReady, queue.StateUnacked, queue.StateDelayed, queue.StateScheduled:
+	case "", queue.StateReady, queue.StateUnacked, queue.StateDelayed, queue.StateScheduled, queue.StateDeadLetter:
 	default:
-		return o, badField("state", "must be ready, unacked, delayed or scheduled")
+		return o, badField("state", "must be ready, unacked, delayed, scheduled or dead_letter")
 	}
 	limit, err := queryNumber(query, "limit", defaultBrowseLimit, maxBrowseLimit)
 	if err != nil {

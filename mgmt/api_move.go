@@ -112,7 +112,7 @@ func storedSize(q *broker.QueueView) int64 {
 		return int64(q.Bytes)
 	}
 	const overhead = 256 // record header, route and typical properties
-	return int64(q.Bytes) + overhead*int64(q.Ready+q.Unacked+q.Delayed+q.Leaving)
+	return int64(q.Bytes) + overhead*int64(q.Stats.Stored())
 }
 
 // getFromPeer decodes another node's response to a GET request into v.
@@ -148,7 +148,7 @@ func (c *request) getMove() error {
 	host, to, self := c.broker().HostOf(&q.Queue), c.broker().MovingTo(&q.Queue), c.srv.nodeName()
 	var own, source, target moveProgress
 	if moving && c.broker().LeaderOf(&q.Queue) == self {
-		own.Messages = new(q.Ready + q.Unacked + q.Delayed + q.Leaving)
+		own.Messages = new(q.Stats.Stored())
 	}
 	if to == self {
 		own.Copied = new(c.broker().ReplicaMessages(q.ID))

@@ -80,8 +80,7 @@ func (q *queueRow) peek(column string) (v any, ok bool) {
 	case "name":
 		return q.ref.Name(), true
 	case "messages":
-		ready, unacked, _ := q.ref.Counts()
-		return ready + unacked, true
+		return q.ref.Length(), true
 	case "messages_ready":
 		ready, _, _ := q.ref.Counts()
 		return ready, true
@@ -232,7 +231,7 @@ var downQueueColumns = slices.Concat(queueBasicColumns, queueReplicaColumns,
 	[]column[*queueRow]{{"recoverable_slaves", func(q *queueRow) any { return q.recoverable() }}})
 
 var queueTotalColumns = []column[*queueRow]{
-	{"messages", func(q *queueRow) any { return q.Ready + q.Unacked }},
+	{"messages", func(q *queueRow) any { return q.Stats.Length() }},
 	{"messages_ready", func(q *queueRow) any { return q.Ready }},
 	{"messages_unacknowledged", func(q *queueRow) any { return q.Unacked }},
 }
@@ -247,10 +246,11 @@ var queueReplicaColumns = slices.Concat(queueHealthColumns, []column[*queueRow]{
 })
 
 var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueReplicaColumns, []column[*queueRow]{
-	{"messages_details", func(q *queueRow) any { return q.lengthDetails(statReady, statUnacked) }},
+	{"messages_details", func(q *queueRow) any { return q.lengthDetails(statLength) }},
 	{"messages_ready_details", func(q *queueRow) any { return q.lengthDetails(statReady) }},
 	{"messages_unacknowledged_details", func(q *queueRow) any { return q.lengthDetails(statUnacked) }},
 	{"messages_stored", func(q *queueRow) any { return q.Stats.Stored() }},
+	{"messages_removed", func(q *queueRow) any { return q.removals() }},
 	{"messages_delayed", func(q *queueRow) any { return q.forTypes(q.Delayed, classic, quorum) }},
 	{"messages_scheduled", func(q *queueRow) any { return q.forTypes(broker.Scheduled(&q.Stats), classic, quorum) }},
 	{"messages_deliverable", func(q *queueRow) any { return q.forTypes(broker.Deliverable(&q.Stats), classic, quorum) }},
@@ -316,6 +316,17 @@ func (q *queueRow) arguments() any {
 		return q.Arguments
 	}
 	return append(slices.Clip(q.Arguments), message.Field{Name: "x-queue-type", Value: q.Type()})
+}
+
+// removals returns the messages that have left without an acknowledgement, for the reasons that have occurred.
+func (q *queueRow) removals() object {
+	all := object{}
+	for _, r := range q.Removals() {
+		if r.Dropped+r.Forwarded > 0 {
+			all = append(all, field{r.Reason, object{{"dropped", r.Dropped}, {"forwarded", r.Forwarded}}})
+		}
+	}
+	return all
 }
 
 // placeholderGC stands in for the garbage collection statistics of an Erlang process.

@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // redrive starts a job that moves messages out of a queue, by default back to the queue that
@@ -49,11 +50,14 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		if err != nil {
 			return o, badRequest("filter must be an object")
 		}
-		err = checkMembers(f, "filter", "headers", "text", "seq", "id", "queue", "result", "since", "until")
+		err = checkMembers(f, "filter", "headers", "text", "seq", "state", "id", "queue", "result", "since", "until")
 		if err != nil {
 			return o, err
 		}
 		if text, err = f.getString("text"); err != nil {
+			return o, err
+		}
+		if o.State, err = parseRedriveState(f); err != nil {
 			return o, err
 		}
 		if o.Seqs, err = parseSeqs(f["seq"]); err != nil {
@@ -105,6 +109,14 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		return o, badField("copy", "requires a queue or exchange as the target, not nowhere")
 	}
 	return o, nil
+}
+
+func parseRedriveState(filter jsonBody) (string, error) {
+	switch state, err := filter.getString("state"); state {
+	case "", queue.StateReady, queue.StateDelayed, queue.StateDeadLetter:
+		return state, err
+	}
+	return "", badField("filter.state", "must be ready, delayed or dead_letter")
 }
 
 // checkMembers refuses unknown members. Ignoring a misspelt one would select more messages than the

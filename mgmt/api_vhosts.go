@@ -24,8 +24,8 @@ var vhostColumns = []column[*vhostRow]{
 	{"tracing", func(v *vhostRow) any { return v.Tracing }},
 	{"protected_from_deletion", func(v *vhostRow) any { return v.Protected }}, // RabbitMQ 4
 	{"cluster_state", func(v *vhostRow) any { return object{{v.srv.nodeName(), "running"}} }},
-	{"messages", func(v *vhostRow) any { return v.stats.now.sum([]int{statReady, statUnacked}) }},
-	{"messages_details", func(v *vhostRow) any { return v.stats.details(v.stats.opts.lengths, statReady, statUnacked) }},
+	{"messages", func(v *vhostRow) any { return v.stats.now[statLength] }},
+	{"messages_details", func(v *vhostRow) any { return v.stats.details(v.stats.opts.lengths, statLength) }},
 	{"messages_ready", func(v *vhostRow) any { return v.stats.now[statReady] }},
 	{"messages_ready_details", func(v *vhostRow) any { return v.stats.details(v.stats.opts.lengths, statReady) }},
 	{"messages_unacknowledged", func(v *vhostRow) any { return v.stats.now[statUnacked] }},

@@ -84,6 +84,8 @@ var severityByCode = map[string]string{
 	"no_link_credit":            severityWarn,
 	"sac_active_full":           severityWarn,
 	"overflow_dropping":         severityWarn,
+	"default_delivery_limit":    severityWarn,
+	"dead_letters_refused":      severityWarn,
 	"rejects_all":               severityWarn,
 	"no_ack_consumer":           severityWarn,
 	"history_stream_missing":    severityWarn,

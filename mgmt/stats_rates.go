@@ -285,7 +285,7 @@ var deliverStats = []stat{
 
 // lengthStats are the numbers of messages in queues.
 var lengthStats = []stat{
-	{"messages", []int{statReady, statUnacked}}, {"messages_ready", []int{statReady}}, {"messages_unacknowledged", []int{statUnacked}},
+	{"messages", []int{statLength}}, {"messages_ready", []int{statReady}}, {"messages_unacknowledged", []int{statUnacked}},
 }
 
 // statsObject is a JSON object of stats and their "_details". It is computed when it is encoded.

@@ -29,6 +29,7 @@ const (
 	statRedeliver
 	statReady
 	statUnacked
+	statLength
 	statReceived
 	statSent
 	vectorLen
@@ -73,6 +74,7 @@ func (v *vector) setQueueDeliveries(c *queue.Counters) {
 func queueVector(s *queue.Stats) (v vector) {
 	v.setQueueDeliveries(&s.Counters)
 	v[statPublish], v[statReady], v[statUnacked] = s.Published, uint64(s.Ready), uint64(s.Unacked)
+	v[statLength] = uint64(s.Length())
 	return v
 }
 
@@ -85,7 +87,7 @@ func trafficVector(t *broker.Traffic) (v vector) {
 	all := t.Queues()
 	v.setQueueDeliveries(&all)
 	v.setPublishes(&t.Publish)
-	v[statReady], v[statUnacked] = uint64(t.Ready), uint64(t.Unacked)
+	v[statReady], v[statUnacked], v[statLength] = uint64(t.Ready), uint64(t.Unacked), uint64(t.Length)
 	return v
 }
 

@@ -191,6 +191,15 @@ groups:
           summary: "Node {{ $labels.instance }} dropped messages that matched no binding"
           next_step: "Run `leveret doctor` for the exchange and routing key, then bind a queue or set an alternate exchange."
 
+      - alert: LeveretMessagesDropped
+        expr: >-
+          increase(rabbitmq_queue_messages_removed_total{
+            outcome="dropped", reason=~"rejected|expired|maxlen|delivery_limit"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues without a dead-letter exchange on {{ $labels.instance }} dropped messages: {{ $labels.reason }}"
+          next_step: "Find them with `leveret ctl list_queues name messages_removed`, then set a dead-letter exchange."
+
       - alert: LeveretDeadLettersDropped
         expr: increase(rabbitmq_global_messages_dead_letters_dropped_total[5m]) > 0
         labels: {severity: warning}

@@ -150,6 +150,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSingle(&x.textWriter, slices.Concat(exchangePublishes, exchangeConfirms), &node.Publish)
 	writeSingle(&x.textWriter, slices.Concat(queuePublishes, exchangeToQueue, queueDeliveries, workCounters),
 		&broker.QueueView{Stats: queue.Stats{Counters: queues}})
+	x.aggregatedRemovals(&queues)
 	x.totals(&node)
 }
 
@@ -163,6 +164,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.queueInfo()
 	x.queueHealth()
 	x.eachWorkQueue()
+	x.eachRemoval()
 	x.eachLag()
 	x.eachKafkaGroup()
 	x.mqttState()
@@ -178,7 +180,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.totals(&node)
 }
 
-// detailedFamilies are the families that /metrics/detailed offers. All but
+// detailedFamilies are the families that /metrics/detailed offers. All but queue_removal_metrics,
 // queue_replica_metrics, queue_work_metrics, link_metrics and kafka_group_metrics are RabbitMQ's.
 var detailedFamilies = []struct {
 	name  string
@@ -188,6 +190,7 @@ var detailedFamilies = []struct {
 	{"queue_metrics", func(x *scrape) { x.eachQueue(slices.Concat(x.queueMetrics(), x.queueAges())) }},
 	{queueConsumerCount, func(x *scrape) { x.eachQueue(queueConsumers) }},
 	{"queue_replica_metrics", (*scrape).queueHealth},
+	{"queue_removal_metrics", (*scrape).eachRemoval},
 	{"queue_work_metrics", (*scrape).eachWorkQueue},
 	{"stream_archive_metrics", (*scrape).eachArchive},
 	{"stream_consumer_metrics", (*scrape).eachLag},

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // The tables of metrics are named after the families of RabbitMQ's /metrics/detailed.
@@ -15,8 +16,8 @@ var queueCoarse = []queueMetric{
 		func(q *broker.QueueView) float64 { return float64(q.Ready) }},
 	{"queue_messages_unacked", gauge, "Messages delivered to consumers and not yet acknowledged",
 		func(q *broker.QueueView) float64 { return float64(q.Unacked) }},
-	{"queue_messages", gauge, "Messages ready and unacknowledged",
-		func(q *broker.QueueView) float64 { return float64(q.Ready + q.Unacked) }},
+	{"queue_messages", gauge, "Messages that are ready, unacknowledged, or wait for a retry or a dead-letter target",
+		func(q *broker.QueueView) float64 { return float64(q.Stats.Length()) }},
 }
 
 var queueConsumers = []queueMetric{
@@ -25,6 +26,8 @@ var queueConsumers = []queueMetric{
 }
 
 var queueSizes = []queueMetric{
+	{"queue_messages_stored", gauge, "Messages in any state, including scheduled ones",
+		func(q *broker.QueueView) float64 { return float64(q.Stats.Stored()) }},
 	{"queue_process_memory_bytes", gauge, "Estimated memory used by a queue in bytes",
 		func(q *broker.QueueView) float64 { return float64(QueueMemory(q)) }},
 	{"queue_messages_ram", gauge, "Messages kept in memory",
@@ -166,6 +169,44 @@ func (x *scrape) eachQueue(metrics []queueMetric) {
 			x.endSample(values[n*len(metrics)+i])
 			from = end
 		}
+	}
+}
+
+const (
+	removedName = "queue_messages_removed_total"
+	removedHelp = "Messages that left a queue without a consumer's acknowledgement"
+)
+
+// removals writes the counts that reach least, each with the given labels in addition to its own.
+func (x *scrape) removals(c *queue.Counters, least uint64, labels ...string) {
+	write := func(reason, outcome string, n uint64) {
+		if n >= least {
+			x.sample(removedName, label(append(labels, "reason", reason, "outcome", outcome)...), float64(n))
+		}
+	}
+	for _, r := range c.Removals() {
+		if r.CanDrop {
+			write(r.Reason, "dropped", r.Dropped)
+		}
+		if r.CanForward {
+			write(r.Reason, "forwarded", r.Forwarded)
+		}
+	}
+}
+
+// aggregatedRemovals includes the counts that are 0, so that an alert notices the first removal.
+func (x *scrape) aggregatedRemovals(c *queue.Counters) {
+	x.family(removedName, counter, removedHelp)
+	x.removals(c, 0)
+}
+
+// eachRemoval omits the counts that are 0, which would be most of the series of each queue.
+func (x *scrape) eachRemoval() {
+	x.family(removedName, counter, removedHelp)
+	var view broker.QueueView
+	for _, q := range x.queues {
+		q.View(&view)
+		x.removals(&view.Counters, 1, "vhost", view.VHost, "queue", view.Name)
 	}
 }
 

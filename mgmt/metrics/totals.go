@@ -112,8 +112,8 @@ func (x *scrape) globalPublishes(node *broker.Traffic) {
 	}
 }
 
-// deadLetters writes the dead-letter counters by reason, queue type and strategy. As in RabbitMQ,
-// only quorum queues have at_least_once, and streams have no counters.
+// deadLetters writes the dead-letter counters by reason, queue type and strategy. Streams have
+// none. A combination that RabbitMQ lacks appears only once it has counted something.
 func (x *scrape) deadLetters(node *broker.Traffic) {
 	for i, m := range []struct{ name, help string }{
 		{"rejected", "Messages dead-lettered because they were rejected without requeueing"}, {"expired", "Messages dead-lettered because their TTL expired"},
@@ -128,8 +128,8 @@ func (x *scrape) deadLetters(node *broker.Traffic) {
 			for s, strategy := range queue.DeadLetterStrategies {
 				quorumOnly := strategy == "at_least_once" || m.name == "delivery_limit"
 				never := strategy == "at_least_once" && m.name == "maxlen" // at_least_once requires reject-publish
-				if !never && (kind == "quorum" || !quorumOnly) {
-					x.sample(name, deadLetterLabels(kind, strategy), float64(node.ByType[t].DeadLettered[s][i]))
+				if n := node.ByType[t].DeadLettered[s][i]; n > 0 || !never && (kind == "quorum" || !quorumOnly) {
+					x.sample(name, deadLetterLabels(kind, strategy), float64(n))
 				}
 			}
 		}

@@ -167,3 +167,58 @@ func TestWorkMetrics(t *testing.T) {
 		t.Error("a queue without work queue settings has series")
 	}
 }
+
+func TestWaitingAndRemovedMessages(t *testing.T) {
+	b := startNode(t)
+	c := client.Open(t, b.URL())
+	c.Declare("to", true, nil)
+	c.Declare("q", true, amqp.Table{"x-schedule-header": "at", "x-delayed-retry-min": 3_600_000})
+	b.publish(t, "amq.default", "q", fmt.Sprintf(`{"headers":{"at":%d}}`, time.Now().Add(time.Hour).UnixMilli()), "m")
+	for _, requeue := range []bool{true, true, false} {
+		b.publish(t, "amq.default", "q", "{}", "m")
+		if d, _, err := c.Get("q", false); err != nil || d.Reject(requeue) != nil {
+			t.Fatal("cannot get and reject a message:", err)
+		}
+	}
+	c.Drain("q") // waits for the last rejection
+	const queue, redrive = "/api/queues/%2F/q", "/api/leveret/queues/%2F/q/redrive"
+	checkText(t, "counts", pick(b.must(t, "GET", queue, ""), "messages_ready", "messages", "messages_stored"), "0 2 3")
+	b.checkStatus(t, "POST", redrive, "guest", `{"filter":{"state":"unacked"}}`, http.StatusBadRequest)
+	b.must(t, "POST", redrive, `{"filter":{"state":"delayed"},"limit":1,"to":{"exchange":"","routing_key":"to"}}`)
+	moved, err := c.Consume("to", "", true, false, false, false, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-moved:
+	case <-time.After(time.Minute):
+		t.Fatal("the redrive has not moved the retrying message")
+	}
+	b.must(t, "DELETE", queue+"/contents", "")
+	checkText(t, "removed", pick(b.must(t, "GET", queue, "")["messages_removed"], "rejected", "moved", "purged", "maxlen"),
+		`{"dropped":1,"forwarded":0} {"dropped":0,"forwarded":1} {"dropped":2,"forwarded":0} null`)
+}
+
+func TestRemovalMetrics(t *testing.T) {
+	s := servertest.Start(t, servertest.Options{Metrics: "127.0.0.1:0"})
+	c := client.Open(t, s.URL())
+	for _, name := range []string{"q", "deleted"} {
+		c.Declare(name, true, amqp.Table{"x-max-length": 1})
+		c.Send("", name, amqp.Publishing{})
+		c.Send("", name, amqp.Publishing{})
+	}
+	if _, err := c.QueueDelete("deleted", false, false, false); err != nil {
+		t.Fatal(err)
+	}
+	const perQueue = `removed_total{vhost="/",queue="q",reason="maxlen",outcome="dropped"} 1`
+	for _, want := range [][2]string{
+		{"", "stored 1"}, {"", `removed_total{reason="maxlen",outcome="dropped"} 2`},
+		{"", `removed_total{reason="queue_deleted",outcome="dropped"} 1`},
+		{"", `removed_total{reason="expired",outcome="dropped"} 0`},
+		{"/per-object", perQueue}, {"/detailed?family=queue_removal_metrics", perQueue},
+	} {
+		if !strings.Contains(scrape(t, s, "/metrics"+want[0]), "_queue_messages_"+want[1]+"\n") {
+			t.Errorf("/metrics%s lacks %s", want[0], want[1])
+		}
+	}
+}

@@ -62,11 +62,14 @@ func definitionsFlags(f *pflag.FlagSet) {
 	f.String("format", "json", "file format; only json is supported")
 }
 
+const countColumns = "?columns=messages,messages_ready,messages_unacknowledged,messages_scheduled"
+
 func purgeQueue(r *run) error {
 	r.banner("Purging queue '%s' in vhost '%s' ...", r.args[0], r.vhost)
 	where := path("queues", r.vhost, r.args[0])
-	q, _ := r.object(http.MethodGet, where+"?columns=messages_scheduled", nil) // the purge reports any error
+	q, _ := r.object(http.MethodGet, where+countColumns, nil) // the purge reports any error
 	r.warnIfScheduled(r.args[0], q)
+	r.warnIfWaiting(r.args[0], q)
 	err := r.remove(where + "/contents")
 	if hasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "not_found")
@@ -79,11 +82,12 @@ func deleteQueue(r *run) error {
 	unused, _ := r.cmd.Flags().GetBool("if-unused")
 	r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(empty, unused))
 	where := path("queues", r.vhost, r.args[0])
-	q, err := r.object(http.MethodGet, where+"?columns=messages,messages_scheduled,archive", nil)
+	q, err := r.object(http.MethodGet, where+countColumns+",archive", nil)
 	if err == nil {
 		r.warnIfArchived(r.args[0], q)
 		if !empty {
 			r.warnIfScheduled(r.args[0], q)
+			r.warnIfWaiting(r.args[0], q)
 		}
 		err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, empty, unused))
 	}

@@ -15,7 +15,8 @@ import (
 
 // workColumns returns columns of list_queues.
 func workColumns() []column {
-	return append(plainColumns("messages_delayed messages_scheduled messages_deliverable"), []column{
+	const counts = "messages_stored messages_removed messages_delayed messages_scheduled messages_deliverable"
+	return append(plainColumns(counts), []column{
 		{name: "max_in_flight", field: "work.limits.max_in_flight"},
 		{name: "delivery_rate", field: "work.limits.rate.count"},
 		{name: "delivery_rate_period", field: "work.limits.rate.period_ms"},
@@ -127,5 +128,14 @@ func (r *run) warnIfScheduled(name string, q Table) {
 	if n := q.integer("messages_scheduled"); n > 0 {
 		fmt.Fprintf(r.errOut, "Warning: %s also deletes the scheduled messages of queue %q (messages: %d).\n",
 			r.command.name(), name, n)
+	}
+}
+
+// warnIfWaiting warns that the command deletes messages that are neither ready nor scheduled.
+func (r *run) warnIfWaiting(name string, q Table) {
+	n := q.integer("messages") - q.integer("messages_ready") - q.integer("messages_unacknowledged")
+	if n > 0 && q.get("messages_ready") != nil {
+		fmt.Fprintf(r.errOut, "Warning: %s also deletes the messages of queue %q that wait for a retry or for a "+
+			"dead-letter target (messages: %d).\n", r.command.name(), name, n)
 	}
 }

@@ -59,3 +59,16 @@ func TestDeletingScheduledMessagesWarns(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletingWaitingMessagesWarns(t *testing.T) {
+	dir := (&fakeNode{responses: map[string]string{
+		"GET /api/queues/%2F/q":             `200 {"messages":6,"messages_ready":1,"messages_unacknowledged":2}`,
+		"DELETE /api/queues/%2F/q":          "204",
+		"DELETE /api/queues/%2F/q/contents": "204",
+	}}).serve(t)
+	for _, command := range []string{"purge_queue", "delete_queue"} {
+		if got, exit := executeStderr(t, dir, "ctl", command, "q"); exit != nil || !strings.Contains(got, "(messages: 3)") {
+			t.Errorf("%s: standard error %q, exit %v; want a warning", command, got, exit)
+		}
+	}
+}

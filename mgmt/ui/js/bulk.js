@@ -38,7 +38,9 @@ export function bulkActions(selected, filter, rows, redraw) {
 	}
 	/** @param {'Purge' | 'Delete'} verb */
 	async function confirmDestructive(verb) {
-		const columns = 'vhost,name,state,messages,messages_ready,messages_delayed,messages_scheduled,archive'
+		const columns =
+			'vhost,name,state,messages,messages_unacknowledged,messages_stored,messages_delayed,' +
+			'messages_scheduled,archive'
 		const all = /** @type {any[]} */ (await get('queues?columns=' + columns))
 		const targets = all.filter(q => selected.has(JSON.stringify([q.vhost, q.name])))
 		const { messages, unknownNote } = countMessages(targets)

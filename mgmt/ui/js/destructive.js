@@ -16,24 +16,26 @@ function throwIfDown(q) {
 
 /**
  * Returns the total number of messages in the queues, and a note on the queues whose count is unknown.
- * @param {{state: string, messages?: number, messages_delayed?: number}[]} queues
+ * @param {{state: string, messages?: number, messages_delayed?: number, messages_stored?: number}[]} queues
  */
 export function countMessages(queues) {
+	// A node of an earlier version does not report messages_stored.
+	const counts = queues.map(q => q.messages_stored ?? (q.messages ?? 0) + (q.messages_delayed ?? 0))
 	const downCount = queues.filter(isDown).length
 	return {
-		messages: queues.reduce((sum, q) => sum + (q.messages ?? 0) + (q.messages_delayed ?? 0), 0),
+		messages: counts.reduce((sum, n) => sum + n, 0),
 		unknownNote: downCount ? ` The message count of ${pluralize(downCount, 'unavailable queue')} is unknown.` : '',
 	}
 }
 
-/** @typedef {{messages_ready?: number, messages_scheduled?: number}} Purgeable */
+/** @typedef {{messages?: number, messages_unacknowledged?: number, messages_scheduled?: number}} Purgeable */
 
 /**
- * Returns the number of messages that a purge deletes: the ready and the scheduled ones.
+ * Returns the number of messages that a purge deletes: all but the unacknowledged ones.
  * @param {Purgeable[]} queues
  */
 export const countPurged = queues =>
-	queues.reduce((sum, q) => sum + (q.messages_ready ?? 0) + (q.messages_scheduled ?? 0), 0)
+	queues.reduce((sum, q) => sum + (q.messages ?? 0) - (q.messages_unacknowledged ?? 0) + (q.messages_scheduled ?? 0), 0)
 
 /**
  * Returns a note on the scheduled messages that are deleted, or "". Queue lengths do not include them.
@@ -62,7 +64,7 @@ export function archiveNote(queues) {
  * @param {() => void} moveInstead opens the dialog that moves the messages
  */
 export async function confirmPurge(vhost, queue, moveInstead) {
-	const columns = 'name,node,state,messages_ready,messages_scheduled,messages_unacknowledged'
+	const columns = 'name,node,state,messages,messages_ready,messages_scheduled,messages_unacknowledged'
 	const q = await get(apiPath`queues/${vhost}/${queue}?columns=` + columns)
 	throwIfDown(q)
 	const purged = countPurged([q])
@@ -147,7 +149,8 @@ export async function confirmDeleteQueue(vhost, queue) {
  */
 export async function reviewDeletedQueues(vhost, isLeaving, signal) {
 	const scope = vhost && apiPath`/${vhost}`
-	const columns = 'vhost,name,state,messages,messages_delayed,auto_delete,consumers,owner_pid_details.name'
+	const columns =
+		'vhost,name,state,messages,messages_delayed,messages_stored,auto_delete,consumers,owner_pid_details.name'
 	/** @type {any[][]} */
 	const [queues, consumers] = await Promise.all([
 		get(`queues${scope}?columns=${columns}`, { signal }),

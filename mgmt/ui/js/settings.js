@@ -11,6 +11,7 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	expires: 'Queue TTL',
 	'dead-letter-exchange': 'Dead-letter exchange',
 	'dead-letter-routing-key': 'Dead-letter routing key',
+	'dead-letter-at-least-once': 'Dead-letter at least once',
 	'dead-letter-strategy': 'Dead-letter strategy',
 	'delivery-limit': 'Delivery limit',
 	'max-priority': 'Max priority',

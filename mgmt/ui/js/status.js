@@ -213,6 +213,20 @@ export const findingTexts = {
 			`${readyMessages(e.ready)}${e.in ? `, ${formatRate(e.in)}/s incoming` : ''}; new messages displace ` +
 			'the oldest.',
 	},
+	default_delivery_limit: {
+		title: 'Default delivery limit',
+		headline: 'Messages that keep failing are dropped.',
+		advice: 'Set a dead-letter exchange, or choose a delivery-limit.',
+		action: 'View queue',
+		describe: e => `Delayed retry drops a message after ${e.limit} retries by default.`,
+	},
+	dead_letters_refused: {
+		title: 'Dead letters dropped',
+		headline: 'A full target queue has refused dead letters.',
+		advice: 'Set dead-letter-at-least-once to true in a policy, so that dead letters wait for their targets.',
+		action: 'View queue',
+		describe: e => `The queue has dropped ${pluralize(e.dropped, 'dead letter')}.`,
+	},
 	rejects_all: {
 		title: 'Rejected messages',
 		headline: 'A consumer is rejecting every message.',

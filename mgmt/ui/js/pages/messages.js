@@ -174,7 +174,8 @@ function startPositionControls() {
 /**
  * @param {string} vhost
  * @param {string} queue
- * @param {'ready' | 'unacked' | 'delayed' | 'scheduled' | 'stream'} state the messages to show; "stream" reads a stream
+ * @param {'ready' | 'unacked' | 'delayed' | 'scheduled' | 'dead_letter' | 'stream'} state the messages to show;
+ *   "stream" reads a stream
  * @param {AbortSignal} signal
  */
 export function messageBrowser(vhost, queue, state, signal) {
@@ -310,6 +311,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 						unacked: 'No unacknowledged messages.',
 						delayed: 'No delayed messages.',
 						scheduled: 'No scheduled messages.',
+						dead_letter: 'No dead letters wait for a target.',
 						stream: 'No messages at or after this position.',
 					}[state],
 		)

@@ -1,4 +1,4 @@
-// The work queue summary on a queue's page: one panel for each feature that the queue uses.
+// The summary on a queue's page: one panel for each work queue feature that it uses, and one for removed messages.
 import { h, setText, syncChildren } from '../dom.js'
 import { formatCount, formatDateTime, formatRateLimit, pluralize } from '../format.js'
 import { renderCell } from '../live-table.js'
@@ -32,7 +32,15 @@ import { link } from '../location.js'
  *   history: {stream: string, stream_exists: boolean, pending: number, copied: number, dropped: number} | null,
  * }} Work
  */
-/** @typedef {{vhost: string, messages_ready: number, messages_deliverable: number, work?: Work}} WorkQueue */
+/**
+ * @typedef {{
+ *   vhost: string,
+ *   messages_ready: number,
+ *   messages_deliverable: number,
+ *   messages_removed?: Record<string, {dropped: number, forwarded: number}>,
+ *   work?: Work,
+ * }} WorkQueue
+ */
 /**
  * The values of a panel by label. A value that is false or null is omitted. A label always has the same kind of cell.
  * @typedef {Record<string, import('../live-table.js').Cell | false | null>} Facts
@@ -102,6 +110,21 @@ function panelsOf(q, { in_flight, schedule, limits, groups, ids, history }) {
 }
 
 /**
+ * Returns the messages that have left without an acknowledgement by reason, or null if there are none.
+ * @param {WorkQueue} q
+ * @returns {Facts | null}
+ */
+function removalsOf(q) {
+	const facts = Object.entries(q.messages_removed ?? {}).map(([reason, { dropped, forwarded }]) => [
+		reason,
+		[dropped && `${formatCount(dropped)} dropped`, forwarded && `${formatCount(forwarded)} forwarded`]
+			.filter(Boolean)
+			.join(', '),
+	])
+	return facts.length ? Object.fromEntries(facts) : null
+}
+
+/**
  * Updates a description list in place, so that focus and selection survive.
  * @param {Element} list
  * @param {Facts} facts
@@ -125,7 +148,8 @@ export function workSummary() {
 		element,
 		/** @param {WorkQueue} q */
 		show(q) {
-			const panels = Object.entries(q.work ? panelsOf(q, q.work) : {}).filter(([, facts]) => facts)
+			const all = { ...(q.work && panelsOf(q, q.work)), 'Removed messages': removalsOf(q) }
+			const panels = Object.entries(all).filter(([, facts]) => facts)
 			element.hidden = !panels.length
 			syncChildren(
 				element,

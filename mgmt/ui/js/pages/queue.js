@@ -195,6 +195,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	const renderCharts = (/** @type {AbortSignal} */ s) => trafficCharts(s, apiPath`queues/${vhost}/${name}`)
 	/** Returns the number of messages that wait for a delayed retry. */
 	const retryCount = () => (q.messages_delayed ?? 0) - (q.messages_scheduled ?? 0)
+	const deadLetterCount = () => Math.max(q.messages - q.messages_ready - q.messages_unacknowledged - retryCount(), 0)
 	let hadRetries = false
 	const tabs = createTabs(link('queues', vhost, name), tab, signal, [
 		mayRead && {
@@ -222,6 +223,12 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			label: 'Scheduled',
 			render: s => messageBrowser(vhost, name, 'scheduled', s),
 			isRelevant: () => !!q.work?.schedule,
+		},
+		mayRead && {
+			name: 'dead-letters',
+			label: 'Waiting dead letters',
+			render: s => messageBrowser(vhost, name, 'dead_letter', s),
+			isRelevant: () => deadLetterCount() > 0,
 		},
 		mayRead && {
 			name: 'groups',
@@ -257,6 +264,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		tabs.update()
 		if (!isDown(q)) {
 			tabs.setCount('scheduled', q.messages_scheduled)
+			tabs.setCount('dead-letters', deadLetterCount())
 			tabs.setCount('groups', q.work?.groups?.count)
 			if (q.work?.schedule) tabs.setCount('delayed', retryCount())
 		}
@@ -306,6 +314,8 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				features,
 				q.committed_offset >= q.first_offset &&
 					`offsets ${formatCount(q.first_offset)} to ${formatCount(q.committed_offset)}`,
+				q.messages_stored > q.messages_ready + q.messages_unacknowledged &&
+					`${pluralize(q.messages_stored, 'message')} stored`,
 				q.segments && pluralize(q.segments, 'segment'),
 				q.policy && `policy ${q.policy}`,
 				q.moving_to && `moving to ${q.moving_to}`,

@@ -105,7 +105,7 @@ async function vhostPage(body, name, signal) {
 	const isProtected = v[protectionField] === true || v.metadata?.[protectionField] === true
 	const remove = async () => {
 		const [queues, connections] = await Promise.all([
-			get(apiPath`queues/${name}` + '?columns=state,messages,messages_delayed,archive'),
+			get(apiPath`queues/${name}` + '?columns=state,messages,messages_delayed,messages_stored,archive'),
 			get(apiPath`vhosts/${name}/connections` + '?columns=name'),
 		])
 		const { messages: n, unknownNote } = countMessages(queues)
