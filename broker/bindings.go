@@ -186,6 +186,7 @@ func (s *Session) bind(bd *meta.Binding, topicErr error) ([]meta.Change, error) 
 func (s *Session) unbind(bd *meta.Binding, topicErr error) ([]meta.Change, error) {
 	x := s.vhost.exchanges[bd.Source]
 	if x == nil {
+		s.vhost.forgetLinkBinding(bd)
 		return nil, nil
 	}
 	if topicErr != nil && x.def.Kind == "topic" {

@@ -84,9 +84,20 @@ func (s LinkStore) rememberBindings(x *meta.Exchange) {
 	}), added...)
 }
 
+// forgetLinkBinding applies an unbind to a deleted exchange. mu must be held.
+func (v *vhost) forgetLinkBinding(bd *meta.Binding) {
+	v.linkBindings = slices.DeleteFunc(v.linkBindings, func(l linkBinding) bool {
+		return l.Source == bd.Source && l.Dest == bd.Dest && l.ToExchange == bd.ToExchange && l.Key == bd.Key
+	})
+}
+
 // restoreBindings gives a new exchange the bindings that links had to its predecessor. mu must be held.
 func (s LinkStore) restoreBindings(x *meta.Exchange) (all []meta.Change) {
 	v := s.b.vhosts[x.VHost]
+	// A link that has bindings again reads another exchange now.
+	v.linkBindings = slices.DeleteFunc(v.linkBindings, func(l linkBinding) bool {
+		return l.Source == x.Name && len(s.b.meta.BindingsTo(meta.Name{VHost: l.VHost, Name: l.Dest}, l.ToExchange)) > 0
+	})
 	for _, l := range v.linkBindings {
 		b := exchange.Binding{Dest: exchange.Dest{Exchange: l.ToExchange}, Key: l.Key, Args: l.Arguments}
 		if l.Source != x.Name || l.kind != x.Kind || v.linkDestination(l.Binding) != l.destID ||

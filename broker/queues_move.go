@@ -121,6 +121,8 @@ func (b *Broker) checkMovable(q *queueRef) error {
 	case !def.Durable:
 		return moveImpossible(def, "only durable queues can move; delete this transient queue and declare it through another node")
 	case def.Moving():
+	case p.Exact && p.Replicas > 1 && belongsToLink(def.Arguments):
+		return moveImpossible(def, "the internal queue of a link is replicated; place it with an ha-mode policy")
 	case p.Exact && (p.Replicas > 1 || p.Nodes != nil):
 		return moveImpossible(def, "a mirroring policy places it; change ha-mode and ha-params in that policy instead")
 	case !def.SingleCopy():

@@ -202,6 +202,13 @@ func TestRecreatedExchangeLeavesNoGap(t *testing.T) {
 		n.expect("b", 0, 1)
 		n.expect("q", 0, 1)
 		up.awaitReady("app", 0)
+
+		up.check(up.ch.ExchangeDelete("fx", false, false))
+		n.shovel(up.uri(), "amqp://", `"src-exchange":"amq.fanout","dest-queue":"b"`)
+		time.Sleep(time.Second)
+		up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+		up.send("fx", "k", numbered(1, 2)...)
+		n.expectOnly("b", 0, 0)
 	})
 }
 
