@@ -174,7 +174,7 @@ func TestShovelFromExchange(t *testing.T) {
 	p.see("Nothing matches this filter.")
 	p.fill("Filter", "running")
 	p.chooseAction("audit", "Delete…")
-	p.see("Messages that the shovel has not forwarded yet will be lost.")
+	p.see("Messages that the shovel has not forwarded yet stay in its internal queue")
 	p.click("Delete shovel")
 	n.awaitAPI("queues/"+url.PathEscape(otherVHost), `^\[\]`)
 }
@@ -209,7 +209,7 @@ func TestFederationPage(t *testing.T) {
 
 	p.navigate("#/policies")
 	p.chooseAction("federate-eu", "Delete…")
-	p.see("An exchange that is no longer federated loses the messages")
+	p.see("An exchange that is no longer federated does not receive its backlog")
 	p.click("Delete policy")
 	p.wantNoUndo("Deleted federate-eu.")
 	p.click("Shovels and federation")
@@ -218,7 +218,7 @@ func TestFederationPage(t *testing.T) {
 	p.fill("Pattern (regex)", "^events$")
 	p.click("Save for 1 exchange")
 	p.chooseAction("the link from eu to events", "Delete upstream…")
-	p.see("Messages that federated exchanges have not received yet will be lost.")
+	p.see("Messages that federated exchanges have not received yet stay in internal queues")
 	p.click("Delete upstream")
 	p.see("No upstreams.")
 	p.see("No federation links.")
@@ -284,7 +284,7 @@ func TestLinksWithOneTag(t *testing.T) {
 		p.seeRow("Federation upstreams", "spare", n.otherURI("", ""), "none")
 		p.wantNoPassword()
 		p.chooseAction("audit", "Delete…")
-		p.see("will be lost")
+		p.see("stay in its internal queue")
 		p.click("Delete shovel")
 		p.seeNo("audit.#")
 

@@ -15,8 +15,8 @@ import (
 // linkStandby is how long a node that was down must be stable before it takes its hashed links back.
 const linkStandby = 30 * time.Second
 
-// linkCluster is a cluster in which one node owns a link of each kind, and leads their queues. All queues are quorum
-// queues, and each link carries confirmed messages.
+// linkCluster is a cluster in which one node owns a link of each kind, and leads their queues. All queues are
+// replicated, and each link carries confirmed messages.
 type linkCluster struct {
 	t         *testing.T
 	nodes     []*node
@@ -48,7 +48,7 @@ func startLinkCluster(t *testing.T) *linkCluster {
 	c.owner.declareFanout("events")
 	c.owner.declareFanout("copies", "copies.out")
 	c.hashed = []string{"fx", c.setHashedShovel("copy", object{"src-uri": "amqp://", "src-exchange": "events",
-		"src-queue-args": quorumArguments(3), "dest-uri": "amqp://", "dest-exchange": "copies"})}
+		"dest-uri": "amqp://", "dest-exchange": "copies"})}
 
 	for n, queues := range map[*node][]string{
 		c.owner: {"plain", "local.in", "local.out", "pull.out", "push.in", "pull10.out", "push10.in", "fq"},

@@ -220,8 +220,8 @@ async function reviewPolicy(p, initial, body, signal) {
 			endsFederation &&
 				h(
 					'p',
-					h('b.error', 'An exchange that is no longer federated loses the messages it has not received yet.'),
-					' They wait in an internal queue on the upstream broker, which is deleted with the link.',
+					'An exchange that is no longer federated does not receive its backlog.',
+					' The messages stay in an internal queue on the upstream broker.',
 				),
 			h('p', description ?? `Changes the settings of ${pluralize(impact.queues, 'queue')}.`),
 			!!p.name && describeTakeover(impact, p),

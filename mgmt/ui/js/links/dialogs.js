@@ -3,7 +3,6 @@ import { request } from '../api.js'
 import { filledValues } from '../arguments.js'
 import { showDialog } from '../dialog.js'
 import { h } from '../dom.js'
-import { formatValue } from '../format.js'
 import { loadParameters, localUri, parameterPath } from './common.js'
 import { notify } from '../notifications.js'
 import { session } from '../session.js'
@@ -244,8 +243,8 @@ export const showAddShovelDialog = onChange =>
 			'shovel',
 			({ value }) =>
 				value?.['src-exchange'] !== undefined &&
-				`Unless the source stays the exchange ${formatValue(value['src-exchange'])} with the same routing ` +
-					"key, the shovel's internal queue is deleted with the messages that it has not forwarded.",
+				"If the source changes to a queue or another virtual host, the shovel's internal queue stays behind " +
+					'with the messages that it has not forwarded.',
 		),
 		async onSubmit(v) {
 			await putParameter('shovel', v, { ...endKeys(v, 'src'), ...endKeys(v, 'dest') }, shovelSettings)
@@ -285,7 +284,7 @@ export async function showAddUpstreamDialog(onChange) {
 			'federation-upstream',
 			'upstream',
 			() =>
-				'If the upstream exchange changes, the internal queues on the upstream broker are deleted with the ' +
+				'If the upstream exchange changes, the internal queues on the upstream broker stay behind with the ' +
 				'messages that have not been forwarded.',
 		),
 		async onSubmit(v) {
@@ -331,9 +330,8 @@ export const confirmDeleteShovel = (shovel, isFromExchange, onChange) =>
 		isFromExchange
 			? h(
 					'p',
-					h('b.error', 'Messages that the shovel has not forwarded yet will be lost.'),
-					' Its source is an exchange, so they wait in its internal queue on the source broker, which is',
-					' deleted too.',
+					'Messages that the shovel has not forwarded yet stay in its internal queue on the source broker.',
+					' That queue is deleted only if it is empty.',
 				)
 			: h('p', 'Messages that the shovel has not forwarded yet stay in the source queue.'),
 		onChange,
@@ -357,8 +355,8 @@ export const confirmDeleteUpstream = (upstream, onChange) =>
 					)
 				: h(
 						'p',
-						h('b.error', 'Messages that federated exchanges have not received yet will be lost.'),
-						' They wait in internal queues on the upstream broker, which are deleted too.',
+						'Messages that federated exchanges have not received yet stay in internal queues',
+						' on the upstream broker. Only the empty queues are deleted.',
 					),
 			h('p', 'All links of this upstream stop. The upstream queues of federated queues keep their messages.'),
 		],
