@@ -142,8 +142,8 @@ func (m *Manager) definition(key Key) *definition {
 	return m.links[key]
 }
 
-// Suspend stops the cluster's links to other brokers until Resume, if it has any. A node that was restored from a backup
-// calls it before Start, because it may be a copy that would take the messages of its original.
+// Suspend stops the cluster's links to other brokers until broker.LinkStore.Resume, if it has any. A node that was
+// restored from a backup calls it before Start, because it may be a copy that would take the messages of its original.
 func (m *Manager) Suspend(ctx context.Context) error {
 	found := slices.ContainsFunc(slices.Collect(maps.Values(m.static)), (*definition).isRemote)
 	for _, component := range []string{broker.ComponentShovel, broker.ComponentUpstream} {
@@ -157,10 +157,4 @@ func (m *Manager) Suspend(ctx context.Context) error {
 	}
 	m.logger.Warn(suspendedReason + "; run `leveret ctl resume_links`, unless the original node or cluster still runs")
 	return m.store.Suspend(ctx)
-}
-
-// Resume undoes Suspend, and reports whether the links were suspended.
-func (m *Manager) Resume(ctx context.Context) (resumed bool, err error) {
-	defer m.Refresh(ctx)
-	return m.store.Resume(ctx)
 }

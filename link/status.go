@@ -71,7 +71,7 @@ type Status struct {
 
 const suspendedReason = "links to other brokers are suspended, because a backup was restored"
 
-// IsSuspended reports whether a link waits for Manager.Resume.
+// IsSuspended reports whether a link was stopped by Manager.Suspend.
 func (s *Status) IsSuspended() bool { return s.State == Stopped && s.Reason == suspendedReason }
 
 // IsFinished reports whether a shovel has stopped because it has moved all its messages.

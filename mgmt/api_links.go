@@ -241,6 +241,16 @@ func (c *request) restartLink(s *link.Status) error {
 	return c.respondNoContent()
 }
 
+// resumeLinks starts the links that a restore has suspended.
+func (c *request) resumeLinks() error {
+	resumed, err := c.broker().LinkStore().Resume(c.r.Context())
+	if err != nil {
+		return fromAMQPError(err)
+	}
+	c.refreshLinks()
+	return c.respond(object{{"resumed", resumed}})
+}
+
 // refreshLinks makes the next list of links reflect the definitions that the request has changed.
 func (c *request) refreshLinks() {
 	if links := c.srv.opt.Links; links != nil {

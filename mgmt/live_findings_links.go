@@ -36,7 +36,34 @@ func (d *diagnosis) linkFindings() []finding {
 		return nil
 	}
 	all := d.links.Complete(d.links.Local())
-	return append(linkStateFindings(all, time.Now()), d.federationPolicyFindings(all)...)
+	return slices.Concat(linkStateFindings(all, time.Now()), suspendedLinkFindings(all), unroutableFindings(all),
+		d.federationPolicyFindings(all))
+}
+
+// suspendedLinkFindings returns one finding for all links that a restore has suspended.
+func suspendedLinkFindings(links []link.Status) []finding {
+	i := slices.IndexFunc(pointers(links), (*link.Status).IsSuspended)
+	if i < 0 {
+		return nil
+	}
+	f := nodeFinding("links_suspended", links[i].Reason, "run `leveret ctl resume_links`, unless this is a copy whose "+
+		"original node or cluster still runs", object{})
+	f.access = accessMonitor
+	return []finding{f}
+}
+
+// unroutableFindings reports the shovels that have dropped messages although nobody has chosen that.
+func unroutableFindings(links []link.Status) (all []finding) {
+	for _, s := range pointers(links) {
+		if s.DropsByDefault && s.Unroutable > 0 {
+			f := nodeFinding("link_unroutable", describeLink(s)+" has dropped messages that its destination could not route",
+				"add a binding; set the shovel's dest-unroutable to hold to keep such messages, or to drop to accept their loss",
+				object{{"name", s.Name}, {"unroutable", s.Unroutable}})
+			f.key, f.queue.vhost, f.access = s.ID(), s.VHost, accessMonitor
+			all = append(all, f)
+		}
+	}
+	return all
 }
 
 // linkStateFindings returns the findings for the links that move no messages. One unreachable broker can affect many
@@ -48,7 +75,7 @@ func linkStateFindings(links []link.Status, now time.Time) (all []finding) {
 	}
 	groups := map[cause][]*link.Status{}
 	for _, s := range pointers(links) {
-		if _, isProblem := linkProblems[s.State]; !isProblem || s.IsFinished() ||
+		if _, isProblem := linkProblems[s.State]; !isProblem || s.IsFinished() || s.IsSuspended() ||
 			s.State == link.Blocked && now.Sub(s.Since) < linkBlockedThreshold {
 			continue
 		}

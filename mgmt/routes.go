@@ -257,6 +257,7 @@ var routes = []route{
 	{"GET", "/api/leveret/backup", (*request).backup, accessAdmin | streamed, nil},
 	{"GET", "/api/leveret/archive", (*request).archiveNodes, accessMonitor, (*route).aggregate},
 	{"POST", "/api/leveret/archive/resume", (*request).resumeArchive, accessAdmin, nil},
+	{"POST", "/api/leveret/links/resume", (*request).resumeLinks, accessAdmin, nil},
 	{"GET", "/api/leveret/profile", (*request).profile, accessAdmin, nil},
 	{"PUT", "/api/leveret/alarms/{alarm}", (*request).raiseAlarm, accessAdmin, nil},
 	{"DELETE", "/api/leveret/alarms/{alarm}", (*request).clearAlarm, accessAdmin, nil},

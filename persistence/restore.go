@@ -33,8 +33,8 @@ const (
 	maxManifestSize = 64 << 20    // bytes; enough for about 800,000 files
 )
 
-// RestoredFile is an empty file in a data directory that is a copy of another. The node removes it once it
-// has taken note.
+// RestoredFile marks a data directory that is a copy of another. It is empty unless Restore has written it. The node
+// removes it once it has taken note.
 const RestoredFile = "restored"
 
 // Restore creates a data directory from a backup. dir must be missing or empty. The files are
@@ -81,7 +81,7 @@ func installRestored(dir string) error {
 		err = writeShutdownMarker(at, 0)
 	}
 	if err == nil {
-		err = writeFile(at, RestoredFile, nil)
+		err = writeFile(at, RestoredFile, []byte("backup\n"))
 	}
 	if err == nil {
 		err = syncTree(filepath.Join(dir, stagingDir))

@@ -27,19 +27,29 @@ func (s *Server) isRestored() bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// startArchive starts the archive once the node has the cluster's metadata.
+// suspendLinks suspends the links of a node that was restored from a backup. force_boot alone does not, because some
+// deployments run it at every start.
+func (s *Server) suspendLinks(ctx context.Context) error {
+	if mark, err := os.Stat(filepath.Join(s.opt.DataDir, persistence.RestoredFile)); err == nil && mark.Size() == 0 {
+		return nil
+	}
+	return s.links.Suspend(ctx)
+}
+
+// startArchive starts the archive once the node has the cluster's metadata. A restored node first suspends the archive
+// and the links.
 func (s *Server) startArchive(ctx context.Context) {
 	defer s.broker.Archive().Start()
 	if !s.isRestored() {
 		return
 	}
 	suspended, err := s.broker.SuspendArchive(ctx)
-	if err == nil {
+	if err = errors.Join(err, s.suspendLinks(ctx)); err == nil {
 		err = os.Remove(filepath.Join(s.opt.DataDir, persistence.RestoredFile))
 	}
 	if err != nil { // the node must start on a full disk
-		s.opt.Logger.Warn("cannot record that this node was restored; its next start makes the archive read-only again",
-			"err", err)
+		s.opt.Logger.Warn("cannot record that this node was restored; its next start makes the archive read-only "+
+			"and suspends the links again", "err", err)
 	}
 	if suspended {
 		s.opt.Logger.Warn("the archive is read-only because this node's data was restored; " +

@@ -137,6 +137,7 @@ func TestUnroutableMessages(t *testing.T) {
 		n.send("", "a", numbered(0, 3)...)
 		n.shovel(uri, uri, `"src-queue":"a","dest-exchange":"amq.direct"`)
 		n.eventually("3 dropped messages", func() bool { s := n.await("running", ""); return s.Unroutable == 3 && s.Pending == 0 })
+		n.eventually("a finding", func() bool { return strings.Contains(n.call("GET", "leveret/attention", ""), "link_unroutable") })
 
 		n.call("DELETE", "parameters/shovel/%2F/s", "")
 		n.shovel(uri, uri, `"src-queue":"a","dest-exchange":"amq.direct","dest-unroutable":"hold"`)

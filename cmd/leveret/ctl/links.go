@@ -47,6 +47,14 @@ func linkCommands() []command {
 			example: "restart_federation_link 912d620a",
 			minArgs: 1, maxArgs: 1, do: restartFederationLink,
 		},
+		{
+			use:   "resume_links",
+			short: "Start the shovels and federation links that a restore has suspended",
+			long: "After a restore, links with a remote URI stay stopped. Do not resume them on a copy whose original node " +
+				"or cluster still runs: the copy would take messages from the original's sources.",
+			example: "resume_links",
+			do:      resumeLinks,
+		},
 	}
 }
 
@@ -176,4 +184,13 @@ func restartFederationLink(r *run) error {
 	}
 	return validationError(
 		r.remove(path("federation-links", "vhost", all[i].text("vhost"), id, all[i].text("node"), "restart")))
+}
+
+func resumeLinks(r *run) error {
+	r.banner("Resuming shovels and federation links on node %s ...", r.nodeName())
+	_, err := r.api.call(http.MethodPost, "leveret/links/resume", nil)
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, "the node runs a version that does not suspend links; use an upgraded node")
+	}
+	return err
 }

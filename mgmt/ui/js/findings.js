@@ -65,6 +65,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
  */
 function actionUrl(f) {
 	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
+	if (f.code === 'links_suspended') return link('shovels')
 	if (f.code.startsWith('link_')) return link(f.evidence.upstream ? 'federation' : 'shovels')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

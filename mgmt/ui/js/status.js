@@ -351,6 +351,8 @@ export const findingTexts = {
 	link_blocked: linkText('Link blocked'),
 	link_stopped: linkText('Link stopped'),
 	link_waiting: linkText('Link not running'),
+	link_unroutable: linkText('Shovel drops messages'),
+	links_suspended: linkText('Links suspended'),
 	link_dormant: linkText('Link dormant'),
 	federation_policy: { ...linkText('Policy federates nothing'), action: 'View policies' },
 	archive_access_denied: archiveText('Archive access denied'),

@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// TestCrashesOfABlockedLinkDropNothing kills the node that runs two blocked shovels and leads their sources.
+func TestCrashesOfABlockedLinkDropNothing(t *testing.T) {
+	testcluster.Run(t, testCrashesOfABlockedLinkDropNothing)
+}
+
+func testCrashesOfABlockedLinkDropNothing(t *testing.T) {
+	nodes, names := startClusterWith(t, 3, linkConfig), []string{"limit0", "limit1"}
+	awaitVoters(t, nodes)
+	awaitLinkPlugins(t, nodes)
+	nodes[0].declareFilled("full", amqp.Table{"x-queue-type": "quorum", "x-max-length-bytes": 0,
+		"x-overflow": "reject-publish"}, 0)
+	for limit, name := range names {
+		nodes[0].declareFilled(name, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": limit}, 3)
+		nodes[0].setLink("shovel", name,
+			object{"src-uri": "amqp://", "src-queue": name, "dest-uri": "amqp://", "dest-queue": "full"})
+	}
+	for range 3 {
+		owner := nodes[slices.Index(allNames(nodes), nodes[0].awaitLinks("blocked", names...)["limit1"])]
+		owner.Kill()
+		owner.Start()
+	}
+	for _, name := range names {
+		nodes[0].deleteShovel(name)
+		consumeRange(nodes[0], name, 3)
+	}
+}
+
+// TestLinkBindingReturnsOnAnotherNode deletes a shovel's exchange through one node, and declares it through another.
+func TestLinkBindingReturnsOnAnotherNode(t *testing.T) {
+	testcluster.Run(t, testLinkBindingReturnsOnAnotherNode)
+}
+
+func testLinkBindingReturnsOnAnotherNode(t *testing.T) {
+	nodes := startClusterWith(t, 2, linkConfig)
+	nodes[0].declareFanout("events")
+	nodes[0].setLink("shovel", "s",
+		object{"src-uri": "amqp://", "src-exchange": "events", "dest-uri": "amqp://", "dest-queue": "out"})
+	nodes[0].awaitLinks("running", "s")
+	time.Sleep(5 * time.Second) // past the shovel's first check of its binding
+	if err := nodes[0].open().ExchangeDelete("events", false, false); err != nil {
+		t.Fatal(err)
+	}
+	nodes[1].declareFanout("events")
+	ch := nodes[1].open()
+	ch.Send("events", "", amqp.Publishing{})
+	eventually(t, "the message is shovelled", func() bool { ready, _ := ch.Ready("out"); return ready == 1 })
+}
+
+// TestRestoredNodeSuspendsRemoteLinks restores a node whose shovel would take the messages of another broker.
+func TestRestoredNodeSuspendsRemoteLinks(t *testing.T) {
+	testcluster.Run(t, testRestoredNodeSuspendsRemoteLinks)
+}
+
+func testRestoredNodeSuspendsRemoteLinks(t *testing.T) {
+	nodes, peer := startClusterWith(t, 2, linkConfig), prepareStandalone(t, testcluster.Reserve(1), 0)
+	peer.Start()
+	n := nodes[0]
+	for name, uri := range map[string]string{"remote": peer.URL(), "local": "amqp://"} {
+		n.setLink("shovel", name, object{"src-uri": uri, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"})
+	}
+	n.awaitLinks("running", "remote", "local")
+	for _, n := range nodes {
+		n.backUp()
+	}
+	loseDisks(nodes...)
+	publishRange(peer, "in", 0, 3)
+	follow(t, "backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
+	n.Stop()
+	n.Start()
+	n.awaitLinks("running", "local")
+	n.awaitLinks("stopped", "remote")
+	n.awaitResponse(":15672/api/leveret/attention", "links_suspended", "resume_links")
+	if ready, _ := peer.open().Ready("in"); ready != 3 {
+		t.Fatalf("the restored cluster has left %d of 3 messages", ready)
+	}
+	nodes[1].runCtl("resume_links")
+	consumeRange(n, "out", 3)
+}
