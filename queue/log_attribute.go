@@ -28,7 +28,7 @@ const (
 	attrTime     = 5 // 8 bytes
 	attrTag      = 6 // 1 byte length, the tag
 	attrCount    = 7 // 4 bytes; always the first field
-	attrState    = 8 // 1 byte kind, 8 bytes value, 1 byte length, the name; always the only field
+	attrState    = 8 // 1 byte kind, 8 bytes value, 1 byte length, the name; only attrPublished may follow
 	attrData     = 9 // 1 byte kind, the name and the data, each after a 2-byte length; always the only field
 
 	attrDue       = 10 // 8 bytes
@@ -74,6 +74,9 @@ func (a *attribute) append(dst []byte) []byte {
 	} else if s != nil {
 		dst = binary.LittleEndian.AppendUint64(append(dst, attrState, byte(s.kind)), s.value)
 		dst = append(append(dst, byte(len(s.name))), s.name...)
+		if s.issued != 0 {
+			dst = binary.LittleEndian.AppendUint64(append(dst, attrPublished), uint64(s.issued))
+		}
 	}
 	return a.work.append(dst)
 }
@@ -149,7 +152,9 @@ func parseAttribute(b []byte) attribute {
 		case len(b) >= 11 && b[0] == attrState && len(b) >= 11+int(b[10]):
 			key := stateKey{stateKind(b[1]), string(b[11 : 11+int(b[10])])}
 			a.state = &stateValue{stateKey: key, value: binary.LittleEndian.Uint64(b[2:])}
-			b = b[11+int(b[10]):]
+			if b = b[11+int(b[10]):]; len(b) >= 9 && b[0] == attrPublished {
+				a.state.issued, b = int64(binary.LittleEndian.Uint64(b[1:])), b[9:]
+			}
 		case len(b) >= 2 && b[0] == attrData:
 			name, rest, _ := cutString(b[2:])
 			if data, _, ok := cutString(rest); ok {

@@ -198,10 +198,24 @@ func (q *Queue) appendBatch(w *workspace, b *stream.Batch) {
 
 // StoreOffset implements stream.Leader.
 func (c *streamSession) StoreOffset(name string, offset uint64) {
-	c.run(func(*workspace) bool {
-		key, t := stateKey{stateOffset, name}, &c.q.stream.table
-		if old, known := t.get(key); len(name) <= stream.MaxNameBytes && (!known || old != offset) {
-			t.set(key, offset)
+	c.WriteOffset(stream.OffsetWrite{Name: name, Offset: offset})
+}
+
+// WriteOffset implements stream.Leader. A command that leaves the offset unchanged is not logged.
+func (c *streamSession) WriteOffset(o stream.OffsetWrite) {
+	c.run(func(w *workspace) bool {
+		if o.Issued == 0 {
+			c.q.now(w)
+			o.Issued = w.now.UnixNano()
+		}
+		key, t := stateKey{stateOffset, o.Name}, &c.q.stream.table
+		switch old := t.byKey[key]; {
+		case len(o.Name) > stream.MaxNameBytes, !t.hasRoomFor(key), old != nil && o.Late && o.Issued <= old.issued:
+		case old != nil && old.value == o.Offset:
+			old.issued = o.Issued
+		default:
+			r := t.touch(key)
+			r.value, r.issued = o.Offset, o.Issued
 		}
 		return true
 	}, nil)

@@ -136,6 +136,22 @@ func TestStoredOffsets(t *testing.T) {
 	equal(t, f.log.liveRefs(), 2)
 }
 
+func TestRepeatedOffsetReplacesOnlyOlderOnes(t *testing.T) {
+	f := newFilesFixture(t)
+	s := f.connect()
+	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 9, Issued: 3})
+	s.WriteOffset(stream.OffsetWrite{Name: "older", Offset: 9, Issued: 1})
+	s.StoreOffset("rewound", 0)
+	f.restartWith(false, "x-queue-type", "stream")
+	s = f.connect()
+	for _, name := range []string{"advanced", "new", "older", "rewound"} {
+		s.WriteOffset(stream.OffsetWrite{Name: name, Offset: 5, Issued: 2, Late: true})
+	}
+	equal(t, f.q.StoredOffsets(), "map[advanced:9 new:5 older:5 rewound:0]")
+	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 1, Issued: 1}) // from a node with a slow clock
+	equal(t, f.q.StoredOffsets()["advanced"], 1)
+}
+
 func TestSessionEnds(t *testing.T) {
 	f := newFilesFixture(t)
 	f.log.manualSync = true

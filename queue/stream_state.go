@@ -52,8 +52,9 @@ type stateKey struct {
 // stateValue is a number, or a byte string if data is not empty.
 type stateValue struct {
 	stateKey
-	value uint64
-	data  string
+	value  uint64
+	data   string
+	issued int64 // of a stateOffset, or 0; see stream.OffsetWrite
 }
 
 // stateRecord is one value and its record.

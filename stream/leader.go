@@ -63,6 +63,18 @@ type Answer struct {
 	Found      bool // Value is valid
 }
 
+// OffsetWrite is a client's command to store an offset.
+type OffsetWrite struct {
+	Name   string
+	Offset uint64
+	// Issued is when the client's node received the command, in Unix nanoseconds. It rises with each
+	// command of a connection. 0 means the leader's present time.
+	Issued int64
+	// Late marks a command that is repeated or has waited for a leader. It is ignored unless it was issued
+	// after the one that stored the present offset. No clock affects any other command.
+	Late bool
+}
+
 // Leader is a session with one leadership of a stream, on this node or on another. Operations take
 // effect in the order of the calls, and are never resent. When the session ends, the pending
 // operations fail and no later one has any effect, so a stream never has a gap in the middle of
@@ -78,6 +90,8 @@ type Leader interface {
 	Append(a *Append, done func(error))
 	// StoreOffset stores a consumer's offset under a name. The offset may go backwards.
 	StoreOffset(name string, offset uint64)
+	// WriteOffset is StoreOffset for a caller that repeats its command if the session ends.
+	WriteOffset(w OffsetWrite)
 	// Query answers q once everything before it is committed.
 	Query(q Query, done func(Answer, error))
 	// Join adds a member to a single active consumer group. The caller chooses member, which must

@@ -233,8 +233,17 @@ func (s *session) Append(a *stream.Append, done func(error)) {
 
 // StoreOffset implements stream.Leader.
 func (s *session) StoreOffset(name string, offset uint64) {
+	s.WriteOffset(stream.OffsetWrite{Name: name, Offset: offset})
+}
+
+// WriteOffset implements stream.Leader. A node before protocol 7 ignores the fields after the offset.
+func (s *session) WriteOffset(w stream.OffsetWrite) {
 	s.request(opStoreOffset, func(dst []byte) []byte {
-		return binary.AppendUvarint(codec.AppendBytes(dst, name), offset)
+		dst = binary.AppendVarint(binary.AppendUvarint(codec.AppendBytes(dst, w.Name), w.Offset), w.Issued)
+		if w.Late {
+			return append(dst, 1)
+		}
+		return append(dst, 0)
 	}, pendingOp{})
 }
 

@@ -24,7 +24,7 @@ const (
 	opTime                   // stream ID, time; the response is opResult with an offset
 	opAppend                 // a stream.Append; the response is opDone
 	opQuery                  // kind, name; the response is opDone with a stream.Answer
-	opStoreOffset            // name, offset
+	opStoreOffset            // a stream.OffsetWrite
 	opJoin                   // member, group, partition
 	opDeactivated            // member
 	opLeave                  // member

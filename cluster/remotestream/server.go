@@ -189,8 +189,11 @@ func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader) 
 		q := stream.Query{Kind: stream.QueryKind(in.Byte()), Name: string(in.Bytes())}
 		run = func() { leader.Query(q, c.answered) }
 	case opStoreOffset:
-		name, offset := string(in.Bytes()), in.Uvarint()
-		run = func() { leader.StoreOffset(name, offset) }
+		w := stream.OffsetWrite{Name: string(in.Bytes()), Offset: in.Uvarint()}
+		if in.More() {
+			w.Issued, w.Late = in.Varint(), in.Byte() != 0
+		}
+		run = func() { leader.WriteOffset(w) }
 	case opJoin:
 		member, group, partition := in.Uvarint(), string(in.Bytes()), int(in.Varint())
 		run = func() { leader.Join(member, group, partition) }

@@ -13,18 +13,22 @@ import (
 // maxPendingOffsets limits the StoreOffset commands of one link whose commit is not known yet.
 const maxPendingOffsets = 4096
 
+// maxOffsetDelay is how long a command may wait for a session before it is late; see stream.OffsetWrite.
+const maxOffsetDelay = time.Second
+
 // pendingOffsets holds the offsets that a link has stored, until it knows that they are committed.
 // StoreOffset has no response, so a client cannot repeat it after a failover. The link does that.
 type pendingOffsets struct {
 	byName     map[string]pendingOffset
 	stored     uint64         // the number of StoreOffset commands so far
 	committed  uint64         // how many of them are known to be committed, or were dropped
+	lastIssued int64          // see stream.OffsetWrite
 	confirming *leaderSession // has been asked to confirm them, and has not answered
 }
 
 type pendingOffset struct {
-	offset uint64
-	number uint64 // the value of stored after this command
+	stream.OffsetWrite        // Late is set once it has been sent
+	number             uint64 // the value of stored after this command
 }
 
 func (p *pendingOffsets) count() int { return len(p.byName) }
@@ -64,10 +68,12 @@ func (c *conn) storeOffset(r *wire.Request) error {
 		p.byName = map[string]pendingOffset{}
 		c.maintainLinksBy(time.Now().Add(linkCheckInterval))
 	}
-	p.byName[r.Name] = pendingOffset{r.Offset.Value, p.stored}
+	p.lastIssued = max(p.lastIssued+1, c.srv.opt.Broker.Now().UnixNano())
+	o := pendingOffset{stream.OffsetWrite{Name: r.Name, Offset: r.Offset.Value, Issued: p.lastIssued}, p.stored}
+	p.byName[r.Name] = o
 	inFlight := uint64(p.count())
 	if s := l.connect(); s.open {
-		s.leader.StoreOffset(r.Name, r.Offset.Value)
+		l.sendOffset(o)
 		inFlight = p.stored - p.committed
 	}
 	if inFlight < maxPendingOffsets {
@@ -81,9 +87,17 @@ func (c *conn) storeOffset(r *wire.Request) error {
 
 // resendOffsets passes the pending offsets to a new session.
 func (l *link) resendOffsets() {
-	for name, o := range l.offsets.byName {
-		l.session.leader.StoreOffset(name, o.offset)
+	now := l.c.srv.opt.Broker.Now().UnixNano()
+	for _, o := range l.offsets.byName {
+		o.Late = o.Late || time.Duration(now-o.Issued) > maxOffsetDelay
+		l.sendOffset(o)
 	}
+}
+
+func (l *link) sendOffset(o pendingOffset) {
+	l.session.leader.WriteOffset(o.OffsetWrite)
+	o.Late = true
+	l.offsets.byName[o.Name] = o
 }
 
 // confirmOffsets asks the leader for an answer that follows the commit of the pending offsets.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/streams"
@@ -266,10 +267,10 @@ func testStreamBackups(t *testing.T) {
 	f.step(fault{name: "restore-all", do: (*faultRun).restoreAll})
 }
 
-// TestQueriedOffsetIsNotRepeated checks that a failover does not bring back an offset that its connection has read.
-func TestQueriedOffsetIsNotRepeated(t *testing.T) { testcluster.Run(t, testQueriedOffsetIsNotRepeated) }
+// TestFailoverKeepsNewestOffset checks that a failover does not bring back an offset that has been replaced.
+func TestFailoverKeepsNewestOffset(t *testing.T) { testcluster.Run(t, testFailoverKeepsNewestOffset) }
 
-func testQueriedOffsetIsNotRepeated(t *testing.T) {
+func testFailoverKeepsNewestOffset(t *testing.T) {
 	nodes := startClusterWith(t, 3, streamConfig)
 	awaitVoters(t, nodes)
 	nodes[0].open().Declare("events", true, streamWithReplicas(3))
@@ -292,6 +293,10 @@ func testQueriedOffsetIsNotRepeated(t *testing.T) {
 		return c
 	}
 	earlier := store(nodes[1], 5)
+	if err := earlier.StoreOffset("events", "billing", 6); err != nil { // its node has yet to ask for the commit
+		t.Fatal(err)
+	}
+	time.Sleep(50 * time.Millisecond)
 	store(nodes[0], 9)
 	nodes[0].Kill()
 	expect(earlier, 9)
