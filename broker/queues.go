@@ -114,8 +114,6 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	b.compat.quorum.apply(&o)
 	if isTable(def) {
 		o.DefaultPriority = 0 // its rows do not start with properties
-		// Its index refuses rows, so a new leader must not report a resent batch as accepted.
-		o.Arguments.Overflow = "reject-publish"
 	}
 	if args.Type == "stream" {
 		o.SizeIsMinimum = b.vhosts[def.VHost].isSizedPartition(def.Name)

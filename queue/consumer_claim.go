@@ -42,6 +42,16 @@ func (c *Consumer) ResumeAfterID(last uint64) {
 	})
 }
 
+// MarkReceived records that the client of c, which is on another node, receives no delivery after the ID
+// last. Requeueing the later ones does not count towards the delivery limit.
+func (c *Consumer) MarkReceived(last uint64) {
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	if !c.q.closed && !c.released {
+		c.q.state.consumers[c.slot].unreceived = last + 1
+	}
+}
+
 // Seq returns the sequence number of the message with the given delivery ID. The queue's mutex must
 // be held, as it is in the methods of a Sink and in the callback of Get.
 func (c *Consumer) Seq(id uint64) uint64 { return c.q.state.consumers[c.slot].seq(id) }

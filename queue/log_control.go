@@ -96,7 +96,7 @@ func (q *Queue) noteSent(cs *consumerState, n int) {
 	for id := cs.sent + 1; id <= cs.sent+uint64(n); id++ {
 		seq := cs.seq(id)
 		if e := q.state.index.entry(seq); e.meta&(metaPersistent|metaSentLogged) != metaPersistent ||
-			q.state.hidesDelivery(cs, seq) {
+			!q.opt.Replicated && q.state.hidesDelivery(cs, seq) {
 			continue
 		} else {
 			e.meta |= metaSentLogged

@@ -197,7 +197,7 @@ func (p *modelRunner) releaseUnclaimed(placeholder *Consumer, unclaimed []*naive
 	p.sched.runPageIns()
 	slices.SortFunc(unclaimed, func(a, b *naiveMessage) int { return cmp.Compare(a.serial, b.serial) })
 	for _, m := range unclaimed {
-		p.model.requeue(m, causeConsumerLost)
+		p.model.requeue(m, causeUnreceived)
 	}
 	if p.model.consumers == nil || !slices.ContainsFunc(p.model.consumers,
 		func(c *naiveConsumer) bool { return c.c.started }) {

@@ -172,7 +172,7 @@ func (n *naiveQueue) requeue(m *naiveMessage, cause requeueCause) {
 	if n.rules43 {
 		m.acquired++
 	}
-	if cause == causeReturn || n.rules43 && (cause == causeNack || cause == causeRecover) {
+	if cause == causeReturn || cause == causeUnreceived || n.rules43 && (cause == causeNack || cause == causeRecover) {
 		m.sentLogged, m.placement = false, placeBySeq
 	} else if (n.quorum || n.deliveryLimit >= 0) && !n.countRequeue(m) {
 		return
@@ -190,7 +190,7 @@ func (n *naiveQueue) requeue(m *naiveMessage, cause requeueCause) {
 		m.placement = placeDelayed
 		return
 	}
-	n.reinsert(m, cause != causeConsumerLost)
+	n.reinsert(m, cause >= causeRecover)
 }
 
 // reinsert puts a requeued message at its position in the order.

@@ -511,6 +511,9 @@ func (s *state) dropMetadata(seq uint64, e *entry) {
 // requeue requeues the messages that were sent to cs with delivery IDs in [from, to].
 func (s *state) requeue(cs *consumerState, from, to uint64, cause requeueCause, fx *effects) {
 	for id := cs.firstSent(from, to); id != 0; id = cs.firstSent(id+1, to) {
+		if cs.unreceived != 0 && id >= cs.unreceived {
+			cause = causeUnreceived
+		}
 		s.requeueMessage(cs.remove(id), cause, fx)
 	}
 	s.refreshConsumer(cs)

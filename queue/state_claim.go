@@ -2,12 +2,12 @@ package queue
 
 // After a failover, consumers keep their unacknowledged messages. Until they claim them, a
 // placeholder getter holds all such messages, using each message's sequence number as its delivery
-// ID.
+// ID. The old leader may never have sent a message that stays unclaimed, so its requeue is not counted.
 
 // holdUnclaimed adds the placeholder, assigns the messages seqs to it, and returns its slot. It
 // must be called before recover.
 func (s *state) holdUnclaimed(seqs []uint64) uint32 {
-	cs := &consumerState{slot: s.allocSlot(), placeholder: true, passive: s.config.Stream}
+	cs := &consumerState{slot: s.allocSlot(), placeholder: true, unreceived: 1, passive: s.config.Stream}
 	s.consumers[cs.slot], s.awaitingClaims = cs, true
 	for _, seq := range seqs {
 		e := s.index.entry(seq)

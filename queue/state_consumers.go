@@ -17,6 +17,7 @@ type consumerState struct {
 	hasCredit   bool
 	forwarding  bool   // see ForwardingArgument
 	placeholder bool   // holds unclaimed messages after a failover; see holdUnclaimed
+	unreceived  uint64 // if not 0, the client may lack the deliveries from this ID on
 	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch
 	prefetch    int     // limit on outstanding; 0 means unlimited

@@ -26,6 +26,7 @@ const (
 	causeUnsent       requeueCause = iota // the message was never sent to the client
 	causeConsumerLost                     // the channel was closed, or the delivery timed out
 	causeLinkLost                         // like causeConsumerLost, for a consumer with ForwardingArgument
+	causeUnreceived                       // the message was sent, but may not have reached the client
 	causeRecover                          // the client sent basic.recover
 	causeNack                             // the client sent basic.nack with requeue
 	causeReject                           // the client sent basic.reject with requeue

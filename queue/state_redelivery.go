@@ -60,7 +60,7 @@ func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	e := s.index.entry(seq)
 	s.unacked--
 	at, requested := s.requestedDelay(seq)
-	uncounted := cause == causeReturn || cause == causeLinkLost ||
+	uncounted := cause == causeReturn || cause == causeLinkLost || cause == causeUnreceived ||
 		s.config.Rules43 && (cause == causeNack || cause == causeRecover)
 	if cause != causeUnsent && s.config.CountRequeues && !s.countRequeue(seq, e, uncounted) {
 		s.deadLetterOrDrop(seq, e, reasonDeliveryLimit, fx)
@@ -91,7 +91,7 @@ func (cs *consumerState) releaseCause() requeueCause {
 
 // hidesDelivery reports whether the delivery of message seq to cs stays out of the log. The log does not name the
 // consumer, so a crash counts every logged delivery. A link's deliveries are logged only while that would be the
-// message's first count and within the limit, which lets the link keep them when the leader changes.
+// message's first count and within the limit. A replicated queue needs no such rule; see holdUnclaimed.
 func (s *state) hidesDelivery(cs *consumerState, seq uint64) bool {
 	limit := s.config.DeliveryLimit
 	return cs.forwarding && (limit == 0 || limit > 0 && s.redeliveries[seq].count > 0)

@@ -1,7 +1,5 @@
 package quorum
 
-import "slices"
-
 // usageNode is the ID of a pseudo node whose batch number records whether an auto-delete queue has
 // had a consumer. The number is odd while the queue is in use.
 //
@@ -12,17 +10,12 @@ import "slices"
 const usageNode = 1<<32 - 2
 
 // usageCounter returns the last batch number of usageNode. l.mu must be held.
-func (l *leadership) usageCounter() uint64 {
-	if i := slices.IndexFunc(l.accepted.lastBatches, func(s batchID) bool { return s.node == usageNode }); i >= 0 {
-		return l.accepted.lastBatches[i].number
-	}
-	return 0
-}
+func (l *leadership) usageCounter() uint64 { return l.accepted.lastBatch(usageNode).number }
 
 // setUsed replicates whether the queue is in use, unless that is already recorded.
 func (l *leadership) setUsed(used bool) {
 	l.mu.Lock()
-	next := batchID{usageNode, 1, l.usageCounter() + 1}
+	next := batchID{node: usageNode, incarnation: 1, number: l.usageCounter() + 1}
 	before := next.number%2 == 0
 	if before != used {
 		l.accepted.recordBatch(next)

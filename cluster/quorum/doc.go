@@ -124,7 +124,8 @@
 //  3. leadership.activate announces the new epoch to all nodes (KindLeader).
 //  4. Each node reattaches its consumers, which claim their unacknowledged deliveries
 //     (peerClients.Claim), and resends its unconfirmed batches. The deduplication table is
-//     replicated, so a batch that the old leader committed is confirmed but not applied again.
+//     replicated, so a batch that the old leader committed is not applied again, and gets the
+//     same response (refusals.go).
 //  5. When every node has sent its claims, has gone down or has timed out, leadership.claimsDone
 //     requeues the unclaimed messages and admits new consumers. Only those with
 //     queue.ConsumerOptions.Eager attach earlier.
@@ -219,6 +220,7 @@
 //	durable.go          responding after an fsync
 //	applied_state.go    the state machine, with block.go and packed_attrs.go
 //	leadership.go       opening the queue, client sessions and claims
+//	refusals.go         the outcomes of batches that may be resent
 //	metadata_index.go   giving a new leader the queue's policies
 //	leader_log.go       turning the queue's appends into entries
 //	commit_barrier.go   holding deliveries until they are committed

@@ -37,15 +37,21 @@ func (c *content) size() uint32 { return uint32(len(c.route) + 4 + len(c.props) 
 // batchID identifies a batch of publishes and settlements by the sending node, the incarnation of
 // that node, and a number that rises with each batch. An incarnation of 0 means that the entry does
 // not come from a batch.
-type batchID struct{ node, incarnation, number uint64 }
+type batchID struct {
+	node, incarnation, number uint64
+	refusals                  refusals // of the node's batches up to this one
+}
 
-// append appends the encoded ID to b.
+// append appends the encoded ID to b. No batch has the number 0, so a 0 announces the form with refusals.
 func (id batchID) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, id.incarnation)
-	if id.incarnation != 0 {
-		b = binary.AppendUvarint(binary.AppendUvarint(b, id.node), id.number)
+	if id.incarnation == 0 {
+		return b
 	}
-	return b
+	if b = binary.AppendUvarint(b, id.node); id.refusals != "" || id.number == 0 {
+		b = codec.AppendBytes(append(b, 0), string(id.refusals))
+	}
+	return binary.AppendUvarint(b, id.number)
 }
 
 // append appends the encoded op to b.
@@ -91,7 +97,9 @@ func (r *reader) err() error {
 
 func (r *reader) batchID() (id batchID) {
 	if id.incarnation = r.Uvarint(); id.incarnation != 0 {
-		id.node, id.number = r.Uvarint(), r.Uvarint()
+		if id.node, id.number = r.Uvarint(), r.Uvarint(); id.number == 0 {
+			id.refusals, id.number = refusals(r.Bytes()), r.Uvarint()
+		}
 	}
 	return id
 }

@@ -53,7 +53,7 @@ func marshal(m proto.Message) []byte {
 // FuzzEntry decodes an entry and applies it to an appliedState. The work must not depend on the
 // size of the ranges in the entry.
 func FuzzEntry(f *testing.F) {
-	addExtremes(func(b []byte) { f.Add(b) }, append(batchID{1, 2, 3}.append(nil), sampleOps()...))
+	addExtremes(func(b []byte) { f.Add(b) }, append(batchID{1, 2, 3, refusalsFrom(1)}.append(nil), sampleOps()...))
 	f.Add((&op{kind: queue.ControlSettle,
 		y: math.MaxUint64}).append((&op{kind: opStore, x: math.MaxUint64}).append(batchID{}.append(nil))))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -78,7 +78,7 @@ func FuzzEntry(f *testing.F) {
 // membership changes, detached records and disk generations.
 func FuzzTrailer(f *testing.F) {
 	h := trailer{index: 2, term: 1, hardState: hardState{commit: 2}, conf: sampleConf(),
-		batchID: batchID{1, 2, 3}, watermarks: watermarks{nextSeq: 2, lastBatches: []batchID{{1, 2, 2}}}}
+		batchID: batchID{1, 2, 3, "\x01"}, watermarks: watermarks{nextSeq: 2, lastBatches: []batchID{{1, 2, 2, ""}}}}
 	plain := h.append(nil)
 	h.change = append([]byte{byte(pb.EntryConfChange)},
 		marshal(&pb.ConfChange{Type: pb.ConfChangeUpdateNode.Enum(), Context: sampleConf()})...)

@@ -19,8 +19,8 @@ import (
 //  1. The leader stops proposing. The queue keeps running, but its further entries stay staged.
 //  2. It waits until all proposed entries are applied, their deliveries have left the commit
 //     barrier, and the successor has stored the entries. It then sends the acknowledgements that
-//     wait behind staged deliveries. The next leader would nack a resent batch if the queue can
-//     reject publishes, because it cannot know the outcome.
+//     wait behind staged deliveries. The next leader may not know the outcome of every batch; see
+//     refusals.go.
 //  3. It sends KindFlush to each node with clients. The frame follows the deliveries, so the
 //     response proves that the node can claim them.
 //  4. It transfers the leadership. The staged entries are discarded: no client has seen their

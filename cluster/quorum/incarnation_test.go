@@ -15,7 +15,7 @@ func TestOutdatedIncarnationIsRaised(t *testing.T) {
 		OnStaleIncarnation: func(node, known uint64) { reported[node] = known }}}
 	n.tasks.init()
 	o := &leadership{r: &replica{n: n}, sessions: map[uint64]*peerClients{},
-		accepted: watermarks{lastBatches: []batchID{{self, 9, 100}, {peer, 8, 100}}}}
+		accepted: watermarks{lastBatches: []batchID{{self, 9, 100, ""}, {peer, 8, 100, ""}}}}
 	for _, node := range []uint64{self, peer} {
 		o.serverFor(node, 5, true)
 		if s := o.sessions[node]; s.IsNewBatch(1) || !s.HasNewerIncarnation() {

@@ -14,6 +14,7 @@ type leaderLog struct {
 	lead *leadership
 	batchID
 	session    *peerClients // the session that received the batch, or nil if there is no batch
+	applying   *queue.Batch // that batch, or nil
 	deferrable bool         // no client is waiting for the batch to commit
 	sizeHint   int          // see queue.Batch.SizeHint
 }
@@ -24,7 +25,7 @@ func (l leaderLog) Begin() queue.Append {
 	if l.session != nil {
 		l.session.lastLogged = l.number
 	}
-	a := &leaderAppend{lead: l.lead, batch: l.batchID, deferrable: l.deferrable,
+	a := &leaderAppend{lead: l.lead, batch: l.batchID, applying: l.applying, deferrable: l.deferrable,
 		data: l.batchID.append(make([]byte, 0, l.sizeHint)), local: l.lead.r.n.log.Begin(), entry: &unappliedEntry{}}
 	if index := l.lead.r.n.opts.MetadataIndex(); index != l.lead.loggedMetadataIndex.Load() {
 		l.lead.loggedMetadataIndex.Store(index)
@@ -62,8 +63,9 @@ func (l leaderLog) Notify(_ uint64, w interface{ OnDurable(pos uint64) }) bool {
 type leaderAppend struct {
 	lead       *leadership
 	batch      batchID
-	deferrable bool   // no client is waiting for the entry, and it has only settlements
-	data       []byte // the data of the Raft entry
+	applying   *queue.Batch // see leaderLog
+	deferrable bool         // no client is waiting for the entry, and it has only settlements
+	data       []byte       // the data of the Raft entry
 	local      *persistence.Append
 	entry      *unappliedEntry
 	// Commit sets base, the position of the append in the message store, and index.
@@ -105,6 +107,11 @@ func (a *leaderAppend) Release(uint64, uint32) {}
 // append. The old queue object then diverges from the group, which is harmless: the next leadership
 // builds a new queue from the applied state.
 func (a *leaderAppend) Commit() uint64 {
+	if a.applying != nil && len(a.applying.Refused()) > 0 { // they were not known at Begin
+		ops := a.data[len(a.batch.append(nil)):]
+		a.batch.refusals = a.batch.refusals.add(a.batch.number, a.applying.Refused())
+		a.data = append(a.batch.append(nil), ops...)
+	}
 	r := a.lead.r
 	r.mu.Lock()
 	r.withRaftLocked(func() {

@@ -261,6 +261,9 @@ func (s leaderSender) Send(kind byte, encode func(dst []byte) []byte) error {
 	})
 }
 
+// Protocol returns the inter-node protocol version of the leader's node; see remote.ProtocolOf.
+func (s leaderSender) Protocol() int { return remote.ProtocolOf(s.n.sender(s.node)) }
+
 // TryHandle implements remote.LocalSender.
 func (s leaderSender) TryHandle(kind byte, body []byte) bool {
 	return s.node == s.n.opts.NodeID && s.n.loopback.ifIdle(func() {

@@ -200,7 +200,7 @@ func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *r
 	if s != nil {
 		s.incarnation, server = incarnation, s.server
 	}
-	known := l.accepted.incarnationOf(node)
+	known := l.accepted.lastBatch(node).incarnation
 	l.mu.Unlock()
 	if known > incarnation && options.OnStaleIncarnation != nil {
 		if node == options.NodeID { // it writes to disk, and the caller may be a connection's reader
@@ -212,15 +212,14 @@ func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *r
 	return server
 }
 
-// incarnationOf returns the highest incarnation of a node from which the queue has accepted a
-// batch, or 0.
-func (w *watermarks) incarnationOf(node uint64) uint64 {
+// lastBatch returns the last batch that the queue has accepted from a node, or the zero ID.
+func (w *watermarks) lastBatch(node uint64) batchID {
 	for _, p := range w.lastBatches {
 		if p.node == node {
-			return p.incarnation
+			return p
 		}
 	}
-	return 0
+	return batchID{}
 }
 
 // remoteConsumers returns the status of the consumers on a node, by their remote IDs.
@@ -303,6 +302,7 @@ type peerClients struct {
 	// lastLogged is the number of the last batch that produced an entry. Like server, it is used by
 	// one goroutine at a time.
 	lastLogged uint64
+	current    batchID // the batch that IsNewBatch has accepted for StoreBatch
 	server     *remote.Server
 	// closed is set when the session with the node has ended. Its batches may still commit, but no
 	// response must be sent: the node may have restarted its batch numbers, and would mistake the
@@ -314,44 +314,88 @@ type peerClients struct {
 func (s *peerClients) IsNewBatch(batch uint64) bool {
 	s.lead.mu.Lock()
 	defer s.lead.mu.Unlock()
-	id := batchID{s.node, s.incarnation, batch}
+	id := s.batchID(batch)
 	if accepted, stale := s.lead.accepted.hasBatch(id); accepted || stale {
 		return false
 	}
+	last, upgraded := s.lead.accepted.lastBatch(s.node), s.lead.r.n.opts.Upgraded
+	switch {
+	case last.refusals != "" && last.incarnation == id.incarnation && last.number+1 == batch:
+		id.refusals = last.refusals.trim(batch)
+	case upgraded == nil || upgraded():
+		id.refusals = refusalsFrom(batch)
+	}
+	s.current = id
 	s.lead.accepted.recordBatch(id)
 	return true
+}
+
+func (s *peerClients) batchID(number uint64) batchID {
+	return batchID{node: s.node, incarnation: s.incarnation, number: number}
 }
 
 // HasNewerIncarnation implements remote.LeaderBackend.
 func (s *peerClients) HasNewerIncarnation() bool {
 	s.lead.mu.Lock()
 	defer s.lead.mu.Unlock()
-	return s.lead.accepted.incarnationOf(s.node) > s.incarnation
+	return s.lead.accepted.lastBatch(s.node).incarnation > s.incarnation
 }
 
 // StoreBatch implements remote.LeaderBackend. It applies a batch to the queue and calls stored when
 // the resulting entry is committed. refused lists the publishes that a full queue rejected: the
 // publisher gets a nack for those and a confirm for the others. A batch that changes nothing still
 // gets an entry with its ID, so that a later leader recognizes it if it is resent.
-func (s *peerClients) StoreBatch(batch uint64, b *queue.Batch, deferrable bool, stored func(refused []uint32)) {
-	log := leaderLog{lead: s.lead, batchID: batchID{s.node, s.incarnation, batch}, session: s,
+func (s *peerClients) StoreBatch(batch uint64, b *queue.Batch, deferrable bool, stored func([]uint32, bool)) {
+	log := leaderLog{lead: s.lead, batchID: s.current, session: s, applying: b,
 		deferrable: deferrable, sizeHint: b.SizeHint()}
 	b.Commit(log)
 	if s.lastLogged != batch {
 		s.lead.q.CommitEmpty(log)
 	}
 	refused := slices.Clone(b.Refused())
-	if !s.lead.r.addCommitWaiter(s.lead, deferrable, func() { stored(refused) }) {
-		stored(refused)
+	if len(refused) > 0 {
+		s.current.refusals = s.current.refusals.add(batch, refused)
+		s.lead.mu.Lock()
+		s.lead.accepted.recordBatch(s.current)
+		s.lead.mu.Unlock()
+	}
+	if !s.lead.r.addCommitWaiter(s.lead, deferrable, func() { s.respond(refused, stored) }) {
+		s.respond(refused, stored)
 	}
 }
 
-// ConfirmDuplicate implements remote.LeaderBackend. The original batch may still be in flight, so
-// the response waits until all entries so far are committed. known is false because refusals are
-// not replicated: if the queue has x-overflow set to reject publishes, the caller nacks the batch.
-func (s *peerClients) ConfirmDuplicate(_ uint64, stored func(refused []uint32, known bool)) {
-	s.afterCommit(func() { stored(nil, false) })
+// respond reports a committed batch as stored, unless the queue may be about to be deleted.
+func (s *peerClients) respond(refused []uint32, stored func([]uint32, bool)) {
+	if pending := s.lead.r.n.opts.PendingDeletion; pending != nil {
+		if await := pending(s.lead.q); await != nil {
+			await(func(ok bool) { stored(refused, ok) })
+			return
+		}
+	}
+	stored(refused, true)
 }
+
+// ConfirmDuplicate implements remote.LeaderBackend. The original batch may still be in flight, so
+// the response waits until all entries so far are committed.
+func (s *peerClients) ConfirmDuplicate(batch uint64, tags []uint32, stored func(refused []uint32, ok bool)) {
+	s.lead.mu.Lock()
+	id := s.batchID(batch)
+	refused, covered := s.lead.accepted.lastBatch(s.node).refusals.of(batch, tags)
+	s.lead.mu.Unlock()
+	s.afterCommit(func() {
+		switch {
+		case len(tags) == 0:
+			stored(nil, true)
+		case covered || s.lead.r.storedMessages(id) == len(tags):
+			s.respond(refused, stored)
+		default:
+			stored(nil, false)
+		}
+	})
+}
+
+// CommitEmpty implements remote.LeaderBackend.
+func (s *peerClients) CommitEmpty() { s.lead.q.CommitEmpty(leaderLog{lead: s.lead}) }
 
 // Store implements remote.Backend. It is like StoreBatch, but records no batch ID.
 func (s *peerClients) Store(b *queue.Batch, stored func(refused []uint32, ok bool)) {

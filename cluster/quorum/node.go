@@ -38,6 +38,11 @@ type Options struct {
 	// AfterStored calls f when the definitions that this node has applied so far are durable. f
 	// does not block. AfterStored may be nil.
 	AfterStored func(f func())
+	// Upgraded reports whether all nodes read the entries of protocol 7. nil means that they do.
+	Upgraded func() bool
+	// PendingDeletion returns nil unless a conditional deletion of q is under way. Publishes are then
+	// confirmed only if await reports ok. Neither function blocks. PendingDeletion may be nil.
+	PendingDeletion func(q *queue.Queue) (await func(func(ok bool)))
 	// IsForgotten reports whether a node was permanently removed from the cluster.
 	IsForgotten func(node uint64) bool
 	// NodeName returns the name of another node, for log lines. It may be nil.

@@ -14,9 +14,10 @@ type consumerProxy struct {
 	remote   *remoteQueue
 	channel  *channel // nil for a getter
 	// onAttached receives the result of attaching. It is nil once called, and for a getter.
-	// Client.mu guards onAttached, gets and the contents of resume.
+	// Client.mu guards onAttached, gets, received and the contents of resume.
 	onAttached func(error)
 	gets       []pendingGet // oldest first
+	received   uint64       // the ID of the last delivery that was passed to the client
 	resume     *resumeState // nil unless the queue is replicated
 	link       *linkCredit  // nil unless the consumer has link credit
 
@@ -143,7 +144,7 @@ func (cp *consumerProxy) handleGetResult(p *parser) {
 		return
 	}
 	get := cp.gets[0]
-	cp.gets = cp.gets[1:]
+	cp.gets, cp.received = cp.gets[1:], max(cp.received, d.ID)
 	cp.remote.mu.Unlock()
 	cp.consumer.CompleteGet(func() {
 		// Settle first, so that a client that closes its channel right away does not requeue the
@@ -163,6 +164,7 @@ func (cp *consumerProxy) deliver(ds []queue.Delivery, fromBuffer bool) {
 	if fromBuffer || len(cp.buffered) == 0 {
 		var ended bool
 		if accepted, ended = cp.consumer.DeliverRemote(ds[:cp.acquireCredits(len(ds))]); ended {
+			cp.reportReceived()
 			cp.settle(queue.Requeue, ds[0].ID, ds[len(ds)-1].ID)
 			cp.buffered = nil
 			return
@@ -241,6 +243,7 @@ func (cp *consumerProxy) requeueBuffered() {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
 	if n := len(cp.buffered); n > 0 {
+		cp.reportReceived()
 		cp.settle(queue.Requeue, cp.buffered[0].ID, cp.buffered[n-1].ID)
 		cp.buffered = nil
 	}
@@ -283,10 +286,25 @@ func (cp *consumerProxy) cancel() {
 func (cp *consumerProxy) dropBuffered() {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
-	if n := len(cp.buffered); n > 0 && cp.link != nil { // the release would count them towards the delivery limit
+	cp.reportReceived()
+	if n := len(cp.buffered); n > 0 && cp.link != nil { // a node before Protocol7 would count them at the release
 		cp.settle(queue.Return, cp.buffered[0].ID, cp.buffered[n-1].ID)
 	}
 	cp.buffered = nil
+}
+
+// reportReceived tells the queue where the deliveries to an ended consumer have stopped, so that those
+// that are buffered or in flight do not count towards the delivery limit. For the same reason, it does not
+// claim them from a later leader.
+func (cp *consumerProxy) reportReceived() {
+	cp.remote.mu.Lock()
+	defer cp.remote.mu.Unlock()
+	if cp.resume != nil {
+		cp.resume.removeClaims(cp.received+1, cp.resume.lastID)
+	}
+	if to := cp.remote.sender; ProtocolOf(to) >= Protocol7 {
+		_ = to.Send(msgReceived, func(dst []byte) []byte { return binary.AppendUvarint(cp.appendID(dst), cp.received) })
+	}
 }
 
 // settle settles a range of deliveries without waiting for an acknowledgement.

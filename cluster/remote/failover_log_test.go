@@ -227,19 +227,24 @@ func (k *simLeaderBackend) IsNewBatch(number uint64) bool {
 	return true
 }
 
-func (k *simLeaderBackend) StoreBatch(number uint64, b *queue.Batch, _ bool, stored func([]uint32)) {
+func (k *simLeaderBackend) StoreBatch(number uint64, b *queue.Batch, _ bool, stored func([]uint32, bool)) {
 	k.from = &entry{node: k.n.number, batch: number}
 	b.Commit(k.leadership)
 	if k.from != nil { // the batch changed nothing, but its number must be stored
 		k.Begin().Commit()
 	}
 	refused := slices.Clone(b.Refused())
-	k.afterCommit(func() { stored(refused) })
+	k.afterCommit(func() { stored(refused, true) })
 }
 
-func (k *simLeaderBackend) ConfirmDuplicate(_ uint64, stored func([]uint32, bool)) {
-	k.afterCommit(func() { stored(nil, false) })
+func (k *simLeaderBackend) ConfirmDuplicate(_ uint64, tags []uint32, stored func([]uint32, bool)) {
+	if k.q.Settings().Overflow != "reject-publish" { // this log does not replicate refusals
+		tags = nil
+	}
+	k.afterCommit(func() { stored(tags, true) })
 }
+
+func (k *simLeaderBackend) CommitEmpty() { k.Begin().Commit() }
 
 func (k *simLeaderBackend) Claim(c *queue.Consumer, id, seq, index uint64) bool {
 	return k.deliveredAt[seq] == index && k.q.Claim(c, id, seq, k.unclaimed)

@@ -43,10 +43,14 @@ const (
 	// Since Protocol5, for consumers with link credit; see link_credit.go.
 	msgGrant      // to the queue's node: sets a consumer's link credit
 	msgGrantReply // the response, if one was requested
+
+	// Since Protocol7, to the queue's node.
+	msgReceived // the last delivery that a consumer has received before it ended
 )
 
 // NeedsCommit reports whether a frame from a leader's Server must be held back until the queue's
-// next append is committed.
+// next append is committed. An empty response to a get must wait too, because a deposed leader does not
+// know that the queue is empty.
 func NeedsCommit(kind byte) bool { return kind == msgDeliver || kind == msgGetResult }
 
 // IsReattachDone reports whether a frame ends a node's claims after a failover.

@@ -235,10 +235,13 @@ func (k *stableLeader) IsNewBatch(number uint64) bool {
 	k.last = max(k.last, number)
 	return fresh
 }
-func (k *stableLeader) StoreBatch(_ uint64, b *queue.Batch, _ bool, stored func([]uint32)) {
-	k.Store(b, func(refused []uint32, _ bool) { stored(refused) })
+func (k *stableLeader) StoreBatch(_ uint64, b *queue.Batch, _ bool, stored func([]uint32, bool)) {
+	k.Store(b, stored)
 }
-func (k *stableLeader) ConfirmDuplicate(_ uint64, stored func([]uint32, bool)) { stored(nil, true) }
+func (k *stableLeader) ConfirmDuplicate(_ uint64, _ []uint32, stored func([]uint32, bool)) {
+	stored(nil, true)
+}
+func (k *stableLeader) CommitEmpty() {}
 func (k *stableLeader) Claim(c *queue.Consumer, id, seq, _ uint64) bool {
 	return k.Queue.Claim(c, id, seq, k.unclaimed)
 }

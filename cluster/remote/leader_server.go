@@ -1,10 +1,6 @@
 package remote
 
-import (
-	"strings"
-
-	"github.com/leveretmq/leveret/queue"
-)
+import "github.com/leveretmq/leveret/queue"
 
 // LeaderBackend is the Backend of one replicated queue while this node is its leader. It serves one
 // client node, and its methods follow the rules of Backend.
@@ -17,11 +13,13 @@ type LeaderBackend interface {
 	HasNewerIncarnation() bool
 	// StoreBatch is like Store, but stores the batch number atomically with the batch's effects. If
 	// the batch is deferrable, its settlements may become durable slightly later.
-	StoreBatch(number uint64, b *queue.Batch, deferrable bool, stored func(refused []uint32))
-	// ConfirmDuplicate handles a batch that the queue has already seen. It calls stored when all
-	// operations so far are durable. If known is true, refused lists the messages that the queue
-	// refused. Otherwise that information is lost.
-	ConfirmDuplicate(number uint64, stored func(refused []uint32, known bool))
+	StoreBatch(number uint64, b *queue.Batch, deferrable bool, stored func(refused []uint32, ok bool))
+	// ConfirmDuplicate handles a batch that the queue has already seen, given the tags of its messages.
+	// When all operations so far are durable, it calls stored with the original outcome. ok is false
+	// if there is no evidence of that outcome.
+	ConfirmDuplicate(number uint64, tags []uint32, stored func(refused []uint32, ok bool))
+	// CommitEmpty appends an entry without effect, for a frame that needs one; see NeedsCommit.
+	CommitEmpty()
 	// Claim restores an unacknowledged delivery to a consumer or getter that was just reattached;
 	// see queue.Queue.Claim. index is the Raft index of the entry that recorded the delivery. Claim
 	// returns false if the message no longer belongs to the consumer.
@@ -102,23 +100,14 @@ func (s *Server) rejectStaleBatch(r batchAck, p *parser) error {
 	return nil
 }
 
-// handleDuplicateBatch acknowledges a batch that the queue has already seen. If the queue may have
-// refused its messages and the outcome is no longer known, they are reported as refused: a
-// duplicate publish is better than a lost one.
+// handleDuplicateBatch acknowledges a batch that the queue has already seen. If its outcome is no
+// longer known, the batch fails: a duplicate publish is better than a lost one.
 func (s *Server) handleDuplicateBatch(r batchAck, p *parser) error {
 	var tags []uint32
 	for p.More() {
 		switch p.Byte() {
 		case opPublish:
-			refuses := false
-			m := p.publish(func(id uint64) {
-				if q := s.backend.LocalQueue(id); q != nil {
-					refuses = refuses || strings.HasPrefix(q.Settings().Overflow, "reject-publish")
-				}
-			})
-			if refuses {
-				tags = append(tags, m.Tag)
-			}
+			tags = append(tags, p.publish(func(uint64) {}).Tag)
 		case opSettle:
 			p.settlement()
 		case opAnnotate:
@@ -131,11 +120,9 @@ func (s *Server) handleDuplicateBatch(r batchAck, p *parser) error {
 	if p.Failed() {
 		return errMalformed
 	}
-	s.leader.ConfirmDuplicate(r.number, func(refused []uint32, known bool) {
-		if !known {
-			refused = tags
-		}
-		r.send(refused, true)
-	})
+	if ProtocolOf(s.sender) < Protocol2 {
+		r.tags = tags
+	}
+	s.leader.ConfirmDuplicate(r.number, tags, r.send)
 	return nil
 }

@@ -16,12 +16,12 @@ func NewPeer(name string, backend Backend, to Sender) *Peer {
 // MaxFrameKind is the highest frame kind of this package. All its frames must arrive exactly once
 // and in order, and the Sender must not refuse any for lack of space: this package applies its own
 // backpressure to publishers.
-const MaxFrameKind = msgGrantReply
+const MaxFrameKind = msgReceived
 
 // Handle processes a frame. An error means that the frame was malformed.
 func (n *Peer) Handle(kind byte, body []byte) error {
 	switch {
-	case kind < msgBatchAck || kind == msgRedirectAck || kind == msgGrant:
+	case kind < msgBatchAck || kind == msgRedirectAck || kind == msgGrant || kind == msgReceived:
 		return n.server.Handle(kind, body)
 	case kind == msgRedirect:
 		return n.handleRedirect(body)

@@ -169,6 +169,7 @@ func (c *Client) moveConsumer(old *consumerProxy, l *LeaderClient, t queue.Consu
 	defer l.remote.mu.Unlock()
 	cp := l.adoptLocked(t)
 	cp.onAttached, cp.gets, cp.credits, cp.buffered = old.onAttached, old.gets, old.credits, old.buffered
+	cp.received = old.received
 	if cp.link = old.link; cp.link != nil {
 		cp.resume.acceptedID = cp.link.accepted
 	}
@@ -192,6 +193,7 @@ func (l *LeaderClient) adoptLocked(t queue.ConsumerTransfer) *consumerProxy {
 	rq := l.remote
 	t.Consumer.SetRemoteID(rq.nextConsumerIDLocked())
 	cp := rq.addConsumerLocked(t.Consumer)
+	cp.received = t.LastID
 	s := cp.resume
 	for _, unacked := range t.Unacked {
 		s.addClaim(unackedDelivery{unacked.ID, unacked.Seq, OriginIndex})

@@ -87,6 +87,10 @@ func (s *Server) handle(kind byte, body []byte) error {
 		if rc := s.consumer(p.Uvarint()); rc != nil && p.err() == nil {
 			rc.addCredit()
 		}
+	case msgReceived:
+		if rc, last := s.consumer(p.Uvarint()), p.Uvarint(); rc != nil && p.err() == nil {
+			rc.consumer.MarkReceived(last)
+		}
 	case msgGrant:
 		s.handleGrant(p)
 	case msgGet:
@@ -333,6 +337,9 @@ func (s *Server) handleGet(p *parser) {
 			_ = to.Send(msgGetResult, func(dst []byte) []byte {
 				return appendGetResult(dst, uint32(number), nil, 0, false)
 			})
+			if s.leader != nil {
+				s.leader.CommitEmpty()
+			}
 		}
 		(&remoteConsumer{server: s, id: uint32(number)}).Cancelled()
 		return
@@ -375,7 +382,7 @@ func (s *Server) handleRequest(p *parser) error {
 	// The response must imply that the client's earlier operations are committed.
 	case req.request == queue.RequestTouch && s.leader != nil:
 		messages, consumers := q.DeclareOkCounts()
-		s.leader.ConfirmDuplicate(0, func([]uint32, bool) { reply(messages, consumers, nil) })
+		s.leader.ConfirmDuplicate(0, nil, func([]uint32, bool) { reply(messages, consumers, nil) })
 	case req.request == queue.RequestTouch:
 		messages, consumers := q.DeclareOkCounts()
 		reply(messages, consumers, nil)

@@ -53,10 +53,11 @@ func (s *Server) handleBatch(p *parser) error {
 		return errOpening
 	}
 	complete, ack := s.batchState != queueUnavailable, r
+	stored := func(refused []uint32, ok bool) { ack.send(refused, ok && complete) }
 	if s.leader != nil {
-		s.leader.StoreBatch(r.number, b, deferrable, func(refused []uint32) { ack.send(refused, complete) })
+		s.leader.StoreBatch(r.number, b, deferrable, stored)
 	} else {
-		s.backend.Store(b, func(refused []uint32, ok bool) { ack.send(refused, ok && complete) })
+		s.backend.Store(b, stored)
 	}
 	batchPool.Put(b)
 	for _, rc := range detached {

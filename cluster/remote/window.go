@@ -102,6 +102,7 @@ func (cp *consumerProxy) resetWindow() {
 func (cp *consumerProxy) sendWindowUpdate(freed int64, last uint64) {
 	cp.remote.mu.Lock()
 	defer cp.remote.mu.Unlock()
+	cp.received = max(cp.received, last)
 	if cp.resume != nil {
 		cp.resume.bufferedBytes -= freed
 		cp.resume.acceptedID = max(cp.resume.acceptedID, last)

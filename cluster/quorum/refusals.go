@@ -1,0 +1,114 @@
+package quorum
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/leveretmq/leveret/queue"
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// refusals records which publishes the queue has refused among one node's recent batches, so that any
+// later leader responds to a resent batch as the first one did. It is part of the batchID, and so of
+// every entry, trailer and snapshot that has the node's last batch.
+//
+// It consists of varints: the number of the first batch that it covers, and then the batch, first tag
+// and length of each run of refused tags, oldest first. The empty value covers no batch. Leaders write
+// that until all nodes speak protocol 7.
+type refusals string
+
+// Every trailer repeats the refusals, so the oldest are dropped, and with them the coverage of their batch.
+const (
+	maxRefusalBytes = 256
+	maxRefusalAge   = 4096 // batches of the same node
+)
+
+// refusalsFrom returns the value that covers the batches from first on, and has no refusal yet.
+func refusalsFrom(first uint64) refusals { return refusals(binary.AppendUvarint(nil, first)) }
+
+// add returns rs with the refused tags of the newest batch.
+func (rs refusals) add(batch uint64, tags []uint32) refusals {
+	if rs == "" || len(tags) == 0 {
+		return rs
+	}
+	b := []byte(rs)
+	for len(tags) > 0 {
+		n := 1
+		for n < len(tags) && tags[n] == tags[0]+uint32(n) {
+			n++
+		}
+		b = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, batch), uint64(tags[0])), uint64(n))
+		tags = tags[n:]
+	}
+	return refusals(b).trim(batch)
+}
+
+// trim enforces the limits, given the number of the newest batch.
+func (rs refusals) trim(newest uint64) refusals {
+	b := []byte(rs)
+	next := func() uint64 {
+		v, n := binary.Uvarint(b)
+		b = b[min(max(n, 1), len(b)):]
+		return v
+	}
+	first := next()
+	before := len(b)
+	for len(b) > 0 {
+		batch, _ := binary.Uvarint(b)
+		if batch >= first && len(b) <= maxRefusalBytes && newest-batch < maxRefusalAge {
+			break
+		}
+		first, _, _ = max(first, next()+1), next(), next()
+	}
+	if len(b) == before {
+		return rs
+	}
+	return refusalsFrom(first) + refusals(b)
+}
+
+// of returns those of a batch's tags that were refused. covered is false if rs does not know.
+func (rs refusals) of(batch uint64, tags []uint32) (refused []uint32, covered bool) {
+	r := newReader([]byte(rs))
+	if first := r.Uvarint(); r.Failed() || batch < first {
+		return nil, false
+	}
+	for r.More() {
+		number, from, n := r.Uvarint(), uint32(r.Uvarint()), r.Uvarint()
+		for i := 0; number == batch && i < len(tags); i++ {
+			if uint64(tags[i]-from) < n {
+				refused = append(refused, tags[i])
+			}
+		}
+	}
+	return refused, !r.Failed()
+}
+
+// storedMessages returns how many messages the applied entry of a batch has stored, or 0 if that entry is
+// no longer in memory. It is the only evidence about a batch that no refusals cover.
+func (r *replica) storedMessages(id batchID) (n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lead == nil {
+		return 0
+	}
+	first, err := r.storage.FirstIndex()
+	if err != nil || first > r.applied {
+		return 0
+	}
+	es, _ := r.storage.Entries(first, r.applied+1, math.MaxInt64) // an error leaves no evidence
+	for _, e := range slices.Backward(es) {
+		in := newReader(e.GetData())
+		from := in.batchID()
+		if from.refusals = id.refusals; e.GetType() != pb.EntryNormal || from != id {
+			continue
+		}
+		in.ops(func(o *op) { // a refused message that is being dead-lettered is volatile
+			if o.kind == opStore && o.x < keyBase && o.flags&queue.FlagVolatile == 0 {
+				n++
+			}
+		})
+		break
+	}
+	return n
+}
