@@ -504,3 +504,6 @@ func (o *randomOperator) changeAndRollBack(want []string, known int) int {
 	o.must(o.metaLog.appendExternal(old))
 	return len(o.metaLog.since(0))
 }
+
+// HasLease implements MetadataLog.
+func (j *fakeMetadataLog) HasLease() bool { return j.HasMajority() }

@@ -91,6 +91,19 @@ func (pb PeerBackend) Store(batch *queue.Batch, stored func(refused []uint32, ok
 	}
 }
 
+// PendingDeletion returns nil unless this node is deleting q under a condition. Otherwise await reports,
+// without blocking, whether the messages that q has stored may be confirmed.
+func (pb PeerBackend) PendingDeletion(q *queue.Queue) (await func(then func(ok bool))) {
+	c := pb.b.commits
+	if !c.deletions.has(q.ID()) {
+		return nil
+	}
+	return func(then func(bool)) {
+		ticket := c.dependencyTicket([]*queue.Queue{q})
+		c.whenStored(ticket, func() { then(!c.isAborted(ticket)) })
+	}
+}
+
 // storeParts is Store for a batch whose queues have different logs.
 func (pb PeerBackend) storeParts(parts []*queue.Batch, dependency uint64, stored func(refused []uint32, ok bool)) {
 	var refused []uint32
@@ -150,6 +163,9 @@ func (pb PeerBackend) whenReplicated(q *queue.Queue, pos uint64, then func(ok bo
 func (b *Broker) awaitRoutes(lastAborted uint64, targets []*queue.Queue) bool {
 	c := b.commits
 	ticket := c.dependencyTicketSince(lastAborted, targets)
+	if ticket == failedTicket { // the caller tries again, and the doubt may last
+		sleep(b.opt.Clock, retryInterval, b.closing)
+	}
 	if ticket == 0 {
 		return true
 	}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
@@ -245,4 +246,39 @@ func TestSecondAutoDeleteWaitsForTheFirst(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A rolled-back deletion may still commit, until this node has held the write lock again.
+func TestNoConfirmWhileADeletionMayCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		log := &lockedOutLog{fakeMetadataLog: r.metaLog}
+		r.commits.deletions.log = log
+		r.metaLog.startUndecided(errors.New("outcome unknown"), func() error {
+			r.c.DeleteQueue(&QueueDelete{Queue: "spare", IfEmpty: true}, func(int, error) {})
+			return nil
+		})()
+		if acked(t, r.c, "", "spare") {
+			t.Error("the queue confirms a message that the deletion has not seen")
+		}
+		log.admitted.Store(true)
+		time.Sleep(2 * retryInterval)
+		if !acked(t, r.c, "", "spare") {
+			t.Error("the queue confirms nothing after the deletion has failed")
+		}
+	})
+}
+
+// lockedOutLog refuses the write lock until admitted is set.
+type lockedOutLog struct {
+	*fakeMetadataLog
+	admitted atomic.Bool
+}
+
+func (l *lockedOutLog) WithWriteLock(f func(error)) {
+	if !l.admitted.Load() {
+		f(errors.New("no majority"))
+		return
+	}
+	l.fakeMetadataLog.WithWriteLock(f)
 }

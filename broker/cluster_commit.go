@@ -33,6 +33,9 @@ type MetadataLog interface {
 	Role() (leads, votes bool)
 	// HasMajority reports whether this node reaches a majority, and so learns of new definitions.
 	HasMajority() bool
+	// HasLease reports whether this node has every change that a client of the majority may rely on. In a
+	// network partition, it becomes false before the majority completes a change without this node.
+	HasLease() bool
 }
 
 // AbortedError wraps an error of MetadataLog.Propose if the changes are certain never to commit.
@@ -318,7 +321,7 @@ func (c *committer) isAborted(ticket uint64) bool {
 }
 
 func (c *committer) isAbortedLocked(ticket uint64) bool {
-	return slices.ContainsFunc(c.aborted, func(s span) bool { return s.contains(ticket) })
+	return ticket == failedTicket || slices.ContainsFunc(c.aborted, func(s span) bool { return s.contains(ticket) })
 }
 
 // awaitAll calls reply once the log is durable up to pos and all changes so far, including
@@ -349,6 +352,9 @@ func (c *committer) awaitProposals(pos uint64, reply func(error)) bool {
 // even without a majority. An undecided removal affects all messages: a rollback may restore a
 // queue or binding that should have received them.
 func (c *committer) dependencyTicket(targets []*queue.Queue) uint64 {
+	if c.deletions.inDoubt(targets, c.lastAborted.Load()) {
+		return failedTicket
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range slices.Backward(c.proposed) {

@@ -1,8 +1,12 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
+	"math"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -13,16 +17,29 @@ import (
 
 // deleteInCluster implements deleteQueues in a cluster, where a deletion may be aborted. The queues
 // leave the topology first, but keep their messages and consumers until the deletion is committed.
-func (b *Broker) deleteInCluster(qs []*queueRef, by string, ifUnused, ifEmpty bool, reply func(int, error)) {
+func (b *Broker) deleteInCluster(qs []*queueRef, by string, when deleteConditions, reply func(int, error)) {
 	b.opt.MetadataLog.WithWriteLock(func(err error) {
 		if err != nil {
 			reply(0, notCommittedError(err))
 			return
 		}
-		errs := checkDeletions(qs, ifUnused, ifEmpty)
+		var pending *pendingDeletion
+		if when.ifUnused || when.ifEmpty {
+			pending = &pendingDeletion{queues: qs, proposed: true, lastAborted: b.commits.lastAborted.Load()}
+			b.commits.deletions.add(pending)
+		}
+		errs := checkDeletions(qs, when)
 		var removing []*queueRef
 		var results []queue.Deletion
 		b.propose(by, func(err error) {
+			if pending != nil && len(removing) > 0 && isUncommitted(err) {
+				b.scheduler.spawn(func() {
+					for !b.commits.deletions.resolve(pending) && sleep(b.opt.Clock, retryInterval, b.closing) {
+					}
+				})
+			} else if pending != nil {
+				b.commits.deletions.remove(pending)
+			}
 			n := 0
 			if errs[0] == nil && err == nil {
 				n = results[0].Ready
@@ -110,15 +127,26 @@ func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err er
 	return deleted, nil
 }
 
+// deleteConditions are checked when a deletion is proposed, which may be long after it was requested.
+type deleteConditions struct {
+	ifUnused, ifEmpty bool
+	automatic         bool // the queue has expired, or lost its last consumer
+}
+
+var errExpiryRevoked = errors.New("the queue has been used since it expired")
+
 // checkDeletions returns, for each queue, the reason why it must not be deleted, or nil. A
 // condition can be checked only while this node hosts or leads the queue. Otherwise the queue is
 // reported as not found, and the client's node retries with the current leader.
-func checkDeletions(qs []*queueRef, ifUnused, ifEmpty bool) []error {
+func checkDeletions(qs []*queueRef, when deleteConditions) []error {
+	ifUnused, ifEmpty := when.ifUnused, when.ifEmpty
 	errs := make([]error, len(qs))
 	for i, q := range qs {
 		s := q.localQueue()
 		if s == nil && (ifUnused || ifEmpty) || ifUnused && q.replicated != nil && s != q.replicated.expiring.Load() {
 			errs[i] = queueNotOnNode()
+		} else if when.automatic && s.ExpiryRevoked() {
+			errs[i] = errExpiryRevoked
 		} else if s != nil {
 			errs[i] = s.CheckDelete(ifUnused, ifEmpty)
 		}
@@ -148,28 +176,148 @@ const retryInterval = time.Second
 // retrying in the background. Otherwise the name of an exclusive queue would stay locked
 // permanently.
 func (b *Broker) discardInCluster(qs []*queueRef, by string, ifUnused bool) {
-	try := func() bool {
-		done := make(chan error, 1)
-		b.deleteInCluster(slices.Clone(qs), by, ifUnused, false, func(_ int, err error) { done <- err })
-		e := new(message.Error)
-		return !errors.As(<-done, &e) || e.Code != message.InternalError
-	}
-	if try() {
-		return
-	}
-	b.scheduler.spawn(func() {
-		for {
-			due := make(chan struct{})
-			stop := b.opt.Clock.AfterFunc(retryInterval, func() { close(due) })
-			select {
-			case <-due:
-			case <-b.closing:
-				stop()
-				return
-			}
-			if try() {
-				return
+	when, deletions := deleteConditions{ifUnused: ifUnused, automatic: ifUnused}, &b.commits.deletions
+	decided := new(pendingDeletion)
+	try := func() (finished bool) {
+		if ifUnused {
+			b.mu.RLock()
+			qs = currentRefs(qs)
+			b.mu.RUnlock()
+			hasLease := b.opt.MetadataLog.HasLease()
+			qs = slices.DeleteFunc(qs, func(q *queueRef) bool { // end the doubt about a queue that is in use again
+				return !hasLease && checkDeletions([]*queueRef{q}, when)[0] != nil
+			})
+			previous := decided
+			decided = &pendingDeletion{queues: qs}
+			deletions.add(decided)
+			deletions.remove(previous)
+			if !hasLease { // the outcome of a proposal would stay unknown
+				return len(qs) == 0
 			}
 		}
-	})
+		done := make(chan error, 1)
+		b.deleteInCluster(slices.Clone(qs), by, when, func(_ int, err error) { done <- err })
+		if finished = !isUncommitted(<-done); finished {
+			deletions.remove(decided)
+		}
+		return finished
+	}
+	if !try() {
+		b.scheduler.spawn(func() {
+			for sleep(b.opt.Clock, retryInterval, b.closing) && !try() {
+			}
+		})
+	}
+}
+
+// currentRefs returns a copy of qs, with the entries that a rollback has replaced. mu must be held.
+func currentRefs(qs []*queueRef) (current []*queueRef) {
+	for _, q := range qs {
+		current = append(current, cmp.Or(q.vhost.queueOf(q.def), q))
+	}
+	return current
+}
+
+// isUncommitted reports whether err comes from notCommittedError.
+func isUncommitted(err error) bool {
+	e := new(message.Error)
+	return errors.As(err, &e) && e.Code == message.InternalError
+}
+
+// sleep waits for d. It returns false if stop is closed first.
+func sleep(clock queue.Clock, d time.Duration, stop <-chan struct{}) bool {
+	due := make(chan struct{})
+	cancel := clock.AfterFunc(d, func() { close(due) })
+	select {
+	case <-due:
+		return true
+	case <-stop:
+		cancel()
+		return false
+	}
+}
+
+// failedTicket is a ticket that is always aborted.
+const failedTicket = math.MaxUint64
+
+// pendingDeletions tracks this node's conditional deletions until their outcome is known. Without a
+// majority, that takes indefinitely long while the queue keeps serving. Such a queue is in doubt: it
+// confirms no message, because the deletion would remove messages that its condition has never seen.
+type pendingDeletions struct {
+	log   MetadataLog
+	count atomic.Int32 // len(byQueue), so that publishers usually take no lock
+
+	mu      sync.Mutex // guards byQueue
+	byQueue map[uint64][]*pendingDeletion
+}
+
+// pendingDeletion is immutable. Unless it is proposed, it waits for the metadata write lock.
+type pendingDeletion struct {
+	queues      []*queueRef
+	proposed    bool
+	lastAborted uint64 // committer.lastAborted before the proposal
+}
+
+func (ds *pendingDeletions) add(d *pendingDeletion) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	if ds.byQueue == nil {
+		ds.byQueue = map[uint64][]*pendingDeletion{}
+	}
+	for _, q := range d.queues {
+		ds.byQueue[q.ID()] = append(ds.byQueue[q.ID()], d)
+	}
+	ds.count.Store(int32(len(ds.byQueue)))
+}
+
+func (ds *pendingDeletions) remove(d *pendingDeletion) {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	for _, q := range d.queues {
+		rest := slices.DeleteFunc(ds.byQueue[q.ID()], func(other *pendingDeletion) bool { return other == d })
+		if ds.byQueue[q.ID()] = rest; len(rest) == 0 {
+			delete(ds.byQueue, q.ID())
+		}
+	}
+	ds.count.Store(int32(len(ds.byQueue)))
+}
+
+// resolve removes a deletion that was rolled back, if this node gets the write lock again. By then the
+// deletion has either been applied or can no longer commit.
+func (ds *pendingDeletions) resolve(d *pendingDeletion) bool {
+	locked := make(chan error, 1)
+	ds.log.WithWriteLock(func(err error) { locked <- err })
+	if <-locked != nil {
+		return false
+	}
+	ds.remove(d)
+	return true
+}
+
+func (ds *pendingDeletions) has(id uint64) bool {
+	if ds.count.Load() == 0 {
+		return false
+	}
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	return ds.byQueue[id] != nil
+}
+
+// inDoubt reports whether the deletion of one of targets waits for a majority, or was rolled back here and
+// may still commit.
+func (ds *pendingDeletions) inDoubt(targets []*queue.Queue, lastAborted uint64) bool {
+	if ds.count.Load() == 0 {
+		return false
+	}
+	hasLease := ds.log.HasLease()
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	for _, q := range targets {
+		for _, d := range ds.byQueue[q.ID()] {
+			if d.proposed && d.lastAborted < lastAborted || !hasLease {
+				return true
+			}
+		}
+	}
+	return false
 }

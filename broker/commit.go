@@ -87,7 +87,8 @@ type committer struct {
 	wg          sync.WaitGroup
 	lastStored  atomic.Uint64 // highest ticket whose changes are stored
 	lastAborted atomic.Uint64 // highest ticket that was rolled back; see dependencyTicketSince
-	err         error         // the first transaction error; only run uses it
+	deletions   pendingDeletions
+	err         error // the first transaction error; only run uses it
 
 	mu         sync.Mutex // guards the following fields
 	pending    commitBatch
@@ -112,6 +113,7 @@ type commitBatch struct {
 func newCommitter(o Options) *committer {
 	c := &committer{meta: o.Meta, log: o.Log, logger: o.Logger, onError: o.OnError,
 		wake: make(chan struct{}, 1), logFailed: make(chan struct{})}
+	c.deletions.log = o.MetadataLog
 	c.wg.Go(c.run) // runs until close
 	return c
 }

@@ -86,11 +86,11 @@ func (b *Broker) ClearUnroutable(vhost string) {
 	}
 }
 
-// mayMissDefinitions reports whether this node is in a cluster and lacks a majority. The majority
+// mayMissDefinitions reports whether this node is in a cluster and has no lease. The majority
 // may have declared queues and bindings since, so "no queue matches" is no evidence that a message
 // may be dropped.
 func (b *Broker) mayMissDefinitions() bool {
-	return b.opt.MetadataLog != nil && !b.opt.MetadataLog.HasMajority()
+	return b.opt.MetadataLog != nil && !b.opt.MetadataLog.HasLease()
 }
 
 // noteUnroutable records an unroutable message. A node that may lack definitions nacks the message.

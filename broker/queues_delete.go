@@ -127,7 +127,7 @@ func checkDeleteConditions(q *queueRef, m *QueueDelete) error {
 func (b *Broker) deleteQueues(qs []*queueRef, by string, ifUnused, ifEmpty bool, reply func(int, error)) {
 	slices.SortFunc(qs, compareQueueIDs)
 	if b.opt.MetadataLog != nil {
-		b.deleteInCluster(qs, by, ifUnused, ifEmpty, reply)
+		b.deleteInCluster(qs, by, deleteConditions{ifUnused: ifUnused, ifEmpty: ifEmpty}, reply)
 		return
 	}
 	b.deletionMu.RLock()
@@ -231,10 +231,10 @@ func (b *Broker) discard(qs []*queueRef, by string, ifUnused bool) {
 	}
 }
 
-// discardUnused deletes auto-delete or expired queues, unless they have gained a consumer in the
+// discardUnused deletes auto-delete or expired queues, unless they have been used in the
 // meantime.
 func (b *Broker) discardUnused(qs ...*queue.Queue) {
-	qs = deleteUnusedRemote(qs)
+	qs = slices.DeleteFunc(deleteUnusedRemote(qs), (*queue.Queue).ExpiryRevoked)
 	refs := make([]*queueRef, 0, len(qs))
 	var unlisted []*queue.Queue
 	b.mu.RLock()

@@ -41,7 +41,8 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 	n.broker = b
 	n.mu.Unlock()
 	group, err := metalog.Open(metalog.Options{ID: n.ownRaftID(), Bootstrap: n.bootstraps || n.disk.startsLog,
-		Storage: n.wal, StateMachine: (*stateMachine)(n), Applied: index, Logger: n.opt.Logger})
+		Storage: n.wal, StateMachine: (*stateMachine)(n), Applied: index, Logger: n.opt.Logger,
+		LagsWithoutLease: n.opt.PauseMinority})
 	if err != nil {
 		return err
 	}
@@ -94,6 +95,13 @@ func (n *Node) Propose(cs []meta.Change, done func(uint64, error)) {
 
 // WaitApplied implements broker.MetadataLog.
 func (n *Node) WaitApplied(index uint64, f func()) { n.group.WaitApplied(index, f) }
+
+// HasLease implements broker.MetadataLog.
+func (n *Node) HasLease() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.group != nil && n.group.HasLease()
+}
 
 // Role implements broker.MetadataLog.
 func (n *Node) Role() (isLeader, isVoter bool) {

@@ -47,6 +47,8 @@ type Options struct {
 	Promoted bool
 	// AvoidLocalPlacement places new queues on another node. It is for tests.
 	AvoidLocalPlacement bool
+	// PauseMinority blocks publishers while the node may be missing bindings; see Node.HasLease.
+	PauseMinority bool
 	// OnWaiting is called while startup is blocked, with a description of what it waits for.
 	OnWaiting func(why string)
 	// OnFailure is called when this node can no longer participate in the cluster.
@@ -181,8 +183,9 @@ func (n *Node) Discover(ctx context.Context) error {
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
-		AfterStored: n.afterStored,
-		IsForgotten: n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
+		AfterStored: n.afterStored, Upgraded: func() bool { return n.broker.Protocol7.IsOpen() },
+		PendingDeletion: n.pendingDeletion,
+		IsForgotten:     n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
 	return nil
 }
 

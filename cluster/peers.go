@@ -121,6 +121,11 @@ func (b peerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(i
 	b.node.broker.PeerBackend().DeleteQueue(id, ifUnused, ifEmpty, reply)
 }
 
+// pendingDeletion implements quorum.Options.PendingDeletion.
+func (n *Node) pendingDeletion(q *queue.Queue) func(func(bool)) {
+	return n.broker.PeerBackend().PendingDeletion(q)
+}
+
 // onGossipChange passes a node's current address from gossip to the transport.
 func (n *Node) onGossipChange(member gossip.Member, alive bool) {
 	if alive && member.Name != n.opt.Name {

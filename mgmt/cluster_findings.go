@@ -82,7 +82,8 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 	}
 	if 2*len(unreachable) >= all {
 		f.severity = severityBad
-		f.text += ". Without a majority of nodes, declarations fail and quorum queues are unavailable"
+		f.text += ". Without a majority of nodes, declarations fail and quorum queues are unavailable" +
+			". This node routes by its last known bindings, unless cluster_partition_handling is pause_minority"
 	}
 	return list{materialize(append(f.object(0, f.evidence), field{"node", c.srv.nodeName()}))}
 }

@@ -152,6 +152,15 @@ func (q *Queue) dropState() {
 	}
 }
 
+// ExpiryRevoked reports whether the queue's last request for its deletion was a TaskExpireQueue that no
+// longer holds, because the x-expires timer has been restarted or stopped since.
+func (q *Queue) ExpiryRevoked() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	at := q.tasks.expiredAt
+	return at != 0 && (at != q.state.idleSince || q.state.queueDeadline() == noDeadline)
+}
+
 // MarkHadConsumer tells an auto-delete queue that it lost its last consumer before this node
 // started hosting it. The queue then asks to be deleted if it is still unused.
 func (q *Queue) MarkHadConsumer() { q.runPass(func(*workspace) { q.tasks.autoDelete = true }) }

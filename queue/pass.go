@@ -222,8 +222,12 @@ func (q *Queue) applyRareEffects(w *workspace) {
 			q.counters.DeadLetters++
 		}
 	}
-	q.tasks.autoDelete = q.tasks.autoDelete || w.fx.AutoDelete
-	q.tasks.expired = q.tasks.expired || w.fx.QueueExpired
+	if w.fx.QueueExpired {
+		q.tasks.expired, q.tasks.expiredAt = true, q.state.idleSince
+	}
+	if w.fx.AutoDelete {
+		q.tasks.autoDelete, q.tasks.expiredAt = true, 0
+	}
 }
 
 // freeContent frees the contents of a removed message. If they are in the log, it releases the

@@ -31,7 +31,7 @@ const (
 	// must delete the queue with ifUnused, because a new consumer may have attached since.
 	TaskAutoDelete
 	// TaskExpireQueue reports that the queue has been unused for its x-expires period. The broker
-	// must delete it, also with ifUnused.
+	// must delete it, also with ifUnused, unless Queue.ExpiryRevoked.
 	TaskExpireQueue
 	// TaskReportCorrupt asks the broker to report a message that is unreadable and has been
 	// withheld.
@@ -68,6 +68,7 @@ type pendingTasks struct {
 	acceptedBy  map[uint64][]uint64 // by sequence number; see Task.AcceptedBy
 	corrupt     []readFailure
 	annotations *Task // a TaskReportAnnotations, or nil
+	expiredAt   int64 // state.idleSince after the last expiry, or 0 if an auto-delete has followed
 	autoDelete  bool
 	expired     bool
 	history     bool

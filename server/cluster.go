@@ -181,7 +181,8 @@ func (s *Server) listenForPeers(ctx context.Context, accept bool) (o cluster.Opt
 		return o, err
 	}
 	o = cluster.Options{Name: s.opt.NodeName, Seeds: c.Seeds, Secret: c.Secret, TLS: c.TLS, Store: s.meta,
-		FS: s.opt.Trial.FS, Dir: dir, Logger: s.opt.Logger, OnWaiting: c.Waiting, OnFailure: s.fail,
+		PauseMinority: c.PauseMinority,
+		FS:            s.opt.Trial.FS, Dir: dir, Logger: s.opt.Logger, OnWaiting: c.Waiting, OnFailure: s.fail,
 		Promoted: s.promoted, AvoidLocalPlacement: s.opt.Trial.Shun}
 	if err = s.openPort(ctx, &o, accept); err != nil {
 		return o, err

@@ -59,6 +59,7 @@
 //	grant.go         how the leader chooses the next lock holder
 //	peers.go         frames between nodes, peer status and early elections
 //	wait_applied.go  waiting until other nodes have applied a change
+//	lease.go         how long a node may assume that it has all changes
 //	members.go       voters, learners and membership changes
 //	force_voter.go   recovery of a two-node group that has lost one node
 //	storage.go       the interface to stable storage; wal.go implements it

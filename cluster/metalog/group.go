@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
@@ -59,6 +60,8 @@ type Options struct {
 	Applied         uint64 // index of the last change that StateMachine already contains
 	SnapshotEntries uint64 // applied entries between snapshots; 0 means 10,000
 	Logger          *slog.Logger
+	// LagsWithoutLease makes the node count as lagging while HasLease is false.
+	LagsWithoutLease bool
 }
 
 // Group is this node's member of the metadata Raft group. Its methods are safe for concurrent use,
@@ -68,6 +71,9 @@ type Group struct {
 	inbox inbox
 	stop  chan struct{}
 	wg    sync.WaitGroup
+
+	openedAt   time.Time
+	leaseUntil atomic.Int64 // by Group.clock; see lease.go
 
 	// The remaining fields are owned by the run goroutine.
 	replica
@@ -107,7 +113,7 @@ func Open(o Options) (*Group, error) {
 	}
 	g := &Group{opt: o, stop: make(chan struct{}), peers: map[uint64]*peer{o.ID: {}}, leaderChangedAt: time.Now()}
 	g.inbox.wakeup = make(chan struct{}, 1)
-	g.storage = o.Storage
+	g.storage, g.openedAt = o.Storage, time.Now()
 	if err := g.load(); err != nil {
 		return nil, err
 	}
@@ -219,6 +225,7 @@ func (g *Group) runTasks() {
 // frames and publishes the status.
 func (g *Group) advance() {
 	for progressed := true; progressed; {
+		g.updateLease()
 		g.serveLockRequests()
 		g.updateOwnStatus()
 		g.maybeGrantLock()

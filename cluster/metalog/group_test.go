@@ -180,8 +180,11 @@ func TestWaitAppliedSkipsLaggingNodes(t *testing.T) {
 		}
 		stalled := make(chan struct{})
 		slow.disk.tasks <- func() { <-stalled }
-		if d := wait(); d < time.Second || d > 1200*time.Millisecond {
-			t.Errorf("WaitApplied waited %v for a stalled node, want about 1s", d)
+		if d := wait(); d < 2*time.Second || d > 2200*time.Millisecond {
+			t.Errorf("WaitApplied waited %v for a stalled node, want about 2s", d)
+		}
+		if slow.group.HasLease() || !p.group.HasLease() {
+			t.Error("only the node that lacks the change must have lost its lease")
 		}
 		if d := wait(); d > 100*time.Millisecond {
 			t.Errorf("WaitApplied waited %v for a node that was known to lag", d)

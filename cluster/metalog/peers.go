@@ -37,10 +37,11 @@ type peer struct {
 	sender        Sender     // nil while the peer is unreachable
 	peerStatus               // the last status received from the peer
 	lastSent      peerStatus // the last status sent to the peer
-	requestedAt   time.Time  // when the peer requested the lock
-	lagging       bool       // WaitApplied skips the peer until it has caught up
-	caughtUpAt    time.Time  // when lagging was last cleared
-	snapshotDueAt time.Time  // when the snapshot in flight should have arrived; zero if none
+	lease         peerLease
+	requestedAt   time.Time // when the peer requested the lock
+	lagging       bool      // WaitApplied skips the peer until it has caught up
+	caughtUpAt    time.Time // when lagging was last cleared
+	snapshotDueAt time.Time // when the snapshot in flight should have arrived; zero if none
 }
 
 // peerStatus is the status that nodes exchange in KindStatus frames.
@@ -50,6 +51,8 @@ type peerStatus struct {
 	wantsLock     bool   // the sender requests the write lock
 	receiverLags  bool   // the sender considers the receiver to be lagging
 	waitsForApply bool   // the sender is in WaitApplied and needs prompt updates of applied
+	// Since protocol 7: the sender's Group.clock, and the last one that it has received. Older nodes ignore them.
+	clock, echo time.Duration
 }
 
 func (s *peerStatus) append(b []byte) []byte {
@@ -64,13 +67,16 @@ func (s *peerStatus) append(b []byte) []byte {
 	if s.waitsForApply {
 		flags |= 4
 	}
-	return append(b, flags)
+	return binary.AppendUvarint(binary.AppendUvarint(append(b, flags), uint64(s.clock)), uint64(s.echo))
 }
 
 func parsePeerStatus(b []byte) (s peerStatus, err error) {
 	r := codec.NewReader(b)
 	s.applied, s.releasedIndex = r.Uvarint(), r.Uvarint()
 	flags := r.Byte()
+	if r.More() {
+		s.clock, s.echo = time.Duration(r.Uvarint()), time.Duration(r.Uvarint())
+	}
 	if r.Failed() {
 		return s, errMalformed
 	}
@@ -156,6 +162,7 @@ func (g *Group) handleStatus(id uint64, s peerStatus) {
 		p.requestedAt = time.Now()
 	}
 	p.peerStatus = s
+	g.noteEcho(p)
 	if p.lagging && s.applied >= g.appliedAtTick {
 		p.lagging, p.caughtUpAt = false, time.Now()
 	}
@@ -177,7 +184,7 @@ func (g *Group) updateOwnStatus() {
 // WaitApplied. It also tells the state machine when this node starts or stops lagging.
 func (g *Group) sendStatusChanges() {
 	g.updateOwnStatus()
-	lagging := false
+	lagging := g.opt.LagsWithoutLease && !g.HasLease()
 	for id, p := range g.peers {
 		lagging = lagging || p.sender != nil && p.receiverLags
 		s := g.peers[g.opt.ID].peerStatus
@@ -185,7 +192,9 @@ func (g *Group) sendStatusChanges() {
 		if id != g.holder && !p.waitsForApply {
 			s.applied = p.lastSent.applied
 		}
-		if s != p.lastSent {
+		s.clock, s.echo = p.lastSent.clock, p.lastSent.echo
+		needsLease := p.clock-s.echo > leaseDuration/2 || s.echo == 0 && p.clock != 0
+		if s != p.lastSent || needsLease {
 			g.sendStatus(p)
 		}
 	}
@@ -200,7 +209,7 @@ func (g *Group) sendStatus(p *peer) {
 		return
 	}
 	p.lastSent = g.peers[g.opt.ID].peerStatus
-	p.lastSent.receiverLags = p.lagging
+	p.lastSent.receiverLags, p.lastSent.clock, p.lastSent.echo = p.lagging, g.clock(), p.clock
 	_ = framing.SendUrgent(p.sender, KindStatus, p.lastSent.append) // repeated at the next tick
 }
 

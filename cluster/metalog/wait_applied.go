@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// appliedWaitTimeout is how long WaitApplied waits for other nodes.
-const appliedWaitTimeout = time.Second
+// appliedWaitTimeout is how long WaitApplied waits for other nodes. It outlasts their leases.
+const appliedWaitTimeout = 2 * time.Second
 
 // appliedWaiter is a pending call of WaitApplied.
 type appliedWaiter struct {
@@ -16,7 +16,7 @@ type appliedWaiter struct {
 }
 
 // WaitApplied calls f when this node and all reachable members have applied the log up to index, or
-// after 1 s. Index 0 means the last change that this node has applied. A node that misses the
+// after 2 s. Index 0 means the last change that this node has applied. A node that misses the
 // deadline is marked as lagging, and is not waited for until it has caught up; see
 // StateMachine.SetLagging.
 func (g *Group) WaitApplied(index uint64, f func()) {

@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"errors"
 	"net/http"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -106,4 +108,82 @@ func refuseTransaction(t *testing.T, n *node) {
 		t.Errorf("tx.commit of an unroutable message returned %v, want 406", err)
 	}
 	consumeRange(n, "input", 1)
+}
+
+// confirms publishes one message, and reports whether it is confirmed within a second.
+func confirms(t *testing.T, ch *client.Channel, exchange, key string) bool {
+	t.Helper()
+	if err := ch.Confirm(false); err != nil {
+		t.Fatal(err)
+	}
+	confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, amqp.Publishing{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-confirm.Done():
+	case <-time.After(time.Second):
+	}
+	return confirm.Acked()
+}
+
+// Once the majority has completed a bind, a partitioned node must not confirm a message without it.
+func TestNoConfirmByStaleBindings(t *testing.T) {
+	for _, handling := range []string{"ignore", "pause_minority"} {
+		testcluster.RunCase(t, handling, func(t *testing.T) {
+			nodes := startClusterWith(t, 3, "cluster_partition_handling = "+handling+"\n")
+			awaitVoters(t, nodes)
+			majority, minority := nodes[0].open(), nodes[2].open()
+			if handling == "pause_minority" {
+				minority.Temporary("amq.fanout", "")
+			}
+			majority.Declare("new", true, nil)
+			if !confirms(t, minority, "amq.fanout", "") {
+				t.Error("no confirm before the partition")
+			}
+			nodes[2].Partition()
+			if err := majority.QueueBind("new", "", "amq.fanout", false, nil); err != nil {
+				t.Fatal(err)
+			}
+			if confirms(t, minority, "amq.fanout", "") {
+				t.Error("a message that misses its queue was confirmed")
+			}
+			nodes[2].Heal()
+			eventually(t, "the node confirms again", func() bool { return confirms(t, minority, "amq.fanout", "") })
+		})
+	}
+}
+
+// One queue expires before its node notices a network partition, and is then used. Another one loses its last
+// consumer during the partition.
+func TestDeletionWithoutMajority(t *testing.T) { testcluster.Run(t, testDeletionWithoutMajority) }
+
+func testDeletionWithoutMajority(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	ch, consumer := nodes[2].open(), nodes[2].open()
+	if _, err := consumer.QueueDeclare("unused", true, true, false, false, nil); err != nil {
+		t.Fatal(err)
+	}
+	consumer.Deliveries("unused", false)
+	ch.Declare("used", true, amqp.Table{"x-expires": 20_000})
+	nodes[0].open().Declare("takes the write lock", true, nil)
+	time.Sleep(19 * time.Second)
+	nodes[2].Partition()
+	time.Sleep(12 * time.Second)
+	consumer.Close()
+	if _, _, err := ch.Get("used", true); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(2 * time.Second)
+	if used, unused := confirms(t, ch, "", "used"), confirms(t, ch, "", "unused"); !used || unused {
+		t.Errorf("the used queue confirms: %v; the unused queue confirms: %v", used, unused)
+	}
+	nodes[2].Heal()
+	eventually(t, "the unused queue is deleted", func() bool {
+		return !bytes.Contains(nodes[0].get(":15672/api/definitions"), []byte("unused"))
+	})
+	if messages, _ := ch.Ready("used"); messages != 1 {
+		t.Errorf("the used queue has %d messages, want 1", messages)
+	}
 }
