@@ -58,5 +58,12 @@ func TestOlderNodeIsRefusedAfterUseOfAMQP10OrMQTT(t *testing.T) {
 	if err := n.checkProtocol(older); err == nil || !strings.Contains(err.Error(), wantMQTT) {
 		t.Errorf("got %v, want %q", err, wantMQTT)
 	}
+
+	older.Protocol = remote.Protocol6
+	must(n.checkProtocol(older))
+	must(b.Protocol7.TryOpen(t.Context()))
+	if n.checkProtocol(older) == nil {
+		t.Error("a node of protocol 6 is admitted after the gate has opened")
+	}
 	must(n.checkProtocol(&transport.Hello{Name: "new@host", Protocol: transport.MaxProtocol}))
 }
