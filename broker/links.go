@@ -68,6 +68,11 @@ type StreamPosition struct {
 	Checked int64 `json:"checked,omitempty"`
 	// NoStream is set if the source has turned out to be a queue of another type.
 	NoStream bool `json:"no_stream,omitempty"`
+	// A shovel that starts at "first" accounts for the offsets from First up to Seen: the source has delivered all but
+	// Skipped of them. Seen is 0 before the first delivery, and if an earlier version has begun the copy.
+	First   int64 `json:"first,omitempty"`
+	Seen    int64 `json:"seen,omitempty"`
+	Skipped int64 `json:"skipped,omitempty"`
 }
 
 // linkState is the broker's state for links. Its fields need no lock.

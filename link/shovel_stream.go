@@ -74,6 +74,11 @@ func (s *streamReader) update(change func(*broker.StreamPosition)) broker.Stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.position)
+	if p := &s.position; p.Seen > 0 {
+		s.r.status.change(func(st *Status) {
+			st.CountsStream, st.StreamCopied, st.StreamSkipped = true, max(p.Next-p.First-p.Skipped, 0), p.Skipped
+		})
+	}
 	return s.position
 }
 
@@ -232,6 +237,19 @@ func (it *item) offset() int64 {
 	return it.nextOffset - 1
 }
 
+// countSkipped counts the offsets that the source has left out before a delivery. A gap that is read twice counts once.
+func (s *streamReader) countSkipped(offset int64) {
+	s.update(func(p *broker.StreamPosition) {
+		switch {
+		case offset < 0:
+		case p.Next < 0, offset < p.First: // a new stream
+			p.First, p.Seen, p.Skipped = offset, offset+1, 0
+		case p.Seen > 0 && offset >= p.Seen:
+			p.Seen, p.Skipped = offset+1, p.Skipped+offset-p.Seen
+		}
+	})
+}
+
 // track makes the pump update the position. The first delivery turns a relative offset into an absolute one.
 func (s *streamReader) track(p *pump) {
 	t, isAMQP10 := p.source.transport.(*amqp10Transport)
@@ -250,6 +268,9 @@ func (s *streamReader) track(p *pump) {
 	}
 	rewrite, first := p.rewrite, true
 	p.rewrite = func(it *item) bool {
+		if s.configured == "first" {
+			s.countSkipped(it.offset())
+		}
 		switch {
 		case !first:
 		case it.offset() >= 0 && !s.refused:

@@ -65,6 +65,11 @@ type Status struct {
 	Remaining  int     // messages until a shovel deletes itself; -1 if there is no limit, or it is not known yet
 	Rate       float64 // forwarded messages per second, over the last few seconds
 
+	// A shovel that copies a stream from its first message counts, across restarts, the messages that it has copied and
+	// the offsets between them that the source has not delivered. Both are valid only if CountsStream is set.
+	CountsStream                bool
+	StreamCopied, StreamSkipped int64
+
 	// DropsByDefault is set for a dynamic shovel that has no dest-unroutable.
 	DropsByDefault bool
 }

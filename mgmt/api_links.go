@@ -26,6 +26,13 @@ var linkExtensionColumns = []column[*link.Status]{
 	{"pending", func(s *link.Status) any { return s.Pending }},
 }
 
+func streamCount(s *link.Status, n int64) any {
+	if !s.CountsStream {
+		return absent{}
+	}
+	return n
+}
+
 var shovelColumns = append([]column[*link.Status]{
 	{"node", func(s *link.Status) any { return s.Node }},
 	{"timestamp", linkTimestamp},
@@ -47,6 +54,8 @@ var shovelColumns = append([]column[*link.Status]{
 	{"dest_queue", func(s *link.Status) any { return valueOrAbsent(s.Destination.Queue) }},
 	{"dest_exchange", func(s *link.Status) any { return valueOrAbsent(s.Destination.Exchange) }},
 	{"dest_exchange_key", func(s *link.Status) any { return valueOrAbsent(s.Destination.RoutingKey) }},
+	{"stream_copied", func(s *link.Status) any { return streamCount(s, s.StreamCopied) }},
+	{"stream_skipped", func(s *link.Status) any { return streamCount(s, s.StreamSkipped) }},
 	{"blocked_status", func(s *link.Status) any {
 		if s.State != link.Running && s.State != link.Blocked {
 			return absent{}

@@ -148,3 +148,19 @@ func testOrderedRetryAndExpiringMessageStay(t *testing.T) {
 	n.expectDue("b", began, 1)
 	n.expect("a", 0, 1)
 }
+
+func TestStreamCopyCountsItsGaps(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		n.declare("a", amqp.Table{"x-queue-type": "stream"})
+		for _, want := range []string{`"stream_copied":2,"stream_skipped":2`, `"stream_copied":4,"stream_skipped":4`} {
+			for _, value := range []string{"yes", "no", "no", "yes"} {
+				n.send("", "a", amqp.Publishing{Headers: amqp.Table{"x-stream-filter-value": value}})
+			}
+			n.shovel(uri, "amqp://", aToB+`,"src-consumer-args":{"x-stream-offset":"first","x-stream-filter":"yes"}`)
+			time.Sleep(5 * time.Second) // the second round restarts the shovel
+			if got := n.call("GET", "shovels", ""); !strings.Contains(got, want) {
+				t.Fatalf("got %s, want %s", got, want)
+			}
+		}
+	})
+}
