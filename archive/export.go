@@ -127,8 +127,8 @@ func (a *streamArchive) reportDeletion(err error, start, end uint64) {
 		return
 	}
 	a.reportGap(missed, "the stream was deleted")
-	a.n.deletedGap.Store(&ExportGap{VHost: a.name.VHost, Stream: a.name.Stream, Messages: s.export.Missed + missed.count,
-		Time: a.n.clock.Now()})
+	a.n.deletedGap.Store(&ExportGap{VHost: a.name.VHost, Stream: a.name.Stream,
+		Messages: s.export.Missed + missed.count, Time: a.n.clock.Now()})
 }
 
 // export is one attempt to write a file.

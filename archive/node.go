@@ -46,6 +46,8 @@ type Metadata interface {
 	Resumed() Resumption
 	// Upgraded reports whether all nodes know the archive.
 	Upgraded() bool
+	// ReplicatesRefusals reports whether a new leader knows which publishes its predecessor has refused.
+	ReplicatesRefusals() bool
 	// Exists reports whether the stream with this queue ID is not deleted.
 	Exists(id uint64) bool
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.

@@ -77,6 +77,7 @@ type testStream struct {
 func (*testStream) ReadOnly() bool                                   { return false }
 func (*testStream) Resumed() Resumption                              { return "" }
 func (*testStream) Exists(uint64) bool                               { return true }
+func (*testStream) ReplicatesRefusals() bool                         { return false }
 func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
 func (*testStream) Now() time.Time                                   { return time.Now() }
@@ -265,13 +266,25 @@ func TestMinimumSizeIncludesTheArchive(t *testing.T) {
 	runStream(t, func(t *testing.T, s *testStream) {
 		s.write(t, 1)
 		policy := archiveEverything
-		policy.Total = stream.Retention{MaxBytes: new(s.store.Status().Bytes + 1), IsMinimum: func() bool { return true }}
+		policy.Total = stream.Retention{MaxBytes: new(s.store.Status().Bytes + 1),
+			IsMinimum: func() bool { return true }}
 		s.lead(policy)
 		s.write(t, 4)
 		s.archive.Wake()
 		synctest.Wait()
 		if status := s.store.Status(); status.Start != 3 || status.LocalStart != 4 {
 			t.Errorf("the status is %+v, want one archived and one local message", status)
+		}
+	})
+}
+
+func TestStreamGrowsUntilRefusalsAreReplicated(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		s.lead(stream.ArchivePolicy{Export: "none", RejectPublish: true, Total: archiveEverything.Local})
+		s.write(t, 3)
+		<-time.After(3 * storeGrace)
+		if status, _ := s.node.Stream(1); status.Full || status.Start > 0 {
+			t.Errorf("the status is %+v", status)
 		}
 	})
 }

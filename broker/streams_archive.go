@@ -118,13 +118,14 @@ func (b *Broker) ResumeArchive(ctx context.Context, deleteUnknown bool) (resumed
 		var cs []meta.Change
 		if !deleteUnknown {
 			if !b.Protocol7.IsOpen() {
-				return nil, false, &Error{Kind: Refused, Text: "nodes of an earlier version would delete the archive's " +
-					"unknown objects; start and upgrade all nodes first"}
+				return nil, false, &Error{Kind: Refused, Text: "nodes of an earlier version would delete " +
+					"the archive's unknown objects; start and upgrade all nodes first"}
 			}
 			cs = archiveMetadata{b}.dropRecords()
 		}
-		token := mustJSON(archive.NewResumption(deleteUnknown))
-		cs = append(cs, b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveResumedParameter, Value: token})...)
+		token := &meta.GlobalParameter{Name: archiveResumedParameter,
+			Value: mustJSON(archive.NewResumption(deleteUnknown))}
+		cs = append(cs, b.meta.PutGlobalParameter(token)...)
 		return append(cs, b.meta.DeleteGlobalParameter(archiveReadOnlyParameter)...), true, nil
 	})
 	if err == nil {
@@ -204,6 +205,8 @@ func (m archiveMetadata) Resumed() archive.Resumption {
 }
 
 func (m archiveMetadata) Upgraded() bool { return m.b.opt.Cluster == nil || m.b.opt.Cluster.Upgraded() }
+
+func (m archiveMetadata) ReplicatesRefusals() bool { return m.b.Protocol7.IsOpen() }
 
 // Register commits a change even if the record has the location, because that may not be committed.
 func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Location) error {

@@ -117,7 +117,7 @@ func archiveRetentionFindings(node string, stats archive.Stats, streams []archiv
 			add("archive_policy_removed", severityWarn, s.VHost, s.Name,
 				"has lost the policy key archive. Its retention is paused, and will delete archived messages at "+
 					at.UTC().Format(time.RFC3339),
-				"restore the policy to keep the messages; to delete them now, set archive together with the lower limit")
+				"restore the policy to keep the messages; to delete them now, set archive with the lower limit")
 		}
 		if key, severity := s.Argument.Key, severityNote; key != "" {
 			if s.Argument.Conflicts {
@@ -157,7 +157,7 @@ func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f findi
 		text += fmt.Sprintf(", and %d of other streams,", total-most)
 	}
 	f = nodeFinding("archive_backlog", text+" are waiting for the archive or the export, so local retention cannot delete them",
-		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space meanwhile. "+
+		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space. "+
 			"Total retention deletes such messages unless the policy sets archive-overflow to reject-publish",
 		object{{"streams", count}, {"count", total}})
 	f.severity = severityWarn

@@ -46,7 +46,8 @@ func TestArchiveFindings(t *testing.T) {
 }
 
 func TestArchiveRetentionFindings(t *testing.T) {
-	streams := []archive.StreamStatus{{Full: true, ExportGap: &archive.ExportGap{}}, {RetentionResumes: time.Unix(1, 0)}}
+	streams := []archive.StreamStatus{{Full: true, ExportGap: &archive.ExportGap{}},
+		{RetentionResumes: time.Unix(1, 0)}}
 	streams[0].Argument.Key = "max-age"
 	streams[1].Argument.Key, streams[1].Argument.Conflicts = "max-age", true
 	var got []string

@@ -172,7 +172,8 @@ func TestReadFailureEndsWithItsCause(t *testing.T) {
 			n.expect("the failure outlasts its reader", err != nil && len(n.status().Failures) == 1)
 			n.store.SetFault(archivetest.None)
 			n.wait(10 * time.Minute)
-			n.expect("the failure ends", len(n.status().Failures) == 0 && n.b.Archive().Stats().Stores[0].Failure == nil)
+			n.expect("the failure ends", len(n.status().Failures) == 0 &&
+				n.b.Archive().Stats().Stores[0].Failure == nil)
 		})
 	}
 }

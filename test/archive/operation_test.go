@@ -209,7 +209,8 @@ func testExport(t *testing.T, store *seaweed.Server) {
 	got := query(t, store, "export/lake", `
 		SELECT vhost, coalesce(stream, 'missing'), count(*), bool_and(date - timestamp::DATE IN (0)) FROM exported GROUP BY ALL ORDER BY 3;
 		SELECT sum((body->>'total')::INT), sum((headers->>'n')::INT) FROM exported WHERE stream = 'NULL' AND body IS NOT NULL;
-		SELECT headers->>'n', headers->>'$.new.a[1]', properties->>'message_id', key IS NOT NULL FROM exported WHERE body_base64 IS NOT NULL;
+		SELECT headers->>'n', headers->>'$.new.a[1]', properties->>'message_id', key IS NOT NULL
+			FROM exported WHERE body_base64 IS NOT NULL;
 		SELECT count(DISTINCT left(parse_filename(filename), 32)) FROM exported`)
 	want := fmt.Sprintf("/,\"%s\",1,true\n/,NULL,%d,true\n%d,%d\ntext,b,id,true\n2",
 		odd, uniform+1, 2*uniform, uniform*(uniform-1)/2)
