@@ -43,7 +43,8 @@ func (r *runner) dialAMQP10(ctx context.Context, u client.URI, l client10.Link, 
 		l.Settled, t.edits = !t.shovel.confirms, r.sectionEdits()
 	} else {
 		b, start := amqp10.Begin(nil)
-		l.Properties = amqp10.EndMap(amqp10.AppendBool(amqp10.AppendSymbol(b, queue.ForwardingArgument), true), start, 1)
+		b = amqp10.AppendBool(amqp10.AppendSymbol(b, queue.ForwardingArgument), true)
+		l.Properties = amqp10.EndMap(b, start, 1)
 	}
 	settings, err := client10.ParseSettings(u)
 	if err != nil {

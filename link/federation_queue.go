@@ -71,8 +71,8 @@ func (j *queueJob) run(ctx context.Context) error {
 	}
 }
 
-// isAutoDelete reports whether the upstream queue is known to be auto-delete. AMQP reveals that only in the refusal of a
-// declaration, which names the first difference in the order durable, auto_delete, arguments.
+// isAutoDelete reports whether the upstream queue is known to be auto-delete. AMQP reveals that only in the refusal of
+// a declaration, which names the first difference in the order durable, auto_delete, arguments.
 func (j *queueJob) isAutoDelete(ctx context.Context, up *endpoint) bool {
 	d := j.r.def
 	err := up.run(ctx, &wire.QueueDeclare{Queue: d.upstreamName, Durable: true, Arguments: d.queue.Arguments})

@@ -10,8 +10,8 @@ import (
 )
 
 // exchangeQueue returns the queue of a shovel whose source is an exchange. It is the same on every node, so it collects
-// messages while the shovel reconnects or fails over. It is stored, so it keeps its backlog when the shovel gets another
-// exchange or key.
+// messages while the shovel reconnects or fails over. It is stored, so it keeps its backlog when the shovel gets
+// another exchange or key.
 func (m *Manager) exchangeQueue(d *definition) broker.ShovelQueue {
 	q, source := m.store.Record(d.parameter).Queue, &d.shovel.source
 	if binding := [2]string{source.exchange, source.key}; !slices.Contains(q.Bindings, binding) {

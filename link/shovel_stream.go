@@ -33,7 +33,7 @@ var errRepositioned = errors.New("the shovel's position in its source has change
 // AMQP does not tell the type of a queue. A source counts as a stream until it delivers a message without an offset, or
 // refuses to start at one.
 //
-// Nor does AMQP tell that a stream was deleted and declared again, which starts its offsets anew. The shovel therefore
+// Nor does AMQP tell that a stream was deleted and declared again, which resets its offsets. The shovel therefore
 // resumes at the stored offset, or at the first message since StreamPosition.Checked if that has a lower one.
 type streamReader struct {
 	r          *runner
@@ -142,7 +142,8 @@ func (s *streamReader) save(ctx context.Context) {
 func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.BasicConsume) error {
 	if s.offset != nil {
 		consume.Arguments = append(slices.DeleteFunc(slices.Clone(consume.Arguments),
-			func(f message.Field) bool { return f.Name == streamOffset }), message.Field{Name: streamOffset, Value: s.offset})
+			func(f message.Field) bool { return f.Name == streamOffset }),
+			message.Field{Name: streamOffset, Value: s.offset})
 	}
 	s.track(p)
 	err := alongside(ctx, func(ctx context.Context) error {

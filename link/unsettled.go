@@ -93,7 +93,7 @@ func (p *pump) keepUnsettled() {
 	}
 }
 
-// awaitDestination publishes the unsettled messages. It then waits while the destination is known to take no more,
+// awaitDestination publishes the unsettled messages. It then waits while the destination is known to be blocked,
 // because a node that has restarted or taken over the link does not have those messages.
 func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 	if p.consumed || !p.risksDeliveryLimit() {

@@ -52,7 +52,7 @@ func suspendedLinkFindings(links []link.Status) []finding {
 	return []finding{f}
 }
 
-// unroutableFindings reports the shovels that have dropped messages although nobody has chosen that.
+// unroutableFindings reports the shovels that have dropped unroutable messages by default.
 func unroutableFindings(links []link.Status) (all []finding) {
 	for _, s := range pointers(links) {
 		if s.DropsByDefault && s.Unroutable > 0 {

@@ -71,7 +71,7 @@ var table = map[string]allowed{
 	"amqp":           {ours: []string{"fault", "amqp/wire", "frontend", "message", "queue", "broker"}},
 
 	"amqp/client": {ours: []string{"internal/hostnet", "amqp/wire", "message"}},
-	"link":        {ours: []string{"internal/hostnet", "amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "message/amqp10", "message/convert", "protocol/amqp10proto/client", "protocol/amqp10proto/wire", "queue"}},
+	"link":        {ours: []string{"internal/hostnet", "amqp/client", "amqp/wire", "broker", "broker/meta", "exchange", "message", "message/amqp10", "message/convert", "protocol/amqp10proto/client", "protocol/amqp10proto/wire", "queue", "queue/selector"}},
 
 	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
