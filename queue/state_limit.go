@@ -70,13 +70,15 @@ func (s *state) trimToLimit(now int64, fx *effects) {
 		s.fellDue = false
 		return
 	}
+	room := 0
 	if s.fellDue {
 		if s.dispatch(now, fx); fx.More || s.awaitingClaims || slices.ContainsFunc(s.consumers, isSending) {
 			return
 		}
-		s.fellDue = false
+		room = s.prefetchBehindFullSinks()
+		s.fellDue = room > 0
 	}
-	for s.ready > 0 && l.exceeded(s.readyAfterCancellations()) {
+	for s.ready > room && s.exceedsLimitWithout(room) {
 		if len(fx.Removed)+len(fx.DeadLetters) >= maxExpireStep {
 			fx.More = true
 			return
@@ -90,6 +92,27 @@ func (s *state) trimToLimit(now int64, fx *effects) {
 	if s.timed > 0 {
 		s.expire(now, fx)
 	}
+}
+
+// exceedsLimitWithout reports whether the ready messages exceed the limit even if consumers take that many of them, of
+// average size.
+func (s *state) exceedsLimitWithout(taken int) bool {
+	n, bytes := s.readyAfterCancellations()
+	if taken > 0 {
+		n, bytes = n-taken, bytes-s.readyBytes/int64(s.ready)*int64(taken)
+	}
+	return s.config.Limit.exceeded(n, bytes)
+}
+
+// prefetchBehindFullSinks returns how many more messages consumers will take when their sockets have drained. An
+// unlimited prefetch does not count, because a stalled consumer would then suspend the limit.
+func (s *state) prefetchBehindFullSinks() (n int) {
+	for _, cs := range s.consumers {
+		if cs != nil && !cs.open && cs.last > cs.sent && !cs.noAck {
+			n += max(cs.prefetch-cs.outstanding, 0)
+		}
+	}
+	return n
 }
 
 // isSending reports whether cs may take more messages after its next doSent.

@@ -116,6 +116,17 @@ func TestDueMessagesReachConsumerBeforeDropHead(t *testing.T) {
 	}
 }
 
+func TestDropHeadKeepsDueMessagesForFullSocket(t *testing.T) {
+	f := newFixture(t, false, table("x-max-length", 20, "x-schedule-header", "eta"))
+	_, sink := f.consume(ConsumerOptions{Prefetch: 2 * maxUnsent})
+	sink.capacity = 5
+	for range 2*maxUnsent + 30 {
+		f.send("m", "eta", f.in(time.Second))
+	}
+	f.sched.advance(2 * time.Second)
+	equal(t, removals(f.q), "[maxlen 10/0]")
+}
+
 func TestWaitingMessageIsAMessage(t *testing.T) {
 	for state, settle := range map[string]func(*Batch, *Consumer, uint64, uint64){
 		StateDelayed: (*Batch).Reject, StateDeadLetter: (*Batch).Discard,
