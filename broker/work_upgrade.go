@@ -37,6 +37,7 @@ func (b *Broker) UsesWorkSettings() bool {
 // workUse describes the work settings of one definition.
 type workUse struct {
 	key        string // the first work setting, or "" if there is none
+	gatedKey   string // another setting, which needs gateProtocol, or ""
 	groupIDKey string // a setting with the selector group-id, which needs nativeProtocol, or ""
 }
 
@@ -85,6 +86,11 @@ func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
 
 // checkWorkSupport refuses the work settings in u while a member may not support them. mu must be held.
 func (b *Broker) checkWorkSupport(u workUse) error {
+	if u.gatedKey != "" && !b.Protocol7.IsOpen() {
+		if nodes := b.opt.Cluster.OutdatedNodes(gateProtocol); len(nodes) > 0 {
+			return &OutdatedNodesError{u.gatedKey, nodes}
+		}
+	}
 	if u.key == "" {
 		return nil
 	}
@@ -103,6 +109,9 @@ func (b *Broker) checkWorkSupport(u workUse) error {
 // workUseOf returns the work settings among the arguments of a queue.
 func workUseOf(t message.Table) workUse {
 	u := workUse{key: firstWorkArgument(t)}
+	if v, _ := t.Get("x-" + queue.KeepDeadLettersKey); v == true {
+		u.gatedKey = "x-" + queue.KeepDeadLettersKey
+	}
 	for _, name := range [...]string{"x-group-by", "x-id-by"} {
 		if v, _ := t.Get(name); v == string(selector.GroupID) {
 			u.groupIDKey = name
@@ -138,6 +147,9 @@ func firstWorkKey(definition map[string]any) (first string) {
 func enableWork(p *meta.Policy) workUse {
 	definition, _ := decodeObject(p.Definition)
 	u := workUse{key: firstWorkKey(definition)}
+	if definition[queue.KeepDeadLettersKey] == true {
+		u.gatedKey = queue.KeepDeadLettersKey
+	}
 	for _, key := range [...]string{"group-by", "id-by"} {
 		if definition[key] == string(selector.GroupID) {
 			u.groupIDKey = key

@@ -120,3 +120,19 @@ func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 	_, err = m.PutPolicy(t.Context(), inFlightPolicy("q"))
 	m.must(err)
 }
+
+// An older leader would ignore the setting, and drop the dead letters.
+func TestAtLeastOnceNeedsUpgradedNodes(t *testing.T) {
+	cluster := &mixedCluster{}
+	m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
+	policy := inFlightPolicy("q")
+	policy.Definition = json.RawMessage(`{"dead-letter-at-least-once":true}`)
+	for _, cluster.outdated = range [][]string{{"old@host"}, nil} {
+		_, policyErr := m.PutPolicy(t.Context(), policy)
+		err := m.client("guest", "/").declare(QueueDeclare{Queue: "q",
+			Arguments: evidence("x-dead-letter-at-least-once", true)})
+		if refused := cluster.outdated != nil; (err != nil) != refused || (policyErr != nil) != refused {
+			t.Errorf("with the outdated nodes %v: got %v and %v", cluster.outdated, err, policyErr)
+		}
+	}
+}
