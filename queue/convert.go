@@ -196,8 +196,8 @@ func (q *Queue) attributeOf(w *workspace, seq uint64, e *entry) *attribute {
 	}
 	a.work = q.workAttributeOf(seq, a.deadline)
 	if a.key != "" {
-		a.keyTime = w.now.UnixMilli()
-		if s, ok := q.state.dedup.seen[a.key]; ok {
+		// A key that has left the window keeps the time 0, so that recovery does not bring it back.
+		if s := q.state.dedup.seen[a.key]; s.seq == seq {
 			a.keyTime = q.toUnixMilli(w.now, s.at)
 		}
 	}

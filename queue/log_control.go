@@ -192,7 +192,7 @@ func (q *Queue) encodeRequeue(now time.Time, seq uint64) uint64 {
 
 // restoreRequeue decodes y, which was produced by encodeRequeue or appendRequeue.
 func (q *Queue) restoreRequeue(seq uint64, e *entry, y uint64) {
-	if !q.countsRequeues || y>>valueShift == 0 {
+	if y>>valueShift == 0 {
 		return
 	}
 	st := redelivery{count: uint32(y & maxLoggedCount), uncounted: q.state.redeliveries[seq].uncounted,

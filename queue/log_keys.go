@@ -131,6 +131,12 @@ func (q *Queue) settleKeys(w *workspace, r seqRange) {
 	}
 }
 
+// needDedup returns the cache for restored keys, even if a policy has turned deduplication off.
+func (q *Queue) needDedup() *dedupCache {
+	q.state.configureDedup(&q.settings.Dedup)
+	return q.state.dedup
+}
+
 // restoreKey restores a key from its log record.
 func (q *Queue) restoreKey(seq, pos uint64, size uint32, attr []byte) {
 	ks := q.keyRecords()
@@ -143,7 +149,7 @@ func (q *Queue) restoreKey(seq, pos uint64, size uint32, attr []byte) {
 	}
 	ks.restored[seq] = &entry{loc: pos, size: size}
 	q.state.index.raiseTail(seq + 1) // the sequence number must not be reused
-	if a := parseAttribute(attr); q.state.dedup != nil && q.state.dedup.hasWindow() {
+	if a := parseAttribute(attr); q.needDedup().hasWindow() {
 		q.state.dedup.restoreWindowKey(seq, a.key, q.fromUnixMilli(a.keyTime))
 	}
 }

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -214,6 +215,74 @@ func TestRestartMatchesLosingConsumers(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestRestartIsInvisibleUnderChangingPolicies runs the same steps on two queues, and restarts or moves only one.
+func TestRestartIsInvisibleUnderChangingPolicies(t *testing.T) {
+	for seed := range testsize.Seeds[uint64](0, 100, 12) {
+		want, got := tracePolicyChanges(t, seed, false), tracePolicyChanges(t, seed, true)
+		for i := range want {
+			if got[i] != want[i] {
+				t.Fatalf("seed %d, with restarts: %s\nwithout:\n%s", seed, got[i], strings.Join(want[max(i-20, 0):i+1], "\n"))
+			}
+		}
+	}
+}
+
+// tracePolicyChanges returns what clients see at each step.
+func tracePolicyChanges(t *testing.T, seed uint64, restarts bool) (trace []string) {
+	r, policy := rand.New(rand.NewPCG(seed, 13)), map[string]any{}
+	f := newFixture(t, true, []message.Table{nil, table("x-cache-size", 3), table("x-cache-ttl", 30_500)}[seed%3])
+	options := []map[string]any{
+		{"message-deduplication": true},
+		{"group-by": "header:id"}, {"group-by": "header:key"},
+		{"id-by": "header:key"}, {"id-by": "header:id"},
+	}
+	for step := range 200 {
+		var seen any
+		switch k := r.IntN(20); {
+		case k < 7:
+			f.send(fmt.Sprint(step), "key", r.IntN(3), "id", r.IntN(5), dedupHeader, r.IntN(9))
+		case k < 11:
+			g := f.q.NewGetter()
+			seen = []string{f.get(g, false), f.get(g, false)}
+			f.settle(func(b *Batch) { b.Settle(g, 1, 2) })
+			g.Release()
+		case k < 12:
+			result, _ := f.q.CancelByID(t.Context(), fmt.Sprint(r.IntN(5)))
+			seen = []int{result.Cancelled, result.Unindexed}
+		case k < 14:
+			policy = map[string]any{}
+			for _, keys := range options {
+				if r.IntN(3) > 0 {
+					maps.Copy(policy, keys)
+				}
+			}
+			f.setPolicy(policy)
+			seen = policy
+		case k < 17:
+			f.sched.advance(time.Duration(r.IntN(9)) * time.Second)
+		case k < 18:
+			f.relocateAll()
+		case restarts && k < 19:
+			f.recoverWith(policy, true)
+		case restarts:
+			f.moveWith(policy)
+		}
+		f.sched.advance(0)
+		trace = append(trace, fmt.Sprint(seen, " ready ", f.q.Stats().Ready))
+	}
+	if _, _, err := f.q.Delete(false, false); err != nil || f.log.liveRefs() != 0 {
+		t.Fatalf("seed %d: %d records outlive the queue: %v", seed, f.log.liveRefs(), err)
+	}
+	return trace
+}
+
+// relocateAll moves every live record, as the cleaner does.
+func (f *fixture) relocateAll() {
+	for _, pos := range slices.Sorted(maps.Keys(f.log.records)) {
+		Relocate([]*Queue{f.q}, pos, f.log.records[pos].refs, func(live []uint64) uint64 { return f.log.move(pos, live) })
 	}
 }
 

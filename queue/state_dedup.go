@@ -45,11 +45,13 @@ type windowKey struct {
 }
 
 // configureDedup turns deduplication on or off and sets its limits. The keys of messages published
-// while it was off are unknown.
+// while it was off are unknown. Earlier keys are kept, because recovery finds them in the log.
 func (s *state) configureDedup(d *Deduplication) {
 	switch {
 	case d == nil:
-		s.dedup = nil
+		if s.dedup != nil && len(s.dedup.keys)+s.dedup.window.n == 0 {
+			s.dedup = nil
+		}
 		return
 	case s.dedup == nil:
 		s.dedup = &dedupCache{seen: map[string]keyInfo{}, keys: map[uint64]string{},
@@ -64,6 +66,7 @@ func (s *state) recoverKeys(now int64) {
 		s.dedup.sortWindow()
 		s.dedup.evict(now)
 	}
+	s.configureDedup(s.config.Dedup)
 }
 
 // isDuplicate reports whether the message in c is a duplicate, and sets fx accordingly.
