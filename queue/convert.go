@@ -152,6 +152,7 @@ func (q *Queue) Convert(remote Remote, to Successor) (converted bool) {
 		} else {
 			q.exportMessages(w, to)
 			q.exportKeys(w, to)
+			q.exportBuckets(w, to)
 			for _, r := range q.annotations.logged() {
 				to.Record(r.index, r.loc, r.size, r.attribute())
 			}

@@ -118,6 +118,9 @@ func (q *Queue) delete(w *workspace) int {
 		n = 0
 		q.deleteStream(w)
 	}
+	for _, r := range q.bucketRecords() {
+		q.settleBucket(w, r)
+	}
 	q.settledRange = seqRange{} // the tombstone supersedes this control record
 	if q.logged {
 		w.append().Control(ControlTombstone, q.opt.ID, 0, 0)

@@ -38,6 +38,7 @@ const (
 	attrPublished = 14 // 8 bytes
 
 	attrAnnotated = 15 // 8 bytes sequence number; the only field of an annotationRecord
+	attrBucket    = 16 // see bucketAttribute; the only field of a bucketRecord
 )
 
 // MessageCount returns how many sequence numbers the record with this attribute takes.

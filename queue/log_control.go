@@ -74,6 +74,7 @@ func (q *Queue) logLateControl(w *workspace) {
 	}
 	if q.work != nil {
 		q.logFinished(w)
+		q.logBuckets(w)
 	}
 }
 

@@ -10,7 +10,8 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 		return
 	}
 	if index >= auxIndexBase {
-		if !q.restoreAnnotationRecord(index, entry{loc: pos, size: size}, attr) {
+		e := entry{loc: pos, size: size}
+		if !q.restoreAnnotationRecord(index, e, attr) && !q.restoreBucketRecord(index, e, attr) {
 			q.restoreKey(index-auxIndexBase, pos, size, attr)
 		}
 		return
@@ -55,6 +56,7 @@ func (q *Queue) RestoreSettled(from, to uint64) {
 	}
 	if from >= auxIndexBase {
 		q.restoreSettledAnnotations(from)
+		delete(q.bucketRecords(), from)
 		return
 	}
 	s := q.state
@@ -142,6 +144,7 @@ func (q *Queue) FinishRestore(clean bool) {
 		}
 		s.next, _ = s.index.nextLive(1)
 		q.finishAnnotationRestore(w)
+		q.finishBucketRestore(w, clean)
 		q.apply(w, &command{Kind: doRecover})
 		q.finishKeyRestore(w)
 	})

@@ -238,6 +238,9 @@ func tracePolicyChanges(t *testing.T, seed uint64, restarts bool) (trace []strin
 		{"message-deduplication": true},
 		{"group-by": "header:id"}, {"group-by": "header:key"},
 		{"id-by": "header:key"}, {"id-by": "header:id"},
+		{"group-rate": int64(1), "group-rate-period": int64(32_000)}, {"group-burst": int64(2)},
+		{"group-rate": int64(1), "group-rate-period": int64(16_000)},
+		{"delivery-rate": int64(1), "delivery-rate-period": int64(2000), "delivery-burst": int64(3)},
 	}
 	for step := range 200 {
 		var seen any

@@ -264,7 +264,7 @@ func (q *Queue) finishPass(w *workspace) {
 		q.finishGrants(w)
 	}
 	if q.state.work != nil {
-		q.finishWorkPass()
+		q.finishWorkPass(w.base)
 	}
 	if q.demand != nil {
 		q.reportDemand()

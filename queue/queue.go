@@ -55,6 +55,8 @@ type Options struct {
 	// ConsumerTimeout is how long a delivery may stay unacknowledged if neither the consumer's
 	// arguments nor the queue's settings set a timeout. 0 means no timeout.
 	ConsumerTimeout time.Duration
+	// Upgraded reports whether all nodes know the records of data format 8. nil means that they do.
+	Upgraded func() bool
 }
 
 // Rules selects among queue behaviours that differ between RabbitMQ versions.

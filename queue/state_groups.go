@@ -76,7 +76,7 @@ type groupSet struct {
 	// wakes holds the times at which throttled groups get a token, and at which the buckets of
 	// empty groups are full. Entry.Seq is a group number. Outdated entries are harmless.
 	wakes     due.Heap
-	newBucket bucket // the bucket of a new group; it is not full for a while after recovery
+	newBucket bucket // the bucket of a new group; it may not be full for a while after recovery
 	served    uint64 // counts deliveries and new groups
 	building  bool   // regroup only removes messages, because buildGroups will follow
 
@@ -134,6 +134,7 @@ func (g *groupSet) join(seq, hash uint64) {
 // release frees an empty group. The table is rebuilt when its last group is freed, because it never
 // shrinks.
 func (g *groupSet) release(n uint32) {
+	g.noteBucket(g.at(n))
 	if g.remove(n); g.keyed == 0 && g.messages.n == 0 && g.unused > maxIdleRingSize {
 		g.groupTable, g.eligible, g.wakes = newGroupTable(g.Seed), nil, nil
 	}
@@ -253,6 +254,7 @@ func (g *groupSet) count(gr *group, seq uint64, state memberState, delta int32) 
 func (g *groupSet) noteDelivery(gr *group, seq uint64) {
 	if gr.hash != 0 {
 		gr.bucket.take(&g.Rate, g.s.now)
+		g.noteBucket(gr)
 	}
 	if g.served++; g.Ordered {
 		gr.current = seq
@@ -377,9 +379,6 @@ func (s *state) buildGroups() {
 			g.join(seq, 0)
 		} else if hash, ok := s.work.dormantGroups.take(seq, g.Fingerprint); ok {
 			g.join(seq, hash)
-		}
-		if n, _ := g.member(seq); n != 0 && state != memberGone {
-			g.at(n).bucket = g.newBucket
 		}
 		g.resume(seq, state)
 	}

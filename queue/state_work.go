@@ -29,6 +29,7 @@ type workState struct {
 	wallOffset int64 // wall-clock time in Unix nanoseconds minus state machine time
 	schedule   schedule
 	bucket     bucket
+	journal    bucketJournal
 	nextToken  int64     // when a waiting consumer can get its next message; 0 if none waits for the rate
 	groups     *groupSet // nil without x-group-by
 	ids        idIndex
@@ -65,6 +66,7 @@ func (s *state) configureWork(fx *effects) {
 	old := w.workConfig
 	w.workConfig, w.nextToken = c, 0
 	w.bucket = w.bucket.convert(&old.Rate, &c.Rate, s.now)
+	w.journal.allChanged = w.journal.allChanged || c.Groups != old.Groups
 	if c.IDs != old.IDs {
 		s.switchIDs(old.IDs)
 	}
@@ -279,6 +281,7 @@ func (s *state) applyWork(c *command, fx *effects) {
 
 // tickWork performs the timed work of the work queue features.
 func (s *state) tickWork(fx *effects) {
+	s.work.journal.hasTicked = true
 	s.releaseScheduled(fx)
 	if g := s.work.groups; g != nil {
 		g.wake(s.now)
@@ -288,6 +291,9 @@ func (s *state) tickWork(fx *effects) {
 // workDeadline returns when tickWork or dispatchWork next has something to do.
 func (s *state) workDeadline() int64 {
 	w, at := s.work, int64(noDeadline)
+	if w.journal.wantsTick {
+		return s.now
+	}
 	if w.schedule.Len() > 0 {
 		// Timers are monotonic, so only an earlier tick notices that the wall clock was set forward.
 		at = w.schedule.Next() - w.wallOffset
@@ -363,11 +369,6 @@ func (s *state) restoreWork(seq uint64, keys workKeySet, groupFingerprint, idFin
 // recoverWork implements recover for a queue with a work state.
 func (s *state) recoverWork(fx *effects) {
 	w := s.work
-	// The previous leader's deliveries are unknown, so only empty buckets are safe.
-	hasHistory := s.index.tail > 1 || !s.config.Replicated
-	if hasHistory {
-		w.bucket = emptyBucket(&w.Rate, s.now)
-	}
 	s.recoverCancellations()
 	s.recoverSchedule()
 	if w.groups != nil {
@@ -375,9 +376,7 @@ func (s *state) recoverWork(fx *effects) {
 	}
 	s.recover(fx)
 	if w.groups != nil {
-		if hasHistory {
-			w.groups.newBucket = emptyBucket(&w.groups.Rate, s.now)
-		}
 		s.buildGroups()
 	}
+	s.recoverBuckets()
 }

@@ -122,6 +122,7 @@ func TestSlowRateWakesOncePerDelivery(t *testing.T) {
 	for range 30 {
 		f.send("m")
 	}
+	f.sched.advance(0)              // logs the bucket
 	equal(t, len(f.sched.ticks), 0) // no consumer waits
 	_, sink := f.consume(ConsumerOptions{NoAck: true})
 	wakes := 0

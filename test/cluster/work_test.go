@@ -116,6 +116,46 @@ func testWorkRateLimitAcrossNodes(t *testing.T) {
 	checkTotals()
 }
 
+// TestWorkSlowRateSurvives checks that a move, a failover and a restart neither serve a customer twice in one day, nor
+// stop the queue for new customers.
+func TestWorkSlowRateSurvives(t *testing.T) { testcluster.Run(t, testWorkSlowRateSurvives) }
+
+func testWorkSlowRateSurvives(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	queues := []string{"classic", "quorum"}
+	for _, kind := range queues {
+		nodes[0].open().Declare(kind, true, amqp.Table{"x-queue-type": kind, "x-group-by": "message-id",
+			"x-group-rate": 1, "x-group-rate-period": 86_400_000})
+	}
+	var customers []string
+	expectOnly := func(customer string) {
+		customers = append(customers, customer)
+		for _, queue := range queues {
+			ch := nodes[2].open()
+			submitTasks(t, ch, queue, customers...)
+			if d := ch.Pull(queue); d.MessageId != customer || d.Ack(false) != nil {
+				t.Fatalf("%s delivered %q, want %q", queue, d.MessageId, customer)
+			}
+			submitTasks(t, ch, queue, customer) // its confirm means that the delivery is stored
+		}
+	}
+	expectOnly("first")
+	nodes[0].Kill()
+	nodes[0].Start()
+	awaitSameDefinitions(t, nodes)
+	expectOnly("after a crash")
+	nodes[0].startMove("classic", nodes[1].name(1))
+	if home := nodes[0].awaitMoveEnd("classic"); home != nodes[1].name(1) {
+		t.Fatalf("the queue is on %s", home)
+	}
+	expectOnly("after a move")
+	nodes[1].Kill()
+	nodes[1].Start()
+	awaitSameDefinitions(t, nodes)
+	expectOnly("after a crash of the new node")
+}
+
 // overlap is a delivery of a key to one consumer while another had not settled a message of that key.
 type overlap struct {
 	key       string
