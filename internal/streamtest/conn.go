@@ -180,19 +180,23 @@ func parseChunk(d *decoder) (Chunk, error) {
 	return c, nil
 }
 
-// parseBody returns the first data section of an AMQP 1.0 message.
+// parseBody returns the joined data sections of an AMQP 1.0 message.
 func parseBody(message []byte) (body []byte, ok bool) {
-	for d := (decoder{rest: message}); d.uint16() == 0x0053; {
-		section := d.uint8()
+	d := decoder{rest: message}
+	for len(d.rest) > 0 && d.err == nil {
+		if d.uint16() == 0x0080 { // the long form of a descriptor
+			d.take(7)
+		}
+		section, value := d.uint8(), []byte(nil)
 		switch d.uint8() >> 4 { // this half of a type code gives the width of the value's size
 		case 0xa, 0xc:
-			body = d.take(int(d.uint8()))
+			value = d.take(int(d.uint8()))
 		case 0xb, 0xd:
-			body = d.bytes()
+			value = d.bytes()
 		}
 		if section == dataSection {
-			return body, d.err == nil
+			body, ok = append(body, value...), true
 		}
 	}
-	return nil, false
+	return body, ok && d.err == nil
 }
