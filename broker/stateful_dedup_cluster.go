@@ -108,6 +108,14 @@ func (d *dedup) settleStale(batch *queue.Batch) {
 	}
 }
 
+// leaderDedup returns the exchange's deduplication state queue if this node is its leader, else nil. mu must be held.
+func (x *exchangeRef) leaderDedup() *queue.Queue {
+	if ref := x.stateQueue(dedupState); ref != nil {
+		return ref.localQueue()
+	}
+	return nil
+}
+
 // dedupLeader is the stateLeader of a deduplication exchange.
 type dedupLeader struct {
 	*dedupSink        // receives the stored keys

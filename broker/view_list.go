@@ -200,16 +200,17 @@ type ExchangeView struct {
 	meta.Exchange
 	PublishCounts
 	PolicyView
-	Delayed      *int    // waiting messages; nil if the exchange does not delay messages
+	Delayed      *int    // waiting messages; nil if there are none and the exchange does not delay messages
 	Deduplicated *uint64 // duplicates dropped since startup; nil without deduplication
 	stateful     []statefulExchange
-	delayed      []*delayed // see exchangeRef.localDelayed
+	delayed      []*delayed   // see exchangeRef.localDelayed
+	unique       *queue.Queue // the deduplication state queue, if this node leads it
 }
 
 // view returns the exchange's view without the fields that addStateful sets. mu must be held.
 func (x *exchangeRef) view() ExchangeView {
 	return ExchangeView{Exchange: *x.def, PublishCounts: x.counts.load(),
-		PolicyView: x.applied.view(), stateful: x.stateful(), delayed: x.localDelayed()}
+		PolicyView: x.applied.view(), stateful: x.stateful(), delayed: x.localDelayed(), unique: x.leaderDedup()}
 }
 
 // addStateful adds the statistics of a stateful exchange. It may take a queue's mutex.
@@ -217,8 +218,12 @@ func (v *ExchangeView) addStateful() {
 	for _, s := range v.stateful {
 		s.fillView(v)
 	}
-	if v.delayed != nil {
-		v.Delayed = new(countDelayed(v.delayed))
+	waiting := countDelayed(v.delayed)
+	if v.unique != nil {
+		waiting += v.unique.Stats().Leaving // its other records are keys
+	}
+	if v.delayed != nil || waiting > 0 {
+		v.Delayed = &waiting
 	}
 }
 
