@@ -87,8 +87,8 @@ func (b *Broker) FindFinished(ctx context.Context, q *queue.Queue, query history
 
 // CancelByID cancels the messages with an ID in a queue that this node hosts or leads, and waits until
 // that is durable. After an error, they may or may not be cancelled.
-func (b *Broker) CancelByID(ctx context.Context, q *queue.Queue, id string) (queue.CancelResult, error) {
-	result, err := q.CancelByID(ctx, id)
+func (b *Broker) CancelByID(ctx context.Context, q *queue.Queue, id string, markHeld bool) (queue.CancelResult, error) {
+	result, err := q.CancelByID(ctx, id, markHeld)
 	ls := leaderSchedulerOf(q)
 	switch {
 	case isRemote(q): // the queue has just been converted, perhaps before the cancellation

@@ -167,6 +167,7 @@ func ParseOutcome(props []byte) (o Outcome, ok bool) {
 type Filter struct {
 	ID, Queue, Result string
 	Since, Until      int64 // FinishedAt is at least Since and less than Until
+	SkipCancelled     bool
 }
 
 // Match returns the outcome in encoded properties, and reports whether there is one that passes f.
@@ -176,5 +177,6 @@ func (f *Filter) Match(props []byte) (Outcome, bool) {
 	}
 	o, ok := ParseOutcome(props)
 	return o, ok && (f.Queue == "" || f.Queue == o.Queue) && (f.Result == "" || f.Result == o.Result) &&
-		(f.Since == 0 || o.FinishedAt >= f.Since) && (f.Until == 0 || o.FinishedAt < f.Until)
+		(f.Since == 0 || o.FinishedAt >= f.Since) && (f.Until == 0 || o.FinishedAt < f.Until) &&
+		(!f.SkipCancelled || o.Result != "cancelled")
 }

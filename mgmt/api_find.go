@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -91,7 +92,7 @@ func (c *request) find(s *broker.Session, q *queue.Queue, query history.Query) e
 		status = object{{"stream", name}, {"unindexed", finished.unindexed}, {"error", problem}}
 		found.items, found.truncated = append(found.items, finished.items...), found.truncated || finished.truncated
 	}
-	return c.respond(object{{"items", append(list{}, found.items...)}, {"truncated", found.truncated},
+	return c.respondByID(q, object{{"items", append(list{}, found.items...)}, {"truncated", found.truncated},
 		{"unindexed", found.unindexed}, {"history", status}})
 }
 
@@ -195,18 +196,45 @@ func (c *request) findOnPeer(node, name string, query history.Query) (found foun
 // cancelByID deletes the waiting messages with an ID, and responds once that is durable.
 func (c *request) cancelByID() error {
 	return c.withQueueByID(func(_ *broker.Session, q *queue.Queue, query history.Query) error {
-		if len(c.query) > 1 { // another parameter would look like a condition
-			return badField("id", "must be the only parameter, because a cancellation deletes all waiting matches")
+		markHeld := c.query.Has("held")
+		if markHeld && !slices.Equal(c.query["held"], []string{"cancel"}) {
+			return badField("held", "must be cancel")
+		}
+		if n := len(c.query); n > 2 || n == 2 && !markHeld { // another parameter would look like a condition
+			return badField("id", "must be the only parameter besides held, because a cancellation deletes all waiting matches")
 		}
 		if q.IsStream() {
 			return badRequest("messages cannot be deleted from a stream; cancel the ID in the queue instead")
 		}
-		r, err := c.broker().CancelByID(c.r.Context(), q, query.ID)
+		r, err := c.broker().CancelByID(c.r.Context(), q, query.ID, markHeld)
 		if err != nil {
 			return err
 		}
-		return c.respond(object{{"cancelled", r.Cancelled}, {"held", r.HeldCount}, {"unindexed", r.Unindexed}})
+		response := object{{"cancelled", r.Cancelled}, {"held", r.HeldCount}, {"unindexed", r.Unindexed}}
+		if markHeld {
+			response = append(response, field{"marked", r.Marked})
+		}
+		return c.respondByID(q, response)
 	})
+}
+
+// celeryDelayExchange is the exchange through which tasks leave Celery's own delay queues.
+const celeryDelayExchange = "celery_delayed_delivery"
+
+// respondByID sends the response of a search or a cancellation, with a warning if tasks for q may wait elsewhere.
+func (c *request) respondByID(q *queue.Queue, response object) error {
+	feeds := map[string]bool{celeryDelayExchange: true}
+	for _, b := range c.broker().BindingsFrom(meta.Name{VHost: c.vhost(), Name: celeryDelayExchange}) {
+		if b.ToExchange {
+			feeds[b.Dest] = true
+		}
+	}
+	bindings := c.broker().BindingsTo(meta.Name{VHost: c.vhost(), Name: q.Options().Name}, false)
+	if slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] }) {
+		response = append(response, field{"warning", "Celery tasks with a countdown, an ETA or a retry delay wait in the " +
+			"queues celery_delayed_*, where they are neither found nor cancelled; revoke such a task in Celery"})
+	}
+	return c.respond(response)
 }
 
 // foundObject formats a message that browsing or a search has returned.
@@ -226,7 +254,7 @@ func withFindFields(browse object) object {
 			slices.Concat(member(schema, "properties").(object), member(more, "properties").(object)))
 	}
 	extend(member(member(member(browse, "properties"), "items"), "items"), objectSchema("attempts:integer outcome:object?"))
-	extend(browse, objectSchema("truncated:boolean unindexed:integer history:object?"))
+	extend(browse, objectSchema("truncated:boolean unindexed:integer history:object? warning:string"))
 	setMember(browse, "required", list{"items"})
 	return browse
 }

@@ -50,7 +50,8 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		if err != nil {
 			return o, badRequest("filter must be an object")
 		}
-		err = checkMembers(f, "filter", "headers", "text", "seq", "state", "id", "queue", "result", "since", "until")
+		err = checkMembers(f, "filter", "headers", "text", "seq", "state", "id", "queue", "result", "since", "until",
+			"skip_cancelled")
 		if err != nil {
 			return o, err
 		}

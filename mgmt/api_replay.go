@@ -31,6 +31,9 @@ func parseReplayFilter(b jsonBody) (*history.Filter, error) {
 			return nil, badField("filter."+name, "must be a positive Unix time in milliseconds")
 		}
 	}
+	if err := b.getBools(map[string]*bool{"skip_cancelled": &f.SkipCancelled}); err != nil {
+		return nil, err
+	}
 	if f == (history.Filter{}) {
 		return nil, nil
 	}

@@ -253,7 +253,7 @@ func tracePolicyChanges(t *testing.T, seed uint64, restarts bool) (trace []strin
 			f.settle(func(b *Batch) { b.Settle(g, 1, 2) })
 			g.Release()
 		case k < 12:
-			result, _ := f.q.CancelByID(t.Context(), fmt.Sprint(r.IntN(5)))
+			result, _ := f.q.CancelByID(t.Context(), fmt.Sprint(r.IntN(5)), false)
 			seen = []int{result.Cancelled, result.Unindexed}
 		case k < 14:
 			policy = map[string]any{}

@@ -402,7 +402,7 @@ func (p *workRunner) findAndCancel() {
 	}
 	p.expect("found", got, want)
 	p.note("cancel %s", id)
-	r, _ := p.q.CancelByID(context.Background(), id)
+	r, _ := p.q.CancelByID(context.Background(), id, false)
 	cancelled, held := n.cancel(id, ^uint64(0))
 	p.expect("cancelled, held", []int{r.Cancelled, r.HeldCount}, []int{cancelled, held})
 	p.checkTrimmed()

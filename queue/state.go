@@ -71,7 +71,7 @@ type state struct {
 
 	messageCounts
 	timers
-	dedup       *dedupCache       // nil if deduplication is off
+	dedup       *dedupCache       // nil if deduplication is off and has left no keys
 	deadLetters deadLetterTracker // dead letters that await a retry
 	removals    *RemovalCounters  // nil if all are 0
 	work        *workState        // nil if the queue uses no work queue feature
@@ -148,7 +148,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.withhold(c, fx)
 	case doMove, doReserve, doReserveDelayed, doUnreserve:
 		s.applyMove(c, fx)
-	case doCancel, doCancelled, doCopied, doNotCopied:
+	case doCancel, doMarkCancelled, doCancelled, doCopied, doNotCopied:
 		s.applyWork(c, fx)
 	case doRequestDelay:
 		s.requestDelay(c.From, c.Now+c.TTL)
@@ -428,7 +428,9 @@ func (s *state) discard(c *command, fx *effects) {
 	for id := cs.firstSent(c.From, c.To); id != 0; id = cs.firstSent(id+1, c.To) {
 		seq := cs.remove(id)
 		s.unacked--
-		s.deadLetterOrDrop(seq, s.index.entry(seq), reasonRejected, fx)
+		if e := s.index.entry(seq); !s.finishIfMarked(seq, e, fx) {
+			s.deadLetterOrDrop(seq, e, reasonRejected, fx)
+		}
 	}
 	s.refreshConsumer(cs)
 	s.dispatch(c.Now, fx)

@@ -48,9 +48,10 @@ const (
 	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
 	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
+	doMarkCancelled  // From, More: cancels an unacknowledged message unless it gets acknowledged; sets N
 	doCancelled      // To: removes the cancellation requests up to this sequence number
 	doCopied         // To: removes finished messages up to the one with this sequence number
-	doNotCopied      // To: like doCopied for messages that cannot be read
+	doNotCopied      // To: like doCopied for messages that get no copy
 
 	// Annotations; see batch_annotate.go.
 

@@ -45,6 +45,9 @@ func (s *state) loggedReason(seq uint64) deadLetterReason {
 	if r := s.resultOf(seq); r != 0 {
 		return finishedReason + deadLetterReason(r)
 	}
+	if s.isMarked(seq) {
+		return finishedReason + deadLetterReason(resultCancelled)
+	}
 	return s.deadLetters.reasons[seq]
 }
 

@@ -31,6 +31,7 @@ const MaxPendingCancellations = 1000
 // idIndex holds the ID hashes and the pending cancellation requests.
 type idIndex struct {
 	hashes   column
+	marked   column            // see markCancelled
 	requests []cancellation    // oldest first
 	newest   map[uint32]uint64 // sequence number of the newest request, by hash
 	held     []uint64          // messages reserved by holdIfCancelling
@@ -138,6 +139,34 @@ func (s *state) cancel(seq uint64, fx *effects) bool {
 	default:
 		return false
 	}
+	s.work.counts.cancelled++
+	s.finish(seq, e, resultCancelled, fx)
+	return true
+}
+
+// markCancelled marks a message if it is unacknowledged, and reports whether it is. The mark is logged as the message's
+// result, so recovery finishes the message.
+func (s *state) markCancelled(seq uint64, fx *effects) bool {
+	if e := s.index.entry(seq); e == nil || e.meta&statusMask != statusUnacked {
+		return false
+	}
+	s.work.ids.marked.set(seq, 1)
+	fx.Finished = append(fx.Finished, seq)
+	if s.dedup != nil { // a replacement is no duplicate
+		s.dedup.forget(seq)
+	}
+	return true
+}
+
+func (s *state) isMarked(seq uint64) bool { return s.work != nil && s.work.ids.marked.get(seq) != 0 }
+
+// finishIfMarked cancels a marked message whose consumer has given it up, and reports whether it did. The caller must
+// already have subtracted it from the counts.
+func (s *state) finishIfMarked(seq uint64, e *entry, fx *effects) bool {
+	if !s.isMarked(seq) {
+		return false
+	}
+	s.countRequeue(seq, e, true) // for the attempts in its history copy
 	s.work.counts.cancelled++
 	s.finish(seq, e, resultCancelled, fx)
 	return true

@@ -59,6 +59,9 @@ func (s *state) setRedelivery(seq uint64, e *entry, st redelivery) {
 func (s *state) requeueMessage(seq uint64, cause requeueCause, fx *effects) {
 	e := s.index.entry(seq)
 	s.unacked--
+	if s.finishIfMarked(seq, e, fx) {
+		return
+	}
 	at, requested := s.requestedDelay(seq)
 	uncounted := cause == causeReturn || cause == causeLinkLost || cause == causeUnreceived ||
 		s.config.Rules43 && (cause == causeNack || cause == causeRecover)

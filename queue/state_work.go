@@ -267,6 +267,10 @@ func (s *state) applyWork(c *command, fx *effects) {
 		if s.cancel(c.From, fx) {
 			fx.N = 1
 		}
+	case doMarkCancelled:
+		if s.markCancelled(c.From, fx) {
+			fx.N = 1
+		}
 	case doCancelled:
 		s.finishCancellations(c.To, fx)
 	case doCopied:
@@ -315,6 +319,7 @@ func (s *state) dropWorkMetadata(seq uint64, e *entry) {
 	s.regroup(seq, memberGone)
 	w.dormantGroups.remove(seq)
 	w.dormantIDs.remove(seq)
+	w.ids.marked.remove(seq)
 	if w.IDs != 0 {
 		w.ids.hashes.remove(seq)
 	}

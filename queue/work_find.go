@@ -23,6 +23,7 @@ type CancelResult struct {
 	Cancelled int              // messages that were removed
 	Held      []BrowsedMessage // up to 100 matches that are unacknowledged or being moved, without bodies
 	HeldCount int              // number of all such matches
+	Marked    int              // those of them that will not be delivered again
 	Unindexed int              // see FindResult
 	Pos       uint64           // the log position that must be durable before the removal is reported
 }
@@ -55,10 +56,11 @@ func (q *Queue) Find(ctx context.Context, id string, limit, truncate int) (r Fin
 
 // CancelByID removes the ready, scheduled and retrying messages with the given ID that were
 // published before the call, without dead-lettering them. After an error, the result covers the
-// messages that were examined until then. See also Find.
-func (q *Queue) CancelByID(ctx context.Context, id string) (r CancelResult, err error) {
+// messages that were examined until then. With markHeld, an unacknowledged match is cancelled when its
+// delivery ends without an acknowledgement. See also Find.
+func (q *Queue) CancelByID(ctx context.Context, id string, markHeld bool) (r CancelResult, err error) {
 	r.Unindexed, err = q.search(ctx, map[string]uint64{id: q.LastSeq() + 1}, func(matches []BrowsedMessage) bool {
-		q.cancelMatches(matches, &r)
+		q.cancelMatches(matches, markHeld, &r)
 		return true
 	})
 	q.annotate(ctx, r.Held)
@@ -66,7 +68,7 @@ func (q *Queue) CancelByID(ctx context.Context, id string) (r CancelResult, err 
 }
 
 // cancelMatches cancels verified messages and adds the outcome to r.
-func (q *Queue) cancelMatches(matches []BrowsedMessage, r *CancelResult) {
+func (q *Queue) cancelMatches(matches []BrowsedMessage, markHeld bool, r *CancelResult) {
 	r.Pos = max(r.Pos, q.runPass(func(w *workspace) {
 		if q.closed {
 			return
@@ -76,6 +78,10 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, r *CancelResult) {
 			if q.apply(w, &command{Kind: doCancel, From: m.Seq, More: true}); w.fx.N == 1 {
 				r.Cancelled++
 				continue
+			}
+			if markHeld {
+				q.apply(w, &command{Kind: doMarkCancelled, From: m.Seq, More: true})
+				r.Marked += w.fx.N
 			}
 			if e := q.state.index.entry(m.Seq); e != nil && q.findState(m.Seq, e) != StateFinished {
 				if r.HeldCount++; len(r.Held) < maxHeldReported {
@@ -215,7 +221,7 @@ func (q *Queue) runCancellations() {
 	var r CancelResult
 	// The search fails only if the queue was deleted or has lost x-id-by, and then nothing matches.
 	_, _ = q.search(context.Background(), ids, func(matches []BrowsedMessage) bool {
-		q.cancelMatches(matches, &r)
+		q.cancelMatches(matches, false, &r)
 		return true
 	})
 	q.runPass(func(w *workspace) {

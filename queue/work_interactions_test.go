@@ -136,7 +136,7 @@ func TestCancelOnClosedQueueFails(t *testing.T) {
 	f := newFixture(t, true, table("x-id-by", "header:id"))
 	f.send("m", "id", "x")
 	f.log.beforeRead = func() { f.q.Close() }
-	if r, err := f.q.CancelByID(context.Background(), "x"); err == nil && r.Cancelled+r.HeldCount == 0 {
+	if r, err := f.q.CancelByID(context.Background(), "x", false); err == nil && r.Cancelled+r.HeldCount == 0 {
 		t.Fatalf("no match and no error: %+v", r)
 	}
 }
@@ -226,10 +226,34 @@ func TestKeysOutliveTheirPolicy(t *testing.T) {
 			f.setPolicy(nil)
 			meanwhile(f)
 			f.setPolicy(policy)
-			r, _ := f.q.CancelByID(context.Background(), "refunded")
+			r, _ := f.q.CancelByID(context.Background(), "refunded", false)
 			_, sink := f.consume(ConsumerOptions{})
 			equal(t, []any{sink.take(), r.Cancelled}, "[[placed] 1]")
 			equal(t, f.q.PendingHistory(1)[0].PublishedAt.UnixMilli(), f.sched.now.UnixMilli())
+		})
+	}
+}
+
+func TestMarkedMessageIsNotDeliveredAgain(t *testing.T) {
+	for name, end := range map[string]func(f *fixture, c *Consumer){
+		"acked":      func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Settle(c, 1, 1) }) },
+		"rejected":   func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Discard(c, 1, 1) }) },
+		"disconnect": func(f *fixture, c *Consumer) { c.Release() },
+		"crash":      func(f *fixture, c *Consumer) { f.relocateAll(); f.recoverWith(nil, true) },
+		"move":       func(f *fixture, c *Consumer) { f.moveWith(nil) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, true, table("x-id-by", "header:id", "x-history-stream", "h", "x-group-by", "header:id",
+				"x-dead-letter-exchange", "dlx", "x-message-deduplication", true))
+			f.send("old", "id", "task", dedupHeader, "task")
+			c := f.q.NewGetter()
+			f.get(c, false)
+			r, _ := f.q.CancelByID(t.Context(), "task", true)
+			equal(t, []int{r.Cancelled, r.HeldCount, r.Marked}, "[0 1 1]")
+			f.send("new", "id", "task", dedupHeader, "task")
+			end(f, c)
+			equal(t, f.q.PendingHistory(1)[0].Result == "cancelled", name != "acked")
+			equal(t, []any{f.drain(), f.q.Stats().DeadLetters, f.q.state.waiting()}, "[[new] 0 0]")
 		})
 	}
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"net/http"
@@ -188,4 +189,48 @@ func testHistoryStreamDown(t *testing.T) {
 	}
 	nodes[1].Start()
 	nodes[2].awaitTask("q", last, "finished acked")
+}
+
+// TestCancelledTaskStaysCancelled cancels a task that a worker has prefetched, and loses the worker with the leader.
+func TestCancelledTaskStaysCancelled(t *testing.T) {
+	testcluster.Run(t, testCancelledTaskStaysCancelled)
+}
+
+func testCancelledTaskStaysCancelled(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	expect := func(method, path, body, want string) {
+		t.Helper()
+		got, err := nodes[1].Request(method, ":15672/api/leveret/queues/%2f/"+path, body)
+		if err != nil || !strings.Contains(string(got), want) {
+			t.Fatalf("%s %s: got %s and %v, want %s", method, path, got, err, want)
+		}
+	}
+	ch := nodes[0].open()
+	nodes[1].open().Declare("history", true, amqp.Table{"x-queue-type": "stream"})
+	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum", "x-id-by": "message-id", "x-history-stream": "history"})
+	submitTasks(t, ch, "q", "held", "other")
+	ch.Pull("q")
+	expect("DELETE", "q/messages?id=held&held=cancel", "", `"held":1,"unindexed":0,"marked":1}`)
+
+	const delayed = "celery_delayed_delivery"
+	if err := errors.Join(ch.ExchangeDeclare(delayed, "topic", true, false, false, false, nil),
+		ch.ExchangeBind("amq.topic", "#.q", delayed, false, nil), ch.QueueBind("q", "#.q", "amq.topic", false, nil)); err != nil {
+		t.Fatal(err)
+	}
+	expect("GET", "q/messages?id=countdown", "", `"warning":"Celery`)
+	expect("DELETE", "q/messages?id=countdown", "", `"warning":"Celery`)
+
+	nodes[0].Kill()
+	nodes[0].Start()
+	nodes[1].awaitTask("q", "held", "finished cancelled")
+	ch = nodes[1].open()
+	if err := ch.Pull("q").Reject(false); err != nil {
+		t.Fatal(err)
+	}
+	nodes[1].awaitTask("q", "other", "finished rejected")
+	expect("POST", "history/redrive", `{"filter":{"skip_cancelled":true}}`, `"id"`)
+	if d := client.Take(t, ch.Deliveries("q", false), 1)[0]; d.MessageId != "other" {
+		t.Errorf("the replay ran the task %q", d.MessageId)
+	}
 }

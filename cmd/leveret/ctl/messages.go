@@ -25,10 +25,13 @@ func messageCommands() []command {
 			use:   "cancel_message QUEUE ID",
 			short: "Delete the scheduled, ready and retrying messages with an ID",
 			long: "The queue needs x-id-by. The messages are not dead-lettered, and unacknowledged messages are not " +
-				"affected. The command lists the messages first, and asks for confirmation on a terminal.",
+				"affected without --held. The command lists the messages first, and asks for confirmation on a terminal.",
 			example: "cancel_message celery 7f3c9a2e",
 			minArgs: 2, maxArgs: 2, do: cancelMessage,
-			flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+			flags: func(f *pflag.FlagSet) {
+				f.BoolP("yes", "y", false, "do not ask for confirmation")
+				f.Bool("held", false, "also delete unacknowledged messages, once their consumer requeues or rejects them")
+			},
 		},
 		{
 			use:   "replay STREAM",
@@ -70,7 +73,10 @@ func (r *run) findByID() (Table, error) {
 // isPositive reports whether v is a JSON number above 0.
 func isPositive(v any) bool { return v != nil && fmt.Sprint(v) != "0" }
 
-func (r *run) warnIfUnindexed(response Table) {
+func (r *run) warnIfIncomplete(response Table) {
+	if warning := response.text("warning"); warning != "" {
+		fmt.Fprintf(r.errOut, "Warning: %s\n", EscapeLine(warning))
+	}
 	if n := response.get("unindexed"); isPositive(n) {
 		fmt.Fprintf(r.errOut, "Warning: %v messages in %q are not indexed, and were not searched\n", n, r.args[0])
 	}
@@ -95,7 +101,7 @@ func findMessage(r *run) error {
 	if len(rows) == 0 {
 		fmt.Fprintln(r.errOut, "No message has this ID.")
 	}
-	r.warnIfUnindexed(found)
+	r.warnIfIncomplete(found)
 	if found.get("truncated") == true {
 		fmt.Fprintln(r.errOut, "Warning: more messages have this ID than are shown")
 	}
@@ -123,9 +129,14 @@ func cancelMessage(r *run) error {
 		return err
 	}
 	waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool { return m.text("state") == "finished" })
+	where, scope := r.messagesPath(), "unless they are unacknowledged"
+	held, _ := r.cmd.Flags().GetBool("held")
+	if held {
+		where, scope = where+"&held=cancel", "including unacknowledged ones"
+	}
 	// Even without a match, the command warns: a message may arrive or be requeued in the meantime.
 	fmt.Fprintf(r.errOut, "Warning: cancel_message deletes the messages with ID %q from queue %q in vhost %q, "+
-		"unless they are unacknowledged. Current matches: %d\n", r.args[1], r.args[0], r.vhost, len(waiting))
+		"%s. Current matches: %d\n", r.args[1], r.args[0], r.vhost, scope, len(waiting))
 	for _, m := range waiting {
 		fmt.Fprintf(r.errOut, "  %s, %v bytes: %q\n", m.text("state"), m.get("payload_bytes"), m.text("payload"))
 	}
@@ -135,13 +146,19 @@ func cancelMessage(r *run) error {
 	if err := r.askToContinue(); err != nil {
 		return err
 	}
-	result, err := r.object(http.MethodDelete, r.messagesPath(), nil)
+	result, err := r.object(http.MethodDelete, where, nil)
 	if err != nil {
 		return explainMessageError(err)
 	}
-	r.printValue(result, fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.",
-		result.get("cancelled"), result.get("held")))
-	r.warnIfUnindexed(result)
+	text := fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.", result.get("cancelled"), result.get("held"))
+	if held {
+		text += fmt.Sprintf(" Of these, never delivered again: %v.", result.get("marked"))
+	} else if isPositive(result.get("held")) {
+		fmt.Fprintln(r.errOut, "Warning: unacknowledged messages are delivered again if their consumer disconnects; "+
+			"to prevent that, repeat the command with --held")
+	}
+	r.printValue(result, text)
+	r.warnIfIncomplete(result)
 	return nil
 }
 
@@ -151,6 +168,7 @@ func replayFlags(f *pflag.FlagSet) {
 	f.String("result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, delivery_limit or cancelled")
 	f.String("since", "", "only messages that finished at or after this `TIME`, such as 2026-05-01T08:00:00Z")
 	f.String("until", "", "only messages that finished before this `TIME`")
+	f.Bool("skip-cancelled", false, "do not replay cancelled messages")
 	f.Bool("all", false, "replay the whole stream; required if there is no filter")
 	f.Int("limit", 0, "replay at most this `NUMBER` of messages")
 	f.Int("rate", 0, "replay at most this `NUMBER` of messages per second")
@@ -178,6 +196,11 @@ func (r *run) replayRequest() (Table, error) {
 	if all, _ := f.GetBool("all"); all != (len(filter) == 0) {
 		return nil, r.command.argumentError(r.tool, r.args,
 			"Specify either --all, or at least one of --id, --queue, --result, --since, --until.")
+	}
+	if skip, _ := f.GetBool("skip-cancelled"); skip {
+		filter = append(filter, Pair{"skip_cancelled", true})
+	} else if !f.Changed("result") {
+		fmt.Fprintln(r.errOut, "Warning: the replay includes cancelled messages; to skip them, add --skip-cancelled")
 	}
 	dryRun, _ := f.GetBool("dry-run")
 	body := Table{{"replay", true}, {"filter", filter}, {"dry_run", dryRun}}

@@ -16,7 +16,7 @@ func TestMessageCommands(t *testing.T) {
 		"GET /api/queues/%2F/h":                     `200 {"type":"stream"}`,
 		"GET /api/queues/%2F/full":                  `200 {"type":"stream"}`,
 		"GET /api/queues/%2F/q":                     `200 {"type":"classic"}`,
-		"DELETE " + queues + "q/messages":           `200 {"cancelled":1,"held":2,"unindexed":0}`,
+		"DELETE " + queues + "q/messages":           `200 {"cancelled":1,"held":2,"marked":2,"warning":"see Celery"}`,
 		"GET " + queues + "old/messages":            `200 {"items":[{"state":"ready"}]}`,
 		"GET " + queues + "none/messages":           `400 {"reason":"set x-id-by"}`,
 		"POST " + queues + "h/redrive":              `202 {"id":1800000000000}`,
@@ -26,10 +26,12 @@ func TestMessageCommands(t *testing.T) {
 	}}
 	dir := node.serve(t)
 	for words, want := range map[string]string{
-		"find_message q a&b":    "scheduled\t\t0\t\t2027-01-15T08:00:00Z\t\tx\nfinished\tacked\t2\tc\t\t1970-01-01T00:00:01Z\ty\n",
-		"cancel_message q a&b":  "Cancelled: 1. Unacknowledged and not cancelled: 2.",
-		"cancel_message old 1":  "cannot find messages by ID",
-		"cancel_message none 1": "set x-id-by",
+		"find_message q a&b":              "scheduled\t\t0\t\t2027-01-15T08:00:00Z\t\tx\nfinished\tacked\t2\tc\t\t1970-01-01T00:00:01Z\ty\n",
+		"cancel_message q a&b":            "Cancelled: 1. Unacknowledged and not cancelled: 2.",
+		"cancel_message q 1 --held":       "never delivered again: 2.",
+		"replay h --all --skip-cancelled": "Replayed: 3.",
+		"cancel_message old 1":            "cannot find messages by ID",
+		"cancel_message none 1":           "set x-id-by",
 		"replay h --result rejected --since 1970-01-01T00:00:01Z --rate 5": "Replayed: 3.",
 		"find_message escape 1":      `x1b[2Jb"`,
 		"replay q --id 1":            "is not a stream",
@@ -49,6 +51,12 @@ func TestMessageCommands(t *testing.T) {
 	if warning, _ := executeStderr(t, dir, "queues", "-q", "cancel_message", "q", "7"); !strings.Contains(warning,
 		`deletes the messages with ID "7"`) || !strings.Contains(warning, "Current matches: 1\n  scheduled") {
 		t.Errorf("cancel_message warns: %q", warning)
+	}
+	for words, want := range map[string]string{"cancel_message q 7": "--held\nWarning: see Celery",
+		"replay h --all": "--skip-cancelled"} {
+		if got, _ := executeStderr(t, dir, strings.Fields("queues -q "+words)...); !strings.Contains(got, want) {
+			t.Errorf("%s warns %q, want %q", words, got, want)
+		}
 	}
 	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000},"dry_run":false,"rate":5}`
 	if !slices.Contains(node.requests, want) {

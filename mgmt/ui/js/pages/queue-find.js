@@ -26,6 +26,7 @@ import { hasPermission } from '../session.js'
  *   truncated: boolean,
  *   unindexed: number,
  *   history: {stream: string, unindexed: number, error: string | null} | null,
+ *   warning?: string,
  * }} Found
  */
 /** @typedef {{vhost: string, queue: string, id: string}} Search */
@@ -165,8 +166,9 @@ const showMessage = m =>
  * @param {Found} found
  * @param {boolean} mayReplay
  */
-const notesOn = ({ items, truncated, unindexed, history }, mayReplay) =>
+const notesOn = ({ items, truncated, unindexed, history, warning }, mayReplay) =>
 	[
+		warning && `${warning}.`,
 		truncated && `More messages match. Up to ${maxMatches} queued and ${maxMatches} finished messages are shown.`,
 		unindexed > 0 && `${pluralize(unindexed, 'message')} from before the setting id-by cannot be found by ID.`,
 		!history && 'Finished messages are not recorded, because the queue has no history-stream.',
