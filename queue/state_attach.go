@@ -17,7 +17,8 @@ func (s *state) attach(c *command, fx *effects) {
 		s.setTimeout(cs)
 		return
 	}
-	cs.noAck, cs.shared.enabled, cs.prefetch, cs.ownTimeout = spec.NoAck, spec.Shared, spec.Prefetch, spec.Timeout
+	cs.noAck, cs.shared.enabled = spec.NoAck, spec.Shared
+	cs.prefetch, cs.ownTimeout = int32(spec.Prefetch), spec.Timeout
 	cs.tag, cs.hasCredit, cs.forwarding = spec.Tag, spec.Credit, spec.Forwarding
 	s.setTimeout(cs)
 	cs.passive = s.config.SingleActive && (s.consumerCount > 0 || s.awaitingClaims)

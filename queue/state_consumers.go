@@ -6,6 +6,7 @@ package queue
 // unsent.
 type consumerState struct {
 	slot        uint32         // index in state.consumers
+	prefetch    int32          // limit on outstanding; 0 means unlimited
 	level       *priorityLevel // nil for a getter or a detached consumer
 	prev        *consumerState
 	next        *consumerState
@@ -20,7 +21,6 @@ type consumerState struct {
 	unreceived  uint64 // if not 0, the client may lack the deliveries from this ID on
 	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch
-	prefetch    int     // limit on outstanding; 0 means unlimited
 	tag         *string // for history copies; nil for a getter
 
 	// Link credit replaces the prefetch if hasCredit is set; see state_credit.go.
@@ -53,7 +53,7 @@ func (cs *consumerState) canReceive() bool {
 	if cs.hasCredit {
 		return cs.last < cs.creditLimit
 	}
-	return cs.noAck || cs.prefetch == 0 || cs.outstanding < cs.prefetch
+	return cs.noAck || cs.prefetch == 0 || cs.outstanding < int(cs.prefetch)
 }
 
 // maxUnsent limits the messages that are assigned to a consumer but not yet accepted by its sink.

@@ -109,7 +109,7 @@ func (s *state) exceedsLimitWithout(taken int) bool {
 func (s *state) prefetchBehindFullSinks() (n int) {
 	for _, cs := range s.consumers {
 		if cs != nil && !cs.open && cs.last > cs.sent && !cs.noAck {
-			n += max(cs.prefetch-cs.outstanding, 0)
+			n += max(int(cs.prefetch)-cs.outstanding, 0)
 		}
 	}
 	return n

@@ -65,7 +65,7 @@ func (s *state) attachReader(c *command, fx *effects) {
 	s.consumers[cs.slot] = cs
 	fx.Slot = cs.slot
 	if spec := c.Consumer; spec != nil {
-		cs.prefetch, cs.ownTimeout, cs.passive = spec.Prefetch, spec.Timeout, false
+		cs.prefetch, cs.ownTimeout, cs.passive = int32(spec.Prefetch), spec.Timeout, false
 		cs.hasCredit, cs.noAck = spec.Credit, spec.NoAck
 		s.consumerCount++
 	}
@@ -96,5 +96,5 @@ func (cs *consumerState) credit() int {
 	if cs.hasCredit {
 		return int(min(cs.remainingCredit(), maxUnsent))
 	}
-	return cs.prefetch - cs.outstanding
+	return int(cs.prefetch) - cs.outstanding
 }

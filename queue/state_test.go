@@ -126,7 +126,7 @@ func checkState(t *testing.T, s *state) {
 		if cs.level != nil {
 			consumers++
 		}
-		if cs.prefetch > 0 && !cs.noAck && cs.outstanding > cs.prefetch {
+		if cs.prefetch > 0 && !cs.noAck && cs.outstanding > int(cs.prefetch) {
 			t.Fatalf("consumer with prefetch %d has %d unacked", cs.prefetch, cs.outstanding)
 		}
 		if cs.canReceive() && !cs.listed {

@@ -147,7 +147,7 @@ func (q *Queue) ActiveConsumer() (tag string, exclusive, ok bool) {
 func (q *Queue) consumerStatus(c *Consumer) ConsumerStatus {
 	cs := q.state.consumers[c.slot]
 	status := ConsumerStatus{
-		Tag: c.opt.Tag, Slot: c.slot, QueueID: q.opt.ID, Prefetch: cs.prefetch, Unacked: cs.outstanding,
+		Tag: c.opt.Tag, Slot: c.slot, QueueID: q.opt.ID, Prefetch: int(cs.prefetch), Unacked: cs.outstanding,
 		NoAck: cs.noAck, Active: !cs.passive || cs.yielding, Ready: cs.canReceive() && !c.full,
 		Rejected: int(c.rejects), Timeout: time.Duration(q.state.timeoutFor(cs)),
 	}
@@ -157,7 +157,7 @@ func (q *Queue) consumerStatus(c *Consumer) ConsumerStatus {
 	if cs.level != nil {
 		status.Priority = cs.level.priority
 	}
-	status.PrefetchExhausted = !cs.noAck && cs.prefetch > 0 && cs.outstanding >= cs.prefetch ||
+	status.PrefetchExhausted = !cs.noAck && cs.prefetch > 0 && cs.outstanding >= int(cs.prefetch) ||
 		cs.shared.enabled && !cs.open && !c.full && c.started
 	if status.HasLinkCredit = cs.hasCredit; cs.hasCredit {
 		status.LinkCredit = max(cs.creditLimit, cs.sent) - cs.sent

@@ -55,7 +55,8 @@ func (c test) execute(flags ...string) (string, error) {
 		timeout = "-timeout=15m"
 	}
 	cmd := exec.Command("test/go.sh",
-		append([]string{"test", "./" + c.pkg, "-v", "-failfast", "-count=1", timeout, "-run=" + c.run}, flags...)...)
+		append([]string{"test", "-C", c.pkg, ".", "-v", "-failfast", "-count=1", timeout, "-run=" + c.run},
+			flags...)...)
 	cmd.Dir = filepath.Join("..", "..")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
