@@ -42,7 +42,7 @@ const KeepDeadLettersKey = "dead-letter-at-least-once"
 
 const segmentAgeArgument = "x-stream-max-segment-age"
 
-// DropsRetriesByDefault reports whether failing messages are lost to a delivery limit that nobody has chosen.
+// DropsRetriesByDefault reports whether failing messages are lost to the default delivery limit of delayed retry.
 func (s *Settings) DropsRetriesByDefault() bool {
 	return s.DeliveryLimit == nil && s.DeadLetterExchange == nil && s.Retry.active() != nil
 }

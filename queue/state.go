@@ -66,7 +66,7 @@ type state struct {
 	consumerCount  int              // attached consumers, excluding getters
 	exclusive      bool             // the only consumer is exclusive
 	awaitingClaims bool             // consumers may still reclaim deliveries; see holdUnclaimed
-	fellDue        bool             // consumers have not yet had their chance at messages whose wait has ended; see trimToLimit
+	fellDue        bool             // due messages are still being dispatched; see trimToLimit
 	activeChanged  bool             // becomes effects.ActiveChanged at the end of the command
 
 	messageCounts

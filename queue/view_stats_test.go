@@ -20,8 +20,8 @@ func TestGetCounters(t *testing.T) {
 	one := f.q.Stats().Counters
 	sum.Add(&one)
 	sum.Add(&one)
-	equal(t, sum.TrafficCounters, TrafficCounters{Published: 6, Delivered: 6, NoAck: 2, Gets: 2, GetsNoAck: 2, GetsEmpty: 2,
-		Acknowledged: 2, Settled: 6})
+	equal(t, sum.TrafficCounters, TrafficCounters{Published: 6, Delivered: 6, NoAck: 2, Gets: 2, GetsNoAck: 2,
+		GetsEmpty: 2, Acknowledged: 2, Settled: 6})
 }
 
 // TestByteStats checks the sizes of the ready and of all messages, and the persistent count after a

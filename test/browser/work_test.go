@@ -126,7 +126,9 @@ func TestScheduledMessages(t *testing.T) {
 		p.click("More actions")
 		p.click("Purge…")
 		p.see("This includes 3 scheduled messages. 1 unacknowledged message will be kept.")
+		p.see("4 messages stored")
 		p.click("Purge 3 messages")
+		p.seeFact("Removed messages", "purged", "3 dropped")
 		n.awaitAPI(tasksAPI, `"messages_scheduled":0`)
 	})
 }

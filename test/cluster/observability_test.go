@@ -145,6 +145,15 @@ func provokeLoadAlerts(n *node, alerts *alertTests) {
 	}, "StreamConsumerLagGrowing events")
 	alerts.expect("steady lag")
 
+	ch.Declare("lossy", true, amqp.Table{"x-max-length": 0})
+	alerts.expectOver("dropped messages", func() map[string]string {
+		ch.Publish("lossy", amqp.Transient, "lost")
+		return alerts.scrape()
+	}, "MessagesDropped")
+	if _, err := ch.QueueDelete("lossy", false, false, false); err != nil {
+		alerts.t.Fatal(err)
+	}
+
 	n.runCtl("set_vm_memory_high_watermark absolute 1MB")
 	n.awaitResponse(":15692/metrics", "rabbitmq_alarms_memory_used_watermark 1")
 	alerts.expect("memory alarm", "MemoryAlarm", "MemoryHigh")

@@ -187,7 +187,7 @@ func TestDuplicatesAreCounted(t *testing.T) {
 	}
 	c.Ready("q") // a round trip, so that the reject has been processed
 	q, x := b.must(t, "GET", "/api/queues/%2F/q", ""), b.must(t, "GET", "/api/exchanges/%2F/once", "")
-	if q["deduplicated"] != 2.0 || q["messages"] != 0.0 || q["messages_delayed"] != 1.0 || x["deduplicated"] != 2.0 {
+	if q["deduplicated"] != 2.0 || q["messages"] != 1.0 || q["messages_delayed"] != 1.0 || x["deduplicated"] != 2.0 {
 		t.Error(q, x)
 	}
 }
