@@ -120,7 +120,7 @@ type shovelStatus struct {
 	Reason    string
 	Forwarded int64
 	Pending   int64
-	// Unlike Forwarded, the counts of a stream survive restarts. Copied is nil if an earlier version has begun the copy.
+	// Unlike Forwarded, the counts of a stream survive restarts. Copied is nil if an earlier version began the copy.
 	Copied  *int64 `json:"stream_copied"`
 	Skipped int64  `json:"stream_skipped"`
 }
