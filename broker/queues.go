@@ -109,14 +109,15 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	o := queue.Options{ID: def.ID, VHost: def.VHost, Name: def.Name,
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
-		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory, Archiver: b.archive,
+		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.compat.rules, Upgraded: b.Protocol7.IsOpen}
 	b.compat.quorum.apply(&o)
 	if isTable(def) {
 		o.DefaultPriority = 0 // its rows do not start with properties
 	}
 	if args.Type == "stream" {
-		o.SizeIsMinimum = b.vhosts[def.VHost].isSizedPartition(def.Name)
+		o.Retention = &queue.RetentionOptions{Archiver: b.archive,
+			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name)}
 	}
 	b.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

@@ -39,11 +39,8 @@ type Options struct {
 	Arguments       Arguments
 	Log             Log // if nil, messages are kept only in memory
 	// Stream holds the messages of an unreplicated stream. It may be nil only if Log is nil.
-	Stream   *stream.Store
-	Archiver stream.Archiver // if nil, a stream ignores its ArchiveSettings
-
-	SizeIsMinimum func() bool // for a stream; see stream.Retention.IsMinimum
-
+	Stream    *stream.Store
+	Retention *RetentionOptions // nil for queues other than streams, and optional for streams
 	Clock     Clock
 	Scheduler Scheduler
 	Memory    *MemoryPool // shared by the queues of a broker; if nil, the queue creates its own

@@ -49,6 +49,9 @@ func (q *Queue) initStream() {
 	if q.opt.Arguments.Type != "stream" {
 		return
 	}
+	if q.opt.Retention == nil {
+		q.opt.Retention = &RetentionOptions{}
+	}
 	q.stream = &streamState{store: stream.NewMemoryStore()}
 	if q.opt.Stream != nil {
 		q.AttachStore(q.opt.Stream)

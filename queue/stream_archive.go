@@ -118,13 +118,13 @@ func (q *Queue) archivePolicy() stream.ArchivePolicy {
 // openArchive opens the stream's Archive if it needs one. Only an Archive changes the values of
 // SpaceArchive, so they are all committed. q.mu must be held.
 func (q *Queue) openArchive() {
-	s := q.stream
-	if s.archive != nil || s.deposed || q.opt.Archiver == nil || !q.settings.archive().namesStore() &&
+	s, archiver := q.stream, q.opt.Retention.Archiver
+	if s.archive != nil || s.deposed || archiver == nil || !q.settings.archive().namesStore() &&
 		!s.wasArchived {
 		return
 	}
 	session := &streamSession{q: q, store: s.store}
-	s.archive = q.opt.Archiver.Open(q.opt.ID, stream.Name{VHost: q.opt.VHost, Stream: q.opt.Name}, session,
+	s.archive = archiver.Open(q.opt.ID, stream.Name{VHost: q.opt.VHost, Stream: q.opt.Name}, session,
 		s.table.values(stream.SpaceArchive), q.archivePolicy())
 	if session.events = s.archive; s.sessions == nil {
 		s.sessions = map[*streamSession]bool{}

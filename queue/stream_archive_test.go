@@ -28,7 +28,7 @@ func (a *testArchive) Wake()      { a.start = a.leader.Store().Status().Start }
 
 func (f *fixture) archive() *testArchive {
 	a := &testArchive{}
-	f.q.opt.Archiver = a
+	f.q.opt.Retention.Archiver = a
 	f.q.Configure(Settings{Archive: &ArchiveSettings{Store: "cold"}})
 	return a
 }

@@ -18,6 +18,12 @@ const (
 	defaultSegmentBytes = 500_000_000
 )
 
+// RetentionOptions holds the Options of a stream's retention, which other queues do not spend memory on.
+type RetentionOptions struct {
+	Archiver      stream.Archiver // if nil, the stream ignores its ArchiveSettings
+	SizeIsMinimum func() bool     // see stream.Retention.IsMinimum
+}
+
 // streamRetention holds when retention must run next.
 type streamRetention struct {
 	expiresAt int64 // when the oldest segment exceeds the age limit, in state machine time; 0 if never
@@ -34,7 +40,7 @@ func (s *Settings) StreamLimits() stream.Limits {
 }
 
 func (q *Queue) retention(s *Settings) stream.Retention {
-	return stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge, IsMinimum: q.opt.SizeIsMinimum}
+	return stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge, IsMinimum: q.opt.Retention.SizeIsMinimum}
 }
 
 // applyRetention removes the segments that exceed the stream's size or age limit.

@@ -136,7 +136,7 @@ func testDeletingAnArchivedStream(t *testing.T) {
 			t.Errorf("the objects of %s stayed for %v", name, d)
 		}
 		eventually(t, "doctor reports the gap", func() bool {
-			out, _ := n.CLI("doctor")
+			out, _ := n.CLI("doctor", "--data-dir", n.Dir())
 			return strings.Contains(out, "archive_export_gap") && strings.Contains(out, `"`+name+`"`)
 		})
 	}
