@@ -71,6 +71,10 @@ func (c *request) resumeArchive() error {
 	return c.respond(object{{"resumed", resumed}})
 }
 
+func resumeArchiveSpec() operationSpec {
+	return operationSpec{query: "delete_unknown:boolean", status: "200", response: objectSchema("resumed:boolean")}
+}
+
 // archiveSpec describes the response of archiveNodes.
 func archiveSpec() operationSpec {
 	failure := objectSchema("operation:string store:string cause:string error:string since:integer")

@@ -204,10 +204,9 @@ func extensionSpecs() map[string]operationSpec {
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
 			"evidence:object text:string fix:string"))},
-		"GET archive":       archiveSpec(),
-		"POST links/resume": {status: "200", response: objectSchema("resumed:boolean")},
-		"POST archive/resume": {query: "delete_unknown:boolean", status: "200",
-			response: objectSchema("resumed:boolean")},
+		"GET archive":             archiveSpec(),
+		"POST links/resume":       {status: "200", response: objectSchema("resumed:boolean")},
+		"POST archive/resume":     resumeArchiveSpec(),
 		"GET state-queues":        {response: arraySchema(objectSchema("vhost:string name:string type:string leader:string", field{"members", stringList}, field{"online", stringList}))},
 		"GET checks/initial-sync": {response: objectSchema("status:string")},
 		"POST policies/{vhost}/preview": {request: withoutRequired(objectSchema("name:string pattern:string apply-to:string priority:integer definition:object")), status: "200",
