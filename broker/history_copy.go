@@ -205,27 +205,16 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) er
 		f.Shared = nil // the batch takes over the reference
 		buf.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
 	}
-	pos := buf.batch.Commit(c.b.log())
-	refused, failed := buf.batch.Refused(), false
-	if write := buf.batch.PendingWrite(); write != nil {
-		done := make(chan struct{})
-		write.OnDone(func() { close(done) })
-		select {
-		case <-done:
-		case <-c.b.closing:
-			return errHistoryNotStored
-		case <-c.ended:
-			return ErrLeaderChanged
-		}
-		refused, failed, _ = write.Result()
+	r := c.b.commits.newReceipt()
+	r.commitRouted(&buf.batch)
+	var closing, ended <-chan struct{}
+	if isRemote(target) { // the local log is worth waiting for, so that a clean shutdown repeats no copy
+		closing, ended = c.b.closing, c.ended
 	}
-	switch {
-	case failed || len(refused) > 0:
-		return errHistoryNotStored
-	case pos > 0:
-		return c.b.commits.waitDurable(pos)
+	if err := r.waitUnless(closing, ended); err != nil || r.StoredIn(target) {
+		return err
 	}
-	return nil
+	return errHistoryNotStored
 }
 
 func millisOrZero(t time.Time) int64 {

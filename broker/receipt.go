@@ -77,7 +77,10 @@ var errWaitCancelled = errors.New("stopped waiting for the queues to store the m
 
 // Wait waits until the results are known. It returns an error, and there are no results, if the log fails or cancel is
 // closed first.
-func (r *receipt) Wait(cancel <-chan struct{}) error {
+func (r *receipt) Wait(cancel <-chan struct{}) error { return r.waitUnless(cancel, nil) }
+
+// waitUnless is Wait with two reasons to stop.
+func (r *receipt) waitUnless(first, second <-chan struct{}) error {
 	done := make(chan struct{})
 	r.OnDone(func() { close(done) })
 	select {
@@ -85,9 +88,10 @@ func (r *receipt) Wait(cancel <-chan struct{}) error {
 		return nil
 	case <-r.c.logFailed:
 		return errLogFailed
-	case <-cancel:
-		return errWaitCancelled
+	case <-first:
+	case <-second:
 	}
+	return errWaitCancelled
 }
 
 // Refused reports whether a full queue refused the message with the tag.
