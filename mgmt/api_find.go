@@ -258,3 +258,10 @@ func withFindFields(browse object) object {
 	setMember(browse, "required", list{"items"})
 	return browse
 }
+
+// cancelSchema returns the schema of the response to a cancellation.
+func cancelSchema() object {
+	schema := objectSchema("cancelled:integer held:integer unindexed:integer marked:integer warning:string")
+	setMember(schema, "required", list{"cancelled", "held", "unindexed"})
+	return schema
+}

@@ -244,7 +244,7 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + exchange + "/delayed/{id}":   {status: "204"},
 		"GET " + queue + "/messages": {query: "state:string after:integer from:string limit:integer truncate:integer text:string id:string queue:string", wildcard: true,
 			response: withFindFields(objectSchema("next:integer? scanned:integer", field{"items", browsedItemsSchema()}))},
-		"DELETE " + queue + "/messages": {query: "id:string", status: "200", response: objectSchema("cancelled:integer held:integer unindexed:integer")},
+		"DELETE " + queue + "/messages": {query: "id:string held:string", status: "200", response: cancelSchema()},
 		"GET " + queue + "/scheduled":   {query: "limit:integer truncate:integer", response: objectSchema("total:integer", field{"items", browsedItemsSchema()})},
 		"GET " + queue + "/groups":      groupsSpec(),
 		"GET " + queue + "/explain":     {response: objectSchema("", field{"causes", arraySchema(objectSchema("severity:string code:string since:integer? text:string evidence:object fix:string"))})},
