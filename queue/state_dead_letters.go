@@ -102,9 +102,7 @@ func (s *state) finishDeadLetter(seq uint64, how Removal, fx *effects) {
 	if s.config.AtLeastOnce {
 		s.removals.DeadLettersConfirmed++
 	}
-	if s.config.AtLeastOnce || len(s.deadLetters.pending) > 0 {
-		s.deadLetters.resetBackoff(s.now)
-	}
+	s.deadLetters.resetBackoff(s.now)
 }
 
 // resetBackoff is called when a dead letter was accepted. The targets may now accept others too, so
