@@ -112,6 +112,10 @@ archive-5gb: ## write 5 GB through 100 MB of local retention while leaders and t
 faults: ## an hour of faults and operator commands on a cluster under load (FOR, KINDS, SEED, RATE, NODES)
 	$(SUITE) -timeout 0 -run 'TestFaults$$' -v ./cluster -processes -for=$(FOR) -kinds='$(KINDS)' -seed=$(SEED) -rate=$(RATE) -nodes=$(NODES)
 
+combinations: SEEDS = 10000
+combinations: ## account for every message in random combinations of features (SEEDS, SEED, WITH)
+	$(SUITE) -timeout 0 ./combination -seed=$(SEED) -seeds=$(SEEDS) -with='$(WITH)'
+
 sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 	$(TEST) -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)
 
@@ -178,4 +182,4 @@ clean: ## remove build output
 .NOTPARALLEL:
 .PHONY: help build quick run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
 	kafka migration migration-full nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
-	generate dist release clean archive archive-5gb scale links ci-full stress coverage unprivileged
+	generate dist release clean archive archive-5gb scale links ci-full stress coverage unprivileged combinations

@@ -74,6 +74,7 @@ var table = []row{ // read-only
 
 	{sim, "", suite + "./cluster -run=TestFaults$"},
 	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill,kill-all -share=1"},
+	{sim, "", suite + "./combination -short"},
 	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=20"},
 	{sim, "", "go test ./cluster/quorum -run=TestStreams|TestArchivedStreams -seeds=10"},
 	// These two seeds have found bugs.
@@ -100,6 +101,7 @@ var table = []row{ // read-only
 	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
 	{full, "", suite + "./cluster -race -short -timeout=30m -run=" + slowScenarios},
 	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
+	{full, "", suite + "./combination -timeout=30m"},
 	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m"},
 	{full, "", suite + "./shovels -race"},
 	{full, "", suite + "./bench ./streamload -race -cpu=2"},

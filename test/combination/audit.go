@@ -1,0 +1,255 @@
+package combination
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Bounds for the memory, in bytes, once all messages are consumed.
+const idleQueueMemory, idleNodeGrowth = 256 << 10, 6 << 20
+
+// queueInfo is a queue in the API.
+type queueInfo struct {
+	Name, Type, Node, State string
+	Messages                int
+	Stored                  int                                         `json:"messages_stored"`
+	Scheduled               int                                         `json:"messages_scheduled"`
+	Removed                 map[string]struct{ Dropped, Forwarded int } `json:"messages_removed"`
+	Bytes                   int                                         `json:"message_bytes"`
+	Memory                  int
+}
+
+func (r *run) queueInfo(name string) (q queueInfo, err error) {
+	err = r.get("queues/%2F/"+url.PathEscape(name), &q)
+	if err == nil && q.State != "running" && q.State != "idle" {
+		err = fmt.Errorf("queue %s has the state %q", name, q.State)
+	}
+	return q, err
+}
+
+// eachQueue visits the queues on the way of a message, including those that links declare.
+func (r *run) eachQueue(visit func(queueInfo) error) error {
+	var all []struct{ Name string }
+	if err := r.get("queues?columns=name", &all); err != nil {
+		return err
+	}
+	for _, listed := range all {
+		q, err := r.queueInfo(listed.Name)
+		if err == nil && q.Name != historyStream {
+			err = visit(q)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// browse returns the messages that the API shows in a queue.
+func (r *run) browse(queue string) (all []*entry, err error) {
+	for after := ""; ; {
+		var page struct {
+			Items []struct{ Payload string }
+			Next  *int64
+		}
+		path := fmt.Sprintf("leveret/queues/%%2F/%s/messages?limit=500&truncate=%d", url.PathEscape(queue), idLength)
+		if err := r.get(path+after, &page); err != nil {
+			return nil, err
+		}
+		for _, item := range page.Items {
+			all = append(all, r.identify(item.Payload, idLength))
+		}
+		if page.Next == nil {
+			return all, nil
+		}
+		after = fmt.Sprint("&after=", *page.Next)
+	}
+}
+
+// audit browses the backlog while no client runs, and compares it with the counts and the ledger.
+func (r *run) audit() {
+	var previous, stored map[string][]*entry
+	var mismatch error
+	var since time.Duration
+	r.await("audit", func() error {
+		previous, stored, mismatch = stored, map[string][]*entry{}, nil
+		err := r.eachQueue(func(q queueInfo) (err error) {
+			stored[q.Name], err = r.browse(q.Name)
+			if n := len(stored[q.Name]); q.Stored != n || q.Messages != n-q.Scheduled {
+				mismatch = fmt.Errorf("browsing shows %d messages in %+v", n, q)
+			}
+			return err
+		})
+		// Timers and links still move messages, and the requests are no snapshot.
+		if err != nil || !reflect.DeepEqual(previous, stored) {
+			since = r.now()
+			return errors.Join(err, errors.New("the queues do not come to rest"))
+		}
+		if r.now()-since < 2*time.Second { // the counts of other nodes may lag
+			return mismatch
+		}
+		return nil
+	})
+	if mismatch != nil {
+		r.violate("count", "%v", mismatch)
+	}
+	for queue, entries := range stored {
+		for _, e := range entries {
+			r.note("#%d is stored in %s", e.id, queue)
+			e.browsed = true
+			if queue == r.queue && r.has("queue") && !r.has(forwarded) && !e.got(reject) && r.settledBefore(e, since) {
+				r.violate("count", "#%d is still stored after its acknowledgement", e.id)
+			}
+		}
+	}
+	r.audited = r.now()
+}
+
+// catchUp consumes everything, and requires that the broker returns to normal.
+func (r *run) catchUp() {
+	if r.has("dead-letter") && !r.has("dead-cycle") {
+		defer r.startWorkers(1, consumeDeadLetters)()
+	}
+	r.setWorking(true)
+	r.await("stuck", r.checkEmpty)
+	r.await("alarm", func() error { return r.get("health/checks/alarms", new(any)) })
+	r.await("flow", r.probe)
+	r.await("stuck", r.checkEmpty)
+	r.await("memory", func() error {
+		// The log caches its latest writes, which include a few copies of each message.
+		if grown := liveHeap() - r.heap; grown > len(r.nodes)*(idleNodeGrowth+4*len(r.messages)*r.bodySize) {
+			return fmt.Errorf("the heap has grown by %d bytes", grown)
+		}
+		return r.eachQueue(func(q queueInfo) error {
+			if q.Type != "stream" && (q.Bytes != 0 || q.Memory > idleQueueMemory) {
+				return fmt.Errorf("an empty queue uses memory: %+v", q)
+			}
+			return nil
+		})
+	})
+	r.setWorking(false)
+}
+
+// liveHeap returns the bytes that the nodes and clients use together.
+func liveHeap() int {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int(m.HeapAlloc)
+}
+
+// checkEmpty looks twice, because a message can move to a queue that it has already visited.
+func (r *run) checkEmpty() error {
+	for range 2 {
+		time.Sleep(slack)
+		if err := r.checkExchangeEmpty(); err != nil {
+			return err
+		}
+		if err := r.eachQueue(func(q queueInfo) error {
+			if q.Type != "stream" && q.Stored > 0 {
+				return fmt.Errorf("messages remain in %+v", q)
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) checkExchangeEmpty() error {
+	if !r.has(inExchange) {
+		return nil
+	}
+	var x struct {
+		Delayed int `json:"messages_delayed"`
+	}
+	if err := r.get("exchanges/%2F/"+frontExchange, &x); err != nil || x.Delayed == 0 {
+		return err
+	}
+	return fmt.Errorf("%d messages remain in the exchange", x.Delayed)
+}
+
+// probe sends a new message along the whole route. In a stream, its delivery shows that a worker is at the end.
+func (r *run) probe() (err error) {
+	e := &entry{message: &message{id: len(r.entries)}}
+	r.locked(func() { r.entries = append(r.entries, e) })
+	r.startBurst(&round{node: e.id, messages: []*message{e.message}})()
+	time.Sleep(time.Second)
+	r.locked(func() {
+		if e.outcome != confirmed || !e.got(ack) {
+			err = fmt.Errorf("the new message #%d is %q and has %d deliveries", e.id, e.outcome, len(e.deliveries))
+		}
+	})
+	return err
+}
+
+// auditRemovals checks messages_removed, if one leader has counted all along and no message has entered twice.
+func (r *run) auditRemovals() {
+	if r.has("stream") || r.has(forwarded) || r.has("deletes") || r.disturbed(span{0, never}) {
+		return
+	}
+	q, err := r.queueInfo(r.queue)
+	if err != nil {
+		r.abort("count", "%v", err)
+	}
+	counted := map[string]int{}
+	for reason, n := range q.Removed {
+		if strings.HasPrefix(reason, droppedDeadLetter) {
+			reason = droppedDeadLetter
+		}
+		counted[reason] += n.Dropped + n.Forwarded
+	}
+	r.judgeRemovals(counted)
+}
+
+// verifyHistory requires a copy of each persistent message that a worker has finished. An alarm drops copies.
+func verifyHistory(r *run) {
+	r.await("history", func() error {
+		copies, err := r.browse(historyStream)
+		for _, e := range r.entries {
+			pending := span{e.lastSeen(), e.lastSeen() + 2*slack}
+			if err == nil && !e.transient && r.settledBefore(e, never) && r.count(alarmed, pending) == 0 &&
+				!slices.Contains(copies, e) {
+				return fmt.Errorf("#%d is not in the history", e.id)
+			}
+		}
+		return err
+	})
+}
+
+// verifyExport requires each confirmed message in the export. Retention may be faster only in a long outage.
+func verifyExport(r *run) {
+	outage := r.has("hours") && !r.has("archive-overflow") && (r.has("store-outage") || r.disturbed(span{0, never}))
+	r.await("export", func() error {
+		exported := map[*entry]bool{}
+		for _, data := range r.store.Objects("vhost=") {
+			lines, err := gzip.NewReader(bytes.NewReader(data))
+			if err != nil {
+				return err
+			}
+			for d := json.NewDecoder(lines); d.More(); {
+				var row struct{ Body string }
+				if err := d.Decode(&row); err != nil {
+					return err
+				}
+				exported[r.identify(row.Body, r.bodySize)] = true
+			}
+		}
+		for _, e := range r.entries {
+			if !exported[e] && (r.consumed(e) || !outage && e.outcome == confirmed && !r.accounted(e, overAge.reason)) {
+				return fmt.Errorf("#%d is not exported", e.id)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,108 @@
+package combination
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+var (
+	seeds    = flag.Uint64("seeds", 0, "number of seeds, from -seed or 1; by default a sample, or only -seed")
+	with     = flag.String("with", "", "features that every drawn combination has, separated by commas")
+	only     = flag.String("features", "", "run these features and those that they need, instead of drawing")
+	attempts = flag.Int("reduce", 3, "runs of each smaller combination when a failure is reduced; 0 turns that off")
+)
+
+func TestMain(m *testing.M) { testcluster.Main(m) }
+
+func TestCombinations(t *testing.T) {
+	first, count := uint64(1), testsize.Seeds(*seeds, 1000, 60)
+	if flag.Lookup("seed").Value.String() != "0" {
+		first, count = testcluster.Seed(), max(*seeds, 1)
+	}
+	c := mustComplete(t, *with+","+*only)
+	for seed := first; seed < first+count; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if *only == "" {
+				c = draw(seed, *with)
+			}
+			check(t, seed, c)
+		})
+	}
+}
+
+// onceFailed lists the cases that have found a fault. They name their features, because a seed draws other ones
+// when the table grows.
+var onceFailed = []struct {
+	name     string
+	seed     uint64
+	features string
+}{
+	{"refused by a group, and confirmed after a failover", 20, "cluster,quorum,group-length,kill,partition"},
+	{"history keeps a disk alarm", 418, "small-disk,history"},
+	{"blocked shovel uses up the delivery limit", 140, "reject-publish,remote-shovel,source-limits,hours"},
+	{"due messages dropped beside an idle worker", 273, "schedule,max-length,dead-unbound"},
+	{"delayed message dropped at a full queue", 48, "reject-publish,delayed-exchange"},
+	{"duplicate of a refused message", 45, "reject-publish,dedup-exchange"},
+	{"duplicate of a transient message", 64, "reject,transient,dead-letter,dedup-exchange,kill"},
+	{"retries are not counted", 10, "quorum,reject,retry,max-bytes,at-least-once,delete-queue"},
+	{"busy loop after the last expiry", 17, "message-ttl,expire-anywhere"},
+	{"backlog of a deduplication exchange is hidden and slow", 761, "cluster,max-bytes,reject-publish,rate,dedup-exchange"},
+}
+
+func TestOnceFailed(t *testing.T) {
+	for _, c := range onceFailed {
+		t.Run(c.name, func(t *testing.T) { check(t, c.seed, mustComplete(t, c.features)) })
+	}
+}
+
+func mustComplete(t *testing.T, names string) combination {
+	t.Helper()
+	c := complete(names)
+	if c == nil {
+		t.Fatalf("the features %q are unknown or exclude each other; see features.go", names)
+	}
+	return c
+}
+
+// check runs a combination, and reduces it if it fails.
+func check(t *testing.T, seed uint64, c combination) {
+	t.Logf("-seed=%d -features=%s", seed, c)
+	found := try(t, "run", seed, c, true)
+	if len(found) == 0 || *attempts == 0 {
+		return
+	}
+	sameKind := func(v violation) bool { return v.kind == found[0].kind }
+	c = reduce(c, func(smaller combination) bool {
+		for range *attempts {
+			if slices.ContainsFunc(try(t, "reduce", seed, smaller, false), sameKind) {
+				return true
+			}
+		}
+		return false
+	})
+	t.Errorf("%s, reduced to: -run TestCombinations -seed=%d -features=%s", found[0].kind, seed, c)
+}
+
+// try runs a combination once. With report, a violation fails the test, which saves the history and the logs.
+func try(t *testing.T, name string, seed uint64, c combination, report bool) (found []violation) {
+	t.Run(name, func(t *testing.T) {
+		testcluster.RunVirtual(t, seed, func(t *testing.T) {
+			l := newLedger(newPlan(seed, c))
+			l.note("-seed=%d -features=%s", seed, c)
+			if report {
+				defer testcluster.Keep(t, "history.txt", func() string { return strings.Join(l.history, "\n") + "\n" })
+			}
+			execute(t, l)
+			if found = l.violations; report && len(found) > 0 {
+				t.Errorf("violation 1 of %d: %s: %s", len(found), found[0].kind, found[0].text)
+			}
+		})
+	})
+	return found
+}

@@ -1,0 +1,219 @@
+package combination
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/archivetest"
+)
+
+// Operator commands. A command that reports an error may still take effect, so each records its event regardless.
+
+func purge(r *run, n *node) error {
+	end := r.begin(purging)
+	err := r.request(n, "DELETE", "queues/%2F/"+r.queue+"/contents", nil)
+	if err == nil { // otherwise it can still be on its way
+		end()
+	}
+	return err
+}
+
+func pause(r *run, n *node) error {
+	r.undoLater(r.begin(interference))
+	r.undoLater(func() { r.define("PUT", "leveret/queues/%2F/"+r.queue+"/resume", nil) })
+	return r.request(n, "PUT", "leveret/queues/%2F/"+r.queue+"/pause", nil)
+}
+
+// liftLimits removes the limits and groups from the policy for one round.
+func liftLimits(r *run, n *node) error {
+	_, policy, _ := r.divideSettings()
+	maps.DeleteFunc(policy, func(key string, _ any) bool {
+		return strings.HasPrefix(key, "max-") || strings.HasPrefix(key, "group-")
+	})
+	policy["max-length"] = 1_000_000 // a policy cannot be empty
+	r.undoLater(r.setPolicies)
+	return r.request(n, "PUT", "policies/%2F/work", policyFor(r.queue, "queues", policy))
+}
+
+// victims returns the IDs of a few recent messages, and records that they may be cancelled.
+func (r *run) victims() (ids []string) {
+	newest := r.round.messages[0].id
+	for id := newest; id >= max(0, newest-12); id -= 3 {
+		r.locked(func() { r.entries[id].cancelled = true })
+		ids = append(ids, fmt.Sprint(id))
+	}
+	return ids
+}
+
+func cancelByAPI(r *run, n *node) error {
+	for _, id := range r.victims() {
+		if err := r.request(n, "DELETE", "leveret/queues/%2F/"+r.queue+"/messages?id="+id, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func cancelByPublish(r *run, n *node) error {
+	ctx, drop := context.WithTimeout(r.t.Context(), time.Second)
+	defer drop()
+	ch, err := openChannel(ctx, n)
+	if err != nil {
+		return err
+	}
+	for _, id := range r.victims() {
+		r.note("#%s is cancelled by a publish", id)
+		err = errors.Join(err, ch.Publish("", r.queue, false, false,
+			amqp.Publishing{DeliveryMode: amqp.Persistent, Headers: amqp.Table{"x-cancel-id": id}}))
+	}
+	<-ctx.Done()
+	return err
+}
+
+func redrive(r *run, n *node) error {
+	return r.request(n, "POST", "leveret/queues/%2F/"+deadQueue+"/redrive", object{})
+}
+
+func replay(r *run, n *node) error {
+	return r.request(n, "POST", "leveret/queues/%2F/"+historyStream+"/redrive", object{"replay": true, "limit": 20})
+}
+
+func closeConnections(r *run, n *node) error { return r.cli(n, "ctl", "close_all_connections", "test") }
+
+func restartLink(r *run, n *node) error { return r.link(n) }
+
+func backUp(r *run, n *node) error {
+	return r.cli(n, "ctl", "backup", filepath.Join(r.t.TempDir(), "backup"))
+}
+
+func drain(r *run, n *node) error {
+	r.undoLater(r.begin(interference))
+	heal := r.heal
+	r.heal = func() { // undoing other commands needs the node's listeners
+		heal()
+		r.await("command", func() error { return r.cli(n, "upgrade", "revive") })
+	}
+	return r.cli(n, "upgrade", "drain")
+}
+
+func rebalance(r *run, n *node) error {
+	defer r.begin(interference)()
+	return r.cli(n, "queues", "rebalance", "all")
+}
+
+func move(r *run, n *node) error {
+	r.undoLater(r.begin(interference))
+	return r.cli(n, "queues", "move", r.queue, r.node(r.leader+1).name)
+}
+
+func replaceReplica(r *run, n *node) error {
+	defer r.begin(interference)()
+	tool, noun := "queues", "member"
+	if r.has("stream") {
+		tool, noun = "streams", "replica"
+	}
+	return errors.Join(r.cli(n, tool, "delete_"+noun, r.queue, n.name), r.cli(n, tool, "add_"+noun, r.queue, n.name))
+}
+
+func alarm(resource string) func(*run, *node) error {
+	return func(r *run, n *node) error {
+		path := "leveret/alarms/" + resource
+		r.undoLater(r.begin(alarmed))
+		r.undoLater(func() { r.await("command", func() error { return r.request(n, "DELETE", path, nil) }) })
+		return r.request(n, "PUT", path, nil)
+	}
+}
+
+func storeOutage(r *run, _ *node) error {
+	r.note("the object store is down")
+	r.store.SetFault(archivetest.Down)
+	r.undoLater(func() { r.store.SetFault(archivetest.None) })
+	return nil
+}
+
+func deleteQueue(p *plan) {
+	round := p.anyRound()
+	round.after = append(round.after, func(r *run) {
+		defer r.begin(interference)()
+		defer r.begin(deletion)()
+		r.await("command", func() error {
+			if err := r.request(r.nodes[0], "DELETE", "queues/%2F/"+r.queue, nil); !isNotFound(err) {
+				return err
+			}
+			return nil
+		})
+		r.declareWorkQueue()
+	})
+}
+
+// abandonQueue leaves the work queue unused until it expires, and then declares it again.
+func abandonQueue(p *plan) {
+	round := p.anyRound()
+	round.after = append(round.after, func(r *run) {
+		r.setWorking(false)
+		time.Sleep(r.duration("expires") + aftermath)
+	})
+	for i := range p.rounds { // a long fault can also let it expire
+		p.rounds[i].after = append(p.rounds[i].after, func(r *run) {
+			if _, err := r.queueInfo(r.queue); isNotFound(err) {
+				unused := span{r.now() - r.duration("expires"), r.now()}
+				if r.count(subscribed, unused) > 0 && !r.disturbed(unused) {
+					r.abort("expired", "the queue has expired although it was in use")
+				}
+				r.begin(deletion)()
+			}
+			r.declareWorkQueue()
+		})
+	}
+}
+
+func isNotFound(err error) bool { return err != nil && strings.Contains(err.Error(), "404 Not Found") }
+
+// Faults.
+
+func restart(r *run, n *node) (heal func()) {
+	r.undoLater(r.begin(nodeDown))
+	n.Stop()
+	return n.Start
+}
+
+func kill(r *run, n *node) (heal func()) {
+	r.undoLater(r.begin(nodeDown))
+	n.Kill()
+	return n.Start
+}
+
+func killAll(r *run, _ *node) (heal func()) {
+	for _, n := range r.nodes {
+		kill(r, n)
+	}
+	return func() { start(r.nodes...) }
+}
+
+func partition(_ *run, n *node) (heal func()) {
+	n.Partition()
+	return n.Heal
+}
+
+func freeze(_ *run, n *node) (heal func()) {
+	n.Freeze()
+	return func() {
+		n.Thaw()
+		time.Sleep(time.Second) // the commands that it has received must precede their undoing
+	}
+}
+
+func slowDisk(_ *run, n *node) (heal func()) { return n.DelaySyncs(n.Process(), 700*time.Millisecond) }
+
+func fillDisk(r *run, n *node) (heal func()) {
+	r.undoLater(r.begin(alarmed))
+	n.FillDisk()
+	return n.FreeDisk
+}
