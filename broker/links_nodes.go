@@ -65,6 +65,28 @@ func (b *Broker) storeLinkNode(id uint64, r LinkNodeRecord) []meta.Change {
 
 func linkNodeName(id uint64) string { return linkNodePrefix + strconv.FormatUint(id, 10) }
 
+// StaticPosition returns the stream position of one of this node's static shovels.
+func (s LinkStore) StaticPosition(key string) (position StreamPosition) {
+	name := s.staticPositionName(key)
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	if p := s.b.meta.GlobalParameters[name]; p != nil {
+		_ = json.Unmarshal(p.Value, &position) // an unreadable position matches no source
+	}
+	return position
+}
+
+// SaveStaticPosition stores the result of StaticPosition.
+func (s LinkStore) SaveStaticPosition(ctx context.Context, key string, position StreamPosition) error {
+	p := &meta.GlobalParameter{Name: s.staticPositionName(key), Value: mustJSON(position)}
+	return s.b.administer(ctx, func() ([]meta.Change, error) { return s.b.meta.PutGlobalParameter(p), nil })
+}
+
+// staticPositionName starts with linkNodePrefix, so that earlier builds hide the parameter too.
+func (s LinkStore) staticPositionName(key string) string {
+	return linkNodeName(s.b.NodeID()) + "_" + key
+}
+
 // linkNodeRecord returns the record of a node. mu must be held.
 func (b *Broker) linkNodeRecord(id uint64) (r LinkNodeRecord) {
 	if p := b.meta.GlobalParameters[linkNodeName(id)]; p != nil {

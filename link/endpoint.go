@@ -188,8 +188,7 @@ func (e *endpoint) ensure(ctx context.Context, passive, declare wire.Method) err
 }
 
 // retireQueue stops the flow into the internal queue of a removed link, by the methods in unbind, unless another link
-// consumes from that queue. It then deletes the queue if it is empty, or if discard is set. RabbitMQ supports neither
-// if-unused nor if-empty for quorum queues.
+// consumes from that queue. It then deletes the queue if it is empty, or if discard is set.
 func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, discard bool, unbind ...wire.Method) error {
 	q, err := e.inspectQueue(ctx, name)
 	missing := hasCode(err, message.NotFound)
@@ -202,12 +201,28 @@ func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, disc
 	if q, err = e.inspectQueue(ctx, name); err != nil {
 		return err
 	}
-	// The source may still be requeueing the link's last messages.
-	if n := max(int64(q.MessageCount), int64(r.requeued)); n > 0 && !discard {
-		r.logger.Warn("the internal queue of a removed link stays, because it has messages that were not forwarded; "+
-			"move them with a shovel from that queue, or delete it on the source broker",
-			"source", e.uri.String(), "queue", broker.EscapeForLog(name), "messages", n)
-		return nil
+	n := max(int64(q.MessageCount), int64(r.requeued)) // the source may still be requeueing the link's last messages
+	if n == 0 || discard {
+		// Unlike the count, if-empty sees the messages that are scheduled or wait for a retry.
+		if err = r.deleteQueue(ctx, e, name, !discard); !isRefusalOf(err, "not empty") {
+			return err
+		}
 	}
+	r.logger.Warn("the internal queue of a removed link stays, because it has messages that were not forwarded; "+
+		"move them with a shovel from that queue, or delete it on the source broker",
+		"source", e.uri.String(), "queue", broker.EscapeForLog(name), "ready_messages", n)
+	return nil
+}
+
+// deleteQueue ignores ifEmpty for a quorum queue, which refuses it by closing the connection.
+func (r *runner) deleteQueue(ctx context.Context, e *endpoint, name string, ifEmpty bool) error {
+	err := e.run(ctx, &wire.QueueDelete{Queue: name, IfEmpty: ifEmpty})
+	if !hasCode(err, message.NotImplemented) {
+		return err
+	}
+	if e, err = r.connectTo(ctx, target{forceLocal: e.local}, e.uri); err != nil {
+		return err
+	}
+	defer e.close()
 	return e.run(ctx, &wire.QueueDelete{Queue: name})
 }

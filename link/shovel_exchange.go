@@ -79,7 +79,25 @@ func (j *shovelJob) declareExchangeQueue(ctx context.Context, e *endpoint) error
 	}
 	j.queue.Bindings = [][2]string{current}
 	j.saveQueue(ctx)
+	j.removeExpiry(ctx, e)
 	return nil
+}
+
+// removeExpiry removes an x-expires that an earlier build or definition has given the queue. AMQP cannot do that on
+// another broker. Like saveQueue, it ignores errors.
+func (j *shovelJob) removeExpiry(ctx context.Context, e *endpoint) {
+	t, local := e.transport.(*localTransport)
+	if _, wanted := j.source.queueArgs.Get("x-expires"); wanted || !local || !j.r.m.broker.Protocol7.IsOpen() {
+		return
+	}
+	var q broker.QueueState
+	t.session.ViewTopology(func(v broker.TopologyView) { q, _ = v.Queue(j.queue.Name) })
+	if q.Expires == 0 || t.session.CheckQueueAccess(q.Name, broker.Configure) != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	_ = t.session.EditTopology(ctx, func(edit *broker.TopologyEdit) error { return edit.SetExpires(q.Name, 0) })
 }
 
 // prepareExchangeQueue returns the queue to consume from. If the user may not declare the shovel's named queue, it
@@ -118,6 +136,7 @@ func (j *shovelJob) keepBound(ctx context.Context, source *endpoint, queue strin
 			return inStep(atSource, err)
 		}
 		j.saveQueue(ctx)
+		j.removeExpiry(ctx, source)
 	}
 	return nil
 }

@@ -91,10 +91,22 @@ func (s *streamReader) forgetIfDeleted(ctx context.Context, err error) {
 	}
 }
 
+// isRelative reports whether the configured offset refers to the end of the stream.
+func (s *streamReader) isRelative() bool {
+	return s.configured == nil || s.configured == "next" || s.configured == "last"
+}
+
+func (s *streamReader) stored() broker.StreamPosition {
+	if s.r.def.Kind == StaticShovel {
+		return s.r.m.store.StaticPosition(digest(s.r.def.Name))
+	}
+	return s.r.m.store.Record(s.r.def.parameter).Position
+}
+
 // start returns where the next connection starts reading, or nil. It adopts the position that an earlier owner has
 // stored, unless this one has started reading.
 func (s *streamReader) start() any {
-	stored := s.r.m.store.Record(s.r.def.parameter).Position
+	stored := s.stored()
 	from := s.update(func(p *broker.StreamPosition) {
 		if s.movedAt = 0; p.Started == 0 && stored.Source == p.Source {
 			*p = stored
@@ -104,7 +116,7 @@ func (s *streamReader) start() any {
 	case from.Started == 0, from.NoStream:
 	case from.Next >= 0:
 		s.offset = from.Next
-	case s.offset == nil, s.offset == "next", s.offset == "last": // these would skip what was published in the meantime
+	case s.isRelative(): // that would skip what was published in the meantime
 		s.offset = message.Timestamp(from.Started)
 	}
 	return s.offset
@@ -132,9 +144,12 @@ func (s *streamReader) save(ctx context.Context) {
 			p.Checked = min(s.movedAt+1, time.Now().Unix())
 		}
 	})
-	store, d := s.r.m.store, s.r.def
-	if d.Kind == DynamicShovel && p.Started != 0 && p != store.Record(d.parameter).Position {
+	switch store, d := s.r.m.store, s.r.def; {
+	case p.Started == 0, p == s.stored():
+	case d.Kind == DynamicShovel:
 		_ = store.UpdateRecord(ctx, d.parameter.ParameterName, func(r *broker.LinkRecord) { r.Position = p })
+	case s.isRelative(): // any other static shovel replays its stream at each start, as in RabbitMQ
+		_ = store.SaveStaticPosition(ctx, digest(d.Name), p)
 	}
 }
 
@@ -258,6 +273,7 @@ func (s *streamReader) track(p *pump) {
 	s.update(func(position *broker.StreamPosition) {
 		if position.Started == 0 { // other AMQP 1.0 brokers must not get a filter that they do not know
 			position.Started, position.NoStream = time.Now().Unix(), isAMQP10 && !p.rereads
+			p.startsAtEnd = !position.NoStream
 		}
 	})
 	set := func(it *item, plus int64) {
@@ -268,7 +284,9 @@ func (s *streamReader) track(p *pump) {
 		}
 	}
 	rewrite, first := p.rewrite, true
+	var newest item
 	p.rewrite = func(it *item) bool {
+		newest.received, newest.nextOffset = it.received, it.nextOffset
 		if s.configured == "first" {
 			s.countSkipped(it.offset())
 		}
@@ -276,7 +294,12 @@ func (s *streamReader) track(p *pump) {
 		case !first:
 		case it.offset() >= 0 && !s.refused:
 			set(it, 0)
-			p.acknowledged = func(it *item) { set(it, 1) }
+			p.acknowledged = func(it *item) {
+				if it == &p.items[len(p.items)-1] { // any later item has overtaken it
+					it = &newest
+				}
+				set(it, 1)
+			}
 		default:
 			s.update(func(p *broker.StreamPosition) { p.NoStream, p.Next = true, -1 })
 		}

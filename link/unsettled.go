@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"slices"
@@ -101,6 +102,7 @@ func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 	}
 	p.items, p.r.unsettled.items = p.r.unsettled.items, nil
 	var checked time.Time
+	var destNext uint64
 	for stopping, sourceEmpty := ctx.Done(), false; ; {
 		if _, err := p.receive(); err != nil { // there is no consumer, so it only notices a lost connection
 			return err
@@ -114,8 +116,8 @@ func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 		p.r.status.setPending(len(p.items))
 		poll := sourceCheckInterval
 		if len(p.items) == 0 {
-			reason := p.knownRefusal()
-			if reason == "" || sourceEmpty || ctx.Err() != nil {
+			reason := p.knownRefusal(&destNext)
+			if reason == "" || sourceEmpty || p.startsAtEnd || ctx.Err() != nil {
 				return ctx.Err()
 			}
 			if poll = maxPoll; !checked.IsZero() {
@@ -138,7 +140,10 @@ func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 
 // knownRefusal returns why the destination would not take a message, or "". Another broker reveals that only in
 // response to a publish.
-func (p *pump) knownRefusal() string {
+//
+// A full queue that has taken a message since the last call refuses nothing, or other publishers could keep the link
+// waiting forever. next holds its next sequence number between calls, and is 0 at first.
+func (p *pump) knownRefusal(next *uint64) string {
 	if p.dest == nil || !p.dest.local {
 		return ""
 	}
@@ -146,7 +151,8 @@ func (p *pump) knownRefusal() string {
 		return "the destination blocks publishers: " + alarm
 	}
 	if q := p.localDest(); q != nil && p.confirms {
-		if d := q.QuickDiagnostics(); d.Full && d.Limit.Overflow != queue.DropHead {
+		d := q.QuickDiagnostics()
+		if *next = cmp.Or(*next, d.Next); d.Full && d.Limit.Overflow != queue.DropHead && d.Next == *next {
 			return "the destination queue is full"
 		}
 	}

@@ -300,3 +300,116 @@ func TestFullGroupDoesNotStopOtherGroups(t *testing.T) {
 		test(t, n, func(keys string) { n.shovel("amqp://", n.uri(), aToB+keys+`,"dest-group-by":"type"`) })
 	})
 }
+
+func TestNewStreamShovelSkipsNothingWhileItsDestinationIsFull(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", streamType)
+		n.declare("b", capacity(1))
+		n.send("", "a", numbered(0, 1)...)
+		n.send("", "b", numbered(0, 1)...)
+		set("")
+		time.Sleep(2 * time.Second)
+		n.send("", "a", numbered(1, 3)...)
+		n.expectOnly("b", 0, 3)
+	})
+}
+
+func TestLinkCompetesForABusyDestination(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		n := start(t)
+		n.declare("a", nil)
+		n.declare("b", capacity(2))
+		n.send("", "a", numbered(0, 1)...)
+		n.send("", "b", numbered(0, 2)...)
+		for i := range 5 {
+			for must(n.ch.PublishWithDeferredConfirm("", "b", false, false, amqp.Publishing{})).Wait() {
+			}
+			if i == 0 {
+				n.shovel(n.uri(), "amqp://", aToB+`,"src-consumer-args":{"x-priority":1}`)
+				n.await("blocked", "")
+			}
+			n.receive("b")
+			time.Sleep(time.Second)
+		}
+		if s := n.links()[0]; s.Forwarded != 1 {
+			t.Errorf("the shovel has not used the free space: %+v", s)
+		}
+	})
+}
+
+func TestStreamPositionPassesOvertakers(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", streamType)
+		n.declare("b", amqp.Table{"x-group-by": "type", "x-group-max-length": 1})
+		set(`,"src-prefetch-count":4`)
+		n.await("running", "")
+		ms := numbered(0, 20)
+		for i := range ms {
+			ms[i].Type = fmt.Sprint(max(i, 1))
+		}
+		n.send("", "a", ms...)
+		n.awaitReady("b", 19)
+		must(n.ch.QueuePurge("b", false))
+		n.expect("b", 1, 2)
+		n.pauseShovels(func() {})
+		n.expectOnly("b", 0, 0)
+	})
+}
+
+func TestRemovedShovelLeavesScheduledMessages(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		const keys = `"src-exchange":"amq.fanout","dest-queue":"b","src-queue-args":`
+		n.shovel(uri, "amqp://", keys+`{"x-queue-type":"quorum"}`) // it refuses if-empty
+		n.await("running", "")
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.eventually("the cleanup", func() bool { return n.names("queues", "x-internal-purpose") == nil })
+
+		n.shovel(uri, "amqp://", keys+`{"x-schedule-header":"eta"}`)
+		n.await("running", "")
+		queue := n.names("queues", "x-internal-purpose")[0]
+		n.send("amq.fanout", "", amqp.Publishing{Headers: amqp.Table{"eta": time.Now().UnixMilli() + 3000}})
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.awaitReady(queue, 1)
+	})
+}
+
+func TestInternalQueueExpiresOnlyIfTheShovelSaysSo(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		const keys = `"src-exchange":"amq.fanout","dest-queue":"b"`
+		n := start(t)
+		n.shovel("amqp://", "amqp://", keys+`,"src-queue-args":{"x-expires":5000}`)
+		if n.await("running", ""); n.names("queues", "x-expires") == nil {
+			t.Fatal("the queue has lost its configured expiry")
+		}
+		n.shovel("amqp://", "amqp://", keys)
+		time.Sleep(time.Second)
+		n.pauseShovels(func() {
+			n.send("amq.fanout", "", numbered(0, 1)...)
+			time.Sleep(10 * time.Second)
+		})
+		n.expect("b", 0, 1)
+	})
+}
+
+func TestStaticShovelResumesItsStream(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		from, dir := start(t), t.TempDir()
+		from.declare("a", streamType)
+		from.declare("b", nil)
+		configure := func(o *server.Options) {
+			o.DataDir, o.Links.StaticShovels = dir, []server.StaticShovel{{Name: "s",
+				Definition: fmt.Appendf(nil, `{"src-uri":%q,"dest-uri":%[1]q,%s}`, from.uri(), aToB)}}
+		}
+		n := start(t, configure)
+		n.await("running", "")
+		for i := range 2 {
+			n.stop()
+			from.send("", "a", numbered(i, i+1)...)
+			n = start(t, configure)
+			from.expectOnly("b", i, i+1)
+		}
+		if visible := n.names("global-parameters", "link"); visible != nil {
+			t.Errorf("%q is not hidden", visible)
+		}
+	})
+}
