@@ -285,7 +285,8 @@ func tracePolicyChanges(t *testing.T, seed uint64, restarts bool) (trace []strin
 // relocateAll moves every live record, as the cleaner does.
 func (f *fixture) relocateAll() {
 	for _, pos := range slices.Sorted(maps.Keys(f.log.records)) {
-		Relocate([]*Queue{f.q}, pos, f.log.records[pos].refs, func(live []uint64) uint64 { return f.log.move(pos, live) })
+		refs := f.log.records[pos].refs
+		Relocate([]*Queue{f.q}, pos, refs, func(live []uint64) uint64 { return f.log.move(pos, live) })
 	}
 }
 
