@@ -472,7 +472,8 @@ func TestQuiescedGroupKeepsLeaderAndFailsOver(t *testing.T) {
 func TestEmptyEntriesWaitForThePass(t *testing.T) {
 	for name, commit := range map[string]func(*leadership){
 		"batch without effect": func(l *leadership) {
-			(&peerClients{lead: l, node: 9, incarnation: 1}).StoreBatch(1, queue.NewBatch(), false, func([]uint32, bool) {})
+			(&peerClients{lead: l, node: 9, incarnation: 1}).StoreBatch(1, queue.NewBatch(), false,
+				func([]uint32, bool) {})
 		},
 		"first consumer": func(l *leadership) { l.setUsed(true) },
 		"policy change": func(l *leadership) {

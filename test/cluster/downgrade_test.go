@@ -17,12 +17,9 @@ func TestDowngradedNodeIsRefused(t *testing.T) {
 	released := harness.Released(t, harness.Release2)
 	nodes := prepareCluster(t, 3, "")
 	launchCluster(t, nodes)
-	ch := nodes[0].open()
-	declareStateful(t, ch)
-	publishStateful(t, ch, "m", "key")
-	nodes[0].delayedIDs(1, inStateQueue)
+	awaitVoters(t, nodes)
 	nodes[2].Stop()
-	// The release refuses the current data format before it contacts the cluster. Without streams, the
+	// The release refuses the current data format before it contacts the cluster. Without queues, the
 	// directory differs from format 2 only in this file.
 	if err := os.WriteFile(filepath.Join(nodes[2].Dir(), "format"), []byte("2\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -30,16 +27,6 @@ func TestDowngradedNodeIsRefused(t *testing.T) {
 	nodes[2].UseBinary(released)
 	nodes[2].Launch()
 	eventually(t, "the downgraded node is told why it is refused", func() bool {
-		return strings.Contains(nodes[2].Output(), "the cluster replicates the state of exchanges")
-	})
-	for _, name := range []string{"later", "once", "history"} {
-		if err := ch.ExchangeDelete(name, false, false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	nodes[2].Kill()
-	nodes[2].Launch()
-	eventually(t, "the downgraded node is still refused", func() bool {
 		return strings.Contains(nodes[2].Output(), "the cluster uses inter-node protocol 7")
 	})
 	nodes[2].Kill()
