@@ -90,7 +90,10 @@ func (b *Broker) Relocate(pos uint64, refs []uint64, move func(live []uint64) ui
 // FinishRestore is called once the whole log is replayed, and lets the queues start delivering.
 // clean is true if the previous shutdown was clean.
 func (b *Broker) FinishRestore(clean bool) {
-	b.mu.RLock() // copy the maps, because the first queues may expire while others are restored
+	// No dead letter may reach a queue before its FinishRestore, because all its messages count as ready until then.
+	b.scheduler.tasks.setPaused(true)
+	defer b.scheduler.tasks.setPaused(false)
+	b.mu.RLock() // copy the maps, because no queue may be locked under mu
 	queues, exchanges := slices.Collect(maps.Values(b.queuesByID)), slices.Collect(maps.Values(b.exchangesByID))
 	b.mu.RUnlock()
 	for _, q := range queues {

@@ -120,12 +120,13 @@ func (h *scheduler) close() (started bool) {
 // once.
 type worklist struct {
 	mu     sync.Mutex // guards the following fields
-	cond   *sync.Cond // signalled when a queue is added or the list is closed
+	cond   *sync.Cond // signalled when a queue is added or the list is resumed or closed
 	list   []*queue.Queue
 	listed map[*queue.Queue]bool
 	busy   int       // work items in progress
 	done   uint64    // work items completed
 	idle   sync.Cond // broadcast when done changes
+	paused bool      // run starts no work
 	closed bool
 }
 
@@ -150,7 +151,7 @@ func (w *worklist) run(work func(*queue.Queue)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for {
-		for len(w.list) == 0 {
+		for len(w.list) == 0 || w.paused {
 			if w.closed {
 				return
 			}
@@ -167,6 +168,13 @@ func (w *worklist) run(work func(*queue.Queue)) {
 		w.done++
 		w.idle.Broadcast()
 	}
+}
+
+func (w *worklist) setPaused(paused bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.paused = paused
+	w.cond.Broadcast()
 }
 
 // hold registers work that continues outside the list. waitIdle waits for it until release is

@@ -3,6 +3,7 @@ package broker
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -135,4 +136,37 @@ func TestWorklist(t *testing.T) {
 			}
 		})
 	}
+}
+
+// hookedClock calls a function whenever it is read.
+type hookedClock struct {
+	queue.Clock
+	call func()
+}
+
+func (h *hookedClock) Now() time.Time { h.call(); return h.Clock.Now() }
+
+func TestDeadLettersWaitUntilAllQueuesAreRestored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newNode(t).client("guest", "/")
+		declareQueue(t, c.Session, "dead")
+		if err := c.declare(QueueDeclare{Queue: "q", Arguments: evidence("x-max-length", int32(0),
+			"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")}); err != nil {
+			t.Fatal(err)
+		}
+		hook, during := &hookedClock{c.b.opt.Clock, func() {}}, -1
+		slow := expiringQueues(hook, &expiryRecorder{}, "slow")[0]
+		hook.call = func() {
+			c.publish("", "q", "m", nil)
+			synctest.Wait()
+			during = readyCount(t, c.Session, "dead")
+		}
+		c.b.queuesByID[1<<20] = slow
+		c.b.FinishRestore(true)
+		synctest.Wait()
+		delete(c.b.queuesByID, 1<<20)
+		if after := readyCount(t, c.Session, "dead"); during != 0 || after != 1 {
+			t.Errorf("%d dead letters during the restore and %d after it, want 0 and 1", during, after)
+		}
+	})
 }
