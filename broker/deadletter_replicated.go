@@ -129,6 +129,13 @@ type taggedTarget struct {
 	tag uint32
 }
 
+// copyOf returns the target's own copy of m. A client's message, which a deduplication exchange forwards, becomes the
+// broker's unless the target must check its key. Otherwise reject-publish-dlx would dead-letter each retry.
+func (t taggedTarget) copyOf(m queue.Message) queue.Message {
+	m.Tag, m.Republished = t.tag, m.Republished || !t.Settings().Dedup.Enabled
+	return m
+}
+
 // add routes a dead letter and adds it to the batch.
 func (db *deadLetterBatch) add(task *queue.Task) {
 	m, targets := db.leader.b.buildDeadLetter(&db.router, db.q, task) // may set task.AtLeastOnce
@@ -153,7 +160,7 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 	if m.Tag = db.lastTag; !task.AtLeastOnce {
 		m.Tag |= atMostOnceTag
 	} else if len(l.targets) > 0 {
-		m.Tag = l.targets[0].tag
+		*m = l.targets[0].copyOf(copied)
 	}
 	separate := slices.Clone(l.targets[together:])
 	l.routed = db.router.send(db.batch, m, targets[:together]) || len(task.AcceptedBy) > 0
@@ -161,10 +168,10 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 		l.targets = append(l.targets, taggedTarget{backing, 0})
 	}
 	for _, a := range separate {
-		if copied.Tag = a.tag; copied.Shared != nil {
+		if copied.Shared != nil {
 			copied.Shared.Retain()
 		}
-		db.batch.Publish(copied, []*queue.Queue{a.Queue})
+		db.batch.Publish(a.copyOf(copied), []*queue.Queue{a.Queue})
 	}
 	if !l.routed && !task.AtLeastOnce {
 		db.leader.b.droppedDeadLetters.Add(1)

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -125,9 +124,5 @@ func (b *Broker) routeForwarded(rt *router, key stateKey, task *queue.Task) (*qu
 	}
 	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
 	task.AtLeastOnce = len(targets) > 0
-	// A queue with reject-publish-dlx would dead-letter each retry of a client's message.
-	m.Republished = m.Republished || !slices.ContainsFunc(targets, func(q *queue.Queue) bool {
-		return q.Settings().Dedup.Enabled
-	})
 	return &m, targets
 }

@@ -303,6 +303,20 @@ func TestReplicatedDeduplicationVisitsEachExchangeOnce(t *testing.T) {
 	s.expect("front", "m")
 }
 
+func TestUniqueMessageOverflowsOnce(t *testing.T) {
+	s := newReplicaRig(t)
+	s.declareStateful(exchange.Deduplication, evidence("x-cache-size", int32(1)))
+	s.declareBound("unique", "x-message-deduplication", true)
+	s.declareBound("spills", "x-max-length", int32(0), "x-overflow", "reject-publish-dlx",
+		"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")
+	s.must(s.c.declare(QueueDeclare{Queue: "dead"}))
+	s.elect()
+	s.publishKeyed("a1 b1 a2")
+	s.expect("unique", "a1 b1")
+	s.advanceTime(time.Minute)
+	s.expect("dead", "a1 b1 a2")
+}
+
 func TestLocalDeduplicationKeysMigrate(t *testing.T) {
 	s, upgrade := newUpgradingRig(t)
 	s.declareStateful(exchange.Deduplication, evidence("x-cache-size", int32(10)), "q")
