@@ -66,8 +66,8 @@ type state struct {
 	consumerCount  int              // attached consumers, excluding getters
 	exclusive      bool             // the only consumer is exclusive
 	awaitingClaims bool             // consumers may still reclaim deliveries; see holdUnclaimed
-	fellDue        bool             // due messages are still being dispatched; see trimToLimit
 	activeChanged  bool             // becomes effects.ActiveChanged at the end of the command
+	fellDue        int32            // due messages that are still being dispatched; see trimToLimit
 
 	messageCounts
 	timers
@@ -396,7 +396,8 @@ func (s *state) markSent(c *command, fx *effects) {
 	}
 	s.refreshConsumer(cs)
 	s.dispatch(c.Now, fx)
-	if s.fellDue {
+	if s.fellDue > 0 {
+		s.fellDue = max(s.fellDue-int32(c.To), 0)
 		s.trimToLimit(c.Now, fx)
 	}
 }

@@ -67,16 +67,16 @@ func (s *state) refuseIfFull(c *command, fx *effects) bool {
 func (s *state) trimToLimit(now int64, fx *effects) {
 	l := s.config.Limit
 	if l == nil || l.Overflow != DropHead || !l.exceeded(s.ready, s.readyBytes) {
-		s.fellDue = false
+		s.fellDue = 0
 		return
 	}
 	room := 0
-	if s.fellDue {
+	if s.fellDue > 0 {
 		if s.dispatch(now, fx); fx.More || s.awaitingClaims || slices.ContainsFunc(s.consumers, isSending) {
 			return
 		}
-		room = s.prefetchBehindFullSinks()
-		s.fellDue = room > 0
+		room = min(s.roomBehindFullSinks(), int(s.fellDue), s.ready)
+		s.fellDue = int32(room)
 	}
 	for s.ready > room && s.exceedsLimitWithout(room) {
 		if len(fx.Removed)+len(fx.DeadLetters) >= maxExpireStep {
@@ -104,11 +104,20 @@ func (s *state) exceedsLimitWithout(taken int) bool {
 	return s.config.Limit.exceeded(n, bytes)
 }
 
-// prefetchBehindFullSinks returns how many more messages consumers will take when their sockets have drained. An
-// unlimited prefetch does not count, because a stalled consumer would then suspend the limit.
-func (s *state) prefetchBehindFullSinks() (n int) {
+// maxRoom is the largest prefetch. It also bounds the room of other consumers, because a stalled one would otherwise
+// suspend the length limit.
+const maxRoom = 1<<16 - 1
+
+// roomBehindFullSinks returns how many more messages consumers will take when their sockets have drained.
+func (s *state) roomBehindFullSinks() (n int) {
 	for _, cs := range s.consumers {
-		if cs != nil && !cs.open && cs.last > cs.sent && !cs.noAck {
+		switch {
+		case cs == nil || cs.open || cs.last == cs.sent:
+		case cs.hasCredit:
+			n += int(min(cs.remainingCredit(), maxRoom))
+		case cs.noAck || cs.prefetch == 0:
+			n += maxRoom
+		default:
 			n += max(int(cs.prefetch)-cs.outstanding, 0)
 		}
 	}

@@ -127,6 +127,42 @@ func TestDropHeadKeepsDueMessagesForFullSocket(t *testing.T) {
 	equal(t, removals(f.q), "[maxlen 10/0]")
 }
 
+func TestDropHeadKeepsDueMessagesWithoutPrefetch(t *testing.T) {
+	const n = 3 * maxUnsent
+	for name, o := range map[string]ConsumerOptions{"unlimited": {}, "no-ack": {NoAck: true}, "credit": {Credit: true}} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, false, table("x-max-length", 20, "x-schedule-header", "eta"))
+			c, sink := f.consume(o)
+			if sink.capacity = 5; o.Credit {
+				c.Grant(2*n, false, nil)
+			}
+			for range n {
+				f.send("m", "eta", f.in(time.Second))
+			}
+			f.sched.advance(2 * time.Second)
+			sink.capacity = 500
+			c.Resume()
+			equal(t, removals(f.q), "[]")
+			for range 30 { // the limit still applies to publishers
+				f.send("m")
+			}
+			sink.capacity = -1
+			c.Resume()
+			equal(t, []any{len(sink.got), removals(f.q)}, []any{n + 20, "[maxlen 10/0]"})
+		})
+	}
+}
+
+func TestFirstAtLeastOnceAttemptKeepsQueue(t *testing.T) {
+	f := newFixture(t, true, table(atLeastOnceArgs("x-message-ttl", 1000, "x-expires", 1000)...))
+	f.publish("m")
+	f.sched.advance(time.Second)
+	equal(t, []any{f.q.tasks.expired, f.q.CheckDelete(false, true) != nil}, "[false true]")
+	f.publishDeadLetters(f.queue(2, true, nil))
+	f.sched.advance(time.Second)
+	equal(t, f.q.tasks.expired, true)
+}
+
 func TestWaitingMessageIsAMessage(t *testing.T) {
 	for state, settle := range map[string]func(*Batch, *Consumer, uint64, uint64){
 		StateDelayed: (*Batch).Reject, StateDeadLetter: (*Batch).Discard,

@@ -5,11 +5,20 @@ import "cmp"
 // maxPurgeStep limits the number of entries that one doPurge, doDrop or doCut command examines.
 const maxPurgeStep = 4096
 
-// waiting returns the number of messages that are delayed, or whose dead letters wait for a target.
-func (s *state) waiting() int { return s.delayed + len(s.deadLetters.reasons) }
+// waiting returns the number of messages that are delayed, or whose dead letters wait for a target. With
+// at-least-once, that includes first attempts, which the deletion of the queue would lose too.
+func (s *state) waiting() int {
+	switch {
+	case !s.config.AtLeastOnce:
+		return s.delayed + len(s.deadLetters.reasons)
+	case s.work != nil:
+		return s.delayed + s.leaving - s.work.retained
+	}
+	return s.delayed + s.leaving
+}
 
-// isWaiting reports whether waiting counts message seq. A dead letter on its first attempt has left the queue as far as
-// clients can tell, so a purge that follows a rejection does not take it back.
+// isWaiting reports whether message seq is delayed, or a dead letter that has failed. On its first attempt, a dead
+// letter has left the queue as far as clients can tell, so a purge that follows a rejection does not take it back.
 func (s *state) isWaiting(seq uint64, e *entry) bool {
 	return e.meta&statusMask == statusLeaving && (e.meta&metaDelayed != 0 || s.deadLetters.reasons[seq] != 0)
 }
@@ -196,6 +205,6 @@ func (s *state) unreserve(seq uint64, fx *effects) {
 		s.deadLetterOrDrop(seq, e, reasonExpired, fx)
 	} else {
 		s.makeReady(seq, e, causeUnsent)
-		s.fellDue = true
+		s.fellDue++
 	}
 }

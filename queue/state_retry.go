@@ -124,7 +124,9 @@ func (s *state) delayUntil(seq uint64, e *entry, at int64) {
 func (s *state) restoreDelay(seq uint64, e *entry) bool {
 	st := s.redeliveries[seq]
 	if st.placement != placeDelayed || st.at <= s.now {
-		s.fellDue = s.fellDue || st.placement == placeDelayed
+		if st.placement == placeDelayed {
+			s.fellDue++
+		}
 		return false
 	}
 	s.uncount(statusReady, e)
@@ -173,7 +175,7 @@ func (s *state) resumeDelayed(fx *effects) {
 			continue
 		}
 		s.makeReady(seq, e, causeConsumerLost)
-		s.fellDue = true
+		s.fellDue++
 		if s.isOutOfOrder(seq, e) {
 			s.noteRequeue(seq, e, fx)
 		}

@@ -94,7 +94,7 @@ func (s *state) releaseMessage(seq uint64, wallTime int64, fx *effects) {
 		return
 	}
 	s.makeReady(seq, e, causeUnsent)
-	s.fellDue = true
+	s.fellDue++
 	if lastChance {
 		if s.assignIfNext(seq, fx); s.isReady(seq) {
 			s.takeAnywhere(e)
@@ -114,7 +114,9 @@ func (s *state) recoverSchedule() {
 		at, wasDelivered := sc.Get(seq), e.meta&metaDelivered != 0
 		if at <= s.now+s.work.wallOffset && at&expiresFirst == 0 || wasDelivered || s.deadLetters.reasons[seq] != 0 {
 			s.unschedule(seq, e)
-			s.fellDue = s.fellDue || at != 0
+			if at != 0 {
+				s.fellDue++
+			}
 			continue
 		}
 		s.uncount(statusReady, e)
