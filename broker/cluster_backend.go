@@ -163,9 +163,6 @@ func (pb PeerBackend) whenReplicated(q *queue.Queue, pos uint64, then func(ok bo
 func (b *Broker) awaitRoutes(lastAborted uint64, targets []*queue.Queue) bool {
 	c := b.commits
 	ticket := c.dependencyTicketSince(lastAborted, targets)
-	if ticket == failedTicket { // the caller tries again, and the doubt may last
-		sleep(b.opt.Clock, retryInterval, b.closing)
-	}
 	if ticket == 0 {
 		return true
 	}

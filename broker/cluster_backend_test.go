@@ -252,12 +252,14 @@ func TestSecondAutoDeleteWaitsForTheFirst(t *testing.T) {
 func TestNoConfirmWhileADeletionMayCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollbackRig(t)
-		log := &lockedOutLog{fakeMetadataLog: r.metaLog}
-		r.commits.deletions.log = log
-		r.metaLog.startUndecided(errors.New("outcome unknown"), func() error {
-			r.c.DeleteQueue(&QueueDelete{Queue: "spare", IfEmpty: true}, func(int, error) {})
-			return nil
-		})()
+		log := r.doubtSpare()
+		p := r.c.NewPublisher(1, discardReturns{})
+		defer p.Close()
+		p.SelectTx()
+		r.must(publishTo(p, "", "spare"))
+		if wait(func(reply func(error)) { p.Commit(func(*queue.Batch) {}, reply) }) == nil {
+			t.Error("a transaction commits a message that the deletion has not seen")
+		}
 		if acked(t, r.c, "", "spare") {
 			t.Error("the queue confirms a message that the deletion has not seen")
 		}
@@ -267,6 +269,40 @@ func TestNoConfirmWhileADeletionMayCommit(t *testing.T) {
 			t.Error("the queue confirms nothing after the deletion has failed")
 		}
 	})
+}
+
+// A dead letter waits while the deletion of its target may commit, and delays no other queue.
+func TestDeadLetterWaitsWhileADeletionMayCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		r.must(r.declareTarget())
+		for name, exchange := range map[string]string{"waits": "amq.fanout", "flows": "x"} {
+			r.must(r.c.declare(QueueDeclare{Queue: name, Durable: true,
+				Arguments: evidence("x-max-length", int32(0), "x-dead-letter-exchange", exchange)}))
+		}
+		log := r.doubtSpare()
+		r.c.publish("", "waits", "m", nil)
+		r.c.publish("", "flows", "m", nil)
+		advanceTime(time.Minute)
+		spare, target := readyCount(t, r.c.Session, "spare"), readyCount(t, r.c.Session, "target")
+		if spare != 0 || target != 1 {
+			t.Errorf("the queue in doubt has %d messages, and the other target %d; want 0 and 1", spare, target)
+		}
+		log.admitted.Store(true)
+		advanceTime(5 * time.Minute)
+		r.expect("spare", "m")
+	})
+}
+
+// doubtSpare deletes the queue "spare" with an outcome that stays unknown until the returned log admits the node.
+func (r rollbackRig) doubtSpare() *lockedOutLog {
+	log := &lockedOutLog{fakeMetadataLog: r.metaLog}
+	r.commits.deletions.log = log
+	r.metaLog.startUndecided(errors.New("outcome unknown"), func() error {
+		r.c.DeleteQueue(&QueueDelete{Queue: "spare", IfEmpty: true}, func(int, error) {})
+		return nil
+	})()
+	return log
 }
 
 // lockedOutLog refuses the write lock until admitted is set.

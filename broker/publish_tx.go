@@ -187,6 +187,8 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 			p.publishTxMessage(m)
 		}
 	}
+	// Before deferredAcks, which then holds the acknowledgements back.
+	inDoubt := p.s.b.commits.deletions.inDoubt(p.batch.Targets(), p.tx.lastAborted)
 	acks, requeues := p.deferredAcks(settle), p.s.b.opt.Rules.TxRequeuesOnRefusal
 	switch {
 	case acks != nil:
@@ -213,7 +215,7 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 		partial = partial || refused || lost
 		b.commits.awaitAll(pos, func(err error) {
 			// awaitAll misses a rollback that finished before the call.
-			if publishes && b.commits.lastAborted.Load() != lastAborted {
+			if inDoubt || publishes && b.commits.lastAborted.Load() != lastAborted {
 				partial, lost = true, true
 			}
 			// After an error the channel is closed, and its unacknowledged messages are requeued.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -64,6 +65,7 @@ type taskRunner struct {
 	batch       *queue.Batch
 	router      router
 	routed      []*queue.Task       // the messages in batch that wait for their routes; see keepForReroute
+	inDoubt     []*queue.Task       // those of them with a target that may be deleted; see pendingDeletions
 	lastAborted uint64              // committer.lastAborted before the first of them was routed
 	congested   *queue.PendingWrite // a write to a congested node; q continues when it is done
 }
@@ -90,6 +92,7 @@ func (tr *taskRunner) runTask(task *queue.Task) {
 	switch task.Kind {
 	case queue.TaskDeadLetter:
 		tr.keepForReroute(task)
+		from := len(tr.batch.Targets())
 		switch {
 		case tr.delayed != nil && tr.state != nil && len(task.AcceptedBy) == 0:
 			moveDelayed(tr.batch, tr.q, tr.state, task)
@@ -97,6 +100,9 @@ func (tr *taskRunner) runTask(task *queue.Task) {
 			tr.b.publishDue(&tr.router, tr.batch, tr.x, task)
 		default:
 			tr.b.deadLetter(&tr.router, tr.batch, tr.q, task)
+		}
+		if c := tr.b.commits; c.deletions.inDoubt(tr.batch.Targets()[from:], c.lastAborted.Load()) {
+			tr.inDoubt = append(tr.inDoubt, task)
 		}
 	case queue.TaskAutoDelete, queue.TaskExpireQueue:
 		if tr.b.opt.MetadataLog != nil { // do not block other queues on the metadata commit
@@ -132,7 +138,7 @@ func (tr *taskRunner) commit() {
 	for _, task := range tr.routed {
 		task.Content.Shared.Release()
 	}
-	tr.routed = nil
+	tr.routed, tr.inDoubt = nil, nil
 	tr.router.committed(tr.batch, tr.batch.Commit(tr.b.log()))
 	tr.b.countDrops(tr.batch.Refused())
 	if write := tr.batch.PendingWrite(); write != nil {
@@ -170,15 +176,29 @@ func (tr *taskRunner) reroute() {
 		dropMarks(tr.router.effects.marks)
 		tr.router.effects.clearMarks()
 	}
-	tasks := tr.routed
-	tr.batch, tr.routed = queue.NewBatch(), nil
+	tasks, inDoubt := tr.routed, tr.inDoubt
+	tr.batch, tr.routed, tr.inDoubt = queue.NewBatch(), nil, nil
 	select {
 	case <-tr.b.closing:
 	default:
 		for _, task := range tasks {
-			tr.runTask(task)
+			if slices.Contains(inDoubt, task) {
+				tr.postpone(task)
+			} else {
+				tr.runTask(task)
+			}
 		}
 	}
+}
+
+// postpone makes the queue retry a dead letter later, as if its target's node were down. A doubt can last as long as a
+// network partition, and all queues share this goroutine. The batch is its own, because tr.batch may be discarded.
+func (tr *taskRunner) postpone(task *queue.Task) {
+	task.Content.Shared.Release()
+	task.AtLeastOnce = true
+	batch := queue.NewBatch()
+	batch.FinishDeadLetterIfAccepted(tr.q, task, false)
+	batch.Commit(tr.b.log())
 }
 
 // countDrops counts the at-most-once dead letters among the tags that a full queue refused.
