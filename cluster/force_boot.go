@@ -27,8 +27,9 @@ const (
 	ForceReset = "reset"
 )
 
-// leftFile replaces a ForceFile that has taken the node out of its cluster; see LeftOnPurpose.
-const leftFile = "cluster/left"
+// LeftFile replaces a ForceFile that has taken the node out of its cluster. A standalone node gets it instead of
+// ForceAlone. See LeftOnPurpose.
+const LeftFile = "cluster/left"
 
 func leavesCluster(force string) bool { return force == ForceAlone || force == ForceReset }
 
@@ -77,7 +78,7 @@ func (n *Node) removeForce() error {
 	case n.force == "":
 		return nil
 	case leavesCluster(n.force):
-		err = n.opt.FS.Rename(ForceFile, leftFile)
+		err = n.opt.FS.Rename(ForceFile, LeftFile)
 	default:
 		err = n.opt.FS.Remove(ForceFile)
 	}

@@ -114,7 +114,8 @@ func (p *Port) onClaimed(by transport.Hello) {
 func claimedError(by transport.Hello) ForgottenError {
 	return ForgottenError(fmt.Sprintf("%s is a member of the cluster of %s, but has started without that member's "+
 		"data. Mount the original data directory. If it is permanently lost, run forget_cluster_node %[1]s on %[2]s, "+
-		"and join again, which deletes the messages on this node: %[3]s",
+		"and join again, which deletes the messages on this node (force_boot --alone and start_app let you read them "+
+		"first): %[3]s",
 		by.Claim.Name, by.Name, rejoinCommands(by.Name, by.Address)))
 }
 
@@ -122,6 +123,6 @@ func claimedError(by transport.Hello) ForgottenError {
 // reset or with force_boot --alone. That cluster may still list the node, but cannot claim it.
 func LeftOnPurpose(fsys persistence.FS) bool {
 	force, _ := readForce(fsys) // an unreadable file proves nothing
-	names, _ := fsys.ReadDir(path.Dir(leftFile))
-	return leavesCluster(force) || slices.Contains(names, path.Base(leftFile))
+	names, _ := fsys.ReadDir(path.Dir(LeftFile))
+	return leavesCluster(force) || slices.Contains(names, path.Base(LeftFile))
 }

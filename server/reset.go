@@ -26,7 +26,7 @@ func Reset(dir string) error {
 		errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
 	}
 	if err = errors.Join(errs...); err == nil && statErr == nil { // the node was in a cluster
-		err = writeForceFile(dir, cluster.ForceReset)
+		err = writeForceFile(dir, cluster.ForceFile, cluster.ForceReset)
 	}
 	return errors.Join(err, lock.Close())
 }
@@ -41,7 +41,8 @@ func ForceStart(dir string) error {
 
 // ForceStartAlone makes the next start of a stopped node continue as a single-node cluster. Use it
 // only if all other nodes are permanently lost: they must not come back with their data. That start
-// deletes the queues that [ForceStartAloneLosses] lists.
+// deletes the queues that [ForceStartAloneLosses] lists. A standalone node stays standalone, and is no
+// longer stopped by a cluster that lists its name; see [Forgotten].
 func ForceStartAlone(dir string) error { return requestForcedStart(dir, cluster.ForceAlone) }
 
 // requestForcedStart writes the force file if dir belongs to a cluster node.
@@ -51,20 +52,25 @@ func requestForcedStart(dir, mode string) error {
 		switch member, err := readStoppedMeta(dir, cluster.IsMember); {
 		case Damaged(err): // Start will report the corruption
 			return nil
-		case err != nil || !member:
+		case err != nil:
 			return err
+		case !member:
+			if _, err := os.Stat(filepath.Join(dir, "meta.db")); err != nil || mode != cluster.ForceAlone {
+				return nil
+			}
+			return writeForceFile(dir, cluster.LeftFile, mode)
 		}
 	}
 	// The data may be older than the archive, and a former cluster may still be using the archive.
 	if err := markRestored(dir); err != nil {
 		return err
 	}
-	return writeForceFile(dir, mode)
+	return writeForceFile(dir, cluster.ForceFile, mode)
 }
 
-// writeForceFile durably writes mode to cluster.ForceFile.
-func writeForceFile(dir, mode string) error {
-	name := filepath.Join(dir, cluster.ForceFile)
+// writeForceFile durably writes mode to cluster.ForceFile or cluster.LeftFile.
+func writeForceFile(dir, file, mode string) error {
+	name := filepath.Join(dir, file)
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
 	}

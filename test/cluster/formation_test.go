@@ -455,6 +455,9 @@ func testMemberWithoutDataIsNotReady(t *testing.T) {
 		t.Errorf("the readiness check responds with %d %s", status, body)
 	}
 	wiped.awaitStoppedByClaim()
+	wiped.run("force_boot --alone", "start_app")
+	<-time.After(10 * time.Second) // longer than a claim takes
+	client.Open(t, wiped.URL())
 	wiped.run("stop_app", "join_cluster rabbit@mq-1", "start_app")
 	awaitMembers(t, all...)
 	eventually(t, "the node is ready", func() bool {
