@@ -238,6 +238,12 @@ func TestRedriveFromReplicated(t *testing.T) {
 		t.Errorf("%+v", j)
 	}
 	s.expect("full", "1 b")
+	key = "spills"
+	s.must(s.c.declare(QueueDeclare{Queue: key, Arguments: evidence("x-max-length", int32(0),
+		"x-overflow", "reject-publish-dlx", "x-dead-letter-exchange", "missing")}))
+	if j := s.redrive("guest", RedriveOptions{Exchange: &direct, RoutingKey: &key}); j.Refused != 1 {
+		t.Errorf("%+v", j)
+	}
 	s.expect("dlq", "c")
 	if j := s.redrive("guest", RedriveOptions{Copy: true, Exchange: &x}); j.Moved != 1 {
 		t.Errorf("%+v", j)
