@@ -124,6 +124,17 @@ func TestDeliveryLimit(t *testing.T) {
 	equal(t, len(f.q.state.redeliveries), 0)
 }
 
+func TestCrashesDropNothingThatALinkHas(t *testing.T) {
+	for _, f := range []*fixture{newQuorum(t, 0), newQuorum(t, 1)} {
+		f.publish("m")
+		for range 3 {
+			f.consume(ConsumerOptions{Arguments: table(ForwardingArgument, true)})
+			f.restart(false)
+		}
+		f.checkCounts(1, 0)
+	}
+}
+
 // TestDeliveryLimitCountsChannelClose checks that closing the channel counts as a requeue.
 func TestDeliveryLimitCountsChannelClose(t *testing.T) {
 	f := newQuorum(t, 1)

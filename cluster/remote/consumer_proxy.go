@@ -302,9 +302,23 @@ func (cp *consumerProxy) reportReceived() {
 	if cp.resume != nil {
 		cp.resume.removeClaims(cp.received+1, cp.resume.lastID)
 	}
-	if to := cp.remote.sender; ProtocolOf(to) >= Protocol7 {
-		_ = to.Send(msgReceived, func(dst []byte) []byte { return binary.AppendUvarint(cp.appendID(dst), cp.received) })
+	cp.sendReceived(cp.remote.sender)
+}
+
+// sendReceived sends msgReceived. No delivery to a link counts towards the delivery limit, so a link reports none.
+func (cp *consumerProxy) sendReceived(to Sender) {
+	last := cp.received
+	if cp.isForwarding() {
+		last = 0
 	}
+	if ProtocolOf(to) >= Protocol7 {
+		_ = to.Send(msgReceived, func(dst []byte) []byte { return binary.AppendUvarint(cp.appendID(dst), last) })
+	}
+}
+
+func (cp *consumerProxy) isForwarding() bool {
+	v, _ := cp.consumer.Options().Arguments.Get(queue.ForwardingArgument)
+	return v == true
 }
 
 // settle settles a range of deliveries without waiting for an acknowledgement.

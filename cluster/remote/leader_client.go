@@ -70,6 +70,9 @@ func (l *LeaderClient) Connect(to Sender) {
 		cp.resetWindow()
 		if cp.onAttached == nil {
 			_ = to.Send(msgReattach, cp.appendReattach)
+			if cp.hasEnded() && cp.isForwarding() { // it is now a getter, which has no arguments
+				cp.sendReceived(to)
+			}
 		}
 	}
 	_ = to.Send(msgReattachDone, func(dst []byte) []byte { return dst })

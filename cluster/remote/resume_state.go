@@ -81,12 +81,17 @@ func (s *resumeState) removeClaims(from, to uint64) {
 	}
 }
 
+// hasEnded reports whether the consumer is cancelled or released. Client.mu must be held.
+func (cp *consumerProxy) hasEnded() bool {
+	return cp.resume.detached || cp.remote.consumers[cp.consumer.RemoteID()] != cp
+}
+
 // appendReattach appends the body of msgReattach: an attachRequest and the consumer's claims. A
 // consumer that must get no further deliveries is reattached as a getter.
 func (cp *consumerProxy) appendReattach(dst []byte) []byte {
 	a, s := cp.attachRequest(), cp.resume
 	a.opt.Shared = a.opt.Shared || s.shared
-	if s.detached || cp.remote.consumers[a.consumerID] != cp {
+	if cp.hasEnded() {
 		a.getter, a.channelID, a.opt.Credit = true, 0, false
 	}
 	last := s.lastID

@@ -37,6 +37,28 @@ func testCrashesOfABlockedLinkDropNothing(t *testing.T) {
 	}
 }
 
+// TestCancelledLinkCountsNoDelivery moves the leader of a source whose blocked shovel has already cancelled its
+// consumer, because of src-delete-after.
+func TestCancelledLinkCountsNoDelivery(t *testing.T) {
+	testcluster.Run(t, testCancelledLinkCountsNoDelivery)
+}
+
+func testCancelledLinkCountsNoDelivery(t *testing.T) {
+	nodes := startClusterWith(t, 3, linkConfig)
+	awaitVoters(t, nodes)
+	nodes[1].declareFilled("full", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"}, 0)
+	nodes[0].declareFilled("in", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0}, 3)
+	nodes[0].setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "in", "src-delete-after": 3,
+		"dest-uri": "amqp://", "dest-queue": "full"})
+	nodes[0].awaitLinks("blocked", "s")
+	if output, err := nodes[0].CLI("upgrade", "drain", "--data-dir", nodes[0].Dir()); err != nil {
+		t.Fatal(err, output)
+	}
+	nodes[0].awaitLogLine("link stopped")
+	nodes[1].deleteShovel("s")
+	consumeRange(nodes[1], "in", 3)
+}
+
 // TestLinkBindingReturnsOnAnotherNode deletes a shovel's exchange through one node, and declares it through another.
 func TestLinkBindingReturnsOnAnotherNode(t *testing.T) {
 	testcluster.Run(t, testLinkBindingReturnsOnAnotherNode)
