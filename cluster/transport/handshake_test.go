@@ -90,7 +90,7 @@ var refusals = []struct {
 		ReasonNone},
 	{"oversized Hello", "malformed handshake", sendRaw([]byte(magic + "\x01\x01\xff\xff")), ReasonNone},
 	{"malformed Hello", "malformed handshake", sendRaw([]byte(magic + "\x01\x01\x00\x05abcde")), ReasonNone},
-	{"another version", "supports versions 7 to 9", sendRaw(alteredHello(len(magic), 7, 9)), ReasonNone},
+	{"another version", "supports versions 97 to 99", sendRaw(alteredHello(len(magic), 97, 99)), ReasonNone},
 	{"Hello without a proof", "incomplete handshake", sendRaw((&Hello{Purpose: ForFrames, Name: "x"}).encode()),
 		ReasonNone},
 	{"a wrong secret", "does not have this cluster's secret",
