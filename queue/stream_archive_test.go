@@ -90,3 +90,18 @@ func TestArchivePolicyExceedsArguments(t *testing.T) {
 			*cmp.Or(a.LocalBytes, new(int64)), a.argument), want)
 	}
 }
+
+func TestNewProducerDoesNotOvertakeItsRefusedBatch(t *testing.T) {
+	f := newFilesFixture(t)
+	kafka := f.connect()
+	kafka.produce(-1, 0, 0, 1) // an empty stream has no archive
+	a := f.archive()
+	for range 2 {
+		a.full = true
+		kafka.produce(1, 0, 0, 1)
+		a.full = false
+		kafka.produce(1, 0, 1, 1)
+	}
+	equal(t, kafka.produce(1, 0, 0, 1), "1")
+	equal(t, kafka.produce(1, 0, 1, 1), "2")
+}

@@ -116,10 +116,14 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 	if p.ProducerID >= 0 {
 		key.name = string(binary.LittleEndian.AppendUint64(before[:0], uint64(p.ProducerID)))
 		producer = before[:copy(before[:], t.getData(key))]
-		if result, err := producer.check(p); err != nil && !full || result.Duplicate {
+		result, err := producer.check(p)
+		if full && !result.Duplicate && err != stream.ErrFenced {
+			err = stream.ErrFull
+		}
+		if err != nil || result.Duplicate {
 			if result.Duplicate {
 				q.counters.Deduplicated += uint64(p.Count)
-			} else if err == stream.ErrUnknownProducer && producer.sinceRefused(p) < 0 {
+			} else if err != stream.ErrFenced && !producer.known() && producer.sinceRefused(p) < 0 {
 				q.now(w)
 				t.setData(key, string(producer.appendNext(after[:0], p, &stream.Batch{Time: w.now.UnixMilli()})))
 			}
