@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -142,7 +143,7 @@ type export struct {
 
 // file has the plan's epoch in its ID, so a restored stream does not replace the files of its original.
 func (e *export) file() ExportFile {
-	id := fmt.Sprintf("%s%012x", e.header.ID, e.plan.Epoch)
+	id := fmt.Sprintf("%s%012x", cmp.Or(e.plan.ID, e.header.ID), e.plan.Epoch)
 	return ExportFile{VHost: e.a.name.VHost, Stream: e.a.name.Stream, ID: id, First: e.plan.First, End: e.plan.End,
 		Time: time.UnixMilli(e.plan.Time).UTC()}
 }
@@ -170,7 +171,7 @@ func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
 	if err != nil {
 		return err
 	}
-	e.plan = &plannedFile{First: p.Offset, End: p.Offset, Epoch: e.header.Epoch}
+	e.plan = &plannedFile{First: p.Offset, End: p.Offset, Epoch: e.header.Epoch, ID: e.header.ID}
 	for b := range p.Batches() {
 		e.plan.Time = b.Time
 		break

@@ -50,6 +50,8 @@ type Metadata interface {
 	ReplicatesRefusals() bool
 	// Exists reports whether the stream with this queue ID is not deleted.
 	Exists(id uint64) bool
+	// OperatorLimit returns the max-length-bytes of that stream's operator policy, or nil.
+	OperatorLimit(id uint64) *int64
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.
 	Register(ctx context.Context, id uint64, l Location) error
 	// Tombstones returns the IDs of the deleted streams that have locations, and whether this node is

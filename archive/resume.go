@@ -68,32 +68,46 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 }
 
 // skipDeleted moves the first offset past the oldest objects if the retention of another copy has deleted them.
-// It trusts only a listing that has other objects, because a wrong bucket or prefix makes all look deleted.
+// A wrong or half-copied bucket also lacks objects, so it requires all signs of such retention: a size limit (an
+// age limit needs no help), an upload of the copy, and no missing object after one that exists.
 func (a *streamArchive) skipDeleted() error {
 	status := a.store.Status()
-	_, s := a.snapshot() // before the listings, which then have all its objects that still exist
+	policy, s := a.snapshot() // before the listings, which then have all its objects that still exist
+	if policy.Total.MaxBytes == nil || a.invalid != nil {
+		return nil
+	}
 	first, listings := status.Start, map[Location]map[string]bool{}
-	for _, d := range s.objects.from(first) {
+	objects := s.objects.from(first)
+	var copyHasGrown, olderExists bool
+	for _, d := range objects {
 		b, at := a.n.buckets[d.Store], Location{Store: d.Store, ID: path.Base(path.Dir(d.Key))}
-		if b == nil || a.invalid != nil || d.First > first || first >= status.LocalStart {
-			break
-		}
-		if listings[at] == nil {
+		if b != nil && listings[at] == nil {
 			listings[at] = map[string]bool{}
-			if err := b.list(a.ctx, OpSweep, at.Prefix(), func(key string) { listings[at][key] = true }); err != nil {
+			if err := b.list(a.ctx, OpSweep, at.Prefix(), func(key string) {
+				upload, ok := uploadOf(key)
+				listings[at][key], copyHasGrown = true, copyHasGrown || ok && !s.header.hasBegun(upload)
+			}); err != nil {
 				return err
 			}
 		}
-		if len(listings[at]) == 0 || listings[at][d.Key] {
-			break
+		switch {
+		case listings[at][d.Key]:
+			olderExists = true
+		case olderExists || len(listings[at]) == 0:
+			return nil
+		case d.First <= first:
+			first = min(d.last().End, status.LocalStart)
 		}
-		first = min(d.last().End, status.LocalStart)
 	}
-	if first == status.Start {
+	if first == status.Start || !copyHasGrown {
 		return nil
 	}
 	a.n.opt.Logger.Warn("the oldest objects of a restored stream were deleted after its backup; consumers continue "+
 		"at the oldest message that still exists", "vhost", a.name.VHost, "stream", a.name.Stream,
 		"messages", first-status.Start, "first_offset", first)
-	return a.call(func(done func(error)) { a.leader.Retain(first, first, done) })
+	if err := a.call(func(done func(error)) { a.leader.Retain(first, first, done) }); err != nil {
+		return err
+	}
+	// If the objects arrive after all, no sweep may take them for expired.
+	return a.forget(objects[:len(objects)-len(objects.from(first))])
 }

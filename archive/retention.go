@@ -35,9 +35,9 @@ func (a *streamArchive) retain() (time.Duration, error) {
 	if removed := policy.Archive == "" && s.objects.end() > start; removed != (s.header.PolicyRemoved != 0) {
 		return again, a.recordPolicy(removed, now)
 	}
-	if left := s.header.retentionResumes().Sub(now); left > 0 {
-		a.setFull(false)
-		return left, nil
+	paused := s.header.retentionResumes().Sub(now)
+	if paused > 0 { // no change of an ordinary policy may lift an operator's limit
+		policy.Total.MaxAge, policy.Total.MaxBytes = 0, a.n.meta.OperatorLimit(a.id)
 	}
 	cutoff := policy.Total.At(now)
 	expired, oldest := a.Expired(cutoff)
@@ -45,6 +45,8 @@ func (a *streamArchive) retain() (time.Duration, error) {
 	switch {
 	case first > start:
 		return again, a.call(func(done func(error)) { a.leader.Retain(first, first, done) })
+	case paused > 0 && (wait == untilWoken || paused < wait):
+		return paused, nil
 	case first < expired:
 		return wait, nil
 	case policy.Total.MaxAge > 0:

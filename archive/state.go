@@ -44,6 +44,7 @@ type plannedFile struct {
 	End   uint64 `json:"end"`
 	Time  int64  `json:"time"`            // of the first message, in Unix milliseconds
 	Epoch uint64 `json:"epoch"`           // of the leader that has planned the file
+	ID    string `json:"id,omitempty"`    // the stream's at that time, which takeOver may change
 	Lacks uint64 `json:"lacks,omitempty"` // how many messages of the range the last attempt could not read
 }
 

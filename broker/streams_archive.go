@@ -180,6 +180,20 @@ func (m archiveMetadata) Exists(id uint64) bool {
 	return m.exists(id)
 }
 
+func (m archiveMetadata) OperatorLimit(id uint64) *int64 {
+	m.b.mu.RLock()
+	defer m.b.mu.RUnlock()
+	if !m.exists(id) {
+		return nil
+	}
+	if applied := m.b.streams[id].ref.Load().applied; applied != nil && applied.operator != nil {
+		if limit, ok := applied.operator.values["max-length-bytes"].(int64); ok && limit >= 0 {
+			return &limit
+		}
+	}
+	return nil
+}
+
 func (m archiveMetadata) ReadOnly() bool {
 	if m.b.restored.Load() { // first, because SuspendArchive clears it last
 		return true

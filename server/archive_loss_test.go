@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/archivetest"
 	"github.com/leveretmq/leveret/message"
 )
@@ -354,5 +355,77 @@ func TestWrongBucketSkipsNothing(t *testing.T) {
 		c.wait(time.Minute)
 		c.configureStores(map[string]archive.ObjectStore{"cold": c.store})
 		c.expectReadable(32)
+	})
+}
+
+// An operator copies the bucket for a restored node, and starts the node before the copy is complete.
+func TestHalfCopiedBucketLosesNothing(t *testing.T) {
+	const limited = `{"archive":"cold","local-max-length-bytes":1,"max-length-bytes":9000000}`
+	for name, test := range map[string]struct {
+		policy string
+		late   func(i int, unknown bool) bool
+		left   int
+	}{
+		"no size limit":     {archivePolicy, func(i int, _ bool) bool { return i == 0 }, 32},
+		"a later gap":       {limited, func(i int, _ bool) bool { return i == 0 || i == 2 }, 32},
+		"no newer object":   {limited, func(i int, unknown bool) bool { return i == 0 || unknown }, 32},
+		"same as retention": {limited, func(i int, _ bool) bool { return i == 0 }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runArchivedNode(t, func(n *archivedNode) {
+				n.setPolicy(test.policy)
+				c, unknown := n.outdatedCopy()
+				all := c.store.Objects("streams/")
+				for i, key := range slices.Sorted(maps.Keys(all)) {
+					if test.late(i, unknown[key] != nil) {
+						c.must(c.store.Delete(n.t.Context(), key))
+					}
+				}
+				c.startReader(c.session(), "s", "")
+				c.wait(time.Minute)
+				for key, data := range all {
+					c.must(c.store.Put(n.t.Context(), key, data, md5.Sum(data)))
+				}
+				_, err := c.b.ResumeArchive(n.t.Context(), false)
+				c.must(err)
+				c.wait(2 * time.Hour)
+				if c.expectObjects("the backup can be restored again", all); test.left > 0 {
+					c.expectReadable(test.left)
+				}
+			})
+		})
+	}
+}
+
+func TestResumeRepeatsNoExportedFile(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.setPolicy(`{"export":"cold"}`)
+		n.store.SetFault(archivetest.LoseAnswer)
+		n.write(20)
+		_, err := n.b.SuspendArchive(n.t.Context())
+		n.must(err)
+		n.store.SetFault(archivetest.None)
+		_, err = n.b.ResumeArchive(n.t.Context(), false)
+		n.must(err)
+		n.wait(2 * time.Hour)
+		n.expectExportedOnce()
+	})
+}
+
+func TestOperatorLimitDoesNotPause(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		for range 6 {
+			n.write(5)
+		}
+		n.setPolicy(`{"max-length-bytes":1}`)
+		n.wait(time.Minute)
+		_, err := n.b.PutPolicy(n.t.Context(), meta.Policy{Pattern: "^s$", ApplyTo: "queues",
+			PolicyName: meta.PolicyName{VHost: "/", Name: "p", Operator: true},
+			Definition: []byte(`{"max-length-bytes":210000}`)})
+		n.must(err)
+		n.wait(time.Minute)
+		n.expectReadable(20)
+		n.write(30)
+		n.expect("the disk does not fill", n.ready(n.session(), "s") <= 20)
 	})
 }
