@@ -33,6 +33,9 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 		return 0, errors.New("this node has no export format")
 	}
 	to, wait := a.due(policy.SegmentAge)
+	a.mu.Lock()
+	to = max(to, a.flushTo)
+	a.mu.Unlock()
 	if s.export.Planned == nil && from >= to {
 		return wait, nil
 	}
@@ -67,6 +70,39 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 	return again, a.editExport(gap{e.plan.First, e.plan.End, e.plan.Lacks}, func(s *exportState) {
 		s.End, s.Planned = e.plan.End, nil
 	})
+}
+
+// ErrNoExport is an error of FlushExport.
+var ErrNoExport = errors.New("the stream has no policy with the key export, or has never had a message")
+
+// FlushExport makes the messages below limit due for export, in the stream with the given queue ID. It returns
+// their end, and how many of them still wait. A new leader forgets the request, so the caller repeats it with that
+// end until none waits.
+func (n *Node) FlushExport(id, limit uint64) (end, waiting uint64, err error) {
+	a := n.openStream(id)
+	if a == nil {
+		return 0, 0, ErrNoExport
+	}
+	local, writable := a.store.Status(), n.writable()
+	end = min(limit, local.End)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.policy.Export == "" {
+		return 0, 0, ErrNoExport
+	}
+	if end > a.flushTo {
+		a.flushTo = end
+		a.Wake()
+	}
+	waiting = end - min(end, max(a.export.End, local.Start))
+	switch f := a.failures[OpExport]; {
+	case waiting == 0:
+	case !writable:
+		err = errors.New("the archive is read-only, or a node is not upgraded; run leveret doctor")
+	case f != nil:
+		err = fmt.Errorf("the export has failed, and the node retries; run leveret doctor: %s", f.Error)
+	}
+	return end, waiting, err
 }
 
 // gap says how many messages of a range of offsets will never be exported.

@@ -155,18 +155,22 @@ func (n *Node) Streams() (all []StreamStatus) {
 
 // Stream returns the status of the stream with the given queue ID, or false if Streams does not list it.
 func (n *Node) Stream(id uint64) (StreamStatus, bool) {
+	if a := n.openStream(id); a != nil {
+		return a.status()
+	}
+	return StreamStatus{}, false
+}
+
+// openStream returns the archive of the stream with the given queue ID, or nil.
+func (n *Node) openStream(id uint64) *streamArchive {
 	n.mu.Lock()
-	var found *streamArchive
+	defer n.mu.Unlock()
 	for a := range n.streams {
 		if a.id == id {
-			found = a
+			return a
 		}
 	}
-	n.mu.Unlock()
-	if found == nil {
-		return StreamStatus{}, false
-	}
-	return found.status()
+	return nil
 }
 
 // Stats returns the node's statistics.

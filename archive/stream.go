@@ -79,6 +79,7 @@ type streamArchive struct {
 	writeAt    time.Time // see mayWrite
 	uploading  string    // the key of the object whose descriptor may be about to be committed
 	unreadable uint64    // the offset of the last read that has failed
+	flushTo    uint64    // the offsets below it are due for export; see FlushExport
 	failures   map[Operation]*Failure
 	loggedAt   map[Operation]time.Time
 }

@@ -2,6 +2,8 @@ package mgmt
 
 import (
 	"cmp"
+	"errors"
+	"math"
 	"slices"
 
 	"github.com/leveretmq/leveret/archive"
@@ -73,6 +75,30 @@ func (c *request) resumeArchive() error {
 
 func resumeArchiveSpec() operationSpec {
 	return operationSpec{query: "delete_unknown:boolean", status: "200", response: objectSchema("resumed:boolean")}
+}
+
+// flushExport starts the export of a stream's newest messages, and responds with its progress.
+func (c *request) flushExport() error {
+	limit, err := queryNumber(c.query, "end_offset", math.MaxUint64, math.MaxUint64)
+	if err != nil {
+		return err
+	}
+	q, err := c.findStreamQueue()
+	if err != nil {
+		return err
+	}
+	end, waiting, err := c.broker().Archive().FlushExport(q.ID, limit)
+	if errors.Is(err, archive.ErrNoExport) {
+		return badRequest(err.Error())
+	} else if err != nil {
+		return unavailable(err.Error())
+	}
+	return c.respond(object{{"end_offset", end}, {"remaining", waiting}})
+}
+
+func flushExportSpec() operationSpec {
+	return operationSpec{query: "end_offset:integer", status: "200",
+		response: objectSchema("end_offset:integer remaining:integer")}
 }
 
 // archiveSpec describes the response of archiveNodes.

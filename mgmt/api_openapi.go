@@ -263,6 +263,7 @@ func extensionSpecs() map[string]operationSpec {
 		"GET " + queue + "/replicas": {response: arraySchema(objectSchema("role:string node:string membership:string? epoch:integer? " +
 			"offset:integer? committed_offset:integer? first_offset:integer? readers:integer? segments:integer?"))},
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
+		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
 	}
 }

@@ -128,7 +128,7 @@ func archiveRetentionFindings(node string, stats archive.Stats, streams []archiv
 				"set "+key+" in the policy that sets archive; a lower argument then limits only the local disk")
 		}
 	}
-	addGap(stats.DeletedGap, "before you delete a stream, wait until its export_backlog is 0")
+	addGap(stats.DeletedGap, "before you delete a stream, run `leveret streams flush_export`")
 	for i := range all {
 		n := counts[all[i].findingKey]
 		if all[i].evidence = (object{{"streams", n}}); n > 1 {

@@ -222,6 +222,8 @@ var routes = []route{
 	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/move", (*request).cancelMove, accessAdmin, nil},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/replicas", (*request).streamReplicas, accessVHost, nil},
 	{"POST", "/api/leveret/queues/{vhost}/{queue}/replicas/restart", (*request).restartStream, accessAdmin, (*route).forwardToLeader},
+	{"POST", "/api/leveret/queues/{vhost}/{queue}/flush-export", (*request).flushExport, accessAdmin,
+		(*route).forwardToLeader},
 	{"POST", "/api/leveret/queues/{vhost}/{queue}/reset-offset", (*request).resetOffset, accessVHost, nil},
 	{"GET", "/api/leveret/kafka/groups", (*request).kafkaGroups, accessAnyTag, (*route).mergeLists},
 	{"GET", "/api/leveret/kafka/groups/{vhost}", (*request).kafkaGroups, accessVHost, (*route).mergeLists},

@@ -141,3 +141,28 @@ func testDeletingAnArchivedStream(t *testing.T) {
 		})
 	}
 }
+
+func TestFlushExport(t *testing.T) { testcluster.Run(t, testFlushExport) }
+
+func testFlushExport(t *testing.T) {
+	store := testcluster.StartObjectStore(t)
+	nodes := startClusterWith(t, 3, store.Config("cold"))
+	leader := nodes[0]
+	expectError := func(want string) {
+		t.Helper()
+		if out, err := nodes[1].tool("streams", "flush_export s"); err == nil || !strings.Contains(out, want) {
+			t.Fatalf("flush_export returned %v, want %q:\n%s", err, want, out)
+		}
+	}
+	leader.open().Declare("s", true, streamWithReplicas(3))
+	expectError("no policy")
+	leader.put("policies/%2F/p", `{"pattern":"^s","definition":{"export":"cold"}}`)
+	for i, n := range nodes {
+		publishRange(leader, "s", i, i+1)
+		n.mustRun("streams", "flush_export s")
+		expectExportedOnce(t, store, i+1)
+	}
+	store.SetFault(archivetest.Down)
+	publishRange(leader, "s", 3, 4)
+	expectError("the export has failed")
+}

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -57,6 +58,40 @@ func resumeArchive(r *run) error {
 	}
 	r.printResult("The archive has resumed")
 	return nil
+}
+
+var flushExportCommand = command{
+	use:   "flush_export STREAM",
+	short: "Export all current messages of a stream now, and wait until the object store has them",
+	long: "Run this command before you delete an exported stream. It fails if the object store does, and you can " +
+		"repeat it.",
+	example: "flush_export events",
+	minArgs: 1, maxArgs: 1, do: flushExport,
+}
+
+func flushExport(r *run) error {
+	r.banner("Flushing the export of stream %s ...", r.args[0])
+	err := r.checkStream("Cannot export a %s queue")
+	if err != nil {
+		return err
+	}
+	where, query := "leveret/"+path("queues", r.vhost, r.args[0], "flush-export"), ""
+	var progress Table
+	timeout := r.await(func() bool {
+		if progress, err = r.object(http.MethodPost, where+query, nil); err != nil {
+			return err.Error() != "no_leader" // wait for the election
+		}
+		query = fmt.Sprint("?end_offset=", progress.get("end_offset")) // so publishers do not extend the wait
+		return fmt.Sprint(progress.get("remaining")) == "0"
+	})
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, "the stream was deleted, or a node runs a version without flush_export; "+
+			"finish the rolling upgrade first")
+	}
+	if err = cmp.Or(err, timeout); err == nil {
+		r.printResult(fmt.Sprint("The export has reached offset ", progress.get("end_offset")))
+	}
+	return err
 }
 
 // warnIfArchived says that deleting a queue also deletes its objects and ends its export. q is the queue as

@@ -11,7 +11,8 @@ import (
 // streamCommands returns the commands of rabbitmq-streams.
 func streamCommands() []command {
 	return slices.Concat(streamReplicaCommands(), superStreamCommands(), streamClientCommands(),
-		trackingCommands(), kafkaGroupCommands(), []command{streamStatusCommand, helpCommand, versionCommand})
+		trackingCommands(), kafkaGroupCommands(),
+		[]command{streamStatusCommand, flushExportCommand, helpCommand, versionCommand})
 }
 
 func streamReplicaCommands() []command {
