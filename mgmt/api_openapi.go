@@ -259,7 +259,6 @@ func extensionSpecs() map[string]operationSpec {
 		"GET " + queue + "/move":    {response: objectSchema("node:string? moving_to:string? phase:string? messages:integer? messages_copied:integer?")},
 		"POST " + queue + "/move":   {request: objectSchema("node:string"), status: "202"},
 		"DELETE " + queue + "/move": {},
-
 		"GET " + queue + "/replicas": {response: arraySchema(objectSchema("role:string node:string membership:string? epoch:integer? " +
 			"offset:integer? committed_offset:integer? first_offset:integer? readers:integer? segments:integer?"))},
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
