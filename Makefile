@@ -8,6 +8,7 @@ SEED ?= 0
 RATE ?= 300
 NODES ?= 3
 SEEDS ?= 1000
+COMBINATIONS ?= 10000
 SIM ?= PowerCuts|IdleGroupUnderFaults|TestOperations|TestStreams|TestArchivedStreams
 AGAINST ?= bb65c89
 ROUNDS ?= 3
@@ -112,9 +113,8 @@ archive-5gb: ## write 5 GB through 100 MB of local retention while leaders and t
 faults: ## an hour of faults and operator commands on a cluster under load (FOR, KINDS, SEED, RATE, NODES)
 	$(SUITE) -timeout 0 -run 'TestFaults$$' -v ./cluster -processes -for=$(FOR) -kinds='$(KINDS)' -seed=$(SEED) -rate=$(RATE) -nodes=$(NODES)
 
-combinations: SEEDS = 10000
-combinations: ## account for every message in random combinations of features (SEEDS, SEED, WITH)
-	$(SUITE) -timeout 0 ./combination -seed=$(SEED) -seeds=$(SEEDS) -with='$(WITH)'
+combinations: ## account for every message in random combinations of features (COMBINATIONS, SEED, WITH)
+	$(SUITE) -timeout 0 ./combination -seed=$(SEED) -seeds=$(COMBINATIONS) -with='$(WITH)'
 
 sim: ## simulate power cuts and operator commands in one process (SEEDS, SIM)
 	$(TEST) -count=1 -timeout 0 -run '$(SIM)' -v ./cluster/quorum -seeds=$(SEEDS)

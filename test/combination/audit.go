@@ -25,6 +25,7 @@ type queueInfo struct {
 	Scheduled               int                                         `json:"messages_scheduled"`
 	Removed                 map[string]struct{ Dropped, Forwarded int } `json:"messages_removed"`
 	Bytes                   int                                         `json:"message_bytes"`
+	Work                    struct{ History struct{ Pending int } }
 	Memory                  int
 }
 
@@ -84,7 +85,7 @@ func (r *run) audit() {
 		previous, stored, mismatch = stored, map[string][]*entry{}, nil
 		err := r.eachQueue(func(q queueInfo) (err error) {
 			stored[q.Name], err = r.browse(q.Name)
-			if n := len(stored[q.Name]); q.Stored != n || q.Messages != n-q.Scheduled {
+			if n := len(stored[q.Name]); q.Stored != n+q.Work.History.Pending || q.Messages != n-q.Scheduled {
 				mismatch = fmt.Errorf("browsing shows %d messages in %+v", n, q)
 			}
 			return err

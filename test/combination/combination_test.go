@@ -44,6 +44,7 @@ var onceFailed = []struct {
 	features string
 }{
 	{"refused by a group, and confirmed after a failover", 20, "cluster,quorum,group-length,kill,partition"},
+	{"refused by a group, and confirmed after a freeze", 3247, "cluster,quorum,group-length,freeze"},
 	{"history keeps a disk alarm", 418, "small-disk,history"},
 	{"blocked shovel uses up the delivery limit", 140, "reject-publish,remote-shovel,source-limits,hours"},
 	{"due messages dropped beside an idle worker", 273, "schedule,max-length,dead-unbound"},
@@ -53,6 +54,8 @@ var onceFailed = []struct {
 	{"retries are not counted", 10, "quorum,reject,retry,max-bytes,at-least-once,delete-queue"},
 	{"busy loop after the last expiry", 17, "message-ttl,expire-anywhere"},
 	{"backlog of a deduplication exchange is hidden and slow", 761, "cluster,max-bytes,reject-publish,rate,dedup-exchange"},
+	{"pending history copies count as stored", 3993,
+		"cluster,quorum,operator-policy,reject,schedule,max-length,max-bytes,replay,exchange-shovel,full-disk"},
 }
 
 func TestOnceFailed(t *testing.T) {

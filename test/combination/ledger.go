@@ -52,7 +52,7 @@ type entry struct {
 	sent, answered time.Duration
 	due            time.Duration // 0 unless it is scheduled
 	deliveries     []delivery    // from the work queue
-	cancelled      bool          // somebody asked for that
+	cancelled      bool          // a client has requested its cancellation
 	death          string        // the reason with which the dead-letter queue delivered it
 	browsed        bool          // the audit saw it in some queue
 }
@@ -164,7 +164,7 @@ func (l *ledger) recordAnswer(m *message, accepted bool) {
 	l.locked(func() { l.entries[m.id].outcome, l.entries[m.id].answered = o, l.now() })
 }
 
-// identify returns the entry for the first size bytes of a body. If nobody has sent them, it records a violation
+// identify returns the entry for the first size bytes of a body. If they were not published, it records a violation
 // and returns an entry outside of the ledger.
 func (l *ledger) identify(body string, size int) (e *entry) {
 	number, _, _ := strings.Cut(body, " ")
@@ -175,7 +175,7 @@ func (l *ledger) identify(body string, size int) (e *entry) {
 		}
 	})
 	if e == nil || body != l.body(id)[:size] {
-		l.violate("corrupt", "nobody has sent the body %.40q of %d bytes", body, len(body))
+		l.violate("corrupt", "no client has published the body %.40q of %d bytes", body, len(body))
 		return &entry{message: &message{id: -1}}
 	}
 	return e

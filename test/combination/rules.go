@@ -118,7 +118,8 @@ func (l *ledger) settledBefore(e *entry, t time.Duration) bool {
 	}
 	last := e.deliveries[len(e.deliveries)-1]
 	s := span{last.at - slack, last.at + slack}
-	return (last.reaction == ack || last.reaction == reject) && s.to < t && !l.disturbed(s) && l.count(workerLost, s) == 0
+	return (last.reaction == ack || last.reaction == reject) && s.to < t &&
+		!l.disturbed(s) && l.count(workerLost, s) == 0
 }
 
 // mostFailures bounds the failed deliveries of a message. Each lost worker and each fault can hide one.
