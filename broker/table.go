@@ -147,7 +147,7 @@ func (b *Broker) CatchUpTables(ctx context.Context) error {
 
 // Write publishes rows to the table, and waits until they are fsynced, on a majority of the replicas in a
 // cluster. They take effect once and in order, also across a failover, which Write waits for. It returns the
-// sorted indexes of the rows that the table has refused. If a failover has lost the result, that is all rows.
+// sorted indexes of the rows that the table has refused. If a failover has lost the result, it fails.
 func (t Table) Write(ctx context.Context, rows []queue.Content) (refused []uint32, err error) {
 	batch, targets := queue.NewBatch(), []*queue.Queue{t.client}
 	for i := range rows {

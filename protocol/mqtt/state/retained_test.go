@@ -98,14 +98,6 @@ func TestLimits(t *testing.T) {
 	equal(t, "usage", []Usage{f.stats().Retained}, Usage{})
 }
 
-// A new leader reports the rows of a resent batch as accepted unless its queue rejects publishes.
-func TestTableDeclaresThatItRefusesRows(t *testing.T) {
-	f := newFixture(t, Options{})
-	f.check(f.retain("a", "1"))
-	table, _ := f.b.Table("/", broker.RetainedTable)
-	equal(t, "overflow", []string{table.Local.Settings().Overflow}, "reject-publish")
-}
-
 func TestRetainedMessagesExpire(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.check(errors.Join(f.retain("expires", "1", expiresInTenSeconds...),
