@@ -100,6 +100,9 @@ func (f *faultRun) nameOf(n *node) string {
 func (f *faultRun) awaitRecovery() {
 	if len(f.nodes) > 0 {
 		f.await("all nodes run and vote", f.checkNodes)
+		if f.restored != nil || f.restoredAll {
+			f.retryCommand(f.nodes[0], "ctl", "resume_links")
+		}
 		f.redeclareDeleted()
 		for _, l := range f.loads {
 			f.await("the replicas of "+l.queue+" agree", func() error { return f.checkReplicas(l.queue, l.replicas) })
