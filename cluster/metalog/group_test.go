@@ -96,8 +96,13 @@ func TestMinorityFailsChanges(t *testing.T) {
 		p := w.leader()
 		p.proposeChanges(1)
 		time.Sleep(time.Second)
+		w.mu.Lock()
+		for _, n := range w.nodes {
+			w.cut[[2]uint64{p.id, n.id}] = true
+		}
+		w.mu.Unlock()
+		p.proposeChanges(1) // the node holds the lock, and has not noticed the partition
 		w.isolate(p.id)
-		p.proposeChanges(1) // the isolated node still holds the lock
 		time.Sleep(11 * time.Second)
 		start := time.Now()
 		if _, err := w.outcome("change 2"); !errors.Is(err, metalog.ErrOutcomeUnknown) {
@@ -112,6 +117,22 @@ func TestMinorityFailsChanges(t *testing.T) {
 		if n := p.committedCount(); n != 3 {
 			t.Errorf("the isolated node has %d changes after the partition healed, want 3", n)
 		}
+	})
+}
+
+func TestMinorityDoesNotUseStaleLock(t *testing.T) {
+	withReliableWorld(t, 3, func(t *testing.T, w *world) {
+		p := w.leader()
+		p.proposeChanges(1)
+		time.Sleep(time.Second)
+		w.isolate(p.id)
+		time.Sleep(3 * time.Second)
+		locked := make(chan error, 1)
+		p.group.WithWriteLock(func(err error) { locked <- err })
+		if err := <-locked; !errors.Is(err, metalog.ErrNoMajority) {
+			t.Errorf("the isolated holder got %v, want ErrNoMajority", err)
+		}
+		w.heal()
 	})
 }
 

@@ -69,8 +69,11 @@ func (g *Group) holdsLock() bool {
 // serveLockRequests runs the waiting lock requests, and releases the lock if another node has
 // requested it. It releases the lock only after all pending proposals have committed, because the
 // next grant would abort them.
+//
+// Without a lease, the majority may have granted the lock to another node. A request that changes nothing in
+// this node's stale definitions would then succeed, because it has no proposal that could be aborted.
 func (g *Group) serveLockRequests() {
-	for g.holdsLock() && len(g.lockRequests) > 0 && len(g.pending) < maxPendingProposals &&
+	for g.holdsLock() && len(g.lockRequests) > 0 && len(g.pending) < maxPendingProposals && g.HasLease() &&
 		(g.owedRequests > 0 || !g.isLockContended()) {
 		f := g.lockRequests[0].f
 		g.lockRequests = g.lockRequests[1:]
