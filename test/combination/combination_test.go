@@ -56,6 +56,8 @@ var onceFailed = []struct {
 	{"backlog of a deduplication exchange is hidden and slow", 761, "cluster,max-bytes,reject-publish,rate,dedup-exchange"},
 	{"pending history copies count as stored", 3993,
 		"cluster,quorum,operator-policy,reject,schedule,max-length,max-bytes,replay,exchange-shovel,full-disk"},
+	{"resume ignored by a node with a stale write lock", 4603,
+		"cluster,quorum,consume-stomp,exchange-shovel,pause,lift-limits,rebalance,partition"},
 }
 
 func TestOnceFailed(t *testing.T) {

@@ -27,7 +27,7 @@ var features = combination{ // read-only
 	// Nodes. A cluster takes several times the CPU time.
 	{name: "standalone", slot: "nodes", weight: 1.5},
 	{name: "cluster", slot: "nodes"},
-	{name: "level-4.3", apply: configured("compatibility = 4.3")},
+	{name: "level-4.3", apply: configured("compatibility = 4.3"), permits: &overDefaultLimit},
 
 	// Queue types and placement.
 	{name: "classic", slot: "type", is: tags{"queue"}, weight: 2, set: object{"x-queue-type": "classic"}},
@@ -92,7 +92,7 @@ var features = combination{ // read-only
 	{name: "expire-anywhere", needs: tags{"queue", "ttl"}, set: object{"expire-anywhere": true}},
 	{name: "schedule", needs: tags{"queue"}, set: object{"schedule-header": dueHeader}, weight: 2,
 		apply: some(2, func(p *plan, m *message) { m.schedule = seconds(p, 2, 2, 2, 20) })},
-	{name: "retry", is: tags{"counts-deliveries"}, needs: tags{"requeue"}, set: object{
+	{name: "retry", is: tags{"counts-deliveries"}, needs: tags{"requeue"}, permits: &overDefaultLimit, set: object{
 		"delayed-retry-min": oneOf{300, 4000}, "delayed-retry-max": 8000, "delayed-retry-multiplier": oneOf{1, 2},
 		"delayed-retry-jitter": oneOf{0, 50}, "delayed-retry-type": oneOf{"all", "all", "failed", "returned"}}},
 	{name: "delivery-limit", is: tags{"discards"}, needs: tags{"counts-deliveries"}, permits: &overDeliveryLimit,

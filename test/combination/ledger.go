@@ -252,6 +252,12 @@ func (l *ledger) certainlyRefused(e *entry) bool {
 	return e.outcome == refused && !l.disturbed(span{e.sent, e.answered})
 }
 
+// mayBeOutsideQueues reports whether a message may be in an exchange, or only in a link's buffer. A link keeps
+// its copy when it loses its source, where the original can then expire.
+func (l *ledger) mayBeOutsideQueues(e *entry) bool {
+	return l.has(inExchange) || l.has("link") && e.ttl > 0 && e.sent+e.ttl < l.audited
+}
+
 // judge checks every message, after consumers have emptied all queues.
 func (l *ledger) judge() {
 	for _, e := range l.entries {
@@ -262,7 +268,7 @@ func (l *ledger) judge() {
 			l.violate("dead-lettered", "#%d has the reason %s, which did not apply to it", e.id, e.death)
 		case l.certainlyRefused(e) && len(e.deliveries) > 0 && !l.has(forwarded):
 			l.violate("refused", "#%d was refused and yet delivered", e.id)
-		case e.outcome == confirmed && e.answered < l.audited && !e.browsed && !l.has(inExchange) &&
+		case e.outcome == confirmed && e.answered < l.audited && !e.browsed && !l.mayBeOutsideQueues(e) &&
 			(l.deliveredAfterAudit(e) || e.death != ""):
 			l.violate("hidden", "#%d was stored, but browsing did not show it", e.id)
 		}

@@ -29,6 +29,11 @@ var ( // read-only
 	overLength        = rule{reason: "maxlen", deadLetters: true, applies: (*ledger).mayOverflow}
 	overDeliveryLimit = rule{reason: "delivery_limit", deadLetters: true,
 		applies: func(l *ledger, e *entry) bool { return l.mostFailures(e) > l.number("delivery-limit") }}
+	// Delayed retry with a dead-letter exchange implies a limit, and so does a quorum queue at level 4.3.
+	overDefaultLimit = rule{reason: "delivery_limit", deadLetters: true, applies: func(l *ledger, e *entry) bool {
+		implied := l.has("retry") && l.has("dead-letter") || l.has("level-4.3") && l.has("quorum")
+		return implied && l.mostFailures(e) > 20
+	}}
 	cancelled = rule{reason: "cancelled", applies: func(_ *ledger, e *entry) bool { return e.cancelled }}
 	purged    = rule{reason: "purged",
 		applies: func(l *ledger, e *entry) bool { return l.storedDuring(purging, e) }}
