@@ -164,7 +164,7 @@ func (a *streamArchive) reread() (time.Duration, error) {
 	_, err := a.Read(a.ctx, offset, new([]byte)) // reports its result
 	objects := s.objects.from(offset)
 	if err != nil && f.Cause == NotFound && len(objects) > 0 && (a.n.meta.ReadOnly() || s.header.hasLeft(objects[0])) {
-		_ = a.skipDeleted() // the read's failure stays, and causes another attempt
+		_ = a.skipDeleted(true) // the read's failure stays, and causes another attempt
 	}
 	return again, nil
 }

@@ -40,7 +40,7 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 		return err
 	}
 	listed, foreign, err := a.listUnreferenced(h.ID, h.Stores)
-	if err = cmp.Or(a.skipDeleted(), err); err != nil && a.failedTakeovers < maxFailedTakeovers {
+	if err = cmp.Or(a.skipDeleted(false), err); err != nil && a.failedTakeovers < maxFailedTakeovers {
 		a.failedTakeovers++
 		return err
 	}
@@ -70,7 +70,12 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 // skipDeleted moves the first offset past the oldest objects if the retention of another copy has deleted them.
 // A wrong or half-copied bucket also lacks objects, so it requires all signs of such retention: a size limit (an
 // age limit needs no help), an upload of the copy, and no missing object after one that exists.
-func (a *streamArchive) skipDeleted() error {
+//
+// A bucket that is still being copied can show these signs for a moment. So unless an operator has resumed the
+// archive, two calls in a row must agree.
+func (a *streamArchive) skipDeleted(twice bool) error {
+	previous := a.missingBefore
+	a.missingBefore = 0
 	status := a.store.Status()
 	policy, s := a.snapshot() // before the listings, which then have all its objects that still exist
 	if policy.Total.MaxBytes == nil || a.invalid != nil {
@@ -100,6 +105,9 @@ func (a *streamArchive) skipDeleted() error {
 		}
 	}
 	if first == status.Start || !copyHasGrown {
+		return nil
+	}
+	if a.missingBefore = first; twice && first != previous {
 		return nil
 	}
 	a.n.opt.Logger.Warn("the oldest objects of a restored stream were deleted after its backup; consumers continue "+

@@ -65,6 +65,7 @@ type streamArchive struct {
 	// have not been swept successfully.
 	listAt          map[string]time.Time
 	failedTakeovers int
+	missingBefore   uint64 // the first offset that the last skipDeleted found, or 0
 
 	// Only the retention job changes these fields. It waits until the stores have the offsets below awaited.
 	awaited      uint64
