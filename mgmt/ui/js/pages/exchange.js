@@ -285,7 +285,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		main.append(
 			createTabs(link('exchanges', vhost, name), tab, signal, [
 				{ name: 'bindings', label: 'Bindings', render: () => h('div', bindingsTab, incomingSection) },
-				x.messages_delayed !== undefined && {
+				hasDelayTab(x) && {
 					name: 'delayed',
 					label: 'Delayed',
 					render: s => delayedMessages(vhost, name, s),
@@ -391,4 +391,12 @@ function delayedMessages(vhost, exchange, signal) {
 	tryReload()
 	poll(signal, tryReload)
 	return box
+}
+
+/**
+ * A deduplication exchange also counts the messages that wait for a full queue, but cannot list them.
+ * @param {{type: string, policy?: string, messages_delayed?: number}} x
+ */
+function hasDelayTab(x) {
+	return x.messages_delayed !== undefined && (x.type !== 'x-message-deduplication' || Boolean(x.policy))
 }
