@@ -71,7 +71,7 @@ func (a *streamArchive) search(h header, stores []string) (ours bool, err error)
 	takesOver := resumed != h.Resumed // and the operator has chosen to delete the objects of copies
 	var skipErr error
 	if takesOver {
-		stores, skipErr = h.Stores, a.skipDeleted(false) // while those objects still show that the bucket is the right one
+		stores, skipErr = h.Stores, a.skipDeleted(false) // while those objects still identify the bucket
 	}
 	for _, name := range stores {
 		delete(a.listAt, name)
