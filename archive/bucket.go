@@ -112,11 +112,14 @@ func (b *bucket) list(ctx context.Context, op Operation, prefix string, visit fu
 
 // check fails with NotFound or Corrupt unless the store has the object of d in its full length.
 func (b *bucket) check(ctx context.Context, d *descriptor) error {
-	return hold(ctx, b.sweepers, func() error {
-		return b.request(ctx, OpCheck, requestTimeout, func(ctx context.Context) error {
-			return b.store.Get(ctx, d.Key, d.last().Limit-1, make([]byte, 1))
-		}, func(*StoreStats) {})
+	return b.smallRequest(ctx, OpCheck, func(ctx context.Context) error {
+		return b.store.Get(ctx, d.Key, d.last().Limit-1, make([]byte, 1))
 	})
+}
+
+// smallRequest runs a request for a few bytes, which no statistic counts.
+func (b *bucket) smallRequest(ctx context.Context, op Operation, f func(context.Context) error) error {
+	return hold(ctx, b.sweepers, func() error { return b.request(ctx, op, requestTimeout, f, func(*StoreStats) {}) })
 }
 
 func (b *bucket) delete(ctx context.Context, keys ...string) error {

@@ -7,7 +7,7 @@
 //  1. A message leaves the local disk only if total retention has removed it, or if the descriptor of an
 //     object that holds it is committed and the store has just shown that it has the object. A
 //     descriptor is committed only after its object is stored.
-//  2. No key is written twice. It consists of the stream's random archive ID, the first offset, the
+//  2. No key of messages is written twice. It consists of the stream's random archive ID, the first offset, the
 //     leader's epoch, the number of the upload and a random suffix, so neither a late request nor another
 //     broker can replace an object.
 //  3. A leader commits a higher epoch before it uploads or deletes anything, and the number of each upload

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"slices"
 	"strings"
-	"time"
 )
 
 // maxRecordedEpochs bounds header.Uploads.
@@ -25,11 +24,8 @@ type header struct {
 	Resumed Resumption `json:"resumed,omitempty"`
 	// PolicyRemoved is since when the stream has objects but no policy key archive, in Unix milliseconds, or 0.
 	PolicyRemoved int64 `json:"policy_removed,omitempty"`
-}
-
-// retentionResumes returns the end of the pause of policyGrace, or a time long ago.
-func (h *header) retentionResumes() time.Time {
-	return time.UnixMilli(h.PolicyRemoved).Add(policyGrace)
+	// ExportRemoved is since when the stream has an export but no policy key export, in Unix milliseconds, or 0.
+	ExportRemoved int64 `json:"export_removed,omitempty"`
 }
 
 // hasLeft reports whether an object is below a former prefix of the stream, which no sweep lists.

@@ -146,7 +146,7 @@ const corruptRereadInterval = 10 * time.Minute
 // reader has left.
 func (a *streamArchive) reread() (time.Duration, error) {
 	a.mu.Lock()
-	f, offset, s := a.failures[OpRead], a.unreadable, a.state
+	f, offset := a.failures[OpRead], a.unreadable
 	a.mu.Unlock()
 	now := a.n.clock.Now()
 	switch {
@@ -162,9 +162,8 @@ func (a *streamArchive) reread() (time.Duration, error) {
 		a.rereadAt = now.Add(corruptRereadInterval)
 	}
 	_, err := a.Read(a.ctx, offset, new([]byte)) // reports its result
-	objects := s.objects.from(offset)
-	if err != nil && f.Cause == NotFound && len(objects) > 0 && (a.n.meta.ReadOnly() || s.header.hasLeft(objects[0])) {
-		_ = a.skipDeleted(true) // the read's failure stays, and causes another attempt
+	if err != nil && f.Cause == NotFound {
+		_ = a.skipDeleted() // the read's failure stays, and causes another attempt
 	}
 	return again, nil
 }

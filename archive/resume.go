@@ -1,8 +1,14 @@
 package archive
 
 import (
+	"bytes"
 	"cmp"
+	"context"
+	"crypto/md5"
 	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
 	"path"
 	"strings"
 )
@@ -40,7 +46,7 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 		return err
 	}
 	listed, foreign, err := a.listUnreferenced(h.ID, h.Stores)
-	if err = cmp.Or(a.skipDeleted(false), err); err != nil && a.failedTakeovers < maxFailedTakeovers {
+	if err = cmp.Or(a.skipDeleted(), err); err != nil && a.failedTakeovers < maxFailedTakeovers {
 		a.failedTakeovers++
 		return err
 	}
@@ -67,47 +73,82 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 	return nil
 }
 
-// skipDeleted moves the first offset past the oldest objects if the retention of another copy has deleted them.
-// A wrong or half-copied bucket also lacks objects, so it requires all signs of such retention: a size limit (an
-// age limit needs no help), an upload of the copy, and no missing object after one that exists.
-//
-// A bucket that is still being copied can show these signs for a moment. So unless an operator has resumed the
-// archive, two calls in a row must agree.
-func (a *streamArchive) skipDeleted(twice bool) error {
-	previous := a.missingBefore
-	a.missingBefore = 0
-	status := a.store.Status()
-	policy, s := a.snapshot() // before the listings, which then have all its objects that still exist
-	if policy.Total.MaxBytes == nil || a.invalid != nil {
+// deletionMarker tells a restored stream which objects of a prefix retention has deleted. Their absence proves
+// nothing, because a wrong or half-copied bucket also lacks objects. An outdated marker only proves less.
+type deletionMarker struct {
+	first uint64 // the first retained offset
+	epoch uint64 // of its writer; after a restore, later epochs use the same offsets for other messages
+}
+
+const deletionMarkerName = "retention"
+
+func (m deletionMarker) encode() []byte {
+	data := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, m.first), m.epoch)
+	return binary.LittleEndian.AppendUint32(data, crc32.Checksum(data, castagnoli))
+}
+
+func (m deletionMarker) covers(d *descriptor) bool {
+	upload, _ := uploadOf(d.Key)
+	return d.last().End <= m.first && upload.Epoch <= m.epoch
+}
+
+func (d *descriptor) location() Location {
+	return Location{Store: d.Store, ID: path.Base(path.Dir(d.Key))}
+}
+
+// markDeleted writes the markers of objects that are about to be deleted. An age limit needs none, because it
+// removes the same objects from a restored stream.
+func (a *streamArchive) markDeleted(h header, expired catalog) (err error) {
+	if policy, _ := a.snapshot(); policy.Total.MaxBytes == nil {
 		return nil
 	}
-	first, listings := status.Start, map[Location]map[string]bool{}
-	objects := s.objects.from(first)
-	var copyHasGrown, olderExists bool
-	for _, d := range objects {
-		b, at := a.n.buckets[d.Store], Location{Store: d.Store, ID: path.Base(path.Dir(d.Key))}
-		if b != nil && listings[at] == nil {
-			listings[at] = map[string]bool{}
-			if err := b.list(a.ctx, OpSweep, at.Prefix(), func(key string) {
-				upload, ok := uploadOf(key)
-				listings[at][key], copyHasGrown = true, copyHasGrown || ok && !s.header.hasBegun(upload)
-			}); err != nil {
+	data, marked := deletionMarker{expired.end(), h.Epoch}.encode(), map[Location]bool{}
+	for _, d := range expired {
+		if b, at := a.n.buckets[d.Store], d.location(); b != nil && !marked[at] {
+			marked[at], err = true, errors.Join(err, b.smallRequest(a.ctx, OpSweep, func(ctx context.Context) error {
+				return b.store.Put(ctx, at.Prefix()+deletionMarkerName, data, md5.Sum(data))
+			}))
+		}
+	}
+	return err
+}
+
+// listWithMarker returns the keys of a location, and its marker, which is zero if it is missing or corrupt.
+func (a *streamArchive) listWithMarker(at Location) (keys map[string]bool, m deletionMarker, err error) {
+	b, key, data := a.n.buckets[at.Store], at.Prefix()+deletionMarkerName, m.encode()
+	if keys = map[string]bool{}; b != nil {
+		err = b.list(a.ctx, OpSweep, at.Prefix(), func(key string) { keys[key] = true })
+	}
+	if err == nil && keys[key] {
+		err = b.smallRequest(a.ctx, OpSweep, func(ctx context.Context) error { return b.store.Get(ctx, key, 0, data) })
+	}
+	stored := deletionMarker{binary.LittleEndian.Uint64(data), binary.LittleEndian.Uint64(data[8:])}
+	if bytes.Equal(stored.encode(), data) {
+		m = stored
+	}
+	return keys, m, err
+}
+
+// skipDeleted moves the first offset past the oldest objects if they are missing, and a marker proves that the
+// retention of another copy has deleted them.
+func (a *streamArchive) skipDeleted() (err error) {
+	status := a.store.Status()
+	_, s := a.snapshot() // before the listings, which then have all its objects that still exist
+	first, objects := status.Start, s.objects.from(status.Start)
+	var keys map[string]bool
+	var marker deletionMarker
+	for i, d := range objects {
+		if i == 0 || d.location() != objects[i-1].location() {
+			if keys, marker, err = a.listWithMarker(d.location()); err != nil {
 				return err
 			}
 		}
-		switch {
-		case listings[at][d.Key]:
-			olderExists = true
-		case olderExists || len(listings[at]) == 0:
-			return nil
-		case d.First <= first:
-			first = min(d.last().End, status.LocalStart)
+		if keys[d.Key] || !marker.covers(d) || d.First > first {
+			break
 		}
+		first = min(d.last().End, status.LocalStart)
 	}
-	if first == status.Start || !copyHasGrown {
-		return nil
-	}
-	if a.missingBefore = first; twice && first != previous {
+	if first == status.Start || a.invalid != nil {
 		return nil
 	}
 	a.n.opt.Logger.Warn("the oldest objects of a restored stream were deleted after its backup; consumers continue "+

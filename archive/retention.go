@@ -3,6 +3,7 @@ package archive
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/stream"
@@ -14,8 +15,8 @@ const (
 	// storeGrace is how long total retention waits for a store. A small limit expires a segment at the moment
 	// at which it becomes due, so without a wait no store would be fast enough.
 	storeGrace = 5 * time.Minute
-	// policyGrace is how long total retention pauses when a stream with objects loses the policy key archive.
-	// The limits that apply then were usually meant for the disk, and would delete the archive.
+	// policyGrace is how long total retention pauses when a stream loses the policy key archive or export. The
+	// limits that apply then were usually meant for the disk, and would delete the archive or the export's backlog.
 	policyGrace = 24 * time.Hour
 )
 
@@ -27,20 +28,42 @@ func untilExpiry(oldest, before int64) time.Duration {
 	return time.Duration(max(min(oldest-before+1, maxRetentionWait.Milliseconds()), 1)) * time.Millisecond
 }
 
+// retentionPause keeps the messages from an offset on, because their stream has lost a policy key.
+type retentionPause struct {
+	from  uint64
+	until time.Time
+}
+
+// pauses returns the pauses that apply at the time now. The first keeps the most messages.
+func (s *state) pauses(now time.Time) []retentionPause {
+	return slices.DeleteFunc([]retentionPause{
+		{0, time.UnixMilli(s.header.PolicyRemoved).Add(policyGrace)},
+		{s.export.End, time.UnixMilli(s.header.ExportRemoved).Add(policyGrace)},
+	}, func(p retentionPause) bool { return !p.until.After(now) })
+}
+
 // retain is the step that applies total retention. It makes no requests, so a store delays it only as
 // awaitStores decides.
 func (a *streamArchive) retain() (time.Duration, error) {
 	policy, s := a.snapshot()
 	start, now := a.store.Status().Start, a.n.clock.Now()
 	if removed := policy.Archive == "" && s.objects.end() > start; removed != (s.header.PolicyRemoved != 0) {
-		return again, a.recordPolicy(removed, now)
+		return again, a.recordPolicy("archive", removed, func(h *header) *int64 { return &h.PolicyRemoved })
 	}
-	paused := s.header.retentionResumes().Sub(now)
-	if paused > 0 { // no change of an ordinary policy may lift an operator's limit
-		policy.Total.MaxAge, policy.Total.MaxBytes = 0, a.n.meta.OperatorLimit(a.id)
+	// An export that retention has long passed has lost its key under an earlier version, and needs no pause.
+	hasExport := s.hasExport && (s.header.ExportRemoved != 0 || s.export.Planned != nil || s.export.next() >= start)
+	if removed := policy.Export == "" && hasExport; removed != (s.header.ExportRemoved != 0) {
+		return again, a.recordPolicy("export", removed, func(h *header) *int64 { return &h.ExportRemoved })
 	}
 	cutoff := policy.Total.At(now)
 	expired, oldest := a.Expired(cutoff)
+	var paused time.Duration
+	if p := s.pauses(now); len(p) > 0 && expired > max(start, p[0].from) {
+		// No change of an ordinary policy may lift an operator's limit.
+		policy.Total.MaxAge, policy.Total.MaxBytes = 0, a.n.meta.OperatorLimit(a.id)
+		forced, _ := a.Expired(policy.Total.At(now))
+		expired, paused = max(forced, p[0].from), p[0].until.Sub(now)
+	}
 	first, wait := a.awaitStores(policy, s, start, expired)
 	switch {
 	case first > start:
@@ -55,23 +78,23 @@ func (a *streamArchive) retain() (time.Duration, error) {
 	return untilWoken, nil
 }
 
-// recordPolicy begins or ends the pause of policyGrace. Its start is committed, so that a new leader neither
-// shortens nor extends it.
-func (a *streamArchive) recordPolicy(removed bool, now time.Time) error {
+// recordPolicy begins or ends the pause for a policy key. Its start is committed in a field of the header, so that
+// a new leader neither shortens nor extends it.
+func (a *streamArchive) recordPolicy(key string, removed bool, field func(*header) *int64) error {
 	var since int64
-	if removed {
+	if now := a.n.clock.Now(); removed {
 		since = now.UnixMilli()
-		a.n.opt.Logger.Warn("no policy sets archive for a stream with archived messages, so its retention pauses; "+
-			"restore the policy, or the stream's current limits will apply to its archive",
-			"vhost", a.name.VHost, "stream", a.name.Stream, "until", now.Add(policyGrace))
+		a.n.opt.Logger.Warn("a stream has lost a policy key, so its retention pauses; restore the policy, or the "+
+			"stream's current limits will apply to its archived and unexported messages",
+			"vhost", a.name.VHost, "stream", a.name.Stream, "key", key, "until", now.Add(policyGrace))
 	}
 	if a.invalid != nil { // the stored header must not change
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.header.PolicyRemoved = since
+		*field(&a.header) = since
 		return nil
 	}
-	_, err := a.editHeader(func(h *header) { h.PolicyRemoved = since })
+	_, err := a.editHeader(func(h *header) { *field(h) = since })
 	return err
 }
 

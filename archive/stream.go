@@ -65,7 +65,6 @@ type streamArchive struct {
 	// have not been swept successfully.
 	listAt          map[string]time.Time
 	failedTakeovers int
-	missingBefore   uint64 // the first offset that the last skipDeleted found, or 0
 
 	// Only the retention job changes these fields. It waits until the stores have the offsets below awaited.
 	awaited      uint64
@@ -309,7 +308,7 @@ func (a *streamArchive) due(segmentAge time.Duration) (end uint64, wait time.Dur
 	return newest.End, segmentAge
 }
 
-// status returns false if the stream has neither a policy nor objects.
+// status returns false if the stream has no policy, no objects and no problem.
 func (a *streamArchive) status() (StreamStatus, bool) {
 	policy, s := a.snapshot()
 	local := a.store.Status()
@@ -319,9 +318,10 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 	now := a.n.clock.Now()
 	status.ExportGap = (&ExportGap{VHost: a.name.VHost, Stream: a.name.Stream, Messages: s.export.Missed,
 		Time: time.UnixMilli(s.export.MissedAt)}).ifRecent(now)
-	if at := s.header.retentionResumes(); at.After(now) {
-		if first, _ := a.Expired(policy.Total.At(at)); first > local.Start {
-			status.RetentionResumes = at
+	for _, p := range s.pauses(now) {
+		if first, _ := a.Expired(policy.Total.At(p.until)); first > max(local.Start, p.from) {
+			status.RetentionResumes = p.until
+			break
 		}
 	}
 	for _, d := range s.objects.from(local.Start) {
@@ -341,5 +341,6 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 			status.Failures = append(status.Failures, *f)
 		}
 	}
-	return status, policy.Archive != "" || policy.Export != "" || len(s.objects) > 0 || len(status.Failures) > 0
+	return status, policy.Archive != "" || policy.Export != "" || len(s.objects) > 0 || len(status.Failures) > 0 ||
+		!status.RetentionResumes.IsZero()
 }

@@ -45,7 +45,8 @@ func (a *streamArchive) sweep() (time.Duration, error) {
 			return again, err
 		}
 	}
-	return again, errors.Join(err, a.deleteExpired(h, expired))
+	// A marker that fails must not stop the deletions, which a full bucket needs.
+	return again, errors.Join(err, a.markDeleted(h, expired), a.deleteExpired(h, expired))
 }
 
 // dueStores returns the stores that must be listed now, and the time until the next of the others.
@@ -71,7 +72,7 @@ func (a *streamArchive) search(h header, stores []string) (ours bool, err error)
 	takesOver := resumed != h.Resumed // and the operator has chosen to delete the objects of copies
 	var skipErr error
 	if takesOver {
-		stores, skipErr = h.Stores, a.skipDeleted(false) // while those objects still identify the bucket
+		stores, skipErr = h.Stores, a.skipDeleted() // before this stream replaces their marker
 	}
 	for _, name := range stores {
 		delete(a.listAt, name)

@@ -22,7 +22,8 @@ var archiveProblems = map[archive.Cause]struct{ code, fix string }{
 	archive.Corrupt: {"archive_object_corrupt",
 		"restore the object from a backup or an earlier version in %[1]s.bucket; readers wait at its messages until then"},
 	archive.NotFound: {"archive_object_not_found",
-		"check %[1]s.bucket and %[1]s.prefix, or restore the object; readers wait at its messages until then"},
+		"check %[1]s.bucket and %[1]s.prefix, or restore the object; readers wait at its messages until then. " +
+			"If it is permanently lost, start them at a later offset, or lower the stream's retention"},
 	archive.ColdStorage: {"archive_object_in_cold_storage",
 		"restore the object to a readable storage class, and remove the lifecycle rule of %[1]s.bucket that moves it"},
 	archive.NotConfigured: {"archive_not_configured",
@@ -115,9 +116,9 @@ func archiveRetentionFindings(node string, stats archive.Stats, streams []archiv
 		}
 		if at := s.RetentionResumes; !at.IsZero() {
 			add("archive_policy_removed", severityWarn, s.VHost, s.Name,
-				"has lost the policy key archive. Its retention is paused, and will delete archived messages at "+
-					at.UTC().Format(time.RFC3339),
-				"restore the policy to keep the messages; to delete them now, set archive with the lower limit")
+				"has lost the policy key archive or export. Its retention is paused, and will delete archived or "+
+					"unexported messages at "+at.UTC().Format(time.RFC3339),
+				"restore the policy to keep the messages; to delete them now, set max-length-bytes in an operator policy")
 		}
 		if key, severity := s.Argument.Key, severityNote; key != "" {
 			if s.Argument.Conflicts {

@@ -360,41 +360,80 @@ func TestWrongBucketSkipsNothing(t *testing.T) {
 
 // An operator copies the bucket for a restored node, and starts the node before the copy is complete.
 func TestHalfCopiedBucketLosesNothing(t *testing.T) {
-	const limited = `{"archive":"cold","local-max-length-bytes":1,"max-length-bytes":9000000}`
-	for name, test := range map[string]struct {
-		policy string
-		late   func(i int, unknown bool) bool
-		left   int
-	}{
-		"no size limit":     {archivePolicy, func(i int, _ bool) bool { return i == 0 }, 32},
-		"a later gap":       {limited, func(i int, _ bool) bool { return i == 0 || i == 2 }, 32},
-		"no newer object":   {limited, func(i int, unknown bool) bool { return i == 0 || unknown }, 32},
-		"same as retention": {limited, func(i int, _ bool) bool { return i == 0 }, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
+	for limit, left := range map[string]int{"9000000": 32, "350000": 12} { // retention reaches only the second
+		for _, deleteUnknown := range []bool{false, true} {
 			runArchivedNode(t, func(n *archivedNode) {
-				n.setPolicy(test.policy)
-				c, unknown := n.outdatedCopy()
+				n.setPolicy(`{"archive":"cold","local-max-length-bytes":1,"max-length-bytes":` + limit + `}`)
+				c, _ := n.outdatedCopy()
 				all := c.store.Objects("streams/")
-				for i, key := range slices.Sorted(maps.Keys(all)) {
-					if test.late(i, unknown[key] != nil) {
-						c.must(c.store.Delete(n.t.Context(), key))
-					}
-				}
-				c.startReader(c.session(), "s", "")
-				c.wait(time.Minute)
-				for key, data := range all {
-					c.must(c.store.Put(n.t.Context(), key, data, md5.Sum(data)))
-				}
-				_, err := c.b.ResumeArchive(n.t.Context(), false)
+				oldest := slices.Sorted(maps.Keys(all))[0]
+				c.must(c.store.Delete(n.t.Context(), oldest))
+				k := c.startReader(c.session(), "s", "")
+				c.wait(5 * time.Minute)
+				_, err := c.b.ResumeArchive(n.t.Context(), deleteUnknown)
 				c.must(err)
-				c.wait(2 * time.Hour)
-				if c.expectObjects("the backup can be restored again", all); test.left > 0 {
-					c.expectReadable(test.left)
-				}
+				c.wait(5 * time.Minute)
+				c.expect("the missing object is reported", len(c.status().Failures) == 1)
+				c.must(c.store.Put(n.t.Context(), oldest, all[oldest], md5.Sum(all[oldest])))
+				c.wait(time.Minute)
+				_, seen, _ := k.state()
+				c.expect("the reader gets all that retention has left", seen == left)
 			})
-		})
+		}
 	}
+}
+
+// The original's retention has passed offsets that the restored stream uses again.
+func TestDeletionMarkerCoversNoLaterObject(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.setPolicy(`{"archive":"cold","local-max-length-bytes":1}`)
+		n.write(12)
+		c := n.clone()
+		n.write(50)
+		n.setPolicy(`{"archive":"cold","max-length-bytes":1}`)
+		n.wait(2 * time.Hour)
+		n.must(n.stop())
+		c.start()
+		c.b.Archive().Start()
+		c.wait(time.Minute)
+		c.resume()
+		c.wait(time.Minute)
+		c.expectReadable(2)
+		c.write(20)
+		c.must(c.store.Delete(n.t.Context(), slices.Sorted(maps.Keys(c.store.Objects("streams/")))[0]))
+		c.startReader(c.session(), "s", "")
+		c.wait(5 * time.Minute)
+		c.expect("the reader waits", c.status().Start == 10 && len(c.status().Failures) == 1)
+	})
+}
+
+func TestRemovedExportKeepsItsBacklog(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		for range 2 { // each removal gets the whole pause
+			n.setPolicy(`{"export":"cold"}`)
+			n.write(12)
+			n.setPolicy(`{"max-length-bytes":1}`)
+			n.write(18)
+			n.wait(23 * time.Hour)
+			n.restartNode()
+			n.wait(time.Minute)
+			n.expectReadable(20)
+			n.expect("the status announces the deletion", !n.status().RetentionResumes.IsZero())
+		}
+		n.expectExportedExcept(20)
+		n.limitByOperator("110000")
+		n.expectReadable(10)
+		n.wait(time.Hour)
+		n.expectReadable(5)
+	})
+}
+
+func (n *archivedNode) limitByOperator(bytes string) {
+	_, err := n.b.PutPolicy(n.t.Context(), meta.Policy{Pattern: "^s$", ApplyTo: "queues",
+		PolicyName: meta.PolicyName{VHost: "/", Name: "p", Operator: true},
+		Definition: []byte(`{"max-length-bytes":` + bytes + `}`)})
+	n.must(err)
+	n.wait(time.Minute)
 }
 
 func TestResumeRepeatsNoExportedFile(t *testing.T) {
@@ -419,11 +458,7 @@ func TestOperatorLimitDoesNotPause(t *testing.T) {
 		}
 		n.setPolicy(`{"max-length-bytes":1}`)
 		n.wait(time.Minute)
-		_, err := n.b.PutPolicy(n.t.Context(), meta.Policy{Pattern: "^s$", ApplyTo: "queues",
-			PolicyName: meta.PolicyName{VHost: "/", Name: "p", Operator: true},
-			Definition: []byte(`{"max-length-bytes":210000}`)})
-		n.must(err)
-		n.wait(time.Minute)
+		n.limitByOperator("210000")
 		n.expectReadable(20)
 		n.write(30)
 		n.expect("the disk does not fill", n.ready(n.session(), "s") <= 20)

@@ -19,8 +19,8 @@ func (n *archivedNode) configureStores(stores map[string]archive.ObjectStore) {
 
 // useOldStore archives messages in the store "old", and then names "cold" in the policy.
 func (n *archivedNode) useOldStore(old *archivetest.Store) {
-	n.configureStores(map[string]archive.ObjectStore{"cold": n.store, "old": old})
 	n.setPolicy(`{"archive":"old","local-max-length-bytes":100000}`)
+	n.configureStores(map[string]archive.ObjectStore{"cold": n.store, "old": old})
 	n.write(50)
 	n.setPolicy(`{"archive":"cold","local-max-length-bytes":100000,"max-age":"3h"}`)
 	n.write(50)
