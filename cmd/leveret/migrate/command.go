@@ -51,7 +51,7 @@ The exit code is 0 on success, 75 after --timeout and 130 after an interrupt.`
 type options struct {
 	dryRun, finish, cancel          bool
 	withLinks, reimport, allowDrops bool
-	withSessions                    bool
+	withSessions, withRetries       bool
 	leaveBehind                     []string
 	amqpURI, caFile, until          string
 	quietPeriod, timeout            time.Duration
@@ -107,6 +107,8 @@ func newCommand(find func(bool) ctl.NodeLocation, minQuiet time.Duration) *cobra
 	f.StringVar(&o.caFile, "ca-file", "", "PEM `FILE` with the CA of RabbitMQ's certificates; for amqps, every "+
 		"Leveret node needs the file at the same path")
 	f.BoolVar(&o.withLinks, "with-links", false, "also import RabbitMQ's own shovels and federation upstreams")
+	f.BoolVar(&o.withRetries, "with-retries", false,
+		"also move the messages of queues with a dead-letter exchange and no consumers")
 	f.BoolVar(&o.withSessions, "with-sessions", false,
 		"also move the messages of persistent MQTT sessions; use it when no MQTT client returns to RabbitMQ")
 	f.StringSliceVar(&o.leaveBehind, "leave-behind", nil, "succeed although messages of this `KIND` stay on RabbitMQ: "+
@@ -145,7 +147,7 @@ func (o *options) validate(c *cobra.Command, args []string, minQuiet time.Durati
 			return fmt.Errorf("invalid --leave-behind %q: expected delayed, retained, skipped or streams", kind)
 		}
 	}
-	for _, name := range []string{"until", "with-links", "with-sessions", "reimport", "allow-drops"} {
+	for _, name := range []string{"until", "with-links", "with-retries", "with-sessions", "reimport", "allow-drops"} {
 		if (o.finish || o.cancel) && c.Flags().Changed(name) {
 			return fmt.Errorf("--%s has no effect with --finish or --cancel; use it in a run of its own", name)
 		}

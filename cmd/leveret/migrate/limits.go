@@ -51,6 +51,30 @@ func (q *queueInfo) lossySetting() string {
 	return ""
 }
 
+// has reports whether a queue argument or the policy key of the same name is set.
+func (q *queueInfo) has(key string) bool {
+	return q.Arguments["x-"+key] != nil || q.Policy[key] != nil
+}
+
+const retriesWait = "no shovel yet: retries expire on RabbitMQ, which alone knows their BCC keys and temporary " +
+	"queues; wait, start a consumer on Leveret, or pass --with-retries"
+
+// leavesRetries reports whether a queue gets no shovel because it looks like a retry queue: only dead-lettering takes
+// its messages. Their dead letters then move with the queues that they reach. No check of the routes could replace
+// this, because RabbitMQ hides BCC keys, and a temporary queue can appear while the command does not run.
+func (o *options) leavesRetries(sourceConsumers int64, target *queueInfo) bool {
+	return !o.withRetries && !o.allowDrops && target.has("dead-letter-exchange") &&
+		sourceConsumers == 0 && target.Consumers == 0
+}
+
+// warnAboutBCC warns if the BCC keys of a queue's messages would route their dead letters.
+func (m *migration) warnAboutBCC(target *queueInfo) {
+	if target.has("dead-letter-exchange") && !target.has("dead-letter-routing-key") {
+		m.out.warn("RabbitMQ hides the BCC header from shovels, so it does not route the dead letters of moved " +
+			"messages; if publishers use it, skip their queues with --exclude until they are empty")
+	}
+}
+
 // holdBack returns why a shovel from source to target would lose messages that RabbitMQ would keep or deliver, and the
 // state of the queue until then. The reason is empty if the shovel can start.
 func holdBack(source, target *queueInfo) (state, string) {

@@ -89,13 +89,35 @@ func TestRetryQueueKeepsRoutingKeys(t *testing.T) {
 	p.source.do("POST", "bindings/%2F/e/amq.fanout/q/wait", "{}")
 	p.source.do("POST", "exchanges/%2F/amq.fanout/publish",
 		`{"routing_key": "work", "properties": {}, "payload": "", "payload_encoding": "string"}`)
-	p.succeeds("")
+	p.succeeds("--with-retries", "BCC")
 	p.target.do("POST", "queues/%2F/wait/get", `{"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"}`)
 	p.target.await("queues/%2F/work?columns=messages_ready", `"messages_ready":1`)
 
 	old := regexp.MustCompile(`"dest-keep-route": ?true,`).ReplaceAllString(p.target.do("GET", "parameters/shovel", ""), "")
 	p.target.do("POST", "definitions", `{"parameters": `+old+`}`)
 	p.succeeds("--until started", `"wait" in vhost "/" now keeps the exchange and routing key`)
+}
+
+func TestRetriesExpireOnRabbitMQ(t *testing.T) {
+	p := startPair(t)
+	p.source.fill("/", "hidden", nil, 0)
+	p.source.do("PUT", "queues/%2F/temporary", `{"durable": true, "auto_delete": true}`)
+	p.source.fill("/", "wait", nil, 0)
+	p.source.do("PUT", "policies/%2F/p", `{"pattern": "wait", "definition": {"dead-letter-exchange": ""}}`)
+	p.source.do("POST", "bindings/%2F/e/amq.fanout/q/wait", "{}")
+	p.source.do("POST", "exchanges/%2F/amq.fanout/publish", `{"routing_key": "temporary",
+		"properties": {"headers": {"BCC": ["hidden"]}}, "payload": "", "payload_encoding": "string"}`)
+	p.succeeds("--dry-run", "--with-retries")
+	p.succeeds("--until caught-up", "Created 1 shovel", "--with-retries")
+	p.fails("--finish", "no shovel was removed")
+	p.source.do("POST", "queues/%2F/wait/get", `{"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"}`)
+	p.succeeds("", "wait done")
+	p.source.expectLength("/", "temporary", 1)
+	p.target.expectLength("/", "hidden", 1)
+	p.succeeds("--finish --leave-behind skipped", "Removed 1 shovel")
+
+	p.target.consume("wait") // so it is a work queue
+	p.succeeds("--until started", "Created 2 shovels")
 }
 
 func TestFinishRefusesLeftovers(t *testing.T) {

@@ -257,7 +257,10 @@ func (m *migration) plan(q *queue, source, target *queueInfo) string {
 		return "skip: " + streamNotEmpty
 	case q.isStream():
 		return "copy"
-	case hold != "" && !m.allowDrops:
+	case m.leavesRetries(source.Consumers, target):
+		return retriesWait
+	}
+	if m.warnAboutBCC(target); hold != "" && !m.allowDrops {
 		return hold
 	}
 	return "move"

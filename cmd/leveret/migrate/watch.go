@@ -194,6 +194,12 @@ func (m *migration) startShovels(ctx context.Context) error {
 		if q.hasShovel || s.err != nil || s.target == nil {
 			continue
 		}
+		if !q.isStream() && m.leavesRetries(q.others, s.target) {
+			if s.ready > 0 { // an empty queue becomes done without a shovel
+				q.state, q.note = switchPublishers, retriesWait
+			}
+			continue
+		}
 		if q.forget(); q.isStream() && s.target.Messages == nil {
 			q.note = "Leveret does not report the length of the stream"
 			continue
@@ -210,6 +216,7 @@ func (m *migration) startShovels(ctx context.Context) error {
 				continue
 			}
 		}
+		m.warnAboutBCC(s.target)
 		p := shovelParameter{object{q.VHost, shovelName(m.id, q.Name)},
 			shovelValue(q, uriIn(*m.rabbit.amqp, q.VHost), prefetchFor(len(queues)))}
 		if err := m.leveret.putShovel(ctx, p); err != nil {
@@ -228,7 +235,7 @@ func (m *migration) startShovels(ctx context.Context) error {
 func (m *migration) showResult() {
 	m.out.table(queueRows(m.queues))
 	for _, q := range m.moving() {
-		if !q.hasShovel {
+		if !q.hasShovel && q.state != done {
 			m.out.warn("queue %v has no shovel yet, and gets one only while this command runs", q.object)
 		}
 	}
