@@ -52,7 +52,7 @@ func (l *loader) readErlangFile(name string) []Setting {
 		return nil
 	}
 	apps, _ := term.(list)
-	c := termConverter{origin: name, drop: l.drop}
+	c := termConverter{origin: name, drop: l.drop, reject: l.rejectMisspelled}
 	for _, app := range apps {
 		key, value, ok := pair(app)
 		settings, isList := value.(list)
@@ -62,6 +62,7 @@ func (l *loader) readErlangFile(name string) []Setting {
 			l.fail(fmt.Errorf("%s: must be a list of {application, [settings]}", name))
 		case !known:
 			l.ignoreApplication(name, key, settings)
+			l.checkApplicationName(name, key, settings)
 		case key == ShovelPlugin:
 			c.convertAll(prefix, l.takeShovels(name, settings))
 		default:
@@ -172,7 +173,8 @@ var listenerPrefixes = []string{"", "stream.", "mqtt.", "stomp."}
 // termConverter converts the Erlang terms of one source into settings.
 type termConverter struct {
 	origin   string
-	drop     func(key string) // removes earlier settings, because a term replaces a whole list
+	drop     func(key string)                      // removes earlier settings, because a term replaces a whole list
+	reject   func(origin, prefix, key string) bool // see rejectMisspelled; may be nil
 	settings []Setting
 }
 
@@ -218,6 +220,9 @@ func (c *termConverter) convertAll(prefix string, settings list) {
 
 // convert converts one {key, value} tuple, including those with a different form in rabbitmq.conf.
 func (c *termConverter) convert(prefix, key string, value any) {
+	if c.reject != nil && c.reject(c.origin, prefix, key) {
+		return
+	}
 	name := prefix + escapeKeyWord(prefix, key)
 	if other, renamed := confNames[name]; renamed {
 		name = other

@@ -2,6 +2,8 @@ package config
 
 import (
 	"crypto/tls"
+	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -319,4 +321,62 @@ func FuzzErlangTerms(f *testing.F) {
 		l.apply()
 		l.finish()
 	})
+}
+
+func TestMisspelledAccessTerms(t *testing.T) {
+	const none, all = "", "amqp stream kafka mqtt stomp management prometheus"
+	for terms, want := range map[string]string{
+		`rabbit, [{loopback_user, [<<"admin">>, <<"guest">>]}]`:                none,
+		`rabbit, [{tcp_listener, []}]`:                                         none,
+		`rabbit, [{tcp_listners, [{"127.0.0.1", 5672}]}]`:                      none,
+		`rabbit, [{auth_backend, [rabbit_auth_backend_ldap]}]`:                 none,
+		`rabbit, [{default_password, <<"s3cret">>}]`:                           none,
+		`rabbit, [{ssl_options, [{verfy, verify_peer}]}]`:                      none,
+		`rabbit, [{fail_if_no_peer_cert, true}]`:                               none,
+		`rabbitmq, [{auth_mechanisms, ['EXTERNAL']}]`:                          none,
+		`rabbitmq_auth_backend_ldap, [{vhost_acess_query, {constant, false}}]`: none,
+		`rabbitmq_management, [{tcp_confg, [{ip, "127.0.0.1"}]}]`:              "amqp stream kafka mqtt stomp prometheus",
+		`rabbitmq_prometheus, [{tcp_confg, []}]`:                               "amqp stream kafka mqtt stomp management",
+		`rabbitmq_mqtt, [{tcp_listener, []}]`:                                  "amqp stream kafka stomp management prometheus",
+
+		`rabbit, [{heartbeta, 30}, {ssl_options, []}, {default_users, []}, {trace_vhosts, []}]`: all,
+		`rabbit, [{ssl_options, [{certfile, undefined}, {versions, []}, {eccs, [secp384r1]}]}]`: all,
+		`rabbit, [{connection_max, undefined}, {ssl_apps, [ssl]}, {default_limits, []}]`:        all,
+		`rabbitmq_web_mqtt, [{tcp_config, []}, {ssl_config, []}, {allow_origins, []}]`:          all,
+		`rabbitmq_mqtt, [{ssl_listeners, []}, {default_user, undefined}]`:                       all,
+	} {
+		o := loadAdvanced(t, "[{"+terms+"}].")
+		var open []string
+		for i, n := range []int{len(o.Listen.TCP), len(o.Stream.TCP), len(o.Kafka.TCP), len(o.MQTT.TCP),
+			len(o.STOMP.TCP), o.Management.Web.Port, o.Prometheus.Port} {
+			if n > 0 {
+				open = append(open, strings.Fields(all)[i])
+			}
+		}
+		if got := strings.Join(open, " "); got != want || len(o.Problems) > 1 ||
+			(report(o, nil, io.Discard) == nil) != (want == all) {
+			t.Errorf("%s: listeners %q, problems %q; want %q", terms, got, o.Problems, want)
+		}
+	}
+}
+
+func TestGenuineTermsAreNotMisspelled(t *testing.T) {
+	recorded, err := os.ReadFile("testdata/rabbitmq_keys.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := slices.AppendSeq(strings.Fields(string(recorded)), maps.Keys(confNames))
+	l := loader{options: new(Default())}
+	for _, k := range keys(l.options) {
+		names = append(names, k.name)
+	}
+	for _, name := range names {
+		prefix := ""
+		for _, word := range splitKey(name) {
+			if l.rejectMisspelled("test", prefix, word) {
+				t.Errorf("%s is rejected at %s", name, word)
+			}
+			prefix += word + "."
+		}
+	}
 }

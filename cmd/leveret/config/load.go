@@ -110,6 +110,7 @@ func Load(src Sources) (Options, error) {
 	l.read(src)
 	l.apply()
 	l.finish()
+	l.closeListeners()
 	return o, errors.Join(l.errs...)
 }
 
@@ -121,6 +122,8 @@ type loader struct {
 	settings  []Setting
 	shovels   shovelTerms // finishLinks translates them, because they may have encrypted values
 	errs      []error
+
+	closed struct{ all, management, prometheus bool } // see closeListeners
 }
 
 func (l *loader) fail(err error) {
@@ -265,9 +268,7 @@ func (l *loader) set(t keyTable, s Setting) {
 	case !known:
 		l.fail(fmt.Errorf("%s: unknown key %s%s", s.Origin, s.Key, t.hint(s.Key)))
 	case k.closes != "" && resemblesAccessKey(s.Key):
-		*k.invalid, l.options.misspelled = true, true
-		l.problem(s.Origin, s.Key+" is unknown, but resembles a key that restricts access, so "+k.closes,
-			"check its spelling, or remove the setting"+t.hint(s.Key))
+		l.misspelled(t, s, k.invalid, k.closes)
 	case k.set == nil:
 		l.ignore(k, s)
 	case k.lenient && s.Value == unrepresentable:

@@ -121,16 +121,27 @@ var accessKeys = []string{
 
 // resemblesAccessKey reports whether an unknown key, or its first words, are a near miss of one of accessKeys.
 func resemblesAccessKey(name string) bool {
-	words := splitKey(strings.ToLower(name))[1:]
+	words := splitKey(name)[1:]
 	for n := range words {
-		start := strings.Join(words[:n+1], ".")
-		for _, known := range accessKeys {
-			if limit := max(2, len(known)/5); editDistance(start, known, limit) <= limit {
-				return true
-			}
+		if isNearMiss(strings.Join(words[:n+1], "."), accessKeys...) {
+			return true
 		}
 	}
 	return false
+}
+
+func isNearMiss(name string, of ...string) bool {
+	return slices.ContainsFunc(of, func(known string) bool {
+		limit := max(2, len(known)/5)
+		return editDistance(strings.ToLower(name), known, limit) <= limit
+	})
+}
+
+// misspelled reports a near miss of a key that restricts access, and sets *closed.
+func (l *loader) misspelled(t keyTable, s Setting, closed *bool, consequence string) {
+	*closed, l.options.misspelled = true, true
+	l.problem(s.Origin, s.Key+" is unknown, but resembles a key that restricts access, so "+consequence,
+		"check its spelling, or remove the setting"+t.hint(s.Key))
 }
 
 // checkPluginTLS drops the TLS listeners of a plugin if the TLS options below source are unusable. The node still

@@ -175,7 +175,7 @@ func (l *loader) imageVariables() (all []Setting) {
 // KEY VALUE [KEY VALUE ...], where each value is an Erlang term.
 func (l *loader) argumentVariables() (all []Setting) {
 	for _, name := range []string{"SERVER_START_ARGS", "SERVER_ADDITIONAL_ERL_ARGS"} {
-		c := termConverter{origin: variableSetting(name, "", "").Origin, drop: l.drop}
+		c := termConverter{origin: variableSetting(name, "", "").Origin, drop: l.drop, reject: l.rejectMisspelled}
 		prefix, known, key, others := "", false, "", false
 		for _, word := range shellWords(l.environ[name]) {
 			switch {
