@@ -50,6 +50,8 @@ type LinkRecord struct {
 	User     string         `json:"user,omitempty"`
 	Position StreamPosition `json:"position,omitzero"`
 	Queue    ShovelQueue    `json:"queue,omitzero"`
+	// NearLimit lists the IDs of the parameter's links that hold messages close to their source's delivery limit.
+	NearLimit []string `json:"near_limit,omitempty"`
 }
 
 // ShovelQueue is the internal queue of a shovel whose source is an exchange.
@@ -66,6 +68,8 @@ type StreamPosition struct {
 	Started int64  `json:"started"` // when the shovel first consumed, in seconds since 1970
 	// Checked is a time, in seconds since 1970, at which Next still referred to the stream of that name, or 0.
 	Checked int64 `json:"checked,omitempty"`
+	// Sample is a recent message of that stream, or zero.
+	Sample StreamSample `json:"sample,omitzero"`
 	// NoStream is set if the source has turned out to be a queue of another type.
 	NoStream bool `json:"no_stream,omitempty"`
 	// A shovel that starts at "first" accounts for the offsets from First up to Seen: the source has delivered all but
@@ -73,6 +77,13 @@ type StreamPosition struct {
 	First   int64 `json:"first,omitempty"`
 	Seen    int64 `json:"seen,omitempty"`
 	Skipped int64 `json:"skipped,omitempty"`
+}
+
+// StreamSample identifies a stream by one of its messages.
+type StreamSample struct {
+	Offset    int64  `json:"offset"`
+	Digest    string `json:"digest"`
+	Protocols string `json:"protocols"` // of the shovel's ends, which decide how the message is encoded
 }
 
 // linkState is the broker's state for links. Its fields need no lock.
@@ -140,7 +151,7 @@ func (s LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, 
 	})
 }
 
-// UpdateRecord changes the record of a shovel, unless the shovel was deleted.
+// UpdateRecord changes the record of a link parameter, unless the parameter was deleted.
 func (s LinkStore) UpdateRecord(ctx context.Context, n meta.ParameterName, update func(*LinkRecord)) error {
 	return s.b.administer(ctx, func() ([]meta.Change, error) {
 		p := s.b.meta.Parameters[n]
@@ -166,7 +177,7 @@ func (s LinkStore) CatchUp(ctx context.Context) error {
 	return b.applyChange(ctx, func() ([]meta.Change, error) { return b.storeLinkNode(id, b.linkNodeRecord(id)), nil })
 }
 
-// Record returns the record of a shovel.
+// Record returns the record of a link parameter.
 func (s LinkStore) Record(p meta.Parameter) LinkRecord {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
@@ -263,7 +274,7 @@ func (b *Broker) storeLink(p *meta.Parameter, user string) []meta.Change {
 		r = LinkRecord{} // an earlier build has deleted the parameter, but not its record
 	}
 	revision, cs := b.meta.NextID()
-	r.Digest, r.Revision, r.User = linkDigest(p.Value), revision, user
+	r.Digest, r.Revision, r.User, r.NearLimit = linkDigest(p.Value), revision, user, nil
 	return slices.Concat(cs, b.storeParameter(p), b.storeLinkRecord(p.ParameterName, r))
 }
 

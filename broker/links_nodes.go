@@ -112,10 +112,11 @@ func (b *Broker) allowsFederationExchanges() bool {
 
 // QueueHost says where a queue runs.
 type QueueHost struct {
-	Exists bool
-	Stream bool
-	Node   string       // the node that hosts or leads the queue; empty during a leader election
-	Local  *queue.Queue // the running queue if that is this node; another leadership term has another Queue
+	Exists     bool
+	Stream     bool
+	AutoDelete bool
+	Node       string       // the node that hosts or leads the queue; empty during a leader election
+	Local      *queue.Queue // the running queue if that is this node; another leadership term has another Queue
 }
 
 // QueueHost returns where a queue runs.
@@ -128,7 +129,8 @@ func (s LinkStore) QueueHost(n meta.Name) QueueHost {
 		return QueueHost{}
 	}
 	q := v.queues[n.Name]
-	h := QueueHost{Exists: true, Stream: q.IsStream(), Node: b.opt.NodeName, Local: q.localQueue()}
+	h := QueueHost{Exists: true, Stream: q.IsStream(), AutoDelete: q.def.AutoDelete, Node: b.opt.NodeName,
+		Local: q.localQueue()}
 	if b.opt.MetadataLog != nil {
 		h.Node = b.leaderNameLocked(q.def)
 	}

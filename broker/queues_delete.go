@@ -101,12 +101,12 @@ func isNotFound(err error) bool {
 	return errors.As(err, &e) && e.Code == message.NotFound && !errors.Is(err, queue.ErrNodeDown)
 }
 
-// checkDeleteConditions refuses if-unused and if-empty for quorum queues, as
-// RabbitMQ does.
+// checkDeleteConditions refuses if-unused and if-empty for quorum queues, as RabbitMQ does. The internal queue
+// of a link is exempt, because no count tells the link of scheduled or retrying messages.
 func checkDeleteConditions(q *queueRef, m *QueueDelete) error {
 	flag := ""
 	switch {
-	case q.Options().Arguments.Type != "quorum":
+	case q.Options().Arguments.Type != "quorum", belongsToLink(q.def.Arguments):
 		return nil
 	case m.IfUnused:
 		flag = "if-unused"

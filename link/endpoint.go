@@ -9,7 +9,6 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -174,6 +173,24 @@ func (e *endpoint) inspectQueue(ctx context.Context, name string) (*wire.QueueDe
 	return e.declareQueue(ctx, wire.QueueDeclare{Queue: name, Passive: true})
 }
 
+// isMissing reports whether err says that a queue does not exist. Brokers also reply with 404, but with another text,
+// when the queue's node is down.
+func isMissing(err error) bool {
+	return hasCode(err, message.NotFound) && strings.Contains(err.Error(), "no queue")
+}
+
+// hasQueue reports whether a queue exists and the user may look it up.
+func (e *endpoint) hasQueue(ctx context.Context, name string) (bool, error) {
+	_, err := e.inspectQueue(ctx, name)
+	// Only RabbitMQ and Leveret are known to use the text that isMissing looks for.
+	t, remote := e.transport.(*remoteTransport)
+	foreign := remote && textField(t.conn.ServerProperties, "product") != "RabbitMQ"
+	if isMissing(err) || foreign && hasCode(err, message.NotFound) || hasCode(err, message.AccessRefused) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // ensure runs declare if the passive declaration finds nothing, so an existing queue or exchange may have any
 // properties. If declare is nil, a missing one is an error. A user who may not even look it up can still use it.
 func (e *endpoint) ensure(ctx context.Context, passive, declare wire.Method) error {
@@ -185,44 +202,4 @@ func (e *endpoint) ensure(ctx context.Context, passive, declare wire.Method) err
 	default:
 		return err
 	}
-}
-
-// retireQueue stops the flow into the internal queue of a removed link, by the methods in unbind, unless another link
-// consumes from that queue. It then deletes the queue if it is empty, or if discard is set.
-func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, discard bool, unbind ...wire.Method) error {
-	q, err := e.inspectQueue(ctx, name)
-	missing := hasCode(err, message.NotFound)
-	if !missing && (err != nil || q.ConsumerCount > 0) {
-		return err
-	}
-	if err := e.run(ctx, unbind...); err != nil || missing {
-		return err
-	}
-	if q, err = e.inspectQueue(ctx, name); err != nil {
-		return err
-	}
-	n := max(int64(q.MessageCount), int64(r.requeued)) // the source may still be requeueing the link's last messages
-	if n == 0 || discard {
-		// Unlike the count, if-empty sees the messages that are scheduled or wait for a retry.
-		if err = r.deleteQueue(ctx, e, name, !discard); !isRefusalOf(err, "not empty") {
-			return err
-		}
-	}
-	r.logger.Warn("the internal queue of a removed link stays, because it has messages that were not forwarded; "+
-		"move them with a shovel from that queue, or delete it on the source broker",
-		"source", e.uri.String(), "queue", broker.EscapeForLog(name), "ready_messages", n)
-	return nil
-}
-
-// deleteQueue ignores ifEmpty for a quorum queue, which refuses it by closing the connection.
-func (r *runner) deleteQueue(ctx context.Context, e *endpoint, name string, ifEmpty bool) error {
-	err := e.run(ctx, &wire.QueueDelete{Queue: name, IfEmpty: ifEmpty})
-	if !hasCode(err, message.NotImplemented) {
-		return err
-	}
-	if e, err = r.connectTo(ctx, target{forceLocal: e.local}, e.uri); err != nil {
-		return err
-	}
-	defer e.close()
-	return e.run(ctx, &wire.QueueDelete{Queue: name})
 }

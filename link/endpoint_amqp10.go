@@ -126,23 +126,26 @@ func (t *amqp10Transport) Deliver(tag uint64, encoded []byte, owned bool) {
 			t.addLocked(&d, native)
 			it := &t.items[len(t.items)-1]
 			if it.invalid = err; err == nil {
-				it.redelivered, it.nextOffset = isRedelivered(m.Header), nextOffset(m.MessageAnnotations)
+				n := earlierDeliveries(m.Header)
+				it.redelivered, it.nearLimit, it.nextOffset = n > 0, n >= nearLimitCount, nextOffset(m.MessageAnnotations)
 			}
 		}
 	})
 	t.trimBuffers()
 }
 
-// isRedelivered reports whether a message's header says that it was delivered before.
-func isRedelivered(header amqp10.Value) bool {
+// earlierDeliveries returns how often a message with this header has at least been delivered before.
+func earlierDeliveries(header amqp10.Value) (n uint64) {
 	const firstAcquirer, deliveryCount = 3, 4
 	for i, e := 0, header.Elements(); e.Len() > 0; i++ {
-		v := e.Next()
-		if i == firstAcquirer && v.Type() == amqp10.Bool && !v.Bool() || i == deliveryCount && v.Uint() > 0 {
-			return true
+		switch v := e.Next(); {
+		case i == firstAcquirer && v.Type() == amqp10.Bool && !v.Bool():
+			n = 1
+		case i == deliveryCount:
+			n = max(n, v.Uint())
 		}
 	}
-	return false
+	return n
 }
 
 // nextOffset returns item.nextOffset for a message with the given annotations.

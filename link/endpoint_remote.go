@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -51,6 +52,14 @@ func (r *runner) dial(ctx context.Context, u client.URI, m *mailbox) (t transpor
 	// Only closing the socket ends a write to a broker that does not read.
 	stop := context.AfterFunc(r.abort, func() { conn.Abort(errStopped) })
 	return &remoteTransport{conn: conn, stopAbort: stop}, cmp.Or(clusterName, "unknown"), nil
+}
+
+// delaysNothing reports whether the broker is RabbitMQ before 4.3, whose queues have no scheduled or retrying messages.
+func (t *remoteTransport) delaysNothing() bool {
+	var major, minor int
+	_, err := fmt.Sscanf(textField(t.conn.ServerProperties, "version"), "%d.%d", &major, &minor)
+	return err == nil && (major < 4 || major == 4 && minor < 3) &&
+		strings.HasPrefix(textField(t.conn.ServerProperties, "platform"), "Erlang")
 }
 
 func (t *remoteTransport) call(ctx context.Context, ms ...wire.Method) (wire.Method, error) {

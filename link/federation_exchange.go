@@ -57,16 +57,22 @@ func (j *exchangeJob) runWithType(ctx context.Context, internalType string) erro
 		})
 }
 
+// federationQueue returns the name of the internal queue of a federated exchange.
+func (d *definition) federationQueue(cluster, upstreamVHost string) string {
+	name := "federation: " + d.upstreamName + " -> " + cluster
+	if upstreamVHost != d.VHost {
+		name += ":" + d.VHost + ":" + d.Name
+	} else if d.upstreamName != d.Name {
+		name += ":" + d.Name
+	}
+	return name
+}
+
 // chooseNames sets cluster and internalQueue.
 func (j *exchangeJob) chooseNames(up *endpoint) error {
-	d := j.r.def
 	j.cluster = j.r.m.broker.ClusterName()
-	j.internalQueue = "federation: " + d.upstreamName + " -> " + j.cluster
-	if up.uri.VHost != d.VHost {
-		j.internalQueue += ":" + d.VHost + ":" + d.Name
-	} else if d.upstreamName != d.Name {
-		j.internalQueue += ":" + d.Name
-	}
+	j.internalQueue = j.r.def.federationQueue(j.cluster, up.uri.VHost)
+	j.r.internal.name = j.internalQueue
 	if n := len(j.internalQueue + " A"); n > maxNameBytes {
 		return fmt.Errorf("the name of the link's internal exchange would have %d bytes, but the maximum is %d; "+
 			"use shorter names for the exchange, the virtual host or the cluster", n, maxNameBytes)

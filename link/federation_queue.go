@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
 )
@@ -29,7 +30,7 @@ func (j *queueJob) run(ctx context.Context) error {
 		&wire.QueueDeclare{Queue: name, Durable: local.Durable, Arguments: local.Arguments}); err != nil {
 		return inStep(atUpstream, err)
 	}
-	autoDelete := j.isAutoDelete(ctx, p.source)
+	autoDelete := j.checkAutoDelete(ctx, p.source)
 	p.destQueue = j.r.def.Name
 	if len(j.r.unsettled.items) > 0 {
 		if err := p.awaitDestination(ctx, name); err != nil {
@@ -53,9 +54,9 @@ func (j *queueJob) run(ctx context.Context) error {
 			return err
 		}
 		if demand.Load() {
-			if autoDelete {
-				if err := j.checkOtherConsumers(ctx, p.source); err != nil {
-					return inStep(atUpstream, err)
+			if autoDelete != nil { // if the link is the last of several to leave, the others would have deleted it too
+				if q, err := p.source.inspectQueue(ctx, name); err != nil || q.ConsumerCount == 0 {
+					return inStep(atUpstream, autoDelete)
 				}
 			}
 			if err := p.forward(ctx, consume, func() bool { return !demand.Load() }); err != nil {
@@ -71,26 +72,39 @@ func (j *queueJob) run(ctx context.Context) error {
 	}
 }
 
-// isAutoDelete reports whether the upstream queue is known to be auto-delete. AMQP reveals that only in the refusal of
-// a declaration, which names the first difference in the order durable, auto_delete, arguments.
-func (j *queueJob) isAutoDelete(ctx context.Context, up *endpoint) bool {
-	d := j.r.def
-	err := up.run(ctx, &wire.QueueDeclare{Queue: d.upstreamName, Durable: true, Arguments: d.queue.Arguments})
-	if isRefusalOf(err, "arg 'durable'") {
-		err = up.run(ctx, &wire.QueueDeclare{Queue: d.upstreamName})
+// checkAutoDelete returns why the link must not be the only consumer of the upstream queue, or nil if that queue is
+// known not to be auto-delete.
+func (j *queueJob) checkAutoDelete(ctx context.Context, up *endpoint) error {
+	switch autoDelete, err := j.isAutoDelete(ctx, up); {
+	case err != nil:
+		return inStep(fmt.Sprintf("cannot tell whether queue '%s' is auto-delete, in which case the link's first pause "+
+			"would delete it with its messages; give the link's user the configure permission on it",
+			j.r.def.upstreamName), err)
+	case autoDelete:
+		return fmt.Errorf("queue '%s' is auto-delete and has no other consumer, so the link's first pause would delete "+
+			"it with its messages; declare it without auto-delete", j.r.def.upstreamName)
 	}
-	return isRefusalOf(err, "arg 'auto_delete'")
+	return nil
 }
 
-// checkOtherConsumers fails unless an auto-delete upstream queue has consumers. If the link is the last one to leave
-// such a queue, the others would have deleted it anyway.
-func (j *queueJob) checkOtherConsumers(ctx context.Context, up *endpoint) error {
-	q, err := up.inspectQueue(ctx, j.r.def.upstreamName)
-	if err == nil && q.ConsumerCount == 0 {
-		err = fmt.Errorf("queue '%s' is auto-delete and has no other consumer, so the link's first pause would delete "+
-			"it with its messages; declare it without auto-delete", q.Queue)
+// isAutoDelete reports whether the upstream queue is auto-delete. AMQP reveals that only in the refusal of a
+// declaration, which names the first difference in the order durable, auto_delete, arguments.
+func (j *queueJob) isAutoDelete(ctx context.Context, up *endpoint) (_ bool, err error) {
+	name := j.r.def.upstreamName
+	if up.local {
+		return j.r.m.store.QueueHost(meta.Name{VHost: up.uri.VHost, Name: name}).AutoDelete, nil
 	}
-	return err
+	for _, m := range []*wire.QueueDeclare{{Queue: name, Durable: true, Arguments: j.r.def.queue.Arguments},
+		{Queue: name, Durable: true}, // the upstream may find those arguments invalid
+		{Queue: name}} {
+		switch err = up.run(ctx, m); {
+		case err == nil, isRefusalOf(err, "inequivalent arg") && !isRefusalOf(err, "arg 'durable'"):
+			return isRefusalOf(err, "arg 'auto_delete'"), nil
+		case !hasCode(err, message.PreconditionFailed):
+			return false, err
+		}
+	}
+	return false, err
 }
 
 func (j *queueJob) rewriter(uri string) func(*item) bool {

@@ -31,6 +31,7 @@ type item struct {
 	nextOffset         int64  // 1 plus the stream offset that an AMQP 1.0 source has sent, or 0
 	detached           bool   // its slices are in no shared chunk
 	redelivered        bool
+	nearLimit          bool // see limitGuard
 	state              itemState
 }
 

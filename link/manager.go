@@ -84,7 +84,8 @@ type Manager struct {
 	mu       sync.Mutex // guards the following fields; taken after planMu
 	links    map[Key]*definition
 	runners  map[Key]*runner
-	stopping map[Key]*runner // runners that were told to stop, and may not have exited
+	stopping map[Key]*runner       // runners that were told to stop, and may not have exited
+	idle     map[Key]internalQueue // of the links that no node runs
 	// suspended is broker.LinkDefinitions.Suspended.
 	suspended bool
 }
@@ -96,7 +97,7 @@ func NewManager(o Options) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{broker: o.Broker, store: o.Broker.LinkStore(), logger: o.Logger, static: static, wake: newSignal(),
-		stop: func() {}, runners: map[Key]*runner{}, stopping: map[Key]*runner{}}
+		stop: func() {}, runners: map[Key]*runner{}, stopping: map[Key]*runner{}, idle: map[Key]internalQueue{}}
 	m.predeclared, m.tls = o.Predeclared, o.TLS
 	m.planner.accessDigest = m.store.AccessDigest
 	m.abort, m.abortNow = context.WithCancel(hostnet.With(context.Background(), o.Network))
@@ -257,11 +258,17 @@ func (m *Manager) reconcile(ctx context.Context) (again bool) {
 			m.stopLocked(r, true)
 		}
 	}
+	m.forgetIdleLocked()
 	hasHashedLinks := false
 	for key, d := range m.links {
 		host := m.hostOf(d)
 		a := v.assign(d, host)
 		hasHashedLinks = hasHashedLinks || a.hashed
+		if _, known := m.idle[key]; a.node != "" {
+			delete(m.idle, key)
+		} else if !known {
+			m.idle[key] = m.internalQueue(d)
+		}
 		if d.Kind != FederatedQueue {
 			host.Local = nil
 		}

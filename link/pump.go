@@ -213,6 +213,9 @@ func (p *pump) receive() (ended bool, err error) {
 	p.items = got.items
 	for i := first; i < len(p.items); i++ {
 		it := &p.items[i]
+		if it.redelivered && p.risksDeliveryLimit() {
+			p.r.limit.received(it)
+		}
 		if it.invalid == nil && (p.rewrite != nil && !p.rewrite(it) || p.r.unsettled.wasForwarded(it)) {
 			it.state = done
 		}
@@ -332,6 +335,9 @@ func (p *pump) acknowledge() {
 	if len(p.credits) > 0 && p.pending == 0 {
 		more, moreSize := p.dropOvertakers(p.remaining-n, p.source.ackOne)
 		n, size = n+more, size+moreSize
+	}
+	if n > 0 {
+		p.r.limit.forwardedAllBut(p.items)
 	}
 	if n > 0 && p.source.release(n, size) {
 		p.source.resume()

@@ -47,6 +47,8 @@ type runner struct {
 	bindings        atomic.Pointer[[]*meta.Binding]
 	bindingsChanged signal
 
+	limit limitGuard
+
 	stop     func()          // makes the link complete its messages and exit
 	abort    context.Context // ends stopTimeout after stop; the link then exits without waiting for anything
 	abortNow func()
@@ -60,6 +62,7 @@ type runner struct {
 	wasUp       bool   // the link has connected since that error
 	requeued    int    // how many messages the link had when it last disconnected from its source
 	unsettled   unsettled
+	internal    internalQueue
 }
 
 // startRunner starts a link once its predecessor, which may be nil, has exited. Manager.wg tracks the goroutine.
@@ -68,6 +71,7 @@ func (m *Manager) startRunner(def *definition, q *queue.Queue, predecessor *runn
 		bindingsChanged: newSignal(), done: make(chan struct{}), maxPrefetch: unlimited}
 	r.status.init(def.status(m.broker.NodeName(), Starting, ""))
 	r.setBindings(def.bindings)
+	r.limit.changed, r.limit.restarted = newSignal(), predecessor != nil
 	ctx, stop := context.WithCancel(context.WithoutCancel(m.abort)) // keeps Options.Network
 	r.stop = stop
 	r.abort, r.abortNow = context.WithCancel(m.abort)
@@ -93,7 +97,11 @@ func (r *runner) setBindings(all []*meta.Binding) {
 
 func (r *runner) run(ctx context.Context) {
 	j := r.def.newJob(r)
-	r.logger.Info("link starting")
+	if r.internal = r.m.internalQueue(r.def); r.internal.name == "" {
+		r.logger.Info("link starting")
+	} else { // no other line names the queue of a static shovel that is removed from the configuration
+		r.logger.Info("link starting", "internal_queue", broker.EscapeForLog(r.internal.name))
+	}
 	stopped := make(chan struct{})
 	var timer sync.WaitGroup
 	timer.Add(1)
@@ -105,7 +113,7 @@ func (r *runner) run(ctx context.Context) {
 		case <-stopped:
 		}
 	})
-	r.retry(ctx, j)
+	r.guardLimit(ctx, func() { r.retry(ctx, j) })
 	close(stopped)
 	timer.Wait()
 	r.abortNow()
@@ -117,10 +125,10 @@ func (r *runner) run(ctx context.Context) {
 		r.abort, r.abortNow = context.WithTimeout(r.m.abort, timeout)
 		defer r.abortNow()
 		if err := j.cleanUp(r.abort); err != nil {
-			r.logger.Warn("cannot delete the internal queue of a removed link; delete it on the source broker",
-				"err", broker.EscapeForLog(describe(err)))
+			r.m.warnOfAbandoned(r.internal, describe(err))
 		}
 	}
+	r.warnOfOtherHost()
 	r.logger.Info("link stopped")
 }
 

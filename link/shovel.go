@@ -23,6 +23,7 @@ type shovelJob struct {
 	stream               *streamReader // nil if the source cannot be a stream
 
 	queue broker.ShovelQueue // zero unless the source is an exchange
+	names exchangeQueues     // as of the last connect
 }
 
 func newShovelJob(r *runner) job {
@@ -91,7 +92,7 @@ func (j *shovelJob) move(ctx context.Context) error {
 	case j.deleteAfter == deleteQueueLength:
 		err = alongside(ctx, func(ctx context.Context) error { return j.awaitEmpty(ctx, source, queue) }, forward)
 	case j.source.hasExchange:
-		err = alongside(ctx, func(ctx context.Context) error { return j.keepBound(ctx, source, queue) }, forward)
+		err = j.forwardExchangeQueue(ctx, source, queue, forward)
 	default:
 		err = forward(ctx)
 	}

@@ -44,11 +44,11 @@ func (j *shovelJob) saveQueue(ctx context.Context) {
 	})
 }
 
-// unbindings returns the methods that remove the bindings of j.queue, except for those in keep.
-func (j *shovelJob) unbindings(keep ...[2]string) (all []wire.Method) {
+// unbindings returns the methods that remove the bindings in j.queue from a queue, except for those in keep.
+func (j *shovelJob) unbindings(queue string, keep ...[2]string) (all []wire.Method) {
 	for _, b := range j.queue.Bindings {
 		if !slices.Contains(keep, b) && b[0] != "" { // the default exchange refuses both operations
-			all = append(all, &wire.QueueUnbind{Queue: j.queue.Name, Exchange: b[0], RoutingKey: b[1]})
+			all = append(all, &wire.QueueUnbind{Queue: queue, Exchange: b[0], RoutingKey: b[1]})
 		}
 	}
 	return all
@@ -58,21 +58,91 @@ func (j *shovelJob) binding(queue string) *wire.QueueBind {
 	return &wire.QueueBind{Queue: queue, Exchange: j.source.exchange, RoutingKey: j.source.key}
 }
 
+// exchangeQueues names the queues that a shovel from an exchange has on its source.
+//
+// AMQP cannot remove the x-expires that an earlier build or definition has given a queue. The shovel therefore binds a
+// replacement, and unbinds, drains and deletes the old queue. It stores nothing about that, because the queues that
+// exist tell how far it has come.
+type exchangeQueues struct {
+	bound     string
+	old       string // the queue that bound replaces, or ""
+	exclusive bool   // bound ends with the connection
+	postponed bool   // bound must be replaced once all nodes know the name of a replacement
+}
+
+const replacementSuffix = " 2"
+
+func (j *shovelJob) declaration(queue string) *wire.QueueDeclare {
+	return &wire.QueueDeclare{Queue: queue, Durable: true, Arguments: append(slices.Clone(j.source.queueArgs),
+		message.Field{Name: broker.InternalPurposeArgument, Value: "shovel"})}
+}
+
+// findQueues sets j.names. It reports whether the bound queue is on another broker and has an unwanted expiry.
+func (j *shovelJob) findQueues(ctx context.Context, e *endpoint) (expires bool, err error) {
+	first, second := j.queue.Name, j.queue.Name+replacementSuffix
+	j.names = exchangeQueues{bound: first}
+	hasFirst, err := e.hasQueue(ctx, first)
+	if err != nil {
+		return false, err
+	}
+	if _, wanted := j.source.queueArgs.Get("x-expires"); hasFirst && !wanted && !e.local {
+		if err = e.run(ctx, j.declaration(first)); err == nil {
+			return false, nil // it has never needed a replacement, and the source would log the lookup as an error
+		}
+		expires = isRefusalOf(err, "arg 'x-expires'")
+	}
+	if hasSecond, err := e.hasQueue(ctx, second); !hasSecond {
+		return expires, err
+	}
+	if j.names.bound = second; hasFirst {
+		j.names.old = first
+	}
+	return false, nil
+}
+
+// chooseQueues sets j.names, and declares a replacement if one is due.
+func (j *shovelJob) chooseQueues(ctx context.Context, e *endpoint) error {
+	if expires, err := j.findQueues(ctx, e); err != nil || !expires || j.deleteAfter == deleteQueueLength {
+		return err
+	}
+	if j.names.postponed = !j.r.m.broker.Protocol7.IsOpen(); j.names.postponed {
+		return nil
+	}
+	next := exchangeQueues{bound: j.queue.Name + replacementSuffix, old: j.queue.Name}
+	err := e.run(ctx, j.declaration(next.bound))
+	if err == nil {
+		j.names = next
+	} else if hasCode(err, message.AccessRefused) || hasCode(err, message.PreconditionFailed) {
+		// Failing would leave the messages in the queue that expires.
+		j.r.logger.Warn("cannot replace the shovel's internal queue, which expires with its messages while the shovel "+
+			"is down; let the shovel declare the replacement, and restart it",
+			"replacement", broker.EscapeForLog(next.bound), "err", broker.EscapeForLog(describe(err)))
+		return nil
+	}
+	return err
+}
+
 // declareExchangeQueue declares and binds the shovel's queue, which also postpones its expiry, if it has one. It then
 // removes the bindings of earlier definitions.
 func (j *shovelJob) declareExchangeQueue(ctx context.Context, e *endpoint) error {
 	j.saveQueue(ctx)
-	name, args := j.queue.Name, slices.Clone(j.source.queueArgs)
-	args = append(args, message.Field{Name: broker.InternalPurposeArgument, Value: "shovel"})
-	if err := e.ensure(ctx, &wire.QueueDeclare{Queue: name, Passive: true},
-		&wire.QueueDeclare{Queue: name, Durable: true, Arguments: args}); err != nil {
+	if err := j.chooseQueues(ctx, e); err != nil {
+		return err
+	}
+	name := j.names.bound
+	j.r.internal.name = name
+	if err := e.ensure(ctx, &wire.QueueDeclare{Queue: name, Passive: true}, j.declaration(name)); err != nil {
 		return err
 	}
 	if err := e.run(ctx, j.binding(name)); err != nil {
 		return err
 	}
 	current := [2]string{j.source.exchange, j.source.key}
-	for _, unbind := range j.unbindings(current) {
+	stale := j.unbindings(name, current)
+	if j.names.old != "" {
+		stale = append(stale, j.unbindings(j.names.old)...)
+	}
+	for _, unbind := range stale {
 		if err := e.run(ctx, unbind); err != nil && !hasCode(err, message.AccessRefused) { // so was the binding
 			return err
 		}
@@ -83,15 +153,15 @@ func (j *shovelJob) declareExchangeQueue(ctx context.Context, e *endpoint) error
 	return nil
 }
 
-// removeExpiry removes an x-expires that an earlier build or definition has given the queue. AMQP cannot do that on
-// another broker. Like saveQueue, it ignores errors.
+// removeExpiry removes an x-expires that an earlier build or definition has given a local queue. Like saveQueue,
+// it ignores errors.
 func (j *shovelJob) removeExpiry(ctx context.Context, e *endpoint) {
 	t, local := e.transport.(*localTransport)
 	if _, wanted := j.source.queueArgs.Get("x-expires"); wanted || !local || !j.r.m.broker.Protocol7.IsOpen() {
 		return
 	}
 	var q broker.QueueState
-	t.session.ViewTopology(func(v broker.TopologyView) { q, _ = v.Queue(j.queue.Name) })
+	t.session.ViewTopology(func(v broker.TopologyView) { q, _ = v.Queue(j.names.bound) })
 	if q.Expires == 0 || t.session.CheckQueueAccess(q.Name, broker.Configure) != nil {
 		return
 	}
@@ -103,7 +173,13 @@ func (j *shovelJob) removeExpiry(ctx context.Context, e *endpoint) {
 // prepareExchangeQueue returns the queue to consume from. If the user may not declare the shovel's named queue, it
 // uses a server-named one, which is all that RabbitMQ's shovel needs.
 func (j *shovelJob) prepareExchangeQueue(ctx context.Context, e *endpoint) (string, error) {
-	name, err := j.queue.Name, j.declareExchangeQueue(ctx, e)
+	err := j.declareExchangeQueue(ctx, e)
+	name := j.names.bound
+	if err == nil && j.names.old != "" {
+		if q, err := e.inspectQueue(ctx, j.names.old); err != nil || q.MessageCount > 0 {
+			return j.names.old, err
+		}
+	}
 	if !hasCode(err, message.AccessRefused) {
 		return name, err
 	}
@@ -116,6 +192,7 @@ func (j *shovelJob) prepareExchangeQueue(ctx context.Context, e *endpoint) (stri
 	}
 	j.r.logger.Warn("shovel uses an exclusive queue and misses messages while it is disconnected; "+
 		"give its user all permissions on the named queue", "queue", broker.EscapeForLog(name))
+	j.names = exchangeQueues{bound: q.Queue, exclusive: true}
 	return q.Queue, e.run(ctx, j.binding(q.Queue))
 }
 
@@ -128,11 +205,50 @@ func (j *shovelJob) keepExchangeQueue(ctx context.Context) {
 	}
 }
 
+// forwardExchangeQueue calls forward, which consumes from queue. It returns errRepositioned when it is the turn of
+// the shovel's other queue.
+func (j *shovelJob) forwardExchangeQueue(
+	ctx context.Context, source *endpoint, queue string, forward func(context.Context) error,
+) error {
+	awaitTurn := func(ctx context.Context) error {
+		if queue != j.names.old {
+			return j.deleteOldQueue(ctx, source)
+		}
+		if err := j.awaitEmpty(ctx, source, queue); err != errFinished {
+			return err
+		}
+		return errRepositioned
+	}
+	return alongside(ctx, func(ctx context.Context) error { return j.keepBound(ctx, source) },
+		func(ctx context.Context) error { return alongside(ctx, awaitTurn, forward) })
+}
+
+// deleteOldQueue deletes the replaced queue, if there is one, once it is empty, and postpones its expiry until then.
+// It returns errRepositioned if a message there becomes ready.
+func (j *shovelJob) deleteOldQueue(ctx context.Context, source *endpoint) error {
+	for delay := firstBindingCheck; j.names.old != "" && sleep(ctx, delay); delay = bindingCheckInterval {
+		switch q, err := source.inspectQueue(ctx, j.names.old); {
+		case err != nil:
+			return inStep(atSource, err)
+		case q.MessageCount > 0:
+			return errRepositioned
+		case q.ConsumerCount == 0:
+			if kept, err := j.r.deleteQueue(ctx, source, j.names.old, true); !kept && err == nil {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
 // keepBound binds the queue again from time to time, because deleting the exchange removes the binding, and AMQP does
 // not report that. Leveret restores the binding by itself, unless it has restarted.
-func (j *shovelJob) keepBound(ctx context.Context, source *endpoint, queue string) error {
+func (j *shovelJob) keepBound(ctx context.Context, source *endpoint) error {
 	for delay := firstBindingCheck; sleep(ctx, delay); delay = bindingCheckInterval {
-		if err := source.run(ctx, j.binding(queue)); err != nil {
+		if j.names.postponed && j.r.m.broker.Protocol7.IsOpen() {
+			return errRepositioned
+		}
+		if err := source.run(ctx, j.binding(j.names.bound)); err != nil {
 			return inStep(atSource, err)
 		}
 		j.saveQueue(ctx)
@@ -142,7 +258,7 @@ func (j *shovelJob) keepBound(ctx context.Context, source *endpoint, queue strin
 }
 
 func (j *shovelJob) cleanUp(ctx context.Context) error {
-	if !j.source.hasExchange {
+	if !j.source.hasExchange || j.names.exclusive {
 		return nil
 	}
 	if next := j.r.m.definition(j.r.def.Key); next != nil && (next.shovel == nil || next.shovel.source.hasExchange &&
@@ -154,9 +270,16 @@ func (j *shovelJob) cleanUp(ctx context.Context) error {
 		return err
 	}
 	defer e.close()
-	finished := j.remaining == 0 // src-delete-after has asked for no further messages
-	if err = j.r.retireQueue(ctx, e, j.queue.Name, finished, j.unbindings()...); hasCode(err, message.AccessRefused) {
-		return nil // the shovel has used an exclusive queue
+	if _, err := j.findQueues(ctx, e); err != nil {
+		return err
+	}
+	// src-delete-after has asked for no further messages, but queue-length counts only one of two queues.
+	finished := j.remaining == 0 && j.names.old == ""
+	for _, name := range []string{j.names.bound, j.names.old} {
+		if name != "" && err == nil {
+			j.r.internal.name = name
+			err = j.r.retireQueue(ctx, e, name, finished, j.unbindings(name)...)
+		}
 	}
 	return err
 }

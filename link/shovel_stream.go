@@ -2,9 +2,9 @@ package link
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +22,9 @@ const (
 	positionInterval = 5 * time.Second
 	// verifyWait is how long a shovel waits for the check of its position before it starts reading there.
 	verifyWait = time.Second
+	// sampleWait is how long a stream that has just delivered its last chunk may take to deliver a message of that chunk.
+	// It exceeds the default heartbeat timeouts, so that a lost connection does not pass for a shorter stream.
+	sampleWait = 30 * time.Second
 )
 
 // errRepositioned makes a shovel connect again immediately.
@@ -33,8 +36,8 @@ var errRepositioned = errors.New("the shovel's position in its source has change
 // AMQP does not tell the type of a queue. A source counts as a stream until it delivers a message without an offset, or
 // refuses to start at one.
 //
-// Nor does AMQP tell that a stream was deleted and declared again, which resets its offsets. The shovel therefore
-// resumes at the stored offset, or at the first message since StreamPosition.Checked if that has a lower one.
+// Nor does AMQP tell that a stream was deleted and declared again, which resets its offsets. A shovel that resumes
+// makes two checks. checkSample needs no clock, and checkTime also notices a new stream that has the same messages.
 type streamReader struct {
 	r          *runner
 	configured any  // the consumer argument x-stream-offset, or nil
@@ -44,7 +47,9 @@ type streamReader struct {
 	mu       sync.Mutex // guards the following fields
 	position broker.StreamPosition
 	movedAt  int64 // when the current connection last set position.Next, in seconds since 1970, or 0
-	verified bool  // the position is known to belong to the stream of the current connection
+	newest   item  // the last delivery, until save makes it the sample; its size is 0 if there is none
+	// These are set when the check has passed on the current connection. Until then its evidence must not be replaced.
+	timeChecked, sampleChecked bool
 }
 
 // newStreamReader returns nil if the shovel's definition rules out a stream.
@@ -82,11 +87,14 @@ func (s *streamReader) update(change func(*broker.StreamPosition)) broker.Stream
 	return s.position
 }
 
-// forgetIfDeleted resets the offset if err says that the stream does not exist. Brokers also reply with 404, but with
-// another text, when the stream's node is down.
+// forgetIfDeleted resets the offset if err says that the stream does not exist.
 func (s *streamReader) forgetIfDeleted(ctx context.Context, err error) {
-	if hasCode(err, message.NotFound) && strings.Contains(err.Error(), "no queue") {
-		s.update(func(p *broker.StreamPosition) { p.Next = -1 })
+	if isMissing(err) {
+		s.update(func(p *broker.StreamPosition) {
+			if p.Next, p.Sample = -1, (broker.StreamSample{}); s.isRelative() && p.Started != 0 {
+				p.Next = 0 // all messages of the next stream are new
+			}
+		})
 		s.save(ctx)
 	}
 }
@@ -108,7 +116,7 @@ func (s *streamReader) stored() broker.StreamPosition {
 func (s *streamReader) start() any {
 	stored := s.stored()
 	from := s.update(func(p *broker.StreamPosition) {
-		if s.movedAt = 0; p.Started == 0 && stored.Source == p.Source {
+		if s.movedAt, s.newest = 0, (item{}); p.Started == 0 && stored.Source == p.Source {
 			*p = stored
 		}
 	})
@@ -131,6 +139,8 @@ func (t target) atOffset(offset any) target {
 	switch v := offset.(type) {
 	case int64:
 		t.amqp10.StreamOffset = amqp10.AppendUlong(nil, uint64(v))
+	case string:
+		t.amqp10.StreamOffset = amqp10.AppendString(nil, v)
 	case message.Timestamp:
 		t.amqp10.StreamOffset = amqp10.AppendTimestamp(nil, int64(v)*1000)
 	}
@@ -140,7 +150,10 @@ func (t target) atOffset(offset any) target {
 // save stores the position. An error is harmless: the next owner starts earlier, and repeats messages.
 func (s *streamReader) save(ctx context.Context) {
 	p := s.update(func(p *broker.StreamPosition) {
-		if s.verified && s.movedAt != 0 {
+		if s.sampleChecked && s.newest.size > 0 {
+			p.Sample, s.newest = s.sample(&s.newest), item{}
+		}
+		if s.timeChecked && s.movedAt != 0 {
 			p.Checked = min(s.movedAt+1, time.Now().Unix())
 		}
 	})
@@ -180,67 +193,132 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 	return err
 }
 
-// verifyAndForward runs the pump, and ends it with errRepositioned if the position turns out to be too high. That check
-// has no result until the stream has a new message, so the pump cannot wait for it.
+// rewind is the result of a check that has failed: the offset at which the shovel must resume.
+type rewind int64
+
+func (rewind) Error() string { return "the stream may have been declared again" }
+
+// verifyAndForward runs the pump, and ends it with errRepositioned if the position turns out to be wrong. The checks
+// may have no result until the stream has a new message, so the pump cannot wait for them.
 func (s *streamReader) verifyAndForward(ctx context.Context, p *pump, consume *wire.BasicConsume) error {
-	from := s.update(func(p *broker.StreamPosition) { s.verified = p.Next <= 0 || p.Checked == 0 })
-	if s.verified {
+	from := s.update(func(p *broker.StreamPosition) { s.timeChecked, s.sampleChecked = p.Next <= 0, p.Next <= 0 })
+	if from.Next <= 0 {
 		return p.forward(ctx, consume, nil)
 	}
-	u, probe, first := p.source.uri, *consume, from.Next
-	verified := make(chan struct{})
-	err := alongside(ctx, func(ctx context.Context) error {
-		offset, err := s.firstOffsetSince(ctx, u, probe, message.Timestamp(from.Checked))
-		if err != nil {
+	if err := p.awaitDestination(ctx, consume.Queue); err != nil { // the checks would be outdated after that wait
+		return err
+	}
+	probe, passed := streamProbe{s, p.source.uri, *consume, from}, make(chan struct{})
+	task := func(check func(context.Context) error, checked *bool) func(context.Context) error {
+		return func(ctx context.Context) error {
+			err := check(ctx)
+			s.update(func(*broker.StreamPosition) {
+				if *checked = err == nil; s.timeChecked && s.sampleChecked {
+					close(passed)
+				}
+			})
 			return inStep(atSource, err)
 		}
-		if offset >= 0 && offset < from.Next {
-			first = offset
-			return errRepositioned
-		}
-		s.update(func(*broker.StreamPosition) { s.verified = true })
-		close(verified)
-		return nil
-	}, func(ctx context.Context) error {
-		select {
-		case <-verified:
-		case <-time.After(verifyWait):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		return p.forward(ctx, consume, nil)
+	}
+	err := alongside(ctx, task(probe.checkSample, &s.sampleChecked), func(ctx context.Context) error {
+		return alongside(ctx, task(probe.checkTime, &s.timeChecked), func(ctx context.Context) error {
+			select {
+			case <-passed:
+			case <-time.After(verifyWait):
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			return p.forward(ctx, consume, nil)
+		})
 	})
-	if first < from.Next {
-		s.r.logger.Info("shovel resumes before its stored offset, because the stream may have been declared again",
-			"offset", first, "stored", from.Next)
-		s.update(func(p *broker.StreamPosition) { p.Next = first })
-		s.r.unsettled.forwarded = nil
+	to, failed := errors.AsType[rewind](err)
+	if !failed {
+		return err
+	}
+	s.r.logger.Info("shovel resumes before its stored offset, because "+to.Error(),
+		"offset", int64(to), "stored", from.Next)
+	s.update(func(p *broker.StreamPosition) { p.Next = int64(to) })
+	s.r.unsettled.forwarded = nil
+	return errRepositioned
+}
+
+func (s *streamReader) protocols() string {
+	return s.r.def.shovel.source.protocol + " " + s.r.def.shovel.dest.protocol
+}
+
+// sample describes an item that has not been rewritten.
+func (s *streamReader) sample(it *item) broker.StreamSample {
+	f := it.fingerprint()
+	return broker.StreamSample{Offset: it.offset(), Digest: hex.EncodeToString(f[:]), Protocols: s.protocols()}
+}
+
+// streamProbe checks a position with consumers of its own.
+type streamProbe struct {
+	s       *streamReader
+	uri     client.URI
+	consume wire.BasicConsume
+	from    broker.StreamPosition
+}
+
+// checkTime fails if a message that was published since the shovel last read precedes the position.
+func (p streamProbe) checkTime(ctx context.Context) error {
+	if p.from.Checked == 0 {
+		return nil
+	}
+	first, err := p.read(ctx, message.Timestamp(p.from.Checked), 0)
+	if err == nil && first.Offset >= 0 && first.Offset < p.from.Next {
+		return rewind(first.Offset)
 	}
 	return err
 }
 
-// firstOffsetSince waits for the first message that was published at or after a time, and returns its offset or -1.
-func (s *streamReader) firstOffsetSince(
-	ctx context.Context, u client.URI, consume wire.BasicConsume, since message.Timestamp,
-) (int64, error) {
-	e, err := s.r.open(ctx, s.r.def.shovel.source.atOffset(since), u, newSignal())
+// checkSample fails unless the stream still has the sample. If retention has removed it, the older messages are gone
+// too, so resuming at offset 0 does not repeat them.
+func (p streamProbe) checkSample(ctx context.Context) error {
+	want := p.from.Sample
+	if want.Protocols != p.s.protocols() || want.Offset < 0 {
+		return nil
+	}
+	got, err := p.read(ctx, "last", 0)
+	switch {
+	case err != nil:
+	case got.Offset > want.Offset:
+		got, err = p.read(ctx, want.Offset, 0)
+	case got.Offset < want.Offset: // only silence tells that an offset is beyond the end
+		got, err = p.read(ctx, want.Offset, sampleWait)
+	}
+	if err == nil && got != want {
+		return rewind(0)
+	}
+	return err
+}
+
+// read waits for the first message at an offset. If timeout is not 0, it returns a zero sample after that time.
+func (p streamProbe) read(ctx context.Context, offset any, timeout time.Duration) (none broker.StreamSample, _ error) {
+	e, err := p.s.r.open(ctx, p.s.r.def.shovel.source.atOffset(offset), p.uri, newSignal())
 	if err != nil {
-		return 0, err
+		return none, err
 	}
 	defer e.close()
-	consume.Arguments = message.Table{{Name: streamOffset, Value: since}}
-	got := mail{err: e.consume(ctx, &consume, 1)}
+	p.consume.Arguments = message.Table{{Name: streamOffset, Value: offset}}
+	got := mail{err: e.consume(ctx, &p.consume, 1)}
+	var expired <-chan time.Time
+	if timeout > 0 {
+		expired = time.After(timeout)
+	}
 	for got.err == nil {
 		select {
 		case <-e.wake:
+		case <-expired:
+			return none, nil
 		case <-ctx.Done():
-			return 0, ctx.Err()
+			return none, ctx.Err()
 		}
 		if e.take(&got); len(got.items) > 0 {
-			return got.items[0].offset(), nil
+			return p.s.sample(&got.items[0]), nil
 		}
 	}
-	return 0, got.err
+	return none, got.err
 }
 
 // offset returns the item's offset in its stream, or -1.
@@ -302,6 +380,9 @@ func (s *streamReader) track(p *pump) {
 			}
 		default:
 			s.update(func(p *broker.StreamPosition) { p.NoStream, p.Next = true, -1 })
+		}
+		if p.acknowledged != nil && it == &p.items[len(p.items)-1] {
+			s.update(func(*broker.StreamPosition) { s.newest = *it })
 		}
 		// A stream flags no redeliveries, but the offset makes each fingerprint unique.
 		first, it.redelivered = false, it.redelivered || p.acknowledged != nil

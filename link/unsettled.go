@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/queue"
@@ -113,6 +115,7 @@ func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 			p.r.unsettled.markForwarded(&p.items[i])
 		}
 		p.drop(n)
+		p.r.limit.forwardedAllBut(p.items)
 		p.r.status.setPending(len(p.items))
 		poll := sourceCheckInterval
 		if len(p.items) == 0 {
@@ -157,4 +160,95 @@ func (p *pump) knownRefusal(next *uint64) string {
 		}
 	}
 	return ""
+}
+
+const (
+	// nearLimitCount is a little below 20, RabbitMQ's default delivery limit. AMQP does not reveal the actual one.
+	nearLimitCount = 15
+	// limitInterval is the least time between two updates or checks of broker.LinkRecord.NearLimit.
+	limitInterval = time.Second
+
+	nearLimitReason = "the link was interrupted while it held messages that are close to the source's default " +
+		"delivery limit, and further attempts could make the source drop them; make the destination accept messages, " +
+		"then restart the link"
+)
+
+// limitGuard keeps restarts and failovers, which lose the unsettled messages, from using up the source's delivery
+// limit. A link learns a message's count only through another delivery, so its record says whether it holds a message
+// that is close to the limit. A node that finds that mark waits for an operator.
+type limitGuard struct {
+	restarted bool // the link was restarted or set again on this node, which overrides the mark
+	near      atomic.Bool
+	changed   signal // of near
+}
+
+func (g *limitGuard) received(it *item) {
+	props, _ := message.ParseProperties(it.received) // malformed properties have no count
+	v, _ := props.Headers.Get("x-delivery-count")
+	if n, _ := message.Int(v); n >= nearLimitCount || it.nearLimit {
+		it.nearLimit = true
+		g.near.Store(true)
+		g.changed.notify()
+	}
+}
+
+func (g *limitGuard) forwardedAllBut(held []item) {
+	if g.near.Load() && !anyNearLimit(held) {
+		g.near.Store(false)
+		g.changed.notify()
+	}
+}
+
+func anyNearLimit(items []item) bool {
+	return slices.ContainsFunc(items, func(it item) bool { return it.nearLimit })
+}
+
+// guardLimit calls run, which returns when ctx has ended, once the link may consume. It keeps the mark current.
+func (r *runner) guardLimit(ctx context.Context, run func()) {
+	if r.def.Kind == StaticShovel || !r.def.isRemote() { // a static shovel has no record, and no command restarts it
+		run()
+		return
+	}
+	if !r.limit.restarted && r.isMarked() {
+		r.logger.Warn("link does not start", "reason", nearLimitReason)
+		r.status.set(Stopped, nearLimitReason)
+		for r.isMarked() { // the previous owner may still forward the messages
+			if !sleep(ctx, limitInterval) {
+				return
+			}
+		}
+	}
+	r.limit.near.Store(anyNearLimit(r.unsettled.items))
+	_ = alongside(ctx, func(ctx context.Context) error {
+		for r.saveMark(ctx); sleep(ctx, limitInterval); r.saveMark(ctx) {
+			select {
+			case <-r.limit.changed:
+			case <-ctx.Done():
+			}
+		}
+		return nil
+	}, func(context.Context) error { run(); return nil })
+	saveCtx, cancel := context.WithTimeout(r.m.abort, time.Second)
+	defer cancel()
+	r.saveMark(saveCtx)
+}
+
+func (r *runner) isMarked() bool {
+	return slices.Contains(r.m.store.Record(r.def.parameter).NearLimit, r.def.ID())
+}
+
+func (r *runner) saveMark(ctx context.Context) {
+	near, id := r.limit.near.Load(), r.def.ID()
+	if ctx.Err() != nil || near == r.isMarked() {
+		return
+	}
+	err := r.m.store.UpdateRecord(ctx, r.def.parameter.ParameterName, func(record *broker.LinkRecord) {
+		record.NearLimit = slices.DeleteFunc(record.NearLimit, func(other string) bool { return other == id })
+		if near && record.Revision == r.def.revision {
+			record.NearLimit = append(record.NearLimit, id)
+		}
+	})
+	if err != nil {
+		r.limit.changed.notify() // to try again
+	}
 }

@@ -159,3 +159,37 @@ func testMemoryAlarm(t *testing.T, b brokers) {
 	from10.awaitForwarded(len(sent))
 	to10.awaitReady("dest", len(sent))
 }
+
+// testExpiringQueueIsReplaced depends on the text of RabbitMQ's refusal, and on its server properties.
+func testExpiringQueueIsReplaced(t *testing.T, b brokers) {
+	from, to := b.rabbit.newVHost(t), b.leveret.newVHost(t)
+	for _, args := range []object{{"x-queue-type": "quorum", "x-expires": 3600000}, {"x-queue-type": "quorum"}} {
+		to.shovel(from, to, object{"src-queue": nil, "src-exchange": "amq.fanout", "src-queue-args": args})
+		to.awaitField("shovels", "link_state", "running")
+	}
+	await(t, "that only the replacement exists", true, func() bool {
+		all := from.list("queues")
+		return len(all) == 1 && strings.HasSuffix(all[0]["name"].(string), " 2")
+	})
+	from.publish(persistent("amq.fanout", "", "m"))
+	to.consume("dest").expect("m")
+}
+
+// testStreamResumes checks that RabbitMQ delivers a message identically each time, or the shovel would start over.
+func testStreamResumes(t *testing.T, b brokers) {
+	for _, keys := range []object{nil, {"src-protocol": "amqp10", "src-queue": nil, "src-address": "/queues/src"}} {
+		from, to := b.rabbit.newVHost(t), b.leveret.newVHost(t)
+		from.ch.Declare("src", true, amqp.Table{"x-queue-type": "stream"})
+		to.ch.Declare("dest", true, nil)
+		received := to.consume("dest")
+		for i := range 2 {
+			to.shovel(from, to, keys)
+			to.awaitForwarded(0)
+			to.awaitField("shovels", "link_state", "running")
+			sent := numbered("src", 5*i, 5*i+5)
+			from.publish(sent...)
+			received.expect(bodies(sent)...)
+			to.awaitForwarded(len(sent))
+		}
+	}
+}

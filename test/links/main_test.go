@@ -47,6 +47,8 @@ func TestWithPlugins(t *testing.T) {
 		"AMQP10HeadersMatchRabbitMQ":   testAMQP10HeadersMatchRabbitMQ,
 		"AMQP10MovesABacklog":          testAMQP10MovesABacklog,
 		"AMQP10RefusalsLoseNothing":    testAMQP10RefusalsLoseNothing,
+		"ExpiringQueueIsReplaced":      testExpiringQueueIsReplaced,
+		"StreamResumes":                testStreamResumes,
 		"WrongPassword":                testWrongPassword,
 		"FullDestination":              testFullDestination,
 	} {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -359,17 +360,20 @@ func TestStreamPositionPassesOvertakers(t *testing.T) {
 func TestRemovedShovelLeavesScheduledMessages(t *testing.T) {
 	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
 		const keys = `"src-exchange":"amq.fanout","dest-queue":"b","src-queue-args":`
-		n.shovel(uri, "amqp://", keys+`{"x-queue-type":"quorum"}`) // it refuses if-empty
+		n.shovel(uri, "amqp://", keys+`{"x-queue-type":"quorum"}`)
 		n.await("running", "")
 		n.call("DELETE", "parameters/shovel/%2F/s", "")
 		n.eventually("the cleanup", func() bool { return n.names("queues", "x-internal-purpose") == nil })
 
-		n.shovel(uri, "amqp://", keys+`{"x-schedule-header":"eta"}`)
-		n.await("running", "")
-		queue := n.names("queues", "x-internal-purpose")[0]
-		n.send("amq.fanout", "", amqp.Publishing{Headers: amqp.Table{"eta": time.Now().UnixMilli() + 3000}})
-		n.call("DELETE", "parameters/shovel/%2F/s", "")
-		n.awaitReady(queue, 1)
+		for _, kind := range []string{"classic", "quorum"} {
+			n.shovel(uri, "amqp://", keys+`{"x-schedule-header":"eta","x-queue-type":"`+kind+`"}`)
+			n.await("running", "")
+			queue := n.names("queues", "x-internal-purpose")[0]
+			n.send("amq.fanout", "", amqp.Publishing{Headers: amqp.Table{"eta": time.Now().UnixMilli() + 3000}})
+			n.call("DELETE", "parameters/shovel/%2F/s", "")
+			n.awaitReady(queue, 1)
+			must(n.ch.QueueDelete(queue, false, false, false))
+		}
 	})
 }
 
@@ -412,4 +416,158 @@ func TestStaticShovelResumesItsStream(t *testing.T) {
 			t.Errorf("%q is not hidden", visible)
 		}
 	})
+}
+
+func (n *node) awaitLog(parts ...string) {
+	n.t.Helper()
+	line := regexp.MustCompile(strings.Join(parts, ".*"))
+	n.eventually("the log line "+line.String(), func() bool { return line.MatchString(n.log.String()) })
+}
+
+const fanoutToB = `"src-exchange":"amq.fanout","dest-queue":"b"`
+
+func TestExpiringRemoteQueueIsReplaced(t *testing.T) {
+	for _, kind := range []string{"classic", "quorum"} {
+		testbubble.RunCase(t, kind, func(t *testing.T) {
+			keys := fanoutToB + `,"src-queue-args":{"x-schedule-header":"eta","x-queue-type":"` + kind + `"`
+			n := start(t)
+			n.declare("b", capacity(1))
+			n.shovel(n.uri(), "amqp://", keys+`,"x-expires":40000}`)
+			n.await("running", "")
+			ms := numbered(0, 6)
+			ms[5].Headers = amqp.Table{"eta": time.Now().UnixMilli() + 30000}
+			n.send("amq.fanout", "", ms[0], ms[1], ms[2], ms[5])
+			n.shovel(n.uri(), "amqp://", keys+`}`)
+			time.Sleep(time.Second)
+			n.pauseShovels(func() { n.send("amq.fanout", "", ms[3:5]...) })
+			n.expectOnly("b", 0, 6)
+			n.pauseShovels(func() {
+				n.send("amq.fanout", "", numbered(6, 7)...)
+				time.Sleep(45 * time.Second)
+			})
+			n.expect("b", 6, 7)
+			n.call("DELETE", "parameters/shovel/%2F/s", "")
+			n.eventually("the cleanup", func() bool { return n.names("queues", "x-internal-purpose") == nil })
+		})
+	}
+}
+
+// lateClock is an hour behind.
+type lateClock struct{}
+
+func (lateClock) Now() time.Time { return time.Now().Add(-time.Hour) }
+
+func (lateClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
+
+func TestRecreatedStreamNeedsNoSynchronizedClocks(t *testing.T) {
+	for name, keys := range map[string]string{"0-9-1": aToB, "1.0": pull10, "both 1.0": both10} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			from, n := start(t, func(o *server.Options) { o.Clock = lateClock{} }), start(t)
+			from.declare("a", streamType)
+			n.declare("b", nil)
+			n.shovel(from.uri(), n.uri(), keys)
+			n.await("running", "")
+			from.send("", "a", numbered(0, 3)...)
+			n.expect("b", 0, 3)
+			for _, r := range [][2]int{{10, 13}, {20, 25}, {30, 32}} { // as long, longer, shorter
+				n.pauseShovels(func() {
+					must(from.ch.QueueDelete("a", false, false, false))
+					from.declare("a", streamType)
+					from.send("", "a", numbered(r[0], r[1])...)
+				})
+				n.expect("b", r[0], r[1])
+			}
+			n.pauseShovels(func() { from.send("", "a", numbered(32, 33)...) })
+			n.expectOnly("b", 32, 33)
+		})
+	}
+}
+
+func TestDeletedStreamNeedsNoSynchronizedClocks(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		n := start(t, func(o *server.Options) { o.Clock = lateClock{} })
+		n.declare("a", streamType)
+		n.shovel(n.uri(), "amqp://", aToB+`,"src-predeclared":true`)
+		n.await("running", "")
+		must(n.ch.QueueDelete("a", false, false, false))
+		n.await("failed", "no queue")
+		n.declare("a", streamType)
+		n.send("", "a", numbered(0, 2)...)
+		n.expect("b", 0, 2)
+	})
+}
+
+func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		n.addUser("app", "", "^$", ".*", ".*")
+		must(n.ch.QueueDeclare("up", true, true, false, false, nil))
+		n.send("", "up", numbered(0, 5)...)
+		n.declare("fq", nil)
+		host, reason := n.Addr(), "configure permission"
+		if uri == "amqp://" {
+			host, reason = "", "is auto-delete"
+		}
+		n.addUpstream("u", "amqp://app:app@"+host+"/%2F", `,"queue":"up"`)
+		n.call("PUT", "policies/%2F/p", `{"pattern":"^fq","definition":{"federation-upstream":"u"}}`)
+		must(n.ch.Consume("fq", "", true, false, false, false, nil))
+		n.await("failed", reason)
+		n.awaitReady("up", 5)
+	})
+}
+
+func TestLinkStopsBeforeRestartsUseUpTheDeliveryLimit(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		n := start(t)
+		n.declare("a", deliveryLimit(20))
+		n.declare("b", capacity(1))
+		n.send("", "a", numbered(0, 3)...)
+		n.shovel(n.uri(), n.uri(), aToB+likeRabbitMQ)
+		restart := func() { // like a node, it forgets the link's messages
+			time.Sleep(100 * time.Millisecond)
+			n.pauseShovels(func() { time.Sleep(100 * time.Millisecond) })
+		}
+		for range 22 {
+			restart()
+		}
+		n.awaitReady("a", 2)
+		n.await("stopped", "delivery limit")
+		n.call("DELETE", "shovels/vhost/%2F/s/restart", "")
+		n.expect("b", 0, 3)
+		restart()
+		n.await("running", "")
+	})
+}
+
+func TestAbandonedInternalQueueIsNamed(t *testing.T) {
+	remove := func(n *node) {
+		n.call("DELETE", "parameters/shovel/%2F/s", "")
+		n.call("DELETE", "policies/%2F/p", "")
+	}
+	for name, abandon := range map[string]func(up, n *node){
+		"unreachable": func(up, n *node) { up.stop(); remove(n) },
+		"not running": func(_, n *node) { n.SetLinkPlugins(false, false); time.Sleep(time.Second); remove(n) },
+		"other host": func(_, n *node) {
+			other := start(n.t)
+			n.addUpstream("u", other.uri(), "")
+			n.shovel(other.uri(), "amqp://", fanoutToB)
+		},
+		"in use": func(up, n *node) {
+			for _, queue := range up.names("queues", "x-internal-purpose") {
+				must(up.ch.Consume(queue, "", false, false, false, false, nil))
+			}
+			remove(n)
+		},
+	} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			up, n := start(t, named("up")), start(t, named("down"))
+			n.addUpstream("u", up.uri(), "")
+			n.federateExchange()
+			n.shovel(up.uri(), "amqp://", fanoutToB)
+			n.await("running", "")
+			queues := up.names("queues", "x-internal-purpose")
+			abandon(up, n)
+			n.awaitLog("WARN", "stays bound", queues[0])
+			n.awaitLog("WARN", "stays bound", queues[1])
+		})
+	}
 }
