@@ -113,6 +113,8 @@ type Options struct {
 	// LinkWarning returns why an imported shovel or federation parameter will not run, or "". It is
 	// nil if nothing runs links.
 	LinkWarning func(meta.Parameter) string
+	// GroupMayRead, if not nil, reports whether a Kafka consumer group keeps a stream in use. It may block.
+	GroupMayRead func(vhost string, id uint64) bool
 	// OnError is called once, when the metadata can no longer be stored.
 	OnError func(error)
 }

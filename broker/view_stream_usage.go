@@ -53,12 +53,22 @@ type ReaderFinder interface {
 	PeerReaders(id uint64) map[string]bool
 }
 
-// HasReaders reports whether a stream protocol or Kafka client of this node reads a stream.
+// HasReaders reports whether a stream protocol or Kafka client of this node reads a stream. It may block.
 func (pb PeerBackend) HasReaders(id uint64) bool {
 	pb.b.mu.RLock()
-	defer pb.b.mu.RUnlock()
 	st := pb.b.streams[id]
-	return st != nil && st.ref.Load().streamUsage().hasLocalReaders()
+	pb.b.mu.RUnlock()
+	if st == nil {
+		return false
+	}
+	q := st.ref.Load()
+	return q.streamUsage().hasLocalReaders() || groupMayRead(pb.b, q)
+}
+
+// groupMayRead covers the members of Kafka groups that do not fetch at the moment. It blocks only if the virtual host
+// has a group stream.
+func groupMayRead(b *Broker, q *queueRef) bool {
+	return b.opt.GroupMayRead != nil && b.opt.GroupMayRead(q.Options().VHost, q.ID())
 }
 
 func (u *StreamUsage) hasLocalReaders() bool { return u.Consumers.Load() > 0 || u.Fetchers.Load() > 0 }

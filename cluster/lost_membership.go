@@ -5,7 +5,6 @@ import (
 	"math"
 	"path"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
@@ -14,15 +13,15 @@ import (
 
 // A member that loses its data directory starts as a standalone node if it has no seeds, and may bootstrap a
 // second cluster if it is its own only seed. Only the other members know better: they keep dialing it until it
-// rejoins or is forgotten. Any such dial makes a standalone node report that it is not ready. Dials with a
-// transport.Claim stop the node, because rejoining will delete every message that it confirms.
+// rejoins or is forgotten. Any such dial makes a standalone node report that it is not ready. The first dial with a
+// transport.Claim stops the node, because rejoining will delete every message that it confirms.
 
 // dialMemory is how long after a member's last dial the node still counts as expected. Members dial
 // at least once a second.
 const dialMemory = 5 * time.Second
 
-// SetStandalone tells the Port how to stop a standalone broker that a cluster claims. stop is nil unless such a
-// broker is running: the members' dials to a cluster node that is merely stopped are normal.
+// SetStandalone tells the Port how to stop a standalone broker that a cluster claims. stop must not block. It is nil
+// unless such a broker is running: the members' dials to a cluster node that is merely stopped are normal.
 func (p *Port) SetStandalone(stop func(error)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -54,40 +53,18 @@ func (p *Port) LostMembership() string {
 		"its data directory. Run stop_app, join_cluster " + p.dialedBy + " and start_app on this node"
 }
 
-// claim implements transport.Options.Claim. Only a node that would know of the member's removal makes a claim: the
-// metadata leader, or the only other member.
+// claim implements transport.Options.Claim. Only a node that would know of the member's removal makes a claim: one
+// with the metadata read lease, or the only other member.
 func (n *Node) claim(name string) transport.Claim {
 	peers := n.Peers()
 	if !n.joined.Load() || !slices.ContainsFunc(peers, func(p PeerInfo) bool { return p.Name == name }) {
 		return transport.Claim{}
 	}
-	if len(peers) > 1 && (n.group.Status().Leader != n.ownRaftID() || !n.HasMajority()) {
+	if len(peers) > 1 && !n.HasLease() {
 		return transport.Claim{}
 	}
 	others := slices.DeleteFunc(peers, func(p PeerInfo) bool { return !p.Up })
 	return transport.Claim{Name: name, Running: uint8(min(1+len(others), math.MaxUint8))}
-}
-
-// claimPeriod is how long a cluster must repeat its claim. A leader that was frozen needs less to notice that it is
-// deposed.
-const claimPeriod = 3 * time.Second
-
-// claimSeries tracks claims that follow each other without a gap of claimPeriod.
-type claimSeries struct {
-	mu          sync.Mutex // guards the fields below
-	first, last time.Time
-}
-
-// add records a claim, and reports whether the series has lasted for claimPeriod.
-func (s *claimSeries) add() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	if now.Sub(s.last) >= claimPeriod {
-		s.first = now
-	}
-	s.last = now
-	return now.Sub(s.first) >= claimPeriod
 }
 
 // onClaimed stops this node, also across restarts. A cluster of several nodes yields only to a larger one, so two
@@ -97,7 +74,7 @@ func (n *Node) onClaimed(by transport.Hello) {
 	if !n.joined.Load() || by.ClusterID == n.clusterID() || members > 1 && members >= int(by.Claim.Running) {
 		return
 	}
-	if n.claims.add() && !LeftOnPurpose(n.opt.FS) {
+	if !LeftOnPurpose(n.opt.FS) {
 		n.opt.OnFailure(n.saveForgotten(claimedError(by)))
 	}
 }
@@ -106,16 +83,18 @@ func (p *Port) onClaimed(by transport.Hello) {
 	p.mu.Lock()
 	stop := p.stopStandalone
 	p.mu.Unlock()
-	if stop != nil && p.claims.add() {
+	if stop != nil {
 		stop(claimedError(by))
 	}
 }
 
 func claimedError(by transport.Hello) ForgottenError {
 	return ForgottenError(fmt.Sprintf("%s is a member of the cluster of %s, but has started without that member's "+
-		"data. Mount the original data directory. If it is permanently lost, run forget_cluster_node %[1]s on %[2]s, "+
-		"and join again, which deletes the messages on this node (force_boot --alone and start_app let you read them "+
-		"first): %[3]s",
+		"data. Messages that it has confirmed since then exist only in its current data directory. To keep them, run "+
+		"force_boot --alone, start_app and suspend_listeners on it, and move them to %[2]s with shovels; see "+
+		"\"Rejoin an emptied node\" in docs/backup-and-recovery.md. Then mount the original data directory. If that "+
+		"is permanently lost, run forget_cluster_node %[1]s on %[2]s, and join again, which deletes the messages "+
+		"on this node: %[3]s",
 		by.Claim.Name, by.Name, rejoinCommands(by.Name, by.Address)))
 }
 

@@ -74,7 +74,6 @@ type Node struct {
 	// definitionChanges counts the changes to replicated queues, after replicas has received them.
 	definitionChanges atomic.Uint64
 	minoritySeconds   atomic.Int64 // see trackIsolation
-	claims            claimSeries
 
 	mu                sync.Mutex // guards the fields below; acquired after Broker.mu
 	self              identity   // the zero value until the node belongs to a cluster

@@ -35,7 +35,6 @@ type Port struct {
 	cancel  context.CancelFunc
 	tasks   sync.WaitGroup // the accept loop and the CLI connections
 	cliSlot chan struct{}  // holds one element for each CLI connection
-	claims  claimSeries
 
 	network  hostnet.Network // set once, by the first Open
 	address  string          // as passed to Open

@@ -111,10 +111,11 @@ func logCreatedKey() []byte { return []byte{incarnationKey, 'l'} }
 
 // startupState is what a starting node learns about itself from its metadata.
 type startupState struct {
-	incarnation uint64               // counts the node's starts, including this one
-	logCreated  bool                 // logCreatedKey was stored before this start
-	isMember    bool                 // the node belongs to a cluster
-	deferred    []persistence.Change // changes that the first metadata commit must include
+	incarnation uint64                 // counts the node's starts, including this one
+	logCreated  bool                   // logCreatedKey was stored before this start
+	isMember    bool                   // the node belongs to a cluster
+	claimed     cluster.ForgottenError // see claimedKey
+	deferred    []persistence.Change   // changes that the first metadata commit must include
 }
 
 // nextIncarnation reads the startup state and stores the incremented incarnation. If hasLog reports
@@ -126,6 +127,9 @@ func nextIncarnation(m persistence.Meta, hasLog bool) (state startupState, err e
 	err = m.Load(func(key, value []byte) error {
 		state.logCreated = state.logCreated || bytes.Equal(key, logCreatedKey())
 		state.isMember = state.isMember || bytes.Equal(key, cluster.RecordKey())
+		if bytes.Equal(key, claimedKey()) {
+			state.claimed = cluster.ForgottenError(value)
+		}
 		if len(key) == 1 && key[0] == incarnationKey {
 			if len(value) != 8 {
 				return &meta.CorruptionError{What: "incarnation counter",

@@ -3,11 +3,13 @@ package server
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"log/slog"
 	"net"
 
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // Port is an inter-node port that outlives the nodes that a program starts with it; see
@@ -60,7 +62,7 @@ func (s *Server) openStandby(ctx context.Context) {
 			return
 		}
 		if !cluster.LeftOnPurpose(s.opt.Trial.FS) {
-			c.Port.port.SetStandalone(s.fail)
+			c.Port.port.SetStandalone(s.watchClaims())
 		}
 		s.opt.Logger.Info("this node is standalone, and accepts joins and CLI tools that have its secret on the inter-node port",
 			"address", c.Port.port.Addr().String())
@@ -90,4 +92,34 @@ func (s *Server) openPort(ctx context.Context, o *cluster.Options, accept bool) 
 		return &ListenError{protocolClustering, err}
 	}
 	return nil
+}
+
+// claimedKey returns the metadata key under which a standalone node stores the error with which a cluster has stopped
+// it. Unlike the mark of a forgotten member, it does not keep a node without data from joining.
+func claimedKey() []byte { return []byte{incarnationKey, 'c'} }
+
+// watchClaims returns the function that stops this standalone node, also across restarts. It does not block.
+func (s *Server) watchClaims() (stop func(error)) {
+	claimed, stop := context.WithCancelCause(context.Background())
+	s.wg.Go(func() { // exits at the first claim, or at shutdown
+		select {
+		case <-claimed.Done():
+			reason, _ := errors.AsType[cluster.ForgottenError](context.Cause(claimed))
+			s.fail(errors.Join(reason, s.meta.Commit([]persistence.Change{{Key: claimedKey(), Value: []byte(reason)}})))
+		case <-s.stopped:
+		}
+	})
+	return stop
+}
+
+// checkClaimed returns the stored error of a claimed node. It deletes the error once the node is no longer standalone,
+// or the operator has released it.
+func (s *Server) checkClaimed(reason cluster.ForgottenError) error {
+	switch {
+	case reason == "":
+		return nil
+	case s.clusterNode != nil || cluster.LeftOnPurpose(s.opt.Trial.FS):
+		return s.meta.Commit([]persistence.Change{{Key: claimedKey()}})
+	}
+	return reason
 }

@@ -320,7 +320,7 @@ func (s *Server) open(ctx context.Context) error {
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
-		LinkWarning: s.linkImportWarning}
+		LinkWarning: s.linkImportWarning, GroupMayRead: s.groupMayRead}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}
@@ -334,6 +334,9 @@ func (s *Server) open(ctx context.Context) error {
 	if err := s.openCluster(ctx, &o, state.isMember); err != nil {
 		return err
 	}
+	if err := s.checkClaimed(state.claimed); err != nil {
+		return err
+	}
 	if s.opt.Trial.Elsewhere {
 		s.loopback = &loopbackCluster{Loopback: remote.NewLoopback(), inMemory: s.opt.DataDir == "",
 			mirrored: s.opt.Trial.Mirrored, logger: s.opt.Logger, queues: map[uint64]*loopbackQueue{}}
@@ -342,6 +345,7 @@ func (s *Server) open(ctx context.Context) error {
 	if s.broker, err = broker.Open(o); err != nil {
 		return err
 	}
+	s.openGroups()
 	if err := s.openLinks(); err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ func (f *fetcher) open() {
 			if err != nil {
 				f.fail(&p, err)
 			} else {
-				p.setFetched(true)
+				f.c.partitions.noteFetch(p.usage)
 			}
 			f.partitions = append(f.partitions, p)
 		}

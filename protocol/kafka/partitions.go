@@ -29,6 +29,8 @@ type partitionCache struct {
 	topics  map[string]cachedTopic
 	byID    map[uint64]*partition
 	ended   chan struct{} // has capacity 1; signalled when the session of a partition ends
+
+	fetched map[*broker.StreamUsage]time.Time // see noteFetch
 }
 
 type cachedTopic struct {
@@ -41,27 +43,23 @@ type cachedTopic struct {
 
 // partition is a connection's session with a stream that this node leads. It implements stream.Events.
 type partition struct {
-	stream  *broker.Stream
-	leader  stream.LocalLeader
-	usage   *broker.StreamUsage
-	usedAt  time.Time
-	fetched bool // counted in usage.Fetchers
+	stream *broker.Stream
+	leader stream.LocalLeader
+	usage  *broker.StreamUsage
+	usedAt time.Time
 
 	inFlight atomic.Int32 // batches without a result
 	ended    atomic.Bool
 	wake     chan<- struct{} // partitionCache.ended
 }
 
-// setFetched counts the connection as a reader of the stream, or no longer. Kafka has no subscriptions, so a
-// reader counts from its first Fetch until its session with the partition ends.
-func (p *partition) setFetched(fetched bool) {
-	switch {
-	case fetched && !p.fetched:
-		p.usage.Fetchers.Add(1)
-	case !fetched && p.fetched:
-		p.usage.Fetchers.Add(-1)
+// noteFetch counts the connection as a reader of a stream. Kafka has no subscriptions, so it counts for at least
+// partitionLifetime after each Fetch, also while it looks for the partition's new leader.
+func (pc *partitionCache) noteFetch(u *broker.StreamUsage) {
+	if _, counted := pc.fetched[u]; !counted {
+		u.Fetchers.Add(1)
 	}
-	p.fetched = fetched
+	pc.fetched[u] = pc.now
 }
 
 // SetActive implements stream.Events. Kafka's groups do not use single active consumers.
@@ -81,11 +79,17 @@ func (pc *partitionCache) begin() {
 	}
 	if pc.byID == nil {
 		pc.byID, pc.ended = map[uint64]*partition{}, make(chan struct{}, 1)
+		pc.fetched = map[*broker.StreamUsage]time.Time{}
+	}
+	for u, at := range pc.fetched {
+		if pc.now.Sub(at) >= partitionLifetime {
+			u.Fetchers.Add(-1)
+			delete(pc.fetched, u)
+		}
 	}
 	pc.topics, pc.expires = map[string]cachedTopic{}, pc.now.Add(topicCacheLifetime)
 	for id, p := range pc.byID {
 		if pc.now.Sub(p.usedAt) >= partitionLifetime && p.inFlight.Load() == 0 {
-			p.setFetched(false)
 			p.leader.Close()
 			delete(pc.byID, id)
 		}
@@ -94,8 +98,10 @@ func (pc *partitionCache) begin() {
 
 // close ends all sessions. Their batches in flight get an error, but may still be stored.
 func (pc *partitionCache) close() {
+	for u := range pc.fetched {
+		u.Fetchers.Add(-1)
+	}
 	for _, p := range pc.byID {
-		p.setFetched(false)
 		p.leader.Close()
 	}
 }
@@ -153,7 +159,6 @@ func (c *conn) openPartition(topic string, index int32, access broker.Access) (*
 		return nil, err
 	}
 	if p != nil && p.ended.Load() {
-		p.setFetched(false)
 		delete(pc.byID, st.ID())
 		return nil, stream.ErrUnavailable
 	}

@@ -429,8 +429,8 @@ func testSeedsOfAnotherClusterAreLogged(t *testing.T) {
 	all[1].awaitLog("the seeds are ignored because this node's data belongs to a different cluster")
 }
 
-// TestMemberWithoutDataIsNotReady recreates the first container of a cluster without its volume. It
-// starts standalone, so a load balancer must not use it until it has joined again.
+// TestMemberWithoutDataIsNotReady recreates the first container of a cluster without its volume. It starts
+// standalone, and confirms a message before its cluster is back. The test then follows the manual.
 func TestMemberWithoutDataIsNotReady(t *testing.T) {
 	testcluster.Run(t, testMemberWithoutDataIsNotReady)
 }
@@ -445,25 +445,64 @@ func testMemberWithoutDataIsNotReady(t *testing.T) {
 	eventually(t, "the cluster can lose its first node", func() bool {
 		return wiped.succeeds("queues check_if_node_is_quorum_critical")
 	})
-	wiped.Kill()
-	if err := errors.Join(os.RemoveAll(wiped.Dir()), os.Mkdir(wiped.Dir(), 0o700)); err != nil {
-		t.Fatal(err)
-	}
-	wiped.Start()
+	all[1].run("add_user mover secret", "set_permissions mover .* .* .*")
+	all[1].Stop()
+	all[2].Stop()
+	wiped.startEmpty()
+	ch := client.Open(t, wiped.URL())
+	ch.Declare("work", true, nil)
+	ch.Publish("work", amqp.Persistent, "task")
+	all[1].Start() // without a majority, it cannot know whether the node was removed
 	wiped.awaitLog("expects it to be a member")
 	if status, body := wiped.probe("ready-to-serve-clients"); status != http.StatusServiceUnavailable {
 		t.Errorf("the readiness check responds with %d %s", status, body)
 	}
+	all[2].Start()
+	<-time.After(2 * time.Second) // members dial once a second
+	if !strings.Contains(wiped.Output(), claimed) {
+		t.Error("the node has not stopped at the first claim")
+	}
 	wiped.awaitStoppedByClaim()
-	wiped.run("force_boot --alone", "start_app")
-	<-time.After(10 * time.Second) // longer than a claim takes
-	client.Open(t, wiped.URL())
+	wiped.Kill()
+	wiped.Launch()
+	wiped.awaitStoppedByClaim()
+	if wiped.succeeds("ctl start_app") || wiped.succeeds("ctl join_cluster rabbit@mq-1") {
+		t.Fatal("the node has started again, or has discarded its message")
+	}
+
+	all[1].run("forget_cluster_node rabbit@mq-0")
+	wiped.run("force_boot --alone", "start_app", "suspend_listeners", "close_all_connections moving")
+	wiped.expect("plugins enable rabbitmq_shovel", 0, "")
+	ch = client.Open(t, all[1].URL())
+	ch.Declare("work", true, nil)
+	wiped.run(`set_parameter shovel work {"src-uri":"amqp://","src-queue":"work","dest-queue":"work",` +
+		`"dest-uri":"` + strings.Replace(all[1].URL(), "guest:guest", "mover:secret", 1) + `"}`)
+	eventually(t, "the queue is empty", func() bool {
+		output, _ := wiped.tool("ctl list_queues name messages_stored")
+		return strings.Contains(output, "work\t0")
+	})
+	expectBodies(t, ch, "work", "task")
+	wiped.run("stop_app")
+	wiped.expect("ctl reset", 0, `queue "work" in vhost "/" (messages: 0)`)
+	wiped.run("join_cluster rabbit@mq-1", "start_app")
+	awaitMembers(t, all...)
+
+	wiped.startEmpty() // a node without data of its own needs no reset
+	wiped.awaitStoppedByClaim()
 	wiped.run("stop_app", "join_cluster rabbit@mq-1", "start_app")
 	awaitMembers(t, all...)
 	eventually(t, "the node is ready", func() bool {
 		status, _ := wiped.probe("ready-to-serve-clients")
 		return status == http.StatusOK
 	})
+}
+
+func (c *container) startEmpty() {
+	c.Kill()
+	if err := errors.Join(os.RemoveAll(c.Dir()), os.Mkdir(c.Dir(), 0o700)); err != nil {
+		c.t.Fatal(err)
+	}
+	c.Start()
 }
 
 const claimed = "has started without that member's data"
@@ -490,13 +529,6 @@ func TestSecondCluster(t *testing.T) {
 		}
 		return all
 	}
-	startEmpty := func(c *container) {
-		c.Kill()
-		if err := errors.Join(os.RemoveAll(c.Dir()), os.Mkdir(c.Dir(), 0o700)); err != nil {
-			c.t.Fatal(err)
-		}
-		c.Start()
-	}
 	stop := func(all ...*container) {
 		for _, c := range all {
 			c.Stop()
@@ -512,7 +544,7 @@ func TestSecondCluster(t *testing.T) {
 		all := start(t, 3)
 		first, others := all[0], all[1:]
 		stop(others...)
-		startEmpty(first)
+		first.startEmpty()
 		ch := client.Open(t, first.URL())
 		ch.Declare("work", true, nil)
 		ch.Publish("work", amqp.Persistent, "task")
@@ -531,7 +563,7 @@ func TestSecondCluster(t *testing.T) {
 	testcluster.RunCase(t, "emptied-of-two", func(t *testing.T) {
 		all := start(t, 2)
 		stop(all[1])
-		startEmpty(all[0])
+		all[0].startEmpty()
 		all[1].Start()
 		all[0].awaitStoppedByClaim()
 		expectRunning(all[1])
@@ -546,7 +578,7 @@ func TestSecondCluster(t *testing.T) {
 	testcluster.RunCase(t, "stale-peer", func(t *testing.T) {
 		all := start(t, 3)
 		stop(all[1:]...)
-		startEmpty(all[0])
+		all[0].startEmpty()
 		all[2].Start() // it cannot know whether the others have removed the first node
 		expectRunning(all[0])
 	})

@@ -101,6 +101,25 @@ func subscribedTopics(protocolType string, metadata []byte) []string {
 	return subscription.Topics
 }
 
+// subscriptions returns the topics of all members. complete is false while members of the previous coordinator may
+// still return.
+func (c *Coordinator) subscriptions() (topics map[string]bool, complete bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	topics, complete = map[string]bool{}, !c.hasEnded()
+	for _, g := range c.groups {
+		complete = complete && len(g.members) >= g.awaited
+		for _, m := range g.members {
+			for _, p := range m.protocols {
+				for _, topic := range subscribedTopics(g.protocolType, p.Metadata) {
+					topics[topic] = true
+				}
+			}
+		}
+	}
+	return topics, complete
+}
+
 // TopicPartitions names partitions of a topic.
 type TopicPartitions struct {
 	Topic      string

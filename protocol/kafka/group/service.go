@@ -139,6 +139,30 @@ func (s *Service) start(ctx context.Context, vhost string) *Coordinator {
 	return c
 }
 
+// MayRead reports whether a member of a group subscribes to the topic of a stream, or whether that cannot be ruled
+// out. It returns false if another node is the coordinator and can answer, so the caller must ask every node.
+func (s *Service) MayRead(ctx context.Context, vhost string, id uint64) bool {
+	st := s.b.GroupStream(vhost)
+	if st == nil {
+		return false
+	}
+	if nodes := st.Nodes(); !nodes.HasLeader || nodes.Leader != s.b.NodeID() {
+		return !nodes.HasLeader || !s.b.Protocol7.IsOpen()
+	}
+	c, err := s.Coordinator(ctx, vhost)
+	if err != nil {
+		return true
+	}
+	topics, complete := c.subscriptions()
+	for topic := range topics {
+		t, _ := s.b.Topic(vhost, topic) // a missing topic has no partitions
+		if slices.ContainsFunc(t.Partitions, func(p *broker.Stream) bool { return p != nil && p.ID() == id }) {
+			return true
+		}
+	}
+	return !complete
+}
+
 // Run calls Sweep periodically, until ctx is cancelled.
 func (s *Service) Run(ctx context.Context) {
 	ticker := time.NewTicker(sweepInterval)
