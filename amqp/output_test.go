@@ -59,6 +59,44 @@ func TestUnreadOutputSharesMemory(t *testing.T) {
 	})
 }
 
+// TestMemoryAlarmLimitsDirectReplies checks the total for direct replies: the alarm blocks their publishers without
+// dropping a reply, and requesters that do not read cannot keep it raised.
+func TestMemoryAlarmLimitsDirectReplies(t *testing.T) {
+	withFakeClock(t, Options{}, func(t *testing.T, s *Server) {
+		const size = 100 << 10
+		b, responder := s.opt.Broker, pipe(t, s).open(0).channel(1)
+		b.SetMemoryBudgets(8 * size)
+		responder.declare(1, "requests")
+		request := func() (requester *client, reply []byte) {
+			c := pipe(t, s).open(0).channel(1)
+			c.send(1, &wire.BasicConsume{Queue: replyToQueue, NoAck: true})
+			want[*wire.BasicConsumeOk](c)
+			c.publishRequest(1, "requests")
+			return c, appendPublish(nil, 1, responder.receiveReplyTo(1, "requests"), make([]byte, size))
+		}
+		_, unread := request()
+		reader, reply := request()
+		responder.write(bytes.Repeat(unread, 3))
+		synctest.Wait()
+		b.SetAlarm(broker.MemoryAlarm, true)
+		synctest.Wait()
+		before := totalOutput(s)
+		go responder.nc.Write(reply)
+		synctest.Wait()
+		if added := totalOutput(s) - before; added >= size || !b.MemoryBudgets().Output.Exhausted() {
+			t.Errorf("the unread replies are not counted, or the alarm has let %d bytes pass", added)
+		}
+		time.Sleep(70 * time.Second)
+		if b.MemoryBudgets().Output.Exhausted() {
+			t.Error("the unread replies are still in memory")
+		}
+		b.SetAlarm(broker.MemoryAlarm, false)
+		_ = reader.nc.SetDeadline(time.Now().Add(time.Minute))
+		want[*wire.BasicDeliver](reader)
+		reader.body()
+	})
+}
+
 func TestCopiedAndReferencedContentAreEqual(t *testing.T) {
 	const ref = frontend.MinRefBytes
 	ch, c := newBareConn(t, startServer(t, Options{}))

@@ -24,6 +24,12 @@ type MemoryBudgets struct {
 	// Retained counts the retained MQTT messages that were read for new subscriptions. Over the limit,
 	// they are read in small pages.
 	Retained Budget
+	// Unconfirmed counts what stream protocol and Kafka clients have published, until it is stored. Over the
+	// limit, a reader waits for its own publishes.
+	Unconfirmed Budget
+	// Links counts the messages that links have received and not forwarded. Over the limit, each link takes only
+	// a few at a time.
+	Links Budget
 }
 
 // Budget is one of the MemoryBudgets: a byte count with a limit.
@@ -31,6 +37,14 @@ type Budget struct{ limit, used atomic.Int64 }
 
 // Add adds n bytes to the count. n may be negative.
 func (b *Budget) Add(n int) { b.used.Add(int64(n)) }
+
+// Resize records that one client's bytes have changed from before to after. It counts them in steps of TightLimit, so
+// that small changes do not touch the shared counter.
+func (b *Budget) Resize(before, after int) {
+	if n := after&^(TightLimit-1) - before&^(TightLimit-1); n != 0 {
+		b.Add(n)
+	}
+}
 
 // Limit returns the limit in bytes. 0 means no limit.
 func (b *Budget) Limit() int64 { return b.limit.Load() }
@@ -65,6 +79,8 @@ func (b *Broker) SetMemoryBudgets(watermark int64) {
 		&budgets.Output:           8,
 		&budgets.Transactions:     4,
 		&budgets.Retained:         16,
+		&budgets.Unconfirmed:      16,
+		&budgets.Links:            16,
 	}
 	for budget, divisor := range divisors {
 		budget.limit.Store((watermark + divisor - 1) / divisor)

@@ -52,7 +52,7 @@ type Conn struct {
 	out      *Writer
 	name     string
 	since    time.Time // when the connection was accepted
-	read     readProgress
+	read     ReadProgress
 	unread   []byte // see TakeUnread
 	clientID string // see SetClientID
 	version  string // see SetVersion

@@ -58,8 +58,8 @@ func (w *Writer) backlog() (counted bool, writes uint64) {
 	return w.usage.counted > 0 && !w.discarding, w.writes
 }
 
-// readProgress records since when a client's read position has been unchanged.
-type readProgress struct {
+// ReadProgress records since when a client's read position has been unchanged.
+type ReadProgress struct {
 	position uint64
 	since    time.Time
 }
@@ -73,10 +73,17 @@ func (c *Conn) CheckUnreadOutput(now time.Time) (next time.Time, err error) {
 	}
 	counted, writes := c.out.backlog()
 	position := writes + c.in.bytesAcked() // one write can be a large message that is read slowly
-	if !counted || c.read.since.IsZero() || c.read.position != position {
-		c.read = readProgress{position, now}
+	return c.CheckProgress(&c.read, now, counted, position)
+}
+
+// CheckProgress is CheckUnreadOutput for any buffer that counts as output. waiting says whether the buffer holds
+// something, and position changes whenever the client takes a part of it. Call it only during a memory alarm, which
+// is when CheckUnreadOutput returns a time.
+func (c *Conn) CheckProgress(p *ReadProgress, now time.Time, waiting bool, position uint64) (next time.Time, _ error) {
+	if !waiting || p.since.IsZero() || p.position != position {
+		*p = ReadProgress{position, now}
 	}
-	switch next = c.read.since.Add(unreadTimeout); {
+	switch next = p.since.Add(unreadTimeout); {
 	case now.Before(next):
 		return next, nil
 	case c.out.usage.budget.Exhausted():

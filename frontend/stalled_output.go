@@ -17,11 +17,11 @@ func (c *Conn) CheckStalledOutput(now time.Time) (next time.Time, err error) {
 	waiting, writes := !w.discarding && (w.writing || w.cur != nil && w.cur.size > 0), w.writes
 	w.mu.Unlock()
 	if !waiting {
-		c.read = readProgress{}
+		c.read = ReadProgress{}
 		return next, nil
 	}
 	if position := writes + c.in.bytesAcked(); c.read.since.IsZero() || c.read.position != position {
-		c.read = readProgress{position, now}
+		c.read = ReadProgress{position, now}
 	}
 	if next = c.read.since.Add(unreadTimeout); now.Before(next) {
 		return next, nil

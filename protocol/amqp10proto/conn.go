@@ -247,7 +247,7 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 	c.followAlarm()
 	stalled := c.dropStalledMessages(now)
 	c.flush()
-	unread, err := c.base.CheckUnreadOutput(now)
+	unread, err := c.checkUnread(now)
 	if err != nil {
 		return next, err
 	}

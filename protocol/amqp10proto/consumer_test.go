@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
@@ -141,6 +142,28 @@ func TestAnnotationsOfRangeAreBounded(t *testing.T) {
 		}
 		if ready := n.ready("a"); ready != count || !strings.Contains(n.log.String(), "ignoring annotations") {
 			n.t.Errorf("%d of %d messages were requeued, and the log is:\n%s", ready, count, &n.log)
+		}
+	})
+}
+
+func TestClosedWindowCannotKeepAnAlarmRaised(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		p, c := n.connect(1<<20), n.connect(1<<10)
+		p.exchange(beginFrame(0, 0), senderFrame(0, 0, "/queues/a"))
+		p.exchange(p.transferFrames(0, 0, dataSection(make([]byte, 100<<10)), 110<<10))
+		c.exchange(beginFrame(0, 1), receiverFrame(0, wire.Terminus{Address: "/queues/a"}, wire.SettleUnsettled))
+		c.exchange(creditFrame(1, 0, 1))
+		n.broker.SetMemoryBudgets(8 * 50 << 10)
+		n.broker.SetAlarm(broker.MemoryAlarm, true)
+		for received := range uint32(3) {
+			time.Sleep(50 * time.Second)
+			if len(n.transfers(c.exchange(windowFrame(1+received, 1)))) != 1 {
+				n.t.Fatal("a slow client was disconnected")
+			}
+		}
+		time.Sleep(3 * time.Minute)
+		if n.broker.MemoryBudgets().Output.Exhausted() || n.ready("a") != 1 {
+			n.t.Error("the outbox is still in memory, or its message was not requeued")
 		}
 	})
 }

@@ -3,7 +3,9 @@ package amqp10proto
 import (
 	"bytes"
 	"slices"
+	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
@@ -19,6 +21,24 @@ const maxOutboxBytes = 16 << 20
 type outbox struct {
 	items []outgoing
 	bytes int
+	read  frontend.ReadProgress
+}
+
+// checkUnread returns an error if the client keeps a memory alarm raised, by not reading or by not opening a window.
+func (c *conn) checkUnread(now time.Time) (next time.Time, err error) {
+	if next, err = c.base.CheckUnreadOutput(now); err != nil || next.IsZero() {
+		return next, err
+	}
+	c.out.LockState()
+	defer c.out.Unlock()
+	for _, s := range c.sessions {
+		waiting := s.outbox.bytes >= broker.TightLimit
+		due, err := c.base.CheckProgress(&s.outbox.read, now, waiting, uint64(s.nextOutgoingID))
+		if next = frontend.Earlier(next, due); err != nil {
+			return next, err
+		}
+	}
+	return next, nil
 }
 
 // outgoing is the unsent part of a message, or a flow.

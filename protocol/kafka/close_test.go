@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -110,4 +111,30 @@ func TestCloseAfterTheLastAcknowledgementDoesNotReset(t *testing.T) {
 	c.write(append(requestStart(math.MaxUint32, kmsg.Metadata), make([]byte, 2*baseBufferSize)...))
 	_, err := io.Copy(io.Discard, c.nc)
 	check(t, err)
+}
+
+func TestUnansweredRequestsShareMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const total, clients, requests = 200 << 10, 4, 20
+		f, log := newSlowFixture(t)
+		f.broker.SetMemoryBudgets(16 * total)
+		r := produceRequest("t", 0, batchOf(strings.Repeat("x", total/10)))
+		for range clients {
+			c := f.connect()
+			go c.nc.Write(bytes.Repeat(encodeRequest(r, 1), requests))
+			go io.Copy(io.Discard, c.nc)
+			synctest.Wait()
+		}
+		if n := f.server.counters.Received.Load(); n < 10 || n > 10+clients {
+			t.Errorf("%d requests are unanswered, want 10 and at most one more for each client", n)
+		}
+		log.holds.Store(false)
+		for len(log.held) > 0 {
+			(<-log.held)()
+		}
+		synctest.Wait()
+		equal(t, "confirmed records", f.server.counters.Confirmed.Load(), clients*requests)
+		f.broker.SetMemoryBudgets(1)
+		equal(t, "bytes remain counted", f.broker.MemoryBudgets().Unconfirmed.Exhausted(), false)
+	})
 }

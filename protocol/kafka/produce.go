@@ -47,8 +47,9 @@ func (c *conn) initProducerID(r *kmsg.InitProducerIDRequest) *kmsg.InitProducerI
 
 // pipeline holds the Produce requests of a connection that are not answered yet.
 type pipeline struct {
-	answered chan struct{} // has capacity 1; signalled when bytes falls
-	used     bool          // the connection has produced; only the reader uses it
+	answered chan struct{}  // has capacity 1; signalled when bytes falls
+	used     bool           // the connection has produced; only the reader uses it
+	budget   *broker.Budget // counts bytes
 
 	mu       sync.Mutex // guards the following fields; taken after a leader's locks, before the Writer
 	requests []*pendingProduce
@@ -63,6 +64,11 @@ type pendingProduce struct {
 	silent  bool // acks=0
 	bytes   int
 	waiting int // the results that are missing, and one for the reader; guarded by pipeline.mu
+}
+
+func (p *pipeline) growLocked(n int) {
+	p.budget.Resize(p.bytes, p.bytes+n)
+	p.bytes += n
 }
 
 // unanswered returns the size of the requests in the pipeline.
@@ -89,7 +95,8 @@ func (p *pipeline) finish() {
 		case <-p.answered:
 		case <-timeout.C:
 			p.mu.Lock()
-			p.requests, p.bytes = nil, 0
+			p.requests = nil
+			p.growLocked(-p.bytes)
 			p.mu.Unlock()
 		}
 	}
@@ -154,7 +161,8 @@ func (c *conn) produce(h header, body []byte) error {
 	pending.resp.Topics = make([]kmsg.ProduceResponseTopic, len(r.Topics))
 	c.pipeline.used = true
 	c.pipeline.mu.Lock()
-	c.pipeline.requests, c.pipeline.bytes = append(c.pipeline.requests, pending), c.pipeline.bytes+pending.bytes
+	c.pipeline.requests = append(c.pipeline.requests, pending)
+	c.pipeline.growLocked(pending.bytes)
 	c.pipeline.mu.Unlock()
 
 	c.partitions.begin()
@@ -344,7 +352,8 @@ func (c *conn) settle(r *pendingProduce) {
 			s.Extend(appendResponse(s.Bytes(), head.header, &head.resp))
 			c.out.Unlock()
 		}
-		p.requests[0], p.bytes = nil, p.bytes-head.bytes
+		p.requests[0] = nil
+		p.growLocked(-head.bytes)
 		signal(p.answered)
 	}
 }
@@ -352,7 +361,7 @@ func (c *conn) settle(r *pendingProduce) {
 // awaitStorage stalls while too many of the connection's batches are unanswered, and while the disk has
 // fallen behind. During an alarm it does not wait for the disk, because the next Produce is blocked anyway.
 func (c *conn) awaitStorage() error {
-	err := c.awaitProduced(maxUnansweredBytes)
+	err := c.awaitProduced(c.pipeline.budget.PerClient(maxUnansweredBytes))
 	for err == nil && c.session.DiskBacklogged() && c.srv.Alarm() == "" {
 		c.out.Flush()
 		timer := time.AfterFunc(stallTick, c.in.Wake)

@@ -67,7 +67,14 @@ func (d *slowDisk) freeze(frozen bool) {
 
 func TestUnconfirmedBytesAreLimited(t *testing.T) {
 	t.Parallel()
+	t.Run("per connection", func(t *testing.T) { testUnconfirmedBytes(t, 0, 80) })
+	t.Run("in total", func(t *testing.T) { testUnconfirmedBytes(t, 32<<20, 20) })
+}
+
+func testUnconfirmedBytes(t *testing.T, watermark int64, limit uint64) {
+	t.Parallel()
 	n, disk := startSlowNode(t)
+	n.broker.SetMemoryBudgets(watermark)
 	var frames []byte
 	var ids []uint64
 	for id := range uint64(200) {
@@ -84,14 +91,16 @@ func TestUnconfirmedBytesAreLimited(t *testing.T) {
 		written <- err
 	}()
 	published := func() uint64 { return n.view(c).Stream.Publishers[0].Published }
-	testwait.Eventually(t, "8 MiB are unconfirmed", func() bool { return published() >= 80 })
+	testwait.Eventually(t, "the limit is reached", func() bool { return published() >= limit })
 	c.next(wire.Heartbeat) // gives the server time to read more than it should
-	if got := published(); got > 85 || len(c.backlog) > 0 {
+	if got := published(); got > limit+5 || len(c.backlog) > 0 {
 		t.Errorf("the server has read %d messages of 100 KiB and sent %v, but has synced none", got, c.backlog)
 	}
 	disk.freeze(false)
 	c.expectConfirms(0, ids...)
 	check(t, <-written)
+	n.broker.SetMemoryBudgets(1)
+	testwait.Eventually(t, "the count is 0", func() bool { return !n.broker.MemoryBudgets().Unconfirmed.Exhausted() })
 }
 
 func TestPublishersWaitForDisk(t *testing.T) {

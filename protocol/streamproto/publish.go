@@ -331,9 +331,20 @@ func (p *publisher) expect(ids []uint64, size int) *appendResult {
 		r.done = r.finish
 	}
 	r.publisher, r.ids, r.bytes = p, append(r.ids[:0], ids...), int64(size+8*len(ids)+batchOverhead)
-	p.link.c.unconfirmed.Add(r.bytes)
+	p.link.c.addUnconfirmed(r.bytes)
 	p.session.inFlight.Add(1)
 	return r
+}
+
+// addUnconfirmed changes c.unconfirmed, and wakes the reader when it falls below either limit of awaitStorage.
+func (c *conn) addUnconfirmed(n int64) {
+	after := c.unconfirmed.Add(n)
+	before := after - n
+	c.srv.opt.Broker.MemoryBudgets().Unconfirmed.Resize(int(before), int(after))
+	if after < maxUnconfirmedBytes && before >= maxUnconfirmedBytes ||
+		after < broker.TightLimit && before >= broker.TightLimit {
+		signal(c.confirmed)
+	}
 }
 
 // finish is called by the leader, on any goroutine. After an error it sends no PublishError, because
@@ -347,9 +358,7 @@ func (r *appendResult) finish(err error) {
 		p.confirm(r.ids)
 	}
 	p.session.inFlight.Add(-1)
-	if left := c.unconfirmed.Add(-r.bytes); left < maxUnconfirmedBytes && left+r.bytes >= maxUnconfirmedBytes {
-		signal(c.confirmed)
-	}
+	c.addUnconfirmed(-r.bytes)
 	r.publisher = nil
 	appendResults.Put(r)
 }

@@ -122,7 +122,10 @@ func (c *conn) awaitAlarm() error {
 // has fallen behind. During an alarm it does not wait for the disk, because the next Publish frame
 // blocks the connection anyway, and consumers must be able to send credit until then.
 func (c *conn) awaitStorage() error {
-	err := c.stall(c.confirmed, stallTick, func() bool { return c.unconfirmed.Load() >= maxUnconfirmedBytes })
+	budget := &c.srv.opt.Broker.MemoryBudgets().Unconfirmed
+	err := c.stall(c.confirmed, stallTick, func() bool {
+		return c.unconfirmed.Load() >= int64(budget.PerClient(maxUnconfirmedBytes))
+	})
 	for start := time.Now(); err == nil && c.session.DiskBacklogged() && c.srv.Alarm() == ""; {
 		c.out.Flush()
 		timer := time.AfterFunc(stallTick, c.in.Wake)
