@@ -72,6 +72,7 @@ func TestCluster(t *testing.T) {
 	p.navigate("#/queues/%2F/there")
 	p.see("No ready messages.")
 	p.see("Node: n1@127.0.0.1")
+	checkDeduplicationBacklog(nodes[0], p)
 	p.navigate("#/nodes")
 	p.see("n2@127.0.0.1")
 	p.see("Uptime")
@@ -112,4 +113,19 @@ func TestCluster(t *testing.T) {
 	p.see("Without a majority of nodes, nothing can be declared or changed.")
 	p.navigate("#/queues/%2F/copied")
 	p.see("copied has no leader.")
+}
+
+// checkDeduplicationBacklog checks that the UI counts the messages that a deduplication exchange holds for a full
+// queue, and offers no Delayed tab, which could not list them.
+func checkDeduplicationBacklog(n *node, p *page) {
+	n.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	n.must(n.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
+		amqp.Table{"x-cache-size": 1}))
+	n.must(n.QueueBind("full", "", "once", false, nil))
+	n.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "k"}})
+	p.navigate("#/exchanges")
+	await[bool](p, "the waiting message", `[...document.querySelectorAll("tr")]
+		.some(row => row.innerText.includes("once") && [...row.cells].some(cell => cell.innerText === "1"))`)
+	p.navigate("#/exchanges/%2F/once")
+	p.seeTexts("[data-tab]", "Bindings|Charts|Settings")
 }
