@@ -3,14 +3,22 @@ package queue
 import "time"
 
 // Surplus returns the number of messages that Configure(s) would remove at the time now, because
-// they exceed a length limit or the retention of a stream. It changes nothing. For a limit in
-// bytes it assumes that messages leave oldest first, so the result for a priority queue is an
-// estimate.
+// they exceed a length limit or the retention of a stream, or are waiting dead letters that lose
+// their exchange. It changes nothing. For a limit in bytes it assumes that messages leave oldest
+// first, so the result for a priority queue is an estimate.
 func (q *Queue) Surplus(s *Settings, now time.Time) int {
 	if q.stream != nil {
 		return q.streamSurplus(s, now)
 	}
-	l := s.limit()
+	n := q.lengthSurplus(s.limit())
+	if s.DeadLetterExchange == nil {
+		n += q.Stats().WaitingDeadLetters
+	}
+	return n
+}
+
+// lengthSurplus returns the number of ready messages that the limit l, which may be nil, would remove.
+func (q *Queue) lengthSurplus(l *Limit) int {
 	if l == nil || l.Overflow != DropHead {
 		return 0
 	}
