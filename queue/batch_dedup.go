@@ -48,7 +48,12 @@ func (d *Deduplication) key(props []byte) string {
 // isReturningDeadLetter reports whether a message was dead-lettered from q, whose window may still have its key.
 // A shovel or an application that sends it back must not lose it as a duplicate of itself.
 func (q *Queue) isReturningDeadLetter(props []byte) bool {
-	if d := q.state.dedup; d == nil || !d.hasWindow() || !bytes.Contains(props, []byte("x-death")) {
+	return q.state.dedup != nil && q.state.dedup.hasWindow() && q.hasDeadLettered(props)
+}
+
+// hasDeadLettered reports whether a message's x-death header names q.
+func (q *Queue) hasDeadLettered(props []byte) bool {
+	if !bytes.Contains(props, []byte("x-death")) {
 		return false
 	}
 	p, _ := message.ParseProperties(props) // unreadable properties have no header

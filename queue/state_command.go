@@ -11,7 +11,7 @@ type Kind uint8
 const (
 	// Publishing and settling.
 
-	doEnqueue       Kind = iota + 1 // Loc, Size, Meta, TTL, Key, Work: adds a message; sets Seq, Refused, Duplicate
+	doEnqueue       Kind = iota + 1 // Loc, Size, Meta, TTL, Key, Work, From: adds a message; sets Seq, Refused, Duplicate
 	Settle                          // Slot, IDs: acknowledges
 	Discard                         // Slot, IDs: rejects without requeue
 	Requeue                         // Slot, IDs: requeues for basic.recover
@@ -70,6 +70,9 @@ const (
 
 	doRead // Slot, To: the reader's next To deliveries were sent
 )
+
+// fromThisQueue is the From of a doEnqueue whose message the queue has dead-lettered before; see state.overflows.
+const fromThisQueue = 1
 
 // command is the input to state.Apply. The meaning of each field depends on Kind.
 type command struct {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/message"
 )
 
 // atLeastOnceArgs returns the arguments for at-least-once dead-lettering, followed by more.
@@ -235,4 +237,35 @@ func TestPendingDeadLetterDroppedWithoutDLX(t *testing.T) {
 	var fx effects
 	s.Apply(&command{Kind: doRecover}, &fx)
 	equal(t, []int{len(fx.Removed), s.ready, len(s.deadLetters.reasons)}, "[1 0 0]")
+}
+
+// The queues of a retry loop would wait for each other forever if their waiting dead letters kept returning ones out.
+func TestFullQueueTakesBackItsDeadLetters(t *testing.T) {
+	for _, limit := range []string{"x-max-length", "x-max-length-bytes"} {
+		f := newFixture(t, true, table(atLeastOnceArgs(limit, int32(2))...))
+		f.publishTTL("0", 0)
+		f.publishTTL("1", 0)
+		accepts := func(from string, republished bool) bool {
+			m, b := newMessage("m", true), NewBatch()
+			m.Republished, m.TTL = republished, 0
+			m.Props = (&message.Properties{Flags: message.FlagHeaders,
+				Headers: table("x-death", message.Array{table("queue", from)})}).Append(nil)
+			b.Publish(m, []*Queue{f.q})
+			b.Commit(nil)
+			f.publishDeadLetters()
+			return len(b.Refused()) == 0
+		}
+		own := f.q.opt.Name
+		equal(t, []bool{accepts("another queue", true), accepts(own, false)}, "[false false]")
+		equal(t, []bool{accepts(own, true), accepts(own, true), accepts(own, true)}, "[true true false]")
+		f.checkLeaving(4)
+	}
+}
+
+func TestSurplusCountsDeadLettersThatLoseTheirExchange(t *testing.T) {
+	f := newFixture(t, true, table(atLeastOnceArgs()...))
+	f.publishTTL("0", 0)
+	f.publishDeadLetters()
+	unchanged := f.q.Settings()
+	equal(t, []int{f.q.Surplus(&unchanged, time.Time{}), f.q.Surplus(&Settings{}, time.Time{})}, "[0 1]")
 }
