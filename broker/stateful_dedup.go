@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"container/list"
 	"crypto/sha256"
 	"encoding/binary"
@@ -98,6 +99,9 @@ func intArgument(args message.Table, name string) int64 {
 
 // intercept drops a duplicate, which still counts as routed.
 func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
+	if isRetriedDeadLetter(&msg) {
+		return true
+	}
 	if state := x.stateQueue(dedupState); state != nil {
 		return d.sendToLeader(rt, x, state.clientQueue, m, &msg)
 	}
@@ -106,6 +110,22 @@ func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.
 		return false
 	}
 	return true
+}
+
+// isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange before, and would be lost as
+// a duplicate of itself. That excludes one that comes straight from TTL queues, which serve to delay new messages.
+func isRetriedDeadLetter(m *queue.Message) bool {
+	if !bytes.Contains(m.Props, []byte("x-death")) {
+		return false
+	}
+	p, _ := message.ParseProperties(m.Props) // unreadable properties have no header
+	deaths, _ := p.Headers.Get("x-death")
+	list, _ := deaths.(message.Array)
+	return slices.ContainsFunc(list, func(death any) bool {
+		t, _ := death.(message.Table)
+		reason, _ := t.Get("reason")
+		return reason != "expired" || !m.Republished
+	})
 }
 
 func (d *dedup) backingQueue() *backingQueue { return d.backing }

@@ -119,3 +119,34 @@ func TestDeduplicationKeyNeedsItsMessage(t *testing.T) {
 		expectDeliveries(t, ch, "jobs", "twice")
 	})
 }
+
+// A retry loop sends a message through its deduplication exchange again, which still has the key.
+func TestDeadLetterIsNoDuplicateOfItself(t *testing.T) {
+	standaloneAndClustered(t, "retry", "", func(t *testing.T, n *node) {
+		ch := n.open()
+		ch.Declare("jobs", true, amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "once"})
+		arguments := amqp.Table{"x-cache-size": 100}
+		if err := ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false, arguments); err != nil {
+			t.Fatal(err)
+		}
+		if err := ch.QueueBind("jobs", "", "once", false, nil); err != nil {
+			t.Fatal(err)
+		}
+		ch.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "k"}, Body: []byte("job")})
+		eventually(t, "the message has arrived", func() bool { ready, _ := ch.Ready("jobs"); return ready == 1 })
+		if err := ch.Pull("jobs").Reject(false); err != nil {
+			t.Fatal(err)
+		}
+		expectDeliveries(t, ch, "jobs", "job")
+
+		// A TTL queue in front of the exchange only delays new messages, so their keys apply.
+		ch.Declare("delay", true, amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "once"})
+		for _, key := range []string{"k", "new"} {
+			ch.Send("", "delay", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": key}, Body: []byte(key)})
+		}
+		expectDeliveries(t, ch, "jobs", "new")
+		ch.Send("once", "", amqp.Publishing{Body: []byte("resent"),
+			Headers: amqp.Table{"x-deduplication-header": "k", "x-death": []any{amqp.Table{"reason": "expired"}}}})
+		expectDeliveries(t, ch, "jobs", "resent")
+	})
+}
