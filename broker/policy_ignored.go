@@ -25,27 +25,69 @@ type UnprotectedQueues struct {
 // hosts or leads, sorted by virtual host and key.
 func (b *Broker) UnprotectedQueues() []UnprotectedQueues {
 	found := map[[2]string]UnprotectedQueues{}
+	add := func(vhost, name string, missing queue.MissingProtection) {
+		key := [2]string{vhost, missing.Key}
+		u, ok := found[key]
+		if !ok || name < u.First {
+			u.MissingProtection, u.VHost, u.First = missing, vhost, name
+		}
+		u.Count++
+		found[key] = u
+	}
+	skipped := map[*policy][]string{}
 	b.mu.RLock()
 	for _, v := range b.vhosts {
 		for name, q := range v.queues {
-			for _, missing := range b.missingProtections(q) {
-				if !b.hostsQueue(exchange.Dest{ID: q.def.ID}) {
-					break
-				}
-				key := [2]string{q.def.VHost, missing.Key}
-				u, ok := found[key]
-				if !ok || name < u.First {
-					u.MissingProtection, u.VHost, u.First = missing, q.def.VHost, name
-				}
-				u.Count++
-				found[key] = u
+			all, policies := b.missingProtections(q), q.skippedStrategies()
+			if len(all)+len(policies) == 0 || !b.hostsQueue(exchange.Dest{ID: q.def.ID}) {
+				continue
+			}
+			for _, missing := range all {
+				add(q.def.VHost, name, missing)
+			}
+			for _, p := range policies {
+				skipped[p] = append(skipped[p], name)
 			}
 		}
 	}
 	b.mu.RUnlock()
+	counted := map[[2]string]bool{}
+	for p, names := range skipped { // without mu, because patterns may be slow
+		for _, name := range names {
+			matches, timedOut := p.pattern.Try(name)
+			if timedOut {
+				break
+			}
+			if key := [2]string{p.def.VHost, name}; matches && !counted[key] {
+				counted[key] = true
+				add(p.def.VHost, name, classicStrategy)
+			}
+		}
+	}
 	return slices.SortedFunc(maps.Values(found), func(x, y UnprotectedQueues) int {
 		return cmp.Or(strings.Compare(x.VHost, y.VHost), strings.Compare(x.Key, y.Key))
 	})
+}
+
+var classicStrategy = queue.MissingProtection{Key: "dead-letter-strategy",
+	Problem: "classic queues ignore the whole policy that has this key, as in RabbitMQ",
+	Fix:     "replace the key by " + queue.KeepDeadLettersKey + ": true, or apply the policy only to quorum_queues"}
+
+// skippedStrategies returns the policies with at-least-once that a classic queue ignores although they rank above its
+// own. It does not check their patterns. Broker.mu must be held.
+func (q *queueRef) skippedStrategies() (all []*policy) {
+	for _, p := range q.vhost.policies.ordinary {
+		if q.def.Exclusive || q.applied != nil && q.applied.policy == p {
+			break
+		}
+		if p.values[classicStrategy.Key] != "at-least-once" {
+			continue
+		}
+		if t := q.target(); t.types() == queue.Classic && t.isCoveredBy(p.def.ApplyTo) {
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
 // missingProtections returns the protections that a queue lacks. mu must be held.

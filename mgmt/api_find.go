@@ -214,6 +214,9 @@ func (c *request) cancelByID() error {
 		if markHeld {
 			response = append(response, field{"marked", r.Marked})
 		}
+		if r.HeldCount > r.Marked || r.Cancelled+r.HeldCount == 0 && c.hasCeleryDelays(q) {
+			c.srv.feed.missedCancellation.Store(&missedCancellation{c.vhost(), q.Options().Name, c.broker().Now()})
+		}
 		return c.respondByID(q, response)
 	})
 }
@@ -221,8 +224,8 @@ func (c *request) cancelByID() error {
 // celeryDelayExchange is the exchange through which tasks leave Celery's own delay queues.
 const celeryDelayExchange = "celery_delayed_delivery"
 
-// respondByID sends the response of a search or a cancellation, with a warning if tasks for q may wait elsewhere.
-func (c *request) respondByID(q *queue.Queue, response object) error {
+// hasCeleryDelays reports whether tasks for q may wait in Celery's own delay queues.
+func (c *request) hasCeleryDelays(q *queue.Queue) bool {
 	feeds := map[string]bool{celeryDelayExchange: true}
 	for _, b := range c.broker().BindingsFrom(meta.Name{VHost: c.vhost(), Name: celeryDelayExchange}) {
 		if b.ToExchange {
@@ -230,7 +233,12 @@ func (c *request) respondByID(q *queue.Queue, response object) error {
 		}
 	}
 	bindings := c.broker().BindingsTo(meta.Name{VHost: c.vhost(), Name: q.Options().Name}, false)
-	if slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] }) {
+	return slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] })
+}
+
+// respondByID sends the response of a search or a cancellation, with a warning if tasks for q may wait elsewhere.
+func (c *request) respondByID(q *queue.Queue, response object) error {
+	if c.hasCeleryDelays(q) {
 		response = append(response, field{"warning", "Celery tasks with a countdown, an ETA or a retry delay wait in the " +
 			"queues celery_delayed_*, where they are neither found nor cancelled; revoke such a task in Celery"})
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -89,6 +90,7 @@ var severityByCode = map[string]string{
 	"rejects_all":               severityWarn,
 	"no_ack_consumer":           severityWarn,
 	"history_stream_missing":    severityWarn,
+	"cancellation_missed":       severityWarn,
 	"partial_transaction":       severityWarn,
 	"unroutable":                severityWarn,
 	"guest":                     severityWarn,
@@ -157,6 +159,8 @@ type diagnoser struct {
 	node    *Node
 	links   *link.Manager // may be nil
 	reads   *diskwait.Group
+
+	missedCancellation atomic.Pointer[missedCancellation] // the latest, or nil
 }
 
 // diagnosis is the state of one scan of the live feed. It always updates the rates of the queues,

@@ -37,10 +37,30 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 		f.access = accessMonitor
 		all = append(all, f)
 	}
+	if m := d.missedCancellation.Load(); m != nil && d.now.Sub(m.at) <= unroutableWindow {
+		all = append(all, m.finding())
+	}
 	for _, v := range d.broker.VHosts() {
 		all = append(all, d.unroutableFindings(v.Name)...)
 	}
 	return all
+}
+
+// missedCancellation is a cancellation whose task may still be delivered.
+type missedCancellation struct {
+	vhost, queue string
+	at           time.Time
+}
+
+func (m *missedCancellation) finding() finding {
+	f := nodeFinding("cancellation_missed", fmt.Sprintf("a cancellation in queue %q in virtual host %q at %s may have "+
+		"missed its task, which was unacknowledged or waits in Celery's delay queues",
+		m.queue, m.vhost, m.at.UTC().Format(time.RFC3339)),
+		"use `cancel_message --held` for unacknowledged tasks, Celery's revoke for countdown tasks, and "+
+			"`replay --skip-cancelled` to keep cancelled tasks out of replays",
+		object{{"queue", m.queue}, {"last_at", m.at.UnixMilli()}})
+	f.queue.vhost = m.vhost
+	return f
 }
 
 // nodeFinding returns a finding that is not about a single queue. Such findings are shown and

@@ -327,3 +327,45 @@ func TestNodeFindingsRequireTags(t *testing.T) {
 		}
 	})
 }
+
+// expectAdvice requires one finding whose fix contains advice, or none if advice is "".
+func (ts *testServer) expectAdvice(t *testing.T, advice string) {
+	t.Helper()
+	time.Sleep(2 * diagnoseInterval)
+	synctest.Wait()
+	if all := ts.findings(); len(all) != min(len(advice), 1) || advice != "" && !strings.Contains(all[0].Fix, advice) {
+		t.Errorf("got %+v, want the advice %q", all, advice)
+	}
+}
+
+func TestIgnoredDeadLetterStrategyIsReported(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		ts.do("PUT", "/api/policies/%2F/p", `{"pattern":"^q","definition":{"dead-letter-strategy":"at-least-once"}}`)
+		ts.do("PUT", "/api/queues/%2F/other", `{"durable":true}`)
+		ts.expectAdvice(t, "")
+		ts.do("PUT", "/api/queues/%2F/q", `{"durable":true}`)
+		ts.expectAdvice(t, "dead-letter-at-least-once")
+		ts.do("PUT", "/api/policies/%2F/higher", `{"pattern":"^q","priority":1,"definition":{"max-length":9}}`)
+		ts.expectAdvice(t, "")
+	})
+}
+
+func TestMissedCancellationIsReported(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		const cancel = "/api/leveret/queues/%2F/q/messages?id=q"
+		ts.do("PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-id-by":"routing-key"}}`)
+		ts.publish("q", 1)
+		end := ts.consume("q", queue.ConsumerOptions{Tag: "k"})
+		ts.do("DELETE", cancel+"&held=cancel", "")
+		ts.expectAdvice(t, "")
+		ts.do("DELETE", cancel, "")
+		ts.expectAdvice(t, "--held")
+		end()
+		time.Sleep(unroutableWindow)
+		ts.expectAdvice(t, "")
+		ts.do("PUT", "/api/exchanges/%2F/"+celeryDelayExchange, `{"type":"topic"}`)
+		ts.do("POST", "/api/bindings/%2F/e/"+celeryDelayExchange+"/q/q", `{}`)
+		ts.do("DELETE", cancel, "")
+		ts.expectAdvice(t, "revoke")
+	})
+}

@@ -67,7 +67,8 @@ func New(opt Options) *Server {
 	s.samples = newSampler(&s.opt.API)
 	s.samples.broker, s.samples.conns, s.samples.usage, s.samples.afterSample = opt.Broker, opt.Clients,
 		s.resourceUsage, s.feed.resetIfIdle
-	s.feed.diagnoser = &diagnoser{opt.Broker, s.samples, opt.Clients, &s.opt.Node, opt.Links, &s.messageReads}
+	s.feed.diagnoser = &diagnoser{broker: opt.Broker, samples: s.samples, conns: opt.Clients, node: &s.opt.Node,
+		links: opt.Links, reads: &s.messageReads}
 	s.shutdownCtx, s.stop = context.WithCancel(context.Background())
 	s.requestCtx, s.abortRequests = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.samples.run(s.shutdownCtx) })

@@ -69,6 +69,7 @@ function actionUrl(f) {
 	if (f.code.startsWith('link_')) return link(f.evidence.upstream ? 'federation' : 'shovels')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
+	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away', 'testing_mode'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

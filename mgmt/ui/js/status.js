@@ -275,6 +275,13 @@ export const findingTexts = {
 		hasDetail: true,
 		describe: e => `The history stream ${e.stream} does not exist.`,
 	},
+	cancellation_missed: {
+		title: 'Cancellation missed',
+		headline: 'A cancelled task may still run.',
+		advice: 'Use cancel_message --held for unacknowledged tasks, and revoke countdown tasks in Celery.',
+		action: 'View queue',
+		describe: e => `In the last hour, a cancellation in ${e.queue} may have missed its task.`,
+	},
 	partial_transaction: {
 		title: 'Partial transaction',
 		headline: 'A transaction acknowledged messages although its publish was refused.',
