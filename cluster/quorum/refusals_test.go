@@ -134,6 +134,23 @@ func TestOnlyReceivedDeliveriesCount(t *testing.T) {
 	}
 }
 
+func TestLostNodeCountsNoDelivery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, q := startWithClientNode(message.Table{{Name: "x-queue-type", Value: "quorum"},
+			{Name: "x-delivery-limit", Value: int32(0)}})
+		defer tc.crashAll()
+		attached := make(chan *queue.Consumer, 1)
+		q.AttachAsync(queue.ConsumerOptions{Sink: &limitedSink{}}, func(c *queue.Consumer, _ error) { attached <- c })
+		(<-attached).Start()
+		publishTags(q, 1, 2)
+		tc.boot(2, tc.crash(2))
+		wait(2 * time.Second)
+		if ready, _, _ := tc.at(1).node.activeLeadership(testQueueID).q.Counts(); ready != 2 {
+			t.Errorf("%d messages are left, want 2", ready)
+		}
+	})
+}
+
 func TestPendingDeletionFailsPublishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, q := startWithClientNode(nil)

@@ -135,6 +135,9 @@ func (s *Server) Close() {
 	clear(s.channels)
 	clear(s.waiting)
 	s.mu.Unlock()
+	for _, c := range all { // the node cannot say which deliveries have arrived
+		c.MarkReceived(0)
+	}
 	queue.ReleaseAll(all...)
 }
 
