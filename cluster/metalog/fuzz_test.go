@@ -28,7 +28,7 @@ func marshal(m *pb.Message) []byte {
 func FuzzEncodings(f *testing.F) {
 	f.Add((&entry{entryChanges, math.MaxUint64, math.MaxUint64, []byte("changes")}).encode())
 	f.Add((&entry{kind: entryGrant, x: 1, y: 2}).encode())
-	f.Add((&peerStatus{math.MaxUint64, math.MaxUint64, true, true, true, 5, 4}).append(nil))
+	f.Add((&peerStatus{math.MaxUint64, math.MaxUint64, true, true, true, 5, 4, "\x03\x09"}).append(nil))
 	f.Add(bytes.Repeat(binary.AppendUvarint(nil, math.MaxUint64), 4))
 	f.Add(bytes.Repeat([]byte{0xff}, binary.MaxVarintLen64+1))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -501,3 +501,24 @@ func TestChangeCostsOneSync(t *testing.T) {
 		}
 	})
 }
+
+// In a partial partition, a node that the writer cannot reach keeps its lease through a third node.
+func TestWaitAppliedCoversNodesThatOthersReach(t *testing.T) {
+	withReliableWorld(t, 3, func(t *testing.T, w *world) {
+		writer := w.follower()
+		hidden := w.processOf(writer.id%3 + 1)
+		w.mu.Lock()
+		w.cut[[2]uint64{writer.id, hidden.id}] = true
+		w.mu.Unlock()
+		w.updateSender(writer.id, hidden.id)
+		w.updateSender(hidden.id, writer.id)
+		time.Sleep(time.Second)
+		hidden.disk.tasks <- func() { time.Sleep(time.Second) }
+		index, err := writer.commitChange()
+		done, start := make(chan struct{}), time.Now()
+		writer.group.WaitApplied(index, func() { close(done) })
+		if <-done; err != nil || hidden.committedCount() != 1 || time.Since(start) >= 2*time.Second {
+			t.Errorf("after %v, the node has %d changes (%v)", time.Since(start), hidden.committedCount(), err)
+		}
+	})
+}

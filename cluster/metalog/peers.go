@@ -53,6 +53,7 @@ type peerStatus struct {
 	waitsForApply bool   // the sender is in WaitApplied and needs prompt updates of applied
 	// Since protocol 7: the sender's Group.clock, and the last one that it has received. Older nodes ignore them.
 	clock, echo time.Duration
+	reached     string // also since protocol 7; see Group.reachedPeers
 }
 
 func (s *peerStatus) append(b []byte) []byte {
@@ -67,7 +68,8 @@ func (s *peerStatus) append(b []byte) []byte {
 	if s.waitsForApply {
 		flags |= 4
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(append(b, flags), uint64(s.clock)), uint64(s.echo))
+	b = binary.AppendUvarint(binary.AppendUvarint(append(b, flags), uint64(s.clock)), uint64(s.echo))
+	return append(b, s.reached...)
 }
 
 func parsePeerStatus(b []byte) (s peerStatus, err error) {
@@ -76,6 +78,7 @@ func parsePeerStatus(b []byte) (s peerStatus, err error) {
 	flags := r.Byte()
 	if r.More() {
 		s.clock, s.echo = time.Duration(r.Uvarint()), time.Duration(r.Uvarint())
+		s.reached = string(r.Rest())
 	}
 	if r.Failed() {
 		return s, errMalformed
@@ -91,6 +94,11 @@ func (g *Group) SetSender(id uint64, to Sender) {
 			return
 		}
 		g.peers[id] = &peer{sender: to, lagging: true}
+		if to == nil {
+			for _, p := range g.peers { // they may be waiting for the node; see reachedPeers
+				g.sendStatus(p)
+			}
+		}
 		if to != nil && g.leader == 0 {
 			g.leaderChangedAt = time.Now() // a majority may be reachable now, so restart the wait for a leader
 		}
@@ -192,7 +200,7 @@ func (g *Group) sendStatusChanges() {
 		if id != g.holder && !p.waitsForApply {
 			s.applied = p.lastSent.applied
 		}
-		s.clock, s.echo = p.lastSent.clock, p.lastSent.echo
+		s.clock, s.echo, s.reached = p.lastSent.clock, p.lastSent.echo, p.lastSent.reached
 		needsLease := p.clock-s.echo > leaseDuration/2 || s.echo == 0 && p.clock != 0
 		if s != p.lastSent || needsLease {
 			g.sendStatus(p)
@@ -210,6 +218,7 @@ func (g *Group) sendStatus(p *peer) {
 	}
 	p.lastSent = g.peers[g.opt.ID].peerStatus
 	p.lastSent.receiverLags, p.lastSent.clock, p.lastSent.echo = p.lagging, g.clock(), p.clock
+	p.lastSent.reached = g.reachedPeers(p)
 	_ = framing.SendUrgent(p.sender, KindStatus, p.lastSent.append) // repeated at the next tick
 }
 

@@ -1,8 +1,11 @@
 package metalog
 
 import (
+	"encoding/binary"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/cluster/internal/codec"
 )
 
 // appliedWaitTimeout is how long WaitApplied waits for other nodes. It outlasts their leases.
@@ -35,16 +38,35 @@ func (g *Group) WaitApplied(index uint64, f func()) {
 	}
 }
 
-// minApplied returns the lowest applied index among this node and the reachable members that do not
-// lag.
+// minApplied returns the lowest applied index among this node and the members that do not lag, and that
+// this node or one of its peers reaches.
 func (g *Group) minApplied() uint64 {
 	index := g.applied
 	for id, p := range g.peers {
 		if id != g.opt.ID && p.sender != nil && !p.lagging && g.isMember(id) {
 			index = min(index, p.applied)
+			for r := codec.NewReader([]byte(p.reached)); r.More(); {
+				other, applied := r.Uvarint(), r.Uvarint()
+				// Without a status from the node itself, the peer knows better.
+				if known := g.peers[other]; (known == nil || known.applied == 0) && g.isMember(other) {
+					index = min(index, applied)
+				}
+			}
 		}
 	}
 	return index
+}
+
+// reachedPeers encodes the ID and the applied index of the other peers that this node waits for. It supports their
+// leases, so in a partial partition the receiver of its status must wait for them too.
+func (g *Group) reachedPeers(receiver *peer) string {
+	var b []byte
+	for id, p := range g.peers {
+		if p != receiver && p.sender != nil && !p.lagging {
+			b = binary.AppendUvarint(binary.AppendUvarint(b, id), p.applied)
+		}
+	}
+	return string(b)
 }
 
 // releaseWaiters calls the waiters whose index is applied everywhere or whose deadline has passed.
