@@ -217,14 +217,20 @@ func (st *Stream) Connect(ctx context.Context, events stream.Events) (session st
 	return session, err
 }
 
-// Query asks the leader through a session of its own, and asks again after a failover.
-func (st *Stream) Query(ctx context.Context, q stream.Query) (answer stream.Answer, err error) {
+// Query asks the leader through a session of its own, and asks again after a failover. The answer follows
+// the commit of the offsets in first.
+func (st *Stream) Query(
+	ctx context.Context, q stream.Query, first ...stream.OffsetWrite,
+) (answer stream.Answer, err error) {
 	err = st.withLeader(ctx, func(ctx context.Context, leader StreamPeer) error {
 		session, err := leader.Connect(ctx, st.id, noEvents{})
 		if err != nil {
 			return err
 		}
 		defer session.Close() // afterwards the callback no longer runs
+		for _, w := range first {
+			session.WriteOffset(w)
+		}
 		done := make(chan error, 1)
 		session.Query(q, func(a stream.Answer, err error) {
 			answer = a

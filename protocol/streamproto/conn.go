@@ -289,7 +289,9 @@ func (c *conn) release() {
 	c.drainLinks()
 	c.base.MarkClosed()
 	for _, l := range c.links {
-		l.close()
+		if l.close(); l.offsets.count() > 0 {
+			c.goroutines.Go(l.storeRemainingOffsets)
+		}
 	}
 	c.releaseBuffer()
 	if c.session != nil {

@@ -197,8 +197,11 @@ func (l *link) update() {
 		l.end(stream.ErrDeleted)
 	case s == nil || !isClosed(s.ready):
 	case s.err != nil:
-		l.closeSession()
-		l.dropOffsets(s.err)
+		if l.closeSession(); l.mayRetryOffsets(s.err) {
+			l.connect()
+		} else {
+			l.dropOffsets(s.err)
+		}
 	case s.ended.Load():
 		l.closeSession()
 		if l.dependsOnLeader() {
@@ -377,25 +380,28 @@ func (l *link) hasAppends() bool { return l.session != nil && l.session.inFlight
 func (c *conn) drainLinks() {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
-	wait := func(done <-chan struct{}) {
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
-	}
-	var commits []chan struct{}
+	commits := map[*link]chan error{}
 	for _, l := range c.links {
 		if l.session == nil || l.offsets.count() == 0 && !l.hasAppends() {
 			continue
 		}
-		wait(l.session.ready)
+		select {
+		case <-l.session.ready:
+		case <-ctx.Done():
+		}
 		if l.update(); l.session != nil && l.session.open {
-			done := make(chan struct{})
-			commits = append(commits, done)
-			l.session.leader.Query(stream.Query{}, func(stream.Answer, error) { close(done) })
+			done := make(chan error, 1)
+			commits[l] = done
+			l.session.leader.Query(stream.Query{}, func(_ stream.Answer, err error) { done <- err })
 		}
 	}
-	for _, done := range commits {
-		wait(done)
+	for l, done := range commits {
+		select {
+		case err := <-done:
+			if err == nil {
+				l.offsets.forget(l.offsets.stored)
+			}
+		case <-ctx.Done():
+		}
 	}
 }

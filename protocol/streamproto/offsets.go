@@ -16,6 +16,9 @@ const maxPendingOffsets = 4096
 // maxOffsetDelay is how long a command may wait for a session before it is late; see stream.OffsetWrite.
 const maxOffsetDelay = time.Second
 
+// remainingOffsetsTimeout is how long the offsets of a closed connection wait for a leader.
+const remainingOffsetsTimeout = time.Minute
+
 // pendingOffsets holds the offsets that a link has stored, until it knows that they are committed.
 // StoreOffset has no response, so a client cannot repeat it after a failover. The link does that.
 type pendingOffsets struct {
@@ -120,8 +123,31 @@ func (l *link) confirmOffsets() {
 	})
 }
 
-// dropOffsets gives up the pending offsets. Keeping them for longer could overwrite newer ones that
-// another consumer has stored in the meantime.
+// mayRetryOffsets reports whether the pending offsets keep waiting for a leader after err. A leader before
+// protocol 7 would let them replace newer ones.
+func (l *link) mayRetryOffsets(err error) bool {
+	return l.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable) && l.c.srv.opt.Broker.Protocol7.IsOpen()
+}
+
+// storeRemainingOffsets stores the pending offsets of a closed connection. It takes the link over from the reader.
+func (l *link) storeRemainingOffsets() {
+	ctx, cancel := context.WithTimeout(l.c.srv.Context(), remainingOffsetsTimeout)
+	defer cancel()
+	var writes []stream.OffsetWrite
+	for _, o := range l.offsets.byName {
+		o.Late = true
+		writes = append(writes, o.OffsetWrite)
+	}
+	err := stream.ErrUnavailable
+	for l.mayRetryOffsets(err) {
+		_, err = l.stream.Query(ctx, stream.Query{}, writes...)
+	}
+	if err != nil {
+		l.dropOffsets(err)
+	}
+}
+
+// dropOffsets gives up the pending offsets.
 func (l *link) dropOffsets(cause error) {
 	if n := l.offsets.count(); n > 0 && !errors.Is(cause, stream.ErrDeleted) {
 		l.c.log.Warn("consumer offsets not stored; their consumers may receive messages again after a restart",

@@ -301,3 +301,32 @@ func testFailoverKeepsNewestOffset(t *testing.T) {
 	nodes[0].Kill()
 	expect(earlier, 9)
 }
+
+// A stream has no leader for longer than a command waits for one. Meanwhile, one of two connections closes.
+func TestOffsetsWaitForALeader(t *testing.T) { testcluster.Run(t, testOffsetsWaitForALeader) }
+
+func testOffsetsWaitForALeader(t *testing.T) {
+	nodes := startClusterWith(t, 3, streamConfig)
+	awaitVoters(t, nodes)
+	nodes[0].open().Declare("events", true, streamWithReplicas(3))
+	nodes[0].awaitStreamReplicas("events", 0, allNames(nodes)...)
+	conns := map[string]*streams.Conn{}
+	nodes[1].Partition()
+	for _, name := range []string{"closed", "open"} {
+		c, err := streams.Dial(t.Context(), nodes[1].streamAddress())
+		if err != nil || c.StoreOffset("events", name, 7) != nil {
+			t.Fatal("no offset sent:", err)
+		}
+		conns[name] = c
+	}
+	time.Sleep(100 * time.Millisecond)
+	conns["closed"].Close()
+	time.Sleep(15 * time.Second)
+	nodes[1].Heal()
+	time.Sleep(5 * time.Second)
+	for name := range conns {
+		if got, err := conns["open"].Offset("events", name); got != 7 {
+			t.Errorf("the %s connection has stored the offset %d (%v), want 7", name, got, err)
+		}
+	}
+}
