@@ -212,22 +212,10 @@ func (pb PeerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(
 		pb.b.readBarrier(0, func(error) { reply(0, queueNotOnNode()) })
 		return
 	}
-	if r := ref.replicated; r != nil && ifUnused { // see checkDeletions
+	if r := ref.replicated; r != nil && ifUnused { // see deleteConditions.check
 		r.expiring.Store(q)
 	}
-	drop := func() { deleteHosted(pb.b, ref, internalUser, ifUnused, ifEmpty, reply) }
-	ls := leaderSchedulerOf(q)
-	if ls == nil || !ifUnused && !ifEmpty || q.CheckDelete(ifUnused, ifEmpty) != nil {
-		drop()
-		return
-	}
-	pb.b.scheduler.spawn(func() { // a deposed leader would check the conditions against stale contents
-		if ls.waitReplicated(q) {
-			drop()
-		} else {
-			reply(0, queueNotOnNode())
-		}
-	})
+	deleteHosted(pb.b, ref, internalUser, ifUnused, ifEmpty, reply)
 }
 
 func queueNotOnNode() error { return message.Errorf(message.NotFound, "no such queue on this node") }

@@ -294,6 +294,43 @@ func TestDeadLetterWaitsWhileADeletionMayCommit(t *testing.T) {
 	})
 }
 
+// Another leader has marked a queue, so its deletion may still commit.
+func TestNewLeaderInheritsDeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		r.quorum("q")
+		current := r.meta.Queues[meta.Name{VHost: "/", Name: "q"}]
+		def := *current
+		r.must(r.ApplyChanges(meta.New().SetDeletionMark(&def, 99)))
+		log := &lockedOutLog{fakeMetadataLog: r.metaLog}
+		r.commits.deletions.log = log
+		if r.lead("q"); acked(t, r.c, "", "q") {
+			t.Error("the queue confirms a message that the deletion has not seen")
+		}
+		log.admitted.Store(true)
+		time.Sleep(2 * retryInterval)
+		if !acked(t, r.c, "", "q") || current.DeletionMark != 0 {
+			t.Errorf("the queue confirms nothing, or has the mark %d", current.DeletionMark)
+		}
+	})
+}
+
+// pausedLog belongs to a node that has just thawed, and has not blocked its publishers yet.
+type pausedLog struct{ *fakeMetadataLog }
+
+func (pausedLog) RoutingPaused() bool { return true }
+
+func TestNoConfirmWhileRoutingIsPaused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		synctest.Wait()
+		r.Broker.opt.MetadataLog = pausedLog{r.metaLog}
+		if acked(t, r.c, "", "spare") {
+			t.Error("a message was confirmed by bindings that may be stale")
+		}
+	})
+}
+
 // doubtSpare deletes the queue "spare" with an outcome that stays unknown until the returned log admits the node.
 func (r rollbackRig) doubtSpare() *lockedOutLog {
 	log := &lockedOutLog{fakeMetadataLog: r.metaLog}

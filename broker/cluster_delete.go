@@ -15,55 +15,182 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
+// A proposed deletion can commit indefinitely late, so a queue must confirm nothing between the last check of a
+// deletion's conditions and its outcome. The proposing process knows that from pendingDeletions. Its successors know it
+// from meta.Queue.DeletionMark:
+//
+//  1. The node commits a mark, and stores it.
+//  2. A replicated queue commits an entry, so that later leaders need the mark before they open the queue.
+//  3. The node checks the conditions, and proposes the deletion if the mark is still the same.
+//
+// A restarted node or a new leader that finds a mark confirms nothing until it has committed the mark's removal.
+
+// clusterDeletion is one attempt to delete queues. The slices are parallel.
+type clusterDeletion struct {
+	b     *Broker
+	by    string
+	when  deleteConditions
+	reply func(int, error)
+
+	queues  []*queueRef
+	errs    []error        // why each queue stays
+	running []*queue.Queue // what the conditions apply to; nil without conditions
+	marks   []uint64       // nil unless step 1 was tried
+}
+
 // deleteInCluster implements deleteQueues in a cluster, where a deletion may be aborted. The queues
 // leave the topology first, but keep their messages and consumers until the deletion is committed.
 func (b *Broker) deleteInCluster(qs []*queueRef, by string, when deleteConditions, reply func(int, error)) {
-	b.opt.MetadataLog.WithWriteLock(func(err error) {
-		if err != nil {
-			reply(0, notCommittedError(err))
+	d := &clusterDeletion{b: b, by: by, when: when, reply: reply, queues: qs, errs: make([]error, len(qs))}
+	prepares := false
+	if when.ifUnused || when.ifEmpty {
+		for i, q := range qs {
+			d.running = append(d.running, q.localQueue())
+			d.errs[i] = when.check(q, d.running[i])
+			prepares = prepares || d.errs[i] == nil && outlivesProcess(q)
+		}
+	}
+	if !prepares {
+		b.opt.MetadataLog.WithWriteLock(d.propose)
+		return
+	}
+	b.scheduler.spawn(func() {
+		if err := d.prepare(); err != nil {
+			d.finish(0, err)
 			return
 		}
-		var pending *pendingDeletion
-		if when.ifUnused || when.ifEmpty {
-			pending = &pendingDeletion{queues: qs, proposed: true, lastAborted: b.commits.lastAborted.Load()}
-			b.commits.deletions.add(pending)
-		}
-		errs := checkDeletions(qs, when)
-		var removing []*queueRef
-		var results []queue.Deletion
-		b.propose(by, func(err error) {
-			if pending != nil && len(removing) > 0 && isUncommitted(err) {
-				b.scheduler.spawn(func() {
-					for !b.commits.deletions.resolve(pending) && sleep(b.opt.Clock, retryInterval, b.closing) {
-					}
-				})
-			} else if pending != nil {
-				b.commits.deletions.remove(pending)
-			}
-			n := 0
-			if errs[0] == nil && err == nil {
-				n = results[0].Ready
-			}
-			reply(n, err)
-		}, func() (uint64, []meta.Change, error) {
-			var cs []meta.Change
-			for i, q := range qs {
-				if errs[i] == nil && q.vhost.queues[q.def.Name] != q {
-					errs[i] = queueNotOnNode() // another client deleted it first
-				}
-				if errs[i] == nil {
-					bindings, changes := b.removeQueue(q)
-					cs = slices.Concat(cs, changes, b.removeRoutes(bindings, exchange.Dest{ID: q.def.ID}))
-					b.totals.deleted.Add(1)
-					removing = append(removing, q)
-				}
-			}
-			return 0, cs, errs[0]
-		}, func() (pos uint64) {
-			results, pos = b.deleteQueueContents(removing)
-			return pos
-		})
+		b.opt.MetadataLog.WithWriteLock(d.propose)
 	})
+}
+
+func outlivesProcess(q *queueRef) bool {
+	return q.replicated != nil || q.def.Durable && !q.def.Exclusive
+}
+
+// prepare takes steps 1 and 2. Step 2 also keeps a deposed leader from checking stale contents.
+func (d *clusterDeletion) prepare() error {
+	if b := d.b; b.Protocol7.IsOpen() {
+		if err := b.commits.deletions.changeMarks(b, d.mark); err != nil {
+			return err
+		}
+		stored := make(chan error, 1)
+		b.commits.await(0, func(err error) { stored <- err })
+		if err := <-stored; err != nil {
+			return err
+		}
+	}
+	for i, s := range d.running {
+		if d.errs[i] == nil && leaderSchedulerOf(s) != nil && !leaderSchedulerOf(s).waitReplicated(s) {
+			d.errs[i] = queueNotOnNode()
+		}
+	}
+	return nil
+}
+
+// mark gives the queues their marks. Concurrent deletions share one. Broker.mu must be held.
+func (d *clusterDeletion) mark() (cs []meta.Change) {
+	d.marks = make([]uint64, len(d.queues))
+	for i, q := range d.queues {
+		if d.errs[i] != nil || q.vhost.queues[q.def.Name] != q || !outlivesProcess(q) {
+			continue
+		}
+		if q.def.DeletionMark == 0 {
+			id, reserved := d.b.meta.NextID()
+			cs = append(append(cs, reserved...), d.b.meta.SetDeletionMark(q.def, id)...)
+		}
+		d.marks[i] = q.def.DeletionMark
+	}
+	return cs
+}
+
+func (d *clusterDeletion) hasLostMark() bool {
+	d.b.mu.RLock()
+	defer d.b.mu.RUnlock()
+	for i, mark := range d.marks {
+		if mark != 0 && d.errs[i] == nil && d.queues[i].def.DeletionMark != mark {
+			return true
+		}
+	}
+	return false
+}
+
+// pending describes the queues that have met their conditions so far.
+func (d *clusterDeletion) pending() *pendingDeletion {
+	p := &pendingDeletion{proposed: true, lastAborted: d.b.commits.lastAborted.Load()}
+	for i := range d.running {
+		if d.errs[i] == nil {
+			p.queues = append(p.queues, d.queues[i])
+		}
+	}
+	return p
+}
+
+// propose takes step 3. It is a callback of WithWriteLock.
+func (d *clusterDeletion) propose(err error) {
+	b, pending := d.b, d.pending()
+	if err != nil {
+		d.finish(0, notCommittedError(err))
+		return
+	}
+	if d.hasLostMark() {
+		b.deleteInCluster(d.queues, d.by, d.when, d.reply)
+		return
+	}
+	b.commits.deletions.add(pending)
+	for i, q := range d.queues {
+		if d.errs[i] != nil {
+			continue
+		}
+		s := q.localQueue()
+		if d.running != nil {
+			s = d.running[i]
+			pending.resume = append(pending.resume, s.SuspendAppends())
+		}
+		d.errs[i] = d.when.check(q, s)
+	}
+	var removing []*queueRef
+	var results []queue.Deletion
+	b.propose(d.by, func(err error) {
+		n := 0
+		if d.errs[0] == nil && err == nil {
+			n = results[0].Ready
+		}
+		if len(pending.queues) > 0 && len(removing) > 0 && isUncommitted(err) {
+			b.commits.deletions.resolve(b, pending)
+			d.reply(0, err)
+			return
+		}
+		b.commits.deletions.remove(pending)
+		if len(removing) == len(d.queues) {
+			d.marks = nil // deleted with their queues
+		}
+		d.finish(n, err)
+	}, func() (uint64, []meta.Change, error) {
+		var cs []meta.Change
+		for i, q := range d.queues {
+			if d.errs[i] == nil && q.vhost.queues[q.def.Name] != q {
+				d.errs[i] = queueNotOnNode() // another client deleted it first
+			}
+			if d.errs[i] == nil {
+				bindings, changes := b.removeQueue(q)
+				cs = slices.Concat(cs, changes, b.removeRoutes(bindings, exchange.Dest{ID: q.def.ID}))
+				b.totals.deleted.Add(1)
+				removing = append(removing, q)
+			}
+		}
+		return 0, cs, d.errs[0]
+	}, func() (pos uint64) {
+		results, pos = b.deleteQueueContents(removing)
+		return pos
+	})
+}
+
+// finish ends an attempt that leaves no doubt. The queues that stay lose their marks.
+func (d *clusterDeletion) finish(n int, err error) {
+	if d.marks != nil {
+		d.b.commits.deletions.resolve(d.b, &pendingDeletion{queues: d.queues})
+	}
+	d.reply(n, err)
 }
 
 // removeAbandoned removes q from the topology if it is abandoned, so that its name can be reused.
@@ -135,23 +262,20 @@ type deleteConditions struct {
 
 var errExpiryRevoked = errors.New("the queue has been used since it expired")
 
-// checkDeletions returns, for each queue, the reason why it must not be deleted, or nil. A
+// check returns the reason why q, whose running queue is s, must not be deleted, or nil. A
 // condition can be checked only while this node hosts or leads the queue. Otherwise the queue is
 // reported as not found, and the client's node retries with the current leader.
-func checkDeletions(qs []*queueRef, when deleteConditions) []error {
-	ifUnused, ifEmpty := when.ifUnused, when.ifEmpty
-	errs := make([]error, len(qs))
-	for i, q := range qs {
-		s := q.localQueue()
-		if s == nil && (ifUnused || ifEmpty) || ifUnused && q.replicated != nil && s != q.replicated.expiring.Load() {
-			errs[i] = queueNotOnNode()
-		} else if when.automatic && s.ExpiryRevoked() {
-			errs[i] = errExpiryRevoked
-		} else if s != nil {
-			errs[i] = s.CheckDelete(ifUnused, ifEmpty)
-		}
+func (when deleteConditions) check(q *queueRef, s *queue.Queue) error {
+	switch {
+	case (when.ifUnused || when.ifEmpty) && (s == nil || s != q.localQueue()),
+		when.ifUnused && q.replicated != nil && s != q.replicated.expiring.Load():
+		return queueNotOnNode()
+	case s == nil:
+		return nil
+	case when.automatic && s.ExpiryRevoked():
+		return errExpiryRevoked
 	}
-	return errs
+	return s.CheckDelete(when.ifUnused, when.ifEmpty)
 }
 
 // deleteQueueContents deletes the messages and consumers of queues that have left the topology. It
@@ -185,7 +309,7 @@ func (b *Broker) discardInCluster(qs []*queueRef, by string, ifUnused bool) {
 			b.mu.RUnlock()
 			hasLease := b.opt.MetadataLog.HasLease()
 			qs = slices.DeleteFunc(qs, func(q *queueRef) bool { // end the doubt about a queue that is in use again
-				return !hasLease && checkDeletions([]*queueRef{q}, when)[0] != nil
+				return !hasLease && when.check(q, q.localQueue()) != nil
 			})
 			previous := decided
 			decided = &pendingDeletion{queues: qs}
@@ -246,16 +370,20 @@ const failedTicket = math.MaxUint64
 type pendingDeletions struct {
 	log   MetadataLog
 	count atomic.Int32 // len(byQueue), so that publishers usually take no lock
+	// leftOver has the result of StaleTransientQueues, until InitCluster has deleted it.
+	leftOver pendingDeletion
 
 	mu      sync.Mutex // guards byQueue
 	byQueue map[uint64][]*pendingDeletion
 }
 
-// pendingDeletion is immutable. Unless it is proposed, it waits for the metadata write lock.
+// pendingDeletion waits for the metadata write lock, unless it is proposed or inherited.
 type pendingDeletion struct {
 	queues      []*queueRef
 	proposed    bool
-	lastAborted uint64 // committer.lastAborted before the proposal
+	lastAborted uint64   // committer.lastAborted before the proposal
+	inherited   bool     // an earlier process or leader may have proposed it
+	resume      []func() // from Queue.SuspendAppends; the only field that changes after add
 }
 
 func (ds *pendingDeletions) add(d *pendingDeletion) {
@@ -271,6 +399,9 @@ func (ds *pendingDeletions) add(d *pendingDeletion) {
 }
 
 func (ds *pendingDeletions) remove(d *pendingDeletion) {
+	for _, resume := range d.resume {
+		resume()
+	}
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	for _, q := range d.queues {
@@ -282,16 +413,57 @@ func (ds *pendingDeletions) remove(d *pendingDeletion) {
 	ds.count.Store(int32(len(ds.byQueue)))
 }
 
-// resolve removes a deletion that was rolled back, if this node gets the write lock again. By then the
-// deletion has either been applied or can no longer commit.
-func (ds *pendingDeletions) resolve(d *pendingDeletion) bool {
-	locked := make(chan error, 1)
-	ds.log.WithWriteLock(func(err error) { locked <- err })
-	if <-locked != nil {
-		return false
+// inherit puts q in doubt if it has a mark. It is called before this node serves q. Broker.mu must be held.
+func (ds *pendingDeletions) inherit(b *Broker, q *queueRef) {
+	if ds.log != nil && (q.def.DeletionMark != 0 || q.replicated != nil && q.replicated.unmarking) {
+		d := &pendingDeletion{queues: []*queueRef{q}, inherited: true}
+		ds.add(d)
+		ds.resolve(b, d)
 	}
-	ds.remove(d)
-	return true
+}
+
+// resolve removes the marks of d's queues in the background, and then d. That takes the write lock, so by
+// then an earlier deletion has either been applied or can no longer commit.
+func (ds *pendingDeletions) resolve(b *Broker, d *pendingDeletion) {
+	unmark := func() (cs []meta.Change) {
+		for _, q := range d.queues {
+			if def := b.meta.Queues[meta.Name{VHost: q.def.VHost, Name: q.def.Name}]; def != nil && def.ID == q.def.ID {
+				cs = append(cs, b.meta.SetDeletionMark(def, 0)...)
+			}
+			if r := q.replicated; r != nil && len(cs) > 0 {
+				r.unmarking = true
+				b.onCommit(func() { r.unmarking = false })
+			}
+		}
+		return cs
+	}
+	b.scheduler.spawn(func() {
+		for ds.changeMarks(b, unmark) != nil {
+			if !sleep(b.opt.Clock, retryInterval, b.closing) {
+				return
+			}
+		}
+		ds.remove(d)
+	})
+}
+
+// changeMarks commits the result of change, which runs with Broker.mu held.
+func (ds *pendingDeletions) changeMarks(b *Broker, change func() []meta.Change) error {
+	done := make(chan error, 1)
+	ds.log.WithWriteLock(func(err error) {
+		if err != nil {
+			done <- notCommittedError(err)
+			return
+		}
+		b.propose(internalUser, func(err error) { done <- err },
+			func() (uint64, []meta.Change, error) { return 0, change(), nil }, nil)
+	})
+	select {
+	case err := <-done:
+		return err
+	case <-b.closing:
+		return notCommittedError(errors.New("the node is stopping"))
+	}
 }
 
 func (ds *pendingDeletions) has(id uint64) bool {
@@ -303,8 +475,7 @@ func (ds *pendingDeletions) has(id uint64) bool {
 	return ds.byQueue[id] != nil
 }
 
-// inDoubt reports whether the deletion of one of targets waits for a majority, or was rolled back here and
-// may still commit.
+// inDoubt reports whether the deletion of one of targets waits for a majority, or may still commit.
 func (ds *pendingDeletions) inDoubt(targets []*queue.Queue, lastAborted uint64) bool {
 	if ds.count.Load() == 0 {
 		return false
@@ -314,7 +485,7 @@ func (ds *pendingDeletions) inDoubt(targets []*queue.Queue, lastAborted uint64) 
 	defer ds.mu.Unlock()
 	for _, q := range targets {
 		for _, d := range ds.byQueue[q.ID()] {
-			if d.proposed && d.lastAborted < lastAborted || !hasLease {
+			if d.inherited || d.proposed && d.lastAborted < lastAborted || !hasLease {
 				return true
 			}
 		}

@@ -50,19 +50,26 @@ func (b *Broker) InitCluster(ctx context.Context, stale []*queue.Queue) error {
 	}
 	b.mu.RUnlock()
 	b.discard(old, internalUser, false)
+	b.commits.deletions.remove(&b.commits.deletions.leftOver)
 	return b.repairMetadata(ctx)
 }
 
 // StaleTransientQueues returns this node's transient and exclusive queues that are left in the
-// cluster's definitions from before a restart. It must be called before clients connect.
+// cluster's definitions from before a restart. It must be called before clients connect. The queues
+// that clients can use confirm nothing while their deletion waits for a majority.
 func (b *Broker) StaleTransientQueues() (stale []*queue.Queue) {
+	leftOver := &b.commits.deletions.leftOver
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	for id, q := range b.queuesByID {
 		if o := q.Options(); b.exchangesByID[id] == nil && (!o.Durable || o.Exclusive) {
 			stale = append(stale, q)
+			if v := b.vhosts[o.VHost]; v != nil && v.queues[o.Name] != nil && !o.Exclusive {
+				leftOver.queues = append(leftOver.queues, v.queues[o.Name])
+			}
 		}
 	}
+	b.commits.deletions.add(leftOver)
 	return stale
 }
 

@@ -138,6 +138,13 @@ func (t taggedTarget) copyOf(m queue.Message) queue.Message {
 
 // add routes a dead letter and adds it to the batch.
 func (db *deadLetterBatch) add(task *queue.Task) {
+	if isRoutingPaused(db.leader.b.opt.MetadataLog) {
+		task.Content.Shared.Release()
+		task.Content, task.AtLeastOnce = queue.Content{}, true
+		db.letters = append(db.letters, pendingDeadLetter{Task: *task})
+		return
+	}
+	stale := db.leader.b.mayMissDefinitions()
 	m, targets := db.leader.b.buildDeadLetter(&db.router, db.q, task) // may set task.AtLeastOnce
 	l := pendingDeadLetter{Task: *task}
 	l.Content = queue.Content{}
@@ -173,7 +180,8 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 		}
 		db.batch.Publish(a.copyOf(copied), []*queue.Queue{a.Queue})
 	}
-	if !l.routed && !task.AtLeastOnce {
+	l.AtLeastOnce = l.AtLeastOnce || !l.routed && stale // the majority may have a binding
+	if !l.routed && !l.AtLeastOnce {
 		db.leader.b.droppedDeadLetters.Add(1)
 	}
 	db.letters = append(db.letters, l)

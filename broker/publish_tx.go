@@ -242,7 +242,8 @@ func (p *Publisher) checkCommit() error {
 		return message.Errorf(message.PreconditionFailed,
 			"transaction has more than %d bytes for replicated queues or queues on other nodes; "+
 				"commit after fewer messages", maxRemoteTransactionBytes)
-	case p.tx.mayBeMisrouted || p.s.b.mayMissDefinitions() && slices.ContainsFunc(p.tx.messages, p.mayBeUnroutable):
+	case p.tx.mayBeMisrouted || p.s.b.mayMissDefinitions() && slices.ContainsFunc(p.tx.messages, p.mayBeUnroutable),
+		len(p.tx.messages) > 0 && isRoutingPaused(p.s.b.opt.MetadataLog):
 		return message.Errorf(message.PreconditionFailed,
 			"transaction rolled back: this node cannot route one of its messages without "+
 				"a majority of the cluster; repeat it through another node")

@@ -93,6 +93,18 @@ func (b *Broker) mayMissDefinitions() bool {
 	return b.opt.MetadataLog != nil && !b.opt.MetadataLog.HasLease()
 }
 
+// RoutingPauser is implemented by a MetadataLog that supports pause_minority.
+type RoutingPauser interface {
+	// RoutingPaused reports whether this node has no lease, and must therefore rely on no route. Publishers are
+	// blocked too, but slightly later.
+	RoutingPaused() bool
+}
+
+func isRoutingPaused(log MetadataLog) bool {
+	p, ok := log.(RoutingPauser)
+	return ok && p.RoutingPaused()
+}
+
 // noteUnroutable records an unroutable message. A node that may lack definitions nacks the message.
 func (p *Publisher) noteUnroutable(tag uint32, pub *message.Publish, headers []byte) {
 	b := p.s.b

@@ -32,6 +32,10 @@ func (r *redrive) isFirstPhase(q *queue.Queue) bool { return isRemote(q) || r.mo
 // addMoves routes the messages of a batch, and waits until the definitions that routed them are
 // stored.
 func (r *redrive) addMoves(items []queue.BrowsedMessage, tally *RedriveJob) error {
+	if isRoutingPaused(r.s.b.opt.MetadataLog) {
+		return errors.New("this node cannot reach a majority of the cluster; " +
+			"the remaining messages stay in the queue, so start the redrive again after the network partition")
+	}
 	lastAborted := r.s.b.commits.lastAborted.Load()
 	for i := range items {
 		r.addMove(&items[i], tally)

@@ -20,6 +20,7 @@ type replicatedQueue struct {
 	ref         *queueRef                   // guarded by Broker.mu
 	announced   bool                        // the Cluster is told of the queue; guarded by Broker.mu
 	committed   []meta.Replica              // the replicas without undecided changes; guarded by Broker.mu
+	unmarking   bool                        // a rollback may restore the deletion mark; guarded by Broker.mu
 
 	lastBacking atomic.Pointer[backingQueue] // for a state queue, from this node's latest leadership
 }
@@ -164,6 +165,7 @@ func (b *Broker) ActivateLeaderQueue(
 	exists := b.replicas[q.ID()] == ls.replicated
 	if exists {
 		ls.remoteConsumers = remoteConsumers
+		b.commits.deletions.inherit(b, ls.replicated.ref)
 		ls.replicated.leaderQueue.Store(q)
 		b.noteTableChange(ls.replicated.ref.def)
 	}

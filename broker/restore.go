@@ -95,6 +95,13 @@ func (b *Broker) FinishRestore(clean bool) {
 	defer b.scheduler.tasks.setPaused(false)
 	b.mu.RLock() // copy the maps, because no queue may be locked under mu
 	queues, exchanges := slices.Collect(maps.Values(b.queuesByID)), slices.Collect(maps.Values(b.exchangesByID))
+	for _, v := range b.vhosts {
+		for _, q := range v.queues {
+			if q.localQueue() != nil {
+				b.commits.deletions.inherit(b, q)
+			}
+		}
+	}
 	b.mu.RUnlock()
 	for _, q := range queues {
 		if !q.Options().Exclusive { // a transient queue can have records too; see cluster_promote.go

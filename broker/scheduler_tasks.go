@@ -91,6 +91,10 @@ func (tr *taskRunner) step(maxDeadLetters int) bool {
 func (tr *taskRunner) runTask(task *queue.Task) {
 	switch task.Kind {
 	case queue.TaskDeadLetter:
+		if isRoutingPaused(tr.b.opt.MetadataLog) {
+			tr.postpone(task)
+			return
+		}
 		tr.keepForReroute(task)
 		from := len(tr.batch.Targets())
 		switch {

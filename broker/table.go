@@ -213,6 +213,9 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 		b.opt.Logger.Error("dropping a corrupt delayed will", "vhost", t.VHost, "err", err)
 		return served, nil
 	}
+	if b.mayMissDefinitions() {
+		return served, ErrTableUnavailable
+	}
 	name, _ := message.SplitRoute(c.Route)
 	r := b.commits.newReceipt()
 	b.mu.RLock()

@@ -103,6 +103,9 @@ func (n *Node) HasLease() bool {
 	return n.group != nil && n.group.HasLease()
 }
 
+// RoutingPaused implements broker.RoutingPauser.
+func (n *Node) RoutingPaused() bool { return n.opt.PauseMinority && !n.HasLease() }
+
 // Role implements broker.MetadataLog.
 func (n *Node) Role() (isLeader, isVoter bool) {
 	s, own := n.group.Status(), n.ownRaftID()

@@ -42,6 +42,8 @@ type streamState struct {
 	table    stateTable
 	sessions map[*streamSession]bool
 	groups   stream.Groups
+
+	suspensions atomic.Int32 // see SuspendAppends
 }
 
 // initStream prepares a new queue if it is a stream.

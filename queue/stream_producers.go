@@ -98,7 +98,7 @@ func (c *streamSession) Produce(p *stream.Produce, done func(stream.Produced, er
 	var result stream.Produced
 	var refusal error
 	c.run(func(w *workspace) bool {
-		if p.Count == 0 {
+		if p.Count == 0 || c.q.stream.suspensions.Load() > 0 {
 			return false
 		}
 		if result, refusal = c.q.produce(w, p); refusal != nil {

@@ -63,6 +63,17 @@ func (q *Queue) EndLeadership() {
 	q.endSessions(stream.ErrUnavailable)
 }
 
+// SuspendAppends makes an append end its session instead, until resume is called. It does nothing unless
+// q is a stream. resume takes no lock.
+func (q *Queue) SuspendAppends() (resume func()) {
+	s := q.stream
+	if s == nil {
+		return func() {}
+	}
+	s.suspensions.Add(1)
+	return func() { s.suspensions.Add(-1) }
+}
+
 // endSessions ends all sessions. q.mu must be held.
 func (q *Queue) endSessions(err error) {
 	s := q.stream
@@ -150,7 +161,8 @@ func (c *streamSession) Append(a *stream.Append, done func(error)) {
 			a.Producer != "" && (len(a.IDs) != int(b.Entries) || b.Entries == 0) {
 			return false
 		}
-		if s.isFull() { // the session must end, or a later batch would make a retry of this one look duplicated
+		// The session must end, or a later batch would make a retry of this one look duplicated.
+		if s.isFull() || s.suspensions.Load() > 0 {
 			return false
 		}
 		if key := (stateKey{stateProducer, a.Producer}); a.Producer != "" {
@@ -201,7 +213,8 @@ func (c *streamSession) StoreOffset(name string, offset uint64) {
 	c.WriteOffset(stream.OffsetWrite{Name: name, Offset: offset})
 }
 
-// WriteOffset implements stream.Leader. A command that leaves the offset unchanged is not logged.
+// WriteOffset implements stream.Leader. It also logs a command that leaves the offset unchanged, because
+// the next leader needs its time. That time never falls, so no clock lets a command take effect twice.
 func (c *streamSession) WriteOffset(o stream.OffsetWrite) {
 	c.run(func(w *workspace) bool {
 		if o.Issued == 0 {
@@ -211,11 +224,9 @@ func (c *streamSession) WriteOffset(o stream.OffsetWrite) {
 		key, t := stateKey{stateOffset, o.Name}, &c.q.stream.table
 		switch old := t.byKey[key]; {
 		case len(o.Name) > stream.MaxNameBytes, !t.hasRoomFor(key), old != nil && o.Late && o.Issued <= old.issued:
-		case old != nil && old.value == o.Offset:
-			old.issued = o.Issued
 		default:
 			r := t.touch(key)
-			r.value, r.issued = o.Offset, o.Issued
+			r.value, r.issued = o.Offset, max(r.issued, o.Issued)
 		}
 		return true
 	}, nil)

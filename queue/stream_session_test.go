@@ -141,6 +141,7 @@ func TestRepeatedOffsetReplacesOnlyOlderOnes(t *testing.T) {
 	s := f.connect()
 	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 9, Issued: 3})
 	s.WriteOffset(stream.OffsetWrite{Name: "older", Offset: 9, Issued: 1})
+	s.WriteOffset(stream.OffsetWrite{Name: "rewound", Offset: 0, Issued: 1})
 	s.StoreOffset("rewound", 0)
 	f.restartWith(false, "x-queue-type", "stream")
 	s = f.connect()
@@ -149,6 +150,7 @@ func TestRepeatedOffsetReplacesOnlyOlderOnes(t *testing.T) {
 	}
 	equal(t, f.q.StoredOffsets(), "map[advanced:9 new:5 older:5 rewound:0]")
 	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 1, Issued: 1}) // from a node with a slow clock
+	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 9, Issued: 3, Late: true})
 	equal(t, f.q.StoredOffsets()["advanced"], 1)
 }
 

@@ -125,7 +125,10 @@ func (e *Exchange) code(c *coder) {
 func (q *Queue) code(c *coder) {
 	c.uvarint(&q.ID)
 	c.strings(&q.VHost, &q.Name)
-	c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused)
+	marked := q.DeletionMark != 0
+	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked); marked {
+		c.uvarint(&q.DeletionMark)
+	}
 	c.table(&q.Arguments)
 	if c.format > 2 {
 		c.strings(&q.User)

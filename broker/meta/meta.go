@@ -8,7 +8,7 @@
 // with [DecodeChanges] and [State.Compare]. The package does no I/O.
 //
 // State has no lock, so its caller must guard it. A definition in the State is immutable, and an
-// update replaces it. The only exceptions are Queue.Paused, Queue.Replicas and Queue.Arguments.
+// update replaces it. The only exceptions are a Queue's Paused, Replicas, Arguments and DeletionMark.
 //
 // This package is not part of Leveret's Go API; see package server.
 package meta
@@ -53,6 +53,8 @@ type Queue struct {
 	// Work is true if Arguments has work settings that apply. It is false if an earlier build, which
 	// ignored these arguments, declared the queue.
 	Work bool
+	// DeletionMark is not 0 while a node of a cluster may propose a conditional deletion. It is from NextID.
+	DeletionMark uint64
 }
 
 // Replica is a copy of a replicated queue.
@@ -267,6 +269,15 @@ func (s *State) PauseQueue(q *Queue, paused bool) []Change {
 		return nil
 	}
 	q.Paused = paused
+	return s.changesToPut(q, q.isPersistent())
+}
+
+// SetDeletionMark sets the DeletionMark of q, which must be in the state.
+func (s *State) SetDeletionMark(q *Queue, mark uint64) []Change {
+	if q.DeletionMark == mark {
+		return nil
+	}
+	q.DeletionMark = mark
 	return s.changesToPut(q, q.isPersistent())
 }
 

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"net/http"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -185,5 +187,85 @@ func testDeletionWithoutMajority(t *testing.T) {
 	})
 	if messages, _ := ch.Ready("used"); messages != 1 {
 		t.Errorf("the used queue has %d messages, want 1", messages)
+	}
+}
+
+// A node is partitioned while it deletes an empty queue, and then restarts. The slow disks stretch the deletion, so
+// that the partition begins while the mark commits, or while the deletion does.
+func TestLateDeletionRemovesNoConfirmedMessage(t *testing.T) {
+	for step, delay := range []time.Duration{50 * time.Millisecond, 150 * time.Millisecond} {
+		testcluster.RunCase(t, fmt.Sprint(delay), func(t *testing.T) {
+			nodes := startClusterWith(t, 3, streamConfig)
+			awaitVoters(t, nodes)
+			host := nodes[2]
+			ch := host.open()
+			ch.Declare("transient", false, nil)
+			ch.Declare("events", true, streamWithReplicas(1))
+			producer, err := streams.Dial(t.Context(), host.streamAddress())
+			if err != nil || producer.DeclarePublisher("events", "") != nil {
+				t.Fatal("no publisher:", err)
+			}
+			time.Sleep(time.Second)
+			for _, n := range nodes[:2] {
+				defer n.DelaySyncs(n.Process(), 100*time.Millisecond)()
+			}
+			if _, err := ch.QueueDelete("events", false, true, true); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(delay)
+			host.Partition()
+			if err = producer.Publish(1, []byte("m")); err == nil {
+				_, err = producer.Confirm()
+			}
+			host.Kill()
+			host.Start()
+			restarted := confirms(t, host.open(), "", "events")
+			if confirms(t, host.open(), "", "transient") {
+				t.Error("a transient queue that the restart deletes has confirmed a message")
+			}
+			_, existed := host.open().Ready("events")
+			host.Heal()
+			time.Sleep(10 * time.Second)
+			_, exists := host.open().Ready("events")
+			if testcluster.Virtual() && (!existed || exists != (step == 0)) {
+				t.Errorf("the partition has missed its step: the stream existed in it: %v, and after it: %v", existed, exists)
+			}
+			if !exists && (err == nil || restarted) {
+				t.Errorf("deleted after a confirm; before the restart: %v, after it: %v", err == nil, restarted)
+			}
+			if !confirms(t, host.open(), "", "events") {
+				t.Error("no confirm after the partition")
+			}
+		})
+	}
+}
+
+// A message expires on a partitioned node, after the majority has bound a queue to its dead-letter exchange.
+func TestDeadLetterWaitsForBindings(t *testing.T) {
+	for _, handling := range []string{"ignore", "pause_minority"} {
+		testcluster.RunCase(t, handling, func(t *testing.T) {
+			nodes := startClusterWith(t, 3, "cluster_partition_handling = "+handling+"\n")
+			awaitVoters(t, nodes)
+			majority, minority := nodes[0].open(), nodes[2].open()
+			bind := func(ch *client.Channel, queue string) {
+				ch.Declare(queue, true, nil)
+				if err := ch.QueueBind(queue, "", "amq.fanout", false, nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if handling == "pause_minority" {
+				bind(minority, "old")
+			}
+			for name, arguments := range map[string]amqp.Table{"classic": {}, "quorum": quorumArguments(1)} {
+				arguments["x-message-ttl"], arguments["x-dead-letter-exchange"] = 10_000, "amq.fanout"
+				minority.Declare(name, true, arguments)
+				minority.Publish(name, amqp.Persistent, "m")
+			}
+			nodes[2].Partition()
+			bind(majority, "new")
+			time.Sleep(12 * time.Second)
+			nodes[2].Heal()
+			eventually(t, "both dead letters arrive", func() bool { n, _ := majority.Ready("new"); return n == 2 })
+		})
 	}
 }
