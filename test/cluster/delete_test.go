@@ -88,9 +88,10 @@ func testQueueDoesNotExpireInAPartition(t *testing.T) {
 	nodes[0].open().Deliveries("work", false)
 	nodes[2].Partition()
 	<-time.After(28 * time.Second)
+	ch.Publish("work", amqp.Persistent, "late") // a queue whose deletion is pending would refuse it
 	nodes[2].Heal()
 	<-time.After(6 * time.Second)
-	expectBodies(t, nodes[0].open(), "work", "task")
+	expectBodies(t, nodes[0].open(), "work", "task late")
 	nodes[0].awaitResponse(":15672/api/queues?columns=name", "[]")
 }
 

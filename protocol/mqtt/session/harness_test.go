@@ -57,8 +57,9 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return tim
 // node is an in-memory broker in a synctest bubble.
 type node struct {
 	*broker.Broker
-	t     *testing.T
-	store *store
+	t       *testing.T
+	store   *store
+	cluster broker.Cluster // usually nil
 }
 
 func withNode(t *testing.T, test func(t *testing.T, n *node)) {
@@ -73,7 +74,7 @@ func withNode(t *testing.T, test func(t *testing.T, n *node)) {
 func (n *node) start() {
 	var err error
 	n.Broker, err = broker.Open(broker.Options{Meta: n.store, Clock: bubbleClock{}, Rand: rand.Reader,
-		Logger: slog.New(slog.DiscardHandler), NodeName: "test"})
+		Logger: slog.New(slog.DiscardHandler), NodeName: "test", Cluster: n.cluster})
 	n.must(err)
 }
 

@@ -11,7 +11,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+	"github.com/leveretmq/leveret/queue"
 )
 
 func TestCleanSession(t *testing.T) {
@@ -384,6 +386,34 @@ func TestGroupLastsAsLongAsItsMembers(t *testing.T) {
 		forever.unsubscribe(filter)
 		advance(2 * endedGroupExpires)
 		n.expectQueues("bqos1 []", z)
+	})
+}
+
+// failingHost is a cluster that keeps all queues on this node, but can report the host of one as down.
+type failingHost struct {
+	broker.Cluster
+	downQueue string
+}
+
+func (*failingHost) Remote(*meta.Queue) queue.Remote { return nil }
+func (*failingHost) IsLocal(*meta.Queue) bool        { return true }
+func (*failingHost) NodeID() uint64                  { return 1 }
+func (*failingHost) Upgraded() bool                  { return true }
+func (*failingHost) OutdatedNodes(int) []string      { return nil }
+func (c *failingHost) IsHomeDown(q *meta.Queue) bool { return q.Name == c.downQueue }
+
+func (*failingHost) Place(*meta.Queue, broker.Placement, func() map[uint64]int) {}
+
+// A connection can end before it learns that the group's queue has cancelled its consumer.
+func TestUnavailableGroupOutlastsItsLastMember(t *testing.T) {
+	withNode(t, func(t *testing.T, n *node) {
+		cluster := new(failingHost)
+		n.cluster = cluster
+		n.restart()
+		c := n.open(Options{CleanStart: true}).subscribe(sub("$share/g/a", 1))
+		cluster.downQueue = c.Subscriptions()[0].Queue
+		c.close()
+		n.expectQueues("group g 300000ms [a]")
 	})
 }
 
