@@ -82,6 +82,7 @@ func (s *streamReader) update(change func(*broker.StreamPosition)) broker.Stream
 	if p := &s.position; p.Seen > 0 {
 		s.r.status.change(func(st *Status) {
 			st.CountsStream, st.StreamCopied, st.StreamSkipped = true, max(p.Next-p.First-p.Skipped, 0), p.Skipped
+			st.StreamNext = p.Next
 		})
 	}
 	return s.position

@@ -69,6 +69,7 @@ type Status struct {
 	// the offsets between them that the source has not delivered. Both are valid only if CountsStream is set.
 	CountsStream                bool
 	StreamCopied, StreamSkipped int64
+	StreamNext                  int64 // the first offset that it has not copied; also needs CountsStream
 
 	// DropsByDefault is set for a dynamic shovel that has no dest-unroutable.
 	DropsByDefault bool

@@ -56,6 +56,7 @@ var shovelColumns = append([]column[*link.Status]{
 	{"dest_exchange_key", func(s *link.Status) any { return valueOrAbsent(s.Destination.RoutingKey) }},
 	{"stream_copied", func(s *link.Status) any { return streamCount(s, s.StreamCopied) }},
 	{"stream_skipped", func(s *link.Status) any { return streamCount(s, s.StreamSkipped) }},
+	{"stream_next", func(s *link.Status) any { return streamCount(s, s.StreamNext) }},
 	{"blocked_status", func(s *link.Status) any {
 		if s.State != link.Running && s.State != link.Blocked {
 			return absent{}

@@ -115,10 +115,16 @@ func (m *migration) checkLeftovers(ctx context.Context, earlier []leftover) (com
 		return false, err
 	}
 	for _, q := range m.queues {
-		if l := m.leftoverOf(q, totals[q.object]); l.what != "" {
+		all = append(all, m.leftoverOf(q, totals[q.object]))
+		if q.isStream() && q.hasShovel && !q.last.deleted {
+			l, err := m.streamLeftover(ctx, q)
+			if err != nil {
+				return false, fmt.Errorf("cannot check the copy of stream %v: %w; run the command again", q.object, err)
+			}
 			all = append(all, l)
 		}
 	}
+	all = slices.DeleteFunc(all, func(l leftover) bool { return l.what == "" })
 	var refused []string
 	for _, l := range all {
 		if l.kind == "" || m.mayLeave(l.kind) {
@@ -161,6 +167,27 @@ func (m *migration) leftoverOf(q *queue, total *queueInfo) leftover {
 		return leftover{leaveStreams, what, "delete the stream on Leveret and run the command with --reimport, or"}
 	}
 	return leftover{leaveSkipped, what, "let its consumer empty it, or"}
+}
+
+// streamLeftover checks both ends of a stream, where a shovel sees no gap. RabbitMQ reports only how many offsets it
+// retains, and the copy's length cannot tell which of them it has. They are all copied if they are exactly those from
+// the first that RabbitMQ delivers now up to the shovel's position.
+func (m *migration) streamLeftover(ctx context.Context, q *queue) (leftover, error) {
+	var copied int64
+	if next := q.last.shovel.Next; next > 0 {
+		first, found, err := m.rabbit.firstOffset(ctx, q.object)
+		if err != nil {
+			return leftover{}, err
+		} else if found {
+			copied = max(next-first, 0)
+		}
+	}
+	if copied == q.last.ready {
+		return leftover{}, nil
+	}
+	return leftover{leaveStreams, fmt.Sprintf("stream %v has %s on RabbitMQ, but its shovel accounts for %s", q.object,
+		count(q.last.ready, "offset"), number(copied)), "run the command again; if the difference stays, copy any " +
+		"compressed sub-batches with a stream client, and then"}, nil
 }
 
 // delayedLeftovers returns the delayed message exchanges that are not known to be empty.

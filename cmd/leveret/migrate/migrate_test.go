@@ -120,6 +120,28 @@ func TestRetriesExpireOnRabbitMQ(t *testing.T) {
 	p.succeeds("--until started", "Created 2 shovels")
 }
 
+// The number of copied messages proves nothing once retention has shortened the original, or clients extend the copy.
+func TestFinishChecksTheEndOfAStream(t *testing.T) {
+	p := startPair(t)
+	p.source.fill("/", "log", amqp.Table{"x-queue-type": "stream"}, 5)
+	p.succeeds("")
+	direct, status := p.uri, p.target.do("GET", "shovels", "")
+	for _, edited := range []string{
+		strings.Replace(status, `"stream_next":5`, `"stream_next":3`, 1),
+		strings.ReplaceAll(status, `"stream_`, `"absent_`), // RabbitMQ has delivered nothing
+	} {
+		mux := http.NewServeMux()
+		mux.Handle("/", proxyTo(p.target))
+		mux.HandleFunc("/api/shovels", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, edited) })
+		web := httptest.NewServer(mux)
+		t.Cleanup(web.Close)
+		p.uri = web.URL
+		p.fails("--finish --dry-run", "has 5 offsets on RabbitMQ", "pass --leave-behind streams")
+	}
+	p.uri = direct
+	p.succeeds("--finish", "The migration is finished")
+}
+
 func TestFinishRefusesLeftovers(t *testing.T) {
 	p := startPair(t)
 	p.source.fill("/", "q", nil, 0)

@@ -170,11 +170,19 @@ func (r *rabbit) connect(ctx context.Context, vhost string) (*client.Conn, error
 	if c := r.conns[vhost]; c != nil && c.Err() == nil {
 		return c, nil
 	}
+	c, err := r.dial(ctx, vhost, idleHandler{})
+	if err == nil {
+		r.conns[vhost] = c
+	}
+	return c, err
+}
+
+func (r *rabbit) dial(ctx context.Context, vhost string, handler client.Handler) (*client.Conn, error) {
 	u, err := client.ParseURI(uriIn(*r.amqp, vhost), vhost)
 	if err != nil {
 		return nil, fmt.Errorf("invalid AMQP URI: %w", err)
 	}
-	c, err := client.Dial(ctx, u, client.Options{Handler: idleHandler{}, Name: connectionName})
+	c, err := client.Dial(ctx, u, client.Options{Handler: handler, Name: connectionName})
 	switch {
 	case isRefusedVHost(err):
 		return nil, fmt.Errorf("RabbitMQ refused the connection to vhost %q: %w; %s, or select other virtual hosts "+
@@ -192,7 +200,6 @@ func (r *rabbit) connect(ctx context.Context, vhost string) (*client.Conn, error
 		return nil, fmt.Errorf("%s is the cluster %q, but %s is the cluster %q; pass RabbitMQ's AMQP address with "+
 			"--amqp-uri", r.amqpAddress(), name, r.base, r.ClusterName)
 	}
-	r.conns[vhost] = c
 	return c, nil
 }
 
@@ -251,6 +258,46 @@ func (r *rabbit) listedConsumers(ctx context.Context) (map[object]int64, error) 
 		}
 	}
 	return counts, err
+}
+
+// firstOffset returns the offset of a stream's first delivery. found is false if none arrives within minQuietPeriod.
+func (r *rabbit) firstOffset(ctx context.Context, stream object) (offset int64, found bool, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, requestTimeout, errors.New("the stream does not respond"))
+	defer cancel()
+	handler := offsetHandler{offsets: make(chan any, 1)}
+	c, err := r.dial(ctx, stream.VHost, handler)
+	if err != nil {
+		return 0, false, err
+	}
+	defer c.Close()
+	for _, m := range []wire.Method{&wire.BasicQos{PrefetchCount: 1}, &wire.BasicConsume{Queue: stream.Name,
+		ConsumerTag: consumerTag, Arguments: message.Table{{Name: "x-stream-offset", Value: "first"}}}} {
+		if _, err := c.Call(ctx, m); err != nil {
+			return 0, false, err
+		}
+	}
+	select {
+	case v := <-handler.offsets:
+		offset, found = message.Int(v)
+	case <-time.After(minQuietPeriod):
+	case <-ctx.Done():
+	}
+	return offset, found, cmp.Or(context.Cause(ctx), c.Err())
+}
+
+// offsetHandler passes on the offset of the first delivery from a stream.
+type offsetHandler struct {
+	idleHandler
+	offsets chan any
+}
+
+func (h offsetHandler) Deliver(d *client.Delivery) {
+	props, _ := message.ParseProperties(d.Props) // malformed properties have no offset
+	offset, _ := props.Headers.Get("x-stream-offset")
+	select {
+	case h.offsets <- offset:
+	default:
+	}
 }
 
 // idleHandler is the client.Handler of a connection that neither consumes nor publishes.

@@ -133,9 +133,9 @@ func (q *queue) observe(s sample, now time.Time, o *options) {
 	switch {
 	case hasProblem:
 	case q.missing > 0 && !o.mayLeave(leaveStreams):
-		q.state, q.note = blocked, fmt.Sprintf("RabbitMQ has not delivered %s: compressed sub-batches, stored "+
-			"consumer offsets, retention or a stall; to accept the copy, pass --leave-behind streams",
-			count(q.missing, "offset"))
+		q.state, q.note = blocked, fmt.Sprintf("RabbitMQ has not delivered %s: compressed sub-batches, retention, "+
+			"a stall, or harmless tracking records (one per segment or stored consumer offset); copy what you need "+
+			"with a stream client, and pass --leave-behind streams", count(q.missing, "offset"))
 	default:
 		q.state, q.note = q.stage(s, o.quietPeriod)
 	}

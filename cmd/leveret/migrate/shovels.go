@@ -123,6 +123,7 @@ type shovelStatus struct {
 	// Unlike Forwarded, the counts of a stream survive restarts. Copied is nil if an earlier version began the copy.
 	Copied  *int64 `json:"stream_copied"`
 	Skipped int64  `json:"stream_skipped"`
+	Next    int64  `json:"stream_next"`
 }
 
 // shovelRun changes whenever a shovel reconnects, moves to another node or changes its state.
