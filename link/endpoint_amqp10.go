@@ -127,7 +127,8 @@ func (t *amqp10Transport) Deliver(tag uint64, encoded []byte, owned bool) {
 			it := &t.items[len(t.items)-1]
 			if it.invalid = err; err == nil {
 				n := earlierDeliveries(m.Header)
-				it.redelivered, it.nearLimit, it.nextOffset = n > 0, n >= nearLimitCount, nextOffset(m.MessageAnnotations)
+				it.redelivered, it.nearLimit = n > 0, n >= nearLimitCount
+				it.nextOffset = nextOffset(m.MessageAnnotations)
 			}
 		}
 	})

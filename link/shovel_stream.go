@@ -22,7 +22,7 @@ const (
 	positionInterval = 5 * time.Second
 	// verifyWait is how long a shovel waits for the check of its position before it starts reading there.
 	verifyWait = time.Second
-	// sampleWait is how long a stream that has just delivered its last chunk may take to deliver a message of that chunk.
+	// sampleWait is how long a stream that has just delivered its last chunk may take to deliver a message of it.
 	// It exceeds the default heartbeat timeouts, so that a lost connection does not pass for a shorter stream.
 	sampleWait = 30 * time.Second
 )
