@@ -27,6 +27,9 @@ const (
 	maxHistoryRetry = 5 * time.Second
 	// historyAlarmGrace is how long a copy may be pending during an alarm, so that a brief alarm leaves no gap.
 	historyAlarmGrace = 5 * time.Second
+	// historyAlarmBytes is how much may stay pending during an alarm of any length. The failing copiers of a node share
+	// it equally, so that it is too little to keep an alarm raised however many they are.
+	historyAlarmBytes = 1 << 20
 )
 
 var (
@@ -40,6 +43,7 @@ type historyCopier struct {
 	q          *queue.Queue
 	leader     *leaderScheduler // nil if the queue is not replicated
 	ended      <-chan struct{}  // closed when the leadership ends; nil if there is none
+	failing    bool             // the last step failed
 	hasDropped bool             // relieveAlarm has logged its warning
 }
 
@@ -64,19 +68,20 @@ func (b *Broker) copyHistory(q *queue.Queue) {
 // run copies until nothing is pending, or until this node no longer serves the queue.
 func (c *historyCopier) run() {
 	defer c.b.scheduler.tasks.release()
-	o, failing := c.q.Options(), false
+	o := c.q.Options()
+	defer c.setFailing(false)
 	for delay := minHistoryRetry; !c.mustStop(); {
 		more, err := c.step()
 		switch {
 		case !more || c.mustStop():
 			return
-		case err == nil && failing:
+		case err == nil && c.failing:
 			c.b.opt.Logger.Info("copying finished messages to the history stream again", "vhost", o.VHost, "queue", o.Name)
-		case err != nil && !failing:
+		case err != nil && !c.failing:
 			c.b.opt.Logger.Warn("cannot copy finished messages to the history stream; the queue keeps the newest "+
 				"and retries", "vhost", o.VHost, "queue", o.Name, "limit", queue.MaxPendingHistory, "err", err)
 		}
-		if failing = err != nil; !failing {
+		if c.setFailing(err != nil); !c.failing {
 			delay = minHistoryRetry
 			continue
 		}
@@ -86,10 +91,21 @@ func (c *historyCopier) run() {
 	}
 }
 
-// relieveAlarm drops the copies that cannot be stored during an alarm. Their messages may be what keeps the alarm
-// raised, and no consumer can remove them.
+func (c *historyCopier) setFailing(failing bool) {
+	if failing && !c.failing {
+		c.b.scheduler.failingCopiers.Add(1)
+	} else if c.failing && !failing {
+		c.b.scheduler.failingCopiers.Add(-1)
+	}
+	c.failing = failing
+}
+
+// relieveAlarm drops the copies of a failing copier if their messages may be what keeps an alarm raised, because no
+// consumer can remove them. Only a replicated queue takes space on other nodes.
 func (c *historyCopier) relieveAlarm() {
-	if len(c.b.Alarms()) == 0 || c.q.DropHistory(historyAlarmGrace) == 0 || c.hasDropped {
+	local, share := c.b.LocalAlarms(), historyAlarmBytes/c.b.scheduler.failingCopiers.Load()
+	mayBeCause := local[DiskAlarm] || local[MemoryAlarm] || c.leader != nil && len(c.b.Alarms()) > 0
+	if !mayBeCause || c.q.DropHistory(historyAlarmGrace, share) == 0 || c.hasDropped {
 		return
 	}
 	c.hasDropped = true

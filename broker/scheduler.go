@@ -3,6 +3,7 @@ package broker
 import (
 	"container/heap"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -18,7 +19,8 @@ type scheduler struct {
 	b  *Broker
 	wg sync.WaitGroup
 
-	tasks, pages worklist
+	tasks, pages   worklist
+	failingCopiers atomic.Int64 // see historyAlarmBytes
 
 	mu        sync.Mutex // guards the following fields
 	timers    timers
@@ -26,10 +28,13 @@ type scheduler struct {
 	stopTimer func() bool // stops the clock timer; nil if none is set
 	started   bool        // the queues are restored, so timers may fire
 	closed    bool
+	spawned   int       // running goroutines of spawn
+	ended     sync.Cond // broadcast when one of them ends
 }
 
 func newScheduler(b *Broker) *scheduler {
 	s := &scheduler{b: b, byQueue: map[*queue.Queue]*timer{}}
+	s.ended.L = &s.mu
 	s.tasks.init()
 	s.pages.init()
 	s.wg.Go(func() { s.tasks.run(b.runTasks) })
@@ -100,8 +105,20 @@ func (s *scheduler) tick() {
 	}
 }
 
-// spawn runs f, which may block, on a new goroutine. close waits for it.
-func (s *scheduler) spawn(f func()) { s.wg.Go(f) }
+// spawn runs f, which may block, on a new goroutine. close waits for it. Timers and other nodes may call spawn during
+// close, which a WaitGroup does not allow. f runs even after close, because it owes a reply.
+func (s *scheduler) spawn(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.spawned++
+	go func() {
+		f()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.spawned--
+		s.ended.Broadcast()
+	}()
+}
 
 // close stops the goroutines and waits for them. It reports whether start had been called.
 func (h *scheduler) close() (started bool) {
@@ -113,6 +130,11 @@ func (h *scheduler) close() (started bool) {
 	h.tasks.close()
 	h.pages.close()
 	h.wg.Wait()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for h.spawned > 0 {
+		h.ended.Wait()
+	}
 	return started
 }
 

@@ -170,3 +170,17 @@ func TestDeadLettersWaitUntilAllQueuesAreRestored(t *testing.T) {
 		}
 	})
 }
+
+// Timers and other nodes spawn at any time. A sync.WaitGroup would panic here, or fail the race detector.
+func TestSpawnDuringClose(t *testing.T) {
+	synctest.Test(t, func(*testing.T) {
+		for range 2000 {
+			s, done := newScheduler(nil), make(chan bool)
+			go s.close()
+			for range 5 {
+				s.spawn(func() { done <- true })
+				<-done
+			}
+		}
+	})
+}

@@ -92,9 +92,14 @@ func (q *Queue) FinishHistory(copied []Finished) {
 	}
 }
 
-// DropHistory gives up the copies that have been pending for at least age, and returns their number.
-func (q *Queue) DropHistory(age time.Duration) (n int) {
-	q.runPass(func(w *workspace) { n = q.dropHistory(w, age) })
+// DropHistory gives up the copies that have been pending for at least age, and returns their number. It does nothing
+// unless more than maxBytes are pending.
+func (q *Queue) DropHistory(age time.Duration, maxBytes int64) (n int) {
+	q.runPass(func(w *workspace) {
+		if work := q.state.work; work != nil && work.history.bytes > maxBytes {
+			n = q.dropHistory(w, age)
+		}
+	})
 	return n
 }
 

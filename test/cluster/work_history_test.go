@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -94,11 +95,15 @@ func testWorkHistoryYieldsToAlarms(t *testing.T) {
 	ch := n.open()
 	ch.Declare("history", true, amqp.Table{"x-queue-type": "stream"})
 	ch.Declare("q", true, amqp.Table{"x-history-stream": "history"})
-	ch.Publish("q", amqp.Persistent, "1", "2", "3")
+	large := strings.Repeat("x", 1<<20)
+	ch.Publish("q", amqp.Persistent, large, "2", large, "small")
 	finishDuring := func(alarm, want string) {
 		request("PUT", "leveret/alarms/"+alarm)
 		if err := ch.Pull("q").Ack(false); err != nil {
 			t.Fatal(err)
+		}
+		if strings.HasPrefix(want, `"pending":1`) {
+			time.Sleep(12 * time.Second) // longer than a large copy lasts
 		}
 		eventually(t, want, func() bool { return strings.Contains(request("GET", "queues/%2f/q"), want) })
 		request("DELETE", "leveret/alarms/"+alarm)
@@ -107,4 +112,5 @@ func testWorkHistoryYieldsToAlarms(t *testing.T) {
 	finishDuring("memory", `"pending":0,"copied":1,"dropped":1`)
 	request("DELETE", "queues/%2f/history")
 	finishDuring("memory", `"pending":0,"copied":1,"dropped":2`)
+	finishDuring("disk", `"pending":1,"copied":1,"dropped":2`)
 }
