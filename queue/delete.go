@@ -91,10 +91,17 @@ func (q *Queue) checkDelete(ifUnused, ifEmpty bool) error {
 		return q.errNotFound()
 	case ifEmpty && q.hasMessages():
 		return message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' not empty", q.opt.Name, q.opt.VHost)
-	case ifUnused && q.state.consumerCount > 0:
+	case ifUnused && (q.state.consumerCount > 0 || q.defersAutoDelete()):
 		return message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use", q.opt.Name, q.opt.VHost)
 	}
 	return nil
+}
+
+// defersAutoDelete reports whether an auto-delete must wait for dead letters, and if so makes the queue ask again after
+// them. It applies to every deletion with ifUnused, because that is how other nodes request an auto-delete.
+func (q *Queue) defersAutoDelete() bool {
+	q.tasks.deleteDeferred = q.tasks.lostConsumers && q.state.hasDeadLetters()
+	return q.tasks.deleteDeferred
 }
 
 // hasMessages reports whether the queue has ready or waiting messages. Unacknowledged messages do
@@ -166,7 +173,7 @@ func (q *Queue) ExpiryRevoked() bool {
 
 // MarkHadConsumer tells an auto-delete queue that it lost its last consumer before this node
 // started hosting it. The queue then asks to be deleted if it is still unused.
-func (q *Queue) MarkHadConsumer() { q.runPass(func(*workspace) { q.tasks.autoDelete = true }) }
+func (q *Queue) MarkHadConsumer() { q.runPass(func(*workspace) { q.tasks.requestAutoDelete() }) }
 
 // Deleted reports whether the queue has been deleted. It also returns true for a closed queue and
 // for a proxy.

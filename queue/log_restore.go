@@ -145,9 +145,79 @@ func (q *Queue) FinishRestore(clean bool) {
 		s.next, _ = s.index.nextLive(1)
 		q.finishAnnotationRestore(w)
 		q.finishBucketRestore(w, clean)
+		q.startMeasuring()
 		q.apply(w, &command{Kind: doRecover})
 		q.finishKeyRestore(w)
 	})
+}
+
+// startMeasuring lets a queue with a byte limit find the body sizes that it lacks. A record that was stored without
+// such a limit does not say where its body starts, so the whole payload counts until measure has read it. drop-head
+// ignores the byte limit meanwhile.
+func (q *Queue) startMeasuring() {
+	q.state.measuring, q.tasks.measureFrom = false, 0
+	if q.settings.MaxLengthBytes == nil || q.stream != nil {
+		return
+	}
+	for seq, e := q.state.index.nextLive(1); e != nil; seq, e = q.state.index.nextLive(seq + 1) {
+		if e.meta>>headShift == 0 {
+			q.state.measuring, q.tasks.measureFrom = true, seq
+			return
+		}
+	}
+}
+
+// maxMeasureStep limits the entries that one call of measure examines under the mutex.
+const maxMeasureStep = 1 << 16
+
+// measure reads one page of the messages whose body size is unknown. q.mu must not be held.
+func (q *Queue) measure() {
+	q.mu.Lock()
+	from := q.tasks.measureFrom
+	if from == 0 {
+		q.mu.Unlock()
+		return
+	}
+	r := q.opt.Memory.getPageRead()
+	defer q.opt.Memory.putPageRead(r)
+	r.scattered = false
+	next, e := q.state.index.nextLive(from)
+	for ; e != nil && next-from < maxMeasureStep && !r.isFull(); next, e = q.state.index.nextLive(next + 1) {
+		if e.meta>>headShift == 0 {
+			r.add(next, e)
+		}
+	}
+	if q.mu.Unlock(); e == nil {
+		next = 0
+	}
+	r.read(q.opt.Log)
+	q.runPass(func(w *workspace) {
+		if q.closed || q.tasks.measureFrom != from || !q.setHeadSizes(r) {
+			return
+		}
+		if q.tasks.measureFrom = next; next == 0 {
+			q.state.measuring = false
+			q.apply(w, &command{Kind: doTick, Now: q.now(w)})
+		}
+	})
+}
+
+// setHeadSizes applies what measure has read. It returns false if a record has moved and must be read again. An
+// unreadable message counts as small as possible.
+func (q *Queue) setHeadSizes(r *pageRead) bool {
+	for i, seq := range r.seqs {
+		e, payload := q.state.index.entry(seq), r.page.find(seq)
+		if e == nil || e.meta>>headShift != 0 {
+			continue
+		}
+		if payload == nil && e.loc != r.locs[i] {
+			return false
+		}
+		q.live.add(-1, e.size, e.meta)
+		q.state.setHeadSize(seq, e, int(e.size)-len(parseContent(payload).Body))
+		q.live.add(1, e.size, e.meta)
+	}
+	return true
 }
 
 // Close closes the queue at shutdown. It logs which messages have been delivered, so that their

@@ -226,7 +226,7 @@ func (q *Queue) applyRareEffects(w *workspace) {
 		q.tasks.expired, q.tasks.expiredAt = true, q.state.idleSince
 	}
 	if w.fx.AutoDelete {
-		q.tasks.autoDelete, q.tasks.expiredAt = true, 0
+		q.tasks.requestAutoDelete()
 	}
 }
 
@@ -268,6 +268,9 @@ func (q *Queue) finishPass(w *workspace) {
 	}
 	if q.demand != nil {
 		q.reportDemand()
+	}
+	if q.tasks.deleteDeferred && !q.state.hasDeadLetters() {
+		q.tasks.requestAutoDelete()
 	}
 	if q.tasks.markScheduled() {
 		q.opt.Scheduler.ScheduleTasks(q)

@@ -17,6 +17,7 @@ type Message struct {
 	Persistent  bool
 	Priority    uint8
 	Republished bool   // published by the broker, e.g. as a dead letter; never treated as a duplicate
+	Kept        bool   // its source keeps it after a refusal, so reject-publish-dlx must not dead-letter it
 	Tag         uint32 // chosen by the caller and reported by Batch.Refused
 	TTL         int64  // the expiration property in milliseconds; negative means none
 }
@@ -210,7 +211,10 @@ func (q *Queue) SetConsumerTimeout(d time.Duration) { q.configure(func() { q.nod
 
 func (q *Queue) configure(change func()) {
 	q.runPass(func(w *workspace) {
-		change()
+		hadByteLimit := q.settings.MaxLengthBytes != nil
+		if change(); hadByteLimit != (q.settings.MaxLengthBytes != nil) {
+			q.startMeasuring()
+		}
 		q.nextTick = noDeadline // the scheduled Tick may now be too late
 		config, now := q.deriveConfig(), q.now(w)
 		q.apply(w, &command{Kind: doConfigure, Now: now, Wall: w.now.UnixNano(), Config: &config})
@@ -273,11 +277,12 @@ func (q *Queue) DeclareOkCounts() (messages, consumers int) {
 // before the pass that sent it has finished.
 func (q *Queue) WaitForPass() { q.Counts() }
 
-// Touch restarts the x-expires timer because the queue was redeclared. It returns false if the
-// queue is deleted.
+// Touch restarts the x-expires timer because the queue was redeclared. It also cancels a deferred
+// auto-delete, which would take the client's next messages with it. It returns false if the queue is deleted.
 func (q *Queue) Touch() (exists bool) {
 	q.runPass(func(w *workspace) {
 		if exists = !q.closed; exists {
+			q.tasks.deleteDeferred = false
 			q.apply(w, &command{Kind: doTouch})
 		}
 	})

@@ -67,6 +67,7 @@ type state struct {
 	exclusive      bool             // the only consumer is exclusive
 	awaitingClaims bool             // consumers may still reclaim deliveries; see holdUnclaimed
 	activeChanged  bool             // becomes effects.ActiveChanged at the end of the command
+	measuring      bool             // the byte counts are too high; see Queue.startMeasuring
 	fellDue        int32            // due messages that are still being dispatched; see trimToLimit
 
 	messageCounts

@@ -11,7 +11,7 @@ type Kind uint8
 const (
 	// Publishing and settling.
 
-	doEnqueue       Kind = iota + 1 // Loc, Size, Meta, TTL, Key, Work, From: adds a message; sets Seq, Refused, Duplicate
+	doEnqueue       Kind = iota + 1 // Loc, Size, Meta, TTL, Key, Work, From: publishes; sets Seq, Refused, Duplicate
 	Settle                          // Slot, IDs: acknowledges
 	Discard                         // Slot, IDs: rejects without requeue
 	Requeue                         // Slot, IDs: requeues for basic.recover
@@ -80,6 +80,7 @@ type command struct {
 	NoAck bool
 	Pause bool
 	More  bool   // a related command follows, so do not dispatch yet
+	Kept  bool   // doEnqueue: see Message.Kept
 	Meta  uint32 // for the new entry: metaPersistent, the priority and headMeta
 	Slot  uint32
 	Size  uint32

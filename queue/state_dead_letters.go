@@ -66,6 +66,11 @@ const (
 	maxDeadLetterRetryBatch = 128                     // dead letters per retry
 )
 
+// hasDeadLetters reports whether dead letters are on their way to their targets, or wait for a retry.
+func (s *state) hasDeadLetters() bool {
+	return s.config.DeadLetter && s.leaving > 0 && (s.work == nil || s.leaving > s.work.retained)
+}
+
 // keepDeadLetter schedules a retry for a leaving message. It sets fx.N to 1 on the first failure,
 // which the caller must log.
 func (s *state) keepDeadLetter(c *command, fx *effects) {
@@ -151,6 +156,10 @@ func (s *state) resumeDeadLetter(seq uint64, e *entry, fx *effects) bool {
 	}
 	s.uncount(statusReady, e)
 	if why > finishedReason {
+		// A marked message is cancelled only now. Any other was counted before it began to wait for its copy.
+		if result(why-finishedReason) == resultCancelled && (e.meta&metaSentLogged != 0 || !s.needWork().History) {
+			s.needWork().counts.cancelled++
+		}
 		s.finish(seq, e, result(why-finishedReason), fx)
 		if s.index.entry(seq) == nil { // the queue no longer has a history stream
 			delete(s.deadLetters.reasons, seq)

@@ -63,7 +63,7 @@ func (s *state) refuseIfFull(c *command, fx *effects) bool {
 		return false
 	}
 	fx.Refused, fx.Overflowed = true, true
-	if l.Overflow == RejectPublishDLX && s.config.DeadLetter {
+	if l.Overflow == RejectPublishDLX && s.config.DeadLetter && !c.Kept {
 		fx.Seq, _ = s.index.push(entry{c.Loc, c.Size, c.Meta&^metaPersistent | statusLeaving}, noDeadline)
 		s.leaving++
 		s.leavingBytes += bodySize(c.Size, c.Meta)
@@ -114,6 +114,9 @@ func (s *state) exceedsLimitWithout(taken int) bool {
 	n, bytes := s.readyAfterCancellations()
 	if taken > 0 {
 		n, bytes = n-taken, bytes-s.readyBytes/int64(s.ready)*int64(taken)
+	}
+	if s.measuring {
+		bytes = 0
 	}
 	return s.config.Limit.exceeded(n, bytes)
 }

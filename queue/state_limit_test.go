@@ -211,3 +211,45 @@ func TestDropHeadExpiresNextMessages(t *testing.T) {
 	equal(t, f.takeDeadLetters(), "[1 maxlen 2 expired]")
 	equal(t, f.drain(), "[3 4]")
 }
+
+func TestByteLimitMeasuresRestoredMessages(t *testing.T) {
+	const n = maxPageMessages + 10
+	for _, isSetBeforeRestart := range []bool{true, false} {
+		f := newFixture(t, true, nil)
+		for range n {
+			f.publish("m")
+		}
+		limit := Settings{MaxLengthBytes: new(int64(n - 3))}
+		if f.q = f.queue(1, true, nil); isSetBeforeRestart {
+			f.q.Configure(limit)
+		}
+		if f.log.restore(map[uint64]*Queue{1: f.q}, true); !isSetBeforeRestart {
+			f.q.Configure(limit)
+		}
+		f.publish("m")
+		f.log.beforeRead = func() { f.log.beforeRead = nil; f.relocateAll() }
+		for ; len(f.sched.tasks) > 0; f.sched.tasks = f.sched.tasks[1:] {
+			f.q.TakeTasks(1)
+		}
+		equal(t, []any{removals(f.q), f.q.Stats().Bytes}, []any{"[maxlen 4/0]", n - 3})
+	}
+}
+
+func TestMeasuringCorrectsEveryState(t *testing.T) {
+	f := newFixture(t, true, table("x-schedule-header", "eta", "x-history-stream", "h", "x-dead-letter-exchange", "x"))
+	f.publish("acked", "rejected", "unacked", "r")
+	f.send("scheduled", "eta", f.in(time.Hour))
+	f.log.corrupt[f.publish("unreadable")] = true
+	f.crashAndRecover()
+	c := f.q.NewGetter()
+	for range 3 {
+		f.get(c, false)
+	}
+	f.settle(func(b *Batch) { b.Settle(c, 1, 1); b.Discard(c, 2, 2) })
+	settings, s := f.q.Settings(), f.q.state
+	settings.MaxLengthBytes = new(int64(100))
+	f.q.Configure(settings)
+	f.q.TakeTasks(0)
+	equal(t, []int64{s.readyBytes, s.delayedBytes, s.work.schedule.bytes, s.leavingBytes, s.work.retainedBytes,
+		f.q.live.bytes}, "[1 9 9 13 5 30]")
+}

@@ -20,6 +20,28 @@ func (s *state) restoreNext(e entry) {
 	s.readyBytes += e.bodySize()
 }
 
+// setHeadSize corrects the byte counts for a message that was restored without the size of its head.
+func (s *state) setHeadSize(seq uint64, e *entry, size int) {
+	e.meta |= headMeta(size)
+	head := int64(e.meta >> headShift)
+	switch {
+	case e.meta&statusMask == statusUnacked:
+	case e.meta&statusMask == statusReady:
+		s.readyBytes -= head
+	case e.meta&metaDelayed != 0:
+		if s.delayedBytes -= head; s.isScheduled(seq) {
+			s.work.schedule.bytes -= head
+		}
+	default:
+		if s.leavingBytes -= head; s.work == nil {
+			return
+		}
+		if _, isRequest := s.work.ids.request(seq); isRequest || s.resultOf(seq) != 0 {
+			s.work.retainedBytes -= head
+		}
+	}
+}
+
 // recover builds the ready order from the restored messages. If the queue counts requeues, a
 // message that was unacknowledged when the node stopped counts as requeued once more.
 func (s *state) recover(fx *effects) {

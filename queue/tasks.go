@@ -67,19 +67,27 @@ type pendingTasks struct {
 	deadLetters []deadLetter
 	acceptedBy  map[uint64][]uint64 // by sequence number; see Task.AcceptedBy
 	corrupt     []readFailure
-	annotations *Task // a TaskReportAnnotations, or nil
-	expiredAt   int64 // state.idleSince after the last expiry, or 0 if an auto-delete has followed
+	annotations *Task  // a TaskReportAnnotations, or nil
+	expiredAt   int64  // state.idleSince after the last expiry, or 0 if an auto-delete has followed
+	measureFrom uint64 // the message at which Queue.measure continues, or 0
 	autoDelete  bool
 	expired     bool
 	history     bool
 	cancel      bool // TakeTasks itself must carry out cancellation requests
 	scheduled   bool // Scheduler.ScheduleTasks has been called
+
+	lostConsumers  bool // the queue has asked for its auto-delete at some time
+	deleteDeferred bool // it must ask again when its dead letters have left; see defersAutoDelete
+}
+
+func (p *pendingTasks) requestAutoDelete() {
+	p.autoDelete, p.lostConsumers, p.deleteDeferred, p.expiredAt = true, true, false, 0
 }
 
 // markScheduled reports whether Scheduler.ScheduleTasks must be called. After returning true, it
 // returns false until TakeTasks has drained all tasks.
 func (p *pendingTasks) markScheduled() bool {
-	if p.scheduled || p.annotations == nil &&
+	if p.scheduled || p.annotations == nil && p.measureFrom == 0 &&
 		len(p.deadLetters) == 0 && len(p.corrupt) == 0 && !p.autoDelete && !p.expired && !p.history && !p.cancel {
 		return false
 	}
@@ -92,13 +100,14 @@ func (p *pendingTasks) markScheduled() bool {
 const maxTaskBytes = 512 << 10
 
 // TakeTasks returns up to about max pending tasks. Dead letters are returned in the order in which
-// they were dead-lettered. TakeTasks also carries out the pending cancellation requests, and may
-// block on disk I/O.
+// they were dead-lettered. TakeTasks also carries out the pending cancellation requests and one step of
+// measure, and may block on disk I/O.
 //
 // After Scheduler.ScheduleTasks, the broker must call TakeTasks until it returns nothing. The queue
 // does not call ScheduleTasks again before that.
 func (q *Queue) TakeTasks(max int) []Task {
 	q.runCancellations()
+	q.measure()
 	for {
 		q.mu.Lock()
 		tasks, reads := q.takeTasksLocked(max)
@@ -134,7 +143,7 @@ func (q *Queue) takeTasksLocked(max int) (tasks []Task, reads taskReads) {
 		*p = pendingTasks{}
 	}
 	tasks, reads = q.takeDeadLetters(p.takeReports(), max)
-	if p.scheduled = len(tasks) > 0; p.markScheduled() { // more cancellation requests have arrived
+	if p.scheduled = len(tasks) > 0; p.markScheduled() { // more cancellation requests have arrived, or measure continues
 		q.opt.Scheduler.ScheduleTasks(q)
 	}
 	return tasks, reads

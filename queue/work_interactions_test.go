@@ -253,6 +253,7 @@ func TestMarkedMessageIsNotDeliveredAgain(t *testing.T) {
 			f.send("new", "id", "task", dedupHeader, "task")
 			end(f, c)
 			equal(t, f.q.PendingHistory(1)[0].Result == "cancelled", name != "acked")
+			equal(t, f.q.Stats().Cancelled == 1, name != "acked")
 			equal(t, []any{f.drain(), f.q.Stats().DeadLetters, f.q.state.waiting()}, "[[new] 0 0]")
 		})
 	}
