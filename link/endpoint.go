@@ -78,7 +78,7 @@ func (r *runner) connectTo(ctx context.Context, t target, u client.URI) (*endpoi
 
 // open returns an endpoint whose mailbox notifies wake.
 func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) (e *endpoint, err error) {
-	e = &endpoint{mailbox: newMailbox(wake), uri: u}
+	e = &endpoint{mailbox: newMailbox(wake, &r.m.broker.MemoryBudgets().Links), uri: u}
 	switch {
 	case t.amqp10 != nil:
 		e.transport, err = r.dialAMQP10(ctx, u, *t.amqp10, e.mailbox)

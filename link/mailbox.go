@@ -6,11 +6,16 @@ import (
 	"unsafe"
 
 	"github.com/leveretmq/leveret/amqp/client"
+	"github.com/leveretmq/leveret/broker"
 )
 
 // maxBufferBytes limits the messages that a link has received but not acknowledged. A larger message is accepted when
 // the link holds no other.
 const maxBufferBytes = 16 << 20
+
+// tightBufferBytes replaces maxBufferBytes while the links of the node have exhausted their budget. A link therefore
+// waits only for its own destination, never for another link.
+const tightBufferBytes = 256 << 10
 
 // Small messages are copied into shared chunks, so that they need no allocation of their own.
 const (
@@ -53,7 +58,8 @@ var errConsumerCancelled = errors.New("the broker cancelled the consumer, probab
 
 // mailbox holds what the broker at one endpoint has sent, until the pump takes it. It implements client.Handler.
 type mailbox struct {
-	wake signal // the pump's
+	wake   signal         // the pump's
+	budget *broker.Budget // counts bytes until the mailbox is closed
 
 	mu    sync.Mutex // guards the following fields; taken after a queue's mutex
 	space sync.Cond  // signalled when full becomes false
@@ -90,8 +96,8 @@ func (s signal) notify() {
 	}
 }
 
-func newMailbox(wake signal) *mailbox {
-	m := &mailbox{wake: wake}
+func newMailbox(wake signal, budget *broker.Budget) *mailbox {
+	m := &mailbox{wake: wake, budget: budget}
 	m.space.L = &m.mu
 	return m
 }
@@ -116,18 +122,26 @@ func (m *mailbox) take(to *mail) {
 
 // admitLocked reports whether a message of size bytes fits. If not, it marks the mailbox as full.
 func (m *mailbox) admitLocked(size int) bool {
-	m.full = m.bytes > 0 && m.bytes+size+itemOverhead > maxBufferBytes
+	after := m.bytes + size + itemOverhead
+	m.full = m.bytes > 0 && (after > maxBufferBytes || after > tightBufferBytes && m.budget.Exhausted())
 	if m.full && (m.fitted == 0 || m.held < m.fitted) {
 		m.fitted = m.held
 	}
 	return !m.full
 }
 
+func (m *mailbox) growLocked(items, bytes int) {
+	if !m.closed {
+		m.budget.Resize(m.bytes, m.bytes+bytes)
+	}
+	m.held, m.bytes = m.held+items, m.bytes+bytes
+}
+
 // release frees the space of acknowledged items, and reports whether a waiting delivery should be offered again.
 func (m *mailbox) release(items, bytes int) (resume bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.held, m.bytes = m.held-items, m.bytes-bytes
+	m.growLocked(-items, -bytes)
 	if resume = m.full && m.bytes <= maxBufferBytes/2; resume {
 		m.full = false
 		m.space.Signal()
@@ -153,7 +167,7 @@ func (m *mailbox) addLocked(d *client.Delivery, native []byte) {
 		it.body = m.copyLocked(d.Body)
 	}
 	m.items = append(m.items, it)
-	m.held, m.bytes = m.held+1, m.bytes+it.size
+	m.growLocked(1, it.size)
 }
 
 func (m *mailbox) copyLocked(b []byte) []byte {
@@ -172,6 +186,9 @@ func (m *mailbox) copyLocked(b []byte) []byte {
 func (m *mailbox) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if !m.closed {
+		m.budget.Resize(m.bytes, 0)
+	}
 	m.closed = true
 	m.space.Signal()
 }

@@ -62,6 +62,7 @@ type runner struct {
 	wasUp       bool   // the link has connected since that error
 	requeued    int    // how many messages the link had when it last disconnected from its source
 	unsettled   unsettled
+	counted     int // see countUnsettled
 	internal    internalQueue
 }
 
@@ -96,6 +97,8 @@ func (r *runner) setBindings(all []*meta.Binding) {
 }
 
 func (r *runner) run(ctx context.Context) {
+	r.countUnsettled(r.unsettled.items)
+	defer r.countUnsettled(nil)
 	j := r.def.newJob(r)
 	if r.internal = r.m.internalQueue(r.def); r.internal.name == "" {
 		r.logger.Info("link starting")

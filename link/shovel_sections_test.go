@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message/amqp10"
 )
 
@@ -31,7 +32,7 @@ func TestSectionsWithoutEditsKeepTheirBytes(t *testing.T) {
 }
 
 func TestInvalidMessageIsHeldWithItsReason(t *testing.T) {
-	source := &amqp10Transport{mailbox: newMailbox(newSignal()), shovel: amqp10Shovel(t, "")}
+	source := &amqp10Transport{mailbox: newMailbox(newSignal(), new(broker.Budget)), shovel: amqp10Shovel(t, "")}
 	for i, m := range []string{testBare[:9], testBody + testHeader, testBare} {
 		source.Deliver(uint64(i+1), []byte(m), false)
 	}

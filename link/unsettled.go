@@ -94,6 +94,17 @@ func (p *pump) keepUnsettled() {
 			u.items = append(u.items, it)
 		}
 	}
+	p.r.countUnsettled(u.items)
+}
+
+// countUnsettled makes the node's budget count the items that have outlived their mailbox.
+func (r *runner) countUnsettled(items []item) {
+	bytes := 0
+	for i := range items {
+		bytes += items[i].size
+	}
+	r.m.broker.MemoryBudgets().Links.Resize(r.counted, bytes)
+	r.counted = bytes
 }
 
 // awaitDestination publishes the unsettled messages. It then waits while the destination is known to be blocked,
@@ -119,6 +130,7 @@ func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 		p.r.status.setPending(len(p.items))
 		poll := sourceCheckInterval
 		if len(p.items) == 0 {
+			p.r.countUnsettled(nil)
 			reason := p.knownRefusal(&destNext)
 			if reason == "" || sourceEmpty || p.startsAtEnd || ctx.Err() != nil {
 				return ctx.Err()

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -186,6 +187,39 @@ func testRefusedMessageStopsCausingDuplicates(t *testing.T) {
 	}
 	from.call("DELETE", "parameters/shovel/%2F/s", "")
 	from.awaitReady("a", 1)
+}
+
+func TestLinksShareMemory(t *testing.T) { testbubble.Run(t, testLinksShareMemory) }
+
+func testLinksShareMemory(t *testing.T) {
+	from, blocked, healthy := startWithQueues(t), startWithQueues(t), startWithQueues(t)
+	for _, name := range []string{"first", "second", "third"} {
+		from.declare(name, nil)
+		from.sendLarge("", name, 6)
+	}
+	from.SetWatermarks(server.Watermarks{Memory: 16 * 4 << 20})
+	blocked.SetAlarm(broker.MemoryAlarm, true)
+	add := func(name string, to *node, want int) {
+		keys := `"src-queue":"` + name + `","dest-queue":"b"`
+		from.call("PUT", "parameters/shovel/%2F/"+name, shovelBody("amqp://", to.uri(), keys))
+		<-time.After(time.Second)
+		held := 0
+		for _, s := range from.links() {
+			held += s.Pending
+		}
+		if held != want {
+			t.Fatalf("with the %s shovel, the links hold %d messages of 1 MiB, want %d", name, held, want)
+		}
+	}
+	add("first", blocked, 4)
+	from.call("DELETE", "parameters/shovel/%2F/first", "") // which must return its share
+	from.awaitReady("first", 6)
+	add("first", blocked, 4)
+	add("second", blocked, 5)
+	add("third", healthy, 5)
+	healthy.awaitReady("b", 6)
+	blocked.SetAlarm(broker.MemoryAlarm, false)
+	from.eventually("all messages", func() bool { return blocked.ready("b") >= 12 }) // the deletion may duplicate
 }
 
 func TestBlockedLinkBuffersAtMost16MiB(t *testing.T) {
