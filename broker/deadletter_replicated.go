@@ -129,13 +129,6 @@ type taggedTarget struct {
 	tag uint32
 }
 
-// copyOf returns the target's own copy of m. A client's message, which a deduplication exchange forwards, becomes the
-// broker's unless the target must check its key. Otherwise reject-publish-dlx would dead-letter each retry.
-func (t taggedTarget) copyOf(m queue.Message) queue.Message {
-	m.Tag, m.Republished = t.tag, m.Republished || !t.Settings().Dedup.Enabled
-	return m
-}
-
 // add routes a dead letter and adds it to the batch.
 func (db *deadLetterBatch) add(task *queue.Task) {
 	if isRoutingPaused(db.leader.b.opt.MetadataLog) {
@@ -163,11 +156,12 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 		}
 		l.targets = append(l.targets, taggedTarget{q, db.lastTag})
 	}
+	m.Kept = task.AtLeastOnce
 	copied, from := *m, len(db.batch.Targets())
 	if m.Tag = db.lastTag; !task.AtLeastOnce {
 		m.Tag |= atMostOnceTag
 	} else if len(l.targets) > 0 {
-		*m = l.targets[0].copyOf(copied)
+		m.Tag = l.targets[0].tag
 	}
 	separate := slices.Clone(l.targets[together:])
 	l.routed = db.router.send(db.batch, m, targets[:together]) || len(task.AcceptedBy) > 0
@@ -175,10 +169,10 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 		l.targets = append(l.targets, taggedTarget{backing, 0})
 	}
 	for _, a := range separate {
-		if copied.Shared != nil {
+		if copied.Tag = a.tag; copied.Shared != nil {
 			copied.Shared.Retain()
 		}
-		db.batch.Publish(a.copyOf(copied), []*queue.Queue{a.Queue})
+		db.batch.Publish(copied, []*queue.Queue{a.Queue})
 	}
 	l.AtLeastOnce = l.AtLeastOnce || !l.routed && stale // the majority may have a binding
 	if !l.routed && !l.AtLeastOnce {

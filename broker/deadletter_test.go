@@ -5,8 +5,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -308,4 +310,93 @@ func TestNServiceBusDelayLevels(t *testing.T) {
 			expectDrained(t, s, "destination", "m")
 		}
 	})
+}
+
+func TestAtLeastOnceDeadLetterIsNotSpilled(t *testing.T) {
+	for _, replicated := range []string{"neither", "source", "target", "source and target"} {
+		t.Run(replicated, func(t *testing.T) {
+			s := newReplicaRig(t)
+			for name, args := range map[string][]any{
+				"source": {"x-message-ttl", int32(0), "x-dead-letter-at-least-once", true,
+					"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "target"},
+				"target": nil,
+			} {
+				if strings.Contains(replicated, name) {
+					s.quorum(name, args...)
+					s.lead(name)
+				} else {
+					s.must(s.c.declare(QueueDeclare{Queue: name, Arguments: evidence(args...)}))
+				}
+			}
+			target, err := s.c.Session.LocalQueue("target", Read)
+			s.must(err)
+			target.Configure(queue.Settings{MaxLength: new(int64), Overflow: "reject-publish-dlx",
+				DeadLetterExchange: new("missing")})
+			s.send("source", "m")
+			s.expect("source", "m")
+			target.Configure(queue.Settings{})
+			s.advanceTime(time.Minute)
+			s.expect("target", "m")
+			s.expect("source", "")
+		})
+	}
+}
+
+func TestAutoDeleteWaitsForDeadLetters(t *testing.T) {
+	for _, isRedeclared := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, s *Session) {
+			c := &client{Session: s, t: t}
+			def := QueueDeclare{Queue: "q", AutoDelete: true, Arguments: evidence("x-message-ttl", int32(0),
+				"x-dead-letter-at-least-once", true, "x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")}
+			if err := c.declare(def); err != nil {
+				t.Fatal(err)
+			}
+			c.publish("", "q", "m", nil)
+			q, _ := s.Queue("q", Read)
+			consumer, _ := q.Attach(queue.ConsumerOptions{Sink: blockedSink{}})
+			s.Release(consumer)
+			if advanceTime(time.Minute); isRedeclared {
+				q.Touch()
+			}
+			declareQueue(t, s, "dead")
+			advanceTime(time.Minute)
+			if expectDrained(t, s, "dead", "m"); q.Deleted() == isRedeclared {
+				t.Errorf("redeclared: %v, deleted: %v", isRedeclared, q.Deleted())
+			}
+		})
+	}
+}
+
+// lateMeta is a metadata store whose commits take an hour.
+type lateMeta struct{ noMeta }
+
+func (lateMeta) Commit([]meta.Change) error {
+	time.Sleep(time.Hour)
+	return nil
+}
+
+// A crash would otherwise keep the removal from the source, and lose the target.
+func TestForwardingWaitsUntilNewTargetIsStored(t *testing.T) {
+	for name, args := range map[string]message.Table{
+		"dead letter": evidence("x-message-ttl", int32(1000), "x-dead-letter-at-least-once", true,
+			"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "new"),
+		"redrive": nil,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode(t, func(o *Options) { o.Meta = lateMeta{} })
+			c := n.client("guest", "/")
+			n.must(c.declare(QueueDeclare{Queue: "q", Durable: true, Arguments: args}))
+			c.publish("", "q", "m", nil)
+			c.DeclareQueue(&QueueDeclare{Queue: "new", Durable: true}, func(QueueInfo, error) {})
+			if name == "redrive" {
+				_, err := n.client("guest", "/").Redrive("q", RedriveOptions{Exchange: new(""), RoutingKey: new("new")})
+				n.must(err)
+			}
+			if advanceTime(time.Minute); readyCount(t, c.Session, "new") != 0 {
+				t.Errorf("the %s did not wait", name)
+			}
+			advanceTime(time.Hour)
+			expectDrained(t, c.Session, "new", "m")
+		})
+	}
 }

@@ -66,7 +66,7 @@ func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
 			continue
 		}
 		sent = append(sent, x)
-		x.out.Tag, x.out.Republished = uint32(len(sent)), !needsRefusal(x.targets)
+		x.out.Tag, x.out.Kept = uint32(len(sent)), true
 		b.Publish(x.out, slices.DeleteFunc(slices.Clone(x.targets), func(q *queue.Queue) bool {
 			return !r.isFirstPhase(q)
 		}))
@@ -87,19 +87,6 @@ func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
 	}
 	r.finishTwoPhase(result, sent, tally)
 	return nil
-}
-
-// needsRefusal reports whether a moved message must pass for a client's. A full queue with reject-publish-dlx would
-// otherwise accept it, and might drop its dead letter. A deduplicating queue rules that out.
-func needsRefusal(targets []*queue.Queue) (needed bool) {
-	for _, q := range targets {
-		s := q.Settings()
-		if s.Dedup.Enabled {
-			return false
-		}
-		needed = needed || s.Overflow == "reject-publish-dlx"
-	}
-	return needed
 }
 
 // publish commits a batch and waits until all its queues have responded. An error means that this

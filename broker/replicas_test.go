@@ -240,7 +240,7 @@ func TestRedriveFromReplicated(t *testing.T) {
 	s.expect("full", "1 b")
 	key = "spills"
 	s.must(s.c.declare(QueueDeclare{Queue: key, Arguments: evidence("x-max-length", int32(0),
-		"x-overflow", "reject-publish-dlx", "x-dead-letter-exchange", "missing")}))
+		"x-overflow", "reject-publish-dlx", "x-dead-letter-exchange", "missing", "x-message-deduplication", true)}))
 	if j := s.redrive("guest", RedriveOptions{Exchange: &direct, RoutingKey: &key}); j.Refused != 1 {
 		t.Errorf("%+v", j)
 	}

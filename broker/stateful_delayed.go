@@ -267,7 +267,7 @@ func (b *Broker) routeDelayed(rt *router, x *exchangeRef, task *queue.Task, forw
 			"vhost", x.def.VHost, "exchange", x.def.Name, "seq", task.Seq, "err", err)
 		return m, false
 	}
-	m.Republished, r.Forwarded = true, forwarded
+	m.Republished, m.Kept, r.Forwarded = true, true, forwarded
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	rt.reset(b)

@@ -129,10 +129,11 @@ func bothRigs(t *testing.T, kind string, args message.Table, test func(s *replic
 func TestDueMessageWaitsForItsTarget(t *testing.T) {
 	bothRigs(t, exchange.DelayedMessage, delayedFanout, func(s *replicaRig) {
 		s.declareBound("full", "x-max-length", int32(1), "x-overflow", "reject-publish")
-		s.declareBound("spills", "x-max-length", int32(0), "x-overflow", "reject-publish-dlx",
+		s.declareBound("spills", "x-max-length", int32(1), "x-overflow", "reject-publish-dlx",
 			"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")
 		s.must(s.c.declare(QueueDeclare{Queue: "dead"}))
 		s.send("full", "other")
+		s.send("spills", "other")
 		s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
 		s.advanceTime(time.Second)
 		s.expect("full", "other")
@@ -142,7 +143,12 @@ func TestDueMessageWaitsForItsTarget(t *testing.T) {
 		s.advanceTime(time.Minute)
 		s.expect("full", "m")
 		s.expect("open", "m")
-		s.expect("dead", "m")
+		s.expectDelayed(1)
+		_, err = s.c.purge("spills")
+		s.must(err)
+		s.advanceTime(time.Minute)
+		s.expect("spills", "m")
+		s.expect("dead", "")
 		s.expectDelayed(0)
 	})
 }
@@ -303,18 +309,21 @@ func TestReplicatedDeduplicationVisitsEachExchangeOnce(t *testing.T) {
 	s.expect("front", "m")
 }
 
-func TestUniqueMessageOverflowsOnce(t *testing.T) {
+func TestUniqueMessageWaitsForItsTarget(t *testing.T) {
 	s := newReplicaRig(t)
 	s.declareStateful(exchange.Deduplication, evidence("x-cache-size", int32(1)))
 	s.declareBound("unique", "x-message-deduplication", true)
-	s.declareBound("spills", "x-max-length", int32(0), "x-overflow", "reject-publish-dlx",
+	s.declareBound("spills", "x-max-length", int32(2), "x-overflow", "reject-publish-dlx",
 		"x-dead-letter-exchange", "", "x-dead-letter-routing-key", "dead")
 	s.must(s.c.declare(QueueDeclare{Queue: "dead"}))
 	s.elect()
 	s.publishKeyed("a1 b1 a2")
 	s.expect("unique", "a1 b1")
+	_, err := s.c.purge("spills")
+	s.must(err)
 	s.advanceTime(time.Minute)
-	s.expect("dead", "a1 b1 a2")
+	s.expect("spills", "a2")
+	s.expect("dead", "")
 }
 
 func TestLocalDeduplicationKeysMigrate(t *testing.T) {

@@ -79,9 +79,10 @@ const (
 	opAnnotate   // protocol 5: see annotation
 )
 
-// appendPublish appends a message and the IDs of its queues.
+// appendPublish appends a message and the IDs of its queues. A node before protocol 7 ignores Kept: it refuses
+// the message too, but dead-letters a copy.
 func appendPublish(dst []byte, m *queue.Message, to []*queue.Queue) []byte {
-	dst = appendBools(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0)
+	dst = appendBools(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0, m.Kept)
 	dst = append(binary.AppendUvarint(dst, uint64(m.Tag)), m.Priority)
 	if m.TTL >= 0 {
 		dst = binary.AppendUvarint(dst, uint64(m.TTL))
@@ -97,7 +98,7 @@ func appendPublish(dst []byte, m *queue.Message, to []*queue.Queue) []byte {
 func (p *parser) publish(to func(id uint64)) queue.Message {
 	var expires bool
 	m := queue.Message{TTL: -1}
-	p.bools(&m.Persistent, &m.Republished, &expires)
+	p.bools(&m.Persistent, &m.Republished, &expires, &m.Kept)
 	m.Tag, m.Priority = uint32(p.Uvarint()), p.Byte()
 	if expires {
 		m.TTL = int64(p.Uvarint())
