@@ -58,7 +58,7 @@ func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, rep
 		return
 	}
 	check := func(peers map[string]bool) {
-		if q.streamUsage().hasReaders(peers, b.Now()) {
+		if q.streamUsage().hasReaders(peers, b.Now()) || groupMayRead(b, q) {
 			reply(0, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use",
 				q.Options().Name, q.Options().VHost))
 			return
@@ -67,6 +67,8 @@ func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, rep
 	}
 	if c, ok := b.opt.Cluster.(ReaderFinder); ok {
 		b.scheduler.spawn(func() { check(c.PeerReaders(q.ID())) })
+	} else if b.GroupStream(q.Options().VHost) != nil {
+		b.scheduler.spawn(func() { check(nil) })
 	} else {
 		check(nil)
 	}

@@ -138,3 +138,18 @@ func TestUnansweredRequestsShareMemory(t *testing.T) {
 		equal(t, "bytes remain counted", f.broker.MemoryBudgets().Unconfirmed.Exhausted(), false)
 	})
 }
+
+func TestReaderCountsForAMinuteWithoutItsSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var pc partitionCache
+		var usage broker.StreamUsage
+		pc.begin()
+		pc.noteFetch(&usage)
+		pc.noteFetch(&usage)
+		for _, want := range []int64{1, 0} {
+			time.Sleep(partitionLifetime / 2)
+			pc.begin()
+			equal(t, "readers", usage.Fetchers.Load(), want)
+		}
+	})
+}

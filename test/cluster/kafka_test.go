@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,6 +23,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -382,4 +384,59 @@ func testKafkaLargeGroup(t *testing.T) {
 		}
 		t.Logf("%d members are balanced after %v", size, took)
 	}
+}
+
+func TestPausedGroupMemberKeepsAStreamInUse(t *testing.T) {
+	testcluster.Run(t, testPausedGroupMemberKeepsAStreamInUse)
+}
+
+func testPausedGroupMemberKeepsAStreamInUse(t *testing.T) {
+	nodes, seeds := startKafkaCluster(t)
+	for _, name := range []string{"paused", "read", "unused"} {
+		nodes[0].put("queues/%2F/"+name, `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
+	}
+	remove := func(n *node, name string) error {
+		_, err := n.Request(http.MethodDelete, ":15672/api/queues/%2F/"+name+"?if-unused=true", "")
+		return err
+	}
+	c := newKafkaClient(t, seeds, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("paused", "read"))
+	c.PauseFetchTopics("paused")
+	nodes[0].open().Publish("read", amqp.Persistent, "event")
+	c.PollFetches(t.Context())
+	if err := remove(nodes[1], "unused"); err != nil {
+		t.Error(err)
+	}
+	for i, n := range nodes { // the stream and the coordinator both fail over
+		n.Kill()
+		for range 8 {
+			if remove(nodes[(i+1)%3], "paused") == nil {
+				t.Fatalf("the stream was deleted while node %d was down", i)
+			}
+			<-time.After(time.Second)
+		}
+		n.Start()
+		awaitVoters(t, nodes)
+	}
+	c.Close()
+	eventuallySucceeds(t, func() error { return remove(nodes[1], "paused") })
+}
+
+func TestPausedGroupMemberOfAStandaloneNode(t *testing.T) {
+	testcluster.Run(t, testPausedGroupMemberOfAStandaloneNode)
+}
+
+func testPausedGroupMemberOfAStandaloneNode(t *testing.T) {
+	n := prepareContainers(t, 1, "")[0]
+	n.Configure(kafkaConfig + "kafka.allow_anonymous = true\nkafka.advertised_host = " + n.ip + "\n")
+	n.Start()
+	client.Open(t, n.URL()).Declare("paused", true, amqp.Table{"x-queue-type": "stream"})
+	c := newKafkaClient(t, []string{n.ip + ":9092"}, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("paused"))
+	c.PauseFetchTopics("paused")
+	n.awaitLog("has rebalanced")
+	_, err := client.Open(t, n.URL()).QueueDelete("paused", true, false, false)
+	if replyCode(err) != amqp.PreconditionFailed {
+		t.Errorf("deleting the stream: %v, want 406", err)
+	}
+	c.Close()
+	n.run("delete_queue paused --if-unused")
 }
