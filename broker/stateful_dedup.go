@@ -99,7 +99,7 @@ func intArgument(args message.Table, name string) int64 {
 
 // intercept drops a duplicate, which still counts as routed.
 func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
-	if isRetriedDeadLetter(&msg) {
+	if isRetriedDeadLetter(&msg, x.def.Name) {
 		return true
 	}
 	if state := x.stateQueue(dedupState); state != nil {
@@ -113,8 +113,8 @@ func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.
 }
 
 // isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange before, and would be lost as
-// a duplicate of itself. That excludes one that comes straight from TTL queues, which serve to delay new messages.
-func isRetriedDeadLetter(m *queue.Message) bool {
+// a duplicate of itself. A message that has only expired or overflowed on its way to the exchange is new to it.
+func isRetriedDeadLetter(m *queue.Message, exchange string) bool {
 	if !bytes.Contains(m.Props, []byte("x-death")) {
 		return false
 	}
@@ -124,7 +124,8 @@ func isRetriedDeadLetter(m *queue.Message) bool {
 	return slices.ContainsFunc(list, func(death any) bool {
 		t, _ := death.(message.Table)
 		reason, _ := t.Get("reason")
-		return reason != "expired" || !m.Republished
+		from, _ := t.Get("exchange")
+		return reason == "rejected" || reason == "delivery_limit" || from == exchange || !m.Republished
 	})
 }
 

@@ -148,5 +148,11 @@ func TestDeadLetterIsNoDuplicateOfItself(t *testing.T) {
 		ch.Send("once", "", amqp.Publishing{Body: []byte("resent"),
 			Headers: amqp.Table{"x-deduplication-header": "k", "x-death": []any{amqp.Table{"reason": "expired"}}}})
 		expectDeliveries(t, ch, "jobs", "resent")
+
+		if err := ch.QueueBind("delay", "", "once", false, nil); err != nil {
+			t.Fatal(err)
+		}
+		ch.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "expires"}})
+		eventually(t, "the dead letter follows", func() bool { ready, _ := ch.Ready("jobs"); return ready == 2 })
 	})
 }
