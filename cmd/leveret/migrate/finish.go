@@ -186,8 +186,8 @@ func (m *migration) streamLeftover(ctx context.Context, q *queue) (leftover, err
 		return leftover{}, nil
 	}
 	return leftover{leaveStreams, fmt.Sprintf("stream %v has %s on RabbitMQ, but its shovel accounts for %s", q.object,
-		count(q.last.ready, "offset"), number(copied)), "run the command again; if the difference stays, copy any " +
-		"compressed sub-batches with a stream client, and then"}, nil
+		count(q.last.ready, "offset"), number(copied)), "a difference of 1 is normal after retention. If a larger " +
+		"one stays in the next run, copy any compressed sub-batches with a stream client. Then"}, nil
 }
 
 // delayedLeftovers returns the delayed message exchanges that are not known to be empty.
