@@ -82,6 +82,27 @@ func (s LinkStore) SaveStaticPosition(ctx context.Context, key string, position 
 	return s.b.administer(ctx, func() ([]meta.Change, error) { return s.b.meta.PutGlobalParameter(p), nil })
 }
 
+// StaticNearLimit is LinkRecord.NearLimit for one of this node's static shovels.
+func (s LinkStore) StaticNearLimit(key string) bool {
+	name := s.staticPositionName(key) + nearLimitSuffix
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	return s.b.meta.GlobalParameters[name] != nil
+}
+
+// SetStaticNearLimit stores the result of StaticNearLimit.
+func (s LinkStore) SetStaticNearLimit(ctx context.Context, key string, near bool) error {
+	name := s.staticPositionName(key) + nearLimitSuffix
+	return s.b.administer(ctx, func() ([]meta.Change, error) {
+		if !near {
+			return s.b.meta.DeleteGlobalParameter(name), nil
+		}
+		return s.b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: name, Value: mustJSON(true)}), nil
+	})
+}
+
+const nearLimitSuffix = "_near_limit"
+
 // staticPositionName starts with linkNodePrefix, so that earlier builds hide the parameter too.
 func (s LinkStore) staticPositionName(key string) string {
 	return linkNodeName(s.b.NodeID()) + "_" + key

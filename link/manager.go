@@ -86,6 +86,8 @@ type Manager struct {
 	runners  map[Key]*runner
 	stopping map[Key]*runner       // runners that were told to stop, and may not have exited
 	idle     map[Key]internalQueue // of the links that no node runs
+	// startedStatic lists the static shovels that have run since the node started.
+	startedStatic []*definition
 	// suspended is broker.LinkDefinitions.Suspended.
 	suspended bool
 }

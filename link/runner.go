@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -67,12 +68,16 @@ type runner struct {
 }
 
 // startRunner starts a link once its predecessor, which may be nil, has exited. Manager.wg tracks the goroutine.
+// Manager.mu must be held.
 func (m *Manager) startRunner(def *definition, q *queue.Queue, predecessor *runner) *runner {
 	r := &runner{m: m, def: def, queue: q, logger: m.logger.With(def.logAttrs()...), wake: newSignal(),
 		bindingsChanged: newSignal(), done: make(chan struct{}), maxPrefetch: unlimited}
 	r.status.init(def.status(m.broker.NodeName(), Starting, ""))
 	r.setBindings(def.bindings)
-	r.limit.changed, r.limit.restarted = newSignal(), predecessor != nil
+	r.limit.changed, r.limit.restarted = newSignal(), predecessor != nil || slices.Contains(m.startedStatic, def)
+	if def.Kind == StaticShovel && !r.limit.restarted {
+		m.startedStatic = append(m.startedStatic, def)
+	}
 	ctx, stop := context.WithCancel(context.WithoutCancel(m.abort)) // keeps Options.Network
 	r.stop = stop
 	r.abort, r.abortNow = context.WithCancel(m.abort)

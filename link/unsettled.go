@@ -217,13 +217,17 @@ func anyNearLimit(items []item) bool {
 
 // guardLimit calls run, which returns when ctx has ended, once the link may consume. It keeps the mark current.
 func (r *runner) guardLimit(ctx context.Context, run func()) {
-	if r.def.Kind == StaticShovel || !r.def.isRemote() { // a static shovel has no record, and no command restarts it
+	if !r.def.isRemote() {
 		run()
 		return
 	}
 	if !r.limit.restarted && r.isMarked() {
-		r.logger.Warn("link does not start", "reason", nearLimitReason)
-		r.status.set(Stopped, nearLimitReason)
+		reason := nearLimitReason
+		if r.def.Kind == StaticShovel {
+			reason += " by disabling and enabling the plugin rabbitmq_shovel"
+		}
+		r.logger.Warn("link does not start", "reason", reason)
+		r.status.set(Stopped, reason)
 		for r.isMarked() { // the previous owner may still forward the messages
 			if !sleep(ctx, limitInterval) {
 				return
@@ -246,21 +250,27 @@ func (r *runner) guardLimit(ctx context.Context, run func()) {
 }
 
 func (r *runner) isMarked() bool {
+	if r.def.Kind == StaticShovel {
+		return r.m.store.StaticNearLimit(digest(r.def.Name))
+	}
 	return slices.Contains(r.m.store.Record(r.def.parameter).NearLimit, r.def.ID())
 }
 
 func (r *runner) saveMark(ctx context.Context) {
-	near, id := r.limit.near.Load(), r.def.ID()
-	if ctx.Err() != nil || near == r.isMarked() {
-		return
+	if near := r.limit.near.Load(); ctx.Err() == nil && near != r.isMarked() && r.setMark(ctx, near) != nil {
+		r.limit.changed.notify() // to try again
 	}
-	err := r.m.store.UpdateRecord(ctx, r.def.parameter.ParameterName, func(record *broker.LinkRecord) {
+}
+
+func (r *runner) setMark(ctx context.Context, near bool) error {
+	if r.def.Kind == StaticShovel {
+		return r.m.store.SetStaticNearLimit(ctx, digest(r.def.Name), near)
+	}
+	id := r.def.ID()
+	return r.m.store.UpdateRecord(ctx, r.def.parameter.ParameterName, func(record *broker.LinkRecord) {
 		record.NearLimit = slices.DeleteFunc(record.NearLimit, func(other string) bool { return other == id })
 		if near && record.Revision == r.def.revision {
 			record.NearLimit = append(record.NearLimit, id)
 		}
 	})
-	if err != nil {
-		r.limit.changed.notify() // to try again
-	}
 }

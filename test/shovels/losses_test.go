@@ -571,3 +571,32 @@ func TestAbandonedInternalQueueIsNamed(t *testing.T) {
 		})
 	}
 }
+
+func TestStaticShovelStopsBeforeTheDeliveryLimit(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		from, dir := start(t), t.TempDir()
+		from.declare("a", deliveryLimit(20))
+		from.declare("b", capacity(1))
+		from.send("", "b", numbered(0, 1)...)
+		from.send("", "a", numbered(1, 2)...)
+		for range 15 {
+			d, _, err := from.ch.Get("a", false)
+			from.check(err)
+			from.check(d.Reject(true))
+			from.awaitReady("a", 1)
+		}
+		configure := func(o *server.Options) {
+			o.DataDir, o.Links.StaticShovels = dir, []server.StaticShovel{{Name: "s",
+				Definition: fmt.Appendf(nil, `{"src-uri":%q,"dest-uri":%[1]q,%s}`, from.uri(), aToB+likeRabbitMQ)}}
+		}
+		n := start(t, configure)
+		n.awaitPending(1)
+		n.stop()
+		n = start(t, configure)
+		n.await("stopped", "delivery limit")
+		n.pauseShovels(func() { time.Sleep(time.Second) })
+		from.expect("b", 0, 2)
+		n.stop()
+		start(t, configure).await("running", "")
+	})
+}
