@@ -156,12 +156,12 @@ func TestClosedWindowCannotKeepAnAlarmRaised(t *testing.T) {
 		n.broker.SetMemoryBudgets(8 * 50 << 10)
 		n.broker.SetAlarm(broker.MemoryAlarm, true)
 		for received := range uint32(3) {
-			time.Sleep(50 * time.Second)
+			<-time.After(50 * time.Second)
 			if len(n.transfers(c.exchange(windowFrame(1+received, 1)))) != 1 {
 				n.t.Fatal("a slow client was disconnected")
 			}
 		}
-		time.Sleep(3 * time.Minute)
+		<-time.After(3 * time.Minute)
 		if n.broker.MemoryBudgets().Output.Exhausted() || n.ready("a") != 1 {
 			n.t.Error("the outbox is still in memory, or its message was not requeued")
 		}
