@@ -120,6 +120,7 @@ func (r *run) catchUp() {
 	if r.has("dead-letter") && !r.has("dead-cycle") {
 		defer r.startWorkers(1, consumeDeadLetters)()
 	}
+	defer r.startRelay()()
 	r.setWorking(true)
 	r.await("stuck", r.checkEmpty)
 	r.await("alarm", func() error { return r.get("health/checks/alarms", new(any)) })
@@ -213,14 +214,13 @@ func (r *run) auditRemovals() {
 	r.judgeRemovals(counted)
 }
 
-// verifyHistory requires a copy of each persistent message that a worker has finished. An alarm drops copies.
+// verifyHistory requires a copy of each persistent message that a worker has finished. They are too small for an
+// alarm to drop them.
 func verifyHistory(r *run) {
 	r.await("history", func() error {
 		copies, err := r.browse(historyStream)
 		for _, e := range r.entries {
-			pending := span{e.lastSeen(), e.lastSeen() + 2*slack}
-			if err == nil && !e.transient && r.settledBefore(e, never) && r.count(alarmed, pending) == 0 &&
-				!slices.Contains(copies, e) {
+			if err == nil && !e.transient && r.settledBefore(e, never) && !slices.Contains(copies, e) {
 				return fmt.Errorf("#%d is not in the history", e.id)
 			}
 		}
@@ -228,23 +228,37 @@ func verifyHistory(r *run) {
 	})
 }
 
-// verifyExport requires each confirmed message in the export. Retention may be faster only in a long outage.
+// exported returns the messages that the export has now.
+func (r *run) exported() (map[*entry]bool, error) {
+	exported := map[*entry]bool{}
+	for _, data := range r.store.Objects("vhost=") {
+		lines, err := gzip.NewReader(bytes.NewReader(data))
+		if err != nil {
+			return nil, err
+		}
+		for d := json.NewDecoder(lines); d.More(); {
+			var row struct{ Body string }
+			if err := d.Decode(&row); err != nil {
+				return nil, err
+			}
+			exported[r.identify(row.Body, r.bodySize)] = true
+		}
+	}
+	return exported, nil
+}
+
+// mayMissExport reports whether an outage can have lasted so long that retention has stopped waiting for the export.
+func (r *run) mayMissExport() bool {
+	return r.has("hours") && !r.has("archive-overflow") && (r.has("store-outage") || r.disturbed(span{0, never}))
+}
+
+// verifyExport requires each confirmed message in the export.
 func verifyExport(r *run) {
-	outage := r.has("hours") && !r.has("archive-overflow") && (r.has("store-outage") || r.disturbed(span{0, never}))
+	outage := r.mayMissExport()
 	r.await("export", func() error {
-		exported := map[*entry]bool{}
-		for _, data := range r.store.Objects("vhost=") {
-			lines, err := gzip.NewReader(bytes.NewReader(data))
-			if err != nil {
-				return err
-			}
-			for d := json.NewDecoder(lines); d.More(); {
-				var row struct{ Body string }
-				if err := d.Decode(&row); err != nil {
-					return err
-				}
-				exported[r.identify(row.Body, r.bodySize)] = true
-			}
+		exported, err := r.exported()
+		if err != nil {
+			return err
 		}
 		for _, e := range r.entries {
 			if !exported[e] && (r.consumed(e) || !outage && e.outcome == confirmed && !r.accounted(e, overAge.reason)) {

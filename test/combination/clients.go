@@ -141,7 +141,7 @@ func (b *burst) sendAMQP(ch *amqp.Channel, limit int) []*message {
 		if m.ttl > 0 {
 			p.Expiration = fmt.Sprint(m.ttl.Milliseconds())
 		}
-		return ch.Publish(b.exchange, b.key, false, false, p)
+		return ch.Publish(b.exchange, b.key, b.has("delete-if-empty"), false, p)
 	})
 }
 
@@ -151,6 +151,7 @@ func publishAMQP(ctx context.Context, b *burst, n *node) error {
 		return err
 	}
 	confirms := ch.NotifyPublish(make(chan amqp.Confirmation, len(b.unsent)))
+	returns, returned := ch.NotifyReturn(make(chan amqp.Return, len(b.unsent))), map[string]bool{}
 	if err := ch.Confirm(false); err != nil {
 		return err
 	}
@@ -159,7 +160,10 @@ func publishAMQP(ctx context.Context, b *burst, n *node) error {
 		if !open {
 			return errClosed
 		}
-		b.recordAnswer(m, c.Ack)
+		for len(returns) > 0 { // a return precedes its confirm
+			returned[string((<-returns).Body)] = true
+		}
+		b.recordAnswer(m, c.Ack && !returned[b.body(m.id)])
 	}
 	return nil
 }
@@ -257,6 +261,30 @@ func consumeDeadLetters(ctx context.Context, w *worker, n *node) error {
 	for d := range deliveries {
 		w.recordDeadLetter(string(d.Body), fmt.Sprint(d.Headers["x-first-death-reason"]))
 		if err := d.Ack(false); err != nil {
+			return err
+		}
+	}
+	return errClosed
+}
+
+// relayInTransactions publishes each message of the source to the work queue, and acknowledges it in the same commit.
+func relayInTransactions(ctx context.Context, w *worker, n *node) error {
+	ch, err := openChannel(ctx, n)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(ch.Tx(), ch.Qos(5, 0, false)); err != nil {
+		return err
+	}
+	deliveries, err := ch.Consume(sourceQueue, "", false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	for d := range deliveries {
+		p := amqp.Publishing{DeliveryMode: d.DeliveryMode, Priority: d.Priority, Expiration: d.Expiration,
+			Headers: d.Headers, Body: d.Body}
+		err := errors.Join(ch.Publish("", w.queue, false, false, p), d.Ack(false), ch.TxCommit())
+		if w.note("#%d relayed: error %v", w.identify(string(d.Body), w.bodySize).id, err); err != nil {
 			return err
 		}
 	}

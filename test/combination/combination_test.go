@@ -58,6 +58,7 @@ var onceFailed = []struct {
 		"cluster,quorum,operator-policy,reject,schedule,max-length,max-bytes,replay,exchange-shovel,full-disk"},
 	{"resume ignored by a node with a stale write lock", 4603,
 		"cluster,quorum,consume-stomp,exchange-shovel,pause,lift-limits,rebalance,partition"},
+	{"at-least-once dead letter spilled by its target", 8, "quorum,max-length,keep-dead-letters,dead-full-dlx"},
 }
 
 func TestOnceFailed(t *testing.T) {

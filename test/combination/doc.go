@@ -2,9 +2,9 @@
 //
 // All combinations share one topology, whose parts in brackets are optional:
 //
-//	publisher → [exchange or link] → work queue → workers
-//	                                     ├→ [dead-letter queue]
-//	                                     └→ [history stream, archive or export]
+//	publisher → [exchange, link or relay] → work queue → workers
+//	                                            ├→ [dead-letter queue]
+//	                                            └→ [history stream, archive or export]
 //
 // A seed draws rows from the table in features.go (draw.go). The rows write a plan: settings, rounds of
 // messages, commands and faults, and the rules by which a message may disappear (plan.go, rules.go). Up to

@@ -13,6 +13,8 @@ const (
 	throttled = "throttled"
 	// forwarded: the broker can put a message into the work queue at any time after its confirm.
 	forwarded = "forwarded"
+	// relayed: a message waits in another queue, until a link or a client has copied it to the work queue.
+	relayed = "relayed"
 	// inExchange: a confirmed message can be outside of all queues.
 	inExchange = "in-exchange"
 	// keyCache: a deduplication key outlives its message.
@@ -45,7 +47,8 @@ var features = combination{ // read-only
 	{name: "policy", weight: 2},
 	{name: "operator-policy", needs: tags{"policy"}},
 	// An alarm blocks a link like any publisher, so a link cannot drain a source that fills its destination's disk.
-	{name: "small-disk", is: tags{throttled}, needs: tags{"standalone", "queue"}, excludes: tags{"link"}, apply: smallDisk},
+	{name: "small-disk", is: tags{throttled}, needs: tags{"standalone", "queue"}, excludes: tags{relayed},
+		apply: smallDisk},
 
 	// Protocols.
 	{name: "publish-amqp", slot: "publisher", is: tags{"properties"}, apply: publishing(publishAMQP)},
@@ -129,6 +132,8 @@ var features = combination{ // read-only
 		set: object{"x-deduplication-header": dedupHeader, "x-cache-size": oneOf{10, 1000}, "x-cache-ttl": cacheMillis}},
 	{name: "cancel", needs: tags{"queue"}, set: object{"id-by": "header:" + idHeader}, apply: command(cancelByAPI),
 		permits: &cancelled},
+	{name: "cancel-held", needs: tags{"queue", "settles"}, set: object{"id-by": "header:" + idHeader},
+		apply: cancelHeld, permits: &cancelled},
 	{name: "cancel-by-publish", needs: tags{"queue"}, apply: command(cancelByPublish), permits: &cancelled,
 		set: object{"id-by": "header:" + idHeader, "cancel-by-publish": true}},
 	{name: "history", needs: tags{"queue"}, set: object{"history-stream": historyStream}, apply: keepHistory},
@@ -143,6 +148,7 @@ var features = combination{ // read-only
 	{name: "keep-dead-letters", is: tags{keepsDead}, needs: tags{"dead-letter"},
 		set: object{"dead-letter-at-least-once": true}},
 	{name: "dead-full", slot: "dead-target", needs: tags{"dead-letter"}},
+	{name: "dead-full-dlx", slot: "dead-target", needs: tags{"dead-letter"}},
 	{name: "dead-unbound", slot: "dead-target", needs: tags{"dead-letter"}},
 	// The way back is at most once, and at-least-once would keep a dead letter in a cycle forever.
 	{name: "dead-cycle", slot: "dead-target", is: tags{forwarded}, needs: tags{"dead-letter", "reject"},
@@ -156,6 +162,7 @@ var features = combination{ // read-only
 		set: object{"archive": storeName, "local-max-age": "10s", "local-max-length-bytes": segmentBytes}},
 	{name: "export", is: tags{"store"}, needs: tags{"stream"}, set: object{"export": storeName},
 		apply: func(p *plan) { p.verify = append(p.verify, verifyExport) }},
+	{name: "flush-export", needs: tags{"export"}, apply: command(flushExport)},
 	{name: "archive-overflow", needs: tags{"store", "stream-bytes"}, set: object{"archive-overflow": "reject-publish"}},
 
 	// Routes from the publisher to the work queue. Without one, it is the default exchange.
@@ -163,13 +170,23 @@ var features = combination{ // read-only
 	{name: "alternate-exchange", slot: "route", apply: alternateExchange},
 	{name: "delayed-exchange", slot: "route", is: tags{forwarded, inExchange}, apply: delayedExchange},
 	{name: "dedup-exchange", slot: "route", is: tags{forwarded, inExchange, keyCache}, apply: dedupExchange, permits: &duplicate},
-	{name: "local-shovel", slot: "route", is: tags{forwarded, "link", "source"}, apply: shovel(localEnds)},
-	{name: "remote-shovel", slot: "route", is: tags{forwarded, "link", "source"}, apply: shovel(remoteEnds)},
-	{name: "amqp10-shovel", slot: "route", is: tags{forwarded, "link", "source"}, apply: shovel(amqp10Ends)},
-	{name: "exchange-shovel", slot: "route", is: tags{forwarded, "link"}, apply: shovel(exchangeEnds)},
-	{name: "federated-queue", slot: "route", is: tags{forwarded, "link", "source"}, needs: tags{"queue"}, apply: federateQueue},
-	{name: "federated-exchange", slot: "route", is: tags{forwarded, "link"}, apply: federateExchange},
+	{name: "local-shovel", slot: "route", is: tags{forwarded, relayed, "link", "source", "shovel"},
+		apply: shovel(localEnds)},
+	{name: "remote-shovel", slot: "route", is: tags{forwarded, relayed, "link", "source", "shovel"},
+		apply: shovel(remoteEnds)},
+	{name: "amqp10-shovel", slot: "route", is: tags{forwarded, relayed, "link", "source"}, apply: shovel(amqp10Ends)},
+	{name: "exchange-shovel", slot: "route", is: tags{forwarded, relayed, "link", "shovel"},
+		apply: shovel(exchangeEnds)},
+	{name: "federated-queue", slot: "route", is: tags{forwarded, relayed, "link", "source"}, needs: tags{"queue"},
+		apply: federateQueue},
+	{name: "federated-exchange", slot: "route", is: tags{forwarded, relayed, "link"}, apply: federateExchange},
+	// Each refusal costs the relay a connection, which is too slow for hours.
+	{name: "tx-relay", slot: "route", is: tags{forwarded, relayed}, excludes: tags{"hours"}, apply: throughRelay},
 	{name: "source-limits", needs: tags{"source"}, weight: 2, permits: &overSourceLimit},
+	{name: "keep-route", needs: tags{"shovel"}, apply: keepRoute},
+	{name: "shovel-groups", needs: tags{"remote-shovel", "group-length"}, weight: 0.7,
+		apply: func(p *plan) { p.shovelKeys["dest-group-by"] = p.settings["group-by"] }},
+	{name: "shovel-delayed", needs: tags{"shovel", "source", "schedule"}, weight: 0.7, apply: shovelDelayed},
 
 	// Operator commands.
 	{name: "purge", needs: tags{"queue"}, apply: command(purge), permits: &purged},
@@ -178,12 +195,15 @@ var features = combination{ // read-only
 	{name: "close-connections", apply: command(closeConnections)},
 	{name: "restart-link", needs: tags{"link"}, apply: command(restartLink)},
 	{name: "backup", apply: command(backUp)},
+	// The backups of several nodes are not one snapshot. A simulated disk does not see that a restore replaces its files.
+	{name: "restore", needs: tags{"standalone"}, excludes: tags{"small-disk"}, apply: afterRound(restore)},
 	{name: "drain", needs: tags{"cluster"}, apply: command(drain)},
 	{name: "rebalance", needs: tags{"cluster"}, apply: command(rebalance)},
 	{name: "move", needs: tags{"cluster", "classic"}, excludes: tags{"mirrored"}, weight: 2, apply: command(move)},
 	{name: "replace-replica", needs: tags{"cluster", "raft"}, excludes: tags{"quorum-size", "stream-size"},
 		apply: command(replaceReplica)},
-	{name: "delete-queue", is: tags{"deletes"}, needs: tags{"queue"}, excludes: tags{forwarded}, apply: deleteQueue, permits: &deleted},
+	{name: "delete-queue", is: tags{"deletes"}, needs: tags{"queue"}, excludes: tags{forwarded},
+		apply: afterRound(deleteQueue), permits: &deleted},
 	{name: "expires", is: tags{"deletes"}, needs: tags{"queue"}, excludes: tags{forwarded, "hours"},
 		set: object{"expires": 180_000}, apply: abandonQueue, permits: &deleted},
 
@@ -202,6 +222,10 @@ var features = combination{ // read-only
 		r := p.anyRound()
 		r.working, r.pause = false, 2*time.Hour
 	}},
+
+	// This command looks for a round with a fault. Its publisher must see returns while the queue is missing.
+	{name: "delete-if-empty", is: tags{"deletes"}, needs: tags{"classic", "publish-amqp"},
+		excludes: tags{forwarded, "expires"}, weight: 2, apply: deleteIfEmpty, permits: &racedDeletion},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

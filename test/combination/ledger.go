@@ -29,9 +29,9 @@ const (
 	faulty       event = "a fault"
 	nodeDown     event = "a node is down"
 	interference event = "a command holds up or moves the queue"
-	alarmed      event = "an alarm"
 	purging      event = "a purge"
 	deletion     event = "the queue is deleted"
+	mayDelete    event = "a conditional deletion can take effect"
 	deadRefusal  event = "the dead-letter route takes no messages"
 )
 
@@ -53,6 +53,7 @@ type entry struct {
 	due            time.Duration // 0 unless it is scheduled
 	deliveries     []delivery    // from the work queue
 	cancelled      bool          // a client has requested its cancellation
+	revoked        time.Duration // when a cancellation with held=cancel followed its confirm, or 0
 	death          string        // the reason with which the dead-letter queue delivered it
 	browsed        bool          // the audit saw it in some queue
 }
@@ -231,8 +232,8 @@ func (l *ledger) mayDropDeadLetter(e *entry, r *rule) bool {
 	switch {
 	case !l.has("dead-letter"):
 		return true
-	case l.has("link") && r.reason == expired.reason && e.ttl > 0 && len(e.deliveries) == 0:
-		return true // the link's source has no dead-letter exchange
+	case l.has(relayed) && r.reason == expired.reason && e.ttl > 0 && len(e.deliveries) == 0:
+		return true // the source has no dead-letter exchange
 	case l.has("dead-cycle"): // only a rejection allows a dead letter to return
 		return r.reason != rejected.reason
 	}
@@ -256,8 +257,14 @@ func (l *ledger) certainlyRefused(e *entry) bool {
 // its copy when it loses its source, where the original can then expire. A follower of a stream can apply
 // retention later than the leader, which browsing reads.
 func (l *ledger) mayBeOutsideQueues(e *entry) bool {
-	return l.has(inExchange) || l.has("link") && e.ttl > 0 && e.sent+e.ttl < l.audited ||
+	return l.has(inExchange) || l.has(relayed) && e.ttl > 0 && e.sent+e.ttl < l.audited ||
 		l.has("cluster") && l.has("consume-stream") && l.has("max-age") && e.sent+maxAge < l.audited
+}
+
+// outlivedCancellation reports whether a revoked message had a delivery that cannot have been on its way already.
+func (l *ledger) outlivedCancellation(e *entry) bool {
+	return e.revoked > 0 && e.lastSeen() > e.revoked && !l.has(forwarded) &&
+		!l.disturbed(span{e.revoked, e.revoked + slack})
 }
 
 // judge checks every message, after consumers have emptied all queues.
@@ -270,6 +277,8 @@ func (l *ledger) judge() {
 			l.violate("dead-lettered", "#%d has the reason %s, which did not apply to it", e.id, e.death)
 		case l.certainlyRefused(e) && len(e.deliveries) > 0 && !l.has(forwarded):
 			l.violate("refused", "#%d was refused and yet delivered", e.id)
+		case l.outlivedCancellation(e):
+			l.violate("cancelled", "#%d was delivered after its cancellation", e.id)
 		case e.outcome == confirmed && e.answered < l.audited && !e.browsed && !l.mayBeOutsideQueues(e) &&
 			(l.deliveredAfterAudit(e) || e.death != ""):
 			l.violate("hidden", "#%d was stored, but browsing did not show it", e.id)

@@ -59,6 +59,7 @@ func TestLedger(t *testing.T) {
 	scheduled := func(_ *ledger, e *entry) { e.due = 120 * time.Second }
 	shortLived := func(_ *ledger, e *entry) { e.ttl = time.Second }
 	alone := func(l *ledger, e *entry) { l.entries = []*entry{e} }
+	revoked := func(_ *ledger, e *entry) { e.cancelled, e.revoked = true, 105*time.Second }
 	limitOne := func(l *ledger, _ *entry) { l.settings["delivery-limit"] = 1 }
 	for _, c := range []struct {
 		name, features string
@@ -80,13 +81,19 @@ func TestLedger(t *testing.T) {
 		{"dropped beside an idle worker", "max-length,schedule", saw{idle, scheduled}, "lost"},
 		{"dropped during a fault", "max-length", saw{idle, during(faulty, 99, 101)}, ""},
 		{"dropped instead of refused", "reject-publish,delayed-exchange", nil, "lost"},
+		{"spilled instead of kept", "reject-publish-dlx,delayed-exchange", nil, "lost"},
 		{"at the delivery limit", "delivery-limit", saw{limitOne, delivered(101, requeue)}, "lost"},
 		{"over the delivery limit", "delivery-limit", saw{limitOne, delivered(101, requeue), delivered(102, requeue)}, ""},
 		{"used up by a link", "source-limits", nil, "lost"},
 		{"purged", "purge", saw{during(purging, 110, 111)}, ""},
 		{"published after the purge", "purge", saw{during(purging, 98, 99)}, "lost"},
 		{"seen after the purge", "purge", saw{during(purging, 110, 111), delivered(120, requeue)}, "lost"},
+		{"confirmed before if-empty", "delete-if-empty", saw{during(mayDelete, 101, 102)}, "lost"},
+		{"on its way during if-empty", "delete-if-empty", saw{during(mayDelete, 99, 101)}, ""},
 		{"not the cancelled one", "cancel", nil, "lost"},
+		{"cancelled while held", "cancel-held", saw{delivered(101, ignore), revoked}, ""},
+		{"delivered after its cancellation", "cancel-held", saw{revoked, delivered(110, ack)}, "cancelled"},
+		{"acknowledged by a refused transaction", "reject-publish,tx-relay", nil, "lost"},
 		{"transient in a crash", "transient", saw{transient, crash}, ""},
 		{"persistent in a crash", "transient", saw{crash}, "lost"},
 		{"transient in a quorum queue", "quorum,transient", saw{transient, crash}, "lost"},

@@ -44,6 +44,7 @@ type plan struct {
 	queue          string // the name of the work queue
 	settings       object // of the work queue; see feature.set
 	exchangePolicy object // of frontExchange
+	shovelKeys     object // of every shovel, besides its ends
 	exchange, key  string // where publishers send
 	bodySize       int
 
@@ -64,6 +65,7 @@ type round struct {
 	working  bool // whether the workers are connected
 	node     int  // of the publisher, modulo the number of nodes
 	messages []*message
+	deferred bool          // a command sends the messages
 	gap      time.Duration // between messages
 	lead     time.Duration // from the first message to the fault
 	fault    step
@@ -99,7 +101,7 @@ const (
 
 func newPlan(seed uint64, c combination) *plan {
 	p := &plan{combination: c, random: newRandom(seed, "rounds"), queue: workQueue, key: workQueue,
-		settings: object{}, exchangePolicy: object{}, bodySize: 100, workers: 1, prefetch: 500}
+		settings: object{}, exchangePolicy: object{}, shovelKeys: object{}, bodySize: 100, workers: 1, prefetch: 500}
 	for i := range p.rounds {
 		r := &p.rounds[i]
 		r.working, r.node, r.gap = pick(p, true, false), p.random.IntN(3), pick(p, 0, time.Millisecond)
@@ -203,15 +205,25 @@ func configured(line string) func(*plan) { return func(p *plan) { p.config += li
 
 // command runs an operator's command in one round. It may fail only because of a fault or another command.
 func command(do func(*run, *node) error) func(*plan) {
+	return func(p *plan) { p.addCommand(p.anyRound(), do) }
+}
+
+func (p *plan) addCommand(round *round, do func(*run, *node) error) {
+	number := p.random.IntN(3)
+	round.commands = append(round.commands, func(r *run) {
+		began := r.now()
+		excused := r.disturbed(span{began, began})
+		if err := do(r, r.node(number)); err != nil && !excused {
+			r.abort("command", "%v", err)
+		}
+	})
+}
+
+// afterRound runs a step between two rounds, while no fault lasts and no publisher runs.
+func afterRound(do step) func(*plan) {
 	return func(p *plan) {
-		round, number := p.anyRound(), p.random.IntN(3)
-		round.commands = append(round.commands, func(r *run) {
-			began := r.now()
-			excused := r.disturbed(span{began, began})
-			if err := do(r, r.node(number)); err != nil && !excused {
-				r.abort("command", "%v", err)
-			}
-		})
+		round := p.anyRound()
+		round.after = append(round.after, do)
 	}
 }
 

@@ -41,8 +41,13 @@ var ( // read-only
 	duplicate = rule{reason: duplicateReason, applies: func(l *ledger, e *entry) bool {
 		return slices.ContainsFunc(l.entries, func(original *entry) bool { return l.maySuppress(original, e) })
 	}}
+	// As in RabbitMQ, a message is confirmed and not returned if its queue is deleted while it is on its way.
+	racedDeletion = rule{reason: "deleted", applies: func(l *ledger, e *entry) bool {
+		return len(e.deliveries) == 0 && l.count(mayDelete, span{e.sent, e.answered}) > 0
+	}}
 	lostInRestart = rule{reason: transientReason, applies: func(l *ledger, e *entry) bool {
-		classic := l.has("classic") && !l.has("mirrored") || l.has("exchange-shovel") && l.has("standalone")
+		classic := l.has("classic") && !l.has("mirrored") || l.has("exchange-shovel") && l.has("standalone") ||
+			l.has("dead-full-dlx")
 		return e.transient && classic && l.storedDuring(nodeDown, e)
 	}}
 	sentWithoutAck = rule{reason: "no_ack", applies: func(l *ledger, e *entry) bool {
@@ -101,8 +106,8 @@ func (l *ledger) mayOverflow(e *entry) bool {
 	switch {
 	case l.has("reject-publish"):
 		return false
-	case l.has("reject-publish-dlx"): // only a forwarded message can be both confirmed and refused
-		return e.outcome != confirmed || l.has(forwarded)
+	case l.has("reject-publish-dlx"): // a refused attempt to forward a message can leave a copy, but must not lose it
+		return e.outcome != confirmed || l.has(forwarded) && e.death != ""
 	case l.has(forwarded): // copies can fill the queue at any time
 		return true
 	}

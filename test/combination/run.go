@@ -119,6 +119,13 @@ func (r *run) startNodes() {
 	}
 }
 
+func (r *run) urls() (all []string) {
+	for _, n := range r.nodes {
+		all = append(all, n.URL())
+	}
+	return all
+}
+
 func start(nodes ...*node) {
 	for _, n := range nodes {
 		n.Launch()
@@ -135,7 +142,11 @@ func (r *run) play(round *round) {
 		r.leader = max(0, slices.IndexFunc(r.nodes, func(n *node) bool { return n.name == q.Node }))
 	}
 	r.setWorking(round.working)
-	finish := r.startBurst(round)
+	defer r.startRelay()()
+	finish := func() {}
+	if !round.deferred {
+		finish = r.startBurst(round)
+	}
 	defer finish()
 	time.Sleep(round.lead)
 	if round.fault != nil {
@@ -185,6 +196,13 @@ func (r *run) setWorking(on bool) {
 		r.stopWorkers()
 		r.stopWorkers = nil
 	}
+}
+
+func (r *run) startRelay() (stop func()) {
+	if !r.has("tx-relay") {
+		return func() {}
+	}
+	return r.startWorkers(1, relayInTransactions)
 }
 
 // startWorkers runs consumers that move on to the next node whenever they fail.

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -61,6 +64,26 @@ func cancelByAPI(r *run, n *node) error {
 	return nil
 }
 
+// cancelHeld cancels a few messages that a worker keeps without an acknowledgement.
+func cancelHeld(p *plan) {
+	round := p.anyRound()
+	round.working = true
+	for _, m := range round.messages[:3] {
+		m.reactions = slices.Insert(m.reactions, 0, ignore)
+		p.addCommand(round, func(r *run, n *node) error {
+			time.Sleep(slack)
+			e, stored := r.entries[m.id], false
+			r.locked(func() { e.cancelled, stored = true, e.outcome == confirmed })
+			path := fmt.Sprintf("leveret/queues/%%2F/%s/messages?held=cancel&id=%d", r.queue, m.id)
+			err := r.request(n, "DELETE", path, nil)
+			if err == nil && stored {
+				r.locked(func() { e.revoked = r.now() })
+			}
+			return err
+		})
+	}
+}
+
 func cancelByPublish(r *run, n *node) error {
 	ctx, drop := context.WithTimeout(r.t.Context(), time.Second)
 	defer drop()
@@ -91,6 +114,55 @@ func restartLink(r *run, n *node) error { return r.link(n) }
 
 func backUp(r *run, n *node) error {
 	return r.cli(n, "ctl", "backup", filepath.Join(r.t.TempDir(), "backup"))
+}
+
+// restore replaces the data of a standalone node by a backup that has every confirmed message.
+func restore(r *run) {
+	n, file := r.nodes[0], filepath.Join(r.t.TempDir(), "backup")
+	ctl := func(arguments ...string) {
+		r.await("command", func() error { return r.cli(n, "ctl", arguments...) })
+	}
+	defer r.begin(faulty)()
+	defer r.begin(nodeDown)()
+	ctl("backup", file)
+	n.Kill()
+	if err := os.RemoveAll(n.Dir()); err != nil {
+		r.abort("setup", "%v", err)
+	}
+	ctl("restore", file)
+	n.Start()
+	if r.has("store") {
+		ctl("resume_archive")
+	}
+	if r.has("link") && !r.has("local-shovel") {
+		r.awaitText("leveret/attention", "links_suspended", 1)
+		ctl("resume_links")
+	}
+}
+
+// flushExport requires that the export has all earlier messages of the stream as soon as the command succeeds.
+func flushExport(r *run, n *node) error {
+	var earlier []*entry
+	r.locked(func() {
+		for _, e := range r.entries {
+			if len(e.deliveries) > 0 || e.outcome == confirmed && !r.has(forwarded) {
+				earlier = append(earlier, e)
+			}
+		}
+	})
+	if err := r.cli(n, "streams", "flush_export", r.queue, "--timeout", "30"); err != nil {
+		if len(earlier) == 0 || r.has("store-outage") { // the command reports both
+			return nil
+		}
+		return err
+	}
+	exported, err := r.exported()
+	for _, e := range earlier {
+		if !exported[e] && !r.mayMissExport() {
+			r.abort("export", "#%d is not exported after flush_export (error: %v)", e.id, err)
+		}
+	}
+	return err
 }
 
 func drain(r *run, n *node) error {
@@ -125,7 +197,6 @@ func replaceReplica(r *run, n *node) error {
 func alarm(resource string) func(*run, *node) error {
 	return func(r *run, n *node) error {
 		path := "leveret/alarms/" + resource
-		r.undoLater(r.begin(alarmed))
 		r.undoLater(func() { r.await("command", func() error { return r.request(n, "DELETE", path, nil) }) })
 		return r.request(n, "PUT", path, nil)
 	}
@@ -138,18 +209,55 @@ func storeOutage(r *run, _ *node) error {
 	return nil
 }
 
-func deleteQueue(p *plan) {
-	round := p.anyRound()
-	round.after = append(round.after, func(r *run) {
-		defer r.begin(interference)()
-		defer r.begin(deletion)()
-		r.await("command", func() error {
-			if err := r.request(r.nodes[0], "DELETE", "queues/%2F/"+r.queue, nil); !isNotFound(err) {
-				return err
+func deleteQueue(r *run) {
+	defer r.begin(interference)()
+	defer r.begin(deletion)()
+	r.await("command", func() error {
+		if err := r.request(r.nodes[0], "DELETE", "queues/%2F/"+r.queue, nil); !isNotFound(err) {
+			return err
+		}
+		return nil
+	})
+	r.declareWorkQueue()
+}
+
+// deleteIfEmpty lets a conditional deletion race with a burst, if possible during a fault. No worker runs then,
+// because a queue with only unacknowledged messages counts as empty.
+func deleteIfEmpty(p *plan) {
+	order := p.random.Perm(len(p.rounds) - 1)
+	i := order[max(0, slices.IndexFunc(order, func(i int) bool { return p.rounds[i+1].fault != nil }))]
+	previous, round := &p.rounds[i], &p.rounds[i+1]
+	drained := pick(p, true, true, true, false)
+	previous.after = append(previous.after, func(r *run) {
+		r.setWorking(drained)
+		time.Sleep(aftermath)
+		r.setWorking(false)
+		time.Sleep(slack)
+	})
+	round.working, round.deferred = false, true
+	headStart := pick[time.Duration](p, -20, -6, -2, 0, 1000, 20_000) * time.Millisecond // of the deletion
+	p.addCommand(round, func(r *run, n *node) error {
+		r.undoLater(r.begin(interference))
+		heal := r.heal
+		r.heal = func() { // undoing other commands needs the queue
+			defer r.begin(mayDelete)()
+			heal()
+			time.Sleep(aftermath) // a deletion that has timed out can still take effect
+			r.declareWorkQueue()
+		}
+		var deleting sync.WaitGroup
+		defer deleting.Wait()
+		deleting.Go(func() {
+			time.Sleep(-headStart)
+			end := r.begin(mayDelete)
+			if r.request(n, "DELETE", "queues/%2F/"+r.queue+"?if-empty=true", nil) == nil && round.fault != nil {
+				time.Sleep(aftermath) // a slow node still routes to the queue
 			}
-			return nil
+			end()
 		})
-		r.declareWorkQueue()
+		time.Sleep(headStart)
+		r.undoLater(r.startBurst(round))
+		return nil
 	})
 }
 
@@ -212,8 +320,7 @@ func freeze(_ *run, n *node) (heal func()) {
 
 func slowDisk(_ *run, n *node) (heal func()) { return n.DelaySyncs(n.Process(), 700*time.Millisecond) }
 
-func fillDisk(r *run, n *node) (heal func()) {
-	r.undoLater(r.begin(alarmed))
+func fillDisk(_ *run, n *node) (heal func()) {
 	n.FillDisk()
 	return n.FreeDisk
 }

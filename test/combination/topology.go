@@ -3,6 +3,7 @@ package combination
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 )
 
@@ -81,23 +82,35 @@ func keepHistory(p *plan) {
 	p.prepare = append(p.prepare, func(r *run) { r.declareQueue(historyStream, arguments) })
 }
 
+// asSafeAsWorkQueue returns the arguments of a queue that loses no more in a fault than the work queue does.
+func (p *plan) asSafeAsWorkQueue() object {
+	if p.has("classic") && !p.has("mirrored") {
+		return object{"x-queue-type": "classic"}
+	}
+	return object{"x-queue-type": "quorum", "x-delivery-limit": 1_000_000}
+}
+
 // routeDeadLetters binds by the key with which messages were published, so forwarding must not lose that key.
 func routeDeadLetters(p *plan) {
-	arguments, key := object{"x-queue-type": "quorum"}, workQueue
-	if p.has("classic") && !p.has("mirrored") {
-		arguments["x-queue-type"] = "classic"
+	arguments := p.asSafeAsWorkQueue()
+	bind := func(r *run) {
+		key := r.key
+		if r.has("dead-letter-key") {
+			key = deadQueue
+		}
+		r.bind(deadQueue, deadQueue, key)
 	}
-	if p.has("dead-letter-key") {
-		key = deadQueue
-	}
-	bind := func(r *run) { r.bind(deadQueue, deadQueue, key) }
 	p.prepare = append(p.prepare, func(r *run) {
 		r.declareExchange(deadQueue, "direct", object{})
 		r.declareQueue(deadQueue, arguments)
 	})
 	switch {
-	case p.has("dead-full"):
+	case p.has("dead-full"), p.has("dead-full-dlx"):
 		arguments["x-max-length"], arguments["x-overflow"] = deadLimit, "reject-publish"
+		if p.has("dead-full-dlx") { // its own dead letters match no binding, so a spilled message is not stored
+			arguments = object{"x-queue-type": "classic", "x-max-length": deadLimit,
+				"x-overflow": "reject-publish-dlx", "x-dead-letter-exchange": "amq.match"}
+		}
 		p.prepare = append(p.prepare, bind, func(r *run) { r.begin(deadRefusal) })
 	case p.has("dead-unbound"):
 		var end func()
@@ -106,6 +119,9 @@ func routeDeadLetters(p *plan) {
 	case p.has("dead-cycle"):
 		arguments["x-message-ttl"] = 2000
 		arguments["x-dead-letter-exchange"], arguments["x-dead-letter-routing-key"] = "", workQueue
+		if p.has("keep-route") { // the way back replaces the key
+			p.prepare = append(p.prepare, func(r *run) { r.bind(deadQueue, deadQueue, workQueue) })
+		}
 		fallthrough
 	default:
 		p.prepare = append(p.prepare, bind)
@@ -152,9 +168,19 @@ func dedupExchange(p *plan) {
 	some(1, assignKey)(p)
 }
 
+// throughRelay makes publishers send to the source of relayInTransactions.
+func throughRelay(p *plan) {
+	configured("channel_tx_requeue_on_refusal = true")(p)
+	p.exchange = "amq.direct"
+	p.connect = append(p.connect, func(r *run) {
+		r.declareQueue(sourceQueue, r.asSafeAsWorkQueue())
+		r.bind(r.exchange, sourceQueue, r.key)
+	})
+}
+
 // throughLink makes publishers send to the source of a link. The link's other broker is the cluster itself, so
 // each fault strikes both ends.
-func throughLink(p *plan, component, status string, value func(urls []string) object) {
+func throughLink(p *plan, component, status string, value func(*run) object) {
 	p.exchange = "amq.direct"
 	p.plugins = append(p.plugins, "rabbitmq_shovel", "rabbitmq_federation", "rabbitmq_amqp1_0")
 	p.connect = append(p.connect, func(r *run) {
@@ -163,15 +189,14 @@ func throughLink(p *plan, component, status string, value func(urls []string) ob
 			if r.has("source-limits") {
 				arguments["x-delivery-limit"], arguments["x-consumer-timeout"] = sourceLimit, 1000
 			}
+			if r.has("shovel-delayed") {
+				arguments["x-schedule-header"] = dueHeader
+			}
 			r.declareQueue(sourceQueue, arguments)
 			r.bind(r.exchange, sourceQueue, r.key)
 		}
-		var urls []string
-		for _, n := range r.nodes {
-			urls = append(urls, n.URL())
-		}
 		r.link = func(n *node) error {
-			return r.request(n, "PUT", "parameters/"+component+"/%2F/link", object{"value": value(urls)})
+			return r.request(n, "PUT", "parameters/"+component+"/%2F/link", object{"value": value(r)})
 		}
 		r.await("setup", func() error { return r.link(r.nodes[0]) })
 		r.awaitText(status, `"running"`, 1)
@@ -179,7 +204,35 @@ func throughLink(p *plan, component, status string, value func(urls []string) ob
 }
 
 func shovel(ends func(urls []string) object) func(*plan) {
-	return func(p *plan) { throughLink(p, "shovel", "shovels", ends) }
+	return func(p *plan) {
+		throughLink(p, "shovel", "shovels", func(r *run) object { return r.withShovelKeys(ends(r.urls())) })
+	}
+}
+
+func (p *plan) withShovelKeys(ends object) object {
+	maps.Copy(ends, p.shovelKeys)
+	return ends
+}
+
+// keepRoute publishes with another key than the work queue's name, which a shovel would otherwise substitute.
+func keepRoute(p *plan) {
+	p.key, p.shovelKeys["dest-keep-route"] = "task", true
+	if p.has("exchange-shovel") {
+		p.shovelKeys["src-exchange-key"] = p.key
+	}
+}
+
+// shovelDelayed adds a second shovel, for the messages that are scheduled in the source.
+func shovelDelayed(p *plan) {
+	p.connect = append(p.connect, func(r *run) {
+		value := r.withShovelKeys(localEnds(nil))
+		value["src-messages"], value["dest-schedule-header"] = "delayed", dueHeader
+		if r.has("remote-shovel") {
+			value["dest-uri"] = r.urls()
+		}
+		r.define("PUT", "parameters/shovel/%2F/delayed", object{"value": value})
+		r.awaitText("shovels", `"running"`, 2)
+	})
 }
 
 func localEnds([]string) object { return remoteEnds([]string{"amqp://"}) }
@@ -202,8 +255,8 @@ func federate(p *plan, policy, upstream object) {
 	selector := pick(p, [2]string{"federation-upstream", "link"}, [2]string{"federation-upstream-set", "all"},
 		[2]string{"federation-upstream-pattern", "^link$"})
 	policy[selector[0]] = selector[1]
-	throughLink(p, "federation-upstream", "federation-links", func(urls []string) object {
-		upstream["uri"] = urls
+	throughLink(p, "federation-upstream", "federation-links", func(r *run) object {
+		upstream["uri"] = r.urls()
 		return upstream
 	})
 }
