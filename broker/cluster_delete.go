@@ -406,7 +406,9 @@ func (ds *pendingDeletions) remove(d *pendingDeletion) {
 	defer ds.mu.Unlock()
 	for _, q := range d.queues {
 		rest := slices.DeleteFunc(ds.byQueue[q.ID()], func(other *pendingDeletion) bool { return other == d })
-		if ds.byQueue[q.ID()] = rest; len(rest) == 0 {
+		if len(rest) > 0 {
+			ds.byQueue[q.ID()] = rest
+		} else { // byQueue is nil if nothing was ever added
 			delete(ds.byQueue, q.ID())
 		}
 	}
