@@ -27,9 +27,10 @@ const (
 	maxHistoryRetry = 5 * time.Second
 	// historyAlarmGrace is how long a copy may be pending during an alarm, so that a brief alarm leaves no gap.
 	historyAlarmGrace = 5 * time.Second
-	// historyAlarmBytes is how much may stay pending during an alarm of any length. The failing copiers of a node share
-	// it equally, so that it is too little to keep an alarm raised however many they are.
+	// historyAlarmBytes is how much may stay pending for longer. The failing copiers of a node share it equally.
 	historyAlarmBytes = 1 << 20
+	// historyDiskGrace ends that during a disk alarm, because even one message can keep a whole segment on disk.
+	historyDiskGrace = 5 * time.Minute
 )
 
 var (
@@ -105,7 +106,14 @@ func (c *historyCopier) setFailing(failing bool) {
 func (c *historyCopier) relieveAlarm() {
 	local, share := c.b.LocalAlarms(), historyAlarmBytes/c.b.scheduler.failingCopiers.Load()
 	mayBeCause := local[DiskAlarm] || local[MemoryAlarm] || c.leader != nil && len(c.b.Alarms()) > 0
-	if !mayBeCause || c.q.DropHistory(historyAlarmGrace, share) == 0 || c.hasDropped {
+	if !mayBeCause {
+		return
+	}
+	dropped := c.q.DropHistory(historyAlarmGrace, share)
+	if slices.Contains(c.b.Alarms(), DiskAlarm) {
+		dropped += c.q.DropHistory(historyDiskGrace, 0)
+	}
+	if dropped == 0 || c.hasDropped {
 		return
 	}
 	c.hasDropped = true

@@ -214,13 +214,15 @@ func (r *run) auditRemovals() {
 	r.judgeRemovals(counted)
 }
 
-// verifyHistory requires a copy of each persistent message that a worker has finished. They are too small for an
-// alarm to drop them.
+// verifyHistory requires a copy of each persistent message that a worker has finished. They are small, so only
+// an alarm that lasts for minutes drops them.
 func verifyHistory(r *run) {
 	r.await("history", func() error {
 		copies, err := r.browse(historyStream)
 		for _, e := range r.entries {
-			if err == nil && !e.transient && r.settledBefore(e, never) && !slices.Contains(copies, e) {
+			overdue := span{e.lastSeen() + 4*time.Minute, never}
+			if err == nil && !e.transient && r.settledBefore(e, never) && r.count(alarmed, overdue) == 0 &&
+				!slices.Contains(copies, e) {
 				return fmt.Errorf("#%d is not in the history", e.id)
 			}
 		}

@@ -59,6 +59,9 @@ var onceFailed = []struct {
 	{"resume ignored by a node with a stale write lock", 4603,
 		"cluster,quorum,consume-stomp,exchange-shovel,pause,lift-limits,rebalance,partition"},
 	{"at-least-once dead letter spilled by its target", 8, "quorum,max-length,keep-dead-letters,dead-full-dlx"},
+	{"panic when a node's first conditional deletion fails", 231, "cluster,partition,delete-if-empty"},
+	{"small history backlog keeps a disk alarm", 225,
+		"small-disk,ordered-groups,cancel-held,history,disk-alarm"},
 }
 
 func TestOnceFailed(t *testing.T) {

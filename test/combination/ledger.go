@@ -29,6 +29,7 @@ const (
 	faulty       event = "a fault"
 	nodeDown     event = "a node is down"
 	interference event = "a command holds up or moves the queue"
+	alarmed      event = "an alarm"
 	purging      event = "a purge"
 	deletion     event = "the queue is deleted"
 	mayDelete    event = "a conditional deletion can take effect"

@@ -197,6 +197,7 @@ func replaceReplica(r *run, n *node) error {
 func alarm(resource string) func(*run, *node) error {
 	return func(r *run, n *node) error {
 		path := "leveret/alarms/" + resource
+		r.undoLater(r.begin(alarmed))
 		r.undoLater(func() { r.await("command", func() error { return r.request(n, "DELETE", path, nil) }) })
 		return r.request(n, "PUT", path, nil)
 	}
@@ -320,7 +321,8 @@ func freeze(_ *run, n *node) (heal func()) {
 
 func slowDisk(_ *run, n *node) (heal func()) { return n.DelaySyncs(n.Process(), 700*time.Millisecond) }
 
-func fillDisk(_ *run, n *node) (heal func()) {
+func fillDisk(r *run, n *node) (heal func()) {
+	r.undoLater(r.begin(alarmed))
 	n.FillDisk()
 	return n.FreeDisk
 }
