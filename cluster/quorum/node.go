@@ -40,7 +40,7 @@ type Options struct {
 	AfterStored func(f func())
 	// Upgraded reports whether all nodes read the entries of protocol 7. nil means that they do.
 	Upgraded func() bool
-	// PendingDeletion returns nil unless a conditional deletion of q is under way. Publishes are then
+	// PendingDeletion returns nil unless a conditional deletion of q is in progress. Publishes are then
 	// confirmed only if await reports ok. Neither function blocks. PendingDeletion may be nil.
 	PendingDeletion func(q *queue.Queue) (await func(func(ok bool)))
 	// IsForgotten reports whether a node was permanently removed from the cluster.
