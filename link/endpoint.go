@@ -81,7 +81,7 @@ func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) 
 	e = &endpoint{mailbox: newMailbox(wake, &r.m.broker.MemoryBudgets().Links), uri: u}
 	switch {
 	case t.amqp10 != nil:
-		e.transport, err = r.dialAMQP10(ctx, u, *t.amqp10, e.mailbox)
+		e.transport, err = r.dialAMQP10(ctx, u, t.amqp10Link(), e.mailbox)
 	case t.isLocal(u):
 		e.local, e.clusterName = true, r.m.broker.ClusterName()
 		e.transport, err = r.openLocal(ctx, u, e.mailbox)

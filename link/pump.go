@@ -71,7 +71,7 @@ type pump struct {
 	destQueue string
 	// rereads is set if the source is a stream, which has no delivery limit.
 	rereads bool
-	// startsAtEnd is set if the source may be a stream whose consumer misses all that is published before it starts.
+	// startsAtEnd is set if the source may be a stream whose consumer misses more, the later it starts.
 	startsAtEnd bool
 	// consumed is set once the pump has started a consumer. Until then its items are those of an earlier connection.
 	consumed bool

@@ -274,6 +274,7 @@ type target struct {
 	uris       []client.URI
 	forceLocal bool           // the protocol is local, so hosts in the URIs are ignored
 	amqp10     *client10.Link // nil unless the protocol is amqp10; all URIs have a host then
+	offset     any            // see atOffset
 }
 
 func (t target) isLocal(u client.URI) bool { return t.forceLocal || u.Host == "" }

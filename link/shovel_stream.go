@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
+	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
 )
 
 const (
@@ -25,6 +27,8 @@ const (
 	// sampleWait is how long a stream that has just delivered its last chunk may take to deliver a message of it.
 	// It exceeds the default heartbeat timeouts, so that a lost connection does not pass for a shorter stream.
 	sampleWait = 30 * time.Second
+	// intervalMargin covers the time that an interval may take to reach the source: basic.qos and basic.consume.
+	intervalMargin = 2 * callTimeout
 )
 
 // errRepositioned makes a shovel connect again immediately.
@@ -41,7 +45,7 @@ var errRepositioned = errors.New("the shovel's position in its source has change
 type streamReader struct {
 	r          *runner
 	configured any  // the consumer argument x-stream-offset, or nil
-	offset     any  // what the current connection sends instead
+	offset     any  // what the current connection sends instead; see resolveOffset
 	refused    bool // the source has refused an offset, so the offsets in its messages are mere headers
 
 	mu       sync.Mutex // guards the following fields
@@ -126,26 +130,38 @@ func (s *streamReader) start() any {
 	case from.Next >= 0:
 		s.offset = from.Next
 	case s.isRelative(): // that would skip what was published in the meantime
-		s.offset = message.Timestamp(from.Started)
+		s.offset = time.Unix(from.Started, 0)
 	}
 	return s.offset
 }
 
+// resolveOffset returns the value of x-stream-offset to send now. A time.Time of this node's clock becomes an interval,
+// which the source subtracts from its own clock, so the clocks need not agree.
+func resolveOffset(offset any) any {
+	if t, ok := offset.(time.Time); ok {
+		return fmt.Sprintf("%ds", (max(time.Since(t), 0)+intervalMargin)/time.Second)
+	}
+	return offset
+}
+
 // atOffset returns a target that starts reading at offset. Only AMQP 1.0 needs that when it connects.
 func (t target) atOffset(offset any) target {
-	if t.amqp10 == nil {
-		return t
-	}
-	t.amqp10 = new(*t.amqp10)
-	switch v := offset.(type) {
-	case int64:
-		t.amqp10.StreamOffset = amqp10.AppendUlong(nil, uint64(v))
-	case string:
-		t.amqp10.StreamOffset = amqp10.AppendString(nil, v)
-	case message.Timestamp:
-		t.amqp10.StreamOffset = amqp10.AppendTimestamp(nil, int64(v)*1000)
-	}
+	t.offset = offset
 	return t
+}
+
+// amqp10Link returns the link to attach now.
+func (t target) amqp10Link() client10.Link {
+	l := *t.amqp10
+	switch v := resolveOffset(t.offset).(type) {
+	case int64:
+		l.StreamOffset = amqp10.AppendUlong(nil, uint64(v))
+	case string:
+		l.StreamOffset = amqp10.AppendString(nil, v)
+	case message.Timestamp:
+		l.StreamOffset = amqp10.AppendTimestamp(nil, int64(v)*1000)
+	}
+	return l
 }
 
 // save stores the position. An error is harmless: the next owner starts earlier, and repeats messages.
@@ -172,7 +188,8 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 	if s.offset != nil {
 		consume.Arguments = append(slices.DeleteFunc(slices.Clone(consume.Arguments),
 			func(f message.Field) bool { return f.Name == streamOffset }),
-			message.Field{Name: streamOffset, Value: s.offset})
+			message.Field{Name: streamOffset, Value: resolveOffset(s.offset)})
+		_, p.startsAtEnd = s.offset.(time.Time)
 	}
 	s.track(p)
 	err := alongside(ctx, func(ctx context.Context) error {

@@ -483,6 +483,27 @@ func TestRecreatedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 	}
 }
 
+func TestNewStreamShovelNeedsNoSynchronizedClocks(t *testing.T) {
+	for name, keys := range map[string]string{"0-9-1": aToB, "1.0": pull10} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			from, n := start(t, func(o *server.Options) { o.Clock = lateClock{} }), start(t)
+			from.declare("a", streamType)
+			from.send("", "a", numbered(9, 10)...)
+			n.declare("b", capacity(1))
+			n.send("", "b", numbered(0, 1)...)
+			time.Sleep(70 * time.Second)
+			n.shovel(from.uri(), "amqp://", keys)
+			n.await("running", "")
+			n.pauseShovels(func() {
+				from.send("", "a", numbered(1, 3)...)
+				time.Sleep(70 * time.Second)
+			})
+			time.Sleep(70 * time.Second) // the full destination must not move the start either
+			n.expectOnly("b", 0, 3)
+		})
+	}
+}
+
 func TestDeletedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 	testbubble.Run(t, func(t *testing.T) {
 		n := start(t, func(o *server.Options) { o.Clock = lateClock{} })
@@ -502,7 +523,7 @@ func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
 		n.addUser("app", "", "^$", ".*", ".*")
 		must(n.ch.QueueDeclare("up", true, true, false, false, nil))
 		n.send("", "up", numbered(0, 5)...)
-		n.declare("fq", nil)
+		must(n.ch.QueueDeclare("fq", true, uri != "amqp://", false, false, nil)) // a local upstream needs no such hint
 		host, reason := n.Addr(), "configure permission"
 		if uri == "amqp://" {
 			host, reason = "", "is auto-delete"
@@ -512,6 +533,29 @@ func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
 		must(n.ch.Consume("fq", "", true, false, false, false, nil))
 		n.await("failed", reason)
 		n.awaitReady("up", 5)
+	})
+}
+
+func TestFederatedQueueNeedsNoConfigurePermission(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		up, n := start(t), start(t)
+		up.addUser("app", "", "^$", "^$", ".*")
+		up.declare("fq", nil)
+		n.declare("fq", nil)
+		n.addUpstream("u", "amqp://app:app@"+up.Addr()+"/%2F", "")
+		n.call("PUT", "policies/%2F/p", `{"pattern":"^fq","definition":{"federation-upstream":"u"}}`)
+		deliveries := must(n.ch.Consume("fq", "", true, false, false, false, nil))
+		for i := range 2 {
+			up.send("", "fq", numbered(i, i+1)...)
+			up.awaitReady("fq", 0)
+			<-deliveries
+			time.Sleep(time.Second)
+			up.call("DELETE", "connections/username/app", "")
+			time.Sleep(time.Second)
+		}
+		if got := strings.Count(n.log.String(), "configure permission"); got != 1 {
+			t.Errorf("got %d warnings, want 1", got)
+		}
 	})
 }
 
