@@ -148,7 +148,8 @@ var features = combination{ // read-only
 	{name: "keep-dead-letters", is: tags{keepsDead}, needs: tags{"dead-letter"},
 		set: object{"dead-letter-at-least-once": true}},
 	{name: "dead-full", slot: "dead-target", needs: tags{"dead-letter"}},
-	{name: "dead-full-dlx", slot: "dead-target", needs: tags{"dead-letter"}},
+	// This target is always classic, so it would lose transient messages that a replicated work queue keeps.
+	{name: "dead-full-dlx", slot: "dead-target", needs: tags{"dead-letter"}, excludes: tags{"transient"}},
 	{name: "dead-unbound", slot: "dead-target", needs: tags{"dead-letter"}},
 	// The way back is at most once, and at-least-once would keep a dead letter in a cycle forever.
 	{name: "dead-cycle", slot: "dead-target", is: tags{forwarded}, needs: tags{"dead-letter", "reject"},
@@ -195,7 +196,7 @@ var features = combination{ // read-only
 	{name: "close-connections", apply: command(closeConnections)},
 	{name: "restart-link", needs: tags{"link"}, apply: command(restartLink)},
 	{name: "backup", apply: command(backUp)},
-	// The backups of several nodes are not one snapshot. A simulated disk does not see that a restore replaces its files.
+	// The backups of several nodes are not one snapshot. A simulated disk does not count restored files.
 	{name: "restore", needs: tags{"standalone"}, excludes: tags{"small-disk"}, apply: afterRound(restore)},
 	{name: "drain", needs: tags{"cluster"}, apply: command(drain)},
 	{name: "rebalance", needs: tags{"cluster"}, apply: command(rebalance)},

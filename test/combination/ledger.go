@@ -297,9 +297,11 @@ func (l *ledger) removalReasons(e *entry) map[string]bool {
 	}
 	reasons := map[string]bool{}
 	for _, r := range l.applicable(e) {
-		if r.deadLetters && l.has("dead-letter") {
+		deadLettered := r.deadLetters && l.has("dead-letter")
+		if deadLettered {
 			reasons[droppedDeadLetter] = true
-		} else {
+		}
+		if !deadLettered || l.has("dead-full-dlx") { // that target takes the dead letter, and counts the drop itself
 			reasons[r.reason] = true
 		}
 	}

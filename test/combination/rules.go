@@ -46,8 +46,7 @@ var ( // read-only
 		return len(e.deliveries) == 0 && l.count(mayDelete, span{e.sent, e.answered}) > 0
 	}}
 	lostInRestart = rule{reason: transientReason, applies: func(l *ledger, e *entry) bool {
-		classic := l.has("classic") && !l.has("mirrored") || l.has("exchange-shovel") && l.has("standalone") ||
-			l.has("dead-full-dlx")
+		classic := l.has("classic") && !l.has("mirrored") || l.has("exchange-shovel") && l.has("standalone")
 		return e.transient && classic && l.storedDuring(nodeDown, e)
 	}}
 	sentWithoutAck = rule{reason: "no_ack", applies: func(l *ledger, e *entry) bool {
