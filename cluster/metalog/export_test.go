@@ -7,3 +7,10 @@ import pb "go.etcd.io/raft/v3/raftpb"
 func (g *Group) Promote(id uint64, done func(error)) {
 	g.requestConfChange(pb.ConfChangeAddNode, id, done)
 }
+
+// WithoutEcho changes a KindStatus frame so that it renews no lease.
+func WithoutEcho(body []byte) []byte {
+	s, _ := parsePeerStatus(body) // a Group has encoded it
+	s.echo = 0
+	return s.append(nil)
+}

@@ -82,6 +82,7 @@ type Group struct {
 	grantState
 	peers           map[uint64]*peer // by Raft ID, including this node
 	waiters         []appliedWaiter
+	overdueIndex    uint64        // the highest index at which a waiter timed out; a node below it has no lease
 	outbox          []*pb.Message // Raft messages for other nodes, until flushOutbox
 	pendingConf     *confChange
 	leader          uint64    // 0 means no known leader

@@ -522,3 +522,69 @@ func TestWaitAppliedCoversNodesThatOthersReach(t *testing.T) {
 		}
 	})
 }
+
+// filteredSender passes each frame through a function that may change it, or drop it by returning nil.
+type filteredSender struct {
+	simSender
+	filter func(kind byte, body []byte) []byte
+}
+
+func (s filteredSender) Send(kind byte, encode func([]byte) []byte) error {
+	body := s.filter(kind, encode(nil))
+	if body == nil {
+		return nil
+	}
+	return s.simSender.Send(kind, func([]byte) []byte { return body })
+}
+
+// The holder gets its lease shortly before the leader would revoke the lock, too late to commit a change.
+func TestHolderWithoutLeaseYieldsLock(t *testing.T) {
+	withReliableWorld(t, 3, func(t *testing.T, w *world) {
+		leader, p := w.leader(), w.follower()
+		start := time.Now().Add(3 * time.Second)
+		filter := func(kind byte, body []byte) []byte {
+			switch {
+			case kind == metalog.KindProposal && time.Since(start) < 2500*time.Millisecond:
+				return nil
+			case kind == metalog.KindStatus && time.Since(start) < 1500*time.Millisecond:
+				return metalog.WithoutEcho(body)
+			}
+			return body
+		}
+		for _, n := range w.nodes {
+			other := w.processOf(n.id)
+			other.group.SetSender(p.id, filteredSender{simSender{w, other, p.id}, filter})
+		}
+		p.group.SetSender(leader.id, filteredSender{simSender{w, p, leader.id}, filter})
+		time.Sleep(time.Until(start))
+		var changes sync.WaitGroup
+		for _, proposer := range []*process{p, leader} {
+			changes.Go(func() {
+				if _, err := proposer.commitChange(); err != nil {
+					t.Errorf("node %d: %v", proposer.id, err)
+				}
+			})
+			synctest.Wait()
+		}
+		changes.Wait()
+	})
+}
+
+// A node that only a follower reaches applies nothing. Its lease has ended after the first wait.
+func TestPartialPartitionDelaysOneChange(t *testing.T) {
+	withReliableWorld(t, 3, func(t *testing.T, w *world) {
+		leader, p := w.leader(), w.follower()
+		time.Sleep(time.Second)
+		leader.group.SetSender(p.id, nil)
+		p.group.SetSender(leader.id, nil)
+		for i := range 3 {
+			index, err := leader.commitChange()
+			start, applied := time.Now(), make(chan struct{})
+			leader.group.WaitApplied(index, func() { close(applied) })
+			<-applied
+			if took := time.Since(start); err != nil || p.group.HasLease() || i > 0 && took > time.Second {
+				t.Errorf("change %d: error %v after %v; the stale node has a lease: %v", i, err, took, p.group.HasLease())
+			}
+		}
+	})
+}

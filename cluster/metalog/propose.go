@@ -14,6 +14,10 @@ const maxPendingProposals = 512
 // resendInterval is how long a proposal may stay uncommitted before it is sent again.
 const resendInterval = 500 * time.Millisecond
 
+// maxLeaseWait is how long a new holder without a lease keeps a contended lock. Later proposals might not commit
+// within maxContendedHold. With no wait at all, two such nodes would pass the lock back and forth at full speed.
+const maxLeaseWait = maxContendedHold / 8
+
 // proposalState holds this node's lock requests and its proposals in flight.
 type proposalState struct {
 	releasedIndex uint64        // this node does not act under grants up to this log index
@@ -73,6 +77,9 @@ func (g *Group) holdsLock() bool {
 // Without a lease, the majority may have granted the lock to another node. A request that changes nothing in
 // this node's stale definitions would then succeed, because it has no proposal that could be aborted.
 func (g *Group) serveLockRequests() {
+	if g.owedRequests > 0 && !g.HasLease() && time.Since(g.grantedAt) >= maxLeaseWait {
+		g.owedRequests = 0
+	}
 	for g.holdsLock() && len(g.lockRequests) > 0 && len(g.pending) < maxPendingProposals && g.HasLease() &&
 		(g.owedRequests > 0 || !g.isLockContended()) {
 		f := g.lockRequests[0].f

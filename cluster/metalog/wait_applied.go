@@ -48,7 +48,8 @@ func (g *Group) minApplied() uint64 {
 			for r := codec.NewReader([]byte(p.reached)); r.More(); {
 				other, applied := r.Uvarint(), r.Uvarint()
 				// Without a status from the node itself, the peer knows better.
-				if known := g.peers[other]; (known == nil || known.applied == 0) && g.isMember(other) {
+				known := g.peers[other]
+				if (known == nil || known.applied == 0) && applied >= g.overdueIndex && g.isMember(other) {
 					index = min(index, applied)
 				}
 			}
@@ -80,6 +81,7 @@ func (g *Group) releaseWaiters() {
 		if now.Before(w.deadline) {
 			break // waiters are ordered by deadline
 		}
+		g.overdueIndex = max(g.overdueIndex, w.index)
 		for id, p := range g.peers {
 			p.lagging = p.lagging || id != g.opt.ID && p.applied < w.index
 		}
