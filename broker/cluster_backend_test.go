@@ -315,6 +315,36 @@ func TestNewLeaderInheritsDeletion(t *testing.T) {
 	})
 }
 
+// A restarted node regains its lease some time before it deletes its transient queues, and the deletion can fail.
+func TestStaleTransientQueueConfirmsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		r.must(r.c.declare(QueueDeclare{Queue: "q"}))
+		stale := r.StaleTransientQueues()
+		if acked(t, r.c, "", "q") {
+			t.Error("the queue confirms a message before its deletion")
+		}
+		r.Broker.opt.MetadataLog = &oneLockLog{fakeMetadataLog: r.metaLog}
+		if r.InitCluster(t.Context(), stale) == nil || acked(t, r.c, "", "q") {
+			t.Error("the queue confirms a message while its deletion is retried")
+		}
+	})
+}
+
+// oneLockLog loses its majority after the first request for the write lock.
+type oneLockLog struct {
+	*fakeMetadataLog
+	used atomic.Bool
+}
+
+func (l *oneLockLog) WithWriteLock(f func(error)) {
+	if l.used.Swap(true) {
+		f(errors.New("no majority"))
+		return
+	}
+	l.fakeMetadataLog.WithWriteLock(f)
+}
+
 // pausedLog belongs to a node that has just thawed, and has not blocked its publishers yet.
 type pausedLog struct{ *fakeMetadataLog }
 

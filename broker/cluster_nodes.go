@@ -50,15 +50,19 @@ func (b *Broker) InitCluster(ctx context.Context, stale []*queue.Queue) error {
 	}
 	b.mu.RUnlock()
 	b.discard(old, internalUser, false)
+	if slices.ContainsFunc(old, func(q *queueRef) bool { return !q.Deleted() }) {
+		return errors.New("the deletion of this node's transient queues from before its restart is not committed")
+	}
 	b.commits.deletions.remove(&b.commits.deletions.leftOver)
 	return b.repairMetadata(ctx)
 }
 
 // StaleTransientQueues returns this node's transient and exclusive queues that are left in the
 // cluster's definitions from before a restart. It must be called before clients connect. The queues
-// that clients can use confirm nothing while their deletion waits for a majority.
+// that clients can use confirm nothing until InitCluster has deleted them.
 func (b *Broker) StaleTransientQueues() (stale []*queue.Queue) {
 	leftOver := &b.commits.deletions.leftOver
+	leftOver.inherited = true // the lease returns before InitCluster is retried
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	for id, q := range b.queuesByID {
