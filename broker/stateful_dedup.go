@@ -99,7 +99,7 @@ func intArgument(args message.Table, name string) int64 {
 
 // intercept drops a duplicate, which still counts as routed.
 func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
-	if isRetriedDeadLetter(&msg, x.def.Name) {
+	if isRetriedDeadLetter(rt.b.meta, &msg, x.name()) {
 		return true
 	}
 	if state := x.stateQueue(dedupState); state != nil {
@@ -112,21 +112,37 @@ func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.
 	return true
 }
 
-// isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange before, and would be lost as
-// a duplicate of itself. A message that has only expired or overflowed on its way to the exchange is new to it.
-func isRetriedDeadLetter(m *queue.Message, exchange string) bool {
+// isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange x before, and would be lost
+// as a duplicate of itself. A message that has only expired or overflowed on its way to x is new to it.
+func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x meta.Name) bool {
 	if !bytes.Contains(m.Props, []byte("x-death")) {
 		return false
 	}
 	p, _ := message.ParseProperties(m.Props) // unreadable properties have no header
 	deaths, _ := p.Headers.Get("x-death")
 	list, _ := deaths.(message.Array)
+	_, isRedriven := p.Headers.Get(redriveCountHeader) // which has erased its earlier route
 	return slices.ContainsFunc(list, func(death any) bool {
 		t, _ := death.(message.Table)
-		reason, _ := t.Get("reason")
-		from, _ := t.Get("exchange")
-		return reason == "rejected" || reason == "delivery_limit" || from == exchange || !m.Republished
+		reason, _ := stringField(t, "reason")
+		from, _ := stringField(t, "exchange")
+		to, _ := stringField(t, "queue")
+		return !m.Republished || isRedriven || reason == "rejected" || reason == "delivery_limit" ||
+			from != "" && !bypasses(topology, x, from, to)
 	})
+}
+
+// bypasses reports whether bindings lead to a queue from the exchange from, but not from x. It ignores their keys,
+// which dead-lettering changes. A route that has been unbound, or that needs an alternate exchange, is thus no bypass.
+func bypasses(topology *meta.State, x meta.Name, from, queue string) bool {
+	sources := map[string]bool{}
+	for todo := topology.BindingsTo(meta.Name{VHost: x.VHost, Name: queue}, false); len(todo) > 0; todo = todo[1:] {
+		if name := todo[0].Source; !sources[name] {
+			sources[name] = true
+			todo = append(todo, topology.BindingsTo(meta.Name{VHost: x.VHost, Name: name}, true)...)
+		}
+	}
+	return sources[from] && !sources[x.Name]
 }
 
 func (d *dedup) backingQueue() *backingQueue { return d.backing }

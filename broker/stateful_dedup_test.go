@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -252,4 +253,41 @@ func TestDuplicateOfFailedOriginalIsNacked(t *testing.T) {
 			t.Errorf("confirms %v and %d messages, want a nack, an ack and one message", got, readyCount(t, s, "q"))
 		}
 	})
+}
+
+// The route of a dead letter names only the first exchange that it has passed.
+func TestExpiredMessageIsNoDuplicateOfItself(t *testing.T) {
+	for name, meanwhile := range map[string]func(s *replicaRig){
+		"bound":   func(*replicaRig) {},
+		"unbound": func(s *replicaRig) { s.must(s.c.unbind("dlq", "back", "")) },
+		"moved": func(s *replicaRig) {
+			s.redrive("guest", RedriveOptions{Exchange: new(""), RoutingKey: new("delay")})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bothRigs(t, "x-message-deduplication", evidence("x-cache-size", int32(9)), func(s *replicaRig) {
+				for _, x := range []string{"front", "back"} {
+					s.must(s.c.declareExchange(ExchangeDeclare{Exchange: x, Type: "direct"}))
+				}
+				for _, q := range []string{"dlq", "delay"} {
+					s.must(s.c.declare(QueueDeclare{Queue: q, Arguments: evidence("x-message-ttl", int32(1000),
+						"x-dead-letter-exchange", "x", "x-dead-letter-routing-key", "late")}))
+				}
+				s.must(s.c.declare(QueueDeclare{Queue: "late"}))
+				s.must(errors.Join(s.c.bindExchange("x", "front", ""), s.c.bindExchange("back", "x", ""),
+					s.c.bindExchange("front", "front", "cycle"), s.c.bind("delay", "front", "delay"),
+					s.c.bind("dlq", "back", ""), s.c.bind("late", "back", "late")))
+				s.c.publish("front", "", "a1", evidence(dedupHeader, "a"))
+				s.awaitIdle()
+				meanwhile(s)
+				s.advanceTime(time.Minute)
+				s.expect("late", "a1")
+
+				s.c.publish("front", "delay", "a2", evidence(dedupHeader, "a"))
+				s.c.publish("front", "delay", "b1", evidence(dedupHeader, "b"))
+				s.advanceTime(time.Minute)
+				s.expect("late", "a1 b1")
+			})
+		})
+	}
 }
