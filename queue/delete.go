@@ -99,9 +99,16 @@ func (q *Queue) checkDelete(ifUnused, ifEmpty bool) error {
 
 // defersAutoDelete reports whether an auto-delete must wait for dead letters, and if so makes the queue ask again after
 // them. It applies to every deletion with ifUnused, because that is how other nodes request an auto-delete.
+// Requests can arrive late, so a revocation lasts until the queue expires or loses its last consumer again.
 func (q *Queue) defersAutoDelete() bool {
-	q.tasks.deleteDeferred = q.tasks.lostConsumers && q.state.hasDeadLetters()
-	return q.tasks.deleteDeferred
+	switch p := &q.tasks; {
+	case p.deletion == autoDeleteRevoked:
+		return p.expiredAt == 0
+	case p.deletion != 0 && q.state.hasDeadLetters():
+		p.deletion = autoDeleteDeferred
+		return true
+	}
+	return false
 }
 
 // hasMessages reports whether the queue has ready or waiting messages. Unacknowledged messages do
@@ -173,7 +180,9 @@ func (q *Queue) ExpiryRevoked() bool {
 
 // MarkHadConsumer tells an auto-delete queue that it lost its last consumer before this node
 // started hosting it. The queue then asks to be deleted if it is still unused.
-func (q *Queue) MarkHadConsumer() { q.runPass(func(*workspace) { q.tasks.requestAutoDelete() }) }
+func (q *Queue) MarkHadConsumer() {
+	q.runPass(func(*workspace) { q.tasks.requestAutoDelete(autoDeleteRequested) })
+}
 
 // Deleted reports whether the queue has been deleted. It also returns true for a closed queue and
 // for a proxy.

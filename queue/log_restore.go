@@ -153,7 +153,7 @@ func (q *Queue) FinishRestore(clean bool) {
 
 // startMeasuring lets a queue with a byte limit find the body sizes that it lacks. A record that was stored without
 // such a limit does not say where its body starts, so the whole payload counts until measure has read it. drop-head
-// ignores the byte limit meanwhile.
+// ignores the byte limit meanwhile, and so do the other modes for a message that a refusal would lose.
 func (q *Queue) startMeasuring() {
 	q.state.measuring, q.tasks.measureFrom = false, 0
 	if q.settings.MaxLengthBytes == nil || q.stream != nil {

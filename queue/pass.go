@@ -226,7 +226,7 @@ func (q *Queue) applyRareEffects(w *workspace) {
 		q.tasks.expired, q.tasks.expiredAt = true, q.state.idleSince
 	}
 	if w.fx.AutoDelete {
-		q.tasks.requestAutoDelete()
+		q.tasks.requestAutoDelete(autoDeleteRequested)
 	}
 }
 
@@ -269,8 +269,8 @@ func (q *Queue) finishPass(w *workspace) {
 	if q.demand != nil {
 		q.reportDemand()
 	}
-	if q.tasks.deleteDeferred && !q.state.hasDeadLetters() {
-		q.tasks.requestAutoDelete()
+	if q.tasks.deletion == autoDeleteDeferred && !q.state.hasDeadLetters() {
+		q.tasks.requestAutoDelete(autoDeleteResumed)
 	}
 	if q.tasks.markScheduled() {
 		q.opt.Scheduler.ScheduleTasks(q)

@@ -282,7 +282,9 @@ func (q *Queue) WaitForPass() { q.Counts() }
 func (q *Queue) Touch() (exists bool) {
 	q.runPass(func(w *workspace) {
 		if exists = !q.closed; exists {
-			q.tasks.deleteDeferred = false
+			if q.tasks.deletion >= autoDeleteDeferred {
+				q.tasks.deletion = autoDeleteRevoked
+			}
 			q.apply(w, &command{Kind: doTouch})
 		}
 	})

@@ -71,8 +71,11 @@ const (
 	doRead // Slot, To: the reader's next To deliveries were sent
 )
 
-// fromThisQueue is the From of a doEnqueue whose message the queue has dead-lettered before; see state.overflows.
-const fromThisQueue = 1
+// The From of a doEnqueue is a set of these flags; see state.overflows.
+const (
+	fromThisQueue = 1 << iota // the queue has dead-lettered the message before
+	fromLastCopy              // a refusal loses the message, because nobody would send it again
+)
 
 // command is the input to state.Apply. The meaning of each field depends on Kind.
 type command struct {

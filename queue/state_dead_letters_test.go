@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -268,4 +269,33 @@ func TestSurplusCountsDeadLettersThatLoseTheirExchange(t *testing.T) {
 	f.publishDeadLetters()
 	unchanged := f.q.Settings()
 	equal(t, []int{f.q.Surplus(&unchanged, time.Time{}), f.q.Surplus(&Settings{}, time.Time{})}, "[0 1]")
+}
+
+// Requests for an auto-delete can arrive late: from the scheduler, or when the last consumer's channel closes.
+func TestRedeclareRevokesDeferredAutoDelete(t *testing.T) {
+	for _, steps := range []string{"touch delete forward", "touch forward", "forward touch"} {
+		f := newFixture(t, true, table("x-dead-letter-exchange", "x"))
+		f.publishTTL("dead", 0)
+		task := f.q.TakeTasks(1)[0]
+		f.q.MarkHadConsumer()
+		for step := range strings.FieldsSeq("delete " + steps + " delete") {
+			switch step {
+			case "touch":
+				f.q.Touch()
+			case "forward":
+				f.settle(func(b *Batch) { b.FinishDeadLetter(f.q, task.Seq) })
+			case "delete":
+				if f.q.CheckDelete(true, false) == nil {
+					t.Errorf("%s: the queue can be deleted", steps)
+				}
+			}
+		}
+		if steps == "forward touch" {
+			f.q.MarkHadConsumer()
+		} else {
+			f.q.Configure(Settings{Expires: time.Second})
+			f.sched.advance(time.Minute)
+		}
+		equal(t, f.q.CheckDelete(true, false), nil)
+	}
 }

@@ -24,7 +24,7 @@ func (l *Limit) exceeded(n int, bytes int64) bool { return int64(n) > l.Length |
 
 // wouldOverflow reports whether one more message with the given body size would exceed the limit.
 // The queue must have a limit.
-func (s *state) wouldOverflow(body int64) bool { return s.overflows(body, false) }
+func (s *state) wouldOverflow(body int64) bool { return s.overflows(body, 0) }
 
 // limitsDeadLetters reports whether pending dead letters count towards the limit, as they do in RabbitMQ. With the
 // other modes, the overflow itself would add to them.
@@ -35,7 +35,7 @@ func (s *state) limitsDeadLetters() bool {
 // overflows implements wouldOverflow. For a dead letter that returns to its queue, only the pending dead letters
 // beyond the limit count. Publishers cannot fill that reserve, without which the full queues of a retry loop would wait
 // for each other forever. The reserve is finite, because a loop through a fanout exchange multiplies messages.
-func (s *state) overflows(body int64, isReturning bool) bool {
+func (s *state) overflows(body int64, from uint64) bool {
 	n, bytes := s.ready+1, s.readyBytes+body
 	if s.config.Limit.Overflow != DropHead { // drop-head sees a message only once it is due
 		n, bytes = n+s.delayed, bytes+s.delayedBytes
@@ -45,10 +45,13 @@ func (s *state) overflows(body int64, isReturning bool) bool {
 		if w := s.work; w != nil {
 			dead, deadBytes = dead-int64(w.retained), deadBytes-w.retainedBytes
 		}
-		if l := s.config.Limit; isReturning {
+		if l := s.config.Limit; from&fromThisQueue != 0 {
 			dead, deadBytes = max(dead-l.Length, 0), max(deadBytes-l.Bytes, 0)
 		}
 		n, bytes = n+int(dead), bytes+deadBytes
+	}
+	if s.measuring && from&fromLastCopy != 0 {
+		bytes = body
 	}
 	return s.config.Limit.exceeded(n, bytes)
 }
@@ -59,7 +62,7 @@ func (s *state) overflows(body int64, isReturning bool) bool {
 // because the publisher receives a nack.
 func (s *state) refuseIfFull(c *command, fx *effects) bool {
 	l := s.config.Limit
-	if l.Overflow == DropHead || !s.overflows(bodySize(c.Size, c.Meta), c.From == fromThisQueue) {
+	if l.Overflow == DropHead || !s.overflows(bodySize(c.Size, c.Meta), c.From) {
 		return false
 	}
 	fx.Refused, fx.Overflowed = true, true

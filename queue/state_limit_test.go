@@ -253,3 +253,20 @@ func TestMeasuringCorrectsEveryState(t *testing.T) {
 	equal(t, []int64{s.readyBytes, s.delayedBytes, s.work.schedule.bytes, s.leavingBytes, s.work.retainedBytes,
 		f.q.live.bytes}, "[1 9 9 13 5 30]")
 }
+
+func TestMeasuringRefusesNoLastCopy(t *testing.T) {
+	f := newFixture(t, true, nil)
+	f.publish("m")
+	f.crashAndRecover()
+	f.q.Configure(Settings{MaxLengthBytes: new(int64(2)), Overflow: "reject-publish"})
+	deadLetter := func(body string) {
+		m := newMessage(body, true)
+		m.Republished = true
+		f.settle(func(b *Batch) { b.Publish(m, []*Queue{f.q}) })
+	}
+	f.publish("nacked")
+	deadLetter("1")
+	f.q.TakeTasks(1)
+	deadLetter("2")
+	equal(t, f.drain(), "[m* 1]")
+}

@@ -76,12 +76,21 @@ type pendingTasks struct {
 	cancel      bool // TakeTasks itself must carry out cancellation requests
 	scheduled   bool // Scheduler.ScheduleTasks has been called
 
-	lostConsumers  bool // the queue has asked for its auto-delete at some time
-	deleteDeferred bool // it must ask again when its dead letters have left; see defersAutoDelete
+	deletion autoDeleteStage
 }
 
-func (p *pendingTasks) requestAutoDelete() {
-	p.autoDelete, p.lostConsumers, p.deleteDeferred, p.expiredAt = true, true, false, 0
+// autoDeleteStage tracks an auto-delete, which waits for the queue's dead letters; see Queue.defersAutoDelete.
+type autoDeleteStage uint8
+
+const (
+	autoDeleteRequested autoDeleteStage = iota + 1 // the last consumer has left
+	autoDeleteDeferred                             // the queue must ask again when its dead letters have left
+	autoDeleteResumed                              // it has asked again
+	autoDeleteRevoked                              // a client has declared the queue since it was deferred
+)
+
+func (p *pendingTasks) requestAutoDelete(stage autoDeleteStage) {
+	p.autoDelete, p.deletion, p.expiredAt = true, stage, 0
 }
 
 // markScheduled reports whether Scheduler.ScheduleTasks must be called. After returning true, it
