@@ -184,6 +184,17 @@ func (q *Queue) MarkHadConsumer() {
 	q.runPass(func(*workspace) { q.tasks.requestAutoDelete(autoDeleteRequested) })
 }
 
+// AutoDeleteRevoked reports whether a client has declared the queue while its auto-delete was deferred, and no consumer
+// has come since. The queue then counts as new.
+func (q *Queue) AutoDeleteRevoked() bool {
+	if !q.opt.AutoDelete {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.tasks.deletion == autoDeleteRevoked && q.state.consumerCount == 0
+}
+
 // Deleted reports whether the queue has been deleted. It also returns true for a closed queue and
 // for a proxy.
 func (q *Queue) Deleted() bool {

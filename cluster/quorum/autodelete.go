@@ -26,9 +26,12 @@ func (l *leadership) setUsed(used bool) {
 	}
 }
 
-// noteFirstConsumer records that an auto-delete queue has got its first consumer. It is called
+// noteUsage records that an auto-delete queue has got its first consumer, or counts as new again. It is called
 // after each client frame.
-func (l *leadership) noteFirstConsumer() {
+func (l *leadership) noteUsage() {
+	if l.q.AutoDeleteRevoked() && l.awaitsFirstConsumer.CompareAndSwap(false, true) {
+		l.setUsed(false)
+	}
 	if !l.awaitsFirstConsumer.Load() {
 		return
 	}
@@ -58,7 +61,7 @@ func (l *leadership) checkAutoDelete() {
 	}
 	l.setUsed(false)
 	l.awaitsFirstConsumer.Store(true)
-	l.noteFirstConsumer() // a consumer may have attached in the meantime
+	l.noteUsage() // a consumer may have attached in the meantime
 }
 
 // hasSeenLeader reports whether this node has been connected to a leader of the queue since the

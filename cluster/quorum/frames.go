@@ -270,6 +270,6 @@ func (n *Node) handleClientFrame(from, id uint64, ep epoch, kind byte, body []by
 		return nil
 	}
 	err := server.Handle(kind, body)
-	l.noteFirstConsumer()
+	l.noteUsage()
 	return err
 }

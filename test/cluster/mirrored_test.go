@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -131,6 +132,38 @@ func testMirroredQueuesSurviveFailover(t *testing.T) {
 	}
 	if got := nodes[1].queueInfo("all"); len(got.Mirrors) != 1 || len(got.Recoverable) != 2 {
 		t.Errorf("after the loss of its leader, the queue is reported as %+v", got)
+	}
+}
+
+func TestRedeclaredAutoDeleteQueueSurvivesFailover(t *testing.T) {
+	testcluster.Run(t, testRedeclaredAutoDeleteQueueSurvivesFailover)
+}
+
+func testRedeclaredAutoDeleteQueueSurvivesFailover(t *testing.T) {
+	nodes := startCluster(t, 3)
+	nodes[1].put("policies/%2f/all", `{"pattern":"^q","definition":{"ha-mode":"all"}}`)
+	ch := nodes[1].open()
+	declareAndPublish := func(body string) {
+		if _, err := ch.QueueDeclare("q", true, true, false, false, amqp.Table{"x-dead-letter-at-least-once": true,
+			"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}); err != nil {
+			t.Fatal(err)
+		}
+		ch.Publish("q", amqp.Persistent, body)
+	}
+	declareAndPublish("old")
+	last := nodes[1].open()
+	if err := client.Take(t, last.Deliveries("q", false), 1)[0].Reject(false); err != nil {
+		t.Fatal(err)
+	}
+	last.Close()
+	declareAndPublish("new")
+	other := nodes[2].open()
+	other.Declare("dead", true, nil)
+	expectDeliveries(t, other, "dead", "old")
+	nodes[1].Kill()
+	time.Sleep(time.Minute)
+	if n, exists := other.Ready("q"); n != 1 {
+		t.Errorf("the queue exists: %v, with %d messages; want true and 1", exists, n)
 	}
 }
 
