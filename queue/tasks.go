@@ -152,7 +152,7 @@ func (q *Queue) takeTasksLocked(max int) (tasks []Task, reads taskReads) {
 		*p = pendingTasks{}
 	}
 	tasks, reads = q.takeDeadLetters(p.takeReports(), max)
-	if p.scheduled = len(tasks) > 0; p.markScheduled() { // more cancellation requests have arrived, or measure continues
+	if p.scheduled = len(tasks) > 0; p.markScheduled() { // cancellation requests have arrived, or measure continues
 		q.opt.Scheduler.ScheduleTasks(q)
 	}
 	return tasks, reads
