@@ -51,7 +51,7 @@ func (q *Queue) logBuckets(w *workspace) {
 	}
 	j, summary := &work.journal, work.bucketSummary()
 	// If there are records, an earlier leader has seen that all nodes know them.
-	if len(l.byIndex) == 0 && (summary == bucketState{} || !q.logged || q.opt.Upgraded != nil && !q.opt.Upgraded()) {
+	if len(l.byIndex) == 0 && (summary == bucketState{} || !q.logged || !q.isUpgraded()) {
 		j.changed, j.allChanged = nil, true
 		return
 	}

@@ -340,3 +340,5 @@ func (q *Queue) CheckEquivalent(durable, autoDelete bool, received message.Table
 	}
 	return a.CheckEquivalent(q.opt.VHost, q.opt.Name, received)
 }
+
+func (q *Queue) isUpgraded() bool { return q.opt.Upgraded == nil || q.opt.Upgraded() }

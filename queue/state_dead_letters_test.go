@@ -263,6 +263,22 @@ func TestFullQueueTakesBackItsDeadLetters(t *testing.T) {
 	}
 }
 
+// An earlier version cannot say that it keeps a message, so it must get a refusal.
+func TestFullQueueTakesOverNothingDuringUpgrade(t *testing.T) {
+	for _, upgraded := range []bool{false, true} {
+		f := newFixture(t, true,
+			table("x-max-length", int32(0), "x-overflow", "reject-publish-dlx", "x-dead-letter-exchange", ""))
+		f.q.opt.Upgraded = func() bool { return upgraded }
+		m, b := newMessage("m", true), NewBatch()
+		m.Republished = true
+		b.Publish(m, []*Queue{f.q})
+		b.Commit(f.log)
+		if accepted := len(b.Refused()) == 0; accepted != upgraded {
+			t.Errorf("upgraded: %t, accepted: %t", upgraded, accepted)
+		}
+	}
+}
+
 func TestSurplusCountsDeadLettersThatLoseTheirExchange(t *testing.T) {
 	f := newFixture(t, true, table(atLeastOnceArgs()...))
 	f.publishTTL("0", 0)
