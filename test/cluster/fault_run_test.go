@@ -280,7 +280,6 @@ func (f *faultRun) step(k fault) {
 		f.t.Error("a publish or declare of a probe was never answered")
 	}
 	for _, n := range f.nodes {
-		f.await("memory is released", func() error { return f.checkMemory(n) })
 		f.checkRaftLogs(n)
 	}
 	if f.t.Failed() {

@@ -208,6 +208,9 @@ func (f *faultRun) verify() {
 	for _, l := range f.topics {
 		l.Verify()
 	}
+	for _, n := range f.nodes { // the queues stay drained only while their publishers pause
+		f.await("memory is released", func() error { return f.checkMemory(n) })
+	}
 }
 
 // checkNodes requires that every node sees all nodes running and voting, and no other nodes.
@@ -395,6 +398,7 @@ func (f *faultRun) checkMemory(n *node) error {
 		owners += len(f.nodes)
 	}
 	if size <= f.heap+int64(owners)*heapAllowance {
+		f.note("%s has a heap of %d MiB", f.nameOf(n), size>>20) // shows a slow leak in a long run
 		return nil
 	}
 	_, err := f.execute(n, "ctl", "force_gc")
