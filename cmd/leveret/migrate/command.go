@@ -175,10 +175,11 @@ func (o *options) run(c *cobra.Command, args []string, node *ctl.NodeAPI) (err e
 		defer stop()
 	}
 	const resume = "; existing shovels keep running. Run the command again to resume, or with --cancel to stop them"
+	deadline, hasDeadline := ctx.Deadline()
 	switch err = m.run(ctx); {
 	case err == nil:
 		return nil
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+	case hasDeadline && time.Until(deadline) <= 0: // a socket can time out before ctx reports it
 		return &ctl.Exit{Code: exitTimeout, Text: fmt.Sprintf("leveret: timed out after %v%s", o.timeout, resume)}
 	case ctx.Err() != nil:
 		return &ctl.Exit{Code: exitInterrupted, Text: "leveret: interrupted" + resume}
