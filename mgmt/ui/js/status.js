@@ -278,9 +278,9 @@ export const findingTexts = {
 	cancellation_missed: {
 		title: 'Cancellation missed',
 		headline: 'A cancelled task may still run.',
-		advice: 'Use cancel_message --held for unacknowledged tasks, and revoke countdown tasks in Celery.',
+		advice: 'Use cancel_message --held, or revoke it in Celery.',
 		action: 'View queue',
-		describe: e => `In the last hour, a cancellation in ${e.queue} may have missed its task.`,
+		describe: e => `A cancelled task in ${e.queue} may still run.`,
 	},
 	partial_transaction: {
 		title: 'Partial transaction',
