@@ -341,13 +341,42 @@ func (k *secretsNode) checkInvalidConfigs(t *testing.T) {
 		k.writeFile(t, name, c.text)
 		for _, argv := range [][]string{{"config", "check", name}, {"server", "--config", name, "--data-dir", filepath.Join(dir, "data"),
 			"--amqp", k.node.Address(), "--http", k.api, "--metrics", k.metrics}} {
-			out, err := harness.Command(t, argv...).CombinedOutput()
-			if argv[0] == "server" && err == nil {
+			out, started, err := runUntilStartup(t, argv)
+			switch {
+			case argv[0] != "server":
+			case c.name == "l.config": // a misspelled access key, so the node opens none of the addresses
+				if !started || !strings.Contains(out, "listeners stay closed") {
+					t.Errorf("%s: the node did not start with closed listeners:\n%s", c.text, out)
+				}
+			case started || err == nil:
 				t.Errorf("%s: the node started although its address is in use", c.text)
 			}
-			k.checkNoLeak(t, strings.Join(argv[:2], " ")+" of "+c.name, string(out))
+			k.checkNoLeak(t, strings.Join(argv[:2], " ")+" of "+c.name, out)
 		}
 	}
+}
+
+// runUntilStartup returns all output of a command. If the command starts a node, it stops that node.
+func runUntilStartup(t *testing.T, argv []string) (out string, started bool, err error) {
+	cmd := harness.Command(t, argv...)
+	pipe, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	for lines := bufio.NewScanner(pipe); lines.Scan(); {
+		out += lines.Text() + "\n"
+		if strings.Contains(lines.Text(), "Server startup complete") {
+			started = true
+			if err := cmd.Process.Signal(os.Interrupt); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	return out, started, cmd.Wait()
 }
 
 // readAllEndpoints reads every GET endpoint of the API, and the metrics.
