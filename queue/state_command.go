@@ -74,7 +74,7 @@ const (
 // The From of a doEnqueue is a set of these flags; see state.overflows.
 const (
 	fromThisQueue = 1 << iota // the queue has dead-lettered the message before
-	fromLastCopy              // a refusal loses the message, because nobody would send it again
+	fromLastCopy              // the source keeps no copy, so a refusal loses the message
 )
 
 // command is the input to state.Apply. The meaning of each field depends on Kind.

@@ -249,7 +249,7 @@ func (r *run) exported() (map[*entry]bool, error) {
 	return exported, nil
 }
 
-// mayMissExport reports whether an outage can have lasted so long that retention has stopped waiting for the export.
+// mayMissExport reports whether an outage may have exceeded retention's grace period for the export.
 func (r *run) mayMissExport() bool {
 	return r.has("hours") && !r.has("archive-overflow") && (r.has("store-outage") || r.disturbed(span{0, never}))
 }

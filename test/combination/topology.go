@@ -82,7 +82,7 @@ func keepHistory(p *plan) {
 	p.prepare = append(p.prepare, func(r *run) { r.declareQueue(historyStream, arguments) })
 }
 
-// asSafeAsWorkQueue returns the arguments of a queue that loses no more in a fault than the work queue does.
+// asSafeAsWorkQueue returns the arguments of a queue with at least the fault tolerance of the work queue.
 func (p *plan) asSafeAsWorkQueue() object {
 	if p.has("classic") && !p.has("mirrored") {
 		return object{"x-queue-type": "classic"}
