@@ -97,6 +97,18 @@ func (f *smallFile) Allocate(size int64) error {
 	return err
 }
 
+// Truncate frees the end of the file. Like a write, it is not charged for growth.
+func (f *smallFile) Truncate(size int64) error {
+	err := f.File.Truncate(size)
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	if err == nil && size < *f.size {
+		f.d.left += *f.size - size
+		*f.size = size
+	}
+	return err
+}
+
 // account charges the disk for a new size of the file, and returns the previous size.
 func (f *smallFile) account(size int64) (before int64, err error) {
 	f.d.mu.Lock()
