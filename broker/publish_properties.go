@@ -151,6 +151,8 @@ const (
 	// flagIgnoreCC means that the message is a dead letter that was routed by a dead-letter routing
 	// key, so its CC header no longer routes it.
 	flagIgnoreCC
+	// flagPassedDedup means that a deduplication exchange has routed the message, and may still have its key.
+	flagPassedDedup
 )
 
 // encode returns the stored form of h, or nil if h is empty.

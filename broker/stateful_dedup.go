@@ -112,8 +112,18 @@ func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.
 	return true
 }
 
+// markPassedDedup sets flagPassedDedup on a message that may have a key.
+func markPassedDedup(c *queue.Content) {
+	if bytes.Contains(c.Props, []byte(dedupHeader)) {
+		h := hiddenDataOf(c)
+		h.flags |= flagPassedDedup
+		c.Hidden = h.encode()
+	}
+}
+
 // isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange x before, and would be lost
 // as a duplicate of itself. A message that has only expired or overflowed on its way to x is new to it.
+// The bindings decide for a message without flagPassedDedup, which an older node or a link may have handled.
 func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x meta.Name) bool {
 	if !bytes.Contains(m.Props, []byte("x-death")) {
 		return false
@@ -122,12 +132,13 @@ func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x meta.Name) bo
 	deaths, _ := p.Headers.Get("x-death")
 	list, _ := deaths.(message.Array)
 	_, isRedriven := p.Headers.Get(redriveCountHeader) // which has erased its earlier route
+	hasPassed := hiddenDataOf(&m.Content).flags&flagPassedDedup != 0
 	return slices.ContainsFunc(list, func(death any) bool {
 		t, _ := death.(message.Table)
 		reason, _ := stringField(t, "reason")
 		from, _ := stringField(t, "exchange")
 		to, _ := stringField(t, "queue")
-		return !m.Republished || isRedriven || reason == "rejected" || reason == "delivery_limit" ||
+		return hasPassed || !m.Republished || isRedriven || reason == "rejected" || reason == "delivery_limit" ||
 			from != "" && !bypasses(topology, x, from, to)
 	})
 }

@@ -51,6 +51,7 @@ func (b *Broker) routeUnique(rt *router, x *exchangeRef, task *queue.Task) (queu
 		return m, false
 	}
 	m.Republished, r.Forwarded = e.republished, true
+	markPassedDedup(&m.Content)
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	rt.reset(b)

@@ -260,6 +260,9 @@ func TestExpiredMessageIsNoDuplicateOfItself(t *testing.T) {
 	for name, meanwhile := range map[string]func(s *replicaRig){
 		"bound":   func(*replicaRig) {},
 		"unbound": func(s *replicaRig) { s.must(s.c.unbind("dlq", "back", "")) },
+		"rebound": func(s *replicaRig) {
+			s.must(errors.Join(s.c.unbind("dlq", "back", ""), s.c.bind("dlq", "front", "bypass")))
+		},
 		"moved": func(s *replicaRig) {
 			s.redrive("guest", RedriveOptions{Exchange: new(""), RoutingKey: new("delay")})
 		},

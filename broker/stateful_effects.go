@@ -17,6 +17,9 @@ func (rt *router) applyStateful(x *exchangeRef, m routingInput, msg *queue.Messa
 		if !s.intercept(rt, x, m, *msg) {
 			return false
 		}
+		if s.kind() == dedupState {
+			markPassedDedup(&msg.Content)
+		}
 	}
 	return true
 }
