@@ -45,6 +45,17 @@ func (d *Deduplication) key(props []byte) string {
 	return key
 }
 
+// newDedupKey gives a transient message a key of its own, so that it never replaces a persistent one. Even if q stores
+// it safely, its dead letter is transient. Replicated queues wait for the upgrade: an older leader would miss that key.
+func (q *Queue) newDedupKey(key string, m *Message) dedupKey {
+	k := dedupKey{Value: key, Republished: m.Republished || q.isReturningDeadLetter(m.Props)}
+	if !m.Persistent && (!q.opt.Replicated || q.isUpgraded()) {
+		sum := sha256.Sum256([]byte(key)) // a prefix alone could collide with another message-id
+		k.Value, k.Persistent = "~"+string(sum[:]), key
+	}
+	return k
+}
+
 // isReturningDeadLetter reports whether a message was dead-lettered from q, whose window may still have its key.
 // A shovel or an application that sends it back must not lose it as a duplicate of itself.
 func (q *Queue) isReturningDeadLetter(props []byte) bool {

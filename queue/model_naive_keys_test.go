@@ -34,12 +34,12 @@ func newNaiveKeys(args message.Table) *naiveKeys {
 // isDuplicate reports whether a message with the key is a duplicate, and whether the model is
 // certain of that. Without a window, it is a duplicate while another message with the key can still be
 // delivered. With a window, it is a duplicate if the key is within the size and age limits. A
-// transient message in the queue never replaces a persistent one.
-func (k *naiveKeys) isDuplicate(n *naiveQueue, key string, persistent bool) (dup, certain bool) {
+// transient message never replaces a persistent one.
+func (k *naiveKeys) isDuplicate(n *naiveQueue, key string, transient bool) (dup, certain bool) {
 	if k.size == 0 && k.ttl == 0 {
 		return slices.ContainsFunc(n.messages, func(m *naiveMessage) bool {
 			expired := m.consumer == nil && m.deadline != 0 && m.deadline <= n.now
-			return m.key == key && !m.leaving && !expired && (m.persistent || !persistent)
+			return m.key == key && !m.leaving && !expired && (transient || !m.transient)
 		}), true
 	}
 	certain = true
@@ -48,9 +48,9 @@ func (k *naiveKeys) isDuplicate(n *naiveQueue, key string, persistent bool) (dup
 		if k.size > 0 && kept >= k.size || k.ttl > 0 && c.at+k.ttl <= n.now {
 			break
 		}
-		if c.key == key {
+		if c.key == key && (transient || !c.message.transient) {
 			if !c.lost && (k.size == 0 || kept+lost < k.size) {
-				return c.message.persistent || !persistent || !slices.Contains(n.messages, c.message), true
+				return true, true
 			}
 			certain = false
 		}
@@ -73,8 +73,8 @@ func (k *naiveKeys) restart(n *naiveQueue) {
 // assignKey usually gives a message a key, provided that the model can predict the outcome.
 func (p *modelRunner) assignKey(m *Message, nm *naiveMessage) {
 	key := fmt.Sprint("k", p.r.IntN(6))
-	nm.persistent = nm.persistent && p.durable
-	if _, certain := p.model.keys.isDuplicate(p.model, key, nm.persistent); !certain || p.r.IntN(4) == 0 {
+	nm.persistent, nm.transient = nm.persistent && p.durable, !m.Persistent
+	if _, certain := p.model.keys.isDuplicate(p.model, key, nm.transient); !certain || p.r.IntN(4) == 0 {
 		return
 	}
 	nm.key, nm.republished = key, p.r.IntN(6) == 0

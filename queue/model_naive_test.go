@@ -104,6 +104,7 @@ type naiveMessage struct {
 	deadline          time.Duration // 0 means none
 	consumer          *naiveConsumer
 	key               string
+	transient         bool   // the delivery mode of a message with a key, however the queue stores it
 	republished       bool   // published by the broker
 	reason            string // its dead-letter reason
 	deadLetterRefused bool
@@ -421,7 +422,7 @@ func (n *naiveQueue) trim() {
 
 func (n *naiveQueue) publish(m *naiveMessage, credit int) []*naiveMessage {
 	if n.keys != nil && m.key != "" && !m.republished {
-		if dup, _ := n.keys.isDuplicate(n, m.key, m.persistent); dup {
+		if dup, _ := n.keys.isDuplicate(n, m.key, m.transient); dup {
 			return nil
 		}
 	}

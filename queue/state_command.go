@@ -103,7 +103,8 @@ type command struct {
 // dedupKey is the deduplication key of a message.
 type dedupKey struct {
 	Value       string
-	Republished bool // see Message.Republished
+	Persistent  string // set for a transient message: the Value of a persistent one, which also makes it a duplicate
+	Republished bool   // see Message.Republished
 }
 
 // consumerSpec holds the consumer options that the state machine needs.

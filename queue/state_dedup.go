@@ -72,40 +72,38 @@ func (s *state) recoverKeys(now int64) {
 // isDuplicate reports whether the message in c is a duplicate, and sets fx accordingly.
 func (s *state) isDuplicate(c *command, fx *effects) bool {
 	if s.dedup != nil && !c.Key.Republished {
-		fx.Seq, fx.Duplicate = s.findOriginal(c)
+		fx.Seq, fx.Duplicate = s.findOriginal(c.Key.Value, c.Now)
+		if !fx.Duplicate && c.Key.Persistent != "" {
+			fx.Seq, fx.Duplicate = s.findOriginal(c.Key.Persistent, c.Now)
+		}
 		fx.Refused = fx.Duplicate
 	}
 	return fx.Duplicate
 }
 
-// findOriginal returns a message that makes c a duplicate.
-func (s *state) findOriginal(c *command) (seq uint64, found bool) {
-	seq, found = s.dedup.lookup(c.Key.Value, c.Now)
-	if !found || s.replacesDuplicate(seq, c) {
+// findOriginal returns a message that makes a new one with the same key a duplicate.
+func (s *state) findOriginal(key string, now int64) (seq uint64, found bool) {
+	seq, found = s.dedup.lookup(key, now)
+	if !found || s.dedup.hasWindow() || s.isDeliverable(seq, now) {
 		return seq, found
 	}
 	seq = 0
-	for other := range s.dedup.shared[c.Key.Value] {
-		if other > seq && s.replacesDuplicate(other, c) {
+	for other := range s.dedup.shared[key] {
+		if other > seq && s.isDeliverable(other, now) {
 			seq = other
 		}
 	}
 	return seq, seq != 0
 }
 
-// replacesDuplicate reports whether the message seq justifies the confirm of its duplicate c. While it is in the queue,
-// it must be stored as safely as c would be. Without a window, it must also be on its way to a consumer.
-func (s *state) replacesDuplicate(seq uint64, c *command) bool {
+// isDeliverable reports whether a message is on its way to a consumer. Without a window, only such a message justifies
+// the confirm of its duplicate.
+func (s *state) isDeliverable(seq uint64, now int64) bool {
 	e := s.index.entry(seq)
-	switch {
-	case e != nil && c.Meta&^e.meta&metaPersistent != 0:
-		return false
-	case s.dedup.hasWindow():
-		return true
-	case e == nil || e.meta&(statusMask|metaDelayed) == statusLeaving || s.mayBeCancelled(seq):
+	if e == nil || e.meta&(statusMask|metaDelayed) == statusLeaving || s.mayBeCancelled(seq) {
 		return false
 	}
-	return e.meta&statusMask == statusUnacked || s.index.deadline(seq, e) > c.Now
+	return e.meta&statusMask == statusUnacked || s.index.deadline(seq, e) > now
 }
 
 func (d *dedupCache) hasWindow() bool { return d.size > 0 || d.ttl > 0 }

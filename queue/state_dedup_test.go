@@ -340,6 +340,39 @@ func TestDuplicateNeedsSafeOriginal(t *testing.T) {
 	}
 }
 
+// A queue may store a transient message safely, but its dead letter is transient again.
+func TestPersistentMessageIsNoDuplicateOfTransient(t *testing.T) {
+	for name, window := range map[string]message.Table{"queued": nil, "window": table("x-cache-size", int32(10))} {
+		t.Run(name, func(t *testing.T) {
+			f := newDedupFixture(t, append(table("x-queue-type", "quorum"), window...)...)
+			f.publishTransient("a1", "a")
+			f.publishKeyed("b1", "b")
+			f.restart(false)
+			f.publishTransient("a2", "a")
+			f.publishKeyed("a3", "a")
+			f.publishKeyed("a4", "a")
+			f.publishTransient("b2", "b")
+			equal(t, f.drain(), "[a1*#0 b1*#0 a3#0]")
+		})
+	}
+}
+
+func TestTransientKeyDuringUpgrade(t *testing.T) {
+	f, upgraded := newDedupFixture(t), false
+	f.q.opt.Replicated, f.q.opt.Upgraded = true, func() bool { return upgraded }
+	f.publishTransient("1", "k")
+	equal(t, f.q.state.key(1), f.q.settings.Dedup.key(keyedMessage("", "k").Props)) // as an older leader looks it up
+	upgraded = true
+	f.publishTransient("2", "k")
+	equal(t, f.q.Stats().Ready, 1)
+}
+
+func (f *fixture) publishTransient(body string, key any) {
+	m := keyedMessage(body, key)
+	m.Persistent = false
+	f.settle(func(b *Batch) { b.Publish(m, []*Queue{f.q}) })
+}
+
 func TestReturningDeadLetterIsNoDuplicate(t *testing.T) {
 	f := newDedupFixture(t, table("x-cache-size", int32(10))...)
 	f.publishKeyed("original", "k")

@@ -148,8 +148,7 @@ var features = combination{ // read-only
 	{name: "keep-dead-letters", is: tags{keepsDead}, needs: tags{"dead-letter"},
 		set: object{"dead-letter-at-least-once": true}},
 	{name: "dead-full", slot: "dead-target", needs: tags{"dead-letter"}},
-	// This target is always classic, so it would lose transient messages that a replicated work queue keeps.
-	{name: "dead-full-dlx", slot: "dead-target", needs: tags{"dead-letter"}, excludes: tags{"transient"}},
+	{name: "dead-full-dlx", slot: "dead-target", needs: tags{"dead-letter"}},
 	{name: "dead-unbound", slot: "dead-target", needs: tags{"dead-letter"}},
 	// The way back is at most once, and at-least-once would keep a dead letter in a cycle forever.
 	{name: "dead-cycle", slot: "dead-target", is: tags{forwarded}, needs: tags{"dead-letter", "reject"},

@@ -97,6 +97,8 @@ func TestLedger(t *testing.T) {
 		{"transient in a crash", "transient", saw{transient, crash}, ""},
 		{"persistent in a crash", "transient", saw{crash}, "lost"},
 		{"transient in a quorum queue", "quorum,transient", saw{transient, crash}, "lost"},
+		{"transient dead letter", "quorum,transient,reject,dead-full-dlx", saw{transient, delivered(101, reject), crash}, ""},
+		{"transient, and no dead letter", "quorum,transient,reject,dead-full-dlx", saw{transient, crash}, "lost"},
 		{"dead-lettered", "reject,dead-letter", saw{delivered(101, reject), died("rejected")}, ""},
 		{"dead-lettered without cause", "reject,dead-letter", saw{died("rejected")}, "dead-lettered"},
 		{"missing dead letter", "reject,dead-letter", saw{delivered(101, reject)}, "lost"},

@@ -47,6 +47,10 @@ var ( // read-only
 	}}
 	lostInRestart = rule{reason: transientReason, applies: func(l *ledger, e *entry) bool {
 		classic := l.has("classic") && !l.has("mirrored") || l.has("exchange-shovel") && l.has("standalone")
+		if e.transient && l.has("dead-full-dlx") { // that target is always classic
+			classic = classic || slices.ContainsFunc(l.applicable(e, transientReason, duplicateReason),
+				func(r *rule) bool { return r.deadLetters })
+		}
 		return e.transient && classic && l.storedDuring(nodeDown, e)
 	}}
 	sentWithoutAck = rule{reason: "no_ack", applies: func(l *ledger, e *entry) bool {
