@@ -38,7 +38,7 @@ func (d *death) apply(p *message.Properties, route []byte) (keys []string) {
 	d.record(p, string(from), keys)
 	d.hidden.flags &^= flagUntrustedDeaths
 	if d.key != nil {
-		if d.hidden = (hiddenData{flags: d.hidden.flags | flagIgnoreCC}); !d.rules.keepsCC {
+		if d.hidden.keys, d.hidden.flags = nil, flagIgnoreCC; !d.rules.keepsCC {
 			p.Headers = withoutField(p.Headers, "CC")
 		}
 		keys = []string{*d.key}

@@ -140,8 +140,9 @@ func (cc *ccKeys) encodeHidden(r *deathRules) *string {
 
 // hiddenData is stored with a message for dead-lettering, and is never shown to consumers.
 type hiddenData struct {
-	keys  []string // the BCC keys, which also route the dead letter, as in RabbitMQ
-	flags byte
+	keys   []string // the BCC keys, which also route the dead letter, as in RabbitMQ
+	flags  byte
+	passed []uint64 // the IDs of the deduplication exchanges that have routed the message, and may have its key
 }
 
 const (
@@ -151,18 +152,19 @@ const (
 	// flagIgnoreCC means that the message is a dead letter that was routed by a dead-letter routing
 	// key, so its CC header no longer routes it.
 	flagIgnoreCC
-	// flagPassedDedup means that a deduplication exchange has routed the message, and may still have its key.
-	flagPassedDedup
 )
 
 // encode returns the stored form of h, or nil if h is empty.
 func (h *hiddenData) encode() *string {
-	if len(h.keys) == 0 && h.flags == 0 {
+	if len(h.keys) == 0 && h.flags == 0 && len(h.passed) == 0 {
 		return nil
 	}
 	b := appendKeys(nil, h.keys)
-	if h.flags != 0 {
+	if h.flags != 0 || len(h.passed) > 0 {
 		b = append(b, h.flags)
+	}
+	for _, id := range h.passed {
+		b = binary.LittleEndian.AppendUint64(b, id)
 	}
 	s := string(b)
 	return &s
@@ -174,7 +176,10 @@ func hiddenDataOf(c *queue.Content) (h hiddenData) {
 	}
 	keys, rest, _ := parseKeys([]byte(*c.Hidden)) // written by encode, so it is valid
 	if h.keys = keys; len(rest) > 0 {
-		h.flags = rest[0]
+		h.flags, rest = rest[0], rest[1:]
+	}
+	for ; len(rest) >= 8; rest = rest[8:] {
+		h.passed = append(h.passed, binary.LittleEndian.Uint64(rest))
 	}
 	return h
 }

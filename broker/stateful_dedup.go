@@ -99,7 +99,7 @@ func intArgument(args message.Table, name string) int64 {
 
 // intercept drops a duplicate, which still counts as routed.
 func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
-	if isRetriedDeadLetter(rt.b.meta, &msg, x.name()) {
+	if isRetriedDeadLetter(rt.b.meta, &msg, x) {
 		return true
 	}
 	if state := x.stateQueue(dedupState); state != nil {
@@ -112,19 +112,18 @@ func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.
 	return true
 }
 
-// markPassedDedup sets flagPassedDedup on a message that may have a key.
-func markPassedDedup(c *queue.Content) {
-	if bytes.Contains(c.Props, []byte(dedupHeader)) {
-		h := hiddenDataOf(c)
-		h.flags |= flagPassedDedup
+// markPassed records in a message that may have a key that the deduplication exchange x has routed it.
+func markPassed(c *queue.Content, x *exchangeRef) {
+	if h := hiddenDataOf(c); bytes.Contains(c.Props, []byte(dedupHeader)) && !slices.Contains(h.passed, x.def.ID) {
+		h.passed = append(h.passed, x.def.ID)
 		c.Hidden = h.encode()
 	}
 }
 
 // isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange x before, and would be lost
 // as a duplicate of itself. A message that has only expired or overflowed on its way to x is new to it.
-// The bindings decide for a message without flagPassedDedup, which an older node or a link may have handled.
-func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x meta.Name) bool {
+// The bindings decide for a message without the mark of markPassed, which an older node or a link may have handled.
+func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x *exchangeRef) bool {
 	if !bytes.Contains(m.Props, []byte("x-death")) {
 		return false
 	}
@@ -132,14 +131,14 @@ func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x meta.Name) bo
 	deaths, _ := p.Headers.Get("x-death")
 	list, _ := deaths.(message.Array)
 	_, isRedriven := p.Headers.Get(redriveCountHeader) // which has erased its earlier route
-	hasPassed := hiddenDataOf(&m.Content).flags&flagPassedDedup != 0
+	hasPassed := slices.Contains(hiddenDataOf(&m.Content).passed, x.def.ID)
 	return slices.ContainsFunc(list, func(death any) bool {
 		t, _ := death.(message.Table)
 		reason, _ := stringField(t, "reason")
 		from, _ := stringField(t, "exchange")
 		to, _ := stringField(t, "queue")
 		return hasPassed || !m.Republished || isRedriven || reason == "rejected" || reason == "delivery_limit" ||
-			from != "" && !bypasses(topology, x, from, to)
+			from != "" && !bypasses(topology, x.name(), from, to)
 	})
 }
 

@@ -51,7 +51,6 @@ func (b *Broker) routeUnique(rt *router, x *exchangeRef, task *queue.Task) (queu
 		return m, false
 	}
 	m.Republished, r.Forwarded = e.republished, true
-	markPassedDedup(&m.Content)
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	rt.reset(b)
@@ -60,6 +59,7 @@ func (b *Broker) routeUnique(rt *router, x *exchangeRef, task *queue.Task) (queu
 		rt.visit(b.exchangesByID[id])
 	}
 	rt.visit(x)
+	markPassed(&m.Content, x)
 	next := len(rt.visited)
 	rt.skipStateful = true // x has already done its work
 	rt.step(x, r, &m)

@@ -294,3 +294,19 @@ func TestExpiredMessageIsNoDuplicateOfItself(t *testing.T) {
 		})
 	}
 }
+
+func TestDeadLetterIsNewToAnotherDedupExchange(t *testing.T) {
+	s, _ := newUpgradingRig(t)
+	const kind = "x-message-deduplication"
+	size := evidence("x-cache-size", int32(9))
+	s.declareStateful(kind, size, "open")
+	s.must(s.c.declareExchange(ExchangeDeclare{Exchange: "first", Type: kind, Arguments: size}))
+	s.must(s.c.declare(QueueDeclare{Queue: "delay",
+		Arguments: evidence("x-message-ttl", int32(1000), "x-dead-letter-exchange", "x")}))
+	s.must(s.c.bind("delay", "first", ""))
+	s.c.publish("x", "", "a1", evidence(dedupHeader, "a"))
+	s.c.publish("first", "", "a2", evidence(dedupHeader, "a"))
+	s.c.publish("first", "", "b1", evidence(dedupHeader, "b"))
+	s.advanceTime(time.Minute)
+	s.expect("open", "a1 b1")
+}

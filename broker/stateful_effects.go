@@ -18,7 +18,7 @@ func (rt *router) applyStateful(x *exchangeRef, m routingInput, msg *queue.Messa
 			return false
 		}
 		if s.kind() == dedupState {
-			markPassedDedup(&msg.Content)
+			markPassed(&msg.Content, x)
 		}
 	}
 	return true

@@ -49,9 +49,12 @@ func (d *Deduplication) key(props []byte) string {
 // it safely, its dead letter is transient. Replicated queues wait for the upgrade: an older leader would miss that key.
 func (q *Queue) newDedupKey(key string, m *Message) dedupKey {
 	k := dedupKey{Value: key, Republished: m.Republished || q.isReturningDeadLetter(m.Props)}
-	if !m.Persistent && (!q.opt.Replicated || q.isUpgraded()) {
+	if !m.Persistent {
 		sum := sha256.Sum256([]byte(key)) // a prefix alone could collide with another message-id
-		k.Value, k.Persistent = "~"+string(sum[:]), key
+		k.Other = "~" + string(sum[:])
+		if !q.opt.Replicated || q.isUpgraded() {
+			k.Value, k.Other = k.Other, k.Value
+		}
 	}
 	return k
 }

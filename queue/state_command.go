@@ -103,7 +103,7 @@ type command struct {
 // dedupKey is the deduplication key of a message.
 type dedupKey struct {
 	Value       string
-	Persistent  string // set for a transient message: the Value of a persistent one, which also makes it a duplicate
+	Other       string // for a transient message, the second key that makes it a duplicate; see Queue.newDedupKey
 	Republished bool   // see Message.Republished
 }
 

@@ -73,8 +73,8 @@ func (s *state) recoverKeys(now int64) {
 func (s *state) isDuplicate(c *command, fx *effects) bool {
 	if s.dedup != nil && !c.Key.Republished {
 		fx.Seq, fx.Duplicate = s.findOriginal(c.Key.Value, c.Now)
-		if !fx.Duplicate && c.Key.Persistent != "" {
-			fx.Seq, fx.Duplicate = s.findOriginal(c.Key.Persistent, c.Now)
+		if !fx.Duplicate && c.Key.Other != "" {
+			fx.Seq, fx.Duplicate = s.findOriginal(c.Key.Other, c.Now)
 		}
 		fx.Refused = fx.Duplicate
 	}
