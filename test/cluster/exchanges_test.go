@@ -40,13 +40,15 @@ func bindQuorum(t *testing.T, ch *client.Channel, name string) {
 	}
 }
 
-// publishStateful sends one confirmed message to each exchange of declareStateful.
+// publishStateful sends one confirmed message to each exchange of declareStateful. The last digit of the body orders
+// the due times, which can otherwise be equal, because each node rounds them to milliseconds.
 func publishStateful(t *testing.T, ch *client.Channel, body, key string) {
 	t.Helper()
 	if err := ch.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
-	for exchange, headers := range map[string]amqp.Table{"later": {"x-delay": 3_600_000}, "once": {"x-deduplication-header": key}, "history": nil} {
+	delay := 3_600_000 + 1000*int(body[len(body)-1]-'0')
+	for exchange, headers := range map[string]amqp.Table{"later": {"x-delay": delay}, "once": {"x-deduplication-header": key}, "history": nil} {
 		sent, err := ch.PublishWithDeferredConfirm(exchange, "", false, false, amqp.Publishing{
 			DeliveryMode: amqp.Persistent, Headers: headers, Body: []byte(body),
 		})
