@@ -310,3 +310,20 @@ func TestDeadLetterIsNewToAnotherDedupExchange(t *testing.T) {
 	s.advanceTime(time.Minute)
 	s.expect("open", "a1 b1")
 }
+
+func TestUnroutableMessageHasNotPassedDeduplication(t *testing.T) {
+	bothRigs(t, "x-message-deduplication", evidence("x-cache-size", int32(9)), func(s *replicaRig) {
+		s.must(s.c.declareExchange(ExchangeDeclare{Exchange: "front", Type: "fanout"}))
+		s.must(s.c.declare(QueueDeclare{Queue: "delay",
+			Arguments: evidence("x-message-ttl", int32(1000), "x-dead-letter-exchange", "x")}))
+		s.must(s.c.declare(QueueDeclare{Queue: "late"}))
+		s.must(errors.Join(s.c.bindExchange("x", "front", ""), s.c.bind("delay", "front", ""), s.c.unbind("open", "x", "")))
+		for _, body := range []string{"a1", "a2", "a3"} {
+			s.c.publish("front", "", body, evidence(dedupHeader, "a"))
+		}
+		s.awaitIdle()
+		s.must(s.c.bind("late", "x", ""))
+		s.advanceTime(time.Minute)
+		s.expect("late", "a1")
+	})
+}

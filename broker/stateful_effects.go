@@ -17,7 +17,7 @@ func (rt *router) applyStateful(x *exchangeRef, m routingInput, msg *queue.Messa
 		if !s.intercept(rt, x, m, *msg) {
 			return false
 		}
-		if s.kind() == dedupState {
+		if s.kind() == dedupState && x.stateQueue(dedupState) == nil { // otherwise only the leader checks keys
 			markPassed(&msg.Content, x)
 		}
 	}
