@@ -130,8 +130,8 @@ func readKeys(to *[]string, name string, typ byte, value []byte) error {
 }
 
 // encodeHidden returns the value for the message's queue.Content.Hidden.
-func (cc *ccKeys) encodeHidden(r *deathRules) *string {
-	h := hiddenData{keys: cc.bccKeys}
+func (cc *ccKeys) encodeHidden(r *deathRules, passed []uint64) *string {
+	h := hiddenData{keys: cc.bccKeys, passed: passed}
 	if cc.hasDeathHeaders && r.dropsPublisherHeaders {
 		h.flags = flagUntrustedDeaths
 	}

@@ -49,7 +49,15 @@ func (p *Publisher) PublishMoved(name []byte, c queue.Content, v *message.Proper
 		}
 	}
 	pub := message.Publish{Route: c.Route, RoutingKey: name, Mandatory: true}
-	return p.PublishNative(&pub, c.Props, v, c.Native, c.Body, c.Shared)
+	return p.Forward(&pub, c, v)
+}
+
+// Forward is Publish for a message that a link has received. If it comes from a queue of this cluster, it keeps its
+// record of the deduplication exchanges that it has passed, but no other part of c.Hidden.
+func (p *Publisher) Forward(pub *message.Publish, c queue.Content, v *message.PropertyView) error {
+	p.passed = hiddenDataOf(&c).passed
+	defer func() { p.passed = nil }()
+	return p.PublishNative(pub, c.Props, v, c.Native, c.Body, c.Shared)
 }
 
 // cachedTargets returns the cached queues for a route, or nil if the route must be looked up. Most

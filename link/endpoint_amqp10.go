@@ -123,7 +123,7 @@ func (t *amqp10Transport) Deliver(tag uint64, encoded []byte, owned bool) {
 	t.WaitForSpace(len(d.Route) + len(d.Props) + len(native) + len(d.Body))
 	t.update(func() {
 		if !t.closed {
-			t.addLocked(&d, native)
+			t.addLocked(&d, native, nil)
 			it := &t.items[len(t.items)-1]
 			if it.invalid = err; err == nil {
 				n := earlierDeliveries(m.Header)

@@ -155,7 +155,7 @@ func (t *delayedTransport) deliver(m *queue.BrowsedMessage) {
 	t.reserved[t.lastTag] = m.Seq
 	d := &client.Delivery{Tag: t.lastTag, Route: m.Route, Props: it.props, Body: m.Body, OwnsBody: true}
 	t.mu.Unlock()
-	t.mailbox.update(func() { t.mailbox.addLocked(d, m.Native) })
+	t.mailbox.update(func() { t.mailbox.addLocked(d, m.Native, m.Hidden) })
 }
 
 // awaitSettled waits until the whole batch is acknowledged, which bounds the mailbox.

@@ -162,7 +162,7 @@ func (s *localSink) Deliver(ds []queue.Delivery) (n int) {
 				d.Shared.Retain() // never released, so that the body is not reused but garbage collected
 			}
 			m.addLocked(&client.Delivery{Tag: d.ID, Redelivered: d.Redelivered, Route: d.Route, Props: d.Props,
-				Body: d.Body, OwnsBody: d.Shared != nil}, d.Native)
+				Body: d.Body, OwnsBody: d.Shared != nil}, d.Native, d.Hidden)
 		}
 	})
 	if s.t.session.Tracing() {
@@ -207,15 +207,14 @@ func (t *localTransport) publish(it *item) (blocked string, err error) {
 	}
 	pub := message.Publish{Route: it.route, Mandatory: true}
 	pub.Exchange, pub.RoutingKey = message.SplitRoute(it.route)
-	var shared *message.Body
+	c := queue.Content{Route: it.keptRoute, Props: it.props, Native: it.native, Body: it.body, Hidden: it.hidden}
 	if len(it.body) >= sharedBodyBytes {
-		shared = message.NewBody(it.body)
+		c.Shared = message.NewBody(it.body)
 	}
 	if t.route = it.route; it.keptRoute != nil {
-		return "", p.PublishMoved(pub.RoutingKey, queue.Content{Route: it.keptRoute, Props: it.props, Native: it.native,
-			Body: it.body, Shared: shared}, &view)
+		return "", p.PublishMoved(pub.RoutingKey, c, &view)
 	}
-	return "", p.PublishNative(&pub, it.props, &view, it.native, it.body, shared)
+	return "", p.Forward(&pub, c, &view)
 }
 
 // backpressure returns why publishers must wait, or "".

@@ -27,14 +27,15 @@ const (
 // item is a message on its way through a link.
 type item struct {
 	route, props, body []byte
-	native             []byte // see queue.Content.Native; a remote AMQP 0-9-1 destination does not get it
-	keptRoute          []byte // what a local destination stores instead of route; usually nil
-	tag                uint64 // the source's delivery tag
-	size               int    // what the item counts towards maxBufferBytes
-	invalid            error  // why the message cannot be published; usually nil
-	received           []byte // props before the link has edited them
-	nextOffset         int64  // 1 plus the stream offset that an AMQP 1.0 source has sent, or 0
-	detached           bool   // its slices are in no shared chunk
+	native             []byte  // see queue.Content.Native; a remote AMQP 0-9-1 destination does not get it
+	keptRoute          []byte  // what a local destination stores instead of route; usually nil
+	hidden             *string // see queue.Content.Hidden; only local endpoints use it
+	tag                uint64  // the source's delivery tag
+	size               int     // what the item counts towards maxBufferBytes
+	invalid            error   // why the message cannot be published; usually nil
+	received           []byte  // props before the link has edited them
+	nextOffset         int64   // 1 plus the stream offset that an AMQP 1.0 source has sent, or 0
+	detached           bool    // its slices are in no shared chunk
 	redelivered        bool
 	nearLimit          bool // see limitGuard
 	state              itemState
@@ -156,12 +157,15 @@ func (m *mailbox) usage() (full bool, fitted int) {
 	return m.full, m.fitted
 }
 
-// addLocked stores a copy of a delivery and of its envelope, which may be nil.
-func (m *mailbox) addLocked(d *client.Delivery, native []byte) {
+// addLocked stores a copy of a delivery, with its envelope and hidden data, which may be nil.
+func (m *mailbox) addLocked(d *client.Delivery, native []byte, hidden *string) {
 	it := item{route: m.copyLocked(d.Route), props: m.copyLocked(d.Props), body: d.Body, tag: d.Tag,
 		size: len(d.Route) + len(d.Props) + len(native) + len(d.Body) + itemOverhead, redelivered: d.Redelivered}
 	if it.received = it.props; len(native) > 0 {
 		it.native = m.copyLocked(native)
+	}
+	if it.hidden = hidden; hidden != nil {
+		it.size += len(*hidden)
 	}
 	if !d.OwnsBody {
 		it.body = m.copyLocked(d.Body)
@@ -206,7 +210,7 @@ func (m *mailbox) WaitForSpace(size int) {
 func (m *mailbox) Deliver(d *client.Delivery) {
 	m.update(func() {
 		if !m.closed {
-			m.addLocked(d, nil)
+			m.addLocked(d, nil, nil)
 		}
 	})
 }

@@ -139,7 +139,7 @@ func (p *BrowsePage) isFull(o *BrowseOptions, bytes int) bool {
 // the length of that body and the envelope.
 func (m *BrowsedMessage) copyTruncated(truncate int) int {
 	m.BodyBytes = len(m.Body)
-	c := Content{Route: m.Route, Props: m.Props, Body: m.Body, Native: m.Native}
+	c := m.Content
 	if truncate >= 0 && len(c.Body) > truncate {
 		c.Body = c.Body[:truncate]
 	}

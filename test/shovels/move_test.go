@@ -164,3 +164,31 @@ func TestStreamCopyCountsItsGaps(t *testing.T) {
 		}
 	})
 }
+
+func TestMovedMessageIsNoDuplicateOfItself(t *testing.T) {
+	for name, keys := range map[string]string{"plain": aToB, "kept route": keepRoute, "delayed": moveDelayed} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			n := start(t)
+			n.check(n.ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
+				amqp.Table{"x-cache-size": 9}))
+			n.declare("a", amqp.Table{"x-schedule-header": "eta"})
+			n.declare("b", amqp.Table{"x-message-ttl": 1000, "x-dead-letter-exchange": "once"})
+			n.declare("late", nil)
+			n.check(n.ch.ExchangeBind("once", "", "amq.direct", false, nil))
+			n.check(n.ch.QueueBind("b", "b", "amq.direct", false, nil))
+			n.check(n.ch.QueueBind("a", "", "once", false, nil))
+			ms := numbered(0, 2)
+			for i := range ms {
+				ms[i].Headers = amqp.Table{"x-deduplication-header": "key", "eta": time.Now().UnixMilli() + 10_000}
+			}
+			n.send("amq.direct", "", ms[0])
+			n.send("", "a", ms[1]) // a real duplicate, which has not passed the exchange
+			n.check(n.ch.QueueUnbind("a", "", "once", nil))
+			n.check(n.ch.QueueBind("late", "", "once", false, nil))
+			n.shovel("amqp://", "amqp://", keys)
+			time.Sleep(time.Minute)
+			n.awaitReady("late", 1)
+			n.expect("late", 0, 1)
+		})
+	}
+}
