@@ -327,3 +327,22 @@ func TestUnroutableMessageHasNotPassedDeduplication(t *testing.T) {
 		s.expect("late", "a1")
 	})
 }
+
+func TestRepublishedDeadLetterIsNoDuplicateOfItself(t *testing.T) {
+	bothRigs(t, "x-message-deduplication", evidence("x-cache-size", int32(9)), func(s *replicaRig) {
+		s.c.publish("x", "", "a1", evidence(dedupHeader, "a"))
+		s.expect("open", "a1")
+		s.must(s.c.declareExchange(ExchangeDeclare{Exchange: "front", Type: "direct"}))
+		s.must(s.c.declare(QueueDeclare{Queue: "delay",
+			Arguments: evidence("x-message-ttl", int32(1000), "x-dead-letter-exchange", "x")}))
+		s.must(s.c.declare(QueueDeclare{Queue: "late"}))
+		s.must(errors.Join(s.c.bindExchange("x", "front", ""), s.c.bind("delay", "front", "bypass"),
+			s.c.bind("delay", "x", "")))
+		death := evidence("reason", "expired", "exchange", "", "queue", "earlier")
+		s.c.publish("front", "", "a2", evidence(dedupHeader, "a", "x-death", message.Array{death}))
+		s.awaitIdle()
+		s.must(errors.Join(s.c.unbind("delay", "x", ""), s.c.bind("late", "x", "")))
+		s.advanceTime(time.Minute)
+		s.expect("late", "a2")
+	})
+}

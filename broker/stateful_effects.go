@@ -17,7 +17,8 @@ func (rt *router) applyStateful(x *exchangeRef, m routingInput, msg *queue.Messa
 		if !s.intercept(rt, x, m, *msg) {
 			return false
 		}
-		if s.kind() == dedupState && x.stateQueue(dedupState) == nil { // otherwise only the leader checks keys
+		// With a state queue, routeUnique marks the messages that the leader checks, and unroutable ones get no mark.
+		if s.kind() == dedupState && (x.stateQueue(dedupState) == nil || isRetriedDeadLetter(rt.b.meta, msg, x)) {
 			markPassed(&msg.Content, x)
 		}
 	}
