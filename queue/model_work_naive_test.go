@@ -26,6 +26,8 @@ type naiveWorkQueue struct {
 	requests   []*workMessage    // pending cancellations
 	results    map[string]string // history copies that have not been checked yet, by body
 	dying      map[string]string // results of dead letters that have not been accepted yet
+	dead       []string          // all those dead letters, oldest first
+	resumed    int               // how many of them a restart has interrupted; they now count as waiting
 }
 
 type workStatus int
@@ -179,9 +181,13 @@ func (n *naiveWorkQueue) remove(m *workMessage, result string) {
 		g.current = nil
 	}
 	n.deriveKeys()
+	isDead := n.deadLetter && result != "" && result != "acked" && result != "cancelled"
+	if isDead {
+		n.dead = append(n.dead, m.body)
+	}
 	switch {
 	case result == "" || n.HistoryStream == "":
-	case n.deadLetter && result != "acked" && result != "cancelled":
+	case isDead:
 		n.dying[m.body] = result
 	default:
 		n.results[m.body] = result

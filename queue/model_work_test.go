@@ -447,6 +447,7 @@ func (p *workRunner) finishDeadLetters() {
 	}
 	maps.Copy(p.model.results, p.model.dying)
 	clear(p.model.dying)
+	p.model.dead, p.model.resumed = nil, 0
 	p.check()
 }
 
@@ -495,7 +496,11 @@ func (p *workRunner) purge() {
 	p.note("purge")
 	all := p.model.withStatus(isReady, isRetrying, isScheduled, isCancelling)
 	purged, _ := p.q.Purge()
-	p.expect("purged", purged, len(all))
+	p.expect("purged", purged, len(all)+p.model.resumed)
+	for _, body := range p.model.dead[:p.model.resumed] {
+		delete(p.model.dying, body)
+	}
+	p.model.dead, p.model.resumed = p.model.dead[p.model.resumed:], 0
 	for _, m := range all {
 		p.model.remove(m, "")
 	}
@@ -525,6 +530,7 @@ func (p *workRunner) restart() {
 		p.finishDeadLetters()
 	}
 	p.note("restart")
+	n.resumed = len(n.dead)
 	delete(p.sched.ticks, p.q)
 	p.q = p.queue(1, true, p.args)
 	args := p.q.Options().Arguments
