@@ -266,9 +266,6 @@ func (s *state) enqueue(c *command, fx *effects) {
 		s.enqueueWork(c, fx)
 		return
 	}
-	if s.config.Limit != nil && s.refuseIfFull(c, fx) {
-		return
-	}
 	ttl := c.TTL
 	if s.config.TTL >= 0 && (ttl < 0 || s.config.TTL < ttl) {
 		ttl = s.config.TTL
@@ -276,7 +273,9 @@ func (s *state) enqueue(c *command, fx *effects) {
 	deadline := int64(noDeadline)
 	if ttl >= 0 {
 		deadline = c.Now + ttl
-		s.timed++
+	}
+	if s.config.Limit != nil && s.refuseIfFull(c, deadline, fx) {
+		return
 	}
 	wasEmpty := s.ready == 0
 	seq, e := s.index.push(entry{c.Loc, c.Size, c.Meta | statusReady}, deadline)
@@ -286,6 +285,7 @@ func (s *state) enqueue(c *command, fx *effects) {
 		s.lists.add(seq, c.Meta)
 	}
 	if ttl >= 0 {
+		s.timed++
 		s.trackExpiry(seq, deadline)
 	}
 	if c.Key != nil && s.dedup != nil {

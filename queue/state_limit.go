@@ -59,15 +59,19 @@ func (s *state) overflows(body int64, from uint64) bool {
 // refuseIfFull refuses the message in c if the queue is full and rejects publishes, and reports
 // whether it did. As in RabbitMQ, it does so even if a consumer is waiting. With
 // reject-publish-dlx, the message is dead-lettered without ever being ready. It is not persisted,
-// because the publisher receives a nack.
-func (s *state) refuseIfFull(c *command, fx *effects) bool {
+// because the publisher receives a nack. handleRefused persists a forwarded message, though, which needs its deadline
+// if a restart makes it ready.
+func (s *state) refuseIfFull(c *command, deadline int64, fx *effects) bool {
 	l := s.config.Limit
 	if l.Overflow == DropHead || !s.overflows(bodySize(c.Size, c.Meta), c.From) {
 		return false
 	}
 	fx.Refused, fx.Overflowed = true, true
 	if l.Overflow == RejectPublishDLX && s.config.DeadLetter && !c.Kept {
-		fx.Seq, _ = s.index.push(entry{c.Loc, c.Size, c.Meta&^metaPersistent | statusLeaving}, noDeadline)
+		fx.Seq, _ = s.index.push(entry{c.Loc, c.Size, c.Meta&^metaPersistent | statusLeaving}, deadline)
+		if deadline != noDeadline {
+			s.timed++
+		}
 		s.leaving++
 		s.leavingBytes += bodySize(c.Size, c.Meta)
 		s.needRemovals().DeadLettered[s.config.strategy()][reasonMaxLength-1]++

@@ -145,6 +145,23 @@ func TestRefusedMessageIsNotRestored(t *testing.T) {
 	equal(t, f.drain(), "[1*]")
 }
 
+// A forwarded message is stored before it is dead-lettered, so a restart in between makes it ready.
+func TestRestoredOverflowStillExpires(t *testing.T) {
+	for name, args := range map[string]message.Table{"plain": nil, "work": table("x-schedule-header", "eta")} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, true, append(args, table("x-max-length", int32(0), "x-overflow", "reject-publish-dlx",
+				"x-dead-letter-exchange", "dlx", "x-message-ttl", int32(1000))...))
+			m := newMessage("1", true)
+			m.Republished = true
+			f.settle(func(b *Batch) { b.Publish(m, []*Queue{f.q}) })
+			f.restart(false)
+			f.sched.advance(2 * time.Second)
+			equal(t, f.q.Stats().Ready, 0)
+			equal(t, len(f.q.TakeTasks(9)), 1)
+		})
+	}
+}
+
 // restart replays the log into a new queue.
 func (f *fixture) restart(clean bool) {
 	args := f.q.opt.Arguments.Table

@@ -123,9 +123,6 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 		fx.Refused = true
 		return
 	}
-	if s.config.Limit != nil && s.refuseIfFull(c, fx) {
-		return
-	}
 	// The queue's TTL starts when the message is due, and its own TTL now.
 	due, deadline := max(c.Now, keys.Due-w.wallOffset), int64(noDeadline)
 	if keys.Due == 0 {
@@ -136,6 +133,9 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 	}
 	if c.TTL >= 0 {
 		deadline = min(deadline, c.Now+c.TTL)
+	}
+	if s.config.Limit != nil && s.refuseIfFull(c, deadline, fx) {
+		return
 	}
 	seq, e := s.index.push(entry{c.Loc, c.Size, c.Meta | statusReady}, deadline)
 	fx.Seq = seq
