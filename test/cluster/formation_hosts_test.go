@@ -23,7 +23,7 @@ type container struct {
 // prepareContainers configures the nodes rabbit@mq-0, rabbit@mq-1 and so on.
 func prepareContainers(t *testing.T, count int, config string) []*container {
 	t.Helper()
-	all, first := make([]*container, count), testcluster.Reserve(count)
+	all, first := make([]*container, count), testcluster.Reserve(t, count)
 	for i := range all {
 		c := &container{t: t, name: fmt.Sprint("rabbit@mq-", i), ip: testcluster.ClientIP(first + i)}
 		c.Node = testcluster.NewNode(t, first+i, "RABBITMQ_ERLANG_COOKIE=biscuit", "RABBITMQ_NODENAME="+c.name)

@@ -17,7 +17,7 @@ import (
 func TestInvalidNodesCannotJoin(t *testing.T) { testcluster.Run(t, testInvalidNodesCannotJoin) }
 
 func testInvalidNodesCannotJoin(t *testing.T) {
-	first := testcluster.Reserve(4)
+	first := testcluster.Reserve(t, 4)
 	nodes := []*node{prepareNode(t, first, 0, 2, "secret", ""), prepareNode(t, first, 1, 2, "secret", "")}
 	launchCluster(t, nodes)
 	ch := nodes[0].open()

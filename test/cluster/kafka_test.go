@@ -57,7 +57,7 @@ func listenForKafka(nodes ...*node) (seeds []string) {
 // startKafkaCluster starts three nodes, and returns them with their Kafka addresses.
 func startKafkaCluster(t *testing.T, extraConfig ...string) (nodes []*node, seeds []string) {
 	t.Helper()
-	first := testcluster.Reserve(3)
+	first := testcluster.Reserve(t, 3)
 	for i := range 3 {
 		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+kafkaConfig+strings.Join(extraConfig, "")))
 	}

@@ -86,7 +86,7 @@ func TestRestoredNodeSuspendsRemoteLinks(t *testing.T) {
 }
 
 func testRestoredNodeSuspendsRemoteLinks(t *testing.T) {
-	nodes, peer := startClusterWith(t, 2, linkConfig), prepareStandalone(t, testcluster.Reserve(1), 0)
+	nodes, peer := startClusterWith(t, 2, linkConfig), prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 	peer.Start()
 	n := nodes[0]
 	for name, uri := range map[string]string{"remote": peer.URL(), "local": "amqp://"} {

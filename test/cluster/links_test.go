@@ -31,7 +31,7 @@ type linkCluster struct {
 
 func startLinkCluster(t *testing.T) *linkCluster {
 	c := &linkCluster{t: t, nodes: startClusterWith(t, 3, linkConfig),
-		peer:      prepareStandalone(t, testcluster.Reserve(1), 0),
+		peer:      prepareStandalone(t, testcluster.Reserve(t, 1), 0),
 		following: []string{"local", "pull", "push", "pull10", "push10", "fq"}}
 	c.peer.appendConfig(linkConfig + "heartbeat = 10\n") // an AMQP 1.0 client cannot lower it
 	c.peer.Start()

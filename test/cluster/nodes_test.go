@@ -46,7 +46,7 @@ func startClusterWith(t *testing.T, count int, extraConfig string) []*node {
 // prepareCluster configures the nodes of a cluster without starting them.
 func prepareCluster(t *testing.T, count int, extraConfig string) []*node {
 	t.Helper()
-	nodes, first := make([]*node, count), testcluster.Reserve(count)
+	nodes, first := make([]*node, count), testcluster.Reserve(t, count)
 	for i := range nodes {
 		nodes[i] = prepareNode(t, first, i, count, "secret", extraConfig)
 	}

@@ -73,7 +73,7 @@ func testRollingUpgradeProcedure(t *testing.T) {
 func TestStandaloneProcedures(t *testing.T) { testcluster.Run(t, testStandaloneProcedures) }
 
 func testStandaloneProcedures(t *testing.T) {
-	n := prepareStandalone(t, testcluster.Reserve(1), 0)
+	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 	n.Start()
 	n.declareFilled("work", nil, 50)
 	expectText(t, n.runProcedure("upgrading.md", "Upgrade a standalone node", ""), "work\t50")
@@ -92,7 +92,7 @@ func TestAccessControlProcedures(t *testing.T) { testcluster.Run(t, testAccessCo
 
 func testAccessControlProcedures(t *testing.T) {
 	const page = "access-control.md"
-	n := prepareStandalone(t, testcluster.Reserve(1), 0)
+	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 	n.Start()
 	expectText(t, n.runProcedure(page, "Create an administrator", "secret"), "admin\t[administrator]")
 	n.runProcedure(page, "Create a user with permissions", "old")

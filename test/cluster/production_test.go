@@ -45,7 +45,7 @@ type production struct {
 func TestProductionProcedures(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
-	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: prepareStandalone(t, testcluster.Reserve(1), 0),
+	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: prepareStandalone(t, testcluster.Reserve(t, 1), 0),
 		release: harness.Released(t, harness.Release2)}
 	p.writeCertificate()
 	p.writeFile(filepath.Join(p.dir, "cluster.secret"), "a long random string\n")

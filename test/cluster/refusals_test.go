@@ -15,7 +15,7 @@ import (
 // exchange state are in Raft logs.
 func standaloneAndClustered(t *testing.T, name, config string, scenario func(*testing.T, *node)) {
 	testcluster.RunCase(t, name+"/standalone", func(t *testing.T) {
-		n := prepareStandalone(t, testcluster.Reserve(1), 0)
+		n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 		n.Configure(config)
 		n.Start()
 		scenario(t, n)

@@ -149,7 +149,7 @@ func TestRetainedTopicsSurviveLeaderKills(t *testing.T) {
 
 func testRetainedTopicsSurviveLeaderKills(t *testing.T) {
 	topics := testsize.Pick(100_000, 4000, 2000)
-	first := testcluster.Reserve(3)
+	first := testcluster.Reserve(t, 3)
 	var nodes []*node
 	for i := range 3 {
 		nodes = append(nodes, prepareNode(t, first, i, 3, "secret", fixedLeaders+retainedConfig))
@@ -249,7 +249,7 @@ func TestRetainedStateOfStandaloneNode(t *testing.T) {
 }
 
 func testRetainedStateOfStandaloneNode(t *testing.T) {
-	first := testcluster.Reserve(3)
+	first := testcluster.Reserve(t, 3)
 	n := prepareStandalone(t, first, 0)
 	n.appendConfig(retainedConfig)
 	n.Start()

@@ -15,7 +15,7 @@ import (
 func TestMonitoringDuringStalledDisk(t *testing.T) {
 	testcluster.RunCase(t, "cluster", func(t *testing.T) { monitorStalledDisk(t, startCluster(t, 3)[0]) })
 	testcluster.RunCase(t, "standalone", func(t *testing.T) {
-		n := prepareStandalone(t, testcluster.Reserve(1), 0)
+		n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 		n.Start()
 		monitorStalledDisk(t, n)
 	})

@@ -17,7 +17,7 @@ import (
 // which uses the standalone node and must stop it.
 func growStandalone(t *testing.T, before func(n *node)) []*node {
 	t.Helper()
-	first := testcluster.Reserve(3)
+	first := testcluster.Reserve(t, 3)
 	nodes := []*node{prepareStandalone(t, first, 0)}
 	nodes[0].Start()
 	before(nodes[0])
@@ -94,7 +94,7 @@ func TestSingleReplicaQueueGrowsWhenNodeJoins(t *testing.T) {
 }
 
 func testSingleReplicaQueueGrowsWhenNodeJoins(t *testing.T) {
-	first := prepareNode(t, testcluster.Reserve(2), 0, 1, "secret", "")
+	first := prepareNode(t, testcluster.Reserve(t, 2), 0, 1, "secret", "")
 	first.Start()
 	ch := first.open()
 	ch.Declare("work", true, amqp.Table{"x-queue-type": "quorum"})

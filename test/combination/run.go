@@ -103,7 +103,7 @@ func (r *run) startNodes() {
 		config += r.store.Config(storeName)
 	}
 	config += "enabled_plugins = " + strings.Join(append(r.plugins, "rabbitmq_management"), ",") + "\n"
-	first := testcluster.Reserve(count)
+	first := testcluster.Reserve(r.t, count)
 	for i := range count {
 		n := &node{testcluster.NewNode(r.t, first+i), fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
 		identity := "node_name = " + n.name + "\n"

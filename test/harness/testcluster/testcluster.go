@@ -19,6 +19,7 @@ import (
 	"net"
 	"os"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -125,20 +126,38 @@ func Seed() uint64 {
 const clientsNumber, firstNumber, lastNumber = 1, 2, 254
 
 var (
-	numbersMu  sync.Mutex // guards nextNumber
+	numbersMu  sync.Mutex // guards nextNumber and reserved
 	nextNumber = firstNumber
+	reserved   [lastNumber + 1]bool
 )
 
-// Reserve returns the first of count consecutive machine numbers. Real clusters share their networks,
-// so a number is reused only after all others, by when its test has long ended.
-func Reserve(count int) (first int) {
+// Reserve returns the first of count consecutive machine numbers, which belong to t until it ends. Real clusters share
+// their networks, so a number is reused as late as possible.
+func Reserve(t testing.TB, count int) (first int) {
 	numbersMu.Lock()
 	defer numbersMu.Unlock()
-	if nextNumber+count > lastNumber+1 {
-		nextNumber = firstNumber
+	for range lastNumber {
+		if nextNumber+count > lastNumber+1 {
+			nextNumber = firstNumber
+		}
+		numbers := reserved[nextNumber : nextNumber+count]
+		if slices.Contains(numbers, true) {
+			nextNumber++
+			continue
+		}
+		for i := range numbers {
+			numbers[i] = true
+		}
+		t.Cleanup(func() {
+			numbersMu.Lock()
+			defer numbersMu.Unlock()
+			clear(numbers)
+		})
+		nextNumber += count
+		return nextNumber - count
 	}
-	first, nextNumber = nextNumber, nextNumber+count
-	return first
+	t.Fatalf("no %d consecutive machine numbers are free; lower -parallel", count)
+	return 0
 }
 
 // ClientIP returns the address at which clients reach a machine.
