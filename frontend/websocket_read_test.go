@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/leveretmq/leveret/internal/wstest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 )
 
 const fin, textOp, binaryOp = wstest.Final, wstest.Text, wstest.Binary

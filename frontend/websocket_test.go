@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/wstest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 )
 
 // bareConn returns a Conn without a broker or a handler.

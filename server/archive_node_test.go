@@ -12,7 +12,7 @@ import (
 	"github.com/leveretmq/leveret/archive/export"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/internal/archivetest"
+	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 	"github.com/leveretmq/leveret/message"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/streamtest"
 	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/server"
 )
 

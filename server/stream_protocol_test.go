@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/streamtest"
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
-	"github.com/leveretmq/leveret/internal/archivetest"
+	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 )
 
 var keepGoing = flag.Bool("keep-going", false, "in TestOperations and TestStreams, run the remaining seeds after a failure")

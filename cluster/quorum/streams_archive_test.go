@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/internal/archivetest"
+	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 )
 
 // TestArchivedStreams is TestStreams with an archive and little local retention. No reader of fullStream

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/amqp10test"
+	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // Reason strings are escaped like log lines, which keep only single quotes.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
 // consumeOne returns a client with an unacknowledged message of the queue "in", and the header that acknowledges it.

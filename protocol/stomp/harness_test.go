@@ -12,7 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
 // The errors and conversions are compared with RabbitMQ's in test/stomp. The tests here need a fake clock, alarms or

@@ -3,7 +3,7 @@ package stomp
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
 func TestNoMessageFollowsTheReceiptOfUnsubscribe(t *testing.T) {

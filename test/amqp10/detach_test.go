@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/amqp10test"
+	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server/servertest"
 )

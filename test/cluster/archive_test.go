@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/archivetest"
+	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // retainedName is the name of the probe in the summary, and for -omit.

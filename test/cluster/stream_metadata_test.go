@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/streamtest"
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )

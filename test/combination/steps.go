@@ -14,7 +14,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/archivetest"
+	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 )
 
 // Operator commands. A command that reports an error may still take effect, so each records its event regardless.

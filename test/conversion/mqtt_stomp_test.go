@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 func (r *run) connectMQTT(v mqtttest.Version, role string) *mqtttest.Client {

@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/mqtttest"
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 	"github.com/leveretmq/leveret/internal/testport"
-	"github.com/leveretmq/leveret/internal/wstest"
 )
 
 // The columns that --verbose prints in RabbitMQ 4.2.5.

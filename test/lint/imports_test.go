@@ -32,9 +32,9 @@ var table = map[string]allowed{
 	"internal/listenername":           {},
 	"internal/lazyregexp":             {},
 	"internal/sealed":                 {third: []string{"golang.org/x/crypto"}},
-	"internal/streamtest":             {ours: []string{"internal/testnet"}},
-	"internal/amqp10test":             {ours: []string{"internal/testnet", "message/amqp10", "protocol/amqp10proto/wire"}},
-	"internal/wstest":                 {ours: []string{"internal/testnet"}, third: []string{"github.com/gobwas/ws"}},
+	"internal/testkit/streamtest":     {ours: []string{"internal/testnet"}},
+	"internal/testkit/amqp10test":     {ours: []string{"internal/testnet", "message/amqp10", "protocol/amqp10proto/wire"}},
+	"internal/testkit/wstest":         {ours: []string{"internal/testnet"}, third: []string{"github.com/gobwas/ws"}},
 	"internal/testport":               {},
 	"internal/testsize":               {},
 	"internal/testwait":               {},
@@ -43,23 +43,23 @@ var table = map[string]allowed{
 	"stream/entries":                  {third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
 	"stream/records":                  {ours: []string{"stream/entries"}, third: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}}, // tests compress
 	// layer 1
-	"archive":              {ours: []string{"stream"}},
-	"cluster/bootstrap":    {ours: []string{"cluster/transport"}},
-	"cluster/gossip":       {ours: []string{"cluster/transport"}, third: []string{"github.com/hashicorp/memberlist"}},
-	"cluster/metalog":      {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "persistence"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
-	"persistence":          {ours: []string{"stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
-	"cluster/remotestream": {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
-	"fault":                {ours: []string{"message"}},
-	"exchange":             {ours: []string{"message"}},
-	"queue/filter":         {ours: []string{"message", "message/amqp10"}},
-	"queue/selector":       {ours: []string{"message", "message/convert"}},
-	"queue":                {ours: []string{"queue/filter", "message/amqp10", "message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due", "queue/selector"}},
-	"cluster/remote":       {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
-	"internal/pcre":        {ours: []string{"internal/lazyregexp"}, third: []string{"github.com/dlclark/regexp2"}},
-	"internal/archivetest": {ours: []string{"archive"}},
-	"internal/trial":       {ours: []string{"internal/hostnet", "persistence", "queue"}},
-	"mgmt/ui":              {ours: []string{"internal/lazyregexp"}},
-	"history":              {ours: []string{"message", "queue", "stream"}},
+	"archive":                      {ours: []string{"stream"}},
+	"cluster/bootstrap":            {ours: []string{"cluster/transport"}},
+	"cluster/gossip":               {ours: []string{"cluster/transport"}, third: []string{"github.com/hashicorp/memberlist"}},
+	"cluster/metalog":              {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "cluster/internal/raftutil", "persistence"}, third: []string{"go.etcd.io/raft/v3", "google.golang.org/protobuf"}},
+	"persistence":                  {ours: []string{"stream"}, third: []string{"go.etcd.io/bbolt", "golang.org/x/sys"}},
+	"cluster/remotestream":         {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "stream"}},
+	"fault":                        {ours: []string{"message"}},
+	"exchange":                     {ours: []string{"message"}},
+	"queue/filter":                 {ours: []string{"message", "message/amqp10"}},
+	"queue/selector":               {ours: []string{"message", "message/convert"}},
+	"queue":                        {ours: []string{"queue/filter", "message/amqp10", "message/convert", "stream", "stream/entries", "stream/records", "message", "queue/due", "queue/selector"}},
+	"cluster/remote":               {ours: []string{"cluster/internal/codec", "cluster/internal/framing", "message", "queue"}},
+	"internal/pcre":                {ours: []string{"internal/lazyregexp"}, third: []string{"github.com/dlclark/regexp2"}},
+	"internal/testkit/archivetest": {ours: []string{"archive"}},
+	"internal/trial":               {ours: []string{"internal/hostnet", "persistence", "queue"}},
+	"mgmt/ui":                      {ours: []string{"internal/lazyregexp"}},
+	"history":                      {ours: []string{"message", "queue", "stream"}},
 	// layer 2
 	"broker/meta": {ours: []string{"message"}},
 	"broker":      {ours: []string{"fault", "archive", "history", "stream", "internal/lazyregexp", "internal/pcre", "message", "exchange", "queue", "queue/due", "queue/selector", "broker/meta"}},
@@ -75,9 +75,9 @@ var table = map[string]allowed{
 
 	"protocol/amqp10proto/client": {ours: []string{"amqp/client", "message/amqp10", "protocol/amqp10proto/wire"}},
 
-	"protocol/stomp":      {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}, third: []string{"github.com/gobwas/ws"}},
-	"protocol/stomp/wire": {},
-	"internal/stomptest":  {ours: []string{"internal/testnet"}},
+	"protocol/stomp":             {ours: []string{"protocol/stomp/wire", "frontend", "message", "queue", "broker"}, third: []string{"github.com/gobwas/ws"}},
+	"protocol/stomp/wire":        {},
+	"internal/testkit/stomptest": {ours: []string{"internal/testnet"}},
 
 	"protocol/amqp10proto/wire": {ours: []string{"message/amqp10"}},
 	"protocol/amqp10proto":      {ours: []string{"protocol/amqp10proto/wire", "frontend", "message", "message/amqp10", "message/convert", "queue", "queue/filter", "broker", "broker/meta", "fault"}},
@@ -90,7 +90,7 @@ var table = map[string]allowed{
 	"protocol/mqtt":             {ours: []string{"protocol/mqtt/session", "protocol/mqtt/state", "protocol/mqtt/takeover", "protocol/mqtt/topic", "protocol/mqtt/wire", "frontend", "message", "message/convert", "queue", "broker"}},
 	"protocol/mqtt/wire":        {},
 	"protocol/mqtt/topic":       {},
-	"internal/mqtttest":         {ours: []string{"internal/testnet"}},
+	"internal/testkit/mqtttest": {ours: []string{"internal/testnet"}},
 	"protocol/mqtt/session":     {ours: []string{"protocol/mqtt/topic", "protocol/mqtt/wire", "message", "broker", "broker/meta"}},
 	"protocol/mqtt/takeover":    {},
 	// The test protocol. It must not import amqp or amqp/wire.
@@ -120,12 +120,12 @@ var table = map[string]allowed{
 	"examples/amqp-1.0":     {third: []string{"github.com/rabbitmq/rabbitmq-amqp-go-client", "github.com/Azure/go-amqp"}},
 	"examples/gotest":       {ours: []string{"server/servertest"}},
 	// black-box suites, which do not import the core
-	"test/amqp10":         {ours: []string{"broker", "internal/amqp10test", "internal/testport", "internal/trial", "message/amqp10", "server", "server/servertest", "test/harness"}},
+	"test/amqp10":         {ours: []string{"broker", "internal/testkit/amqp10test", "internal/testport", "internal/trial", "message/amqp10", "server", "server/servertest", "test/harness"}},
 	"test/bench":          {ours: []string{"amqp/wire", "message", "message/amqp10", "protocol/amqp10proto/wire", "server/servertest", "test/streamload", "test/harness/kafkaload", "test/harness/seaweed"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go", "github.com/minio/minio-go/v7", "github.com/nats-io/nats.go"}},
 	"test/browser":        {ours: []string{"archive", "login", "server", "server/servertest", "test/harness/client", "test/harness/streams"}, third: []string{"github.com/Azure/go-amqp", "github.com/twmb/franz-go", "github.com/chromedp/chromedp", "github.com/chromedp/cdproto"}},
 	"test/clients":        {ours: []string{"server", "server/servertest", "internal/trial", "test/harness", "test/harness/client"}, third: []string{"github.com/rabbitmq/rabbitmq-stream-go-client", "github.com/Azure/go-amqp"}},
 	"test/cluster":        {ours: []string{"server/servertest", "test/harness/olddata", "internal/testnet", "test/harness/testcluster", "test/harness", "test/harness/client", "test/harness/streams", "test/harness/kafkaload"}, third: []string{"github.com/Azure/go-amqp", "github.com/anishathalye/porcupine", "github.com/twmb/franz-go", "github.com/rabbitmq/rabbitmq-stream-go-client"}},
-	"test/combination":    {ours: []string{"internal/amqp10test", "internal/archivetest", "internal/mqtttest", "internal/stomptest", "internal/streamtest", "internal/testnet", "protocol/amqp10proto/wire", "queue", "test/harness/client", "test/harness/testcluster"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},
+	"test/combination":    {ours: []string{"internal/testkit/amqp10test", "internal/testkit/archivetest", "internal/testkit/mqtttest", "internal/testkit/stomptest", "internal/testkit/streamtest", "internal/testnet", "protocol/amqp10proto/wire", "queue", "test/harness/client", "test/harness/testcluster"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},
 	"test/conformance":    {ours: []string{"server", "server/servertest", "test/harness", "internal/trial"}},
 	"test/conversion":     {ours: []string{"internal/testport", "message/amqp10", "server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go"}},
 	"test/crash":          {ours: []string{"test/harness/olddata", "test/harness", "test/harness/client", "test/harness/streams"}, third: []string{"golang.org/x/sys"}},
@@ -151,19 +151,19 @@ var table = map[string]allowed{
 	"test/kafka":             {ours: []string{"server", "server/servertest", "test/harness", "test/harness/client"}, third: []string{"github.com/twmb/franz-go", "github.com/IBM/sarama"}},
 	"test/harness/kafkaload": {ours: []string{"internal/testnet"}, third: []string{"github.com/twmb/franz-go"}},
 
-	"test/harness/testcluster": {ours: []string{"internal/testbubble", "internal/archivetest", "archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
+	"test/harness/testcluster": {ours: []string{"internal/testbubble", "internal/testkit/archivetest", "archive", "cluster/transport/transporttest", "cmd/leveret/program", "internal/hostnet", "internal/testnet", "internal/testwait", "persistence", "server", "test/harness"}, third: []string{"golang.org/x/sys"}},
 
 	"test/archive":         {ours: []string{"archive/s3", "test/harness", "test/harness/client", "test/harness/seaweed", "test/harness/streams"}, third: []string{"github.com/minio/minio-go/v7", "github.com/twmb/franz-go"}},
-	"test/harness/olddata": {ours: []string{"internal/amqp10test", "internal/mqtttest", "internal/stomptest", "internal/testwait", "test/harness/client", "test/harness/kafkaload", "test/harness/streams"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},
+	"test/harness/olddata": {ours: []string{"internal/testkit/amqp10test", "internal/testkit/mqtttest", "internal/testkit/stomptest", "internal/testwait", "test/harness/client", "test/harness/kafkaload", "test/harness/streams"}, third: []string{"github.com/rabbitmq/amqp091-go", "github.com/twmb/franz-go"}},
 	"test/harness/seaweed": {ours: []string{"internal/testport"}, third: []string{"github.com/minio/minio-go/v7"}},
-	"test/harness/streams": {ours: []string{"internal/streamtest", "test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
+	"test/harness/streams": {ours: []string{"internal/testkit/streamtest", "test/harness/client"}, third: []string{"github.com/rabbitmq/amqp091-go"}},
 }
 
 // inTests lists what the tests of every package may also import.
 var inTests = []string{"github.com/rabbitmq/amqp091-go", "go.uber.org/goleak", module + "/internal/testport",
-	module + "/internal/wstest", module + "/internal/mqtttest", module + "/internal/testsize", module + "/internal/testwait",
-	module + "/internal/archivetest", module + "/internal/streamtest", module + "/internal/amqp10test",
-	module + "/internal/stomptest", module + "/protocol/amqp10proto/wire"}
+	module + "/internal/testkit/wstest", module + "/internal/testkit/mqtttest", module + "/internal/testsize", module + "/internal/testwait",
+	module + "/internal/testkit/archivetest", module + "/internal/testkit/streamtest", module + "/internal/testkit/amqp10test",
+	module + "/internal/testkit/stomptest", module + "/protocol/amqp10proto/wire"}
 
 // alsoInTests lists which of our packages the tests of one package may also import.
 var alsoInTests = map[string][]string{

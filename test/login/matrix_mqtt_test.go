@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 const mqttNotAuthorized = 0x87

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
 // stompOperation sends frames, each given as its command and headers, separated by spaces. It counts as allowed if the

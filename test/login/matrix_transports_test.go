@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
-	"github.com/leveretmq/leveret/internal/mqtttest"
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/wstest"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"

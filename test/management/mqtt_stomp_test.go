@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/mqtttest"
-	"github.com/leveretmq/leveret/internal/stomptest"
-	"github.com/leveretmq/leveret/internal/wstest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/server"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // encoder makes the bytes of a packet for a version.

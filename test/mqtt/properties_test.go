@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/server"
 )
 

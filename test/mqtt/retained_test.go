@@ -3,7 +3,7 @@ package mqtt
 import (
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 func TestRetainedMessageIsStoredAndReplaced(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // member joins the group g. It takes one unacknowledged message at a time, so that tests can steer the deliveries.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 func TestSubscribeToSeveralFilters(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/gobwas/ws"
 	"github.com/gobwas/ws/wsutil"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // webSocket sends each write as one frame, and reads the payloads of binary frames.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/wstest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 )
 
 // These tests cover the checks of the package documentation that TestContract has no events for, with MQTT and STOMP

@@ -8,8 +8,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/mqtttest"
-	"github.com/leveretmq/leveret/internal/wstest"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 	"github.com/leveretmq/leveret/protocol/mqtt"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"

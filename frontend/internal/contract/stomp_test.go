@@ -9,8 +9,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/stomptest"
-	"github.com/leveretmq/leveret/internal/wstest"
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
+	"github.com/leveretmq/leveret/internal/testkit/wstest"
 	"github.com/leveretmq/leveret/protocol/stomp"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 var versions = []Version{V31, V311, V5}

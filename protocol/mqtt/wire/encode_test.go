@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // prefix precedes each packet in the tests, because the encoders append to a buffer that holds other packets.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	m "github.com/leveretmq/leveret/internal/mqtttest"
+	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 func FuzzParseHeader(f *testing.F) {

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/internal/archivetest"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 	"github.com/leveretmq/leveret/internal/testnet"
 )
 
