@@ -69,7 +69,7 @@ const (
 )
 
 // registry returns the view of s that the management API has.
-func (s *Server) registry() frontend.Registry { return frontend.Registry{s.Acceptor} }
+func (s *Server) registry() *frontend.Registry { return new(frontend.Registry).Add(s.Acceptor) }
 
 // checkPending fails the test if a connection has more than limit bytes of pending output.
 func checkPending(t *testing.T, s *Server, limit int) {

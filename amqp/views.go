@@ -5,10 +5,11 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // Describe implements frontend.Handler.
-func (c *conn) Describe(v *broker.ConnectionView) {
+func (c *conn) Describe(v *frontend.ConnectionView) {
 	v.Mechanism, v.Properties = c.peer.mechanism, c.peer.properties
 	v.ChannelMax, v.FrameMax, v.Heartbeat = c.channels.max, c.frameMax, 2*c.heartbeat.checkInterval
 	v.Channels = c.channels.count()
@@ -20,7 +21,7 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 }
 
 // Channels implements frontend.Handler.
-func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
+func (c *conn) Channels(v *frontend.ConnectionView) (all []*frontend.ChannelView) {
 	for _, ch := range c.channels.list() {
 		if view := ch.view(v); view != nil {
 			all = append(all, view)
@@ -31,7 +32,7 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 
 // view describes the channel and its consumers. It returns nil if the channel has been
 // closed.
-func (ch *channel) view(c *broker.ConnectionView) *broker.ChannelView {
+func (ch *channel) view(c *frontend.ConnectionView) *frontend.ChannelView {
 	v, consumers := ch.snapshot(c)
 	for _, k := range consumers { // without channel.mu, because k.view locks the queue
 		v.Consumers = append(v.Consumers, k.view(v))
@@ -41,14 +42,14 @@ func (ch *channel) view(c *broker.ConnectionView) *broker.ChannelView {
 
 // snapshot describes the channel without its consumers, and returns the consumers sorted by tag.
 // Both results are nil if the channel has been closed.
-func (ch *channel) snapshot(c *broker.ConnectionView) (v *broker.ChannelView, consumers []*consumer) {
+func (ch *channel) snapshot(c *frontend.ConnectionView) (v *frontend.ChannelView, consumers []*consumer) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	if ch.muted {
 		return nil, nil
 	}
 	l := &ch.stats
-	v = &broker.ChannelView{Connection: c, Number: ch.id, Confirm: l.confirms != nil, Transactional: l.transactional,
+	v = &frontend.ChannelView{Connection: c, Number: ch.id, Confirm: l.confirms != nil, Transactional: l.transactional,
 		Prefetch: int(ch.credit.perConsumer), GlobalPrefetch: int(ch.credit.limit.Load()), Unacked: ch.unacked.Len(),
 		UncommittedPublishes: ch.publisher.Uncommitted(), Publish: ch.publisher.Counts(),
 		OtherDeliveries: l.counts.others}
@@ -69,9 +70,9 @@ func (ch *channel) snapshot(c *broker.ConnectionView) (v *broker.ChannelView, co
 }
 
 // view describes the consumer. Called without channel.mu.
-func (k *consumer) view(ch *broker.ChannelView) broker.ConsumerView {
+func (k *consumer) view(ch *frontend.ChannelView) frontend.ConsumerView {
 	o, h := k.qc.Options(), k.qc.Status()
-	return broker.ConsumerView{Channel: ch, Queue: k.qc.Queue().Options().Name, Tag: k.tag, NoAck: k.noAck,
+	return frontend.ConsumerView{Channel: ch, Queue: k.qc.Queue().Options().Name, Tag: k.tag, NoAck: k.noAck,
 		Exclusive: o.Exclusive, Prefetch: int(o.Prefetch), Priority: o.Priority, Arguments: o.Arguments,
 		Active: h.Active, Status: h, SingleActive: k.qc.Queue().Options().Arguments.SingleActive}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -43,11 +44,11 @@ func TestConnectionListing(t *testing.T) {
 	if n := len(s.registry().Connections()); n != 0 {
 		t.Errorf("%d connections after close-ok", n)
 	}
-	churn := broker.ConnectionChurn{Opened: 1, Closed: 1, ChannelsOpened: 2, ChannelsClosed: 2}
+	churn := frontend.ConnectionChurn{Opened: 1, Closed: 1, ChannelsOpened: 2, ChannelsClosed: 2}
 	if got := s.registry().Churn(); got != churn {
 		t.Errorf("churn %+v, want %+v", got, churn)
 	}
-	if got := s.registry().Logins()[0]; got != (broker.LoginCounts{Protocol: "amqp091", Succeeded: 2}) {
+	if got := s.registry().Logins()[0]; got != (frontend.LoginCounts{Protocol: "amqp091", Succeeded: 2}) {
 		t.Errorf("logins %+v", got)
 	}
 }
@@ -224,7 +225,7 @@ func TestPerQueueCountsAreBounded(t *testing.T) {
 func TestTrafficTotalsNeverDecrease(t *testing.T) {
 	s := startServer(t, Options{})
 	sum := func() uint64 {
-		var n broker.WireCounts
+		var n frontend.WireCounts
 		for _, w := range s.registry().Wire() {
 			n.Add(&w)
 		}

@@ -51,27 +51,14 @@ func (m *messageSizes) take(s *sizeTally) {
 	s.bytes = 0
 }
 
-func (m *messageSizes) load() MessageSizes {
-	s := MessageSizes{Bytes: m.bytes.Load()}
-	for i := range s.Counts {
-		s.Counts[i] = m.counts[i].Load()
+// MessageSizes returns the histogram of the messages that were published with some protocols since startup.
+func (b *Broker) MessageSizes(of ...Protocol) (sum MessageSizes) {
+	for _, p := range of {
+		m := &b.totals.sizes[p]
+		sum.Bytes += m.bytes.Load()
+		for i := range sum.Counts {
+			sum.Counts[i] += m.counts[i].Load()
+		}
 	}
-	return s
+	return sum
 }
-
-// MessageSizes returns the histogram of the messages since startup, except those of LinkMessageSizes and
-// MQTTMessageSizes.
-func (b *Broker) MessageSizes() MessageSizes {
-	s, stomp := b.totals.sizes[protocolAMQP091].load(), b.totals.sizes[ProtocolSTOMP].load()
-	s.Bytes += stomp.Bytes
-	for i, n := range stomp.Counts {
-		s.Counts[i] += n
-	}
-	return s
-}
-
-// LinkMessageSizes returns the histogram of the messages of AMQP 1.0 publishers since startup.
-func (b *Broker) LinkMessageSizes() MessageSizes { return b.totals.sizes[protocolAMQP10].load() }
-
-// MQTTMessageSizes returns the histogram of the messages that were published with one of MQTTProtocols since startup.
-func (b *Broker) MQTTMessageSizes(p Protocol) MessageSizes { return b.totals.sizes[p].load() }

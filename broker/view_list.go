@@ -335,3 +335,12 @@ func (b *Broker) Count(in func(vhost string) bool) (queues, exchanges int) {
 	}
 	return queues, exchanges
 }
+
+// QueueRefByName returns a queue of the session's virtual host, without checking a permission and
+// without waiting for the cluster. It serves the stream protocol's Metadata command.
+func (s *Session) QueueRefByName(name string) (ref QueueRef, ok bool) {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	q := s.vhost.queues[name]
+	return QueueRef{s.b, q}, q != nil
+}

@@ -7,6 +7,20 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
+// Protocol says which totals count the messages of a client.
+type Protocol uint8
+
+// The protocols whose clients publish through a Publisher.
+const (
+	ProtocolAMQP091 Protocol = iota // also the broker's own publishers, such as shovels
+	ProtocolAMQP10
+	ProtocolMQTT31
+	ProtocolMQTT311
+	ProtocolMQTT5
+	ProtocolSTOMP
+	protocols // the number of protocols
+)
+
 // Churn counts queue declarations, creations and deletions, and dates the last partial transaction.
 type Churn struct {
 	QueuesDeclared, QueuesCreated, QueuesDeleted uint64
@@ -20,9 +34,6 @@ type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
 	partialCommitAt            atomic.Int64
 	sizes                      [protocols]messageSizes
-	mqtt                       MQTTCounters
-	stream                     StreamCounters
-	kafka                      KafkaCounters
 	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
 }
 
@@ -40,12 +51,9 @@ func typeIndex(kind string) int { return max(slices.Index(QueueTypes[:], kind), 
 // Traffic holds the totals of a virtual host or the node: the counters of all publishers and
 // queues, including closed and deleted ones, and the messages that are currently in the queues.
 type Traffic struct {
-	Publish PublishCounts
-	// LinkPublish is the part of Publish that came from AMQP 1.0 links.
-	LinkPublish PublishCounts
-	// MQTTPublish has the parts of Publish that came from MQTT clients, in the order of MQTTProtocols.
-	MQTTPublish [len(MQTTProtocols)]PublishCounts
-	ByType      [len(QueueTypes)]queue.Counters
+	Publish    PublishCounts
+	ByProtocol [protocols]PublishCounts // the parts of Publish
+	ByType     [len(QueueTypes)]queue.Counters
 	// FromMQTTQueues has the parts of ByType that the queues of MQTT subscriptions have delivered. MQTTCounters counts
 	// them again, by version and on the client's node.
 	FromMQTTQueues [len(QueueTypes)]DeliverCounts
@@ -57,9 +65,8 @@ type Traffic struct {
 
 func (t *Traffic) add(o *Traffic) {
 	t.Publish.Add(&o.Publish)
-	t.LinkPublish.Add(&o.LinkPublish)
-	for i := range t.MQTTPublish {
-		t.MQTTPublish[i].Add(&o.MQTTPublish[i])
+	for p := range t.ByProtocol {
+		t.ByProtocol[p].Add(&o.ByProtocol[p])
 	}
 	for i := range t.ByType {
 		t.ByType[i].Add(&o.ByType[i])
@@ -100,14 +107,9 @@ func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 // held.
 func (v *vhost) trafficWithoutQueues() Traffic {
 	t := v.retired
-	var counts [protocols]PublishCounts
-	for p := range counts {
-		counts[p] = v.counts[p].load()
-		t.Publish.Add(&counts[p])
-	}
-	t.LinkPublish = counts[protocolAMQP10]
-	for i, p := range MQTTProtocols {
-		t.MQTTPublish[i] = counts[p]
+	for p := range t.ByProtocol {
+		t.ByProtocol[p] = v.counts[p].load()
+		t.Publish.Add(&t.ByProtocol[p])
 	}
 	return t
 }
@@ -180,4 +182,26 @@ func (b *Broker) hiddenQueues() (all []*queue.Queue) {
 		}
 	}
 	return all
+}
+
+// DeliverCounts holds the totals of a channel's deliveries and acknowledgements.
+type DeliverCounts struct {
+	Delivered    uint64 // to consumers with manual acknowledgement
+	NoAck        uint64 // to consumers with automatic acknowledgement
+	Gets         uint64 // by basic.get with manual acknowledgement
+	GetsNoAck    uint64 // by basic.get with automatic acknowledgement
+	GetsEmpty    uint64
+	Redelivered  uint64 // redeliveries among all of the above
+	Acknowledged uint64
+}
+
+// Add adds the counts of o.
+func (c *DeliverCounts) Add(o *DeliverCounts) {
+	c.Delivered += o.Delivered
+	c.NoAck += o.NoAck
+	c.Gets += o.Gets
+	c.GetsNoAck += o.GetsNoAck
+	c.GetsEmpty += o.GetsEmpty
+	c.Redelivered += o.Redelivered
+	c.Acknowledged += o.Acknowledged
 }

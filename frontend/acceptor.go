@@ -63,7 +63,7 @@ func NewAcceptor(opt Options) *Acceptor {
 	a := &Acceptor{
 		opt:           opt,
 		segments:      sync.Pool{New: func() any { return new(Segment) }},
-		closedTraffic: closedTraffic{byVHost: make(map[string]broker.WireCounts)},
+		closedTraffic: closedTraffic{byVHost: make(map[string]WireCounts)},
 		listeners:     make(map[net.Listener]struct{}),
 		conns:         make(map[*Conn]struct{}),
 	}

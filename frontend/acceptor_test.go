@@ -46,7 +46,7 @@ func TestServeRetriesTemporaryErrors(t *testing.T) {
 // difference is the number of open connections or channels, which must not be negative.
 func TestChurnIsConsistent(t *testing.T) {
 	a, stop := new(Acceptor), make(chan struct{})
-	r := Registry{a}
+	r := new(Registry).Add(a)
 	var churners sync.WaitGroup
 	churners.Go(func() { // until stop
 		for {

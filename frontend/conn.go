@@ -34,9 +34,9 @@ type Handler interface {
 	// Describe fills in the fields of v that only the protocol knows: the mechanism, the client
 	// properties, the negotiated limits, the number of channels, and a State other than "running".
 	// Like the two methods below, it is called only after Conn.MarkOpen.
-	Describe(v *broker.ConnectionView)
+	Describe(v *ConnectionView)
 	// Channels describes the open channels, which refer to v as their connection.
-	Channels(v *broker.ConnectionView) []*broker.ChannelView
+	Channels(v *ConnectionView) []*ChannelView
 	// CancelConsumer asks the reader to cancel a consumer, and reports whether it exists.
 	CancelConsumer(channel uint16, tag, reason string) bool
 }
@@ -224,15 +224,15 @@ func (c *Conn) CloseWrite() bool {
 }
 
 // traffic returns what the connection has transferred.
-func (c *Conn) traffic() broker.WireCounts {
+func (c *Conn) traffic() WireCounts {
 	n := c.out.counts()
 	n.Received, n.Reads = c.in.received.bytes.Load(), c.in.received.reads.Load()
 	return n
 }
 
 // view describes a connection that has been listed. Any goroutine may call it.
-func (c *Conn) view() *broker.ConnectionView {
-	v := &broker.ConnectionView{
+func (c *Conn) view() *ConnectionView {
+	v := &ConnectionView{
 		Name: c.name, Protocol: cmp.Or(c.versionedProtocol(), c.acceptor.opt.Protocol),
 		User: c.user, VHost: c.vhost, State: "running",
 		Peer: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Since: c.since, Wire: c.traffic(), PeerHost: c.peerHost,

@@ -10,18 +10,28 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
 
-// Registry lists the front ends of a node, one Acceptor for each protocol. It implements
-// mgmt.Connections over all of them.
-type Registry []*Acceptor
+// Registry knows the clients of a node. The zero value is ready for use.
+type Registry struct {
+	counters  Counters
+	acceptors []*Acceptor
+}
+
+// Add registers front ends and returns r. It must not be called concurrently with other methods.
+func (r *Registry) Add(acceptors ...*Acceptor) *Registry {
+	r.acceptors = append(r.acceptors, acceptors...)
+	return r
+}
+
+// Counters returns the totals that the servers of the protocols update.
+func (r *Registry) Counters() *Counters { return &r.counters }
 
 // open yields the connections that are between MarkOpen and MarkClosed.
-func (r Registry) open() iter.Seq[*Conn] {
+func (r *Registry) open() iter.Seq[*Conn] {
 	return func(yield func(*Conn) bool) {
-		for _, a := range r {
+		for _, a := range r.acceptors {
 			for _, c := range a.list() {
 				if c.listed.Load() && !yield(c) {
 					return
@@ -33,22 +43,22 @@ func (r Registry) open() iter.Seq[*Conn] {
 
 // Connections returns the open connections, sorted by name. Connections that are still in their
 // handshake are not included.
-func (r Registry) Connections() []broker.ConnectionView {
-	var all []broker.ConnectionView
+func (r *Registry) Connections() []ConnectionView {
+	var all []ConnectionView
 	for c := range r.open() {
 		all = append(all, *c.view())
 	}
-	slices.SortFunc(all, func(x, y broker.ConnectionView) int { return strings.Compare(x.Name, y.Name) })
+	slices.SortFunc(all, func(x, y ConnectionView) int { return strings.Compare(x.Name, y.Name) })
 	return all
 }
 
 // Channels returns the open channels, sorted by connection name and number.
-func (r Registry) Channels() []*broker.ChannelView {
-	var all []*broker.ChannelView
+func (r *Registry) Channels() []*ChannelView {
+	var all []*ChannelView
 	for c := range r.open() {
 		all = append(all, c.handler.Channels(c.view())...)
 	}
-	slices.SortFunc(all, func(x, y *broker.ChannelView) int {
+	slices.SortFunc(all, func(x, y *ChannelView) int {
 		return cmp.Or(strings.Compare(x.Connection.Name, y.Connection.Name), cmp.Compare(x.Number, y.Number))
 	})
 	return all
@@ -57,7 +67,7 @@ func (r Registry) Channels() []*broker.ChannelView {
 // Sample passes the traffic of each open connection to wire and, unless channel is nil, the open channels to channel.
 // It runs every few seconds, so it builds no view that it does not pass on: that garbage would double the memory of
 // idle connections.
-func (r Registry) Sample(wire func(connection string, n broker.WireCounts), channel func(*broker.ChannelView)) {
+func (r *Registry) Sample(wire func(connection string, n WireCounts), channel func(*ChannelView)) {
 	for c := range r.open() {
 		wire(c.name, c.traffic())
 		if channel != nil && !c.acceptor.opt.NoRates {
@@ -70,7 +80,7 @@ func (r Registry) Sample(wire func(connection string, n broker.WireCounts), chan
 
 // CloseConnection closes the named connection with code 320 (connection-forced) and the given
 // reason. It reports whether the connection exists.
-func (r Registry) CloseConnection(name, reason string) (found bool) {
+func (r *Registry) CloseConnection(name, reason string) (found bool) {
 	for c := range r.open() {
 		if c.name == name {
 			found = true
@@ -81,14 +91,14 @@ func (r Registry) CloseConnection(name, reason string) (found bool) {
 }
 
 // CloseConnections calls Acceptor.CloseConnections for every protocol.
-func (r Registry) CloseConnections(reason string) {
-	for _, a := range r {
+func (r *Registry) CloseConnections(reason string) {
+	for _, a := range r.acceptors {
 		a.CloseConnections(reason)
 	}
 }
 
 // CancelConsumer cancels a consumer of a channel, and reports whether the consumer exists.
-func (r Registry) CancelConsumer(connection string, channel uint16, tag, reason string) (found bool) {
+func (r *Registry) CancelConsumer(connection string, channel uint16, tag, reason string) (found bool) {
 	for c := range r.open() {
 		if c.name == connection && c.handler.CancelConsumer(channel, tag, reason) {
 			found = true
@@ -99,10 +109,10 @@ func (r Registry) CancelConsumer(connection string, channel uint16, tag, reason 
 
 // Shutdown calls Acceptor.Shutdown for all protocols concurrently, so that their timeouts do not add
 // up.
-func (r Registry) Shutdown(ctx context.Context) error {
-	errs := make([]error, len(r))
+func (r *Registry) Shutdown(ctx context.Context) error {
+	errs := make([]error, len(r.acceptors))
 	var group sync.WaitGroup
-	for i, a := range r {
+	for i, a := range r.acceptors {
 		group.Go(func() { errs[i] = a.Shutdown(ctx) })
 	}
 	group.Wait()
@@ -115,13 +125,13 @@ func (r Registry) Shutdown(ctx context.Context) error {
 //
 // The result changes whenever a reader is woken. The caller repeats Settle until the result is
 // stable, because the work of one reader may have woken another.
-func (r Registry) Settle() (wakes uint64) {
-	for _, a := range r {
+func (r *Registry) Settle() (wakes uint64) {
+	for _, a := range r.acceptors {
 		for _, c := range a.list() {
 			c.in.awaitQuiet()
 		}
 	}
-	for _, a := range r {
+	for _, a := range r.acceptors {
 		wakes += a.wakes.Load()
 	}
 	return wakes
@@ -144,8 +154,8 @@ func (a *Acceptor) countLogin(err error) {
 }
 
 // Churn returns how many connections and channels have been opened and closed.
-func (r Registry) Churn() (sum broker.ConnectionChurn) {
-	for _, a := range r {
+func (r *Registry) Churn() (sum ConnectionChurn) {
+	for _, a := range r.acceptors {
 		// The closed counts are read first, so that they never exceed the opened counts.
 		sum.Closed += a.counters.closed.Load()
 		sum.ChannelsClosed += a.counters.channelsClosed.Load()
@@ -157,12 +167,12 @@ func (r Registry) Churn() (sum broker.ConnectionChurn) {
 
 // Logins returns the login attempts of each protocol, in the order of the registry. Acceptors with the same label, such
 // as those of one protocol over TCP and WebSocket, have one entry.
-func (r Registry) Logins() []broker.LoginCounts {
-	all := make([]broker.LoginCounts, 0, len(r))
-	for _, a := range r {
-		i := slices.IndexFunc(all, func(n broker.LoginCounts) bool { return n.Protocol == a.opt.Label })
+func (r *Registry) Logins() []LoginCounts {
+	all := make([]LoginCounts, 0, len(r.acceptors))
+	for _, a := range r.acceptors {
+		i := slices.IndexFunc(all, func(n LoginCounts) bool { return n.Protocol == a.opt.Label })
 		if i < 0 {
-			i, all = len(all), append(all, broker.LoginCounts{Protocol: a.opt.Label})
+			i, all = len(all), append(all, LoginCounts{Protocol: a.opt.Label})
 		}
 		all[i].Succeeded += a.counters.logins.Load()
 		all[i].Failed += a.counters.failedLogins.Load()
@@ -174,21 +184,21 @@ func (r Registry) Logins() []broker.LoginCounts {
 // connection moves from open to closed, so that Wire counts the connection exactly once.
 type closedTraffic struct {
 	mu      sync.Mutex
-	byVHost map[string]broker.WireCounts
+	byVHost map[string]WireCounts
 }
 
 // Wire returns the traffic of all connections, including closed ones, by virtual host. The traffic
 // of deleted virtual hosts is under the empty name. The sum never decreases.
-func (r Registry) Wire() map[string]broker.WireCounts {
-	sums := make(map[string]broker.WireCounts)
-	for _, a := range r {
+func (r *Registry) Wire() map[string]WireCounts {
+	sums := make(map[string]WireCounts)
+	for _, a := range r.acceptors {
 		a.sumTraffic(sums)
 	}
 	return sums
 }
 
 // sumTraffic adds the traffic of a's connections to sums.
-func (a *Acceptor) sumTraffic(sums map[string]broker.WireCounts) {
+func (a *Acceptor) sumTraffic(sums map[string]WireCounts) {
 	t := &a.closedTraffic
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -201,12 +211,12 @@ func (a *Acceptor) sumTraffic(sums map[string]broker.WireCounts) {
 	for vhost, n := range t.byVHost {
 		addTraffic(sums, vhost, n)
 	}
-	for c := range (Registry{a}).open() {
+	for c := range new(Registry).Add(a).open() {
 		addTraffic(sums, c.vhost, c.traffic())
 	}
 }
 
-func addTraffic(sums map[string]broker.WireCounts, vhost string, n broker.WireCounts) {
+func addTraffic(sums map[string]WireCounts, vhost string, n WireCounts) {
 	sum := sums[vhost]
 	sum.Add(&n)
 	sums[vhost] = sum

@@ -226,10 +226,10 @@ func (w *Writer) Pending() int {
 }
 
 // counts returns how much has been sent and how much is pending.
-func (w *Writer) counts() broker.WireCounts {
+func (w *Writer) counts() WireCounts {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	n := broker.WireCounts{Sent: w.sent, Writes: w.writes}
+	n := WireCounts{Sent: w.sent, Writes: w.writes}
 	if w.cur != nil {
 		n.Pending = w.cur.size
 	}

@@ -3,7 +3,7 @@ package mgmt
 import (
 	"slices"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -31,7 +31,9 @@ var allSessionsColumns = slices.Concat([]column[*channelRow]{
 	{"node", func(s *channelRow) any { return s.c.srv.nodeName() }},
 }, sessionColumns)
 
-func linkObjects(s *broker.AMQP10SessionView, incoming bool, describe func(*broker.AMQP10LinkView) object) []object {
+func linkObjects(
+	s *frontend.AMQP10SessionView, incoming bool, describe func(*frontend.AMQP10LinkView) object,
+) []object {
 	all := []object{}
 	for i := range s.Links {
 		if l := &s.Links[i]; l.Incoming == incoming {
@@ -41,7 +43,7 @@ func linkObjects(s *broker.AMQP10SessionView, incoming bool, describe func(*brok
 	return all
 }
 
-func incomingLink(l *broker.AMQP10LinkView) object {
+func incomingLink(l *frontend.AMQP10LinkView) object {
 	var address any // null for the anonymous terminus
 	if l.Address != "" {
 		address = l.Address
@@ -51,7 +53,7 @@ func incomingLink(l *broker.AMQP10LinkView) object {
 		{"credit", int64(l.Credit)}, {"unconfirmed_messages", l.Unsettled}}
 }
 
-func outgoingLink(l *broker.AMQP10LinkView) object {
+func outgoingLink(l *frontend.AMQP10LinkView) object {
 	filters := []object{}
 	for _, f := range l.Filters {
 		filters = append(filters, filterObject(f))
@@ -62,7 +64,7 @@ func outgoingLink(l *broker.AMQP10LinkView) object {
 		{"unsettled_deliveries", l.Unsettled}}
 }
 
-func linkSizeLimit(l *broker.AMQP10LinkView) any {
+func linkSizeLimit(l *frontend.AMQP10LinkView) any {
 	if l.MaxMessageSize == 0 {
 		return "unlimited"
 	}
@@ -70,7 +72,7 @@ func linkSizeLimit(l *broker.AMQP10LinkView) any {
 }
 
 // filterObject describes a filter. As in RabbitMQ, a map is a list of keys and values.
-func filterObject(f broker.AMQP10Filter) object {
+func filterObject(f frontend.AMQP10Filter) object {
 	if f.Descriptor == "" {
 		f.Descriptor = nil
 	}
@@ -99,7 +101,7 @@ func (c *request) connectionSessions() error {
 	if err != nil {
 		return err
 	}
-	if v.Protocol != broker.AMQP10Protocol {
+	if v.Protocol != frontend.AMQP10Protocol {
 		return badRequest("connection does not use AMQP 1.0")
 	}
 	return respondRows(c, sessionColumns, slices.DeleteFunc(c.sessionRows(), func(s *channelRow) bool {
@@ -123,8 +125,8 @@ func sessionsSchema(fields string) object {
 }
 
 // onlyAMQP10 returns value for an AMQP 1.0 connection, and absent for any other.
-func onlyAMQP10(c *broker.ConnectionView, value any) any {
-	if c.Protocol != broker.AMQP10Protocol {
+func onlyAMQP10(c *frontend.ConnectionView, value any) any {
+	if c.Protocol != frontend.AMQP10Protocol {
 		return absent{}
 	}
 	return value

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
@@ -189,7 +190,7 @@ func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 	}
 	var protocol, native any
 	if len(m.Native) > 0 {
-		protocol, native = broker.AMQP10Protocol, base64.StdEncoding.EncodeToString(m.Native)
+		protocol, native = frontend.AMQP10Protocol, base64.StdEncoding.EncodeToString(m.Native)
 		if m.Native[0] == convert.KindMQTT {
 			protocol = "MQTT" // the envelope does not have the version
 		}

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
 // channelRow is a row in a list of channels or AMQP 1.0 sessions.
 type channelRow struct {
-	*broker.ChannelView
+	*frontend.ChannelView
 	c *request
 }
 
@@ -49,13 +49,13 @@ var channelDetailsColumns = slices.Concat(channelColumns, []column[*channelRow]{
 	{"publishes", func(*channelRow) any { return list{} }},
 })
 
-func connectionDetails(c *broker.ConnectionView) object {
+func connectionDetails(c *frontend.ConnectionView) object {
 	host, port := peerHostPort(c)
 	return object{{"name", c.Name}, {"peer_host", host}, {"peer_port", port}}
 }
 
 // channelDetails identifies a channel or an AMQP 1.0 session inside another object, such as a consumer.
-func channelDetails(ch *broker.ChannelView, node string) object {
+func channelDetails(ch *frontend.ChannelView, node string) object {
 	host, port := peerHostPort(ch.Connection)
 	name := "" // a stream protocol or MQTT consumer has no channel
 	if ch.Number != 0 || ch.Session != nil {
@@ -107,7 +107,7 @@ func (c *request) channelRows() []*channelRow {
 }
 
 // visibleRows returns the channels and sessions that match the path and that the user may see.
-func (c *request) visibleRows(views []*broker.ChannelView) []*channelRow {
+func (c *request) visibleRows(views []*frontend.ChannelView) []*channelRow {
 	vhost, byVHost := c.vars["vhost"]
 	var all []*channelRow
 	for _, ch := range views {
@@ -142,9 +142,9 @@ func (c *request) getChannel() error {
 
 // consumerRow is a row in a list of consumers.
 type consumerRow struct {
-	*broker.ConsumerView
+	*frontend.ConsumerView
 	srv          *Server
-	subscription *broker.StreamConsumerView // nil unless the consumer uses the stream protocol
+	subscription *frontend.StreamConsumerView // nil unless the consumer uses the stream protocol
 }
 
 var consumerColumns = []column[*consumerRow]{

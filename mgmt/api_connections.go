@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // connectionRow is a row in a list of connections.
 type connectionRow struct {
-	broker.ConnectionView
+	frontend.ConnectionView
 	req   *request
 	stats *seriesView // loaded on first use
 }
@@ -77,7 +77,7 @@ func (c *connectionRow) alias() string { return clientName(&c.ConnectionView) }
 
 // clientName returns the client-provided name of a connection, or else its container ID or MQTT client ID, or else the
 // connection's own name.
-func clientName(c *broker.ConnectionView) string {
+func clientName(c *frontend.ConnectionView) string {
 	if v, ok := c.Properties.Get("connection_name"); ok {
 		if name, ok := v.(string); ok && name != "" {
 			return name
@@ -255,7 +255,7 @@ func hostPort(a net.Addr) (host string, port int) {
 }
 
 // peerHostPort returns the client's host name, or else its address, and its port.
-func peerHostPort(c *broker.ConnectionView) (host, port any) {
+func peerHostPort(c *frontend.ConnectionView) (host, port any) {
 	host, port = hostPort(c.Peer)
 	if c.PeerHost != "" {
 		host = c.PeerHost

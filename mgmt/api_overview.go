@@ -137,7 +137,7 @@ func exchangeTypes() []object {
 func (c *request) traffic() seriesView {
 	node, byVHost := c.broker().Traffic()
 	if c.isMonitor() {
-		return c.seriesView(seriesKey{kind: seriesNode}, nodeVector(&node, c.broker().StreamCounters()))
+		return c.seriesView(seriesKey{kind: seriesNode}, nodeVector(&node, &c.srv.opt.Clients.Counters().Stream))
 	}
 	sum := seriesView{interval: c.srv.samples.interval.Milliseconds(), noRates: c.srv.samples.noRates,
 		opts: c.historyOptions()}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/metrics"
@@ -24,8 +25,8 @@ type queueRow struct {
 // rowCache holds the data that the queue rows of one request share.
 type rowCache struct {
 	c         *request
-	consumers map[resourceName][]*broker.ConsumerView // loaded on first use, together with channels
-	channels  []*broker.ChannelView
+	consumers map[resourceName][]*frontend.ConsumerView // loaded on first use, together with channels
+	channels  []*frontend.ChannelView
 	clients   map[consumerKey]consumerClient // the clients of the browsed queue; loaded on first use
 	peerRows  map[string]any                 // other nodes' responses for the queue, by node; loaded on first use
 	// subscriptions holds the local stream protocol consumers by stream. It is loaded on first use.
@@ -44,7 +45,7 @@ type resourceName struct{ vhost, name string }
 func (c *request) newRowCache() *rowCache { return &rowCache{c: c} }
 
 // consumersOf returns the consumers of a queue that are connected to this node.
-func (rc *rowCache) consumersOf(q resourceName) []*broker.ConsumerView {
+func (rc *rowCache) consumersOf(q resourceName) []*frontend.ConsumerView {
 	if rc.consumers == nil {
 		rc.channels = rc.c.channelViews()
 		rc.consumers = consumersByQueue(rc.channels)
@@ -53,8 +54,8 @@ func (rc *rowCache) consumersOf(q resourceName) []*broker.ConsumerView {
 }
 
 // consumersByQueue groups the consumers of the channels by queue.
-func consumersByQueue(channels []*broker.ChannelView) map[resourceName][]*broker.ConsumerView {
-	all := map[resourceName][]*broker.ConsumerView{}
+func consumersByQueue(channels []*frontend.ChannelView) map[resourceName][]*frontend.ConsumerView {
+	all := map[resourceName][]*frontend.ConsumerView{}
 	for _, ch := range channels {
 		for i := range ch.Consumers {
 			at := resourceName{ch.Connection.VHost, ch.Consumers[i].Queue}
@@ -88,7 +89,7 @@ func (q *queueRow) peek(column string) (v any, ok bool) {
 	return nil, false
 }
 
-func (q *queueRow) consumers() []*broker.ConsumerView {
+func (q *queueRow) consumers() []*frontend.ConsumerView {
 	if q.Consumers == 0 && q.isLocal() {
 		return nil
 	}
@@ -454,7 +455,7 @@ func (q *queueRow) deliveries() []object {
 }
 
 // deliveryStats returns the statistics of the deliveries from a queue to a channel.
-func (c *request) deliveryStats(ch *broker.ChannelView, queue string) statsObject {
+func (c *request) deliveryStats(ch *frontend.ChannelView, queue string) statsObject {
 	d := ch.Deliveries[queue]
 	p := c.seriesView(deliverySeries(ch, queue), deliveryVector(&d))
 	return p.stats(p.opts.messages, deliverStats)

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // This file lists the connections, publishers and consumers of the stream protocol, with the paths
@@ -79,7 +79,7 @@ func (c *connectionRow) streamDetails() object {
 
 // streamPublisherRow is a row in a list of stream protocol publishers.
 type streamPublisherRow struct {
-	*broker.StreamPublisherView
+	*frontend.StreamPublisherView
 	conn *connectionRow
 }
 
@@ -112,7 +112,7 @@ func (c *request) streamPublishers() error {
 
 // streamConsumerRow is a row in a list of stream protocol consumers.
 type streamConsumerRow struct {
-	*broker.StreamConsumerView
+	*frontend.StreamConsumerView
 	conn *connectionRow
 }
 
@@ -154,8 +154,8 @@ func (c *request) streamConsumerRows(conns []*connectionRow) (all []streamConsum
 // asConsumer presents a subscription as an AMQP consumer, for the lists that have both. As in
 // RabbitMQ, its tag is derived from its ID, and its channel has the number 0.
 func (k streamConsumerRow) asConsumer() *consumerRow {
-	return &consumerRow{srv: k.conn.req.srv, subscription: k.StreamConsumerView, ConsumerView: &broker.ConsumerView{
-		Channel: &broker.ChannelView{Connection: &k.conn.ConnectionView}, Queue: k.Stream,
+	return &consumerRow{srv: k.conn.req.srv, subscription: k.StreamConsumerView, ConsumerView: &frontend.ConsumerView{
+		Channel: &frontend.ChannelView{Connection: &k.conn.ConnectionView}, Queue: k.Stream,
 		Tag: "stream.subid-" + strconv.Itoa(int(k.ID)), NoAck: true, Arguments: k.Properties,
 		Active: k.Active, SingleActive: k.Group != "",
 	}}

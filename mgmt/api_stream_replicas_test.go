@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 type ignoredEvents struct{}
@@ -74,7 +74,7 @@ func TestStreamReplicaCountsEachReaderOnce(t *testing.T) {
 		ts.do("PUT", "/api/queues/%2F/s", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
 		conn := streamConnection("g", "guest", "/", "s")
 		conn.Stream.Consumers[0].Active = true
-		ts.opt.Clients = &fixedConnections{all: []broker.ConnectionView{conn}}
+		ts.opt.Clients = &fixedConnections{all: []frontend.ConnectionView{conn}}
 		ts.opt.Broker.QueueRefs(allVHosts)[0].Stream().Usage().Consumers.Add(1)
 		ts.checkCalls([]streamCall{{"guest", "GET", "/api/leveret/queues/%2F/s/replicas", "", 200, `"readers":1,`}})
 	})

@@ -6,18 +6,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
 
 // fixedConnections is a list of connections that records which of them are closed.
 type fixedConnections struct {
-	noConnections
-	all    []broker.ConnectionView
+	frontend.Registry
+	all    []frontend.ConnectionView
 	closed []string
 }
 
-func (f *fixedConnections) Connections() []broker.ConnectionView { return f.all }
+func (f *fixedConnections) Connections() []frontend.ConnectionView { return f.all }
 
 func (f *fixedConnections) CloseConnection(name, reason string) bool {
 	f.closed = append(f.closed, name+": "+reason)
@@ -25,12 +25,12 @@ func (f *fixedConnections) CloseConnection(name, reason string) bool {
 }
 
 // streamConnection returns a connection with one publisher and one consumer on a stream.
-func streamConnection(name, user, vhost, stream string) broker.ConnectionView {
-	return broker.ConnectionView{Name: name, User: user, VHost: vhost, Protocol: broker.StreamProtocol,
-		Peer: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9}, Stream: &broker.StreamClientsView{
-			Publishers: []broker.StreamPublisherView{{ID: 1, Stream: stream, Reference: "p", Published: 5,
+func streamConnection(name, user, vhost, stream string) frontend.ConnectionView {
+	return frontend.ConnectionView{Name: name, User: user, VHost: vhost, Protocol: frontend.StreamProtocol,
+		Peer: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9}, Stream: &frontend.StreamClientsView{
+			Publishers: []frontend.StreamPublisherView{{ID: 1, Stream: stream, Reference: "p", Published: 5,
 				Confirmed: 4, Errored: 1}},
-			Consumers: []broker.StreamConsumerView{{ID: 2, Stream: stream, Credits: 10, Consumed: 3, Offset: 2,
+			Consumers: []frontend.StreamConsumerView{{ID: 2, Stream: stream, Credits: 10, Consumed: 3, Offset: 2,
 				ActivityStatus: "waiting", Group: "g", Properties: message.Table{{Name: "name", Value: "g"}}}},
 		}}
 }
@@ -70,7 +70,7 @@ func TestStreamClientRoutes(t *testing.T) {
 		for _, path := range []string{"%2F/s", "v/app", "v/idle"} {
 			ts.do("PUT", "/api/queues/"+path, `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
 		}
-		conns := &fixedConnections{all: []broker.ConnectionView{streamConnection("a", "app", "v", "app"),
+		conns := &fixedConnections{all: []frontend.ConnectionView{streamConnection("a", "app", "v", "app"),
 			{Name: "amqp", User: "guest", VHost: "/"}, streamConnection("g", "guest", "/", "s")}}
 		ts.opt.Clients = conns
 		const details = `"queue":{"vhost":"v","name":"app"},` +

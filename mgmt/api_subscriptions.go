@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // This file describes MQTT and STOMP connections and their subscriptions.
 
 // mqttDetails returns the field mqtt of a connection. The names are the columns of list_mqtt_connections.
-func mqttDetails(m *broker.MQTTView) any {
+func mqttDetails(m *frontend.MQTTView) any {
 	if m == nil {
 		return absent{}
 	}
@@ -24,7 +24,7 @@ func mqttDetails(m *broker.MQTTView) any {
 }
 
 // stompDetails returns the field stomp of a connection.
-func stompDetails(s *broker.STOMPView) any {
+func stompDetails(s *frontend.STOMPView) any {
 	if s == nil {
 		return absent{}
 	}
@@ -32,7 +32,7 @@ func stompDetails(s *broker.STOMPView) any {
 }
 
 // mqttOrSTOMPProtocol returns the protocol of an MQTT or STOMP connection, and absent for any other.
-func mqttOrSTOMPProtocol(c *broker.ConnectionView) any {
+func mqttOrSTOMPProtocol(c *frontend.ConnectionView) any {
 	if c.MQTT == nil && c.STOMP == nil {
 		return absent{}
 	}
@@ -49,7 +49,7 @@ func (c *request) connectionSubscriptions() error {
 		return badRequest("connection does not use MQTT or STOMP")
 	}
 	subscriptions := v.Subscriptions()
-	slices.SortFunc(subscriptions, func(x, y broker.SubscriptionView) int {
+	slices.SortFunc(subscriptions, func(x, y frontend.SubscriptionView) int {
 		return cmp.Or(cmp.Compare(x.Destination, y.Destination), cmp.Compare(x.ID, y.ID))
 	})
 	all := []object{}

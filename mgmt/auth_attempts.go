@@ -4,20 +4,20 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // loginCounters counts HTTP logins. The front ends count their own.
 type loginCounters struct {
 	succeeded, failed atomic.Uint64
 	// the counts at the last reset, which the API subtracts but metrics do not
-	baseline atomic.Pointer[[]broker.LoginCounts]
+	baseline atomic.Pointer[[]frontend.LoginCounts]
 }
 
 // loginCounts returns the login counts of HTTP and of each client protocol since startup.
-func (s *Server) loginCounts() []broker.LoginCounts {
-	web := broker.LoginCounts{Protocol: "http", Succeeded: s.logins.succeeded.Load(), Failed: s.logins.failed.Load()}
-	return append([]broker.LoginCounts{web}, s.opt.Clients.Logins()...)
+func (s *Server) loginCounts() []frontend.LoginCounts {
+	web := frontend.LoginCounts{Protocol: "http", Succeeded: s.logins.succeeded.Load(), Failed: s.logins.failed.Load()}
+	return append([]frontend.LoginCounts{web}, s.opt.Clients.Logins()...)
 }
 
 // authMethods responds with the login options that RabbitMQ's management UI asks for.

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -40,7 +41,9 @@ func (s *Server) serveRemoteConsumers(w http.ResponseWriter, r *http.Request) {
 // must not change.
 type consumerClient struct{ Name, Connection string }
 
-func clientOf(c *broker.ConnectionView) consumerClient { return consumerClient{clientName(c), c.Name} }
+func clientOf(c *frontend.ConnectionView) consumerClient {
+	return consumerClient{clientName(c), c.Name}
+}
 
 // serveConsumerClients responds with the local clients that consume from a queue on another node,
 // keyed by the consumers' remote IDs.
@@ -67,7 +70,7 @@ func writePeerResponse(w http.ResponseWriter, v any) {
 
 // proxiedConsumers holds the local consumers whose status is known only to the node that hosts
 // their queue, keyed by the ID that they have on that node.
-type proxiedConsumers map[remoteConsumerKey]*broker.ConsumerView
+type proxiedConsumers map[remoteConsumerKey]*frontend.ConsumerView
 
 type remoteConsumerKey struct {
 	queue uint64
@@ -77,7 +80,7 @@ type remoteConsumerKey struct {
 // localChannels returns the channels of this node, and the proxied consumers whose status must be
 // fetched from other nodes. It fills in the status of proxied consumers that this node knows
 // itself, which happens when it leads a replicated queue that they consume from.
-func localChannels(conns Connections, b *broker.Broker) ([]*broker.ChannelView, proxiedConsumers) {
+func localChannels(conns Connections, b *broker.Broker) ([]*frontend.ChannelView, proxiedConsumers) {
 	all, proxied := conns.Channels(), proxiedConsumers{}
 	for _, ch := range all {
 		for i := range ch.Consumers {
@@ -107,7 +110,7 @@ func (p proxiedConsumers) update(parts []map[uint32]queue.ConsumerStatus) {
 
 // channelViews returns the channels of this node. It queries other nodes for the status of
 // consumers whose queues they host.
-func (c *request) channelViews() []*broker.ChannelView {
+func (c *request) channelViews() []*frontend.ChannelView {
 	all, proxied := localChannels(c.srv.opt.Clients, c.broker())
 	if len(proxied) == 0 || c.srv.isStandalone() {
 		return all

@@ -27,7 +27,7 @@ const (
 func (s *Server) reportStreams(ctx context.Context) {
 	ticker := time.NewTicker(streamReportInterval)
 	defer ticker.Stop()
-	counters := s.opt.Broker.StreamCounters()
+	counters := &s.opt.Clients.Counters().Stream
 	var consumers int64 // at the previous tick
 	var delivered uint64
 	for {

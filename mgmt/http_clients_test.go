@@ -19,6 +19,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -35,20 +36,6 @@ func (c wallClock) Now() time.Time { return time.Now().Add(c.ahead) }
 func (wallClock) AfterFunc(d time.Duration, f func()) func() bool {
 	return time.AfterFunc(d, f).Stop
 }
-
-type noConnections struct{}
-
-func (noConnections) Connections() []broker.ConnectionView { return nil }
-func (noConnections) Channels() []*broker.ChannelView      { return nil }
-func (noConnections) CloseConnection(string, string) bool  { return false }
-func (noConnections) CancelConsumer(string, uint16, string, string) bool {
-	return false
-}
-func (noConnections) Sample(func(string, broker.WireCounts), func(*broker.ChannelView)) {}
-
-func (noConnections) Churn() (c broker.ConnectionChurn)  { return c }
-func (noConnections) Logins() []broker.LoginCounts       { return nil }
-func (noConnections) Wire() map[string]broker.WireCounts { return nil }
 
 // pipeListener accepts in-memory connections, which follow the fake time of a synctest bubble.
 type pipeListener struct {
@@ -111,7 +98,7 @@ func newServerWithClock(t *testing.T, m broker.Meta, clock wallClock,
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = New(Options{Broker: k, Clients: noConnections{}, Logger: slog.New(slog.DiscardHandler), Node: Node{
+	s = New(Options{Broker: k, Clients: new(frontend.Registry), Logger: slog.New(slog.DiscardHandler), Node: Node{
 		Listeners: func() []Listener { return nil }, Resources: func() Resources { return Resources{} }}})
 	return s, func() {
 		stopping, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/link"
 )
@@ -175,8 +176,8 @@ type diagnosis struct {
 	samplingTime      time.Duration // spent on reading dead letters
 	vhost             string        // the virtual host that deadLetterSources describes
 	deadLetterSources map[string][]string
-	consumers         map[resourceName][]*broker.ConsumerView // loaded on first use
-	springUserQueues  map[resourceName]int                    // by destination; see countSpringUserQueue
+	consumers         map[resourceName][]*frontend.ConsumerView // loaded on first use
+	springUserQueues  map[resourceName]int                      // by destination; see countSpringUserQueue
 }
 
 // begin starts a diagnosis that updates set. liveFeed.mu must be held until finish returns.

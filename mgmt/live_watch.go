@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
@@ -235,7 +236,7 @@ func (w *watcher) countClients() (connections, channels int) {
 	for _, v := range w.c.srv.opt.Clients.Connections() {
 		if w.c.canSeeUser(v.User) && (w.vhost == "" || w.vhost == v.VHost) {
 			connections++
-			if v.Protocol != broker.AMQP10Protocol { // its sessions are not channels
+			if v.Protocol != frontend.AMQP10Protocol { // its sessions are not channels
 				channels += v.Channels
 			}
 		}

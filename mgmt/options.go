@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
@@ -41,20 +42,21 @@ type Options struct {
 type Connections interface {
 	// Connections and Channels list the open connections and channels, sorted by name. The channels include
 	// views that have consumers but must not be shown or counted as channels; see ChannelView.IsChannel.
-	Connections() []broker.ConnectionView
-	Channels() []*broker.ChannelView
+	Connections() []frontend.ConnectionView
+	Channels() []*frontend.ChannelView
 	// Sample visits the traffic of the connections and, unless channel is nil, the channels that have message rates.
-	Sample(wire func(connection string, n broker.WireCounts), channel func(*broker.ChannelView))
+	Sample(wire func(connection string, n frontend.WireCounts), channel func(*frontend.ChannelView))
 	// CloseConnection closes the named connection, and reports whether it existed.
 	CloseConnection(name, reason string) bool
 	// CancelConsumer cancels a channel's consumer, and reports whether it existed.
 	CancelConsumer(connection string, channel uint16, tag, reason string) bool
-	Churn() broker.ConnectionChurn
+	Churn() frontend.ConnectionChurn
+	Counters() *frontend.Counters
 	// Logins returns the login attempts of each protocol, always in the same order.
-	Logins() []broker.LoginCounts
+	Logins() []frontend.LoginCounts
 	// Wire returns the network traffic of all connections, including closed ones, by virtual host.
 	// The traffic of deleted virtual hosts is under the empty name.
-	Wire() map[string]broker.WireCounts
+	Wire() map[string]frontend.WireCounts
 }
 
 // Node gives the API access to the process.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -93,7 +94,7 @@ func trafficVector(t *broker.Traffic) (v vector) {
 
 // nodeVector is trafficVector for the node. It adds the traffic of the stream protocol, which is not
 // counted by virtual host.
-func nodeVector(t *broker.Traffic, streams *broker.StreamCounters) vector {
+func nodeVector(t *broker.Traffic, streams *frontend.StreamCounters) vector {
 	v := trafficVector(t)
 	v[statPublish] += streams.Received.Load()
 	v[statConfirm] += streams.Confirmed.Load()
@@ -101,7 +102,7 @@ func nodeVector(t *broker.Traffic, streams *broker.StreamCounters) vector {
 	return v
 }
 
-func channelVector(ch *broker.ChannelView) (v vector) {
+func channelVector(ch *frontend.ChannelView) (v vector) {
 	sum := ch.OtherDeliveries
 	for _, d := range ch.Deliveries {
 		sum.Add(&d)
@@ -116,12 +117,12 @@ func deliveryVector(d *broker.DeliverCounts) (v vector) {
 	return v
 }
 
-func wireVector(w broker.WireCounts) (v vector) {
+func wireVector(w frontend.WireCounts) (v vector) {
 	v[statReceived], v[statSent] = w.Received, w.Sent
 	return v
 }
 
-func vhostVector(t *broker.Traffic, w broker.WireCounts) vector {
+func vhostVector(t *broker.Traffic, w frontend.WireCounts) vector {
 	v := trafficVector(t)
 	v[statReceived], v[statSent] = w.Received, w.Sent
 	return v
@@ -281,27 +282,27 @@ func (s *sampler) sample(now time.Time) {
 		s.ages.record(id, seen, q.Next, q.Oldest, q.OldestUnacked)
 	})
 	s.ages.prune(seen)
-	var sampleChannel func(*broker.ChannelView)
+	var sampleChannel func(*frontend.ChannelView)
 	if !s.noRates { // the only statistics of exchanges and channels are message rates
 		s.broker.VisitExchanges(func(id uint64, c broker.PublishCounts) {
 			s.record(seriesKey{seriesExchange, id, ""}, at, exchangeVector(&c))
 		})
-		sampleChannel = func(ch *broker.ChannelView) { s.sampleChannel(ch, at) }
+		sampleChannel = func(ch *frontend.ChannelView) { s.sampleChannel(ch, at) }
 	}
-	s.conns.Sample(func(name string, n broker.WireCounts) {
+	s.conns.Sample(func(name string, n frontend.WireCounts) {
 		s.record(seriesKey{seriesConnection, 0, name}, at, wireVector(n))
 	}, sampleChannel)
 	wire := s.conns.Wire()
 	for name, t := range byVHost {
 		s.record(seriesKey{seriesVHost, 0, name}, at, vhostVector(&t, wire[name]))
 	}
-	s.record(seriesKey{kind: seriesNode}, at, nodeVector(&node, s.broker.StreamCounters()))
+	s.record(seriesKey{kind: seriesNode}, at, nodeVector(&node, &s.conns.Counters().Stream))
 	s.record(seriesKey{kind: seriesChurn}, at, s.churn())
 	s.prune()
 	s.afterSample()
 }
 
-func (s *sampler) sampleChannel(ch *broker.ChannelView, at int64) {
+func (s *sampler) sampleChannel(ch *frontend.ChannelView, at int64) {
 	if ch.IsChannel() {
 		s.record(channelSeries(ch), at, channelVector(ch))
 	}
@@ -310,11 +311,11 @@ func (s *sampler) sampleChannel(ch *broker.ChannelView, at int64) {
 	}
 }
 
-func channelSeries(ch *broker.ChannelView) seriesKey {
+func channelSeries(ch *frontend.ChannelView) seriesKey {
 	return seriesKey{seriesChannel, uint64(ch.Number), ch.Connection.Name}
 }
 
-func deliverySeries(ch *broker.ChannelView, queue string) seriesKey {
+func deliverySeries(ch *frontend.ChannelView, queue string) seriesKey {
 	return seriesKey{seriesDelivery, uint64(ch.Number), ch.Connection.Name + " " + queue}
 }
 

@@ -37,5 +37,5 @@ func (s *Server) shareAMQPListeners() {
 		FrameMax: p.FrameMax, InitialFrameMax: p.InitialFrameMax, Heartbeat: p.Heartbeat,
 		HandshakeTimeout: p.HandshakeTimeout, SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout})
 	s.amqp.ShareListeners(a)
-	s.frontends = append(s.frontends, a)
+	s.frontends.Add(a)
 }

@@ -103,7 +103,7 @@ func (s *Server) serveHTTP(ctx context.Context) {
 	if len(s.web.listeners) == 0 && s.web.control == nil && s.clusterNode == nil {
 		return
 	}
-	m := mgmt.Options{Broker: s.broker, Clients: s.frontends, Node: s.mgmtNode(), API: o.Web.API,
+	m := mgmt.Options{Broker: s.broker, Clients: &s.frontends, Node: s.mgmtNode(), API: o.Web.API,
 		Metrics: o.Web.Metrics, Groups: s.groups, MQTTState: s.mqttState, Links: s.links,
 		Logger: o.Logger, Log: &s.web.logTail}
 	m.SignOn = s.singleSignOn()

@@ -78,6 +78,7 @@ func (s *Server) bindKafka(ctx context.Context) error {
 		plain = t.opt.advertised.Plain
 	}
 	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Groups: s.groups, Logger: s.opt.Logger,
+		Counters:   &s.frontends.Counters().Kafka,
 		Mechanisms: s.kafkaMechanisms(), CertificateName: p.CertificateName, VHost: s.opt.FirstBoot.VHost,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		Advertised: kafka.Address(plain), AdvertisedTLS: kafka.Address(t.advertised.TLS),
@@ -92,10 +93,10 @@ func (s *Server) bindKafka(ctx context.Context) error {
 		AutoCreateTopics: o.AutoCreateTopics, DefaultPartitions: o.DefaultPartitions,
 		HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout, InitialFrameMax: p.InitialFrameMax,
 		SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS}).Acceptor
-	s.frontends = append(s.frontends, t.acceptor)
+	s.frontends.Add(t.acceptor)
 	// The metrics of the protocol stay visible after DisableKafka.
-	s.broker.KafkaCounters().Enabled.Store(!o.Disabled)
-	t.onEnable = func() { s.broker.KafkaCounters().Enabled.Store(true) }
+	s.frontends.Counters().Kafka.Enabled.Store(!o.Disabled)
+	t.onEnable = func() { s.frontends.Counters().Kafka.Enabled.Store(true) }
 	return nil
 }
 

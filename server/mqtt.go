@@ -87,7 +87,7 @@ func (o *Options) webMQTTOptions() pluginOptions { return o.webSocketOptions(&o.
 // bindMQTT opens the MQTT and Web MQTT listeners at startup and creates their server.
 func (s *Server) bindMQTT(ctx context.Context) error {
 	err := s.bindWithWebSocket(ctx, &s.mqtt, &s.webMQTT, s.opt.mqttOptions(), s.opt.webMQTTOptions(), s.newMQTT)
-	exportMetrics := func() { s.broker.MQTTCounters().Enabled.Store(true) }
+	exportMetrics := func() { s.frontends.Counters().MQTT.Enabled.Store(true) }
 	s.mqtt.onEnable, s.webMQTT.onEnable = exportMetrics, exportMetrics
 	if s.MQTTAddr() != "" || s.WebMQTTAddr() != "" {
 		exportMetrics()
@@ -99,6 +99,7 @@ func (s *Server) newMQTT() (tcp, web *frontend.Acceptor) {
 	o, p := &s.opt.MQTT, &s.opt.Protocol
 	user, password := s.anonymousLogin(o.RefuseAnonymous, o.AnonymousUser, o.AnonymousPassword)
 	m := mqtt.New(mqtt.Options{Broker: s.broker, Logger: s.opt.Logger, State: s.mqttState, ClientIDs: s.clientIDs,
+		Counters:  &s.frontends.Counters().MQTT,
 		WebSocket: s.opt.WebMQTT.settings(), AnonymousUser: user, AnonymousPassword: password,
 		CertificateLogin: o.CertificateLogin, CertificateName: p.CertificateName,
 		CertificateClientID: o.CertificateClientID, IgnoreColons: o.IgnoreColons, StayConnected: o.StayConnected,

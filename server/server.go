@@ -230,9 +230,9 @@ type Server struct {
 	idIndex     *history.Index       // nil without a data directory
 	backup      backupGuard
 	broker      *broker.Broker
-	loopback    *loopbackCluster  // nil except in tests; see trial.Options
-	clusterNode *cluster.Node     // nil on a standalone node
-	frontends   frontend.Registry // one for each client protocol
+	loopback    *loopbackCluster // nil except in tests; see trial.Options
+	clusterNode *cluster.Node    // nil on a standalone node
+	frontends   frontend.Registry
 	amqp        *amqp.Server
 	listeners   []net.Listener // in the order of opt.Listeners
 	certs       reloadableTLS  // shared by the AMQP listeners

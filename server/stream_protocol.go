@@ -62,16 +62,17 @@ func (s *Server) bindStream(ctx context.Context) error {
 		return err
 	}
 	t.acceptor = streamproto.New(streamproto.Options{Broker: s.broker, Logger: s.opt.Logger,
+		Counters:   &s.frontends.Counters().Stream,
 		Mechanisms: s.amqp.Mechanisms(), CertificateName: p.CertificateName,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		Advertised: t.advertised.Plain, AdvertisedTLS: t.advertised.TLS, NodeAddress: t.directory.lookUp,
 		FrameMax: o.FrameMax, Heartbeat: o.Heartbeat, HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout,
 		SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS,
 		InitialFrameMax: p.InitialFrameMax}).Acceptor
-	s.frontends = append(s.frontends, t.acceptor)
+	s.frontends.Add(t.acceptor)
 	// The metrics of the protocol stay visible after DisableStream.
-	s.broker.StreamCounters().Enabled.Store(!o.Disabled)
-	t.onEnable = func() { s.broker.StreamCounters().Enabled.Store(true) }
+	s.frontends.Counters().Stream.Enabled.Store(!o.Disabled)
+	t.onEnable = func() { s.frontends.Counters().Stream.Enabled.Store(true) }
 	return nil
 }
 

@@ -55,7 +55,7 @@ func (s *Server) bindWithWebSocket(ctx context.Context, tcp, web *pluginListener
 		return err
 	}
 	tcp.acceptor, web.acceptor = create()
-	s.frontends = append(s.frontends, tcp.acceptor, web.acceptor)
+	s.frontends.Add(tcp.acceptor, web.acceptor)
 	return nil
 }
 

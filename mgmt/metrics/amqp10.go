@@ -25,13 +25,9 @@ func (x *scrape) countAMQP10Clients() (consumers, publishers int) {
 
 // channelPublishCounts returns the publishes of all but AMQP 1.0 and MQTT clients.
 func channelPublishCounts(t *broker.Traffic) *broker.PublishCounts {
-	all, l := &t.Publish, t.LinkPublish
-	for i := range t.MQTTPublish {
-		l.Add(&t.MQTTPublish[i])
-	}
-	return &broker.PublishCounts{Published: all.Published - l.Published, Routed: all.Routed - l.Routed,
-		WithConfirms: all.WithConfirms - l.WithConfirms, Confirmed: all.Confirmed - l.Confirmed,
-		Returned: all.Returned - l.Returned, Dropped: all.Dropped - l.Dropped}
+	sum := t.ByProtocol[broker.ProtocolAMQP091]
+	sum.Add(&t.ByProtocol[broker.ProtocolSTOMP])
+	return &sum
 }
 
 // splitDeliveries separates the deliveries to AMQP 1.0 consumers from those to channels. mqtt has the parts of c that

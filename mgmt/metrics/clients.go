@@ -1,22 +1,25 @@
 package metrics
 
-import "github.com/leveretmq/leveret/broker"
+import (
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+)
 
-var channelGauges = []metric[*broker.ChannelView]{
+var channelGauges = []metric[*frontend.ChannelView]{
 	{"channel_consumers", gauge, "Consumers on a channel",
-		func(ch *broker.ChannelView) float64 { return float64(len(ch.Consumers)) }},
+		func(ch *frontend.ChannelView) float64 { return float64(len(ch.Consumers)) }},
 	{"channel_messages_unacked", gauge, "Messages delivered and not yet acknowledged",
-		func(ch *broker.ChannelView) float64 { return float64(ch.Unacked) }},
+		func(ch *frontend.ChannelView) float64 { return float64(ch.Unacked) }},
 	{"channel_messages_unconfirmed", gauge, "Messages published and not yet confirmed",
-		func(ch *broker.ChannelView) float64 { return float64(ch.Unconfirmed) }},
+		func(ch *frontend.ChannelView) float64 { return float64(ch.Unconfirmed) }},
 	{"channel_messages_uncommitted", gauge, "Messages published in an open transaction",
-		func(ch *broker.ChannelView) float64 { return float64(ch.UncommittedPublishes) }},
+		func(ch *frontend.ChannelView) float64 { return float64(ch.UncommittedPublishes) }},
 	{"channel_acks_uncommitted", gauge, "Acknowledgements in an open transaction",
-		func(ch *broker.ChannelView) float64 { return float64(ch.UncommittedSettles) }},
+		func(ch *frontend.ChannelView) float64 { return float64(ch.UncommittedSettles) }},
 	{"consumer_prefetch", gauge, "Prefetch limit for each new consumer",
-		func(ch *broker.ChannelView) float64 { return float64(ch.Prefetch) }},
+		func(ch *frontend.ChannelView) float64 { return float64(ch.Prefetch) }},
 	{"channel_prefetch", gauge, "Prefetch limit shared by all consumers on a channel",
-		func(ch *broker.ChannelView) float64 { return float64(ch.GlobalPrefetch) }},
+		func(ch *frontend.ChannelView) float64 { return float64(ch.GlobalPrefetch) }},
 }
 
 var channelPublishes = []metric[*broker.PublishCounts]{
@@ -49,31 +52,31 @@ var channelDeliveries = []metric[*broker.DeliverCounts]{
 
 var connectionBytes = []connectionMetric{
 	{"connection_incoming_bytes_total", counter, "Bytes received",
-		func(c *broker.ConnectionView) float64 { return float64(c.Wire.Received) }},
+		func(c *frontend.ConnectionView) float64 { return float64(c.Wire.Received) }},
 	{"connection_outgoing_bytes_total", counter, "Bytes sent",
-		func(c *broker.ConnectionView) float64 { return float64(c.Wire.Sent) }},
+		func(c *frontend.ConnectionView) float64 { return float64(c.Wire.Sent) }},
 }
 
 var connectionPackets = []connectionMetric{
 	{"connection_incoming_packets_total", counter, "Reads from the socket",
-		func(c *broker.ConnectionView) float64 { return float64(c.Wire.Reads) }},
+		func(c *frontend.ConnectionView) float64 { return float64(c.Wire.Reads) }},
 	{"connection_outgoing_packets_total", counter, "Writes to the socket",
-		func(c *broker.ConnectionView) float64 { return float64(c.Wire.Writes) }},
+		func(c *frontend.ConnectionView) float64 { return float64(c.Wire.Writes) }},
 }
 
 var connectionGauges = []connectionMetric{
 	{"connection_pending_packets", gauge, "Bytes waiting to be sent",
-		func(c *broker.ConnectionView) float64 { return float64(c.Wire.Pending) }},
+		func(c *frontend.ConnectionView) float64 { return float64(c.Wire.Pending) }},
 	{"connection_channels", gauge, "Channels or AMQP 1.0 sessions on a connection",
-		func(c *broker.ConnectionView) float64 { return float64(c.Channels) }},
+		func(c *frontend.ConnectionView) float64 { return float64(c.Channels) }},
 }
 
-type connectionMetric = metric[*broker.ConnectionView]
+type connectionMetric = metric[*frontend.ConnectionView]
 
-func (x *scrape) eachChannel() []labelled[*broker.ChannelView] {
-	all := make([]labelled[*broker.ChannelView], len(x.channels))
+func (x *scrape) eachChannel() []labelled[*frontend.ChannelView] {
+	all := make([]labelled[*frontend.ChannelView], len(x.channels))
 	for i, ch := range x.channels {
-		all[i] = labelled[*broker.ChannelView]{label("channel", ChannelName(ch)), ch}
+		all[i] = labelled[*frontend.ChannelView]{label("channel", ChannelName(ch)), ch}
 	}
 	return all
 }
@@ -101,17 +104,17 @@ func (x *scrape) channelDeliveries() (all []labelled[*broker.DeliverCounts]) {
 }
 
 // eachConnection labels the connections. RabbitMQ names this label "channel" for connections too.
-func (x *scrape) eachConnection() []labelled[*broker.ConnectionView] {
-	all := make([]labelled[*broker.ConnectionView], len(x.connections))
+func (x *scrape) eachConnection() []labelled[*frontend.ConnectionView] {
+	all := make([]labelled[*frontend.ConnectionView], len(x.connections))
 	for i := range x.connections {
-		all[i] = labelled[*broker.ConnectionView]{label("channel", x.connections[i].Name), &x.connections[i]}
+		all[i] = labelled[*frontend.ConnectionView]{label("channel", x.connections[i].Name), &x.connections[i]}
 	}
 	return all
 }
 
 // totalTraffic returns the network traffic of all connections, including closed ones.
-func (x *scrape) totalTraffic() *broker.ConnectionView {
-	var all broker.ConnectionView
+func (x *scrape) totalTraffic() *frontend.ConnectionView {
+	var all frontend.ConnectionView
 	for _, n := range x.src.Clients.Wire() {
 		all.Wire.Add(&n)
 	}

@@ -5,13 +5,14 @@ import (
 	"runtime/metrics"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // The functions in this file compute values that both the metrics and the HTTP API report.
 
 // ChannelName returns RabbitMQ's name for a channel: the connection's name and the channel number.
-func ChannelName(ch *broker.ChannelView) string {
+func ChannelName(ch *frontend.ChannelView) string {
 	return fmt.Sprintf("%s (%d)", ch.Connection.Name, ch.Number)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/link"
 )
 
@@ -85,12 +86,12 @@ func exportedMetrics(t *testing.T) map[string]string {
 	defer b.Close()
 	e := NewExporter(Sources{
 		Broker:      b,
-		Clients:     noClients{},
+		Clients:     new(frontend.Registry),
 		Resources:   func() Resources { return Resources{} },
 		Uptime:      func() time.Duration { return 0 },
 		OpenFiles:   func() int { return 0 },
 		MaxFiles:    func() int64 { return 0 },
-		Logins:      func() []broker.LoginCounts { return nil },
+		Logins:      func() []frontend.LoginCounts { return nil },
 		Utilisation: func(*broker.QueueView) float64 { return 0 },
 		Links:       func() ([]link.Status, link.Plugins) { return nil, link.Plugins{Shovel: true, Federation: true} },
 		MessageAge:  func(uint64, uint64, int64) float64 { return 0 },
@@ -120,10 +121,3 @@ type wallClock struct{}
 func (wallClock) Now() time.Time { return time.Now() }
 
 func (wallClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
-type noClients struct{}
-
-func (noClients) Connections() []broker.ConnectionView { return nil }
-func (noClients) Channels() []*broker.ChannelView      { return nil }
-func (noClients) Churn() broker.ConnectionChurn        { return broker.ConnectionChurn{} }
-func (noClients) Wire() map[string]broker.WireCounts   { return nil }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 func TestKafkaTrafficIsExported(t *testing.T) {
@@ -17,18 +18,19 @@ func TestKafkaTrafficIsExported(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	k := b.KafkaCounters()
+	var clients frontend.Registry
+	k := &clients.Counters().Kafka
 	k.Enabled.Store(true)
 	k.Received.Add(5)
 	k.Confirmed.Add(4)
 	k.Delivered.Add(3)
 	k.CountRequest("Fetch")
-	k.CountError(broker.KafkaError{API: "Fetch", Code: "OFFSET_OUT_OF_RANGE"})
+	k.CountError(frontend.KafkaError{API: "Fetch", Code: "OFFSET_OUT_OF_RANGE"})
 	var out strings.Builder
 	NewExporter(Sources{
-		Broker: b, Clients: noClients{}, Resources: func() Resources { return Resources{} },
+		Broker: b, Clients: &clients, Resources: func() Resources { return Resources{} },
 		Uptime: func() time.Duration { return 0 }, OpenFiles: func() int { return 0 },
-		MaxFiles: func() int64 { return 0 }, Logins: func() []broker.LoginCounts { return nil },
+		MaxFiles: func() int64 { return 0 }, Logins: func() []frontend.LoginCounts { return nil },
 	}).WriteAggregated(&out)
 	for _, want := range []string{
 		`rabbitmq_global_messages_received_total{protocol="kafka"} 5`,

@@ -24,6 +24,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
@@ -39,7 +40,7 @@ type Sources struct {
 	Uptime    func() time.Duration
 	OpenFiles func() int   // open file descriptors; 0 if unknown
 	MaxFiles  func() int64 // their limit; 0 if unknown
-	Logins    func() []broker.LoginCounts
+	Logins    func() []frontend.LoginCounts
 	// Utilisation returns a queue's consumer utilisation, from 0 to 1.
 	Utilisation func(*broker.QueueView) float64
 	// MessageAge returns the age in seconds of the message with sequence number seq. now is the
@@ -55,11 +56,12 @@ type Sources struct {
 
 // Clients gives access to the client connections of the node.
 type Clients interface {
-	Connections() []broker.ConnectionView
-	Channels() []*broker.ChannelView
-	Churn() broker.ConnectionChurn
+	Connections() []frontend.ConnectionView
+	Channels() []*frontend.ChannelView
+	Churn() frontend.ConnectionChurn
+	Counters() *frontend.Counters
 	// Wire returns the network traffic of all connections, including closed ones, by virtual host.
-	Wire() map[string]broker.WireCounts
+	Wire() map[string]frontend.WireCounts
 }
 
 // Resources describes the node's resource usage and limits.
@@ -98,10 +100,10 @@ type scrape struct {
 	src           *Sources
 	includesVHost func(vhost string) bool // selects the requested virtual hosts
 	queues        []broker.QueueRef
-	channels      []*broker.ChannelView
-	sessions      []*broker.ChannelView // of AMQP 1.0
-	mqttClients   []*broker.ChannelView
-	connections   []broker.ConnectionView
+	channels      []*frontend.ChannelView
+	sessions      []*frontend.ChannelView // of AMQP 1.0
+	mqttClients   []*frontend.ChannelView
+	connections   []frontend.ConnectionView
 }
 
 func (e *Exporter) newScrape(w io.Writer) *scrape {

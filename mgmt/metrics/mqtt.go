@@ -4,16 +4,17 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
-// byVersion has one number for each of broker.MQTTProtocols.
-type byVersion [len(broker.MQTTProtocols)]int
+// byVersion has one number for each of frontend.MQTTProtocols.
+type byVersion [len(frontend.MQTTProtocols)]int
 
-var mqttLabels = [len(broker.MQTTProtocols)]string{`protocol="mqtt310"`, `protocol="mqtt311"`, `protocol="mqtt50"`}
+var mqttLabels = [len(frontend.MQTTProtocols)]string{`protocol="mqtt310"`, `protocol="mqtt311"`, `protocol="mqtt50"`}
 
-// mqttLabels returns the labels of broker.MQTTProtocols, or none unless MQTT is enabled.
+// mqttLabels returns the labels of frontend.MQTTProtocols, or none unless MQTT is enabled.
 func (x *scrape) mqttLabels() []string {
-	if !x.src.Broker.MQTTCounters().Enabled.Load() {
+	if !x.src.Clients.Counters().MQTT.Enabled.Load() {
 		return nil
 	}
 	return mqttLabels[:]
@@ -28,7 +29,7 @@ type mqttClientCounts struct {
 
 func (x *scrape) countMQTTClients() (n mqttClientCounts) {
 	for _, c := range x.mqttClients {
-		i := slices.Index(broker.MQTTProtocols[:], c.Connection.MQTT.Protocol)
+		i := slices.Index(frontend.MQTTProtocols[:], c.Connection.MQTT.Protocol)
 		if n.consumers += len(c.Consumers); len(c.Consumers) > 0 {
 			n.subscribers[i]++
 		}
@@ -47,8 +48,8 @@ func (x *scrape) mqttGauge(name string, n byVersion) {
 
 func (x *scrape) mqttDeliveries(m metric[broker.DeliverCounts]) {
 	for i, protocol := range x.mqttLabels() {
-		for j, kind := range broker.MQTTQueueTypes {
-			counts := x.src.Broker.MQTTCounters().Deliveries[i][j].Load()
+		for j, kind := range frontend.MQTTQueueTypes {
+			counts := x.src.Clients.Counters().MQTT.Deliveries[i][j].Load()
 			x.sample(m.name, "{"+protocol+`,queue_type="`+kind+`"}`, m.value(counts))
 		}
 	}
@@ -56,7 +57,7 @@ func (x *scrape) mqttDeliveries(m metric[broker.DeliverCounts]) {
 
 // mqttDrops writes the QoS 0 messages that were dropped for slow subscribers. RabbitMQ counts them as dead letters.
 func (x *scrape) mqttDrops(name string) {
-	if c := x.src.Broker.MQTTCounters(); c.Enabled.Load() {
+	if c := &x.src.Clients.Counters().MQTT; c.Enabled.Load() {
 		x.sample(name, deadLetterLabels("mqtt_qos0", "disabled"), float64(c.Dropped.Load()))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // usage is the resource usage of the process.
@@ -126,13 +127,13 @@ func (x *scrape) churn() {
 }
 
 func (x *scrape) logins() {
-	for _, m := range []metric[broker.LoginCounts]{
+	for _, m := range []metric[frontend.LoginCounts]{
 		{"auth_attempts_total", counter, "Authentication attempts",
-			func(n broker.LoginCounts) float64 { return float64(n.Succeeded + n.Failed) }},
+			func(n frontend.LoginCounts) float64 { return float64(n.Succeeded + n.Failed) }},
 		{"auth_attempts_succeeded_total", counter, "Successful authentication attempts",
-			func(n broker.LoginCounts) float64 { return float64(n.Succeeded) }},
+			func(n frontend.LoginCounts) float64 { return float64(n.Succeeded) }},
 		{"auth_attempts_failed_total", counter, "Failed authentication attempts",
-			func(n broker.LoginCounts) float64 { return float64(n.Failed) }},
+			func(n frontend.LoginCounts) float64 { return float64(n.Failed) }},
 	} {
 		x.family(m.name, m.kind, m.help)
 		for _, n := range x.src.Logins() {

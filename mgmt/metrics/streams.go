@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 const (
@@ -16,18 +16,18 @@ const (
 // streamSample writes a sample of the stream protocol. As in RabbitMQ, a node has these samples only
 // if the protocol is enabled.
 func (x *scrape) streamSample(name, labels string, n uint64) {
-	if x.src.Broker.StreamCounters().Enabled.Load() {
+	if x.src.Clients.Counters().Stream.Enabled.Load() {
 		x.sample(name, labels, float64(n))
 	}
 }
 
 // streamErrors writes how often the stream protocol has responded with each error code.
 func (x *scrape) streamErrors() {
-	for code, what := range broker.StreamErrorNames {
+	for code, what := range frontend.StreamErrorNames {
 		if what != "" {
 			name := "global_stream_error_" + what + "_total"
 			x.family(name, counter, "Stream protocol responses with the code "+what)
-			x.streamSample(name, streamProtocol, x.src.Broker.StreamCounters().Errors[code].Load())
+			x.streamSample(name, streamProtocol, x.src.Clients.Counters().Stream.Errors[code].Load())
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -20,7 +21,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 	}
 	linkConsumers, linkPublishers := x.countAMQP10Clients()
 	mqtt := x.countMQTTClients()
-	streams := x.src.Broker.StreamCounters()
+	streams := &x.src.Clients.Counters().Stream
 	subscriptions := streams.Consumers.Load()
 	for _, n := range []struct {
 		name, help string
@@ -59,10 +60,10 @@ func (x *scrape) totals(node *broker.Traffic) {
 func (x *scrape) messageSizes() {
 	const name = "message_size_bytes"
 	x.family(name, histogram, "Size of messages received from publishers")
-	x.sizeHistogram(name, amqp091, x.src.Broker.MessageSizes())
-	x.sizeHistogram(name, amqp10, x.src.Broker.LinkMessageSizes())
+	x.sizeHistogram(name, amqp091, x.src.Broker.MessageSizes(broker.ProtocolAMQP091, broker.ProtocolSTOMP))
+	x.sizeHistogram(name, amqp10, x.src.Broker.MessageSizes(broker.ProtocolAMQP10))
 	for i, protocol := range x.mqttLabels() {
-		x.sizeHistogram(name, protocol, x.src.Broker.MQTTMessageSizes(broker.MQTTProtocols[i]))
+		x.sizeHistogram(name, protocol, x.src.Broker.MessageSizes(frontend.MQTTProtocols[i]))
 	}
 }
 
@@ -81,7 +82,7 @@ func (x *scrape) sizeHistogram(name, protocol string, sizes broker.MessageSizes)
 }
 
 func (x *scrape) globalPublishes(node *broker.Traffic) {
-	streams, kafka := x.src.Broker.StreamCounters(), x.src.Broker.KafkaCounters()
+	streams, kafka := &x.src.Clients.Counters().Stream, &x.src.Clients.Counters().Kafka
 	received := streams.Received.Load() // the stream protocol confirms every message, and does not route
 	type counts = *broker.PublishCounts
 	for _, n := range []struct {
@@ -103,9 +104,9 @@ func (x *scrape) globalPublishes(node *broker.Traffic) {
 	} {
 		x.family(n.name, counter, n.help)
 		x.sample(n.name, "{"+amqp091+"}", float64(n.of(channelPublishCounts(node))))
-		x.sample(n.name, "{"+amqp10+"}", float64(n.of(&node.LinkPublish)))
+		x.sample(n.name, "{"+amqp10+"}", float64(n.of(&node.ByProtocol[broker.ProtocolAMQP10])))
 		for i, protocol := range x.mqttLabels() {
-			x.sample(n.name, "{"+protocol+"}", float64(n.of(&node.MQTTPublish[i])))
+			x.sample(n.name, "{"+protocol+"}", float64(n.of(&node.ByProtocol[frontend.MQTTProtocols[i]])))
 		}
 		x.streamSample(n.name, streamProtocol, n.stream)
 		x.kafkaSample(n.name, kafkaProtocol, n.kafka)
@@ -147,8 +148,8 @@ func deadLetterLabels(kind, strategy string) string {
 }
 
 func (x *scrape) globalDeliveries(node *broker.Traffic) {
-	toSubscriptions := broker.DeliverCounts{NoAck: x.src.Broker.StreamCounters().Delivered.Load()}
-	toKafka := broker.DeliverCounts{NoAck: x.src.Broker.KafkaCounters().Delivered.Load()}
+	toSubscriptions := broker.DeliverCounts{NoAck: x.src.Clients.Counters().Stream.Delivered.Load()}
+	toKafka := broker.DeliverCounts{NoAck: x.src.Clients.Counters().Kafka.Delivered.Load()}
 	for _, m := range []metric[broker.DeliverCounts]{
 		{"global_messages_delivered_total", counter, "Messages delivered", func(c broker.DeliverCounts) float64 {
 			return float64(c.Delivered + c.NoAck + c.Gets + c.GetsNoAck)

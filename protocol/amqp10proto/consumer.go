@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
@@ -19,7 +20,7 @@ type consumerLink struct {
 	consumer   *queue.Consumer // nil for a management link and for direct reply-to
 	queueName  string
 	unregister func() // ends direct reply-to
-	filters    []broker.AMQP10Filter
+	filters    []frontend.AMQP10Filter
 
 	touched bool // listed in readCycle.consumers; owned by the reader
 

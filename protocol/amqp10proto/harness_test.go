@@ -245,7 +245,7 @@ func frame(channel uint16, body []byte) []byte {
 
 // unsettled returns the number of deliveries that all sessions track.
 func (n *testNode) unsettled() (sum int) {
-	for _, session := range (frontend.Registry{n.acceptor}).Channels() {
+	for _, session := range new(frontend.Registry).Add(n.acceptor).Channels() {
 		sum += session.Unacked
 	}
 	return sum

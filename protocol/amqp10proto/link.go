@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -47,7 +48,7 @@ type attached interface {
 	closeLocked()
 	// release frees what a closed or refused link has in the broker, except for the consumer that it returns.
 	release() *queue.Consumer
-	viewLocked(session *broker.ChannelView) broker.AMQP10LinkView
+	viewLocked(session *frontend.ChannelView) frontend.AMQP10LinkView
 }
 
 func (l *link) common() *link { return l }

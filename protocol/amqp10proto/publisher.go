@@ -61,7 +61,7 @@ func (l *publisherLink) resolve(a, reply *wire.Attach) error {
 	if l.address = target.Address; l.address == managementAddress {
 		return l.resolveManagement(a, reply)
 	}
-	l.publisher = c.broker.NewLinkPublisher(l.s.channel, l)
+	l.publisher = c.broker.NewProtocolPublisher(broker.ProtocolAMQP10, l.s.channel, l)
 	if c.faults != nil {
 		l.faults = &publisherFaults{held: map[uint64]bool{}}
 	}

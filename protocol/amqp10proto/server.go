@@ -67,7 +67,7 @@ func New(opt Options) *frontend.Acceptor {
 		CertificateName: opt.CertificateName,
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
-		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.AMQP10Protocol, Label: "amqp10",
+		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.AMQP10Protocol, Label: "amqp10",
 		CloseTimeout: opt.CloseTimeout,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
 			return &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
@@ -182,7 +183,7 @@ func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStre
 			continue
 		}
 		args, kept = append(args, arg), slices.Concat(key, value, kept)
-		view := broker.AMQP10Filter{Name: name, Descriptor: string(v.Descriptor().Bytes()), Value: arg.Value}
+		view := frontend.AMQP10Filter{Name: name, Descriptor: string(v.Descriptor().Bytes()), Value: arg.Value}
 		if v.Descriptor().Type() == amqp10.Ulong {
 			view.Descriptor = v.Descriptor().Uint()
 		}

@@ -2,13 +2,14 @@ package amqp10proto
 
 import (
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
 var settleModes = [...]string{wire.SettleUnsettled: "unsettled", wire.SettleSettled: "settled", wire.SettleMixed: "mixed"}
 
 // Describe implements frontend.Handler.
-func (c *conn) Describe(v *broker.ConnectionView) {
+func (c *conn) Describe(v *frontend.ConnectionView) {
 	p := &c.peer
 	v.Mechanism, v.Properties, v.ContainerID = p.mechanism, p.properties, p.containerID
 	v.ChannelMax, v.FrameMax, v.Heartbeat = p.channelMax, c.srv.opt.FrameMax, c.srv.opt.Heartbeat
@@ -29,18 +30,18 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 }
 
 // Channels implements frontend.Handler. It describes the sessions.
-func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
+func (c *conn) Channels(v *frontend.ConnectionView) (all []*frontend.ChannelView) {
 	type consuming struct {
-		session *broker.ChannelView
+		session *frontend.ChannelView
 		link    *consumerLink
 		credit  uint32
 	}
 	var consumers []consuming
 	c.out.LockState()
 	for _, s := range c.sessions {
-		view := &broker.ChannelView{Connection: v, Number: s.channel, Unacked: s.unsettled.Len(), Publish: s.published,
-			OtherDeliveries: s.delivered, Deliveries: map[string]broker.DeliverCounts{},
-			Session: &broker.AMQP10SessionView{HandleMax: s.handleMax, NextIncomingID: s.nextIncomingID,
+		view := &frontend.ChannelView{Connection: v, Number: s.channel, Unacked: s.unsettled.Len(),
+			Publish: s.published, OtherDeliveries: s.delivered, Deliveries: map[string]broker.DeliverCounts{},
+			Session: &frontend.AMQP10SessionView{HandleMax: s.handleMax, NextIncomingID: s.nextIncomingID,
 				NextOutgoingID: s.nextOutgoingID, IncomingWindow: s.window, RemoteIncomingWindow: s.remoteWindow,
 				RemoteOutgoingWindow: s.remoteOutgoingWindow}}
 		for _, l := range s.sortedLinks() {
@@ -55,7 +56,7 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 	for _, k := range consumers { // without the lock, because Status locks the queue
 		qc := k.link.consumer
 		o, status := qc.Options(), qc.Status()
-		k.session.Consumers = append(k.session.Consumers, broker.ConsumerView{Channel: k.session,
+		k.session.Consumers = append(k.session.Consumers, frontend.ConsumerView{Channel: k.session,
 			Queue: k.link.queueName, Tag: o.Tag, NoAck: o.NoAck, Priority: o.Priority, Arguments: o.Arguments,
 			Active: status.Active, Status: status, LinkCredit: k.credit,
 			SingleActive: qc.Queue().Options().Arguments.SingleActive})
@@ -63,13 +64,13 @@ func (c *conn) Channels(v *broker.ConnectionView) (all []*broker.ChannelView) {
 	return all
 }
 
-func (l *link) commonViewLocked() broker.AMQP10LinkView {
-	return broker.AMQP10LinkView{Handle: l.handle, Name: l.name, Address: l.address, Management: l.management,
+func (l *link) commonViewLocked() frontend.AMQP10LinkView {
+	return frontend.AMQP10LinkView{Handle: l.handle, Name: l.name, Address: l.address, Management: l.management,
 		SettleMode: settleModes[l.settleMode], MaxMessageSize: l.maxMessageSize, DeliveryCount: l.deliveryCount,
 		Credit: l.credit}
 }
 
-func (l *publisherLink) viewLocked(session *broker.ChannelView) broker.AMQP10LinkView {
+func (l *publisherLink) viewLocked(session *frontend.ChannelView) frontend.AMQP10LinkView {
 	v := l.commonViewLocked()
 	v.Incoming, v.Unsettled = true, len(l.unconfirmed)-l.head
 	session.Unconfirmed += uint64(v.Unsettled)
@@ -85,7 +86,7 @@ func (l *publisherLink) addCountsLocked(sum *broker.PublishCounts) {
 	sum.Add(&n)
 }
 
-func (l *consumerLink) viewLocked(session *broker.ChannelView) broker.AMQP10LinkView {
+func (l *consumerLink) viewLocked(session *frontend.ChannelView) frontend.AMQP10LinkView {
 	v := l.commonViewLocked()
 	v.Queue, v.Unsettled, v.Filters = l.queueName, l.unsettled, l.filters
 	if !l.management {

@@ -205,7 +205,7 @@ func (c *conn) clientHost() string {
 }
 
 // Describe implements frontend.Handler. The client ID serves as the connection's name.
-func (c *conn) Describe(v *broker.ConnectionView) {
+func (c *conn) Describe(v *frontend.ConnectionView) {
 	c.mu.Lock()
 	client := c.client
 	c.mu.Unlock()
@@ -223,7 +223,7 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 }
 
 // Channels implements frontend.Handler. The protocol has no channels.
-func (c *conn) Channels(*broker.ConnectionView) []*broker.ChannelView { return nil }
+func (c *conn) Channels(*frontend.ConnectionView) []*frontend.ChannelView { return nil }
 
 // CancelConsumer implements frontend.Handler. It concerns only the consumers of channels.
 func (c *conn) CancelConsumer(uint16, string, string) bool { return false }

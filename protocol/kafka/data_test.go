@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
@@ -130,7 +131,7 @@ func TestFetchReturnsProducedBatchesUnchanged(t *testing.T) {
 		equal(t, "the first batch exceeds the limit and is unchanged", bytes.Equal(got, large), true)
 		c.expectFetch(fetchRequest("t", 2, 0, 0), "2d;;;")
 		c.expectFetch(fetchRequest("t", 4, -1, 1, 0), "OFFSET_OUT_OF_RANGE;OFFSET_OUT_OF_RANGE;;UNKNOWN_TOPIC_OR_PARTITION;")
-		k := f.broker.KafkaCounters()
+		k := f.server.counters
 		equal(t, "received and confirmed", [2]uint64{k.Received.Load(), k.Confirmed.Load()}, [2]uint64{4, 4})
 		q, _ := f.broker.Queue("/", "t-2")
 		equal(t, "the stream's counters", [2]uint64{q.Published, q.Delivered}, [2]uint64{1, 1})
@@ -240,8 +241,8 @@ func TestProduceRefusals(t *testing.T) {
 		resp := call[*kmsg.InitProducerIDResponse](c, &kmsg.InitProducerIDRequest{TransactionalID: new("tx")})
 		equal(t, "InitProducerId", resp.ErrorCode, codeTransactionalIDAuthorizationFailed)
 		c.expectFetch(fetchRequest("t", 0), ";")
-		_, errors := f.broker.KafkaCounters().Requests()
-		equal(t, "counted errors", errors[broker.KafkaError{API: "Produce", Code: "CORRUPT_MESSAGE"}], 2)
+		_, errors := f.server.counters.Requests()
+		equal(t, "counted errors", errors[frontend.KafkaError{API: "Produce", Code: "CORRUPT_MESSAGE"}], 2)
 	})
 }
 

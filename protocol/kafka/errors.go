@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -93,7 +94,7 @@ func truncate(text string, limit int) string {
 // countError counts an error code of a response in the metrics.
 func (s *Server) countError(key kmsg.Key, code int16) {
 	if code != codeNone {
-		s.counters.CountError(broker.KafkaError{API: key.Name(), Code: codeNames[code]})
+		s.counters.CountError(frontend.KafkaError{API: key.Name(), Code: codeNames[code]})
 	}
 }
 

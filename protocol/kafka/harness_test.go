@@ -74,7 +74,7 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
 	t.Cleanup(o.Groups.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}
-	f.registry = frontend.Registry{f.server.Acceptor}
+	f.registry.Add(f.server.Acceptor)
 	guest, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	check(t, err)
 	f.admin, err = b.OpenSession(broker.SessionOptions{User: guest, VHost: "/", Name: "admin",

@@ -22,9 +22,10 @@ type Address struct {
 
 // Options configures a Server.
 type Options struct {
-	Broker *broker.Broker // required; it also sets max_message_size
-	Groups *group.Service // required
-	Logger *slog.Logger   // nil means slog.Default
+	Broker   *broker.Broker          // required; it also sets max_message_size
+	Groups   *group.Service          // required
+	Logger   *slog.Logger            // nil means slog.Default
+	Counters *frontend.KafkaCounters // of the Registry; nil means that nobody reads them
 
 	// Mechanisms are the enabled ways to log in. PLAIN is the only SASL mechanism. A client that skips
 	// SASL is identified by its TLS certificate if it has one and EXTERNAL is listed, and otherwise
@@ -91,7 +92,7 @@ type Server struct {
 	opt      Options
 	auth     frontend.Authenticator
 	apis     map[kmsg.Key]api
-	counters *broker.KafkaCounters
+	counters *frontend.KafkaCounters
 	buffers  message.BodyPool // of requests and of responses to Fetch
 	exempt   atomic.Bool      // a connection may exceed the memory budget for partly received requests
 	decoded  atomic.Int64     // the used part of decodeBudget
@@ -99,14 +100,14 @@ type Server struct {
 
 // New returns a Server for opt.Broker.
 func New(opt Options) *Server {
+	opt.Counters = cmp.Or(opt.Counters, new(frontend.KafkaCounters))
 	opt.defaults()
-	s := &Server{opt: opt, apis: apiTable(), counters: opt.Broker.KafkaCounters(), auth: frontend.Authenticator{
+	s := &Server{opt: opt, apis: apiTable(), counters: opt.Counters, auth: frontend.Authenticator{
 		Mechanisms: opt.Mechanisms, CertificateName: opt.CertificateName,
 		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword,
 	}}
-	s.counters.Enabled.Store(true)
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
-		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.KafkaProtocol, Label: "kafka",
+		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.KafkaProtocol, Label: "kafka",
 		CloseTimeout: opt.CloseTimeout,
 		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})

@@ -69,7 +69,7 @@ type client struct {
 	// For listings, as of CONNECT.
 	certificateLogin bool
 	expiry           uint32
-	will             *broker.MQTTWillView
+	will             *frontend.MQTTWillView
 }
 
 // Serve implements frontend.Handler.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 	"github.com/leveretmq/leveret/queue"
@@ -18,7 +19,7 @@ type consumer struct {
 	conn   *conn
 	queue  session.Queue
 	qc     *queue.Consumer
-	totals *broker.MQTTDeliveries // of the node
+	totals *frontend.MQTTDeliveries // of the node
 
 	// Owned by the reader.
 	cancelled bool // the client has unsubscribed, but may still acknowledge deliveries
@@ -53,7 +54,7 @@ func (k *consumer) attach() (err error) {
 		}
 		return wire.Errorf(wire.ServerUnavailable, "%v", err)
 	}
-	k.totals = c.broker.MQTTDeliveries(c.protocol(), k.qc.Queue(), k.queue.Lossy)
+	k.totals = c.srv.opt.Counters.For(c.protocol(), k.qc.Queue(), k.queue.Lossy)
 	k.qc.OnTimeout(func(timeout time.Duration) {
 		c.fail(wire.Errorf(wire.UnspecifiedError, "a message from queue '%s' was not acknowledged within the "+
 			"consumer timeout of %v", k.queue.Name, timeout))
@@ -141,7 +142,7 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 	if k.skip > 0 {
 		n = min(k.skip, len(ds))
 		k.skip -= n
-		c.broker.CountDropped(c.protocol(), n)
+		c.srv.opt.Counters.Dropped.Add(uint64(n))
 	}
 	first := n
 	var counts broker.DeliverCounts

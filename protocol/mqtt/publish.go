@@ -53,7 +53,7 @@ func (c *conn) protocol() broker.Protocol {
 func (c *conn) startPublishing() {
 	if c.inbound == nil {
 		in := &inbound{conn: c}
-		in.publisher = c.broker.NewProtocolPublisher(c.protocol(), in)
+		in.publisher = c.broker.NewProtocolPublisher(c.protocol(), 1, in)
 		c.out.LockState() // for the views
 		c.inbound = in
 		c.out.UnlockBuffered()

@@ -37,6 +37,7 @@ import (
 type Options struct {
 	Broker    *broker.Broker
 	Logger    *slog.Logger
+	Counters  *frontend.MQTTCounters // of the Registry; nil means that nobody reads them
 	State     *state.Store
 	ClientIDs *takeover.Registry
 	WebSocket frontend.WebSocket // for Server.WebAcceptor
@@ -91,6 +92,7 @@ type Server struct {
 
 // New returns the front end.
 func New(opt Options) *Server {
+	opt.Counters = cmp.Or(opt.Counters, new(frontend.MQTTCounters))
 	opt.VHost, opt.Exchange = cmp.Or(opt.VHost, "/"), cmp.Or(opt.Exchange, "amq.topic")
 	opt.Prefetch, opt.MailboxLimit = cmp.Or(opt.Prefetch, 10), cmp.Or(opt.MailboxLimit, 200)
 	opt.TopicAliasMaximum = min(max(cmp.Or(opt.TopicAliasMaximum, 16), 0), 0xFFFF)

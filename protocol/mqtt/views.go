@@ -3,17 +3,17 @@ package mqtt
 import (
 	"strconv"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
 var versionNames = [...]string{wire.V31: "3-1", wire.V311: "3-1-1", wire.V5: "5-0"}
 
 // Describe implements frontend.Handler.
-func (c *conn) Describe(v *broker.ConnectionView) {
+func (c *conn) Describe(v *frontend.ConnectionView) {
 	p := &c.client
 	v.Mechanism, v.Properties, v.Heartbeat = "none", p.properties, p.keepAlive
-	v.MQTT = &broker.MQTTView{Protocol: c.protocol(), ClientID: p.id, CertificateLogin: p.certificateLogin,
+	v.MQTT = &frontend.MQTTView{Protocol: c.protocol(), ClientID: p.id, CertificateLogin: p.certificateLogin,
 		CleanStart: p.cleanStart, SessionExpiry: p.expiry, Exchange: c.srv.opt.Exchange, Prefetch: p.window,
 		Will: p.will}
 	v.Subscriptions = c.describeSubscriptions
@@ -28,14 +28,14 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 }
 
 // describeWill returns nil for a client without a will.
-func describeWill(w *wire.Will) *broker.MQTTWillView {
+func describeWill(w *wire.Will) *frontend.MQTTWillView {
 	if w == nil {
 		return nil
 	}
-	return &broker.MQTTWillView{Topic: string(w.Topic), QoS: w.QoS, Retain: w.Retain, Delay: w.Delay}
+	return &frontend.MQTTWillView{Topic: string(w.Topic), QoS: w.QoS, Retain: w.Retain, Delay: w.Delay}
 }
 
-func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
+func (c *conn) describeSubscriptions() (all []frontend.SubscriptionView) {
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
 	for _, k := range c.outbound.consumers {
@@ -43,7 +43,7 @@ func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
 			continue
 		}
 		for _, s := range k.subs {
-			v := broker.SubscriptionView{Destination: s.Filter, Queue: s.Queue, QoS: s.QoS, NoLocal: s.NoLocal,
+			v := frontend.SubscriptionView{Destination: s.Filter, Queue: s.Queue, QoS: s.QoS, NoLocal: s.NoLocal,
 				RetainAsPublished: s.RetainAsPublished}
 			if s.ID != 0 {
 				v.ID = strconv.Itoa(int(s.ID))
@@ -55,8 +55,8 @@ func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
 }
 
 // Channels implements frontend.Handler. It describes the connection's consumers and totals as one channel.
-func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
-	view := &broker.ChannelView{Connection: v, Prefetch: c.client.window}
+func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
+	view := &frontend.ChannelView{Connection: v, Prefetch: c.client.window}
 	c.out.LockState()
 	consumers := c.outbound.consumers
 	view.Unacked = c.outbound.flights.len()
@@ -66,10 +66,10 @@ func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
 	c.out.UnlockBuffered()
 	for _, k := range consumers { // without the lock, because Status locks the queue
 		o, status := k.qc.Options(), k.qc.Status()
-		view.Consumers = append(view.Consumers, broker.ConsumerView{Channel: view, Queue: k.queue.Name, Tag: o.Tag,
+		view.Consumers = append(view.Consumers, frontend.ConsumerView{Channel: view, Queue: k.queue.Name, Tag: o.Tag,
 			NoAck: o.NoAck, Prefetch: int(o.Prefetch), Active: status.Active, Status: status})
 	}
-	return []*broker.ChannelView{view}
+	return []*frontend.ChannelView{view}
 }
 
 // CancelConsumer implements frontend.Handler. It closes the connection, because MQTT cannot end a single subscription.

@@ -21,7 +21,7 @@ func (c *conn) sendWill(ctx context.Context, cause error) {
 		return
 	}
 	c.broker.SetContext(ctx) // a shutdown has ended the context in which an authorization backend is asked
-	publisher := c.broker.NewProtocolPublisher(c.protocol(), nil)
+	publisher := c.broker.NewProtocolPublisher(c.protocol(), 1, nil)
 	defer publisher.Close()
 	m, err := c.convertWill(publisher, delay)
 	if err == nil && delay > 0 {

@@ -42,7 +42,7 @@ func startNode(t testing.TB, opt Options) *node {
 		t.Fatal(err)
 	}
 	n := &node{Server: New(opt), t: t, broker: b}
-	n.registry = frontend.Registry{n.Acceptor}
+	n.registry.Add(n.Acceptor)
 	t.Cleanup(func() {
 		defer b.Close()
 		_, _ = n.Acceptor.Shutdown(context.Background()), n.WebAcceptor.Shutdown(context.Background())

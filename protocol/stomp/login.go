@@ -189,7 +189,7 @@ func (c *conn) refuseLogin(cause error) error {
 func (c *conn) open(session *broker.Session) {
 	c.session, c.expires, c.deadline = session, session.ExpiresAt(), time.Time{}
 	// Every SEND is confirmed, because the client may later ask for a receipt for DISCONNECT.
-	c.publisher = session.NewProtocolPublisher(broker.ProtocolSTOMP, c)
+	c.publisher = session.NewProtocolPublisher(broker.ProtocolSTOMP, 1, c)
 	c.publisher.CountAsChannel()
 	c.confirmer = c.out.NewConfirmer(c.publisher, c.confirmLocked)
 	if c.peer.sendInterval > 0 {

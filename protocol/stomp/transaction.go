@@ -163,7 +163,7 @@ func (c *conn) commit(id string, t *transaction) error {
 	}
 	p := c.tx.publisher.Load()
 	if p == nil {
-		p = c.session.NewProtocolPublisher(broker.ProtocolSTOMP, c)
+		p = c.session.NewProtocolPublisher(broker.ProtocolSTOMP, 1, c)
 		p.SelectTx()
 		c.tx.publisher.Store(p)
 	}

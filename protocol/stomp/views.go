@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -15,8 +16,9 @@ const channelNumber = 1
 var clientProperties = message.Table{{Name: "product", Value: "STOMP client"}}
 
 // Describe implements frontend.Handler.
-func (c *conn) Describe(v *broker.ConnectionView) {
-	v.STOMP = &broker.STOMPView{SessionID: c.peer.sessionID, Version: string(c.peer.version), Implicit: c.peer.implicit}
+func (c *conn) Describe(v *frontend.ConnectionView) {
+	v.STOMP = &frontend.STOMPView{SessionID: c.peer.sessionID, Version: string(c.peer.version),
+		Implicit: c.peer.implicit}
 	v.Subscriptions = c.describeSubscriptions
 	v.Mechanism, v.Properties, v.Heartbeat = c.peer.mechanism, clientProperties, c.peer.receiveInterval
 	v.Channels, v.ChannelMax = 1, 1
@@ -27,11 +29,11 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 	}
 }
 
-func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
+func (c *conn) describeSubscriptions() (all []frontend.SubscriptionView) {
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
 	for _, sub := range c.subs.byTag {
-		v := broker.SubscriptionView{Destination: sub.destination, Queue: sub.queue}
+		v := frontend.SubscriptionView{Destination: sub.destination, Queue: sub.queue}
 		if id, ok := strings.CutPrefix(sub.tag, idTagPrefix); ok {
 			v.ID = id
 		}
@@ -46,8 +48,8 @@ func (c *conn) describeSubscriptions() (all []broker.SubscriptionView) {
 }
 
 // Channels implements frontend.Handler.
-func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
-	view := &broker.ChannelView{Connection: v, Number: channelNumber, Publish: c.publisher.Counts(),
+func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
+	view := &frontend.ChannelView{Connection: v, Number: channelNumber, Publish: c.publisher.Counts(),
 		UncommittedPublishes: c.tx.sends.Load(), UncommittedSettles: int(c.tx.acks.Load()),
 		Deliveries: map[string]broker.DeliverCounts{}}
 	view.Publish.Confirmed, view.Unconfirmed = c.publisher.Confirms().Counts()
@@ -57,16 +59,16 @@ func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
 	}
 	for _, sub := range c.describeDeliveries(view) { // without the lock, because Status locks the queue
 		o, status := sub.consumer.Options(), sub.consumer.Status()
-		view.Consumers = append(view.Consumers, broker.ConsumerView{Channel: view, Queue: sub.queue, Tag: o.Tag,
+		view.Consumers = append(view.Consumers, frontend.ConsumerView{Channel: view, Queue: sub.queue, Tag: o.Tag,
 			NoAck: o.NoAck, Prefetch: int(o.Prefetch), Priority: o.Priority, Arguments: o.Arguments, Status: status,
 			Active: status.Active, SingleActive: sub.consumer.Queue().Options().Arguments.SingleActive})
 	}
-	return []*broker.ChannelView{view}
+	return []*frontend.ChannelView{view}
 }
 
 // describeDeliveries fills in the fields of view that the lock guards. It returns the subscriptions that consume from
 // a queue, sorted by tag.
-func (c *conn) describeDeliveries(view *broker.ChannelView) (consuming []*subscription) {
+func (c *conn) describeDeliveries(view *frontend.ChannelView) (consuming []*subscription) {
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
 	view.Confirm, view.OtherDeliveries = c.receipts.watched > 0, c.subs.retired

@@ -80,7 +80,7 @@ func TestRefusedLogins(t *testing.T) {
 		c := dial(t, test.addr)
 		c.authenticate(test.mechanism, test.data).is(test.code)
 		c.expectDisconnect()
-		equal(t, "count of "+test.code.String(), n.broker.StreamCounters().Errors[test.code].Load(), 1)
+		equal(t, "count of "+test.code.String(), n.registry.Counters().Stream.Errors[test.code].Load(), 1)
 	}
 	c := dial(t, n.addr)
 	c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
@@ -268,6 +268,6 @@ func TestForcedClose(t *testing.T) {
 	other.expectNothing()
 	check(t, n.server.Shutdown(t.Context()))
 	other.expectDisconnect()
-	counters := n.broker.StreamCounters()
+	counters := &n.registry.Counters().Stream
 	equal(t, "publishers and consumers", counters.Publishers.Load()+counters.Consumers.Load(), 0)
 }

@@ -76,8 +76,10 @@ func newNode(t testing.TB, bo broker.Options, so streamproto.Options) *node {
 	check(t, err)
 	t.Cleanup(func() { b.Close() })
 	so.Broker, so.Logger, so.SilentClose = b, quiet, time.Millisecond
-	n := &node{t: t, broker: b, server: streamproto.New(so)}
-	n.registry = frontend.Registry{n.server.Acceptor}
+	n := &node{t: t, broker: b}
+	so.Counters = &n.registry.Counters().Stream
+	n.server = streamproto.New(so)
+	n.registry.Add(n.server.Acceptor)
 	return n
 }
 
@@ -112,7 +114,7 @@ func (n *node) setUser(name, configure, write, read string) {
 }
 
 // view returns what the management API knows about a client's connection, or nil.
-func (n *node) view(c *client) *broker.ConnectionView {
+func (n *node) view(c *client) *frontend.ConnectionView {
 	for _, v := range n.registry.Connections() {
 		if v.Peer.String() == c.nc.LocalAddr().String() {
 			return &v

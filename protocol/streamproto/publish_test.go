@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -23,7 +24,7 @@ func TestPublishers(t *testing.T) {
 	c.declare(2, "app", "s").is(wire.PreconditionFailed)
 	c.publish(1, 1, "a", "", "c")
 	equal(t, "view", n.view(c).Stream.Publishers[0],
-		broker.StreamPublisherView{ID: 1, Stream: "s", Reference: "app", Published: 3, Confirmed: 3})
+		frontend.StreamPublisherView{ID: 1, Stream: "s", Reference: "app", Published: 3, Confirmed: 3})
 
 	c.call(c.request(wire.DeletePublisher).Uint8(1)).is(wire.OK)
 	c.call(c.request(wire.DeletePublisher).Uint8(1)).is(wire.PublisherDoesNotExist)

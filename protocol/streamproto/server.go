@@ -17,8 +17,9 @@ type Address = frontend.Address
 
 // Options configures a Server. A zero value means RabbitMQ's default.
 type Options struct {
-	Broker *broker.Broker // required; it also sets max_message_size
-	Logger *slog.Logger   // nil means slog.Default
+	Broker   *broker.Broker           // required; it also sets max_message_size
+	Logger   *slog.Logger             // nil means slog.Default
+	Counters *frontend.StreamCounters // of the Registry; nil means that nobody reads them
 
 	// Mechanisms are the SASL mechanisms, in the order in which clients see them. Names other than
 	// PLAIN, EXTERNAL and ANONYMOUS are ignored, so the result of amqp.Server.Mechanisms will do. nil
@@ -85,20 +86,20 @@ type Server struct {
 	*frontend.Acceptor
 	opt      Options
 	auth     frontend.Authenticator
-	counters *broker.StreamCounters
+	counters *frontend.StreamCounters
 	exempt   atomic.Bool // a connection may exceed the memory budget for partly received frames
 }
 
 // New returns a Server for opt.Broker.
 func New(opt Options) *Server {
+	opt.Counters = cmp.Or(opt.Counters, new(frontend.StreamCounters))
 	opt.defaults()
-	s := &Server{opt: opt, counters: opt.Broker.StreamCounters(), auth: frontend.Authenticator{
+	s := &Server{opt: opt, counters: opt.Counters, auth: frontend.Authenticator{
 		Mechanisms: opt.Mechanisms, CertificateName: opt.CertificateName,
 		AnonymousUser: opt.AnonymousUser, AnonymousPassword: opt.AnonymousPassword,
 	}}
-	s.counters.Enabled.Store(true)
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
-		Broker: opt.Broker, Logger: opt.Logger, Protocol: broker.StreamProtocol, Label: "stream",
+		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.StreamProtocol, Label: "stream",
 		CloseTimeout: opt.CloseTimeout,
 		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})

@@ -4,13 +4,13 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 
 // Describe implements frontend.Handler.
-func (c *conn) Describe(v *broker.ConnectionView) {
+func (c *conn) Describe(v *frontend.ConnectionView) {
 	c.mu.Lock()
 	tuned, publishers, subscriptions := c.tuned, maps.Clone(c.publishers), maps.Clone(c.subscriptions)
 	c.mu.Unlock()
@@ -19,7 +19,7 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 	if c.blocked.Load() {
 		v.State = "blocked"
 	}
-	v.Stream = &broker.StreamClientsView{}
+	v.Stream = &frontend.StreamClientsView{}
 	for _, id := range slices.Sorted(maps.Keys(publishers)) {
 		v.Stream.Publishers = append(v.Stream.Publishers, publishers[id].view())
 	}
@@ -29,7 +29,7 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 }
 
 // Channels implements frontend.Handler. The protocol has no channels.
-func (c *conn) Channels(*broker.ConnectionView) []*broker.ChannelView { return nil }
+func (c *conn) Channels(*frontend.ConnectionView) []*frontend.ChannelView { return nil }
 
 // CancelConsumer implements frontend.Handler. It concerns only the consumers of channels.
 func (c *conn) CancelConsumer(uint16, string, string) bool { return false }
@@ -48,17 +48,17 @@ func tableOf(properties wire.Properties) (t message.Table) {
 	return t
 }
 
-func (p *publisher) view() broker.StreamPublisherView {
+func (p *publisher) view() frontend.StreamPublisherView {
 	// The results are read first, so that they never exceed the published messages.
-	v := broker.StreamPublisherView{ID: p.id, Stream: p.link.name, Reference: p.reference,
+	v := frontend.StreamPublisherView{ID: p.id, Stream: p.link.name, Reference: p.reference,
 		Confirmed: p.confirmed.Load(), Errored: p.errored.Load()}
 	v.Published = p.published.Load()
 	return v
 }
 
-func (s *subscription) view() broker.StreamConsumerView {
+func (s *subscription) view() frontend.StreamConsumerView {
 	started, next := s.started.Load(), s.next.Load()
-	v := broker.StreamConsumerView{
+	v := frontend.StreamConsumerView{
 		ID: s.id, Stream: s.link.name, Properties: tableOf(s.properties), Credits: int(s.credit.Load()),
 		Consumed: s.consumed.Load(), Offset: next, Active: s.active.Load(), ActivityStatus: "up", Group: s.group,
 	}

@@ -25,7 +25,7 @@ func amqp10Protocol(change func(*amqp10proto.Options)) protocol {
 		change(&o)
 		return amqp10proto.New(o)
 	}
-	return protocol{name: broker.AMQP10Protocol, label: "amqp10", dial: dialAMQP10, start: start, sessions: true,
+	return protocol{name: frontend.AMQP10Protocol, label: "amqp10", dial: dialAMQP10, start: start, sessions: true,
 		overhead: len(amqp10test.Message{}.Encode())}
 }
 

@@ -28,7 +28,7 @@ var protocols = []protocol{
 	{name: "Line 1", label: "line", dial: dialLine, start: func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
 		return lineproto.New(b, quiet)
 	}},
-	{name: broker.KafkaProtocol, label: "kafka", dial: dialKafka, start: startKafka, pulls: true},
+	{name: frontend.KafkaProtocol, label: "kafka", dial: dialKafka, start: startKafka, pulls: true},
 	amqp10Protocol(unchanged),
 	mqttProtocol(false, quiet), mqttProtocol(true, quiet), stompProtocol(false, quiet), stompProtocol(true, quiet),
 }

@@ -252,7 +252,7 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 	for _, p := range frontEnds {
 		if tested.piped {
 			n.piped[p.label] = p.start(t, b)
-			n.registry = append(n.registry, n.piped[p.label])
+			n.registry.Add(n.piped[p.label])
 			continue
 		}
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -260,7 +260,8 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 			t.Fatal(err)
 		}
 		a := p.start(t, b)
-		n.registry, n.addrs[p.label] = append(n.registry, a), l.Addr().String()
+		n.registry.Add(a)
+		n.addrs[p.label] = l.Addr().String()
 		n.serving.Go(func() {
 			if err := a.Serve(l); !errors.Is(err, net.ErrClosed) {
 				t.Errorf("Serve returned %v", err)
@@ -268,7 +269,7 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 		})
 	}
 	b.SetMaxMessageSize(maxMessageBytes)
-	api := mgmt.New(mgmt.Options{Broker: b, Clients: n.registry, Logger: quiet, Node: mgmt.Node{
+	api := mgmt.New(mgmt.Options{Broker: b, Clients: &n.registry, Logger: quiet, Node: mgmt.Node{
 		Listeners: func() []mgmt.Listener { return nil },
 		Resources: func() mgmt.Resources { return mgmt.Resources{} },
 	}})

@@ -369,7 +369,7 @@ func (c *conn) ForceClose(err *message.Error) {
 }
 
 // Describe implements frontend.Handler.
-func (c *conn) Describe(v *broker.ConnectionView) {
+func (c *conn) Describe(v *frontend.ConnectionView) {
 	v.Mechanism, v.Channels = c.mechanism, 1
 	if c.blocked.Load() {
 		v.State = "blocked"
@@ -377,20 +377,20 @@ func (c *conn) Describe(v *broker.ConnectionView) {
 }
 
 // Channels implements frontend.Handler. The connection appears as one channel.
-func (c *conn) Channels(v *broker.ConnectionView) []*broker.ChannelView {
-	view := &broker.ChannelView{Connection: v, Number: channel, Confirm: true, Publish: c.publisher.Counts()}
+func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
+	view := &frontend.ChannelView{Connection: v, Number: channel, Confirm: true, Publish: c.publisher.Counts()}
 	c.mu.Lock()
 	consumer := c.consumer
 	view.Unacked = c.unacked.Len()
 	c.mu.Unlock()
 	if consumer != nil {
 		status := consumer.Status() // locks the queue, so mu must not be held
-		view.Consumers = []broker.ConsumerView{{
+		view.Consumers = []frontend.ConsumerView{{
 			Channel: view, Queue: consumer.Queue().Options().Name, Tag: consumerTag,
 			Active: status.Active, Status: status,
 		}}
 	}
-	return []*broker.ChannelView{view}
+	return []*frontend.ChannelView{view}
 }
 
 // CancelConsumer implements frontend.Handler. The protocol can report a cancellation only by closing

@@ -1,16 +1,14 @@
-package broker
+package frontend
 
 import (
 	"crypto/tls"
 	"net"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
-
-// This file has the views of connections and channels for listings. The protocol front end fills
-// them in, and the broker itself does not use them.
 
 // ConnectionView is a snapshot of a connection.
 type ConnectionView struct {
@@ -66,10 +64,10 @@ type ChannelView struct {
 	Unconfirmed          uint64
 	UncommittedPublishes int64
 	UncommittedSettles   int
-	Publish              PublishCounts
+	Publish              broker.PublishCounts
 	Consumers            []ConsumerView
-	Deliveries           map[string]DeliverCounts // by queue
-	OtherDeliveries      DeliverCounts            // totals for the queues that did not fit in Deliveries
+	Deliveries           map[string]broker.DeliverCounts // by queue
+	OtherDeliveries      broker.DeliverCounts            // totals for the queues that did not fit in Deliveries
 	// Session is set if this is an AMQP 1.0 session, which has consumers and totals but is not listed as a channel.
 	Session *AMQP10SessionView
 }
@@ -92,28 +90,6 @@ type ConsumerView struct {
 	Active       bool // the consumer may currently receive messages
 	Status       queue.ConsumerStatus
 	SingleActive bool // the queue has a single active consumer
-}
-
-// DeliverCounts holds the totals of a channel's deliveries and acknowledgements.
-type DeliverCounts struct {
-	Delivered    uint64 // to consumers with manual acknowledgement
-	NoAck        uint64 // to consumers with automatic acknowledgement
-	Gets         uint64 // by basic.get with manual acknowledgement
-	GetsNoAck    uint64 // by basic.get with automatic acknowledgement
-	GetsEmpty    uint64
-	Redelivered  uint64 // redeliveries among all of the above
-	Acknowledged uint64
-}
-
-// Add adds the counts of o.
-func (c *DeliverCounts) Add(o *DeliverCounts) {
-	c.Delivered += o.Delivered
-	c.NoAck += o.NoAck
-	c.Gets += o.Gets
-	c.GetsNoAck += o.GetsNoAck
-	c.GetsEmpty += o.GetsEmpty
-	c.Redelivered += o.Redelivered
-	c.Acknowledged += o.Acknowledged
 }
 
 // ConnectionChurn counts connections and channels since startup.
