@@ -64,8 +64,8 @@ type conn struct {
 	handling  bool   // a command is in progress, so events must wait
 	closeID   uint32 // the correlation ID of the client's Close
 
-	links         map[string]*link // by stream name
-	linksDue      time.Time        // when maintainLinks must run; zero means that it need not
+	handles       map[string]*streamHandle // by stream name
+	handlesDue    time.Time                // when maintainHandles must run; zero means that it need not
 	updates       map[uint32]consumerUpdate
 	lastID        uint64 // numbers the server's requests and the members of consumer groups
 	staged        []*publisher
@@ -91,8 +91,8 @@ type conn struct {
 func newConn(s *Server, base *frontend.Conn) *conn {
 	c := &conn{
 		srv: s, base: base, in: base.Socket(), out: base.Writer(), confirmed: make(chan struct{}, 1),
-		log:   s.opt.Logger.With("domain", "connection", "connection", base.Name()),
-		links: map[string]*link{}, updates: map[uint32]consumerUpdate{},
+		log:     s.opt.Logger.With("domain", "connection", "connection", base.Name()),
+		handles: map[string]*streamHandle{}, updates: map[uint32]consumerUpdate{},
 		publishers: map[uint8]*publisher{}, subscriptions: map[uint8]*subscription{},
 	}
 	c.frames.budget = &s.opt.Broker.MemoryBudgets().PartialBodies
@@ -251,10 +251,10 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 	}
 	if !c.handling {
 		c.runEvents()
-		c.maintainLinks(now)
-		next = c.linksDue
-	} else if !c.linksDue.IsZero() {
-		next = now.Add(linkCheckInterval)
+		c.maintainHandles(now)
+		next = c.handlesDue
+	} else if !c.handlesDue.IsZero() {
+		next = now.Add(handleCheckInterval)
 	}
 	updateDue, updateErr := c.checkConsumerUpdates(now)
 	unreadDue, unreadErr := c.base.CheckUnreadOutput(now)
@@ -286,11 +286,11 @@ func (c *conn) release() {
 	for _, s := range c.subscriptions {
 		s.stopDelivery()
 	}
-	c.drainLinks()
+	c.drainHandles()
 	c.base.MarkClosed()
-	for _, l := range c.links {
-		if l.close(); l.offsets.count() > 0 {
-			c.goroutines.Go(l.storeRemainingOffsets)
+	for _, h := range c.handles {
+		if h.close(); h.offsets.count() > 0 {
+			c.goroutines.Go(h.storeRemainingOffsets)
 		}
 	}
 	c.releaseBuffer()

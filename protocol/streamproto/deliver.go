@@ -65,7 +65,7 @@ type deliveryBuffers struct {
 }
 
 func (s *subscription) startDelivery(offset uint64) {
-	c := s.link.c
+	c := s.handle.c
 	d := &delivery{c: c, s: s, resumed: make(chan struct{}, 1), offset: offset,
 		maxBytes: c.entryBytesLimit(maxChunkBytes), frameBytes: c.entryBytesLimit(math.MaxInt32)}
 	d.ctx, d.cancel = context.WithCancel(c.ctx)
@@ -98,8 +98,8 @@ func (d *delivery) run() {
 	}
 	if d.ctx.Err() == nil { // the stream was deleted, or the user has lost the permission
 		d.c.post(func() {
-			if l := d.s.link; d.s.delivery == d {
-				l.evict(err)
+			if h := d.s.handle; d.s.delivery == d {
+				h.evict(err)
 			}
 		})
 	}
@@ -115,11 +115,11 @@ func (d *delivery) sendPage() error {
 	if err != nil {
 		return err
 	}
-	if err := d.s.link.stream.CheckAccess(broker.Read); err != nil {
+	if err := d.s.handle.stream.CheckAccess(broker.Read); err != nil {
 		return err
 	}
 	defer d.c.out.Flush()
-	_, end, _ := d.s.link.stream.LocalBounds()
+	_, end, _ := d.s.handle.stream.LocalBounds()
 	d.end = max(end, page.End, d.s.knownEnd.Load())
 	for b := range page.Batches() {
 		switch {
@@ -140,12 +140,12 @@ func (d *delivery) sendPage() error {
 // read returns the next page. If the delivery has buffers, it waits only for bufferIdleTimeout.
 func (d *delivery) read() (stream.Page, error) {
 	ctx := d.ctx
-	if _, end, _ := d.s.link.stream.LocalBounds(); d.end > 0 && d.offset >= end {
+	if _, end, _ := d.s.handle.stream.LocalBounds(); d.end > 0 && d.offset >= end {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, bufferIdleTimeout)
 		defer cancel()
 	}
-	page, err := d.s.link.stream.Next(ctx, d.offset, &d.page)
+	page, err := d.s.handle.stream.Next(ctx, d.offset, &d.page)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = errIdle
 	}
@@ -154,7 +154,7 @@ func (d *delivery) read() (stream.Page, error) {
 
 // refreshEnd updates the subscription's knownEnd, if that is needed and due.
 func (d *delivery) refreshEnd() {
-	st := d.s.link.stream
+	st := d.s.handle.stream
 	if _, _, isLocal := st.LocalBounds(); isLocal || time.Since(d.refreshedAt) < endRefreshInterval {
 		return
 	}
@@ -192,7 +192,7 @@ func (d *delivery) awaitWindow() error {
 		return nil
 	}
 	d.c.out.Flush()
-	st := d.s.link.stream
+	st := d.s.handle.stream
 	var idle <-chan time.Time
 	if d.end > 0 {
 		idle = time.After(bufferIdleTimeout)
@@ -383,7 +383,7 @@ func (d *delivery) sendChunk() error {
 	out.CountDeliveriesLocked(pending - before)
 	d.s.credit.Add(-1)
 	d.s.consumed.Add(uint64(c.Records))
-	d.s.link.stream.Usage().Delivered.Add(uint64(c.Records))
+	d.s.handle.stream.Usage().Delivered.Add(uint64(c.Records))
 	d.c.srv.counters.Delivered.Add(uint64(c.Records))
 	d.advance(c.Offset + uint64(c.Records))
 	out.UnlockBuffered()

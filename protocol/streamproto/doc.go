@@ -12,12 +12,12 @@
 // Other goroutines change no state. They append frames to the frontend.Writer, or leave an event for
 // the reader (conn.post), which runs events only between commands.
 //
-// # Links
+// # Stream handles
 //
-// A link is a connection's use of one stream. Its publishers, consumer group members, stored offsets
+// A streamHandle is a connection's use of one stream. Its publishers, consumer group members, stored offsets
 // and queries share one session with the stream's leader, so they take effect in the order of the
-// client's frames. When that session ends, a link with a publisher or a group member ends too, and
-// the client receives MetadataUpdate. Any other link opens a new session when it needs one.
+// client's frames. When that session ends, a handle with a publisher or a group member ends too, and
+// the client receives MetadataUpdate. Any other handle opens a new session when it needs one.
 //
 // # Invariants
 //

@@ -197,8 +197,8 @@ func (c *conn) reauthenticate(r *wire.Request) error {
 	c.in.Wake()
 	c.log.Info("stream connection has updated its secret")
 	c.respond(r, wire.OK, nil)
-	for _, l := range c.links {
-		if err := l.checkAccess(); err != nil {
+	for _, h := range c.handles {
+		if err := h.checkAccess(); err != nil {
 			return err
 		}
 	}

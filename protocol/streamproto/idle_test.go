@@ -48,7 +48,7 @@ func TestIdleSubscriptionContinues(t *testing.T) {
 	})
 }
 
-func TestIdleLinkIsReopened(t *testing.T) {
+func TestIdleHandleIsReopened(t *testing.T) {
 	withVirtualTime(t, func(t *testing.T, _ *node, c *client) {
 		c.call(c.request(wire.DeletePublisher).Uint8(0)).is(wire.OK)
 		c.send(storeOffset("app", "s", 7))

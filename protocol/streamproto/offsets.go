@@ -10,7 +10,7 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// maxPendingOffsets limits the StoreOffset commands of one link whose commit is not known yet.
+// maxPendingOffsets limits the StoreOffset commands of one handle whose commit is not known yet.
 const maxPendingOffsets = 4096
 
 // maxOffsetDelay is how long a command may wait for a session before it is late; see stream.OffsetWrite.
@@ -19,8 +19,8 @@ const maxOffsetDelay = time.Second
 // remainingOffsetsTimeout is how long the offsets of a closed connection wait for a leader.
 const remainingOffsetsTimeout = time.Minute
 
-// pendingOffsets holds the offsets that a link has stored, until it knows that they are committed.
-// StoreOffset has no response, so a client cannot repeat it after a failover. The link does that.
+// pendingOffsets holds the offsets that a handle has stored, until it knows that they are committed.
+// StoreOffset has no response, so a client cannot repeat it after a failover. The handle does that.
 type pendingOffsets struct {
 	byName     map[string]pendingOffset
 	stored     uint64         // the number of StoreOffset commands so far
@@ -51,7 +51,7 @@ func (p *pendingOffsets) forget(n uint64) {
 
 // storeOffset does not wait for a leader, so that a failover does not interrupt a consumer.
 func (c *conn) storeOffset(r *wire.Request) error {
-	l, code, err := c.attach(r.Stream, broker.Read)
+	h, code, err := c.attach(r.Stream, broker.Read)
 	if err != nil {
 		return err
 	}
@@ -66,46 +66,46 @@ func (c *conn) storeOffset(r *wire.Request) error {
 		}
 		return nil
 	}
-	p := &l.offsets
+	p := &h.offsets
 	if p.stored++; p.byName == nil {
 		p.byName = map[string]pendingOffset{}
-		c.maintainLinksBy(time.Now().Add(linkCheckInterval))
+		c.maintainHandlesBy(time.Now().Add(handleCheckInterval))
 	}
 	p.lastIssued = max(p.lastIssued+1, c.srv.opt.Broker.Now().UnixNano())
 	o := pendingOffset{stream.OffsetWrite{Name: r.Name, Offset: r.Offset.Value, Issued: p.lastIssued}, p.stored}
 	p.byName[r.Name] = o
 	inFlight := uint64(p.count())
-	if s := l.connect(); s.open {
-		l.sendOffset(o)
+	if s := h.connect(); s.open {
+		h.sendOffset(o)
 		inFlight = p.stored - p.committed
 	}
 	if inFlight < maxPendingOffsets {
 		return nil
 	}
-	if _, code, err = l.query(stream.Query{}); code != wire.OK && err == nil {
-		l.dropOffsets(stream.ErrUnavailable)
+	if _, code, err = h.query(stream.Query{}); code != wire.OK && err == nil {
+		h.dropOffsets(stream.ErrUnavailable)
 	}
 	return err
 }
 
 // resendOffsets passes the pending offsets to a new session.
-func (l *link) resendOffsets() {
-	now := l.c.srv.opt.Broker.Now().UnixNano()
-	for _, o := range l.offsets.byName {
+func (h *streamHandle) resendOffsets() {
+	now := h.c.srv.opt.Broker.Now().UnixNano()
+	for _, o := range h.offsets.byName {
 		o.Late = o.Late || time.Duration(now-o.Issued) > maxOffsetDelay
-		l.sendOffset(o)
+		h.sendOffset(o)
 	}
 }
 
-func (l *link) sendOffset(o pendingOffset) {
-	l.session.leader.WriteOffset(o.OffsetWrite)
+func (h *streamHandle) sendOffset(o pendingOffset) {
+	h.session.leader.WriteOffset(o.OffsetWrite)
 	o.Late = true
-	l.offsets.byName[o.Name] = o
+	h.offsets.byName[o.Name] = o
 }
 
 // confirmOffsets asks the leader for an answer that follows the commit of the pending offsets.
-func (l *link) confirmOffsets() {
-	s, p := l.session, &l.offsets
+func (h *streamHandle) confirmOffsets() {
+	s, p := h.session, &h.offsets
 	if s == nil || !s.open || p.confirming == s {
 		return
 	}
@@ -116,7 +116,7 @@ func (l *link) confirmOffsets() {
 			s.Ended(err)
 			return
 		}
-		l.c.post(func() {
+		h.c.post(func() {
 			p.confirming = nil
 			p.forget(stored)
 		})
@@ -125,47 +125,47 @@ func (l *link) confirmOffsets() {
 
 // mayRetryOffsets reports whether the pending offsets keep waiting for a leader after err. A leader before
 // protocol 7 would let them replace newer ones.
-func (l *link) mayRetryOffsets(err error) bool {
-	return l.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable) && l.c.srv.opt.Broker.Protocol7.IsOpen()
+func (h *streamHandle) mayRetryOffsets(err error) bool {
+	return h.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable) && h.c.srv.opt.Broker.Protocol7.IsOpen()
 }
 
-// storeRemainingOffsets stores the pending offsets of a closed connection. It takes the link over from the reader.
-func (l *link) storeRemainingOffsets() {
-	ctx, cancel := context.WithTimeout(l.c.srv.Context(), remainingOffsetsTimeout)
+// storeRemainingOffsets stores the pending offsets of a closed connection. It takes the handle over from the reader.
+func (h *streamHandle) storeRemainingOffsets() {
+	ctx, cancel := context.WithTimeout(h.c.srv.Context(), remainingOffsetsTimeout)
 	defer cancel()
 	var writes []stream.OffsetWrite
-	for _, o := range l.offsets.byName {
+	for _, o := range h.offsets.byName {
 		o.Late = true
 		writes = append(writes, o.OffsetWrite)
 	}
 	err := stream.ErrUnavailable
-	for l.mayRetryOffsets(err) {
-		_, err = l.stream.Query(ctx, stream.Query{}, writes...)
+	for h.mayRetryOffsets(err) {
+		_, err = h.stream.Query(ctx, stream.Query{}, writes...)
 	}
 	if err != nil {
-		l.dropOffsets(err)
+		h.dropOffsets(err)
 	}
 }
 
 // dropOffsets gives up the pending offsets.
-func (l *link) dropOffsets(cause error) {
-	if n := l.offsets.count(); n > 0 && !errors.Is(cause, stream.ErrDeleted) {
-		l.c.log.Warn("consumer offsets not stored; their consumers may receive messages again after a restart",
-			"stream", l.name, "offsets", n, "err", cause)
+func (h *streamHandle) dropOffsets(cause error) {
+	if n := h.offsets.count(); n > 0 && !errors.Is(cause, stream.ErrDeleted) {
+		h.c.log.Warn("consumer offsets not stored; their consumers may receive messages again after a restart",
+			"stream", h.name, "offsets", n, "err", cause)
 	}
-	l.offsets.forget(l.offsets.stored)
+	h.offsets.forget(h.offsets.stored)
 }
 
 // queryStream asks the leader of the request's stream, on which the user needs the read permission.
 func (c *conn) queryStream(r *wire.Request, kind stream.QueryKind) (stream.Answer, wire.Code, error) {
-	l, code, err := c.attach(r.Stream, broker.Read)
+	h, code, err := c.attach(r.Stream, broker.Read)
 	switch {
-	case l == nil:
+	case h == nil:
 		return stream.Answer{}, code, err
 	case len(r.Name) > stream.MaxNameBytes:
 		return stream.Answer{}, wire.PreconditionFailed, nil
 	}
-	return l.query(stream.Query{Kind: kind, Name: r.Name})
+	return h.query(stream.Query{Kind: kind, Name: r.Name})
 }
 
 func (c *conn) queryOffset(r *wire.Request) error {
@@ -218,21 +218,21 @@ func isValidSpec(spec wire.OffsetSpec) bool {
 
 // startOffset returns the offset from which a subscription reads. It asks the leader only if it must,
 // so that consumers can start on a replica that has lost its leader.
-func (l *link) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, error) {
-	start, end, isLocal := l.stream.LocalBounds()
+func (h *streamHandle) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, error) {
+	start, end, isLocal := h.stream.LocalBounds()
 	switch spec.Type {
 	case wire.OffsetFirst:
 		return start, wire.OK, nil // a read skips what retention has removed
 	case wire.OffsetTimestamp:
-		return l.awaitOffset(func(ctx context.Context) (uint64, error) {
-			return l.stream.OffsetAtTime(ctx, int64(spec.Value))
+		return h.awaitOffset(func(ctx context.Context) (uint64, error) {
+			return h.stream.OffsetAtTime(ctx, int64(spec.Value))
 		})
 	case wire.OffsetAbsolute:
 		if isLocal && spec.Value <= end {
 			return max(spec.Value, start), wire.OK, nil
 		}
 	}
-	a, code, err := l.query(stream.Query{})
+	a, code, err := h.query(stream.Query{})
 	switch {
 	case spec.Type == wire.OffsetAbsolute:
 		return min(max(spec.Value, a.Start), a.End), code, err
@@ -243,10 +243,10 @@ func (l *link) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, error) {
 }
 
 // awaitOffset stalls while find runs.
-func (l *link) awaitOffset(find func(context.Context) (uint64, error)) (uint64, wire.Code, error) {
+func (h *streamHandle) awaitOffset(find func(context.Context) (uint64, error)) (uint64, wire.Code, error) {
 	var offset uint64
 	var failure error
-	if err := l.c.await(func(ctx context.Context) { offset, failure = find(ctx) }); err != nil {
+	if err := h.c.await(func(ctx context.Context) { offset, failure = find(ctx) }); err != nil {
 		return 0, 0, err
 	}
 	return offset, codeOf(failure), nil
@@ -264,23 +264,23 @@ func (c *conn) resolveOffsetSpec(r *wire.Request) error {
 
 // firstDelivered returns the offset of the first message that a subscription would receive.
 func (c *conn) firstDelivered(r *wire.Request) (uint64, wire.Code, error) {
-	l, code, err := c.attach(r.Stream, broker.Read)
+	h, code, err := c.attach(r.Stream, broker.Read)
 	switch {
-	case l == nil:
+	case h == nil:
 		return 0, code, err
 	case !isValidSpec(r.Offset):
 		return 0, wire.PreconditionFailed, nil
 	}
-	offset, code, err := l.startOffset(r.Offset)
+	offset, code, err := h.startOffset(r.Offset)
 	if code != wire.OK || r.Offset.Type == wire.OffsetNext {
 		return offset, code, err
 	}
-	a, code, err := l.query(stream.Query{})
+	a, code, err := h.query(stream.Query{})
 	if code != wire.OK || max(offset, a.Start) >= a.End {
 		return a.End, code, err
 	}
-	return l.awaitOffset(func(ctx context.Context) (uint64, error) {
-		page, err := l.stream.Next(ctx, offset, new([]byte))
+	return h.awaitOffset(func(ctx context.Context) (uint64, error) {
+		page, err := h.stream.Next(ctx, offset, new([]byte))
 		return page.Offset, err
 	})
 }

@@ -28,7 +28,7 @@ const (
 type publisher struct {
 	id        uint8
 	reference string
-	link      *link
+	handle    *streamHandle
 	session   *leaderSession // a publisher never outlives its session
 	maxBytes  int            // of a batch
 
@@ -70,29 +70,29 @@ func (c *conn) declarePublisher(r *wire.Request) error {
 }
 
 func (c *conn) addPublisher(r *wire.Request) (wire.Code, error) {
-	l, code, err := c.attach(r.Stream, broker.Write)
-	if l == nil {
+	h, code, err := c.attach(r.Stream, broker.Write)
+	if h == nil {
 		return code, err
 	}
 	if len(r.Name) > stream.MaxNameBytes {
 		return wire.PreconditionFailed, nil
 	}
-	session, code, err := l.leader()
+	session, code, err := h.leader()
 	if session == nil {
 		return code, err
 	}
 	for _, p := range c.publishers {
-		if p.id == r.ID || p.link == l && r.Name != "" && p.reference == r.Name {
+		if p.id == r.ID || p.handle == h && r.Name != "" && p.reference == r.Name {
 			c.log.Warn("publisher refused because the connection already uses its ID or its reference",
 				"stream", r.Stream, "publisher_id", r.ID, "reference", r.Name)
 			return wire.PreconditionFailed, nil
 		}
 	}
-	p := &publisher{id: r.ID, reference: r.Name, link: l, session: session, maxBytes: c.entryBytesLimit(maxBatchBytes)}
+	p := &publisher{id: r.ID, reference: r.Name, handle: h, session: session, maxBytes: c.entryBytesLimit(maxBatchBytes)}
 	c.mu.Lock()
 	c.publishers[p.id] = p
 	c.mu.Unlock()
-	l.users++
+	h.users++
 	c.srv.counters.Publishers.Add(1)
 	return wire.OK, nil
 }
@@ -109,12 +109,12 @@ func (c *conn) deletePublisher(r *wire.Request) error {
 
 // remove ends the publisher. Its appends in flight may still be stored, but are not confirmed.
 func (p *publisher) remove() {
-	c := p.link.c
+	c := p.handle.c
 	p.removed.Store(true)
 	c.mu.Lock()
 	delete(c.publishers, p.id)
 	c.mu.Unlock()
-	p.link.removeUser()
+	p.handle.removeUser()
 	c.srv.counters.Publishers.Add(-1)
 }
 
@@ -133,7 +133,7 @@ func (c *conn) publish(f frame) error {
 		c.refuseAll(&m, wire.PublisherDoesNotExist)
 		return nil
 	}
-	switch denial, err := p.link.authorize(broker.Write); {
+	switch denial, err := p.handle.authorize(broker.Write); {
 	case err != nil:
 		return err
 	case p.removed.Load(): // an event has ended the publisher while the backend decided
@@ -142,12 +142,12 @@ func (c *conn) publish(f frame) error {
 	case denial != nil:
 		c.appendStaged()
 		c.refuseAll(&m, wire.AccessRefused)
-		p.link.evict(denial) // if the permission came back, deduplication would drop the retries
+		p.handle.evict(denial) // if the permission came back, deduplication would drop the retries
 		return nil
 	}
-	if last := p.link.lastPublisher; last != p {
+	if last := p.handle.lastPublisher; last != p {
 		// A stream stores the messages of one connection in order, whichever publishers sent them.
-		if p.link.lastPublisher = p; last != nil {
+		if p.handle.lastPublisher = p; last != nil {
 			last.appendBatch()
 		}
 	}
@@ -175,7 +175,7 @@ func (c *conn) refuseAll(m *wire.Messages, code wire.Code) {
 
 // publishChecked publishes a sub-batch or a large message, or refuses it.
 func (p *publisher) publishChecked(m *wire.Messages, maxSize int) error {
-	c := p.link.c
+	c := p.handle.c
 	e, _, _ := entries.Cut(m.Entry) // ParsePublish has verified the size
 	refusal := e.Check(maxSize)
 	switch {
@@ -219,14 +219,14 @@ func (c *conn) awaitDiskSpace(size int) (refusal, err error) {
 // refuse responds to an invalid entry with PublishError. The publisher continues, because a retry of
 // that entry could not succeed.
 func (p *publisher) refuse(id uint64, cause error) {
-	c := p.link.c
+	c := p.handle.c
 	if p.removed.Load() {
 		return
 	}
 	if !p.logged {
 		p.logged = true
 		c.log.Warn("message refused; further refusals of this publisher are not logged",
-			"stream", p.link.name, "publisher_id", p.id, "publishing_id", id, "err", cause)
+			"stream", p.handle.name, "publisher_id", p.id, "publishing_id", id, "err", cause)
 	}
 	p.countReceived(1)
 	p.errored.Add(1)
@@ -238,7 +238,7 @@ func (p *publisher) refuse(id uint64, cause error) {
 
 func (p *publisher) countReceived(n int) {
 	p.published.Add(uint64(n))
-	p.link.c.srv.counters.Received.Add(uint64(n))
+	p.handle.c.srv.counters.Received.Add(uint64(n))
 }
 
 // stage adds the current entry of m, which holds count messages, to the publisher's batch.
@@ -253,7 +253,7 @@ func (p *publisher) stage(m *wire.Messages, count, inflated int) {
 		b = stagedBatches.Get().(*stagedBatch)
 		if p.batch = b; !p.isStaged {
 			p.isStaged = true
-			p.link.c.staged = append(p.link.c.staged, p)
+			p.handle.c.staged = append(p.handle.c.staged, p)
 		}
 	}
 	b.add(m, count)
@@ -331,7 +331,7 @@ func (p *publisher) expect(ids []uint64, size int) *appendResult {
 		r.done = r.finish
 	}
 	r.publisher, r.ids, r.bytes = p, append(r.ids[:0], ids...), int64(size+8*len(ids)+batchOverhead)
-	p.link.c.addUnconfirmed(r.bytes)
+	p.handle.c.addUnconfirmed(r.bytes)
 	p.session.inFlight.Add(1)
 	return r
 }
@@ -351,7 +351,7 @@ func (c *conn) addUnconfirmed(n int64) {
 // the batch may have been stored.
 func (r *appendResult) finish(err error) {
 	p := r.publisher
-	c := p.link.c
+	c := p.handle.c
 	if err != nil {
 		p.session.Ended(err)
 	} else {
@@ -365,7 +365,7 @@ func (r *appendResult) finish(err error) {
 
 // confirm leaves the write to the writer goroutine, so that all confirms of one commit share it.
 func (p *publisher) confirm(ids []uint64) {
-	c := p.link.c
+	c := p.handle.c
 	s := c.out.Lock()
 	defer c.out.Unlock()
 	if !p.removed.Load() {

@@ -19,7 +19,7 @@ const maxPropertyBytes = 64 << 10
 // subscription is a consumer. The reader owns the fields that are neither constant nor atomic.
 type subscription struct {
 	id         uint8
-	link       *link
+	handle     *streamHandle
 	spec       wire.OffsetSpec
 	properties wire.Properties
 	filter     *filter // nil if the subscription receives everything
@@ -48,12 +48,12 @@ type consumerUpdate struct {
 }
 
 func (c *conn) subscribe(r *wire.Request) error {
-	l, code, err := c.attach(r.Stream, broker.Read)
-	if l != nil {
+	h, code, err := c.attach(r.Stream, broker.Read)
+	if h != nil {
 		code = c.checkSubscribe(r)
 	}
 	if code == wire.OK {
-		s := &subscription{id: r.ID, link: l, spec: r.Offset, properties: r.Properties, filter: newFilter(r.Properties)}
+		s := &subscription{id: r.ID, handle: h, spec: r.Offset, properties: r.Properties, filter: newFilter(r.Properties)}
 		s.credit.Store(int64(r.Credit))
 		if isSingleActive(r) {
 			code, err = s.join(r)
@@ -100,7 +100,7 @@ func (c *conn) checkSubscribe(r *wire.Request) wire.Code {
 
 // start begins a plain subscription. If it returns OK, it has responded to r.
 func (s *subscription) start(r *wire.Request) (wire.Code, error) {
-	offset, code, err := s.link.startOffset(s.spec)
+	offset, code, err := s.handle.startOffset(s.spec)
 	if code == wire.OK {
 		s.active.Store(true)
 		s.next.Store(offset)
@@ -112,7 +112,7 @@ func (s *subscription) start(r *wire.Request) (wire.Code, error) {
 
 // join adds a single active consumer to its group. If it returns OK, it has responded to r.
 func (s *subscription) join(r *wire.Request) (wire.Code, error) {
-	c, partition := s.link.c, -1
+	c, partition := s.handle.c, -1
 	if super := s.properties.Get("super-stream"); super != "" {
 		err := c.await(func(context.Context) {
 			streams, _ := c.session.Partitions(super) // like RabbitMQ, ignore an unknown super stream
@@ -122,7 +122,7 @@ func (s *subscription) join(r *wire.Request) (wire.Code, error) {
 			return 0, err
 		}
 	}
-	session, code, err := s.link.leader()
+	session, code, err := s.handle.leader()
 	if session == nil {
 		return code, err
 	}
@@ -135,12 +135,12 @@ func (s *subscription) join(r *wire.Request) (wire.Code, error) {
 
 // accept adds the subscription to its connection and responds to r.
 func (s *subscription) accept(r *wire.Request) {
-	c := s.link.c
+	c := s.handle.c
 	c.mu.Lock()
 	c.subscriptions[s.id] = s
 	c.mu.Unlock()
-	s.link.users++
-	s.link.stream.Usage().Consumers.Add(1)
+	s.handle.users++
+	s.handle.stream.Usage().Consumers.Add(1)
 	c.srv.counters.Consumers.Add(1)
 	c.respond(r, wire.OK, nil)
 }
@@ -157,9 +157,9 @@ func (c *conn) unsubscribe(r *wire.Request) error {
 
 // remove ends the subscription.
 func (s *subscription) remove() {
-	c := s.link.c
+	c := s.handle.c
 	s.stopDelivery()
-	if s.session != nil && s.session == s.link.session {
+	if s.session != nil && s.session == s.handle.session {
 		s.session.leader.Leave(s.member)
 	}
 	for id, u := range c.updates {
@@ -170,8 +170,8 @@ func (s *subscription) remove() {
 	c.mu.Lock()
 	delete(c.subscriptions, s.id)
 	c.mu.Unlock()
-	s.link.removeUser()
-	s.link.stream.Usage().Consumers.Add(-1)
+	s.handle.removeUser()
+	s.handle.stream.Usage().Consumers.Add(-1)
 	c.srv.counters.Consumers.Add(-1)
 }
 
@@ -229,11 +229,11 @@ func (c *conn) consumerUpdated(r *wire.Request) error {
 	if !isValidSpec(spec) {
 		spec = s.spec
 	}
-	offset, code, err := s.link.startOffset(spec)
+	offset, code, err := s.handle.startOffset(spec)
 	switch {
 	case err != nil || c.subscriptions[s.id] != s: // a failover may have ended the subscription
 	case code != wire.OK:
-		s.link.evict(stream.ErrUnavailable)
+		s.handle.evict(stream.ErrUnavailable)
 	default:
 		s.startDelivery(offset)
 	}

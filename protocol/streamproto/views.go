@@ -50,7 +50,7 @@ func tableOf(properties wire.Properties) (t message.Table) {
 
 func (p *publisher) view() frontend.StreamPublisherView {
 	// The results are read first, so that they never exceed the published messages.
-	v := frontend.StreamPublisherView{ID: p.id, Stream: p.link.name, Reference: p.reference,
+	v := frontend.StreamPublisherView{ID: p.id, Stream: p.handle.name, Reference: p.reference,
 		Confirmed: p.confirmed.Load(), Errored: p.errored.Load()}
 	v.Published = p.published.Load()
 	return v
@@ -59,13 +59,13 @@ func (p *publisher) view() frontend.StreamPublisherView {
 func (s *subscription) view() frontend.StreamConsumerView {
 	started, next := s.started.Load(), s.next.Load()
 	v := frontend.StreamConsumerView{
-		ID: s.id, Stream: s.link.name, Properties: tableOf(s.properties), Credits: int(s.credit.Load()),
+		ID: s.id, Stream: s.handle.name, Properties: tableOf(s.properties), Credits: int(s.credit.Load()),
 		Consumed: s.consumed.Load(), Offset: next, Active: s.active.Load(), ActivityStatus: "up", Group: s.group,
 	}
 	if started && next > 0 {
 		v.Offset--
 	}
-	start, end, isLocal := s.link.stream.LocalBounds()
+	start, end, isLocal := s.handle.stream.LocalBounds()
 	if !isLocal {
 		start, end = 0, s.knownEnd.Load()
 	}
