@@ -245,3 +245,9 @@ func (a *Acceptor) setAlarm(reason string) {
 	}
 	a.WakeAll()
 }
+
+// Address is where clients reach a node. Nodes exchange it as JSON, so the field names must not change.
+type Address struct {
+	Host string
+	Port int
+}

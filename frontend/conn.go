@@ -258,3 +258,35 @@ func (c *Conn) CertificateName(n CertificateName) (string, bool) {
 	name, err := n.of(cert)
 	return name, err == nil
 }
+
+// SkipDelayedAck is called after a read to which the server will not respond. After the server has written, its kernel
+// expects a response and delays the TCP acknowledgement for 40 ms. A client that uses Nagle's algorithm would hold back
+// its next frame for that long. The call makes a system call only if there has been output since the last one.
+func (c *Conn) SkipDelayedAck() {
+	if n := c.out.counts(); n.Pending == 0 && n.Writes != c.ackedAtWrites {
+		c.ackedAtWrites = n.Writes
+		c.in.sendAck()
+	}
+}
+
+// HandOver passes the socket to the acceptor of another protocol that shares the port. unread is what the reader has
+// received but not handled, and must not change afterwards. The connection must not have written anything. Its reader
+// must return from Handler.Serve without using the socket again.
+func (c *Conn) HandOver(to *Acceptor, unread []byte) {
+	c.in.suspendWakeups() // permanently, because the read deadline now belongs to the next reader
+	c.out.disown()
+	next := to.newConn(c.nc)
+	next.since, next.peerHost, next.unread = c.since, c.peerHost, unread
+	next.in.received.bytes.Store(c.in.received.bytes.Load())
+	next.in.received.reads.Store(c.in.received.reads.Load())
+	to.serve(next)
+}
+
+// TakeUnread returns the data that arrived before HandOver, once.
+func (c *Conn) TakeUnread() (unread []byte) {
+	unread, c.unread = c.unread, nil
+	return unread
+}
+
+// Accepted returns when the client connected.
+func (c *Conn) Accepted() time.Time { return c.since }
