@@ -15,7 +15,7 @@ func TestAlarmBlocksOnlyPublishes(t *testing.T) {
 	c.send(1, &wire.BasicQos{})
 	want[*wire.BasicQosOk](c)
 
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 	c.write(appendPublish(nil, 1, "q", []byte("held")))
 	if m := want[*wire.ConnectionBlocked](c); m.Reason != "low on memory" {
 		t.Errorf("reason %q", m.Reason)
@@ -31,7 +31,7 @@ func TestAlarmBlocksOnlyPublishes(t *testing.T) {
 	c.send(2, &wire.BasicAck{DeliveryTag: d.DeliveryTag}, &wire.BasicQos{})
 	want[*wire.BasicQosOk](c) // on channel 2: only publishing is blocked
 
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, false)
 	want[*wire.ConnectionUnblocked](c)
 	qos, bodies := 0, ""
 	for qos == 0 || bodies != "held|held too|" {
@@ -51,9 +51,9 @@ func TestAlarmBlocksOnlyPublishes(t *testing.T) {
 func TestBlockedIsSentOnlyToPublishers(t *testing.T) {
 	s := startServer(t, Options{})
 	c := dial(t, s).open(0).channel(1)
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, true)
 	c.declare(1, "q")
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 	c.declare(1, "r")
 }
 
@@ -61,7 +61,7 @@ func TestBlockedBacklogIsBoundedAndLosesNothing(t *testing.T) {
 	s := startServer(t, Options{})
 	c := dial(t, s).open(0).channel(1)
 	c.declare(1, "q")
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 	const n = 100
 	body := make([]byte, 10_000) // 1 MB in total, which exceeds maxBlockedBytes
 	sent := make(chan struct{})
@@ -72,7 +72,7 @@ func TestBlockedBacklogIsBoundedAndLosesNothing(t *testing.T) {
 		close(sent)
 	}()
 	want[*wire.ConnectionBlocked](c)
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, false)
 	want[*wire.ConnectionUnblocked](c)
 	<-sent
 	c.send(1, &wire.QueueDeclare{Queue: "q", Passive: true})

@@ -43,7 +43,7 @@ func TestDeadClientIsReleasedDuringAlarm(t *testing.T) {
 				c.nc.Close()
 			}
 			other := takeOverWork(t, s)
-			s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+			s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 			if !k.arrive {
 				if n := <-sent; k.closes && n == len(results) {
 					t.Error("the server has read everything")

@@ -23,7 +23,7 @@ func startBlockedWorker(t *testing.T, s *Server, heartbeat uint16) *client {
 	want[*wire.BasicConsumeOk](c)
 	want[*wire.BasicDeliver](c)
 	c.body()
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, true)
 	return c
 }
 
@@ -62,7 +62,7 @@ func TestCloseAfterBlockedPublishes(t *testing.T) {
 	c.write(appendPublish(nil, 1, "results", []byte("done too")))
 	c.send(0, &wire.ConnectionClose{ReplyCode: 200})
 	other := takeOverWork(t, s)
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 	want[*wire.ConnectionUnblocked](c)
 	want[*wire.ConnectionCloseOk](c)
 	other.send(1, &wire.QueueDeclare{Queue: "results", Passive: true})
@@ -77,7 +77,7 @@ func newBlockedChannel(t *testing.T, s *Server) (*channel, *client) {
 	t.Helper()
 	ch, c := newBareConn(t, s)
 	ch.conn.peer.can.blocked = true
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, true)
 	frames := wire.AppendMethod(appendPublish(nil, 1, "results", []byte("done")), 1, &wire.BasicQos{})
 	for r := wire.NewReader(bytes.NewReader(frames)); ; {
 		h, err := r.Head()
@@ -98,7 +98,7 @@ func TestUnblockedPrecedesTheBacklog(t *testing.T) {
 	s := startServer(t, Options{})
 	ch, c := newBlockedChannel(t, s)
 	ch.conn.unblock()
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 	if err := ch.resume(); err != nil {
 		t.Fatal(err)
 	}
@@ -113,9 +113,9 @@ func TestUnblockedPrecedesTheBacklog(t *testing.T) {
 func TestAlarmThatReturnsBlocksAgain(t *testing.T) {
 	s := startServer(t, Options{})
 	ch, c := newBlockedChannel(t, s)
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 	ch.conn.unblock()
-	s.opt.Broker.SetAlarm(broker.DiskAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.DiskAlarm, true)
 	if err := ch.resume(); err != nil {
 		t.Fatal(err)
 	}

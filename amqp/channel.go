@@ -321,7 +321,7 @@ func (ch *channel) requeueUnacked() {
 	ch.mu.Unlock()
 	all = slices.DeleteFunc(all, func(k *consumer) bool { return k == nil })
 	// In RabbitMQ, a quorum queue requeues deliveries consumer by consumer.
-	if ch.conn.srv.opt.Broker.RequeuesInTagOrder() { // basic.get has no tag and sorts first
+	if ch.conn.srv.opt.Broker.Compat.RequeuesInTagOrder() { // basic.get has no tag and sorts first
 		slices.SortFunc(all, func(a, b *consumer) int { return strings.Compare(a.tag, b.tag) })
 	}
 	ended := make([]*queue.Consumer, len(all))

@@ -122,7 +122,7 @@ func (c *conn) readProtocolHeader() error {
 		c.base.HandOver(c.srv.amqp10, c.r.TakeBuffered())
 		return errHandedOver
 	}
-	c.version8 = (got == version8Header || got == version8Spec) && c.srv.opt.Broker.AllowsAMQP08()
+	c.version8 = (got == version8Header || got == version8Spec) && c.srv.opt.Broker.Compat.AllowsAMQP08()
 	if got != protocolHeader && got != oldHeader && !c.version8 {
 		s := c.out.Lock()
 		s.Extend(append(s.Bytes(), protocolHeader...))
@@ -228,7 +228,7 @@ func (c *conn) negotiateLogin() (*broker.User, error) {
 		return nil, message.Errorf(message.AccessRefused,
 			"Login was refused using authentication mechanism %s. For details see the broker logfile.", ok.Mechanism)
 	}
-	if c.srv.opt.Broker.HasExternalAuth() { // time spent in the backend does not count against the client
+	if c.srv.opt.Broker.Auth.HasExternalAuth() { // time spent in the backend does not count against the client
 		c.setTimeout(c.srv.opt.HandshakeTimeout)
 	}
 	c.peer.user = user.Name()

@@ -27,7 +27,7 @@ func TestLimits(t *testing.T) {
 			return c
 		}, wire.ConnectionClose{ReplyText: "NOT_ALLOWED - connection refused: node connection limit (2) is reached", ClassID: 10, MethodID: 40}},
 		{"a user's channels", func(t *testing.T, s *Server) *client {
-			if err := s.opt.Broker.SetUserLimit(t.Context(), "guest", "max-channels", json.RawMessage("1")); err != nil {
+			if err := s.opt.Broker.Users.SetLimit(t.Context(), "guest", "max-channels", json.RawMessage("1")); err != nil {
 				t.Fatal(err)
 			}
 			c := dial(t, s).open(0).channel(1)

@@ -27,7 +27,7 @@ func totalOutput(s *Server) (size int) {
 func TestUnreadOutputSharesMemory(t *testing.T) {
 	withFakeClock(t, Options{}, func(t *testing.T, s *Server) {
 		const part, size, messages, consumers = 256 << 10, 1000, 1000, 20
-		s.opt.Broker.SetMemoryBudgets(8 * part)
+		s.opt.Broker.Budgets.SetWatermark(8 * part)
 		p := pipe(t, s).open(0).channel(1)
 		for range consumers {
 			c := pipe(t, s).open(0).channel(1)
@@ -48,13 +48,13 @@ func TestUnreadOutputSharesMemory(t *testing.T) {
 		if n, limit := totalOutput(s)-before, part+consumers*(2*tightLimit+2*size); n < part || n > limit {
 			t.Errorf("%d bytes of output are pending, want at most %d", n, limit)
 		}
-		s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+		s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
-		if s.opt.Broker.MemoryBudgets().Output.Exhausted() {
+		if s.opt.Broker.Budgets.Output.Exhausted() {
 			t.Error("the output budget is still exhausted")
 		}
-		s.opt.Broker.SetAlarm(broker.MemoryAlarm, false)
+		s.opt.Broker.Alarms.Set(broker.MemoryAlarm, false)
 		p.declare(1, "still served")
 	})
 }
@@ -65,7 +65,7 @@ func TestMemoryAlarmLimitsDirectReplies(t *testing.T) {
 	withFakeClock(t, Options{}, func(t *testing.T, s *Server) {
 		const size = 100 << 10
 		b, responder := s.opt.Broker, pipe(t, s).open(0).channel(1)
-		b.SetMemoryBudgets(8 * size)
+		b.Budgets.SetWatermark(8 * size)
 		responder.declare(1, "requests")
 		request := func() (requester *client, reply []byte) {
 			c := pipe(t, s).open(0).channel(1)
@@ -78,19 +78,19 @@ func TestMemoryAlarmLimitsDirectReplies(t *testing.T) {
 		reader, reply := request()
 		responder.write(bytes.Repeat(unread, 3))
 		synctest.Wait()
-		b.SetAlarm(broker.MemoryAlarm, true)
+		b.Alarms.Set(broker.MemoryAlarm, true)
 		synctest.Wait()
 		before := totalOutput(s)
 		go responder.nc.Write(reply)
 		synctest.Wait()
-		if added := totalOutput(s) - before; added >= size || !b.MemoryBudgets().Output.Exhausted() {
+		if added := totalOutput(s) - before; added >= size || !b.Budgets.Output.Exhausted() {
 			t.Errorf("the unread replies are not counted, or the alarm has let %d bytes pass", added)
 		}
 		time.Sleep(70 * time.Second)
-		if b.MemoryBudgets().Output.Exhausted() {
+		if b.Budgets.Output.Exhausted() {
 			t.Error("the unread replies are still in memory")
 		}
-		b.SetAlarm(broker.MemoryAlarm, false)
+		b.Alarms.Set(broker.MemoryAlarm, false)
 		_ = reader.nc.SetDeadline(time.Now().Add(time.Minute))
 		want[*wire.BasicDeliver](reader)
 		reader.body()

@@ -174,13 +174,13 @@ func (ch *channel) deferFrame(kind uint8, payload []byte) {
 
 // countBacklog adds size bytes of backlog to the broker's memory budget for blocked publishes.
 func (ch *channel) countBacklog(size int) {
-	ch.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(size)
+	ch.conn.srv.opt.Broker.Budgets.BlockedPublishes.Add(size)
 }
 
 // backlogFull reports whether the reader must stop reading because of this channel. It stops
 // earlier if the backlogs of all connections together exceed their budget.
 func (ch *channel) backlogFull() bool {
-	p, budget := &ch.park, &ch.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes
+	p, budget := &ch.park, &ch.conn.srv.opt.Broker.Budgets.BlockedPublishes
 	if p.blocked {
 		return len(p.backlog) > maxBlockedBytes || budget.Exhausted()
 	}

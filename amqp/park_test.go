@@ -210,7 +210,7 @@ func TestFramesAfterChannelClose(t *testing.T) {
 
 func TestDeferredFramesShareABudget(t *testing.T) {
 	s := startServer(t, Options{})
-	s.opt.Broker.SetMemoryBudgets(1 << 20) // leaves 128 KiB for deferred frames
+	s.opt.Broker.Budgets.SetWatermark(1 << 20) // leaves 128 KiB for deferred frames
 	for _, want := range []bool{false, true} {
 		ch, _ := newBareConn(t, s)
 		if ch.deferFrame(wire.FrameBody, make([]byte, 100<<10)); ch.backlogFull() != want {

@@ -16,7 +16,7 @@ import (
 // awaitMemory waits until the connection may allocate memory for more of the channel's body.
 func (c *conn) awaitMemory(ch *channel) error {
 	s := c.srv
-	budget := &s.opt.Broker.MemoryBudgets().PartialBodies
+	budget := &s.opt.Broker.Budgets.PartialBodies
 	if !budget.Exhausted() {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (ch *channel) countBody(size int) {
 	more := size - ch.asm.counted
 	ch.asm.counted = size
 	ch.conn.cycle.partialBytes += more
-	ch.conn.srv.opt.Broker.MemoryBudgets().PartialBodies.Add(more)
+	ch.conn.srv.opt.Broker.Budgets.PartialBodies.Add(more)
 }
 
 // uncountBody is called when the body is complete or dropped.

@@ -24,7 +24,7 @@ func (c *client) publishPartial(ch uint16) (rest []byte) {
 // for the budget.
 func TestPartialBodiesShareMemoryBudget(t *testing.T) {
 	withFakeClock(t, Options{}, func(t *testing.T, s *Server) {
-		s.opt.Broker.SetMemoryBudgets(8 << 20) // leaves 1 MiB for partial bodies
+		s.opt.Broker.Budgets.SetWatermark(8 << 20) // leaves 1 MiB for partial bodies
 		connect := func() *client { return pipe(t, s).open(0).channel(1) }
 		idle, first, later := connect(), connect(), connect()
 		later.declare(1, "q")
@@ -60,7 +60,7 @@ func TestBodyStalledMidFrameClosesConnection(t *testing.T) {
 	withFakeClock(t, Options{}, func(t *testing.T, s *Server) {
 		c := pipe(t, s).open(0).channel(1)
 		c.write(c.publishPartial(1)[:1000])
-		s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+		s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 		if m := want[*wire.ConnectionClose](c); m.ReplyCode != 406 {
 			t.Errorf("got %+v", m)
 		}
@@ -73,12 +73,12 @@ func TestBodyStalledMidFrameClosesConnection(t *testing.T) {
 // because an alarm does not block a message that has begun.
 func TestInterleavedBodyIsRefusedWhenLowOnMemory(t *testing.T) {
 	s := startServer(t, Options{})
-	s.opt.Broker.SetMemoryBudgets(8 << 20)
+	s.opt.Broker.Budgets.SetWatermark(8 << 20)
 	c := dial(t, s).open(0).channel(1).channel(2)
 	c.declare(1, "q")
 	rest, other := c.publishPartial(1), c.publishPartial(2)
 	c.channel(3) // proves that all earlier frames have been read
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 	c.write(other)
 	if m := want[*wire.ChannelClose](c); m.ReplyCode != 406 || !strings.Contains(m.ReplyText, "unfinished") {
 		t.Errorf("got %+v", m)
@@ -99,14 +99,14 @@ func TestPartialBodyAfterBlockedPublishesTimesOut(t *testing.T) {
 		c.declare(2, "q")
 		rest := c.publishPartial(1)
 		synctest.Wait()
-		s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+		s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 		// Ends with the alarm.
 		go c.nc.Write(append(appendPublish(nil, 2, "q", make([]byte, 2*maxBlockedBytes)), rest...))
 		want[*wire.ConnectionBlocked](c)
 		if m := want[*wire.ChannelClose](c); m.ReplyCode != 406 || !strings.Contains(m.ReplyText, "not been completed") {
 			t.Errorf("got %+v", m)
 		}
-		s.opt.Broker.SetAlarm(broker.MemoryAlarm, false)
+		s.opt.Broker.Alarms.Set(broker.MemoryAlarm, false)
 		want[*wire.ConnectionUnblocked](c)
 		c.send(2, &wire.QueueDeclare{Queue: "q", Passive: true})
 		if m := want[*wire.QueueDeclareOk](c); m.MessageCount != 1 {

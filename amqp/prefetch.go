@@ -158,7 +158,7 @@ func (ch *channel) qos(m *wire.BasicQos) error {
 	if m.PrefetchSize != 0 {
 		return message.Errorf(message.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
 	}
-	if !m.Global || !ch.conn.srv.opt.Broker.GlobalQos() {
+	if !m.Global || !ch.conn.srv.opt.Broker.Compat.GlobalQos() {
 		ch.mu.Lock()
 		ch.credit.perConsumer = m.PrefetchCount
 		ch.mu.Unlock()

@@ -72,13 +72,13 @@ func (o *Options) defaults() {
 	setDefault(&o.ChannelMax, 2047)
 	setDefault(&o.FrameMax, 131072)
 	setDefault(&o.Heartbeat, 60*time.Second)
-	setDefault(&o.MaxMessageSize, o.Broker.Defaults().MaxMessageSize)
+	setDefault(&o.MaxMessageSize, o.Broker.Compat.Defaults().MaxMessageSize)
 	setDefault(&o.HandshakeTimeout, 10*time.Second)
 	setDefault(&o.TLSTimeout, 5*time.Second)
 	setDefault(&o.SilentClose, 3*time.Second)
 	setDefault(&o.CloseTimeout, 5*time.Second)
 	setDefault(&o.InitialFrameMax, wire.InitialFrameMax)
-	if o.Broker.CancelsTimedOutConsumers() {
+	if o.Broker.Compat.CancelsTimedOutConsumers() {
 		setDefault(&o.ConsumerTimeoutResponse, notifyConsumer)
 	}
 	o.FrameMax = max(o.FrameMax, wire.FrameMinSize)
@@ -88,7 +88,7 @@ func (o *Options) defaults() {
 	}
 	if o.Mechanisms == nil {
 		o.Mechanisms = defaultMechanisms
-		if o.Broker.AllowsAnonymous() {
+		if o.Broker.Compat.AllowsAnonymous() {
 			o.Mechanisms = append(slices.Clone(defaultMechanisms), "ANONYMOUS")
 		}
 	}

@@ -140,7 +140,7 @@ func TestMustWait(t *testing.T) {
 		{&wire.ChannelClose{}, true},
 	}
 	b := startServer(t, Options{}).opt.Broker
-	user, err := b.Login(context.Background(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	user, err := b.Auth.Login(context.Background(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,11 +253,11 @@ func TestLargeBodiesWaitForTheEndOfAnAlarm(t *testing.T) {
 	s := startServer(t, Options{})
 	c := dial(t, s).open(0).channel(1)
 	c.declare(1, "q")
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, true)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, true)
 	body := make([]byte, 100_000)
 	go c.write(appendPublish(appendPublish(nil, 1, "q", body), 1, "q", body))
 	want[*wire.ConnectionBlocked](c)
-	s.opt.Broker.SetAlarm(broker.MemoryAlarm, false)
+	s.opt.Broker.Alarms.Set(broker.MemoryAlarm, false)
 	want[*wire.ConnectionUnblocked](c)
 	c.awaitGet(1, "q", body)
 	c.awaitGet(1, "q", body)

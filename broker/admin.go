@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
@@ -15,12 +16,10 @@ import (
 // definitions are copies, and lists are sorted by name.
 
 // administer runs change with mu held, and waits until the changes that it returns are stored.
-func (b *Broker) administer(ctx context.Context, change func() ([]meta.Change, error)) error {
-	err := b.applyChange(ctx, change)
-	if err == nil && b.needStateQueues.Swap(false) { // a policy has made an exchange delay messages
-		if err := b.reconcileStateQueues(ctx); err != nil {
-			b.opt.Logger.Warn("delayed messages are not replicated yet; retrying every second", "err", err)
-		}
+func (up *updater) administer(ctx context.Context, change func() ([]meta.Change, error)) error {
+	err := up.applyChange(ctx, change)
+	if err == nil {
+		up.afterCommand(ctx)
 	}
 	return err
 }
@@ -28,9 +27,9 @@ func (b *Broker) administer(ctx context.Context, change func() ([]meta.Change, e
 // administerResult is administer for a change that has a result, which is the zero value after an
 // error. A command must not pass its result through a variable of its own: in a cluster, change may
 // still run after ctx has ended the call.
-func administerResult[T any](ctx context.Context, b *Broker, change func() ([]meta.Change, T, error)) (T, error) {
+func administerResult[T any](ctx context.Context, up *updater, change func() ([]meta.Change, T, error)) (T, error) {
 	var result, zero T
-	if err := b.administer(ctx, func() (cs []meta.Change, err error) {
+	if err := up.administer(ctx, func() (cs []meta.Change, err error) {
 		cs, result, err = change()
 		return cs, err
 	}); err != nil {
@@ -40,9 +39,9 @@ func administerResult[T any](ctx context.Context, b *Broker, change func() ([]me
 }
 
 // applyChange is administer without the creation of state queues.
-func (b *Broker) applyChange(ctx context.Context, change func() ([]meta.Change, error)) error {
+func (up *updater) applyChange(ctx context.Context, change func() ([]meta.Change, error)) error {
 	done := make(chan error, 1)
-	b.updateTopology(actorFrom(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
+	up.updateTopology(actorFrom(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
 		cs, err := change()
 		return 0, cs, err
 	})
@@ -56,9 +55,9 @@ func (b *Broker) applyChange(ctx context.Context, change func() ([]meta.Change, 
 
 // applyChangeNoWait runs change with mu held, but does not wait until the changes are stored. A
 // later call of administer waits for them too.
-func (b *Broker) applyChangeNoWait(ctx context.Context, change func() []meta.Change) error {
+func (up *updater) applyChangeNoWait(ctx context.Context, change func() []meta.Change) error {
 	done := make(chan error, 2)
-	b.updateTopology(actorFrom(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
+	up.updateTopology(actorFrom(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
 		cs := change()
 		done <- nil
 		return 0, cs, nil
@@ -90,9 +89,9 @@ func checkLengths(names ...string) error {
 }
 
 // sortedCopies returns copies of the definitions in m, sorted by cmp.
-func sortedCopies[K comparable, V any](b *Broker, m map[K]*V, cmp func(x, y V) int) []V {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+func sortedCopies[K comparable, V any](mu *sync.RWMutex, m map[K]*V, cmp func(x, y V) int) []V {
+	mu.RLock()
+	defer mu.RUnlock()
 	out := make([]V, 0, len(m))
 	for _, v := range m {
 		out = append(out, *v)

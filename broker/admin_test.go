@@ -101,8 +101,8 @@ func TestDeleteVHost(t *testing.T) {
 	_, err = n.dial("u", "v")
 	expectAMQPError(t, err, message.NotAllowed, "vhost v not found")
 	n.restart()
-	if len(n.VHosts()) != 1 || len(n.Policies(false)) != 0 || len(n.Permissions()) != 2 {
-		t.Fatal("left over:", n.VHosts(), n.Policies(false), n.Permissions())
+	if len(n.VHosts()) != 1 || len(n.Policies(false)) != 0 || len(n.Users.Permissions()) != 2 {
+		t.Fatal("left over:", n.VHosts(), n.Policies(false), n.Users.Permissions())
 	}
 	n.vhost("v") // the name can be used again
 }
@@ -119,7 +119,7 @@ func TestPublishIntoDeletedVHost(t *testing.T) {
 	x := p.x
 	n.must(n.DeleteVHost(t.Context(), "v"))
 	var f router
-	f.reset(n.Broker)
+	f.reset(&n.topology)
 	n.mu.RLock()
 	f.route(x, routingInput{Message: exchange.Message{Key: []byte("q")}}, nil)
 	n.mu.RUnlock()
@@ -132,10 +132,10 @@ func TestPublishIntoDeletedVHost(t *testing.T) {
 func TestPasswordHashing(t *testing.T) {
 	n := newNode(t, func(o *Options) { o.Rules.PasswordHashing = meta.SHA512 })
 	password := "p"
-	_, err := n.PutUser(t.Context(), UserOptions{Name: "u", Password: &password})
+	_, err := n.Users.Put(t.Context(), UserOptions{Name: "u", Password: &password})
 	n.must(err)
 	for name, password := range map[string]string{"u": "p", "guest": "guest"} {
-		if u, err := n.User(name); err != nil || u.Algorithm != meta.SHA512 || !u.Matches(password) {
+		if u, err := n.Users.Get(name); err != nil || u.Algorithm != meta.SHA512 || !u.Matches(password) {
 			t.Errorf("%s: %+v, %v", name, u, err)
 		}
 	}
@@ -167,7 +167,7 @@ func TestUsers(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			c.options.Name = "u"
-			_, err := n.PutUser(ctx, c.options)
+			_, err := n.Users.Put(ctx, c.options)
 			if c.fails != "" {
 				if kindOf(t, err) != Invalid || err.Error() != c.fails {
 					t.Fatal(err)
@@ -176,12 +176,12 @@ func TestUsers(t *testing.T) {
 			}
 			n.must(err)
 			n.restart()
-			if _, err := n.Login(context.Background(), LoginAttempt{
+			if _, err := n.Auth.Login(context.Background(), LoginAttempt{
 				User: "u", Password: "", Loopback: true,
 			}); err == nil {
 				t.Error("a blank password logs in")
 			}
-			if _, err := n.Login(context.Background(), LoginAttempt{
+			if _, err := n.Auth.Login(context.Background(), LoginAttempt{
 				User: "u", Password: c.password, Loopback: true,
 			}); (err == nil) != (c.password != "") {
 				t.Error(err)
@@ -193,31 +193,31 @@ func TestUsers(t *testing.T) {
 func TestChangeUser(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	n.user("u", "/")
-	created, err := n.PutUser(ctx, UserOptions{Name: "u", Password: new("other"), Tags: []string{"monitoring"},
+	created, err := n.Users.Put(ctx, UserOptions{Name: "u", Password: new("other"), Tags: []string{"monitoring"},
 		Limits: json.RawMessage(`{"max-channels":5,"max-connections":-1}`)})
 	if created || err != nil {
 		t.Fatal(created, err)
 	}
-	n.must(n.SetUserLimit(ctx, "u", "max-connections", json.RawMessage(`2`)))
-	n.must(n.ClearUserLimit(ctx, "u", "max-channels"))
+	n.must(n.Users.SetLimit(ctx, "u", "max-connections", json.RawMessage(`2`)))
+	n.must(n.Users.ClearLimit(ctx, "u", "max-channels"))
 	n.restart()
-	login, err := n.Login(context.Background(), LoginAttempt{User: "u", Password: "other", Loopback: true})
+	login, err := n.Auth.Login(context.Background(), LoginAttempt{User: "u", Password: "other", Loopback: true})
 	n.must(err)
-	if got, err := n.User("u"); err != nil || !login.HasTag("monitoring") || !maps.Equal(got.Limits, meta.Limits{"max-connections": 2}) {
+	if got, err := n.Users.Get("u"); err != nil || !login.HasTag("monitoring") || !maps.Equal(got.Limits, meta.Limits{"max-connections": 2}) {
 		t.Fatalf("%+v %v", got, err)
 	}
-	n.must(n.ClearUserLimit(ctx, "u", ""))
-	_, err = n.PutUser(ctx, UserOptions{Name: "u"})
+	n.must(n.Users.ClearLimit(ctx, "u", ""))
+	_, err = n.Users.Put(ctx, UserOptions{Name: "u"})
 	n.must(err)
-	if _, err := n.Login(context.Background(), LoginAttempt{User: "u", Password: "other", Loopback: true}); err == nil {
+	if _, err := n.Auth.Login(context.Background(), LoginAttempt{User: "u", Password: "other", Loopback: true}); err == nil {
 		t.Error("a cleared password logs in")
 	}
-	if got, _ := n.User("u"); got.Limits != nil || len(n.Users()) != 2 {
-		t.Fatalf("%+v of %+v", got, n.Users())
+	if got, _ := n.Users.Get("u"); got.Limits != nil || len(n.Users.List()) != 2 {
+		t.Fatalf("%+v of %+v", got, n.Users.List())
 	}
 	for name, err := range map[string]error{
-		"limit": n.SetUserLimit(ctx, "w", "max-channels", json.RawMessage("1")), "clear limit": n.ClearUserLimit(ctx, "w", ""),
-		"delete": n.DeleteUser(ctx, "w"),
+		"limit": n.Users.SetLimit(ctx, "w", "max-channels", json.RawMessage("1")), "clear limit": n.Users.ClearLimit(ctx, "w", ""),
+		"delete": n.Users.Delete(ctx, "w"),
 	} {
 		if kindOf(t, err) != NotFound || err.Error() != `User "w" does not exist` || err.(*Error).Code != "no_such_user" || err.(*Error).Subject != "w" {
 			t.Errorf("%s: %v", name, err)
@@ -229,25 +229,25 @@ func TestDeleteUser(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	n.user("u", "/")
 	n.user("v", "/")
-	_, err := n.PutTopicPermission(ctx, meta.TopicPermission{User: "u", VHost: "/", Exchange: "amq.topic"})
+	_, err := n.Users.PutTopicPermission(ctx, meta.TopicPermission{User: "u", VHost: "/", Exchange: "amq.topic"})
 	n.must(err)
 	u, v := n.client("u", "/"), n.client("v", "/")
-	if err := n.DeleteUsers(ctx, []string{"u", "none", "v"}); kindOf(t, err) != NotFound || err.(*Error).Subject != "none" {
+	if err := n.Users.DeleteAll(ctx, []string{"u", "none", "v"}); kindOf(t, err) != NotFound || err.(*Error).Subject != "none" {
 		t.Fatal(err)
 	}
 	u.closedWith("CONNECTION_FORCED - user 'u' is deleted")
 	v.closedWith("")
 	n.restart()
-	if len(n.Users()) != 2 || len(n.Permissions()) != 2 || len(n.TopicPermissions()) != 0 {
-		t.Fatal("left over:", n.Users(), n.Permissions(), n.TopicPermissions())
+	if len(n.Users.List()) != 2 || len(n.Users.Permissions()) != 2 || len(n.Users.TopicPermissions()) != 0 {
+		t.Fatal("left over:", n.Users.List(), n.Users.Permissions(), n.Users.TopicPermissions())
 	}
 }
 
 func TestPermissions(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	n.user("u")
-	put := func(p meta.Permission) (bool, error) { return n.PutPermission(ctx, p) }
-	topic := func(p meta.TopicPermission) (bool, error) { return n.PutTopicPermission(ctx, p) }
+	put := func(p meta.Permission) (bool, error) { return n.Users.PutPermission(ctx, p) }
+	topic := func(p meta.TopicPermission) (bool, error) { return n.Users.PutTopicPermission(ctx, p) }
 	if created, err := put(meta.Permission{User: "u", VHost: "/", Read: "^a"}); !created || err != nil {
 		t.Fatal(created, err)
 	}
@@ -262,21 +262,21 @@ func TestPermissions(t *testing.T) {
 		}
 	}
 	y := "y"
-	n.must(n.DeleteTopicPermissions(ctx, "/", "u", &y))
+	n.must(n.Users.DeleteTopicPermissions(ctx, "/", "u", &y))
 	n.restart()
-	if p, err := n.Permission("/", "u"); err != nil || p.Read != "^b" {
+	if p, err := n.Users.Permission("/", "u"); err != nil || p.Read != "^b" {
 		t.Fatal(p, err)
 	}
-	if ps := n.TopicPermissions(); len(ps) != 2 || ps[0].Exchange != "x" || ps[1].Exchange != "z" {
+	if ps := n.Users.TopicPermissions(); len(ps) != 2 || ps[0].Exchange != "x" || ps[1].Exchange != "z" {
 		t.Fatal(ps)
 	}
-	n.must(n.DeletePermission(ctx, "/", "u"))
-	n.must(n.DeleteTopicPermissions(ctx, "/", "u", nil))
+	n.must(n.Users.DeletePermission(ctx, "/", "u"))
+	n.must(n.Users.DeleteTopicPermissions(ctx, "/", "u", nil))
 	_, errVHost := put(meta.Permission{User: "u", VHost: "v"})
 	_, errUser := topic(meta.TopicPermission{User: "w", VHost: "/"})
 	_, errRegexp := put(meta.Permission{User: "u", VHost: "/", Write: "("})
 	_, errTopicRegexp := topic(meta.TopicPermission{User: "u", VHost: "/", Read: "("})
-	_, errGone := n.Permission("/", "u")
+	_, errGone := n.Users.Permission("/", "u")
 	for _, c := range []struct {
 		err  error
 		kind ErrorKind
@@ -284,7 +284,7 @@ func TestPermissions(t *testing.T) {
 	}{
 		{errVHost, NotFound, "no_such_vhost"}, {errUser, NotFound, "no_such_user"}, {errGone, NotFound, "not_found"},
 		{errRegexp, Invalid, "invalid_regexp"}, {errTopicRegexp, Invalid, "invalid_regexp"},
-		{n.DeletePermission(ctx, "/", "u"), NotFound, "not_found"}, {n.DeleteTopicPermissions(ctx, "/", "u", nil), NotFound, "not_found"},
+		{n.Users.DeletePermission(ctx, "/", "u"), NotFound, "not_found"}, {n.Users.DeleteTopicPermissions(ctx, "/", "u", nil), NotFound, "not_found"},
 	} {
 		if kindOf(t, c.err) != c.kind || c.err.(*Error).Code != c.code {
 			t.Errorf("got %v, want kind %d and code %s", c.err, c.kind, c.code)
@@ -297,7 +297,7 @@ func TestNamesAreChecked(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	for _, name := range []string{"", strings.Repeat("x", 256), strings.Repeat("x", 70000)} {
 		_, vhost := n.PutVHost(ctx, VHostOptions{Name: name})
-		_, user := n.PutUser(ctx, UserOptions{Name: name})
+		_, user := n.Users.Put(ctx, UserOptions{Name: name})
 		_, policy := n.PutPolicy(ctx, meta.Policy{
 			PolicyName: meta.PolicyName{VHost: "/", Name: name}, Definition: json.RawMessage(`{"expires":5}`),
 		})
@@ -308,12 +308,12 @@ func TestNamesAreChecked(t *testing.T) {
 			}
 		}
 	}
-	if _, err := n.PutTopicPermission(ctx, meta.TopicPermission{
+	if _, err := n.Users.PutTopicPermission(ctx, meta.TopicPermission{
 		User: "guest", VHost: "/", Exchange: strings.Repeat("x", 256),
 	}); kindOf(t, err) != Invalid {
 		t.Error(err)
 	}
-	if _, err := n.PutTopicPermission(ctx, meta.TopicPermission{User: "guest", VHost: "/", Exchange: ""}); err != nil {
+	if _, err := n.Users.PutTopicPermission(ctx, meta.TopicPermission{User: "guest", VHost: "/", Exchange: ""}); err != nil {
 		t.Error(err)
 	}
 	for _, bad := range []string{`{`, `null`, `[]`, `"x"`} {

@@ -18,55 +18,55 @@ const (
 type alarmSources uint8
 
 const (
-	sourceMonitor alarmSources = 1 << iota // the resource is low; see SetAlarm
-	sourceManual                           // see ForceAlarm
+	sourceMonitor alarmSources = 1 << iota // the resource is low; see Alarms.Set
+	sourceManual                           // see Alarms.Force
 	sourcePeer                             // another cluster node has raised the alarm
 	sourceStreams                          // see SetStreamsBlocked
 )
 
-// alarms holds the conditions that currently block publishers.
-type alarms struct {
+// Alarms holds the conditions that currently block publishers.
+type Alarms struct {
+	opt    *Options
+	events *events
+
 	mu              sync.Mutex // guards the following fields; subscribers are called with it held
 	raised          map[Alarm]alarmSources
 	since           [2]time.Time          // when each alarm was raised; see index
 	metadataLagging bool                  // see SetMetadataLagging
-	subscribers     []func(reason string) // see OnAlarm
+	subscribers     []func(reason string) // see Alarms.OnChange
 	onLocalChange   func()                // nil on a standalone node
-
-	budgets MemoryBudgets
 }
 
-// SetAlarm raises or clears an alarm. While any alarm is raised, publishers are blocked. Consumers
+// Set raises or clears an alarm. While any alarm is raised, publishers are blocked. Consumers
 // continue to receive and acknowledge messages, so that the queues can drain.
-func (b *Broker) SetAlarm(a Alarm, raised bool) { b.setAlarm(a, sourceMonitor, raised) }
+func (s *Alarms) Set(a Alarm, raised bool) { s.set(a, sourceMonitor, raised) }
 
-// ForceAlarm raises or clears an alarm manually, to test how clients behave. It is independent of
-// SetAlarm: an alarm stays raised until both have cleared it.
-func (b *Broker) ForceAlarm(a Alarm, raised bool) { b.setAlarm(a, sourceManual, raised) }
+// Force raises or clears an alarm manually, to test how clients behave. It is independent of
+// Alarms.Set: an alarm stays raised until both have cleared it.
+func (s *Alarms) Force(a Alarm, raised bool) { s.set(a, sourceManual, raised) }
 
-// SetPeerAlarm records whether another cluster node has raised an alarm.
-func (b *Broker) SetPeerAlarm(a Alarm, raised bool) { b.setAlarm(a, sourcePeer, raised) }
+// SetPeer records whether another cluster node has raised an alarm.
+func (s *Alarms) SetPeer(a Alarm, raised bool) { s.set(a, sourcePeer, raised) }
 
-// OnLocalAlarm sets the function that is called when an alarm of this node may have changed.
-func (b *Broker) OnLocalAlarm(changed func()) {
-	b.alarms.mu.Lock()
-	defer b.alarms.mu.Unlock()
-	b.alarms.onLocalChange = changed
+// OnLocalChange sets the function that is called when an alarm of this node may have changed.
+func (s *Alarms) OnLocalChange(changed func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onLocalChange = changed
 }
 
-// LocalAlarms returns the alarms that this node has raised itself.
-func (b *Broker) LocalAlarms() map[Alarm]bool {
-	b.alarms.mu.Lock()
-	defer b.alarms.mu.Unlock()
+// Local returns the alarms that this node has raised itself.
+func (s *Alarms) Local() map[Alarm]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	local := map[Alarm]bool{}
-	for a, sources := range b.alarms.raised {
+	for a, sources := range s.raised {
 		local[a] = sources&^sourcePeer != 0
 	}
 	return local
 }
 
-func (b *Broker) setAlarm(a Alarm, source alarmSources, raised bool) {
-	s := &b.alarms
+func (s *Alarms) set(a Alarm, source alarmSources, raised bool) {
 	s.mu.Lock()
 	if onChange := s.onLocalChange; onChange != nil && source != sourcePeer {
 		defer onChange() // runs after mu is released
@@ -81,12 +81,12 @@ func (b *Broker) setAlarm(a Alarm, source alarmSources, raised bool) {
 		return
 	}
 	if raised {
-		s.since[s.index(a)] = b.opt.Clock.Now()
-		b.Event("alarm.set", stringHeader("source", string(a)), stringHeader("node", b.opt.NodeName))
-		b.opt.Logger.Warn("resource alarm set; publishers are blocked until it clears", "alarm", string(a))
+		s.since[s.index(a)] = s.opt.Clock.Now()
+		s.events.emit("alarm.set", stringHeader("source", string(a)), stringHeader("node", s.opt.NodeName))
+		s.opt.Logger.Warn("resource alarm set; publishers are blocked until it clears", "alarm", string(a))
 	} else {
-		b.Event("alarm.cleared", stringHeader("source", string(a)), stringHeader("node", b.opt.NodeName))
-		b.opt.Logger.Info("resource alarm cleared", "alarm", string(a))
+		s.events.emit("alarm.cleared", stringHeader("source", string(a)), stringHeader("node", s.opt.NodeName))
+		s.opt.Logger.Info("resource alarm cleared", "alarm", string(a))
 	}
 	s.notifyLocked()
 }
@@ -95,40 +95,40 @@ func (b *Broker) setAlarm(a Alarm, source alarmSources, raised bool) {
 // Bodies beyond the limit are written to the log. With 0, only the per-queue limits apply.
 func (b *Broker) SetTransientBodyLimit(limit int64) { b.memory.SetLimit(limit) }
 
-// OnAlarm adds a function that is called whenever the alarms change, and calls it once immediately.
+// OnChange adds a function that is called whenever the alarms change, and calls it once immediately.
 // Each front end subscribes for the lifetime of the broker. The argument is the reason for
 // connection.blocked, or empty if publishers may continue. Calls never overlap, and the function must
 // not block.
-func (b *Broker) OnAlarm(notify func(reason string)) {
-	b.alarms.mu.Lock()
-	defer b.alarms.mu.Unlock()
-	b.alarms.subscribers = append(b.alarms.subscribers, notify)
-	notify(b.alarms.reasonLocked())
+func (s *Alarms) OnChange(notify func(reason string)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.subscribers = append(s.subscribers, notify)
+	notify(s.reasonLocked())
 }
 
-// Alarms lists the alarms that are raised.
-func (b *Broker) Alarms() []Alarm {
-	b.alarms.mu.Lock()
-	defer b.alarms.mu.Unlock()
-	return b.alarms.listLocked()
+// Raised lists the alarms that are raised.
+func (s *Alarms) Raised() []Alarm {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.listLocked()
 }
 
 // index returns an alarm's index in since.
-func (*alarms) index(a Alarm) int {
+func (*Alarms) index(a Alarm) int {
 	if a == DiskAlarm {
 		return 0
 	}
 	return 1
 }
 
-// alarmSince returns the time at which an alarm was raised.
-func (b *Broker) alarmSince(a Alarm) time.Time {
-	b.alarms.mu.Lock()
-	defer b.alarms.mu.Unlock()
-	return b.alarms.since[b.alarms.index(a)]
+// Since returns the time at which an alarm was raised.
+func (s *Alarms) Since(a Alarm) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.since[s.index(a)]
 }
 
-func (s *alarms) listLocked() (list []Alarm) {
+func (s *Alarms) listLocked() (list []Alarm) {
 	for _, a := range []Alarm{DiskAlarm, MemoryAlarm} {
 		if s.raised[a] != 0 {
 			list = append(list, a)
@@ -139,14 +139,14 @@ func (s *alarms) listLocked() (list []Alarm) {
 
 // SetMetadataLagging blocks publishers while this node lags behind the cluster's metadata. The node
 // could otherwise drop a message as unroutable although its queue has been declared.
-func (b *Broker) SetMetadataLagging(lagging bool) {
-	b.alarms.mu.Lock()
-	defer b.alarms.mu.Unlock()
-	b.alarms.metadataLagging = lagging
-	b.alarms.notifyLocked()
+func (s *Alarms) SetMetadataLagging(lagging bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.metadataLagging = lagging
+	s.notifyLocked()
 }
 
-func (s *alarms) notifyLocked() {
+func (s *Alarms) notifyLocked() {
 	reason := s.reasonLocked()
 	for _, notify := range s.subscribers {
 		notify(reason)
@@ -154,7 +154,7 @@ func (s *alarms) notifyLocked() {
 }
 
 // reasonLocked returns why publishers are blocked, or "" if they are not.
-func (s *alarms) reasonLocked() string {
+func (s *Alarms) reasonLocked() string {
 	reason := ""
 	if s.metadataLagging {
 		reason = "node is catching up with the cluster metadata"

@@ -66,13 +66,9 @@ func (b *Budget) PerClient(normal int) int {
 	return normal
 }
 
-// MemoryBudgets returns the node's budgets, which are safe for concurrent use.
-func (b *Broker) MemoryBudgets() *MemoryBudgets { return &b.alarms.budgets }
-
-// SetMemoryBudgets derives the limits of the budgets from a memory watermark in bytes. 0 means no
+// SetWatermark derives the limits of the budgets from a memory watermark in bytes. 0 means no
 // limits.
-func (b *Broker) SetMemoryBudgets(watermark int64) {
-	budgets := b.MemoryBudgets()
+func (budgets *MemoryBudgets) SetWatermark(watermark int64) {
 	divisors := map[*Budget]int64{
 		&budgets.PartialBodies:    8,
 		&budgets.BlockedPublishes: 8,

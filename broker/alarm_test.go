@@ -9,15 +9,15 @@ import (
 func TestAlarmReasons(t *testing.T) {
 	b := guestSession(t).b
 	var reasons []string
-	b.OnAlarm(func(reason string) { reasons = append(reasons, reason) })
-	b.SetAlarm(MemoryAlarm, true)
-	b.SetAlarm(MemoryAlarm, true)
-	b.SetAlarm(DiskAlarm, true)
-	if got := b.Alarms(); !slices.Equal(got, []Alarm{DiskAlarm, MemoryAlarm}) {
+	b.Alarms.OnChange(func(reason string) { reasons = append(reasons, reason) })
+	b.Alarms.Set(MemoryAlarm, true)
+	b.Alarms.Set(MemoryAlarm, true)
+	b.Alarms.Set(DiskAlarm, true)
+	if got := b.Alarms.Raised(); !slices.Equal(got, []Alarm{DiskAlarm, MemoryAlarm}) {
 		t.Errorf("alarms %v", got)
 	}
-	b.SetAlarm(MemoryAlarm, false)
-	b.SetAlarm(DiskAlarm, false)
+	b.Alarms.Set(MemoryAlarm, false)
+	b.Alarms.Set(DiskAlarm, false)
 	want := []string{"", "low on memory", "low on disk & memory", "low on disk", ""}
 	if !slices.Equal(reasons, want) {
 		t.Errorf("got %q, want %q", reasons, want)
@@ -32,10 +32,10 @@ func TestForcedAlarm(t *testing.T) {
 		raised bool
 		want   int
 	}{
-		{b.ForceAlarm, true, 1}, {b.SetAlarm, false, 1}, {b.SetAlarm, true, 1}, {b.ForceAlarm, false, 1}, {b.SetAlarm, false, 0},
+		{b.Alarms.Force, true, 1}, {b.Alarms.Set, false, 1}, {b.Alarms.Set, true, 1}, {b.Alarms.Force, false, 1}, {b.Alarms.Set, false, 0},
 	} {
 		step.set(MemoryAlarm, step.raised)
-		if got := b.Alarms(); len(got) != step.want {
+		if got := b.Alarms.Raised(); len(got) != step.want {
 			t.Errorf("step %d: alarms %v", i, got)
 		}
 	}

@@ -25,20 +25,20 @@ type auditLines []string
 
 // runChange calls change on behalf of the user by, and returns its results. logAudit writes the
 // audit log of the change, and is nil if there is nothing to write. mu must be held.
-func (b *Broker) runChange(
+func (up *updater) runChange(
 	by string, change func() (uint64, []meta.Change, error),
 ) (pos uint64, cs []meta.Change, logAudit func(), err error) {
-	b.events.actor, b.events.audit = by, nil
+	up.events.actor, up.events.audit = by, nil
 	pos, cs, err = change()
 	if len(cs) > 0 {
-		b.links.topologyChanged()
+		up.changed()
 	}
-	lines := b.events.audit
-	b.events.actor, b.events.audit = "", nil
+	lines := up.events.audit
+	up.events.actor, up.events.audit = "", nil
 	if len(lines) > 0 && len(cs) > 0 {
 		logAudit = func() {
 			for _, line := range lines {
-				b.opt.Logger.Info(line, "by", EscapeForLog(by))
+				up.opt.Logger.Info(line, "by", EscapeForLog(by))
 			}
 		}
 	}

@@ -78,32 +78,32 @@ func TestAuditLog(t *testing.T) {
 }
 
 func checkAccountAudit(ctx context.Context, n *node, expect func(error, ...string)) {
-	expect(errorOf(n.PutUser(ctx, UserOptions{Name: "bob", Password: new("one"), Tags: []string{"a", "b"}})),
+	expect(errorOf(n.Users.Put(ctx, UserOptions{Name: "bob", Password: new("one"), Tags: []string{"a", "b"}})),
 		"Created user 'bob'", "Successfully set user tags for user 'bob' to [a,b]")
-	expect(errorOf(n.PutUser(ctx, UserOptions{Name: "bob", Password: new("two"), Tags: []string{"a", "b"}})),
+	expect(errorOf(n.Users.Put(ctx, UserOptions{Name: "bob", Password: new("two"), Tags: []string{"a", "b"}})),
 		"Successfully changed password for user 'bob'")
-	expect(errorOf(n.PutUser(ctx, UserOptions{Name: "bob"})),
+	expect(errorOf(n.Users.Put(ctx, UserOptions{Name: "bob"})),
 		"Clearing password for user 'bob'", "Successfully set user tags for user 'bob' to []")
-	expect(n.SetUserLimit(ctx, "bob", "max-channels", []byte("5")),
+	expect(n.Users.SetLimit(ctx, "bob", "max-channels", []byte("5")),
 		"Successfully set limit 'max-channels' for user 'bob' to 5")
-	expect(n.ClearUserLimit(ctx, "bob", ""), "Successfully cleared limit 'max-channels' for user 'bob'")
+	expect(n.Users.ClearLimit(ctx, "bob", ""), "Successfully cleared limit 'max-channels' for user 'bob'")
 	permission := meta.Permission{User: "bob", VHost: "/", Configure: `^a\.`, Write: "b", Read: "c"}
-	expect(errorOf(n.PutPermission(ctx, permission)),
+	expect(errorOf(n.Users.PutPermission(ctx, permission)),
 		`Successfully set permissions for user 'bob' in virtual host '/' to '^a\.', 'b', 'c'`)
-	expect(errorOf(n.PutPermission(ctx, permission)))
-	expect(n.DeletePermission(ctx, "/", "bob"), "Successfully cleared permissions for user 'bob' in virtual host '/'")
+	expect(errorOf(n.Users.PutPermission(ctx, permission)))
+	expect(n.Users.DeletePermission(ctx, "/", "bob"), "Successfully cleared permissions for user 'bob' in virtual host '/'")
 	topic := meta.TopicPermission{User: "bob", VHost: "/", Exchange: "x", Write: "w", Read: "r"}
-	expect(errorOf(n.PutTopicPermission(ctx, topic)),
+	expect(errorOf(n.Users.PutTopicPermission(ctx, topic)),
 		"Successfully set topic permissions on exchange 'x' for user 'bob' in virtual host '/' to 'w', 'r'")
-	expect(n.DeleteTopicPermissions(ctx, "/", "bob", nil),
+	expect(n.Users.DeleteTopicPermissions(ctx, "/", "bob", nil),
 		"Successfully cleared topic permissions on exchange 'x' for user 'bob' in virtual host '/'")
 	definitions := json.RawMessage(`{"users":[{"name":"eve","password_hash":"c2VjcmV0","tags":[]}],
 		"queues":[{"name":"q","vhost":"/","durable":true}]}`)
 	expect(errorOf(n.PlanImport(ctx, "", definitions)))
 	expect(errorOf(n.Import(ctx, definitions)), "Created user 'eve'")
 	expect(errorOf(n.Import(ctx, definitions)))
-	expect(n.DeleteUsers(ctx, []string{"bob", "eve"}), "Deleted user 'bob'", "Deleted user 'eve'")
-	expect(errorOf(n.PutUser(ctx, UserOptions{Name: "x' by=root\nDeleted\u2028\"\xff", Password: new("")})),
+	expect(n.Users.DeleteAll(ctx, []string{"bob", "eve"}), "Deleted user 'bob'", "Deleted user 'eve'")
+	expect(errorOf(n.Users.Put(ctx, UserOptions{Name: "x' by=root\nDeleted\u2028\"\xff", Password: new("")})),
 		`Created user 'x\x27 by=root\x0aDeleted\xe2\x80\xa8\x22\xff'`)
 }
 
@@ -161,7 +161,7 @@ func TestAuditLogHasOnlyOwnCommittedChanges(t *testing.T) {
 	store.broken.Store(true)
 	first.metaLog.failProposals(errors.New("no majority"))
 	for _, n := range []*node{standalone, first.node} {
-		if err := n.DeleteUser(t.Context(), "guest"); err == nil {
+		if err := n.Users.Delete(t.Context(), "guest"); err == nil {
 			t.Error("the change was committed")
 		}
 	}

@@ -145,7 +145,7 @@ func (s *Session) checkBindAccess(bd *meta.Binding) error {
 	if err := checkNotDefault(bd.Source); err != nil {
 		return err
 	}
-	if !bd.ToExchange && s.b.compat.repliesRouted && strings.HasPrefix(bd.Dest, replyPrefix) {
+	if !bd.ToExchange && s.b.Compat.repliesRouted && strings.HasPrefix(bd.Dest, replyPrefix) {
 		return message.Errorf(message.AccessRefused, "cannot bind or unbind to a volatile (direct reply-to) queue")
 	}
 	if err := s.checkAccess(Write, kind, bd.Dest); err != nil {

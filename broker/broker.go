@@ -11,7 +11,6 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -122,23 +121,31 @@ type Options struct {
 // Broker is the core of one node. No released function returns a Broker, so its methods are
 // internal and may change.
 type Broker struct {
+	Compat    Compat
+	Budgets   *MemoryBudgets
+	events    *events
+	Alarms    *Alarms
+	Limits    *Limits
+	Faults    *Faults
+	Redrives  *Redrives
+	Recovery  *Recovery
+	updates   *updater
+	Users     *Users
+	Auth      *Auth
+	Nodes     *Nodes
+	Placer    *Placer
+	Replicas  *Replicas
 	Protocol7 ProtocolGate
 
 	opt       Options
-	compat    compatLevel
 	memory    queue.MemoryPool
 	commits   *committer
 	scheduler *scheduler
-	redrives  redriveManager
 	archive   *archive.Node
-	faults    *fault.Injector // nil unless Options.Testing is set
 	links     linkState
 	restored  atomic.Bool // Options.Restored, until SuspendArchive has stored it
 
 	topology
-	// notifyMu is held while the afterUnlock callbacks apply changes to queues; see notifyQueues.
-	// It is taken before mu.
-	notifyMu sync.Mutex
 	// deletionMu is read-locked while a queue whose contents are deleted is still in the topology.
 	// It is taken before mu.
 	deletionMu sync.RWMutex
@@ -148,13 +155,9 @@ type Broker struct {
 	mqttRecorded    atomic.Bool   // Session.CheckMQTT has succeeded
 	tablesChanged   chan struct{} // has capacity 1; see TablesChanged
 
-	channels           atomic.Int64
 	totals             totals
 	replies            directReplies
-	alarms             alarms
-	rebalanced         rebalanceCounts
 	random             random
-	events             events
 	droppedDeadLetters atomic.Uint64 // dead letters that no queue accepted
 	closing            chan struct{} // closed by Close
 }
@@ -172,37 +175,23 @@ type topology struct {
 	//
 	// Where both locks are needed, mu is taken before the queue's mutex. This applies only to new
 	// queues that are not visible yet, and to the backing queues of exchanges.
-	mu              sync.RWMutex
-	meta            *meta.State
-	vhosts          map[string]*vhost
-	queuesByID      map[uint64]*queue.Queue     // unreplicated queues on this node, and backing queues
-	proxies         map[uint64]*queue.Queue     // proxies of remote and replicated queues; nil without a cluster
-	replicas        map[uint64]*replicatedQueue // nil until there is a replicated queue
-	exchangesByID   map[uint64]*exchangeRef
-	users           map[string]*userUsage // users with open sessions, by name
-	connectionCount int                   // open sessions that have a connection
-	admissions      admissions            // connections and channels that wait for the counts of other nodes
-	drift           leaderDrift           // see queuesPerNode
-	lastImport      ImportReport          // report of the last import
-	// convertedAtStartup lists the queues that got their first replica at this startup, until the
-	// other nodes are told.
-	convertedAtStartup []*meta.Queue
-	afterUnlock        []func() // callbacks that unlockAndNotify runs after it releases mu
-	commitHooks        []func() // callbacks that wait for the current change to commit; see onCommit
+	mu            sync.RWMutex
+	meta          *meta.State
+	vhosts        map[string]*vhost
+	queuesByID    map[uint64]*queue.Queue     // unreplicated queues on this node, and backing queues
+	proxies       map[uint64]*queue.Queue     // proxies of remote and replicated queues; nil without a cluster
+	replicas      map[uint64]*replicatedQueue // nil until there is a replicated queue
+	exchangesByID map[uint64]*exchangeRef
+	usageByUser   map[string]*userUsage // users with open sessions, by name
+	lastImport    ImportReport          // report of the last import
 
 	streams map[uint64]*streamIdentity // by queue id, until the stream's removal is committed
 
 	tombstones tombstones // recently deleted queues
-	// orphans maps the id of each unknown queue in the log to its highest indexes at startup.
-	orphans  map[uint64]orphanIndexes
-	dataLost bool // see NoteDataLoss
 
 	// needStateQueues is set when an exchange starts to delay messages and may lack its state
 	// queue. It does not need mu.
 	needStateQueues atomic.Bool
-	// mayNeedConversion is set when an unreplicated queue may have to get replicas; see
-	// MarkForConversion. It does not need mu.
-	mayNeedConversion atomic.Bool
 }
 
 // queueRef is a queue's entry in the topology.
@@ -223,18 +212,20 @@ type queueRef struct {
 // log, the caller must then replay its records (see restore.go) and call FinishRestore. The queues
 // deliver nothing until then.
 func Open(o Options) (*Broker, error) {
-	b := &Broker{opt: o, alarms: alarms{raised: map[Alarm]alarmSources{}}, closing: make(chan struct{}),
+	b := &Broker{opt: o, closing: make(chan struct{}),
 		tablesChanged: make(chan struct{}, 1)}
-	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, users: map[string]*userUsage{},
+	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, usageByUser: map[string]*userUsage{},
 		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{},
 		streams: map[uint64]*streamIdentity{}}
+	b.assemble()
 	b.links.changed = make(chan struct{}, 1)
 	b.meta.Clustered, b.replies.cluster = o.MetadataLog != nil, o.Cluster
 	var err error
-	if b.compat, err = parseCompatLevel(o.Compatibility); err != nil {
+	if b.Compat, err = parseCompatLevel(o.Compatibility); err != nil {
 		return nil, err
 	}
-	b.SetMaxMessageSize(b.compat.defaults.MaxMessageSize)
+	b.Compat.denied = o.DeniedFeatures
+	b.SetMaxMessageSize(b.Compat.defaults.MaxMessageSize)
 	if err := checkQueueType(o.VHosts.QueueType); err != nil {
 		return nil, err
 	}
@@ -242,7 +233,7 @@ func Open(o Options) (*Broker, error) {
 		b.opt.LoopbackUsers = []string{"guest"}
 	}
 	if o.Version != "" {
-		b.compat.reportedVersion = o.Version
+		b.Compat.reportedVersion = o.Version
 	}
 	if err := b.random.seed(o.Rand); err != nil {
 		return nil, err
@@ -260,21 +251,25 @@ func Open(o Options) (*Broker, error) {
 		b.opt.ConsumerTimeout = defaultConsumerTimeout
 	}
 	b.Protocol7.init(b)
-	b.commits = newCommitter(o)
-	b.redrives.idle.L = &b.redrives.mu
+	b.commits.start()
 	b.scheduler = newScheduler(b)
-	b.events.init(b)
 	b.archive = archive.New(o.Archive, archiveMetadata{b}, o.Clock)
 	b.restored.Store(o.Restored)
-	b.meta.OnChange = b.definitionChanged
+	b.meta.OnChange = func(old, now any) {
+		if isHidden(old) || isHidden(now) {
+			b.archive.MetadataChanged()
+		} else {
+			b.events.definitionChanged(old, now)
+		}
+	}
 	if err := b.buildTopology(); err != nil {
 		b.Close()
 		return nil, err
 	}
 	if len(b.replicas) > 0 {
 		b.mu.Lock()
-		b.runCommitHooks()
-		b.unlockAndNotify()
+		b.updates.runCommitHooks()
+		b.updates.unlockAndNotify()
 	}
 	if o.Log == nil {
 		b.scheduler.start()
@@ -286,6 +281,28 @@ func Open(o Options) (*Broker, error) {
 		return b, b.firstBoot(context.Background())
 	}
 	return b, b.repairMetadata(context.Background())
+}
+
+// assemble creates the parts. Each gets the earlier parts that it needs, and a function for anything else.
+func (b *Broker) assemble() {
+	top, o := &b.topology, &b.opt
+	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), &MemoryBudgets{}, &events{}, &Redrives{}
+	b.events.init(top, o)
+	b.Redrives.idle.L = &b.Redrives.mu
+	b.Alarms = &Alarms{opt: o, events: b.events, raised: map[Alarm]alarmSources{}}
+	b.Limits = &Limits{topology: top, opt: o}
+	b.Faults = &Faults{topology: top, opt: o}
+	b.Recovery = &Recovery{topology: top, opt: o, recoverDelayed: b.recoverDelayed}
+	up := &updater{topology: top, opt: o, commits: b.commits, events: b.events,
+		changed:      b.links.topologyChanged,
+		undo:         func(old []meta.Change) error { return b.applyChanges(old, fromRollback) },
+		afterCommand: b.createWanted}
+	b.updates = up
+	b.Users = &Users{topology: top, opt: o, updates: up}
+	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
+	b.Nodes = &Nodes{topology: top, opt: o, updates: up}
+	b.Placer = &Placer{topology: top, opt: o, nodes: b.Nodes}
+	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing}
 }
 
 // defaultConsumerTimeout is RabbitMQ's default for how long a delivery may stay unacknowledged.
@@ -302,8 +319,8 @@ func (b *Broker) buildTopology() error {
 		}
 	}
 	b.loadPolicies()
-	b.loadFaultRules()
-	if err := b.convertAtStartup(); err != nil {
+	b.Faults.load()
+	if err := b.Replicas.convertAtStartup(); err != nil {
 		return err
 	}
 	for _, def := range b.meta.Exchanges {
@@ -328,8 +345,8 @@ func (b *Broker) buildTopology() error {
 	return nil
 }
 
-// CompatibilityLevel returns the RabbitMQ version whose behaviour the broker follows.
-func (b *Broker) CompatibilityLevel() string { return b.compat.name }
+// Level returns the RabbitMQ version whose behaviour the broker follows.
+func (c *Compat) Level() string { return c.name }
 
 // Now returns the time of the broker's clock, which is also used for message ages.
 func (b *Broker) Now() time.Time { return b.opt.Clock.Now() }
@@ -337,14 +354,14 @@ func (b *Broker) Now() time.Time { return b.opt.Clock.Now() }
 // ServerProperties returns the server properties of connection.start, without the capabilities.
 func (b *Broker) ServerProperties() message.Table {
 	t := message.Table{
-		{Name: "cluster_name", Value: b.ClusterName()},
+		{Name: "cluster_name", Value: b.Nodes.ClusterName()},
 		{Name: "copyright", Value: "Copyright (c) the Leveret authors."},
 		{Name: "information", Value: "Licensed under the Apache License 2.0."},
 		{Name: "platform", Value: "Leveret " + Version},
 		{Name: "product", Value: "RabbitMQ"},
-		{Name: "version", Value: b.compat.reportedVersion},
+		{Name: "version", Value: b.Compat.reportedVersion},
 	}
-	if b.compat.reportsLeveretVersion {
+	if b.Compat.reportsLeveretVersion {
 		t = append(t, message.Field{Name: "leveret_version", Value: Version})
 	}
 	return t
@@ -352,18 +369,18 @@ func (b *Broker) ServerProperties() message.Table {
 
 // ClusterName returns the global parameter cluster_name. The default is the name of the node that
 // bootstrapped the cluster.
-func (b *Broker) ClusterName() string {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if p := b.meta.GlobalParameters["cluster_name"]; p != nil {
+func (ns *Nodes) ClusterName() string {
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	if p := ns.meta.GlobalParameters["cluster_name"]; p != nil {
 		if name, ok := decodeJSON(p.Value); ok && isString(name) {
 			return name.(string)
 		}
 	}
-	if founder := b.meta.Nodes[0]; founder != nil {
+	if founder := ns.meta.Nodes[0]; founder != nil {
 		return founder.Name
 	}
-	return b.opt.NodeName
+	return ns.opt.NodeName
 }
 
 // log returns Options.Log as a queue.Log, or nil for an in-memory broker.
@@ -390,7 +407,7 @@ func (b *Broker) Fail() { b.commits.fail() }
 func (b *Broker) Close() {
 	b.archive.Close()
 	close(b.closing)
-	b.redrives.close()
+	b.Redrives.close()
 	b.mu.RLock()
 	led := b.leaderQueues()
 	b.mu.RUnlock()

@@ -80,27 +80,27 @@ type ReplicaState struct {
 }
 
 // isHomeNode reports whether a queue is unreplicated and this node hosts it.
-func (b *Broker) isHomeNode(def *meta.Queue) bool {
-	return b.opt.Cluster == nil || !b.isReplicated(def) && b.opt.Cluster.IsLocal(def)
+func (ns *Nodes) isHomeNode(def *meta.Queue) bool {
+	return ns.opt.Cluster == nil || !ns.isReplicated(def) && ns.opt.Cluster.IsLocal(def)
 }
 
 // placeQueue chooses the nodes of a new queue. mu must be held.
-func (b *Broker) placeQueue(def *meta.Queue) []meta.Change {
-	if b.opt.Cluster == nil {
+func (pl *Placer) placeQueue(def *meta.Queue) []meta.Change {
+	if pl.opt.Cluster == nil {
 		return nil
 	}
-	applied := b.vhosts[def.VHost].policies.prematch(queueTarget(def.Name, def.Arguments))
-	b.place(def, applied)
-	return b.assignReplicaIDs(def.Replicas)
+	applied := pl.vhosts[def.VHost].policies.prematch(queueTarget(def.Name, def.Arguments))
+	pl.place(def, applied)
+	return pl.assignReplicaIDs(def.Replicas)
 }
 
 // isAbandoned reports whether q is an unreplicated transient or exclusive queue whose home node is
 // down. A restart of that node would delete the queue anyway, so it is treated as nonexistent
 // (RabbitMQ 3 deletes it). A client that reconnects to another node can reuse the name, and
 // messages do not wait for the queue.
-func (b *Broker) isAbandoned(q *queueRef) bool {
-	return b.opt.MetadataLog != nil && q.replicated == nil && (!q.def.Durable || q.def.Exclusive) &&
-		b.opt.Cluster.IsHomeDown(q.def)
+func (ns *Nodes) isAbandoned(q *queueRef) bool {
+	return ns.opt.MetadataLog != nil && q.replicated == nil && (!q.def.Durable || q.def.Exclusive) &&
+		ns.opt.Cluster.IsHomeDown(q.def)
 }
 
 // leaderDrift is how far the number of queues that each node leads differs from the number of queues
@@ -120,21 +120,21 @@ const (
 
 // queuesPerNode returns how many queues each node hosts or leads. It may miss the leader changes of the
 // last maxDriftAge. mu must be held for writing.
-func (b *Broker) queuesPerNode() map[uint64]int {
-	d, now := &b.drift, b.Now()
-	if d.uses++; d.uses*queuesPerDriftUse >= len(b.meta.Queues) || now.Sub(d.measuredAt).Abs() >= maxDriftAge {
+func (pl *Placer) queuesPerNode() map[uint64]int {
+	d, now := &pl.drift, pl.opt.Clock.Now()
+	if d.uses++; d.uses*queuesPerDriftUse >= len(pl.meta.Queues) || now.Sub(d.measuredAt).Abs() >= maxDriftAge {
 		*d = leaderDrift{byNode: map[uint64]int{}, measuredAt: now}
-		for _, q := range b.meta.Queues {
-			if !b.isReplicated(q) {
+		for _, q := range pl.meta.Queues {
+			if !pl.nodes.isReplicated(q) {
 				continue
 			}
-			if leader, ok := b.opt.Cluster.Leader(q); ok && leader != q.Home {
+			if leader, ok := pl.opt.Cluster.Leader(q); ok && leader != q.Home {
 				d.byNode[q.Home]--
 				d.byNode[leader]++
 			}
 		}
 	}
-	counts := b.meta.QueuesByHome()
+	counts := pl.meta.QueuesByHome()
 	for node, n := range d.byNode {
 		counts[node] += n
 	}
@@ -209,7 +209,7 @@ func (pb PeerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(
 	pb.b.mu.RUnlock()
 	if ref == nil || ref.localQueue() != q {
 		// The queue's deletion may not be committed yet, and the requesting node may still list it.
-		pb.b.readBarrier(0, func(error) { reply(0, queueNotOnNode()) })
+		pb.b.updates.readBarrier(0, func(error) { reply(0, queueNotOnNode()) })
 		return
 	}
 	if r := ref.replicated; r != nil && ifUnused { // see deleteConditions.check

@@ -48,13 +48,13 @@ func (b *Broker) applyChanges(cs []meta.Change, source changeSource) error {
 	}
 	err = a.run(r)
 	b.links.topologyChanged()
-	b.runCommitHooks()
+	b.updates.runCommitHooks()
 	if source == fromRollback { // the declarations may still commit, so these queues are not known to be deleted
 		for _, q := range a.removed {
 			b.tombstones.remove(q.def.ID)
 		}
 	}
-	b.unlockAndNotify()
+	b.updates.unlockAndNotify()
 	return errors.Join(err, a.deleteQueues())
 }
 
@@ -96,7 +96,7 @@ func (a *changeApplier) run(r meta.ChangeSet) (err error) {
 	for _, e := range slices.Backward(edits) {
 		a.remove(e)
 	}
-	a.b.runCommitHooks()
+	a.b.updates.runCommitHooks()
 	for _, e := range edits {
 		if e.New != nil {
 			err = errors.Join(err, a.put(e.New))
@@ -151,13 +151,13 @@ func (a *changeApplier) removeOther(d any) {
 	case *meta.VHost:
 		a.removeVHost(b.vhosts[d.Name])
 	case *meta.User:
-		b.dropUser(d.Name)
+		b.Users.dropUser(d.Name)
 	case *meta.Permission:
 		b.meta.DeletePermission(d.User, d.VHost)
-		b.refreshPermissions(d.VHost, d.User)
+		b.Users.refreshPermissions(d.VHost, d.User)
 	case *meta.TopicPermission:
 		b.meta.DeleteTopicPermission(d.User, d.VHost, d.Exchange)
-		b.refreshPermissions(d.VHost, d.User)
+		b.Users.refreshPermissions(d.VHost, d.User)
 	case *meta.Policy:
 		b.meta.DeletePolicy(d.PolicyName)
 		b.setPolicy(b.vhosts[d.VHost], d.PolicyName, nil)
@@ -173,7 +173,7 @@ func (a *changeApplier) removeOther(d any) {
 func (a *changeApplier) removeVHost(v *vhost) {
 	v.deleted = true
 	sessions := maps.Clone(v.sessions)
-	a.b.afterUnlock = append(a.b.afterUnlock, func() { closeAll(sessions, vhostDeleted(v.name)) })
+	a.b.updates.afterUnlock = append(a.b.updates.afterUnlock, func() { closeAll(sessions, vhostDeleted(v.name)) })
 	for _, q := range v.queues {
 		a.removeQueue(q)
 	}
@@ -192,9 +192,9 @@ func (a *changeApplier) put(d any) error {
 	case *meta.User:
 		b.meta.PutUser(d)
 	case *meta.Permission:
-		b.putPermission(d)
+		b.Users.putPermission(d)
 	case *meta.TopicPermission:
-		b.putTopicPermission(d)
+		b.Users.putTopicPermission(d)
 	case *meta.Policy:
 		b.putPolicy(d)
 	case *meta.Parameter:
@@ -244,11 +244,11 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 			// were not committed.
 			replicas = d.FirstReplica()
 		}
-		b.setReplicas(q, replicas)
+		b.Replicas.set(q, replicas)
 		return nil
 	}
 	var owner *Session
-	if d.Owner != "" && b.isHomeNode(d) {
+	if d.Owner != "" && b.Nodes.isHomeNode(d) {
 		owner = a.session(v, d.Owner)
 	}
 	q, err := b.addQueue(d, owner)

@@ -49,25 +49,26 @@ func TestAppliedPermissions(t *testing.T) {
 	p.replicate()
 	c := p.second.client("ann", "/")
 	p.second.must(c.declareExchange(ExchangeDeclare{Exchange: "t", Type: "topic"}))
-	_, err := n.PutPermission(t.Context(), meta.Permission{User: "ann", VHost: "/", Configure: "^a", Write: ".*", Read: ".*"})
+	_, err := n.Users.PutPermission(t.Context(),
+		meta.Permission{User: "ann", VHost: "/", Configure: "^a", Write: ".*", Read: ".*"})
 	n.must(err)
 	p.replicate()
 	expectAMQPError(t, c.declare(QueueDeclare{Queue: "b"}), message.AccessRefused, "configure access to queue 'b' in vhost '/' refused for user 'ann'")
 	p.second.must(c.declare(QueueDeclare{Queue: "a"}))
-	_, err = n.PutTopicPermission(t.Context(), meta.TopicPermission{
+	_, err = n.Users.PutTopicPermission(t.Context(), meta.TopicPermission{
 		User: "ann", VHost: "/", Exchange: "t", Read: "^a", Write: "^a",
 	})
 	n.must(err)
 	p.replicate()
 	expectAMQPError(t, c.bind("a", "t", "b"), message.AccessRefused, "read access to topic 'b' in exchange 't' in vhost '/' refused for user 'ann'")
-	n.must(n.DeleteTopicPermissions(t.Context(), "/", "ann", nil))
+	n.must(n.Users.DeleteTopicPermissions(t.Context(), "/", "ann", nil))
 	p.replicate()
 	p.second.must(c.bind("a", "t", "b"))
-	n.must(n.DeletePermission(t.Context(), "/", "ann"))
+	n.must(n.Users.DeletePermission(t.Context(), "/", "ann"))
 	p.replicate()
 	expectAMQPError(t, c.declare(QueueDeclare{Queue: "a"}), message.AccessRefused, "configure access to queue 'a' in vhost '/' refused for user 'ann'")
 	c.closedWith("")
-	n.must(n.DeleteUser(t.Context(), "ann"))
+	n.must(n.Users.Delete(t.Context(), "ann"))
 	p.replicate()
 	c.closedWith("CONNECTION_FORCED - user 'ann' is deleted")
 	if _, err := p.second.dial("ann", "/"); !errors.Is(err, ErrCredentials) {
@@ -78,12 +79,12 @@ func TestAppliedPermissions(t *testing.T) {
 // A management UI login token that one node issued is valid on the others.
 func TestAppliedLogin(t *testing.T) {
 	p := newPair(t)
-	u, err := p.first.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	u, err := p.first.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	p.first.must(err)
-	token, err := p.first.LoginToken(t.Context(), u, time.Now().Add(time.Hour))
+	token, err := p.first.Auth.LoginToken(t.Context(), u, time.Now().Add(time.Hour))
 	p.first.must(err)
 	p.replicate()
-	if u, _, err := p.second.LoginWithToken(token, true); err != nil || u.Name() != "guest" {
+	if u, _, err := p.second.Auth.LoginWithToken(token, true); err != nil || u.Name() != "guest" {
 		t.Fatal(u, err)
 	}
 }
@@ -94,7 +95,7 @@ func TestAppliedVHost(t *testing.T) {
 	p := newPair(t)
 	p.first.user("ann")
 	p.first.vhost("v")
-	_, err := p.first.PutPermission(t.Context(), meta.Permission{
+	_, err := p.first.Users.PutPermission(t.Context(), meta.Permission{
 		User: "ann", VHost: "v", Configure: ".*", Write: ".*", Read: ".*",
 	})
 	p.first.must(err)
@@ -108,7 +109,7 @@ func TestAppliedVHost(t *testing.T) {
 	p.second.must(p.second.ApplyChanges([]meta.Change{{Key: []byte("\x02\x00\x01v")}}))
 	c.closedWith("CONNECTION_FORCED - vhost 'v' is deleted")
 	expectAMQPError(t, c.declare(QueueDeclare{Queue: "late"}), message.ConnectionForced, "vhost 'v' is deleted")
-	if !q.Deleted() || p.second.queueOfGroup(q.ID()) != nil {
+	if !q.Deleted() || p.second.Recovery.queueOfGroup(q.ID()) != nil {
 		t.Fatal("the queue of the deleted virtual host still exists")
 	}
 	if _, err := p.second.dial("ann", "v"); err == nil {
@@ -202,7 +203,7 @@ func TestAppliedExclusiveQueue(t *testing.T) {
 	}
 	p.replicate()
 	open := func(m *member) *client {
-		u, err := m.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+		u, err := m.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 		m.must(err)
 		s, err := m.OpenSession(SessionOptions{User: u, VHost: "/", Name: "1 -> 2", Close: func(*message.Error) {}})
 		m.must(err)
@@ -230,7 +231,7 @@ func TestAppliedExclusiveQueue(t *testing.T) {
 // When the deletion of an exclusive queue is rolled back, its connection owns it again.
 func TestRolledBackDeletionRestoresExclusiveQueue(t *testing.T) {
 	n := newMember(t, true)
-	u, err := n.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	u, err := n.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	n.must(err)
 	s, err := n.OpenSession(SessionOptions{User: u, VHost: "/", Name: "1 -> 2", Close: func(*message.Error) {}})
 	n.must(err)
@@ -368,7 +369,7 @@ func TestRolledBackChangesHaveNoSideEffects(t *testing.T) {
 		n.metaLog.failProposals(aborted)
 		policy := meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Definition: json.RawMessage(`{"max-length":1}`)}
 		_, err := n.PutPolicy(t.Context(), policy)
-		for _, err := range []error{err, n.DeleteUser(t.Context(), "ann"),
+		for _, err := range []error{err, n.Users.Delete(t.Context(), "ann"),
 			wait(func(reply func(error)) {
 				c.DeleteExchange(&ExchangeDelete{Exchange: "later"}, reply)
 			}), c.deleteQueue("q")} {

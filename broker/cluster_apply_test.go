@@ -225,7 +225,7 @@ func (m *member) routesOf(x *exchangeRef) (out []string) {
 	for _, key := range []string{"", "a", "a.b", "b", "q0", "q1", "q2", "q3"} {
 		for _, h := range []message.Table{nil, {{Name: "h", Value: "1"}}} {
 			f := router{skipStateful: true}
-			f.reset(m.Broker)
+			f.reset(&m.topology)
 			f.route(x, routingInput{
 				Message: exchange.Message{Key: []byte(key), Headers: message.AppendTable(nil, h)[4:]},
 			}, nil)
@@ -283,8 +283,9 @@ func (o *randomOperator) session(vhost string) *client {
 		c.Close()
 		delete(o.clients, vhost)
 	}
-	_, _ = o.PutPermission(o.t.Context(), meta.Permission{User: "guest", VHost: vhost, Configure: ".*", Write: ".*", Read: ".*"})
-	u, err := o.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	_, _ = o.Users.PutPermission(o.t.Context(),
+		meta.Permission{User: "guest", VHost: vhost, Configure: ".*", Write: ".*", Read: ".*"})
+	u, err := o.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	o.must(err)
 	c := &client{t: o.t, closed: make(chan *message.Error, 9)}
 	c.Session, err = o.OpenSession(SessionOptions{
@@ -393,21 +394,21 @@ func (o *randomOperator) administer(vhost string) (what string, err error) {
 	case 4, 5:
 		err = o.DeletePolicy(ctx, policy)
 	case 6:
-		_, err = o.PutUser(ctx, UserOptions{
+		_, err = o.Users.Put(ctx, UserOptions{
 			Name: user, Password: &user, Tags: []string{"management"}, Limits: json.RawMessage(`{"max-channels":5}`),
 		})
 	case 7:
-		err = o.DeleteUser(ctx, user)
+		err = o.Users.Delete(ctx, user)
 	case 8:
-		_, err = o.PutPermission(ctx, meta.Permission{User: user, VHost: vhost, Configure: "^a", Read: "b"})
+		_, err = o.Users.PutPermission(ctx, meta.Permission{User: user, VHost: vhost, Configure: "^a", Read: "b"})
 	case 9:
-		err = o.DeletePermission(ctx, vhost, user)
+		err = o.Users.DeletePermission(ctx, vhost, user)
 	case 10:
-		_, err = o.PutTopicPermission(ctx, meta.TopicPermission{
+		_, err = o.Users.PutTopicPermission(ctx, meta.TopicPermission{
 			User: user, VHost: vhost, Exchange: o.name("x", 2), Write: "^a",
 		})
 	case 11:
-		err = o.DeleteTopicPermissions(ctx, vhost, user, nil)
+		err = o.Users.DeleteTopicPermissions(ctx, vhost, user, nil)
 	case 12:
 		_, err = o.Import(ctx, fmt.Appendf(nil, `{"parameters":[{"component":"shovel","vhost":%q,"name":%q,"value":%d}]}`, vhost, param.Name, o.r.IntN(5)))
 	case 13:

@@ -71,31 +71,31 @@ func (s span) contains(n uint64) bool { return s.from <= n && n <= s.to }
 
 // onCommit runs f when the current change is committed, which is immediately on a standalone node.
 // f does not run if the change is aborted. mu must be held, and is held when f runs.
-func (b *Broker) onCommit(f func()) {
-	if b.opt.MetadataLog == nil {
+func (up *updater) onCommit(f func()) {
+	if up.opt.MetadataLog == nil {
 		f()
 		return
 	}
-	b.commitHooks = append(b.commitHooks, f)
+	up.commitHooks = append(up.commitHooks, f)
 }
 
 // runCommitHooks runs the functions that were passed to onCommit. mu must be held.
-func (b *Broker) runCommitHooks() {
-	hooks := b.commitHooks
-	b.commitHooks = nil
+func (up *updater) runCommitHooks() {
+	hooks := up.commitHooks
+	up.commitHooks = nil
 	for _, f := range hooks {
 		f()
 	}
 }
 
 // updateClusterTopology implements updateTopology in a cluster.
-func (b *Broker) updateClusterTopology(by string, reply func(error), change func() (uint64, []meta.Change, error)) {
-	b.opt.MetadataLog.WithWriteLock(func(err error) {
+func (up *updater) updateClusterTopology(by string, reply func(error), change func() (uint64, []meta.Change, error)) {
+	up.opt.MetadataLog.WithWriteLock(func(err error) {
 		if err != nil {
 			reply(notCommittedError(err))
 			return
 		}
-		b.propose(by, reply, change, nil)
+		up.propose(by, reply, change, nil)
 	})
 }
 
@@ -109,43 +109,43 @@ func notCommittedError(err error) error {
 //
 // An error of change may be caused by an earlier change that is later aborted, so the reply waits
 // for the earlier changes in that case too.
-func (b *Broker) propose(
+func (up *updater) propose(
 	by string, reply func(error), change func() (uint64, []meta.Change, error), deleteContents func() uint64,
 ) {
-	b.mu.Lock()
-	created := span{from: b.meta.LastID() + 1}
-	pos, cs, logAudit, changeErr := b.runChange(by, change)
-	created.to = b.meta.LastID()
+	up.mu.Lock()
+	created := span{from: up.meta.LastID() + 1}
+	pos, cs, logAudit, changeErr := up.runChange(by, change)
+	created.to = up.meta.LastID()
 	if logAudit != nil {
-		b.onCommit(func() { b.afterUnlock = append(b.afterUnlock, logAudit) })
+		up.onCommit(func() { up.afterUnlock = append(up.afterUnlock, logAudit) })
 	}
 	respond := func(err error) { reply(cmp.Or(err, changeErr)) }
 	if len(cs) == 0 {
-		b.runCommitHooks()
-		b.unlockAndNotify()
-		b.readBarrier(pos, respond)
+		up.runCommitHooks()
+		up.unlockAndNotify()
+		up.readBarrier(pos, respond)
 		return
 	}
 	p := &proposal{pos: pos, changes: cs, reply: respond, pending: true, deleteContents: deleteContents,
-		commitHooks: b.commitHooks, createdIDs: created, removes: meta.Removes(cs)}
-	b.commitHooks = nil
-	b.commits.propose(p)
-	b.unlockAndNotify()
-	b.opt.MetadataLog.Propose(cs, func(index uint64, err error) {
+		commitHooks: up.commitHooks, createdIDs: created, removes: meta.Removes(cs)}
+	up.commitHooks = nil
+	up.commits.propose(p)
+	up.unlockAndNotify()
+	up.opt.MetadataLog.Propose(cs, func(index uint64, err error) {
 		if err != nil {
-			b.rollback(err)
+			up.rollback(err)
 			return
 		}
-		b.finishProposal(p, index)
+		up.finishProposal(p, index)
 	})
 }
 
 // readBarrier calls reply once the log is durable up to pos and all reachable nodes have applied
 // the current topology. Without it, a reply could reveal a change by another client that some nodes
 // do not have yet. If a pending change is aborted, reply receives an error.
-func (b *Broker) readBarrier(pos uint64, reply func(error)) {
-	if b.opt.MetadataLog == nil {
-		b.commits.await(pos, reply)
+func (up *updater) readBarrier(pos uint64, reply func(error)) {
+	if up.opt.MetadataLog == nil {
+		up.commits.await(pos, reply)
 		return
 	}
 	decided := func(err error) {
@@ -153,12 +153,12 @@ func (b *Broker) readBarrier(pos uint64, reply func(error)) {
 			reply(err)
 			return
 		}
-		b.opt.MetadataLog.WaitApplied(0, func() { reply(nil) })
+		up.opt.MetadataLog.WaitApplied(0, func() { reply(nil) })
 	}
 	switch {
-	case b.commits.awaitProposals(pos, decided):
+	case up.commits.awaitProposals(pos, decided):
 	case pos > 0:
-		b.commits.await(pos, decided)
+		up.commits.await(pos, decided)
 	default: // a majority has the changes, so they need not be stored locally first
 		decided(nil)
 	}
@@ -168,26 +168,26 @@ func (b *Broker) readBarrier(pos uint64, reply func(error)) {
 // storing. The client's reply does not wait for the local store, because a majority has the change
 // and this node recovers it from there after a crash. Publisher confirms do wait, because after a
 // crash their messages would otherwise have no queue.
-func (b *Broker) finishProposal(p *proposal, index uint64) {
+func (up *updater) finishProposal(p *proposal, index uint64) {
 	if p.deleteContents != nil {
 		p.pos = max(p.pos, p.deleteContents())
 	}
 	if len(p.commitHooks) > 0 {
-		b.mu.Lock()
-		b.commitHooks = p.commitHooks
-		b.runCommitHooks()
-		b.unlockAndNotify()
+		up.mu.Lock()
+		up.commitHooks = p.commitHooks
+		up.runCommitHooks()
+		up.unlockAndNotify()
 	}
 	reply := p.reply
 	p.reply = nil
-	b.commits.decide(p, index)
-	b.opt.MetadataLog.WaitApplied(index, func() { reply(nil) })
+	up.commits.decide(p, index)
+	up.opt.MetadataLog.WaitApplied(index, func() { reply(nil) })
 }
 
 // rollback aborts all undecided changes, and restores the topology that they replaced from the
 // store.
-func (b *Broker) rollback(cause error) {
-	aborted := b.commits.undecided()
+func (up *updater) rollback(cause error) {
+	aborted := up.commits.undecided()
 	if len(aborted) == 0 {
 		return // already rolled back together with an earlier change
 	}
@@ -197,7 +197,7 @@ func (b *Broker) rollback(cause error) {
 			touched[string(c.Key)] = true
 		}
 	}
-	old, err := b.loadStored(func(key []byte) bool { return touched[string(key)] })
+	old, err := up.loadStored(func(key []byte) bool { return touched[string(key)] })
 	for _, c := range old {
 		delete(touched, string(c.Key))
 	}
@@ -205,22 +205,22 @@ func (b *Broker) rollback(cause error) {
 		old = append(old, meta.Change{Key: []byte(key)})
 	}
 	if err == nil {
-		err = b.applyChanges(old, fromRollback)
+		err = up.undo(old)
 	}
 	if err != nil {
-		b.opt.Logger.Error("cannot roll back an uncommitted metadata change; this node's definitions may differ from the cluster's until it restarts", "err", err)
+		up.opt.Logger.Error("cannot roll back an uncommitted metadata change; this node's definitions may differ from the cluster's until it restarts", "err", err)
 	}
 	// Abort only now: until the topology was restored, these changes could still route messages.
-	for _, p := range b.commits.abortUndecided() {
+	for _, p := range up.commits.abortUndecided() {
 		p.reply(notCommittedError(cause))
 	}
-	b.commits.notifyWaiters()
+	up.commits.notifyWaiters()
 }
 
 // loadStored returns the stored definitions whose keys satisfy wanted.
-func (b *Broker) loadStored(wanted func(key []byte) bool) (all []meta.Change, err error) {
-	b.commits.flush()
-	err = b.opt.Meta.Load(func(key, value []byte) error {
+func (up *updater) loadStored(wanted func(key []byte) bool) (all []meta.Change, err error) {
+	up.commits.flush()
+	err = up.opt.Meta.Load(func(key, value []byte) error {
 		if wanted(key) {
 			all = append(all, meta.Change{Key: append([]byte(nil), key...), Value: append([]byte{}, value...)})
 		}
@@ -232,7 +232,7 @@ func (b *Broker) loadStored(wanted func(key []byte) bool) (all []meta.Change, er
 // Definitions returns all committed definitions that this node has. Only the goroutine of the
 // metadata Raft group calls it.
 func (b *Broker) Definitions() ([]meta.Change, error) {
-	return b.loadStored(func([]byte) bool { return true })
+	return b.updates.loadStored(func([]byte) bool { return true })
 }
 
 // ApplyCommitted applies the changes that another node committed at index, and queues them for

@@ -150,7 +150,7 @@ func (d *clusterDeletion) propose(err error) {
 	}
 	var removing []*queueRef
 	var results []queue.Deletion
-	b.propose(d.by, func(err error) {
+	b.updates.propose(d.by, func(err error) {
 		n := 0
 		if d.errs[0] == nil && err == nil {
 			n = results[0].Ready
@@ -199,7 +199,7 @@ func (d *clusterDeletion) finish(n int, err error) {
 // With redeclare, auto-delete exchanges stay even if they lose their last binding. A client that
 // has failed over has redeclared its exchange, and is about to bind the new queue to it.
 func (b *Broker) removeAbandoned(q *queueRef, redeclare bool) (cs []meta.Change, inUse bool) {
-	if q == nil || !b.isAbandoned(q) {
+	if q == nil || !b.Nodes.isAbandoned(q) {
 		return nil, q != nil
 	}
 	removed, cs := b.removeQueue(q)
@@ -226,7 +226,7 @@ func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err er
 	}
 	for _, v := range b.vhosts {
 		for _, q := range v.queues {
-			if q.def.Home == node && b.isAbandoned(q) {
+			if q.def.Home == node && b.Nodes.isAbandoned(q) {
 				found = append(found, q)
 			}
 		}
@@ -235,17 +235,18 @@ func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err er
 	for chunk := range slices.Chunk(found, chunkSize) {
 		var names []meta.Name
 		done := make(chan error, 1)
-		b.updateTopology(internalUser, func(err error) { done <- err }, func() (_ uint64, cs []meta.Change, _ error) {
-			for _, q := range chunk {
-				if q.vhost.queues[q.def.Name] != q {
-					continue
+		b.updates.updateTopology(internalUser, func(err error) { done <- err },
+			func() (_ uint64, cs []meta.Change, _ error) {
+				for _, q := range chunk {
+					if q.vhost.queues[q.def.Name] != q {
+						continue
+					}
+					if removed, stays := b.removeAbandoned(q, false); !stays {
+						cs, names = append(cs, removed...), append(names, meta.Name{VHost: q.def.VHost, Name: q.def.Name})
+					}
 				}
-				if removed, stays := b.removeAbandoned(q, false); !stays {
-					cs, names = append(cs, removed...), append(names, meta.Name{VHost: q.def.VHost, Name: q.def.Name})
-				}
-			}
-			return 0, cs, nil
-		})
+				return 0, cs, nil
+			})
 		if err := <-done; err != nil {
 			return deleted, err
 		}
@@ -282,7 +283,7 @@ func (when deleteConditions) check(q *queueRef, s *queue.Queue) error {
 // returns the position up to which the log must be durable before the deletion is stored. qs must
 // be sorted by id.
 func (b *Broker) deleteQueueContents(qs []*queueRef) (list []queue.Deletion, pos uint64) {
-	list, pos = b.deleteAll(qs, false, false)
+	list, pos = b.Replicas.deleteAll(qs, false, false)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, q := range qs {
@@ -434,7 +435,7 @@ func (ds *pendingDeletions) resolve(b *Broker, d *pendingDeletion) {
 			}
 			if r := q.replicated; r != nil && len(cs) > 0 {
 				r.unmarking = true
-				b.onCommit(func() { r.unmarking = false })
+				b.updates.onCommit(func() { r.unmarking = false })
 			}
 		}
 		return cs
@@ -457,7 +458,7 @@ func (ds *pendingDeletions) changeMarks(b *Broker, change func() []meta.Change) 
 			done <- notCommittedError(err)
 			return
 		}
-		b.propose(internalUser, func(err error) { done <- err },
+		b.updates.propose(internalUser, func(err error) { done <- err },
 			func() (uint64, []meta.Change, error) { return 0, change(), nil }, nil)
 	})
 	select {

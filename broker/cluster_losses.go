@@ -50,16 +50,16 @@ func LogLosses(logger *slog.Logger, node string, all []QueueLoss) {
 // ForgetNodeLosses returns the queues that ForgetNode would delete or put at risk. It omits
 // transient and exclusive queues, which are already lost with their node. The only error is
 // ErrNoNode.
-func (b *Broker) ForgetNodeLosses(node string) (all []QueueLoss, err error) {
-	nodeID, ok := b.nodeID(node)
+func (ns *Nodes) ForgetNodeLosses(node string) (all []QueueLoss, err error) {
+	nodeID, ok := ns.idOf(node)
 	if !ok {
 		return nil, ErrNoNode
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, q := range b.meta.Queues {
-		if on, others := b.meta.UsableReplicas(q, nodeID); on && q.SurvivesRestart() &&
-			!b.survivesWithout(q, nodeID, others) {
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	for _, q := range ns.meta.Queues {
+		if on, others := ns.meta.UsableReplicas(q, nodeID); on && q.SurvivesRestart() &&
+			!ns.survivesWithout(q, nodeID, others) {
 			all = append(all, NewQueueLoss(q, len(others) > 0))
 		}
 	}
@@ -68,17 +68,17 @@ func (b *Broker) ForgetNodeLosses(node string) (all []QueueLoss, err error) {
 
 // survivesWithout reports whether the other replicas of a queue are known to hold all its confirmed
 // messages. A leader holds them, and so does either voter in a group of two. mu must be held.
-func (b *Broker) survivesWithout(q *meta.Queue, without uint64, others []meta.Replica) bool {
+func (ns *Nodes) survivesWithout(q *meta.Queue, without uint64, others []meta.Replica) bool {
 	if len(others) == 0 {
 		return false
 	}
-	if leader, ok := b.opt.Cluster.Leader(q); ok && leader != without {
+	if leader, ok := ns.opt.Cluster.Leader(q); ok && leader != without {
 		return true
 	}
-	if len(q.Replicas) != 2 || b.countReachable(others) == 0 {
+	if len(q.Replicas) != 2 || ns.countReachable(others) == 0 {
 		return false
 	}
-	voters := b.opt.Cluster.Voters(q.ID)
+	voters := ns.opt.Cluster.Voters(q.ID)
 	return !others[0].Added || len(voters) == 2 && slices.Contains(voters, others[0].Node)
 }
 

@@ -10,14 +10,22 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
+// Nodes knows the members of the cluster: their names, which of them are reachable, and which one hosts or leads a
+// queue. It also works on a standalone node.
+type Nodes struct {
+	*topology
+	opt     *Options
+	updates *updater
+}
+
 // clusterIDName is the name of the global parameter that holds the cluster ID.
 const clusterIDName = "internal_cluster_id"
 
 // ClusterID returns the permanent ID of the cluster, or "" if this node has no definitions yet.
-func (b *Broker) ClusterID() string {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	p := b.meta.GlobalParameters[clusterIDName]
+func (ns *Nodes) ClusterID() string {
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	p := ns.meta.GlobalParameters[clusterIDName]
 	if p == nil {
 		return ""
 	}
@@ -30,14 +38,14 @@ func (b *Broker) ClusterID() string {
 // cluster's definitions. On the first node of a new cluster, it creates the initial definitions.
 // stale is the result of StaleTransientQueues; InitCluster deletes these queues.
 func (b *Broker) InitCluster(ctx context.Context, stale []*queue.Queue) error {
-	err := b.administer(ctx, func() ([]meta.Change, error) { return b.meta.ReserveIDs(), nil })
+	err := b.updates.administer(ctx, func() ([]meta.Change, error) { return b.meta.ReserveIDs(), nil })
 	switch {
 	case err != nil:
 		return err
-	case b.ClusterID() == "":
+	case b.Nodes.ClusterID() == "":
 		return b.firstBoot(ctx)
 	}
-	if err = b.announceConversions(ctx); err != nil {
+	if err = b.Replicas.announceConversions(ctx); err != nil {
 		return err
 	}
 	var old []*queueRef
@@ -77,20 +85,20 @@ func (b *Broker) StaleTransientQueues() (stale []*queue.Queue) {
 	return stale
 }
 
-// Nodes returns the cluster's nodes, sorted by ID, without those that were forgotten. The result is
+// List returns the cluster's nodes, sorted by ID, without those that were forgotten. The result is
 // empty on a standalone node.
-func (b *Broker) Nodes() []meta.Node {
-	all := sortedCopies(b, b.meta.Nodes, func(x, y meta.Node) int { return cmp.Compare(x.ID, y.ID) })
+func (ns *Nodes) List() []meta.Node {
+	all := sortedCopies(&ns.mu, ns.meta.Nodes, func(x, y meta.Node) int { return cmp.Compare(x.ID, y.ID) })
 	return slices.DeleteFunc(all, func(n meta.Node) bool { return n.Forgotten })
 }
 
-// UnreachableNodes returns the number of nodes that this node cannot reach.
-func (b *Broker) UnreachableNodes() (nodes int) {
-	if b.opt.Cluster == nil {
+// Unreachable returns the number of nodes that this node cannot reach.
+func (ns *Nodes) Unreachable() (nodes int) {
+	if ns.opt.Cluster == nil {
 		return 0
 	}
-	for _, n := range b.Nodes() {
-		if !b.isOnline(n.ID) {
+	for _, n := range ns.List() {
+		if !ns.isOnline(n.ID) {
 			nodes++
 		}
 	}
@@ -100,19 +108,19 @@ func (b *Broker) UnreachableNodes() (nodes int) {
 // RemoteConsumers returns the status of a node's consumers on the queues that this node hosts or
 // leads, by remote consumer ID. Each replicated queue assigns its own IDs, and so gets its own map
 // in the result. On a replicated queue, this node's consumers count as remote consumers too.
-func (b *Broker) RemoteConsumers(node string) (parts []map[uint32]queue.ConsumerStatus) {
-	nodes := b.Nodes()
+func (ns *Nodes) RemoteConsumers(node string) (parts []map[uint32]queue.ConsumerStatus) {
+	nodes := ns.List()
 	at := slices.IndexFunc(nodes, func(n meta.Node) bool { return n.Name == node })
-	if at < 0 || b.opt.Cluster == nil {
+	if at < 0 || ns.opt.Cluster == nil {
 		return nil
 	}
 	nodeID := nodes[at].ID
-	if peer := b.opt.Cluster.Peer(nodeID); peer != nil {
+	if peer := ns.opt.Cluster.Peer(nodeID); peer != nil {
 		parts = append(parts, peer.RemoteConsumers())
 	}
-	b.mu.RLock()
-	led := b.leaderQueues()
-	b.mu.RUnlock()
+	ns.mu.RLock()
+	led := ns.leaderQueues()
+	ns.mu.RUnlock()
 	for _, q := range led {
 		if remoteConsumers := leaderSchedulerOf(q).remoteConsumers; remoteConsumers != nil {
 			if statuses := remoteConsumers(nodeID); len(statuses) > 0 {
@@ -125,55 +133,55 @@ func (b *Broker) RemoteConsumers(node string) (parts []map[uint32]queue.Consumer
 
 // LeaderOf returns the name of the node that hosts or leads a queue, or "" if a replicated queue
 // has no leader.
-func (b *Broker) LeaderOf(q *meta.Queue) string {
-	if b.opt.Cluster == nil {
-		return b.opt.NodeName
+func (ns *Nodes) LeaderOf(q *meta.Queue) string {
+	if ns.opt.Cluster == nil {
+		return ns.opt.NodeName
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.leaderNameLocked(q)
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	return ns.leaderNameLocked(q)
 }
 
 // leaderNameLocked implements LeaderOf. mu must be held.
-func (b *Broker) leaderNameLocked(q *meta.Queue) string {
+func (ns *Nodes) leaderNameLocked(q *meta.Queue) string {
 	nodeID := q.Home
-	if b.isReplicated(q) {
-		if r := b.replicas[q.ID]; r != nil && r.leaderQueue.Load() != nil {
-			return b.opt.NodeName
+	if ns.isReplicated(q) {
+		if r := ns.replicas[q.ID]; r != nil && r.leaderQueue.Load() != nil {
+			return ns.opt.NodeName
 		}
-		leader, ok := b.opt.Cluster.Leader(q)
+		leader, ok := ns.opt.Cluster.Leader(q)
 		if !ok {
-			leader, ok = b.downHost(q)
+			leader, ok = ns.downHost(q)
 		}
 		if !ok {
 			return ""
 		}
 		nodeID = leader
 	}
-	return b.nodeName(nodeID)
+	return ns.name(nodeID)
 }
 
-// nodeName returns the name of a node. mu must be held.
-func (b *Broker) nodeName(nodeID uint64) string {
-	if n := b.meta.Nodes[nodeID]; n != nil {
+// name returns the name of a node. mu must be held.
+func (ns *Nodes) name(nodeID uint64) string {
+	if n := ns.meta.Nodes[nodeID]; n != nil {
 		return n.Name
 	}
-	return b.opt.NodeName // this is the only node
+	return ns.opt.NodeName // this is the only node
 }
 
 // MembersOf returns the names of the nodes that have a copy of a queue, and the reachable ones
 // among them.
-func (b *Broker) MembersOf(q *meta.Queue) (all, online []string) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if !b.isReplicated(q) {
-		all = []string{b.leaderNameLocked(q)}
+func (ns *Nodes) MembersOf(q *meta.Queue) (all, online []string) {
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	if !ns.isReplicated(q) {
+		all = []string{ns.leaderNameLocked(q)}
 		return all, all
 	}
 	for _, r := range q.Replicas {
-		name := b.nodeName(r.Node)
+		name := ns.name(r.Node)
 		all = append(all, name)
-		if b.isOnline(r.Node) {
+		if ns.isOnline(r.Node) {
 			online = append(online, name)
 		}
 	}
@@ -188,15 +196,15 @@ type ReplicaView struct {
 
 // ReplicasOf returns the replicas of a queue. The result is empty unless the queue is replicated
 // and this node is its leader.
-func (b *Broker) ReplicasOf(q *meta.Queue) (all []ReplicaView) {
-	if !b.isReplicated(q) {
+func (ns *Nodes) ReplicasOf(q *meta.Queue) (all []ReplicaView) {
+	if !ns.isReplicated(q) {
 		return nil
 	}
-	states := b.opt.Cluster.Replicas(q.ID)
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+	states := ns.opt.Cluster.Replicas(q.ID)
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
 	for _, s := range states {
-		all = append(all, ReplicaView{s, b.nodeName(s.Node)})
+		all = append(all, ReplicaView{s, ns.name(s.Node)})
 	}
 	return all
 }
@@ -206,7 +214,7 @@ func (b *Broker) ReplicasOf(q *meta.Queue) (all []ReplicaView) {
 func (r QueueRef) Leader() string {
 	r.b.mu.RLock()
 	defer r.b.mu.RUnlock()
-	return r.b.leaderNameLocked(r.q.def)
+	return r.b.Nodes.leaderNameLocked(r.q.def)
 }
 
 // LocalQueueRefs is like QueueRefs, but returns only the queues that this node hosts or leads.
@@ -218,45 +226,45 @@ func (b *Broker) LocalQueueRefs(in func(vhost string) bool) []QueueRef {
 	return slices.DeleteFunc(all, func(r QueueRef) bool { return r.q.localQueue() == nil })
 }
 
-// AddNode adds a node to the cluster's metadata and returns its ID. An existing member keeps its
+// Add adds a node to the cluster's metadata and returns its ID. An existing member keeps its
 // ID.
-func (b *Broker) AddNode(ctx context.Context, name, address string) (id uint64, err error) {
-	return administerResult(ctx, b, func() ([]meta.Change, uint64, error) {
+func (ns *Nodes) Add(ctx context.Context, name, address string) (id uint64, err error) {
+	return administerResult(ctx, ns.updates, func() ([]meta.Change, uint64, error) {
 		// The count includes forgotten nodes, so their IDs are not reused.
-		node := meta.Node{ID: uint64(len(b.meta.Nodes)), Name: name}
-		for _, n := range b.meta.Nodes {
+		node := meta.Node{ID: uint64(len(ns.meta.Nodes)), Name: name}
+		for _, n := range ns.meta.Nodes {
 			if n.Name == name && !n.Forgotten {
 				node = *n
 			}
 		}
 		node.Address = address
-		return b.meta.PutNode(&node), node.ID, nil
+		return ns.meta.PutNode(&node), node.ID, nil
 	})
 }
 
 // ErrNoNode is returned for a node that is not a member of the cluster.
 var ErrNoNode = errors.New("node is not a member of the cluster")
 
-// RenameNode changes the name and address of a node. Other members identify a node by its name, so
+// Rename changes the name and address of a node. Other members identify a node by its name, so
 // the node must be the only one that is running.
-func (b *Broker) RenameNode(ctx context.Context, id uint64, name, address string) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		if b.meta.Nodes[id] == nil {
+func (ns *Nodes) Rename(ctx context.Context, id uint64, name, address string) error {
+	return ns.updates.administer(ctx, func() ([]meta.Change, error) {
+		if ns.meta.Nodes[id] == nil {
 			return nil, ErrNoNode
 		}
-		node := *b.meta.Nodes[id]
+		node := *ns.meta.Nodes[id]
 		node.Name, node.Address = name, address
-		return b.meta.PutNode(&node), nil
+		return ns.meta.PutNode(&node), nil
 	})
 }
 
 // queuesOnlyOn returns the queues, replicated or not, that have their only copy on a node.
-func (b *Broker) queuesOnlyOn(nodeID uint64) (all []*queueRef) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, v := range b.vhosts {
+func (top *topology) queuesOnlyOn(nodeID uint64) (all []*queueRef) {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	for _, v := range top.vhosts {
 		for _, q := range v.queues {
-			if on, others := b.meta.UsableReplicas(q.def, nodeID); on && len(others) == 0 {
+			if on, others := top.meta.UsableReplicas(q.def, nodeID); on && len(others) == 0 {
 				all = append(all, q)
 			}
 		}
@@ -267,7 +275,7 @@ func (b *Broker) queuesOnlyOn(nodeID uint64) (all []*queueRef) {
 // ForgetNode permanently removes a stopped node from the cluster. It deletes the queues that have
 // their only copy there, as RabbitMQ does; ForgetNodeLosses lists them. Their archived objects stay.
 func (b *Broker) ForgetNode(ctx context.Context, name string) error {
-	nodes := b.Nodes()
+	nodes := b.Nodes.List()
 	at := slices.IndexFunc(nodes, func(n meta.Node) bool { return n.Name == name })
 	if at < 0 {
 		return ErrNoNode
@@ -284,7 +292,7 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 		}
 	}
 	node.Forgotten = true
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		return append(b.replaceStateQueuesAt(node.ID), b.meta.PutNode(&node)...), nil
 	})
 }

@@ -142,13 +142,13 @@ func TestCancelledCommandsShareNoResultWithTheirChange(t *testing.T) {
 		}
 	}
 	check(n.PutVHost(ctx, VHostOptions{Name: "v"}))
-	check(n.PutUser(ctx, UserOptions{Name: "u", Password: new("secret")}))
-	check(n.PutPermission(ctx, meta.Permission{User: "u", VHost: "/"}))
-	check(n.PutTopicPermission(ctx, meta.TopicPermission{User: "u", VHost: "/", Exchange: "x"}))
+	check(n.Users.Put(ctx, UserOptions{Name: "u", Password: new("secret")}))
+	check(n.Users.PutPermission(ctx, meta.Permission{User: "u", VHost: "/"}))
+	check(n.Users.PutTopicPermission(ctx, meta.TopicPermission{User: "u", VHost: "/", Exchange: "x"}))
 	check(n.PutGlobalParameter(ctx, meta.GlobalParameter{Name: "g", Value: []byte("1")}))
 	check(n.PutPolicy(ctx, meta.Policy{PolicyName: meta.PolicyName{VHost: "v", Name: "p"},
 		Pattern: "q", Definition: []byte(`{"max-length":1}`)}))
-	id, err := n.AddNode(ctx, "n2@localhost", "localhost:25673")
+	id, err := n.Nodes.Add(ctx, "n2@localhost", "localhost:25673")
 	check(id != 0, err)
 	if len(n.Policies(false)) != 1 {
 		t.Error("the cancelled commands did not make their changes")

@@ -129,7 +129,7 @@ func TestRedriveStopsAtARollback(t *testing.T) {
 		r.must(err)
 		decide()
 		r.expect("dlq", "m")
-		if job := r.Redrives("/", "dlq")[0]; job.State != "failed" || job.Moved != 0 || !strings.Contains(job.Reason, "rolled back") {
+		if job := r.Redrives.List("/", "dlq")[0]; job.State != "failed" || job.Moved != 0 || !strings.Contains(job.Reason, "rolled back") {
 			t.Errorf("the job is %s (%s) and has moved %d messages", job.State, job.Reason, job.Moved)
 		}
 	})
@@ -150,7 +150,7 @@ func TestRedriveFailsWhenLeadershipEnds(t *testing.T) {
 		synctest.Wait() // the job waits for the replicas
 		r.CloseLeaderQueue(q.ID(), q)
 		synctest.Wait()
-		if job := r.Redrives("/", "dlq")[0]; job.State != "failed" || job.Moved != 0 {
+		if job := r.Redrives.List("/", "dlq")[0]; job.State != "failed" || job.Moved != 0 {
 			t.Errorf("the job is %s (%s) and has moved %d messages", job.State, job.Reason, job.Moved)
 		}
 		if ready, _, _ := q.Counts(); ready != 1 {

@@ -39,7 +39,7 @@ func TestDeclaresShareTheCountOfLeaders(t *testing.T) {
 	count := func() map[uint64]int {
 		s.Broker.mu.Lock()
 		defer s.Broker.mu.Unlock()
-		return s.queuesPerNode()
+		return s.Placer.queuesPerNode()
 	}
 	const declares = 100
 	for range declares {
@@ -72,18 +72,18 @@ func TestPeriodicTasksVisitNoIdleQueue(t *testing.T) {
 	b.replicas, b.meta.Queues = map[uint64]*replicatedQueue{1: nil}, map[meta.Name]*meta.Queue{{}: nil}
 	b.vhosts["/"].queues = map[string]*queueRef{"": nil}
 
-	s.must(b.MarkForConversion(time.Second))
+	s.must(b.Replicas.MarkForConversion(time.Second))
 	s.must(b.ReplicateExchangeState(time.Second))
 	if marked := b.markedQueues(); len(marked) > 0 {
 		t.Errorf("%d queues are marked for conversion", len(marked))
 	}
-	if active, err := b.AdvanceMoves(t.Context(), nil); active.Count > 0 || err != nil {
+	if active, err := b.Replicas.AdvanceMoves(t.Context(), nil); active.Count > 0 || err != nil {
 		t.Errorf("got %d moves and the error %v", active.Count, err)
 	}
 	if deleted, err := b.DeleteTransientQueues(0); deleted != nil || err != nil {
 		t.Errorf("deleted %v with the error %v", deleted, err)
 	}
-	if load := b.ReplicaLoad(); load[0] != scanTestQueues || b.HasReplicatedStreams() {
+	if load := b.Placer.ReplicaLoad(); load[0] != scanTestQueues || b.HasReplicatedStreams() {
 		t.Errorf("got the load %v, want %d quorum queues on node 0", load, scanTestQueues)
 	}
 }

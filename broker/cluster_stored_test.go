@@ -9,7 +9,7 @@ func TestConfirmsWaitForAppliedChanges(t *testing.T) {
 	b.commits.flush()
 	var ticket uint64
 	// Runs while the change is being applied.
-	b.afterUnlock = append(b.afterUnlock, func() { ticket = b.commits.dependencyTicket(nil) })
+	b.updates.afterUnlock = append(b.updates.afterUnlock, func() { ticket = b.commits.dependencyTicket(nil) })
 	if err := b.ApplyCommitted(7, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"slices"
@@ -10,6 +11,25 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
+
+// updater runs all changes of the topology that start on this node: it applies them, has them stored or replicated,
+// and rolls back those that the cluster aborts.
+type updater struct {
+	*topology
+	opt          *Options
+	commits      *committer
+	events       *events
+	changed      func()                        // called with mu held for every change
+	undo         func(old []meta.Change) error // restores the definitions that aborted changes replaced
+	afterCommand func(context.Context)         // called when a change of administer is stored
+
+	// notifyMu is held while the afterUnlock callbacks apply changes to queues; see notifyQueues.
+	// It is taken before mu.
+	notifyMu sync.Mutex
+	// mu guards the following fields.
+	afterUnlock []func() // callbacks that unlockAndNotify runs after it releases mu
+	commitHooks []func() // callbacks that wait for the current change to commit; see onCommit
+}
 
 // updateTopology is the only way to change the topology. It runs change with mu held, on behalf of
 // the user by, and calls reply once the changes are stored, or immediately if change fails. The
@@ -21,13 +41,15 @@ import (
 //
 // In a cluster, change runs later on another goroutine, and reply waits for the other nodes; see
 // updateClusterTopology.
-func (b *Broker) updateTopology(by string, reply func(error), change func() (pos uint64, cs []meta.Change, err error)) {
-	if b.opt.MetadataLog != nil {
-		b.updateClusterTopology(by, reply, change)
+func (up *updater) updateTopology(
+	by string, reply func(error), change func() (pos uint64, cs []meta.Change, err error),
+) {
+	if up.opt.MetadataLog != nil {
+		up.updateClusterTopology(by, reply, change)
 		return
 	}
-	b.mu.Lock()
-	pos, cs, logAudit, err := b.runChange(by, change)
+	up.mu.Lock()
+	pos, cs, logAudit, err := up.runChange(by, change)
 	stored := reply
 	if logAudit != nil {
 		stored = func(err error) {
@@ -37,30 +59,30 @@ func (b *Broker) updateTopology(by string, reply func(error), change func() (pos
 			reply(err)
 		}
 	}
-	waits := err == nil && b.commits.enqueue(pos, cs, stored)
-	b.unlockAndNotify()
+	waits := err == nil && up.commits.enqueue(pos, cs, stored)
+	up.unlockAndNotify()
 	if !waits {
 		reply(err)
 	}
 }
 
 // unlockAndNotify releases mu, and then runs the callbacks in afterUnlock.
-func (b *Broker) unlockAndNotify() {
-	callbacks := b.afterUnlock
-	b.afterUnlock = nil
-	b.mu.Unlock()
-	b.notifyQueues(callbacks)
+func (up *updater) unlockAndNotify() {
+	callbacks := up.afterUnlock
+	up.afterUnlock = nil
+	up.mu.Unlock()
+	up.notifyQueues(callbacks)
 }
 
 // notifyQueues runs callbacks that were collected in afterUnlock. Most of them apply a queue's
 // current settings to it. notifyMu serializes them, so the callback that runs last applies the
 // latest change.
-func (b *Broker) notifyQueues(callbacks []func()) {
+func (up *updater) notifyQueues(callbacks []func()) {
 	if len(callbacks) == 0 {
 		return
 	}
-	b.notifyMu.Lock()
-	defer b.notifyMu.Unlock()
+	up.notifyMu.Lock()
+	defer up.notifyMu.Unlock()
 	for _, f := range callbacks {
 		f()
 	}
@@ -114,9 +136,11 @@ func newCommitter(o Options) *committer {
 	c := &committer{meta: o.Meta, log: o.Log, logger: o.Logger, onError: o.OnError,
 		wake: make(chan struct{}, 1), logFailed: make(chan struct{})}
 	c.deletions.log = o.MetadataLog
-	c.wg.Go(c.run) // runs until close
 	return c
 }
+
+// start starts the goroutine, which runs until close.
+func (c *committer) start() { c.wg.Go(c.run) }
 
 // lazyCommitInterval is the minimum time between transactions for which no caller is waiting.
 const lazyCommitInterval = 100 * time.Millisecond

@@ -47,6 +47,7 @@ func newRecordingCommitter(m Meta, log Log) *recordingCommitter {
 			s.errors = append(s.errors, err)
 		},
 	})
+	s.start()
 	return s
 }
 

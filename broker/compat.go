@@ -10,9 +10,9 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// compatLevel is a compatibility level. It collects the differences between the supported RabbitMQ
+// Compat is a compatibility level. It collects the differences between the supported RabbitMQ
 // versions, so that other code does not compare version numbers.
-type compatLevel struct {
+type Compat struct {
 	name            string
 	reportedVersion string // the version that is reported to clients
 	defaults        Defaults
@@ -33,7 +33,7 @@ type compatLevel struct {
 	strictDeliveryMode bool
 	// If namesPermission is set, an access error names the missing permission.
 	namesPermission   bool
-	reportsExcessBody bool // see Broker.ReportsExcessBody
+	reportsExcessBody bool // see Compat.ReportsExcessBody
 	// If passiveNeedsPermission is set, a passive declare needs one of the three permissions.
 	passiveNeedsPermission bool
 	lookupNeedsPermission  bool // see Session.CheckLookupAccess
@@ -45,6 +45,7 @@ type compatLevel struct {
 	rules         queue.Rules
 	// If classicLocator is set, classic queues accept x-queue-leader-locator like the other types.
 	classicLocator bool
+	denied         []string // Options.DeniedFeatures
 }
 
 // deathRules controls the headers of dead letters.
@@ -87,8 +88,8 @@ func (r *quorumRules) apply(o *queue.Options) {
 // isValidPolicyValue reports whether a policy may set the key to v. A delivery limit of -1, which
 // means no limit, was introduced in RabbitMQ 4. Level 3.13 accepts it too, so that definitions from
 // later versions can be imported.
-func (l *compatLevel) isValidPolicyValue(k *queue.PolicyKey, v any) bool {
-	if n, ok := v.(int64); ok && n < 0 && k.Name == "delivery-limit" && l.name == "3.10" {
+func (c *Compat) isValidPolicyValue(k *queue.PolicyKey, v any) bool {
+	if n, ok := v.(int64); ok && n < 0 && k.Name == "delivery-limit" && c.name == "3.10" {
 		return false
 	}
 	return k.Valid(v)
@@ -97,9 +98,9 @@ func (l *compatLevel) isValidPolicyValue(k *queue.PolicyKey, v any) bool {
 // queueTypesFor returns the queue types that accept the key in a policy with the given values. A
 // delivery limit also applies to classic queues if the policy delays redeliveries, because delayed
 // redeliveries are counted.
-func (l *compatLevel) queueTypesFor(k *queue.PolicyKey, values map[string]any) int {
+func (c *Compat) queueTypesFor(k *queue.PolicyKey, values map[string]any) int {
 	_, retries := values["delayed-retry-min"]
-	if retries && k.Name == "delivery-limit" || l.classicLocator && "x-"+k.Name == leaderLocatorArg {
+	if retries && k.Name == "delivery-limit" || c.classicLocator && "x-"+k.Name == leaderLocatorArg {
 		return k.Types | queue.Classic
 	}
 	return k.Types
@@ -107,8 +108,8 @@ func (l *compatLevel) queueTypesFor(k *queue.PolicyKey, values map[string]any) i
 
 // refusalPrefix returns the start of an access error: the permission's name and a space, or "" at a
 // level that does not name it.
-func (l *compatLevel) refusalPrefix(r Access) string {
-	if !l.namesPermission {
+func (c *Compat) refusalPrefix(r Access) string {
+	if !c.namesPermission {
 		return ""
 	}
 	return r.String() + " "
@@ -120,9 +121,9 @@ const leaderLocatorArg = "x-queue-leader-locator"
 
 // checkQueueArguments refuses the arguments of a new queue that parseArguments accepts but this
 // level does not.
-func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) error {
+func (c *Compat) checkQueueArguments(vhost, name string, t message.Table) error {
 	kind, _ := t.Get("x-queue-type")
-	if v, given := t.Get("x-stream-filter-size-bytes"); given && kind == "stream" && l.rules != queue.Rules310 {
+	if v, given := t.Get("x-stream-filter-size-bytes"); given && kind == "stream" && c.rules != queue.Rules310 {
 		if n, ok := message.Int(v); !ok || n < 16 || n > 255 {
 			return message.Errorf(message.PreconditionFailed, "Invalid value for x-stream-filter-size-bytes")
 		}
@@ -132,10 +133,10 @@ func (l *compatLevel) checkQueueArguments(vhost, name string, t message.Table) e
 			return err
 		}
 	}
-	if l.rules == queue.Rules43 && kind == "quorum" {
+	if c.rules == queue.Rules43 && kind == "quorum" {
 		return queue.CheckTimeout(vhost, name, t)
 	}
-	if l.classicLocator || len(withoutField(withoutField(t, leaderLocatorArg), queueModeArg)) == len(t) {
+	if c.classicLocator || len(withoutField(withoutField(t, leaderLocatorArg), queueModeArg)) == len(t) {
 		return nil
 	}
 	_, err := queue.ParseArguments(vhost, name, t)
@@ -203,27 +204,27 @@ func CompatibilityDefaults(compatibility string) (Defaults, error) {
 }
 
 // Defaults returns the default limits of the broker's compatibility level.
-func (b *Broker) Defaults() Defaults { return b.compat.defaults }
+func (c *Compat) Defaults() Defaults { return c.defaults }
 
 // AllowsAMQP08 reports whether clients may use AMQP 0-8, which RabbitMQ 4 has removed.
-func (b *Broker) AllowsAMQP08() bool { return b.compat.name != "4.3" }
+func (c *Compat) AllowsAMQP08() bool { return c.name != "4.3" }
 
 // AllowsAnonymous reports whether clients may log in with the SASL mechanism ANONYMOUS.
-func (b *Broker) AllowsAnonymous() bool { return b.compat.allowsAnonymous }
+func (c *Compat) AllowsAnonymous() bool { return c.allowsAnonymous }
 
 // ReportsExcessBody reports whether a body that is longer than announced has its own error, instead
 // of being treated as an unexpected frame.
-func (b *Broker) ReportsExcessBody() bool { return b.compat.reportsExcessBody }
+func (c *Compat) ReportsExcessBody() bool { return c.reportsExcessBody }
 
 // RequeuesInTagOrder reports whether the consumers of a closed channel requeue their unacknowledged
 // messages in the order of their consumer tags. Otherwise they do so in the order in which they
 // were created.
-func (b *Broker) RequeuesInTagOrder() bool { return b.compat.rules != queue.Rules43 }
+func (c *Compat) RequeuesInTagOrder() bool { return c.rules != queue.Rules43 }
 
 // routerOptions returns the options for the router of an exchange.
 func (b *Broker) routerOptions(x *meta.Exchange) exchange.Options {
 	o := exchange.Options{Arguments: x.Arguments, Rand: b.random.next,
-		StrictNumberTypes: b.compat.rules != queue.Rules310}
+		StrictNumberTypes: b.Compat.rules != queue.Rules310}
 	if b.opt.Cluster != nil {
 		o.Local = b.hostsQueue
 	}
@@ -231,35 +232,35 @@ func (b *Broker) routerOptions(x *meta.Exchange) exchange.Options {
 }
 
 // hostsQueue reports whether this node hosts a queue or leads its replicas. mu must be held.
-func (b *Broker) hostsQueue(d exchange.Dest) bool {
-	if r := b.replicas[d.ID]; r != nil {
+func (top *topology) hostsQueue(d exchange.Dest) bool {
+	if r := top.replicas[d.ID]; r != nil {
 		return r.leaderQueue.Load() != nil
 	}
-	return b.queuesByID[d.ID] != nil
+	return top.queuesByID[d.ID] != nil
 }
 
 // CancelsTimedOutConsumers reports whether a consumer that exceeds the consumer timeout is
 // cancelled. Otherwise its channel is closed.
-func (b *Broker) CancelsTimedOutConsumers() bool { return b.compat.quorum.cancelsOnTimeout }
+func (c *Compat) CancelsTimedOutConsumers() bool { return c.quorum.cancelsOnTimeout }
 
 // checkDeprecated refuses a deprecated feature that is listed in Options.DeniedFeatures, with
 // RabbitMQ's error 541.
-func (b *Broker) checkDeprecated(feature string) error {
-	if b.PermitsDeprecated(feature) {
+func (c *Compat) checkDeprecated(feature string) error {
+	if c.PermitsDeprecated(feature) {
 		return nil
 	}
 	return message.Errorf(message.InternalError, "Feature `%s` is deprecated and not permitted", feature)
 }
 
 // PermitsDeprecated reports whether clients may still use a deprecated feature.
-func (b *Broker) PermitsDeprecated(feature string) bool {
-	return !slices.Contains(b.opt.DeniedFeatures, feature)
+func (c *Compat) PermitsDeprecated(feature string) bool {
+	return !slices.Contains(c.denied, feature)
 }
 
 // GlobalQos reports whether basic.qos with the global flag sets one prefetch limit for the whole
 // channel. As in RabbitMQ, it sets the per-consumer limit instead if Options.DeniedFeatures lists
 // global_qos.
-func (b *Broker) GlobalQos() bool { return b.PermitsDeprecated("global_qos") }
+func (c *Compat) GlobalQos() bool { return c.PermitsDeprecated("global_qos") }
 
 const (
 	policyTargets310 = "'queues', 'exchanges' or 'all'"
@@ -267,22 +268,22 @@ const (
 )
 
 // parseCompatLevel returns the compatibility level with the given name. An empty name means 3.13.
-func parseCompatLevel(name string) (compatLevel, error) {
+func parseCompatLevel(name string) (Compat, error) {
 	defaults := Defaults{MaxMessageSize: 128 << 20, MemoryWatermark: 0.4}
 	switch name {
 	case "3.10":
-		return compatLevel{
+		return Compat{
 			name: name, reportedVersion: "3.10.8", defaults: defaults, rules: queue.Rules310,
 			policyTargets: policyTargets310, unknownTypeClosesConnection: true, strictDeliveryMode: true,
 		}, nil
 	case "", "3.13":
-		return compatLevel{
+		return Compat{
 			name: "3.13", reportedVersion: "3.13.7", defaults: defaults,
 			policyTargets: policyTargets313, reportsLeveretVersion: true, namesPermission: true,
 			deaths: deathRules{lastDeathHeaders: true, keepsCC: true},
 		}, nil
 	case "4.3":
-		return compatLevel{
+		return Compat{
 			name: name, reportedVersion: "4.3.0", rules: queue.Rules43,
 			defaults:      Defaults{MaxMessageSize: 16 << 20, MemoryWatermark: 0.6},
 			policyTargets: policyTargets313, reportsLeveretVersion: true, namesPermission: true,
@@ -292,5 +293,5 @@ func parseCompatLevel(name string) (compatLevel, error) {
 			quorum: quorumRules{deliveryLimit: 20, maxPriority: 31, defaultPriority: 4, cancelsOnTimeout: true},
 		}, nil
 	}
-	return compatLevel{}, fmt.Errorf("compatibility %q: must be 3.10, 3.13 or 4.3", name)
+	return Compat{}, fmt.Errorf("compatibility %q: must be 3.10, 3.13 or 4.3", name)
 }

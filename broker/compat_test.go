@@ -14,7 +14,7 @@ func TestPassiveDeclare(t *testing.T) {
 		n := newNode(t, func(o *Options) { o.Compatibility = level })
 		n.must(n.client("guest", "/").declare(QueueDeclare{Queue: "q", Durable: true}))
 		n.user("u")
-		_, err := n.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: "^q$", Write: "^amq"})
+		_, err := n.Users.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: "^q$", Write: "^amq"})
 		n.must(err)
 		c := n.client("u", "/")
 		if err := c.declare(QueueDeclare{Queue: "q", Passive: true}); err != nil {

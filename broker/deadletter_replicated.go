@@ -137,7 +137,7 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 		db.letters = append(db.letters, pendingDeadLetter{Task: *task})
 		return
 	}
-	stale := db.leader.b.mayMissDefinitions()
+	stale := db.leader.b.Nodes.mayMissDefinitions()
 	m, targets := db.leader.b.buildDeadLetter(&db.router, db.q, task) // may set task.AtLeastOnce
 	l := pendingDeadLetter{Task: *task}
 	l.Content = queue.Content{}

@@ -139,12 +139,12 @@ type DefinedBinding struct {
 // Export returns all definitions. Like RabbitMQ, it omits exclusive queues, their bindings, and
 // predeclared exchanges.
 func (b *Broker) Export() Definitions {
-	cluster := b.ClusterName()
-	d := Definitions{RabbitMQVersion: b.compat.reportedVersion, ProductName: "Leveret", ProductVersion: Version,
+	cluster := b.Nodes.ClusterName()
+	d := Definitions{RabbitMQVersion: b.Compat.reportedVersion, ProductName: "Leveret", ProductVersion: Version,
 		Format: "cluster", Cluster: cluster, Explanation: "Definitions of cluster '" + cluster + "'",
 		Users: []DefinedUser{}, VHosts: []DefinedVHost{}, Permissions: []DefinedPermission{},
 		TopicPermissions: []DefinedTopic{}, GlobalParameters: []DefinedGlobal{}}
-	for _, u := range b.Users() {
+	for _, u := range b.Users.List() {
 		d.Users = append(d.Users, DefinedUser{u.Name, u.PasswordHash, u.Algorithm,
 			nonNilTags(u.Tags), nonNilLimits(u.Limits)})
 	}
@@ -153,10 +153,10 @@ func (b *Broker) Export() Definitions {
 		def.DefaultQueueType, def.Metadata = cmp.Or(v.DefaultQueueType, "undefined"), b.metadataOf(&v)
 		d.VHosts = append(d.VHosts, def)
 	}
-	for _, p := range b.Permissions() {
+	for _, p := range b.Users.Permissions() {
 		d.Permissions = append(d.Permissions, DefinedPermission(p))
 	}
-	for _, p := range b.TopicPermissions() {
+	for _, p := range b.Users.TopicPermissions() {
 		d.TopicPermissions = append(d.TopicPermissions, DefinedTopic{p.User, p.VHost, p.Exchange, p.Write, p.Read})
 	}
 	for _, p := range b.GlobalParameters() {
@@ -182,7 +182,7 @@ func (b *Broker) ExportVHost(name string) (Definitions, error) {
 // export adds the contents of the virtual host only to d, or those of all virtual hosts if only is
 // empty.
 func (b *Broker) export(d *Definitions, only string) {
-	d.RabbitVersion = b.compat.reportedVersion
+	d.RabbitVersion = b.Compat.reportedVersion
 	d.Parameters, d.Policies = []DefinedParameter{}, []DefinedPolicy{}
 	for _, p := range b.Parameters("") {
 		if only == "" || p.VHost == only {

@@ -75,7 +75,7 @@ func (b *Broker) importAll(ctx context.Context, only string, definitions json.Ra
 	for name := range i.vhostNames {
 		defaults[name] = b.opt.VHosts.forVHost(name)
 	}
-	if err := b.administer(ctx, func() ([]meta.Change, error) {
+	if err := b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if err := i.check(); err != nil {
 			return nil, err
 		}
@@ -332,11 +332,11 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.Users[u.Name], &u, b.meta.PutUser)...)
 	}
 	for _, p := range i.permissions {
-		cs = append(cs, putIfChanged(b.meta.Permissions[[2]string{p.User, p.VHost}], &p, b.putPermission)...)
+		cs = append(cs, putIfChanged(b.meta.Permissions[[2]string{p.User, p.VHost}], &p, b.Users.putPermission)...)
 	}
 	for _, p := range i.topics {
 		cs = append(cs, putIfChanged(b.meta.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}],
-			&p, b.putTopicPermission)...)
+			&p, b.Users.putTopicPermission)...)
 	}
 	for _, p := range i.parameters {
 		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.importParameter)...)

@@ -56,7 +56,7 @@ func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.
 	if err := p.read(ctx, definitions); err != nil {
 		return ImportPlan{}, err
 	}
-	if err := b.administer(ctx, func() ([]meta.Change, error) { return nil, p.check() }); err != nil {
+	if err := b.updates.administer(ctx, func() ([]meta.Change, error) { return nil, p.check() }); err != nil {
 		return ImportPlan{}, err
 	}
 	p.planSettings()

@@ -32,7 +32,7 @@ func (i *importer) readVHost(item json.RawMessage) error {
 			return err
 		}
 		i.newVHosts[o.Name] = true
-		return i.b.checkVHostLimit(o.Name, len(i.newVHosts)-1)
+		return i.b.Limits.checkVHostLimit(o.Name, len(i.newVHosts)-1)
 	})
 	return nil
 }
@@ -52,15 +52,15 @@ func (i *importer) readUser(item json.RawMessage) error {
 		o.Algorithm = meta.MD5
 	}
 	password := o.Password
-	if err := i.b.hashPassword(&o); err != nil {
+	if err := i.b.Users.hashPassword(&o); err != nil {
 		return err
 	}
-	if have, err := i.b.User(o.Name); err == nil && password != nil &&
+	if have, err := i.b.Users.Get(o.Name); err == nil && password != nil &&
 		have.Algorithm == i.b.opt.Rules.hashing() && have.Matches(*password) {
 		o.PasswordHash = &have.PasswordHash // the new hash differs only in its salt
 	}
 	i.checks = append(i.checks, func() error {
-		def, err := i.b.makeUser(o)
+		def, err := i.b.Users.makeUser(o)
 		if err != nil {
 			return err
 		}
@@ -209,7 +209,7 @@ func (i *importer) readPolicy(item json.RawMessage) error {
 
 // addPolicy reads a policy. location identifies it in errors.
 func (i *importer) addPolicy(section string, n meta.PolicyName, location string, body json.RawMessage) error {
-	if i.b.compat.noMirroring {
+	if i.b.Compat.noMirroring {
 		if body = i.withoutMirrors(section, n, body); body == nil {
 			return nil
 		}
@@ -257,7 +257,7 @@ func (i *importer) checkComponentLimit(isNew bool, component, location string) e
 	if !isNew {
 		return nil
 	}
-	if err := i.b.checkNewParameter(component, i.added[component]); err != nil {
+	if err := i.b.Limits.checkNewParameter(component, i.added[component]); err != nil {
 		return withLocation(err, location)
 	}
 	i.added[component]++

@@ -76,8 +76,8 @@ func (n *node) checkImported(t *testing.T) {
 	if v, err := n.VHost("new"); err != nil || !slices.Equal(v.Tags, []string{"a", "b"}) || v.DefaultQueueType != "classic" {
 		t.Errorf("%+v %v", v, err)
 	}
-	if n.ClusterName() != "rabbit@host" {
-		t.Error(n.ClusterName())
+	if n.Nodes.ClusterName() != "rabbit@host" {
+		t.Error(n.Nodes.ClusterName())
 	}
 	c := n.client("plain", "shop")
 	if !c.opt.User.HasTag("management") || !c.opt.User.HasTag("monitoring") {
@@ -250,7 +250,7 @@ func TestImportOldHashes(t *testing.T) {
 		r, err := n.Import(t.Context(), json.RawMessage(`{"rabbit_version":"`+version+`","users":[{"name":"u","password_hash":"`+hash+`","tags":""},
 			{"name":"v","password_hash":"AAAA","hashing_algorithm":"bcrypt","tags":[]}]}`))
 		n.must(err)
-		if _, err := n.Login(context.Background(), LoginAttempt{
+		if _, err := n.Auth.Login(context.Background(), LoginAttempt{
 			User: "u", Password: "secret", Loopback: true,
 		}); (err == nil) != ok {
 			t.Errorf("%s: %v", version, err)
@@ -267,8 +267,8 @@ func TestFirstBootOnce(t *testing.T) {
 	n := newNode(t)
 	n.must(n.DeleteVHost(t.Context(), "/"))
 	n.restart()
-	if len(n.VHosts()) != 0 || len(n.Users()) != 1 {
-		t.Fatal(n.VHosts(), n.Users())
+	if len(n.VHosts()) != 0 || len(n.Users.List()) != 1 {
+		t.Fatal(n.VHosts(), n.Users.List())
 	}
 	id, err := n.GlobalParameter("internal_cluster_id")
 	if err != nil || !strings.HasPrefix(string(id.Value), `"rabbitmq-cluster-id-`) {
@@ -312,7 +312,7 @@ func TestOrphanedPermissionIsIgnored(t *testing.T) {
 	_, err := n.PutVHost(t.Context(), VHostOptions{Name: "later"})
 	n.must(err)
 	n.restart()
-	if all := n.Permissions(); len(all) != 1 || all[0].VHost != "/" {
+	if all := n.Users.Permissions(); len(all) != 1 || all[0].VHost != "/" {
 		t.Errorf("%+v", all)
 	}
 }

@@ -21,7 +21,7 @@ func (i *importer) finish(ctx context.Context) (ImportReport, error) {
 		err = applyInChunks(ctx, i, "bindings", i.bindings, i.applyBinding)
 	}
 	if err == nil {
-		err = i.b.administer(ctx, func() ([]meta.Change, error) {
+		err = i.b.updates.administer(ctx, func() ([]meta.Change, error) {
 			i.b.lastImport = i.report
 			return nil, nil
 		})
@@ -46,7 +46,7 @@ func applyInChunks[T any](
 		for k := range chunk {
 			i.prematch(&chunk[k])
 		}
-		err := i.b.applyChangeNoWait(ctx, func() (cs []meta.Change) {
+		err := i.b.updates.applyChangeNoWait(ctx, func() (cs []meta.Change) {
 			for k := range chunk {
 				cs = append(cs, apply(&chunk[k])...)
 			}
@@ -108,7 +108,7 @@ func (i *importer) shouldCreateExchange(v *vhost, def *meta.Exchange) bool {
 		}
 		return false
 	}
-	if err := i.b.checkNewExchange(def.Kind); err != nil {
+	if err := i.b.Limits.checkNewExchange(def.Kind); err != nil {
 		i.warn("exchanges", def.VHost, def.Name, "skipped: %s", errorText(err))
 		return false
 	}
@@ -127,7 +127,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 	}
 	id, cs := b.meta.NextID()
 	q.ID, q.User = id, b.events.actor
-	cs = append(cs, b.placeQueue(&q)...)
+	cs = append(cs, b.Placer.placeQueue(&q)...)
 	if _, err := b.addQueue(&q, nil); err != nil { // the arguments are already validated
 		i.warn("queues", q.VHost, q.Name, "%s", errorText(err))
 		return cs
@@ -152,7 +152,7 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 		return false
 	}
 	// An older node may have joined since the import checked the work settings.
-	if err := cmp.Or(i.b.checkNewQueue(q.VHost, q.Name, q.Arguments),
+	if err := cmp.Or(i.b.Limits.checkNewQueue(q.VHost, q.Name, q.Arguments),
 		i.b.checkWorkSupport(workUseOf(q.Arguments))); err != nil {
 		i.warn("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return false
@@ -175,7 +175,7 @@ func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 	if added {
 		i.b.addRoute(&bd)
 		if r := v.replayFor(&bd); r.state != nil {
-			i.b.onCommit(func() { r.send(i.b.commits) })
+			i.b.updates.onCommit(func() { r.send(i.b.commits) })
 		}
 	}
 	return cs

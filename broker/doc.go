@@ -2,7 +2,7 @@
 // queues, and implements virtual hosts, users, permissions, exchanges, bindings, policies,
 // publishing, publisher confirms and dead-lettering.
 //
-// A front end authenticates a client with [Broker.Login] and opens a [Session] for the connection.
+// A front end authenticates a client with [Auth.Login] and opens a [Session] for the connection.
 // The session declares, binds, consumes and deletes. Each channel gets a [Publisher], which routes
 // messages into a batch and commits the batch to the queues and the log; [Confirms] tracks when the
 // messages are durable. The management API calls the methods of [Broker] directly.
@@ -11,7 +11,7 @@
 //
 // The topology is the in-memory set of virtual hosts, exchanges, queues and bindings. Package meta
 // holds their definitions and encodes them for the metadata store. Changes go through
-// Broker.updateTopology, which applies a change in memory and hands it to the committer, a
+// updater.updateTopology, which applies a change in memory and hands it to the committer, a
 // goroutine that writes it to the store.
 //
 // In a cluster, a node first takes the metadata write lock, applies the change locally, and then

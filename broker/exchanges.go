@@ -133,7 +133,7 @@ func (s *Session) declareExchange(m *ExchangeDeclare, alternateErr error) ([]met
 	if err := exchange.CheckDeclare(m.Type, m.Arguments); err != nil {
 		return nil, err
 	}
-	if err := s.b.checkNewExchange(m.Type); err != nil {
+	if err := s.b.Limits.checkNewExchange(m.Type); err != nil {
 		return nil, err
 	}
 	if err := s.checkExchangeLimit(m.Exchange); err != nil {
@@ -161,7 +161,7 @@ func (s *Session) checkExchangeType(kind string) error {
 	case exchange.IsKnownType(kind), kind == exchange.FederationUpstream && s.b.allowsFederationExchanges():
 		return nil
 	// On this error, a federation link falls back to a fanout exchange.
-	case s.b.compat.unknownTypeClosesConnection, kind == exchange.FederationUpstream:
+	case s.b.Compat.unknownTypeClosesConnection, kind == exchange.FederationUpstream:
 		return message.Errorf(message.CommandInvalid, "unknown exchange type '%s'", kind)
 	}
 	return message.Errorf(message.PreconditionFailed, "unknown exchange type '%s'", kind)

@@ -15,62 +15,69 @@ import (
 // or mode. Only a node in testing mode mirrors them into its fault.Injector. Every change of meta.Parameters
 // must therefore go through storeParameter or removeParameter.
 
+// Faults holds the fault rules that are in effect.
+type Faults struct {
+	*topology
+	opt      *Options
+	injector *fault.Injector // nil unless Options.Testing is set
+}
+
 // TestingModeAdvice tells the user how to turn testing mode on.
 const TestingModeAdvice = "start the node with --testing or LEVERET_TESTING=1"
 
-// Faults returns the node's fault injector, or nil if the node is not in testing mode.
-func (b *Broker) Faults() *fault.Injector { return b.faults }
+// Injector returns the node's fault injector, or nil if the node is not in testing mode.
+func (fs *Faults) Injector() *fault.Injector { return fs.injector }
 
 // Faults returns the fault rules of the session's virtual host, or nil if the node is not in testing mode.
-func (s *Session) Faults() *fault.Set { return s.b.FaultsOf(s.vhost.name) }
+func (s *Session) Faults() *fault.Set { return s.b.Faults.Of(s.vhost.name) }
 
-// FaultsOf returns the fault rules of a virtual host. It returns nil if the node is not in testing mode or the
+// Of returns the fault rules of a virtual host. It returns nil if the node is not in testing mode or the
 // virtual host does not exist.
-func (b *Broker) FaultsOf(vhost string) *fault.Set {
-	if b.faults == nil {
+func (fs *Faults) Of(vhost string) *fault.Set {
+	if fs.injector == nil {
 		return nil
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if b.vhosts[vhost] == nil {
+	fs.mu.RLock()
+	defer fs.mu.RUnlock()
+	if fs.vhosts[vhost] == nil {
 		return nil
 	}
-	return b.faults.VHost(vhost)
+	return fs.injector.VHost(vhost)
 }
 
-// loadFaultRules activates the stored rules at startup if the node is in testing mode.
-func (b *Broker) loadFaultRules() {
-	if b.opt.Testing {
-		b.faults = fault.NewInjector(b.opt.Clock, b.opt.Logger)
+// load activates the stored rules at startup if the node is in testing mode.
+func (fs *Faults) load() {
+	if fs.opt.Testing {
+		fs.injector = fault.NewInjector(fs.opt.Clock, fs.opt.Logger)
 	}
 	stored := 0
-	for _, p := range b.meta.Parameters {
+	for _, p := range fs.meta.Parameters {
 		stored += boolToInt(p.Component == fault.Component)
-		if rules := b.faultRulesFor(p.ParameterName); rules != nil {
+		if rules := fs.rulesFor(p.ParameterName); rules != nil {
 			rules.Put(p.Name, p.Value)
 		}
 	}
 	switch {
-	case b.opt.Testing:
-		b.opt.Logger.Warn("testing mode is on: clients can inject faults and administrators can advance the clock; "+
+	case fs.opt.Testing:
+		fs.opt.Logger.Warn("testing mode is on: clients can inject faults and administrators can advance the clock; "+
 			"do not use --testing or LEVERET_TESTING in production", "fault_rules", stored)
 	case stored > 0:
-		b.opt.Logger.Warn("stored fault rules have no effect, because testing mode is off; "+
+		fs.opt.Logger.Warn("stored fault rules have no effect, because testing mode is off; "+
 			"delete them with `rabbitmqctl clear_parameter fault NAME`", "fault_rules", stored)
 	}
 }
 
-// faultRulesFor returns the set to which a parameter belongs, or nil if it is not a fault rule in effect.
-func (b *Broker) faultRulesFor(n meta.ParameterName) *fault.Set {
-	if b.faults == nil || n.Component != fault.Component {
+// rulesFor returns the set to which a parameter belongs, or nil if it is not a fault rule in effect.
+func (fs *Faults) rulesFor(n meta.ParameterName) *fault.Set {
+	if fs.injector == nil || n.Component != fault.Component {
 		return nil
 	}
-	return b.faults.VHost(n.VHost)
+	return fs.injector.VHost(n.VHost)
 }
 
 // storeParameter adds or replaces a runtime parameter. mu must be held.
 func (b *Broker) storeParameter(p *meta.Parameter) []meta.Change {
-	if rules := b.faultRulesFor(p.ParameterName); rules != nil {
+	if rules := b.Faults.rulesFor(p.ParameterName); rules != nil {
 		rules.Put(p.Name, p.Value)
 	}
 	b.links.signal()
@@ -79,7 +86,7 @@ func (b *Broker) storeParameter(p *meta.Parameter) []meta.Change {
 
 // removeParameter removes a runtime parameter. mu must be held.
 func (b *Broker) removeParameter(n meta.ParameterName) []meta.Change {
-	if rules := b.faultRulesFor(n); rules != nil {
+	if rules := b.Faults.rulesFor(n); rules != nil {
 		rules.Delete(n.Name)
 	}
 	return b.meta.DeleteParameter(n)
@@ -87,7 +94,7 @@ func (b *Broker) removeParameter(n meta.ParameterName) []meta.Change {
 
 // putFaultRule sets a rule and resets its counters.
 func (b *Broker) putFaultRule(ctx context.Context, p meta.Parameter) error {
-	if b.faults == nil {
+	if b.Faults.injector == nil {
 		return invalidf("Validation failed\n\nfault rules require testing mode; %s\n", TestingModeAdvice)
 	}
 	if err := cmp.Or(checkNames(p.Name), checkFaultRule(p.Value)); err != nil {
@@ -96,7 +103,7 @@ func (b *Broker) putFaultRule(ctx context.Context, p meta.Parameter) error {
 	p.Value, _ = canonicalJSON(p.Value) // checkFaultRule has parsed it
 	if b.opt.MetadataLog != nil {
 		// Other nodes ignore a change to an equal value, and would keep their counters.
-		if err := b.administer(ctx, func() ([]meta.Change, error) {
+		if err := b.updates.administer(ctx, func() ([]meta.Change, error) {
 			if old := b.meta.Parameters[p.ParameterName]; old == nil || !meta.Equal(old, &p) {
 				return nil, nil
 			}
@@ -105,12 +112,12 @@ func (b *Broker) putFaultRule(ctx context.Context, p meta.Parameter) error {
 			return err
 		}
 	}
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if b.meta.VHosts[p.VHost] == nil {
 			return nil, vhostNotFound(p.VHost)
 		}
 		if b.meta.Parameters[p.ParameterName] == nil {
-			if err := cmp.Or(b.checkNewParameter(p.Component, 0), b.checkFaultRuleCount(p.VHost, p)); err != nil {
+			if err := cmp.Or(b.Limits.checkNewParameter(p.Component, 0), b.Faults.checkCount(p.VHost, p)); err != nil {
 				return nil, err
 			}
 		}
@@ -125,15 +132,15 @@ func checkFaultRule(value []byte) error {
 	return nil
 }
 
-// checkFaultRuleCount refuses parameters that would give a virtual host too many rules. mu must be held.
-func (b *Broker) checkFaultRuleCount(vhost string, added ...meta.Parameter) error {
+// checkCount refuses parameters that would give a virtual host too many rules. mu must be held.
+func (fs *Faults) checkCount(vhost string, added ...meta.Parameter) error {
 	names := map[string]bool{}
 	note := func(n meta.ParameterName) {
 		if n.Component == fault.Component && n.VHost == vhost {
 			names[n.Name] = true
 		}
 	}
-	for n := range b.meta.Parameters {
+	for n := range fs.meta.Parameters {
 		note(n)
 	}
 	for _, p := range added {
@@ -149,14 +156,14 @@ func (b *Broker) checkFaultRuleCount(vhost string, added ...meta.Parameter) erro
 // readFaultRule checks an imported rule, and reports whether to store it. Outside testing mode the rule is
 // skipped, so that the definitions of a test broker neither stop another node from starting nor leave rules on it.
 func (i *importer) readFaultRule(p DefinedParameter) (store bool, err error) {
-	if i.b.faults == nil {
+	if i.b.Faults.injector == nil {
 		i.warn("parameters", p.VHost, p.Name, "the fault rule is skipped, because testing mode is off; to use it, %s",
 			TestingModeAdvice)
 		return false, nil
 	}
 	if !i.faultVHosts[p.VHost] {
 		i.faultVHosts[p.VHost] = true
-		i.checks = append(i.checks, func() error { return i.b.checkFaultRuleCount(p.VHost, i.parameters...) })
+		i.checks = append(i.checks, func() error { return i.b.Faults.checkCount(p.VHost, i.parameters...) })
 	}
 	return true, checkFaultRule(p.Value)
 }

@@ -48,7 +48,7 @@ func (b *Broker) firstBoot(ctx context.Context) error {
 	hashes := make([]string, len(f.Users))
 	for n, u := range f.Users {
 		var err error
-		if hashes[n], err = b.saltedHash(u.Password); err == nil {
+		if hashes[n], err = b.Users.saltedHash(u.Password); err == nil {
 			err = checkPatterns([]string{u.Configure, u.Write, u.Read})
 		}
 		if err != nil {
@@ -60,7 +60,7 @@ func (b *Broker) firstBoot(ctx context.Context) error {
 		return err
 	}
 	defaults := b.opt.VHosts.forVHost(f.VHost)
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		cs := b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: clusterIDName, Value: mustJSON(id)})
 		if !f.Nothing {
 			cs = append(cs, b.addVHost(&meta.VHost{Name: f.VHost, Description: "Default virtual host"}, &defaults)...)
@@ -80,7 +80,7 @@ func (b *Broker) firstBoot(ctx context.Context) error {
 // apply to a later virtual host of the same name. It also recreates missing predeclared exchanges,
 // for example after metadata corruption.
 func (b *Broker) repairMetadata(ctx context.Context) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		cs := b.meta.DeleteOrphanedPermissions()
 		for name := range b.vhosts {
 			cs = append(cs, b.predeclare(name)...)

@@ -104,13 +104,13 @@ func (c *historyCopier) setFailing(failing bool) {
 // relieveAlarm drops the copies of a failing copier if their messages may be what keeps an alarm raised, because no
 // consumer can remove them. Only a replicated queue takes space on other nodes.
 func (c *historyCopier) relieveAlarm() {
-	local, share := c.b.LocalAlarms(), historyAlarmBytes/c.b.scheduler.failingCopiers.Load()
-	mayBeCause := local[DiskAlarm] || local[MemoryAlarm] || c.leader != nil && len(c.b.Alarms()) > 0
+	local, share := c.b.Alarms.Local(), historyAlarmBytes/c.b.scheduler.failingCopiers.Load()
+	mayBeCause := local[DiskAlarm] || local[MemoryAlarm] || c.leader != nil && len(c.b.Alarms.Raised()) > 0
 	if !mayBeCause {
 		return
 	}
 	dropped := c.q.DropHistory(historyAlarmGrace, share)
-	if slices.Contains(c.b.Alarms(), DiskAlarm) {
+	if slices.Contains(c.b.Alarms.Raised(), DiskAlarm) {
 		dropped += c.q.DropHistory(historyDiskGrace, 0)
 	}
 	if dropped == 0 || c.hasDropped {
@@ -182,7 +182,7 @@ func (c *historyCopier) step() (more bool, err error) {
 
 // historyTarget returns the history stream of q, or the reason why it cannot take copies now.
 func (b *Broker) historyTarget(q *queue.Queue) (*queue.Queue, error) {
-	if slices.Contains(b.Alarms(), DiskAlarm) { // consumers must be able to free space
+	if slices.Contains(b.Alarms.Raised(), DiskAlarm) { // consumers must be able to free space
 		return nil, errHistoryDiskFull
 	}
 	name := HistoryStreamOf(q)
@@ -198,7 +198,7 @@ func (b *Broker) historyTarget(q *queue.Queue) (*queue.Queue, error) {
 	case !target.IsStream():
 		return nil, fmt.Errorf("queue '%s' is not a stream; set history-stream to a stream", name)
 	}
-	if _, ok := b.streamLeaderLocked(target); !ok {
+	if _, ok := b.Nodes.streamLeaderLocked(target); !ok {
 		return nil, fmt.Errorf("stream '%s' has no reachable leader; start its nodes", name)
 	}
 	return target.Queue, nil

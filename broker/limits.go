@@ -19,8 +19,19 @@ type NodeLimits struct {
 	VHosts, Queues, Exchanges                  int
 }
 
+// Limits counts connections and channels, and enforces the limits of the node, of virtual hosts and of users.
+type Limits struct {
+	*topology
+	opt *Options
+
+	channels atomic.Int64
+	// mu guards the following fields.
+	connections int        // open sessions that have a connection
+	admissions  admissions // connections and channels that wait for the counts of other nodes
+}
+
 // ConnectionLimit returns the node's connection limit, or 0 if it has none.
-func (b *Broker) ConnectionLimit() int { return b.opt.Limits.Connections }
+func (ls *Limits) ConnectionLimit() int { return ls.opt.Limits.Connections }
 
 // userUsage tracks the open sessions and channels of one user. It exists while the user has
 // sessions.
@@ -38,15 +49,15 @@ func (s *Session) register() {
 		return
 	}
 	name := s.opt.User.Name()
-	p := s.b.users[name]
+	p := s.b.usageByUser[name]
 	if p == nil {
 		p = &userUsage{sessions: map[*Session]bool{}}
-		s.b.users[name] = p
+		s.b.usageByUser[name] = p
 	}
 	p.sessions[s] = true
 	s.usage = p
 	s.vhost.sessions[s] = true
-	s.b.connectionCount++
+	s.b.Limits.connections++
 }
 
 // unregister undoes register. A second call does nothing. mu must be held.
@@ -64,33 +75,33 @@ func (s *Session) unregister() {
 		return
 	}
 	delete(s.vhost.sessions, s)
-	s.b.connectionCount--
+	s.b.Limits.connections--
 	if delete(s.usage.sessions, s); len(s.usage.sessions) == 0 {
-		delete(s.b.users, name)
+		delete(s.b.usageByUser, name)
 	}
 }
 
 // checkConnectionLimits refuses a connection if the node, the virtual host or the user has reached
 // its limit. The errors use RabbitMQ's wording. mu must be held.
-func (b *Broker) checkConnectionLimits(v *vhost, user string) error {
-	if limit := b.opt.Limits.Connections; limit > 0 && b.connectionCount >= limit {
+func (ls *Limits) checkConnectionLimits(v *vhost, user string) error {
+	if limit := ls.opt.Limits.Connections; limit > 0 && ls.connections >= limit {
 		return message.Errorf(message.NotAllowed, "connection refused: node connection limit (%d) is reached", limit)
 	}
 	used := Usage{VHostConnections: int64(len(v.sessions))}
-	if p := b.users[user]; p != nil {
+	if p := ls.usageByUser[user]; p != nil {
 		used.UserConnections = int64(len(p.sessions))
 	}
-	return b.checkSharedLimits(v.name, user, used)
+	return ls.checkSharedLimits(v.name, user, used)
 }
 
 // checkSharedLimits refuses a connection if the used connections have reached the limit of the
 // virtual host or the user. mu must be held.
-func (b *Broker) checkSharedLimits(vhost, user string, used Usage) error {
-	if limit, ok := b.vhostLimit(vhost, "max-connections"); ok && used.VHostConnections >= limit {
+func (ls *Limits) checkSharedLimits(vhost, user string, used Usage) error {
+	if limit, ok := ls.vhostLimit(vhost, "max-connections"); ok && used.VHostConnections >= limit {
 		return message.Errorf(message.NotAllowed,
 			"access to vhost '%s' refused for user '%s': connection limit (%d) is reached", vhost, user, limit)
 	}
-	if limit, ok := b.userLimit(user, "max-connections"); ok && used.UserConnections >= limit {
+	if limit, ok := ls.userLimit(user, "max-connections"); ok && used.UserConnections >= limit {
 		return message.Errorf(message.NotAllowed,
 			"connection refused for user '%s': user connection limit (%d) is reached", user, limit)
 	}
@@ -98,8 +109,8 @@ func (b *Broker) checkSharedLimits(vhost, user string, used Usage) error {
 }
 
 // vhostLimit returns the named limit of a virtual host, or false if it is not set. mu must be held.
-func (b *Broker) vhostLimit(vhost, name string) (int64, bool) {
-	v := b.meta.VHosts[vhost]
+func (ls *Limits) vhostLimit(vhost, name string) (int64, bool) {
+	v := ls.meta.VHosts[vhost]
 	if v == nil { // the virtual host was deleted, and its sessions are being closed
 		return 0, false
 	}
@@ -107,8 +118,8 @@ func (b *Broker) vhostLimit(vhost, name string) (int64, bool) {
 }
 
 // userLimit returns the named limit of a user, or false if it is not set. mu must be held.
-func (b *Broker) userLimit(user, name string) (int64, bool) {
-	u := b.meta.Users[user]
+func (ls *Limits) userLimit(user, name string) (int64, bool) {
+	u := ls.meta.Users[user]
 	if u == nil { // the user was deleted, and its sessions are being closed
 		return 0, false
 	}
@@ -119,13 +130,13 @@ func (b *Broker) userLimit(user, name string) (int64, bool) {
 // RabbitMQ, the error closes the connection. A channel counts from NewPublisher until
 // Publisher.Close. In a cluster, the call waits for the other nodes if the user has a limit.
 func (s *Session) CheckChannelLimit() error {
-	if limit := s.b.opt.Limits.Channels; limit > 0 && s.b.channels.Load() >= int64(limit) {
+	if limit := s.b.opt.Limits.Channels; limit > 0 && s.b.Limits.channels.Load() >= int64(limit) {
 		return message.Errorf(message.NotAllowed,
 			"number of channels opened on node '%s' has reached the maximum allowed limit of (%d)",
 			s.b.opt.NodeName, limit)
 	}
 	s.b.mu.RLock()
-	limit, ok := s.b.userLimit(s.opt.User.Name(), "max-channels")
+	limit, ok := s.b.Limits.userLimit(s.opt.User.Name(), "max-channels")
 	s.b.mu.RUnlock()
 	if !ok {
 		return nil
@@ -144,7 +155,7 @@ func (s *Session) countChannel(n int64) {
 	if n < 0 || !s.channelReserved.Swap(false) {
 		s.usage.channels.Add(n)
 	}
-	s.b.channels.Add(n)
+	s.b.Limits.channels.Add(n)
 }
 
 // CheckConsumerLimit refuses a new consumer if have, the number of consumers on the channel, has
@@ -158,8 +169,8 @@ func (s *Session) CheckConsumerLimit(have int) error {
 
 // checkVHostLimit refuses a new virtual host if the limit is reached. pending is the number of
 // virtual hosts that an import is about to create. mu must be held.
-func (b *Broker) checkVHostLimit(name string, pending int) error {
-	if limit := b.opt.Limits.VHosts; limit > 0 && len(b.vhosts)+pending >= limit {
+func (ls *Limits) checkVHostLimit(name string, pending int) error {
+	if limit := ls.opt.Limits.VHosts; limit > 0 && len(ls.vhosts)+pending >= limit {
 		return &Error{Kind: Refused,
 			Text: fmt.Sprintf("cannot create vhost '%s': vhost limit of %d is reached", name, limit)}
 	}
@@ -183,8 +194,8 @@ func (s *Session) checkQueueLimit(name string) error {
 
 // queueCount returns the number of queues. It does not use queuesByID, which also has the backing
 // queues of exchanges. mu must be held.
-func (b *Broker) queueCount() (n int) {
-	for _, v := range b.vhosts {
+func (top *topology) queueCount() (n int) {
+	for _, v := range top.vhosts {
 		n += len(v.queues)
 	}
 	return n

@@ -17,7 +17,7 @@ import (
 
 // UsageCounter is implemented by a Cluster whose nodes share their limits.
 type UsageCounter interface {
-	// PeerUsage returns the sum of Broker.LocalUsage over the other nodes that respond in time.
+	// PeerUsage returns the sum of Limits.LocalUsage over the other nodes that respond in time.
 	PeerUsage(UsageQuery) Usage
 }
 
@@ -57,23 +57,23 @@ type applicant struct {
 }
 
 // LocalUsage responds to the query of another node.
-func (b *Broker) LocalUsage(q UsageQuery) Usage {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.admissions.clock = max(b.admissions.clock, q.Ticket.Clock)
-	return b.usageBefore(q)
+func (ls *Limits) LocalUsage(q UsageQuery) Usage {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.admissions.clock = max(ls.admissions.clock, q.Ticket.Clock)
+	return ls.usageBefore(q)
 }
 
 // usageBefore counts this node's admitted clients, and its applicants with tickets before that of q.
 // mu must be held.
-func (b *Broker) usageBefore(q UsageQuery) (u Usage) {
-	if v := b.vhosts[q.VHost]; v != nil {
+func (ls *Limits) usageBefore(q UsageQuery) (u Usage) {
+	if v := ls.vhosts[q.VHost]; v != nil {
 		u.VHostConnections = int64(len(v.sessions))
 	}
-	if p := b.users[q.User]; p != nil {
+	if p := ls.usageByUser[q.User]; p != nil {
 		u.UserConnections, u.UserChannels = int64(len(p.sessions)), p.channels.Load()
 	}
-	for _, a := range b.admissions.pending {
+	for _, a := range ls.admissions.pending {
 		if q.Ticket.after(a.Ticket) {
 			continue
 		}
@@ -94,15 +94,17 @@ func (b *Broker) usageBefore(q UsageQuery) (u Usage) {
 // which must be counted already. mu must be held. It is released while the other nodes respond.
 func (s *Session) clusterUsage(peers UsageCounter, isChannel bool) Usage {
 	b := s.b
-	b.admissions.clock++
-	ticket := Ticket{b.admissions.clock, b.opt.Cluster.NodeID()}
+	b.Limits.admissions.clock++
+	ticket := Ticket{b.Limits.admissions.clock, b.opt.Cluster.NodeID()}
 	a := &applicant{UsageQuery{ticket, s.vhost.name, s.opt.User.Name()}, isChannel}
-	b.admissions.pending = append(b.admissions.pending, a)
+	b.Limits.admissions.pending = append(b.Limits.admissions.pending, a)
 	b.mu.Unlock()
 	u := peers.PeerUsage(a.UsageQuery)
 	b.mu.Lock()
-	u.Add(b.usageBefore(a.UsageQuery))
-	b.admissions.pending = slices.DeleteFunc(b.admissions.pending, func(other *applicant) bool { return other == a })
+	u.Add(b.Limits.usageBefore(a.UsageQuery))
+	b.Limits.admissions.pending = slices.DeleteFunc(b.Limits.admissions.pending, func(other *applicant) bool {
+		return other == a
+	})
 	return u
 }
 
@@ -114,11 +116,11 @@ func (s *Session) admitToCluster() error {
 	if !clustered || s.opt.Close == nil {
 		return nil
 	}
-	_, vhostLimited := b.vhostLimit(s.vhost.name, "max-connections")
-	if _, userLimited := b.userLimit(user, "max-connections"); !vhostLimited && !userLimited {
+	_, vhostLimited := b.Limits.vhostLimit(s.vhost.name, "max-connections")
+	if _, userLimited := b.Limits.userLimit(user, "max-connections"); !vhostLimited && !userLimited {
 		return nil
 	}
-	err := b.checkSharedLimits(s.vhost.name, user, s.clusterUsage(peers, false))
+	err := b.Limits.checkSharedLimits(s.vhost.name, user, s.clusterUsage(peers, false))
 	if err != nil {
 		s.unregister()
 	}

@@ -73,22 +73,22 @@ func (r *Rules) forbidsType(name string) bool { return slices.Contains(r.Types, 
 
 // checkNewQueue refuses a new queue of a forbidden type. As in RabbitMQ, the error is 541, which
 // closes the connection.
-func (b *Broker) checkNewQueue(vhost, name string, args message.Table) error {
+func (ls *Limits) checkNewQueue(vhost, name string, args message.Table) error {
 	kind := "classic"
 	if v, _ := args.Get("x-queue-type"); isString(v) {
 		kind = v.(string)
 	}
-	if !b.opt.Rules.forbidsType(kind) {
+	if !ls.opt.Rules.forbidsType(kind) {
 		return nil
 	}
 	return message.Errorf(message.InternalError,
 		"Cannot declare a queue 'queue '%s' in vhost '%s'' of type 'rabbit_%s_queue' on node '%s': "+
-			"the corresponding feature flag is disabled", name, vhost, kind, b.opt.NodeName)
+			"the corresponding feature flag is disabled", name, vhost, kind, ls.opt.NodeName)
 }
 
 // checkNewExchange refuses a new exchange of a forbidden type.
-func (b *Broker) checkNewExchange(kind string) error {
-	if !b.opt.Rules.forbidsType(kind) {
+func (ls *Limits) checkNewExchange(kind string) error {
+	if !ls.opt.Rules.forbidsType(kind) {
 		return nil
 	}
 	return message.Errorf(message.PreconditionFailed, "%s exchange is disabled by configuration", kind)
@@ -97,19 +97,19 @@ func (b *Broker) checkNewExchange(kind string) error {
 // checkNewParameter refuses a new runtime parameter if its component has reached its limit. pending
 // is the number of parameters that an import is about to create. Unlike RabbitMQ, which only allows
 // deletions at the limit, the broker still allows updates. mu must be held.
-func (b *Broker) checkNewParameter(component string, pending int) error {
-	limit, limited := b.opt.Rules.Parameters[component]
+func (ls *Limits) checkNewParameter(component string, pending int) error {
+	limit, limited := ls.opt.Rules.Parameters[component]
 	if !limited {
 		return nil
 	}
 	have := pending
-	for n := range b.meta.Parameters {
+	for n := range ls.meta.Parameters {
 		have += boolToInt(n.Component == component)
 	}
-	for n := range b.meta.Policies {
+	for n := range ls.meta.Policies {
 		have += boolToInt(componentOf(n) == component)
 	}
-	for _, v := range b.meta.VHosts {
+	for _, v := range ls.meta.VHosts {
 		have += boolToInt(component == componentLimits && len(v.Limits) > 0)
 	}
 	if have < limit {

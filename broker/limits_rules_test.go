@@ -24,7 +24,7 @@ func TestPasswordRules(t *testing.T) {
 		}
 	}
 	put := func(name string, password, hash *string) error {
-		_, err := n.PutUser(t.Context(), UserOptions{Name: name, Password: password, PasswordHash: hash})
+		_, err := n.Users.Put(t.Context(), UserOptions{Name: name, Password: password, PasswordHash: hash})
 		return err
 	}
 	short, plain, good, none := "a2", "abcdefgh", "abcdefg8", ""

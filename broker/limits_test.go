@@ -12,7 +12,7 @@ func (n *node) limit(user, vhost, name string, value int) {
 	n.t.Helper()
 	v := json.RawMessage(fmt.Sprint(value))
 	if user != "" {
-		n.must(n.SetUserLimit(n.t.Context(), user, name, v))
+		n.must(n.Users.SetLimit(n.t.Context(), user, name, v))
 		return
 	}
 	n.must(n.SetVHostLimit(n.t.Context(), vhost, name, v))
@@ -45,7 +45,7 @@ func TestConnectionLimits(t *testing.T) {
 	dial("u", "/", "")
 	n.limit("u", "", "max-connections", 0)
 	dial("u", "/", "connection refused for user 'u': user connection limit (0) is reached")
-	n.must(n.ClearUserLimit(t.Context(), "u", "max-connections"))
+	n.must(n.Users.ClearLimit(t.Context(), "u", "max-connections"))
 	dial("u", "/", "")
 	dial("guest", "/", "")
 	dial("guest", "/", "connection refused: node connection limit (4) is reached")

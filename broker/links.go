@@ -125,13 +125,13 @@ func (s LinkStore) Put(ctx context.Context, p meta.Parameter, user string) (crea
 		return false, err
 	}
 	p.Value, _ = canonicalJSON(p.Value)
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
 		if b.meta.VHosts[p.VHost] == nil {
 			return nil, false, vhostNotFound(p.VHost)
 		}
 		created := b.meta.Parameters[p.ParameterName] == nil
 		if created {
-			if err := b.checkNewParameter(p.Component, 0); err != nil {
+			if err := b.Limits.checkNewParameter(p.Component, 0); err != nil {
 				return nil, false, err
 			}
 		}
@@ -141,7 +141,7 @@ func (s LinkStore) Put(ctx context.Context, p meta.Parameter, user string) (crea
 
 // DeleteIfUnchanged deletes a link parameter, unless it has been set again.
 func (s LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, revision uint64) error {
-	return s.b.administer(ctx, func() ([]meta.Change, error) {
+	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if p := s.b.meta.Parameters[n]; p != nil {
 			if r, active := s.b.linkRecord(p); active && r.Revision == revision {
 				return s.b.deleteParameter(n), nil
@@ -153,7 +153,7 @@ func (s LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, 
 
 // UpdateRecord changes the record of a link parameter, unless the parameter was deleted.
 func (s LinkStore) UpdateRecord(ctx context.Context, n meta.ParameterName, update func(*LinkRecord)) error {
-	return s.b.administer(ctx, func() ([]meta.Change, error) {
+	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		p := s.b.meta.Parameters[n]
 		if p == nil {
 			return nil, nil
@@ -173,8 +173,10 @@ func (s LinkStore) CatchUp(ctx context.Context) error {
 	if b.opt.MetadataLog == nil {
 		return nil
 	}
-	id := b.NodeID()
-	return b.applyChange(ctx, func() ([]meta.Change, error) { return b.storeLinkNode(id, b.linkNodeRecord(id)), nil })
+	id := b.Nodes.LocalID()
+	return b.updates.applyChange(ctx, func() ([]meta.Change, error) {
+		return b.storeLinkNode(id, b.linkNodeRecord(id)), nil
+	})
 }
 
 // Record returns the record of a link parameter.
@@ -191,7 +193,7 @@ const linksSuspendedParameter = "internal_links_suspended"
 // Suspend stops the cluster's links to other brokers until Resume. After an error it applies only to this node, until
 // the node restarts.
 func (s LinkStore) Suspend(ctx context.Context) error {
-	err := s.b.administer(ctx, func() ([]meta.Change, error) {
+	err := s.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		mark := &meta.GlobalParameter{Name: linksSuspendedParameter, Value: mustJSON(true)}
 		return s.b.meta.PutGlobalParameter(mark), nil
 	})
@@ -201,7 +203,7 @@ func (s LinkStore) Suspend(ctx context.Context) error {
 
 // Resume undoes Suspend, and reports whether the links were suspended.
 func (s LinkStore) Resume(ctx context.Context) (resumed bool, err error) {
-	resumed, err = administerResult(ctx, s.b, func() ([]meta.Change, bool, error) {
+	resumed, err = administerResult(ctx, s.b.updates, func() ([]meta.Change, bool, error) {
 		if !s.isSuspended() {
 			return nil, false, nil
 		}
@@ -224,7 +226,7 @@ func (s LinkStore) User(name string) (*User, error) {
 	if name == "" {
 		return &User{def: &meta.User{Name: internalUser, Tags: []string{"impersonator"}}, operator: true}, nil
 	}
-	u, err := s.b.PeerAuthenticatedUser(name)
+	u, err := s.b.Auth.PeerAuthenticatedUser(name)
 	if err != nil {
 		return nil, userNotFound(name)
 	}

@@ -36,18 +36,18 @@ func (s LinkStore) Nodes() (all []LinkNode) {
 	if b.opt.MetadataLog == nil {
 		return nil
 	}
-	for _, n := range b.Nodes() {
+	for _, n := range b.Nodes.List() {
 		b.mu.RLock()
 		r := b.linkNodeRecord(n.ID)
 		b.mu.RUnlock()
-		all = append(all, LinkNode{r, n.ID, n.Name, b.IsReachable(n.ID), b.opt.Cluster.InMaintenance(n.ID)})
+		all = append(all, LinkNode{r, n.ID, n.Name, b.Nodes.IsReachable(n.ID), b.opt.Cluster.InMaintenance(n.ID)})
 	}
 	return all
 }
 
 // UpdateNode changes the record of a cluster node.
 func (s LinkStore) UpdateNode(ctx context.Context, id uint64, update func(*LinkNodeRecord)) error {
-	return s.b.administer(ctx, func() ([]meta.Change, error) {
+	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		old := s.b.linkNodeRecord(id)
 		r := old
 		if update(&r); r == old {
@@ -79,7 +79,7 @@ func (s LinkStore) StaticPosition(key string) (position StreamPosition) {
 // SaveStaticPosition stores the result of StaticPosition.
 func (s LinkStore) SaveStaticPosition(ctx context.Context, key string, position StreamPosition) error {
 	p := &meta.GlobalParameter{Name: s.staticPositionName(key), Value: mustJSON(position)}
-	return s.b.administer(ctx, func() ([]meta.Change, error) { return s.b.meta.PutGlobalParameter(p), nil })
+	return s.b.updates.administer(ctx, func() ([]meta.Change, error) { return s.b.meta.PutGlobalParameter(p), nil })
 }
 
 // StaticNearLimit is LinkRecord.NearLimit for one of this node's static shovels.
@@ -93,7 +93,7 @@ func (s LinkStore) StaticNearLimit(key string) bool {
 // SetStaticNearLimit stores the result of StaticNearLimit.
 func (s LinkStore) SetStaticNearLimit(ctx context.Context, key string, near bool) error {
 	name := s.staticPositionName(key) + nearLimitSuffix
-	return s.b.administer(ctx, func() ([]meta.Change, error) {
+	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if !near {
 			return s.b.meta.DeleteGlobalParameter(name), nil
 		}
@@ -105,7 +105,7 @@ const nearLimitSuffix = "_near_limit"
 
 // staticPositionName starts with linkNodePrefix, so that earlier builds hide the parameter too.
 func (s LinkStore) staticPositionName(key string) string {
-	return linkNodeName(s.b.NodeID()) + "_" + key
+	return linkNodeName(s.b.Nodes.LocalID()) + "_" + key
 }
 
 // linkNodeRecord returns the record of a node. mu must be held.
@@ -124,7 +124,7 @@ func (s LinkStore) SetFederation(enabled bool) { s.b.links.federation.Store(enab
 // held.
 func (b *Broker) allowsFederationExchanges() bool {
 	for id, n := range b.meta.Nodes {
-		if b.opt.MetadataLog != nil && id != b.NodeID() && !n.Forgotten && !b.linkNodeRecord(id).Federation {
+		if b.opt.MetadataLog != nil && id != b.Nodes.LocalID() && !n.Forgotten && !b.linkNodeRecord(id).Federation {
 			return false
 		}
 	}
@@ -146,14 +146,14 @@ func (s LinkStore) QueueHost(n meta.Name) QueueHost {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	v := b.vhosts[n.VHost]
-	if v == nil || v.queues[n.Name] == nil || b.isAbandoned(v.queues[n.Name]) {
+	if v == nil || v.queues[n.Name] == nil || b.Nodes.isAbandoned(v.queues[n.Name]) {
 		return QueueHost{}
 	}
 	q := v.queues[n.Name]
 	h := QueueHost{Exists: true, Stream: q.IsStream(), AutoDelete: q.def.AutoDelete, Node: b.opt.NodeName,
 		Local: q.localQueue()}
 	if b.opt.MetadataLog != nil {
-		h.Node = b.leaderNameLocked(q.def)
+		h.Node = b.Nodes.leaderNameLocked(q.def)
 	}
 	return h
 }

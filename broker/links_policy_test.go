@@ -19,7 +19,7 @@ func TestLinksAreSignalledAfterAPolicyIsApplied(t *testing.T) {
 	case <-changed:
 	default:
 	}
-	b.notifyMu.Lock() // delays applyChangedPolicies
+	b.updates.notifyMu.Lock() // delays applyChangedPolicies
 	done := make(chan error)
 	go func() {
 		_, err := b.PutPolicy(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
@@ -27,7 +27,7 @@ func TestLinksAreSignalledAfterAPolicyIsApplied(t *testing.T) {
 		done <- err
 	}()
 	<-changed
-	b.notifyMu.Unlock()
+	b.updates.notifyMu.Unlock()
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestAMQP10ShovelOfAnEarlierBuildIsDormant(t *testing.T) {
 		p := meta.Parameter{ParameterName: meta.ParameterName{Component: ComponentShovel, VHost: "/", Name: "s"},
 			Value: []byte(value)}
 		var before, after bool
-		err := b.administer(t.Context(), func() ([]meta.Change, error) {
+		err := b.updates.administer(t.Context(), func() ([]meta.Change, error) {
 			changes := b.storeLink(&p, "")
 			_, before = b.linkRecord(&p)
 			plain := LinkRecord{Digest: fmt.Sprintf("%x", sha256.Sum256(p.Value))}

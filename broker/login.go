@@ -8,6 +8,15 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
+// Auth authenticates users, with the metadata, a login token or Options.Auth.
+type Auth struct {
+	*topology
+	opt     *Options
+	updates *updater
+	events  *events
+	users   *Users
+}
+
 // User is an authenticated user.
 type User struct {
 	def                *meta.User
@@ -50,7 +59,7 @@ type LoginAttempt struct {
 // AuthProvider authenticates users, including users that are not in the metadata.
 type AuthProvider interface {
 	// Login authenticates a user. It may block until ctx is cancelled. It checks users in the
-	// metadata with Broker.AuthenticateInternal.
+	// metadata with Auth.AuthenticateInternal.
 	Login(ctx context.Context, a LoginAttempt) (*User, error)
 	// ClearCache drops the backend responses that are cached for all connections.
 	ClearCache()
@@ -60,16 +69,16 @@ type AuthProvider interface {
 
 // Login authenticates a user. It refuses the users in Options.LoopbackUsers if they connect from
 // another machine.
-func (b *Broker) Login(ctx context.Context, a LoginAttempt) (u *User, err error) {
-	if b.opt.Auth == nil {
-		u, err = b.AuthenticateInternal(a)
+func (au *Auth) Login(ctx context.Context, a LoginAttempt) (u *User, err error) {
+	if au.opt.Auth == nil {
+		u, err = au.AuthenticateInternal(a)
 	} else {
-		u, err = b.opt.Auth.Login(ctx, a)
+		u, err = au.opt.Auth.Login(ctx, a)
 	}
-	if err == nil && !a.Loopback && b.IsLoopbackUser(u.Name()) {
+	if err == nil && !a.Loopback && au.IsLoopbackUser(u.Name()) {
 		err = ErrLoopback
 	}
-	b.loginEvent(a.User, err) // the name that the client sent
+	au.events.login(a.User, err) // the name that the client sent
 	if err != nil {
 		return nil, err
 	}
@@ -77,20 +86,20 @@ func (b *Broker) Login(ctx context.Context, a LoginAttempt) (u *User, err error)
 }
 
 // HasExternalAuth reports whether an AuthProvider is configured, in which case a login may block.
-func (b *Broker) HasExternalAuth() bool { return b.opt.Auth != nil }
+func (au *Auth) HasExternalAuth() bool { return au.opt.Auth != nil }
 
 // ClearAuthCache drops the backend responses that are cached for all connections.
-func (b *Broker) ClearAuthCache() {
-	if b.opt.Auth != nil {
-		b.opt.Auth.ClearCache()
+func (au *Auth) ClearAuthCache() {
+	if au.opt.Auth != nil {
+		au.opt.Auth.ClearCache()
 	}
 }
 
 // AuthenticateInternal authenticates a user against the metadata. The only error is ErrCredentials.
-func (b *Broker) AuthenticateInternal(a LoginAttempt) (*User, error) {
-	b.mu.RLock()
-	def := b.meta.Users[a.User]
-	b.mu.RUnlock()
+func (au *Auth) AuthenticateInternal(a LoginAttempt) (*User, error) {
+	au.mu.RLock()
+	def := au.meta.Users[a.User]
+	au.mu.RUnlock()
 	// As in RabbitMQ, an empty password is never accepted.
 	if def == nil || !a.Preauthenticated && (a.Password == "" || !def.Matches(a.Password)) {
 		return nil, ErrCredentials
@@ -100,17 +109,17 @@ func (b *Broker) AuthenticateInternal(a LoginAttempt) (*User, error) {
 
 // PeerAuthenticatedUser returns a user that another cluster node has authenticated. It publishes no
 // login event.
-func (b *Broker) PeerAuthenticatedUser(user string) (*User, error) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if def := b.meta.Users[user]; def != nil {
+func (au *Auth) PeerAuthenticatedUser(user string) (*User, error) {
+	au.mu.RLock()
+	defer au.mu.RUnlock()
+	if def := au.meta.Users[user]; def != nil {
 		return &User{def: def}, nil
 	}
 	return nil, ErrCredentials
 }
 
 // IsLoopbackUser reports whether a user may log in only from this machine.
-func (b *Broker) IsLoopbackUser(user string) bool { return slices.Contains(b.opt.LoopbackUsers, user) }
+func (au *Auth) IsLoopbackUser(user string) bool { return slices.Contains(au.opt.LoopbackUsers, user) }
 
 // Operator returns the user of the node's own CLI tools: an administrator with all permissions in
 // every virtual host. This user is not in the metadata and has no password, so the caller must

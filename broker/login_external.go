@@ -74,26 +74,26 @@ func (u *User) AuthenticatedExternally() *User {
 
 // CanAccessVHost reports whether a user may access a virtual host. It may wait for the user's
 // authorization backend.
-func (b *Broker) CanAccessVHost(ctx context.Context, u *User, vhost, clientIP string) bool {
-	return b.canAccessVHost(ctx, u, AccessRequest{VHost: vhost, ClientIP: clientIP})
+func (au *Auth) CanAccessVHost(ctx context.Context, u *User, vhost, clientIP string) bool {
+	return au.canAccessVHost(ctx, u, AccessRequest{VHost: vhost, ClientIP: clientIP})
 }
 
-func (b *Broker) canAccessVHost(ctx context.Context, u *User, q AccessRequest) bool {
+func (au *Auth) canAccessVHost(ctx context.Context, u *User, q AccessRequest) bool {
 	switch {
 	case u.operator:
 		return true
 	case u.authorizer != nil:
-		return b.authorizeExternal(ctx, u, q) == nil
+		return au.authorizeExternal(ctx, u, q) == nil
 	}
-	_, err := b.Permission(q.VHost, u.Name())
+	_, err := au.users.Permission(q.VHost, u.Name())
 	return err == nil
 }
 
 // HasPermission reports whether the permissions in the metadata allow a user's request.
-func (b *Broker) HasPermission(user string, q AccessRequest) bool {
-	b.mu.RLock()
-	perms := b.compilePermissions(q.VHost, user)
-	b.mu.RUnlock()
+func (us *Users) HasPermission(user string, q AccessRequest) bool {
+	us.mu.RLock()
+	perms := us.compilePermissions(q.VHost, user)
+	us.mu.RUnlock()
 	if perms == nil || q.Kind == "" {
 		return perms != nil
 	}
@@ -108,10 +108,10 @@ func (b *Broker) HasPermission(user string, q AccessRequest) bool {
 }
 
 // authorizeExternal calls the user's Authorizer, and logs the reason for a denial.
-func (b *Broker) authorizeExternal(ctx context.Context, u *User, q AccessRequest) error {
+func (au *Auth) authorizeExternal(ctx context.Context, u *User, q AccessRequest) error {
 	err := u.authorizer.Authorize(ctx, q)
 	if err != nil {
-		b.opt.Logger.Info("access refused", "user", u.Name(), "vhost", q.VHost,
+		au.opt.Logger.Info("access refused", "user", u.Name(), "vhost", q.VHost,
 			"kind", q.Kind, "name", q.Name, "right", q.Permission, "err", err)
 	}
 	return err

@@ -13,14 +13,15 @@ import (
 // privilege.
 func TestOperatorNeedsNoPermission(t *testing.T) {
 	b, password := newNode(t), "p"
-	if _, err := b.PutUser(t.Context(), UserOptions{Name: Operator().Name(), Password: &password}); err != nil {
+	if _, err := b.Users.Put(t.Context(), UserOptions{Name: Operator().Name(), Password: &password}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := b.OpenSession(SessionOptions{User: Operator(), VHost: "/", Close: func(*message.Error) {}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	namesake, err := b.Login(context.Background(), LoginAttempt{User: Operator().Name(), Password: "p", Loopback: true})
+	namesake, err := b.Auth.Login(context.Background(),
+		LoginAttempt{User: Operator().Name(), Password: "p", Loopback: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,13 +50,14 @@ func TestLoopbackUsers(t *testing.T) {
 		"another user": {[]string{"alice"}, nil},
 	} {
 		b.opt.LoopbackUsers = c.users
-		if _, err := b.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest"}); !errors.Is(err, c.want) {
+		if _, err := b.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest"}); !errors.Is(err, c.want) {
 			t.Errorf("%s: from another machine %v, want %v", name, err, c.want)
 		}
-		if _, err := b.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true}); err != nil {
+		if _, err := b.Auth.Login(context.Background(),
+			LoginAttempt{User: "guest", Password: "guest", Loopback: true}); err != nil {
 			t.Errorf("%s: from this machine %v", name, err)
 		}
-		if _, err := b.Login(context.Background(), LoginAttempt{
+		if _, err := b.Auth.Login(context.Background(), LoginAttempt{
 			User: "guest", Password: "no",
 		}); !errors.Is(err, ErrCredentials) {
 			t.Errorf("%s: with a wrong password %v", name, err)

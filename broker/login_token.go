@@ -20,42 +20,42 @@ import (
 // every node that has the metadata, and across restarts.
 
 // LoginToken returns a token for an authenticated user that expires at until.
-func (b *Broker) LoginToken(ctx context.Context, u *User, until time.Time) (string, error) {
-	if err := b.EnsureLoginKey(ctx); err != nil {
+func (au *Auth) LoginToken(ctx context.Context, u *User, until time.Time) (string, error) {
+	if err := au.EnsureLoginKey(ctx); err != nil {
 		return "", err
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+	au.mu.RLock()
+	defer au.mu.RUnlock()
 	payload := binary.BigEndian.AppendUint64(nil, uint64(until.Unix()))
 	payload = append(payload, u.Name()...)
-	return base64.RawURLEncoding.EncodeToString(append(signature(b.meta.LoginKey, payload, u.def), payload...)), nil
+	return base64.RawURLEncoding.EncodeToString(append(signature(au.meta.LoginKey, payload, u.def), payload...)), nil
 }
 
 // EnsureLoginKey creates the key that signs tokens, unless it exists. The key is created only when
 // it is first needed.
-func (b *Broker) EnsureLoginKey(ctx context.Context) error {
-	if b.LoginTokenRealm() != "" {
+func (au *Auth) EnsureLoginKey(ctx context.Context) error {
+	if au.LoginTokenRealm() != "" {
 		return nil
 	}
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		if b.meta.LoginKey != "" { // a concurrent call has created it
+	return au.updates.administer(ctx, func() ([]meta.Change, error) {
+		if au.meta.LoginKey != "" { // a concurrent call has created it
 			return nil, nil
 		}
 		var key [sha256.Size]byte
-		if _, err := io.ReadFull(b.opt.Rand, key[:]); err != nil {
+		if _, err := io.ReadFull(au.opt.Rand, key[:]); err != nil {
 			return nil, fmt.Errorf("cannot generate the login token key: %w", err)
 		}
-		return b.meta.PutLoginKey(string(key[:])), nil
+		return au.meta.PutLoginKey(string(key[:])), nil
 	})
 }
 
 // LoginTokenRealm returns an identifier for this cluster's tokens, so that a browser can
 // distinguish them from those of another cluster on the same host. It is empty until the key
 // exists.
-func (b *Broker) LoginTokenRealm() string {
-	b.mu.RLock()
-	key := b.meta.LoginKey
-	b.mu.RUnlock()
+func (au *Auth) LoginTokenRealm() string {
+	au.mu.RLock()
+	key := au.meta.LoginKey
+	au.mu.RUnlock()
 	if key == "" {
 		return ""
 	}
@@ -74,7 +74,7 @@ func signature(key string, payload []byte, u *meta.User) []byte {
 
 // LoginWithToken authenticates a user with a token, and returns the token's expiry time. It
 // publishes no login event. It returns the same errors as Login.
-func (b *Broker) LoginWithToken(token string, loopback bool) (u *User, until time.Time, err error) {
+func (au *Auth) LoginWithToken(token string, loopback bool) (u *User, until time.Time, err error) {
 	raw, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil || len(raw) < sha256.Size+8 {
 		return nil, until, ErrCredentials
@@ -82,13 +82,14 @@ func (b *Broker) LoginWithToken(token string, loopback bool) (u *User, until tim
 	signed, payload := raw[:sha256.Size], raw[sha256.Size:]
 	name := string(payload[8:])
 	until = time.Unix(int64(binary.BigEndian.Uint64(payload)), 0)
-	b.mu.RLock()
-	key, def := b.meta.LoginKey, b.meta.Users[name]
-	b.mu.RUnlock()
+	au.mu.RLock()
+	key, def := au.meta.LoginKey, au.meta.Users[name]
+	au.mu.RUnlock()
 	switch {
-	case key == "" || def == nil || !hmac.Equal(signed, signature(key, payload, def)) || b.Now().Unix() >= until.Unix():
+	case key == "" || def == nil || !hmac.Equal(signed, signature(key, payload, def)) ||
+		au.opt.Clock.Now().Unix() >= until.Unix():
 		return nil, until, ErrCredentials
-	case !loopback && b.IsLoopbackUser(name):
+	case !loopback && au.IsLoopbackUser(name):
 		return nil, until, ErrLoopback
 	}
 	return &User{def: def}, until, nil

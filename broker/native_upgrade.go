@@ -55,7 +55,7 @@ func (b *Broker) checkFirstUse(
 	}
 	done := make(chan error, 1)
 	b.nativeProposals.Add(1)
-	b.updateTopology("", func(err error) {
+	b.updates.updateTopology("", func(err error) {
 		b.nativeProposals.Add(-1)
 		done <- err
 	}, record)

@@ -91,10 +91,10 @@ func (n *node) restart() {
 func (n *node) user(name string, vhosts ...string) {
 	n.t.Helper()
 	password := "secret"
-	_, err := n.PutUser(n.t.Context(), UserOptions{Name: name, Password: &password})
+	_, err := n.Users.Put(n.t.Context(), UserOptions{Name: name, Password: &password})
 	n.must(err)
 	for _, v := range vhosts {
-		_, err := n.PutPermission(n.t.Context(), meta.Permission{
+		_, err := n.Users.PutPermission(n.t.Context(), meta.Permission{
 			User: name, VHost: v, Configure: ".*", Write: ".*", Read: ".*",
 		})
 		n.must(err)
@@ -134,7 +134,7 @@ func (n *node) dial(user, vhost string) (*client, error) {
 	if user == "guest" {
 		password = "guest"
 	}
-	u, err := n.Login(context.Background(), LoginAttempt{User: user, Password: password, Loopback: true})
+	u, err := n.Auth.Login(context.Background(), LoginAttempt{User: user, Password: password, Loopback: true})
 	if err != nil {
 		return nil, err
 	}

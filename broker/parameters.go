@@ -32,7 +32,7 @@ func (b *Broker) Parameters(component string) []meta.Parameter {
 		}
 		return all
 	}
-	all = sortedCopies(b, b.meta.Parameters, compareParameters)
+	all = sortedCopies(&b.mu, b.meta.Parameters, compareParameters)
 	for _, v := range b.VHosts() {
 		if len(v.Limits) > 0 {
 			all = append(all, limitsParameter(v))
@@ -117,7 +117,7 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 	if n.Component == componentLimits {
 		return b.ClearVHostLimit(ctx, n.VHost, "")
 	}
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if n.Component == componentPolicy || n.Component == componentOperatorPolicy {
 			return nil, &Error{Kind: Refused, Text: "policies may not be cleared using this method"}
 		}
@@ -162,7 +162,7 @@ func (b *Broker) checkGlobalWritable(name string) error {
 
 // GlobalParameters lists the global parameters by name.
 func (b *Broker) GlobalParameters() []meta.GlobalParameter {
-	all := sortedCopies(b, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
+	all := sortedCopies(&b.mu, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
 		return strings.Compare(x.Name, y.Name)
 	})
 	return slices.DeleteFunc(all, func(p meta.GlobalParameter) bool { return isHidden(&p) })
@@ -180,7 +180,7 @@ func (b *Broker) GlobalParameter(name string) (meta.GlobalParameter, error) {
 
 // PutGlobalParameter creates or updates a global parameter.
 func (b *Broker) PutGlobalParameter(ctx context.Context, p meta.GlobalParameter) (created bool, err error) {
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
 		if err := cmp.Or(checkNames(p.Name), b.checkGlobalWritable(p.Name)); err != nil {
 			return nil, false, err
 		}
@@ -199,7 +199,7 @@ func (b *Broker) PutGlobalParameter(ctx context.Context, p meta.GlobalParameter)
 
 // DeleteGlobalParameter removes a global parameter.
 func (b *Broker) DeleteGlobalParameter(ctx context.Context, name string) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if err := b.checkGlobalWritable(name); err != nil {
 			return nil, err
 		}

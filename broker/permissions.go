@@ -51,14 +51,14 @@ type topicPatterns [3]*pcre.Pattern
 
 // acquireAccess returns a user's shared permissions in a virtual host for a new session, or false
 // if the user has no permissions there. mu must be held.
-func (b *Broker) acquireAccess(v *vhost, u *User) (*sharedPermissions, bool) {
+func (us *Users) acquireAccess(v *vhost, u *User) (*sharedPermissions, bool) {
 	if u.operator {
 		return fullAccess(), true
 	}
 	user := u.Name()
 	a := v.access[user]
 	if a == nil {
-		r := b.compilePermissions(v.name, user)
+		r := us.compilePermissions(v.name, user)
 		if r == nil {
 			return nil, false
 		}
@@ -83,23 +83,23 @@ func (v *vhost) releaseAccess(user string) {
 }
 
 // refreshPermissions applies changed permissions to the user's open sessions. mu must be held.
-func (b *Broker) refreshPermissions(vhost, user string) {
-	if v := b.vhosts[vhost]; v != nil && v.access[user] != nil {
-		v.access[user].Store(b.compilePermissions(vhost, user))
+func (us *Users) refreshPermissions(vhost, user string) {
+	if v := us.vhosts[vhost]; v != nil && v.access[user] != nil {
+		v.access[user].Store(us.compilePermissions(vhost, user))
 	}
 }
 
 // compilePermissions compiles a user's permissions in a virtual host. It returns nil if the user
 // has none. mu must be held.
-func (b *Broker) compilePermissions(vhost, user string) *permissions {
-	p := b.meta.Permissions[[2]string{user, vhost}]
+func (us *Users) compilePermissions(vhost, user string) *permissions {
+	p := us.meta.Permissions[[2]string{user, vhost}]
 	if p == nil {
 		return nil
 	}
 	r := &permissions{patterns: [3]*pcre.Pattern{Configure: compilePermissionPattern(p.Configure),
 		Write: compilePermissionPattern(p.Write), Read: compilePermissionPattern(p.Read)}}
 	names := topicVariables(user, vhost, "")
-	for k, t := range b.meta.TopicPermissions {
+	for k, t := range us.meta.TopicPermissions {
 		if k[0] != user || k[1] != vhost {
 			continue
 		}
@@ -154,7 +154,7 @@ func (s *Session) checkAccess(r Access, kind, name string) error {
 
 func (s *Session) accessRefused(r Access, kind, name string) error {
 	return message.Errorf(message.AccessRefused, "%saccess to %s '%s' in vhost '%s' refused for user '%s'%s",
-		s.b.compat.refusalPrefix(r), kind, name, s.vhost.name, s.opt.User.Name(),
+		s.b.Compat.refusalPrefix(r), kind, name, s.vhost.name, s.opt.User.Name(),
 		s.disclosedReason(AccessRequest{Kind: kind, Name: name, Permission: r.String()}))
 }
 
@@ -162,7 +162,7 @@ func (s *Session) accessRefused(r Access, kind, name string) error {
 // configure, which consumers that only look up their queue do not have. Later versions accept any
 // permission, and so does this check.
 func (s *Session) checkPassiveAccess(kind, name string) error {
-	if !s.b.compat.passiveNeedsPermission || s.checkAccess(Read, kind, name) == nil ||
+	if !s.b.Compat.passiveNeedsPermission || s.checkAccess(Read, kind, name) == nil ||
 		s.checkAccess(Write, kind, name) == nil {
 		return nil
 	}
@@ -220,7 +220,7 @@ func (s *Session) checkRoutingKey(r Access, exchange, key string) error {
 func (s *Session) topicAccessRefused(r Access, exchange, key string) error {
 	return message.Errorf(message.AccessRefused,
 		"%saccess to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'%s",
-		s.b.compat.refusalPrefix(r), key, exchange, s.vhost.name, s.opt.User.Name(),
+		s.b.Compat.refusalPrefix(r), key, exchange, s.vhost.name, s.opt.User.Name(),
 		s.disclosedReason(AccessRequest{Kind: "topic", Name: exchange, Permission: r.String(), Key: key}))
 }
 
@@ -240,17 +240,17 @@ func fullAccess() *sharedPermissions {
 }
 
 // Permissions returns all permissions, sorted by virtual host and user.
-func (b *Broker) Permissions() []meta.Permission {
-	return sortedCopies(b, b.meta.Permissions, func(x, y meta.Permission) int {
+func (us *Users) Permissions() []meta.Permission {
+	return sortedCopies(&us.mu, us.meta.Permissions, func(x, y meta.Permission) int {
 		return cmp.Or(strings.Compare(x.VHost, y.VHost), strings.Compare(x.User, y.User))
 	})
 }
 
 // Permission returns a user's permission in a virtual host, or a NotFound *Error.
-func (b *Broker) Permission(vhost, user string) (meta.Permission, error) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if p := b.meta.Permissions[[2]string{user, vhost}]; p != nil {
+func (us *Users) Permission(vhost, user string) (meta.Permission, error) {
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	if p := us.meta.Permissions[[2]string{user, vhost}]; p != nil {
 		return *p, nil
 	}
 	return meta.Permission{}, notFoundError("not_found", user, "User '%s' has no permission in virtual host '%s'",
@@ -259,30 +259,30 @@ func (b *Broker) Permission(vhost, user string) (meta.Permission, error) {
 
 // PutPermission creates or updates a user's permission in a virtual host. It applies to open
 // connections from their next operation.
-func (b *Broker) PutPermission(ctx context.Context, p meta.Permission) (created bool, err error) {
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
-		if err := b.checkPermission(p.VHost, p.User, p.Configure, p.Write, p.Read); err != nil {
+func (us *Users) PutPermission(ctx context.Context, p meta.Permission) (created bool, err error) {
+	return administerResult(ctx, us.updates, func() ([]meta.Change, bool, error) {
+		if err := us.checkPermission(p.VHost, p.User, p.Configure, p.Write, p.Read); err != nil {
 			return nil, false, err
 		}
-		created := b.meta.Permissions[[2]string{p.User, p.VHost}] == nil
-		return b.putPermission(&p), created, nil
+		created := us.meta.Permissions[[2]string{p.User, p.VHost}] == nil
+		return us.putPermission(&p), created, nil
 	})
 }
 
 // putPermission stores a validated permission. mu must be held.
-func (b *Broker) putPermission(p *meta.Permission) []meta.Change {
-	cs := b.meta.PutPermission(p)
-	b.refreshPermissions(p.VHost, p.User)
+func (us *Users) putPermission(p *meta.Permission) []meta.Change {
+	cs := us.meta.PutPermission(p)
+	us.refreshPermissions(p.VHost, p.User)
 	return cs
 }
 
 // checkPermission checks that the virtual host and the user exist, and that the patterns are valid
 // regular expressions. mu must be held.
-func (b *Broker) checkPermission(vhost, user string, patterns ...string) error {
-	if b.meta.VHosts[vhost] == nil {
+func (us *Users) checkPermission(vhost, user string, patterns ...string) error {
+	if us.meta.VHosts[vhost] == nil {
 		return vhostNotFound(vhost)
 	}
-	if b.meta.Users[user] == nil {
+	if us.meta.Users[user] == nil {
 		return userNotFound(user)
 	}
 	return checkPatterns(patterns)
@@ -299,21 +299,21 @@ func checkPatterns(patterns []string) error {
 
 // DeletePermission removes a user's permission in a virtual host. Open connections lose access from
 // their next operation.
-func (b *Broker) DeletePermission(ctx context.Context, vhost, user string) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		if b.meta.Permissions[[2]string{user, vhost}] == nil {
+func (us *Users) DeletePermission(ctx context.Context, vhost, user string) error {
+	return us.updates.administer(ctx, func() ([]meta.Change, error) {
+		if us.meta.Permissions[[2]string{user, vhost}] == nil {
 			return nil, notFoundError("not_found", user, "User '%s' has no permission in virtual host '%s'",
 				user, vhost)
 		}
-		cs := b.meta.DeletePermission(user, vhost)
-		b.refreshPermissions(vhost, user)
+		cs := us.meta.DeletePermission(user, vhost)
+		us.refreshPermissions(vhost, user)
 		return cs, nil
 	})
 }
 
 // TopicPermissions returns all topic permissions, sorted by virtual host, user and exchange.
-func (b *Broker) TopicPermissions() []meta.TopicPermission {
-	return sortedCopies(b, b.meta.TopicPermissions, func(x, y meta.TopicPermission) int {
+func (us *Users) TopicPermissions() []meta.TopicPermission {
+	return sortedCopies(&us.mu, us.meta.TopicPermissions, func(x, y meta.TopicPermission) int {
 		return cmp.Or(strings.Compare(x.VHost, y.VHost), strings.Compare(x.User, y.User),
 			strings.Compare(x.Exchange, y.Exchange))
 	})
@@ -321,37 +321,37 @@ func (b *Broker) TopicPermissions() []meta.TopicPermission {
 
 // PutTopicPermission creates or updates a topic permission. As in RabbitMQ, the exchange need not
 // exist.
-func (b *Broker) PutTopicPermission(ctx context.Context, p meta.TopicPermission) (created bool, err error) {
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
-		if err := cmp.Or(checkLengths(p.Exchange), b.checkPermission(p.VHost, p.User, p.Write, p.Read)); err != nil {
+func (us *Users) PutTopicPermission(ctx context.Context, p meta.TopicPermission) (created bool, err error) {
+	return administerResult(ctx, us.updates, func() ([]meta.Change, bool, error) {
+		if err := cmp.Or(checkLengths(p.Exchange), us.checkPermission(p.VHost, p.User, p.Write, p.Read)); err != nil {
 			return nil, false, err
 		}
-		created := b.meta.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}] == nil
-		return b.putTopicPermission(&p), created, nil
+		created := us.meta.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}] == nil
+		return us.putTopicPermission(&p), created, nil
 	})
 }
 
 // putTopicPermission stores a validated topic permission. mu must be held.
-func (b *Broker) putTopicPermission(p *meta.TopicPermission) []meta.Change {
-	cs := b.meta.PutTopicPermission(p)
-	b.refreshPermissions(p.VHost, p.User)
+func (us *Users) putTopicPermission(p *meta.TopicPermission) []meta.Change {
+	cs := us.meta.PutTopicPermission(p)
+	us.refreshPermissions(p.VHost, p.User)
 	return cs
 }
 
 // DeleteTopicPermissions removes a user's topic permission for an exchange in a virtual host, or
 // all of them if exchange is nil. It returns a NotFound *Error if there is none.
-func (b *Broker) DeleteTopicPermissions(ctx context.Context, vhost, user string, exchange *string) error {
-	return b.administer(ctx, func() (cs []meta.Change, err error) {
-		for k := range b.meta.TopicPermissions {
+func (us *Users) DeleteTopicPermissions(ctx context.Context, vhost, user string, exchange *string) error {
+	return us.updates.administer(ctx, func() (cs []meta.Change, err error) {
+		for k := range us.meta.TopicPermissions {
 			if k[0] == user && k[1] == vhost && (exchange == nil || *exchange == k[2]) {
-				cs = append(cs, b.meta.DeleteTopicPermission(user, vhost, k[2])...)
+				cs = append(cs, us.meta.DeleteTopicPermission(user, vhost, k[2])...)
 			}
 		}
 		if len(cs) == 0 {
 			return nil, notFoundError("not_found", user, "User '%s' has no topic permission in virtual host '%s'",
 				user, vhost)
 		}
-		b.refreshPermissions(vhost, user)
+		us.refreshPermissions(vhost, user)
 		return cs, nil
 	})
 }

@@ -83,7 +83,7 @@ func (a *authzCache) fetch(ctx context.Context, q AccessRequest) bool {
 	defer a.touch()
 	asked := q // the cache belongs to one session, so its keys need no client ID
 	asked.ClientID = a.s.opt.ClientID
-	denial := a.s.b.authorizeExternal(ctx, a.s.opt.User, asked)
+	denial := a.s.b.Auth.authorizeExternal(ctx, a.s.opt.User, asked)
 	now := a.s.b.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()

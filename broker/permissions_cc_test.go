@@ -11,7 +11,8 @@ func TestTopicPermissionsCoverCCAndBCC(t *testing.T) {
 	n := newNode(t)
 	n.vhost("v")
 	n.user("u", "v")
-	_, err := n.PutTopicPermission(t.Context(), meta.TopicPermission{User: "u", VHost: "v", Exchange: "amq.topic", Write: `^mine\.`})
+	_, err := n.Users.PutTopicPermission(t.Context(),
+		meta.TopicPermission{User: "u", VHost: "v", Exchange: "amq.topic", Write: `^mine\.`})
 	n.must(err)
 	p := n.client("u", "v").NewPublisher(1, nil)
 	defer p.Close()

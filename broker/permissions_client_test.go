@@ -10,10 +10,10 @@ func TestClientIDInTopicPermissions(t *testing.T) {
 	n := newNode(t)
 	n.vhost("v")
 	n.user("u", "v")
-	user, err := n.PeerAuthenticatedUser("u")
+	user, err := n.Auth.PeerAuthenticatedUser("u")
 	n.must(err)
 	permit := func(pattern string) {
-		_, err := n.PutTopicPermission(t.Context(),
+		_, err := n.Users.PutTopicPermission(t.Context(),
 			meta.TopicPermission{User: "u", VHost: "v", Exchange: "amq.topic", Write: pattern, Read: "^shared$"})
 		n.must(err)
 	}
@@ -41,7 +41,7 @@ func TestClientIDInTopicPermissions(t *testing.T) {
 		}
 		for key, want := range map[string]bool{c.allowed: true, c.refused: false} {
 			err := publishTo(s.NewPublisher(1, nil), "amq.topic", key)
-			inChain := n.HasPermission("u", AccessRequest{VHost: "v", Kind: "topic", Name: "amq.topic",
+			inChain := n.Users.HasPermission("u", AccessRequest{VHost: "v", Kind: "topic", Name: "amq.topic",
 				Permission: "write", Key: key, ClientID: c.id})
 			if (err == nil) != want || inChain != want {
 				t.Errorf("%+v, key %q: error %v, allowed in a chain of backends: %v", c, key, err, inChain)

@@ -110,7 +110,7 @@ func (s *Session) collectDeclareChecks(m *QueueDeclare) {
 	name, err := s.checkDeclareAccess(&declare)
 	s.b.mu.RLock()
 	q := s.vhost.queues[name]
-	exists := q != nil && !s.b.isAbandoned(q)
+	exists := q != nil && !s.b.Nodes.isAbandoned(q)
 	s.b.mu.RUnlock()
 	if err == nil && !m.Passive && !exists {
 		_ = s.checkDeadLetterAccess(name, m.Arguments)

@@ -16,13 +16,13 @@ type PatternMatches struct {
 
 // PreviewPermission matches a permission pattern against all queues and exchanges of a virtual
 // host. It returns an *Error if the pattern is invalid or takes too long.
-func (b *Broker) PreviewPermission(vhost, pattern string) (m PatternMatches, err error) {
+func (us *Users) PreviewPermission(vhost, pattern string) (m PatternMatches, err error) {
 	p, err := pcre.Compile(cmp.Or(pattern, "^$")) // an empty pattern grants nothing
 	if err != nil {
 		return m, invalidf("invalid regular expression: %v", err)
 	}
 	deadline := time.Now().Add(maxPatternTime)
-	for _, t := range b.policyTargets(vhost) {
+	for _, t := range us.policyTargets(vhost) {
 		name := cmp.Or(t.name, "amq.default") // the name of the default exchange in permissions
 		found, timedOut := p.Try(name)
 		switch {

@@ -50,7 +50,7 @@ func (n *node) grantOnly(user string, gs []grant) {
 			patterns[i] = "^(" + strings.Join(ns, "|") + ")$"
 		}
 	}
-	_, err := n.PutPermission(n.t.Context(), meta.Permission{
+	_, err := n.Users.PutPermission(n.t.Context(), meta.Permission{
 		User: user, VHost: "/", Configure: patterns[0], Write: patterns[1], Read: patterns[2],
 	})
 	n.must(err)
@@ -201,7 +201,7 @@ func TestPermissionChangesApplyImmediately(t *testing.T) {
 	p := c.NewPublisher(1, nil)
 	n.must(c.declare(QueueDeclare{Queue: "q"}))
 	n.must(publishTo(p, "", "q"))
-	_, err := n.PutPermission(ctx, meta.Permission{User: "u", VHost: "/", Configure: ".*", Write: "^$", Read: "^(?!q)"})
+	_, err := n.Users.PutPermission(ctx, meta.Permission{User: "u", VHost: "/", Configure: ".*", Write: "^$", Read: "^(?!q)"})
 	n.must(err)
 	expectAMQPError(t, publishTo(p, "", "q"), message.AccessRefused, "write access to exchange 'amq.default' in vhost '/' refused for user 'u'")
 	_, err = c.Queue("q", Read)
@@ -210,13 +210,13 @@ func TestPermissionChangesApplyImmediately(t *testing.T) {
 	if _, err = c.Queue("r", Read); err != nil {
 		t.Fatal(err)
 	}
-	n.must(n.DeletePermission(ctx, "/", "u"))
+	n.must(n.Users.DeletePermission(ctx, "/", "u"))
 	expectAMQPError(t, c.declare(QueueDeclare{Queue: "s"}), message.AccessRefused, "configure access to queue 's' in vhost '/' refused for user 'u'")
 	_, err = n.dial("u", "/")
 	expectAMQPError(t, err, message.NotAllowed, "access to vhost '/' refused for user 'u'")
 	n.user("u", "/")
 	n.must(publishTo(p, "", "q"))
-	n.must(n.DeleteUser(ctx, "u"))
+	n.must(n.Users.Delete(ctx, "u"))
 	expectAMQPError(t, publishTo(p, "", "q"), message.AccessRefused, "write access to exchange 'amq.default' in vhost '/' refused for user 'u'")
 }
 
@@ -252,7 +252,8 @@ func TestTopicPermissions(t *testing.T) {
 	}
 	n.must(c.bind("q", "t", "before"))
 	for _, x := range []string{"t", "amq.direct", ""} {
-		_, err := n.PutTopicPermission(ctx, meta.TopicPermission{User: "u.1", VHost: "v", Exchange: x, Write: `^{username}\.`, Read: "^{vhost}$"})
+		_, err := n.Users.PutTopicPermission(ctx,
+			meta.TopicPermission{User: "u.1", VHost: "v", Exchange: x, Write: `^{username}\.`, Read: "^{vhost}$"})
 		n.must(err)
 	}
 	refusal := func(access, key string) string {
@@ -270,11 +271,11 @@ func TestTopicPermissions(t *testing.T) {
 	expectAMQPError(t, c.bindExchange("other", "t", "w"), message.AccessRefused, refusal("read", "w"))
 	expectAMQPError(t, c.unbind("q", "t", "before"), message.AccessRefused, refusal("read", "before"))
 	n.must(c.unbind("q", "t", "v"))
-	_, err := n.PutTopicPermission(ctx, meta.TopicPermission{User: "u.1", VHost: "v", Exchange: "t"})
+	_, err := n.Users.PutTopicPermission(ctx, meta.TopicPermission{User: "u.1", VHost: "v", Exchange: "t"})
 	n.must(err)
 	n.must(publishTo(p, "t", "")) // an empty expression means ^$
 	expectAMQPError(t, publishTo(p, "t", "u.1.a"), message.AccessRefused, refusal("write", "u.1.a"))
-	n.must(n.DeleteTopicPermissions(ctx, "v", "u.1", nil))
+	n.must(n.Users.DeleteTopicPermissions(ctx, "v", "u.1", nil))
 	n.must(publishTo(p, "t", "u.1.a"))
 	n.must(c.unbind("q", "t", "before"))
 }

@@ -10,6 +10,14 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
+// Placer decides how many replicas a queue should have, and chooses the nodes of new queues.
+type Placer struct {
+	*topology
+	opt   *Options
+	nodes *Nodes
+	drift leaderDrift // guarded by mu
+}
+
 // Placement describes on which cluster nodes a queue should be.
 type Placement struct {
 	// Locator selects the queue's initial node. It is client-local (the default) or random; any
@@ -30,7 +38,7 @@ type Placement struct {
 	// WorkPolicy reports that a policy gives the queue a work setting. Only
 	// Cluster.UpdateReplicatedQueue receives it.
 	WorkPolicy bool
-	// ReplicaLoad is Broker.ReplicaLoad for Cluster.Place, which runs with the topology locked.
+	// ReplicaLoad is Placer.ReplicaLoad for Cluster.Place, which runs with the topology locked.
 	ReplicaLoad func() map[uint64]int
 }
 
@@ -45,8 +53,8 @@ type PlacementDefaults struct {
 const defaultQuorumReplicas = 3
 
 // placement returns the placement of a queue under the policies a, which may be nil.
-func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
-	o, policy := &b.opt.Placement, a.settings()
+func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
+	o, policy := &pl.opt.Placement, a.settings()
 	argument := func(name string) string {
 		v, _ := def.Arguments.Get(name)
 		text, _ := v.(string)
@@ -60,7 +68,7 @@ func (b *Broker) placement(def *meta.Queue, a *appliedPolicies) Placement {
 		// The order of precedence is RabbitMQ's.
 		p := Placement{Locator: cmp.Or(byPolicy("queue-leader-locator"), argument(leaderLocatorArg), o.LeaderLocator)}
 		if kind == "quorum_queues" {
-			p.Replicas, p.TargetSize = b.groupSize(def.Arguments, policy)
+			p.Replicas, p.TargetSize = pl.groupSize(def.Arguments, policy)
 		} else {
 			p.placeStream(def, policy)
 		}
@@ -111,36 +119,36 @@ func replicaCount(v any) int {
 }
 
 // groupSize returns the number of replicas for a quorum queue, and its Placement.TargetSize.
-func (b *Broker) groupSize(args message.Table, policy map[string]any) (replicas, targetSize int) {
+func (pl *Placer) groupSize(args message.Table, policy map[string]any) (replicas, targetSize int) {
 	initial, _ := args.Get("x-quorum-initial-group-size")
 	target, _ := args.Get("x-quorum-target-group-size")
 	targetSize = max(replicaCount(target), replicaCount(policy["target-group-size"]))
-	return max(cmp.Or(replicaCount(initial), b.opt.Placement.Replicas, defaultQuorumReplicas), targetSize),
+	return max(cmp.Or(replicaCount(initial), pl.opt.Placement.Replicas, defaultQuorumReplicas), targetSize),
 		targetSize
 }
 
 // place sets the nodes of a new queue under the policies a. mu must be held.
-func (b *Broker) place(def *meta.Queue, a *appliedPolicies) {
-	b.placeByLoad(def, a, b.queuesPerNode, b.replicaLoad)
+func (pl *Placer) place(def *meta.Queue, a *appliedPolicies) {
+	pl.placeByLoad(def, a, pl.queuesPerNode, pl.replicaLoad)
 }
 
 // placeByLoad is place with the given loads of the nodes, for choosing the leader and the replicas.
-func (b *Broker) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, replicas func() map[uint64]int) {
-	p := b.placement(def, a)
+func (pl *Placer) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, replicas func() map[uint64]int) {
+	p := pl.placement(def, a)
 	p.ReplicaLoad = replicas
 	// A node of protocol 1 cannot run the replica of a stream. Upgraded is also false while this node
 	// has not seen some member yet, but a cluster with replicated streams admits no older node.
 	if p.Stream != nil {
 		n := streamReplicas(def.Arguments, a.settings())
-		if b.opt.Cluster.Upgraded() || b.meta.HasReplicatedStreams() {
+		if pl.opt.Cluster.Upgraded() || pl.meta.HasReplicatedStreams() {
 			p.Replicas = n
 		} else if n > 1 {
-			b.opt.Logger.Warn("new stream is not replicated, because a cluster node runs an older release or has never "+
+			pl.opt.Logger.Warn("new stream is not replicated, because a cluster node runs an older release or has never "+
 				"been connected to this node; when all nodes are upgraded and running, use `leveret streams add_replica`",
 				"vhost", def.VHost, "stream", def.Name)
 		}
 	}
-	b.opt.Cluster.Place(def, p, leaders)
+	pl.opt.Cluster.Place(def, p, leaders)
 }
 
 // applyMirrorPolicy converts the ha-* keys of a policy to a placement. RabbitMQ 3.10 mirrors such

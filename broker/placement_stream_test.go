@@ -23,14 +23,14 @@ func (c *placingCluster) Place(_ *meta.Queue, p Placement, _ func() map[uint64]i
 func TestNewStreamIsReplicatedUnlessOlderNodesMayExist(t *testing.T) {
 	c := &placingCluster{}
 	var log strings.Builder
-	b := &Broker{opt: Options{Cluster: c, Logger: slog.New(slog.NewTextHandler(&log, nil))},
-		topology: topology{meta: meta.New()}}
+	pl := &Placer{opt: &Options{Cluster: c, Logger: slog.New(slog.NewTextHandler(&log, nil))},
+		topology: &topology{meta: meta.New()}}
 	def := &meta.Queue{Name: "s", Durable: true, Arguments: evidence("x-queue-type", "stream")}
-	if b.place(def, nil); c.replicas != 0 {
+	if pl.place(def, nil); c.replicas != 0 {
 		t.Errorf("%d replicas during a rolling upgrade", c.replicas)
 	}
-	b.meta.PutQueue(&meta.Queue{Name: "other", Arguments: def.Arguments, Replicas: []meta.Replica{{}}})
-	if b.place(def, nil); c.replicas != 3 {
+	pl.meta.PutQueue(&meta.Queue{Name: "other", Arguments: def.Arguments, Replicas: []meta.Replica{{}}})
+	if pl.place(def, nil); c.replicas != 3 {
 		t.Errorf("%d replicas beside a replicated stream", c.replicas)
 	}
 	if n := strings.Count(log.String(), "new stream is not replicated"); n != 1 {

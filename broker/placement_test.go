@@ -41,14 +41,14 @@ func TestPlacement(t *testing.T) {
 		if !ok {
 			t.Fatal(c.policy)
 		}
-		b := &Broker{opt: Options{Placement: c.defaults}}
+		pl := &Placer{opt: &Options{Placement: c.defaults}}
 		def := &meta.Queue{Name: "q", Durable: true, Arguments: c.arguments}
-		got := b.placement(def, &appliedPolicies{values: values})
+		got := pl.placement(def, &appliedPolicies{values: values})
 		if got.Stream = nil; fmt.Sprint(got) != fmt.Sprint(c.want) {
 			t.Errorf("%v with %s and %+v: %+v, want %+v", c.arguments, c.policy, c.defaults, got, c.want)
 		}
 		def.Exclusive = true
-		if got := b.placement(def, &appliedPolicies{values: values}); c.arguments == nil && got.Replicas != 0 {
+		if got := pl.placement(def, &appliedPolicies{values: values}); c.arguments == nil && got.Replicas != 0 {
 			t.Errorf("an exclusive queue with %s has %d replicas", c.policy, got.Replicas)
 		}
 	}

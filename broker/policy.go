@@ -56,7 +56,7 @@ func (b *Broker) compilePolicy(def *meta.Policy) *policy {
 		case k != nil && def.Operator && !k.Operator:
 			delete(p.values, name) // an import keeps such keys; they have no effect
 		case k != nil:
-			p.types &= b.compat.queueTypesFor(k, p.values)
+			p.types &= b.Compat.queueTypesFor(k, p.values)
 		}
 	}
 	var err error
@@ -173,13 +173,13 @@ func (ps *policySet) prematch(t policyTarget) *appliedPolicies {
 
 // prematch calls policySet.prematch for a queue or exchange that is about to be created. It does
 // nothing if the target already exists, or if the virtual host does not.
-func (b *Broker) prematch(vhost string, t policyTarget) {
-	b.mu.RLock()
+func (top *topology) prematch(vhost string, t policyTarget) {
+	top.mu.RLock()
 	var ps *policySet
-	if v := b.vhosts[vhost]; v != nil && !v.hasTarget(t) {
+	if v := top.vhosts[vhost]; v != nil && !v.hasTarget(t) {
 		ps = v.policies
 	}
-	b.mu.RUnlock()
+	top.mu.RUnlock()
 	if ps != nil {
 		ps.prematch(t)
 	}
@@ -287,14 +287,14 @@ func (x *exchangeRef) applyPolicies() {
 // queues and exchanges are updated after mu is released. If the policy has changed again by the
 // time of the commit, the newer one applies.
 func (b *Broker) setPolicy(v *vhost, n meta.PolicyName, p *policy) {
-	b.onCommit(func() {
+	b.updates.onCommit(func() {
 		if now := b.meta.Policies[n]; p == nil && now != nil || p != nil && p.def != now {
 			return
 		}
 		next, old := v.policies.withPolicy(n, p)
 		v.policies = next
 		if len(v.changedPolicies) == 0 {
-			b.afterUnlock = append(b.afterUnlock, func() { b.applyChangedPolicies(v) })
+			b.updates.afterUnlock = append(b.updates.afterUnlock, func() { b.applyChangedPolicies(v) })
 		}
 		v.changedPolicies = append(v.changedPolicies, [2]*policy{old, p})
 	})
@@ -340,12 +340,12 @@ func (b *Broker) applyToQueues(v *vhost, qs []*queueRef) {
 	qs = slices.DeleteFunc(qs, func(q *queueRef) bool { return !q.findPolicies() })
 	for _, q := range qs {
 		b.logMissingProtections(q)
-		b.noteConversion(q)
+		b.Replicas.noteConversion(q)
 	}
 	b.mu.Unlock()
 	for _, q := range qs {
 		q.configure(q.applied)
-		b.announceReplicated(q.def.ID)
+		b.Replicas.announce(q.def.ID)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // Policies returns the ordinary policies, or the operator policies if operator is true, sorted by
 // virtual host and name.
 func (b *Broker) Policies(operator bool) []meta.Policy {
-	all := sortedCopies(b, b.meta.Policies, func(x, y meta.Policy) int {
+	all := sortedCopies(&b.mu, b.meta.Policies, func(x, y meta.Policy) int {
 		return cmp.Or(strings.Compare(x.VHost, y.VHost), strings.Compare(x.Name, y.Name))
 	})
 	out := all[:0]
@@ -46,7 +46,7 @@ func (b *Broker) PutPolicy(ctx context.Context, p meta.Policy) (created bool, er
 	if err := b.newPolicyCostChecker().check(&p); err != nil {
 		return false, err
 	}
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
 		if b.vhosts[p.VHost] == nil {
 			return nil, false, vhostNotFound(p.VHost)
 		}
@@ -62,7 +62,7 @@ func (b *Broker) PutPolicy(ctx context.Context, p meta.Policy) (created bool, er
 		}
 		created := b.meta.Policies[p.PolicyName] == nil
 		if created {
-			if err := b.checkNewParameter(componentOf(p.PolicyName), 0); err != nil {
+			if err := b.Limits.checkNewParameter(componentOf(p.PolicyName), 0); err != nil {
 				return nil, false, err
 			}
 		}
@@ -82,7 +82,7 @@ func (b *Broker) putPolicy(p *meta.Policy) []meta.Change {
 // DeletePolicy removes a policy. Before it returns, the affected queues and exchanges switch to
 // their next matching policy.
 func (b *Broker) DeletePolicy(ctx context.Context, n meta.PolicyName) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if b.meta.Policies[n] == nil {
 			return nil, policyNotFound(n)
 		}

@@ -118,7 +118,7 @@ func (b *Broker) applyToProblem(v any) string {
 	if !ok {
 		text = erlangTerm(v)
 	}
-	return fmt.Sprintf("apply-to '%s' unrecognised; should be %s", text, b.compat.policyTargets)
+	return fmt.Sprintf("apply-to '%s' unrecognised; should be %s", text, b.Compat.policyTargets)
 }
 
 // patternProblem describes what is wrong with a pattern, or returns "" if it is valid.
@@ -168,15 +168,15 @@ func (b *Broker) definitionProblem(n meta.PolicyName, v any) (problem, unknown s
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		k := queue.FindPolicyKey(name)
-		if k == nil || n.Operator && !k.Operator || b.compat.noMirroring && strings.HasPrefix(name, mirrorKeyPrefix) {
+		if k == nil || n.Operator && !k.Operator || b.Compat.noMirroring && strings.HasPrefix(name, mirrorKeyPrefix) {
 			names = append(names, name)
 			continue
 		}
-		if !b.compat.isValidPolicyValue(k, m[name]) {
+		if !b.Compat.isValidPolicyValue(k, m[name]) {
 			return erlangTerm(m[name]) + " " + k.ErrorText, ""
 		}
 	}
-	if err := checkMirrorKeys(m); err != nil && !b.compat.noMirroring {
+	if err := checkMirrorKeys(m); err != nil && !b.Compat.noMirroring {
 		return err.Error(), ""
 	}
 	if err := queue.CheckWorkPolicy(m); err != nil {

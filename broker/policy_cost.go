@@ -67,10 +67,10 @@ func (t policyTarget) String() string {
 }
 
 // policyTargets returns the queues and exchanges of a virtual host, which need not exist.
-func (b *Broker) policyTargets(vhost string) (list []policyTarget) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	v := b.vhosts[vhost]
+func (top *topology) policyTargets(vhost string) (list []policyTarget) {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	v := top.vhosts[vhost]
 	if v == nil {
 		return nil
 	}

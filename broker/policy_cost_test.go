@@ -125,11 +125,11 @@ func TestPermissionTimeoutIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	n := newNode(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	n.user("u", "/")
-	_, err := n.PutPermission(t.Context(), meta.Permission{
+	_, err := n.Users.PutPermission(t.Context(), meta.Permission{
 		User: "u", VHost: "/", Configure: slowPattern, Write: ".*", Read: ".*",
 	})
 	n.must(err)
-	_, err = n.PutTopicPermission(t.Context(), meta.TopicPermission{
+	_, err = n.Users.PutTopicPermission(t.Context(), meta.TopicPermission{
 		User: "u", VHost: "/", Exchange: "amq.topic", Write: slowPattern,
 	})
 	n.must(err)

@@ -101,7 +101,7 @@ func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets ma
 	b.mu.RLock()
 	impact, local := QueueImpact{Name: q.def.Name, Node: b.opt.NodeName}, q.localQueue()
 	if b.opt.Cluster != nil {
-		impact.Node = b.leaderNameLocked(q.def)
+		impact.Node = b.Nodes.leaderNameLocked(q.def)
 	}
 	b.mu.RUnlock()
 	impact.StricterKeys = after.StricterKeys(&before)

@@ -41,13 +41,13 @@ func (g *ProtocolGate) RefusesOlderNodes() bool {
 
 // TryOpen opens the gate, unless a member may be older.
 func (g *ProtocolGate) TryOpen(ctx context.Context) error {
-	return g.b.administer(ctx, func() ([]meta.Change, error) {
+	return g.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if len(g.b.nodesWithout(gateParameter, gateProtocol)) > 0 {
 			return nil, nil
 		}
 		cs := g.b.recordFirstUse(gateParameter)
 		if cs != nil {
-			g.b.onCommit(func() { g.committed(gateParameter) })
+			g.b.updates.onCommit(func() { g.committed(gateParameter) })
 		}
 		return cs, nil
 	})

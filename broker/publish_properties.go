@@ -27,7 +27,7 @@ func (s *Session) checkProperties(v *message.PropertyView) (ttl int64, err error
 
 // checkDeliveryMode checks the delivery mode, which RabbitMQ does after it has read CC and BCC.
 // Versions after 3.10 accept any mode, and treat only 2 as persistent.
-func (l *compatLevel) checkDeliveryMode(v *message.PropertyView) error {
+func (l *Compat) checkDeliveryMode(v *message.PropertyView) error {
 	if v.Flags&message.FlagDeliveryMode != 0 && v.DeliveryMode != 1 && v.DeliveryMode != 2 && l.strictDeliveryMode {
 		return message.Errorf(message.PreconditionFailed, "invalid message: {delivery_mode_unknown,%d}", v.DeliveryMode)
 	}

@@ -46,7 +46,7 @@ func TestCheckedProperties(t *testing.T) {
 			v, _ := viewOf(t, k.p)
 			_, err := k.s.checkProperties(&v)
 			if err == nil {
-				err = (&compatLevel{strictDeliveryMode: true}).checkDeliveryMode(&v)
+				err = (&Compat{strictDeliveryMode: true}).checkDeliveryMode(&v)
 			}
 			if k.text == "" {
 				if err != nil {

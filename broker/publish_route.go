@@ -88,7 +88,7 @@ func (p *Publisher) isValid(c *cachedRoute) bool {
 // key go to the same queues. The next call may overwrite the returned slice.
 func (p *Publisher) lookup(m routingInput, msg *queue.Message) []*queue.Queue {
 	rt := &p.router
-	rt.reset(p.s.b)
+	rt.reset(&p.s.b.topology)
 	p.s.b.mu.RLock()
 	routes, deletedQueues := p.x.routes.Load(), p.s.vhost.deletedQueues.Load()
 	rt.route(p.x, m, msg)
@@ -115,7 +115,7 @@ func (p *Publisher) lookup(m routingInput, msg *queue.Message) []*queue.Queue {
 // Broker.mu must be held for reading while it routes. A router is reused across messages, so that
 // its slices are allocated once.
 type router struct {
-	b            *Broker
+	top          *topology
 	visited      []*exchangeRef        // exchanges that the message passes through
 	queues       []*queue.Queue        // the result
 	queueSet     map[*queue.Queue]bool // the same queues as a set; nil below queueSetThreshold
@@ -129,23 +129,23 @@ type router struct {
 // queue returns the target for a queue id, or nil if the queue does not exist. A message that the
 // broker itself publishes to a queue in queuesByID bypasses the proxy that clients use.
 func (rt *router) queue(id uint64) *queue.Queue {
-	if rt.fromClient || rt.b.queuesByID[id] == nil {
-		if proxy := rt.b.proxies[id]; proxy != nil {
+	if rt.fromClient || rt.top.queuesByID[id] == nil {
+		if proxy := rt.top.proxies[id]; proxy != nil {
 			return proxy
 		}
 	}
-	return rt.b.queuesByID[id]
+	return rt.top.queuesByID[id]
 }
 
 // reset prepares for the next message.
-func (rt *router) reset(b *Broker) {
-	rt.b, rt.visited, rt.queues, rt.queueSet = b, rt.visited[:0], rt.queues[:0], nil
+func (rt *router) reset(top *topology) {
+	rt.top, rt.visited, rt.queues, rt.queueSet = top, rt.visited[:0], rt.queues[:0], nil
 }
 
 // reachesQueue reports whether x would currently route a message to any queue. mu must be held.
-func (b *Broker) reachesQueue(x *exchangeRef, m routingInput) bool {
+func (top *topology) reachesQueue(x *exchangeRef, m routingInput) bool {
 	rt := router{skipStateful: true}
-	rt.reset(b)
+	rt.reset(top)
 	rt.route(x, m, nil)
 	return len(rt.queues) > 0
 }
@@ -179,7 +179,7 @@ func (rt *router) step(x *exchangeRef, m routingInput, msg *queue.Message) {
 	}
 	for _, d := range rt.dests {
 		if d.Exchange {
-			rt.visit(rt.b.exchangesByID[d.ID])
+			rt.visit(rt.top.exchangesByID[d.ID])
 		} else {
 			rt.add(rt.queue(d.ID))
 		}

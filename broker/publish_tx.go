@@ -75,7 +75,7 @@ func (p *Publisher) growTx(size int) error {
 		return message.Errorf(message.PreconditionFailed,
 			"transaction has more than %d messages (channel_tx_message_max); commit after fewer messages", limit)
 	}
-	return p.tx.grow(size, &p.s.b.alarms.budgets.Transactions)
+	return p.tx.grow(size, &p.s.b.Budgets.Transactions)
 }
 
 // grow accounts for a message of size bytes. It returns an error if the transaction exceeds a
@@ -128,7 +128,7 @@ func (p *Publisher) addToTx(m queue.Message, pub message.Publish, headers []byte
 		x.headers, x.cc = bytes.Clone(headers), cc
 	}
 	x.to = len(t.names)
-	t.mayBeMisrouted = t.mayBeMisrouted || !x.routeAtCommit && x.to == x.from && p.s.b.mayMissDefinitions()
+	t.mayBeMisrouted = t.mayBeMisrouted || !x.routeAtCommit && x.to == x.from && p.s.b.Nodes.mayMissDefinitions()
 	t.messages = append(t.messages, x)
 	p.uncommitted.Add(1)
 	if !x.routeAtCommit && p.s.vhost.tracing.Load() {
@@ -144,7 +144,7 @@ func (p *Publisher) resolve(m routingInput, msg *queue.Message) bool {
 		t.names = append(append(t.names, string(m.Key)), m.extraKeys...)
 		return true
 	}
-	rt.reset(p.s.b)
+	rt.reset(&p.s.b.topology)
 	rt.skipStateful = true
 	p.s.b.mu.RLock()
 	rt.route(p.x, m, msg)
@@ -242,7 +242,8 @@ func (p *Publisher) checkCommit() error {
 		return message.Errorf(message.PreconditionFailed,
 			"transaction has more than %d bytes for replicated queues or queues on other nodes; "+
 				"commit after fewer messages", maxRemoteTransactionBytes)
-	case p.tx.mayBeMisrouted || p.s.b.mayMissDefinitions() && slices.ContainsFunc(p.tx.messages, p.mayBeUnroutable),
+	case p.tx.mayBeMisrouted || p.s.b.Nodes.mayMissDefinitions() &&
+		slices.ContainsFunc(p.tx.messages, p.mayBeUnroutable),
 		len(p.tx.messages) > 0 && isRoutingPaused(p.s.b.opt.MetadataLog):
 		return message.Errorf(message.PreconditionFailed,
 			"transaction rolled back: this node cannot route one of its messages without "+
@@ -338,7 +339,7 @@ func (p *Publisher) publishTxMessage(m *txMessage) {
 // queuesNamed returns the queues that currently have these names, without duplicates. The slice is
 // valid until the next call.
 func (p *Publisher) queuesNamed(names []string) []*queue.Queue {
-	p.router.reset(p.s.b)
+	p.router.reset(&p.s.b.topology)
 	p.s.b.mu.RLock()
 	defer p.s.b.mu.RUnlock()
 	for _, name := range names {
@@ -352,7 +353,7 @@ func (p *Publisher) queuesNamed(names []string) []*queue.Queue {
 // Rollback discards the publishes for tx.rollback. The channel handles the acknowledgements.
 func (p *Publisher) Rollback() {
 	t := p.tx
-	p.s.b.alarms.budgets.Transactions.Add(-t.memory)
+	p.s.b.Budgets.Transactions.Add(-t.memory)
 	clear(t.messages)
 	clear(t.names)
 	if cap(t.messages) > maxRetainedTxMessages {

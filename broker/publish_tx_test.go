@@ -54,7 +54,7 @@ func TestTransactionSizeLimit(t *testing.T) {
 func TestTransactionMemoryBudget(t *testing.T) {
 	s := guestSession(t)
 	const budget = 64 * 4 * txOverhead
-	s.b.SetMemoryBudgets(4 * budget)
+	s.b.Budgets.SetWatermark(4 * budget)
 	fill := func(p *Publisher) (n int) {
 		p.SelectTx()
 		for ; n < 1000; n++ {
@@ -80,7 +80,7 @@ func TestTransactionMemoryBudget(t *testing.T) {
 		t.Errorf("%d messages fit after the large transaction", n)
 	}
 	small.Rollback()
-	if used := s.b.MemoryBudgets().Transactions.used.Load(); used != 0 {
+	if used := s.b.Budgets.Transactions.used.Load(); used != 0 {
 		t.Errorf("%d bytes stay counted", used)
 	}
 }
@@ -160,7 +160,8 @@ func TestCommitDoesNotCachePermission(t *testing.T) {
 	p.SelectTx()
 	n.must(publishTo(p, "b", ""))
 	n.must(publishTo(p, "a", "")) // allowed when it was published
-	_, err := n.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Configure: ".*", Write: "^b$", Read: ".*"})
+	_, err := n.Users.PutPermission(t.Context(),
+		meta.Permission{User: "u", VHost: "/", Configure: ".*", Write: "^b$", Read: ".*"})
 	n.must(err)
 	n.must(p.Check([]byte("b")))
 	commit(t, p)

@@ -89,8 +89,8 @@ func (b *Broker) ClearUnroutable(vhost string) {
 // mayMissDefinitions reports whether this node is in a cluster and has no lease. The majority
 // may have declared queues and bindings since, so "no queue matches" is no evidence that a message
 // may be dropped.
-func (b *Broker) mayMissDefinitions() bool {
-	return b.opt.MetadataLog != nil && !b.opt.MetadataLog.HasLease()
+func (ns *Nodes) mayMissDefinitions() bool {
+	return ns.opt.MetadataLog != nil && !ns.opt.MetadataLog.HasLease()
 }
 
 // RoutingPauser is implemented by a MetadataLog that supports pause_minority.
@@ -109,7 +109,7 @@ func isRoutingPaused(log MetadataLog) bool {
 func (p *Publisher) noteUnroutable(tag uint32, pub *message.Publish, headers []byte) {
 	b := p.s.b
 	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, b.opt.Clock.Now())
-	if p.confirms != nil && b.mayMissDefinitions() {
+	if p.confirms != nil && b.Nodes.mayMissDefinitions() {
 		p.unroutableTags = append(p.unroutableTags, tag)
 	}
 }

@@ -36,14 +36,14 @@ func (s *Session) touch(q *queueRef, m *QueueDeclare, reply func(QueueInfo, erro
 		return false
 	}
 	info := q.info()
-	s.b.readBarrier(0, func(err error) { reply(info, err) }) // another client's declare may not be stored yet
+	s.b.updates.readBarrier(0, func(err error) { reply(info, err) }) // another client's declare may not be stored yet
 	return true
 }
 
 // touchRemote is touch for a queue behind a proxy. It does not call reply if retry returns true.
 func (s *Session) touchRemote(q *queueRef, m *QueueDeclare, retry func(error) bool, reply func(QueueInfo, error)) {
 	s.b.mu.RLock()
-	abandoned := s.b.isAbandoned(q)
+	abandoned := s.b.Nodes.isAbandoned(q)
 	s.b.mu.RUnlock()
 	if abandoned { // the home node has gone down since the lookup
 		s.declareQueue(q.def.Name, m, reply)
@@ -63,7 +63,7 @@ func (s *Session) touchRemote(q *queueRef, m *QueueDeclare, retry func(error) bo
 				}
 			})
 		case err == nil:
-			s.b.readBarrier(0, func(err error) { reply(QueueInfo{q.def.Name, messages, consumers}, err) })
+			s.b.updates.readBarrier(0, func(err error) { reply(QueueInfo{q.def.Name, messages, consumers}, err) })
 		case !retry(err):
 			reply(QueueInfo{}, err)
 		}
@@ -80,7 +80,7 @@ func (b *Broker) SetConsumerTimeout(d time.Duration) {
 	for _, q := range all {
 		o := q.Options()
 		o.ConsumerTimeout = d
-		b.compat.quorum.apply(&o)
+		b.Compat.quorum.apply(&o)
 		q.SetConsumerTimeout(o.ConsumerTimeout)
 	}
 }
@@ -110,8 +110,8 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	o := queue.Options{ID: def.ID, VHost: def.VHost, Name: def.Name,
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
-		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.compat.rules, Upgraded: b.Protocol7.IsOpen}
-	b.compat.quorum.apply(&o)
+		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules, Upgraded: b.Protocol7.IsOpen}
+	b.Compat.quorum.apply(&o)
 	if isTable(def) {
 		o.DefaultPriority = 0 // its rows do not start with properties
 	}
@@ -121,11 +121,11 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	b.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back
-	if local == nil && b.isHomeNode(def) {
+	if local == nil && b.Nodes.isHomeNode(def) {
 		if local, err = b.newLocalQueue(o); err != nil {
 			return nil, err
 		}
-		b.skipOrphans(local)
+		b.Recovery.skipOrphans(local)
 	}
 	q := &queueRef{Queue: local, clientQueue: b.newClientQueue(local, o, def),
 		vhost: b.vhosts[def.VHost], def: def, owner: owner}
@@ -140,13 +140,13 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		q.configure(q.applied)
 	}
 	b.logMissingProtections(q)
-	b.noteConversion(q)
+	b.Replicas.noteConversion(q)
 	q.vhost.putQueue(q)
 	if local != nil {
 		b.queuesByID[def.ID] = local
 	}
-	if b.isReplicated(def) {
-		b.trackReplicas(q)
+	if b.Nodes.isReplicated(def) {
+		b.Replicas.track(q)
 	}
 	if args.Type == "stream" {
 		b.trackStream(q)
@@ -170,7 +170,7 @@ func (b *Broker) newLocalQueue(o queue.Options) (*queue.Queue, error) {
 // mu must be held.
 func (s *Session) findQueue(name string) (*queueRef, error) {
 	q := s.vhost.queues[name]
-	if q == nil || s.b.isAbandoned(q) {
+	if q == nil || s.b.Nodes.isAbandoned(q) {
 		return nil, message.Errorf(message.NotFound, "no queue '%s' in vhost '%s'", name, s.vhost.name)
 	}
 	return q, s.checkOwner(q)
@@ -267,7 +267,7 @@ func (s *Session) findDeclaredLocked(name string, m *QueueDeclare) (*queueRef, e
 	case err != nil:
 	case m.Passive:
 		q, err = s.findQueue(name)
-	case q != nil && s.b.isAbandoned(q):
+	case q != nil && s.b.Nodes.isAbandoned(q):
 		q = nil
 	case q != nil:
 		err = s.checkEquivalent(q, s.withDefaultType(name, m))
@@ -317,7 +317,7 @@ func (s *Session) checkCreateQueue(name string, m *QueueDeclare) error {
 		return err
 	}
 	if !m.Durable && !m.Exclusive {
-		return s.b.checkDeprecated("transient_nonexcl_queues")
+		return s.b.Compat.checkDeprecated("transient_nonexcl_queues")
 	}
 	return nil
 }
@@ -372,10 +372,10 @@ func (s *Session) withDefaultType(name string, m *QueueDeclare) *QueueDeclare {
 
 // newQueue creates the queue of an authorized declare. mu must be held.
 func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) {
-	if err := s.b.compat.checkQueueArguments(s.vhost.name, name, m.Arguments); err != nil {
+	if err := s.b.Compat.checkQueueArguments(s.vhost.name, name, m.Arguments); err != nil {
 		return nil, err
 	}
-	if err := s.b.checkNewQueue(s.vhost.name, name, m.Arguments); err != nil {
+	if err := s.b.Limits.checkNewQueue(s.vhost.name, name, m.Arguments); err != nil {
 		return nil, err
 	}
 	work := workUseOf(m.Arguments)
@@ -393,7 +393,7 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 			def.Owner = s.opt.Name
 		}
 	}
-	cs = append(cs, s.b.placeQueue(def)...)
+	cs = append(cs, s.b.Placer.placeQueue(def)...)
 	q, err := s.b.addQueue(def, owner)
 	if err != nil {
 		return cs, err
@@ -521,7 +521,7 @@ func (s *Session) PauseQueue(name string, paused bool, reply func(error)) {
 // pauseQueue records whether a queue is paused, and applies the setting after mu is released. mu
 // must be held.
 func (b *Broker) pauseQueue(q *queueRef, paused bool) []meta.Change {
-	b.afterUnlock = append(b.afterUnlock, func() {
+	b.updates.afterUnlock = append(b.updates.afterUnlock, func() {
 		b.mu.RLock()
 		paused := q.def.Paused
 		b.mu.RUnlock()

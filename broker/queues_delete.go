@@ -24,7 +24,7 @@ func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
 	}
 	s.b.mu.RLock()
 	q := s.vhost.queues[m.Queue]
-	abandoned := q != nil && s.b.isAbandoned(q)
+	abandoned := q != nil && s.b.Nodes.isAbandoned(q)
 	s.b.mu.RUnlock()
 	if q == nil || abandoned {
 		s.deleteMissing(m, reply)
@@ -133,13 +133,13 @@ func (b *Broker) deleteQueues(qs []*queueRef, by string, ifUnused, ifEmpty bool,
 		return
 	}
 	b.deletionMu.RLock()
-	list, pos := b.deleteAll(qs, ifUnused, ifEmpty)
+	list, pos := b.Replicas.deleteAll(qs, ifUnused, ifEmpty)
 	if !slices.ContainsFunc(list, func(d queue.Deletion) bool { return d.Err == nil }) {
 		b.deletionMu.RUnlock()
 		reply(0, list[0].Err)
 		return
 	}
-	b.updateTopology(by, func(err error) { reply(list[0].Ready, err) }, func() (uint64, []meta.Change, error) {
+	b.updates.updateTopology(by, func(err error) { reply(list[0].Ready, err) }, func() (uint64, []meta.Change, error) {
 		defer b.deletionMu.RUnlock()
 		var cs []meta.Change
 		for i, q := range qs {
@@ -197,7 +197,7 @@ func (b *Broker) unlistQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Ch
 	v := q.vhost
 	v.deleteQueue(q)
 	b.noteTableChange(q.def)
-	b.onCommit(func() { // until the commit, the log may look the queue up, and a rollback may restore it
+	b.updates.onCommit(func() { // until the commit, the log may look the queue up, and a rollback may restore it
 		delete(b.queuesByID, q.def.ID)
 		delete(b.proxies, q.def.ID)
 		delete(b.replicas, q.def.ID)
@@ -259,7 +259,7 @@ func (b *Broker) discardUnused(qs ...*queue.Queue) {
 	// the other nodes still serve it.
 	if b.opt.MetadataLog != nil && slices.ContainsFunc(unlisted, func(q *queue.Queue) bool { return !q.Deleted() }) {
 		decided := make(chan struct{})
-		b.readBarrier(0, func(error) { close(decided) })
+		b.updates.readBarrier(0, func(error) { close(decided) })
 		<-decided
 	}
 	slices.SortFunc(refs, compareQueueIDs)

@@ -39,7 +39,9 @@ func (b *Broker) setQueueArguments(q *queueRef, table message.Table) ([]meta.Cha
 		return nil, err
 	}
 	q.SetArguments(args)
-	b.onCommit(func() { b.afterUnlock = append(b.afterUnlock, func() { q.configure(q.applied) }) })
+	b.updates.onCommit(func() {
+		b.updates.afterUnlock = append(b.updates.afterUnlock, func() { q.configure(q.applied) })
+	})
 	return b.meta.SetQueueArguments(q.def, table), nil
 }
 

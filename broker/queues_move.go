@@ -56,35 +56,35 @@ var (
 var ErrMoving = errors.New("the queue is moving to another node; wait for the move, or cancel it")
 
 // findQueue returns the current state of the queue that q is a copy of. mu must be held.
-func (b *Broker) findQueue(q *meta.Queue) (*queueRef, error) {
-	if v := b.vhosts[q.VHost]; v != nil && v.queueOf(q) != nil {
+func (top *topology) findQueue(q *meta.Queue) (*queueRef, error) {
+	if v := top.vhosts[q.VHost]; v != nil && v.queueOf(q) != nil {
 		return v.queueOf(q), nil
 	}
 	return nil, queueNotOnNode()
 }
 
 // CheckMove returns the error that StartMove would return now.
-func (b *Broker) CheckMove(q *meta.Queue, node string) error {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	ref, err := b.findQueue(q)
+func (rp *Replicas) CheckMove(q *meta.Queue, node string) error {
+	rp.mu.RLock()
+	defer rp.mu.RUnlock()
+	ref, err := rp.findQueue(q)
 	if err == nil {
-		_, err = b.moveTarget(ref, node)
+		_, err = rp.moveTarget(ref, node)
 	}
 	return err
 }
 
 // moveTarget returns the ID of the named node if the queue can move there. mu must be held.
-func (b *Broker) moveTarget(q *queueRef, node string) (to uint64, err error) {
+func (rp *Replicas) moveTarget(q *queueRef, node string) (to uint64, err error) {
 	def := q.def
-	if b.opt.MetadataLog == nil {
+	if rp.opt.MetadataLog == nil {
 		return 0, moveImpossible(def, "this node is not in a cluster; join a cluster first")
 	}
-	if err := b.checkMovable(q); err != nil {
+	if err := rp.checkMovable(q); err != nil {
 		return 0, err
 	}
-	known, c := false, b.opt.Cluster
-	for _, n := range b.meta.Nodes {
+	known, c := false, rp.opt.Cluster
+	for _, n := range rp.meta.Nodes {
 		if n.Name == node && !n.Forgotten {
 			to, known = n.ID, true
 		}
@@ -95,12 +95,12 @@ func (b *Broker) moveTarget(q *queueRef, node string) (to uint64, err error) {
 	case moving && m.To == to:
 		err = ErrAlreadyMoving
 	case moving:
-		err = MoveRefused(def, "it is already moving to %s; wait for that move, or cancel it", b.nodeName(m.To))
+		err = MoveRefused(def, "it is already moving to %s; wait for that move, or cancel it", rp.nodes.name(m.To))
 	case def.Host() == to:
 		err = ErrAlreadyThere
-	case b.isNodeDown(def.Host()):
-		err = MoveRefused(def, "its node %s is down; start that node first", b.nodeName(def.Host()))
-	case b.isNodeDown(to):
+	case rp.nodes.isDown(def.Host()):
+		err = MoveRefused(def, "its node %s is down; start that node first", rp.nodes.name(def.Host()))
+	case rp.nodes.isDown(to):
 		err = MoveRefused(def, "node %s is down; start it, or choose another node", node)
 	case !c.Upgraded():
 		err = MoveRefused(def, "a cluster node runs an older release, or has not connected since it joined; finish the rolling upgrade first")
@@ -113,9 +113,9 @@ func (b *Broker) moveTarget(q *queueRef, node string) (to uint64, err error) {
 }
 
 // checkMovable refuses the kinds of queues that cannot move. mu must be held.
-func (b *Broker) checkMovable(q *queueRef) error {
+func (rp *Replicas) checkMovable(q *queueRef) error {
 	def := q.def
-	switch p := b.placement(def, q.applied); {
+	switch p := rp.placer.placement(def, q.applied); {
 	case def.Exclusive:
 		return moveImpossible(def, "an exclusive queue stays on the node of its connection; connect its client to another node")
 	case !def.Durable:
@@ -133,19 +133,19 @@ func (b *Broker) checkMovable(q *queueRef) error {
 	return nil
 }
 
-func (b *Broker) isNodeDown(node uint64) bool {
-	return b.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
+func (ns *Nodes) isDown(node uint64) bool {
+	return ns.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
 }
 
 // StartMove starts to move a queue with a single copy to another node. The caller checks that the
 // node has room for it. by is the acting user.
-func (b *Broker) StartMove(ctx context.Context, q *meta.Queue, node, by string) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		ref, err := b.findQueue(q)
+func (rp *Replicas) StartMove(ctx context.Context, q *meta.Queue, node, by string) error {
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		ref, err := rp.findQueue(q)
 		if err != nil {
 			return nil, err
 		}
-		to, err := b.moveTarget(ref, node)
+		to, err := rp.moveTarget(ref, node)
 		if err != nil {
 			return nil, err
 		}
@@ -154,15 +154,15 @@ func (b *Broker) StartMove(ctx context.Context, q *meta.Queue, node, by string) 
 			source = ref.def.Replicas[0]
 		}
 		source.Moving, source.MoveTo = true, to
-		b.logMove("queue move started", ref.def, meta.Move{From: source.Node, To: to}, "user", by)
-		return b.setReplicas(ref, []meta.Replica{source}), nil
+		rp.logMove("queue move started", ref.def, meta.Move{From: source.Node, To: to}, "user", by)
+		return rp.set(ref, []meta.Replica{source}), nil
 	})
 }
 
 // CancelMove cancels the move of a queue, which stays on its node. by is the acting user.
-func (b *Broker) CancelMove(ctx context.Context, q *meta.Queue, by string) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		ref, err := b.findQueue(q)
+func (rp *Replicas) CancelMove(ctx context.Context, q *meta.Queue, by string) error {
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		ref, err := rp.findQueue(q)
 		if err != nil {
 			return nil, err
 		}
@@ -171,10 +171,10 @@ func (b *Broker) CancelMove(ctx context.Context, q *meta.Queue, by string) error
 			return nil, &MoveError{true, fmt.Sprintf("queue '%s' in vhost '%s' is not moving; there is nothing to cancel", q.Name, q.VHost)}
 		case m.Phase == meta.MoveSwitching:
 			return nil, &MoveError{true, fmt.Sprintf("it is too late to cancel the move of queue '%s' in vhost '%s': node %s has taken over; "+
-				"keep both nodes running until the move ends, and then move the queue back", q.Name, q.VHost, b.nodeName(m.To))}
+				"keep both nodes running until the move ends, and then move the queue back", q.Name, q.VHost, rp.nodes.name(m.To))}
 		default:
-			b.logMove("queue move cancelled", ref.def, m, "user", by)
-			return b.setReplicas(ref, withoutMove(ref.def.Replicas, m)), nil
+			rp.logMove("queue move cancelled", ref.def, m, "user", by)
+			return rp.set(ref, withoutMove(ref.def.Replicas, m)), nil
 		}
 	})
 }
@@ -191,37 +191,37 @@ func withoutMove(before []meta.Replica, m meta.Move) []meta.Replica {
 }
 
 // logMove logs an event of a move when the current change commits. mu must be held.
-func (b *Broker) logMove(event string, q *meta.Queue, m meta.Move, more ...any) {
-	attrs := append([]any{"vhost", q.VHost, "queue", q.Name, "from", b.nodeName(m.From), "to", b.nodeName(m.To)}, more...)
-	b.onCommit(func() { b.opt.Logger.Info(event, attrs...) })
+func (rp *Replicas) logMove(event string, q *meta.Queue, m meta.Move, more ...any) {
+	attrs := append([]any{"vhost", q.VHost, "queue", q.Name, "from", rp.nodes.name(m.From), "to", rp.nodes.name(m.To)}, more...)
+	rp.updates.onCommit(func() { rp.opt.Logger.Info(event, attrs...) })
 }
 
 // MovingTo returns the name of the node to which a queue is moving, or "".
-func (b *Broker) MovingTo(q *meta.Queue) string {
+func (ns *Nodes) MovingTo(q *meta.Queue) string {
 	m, moving := q.Move()
 	if !moving {
 		return ""
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.nodeName(m.To)
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	return ns.name(m.To)
 }
 
 // HostOf returns the name of the node of a queue with a single copy, even while the queue is not
 // running. For any other queue it returns the leader, like LeaderOf.
-func (b *Broker) HostOf(q *meta.Queue) string {
-	if b.opt.MetadataLog == nil || !q.SingleCopy() {
-		return b.LeaderOf(q)
+func (ns *Nodes) HostOf(q *meta.Queue) string {
+	if ns.opt.MetadataLog == nil || !q.SingleCopy() {
+		return ns.LeaderOf(q)
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.nodeName(q.Host())
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	return ns.name(q.Host())
 }
 
 // CanForwardMove reports whether the node that runs a queue is reachable and knows how to move it.
-func (b *Broker) CanForwardMove(q *meta.Queue) bool {
-	return b.opt.MetadataLog != nil && b.opt.Cluster.Upgraded() && q.SingleCopy() && !q.Moving() &&
-		!b.isNodeDown(q.Host()) && b.LeaderOf(q) != ""
+func (rp *Replicas) CanForwardMove(q *meta.Queue) bool {
+	return rp.opt.MetadataLog != nil && rp.opt.Cluster.Upgraded() && q.SingleCopy() && !q.Moving() &&
+		!rp.nodes.isDown(q.Host()) && rp.nodes.LeaderOf(q) != ""
 }
 
 // MovingQueues returns the queues that are moving and that this node hosts or leads.
@@ -250,8 +250,8 @@ type replicaSizer interface {
 }
 
 // ReplicaMessages returns the number of messages that this node's replica of a queue has so far.
-func (b *Broker) ReplicaMessages(id uint64) int {
-	if c, ok := b.opt.Cluster.(replicaSizer); ok {
+func (rp *Replicas) ReplicaMessages(id uint64) int {
+	if c, ok := rp.opt.Cluster.(replicaSizer); ok {
 		return c.ReplicaMessages(id)
 	}
 	return 0

@@ -20,31 +20,31 @@ type ActiveMoves struct {
 // AdvanceMoves records the next step of each move from or to this node; see queues_move.go. unfit
 // returns why a node should not get a queue, or "". It is called with the topology locked, and must
 // not call the broker.
-func (b *Broker) AdvanceMoves(ctx context.Context, unfit func(node uint64) string) (ActiveMoves, error) {
+func (rp *Replicas) AdvanceMoves(ctx context.Context, unfit func(node uint64) string) (ActiveMoves, error) {
 	var due []uint64
-	active, self := ActiveMoves{Handovers: map[uint64]uint64{}}, b.opt.Cluster.NodeID()
-	b.mu.RLock()
-	for def := range b.meta.QueuesInTransition() {
-		id, r := def.ID, b.replicas[def.ID]
+	active, self := ActiveMoves{Handovers: map[uint64]uint64{}}, rp.opt.Cluster.NodeID()
+	rp.mu.RLock()
+	for def := range rp.meta.QueuesInTransition() {
+		id, r := def.ID, rp.replicas[def.ID]
 		m, moving := def.Move()
 		if r == nil || !moving || m.From != self && m.To != self {
 			continue
 		}
 		active.Count++
-		if replicas, _ := b.nextMoveStep(r, unfit); replicas != nil {
+		if replicas, _ := rp.nextMoveStep(r, unfit); replicas != nil {
 			due = append(due, id)
 		} else if m.From == self && m.Phase == meta.MoveCopying {
 			active.Handovers[id] = m.To
 		}
 	}
-	b.mu.RUnlock()
+	rp.mu.RUnlock()
 	if len(due) == 0 {
 		return active, nil
 	}
-	return active, b.administer(ctx, func() (cs []meta.Change, _ error) {
+	return active, rp.updates.administer(ctx, func() (cs []meta.Change, _ error) {
 		for _, id := range due {
-			if r := b.replicas[id]; r != nil {
-				cs = append(cs, b.takeMoveStep(r, unfit)...)
+			if r := rp.replicas[id]; r != nil {
+				cs = append(cs, rp.takeMoveStep(r, unfit)...)
 			}
 		}
 		return cs, nil
@@ -52,34 +52,34 @@ func (b *Broker) AdvanceMoves(ctx context.Context, unfit func(node uint64) strin
 }
 
 // takeMoveStep changes the definition as nextMoveStep decides. mu must be held.
-func (b *Broker) takeMoveStep(r *replicatedQueue, unfit func(node uint64) string) []meta.Change {
-	replicas, abortReason := b.nextMoveStep(r, unfit)
+func (rp *Replicas) takeMoveStep(r *replicatedQueue, unfit func(node uint64) string) []meta.Change {
+	replicas, abortReason := rp.nextMoveStep(r, unfit)
 	if replicas == nil {
 		return nil
 	}
 	if abortReason != "" {
-		b.logAbortedMove(r.ref.def, abortReason)
+		rp.logAbortedMove(r.ref.def, abortReason)
 	}
-	cs := b.assignReplicaIDs(replicas)
-	return append(cs, b.setReplicas(r.ref, replicas)...)
+	cs := rp.assignReplicaIDs(replicas)
+	return append(cs, rp.set(r.ref, replicas)...)
 }
 
 // logAbortedMove logs, when the current change commits, why a move was given up. mu must be held.
-func (b *Broker) logAbortedMove(q *meta.Queue, reason string) {
+func (rp *Replicas) logAbortedMove(q *meta.Queue, reason string) {
 	m, _ := q.Move()
-	from, to := b.nodeName(m.From), b.nodeName(m.To)
-	b.onCommit(func() {
-		b.opt.Logger.Warn("queue move aborted; the queue stays on its node; fix the cause and move it again",
+	from, to := rp.nodes.name(m.From), rp.nodes.name(m.To)
+	rp.updates.onCommit(func() {
+		rp.opt.Logger.Warn("queue move aborted; the queue stays on its node; fix the cause and move it again",
 			"vhost", q.VHost, "queue", q.Name, "from", from, "to", to, "reason", reason)
 	})
 }
 
 // nextMoveStep returns the replicas that this node must give a moving queue now, or nil. abortReason
 // is set if they end the move. mu must be held.
-func (b *Broker) nextMoveStep(
+func (rp *Replicas) nextMoveStep(
 	r *replicatedQueue, unfit func(node uint64) string,
 ) (replicas []meta.Replica, abortReason string) {
-	def, self := r.ref.def, b.opt.Cluster.NodeID()
+	def, self := r.ref.def, rp.opt.Cluster.NodeID()
 	m, moving := def.Move()
 	if !moving || m.Phase == meta.MoveSwitching {
 		return nil, ""
@@ -106,9 +106,9 @@ func (b *Broker) nextMoveStep(
 
 // logCompletedMove logs the end of a move if after, the new replica list of q, lacks its source. mu
 // must be held.
-func (b *Broker) logCompletedMove(q *meta.Queue, after []meta.Replica) {
+func (rp *Replicas) logCompletedMove(q *meta.Queue, after []meta.Replica) {
 	if m, moving := q.Move(); moving && replicaIndex(after, m.From) < 0 {
-		b.logMove("queue move completed", q, m)
+		rp.logMove("queue move completed", q, m)
 	}
 }
 
@@ -116,16 +116,16 @@ func (b *Broker) logCompletedMove(q *meta.Queue, after []meta.Replica) {
 // can never lead. The source therefore becomes the only replica again and continues with its
 // remaining data, as it would have without the move. That also applies if the move was cancelled
 // while the source was down: the target is then still listed, and is marked as lost. mu must be held.
-func (b *Broker) abortMoveFromLostNode(q *queueRef, node uint64) []meta.Change {
+func (rp *Replicas) abortMoveFromLostNode(q *queueRef, node uint64) []meta.Change {
 	rs := q.def.Replicas
 	if m, moving := q.def.Move(); moving && m.From == node && m.Phase == meta.MoveCopying {
-		b.logAbortedMove(q.def, "the source node has lost data")
+		rp.logAbortedMove(q.def, "the source node has lost data")
 		rs = withoutMove(rs, m)
 	}
 	if !isAfterCancelledMove(rs) || rs[0].Node != node {
 		return nil
 	}
-	return b.setReplicas(q, slices.Clone(rs[:1]))
+	return rp.set(q, slices.Clone(rs[:1]))
 }
 
 // isAfterCancelledMove reports whether rs has the form that withoutMove returns: the first replica
@@ -137,9 +137,9 @@ func isAfterCancelledMove(rs []meta.Replica) bool {
 // isMoveInProgress reports whether a move owns the replica list of q. If the target was forgotten
 // after it took over, the move cannot end, and the ordinary replacement of replicas applies. mu must
 // be held.
-func (b *Broker) isMoveInProgress(q *meta.Queue) bool {
+func (rp *Replicas) isMoveInProgress(q *meta.Queue) bool {
 	m, moving := q.Move()
-	target := b.meta.Nodes[m.To]
+	target := rp.meta.Nodes[m.To]
 	return moving && (m.Phase != meta.MoveSwitching || target != nil && !target.Forgotten)
 }
 
@@ -152,8 +152,8 @@ func isSingleClassic(q *meta.Queue) bool {
 // singleCopyHealth corrects the health h of a Raft group whose queue should have a single copy. The
 // target of a move does not make it degraded, and a classic queue has no replica counts unless they
 // explain why it is down. mu must be held.
-func (b *Broker) singleCopyHealth(q *meta.Queue, h QueueHealth) QueueHealth {
-	if !q.SingleCopy() || b.targetReplicas(q) > 1 {
+func (rp *Replicas) singleCopyHealth(q *meta.Queue, h QueueHealth) QueueHealth {
+	if !q.SingleCopy() || rp.targetReplicas(q) > 1 {
 		return h
 	}
 	if h.Availability == Degraded {
@@ -161,8 +161,8 @@ func (b *Broker) singleCopyHealth(q *meta.Queue, h QueueHealth) QueueHealth {
 	}
 	switch {
 	case !isSingleClassic(q):
-	case !b.isOnline(q.Host()):
-		return QueueHealth{QuorumState: QuorumState{Leader: b.nodeName(q.Host())}, Availability: Down}
+	case !rp.nodes.isOnline(q.Host()):
+		return QueueHealth{QuorumState: QuorumState{Leader: rp.nodes.name(q.Host())}, Availability: Down}
 	case h.Availability == Available:
 		h.Replicas, h.Online = 0, 0
 	}
@@ -171,29 +171,29 @@ func (b *Broker) singleCopyHealth(q *meta.Queue, h QueueHealth) QueueHealth {
 
 // downHost returns the node of a queue for which isSingleClassic holds, if that node is down. mu
 // must be held.
-func (b *Broker) downHost(q *meta.Queue) (node uint64, down bool) {
+func (ns *Nodes) downHost(q *meta.Queue) (node uint64, down bool) {
 	if !isSingleClassic(q) {
 		return 0, false
 	}
-	return q.Host(), b.isNodeDown(q.Host())
+	return q.Host(), ns.isDown(q.Host())
 }
 
 // hostDownError returns the error of an unreplicated queue whose node is down, if downHost holds for
 // the replicated queue with that id. Otherwise it returns nil.
-func (b *Broker) hostDownError(id uint64) error {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	r := b.replicas[id]
+func (ns *Nodes) hostDownError(id uint64) error {
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	r := ns.replicas[id]
 	if r == nil {
 		return nil
 	}
 	def := r.ref.def
-	node, down := b.downHost(def)
-	if _, led := b.opt.Cluster.Leader(def); !down || led || !def.Durable {
+	node, down := ns.downHost(def)
+	if _, led := ns.opt.Cluster.Leader(def); !down || led || !def.Durable {
 		return nil
 	}
 	err := message.Errorf(message.NotFound, "home node '%s' of durable queue '%s' in vhost '%s' is down or inaccessible",
-		b.nodeName(node), def.Name, def.VHost)
+		ns.name(node), def.Name, def.VHost)
 	err.Cause = queue.ErrNodeDown
 	return err
 }

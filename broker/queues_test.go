@@ -66,7 +66,7 @@ func TestPauseSurvivesRestart(t *testing.T) {
 	}
 	expectAMQPError(t, c.pause("nosuch", true), message.NotFound, "no queue 'nosuch' in vhost '/'")
 	n.user("reader")
-	_, err := n.PutPermission(t.Context(), meta.Permission{User: "reader", VHost: "/", Read: ".*", Write: ".*"})
+	_, err := n.Users.PutPermission(t.Context(), meta.Permission{User: "reader", VHost: "/", Read: ".*", Write: ".*"})
 	n.must(err)
 	expectAMQPError(t, n.client("reader", "/").pause("q", true), message.AccessRefused, "configure access to queue 'q' in vhost '/' refused for user 'reader'")
 }

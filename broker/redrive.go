@@ -74,8 +74,8 @@ const (
 	maxRedriveTargets = 20        // maximum length of RedriveJob.Targets
 )
 
-// redriveManager tracks the node's redrive jobs, oldest first.
-type redriveManager struct {
+// Redrives tracks the node's redrive jobs, oldest first.
+type Redrives struct {
 	wg     sync.WaitGroup // counts the running jobs
 	mu     sync.Mutex     // guards the following fields, and every RedriveJob
 	jobs   []*redrive
@@ -89,11 +89,11 @@ type redriveManager struct {
 
 // redrive is one job. It has its own session and runs on its own goroutine.
 type redrive struct {
-	RedriveJob  // guarded by redriveManager.mu
+	RedriveJob  // guarded by Redrives.mu
 	opt         RedriveOptions
 	s           *Session
 	q           *queue.Queue
-	manager     *redriveManager
+	manager     *Redrives
 	ctx         context.Context // cancelled to stop the job
 	cancel      context.CancelFunc
 	batch       *queue.Batch
@@ -125,7 +125,7 @@ func (s *Session) Redrive(name string, o RedriveOptions) (id uint64, err error) 
 			return 0, err
 		}
 	}
-	r := &redrive{opt: o, s: s, q: q, manager: &s.b.redrives, batch: queue.NewBatch(),
+	r := &redrive{opt: o, s: s, q: q, manager: s.b.Redrives, batch: queue.NewBatch(),
 		until: q.LastSeq(), counts: map[string]int{}}
 	r.RedriveJob = RedriveJob{VHost: s.vhost.name, Queue: name, State: "running",
 		DryRun: o.DryRun, Started: s.b.opt.Clock.Now()}
@@ -145,7 +145,7 @@ func (s *Session) checkRedriveExchange(exchange string) error {
 }
 
 // start assigns an ID to a job and starts its goroutine.
-func (m *redriveManager) start(r *redrive) (id uint64, err error) {
+func (m *Redrives) start(r *redrive) (id uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
@@ -177,7 +177,7 @@ func (m *redriveManager) start(r *redrive) (id uint64, err error) {
 }
 
 // close cancels all jobs and waits for them to finish.
-func (m *redriveManager) close() {
+func (m *Redrives) close() {
 	m.mu.Lock()
 	m.closed = true
 	for _, r := range m.jobs {
@@ -187,9 +187,8 @@ func (m *redriveManager) close() {
 	m.wg.Wait()
 }
 
-// Redrives returns the jobs of a queue, oldest first.
-func (b *Broker) Redrives(vhost, name string) (list []RedriveJob) {
-	m := &b.redrives
+// List returns the jobs of a queue, oldest first.
+func (m *Redrives) List(vhost, name string) (list []RedriveJob) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range m.jobs {
@@ -200,10 +199,9 @@ func (b *Broker) Redrives(vhost, name string) (list []RedriveJob) {
 	return list
 }
 
-// CancelRedrive stops a job after its current batch. It returns false if the job does not exist,
+// Cancel stops a job after its current batch. It returns false if the job does not exist,
 // and has no effect on a finished job.
-func (b *Broker) CancelRedrive(vhost, name string, id uint64) bool {
-	m := &b.redrives
+func (m *Redrives) Cancel(vhost, name string, id uint64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range m.jobs {

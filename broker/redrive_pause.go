@@ -26,26 +26,26 @@ func (r *redrive) pause(d time.Duration) error {
 }
 
 // markActive records that a job resumes after a pause. markIdle records that it pauses.
-func (m *redriveManager) markActive() {
+func (m *Redrives) markActive() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.active++
 }
 
-func (m *redriveManager) markIdle() {
+func (m *Redrives) markIdle() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.markIdleLocked()
 }
 
-func (m *redriveManager) markIdleLocked() {
+func (m *Redrives) markIdleLocked() {
 	m.active--
 	m.idleCount++
 	m.idle.Broadcast()
 }
 
 // waitIdle waits until every job is pausing or has finished, and returns idleCount.
-func (m *redriveManager) waitIdle() (idleCount uint64) {
+func (m *Redrives) waitIdle() (idleCount uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for m.active > 0 {

@@ -122,7 +122,7 @@ func (r *redrive) route(x *exchangeRef, d *destination, p *message.Properties) [
 		m.Headers = h[4:]
 	}
 	r.router.skipStateful = true
-	r.router.reset(r.s.b)
+	r.router.reset(&r.s.b.topology)
 	r.router.route(x, m, nil)
 	return r.router.queues
 }

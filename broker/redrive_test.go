@@ -70,8 +70,8 @@ func (n *node) redrive(user string, o RedriveOptions) RedriveJob {
 	n.t.Helper()
 	id, err := n.client(user, "/").Redrive("dlq", o)
 	n.must(err)
-	n.redrives.wg.Wait()
-	for _, j := range n.Redrives("/", "dlq") {
+	n.Redrives.wg.Wait()
+	for _, j := range n.Redrives.List("/", "dlq") {
 		if j.ID == id {
 			return j
 		}
@@ -212,7 +212,7 @@ func TestRedriveNeedsPermissions(t *testing.T) {
 	c := fillDeadLetters(n, "a")
 	n.user("u")
 	put := func(read, write string) {
-		_, err := n.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: read, Write: write})
+		_, err := n.Users.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: read, Write: write})
 		n.must(err)
 	}
 	put("", ".*")
@@ -239,13 +239,13 @@ func TestRedriveChecksTopicPermissionForEveryKey(t *testing.T) {
 	n := newNode(t, trustDeathHeaders)
 	c := fillDeadLetters(n)
 	n.user("u")
-	_, err := n.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: ".*", Write: ".*"})
+	_, err := n.Users.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: ".*", Write: ".*"})
 	n.must(err)
 	c.BindQueue(&QueueBind{Queue: "q", Exchange: "amq.topic", RoutingKey: "secret"}, n.must)
 	death := message.Table{{Name: "exchange", Value: "amq.topic"}, {Name: "routing-keys", Value: message.Array{"public", "secret"}}}
 	c.publish("", "dlq", "m", message.Table{{Name: "x-death", Value: message.Array{death}}})
 	redrive := func(write string) RedriveJob {
-		_, err := n.PutTopicPermission(t.Context(), meta.TopicPermission{
+		_, err := n.Users.PutTopicPermission(t.Context(), meta.TopicPermission{
 			User: "u", VHost: "/", Exchange: "amq.topic", Write: write,
 		})
 		n.must(err)
@@ -272,7 +272,7 @@ func testRedriveRate(t *testing.T) {
 	moved := func(want int) {
 		t.Helper()
 		synctest.Wait()
-		if j := n.Redrives("/", "dlq")[0]; j.Moved != want {
+		if j := n.Redrives.List("/", "dlq")[0]; j.Moved != want {
 			t.Fatalf("%d moved, want %d", j.Moved, want)
 		}
 	}
@@ -283,11 +283,11 @@ func testRedriveRate(t *testing.T) {
 	n.must(err)
 	clock.advance(100 * time.Millisecond)
 	moved(4)
-	if n.CancelRedrive("/", "q", id) || !n.CancelRedrive("/", "dlq", id) {
+	if n.Redrives.Cancel("/", "q", id) || !n.Redrives.Cancel("/", "dlq", id) {
 		t.Error("the wrong job was found")
 	}
 	synctest.Wait()
-	if j := n.Redrives("/", "dlq")[0]; j.State != "cancelled" || j.Moved != 4 {
+	if j := n.Redrives.List("/", "dlq")[0]; j.State != "cancelled" || j.Moved != 4 {
 		t.Errorf("%+v", j)
 	}
 }
@@ -312,9 +312,9 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 			return errors.Join(deleteDLQ(cl), cl.declare(QueueDeclare{Queue: "dlq"}))
 		}},
 		{"virtual host", notFound, func(n *node) error { return n.DeleteVHost(n.t.Context(), "/") }},
-		{"user", accessRefused, func(n *node) error { return n.DeleteUser(n.t.Context(), "u") }},
+		{"user", accessRefused, func(n *node) error { return n.Users.Delete(n.t.Context(), "u") }},
 		{"permission", accessRefused, func(n *node) error {
-			_, err := n.PutPermission(n.t.Context(), meta.Permission{User: "u", VHost: "/", Write: ".*"})
+			_, err := n.Users.PutPermission(n.t.Context(), meta.Permission{User: "u", VHost: "/", Write: ".*"})
 			return err
 		}},
 	} {
@@ -324,7 +324,7 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 				n := newNode(t, trustDeathHeaders, func(o *Options) { o.Clock = clock })
 				fillDeadLetters(n, "a", "b", "c", "d")
 				n.user("u")
-				_, err := n.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: ".*", Write: ".*"})
+				_, err := n.Users.PutPermission(t.Context(), meta.Permission{User: "u", VHost: "/", Read: ".*", Write: ".*"})
 				n.must(err)
 				_, err = n.client("u", "/").Redrive("dlq", RedriveOptions{Rate: 1})
 				n.must(err)
@@ -332,7 +332,7 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 				n.must(c.do(n))
 				clock.advance(time.Second)
 				synctest.Wait()
-				j := n.Redrives("/", "dlq")[0]
+				j := n.Redrives.List("/", "dlq")[0]
 				if j.State != "failed" || j.Moved != 1 || !strings.HasSuffix(j.Reason, c.reason) || j.Ended.IsZero() {
 					t.Errorf("%+v, want %q", j, c.reason)
 				}
@@ -364,13 +364,13 @@ func TestRedrivesAreBounded(t *testing.T) {
 		all := map[uint64]bool{}
 		for i := range 2 * maxRedriveJobs {
 			n.must(begin(i))
-			for _, r := range n.redrives.jobs {
+			for _, r := range n.Redrives.jobs {
 				all[r.ID] = true
 			}
 		}
-		if len(all) != 1+2*maxRedriveJobs || len(n.redrives.jobs) != maxRedriveJobs ||
-			n.Redrives("/", "dlq")[0].ID != slow {
-			t.Errorf("%d ids, %d jobs", len(all), len(n.redrives.jobs))
+		if len(all) != 1+2*maxRedriveJobs || len(n.Redrives.jobs) != maxRedriveJobs ||
+			n.Redrives.List("/", "dlq")[0].ID != slow {
+			t.Errorf("%d ids, %d jobs", len(all), len(n.Redrives.jobs))
 		}
 		for i := range maxRedriveJobs - 1 {
 			n.must(begin(2*maxRedriveJobs + i))

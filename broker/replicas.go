@@ -13,6 +13,24 @@ import (
 // A replicated queue has replicas on several nodes, and the leader's node runs the queue. Clients
 // use a proxy on every node, including the leader's, so a failover is transparent to them.
 
+// Replicas keeps the replica lists in the definitions of queues. It adds, removes and moves replicas, and tells the
+// Cluster, whose Raft groups follow the committed lists.
+type Replicas struct {
+	*topology
+	opt     *Options
+	updates *updater
+	nodes   *Nodes
+	placer  *Placer
+	closing <-chan struct{}
+
+	// convertedAtStartup lists the queues that got their first replica at this startup, until the
+	// other nodes are told. Only the startup uses it.
+	convertedAtStartup []*meta.Queue
+	// mayNeedConversion is set when an unreplicated queue may have to get replicas; see MarkForConversion.
+	mayNeedConversion atomic.Bool
+	rebalanced        rebalanceCounts
+}
+
 // replicatedQueue holds this node's state for a replicated queue, in addition to its queueRef.
 type replicatedQueue struct {
 	leaderQueue atomic.Pointer[queue.Queue] // the running queue while this node is the leader
@@ -46,48 +64,48 @@ func (q *queueRef) localOrProxy() *queue.Queue {
 
 // isReplicated reports whether a queue has replicas. A standalone node treats every queue as
 // unreplicated.
-func (b *Broker) isReplicated(def *meta.Queue) bool {
-	return !def.Unreplicated() && b.opt.Cluster != nil
+func (ns *Nodes) isReplicated(def *meta.Queue) bool {
+	return !def.Unreplicated() && ns.opt.Cluster != nil
 }
 
-// trackReplicas registers a new or changed replicated queue, and announces it to the Cluster at the
+// track registers a new or changed replicated queue, and announces it to the Cluster at the
 // commit. mu must be held.
-func (b *Broker) trackReplicas(q *queueRef) {
+func (rp *Replicas) track(q *queueRef) {
 	id := q.def.ID
-	r := b.replicas[id]
+	r := rp.replicas[id]
 	if r == nil {
-		if b.replicas == nil {
-			b.replicas = map[uint64]*replicatedQueue{}
+		if rp.replicas == nil {
+			rp.replicas = map[uint64]*replicatedQueue{}
 		}
 		r = &replicatedQueue{}
-		b.replicas[id] = r
+		rp.replicas[id] = r
 	}
 	if r.ref = q; q.replicated == nil { // set only once, because it is read without mu
 		q.replicated = r
 	}
 	replicas := q.def.Replicas
-	b.onCommit(func() {
+	rp.updates.onCommit(func() {
 		r.announced, r.committed = true, replicas
-		b.afterUnlock = append(b.afterUnlock, func() { b.announceReplicated(id) })
+		rp.updates.afterUnlock = append(rp.updates.afterUnlock, func() { rp.announce(id) })
 	})
 }
 
-// announceReplicated passes the current definition and placement of a replicated queue to the
+// announce passes the current definition and placement of a replicated queue to the
 // Cluster. It does nothing for any other queue. It passes only committed replicas, because a Raft
 // group cannot undo the removal of a replica when the change is rolled back.
-func (b *Broker) announceReplicated(id uint64) {
-	b.mu.RLock()
-	r := b.replicas[id]
+func (rp *Replicas) announce(id uint64) {
+	rp.mu.RLock()
+	r := rp.replicas[id]
 	if r == nil || !r.announced {
-		b.mu.RUnlock()
+		rp.mu.RUnlock()
 		return
 	}
 	def := *r.ref.def
 	def.Replicas = r.committed
-	p := b.placement(&def, r.ref.applied)
+	p := rp.placer.placement(&def, r.ref.applied)
 	p.WorkPolicy = firstWorkKey(r.ref.applied.settings()) != ""
-	b.mu.RUnlock()
-	b.opt.Cluster.UpdateReplicatedQueue(&def, p)
+	rp.mu.RUnlock()
+	rp.opt.Cluster.UpdateReplicatedQueue(&def, p)
 }
 
 // OpenLeaderQueue creates the running queue when this node becomes the leader of its replicas. log
@@ -105,7 +123,7 @@ func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error)
 	state, isState := stateKeyOf(r.ref.def)
 	o.ConsumerTimeout = max(b.opt.ConsumerTimeout, 0)
 	b.mu.RUnlock()
-	b.compat.quorum.apply(&o)
+	b.Compat.quorum.apply(&o)
 	ls := newLeaderScheduler(b, r, config)
 	if isState && state != groupsKey {
 		o, ls.state = stateOptions(o), state
@@ -158,8 +176,8 @@ func (b *Broker) ActivateLeaderQueue(
 ) {
 	ls := leaderSchedulerOf(q)
 	ls.startLeader(q)
-	b.notifyMu.Lock()
-	defer b.notifyMu.Unlock()
+	b.updates.notifyMu.Lock()
+	defer b.updates.notifyMu.Unlock()
 	b.mu.Lock()
 	config := ls.replicated.ref.config()
 	exists := b.replicas[q.ID()] == ls.replicated
@@ -180,7 +198,7 @@ func (b *Broker) ActivateLeaderQueue(
 	}
 	if o := q.Options(); o.ConsumerTimeout != timeout {
 		o.ConsumerTimeout = timeout
-		b.compat.quorum.apply(&o)
+		b.Compat.quorum.apply(&o)
 		q.SetConsumerTimeout(o.ConsumerTimeout)
 	}
 	ls.activate(q)
@@ -201,8 +219,8 @@ func (b *Broker) CloseLeaderQueue(id uint64, q *queue.Queue) {
 }
 
 // leaderQueues returns the running replicated queues that this node leads. mu must be held.
-func (b *Broker) leaderQueues() (all []*queue.Queue) {
-	for _, r := range b.replicas {
+func (top *topology) leaderQueues() (all []*queue.Queue) {
+	for _, r := range top.replicas {
 		if q := r.leaderQueue.Load(); q != nil {
 			all = append(all, q)
 		}
@@ -212,13 +230,13 @@ func (b *Broker) leaderQueues() (all []*queue.Queue) {
 
 // localQueue returns the running queue with the given id, or nil if this node neither hosts nor
 // leads it.
-func (b *Broker) localQueue(id uint64) *queue.Queue {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if q := b.queuesByID[id]; q != nil && q.Remote() == nil { // otherwise it is being converted
+func (top *topology) localQueue(id uint64) *queue.Queue {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	if q := top.queuesByID[id]; q != nil && q.Remote() == nil { // otherwise it is being converted
 		return q
 	}
-	if r := b.replicas[id]; r != nil {
+	if r := top.replicas[id]; r != nil {
 		return r.leaderQueue.Load()
 	}
 	return nil
@@ -227,24 +245,24 @@ func (b *Broker) localQueue(id uint64) *queue.Queue {
 // SetStorageEpoch records the new storage epoch of a node that has lost data, and marks the node's
 // replicas as lost. Lost replicas no longer participate in their groups. ReplaceReplicas replaces
 // them once their queues have leaders on other nodes.
-func (b *Broker) SetStorageEpoch(ctx context.Context, name string, epoch uint64) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		for _, n := range b.meta.Nodes {
+func (rp *Replicas) SetStorageEpoch(ctx context.Context, name string, epoch uint64) error {
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		for _, n := range rp.meta.Nodes {
 			if n.Name == name && !n.Forgotten {
 				updated := *n
 				updated.StorageEpoch = epoch
-				return append(b.meta.PutNode(&updated), b.markReplicasLost(n.ID)...), nil
+				return append(rp.meta.PutNode(&updated), rp.markLost(n.ID)...), nil
 			}
 		}
 		return nil, ErrNoNode
 	})
 }
 
-// markReplicasLost marks the replicas on a node as lost. The only replica of a queue is not marked:
+// markLost marks the replicas on a node as lost. The only replica of a queue is not marked:
 // it continues with its remaining data, because no other replica could have more. mu must be held.
-func (b *Broker) markReplicasLost(node uint64) (cs []meta.Change) {
-	for _, r := range b.replicas {
-		cs = append(cs, b.abortMoveFromLostNode(r.ref, node)...)
+func (rp *Replicas) markLost(node uint64) (cs []meta.Change) {
+	for _, r := range rp.replicas {
+		cs = append(cs, rp.abortMoveFromLostNode(r.ref, node)...)
 		replicas := slices.Clone(r.ref.def.Replicas)
 		if len(replicas) == 1 {
 			continue
@@ -252,28 +270,28 @@ func (b *Broker) markReplicasLost(node uint64) (cs []meta.Change) {
 		for i := range replicas {
 			replicas[i].Lost = replicas[i].Lost || replicas[i].Node == node
 		}
-		cs = append(cs, b.setReplicas(r.ref, replicas)...)
+		cs = append(cs, rp.set(r.ref, replicas)...)
 	}
 	return cs
 }
 
 // assignReplicaIDs assigns ids to new replicas. mu must be held.
-func (b *Broker) assignReplicaIDs(replicas []meta.Replica) (cs []meta.Change) {
+func (top *topology) assignReplicaIDs(replicas []meta.Replica) (cs []meta.Change) {
 	for i := range replicas {
 		if replicas[i].ID == 0 {
-			id, reserved := b.meta.NextID()
+			id, reserved := top.meta.NextID()
 			replicas[i].ID, cs = id, append(cs, reserved...)
 		}
 	}
 	return cs
 }
 
-// setReplicas replaces the replica list of a queue. mu must be held.
-func (b *Broker) setReplicas(q *queueRef, replicas []meta.Replica) []meta.Change {
-	cs := b.meta.ReplicateQueue(q.def, replicas)
-	b.noteConversion(q) // a rollback may have removed the mark
+// set replaces the replica list of a queue. mu must be held.
+func (rp *Replicas) set(q *queueRef, replicas []meta.Replica) []meta.Change {
+	cs := rp.meta.ReplicateQueue(q.def, replicas)
+	rp.noteConversion(q) // a rollback may have removed the mark
 	if len(cs) > 0 && q.replicated != nil {
-		b.trackReplicas(q)
+		rp.track(q)
 	}
 	return cs
 }
@@ -281,16 +299,18 @@ func (b *Broker) setReplicas(q *queueRef, replicas []meta.Replica) []meta.Change
 // Leaderless returns the replicated queues without a leader, in the virtual hosts for which in
 // returns true.
 func (b *Broker) Leaderless(in func(vhost string) bool) []QueueRef {
-	return b.filterReplicated(func(q *queueRef) bool { return in(q.vhost.name) && b.leaderNameLocked(q.def) == "" })
+	return b.filterReplicated(func(q *queueRef) bool {
+		return in(q.vhost.name) && b.Nodes.leaderNameLocked(q.def) == ""
+	})
 }
 
 // MetadataRole reports whether this node is the leader of the metadata Raft group, and whether it
 // is a voter.
-func (b *Broker) MetadataRole() (leads, votes bool) {
-	if b.opt.MetadataLog == nil {
+func (ns *Nodes) MetadataRole() (leads, votes bool) {
+	if ns.opt.MetadataLog == nil {
 		return true, true
 	}
-	return b.opt.MetadataLog.Role()
+	return ns.opt.MetadataLog.Role()
 }
 
 // CatchingUp returns the replicated queues whose replica on this node is not in sync yet, and so is

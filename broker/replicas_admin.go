@@ -14,7 +14,7 @@ import (
 // and streams. Once an operator has changed a queue's replicas, the queue keeps that number of
 // replicas regardless of its arguments.
 
-// Errors of RemoveReplica and AwaitRemoval.
+// Errors of Replicas.Remove and AwaitRemoval.
 var (
 	// ErrLastReplica means that the node has the only replica of the queue.
 	ErrLastReplica = errors.New("cannot remove the last replica of the queue")
@@ -25,9 +25,9 @@ var (
 	ErrRemovalPending = errors.New("the removal is not complete: the remaining replicas are not in sync yet; keep the node running and repeat the command")
 )
 
-// nodeID returns the ID of the named cluster member.
-func (b *Broker) nodeID(name string) (id uint64, ok bool) {
-	for _, n := range b.Nodes() {
+// idOf returns the ID of the named cluster member.
+func (ns *Nodes) idOf(name string) (id uint64, ok bool) {
+	for _, n := range ns.List() {
 		if n.Name == name {
 			return n.ID, true
 		}
@@ -35,7 +35,7 @@ func (b *Broker) nodeID(name string) (id uint64, ok bool) {
 	return 0, false
 }
 
-// ErrNoLeader means that AddReplica found no leader from which the new replica could copy the
+// ErrNoLeader means that Replicas.Add found no leader from which the new replica could copy the
 // queue.
 var ErrNoLeader = errors.New("the queue has no leader: start a majority of its nodes, or delete the queue")
 
@@ -48,17 +48,17 @@ const (
 	pollInterval      = 20 * time.Millisecond
 )
 
-// AddReplica adds a replica of a quorum queue or stream on a node, unless it already has one there.
+// Add adds a replica of a quorum queue or stream on a node, unless it already has one there.
 // It returns ErrNoNode if the node is unknown or unreachable, or if the queue is not replicated.
-func (b *Broker) AddReplica(ctx context.Context, q *meta.Queue, node string) error {
-	nodeID, ok := b.nodeID(node)
-	if !ok || !b.isReplicated(q) || b.opt.Cluster.IsHomeDown(&meta.Queue{Home: nodeID}) {
+func (rp *Replicas) Add(ctx context.Context, q *meta.Queue, node string) error {
+	nodeID, ok := rp.nodes.idOf(node)
+	if !ok || !rp.nodes.isReplicated(q) || rp.opt.Cluster.IsHomeDown(&meta.Queue{Home: nodeID}) {
 		return ErrNoNode
 	}
-	if !b.poll(ctx, electionTimeout, func() bool { _, led := b.opt.Cluster.Leader(q); return led }) {
+	if !rp.poll(ctx, electionTimeout, func() bool { _, led := rp.opt.Cluster.Leader(q); return led }) {
 		return ErrNoLeader
 	}
-	return b.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {
+	return rp.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {
 		if at := replicaIndex(rs, nodeID); at >= 0 {
 			rs[at] = cancelRemoval(rs[at])
 			return rs, nil
@@ -67,28 +67,28 @@ func (b *Broker) AddReplica(ctx context.Context, q *meta.Queue, node string) err
 	})
 }
 
-// RemoveReplica starts to remove the replica of a quorum queue or stream from a node, if it has one
+// Remove starts to remove the replica of a quorum queue or stream from a node, if it has one
 // there. The node must keep running until AwaitRemoval succeeds.
-func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) error {
-	nodeID, ok := b.nodeID(node)
+func (rp *Replicas) Remove(ctx context.Context, q *meta.Queue, node string) error {
+	nodeID, ok := rp.nodes.idOf(node)
 	switch {
 	case ok && q.Unreplicated() && q.Home == nodeID:
 		return ErrLastReplica
-	case !ok || !b.isReplicated(q):
+	case !ok || !rp.nodes.isReplicated(q):
 		return ErrNoNode
 	}
-	return b.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {
+	return rp.setReplicasByOperator(ctx, q.ID, nodeID, func(rs []meta.Replica) ([]meta.Replica, error) {
 		at := replicaIndex(rs, nodeID)
 		// As in RabbitMQ, removing a replica that does not exist succeeds.
 		if at < 0 || replicaIndex(remainingReplicas(rs), nodeID) < 0 {
 			return rs, nil
 		}
-		hasQuorum := b.countOnline(rs) > len(rs)/2 // otherwise the group cannot commit the removal
-		rs = b.startRemoval(rs, at)
+		hasQuorum := rp.nodes.countOnline(rs) > len(rs)/2 // otherwise the group cannot commit the removal
+		rs = rp.startRemoval(rs, at)
 		switch left := remainingReplicas(rs); {
 		case len(left) == 0:
 			return nil, ErrLastReplica
-		case !hasQuorum || b.countOnline(left) <= len(left)/2:
+		case !hasQuorum || rp.nodes.countOnline(left) <= len(left)/2:
 			return nil, ErrMajority
 		}
 		return rs, nil
@@ -98,41 +98,41 @@ func (b *Broker) RemoveReplica(ctx context.Context, q *meta.Queue, node string) 
 // AwaitRemoval waits until the Raft groups of the given queues have committed the removal of their
 // replicas on a node. After removalTimeout it returns ErrRemovalPending, and the removals continue
 // in the background.
-func (b *Broker) AwaitRemoval(ctx context.Context, node string, queues ...uint64) error {
-	nodeID, ok := b.nodeID(node)
+func (rp *Replicas) AwaitRemoval(ctx context.Context, node string, queues ...uint64) error {
+	nodeID, ok := rp.nodes.idOf(node)
 	pending := slices.Clone(queues)
 	removed := func() bool {
-		for len(pending) > 0 && !b.isRemoving(pending[0], nodeID) {
+		for len(pending) > 0 && !rp.isRemoving(pending[0], nodeID) {
 			pending = pending[1:]
 		}
 		return len(pending) == 0
 	}
-	if ok && !b.poll(ctx, removalTimeout, removed) {
+	if ok && !rp.poll(ctx, removalTimeout, removed) {
 		return ErrRemovalPending
 	}
 	return nil
 }
 
 // isRemoving reports whether the removal of a queue's replica from a node is still in progress.
-func (b *Broker) isRemoving(id, node uint64) bool {
-	b.mu.RLock()
+func (rp *Replicas) isRemoving(id, node uint64) bool {
+	rp.mu.RLock()
 	var replicas []meta.Replica
-	if r := b.replicas[id]; r != nil {
+	if r := rp.replicas[id]; r != nil {
 		replicas = r.ref.def.Replicas
 	}
-	b.mu.RUnlock()
+	rp.mu.RUnlock()
 	if at := replicaIndex(replicas, node); at >= 0 {
 		return replicas[at].Leaving
 	}
 	// In a cluster with nodes of protocol 1, the definition drops the replica first; see
 	// startRemoval.
-	c := b.opt.Cluster
+	c := rp.opt.Cluster
 	return len(replicas) > 0 && !c.Upgraded() && !c.IsHomeDown(&meta.Queue{Home: node}) && c.HasReplica(node, id)
 }
 
 // poll waits until done returns true. It returns false after limit, when ctx is cancelled, or when
 // the broker closes.
-func (b *Broker) poll(ctx context.Context, limit time.Duration, done func() bool) bool {
+func (rp *Replicas) poll(ctx context.Context, limit time.Duration, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	t := time.NewTicker(pollInterval)
@@ -142,7 +142,7 @@ func (b *Broker) poll(ctx context.Context, limit time.Duration, done func() bool
 		case <-t.C:
 		case <-ctx.Done():
 			return false
-		case <-b.closing:
+		case <-rp.closing:
 			return false
 		}
 	}
@@ -155,9 +155,9 @@ func replicaIndex(rs []meta.Replica, nodeID uint64) int {
 }
 
 // countReachable counts the replicas that are not lost and whose nodes are reachable.
-func (b *Broker) countReachable(rs []meta.Replica) (n int) {
+func (ns *Nodes) countReachable(rs []meta.Replica) (n int) {
 	for _, r := range rs {
-		if !r.Lost && !b.opt.Cluster.IsHomeDown(&meta.Queue{Home: r.Node}) {
+		if !r.Lost && !ns.opt.Cluster.IsHomeDown(&meta.Queue{Home: r.Node}) {
 			n++
 		}
 	}
@@ -166,18 +166,18 @@ func (b *Broker) countReachable(rs []meta.Replica) (n int) {
 
 // countOnline is like countReachable, but also leaves out nodes that have stopped responding and are
 // not yet declared down. It therefore agrees with what operators see in health checks and metrics.
-func (b *Broker) countOnline(rs []meta.Replica) int {
-	online := slices.DeleteFunc(slices.Clone(rs), func(r meta.Replica) bool { return !b.isOnline(r.Node) })
-	return b.countReachable(online)
+func (ns *Nodes) countOnline(rs []meta.Replica) int {
+	online := slices.DeleteFunc(slices.Clone(rs), func(r meta.Replica) bool { return !ns.isOnline(r.Node) })
+	return ns.countReachable(online)
 }
 
 // setReplicasByOperator applies an operator's change to the replica of a queue on a node. It marks
 // the queue's replicas as SetByOperator, and records whether the node was shrunk.
-func (b *Broker) setReplicasByOperator(
+func (rp *Replicas) setReplicasByOperator(
 	ctx context.Context, id, node uint64, change func([]meta.Replica) ([]meta.Replica, error),
 ) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		r := b.replicas[id]
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		r := rp.replicas[id]
 		if r == nil {
 			return nil, queueNotOnNode()
 		}
@@ -193,8 +193,8 @@ func (b *Broker) setReplicasByOperator(
 			replicas[i].SetByOperator = true
 		}
 		removed := replicaIndex(remainingReplicas(replicas), node) < 0
-		cs := append(b.assignReplicaIDs(replicas), b.markShrunk(node, removed)...)
-		return append(cs, b.setReplicas(r.ref, replicas)...), nil
+		cs := append(rp.assignReplicaIDs(replicas), rp.placer.markShrunk(node, removed)...)
+		return append(cs, rp.set(r.ref, replicas)...), nil
 	})
 }
 
@@ -204,11 +204,11 @@ func isSetByOperator(rs []meta.Replica) bool {
 }
 
 // ReplicatedQueues returns the definitions of the replicated queues, sorted by id.
-func (b *Broker) ReplicatedQueues() (all []meta.Queue) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, r := range b.replicas {
-		if b.isReplicated(r.ref.def) {
+func (rp *Replicas) ReplicatedQueues() (all []meta.Queue) {
+	rp.mu.RLock()
+	defer rp.mu.RUnlock()
+	for _, r := range rp.replicas {
+		if rp.nodes.isReplicated(r.ref.def) {
 			all = append(all, *r.ref.def)
 		}
 	}
@@ -219,14 +219,14 @@ func (b *Broker) ReplicatedQueues() (all []meta.Queue) {
 // Rebalance transfers the leadership of some of this node's queues, so that the leaders are spread
 // evenly across the nodes. Every node computes the same assignment and performs only its own
 // transfers. include selects the queues that may move.
-func (b *Broker) Rebalance(include func(q *meta.Queue) bool) {
-	if b.opt.Cluster == nil {
+func (rp *Replicas) Rebalance(include func(q *meta.Queue) bool) {
+	if rp.opt.Cluster == nil {
 		return
 	}
-	queues := b.ReplicatedQueues()
+	queues := rp.ReplicatedQueues()
 	leaders, count := map[uint64]uint64{}, map[uint64]int{}
 	for i := range queues {
-		if leader, ok := b.opt.Cluster.Leader(&queues[i]); ok {
+		if leader, ok := rp.opt.Cluster.Leader(&queues[i]); ok {
 			leaders[queues[i].ID] = leader
 			count[leader]++
 		}
@@ -239,29 +239,29 @@ func (b *Broker) Rebalance(include func(q *meta.Queue) bool) {
 			if !led || !include(q) {
 				continue
 			}
-			if to := b.leastLoaded(q, count); count[to]+1 < count[from] {
+			if to := rp.leastLoaded(q, count); count[to]+1 < count[from] {
 				leaders[q.ID], moved = to, true
 				count[from]--
 				count[to]++
 			}
 		}
 	}
-	self := b.opt.Cluster.NodeID()
+	self := rp.opt.Cluster.NodeID()
 	for i := range queues {
 		q := &queues[i]
-		if now, led := b.opt.Cluster.Leader(q); led && now == self && leaders[q.ID] != self {
-			b.opt.Cluster.TransferLeadership(q.ID, leaders[q.ID])
+		if now, led := rp.opt.Cluster.Leader(q); led && now == self && leaders[q.ID] != self {
+			rp.opt.Cluster.TransferLeadership(q.ID, leaders[q.ID])
 		}
 	}
 }
 
 // leastLoaded returns the node that leads the fewest queues, among the reachable nodes that have a
 // replica of q and are not in maintenance mode.
-func (b *Broker) leastLoaded(q *meta.Queue, count map[uint64]int) (best uint64) {
+func (rp *Replicas) leastLoaded(q *meta.Queue, count map[uint64]int) (best uint64) {
 	least := -1
 	for _, r := range remainingReplicas(q.Replicas) {
-		if n := count[r.Node]; (least < 0 || n < least) && b.countReachable([]meta.Replica{r}) > 0 &&
-			!b.opt.Cluster.InMaintenance(r.Node) {
+		if n := count[r.Node]; (least < 0 || n < least) && rp.nodes.countReachable([]meta.Replica{r}) > 0 &&
+			!rp.opt.Cluster.InMaintenance(r.Node) {
 			best, least = r.Node, n
 		}
 	}

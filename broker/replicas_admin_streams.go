@@ -45,28 +45,28 @@ func conversionMark(q *meta.Queue) meta.Replica {
 	return meta.Replica{Node: q.Home, ID: q.ID, Added: true, SetByOperator: isStream(q)}
 }
 
-// AddStreamReplica is AddReplica for a stream. An unreplicated stream first becomes a Raft group
+// AddStreamReplica is Replicas.Add for a stream. An unreplicated stream first becomes a Raft group
 // while it keeps running.
-func (b *Broker) AddStreamReplica(ctx context.Context, q *meta.Queue, node string) error {
+func (rp *Replicas) AddStreamReplica(ctx context.Context, q *meta.Queue, node string) error {
 	if !q.Unreplicated() {
-		return b.AddReplica(ctx, q, node)
+		return rp.Add(ctx, q, node)
 	}
-	switch nodeID, ok := b.nodeID(node); {
-	case !ok || b.isNodeDown(nodeID):
+	switch nodeID, ok := rp.nodes.idOf(node); {
+	case !ok || rp.nodes.isDown(nodeID):
 		return ErrNoNode
 	case nodeID == q.Home:
 		return nil
 	}
-	if err := b.markStream(ctx, q); err != nil {
+	if err := rp.markStream(ctx, q); err != nil {
 		return err
 	}
 	var converted meta.Queue
 	var err error
-	if !b.poll(ctx, conversionTimeout, func() bool {
-		b.mu.RLock()
-		defer b.mu.RUnlock()
+	if !rp.poll(ctx, conversionTimeout, func() bool {
+		rp.mu.RLock()
+		defer rp.mu.RUnlock()
 		var ref *queueRef
-		if ref, err = b.findQueue(q); err == nil {
+		if ref, err = rp.findQueue(q); err == nil {
 			converted = *ref.def
 		}
 		return err != nil || !converted.Unreplicated()
@@ -76,25 +76,25 @@ func (b *Broker) AddStreamReplica(ctx context.Context, q *meta.Queue, node strin
 	if err != nil {
 		return err
 	}
-	return b.AddReplica(ctx, &converted, node)
+	return rp.Add(ctx, &converted, node)
 }
 
 // markStream marks a stream for conversion, unless that has happened already.
-func (b *Broker) markStream(ctx context.Context, q *meta.Queue) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		switch ref, err := b.findQueue(q); {
+func (rp *Replicas) markStream(ctx context.Context, q *meta.Queue) error {
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		switch ref, err := rp.findQueue(q); {
 		case err != nil:
 			return nil, err
 		case ref.def.Moving():
 			return nil, ErrMoving
-		case !b.opt.Cluster.Upgraded():
+		case !rp.opt.Cluster.Upgraded():
 			return nil, ErrNotUpgraded
-		case b.isNodeDown(ref.def.Host()):
+		case rp.nodes.isDown(ref.def.Host()):
 			return nil, ErrHomeDown
 		case len(ref.def.Replicas) > 0:
 			return nil, nil
 		default:
-			return b.setReplicas(ref, []meta.Replica{conversionMark(ref.def)}), nil
+			return rp.set(ref, []meta.Replica{conversionMark(ref.def)}), nil
 		}
 	})
 }
@@ -118,15 +118,15 @@ func (e PreferredNodeError) Error() string {
 // RestartStream transfers the leadership of a stream that this node hosts or leads to the replica on
 // the preferred node, and returns the new leader's name. If preferred is empty, it chooses the most
 // up-to-date follower. Nothing changes if preferred is this node, or the stream has one replica.
-func (b *Broker) RestartStream(ctx context.Context, q *meta.Queue, preferred string) (string, error) {
+func (rp *Replicas) RestartStream(ctx context.Context, q *meta.Queue, preferred string) (string, error) {
 	switch {
 	case q.Moving():
 		return "", ErrMoving
-	case preferred == b.opt.NodeName, preferred == "" && (q.SingleCopy() || !b.isReplicated(q)):
-		return b.opt.NodeName, nil
+	case preferred == rp.opt.NodeName, preferred == "" && (q.SingleCopy() || !rp.nodes.isReplicated(q)):
+		return rp.opt.NodeName, nil
 	}
-	candidates := slices.DeleteFunc(b.ReplicasOf(q), func(r ReplicaView) bool {
-		return r.IsLeader || !r.IsVoter || !b.isOnline(r.Node) || b.opt.Cluster.InMaintenance(r.Node) ||
+	candidates := slices.DeleteFunc(rp.nodes.ReplicasOf(q), func(r ReplicaView) bool {
+		return r.IsLeader || !r.IsVoter || !rp.nodes.isOnline(r.Node) || rp.opt.Cluster.InMaintenance(r.Node) ||
 			replicaIndex(remainingReplicas(q.Replicas), r.Node) < 0 || preferred != "" && r.Name != preferred
 	})
 	switch {
@@ -136,8 +136,8 @@ func (b *Broker) RestartStream(ctx context.Context, q *meta.Queue, preferred str
 		return "", ErrNoSuccessor
 	}
 	successor := slices.MaxFunc(candidates, func(x, y ReplicaView) int { return cmp.Compare(x.Last, y.Last) })
-	b.opt.Cluster.TransferLeadership(q.ID, successor.Node)
-	if !b.poll(ctx, transferTimeout, func() bool { return b.LeaderOf(q) == successor.Name }) {
+	rp.opt.Cluster.TransferLeadership(q.ID, successor.Node)
+	if !rp.poll(ctx, transferTimeout, func() bool { return rp.nodes.LeaderOf(q) == successor.Name }) {
 		return "", ErrTransferFailed
 	}
 	return successor.Name, nil

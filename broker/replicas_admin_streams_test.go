@@ -15,7 +15,7 @@ func TestConvertedStreamKeepsOneReplica(t *testing.T) {
 			t.Errorf("%s: %+v is no mark", kind, def.Replicas)
 		}
 		def.Replicas = def.FirstReplica()
-		if got := (&Broker{}).placement(def, nil).Replicas; got != want {
+		if got := (&Placer{opt: &Options{}}).placement(def, nil).Replicas; got != want {
 			t.Errorf("%s: the target is %d replicas, want %d", kind, got, want)
 		}
 	}

@@ -73,7 +73,7 @@ func (b *Broker) callQueue(
 		q.Remote().Call(request, ifUnused, ifEmpty, reply)
 		return
 	}
-	if err := b.hostDownError(q.ID()); err != nil {
+	if err := b.Nodes.hostDownError(q.ID()); err != nil {
 		reply(0, 0, err)
 		return
 	}
@@ -105,15 +105,15 @@ func (b *Broker) callQueue(
 
 // currentRemote returns the current Remote for the proxy q. A queue gets a new proxy when it
 // becomes replicated, and the old proxy leads only to its former home node.
-func (b *Broker) currentRemote(q *queue.Queue) queue.Remote {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return cmp.Or(b.proxies[q.ID()], q).Remote()
+func (top *topology) currentRemote(q *queue.Queue) queue.Remote {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	return cmp.Or(top.proxies[q.ID()], q).Remote()
 }
 
 // hasReplicas reports whether there is a replicated queue with the given id.
-func (b *Broker) hasReplicas(id uint64) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.replicas[id] != nil
+func (top *topology) hasReplicas(id uint64) bool {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	return top.replicas[id] != nil
 }

@@ -120,16 +120,16 @@ func (b *Broker) recordFirstReplica(converted *queue.Queue) bool {
 		b.meta.OnChange = nil // do not publish queue.deleted and queue.created events
 		err = (&changeApplier{b: b}).replicate(q, &def)
 		b.meta.OnChange = events
-		b.runCommitHooks()
+		b.updates.runCommitHooks()
 	}
 	undecided := q == nil && b.queuesByID[o.ID] != nil // its deletion may still be rolled back
-	b.unlockAndNotify()
+	b.updates.unlockAndNotify()
 	if q == nil || err != nil {
 		return !undecided
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaderTimeout)
 	defer cancel()
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if q := current(); q != nil {
 			return b.meta.QueueChanges(q.def), nil
 		}
@@ -144,7 +144,7 @@ func (a *changeApplier) replicate(q *queueRef, def *meta.Queue) error {
 	bindings, _ := a.b.unlistQueue(q)
 	a.removeRoutes(bindings, exchange.Dest{ID: def.ID})
 	a.removed = append(a.removed, q)
-	a.b.runCommitHooks()
+	a.b.updates.runCommitHooks()
 	if q.stream != nil {
 		a.b.streams[def.ID] = q.stream
 	}
@@ -168,14 +168,14 @@ func (a *changeApplier) replicateRestored(q *queueRef, def *meta.Queue) error {
 		mark := def.Replicas[0]
 		mark.Added = true // only in memory: with the stored definition, a restart adopts the messages
 		b.pauseQueue(q, def.Paused)
-		b.setReplicas(q, []meta.Replica{mark})
+		b.Replicas.set(q, []meta.Replica{mark})
 		return nil
 	}
 	var nodes []string
 	for _, r := range def.Replicas {
-		nodes = append(nodes, b.nodeName(r.Node))
+		nodes = append(nodes, b.Nodes.name(r.Node))
 	}
-	b.afterUnlock = append(b.afterUnlock, func() { // runs before deleteQueues
+	b.updates.afterUnlock = append(b.updates.afterUnlock, func() { // runs before deleteQueues
 		if s := restored.Stats(); s.Ready+s.Delayed > 0 {
 			b.opt.Logger.Warn("discarding the restored messages of a queue that was moved or mirrored after the backup; "+
 				"if the queue now lacks them, restore the backup as a separate cluster and publish them again",

@@ -32,8 +32,9 @@ func (b *Broker) QuorumCritical(ctx context.Context) (queues []QueueRef, metadat
 	}
 	s, self := b.opt.Cluster.Survey(ctx), b.opt.Cluster.NodeID()
 	queues = b.filterReplicated(func(q *queueRef) bool {
-		v := b.voterStatus(q.def, &s)
-		if !slices.Contains(v.Voters, self) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 && !b.wantsMirrors(q) {
+		v := b.Replicas.voterStatus(q.def, &s)
+		if !slices.Contains(v.Voters, self) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 &&
+			!b.Placer.wantsMirrors(q) {
 			return false
 		}
 		others := slices.DeleteFunc(slices.Clone(v.InSync), func(node uint64) bool { return node == self })
@@ -43,7 +44,7 @@ func (b *Broker) QuorumCritical(ctx context.Context) (queues []QueueRef, metadat
 	defer b.mu.RUnlock()
 	for _, v := range b.vhosts {
 		for _, q := range v.queues {
-			if q.def.Unreplicated() && q.def.Home == self && b.wantsMirrors(q) {
+			if q.def.Unreplicated() && q.def.Home == self && b.Placer.wantsMirrors(q) {
 				queues = append(queues, QueueRef{b, q})
 			}
 		}
@@ -53,22 +54,22 @@ func (b *Broker) QuorumCritical(ctx context.Context) (queues []QueueRef, metadat
 
 // wantsMirrors reports whether a policy gives a classic queue more than one replica. mu must be
 // held.
-func (b *Broker) wantsMirrors(q *queueRef) bool {
-	p := b.placement(q.def, q.applied)
+func (pl *Placer) wantsMirrors(q *queueRef) bool {
+	p := pl.placement(q.def, q.applied)
 	return p.Exact && p.Replicas > 1
 }
 
 // voterStatus returns the leader's report on a queue. Without a report, this node's replica
 // supplies the voters, and none counts as in sync unless the leader is too old to report.
-func (b *Broker) voterStatus(q *meta.Queue, s *Survey) VoterStatus {
+func (rp *Replicas) voterStatus(q *meta.Queue, s *Survey) VoterStatus {
 	v, ok := s.Queues[q.ID]
 	if ok {
 		return v
 	}
-	v.Voters = b.opt.Cluster.Voters(q.ID)
-	if leader, led := b.opt.Cluster.Leader(q); led && slices.Contains(s.Legacy, leader) {
+	v.Voters = rp.opt.Cluster.Voters(q.ID)
+	if leader, led := rp.opt.Cluster.Leader(q); led && slices.Contains(s.Legacy, leader) {
 		v.InSync = slices.DeleteFunc(slices.Clone(v.Voters), func(node uint64) bool {
-			return b.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
+			return rp.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
 		})
 	}
 	return v

@@ -5,7 +5,7 @@ import "github.com/leveretmq/leveret/queue"
 // deleteAll deletes the messages and consumers of queues, which must be sorted by id. list has the
 // results in the same order. The log must be durable up to pos before the queues are removed from
 // the metadata store.
-func (b *Broker) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue.Deletion, pos uint64) {
+func (rp *Replicas) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue.Deletion, pos uint64) {
 	list = make([]queue.Deletion, len(qs))
 	for i, q := range qs {
 		list[i].Queue = q.Queue
@@ -13,10 +13,10 @@ func (b *Broker) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue
 	pos = queue.DeleteAll(list, ifUnused, ifEmpty)
 	for i, q := range qs {
 		if q.replicated != nil {
-			pos = max(pos, b.deleteReplicated(q, &list[i], ifUnused, ifEmpty))
-		} else if q.def.ConversionPending() && b.opt.Cluster != nil && !b.hasReplicas(q.def.ID) {
+			pos = max(pos, rp.deleteReplicated(q, &list[i], ifUnused, ifEmpty))
+		} else if q.def.ConversionPending() && rp.opt.Cluster != nil && !rp.hasReplicas(q.def.ID) {
 			// Its conversion may have started.
-			pos = max(pos, b.opt.Cluster.RemoveReplicatedQueue(q.def.ID))
+			pos = max(pos, rp.opt.Cluster.RemoveReplicatedQueue(q.def.ID))
 		}
 	}
 	return list, pos
@@ -24,7 +24,7 @@ func (b *Broker) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue
 
 // deleteReplicated is deleteAll for a replicated queue. It deletes this node's replica, whichever
 // node is the leader.
-func (b *Broker) deleteReplicated(q *queueRef, d *queue.Deletion, ifUnused, ifEmpty bool) (pos uint64) {
+func (rp *Replicas) deleteReplicated(q *queueRef, d *queue.Deletion, ifUnused, ifEmpty bool) (pos uint64) {
 	r := q.replicated
 	led := r.leaderQueue.Load()
 	if led == nil {
@@ -41,12 +41,12 @@ func (b *Broker) deleteReplicated(q *queueRef, d *queue.Deletion, ifUnused, ifEm
 		r.leaderQueue.CompareAndSwap(led, nil)
 		leaderSchedulerOf(led).end(led)
 	}
-	b.mu.Lock()
+	rp.mu.Lock()
 	announced := r.announced
 	r.announced = false
-	b.mu.Unlock()
+	rp.mu.Unlock()
 	if !announced {
 		return 0
 	}
-	return b.opt.Cluster.RemoveReplicatedQueue(q.def.ID)
+	return rp.opt.Cluster.RemoveReplicatedQueue(q.def.ID)
 }

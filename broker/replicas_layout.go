@@ -39,14 +39,14 @@ func LayoutOf(def *meta.Queue, p Placement) QueueLayout {
 // QueueLayouts returns the layouts of the clients' replicated queues, sorted by id. It omits the
 // state queues of exchanges, because a leader change could duplicate a delayed message, and classic
 // queues with a single copy, which count as unreplicated.
-func (b *Broker) QueueLayouts() (all []QueueLayout) {
-	b.mu.RLock()
-	for _, r := range b.replicas {
-		if def := r.ref.def; b.isReplicated(def) && !isStateQueue(def) && !isSingleClassic(def) {
-			all = append(all, LayoutOf(def, b.placement(def, r.ref.applied)))
+func (rp *Replicas) QueueLayouts() (all []QueueLayout) {
+	rp.mu.RLock()
+	for _, r := range rp.replicas {
+		if def := r.ref.def; rp.nodes.isReplicated(def) && !isStateQueue(def) && !isSingleClassic(def) {
+			all = append(all, LayoutOf(def, rp.placer.placement(def, r.ref.applied)))
 		}
 	}
-	b.mu.RUnlock()
+	rp.mu.RUnlock()
 	slices.SortFunc(all, func(x, y QueueLayout) int { return cmp.Compare(x.ID, y.ID) })
 	return all
 }
@@ -65,9 +65,9 @@ func (b *Broker) LedQueue(id uint64) (LedQueue, bool) {
 		return LedQueue{}, false
 	}
 	o, size := q.Options(), q.Stats().Bytes
-	b.redrives.mu.Lock()
-	defer b.redrives.mu.Unlock()
-	return LedQueue{o.VHost, o.Name, size, slices.ContainsFunc(b.redrives.jobs, func(job *redrive) bool {
+	b.Redrives.mu.Lock()
+	defer b.Redrives.mu.Unlock()
+	return LedQueue{o.VHost, o.Name, size, slices.ContainsFunc(b.Redrives.jobs, func(job *redrive) bool {
 		return job.Ended.IsZero() && job.VHost == o.VHost && job.Queue == o.Name
 	})}, true
 }
@@ -76,24 +76,24 @@ func (b *Broker) LedQueue(id uint64) (LedQueue, bool) {
 type rebalanceCounts struct{ transfers, moves atomic.Uint64 }
 
 // CountRebalanceStep records that this node has transferred a leader, or started to move a replica.
-func (b *Broker) CountRebalanceStep(movesReplica bool) {
+func (rp *Replicas) CountRebalanceStep(movesReplica bool) {
 	if movesReplica {
-		b.rebalanced.moves.Add(1)
+		rp.rebalanced.moves.Add(1)
 	} else {
-		b.rebalanced.transfers.Add(1)
+		rp.rebalanced.transfers.Add(1)
 	}
 }
 
 // RebalanceSteps returns the totals of CountRebalanceStep.
-func (b *Broker) RebalanceSteps() (transfers, moves uint64) {
-	return b.rebalanced.transfers.Load(), b.rebalanced.moves.Load()
+func (rp *Replicas) RebalanceSteps() (transfers, moves uint64) {
+	return rp.rebalanced.transfers.Load(), rp.rebalanced.moves.Load()
 }
 
 // ReplicaLoad returns a number for each node that orders the nodes for new replicas, lowest first.
-func (b *Broker) ReplicaLoad() map[uint64]int {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.replicaLoad()
+func (pl *Placer) ReplicaLoad() map[uint64]int {
+	pl.mu.RLock()
+	defer pl.mu.RUnlock()
+	return pl.replicaLoad()
 }
 
 // emptiedLoad ranks a node after all nodes that are in use.
@@ -101,10 +101,10 @@ const emptiedLoad = 1 << 30
 
 // replicaLoad implements ReplicaLoad. The load of a node is the number of queues that it stores,
 // unless an operator has emptied it with shrink. mu must be held.
-func (b *Broker) replicaLoad() map[uint64]int {
-	load := b.meta.CopiesByNode()
-	for node := range b.shrunkNodes() {
-		if !b.meta.HasRemovableReplicas(node) {
+func (pl *Placer) replicaLoad() map[uint64]int {
+	load := pl.meta.CopiesByNode()
+	for node := range pl.shrunkNodes() {
+		if !pl.meta.HasRemovableReplicas(node) {
 			load[node] += emptiedLoad
 		}
 	}
@@ -117,16 +117,16 @@ func (b *Broker) replicaLoad() map[uint64]int {
 const shrunkNodesParameter = "shrunk_cluster_nodes"
 
 // ShrunkNodes returns the IDs of the nodes to which automatic rebalancing must not move replicas.
-func (b *Broker) ShrunkNodes() map[uint64]bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.shrunkNodes()
+func (pl *Placer) ShrunkNodes() map[uint64]bool {
+	pl.mu.RLock()
+	defer pl.mu.RUnlock()
+	return pl.shrunkNodes()
 }
 
 // shrunkNodes implements ShrunkNodes. mu must be held.
-func (b *Broker) shrunkNodes() map[uint64]bool {
+func (pl *Placer) shrunkNodes() map[uint64]bool {
 	nodes := map[uint64]bool{}
-	for _, id := range b.shrunkNodeIDs() {
+	for _, id := range pl.shrunkNodeIDs() {
 		nodes[id] = true
 	}
 	return nodes
@@ -134,20 +134,20 @@ func (b *Broker) shrunkNodes() map[uint64]bool {
 
 // shrunkNodeIDs decodes shrunkNodesParameter. A node of protocol 1 lets users overwrite it, so an
 // invalid value counts as an empty list. mu must be held.
-func (b *Broker) shrunkNodeIDs() (ids []uint64) {
-	if p := b.meta.GlobalParameters[shrunkNodesParameter]; p == nil || json.Unmarshal(p.Value, &ids) != nil {
+func (pl *Placer) shrunkNodeIDs() (ids []uint64) {
+	if p := pl.meta.GlobalParameters[shrunkNodesParameter]; p == nil || json.Unmarshal(p.Value, &ids) != nil {
 		return nil
 	}
 	return ids
 }
 
 // markShrunk adds a node to shrunkNodesParameter, or removes it. mu must be held.
-func (b *Broker) markShrunk(node uint64, shrunk bool) []meta.Change {
-	ids := b.shrunkNodeIDs()
+func (pl *Placer) markShrunk(node uint64, shrunk bool) []meta.Change {
+	ids := pl.shrunkNodeIDs()
 	switch {
 	case slices.Contains(ids, node) == shrunk:
 		return nil
-	case b.opt.Cluster != nil && !b.opt.Cluster.Upgraded(): // a node of protocol 1 would export the parameter
+	case pl.opt.Cluster != nil && !pl.opt.Cluster.Upgraded(): // a node of protocol 1 would export the parameter
 		return nil
 	case shrunk:
 		ids = append(ids, node)
@@ -155,8 +155,8 @@ func (b *Broker) markShrunk(node uint64, shrunk bool) []meta.Change {
 		ids = slices.DeleteFunc(ids, func(id uint64) bool { return id == node })
 	}
 	if len(ids) == 0 {
-		return b.meta.DeleteGlobalParameter(shrunkNodesParameter)
+		return pl.meta.DeleteGlobalParameter(shrunkNodesParameter)
 	}
 	value, _ := json.Marshal(ids) // a list of numbers always marshals
-	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: shrunkNodesParameter, Value: value})
+	return pl.meta.PutGlobalParameter(&meta.GlobalParameter{Name: shrunkNodesParameter, Value: value})
 }

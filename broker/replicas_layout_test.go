@@ -32,8 +32,8 @@ func TestLayoutOf(t *testing.T) {
 // The list of shrunk nodes is stored as a global parameter, but is not one for users.
 func TestShrunkNodesAreHidden(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
-	n.must(n.administer(ctx, func() ([]meta.Change, error) {
-		cs := n.markShrunk(7, true)
+	n.must(n.updates.administer(ctx, func() ([]meta.Change, error) {
+		cs := n.Placer.markShrunk(7, true)
 		if len(n.events.audit) > 0 {
 			t.Errorf("the audit log has %q", n.events.audit)
 		}
@@ -47,7 +47,7 @@ func TestShrunkNodesAreHidden(t *testing.T) {
 		t.Error("a change of the parameter was not refused")
 	}
 	_, err = n.Import(ctx, []byte(`{"global_parameters":[{"name":"shrunk_cluster_nodes","value":[1]}]}`))
-	if shrunk := n.ShrunkNodes(); err != nil || len(shrunk) != 1 || !shrunk[7] {
+	if shrunk := n.Placer.ShrunkNodes(); err != nil || len(shrunk) != 1 || !shrunk[7] {
 		t.Errorf("after an import, the shrunk nodes are %v; error: %v", shrunk, err)
 	}
 }

@@ -27,8 +27,8 @@ func cancelRemoval(r meta.Replica) meta.Replica {
 // startRemoval starts the removal of rs[at], and returns the changed slice. Nodes of protocol 1
 // cannot read the Leaving flag, so while the cluster has such a node, the replica is dropped from
 // the definition immediately.
-func (b *Broker) startRemoval(rs []meta.Replica, at int) []meta.Replica {
-	if b.opt.Cluster.Upgraded() {
+func (rp *Replicas) startRemoval(rs []meta.Replica, at int) []meta.Replica {
+	if rp.opt.Cluster.Upgraded() {
 		rs[at].Leaving, rs[at].Replace = true, false
 		return rs
 	}
@@ -43,10 +43,10 @@ func replacementReplica(r meta.Replica) meta.Replica {
 // ReplaceReplicas replaces corrupt replicas with empty ones on the same nodes. lost maps queue ids
 // to replica ids. The old replica stays listed until it is removed, because in a group of two, the
 // other replica must know that it is lost in order to continue alone.
-func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) error {
-	return b.administer(ctx, func() (cs []meta.Change, err error) {
+func (rp *Replicas) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) error {
+	return rp.updates.administer(ctx, func() (cs []meta.Change, err error) {
 		for queue, id := range lost {
-			r := b.replicas[queue]
+			r := rp.replicas[queue]
 			if r == nil || isAfterCancelledMove(r.ref.def.Replicas) { // the leader that the caller saw was given up
 				continue
 			}
@@ -54,13 +54,13 @@ func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) er
 			for i := range replicas {
 				switch one := &replicas[i]; {
 				case one.ID != id || one.Leaving:
-				case b.opt.Cluster.Upgraded():
+				case rp.opt.Cluster.Upgraded():
 					one.Lost, one.Leaving, one.Replace = true, true, !one.Moving
 				default:
 					*one = replacementReplica(*one)
 				}
 			}
-			cs = append(append(cs, b.assignReplicaIDs(replicas)...), b.setReplicas(r.ref, replicas)...)
+			cs = append(append(cs, rp.assignReplicaIDs(replicas)...), rp.set(r.ref, replicas)...)
 		}
 		return cs, nil
 	})
@@ -68,10 +68,10 @@ func (b *Broker) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) er
 
 // CompleteRemovals drops leaving replicas from the definitions after their groups have committed
 // their removal. removed maps queue ids to replica ids.
-func (b *Broker) CompleteRemovals(ctx context.Context, removed map[uint64][]uint64) error {
-	return b.administer(ctx, func() (cs []meta.Change, err error) {
+func (rp *Replicas) CompleteRemovals(ctx context.Context, removed map[uint64][]uint64) error {
+	return rp.updates.administer(ctx, func() (cs []meta.Change, err error) {
 		for queue, ids := range removed {
-			r := b.replicas[queue]
+			r := rp.replicas[queue]
 			if r == nil {
 				continue
 			}
@@ -84,8 +84,8 @@ func (b *Broker) CompleteRemovals(ctx context.Context, removed map[uint64][]uint
 					replicas = append(replicas, replacementReplica(one))
 				}
 			}
-			b.logCompletedMove(r.ref.def, replicas)
-			cs = append(append(cs, b.assignReplicaIDs(replicas)...), b.setReplicas(r.ref, replicas)...)
+			rp.logCompletedMove(r.ref.def, replicas)
+			cs = append(append(cs, rp.assignReplicaIDs(replicas)...), rp.set(r.ref, replicas)...)
 		}
 		return cs, nil
 	})
@@ -94,39 +94,39 @@ func (b *Broker) CompleteRemovals(ctx context.Context, removed map[uint64][]uint
 // PlaceReplicas moves the replicas of a queue to the nodes that plan returns; no nodes means no
 // change. plan is called with the topology locked, so that it cannot undo a concurrent command. It
 // must not call the broker.
-func (b *Broker) PlaceReplicas(
+func (rp *Replicas) PlaceReplicas(
 	ctx context.Context, id uint64, plan func(*meta.Queue, Placement) (nodes []uint64),
 ) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		r := b.replicas[id]
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		r := rp.replicas[id]
 		if r == nil {
 			return nil, queueNotOnNode()
 		}
-		if b.isMoveInProgress(r.ref.def) {
+		if rp.isMoveInProgress(r.ref.def) {
 			return nil, nil
 		}
-		nodes := plan(r.ref.def, b.placement(r.ref.def, r.ref.applied))
+		nodes := plan(r.ref.def, rp.placer.placement(r.ref.def, r.ref.applied))
 		if len(nodes) == 0 {
 			return nil, nil
 		}
-		replicas := b.moveReplicas(r.ref.def.Replicas, nodes)
-		cs := b.assignReplicaIDs(replicas)
-		return append(cs, b.setReplicas(r.ref, replicas)...), nil
+		replicas := rp.moveReplicas(r.ref.def.Replicas, nodes)
+		cs := rp.assignReplicaIDs(replicas)
+		return append(cs, rp.set(r.ref, replicas)...), nil
 	})
 }
 
 // moveReplicas returns the replica list that moves a queue from the replicas in before to the given
 // nodes. mu must be held.
-func (b *Broker) moveReplicas(before []meta.Replica, nodes []uint64) []meta.Replica {
+func (rp *Replicas) moveReplicas(before []meta.Replica, nodes []uint64) []meta.Replica {
 	replicas := slices.Clone(before)
 	for i, r := range slices.Backward(before) {
-		switch node := b.meta.Nodes[r.Node]; {
+		switch node := rp.meta.Nodes[r.Node]; {
 		case slices.Contains(nodes, r.Node):
 			replicas[i] = cancelRemoval(r)
 		case node == nil || node.Forgotten:
 			replicas = slices.Delete(replicas, i, i+1)
 		default:
-			replicas = b.startRemoval(replicas, i)
+			replicas = rp.startRemoval(replicas, i)
 		}
 	}
 	for _, node := range nodes {

@@ -17,19 +17,21 @@ func TestRollbackDuringConversion(t *testing.T) {
 	s.must(s.InitCluster(t.Context(), nil))
 	s.must(s.node.client("guest", "/").declare(QueueDeclare{Queue: "q", Durable: true}))
 	q := s.vhosts["/"].queues["q"]
-	s.must(s.administer(t.Context(), func() ([]meta.Change, error) { return s.meta.MarkForConversion(q.def), nil }))
+	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) {
+		return s.meta.MarkForConversion(q.def), nil
+	}))
 	s.must(s.storeMarks())
 	check := func(when string, want int) {
 		t.Helper()
 		updated, _ := s.notifications()
-		defined := s.ReplicatedQueues()[0].Replicas
+		defined := s.Broker.Replicas.ReplicatedQueues()[0].Replicas
 		if last := updated[len(updated)-1]; len(defined) != want || !slices.Equal(last, defined) || defined[0].Added {
 			t.Errorf("%s, the definition has %v and the Raft group has %v; want %d replicas in both", when, defined, last, want)
 		}
 	}
 
 	j.failProposals(errors.New("no majority"))
-	if s.recordFirstReplica(q.Queue) || s.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1, 2)) == nil {
+	if s.recordFirstReplica(q.Queue) || s.Broker.Replicas.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1, 2)) == nil {
 		t.Fatal("a change was committed without a majority")
 	}
 	check("after the rollback", 1)
@@ -38,7 +40,7 @@ func TestRollbackDuringConversion(t *testing.T) {
 	if !s.recordFirstReplica(q.Queue) {
 		t.Fatal("the first replica was not committed")
 	}
-	s.must(s.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1, 2)))
+	s.must(s.Broker.Replicas.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1, 2)))
 	check("after the retry", 3)
 }
 
@@ -63,10 +65,10 @@ func TestUndecidedReplicasAreNotAnnounced(t *testing.T) {
 	s.must(s.InitCluster(t.Context(), nil))
 	s.c = s.node.client("guest", "/")
 	s.quorum("q")
-	id := s.ReplicatedQueues()[0].ID
-	j.beforePropose = func() { s.announceReplicated(id) }
+	id := s.Broker.Replicas.ReplicatedQueues()[0].ID
+	j.beforePropose = func() { s.Broker.Replicas.announce(id) }
 	j.failProposals(errors.New("no majority"))
-	if s.PlaceReplicas(t.Context(), id, onNodes(0, 1)) == nil {
+	if s.Broker.Replicas.PlaceReplicas(t.Context(), id, onNodes(0, 1)) == nil {
 		t.Fatal("a change was committed without a majority")
 	}
 	updated, _ := s.notifications()
@@ -86,9 +88,11 @@ func TestSourceOfCancelledMoveIsNotReplaced(t *testing.T) {
 	q := s.vhosts["/"].queues["q"]
 	source := q.def.Replicas[0]
 	cancelled := withoutMove([]meta.Replica{source, {Node: 1, ID: source.ID + 1, Added: true}}, meta.Move{To: 1})
-	s.must(s.administer(t.Context(), func() ([]meta.Change, error) { return s.setReplicas(q, cancelled), nil }))
-	s.must(s.ReplaceReplicas(t.Context(), map[uint64]uint64{q.ID(): source.ID}))
-	if now := s.ReplicatedQueues()[0].Replicas; now[0] != source {
+	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) {
+		return s.Broker.Replicas.set(q, cancelled), nil
+	}))
+	s.must(s.Broker.Replicas.ReplaceReplicas(t.Context(), map[uint64]uint64{q.ID(): source.ID}))
+	if now := s.Broker.Replicas.ReplicatedQueues()[0].Replicas; now[0] != source {
 		t.Errorf("the queue has the replicas %+v", now)
 	}
 }

@@ -263,7 +263,7 @@ func TestReplicasChange(t *testing.T) {
 	s := newReplicaRig(t)
 	s.quorum("q")
 	q := s.lead("q")
-	s.must(s.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 3)))
+	s.must(s.Broker.Replicas.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 3)))
 	if s.localQueue(q.ID()) != q {
 		t.Error("the queue was replaced")
 	}
@@ -272,7 +272,7 @@ func TestReplicasChange(t *testing.T) {
 	if len(last) != 2 || last[0] != replicas[0][0] || last[1].Node != 3 || last[1].ID <= last[0].ID {
 		t.Errorf("the replicas are %v, and were %v", last, replicas[0])
 	}
-	if err := s.PlaceReplicas(t.Context(), 1<<40, onNodes(0)); err == nil {
+	if err := s.Broker.Replicas.PlaceReplicas(t.Context(), 1<<40, onNodes(0)); err == nil {
 		t.Error("a queue that does not exist has replicas")
 	}
 	s.CloseLeaderQueue(q.ID(), q)
@@ -293,17 +293,18 @@ func TestOperatorReplicaCountIsKept(t *testing.T) {
 	s := newReplicaRig(t)
 	s.quorum("q")
 	q := s.lead("q")
-	s.must(s.setReplicasByOperator(t.Context(), q.ID(), 3, func(rs []meta.Replica) ([]meta.Replica, error) {
-		return append(rs, meta.Replica{Node: 3, Added: true}), nil
-	}))
+	s.must(s.Broker.Replicas.setReplicasByOperator(t.Context(), q.ID(), 3,
+		func(rs []meta.Replica) ([]meta.Replica, error) {
+			return append(rs, meta.Replica{Node: 3, Added: true}), nil
+		}))
 	for _, c := range []struct {
 		nodes []uint64
 		want  int
 	}{
 		{[]uint64{0, 3}, 2}, {[]uint64{0, 4}, 2}, {[]uint64{0}, defaultQuorumReplicas}, {[]uint64{0, 5}, defaultQuorumReplicas},
 	} {
-		s.must(s.PlaceReplicas(t.Context(), q.ID(), onNodes(c.nodes...)))
-		if got := s.placement(&s.ReplicatedQueues()[0], nil).Replicas; got != c.want {
+		s.must(s.Broker.Replicas.PlaceReplicas(t.Context(), q.ID(), onNodes(c.nodes...)))
+		if got := s.Placer.placement(&s.Broker.Replicas.ReplicatedQueues()[0], nil).Replicas; got != c.want {
 			t.Errorf("on the nodes %v the target is %d replicas, want %d", c.nodes, got, c.want)
 		}
 	}
@@ -410,7 +411,7 @@ func TestAppliedReplicas(t *testing.T) {
 	q := s.lead("q")
 	s.send("q", "a")
 	s.expect("q", "a")
-	there.must(there.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1)))
+	there.must(there.Replicas.PlaceReplicas(t.Context(), q.ID(), onNodes(0, 1)))
 	apply()
 	s.expect("q", "a")
 	if updated, _ := s.notifications(); len(updated) != 2 || len(updated[1]) != 2 || s.localQueue(q.ID()) != q {

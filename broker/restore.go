@@ -8,42 +8,51 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// The methods in this file implement persistence.Owner. At startup, the log replays its records
-// into the queues. Later, the cleaner asks which records are still needed.
+// Recovery implements persistence.Owner. At startup, the log replays its records into the queues. Later, the cleaner
+// asks which records are still needed.
+type Recovery struct {
+	*topology
+	opt            *Options
+	recoverDelayed func(id uint64) *delayed // see Broker.recoverDelayed
+
+	// mu guards the following fields.
+	orphans  map[uint64]orphanIndexes // by the id of a queue that was unknown at startup
+	dataLost bool                     // see NoteDataLoss
+}
 
 // queueOfGroup returns the queue of a log group, or nil. The group number is the queue's id.
-func (b *Broker) queueOfGroup(id uint64) *queue.Queue {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.queuesByID[id]
+func (rc *Recovery) queueOfGroup(id uint64) *queue.Queue {
+	rc.mu.RLock()
+	defer rc.mu.RUnlock()
+	return rc.queuesByID[id]
 }
 
 // queueForReplay is queueOfGroup for log replay. If the queue does not exist, it was deleted or its
 // declare was never stored. The id is then reserved, because a new queue with that id would inherit
 // the old queue's messages.
-func (b *Broker) queueForReplay(id uint64) *queue.Queue {
-	if q := b.queueOfGroup(id); q != nil {
+func (rc *Recovery) queueForReplay(id uint64) *queue.Queue {
+	if q := rc.queueOfGroup(id); q != nil {
 		return q
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if d := b.recoverDelayed(id); d != nil {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if d := rc.recoverDelayed(id); d != nil {
 		return d.backing.Queue
 	}
-	b.meta.ObserveID(id)
+	rc.meta.ObserveID(id)
 	return nil
 }
 
 // HasQueueID reports whether a queue with the given id exists. If not, it keeps the id from being
 // assigned to a new queue.
-func (b *Broker) HasQueueID(id uint64) bool { return b.queueForReplay(id) != nil }
+func (rc *Recovery) HasQueueID(id uint64) bool { return rc.queueForReplay(id) != nil }
 
 // ReplayRecord passes a message from the log to its queue. It returns false if the queue does not
 // exist.
-func (b *Broker) ReplayRecord(pos uint64, size uint32, flags uint8, group, index uint64, attr []byte) bool {
-	q := b.queueForReplay(group)
+func (rc *Recovery) ReplayRecord(pos uint64, size uint32, flags uint8, group, index uint64, attr []byte) bool {
+	q := rc.queueForReplay(group)
 	if q == nil {
-		b.noteOrphan(group, index+queue.MessageCount(attr)-1) // a stream's batch takes many numbers
+		rc.noteOrphan(group, index+queue.MessageCount(attr)-1) // a stream's batch takes many numbers
 		return false
 	}
 	q.Restore(pos, size, flags, index, attr)
@@ -51,26 +60,26 @@ func (b *Broker) ReplayRecord(pos uint64, size uint32, flags uint8, group, index
 }
 
 // ReplaySettle tells a queue that a range of its messages was settled.
-func (b *Broker) ReplaySettle(group, from, to uint64) {
-	if q := b.queueForReplay(group); q != nil {
+func (rc *Recovery) ReplaySettle(group, from, to uint64) {
+	if q := rc.queueForReplay(group); q != nil {
 		q.RestoreSettled(from, to)
 	}
 }
 
 // Control passes a control record from the log to its queue.
-func (b *Broker) Control(kind uint8, group, x, y uint64) {
-	if q := b.queueForReplay(group); q != nil {
+func (rc *Recovery) Control(kind uint8, group, x, y uint64) {
+	if q := rc.queueForReplay(group); q != nil {
 		q.RestoreControl(kind, x, y)
 	} else if kind == queue.ControlTombstone {
-		b.forgetOrphans(group)
+		rc.forgetOrphans(group)
 	}
 }
 
 // VisitLive visits the log records that queues still need.
-func (b *Broker) VisitLive(visit func(pos uint64, size uint32)) {
-	b.mu.RLock()
-	all := slices.Collect(maps.Values(b.queuesByID))
-	b.mu.RUnlock()
+func (rc *Recovery) VisitLive(visit func(pos uint64, size uint32)) {
+	rc.mu.RLock()
+	all := slices.Collect(maps.Values(rc.queuesByID))
+	rc.mu.RUnlock()
 	for _, q := range all {
 		q.VisitLive(visit)
 	}
@@ -78,11 +87,11 @@ func (b *Broker) VisitLive(visit func(pos uint64, size uint32)) {
 
 // Relocate asks the queues of a record which of them still need it, and calls move to rewrite the
 // record for those queues.
-func (b *Broker) Relocate(pos uint64, refs []uint64, move func(live []uint64) uint64) {
+func (rc *Recovery) Relocate(pos uint64, refs []uint64, move func(live []uint64) uint64) {
 	var buf [16]*queue.Queue // avoids an allocation for every record of a segment
 	qs := buf[:0]
 	for i := 0; i < len(refs); i += 2 {
-		qs = append(qs, b.queueOfGroup(refs[i]))
+		qs = append(qs, rc.queueOfGroup(refs[i]))
 	}
 	queue.Relocate(qs, pos, refs, move)
 }

@@ -16,43 +16,43 @@ type orphanIndexes struct{ message, other uint64 }
 
 // NoteDataLoss reports during startup that this node has lost data. Orphans may then be confirmed
 // messages whose definition was lost.
-func (b *Broker) NoteDataLoss() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.dataLost = true
+func (rc *Recovery) NoteDataLoss() {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.dataLost = true
 }
 
 // noteOrphan records that the log has a record of an unknown queue.
-func (b *Broker) noteOrphan(id, index uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.orphans == nil {
-		b.orphans = map[uint64]orphanIndexes{}
+func (rc *Recovery) noteOrphan(id, index uint64) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if rc.orphans == nil {
+		rc.orphans = map[uint64]orphanIndexes{}
 	}
-	last := b.orphans[id]
+	last := rc.orphans[id]
 	if index < maxSequence {
 		last.message = max(last.message, index)
 	} else {
 		last.other = max(last.other, index)
 	}
-	b.orphans[id] = last
+	rc.orphans[id] = last
 }
 
 // forgetOrphans is called when the log records that an unknown queue was deleted.
-func (b *Broker) forgetOrphans(id uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.orphans, id)
+func (rc *Recovery) forgetOrphans(id uint64) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	delete(rc.orphans, id)
 }
 
 // skipOrphans lets a new, unshared queue continue after the orphans that have its id. mu must be
 // held.
-func (b *Broker) skipOrphans(q *queue.Queue) {
+func (rc *Recovery) skipOrphans(q *queue.Queue) {
 	o := q.Options()
-	switch last, found := b.orphans[o.ID]; {
-	case found && b.dataLost && q.IsStream(): // its next flush would cut the orphans from the log
+	switch last, found := rc.orphans[o.ID]; {
+	case found && rc.dataLost && q.IsStream(): // its next flush would cut the orphans from the log
 		q.AwaitReplay(last.other)
-		b.opt.Logger.Error("stream refuses publishes, because its definition was missing at startup; "+
+		rc.opt.Logger.Error("stream refuses publishes, because its definition was missing at startup; "+
 			"restart this node to recover its messages", "vhost", o.VHost, "stream", o.Name)
 	case last.message > 0:
 		q.RestoreSettled(last.message, last.message)

@@ -16,10 +16,10 @@ func TestAppliedQueueSkipsOrphans(t *testing.T) {
 	}
 	there.awaitStored()
 	id := func(name string) uint64 { return there.vhosts["/"].queues[name].def.ID }
-	here.ReplayRecord(4096, 10, 0, id("orphans"), 100_000, nil)
-	here.ReplayRecord(4196, 10, 0, id("deleted"), 5, nil)
-	here.ReplayRecord(4296, 10, 0, id("batch"), 5, []byte{7, 10, 0, 0, 0}) // a stream's batch of 10 messages
-	here.Control(queue.ControlTombstone, id("deleted"), 0, 0)
+	here.Recovery.ReplayRecord(4096, 10, 0, id("orphans"), 100_000, nil)
+	here.Recovery.ReplayRecord(4196, 10, 0, id("deleted"), 5, nil)
+	here.Recovery.ReplayRecord(4296, 10, 0, id("batch"), 5, []byte{7, 10, 0, 0, 0}) // a stream's batch of 10 messages
+	here.Recovery.Control(queue.ControlTombstone, id("deleted"), 0, 0)
 	here.must(here.ApplyChanges(there.metaLog.since(0)))
 
 	p := here.client("guest", "/").NewPublisher(1, discardReturns{})

@@ -36,9 +36,9 @@ func TestUnknownGroupsKeepTheirIDs(t *testing.T) {
 	n := newNode(t)
 	free := uint64(1 << 20)
 	calls := []func(id uint64) bool{
-		func(id uint64) bool { return n.ReplayRecord(1, 10, 0, id, 1, nil) },
-		func(id uint64) bool { n.ReplaySettle(id, 1, 2); return false },
-		func(id uint64) bool { n.Control(1, id, 1, 2); return false },
+		func(id uint64) bool { return n.Recovery.ReplayRecord(1, 10, 0, id, 1, nil) },
+		func(id uint64) bool { n.Recovery.ReplaySettle(id, 1, 2); return false },
+		func(id uint64) bool { n.Recovery.Control(1, id, 1, 2); return false },
 	}
 	for i, call := range calls {
 		id := free << i
@@ -92,24 +92,24 @@ func TestRestoredMessages(t *testing.T) {
 				switch word[0] {
 				case 's':
 					fmt.Sscanf(word, "s%d", &a)
-					if !n.ReplayRecord(pos, 10, 0, q.ID(), a, nil) {
+					if !n.Recovery.ReplayRecord(pos, 10, 0, q.ID(), a, nil) {
 						t.Fatalf("%s: the record was not accepted", word)
 					}
 					seqAt[pos] = a
 				case 'd':
 					fmt.Sscanf(word, "d%d-%d", &a, &b)
-					n.ReplaySettle(q.ID(), a, b)
+					n.Recovery.ReplaySettle(q.ID(), a, b)
 				case 'c':
 					fmt.Sscanf(word, "c%d", &a)
-					n.Control(queue.ControlCut, q.ID(), a, 0)
+					n.Recovery.Control(queue.ControlCut, q.ID(), a, 0)
 				default:
-					n.ReplaySettle(q.ID()+1000, 1, 100)
-					n.Control(queue.ControlTombstone, q.ID()+1000, 0, 0)
+					n.Recovery.ReplaySettle(q.ID()+1000, 1, 100)
+					n.Recovery.Control(queue.ControlTombstone, q.ID()+1000, 0, 0)
 				}
 			}
 			n.FinishRestore(true)
 			var live []uint64
-			n.VisitLive(func(pos uint64, _ uint32) { live = append(live, seqAt[pos]) })
+			n.Recovery.VisitLive(func(pos uint64, _ uint32) { live = append(live, seqAt[pos]) })
 			slices.Sort(live)
 			if got := strings.Trim(fmt.Sprint(live), "[]"); got != k.want {
 				t.Fatalf("live are %q, want %q", got, k.want)

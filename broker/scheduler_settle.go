@@ -25,7 +25,7 @@ func (b *Broker) Settle() (done uint64) {
 	}
 	s := b.scheduler
 	for range maxSettleRounds {
-		now := b.redrives.waitIdle() + s.tasks.waitIdle() + s.pages.waitIdle() + b.events.waitIdle()
+		now := b.Redrives.waitIdle() + s.tasks.waitIdle() + s.pages.waitIdle() + b.events.waitIdle()
 		if now == done {
 			break
 		}

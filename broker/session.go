@@ -69,14 +69,14 @@ func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 		return nil, message.Errorf(message.NotAllowed, "vhost %s not found", o.VHost)
 	}
 	if o.Close != nil {
-		if err := b.checkConnectionLimits(v, o.User.Name()); err != nil {
+		if err := b.Limits.checkConnectionLimits(v, o.User.Name()); err != nil {
 			return nil, err
 		}
 	}
 	s.vhost = v
 	if o.User.authorizer != nil {
 		s.access = s.newExternalAccess()
-	} else if a, ok := b.acquireAccess(v, o.User); ok {
+	} else if a, ok := b.Users.acquireAccess(v, o.User); ok {
 		s.access = a
 	}
 	if s.access == nil || refused {
@@ -94,7 +94,7 @@ func (b *Broker) OpenSession(o SessionOptions) (*Session, error) {
 // HasVHostAccess repeats the check of OpenSession, for credentials that Renew has replaced. It may block.
 func (s *Session) HasVHostAccess() bool {
 	o := &s.opt
-	return s.b.canAccessVHost(s.context(), o.User,
+	return s.b.Auth.canAccessVHost(s.context(), o.User,
 		AccessRequest{VHost: o.VHost, ClientIP: o.clientIP(), ClientID: o.ClientID})
 }
 
@@ -108,10 +108,10 @@ func (o *SessionOptions) clientIP() string {
 }
 
 // hasVHost reports whether the virtual host exists.
-func (b *Broker) hasVHost(vhost string) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.vhosts[vhost] != nil
+func (top *topology) hasVHost(vhost string) bool {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	return top.vhosts[vhost] != nil
 }
 
 // context returns the context for the session's waits; see SessionOptions.Context.
@@ -169,10 +169,10 @@ func (s *Session) WaitForDisk(stop <-chan struct{}) {
 // Log returns the log to which batches of acknowledgements are committed.
 func (s *Session) Log() Log { return s.b.opt.Log }
 
-// updateTopology calls Broker.updateTopology on behalf of the session's user. It fails without
+// updateTopology calls updater.updateTopology on behalf of the session's user. It fails without
 // running f if the virtual host is being deleted.
 func (s *Session) updateTopology(reply func(error), f func() ([]meta.Change, error)) {
-	s.b.updateTopology(s.opt.User.Name(), reply, func() (uint64, []meta.Change, error) {
+	s.b.updates.updateTopology(s.opt.User.Name(), reply, func() (uint64, []meta.Change, error) {
 		if err := s.vhost.checkNotDeleted(); err != nil {
 			return 0, nil, err
 		}
@@ -263,7 +263,7 @@ func (s *Session) ConsumeAsync(name string, o queue.ConsumerOptions, reply func(
 			reply(nil, err)
 			return
 		}
-		if err := s.b.hostDownError(q.ID()); err != nil {
+		if err := s.b.Nodes.hostDownError(q.ID()); err != nil {
 			if !retry(err) {
 				reply(nil, err)
 			}

@@ -48,10 +48,10 @@ func (v TopologyView) Queue(name string) (QueueState, bool) {
 	if q == nil {
 		return QueueState{}, false
 	}
-	state := QueueState{Name: q.def.Name, ID: q.def.ID, Exclusive: q.def.Exclusive, Abandoned: b.isAbandoned(q),
+	state := QueueState{Name: q.def.Name, ID: q.def.ID, Exclusive: q.def.Exclusive, Abandoned: b.Nodes.isAbandoned(q),
 		Expires: expiresOf(q.def.Arguments)}
-	if b.isReplicated(q.def) {
-		_, state.NodeDown = b.downHost(q.def)
+	if b.Nodes.isReplicated(q.def) {
+		_, state.NodeDown = b.Nodes.downHost(q.def)
 	} else if b.opt.Cluster != nil {
 		state.NodeDown = b.opt.Cluster.IsHomeDown(q.def)
 	}
@@ -70,7 +70,7 @@ func (v TopologyView) RoutedQueues(source, key string) (names []string) {
 	if x == nil {
 		return nil
 	}
-	rt := router{b: v.s.b}
+	rt := router{top: &v.s.b.topology}
 	for _, d := range x.routes.Load().Route(exchange.Message{Key: []byte(key)}, nil) {
 		if q := rt.queue(d.ID); q != nil && !d.Exchange {
 			names = append(names, q.Options().Name)

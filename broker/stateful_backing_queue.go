@@ -50,7 +50,7 @@ func (b *Broker) newBackingQueue(def *meta.Exchange, sink queue.Sink) (*backingQ
 // first. In a cluster this waits for the commit, and due messages are still routed until then. mu
 // must be held.
 func (b *Broker) dropStateful(x *exchangeRef) {
-	b.onCommit(func() {
+	b.updates.onCommit(func() {
 		delete(b.exchangesByID, x.def.ID)
 		for _, s := range x.stateful() {
 			s.close()

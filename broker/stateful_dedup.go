@@ -99,7 +99,7 @@ func intArgument(args message.Table, name string) int64 {
 
 // intercept drops a duplicate, which still counts as routed.
 func (d *dedup) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
-	if isRetriedDeadLetter(rt.b.meta, &msg, x) {
+	if isRetriedDeadLetter(rt.top.meta, &msg, x) {
 		return true
 	}
 	if state := x.stateQueue(dedupState); state != nil {

@@ -21,7 +21,7 @@ const dedupBatchSize = 1024
 func (d *dedup) sendToLeader(
 	rt *router, x *exchangeRef, state *queue.Queue, m routingInput, msg *queue.Message,
 ) (routeNow bool) {
-	if key, _ := dedupKey(m.Headers); key == "" || !rt.b.reachesQueue(x, m) {
+	if key, _ := dedupKey(m.Headers); key == "" || !rt.top.reachesQueue(x, m) {
 		return true
 	}
 	e := recordPrefix{republished: msg.Republished, extraKeys: m.extraKeys}
@@ -53,7 +53,7 @@ func (b *Broker) routeUnique(rt *router, x *exchangeRef, task *queue.Task) (queu
 	m.Republished, r.Forwarded = e.republished, true
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	rt.reset(b)
+	rt.reset(&b.topology)
 	rt.isRetry = task.Retry
 	for _, id := range e.visited {
 		rt.visit(b.exchangesByID[id])

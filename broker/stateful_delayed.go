@@ -115,7 +115,7 @@ func (d *delayed) intercept(rt *router, x *exchangeRef, m routingInput, msg queu
 	if ms <= 0 || d.disabled.Load() {
 		return true
 	}
-	if m.mandatory && !rt.b.reachesQueue(x, m) {
+	if m.mandatory && !rt.top.reachesQueue(x, m) {
 		return false // not stored, so the publisher gets basic.return now
 	}
 	rt.effects.accepted = true
@@ -240,7 +240,7 @@ func (d *delayed) rejectDue(batch *queue.Batch, all bool) {
 // publishDue adds the publish of a due message, and its removal from the backing queue, to the
 // batch. The message waits for a full queue, and is dropped if it matches no binding.
 func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task *queue.Task) {
-	q, stale := x.delayed().backing.Queue, b.mayMissDefinitions()
+	q, stale := x.delayed().backing.Queue, b.Nodes.mayMissDefinitions()
 	m, ok := b.routeDelayed(rt, x, task, false)
 	if !ok {
 		batch.FinishDeadLetter(q, task.Seq)
@@ -270,7 +270,7 @@ func (b *Broker) routeDelayed(rt *router, x *exchangeRef, task *queue.Task, forw
 	m.Republished, m.Kept, r.Forwarded = true, true, forwarded
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	rt.reset(b)
+	rt.reset(&b.topology)
 	rt.isRetry = task.Retry
 	rt.route(x, r, &m)
 	return m, true

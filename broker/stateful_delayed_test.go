@@ -367,7 +367,7 @@ func TestDelayedVHostDeleted(t *testing.T) {
 		if err := s.b.DeleteVHost(t.Context(), "/"); err != nil {
 			t.Fatal(err)
 		}
-		if s.b.queueOfGroup(id) != nil {
+		if s.b.Recovery.queueOfGroup(id) != nil {
 			t.Fatal("the backing queue still exists")
 		}
 		advanceTime(time.Second)

@@ -18,7 +18,7 @@ func (rt *router) applyStateful(x *exchangeRef, m routingInput, msg *queue.Messa
 			return false
 		}
 		// With a state queue, routeUnique marks the messages that the leader checks, and unroutable ones get no mark.
-		if s.kind() == dedupState && (x.stateQueue(dedupState) == nil || isRetriedDeadLetter(rt.b.meta, msg, x)) {
+		if s.kind() == dedupState && (x.stateQueue(dedupState) == nil || isRetriedDeadLetter(rt.top.meta, msg, x)) {
 			markPassed(&msg.Content, x)
 		}
 	}

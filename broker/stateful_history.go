@@ -113,7 +113,7 @@ func (h *recentHistory) onBind(b *Broker, d exchange.Dest) {
 // exchange.Message.Forwarded. Broker.mu must be held.
 func (rt *router) replay(b *Broker, batch *queue.Batch, messages []historyEntry, d exchange.Dest, forwarded bool) {
 	for _, k := range messages {
-		rt.reset(b)
+		rt.reset(&b.topology)
 		if !d.Exchange {
 			rt.add(rt.queue(d.ID))
 		} else if x := b.exchangesByID[d.ID]; x != nil {

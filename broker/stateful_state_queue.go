@@ -131,7 +131,7 @@ func (b *Broker) createStateQueues(x *exchangeRef) (cs []meta.Change) {
 				{Name: stateArgument, Value: int64(x.def.ID)}}}
 		var reserved []meta.Change
 		def.ID, reserved = b.meta.NextID()
-		b.place(def, nil)
+		b.Placer.place(def, nil)
 		cs = append(append(cs, reserved...), b.assignReplicaIDs(def.Replicas)...)
 		if def.Unreplicated() { // this kind of cluster replicates no queues
 			continue
@@ -161,8 +161,8 @@ func (b *Broker) deleteStateQueues(x *exchangeRef) (cs []meta.Change) {
 // committed. It needs no leader. mu must be held.
 func (b *Broker) deleteStateQueue(q *queueRef) []meta.Change {
 	_, cs := b.removeQueue(q)
-	b.onCommit(func() {
-		b.afterUnlock = append(b.afterUnlock, func() {
+	b.updates.onCommit(func() {
+		b.updates.afterUnlock = append(b.updates.afterUnlock, func() {
 			if _, pos := b.deleteQueueContents([]*queueRef{q}); pos > 0 {
 				b.commits.await(pos, func(error) {}) // the log records the deletion before the metadata does
 			}
@@ -189,8 +189,8 @@ func (b *Broker) replaceStateQueuesAt(node uint64) (cs []meta.Change) {
 }
 
 // stateQueues returns all state queues, in the order of their ids. mu must be held.
-func (b *Broker) stateQueues() (all []*queueRef) {
-	for _, v := range b.vhosts {
+func (top *topology) stateQueues() (all []*queueRef) {
+	for _, v := range top.vhosts {
 		all = slices.AppendSeq(all, maps.Values(v.states))
 	}
 	slices.SortFunc(all, compareQueueIDs)
@@ -252,7 +252,7 @@ func (b *Broker) reconcileStateQueues(ctx context.Context) error {
 			break
 		}
 		progress := make(chan bool, 1)
-		err := b.applyChange(ctx, func() (cs []meta.Change, _ error) {
+		err := b.updates.applyChange(ctx, func() (cs []meta.Change, _ error) {
 			before := len(b.replicas)
 			lacking, orphans := b.staleState() // another node may have been faster
 			for _, q := range orphans {
@@ -270,6 +270,16 @@ func (b *Broker) reconcileStateQueues(ctx context.Context) error {
 		more = <-progress
 	}
 	return nil
+}
+
+// createWanted creates the state queues of the exchanges that a policy has just made delay messages.
+func (b *Broker) createWanted(ctx context.Context) {
+	if !b.needStateQueues.Swap(false) {
+		return
+	}
+	if err := b.reconcileStateQueues(ctx); err != nil {
+		b.opt.Logger.Warn("delayed messages are not replicated yet; retrying every second", "err", err)
+	}
 }
 
 // ReplicateExchangeState gives stateful exchanges their state queues once all nodes are upgraded,

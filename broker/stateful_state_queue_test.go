@@ -208,7 +208,7 @@ func TestStateQueueIsHiddenAndDeletedWithItsExchange(t *testing.T) {
 func TestOrphanedStateQueueIsDeleted(t *testing.T) {
 	s := newReplicaRig(t)
 	s.declareStateful(exchange.DelayedMessage, delayedFanout)
-	s.must(s.administer(t.Context(), func() ([]meta.Change, error) { // as a node of protocol 1 does
+	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) { // as a node of protocol 1 does
 		_, cs := s.removeExchange(s.vhosts["/"].exchanges["x"])
 		return cs, nil
 	}))

@@ -115,8 +115,8 @@ func (st *Stream) Nodes() (n StreamNodes) {
 	if b.opt.Cluster == nil {
 		return StreamNodes{HasLeader: true, Replicas: []uint64{0}}
 	}
-	n.Leader, n.HasLeader = b.streamLeaderLocked(q)
-	if !b.isReplicated(q.def) {
+	n.Leader, n.HasLeader = b.Nodes.streamLeaderLocked(q)
+	if !b.Nodes.isReplicated(q.def) {
 		n.Replicas = []uint64{q.def.Home}
 		return n
 	}
@@ -129,17 +129,17 @@ func (st *Stream) Nodes() (n StreamNodes) {
 	return n
 }
 
-// NodeID returns this node's ID in the cluster, or 0 on a standalone node.
-func (b *Broker) NodeID() uint64 {
-	if b.opt.Cluster == nil {
+// LocalID returns this node's ID in the cluster, or 0 on a standalone node.
+func (ns *Nodes) LocalID() uint64 {
+	if ns.opt.Cluster == nil {
 		return 0
 	}
-	return b.opt.Cluster.NodeID()
+	return ns.opt.Cluster.NodeID()
 }
 
 // IsReachable reports whether the node with the given ID is this node or responds to it.
-func (b *Broker) IsReachable(node uint64) bool {
-	return node == b.NodeID() || b.opt.Cluster != nil && b.isOnline(node)
+func (ns *Nodes) IsReachable(node uint64) bool {
+	return node == ns.LocalID() || ns.opt.Cluster != nil && ns.isOnline(node)
 }
 
 // AllNodesUpgraded is Cluster.Upgraded, and true on a standalone node.

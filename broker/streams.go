@@ -63,7 +63,7 @@ func (s *Session) Stream(name string, r Access) (*Stream, error) {
 // partitions of a super stream (kind "exchange"). If the compatibility level requires a permission for
 // that, it returns a 403 error unless the user has one of anyOf. It may block.
 func (s *Session) CheckLookupAccess(kind, name string, anyOf ...Access) (err error) {
-	if !s.b.compat.lookupNeedsPermission {
+	if !s.b.Compat.lookupNeedsPermission {
 		return nil
 	}
 	for _, r := range anyOf {
@@ -126,14 +126,14 @@ func (st *Stream) Members() (leader string, replicas []string) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	q := st.ref.Load()
-	node, ok := b.streamLeaderLocked(q)
+	node, ok := b.Nodes.streamLeaderLocked(q)
 	if ok {
-		leader = b.nodeName(node)
+		leader = b.Nodes.name(node)
 	}
-	if b.isReplicated(q.def) {
+	if b.Nodes.isReplicated(q.def) {
 		for _, r := range remainingReplicas(q.def.Replicas) {
-			if (!ok || r.Node != node) && b.isOnline(r.Node) {
-				replicas = append(replicas, b.nodeName(r.Node))
+			if (!ok || r.Node != node) && b.Nodes.isOnline(r.Node) {
+				replicas = append(replicas, b.Nodes.name(r.Node))
 			}
 		}
 	}
@@ -141,16 +141,16 @@ func (st *Stream) Members() (leader string, replicas []string) {
 }
 
 // streamLeaderLocked returns the reachable node that hosts or leads a stream. mu must be held.
-func (b *Broker) streamLeaderLocked(q *queueRef) (node uint64, ok bool) {
+func (ns *Nodes) streamLeaderLocked(q *queueRef) (node uint64, ok bool) {
 	switch {
-	case b.opt.Cluster == nil:
+	case ns.opt.Cluster == nil:
 		return q.def.Home, true
 	case q.localQueue() != nil:
-		return b.opt.Cluster.NodeID(), true
-	case b.isReplicated(q.def):
-		return b.opt.Cluster.Leader(q.def)
+		return ns.opt.Cluster.NodeID(), true
+	case ns.isReplicated(q.def):
+		return ns.opt.Cluster.Leader(q.def)
 	}
-	return q.def.Home, !b.opt.Cluster.IsHomeDown(q.def)
+	return q.def.Home, !ns.opt.Cluster.IsHomeDown(q.def)
 }
 
 const (
@@ -187,7 +187,7 @@ func (st *Stream) retry(ctx context.Context, try func(leader StreamPeer) error) 
 func (st *Stream) leader() StreamPeer {
 	b := st.b
 	b.mu.RLock()
-	node, ok := b.streamLeaderLocked(st.ref.Load())
+	node, ok := b.Nodes.streamLeaderLocked(st.ref.Load())
 	b.mu.RUnlock()
 	if ok && b.opt.StreamCluster != nil {
 		if peer := b.opt.StreamCluster.StreamPeer(node); peer != nil {

@@ -58,7 +58,7 @@ func (b *Broker) leaveArchiveTombstone(q *queueRef) []meta.Change {
 // abandonArchives makes the objects of streams outlast their deletion. The disk of a removed node may
 // still be recovered, and its streams then need their objects.
 func (b *Broker) abandonArchives(ctx context.Context, qs []*queueRef) error {
-	return b.administer(ctx, func() (cs []meta.Change, _ error) {
+	return b.updates.administer(ctx, func() (cs []meta.Change, _ error) {
 		for _, q := range qs {
 			if r := b.archiveRecord(q.def.ID); len(r.Locations) > 0 && !r.Deleted {
 				cs = append(cs, b.meta.DeleteGlobalParameter(archiveRecordName(q.def.ID))...)
@@ -80,7 +80,7 @@ func (b *Broker) Archive() *archive.Node { return b.archive }
 // ResumeArchive. A node calls it if it has started with Options.Restored. It reports whether the archive
 // is now read-only.
 func (b *Broker) SuspendArchive(ctx context.Context) (suspended bool, err error) {
-	suspended, err = administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+	suspended, err = administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
 		inUse := len(b.opt.Archive.Stores) > 0
 		for name := range b.meta.GlobalParameters {
 			inUse = inUse || strings.HasPrefix(name, archiveParameterPrefix)
@@ -111,7 +111,7 @@ func (b *Broker) archiveResumed() (token archive.Resumption) {
 // ResumeArchive ends the read-only mode of the archive for the whole cluster. Objects that only a copy of
 // the cluster knows stay unless deleteUnknown is set. It reports whether the archive was read-only.
 func (b *Broker) ResumeArchive(ctx context.Context, deleteUnknown bool) (resumed bool, err error) {
-	resumed, err = administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+	resumed, err = administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
 		if b.meta.GlobalParameters[archiveReadOnlyParameter] == nil && !b.restored.Load() {
 			return nil, false, nil
 		}
@@ -204,7 +204,7 @@ func (m archiveMetadata) ReadOnly() bool {
 }
 
 func (m archiveMetadata) Suspend(ctx context.Context, resumed archive.Resumption) error {
-	return m.b.administer(ctx, func() ([]meta.Change, error) {
+	return m.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if m.b.archiveResumed() != resumed {
 			return nil, nil
 		}
@@ -225,7 +225,7 @@ func (m archiveMetadata) ReplicatesRefusals() bool { return m.b.Protocol7.IsOpen
 // Register commits a change even if the record has the location, because that may not be committed.
 func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Location) error {
 	b := m.b
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		if !m.exists(id) {
 			return nil, stream.ErrDeleted
 		}
@@ -238,7 +238,7 @@ func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Loca
 }
 
 func (m archiveMetadata) Tombstones() (ids []uint64, responsible bool) {
-	responsible, _ = m.b.MetadataRole()
+	responsible, _ = m.b.Nodes.MetadataRole()
 	m.b.mu.RLock()
 	defer m.b.mu.RUnlock()
 	return slices.DeleteFunc(m.recordIDs(), func(id uint64) bool { return !m.b.archiveRecord(id).Deleted }), responsible
@@ -246,7 +246,7 @@ func (m archiveMetadata) Tombstones() (ids []uint64, responsible bool) {
 
 // ConfirmTombstone commits the tombstone again. Until then, the deletion could be rolled back.
 func (m archiveMetadata) ConfirmTombstone(ctx context.Context, id uint64) ([]archive.Location, error) {
-	return administerResult(ctx, m.b, func() ([]meta.Change, []archive.Location, error) {
+	return administerResult(ctx, m.b.updates, func() ([]meta.Change, []archive.Location, error) {
 		r := m.b.archiveRecord(id)
 		if !r.Deleted {
 			return nil, nil, errors.New("the deletion of the stream was rolled back")
@@ -256,7 +256,7 @@ func (m archiveMetadata) ConfirmTombstone(ctx context.Context, id uint64) ([]arc
 }
 
 func (m archiveMetadata) DropTombstone(ctx context.Context, id uint64) error {
-	return m.b.administer(ctx, func() ([]meta.Change, error) {
+	return m.b.updates.administer(ctx, func() ([]meta.Change, error) {
 		return m.b.meta.DeleteGlobalParameter(archiveRecordName(id)), nil
 	})
 }

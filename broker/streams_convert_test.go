@@ -13,7 +13,7 @@ func TestStreamOutlivesItsConversion(t *testing.T) {
 	s := newReplicaRig(t, func(o *Options) { o.Meta, o.MetadataLog = j, j })
 	s.must(s.InitCluster(t.Context(), nil))
 	def := &meta.Queue{ID: 1000, VHost: "/", Name: "s", Durable: true, Arguments: evidence("x-queue-type", "stream")}
-	s.must(s.administer(t.Context(), func() ([]meta.Change, error) {
+	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) {
 		_, err := s.addQueue(def, nil)
 		return s.meta.PutQueue(def), err
 	}))
@@ -21,7 +21,9 @@ func TestStreamOutlivesItsConversion(t *testing.T) {
 	before, err := s.c.Session.Stream("s", Read)
 	s.must(err)
 	usage, q := before.Usage(), s.vhosts["/"].queues["s"]
-	s.must(s.administer(t.Context(), func() ([]meta.Change, error) { return s.meta.MarkForConversion(def), nil }))
+	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) {
+		return s.meta.MarkForConversion(def), nil
+	}))
 	if !s.recordFirstReplica(q.Queue) {
 		t.Fatal("the first replica was not committed")
 	}

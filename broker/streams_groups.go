@@ -64,7 +64,7 @@ func (b *Broker) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, 
 	if st := b.GroupStream(vhost); st != nil {
 		return st, nil
 	}
-	return administerResult(ctx, b, func() ([]meta.Change, *Stream, error) {
+	return administerResult(ctx, b.updates, func() ([]meta.Change, *Stream, error) {
 		v := b.vhosts[vhost]
 		switch {
 		case v == nil || v.deleted:
@@ -74,13 +74,13 @@ func (b *Broker) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, 
 		case !b.AllNodesUpgraded() && !b.meta.HasReplicatedStreams():
 			return nil, nil, ErrGroupsNotUpgraded
 		}
-		replicas, _ := b.groupSize(nil, nil)
+		replicas, _ := b.Placer.groupSize(nil, nil)
 		id, cs := b.meta.NextID()
 		def := &meta.Queue{ID: id, VHost: vhost, Name: GroupStreamName, Durable: true, User: internalUser,
 			Arguments: message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: stateArgument, Value: int64(0)},
 				{Name: "x-initial-cluster-size", Value: int64(replicas)}}}
 		if b.opt.Cluster != nil {
-			b.place(def, nil)
+			b.Placer.place(def, nil)
 			cs = append(cs, b.assignReplicaIDs(def.Replicas)...)
 		}
 		q, err := b.addQueue(def, nil)
@@ -114,5 +114,5 @@ func (b *Broker) DeletedStreams(ctx context.Context, ids []uint64) ([]uint64, er
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	return administerResult(ctx, b, func() ([]meta.Change, []uint64, error) { return nil, missing(), nil })
+	return administerResult(ctx, b.updates, func() ([]meta.Change, []uint64, error) { return nil, missing(), nil })
 }

@@ -73,7 +73,7 @@ func TestGroupStreamWaitsForTheUpgrade(t *testing.T) {
 	upgrade() // it deletes the state queues that have no exchange
 	def := s.StateQueues()[0]
 	// A standalone node's stream gets replicas when the node bootstraps a cluster.
-	if !s.shouldReplicate(&meta.Queue{VHost: "/", Name: def.Name, Durable: true, Arguments: def.Arguments}, nil) {
+	if !s.Placer.shouldReplicate(&meta.Queue{VHost: "/", Name: def.Name, Durable: true, Arguments: def.Arguments}, nil) {
 		t.Error("an unreplicated group stream would stay so")
 	}
 }

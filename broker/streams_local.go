@@ -99,14 +99,14 @@ func (pb PeerBackend) ConnectStream(ctx context.Context, id uint64, events strea
 
 // SetStreamsBlocked raises or clears the disk alarm for segment files that cannot be written; see
 // stream.Options.OnBlocked.
-func (b *Broker) SetStreamsBlocked(blocked bool) { b.setAlarm(DiskAlarm, sourceStreams, blocked) }
+func (s *Alarms) SetStreamsBlocked(blocked bool) { s.set(DiskAlarm, sourceStreams, blocked) }
 
 // HasLocalReplica reports whether the definition of a replicated queue gives this node a replica.
-func (b *Broker) HasLocalReplica(id uint64) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	r := b.replicas[id]
-	return r != nil && replicaIndex(r.ref.def.Replicas, b.opt.Cluster.NodeID()) >= 0
+func (rp *Replicas) HasLocalReplica(id uint64) bool {
+	rp.mu.RLock()
+	defer rp.mu.RUnlock()
+	r := rp.replicas[id]
+	return r != nil && replicaIndex(r.ref.def.Replicas, rp.opt.Cluster.NodeID()) >= 0
 }
 
 // ID returns the stream's queue ID, which no other queue of the cluster has or will have.

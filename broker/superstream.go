@@ -144,8 +144,8 @@ func (s *Session) partitionArguments(first string, given message.Table) (message
 	if _, located := args.Get(leaderLocatorArg); !located {
 		args = append(args, message.Field{Name: leaderLocatorArg, Value: "balanced"})
 	}
-	return args, cmp.Or(s.b.compat.checkQueueArguments(s.vhost.name, first, args),
-		s.b.checkNewQueue(s.vhost.name, first, args),
+	return args, cmp.Or(s.b.Compat.checkQueueArguments(s.vhost.name, first, args),
+		s.b.Limits.checkNewQueue(s.vhost.name, first, args),
 		ValidateQueue(&meta.Queue{VHost: s.vhost.name, Name: first, Durable: true, Arguments: args, Work: true}))
 }
 
@@ -155,7 +155,7 @@ func (s *Session) checkNewSuperStream(view SuperStreamView) error {
 	if s.vhost.exchanges[view.Name] != nil {
 		return fmt.Errorf("%w: there is an exchange named '%s'", ErrSuperStreamExists, view.Name)
 	}
-	return cmp.Or(s.checkNewPartitions(view), s.b.checkNewExchange("direct"), s.checkExchangeLimit(view.Name))
+	return cmp.Or(s.checkNewPartitions(view), s.b.Limits.checkNewExchange("direct"), s.checkExchangeLimit(view.Name))
 }
 
 // checkNewPartitions refuses partitions whose names are in use, or that would exceed a limit. mu must be
@@ -175,7 +175,7 @@ func (s *Session) checkNewPartitions(view SuperStreamView) error {
 	if limit := s.b.opt.Limits.Queues; limit > 0 && s.b.queueCount()+n > limit {
 		return exceeds("the cluster", int64(limit))
 	}
-	if limit, ok := s.b.vhostLimit(view.VHost, "max-queues"); ok && int64(len(s.vhost.queues)+n) > limit {
+	if limit, ok := s.b.Limits.vhostLimit(view.VHost, "max-queues"); ok && int64(len(s.vhost.queues)+n) > limit {
 		return exceeds("vhost '"+view.VHost+"'", limit)
 	}
 	return nil
@@ -186,7 +186,7 @@ func (s *Session) checkNewPartitions(view SuperStreamView) error {
 func (s *Session) newPartitions(
 	view SuperStreamView, args message.Table,
 ) (created []*queueRef, cs []meta.Change, err error) {
-	b, place := s.b, s.b.partitionPlacer(s.vhost)
+	b, place := s.b, s.b.Placer.partitionPlacer(s.vhost)
 	for _, p := range view.Partitions {
 		id, reserved := b.meta.NextID()
 		def := &meta.Queue{ID: id, VHost: view.VHost, Name: p.Stream, Arguments: args, User: s.opt.User.Name(),
@@ -210,19 +210,19 @@ const partitionWeight = 1 << 20
 // placeQueue, the balanced locator would put all partitions on a node that has far fewer queues
 // than the others. Here the nodes take turns, and their other queues only break ties. mu must be
 // held.
-func (b *Broker) partitionPlacer(v *vhost) func(*meta.Queue) []meta.Change {
-	if b.opt.Cluster == nil {
-		return b.placeQueue
+func (pl *Placer) partitionPlacer(v *vhost) func(*meta.Queue) []meta.Change {
+	if pl.opt.Cluster == nil {
+		return pl.placeQueue
 	}
-	leaders, replicas := b.queuesPerNode(), b.replicaLoad()
+	leaders, replicas := pl.queuesPerNode(), pl.replicaLoad()
 	return func(def *meta.Queue) []meta.Change {
-		b.placeByLoad(def, v.policies.prematch(queueTarget(def.Name, def.Arguments)),
+		pl.placeByLoad(def, v.policies.prematch(queueTarget(def.Name, def.Arguments)),
 			func() map[uint64]int { return leaders }, func() map[uint64]int { return replicas })
 		leaders[def.Home] += partitionWeight
 		for _, r := range def.Replicas {
 			replicas[r.Node]++
 		}
-		return b.assignReplicaIDs(def.Replicas)
+		return pl.assignReplicaIDs(def.Replicas)
 	}
 }
 
@@ -290,8 +290,8 @@ func (b *Broker) deleteSuperStream(x *exchangeRef, streams []*queueRef, by strin
 	reply := func(err error) { done <- err }
 	if b.opt.MetadataLog == nil {
 		b.deletionMu.RLock()
-		list, pos := b.deleteAll(streams, false, false)
-		b.updateTopology(by, reply, func() (_ uint64, cs []meta.Change, _ error) {
+		list, pos := b.Replicas.deleteAll(streams, false, false)
+		b.updates.updateTopology(by, reply, func() (_ uint64, cs []meta.Change, _ error) {
 			defer b.deletionMu.RUnlock()
 			if !x.deleted.Load() {
 				cs = b.dropExchange(x)
@@ -310,7 +310,7 @@ func (b *Broker) deleteSuperStream(x *exchangeRef, streams []*queueRef, by strin
 			reply(notCommittedError(err))
 			return
 		}
-		b.propose(by, reply, func() (uint64, []meta.Change, error) {
+		b.updates.propose(by, reply, func() (uint64, []meta.Change, error) {
 			if x.deleted.Load() || !slices.Equal(streams, b.partitionQueues(x)) {
 				return 0, nil, errRetry
 			}
@@ -417,8 +417,8 @@ func (b *Broker) superStreamView(x *exchangeRef) SuperStreamView {
 
 // partitionQueues returns the streams that are bound to an exchange, sorted by id and without
 // duplicates. mu must be held.
-func (b *Broker) partitionQueues(x *exchangeRef) (streams []*queueRef) {
-	for _, bd := range b.partitionBindings(x) {
+func (top *topology) partitionQueues(x *exchangeRef) (streams []*queueRef) {
+	for _, bd := range top.partitionBindings(x) {
 		streams = append(streams, x.vhost.queues[bd.Dest])
 	}
 	slices.SortFunc(streams, compareQueueIDs)
@@ -427,8 +427,8 @@ func (b *Broker) partitionQueues(x *exchangeRef) (streams []*queueRef) {
 
 // partitionBindings returns the bindings from an exchange to streams, in partition order. Clients
 // hash keys over this list, so names break ties to give every node the same order. mu must be held.
-func (b *Broker) partitionBindings(x *exchangeRef) []*meta.Binding {
-	bindings := slices.DeleteFunc(b.meta.BindingsFrom(x.name()), func(bd *meta.Binding) bool {
+func (top *topology) partitionBindings(x *exchangeRef) []*meta.Binding {
+	bindings := slices.DeleteFunc(top.meta.BindingsFrom(x.name()), func(bd *meta.Binding) bool {
 		q := x.vhost.queues[bd.Dest]
 		return bd.ToExchange || q == nil || q.Options().Arguments.Type != "stream"
 	})

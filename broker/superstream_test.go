@@ -115,7 +115,7 @@ func TestSuperStreamPermissions(t *testing.T) {
 		{Configure: ".*", Write: ".*", Read: "^s-"},
 	} {
 		p.User, p.VHost = "app", "/"
-		_, err := n.PutPermission(t.Context(), p)
+		_, err := n.Users.PutPermission(t.Context(), p)
 		n.must(err)
 		c := n.client("app", "/")
 		if err := c.CreateSuperStream("s", partitions, keys, nil); replyCode(err) != message.AccessRefused {

@@ -156,8 +156,8 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 }
 
 // isPartitionOfSuperStream reports whether a stream is bound to a super stream's exchange. mu must be held.
-func (b *Broker) isPartitionOfSuperStream(q *queueRef) bool {
-	bindings := b.meta.BindingsTo(meta.Name{VHost: q.def.VHost, Name: q.def.Name}, false)
+func (top *topology) isPartitionOfSuperStream(q *queueRef) bool {
+	bindings := top.meta.BindingsTo(meta.Name{VHost: q.def.VHost, Name: q.def.Name}, false)
 	return slices.ContainsFunc(bindings, func(bd *meta.Binding) bool {
 		x := q.vhost.exchanges[bd.Source]
 		return x != nil && isSuperStream(x)

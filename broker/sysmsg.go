@@ -26,8 +26,9 @@ const (
 // goroutine, which starts with the first message, does the publishing, so enqueue may be called
 // with any lock held.
 type systemPublisher struct {
-	b  *Broker
-	wg sync.WaitGroup
+	top *topology
+	opt *Options
+	wg  sync.WaitGroup
 
 	mu      sync.Mutex // guards the following fields; taken after every other mutex
 	cond    *sync.Cond
@@ -41,8 +42,8 @@ type systemPublisher struct {
 	idle    sync.Cond // broadcast when a batch has been published
 }
 
-func (p *systemPublisher) init(b *Broker) {
-	p.b = b
+func (p *systemPublisher) init(top *topology, o *Options) {
+	p.top, p.opt = top, o
 	p.cond, p.idle.L = sync.NewCond(&p.mu), &p.mu
 }
 
@@ -75,16 +76,16 @@ func (p *systemPublisher) run() {
 			return
 		}
 		if dropped > 0 {
-			p.b.opt.Logger.Warn("dropped trace, event or log messages because too many are waiting to be published",
+			p.opt.Logger.Warn("dropped trace, event or log messages because too many are waiting to be published",
 				"count", dropped)
 		}
 		for i := range work {
 			p.publish(&rt, batch, &work[i])
 			if i%taskBatchSize == taskBatchSize-1 || rt.hasMarks() {
-				rt.committed(batch, batch.Commit(p.b.log()))
+				rt.committed(batch, batch.Commit(p.opt.Log))
 			}
 		}
-		rt.committed(batch, batch.Commit(p.b.log()))
+		rt.committed(batch, batch.Commit(p.opt.Log))
 	}
 }
 
@@ -112,13 +113,13 @@ func (p *systemPublisher) take() (work []systemMessage, dropped int) {
 func (p *systemPublisher) publish(rt *router, batch *queue.Batch, m *systemMessage) {
 	c := queue.Content{Route: message.AppendRoute(nil, m.exchange, m.key), Props: m.props.Append(nil), Body: m.body}
 	out := queue.Message{Content: c, Persistent: m.props.DeliveryMode == 2, TTL: -1}
-	p.b.mu.RLock()
-	defer p.b.mu.RUnlock()
-	v := p.b.vhosts[m.vhost]
+	p.top.mu.RLock()
+	defer p.top.mu.RUnlock()
+	v := p.top.vhosts[m.vhost]
 	if v == nil || v.exchanges[m.exchange] == nil {
 		return
 	}
-	rt.reset(p.b)
+	rt.reset(p.top)
 	headers := message.AppendTable(nil, m.props.Headers)[4:]
 	rt.route(v.exchanges[m.exchange],
 		routingInput{Message: exchange.Message{Key: []byte(m.key), Headers: headers, Props: c.Props}}, &out)

@@ -50,7 +50,7 @@ func (b *Broker) DisableEvents() { b.events.vhost.Store(nil) }
 // ensureTopicExchange creates an internal, durable topic exchange unless an exchange of that name
 // exists. It returns once the exchange is stored.
 func (b *Broker) ensureTopicExchange(vhost, name string) error {
-	return b.administer(context.Background(), func() ([]meta.Change, error) {
+	return b.updates.administer(context.Background(), func() ([]meta.Change, error) {
 		v := b.vhosts[vhost]
 		if v == nil {
 			return nil, vhostNotFound(vhost)
@@ -62,24 +62,24 @@ func (b *Broker) ensureTopicExchange(vhost, name string) error {
 	})
 }
 
-// Event publishes an event, if events are enabled. key and fields are those of
+// emit publishes an event, if events are enabled. key and fields are those of
 // RabbitMQ's plugin; the time is added here. It may be called with any lock held.
-func (b *Broker) Event(key string, fields ...message.Field) {
-	vhost := b.events.vhost.Load()
+func (e *events) emit(key string, fields ...message.Field) {
+	vhost := e.vhost.Load()
 	if vhost == nil {
 		return
 	}
-	now := b.opt.Clock.Now()
+	now := e.opt.Clock.Now()
 	fields = append(fields, message.Field{Name: "timestamp_in_ms", Value: now.UnixMilli()})
-	b.events.enqueue(systemMessage{vhost: *vhost, exchange: eventExchange, key: key, props: message.Properties{
+	e.enqueue(systemMessage{vhost: *vhost, exchange: eventExchange, key: key, props: message.Properties{
 		Flags:        message.FlagHeaders | message.FlagDeliveryMode | message.FlagTimestamp,
 		DeliveryMode: 2, Timestamp: message.Timestamp(now.Unix()), Headers: fields,
 	}})
 }
 
-// eventsEnabled reports whether events are enabled. Callers check it before they build an event's
+// enabled reports whether events are enabled. Callers check it before they build an event's
 // fields.
-func (b *Broker) eventsEnabled() bool { return b.events.vhost.Load() != nil }
+func (e *events) enabled() bool { return e.vhost.Load() != nil }
 
 // actorKey is the context key of WithActor.
 type actorKey struct{}
@@ -101,12 +101,12 @@ func actorFrom(ctx context.Context) string {
 // consumerCreated publishes the event of a new consumer, and remembers the
 // consumer for consumerDeleted.
 func (s *Session) consumerCreated(c *queue.Consumer) {
-	if !s.b.eventsEnabled() {
+	if !s.b.events.enabled() {
 		return
 	}
 	s.b.events.consumers.Store(c, true)
 	o := c.Options()
-	s.b.Event("consumer.created", stringHeader("consumer_tag", o.Tag),
+	s.b.events.emit("consumer.created", stringHeader("consumer_tag", o.Tag),
 		boolHeader("exclusive", o.Exclusive), boolHeader("ack_required", !o.NoAck),
 		stringHeader("queue", c.Queue().Options().Name),
 		message.Field{Name: "prefetch_count", Value: int64(o.Prefetch)}, argumentTerms(o.Arguments),
@@ -115,11 +115,11 @@ func (s *Session) consumerCreated(c *queue.Consumer) {
 
 // consumerDeleted publishes the event of a removed consumer, at most once.
 func (s *Session) consumerDeleted(c *queue.Consumer) {
-	if !s.b.eventsEnabled() {
+	if !s.b.events.enabled() {
 		return
 	}
 	if _, known := s.b.events.consumers.LoadAndDelete(c); known {
-		s.b.Event("consumer.deleted", stringHeader("consumer_tag", c.Options().Tag),
+		s.b.events.emit("consumer.deleted", stringHeader("consumer_tag", c.Options().Tag),
 			stringHeader("queue", c.Queue().Options().Name),
 			stringHeader("vhost", s.vhost.name), stringHeader("user_who_performed_action", s.opt.User.Name()))
 	}
@@ -127,7 +127,7 @@ func (s *Session) consumerDeleted(c *queue.Consumer) {
 
 // connectionEvent publishes the event of a connection that was opened or closed.
 func (s *Session) connectionEvent(key string) {
-	if s.opt.Close == nil || !s.b.eventsEnabled() {
+	if s.opt.Close == nil || !s.b.events.enabled() {
 		return
 	}
 	user := s.opt.User.Name()
@@ -142,7 +142,7 @@ func (s *Session) connectionEvent(key string) {
 		fields = append(fields, stringHeader("client_id", id), message.Field{Name: "client_properties",
 			Value: message.Array{"{client_id,longstr,<<" + strconv.Quote(id) + ">>}"}})
 	}
-	s.b.Event(key, fields...)
+	s.b.events.emit(key, fields...)
 }
 
 // protocolTerm formats a protocol such as "MQTT 5-0" or "Web STOMP 1.2" as an Erlang term, like RabbitMQ's plugin.
@@ -160,43 +160,39 @@ func protocolTerm(protocol string) string {
 
 // channelEvent publishes the event of a channel that was opened or closed.
 func (p *Publisher) channelEvent(key string) {
-	if !p.s.b.eventsEnabled() {
+	if !p.s.b.events.enabled() {
 		return
 	}
 	o := &p.s.opt
-	p.s.b.Event(key, stringHeader("name", fmt.Sprintf("%s (%d)", o.Name, p.channel)),
+	p.s.b.events.emit(key, stringHeader("name", fmt.Sprintf("%s (%d)", o.Name, p.channel)),
 		message.Field{Name: "number", Value: int64(p.channel)},
 		stringHeader("connection", o.Name), stringHeader("user", o.User.Name()),
 		stringHeader("vhost", p.s.vhost.name), stringHeader("user_who_performed_action", o.User.Name()))
 }
 
-// loginEvent publishes the event of a login that succeeded, or failed with err.
-func (b *Broker) loginEvent(user string, err error) {
+// login publishes the event of a login that succeeded, or failed with err.
+func (e *events) login(user string, err error) {
 	switch {
-	case !b.eventsEnabled():
+	case !e.enabled():
 	case err != nil:
-		b.Event("user.authentication.failure", stringHeader("name", user), stringHeader("error", err.Error()))
+		e.emit("user.authentication.failure", stringHeader("name", user), stringHeader("error", err.Error()))
 	default:
-		b.Event("user.authentication.success", stringHeader("name", user))
+		e.emit("user.authentication.success", stringHeader("name", user))
 	}
 }
 
 // definitionChanged records a changed definition for the audit log, and publishes its events. old
 // is nil for a new definition, and now is nil for a deleted one. meta.State calls it with mu held.
-func (b *Broker) definitionChanged(old, now any) {
-	if isHidden(old) || isHidden(now) {
-		b.archive.MetadataChanged()
-		return
-	}
-	b.events.audit.record(old, now)
-	if !b.eventsEnabled() {
+func (e *events) definitionChanged(old, now any) {
+	e.audit.record(old, now)
+	if !e.enabled() {
 		return
 	}
 	by := stringHeader("user_who_performed_action", internalUser)
-	if b.events.actor != "" {
-		by.Value = b.events.actor
+	if e.actor != "" {
+		by.Value = e.actor
 	}
-	emit := func(key string, fields ...message.Field) { b.Event(key, append(fields, by)...) }
+	emit := func(key string, fields ...message.Field) { e.emit(key, append(fields, by)...) }
 	d := old
 	if now != nil {
 		d = now
@@ -210,7 +206,7 @@ func (b *Broker) definitionChanged(old, now any) {
 		vhostChanged(was, d, now == nil, emit)
 	case *meta.Queue:
 		if !isStateQueue(d) {
-			b.queueChanged(d, now == nil, emit)
+			e.queueChanged(d, now == nil, emit)
 		}
 	default:
 		key, fields := definitionEvent(d, now == nil)
@@ -273,13 +269,13 @@ func limitsChanged(what string, was, now meta.Limits, emit emitFunc, fields ...m
 	}
 }
 
-func (b *Broker) queueChanged(d *meta.Queue, deleted bool, emit emitFunc) {
+func (e *events) queueChanged(d *meta.Queue, deleted bool, emit emitFunc) {
 	if deleted {
 		emit("queue.deleted", stringHeader("name", d.Name), stringHeader("vhost", d.VHost))
 		return
 	}
 	owner := ""
-	if v := b.vhosts[d.VHost]; v != nil && v.queues[d.Name] != nil && v.queues[d.Name].owner != nil {
+	if v := e.top.vhosts[d.VHost]; v != nil && v.queues[d.Name] != nil && v.queues[d.Name].owner != nil {
 		owner = v.queues[d.Name].owner.opt.Name
 	}
 	emit("queue.created", stringHeader("name", d.Name), stringHeader("vhost", d.VHost),

@@ -29,28 +29,29 @@ func TestOperatorEvents(t *testing.T) {
 		received(t, s, "events")
 		ctx := WithActor(t.Context(), "ann")
 		secret, other := "secret", "other"
-		_, err := b.PutUser(ctx, UserOptions{Name: "bob", Password: &secret, Tags: []string{"management"}})
+		_, err := b.Users.Put(ctx, UserOptions{Name: "bob", Password: &secret, Tags: []string{"management"}})
 		must(err)
-		_, err = b.PutUser(t.Context(), UserOptions{Name: "bob", Password: &other, Tags: []string{"management"}})
+		_, err = b.Users.Put(t.Context(), UserOptions{Name: "bob", Password: &other, Tags: []string{"management"}})
 		must(err)
-		_, err = b.PutUser(ctx, UserOptions{Name: "bob", Tags: []string{"management", "policymaker"}, Limits: json.RawMessage(`{"max-channels":5}`)})
-		must(err, b.ClearUserLimit(ctx, "bob", ""))
+		_, err = b.Users.Put(ctx, UserOptions{Name: "bob", Tags: []string{"management", "policymaker"}, Limits: json.RawMessage(`{"max-channels":5}`)})
+		must(err, b.Users.ClearLimit(ctx, "bob", ""))
 		_, err = b.PutVHost(ctx, VHostOptions{Name: "vx", Description: new("d")})
 		must(err, b.setVHostLimits(ctx, "vx", json.RawMessage(`{"max-queues":5}`)), b.ClearVHostLimit(ctx, "vx", ""))
-		_, err = b.PutPermission(ctx, meta.Permission{User: "bob", VHost: "vx", Configure: "a", Write: "b", Read: "c"})
+		_, err = b.Users.PutPermission(ctx, meta.Permission{User: "bob", VHost: "vx", Configure: "a", Write: "b", Read: "c"})
 		must(err)
-		_, err = b.PutTopicPermission(ctx, meta.TopicPermission{User: "bob", VHost: "vx", Exchange: "amq.topic", Write: "b", Read: "c"})
+		_, err = b.Users.PutTopicPermission(ctx,
+			meta.TopicPermission{User: "bob", VHost: "vx", Exchange: "amq.topic", Write: "b", Read: "c"})
 		must(err)
 		pol := meta.PolicyName{VHost: "vx", Name: "pol"}
 		_, err = b.PutPolicy(ctx, meta.Policy{
 			PolicyName: pol, Pattern: "^a", ApplyTo: "queues", Definition: json.RawMessage(`{"max-length":5}`),
 		})
-		must(err, b.DeletePolicy(ctx, pol), b.DeletePermission(ctx, "vx", "bob"),
-			b.DeleteTopicPermissions(ctx, "vx", "bob", nil), b.DeleteUser(ctx, "bob"))
+		must(err, b.DeletePolicy(ctx, pol), b.Users.DeletePermission(ctx, "vx", "bob"),
+			b.Users.DeleteTopicPermissions(ctx, "vx", "bob", nil), b.Users.Delete(ctx, "bob"))
 		_, err = b.PutGlobalParameter(ctx, meta.GlobalParameter{Name: "g", Value: json.RawMessage(`{"a":[1,"x"]}`)})
 		must(err, b.DeleteGlobalParameter(ctx, "g"), b.DeleteVHost(ctx, "vx"))
-		b.SetAlarm("memory", true)
-		b.SetAlarm("memory", false)
+		b.Alarms.Set("memory", true)
+		b.Alarms.Set("memory", false)
 		got := received(t, s, "events")
 		made := strings.Repeat("exchange.created ", len(predeclared))
 		gone := strings.Repeat("exchange.deleted ", len(predeclared))

@@ -157,11 +157,12 @@ func TestEvents(t *testing.T) {
 		declareQueue(t, s, "events")
 		bind(t, s, eventExchange, "events", "#")
 		received(t, s, "events") // the binding itself
-		u, err := b.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+		u, err := b.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.Login(context.Background(), LoginAttempt{User: "guest", Password: "bad", Loopback: true}); err == nil {
+		if _, err := b.Auth.Login(context.Background(),
+			LoginAttempt{User: "guest", Password: "bad", Loopback: true}); err == nil {
 			t.Fatal("a wrong password was accepted")
 		}
 		s2, err := b.OpenSession(SessionOptions{User: u, VHost: "/", Name: "a -> b", Close: func(*message.Error) {}})

@@ -78,7 +78,7 @@ func (b *Broker) tableLocked(v *vhost, kind TableKind) (Table, bool) {
 	q := v.states[kind.key()]
 	t := Table{VHost: v.name, Kind: kind, Leader: b.opt.NodeName, Local: q.localQueue(), b: b, client: q.clientQueue}
 	if t.Local == nil {
-		t.Leader = b.leaderNameLocked(q.def)
+		t.Leader = b.Nodes.leaderNameLocked(q.def)
 	}
 	return t, true
 }
@@ -113,7 +113,7 @@ func (b *Broker) noteTableChange(def *meta.Queue) {
 
 // CreateTable creates a table unless it exists. It is refused while a member may not support tables.
 func (b *Broker) CreateTable(ctx context.Context, vhost string, kind TableKind) error {
-	return b.applyChange(ctx, func() ([]meta.Change, error) {
+	return b.updates.applyChange(ctx, func() ([]meta.Change, error) {
 		v := b.vhosts[vhost]
 		if v == nil || v.deleted {
 			return nil, vhostNotFound(vhost)
@@ -127,7 +127,7 @@ func (b *Broker) CreateTable(ctx context.Context, vhost string, kind TableKind) 
 		def := &meta.Queue{ID: id, VHost: vhost, Name: kind.QueueName(), Durable: true, User: internalUser,
 			Arguments: message.Table{{Name: "x-queue-type", Value: "quorum"}, {Name: stateArgument, Value: int64(0)}}}
 		if b.opt.Cluster != nil {
-			b.place(def, nil)
+			b.Placer.place(def, nil)
 			cs = append(cs, b.assignReplicaIDs(def.Replicas)...)
 		}
 		if _, err := b.addQueue(def, nil); err != nil {
@@ -142,7 +142,7 @@ func (b *Broker) CatchUpTables(ctx context.Context) error {
 	if b.opt.MetadataLog == nil {
 		return nil
 	}
-	return b.applyChange(ctx, func() ([]meta.Change, error) { return nil, nil })
+	return b.updates.applyChange(ctx, func() ([]meta.Change, error) { return nil, nil })
 }
 
 // Write publishes rows to the table, and waits until they are fsynced, on a majority of the replicas in a
@@ -213,14 +213,14 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 		b.opt.Logger.Error("dropping a corrupt delayed will", "vhost", t.VHost, "err", err)
 		return served, nil
 	}
-	if b.mayMissDefinitions() {
+	if b.Nodes.mayMissDefinitions() {
 		return served, ErrTableUnavailable
 	}
 	name, _ := message.SplitRoute(c.Route)
 	r := b.commits.newReceipt()
 	b.mu.RLock()
 	if v := b.vhosts[t.VHost]; v != nil && v.exchanges[string(name)] != nil {
-		rt.reset(b)
+		rt.reset(&b.topology)
 		rt.isRetry = len(served) > 0
 		rt.route(v.exchanges[string(name)], input, &m)
 		rt.send(batch, &m, rt.remainingTargets(rt.queues, served))

@@ -14,7 +14,14 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// UserOptions holds the values that PutUser sets. The password and the tags are always replaced. As
+// Users keeps the users and permissions in the metadata, and applies their changes to open sessions.
+type Users struct {
+	*topology
+	opt     *Options
+	updates *updater
+}
+
+// UserOptions holds the values that Users.Put sets. The password and the tags are always replaced. As
 // in RabbitMQ, a user with neither Password nor PasswordHash can no longer log in with a password.
 type UserOptions struct {
 	Name string
@@ -48,44 +55,44 @@ func ParseUser(name string, body json.RawMessage) (UserOptions, error) {
 		Tags: u.Tags, Limits: u.Limits}, nil
 }
 
-// Users lists the users by name.
-func (b *Broker) Users() []meta.User {
-	return sortedCopies(b, b.meta.Users, func(x, y meta.User) int { return strings.Compare(x.Name, y.Name) })
+// List lists the users by name.
+func (us *Users) List() []meta.User {
+	return sortedCopies(&us.mu, us.meta.Users, func(x, y meta.User) int { return strings.Compare(x.Name, y.Name) })
 }
 
-// User returns one user, or a NotFound *Error.
-func (b *Broker) User(name string) (meta.User, error) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if u := b.meta.Users[name]; u != nil {
+// Get returns one user, or a NotFound *Error.
+func (us *Users) Get(name string) (meta.User, error) {
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	if u := us.meta.Users[name]; u != nil {
 		return *u, nil
 	}
 	return meta.User{}, userNotFound(name)
 }
 
-// PutUser creates or updates a user. As in RabbitMQ, the user's connections stay open, and a new
+// Put creates or updates a user. As in RabbitMQ, the user's connections stay open, and a new
 // password applies from the next login.
-func (b *Broker) PutUser(ctx context.Context, o UserOptions) (created bool, err error) {
-	if err := b.hashPassword(&o); err != nil {
+func (us *Users) Put(ctx context.Context, o UserOptions) (created bool, err error) {
+	if err := us.hashPassword(&o); err != nil {
 		return false, err
 	}
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
-		return b.putUser(o)
+	return administerResult(ctx, us.updates, func() ([]meta.Change, bool, error) {
+		return us.putUser(o)
 	})
 }
 
-func (b *Broker) putUser(o UserOptions) (cs []meta.Change, created bool, err error) {
-	created = b.meta.Users[o.Name] == nil
-	def, err := b.makeUser(o)
+func (us *Users) putUser(o UserOptions) (cs []meta.Change, created bool, err error) {
+	created = us.meta.Users[o.Name] == nil
+	def, err := us.makeUser(o)
 	if err != nil {
 		return nil, false, err
 	}
-	return b.meta.PutUser(&def), created, nil
+	return us.meta.PutUser(&def), created, nil
 }
 
 // hashPassword replaces the password in o by its hash. Hashing and the password pattern may be
 // slow, so mu must not be held.
-func (b *Broker) hashPassword(o *UserOptions) error {
+func (us *Users) hashPassword(o *UserOptions) error {
 	switch {
 	case o.Password == nil:
 		return nil
@@ -93,19 +100,19 @@ func (b *Broker) hashPassword(o *UserOptions) error {
 		return &Error{Invalid, "both_password_and_password_hash_are_provided",
 			"", "both_password_and_password_hash_are_provided"}
 	}
-	hash, err := b.saltedHash(*o.Password)
-	o.Password, o.PasswordHash, o.Algorithm = nil, &hash, b.opt.Rules.hashing()
+	hash, err := us.saltedHash(*o.Password)
+	o.Password, o.PasswordHash, o.Algorithm = nil, &hash, us.opt.Rules.hashing()
 	return err
 }
 
 // makeUser returns the user definition for o, which must have passed through hashPassword. Limits
 // that o omits stay unchanged. mu must be held.
-func (b *Broker) makeUser(o UserOptions) (meta.User, error) {
+func (us *Users) makeUser(o UserOptions) (meta.User, error) {
 	if err := checkNames(o.Name); err != nil {
 		return meta.User{}, err
 	}
 	def := meta.User{Name: o.Name, Algorithm: meta.SHA256, Tags: o.Tags}
-	if old := b.meta.Users[o.Name]; old != nil {
+	if old := us.meta.Users[o.Name]; old != nil {
 		def.Limits = old.Limits
 	}
 	if o.Limits != nil {
@@ -115,11 +122,11 @@ func (b *Broker) makeUser(o UserOptions) (meta.User, error) {
 		}
 		def.Limits = mergedLimits(def.Limits, set)
 	}
-	return def, b.setPassword(&def, o)
+	return def, us.setPassword(&def, o)
 }
 
 // setPassword sets the password hash in def.
-func (b *Broker) setPassword(def *meta.User, o UserOptions) error {
+func (us *Users) setPassword(def *meta.User, o UserOptions) error {
 	switch {
 	case o.PasswordHash != nil:
 		// A hash with any other algorithm is stored, but matches no password.
@@ -132,46 +139,46 @@ func (b *Broker) setPassword(def *meta.User, o UserOptions) error {
 		if o.Algorithm != "" {
 			def.Algorithm = o.Algorithm
 		}
-	case b.meta.Users[o.Name] == nil: // as in RabbitMQ, a new user without a password has an empty one
-		return b.opt.Rules.checkPassword("")
+	case us.meta.Users[o.Name] == nil: // as in RabbitMQ, a new user without a password has an empty one
+		return us.opt.Rules.checkPassword("")
 	}
 	return nil
 }
 
 // saltedHash checks a password against the rules, and hashes it with a new salt.
-func (b *Broker) saltedHash(password string) (string, error) {
-	if err := b.opt.Rules.checkPassword(password); err != nil {
+func (us *Users) saltedHash(password string) (string, error) {
+	if err := us.opt.Rules.checkPassword(password); err != nil {
 		return "", err
 	}
 	var salt [4]byte
-	if _, err := io.ReadFull(b.opt.Rand, salt[:]); err != nil {
+	if _, err := io.ReadFull(us.opt.Rand, salt[:]); err != nil {
 		return "", fmt.Errorf("cannot generate a password salt: %w", err)
 	}
-	return meta.HashPassword(b.opt.Rules.hashing(), salt, password), nil
+	return meta.HashPassword(us.opt.Rules.hashing(), salt, password), nil
 }
 
-// SetUserLimit changes one limit of a user. value is a JSON number, and a negative value means no
+// SetLimit changes one limit of a user. value is a JSON number, and a negative value means no
 // limit.
-func (b *Broker) SetUserLimit(ctx context.Context, name, limit string, value json.RawMessage) error {
-	return b.changeUser(ctx, name, func(u *meta.User) (err error) {
+func (us *Users) SetLimit(ctx context.Context, name, limit string, value json.RawMessage) error {
+	return us.changeUser(ctx, name, func(u *meta.User) (err error) {
 		u.Limits, err = userLimits.withLimit(u.Limits, limit, value)
 		return err
 	})
 }
 
-// ClearUserLimit removes one limit of a user, or all limits if limit is empty. It succeeds if the
+// ClearLimit removes one limit of a user, or all limits if limit is empty. It succeeds if the
 // limit is not set.
-func (b *Broker) ClearUserLimit(ctx context.Context, name, limit string) error {
-	return b.changeUser(ctx, name, func(u *meta.User) error {
+func (us *Users) ClearLimit(ctx context.Context, name, limit string) error {
+	return us.changeUser(ctx, name, func(u *meta.User) error {
 		u.Limits = withoutLimit(u.Limits, limit)
 		return nil
 	})
 }
 
 // changeUser replaces a user's definition by a changed copy.
-func (b *Broker) changeUser(ctx context.Context, name string, change func(*meta.User) error) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		old := b.meta.Users[name]
+func (us *Users) changeUser(ctx context.Context, name string, change func(*meta.User) error) error {
+	return us.updates.administer(ctx, func() ([]meta.Change, error) {
+		old := us.meta.Users[name]
 		if old == nil {
 			return nil, userNotFound(name)
 		}
@@ -179,31 +186,31 @@ func (b *Broker) changeUser(ctx context.Context, name string, change func(*meta.
 		if err := change(&def); err != nil {
 			return nil, err
 		}
-		return b.meta.PutUser(&def), nil
+		return us.meta.PutUser(&def), nil
 	})
 }
 
-// DeleteUser deletes a user with all permissions, and closes the user's
+// Delete deletes a user with all permissions, and closes the user's
 // connections with 320 as RabbitMQ does.
-func (b *Broker) DeleteUser(ctx context.Context, name string) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
-		if b.meta.Users[name] == nil {
+func (us *Users) Delete(ctx context.Context, name string) error {
+	return us.updates.administer(ctx, func() ([]meta.Change, error) {
+		if us.meta.Users[name] == nil {
 			return nil, userNotFound(name)
 		}
-		return b.dropUser(name), nil
+		return us.dropUser(name), nil
 	})
 }
 
-// dropUser implements DeleteUser. mu must be held.
-func (b *Broker) dropUser(name string) []meta.Change {
-	cs := b.meta.DeleteUser(name)
-	for vhost := range b.vhosts {
-		b.refreshPermissions(vhost, name)
+// dropUser implements Users.Delete. mu must be held.
+func (us *Users) dropUser(name string) []meta.Change {
+	cs := us.meta.DeleteUser(name)
+	for vhost := range us.vhosts {
+		us.refreshPermissions(vhost, name)
 	}
-	if p := b.users[name]; p != nil {
+	if p := us.usageByUser[name]; p != nil {
 		sessions := maps.Clone(p.sessions)
-		b.onCommit(func() {
-			b.afterUnlock = append(b.afterUnlock, func() {
+		us.updates.onCommit(func() {
+			us.updates.afterUnlock = append(us.updates.afterUnlock, func() {
 				closeAll(sessions, message.Errorf(message.ConnectionForced, "user '%s' is deleted", name))
 			})
 		})
@@ -211,11 +218,11 @@ func (b *Broker) dropUser(name string) []meta.Change {
 	return cs
 }
 
-// DeleteUsers deletes users one at a time, like RabbitMQ's bulk delete. It stops at the first user
+// DeleteAll deletes users one at a time, like RabbitMQ's bulk delete. It stops at the first user
 // that does not exist, and returns that error.
-func (b *Broker) DeleteUsers(ctx context.Context, names []string) error {
+func (us *Users) DeleteAll(ctx context.Context, names []string) error {
 	for _, name := range names {
-		if err := b.DeleteUser(ctx, name); err != nil {
+		if err := us.Delete(ctx, name); err != nil {
 			return err
 		}
 	}

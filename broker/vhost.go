@@ -140,7 +140,7 @@ func ParseVHost(name string, body json.RawMessage) (VHostOptions, error) {
 
 // VHosts lists the virtual hosts by name.
 func (b *Broker) VHosts() []meta.VHost {
-	return sortedCopies(b, b.meta.VHosts, func(x, y meta.VHost) int { return strings.Compare(x.Name, y.Name) })
+	return sortedCopies(&b.mu, b.meta.VHosts, func(x, y meta.VHost) int { return strings.Compare(x.Name, y.Name) })
 }
 
 // VHost returns one virtual host, or a NotFound *Error.
@@ -156,7 +156,7 @@ func (b *Broker) VHost(name string) (meta.VHost, error) {
 // PutVHost creates or updates a virtual host.
 func (b *Broker) PutVHost(ctx context.Context, o VHostOptions) (created bool, err error) {
 	defaults := b.opt.VHosts.forVHost(o.Name)
-	return administerResult(ctx, b, func() ([]meta.Change, bool, error) {
+	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
 		return b.putVHost(o, &defaults)
 	})
 }
@@ -169,7 +169,7 @@ func (b *Broker) putVHost(o VHostOptions, defaults *VHostDefaults) (cs []meta.Ch
 	if b.meta.VHosts[o.Name] != nil {
 		return b.storeVHost(&def), false, nil
 	}
-	if err := b.checkVHostLimit(o.Name, 0); err != nil {
+	if err := b.Limits.checkVHostLimit(o.Name, 0); err != nil {
 		return nil, false, err
 	}
 	return b.addVHost(&def, defaults), true, nil
@@ -254,7 +254,7 @@ func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
 	closeAll(sessions, vhostDeleted(name))
 	for {
 		b.emptyVHost(ctx, v)
-		err := b.administer(ctx, func() ([]meta.Change, error) {
+		err := b.updates.administer(ctx, func() ([]meta.Change, error) {
 			if b.vhosts[name] != v {
 				return nil, vhostNotFound(name) // a concurrent call deleted it first
 			}
@@ -303,8 +303,8 @@ func (b *Broker) dropVHost(v *vhost) (cs []meta.Change) {
 	b.totals.retired.add(&traffic)
 	v.deletedQueues.Add(1)
 	delete(b.vhosts, v.name)
-	if b.faults != nil {
-		b.faults.DeleteVHost(v.name)
+	if b.Faults.injector != nil {
+		b.Faults.injector.DeleteVHost(v.name)
 	}
 	return append(cs, b.meta.DeleteVHost(v.name)...)
 }
@@ -344,7 +344,7 @@ func (b *Broker) changeVHostLimits(
 	return b.changeVHost(ctx, vhost, func(v *meta.VHost) (err error) {
 		had := len(v.Limits) > 0
 		if v.Limits, err = change(v.Limits); err == nil && !had && len(v.Limits) > 0 {
-			err = b.checkNewParameter(componentLimits, 0)
+			err = b.Limits.checkNewParameter(componentLimits, 0)
 		}
 		return err
 	})
@@ -352,7 +352,7 @@ func (b *Broker) changeVHostLimits(
 
 // changeVHost replaces a virtual host's definition by a changed copy.
 func (b *Broker) changeVHost(ctx context.Context, name string, change func(*meta.VHost) error) error {
-	return b.administer(ctx, func() ([]meta.Change, error) {
+	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		old := b.meta.VHosts[name]
 		if old == nil {
 			return nil, vhostNotFound(name)

@@ -53,7 +53,7 @@ func (b *Broker) prepareDefaults() (err error) {
 	for n := range d.Users {
 		u := &d.Users[n]
 		if u.compiled, err = pcre.Compile(u.Pattern); err == nil && u.Password != "" {
-			u.hash, err = b.saltedHash(u.Password)
+			u.hash, err = b.Users.saltedHash(u.Password)
 		}
 		if err == nil {
 			err = checkPatterns([]string{u.Configure, u.Write, u.Read})

@@ -23,7 +23,7 @@ func TestVHostDefaults(t *testing.T) {
 			Policies: []VHostPolicy{{Pattern: "^app", Name: "short", Queues: "^t", ApplyTo: "queues", Definition: []byte(`{"message-ttl":5}`)}},
 		}
 	})
-	if _, err := n.User("eve"); err == nil {
+	if _, err := n.Users.Get("eve"); err == nil {
 		t.Error("a default user was created without a matching virtual host")
 	}
 	for _, name := range []string{"app-1", "other"} {
@@ -39,19 +39,19 @@ func TestVHostDefaults(t *testing.T) {
 		if err != nil || v.Limits["max-queues"] != limit {
 			t.Errorf("%s: %v, %v", vhost, v.Limits, err)
 		}
-		_, err = n.Permission(vhost, "eve")
+		_, err = n.Users.Permission(vhost, "eve")
 		_, short := n.Policy(meta.PolicyName{VHost: vhost, Operator: true, Name: "short"})
 		if (err == nil) != (limit > 0) || (short == nil) != (limit > 0) {
 			t.Errorf("%s: permission %v, policy %v", vhost, err, short)
 		}
 	}
-	if p, err := n.Permission("other", "guest"); err != nil || p.Read != "all" {
+	if p, err := n.Users.Permission("other", "guest"); err != nil || p.Read != "all" {
 		t.Errorf("%+v, %v", p, err)
 	}
-	if _, err := n.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true}); err != nil {
+	if _, err := n.Auth.Login(context.Background(), LoginAttempt{User: "guest", Password: "guest", Loopback: true}); err != nil {
 		t.Errorf("the password was changed: %v", err)
 	}
-	if _, err := n.Login(context.Background(), LoginAttempt{User: "eve", Password: "x", Loopback: true}); err != nil {
+	if _, err := n.Auth.Login(context.Background(), LoginAttempt{User: "eve", Password: "x", Loopback: true}); err != nil {
 		t.Error(err)
 	}
 	n.must(n.ClearVHostLimit(t.Context(), "app-1", ""))

@@ -60,7 +60,7 @@ func (b *Broker) deadLetterRoute(q *queueRef, set *queue.Settings) DeadLetterRou
 		}
 	}
 	rt := router{skipStateful: true}
-	rt.reset(b)
+	rt.reset(&b.topology)
 	rt.route(x, m, nil)
 	for _, target := range rt.queues {
 		if target.ID() != q.def.ID {

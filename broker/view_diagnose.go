@@ -439,8 +439,8 @@ func findUndeliverableDeadLetters(d *diagnosis) (f Finding) {
 }
 
 func findAlarm(d *diagnosis) (f Finding) {
-	for _, a := range d.b.Alarms() {
-		since := d.b.alarmSince(a)
+	for _, a := range d.b.Alarms.Raised() {
+		since := d.b.Alarms.Since(a)
 		if f.Code == "" {
 			f = Finding{"alarm", since, "publishers are blocked by a resource alarm", nil,
 				"free memory or disk space, or adjust the alarm threshold; consumers are not blocked", nil}

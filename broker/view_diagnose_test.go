@@ -180,7 +180,7 @@ func TestDiagnoseQueue(t *testing.T) {
 			func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "") }},
 		{"dead_letter_undeliverable", func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "nosuch") },
 			func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "q") }},
-		{"alarm", func(s *diagnosisRig) { s.queue(); s.SetAlarm(DiskAlarm, true) }, func(s *diagnosisRig) { s.queue() }},
+		{"alarm", func(s *diagnosisRig) { s.queue(); s.Alarms.Set(DiskAlarm, true) }, func(s *diagnosisRig) { s.queue() }},
 		{"slow_consumer", func(s *diagnosisRig) {
 			s.queue("x-consumer-timeout", 7_200_000)
 			s.consume(9, largePrefetch)
@@ -280,7 +280,7 @@ func TestDiagnoseReportsSince(t *testing.T) {
 	clock.advance(time.Minute)
 	left := clock.Now()
 	k.Release()
-	s.SetAlarm(MemoryAlarm, true)
+	s.Alarms.Set(MemoryAlarm, true)
 	clock.advance(time.Minute)
 	s.publish(1)
 	list, _ := s.DiagnoseQueue("/", "q", QueueRates{})

@@ -47,75 +47,75 @@ type FailureDetector interface {
 }
 
 // isOnline reports whether a cluster node is reachable.
-func (b *Broker) isOnline(node uint64) bool {
-	if d, ok := b.opt.Cluster.(FailureDetector); ok {
+func (ns *Nodes) isOnline(node uint64) bool {
+	if d, ok := ns.opt.Cluster.(FailureDetector); ok {
 		return d.IsResponsive(node)
 	}
-	return !b.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
+	return !ns.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
 }
 
 // Health returns the health of the queue.
 func (r QueueRef) Health() QueueHealth {
 	if r.b.opt.Cluster == nil {
-		return r.b.HealthOf(nil)
+		return r.b.Replicas.HealthOf(nil)
 	}
 	r.b.mu.RLock()
 	def := *r.q.def
 	r.b.mu.RUnlock()
-	return r.b.HealthOf(&def)
+	return r.b.Replicas.HealthOf(&def)
 }
 
 // HealthOf returns the health of a queue. q must be a copy of its definition, and is not used on a
 // standalone node.
-func (b *Broker) HealthOf(q *meta.Queue) QueueHealth {
-	if b.opt.Cluster == nil {
-		return QueueHealth{QuorumState: QuorumState{Leader: b.opt.NodeName}, Availability: Available}
+func (rp *Replicas) HealthOf(q *meta.Queue) QueueHealth {
+	if rp.opt.Cluster == nil {
+		return QueueHealth{QuorumState: QuorumState{Leader: rp.opt.NodeName}, Availability: Available}
 	}
-	h := QueueHealth{QuorumState: QuorumState{Leader: b.LeaderOf(q)}, Availability: Available}
+	h := QueueHealth{QuorumState: QuorumState{Leader: rp.nodes.LeaderOf(q)}, Availability: Available}
 	if q.Unreplicated() {
-		if !b.isOnline(q.Home) {
+		if !rp.nodes.isOnline(q.Home) {
 			h.Availability = Down
 		}
 		return h
 	}
-	h.Minority = b.isMinority(q.ID, q.Replicas)
+	h.Minority = rp.nodes.isMinority(q.ID, q.Replicas)
 	var voters []uint64 // nil if every replica has voted from the start, or this node cannot know
 	if slices.ContainsFunc(q.Replicas, func(r meta.Replica) bool { return r.Added }) {
-		voters = b.opt.Cluster.Voters(q.ID)
+		voters = rp.opt.Cluster.Voters(q.ID)
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+	rp.mu.RLock()
+	defer rp.mu.RUnlock()
 	for _, r := range q.Replicas {
 		switch {
 		case r.Leaving && !r.Replace:
 			continue
-		case !b.isOnline(r.Node):
-			h.Offline = append(h.Offline, b.nodeName(r.Node))
+		case !rp.nodes.isOnline(r.Node):
+			h.Offline = append(h.Offline, rp.nodes.name(r.Node))
 		case r.Lost || voters != nil && !slices.Contains(voters, r.Node):
-			h.Syncing = append(h.Syncing, b.nodeName(r.Node))
+			h.Syncing = append(h.Syncing, rp.nodes.name(r.Node))
 		default:
 			h.Online++
 		}
 		h.Replicas++
 	}
-	switch h.Replicas = max(h.Replicas, b.targetReplicas(q)); {
+	switch h.Replicas = max(h.Replicas, rp.targetReplicas(q)); {
 	case h.Leader == "" || h.Minority:
 		h.Availability = Down
 	case h.Online < h.Replicas:
 		h.Availability = Degraded
 	}
-	return b.singleCopyHealth(q, h)
+	return rp.singleCopyHealth(q, h)
 }
 
 // targetReplicas returns the number of replicas that a queue's arguments and policies ask for, as
 // far as the cluster has nodes for them. mu must be held.
-func (b *Broker) targetReplicas(q *meta.Queue) int {
-	r := b.replicas[q.ID]
+func (rp *Replicas) targetReplicas(q *meta.Queue) int {
+	r := rp.replicas[q.ID]
 	if r == nil {
 		return 0
 	}
-	p, nodes := b.placement(q, r.ref.applied), 0
-	for _, n := range b.meta.Nodes {
+	p, nodes := rp.placer.placement(q, r.ref.applied), 0
+	for _, n := range rp.meta.Nodes {
 		if !n.Forgotten && (p.Nodes == nil || slices.Contains(p.Nodes, n.Name)) {
 			nodes++
 		}
@@ -125,12 +125,12 @@ func (b *Broker) targetReplicas(q *meta.Queue) int {
 
 // isMinority reports whether at most half of the voters of a queue are reachable. A node without a
 // replica does not know the voters, and assumes that all replicas vote. mu must not be held.
-func (b *Broker) isMinority(id uint64, replicas []meta.Replica) bool {
-	unusable := func(r meta.Replica) bool { return r.Lost || !b.isOnline(r.Node) }
+func (ns *Nodes) isMinority(id uint64, replicas []meta.Replica) bool {
+	unusable := func(r meta.Replica) bool { return r.Lost || !ns.isOnline(r.Node) }
 	if !slices.ContainsFunc(replicas, unusable) {
 		return false
 	}
-	voters, usable, all := b.opt.Cluster.Voters(id), 0, 0
+	voters, usable, all := ns.opt.Cluster.Voters(id), 0, 0
 	for _, r := range replicas {
 		if voters != nil && !slices.Contains(voters, r.Node) {
 			continue
@@ -152,18 +152,18 @@ type ReplicatedQueue struct {
 
 // AppendReplicated appends all replicated queues to dst, in no particular order. It omits classic
 // queues with a single copy, which count as unreplicated.
-func (b *Broker) AppendReplicated(dst []ReplicatedQueue) []ReplicatedQueue {
+func (rp *Replicas) AppendReplicated(dst []ReplicatedQueue) []ReplicatedQueue {
 	from := len(dst)
-	b.mu.RLock()
-	for id, r := range b.replicas {
+	rp.mu.RLock()
+	for id, r := range rp.replicas {
 		if def := r.ref.def; r.announced && !isSingleClassic(def) {
 			dst = append(dst, ReplicatedQueue{id, def.VHost, def.Name,
-				QuorumState{Leader: b.leaderNameLocked(def)}, def.Replicas})
+				QuorumState{Leader: rp.nodes.leaderNameLocked(def)}, def.Replicas})
 		}
 	}
-	b.mu.RUnlock()
+	rp.mu.RUnlock()
 	for i := from; i < len(dst); i++ {
-		dst[i].Minority = b.isMinority(dst[i].ID, dst[i].replicas)
+		dst[i].Minority = rp.nodes.isMinority(dst[i].ID, dst[i].replicas)
 	}
 	return dst
 }
@@ -181,8 +181,8 @@ func (b *Broker) ClusterQueueRefs(in func(vhost string) bool) []QueueRef {
 
 // HasMetadataQuorum reports whether this node reaches a majority of the metadata Raft group. It is
 // true on a standalone node.
-func (b *Broker) HasMetadataQuorum() bool {
-	return b.opt.MetadataLog == nil || b.opt.MetadataLog.HasMajority()
+func (ns *Nodes) HasMetadataQuorum() bool {
+	return ns.opt.MetadataLog == nil || ns.opt.MetadataLog.HasMajority()
 }
 
 // ForgetNodeAdvice is the advice for a node that will not come back. It says what the command

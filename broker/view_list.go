@@ -18,7 +18,7 @@ import (
 func (b *Broker) NodeName() string { return b.opt.NodeName }
 
 // ReportedVersion returns the RabbitMQ version that is reported to clients.
-func (b *Broker) ReportedVersion() string { return b.compat.reportedVersion }
+func (c *Compat) ReportedVersion() string { return c.reportedVersion }
 
 // PolicyView describes the policies of a queue or an exchange. The zero value means that none
 // applies.

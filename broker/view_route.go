@@ -52,7 +52,7 @@ func (t *RouteTrace) follow(b *Broker, source meta.Name, m exchange.Message) (pa
 	}
 	cc, _ := parseCC(m.Headers) // a publish reports an invalid header
 	rt := router{skipStateful: true}
-	rt.reset(b)
+	rt.reset(&b.topology)
 	rt.route(v.exchanges[source.Name], routingInput{Message: m, extraKeys: cc.keys}, nil)
 	for _, q := range rt.queues {
 		t.Queues = append(t.Queues, q.Options().Name)

@@ -112,7 +112,7 @@ func (b *Broker) TakeStreamReports() map[string][]StreamReport {
 			if u == nil {
 				continue
 			}
-			leader := b.leaderNameLocked(q.def)
+			leader := b.Nodes.leaderNameLocked(q.def)
 			if r, due := u.takeReport(leader == b.opt.NodeName); due && leader != "" {
 				r.VHost, r.Name, r.ID = v.name, q.def.Name, q.def.ID
 				reports[leader] = append(reports[leader], r)

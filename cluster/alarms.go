@@ -21,14 +21,14 @@ func (n *Node) handleAlarms(p *peer, body []byte) {
 	n.mu.Unlock()
 	n.replicas.SetMaintenance(p.id, body[0]&maintenanceBit != 0)
 	for bit, a := range sharedAlarms {
-		n.broker.SetPeerAlarm(a, all>>bit&1 != 0)
+		n.broker.Alarms.SetPeer(a, all>>bit&1 != 0)
 	}
 }
 
 // sendAlarms sends this node's alarms and maintenance mode to a peer.
 func (n *Node) sendAlarms(p *peer) {
 	var all byte
-	own := n.broker.LocalAlarms()
+	own := n.broker.Alarms.Local()
 	for bit, a := range sharedAlarms {
 		if own[a] {
 			all |= 1 << bit

@@ -254,7 +254,7 @@ func (n *Node) handleNewEpoch(w http.ResponseWriter, r *http.Request) {
 		err = n.forceSingleVoter(r.Context(), hello.Name)
 	}
 	if err == nil {
-		err = b.SetStorageEpoch(r.Context(), hello.Name, epoch)
+		err = b.Replicas.SetStorageEpoch(r.Context(), hello.Name, epoch)
 	}
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
@@ -266,7 +266,7 @@ func (n *Node) handleNewEpoch(w http.ResponseWriter, r *http.Request) {
 	}
 	n.opt.Logger.Warn("cluster node has stale or corrupt data; its replicas will be rebuilt from the other nodes",
 		"node", hello.Name)
-	resp := joinResponse{ClusterID: n.clusterID(), Nodes: b.Nodes()}
+	resp := joinResponse{ClusterID: n.clusterID(), Nodes: b.Nodes.List()}
 	for _, def := range resp.Nodes {
 		if def.Name == hello.Name {
 			resp.NodeID = def.ID

@@ -70,12 +70,12 @@ func (n *Node) ForgetLosses(name string) ([]broker.QueueLoss, error) {
 	n.mu.Lock()
 	b := n.broker
 	n.mu.Unlock()
-	return b.ForgetNodeLosses(name)
+	return b.Nodes.ForgetNodeLosses(name)
 }
 
 // removeMember logs the queues that depend on a node, and then removes the node.
 func (n *Node) removeMember(ctx context.Context, name string) error {
-	losses, err := n.broker.ForgetNodeLosses(name)
+	losses, err := n.broker.Nodes.ForgetNodeLosses(name)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (n *Node) removeMember(ctx context.Context, name string) error {
 // forceSingleVoter lets this node change the metadata without the named node of a two-node cluster,
 // which is being removed or has lost its data. It does nothing in a larger cluster.
 func (n *Node) forceSingleVoter(ctx context.Context, name string) error {
-	nodes := n.broker.Nodes()
+	nodes := n.broker.Nodes.List()
 	at := slices.IndexFunc(nodes, func(def meta.Node) bool { return def.Name == name })
 	if len(nodes) != 2 || at < 0 {
 		return nil
@@ -119,7 +119,7 @@ func (n *Node) requestingMember(b *broker.Broker, r *http.Request) (name string,
 	if err != nil || r.URL.Query().Get("cluster") != n.clusterID() {
 		return "", false
 	}
-	for _, def := range b.Nodes() {
+	for _, def := range b.Nodes.List() {
 		if def.ID == nodeID {
 			return def.Name, true
 		}

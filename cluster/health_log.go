@@ -207,7 +207,7 @@ func (n *Node) healthLogLoop() {
 	defer h.flush()
 	var queues []broker.ReplicatedQueue
 	list := func() []broker.ReplicatedQueue {
-		queues = n.broker.AppendReplicated(queues[:0])
+		queues = n.broker.Replicas.AppendReplicated(queues[:0])
 		return queues
 	}
 	for {

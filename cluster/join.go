@@ -88,7 +88,7 @@ func (n *Node) handleJoin(w http.ResponseWriter, r *http.Request) {
 	}
 	var nodeID uint64
 	if err == nil {
-		nodeID, err = b.AddNode(r.Context(), hello.Name, hello.Address)
+		nodeID, err = b.Nodes.Add(r.Context(), hello.Name, hello.Address)
 	}
 	if err == nil { // this node may have lagged behind the change that excludes older nodes
 		err = n.checkProtocol(&hello)
@@ -98,7 +98,7 @@ func (n *Node) handleJoin(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	n.opt.Logger.Info("node joined the cluster", "node", hello.Name, "address", hello.Address)
-	_ = json.NewEncoder(w).Encode(joinResponse{n.clusterID(), nodeID, b.Nodes()})
+	_ = json.NewEncoder(w).Encode(joinResponse{n.clusterID(), nodeID, b.Nodes.List()})
 }
 
 // retryInterval is the pause before a failed membership operation is retried.

@@ -22,7 +22,7 @@ func (n *Node) handleLosses(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	name, ok := n.requestingMember(b, r)
-	losses, err := b.ForgetNodeLosses(name)
+	losses, err := b.Nodes.ForgetNodeLosses(name)
 	if !ok || err != nil {
 		http.Error(w, n.rejoinAdvice(hello.Name), http.StatusGone)
 		return

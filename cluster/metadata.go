@@ -35,7 +35,7 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 		index = 0
 	}
 	if n.disk.dataLost {
-		b.NoteDataLoss()
+		b.Recovery.NoteDataLoss()
 	}
 	n.mu.Lock()
 	n.broker = b
@@ -53,7 +53,7 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 		group.WithWriteLock(f)
 	}
 	n.earlyLockRequests = nil
-	b.OnLocalAlarm(n.broadcastAlarms)
+	b.Alarms.OnLocalChange(n.broadcastAlarms)
 	return nil
 }
 
@@ -163,7 +163,7 @@ func (n *Node) logDivergence(err error) {
 
 // SetLagging implements metalog.StateMachine.
 func (s *stateMachine) SetLagging(lagging bool) {
-	s.broker.SetMetadataLagging(lagging)
+	s.broker.Alarms.SetMetadataLagging(lagging)
 	s.opt.Logger.Debug("metadata replication lag changed", "behind", lagging)
 }
 

@@ -16,7 +16,7 @@ const (
 	moveTargetTimeout = 10 * time.Second
 )
 
-// moveLoop advances the moves of queues from and to this node; see broker.Broker.AdvanceMoves.
+// moveLoop advances the moves of queues from and to this node; see broker.Replicas.AdvanceMoves.
 func (n *Node) moveLoop() {
 	unreachableSince := map[uint64]time.Time{}
 	for interval := replicaLoopInterval; ; {
@@ -27,7 +27,7 @@ func (n *Node) moveLoop() {
 		}
 		unfit := n.unfitMoveTargets(unreachableSince, time.Now())
 		ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
-		active, err := n.broker.AdvanceMoves(ctx, func(node uint64) string {
+		active, err := n.broker.Replicas.AdvanceMoves(ctx, func(node uint64) string {
 			if n.isForgotten(node) {
 				return "the target node was removed from the cluster"
 			}

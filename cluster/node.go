@@ -271,11 +271,11 @@ func (n *Node) untilClosed() (ctx context.Context, cancel context.CancelFunc) {
 
 // bootstrapCluster creates a new cluster with this node as its only member.
 func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
-	wasStandalone := b.ClusterID() != "" // its queues may hold anything that this version writes
+	wasStandalone := b.Nodes.ClusterID() != "" // its queues may hold anything that this version writes
 	if err := b.InitCluster(ctx, nil); err != nil {
 		return err
 	}
-	if _, err := b.AddNode(ctx, n.opt.Name, n.opt.Address); err != nil {
+	if _, err := b.Nodes.Add(ctx, n.opt.Name, n.opt.Address); err != nil {
 		return err
 	}
 	if wasStandalone || !n.awaitsOlderJoiner() {
@@ -284,7 +284,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 		}
 	}
 	close(n.writable)
-	id := b.ClusterID()
+	id := b.Nodes.ClusterID()
 	if err := n.saveIdentity(identity{id, 0}); err != nil {
 		return err
 	}
@@ -296,7 +296,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 // ctx ends. Then the node waits up to metadataTimeout for the write lock, which implies that it has
 // applied all changes. If that fails, it keeps trying in the background.
 func (n *Node) catchUp(ctx context.Context, b *broker.Broker) error {
-	if b.ClusterID() == "" || n.disk.needsSnapshot() {
+	if b.Nodes.ClusterID() == "" || n.disk.needsSnapshot() {
 		n.opt.OnWaiting("the definitions from the other nodes")
 		select {
 		case <-n.snapshotApplied:

@@ -40,7 +40,7 @@ func TestOlderNodeIsRefusedAfterUseOfAMQP10OrMQTT(t *testing.T) {
 	n, older := &Node{broker: b}, &transport.Hello{Name: "old@host", Protocol: remote.Protocol4}
 	must(n.checkProtocol(older))
 
-	user, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	must(err)
 	s, err := b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
 	must(err)

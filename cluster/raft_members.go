@@ -51,7 +51,7 @@ func (n *Node) membershipLoop() {
 
 // wantedRaftIDs returns the Raft IDs of the nodes in the definitions.
 func (n *Node) wantedRaftIDs() (ids []uint64) {
-	for _, def := range n.broker.Nodes() {
+	for _, def := range n.broker.Nodes.List() {
 		ids = append(ids, raftID(def.ID, def.StorageEpoch))
 	}
 	return ids

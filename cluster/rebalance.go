@@ -116,7 +116,7 @@ func (r *rebalancer) observe(now time.Time) (coordinates bool) {
 // this node can tell, and its incarnation.
 func (r *rebalancer) memberHealth() (healthy map[uint64]bool, incarnations map[uint64]uint64) {
 	n, self := r.n, r.n.NodeID()
-	alarms := n.broker.LocalAlarms()
+	alarms := n.broker.Alarms.Local()
 	healthy = map[uint64]bool{self: !n.InMaintenance(self) && !r.opt.DiskStalled() &&
 		!alarms[sharedAlarms[0]] && !alarms[sharedAlarms[1]]}
 	incarnations = map[uint64]uint64{self: n.incarnation}
@@ -187,11 +187,11 @@ func (r *rebalancer) plan(view clusterView, read func() layout) (step balance.St
 func (r *rebalancer) readLayout() (all layout) {
 	b, now := r.n.broker, time.Now()
 	maps.DeleteFunc(r.skipped, func(_ uint64, until time.Time) bool { return now.After(until) })
-	shrunk := b.ShrunkNodes()
-	for _, node := range b.Nodes() {
+	shrunk := b.Placer.ShrunkNodes()
+	for _, node := range b.Nodes.List() {
 		all.nodes = append(all.nodes, balance.Node{ID: node.ID, Closed: shrunk[node.ID]})
 	}
-	for _, l := range b.QueueLayouts() {
+	for _, l := range b.Replicas.QueueLayouts() {
 		all.reconfiguring = all.reconfiguring || l.Reconfiguring
 		if leader, ok := r.n.replicas.Leader(l.ID); ok {
 			_, skipped := r.skipped[l.ID]

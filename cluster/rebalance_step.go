@@ -142,7 +142,7 @@ func (n *Node) takeStep(ctx context.Context, step stepRequest) (err error) {
 		log.Info("rebalancing: skipped a queue; will retry later", "reason", err)
 		return err
 	}
-	n.broker.CountRebalanceStep(step.MoveReplica)
+	n.broker.Replicas.CountRebalanceStep(step.MoveReplica)
 	return nil
 }
 
@@ -157,7 +157,7 @@ func (n *Node) moveFollower(ctx context.Context, step stepRequest, size int64) e
 		return err
 	}
 	changed := false // an operator or a policy may have changed the queue since the step was planned
-	err := n.broker.PlaceReplicas(ctx, step.Queue, func(def *meta.Queue, p broker.Placement) []uint64 {
+	err := n.broker.Replicas.PlaceReplicas(ctx, step.Queue, func(def *meta.Queue, p broker.Placement) []uint64 {
 		l := broker.LayoutOf(def, p)
 		at := slices.Index(l.Nodes, step.From)
 		if l.Pinned || l.Reconfiguring || at < 0 || slices.Contains(l.Nodes, step.To) || !n.Upgraded() {

@@ -39,10 +39,10 @@ func (n *Node) reconcile() (settled bool) {
 			continue
 		}
 		if load == nil {
-			load = n.broker.ReplicaLoad()
+			load = n.broker.Placer.ReplicaLoad()
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
-		err := n.broker.PlaceReplicas(ctx, q.ID, func(def *meta.Queue, placement broker.Placement) []uint64 {
+		err := n.broker.Replicas.PlaceReplicas(ctx, q.ID, func(def *meta.Queue, placement broker.Placement) []uint64 {
 			nodes := n.desiredNodes(new(quorumQueue(def, placement)), leader, load)
 			for _, node := range nodes {
 				if !slices.ContainsFunc(def.Replicas, func(r meta.Replica) bool { return r.Node == node }) {
@@ -77,7 +77,7 @@ func (n *Node) shouldReconcile(q *quorum.Queue, leader uint64) bool {
 }
 
 // desiredNodes returns the nodes on which a queue should have replicas, or nil if nothing has to
-// change. New replicas go to the nodes with the lowest load; see broker.Broker.ReplicaLoad.
+// change. New replicas go to the nodes with the lowest load; see broker.Placer.ReplicaLoad.
 func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int) []uint64 {
 	var nodes, leaving []uint64
 	forgotten := false
@@ -141,7 +141,7 @@ func (n *Node) completeRemovals() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 	defer cancel()
-	if err := n.broker.CompleteRemovals(ctx, removed); err != nil {
+	if err := n.broker.Replicas.CompleteRemovals(ctx, removed); err != nil {
 		n.opt.Logger.Info("cannot drop removed replicas from the queue definitions; will retry",
 			"queues", len(removed), "err", err)
 	}

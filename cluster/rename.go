@@ -62,5 +62,5 @@ func (n *Node) adoptName(ctx context.Context) error {
 	}
 	n.opt.Logger.Warn("this node was renamed; it keeps its data under the new name", "former", n.formerName,
 		"node", n.opt.Name)
-	return n.broker.RenameNode(ctx, n.NodeID(), n.opt.Name, n.opt.Address)
+	return n.broker.Nodes.Rename(ctx, n.NodeID(), n.opt.Name, n.opt.Address)
 }

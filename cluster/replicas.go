@@ -20,7 +20,7 @@ import (
 // LogOwner returns the persistence.Owner with which the node's message log must be opened. After
 // opening the log, call RestoreReplicas and then Start.
 func (n *Node) LogOwner(b *broker.Broker) persistence.Owner {
-	n.replicas.SetBroker(quorumBroker{b})
+	n.replicas.SetBroker(quorumBroker{b, b.Recovery})
 	return n.replicas
 }
 
@@ -33,7 +33,10 @@ func (n *Node) Start() {
 }
 
 // quorumBroker adapts the broker to quorum.Broker.
-type quorumBroker struct{ *broker.Broker }
+type quorumBroker struct {
+	*broker.Broker
+	*broker.Recovery
+}
 
 // DeleteQueue implements quorum.Broker.
 func (q quorumBroker) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(int, error)) {
@@ -126,14 +129,14 @@ func (n *Node) replicaLoop() {
 		if count%saveGenerationsTicks == 0 {
 			n.savePeerGenerations()
 		}
-		if n.broker.LocalAlarms()[broker.MemoryAlarm] {
+		if n.broker.Alarms.Local()[broker.MemoryAlarm] {
 			n.replicas.ReleaseMemory()
 		}
 		n.replaceLostReplicas()
 		if n.InMaintenance(n.NodeID()) { // a local replica may have won an election since
 			n.replicas.TransferAll()
 		}
-		if err := n.broker.MarkForConversion(metadataTimeout); err != nil {
+		if err := n.broker.Replicas.MarkForConversion(metadataTimeout); err != nil {
 			n.opt.Logger.Info("cannot replicate the queues that a policy now mirrors; retrying", "err", err)
 		}
 		if err := n.broker.ReplicateExchangeState(metadataTimeout); err != nil {
@@ -159,7 +162,7 @@ func (n *Node) replaceLostReplicas() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 	defer cancel()
-	if err := n.broker.ReplaceReplicas(ctx, lost); err != nil {
+	if err := n.broker.Replicas.ReplaceReplicas(ctx, lost); err != nil {
 		n.opt.Logger.Info("cannot replace the replicas that lost data yet; retrying", "err", err)
 		return
 	}

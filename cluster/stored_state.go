@@ -121,7 +121,7 @@ func loadAppliedIndex(store persistence.Meta) (index uint64, err error) {
 	return index, err
 }
 
-// clusterID returns the cluster ID that members use in their handshakes. Broker.ClusterID may
+// clusterID returns the cluster ID that members use in their handshakes. Nodes.ClusterID may
 // differ, because older versions let an import of definitions overwrite it.
 func (n *Node) clusterID() string {
 	n.mu.Lock()

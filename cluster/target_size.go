@@ -63,7 +63,7 @@ func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 	var scans scanGate
 	for {
 		if now := time.Now(); scans.isDue(n.view()) || !now.Before(schedule.due) {
-			layouts, targets := n.broker.QueueLayouts(), map[uint64]int{}
+			layouts, targets := n.broker.Replicas.QueueLayouts(), map[uint64]int{}
 			for _, l := range layouts {
 				if l.Quorum {
 					targets[l.ID] = max(l.TargetSize, o.TargetGroupSize)
@@ -87,7 +87,7 @@ func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 // growQueues is one run of ReconcileMembership. It reports whether a queue is below its target size
 // and could grow, because its leader may change before that happens.
 func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, targets map[uint64]int) (unfinished bool) {
-	load, running := n.broker.ReplicaLoad(), n.upNodesExcept(math.MaxUint64)
+	load, running := n.broker.Placer.ReplicaLoad(), n.upNodesExcept(math.MaxUint64)
 	available := slices.DeleteFunc(slices.Clone(running), n.InMaintenance)
 	for _, l := range layouts {
 		added := nodesToAdd(l.Nodes, targets[l.ID], running, available, load)
@@ -101,7 +101,7 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 		}
 		changed := false
 		change, cancel := context.WithTimeout(ctx, metadataTimeout)
-		err := n.broker.PlaceReplicas(change, l.ID, func(def *meta.Queue, p broker.Placement) []uint64 {
+		err := n.broker.Replicas.PlaceReplicas(change, l.ID, func(def *meta.Queue, p broker.Placement) []uint64 {
 			if now := broker.LayoutOf(def, p); now.Reconfiguring || !slices.Equal(now.Nodes, l.Nodes) {
 				return nil
 			}

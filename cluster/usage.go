@@ -81,7 +81,7 @@ func (n *Node) handleUsage(p *peer, kind byte, body []byte) error {
 		if r.Failed() {
 			return errMalformedUsage
 		}
-		u := n.broker.LocalUsage(q)
+		u := n.broker.Limits.LocalUsage(q)
 		_ = p.SendUrgent(kindUsage, func(dst []byte) []byte { // the other node stops waiting by itself
 			dst = binary.AppendUvarint(dst, clock)
 			for _, count := range [...]int64{u.VHostConnections, u.UserConnections, u.UserChannels} {

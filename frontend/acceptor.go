@@ -68,7 +68,7 @@ func NewAcceptor(opt Options) *Acceptor {
 		conns:         make(map[*Conn]struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
-	opt.Broker.OnAlarm(a.setAlarm)
+	opt.Broker.Alarms.OnChange(a.setAlarm)
 	return a
 }
 
@@ -234,7 +234,7 @@ func (a *Acceptor) Alarm() string {
 
 // LowOnMemory reports whether the memory alarm is raised.
 func (a *Acceptor) LowOnMemory() bool {
-	return a.alarm.Load() != nil && slices.Contains(a.opt.Broker.Alarms(), broker.MemoryAlarm)
+	return a.alarm.Load() != nil && slices.Contains(a.opt.Broker.Alarms.Raised(), broker.MemoryAlarm)
 }
 
 func (a *Acceptor) setAlarm(reason string) {

@@ -72,7 +72,7 @@ func (a *Acceptor) newConn(nc net.Conn) *Conn {
 		acceptor: a, nc: nc, in: newSocket(nc, &a.wakes), since: time.Now(),
 		name: nc.RemoteAddr().String() + " -> " + nc.LocalAddr().String(),
 	}
-	c.out = newWriter(nc, &a.segments, &a.opt.Broker.MemoryBudgets().Output, nonblock.NewWriter(nc).Write)
+	c.out = newWriter(nc, &a.segments, &a.opt.Broker.Budgets.Output, nonblock.NewWriter(nc).Write)
 	c.in.flush = c.out.Flush
 	c.handler = a.opt.NewHandler(c)
 	c.in.onWakeup = c.handler.HandleWakeup
@@ -155,7 +155,7 @@ func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
 	if c.clientID != "" {
 		attempt.ClientID, attempt.VHost = c.clientID, c.vhost
 	}
-	user, err := c.acceptor.opt.Broker.Login(c.acceptor.ctx, attempt)
+	user, err := c.acceptor.opt.Broker.Auth.Login(c.acceptor.ctx, attempt)
 	if err != nil && page.foreign != "" && (c.isLoopback() || page.crossSite) {
 		err = page.explain(err)
 	}

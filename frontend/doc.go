@@ -59,7 +59,7 @@
 //   - Disk space. Call Publisher.Reserve before publishing a large body, and
 //     Publisher.ReserveCommit before committing a transaction. Wait while they return false.
 //   - Memory. Call Publisher.CheckSize before buffering a body, and count a partly received body in
-//     its budget (see Broker.MemoryBudgets).
+//     its budget (see Broker.Budgets).
 //   - Names. Refuse names and routing keys of more than 255 bytes, which the stored encoding would
 //     truncate. Publish trusts that a message.Publish's Route matches its Exchange and RoutingKey,
 //     and that the message.PropertyView was scanned from the properties.

@@ -78,12 +78,12 @@ func (r *runner) connectTo(ctx context.Context, t target, u client.URI) (*endpoi
 
 // open returns an endpoint whose mailbox notifies wake.
 func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) (e *endpoint, err error) {
-	e = &endpoint{mailbox: newMailbox(wake, &r.m.broker.MemoryBudgets().Links), uri: u}
+	e = &endpoint{mailbox: newMailbox(wake, &r.m.broker.Budgets.Links), uri: u}
 	switch {
 	case t.amqp10 != nil:
 		e.transport, err = r.dialAMQP10(ctx, u, t.amqp10Link(), e.mailbox)
 	case t.isLocal(u):
-		e.local, e.clusterName = true, r.m.broker.ClusterName()
+		e.local, e.clusterName = true, r.m.broker.Nodes.ClusterName()
 		e.transport, err = r.openLocal(ctx, u, e.mailbox)
 	default:
 		e.transport, e.clusterName, err = r.dial(ctx, u, e.mailbox)
@@ -96,7 +96,7 @@ func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) 
 
 // checkLoopback keeps a user from logging in as a loopback-only user, such as guest, through a link.
 func (r *runner) checkLoopback(u client.URI, c net.Conn) error {
-	if r.def.user != "" && r.m.broker.IsLoopbackUser(u.User) && isLoopback(c) {
+	if r.def.user != "" && r.m.broker.Auth.IsLoopbackUser(u.User) && isLoopback(c) {
 		return fmt.Errorf("only a link that an administrator has set may log in as '%s' on this machine", u.User)
 	}
 	return nil

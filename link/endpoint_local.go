@@ -40,7 +40,7 @@ func (r *runner) openLocal(ctx context.Context, u client.URI, m *mailbox) (trans
 	var user *broker.User
 	var err error
 	if u.HasLogin {
-		user, err = r.m.broker.Login(ctx, broker.LoginAttempt{User: u.User, Password: u.Password,
+		user, err = r.m.broker.Auth.Login(ctx, broker.LoginAttempt{User: u.User, Password: u.Password,
 			Loopback: r.def.user == ""})
 	} else {
 		user, err = r.m.store.User(r.def.user)

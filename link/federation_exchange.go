@@ -70,7 +70,7 @@ func (d *definition) federationQueue(cluster, upstreamVHost string) string {
 
 // chooseNames sets cluster and internalQueue.
 func (j *exchangeJob) chooseNames(up *endpoint) error {
-	j.cluster = j.r.m.broker.ClusterName()
+	j.cluster = j.r.m.broker.Nodes.ClusterName()
 	j.internalQueue = j.r.def.federationQueue(j.cluster, up.uri.VHost)
 	j.r.internal.name = j.internalQueue
 	if n := len(j.internalQueue + " A"); n > maxNameBytes {

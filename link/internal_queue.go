@@ -24,7 +24,8 @@ func (m *Manager) internalQueue(d *definition) internalQueue {
 	switch {
 	case d == nil, d.invalid != "", d.dormant:
 	case d.Kind == FederatedExchange:
-		return internalQueue{d, d.federationQueue(m.broker.ClusterName(), d.upstream.uris[0].VHost), d.upstream.uris}
+		return internalQueue{d, d.federationQueue(m.broker.Nodes.ClusterName(), d.upstream.uris[0].VHost),
+			d.upstream.uris}
 	case d.shovel != nil && d.shovel.source.hasExchange:
 		return internalQueue{d, m.exchangeQueue(d).Name, d.shovel.source.uris}
 	}

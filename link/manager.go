@@ -104,7 +104,7 @@ func NewManager(o Options) (*Manager, error) {
 	m.planner.accessDigest = m.store.AccessDigest
 	m.abort, m.abortNow = context.WithCancel(hostnet.With(context.Background(), o.Network))
 	m.SetPlugins(o.Plugins)
-	o.Broker.OnAlarm(func(reason string) { m.alarm.Store(&reason) })
+	o.Broker.Alarms.OnChange(func(reason string) { m.alarm.Store(&reason) })
 	return m, nil
 }
 
@@ -180,7 +180,7 @@ func (m *Manager) run(ctx context.Context) {
 // catchUp loads the changes that this node has missed while it had no majority. Until then the node counts as having
 // none, or it would start hashed links that were deleted or have moved to another node.
 func (m *Manager) catchUp(ctx context.Context) {
-	if !m.behind.Load() || !m.broker.HasMetadataQuorum() {
+	if !m.behind.Load() || !m.broker.Nodes.HasMetadataQuorum() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
@@ -225,7 +225,7 @@ func (m *Manager) logDormant() {
 
 // view returns this node's view of the cluster, and the members with their stored records.
 func (m *Manager) view() (v *clusterView, stored []broker.LinkNode) {
-	plugins, majority := m.Plugins(), m.broker.HasMetadataQuorum()
+	plugins, majority := m.Plugins(), m.broker.Nodes.HasMetadataQuorum()
 	if !majority && plugins != (Plugins{}) {
 		m.behind.Store(true)
 	}

@@ -257,7 +257,7 @@ func (j *shovelJob) forwardHeader(p *pump) (t message.Table) {
 		add(s.hasExchange, prefix+"-exchange", s.exchange)
 		add(s.hasKey, prefix+"-exchange-key", s.key)
 	}
-	add(true, "shovelled-by", j.r.m.broker.ClusterName())
+	add(true, "shovelled-by", j.r.m.broker.Nodes.ClusterName())
 	add(true, "shovel-type", string(d.Kind))
 	add(true, "shovel-name", d.Name)
 	add(d.Kind == DynamicShovel, "shovel-vhost", d.VHost)

@@ -18,7 +18,7 @@ func (m *Manager) exchangeQueue(d *definition) broker.ShovelQueue {
 		q.Bindings = append(q.Bindings, binding)
 	}
 	if q.Name == "" {
-		owner := m.broker.ClusterID()
+		owner := m.broker.Nodes.ClusterID()
 		if d.Kind == StaticShovel {
 			owner += m.broker.NodeName()
 		}

@@ -128,7 +128,7 @@ func (r *runner) sectionEdits() *sectionEdits {
 	a.replaced, a.added = maps.Clone(a.replaced), append([]byte(nil), a.added...)
 	appendKey := amqp10.AppendSymbol[string]
 	if s.forwardHeaders {
-		a.add(appendKey, "x-opt-shovelled-by", amqp10.AppendString(nil, r.m.broker.ClusterName()))
+		a.add(appendKey, "x-opt-shovelled-by", amqp10.AppendString(nil, r.m.broker.Nodes.ClusterName()))
 		a.add(appendKey, "x-opt-shovel-type", amqp10.AppendString(nil, r.def.Kind))
 		a.add(appendKey, "x-opt-shovel-name", amqp10.AppendString(nil, r.def.Name))
 	}

@@ -103,7 +103,7 @@ func (r *runner) countUnsettled(items []item) {
 	for i := range items {
 		bytes += items[i].size
 	}
-	r.m.broker.MemoryBudgets().Links.Resize(r.counted, bytes)
+	r.m.broker.Budgets.Links.Resize(r.counted, bytes)
 	r.counted = bytes
 }
 

@@ -31,7 +31,7 @@ func (c *request) deprecatedColumns() []column[deprecatedFeature] {
 	return []column[deprecatedFeature]{
 		{"name", func(d deprecatedFeature) any { return d.name }},
 		{"state", func(d deprecatedFeature) any {
-			if d.unsupported || !c.broker().PermitsDeprecated(d.name) {
+			if d.unsupported || !c.broker().Compat.PermitsDeprecated(d.name) {
 				return "denied"
 			}
 			return "permitted"

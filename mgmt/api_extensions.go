@@ -48,7 +48,7 @@ func (c *request) clearAlarm() error { return c.setAlarm(false) }
 func (c *request) setAlarm(raised bool) error {
 	switch a := broker.Alarm(c.vars["alarm"]); a {
 	case broker.DiskAlarm, broker.MemoryAlarm:
-		c.broker().ForceAlarm(a, raised)
+		c.broker().Alarms.Force(a, raised)
 		return c.respondNoContent()
 	}
 	return notFound()

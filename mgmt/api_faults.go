@@ -14,7 +14,7 @@ import (
 // This file has the endpoints and the finding of testing mode.
 
 func (c *request) checkTestingMode() error {
-	if c.broker().Faults() == nil {
+	if c.broker().Faults.Injector() == nil {
 		return badRequest("testing mode is off; " + broker.TestingModeAdvice)
 	}
 	return nil
@@ -26,7 +26,7 @@ func (c *request) faults() error {
 	if err := c.checkTestingMode(); err != nil {
 		return err
 	}
-	set := c.broker().FaultsOf(c.vhost())
+	set := c.broker().Faults.Of(c.vhost())
 	if set == nil {
 		return notFound()
 	}
@@ -94,7 +94,7 @@ func faultsSpec() operationSpec {
 // testingModeFindings reports that the node is in testing mode. The text names the node, because the findings
 // of all nodes are listed together.
 func (d *diagnosis) testingModeFindings() []finding {
-	if d.broker.Faults() == nil {
+	if d.broker.Faults.Injector() == nil {
 		return nil
 	}
 	f := nodeFinding("testing_mode", "node "+d.broker.NodeName()+" is in testing mode: fault rules and the header "+

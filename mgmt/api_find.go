@@ -149,7 +149,7 @@ func (c *request) findInHistory(s *broker.Session, name string, query history.Qu
 	if err == nil && !st.IsStream() {
 		return foundMessages{}, fmt.Errorf("queue '%s' is not a stream; set history-stream to a stream", name)
 	}
-	switch leader := c.broker().LeaderOf(&view.Queue); leader {
+	switch leader := c.broker().Nodes.LeaderOf(&view.Queue); leader {
 	case "":
 		return foundMessages{}, fmt.Errorf("the leader of stream '%s' is unreachable; start its nodes", name)
 	case c.srv.nodeName():

@@ -80,8 +80,8 @@ func (s *Server) alarms() (all []alarm) {
 	if s.opt.Node.resources().LowFileDescriptors {
 		all = append(all, alarm{"file_descriptor_limit", "file descriptors"})
 	}
-	own := s.opt.Broker.LocalAlarms()
-	for _, a := range s.opt.Broker.Alarms() {
+	own := s.opt.Broker.Alarms.Local()
+	for _, a := range s.opt.Broker.Alarms.Raised() {
 		if !own[a] { // the node that raised the alarm reports it
 			continue
 		}
@@ -140,7 +140,7 @@ func (c *request) singleNodeHealth() error {
 
 // connectionHealth fails if the node would refuse another connection.
 func (c *request) connectionHealth() error {
-	limit, open := c.broker().ConnectionLimit(), len(c.srv.opt.Clients.Connections())
+	limit, open := c.broker().Limits.ConnectionLimit(), len(c.srv.opt.Clients.Connections())
 	switch {
 	case c.srv.opt.Node.resources().LowFileDescriptors:
 		return c.respondUnhealthy("new connections are refused because too few file descriptors are available",

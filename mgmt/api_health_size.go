@@ -6,7 +6,7 @@ import "fmt"
 // startup probe of RabbitMQ's cluster operator and needs no login, so it asks no other node.
 func (c *request) clusterSizeHealth() error {
 	target, b := c.srv.opt.API.TargetClusterSize, c.broker()
-	online := max(1, len(b.Nodes())-b.UnreachableNodes()) // a standalone node lists no nodes
+	online := max(1, len(b.Nodes.List())-b.Nodes.Unreachable()) // a standalone node lists no nodes
 	if online >= target {
 		return c.respondHealthy()
 	}

@@ -121,7 +121,7 @@ func (c *request) kafkaGroups() error {
 // empty if the group stream has no leader, and this node if there is no group stream.
 func (c *request) kafkaCoordinator() string {
 	if q, ok := c.broker().QueueOrState(c.vhost(), broker.GroupStreamName); ok {
-		return c.broker().LeaderOf(&q.Queue)
+		return c.broker().Nodes.LeaderOf(&q.Queue)
 	}
 	return c.srv.nodeName()
 }

@@ -46,9 +46,9 @@ func (c *request) deleteVHostLimit() error {
 
 // userLimits lists the users that have limits.
 func (c *request) userLimits() error {
-	all := c.broker().Users()
+	all := c.broker().Users.List()
 	if name, ok := c.vars["user"]; ok {
-		u, err := c.broker().User(name)
+		u, err := c.broker().Users.Get(name)
 		if err != nil {
 			return err
 		}
@@ -64,7 +64,7 @@ func (c *request) putUserLimit() error {
 	if err != nil {
 		return err
 	}
-	err = c.broker().SetUserLimit(c.r.Context(), c.vars["user"], c.vars["name"], b["value"])
+	err = c.broker().Users.SetLimit(c.r.Context(), c.vars["user"], c.vars["name"], b["value"])
 	if isNotFound(err) {
 		return badRequest(list{"no_such_user", c.vars["user"]})
 	}
@@ -72,5 +72,5 @@ func (c *request) putUserLimit() error {
 }
 
 func (c *request) deleteUserLimit() error {
-	return c.respondChange(c.broker().ClearUserLimit(c.r.Context(), c.vars["user"], c.vars["name"]))
+	return c.respondChange(c.broker().Users.ClearLimit(c.r.Context(), c.vars["user"], c.vars["name"]))
 }

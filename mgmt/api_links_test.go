@@ -123,7 +123,7 @@ func TestLinksOfPeers(t *testing.T) {
 	s := newLinkServer(t, nopMeta{}, link.Plugins{Shovel: true})
 	s.expect(t, "PUT", "/api/parameters/shovel/%2F/s", `{"value":`+localShovel+`}`, 201, "")
 	for _, name := range []string{"test", "owner", "old", "down"} {
-		if _, err := s.opt.Broker.AddNode(t.Context(), name, ""); err != nil {
+		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -28,7 +28,7 @@ func fromMoveError(err error) error {
 // forwardMove runs a request to move a queue on the queue's node, which knows its size. If that node
 // cannot be asked, the handler runs here and names the cause.
 func (r *route) forwardMove(c *request) error {
-	if q, ok := c.broker().Queue(c.vhost(), c.vars["queue"]); ok && c.broker().CanForwardMove(&q.Queue) {
+	if q, ok := c.broker().Queue(c.vhost(), c.vars["queue"]); ok && c.broker().Replicas.CanForwardMove(&q.Queue) {
 		return r.forwardToLeader(c)
 	}
 	return r.handle(c)
@@ -48,11 +48,11 @@ func (c *request) startMove() error {
 	if !ok {
 		return notFound()
 	}
-	if err = c.broker().CheckMove(&q.Queue, node); err == nil {
+	if err = c.broker().Replicas.CheckMove(&q.Queue, node); err == nil {
 		err = c.checkRoom(&q, node)
 	}
 	if err == nil {
-		err = c.broker().StartMove(c.r.Context(), &q.Queue, node, c.user.Name())
+		err = c.broker().Replicas.StartMove(c.r.Context(), &q.Queue, node, c.user.Name())
 	}
 	switch {
 	case err == nil, errors.Is(err, broker.ErrAlreadyMoving):
@@ -74,7 +74,7 @@ type nodeRoom struct {
 // checkRoom refuses a move to a node that has an alarm, or would get a disk alarm from this queue and
 // the others that are moving there from this node.
 func (c *request) checkRoom(q *broker.QueueView, node string) error {
-	if c.broker().LeaderOf(&q.Queue) != c.srv.nodeName() {
+	if c.broker().Nodes.LeaderOf(&q.Queue) != c.srv.nodeName() {
 		return broker.MoveRefused(&q.Queue, "it is not running at the moment; try again in a few seconds")
 	}
 	var room nodeRoom
@@ -84,7 +84,7 @@ func (c *request) checkRoom(q *broker.QueueView, node string) error {
 	}
 	need := storedSize(q)
 	for _, other := range c.broker().MovingQueues() {
-		if c.broker().MovingTo(&other.Queue) == node {
+		if c.broker().Nodes.MovingTo(&other.Queue) == node {
 			need += storedSize(&other)
 		}
 	}
@@ -129,7 +129,7 @@ func (c *request) cancelMove() error {
 	if !ok {
 		return notFound()
 	}
-	return c.respondChange(fromMoveError(c.broker().CancelMove(c.r.Context(), &q.Queue, c.user.Name())))
+	return c.respondChange(fromMoveError(c.broker().Replicas.CancelMove(c.r.Context(), &q.Queue, c.user.Name())))
 }
 
 // moveProgress has the message counts of a move. Each is known on one node only, and nil elsewhere.
@@ -145,13 +145,13 @@ func (c *request) getMove() error {
 		return notFound()
 	}
 	m, moving := q.Move()
-	host, to, self := c.broker().HostOf(&q.Queue), c.broker().MovingTo(&q.Queue), c.srv.nodeName()
+	host, to, self := c.broker().Nodes.HostOf(&q.Queue), c.broker().Nodes.MovingTo(&q.Queue), c.srv.nodeName()
 	var own, source, target moveProgress
-	if moving && c.broker().LeaderOf(&q.Queue) == self {
+	if moving && c.broker().Nodes.LeaderOf(&q.Queue) == self {
 		own.Messages = new(q.Stats.Stored())
 	}
 	if to == self {
-		own.Copied = new(c.broker().ReplicaMessages(q.ID))
+		own.Copied = new(c.broker().Replicas.ReplicaMessages(q.ID))
 	}
 	if moving && c.peer == nil {
 		for node, part := range map[string]*moveProgress{host: &source, to: &target} {
@@ -177,7 +177,7 @@ func firstCount(counts ...*int) any {
 
 // movingTo returns the field moving_to, which is present only while the queue moves.
 func (q *queueRow) movingTo() any {
-	if node := q.cache.c.broker().MovingTo(&q.Queue); node != "" {
+	if node := q.cache.c.broker().Nodes.MovingTo(&q.Queue); node != "" {
 		return node
 	}
 	return absent{}

@@ -47,7 +47,7 @@ type raftRole struct{ state, membership string }
 
 func (n *nodeRow) raftRole() raftRole {
 	s := raftRole{"follower", "promotable"}
-	leads, votes := n.s.opt.Broker.MetadataRole()
+	leads, votes := n.s.opt.Broker.Nodes.MetadataRole()
 	if leads {
 		s.state = "leader"
 	}
@@ -257,7 +257,7 @@ func openFiles() int {
 }
 
 // hasLocalAlarm reports whether this node has raised an alarm.
-func (s *Server) hasLocalAlarm(a broker.Alarm) bool { return s.opt.Broker.LocalAlarms()[a] }
+func (s *Server) hasLocalAlarm(a broker.Alarm) bool { return s.opt.Broker.Alarms.Local()[a] }
 
 // memoryBreakdown shows what memory is used for, as far as the Go runtime knows. It adds the Go
 // categories heap and stacks to RabbitMQ's.

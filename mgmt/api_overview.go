@@ -79,7 +79,7 @@ func (c *request) identity() object {
 		{"product_name", cmp.Or(c.srv.opt.API.ProductName, "RabbitMQ")},
 		{"rabbitmq_version", v},
 		{"leveret_version", broker.Version},
-		{"compatibility", c.broker().CompatibilityLevel()},
+		{"compatibility", c.broker().Compat.Level()},
 		{"cluster_name", c.srv.clusterName()},
 		{"cluster_tags", c.clusterTags()},
 		{"node_tags", c.nodeTags()},

@@ -107,4 +107,4 @@ func (c *request) putClusterName() error {
 }
 
 // clusterName returns the configured cluster name, or the node's name if there is none.
-func (s *Server) clusterName() string { return s.opt.Broker.ClusterName() }
+func (s *Server) clusterName() string { return s.opt.Broker.Nodes.ClusterName() }

@@ -31,7 +31,7 @@ func filterByPath[T any](c *request, all []T, owner func(T) (vhost, user string)
 	in := c.listScope()
 	user, byUser := c.vars["user"]
 	if byUser {
-		if _, err := c.broker().User(user); err != nil {
+		if _, err := c.broker().Users.Get(user); err != nil {
 			return nil, err
 		}
 	}
@@ -42,7 +42,7 @@ func filterByPath[T any](c *request, all []T, owner func(T) (vhost, user string)
 }
 
 func (c *request) permissions() error {
-	matching, err := filterByPath(c, c.broker().Permissions(), func(p meta.Permission) (string, string) {
+	matching, err := filterByPath(c, c.broker().Users.Permissions(), func(p meta.Permission) (string, string) {
 		return p.VHost, p.User
 	})
 	if err != nil {
@@ -52,7 +52,7 @@ func (c *request) permissions() error {
 }
 
 func (c *request) permission() error {
-	p, err := c.broker().Permission(c.vhost(), c.vars["user"])
+	p, err := c.broker().Users.Permission(c.vhost(), c.vars["user"])
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (c *request) putPermission() error {
 	if err := b.getStrings(fields); err != nil {
 		return err
 	}
-	return c.respondPutPermission(c.broker().PutPermission(c.r.Context(), p))
+	return c.respondPutPermission(c.broker().Users.PutPermission(c.r.Context(), p))
 }
 
 // respondPutPermission is respondPut with RabbitMQ's error for a missing virtual host or user.
@@ -81,13 +81,14 @@ func (c *request) respondPutPermission(created bool, err error) error {
 }
 
 func (c *request) deletePermission() error {
-	return c.respondChange(c.broker().DeletePermission(c.r.Context(), c.vhost(), c.vars["user"]))
+	return c.respondChange(c.broker().Users.DeletePermission(c.r.Context(), c.vhost(), c.vars["user"]))
 }
 
 func (c *request) topicPermissions() error {
-	matching, err := filterByPath(c, c.broker().TopicPermissions(), func(p meta.TopicPermission) (string, string) {
-		return p.VHost, p.User
-	})
+	matching, err := filterByPath(c, c.broker().Users.TopicPermissions(),
+		func(p meta.TopicPermission) (string, string) {
+			return p.VHost, p.User
+		})
 	if err != nil {
 		return err
 	}
@@ -107,10 +108,10 @@ func (c *request) putTopicPermission() error {
 	if err := b.getStrings(fields); err != nil {
 		return err
 	}
-	others := slices.ContainsFunc(c.broker().TopicPermissions(), func(o meta.TopicPermission) bool {
+	others := slices.ContainsFunc(c.broker().Users.TopicPermissions(), func(o meta.TopicPermission) bool {
 		return o.User == p.User && o.VHost == p.VHost
 	})
-	created, err := c.broker().PutTopicPermission(c.r.Context(), p)
+	created, err := c.broker().Users.PutTopicPermission(c.r.Context(), p)
 	// RabbitMQ responds with 201 only for the user's first topic permission in the virtual host.
 	return c.respondPutPermission(created && !others, err)
 }
@@ -120,5 +121,5 @@ func (c *request) deleteTopicPermissions() error {
 	if name, ok := c.vars["exchange"]; ok {
 		exchange = &name
 	}
-	return c.respondChange(c.broker().DeleteTopicPermissions(c.r.Context(), c.vhost(), c.vars["user"], exchange))
+	return c.respondChange(c.broker().Users.DeleteTopicPermissions(c.r.Context(), c.vhost(), c.vars["user"], exchange))
 }

@@ -36,7 +36,7 @@ func (c *request) previewPermission() error {
 	if err != nil {
 		return err
 	}
-	m, err := c.broker().PreviewPermission(c.vhost(), pattern)
+	m, err := c.broker().Users.PreviewPermission(c.vhost(), pattern)
 	if err != nil {
 		return err
 	}

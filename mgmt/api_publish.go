@@ -143,9 +143,9 @@ func (c *request) rejectedError(m publishRequest) error {
 	})
 	for _, name := range r.Queues {
 		if q, ok := c.broker().Queue(c.vhost(), name); ok &&
-			slices.Contains(unreachable, c.broker().LeaderOf(&q.Queue)) {
+			slices.Contains(unreachable, c.broker().Nodes.LeaderOf(&q.Queue)) {
 			return &fieldError{apiError: err,
-				text: fmt.Sprintf("queue %s is on node %s, which is unreachable; the queue rejects messages until that node is back", name, c.broker().LeaderOf(&q.Queue))}
+				text: fmt.Sprintf("queue %s is on node %s, which is unreachable; the queue rejects messages until that node is back", name, c.broker().Nodes.LeaderOf(&q.Queue))}
 		}
 	}
 	return err

@@ -116,7 +116,7 @@ func (q *queueRow) lengthDetails(counters ...int) any {
 	p := q.stats()
 	return p.details(p.opts.lengths, counters...)
 }
-func (q *queueRow) node() string { return q.cache.c.broker().LeaderOf(&q.Queue) }
+func (q *queueRow) node() string { return q.cache.c.broker().Nodes.LeaderOf(&q.Queue) }
 
 // members lists the nodes that have a replica of a quorum queue or stream. If online is true, it
 // lists only reachable nodes.
@@ -124,7 +124,7 @@ func (q *queueRow) members(online bool) any {
 	if !q.is(quorum) && !q.is(stream) {
 		return absent{}
 	}
-	all, reachable := q.cache.c.broker().MembersOf(&q.Queue)
+	all, reachable := q.cache.c.broker().Nodes.MembersOf(&q.Queue)
 	if online {
 		all = reachable
 	}
@@ -152,13 +152,13 @@ func (q *queueRow) mirrors(state int) any {
 		return list{}
 	}
 	b, names := q.cache.c.broker(), list{}
-	all, online := b.MembersOf(&q.Queue)
+	all, online := b.Nodes.MembersOf(&q.Queue)
 	switch state {
 	case mirrorsOnline:
 		all = online
 	case mirrorsSynced:
 		all = nil
-		for _, r := range b.ReplicasOf(&q.Queue) {
+		for _, r := range b.Nodes.ReplicasOf(&q.Queue) {
 			if r.IsVoter && r.Active {
 				all = append(all, r.Name)
 			}

@@ -17,7 +17,7 @@ var queueHealthColumns = []column[*queueRow]{
 // health returns the health of the loaded row. It is determined once, so that the fields agree.
 func (q *queueRow) health() *broker.QueueHealth {
 	if q.cache.health.Availability == "" {
-		q.cache.health = q.withResponse(q.cache.c.broker().HealthOf(&q.Queue))
+		q.cache.health = q.withResponse(q.cache.c.broker().Replicas.HealthOf(&q.Queue))
 	}
 	return &q.cache.health
 }

@@ -99,7 +99,7 @@ func (earlierPeer) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestAvailabilityFilterWithEarlierPeer(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		for _, name := range []string{"test", "earlier"} {
-			if _, err := ts.opt.Broker.AddNode(ts.t.Context(), name, ""); err != nil {
+			if _, err := ts.opt.Broker.Nodes.Add(ts.t.Context(), name, ""); err != nil {
 				ts.t.Fatal(err)
 			}
 		}

@@ -185,7 +185,7 @@ func (c *request) redrives() error {
 		return err
 	}
 	all := []object{}
-	for _, j := range c.broker().Redrives(c.vhost(), c.vars["queue"]) {
+	for _, j := range c.broker().Redrives.List(c.vhost(), c.vars["queue"]) {
 		all = append(all, redriveJobObject(&j))
 	}
 	return c.respond(all)
@@ -196,7 +196,7 @@ func (c *request) getRedrive() error {
 	if err := c.checkQueueAccess(broker.Read); err != nil {
 		return err
 	}
-	for _, j := range c.broker().Redrives(c.vhost(), c.vars["queue"]) {
+	for _, j := range c.broker().Redrives.List(c.vhost(), c.vars["queue"]) {
 		if strconv.FormatUint(j.ID, 10) == c.vars["job"] {
 			return c.respond(redriveJobObject(&j))
 		}
@@ -210,7 +210,7 @@ func (c *request) cancelRedrive() error {
 		return err
 	}
 	id, err := strconv.ParseUint(c.vars["job"], 10, 64)
-	if err != nil || !c.broker().CancelRedrive(c.vhost(), c.vars["queue"], id) {
+	if err != nil || !c.broker().Redrives.Cancel(c.vhost(), c.vars["queue"], id) {
 		return jobNotFound()
 	}
 	return c.respondNoContent()

@@ -70,9 +70,9 @@ func (c *request) findStreamQueue() (broker.QueueView, error) {
 func (c *request) stateQueues() error {
 	rows := list{}
 	for _, q := range c.broker().StateQueues() {
-		all, online := c.broker().MembersOf(&q)
+		all, online := c.broker().Nodes.MembersOf(&q)
 		rows = append(rows, object{{"vhost", q.VHost}, {"name", q.Name}, {"type", quorum},
-			{"leader", c.broker().LeaderOf(&q)}, {"members", all}, {"online", online}})
+			{"leader", c.broker().Nodes.LeaderOf(&q)}, {"members", all}, {"online", online}})
 	}
 	return c.respond(rows)
 }
@@ -97,7 +97,7 @@ func (c *request) quorumStatus() error {
 	if err != nil {
 		return err
 	}
-	if rs := c.broker().ReplicasOf(&q.Queue); len(rs) > 0 {
+	if rs := c.broker().Nodes.ReplicasOf(&q.Queue); len(rs) > 0 {
 		return c.respond(replicaStatusRows(rs))
 	}
 	return c.respond(list{object{{"Node Name", c.srv.nodeName()}, {"Raft State", "leader"}, {"Membership", "voter"},
@@ -132,14 +132,14 @@ func (c *request) addReplica() error {
 	if err != nil {
 		return err
 	}
-	if nodes := c.broker().Nodes(); len(nodes) < 2 && node == c.srv.nodeName() {
+	if nodes := c.broker().Nodes.List(); len(nodes) < 2 && node == c.srv.nodeName() {
 		return c.respondChange(nil)
 	}
 	q, err := c.findReplicaOwner()
 	if err == nil && q.Type() == stream {
-		err = c.broker().AddStreamReplica(c.r.Context(), &q.Queue, node)
+		err = c.broker().Replicas.AddStreamReplica(c.r.Context(), &q.Queue, node)
 	} else if err == nil {
-		err = c.broker().AddReplica(c.r.Context(), &q.Queue, node)
+		err = c.broker().Replicas.Add(c.r.Context(), &q.Queue, node)
 	}
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
@@ -157,7 +157,7 @@ func (c *request) deleteReplica() error {
 	if err != nil {
 		return err
 	}
-	if len(c.broker().Nodes()) < 2 && node == c.srv.nodeName() {
+	if len(c.broker().Nodes.List()) < 2 && node == c.srv.nodeName() {
 		return unavailable("last_node")
 	}
 	q, err := c.findReplicaOwner()
@@ -173,7 +173,7 @@ func (c *request) deleteReplica() error {
 // awaitRemoval responds when the queues no longer need their replicas on a node, so that the node
 // can be stopped safely.
 func (c *request) awaitRemoval(node string, queues ...uint64) error {
-	if err := c.broker().AwaitRemoval(c.r.Context(), node, queues...); err != nil {
+	if err := c.broker().Replicas.AwaitRemoval(c.r.Context(), node, queues...); err != nil {
 		return unavailable(err.Error())
 	}
 	return c.respondAccepted()
@@ -182,7 +182,7 @@ func (c *request) awaitRemoval(node string, queues ...uint64) error {
 // removeReplica removes one replica, and returns RabbitMQ's error for the last one. It succeeds if
 // the node has no replica.
 func (c *request) removeReplica(q *meta.Queue, node string) error {
-	err := c.broker().RemoveReplica(c.r.Context(), q, node)
+	err := c.broker().Replicas.Remove(c.r.Context(), q, node)
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
 		return nil
@@ -205,7 +205,7 @@ func (c *request) matchingReplicatedQueues(wanted, vhosts, names string) (all []
 	if err != nil {
 		return nil, badRequest("invalid_pattern")
 	}
-	return slices.DeleteFunc(c.broker().ReplicatedQueues(), func(q meta.Queue) bool {
+	return slices.DeleteFunc(c.broker().Replicas.ReplicatedQueues(), func(q meta.Queue) bool {
 		kind, typed := q.Arguments.Get("x-queue-type")
 		if !typed {
 			kind = classic
@@ -238,7 +238,7 @@ func (c *request) growReplicas() error {
 	}
 	for i := range queues {
 		if q := &queues[i]; texts[2] == "all" || len(q.Replicas)%2 == 0 {
-			err := c.broker().AddReplica(c.r.Context(), q, c.vars["node"])
+			err := c.broker().Replicas.Add(c.r.Context(), q, c.vars["node"])
 			if err != nil && !errors.Is(err, broker.ErrNoNode) && !errors.Is(err, broker.ErrNoLeader) &&
 				!errors.Is(err, broker.ErrMoving) {
 				return err
@@ -274,7 +274,7 @@ func (c *request) rebalance() error {
 	if err != nil {
 		return err
 	}
-	c.broker().Rebalance(func(q *meta.Queue) bool {
+	c.broker().Replicas.Rebalance(func(q *meta.Queue) bool {
 		return slices.ContainsFunc(queues, func(other meta.Queue) bool { return other.ID == q.ID })
 	})
 	return c.respondNoContent()

@@ -56,7 +56,7 @@ func TestLeaderlessQueueIsReportedDown(t *testing.T) {
 	})
 	defer stop()
 	for _, name := range []string{"test", "other"} {
-		if _, err := s.opt.Broker.AddNode(t.Context(), name, ""); err != nil {
+		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -89,7 +89,7 @@ func TestLeaderlessQueueIsReportedDown(t *testing.T) {
 	do("GET", "/api/queues/%2F/q/bindings", "", `"destination":"q"`)
 	do("GET", "/api/queues/quorum/%2F/q/status", "", "no_leader")
 	q, _ := s.opt.Broker.Queue("/", "q")
-	if all, online := s.opt.Broker.MembersOf(&q.Queue); strings.Join(all, " ") != "test other" ||
+	if all, online := s.opt.Broker.Nodes.MembersOf(&q.Queue); strings.Join(all, " ") != "test other" ||
 		strings.Join(online, " ") != "test" {
 		t.Errorf("the members are %v, of which %v are online", all, online)
 	}
@@ -135,13 +135,13 @@ func TestChecksCountOnlySyncedReplicas(t *testing.T) {
 	})
 	defer stop()
 	for _, name := range []string{"test", "other", "third"} {
-		if _, err := s.opt.Broker.AddNode(t.Context(), name, ""); err != nil {
+		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.opt.Peers = fakePeers{"other": s, "third": s}
 	requestAsGuest(t, s, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`)
-	id = s.opt.Broker.ReplicatedQueues()[0].ID
+	id = s.opt.Broker.Replicas.ReplicatedQueues()[0].ID
 	for _, c := range []struct {
 		voters               []uint64
 		catchingUp, critical bool
@@ -181,7 +181,7 @@ func TestRebalance(t *testing.T) {
 	})
 	defer stop()
 	for _, name := range []string{"test", "other"} {
-		if _, err := s.opt.Broker.AddNode(t.Context(), name, ""); err != nil {
+		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -195,7 +195,7 @@ func TestRebalance(t *testing.T) {
 		moved = nil
 		requestAsGuest(t, s, "POST", "/api/rebalance/queues"+query, "")
 		var names []string
-		for _, q := range s.opt.Broker.ReplicatedQueues() {
+		for _, q := range s.opt.Broker.Replicas.ReplicatedQueues() {
 			if slices.Contains(moved, q.ID) {
 				names = append(names, q.Name)
 			}
@@ -237,13 +237,14 @@ func TestRemovalDoesNotRelyOnUnresponsiveNode(t *testing.T) {
 	defer stop()
 	b := s.opt.Broker
 	for _, name := range []string{"test", "other"} {
-		if _, err := b.AddNode(t.Context(), name, ""); err != nil {
+		if _, err := b.Nodes.Add(t.Context(), name, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.opt.Peers = fakePeers{"other": s}
 	requestAsGuest(t, s, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`)
-	if err := b.RemoveReplica(t.Context(), &b.ReplicatedQueues()[0], "test"); !errors.Is(err, broker.ErrMajority) {
+	if err := b.Replicas.Remove(t.Context(), &b.Replicas.ReplicatedQueues()[0], "test"); !errors.Is(err,
+		broker.ErrMajority) {
 		t.Errorf("RemoveReplica = %v, want %v", err, broker.ErrMajority)
 	}
 }

@@ -35,7 +35,7 @@ func (c *request) streamReplicas() error {
 		own := c.localStreamReplica(&q)
 		return c.respond(append(own.fields(), field{"epoch", valueOrNull(own.Epoch)}, field{"voters", own.Voters}))
 	}
-	members, online := c.broker().MembersOf(&q.Queue)
+	members, online := c.broker().Nodes.MembersOf(&q.Queue)
 	members = slices.Sorted(slices.Values(members))
 	reports := make([]streamReplica, len(members))
 	var requests sync.WaitGroup
@@ -50,7 +50,7 @@ func (c *request) streamReplicas() error {
 	}
 	requests.Wait()
 	var leader streamReplica
-	leaderName := c.broker().LeaderOf(&q.Queue)
+	leaderName := c.broker().Nodes.LeaderOf(&q.Queue)
 	if at := slices.Index(members, leaderName); at >= 0 {
 		leader = reports[at]
 	}
@@ -93,7 +93,7 @@ func (c *request) localStreamReplica(q *broker.QueueView) streamReplica {
 	r := streamReplica{Offset: new(int64(s.End) - 1), Commit: new(int64(s.Committed) - 1), First: new(int64(s.Start)),
 		Readers: new(0), Segments: &s.Segments}
 	self := c.srv.nodeName()
-	if c.broker().LeaderOf(&q.Queue) != self {
+	if c.broker().Nodes.LeaderOf(&q.Queue) != self {
 		*r.Readers = c.countSubscriptions(q)
 		return r
 	}
@@ -102,7 +102,7 @@ func (c *request) localStreamReplica(q *broker.QueueView) streamReplica {
 		*r.Readers -= elsewhere
 	}
 	r.Epoch, r.Voters = new(uint64(1)), []string{self} // as for an unreplicated stream
-	for _, other := range c.broker().ReplicasOf(&q.Queue) {
+	for _, other := range c.broker().Nodes.ReplicasOf(&q.Queue) {
 		if *r.Epoch = other.Term; other.IsVoter && !other.IsLeader {
 			r.Voters = append(r.Voters, other.Name)
 		}
@@ -140,7 +140,7 @@ func (c *request) restartStream() error {
 	if err != nil {
 		return err
 	}
-	leader, err := c.broker().RestartStream(c.r.Context(), &q.Queue, preferred)
+	leader, err := c.broker().Replicas.RestartStream(c.r.Context(), &q.Queue, preferred)
 	if err != nil {
 		return unavailable(err.Error())
 	}

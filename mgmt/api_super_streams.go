@@ -32,10 +32,10 @@ func (s superStreamRow) partitions() []object {
 		if !exists {
 			continue
 		}
-		members, online := s.b.MembersOf(&q.Queue)
+		members, online := s.b.Nodes.MembersOf(&q.Queue)
 		all = append(all, object{{"name", p.Stream}, {"binding_key", p.BindingKey},
-			{"leader", orNull(s.b.LeaderOf(&q.Queue))}, {"members", members}, {"online", online},
-			{"availability", string(s.b.HealthOf(&q.Queue).Availability)}})
+			{"leader", orNull(s.b.Nodes.LeaderOf(&q.Queue))}, {"members", members}, {"online", online},
+			{"availability", string(s.b.Replicas.HealthOf(&q.Queue).Availability)}})
 	}
 	return all
 }

@@ -33,20 +33,20 @@ func (c *request) whoami() error {
 		{"is_internal_user", !c.user.IsExternal()}})
 }
 
-func (c *request) users() error { return respondRows(c, userColumns, c.broker().Users()) }
+func (c *request) users() error { return respondRows(c, userColumns, c.broker().Users.List()) }
 
 // usersWithoutPermissions lists the users that have no permission in any virtual host.
 func (c *request) usersWithoutPermissions() error {
 	permitted := map[string]bool{}
-	for _, p := range c.broker().Permissions() {
+	for _, p := range c.broker().Users.Permissions() {
 		permitted[p.User] = true
 	}
-	all := c.broker().Users()
+	all := c.broker().Users.List()
 	return respondRows(c, userColumns, slices.DeleteFunc(all, func(u meta.User) bool { return permitted[u.Name] }))
 }
 
 func (c *request) getUser() error {
-	u, err := c.broker().User(c.vars["user"])
+	u, err := c.broker().Users.Get(c.vars["user"])
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (c *request) putUser() error {
 	if err := c.checkUserNotProtected(o.Name); err != nil {
 		return err
 	}
-	created, err := c.broker().PutUser(c.r.Context(), o)
+	created, err := c.broker().Users.Put(c.r.Context(), o)
 	var e *broker.Error
 	if errors.As(err, &e) && e.Kind == broker.Invalid && c.user.IsOperator() {
 		err = badRequest(e.Text) // RabbitMQ's CLI tools explain why a password is invalid, but its API does not.
@@ -77,7 +77,7 @@ func (c *request) deleteUser() error {
 	if err := c.checkUserNotProtected(c.vars["user"]); err != nil {
 		return err
 	}
-	return c.respondChange(c.broker().DeleteUser(c.r.Context(), c.vars["user"]))
+	return c.respondChange(c.broker().Users.Delete(c.r.Context(), c.vars["user"]))
 }
 
 func (c *request) deleteUsers() error {
@@ -91,19 +91,19 @@ func (c *request) deleteUsers() error {
 	}
 	if c.srv.isRabbitMQ4() { // RabbitMQ 4 skips users that do not exist
 		names = slices.DeleteFunc(names, func(name string) bool {
-			_, err := c.broker().User(name)
+			_, err := c.broker().Users.Get(name)
 			return err != nil
 		})
 	}
 	for _, name := range names {
-		if _, err := c.broker().User(name); err != nil {
+		if _, err := c.broker().Users.Get(name); err != nil {
 			return badRequest(list{"no_such_user", name})
 		}
 		if err := c.checkUserNotProtected(name); err != nil {
 			return err
 		}
 	}
-	return c.respondChange(c.broker().DeleteUsers(c.r.Context(), names))
+	return c.respondChange(c.broker().Users.DeleteAll(c.r.Context(), names))
 }
 
 // hashPassword responds with a salted password hash in the format that users have (RabbitMQ 4).

@@ -113,7 +113,7 @@ func (c *request) putVHost() error {
 	}
 	created, err := c.broker().PutVHost(c.r.Context(), o)
 	if err == nil && created && !c.user.IsOperator() && !c.user.IsExternal() {
-		_, err = c.broker().PutPermission(c.r.Context(),
+		_, err = c.broker().Users.PutPermission(c.r.Context(),
 			meta.Permission{User: c.user.Name(), VHost: o.Name, Configure: ".*", Write: ".*", Read: ".*"})
 	}
 	return c.respondPut(created, err)

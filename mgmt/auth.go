@@ -93,7 +93,7 @@ func (c *request) authenticate(name, password string) error {
 	// authenticate_user checks an AMQP login.
 	c.attempt = broker.LoginAttempt{User: name, Password: password, Loopback: c.isLoopback(),
 		Web: !c.isControlSocket(), VHost: c.vhost()}
-	user, err := c.broker().Login(c.r.Context(), c.attempt)
+	user, err := c.broker().Auth.Login(c.r.Context(), c.attempt)
 	if err == nil {
 		c.srv.logins.succeeded.Add(1)
 	} else {
@@ -198,7 +198,7 @@ func (c *request) canAccessPathVHost() bool {
 
 // hasVHostAccess reports whether the user has a permission in a virtual host.
 func (c *request) hasVHostAccess(vhost string) bool {
-	return c.broker().CanAccessVHost(c.r.Context(), c.user, vhost, c.clientIP())
+	return c.broker().Auth.CanAccessVHost(c.r.Context(), c.user, vhost, c.clientIP())
 }
 
 // vhostFilter returns a function that reports whether the user may see the contents of a virtual

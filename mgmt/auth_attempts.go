@@ -76,7 +76,7 @@ func (c *request) loginSources() error {
 
 // clearAuthCache clears the cached responses of the authentication and authorization backends.
 func (c *request) clearAuthCache() error {
-	c.broker().ClearAuthCache()
+	c.broker().Auth.ClearAuthCache()
 	return c.respondNoContent()
 }
 

@@ -42,7 +42,7 @@ func (c *request) checkRestrictions(path string) error {
 // checkUserNotProtected rejects a change to a user with the tag "protected". RabbitMQ 4.2 has the
 // same check, but omits it for bulk deletion.
 func (c *request) checkUserNotProtected(name string) error {
-	u, err := c.broker().User(name)
+	u, err := c.broker().Users.Get(name)
 	if err != nil || !slices.Contains(u.Tags, "protected") || c.user.IsOperator() {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (c *request) checkImport(vhost string, definitions json.RawMessage) error {
 
 // isUserUnchanged reports whether importing a definition would leave a user unchanged.
 func (c *request) isUserUnchanged(name string, item json.RawMessage) bool {
-	have, err := c.broker().User(name)
+	have, err := c.broker().Users.Get(name)
 	o, parseErr := broker.ParseUser(name, item)
 	return err == nil && parseErr == nil && o.Password == nil && o.PasswordHash != nil &&
 		*o.PasswordHash == have.PasswordHash && slices.Equal(o.Tags, have.Tags)

@@ -36,7 +36,7 @@ func newWebSession(token string, expiresAt time.Time) *webSession {
 // Cookies are not scoped by port, so the request may also have those of other clusters on the same
 // host.
 func (c *request) sessionCookies() []*http.Cookie {
-	if name := c.broker().LoginTokenRealm(); name != "" {
+	if name := c.broker().Auth.LoginTokenRealm(); name != "" {
 		return c.r.CookiesNamed("leveret-" + name)
 	}
 	return nil
@@ -48,7 +48,7 @@ func (c *request) sessionCookies() []*http.Cookie {
 func (c *request) loginWithCookie() bool {
 	for _, k := range c.sessionCookies() {
 		if !c.srv.opt.API.NoPasswords {
-			if user, expiresAt, err := c.broker().LoginWithToken(k.Value, c.isLoopback()); err == nil {
+			if user, expiresAt, err := c.broker().Auth.LoginWithToken(k.Value, c.isLoopback()); err == nil {
 				c.web = newWebSession(k.Value, expiresAt)
 				c.setUser(user)
 				return true
@@ -122,9 +122,9 @@ func (c *request) beginSession() error {
 // otherwise the ID of a new externalSession.
 func (c *request) sessionToken(expiresAt time.Time) (string, error) {
 	if c.user.IsStored() {
-		return c.broker().LoginToken(c.r.Context(), c.user, expiresAt)
+		return c.broker().Auth.LoginToken(c.r.Context(), c.user, expiresAt)
 	}
-	if err := c.broker().EnsureLoginKey(c.r.Context()); err != nil { // the cookie's name is derived from the key
+	if err := c.broker().Auth.EnsureLoginKey(c.r.Context()); err != nil { // the cookie's name is derived from the key
 		return "", err
 	}
 	id := rand.Text()
@@ -135,7 +135,7 @@ func (c *request) sessionToken(expiresAt time.Time) (string, error) {
 
 // setCookie sets the session cookie with a lifetime in seconds. A negative lifetime deletes it.
 func (c *request) setCookie(token string, seconds int) {
-	http.SetCookie(c.w, &http.Cookie{Name: "leveret-" + c.broker().LoginTokenRealm(), Value: token,
+	http.SetCookie(c.w, &http.Cookie{Name: "leveret-" + c.broker().Auth.LoginTokenRealm(), Value: token,
 		Path: c.srv.opt.API.Prefix() + "/api", MaxAge: seconds,
 		HttpOnly: true, Secure: c.isHTTPS(), SameSite: http.SameSiteStrictMode})
 }
@@ -147,7 +147,7 @@ func (c *request) getSession() error {
 		csrf = c.web.csrf
 	}
 	permissions := []object{}
-	for _, p := range c.broker().Permissions() {
+	for _, p := range c.broker().Users.Permissions() {
 		if p.User == c.user.Name() && !c.user.IsOperator() && !c.user.IsExternal() {
 			permissions = append(permissions,
 				object{{"vhost", p.VHost}, {"configure", p.Configure}, {"write", p.Write}, {"read", p.Read}})

@@ -122,7 +122,7 @@ func (st *externalSessionStore) relogin(ctx context.Context, b *broker.Broker, s
 		}
 		s.attempt.Password = token
 	}
-	s.user, err = b.Login(ctx, s.attempt)
+	s.user, err = b.Auth.Login(ctx, s.attempt)
 	return err
 }
 
@@ -152,7 +152,7 @@ func (c *request) loginExternalFromPeer(header string) error {
 		c.setUser(s.user)
 		return nil
 	}
-	user, err := c.broker().Login(c.r.Context(), c.attempt)
+	user, err := c.broker().Auth.Login(c.r.Context(), c.attempt)
 	if err != nil {
 		return loginFailed("Login failed")
 	}

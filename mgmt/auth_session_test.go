@@ -119,7 +119,7 @@ func TestWebSession(t *testing.T) {
 // TestWebSessionRefused checks that failed logins get the usual errors and are counted.
 func TestWebSessionRefused(t *testing.T) {
 	withBrowser(t, func(b *browser) {
-		_, err := b.s.opt.Broker.PutUser(b.t.Context(), broker.UserOptions{Name: "eve", Password: new("eve")})
+		_, err := b.s.opt.Broker.Users.Put(b.t.Context(), broker.UserOptions{Name: "eve", Password: new("eve")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func TestWebSessionRefused(t *testing.T) {
 func TestWebSessionStaysLocal(t *testing.T) {
 	withBrowser(t, func(b *browser) {
 		// newServerWithClock configures this user as loopback-only.
-		_, err := b.s.opt.Broker.PutUser(b.t.Context(),
+		_, err := b.s.opt.Broker.Users.Put(b.t.Context(),
 			broker.UserOptions{Name: "nobody", Password: new("p"), Tags: []string{"management"}})
 		if err != nil {
 			b.t.Fatal(err)
@@ -165,18 +165,18 @@ func TestWebSessionIsInvalidated(t *testing.T) {
 	for name, end := range map[string]func(b *browser) error{
 		"time": func(*browser) error { time.Sleep(time.Hour); return nil },
 		"password": func(b *browser) error {
-			_, err := b.s.opt.Broker.PutUser(b.t.Context(), user) // the same password with a new salt
+			_, err := b.s.opt.Broker.Users.Put(b.t.Context(), user) // the same password with a new salt
 			return err
 		},
 		"tags": func(b *browser) error {
-			u, err := b.s.opt.Broker.User("u")
+			u, err := b.s.opt.Broker.Users.Get("u")
 			if err == nil {
-				_, err = b.s.opt.Broker.PutUser(b.t.Context(),
+				_, err = b.s.opt.Broker.Users.Put(b.t.Context(),
 					broker.UserOptions{Name: "u", PasswordHash: &u.PasswordHash, Tags: []string{"administrator"}})
 			}
 			return err
 		},
-		"user":     func(b *browser) error { return b.s.opt.Broker.DeleteUser(b.t.Context(), "u") },
+		"user":     func(b *browser) error { return b.s.opt.Broker.Users.Delete(b.t.Context(), "u") },
 		"settings": func(b *browser) error { b.s.opt.API.NoPasswords = true; return nil },
 		"corrupt cookie": func(b *browser) error {
 			k := b.cookies[0]
@@ -188,7 +188,7 @@ func TestWebSessionIsInvalidated(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withBrowser(t, func(b *browser) {
 				b.s.opt.API.SessionFor = time.Hour
-				if _, err := b.s.opt.Broker.PutUser(b.t.Context(), user); err != nil {
+				if _, err := b.s.opt.Broker.Users.Put(b.t.Context(), user); err != nil {
 					t.Fatal(err)
 				}
 				b.expect(b.login("u", "p"), 200, `"permissions":[],"vhosts":[]`)
@@ -250,7 +250,7 @@ func (m storedMeta) Commit(cs []meta.Change) error {
 func TestSignOnSessionWithoutPasswords(t *testing.T) {
 	withBrowser(t, func(b *browser) {
 		b.expect(b.login("guest", "guest"), 200, "guest") // provides the name of the cookie
-		user, _, err := b.s.opt.Broker.LoginWithToken(b.cookies[0].Value, true)
+		user, _, err := b.s.opt.Broker.Auth.LoginWithToken(b.cookies[0].Value, true)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -137,7 +137,7 @@ func (c *request) beginTokenSession(token string, provider ProviderSession) erro
 	if err := c.authorize(accessAnyTag); err != nil {
 		return err
 	}
-	if err := c.broker().EnsureLoginKey(c.r.Context()); err != nil {
+	if err := c.broker().Auth.EnsureLoginKey(c.r.Context()); err != nil {
 		return err
 	}
 	now, ttl := c.broker().Now(), cmp.Or(c.srv.opt.API.SessionFor, defaultSessionTTL)

@@ -27,7 +27,7 @@ func (s *Server) isStandalone() bool { return s.opt.Peers == nil || len(s.peerNa
 
 // peerNames returns the sorted names of the other nodes in the cluster.
 func (s *Server) peerNames() (names []string) {
-	for _, n := range s.opt.Broker.Nodes() {
+	for _, n := range s.opt.Broker.Nodes.List() {
 		if n.Name != s.nodeName() {
 			names = append(names, n.Name)
 		}

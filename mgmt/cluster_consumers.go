@@ -25,7 +25,7 @@ const (
 // serveRemoteConsumers responds with the status of the calling node's consumers on local queues. It
 // adds delivery times from the sampler, because only the node that hosts a queue samples it.
 func (s *Server) serveRemoteConsumers(w http.ResponseWriter, r *http.Request) {
-	parts, now := s.opt.Broker.RemoteConsumers(r.URL.Query().Get("node")), s.opt.Broker.Now()
+	parts, now := s.opt.Broker.Nodes.RemoteConsumers(r.URL.Query().Get("node")), s.opt.Broker.Now()
 	for _, statuses := range parts {
 		for id, h := range statuses {
 			if _, since := s.samples.ages.oldestTimes(h.QueueID, 0, h.OldestSeq, now); !since.IsZero() {
@@ -90,7 +90,7 @@ func localChannels(conns Connections, b *broker.Broker) ([]*frontend.ChannelView
 		}
 	}
 	if len(proxied) > 0 {
-		proxied.update(b.RemoteConsumers(b.NodeName()))
+		proxied.update(b.Nodes.RemoteConsumers(b.NodeName()))
 	}
 	return all, proxied
 }
@@ -156,7 +156,7 @@ func (c *request) addRemoteClients(id uint64, all map[consumerKey]consumerClient
 			c.srv.opt.Logger.Warn("cannot decode consumer details from a peer; omitting them from the response",
 				"node", node, "err", err)
 		}
-		for _, statuses := range c.broker().RemoteConsumers(node) {
+		for _, statuses := range c.broker().Nodes.RemoteConsumers(node) {
 			for remoteID, h := range statuses {
 				if k, ok := remote[remoteID]; ok && h.QueueID == id {
 					all[consumerKey{h.Slot, h.Tag}] = k

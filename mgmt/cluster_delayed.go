@@ -13,7 +13,7 @@ const delayedIDBits = 40
 
 // nodeID returns the ID of this node in the cluster.
 func (s *Server) nodeID() uint64 {
-	for _, n := range s.opt.Broker.Nodes() {
+	for _, n := range s.opt.Broker.Nodes.List() {
 		if n.Name == s.nodeName() {
 			return n.ID
 		}
@@ -40,7 +40,7 @@ func (r *route) forwardToDelayedOwner(c *request) error {
 	if err != nil {
 		return notFound()
 	}
-	for _, n := range c.broker().Nodes() {
+	for _, n := range c.broker().Nodes.List() {
 		if n.ID == id>>delayedIDBits && n.Name != c.srv.nodeName() {
 			return c.forward(n.Name)
 		}

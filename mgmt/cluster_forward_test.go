@@ -12,7 +12,7 @@ import (
 func TestSkippedNodesAreNamed(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		for _, name := range []string{"test", "frozen", "down"} {
-			if _, err := ts.opt.Broker.AddNode(ts.t.Context(), name, ""); err != nil {
+			if _, err := ts.opt.Broker.Nodes.Add(ts.t.Context(), name, ""); err != nil {
 				ts.t.Fatal(err)
 			}
 		}

@@ -36,7 +36,7 @@ func TestQueueIsListedOnceWhileItsLeaderChanges(t *testing.T) {
 	})
 	defer stop()
 	for _, name := range []string{"test", "other"} {
-		if _, err := s.opt.Broker.AddNode(t.Context(), name, ""); err != nil {
+		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
 			t.Fatal(err)
 		}
 	}

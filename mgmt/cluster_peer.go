@@ -106,7 +106,7 @@ func (c *request) loginFromPeer() error {
 	if c.peer.externalLogin != "" {
 		return c.loginExternalFromPeer(c.peer.externalLogin)
 	}
-	user, err := c.broker().PeerAuthenticatedUser(c.peer.user)
+	user, err := c.broker().Auth.PeerAuthenticatedUser(c.peer.user)
 	if err != nil {
 		return loginFailed("Login failed") // the user was deleted, or is not replicated here yet
 	}

@@ -30,7 +30,7 @@ func (p fakePeers) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestUnresponsiveNodeIsReportedDown(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		for _, name := range []string{"test", "frozen", "down"} {
-			if _, err := ts.opt.Broker.AddNode(ts.t.Context(), name, ""); err != nil {
+			if _, err := ts.opt.Broker.Nodes.Add(ts.t.Context(), name, ""); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -61,7 +61,7 @@ func TestUnresponsiveNodeIsReportedDown(t *testing.T) {
 func TestUnreachableNodesAreReported(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		for _, name := range []string{"test", "frozen", "down"} {
-			if _, err := ts.opt.Broker.AddNode(ts.t.Context(), name, ""); err != nil {
+			if _, err := ts.opt.Broker.Nodes.Add(ts.t.Context(), name, ""); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -150,7 +150,7 @@ func (stallingPeer) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestStalledPeerResponseIsAborted(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		for _, name := range []string{"test", "stuck"} {
-			if _, err := ts.opt.Broker.AddNode(ts.t.Context(), name, ""); err != nil {
+			if _, err := ts.opt.Broker.Nodes.Add(ts.t.Context(), name, ""); err != nil {
 				t.Fatal(err)
 			}
 		}

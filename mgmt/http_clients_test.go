@@ -272,7 +272,7 @@ func TestWaitOutlastsAbortedRequests(t *testing.T) {
 // when the client disconnects or the user is deleted.
 func TestEventStreamsAreLimited(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
-		_, err := ts.opt.Broker.PutUser(ts.t.Context(),
+		_, err := ts.opt.Broker.Users.Put(ts.t.Context(),
 			broker.UserOptions{Name: "guest2", Password: new("guest2"), Tags: []string{"monitoring"}})
 		if err != nil {
 			ts.t.Fatal(err)
@@ -309,7 +309,7 @@ func TestEventStreamsAreLimited(t *testing.T) {
 			_ = c.Close()
 		}
 		_ = conns[0].Close()
-		if err := ts.opt.Broker.DeleteUser(ts.t.Context(), "guest2"); err != nil {
+		if err := ts.opt.Broker.Users.Delete(ts.t.Context(), "guest2"); err != nil {
 			ts.t.Fatal(err)
 		}
 		time.Sleep(1100 * time.Millisecond)

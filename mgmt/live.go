@@ -180,7 +180,7 @@ const (
 // second.
 func (c *request) loginValidator() (valid func() bool) {
 	name, tags := c.user.Name(), c.user.Tags()
-	stored, _ := c.broker().User(name) // the zero value for external users and the operator
+	stored, _ := c.broker().Users.Get(name) // the zero value for external users and the operator
 	checked := c.broker().Now()
 	return func() bool {
 		now := c.broker().Now()
@@ -190,14 +190,14 @@ func (c *request) loginValidator() (valid func() bool) {
 		case c.web != nil && !now.Before(c.web.expiresAt):
 			return false
 		case c.user.IsStored():
-			u, err := c.broker().User(name)
+			u, err := c.broker().Users.Get(name)
 			return err == nil && u.PasswordHash == stored.PasswordHash && slices.Equal(u.Tags, stored.Tags)
 		case c.web != nil: // the session repeats the login, and refreshes its token
 			if !c.loginWithCookie() {
 				return false
 			}
 		case needsRelogin(c.user, checked, now):
-			user, err := c.broker().Login(c.r.Context(), c.attempt)
+			user, err := c.broker().Auth.Login(c.r.Context(), c.attempt)
 			if err != nil {
 				return false
 			}

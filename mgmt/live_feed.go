@@ -151,7 +151,7 @@ func (f *liveFeed) scanQueues() {
 		ref.View(&q)
 		row := feedRow{resourceName: resourceName{q.VHost, q.Name}, queueCounts: countsOf(&q), id: q.ID,
 			oldest: q.Oldest, kind: q.Type(), policy: q.Policy, bytes: q.Bytes, paused: q.Stats.Paused,
-			replicas: f.broker.HealthOf(&q.Queue)}
+			replicas: f.broker.Replicas.HealthOf(&q.Queue)}
 		for len(before) > 0 && before[0].compare(row.resourceName) < 0 {
 			r.vhost(before[0].vhost).addRemoved(before[0].resourceName)
 			before = before[1:]

@@ -72,8 +72,8 @@ func nodeFinding(code, text, fix string, evidence object) finding {
 
 func (d *diagnosis) alarmFindings() (all []finding) {
 	r := d.node.resources()
-	own := d.broker.LocalAlarms()
-	for _, a := range d.broker.Alarms() {
+	own := d.broker.Alarms.Local()
+	for _, a := range d.broker.Alarms.Raised() {
 		if !own[a] { // the node that raised the alarm reports it
 			continue
 		}
@@ -109,8 +109,8 @@ func (d *diagnosis) certificateFindings() (all []finding) {
 
 // guestLoginFinding checks whether remote clients can log in as guest with the default password.
 func (d *diagnosis) guestLoginFinding() (f finding, found bool) {
-	u, err := d.broker.User("guest")
-	if err != nil || d.broker.IsLoopbackUser("guest") || !u.Matches("guest") {
+	u, err := d.broker.Users.Get("guest")
+	if err != nil || d.broker.Auth.IsLoopbackUser("guest") || !u.Matches("guest") {
 		return f, false
 	}
 	for _, l := range d.node.listeners() {

@@ -312,7 +312,7 @@ func TestNodeFindingsRequireTags(t *testing.T) {
 		for name, want := range map[string]string{"guest": "[certificate guest]", "monitoring": "[certificate]",
 			"management": "[]"} {
 			if name != "guest" {
-				if _, err := ts.opt.Broker.PutUser(t.Context(),
+				if _, err := ts.opt.Broker.Users.Put(t.Context(),
 					broker.UserOptions{Name: name, Password: &name, Tags: []string{name}}); err != nil {
 					t.Fatal(err)
 				}

@@ -66,7 +66,7 @@ func TestLogStream(t *testing.T) {
 			!strings.Contains(w.Body.String(), `"field":"level"`) {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
-		if _, err := ts.opt.Broker.PutUser(t.Context(),
+		if _, err := ts.opt.Broker.Users.Put(t.Context(),
 			broker.UserOptions{Name: "eve", Password: new("eve"), Tags: []string{"management"}}); err != nil {
 			t.Fatal(err)
 		}

@@ -65,7 +65,7 @@ func TestLiveFollowsPermissions(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		t := ts.t
 		ctx, k := t.Context(), ts.opt.Broker
-		if _, err := k.PutUser(ctx, broker.UserOptions{Name: "eve", Password: new("eve"),
+		if _, err := k.Users.Put(ctx, broker.UserOptions{Name: "eve", Password: new("eve"),
 			Tags: []string{"management"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -83,12 +83,12 @@ func TestLiveFollowsPermissions(t *testing.T) {
 		}
 		expect("eve", mine, "", "")
 		expect("guest", all, queue, "")
-		if _, err := k.PutPermission(ctx, meta.Permission{User: "eve", VHost: "/"}); err != nil {
+		if _, err := k.Users.PutPermission(ctx, meta.Permission{User: "eve", VHost: "/"}); err != nil {
 			t.Fatal(err)
 		}
 		expect("eve", mine, queue, "")
 		expect("eve", mine, "", "")
-		if err := k.DeletePermission(ctx, "/", "eve"); err != nil {
+		if err := k.Users.DeletePermission(ctx, "/", "eve"); err != nil {
 			t.Fatal(err)
 		}
 		expect("eve", mine, "", queue)

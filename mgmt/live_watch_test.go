@@ -230,7 +230,7 @@ func TestWatchFollowsPermissions(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		t := ts.t
 		ctx, k := t.Context(), ts.opt.Broker
-		if _, err := k.PutUser(ctx, broker.UserOptions{Name: "eve", Password: new("eve"),
+		if _, err := k.Users.Put(ctx, broker.UserOptions{Name: "eve", Password: new("eve"),
 			Tags: []string{"management"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -247,12 +247,12 @@ func TestWatchFollowsPermissions(t *testing.T) {
 		}
 		expect(next(), 0, 0)
 		expect(all(), 1, 1)
-		if _, err := k.PutPermission(ctx, meta.Permission{User: "eve", VHost: "/"}); err != nil {
+		if _, err := k.Users.PutPermission(ctx, meta.Permission{User: "eve", VHost: "/"}); err != nil {
 			t.Fatal(err)
 		}
 		next()
 		expect(next(), 1, 1)
-		if err := k.DeletePermission(ctx, "/", "eve"); err != nil {
+		if err := k.Users.DeletePermission(ctx, "/", "eve"); err != nil {
 			t.Fatal(err)
 		}
 		next()

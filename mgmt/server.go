@@ -236,7 +236,7 @@ func trimTrailingSlash(next http.Handler) http.Handler {
 func (s *Server) nodeName() string { return s.opt.Broker.NodeName() }
 
 // version returns the RabbitMQ version that the node reports.
-func (s *Server) version() string { return s.opt.Broker.ReportedVersion() }
+func (s *Server) version() string { return s.opt.Broker.Compat.ReportedVersion() }
 
 // isRabbitMQ4 reports whether responses follow RabbitMQ 4 where it differs from RabbitMQ 3.
-func (s *Server) isRabbitMQ4() bool { return s.opt.Broker.CompatibilityLevel() == "4.3" }
+func (s *Server) isRabbitMQ4() bool { return s.opt.Broker.Compat.Level() == "4.3" }

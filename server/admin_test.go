@@ -134,7 +134,7 @@ func createVHost(t *testing.T, s *Server, name string) {
 	if _, err := s.broker.PutVHost(t.Context(), broker.VHostOptions{Name: name}); err != nil {
 		t.Fatal(err)
 	}
-	_, err := s.broker.PutPermission(t.Context(),
+	_, err := s.broker.Users.PutPermission(t.Context(),
 		meta.Permission{User: "guest", VHost: name, Configure: ".*", Write: ".*", Read: ".*"})
 	if err != nil {
 		t.Fatal(err)

@@ -139,7 +139,7 @@ func TestPublishLargerThanDiskIsRejected(t *testing.T) {
 		!strings.Contains(err.Error(), "311 CONTENT_TOO_LARGE - not enough disk space for a publish of 5242880 bytes") {
 		t.Errorf("by HTTP: %v", err)
 	}
-	if a := s.broker.Alarms(); len(a) > 0 {
+	if a := s.broker.Alarms.Raised(); len(a) > 0 {
 		t.Errorf("alarms: %v", a)
 	}
 }

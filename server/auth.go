@@ -128,7 +128,7 @@ func (internalBackend) NonBlocking() bool { return true }
 
 // Login checks the user's password.
 func (i internalBackend) Login(_ context.Context, a *login.Attempt) (*login.Identity, error) {
-	u, err := i.s.broker.AuthenticateInternal(broker.LoginAttempt(*a))
+	u, err := i.s.broker.Auth.AuthenticateInternal(broker.LoginAttempt(*a))
 	if err != nil {
 		return nil, login.Refused(err)
 	}
@@ -144,7 +144,7 @@ func (i internalBackend) Lookup(ctx context.Context, a *login.Attempt) (*login.I
 
 // Authorize checks an access request against the user's stored permissions.
 func (i internalBackend) Authorize(_ context.Context, e *login.Identity, q login.AccessRequest) error {
-	if !i.s.broker.HasPermission(e.Name, broker.AccessRequest(q)) {
+	if !i.s.broker.Users.HasPermission(e.Name, broker.AccessRequest(q)) {
 		return login.Refused(errors.New("the user lacks the required permission"))
 	}
 	return nil

@@ -89,4 +89,4 @@ func (d definitionSource) hasQueues() bool {
 }
 
 // runningNodes counts this node and the members that it reaches.
-func (s *Server) runningNodes() int { return len(s.broker.Nodes()) - s.broker.UnreachableNodes() }
+func (s *Server) runningNodes() int { return len(s.broker.Nodes.List()) - s.broker.Nodes.Unreachable() }

@@ -7,7 +7,7 @@ import (
 
 // IsVoter reports whether a node is a voter of the metadata Raft group.
 func IsVoter(s *Server) bool {
-	_, votes := s.broker.MetadataRole()
+	_, votes := s.broker.Nodes.MetadataRole()
 	return votes
 }
 

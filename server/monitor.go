@@ -149,7 +149,7 @@ func (f *freeSpace) read(disk persistence.FS) (int64, error) {
 
 // startMonitor sets up the resource monitor, and starts it if the options contain watermarks.
 func (s *Server) startMonitor() {
-	s.monitor.memoryUsed, s.monitor.setAlarm = memoryUsed, s.broker.SetAlarm
+	s.monitor.memoryUsed, s.monitor.setAlarm = memoryUsed, s.broker.Alarms.Set
 	s.monitor.log, s.monitor.dir = s.opt.Logger, s.opt.DataDir
 	s.monitor.suspendTime, s.monitor.onResume = totalSuspendTime, func(after time.Duration) {
 		if s.opt.Clock == (wallClock{}) {
@@ -179,7 +179,7 @@ func (s *Server) SetWatermarks(m Watermarks) {
 		m.DiskFree = 0
 	}
 	s.broker.SetTransientBodyLimit(m.Bodies)
-	s.broker.SetMemoryBudgets(m.Memory)
+	s.broker.Budgets.SetWatermark(m.Memory)
 	s.monitor.mu.Lock()
 	s.monitor.marks = m
 	s.monitor.memoryHigh, s.monitor.diskLow = false, false // log an alarm again if it persists under the new limits

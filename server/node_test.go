@@ -76,7 +76,7 @@ func (n *node) start() {
 	if err != nil {
 		n.t.Fatalf("open broker: %v", err)
 	}
-	n.log, err = persistence.Open(persistence.Options{FS: n.fs, Owner: n.b, Incarnation: n.incarnation,
+	n.log, err = persistence.Open(persistence.Options{FS: n.fs, Owner: n.b.Recovery, Incarnation: n.incarnation,
 		SegmentSize: 32 << 10, CacheBytes: 64 << 10,
 		OnError: func(error) { n.b.Fail() }, Logger: logger})
 	if err != nil {
@@ -138,7 +138,7 @@ func (c *logBuffer) String() string {
 
 func (n *node) session() *broker.Session {
 	n.t.Helper()
-	u, err := n.b.Login(context.Background(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	u, err := n.b.Auth.Login(context.Background(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err != nil {
 		n.t.Fatal(err)
 	}

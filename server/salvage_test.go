@@ -91,7 +91,7 @@ func TestSalvageKeepsReadableDefinitions(t *testing.T) {
 			}
 			for _, salvage := range []bool{true, false, true} { // only the first start has anything to repair
 				s := startNode(t, Options{DataDir: dir, Salvage: salvage})
-				if users := s.broker.Users(); len(users) != k.users {
+				if users := s.broker.Users.List(); len(users) != k.users {
 					t.Errorf("%d users, want %d", len(users), k.users)
 				}
 				messages := -1

@@ -355,7 +355,7 @@ func (s *Server) open(ctx context.Context) error {
 	if log == nil {
 		return nil
 	}
-	if s.opt.Salvage && len(s.broker.Users()) == 0 {
+	if s.opt.Salvage && len(s.broker.Users.List()) == 0 {
 		s.opt.Logger.Error("no users remain after salvage; create one with rabbitmqctl add_user or import definitions")
 	}
 	if err = s.openLog(&state); err != nil {
@@ -385,7 +385,7 @@ func (s *Server) openStreams() (err error) {
 		return err
 	}
 	s.stores = stream.NewStores(stream.Options{Directory: s.streams, Logger: s.opt.Logger,
-		OnBlocked: func(blocked bool) { s.broker.SetStreamsBlocked(blocked) },
+		OnBlocked: func(blocked bool) { s.broker.Alarms.SetStreamsBlocked(blocked) },
 		OnChange:  func(id uint64, flushed stream.Page) { s.idIndex.StreamChanged(id, flushed) }})
 	s.idIndex = history.NewIndex(persistence.IndexFiles{FS: s.opt.Trial.FS}, s.stores, s.opt.Logger)
 	return nil
@@ -393,7 +393,7 @@ func (s *Server) openStreams() (err error) {
 
 // openLog opens the message store, which replays its records into the queues.
 func (s *Server) openLog(state *startupState) (err error) {
-	owner := persistence.Owner(s.broker)
+	owner := persistence.Owner(s.broker.Recovery)
 	if s.clusterNode != nil {
 		owner = s.clusterNode.LogOwner(s.broker)
 	}
@@ -403,7 +403,7 @@ func (s *Server) openLog(state *startupState) (err error) {
 	}
 	s.log, err = persistence.Open(persistence.Options{FS: s.opt.Trial.FS, Owner: owner, Locked: true,
 		Incarnation: state.incarnation, MustExist: state.logCreated, Salvage: s.opt.Salvage, OnError: s.logFailed,
-		OnFull: func(full bool) { s.broker.SetAlarm(broker.DiskAlarm, full) }, Logger: s.opt.Logger,
+		OnFull: func(full bool) { s.broker.Alarms.Set(broker.DiskAlarm, full) }, Logger: s.opt.Logger,
 		Tombstoned: deleted})
 	if err != nil {
 		return fmt.Errorf("open message store in %s: %w", s.opt.DataDir, err)
@@ -416,7 +416,7 @@ func (s *Server) openLog(state *startupState) (err error) {
 // this node.
 func (s *Server) orphanedStreams() []uint64 {
 	return slices.DeleteFunc(s.streams.Unopened(), func(id uint64) bool {
-		return s.broker.HasQueueID(id) || s.broker.HasLocalReplica(id)
+		return s.broker.Recovery.HasQueueID(id) || s.broker.Replicas.HasLocalReplica(id)
 	})
 }
 
@@ -448,7 +448,7 @@ func (s *Server) warnAboutOrphans() {
 
 // SetAlarm raises or clears an alarm manually, to test how clients behave during one. While an
 // alarm is raised, publishers are blocked and receive connection.blocked, but consumers continue.
-func (s *Server) SetAlarm(a broker.Alarm, raised bool) { s.broker.ForceAlarm(a, raised) }
+func (s *Server) SetAlarm(a broker.Alarm, raised bool) { s.broker.Alarms.Force(a, raised) }
 
 // Settle waits until the broker is idle. It is meant for tests that control Options.Clock, and has
 // nothing to do with settling (acknowledging) deliveries.

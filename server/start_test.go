@@ -170,7 +170,7 @@ func TestSalvageWithoutMetadata(t *testing.T) {
 	if n := s.log.Stats().Orphans; n != 100 {
 		t.Errorf("%d records are kept, want 100", n)
 	}
-	if users := s.broker.Users(); len(users) > 0 {
+	if users := s.broker.Users.List(); len(users) > 0 {
 		t.Errorf("salvage created the users %v", users)
 	}
 	if text := logged.String(); !strings.Contains(text, "records=100") {

@@ -162,7 +162,7 @@ func TestStreamFiles(t *testing.T) {
 		!strings.Contains(text, "00000000000000ff-*.seg") {
 		t.Errorf("the orphaned file was not logged: %s", text)
 	}
-	u, err := s.broker.Login(context.Background(),
+	u, err := s.broker.Auth.Login(context.Background(),
 		broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func TestStreamFiles(t *testing.T) {
 // fillStream declares a stream and publishes enough to make it flush messages.
 func fillStream(t *testing.T, s *Server, name string) {
 	t.Helper()
-	u, err := s.broker.Login(context.Background(),
+	u, err := s.broker.Auth.Login(context.Background(),
 		broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err != nil {
 		t.Fatal(err)

@@ -43,7 +43,7 @@ func TestRedriveToRemoteQueue(t *testing.T) {
 					publishConfirmed(t, here, "", "a.dead", amqp091.Publishing{Body: []byte("m")})
 				}
 				k.before(a)
-				u, err := a.Login(context.Background(),
+				u, err := a.Auth.Login(context.Background(),
 					broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 				must(t, err)
 				s, err := a.OpenSession(broker.SessionOptions{User: u, VHost: "/"})
@@ -52,14 +52,14 @@ func TestRedriveToRemoteQueue(t *testing.T) {
 				_, err = s.Redrive("a.dead", broker.RedriveOptions{Exchange: &to, Copy: k.copies})
 				must(t, err)
 				synctest.Wait()
-				if job := a.Redrives("/", "a.dead")[0]; job.State == "running" {
+				if job := a.Redrives.List("/", "a.dead")[0]; job.State == "running" {
 					if _, ok, err := here.Get("a.dead", true); ok || err != nil {
 						t.Errorf("a consumer got a message that is being moved: %v, %v", ok, err)
 					}
 				}
 				k.during(a)
 				synctest.Wait()
-				if job := a.Redrives("/", "a.dead")[0]; job.State != "done" || job.Moved != k.moved ||
+				if job := a.Redrives.List("/", "a.dead")[0]; job.State != "done" || job.Moved != k.moved ||
 					job.Refused != k.refused || job.Missed > 0 {
 					t.Errorf("the job is %+v", job)
 				}

@@ -33,7 +33,7 @@ func (s *simulation) attachLink(m *machine, name string, noAck bool) *link {
 	if streamArguments(name) != nil {
 		o.Arguments = message.Table{{Name: "x-stream-offset", Value: "first"}}
 	}
-	user, err := l.p.broker.AuthenticateInternal(
+	user, err := l.p.broker.Auth.AuthenticateInternal(
 		broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err == nil {
 		l.session, err = l.p.broker.OpenSession(broker.SessionOptions{User: user, VHost: "/"})

@@ -142,16 +142,16 @@ func (s *simulation) unsettled() string {
 	if s.faults.Load() > 0 || len(nodes) < len(s.machines) {
 		return fmt.Sprintf("%d faults are active, %d nodes are running", s.faults.Load(), len(nodes))
 	}
-	defined, voters := nodes[0].broker.ReplicatedQueues(), 0
+	defined, voters := nodes[0].broker.Replicas.ReplicatedQueues(), 0
 	for _, p := range nodes {
 		s.states.observe(p)
-		if _, votes := p.broker.MetadataRole(); votes {
+		if _, votes := p.broker.Nodes.MetadataRole(); votes {
 			voters++
 		}
-		if len(p.broker.Nodes()) != len(nodes) || p.broker.UnreachableNodes() > 0 {
+		if len(p.broker.Nodes.List()) != len(nodes) || p.broker.Nodes.Unreachable() > 0 {
 			return p.name + " is not a full member of the cluster"
 		}
-		if own := p.broker.ReplicatedQueues(); fmt.Sprint(own) != fmt.Sprint(defined) {
+		if own := p.broker.Replicas.ReplicatedQueues(); fmt.Sprint(own) != fmt.Sprint(defined) {
 			return fmt.Sprintf("%s has the queues %v, and %s has %v", p.name, own, nodes[0].name, defined)
 		}
 	}
@@ -200,7 +200,7 @@ type inspection struct {
 // not told: they have no effect on it.
 func inspect(nodes []*process) map[uint64][]inspection {
 	defined := map[uint64]bool{}
-	for _, q := range nodes[0].broker.ReplicatedQueues() {
+	for _, q := range nodes[0].broker.Replicas.ReplicatedQueues() {
 		for _, r := range q.Replicas {
 			defined[r.ID] = true
 		}

@@ -57,7 +57,7 @@ func (s *simulation) planMove(queue string) *scenarioMove {
 func (m *scenarioMove) startUntil(reached func(*scenarioMove) bool) {
 	m.onQueue("move", m.queue, func(ctx context.Context, p *process, q *meta.Queue) error {
 		m.states.recordMove(q.ID)
-		return p.broker.StartMove(ctx, q, m.target.name, "operator")
+		return p.broker.Replicas.StartMove(ctx, q, m.target.name, "operator")
 	})
 	for deadline := time.Now().Add(healTimeout); !reached(m); pause(time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -82,7 +82,7 @@ func (m *scenarioMove) hasEnded() bool { return m.targetIsListed() && !m.hosts(m
 func (m *scenarioMove) cancel() {
 	if !m.await(healTimeout, func() string {
 		if m.onQueue("cancel_move", m.queue, func(ctx context.Context, p *process, q *meta.Queue) error {
-			return p.broker.CancelMove(ctx, q, "operator")
+			return p.broker.Replicas.CancelMove(ctx, q, "operator")
 		}) {
 			return ""
 		}
@@ -130,7 +130,7 @@ func TestMoveLosesTarget(t *testing.T) {
 				m.stallDisk(m.target, 2*time.Second)
 				b := m.source.running().broker
 				q, _ := b.Queue("/", m.queue)
-				if err := b.CancelMove(context.Background(), &q.Queue, "operator"); err != nil {
+				if err := b.Replicas.CancelMove(context.Background(), &q.Queue, "operator"); err != nil {
 					m.violation("cancel_move: %v", err)
 				}
 			}

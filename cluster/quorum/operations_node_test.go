@@ -227,7 +227,7 @@ func (p *process) open() (err error) {
 		return err
 	}
 	p.stores = stream.NewStores(stream.Options{Directory: segments, FlushBytes: p.sim.flushBytes, Logger: logger,
-		OnBlocked: func(blocked bool) { p.broker.SetStreamsBlocked(blocked) }})
+		OnBlocked: func(blocked bool) { p.broker.Alarms.SetStreamsBlocked(blocked) }})
 	p.member, err = cluster.Open(cluster.Options{Name: p.name, Address: p.address,
 		Listener: &p.sockets, Dial: p.sockets.dial, Seeds: p.sim.seeds(),
 		Secret: []byte("secret"), Store: store, FS: p.disk.files, Streams: p.stores, Logger: logger,
@@ -252,7 +252,7 @@ func (p *process) open() (err error) {
 	p.log, err = persistence.Open(persistence.Options{FS: p.disk.files, Owner: p.replicas,
 		Locked: true, SegmentSize: 64 << 10, CacheBytes: 64 << 10,
 		Incarnation: p.sim.starts.Add(1), Logger: logger,
-		OnFull:  func(full bool) { p.broker.SetAlarm(broker.DiskAlarm, full) },
+		OnFull:  func(full bool) { p.broker.Alarms.Set(broker.DiskAlarm, full) },
 		OnError: func(err error) { p.failed(err); p.broker.Fail() }})
 	if err != nil {
 		return err

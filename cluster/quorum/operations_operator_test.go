@@ -74,9 +74,9 @@ func (s *simulation) onQueue(what, queue string, f func(ctx context.Context, p *
 func (s *simulation) addMember(queue string, m *machine) bool {
 	return s.onQueue("add_member "+queue+" "+m.name, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
 		if streamArguments(queue) != nil {
-			return p.broker.AddStreamReplica(ctx, q, m.name)
+			return p.broker.Replicas.AddStreamReplica(ctx, q, m.name)
 		}
-		return p.broker.AddReplica(ctx, q, m.name)
+		return p.broker.Replicas.Add(ctx, q, m.name)
 	})
 }
 
@@ -84,10 +84,10 @@ func (s *simulation) deleteMember(queue string, m *machine) bool {
 	return s.onQueue("delete_member "+queue+" "+m.name, queue,
 		func(ctx context.Context, p *process, q *meta.Queue) error {
 			// An impatient operator interrupts the command.
-			if err := p.broker.RemoveReplica(ctx, q, m.name); err != nil || s.random(2) == 0 {
+			if err := p.broker.Replicas.Remove(ctx, q, m.name); err != nil || s.random(2) == 0 {
 				return err
 			}
-			return p.broker.AwaitRemoval(ctx, m.name, q.ID)
+			return p.broker.Replicas.AwaitRemoval(ctx, m.name, q.ID)
 		})
 }
 
@@ -152,7 +152,7 @@ func (s *simulation) moveQueue(m *machine) {
 	}
 	if !s.onQueue("move "+queue+" "+m.name, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
 		s.states.recordMove(q.ID)
-		return p.broker.StartMove(ctx, q, m.name, "operator")
+		return p.broker.Replicas.StartMove(ctx, q, m.name, "operator")
 	}) {
 		return
 	}
@@ -160,7 +160,7 @@ func (s *simulation) moveQueue(m *machine) {
 	switch s.random(4) {
 	case 0:
 		s.onQueue("cancel_move "+queue, queue, func(ctx context.Context, p *process, q *meta.Queue) error {
-			return p.broker.CancelMove(ctx, q, "operator")
+			return p.broker.Replicas.CancelMove(ctx, q, "operator")
 		})
 	case 1:
 		s.restart(pick(s, s.machines))
@@ -182,7 +182,7 @@ func (s *simulation) hosts(m *machine, queue string) bool {
 	if !known {
 		return false
 	}
-	members, _ := p.broker.MembersOf(&q.Queue)
+	members, _ := p.broker.Nodes.MembersOf(&q.Queue)
 	return slices.Contains(members, m.name)
 }
 
@@ -386,7 +386,7 @@ func (s *simulation) takeDown(m *machine) (only []uint64, ok bool) {
 		return nil, false
 	}
 	for _, q := range s.clients.queues(p) {
-		if members, _ := p.broker.MembersOf(&q); slices.Equal(members, []string{m.name}) {
+		if members, _ := p.broker.Nodes.MembersOf(&q); slices.Equal(members, []string{m.name}) {
 			only = append(only, q.ID)
 		}
 	}
@@ -455,7 +455,7 @@ func (s *simulation) forgetAndRejoin(m *machine, only []uint64) {
 		pause(200 * time.Millisecond)
 		for _, other := range s.others(m) {
 			if p := other.running(); p == nil ||
-				slices.ContainsFunc(p.broker.Nodes(), func(n meta.Node) bool { return n.Name == m.name }) {
+				slices.ContainsFunc(p.broker.Nodes.List(), func(n meta.Node) bool { return n.Name == m.name }) {
 				return "it is still a member"
 			}
 		}

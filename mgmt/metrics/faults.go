@@ -7,7 +7,7 @@ import (
 
 // faults writes the metrics of testing mode, which are Leveret extensions.
 func (x *scrape) faults() {
-	injector, testing := x.src.Broker.Faults(), 0.0
+	injector, testing := x.src.Broker.Faults.Injector(), 0.0
 	x.family("faults_injected_total", counter, "Faults injected in testing mode, by rules and by the header x-fault")
 	if injector != nil {
 		testing = 1

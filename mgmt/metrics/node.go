@@ -80,8 +80,8 @@ func (x *scrape) node(endpoint string) {
 // peers writes the metrics about other nodes.
 func (x *scrape) peers() {
 	x.family("unreachable_cluster_peers_count", gauge, "Cluster nodes that this node cannot reach")
-	x.sample("unreachable_cluster_peers_count", "", float64(x.src.Broker.UnreachableNodes()))
-	transfers, moves := x.src.Broker.RebalanceSteps()
+	x.sample("unreachable_cluster_peers_count", "", float64(x.src.Broker.Nodes.Unreachable()))
+	transfers, moves := x.src.Broker.Replicas.RebalanceSteps()
 	x.family("rebalancing_leader_transfers_total", counter, "Queue leaders that automatic rebalancing has transferred from this node")
 	x.sample("rebalancing_leader_transfers_total", "", float64(transfers))
 	x.family("rebalancing_replica_moves_total", counter, "Replica moves that automatic rebalancing has started for queues that this node led")
@@ -89,7 +89,7 @@ func (x *scrape) peers() {
 }
 
 func (x *scrape) alarms() {
-	local := x.src.Broker.LocalAlarms()
+	local := x.src.Broker.Alarms.Local()
 	for _, a := range []struct {
 		name, help string
 		raised     bool
@@ -144,13 +144,13 @@ func (x *scrape) logins() {
 
 func (x *scrape) identity(endpoint string) {
 	x.family("build_info", "untyped", "Compatible RabbitMQ version, Leveret version (prometheus_client_version) and Go version (erlang_version)")
-	v := x.src.Broker.ReportedVersion()
+	v := x.src.Broker.Compat.ReportedVersion()
 	x.sample("build_info", label("rabbitmq_version", v, "prometheus_plugin_version", v,
 		"prometheus_client_version", broker.Version,
 		"erlang_version", strings.TrimPrefix(runtime.Version(), "go")), 1)
 	x.family("identity_info", "untyped", "Node name, cluster name and cluster ID")
 	x.sample("identity_info", label("rabbitmq_node", x.src.Broker.NodeName(), "rabbitmq_cluster",
-		x.src.Broker.ClusterName(), "rabbitmq_cluster_permanent_id", x.src.clusterID(),
+		x.src.Broker.Nodes.ClusterName(), "rabbitmq_cluster_permanent_id", x.src.clusterID(),
 		"rabbitmq_endpoint", endpoint), 1) // RabbitMQ 4's dashboards distinguish the paths by this label
 }
 

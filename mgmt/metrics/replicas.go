@@ -36,7 +36,7 @@ var queueReplicas = []metric[*broker.QueueHealth]{
 
 // clusterHealth writes the totals of the cluster.
 func (x *scrape) clusterHealth() {
-	total := clusterHealth{metadataQuorum: x.src.Broker.HasMetadataQuorum()}
+	total := clusterHealth{metadataQuorum: x.src.Broker.Nodes.HasMetadataQuorum()}
 	for _, q := range x.src.Broker.ClusterQueueRefs(allVHosts) {
 		switch h := q.Health(); {
 		case h.Availability == broker.Degraded:

@@ -90,7 +90,7 @@ func (c *conn) parseAddress(address string) (n node, err error) {
 	switch {
 	case isV2(address):
 		n, ok = parseV2(address)
-	case !c.srv.opt.Broker.PermitsDeprecated("amqp_address_v1"):
+	case !c.srv.opt.Broker.Compat.PermitsDeprecated("amqp_address_v1"):
 		return n, wire.Errorf(wire.InvalidField, "Attach refused: version 1 addresses are disabled; "+
 			"use /queues/QUEUE or /exchanges/EXCHANGE/KEY instead of %.100q", address)
 	default:
@@ -151,7 +151,7 @@ func (c *conn) ensureQueue(n node, t *wire.Terminus, mayUse func() error) error 
 	if err := c.findQueue(n.key); !hasCode(err, message.NotFound) {
 		return err
 	}
-	durable := t.Durable.N != 0 || !c.srv.opt.Broker.PermitsDeprecated("transient_nonexcl_queues")
+	durable := t.Durable.N != 0 || !c.srv.opt.Broker.Compat.PermitsDeprecated("transient_nonexcl_queues")
 	_, err := c.declareQueue(&broker.QueueDeclare{Queue: n.key, Durable: durable})
 	if err != nil && c.findQueue(n.key) == nil {
 		return nil // another client has just created it with other arguments

@@ -137,10 +137,10 @@ func waitFor[T any](call func(reply func(T, error))) (result T, err error) {
 
 func (c *conn) countParked(bytes int) {
 	c.parkedBytes += bytes
-	c.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(bytes)
+	c.srv.opt.Broker.Budgets.BlockedPublishes.Add(bytes)
 }
 
 // parkedFull reports whether the reader must stop reading until deferred frames have been handled.
 func (c *conn) parkedFull() bool {
-	return c.parkedBytes > c.srv.opt.Broker.MemoryBudgets().BlockedPublishes.PerClient(maxParkedBytes)
+	return c.parkedBytes > c.srv.opt.Broker.Budgets.BlockedPublishes.PerClient(maxParkedBytes)
 }

@@ -153,8 +153,8 @@ func TestClosedWindowCannotKeepAnAlarmRaised(t *testing.T) {
 		p.exchange(p.transferFrames(0, 0, dataSection(make([]byte, 100<<10)), 110<<10))
 		c.exchange(beginFrame(0, 1), receiverFrame(0, wire.Terminus{Address: "/queues/a"}, wire.SettleUnsettled))
 		c.exchange(creditFrame(1, 0, 1))
-		n.broker.SetMemoryBudgets(8 * 50 << 10)
-		n.broker.SetAlarm(broker.MemoryAlarm, true)
+		n.broker.Budgets.SetWatermark(8 * 50 << 10)
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
 		for received := range uint32(3) {
 			<-time.After(50 * time.Second)
 			if len(n.transfers(c.exchange(windowFrame(1+received, 1)))) != 1 {
@@ -162,7 +162,7 @@ func TestClosedWindowCannotKeepAnAlarmRaised(t *testing.T) {
 			}
 		}
 		<-time.After(3 * time.Minute)
-		if n.broker.MemoryBudgets().Output.Exhausted() || n.ready("a") != 1 {
+		if n.broker.Budgets.Output.Exhausted() || n.ready("a") != 1 {
 			n.t.Error("the outbox is still in memory, or its message was not requeued")
 		}
 	})

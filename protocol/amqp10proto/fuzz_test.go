@@ -80,7 +80,7 @@ func FuzzFrames(f *testing.F) {
 				}
 				if part[0]&fuzzAlarm != 0 {
 					alarm = !alarm
-					n.broker.ForceAlarm(broker.DiskAlarm, alarm)
+					n.broker.Alarms.Force(broker.DiskAlarm, alarm)
 				}
 				if pending = append(pending, frame(uint16(part[0]&fuzzChannel), part[1:])); part[0]&fuzzWait != 0 {
 					got, pending = append(got, c.exchange(pending...)...), nil

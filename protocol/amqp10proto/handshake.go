@@ -39,7 +39,8 @@ func (c *conn) handshake() error {
 		// A close must follow an open. The property tells Qpid's clients to wait for that close.
 		properties, start := amqp10.Begin(nil)
 		properties = amqp10.AppendBool(amqp10.AppendSymbol(properties, "amqp:connection-establishment-failed"), true)
-		open := wire.Open{ContainerID: c.srv.opt.Broker.ClusterName(), Properties: amqp10.EndMap(properties, start, 1)}
+		open := wire.Open{ContainerID: c.srv.opt.Broker.Nodes.ClusterName(),
+			Properties: amqp10.EndMap(properties, start, 1)}
 		c.send(func(b []byte) []byte { return wire.AppendClose(open.Append(b), reason) })
 		c.linger(true)
 	}
@@ -140,7 +141,7 @@ func (c *conn) open() error {
 		return err
 	}
 	opt := &c.srv.opt
-	reply := wire.Open{ContainerID: opt.Broker.ClusterName(), MaxFrameSize: wire.Some(opt.FrameMax),
+	reply := wire.Open{ContainerID: opt.Broker.Nodes.ClusterName(), MaxFrameSize: wire.Some(opt.FrameMax),
 		ChannelMax:          wire.Some(uint32(c.peer.channelMax)),
 		IdleTimeout:         wire.Some(uint32(opt.Heartbeat.Milliseconds() / 2)),
 		OfferedCapabilities: []string{"LINK_PAIR_V1_0", "ANONYMOUS-RELAY"}, Properties: c.srv.properties()}

@@ -53,7 +53,7 @@ func withBackend(t *testing.T, auth broker.AuthProvider, test func(n *testNode))
 			Logger: logger, NodeName: "test", Auth: auth})
 		n.must(err)
 		defer b.Close()
-		user, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+		user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 		n.must(err)
 		n.session, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
 		n.must(err)
@@ -71,8 +71,8 @@ func withBackend(t *testing.T, auth broker.AuthProvider, test func(n *testNode))
 
 func (n *testNode) shutDown() {
 	n.must(n.acceptor.Shutdown(context.Background()))
-	n.broker.SetMemoryBudgets(1) // every limit is then 1 byte
-	all := n.broker.MemoryBudgets()
+	n.broker.Budgets.SetWatermark(1) // every limit is then 1 byte
+	all := n.broker.Budgets
 	for name, budget := range map[string]*broker.Budget{"output": &all.Output, "partial bodies": &all.PartialBodies,
 		"deferred frames": &all.BlockedPublishes} {
 		leaked := budget.Exhausted()

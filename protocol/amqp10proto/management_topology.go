@@ -118,8 +118,8 @@ func (r *request) describeQueue(status int, info broker.QueueInfo) (response, er
 	def, kind := meta.Queue{AutoDelete: true}, "rabbit_volatile_queue"
 	leader, replicas := b.NodeName(), []string{b.NodeName()}
 	if q, ok := b.Queue(r.c.peer.vhost, info.Name); ok {
-		def, kind, leader = q.Queue, q.Type(), b.LeaderOf(&q.Queue)
-		replicas, _ = b.MembersOf(&q.Queue)
+		def, kind, leader = q.Queue, q.Type(), b.Nodes.LeaderOf(&q.Queue)
+		replicas, _ = b.Nodes.MembersOf(&q.Queue)
 	} else if !strings.HasPrefix(info.Name, replyPrefix) {
 		return response{}, r.errQueueNotFound(info.Name)
 	}

@@ -257,7 +257,7 @@ func (m *flowModel) receive(t *wire.Transfer, detaching wire.Optional) {
 // finish consumes the rest during an alarm, and checks that the queue is empty.
 func (m *flowModel) finish() {
 	m.run()
-	m.broker.ForceAlarm(broker.DiskAlarm, true)
+	m.broker.Alarms.Force(broker.DiskAlarm, true)
 	m.openWindow(1 << 30)
 	m.run()
 	m.grant(0, 1000, true)

@@ -205,5 +205,5 @@ func (s *session) forgetLocked(o *outgoing) {
 
 func (s *session) countOutboxLocked(n int) {
 	s.outbox.bytes += n
-	s.conn.srv.opt.Broker.MemoryBudgets().Output.Add(n)
+	s.conn.srv.opt.Broker.Budgets.Output.Add(n)
 }

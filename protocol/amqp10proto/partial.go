@@ -61,7 +61,7 @@ func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 // grow replaces the buffer of the partial message with one of at least size bytes.
 func (l *publisherLink) grow(size int, more bool) error {
 	c, p := l.s.conn, l.partial
-	budget := &c.srv.opt.Broker.MemoryBudgets().PartialBodies
+	budget := &c.srv.opt.Broker.Budgets.PartialBodies
 	others := c.partial.bytes - cap(p.encoded)
 	if others > 0 && int64(others) >= budget.Limit() && c.srv.LowOnMemory() {
 		return wire.Errorf(wire.ResourceLimitExceeded, "low on memory, and this connection has %d bytes of unfinished "+
@@ -85,7 +85,7 @@ func (l *publisherLink) grow(size int, more bool) error {
 
 func (c *conn) countPartialBytes(n int) {
 	c.partial.bytes += n
-	c.srv.opt.Broker.MemoryBudgets().PartialBodies.Add(n)
+	c.srv.opt.Broker.Budgets.PartialBodies.Add(n)
 }
 
 func (l *publisherLink) countPartials(n int) {
@@ -117,7 +117,7 @@ func (c *conn) mayGrowMessages() bool {
 	if c.partial.bytes == 0 {
 		return true
 	}
-	ok, firstWaiter := c.srv.admission.MayGrow(c.in, &c.srv.opt.Broker.MemoryBudgets().PartialBodies)
+	ok, firstWaiter := c.srv.admission.MayGrow(c.in, &c.srv.opt.Broker.Budgets.PartialBodies)
 	if firstWaiter {
 		c.srv.WakeAll() // runs dropStalledMessages
 	}

@@ -97,10 +97,10 @@ func TestCloseDuringSlowAttachDeletesExclusiveQueues(t *testing.T) {
 
 func TestDeferredFramesCountInBudget(t *testing.T) {
 	withBackend(t, slowBackend{}, func(n *testNode) {
-		n.broker.SetMemoryBudgets(8 * frameOverhead)
+		n.broker.Budgets.SetWatermark(8 * frameOverhead)
 		n.connect(1<<20).exchange(beginFrame(0, 100), receiverFrame(0, wire.Terminus{Address: "/queues/a"}, 0),
 			creditFrame(100, 0, 1))
-		if !n.broker.MemoryBudgets().BlockedPublishes.Exhausted() {
+		if !n.broker.Budgets.BlockedPublishes.Exhausted() {
 			n.t.Error("a frame that waits for an attach does not count in the budget")
 		}
 		<-time.After(time.Minute) // the attach ends

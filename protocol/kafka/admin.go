@@ -128,7 +128,7 @@ func (c *conn) createTopic(t kmsg.CreateTopicsRequestTopic, validateOnly bool) (
 }
 
 // clusterSize returns the number of nodes, including those that are down.
-func (c *conn) clusterSize() int { return max(len(c.srv.opt.Broker.Nodes()), 1) }
+func (c *conn) clusterSize() int { return max(len(c.srv.opt.Broker.Nodes.List()), 1) }
 
 // checkNewTopicName applies Kafka's rules, and the broker's reserved prefix.
 func checkNewTopicName(name string) error {

@@ -212,7 +212,7 @@ func (c *conn) describeConfigs(r *kmsg.DescribeConfigsRequest) *kmsg.DescribeCon
 }
 
 func (c *conn) configOf(kind kmsg.ConfigResourceType, name string) (map[string]configValue, error) {
-	switch own := decimal(c.srv.opt.Broker.NodeID()); {
+	switch own := decimal(c.srv.opt.Broker.Nodes.LocalID()); {
 	case kind == kmsg.ConfigResourceTypeTopic:
 		if _, err := c.findTopic(name, anyAccess); err != nil {
 			return nil, err
@@ -295,8 +295,8 @@ func (c *conn) describeBrokerConfig() map[string]configValue {
 	o := &c.srv.opt
 	static := func(text string) configValue { return configValue{text, kmsg.ConfigSourceStaticBrokerConfig} }
 	return map[string]configValue{
-		"broker.id":                  static(decimal(o.Broker.NodeID())),
-		"node.id":                    static(decimal(o.Broker.NodeID())),
+		"broker.id":                  static(decimal(o.Broker.Nodes.LocalID())),
+		"node.id":                    static(decimal(o.Broker.Nodes.LocalID())),
 		"auto.create.topics.enable":  static(strconv.FormatBool(o.AutoCreateTopics)),
 		"num.partitions":             static(decimal(o.DefaultPartitions)),
 		"default.replication.factor": static(decimal(min(c.clusterSize(), broker.DefaultStreamReplicas))),

@@ -117,7 +117,7 @@ func TestUnansweredRequestsShareMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const total, clients, requests = 200 << 10, 4, 20
 		f, log := newSlowFixture(t)
-		f.broker.SetMemoryBudgets(16 * total)
+		f.broker.Budgets.SetWatermark(16 * total)
 		r := produceRequest("t", 0, batchOf(strings.Repeat("x", total/10)))
 		for range clients {
 			c := f.connect()
@@ -134,8 +134,8 @@ func TestUnansweredRequestsShareMemory(t *testing.T) {
 		}
 		synctest.Wait()
 		equal(t, "confirmed records", f.server.counters.Confirmed.Load(), clients*requests)
-		f.broker.SetMemoryBudgets(1)
-		equal(t, "bytes remain counted", f.broker.MemoryBudgets().Unconfirmed.Exhausted(), false)
+		f.broker.Budgets.SetWatermark(1)
+		equal(t, "bytes remain counted", f.broker.Budgets.Unconfirmed.Exhausted(), false)
 	})
 }
 

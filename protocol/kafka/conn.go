@@ -74,8 +74,8 @@ const maxClientText = 255
 func newConn(s *Server, base *frontend.Conn) *conn {
 	c := &conn{srv: s, base: base, in: base.Socket(), out: base.Writer(),
 		log: s.opt.Logger.With("domain", "connection", "connection", base.Name())}
-	c.pipeline.answered, c.pipeline.budget = make(chan struct{}, 1), &s.opt.Broker.MemoryBudgets().Unconfirmed
-	c.requests.budget = &s.opt.Broker.MemoryBudgets().PartialBodies
+	c.pipeline.answered, c.pipeline.budget = make(chan struct{}, 1), &s.opt.Broker.Budgets.Unconfirmed
+	c.requests.budget = &s.opt.Broker.Budgets.PartialBodies
 	return c
 }
 

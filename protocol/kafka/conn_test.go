@@ -26,7 +26,7 @@ func TestLogin(t *testing.T) {
 		f.setUser("a:b", "", "", "")
 		_, err := f.broker.PutVHost(t.Context(), broker.VHostOptions{Name: "v"})
 		check(t, err)
-		_, err = f.broker.PutPermission(t.Context(), meta.Permission{User: "a:b", VHost: "v"})
+		_, err = f.broker.Users.PutPermission(t.Context(), meta.Permission{User: "a:b", VHost: "v"})
 		check(t, err)
 		for name, vhost := range map[string]string{"a:b": "/", "v:a:b": "v"} {
 			c := f.connect()
@@ -122,7 +122,7 @@ func TestTimeouts(t *testing.T) {
 
 func TestSilentClientsCannotKeepTheMemoryBudget(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
-		f.broker.SetMemoryBudgets(1 << 20)
+		f.broker.Budgets.SetWatermark(1 << 20)
 		large := batchOf(strings.Repeat("x", 4<<20))
 		for range 2 { // the first takes the budget, and the second the exemption from it
 			f.connect().write(encodeRequest(produceRequest("t", 0, large), 1)[:2<<20])
@@ -149,7 +149,7 @@ func TestOperatorEndsWaitingConnections(t *testing.T) {
 	for name, end := range map[string]func(*fixture){
 		"close":        func(f *fixture) { f.registry.CloseConnection(f.registry.Connections()[0].Name, "test") },
 		"maintenance":  func(f *fixture) { f.registry.CloseConnections("maintenance") },
-		"delete user":  func(f *fixture) { check(f.t, f.broker.DeleteUser(f.t.Context(), "app")) },
+		"delete user":  func(f *fixture) { check(f.t, f.broker.Users.Delete(f.t.Context(), "app")) },
 		"delete vhost": func(f *fixture) { check(f.t, f.broker.DeleteVHost(f.t.Context(), "/")) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestOperatorEndsWaitingConnections(t *testing.T) {
 func TestConnectionLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		f.setUser("app", "", "", "")
-		check(t, f.broker.SetUserLimit(t.Context(), "app", "max-connections", []byte("1")))
+		check(t, f.broker.Users.SetLimit(t.Context(), "app", "max-connections", []byte("1")))
 		f.connectAs("app")
 		equal(t, "second login", f.connect().authenticate("app", "app").ErrorCode, codeSASLAuthenticationFailed)
 	})
@@ -207,7 +207,7 @@ func TestInitialFrameMaxAdmitsLargeCredentials(t *testing.T) {
 	f, password := startFixture(t, Options{InitialFrameMax: 300_000}), strings.Repeat("p", 200_000)
 	f.addTopic("t", 1)
 	f.setUser("u", ".*", ".*", ".*")
-	_, err := f.broker.PutUser(t.Context(), broker.UserOptions{Name: "u", Password: &password})
+	_, err := f.broker.Users.Put(t.Context(), broker.UserOptions{Name: "u", Password: &password})
 	check(t, err)
 	c := f.connect()
 	equal(t, "login", c.authenticate("u", password).ErrorCode, codeNone)

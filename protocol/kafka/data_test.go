@@ -263,12 +263,12 @@ func TestPermissionChangesApplyToOpenConnections(t *testing.T) {
 func TestAlarmBlocksProduceButNotFetch(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c, r := f.connect(), produceRequest("t", 0, batchOf("a"))
-		f.broker.SetAlarm(broker.DiskAlarm, true)
+		f.broker.Alarms.Set(broker.DiskAlarm, true)
 		c.send(r)
 		time.Sleep(time.Hour)
 		equal(t, "state", f.registry.Connections()[0].State, "blocked")
 		f.connect().expectFetch(fetchRequest("t", 0), ";")
-		f.broker.SetAlarm(broker.DiskAlarm, false)
+		f.broker.Alarms.Set(broker.DiskAlarm, false)
 		equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
 	})
 }
@@ -295,7 +295,7 @@ func TestAlarmDoesNotBlockALargeProduceThatHasBegun(t *testing.T) {
 		c, r := f.connect(), produceRequest("t", 0, batchOf(strings.Repeat("x", 4<<20)))
 		request := encodeRequest(r, 1)
 		c.write(request[:2<<20])
-		f.broker.SetAlarm(broker.MemoryAlarm, true)
+		f.broker.Alarms.Set(broker.MemoryAlarm, true)
 		c.write(request[2<<20:])
 		equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
 		c.send(produceRequest("t", 0, batchOf("a")))

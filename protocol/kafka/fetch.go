@@ -65,7 +65,7 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 		c.srv.countError(kmsg.Fetch, f.ErrorCode)
 		return f.fetchResponse
 	}
-	if c.srv.opt.Broker.MemoryBudgets().Output.Exhausted() {
+	if c.srv.opt.Broker.Budgets.Output.Exhausted() {
 		f.limit = min(f.limit, tightFetchBytes)
 	}
 	c.partitions.begin()

@@ -54,7 +54,7 @@ func (c *conn) listGroups(*kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
 	if st == nil {
 		return resp
 	}
-	if placement := st.Nodes(); placement.HasLeader && placement.Leader != c.srv.opt.Broker.NodeID() {
+	if placement := st.Nodes(); placement.HasLeader && placement.Leader != c.srv.opt.Broker.Nodes.LocalID() {
 		return resp
 	}
 	var all []group.Description

@@ -78,7 +78,7 @@ func (c *conn) locateCoordinator(r *kmsg.FindCoordinatorRequest) (n node, err er
 	}
 	if err == nil {
 		n, err = c.leaderNode(st)
-		if p := st.Nodes(); err != nil && (!p.HasLeader || !c.srv.opt.Broker.IsReachable(p.Leader)) {
+		if p := st.Nodes(); err != nil && (!p.HasLeader || !c.srv.opt.Broker.Nodes.IsReachable(p.Leader)) {
 			err = group.ErrUnavailable // a failover is due, and the configuration is not at fault
 		} else if err != nil {
 			err = errorf(codeCoordinatorNotAvailable, "the node that coordinates the groups of vhost '%s' has no "+

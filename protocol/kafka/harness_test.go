@@ -75,7 +75,7 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	t.Cleanup(o.Groups.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}
 	f.registry.Add(f.server.Acceptor)
-	guest, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	guest, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	check(t, err)
 	f.admin, err = b.OpenSession(broker.SessionOptions{User: guest, VHost: "/", Name: "admin",
 		Close: func(*message.Error) {}})
@@ -113,9 +113,9 @@ func (f *fixture) addTopic(name string, partitions int) {
 // setUser creates or changes a user whose password is its name.
 func (f *fixture) setUser(name, configure, write, read string) {
 	f.t.Helper()
-	_, err := f.broker.PutUser(context.Background(), broker.UserOptions{Name: name, Password: &name})
+	_, err := f.broker.Users.Put(context.Background(), broker.UserOptions{Name: name, Password: &name})
 	check(f.t, err)
-	_, err = f.broker.PutPermission(context.Background(),
+	_, err = f.broker.Users.PutPermission(context.Background(),
 		meta.Permission{User: name, VHost: "/", Configure: configure, Write: write, Read: read})
 	check(f.t, err)
 }

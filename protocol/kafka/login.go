@@ -105,7 +105,7 @@ func (c *conn) loginPlain(token string) bool {
 		err = c.openSession(user, vhost, "PLAIN")
 	case user.Name() != c.login.user || vhost != c.vhost:
 		err = errors.New("the user and the virtual host of a connection cannot change")
-	case !c.srv.opt.Broker.CanAccessVHost(c.ctx, user, vhost, c.clientHost()):
+	case !c.srv.opt.Broker.Auth.CanAccessVHost(c.ctx, user, vhost, c.clientHost()):
 		err = errors.New("the new secret gives no access to the virtual host")
 	default:
 		err = c.session.Renew(c.ctx, parts[2])

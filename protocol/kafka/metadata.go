@@ -15,7 +15,7 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	resp := kmsg.NewPtrMetadataResponse()
 	nodes := c.nodes()
 	// Any node accepts the requests that are meant for the controller.
-	resp.ClusterID, resp.ControllerID = new(c.srv.opt.Broker.ClusterID()), nodes[0].id
+	resp.ClusterID, resp.ControllerID = new(c.srv.opt.Broker.Nodes.ClusterID()), nodes[0].id
 	for _, n := range c.brokers(nodes) {
 		resp.Brokers = append(resp.Brokers,
 			kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port)})

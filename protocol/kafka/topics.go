@@ -136,16 +136,16 @@ func (c *conn) ownNode() node {
 	if local, ok := c.base.LocalAddr().(*net.TCPAddr); ok {
 		a.Host, a.Port = cmp.Or(a.Host, local.IP.String()), cmp.Or(a.Port, local.Port)
 	}
-	return node{int32(c.srv.opt.Broker.NodeID()), a}
+	return node{int32(c.srv.opt.Broker.Nodes.LocalID()), a}
 }
 
 // nodes returns the reachable nodes that have an address for this kind of connection, sorted by ID.
 func (c *conn) nodes() (list []node) {
 	b, lookUp, own := c.srv.opt.Broker, c.srv.opt.NodeAddress, c.ownNode()
-	for _, n := range b.Nodes() {
+	for _, n := range b.Nodes.List() {
 		if int32(n.ID) == own.id {
 			list = append(list, own)
-		} else if lookUp != nil && b.IsReachable(n.ID) {
+		} else if lookUp != nil && b.Nodes.IsReachable(n.ID) {
 			if a, ok := lookUp(n.Name, c.base.IsTLS()); ok {
 				list = append(list, node{int32(n.ID), a})
 			}
@@ -160,13 +160,13 @@ func (c *conn) nodes() (list []node) {
 // brokers returns the nodes that Metadata lists. A node in a minority adds those that it cannot reach. Clients
 // forget every broker that is not listed, so they would otherwise never find the majority.
 func (c *conn) brokers(reachable []node) []node {
-	members, list := c.srv.opt.Broker.Nodes(), slices.Clone(reachable)
+	members, list := c.srv.opt.Broker.Nodes.List(), slices.Clone(reachable)
 	if 2*len(reachable) > len(members) || c.srv.opt.LastNodeAddress == nil {
 		return list
 	}
 	for _, m := range members {
 		a, ok := c.srv.opt.LastNodeAddress(m.Name, c.base.IsTLS())
-		if ok && !c.srv.opt.Broker.IsReachable(m.ID) &&
+		if ok && !c.srv.opt.Broker.Nodes.IsReachable(m.ID) &&
 			!slices.ContainsFunc(reachable, func(n node) bool { return n.id == int32(m.ID) }) {
 			list = append(list, node{int32(m.ID), a})
 		}

@@ -99,7 +99,7 @@ func TestAlarmBlocksOnlyPublishes(t *testing.T) {
 		c.Publish(mqtttest.Packet{Topic: "a", QoS: 1})
 		delivery := c.Expect(mqtttest.Publish)
 
-		n.broker.ForceAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Force(broker.DiskAlarm, true)
 		c.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", QoS: 1, ID: 7})
 		c.Ack(delivery)
 		c.Ping()
@@ -111,7 +111,7 @@ func TestAlarmBlocksOnlyPublishes(t *testing.T) {
 		big := mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", Payload: strings.Repeat("x", 40<<10)}
 		c.Send(big, big)
 		pass(time.Minute)
-		n.broker.ForceAlarm(broker.DiskAlarm, false)
+		n.broker.Alarms.Force(broker.DiskAlarm, false)
 		if ack := c.Expect(mqtttest.Puback); ack.ID != 7 || n.messages("out") != 3 {
 			t.Errorf("after the alarm: %v, and %d of 3 messages", ack, n.messages("out"))
 		}
@@ -123,13 +123,13 @@ func TestParkedPublishesContinueWithoutInput(t *testing.T) {
 		withNode(t, Options{}, func(n *testNode) {
 			n.bind("out", "b", nil)
 			c := n.connect(v311, "c")
-			n.broker.ForceAlarm(broker.DiskAlarm, true)
+			n.broker.Alarms.Force(broker.DiskAlarm, true)
 			if c.Publish(mqtttest.Packet{Topic: "b"}); disconnect {
 				c.Send(mqtttest.Packet{Type: mqtttest.Disconnect})
 				c.Close()
 			}
 			pass(time.Minute)
-			n.broker.ForceAlarm(broker.DiskAlarm, false)
+			n.broker.Alarms.Force(broker.DiskAlarm, false)
 			if got := n.messages("out"); got != 1 {
 				t.Errorf("disconnect=%t: %d messages after the alarm, want 1", disconnect, got)
 			}
@@ -161,7 +161,7 @@ func TestRefusedPublish(t *testing.T) {
 func TestLargePacketsShareTheBudget(t *testing.T) {
 	withNode(t, Options{}, func(n *testNode) {
 		n.bind("out", "a", nil)
-		n.broker.SetMemoryBudgets(1)
+		n.broker.Budgets.SetWatermark(1)
 		big := mqtttest.Packet{Type: mqtttest.Publish, Topic: "a", Payload: strings.Repeat("x", 200<<10)}.Encode(v5)
 		var stuck []*mqtttest.Client
 		for _, id := range []string{"within the budget", "exempt"} {
@@ -187,11 +187,11 @@ func TestPubrelDoesNotOvertakeParkedDuplicate(t *testing.T) {
 		c, p := n.connect(v311, "c"), mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", QoS: 2, ID: 7}
 		c.Send(p)
 		c.Expect(mqtttest.Pubrec)
-		n.broker.ForceAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Force(broker.DiskAlarm, true)
 		p.Dup = true
 		c.Send(p, mqtttest.Packet{Type: mqtttest.Pubrel, ID: 7})
 		pass(time.Second)
-		n.broker.ForceAlarm(broker.DiskAlarm, false)
+		n.broker.Alarms.Force(broker.DiskAlarm, false)
 		if c.Expect(mqtttest.Pubcomp); n.messages("out") != 1 {
 			t.Errorf("the message was published %d times", n.messages("out"))
 		}
@@ -200,11 +200,11 @@ func TestPubrelDoesNotOvertakeParkedDuplicate(t *testing.T) {
 
 func TestParkedPublishesCountInBudget(t *testing.T) {
 	withNode(t, Options{}, func(n *testNode) {
-		n.broker.SetMemoryBudgets(8 * 4096)
+		n.broker.Budgets.SetWatermark(8 * 4096)
 		c := n.connect(v311, "c")
-		n.broker.ForceAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Force(broker.DiskAlarm, true)
 		c.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", Payload: strings.Repeat("x", 4096)})
-		if pass(0); !n.broker.MemoryBudgets().BlockedPublishes.Exhausted() {
+		if pass(0); !n.broker.Budgets.BlockedPublishes.Exhausted() {
 			t.Error("a blocked publish does not count in the budget")
 		}
 	})

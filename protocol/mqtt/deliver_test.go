@@ -212,7 +212,7 @@ func heap() int64 {
 func TestRetainedPagesShareABudget(t *testing.T) {
 	for size, count := range map[int]int{4000: 250, 500_000: 2} {
 		withNode(t, Options{Prefetch: 1}, func(n *testNode) {
-			n.broker.SetMemoryBudgets(16 << 20)
+			n.broker.Budgets.SetWatermark(16 << 20)
 			pub, clients := n.connect(v311, "pub"), make([]*mqtttest.Client, 20)
 			name := func(client, i int) string { return fmt.Sprintf("%d/%03d", client, i) }
 			for k := range clients {

@@ -55,13 +55,13 @@ func FuzzConnection(f *testing.F) {
 			for part := range strings.SplitSeq(string(input), fuzzSeparator) {
 				if part == "" {
 					alarm = !alarm
-					n.broker.ForceAlarm(broker.DiskAlarm, alarm)
+					n.broker.Alarms.Force(broker.DiskAlarm, alarm)
 				} else if c.Write(mqtttest.Frame(part[0], []byte(part[1:]))) != nil {
 					break
 				}
 				pass(time.Millisecond)
 			}
-			n.broker.ForceAlarm(broker.DiskAlarm, false)
+			n.broker.Alarms.Force(broker.DiskAlarm, false)
 			c.Close()
 			<-read
 			n.connect(v5, "c").Ping()

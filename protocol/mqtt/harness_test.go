@@ -58,7 +58,7 @@ func withAuthNode(t *testing.T, opt Options, auth broker.AuthProvider, test func
 			Logger: logger, NodeName: "test", Auth: auth})
 		n.must(err)
 		defer b.Close()
-		user, err := b.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+		user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 		n.must(err)
 		n.session, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
 		n.must(err)
@@ -78,8 +78,8 @@ func (n *testNode) shutDown() {
 	}
 	n.must(n.server.Acceptor.Shutdown(context.Background()))
 	n.must(n.server.WebAcceptor.Shutdown(context.Background()))
-	n.broker.SetMemoryBudgets(1) // every limit is then 1 byte
-	all := n.broker.MemoryBudgets()
+	n.broker.Budgets.SetWatermark(1) // every limit is then 1 byte
+	all := n.broker.Budgets
 	for name, budget := range map[string]*broker.Budget{"output": &all.Output, "partial bodies": &all.PartialBodies,
 		"blocked publishes": &all.BlockedPublishes, "retained messages": &all.Retained} {
 		leaked := budget.Exhausted()

@@ -26,7 +26,7 @@ func (c *conn) park(p *packet) error {
 	in := c.inbound
 	in.blocked.Store(true)
 	in.parked = append(in.parked, packet{Header: p.Header, body: bytes.Clone(p.body)})
-	size, budget := len(p.body)+parkedOverhead, &c.srv.opt.Broker.MemoryBudgets().BlockedPublishes
+	size, budget := len(p.body)+parkedOverhead, &c.srv.opt.Broker.Budgets.BlockedPublishes
 	budget.Add(size)
 	if in.parkedBytes += size; in.parkedBytes > maxParkedBytes || budget.Exhausted() {
 		return c.finishParked()
@@ -58,7 +58,7 @@ func (c *conn) finishParked() error {
 }
 
 func (in *inbound) takeParked() (parked []packet) {
-	in.conn.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(-in.parkedBytes)
+	in.conn.srv.opt.Broker.Budgets.BlockedPublishes.Add(-in.parkedBytes)
 	parked, in.parked, in.parkedBytes = in.parked, nil, 0
 	return parked
 }

@@ -27,7 +27,7 @@ func (c *conn) readLargePacket(p *packet) error {
 			return err
 		}
 	}
-	budget := &srv.opt.Broker.MemoryBudgets().PartialBodies
+	budget := &srv.opt.Broker.Budgets.PartialBodies
 	defer srv.admission.Finished(c.in, true)
 	if err := c.stall(func() bool {
 		ok, firstWaiter := srv.admission.MayGrow(c.in, budget)

@@ -52,7 +52,7 @@ func (c *conn) cancelRetained(filter string) {
 	}
 }
 
-func (c *conn) retainedBudget() *broker.Budget { return &c.srv.opt.Broker.MemoryBudgets().Retained }
+func (c *conn) retainedBudget() *broker.Budget { return &c.srv.opt.Broker.Budgets.Retained }
 
 // setPage replaces the page of a search, and updates the node's budget.
 func (c *conn) setPage(s *retainedSearch, page []state.Message) {

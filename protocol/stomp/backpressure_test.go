@@ -22,7 +22,7 @@ func consumeOne(n *node, headers ...string) (c *stomptest.Client, id string) {
 func TestAlarmBlocksSendButNotAck(t *testing.T) {
 	withNode(t, Options{}, func(t *testing.T, n *node) {
 		c, id := consumeOne(n)
-		n.broker.SetAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Set(broker.DiskAlarm, true)
 		c.Do("BEGIN", "", "transaction:t")
 		c.Send("SEND", "1", "destination:/queue/out", "receipt:1")
 		c.Send("UNSUBSCRIBE", "", "id:1", "receipt:2")
@@ -33,7 +33,7 @@ func TestAlarmBlocksSendButNotAck(t *testing.T) {
 			t.Errorf("the state is %s", state)
 		}
 		n.expectReady("out", -1)
-		n.broker.SetAlarm(broker.DiskAlarm, false)
+		n.broker.Alarms.Set(broker.DiskAlarm, false)
 		for _, id := range []string{"1", "2", "3"} {
 			c.Expect("RECEIPT", "receipt-id:"+id)
 		}
@@ -49,11 +49,11 @@ func TestAckDoesNotOvertakeTransaction(t *testing.T) {
 		second := "id:" + c.ExpectMessage("m").Get("ack")
 		c.Do("BEGIN", "", "transaction:t")
 		c.Do("ACK", "", first, "transaction:t")
-		n.broker.SetAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Set(broker.DiskAlarm, true)
 		c.Send("COMMIT", "", "transaction:t", "receipt:commit")
 		c.Send("ACK", "", second, "receipt:ack") // it would cover the first message too
 		synctest.Wait()
-		n.broker.SetAlarm(broker.DiskAlarm, false)
+		n.broker.Alarms.Set(broker.DiskAlarm, false)
 		c.Expect("RECEIPT", "receipt-id:commit")
 		c.Expect("RECEIPT", "receipt-id:ack")
 	})
@@ -64,7 +64,7 @@ func TestAlarmStopsReading(t *testing.T) {
 		withNode(t, Options{}, func(t *testing.T, n *node) {
 			const messages = 40
 			c := n.dial().Connect("heart-beat:1000,0")
-			n.broker.SetAlarm(broker.MemoryAlarm, true)
+			n.broker.Alarms.Set(broker.MemoryAlarm, true)
 			sent := make(chan error, messages)
 			go func() {
 				for range messages {
@@ -74,7 +74,7 @@ func TestAlarmStopsReading(t *testing.T) {
 			if pass(10 * time.Minute); len(sent)*size > maxBacklogBytes+size {
 				t.Errorf("the server has read %d frames of %d bytes", len(sent), size)
 			}
-			n.broker.SetAlarm(broker.MemoryAlarm, false)
+			n.broker.Alarms.Set(broker.MemoryAlarm, false)
 			n.expectReady("q", messages)
 		})
 	}
@@ -84,12 +84,12 @@ func TestClientLeavesDuringAlarm(t *testing.T) {
 	for wait, want := range map[time.Duration]int{abandonedTimeout / 2: 1, 2 * abandonedTimeout: -1} {
 		withNode(t, Options{}, func(t *testing.T, n *node) {
 			c, _ := consumeOne(n)
-			n.broker.SetAlarm(broker.DiskAlarm, true)
+			n.broker.Alarms.Set(broker.DiskAlarm, true)
 			c.Send("SEND", "m", "destination:/queue/out")
 			c.Close()
 			n.expectReady("in", 1)
 			pass(wait)
-			n.broker.SetAlarm(broker.DiskAlarm, false)
+			n.broker.Alarms.Set(broker.DiskAlarm, false)
 			if n.expectReady("out", want); len(n.registry.Connections()) > 0 {
 				t.Error("the connection is still listed")
 			}
@@ -162,7 +162,7 @@ func TestMessageSizeIsCheckedBeforeTheBodyArrives(t *testing.T) {
 
 func TestStalledLargeFrameMakesRoom(t *testing.T) {
 	withNode(t, Options{}, func(t *testing.T, n *node) {
-		n.broker.SetMemoryBudgets(1)
+		n.broker.Budgets.SetWatermark(1)
 		start := "SEND\ndestination:q\ncontent-length:2000000\n\n" + strings.Repeat("x", 1_500_000)
 		stalled, waiting := n.dial().Connect(), n.dial().Connect()
 		if err := stalled.WriteString(start); err != nil {
@@ -179,7 +179,7 @@ func TestStalledLargeFrameMakesRoom(t *testing.T) {
 
 func TestTransactionBudget(t *testing.T) {
 	withNode(t, Options{}, func(t *testing.T, n *node) {
-		n.broker.SetMemoryBudgets(1 << 20)
+		n.broker.Budgets.SetWatermark(1 << 20)
 		c := n.dial().Connect()
 		c.Do("BEGIN", "", "transaction:t")
 		go func() {
@@ -206,12 +206,12 @@ func TestAlarmEndsWhileOutputStopsTheReader(t *testing.T) {
 			publisher.Do("SEND", body, "destination:/queue/in")
 			synctest.Wait()
 		}
-		n.broker.SetAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Set(broker.DiskAlarm, true)
 		if err := c.WriteString("\x00"); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		n.broker.SetAlarm(broker.DiskAlarm, false)
+		n.broker.Alarms.Set(broker.DiskAlarm, false)
 		pass(2 * time.Second) // the stalled reader uses up the wake-up
 		for _, body := range bodies {
 			c.ExpectMessage(body)
@@ -224,14 +224,14 @@ func TestTransactionOfClientThatLeftStaysAtomic(t *testing.T) {
 	withNode(t, Options{}, func(t *testing.T, n *node) {
 		c, id := consumeOne(n)
 		c.Do("BEGIN", "", "transaction:t")
-		n.broker.SetAlarm(broker.DiskAlarm, true)
+		n.broker.Alarms.Set(broker.DiskAlarm, true)
 		c.Send("SEND", "copy", "destination:/queue/out", "transaction:t")
 		c.Send("ACK", "", id, "transaction:t")
 		c.Send("COMMIT", "", "transaction:t")
 		c.Send("SEND", "m", "destination:/queue/later")
 		c.Close()
 		n.expectReady("in", 1)
-		n.broker.SetAlarm(broker.DiskAlarm, false)
+		n.broker.Alarms.Set(broker.DiskAlarm, false)
 		n.expectReady("out", 0)
 		n.expectReady("later", 1)
 	})

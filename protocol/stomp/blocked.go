@@ -48,7 +48,7 @@ func (c *conn) receive(f *wire.Frame) error {
 			return c.handle(f)
 		}
 	}
-	budget := &c.srv.opt.Broker.MemoryBudgets().BlockedPublishes
+	budget := &c.srv.opt.Broker.Budgets.BlockedPublishes
 	b.frames = append(b.frames, f.Raw...)
 	budget.Add(len(f.Raw))
 	c.blocked.Store(true)
@@ -84,7 +84,7 @@ func (c *conn) runBacklog() (err error) {
 // keepBacklog removes the frames before rest from the backlog.
 func (c *conn) keepBacklog(rest []byte) {
 	b := &c.backlog
-	c.srv.opt.Broker.MemoryBudgets().BlockedPublishes.Add(len(rest) - len(b.frames))
+	c.srv.opt.Broker.Budgets.BlockedPublishes.Add(len(rest) - len(b.frames))
 	if b.frames = rest; len(rest) == 0 {
 		b.frames, b.hasAcks = nil, false
 	}

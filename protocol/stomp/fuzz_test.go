@@ -44,11 +44,11 @@ func FuzzConnection(f *testing.F) {
 			go io.Copy(io.Discard, c.Conn.Conn)
 			expand := strings.NewReplacer("|", "\n", "$", connected.Get("session"))
 			for i, part := range strings.Split(expand.Replace(input), "!") {
-				n.broker.SetAlarm(broker.DiskAlarm, i%2 == 1)
+				n.broker.Alarms.Set(broker.DiskAlarm, i%2 == 1)
 				_ = c.WriteString(part) // the server may have closed the connection
 				synctest.Wait()
 			}
-			n.broker.SetAlarm(broker.DiskAlarm, false)
+			n.broker.Alarms.Set(broker.DiskAlarm, false)
 			c.Close()
 			n.dial().Connect().Do("SEND", "", "destination:/topic/t")
 		})

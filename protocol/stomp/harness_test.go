@@ -46,8 +46,8 @@ func startNode(t testing.TB, opt Options) *node {
 	t.Cleanup(func() {
 		defer b.Close()
 		_, _ = n.Acceptor.Shutdown(context.Background()), n.WebAcceptor.Shutdown(context.Background())
-		b.SetMemoryBudgets(1) // every limit is then 1 byte
-		all := b.MemoryBudgets()
+		b.Budgets.SetWatermark(1) // every limit is then 1 byte
+		all := b.Budgets
 		budgets := []*broker.Budget{&all.PartialBodies, &all.BlockedPublishes, &all.Output, &all.Transactions}
 		for i, budget := range budgets {
 			positive := budget.Exhausted()

@@ -149,7 +149,7 @@ func (c *conn) releaseInput() {
 
 // grow provides more memory for a large frame.
 func (c *conn) grow() error {
-	in, budget := &c.input, &c.srv.opt.Broker.MemoryBudgets().PartialBodies
+	in, budget := &c.input, &c.srv.opt.Broker.Budgets.PartialBodies
 	if c.session == nil {
 		if err := c.connectImplicitly(); err != nil {
 			return err
@@ -190,7 +190,7 @@ func (c *conn) grow() error {
 func (c *conn) setLarge(large *message.Body, size int) {
 	in := &c.input
 	in.large.Release()
-	c.srv.opt.Broker.MemoryBudgets().PartialBodies.Add(size - in.counted)
+	c.srv.opt.Broker.Budgets.PartialBodies.Add(size - in.counted)
 	in.large, in.counted, in.seenAt = large, size, time.Time{}
 	if large == nil {
 		c.srv.admission.Finished(c.in, true)

@@ -87,7 +87,7 @@ func (c *conn) abort(id string) {
 	if t := c.tx.byID[id]; t != nil {
 		delete(c.tx.byID, id)
 		c.tx.bytes -= t.bytes
-		c.srv.opt.Broker.MemoryBudgets().Transactions.Add(-t.bytes)
+		c.srv.opt.Broker.Budgets.Transactions.Add(-t.bytes)
 		c.tx.sends.Add(-int64(len(t.sends)))
 		c.tx.acks.Add(-int64(len(t.acks)))
 	}
@@ -105,7 +105,7 @@ func (c *conn) abortAll() {
 // charge accounts for a further frame of size bytes in t. Its error closes the connection, because a COMMIT without
 // that frame would not be atomic.
 func (c *conn) charge(t *transaction, size int) error {
-	budgets := c.srv.opt.Broker.MemoryBudgets()
+	budgets := c.srv.opt.Broker.Budgets
 	if err := budgets.CheckTransaction(c.tx.bytes); err != nil {
 		return err
 	}

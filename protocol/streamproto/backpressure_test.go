@@ -74,7 +74,7 @@ func TestUnconfirmedBytesAreLimited(t *testing.T) {
 func testUnconfirmedBytes(t *testing.T, watermark int64, limit uint64) {
 	t.Parallel()
 	n, disk := startSlowNode(t)
-	n.broker.SetMemoryBudgets(watermark)
+	n.broker.Budgets.SetWatermark(watermark)
 	var frames []byte
 	var ids []uint64
 	for id := range uint64(200) {
@@ -99,8 +99,8 @@ func testUnconfirmedBytes(t *testing.T, watermark int64, limit uint64) {
 	disk.freeze(false)
 	c.expectConfirms(0, ids...)
 	check(t, <-written)
-	n.broker.SetMemoryBudgets(1)
-	testwait.Eventually(t, "the count is 0", func() bool { return !n.broker.MemoryBudgets().Unconfirmed.Exhausted() })
+	n.broker.Budgets.SetWatermark(1)
+	testwait.Eventually(t, "the count is 0", func() bool { return !n.broker.Budgets.Unconfirmed.Exhausted() })
 }
 
 func TestPublishersWaitForDisk(t *testing.T) {

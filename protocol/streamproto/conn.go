@@ -95,7 +95,7 @@ func newConn(s *Server, base *frontend.Conn) *conn {
 		handles: map[string]*streamHandle{}, updates: map[uint32]consumerUpdate{},
 		publishers: map[uint8]*publisher{}, subscriptions: map[uint8]*subscription{},
 	}
-	c.frames.budget = &s.opt.Broker.MemoryBudgets().PartialBodies
+	c.frames.budget = &s.opt.Broker.Budgets.PartialBodies
 	c.deliverVersion.Store(1)
 	return c
 }

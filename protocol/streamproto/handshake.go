@@ -79,7 +79,7 @@ func (c *conn) authenticate(r *wire.Request) error {
 		return c.refuse(r, loginCode(err), err, "mechanism", r.Name, "user", name)
 	}
 	opt := &c.srv.opt
-	if opt.Broker.HasExternalAuth() { // time spent in the backend does not count against the client
+	if opt.Broker.Auth.HasExternalAuth() { // time spent in the backend does not count against the client
 		c.setDeadline(opt.HandshakeTimeout)
 	}
 	c.peer.user, c.peer.mechanism = user, r.Name
@@ -216,7 +216,7 @@ func (c *conn) renew(ctx context.Context, response string) (wire.Code, error) {
 	}
 	address, _, _ := strings.Cut(c.base.Name(), " ")
 	ip, _, _ := net.SplitHostPort(address) // empty if the transport has no addresses
-	if !c.srv.opt.Broker.CanAccessVHost(ctx, user, c.peer.vhost, ip) {
+	if !c.srv.opt.Broker.Auth.CanAccessVHost(ctx, user, c.peer.vhost, ip) {
 		return wire.VirtualHostAccessFailure, errors.New("the new secret gives no access to the virtual host")
 	}
 	if c.peer.mechanism != "PLAIN" { // the other mechanisms have no secret

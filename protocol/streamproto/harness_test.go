@@ -106,9 +106,9 @@ func (n *node) serve(a *frontend.Acceptor, l net.Listener) string {
 // setUser creates or changes a user whose password is its name.
 func (n *node) setUser(name, configure, write, read string) {
 	n.t.Helper()
-	_, err := n.broker.PutUser(context.Background(), broker.UserOptions{Name: name, Password: &name})
+	_, err := n.broker.Users.Put(context.Background(), broker.UserOptions{Name: name, Password: &name})
 	check(n.t, err)
-	_, err = n.broker.PutPermission(context.Background(),
+	_, err = n.broker.Users.PutPermission(context.Background(),
 		meta.Permission{User: name, VHost: "/", Configure: configure, Write: write, Read: read})
 	check(n.t, err)
 }

@@ -63,7 +63,7 @@ func TestStalledFrameIsDroppedOnlyIfMemoryIsLow(t *testing.T) {
 		c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:500<<10])
 		time.Sleep(10 * time.Minute)
 		equal(t, "connections", len(n.registry.Connections()), 1)
-		n.broker.SetAlarm(broker.MemoryAlarm, true)
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
 		time.Sleep(2 * time.Minute)
 		equal(t, "connections", len(n.registry.Connections()), 0)
 	})

@@ -340,7 +340,7 @@ func (p *publisher) expect(ids []uint64, size int) *appendResult {
 func (c *conn) addUnconfirmed(n int64) {
 	after := c.unconfirmed.Add(n)
 	before := after - n
-	c.srv.opt.Broker.MemoryBudgets().Unconfirmed.Resize(int(before), int(after))
+	c.srv.opt.Broker.Budgets.Unconfirmed.Resize(int(before), int(after))
 	if after < maxUnconfirmedBytes && before >= maxUnconfirmedBytes ||
 		after < broker.TightLimit && before >= broker.TightLimit {
 		signal(c.confirmed)

@@ -64,7 +64,7 @@ func TestDeduplication(t *testing.T) {
 // TestFramesOfEverySize sends frames around the sizes of the read buffers and the limits of a batch.
 func TestFramesOfEverySize(t *testing.T) {
 	n := startNode(t)
-	n.broker.SetMemoryBudgets(8) // exhausted by any counted buffer
+	n.broker.Budgets.SetWatermark(8) // exhausted by any counted buffer
 	c := n.connect()
 	c.declare(0, "app", "s").is(wire.OK)
 	var all []string
@@ -77,8 +77,8 @@ func TestFramesOfEverySize(t *testing.T) {
 			c.publish(0, uint64(len(all)), bodies...)
 			all = append(all, bodies...)
 		}
-		testwait.Eventually(t, "the buffers are released", func() bool { return !n.broker.MemoryBudgets().PartialBodies.Exhausted() })
-		n.broker.SetMemoryBudgets(0)
+		testwait.Eventually(t, "the buffers are released", func() bool { return !n.broker.Budgets.PartialBodies.Exhausted() })
+		n.broker.Budgets.SetWatermark(0)
 	}
 	c.subscribe(0, "s", first, 1000).is(wire.OK)
 	c.expectMessages(0, all...)
@@ -86,8 +86,8 @@ func TestFramesOfEverySize(t *testing.T) {
 
 func TestPartialFrameCountsInBudget(t *testing.T) {
 	n := startNode(t)
-	n.broker.SetMemoryBudgets(8 * 300 << 10)
-	budget := &n.broker.MemoryBudgets().PartialBodies
+	n.broker.Budgets.SetWatermark(8 * 300 << 10)
+	budget := &n.broker.Budgets.PartialBodies
 	c := n.connect()
 	c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:500<<10])
 	testwait.Eventually(t, "the frame is counted", budget.Exhausted)
@@ -186,14 +186,14 @@ func TestAlarmBlocksOnlyPublishers(t *testing.T) {
 	publisher, consumer := n.connect(), n.connect()
 	publisher.declare(0, "", "s").is(wire.OK)
 	publisher.publish(0, 1, "before")
-	n.broker.SetAlarm(broker.MemoryAlarm, true)
+	n.broker.Alarms.Set(broker.MemoryAlarm, true)
 	publisher.send(publishFrame(0, 2, "during"))
 	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(publisher).State == "blocked" })
 	consumer.subscribe(0, "s", first, 10).is(wire.OK)
 	consumer.expectMessages(0, "before")
 	equal(t, "last offset", consumer.stats("s")["committed_offset"], 0)
 
-	n.broker.SetAlarm(broker.MemoryAlarm, false)
+	n.broker.Alarms.Set(broker.MemoryAlarm, false)
 	publisher.expectConfirms(0, 2)
 	consumer.expectMessages(1, "during")
 	equal(t, "state", n.view(publisher).State, "running")

@@ -72,7 +72,7 @@ func (o *Options) defaults() {
 	o.AnonymousUser, o.AnonymousPassword = cmp.Or(o.AnonymousUser, "guest"), cmp.Or(o.AnonymousPassword, "guest")
 	if o.Mechanisms == nil {
 		o.Mechanisms = []string{"PLAIN"}
-		if o.Broker.AllowsAnonymous() {
+		if o.Broker.Compat.AllowsAnonymous() {
 			o.Mechanisms = append(o.Mechanisms, "ANONYMOUS")
 		}
 	}

@@ -122,7 +122,7 @@ func (c *conn) awaitAlarm() error {
 // has fallen behind. During an alarm it does not wait for the disk, because the next Publish frame
 // blocks the connection anyway, and consumers must be able to send credit until then.
 func (c *conn) awaitStorage() error {
-	budget := &c.srv.opt.Broker.MemoryBudgets().Unconfirmed
+	budget := &c.srv.opt.Broker.Budgets.Unconfirmed
 	err := c.stall(c.confirmed, stallTick, func() bool {
 		return c.unconfirmed.Load() >= int64(budget.PerClient(maxUnconfirmedBytes))
 	})

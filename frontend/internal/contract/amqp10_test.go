@@ -182,7 +182,7 @@ func TestAMQP10AlarmBlocksOnlyPublishers(t *testing.T) {
 		sender := n.link(publishing.Sender("/queues/q"))
 		n.check(sender.Publish(amqp10test.Message{Body: "first"}, amqp10test.Message{Body: "second"}))
 
-		n.broker.SetAlarm(alarm, true)
+		n.broker.Alarms.Set(alarm, true)
 		n.awaitConnections("one that is blocked", func(all []connectionRow) bool { return all[0].State == "blocked" })
 		if window, err := publishing.Window(); window != 0 || err != nil {
 			t.Errorf("the window of a session that publishes is %d, %v during an alarm", window, err)
@@ -202,7 +202,7 @@ func TestAMQP10AlarmBlocksOnlyPublishers(t *testing.T) {
 			}
 		}
 
-		n.broker.SetAlarm(alarm, false)
+		n.broker.Alarms.Set(alarm, false)
 		n.check(cmp.Or(sender.Publish(amqp10test.Message{}), late.Publish(amqp10test.Message{})))
 	}
 }
@@ -228,8 +228,8 @@ func TestAMQP10Limits(t *testing.T) {
 func TestAMQP10PartialMessageCountsInBudget(t *testing.T) {
 	n := startAMQP10Node(t, broker.Options{}, unchanged)
 	n.broker.SetMaxMessageSize(64 << 20)
-	n.broker.SetMemoryBudgets(8 << 20)
-	budget := &n.broker.MemoryBudgets().PartialBodies
+	n.broker.Budgets.SetWatermark(8 << 20)
+	budget := &n.broker.Budgets.PartialBodies
 	c := n.connectAMQP10()
 	s := c.Begin()
 	n.check(n.link(s.Sender("/queues/q")).SendUnfinished(make([]byte, budget.Limit()+1)))

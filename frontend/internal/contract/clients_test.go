@@ -179,7 +179,7 @@ func TestRequesterThatNeverReadsIsClosed(t *testing.T) {
 		if !p.topics {
 			request = "SEND\ndestination:/amq/queue/nowhere\nreceipt:" + strings.Repeat("r", 100) + "\n\n\x00"
 		}
-		n.broker.SetMemoryBudgets(1 << 20) // so that less output is needed to reach the limit
+		n.broker.Budgets.SetWatermark(1 << 20) // so that less output is needed to reach the limit
 		c, requests := n.connectAndStopReading(p, func(*client) {}), strings.Repeat(request, 32<<10/len(request))
 		for sent := 0; ; sent += len(requests) {
 			if _, err := io.WriteString(c.nc, requests); err != nil {
@@ -197,8 +197,8 @@ func TestPartialMessageCountsInBudget(t *testing.T) {
 	simulate(t, func(t *testing.T, n *node, p protocol, _ logLines) {
 		const size = 2 << 20
 		n.broker.SetMaxMessageSize(2 * size)
-		n.broker.SetMemoryBudgets(1 << 20)
-		budget, c := &n.broker.MemoryBudgets().PartialBodies, n.connect(p, "guest")
+		n.broker.Budgets.SetWatermark(1 << 20)
+		budget, c := &n.broker.Budgets.PartialBodies, n.connect(p, "guest")
 		io.WriteString(c.nc, p.beginPublish(size)+strings.Repeat("x", size/2))
 		if synctest.Wait(); !budget.Exhausted() {
 			t.Error("an unfinished message does not count in the budget")
@@ -221,7 +221,7 @@ func TestAlarmStopsReadingFromPublisher(t *testing.T) {
 		const messages = 900
 		c := &client{t: t, nc: n.dialTCP(p.label), events: make(chan string, messages), keepAlive: 10}
 		n.login(p, c, "guest", "guest").expect("open")
-		n.broker.SetAlarm(broker.MemoryAlarm, true)
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
 		var sent atomic.Int32
 		go func() { // ends with the alarm
 			for ; sent.Load() < messages; sent.Add(1) {
@@ -232,7 +232,7 @@ func TestAlarmStopsReadingFromPublisher(t *testing.T) {
 		if got := n.declareQueue().Messages; got != 0 || sent.Load() > messages/2 {
 			t.Errorf("%d messages were read and %d were published during the alarm", sent.Load(), got)
 		}
-		n.broker.SetAlarm(broker.MemoryAlarm, false)
+		n.broker.Alarms.Set(broker.MemoryAlarm, false)
 		for i := range messages {
 			c.expect(fmt.Sprint("confirm ", i+1))
 		}

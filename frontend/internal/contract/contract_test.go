@@ -177,7 +177,7 @@ func testUserDeleted(t *testing.T, n *node, p protocol) {
 	idle.publish("q", "before")
 	idle.expect("confirm 1")
 	consumer.expect("message 1 before")
-	if err := n.broker.DeleteUser(t.Context(), "app"); err != nil {
+	if err := n.broker.Users.Delete(t.Context(), "app"); err != nil {
 		t.Fatal(err)
 	}
 	idle.expect("error 320")
@@ -189,7 +189,7 @@ func testUserDeleted(t *testing.T, n *node, p protocol) {
 
 // testConnectionLimit checks that the connections of all protocols count towards one limit.
 func testConnectionLimit(t *testing.T, n *node, p protocol) {
-	if err := n.broker.SetUserLimit(t.Context(), "guest", "max-connections", []byte("1")); err != nil {
+	if err := n.broker.Users.SetLimit(t.Context(), "guest", "max-connections", []byte("1")); err != nil {
 		t.Fatal(err)
 	}
 	n.connect(p, "guest")
@@ -205,7 +205,7 @@ func testConnectionLimit(t *testing.T, n *node, p protocol) {
 }
 
 func testChannelLimit(t *testing.T, n *node, p protocol) {
-	if err := n.broker.SetUserLimit(t.Context(), "guest", "max-channels", []byte("1")); err != nil {
+	if err := n.broker.Users.SetLimit(t.Context(), "guest", "max-channels", []byte("1")); err != nil {
 		t.Fatal(err)
 	}
 	n.connect(p, "guest")
@@ -226,7 +226,7 @@ func testAlarm(t *testing.T, n *node, p protocol) {
 	publisher.publish("q", "before")
 	publisher.expect("confirm 1")
 
-	n.broker.SetAlarm(broker.MemoryAlarm, true)
+	n.broker.Alarms.Set(broker.MemoryAlarm, true)
 	n.publishBlocked(p, publisher, "during", "low on memory")
 	consumer := n.connect(p, "guest")
 	consumer.consume("q")
@@ -243,7 +243,7 @@ func testAlarm(t *testing.T, n *node, p protocol) {
 		t.Errorf("the blocked publisher got %q", <-publisher.events)
 	}
 
-	n.broker.SetAlarm(broker.MemoryAlarm, false)
+	n.broker.Alarms.Set(broker.MemoryAlarm, false)
 	if !p.hasChannels() {
 		publisher.expect("confirm 2")
 	} else {
@@ -307,7 +307,7 @@ func testShutdown(t *testing.T, n *node, p protocol) {
 	publisher.publish("q", "unacked")
 	publisher.expect("confirm 1")
 	consumer.expect("message 1 unacked")
-	n.broker.SetAlarm(broker.DiskAlarm, true)
+	n.broker.Alarms.Set(broker.DiskAlarm, true)
 	n.publishBlocked(p, publisher, "blocked", "low on disk")
 
 	if err := n.registry.Shutdown(t.Context()); err != nil {

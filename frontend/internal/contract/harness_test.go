@@ -296,7 +296,7 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 
 func (n *node) openSession() *broker.Session {
 	n.t.Helper()
-	user, err := n.broker.Login(n.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	user, err := n.broker.Auth.Login(n.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -329,11 +329,11 @@ func (n *node) declareQueue() broker.QueueInfo {
 // addUser adds a user whose password is its name. It may also declare and bind the queues of MQTT sessions.
 func (n *node) addUser(name, write, read string) {
 	n.t.Helper()
-	_, err := n.broker.PutUser(n.t.Context(), broker.UserOptions{Name: name, Password: &name})
+	_, err := n.broker.Users.Put(n.t.Context(), broker.UserOptions{Name: name, Password: &name})
 	if err == nil {
 		permission := meta.Permission{User: name, VHost: "/", Configure: "^mqtt-", Write: write + "|^mqtt-",
 			Read: read}
-		_, err = n.broker.PutPermission(n.t.Context(), permission)
+		_, err = n.broker.Users.PutPermission(n.t.Context(), permission)
 	}
 	if err != nil {
 		n.t.Fatal(err)

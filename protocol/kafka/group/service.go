@@ -146,7 +146,7 @@ func (s *Service) MayRead(ctx context.Context, vhost string, id uint64) bool {
 	if st == nil {
 		return false
 	}
-	if nodes := st.Nodes(); !nodes.HasLeader || nodes.Leader != s.b.NodeID() {
+	if nodes := st.Nodes(); !nodes.HasLeader || nodes.Leader != s.b.Nodes.LocalID() {
 		return !nodes.HasLeader || !s.b.Protocol7.IsOpen()
 	}
 	c, err := s.Coordinator(ctx, vhost)

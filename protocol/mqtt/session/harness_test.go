@@ -122,7 +122,7 @@ type client struct {
 // tryOpen opens a session, by default of the client ID "c". Every user's password is its name.
 func (n *node) tryOpen(user string, o Options) (*client, error) {
 	n.t.Helper()
-	u, err := n.Login(n.t.Context(), broker.LoginAttempt{User: user, Password: user, Loopback: true})
+	u, err := n.Auth.Login(n.t.Context(), broker.LoginAttempt{User: user, Password: user, Loopback: true})
 	n.must(err)
 	bs, err := n.OpenSession(broker.SessionOptions{User: u, VHost: "/"})
 	n.must(err)

@@ -11,7 +11,7 @@ import (
 )
 
 func (f *fixture) session() *broker.Session {
-	user, err := f.b.Login(f.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+	user, err := f.b.Auth.Login(f.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
 	f.check(err)
 	s, err := f.b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
 	f.check(err)
