@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
@@ -121,21 +122,21 @@ type Options struct {
 // Broker is the core of one node. No released function returns a Broker, so its methods are
 // internal and may change.
 type Broker struct {
-	Compat    Compat
-	Budgets   *MemoryBudgets
-	events    *events
-	Alarms    *Alarms
-	Limits    *Limits
-	Faults    *Faults
-	Redrives  *Redrives
-	Recovery  *Recovery
-	updates   *updater
-	Users     *Users
-	Auth      *Auth
-	Nodes     *Nodes
-	Placer    *Placer
-	Replicas  *Replicas
-	Protocol7 ProtocolGate
+	Compat   Compat
+	Budgets  *MemoryBudgets
+	events   *events
+	Alarms   *Alarms
+	Limits   *Limits
+	Faults   *Faults
+	Redrives *Redrives
+	Recovery *Recovery
+	updates  *updater
+	Users    *Users
+	Auth     *Auth
+	Nodes    *Nodes
+	Placer   *Placer
+	Replicas *Replicas
+	Features *feature.Set
 
 	opt       Options
 	memory    queue.MemoryPool
@@ -150,10 +151,8 @@ type Broker struct {
 	// It is taken before mu.
 	deletionMu sync.RWMutex
 
-	maxMessageSize  atomic.Uint64 // limit for one body, in bytes
-	nativeProposals atomic.Int32  // undecided changes of Broker.checkFirstUse
-	mqttRecorded    atomic.Bool   // Session.CheckMQTT has succeeded
-	tablesChanged   chan struct{} // has capacity 1; see TablesChanged
+	maxMessageSize atomic.Uint64 // limit for one body, in bytes
+	tablesChanged  chan struct{} // has capacity 1; see TablesChanged
 
 	totals             totals
 	replies            directReplies
@@ -250,7 +249,7 @@ func Open(o Options) (*Broker, error) {
 	if b.opt.ConsumerTimeout == 0 {
 		b.opt.ConsumerTimeout = defaultConsumerTimeout
 	}
-	b.Protocol7.init(b)
+	b.Features.NoteLoaded()
 	b.commits.start()
 	b.scheduler = newScheduler(b)
 	b.archive = archive.New(o.Archive, archiveMetadata{b}, o.Clock)
@@ -301,8 +300,9 @@ func (b *Broker) assemble() {
 	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}
-	b.Placer = &Placer{topology: top, opt: o, nodes: b.Nodes}
-	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing}
+	b.Features = newFeatures(&b.topology, &b.opt, b.updates)
+	b.Placer = &Placer{topology: top, opt: o, nodes: b.Nodes, features: b.Features}
+	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing, features: b.Features}
 }
 
 // defaultConsumerTimeout is RabbitMQ's default for how long a delivery may stay unacknowledged.

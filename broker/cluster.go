@@ -28,10 +28,6 @@ type Cluster interface {
 	// InMaintenance reports whether a node is in maintenance mode, and so should not be given more
 	// queues.
 	InMaintenance(node uint64) bool
-	// Upgraded reports whether every other member was last seen speaking protocol 2. Until then, no
-	// node may write shared state that build bb65c89 cannot read. The result becomes false again
-	// while a new member has not connected yet, or when an older node joins.
-	Upgraded() bool
 	// OutdatedNodes returns the names of the other members that were not last seen speaking the given
 	// inter-node protocol version, including those that have never connected.
 	OutdatedNodes(protocol int) []string

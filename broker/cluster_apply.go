@@ -202,7 +202,7 @@ func (a *changeApplier) put(d any) error {
 	case *meta.GlobalParameter:
 		b.meta.PutGlobalParameter(d)
 		b.archive.MetadataChanged()
-		b.Protocol7.committed(d.Name)
+		b.Features.NoteCommitted(d.Name)
 	case *meta.Node:
 		b.meta.PutNode(d)
 	case *meta.Exchange:

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
@@ -69,7 +70,7 @@ func outlivesProcess(q *queueRef) bool {
 
 // prepare takes steps 1 and 2. Step 2 also keeps a deposed leader from checking stale contents.
 func (d *clusterDeletion) prepare() error {
-	if b := d.b; b.Protocol7.IsOpen() {
+	if b := d.b; b.Features.Supports(feature.DeletionMarks) {
 		if err := b.commits.deletions.changeMarks(b, d.mark); err != nil {
 			return err
 		}

@@ -36,7 +36,7 @@ var errNotCommitted = errors.New("not committed")
 // withoutReplicas is a cluster in which exchanges get no state queues.
 type withoutReplicas struct{ *singleNodeCluster }
 
-func (withoutReplicas) Upgraded() bool { return false }
+func (withoutReplicas) OutdatedNodes(int) []string { return []string{"old@host"} }
 
 // rollbackRig is a cluster node with the fanout exchange "x", whose alternate exchange leads to the queue "spare".
 type rollbackRig struct {

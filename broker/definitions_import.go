@@ -345,7 +345,7 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)
 	}
 	for _, p := range i.policies {
-		cs = append(cs, b.recordWorkSettings(activeWorkUse(p))...)
+		cs = append(cs, policyUses(p).record(b.Features)...)
 		cs = append(cs, putIfChanged(b.meta.Policies[p.PolicyName], &p, b.putPolicy)...)
 	}
 	return cs

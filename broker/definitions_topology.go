@@ -132,7 +132,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 		i.warn("queues", q.VHost, q.Name, "%s", errorText(err))
 		return cs
 	}
-	cs = append(cs, b.recordWorkSettings(workUseOf(q.Arguments))...)
+	cs = append(cs, argumentUses(q.Arguments).record(b.Features)...)
 	return append(cs, b.meta.PutQueue(&q)...)
 }
 
@@ -153,7 +153,7 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 	}
 	// An older node may have joined since the import checked the work settings.
 	if err := cmp.Or(i.b.Limits.checkNewQueue(q.VHost, q.Name, q.Arguments),
-		i.b.checkWorkSupport(workUseOf(q.Arguments))); err != nil {
+		argumentUses(q.Arguments).check(i.b.Features)); err != nil {
 		i.warn("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return false
 	}

@@ -29,6 +29,7 @@
 //	compat       differences between the RabbitMQ versions (compatibility levels)
 //	deadletter   dead-lettering
 //	definitions  definitions export and import
+//	features     the queue arguments and policy keys that need a cluster feature; see package feature
 //	history      copies of finished messages; finding, cancelling and replaying messages by ID
 //	limits       connection, channel, queue and other limits
 //	login        authentication

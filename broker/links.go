@@ -249,19 +249,6 @@ func linkDigest(value []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// CheckAMQP10 is Session.CheckNativeMessages for a shovel, which may have no session.
-func (s LinkStore) CheckAMQP10(ctx context.Context) error { return s.b.checkNativeMessages(ctx) }
-
-// WhyNoAMQP10 returns the reason why CheckAMQP10 would refuse, or "". It does not block.
-func (s LinkStore) WhyNoAMQP10() string {
-	s.b.mu.RLock()
-	defer s.b.mu.RUnlock()
-	if err := s.b.refuseNativeMessages(); err != nil {
-		return err.Text
-	}
-	return ""
-}
-
 // linkRecord returns the record of a link parameter, and whether it approves p's value. mu must be held.
 func (b *Broker) linkRecord(p *meta.Parameter) (r LinkRecord, active bool) {
 	stored := b.meta.Parameters[linkRecordName(p.ParameterName)]

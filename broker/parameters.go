@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/fault"
 )
@@ -131,9 +132,8 @@ func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) erro
 // isHiddenName reports whether a global parameter holds state of the cluster, which users can neither
 // see nor change.
 func isHiddenName(name string) bool {
-	return name == shrunkNodesParameter || name == workSettingsParameter || name == nativeMessagesParameter ||
-		name == mqttParameter || name == gateParameter || strings.HasPrefix(name, archiveParameterPrefix) ||
-		strings.HasPrefix(name, linkNodePrefix) || name == linksSuspendedParameter
+	return name == shrunkNodesParameter || name == linksSuspendedParameter || feature.IsParameter(name) ||
+		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix)
 }
 
 // isHidden reports whether a definition is a link record, or a global parameter with a hidden name.

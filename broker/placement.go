@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
@@ -13,9 +14,10 @@ import (
 // Placer decides how many replicas a queue should have, and chooses the nodes of new queues.
 type Placer struct {
 	*topology
-	opt   *Options
-	nodes *Nodes
-	drift leaderDrift // guarded by mu
+	opt      *Options
+	features *feature.Set
+	nodes    *Nodes
+	drift    leaderDrift // guarded by mu
 }
 
 // Placement describes on which cluster nodes a queue should be.
@@ -136,11 +138,9 @@ func (pl *Placer) place(def *meta.Queue, a *appliedPolicies) {
 func (pl *Placer) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, replicas func() map[uint64]int) {
 	p := pl.placement(def, a)
 	p.ReplicaLoad = replicas
-	// A node of protocol 1 cannot run the replica of a stream. Upgraded is also false while this node
-	// has not seen some member yet, but a cluster with replicated streams admits no older node.
 	if p.Stream != nil {
 		n := streamReplicas(def.Arguments, a.settings())
-		if pl.opt.Cluster.Upgraded() || pl.meta.HasReplicatedStreams() {
+		if len(pl.features.OutdatedLocked(feature.ReplicatedStreams)) == 0 {
 			p.Replicas = n
 		} else if n > 1 {
 			pl.opt.Logger.Warn("new stream is not replicated, because a cluster node runs an older release or has never "+

@@ -25,6 +25,7 @@ func TestNewStreamIsReplicatedUnlessOlderNodesMayExist(t *testing.T) {
 	var log strings.Builder
 	pl := &Placer{opt: &Options{Cluster: c, Logger: slog.New(slog.NewTextHandler(&log, nil))},
 		topology: &topology{meta: meta.New()}}
+	pl.features = newFeatures(pl.topology, pl.opt, nil)
 	def := &meta.Queue{Name: "s", Durable: true, Arguments: evidence("x-queue-type", "stream")}
 	if pl.place(def, nil); c.replicas != 0 {
 		t.Errorf("%d replicas during a rolling upgrade", c.replicas)

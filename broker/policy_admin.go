@@ -57,7 +57,7 @@ func (b *Broker) PutPolicy(ctx context.Context, p meta.Policy) (created bool, er
 		if _, err := b.ParsePolicy(p.PolicyName, body); err != nil {
 			return nil, false, err
 		}
-		if err := b.checkWorkSupport(enableWork(&p)); err != nil {
+		if err := enableWork(&p).check(b.Features); err != nil {
 			return nil, false, err
 		}
 		created := b.meta.Policies[p.PolicyName] == nil
@@ -66,7 +66,7 @@ func (b *Broker) PutPolicy(ctx context.Context, p meta.Policy) (created bool, er
 				return nil, false, err
 			}
 		}
-		cs := append(b.recordWorkSettings(activeWorkUse(p)), b.putPolicy(&p)...)
+		cs := append(policyUses(p).record(b.Features), b.putPolicy(&p)...)
 		return append(cs, b.recordPolicyUser(ctx, &p)...), created, nil
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -110,7 +111,8 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	o := queue.Options{ID: def.ID, VHost: def.VHost, Name: def.Name,
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
-		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules, Upgraded: b.Protocol7.IsOpen}
+		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules,
+		Upgraded: func() bool { return b.Features.Supports(feature.QueueRecords) }}
 	b.Compat.quorum.apply(&o)
 	if isTable(def) {
 		o.DefaultPriority = 0 // its rows do not start with properties
@@ -378,14 +380,14 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	if err := s.b.Limits.checkNewQueue(s.vhost.name, name, m.Arguments); err != nil {
 		return nil, err
 	}
-	work := workUseOf(m.Arguments)
-	if err := s.b.checkWorkSupport(work); err != nil {
+	uses := argumentUses(m.Arguments)
+	if err := uses.check(s.b.Features); err != nil {
 		return nil, message.Errorf(message.PreconditionFailed, "cannot declare queue '%s' in vhost '%s': %s",
 			name, s.vhost.name, err)
 	}
 	id, cs := s.b.meta.NextID()
 	def := &meta.Queue{ID: id, VHost: s.vhost.name, Name: name, Arguments: m.Arguments, User: s.opt.User.Name(),
-		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Work: work.key != ""}
+		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Work: firstWorkArgument(m.Arguments) != ""}
 	var owner *Session
 	if m.Exclusive {
 		owner = s
@@ -400,7 +402,7 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	s.b.totals.created.Add(1)
 	q.registerWithOwner()
-	cs = append(cs, s.b.recordWorkSettings(work)...)
+	cs = append(cs, uses.record(s.b.Features)...)
 	return append(cs, s.b.meta.PutQueue(def)...), nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -102,7 +103,7 @@ func (rp *Replicas) moveTarget(q *queueRef, node string) (to uint64, err error) 
 		err = MoveRefused(def, "its node %s is down; start that node first", rp.nodes.name(def.Host()))
 	case rp.nodes.isDown(to):
 		err = MoveRefused(def, "node %s is down; start it, or choose another node", node)
-	case !c.Upgraded():
+	case !rp.features.Supports(feature.QueueMoves):
 		err = MoveRefused(def, "a cluster node runs an older release, or has not connected since it joined; finish the rolling upgrade first")
 	case c.InMaintenance(to):
 		err = MoveRefused(def, "node %s is in maintenance mode; run `leveret upgrade revive` on it, or choose another node", node)
@@ -220,7 +221,7 @@ func (ns *Nodes) HostOf(q *meta.Queue) string {
 
 // CanForwardMove reports whether the node that runs a queue is reachable and knows how to move it.
 func (rp *Replicas) CanForwardMove(q *meta.Queue) bool {
-	return rp.opt.MetadataLog != nil && rp.opt.Cluster.Upgraded() && q.SingleCopy() && !q.Moving() &&
+	return rp.opt.MetadataLog != nil && rp.features.Supports(feature.QueueMoves) && q.SingleCopy() && !q.Moving() &&
 		!rp.nodes.isDown(q.Host()) && rp.nodes.LeaderOf(q) != ""
 }
 

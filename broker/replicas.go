@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -17,11 +18,12 @@ import (
 // Cluster, whose Raft groups follow the committed lists.
 type Replicas struct {
 	*topology
-	opt     *Options
-	updates *updater
-	nodes   *Nodes
-	placer  *Placer
-	closing <-chan struct{}
+	opt      *Options
+	features *feature.Set
+	updates  *updater
+	nodes    *Nodes
+	placer   *Placer
+	closing  <-chan struct{}
 
 	// convertedAtStartup lists the queues that got their first replica at this startup, until the
 	// other nodes are told. Only the startup uses it.

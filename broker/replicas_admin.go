@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -127,7 +128,8 @@ func (rp *Replicas) isRemoving(id, node uint64) bool {
 	// In a cluster with nodes of protocol 1, the definition drops the replica first; see
 	// startRemoval.
 	c := rp.opt.Cluster
-	return len(replicas) > 0 && !c.Upgraded() && !c.IsHomeDown(&meta.Queue{Home: node}) && c.HasReplica(node, id)
+	return len(replicas) > 0 && !rp.features.Supports(feature.LeavingReplicas) &&
+		!c.IsHomeDown(&meta.Queue{Home: node}) && c.HasReplica(node, id)
 }
 
 // poll waits until done returns true. It returns false after limit, when ctx is cancelled, or when

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -87,7 +88,7 @@ func (rp *Replicas) markStream(ctx context.Context, q *meta.Queue) error {
 			return nil, err
 		case ref.def.Moving():
 			return nil, ErrMoving
-		case !rp.opt.Cluster.Upgraded():
+		case !rp.features.Supports(feature.ReplicatedStreams):
 			return nil, ErrNotUpgraded
 		case rp.nodes.isDown(ref.def.Host()):
 			return nil, ErrHomeDown
@@ -97,13 +98,6 @@ func (rp *Replicas) markStream(ctx context.Context, q *meta.Queue) error {
 			return rp.set(ref, []meta.Replica{conversionMark(ref.def)}), nil
 		}
 	})
-}
-
-// HasReplicatedStreams reports whether any stream has a Raft group, or is about to get one.
-func (b *Broker) HasReplicatedStreams() bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.meta.HasReplicatedStreams()
 }
 
 // PreferredNodeError means that the node that an operator has named cannot lead a stream.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/queue"
@@ -35,7 +36,7 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 		}
 		o := q.Options()
 		switch err := b.persist(stop, q); {
-		case err == errStopped || !b.opt.Cluster.Upgraded():
+		case err == errStopped || !b.Features.Supports(feature.LiveConversion):
 			return
 		case err != nil:
 			b.opt.Logger.Error("cannot mirror or move a queue because one of its messages is unreadable; purge the queue or restart the node",
@@ -52,7 +53,7 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 
 // markedQueues returns this node's queues that are marked and can be converted now.
 func (b *Broker) markedQueues() map[*queue.Queue]bool {
-	if !b.opt.Cluster.Upgraded() {
+	if !b.Features.Supports(feature.LiveConversion) {
 		return nil
 	}
 	b.mu.RLock()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -147,7 +148,7 @@ func (pl *Placer) markShrunk(node uint64, shrunk bool) []meta.Change {
 	switch {
 	case slices.Contains(ids, node) == shrunk:
 		return nil
-	case pl.opt.Cluster != nil && !pl.opt.Cluster.Upgraded(): // a node of protocol 1 would export the parameter
+	case !pl.features.Supports(feature.ReplicaLayout): // a node of protocol 1 would export the parameter
 		return nil
 	case shrunk:
 		ids = append(ids, node)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -28,7 +29,7 @@ func cancelRemoval(r meta.Replica) meta.Replica {
 // cannot read the Leaving flag, so while the cluster has such a node, the replica is dropped from
 // the definition immediately.
 func (rp *Replicas) startRemoval(rs []meta.Replica, at int) []meta.Replica {
-	if rp.opt.Cluster.Upgraded() {
+	if rp.features.Supports(feature.LeavingReplicas) {
 		rs[at].Leaving, rs[at].Replace = true, false
 		return rs
 	}
@@ -54,7 +55,7 @@ func (rp *Replicas) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64)
 			for i := range replicas {
 				switch one := &replicas[i]; {
 				case one.ID != id || one.Leaving:
-				case rp.opt.Cluster.Upgraded():
+				case rp.features.Supports(feature.LeavingReplicas):
 					one.Lost, one.Leaving, one.Replace = true, true, !one.Moving
 				default:
 					*one = replacementReplica(*one)

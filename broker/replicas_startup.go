@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -78,7 +79,7 @@ func (rp *Replicas) MarkForConversion(timeout time.Duration) error {
 	if !rp.mayNeedConversion.Swap(false) {
 		return nil
 	}
-	live, self := rp.opt.Cluster.Upgraded(), rp.opt.Cluster.NodeID()
+	live, self := rp.features.Supports(feature.LiveConversion), rp.opt.Cluster.NodeID()
 	rp.mu.RLock()
 	var found []*queueRef
 	for _, v := range rp.vhosts {

@@ -220,7 +220,7 @@ func (e *TopologyEdit) Unbind(bd *meta.Binding) error {
 }
 
 // SetExpires changes the x-expires of a queue, and restarts its timer. 0 removes the argument. Every
-// node must support the change; see Session.CheckMQTT.
+// node must support the change; see feature.MQTT.
 func (e *TopologyEdit) SetExpires(queue string, d time.Duration) error {
 	q, err := e.s.findQueue(queue)
 	if err != nil || expiresOf(q.def.Arguments) == d {

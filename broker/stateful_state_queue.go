@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -113,7 +114,9 @@ func (x *exchangeRef) migrationTarget(kind stateKind) *queue.Queue {
 }
 
 // replicatesState reports whether state queues may be created.
-func (b *Broker) replicatesState() bool { return b.opt.Cluster != nil && b.opt.Cluster.Upgraded() }
+func (b *Broker) replicatesState() bool {
+	return b.opt.Cluster != nil && b.Features.Supports(feature.StateQueues)
+}
 
 // createStateQueues creates the state queues that an exchange lacks. It must be called within a
 // topology change, with mu held.

@@ -19,7 +19,12 @@ type upgradingCluster struct {
 	upgraded atomic.Bool
 }
 
-func (c *upgradingCluster) Upgraded() bool { return c.upgraded.Load() }
+func (c *upgradingCluster) OutdatedNodes(int) []string {
+	if c.upgraded.Load() {
+		return nil
+	}
+	return []string{"old@host"}
+}
 
 // newUpgradingRig returns a node whose exchanges keep their state locally until upgrade is called.
 func newUpgradingRig(t *testing.T) (s *replicaRig, upgrade func()) {

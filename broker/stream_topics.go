@@ -141,6 +141,3 @@ func (ns *Nodes) LocalID() uint64 {
 func (ns *Nodes) IsReachable(node uint64) bool {
 	return node == ns.LocalID() || ns.opt.Cluster != nil && ns.isOnline(node)
 }
-
-// AllNodesUpgraded is Cluster.Upgraded, and true on a standalone node.
-func (b *Broker) AllNodesUpgraded() bool { return b.opt.Cluster == nil || b.opt.Cluster.Upgraded() }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -117,7 +118,7 @@ func (b *Broker) ResumeArchive(ctx context.Context, deleteUnknown bool) (resumed
 		}
 		var cs []meta.Change
 		if !deleteUnknown {
-			if !b.Protocol7.IsOpen() {
+			if !b.Features.Supports(feature.UnknownObjects) {
 				return nil, false, &Error{Kind: Refused, Text: "nodes of an earlier version would delete " +
 					"the archive's unknown objects; start and upgrade all nodes first"}
 			}
@@ -218,9 +219,11 @@ func (m archiveMetadata) Resumed() archive.Resumption {
 	return m.b.archiveResumed()
 }
 
-func (m archiveMetadata) Upgraded() bool { return m.b.opt.Cluster == nil || m.b.opt.Cluster.Upgraded() }
+func (m archiveMetadata) Upgraded() bool { return m.b.Features.Supports(feature.Archive) }
 
-func (m archiveMetadata) ReplicatesRefusals() bool { return m.b.Protocol7.IsOpen() }
+func (m archiveMetadata) ReplicatesRefusals() bool {
+	return m.b.Features.Supports(feature.ReplicatedRefusals)
+}
 
 // Register commits a change even if the record has the location, because that may not be committed.
 func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Location) error {

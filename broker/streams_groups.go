@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -71,7 +72,7 @@ func (b *Broker) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, 
 			return nil, nil, vhostNotFound(vhost)
 		case v.states[groupsKey] != nil: // another client was faster
 			return nil, b.asStream(v.states[groupsKey]), nil
-		case !b.AllNodesUpgraded() && !b.meta.HasReplicatedStreams():
+		case len(b.Features.OutdatedLocked(feature.Kafka)) > 0:
 			return nil, nil, ErrGroupsNotUpgraded
 		}
 		replicas, _ := b.Placer.groupSize(nil, nil)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -118,7 +119,7 @@ func (b *Broker) CreateTable(ctx context.Context, vhost string, kind TableKind) 
 		if v == nil || v.deleted {
 			return nil, vhostNotFound(vhost)
 		}
-		_, cs, err := b.recordMQTT()
+		cs, err := b.Features.UseLocked(feature.MQTT)
 		if err != nil || v.states[kind.key()] != nil {
 			return cs, err
 		}

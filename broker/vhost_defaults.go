@@ -115,12 +115,12 @@ func (b *Broker) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []m
 	for _, p := range defaults.Policies {
 		name := meta.PolicyName{VHost: vhost, Operator: true, Name: p.Name}
 		def := &meta.Policy{PolicyName: name, Pattern: p.Queues, ApplyTo: p.ApplyTo, Definition: p.Definition}
-		if err := b.checkWorkSupport(enableWork(def)); err != nil {
+		if err := enableWork(def).check(b.Features); err != nil {
 			def.Work = false // its other keys apply
 			b.opt.Logger.Error("a key of a default operator policy has no effect; set the policy again later",
 				"vhost", vhost, "policy", p.Name, "err", err)
 		}
-		cs = append(append(cs, b.recordWorkSettings(activeWorkUse(*def))...), b.putPolicy(def)...)
+		cs = append(append(cs, policyUses(*def).record(b.Features)...), b.putPolicy(def)...)
 	}
 	return cs
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/bootstrap"
 	"github.com/leveretmq/leveret/cluster/gossip"
@@ -182,7 +183,8 @@ func (n *Node) Discover(ctx context.Context) error {
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
-		AfterStored: n.afterStored, Upgraded: func() bool { return n.broker.Protocol7.IsOpen() },
+		AfterStored:     n.afterStored,
+		Upgraded:        func() bool { return n.broker.Features.Supports(feature.ReplicatedRefusals) },
 		PendingDeletion: n.pendingDeletion,
 		IsForgotten:     n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
 	return nil
@@ -279,7 +281,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 		return err
 	}
 	if wasStandalone || !n.awaitsOlderJoiner() {
-		if err := b.Protocol7.TryOpen(ctx); err != nil {
+		if err := b.Features.OpenGates(ctx); err != nil {
 			return err
 		}
 	}

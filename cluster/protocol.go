@@ -3,18 +3,15 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/persistence"
 )
 
 // protocolKey is the key of the protocol version last agreed with another node. It is stored so
-// that the result of Upgraded survives a restart while that node is down.
+// that the result of OutdatedNodes survives a restart while that node is down.
 func protocolKey(nodeID uint64) []byte { return binary.BigEndian.AppendUint64([]byte{0, 'p'}, nodeID) }
 
 // Protocol returns the version agreed for the latest session, or 0 before the first session of this
@@ -37,18 +34,6 @@ func (n *Node) recordProtocol(p *peer, version int) {
 	}
 }
 
-// Upgraded implements broker.Cluster.
-func (n *Node) Upgraded() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, p := range n.peersByName {
-		if !n.forgottenIDs[p.id] && n.protocols[p.id] < remote.Protocol2 {
-			return false
-		}
-	}
-	return true
-}
-
 // OutdatedNodes implements broker.Cluster.
 func (n *Node) OutdatedNodes(protocol int) (names []string) {
 	n.mu.Lock()
@@ -62,12 +47,12 @@ func (n *Node) OutdatedNodes(protocol int) (names []string) {
 	return names
 }
 
-// joinGrace is how long the protocol gate stays closed for an older node that is looking for its cluster.
+// joinGrace is how long gated features wait for an older node that is looking for its cluster.
 const joinGrace = 30 * time.Second
 
 // noteJoiner records the handshake of a node that belongs to no cluster yet.
 func (n *Node) noteJoiner(hello *transport.Hello) {
-	if hello.ClusterID == "" && hello.Protocol < remote.Protocol7 {
+	if hello.ClusterID == "" && hello.Protocol < transport.MaxProtocol {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.olderJoiners[hello.Name] = time.Now()
@@ -87,17 +72,17 @@ func (n *Node) awaitsOlderJoiner() bool {
 	return len(n.olderJoiners) > 0
 }
 
-// gateLoop opens the protocol gate after a rolling upgrade. It ends then, or at Close.
+// gateLoop enables the gated features after a rolling upgrade. It ends then, or at Close.
 func (n *Node) gateLoop() {
-	for gate := &n.broker.Protocol7; !gate.IsOpen(); {
+	for features := n.broker.Features; features.NextGate() != 0; {
 		select {
 		case <-time.After(membershipInterval):
 		case <-n.stop:
 			return
 		}
-		if leads, _ := n.Role(); leads && len(n.OutdatedNodes(remote.Protocol7)) == 0 && !n.awaitsOlderJoiner() {
+		if leads, _ := n.Role(); leads && len(n.OutdatedNodes(features.NextGate())) == 0 && !n.awaitsOlderJoiner() {
 			ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
-			if err := gate.TryOpen(ctx); err != nil {
+			if err := features.OpenGates(ctx); err != nil {
 				n.opt.Logger.Info("cannot record that all nodes are upgraded; will retry", "err", err)
 			}
 			cancel()
@@ -110,48 +95,8 @@ func (n *Node) checkProtocol(hello *transport.Hello) error {
 	n.mu.Lock()
 	b := n.broker
 	n.mu.Unlock()
-	if b == nil || hello.Protocol >= remote.Protocol7 {
+	if b == nil {
 		return nil
 	}
-	if err := checkFeatures(b, hello); err != nil || !b.Protocol7.RefusesOlderNodes() {
-		return err
-	}
-	return fmt.Errorf("the cluster uses inter-node protocol 7, which the version of %s does not support: "+
-		"upgrade that node", hello.Name)
-}
-
-// checkFeatures refuses a node of protocol 1 while the cluster has state queues or replicated
-// streams. Such a node treats a state queue as an ordinary queue: its clients and policies could
-// remove the records, and as the leader it would forward no message. It cannot read the Raft log of
-// a stream at all. A node before protocol 3 is refused from the first use of a work setting, which it
-// would ignore. A node before protocol 5 is refused from the first use of AMQP 1.0, and one before protocol 6
-// from the first use of MQTT, because it would misread their messages.
-func checkFeatures(b *broker.Broker, hello *transport.Hello) error {
-	var what string
-	switch {
-	case hello.Protocol >= remote.Protocol6:
-		return nil
-	case b.UsesMQTT():
-		return fmt.Errorf("the cluster uses MQTT, which the version of %s does not support: upgrade that node",
-			hello.Name)
-	case hello.Protocol >= remote.Protocol5:
-		return nil
-	case b.UsesNativeMessages():
-		return fmt.Errorf("the cluster uses AMQP 1.0, which the version of %s does not support: upgrade that node",
-			hello.Name)
-	case hello.Protocol >= remote.Protocol3:
-		return nil
-	case b.UsesWorkSettings():
-		return fmt.Errorf("the cluster uses scheduled delivery, delivery limits, groups or message IDs, "+
-			"which the version of %s does not support: upgrade that node", hello.Name)
-	case hello.Protocol >= remote.Protocol2:
-		return nil
-	case len(b.StateQueues()) > 0:
-		what = "the state of exchanges"
-	case b.HasReplicatedStreams():
-		what = "streams"
-	default:
-		return nil
-	}
-	return fmt.Errorf("the cluster replicates %s, which the version of %s does not support: upgrade that node", what, hello.Name)
+	return b.Features.Admit(hello.Name, hello.Protocol)
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/cluster/transport"
 )
 
@@ -37,31 +37,26 @@ func TestOlderNodeIsRefusedAfterUseOfAMQP10OrMQTT(t *testing.T) {
 		Logger: slog.New(slog.DiscardHandler)})
 	must(err)
 	defer b.Close()
-	n, older := &Node{broker: b}, &transport.Hello{Name: "old@host", Protocol: remote.Protocol4}
+	n, older := &Node{broker: b}, &transport.Hello{Name: "old@host", Protocol: 4}
 	must(n.checkProtocol(older))
 
-	user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-	must(err)
-	s, err := b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
-	must(err)
-	defer s.Close()
-	must(s.CheckNativeMessages())
+	must(b.Features.Require(t.Context(), feature.NativeMessages))
 	const want = "the cluster uses AMQP 1.0, which the version of old@host does not support"
 	if err := n.checkProtocol(older); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 
-	older.Protocol = remote.Protocol5
+	older.Protocol = 5
 	must(n.checkProtocol(older))
-	must(s.CheckMQTT())
+	must(b.Features.Require(t.Context(), feature.MQTT))
 	const wantMQTT = "the cluster uses MQTT, which the version of old@host does not support"
 	if err := n.checkProtocol(older); err == nil || !strings.Contains(err.Error(), wantMQTT) {
 		t.Errorf("got %v, want %q", err, wantMQTT)
 	}
 
-	older.Protocol = remote.Protocol6
+	older.Protocol = 6
 	must(n.checkProtocol(older))
-	must(b.Protocol7.TryOpen(t.Context()))
+	must(b.Features.OpenGates(t.Context()))
 	if n.checkProtocol(older) == nil {
 		t.Error("a node of protocol 6 is admitted after the gate has opened")
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/quorum"
 )
@@ -69,7 +70,7 @@ func (n *Node) reconcile() (settled bool) {
 // could not rule out that the substitute has newer data, and would wait forever. Nodes of protocol
 // 1 expect the leader of the metadata Raft group to make the change.
 func (n *Node) shouldReconcile(q *quorum.Queue, leader uint64) bool {
-	if !n.Upgraded() {
+	if !n.broker.Features.Supports(feature.ReplicaLayout) {
 		return n.group.Status().Leader == n.ownRaftID()
 	}
 	return leader == n.NodeID() && !slices.ContainsFunc(n.replicas.ReplicaStates(q.ID),
@@ -95,7 +96,7 @@ func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int)
 	}
 	before := slices.Clone(nodes)
 	allowed, running := &broker.Placement{Nodes: q.AllowedNodes}, n.upNodesExcept(math.MaxUint64)
-	if q.Exact && n.Upgraded() {
+	if q.Exact && n.broker.Features.Supports(feature.ReplicaLayout) {
 		nodes = n.allowedNodes(nodes, allowed)
 		slices.SortStableFunc(nodes, func(x, y uint64) int { // keep the leader, then the running nodes
 			return cmp.Or(trueFirst(x == leader, y == leader),

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/cluster/remote"
 )
@@ -17,6 +19,7 @@ func TestDesiredNodes(t *testing.T) {
 		p := &peer{id: uint64(i + 1), name: name, up: i < 2}
 		n.peersByName[name], n.peersByID[p.id], n.protocols[p.id] = p, p, remote.Protocol2
 	}
+	n.broker = &broker.Broker{Features: feature.NewSet(feature.Options{OutdatedNodes: n.OutdatedNodes})}
 	load := map[uint64]int{0: 9, 2: 3}
 	on := func(nodes ...uint64) (rs []quorum.Replica) {
 		for _, node := range nodes {

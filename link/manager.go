@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/iolock"
 )
@@ -232,7 +233,7 @@ func (m *Manager) view() (v *clusterView, stored []broker.LinkNode) {
 	majority = majority && !m.behind.Load() // first, so that the records are at least as recent
 	stored = m.store.Nodes()
 	v = &clusterView{self: m.broker.NodeName(), nodes: slices.Clone(stored), majority: majority,
-		noAMQP10: m.store.WhyNoAMQP10()}
+		noAMQP10: m.broker.Features.WhyNot(feature.NativeMessages)}
 	i := slices.IndexFunc(v.nodes, func(n broker.LinkNode) bool { return n.Name == v.self })
 	if i < 0 { // a standalone node
 		i, v.nodes = len(v.nodes), append(v.nodes, broker.LinkNode{Name: v.self, Online: true})

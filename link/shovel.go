@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -55,7 +56,7 @@ func (j *shovelJob) run(ctx context.Context) error {
 // move forwards messages. It returns nil once remaining is 0.
 func (j *shovelJob) move(ctx context.Context) error {
 	if j.r.def.usesAMQP10() {
-		if err := j.r.m.store.CheckAMQP10(ctx); err != nil {
+		if err := j.r.m.broker.Features.Require(ctx, feature.NativeMessages); err != nil {
 			return err
 		}
 	}

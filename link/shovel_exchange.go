@@ -6,6 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -105,7 +106,7 @@ func (j *shovelJob) chooseQueues(ctx context.Context, e *endpoint) error {
 	if expires, err := j.findQueues(ctx, e); err != nil || !expires || j.deleteAfter == deleteQueueLength {
 		return err
 	}
-	if j.names.postponed = !j.r.m.broker.Protocol7.IsOpen(); j.names.postponed {
+	if j.names.postponed = !j.r.m.broker.Features.Supports(feature.ShovelQueues); j.names.postponed {
 		return nil
 	}
 	next := exchangeQueues{bound: j.queue.Name + replacementSuffix, old: j.queue.Name}
@@ -157,7 +158,8 @@ func (j *shovelJob) declareExchangeQueue(ctx context.Context, e *endpoint) error
 // it ignores errors.
 func (j *shovelJob) removeExpiry(ctx context.Context, e *endpoint) {
 	t, local := e.transport.(*localTransport)
-	if _, wanted := j.source.queueArgs.Get("x-expires"); wanted || !local || !j.r.m.broker.Protocol7.IsOpen() {
+	if _, wanted := j.source.queueArgs.Get("x-expires"); wanted || !local ||
+		!j.r.m.broker.Features.Supports(feature.ShovelQueues) {
 		return
 	}
 	var q broker.QueueState
@@ -245,7 +247,7 @@ func (j *shovelJob) deleteOldQueue(ctx context.Context, source *endpoint) error 
 // not report that. Leveret restores the binding by itself, unless it has restarted.
 func (j *shovelJob) keepBound(ctx context.Context, source *endpoint) error {
 	for delay := firstBindingCheck; sleep(ctx, delay); delay = bindingCheckInterval {
-		if j.names.postponed && j.r.m.broker.Protocol7.IsOpen() {
+		if j.names.postponed && j.r.m.broker.Features.Supports(feature.ShovelQueues) {
 			return errRepositioned
 		}
 		if err := source.run(ctx, j.binding(j.names.bound)); err != nil {

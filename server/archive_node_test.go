@@ -226,16 +226,16 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 
 func TestArchiveKeepsEnvelope(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
-		newNativeClient(n.t, n.session()).Publish("", "s", EncodeNative())
-		newNativeClient(n.t, n.session()).PublishMQTT("", "s")
+		newNativeClient(n.node).Publish("", "s", EncodeNative())
+		newNativeClient(n.node).PublishMQTT("", "s")
 		n.published += 2
 		n.write(50)
 		n.wait(time.Hour)
 		n.restartNode()
 		n.wait(time.Minute)
 		n.expect("the messages have left the disk", n.status().LocalStart > 1)
-		newNativeClient(n.t, n.session()).ExpectOriginal("s", FromFirst)
-		newNativeClient(n.t, n.session()).ExpectMQTT("s", message.Field{Name: "x-stream-offset", Value: int64(1)})
+		newNativeClient(n.node).ExpectOriginal("s", FromFirst)
+		newNativeClient(n.node).ExpectMQTT("s", message.Field{Name: "x-stream-offset", Value: int64(1)})
 		n.expectExportedOnce()
 	})
 }

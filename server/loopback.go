@@ -134,9 +134,6 @@ func (l *loopbackCluster) Replicas(uint64) []broker.ReplicaState { return nil }
 // InMaintenance implements broker.Cluster.
 func (l *loopbackCluster) InMaintenance(uint64) bool { return false }
 
-// Upgraded implements broker.Cluster.
-func (l *loopbackCluster) Upgraded() bool { return true }
-
 // OutdatedNodes implements broker.Cluster.
 func (l *loopbackCluster) OutdatedNodes(int) []string { return nil }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
@@ -44,12 +45,12 @@ type NativeClient struct {
 
 // NewNativeClient opens a session of the user guest.
 func NewNativeClient(t *testing.T, s *Server) *NativeClient {
-	return newNativeClient(t, (&node{t: t, b: s.broker}).session())
+	return newNativeClient(&node{t: t, b: s.broker})
 }
 
-func newNativeClient(t *testing.T, s *broker.Session) *NativeClient {
-	c := &NativeClient{s, t}
-	c.must(s.CheckNativeMessages())
+func newNativeClient(n *node) *NativeClient {
+	c := &NativeClient{n.session(), n.t}
+	c.must(n.b.Features.Require(n.t.Context(), feature.NativeMessages))
 	return c
 }
 

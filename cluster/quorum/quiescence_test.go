@@ -145,7 +145,7 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 // Followers before protocol 4 hold an election after 25 s without a heartbeat.
 func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(t, remote.Protocol3)
+		tc, leader, links := startQuiesced(t, remote.Protocol4-1)
 		defer tc.crashAll()
 		leader.n.WakeReplicas() // as the start of a session does
 		wait(time.Minute)

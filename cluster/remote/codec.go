@@ -63,7 +63,7 @@ func appendTable(dst []byte, t message.Table) []byte {
 // Flags that announce the optional parts of a message's content.
 const (
 	hasHidden = 1 << iota
-	hasNative // since Protocol5; no envelope exists while an older node is a member
+	hasNative // since protocol 5; no envelope exists while an older node is a member
 )
 
 // appendContent appends a message's content.

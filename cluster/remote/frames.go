@@ -40,7 +40,7 @@ const (
 	msgRedirect    // to the client's node, with its consumers' unacknowledged messages
 	msgRedirectAck // the response: the consumers now use their LeaderClient
 
-	// Since Protocol5, for consumers with link credit; see link_credit.go.
+	// Since protocol 5, for consumers with link credit; see link_credit.go.
 	msgGrant      // to the queue's node: sets a consumer's link credit
 	msgGrantReply // the response, if one was requested
 

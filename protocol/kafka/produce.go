@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
 	"github.com/leveretmq/leveret/stream/records"
@@ -201,11 +202,9 @@ func (c *conn) checkProduce(r *kmsg.ProduceRequest) error {
 	return c.checkUpgraded()
 }
 
-// checkUpgraded returns errNotUpgraded while a node of an older release may be in the cluster. Such a node
-// cannot read Kafka records, and partitions that are created in its presence stay without replicas. A cluster
-// with replicated streams admits no such node.
+// checkUpgraded returns errNotUpgraded while a node of an older release may be in the cluster.
 func (c *conn) checkUpgraded() error {
-	if b := c.srv.opt.Broker; !b.AllNodesUpgraded() && !b.HasReplicatedStreams() {
+	if c.srv.opt.Broker.Features.WhyNot(feature.Kafka) != "" {
 		return errNotUpgraded
 	}
 	return nil

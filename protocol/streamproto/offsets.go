@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -126,7 +127,8 @@ func (h *streamHandle) confirmOffsets() {
 // mayRetryOffsets reports whether the pending offsets keep waiting for a leader after err. A leader before
 // protocol 7 would let them replace newer ones.
 func (h *streamHandle) mayRetryOffsets(err error) bool {
-	return h.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable) && h.c.srv.opt.Broker.Protocol7.IsOpen()
+	return h.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable) &&
+		h.c.srv.opt.Broker.Features.Supports(feature.LateOffsets)
 }
 
 // storeRemainingOffsets stores the pending offsets of a closed connection. It takes the handle over from the reader.

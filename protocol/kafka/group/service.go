@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -147,7 +148,7 @@ func (s *Service) MayRead(ctx context.Context, vhost string, id uint64) bool {
 		return false
 	}
 	if nodes := st.Nodes(); !nodes.HasLeader || nodes.Leader != s.b.Nodes.LocalID() {
-		return !nodes.HasLeader || !s.b.Protocol7.IsOpen()
+		return !nodes.HasLeader || !s.b.Features.Supports(feature.StreamReaders)
 	}
 	c, err := s.Coordinator(ctx, vhost)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -40,7 +41,7 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 	c := n.client("guest", "/")
 	for name, arguments := range stored {
 		n.must(c.declare(QueueDeclare{Queue: name, Durable: true, Arguments: arguments}))
-		if work := n.workSettingsOf(name); work != nil || n.UsesWorkSettings() {
+		if work := n.workSettingsOf(name); work != nil || n.Features.InUse(feature.WorkSettings) {
 			t.Errorf("queue %s has the settings %+v", name, work)
 		}
 	}
@@ -78,7 +79,7 @@ func TestInvalidWorkSettingsOfAnEarlierBuildCanBeImportedAgain(t *testing.T) {
 			t.Errorf("%s: got %v", definitions, err)
 		}
 	}
-	if n.workSettingsOf("q") != nil || n.UsesWorkSettings() {
+	if n.workSettingsOf("q") != nil || n.Features.InUse(feature.WorkSettings) {
 		t.Error("the import has enabled a work setting")
 	}
 }
@@ -105,7 +106,7 @@ func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 			t.Errorf("got %v, want an invalid request with %q", err, text)
 		}
 	}
-	if m.UsesWorkSettings() || m.vhosts["new"] != nil {
+	if m.Features.InUse(feature.WorkSettings) || m.vhosts["new"] != nil {
 		t.Error("a refused request has changed the definitions")
 	}
 
@@ -113,7 +114,7 @@ func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 	_, err = m.PutPolicy(t.Context(), inFlightPolicy("q"))
 	m.must(err)
 	m.must(m.DeletePolicy(t.Context(), inFlightPolicy("q").PolicyName))
-	if !m.UsesWorkSettings() {
+	if !m.Features.InUse(feature.WorkSettings) {
 		t.Error("the cluster admits older nodes again, although messages may still depend on the removed setting")
 	}
 	cluster.outdated = []string{"joining@host"} // it has not connected yet, and is refused if it is too old
@@ -134,5 +135,100 @@ func TestAtLeastOnceNeedsUpgradedNodes(t *testing.T) {
 		if refused := cluster.outdated != nil; (err != nil) != refused || (policyErr != nil) != refused {
 			t.Errorf("with the outdated nodes %v: got %v and %v", cluster.outdated, err, policyErr)
 		}
+	}
+}
+
+// versionedCluster is a Cluster with one other member, which speaks the given protocol version.
+type versionedCluster struct {
+	allLocalCluster
+	protocol int
+}
+
+func (c *versionedCluster) OutdatedNodes(protocol int) []string {
+	if c.protocol < protocol {
+		return []string{"old@host"}
+	}
+	return nil
+}
+
+func TestNativeMessagesNeedUpgradedNodes(t *testing.T) {
+	const policy = `{"group-by":"group-id"}`
+	for name, use := range map[string]func(*node) error{
+		"AMQP 1.0": func(n *node) error { return n.Features.Require(t.Context(), feature.NativeMessages) },
+		"'x-id-by: group-id'": func(n *node) error {
+			return n.client("guest", "/").declare(QueueDeclare{Queue: "q",
+				Arguments: message.Table{{Name: "x-id-by", Value: "group-id"}}})
+		},
+		"'group-by: group-id'": func(n *node) error {
+			_, err := n.PutPolicy(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+				Pattern: "q", ApplyTo: "queues", Definition: json.RawMessage(policy)})
+			return err
+		},
+		"group-by: group-id'": func(n *node) error {
+			_, err := n.Import(t.Context(),
+				json.RawMessage(`{"policies":[{"vhost":"/","name":"p","pattern":"q","definition":`+policy+`}]}`))
+			return err
+		},
+		"'x-group-by: group-id'": func(n *node) error {
+			_, err := n.Import(t.Context(),
+				json.RawMessage(`{"queues":[{"vhost":"/","name":"q","arguments":{"x-group-by":"group-id"}}]}`))
+			return err
+		},
+	} {
+		cluster := &versionedCluster{protocol: 4}
+		m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
+		want := name + " needs all cluster nodes to run a version that supports it; upgrade and start old@host"
+		if err := use(m.node); err == nil || !strings.Contains(err.Error(), want) ||
+			m.Features.InUse(feature.NativeMessages) {
+			t.Errorf("got %v, want %q and no record of a use", err, want)
+		}
+		cluster.protocol = 5
+		if err := use(m.node); err != nil ||
+			!m.Features.InUse(feature.NativeMessages) {
+			t.Errorf("%s after the upgrade: got %v, want success and a record of the use", name, err)
+		}
+		cluster.protocol = 0 // a joining node has not connected yet, and is refused if it is too old
+		m.must(m.Features.Require(t.Context(), feature.NativeMessages))
+	}
+}
+
+// A standalone node must remember the use too, because other nodes can join it later.
+func TestUseOfNativeMessagesIsStoredAndHidden(t *testing.T) {
+	n := newNode(t)
+	visible := len(n.GlobalParameters())
+	n.must(n.Features.Require(t.Context(), feature.NativeMessages))
+	if n.restart(); !n.Features.InUse(feature.NativeMessages) || len(n.GlobalParameters()) != visible {
+		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.NativeMessages), n.GlobalParameters())
+	}
+}
+
+func TestMQTTNeedsUpgradedNodes(t *testing.T) {
+	for name, use := range map[string]func(*node) error{
+		"connection": func(n *node) error { return n.Features.Require(t.Context(), feature.MQTT) },
+		"table":      func(n *node) error { return n.CreateTable(t.Context(), "/", RetainedTable) },
+	} {
+		cluster := &versionedCluster{protocol: 5}
+		m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
+		const want = "MQTT needs all cluster nodes to run a version that supports it; upgrade and start old@host"
+		if err := use(m.node); err == nil || !strings.Contains(err.Error(), want) || m.Features.InUse(feature.MQTT) {
+			t.Errorf("%s: got %v, want %q and no record of a use", name, err, want)
+		}
+		cluster.protocol = 6
+		if err := use(m.node); err != nil || !m.Features.InUse(feature.MQTT) ||
+			!m.Features.InUse(feature.NativeMessages) {
+			t.Errorf("%s after the upgrade: got %v, want success and a record of the use", name, err)
+		}
+		cluster.protocol = 0 // a joining node has not connected yet, and is refused if it is too old
+		m.must(m.Features.Require(t.Context(), feature.MQTT))
+	}
+}
+
+// A standalone node must remember the use too, because other nodes can join it later.
+func TestUseOfMQTTIsStoredAndHidden(t *testing.T) {
+	n := newNode(t)
+	visible := len(n.GlobalParameters())
+	n.must(n.Features.Require(t.Context(), feature.MQTT))
+	if n.restart(); !n.Features.InUse(feature.MQTT) || len(n.GlobalParameters()) != visible {
+		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.MQTT), n.GlobalParameters())
 	}
 }

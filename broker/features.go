@@ -1,0 +1,227 @@
+package broker
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/selector"
+)
+
+// newFeatures connects the table of cluster features to the metadata and the cluster.
+func newFeatures(top *topology, opt *Options, updates *updater) *feature.Set {
+	o := feature.Options{Meta: top.meta, ReadLock: top.mu.RLocker(), Update: updates.applyChange,
+		HasStateQueues: func() bool { return len(top.stateQueues()) > 0 }}
+	if opt.MetadataLog != nil {
+		o.OnCommit = updates.onCommit
+	}
+	if opt.Cluster != nil {
+		o.OutdatedNodes = func(protocol int) []string { return opt.Cluster.OutdatedNodes(protocol) }
+	}
+	return feature.NewSet(o)
+}
+
+// featureUse is a queue argument or policy key that needs a cluster feature.
+type featureUse struct {
+	key   string
+	needs *feature.Feature
+}
+
+// featureUses lists those of one definition.
+type featureUses []featureUse
+
+// usesOf returns the features that a queue or policy needs. workKey is its first work setting, or "". value
+// returns a setting by its name, which is prefix and the policy key.
+func usesOf(workKey, prefix string, value func(name string) any) (uses featureUses) {
+	if name := prefix + queue.KeepDeadLettersKey; value(name) == true {
+		uses = append(uses, featureUse{name, feature.KeptDeadLetters})
+	}
+	if workKey == "" {
+		return uses
+	}
+	uses = append(uses, featureUse{workKey, feature.WorkSettings})
+	for _, name := range [...]string{prefix + "id-by", prefix + "group-by"} {
+		if value(name) == string(selector.GroupID) {
+			uses = append(uses, featureUse{name + ": " + string(selector.GroupID), feature.NativeMessages})
+		}
+	}
+	return uses
+}
+
+// argumentUses returns the features that the arguments of a queue need.
+func argumentUses(t message.Table) featureUses {
+	return usesOf(firstWorkArgument(t), "x-", func(name string) any {
+		v, _ := t.Get(name)
+		return v
+	})
+}
+
+// check refuses the settings while a member may not support them. Broker.mu must be held.
+func (uses featureUses) check(s *feature.Set) error {
+	for _, u := range uses {
+		if nodes := s.OutdatedLocked(u.needs); len(nodes) > 0 {
+			return &OutdatedNodesError{u.key, nodes}
+		}
+	}
+	return nil
+}
+
+// record records the features in the change that stores their definition. Broker.mu must be held.
+func (uses featureUses) record(s *feature.Set) (cs []meta.Change) {
+	for _, u := range uses {
+		cs = append(cs, s.RecordLocked(u.needs)...)
+	}
+	return cs
+}
+
+// OutdatedNodesError means that a setting was refused because a member may not support it.
+type OutdatedNodesError struct {
+	Key   string // the argument or policy key
+	Nodes []string
+}
+
+// Error names the setting and the nodes.
+func (e *OutdatedNodesError) Error() string { return feature.Refusal("'"+e.Key+"'", e.Nodes) }
+
+// Unwrap returns the equivalent *Error of kind Invalid.
+func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
+
+// Work settings are the arguments and policy keys for scheduling, limits, groups, IDs and history; see
+// queue.IsWorkKey. Earlier builds stored them without validation and ignored them. Two rules keep
+// all nodes of a cluster in agreement about them:
+//
+//   - They apply only in a definition whose field Work is set, which an earlier build cannot have
+//     written. An upgrade therefore changes the behaviour of no queue.
+//   - Work is set only if all members support it, and the cluster admits no older node afterwards.
+
+func isWorkArgument(f message.Field) bool {
+	key, ok := strings.CutPrefix(f.Name, "x-")
+	return ok && queue.IsWorkKey(key)
+}
+
+// firstWorkArgument returns the name of the first work setting in t, or "".
+func firstWorkArgument(t message.Table) string {
+	if i := slices.IndexFunc(t, isWorkArgument); i >= 0 {
+		return t[i].Name
+	}
+	return ""
+}
+
+// firstWorkKey returns the alphabetically first work setting of a policy definition, or "".
+func firstWorkKey(definition map[string]any) (first string) {
+	for key := range definition {
+		if queue.IsWorkKey(key) && (first == "" || key < first) {
+			first = key
+		}
+	}
+	return first
+}
+
+// enableWork sets p.Work if the policy has a work setting, and returns the features that the policy needs.
+func enableWork(p *meta.Policy) featureUses {
+	definition, _ := decodeObject(p.Definition)
+	p.Work = firstWorkKey(definition) != ""
+	return policyUses(*p)
+}
+
+// policyUses returns the features that a policy needs, without those of work settings that do not apply.
+func policyUses(p meta.Policy) featureUses {
+	definition, _ := decodeObject(p.Definition)
+	key := ""
+	if p.Work {
+		key = firstWorkKey(definition)
+	}
+	return usesOf(key, "", func(name string) any { return definition[name] })
+}
+
+// parseStoredArguments is parseArguments for a definition, whose work settings may not apply.
+func parseStoredArguments(def *meta.Queue) (queue.Arguments, error) {
+	if def.Work || firstWorkArgument(def.Arguments) == "" {
+		return parseArguments(def.VHost, def.Name, def.Arguments)
+	}
+	args, err := parseArguments(def.VHost, def.Name, slices.DeleteFunc(slices.Clone(def.Arguments), isWorkArgument))
+	args.Table = def.Arguments // applications redeclare the queue with them
+	return args, err
+}
+
+// dropIgnoredWorkKeys removes the work settings that an earlier build has stored in a policy.
+func (p *policy) dropIgnoredWorkKeys() {
+	if !p.def.Work {
+		maps.DeleteFunc(p.values, func(key string, _ any) bool { return queue.IsWorkKey(key) })
+	}
+}
+
+// warnAboutIgnoredWorkSettings logs the queues and policies whose work settings do not apply.
+func (b *Broker) warnAboutIgnoredWorkSettings() {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, q := range b.meta.Queues {
+		if name := firstWorkArgument(q.Arguments); name != "" && !q.Work {
+			b.opt.Logger.Warn("queue argument has no effect, because an earlier build declared the queue; "+
+				"use a policy instead", "argument", name, "vhost", q.VHost, "queue", q.Name)
+		}
+	}
+	for _, p := range b.meta.Policies {
+		definition, _ := decodeObject(p.Definition)
+		if key := firstWorkKey(definition); key != "" && !p.Work {
+			b.opt.Logger.Warn("policy key has no effect, because an earlier build stored the policy; "+
+				"set the policy again when all nodes are upgraded", "key", key, "vhost", p.VHost, "policy", p.Name)
+		}
+	}
+}
+
+// checkPolicyWork checks the features of the imported policy p. A policy that an earlier build has
+// stored already stays as it is, so that a node that imports it at startup can be upgraded. mu must
+// be held.
+func (i *importer) checkPolicyWork(p *meta.Policy) error {
+	err := enableWork(p).check(i.b.Features)
+	if old := i.b.meta.Policies[p.PolicyName]; err != nil && old != nil {
+		if p.Work = false; meta.Equal(old, p) {
+			return nil
+		}
+	}
+	return err
+}
+
+// refusePolicy returns err, the reason why an imported policy is invalid. If the policy has a work
+// setting, it defers that error, and skips the policy if an earlier build has stored it already.
+func (i *importer) refusePolicy(n meta.PolicyName, body json.RawMessage, err error) error {
+	fields, _ := decodeObject(body)
+	definition, _ := objectOfPairs(fields["definition"]).(map[string]any)
+	if firstWorkKey(definition) == "" {
+		return err
+	}
+	priority, _ := wholeNumber(fields["priority"])
+	i.checks = append(i.checks, func() error {
+		old := i.b.meta.Policies[n]
+		if old != nil && !old.Work && bytes.Equal(old.Definition, mustJSON(definition)) && old.Priority == priority &&
+			fields["pattern"] == old.Pattern && cmp.Or(fields["apply-to"], "all") == old.ApplyTo {
+			return nil
+		}
+		return err
+	})
+	return nil
+}
+
+// checkQueueWork validates the work settings of an imported queue, unless an earlier build has
+// declared that queue and so they do not apply. mu must be held.
+func (i *importer) checkQueueWork(def *meta.Queue) error {
+	old := i.b.meta.Queues[meta.Name{VHost: def.VHost, Name: def.Name}]
+	if old != nil && !old.Work && firstWorkArgument(old.Arguments) != "" {
+		return nil
+	}
+	if _, err := parseStoredArguments(def); err != nil {
+		return invalidf("%s", errorText(err))
+	}
+	if old != nil {
+		return nil
+	}
+	return argumentUses(def.Arguments).check(i.b.Features)
+}
