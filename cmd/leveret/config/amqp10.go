@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // amqp10Plugin adds AMQP 1.0 to RabbitMQ 3. RabbitMQ 4 and Leveret serve the protocol without it.
@@ -11,40 +13,33 @@ const amqp10Plugin = "rabbitmq_amqp1_0"
 
 // AMQP10 configures AMQP 1.0.
 type AMQP10 struct {
-	MaxSessions uint16 // per connection
-	MaxLinks    uint32 // per session
-	VHost       string // for clients that name none; "" means FirstBoot.VHost
-	DefaultUser string // the only user that a client without credentials may become; "" means Login.AnonymousUser
-
-	invalid bool // see catchMisspellings
+	server      server.AMQP10
+	DefaultUser string // the only user for clients without credentials; "" means Login.AnonymousUser
 }
 
 func amqp10Keys(a *AMQP10) []key {
 	known := lenient(
-		key{name: "session_max_per_connection", set: integer(&a.MaxSessions, 1, math.MaxUint16)},
-		key{name: "link_max_per_session", set: integer(&a.MaxLinks, 1, math.MaxUint32)},
-		key{name: "amqp1_0.default_vhost", set: anyString(&a.VHost)},
+		key{name: "session_max_per_connection", set: integer(&a.server.MaxSessions, 1, math.MaxUint16)},
+		key{name: "link_max_per_session", set: integer(&a.server.MaxLinks, 1, math.MaxUint32)},
+		key{name: "amqp1_0.default_vhost", set: anyString(&a.server.VHost)},
 		key{name: "amqp1_0.default_user", set: anyString(&a.DefaultUser)},
 	)
 	const noStrictMode = "like RabbitMQ 4, Leveret has no strict mode for AMQP 1.0"
 	const oldPlugin = "it belongs to RabbitMQ 3's AMQP 1.0 plugin, and Leveret serves AMQP 1.0 as RabbitMQ 4 does"
 	return slices.Concat(known, harmlessWith(missing(noStrictMode, "amqp1_0.protocol_strict_mode"), "false"),
 		// The listeners stay open, because they also serve AMQP 0-9-1.
-		catchMisspellings(&a.invalid, "AMQP 1.0 clients need credentials", missing(oldPlugin, "amqp1_0.*")))
+		catchMisspellings(&a.server.RefuseAnonymous, "AMQP 1.0 clients need credentials",
+			missing(oldPlugin, "amqp1_0.*")))
 }
 
-// AMQP10RefusesAnonymous reports whether AMQP 1.0 clients need credentials because of amqp1_0.default_user. RabbitMQ 3
-// logs them in as that user without a password. Leveret always needs the password, and has only that of
-// anonymous_login_user, who may have more permissions.
-func (o *Options) AMQP10RefusesAnonymous() bool {
-	user := o.AMQP10.DefaultUser
-	return o.AMQP10.invalid || user == "none" || user != "" && user != o.Login.AnonymousUser
-}
-
+// finishAMQP10 decides whether AMQP 1.0 clients need credentials because of amqp1_0.default_user. RabbitMQ 3 logs them
+// in as that user without a password. Leveret always needs the password, and has only that of anonymous_login_user,
+// who may have more permissions.
 func (l *loader) finishAMQP10() {
 	o := l.options
-	if user := o.AMQP10.DefaultUser; user != "" && user != "none" &&
-		(o.AMQP10RefusesAnonymous() || o.Login.AnonymousDisabled()) {
+	s, user := &o.AMQP10.server, o.AMQP10.DefaultUser
+	s.RefuseAnonymous = s.RefuseAnonymous || user == "none" || user != "" && user != o.Login.AnonymousUser
+	if user != "" && user != "none" && (s.RefuseAnonymous || o.Login.AnonymousDisabled()) {
 		l.warn("%s: AMQP 1.0 clients without credentials are refused; to log them in as amqp1_0.default_user, "+
 			"also set anonymous_login_user = %s and anonymous_login_pass", l.origin("amqp1_0.default_user"), user)
 	}
@@ -53,5 +48,5 @@ func (l *loader) finishAMQP10() {
 // amqp10Values returns the settings of amqp10Plugin for rabbitmqctl environment.
 func (o *Options) amqp10Values() Values {
 	return Values{"default_user": cmp.Or(o.AMQP10.DefaultUser, o.Login.AnonymousUser),
-		"default_vhost": cmp.Or(o.AMQP10.VHost, o.FirstBoot.VHost)}
+		"default_vhost": cmp.Or(o.AMQP10.server.VHost, o.FirstBoot.VHost)}
 }

@@ -1,30 +1,19 @@
 package config
 
-import "time"
+import (
+	"time"
 
-// Balancing holds the settings that spread queue leaders and replicas. A zero field selects the
-// default of server.Balancing.
-type Balancing struct {
-	Disabled       bool // queue_leader_rebalancing is false
-	Delay          time.Duration
-	Reconciliation Reconciliation
-}
-
-// Reconciliation holds the continuous_membership_reconciliation keys. It mirrors
-// server.Reconciliation.
-type Reconciliation struct {
-	Enabled                   bool
-	TargetGroupSize           int
-	Interval, TriggerInterval time.Duration
-}
+	"github.com/leveretmq/leveret/server"
+)
 
 // balancingKeys returns the keys for leader rebalancing and membership reconciliation.
-func balancingKeys(b *Balancing) []key {
+func balancingKeys(b *server.Balancing) []key {
 	const prefix = "quorum_queue.continuous_membership_reconciliation."
 	r := &b.Reconciliation
 	return append([]key{
-		{name: "queue_leader_rebalancing", set: boolChoice(&b.Disabled, "false", "true")},
-		{name: "queue_leader_rebalancing_delay", set: millisecondsBetween(&b.Delay, 2*time.Second, 24*time.Hour)},
+		{name: "queue_leader_rebalancing", set: boolChoice(&b.DisableLeaderRebalancing, "false", "true")},
+		{name: "queue_leader_rebalancing_delay",
+			set: millisecondsBetween(&b.LeaderRebalancingDelay, 2*time.Second, 24*time.Hour)},
 	}, lenient(
 		key{name: prefix + "enabled", set: boolean(&r.Enabled)},
 		key{name: prefix + "target_group_size", set: integer(&r.TargetGroupSize, 1, maxSeeds)},

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 const reconciliationPrefix = "quorum_queue.continuous_membership_reconciliation."
@@ -16,7 +18,9 @@ func reconciliationLines(settings ...string) string {
 func TestBalancingKeys(t *testing.T) {
 	o, err := loadCluster(t, "queue_leader_rebalancing = false\nqueue_leader_rebalancing_delay = 5000\n"+reconciliationLines(
 		"enabled = true", "target_group_size = 5", "auto_remove = true", "interval = 2000", "trigger_interval = 1000"))
-	want := Balancing{true, 5 * time.Second, Reconciliation{true, 5, 2 * time.Second, time.Second}}
+	want := server.Balancing{DisableLeaderRebalancing: true, LeaderRebalancingDelay: 5 * time.Second,
+		Reconciliation: server.Reconciliation{Enabled: true, TargetGroupSize: 5, Interval: 2 * time.Second,
+			TriggerInterval: time.Second}}
 	if err != "" || o.Cluster.Balancing != want || len(o.Warnings) > 0 {
 		t.Errorf("got %+v with the error %q and the warnings %q, want %+v", o.Cluster.Balancing, err, o.Warnings, want)
 	}
@@ -31,7 +35,7 @@ func TestBalancingKeys(t *testing.T) {
 func TestInvalidReconciliationValuesAreReported(t *testing.T) {
 	o, err := loadCluster(t, reconciliationLines(
 		"enabled = yes", "target_group_size = -1", "auto_remove = 1", "interval = 1h", "trigger_interval = -5"))
-	if err != "" || o.Cluster.Balancing != (Balancing{}) || len(o.Problems) != 5 {
+	if err != "" || o.Cluster.Balancing != (server.Balancing{}) || len(o.Problems) != 5 {
 		t.Errorf("got %+v with the error %q and the problems %v", o.Cluster.Balancing, err, o.Problems)
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // Cluster configures how the node finds its peers. If it has no Listen, Seeds or DNSName, the node
@@ -34,7 +36,7 @@ type Cluster struct {
 	TLS        ClusterTLS
 	Formation  Formation
 	Placement  Placement
-	Balancing  Balancing
+	Balancing  server.Balancing
 	// PauseMinority is set by cluster_partition_handling = pause_minority.
 	PauseMinority bool
 }

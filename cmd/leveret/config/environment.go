@@ -48,14 +48,13 @@ func (o *Options) rabbit() Values {
 		"frame_max":       limits.FrameMax, "handshake_timeout": durationOrInfinity(l.HandshakeTimeout),
 		"heartbeat": int(limits.Heartbeat.Seconds()),
 		"log":       o.Log.values(), "loopback_users": o.Login.LoopbackUsers, "max_message_size": limits.MaxMessageSize,
-		"link_max_per_session": o.AMQP10.MaxLinks, "session_max_per_connection": o.AMQP10.MaxSessions,
-		"proxy_protocol":        l.ProxyProtocol,
+		"link_max_per_session": o.AMQP10.server.MaxLinks, "session_max_per_connection": o.AMQP10.server.MaxSessions,
+		"proxy_protocol":        l.sockets.Proxy,
 		"ssl_cert_login_from":   cmp.Or(o.Login.CertLoginFrom, "distinguished_name"),
 		"ssl_handshake_timeout": durationOrInfinity(l.TLSTimeout),
 		"ssl_listeners":         l.TLS, "ssl_options": o.TLS.values("", 0),
-		"tcp_listen_options": Values{"keepalive": l.KeepAlive,
-			"linger": Values{"on": l.Linger, "timeout": l.LingerTimeout}, "nodelay": l.NoDelay},
-		"tcp_listeners": l.TCP, "vm_memory_high_watermark": watermark(a.MemoryAbsolute, a.MemoryRelative),
+		"tcp_listen_options": l.socketValues(),
+		"tcp_listeners":      l.TCP, "vm_memory_high_watermark": watermark(a.MemoryAbsolute, a.MemoryRelative),
 		"vm_memory_high_watermark_paging_ratio": a.PagingRatio,
 	}
 }

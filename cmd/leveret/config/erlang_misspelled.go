@@ -97,10 +97,7 @@ func (l *loader) closeListeners() {
 		o.Prometheus.Port, o.Prometheus.TLSPort = 0, 0
 	}
 	if l.closed.all {
-		o.Listen.TCP, o.Listen.TLS = nil, nil
-		for _, p := range []*PluginListeners{&o.Stream.PluginListeners, &o.Kafka.PluginListeners,
-			&o.MQTT.PluginListeners, &o.WebMQTT.PluginListeners, &o.STOMP.PluginListeners,
-			&o.WebSTOMP.PluginListeners} {
+		for _, p := range o.allListeners() {
 			p.TCP, p.TLS = nil, nil
 		}
 	}

@@ -46,7 +46,8 @@ func TestErlangTerms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := []any{o.Listen.TCP, o.Listen.TLS, o.Listen.NoDelay, o.TLS.CertFile, o.TLS.VerifyPeer, o.TLS.RequirePeer,
+	got := []any{o.Listen.TCP, o.Listen.TLS, !o.Listen.sockets.Delay, o.TLS.CertFile, o.TLS.VerifyPeer,
+		o.TLS.RequirePeer,
 		o.TLS.MinVersion, o.FirstBoot, o.Login,
 		o.DeniedFeatures, o.Limits.ConsumerTimeout, o.Limits.Heartbeat, o.Limits.ChannelMax, o.Alarms.MemoryRelative,
 		o.Alarms.DiskRelative, o.Log.Categories, o.Management.Web.Port, o.Management.RatesMode}
@@ -85,7 +86,7 @@ func TestErlangSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := o.Management
-	got := []any{o.Listen.NoDelay, o.Listen.Linger, o.Listen.LingerTimeout, o.Alarms.MemoryRelative,
+	got := []any{!o.Listen.sockets.Delay, o.Listen.linger, o.Listen.sockets.Linger, o.Alarms.MemoryRelative,
 		o.Alarms.MemoryAbsolute, m.Web.IP, m.Web.Port, m.CORSOrigins, m.CORSMaxAge, m.MaxBody,
 		m.Headers["content-security-policy"], m.RatesMode, m.Retention["global"][605], o.Prometheus.Port,
 		o.Prometheus.TLS.Depth,

@@ -1,58 +1,75 @@
 package config
 
-import "time"
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/server"
+)
 
 // KafkaPlugin is the plugin that enables the Kafka protocol.
 const KafkaPlugin = "leveret_kafka"
 
 // Kafka configures the Kafka protocol.
 type Kafka struct {
-	PluginListeners
-	AllowAnonymous        *bool // nil follows auth_mechanisms
-	AutoCreateTopics      bool
-	DefaultPartitions     int
-	InitialRebalanceDelay time.Duration
+	Listeners
+	server server.Kafka // see ApplyProtocols
 }
 
 func defaultKafka() Kafka {
-	return Kafka{PluginListeners: defaultPluginListeners(), AutoCreateTopics: true, DefaultPartitions: 1,
-		InitialRebalanceDelay: 3 * time.Second}
+	return Kafka{server: server.Kafka{AutoCreateTopics: true, DefaultPartitions: 1,
+		InitialRebalanceDelay: 3 * time.Second}}
 }
 
-// maxKafkaPartitions equals broker.MaxPartitions.
-const maxKafkaPartitions = 1000
-
 func kafkaKeys(t *Kafka) []key {
-	return append(t.keys("kafka"),
-		key{name: "kafka.allow_anonymous", set: func(s Setting) error {
-			t.AllowAnonymous = new(bool)
-			return boolean(t.AllowAnonymous)(s)
+	s := &t.server
+	return append(t.pluginKeys("kafka.", &s.MaxConnections),
+		key{name: "kafka.advertised_host", set: hostName(&s.AdvertisedHost)},
+		key{name: "kafka.advertised_tls_host", set: hostName(&s.AdvertisedTLSHost)},
+		key{name: "kafka.advertised_port", set: integer(&s.AdvertisedPort, 1, math.MaxUint16)},
+		key{name: "kafka.advertised_tls_port", set: integer(&s.AdvertisedTLSPort, 1, math.MaxUint16)},
+		key{name: "kafka.allow_anonymous", set: func(setting Setting) error {
+			s.AllowAnonymous = new(bool)
+			return boolean(s.AllowAnonymous)(setting)
 		}},
-		key{name: "kafka.auto_create_topics", set: boolean(&t.AutoCreateTopics)},
-		key{name: "kafka.default_partitions", set: integer(&t.DefaultPartitions, 1, maxKafkaPartitions)},
-		key{name: "kafka.initial_rebalance_delay", set: millisecondsBetween(&t.InitialRebalanceDelay, 0, time.Minute)},
+		key{name: "kafka.auto_create_topics", set: boolean(&s.AutoCreateTopics)},
+		key{name: "kafka.default_partitions", set: integer(&s.DefaultPartitions, 1, broker.MaxPartitions)},
+		key{name: "kafka.initial_rebalance_delay", set: millisecondsBetween(&s.InitialRebalanceDelay, 0, time.Minute)},
 	)
 }
 
 // finishKafka decides which Kafka listeners open. It must run after ssl_options is complete.
 func (l *loader) finishKafka() {
 	o, t := l.options, &l.options.Kafka
-	l.finishPluginListeners(&t.PluginListeners, KafkaPlugin, "kafka", "9092")
+	l.finishPluginListeners(&t.Listeners, KafkaPlugin, "kafka", "9092")
 	if len(t.TLS) > 0 && len(o.Listen.TLS) == 0 { // otherwise ssl_options has been checked
 		l.checkTLS("ssl_options", o.TLS)
 	}
-	if t.AllowAnonymous != nil && *t.AllowAnonymous && o.Login.AnonymousDisabled() {
+	if t.server.AllowAnonymous != nil && *t.server.AllowAnonymous && o.Login.AnonymousDisabled() {
 		l.warn("kafka.allow_anonymous has no effect, because anonymous_login_user names no user with a password")
 	}
 }
 
+func (o *Options) serverKafka() server.Kafka {
+	s := o.Kafka.server
+	s.Listeners, s.Sockets = o.Kafka.forServer()
+	s.Disabled, s.Optional = !PluginEnabled(o.Plugins, KafkaPlugin), true
+	s.InitialRebalanceDelay = cmp.Or(s.InitialRebalanceDelay, -1)
+	return s
+}
+
 // values returns the settings for rabbitmqctl environment.
 func (t *Kafka) values() Values {
-	v := t.PluginListeners.values()
-	v["auto_create_topics"], v["default_partitions"] = t.AutoCreateTopics, t.DefaultPartitions
-	v["initial_rebalance_delay"] = int(t.InitialRebalanceDelay.Milliseconds())
-	if t.AllowAnonymous != nil {
-		v["allow_anonymous"] = *t.AllowAnonymous
+	s := &t.server
+	v := t.pluginValues(s.MaxConnections)
+	v["advertised_host"], v["advertised_port"] = s.AdvertisedHost, s.AdvertisedPort
+	v["advertised_tls_host"], v["advertised_tls_port"] = s.AdvertisedTLSHost, s.AdvertisedTLSPort
+	v["auto_create_topics"], v["default_partitions"] = s.AutoCreateTopics, s.DefaultPartitions
+	v["initial_rebalance_delay"] = int(s.InitialRebalanceDelay.Milliseconds())
+	if s.AllowAnonymous != nil {
+		v["allow_anonymous"] = *s.AllowAnonymous
 	}
 	return v
 }

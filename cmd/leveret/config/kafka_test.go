@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 const kafkaEnabled = "enabled_plugins = leveret_kafka\n"
@@ -20,14 +22,15 @@ kafka.allow_anonymous = false
 kafka.auto_create_topics = false
 kafka.default_partitions = 6
 kafka.initial_rebalance_delay = 0`)
-	want := Kafka{AllowAnonymous: new(false), DefaultPartitions: 6, PluginListeners: PluginListeners{
-		TCP: []string{"127.0.0.1:9094"}, AdvertisedHost: "a.example.com", AdvertisedTLSPort: 2, MaxConnections: 9,
-		ProxyProtocol: true, NoDelay: true, KeepAlive: true}}
+	want := Kafka{Listeners{TCP: []string{"127.0.0.1:9094"}, sockets: server.Sockets{Proxy: true}},
+		server.Kafka{AllowAnonymous: new(false), DefaultPartitions: 6, AdvertisedHost: "a.example.com",
+			AdvertisedTLSPort: 2, MaxConnections: 9}}
 	if err != nil || len(o.Warnings) > 0 || !reflect.DeepEqual(o.Kafka, want) {
 		t.Errorf("got %+v, warnings %q, error %v", o.Kafka, o.Warnings, err)
 	}
 	o, err = load(t, kafkaEnabled)
-	if err != nil || len(o.Warnings) > 0 || !slices.Equal(o.Kafka.TCP, []string{"[::]:9092"}) || !o.Kafka.AutoCreateTopics {
+	if err != nil || len(o.Warnings) > 0 || !slices.Equal(o.Kafka.TCP, []string{"[::]:9092"}) ||
+		!o.Kafka.server.AutoCreateTopics {
 		t.Errorf("defaults: %+v, warnings %q, error %v", o.Kafka, o.Warnings, err)
 	}
 }

@@ -62,22 +62,11 @@ func keys(o *Options) []key {
 
 func listenKeys(o *Options) []key {
 	l := &o.Listen
-	return []key{
-		{name: "listeners.tcp", set: emptyList(&l.TCP)},
-		{name: "listeners.tcp.$name", set: listener(&l.TCP)},
-		{name: "listeners.ssl", set: emptyList(&l.TLS)},
-		{name: "listeners.ssl.$name", set: listener(&l.TLS)},
+	return slices.Concat(l.keys(""), lenient(l.linuxKeys("")...), []key{
 		{name: "handshake_timeout", set: milliseconds(&l.HandshakeTimeout)},
 		{name: "ssl_handshake_timeout", set: milliseconds(&l.TLSTimeout)},
-		{name: "tcp_listen_options.nodelay", set: boolean(&l.NoDelay)},
-		{name: "tcp_listen_options.keepalive", set: boolean(&l.KeepAlive)},
-		{name: "tcp_listen_options.sndbuf", set: integer(&l.SendBuffer, 0, math.MaxInt32)},
-		{name: "tcp_listen_options.recbuf", set: integer(&l.ReceiveBuffer, 0, math.MaxInt32)},
-		{name: "tcp_listen_options.linger.on", set: boolean(&l.Linger)},
-		{name: "tcp_listen_options.linger.timeout", set: integer(&l.LingerTimeout, 0, math.MaxInt32)},
-		{name: "proxy_protocol", set: boolean(&l.ProxyProtocol)},
 		{name: "proxy_protocol_trusted.$name", set: network(&l.Proxies)},
-	}
+	})
 }
 
 func commonTLSKeys(prefix string, t *TLS) []key {

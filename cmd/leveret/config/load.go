@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/server"
 )
 
 // Sources specifies what Load reads.
@@ -46,9 +47,7 @@ func Default() Options {
 		Listen: Listen{
 			HandshakeTimeout: 10 * time.Second,
 			TLSTimeout:       5 * time.Second,
-			NoDelay:          true,
-			KeepAlive:        true,
-			Linger:           true,
+			Listeners:        Listeners{linger: true},
 		},
 		Stream:            defaultStream(),
 		Kafka:             defaultKafka(),
@@ -71,7 +70,7 @@ func Default() Options {
 			AnonymousPassword: "guest",
 			Passwords:         Passwords{MinLength: defaultMinPasswordLength},
 		},
-		AMQP10: AMQP10{MaxSessions: 64, MaxLinks: 256},
+		AMQP10: AMQP10{server: server.AMQP10{MaxSessions: 64, MaxLinks: 256}},
 		Limits: Limits{
 			Heartbeat:       time.Minute,
 			FrameMax:        131072,
@@ -354,8 +353,8 @@ func (l *loader) finish() {
 	l.finishSTOMP()
 	l.finishLinks()
 	l.finishCluster()
-	if o.Listen.Proxies != nil && !o.Listen.ProxyProtocol && !o.Stream.ProxyProtocol && !o.Kafka.ProxyProtocol &&
-		!o.MQTT.ProxyProtocol && !o.WebMQTT.ProxyProtocol && !o.STOMP.ProxyProtocol && !o.WebSTOMP.ProxyProtocol {
+	proxied := func(t *Listeners) bool { return t.sockets.Proxy }
+	if o.Listen.Proxies != nil && !slices.ContainsFunc(o.allListeners(), proxied) {
 		l.fail(errors.New("proxy_protocol_trusted requires proxy_protocol = true"))
 	}
 }

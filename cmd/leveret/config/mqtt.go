@@ -5,6 +5,9 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/server"
 )
 
 // The plugins that enable MQTT. The second depends on the first.
@@ -15,39 +18,20 @@ const (
 
 // MQTT configures MQTT. All settings except the listeners also apply to Web MQTT.
 type MQTT struct {
-	PluginListeners
-	AllowAnonymous               bool
-	DefaultUser, DefaultPassword string // RabbitMQ 3's keys; see Options.MQTTAnonymous
-	CertificateLogin             bool
-	ClientIDFrom, SANType        string // an empty ClientIDFrom allows any client ID
-	SANIndex                     int
-	IgnoreColons                 bool
-	DisconnectUnauthorized       bool
-	LoginTimeout                 time.Duration // 0 means no limit
+	Listeners
+	server server.MQTT // see ApplyProtocols
 
-	VHost, Exchange         string
-	Sparkplug, StrictTopics bool
-	QuorumQueues            bool
-
-	Prefetch          int // 0 means no limit
-	MailboxLimit      int // 0 means no limit
-	TopicAliasMaximum int
-	MaxSubscriptions  int
-	MaxRetained       int
-	MaxRetainedBytes  uint64
-	MaxSessionExpiry  uint32 // seconds
-	MaxConnectBytes   int
-	MaxPacketBytes    int // 0 follows max_message_size
-
-	subscriptionTTL *uint32 // seconds; see finishMQTT
-	invalid         bool    // see keepClosed
+	clientID        amqp.CertificateName // an empty From allows any client ID
+	sessionExpiry   uint32               // seconds
+	subscriptionTTL *uint32              // seconds; see finishMQTT
+	invalid         bool                 // see keepClosed
 }
 
 func defaultMQTT() MQTT {
-	return MQTT{PluginListeners: defaultPluginListeners(), AllowAnonymous: true, SANType: "dns",
-		DisconnectUnauthorized: true, LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
-		MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 1000, MaxRetained: 1_000_000,
-		MaxRetainedBytes: 1 << 30, MaxSessionExpiry: 86400, MaxConnectBytes: 64 << 10}
+	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: 86400,
+		server: server.MQTT{LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
+			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 1000, MaxRetainedMessages: 1_000_000,
+			MaxRetainedBytes: 1 << 30, MaxConnectBytes: 64 << 10}}
 }
 
 const (
@@ -58,33 +42,35 @@ const (
 )
 
 func mqttKeys(t *MQTT) []key {
-	return append(keepClosed(&t.invalid, append(t.socketKeys("mqtt"), []key{
-		{name: "mqtt.allow_anonymous", set: boolean(&t.AllowAnonymous)},
-		{name: "mqtt.default_user", set: nonEmptyString(&t.DefaultUser)},
-		{name: "mqtt.default_pass", set: nonEmptyString(&t.DefaultPassword)},
-		{name: "mqtt.ssl_cert_login", set: boolean(&t.CertificateLogin)},
+	s := &t.server
+	return append(keepClosed(&t.invalid, append(t.pluginKeys("mqtt.", &s.MaxConnections), []key{
+		{name: "mqtt.allow_anonymous", set: negated(&s.RefuseAnonymous)},
+		{name: "mqtt.default_user", set: nonEmptyString(&s.AnonymousUser)},
+		{name: "mqtt.default_pass", set: nonEmptyString(&s.AnonymousPassword)},
+		{name: "mqtt.ssl_cert_login", set: boolean(&s.CertificateLogin)},
 		{name: "mqtt.ssl_cert_client_id_from",
-			set: oneOf(&t.ClientIDFrom, "distinguished_name", "subject_alternative_name")},
-		{name: "mqtt.ssl_cert_login_san_type", set: oneOf(&t.SANType, "dns", "ip", "email", "uri", "other_name")},
-		{name: "mqtt.ssl_cert_login_san_index", set: integer(&t.SANIndex, 0, 255)},
-		{name: "mqtt.ignore_colons_in_username", set: boolean(&t.IgnoreColons)},
-		{name: "mqtt.disconnect_on_unauthorized", set: boolean(&t.DisconnectUnauthorized)},
-		{name: "mqtt.login_timeout", set: milliseconds(&t.LoginTimeout)},
-		{name: "mqtt.vhost", set: nonEmptyString(&t.VHost)},
-		{name: "mqtt.exchange", set: nonEmptyString(&t.Exchange)},
-		{name: "mqtt.sparkplug", set: boolean(&t.Sparkplug)},
-		{name: "mqtt.strict_topics", set: boolean(&t.StrictTopics)},
-		{name: "mqtt.durable_queue_type", set: boolChoice(&t.QuorumQueues, "quorum", "classic")},
-		{name: "mqtt.prefetch", set: capped(&t.Prefetch, 0, math.MaxUint16)},
-		{name: "mqtt.mailbox_soft_limit", set: capped(&t.MailboxLimit, 0, math.MaxInt32)},
-		{name: "mqtt.topic_alias_maximum", set: capped(&t.TopicAliasMaximum, 0, math.MaxUint16)},
-		{name: "mqtt.max_subscriptions", set: integer(&t.MaxSubscriptions, 1, math.MaxInt32)},
-		{name: "mqtt.max_retained_messages", set: integer(&t.MaxRetained, 1, math.MaxInt32)},
+			set: oneOf(&t.clientID.From, "distinguished_name", "subject_alternative_name")},
+		{name: "mqtt.ssl_cert_login_san_type",
+			set: oneOf(&t.clientID.SANType, "dns", "ip", "email", "uri", "other_name")},
+		{name: "mqtt.ssl_cert_login_san_index", set: integer(&t.clientID.SANIndex, 0, 255)},
+		{name: "mqtt.ignore_colons_in_username", set: boolean(&s.IgnoreColons)},
+		{name: "mqtt.disconnect_on_unauthorized", set: negated(&s.StayConnected)},
+		{name: "mqtt.login_timeout", set: milliseconds(&s.LoginTimeout)},
+		{name: "mqtt.vhost", set: nonEmptyString(&s.VHost)},
+		{name: "mqtt.exchange", set: nonEmptyString(&s.Exchange)},
+		{name: "mqtt.sparkplug", set: boolean(&s.Sparkplug)},
+		{name: "mqtt.strict_topics", set: boolean(&s.StrictTopics)},
+		{name: "mqtt.durable_queue_type", set: boolChoice(&s.QuorumQueues, "quorum", "classic")},
+		{name: "mqtt.prefetch", set: capped(&s.Prefetch, 0, math.MaxUint16)},
+		{name: "mqtt.mailbox_soft_limit", set: capped(&s.MailboxLimit, 0, math.MaxInt32)},
+		{name: "mqtt.topic_alias_maximum", set: capped(&s.TopicAliasMaximum, 0, math.MaxUint16)},
+		{name: "mqtt.max_subscriptions", set: integer(&s.MaxSubscriptions, 1, math.MaxInt32)},
+		{name: "mqtt.max_retained_messages", set: integer(&s.MaxRetainedMessages, 1, math.MaxInt32)},
 		{name: "mqtt.max_retained_bytes", set: t.maxRetainedBytes},
 		{name: "mqtt.max_session_expiry_interval_seconds", set: t.maxSessionExpiry},
 		{name: "mqtt.subscription_ttl", set: t.setSubscriptionTTL},
-		{name: "mqtt.max_packet_size_unauthenticated", set: capped(&t.MaxConnectBytes, 1, maxMQTTPacketBytes)},
-		{name: "mqtt.max_packet_size_authenticated", set: capped(&t.MaxPacketBytes, 1, maxMQTTPacketBytes)},
+		{name: "mqtt.max_packet_size_unauthenticated", set: capped(&s.MaxConnectBytes, 1, maxMQTTPacketBytes)},
+		{name: "mqtt.max_packet_size_authenticated", set: capped(&s.MaxPacketBytes, 1, maxMQTTPacketBytes)},
 	}...)), ignoredMQTTKeys(t)...)
 }
 
@@ -106,16 +92,16 @@ func (t *MQTT) maxRetainedBytes(s Setting) error {
 	if !ok || n == 0 {
 		return s.errorf("must be a positive size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
 	}
-	t.MaxRetainedBytes = n
+	t.server.MaxRetainedBytes = int64(n)
 	return nil
 }
 
 func (t *MQTT) maxSessionExpiry(s Setting) error {
 	if s.Value == "infinity" {
-		t.MaxSessionExpiry = mqttNeverExpires
+		t.sessionExpiry = mqttNeverExpires
 		return nil
 	}
-	return capped(&t.MaxSessionExpiry, 0, mqttNeverExpires)(s)
+	return capped(&t.sessionExpiry, 0, mqttNeverExpires)(s)
 }
 
 // setSubscriptionTTL sets the session expiry in the form of RabbitMQ 3.12 and older, in milliseconds.
@@ -132,9 +118,9 @@ func (t *MQTT) setSubscriptionTTL(s Setting) error {
 func (l *loader) finishMQTT() {
 	o, t := l.options, &l.options.MQTT
 	if t.subscriptionTTL != nil && !l.isSet("mqtt.max_session_expiry_interval_seconds") {
-		t.MaxSessionExpiry = *t.subscriptionTTL
+		t.sessionExpiry = *t.subscriptionTTL
 	}
-	l.finishPluginListeners(&t.PluginListeners, MQTTPlugin, "mqtt", "1883")
+	l.finishPluginListeners(&t.Listeners, MQTTPlugin, "mqtt", "1883")
 	l.checkPluginTLS(&t.TLS, "mqtt.listeners.ssl", "ssl_options", o.TLS)
 	l.finishWebSocket(&o.WebMQTT, WebMQTTPlugin, "web_mqtt", 15675, 15676)
 	if t.invalid {
@@ -142,37 +128,47 @@ func (l *loader) finishMQTT() {
 	}
 }
 
-// MQTTAnonymous returns the login of MQTT clients without credentials. The user is empty if they are refused.
-func (o *Options) MQTTAnonymous() (user, password string) {
-	switch t := &o.MQTT; {
-	case !t.AllowAnonymous:
-	case t.DefaultUser != "" || t.DefaultPassword != "":
-		return cmp.Or(t.DefaultUser, "guest"), cmp.Or(t.DefaultPassword, "guest")
-	case !o.Login.AnonymousDisabled():
-		return o.Login.AnonymousUser, o.Login.AnonymousPassword
+func (o *Options) serverMQTT() server.MQTT {
+	s := o.MQTT.server
+	s.Listeners, s.Sockets = o.MQTT.forServer()
+	s.Disabled, s.Optional = !PluginEnabled(o.Plugins, MQTTPlugin), true
+	s.LoginTimeout, s.Prefetch = cmp.Or(s.LoginTimeout, NoTimeout), cmp.Or(s.Prefetch, math.MaxUint16)
+	s.MailboxLimit, s.TopicAliasMaximum = cmp.Or(s.MailboxLimit, -1), cmp.Or(s.TopicAliasMaximum, -1)
+	s.MaxSessionExpiry = new(o.MQTT.sessionExpiry)
+	if o.MQTT.clientID.From != "" {
+		s.CertificateClientID = new(o.MQTT.clientID)
 	}
-	return "", ""
+	switch ownLogin := s.AnonymousUser != "" || s.AnonymousPassword != ""; {
+	case s.RefuseAnonymous || !ownLogin && o.Login.AnonymousDisabled():
+		s.RefuseAnonymous, s.AnonymousUser, s.AnonymousPassword = true, "", ""
+	case ownLogin: // RabbitMQ 3's mqtt.default_user and mqtt.default_pass
+		s.AnonymousUser, s.AnonymousPassword = cmp.Or(s.AnonymousUser, "guest"), cmp.Or(s.AnonymousPassword, "guest")
+	default:
+		s.AnonymousUser, s.AnonymousPassword = o.Login.AnonymousUser, o.Login.AnonymousPassword
+	}
+	return s
 }
 
 // values returns the settings by their names in RabbitMQ's application rabbitmq_mqtt.
 func (t *MQTT) values() Values {
-	v := t.socketValues()
-	v["allow_anonymous"], v["ssl_cert_login"] = t.AllowAnonymous, t.CertificateLogin
-	v["disconnect_on_unauthorized"], v["login_timeout"] = t.DisconnectUnauthorized, durationOrInfinity(t.LoginTimeout)
-	v["ignore_colons_in_username"] = t.IgnoreColons
-	v["vhost"], v["exchange"], v["sparkplug"], v["strict_topics"] = t.VHost, t.Exchange, t.Sparkplug, t.StrictTopics
-	v["prefetch"], v["mailbox_soft_limit"], v["topic_alias_maximum"] = t.Prefetch, t.MailboxLimit, t.TopicAliasMaximum
-	v["max_subscriptions"], v["max_retained_messages"] = t.MaxSubscriptions, t.MaxRetained
-	v["max_retained_bytes"], v["max_session_expiry_interval_seconds"] = t.MaxRetainedBytes, t.MaxSessionExpiry
-	v["max_packet_size_unauthenticated"] = t.MaxConnectBytes
-	if t.MaxPacketBytes != 0 {
-		v["max_packet_size_authenticated"] = t.MaxPacketBytes
+	s := &t.server
+	v := t.pluginValues(s.MaxConnections)
+	v["allow_anonymous"], v["ssl_cert_login"] = !s.RefuseAnonymous, s.CertificateLogin
+	v["disconnect_on_unauthorized"], v["login_timeout"] = !s.StayConnected, durationOrInfinity(s.LoginTimeout)
+	v["ignore_colons_in_username"] = s.IgnoreColons
+	v["vhost"], v["exchange"], v["sparkplug"], v["strict_topics"] = s.VHost, s.Exchange, s.Sparkplug, s.StrictTopics
+	v["prefetch"], v["mailbox_soft_limit"], v["topic_alias_maximum"] = s.Prefetch, s.MailboxLimit, s.TopicAliasMaximum
+	v["max_subscriptions"], v["max_retained_messages"] = s.MaxSubscriptions, s.MaxRetainedMessages
+	v["max_retained_bytes"], v["max_session_expiry_interval_seconds"] = s.MaxRetainedBytes, t.sessionExpiry
+	v["max_packet_size_unauthenticated"] = s.MaxConnectBytes
+	if s.MaxPacketBytes != 0 {
+		v["max_packet_size_authenticated"] = s.MaxPacketBytes
 	}
-	if t.QuorumQueues {
+	if s.QuorumQueues {
 		v["durable_queue_type"] = "quorum"
 	}
-	if t.ClientIDFrom != "" {
-		v["ssl_cert_client_id_from"] = t.ClientIDFrom
+	if t.clientID.From != "" {
+		v["ssl_cert_client_id_from"] = t.clientID.From
 	}
 	return v
 }

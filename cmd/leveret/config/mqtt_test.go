@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/server"
 )
 
 const webPluginsEnabled = "enabled_plugins = rabbitmq_web_mqtt, rabbitmq_web_stomp\n"
@@ -26,8 +29,8 @@ func loadQuietly(t *testing.T, text string) Options {
 // messagingListeners returns the addresses of MQTT, Web MQTT, STOMP and Web STOMP, separated by "|".
 func messagingListeners(o Options) string {
 	var all []string
-	for _, l := range []PluginListeners{o.MQTT.PluginListeners, o.WebMQTT.PluginListeners, o.STOMP.PluginListeners,
-		o.WebSTOMP.PluginListeners} {
+	for _, l := range []Listeners{o.MQTT.Listeners, o.WebMQTT.Listeners, o.STOMP.Listeners,
+		o.WebSTOMP.Listeners} {
 		text := strings.Join(l.TCP, ",")
 		if len(l.TLS) > 0 {
 			text += " tls " + strings.Join(l.TLS, ",")
@@ -63,13 +66,13 @@ mqtt.max_retained_bytes = 2kB
 mqtt.max_session_expiry_interval_seconds = infinity
 mqtt.max_packet_size_unauthenticated = 600
 mqtt.max_packet_size_authenticated = 536870912`)
-	want := MQTT{PluginListeners: PluginListeners{TCP: []string{"127.0.0.1:1884"}, MaxConnections: 9,
-		ProxyProtocol: true, NoDelay: true, KeepAlive: true},
-		CertificateLogin: true, ClientIDFrom: "subject_alternative_name", SANType: "uri", SANIndex: 1,
-		LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,
-		QuorumQueues: true, Prefetch: 65535, TopicAliasMaximum: 3, MaxSubscriptions: 4, MaxRetained: 5,
-		MaxRetainedBytes: 2000, MaxSessionExpiry: mqttNeverExpires,
-		MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}
+	want := MQTT{Listeners: Listeners{TCP: []string{"127.0.0.1:1884"}, sockets: server.Sockets{Proxy: true}},
+		clientID:      amqp.CertificateName{From: "subject_alternative_name", SANType: "uri", SANIndex: 1},
+		sessionExpiry: mqttNeverExpires,
+		server: server.MQTT{MaxConnections: 9, RefuseAnonymous: true, CertificateLogin: true, StayConnected: true,
+			LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,
+			QuorumQueues: true, Prefetch: 65535, TopicAliasMaximum: 3, MaxSubscriptions: 4, MaxRetainedMessages: 5,
+			MaxRetainedBytes: 2000, MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}}
 	if !reflect.DeepEqual(o.MQTT, want) {
 		t.Errorf("got %+v", o.MQTT)
 	}
@@ -92,14 +95,14 @@ web_stomp.use_http_auth = true
 web_stomp.ws_path = /stomp
 web_stomp.allow_origins.1 = https://a.example
 web_stomp.allow_origins.2 = https://b.example`)
-	want := STOMP{PluginListeners: PluginListeners{TCP: []string{}, NoDelay: true, KeepAlive: true},
-		DefaultUser: "u", DefaultPassword: "p", CertificateLogin: true, ImplicitConnect: true,
+	want := STOMP{Listeners: Listeners{TCP: []string{}}, server: server.STOMP{
+		AnonymousUser: "u", AnonymousPassword: "p", CertificateLogin: true, ImplicitConnect: true,
 		LoginTimeout: 2 * time.Second, HideServerInfo: true, VHost: "v", TopicExchange: "x", MaxFrameBytes: 1000,
-		BinaryFrames: true, HTTPAuth: true}
+		NackDiscards: true, WebBinaryFrames: true, WebHTTPAuth: true}}
 	if !reflect.DeepEqual(o.STOMP, want) {
 		t.Errorf("got %+v", o.STOMP)
 	}
-	if w := o.WebSTOMP; w.Path != "/stomp" ||
+	if w := o.WebSTOMP.server; w.Path != "/stomp" ||
 		!slices.Equal(w.AllowOrigins, []string{"https://a.example", "https://b.example"}) {
 		t.Errorf("got %+v", w)
 	}
@@ -112,7 +115,7 @@ func TestMQTTSessionExpiry(t *testing.T) {
 		"mqtt.subscription_ttl = undefined": mqttNeverExpires,
 		"mqtt.subscription_ttl = 1500\nmqtt.max_session_expiry_interval_seconds = 0": 0,
 	} {
-		if got := loadQuietly(t, text).MQTT.MaxSessionExpiry; got != want {
+		if got := loadQuietly(t, text).MQTT.sessionExpiry; got != want {
 			t.Errorf("%q: %d, want %d", text, got, want)
 		}
 	}
@@ -128,8 +131,9 @@ func TestAnonymousMQTTAndSTOMPClients(t *testing.T) {
 		"anonymous_login_user = none\nmqtt.default_user = m\nstomp.default_user = s": "m:guest s",
 	} {
 		o := loadQuietly(t, text)
-		if user, password := o.MQTTAnonymous(); user+":"+password+" "+o.STOMP.DefaultUser != want {
-			t.Errorf("%q: %s:%s %s, want %s", text, user, password, o.STOMP.DefaultUser, want)
+		m := o.serverMQTT()
+		if got := m.AnonymousUser + ":" + m.AnonymousPassword + " " + o.serverSTOMP().AnonymousUser; got != want {
+			t.Errorf("%q: %s, want %s", text, got, want)
 		}
 	}
 }
@@ -255,7 +259,7 @@ func TestMisspelledAccessKeys(t *testing.T) {
 		o, err := load(t, webPluginsEnabled+line)
 		if got := messagingListeners(o); err != nil || got != want || report(o, nil, io.Discard) == nil ||
 			strings.HasPrefix(line, "stream") != (o.Stream.TCP == nil) ||
-			strings.HasPrefix(line, "amqp1_0") != o.AMQP10RefusesAnonymous() {
+			strings.HasPrefix(line, "amqp1_0") != o.AMQP10.server.RefuseAnonymous {
 			t.Errorf("%q: %s and %q, problems %q, error %v; want %s", line, got, o.Stream.TCP, o.Problems, err, want)
 		}
 	}

@@ -1,11 +1,11 @@
 package config
 
 import (
-	"crypto/tls"
 	"net/netip"
 	"time"
 
 	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/server"
 )
 
 // Options is the configuration of a node. Sizes are in bytes.
@@ -64,34 +64,14 @@ type Options struct {
 
 // Listen configures the AMQP listeners.
 type Listen struct {
-	TCP, TLS         []string // HOST:PORT of each listener
+	Listeners
 	HandshakeTimeout time.Duration
-	TLSTimeout       time.Duration // for the TLS handshake only
-	NoDelay          bool
-	KeepAlive        bool
-	Linger           bool // see server.Sockets
-	LingerTimeout    int  // seconds
-	SendBuffer       int  // kernel buffer size; 0 means the system default
-	ReceiveBuffer    int
-	ProxyProtocol    bool           // expect a PROXY protocol header
-	Proxies          []netip.Prefix // peers that send the header; nil means all
+	TLSTimeout       time.Duration  // for the TLS handshake only
+	Proxies          []netip.Prefix // peers that send a PROXY protocol header; nil means all
 }
 
 // TLS configures TLS for a listener.
-type TLS struct {
-	CertFile, KeyFile, CAFile string
-	Password                  string // decrypts KeyFile
-	VerifyPeer                bool
-	RequirePeer               bool   // refuse clients without a certificate (fail_if_no_peer_cert)
-	Depth                     int    // maximum number of intermediate certificates
-	MinVersion, MaxVersion    uint16 // crypto/tls constants; 0 means its default
-	Ciphers                   []uint16
-	Revocation                string // crl_check: false (or ""), true, peer or best_effort
-	RevocationDirs            []string
-	RevocationFetch           time.Duration // timeout for fetching a CRL; 0 disables fetching
-	Groups                    []tls.CurveID // for the key exchange; nil means Go's defaults
-	NoResumption              bool          // reuse_sessions is false
-}
+type TLS server.TLS
 
 // Login configures how users log in.
 type Login struct {

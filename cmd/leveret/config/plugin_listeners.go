@@ -1,67 +1,16 @@
 package config
 
 import (
-	"math"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 )
 
-// PluginListeners holds the settings that all protocol plugins have.
-type PluginListeners struct {
-	// TCP and TLS hold HOST:PORT of each listener. They open only if the plugin is enabled.
-	TCP, TLS []string
-
-	AdvertisedHost, AdvertisedTLSHost string // "" means the default
-	AdvertisedPort, AdvertisedTLSPort int    // 0 means the listener's port
-
-	MaxConnections int // 0 means no limit
-	ProxyProtocol  bool
-
-	NoDelay, KeepAlive        bool
-	Linger                    bool
-	LingerTimeout             int // seconds
-	SendBuffer, ReceiveBuffer int // 0 means the system default
-	SendTimeout               time.Duration
-	TOS, Priority             int
-	DontRoute                 bool
-}
-
-func defaultPluginListeners() PluginListeners { return PluginListeners{NoDelay: true, KeepAlive: true} }
-
-// keys returns the keys of the settings, below a prefix such as "stream".
-func (t *PluginListeners) keys(prefix string) []key {
-	return append(t.socketKeys(prefix), []key{
-		{name: prefix + ".advertised_host", set: hostName(&t.AdvertisedHost)},
-		{name: prefix + ".advertised_tls_host", set: hostName(&t.AdvertisedTLSHost)},
-		{name: prefix + ".advertised_port", set: integer(&t.AdvertisedPort, 1, math.MaxUint16)},
-		{name: prefix + ".advertised_tls_port", set: integer(&t.AdvertisedTLSPort, 1, math.MaxUint16)},
-	}...)
-}
-
-// socketKeys returns the keys for a protocol that advertises no address.
-func (t *PluginListeners) socketKeys(prefix string) []key {
-	socket := prefix + ".tcp_listen_options."
-	return []key{
-		{name: prefix + ".listeners.tcp", set: emptyList(&t.TCP)},
-		{name: prefix + ".listeners.tcp.$name", set: listener(&t.TCP)},
-		{name: prefix + ".listeners.ssl", set: emptyList(&t.TLS)},
-		{name: prefix + ".listeners.ssl.$name", set: listener(&t.TLS)},
-		{name: prefix + ".max_connections", set: limitOrUnlimited(&t.MaxConnections)},
-		{name: prefix + ".proxy_protocol", set: boolean(&t.ProxyProtocol)},
-		{name: socket + "nodelay", set: boolean(&t.NoDelay)},
-		{name: socket + "keepalive", set: boolean(&t.KeepAlive)},
-		{name: socket + "sndbuf", set: integer(&t.SendBuffer, 0, math.MaxInt32)},
-		{name: socket + "recbuf", set: integer(&t.ReceiveBuffer, 0, math.MaxInt32)},
-		{name: socket + "linger.on", set: boolean(&t.Linger)},
-		{name: socket + "linger.timeout", set: integer(&t.LingerTimeout, 0, math.MaxInt32)},
-		{name: socket + "send_timeout", set: linuxOnly(milliseconds(&t.SendTimeout))},
-		{name: socket + "tos", set: linuxOnly(integer(&t.TOS, 0, math.MaxUint8))},
-		{name: socket + "priority", set: linuxOnly(integer(&t.Priority, 0, 6))},
-		{name: socket + "dontroute", set: linuxOnly(boolean(&t.DontRoute))},
-	}
+// pluginKeys returns the listener keys of a plugin, below a prefix such as "stream.".
+func (t *Listeners) pluginKeys(prefix string, maxConnections *int) []key {
+	return slices.Concat(t.keys(prefix), t.linuxKeys(prefix),
+		[]key{{name: prefix + "max_connections", set: limitOrUnlimited(maxConnections)}})
 }
 
 // The reasons that the listeners of all plugins share.
@@ -177,7 +126,7 @@ func hostName(at *string) setter {
 
 // finishPluginListeners adds the default listener on port, unless the configuration mentions a listener
 // without TLS.
-func (l *loader) finishPluginListeners(t *PluginListeners, plugin, prefix, port string) {
+func (l *loader) finishPluginListeners(t *Listeners, plugin, prefix, port string) {
 	o, key := l.options, prefix+".listeners"
 	enabled := PluginEnabled(o.Plugins, plugin)
 	if !enabled && len(t.TCP)+len(t.TLS) > 0 {
@@ -203,18 +152,8 @@ func isAllInterfaces(addr string) bool {
 	return host == "" || err == nil && ip.IsUnspecified()
 }
 
-// values returns the settings by the names that RabbitMQ's plugins use.
-func (t *PluginListeners) values() Values {
-	v := t.socketValues()
-	v["advertised_host"], v["advertised_port"] = t.AdvertisedHost, t.AdvertisedPort
-	v["advertised_tls_host"], v["advertised_tls_port"] = t.AdvertisedTLSHost, t.AdvertisedTLSPort
-	return v
-}
-
-// socketValues returns the settings of socketKeys.
-func (t *PluginListeners) socketValues() Values {
-	return Values{"tcp_listeners": t.TCP, "ssl_listeners": t.TLS, "max_connections": limitOrInfinity(t.MaxConnections),
-		"proxy_protocol": t.ProxyProtocol,
-		"tcp_listen_options": Values{"keepalive": t.KeepAlive, "nodelay": t.NoDelay,
-			"linger": Values{"on": t.Linger, "timeout": t.LingerTimeout}}}
+// pluginValues returns the settings of pluginKeys by the names that RabbitMQ's plugins use.
+func (t *Listeners) pluginValues(maxConnections int) Values {
+	return Values{"tcp_listeners": t.TCP, "ssl_listeners": t.TLS, "max_connections": limitOrInfinity(maxConnections),
+		"proxy_protocol": t.sockets.Proxy, "tcp_listen_options": t.socketValues()}
 }

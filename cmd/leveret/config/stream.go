@@ -1,10 +1,13 @@
 package config
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // This file has the settings of the stream protocol. Earlier releases ignored the plugin and all its
@@ -18,22 +21,25 @@ const (
 
 // Stream configures the stream protocol.
 type Stream struct {
-	PluginListeners
-	FrameMax  uint32        // 0 means no limit
-	Heartbeat time.Duration // 0 disables heartbeats
-
-	invalid bool // see catchMisspellings
+	Listeners
+	server  server.Stream // see ApplyProtocols
+	invalid bool          // see catchMisspellings
 }
 
 func defaultStream() Stream {
-	return Stream{PluginListeners: defaultPluginListeners(), FrameMax: 1 << 20, Heartbeat: time.Minute}
+	return Stream{server: server.Stream{FrameMax: 1 << 20, Heartbeat: time.Minute}}
 }
 
 // minStreamFrameMax leaves room for a login with an OAuth 2.0 token.
 const minStreamFrameMax = 8192
 
 func streamKeys(t *Stream) []key {
-	return append(lenient(append(t.keys("stream"),
+	s := &t.server
+	return append(lenient(append(t.pluginKeys("stream.", &s.MaxConnections),
+		key{name: "stream.advertised_host", set: hostName(&s.AdvertisedHost)},
+		key{name: "stream.advertised_tls_host", set: hostName(&s.AdvertisedTLSHost)},
+		key{name: "stream.advertised_port", set: integer(&s.AdvertisedPort, 1, math.MaxUint16)},
+		key{name: "stream.advertised_tls_port", set: integer(&s.AdvertisedTLSPort, 1, math.MaxUint16)},
 		key{name: "stream.frame_max", set: t.frameMax},
 		key{name: "stream.heartbeat", set: t.heartbeat},
 	)...), ignoredStreamKeys(t)...)
@@ -63,7 +69,7 @@ func (t *Stream) frameMax(s Setting) error {
 	if frameSize(&n)(s) != nil || n != 0 && n < minStreamFrameMax || n > math.MaxInt32 {
 		return s.errorf("must be 0, or a size from %d to %d bytes", minStreamFrameMax, math.MaxInt32)
 	}
-	t.FrameMax = uint32(n)
+	t.server.FrameMax = int(n)
 	return nil
 }
 
@@ -71,7 +77,7 @@ func (t *Stream) heartbeat(s Setting) error {
 	var n int
 	err := integer(&n, 0, math.MaxUint16)(s)
 	if err == nil {
-		t.Heartbeat = time.Duration(n) * time.Second
+		t.server.Heartbeat = time.Duration(n) * time.Second
 	}
 	return err
 }
@@ -79,16 +85,27 @@ func (t *Stream) heartbeat(s Setting) error {
 // finishStream decides which stream listeners open. It must run after ssl_options is complete.
 func (l *loader) finishStream() {
 	o, t := l.options, &l.options.Stream
-	l.finishPluginListeners(&t.PluginListeners, StreamPlugin, "stream", "5552")
+	l.finishPluginListeners(&t.Listeners, StreamPlugin, "stream", "5552")
 	l.checkPluginTLS(&t.TLS, "stream.listeners.ssl", "ssl_options", o.TLS)
 	if t.invalid {
 		t.TCP, t.TLS = nil, nil
 	}
 }
 
+func (o *Options) serverStream() server.Stream {
+	s := o.Stream.server
+	s.Listeners, s.Sockets = o.Stream.forServer()
+	s.Disabled, s.Optional = !PluginEnabled(o.Plugins, StreamPlugin), true
+	s.FrameMax, s.Heartbeat = cmp.Or(s.FrameMax, -1), cmp.Or(s.Heartbeat, -1)
+	return s
+}
+
 // values returns the settings by their names in RabbitMQ's application rabbitmq_stream.
 func (t *Stream) values() Values {
-	v := t.PluginListeners.values()
-	v["frame_max"], v["heartbeat"] = t.FrameMax, int(t.Heartbeat.Seconds())
+	s := &t.server
+	v := t.pluginValues(s.MaxConnections)
+	v["advertised_host"], v["advertised_port"] = s.AdvertisedHost, s.AdvertisedPort
+	v["advertised_tls_host"], v["advertised_tls_port"] = s.AdvertisedTLSHost, s.AdvertisedTLSPort
+	v["frame_max"], v["heartbeat"] = s.FrameMax, int(s.Heartbeat.Seconds())
 	return v
 }

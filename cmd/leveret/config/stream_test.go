@@ -7,16 +7,18 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 const streamEnabled = "enabled_plugins = rabbitmq_stream\n"
 
 // TestStreamSettingsFromEverySource sets the same values in rabbitmq.conf and in advanced.config.
 func TestStreamSettingsFromEverySource(t *testing.T) {
-	want := Stream{FrameMax: 65536, Heartbeat: 7 * time.Second, PluginListeners: PluginListeners{
-		TCP: []string{"[::]:5553", "127.0.0.1:5554"}, TLS: []string{}, AdvertisedHost: "lb.example.com",
-		AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2,
-		MaxConnections: 9, ProxyProtocol: true, KeepAlive: true, Linger: true, LingerTimeout: 3, SendBuffer: 4096}}
+	want := Stream{Listeners: Listeners{TCP: []string{"[::]:5553", "127.0.0.1:5554"}, TLS: []string{}, linger: true,
+		sockets: server.Sockets{Proxy: true, Delay: true, Linger: 3, SendBuffer: 4096}},
+		server: server.Stream{FrameMax: 65536, Heartbeat: 7 * time.Second, AdvertisedHost: "lb.example.com",
+			AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2, MaxConnections: 9}}
 	for name, text := range map[string]string{
 		"rabbitmq.conf": `stream.listeners.tcp.1 = 5553
 stream.listeners.tcp.2 = 127.0.0.1:5554
@@ -55,7 +57,7 @@ func TestStreamVariables(t *testing.T) {
 	for _, host := range []string{"localhost", "leveret.my-apps"} {
 		o, err := Load(Sources{Default: Default(), Environ: []string{"RABBITMQ_ENABLED_PLUGINS=rabbitmq_stream",
 			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-rabbitmq_stream advertised_host " + host}})
-		if err != nil || o.Stream.AdvertisedHost != host || !slices.Equal(o.Stream.TCP, []string{"[::]:5552"}) ||
+		if err != nil || o.Stream.server.AdvertisedHost != host || !slices.Equal(o.Stream.TCP, []string{"[::]:5552"}) ||
 			!PluginEnabled(o.Plugins, StreamPlugin) || len(o.Warnings) > 0 {
 			t.Errorf("%s: %v, %+v, warnings %q", host, err, o.Stream, o.Warnings)
 		}
@@ -99,8 +101,8 @@ func TestInvalidStreamTermsDoNotPreventStartup(t *testing.T) {
 	dir := writeFiles(t, map[string]string{"advanced.config": `[{rabbitmq_stream, [{tcp_listeners, [{{127,0,0,1}, 5552}]},
 		{frame_max, {a, b, c}}, {heartbeat, {encrypted, <<"x">>}}, {unknown, #{a => 1}}]}].`})
 	o, err := Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()})
-	if err != nil || slices.Contains(o.Stream.TCP, "[::]:5552") || o.Stream.FrameMax != 1<<20 ||
-		o.Stream.Heartbeat != time.Minute {
+	if err != nil || slices.Contains(o.Stream.TCP, "[::]:5552") || o.Stream.server.FrameMax != 1<<20 ||
+		o.Stream.server.Heartbeat != time.Minute {
 		t.Errorf("%v, %+v", err, o.Stream)
 	}
 }

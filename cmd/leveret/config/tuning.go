@@ -27,10 +27,6 @@ type Tuning struct {
 	ReverseDNS                        bool
 	StartupDelay                      time.Duration
 
-	SendTimeout   time.Duration
-	TOS, Priority int
-	DontRoute     bool
-
 	ProductName, MOTDFile string
 	ClusterTags, NodeTags map[string]string
 
@@ -63,10 +59,6 @@ func tuningKeys(t *Tuning) []key {
 		{name: "consumer_timeout_response", set: oneOf(&t.ConsumerTimeoutResponse, "notify_consumer", "close_channel")},
 		{name: "reverse_dns_lookups", set: boolean(&t.ReverseDNS)},
 		{name: "listeners.startup_delay", set: seconds(&t.StartupDelay)},
-		{name: "tcp_listen_options.send_timeout", set: linuxOnly(milliseconds(&t.SendTimeout))},
-		{name: "tcp_listen_options.tos", set: linuxOnly(integer(&t.TOS, 0, math.MaxUint8))},
-		{name: "tcp_listen_options.priority", set: linuxOnly(integer(&t.Priority, 0, 6))},
-		{name: "tcp_listen_options.dontroute", set: linuxOnly(boolean(&t.DontRoute))},
 		{name: "product.name", set: nonEmptyString(&t.ProductName)},
 		{name: "motd_file", set: nonEmptyString(&t.MOTDFile)},
 		{name: "cluster_tags.$tag", set: mapEntry(&t.ClusterTags)},

@@ -86,6 +86,16 @@ func oneOf(at *string, words ...string) setter {
 
 func boolean(at *bool) setter { return boolChoice(at, "true", "false") }
 
+// negated accepts true or false, and stores the opposite.
+func negated(at *bool) setter {
+	return func(s Setting) error {
+		value := !*at
+		err := boolean(&value)(s)
+		*at = !value
+		return err
+	}
+}
+
 // boolChoice accepts the word yes for true and the word no for false.
 func boolChoice(at *bool, yes, no string) setter {
 	return func(s Setting) error {

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // WebSocket configures the listeners of Web MQTT or Web STOMP.
 type WebSocket struct {
-	PluginListeners
-	Certificate  TLS
-	Path         string
-	AllowOrigins []string // empty allows every origin
+	Listeners
+	server server.WebSocket // see ApplyProtocols
 
 	// finishWebSocket turns these into the addresses of the listeners.
 	ip, tlsIP     string
@@ -22,9 +22,11 @@ type WebSocket struct {
 }
 
 func defaultWebSocket() WebSocket {
-	return WebSocket{PluginListeners: defaultPluginListeners(), Certificate: TLS{Depth: 10}, Path: "/ws",
+	return WebSocket{server: server.WebSocket{TLS: server.TLS{Depth: 10}, Path: "/ws"},
 		port: portUnset, tlsPort: portUnset}
 }
+
+func (w *WebSocket) certificate() *TLS { return (*TLS)(&w.server.TLS) }
 
 // keys returns the keys below prefix, which is "web_mqtt" or "web_stomp". The last one matches every key.
 func (w *WebSocket) keys(prefix string) []key {
@@ -38,11 +40,11 @@ func (w *WebSocket) keys(prefix string) []key {
 			{name: p + "ssl.port", set: port(&w.tlsPort)},
 			{name: p + "ssl.listener", set: soleListener(&w.TLS)},
 			{name: p + "ws_path", set: w.setPath},
-			{name: p + "allow_origins", set: emptyList(&w.AllowOrigins)},
-			{name: p + "allow_origins.$name", set: stringList(&w.AllowOrigins)},
-			{name: p + "max_connections", set: limitOrUnlimited(&w.MaxConnections)},
-			{name: p + "proxy_protocol", set: boolean(&w.ProxyProtocol)},
-		}, allTLSKeys(p+"ssl", &w.Certificate)...)),
+			{name: p + "allow_origins", set: emptyList(&w.server.AllowOrigins)},
+			{name: p + "allow_origins.$name", set: stringList(&w.server.AllowOrigins)},
+			{name: p + "max_connections", set: limitOrUnlimited(&w.server.MaxConnections)},
+			{name: p + "proxy_protocol", set: boolean(&w.sockets.Proxy)},
+		}, allTLSKeys(p+"ssl", w.certificate())...)),
 		internal(erlangProcesses, p+"num_acceptors.{ssl,tcp}"),
 		internal(largestBacklog, p+"{ssl,tcp}.backlog"),
 		internal("it tunes RabbitMQ's count of file descriptors", p+"use_file_handle_cache"),
@@ -71,14 +73,14 @@ func (w *WebSocket) setPath(s Setting) error {
 	if !strings.HasPrefix(s.Value, "/") || strings.ContainsAny(s.Value, "?# ") {
 		return s.errorf("must be a URL path such as /ws")
 	}
-	w.Path = s.Value
+	w.server.Path = s.Value
 	return nil
 }
 
 // finishWebSocket decides which listeners of a WebSocket plugin open. As in RabbitMQ, the listener without TLS stays
 // open beside the one with TLS. It must run after ssl_options is complete.
 func (l *loader) finishWebSocket(w *WebSocket, plugin, prefix string, usual, usualTLS int) {
-	o, c := l.options, &w.Certificate
+	o, c := l.options, w.certificate()
 	address := func(ip string, port, usual int) []string {
 		if port == portUnset {
 			port = usual
@@ -111,10 +113,18 @@ func (l *loader) finishWebSocket(w *WebSocket, plugin, prefix string, usual, usu
 	}
 }
 
+func (o *Options) serverWebSocket(w *WebSocket, plugin string) server.WebSocket {
+	s := w.server
+	s.Listeners, s.Sockets = w.forServer()
+	s.Disabled, s.Optional = !PluginEnabled(o.Plugins, plugin), true
+	return s
+}
+
 // values returns the settings for rabbitmqctl environment.
 func (w *WebSocket) values() Values {
-	v := Values{"tcp_config": Values{}, "ssl_config": Values{}, "ws_path": w.Path, "allow_origins": w.AllowOrigins,
-		"max_connections": limitOrInfinity(w.MaxConnections), "proxy_protocol": w.ProxyProtocol}
+	s := &w.server
+	v := Values{"tcp_config": Values{}, "ssl_config": Values{}, "ws_path": s.Path, "allow_origins": s.AllowOrigins,
+		"max_connections": limitOrInfinity(s.MaxConnections), "proxy_protocol": w.sockets.Proxy}
 	split := func(addr string) (string, int) {
 		ip, service, _ := net.SplitHostPort(addr) // the setters have validated addr
 		port, _ := strconv.Atoi(service)
@@ -125,7 +135,7 @@ func (w *WebSocket) values() Values {
 		v["tcp_config"] = Values{"ip": ip, "port": port}
 	}
 	if len(w.TLS) > 0 {
-		v["ssl_config"] = w.Certificate.values(split(w.TLS[0]))
+		v["ssl_config"] = w.certificate().values(split(w.TLS[0]))
 	}
 	return v
 }

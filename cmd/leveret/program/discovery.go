@@ -18,8 +18,8 @@ import (
 // clusterOptions translates the cluster configuration.
 func clusterOptions(c config.Cluster, logger *slog.Logger) server.Cluster {
 	so := server.Cluster{Listen: c.Listen, DefaultListen: c.DefaultListen, Seeds: c.Seeds, Secret: []byte(c.Secret),
-		Placement: broker.PlacementDefaults(c.Placement), PauseMinority: c.PauseMinority,
-		Balancing: balancingOptions(c)}
+		Placement: broker.PlacementDefaults(c.Placement), PauseMinority: c.PauseMinority, Balancing: c.Balancing}
+	so.Balancing.TargetClusterSize = c.Formation.Size
 	so.TLS, _ = c.TLS.Config() // config.Load has reported any error
 	if c.DNSName != "" {
 		so.Find = dnsDiscovery{name: c.DNSName, size: c.Size, port: c.PeerPort(),

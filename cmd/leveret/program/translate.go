@@ -15,33 +15,12 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
-
-// noTimeout stands in for a disabled timeout, because 0 means the default in amqp.Options.
-const noTimeout = 365 * 24 * time.Hour
-
-// linger returns the value for server.Sockets.Linger.
-func linger(on bool, seconds int) int {
-	if !on {
-		return -1
-	}
-	return seconds
-}
-
-// listeners returns the listeners without TLS, followed by those with TLS.
-func listeners(plain, secure []string) (all []server.Listener) {
-	for _, addr := range plain {
-		all = append(all, server.Listener{Addr: addr})
-	}
-	for _, addr := range secure {
-		all = append(all, server.Listener{Addr: addr, TLS: true})
-	}
-	return all
-}
 
 // serverOptions translates the configuration into options for the server.
 func serverOptions(o config.Options, logger *slog.Logger) server.Options {
@@ -72,14 +51,6 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 		Watermarks: watermarks(o.Alarms, o.Compatibility, server.MemoryTotal()),
 		TLS:        server.TLS(o.TLS),
 		Proxies:    o.Listen.Proxies,
-		Sockets: server.Sockets{
-			Delay:         !o.Listen.NoDelay,
-			NoKeepAlive:   !o.Listen.KeepAlive,
-			SendBuffer:    o.Listen.SendBuffer,
-			ReceiveBuffer: o.Listen.ReceiveBuffer,
-			Proxy:         o.Listen.ProxyProtocol,
-			Linger:        linger(o.Listen.Linger, o.Listen.LingerTimeout),
-		},
 	}
 	so.Logins, so.Archive = o.Auth, objectStores(o.ObjectStores)
 	so.SkipUnchangedDefinitions = o.SkipUnchangedDefinitions
@@ -93,12 +64,8 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 	}
 	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
 	so.Events = eventVHost(o)
-	so.Listeners, so.Stream = listeners(o.Listen.TCP, o.Listen.TLS), streamOptions(o)
-	so.AMQP10 = server.AMQP10{MaxSessions: o.AMQP10.MaxSessions, MaxLinks: o.AMQP10.MaxLinks, VHost: o.AMQP10.VHost,
-		RefuseAnonymous: o.AMQP10RefusesAnonymous()}
-	so.Kafka, so.Links = kafkaOptions(o), linkOptions(o)
-	so.MQTT, so.WebMQTT = mqttOptions(o), webSocketOptions(o, o.WebMQTT, config.WebMQTTPlugin)
-	so.STOMP, so.WebSTOMP = stompOptions(o), webSocketOptions(o, o.WebSTOMP, config.WebSTOMPPlugin)
+	so.Links = linkOptions(o)
+	o.ApplyProtocols(&so)
 	if len(so.Listeners) == 0 {
 		so.AMQP = "none"
 	}
@@ -238,8 +205,8 @@ func amqpOptions(o config.Options) amqp.Options {
 		FrameMax:         uint32(min(cmp.Or(l.FrameMax, maxFrameMax), maxFrameMax)),
 		Heartbeat:        cmp.Or(l.Heartbeat, -1),
 		MaxMessageSize:   l.MaxMessageSize,
-		HandshakeTimeout: cmp.Or(o.Listen.HandshakeTimeout, noTimeout),
-		TLSTimeout:       cmp.Or(o.Listen.TLSTimeout, noTimeout),
+		HandshakeTimeout: cmp.Or(o.Listen.HandshakeTimeout, config.NoTimeout),
+		TLSTimeout:       cmp.Or(o.Listen.TLSTimeout, config.NoTimeout),
 	}
 }
 
@@ -284,4 +251,53 @@ func eventVHost(o config.Options) string {
 		return ""
 	}
 	return cmp.Or(o.EventVHost, o.FirstBoot.VHost)
+}
+
+func objectStores(configured []config.ObjectStore) (stores map[string]archive.ObjectStore) {
+	for _, s := range configured {
+		if stores == nil {
+			stores = map[string]archive.ObjectStore{}
+		}
+		stores[s.Name] = s.Store
+	}
+	return stores
+}
+
+// linkOptions translates the settings of shovels and federation.
+func linkOptions(o config.Options) server.Links {
+	l, t := &o.Links, &o.Links.TLS
+	links := server.Links{
+		Shovel:      config.PluginEnabled(o.Plugins, config.ShovelPlugin),
+		Federation:  config.PluginEnabled(o.Plugins, config.FederationPlugin),
+		Predeclared: l.Predeclared,
+		TLS: server.LinkTLS{CAFile: t.CAFile, CertFile: t.CertFile, KeyFile: t.KeyFile, ServerName: l.ServerName,
+			SkipVerify: l.SkipVerify, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion},
+	}
+	for _, s := range l.StaticShovels {
+		links.StaticShovels = append(links.StaticShovels, server.StaticShovel(s))
+	}
+	return links
+}
+
+// applyTuning adds the optional behaviour to the options for the server.
+func applyTuning(so *server.Options, t config.Tuning) {
+	interceptor := func(overwrite string) broker.Interceptor {
+		return broker.Interceptor{Enabled: overwrite != "", Overwrite: overwrite == "true"}
+	}
+	r := &so.Rules
+	r.RelaxedRedeclare, r.TxMessages = t.RelaxedRedeclare, t.TxMessages
+	r.TxRequeuesOnRefusal = t.TxRequeuesOnRefusal
+	r.GlobalNameLength, r.GlobalValueSize = t.GlobalNameLength, t.GlobalValueSize
+	r.Interceptors = broker.Interceptors{Timestamp: interceptor(t.StampTime), RoutingNode: interceptor(t.StampNode)}
+
+	p := &so.Protocol
+	p.InitialFrameMax, p.ReverseDNS = uint32(t.InitialFrameMax), t.ReverseDNS
+	p.ConsumerTimeoutResponse = t.ConsumerTimeoutResponse
+
+	api, metrics := &so.Web.API, &so.Web.Metrics
+	api.ProductName, api.NodeTags = t.ProductName, t.NodeTags
+	api.HTTP, api.HTTPS = mgmt.ListenerSettings(t.HTTP), mgmt.ListenerSettings(t.HTTPS)
+	metrics.HTTP, metrics.HTTPS = mgmt.ListenerSettings(t.Metrics), mgmt.ListenerSettings(t.SecureMetrics)
+
+	so.ClusterTags, so.StartupDelay, so.Cluster.PauseIfAllDown = t.ClusterTags, t.StartupDelay, t.PauseIfAllDown
 }
