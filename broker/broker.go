@@ -300,9 +300,10 @@ func (b *Broker) assemble() {
 	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}
-	b.Features = newFeatures(&b.topology, &b.opt, b.updates)
+	b.Features = newFeatures(top, o, up)
 	b.Placer = &Placer{topology: top, opt: o, nodes: b.Nodes, features: b.Features}
-	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing, features: b.Features}
+	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing,
+		features: b.Features}
 }
 
 // defaultConsumerTimeout is RabbitMQ's default for how long a delivery may stay unacknowledged.

@@ -44,7 +44,7 @@
 //	stateful     exchanges with state: delayed messages, deduplication, recent history
 //	sysmsg       messages that the broker publishes itself: events, traces, log lines
 //	vhost, exchanges, bindings, queues  the topology, and the requests that change it
-//	view         lists, statistics and queue diagnoses for operators
+//	view         lists and statistics for operators
 //
 // # Locks
 //

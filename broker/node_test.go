@@ -278,3 +278,15 @@ func guestSession(t *testing.T) *Session {
 	t.Helper()
 	return newNode(t).client("guest", "/").Session
 }
+
+// evidence returns a table from alternating names and values.
+func evidence(kv ...any) (t message.Table) {
+	for i := 0; i < len(kv); i += 2 {
+		v := kv[i+1]
+		if n, ok := v.(int); ok {
+			v = int64(n)
+		}
+		t = append(t, message.Field{Name: kv[i].(string), Value: v})
+	}
+	return t
+}

@@ -71,6 +71,34 @@ func (b *Broker) deadLetterRoute(q *queueRef, set *queue.Settings) DeadLetterRou
 	return route
 }
 
+// DeadLetterFault says why the dead letters of a queue have no route. It is 0 if they may have one.
+type DeadLetterFault int
+
+// The values of DeadLetterFault.
+const (
+	DeadLetterExchangeMissing DeadLetterFault = iota + 1
+	DeadLetterKeyUnroutable
+	DeadLetterExchangeUnbound
+)
+
+// DeadLetterFault checks the dead-letter exchange of the queue, which has the given settings.
+func (r QueueRef) DeadLetterFault(set *queue.Settings) DeadLetterFault {
+	if set.DeadLetterExchange == nil {
+		return 0
+	}
+	r.b.mu.RLock()
+	defer r.b.mu.RUnlock()
+	switch x, key := r.q.vhost.exchanges[*set.DeadLetterExchange], set.DeadLetterRoutingKey; {
+	case x == nil:
+		return DeadLetterExchangeMissing
+	case key != nil && !r.b.reachesQueue(x, routingInput{Message: exchange.Message{Key: []byte(*key)}}):
+		return DeadLetterKeyUnroutable
+	case x.def.Name != "" && !r.b.meta.HasBindings(x.name()) && x.alternate == "":
+		return DeadLetterExchangeUnbound
+	}
+	return 0
+}
+
 // DeadLetterQueues maps each dead-letter queue in a virtual host to its source queues. A queue that
 // has a dead-letter exchange of its own, as in a retry loop, is not a dead-letter queue. A delay
 // queue, in which messages only wait for their TTL, does not count as a source.
@@ -107,14 +135,8 @@ const maxDeadLetterSample = 100
 // SampleDeadLetters brings s up to date. It reads messages, possibly from disk, only if the oldest
 // messages of the queue have changed.
 func (r QueueRef) SampleDeadLetters(v *QueueView, s *DeadLetterSample) {
-	if q := r.q.localQueue(); q != nil {
-		s.update(q, &v.Stats)
-	}
-}
-
-func (s *DeadLetterSample) update(q *queue.Queue, stats *queue.Stats) {
-	ready := min(stats.Ready, maxDeadLetterSample)
-	if s.oldest == stats.Oldest && s.ready == ready {
+	q, ready := r.q.localQueue(), min(v.Ready, maxDeadLetterSample)
+	if q == nil || s.oldest == v.Oldest && s.ready == ready {
 		return
 	}
 	// Browse limits its own duration, and returns the messages that it read before an error.
@@ -128,7 +150,7 @@ func (s *DeadLetterSample) update(q *queue.Queue, stats *queue.Stats) {
 	sources := slices.SortedFunc(maps.Keys(counts), func(x, y string) int {
 		return cmp.Or(cmp.Compare(counts[y], counts[x]), cmp.Compare(x, y))
 	})
-	*s = DeadLetterSample{sources, len(page.Items), stats.Oldest, ready}
+	*s = DeadLetterSample{sources, len(page.Items), v.Oldest, ready}
 }
 
 // lastDeathQueue returns the queue that most recently dead-lettered the message with the given

@@ -80,17 +80,46 @@ func (v *QueueView) HeadTimestamp() (message.Timestamp, bool) {
 }
 
 // Queue returns the view of one queue, or false if it does not exist.
-func (b *Broker) Queue(vhost, name string) (QueueView, bool) {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
-	if v == nil || v.queues[name] == nil {
-		b.mu.RUnlock()
-		return QueueView{}, false
+func (b *Broker) Queue(vhost, name string) (v QueueView, ok bool) {
+	ref, ok := b.QueueRef(vhost, name)
+	if ok {
+		ref.View(&v)
 	}
-	q := v.queues[name].view()
-	b.mu.RUnlock()
-	b.readStats(&q)
-	return q, true
+	return v, ok
+}
+
+// QueueRef returns a reference to one queue, or false if it does not exist.
+func (b *Broker) QueueRef(vhost, name string) (QueueRef, bool) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if v := b.vhosts[vhost]; v != nil && v.queues[name] != nil {
+		return QueueRef{b, v.queues[name]}, true
+	}
+	return QueueRef{}, false
+}
+
+// HasStream reports whether a virtual host has a stream of that name.
+func (b *Broker) HasStream(vhost, name string) bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	v := b.vhosts[vhost]
+	return v != nil && v.queues[name] != nil && v.queues[name].Options().Arguments.Type == "stream"
+}
+
+// Scheduled returns the number of messages that wait for their due time.
+func Scheduled(s *queue.Stats) int {
+	if s.Work == nil {
+		return 0
+	}
+	return s.Work.Scheduled
+}
+
+// Deliverable returns the number of ready messages that a queue's limits and group order allow now.
+func Deliverable(s *queue.Stats) int {
+	if s.Work == nil {
+		return s.Ready
+	}
+	return s.Work.Deliverable
 }
 
 // QueueRef refers to a queue. It remains usable after the queue is deleted.
@@ -134,6 +163,38 @@ func (r QueueRef) Counts() (ready, unacked, consumers int) { return r.q.localOrP
 
 // Length returns queue.Stats.Length. It is cheaper than View.
 func (r QueueRef) Length() int { return new(r.q.localOrProxy().Stats()).Length() }
+
+// Settings returns the queue's current settings.
+func (r QueueRef) Settings() queue.Settings { return r.q.localOrProxy().Settings() }
+
+// RunsHere reports whether this node hosts or leads the queue.
+func (r QueueRef) RunsHere() bool { return r.q.localQueue() != nil }
+
+// Diagnostics returns the queue's state for a diagnosis. It examines messages only if scan is set.
+func (r QueueRef) Diagnostics(scan bool) queue.Diagnostics {
+	if scan {
+		return r.q.localOrProxy().Diagnostics()
+	}
+	return r.q.localOrProxy().QuickDiagnostics()
+}
+
+// Delayed returns the number of messages that wait on this node in each exchange that routes directly to the queue.
+func (r QueueRef) Delayed() map[string]int {
+	stores, counts := map[string][]*delayed{}, map[string]int{}
+	leads := func(bd *meta.Binding) bool { return !bd.ToExchange && bd.Dest == r.q.def.Name }
+	r.b.mu.RLock()
+	for _, x := range r.b.exchangesByID {
+		if x.def.VHost == r.q.def.VHost && x.localDelayed() != nil &&
+			(x.def.Name == "" || slices.ContainsFunc(r.b.meta.BindingsFrom(x.name()), leads)) {
+			stores[x.def.Name] = x.localDelayed()
+		}
+	}
+	r.b.mu.RUnlock()
+	for name, all := range stores {
+		counts[name] = countDelayed(all)
+	}
+	return counts
+}
 
 // QueueRefs returns the queues in the virtual hosts for which in returns true, sorted by virtual
 // host and name. It returns references instead of views, because there may be very many queues.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // The endpoints below /api/leveret are Leveret extensions. This file has the short handlers. Longer
@@ -68,15 +69,14 @@ func (c *request) explain() error {
 	if err := c.checkQueueAccess(broker.Read); err != nil {
 		return err
 	}
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	ref, ok := c.broker().QueueRef(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}
+	var q broker.QueueView
+	ref.View(&q)
 	rates := c.queueRates(&q)
-	found, ok := c.broker().DiagnoseQueue(q.VHost, q.Name, rates)
-	if !ok {
-		return notFound()
-	}
+	found := diagnose.Explain(c.broker(), ref, &q, rates)
 	list := make([]object, 0, len(found))
 	for _, x := range found {
 		list = append(list, object{{"code", x.Code}, {"since", unixMillisOrNull(x.Since)}, {"text", x.Text},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // Findings are reported for the cluster as a whole. Each node diagnoses its own queues. The node
@@ -25,7 +26,7 @@ func (c *request) outageFindings(unreachable []string, vhost string) list {
 			continue // the finding about the nodes counts the queue
 		}
 		in, name, _ := ref.Identity()
-		found := h.Finding()
+		found := diagnose.Health(&h)
 		f := &finding{findingKey: findingKey{code: found.Code, queue: resourceName{in, name}},
 			severity: severityByCode[found.Code], messages: -1, text: found.Text, fix: found.Fix, since: since}
 		for _, x := range found.Evidence {
@@ -73,7 +74,7 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 	f := nodeFinding("nodes_away",
 		fmt.Sprintf("%d of %d cluster nodes are unreachable: %s", len(unreachable), all, strings.Join(unreachable, ", ")),
 		"start each unreachable node. If it is running, check both nodes' logs for connection errors. "+
-			broker.ForgetNodeAdvice,
+			diagnose.ForgetNodeAdvice,
 		object{{"nodes", unreachable}, {"of", all}, {"queues", queues}})
 	f.since = since
 	if queues > 0 {

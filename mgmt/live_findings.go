@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // findingSet holds the current findings of the node, and those that cleared a moment ago, so that
@@ -110,11 +111,11 @@ var severityByCode = map[string]string{
 }
 
 // severityOf returns the severity of a finding about a queue of the given type.
-func severityOf(c *broker.Finding, kind string, ready int, rates *broker.QueueRates) string {
+func severityOf(c *diagnose.Finding, kind string, ready int, rates *diagnose.QueueRates) string {
 	switch {
 	case c.Code == "dead_letters" && rates.In > 0:
 		return severityBad
-	case c.Code == "no_consumers" && (kind == stream || rates.Growth <= 0 && ready < broker.LargeBacklog):
+	case c.Code == "no_consumers" && (kind == stream || rates.Growth <= 0 && ready < diagnose.LargeBacklog):
 		return severityNote
 	}
 	return cmp.Or(severityByCode[c.Code], severityNote)
@@ -217,15 +218,15 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 		d.vhost, d.deadLetterSources = row.vhost, d.broker.DeadLetterQueues(row.vhost)
 	}
 	row.deadLetterSources = d.deadLetterSources[row.name]
-	f := broker.QueueRates{In: row.in, Out: row.out, Growth: row.growth, DeadLetterSources: row.deadLetterSources}
+	f := diagnose.QueueRates{In: row.in, Out: row.out, Growth: row.growth, DeadLetterSources: row.deadLetterSources}
 	f.Oldest, _ = d.samples.ages.oldestTimes(row.id, v.Oldest, 0, d.now)
 	if row.deadLetterSources != nil && row.ready > 0 && row.consumers == 0 {
 		f.DeadLetterSample = d.sampleDeadLetters(ref, v, row)
 	}
-	if c := row.replicas.Finding(); c.Code != "" {
+	if c := diagnose.Health(&row.replicas); c.Code != "" {
 		d.record(d.queueFinding(&c, row, &f))
 	}
-	for _, c := range ref.Findings(v, f) {
+	for _, c := range diagnose.Warnings(d.broker, ref, v, f) {
 		d.record(d.queueFinding(&c, row, &f))
 	}
 }
@@ -249,8 +250,8 @@ func (d *diagnosis) sampleDeadLetters(ref broker.QueueRef, v *broker.QueueView, 
 	return *row.deadLetterSample
 }
 
-// queueFinding converts a finding of the broker into one of the API.
-func (d *diagnosis) queueFinding(c *broker.Finding, q *feedRow, rates *broker.QueueRates) finding {
+// queueFinding converts a finding of package diagnose into one of the API.
+func (d *diagnosis) queueFinding(c *diagnose.Finding, q *feedRow, rates *diagnose.QueueRates) finding {
 	f := finding{findingKey: findingKey{code: c.Code, queue: q.resourceName}, messages: q.messages(),
 		severity: severityOf(c, q.kind, q.ready, rates), immediate: slices.Contains(immediateCodes, c.Code),
 		since: c.Since, text: c.Text, fix: c.Fix}
@@ -278,7 +279,7 @@ func (d *diagnosis) queueFinding(c *broker.Finding, q *feedRow, rates *broker.Qu
 // clientNames returns the client names of the first 20 consumers that a finding lists, and the
 // connection of the first consumer that it can resolve. A consumer whose client is unknown here is
 // named by its tag. remote is nil if this node knows all the clients.
-func (d *diagnosis) clientNames(c *broker.Finding, q *feedRow) (
+func (d *diagnosis) clientNames(c *diagnose.Finding, q *feedRow) (
 	names []string, connection string, remote *remoteClients,
 ) {
 	if d.consumers == nil {

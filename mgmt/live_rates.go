@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // queueRates are a queue's rates in messages per second over the last few scans.
@@ -62,7 +63,7 @@ func round1(f float64) float64 { return math.Round(f*10) / 10 }
 
 // queueRates returns the rates and message ages of a queue in the path's virtual host, as far as
 // they are known.
-func (c *request) queueRates(q *broker.QueueView) (f broker.QueueRates) {
+func (c *request) queueRates(q *broker.QueueView) (f diagnose.QueueRates) {
 	now := c.broker().Now()
 	if t, ok := c.srv.samples.counterSampleBefore(q.ID, now); ok {
 		r := rateWindow{}

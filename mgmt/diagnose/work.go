@@ -1,46 +1,23 @@
-package broker
+package diagnose
 
 import (
 	"fmt"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // This file explains the effects of the work queue settings: scheduled delivery, limits, groups,
 // cancellation and history.
 
-// HasStream reports whether a virtual host has a stream of that name.
-func (b *Broker) HasStream(vhost, name string) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	v := b.vhosts[vhost]
-	return v != nil && v.queues[name] != nil && v.queues[name].Options().Arguments.Type == "stream"
-}
-
-// Scheduled returns the number of messages that wait for their due time.
-func Scheduled(s *queue.Stats) int {
-	if s.Work == nil {
-		return 0
-	}
-	return s.Work.Scheduled
-}
-
-// Deliverable returns the number of ready messages that a queue's limits and group order allow now.
-func Deliverable(s *queue.Stats) int {
-	if s.Work == nil {
-		return s.Ready
-	}
-	return s.Work.Deliverable
-}
-
 // retrying returns the number of messages that wait for a delayed retry.
-func (d *diagnosis) retrying() int { return d.Delayed - Scheduled(&d.Stats) }
+func (d *facts) retrying() int { return d.Delayed - broker.Scheduled(&d.Stats) }
 
 // workChecks and workWarningChecks continue allChecks and warningChecks for a queue whose Stats have
 // Work.
 var (
-	workChecks = []func(d *diagnosis) Finding{
+	workChecks = []func(d *facts) Finding{
 		findNoAckConsumer,
 		findMissingHistoryStream,
 		findGroupBacklog,
@@ -53,7 +30,7 @@ var (
 		findPendingHistory,
 		findDroppedHistory,
 	}
-	workWarningChecks = []func(d *diagnosis) Finding{
+	workWarningChecks = []func(d *facts) Finding{
 		findNoAckConsumer,
 		findMissingHistoryStream,
 		findGroupBacklog,
@@ -62,18 +39,18 @@ var (
 )
 
 // runWork is run for checks that require d.Work.
-func (d *diagnosis) runWork(checks []func(*diagnosis) Finding) []Finding {
+func (d *facts) runWork(checks []func(*facts) Finding) []Finding {
 	if d.Work == nil {
 		return nil
 	}
 	return d.run(checks)
 }
 
-func (d *diagnosis) hasOrderedGroups() bool {
+func (d *facts) hasOrderedGroups() bool {
 	return d.Work.Settings.GroupBy != "" && d.Work.Settings.GroupMode != queue.GroupFair
 }
 
-func findNoAckConsumer(d *diagnosis) (f Finding) {
+func findNoAckConsumer(d *facts) (f Finding) {
 	lost, set := "the concurrency limit", &d.Work.Settings
 	switch {
 	case d.Work.NoAckConsumers == 0:
@@ -95,7 +72,7 @@ func findNoAckConsumer(d *diagnosis) (f Finding) {
 		"consume with manual acknowledgement, and acknowledge each message after processing it", consumers}
 }
 
-func findThrottle(d *diagnosis) (f Finding) {
+func findThrottle(d *facts) (f Finding) {
 	switch w := d.Work; w.Throttle {
 	case queue.ThrottleInFlight:
 		return Finding{"in_flight_limit", time.Time{},
@@ -114,7 +91,7 @@ func findThrottle(d *diagnosis) (f Finding) {
 }
 
 // findLongThrottle is findThrottle for a queue in which new messages wait for a long time.
-func findLongThrottle(d *diagnosis) (f Finding) {
+func findLongThrottle(d *facts) (f Finding) {
 	if !d.hasLongWait() {
 		return f
 	}
@@ -122,11 +99,11 @@ func findLongThrottle(d *diagnosis) (f Finding) {
 }
 
 // waitsForBacklog reports whether groups wait for messages that are older than the group settings.
-func (d *diagnosis) waitsForBacklog() bool {
+func (d *facts) waitsForBacklog() bool {
 	return d.hasOrderedGroups() && d.Work.Backlog > 0 && d.Work.BlockedGroups > 0
 }
 
-func findGroupBacklog(d *diagnosis) (f Finding) {
+func findGroupBacklog(d *facts) (f Finding) {
 	if !d.waitsForBacklog() {
 		return f
 	}
@@ -136,7 +113,7 @@ func findGroupBacklog(d *diagnosis) (f Finding) {
 		"let consumers finish the backlog; check for old messages that are unacknowledged or keep being retried", nil}
 }
 
-func findBlockedGroups(d *diagnosis) (f Finding) {
+func findBlockedGroups(d *facts) (f Finding) {
 	w := d.Work
 	if w.BlockedGroups == 0 || d.waitsForBacklog() {
 		return f
@@ -154,7 +131,7 @@ func findBlockedGroups(d *diagnosis) (f Finding) {
 		"no action is needed unless a group stays blocked; list them with `leveret queues list_groups QUEUE --blocked`", nil}
 }
 
-func findFullGroups(d *diagnosis) (f Finding) {
+func findFullGroups(d *facts) (f Finding) {
 	if d.GroupRefused == 0 || d.Work.Settings.GroupBy == "" {
 		return f
 	}
@@ -164,7 +141,7 @@ func findFullGroups(d *diagnosis) (f Finding) {
 		"find the largest groups with `leveret queues list_groups QUEUE`, or raise group-max-length", nil}
 }
 
-func findScheduled(d *diagnosis) (f Finding) {
+func findScheduled(d *facts) (f Finding) {
 	if d.Work.Scheduled == 0 {
 		return f
 	}
@@ -173,7 +150,7 @@ func findScheduled(d *diagnosis) (f Finding) {
 		"no action is needed; list them with `leveret queues list_scheduled QUEUE`", nil}
 }
 
-func findInvalidDueTimes(d *diagnosis) (f Finding) {
+func findInvalidDueTimes(d *facts) (f Finding) {
 	if d.InvalidSchedules == 0 || d.Work.Settings.ScheduleHeader == "" {
 		return f
 	}
@@ -183,7 +160,7 @@ func findInvalidDueTimes(d *diagnosis) (f Finding) {
 		"publish the header as ISO 8601 text, integer milliseconds since 1970, or an AMQP timestamp", nil}
 }
 
-func findPendingCancellations(d *diagnosis) (f Finding) {
+func findPendingCancellations(d *facts) (f Finding) {
 	if d.Work.PendingCancellations == 0 {
 		return f
 	}
@@ -192,9 +169,9 @@ func findPendingCancellations(d *diagnosis) (f Finding) {
 		"no action is needed; if cancellations are nacked, publish fewer of them at a time", nil}
 }
 
-func findMissingHistoryStream(d *diagnosis) (f Finding) {
+func findMissingHistoryStream(d *facts) (f Finding) {
 	name := d.Work.Settings.HistoryStream
-	if name == "" || d.b.HasStream(d.name.VHost, name) {
+	if !d.historyMissing {
 		return f
 	}
 	return Finding{"history_stream_missing", time.Time{},
@@ -203,7 +180,7 @@ func findMissingHistoryStream(d *diagnosis) (f Finding) {
 		"declare a queue of that name with x-queue-type stream, or remove the setting history-stream", nil}
 }
 
-func findPendingHistory(d *diagnosis) (f Finding) {
+func findPendingHistory(d *facts) (f Finding) {
 	if d.Work.PendingHistory == 0 {
 		return f
 	}
@@ -212,7 +189,7 @@ func findPendingHistory(d *diagnosis) (f Finding) {
 		"deliveries are not affected; if the number grows, check that the stream exists and is available", nil}
 }
 
-func findDroppedHistory(d *diagnosis) (f Finding) {
+func findDroppedHistory(d *facts) (f Finding) {
 	if d.HistoryDropped == 0 || d.Work.Settings.HistoryStream == "" {
 		return f
 	}

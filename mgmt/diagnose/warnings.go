@@ -1,4 +1,4 @@
-package broker
+package diagnose
 
 import (
 	"fmt"
@@ -6,19 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
-
-// QueueRates holds observations of a queue over time, which the queue does not keep itself. A zero
-// value means unknown.
-type QueueRates struct {
-	In, Out, Growth   float64   // messages per second; Growth is the change in ready messages
-	Oldest            time.Time // when the oldest message was published
-	DeadLetterSources []string  // the queues whose dead letters are routed to this queue
-	DeadLetterSample  DeadLetterSample
-}
 
 // Thresholds from which a finding is worth a warning, because it is unlikely to resolve itself
 // soon.
@@ -37,7 +26,7 @@ const LargeBacklog = 1000
 // A paused queue uses pausedWarningChecks, because the other findings would only be consequences of
 // the pause.
 var (
-	warningChecks = []func(d *diagnosis) Finding{
+	warningChecks = []func(d *facts) Finding{
 		findSlowConsumer,
 		findLongStall,
 		findUnconsumedBacklog,
@@ -52,31 +41,15 @@ var (
 		findDefaultDeliveryLimit,
 		findRefusedDeadLetters,
 	}
-	pausedWarningChecks = []func(d *diagnosis) Finding{findUndeliverableDeadLetters, findOverflow, findPaused}
+	pausedWarningChecks = []func(d *facts) Finding{findUndeliverableDeadLetters, findOverflow, findPaused}
 )
-
-// Findings returns the problems of a queue that are worth a warning, most severe first. It is cheap
-// for an empty queue.
-func (r QueueRef) Findings(v *QueueView, rates QueueRates) []Finding {
-	q := r.q.localOrProxy()
-	set := q.Settings()
-	if v.Stats.Stored() == 0 && !v.Stats.Paused && set.DeadLetterExchange == nil &&
-		v.DeadLettered.Rejected() < warnRejects && v.DeadLettered.DroppedAtDeliveryLimit() == 0 && v.Stats.Work == nil {
-		return nil
-	}
-	d := &diagnosis{q.QuickDiagnostics(), rates, r.b, q, meta.Name{VHost: v.VHost, Name: v.Name}}
-	if d.Paused {
-		return d.run(pausedWarningChecks)
-	}
-	return append(d.run(warningChecks), d.runWork(workWarningChecks)...)
-}
 
 // findUnconsumedBacklog is findNoConsumers for a queue that appears to need a consumer. It ignores
 // streams, which are read occasionally, and queues that an application drains every few seconds.
-func findUnconsumedBacklog(d *diagnosis) (f Finding) {
+func findUnconsumedBacklog(d *facts) (f Finding) {
 	waits := !d.QueueRates.Oldest.IsZero() && d.Now.Sub(d.QueueRates.Oldest) >= warnUnconsumedTime &&
 		d.Now.Sub(d.NoConsumersSince) >= warnUnconsumedTime
-	if d.q.Options().Arguments.Type == "stream" || d.Growth <= 0 && d.Ready < LargeBacklog && !waits {
+	if d.isStream || d.Growth <= 0 && d.Ready < LargeBacklog && !waits {
 		return f
 	}
 	return findNoConsumers(d)
@@ -84,7 +57,7 @@ func findUnconsumedBacklog(d *diagnosis) (f Finding) {
 
 // findLongStall is findStalledSocket for a stall that is too long for a consumer that is merely
 // busy.
-func findLongStall(d *diagnosis) (f Finding) {
+func findLongStall(d *facts) (f Finding) {
 	if f = findStalledSocket(d); d.Now.Sub(f.Since) < warnStallTime {
 		return Finding{}
 	}
@@ -93,7 +66,7 @@ func findLongStall(d *diagnosis) (f Finding) {
 
 // findDeadLetters reports the messages in a dead-letter queue. Such a queue is not expected to have
 // consumers; operators inspect its messages and redrive them.
-func findDeadLetters(d *diagnosis) (f Finding) {
+func findDeadLetters(d *facts) (f Finding) {
 	if !d.lacksConsumers() || d.DeadLetterSources == nil {
 		return f
 	}
@@ -119,7 +92,7 @@ func findDeadLetters(d *diagnosis) (f Finding) {
 // findRejectingConsumer finds a consumer that rejects every message, usually because one of its
 // dependencies is unavailable. It also applies to an empty queue, because the messages leave as
 // fast as they arrive.
-func findRejectingConsumer(d *diagnosis) (f Finding) {
+func findRejectingConsumer(d *facts) (f Finding) {
 	worst := queue.ConsumerStatus{Rejected: warnRejects - 1}
 	for _, cs := range d.ConsumerStatuses {
 		if cs.Rejected > worst.Rejected {
@@ -137,16 +110,10 @@ func findRejectingConsumer(d *diagnosis) (f Finding) {
 		[]queue.ConsumerStatus{worst}}
 }
 
-// evidenceWithRates returns the queue's message counts and rates, followed by the evidence in kv.
-func (d *diagnosis) evidenceWithRates(kv ...any) message.Table {
-	return append(evidence("ready", d.Ready, "unacked", d.Unacked, "in", d.In, "out", d.Out, "growth", d.Growth),
-		evidence(kv...)...)
-}
-
 // hasLongWait reports whether a new message would probably wait for a long time. A full prefetch
 // window alone is not a problem, because it is normal when consumers work as fast as they can. The
 // messages that a stream retains are not a backlog, because a consumer may read it from the
 // beginning.
-func (d *diagnosis) hasLongWait() bool {
-	return d.Out == 0 || d.q.Options().Arguments.Type != "stream" && float64(d.Ready)/d.Out >= warnWaitTime.Seconds()
+func (d *facts) hasLongWait() bool {
+	return d.Out == 0 || !d.isStream && float64(d.Ready)/d.Out >= warnWaitTime.Seconds()
 }

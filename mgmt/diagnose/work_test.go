@@ -1,4 +1,4 @@
-package broker
+package diagnose
 
 import (
 	"slices"
@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // publishWith publishes n messages to the queue "q" with the given header names and values.
 func (s *diagnosisRig) publishWith(n int, headers ...any) {
 	for range n {
-		s.c.publish("", "q", "body", evidence(headers...))
+		s.publishTo("", "q", "body", evidence(headers...))
 	}
 }
 
@@ -26,7 +27,7 @@ func TestDiagnoseWorkQueue(t *testing.T) {
 		want      string
 	}{
 		"not due": {[]any{"x-schedule-header", "at"}, func(s *diagnosisRig) {
-			s.publishWith(1, "at", s.clock.Now().Add(time.Hour).UnixMilli())
+			s.publishWith(1, "at", time.Now().Add(time.Hour).UnixMilli())
 		}, "scheduled"},
 		"invalid due time": {[]any{"x-schedule-header", "at"}, func(s *diagnosisRig) {
 			s.publishWith(1, "at", "soon")
@@ -54,17 +55,17 @@ func TestDiagnoseWorkQueue(t *testing.T) {
 		"backlog": {nil, func(s *diagnosisRig) {
 			s.consume(9, largePrefetch)
 			s.publishWith(1, "k", "a")
-			s.policy("p", "", "queues", 0, `{"group-by":"header:k"}`)
+			s.policy(`{"group-by":"header:k"}`)
 			s.publishWith(1, "k", "b")
 		}, "group_backlog"},
 		"missing history stream": {nil, func(s *diagnosisRig) {
-			s.policy("p", "", "queues", 0, `{"history-stream":"h"}`)
+			s.policy(`{"history-stream":"h"}`)
 			s.consume(9, noAck)
 			s.publish(1)
 		}, "history_stream_missing history_pending"},
 		"existing history stream": {nil, func(s *diagnosisRig) {
-			s.must(s.c.declare(QueueDeclare{Queue: "h", Durable: true, Arguments: evidence("x-queue-type", "stream")}))
-			s.policy("p", "", "queues", 0, `{"history-stream":"h"}`)
+			s.declare(broker.QueueDeclare{Queue: "h", Durable: true, Arguments: evidence("x-queue-type", "stream")})
+			s.policy(`{"history-stream":"h"}`)
 		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -79,41 +80,28 @@ func TestDiagnoseWorkQueue(t *testing.T) {
 	}
 }
 
-// These states last only for a moment, or need 100,000 messages.
-func TestDiagnoseCancellationsAndDroppedHistory(t *testing.T) {
-	d := &diagnosis{}
-	d.HistoryDropped = 1
-	d.Work = &queue.WorkStats{PendingCancellations: 1, Settings: queue.WorkSettings{HistoryStream: "h"}}
-	if a, b := findPendingCancellations(d), findDroppedHistory(d); a.Code != "cancellations_pending" ||
-		b.Code != "history_dropped" {
-		t.Errorf("got %+v and %+v", a, b)
-	}
-}
-
 // A limit is reported as a finding only if messages wait long, and a no-ack consumer even if the
 // queue is empty.
 func TestWorkFindings(t *testing.T) {
-	s := &diagnosisRig{node: newNode(t)}
-	s.c = s.client("guest", "/")
-	s.queue("x-max-in-flight", 1)
-	check := func(out float64, want string) {
-		t.Helper()
-		var v QueueView
-		var got []string
-		ref := s.QueueRefs(func(string) bool { return true })[0]
-		ref.View(&v)
-		for _, f := range ref.Findings(&v, QueueRates{Out: out}) {
-			got = append(got, f.Code)
+	withRig(t, func(t *testing.T, s *diagnosisRig) {
+		s.queue("x-max-in-flight", 1)
+		check := func(out float64, want string) {
+			t.Helper()
+			var got []string
+			ref, v := s.view()
+			for _, f := range Warnings(s.Broker, ref, v, QueueRates{Out: out}) {
+				got = append(got, f.Code)
+			}
+			if !slices.Equal(got, strings.Fields(want)) {
+				t.Errorf("%v deliveries per second: findings %q, want %q", out, got, want)
+			}
 		}
-		if !slices.Equal(got, strings.Fields(want)) {
-			t.Errorf("%v deliveries per second: findings %q, want %q", out, got, want)
-		}
-	}
-	k := s.consume(9, queue.ConsumerOptions{NoAck: true})
-	check(0, "no_ack_consumer")
-	k.Release()
-	s.consume(9, largePrefetch)
-	s.publish(40)
-	check(100, "")
-	check(1, "in_flight_limit")
+		k := s.consume(9, queue.ConsumerOptions{NoAck: true})
+		check(0, "no_ack_consumer")
+		k.Release()
+		s.consume(9, largePrefetch)
+		s.publish(40)
+		check(100, "")
+		check(1, "in_flight_limit")
+	})
 }

@@ -1,29 +1,18 @@
-package broker
+package diagnose
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// Finding is one reason why the messages of a queue are not delivered, or not delivered as
-// expected.
-type Finding struct {
-	Code     string
-	Since    time.Time     // zero if unknown
-	Text     string        // describes the problem
-	Evidence message.Table // the measurements and names that show it
-	Fix      string        // suggests what the operator can do
-	// Consumers lists the consumers that the evidence names.
-	Consumers []queue.ConsumerStatus
-}
-
-// Thresholds from which DiagnoseQueue reports a finding.
+// Thresholds from which Explain reports a finding.
 const (
 	minStallTime        = time.Second      // time for which a consumer's socket has accepted no data
 	minUnackedTime      = 10 * time.Second // time for which a delivery has been unacknowledged
@@ -32,18 +21,9 @@ const (
 	minLoopRatio        = 10               // redeliveries per message that has left the queue
 )
 
-// diagnosis is the state of a queue that the checks examine.
-type diagnosis struct {
-	queue.Diagnostics
-	QueueRates
-	b    *Broker
-	q    *queue.Queue
-	name meta.Name
-}
-
-// allChecks lists the checks of DiagnoseQueue, most severe first. Each check looks for one problem,
+// allChecks lists the checks of Explain, most severe first. Each check looks for one problem,
 // and returns the zero Finding if it does not apply.
-var allChecks = []func(d *diagnosis) Finding{
+var allChecks = []func(d *facts) Finding{
 	findSlowConsumer,
 	findStalledSocket,
 	findNoConsumers,
@@ -68,61 +48,7 @@ var allChecks = []func(d *diagnosis) Finding{
 	findLongDelivery,
 }
 
-// DiagnoseQueue returns the reasons why the messages of a queue are not being delivered. ok is
-// false if the queue does not exist. It determines the dead-letter fields of rates itself. For a
-// queue that this node neither hosts nor leads, it reports only why the queue is unavailable.
-func (b *Broker) DiagnoseQueue(vhost, name string, rates QueueRates) (list []Finding, ok bool) {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
-	if v == nil || v.queues[name] == nil {
-		b.mu.RUnlock()
-		return nil, false
-	}
-	ref := QueueRef{b, v.queues[name]}
-	b.mu.RUnlock()
-	h := ref.Health()
-	q := ref.q.localQueue()
-	if q == nil && h.Replicas == 0 { // the caller could not reach the queue's node
-		h.Availability = Down
-	}
-	if f := h.Finding(); f.Code != "" {
-		list = append(list, f)
-	}
-	if q == nil {
-		return list, true
-	}
-	d := &diagnosis{q.Diagnostics(), rates, b, q, meta.Name{VHost: vhost, Name: name}}
-	if d.lacksConsumers() {
-		d.DeadLetterSources = b.DeadLetterQueues(vhost)[name]
-		if d.DeadLetterSources != nil {
-			d.DeadLetterSample.update(q, &d.Stats)
-		}
-	}
-	return slices.Concat(list, d.run(allChecks), d.runWork(workChecks)), true
-}
-
-func (d *diagnosis) run(checks []func(*diagnosis) Finding) (list []Finding) {
-	for _, check := range checks {
-		if finding := check(d); finding.Code != "" {
-			list = append(list, finding)
-		}
-	}
-	return list
-}
-
-// evidence returns a table from alternating names and values.
-func evidence(kv ...any) (t message.Table) {
-	for i := 0; i < len(kv); i += 2 {
-		v := kv[i+1]
-		if n, ok := v.(int); ok {
-			v = int64(n)
-		}
-		t = append(t, message.Field{Name: kv[i].(string), Value: v})
-	}
-	return t
-}
-
-func findPaused(d *diagnosis) (f Finding) {
+func findPaused(d *facts) (f Finding) {
 	if !d.Paused {
 		return f
 	}
@@ -130,19 +56,9 @@ func findPaused(d *diagnosis) (f Finding) {
 }
 
 // lacksConsumers reports whether the queue has ready messages but no consumers.
-func (d *diagnosis) lacksConsumers() bool {
-	if d.Ready == 0 || d.Consumers > 0 {
-		return false
-	}
-	if !d.q.IsStream() {
-		return true
-	}
-	v := QueueView{queue: d.q, usage: d.b.usageOf(d.q)} // the queue does not know stream protocol consumers
-	d.b.readStats(&v)
-	return v.Consumers == 0
-}
+func (d *facts) lacksConsumers() bool { return d.Ready > 0 && d.Consumers == 0 && !d.hasReaders }
 
-func findNoConsumers(d *diagnosis) (f Finding) {
+func findNoConsumers(d *facts) (f Finding) {
 	if !d.lacksConsumers() || d.DeadLetterSources != nil {
 		return f
 	}
@@ -151,7 +67,7 @@ func findNoConsumers(d *diagnosis) (f Finding) {
 }
 
 // activeConsumers returns the consumers that may currently receive messages.
-func (d *diagnosis) activeConsumers() (out []queue.ConsumerStatus) {
+func (d *facts) activeConsumers() (out []queue.ConsumerStatus) {
 	for _, cs := range d.ConsumerStatuses {
 		if cs.Active {
 			out = append(out, cs)
@@ -183,9 +99,9 @@ func consumerTags(consumers []queue.ConsumerStatus, include func(cs *queue.Consu
 
 func anyConsumer(*queue.ConsumerStatus) bool { return true }
 
-func findPrefetchFull(d *diagnosis) (f Finding) {
+func findPrefetchFull(d *facts) (f Finding) {
 	consumers := d.activeConsumers()
-	if Deliverable(&d.Stats) == 0 || d.SingleActive && d.Consumers > 1 || !allAtPrefetchLimit(consumers) ||
+	if broker.Deliverable(&d.Stats) == 0 || d.SingleActive && d.Consumers > 1 || !allAtPrefetchLimit(consumers) ||
 		!d.hasLongWait() {
 		return f
 	}
@@ -196,8 +112,8 @@ func findPrefetchFull(d *diagnosis) (f Finding) {
 
 // findNoLinkCredit finds AMQP 1.0 consumers that get no messages because their clients grant no link credit. Any
 // other consumers must have reached their prefetch limit.
-func findNoLinkCredit(d *diagnosis) (f Finding) {
-	if Deliverable(&d.Stats) == 0 || d.SingleActive && d.Consumers > 1 || !d.hasLongWait() {
+func findNoLinkCredit(d *facts) (f Finding) {
+	if broker.Deliverable(&d.Stats) == 0 || d.SingleActive && d.Consumers > 1 || !d.hasLongWait() {
 		return f
 	}
 	var consumers []queue.ConsumerStatus
@@ -227,9 +143,9 @@ func oldestDelivery(consumers []queue.ConsumerStatus) (at time.Time) {
 	return at
 }
 
-func findSingleActiveFull(d *diagnosis) (f Finding) {
+func findSingleActiveFull(d *facts) (f Finding) {
 	consumers := d.activeConsumers()
-	if Deliverable(&d.Stats) == 0 || !d.SingleActive || d.Consumers < 2 || len(consumers) == 0 ||
+	if broker.Deliverable(&d.Stats) == 0 || !d.SingleActive || d.Consumers < 2 || len(consumers) == 0 ||
 		consumers[0].Ready || !d.hasLongWait() {
 		return f
 	}
@@ -244,7 +160,7 @@ func findSingleActiveFull(d *diagnosis) (f Finding) {
 		"check the active consumer, or cancel it so that a standby consumer takes over", consumers[:1]}
 }
 
-func findExclusiveConsumer(d *diagnosis) (f Finding) {
+func findExclusiveConsumer(d *facts) (f Finding) {
 	if d.Ready == 0 || !d.Exclusive {
 		return f
 	}
@@ -254,7 +170,7 @@ func findExclusiveConsumer(d *diagnosis) (f Finding) {
 		"consume without the exclusive flag to share the work", nil}
 }
 
-func findStalledSocket(d *diagnosis) (f Finding) {
+func findStalledSocket(d *facts) (f Finding) {
 	var consumers []queue.ConsumerStatus
 	for _, cs := range d.ConsumerStatuses {
 		if cs.StalledSince.IsZero() || d.Now.Sub(cs.StalledSince) < minStallTime {
@@ -272,7 +188,7 @@ func findStalledSocket(d *diagnosis) (f Finding) {
 		"check whether the client is busy or hung, or its network is slow", consumers}
 }
 
-func findIdleLowPriorityConsumers(d *diagnosis) (f Finding) {
+func findIdleLowPriorityConsumers(d *facts) (f Finding) {
 	var high, low *queue.ConsumerStatus
 	for i := range d.ConsumerStatuses {
 		cs := &d.ConsumerStatuses[i]
@@ -294,7 +210,7 @@ func findIdleLowPriorityConsumers(d *diagnosis) (f Finding) {
 		nil}
 }
 
-func findStarvedPriorities(d *diagnosis) (f Finding) {
+func findStarvedPriorities(d *facts) (f Finding) {
 	if len(d.Priorities) < 2 || d.Consumers == 0 {
 		return f
 	}
@@ -307,7 +223,7 @@ func findStarvedPriorities(d *diagnosis) (f Finding) {
 		"start more consumers, or use fewer priorities", nil}
 }
 
-func findExpiredBehindHead(d *diagnosis) (f Finding) {
+func findExpiredBehindHead(d *facts) (f Finding) {
 	if d.ExpiredBehindHead == 0 {
 		return f
 	}
@@ -316,14 +232,11 @@ func findExpiredBehindHead(d *diagnosis) (f Finding) {
 		"set x-expire-anywhere, or use the same TTL for all messages in the queue", nil}
 }
 
-func findDelayedInExchange(d *diagnosis) (f Finding) {
+func findDelayedInExchange(d *facts) (f Finding) {
 	names := message.Table{}
-	for _, x := range d.delayingExchanges() {
-		d.b.mu.RLock()
-		stores := x.localDelayed()
-		d.b.mu.RUnlock()
-		if n := countDelayed(stores); n > 0 && len(names) < 20 {
-			names = append(names, message.Field{Name: x.def.Name, Value: int64(n)})
+	for _, name := range slices.Sorted(maps.Keys(d.delayedIn)) {
+		if n := d.delayedIn[name]; n > 0 && len(names) < 20 {
+			names = append(names, message.Field{Name: name, Value: int64(n)})
 		}
 	}
 	if len(names) == 0 {
@@ -334,21 +247,7 @@ func findDelayedInExchange(d *diagnosis) (f Finding) {
 		"list the delayed messages, or release them early, with /api/leveret/exchanges/VHOST/NAME/delayed", nil}
 }
 
-// delayingExchanges returns the exchanges that delay messages and route directly to the queue.
-func (d *diagnosis) delayingExchanges() (list []*exchangeRef) {
-	d.b.mu.RLock()
-	defer d.b.mu.RUnlock()
-	leads := func(bd *meta.Binding) bool { return !bd.ToExchange && bd.Dest == d.name.Name }
-	for _, x := range d.b.exchangesByID {
-		if x.def.VHost == d.name.VHost && x.localDelayed() != nil &&
-			(x.def.Name == "" || slices.ContainsFunc(d.b.meta.BindingsFrom(x.name()), leads)) {
-			list = append(list, x)
-		}
-	}
-	return list
-}
-
-func findRetryWaiting(d *diagnosis) (f Finding) {
+func findRetryWaiting(d *facts) (f Finding) {
 	if d.retrying() == 0 {
 		return f
 	}
@@ -357,9 +256,9 @@ func findRetryWaiting(d *diagnosis) (f Finding) {
 		"check why consumers requeue the messages, or lower x-delayed-retry-max", nil}
 }
 
-func findDefaultDeliveryLimit(d *diagnosis) (f Finding) {
+func findDefaultDeliveryLimit(d *facts) (f Finding) {
 	dropped := d.DeadLettered.DroppedAtDeliveryLimit()
-	if set := d.q.Settings(); !set.DropsRetriesByDefault() || d.retrying() == 0 && dropped == 0 {
+	if !d.dropsRetries || d.retrying() == 0 && dropped == 0 {
 		return f
 	}
 	return Finding{"default_delivery_limit", time.Time{},
@@ -368,9 +267,9 @@ func findDefaultDeliveryLimit(d *diagnosis) (f Finding) {
 		"set a dead-letter exchange, or choose a delivery-limit; x-delivery-limit -1 retries forever", nil}
 }
 
-func findRefusedDeadLetters(d *diagnosis) (f Finding) {
+func findRefusedDeadLetters(d *facts) (f Finding) {
 	dropped := d.Removed(queue.DeadLetterRefused)
-	if set := d.q.Settings(); dropped == 0 || set.DeadLetterExchange == nil || d.AtLeastOnce {
+	if dropped == 0 || d.deadLetterExchange == nil || d.AtLeastOnce {
 		return f
 	}
 	return Finding{"dead_letters_refused", time.Time{}, "dead letters were dropped because a target queue was full",
@@ -378,7 +277,7 @@ func findRefusedDeadLetters(d *diagnosis) (f Finding) {
 		"set " + queue.KeepDeadLettersKey + " to true in a policy, so that dead letters wait for their targets", nil}
 }
 
-func findRequeueLoop(d *diagnosis) (f Finding) {
+func findRequeueLoop(d *facts) (f Finding) {
 	loops := d.Redelivered >= minLoopRedeliveries && d.Redelivered >= minLoopRatio*(d.Settled+1)
 	if d.MaxRequeueCount < minRequeueCount && !loops || d.Ready+d.Unacked+d.retrying() == 0 {
 		return f
@@ -389,7 +288,7 @@ func findRequeueLoop(d *diagnosis) (f Finding) {
 		"set a dead-letter exchange so that the messages are not lost, then reject them without requeue or set x-delivery-limit", nil}
 }
 
-func findOverflow(d *diagnosis) (f Finding) {
+func findOverflow(d *facts) (f Finding) {
 	if !d.Full {
 		return f
 	}
@@ -406,46 +305,34 @@ func findOverflow(d *diagnosis) (f Finding) {
 	return f
 }
 
-func findUndeliverableDeadLetters(d *diagnosis) (f Finding) {
-	set := d.q.Settings()
-	if set.DeadLetterExchange == nil {
-		return f
-	}
-	name, text := *set.DeadLetterExchange, ""
-	var input routingInput
-	if set.DeadLetterRoutingKey != nil {
-		input.Key = []byte(*set.DeadLetterRoutingKey)
-	}
-	d.b.mu.RLock()
-	defer d.b.mu.RUnlock()
-	v := d.b.vhosts[d.name.VHost]
+func findUndeliverableDeadLetters(d *facts) (f Finding) {
+	var text string
 	switch {
-	case v == nil:
+	case d.deadLetterExchange == nil:
 		return f
-	case v.exchanges[name] == nil:
+	case d.deadLetterFault == broker.DeadLetterExchangeMissing:
 		text = "the dead-letter exchange does not exist"
-	case set.DeadLetterRoutingKey != nil && !d.b.reachesQueue(v.exchanges[name], input):
+	case d.deadLetterFault == broker.DeadLetterKeyUnroutable:
 		text = "the dead-letter exchange routes the dead-letter routing key to no queue"
 	case d.PendingDeadLetters > 0:
 		text = "dead-lettered messages are waiting because no target queue accepts them"
-	case name != "" && !d.b.meta.HasBindings(v.exchanges[name].name()) && v.exchanges[name].alternate == "":
+	case d.deadLetterFault == broker.DeadLetterExchangeUnbound:
 		text = "the dead-letter exchange has no bindings"
 	default:
 		return f
 	}
 	return Finding{"dead_letter_undeliverable", time.Time{}, text,
-		evidence("exchange", name, "waiting", d.PendingDeadLetters),
+		evidence("exchange", *d.deadLetterExchange, "waiting", d.PendingDeadLetters),
 		"declare the dead-letter exchange and bind a queue to it, or free space in its target queues", nil}
 }
 
-func findAlarm(d *diagnosis) (f Finding) {
-	for _, a := range d.b.Alarms.Raised() {
-		since := d.b.Alarms.Since(a)
+func findAlarm(d *facts) (f Finding) {
+	for _, a := range d.alarms {
 		if f.Code == "" {
-			f = Finding{"alarm", since, "publishers are blocked by a resource alarm", nil,
+			f = Finding{"alarm", a.since, "publishers are blocked by a resource alarm", nil,
 				"free memory or disk space, or adjust the alarm threshold; consumers are not blocked", nil}
 		}
-		f.Evidence = append(f.Evidence, message.Field{Name: string(a), Value: since.UnixMilli()})
+		f.Evidence = append(f.Evidence, message.Field{Name: a.name, Value: a.since.UnixMilli()})
 	}
 	return f
 }
@@ -453,12 +340,12 @@ func findAlarm(d *diagnosis) (f Finding) {
 // isOverdue reports whether a consumer has used up half of its consumer timeout on one delivery.
 // The timeout is the application's own statement of how long a job may take, so a consumer without
 // a timeout is never overdue.
-func (d *diagnosis) isOverdue(cs *queue.ConsumerStatus) bool {
+func (d *facts) isOverdue(cs *queue.ConsumerStatus) bool {
 	return cs.Timeout > 0 && d.deliveryAge(cs) >= max(cs.Timeout/2, minUnackedTime)
 }
 
 // deliveryAge returns for how long a consumer's oldest delivery has been unacknowledged at least.
-func (d *diagnosis) deliveryAge(cs *queue.ConsumerStatus) time.Duration {
+func (d *facts) deliveryAge(cs *queue.ConsumerStatus) time.Duration {
 	if cs.Unacked == 0 || cs.OldestDeliveredAt.IsZero() {
 		return 0
 	}
@@ -467,7 +354,7 @@ func (d *diagnosis) deliveryAge(cs *queue.ConsumerStatus) time.Duration {
 
 // deliveryFinding returns a finding about the consumers for which matches returns true, with the
 // age of their oldest delivery appended to text.
-func (d *diagnosis) deliveryFinding(code, text, fix string, matches func(*queue.ConsumerStatus) bool) Finding {
+func (d *facts) deliveryFinding(code, text, fix string, matches func(*queue.ConsumerStatus) bool) Finding {
 	var consumers []queue.ConsumerStatus
 	for i := range d.ConsumerStatuses {
 		if matches(&d.ConsumerStatuses[i]) {
@@ -491,14 +378,14 @@ func (d *diagnosis) deliveryFinding(code, text, fix string, matches func(*queue.
 			"age_ms", age.Milliseconds(), "timeout_ms", oldest.Timeout.Milliseconds()), fix, consumers}
 }
 
-func findSlowConsumer(d *diagnosis) Finding {
+func findSlowConsumer(d *facts) Finding {
 	return d.deliveryFinding("slow_consumer", "a consumer is approaching its timeout",
 		"if the job takes this long, raise the consumer timeout; close the connection only if the consumer is hung, "+
 			"because its messages are then delivered and processed again", d.isOverdue)
 }
 
 // findLongDelivery explains an unacknowledged message that is no reason for concern yet.
-func findLongDelivery(d *diagnosis) Finding {
+func findLongDelivery(d *facts) Finding {
 	return d.deliveryFinding("long_running_delivery", "a consumer is still processing a message",
 		"no action is needed if jobs take this long; a lower prefetch limit or link credit leaves more messages for "+
 			"other consumers",

@@ -1,37 +1,124 @@
-package broker
+package diagnose
 
 import (
+	"crypto/rand"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// diagnosisRig brings the queue "q" into a state to diagnose.
+// diagnosisRig brings the queue "q" of an in-memory broker into a state to diagnose. It needs virtual time.
 type diagnosisRig struct {
-	*node
-	c     *client
-	clock *fakeClock
+	*broker.Broker
+	t *testing.T
+	c *broker.Session
+}
+
+// host is a metadata store that keeps nothing, and a clock.
+type host struct{}
+
+func (host) Load(func(key, value []byte) error) error        { return nil }
+func (host) Commit([]meta.Change) error                      { return nil }
+func (host) Now() time.Time                                  { return time.Now() }
+func (host) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
+
+func withRig(t *testing.T, test func(t *testing.T, s *diagnosisRig)) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := broker.Open(broker.Options{Meta: host{}, Clock: host{}, Rand: rand.Reader,
+			Logger: slog.New(slog.DiscardHandler), ConsumerTimeout: time.Hour})
+		s := &diagnosisRig{Broker: b, t: t}
+		s.must(err)
+		defer b.Close()
+		user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
+		s.must(err)
+		s.c, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
+		s.must(err)
+		test(t, s)
+	})
+}
+
+func (s *diagnosisRig) must(err error) {
+	if s.t.Helper(); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// call waits for the reply to an asynchronous request.
+func (s *diagnosisRig) call(request func(reply func(error))) {
+	done := make(chan error, 1)
+	request(func(err error) { done <- err })
+	s.must(<-done)
+}
+
+func (s *diagnosisRig) declare(m broker.QueueDeclare) {
+	s.call(func(reply func(error)) { s.c.DeclareQueue(&m, func(_ broker.QueueInfo, err error) { reply(err) }) })
+}
+
+func (s *diagnosisRig) pause() { s.call(func(reply func(error)) { s.c.PauseQueue("q", true, reply) }) }
+
+func (s *diagnosisRig) policy(definition string) {
+	_, err := s.PutPolicy(s.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+		ApplyTo: "queues", Definition: []byte(definition)})
+	s.must(err)
+}
+
+func (s *diagnosisRig) publishTo(exchange, key, body string, headers message.Table) {
+	p := s.c.NewPublisher(1, nil)
+	defer p.Close()
+	props := (&message.Properties{Headers: headers, Flags: message.FlagHeaders}).Append(nil)
+	view, err := message.ScanProperties(props)
+	s.must(err)
+	s.must(p.Publish(&message.Publish{Route: message.AppendRoute(nil, exchange, key), Exchange: []byte(exchange),
+		RoutingKey: []byte(key)}, props, &view, []byte(body), nil))
+	p.Flush()
+}
+
+func (s *diagnosisRig) view() (broker.QueueRef, *broker.QueueView) {
+	var v broker.QueueView
+	ref, _ := s.QueueRef("/", "q")
+	ref.View(&v)
+	return ref, &v
+}
+
+func (s *diagnosisRig) explain(rates QueueRates) []Finding {
+	synctest.Wait()
+	ref, v := s.view()
+	return Explain(s.Broker, ref, v, rates)
+}
+
+// limitedSink is a consumer whose socket accepts deliveries up to its capacity.
+type limitedSink struct{ capacity int }
+
+func (*limitedSink) Cancelled()  {}
+func (*limitedSink) Admit() bool { return true }
+func (s *limitedSink) Deliver(ds []queue.Delivery) int {
+	n := min(s.capacity, len(ds))
+	s.capacity -= n
+	return n
 }
 
 func (s *diagnosisRig) queue(args ...any) {
 	s.t.Helper()
-	s.must(s.c.declare(QueueDeclare{Queue: "q", Durable: true, Arguments: evidence(args...)}))
+	s.declare(broker.QueueDeclare{Queue: "q", Durable: true, Arguments: evidence(args...)})
 }
 
 func (s *diagnosisRig) publish(n int) {
 	for range n {
-		s.c.publish("", "q", "body", nil)
+		s.publishTo("", "q", "body", nil)
 	}
 }
 
 func (s *diagnosisRig) send(priority uint8, ms int64) {
 	s.t.Helper()
-	q, err := s.c.Queue("q", Write)
+	q, err := s.c.Queue("q", broker.Write)
 	s.must(err)
 	b := queue.NewBatch()
 	props := message.Properties{Priority: priority, Flags: message.FlagPriority}
@@ -68,7 +155,7 @@ func (s *diagnosisRig) retry(args ...any) {
 }
 
 func (s *diagnosisRig) deadLetterToFullQueue(atLeastOnce bool) {
-	s.must(s.c.declare(QueueDeclare{Queue: "d", Arguments: evidence("x-max-length", 0, "x-overflow", "reject-publish")}))
+	s.declare(broker.QueueDeclare{Queue: "d", Arguments: evidence("x-max-length", 0, "x-overflow", "reject-publish")})
 	s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "d", "x-message-ttl", 0,
 		"x-dead-letter-at-least-once", atLeastOnce)
 	s.publish(1)
@@ -86,7 +173,7 @@ func TestDiagnoseQueue(t *testing.T) {
 		negative func(s *diagnosisRig)
 	}{
 		{"no_consumers", func(s *diagnosisRig) { s.queue(); s.publish(1) }, func(s *diagnosisRig) { s.queue(); s.consume(9, largePrefetch); s.publish(1) }},
-		{"paused", func(s *diagnosisRig) { s.queue(); s.must(s.c.pause("q", true)) }, func(s *diagnosisRig) { s.queue() }},
+		{"paused", func(s *diagnosisRig) { s.queue(); s.pause() }, func(s *diagnosisRig) { s.queue() }},
 		{"prefetch_full", func(s *diagnosisRig) { s.queue(); s.consume(9, one); s.publish(2) }, func(s *diagnosisRig) { s.queue(); s.consume(9, one); s.publish(1) }},
 		{"no_link_credit", func(s *diagnosisRig) {
 			s.queue()
@@ -114,7 +201,7 @@ func TestDiagnoseQueue(t *testing.T) {
 			s.queue()
 			s.consume(0, largePrefetch)
 			s.publish(1)
-			s.clock.advance(2 * time.Second)
+			time.Sleep(2 * time.Second)
 		}, func(s *diagnosisRig) { s.queue(); s.consume(0, largePrefetch); s.publish(1) }},
 		{"lower_priority_waits", func(s *diagnosisRig) {
 			s.queue()
@@ -134,22 +221,22 @@ func TestDiagnoseQueue(t *testing.T) {
 			s.send(1, -1)
 			s.send(1, -1)
 		}},
-		{"ttl_behind_head", func(s *diagnosisRig) { s.queue(); s.publish(1); s.send(0, 1000); s.clock.advance(2 * time.Second) },
+		{"ttl_behind_head", func(s *diagnosisRig) { s.queue(); s.publish(1); s.send(0, 1000); time.Sleep(2 * time.Second) },
 			func(s *diagnosisRig) {
 				s.queue("x-expire-anywhere", true)
 				s.publish(1)
 				s.send(0, 1000)
-				s.clock.advance(2 * time.Second)
+				time.Sleep(2 * time.Second)
 			}},
 		{"delayed", func(s *diagnosisRig) { s.delay("q") }, func(s *diagnosisRig) { s.delay("other") }},
 		{"delayed", func(s *diagnosisRig) {
 			s.queue()
-			_, err := s.PutVHost(s.t.Context(), VHostOptions{Name: "/", Delayed: new(true)})
+			_, err := s.PutVHost(s.t.Context(), broker.VHostOptions{Name: "/", Delayed: new(true)})
 			s.must(err)
-			s.c.publish("", "q", "later", message.Table{{Name: "x-delay", Value: int32(60_000)}})
+			s.publishTo("", "q", "later", message.Table{{Name: "x-delay", Value: int32(60_000)}})
 		}, func(s *diagnosisRig) {
 			s.queue()
-			s.c.publish("", "q", "now", message.Table{{Name: "x-delay", Value: int32(60_000)}})
+			s.publishTo("", "q", "now", message.Table{{Name: "x-delay", Value: int32(60_000)}})
 		}},
 		{"default_delivery_limit", func(s *diagnosisRig) { s.retry() },
 			func(s *diagnosisRig) { s.retry("x-delivery-limit", 20) }},
@@ -180,30 +267,30 @@ func TestDiagnoseQueue(t *testing.T) {
 			func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "") }},
 		{"dead_letter_undeliverable", func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "nosuch") },
 			func(s *diagnosisRig) { s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "q") }},
-		{"alarm", func(s *diagnosisRig) { s.queue(); s.Alarms.Set(DiskAlarm, true) }, func(s *diagnosisRig) { s.queue() }},
+		{"alarm", func(s *diagnosisRig) { s.queue(); s.Alarms.Set(broker.DiskAlarm, true) }, func(s *diagnosisRig) { s.queue() }},
 		{"slow_consumer", func(s *diagnosisRig) {
 			s.queue("x-consumer-timeout", 7_200_000)
 			s.consume(9, largePrefetch)
 			s.publish(1)
-			s.clock.advance(61 * time.Minute)
+			time.Sleep(61 * time.Minute)
 		},
 			func(s *diagnosisRig) {
 				s.queue("x-consumer-timeout", 7_200_000)
 				s.consume(9, largePrefetch)
 				s.publish(1)
-				s.clock.advance(59 * time.Minute)
+				time.Sleep(59 * time.Minute)
 			}},
 		{"long_running_delivery", func(s *diagnosisRig) {
 			s.queue()
 			s.consume(9, largePrefetch)
 			s.publish(1)
-			s.clock.advance(15 * time.Second)
+			time.Sleep(15 * time.Second)
 		},
 			func(s *diagnosisRig) {
 				s.queue()
 				s.consume(9, largePrefetch)
 				s.publish(1)
-				s.clock.advance(5 * time.Second)
+				time.Sleep(5 * time.Second)
 			}},
 	} {
 		t.Run(c.code, func(t *testing.T) {
@@ -220,28 +307,21 @@ func TestDiagnoseQueue(t *testing.T) {
 // delay publishes a delayed message to an exchange that the named queue is bound to.
 func (s *diagnosisRig) delay(name string) {
 	s.queue()
-	s.must(s.c.declare(QueueDeclare{Queue: "other"}))
-	s.must(s.c.declareExchange(ExchangeDeclare{Exchange: "x", Type: "x-delayed-message", Arguments: evidence("x-delayed-type", "fanout")}))
-	s.must(s.c.bind(name, "x", ""))
-	s.c.publish("x", "", "later", message.Table{{Name: "x-delay", Value: int32(60_000)}})
+	s.declare(broker.QueueDeclare{Queue: "other"})
+	x := &broker.ExchangeDeclare{Exchange: "x", Type: "x-delayed-message",
+		Arguments: evidence("x-delayed-type", "fanout")}
+	s.call(func(reply func(error)) { s.c.DeclareExchange(x, reply) })
+	s.call(func(reply func(error)) { s.c.BindQueue(&broker.QueueBind{Queue: name, Exchange: "x"}, reply) })
+	s.publishTo("x", "", "later", message.Table{{Name: "x-delay", Value: int32(60_000)}})
 }
 
 func diagnosedCodes(t *testing.T, set func(s *diagnosisRig)) (codes []string) {
-	synctest.Test(t, func(t *testing.T) {
-		clock := newFakeClock()
-		s := &diagnosisRig{
-			node: newNode(t, func(o *Options) { o.Clock, o.ConsumerTimeout = clock, time.Hour }), clock: clock,
-		}
-		s.c = s.client("guest", "/")
+	withRig(t, func(t *testing.T, s *diagnosisRig) {
 		set(s)
-		list, ok := s.DiagnoseQueue("/", "q", QueueRates{})
-		if !ok {
-			t.Fatal("no queue")
-		}
-		for _, c := range list {
+		for _, c := range s.explain(QueueRates{}) {
 			codes = append(codes, c.Code)
 			if c.Text == "" || c.Fix == "" || len(c.Evidence) == 0 || strings.HasSuffix(c.Text, ".") ||
-				c.Since.After(clock.Now()) {
+				c.Since.After(time.Now()) {
 				t.Errorf("%+v", c)
 			}
 		}
@@ -257,38 +337,50 @@ func TestDiagnoseStream(t *testing.T) {
 		out  float64
 		late bool
 	}{{"classic", 1, true}, {"stream", 1, false}, {"stream", 0, true}} {
-		s := &diagnosisRig{node: newNode(t)}
-		s.c = s.client("guest", "/")
-		s.queue("x-queue-type", c.kind)
-		s.consume(9, queue.ConsumerOptions{Prefetch: 1, Tag: "one"})
-		s.publish(100)
-		s.Settle()
-		list, _ := s.DiagnoseQueue("/", "q", QueueRates{Out: c.out})
-		if late := slices.ContainsFunc(list, func(c Finding) bool { return c.Code == "prefetch_full" }); late != c.late {
-			t.Errorf("%s, %v deliveries per second: prefetch_full is %v", c.kind, c.out, late)
-		}
+		withRig(t, func(t *testing.T, s *diagnosisRig) {
+			s.queue("x-queue-type", c.kind)
+			s.consume(9, queue.ConsumerOptions{Prefetch: 1, Tag: "one"})
+			s.publish(100)
+			list := s.explain(QueueRates{Out: c.out})
+			if late := slices.ContainsFunc(list, func(c Finding) bool { return c.Code == "prefetch_full" }); late != c.late {
+				t.Errorf("%s, %v deliveries per second: prefetch_full is %v", c.kind, c.out, late)
+			}
+		})
 	}
 }
 
 // A finding reports the time at which its cause began.
 func TestDiagnoseReportsSince(t *testing.T) {
-	clock := newFakeClock()
-	s := &diagnosisRig{node: newNode(t, func(o *Options) { o.Clock = clock }), clock: clock}
-	s.c = s.client("guest", "/")
-	s.queue()
-	k := s.consume(0, largePrefetch)
-	clock.advance(time.Minute)
-	left := clock.Now()
-	k.Release()
-	s.Alarms.Set(MemoryAlarm, true)
-	clock.advance(time.Minute)
-	s.publish(1)
-	list, _ := s.DiagnoseQueue("/", "q", QueueRates{})
-	if len(list) != 2 || list[0].Code != "no_consumers" || !list[0].Since.Equal(left) || list[1].Code != "alarm" ||
-		!list[1].Since.Equal(left) {
-		t.Errorf("%+v", list)
-	}
-	if _, ok := s.DiagnoseQueue("/", "nosuch", QueueRates{}); ok {
-		t.Error("a missing queue was diagnosed")
-	}
+	withRig(t, func(t *testing.T, s *diagnosisRig) {
+		s.queue()
+		k := s.consume(0, largePrefetch)
+		time.Sleep(time.Minute)
+		left := time.Now()
+		k.Release()
+		s.Alarms.Set(broker.MemoryAlarm, true)
+		time.Sleep(time.Minute)
+		s.publish(1)
+		list := s.explain(QueueRates{})
+		if len(list) != 2 || list[0].Code != "no_consumers" || !list[0].Since.Equal(left) || list[1].Code != "alarm" ||
+			!list[1].Since.Equal(left) {
+			t.Errorf("%+v", list)
+		}
+		if _, ok := s.QueueRef("/", "nosuch"); ok {
+			t.Error("a missing queue was found")
+		}
+	})
+}
+
+// The live feed calls Warnings for every queue. An empty queue costs no allocation, and another only its facts.
+func TestWarningsAllocations(t *testing.T) {
+	withRig(t, func(t *testing.T, s *diagnosisRig) {
+		s.queue()
+		for want := range 2 {
+			ref, v := s.view()
+			if n := testing.AllocsPerRun(10, func() { Warnings(s.Broker, ref, v, QueueRates{}) }); int(n) > want {
+				t.Errorf("%v allocations with %d messages", n, want)
+			}
+			s.publish(1)
+		}
+	})
 }

@@ -1,0 +1,140 @@
+// Package diagnose explains why the messages of a queue are not delivered, and says what an operator can do.
+//
+// [Explain] and [Warnings] gather facts from the broker, and run checks on them. A check is a function of those facts
+// alone. To add one, list it in allChecks, and also in warningChecks if it needs an operator's attention. Package mgmt
+// assigns the severities, and has the findings that are not about one queue.
+package diagnose
+
+import (
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// Finding is one reason why the messages of a queue are not delivered, or not delivered as
+// expected.
+type Finding struct {
+	Code     string
+	Since    time.Time     // zero if unknown
+	Text     string        // describes the problem
+	Evidence message.Table // the measurements and names that show it
+	Fix      string        // suggests what the operator can do
+	// Consumers lists the consumers that the evidence names.
+	Consumers []queue.ConsumerStatus
+}
+
+// QueueRates holds observations of a queue over time, which the queue does not keep itself. A zero
+// value means unknown.
+type QueueRates struct {
+	In, Out, Growth   float64   // messages per second; Growth is the change in ready messages
+	Oldest            time.Time // when the oldest message was published
+	DeadLetterSources []string  // the queues whose dead letters are routed to this queue
+	DeadLetterSample  broker.DeadLetterSample
+}
+
+// facts is the state of a queue that the checks examine.
+type facts struct {
+	queue.Diagnostics
+	QueueRates
+	isStream, hasReaders bool // the queue does not count the consumers of the stream protocol
+	dropsRetries         bool // see queue.Settings.DropsRetriesByDefault
+	historyMissing       bool // the history stream does not exist
+	deadLetterExchange   *string
+	deadLetterFault      broker.DeadLetterFault
+
+	// Only Explain gathers the following facts.
+	delayedIn map[string]int // by exchange
+	alarms    []alarm
+}
+
+type alarm struct {
+	name  string
+	since time.Time
+}
+
+func (d *facts) gather(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, set *queue.Settings) {
+	d.isStream = v.Type() == "stream"
+	d.hasReaders = d.isStream && v.Consumers > 0
+	d.dropsRetries = set.DropsRetriesByDefault()
+	d.deadLetterExchange, d.deadLetterFault = set.DeadLetterExchange, q.DeadLetterFault(set)
+	if d.Work != nil && d.Work.Settings.HistoryStream != "" {
+		d.historyMissing = !b.HasStream(v.VHost, d.Work.Settings.HistoryStream)
+	}
+}
+
+// Explain returns all findings about the queue q, whose view is v. It determines the dead-letter fields of rates
+// itself. For a queue that this node neither hosts nor leads, it reports only why the queue is unavailable.
+func Explain(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates QueueRates) (list []Finding) {
+	h, runsHere := q.Health(), q.RunsHere()
+	if !runsHere && h.Replicas == 0 { // the caller could not reach the queue's node
+		h.Availability = broker.Down
+	}
+	if f := Health(&h); f.Code != "" {
+		list = append(list, f)
+	}
+	if !runsHere {
+		return list
+	}
+	d := &facts{Diagnostics: q.Diagnostics(true), QueueRates: rates, delayedIn: q.Delayed()}
+	d.gather(b, q, v, new(q.Settings()))
+	for _, a := range b.Alarms.Raised() {
+		d.alarms = append(d.alarms, alarm{string(a), b.Alarms.Since(a)})
+	}
+	if d.lacksConsumers() {
+		if d.DeadLetterSources = b.DeadLetterQueues(v.VHost)[v.Name]; d.DeadLetterSources != nil {
+			q.SampleDeadLetters(v, &d.DeadLetterSample)
+		}
+	}
+	return append(list, d.findings()...)
+}
+
+// Warnings returns the findings that need an operator's attention, most severe first. It runs for every queue every
+// few seconds, so it is cheap for an empty one.
+func Warnings(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates QueueRates) []Finding {
+	set := q.Settings()
+	if v.Stats.Stored() == 0 && !v.Stats.Paused && set.DeadLetterExchange == nil &&
+		v.DeadLettered.Rejected() < warnRejects && v.DeadLettered.DroppedAtDeliveryLimit() == 0 && v.Stats.Work == nil {
+		return nil
+	}
+	d := &facts{Diagnostics: q.Diagnostics(false), QueueRates: rates}
+	d.gather(b, q, v, &set)
+	return d.warnings()
+}
+
+func (d *facts) findings() []Finding { return append(d.run(allChecks), d.runWork(workChecks)...) }
+
+func (d *facts) warnings() []Finding {
+	if d.Paused {
+		return d.run(pausedWarningChecks)
+	}
+	return append(d.run(warningChecks), d.runWork(workWarningChecks)...)
+}
+
+func (d *facts) run(checks []func(*facts) Finding) (list []Finding) {
+	for _, check := range checks {
+		if finding := check(d); finding.Code != "" {
+			list = append(list, finding)
+		}
+	}
+	return list
+}
+
+// evidence returns a table from alternating names and values.
+func evidence(kv ...any) (t message.Table) {
+	for i := 0; i < len(kv); i += 2 {
+		v := kv[i+1]
+		if n, ok := v.(int); ok {
+			v = int64(n)
+		}
+		t = append(t, message.Field{Name: kv[i].(string), Value: v})
+	}
+	return t
+}
+
+// evidenceWithRates returns the queue's message counts and rates, followed by the evidence in kv.
+func (d *facts) evidenceWithRates(kv ...any) message.Table {
+	return append(evidence("ready", d.Ready, "unacked", d.Unacked, "in", d.In, "out", d.Out, "growth", d.Growth),
+		evidence(kv...)...)
+}
