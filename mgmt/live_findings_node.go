@@ -107,6 +107,42 @@ func (d *diagnosis) certificateFindings() (all []finding) {
 	return all
 }
 
+// ConfigProblem is a setting that is not in effect although the operator may rely on it.
+type ConfigProblem struct {
+	Origin string // where the setting is, such as "rabbitmq.conf:12"
+	Text   string // names the setting and the consequence
+	Fix    string // the next step
+}
+
+// configFindings returns the problems of the configuration with which the node started. The text
+// names the node, because the findings of all nodes are listed together.
+func (d *diagnosis) configFindings() (all []finding) {
+	for _, p := range d.node.ConfigProblems {
+		f := nodeFinding("configuration_error", "node "+d.broker.NodeName()+": "+p.Origin+": "+p.Text,
+			p.Fix+"; then restart the node", object{{"origin", p.Origin}})
+		f.key, f.severity, f.access = p.Origin+p.Text, severityWarn, accessMonitor
+		all = append(all, f)
+	}
+	return all
+}
+
+// missingProtectionFindings returns one finding for each virtual host and each protection that
+// queues in it ask for but do not have.
+func (d *diagnosis) missingProtectionFindings() (all []finding) {
+	for _, u := range d.broker.UnprotectedQueues() {
+		queues := fmt.Sprintf("queue %q", u.First)
+		if u.Count > 1 {
+			queues += fmt.Sprintf(" and %d more", u.Count-1)
+		}
+		f := nodeFinding("missing_protection",
+			fmt.Sprintf("%s has no effect on %s in virtual host %q: %s", u.Key, queues, u.VHost, u.Problem), u.Fix,
+			object{{"key", u.Key}, {"queue", u.First}, {"queues", u.Count}})
+		f.severity, f.queue.vhost, f.key = severityWarn, u.VHost, u.Key
+		all = append(all, f)
+	}
+	return all
+}
+
 // guestLoginFinding checks whether remote clients can log in as guest with the default password.
 func (d *diagnosis) guestLoginFinding() (f finding, found bool) {
 	u, err := d.broker.Users.Get("guest")
