@@ -35,14 +35,14 @@ var testRule = meta.ParameterName{Component: "fault", VHost: "/", Name: "r"}
 func (f *faultTest) setRule(rule string) {
 	f.t.Helper()
 	p := meta.Parameter{ParameterName: testRule, Value: []byte(rule)}
-	if err := f.srv.opt.Broker.PutParameter(f.t.Context(), p); err != nil {
+	if err := f.srv.opt.Broker.Parameters.Put(f.t.Context(), p); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
 func (f *faultTest) deleteRule() {
 	f.t.Helper()
-	if err := f.srv.opt.Broker.DeleteParameter(f.t.Context(), testRule); err != nil {
+	if err := f.srv.opt.Broker.Parameters.Delete(f.t.Context(), testRule); err != nil {
 		f.t.Fatal(err)
 	}
 }

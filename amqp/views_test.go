@@ -255,7 +255,7 @@ func TestTrafficTotalsNeverDecrease(t *testing.T) {
 	close(stop)
 	observers.Wait()
 	before := sum()
-	if err := s.opt.Broker.DeleteVHost(t.Context(), "/"); err != nil {
+	if err := s.opt.Broker.VHosts.Delete(t.Context(), "/"); err != nil {
 		t.Fatal(err)
 	}
 	if all := s.registry().Wire(); len(all) != 1 || all[""].Received == 0 || sum() != before {

@@ -16,35 +16,35 @@ import (
 func TestVHosts(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	quorum, yes := "quorum", true
-	created, err := n.PutVHost(ctx, VHostOptions{
+	created, err := n.VHosts.Put(ctx, VHostOptions{
 		Name: "v", Description: new("d"), Tags: []string{"a", "b"}, DefaultQueueType: &quorum, Tracing: &yes,
 	})
 	if !created || err != nil {
 		t.Fatal(created, err)
 	}
-	n.must(n.setVHostLimits(ctx, "v", json.RawMessage(`{"max-queues": 3}`)))
-	created, err = n.PutVHost(ctx, VHostOptions{Name: "v", Description: new("e"), Tags: []string{}})
+	n.must(n.VHosts.setVHostLimits(ctx, "v", json.RawMessage(`{"max-queues": 3}`)))
+	created, err = n.VHosts.Put(ctx, VHostOptions{Name: "v", Description: new("e"), Tags: []string{}})
 	if created || err != nil {
 		t.Fatal(created, err)
 	}
-	if v, err := n.VHost("v"); err != nil || !v.Tracing {
+	if v, err := n.VHosts.Get("v"); err != nil || !v.Tracing {
 		t.Fatal(v, err)
 	}
 	n.restart() // as in RabbitMQ, a restart turns tracing off
-	got, err := n.VHost("v")
+	got, err := n.VHosts.Get("v")
 	n.must(err)
 	if got.Description != "e" || len(got.Tags) > 0 || got.DefaultQueueType != "quorum" || got.Tracing || got.Limits["max-queues"] != 3 {
 		t.Fatalf("%+v", got)
 	}
-	all := n.VHosts()
+	all := n.VHosts.List()
 	if len(all) != 2 || all[0].Name != "/" || all[0].Description != "Default virtual host" || all[1].Name != "v" {
 		t.Fatalf("%+v", all)
 	}
 	bad := "lazy"
-	if _, err := n.PutVHost(ctx, VHostOptions{Name: "w", DefaultQueueType: &bad}); kindOf(t, err) != Invalid {
+	if _, err := n.VHosts.Put(ctx, VHostOptions{Name: "w", DefaultQueueType: &bad}); kindOf(t, err) != Invalid {
 		t.Fatal(err)
 	}
-	if _, err := n.VHost("w"); kindOf(t, err) != NotFound {
+	if _, err := n.VHosts.Get("w"); kindOf(t, err) != NotFound {
 		t.Fatal(err)
 	}
 }
@@ -54,17 +54,17 @@ func TestProtectVHost(t *testing.T) {
 	n.vhost("v")
 	c := n.client("guest", "/")
 	for _, v := range []string{"/", "v"} {
-		n.must(n.ProtectVHost(ctx, v, true))
+		n.must(n.VHosts.Protect(ctx, v, true))
 	}
 	n.restart()
-	err := n.DeleteVHost(ctx, "v")
+	err := n.VHosts.Delete(ctx, "v")
 	if kindOf(t, err) != Refused || err.Error() != "Refusing to delete virtual host 'v' because it is protected from deletion" {
 		t.Fatal(err)
 	}
 	c.closedWith("")
-	n.must(n.ProtectVHost(ctx, "v", false))
-	n.must(n.DeleteVHost(ctx, "v"))
-	if kindOf(t, n.ProtectVHost(ctx, "v", true)) != NotFound {
+	n.must(n.VHosts.Protect(ctx, "v", false))
+	n.must(n.VHosts.Delete(ctx, "v"))
+	if kindOf(t, n.VHosts.Protect(ctx, "v", true)) != NotFound {
 		t.Fatal("protecting a missing virtual host did not return NotFound")
 	}
 }
@@ -80,11 +80,11 @@ func TestDeleteVHost(t *testing.T) {
 	n.must(c.bind("q", "x", "#"))
 	q, err := c.Queue("q", Read)
 	n.must(err)
-	_, err = n.PutPolicy(ctx, meta.Policy{
+	_, err = n.Policies.Put(ctx, meta.Policy{
 		PolicyName: meta.PolicyName{VHost: "v", Name: "p"}, Pattern: "^q", Definition: json.RawMessage(`{"expires":5}`),
 	})
 	n.must(err)
-	n.must(n.DeleteVHost(ctx, "v"))
+	n.must(n.VHosts.Delete(ctx, "v"))
 	c.closedWith("CONNECTION_FORCED - vhost 'v' is deleted")
 	other.closedWith("")
 	if !q.Deleted() {
@@ -95,14 +95,14 @@ func TestDeleteVHost(t *testing.T) {
 	p := c.NewPublisher(1, nil)
 	expectAMQPError(t, p.Check([]byte("x")), message.NotFound, "no exchange 'x' in vhost 'v'")
 	c.Close()
-	if kindOf(t, n.DeleteVHost(ctx, "v")) != NotFound {
+	if kindOf(t, n.VHosts.Delete(ctx, "v")) != NotFound {
 		t.Error("the second delete did not return NotFound")
 	}
 	_, err = n.dial("u", "v")
 	expectAMQPError(t, err, message.NotAllowed, "vhost v not found")
 	n.restart()
-	if len(n.VHosts()) != 1 || len(n.Policies(false)) != 0 || len(n.Users.Permissions()) != 2 {
-		t.Fatal("left over:", n.VHosts(), n.Policies(false), n.Users.Permissions())
+	if len(n.VHosts.List()) != 1 || len(n.Policies.List(false)) != 0 || len(n.Users.Permissions()) != 2 {
+		t.Fatal("left over:", n.VHosts.List(), n.Policies.List(false), n.Users.Permissions())
 	}
 	n.vhost("v") // the name can be used again
 }
@@ -117,7 +117,7 @@ func TestPublishIntoDeletedVHost(t *testing.T) {
 	p := c.NewPublisher(1, nil)
 	n.must(p.Check(nil))
 	x := p.x
-	n.must(n.DeleteVHost(t.Context(), "v"))
+	n.must(n.VHosts.Delete(t.Context(), "v"))
 	var f router
 	f.reset(&n.topology)
 	n.mu.RLock()
@@ -296,12 +296,12 @@ func TestPermissions(t *testing.T) {
 func TestNamesAreChecked(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	for _, name := range []string{"", strings.Repeat("x", 256), strings.Repeat("x", 70000)} {
-		_, vhost := n.PutVHost(ctx, VHostOptions{Name: name})
+		_, vhost := n.VHosts.Put(ctx, VHostOptions{Name: name})
 		_, user := n.Users.Put(ctx, UserOptions{Name: name})
-		_, policy := n.PutPolicy(ctx, meta.Policy{
+		_, policy := n.Policies.Put(ctx, meta.Policy{
 			PolicyName: meta.PolicyName{VHost: "/", Name: name}, Definition: json.RawMessage(`{"expires":5}`),
 		})
-		_, global := n.PutGlobalParameter(ctx, meta.GlobalParameter{Name: name, Value: json.RawMessage("1")})
+		_, global := n.Parameters.PutGlobal(ctx, meta.GlobalParameter{Name: name, Value: json.RawMessage("1")})
 		for what, err := range map[string]error{"vhost": vhost, "user": user, "policy": policy, "global": global} {
 			if kindOf(t, err) != Invalid {
 				t.Errorf("%s of %d bytes: %v", what, len(name), err)
@@ -317,7 +317,7 @@ func TestNamesAreChecked(t *testing.T) {
 		t.Error(err)
 	}
 	for _, bad := range []string{`{`, `null`, `[]`, `"x"`} {
-		if _, err := n.PutPolicy(ctx, meta.Policy{
+		if _, err := n.Policies.Put(ctx, meta.Policy{
 			PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Definition: json.RawMessage(bad),
 		}); kindOf(t, err) != Invalid {
 			t.Errorf("%s: %v", bad, err)
@@ -341,18 +341,18 @@ func TestLimitsAreChecked(t *testing.T) {
 		{"max-queues", "v", `1`, "Virtual host 'v' does not exist", NotFound},
 	}
 	for _, c := range cases {
-		err := n.SetVHostLimit(ctx, c.vhost, c.name, json.RawMessage(c.value))
+		err := n.VHosts.SetLimit(ctx, c.vhost, c.name, json.RawMessage(c.value))
 		if kindOf(t, err) != c.kind || err != nil && err.Error() != c.text {
 			t.Errorf("%s %s: %v", c.name, c.value, err)
 		}
 	}
-	if v, _ := n.VHost("/"); !maps.Equal(v.Limits, meta.Limits{"max-queues": 2, "max-connections": -1}) {
+	if v, _ := n.VHosts.Get("/"); !maps.Equal(v.Limits, meta.Limits{"max-queues": 2, "max-connections": -1}) {
 		t.Error(v.Limits)
 	}
-	n.must(n.ClearVHostLimit(ctx, "/", "max-queues"))
-	n.must(n.ClearVHostLimit(ctx, "/", "max-queues"))
-	n.must(n.ClearVHostLimit(ctx, "/", ""))
-	if v, _ := n.VHost("/"); v.Limits != nil {
+	n.must(n.VHosts.ClearLimit(ctx, "/", "max-queues"))
+	n.must(n.VHosts.ClearLimit(ctx, "/", "max-queues"))
+	n.must(n.VHosts.ClearLimit(ctx, "/", ""))
+	if v, _ := n.VHosts.Get("/"); v.Limits != nil {
 		t.Error(v.Limits)
 	}
 }
@@ -362,19 +362,19 @@ func TestParameters(t *testing.T) {
 	shovel := meta.ParameterName{Component: "shovel", VHost: "/", Name: "s"}
 	limits := meta.ParameterName{Component: "vhost-limits", VHost: "/", Name: "limits"}
 	put := func(name meta.ParameterName, value string) error {
-		return n.PutParameter(ctx, meta.Parameter{ParameterName: name, Value: json.RawMessage(value)})
+		return n.Parameters.Put(ctx, meta.Parameter{ParameterName: name, Value: json.RawMessage(value)})
 	}
 	_, err := n.Import(ctx, json.RawMessage(`{"parameters":[{"component":"shovel","vhost":"/","name":"s","value":{ "b": 12345678901234567890, "a": "<" }}]}`))
 	n.must(err)
 	n.must(put(limits, `{"max-queues":5}`))
-	_, err = n.PutPolicy(ctx, meta.Policy{
+	_, err = n.Policies.Put(ctx, meta.Policy{
 		PolicyName: meta.PolicyName{Operator: true, VHost: "/", Name: "o"}, Pattern: "^",
 		Definition: json.RawMessage(`{"expires":5}`),
 	})
 	n.must(err)
 	n.restart()
 	got := map[string]string{}
-	for _, p := range n.Parameters("") {
+	for _, p := range n.Parameters.List("") {
 		got[p.Component] = string(p.Value)
 	}
 	want := map[string]string{"shovel": `{"a":"<","b":12345678901234567890}`, "vhost-limits": `{"max-queues":5}`,
@@ -382,13 +382,13 @@ func TestParameters(t *testing.T) {
 	if !maps.Equal(got, want) {
 		t.Fatal(got)
 	}
-	if p, err := n.Parameter(limits); err != nil || string(p.Value) != `{"max-queues":5}` {
+	if p, err := n.Parameters.Get(limits); err != nil || string(p.Value) != `{"max-queues":5}` {
 		t.Fatal(p, err)
 	}
-	n.must(n.DeleteParameter(ctx, shovel))
-	n.must(n.DeleteParameter(ctx, limits))
-	if len(n.Parameters("")) != 1 {
-		t.Fatal(n.Parameters(""))
+	n.must(n.Parameters.Delete(ctx, shovel))
+	n.must(n.Parameters.Delete(ctx, limits))
+	if len(n.Parameters.List("")) != 1 {
+		t.Fatal(n.Parameters.List(""))
 	}
 	for _, c := range []struct {
 		name  meta.ParameterName
@@ -405,8 +405,8 @@ func TestParameters(t *testing.T) {
 			t.Errorf("%+v: %v", c.name, err)
 		}
 	}
-	if kindOf(t, n.DeleteParameter(ctx, shovel)) != NotFound ||
-		kindOf(t, n.DeleteParameter(ctx, meta.ParameterName{Component: "policy"})) != Refused {
+	if kindOf(t, n.Parameters.Delete(ctx, shovel)) != NotFound ||
+		kindOf(t, n.Parameters.Delete(ctx, meta.ParameterName{Component: "policy"})) != Refused {
 		t.Error("deleting a missing or reserved parameter returned the wrong result")
 	}
 }
@@ -414,24 +414,25 @@ func TestParameters(t *testing.T) {
 func TestGlobalParameters(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	for i, value := range []string{`{"a": [1, "x", null]}`, `"s"`} {
-		if created, err := n.PutGlobalParameter(ctx, meta.GlobalParameter{
+		if created, err := n.Parameters.PutGlobal(ctx, meta.GlobalParameter{
 			Name: "g", Value: json.RawMessage(value),
 		}); created != (i == 0) || err != nil {
 			t.Fatal(created, err)
 		}
 	}
-	if _, err := n.PutGlobalParameter(ctx, meta.GlobalParameter{
+	if _, err := n.Parameters.PutGlobal(ctx, meta.GlobalParameter{
 		Name: "g", Value: json.RawMessage(`1 2`),
 	}); kindOf(t, err) != Invalid {
 		t.Fatal(err)
 	}
 	n.restart()
-	if p, err := n.GlobalParameter("g"); err != nil || string(p.Value) != `"s"` || len(n.GlobalParameters()) != 2 {
+	if p, err := n.Parameters.GetGlobal("g"); err != nil || string(p.Value) != `"s"` ||
+		len(n.Parameters.ListGlobal()) != 2 {
 		t.Fatal(p, err)
 	}
-	n.must(n.DeleteGlobalParameter(ctx, "g"))
-	if _, err := n.GlobalParameter("g"); kindOf(t, err) != NotFound ||
-		kindOf(t, n.DeleteGlobalParameter(ctx, "g")) != NotFound {
+	n.must(n.Parameters.DeleteGlobal(ctx, "g"))
+	if _, err := n.Parameters.GetGlobal("g"); kindOf(t, err) != NotFound ||
+		kindOf(t, n.Parameters.DeleteGlobal(ctx, "g")) != NotFound {
 		t.Fatal("the deleted parameter still exists")
 	}
 }
@@ -440,24 +441,24 @@ func TestPoliciesAndOperatorPoliciesAreSeparate(t *testing.T) {
 	n, ctx := newNode(t), t.Context()
 	for _, operator := range []bool{false, true} {
 		name := meta.PolicyName{Operator: operator, VHost: "/", Name: "p"}
-		created, err := n.PutPolicy(ctx, meta.Policy{PolicyName: name, Pattern: "^a", Definition: json.RawMessage(`{"expires":5}`)})
+		created, err := n.Policies.Put(ctx, meta.Policy{PolicyName: name, Pattern: "^a", Definition: json.RawMessage(`{"expires":5}`)})
 		if !created || err != nil {
 			t.Fatal(created, err)
 		}
 		n.restart()
-		if p, err := n.Policy(name); err != nil || p.ApplyTo != "all" || string(p.Definition) != `{"expires":5}` {
+		if p, err := n.Policies.Get(name); err != nil || p.ApplyTo != "all" || string(p.Definition) != `{"expires":5}` {
 			t.Fatal(p, err)
 		}
 	}
-	if len(n.Policies(false)) != 1 || len(n.Policies(true)) != 1 {
-		t.Fatal(n.Policies(false), n.Policies(true))
+	if len(n.Policies.List(false)) != 1 || len(n.Policies.List(true)) != 1 {
+		t.Fatal(n.Policies.List(false), n.Policies.List(true))
 	}
 	name := meta.PolicyName{VHost: "/", Name: "p"}
-	n.must(n.DeletePolicy(ctx, name))
-	if kindOf(t, n.DeletePolicy(ctx, name)) != NotFound || len(n.Policies(true)) != 1 {
+	n.must(n.Policies.Delete(ctx, name))
+	if kindOf(t, n.Policies.Delete(ctx, name)) != NotFound || len(n.Policies.List(true)) != 1 {
 		t.Fatal("the wrong policy was deleted")
 	}
-	if _, err := n.PutPolicy(ctx, meta.Policy{
+	if _, err := n.Policies.Put(ctx, meta.Policy{
 		PolicyName: meta.PolicyName{VHost: "v", Name: "p"},
 	}); kindOf(t, err) != NotFound {
 		t.Fatal(err)
@@ -471,10 +472,10 @@ func TestCancelledAdminCallKeepsItsChange(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	n.commits = &committer{meta: n.store, wake: make(chan struct{}, 1)} // never started, so it stores nothing
-	if _, err := n.PutVHost(ctx, VHostOptions{Name: "v"}); !errors.Is(err, context.Canceled) {
+	if _, err := n.VHosts.Put(ctx, VHostOptions{Name: "v"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	if _, err := n.VHost("v"); err != nil {
+	if _, err := n.VHosts.Get("v"); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -108,33 +108,33 @@ func checkAccountAudit(ctx context.Context, n *node, expect func(error, ...strin
 }
 
 func checkSettingsAudit(ctx context.Context, n *node, expect func(error, ...string)) {
-	expect(errorOf(n.PutVHost(ctx, VHostOptions{Name: "v"})), "Adding vhost 'v' without a description")
-	expect(errorOf(n.PutVHost(ctx, VHostOptions{Name: "w", Description: new("d"), Tags: []string{"t"}})),
+	expect(errorOf(n.VHosts.Put(ctx, VHostOptions{Name: "v"})), "Adding vhost 'v' without a description")
+	expect(errorOf(n.VHosts.Put(ctx, VHostOptions{Name: "w", Description: new("d"), Tags: []string{"t"}})),
 		"Adding vhost 'w' (description: 'd', tags: [t])")
-	expect(errorOf(n.PutVHost(ctx, VHostOptions{Name: "v", Description: new("d"), Tags: []string{"t"},
+	expect(errorOf(n.VHosts.Put(ctx, VHostOptions{Name: "v", Description: new("d"), Tags: []string{"t"},
 		DefaultQueueType: new("quorum"), Tracing: new(true), Protected: new(true), Delayed: new(true)})),
 		"Successfully set the description of virtual host 'v' to 'd'", "Successfully set tags for virtual host 'v' to [t]",
 		"Successfully set the default queue type of virtual host 'v' to 'quorum'", "Enabling tracing for vhost 'v'",
 		"Enabling deletion protection for vhost 'v'", "Enabling delayed messages for vhost 'v'")
-	expect(n.ProtectVHost(ctx, "v", false), "Disabling deletion protection for vhost 'v'")
-	expect(n.SetVHostLimit(ctx, "v", "max-queues", []byte("7")),
+	expect(n.VHosts.Protect(ctx, "v", false), "Disabling deletion protection for vhost 'v'")
+	expect(n.VHosts.SetLimit(ctx, "v", "max-queues", []byte("7")),
 		"Successfully set limit 'max-queues' for virtual host 'v' to 7")
 	for kind, operator := range map[string]bool{"policy": false, "operator policy": true} {
 		name := meta.PolicyName{Operator: operator, VHost: "v", Name: "p"}
-		expect(errorOf(n.PutPolicy(ctx, meta.Policy{PolicyName: name, Pattern: "^a", ApplyTo: "queues",
+		expect(errorOf(n.Policies.Put(ctx, meta.Policy{PolicyName: name, Pattern: "^a", ApplyTo: "queues",
 			Definition: []byte("{\n\"max-length\": 5}")})), "Successfully set "+kind+
 			` 'p' matching queues names in virtual host 'v' using pattern '^a' (priority: 0, definition: {"max-length":5})`)
-		expect(n.DeletePolicy(ctx, name), "Successfully cleared "+kind+" 'p' in virtual host 'v'")
+		expect(n.Policies.Delete(ctx, name), "Successfully cleared "+kind+" 'p' in virtual host 'v'")
 	}
 	expect(errorOf(n.Import(ctx, []byte(`{"parameters":[{"component":"shovel","vhost":"v","name":"s",
 		"value":{"src-uri":"amqp://u:secret@h"}}]}`))),
 		"Successfully set parameter 's' of component 'shovel' in virtual host 'v'")
-	expect(n.DeleteParameter(ctx, meta.ParameterName{Component: "shovel", VHost: "v", Name: "s"}),
+	expect(n.Parameters.Delete(ctx, meta.ParameterName{Component: "shovel", VHost: "v", Name: "s"}),
 		"Successfully cleared parameter 's' of component 'shovel' in virtual host 'v'")
-	expect(errorOf(n.PutGlobalParameter(ctx, meta.GlobalParameter{Name: "g", Value: []byte(`"secret"`)})),
+	expect(errorOf(n.Parameters.PutGlobal(ctx, meta.GlobalParameter{Name: "g", Value: []byte(`"secret"`)})),
 		"Successfully set global parameter 'g'")
-	expect(n.DeleteGlobalParameter(ctx, "g"), "Successfully cleared global parameter 'g'")
-	expect(n.DeleteVHost(ctx, "v"), "Deleting vhost 'v'")
+	expect(n.Parameters.DeleteGlobal(ctx, "g"), "Successfully cleared global parameter 'g'")
+	expect(n.VHosts.Delete(ctx, "v"), "Deleting vhost 'v'")
 }
 
 // breakableMeta is a store whose commits fail once broken is set.

@@ -119,32 +119,37 @@ type Options struct {
 	OnError func(error)
 }
 
-// Broker is the core of one node. No released function returns a Broker, so its methods are
+// Broker is the core of one node. Its own methods create and delete queues, exchanges and bindings, and move messages
+// between them. Every other subject belongs to a part. No released function returns a Broker, so all of this is
 // internal and may change.
 type Broker struct {
-	Compat   Compat
-	Budgets  *MemoryBudgets
-	events   *events
-	Alarms   *Alarms
-	Limits   *Limits
-	Faults   *Faults
-	Redrives *Redrives
-	Recovery *Recovery
-	updates  *updater
-	Users    *Users
-	Auth     *Auth
-	Nodes    *Nodes
-	Placer   *Placer
-	Replicas *Replicas
-	Features *feature.Set
+	// The parts, which never change after Open. A part refers only to parts that precede it, and never to the Broker.
+	Compat      Compat
+	Budgets     *MemoryBudgets
+	events      *events
+	Redrives    *Redrives
+	Alarms      *Alarms
+	Limits      *Limits
+	Faults      *Faults
+	Recovery    *Recovery
+	commits     *committer
+	updates     *updater
+	Features    *feature.Set
+	Users       *Users
+	Auth        *Auth
+	Nodes       *Nodes
+	Placer      *Placer
+	Replicas    *Replicas
+	StateQueues *StateQueues
+	Archives    *Archives
+	Links       *LinkStore
+	Policies    *Policies
+	VHosts      *VHosts
+	Parameters  *Parameters
 
 	opt       Options
 	memory    queue.MemoryPool
-	commits   *committer
 	scheduler *scheduler
-	archive   *archive.Node
-	links     linkState
-	restored  atomic.Bool // Options.Restored, until SuspendArchive has stored it
 
 	topology
 	// deletionMu is read-locked while a queue whose contents are deleted is still in the topology.
@@ -152,7 +157,6 @@ type Broker struct {
 	deletionMu sync.RWMutex
 
 	maxMessageSize atomic.Uint64 // limit for one body, in bytes
-	tablesChanged  chan struct{} // has capacity 1; see TablesChanged
 
 	totals             totals
 	replies            directReplies
@@ -187,10 +191,6 @@ type topology struct {
 	streams map[uint64]*streamIdentity // by queue id, until the stream's removal is committed
 
 	tombstones tombstones // recently deleted queues
-
-	// needStateQueues is set when an exchange starts to delay messages and may lack its state
-	// queue. It does not need mu.
-	needStateQueues atomic.Bool
 }
 
 // queueRef is a queue's entry in the topology.
@@ -211,13 +211,11 @@ type queueRef struct {
 // log, the caller must then replay its records (see restore.go) and call FinishRestore. The queues
 // deliver nothing until then.
 func Open(o Options) (*Broker, error) {
-	b := &Broker{opt: o, closing: make(chan struct{}),
-		tablesChanged: make(chan struct{}, 1)}
+	b := &Broker{opt: o, closing: make(chan struct{})}
 	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, usageByUser: map[string]*userUsage{},
 		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{},
 		streams: map[uint64]*streamIdentity{}}
 	b.assemble()
-	b.links.changed = make(chan struct{}, 1)
 	b.meta.Clustered, b.replies.cluster = o.MetadataLog != nil, o.Cluster
 	var err error
 	if b.Compat, err = parseCompatLevel(o.Compatibility); err != nil {
@@ -240,7 +238,7 @@ func Open(o Options) (*Broker, error) {
 	if err := b.opt.Rules.prepare(); err != nil {
 		return nil, err
 	}
-	if err := b.prepareDefaults(); err != nil {
+	if err := b.VHosts.prepareDefaults(); err != nil {
 		return nil, err
 	}
 	if err := o.Meta.Load(b.meta.Load); err != nil {
@@ -252,11 +250,11 @@ func Open(o Options) (*Broker, error) {
 	b.Features.NoteLoaded()
 	b.commits.start()
 	b.scheduler = newScheduler(b)
-	b.archive = archive.New(o.Archive, archiveMetadata{b}, o.Clock)
-	b.restored.Store(o.Restored)
+	b.Archives.node = archive.New(o.Archive, archiveMetadata{b.Archives}, o.Clock)
+	b.Archives.restored.Store(o.Restored)
 	b.meta.OnChange = func(old, now any) {
 		if isHidden(old) || isHidden(now) {
-			b.archive.MetadataChanged()
+			b.Archives.node.MetadataChanged()
 		} else {
 			b.events.definitionChanged(old, now)
 		}
@@ -282,7 +280,7 @@ func Open(o Options) (*Broker, error) {
 	return b, b.repairMetadata(context.Background())
 }
 
-// assemble creates the parts. Each gets the earlier parts that it needs, and a function for anything else.
+// assemble creates the parts. One that must call upward gets a function or a small interface.
 func (b *Broker) assemble() {
 	top, o := &b.topology, &b.opt
 	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), &MemoryBudgets{}, &events{}, &Redrives{}
@@ -293,17 +291,26 @@ func (b *Broker) assemble() {
 	b.Faults = &Faults{topology: top, opt: o}
 	b.Recovery = &Recovery{topology: top, opt: o, recoverDelayed: b.recoverDelayed}
 	up := &updater{topology: top, opt: o, commits: b.commits, events: b.events,
-		changed:      b.links.topologyChanged,
-		undo:         func(old []meta.Change) error { return b.applyChanges(old, fromRollback) },
-		afterCommand: b.createWanted}
-	b.updates = up
+		undo: func(old []meta.Change) error { return b.applyChanges(old, fromRollback) }}
+	b.updates, b.Features = up, newFeatures(top, o, up)
 	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}
-	b.Features = newFeatures(top, o, up)
-	b.Placer = &Placer{topology: top, opt: o, nodes: b.Nodes, features: b.Features}
-	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing,
-		features: b.Features}
+	b.Placer = &Placer{topology: top, opt: o, features: b.Features, nodes: b.Nodes}
+	b.Replicas = &Replicas{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes, placer: b.Placer,
+		closing: b.closing}
+	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes,
+		placer: b.Placer, queues: b, tablesChanged: make(chan struct{}, 1)}
+	b.Archives = &Archives{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes}
+	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
+		addRoute: b.addRoute, changed: make(chan struct{}, 1)}
+	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
+		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, delayByPolicy: b.delayByPolicy}
+	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,
+		users: b.Users, policies: b.Policies, states: b.StateQueues, totals: &b.totals, contents: b}
+	b.Parameters = &Parameters{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults, links: b.Links,
+		policies: b.Policies, hosts: b.VHosts}
+	up.changed, up.afterCommand = b.Links.topologyChanged, b.StateQueues.createWanted
 }
 
 // defaultConsumerTimeout is RabbitMQ's default for how long a delivery may stay unacknowledged.
@@ -319,7 +326,7 @@ func (b *Broker) buildTopology() error {
 			b.meta.PutVHost(&untraced) // not stored, because the next startup resets it again
 		}
 	}
-	b.loadPolicies()
+	b.Policies.loadPolicies()
 	b.Faults.load()
 	if err := b.Replicas.convertAtStartup(); err != nil {
 		return err
@@ -406,7 +413,7 @@ func (b *Broker) Fail() { b.commits.fail() }
 // Close stops the broker's goroutines. If the queues were restored, they write the state that a
 // clean shutdown preserves. The caller must close all sessions first.
 func (b *Broker) Close() {
-	b.archive.Close()
+	b.Archives.node.Close()
 	close(b.closing)
 	b.Redrives.close()
 	b.mu.RLock()

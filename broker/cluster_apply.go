@@ -47,7 +47,7 @@ func (b *Broker) applyChanges(cs []meta.Change, source changeSource) error {
 		r.Complete(b.meta)
 	}
 	err = a.run(r)
-	b.links.topologyChanged()
+	b.Links.topologyChanged()
 	b.updates.runCommitHooks()
 	if source == fromRollback { // the declarations may still commit, so these queues are not known to be deleted
 		for _, q := range a.removed {
@@ -90,7 +90,7 @@ func (a *changeApplier) run(r meta.ChangeSet) (err error) {
 	defer func() { a.b.meta.OnChange = events }()
 	for _, e := range edits {
 		if x, ok := e.Old.(*meta.Exchange); ok && e.New == nil {
-			a.b.LinkStore().rememberBindings(x)
+			a.b.Links.rememberBindings(x)
 		}
 	}
 	for _, e := range slices.Backward(edits) {
@@ -160,9 +160,9 @@ func (a *changeApplier) removeOther(d any) {
 		b.Users.refreshPermissions(d.VHost, d.User)
 	case *meta.Policy:
 		b.meta.DeletePolicy(d.PolicyName)
-		b.setPolicy(b.vhosts[d.VHost], d.PolicyName, nil)
+		b.Policies.setPolicy(b.vhosts[d.VHost], d.PolicyName, nil)
 	case *meta.Parameter:
-		b.removeParameter(d.ParameterName)
+		b.Parameters.removeParameter(d.ParameterName)
 	case *meta.GlobalParameter:
 		b.meta.DeleteGlobalParameter(d.Name)
 	case *meta.Node:
@@ -177,7 +177,7 @@ func (a *changeApplier) removeVHost(v *vhost) {
 	for _, q := range v.queues {
 		a.removeQueue(q)
 	}
-	a.b.dropVHost(v)
+	a.b.VHosts.dropVHost(v)
 }
 
 // put creates or updates a definition.
@@ -188,7 +188,7 @@ func (a *changeApplier) put(d any) error {
 		if b.vhosts[d.Name] == nil {
 			b.vhosts[d.Name] = newVHost(d.Name)
 		}
-		b.storeVHost(d)
+		b.VHosts.storeVHost(d)
 	case *meta.User:
 		b.meta.PutUser(d)
 	case *meta.Permission:
@@ -196,12 +196,12 @@ func (a *changeApplier) put(d any) error {
 	case *meta.TopicPermission:
 		b.Users.putTopicPermission(d)
 	case *meta.Policy:
-		b.putPolicy(d)
+		b.Policies.putPolicy(d)
 	case *meta.Parameter:
-		b.storeParameter(d)
+		b.Parameters.storeParameter(d)
 	case *meta.GlobalParameter:
 		b.meta.PutGlobalParameter(d)
-		b.archive.MetadataChanged()
+		b.Archives.node.MetadataChanged()
 		b.Features.NoteCommitted(d.Name)
 	case *meta.Node:
 		b.meta.PutNode(d)

@@ -256,7 +256,7 @@ func TestAppliedPolicy(t *testing.T) {
 		there.publish("", "q", "m", nil)
 	}
 	name := meta.PolicyName{VHost: "/", Name: "p"}
-	_, err := p.first.PutPolicy(t.Context(), meta.Policy{
+	_, err := p.first.Policies.Put(t.Context(), meta.Policy{
 		PolicyName: name, Pattern: "",
 		Definition: json.RawMessage(`{"max-length":1,"alternate-exchange":"amq.fanout"}`),
 	})
@@ -281,12 +281,12 @@ func TestPolicyWaitsForTheCommit(t *testing.T) {
 	n.metaLog.mu.Unlock()
 	done := make(chan error)
 	go func() {
-		_, err := n.PutPolicy(t.Context(), meta.Policy{
+		_, err := n.Policies.Put(t.Context(), meta.Policy{
 			PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Definition: json.RawMessage(`{"max-length":2}`),
 		})
 		done <- err
 	}()
-	testwait.Eventually(t, "the policy is proposed", func() bool { return len(n.Policies(false)) > 0 })
+	testwait.Eventually(t, "the policy is proposed", func() bool { return len(n.Policies.List(false)) > 0 })
 	if v, _ := n.Queue("/", "q"); v.Effective["max-length"] != nil {
 		t.Errorf("before the commit the policy is %v", v.Effective)
 	}
@@ -312,7 +312,7 @@ func TestApplyChangesPublishesNoEvents(t *testing.T) {
 		p.first.user("ann", "v")
 		p.first.must(p.first.client("ann", "v").declare(QueueDeclare{Queue: "q"}))
 		p.replicate()
-		p.first.must(p.first.DeleteVHost(t.Context(), "v"))
+		p.first.must(p.first.VHosts.Delete(t.Context(), "v"))
 		p.replicate()
 		if got := received(t, c.Session, "events"); len(got) > 0 {
 			t.Errorf("events %s", keysIn(got))
@@ -367,7 +367,7 @@ func TestRolledBackChangesHaveNoSideEffects(t *testing.T) {
 		aborted := errors.New("aborted")
 		n.metaLog.failProposals(aborted)
 		policy := meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Definition: json.RawMessage(`{"max-length":1}`)}
-		_, err := n.PutPolicy(t.Context(), policy)
+		_, err := n.Policies.Put(t.Context(), policy)
 		for _, err := range []error{err, n.Users.Delete(t.Context(), "ann"),
 			wait(func(reply func(error)) {
 				c.DeleteExchange(&ExchangeDelete{Exchange: "later"}, reply)

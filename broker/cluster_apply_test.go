@@ -381,17 +381,17 @@ func (o *randomOperator) administer(vhost string) (what string, err error) {
 	switch n {
 	case 0, 1, 2:
 		d := []string{`{"max-length":%d}`, `{"max-length":%d,"expires":9000000}`}[o.r.IntN(2)]
-		_, err = o.PutPolicy(ctx, meta.Policy{PolicyName: policy, Pattern: []string{".*", "q1", "^q"}[o.r.IntN(3)],
+		_, err = o.Policies.Put(ctx, meta.Policy{PolicyName: policy, Pattern: []string{".*", "q1", "^q"}[o.r.IntN(3)],
 			Priority:   int64(o.r.IntN(3)),
 			Definition: json.RawMessage(fmt.Sprintf(d, 1+o.r.IntN(9)))})
 	case 3:
 		policy.Operator = false
 		d := []string{`{"alternate-exchange":"x1"}`, `{"delayed":true}`}[o.r.IntN(2)]
-		_, err = o.PutPolicy(ctx, meta.Policy{
+		_, err = o.Policies.Put(ctx, meta.Policy{
 			PolicyName: policy, Pattern: "^x", ApplyTo: "exchanges", Priority: 9, Definition: json.RawMessage(d),
 		})
 	case 4, 5:
-		err = o.DeletePolicy(ctx, policy)
+		err = o.Policies.Delete(ctx, policy)
 	case 6:
 		_, err = o.Users.Put(ctx, UserOptions{
 			Name: user, Password: &user, Tags: []string{"management"}, Limits: json.RawMessage(`{"max-channels":5}`),
@@ -411,21 +411,21 @@ func (o *randomOperator) administer(vhost string) (what string, err error) {
 	case 12:
 		_, err = o.Import(ctx, fmt.Appendf(nil, `{"parameters":[{"component":"shovel","vhost":%q,"name":%q,"value":%d}]}`, vhost, param.Name, o.r.IntN(5)))
 	case 13:
-		err = o.DeleteParameter(ctx, param)
+		err = o.Parameters.Delete(ctx, param)
 	case 14:
-		if _, err = o.PutGlobalParameter(ctx, meta.GlobalParameter{
+		if _, err = o.Parameters.PutGlobal(ctx, meta.GlobalParameter{
 			Name: user, Value: json.RawMessage(`{"a":1}`),
 		}); o.r.IntN(3) == 0 {
-			err = o.DeleteGlobalParameter(ctx, user)
+			err = o.Parameters.DeleteGlobal(ctx, user)
 		}
 	case 15:
 		delayed := o.r.IntN(2) == 0
-		_, err = o.PutVHost(ctx, VHostOptions{Name: vhost, Description: &user, Delayed: &delayed})
+		_, err = o.VHosts.Put(ctx, VHostOptions{Name: vhost, Description: &user, Delayed: &delayed})
 	case 16:
-		_, err = o.PutVHost(ctx, VHostOptions{Name: o.name("v", 2)})
+		_, err = o.VHosts.Put(ctx, VHostOptions{Name: o.name("v", 2)})
 	case 17:
 		if vhost != "/" {
-			err = o.DeleteVHost(ctx, vhost)
+			err = o.VHosts.Delete(ctx, vhost)
 		}
 	default:
 		_, err = o.Import(ctx, json.RawMessage(`{"vhosts":[{"name":"v1"}],"queues":[{"name":"q3","vhost":"v1","durable":true,"auto_delete":false,"arguments":{}}],

@@ -282,7 +282,7 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 	}
 	node := nodes[at]
 	for chunk := range slices.Chunk(b.queuesOnlyOn(node.ID), chunkSize) {
-		if err := b.abandonArchives(ctx, chunk); err != nil {
+		if err := b.Archives.abandon(ctx, chunk); err != nil {
 			return err
 		}
 		done := make(chan error, 1)
@@ -293,6 +293,6 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 	}
 	node.Forgotten = true
 	return b.updates.administer(ctx, func() ([]meta.Change, error) {
-		return append(b.replaceStateQueuesAt(node.ID), b.meta.PutNode(&node)...), nil
+		return append(b.StateQueues.replaceAt(node.ID), b.meta.PutNode(&node)...), nil
 	})
 }

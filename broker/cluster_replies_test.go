@@ -141,16 +141,16 @@ func TestCancelledCommandsShareNoResultWithTheirChange(t *testing.T) {
 			t.Errorf("result %v, error %v; want either a result or context.Canceled", hasResult, err)
 		}
 	}
-	check(n.PutVHost(ctx, VHostOptions{Name: "v"}))
+	check(n.VHosts.Put(ctx, VHostOptions{Name: "v"}))
 	check(n.Users.Put(ctx, UserOptions{Name: "u", Password: new("secret")}))
 	check(n.Users.PutPermission(ctx, meta.Permission{User: "u", VHost: "/"}))
 	check(n.Users.PutTopicPermission(ctx, meta.TopicPermission{User: "u", VHost: "/", Exchange: "x"}))
-	check(n.PutGlobalParameter(ctx, meta.GlobalParameter{Name: "g", Value: []byte("1")}))
-	check(n.PutPolicy(ctx, meta.Policy{PolicyName: meta.PolicyName{VHost: "v", Name: "p"},
+	check(n.Parameters.PutGlobal(ctx, meta.GlobalParameter{Name: "g", Value: []byte("1")}))
+	check(n.Policies.Put(ctx, meta.Policy{PolicyName: meta.PolicyName{VHost: "v", Name: "p"},
 		Pattern: "q", Definition: []byte(`{"max-length":1}`)}))
 	id, err := n.Nodes.Add(ctx, "n2@localhost", "localhost:25673")
 	check(id != 0, err)
-	if len(n.Policies(false)) != 1 {
+	if len(n.Policies.List(false)) != 1 {
 		t.Error("the cancelled commands did not make their changes")
 	}
 }

@@ -37,16 +37,16 @@ func TestStoreAgreesWithMemory(t *testing.T) {
 		},
 		"policy": {
 			func() error {
-				_, err := n.PutPolicy(t.Context(), meta.Policy{
+				_, err := n.Policies.Put(t.Context(), meta.Policy{
 					PolicyName: name, Pattern: "x", Definition: json.RawMessage(`{"max-length":1}`),
 				})
 				return err
 			},
-			func() error { _ = n.DeletePolicy(t.Context(), name); return nil }, // the policy may not exist
+			func() error { _ = n.Policies.Delete(t.Context(), name); return nil }, // the policy may not exist
 		},
 		"virtual host": {
-			func() error { _, err := n.PutVHost(t.Context(), VHostOptions{Name: "v"}); return err },
-			func() error { _ = n.DeleteVHost(t.Context(), "v"); return nil },
+			func() error { _, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "v"}); return err },
+			func() error { _ = n.VHosts.Delete(t.Context(), "v"); return nil },
 		},
 	} {
 		t.Run(what, func(t *testing.T) {

@@ -41,7 +41,7 @@ func TestDeclareInDeletedVHost(t *testing.T) {
 	n.vhost("v")
 	n.user("u", "v")
 	c := n.client("u", "v")
-	n.must(n.DeleteVHost(t.Context(), "v"))
+	n.must(n.VHosts.Delete(t.Context(), "v"))
 	err := wait(func(reply func(error)) {
 		c.createQueue("q", &QueueDeclare{Queue: "q"}, func(_ QueueInfo, err error) { reply(err) })
 	})

@@ -143,7 +143,7 @@ func (i *importer) invalidPolicyKey(prefix string, policy map[string]any, caused
 	}
 	definition, _ := objectOfPairs(policy["definition"]).(map[string]any)
 	for _, key := range slices.Sorted(maps.Keys(definition)) {
-		problem, _ := i.b.definitionProblem(meta.PolicyName{}, map[string]any{key: definition[key]})
+		problem, _ := i.b.Policies.definitionProblem(meta.PolicyName{}, map[string]any{key: definition[key]})
 		if problem != "" && caused(errors.New(problem)) {
 			return prefix + "definition." + key
 		}

@@ -148,7 +148,7 @@ func (b *Broker) Export() Definitions {
 		d.Users = append(d.Users, DefinedUser{u.Name, u.PasswordHash, u.Algorithm,
 			nonNilTags(u.Tags), nonNilLimits(u.Limits)})
 	}
-	for _, v := range b.VHosts() {
+	for _, v := range b.VHosts.List() {
 		def := definedVHost(&v)
 		def.DefaultQueueType, def.Metadata = cmp.Or(v.DefaultQueueType, "undefined"), b.metadataOf(&v)
 		d.VHosts = append(d.VHosts, def)
@@ -159,7 +159,7 @@ func (b *Broker) Export() Definitions {
 	for _, p := range b.Users.TopicPermissions() {
 		d.TopicPermissions = append(d.TopicPermissions, DefinedTopic{p.User, p.VHost, p.Exchange, p.Write, p.Read})
 	}
-	for _, p := range b.GlobalParameters() {
+	for _, p := range b.Parameters.ListGlobal() {
 		if p.Name != meta.ImportedHashParameter {
 			d.GlobalParameters = append(d.GlobalParameters, DefinedGlobal(p))
 		}
@@ -172,7 +172,7 @@ func (b *Broker) Export() Definitions {
 // virtual host does not exist.
 func (b *Broker) ExportVHost(name string) (Definitions, error) {
 	var d Definitions
-	if _, err := b.VHost(name); err != nil {
+	if _, err := b.VHosts.Get(name); err != nil {
 		return d, err
 	}
 	b.export(&d, name)
@@ -184,12 +184,12 @@ func (b *Broker) ExportVHost(name string) (Definitions, error) {
 func (b *Broker) export(d *Definitions, only string) {
 	d.RabbitVersion = b.Compat.reportedVersion
 	d.Parameters, d.Policies = []DefinedParameter{}, []DefinedPolicy{}
-	for _, p := range b.Parameters("") {
+	for _, p := range b.Parameters.List("") {
 		if only == "" || p.VHost == only {
 			d.Parameters = append(d.Parameters, DefinedParameter{p.Value, p.VHost, p.Component, p.Name})
 		}
 	}
-	for _, p := range b.Policies(false) {
+	for _, p := range b.Policies.List(false) {
 		if only == "" || p.VHost == only {
 			d.Policies = append(d.Policies,
 				DefinedPolicy{p.VHost, p.Name, p.Pattern, p.ApplyTo, p.Definition, p.Priority})
@@ -233,7 +233,7 @@ func definedVHost(v *meta.VHost) DefinedVHost {
 }
 
 func (b *Broker) metadataOf(v *meta.VHost) *DefinedMetadata {
-	return &DefinedMetadata{v.Description, nonNilTags(v.Tags), b.DefaultQueueType(v.Name), v.Protected}
+	return &DefinedMetadata{v.Description, nonNilTags(v.Tags), b.VHosts.DefaultQueueType(v.Name), v.Protected}
 }
 
 func definedBinding(bd *meta.Binding, vhost string) DefinedBinding {

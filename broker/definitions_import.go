@@ -45,7 +45,7 @@ func (b *Broker) Import(ctx context.Context, definitions json.RawMessage) (Impor
 // ImportVHost imports into one virtual host. It ignores the cluster-wide sections, and the virtual
 // host names in the other sections.
 func (b *Broker) ImportVHost(ctx context.Context, vhost string, definitions json.RawMessage) (ImportReport, error) {
-	if _, err := b.VHost(vhost); err != nil {
+	if _, err := b.VHosts.Get(vhost); err != nil {
 		return ImportReport{}, err
 	}
 	return b.importAll(ctx, vhost, definitions)
@@ -193,7 +193,7 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 // checkPolicyCosts refuses policies whose patterns take too long to match the existing and imported
 // names.
 func (i *importer) checkPolicyCosts() error {
-	checker := i.b.newPolicyCostChecker()
+	checker := i.b.Policies.newPolicyCostChecker()
 	checker.extraTargets = i.importedTargets
 	for _, p := range i.policies {
 		if err := checker.check(&p); err != nil {
@@ -322,10 +322,10 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 	b := i.b
 	for _, v := range i.vhosts {
 		if old := b.meta.VHosts[v.Name]; old != nil {
-			cs = append(cs, putIfChanged(old, &v, b.storeVHost)...)
+			cs = append(cs, putIfChanged(old, &v, b.VHosts.storeVHost)...)
 		} else {
 			matched := defaults[v.Name]
-			cs = append(cs, b.addVHost(&v, &matched)...)
+			cs = append(cs, b.VHosts.addVHost(&v, &matched)...)
 		}
 	}
 	for _, u := range i.users {
@@ -339,14 +339,14 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 			&p, b.Users.putTopicPermission)...)
 	}
 	for _, p := range i.parameters {
-		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.importParameter)...)
+		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.Parameters.importParameter)...)
 	}
 	for _, p := range i.globals {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)
 	}
 	for _, p := range i.policies {
 		cs = append(cs, policyUses(p).record(b.Features)...)
-		cs = append(cs, putIfChanged(b.meta.Policies[p.PolicyName], &p, b.putPolicy)...)
+		cs = append(cs, putIfChanged(b.meta.Policies[p.PolicyName], &p, b.Policies.putPolicy)...)
 	}
 	return cs
 }

@@ -19,7 +19,7 @@ type ImportPlan struct {
 	Same    int           `json:"same"`
 	Unknown []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
 	More    int           `json:"more"`    // number of items that did not fit in the lists
-	// Policies holds all new and changed policies, for Broker.PolicyImpact.
+	// Policies holds all new and changed policies, for Policies.Impact.
 	Policies []meta.Policy `json:"-"`
 }
 
@@ -47,7 +47,7 @@ const maxPlannedItems = 1000 // per list
 // PlanImport reports what Import would do, or ImportVHost if vhost is not empty. It changes
 // nothing, and returns the error that the import would return.
 func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.RawMessage) (ImportPlan, error) {
-	if _, err := b.VHost(vhost); vhost != "" && err != nil {
+	if _, err := b.VHosts.Get(vhost); vhost != "" && err != nil {
 		return ImportPlan{}, err
 	}
 	p := planner{importer: b.newImporter(vhost),

@@ -28,7 +28,7 @@ func (i *importer) readVHost(item json.RawMessage) error {
 	}
 	i.vhostNames[o.Name] = o.Name
 	i.checks = append(i.checks, func() (err error) {
-		if i.vhosts[o.Name], err = i.b.makeVHost(o); err != nil || i.b.meta.VHosts[o.Name] != nil {
+		if i.vhosts[o.Name], err = i.b.VHosts.makeVHost(o); err != nil || i.b.meta.VHosts[o.Name] != nil {
 			return err
 		}
 		i.newVHosts[o.Name] = true
@@ -183,7 +183,7 @@ func (i *importer) readGlobal(item json.RawMessage) error {
 	if err := checkNames(p.Name); err != nil {
 		return err
 	}
-	if p.Name == meta.ImportedHashParameter || i.b.checkGlobalWritable(p.Name) != nil {
+	if p.Name == meta.ImportedHashParameter || i.b.Parameters.checkGlobalWritable(p.Name) != nil {
 		return nil // the value describes the broker that exported it
 	}
 	value, _ := canonicalJSON(p.Value)
@@ -214,7 +214,7 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 			return nil
 		}
 	}
-	p, unknown, err := i.b.readPolicy(n, body)
+	p, unknown, err := i.b.Policies.readPolicy(n, body)
 	if err != nil {
 		return i.refusePolicy(n, body, withLocation(err, location))
 	}
@@ -339,7 +339,7 @@ func (i *importer) setDefaultTypes() {
 		if !imported {
 			def = *i.b.meta.VHosts[vhost]
 		}
-		types[vhost] = i.b.defaultType(&def)
+		types[vhost] = i.b.VHosts.defaultType(&def)
 	}
 	for n := range i.queues {
 		q := &i.queues[n]

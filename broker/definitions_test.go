@@ -67,13 +67,14 @@ func TestImport(t *testing.T) {
 // checkImported checks the effects of importing testdata/definitions.json.
 func (n *node) checkImported(t *testing.T) {
 	t.Helper()
-	if v, err := n.VHost("shop"); err != nil || v.Description != "online shop" || !maps.Equal(v.Limits, meta.Limits{"max-queues": 50, "max-connections": 100}) {
+	if v, err := n.VHosts.Get("shop"); err != nil || v.Description != "online shop" ||
+		!maps.Equal(v.Limits, meta.Limits{"max-queues": 50, "max-connections": 100}) {
 		t.Errorf("%+v %v", v, err)
 	}
-	if v, err := n.VHost("/"); err != nil || v.Description != "Default virtual host" {
+	if v, err := n.VHosts.Get("/"); err != nil || v.Description != "Default virtual host" {
 		t.Errorf("a field that the file omits was changed: %+v %v", v, err)
 	}
-	if v, err := n.VHost("new"); err != nil || !slices.Equal(v.Tags, []string{"a", "b"}) || v.DefaultQueueType != "classic" {
+	if v, err := n.VHosts.Get("new"); err != nil || !slices.Equal(v.Tags, []string{"a", "b"}) || v.DefaultQueueType != "classic" {
 		t.Errorf("%+v %v", v, err)
 	}
 	if n.Nodes.ClusterName() != "rabbit@host" {
@@ -265,12 +266,12 @@ func TestImportOldHashes(t *testing.T) {
 // they were deleted.
 func TestFirstBootOnce(t *testing.T) {
 	n := newNode(t)
-	n.must(n.DeleteVHost(t.Context(), "/"))
+	n.must(n.VHosts.Delete(t.Context(), "/"))
 	n.restart()
-	if len(n.VHosts()) != 0 || len(n.Users.List()) != 1 {
-		t.Fatal(n.VHosts(), n.Users.List())
+	if len(n.VHosts.List()) != 0 || len(n.Users.List()) != 1 {
+		t.Fatal(n.VHosts.List(), n.Users.List())
 	}
-	id, err := n.GlobalParameter("internal_cluster_id")
+	id, err := n.Parameters.GetGlobal("internal_cluster_id")
 	if err != nil || !strings.HasPrefix(string(id.Value), `"rabbitmq-cluster-id-`) {
 		t.Fatal(id, err)
 	}
@@ -309,7 +310,7 @@ func TestOrphanedPermissionIsIgnored(t *testing.T) {
 	n := newNode(t)
 	n.must(n.store.Commit(meta.New().PutPermission(&meta.Permission{User: "guest", VHost: "later", Configure: ".*"})))
 	n.restart()
-	_, err := n.PutVHost(t.Context(), VHostOptions{Name: "later"})
+	_, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "later"})
 	n.must(err)
 	n.restart()
 	if all := n.Users.Permissions(); len(all) != 1 || all[0].VHost != "/" {

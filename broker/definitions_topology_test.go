@@ -108,8 +108,8 @@ func TestImportStopsWhenCancelled(t *testing.T) {
 	if _, err := n.Import(ctx, definedQueues(2*chunkSize)); err != context.Canceled || len(n.meta.Queues) != chunkSize {
 		t.Errorf("%v, %d queues", err, len(n.meta.Queues))
 	}
-	if _, err := n.Import(ctx, json.RawMessage(`{"vhosts":[{"name":"late"}]}`)); err != context.Canceled || len(n.VHosts()) != 1 {
-		t.Errorf("%v, virtual hosts %v", err, n.VHosts())
+	if _, err := n.Import(ctx, json.RawMessage(`{"vhosts":[{"name":"late"}]}`)); err != context.Canceled || len(n.VHosts.List()) != 1 {
+		t.Errorf("%v, virtual hosts %v", err, n.VHosts.List())
 	}
 }
 
@@ -156,11 +156,11 @@ func TestImportTooLarge(t *testing.T) {
 func TestImportUsesDefaultQueueType(t *testing.T) {
 	n := newNode(t)
 	quorum := "quorum"
-	_, err := n.PutVHost(t.Context(), VHostOptions{Name: "v"})
+	_, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "v"})
 	n.must(err)
 	n.user("u", "v")
 	n.must(n.client("u", "v").declare(QueueDeclare{Queue: "old", Durable: true}))
-	_, err = n.PutVHost(t.Context(), VHostOptions{Name: "v", DefaultQueueType: &quorum})
+	_, err = n.VHosts.Put(t.Context(), VHostOptions{Name: "v", DefaultQueueType: &quorum})
 	n.must(err)
 	r, err := n.Import(t.Context(), json.RawMessage(`{"vhosts":[{"name":"w","default_queue_type":"quorum"}],"queues":[{"vhost":"v","name":"old","durable":true},
 		{"vhost":"v","name":"new","durable":true,"type":"classic"},{"vhost":"w","name":"new","durable":true},{"vhost":"/","name":"new","durable":true},

@@ -150,15 +150,15 @@ func (b *Broker) newExchange(def meta.Exchange) []meta.Change {
 	def.ID, def.User = id, b.events.actor
 	b.addExchange(&def)
 	cs = append(cs, b.meta.PutExchange(&def)...)
-	cs = append(cs, b.LinkStore().restoreBindings(&def)...)
-	return append(cs, b.createStateQueues(b.exchangesByID[id])...)
+	cs = append(cs, b.Links.restoreBindings(&def)...)
+	return append(cs, b.StateQueues.createFor(b.exchangesByID[id])...)
 }
 
 // checkExchangeType refuses an unknown exchange type. RabbitMQ checks the type even if the exchange
 // exists.
 func (s *Session) checkExchangeType(kind string) error {
 	switch {
-	case exchange.IsKnownType(kind), kind == exchange.FederationUpstream && s.b.allowsFederationExchanges():
+	case exchange.IsKnownType(kind), kind == exchange.FederationUpstream && s.b.Links.allowsFederationExchanges():
 		return nil
 	// On this error, a federation link falls back to a fanout exchange.
 	case s.b.Compat.unknownTypeClosesConnection, kind == exchange.FederationUpstream:
@@ -262,9 +262,9 @@ func (x *exchangeRef) name() meta.Name { return meta.Name{VHost: x.def.VHost, Na
 // dropExchange deletes x, and then every auto-delete exchange that loses its last binding as a
 // result. mu must be held.
 func (b *Broker) dropExchange(x *exchangeRef) []meta.Change {
-	b.LinkStore().rememberBindings(x.def)
+	b.Links.rememberBindings(x.def)
 	removed, cs := b.removeExchange(x)
-	cs = append(cs, b.deleteStateQueues(x)...)
+	cs = append(cs, b.StateQueues.deleteFor(x)...)
 	return append(cs, b.removeRoutes(removed, exchange.Dest{ID: x.def.ID, Exchange: true})...)
 }
 

@@ -2,8 +2,6 @@ package broker
 
 import (
 	"bytes"
-	"cmp"
-	"context"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/fault"
@@ -12,8 +10,8 @@ import (
 )
 
 // Fault rules are ordinary runtime parameters, so every node stores and replicates them, whatever its version
-// or mode. Only a node in testing mode mirrors them into its fault.Injector. Every change of meta.Parameters
-// must therefore go through storeParameter or removeParameter.
+// or mode. Only a node in testing mode mirrors them into its fault.Injector. Every change of a rule
+// must therefore go through Parameters.storeParameter or Parameters.removeParameter.
 
 // Faults holds the fault rules that are in effect.
 type Faults struct {
@@ -73,56 +71,6 @@ func (fs *Faults) rulesFor(n meta.ParameterName) *fault.Set {
 		return nil
 	}
 	return fs.injector.VHost(n.VHost)
-}
-
-// storeParameter adds or replaces a runtime parameter. mu must be held.
-func (b *Broker) storeParameter(p *meta.Parameter) []meta.Change {
-	if rules := b.Faults.rulesFor(p.ParameterName); rules != nil {
-		rules.Put(p.Name, p.Value)
-	}
-	b.links.signal()
-	return b.meta.PutParameter(p)
-}
-
-// removeParameter removes a runtime parameter. mu must be held.
-func (b *Broker) removeParameter(n meta.ParameterName) []meta.Change {
-	if rules := b.Faults.rulesFor(n); rules != nil {
-		rules.Delete(n.Name)
-	}
-	return b.meta.DeleteParameter(n)
-}
-
-// putFaultRule sets a rule and resets its counters.
-func (b *Broker) putFaultRule(ctx context.Context, p meta.Parameter) error {
-	if b.Faults.injector == nil {
-		return invalidf("Validation failed\n\nfault rules require testing mode; %s\n", TestingModeAdvice)
-	}
-	if err := cmp.Or(checkNames(p.Name), checkFaultRule(p.Value)); err != nil {
-		return err
-	}
-	p.Value, _ = canonicalJSON(p.Value) // checkFaultRule has parsed it
-	if b.opt.MetadataLog != nil {
-		// Other nodes ignore a change to an equal value, and would keep their counters.
-		if err := b.updates.administer(ctx, func() ([]meta.Change, error) {
-			if old := b.meta.Parameters[p.ParameterName]; old == nil || !meta.Equal(old, &p) {
-				return nil, nil
-			}
-			return b.removeParameter(p.ParameterName), nil
-		}); err != nil {
-			return err
-		}
-	}
-	return b.updates.administer(ctx, func() ([]meta.Change, error) {
-		if b.meta.VHosts[p.VHost] == nil {
-			return nil, vhostNotFound(p.VHost)
-		}
-		if b.meta.Parameters[p.ParameterName] == nil {
-			if err := cmp.Or(b.Limits.checkNewParameter(p.Component, 0), b.Faults.checkCount(p.VHost, p)); err != nil {
-				return nil, err
-			}
-		}
-		return b.storeParameter(&p), nil
-	})
 }
 
 func checkFaultRule(value []byte) error {

@@ -46,7 +46,7 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 		}
 	}
 
-	_, err := n.PutPolicy(t.Context(), inFlightPolicy("valid$"))
+	_, err := n.Policies.Put(t.Context(), inFlightPolicy("valid$"))
 	n.must(err)
 	n.must(c.declare(QueueDeclare{Queue: "new", Durable: true, Arguments: stored["valid"]}))
 	n.restart()
@@ -98,7 +98,7 @@ func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 	const text = "max-in-flight' needs all cluster nodes to run a version that supports it; upgrade and start old@host"
 	err := m.client("guest", "/").declare(QueueDeclare{Queue: "q", Arguments: message.Table{{Name: "x-max-in-flight", Value: int32(1)}}})
 	expectAMQPError(t, err, message.PreconditionFailed, "cannot declare queue 'q' in vhost '/': 'x-"+text)
-	_, policyErr := m.PutPolicy(t.Context(), inFlightPolicy("q"))
+	_, policyErr := m.Policies.Put(t.Context(), inFlightPolicy("q"))
 	_, importErr := m.Import(t.Context(), json.RawMessage(`{"vhosts":[{"name":"new"}],
 		"queues":[{"vhost":"new","name":"q","arguments":{"x-max-in-flight":1}}]}`))
 	for _, err := range []error{policyErr, importErr} {
@@ -111,14 +111,14 @@ func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 	}
 
 	cluster.outdated = nil
-	_, err = m.PutPolicy(t.Context(), inFlightPolicy("q"))
+	_, err = m.Policies.Put(t.Context(), inFlightPolicy("q"))
 	m.must(err)
-	m.must(m.DeletePolicy(t.Context(), inFlightPolicy("q").PolicyName))
+	m.must(m.Policies.Delete(t.Context(), inFlightPolicy("q").PolicyName))
 	if !m.Features.InUse(feature.WorkSettings) {
 		t.Error("the cluster admits older nodes again, although messages may still depend on the removed setting")
 	}
 	cluster.outdated = []string{"joining@host"} // it has not connected yet, and is refused if it is too old
-	_, err = m.PutPolicy(t.Context(), inFlightPolicy("q"))
+	_, err = m.Policies.Put(t.Context(), inFlightPolicy("q"))
 	m.must(err)
 }
 
@@ -129,7 +129,7 @@ func TestAtLeastOnceNeedsUpgradedNodes(t *testing.T) {
 	policy := inFlightPolicy("q")
 	policy.Definition = json.RawMessage(`{"dead-letter-at-least-once":true}`)
 	for _, cluster.outdated = range [][]string{{"old@host"}, nil} {
-		_, policyErr := m.PutPolicy(t.Context(), policy)
+		_, policyErr := m.Policies.Put(t.Context(), policy)
 		err := m.client("guest", "/").declare(QueueDeclare{Queue: "q",
 			Arguments: evidence("x-dead-letter-at-least-once", true)})
 		if refused := cluster.outdated != nil; (err != nil) != refused || (policyErr != nil) != refused {
@@ -160,7 +160,7 @@ func TestNativeMessagesNeedUpgradedNodes(t *testing.T) {
 				Arguments: message.Table{{Name: "x-id-by", Value: "group-id"}}})
 		},
 		"'group-by: group-id'": func(n *node) error {
-			_, err := n.PutPolicy(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+			_, err := n.Policies.Put(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 				Pattern: "q", ApplyTo: "queues", Definition: json.RawMessage(policy)})
 			return err
 		},
@@ -195,17 +195,17 @@ func TestNativeMessagesNeedUpgradedNodes(t *testing.T) {
 // A standalone node must remember the use too, because other nodes can join it later.
 func TestUseOfNativeMessagesIsStoredAndHidden(t *testing.T) {
 	n := newNode(t)
-	visible := len(n.GlobalParameters())
+	visible := len(n.Parameters.ListGlobal())
 	n.must(n.Features.Require(t.Context(), feature.NativeMessages))
-	if n.restart(); !n.Features.InUse(feature.NativeMessages) || len(n.GlobalParameters()) != visible {
-		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.NativeMessages), n.GlobalParameters())
+	if n.restart(); !n.Features.InUse(feature.NativeMessages) || len(n.Parameters.ListGlobal()) != visible {
+		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.NativeMessages), n.Parameters.ListGlobal())
 	}
 }
 
 func TestMQTTNeedsUpgradedNodes(t *testing.T) {
 	for name, use := range map[string]func(*node) error{
 		"connection": func(n *node) error { return n.Features.Require(t.Context(), feature.MQTT) },
-		"table":      func(n *node) error { return n.CreateTable(t.Context(), "/", RetainedTable) },
+		"table":      func(n *node) error { return n.StateQueues.CreateTable(t.Context(), "/", RetainedTable) },
 	} {
 		cluster := &versionedCluster{protocol: 5}
 		m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
@@ -226,9 +226,9 @@ func TestMQTTNeedsUpgradedNodes(t *testing.T) {
 // A standalone node must remember the use too, because other nodes can join it later.
 func TestUseOfMQTTIsStoredAndHidden(t *testing.T) {
 	n := newNode(t)
-	visible := len(n.GlobalParameters())
+	visible := len(n.Parameters.ListGlobal())
 	n.must(n.Features.Require(t.Context(), feature.MQTT))
-	if n.restart(); !n.Features.InUse(feature.MQTT) || len(n.GlobalParameters()) != visible {
-		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.MQTT), n.GlobalParameters())
+	if n.restart(); !n.Features.InUse(feature.MQTT) || len(n.Parameters.ListGlobal()) != visible {
+		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.MQTT), n.Parameters.ListGlobal())
 	}
 }

@@ -63,7 +63,7 @@ func (b *Broker) firstBoot(ctx context.Context) error {
 	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		cs := b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: clusterIDName, Value: mustJSON(id)})
 		if !f.Nothing {
-			cs = append(cs, b.addVHost(&meta.VHost{Name: f.VHost, Description: "Default virtual host"}, &defaults)...)
+			cs = append(cs, b.VHosts.addVHost(&meta.VHost{Name: f.VHost, Description: "Default virtual host"}, &defaults)...)
 		}
 		for n, u := range f.Users {
 			cs = append(cs, b.meta.PutUser(&meta.User{Name: u.Name, PasswordHash: hashes[n],
@@ -83,7 +83,7 @@ func (b *Broker) repairMetadata(ctx context.Context) error {
 	return b.updates.administer(ctx, func() ([]meta.Change, error) {
 		cs := b.meta.DeleteOrphanedPermissions()
 		for name := range b.vhosts {
-			cs = append(cs, b.predeclare(name)...)
+			cs = append(cs, b.VHosts.predeclare(name)...)
 		}
 		return cs, nil
 	})

@@ -72,7 +72,7 @@ func TestForbiddenTypes(t *testing.T) {
 		expectAMQPError(t, err, message.PreconditionFailed, "x-local-random exchange is disabled by configuration")
 	})
 	kind := "stream"
-	if _, err := n.PutVHost(t.Context(), VHostOptions{Name: "v", DefaultQueueType: &kind}); err == nil {
+	if _, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "v", DefaultQueueType: &kind}); err == nil {
 		t.Error("a forbidden default queue type was accepted")
 	}
 	r, err := n.Import(t.Context(), json.RawMessage(`{"queues":[{"name":"new","vhost":"/","durable":true,"auto_delete":false,"arguments":{"x-queue-type":"stream"}}],
@@ -94,7 +94,7 @@ func TestParameterLimits(t *testing.T) {
 				VHost: "/", Operator: operator, Name: name,
 			}, Pattern: name, Definition: json.RawMessage(`{"expires":1}`),
 		}
-		_, err := n.PutPolicy(t.Context(), p)
+		_, err := n.Policies.Put(t.Context(), p)
 		return err
 	}
 	shovel := func(name string) error {
@@ -113,8 +113,8 @@ func TestParameterLimits(t *testing.T) {
 	full("operator_policy", "0", put(true, "a"))
 	n.must(shovel("a"))
 	full("shovel", "1", shovel("b"))
-	full("vhost-limits", "0", n.SetVHostLimit(t.Context(), "/", "max-queues", json.RawMessage("5")))
-	n.must(n.DeletePolicy(t.Context(), meta.PolicyName{VHost: "/", Name: "a"}))
+	full("vhost-limits", "0", n.VHosts.SetLimit(t.Context(), "/", "max-queues", json.RawMessage("5")))
+	n.must(n.Policies.Delete(t.Context(), meta.PolicyName{VHost: "/", Name: "a"}))
 	_, err := n.Import(t.Context(), json.RawMessage(`{"policies":[{"vhost":"/","name":"a","pattern":"","definition":{"expires":1}},{"vhost":"/","name":"b","pattern":"","definition":{"expires":1}}]}`))
 	full("policy", "1", err)
 }

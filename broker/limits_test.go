@@ -15,7 +15,7 @@ func (n *node) limit(user, vhost, name string, value int) {
 		n.must(n.Users.SetLimit(n.t.Context(), user, name, v))
 		return
 	}
-	n.must(n.SetVHostLimit(n.t.Context(), vhost, name, v))
+	n.must(n.VHosts.SetLimit(n.t.Context(), vhost, name, v))
 }
 
 func TestConnectionLimits(t *testing.T) {
@@ -80,7 +80,7 @@ func TestQueueLimits(t *testing.T) {
 	n.must(c.declare(QueueDeclare{Queue: "q1"}))
 	expectAMQPError(t, c.declare(QueueDeclare{Queue: "q2"}), message.PreconditionFailed, "cannot declare queue 'q2': queue limit in vhost 'v' (1) is reached")
 	n.must(c.declare(QueueDeclare{Queue: "q1"}))
-	n.must(n.ClearVHostLimit(t.Context(), "v", ""))
+	n.must(n.VHosts.ClearLimit(t.Context(), "v", ""))
 	n.must(c.declare(QueueDeclare{Queue: "q2"}))
 	n.must(other.declare(QueueDeclare{Queue: "q"}))
 	expectAMQPError(t, other.declare(QueueDeclare{Queue: "r"}), message.PreconditionFailed, "cannot declare queue 'r': queue limit in cluster (3) is reached")
@@ -90,10 +90,10 @@ func TestQueueLimits(t *testing.T) {
 	n.must(x("x")) // the 15th, counting the predeclared exchanges of two virtual hosts
 	n.must(x("x"))
 	expectAMQPError(t, x("y"), message.PreconditionFailed, "cannot declare exchange 'y' in vhost '/': exchange limit of 15 is reached")
-	if _, err := n.PutVHost(t.Context(), VHostOptions{Name: "w"}); kindOf(t, err) != Refused || err.Error() != "cannot create vhost 'w': vhost limit of 2 is reached" {
+	if _, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "w"}); kindOf(t, err) != Refused || err.Error() != "cannot create vhost 'w': vhost limit of 2 is reached" {
 		t.Fatal(err)
 	}
-	if _, err := n.PutVHost(t.Context(), VHostOptions{Name: "v"}); err != nil {
+	if _, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "v"}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -117,10 +117,10 @@ func TestDefaultQueueType(t *testing.T) {
 	}
 	n.must(c.declare(QueueDeclare{Queue: "before", Durable: true}))
 	classic, stream := "classic", "stream"
-	_, err := n.PutVHost(t.Context(), VHostOptions{Name: "/", DefaultQueueType: &classic})
+	_, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "/", DefaultQueueType: &classic})
 	n.must(err)
 	n.must(c.declare(QueueDeclare{Queue: "q", Durable: true}))
-	_, err = n.PutVHost(t.Context(), VHostOptions{Name: "/", DefaultQueueType: &stream})
+	_, err = n.VHosts.Put(t.Context(), VHostOptions{Name: "/", DefaultQueueType: &stream})
 	n.must(err)
 	n.must(c.declare(QueueDeclare{Queue: "q", Durable: true}))
 	n.must(c.declare(QueueDeclare{Queue: "before", Durable: true}))
@@ -140,7 +140,7 @@ func TestDefaultQueueType(t *testing.T) {
 func TestNodeDefaultQueueType(t *testing.T) {
 	n := newNode(t, func(o *Options) { o.VHosts.QueueType = "quorum" })
 	own := "stream"
-	_, err := n.PutVHost(t.Context(), VHostOptions{Name: "own", DefaultQueueType: &own})
+	_, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "own", DefaultQueueType: &own})
 	n.must(err)
 	n.vhost("other")
 	n.user("u", "own", "other", "/")

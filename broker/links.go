@@ -86,8 +86,16 @@ type StreamSample struct {
 	Protocols string `json:"protocols"` // of the shovel's ends, which decide how the message is encoded
 }
 
-// linkState is the broker's state for links. Its fields need no lock.
-type linkState struct {
+// LinkStore keeps the metadata of shovels and federation, for package link.
+type LinkStore struct {
+	*topology
+	opt      *Options
+	updates  *updater
+	limits   *Limits
+	auth     *Auth
+	nodes    *Nodes
+	addRoute func(*meta.Binding)
+
 	changed chan struct{}
 	// watchTopology is true while link parameters exist. Other changes than theirs matter only then.
 	watchTopology atomic.Bool
@@ -95,56 +103,49 @@ type linkState struct {
 	suspended     atomic.Bool // LinkStore.Suspend has not stored its change
 }
 
-func (l *linkState) signal() {
+func (s *LinkStore) signal() {
 	select {
-	case l.changed <- struct{}{}:
+	case s.changed <- struct{}{}:
 	default:
 	}
 }
 
 // topologyChanged must be called for every change of the metadata, either with mu held or after the change.
-func (l *linkState) topologyChanged() {
-	if l.watchTopology.Load() {
-		l.signal()
+func (s *LinkStore) topologyChanged() {
+	if s.watchTopology.Load() {
+		s.signal()
 	}
 }
 
-// LinkStore gives package link access to the metadata.
-type LinkStore struct{ b *Broker }
-
-// LinkStore returns the broker's LinkStore.
-func (b *Broker) LinkStore() LinkStore { return LinkStore{b} }
-
 // Changed receives a value when the result of Definitions may have changed. It serves one receiver.
-func (s LinkStore) Changed() <-chan struct{} { return s.b.links.changed }
+func (s *LinkStore) Changed() <-chan struct{} { return s.changed }
 
 // Put stores a link parameter that the caller has validated, and activates it. See LinkRecord for user.
-func (s LinkStore) Put(ctx context.Context, p meta.Parameter, user string) (created bool, err error) {
-	b := s.b
+func (s *LinkStore) Put(ctx context.Context, p meta.Parameter, user string) (created bool, err error) {
 	if err := checkNames(p.Name); err != nil {
 		return false, err
 	}
 	p.Value, _ = canonicalJSON(p.Value)
-	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
-		if b.meta.VHosts[p.VHost] == nil {
+	return administerResult(ctx, s.updates, func() ([]meta.Change, bool, error) {
+		if s.meta.VHosts[p.VHost] == nil {
 			return nil, false, vhostNotFound(p.VHost)
 		}
-		created := b.meta.Parameters[p.ParameterName] == nil
+		created := s.meta.Parameters[p.ParameterName] == nil
 		if created {
-			if err := b.Limits.checkNewParameter(p.Component, 0); err != nil {
+			if err := s.limits.checkNewParameter(p.Component, 0); err != nil {
 				return nil, false, err
 			}
 		}
-		return b.storeLink(&p, user), created, nil
+		return s.storeLink(&p, user), created, nil
 	})
 }
 
 // DeleteIfUnchanged deletes a link parameter, unless it has been set again.
-func (s LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, revision uint64) error {
-	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
-		if p := s.b.meta.Parameters[n]; p != nil {
-			if r, active := s.b.linkRecord(p); active && r.Revision == revision {
-				return s.b.deleteParameter(n), nil
+func (s *LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, revision uint64) error {
+	return s.updates.administer(ctx, func() ([]meta.Change, error) {
+		if p := s.meta.Parameters[n]; p != nil {
+			if r, active := s.linkRecord(p); active && r.Revision == revision {
+				return append(s.meta.DeleteParameter(n), s.deleteLinkRecord(n)...), nil
 			}
 		}
 		return nil, nil
@@ -152,15 +153,15 @@ func (s LinkStore) DeleteIfUnchanged(ctx context.Context, n meta.ParameterName, 
 }
 
 // UpdateRecord changes the record of a link parameter, unless the parameter was deleted.
-func (s LinkStore) UpdateRecord(ctx context.Context, n meta.ParameterName, update func(*LinkRecord)) error {
-	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
-		p := s.b.meta.Parameters[n]
+func (s *LinkStore) UpdateRecord(ctx context.Context, n meta.ParameterName, update func(*LinkRecord)) error {
+	return s.updates.administer(ctx, func() ([]meta.Change, error) {
+		p := s.meta.Parameters[n]
 		if p == nil {
 			return nil, nil
 		}
-		r, _ := s.b.linkRecord(p)
+		r, _ := s.linkRecord(p)
 		update(&r)
-		return s.b.storeLinkRecord(n, r), nil
+		return s.storeLinkRecord(n, r), nil
 	})
 }
 
@@ -168,22 +169,21 @@ func (s LinkStore) UpdateRecord(ctx context.Context, n meta.ParameterName, updat
 //
 // The metadata write lock alone proves nothing, because its holder does not notice that it has lost it during a
 // partition. CatchUp therefore commits a change: it stores this node's record again.
-func (s LinkStore) CatchUp(ctx context.Context) error {
-	b := s.b
-	if b.opt.MetadataLog == nil {
+func (s *LinkStore) CatchUp(ctx context.Context) error {
+	if s.opt.MetadataLog == nil {
 		return nil
 	}
-	id := b.Nodes.LocalID()
-	return b.updates.applyChange(ctx, func() ([]meta.Change, error) {
-		return b.storeLinkNode(id, b.linkNodeRecord(id)), nil
+	id := s.nodes.LocalID()
+	return s.updates.applyChange(ctx, func() ([]meta.Change, error) {
+		return s.storeLinkNode(id, s.linkNodeRecord(id)), nil
 	})
 }
 
 // Record returns the record of a link parameter.
-func (s LinkStore) Record(p meta.Parameter) LinkRecord {
-	s.b.mu.RLock()
-	defer s.b.mu.RUnlock()
-	r, _ := s.b.linkRecord(&p)
+func (s *LinkStore) Record(p meta.Parameter) LinkRecord {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	r, _ := s.linkRecord(&p)
 	return r
 }
 
@@ -192,41 +192,41 @@ const linksSuspendedParameter = "internal_links_suspended"
 
 // Suspend stops the cluster's links to other brokers until Resume. After an error it applies only to this node, until
 // the node restarts.
-func (s LinkStore) Suspend(ctx context.Context) error {
-	err := s.b.updates.administer(ctx, func() ([]meta.Change, error) {
+func (s *LinkStore) Suspend(ctx context.Context) error {
+	err := s.updates.administer(ctx, func() ([]meta.Change, error) {
 		mark := &meta.GlobalParameter{Name: linksSuspendedParameter, Value: mustJSON(true)}
-		return s.b.meta.PutGlobalParameter(mark), nil
+		return s.meta.PutGlobalParameter(mark), nil
 	})
-	s.b.links.suspended.Store(err != nil)
+	s.suspended.Store(err != nil)
 	return err
 }
 
 // Resume undoes Suspend, and reports whether the links were suspended.
-func (s LinkStore) Resume(ctx context.Context) (resumed bool, err error) {
-	resumed, err = administerResult(ctx, s.b.updates, func() ([]meta.Change, bool, error) {
+func (s *LinkStore) Resume(ctx context.Context) (resumed bool, err error) {
+	resumed, err = administerResult(ctx, s.updates, func() ([]meta.Change, bool, error) {
 		if !s.isSuspended() {
 			return nil, false, nil
 		}
-		return s.b.meta.DeleteGlobalParameter(linksSuspendedParameter), true, nil
+		return s.meta.DeleteGlobalParameter(linksSuspendedParameter), true, nil
 	})
 	if err == nil {
-		s.b.links.suspended.Store(false)
+		s.suspended.Store(false)
 	}
 	return resumed, err
 }
 
 // isSuspended needs mu to be held.
-func (s LinkStore) isSuspended() bool {
-	return s.b.links.suspended.Load() || s.b.meta.GlobalParameters[linksSuspendedParameter] != nil
+func (s *LinkStore) isSuspended() bool {
+	return s.suspended.Load() || s.meta.GlobalParameters[linksSuspendedParameter] != nil
 }
 
 // User returns the user as whom a link uses this cluster: a stored user, or for an empty name a user who has all
 // permissions and may forward the user-id property.
-func (s LinkStore) User(name string) (*User, error) {
+func (s *LinkStore) User(name string) (*User, error) {
 	if name == "" {
 		return &User{def: &meta.User{Name: internalUser, Tags: []string{"impersonator"}}, operator: true}, nil
 	}
-	u, err := s.b.Auth.PeerAuthenticatedUser(name)
+	u, err := s.auth.PeerAuthenticatedUser(name)
 	if err != nil {
 		return nil, userNotFound(name)
 	}
@@ -250,44 +250,31 @@ func linkDigest(value []byte) string {
 }
 
 // linkRecord returns the record of a link parameter, and whether it approves p's value. mu must be held.
-func (b *Broker) linkRecord(p *meta.Parameter) (r LinkRecord, active bool) {
-	stored := b.meta.Parameters[linkRecordName(p.ParameterName)]
+func (s *LinkStore) linkRecord(p *meta.Parameter) (r LinkRecord, active bool) {
+	stored := s.meta.Parameters[linkRecordName(p.ParameterName)]
 	active = stored != nil && json.Unmarshal(stored.Value, &r) == nil && r.Digest == linkDigest(p.Value)
 	return r, active
 }
 
 // storeLink stores a link parameter and activates it. mu must be held.
-func (b *Broker) storeLink(p *meta.Parameter, user string) []meta.Change {
-	r, _ := b.linkRecord(p)
-	if b.meta.Parameters[p.ParameterName] == nil {
+func (s *LinkStore) storeLink(p *meta.Parameter, user string) []meta.Change {
+	r, _ := s.linkRecord(p)
+	if s.meta.Parameters[p.ParameterName] == nil {
 		r = LinkRecord{} // an earlier build has deleted the parameter, but not its record
 	}
-	revision, cs := b.meta.NextID()
+	revision, cs := s.meta.NextID()
 	r.Digest, r.Revision, r.User, r.NearLimit = linkDigest(p.Value), revision, user, nil
-	return slices.Concat(cs, b.storeParameter(p), b.storeLinkRecord(p.ParameterName, r))
+	return slices.Concat(cs, s.meta.PutParameter(p), s.storeLinkRecord(p.ParameterName, r))
 }
 
-func (b *Broker) storeLinkRecord(n meta.ParameterName, r LinkRecord) []meta.Change {
-	return b.storeParameter(&meta.Parameter{ParameterName: linkRecordName(n), Value: mustJSON(r)})
+func (s *LinkStore) storeLinkRecord(n meta.ParameterName, r LinkRecord) []meta.Change {
+	s.signal()
+	return s.meta.PutParameter(&meta.Parameter{ParameterName: linkRecordName(n), Value: mustJSON(r)})
 }
 
-// importParameter stores a new or changed parameter of an import, which only an administrator can run. mu must be
-// held.
-func (b *Broker) importParameter(p *meta.Parameter) []meta.Change {
-	if IsLinkComponent(p.Component) {
-		return b.storeLink(p, "")
-	}
-	return b.storeParameter(p)
-}
-
-// deleteParameter deletes a parameter and its link record, if it has one. mu must be held.
-func (b *Broker) deleteParameter(n meta.ParameterName) []meta.Change {
-	return append(b.removeParameter(n), b.deleteLinkRecord(n)...)
-}
-
-func (b *Broker) deleteLinkRecord(n meta.ParameterName) []meta.Change {
-	if record := linkRecordName(n); b.meta.Parameters[record] != nil {
-		return b.removeParameter(record)
+func (s *LinkStore) deleteLinkRecord(n meta.ParameterName) []meta.Change {
+	if record := linkRecordName(n); s.meta.Parameters[record] != nil {
+		return s.meta.DeleteParameter(record)
 	}
 	return nil
 }
@@ -295,26 +282,26 @@ func (b *Broker) deleteLinkRecord(n meta.ParameterName) []meta.Change {
 // policyUserKey is the context key of WithPolicyUser.
 type policyUserKey struct{}
 
-// WithPolicyUser returns a context for PutPolicy that names the policy's author. The permissions of an author who is
+// WithPolicyUser returns a context for Policies.Put that names the policy's author. The permissions of an author who is
 // not an administrator limit what a federation policy can read from other virtual hosts.
 func WithPolicyUser(ctx context.Context, u *User) context.Context {
 	return context.WithValue(ctx, policyUserKey{}, u)
 }
 
 // recordPolicyUser gives a federation policy a link record if its author is not an administrator. mu must be held.
-func (b *Broker) recordPolicyUser(ctx context.Context, p *meta.Policy) []meta.Change {
+func (s *LinkStore) recordPolicyUser(ctx context.Context, p *meta.Policy) []meta.Change {
 	u, _ := ctx.Value(policyUserKey{}).(*User)
 	values, _ := decodeObject(p.Definition)
 	parameter := policyParameter(*p)
 	if u == nil || u.HasTag("administrator") || !namesUpstreams(values) {
-		return b.deleteLinkRecord(parameter.ParameterName)
+		return s.deleteLinkRecord(parameter.ParameterName)
 	}
-	return b.storeLinkRecord(parameter.ParameterName, LinkRecord{Digest: linkDigest(parameter.Value), User: u.Name()})
+	return s.storeLinkRecord(parameter.ParameterName, LinkRecord{Digest: linkDigest(parameter.Value), User: u.Name()})
 }
 
 // policyUser returns the user that recordPolicyUser has stored, or "". mu must be held.
-func (b *Broker) policyUser(p *meta.Policy) string {
-	if r, current := b.linkRecord(new(policyParameter(*p))); current {
+func (s *LinkStore) policyUser(p *meta.Policy) string {
+	if r, current := s.linkRecord(new(policyParameter(*p))); current {
 		return r.User
 	}
 	return ""

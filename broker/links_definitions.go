@@ -67,14 +67,14 @@ func (v *vhost) linkDestination(bd *meta.Binding) uint64 {
 
 // rememberBindings must be called before an exchange and its bindings are deleted. A link reads one exchange, so only
 // the last one is kept for each destination, which bounds the memory. mu must be held.
-func (s LinkStore) rememberBindings(x *meta.Exchange) {
-	v := s.b.vhosts[x.VHost]
+func (s *LinkStore) rememberBindings(x *meta.Exchange) {
+	v := s.vhosts[x.VHost]
 	if v == nil || belongsToLink(x.Arguments) {
 		return
 	}
 	var added []linkBinding
 	replaced := map[uint64]bool{}
-	for _, bd := range s.b.meta.BindingsFrom(meta.Name{VHost: x.VHost, Name: x.Name}) {
+	for _, bd := range s.meta.BindingsFrom(meta.Name{VHost: x.VHost, Name: x.Name}) {
 		if id := v.linkDestination(bd); id != 0 {
 			added, replaced[id] = append(added, linkBinding{bd, x.Kind, id}), true
 		}
@@ -92,11 +92,11 @@ func (v *vhost) forgetLinkBinding(bd *meta.Binding) {
 }
 
 // restoreBindings gives a new exchange the bindings that links had to its predecessor. mu must be held.
-func (s LinkStore) restoreBindings(x *meta.Exchange) (all []meta.Change) {
-	v := s.b.vhosts[x.VHost]
+func (s *LinkStore) restoreBindings(x *meta.Exchange) (all []meta.Change) {
+	v := s.vhosts[x.VHost]
 	// A link that has bindings again reads another exchange now.
 	v.linkBindings = slices.DeleteFunc(v.linkBindings, func(l linkBinding) bool {
-		return l.Source == x.Name && len(s.b.meta.BindingsTo(meta.Name{VHost: l.VHost, Name: l.Dest}, l.ToExchange)) > 0
+		return l.Source == x.Name && len(s.meta.BindingsTo(meta.Name{VHost: l.VHost, Name: l.Dest}, l.ToExchange)) > 0
 	})
 	for _, l := range v.linkBindings {
 		b := exchange.Binding{Dest: exchange.Dest{Exchange: l.ToExchange}, Key: l.Key, Args: l.Arguments}
@@ -104,8 +104,8 @@ func (s LinkStore) restoreBindings(x *meta.Exchange) (all []meta.Change) {
 			exchange.CheckBinding(x.Kind, x.Arguments, b) != nil {
 			continue
 		}
-		if cs, added := s.b.meta.PutBinding(l.Binding); added {
-			s.b.addRoute(l.Binding)
+		if cs, added := s.meta.PutBinding(l.Binding); added {
+			s.addRoute(l.Binding)
 			all = append(all, cs...)
 		}
 	}
@@ -116,17 +116,16 @@ var errUncommitted = errors.New("a metadata change was rolled back")
 
 // Definitions returns the link definitions. In a cluster, it waits until they are committed, because starting or
 // removing a link cannot be rolled back. After an error, the caller should try again.
-func (s LinkStore) Definitions(ctx context.Context) (LinkDefinitions, error) {
-	b := s.b
-	aborted := b.commits.lastAborted.Load()
-	d := b.linkDefinitions()
+func (s *LinkStore) Definitions(ctx context.Context) (LinkDefinitions, error) {
+	aborted := s.updates.commits.lastAborted.Load()
+	d := s.linkDefinitions()
 	decided := make(chan error, 1)
-	if !b.commits.awaitProposals(0, func(err error) { decided <- err }) {
+	if !s.updates.commits.awaitProposals(0, func(err error) { decided <- err }) {
 		decided <- nil
 	}
 	select {
 	case err := <-decided:
-		if err != nil || b.commits.lastAborted.Load() != aborted {
+		if err != nil || s.updates.commits.lastAborted.Load() != aborted {
 			return LinkDefinitions{}, errUncommitted
 		}
 		return d, nil
@@ -135,26 +134,26 @@ func (s LinkStore) Definitions(ctx context.Context) (LinkDefinitions, error) {
 	}
 }
 
-func (b *Broker) linkDefinitions() (d LinkDefinitions) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	d.Suspended = b.LinkStore().isSuspended()
+func (s *LinkStore) linkDefinitions() (d LinkDefinitions) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	d.Suspended = s.isSuspended()
 	hasUpstreams := map[*vhost]bool{}
-	for _, p := range b.meta.Parameters {
+	for _, p := range s.meta.Parameters {
 		if !IsLinkComponent(p.Component) {
 			continue
 		}
-		r, active := b.linkRecord(p)
+		r, active := s.linkRecord(p)
 		d.Parameters = append(d.Parameters, LinkParameter{*p, !active, r.User, r.Revision})
-		if v := b.vhosts[p.VHost]; v != nil && p.Component == ComponentUpstream {
+		if v := s.vhosts[p.VHost]; v != nil && p.Component == ComponentUpstream {
 			hasUpstreams[v] = true
 		}
 	}
-	b.links.watchTopology.Store(len(d.Parameters) > 0 || d.Suspended)
+	s.watchTopology.Store(len(d.Parameters) > 0 || d.Suspended)
 	users := map[*policy]string{}
 	userOf := func(p *policy) string { // p is not nil, because operator policies cannot name upstreams
 		if _, known := users[p]; !known {
-			users[p] = b.policyUser(p.def)
+			users[p] = s.policyUser(p.def)
 		}
 		return users[p]
 	}
@@ -163,7 +162,7 @@ func (b *Broker) linkDefinitions() (d LinkDefinitions) {
 			if name != "" && !x.def.Internal && isFederated(x.applied, x.def.Arguments) {
 				d.Federated = append(d.Federated, FederatedResource{VHost: v.name, Name: name,
 					Policy: x.applied.values, PolicyUser: userOf(x.applied.policy), Exchange: x.def,
-					Bindings: b.meta.BindingsFrom(x.name())})
+					Bindings: s.meta.BindingsFrom(x.name())})
 			}
 		}
 		for name, q := range v.queues {
@@ -190,9 +189,9 @@ func isFederated(a *appliedPolicies, args message.Table) bool {
 }
 
 // AccessDigest returns a value that changes whenever a stored user's password, tags or permissions change.
-func (s LinkStore) AccessDigest(user string) string {
-	m := s.b.meta
-	s.b.mu.RLock()
+func (s *LinkStore) AccessDigest(user string) string {
+	m := s.meta
+	s.mu.RLock()
 	parts := []string{fmt.Sprint(m.Users[user])}
 	for _, p := range m.Permissions {
 		if p.User == user {
@@ -204,7 +203,7 @@ func (s LinkStore) AccessDigest(user string) string {
 			parts = append(parts, fmt.Sprintf("%q", *p))
 		}
 	}
-	s.b.mu.RUnlock()
+	s.mu.RUnlock()
 	slices.Sort(parts)
 	return linkDigest(fmt.Append(nil, parts))
 }

@@ -31,104 +31,103 @@ type LinkNode struct {
 }
 
 // Nodes returns the members of the cluster, or nil on a standalone node.
-func (s LinkStore) Nodes() (all []LinkNode) {
-	b := s.b
-	if b.opt.MetadataLog == nil {
+func (s *LinkStore) Nodes() (all []LinkNode) {
+	if s.opt.MetadataLog == nil {
 		return nil
 	}
-	for _, n := range b.Nodes.List() {
-		b.mu.RLock()
-		r := b.linkNodeRecord(n.ID)
-		b.mu.RUnlock()
-		all = append(all, LinkNode{r, n.ID, n.Name, b.Nodes.IsReachable(n.ID), b.opt.Cluster.InMaintenance(n.ID)})
+	for _, n := range s.nodes.List() {
+		s.mu.RLock()
+		r := s.linkNodeRecord(n.ID)
+		s.mu.RUnlock()
+		all = append(all, LinkNode{r, n.ID, n.Name, s.nodes.IsReachable(n.ID), s.opt.Cluster.InMaintenance(n.ID)})
 	}
 	return all
 }
 
 // UpdateNode changes the record of a cluster node.
-func (s LinkStore) UpdateNode(ctx context.Context, id uint64, update func(*LinkNodeRecord)) error {
-	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
-		old := s.b.linkNodeRecord(id)
+func (s *LinkStore) UpdateNode(ctx context.Context, id uint64, update func(*LinkNodeRecord)) error {
+	return s.updates.administer(ctx, func() ([]meta.Change, error) {
+		old := s.linkNodeRecord(id)
 		r := old
 		if update(&r); r == old {
 			return nil, nil
 		}
-		s.b.links.signal()
-		return s.b.storeLinkNode(id, r), nil
+		s.signal()
+		return s.storeLinkNode(id, r), nil
 	})
 }
 
 // storeLinkNode stores the record of a node. mu must be held.
-func (b *Broker) storeLinkNode(id uint64, r LinkNodeRecord) []meta.Change {
-	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: linkNodeName(id), Value: mustJSON(r)})
+func (s *LinkStore) storeLinkNode(id uint64, r LinkNodeRecord) []meta.Change {
+	return s.meta.PutGlobalParameter(&meta.GlobalParameter{Name: linkNodeName(id), Value: mustJSON(r)})
 }
 
 func linkNodeName(id uint64) string { return linkNodePrefix + strconv.FormatUint(id, 10) }
 
 // StaticPosition returns the stream position of one of this node's static shovels.
-func (s LinkStore) StaticPosition(key string) (position StreamPosition) {
+func (s *LinkStore) StaticPosition(key string) (position StreamPosition) {
 	name := s.staticPositionName(key)
-	s.b.mu.RLock()
-	defer s.b.mu.RUnlock()
-	if p := s.b.meta.GlobalParameters[name]; p != nil {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if p := s.meta.GlobalParameters[name]; p != nil {
 		_ = json.Unmarshal(p.Value, &position) // an unreadable position matches no source
 	}
 	return position
 }
 
 // SaveStaticPosition stores the result of StaticPosition.
-func (s LinkStore) SaveStaticPosition(ctx context.Context, key string, position StreamPosition) error {
+func (s *LinkStore) SaveStaticPosition(ctx context.Context, key string, position StreamPosition) error {
 	p := &meta.GlobalParameter{Name: s.staticPositionName(key), Value: mustJSON(position)}
-	return s.b.updates.administer(ctx, func() ([]meta.Change, error) { return s.b.meta.PutGlobalParameter(p), nil })
+	return s.updates.administer(ctx, func() ([]meta.Change, error) { return s.meta.PutGlobalParameter(p), nil })
 }
 
 // StaticNearLimit is LinkRecord.NearLimit for one of this node's static shovels.
-func (s LinkStore) StaticNearLimit(key string) bool {
+func (s *LinkStore) StaticNearLimit(key string) bool {
 	name := s.staticPositionName(key) + nearLimitSuffix
-	s.b.mu.RLock()
-	defer s.b.mu.RUnlock()
-	return s.b.meta.GlobalParameters[name] != nil
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.meta.GlobalParameters[name] != nil
 }
 
 // SetStaticNearLimit stores the result of StaticNearLimit.
-func (s LinkStore) SetStaticNearLimit(ctx context.Context, key string, near bool) error {
+func (s *LinkStore) SetStaticNearLimit(ctx context.Context, key string, near bool) error {
 	name := s.staticPositionName(key) + nearLimitSuffix
-	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
+	return s.updates.administer(ctx, func() ([]meta.Change, error) {
 		if !near {
-			return s.b.meta.DeleteGlobalParameter(name), nil
+			return s.meta.DeleteGlobalParameter(name), nil
 		}
-		return s.b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: name, Value: mustJSON(true)}), nil
+		return s.meta.PutGlobalParameter(&meta.GlobalParameter{Name: name, Value: mustJSON(true)}), nil
 	})
 }
 
 const nearLimitSuffix = "_near_limit"
 
 // staticPositionName starts with linkNodePrefix, so that earlier builds hide the parameter too.
-func (s LinkStore) staticPositionName(key string) string {
-	return linkNodeName(s.b.Nodes.LocalID()) + "_" + key
+func (s *LinkStore) staticPositionName(key string) string {
+	return linkNodeName(s.nodes.LocalID()) + "_" + key
 }
 
 // linkNodeRecord returns the record of a node. mu must be held.
-func (b *Broker) linkNodeRecord(id uint64) (r LinkNodeRecord) {
-	if p := b.meta.GlobalParameters[linkNodeName(id)]; p != nil {
+func (s *LinkStore) linkNodeRecord(id uint64) (r LinkNodeRecord) {
+	if p := s.meta.GlobalParameters[linkNodeName(id)]; p != nil {
 		_ = json.Unmarshal(p.Value, &r) // a malformed record counts as none
 	}
 	return r
 }
 
 // SetFederation records whether the federation plugin is enabled on this node.
-func (s LinkStore) SetFederation(enabled bool) { s.b.links.federation.Store(enabled) }
+func (s *LinkStore) SetFederation(enabled bool) { s.federation.Store(enabled) }
 
 // allowsFederationExchanges reports whether clients may declare exchange.FederationUpstream. Every member must have
 // the plugin enabled, because a node of an earlier build would route nothing through such an exchange. mu must be
 // held.
-func (b *Broker) allowsFederationExchanges() bool {
-	for id, n := range b.meta.Nodes {
-		if b.opt.MetadataLog != nil && id != b.Nodes.LocalID() && !n.Forgotten && !b.linkNodeRecord(id).Federation {
+func (s *LinkStore) allowsFederationExchanges() bool {
+	for id, n := range s.meta.Nodes {
+		if s.opt.MetadataLog != nil && id != s.nodes.LocalID() && !n.Forgotten && !s.linkNodeRecord(id).Federation {
 			return false
 		}
 	}
-	return b.links.federation.Load()
+	return s.federation.Load()
 }
 
 // QueueHost says where a queue runs.
@@ -141,28 +140,27 @@ type QueueHost struct {
 }
 
 // QueueHost returns where a queue runs.
-func (s LinkStore) QueueHost(n meta.Name) QueueHost {
-	b := s.b
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	v := b.vhosts[n.VHost]
-	if v == nil || v.queues[n.Name] == nil || b.Nodes.isAbandoned(v.queues[n.Name]) {
+func (s *LinkStore) QueueHost(n meta.Name) QueueHost {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	v := s.vhosts[n.VHost]
+	if v == nil || v.queues[n.Name] == nil || s.nodes.isAbandoned(v.queues[n.Name]) {
 		return QueueHost{}
 	}
 	q := v.queues[n.Name]
-	h := QueueHost{Exists: true, Stream: q.IsStream(), AutoDelete: q.def.AutoDelete, Node: b.opt.NodeName,
+	h := QueueHost{Exists: true, Stream: q.IsStream(), AutoDelete: q.def.AutoDelete, Node: s.opt.NodeName,
 		Local: q.localQueue()}
-	if b.opt.MetadataLog != nil {
-		h.Node = b.Nodes.leaderNameLocked(q.def)
+	if s.opt.MetadataLog != nil {
+		h.Node = s.nodes.leaderNameLocked(q.def)
 	}
 	return h
 }
 
 // LimitedGroups returns the group-by of a queue that limits the length of its message groups, or "".
-func (s LinkStore) LimitedGroups(n meta.Name) selector.Selector {
-	s.b.mu.RLock()
-	defer s.b.mu.RUnlock()
-	if v := s.b.vhosts[n.VHost]; v != nil && v.queues[n.Name] != nil {
+func (s *LinkStore) LimitedGroups(n meta.Name) selector.Selector {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if v := s.vhosts[n.VHost]; v != nil && v.queues[n.Name] != nil {
 		q := v.queues[n.Name]
 		args, _ := argumentsOf(q.def) // the declaration has checked them
 		if w := args.WithPolicy(q.applied.settings()).Work; w != nil && w.GroupMaxLength > 0 {

@@ -13,8 +13,8 @@ import (
 // woken again, or its federation link never starts.
 func TestLinksAreSignalledAfterAPolicyIsApplied(t *testing.T) {
 	b := newNode(t).Broker
-	b.links.watchTopology.Store(true)
-	changed := b.LinkStore().Changed()
+	b.Links.watchTopology.Store(true)
+	changed := b.Links.Changed()
 	select {
 	case <-changed:
 	default:
@@ -22,7 +22,7 @@ func TestLinksAreSignalledAfterAPolicyIsApplied(t *testing.T) {
 	b.updates.notifyMu.Lock() // delays applyChangedPolicies
 	done := make(chan error)
 	go func() {
-		_, err := b.PutPolicy(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+		_, err := b.Policies.Put(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 			Definition: json.RawMessage(`{"federation-upstream":"u"}`)})
 		done <- err
 	}()
@@ -47,11 +47,11 @@ func TestAMQP10ShovelOfAnEarlierBuildIsDormant(t *testing.T) {
 			Value: []byte(value)}
 		var before, after bool
 		err := b.updates.administer(t.Context(), func() ([]meta.Change, error) {
-			changes := b.storeLink(&p, "")
-			_, before = b.linkRecord(&p)
+			changes := b.Links.storeLink(&p, "")
+			_, before = b.Links.linkRecord(&p)
 			plain := LinkRecord{Digest: fmt.Sprintf("%x", sha256.Sum256(p.Value))}
-			changes = append(changes, b.storeLinkRecord(p.ParameterName, plain)...)
-			_, after = b.linkRecord(&p)
+			changes = append(changes, b.Links.storeLinkRecord(p.ParameterName, plain)...)
+			_, after = b.Links.linkRecord(&p)
 			return changes, nil
 		})
 		if err != nil || !before || after != want {

@@ -103,7 +103,7 @@ func (n *node) user(name string, vhosts ...string) {
 
 func (n *node) vhost(name string) {
 	n.t.Helper()
-	_, err := n.PutVHost(n.t.Context(), VHostOptions{Name: name})
+	_, err := n.VHosts.Put(n.t.Context(), VHostOptions{Name: name})
 	n.must(err)
 }
 

@@ -12,6 +12,18 @@ import (
 	"github.com/leveretmq/leveret/fault"
 )
 
+// Parameters keeps the runtime parameters and the global parameters.
+type Parameters struct {
+	*topology
+	opt      *Options
+	updates  *updater
+	limits   *Limits
+	faults   *Faults
+	links    *LinkStore
+	policies *Policies
+	hosts    *VHosts
+}
+
 // Components whose runtime parameters are stored as virtual host limits or as policies instead.
 const (
 	componentLimits         = "vhost-limits"
@@ -19,27 +31,27 @@ const (
 	componentOperatorPolicy = "operator_policy"
 )
 
-// Parameters returns the runtime parameters of a component, sorted by component, virtual host and
+// List returns the runtime parameters of a component, sorted by component, virtual host and
 // name. An empty component selects all components.
 //
 // RabbitMQ treats policies and virtual host limits as runtime parameters too. As in RabbitMQ,
 // ordinary policies are listed only if component is "policy", whereas operator policies and limits
 // are also listed for an empty component.
-func (b *Broker) Parameters(component string) []meta.Parameter {
+func (ps *Parameters) List(component string) []meta.Parameter {
 	var all []meta.Parameter
 	if component == componentPolicy {
-		for _, p := range b.Policies(false) {
+		for _, p := range ps.policies.List(false) {
 			all = append(all, policyParameter(p))
 		}
 		return all
 	}
-	all = sortedCopies(&b.mu, b.meta.Parameters, compareParameters)
-	for _, v := range b.VHosts() {
+	all = sortedCopies(&ps.mu, ps.meta.Parameters, compareParameters)
+	for _, v := range ps.hosts.List() {
 		if len(v.Limits) > 0 {
 			all = append(all, limitsParameter(v))
 		}
 	}
-	for _, p := range b.Policies(true) {
+	for _, p := range ps.policies.List(true) {
 		all = append(all, policyParameter(p))
 	}
 	return slices.DeleteFunc(all, func(p meta.Parameter) bool {
@@ -73,9 +85,9 @@ func policyParameter(p meta.Policy) meta.Parameter {
 		Value: mustJSON(policyValue{p.Pattern, p.Definition, p.Priority, p.ApplyTo})}
 }
 
-// Parameter returns one runtime parameter, or a NotFound *Error.
-func (b *Broker) Parameter(n meta.ParameterName) (meta.Parameter, error) {
-	for _, p := range b.Parameters(n.Component) {
+// Get returns one runtime parameter, or a NotFound *Error.
+func (ps *Parameters) Get(n meta.ParameterName) (meta.Parameter, error) {
+	for _, p := range ps.List(n.Component) {
 		if p.ParameterName == n {
 			return p, nil
 		}
@@ -88,23 +100,23 @@ func parameterNotFound(n meta.ParameterName) error {
 		n.Name, n.Component, n.VHost)
 }
 
-// PutParameter sets a fault rule, or the limits of a virtual host, which are the component vhost-limits. It
-// refuses all other components, like a RabbitMQ node without plugins. Use PutPolicy for policies, and
+// Put sets a fault rule, or the limits of a virtual host, which are the component vhost-limits. It
+// refuses all other components, like a RabbitMQ node without plugins. Use Policies.Put for policies, and
 // package link for shovels and federation.
-func (b *Broker) PutParameter(ctx context.Context, p meta.Parameter) error {
+func (ps *Parameters) Put(ctx context.Context, p meta.Parameter) error {
 	if p.Component == componentLimits {
-		return b.setVHostLimits(ctx, p.VHost, p.Value)
+		return ps.hosts.setVHostLimits(ctx, p.VHost, p.Value)
 	}
-	b.mu.RLock()
-	vhost := b.meta.VHosts[p.VHost]
-	b.mu.RUnlock()
+	ps.mu.RLock()
+	vhost := ps.meta.VHosts[p.VHost]
+	ps.mu.RUnlock()
 	switch {
 	case p.Component == componentPolicy || p.Component == componentOperatorPolicy:
 		return &Error{Kind: Refused, Text: "policies may not be set using this method"}
 	case vhost == nil:
 		return vhostNotFound(p.VHost)
 	case p.Component == fault.Component:
-		return b.putFaultRule(ctx, p)
+		return ps.putFaultRule(ctx, p)
 	case IsLinkComponent(p.Component):
 		return invalidf("Validation failed\n\ncomponent %s not found: run `rabbitmq-plugins enable %s`\n",
 			p.Component, LinkPlugin(p.Component))
@@ -112,21 +124,81 @@ func (b *Broker) PutParameter(ctx context.Context, p meta.Parameter) error {
 	return invalidf("Validation failed\n\ncomponent %s not found\n", p.Component)
 }
 
-// DeleteParameter removes a runtime parameter. With component vhost-limits, it
+// Delete removes a runtime parameter. With component vhost-limits, it
 // removes all limits of the virtual host.
-func (b *Broker) DeleteParameter(ctx context.Context, n meta.ParameterName) error {
+func (ps *Parameters) Delete(ctx context.Context, n meta.ParameterName) error {
 	if n.Component == componentLimits {
-		return b.ClearVHostLimit(ctx, n.VHost, "")
+		return ps.hosts.ClearLimit(ctx, n.VHost, "")
 	}
-	return b.updates.administer(ctx, func() ([]meta.Change, error) {
+	return ps.updates.administer(ctx, func() ([]meta.Change, error) {
 		if n.Component == componentPolicy || n.Component == componentOperatorPolicy {
 			return nil, &Error{Kind: Refused, Text: "policies may not be cleared using this method"}
 		}
-		if p := b.meta.Parameters[n]; p == nil || isHidden(p) {
+		if p := ps.meta.Parameters[n]; p == nil || isHidden(p) {
 			return nil, parameterNotFound(n)
 		}
-		return b.deleteParameter(n), nil
+		return append(ps.removeParameter(n), ps.links.deleteLinkRecord(n)...), nil
 	})
+}
+
+// storeParameter adds or replaces a runtime parameter. mu must be held.
+func (ps *Parameters) storeParameter(p *meta.Parameter) []meta.Change {
+	if rules := ps.faults.rulesFor(p.ParameterName); rules != nil {
+		rules.Put(p.Name, p.Value)
+	}
+	ps.links.signal()
+	return ps.meta.PutParameter(p)
+}
+
+// removeParameter removes a runtime parameter. mu must be held.
+func (ps *Parameters) removeParameter(n meta.ParameterName) []meta.Change {
+	if rules := ps.faults.rulesFor(n); rules != nil {
+		rules.Delete(n.Name)
+	}
+	return ps.meta.DeleteParameter(n)
+}
+
+// putFaultRule sets a rule and resets its counters.
+func (ps *Parameters) putFaultRule(ctx context.Context, p meta.Parameter) error {
+	if ps.faults.injector == nil {
+		return invalidf("Validation failed\n\nfault rules require testing mode; %s\n", TestingModeAdvice)
+	}
+	if err := cmp.Or(checkNames(p.Name), checkFaultRule(p.Value)); err != nil {
+		return err
+	}
+	p.Value, _ = canonicalJSON(p.Value) // checkFaultRule has parsed it
+	if ps.opt.MetadataLog != nil {
+		// Other nodes ignore a change to an equal value, and would keep their counters.
+		if err := ps.updates.administer(ctx, func() ([]meta.Change, error) {
+			if old := ps.meta.Parameters[p.ParameterName]; old == nil || !meta.Equal(old, &p) {
+				return nil, nil
+			}
+			return ps.removeParameter(p.ParameterName), nil
+		}); err != nil {
+			return err
+		}
+	}
+	return ps.updates.administer(ctx, func() ([]meta.Change, error) {
+		if ps.meta.VHosts[p.VHost] == nil {
+			return nil, vhostNotFound(p.VHost)
+		}
+		if ps.meta.Parameters[p.ParameterName] == nil {
+			if err := cmp.Or(ps.limits.checkNewParameter(p.Component, 0),
+				ps.faults.checkCount(p.VHost, p)); err != nil {
+				return nil, err
+			}
+		}
+		return ps.storeParameter(&p), nil
+	})
+}
+
+// importParameter stores a new or changed parameter of an import, which only an administrator can run. mu must be
+// held.
+func (ps *Parameters) importParameter(p *meta.Parameter) []meta.Change {
+	if IsLinkComponent(p.Component) {
+		return ps.links.storeLink(p, "")
+	}
+	return ps.storeParameter(p)
 }
 
 // isHiddenName reports whether a global parameter holds state of the cluster, which users can neither
@@ -149,63 +221,63 @@ func isHidden(definition any) bool {
 
 // checkGlobalWritable refuses changes to the cluster ID, by which the nodes of a cluster recognize
 // each other, and to hidden parameters.
-func (b *Broker) checkGlobalWritable(name string) error {
+func (ps *Parameters) checkGlobalWritable(name string) error {
 	if isHiddenName(name) {
 		return &Error{Kind: Refused, Text: "the name " + name + " is reserved for the state of the cluster; use another name"}
 	}
-	if name == clusterIDName && b.opt.MetadataLog != nil {
+	if name == clusterIDName && ps.opt.MetadataLog != nil {
 		return &Error{Kind: Refused,
 			Text: clusterIDName + " identifies the cluster to its nodes and cannot be changed; set cluster_name instead"}
 	}
 	return nil
 }
 
-// GlobalParameters lists the global parameters by name.
-func (b *Broker) GlobalParameters() []meta.GlobalParameter {
-	all := sortedCopies(&b.mu, b.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
+// ListGlobal lists the global parameters by name.
+func (ps *Parameters) ListGlobal() []meta.GlobalParameter {
+	all := sortedCopies(&ps.mu, ps.meta.GlobalParameters, func(x, y meta.GlobalParameter) int {
 		return strings.Compare(x.Name, y.Name)
 	})
 	return slices.DeleteFunc(all, func(p meta.GlobalParameter) bool { return isHidden(&p) })
 }
 
-// GlobalParameter returns one global parameter, or a NotFound *Error.
-func (b *Broker) GlobalParameter(name string) (meta.GlobalParameter, error) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if p := b.meta.GlobalParameters[name]; p != nil && !isHidden(p) {
+// GetGlobal returns one global parameter, or a NotFound *Error.
+func (ps *Parameters) GetGlobal(name string) (meta.GlobalParameter, error) {
+	ps.mu.RLock()
+	defer ps.mu.RUnlock()
+	if p := ps.meta.GlobalParameters[name]; p != nil && !isHidden(p) {
 		return *p, nil
 	}
 	return meta.GlobalParameter{}, notFoundError("not_found", name, "Global parameter '%s' does not exist", name)
 }
 
-// PutGlobalParameter creates or updates a global parameter.
-func (b *Broker) PutGlobalParameter(ctx context.Context, p meta.GlobalParameter) (created bool, err error) {
-	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
-		if err := cmp.Or(checkNames(p.Name), b.checkGlobalWritable(p.Name)); err != nil {
+// PutGlobal creates or updates a global parameter.
+func (ps *Parameters) PutGlobal(ctx context.Context, p meta.GlobalParameter) (created bool, err error) {
+	return administerResult(ctx, ps.updates, func() ([]meta.Change, bool, error) {
+		if err := cmp.Or(checkNames(p.Name), ps.checkGlobalWritable(p.Name)); err != nil {
 			return nil, false, err
 		}
 		value, ok := canonicalJSON(p.Value)
 		if !ok {
 			return nil, false, invalidf("value is not valid JSON")
 		}
-		if err := b.opt.Rules.checkGlobal(p.Name, value); err != nil {
+		if err := ps.opt.Rules.checkGlobal(p.Name, value); err != nil {
 			return nil, false, err
 		}
 		p.Value = value
-		created := b.meta.GlobalParameters[p.Name] == nil
-		return b.meta.PutGlobalParameter(&p), created, nil
+		created := ps.meta.GlobalParameters[p.Name] == nil
+		return ps.meta.PutGlobalParameter(&p), created, nil
 	})
 }
 
-// DeleteGlobalParameter removes a global parameter.
-func (b *Broker) DeleteGlobalParameter(ctx context.Context, name string) error {
-	return b.updates.administer(ctx, func() ([]meta.Change, error) {
-		if err := b.checkGlobalWritable(name); err != nil {
+// DeleteGlobal removes a global parameter.
+func (ps *Parameters) DeleteGlobal(ctx context.Context, name string) error {
+	return ps.updates.administer(ctx, func() ([]meta.Change, error) {
+		if err := ps.checkGlobalWritable(name); err != nil {
 			return nil, err
 		}
-		if b.meta.GlobalParameters[name] == nil {
+		if ps.meta.GlobalParameters[name] == nil {
 			return nil, notFoundError("not_found", name, "Global parameter '%s' does not exist", name)
 		}
-		return b.meta.DeleteGlobalParameter(name), nil
+		return ps.meta.DeleteGlobalParameter(name), nil
 	})
 }

@@ -44,9 +44,9 @@ type appliedPolicies struct {
 
 // compilePolicy prepares a stored policy. A pattern that does not compile is
 // logged and matches nothing.
-func (b *Broker) compilePolicy(def *meta.Policy) *policy {
+func (pc *Policies) compilePolicy(def *meta.Policy) *policy {
 	p := &policy{def: def, types: queue.AllTypes, onTimeout: func(t policyTarget) {
-		b.opt.Logger.Error("policy not applied because its pattern timed out on this name; simplify the pattern",
+		pc.opt.Logger.Error("policy not applied because its pattern timed out on this name; simplify the pattern",
 			"vhost", def.VHost, "policy", def.Name, "name", t.name)
 	}}
 	p.values, _ = decodeObject(def.Definition)
@@ -56,12 +56,12 @@ func (b *Broker) compilePolicy(def *meta.Policy) *policy {
 		case k != nil && def.Operator && !k.Operator:
 			delete(p.values, name) // an import keeps such keys; they have no effect
 		case k != nil:
-			p.types &= b.Compat.queueTypesFor(k, p.values)
+			p.types &= pc.compat.queueTypesFor(k, p.values)
 		}
 	}
 	var err error
 	if p.pattern, err = pcre.Compile(def.Pattern); err != nil {
-		b.opt.Logger.Error("policy pattern is invalid and matches nothing",
+		pc.opt.Logger.Error("policy pattern is invalid and matches nothing",
 			"vhost", def.VHost, "policy", def.Name, "err", err)
 	}
 	return p
@@ -286,15 +286,15 @@ func (x *exchangeRef) applyPolicies() {
 // The change takes effect only at the commit, because a lower length limit drops messages. The
 // queues and exchanges are updated after mu is released. If the policy has changed again by the
 // time of the commit, the newer one applies.
-func (b *Broker) setPolicy(v *vhost, n meta.PolicyName, p *policy) {
-	b.updates.onCommit(func() {
-		if now := b.meta.Policies[n]; p == nil && now != nil || p != nil && p.def != now {
+func (pc *Policies) setPolicy(v *vhost, n meta.PolicyName, p *policy) {
+	pc.updates.onCommit(func() {
+		if now := pc.meta.Policies[n]; p == nil && now != nil || p != nil && p.def != now {
 			return
 		}
 		next, old := v.policies.withPolicy(n, p)
 		v.policies = next
 		if len(v.changedPolicies) == 0 {
-			b.updates.afterUnlock = append(b.updates.afterUnlock, func() { b.applyChangedPolicies(v) })
+			pc.updates.afterUnlock = append(pc.updates.afterUnlock, func() { pc.applyChangedPolicies(v) })
 		}
 		v.changedPolicies = append(v.changedPolicies, [2]*policy{old, p})
 	})
@@ -302,12 +302,12 @@ func (b *Broker) setPolicy(v *vhost, n meta.PolicyName, p *policy) {
 
 // applyChangedPolicies updates the queues and exchanges that a changed policy matches now or
 // matched before.
-func (b *Broker) applyChangedPolicies(v *vhost) {
-	b.mu.Lock()
+func (pc *Policies) applyChangedPolicies(v *vhost) {
+	pc.mu.Lock()
 	changed := v.changedPolicies
 	v.changedPolicies = nil
 	queues, exchanges := slices.Collect(maps.Values(v.queues)), slices.Collect(maps.Values(v.exchanges))
-	b.mu.Unlock()
+	pc.mu.Unlock()
 	concerns := func(a *appliedPolicies, t policyTarget) bool {
 		return slices.ContainsFunc(changed, func(c [2]*policy) bool {
 			return a.has(c[0]) || c[1] != nil && c[1].matches(t)
@@ -316,47 +316,47 @@ func (b *Broker) applyChangedPolicies(v *vhost) {
 	queues = slices.DeleteFunc(queues, func(q *queueRef) bool { return !concerns(q.applied, q.target()) })
 	exchanges = slices.DeleteFunc(exchanges, func(x *exchangeRef) bool { return !concerns(x.applied, x.target()) })
 	for chunk := range slices.Chunk(queues, chunkSize) {
-		b.applyToQueues(v, chunk)
+		pc.applyToQueues(v, chunk)
 	}
 	for chunk := range slices.Chunk(exchanges, chunkSize) {
-		b.applyToExchanges(v, chunk)
+		pc.applyToExchanges(v, chunk)
 	}
-	b.links.topologyChanged() // the policies that apply decide what is federated
+	pc.links.topologyChanged() // the policies that apply decide what is federated
 }
 
 // prematchAll calls policySet.prematch for existing queues or exchanges.
-func prematchAll[T interface{ target() policyTarget }](b *Broker, v *vhost, all []T) {
-	b.mu.RLock()
+func prematchAll[T interface{ target() policyTarget }](mu *sync.RWMutex, v *vhost, all []T) {
+	mu.RLock()
 	ps := v.policies
-	b.mu.RUnlock()
+	mu.RUnlock()
 	for _, x := range all {
 		ps.prematch(x.target())
 	}
 }
 
-func (b *Broker) applyToQueues(v *vhost, qs []*queueRef) {
-	prematchAll(b, v, qs)
-	b.mu.Lock()
+func (pc *Policies) applyToQueues(v *vhost, qs []*queueRef) {
+	prematchAll(&pc.mu, v, qs)
+	pc.mu.Lock()
 	qs = slices.DeleteFunc(qs, func(q *queueRef) bool { return !q.findPolicies() })
 	for _, q := range qs {
-		b.logMissingProtections(q)
-		b.Replicas.noteConversion(q)
+		pc.logMissingProtections(q)
+		pc.replication.noteConversion(q)
 	}
-	b.mu.Unlock()
+	pc.mu.Unlock()
 	for _, q := range qs {
 		q.configure(q.applied)
-		b.Replicas.announce(q.def.ID)
+		pc.replication.announce(q.def.ID)
 	}
 }
 
-func (b *Broker) applyToExchanges(v *vhost, xs []*exchangeRef) {
-	prematchAll(b, v, xs)
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (pc *Policies) applyToExchanges(v *vhost, xs []*exchangeRef) {
+	prematchAll(&pc.mu, v, xs)
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
 	for _, x := range xs {
 		if !x.deleted.Load() {
 			x.applyPolicies()
-			b.delayByPolicy(x)
+			pc.delayByPolicy(x)
 		}
 	}
 }

@@ -17,20 +17,20 @@ import (
 // policyValues holds the decoded JSON fields of a policy before they are validated.
 type policyValues struct{ applyTo, definition, pattern, priority any }
 
-// ParsePolicy reads a policy from the JSON of the management API or of definitions: an object with
+// Parse reads a policy from the JSON of the management API or of definitions: an object with
 // pattern and definition, and optionally priority and apply-to. Other fields are ignored. Errors
 // are of type *Error and kind Invalid, in RabbitMQ's wording.
-func (b *Broker) ParsePolicy(n meta.PolicyName, body json.RawMessage) (meta.Policy, error) {
-	p, unknown, err := b.readPolicy(n, body)
+func (pc *Policies) Parse(n meta.PolicyName, body json.RawMessage) (meta.Policy, error) {
+	p, unknown, err := pc.readPolicy(n, body)
 	if err == nil && unknown != "" {
 		err = invalidf("Validation failed\n\n%s are not recognised policy settings\n", unknown)
 	}
 	return p, err
 }
 
-// readPolicy is like ParsePolicy, but accepts unknown policy keys. It returns them and their values
+// readPolicy is like Policies.Parse, but accepts unknown policy keys. It returns them and their values
 // as a formatted string.
-func (b *Broker) readPolicy(n meta.PolicyName, body json.RawMessage) (p meta.Policy, unknown string, err error) {
+func (pc *Policies) readPolicy(n meta.PolicyName, body json.RawMessage) (p meta.Policy, unknown string, err error) {
 	if err := checkNames(n.Name); err != nil {
 		return meta.Policy{}, "", err
 	}
@@ -49,7 +49,7 @@ func (b *Broker) readPolicy(n meta.PolicyName, body json.RawMessage) (p meta.Pol
 	if priority, ok := m["priority"]; ok {
 		v.priority = priority
 	}
-	unknown, err = b.checkPolicy(n, v)
+	unknown, err = pc.checkPolicy(n, v)
 	if err != nil {
 		return meta.Policy{}, "", err
 	}
@@ -93,10 +93,10 @@ func requireKeys(m map[string]any, keys ...string) error {
 // checkPolicy validates all fields of a policy. Like RabbitMQ, it reports every invalid field, in
 // alphabetical order. Unknown policy keys are not an error here; they are returned as a formatted
 // string.
-func (b *Broker) checkPolicy(n meta.PolicyName, v policyValues) (unknown string, err error) {
+func (pc *Policies) checkPolicy(n meta.PolicyName, v policyValues) (unknown string, err error) {
 	var problems strings.Builder
-	definition, unknown := b.definitionProblem(n, v.definition)
-	for _, text := range []string{b.applyToProblem(v.applyTo), definition, patternProblem(v.pattern),
+	definition, unknown := pc.definitionProblem(n, v.definition)
+	for _, text := range []string{pc.applyToProblem(v.applyTo), definition, patternProblem(v.pattern),
 		priorityProblem(v.priority)} {
 		if text != "" {
 			problems.WriteString(text + "\n")
@@ -109,7 +109,7 @@ func (b *Broker) checkPolicy(n meta.PolicyName, v policyValues) (unknown string,
 }
 
 // applyToProblem describes what is wrong with an apply-to value, or returns "" if it is valid.
-func (b *Broker) applyToProblem(v any) string {
+func (pc *Policies) applyToProblem(v any) string {
 	switch v {
 	case "all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges":
 		return ""
@@ -118,7 +118,7 @@ func (b *Broker) applyToProblem(v any) string {
 	if !ok {
 		text = erlangTerm(v)
 	}
-	return fmt.Sprintf("apply-to '%s' unrecognised; should be %s", text, b.Compat.policyTargets)
+	return fmt.Sprintf("apply-to '%s' unrecognised; should be %s", text, pc.compat.policyTargets)
 }
 
 // patternProblem describes what is wrong with a pattern, or returns "" if it is valid.
@@ -154,7 +154,7 @@ func wholeNumber(v any) (int64, bool) {
 
 // definitionProblem describes what is wrong with a policy definition, or returns "" if it is valid.
 // unknown lists its unknown keys and their values.
-func (b *Broker) definitionProblem(n meta.PolicyName, v any) (problem, unknown string) {
+func (pc *Policies) definitionProblem(n meta.PolicyName, v any) (problem, unknown string) {
 	m, ok := v.(map[string]any)
 	if list, empty := v.([]any); empty && len(list) == 0 {
 		ok = true
@@ -168,15 +168,15 @@ func (b *Broker) definitionProblem(n meta.PolicyName, v any) (problem, unknown s
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		k := queue.FindPolicyKey(name)
-		if k == nil || n.Operator && !k.Operator || b.Compat.noMirroring && strings.HasPrefix(name, mirrorKeyPrefix) {
+		if k == nil || n.Operator && !k.Operator || pc.compat.noMirroring && strings.HasPrefix(name, mirrorKeyPrefix) {
 			names = append(names, name)
 			continue
 		}
-		if !b.Compat.isValidPolicyValue(k, m[name]) {
+		if !pc.compat.isValidPolicyValue(k, m[name]) {
 			return erlangTerm(m[name]) + " " + k.ErrorText, ""
 		}
 	}
-	if err := checkMirrorKeys(m); err != nil && !b.Compat.noMirroring {
+	if err := checkMirrorKeys(m); err != nil && !pc.compat.noMirroring {
 		return err.Error(), ""
 	}
 	if err := queue.CheckWorkPolicy(m); err != nil {

@@ -19,14 +19,14 @@ const maxPatternTime = 3 * time.Second
 
 // policyCostChecker times the policies of one operation: a put, an import or a startup.
 type policyCostChecker struct {
-	b            *Broker
+	pc           *Policies
 	names        map[string][]policyTarget         // by virtual host
 	extraTargets func(vhost string) []policyTarget // returns the names that an import adds; may be nil
 	spent        map[string]time.Duration          // by pattern, because hundreds of virtual hosts may use the same one
 }
 
-func (b *Broker) newPolicyCostChecker() *policyCostChecker {
-	return &policyCostChecker{b: b, names: map[string][]policyTarget{}, spent: map[string]time.Duration{}}
+func (pc *Policies) newPolicyCostChecker() *policyCostChecker {
+	return &policyCostChecker{pc: pc, names: map[string][]policyTarget{}, spent: map[string]time.Duration{}}
 }
 
 // check refuses a policy whose pattern takes too long to match the names of the queues and
@@ -38,19 +38,19 @@ func (c *policyCostChecker) check(def *meta.Policy) error {
 	}
 	names, known := c.names[def.VHost]
 	if !known {
-		names = c.b.policyTargets(def.VHost)
+		names = c.pc.policyTargets(def.VHost)
 		if c.extraTargets != nil {
 			names = append(names, c.extraTargets(def.VHost)...)
 		}
 		c.names[def.VHost] = names
 	}
-	start := c.b.opt.Clock.Now().Add(-c.spent[def.Pattern])
-	defer func() { c.spent[def.Pattern] = c.b.opt.Clock.Now().Sub(start) }()
+	start := c.pc.opt.Clock.Now().Add(-c.spent[def.Pattern])
+	defer func() { c.spent[def.Pattern] = c.pc.opt.Clock.Now().Sub(start) }()
 	for _, name := range names {
 		if !name.isCoveredBy(def.ApplyTo) {
 			continue
 		}
-		if _, timedOut := p.Try(name.name); timedOut || c.b.opt.Clock.Now().Sub(start) > maxPatternTime {
+		if _, timedOut := p.Try(name.name); timedOut || c.pc.opt.Clock.Now().Sub(start) > maxPatternTime {
 			return invalidf("Validation failed\n\npattern takes too long to match the name of %s; "+
 				"avoid nested quantifiers such as (a+)+\n", name)
 		}
@@ -98,24 +98,24 @@ func queueTarget(name string, args message.Table) policyTarget {
 
 // loadPolicies compiles the stored policies at startup. A policy whose pattern is too slow is
 // disabled, because it would delay every startup.
-func (b *Broker) loadPolicies() {
-	checker := b.newPolicyCostChecker()
-	for n := range b.meta.VHosts {
+func (pc *Policies) loadPolicies() {
+	checker := pc.newPolicyCostChecker()
+	for n := range pc.meta.VHosts {
 		checker.names[n] = nil
 	}
-	for n, q := range b.meta.Queues {
+	for n, q := range pc.meta.Queues {
 		checker.names[n.VHost] = append(checker.names[n.VHost], queueTarget(n.Name, q.Arguments))
 	}
-	for n := range b.meta.Exchanges {
+	for n := range pc.meta.Exchanges {
 		checker.names[n.VHost] = append(checker.names[n.VHost], policyTarget{n.Name, "exchanges"})
 	}
-	for n, def := range b.meta.Policies {
-		p := b.compilePolicy(def)
+	for n, def := range pc.meta.Policies {
+		p := pc.compilePolicy(def)
 		if err := checker.check(def); err != nil {
 			_, why, _ := strings.Cut(strings.TrimSpace(err.Error()), "\n\n")
-			b.opt.Logger.Error("policy disabled: "+why, "vhost", n.VHost, "policy", n.Name)
+			pc.opt.Logger.Error("policy disabled: "+why, "vhost", n.VHost, "policy", n.Name)
 			p.pattern = nil
 		}
-		b.vhosts[n.VHost].policies, _ = b.vhosts[n.VHost].policies.withPolicy(n, p)
+		pc.vhosts[n.VHost].policies, _ = pc.vhosts[n.VHost].policies.withPolicy(n, p)
 	}
 }

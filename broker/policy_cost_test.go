@@ -35,8 +35,8 @@ func TestSlowPolicyIsRefused(t *testing.T) {
 	definitions := json.RawMessage(fmt.Sprintf(`{"policies":[{"vhost":"/","name":"slow","pattern":%q,"definition":{"max-length":5}}],
 		"queues":[{"vhost":"/","name":"other","durable":true}]}`, slowPattern))
 	for name, put := range map[string]func() error{
-		"policy":          func() error { _, err := n.PutPolicy(t.Context(), slowPolicy(false)); return err },
-		"operator policy": func() error { _, err := n.PutPolicy(t.Context(), slowPolicy(true)); return err },
+		"policy":          func() error { _, err := n.Policies.Put(t.Context(), slowPolicy(false)); return err },
+		"operator policy": func() error { _, err := n.Policies.Put(t.Context(), slowPolicy(true)); return err },
 		"import":          func() error { _, err := n.Import(t.Context(), definitions); return err },
 	} {
 		err := put()
@@ -49,7 +49,7 @@ func TestSlowPolicyIsRefused(t *testing.T) {
 	}
 	fast := slowPolicy(false)
 	fast.Pattern = `^(?!amq\.).*`
-	if _, err := n.PutPolicy(t.Context(), fast); err != nil {
+	if _, err := n.Policies.Put(t.Context(), fast); err != nil {
 		t.Fatal(err)
 	}
 	if q, _ := n.Queue("/", slowName); q.Policy != "slow" {
@@ -77,7 +77,7 @@ func TestStartupDisablesSlowPolicy(t *testing.T) {
 	if q, _ := n.Queue("/", slowName); q.Policy != "good" {
 		t.Errorf("policy %q applies, want the other one", q.Policy)
 	}
-	if _, err := n.Policy(def.PolicyName); err != nil {
+	if _, err := n.Policies.Get(def.PolicyName); err != nil {
 		t.Errorf("the definition was deleted: %v", err)
 	}
 }
@@ -87,7 +87,7 @@ func TestStartupDisablesSlowPolicy(t *testing.T) {
 func TestPolicyTimeoutOnNewQueueIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	n := newNode(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-	_, err := n.PutPolicy(t.Context(), slowPolicy(false))
+	_, err := n.Policies.Put(t.Context(), slowPolicy(false))
 	n.must(err)
 	c := n.client("guest", "/")
 	n.must(c.declare(QueueDeclare{Queue: "my-dlq"}))
@@ -106,7 +106,7 @@ func TestPolicyTimeoutOnNewQueueIsLogged(t *testing.T) {
 // pattern in hundreds of them would take minutes.
 func TestPatternBudgetSpansVHosts(t *testing.T) {
 	n := newNode(t, func(o *Options) { o.Clock = autoAdvanceClock{newFakeClock(), time.Second} })
-	checker := n.newPolicyCostChecker()
+	checker := n.Policies.newPolicyCostChecker()
 	checker.extraTargets = func(string) []policyTarget { return []policyTarget{{"my-dlq", "classic_queues"}} }
 	def := slowPolicy(false)
 	var refused []string

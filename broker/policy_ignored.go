@@ -23,7 +23,7 @@ type UnprotectedQueues struct {
 
 // UnprotectedQueues returns the protections that are missing from the queues that this node
 // hosts or leads, sorted by virtual host and key.
-func (b *Broker) UnprotectedQueues() []UnprotectedQueues {
+func (pc *Policies) UnprotectedQueues() []UnprotectedQueues {
 	found := map[[2]string]UnprotectedQueues{}
 	add := func(vhost, name string, missing queue.MissingProtection) {
 		key := [2]string{vhost, missing.Key}
@@ -35,11 +35,11 @@ func (b *Broker) UnprotectedQueues() []UnprotectedQueues {
 		found[key] = u
 	}
 	skipped := map[*policy][]string{}
-	b.mu.RLock()
-	for _, v := range b.vhosts {
+	pc.mu.RLock()
+	for _, v := range pc.vhosts {
 		for name, q := range v.queues {
-			all, policies := b.missingProtections(q), q.skippedStrategies()
-			if len(all)+len(policies) == 0 || !b.hostsQueue(exchange.Dest{ID: q.def.ID}) {
+			all, policies := pc.missingProtections(q), q.skippedStrategies()
+			if len(all)+len(policies) == 0 || !pc.hostsQueue(exchange.Dest{ID: q.def.ID}) {
 				continue
 			}
 			for _, missing := range all {
@@ -50,7 +50,7 @@ func (b *Broker) UnprotectedQueues() []UnprotectedQueues {
 			}
 		}
 	}
-	b.mu.RUnlock()
+	pc.mu.RUnlock()
 	counted := map[[2]string]bool{}
 	for p, names := range skipped { // without mu, because patterns may be slow
 		for _, name := range names {
@@ -91,18 +91,18 @@ func (q *queueRef) skippedStrategies() (all []*policy) {
 }
 
 // missingProtections returns the protections that a queue lacks. mu must be held.
-func (b *Broker) missingProtections(q *queueRef) []queue.MissingProtection {
+func (pc *Policies) missingProtections(q *queueRef) []queue.MissingProtection {
 	args := q.Options().Arguments
-	return args.MissingProtections(q.applied.settings(), len(b.meta.Nodes) > 1, len(q.def.Replicas) > 0)
+	return args.MissingProtections(q.applied.settings(), len(pc.meta.Nodes) > 1, len(q.def.Replicas) > 0)
 }
 
 // logMissingProtections logs each missing protection of a queue, unless it has logged the same
 // problem in that virtual host before. mu must be held for writing.
-func (b *Broker) logMissingProtections(q *queueRef) {
-	for _, missing := range b.missingProtections(q) {
+func (pc *Policies) logMissingProtections(q *queueRef) {
+	for _, missing := range pc.missingProtections(q) {
 		if !slices.Contains(q.vhost.loggedProtections, missing.Key) {
 			q.vhost.loggedProtections = append(q.vhost.loggedProtections, missing.Key)
-			b.opt.Logger.Error(missing.Key+" has no effect: "+missing.Problem+"; "+missing.Fix+
+			pc.opt.Logger.Error(missing.Key+" has no effect: "+missing.Problem+"; "+missing.Fix+
 				"; `leveret doctor` counts the affected queues", "vhost", q.def.VHost, "queue", q.def.Name)
 		}
 	}

@@ -25,28 +25,28 @@ type QueueImpact struct {
 	Surplus  int // messages that the queue would remove immediately
 }
 
-// PolicyImpact returns the queues of a virtual host whose effective policy would change if the
+// Impact returns the queues of a virtual host whose effective policy would change if the
 // policies in set were set and those in remove were deleted. The result is sorted by name. It
 // changes nothing, and ignores invalid values in a definition. It stops when ctx ends, because the
 // work grows with the number of policies times the number of queues.
-func (b *Broker) PolicyImpact(
+func (pc *Policies) Impact(
 	ctx context.Context, vhost string, set []meta.Policy, remove []meta.PolicyName,
 ) ([]QueueImpact, error) {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
+	pc.mu.RLock()
+	v := pc.vhosts[vhost]
 	if v == nil {
-		b.mu.RUnlock()
+		pc.mu.RUnlock()
 		return nil, vhostNotFound(vhost)
 	}
 	current, queues := v.policies, slices.Collect(maps.Values(v.queues))
-	b.mu.RUnlock()
-	proposed, checker := current, b.newPolicyCostChecker()
+	pc.mu.RUnlock()
+	proposed, checker := current, pc.newPolicyCostChecker()
 	for i := range set {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		def := &set[i]
-		for _, problem := range []string{b.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
+		for _, problem := range []string{pc.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
 			if problem != "" {
 				return nil, invalidf("Validation failed\n\n%s\n", problem)
 			}
@@ -55,7 +55,7 @@ func (b *Broker) PolicyImpact(
 			return nil, err
 		}
 		enableWork(def)
-		proposed, _ = proposed.withPolicy(def.PolicyName, b.compilePolicy(def))
+		proposed, _ = proposed.withPolicy(def.PolicyName, pc.compilePolicy(def))
 	}
 	for _, n := range remove {
 		proposed, _ = proposed.withPolicy(n, nil)
@@ -71,7 +71,7 @@ func (b *Broker) PolicyImpact(
 			continue
 		}
 		if old, now := mergePolicies(before), mergePolicies(after); !reflect.DeepEqual(old, now) {
-			impact := b.queueImpact(q, old, now, hasTargets)
+			impact := pc.queueImpact(q, old, now, hasTargets)
 			impact.Policy, impact.OperatorPolicy = after[0].name(), after[1].name()
 			all = append(all, impact)
 		}
@@ -95,19 +95,19 @@ func (p *policy) name() string {
 
 // queueImpact compares the settings of a queue under two effective policy definitions. hasTargets
 // caches the results of exchangeHasTargets.
-func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets map[string]bool) QueueImpact {
+func (pc *Policies) queueImpact(q *queueRef, old, now map[string]any, hasTargets map[string]bool) QueueImpact {
 	args := q.Arguments()
 	before, after := args.WithPolicy(old), args.WithPolicy(now)
-	b.mu.RLock()
-	impact, local := QueueImpact{Name: q.def.Name, Node: b.opt.NodeName}, q.localQueue()
-	if b.opt.Cluster != nil {
-		impact.Node = b.Nodes.leaderNameLocked(q.def)
+	pc.mu.RLock()
+	impact, local := QueueImpact{Name: q.def.Name, Node: pc.opt.NodeName}, q.localQueue()
+	if pc.opt.Cluster != nil {
+		impact.Node = pc.nodes.leaderNameLocked(q.def)
 	}
-	b.mu.RUnlock()
+	pc.mu.RUnlock()
 	impact.StricterKeys = after.StricterKeys(&before)
 	if x := after.DeadLetterExchange; x != nil && args.Type != "stream" {
 		if _, known := hasTargets[*x]; !known {
-			hasTargets[*x] = b.exchangeHasTargets(meta.Name{VHost: q.def.VHost, Name: *x})
+			hasTargets[*x] = pc.exchangeHasTargets(meta.Name{VHost: q.def.VHost, Name: *x})
 		}
 		impact.DeadLetters = hasTargets[*x]
 	}
@@ -116,18 +116,19 @@ func (b *Broker) queueImpact(q *queueRef, old, now map[string]any, hasTargets ma
 	if local != nil {
 		s := local.Stats()
 		impact.Counted, impact.Messages = true, s.Stored()
-		impact.Surplus = local.Surplus(&after, b.Now())
+		impact.Surplus = local.Surplus(&after, pc.opt.Clock.Now())
 	}
 	return impact
 }
 
 // exchangeHasTargets reports whether an exchange exists and can route any message. If it cannot, it
 // drops the dead letters that it receives.
-func (b *Broker) exchangeHasTargets(n meta.Name) bool {
-	b.mu.RLock()
-	v := b.vhosts[n.VHost]
-	exists := v != nil && v.exchanges[n.Name] != nil
-	hasAlternate := exists && v.exchanges[n.Name].alternate != ""
-	b.mu.RUnlock()
-	return exists && (n.Name == "" || hasAlternate || len(b.BindingsFrom(n)) > 0)
+func (pc *Policies) exchangeHasTargets(n meta.Name) bool {
+	pc.mu.RLock()
+	defer pc.mu.RUnlock()
+	v := pc.vhosts[n.VHost]
+	if v == nil || v.exchanges[n.Name] == nil {
+		return false
+	}
+	return n.Name == "" || v.exchanges[n.Name].alternate != "" || len(pc.meta.BindingsFrom(n)) > 0
 }

@@ -25,29 +25,29 @@ type ReplacedPolicy struct {
 // maxPreviewNames limits the length of PolicyPreview.Names.
 const maxPreviewNames = 20
 
-// PreviewPolicy returns the effect that a policy would have. A policy without a definition is
+// Preview returns the effect that a policy would have. A policy without a definition is
 // assumed to be valid for every queue type.
-func (b *Broker) PreviewPolicy(def *meta.Policy) (v PolicyPreview, err error) {
-	for _, problem := range []string{b.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
+func (pc *Policies) Preview(def *meta.Policy) (v PolicyPreview, err error) {
+	for _, problem := range []string{pc.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
 		if problem != "" {
 			return v, invalidf("Validation failed\n\n%s\n", problem)
 		}
 	}
-	if err := b.newPolicyCostChecker().check(def); err != nil {
+	if err := pc.newPolicyCostChecker().check(def); err != nil {
 		return v, err
 	}
-	b.mu.RLock()
-	vh := b.vhosts[def.VHost]
+	pc.mu.RLock()
+	vh := pc.vhosts[def.VHost]
 	if vh == nil {
-		b.mu.RUnlock()
+		pc.mu.RUnlock()
 		return v, vhostNotFound(def.VHost)
 	}
 	current := vh.policies
-	b.mu.RUnlock()
+	pc.mu.RUnlock()
 	enableWork(def)
-	p := b.compilePolicy(def)
+	p := pc.compilePolicy(def)
 	proposed, _ := current.withPolicy(def.PolicyName, p)
-	all := b.policyTargets(def.VHost)
+	all := pc.policyTargets(def.VHost)
 	slices.SortFunc(all, func(x, y policyTarget) int {
 		return cmp.Or(strings.Compare(x.name, y.name), strings.Compare(x.kind, y.kind))
 	})

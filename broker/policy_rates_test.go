@@ -44,7 +44,7 @@ func TestWorkPolicyValidation(t *testing.T) {
 		{false, `{"max-in-flight":0}`, "is not a valid value for max-in-flight"},
 		{true, `{"group-by":"type"}`, "are not recognised policy settings"},
 	} {
-		_, err := n.ParsePolicy(meta.PolicyName{Operator: c.operator, VHost: "/", Name: "p"},
+		_, err := n.Policies.Parse(meta.PolicyName{Operator: c.operator, VHost: "/", Name: "p"},
 			[]byte(`{"pattern":"","definition":`+c.definition+`}`))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want %q", c.definition, err, c.want)

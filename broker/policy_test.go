@@ -81,23 +81,23 @@ func TestPolicyValidation(t *testing.T) {
 		if want != "" {
 			want = "Validation failed\n\n" + want
 		}
-		p, err := n.ParsePolicy(meta.PolicyName{VHost: "/", Name: "p"}, json.RawMessage(c.body))
+		p, err := n.Policies.Parse(meta.PolicyName{VHost: "/", Name: "p"}, json.RawMessage(c.body))
 		if (err == nil) != (want == "") || err != nil && (err.Error() != want || kindOf(t, err) != Invalid) {
 			t.Errorf("%s: %v", c.body, err)
 		}
 		if err == nil {
-			if _, err := n.PutPolicy(t.Context(), p); err != nil {
+			if _, err := n.Policies.Put(t.Context(), p); err != nil {
 				t.Errorf("%s: %v", c.body, err)
 			}
 		}
 	}
 	operator := meta.PolicyName{Operator: true, VHost: "/", Name: "p"}
-	if _, err := n.ParsePolicy(operator, json.RawMessage(body(`{"max-length":1,"dead-letter-exchange":"x"}`))); err == nil ||
+	if _, err := n.Policies.Parse(operator, json.RawMessage(body(`{"max-length":1,"dead-letter-exchange":"x"}`))); err == nil ||
 		!strings.Contains(err.Error(), "[{<<\"dead-letter-exchange\">>,<<\"x\">>}] are not recognised") {
 		t.Error(err)
 	}
 	for text, want := range map[string]string{`{`: "not_json", `{}`: "[{key_missing,pattern},{key_missing,definition}]", `5`: "not_json"} {
-		if _, err := n.ParsePolicy(operator, json.RawMessage(text)); err == nil || err.Error() != want {
+		if _, err := n.Policies.Parse(operator, json.RawMessage(text)); err == nil || err.Error() != want {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -107,7 +107,7 @@ func TestPolicyValidation(t *testing.T) {
 func (n *node) policy(name, pattern, applyTo string, priority int64, definition string) {
 	n.t.Helper()
 	operator := strings.HasPrefix(name, "op")
-	_, err := n.PutPolicy(n.t.Context(), meta.Policy{PolicyName: meta.PolicyName{
+	_, err := n.Policies.Put(n.t.Context(), meta.Policy{PolicyName: meta.PolicyName{
 		Operator: operator, VHost: "/", Name: name,
 	},
 		Pattern: pattern, ApplyTo: applyTo, Priority: priority, Definition: json.RawMessage(definition)})
@@ -156,8 +156,8 @@ func TestPolicyMatches(t *testing.T) {
 	check("and an operator's", map[string]string{"q1": `a|op1|{"expires":60000,"max-length":3}`, "q2": `low|op1|{"expires":90000,"max-length":3}`})
 	n.restart()
 	check("after a restart", map[string]string{"q1": `a|op1|{"expires":60000,"max-length":3}`})
-	n.must(n.DeletePolicy(t.Context(), meta.PolicyName{VHost: "/", Name: "a"}))
-	n.must(n.DeletePolicy(t.Context(), meta.PolicyName{Operator: true, VHost: "/", Name: "op1"}))
+	n.must(n.Policies.Delete(t.Context(), meta.PolicyName{VHost: "/", Name: "a"}))
+	n.must(n.Policies.Delete(t.Context(), meta.PolicyName{Operator: true, VHost: "/", Name: "op1"}))
 	check("deleted", map[string]string{"q1": `high||{"message-ttl":5}`, "q2": `low||{"max-length":5}`})
 	// A key for another queue type excludes the whole policy from a queue. Exchanges accept any
 	// key.
@@ -278,8 +278,8 @@ func TestPolicyAndArgument(t *testing.T) {
 			n.restart()
 			check("before")
 			for _, operator := range []bool{false, true} {
-				for _, p := range n.Policies(operator) {
-					n.must(n.DeletePolicy(t.Context(), p.PolicyName))
+				for _, p := range n.Policies.List(operator) {
+					n.must(n.Policies.Delete(t.Context(), p.PolicyName))
 				}
 			}
 			q := n.vhosts["/"].queues["after"]
@@ -334,7 +334,7 @@ func TestPolicyAlternateExchange(t *testing.T) {
 	}{
 		{func() {}, [2]int{0, 1}},
 		{func() { n.policy("p", "^x", "exchanges", 0, `{"alternate-exchange":"ae"}`) }, [2]int{1, 2}},
-		{func() { n.must(n.DeletePolicy(t.Context(), meta.PolicyName{VHost: "/", Name: "p"})) }, [2]int{1, 3}},
+		{func() { n.must(n.Policies.Delete(t.Context(), meta.PolicyName{VHost: "/", Name: "p"})) }, [2]int{1, 3}},
 	} {
 		step.do()
 		n.must(publishTo(p, "x", "k"))
@@ -407,19 +407,19 @@ func TestOperatorOverflow(t *testing.T) {
 func TestMirroringKeysByCompatibilityLevel(t *testing.T) {
 	mirrored := json.RawMessage(`{"pattern":"^a","definition":{"ha-mode":"all"}}`)
 	old := newNode(t)
-	if _, err := old.ParsePolicy(meta.PolicyName{VHost: "/", Name: "p"}, mirrored); err != nil {
+	if _, err := old.Policies.Parse(meta.PolicyName{VHost: "/", Name: "p"}, mirrored); err != nil {
 		t.Error("at level 3.13:", err)
 	}
 	n := newNode(t, func(o *Options) { o.Compatibility = "4.3" })
 	const want = "Validation failed\n\n[{<<\"ha-mode\">>,<<\"all\">>}] are not recognised policy settings\n"
-	if _, err := n.ParsePolicy(meta.PolicyName{VHost: "/", Name: "p"}, mirrored); err == nil || err.Error() != want {
+	if _, err := n.Policies.Parse(meta.PolicyName{VHost: "/", Name: "p"}, mirrored); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	r, err := n.Import(t.Context(), json.RawMessage(`{"policies":[
 		{"vhost":"/","name":"gone","pattern":"^a","definition":{"ha-mode":"all"}},
 		{"vhost":"/","name":"part","pattern":"^b","definition":{"ha-mode":"all","max-length":5}}]}`))
 	n.must(err)
-	if all := n.Policies(false); len(all) != 1 || all[0].Name != "part" || string(all[0].Definition) != `{"max-length":5}` {
+	if all := n.Policies.List(false); len(all) != 1 || all[0].Name != "part" || string(all[0].Definition) != `{"max-length":5}` {
 		t.Errorf("policies %+v", all)
 	}
 	if len(r.Warnings) != 2 {

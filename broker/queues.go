@@ -118,10 +118,10 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		o.DefaultPriority = 0 // its rows do not start with properties
 	}
 	if args.Type == "stream" {
-		o.Retention = &queue.RetentionOptions{Archiver: b.archive,
+		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node,
 			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name)}
 	}
-	b.noteTableChange(def)
+	b.StateQueues.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back
 	if local == nil && b.Nodes.isHomeNode(def) {
 		if local, err = b.newLocalQueue(o); err != nil {
@@ -141,7 +141,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	if !isStateQueue(def) && q.findPolicies() {
 		q.configure(q.applied)
 	}
-	b.logMissingProtections(q)
+	b.Policies.logMissingProtections(q)
 	b.Replicas.noteConversion(q)
 	q.vhost.putQueue(q)
 	if local != nil {
@@ -330,20 +330,20 @@ var errRetry = errors.New("the topology has changed")
 
 // DefaultQueueType returns the type of queues that clients declare without one in a virtual host.
 // If the virtual host does not exist, it returns the node's default.
-func (b *Broker) DefaultQueueType(vhost string) string {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	v := b.meta.VHosts[vhost]
+func (vs *VHosts) DefaultQueueType(vhost string) string {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	v := vs.meta.VHosts[vhost]
 	if v == nil {
 		v = &meta.VHost{}
 	}
-	return cmp.Or(b.defaultType(v), "classic")
+	return cmp.Or(vs.defaultType(v), "classic")
 }
 
 // defaultType returns the default queue type of a virtual host or, failing that, of the node. It
 // returns "" if neither has one.
-func (b *Broker) defaultType(v *meta.VHost) string {
-	for _, kind := range []string{v.DefaultQueueType, b.opt.VHosts.QueueType} {
+func (vs *VHosts) defaultType(v *meta.VHost) string {
+	for _, kind := range []string{v.DefaultQueueType, vs.opt.VHosts.QueueType} {
 		if kind != "" && kind != "undefined" {
 			return kind
 		}
@@ -358,7 +358,7 @@ func (b *Broker) defaultType(v *meta.VHost) string {
 // an existing queue keeps its type even if the default has changed, so that redeclaring it
 // succeeds.
 func (s *Session) withDefaultType(name string, m *QueueDeclare) *QueueDeclare {
-	kind := s.b.defaultType(s.b.meta.VHosts[s.vhost.name])
+	kind := s.b.VHosts.defaultType(s.b.meta.VHosts[s.vhost.name])
 	if _, given := m.Arguments.Get("x-queue-type"); given || kind == "" {
 		return m
 	}

@@ -67,7 +67,7 @@ func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, rep
 	}
 	if c, ok := b.opt.Cluster.(ReaderFinder); ok {
 		b.scheduler.spawn(func() { check(c.PeerReaders(q.ID())) })
-	} else if b.GroupStream(q.Options().VHost) != nil {
+	} else if b.StateQueues.GroupStream(q.Options().VHost) != nil {
 		b.scheduler.spawn(func() { check(nil) })
 	} else {
 		check(nil)
@@ -189,14 +189,14 @@ func (b *Broker) retainCounters(q *queueRef, last *queue.Counters) {
 // whose routes the caller must remove. mu must be held.
 func (b *Broker) removeQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Change) {
 	removed, cs = b.unlistQueue(q)
-	return removed, append(cs, b.leaveArchiveTombstone(q)...)
+	return removed, append(cs, b.Archives.leaveTombstone(q)...)
 }
 
 // unlistQueue is removeQueue for a node that applies the changes of another.
 func (b *Broker) unlistQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Change) {
 	v := q.vhost
 	v.deleteQueue(q)
-	b.noteTableChange(q.def)
+	b.StateQueues.noteTableChange(q.def)
 	b.updates.onCommit(func() { // until the commit, the log may look the queue up, and a rollback may restore it
 		delete(b.queuesByID, q.def.ID)
 		delete(b.proxies, q.def.ID)

@@ -34,9 +34,9 @@ func TestLockedQueueDoesNotBlockOthers(t *testing.T) {
 		"declare": func(_ *node, c *client) error { return c.declare(QueueDeclare{Queue: "busy", Durable: true}) },
 		"passive": func(_ *node, c *client) error { return c.declare(QueueDeclare{Queue: "busy", Passive: true}) },
 		"pause":   func(_ *node, c *client) error { return c.pause("busy", true) },
-		"policy":  func(n *node, _ *client) error { _, err := n.PutPolicy(t.Context(), policy); return err },
+		"policy":  func(n *node, _ *client) error { _, err := n.Policies.Put(t.Context(), policy); return err },
 		"close":   func(_ *node, c *client) error { c.Close(); return nil },
-		"vhost":   func(n *node, _ *client) error { return n.DeleteVHost(t.Context(), "v") },
+		"vhost":   func(n *node, _ *client) error { return n.VHosts.Delete(t.Context(), "v") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)

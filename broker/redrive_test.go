@@ -311,7 +311,7 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 			cl := n.client("guest", "/")
 			return errors.Join(deleteDLQ(cl), cl.declare(QueueDeclare{Queue: "dlq"}))
 		}},
-		{"virtual host", notFound, func(n *node) error { return n.DeleteVHost(n.t.Context(), "/") }},
+		{"virtual host", notFound, func(n *node) error { return n.VHosts.Delete(n.t.Context(), "/") }},
 		{"user", accessRefused, func(n *node) error { return n.Users.Delete(n.t.Context(), "u") }},
 		{"permission", accessRefused, func(n *node) error {
 			_, err := n.Users.PutPermission(n.t.Context(), meta.Permission{User: "u", VHost: "/", Write: ".*"})

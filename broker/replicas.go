@@ -187,7 +187,7 @@ func (b *Broker) ActivateLeaderQueue(
 		ls.remoteConsumers = remoteConsumers
 		b.commits.deletions.inherit(b, ls.replicated.ref)
 		ls.replicated.leaderQueue.Store(q)
-		b.noteTableChange(ls.replicated.ref.def)
+		b.StateQueues.noteTableChange(ls.replicated.ref.def)
 	}
 	timeout := max(b.opt.ConsumerTimeout, 0)
 	b.mu.Unlock()
@@ -214,7 +214,7 @@ func (b *Broker) CloseLeaderQueue(id uint64, q *queue.Queue) {
 	b.mu.Lock()
 	if ls.replicated.leaderQueue.CompareAndSwap(q, nil) {
 		b.retainCounters(ls.replicated.ref, &s.Counters)
-		b.noteTableChange(ls.replicated.ref.def)
+		b.StateQueues.noteTableChange(ls.replicated.ref.def)
 	}
 	b.mu.Unlock()
 	ls.end(q)

@@ -39,11 +39,12 @@ func TestShrunkNodesAreHidden(t *testing.T) {
 		}
 		return cs, nil
 	}))
-	if _, err := n.GlobalParameter(shrunkNodesParameter); kindOf(t, err) != NotFound || len(n.GlobalParameters()) != 1 {
-		t.Errorf("the parameter is visible: %v", n.GlobalParameters())
+	if _, err := n.Parameters.GetGlobal(shrunkNodesParameter); kindOf(t, err) != NotFound ||
+		len(n.Parameters.ListGlobal()) != 1 {
+		t.Errorf("the parameter is visible: %v", n.Parameters.ListGlobal())
 	}
-	_, err := n.PutGlobalParameter(ctx, meta.GlobalParameter{Name: shrunkNodesParameter, Value: []byte("[1]")})
-	if kindOf(t, err) != Refused || kindOf(t, n.DeleteGlobalParameter(ctx, shrunkNodesParameter)) != Refused {
+	_, err := n.Parameters.PutGlobal(ctx, meta.GlobalParameter{Name: shrunkNodesParameter, Value: []byte("[1]")})
+	if kindOf(t, err) != Refused || kindOf(t, n.Parameters.DeleteGlobal(ctx, shrunkNodesParameter)) != Refused {
 		t.Error("a change of the parameter was not refused")
 	}
 	_, err = n.Import(ctx, []byte(`{"global_parameters":[{"name":"shrunk_cluster_nodes","value":[1]}]}`))

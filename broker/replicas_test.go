@@ -135,7 +135,7 @@ func TestReplicatedSettings(t *testing.T) {
 	s.quorum("q")
 	limit := func(n int) {
 		t.Helper()
-		_, err := s.PutPolicy(t.Context(),
+		_, err := s.Policies.Put(t.Context(),
 			meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Pattern: "q", ApplyTo: "all",
 				Definition: fmt.Appendf(nil, `{"max-length":%d}`, n)})
 		s.must(err)
@@ -417,7 +417,7 @@ func TestAppliedReplicas(t *testing.T) {
 	if updated, _ := s.notifications(); len(updated) != 2 || len(updated[1]) != 2 || s.localQueue(q.ID()) != q {
 		t.Errorf("the cluster was told of the replicas %v", updated)
 	}
-	there.must(there.DeleteVHost(t.Context(), "/"))
+	there.must(there.VHosts.Delete(t.Context(), "/"))
 	apply()
 	if _, removed := s.notifications(); !slices.Equal(removed, []uint64{q.ID()}) || !q.Deleted() {
 		t.Errorf("the cluster was told to remove the queues %v", removed)

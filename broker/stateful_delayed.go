@@ -401,7 +401,7 @@ func (b *Broker) addDelayed(x *exchangeRef) *delayed {
 		return nil
 	}
 	x.setStateful(append([]statefulExchange{d}, x.stateful()...))
-	b.needStateQueues.Store(b.opt.Cluster != nil)
+	b.StateQueues.wanted.Store(b.opt.Cluster != nil)
 	x.routes.Store(&routes{x.routes.Load().Router}) // a new pointer invalidates cached routes
 	return d
 }

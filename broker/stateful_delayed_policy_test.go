@@ -48,7 +48,7 @@ func TestDelayByPolicy(t *testing.T) {
 		advanceTime(time.Second)
 		expectDrained(t, s, "q", "a")
 		on := true
-		if _, err := n.PutVHost(t.Context(), VHostOptions{Name: "/", Delayed: &on}); err != nil {
+		if _, err := n.VHosts.Put(t.Context(), VHostOptions{Name: "/", Delayed: &on}); err != nil {
 			t.Fatal(err)
 		}
 		sendDelayed(t, p, "", "q", "default", int32(1000))

@@ -364,7 +364,7 @@ func TestDelayedVHostDeleted(t *testing.T) {
 		declareDelayed(t, s, "x", "fanout")
 		sendDelayed(t, s.NewPublisher(1, nil), "x", "k", "m", int32(10))
 		id := s.vhost.exchanges["x"].def.ID
-		if err := s.b.DeleteVHost(t.Context(), "/"); err != nil {
+		if err := s.b.VHosts.Delete(t.Context(), "/"); err != nil {
 			t.Fatal(err)
 		}
 		if s.b.Recovery.queueOfGroup(id) != nil {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
@@ -21,6 +22,28 @@ import (
 // An exchange without a state queue keeps its state on each node, as on a standalone node. That is
 // the case while a member speaks protocol 1. This file creates and deletes state queues, and moves
 // node-local state into them.
+
+// StateQueues creates, finds and deletes the state queues: those of exchanges, the tables and the group streams.
+type StateQueues struct {
+	*topology
+	opt      *Options
+	updates  *updater
+	features *feature.Set
+	nodes    *Nodes
+	placer   *Placer
+	queues   queueOwner
+
+	wanted        atomic.Bool   // an exchange has started to delay messages, and may lack its state queue
+	tablesChanged chan struct{} // has capacity 1; see TablesChanged
+}
+
+// queueOwner starts and stops the queues of definitions. Broker implements it.
+type queueOwner interface {
+	addQueue(def *meta.Queue, owner *Session) (*queueRef, error)
+	removeQueue(*queueRef) ([]*meta.Binding, []meta.Change)
+	deleteQueueContents([]*queueRef) (_ []queue.Deletion, pos uint64)
+	asStream(*queueRef) *Stream
+}
 
 // stateKind identifies what a state queue stores. An exchange has at most one state queue of each
 // kind.
@@ -114,78 +137,78 @@ func (x *exchangeRef) migrationTarget(kind stateKind) *queue.Queue {
 }
 
 // replicatesState reports whether state queues may be created.
-func (b *Broker) replicatesState() bool {
-	return b.opt.Cluster != nil && b.Features.Supports(feature.StateQueues)
+func (sq *StateQueues) replicatesState() bool {
+	return sq.opt.Cluster != nil && sq.features.Supports(feature.StateQueues)
 }
 
-// createStateQueues creates the state queues that an exchange lacks. It must be called within a
+// createFor creates the state queues that an exchange lacks. It must be called within a
 // topology change, with mu held.
-func (b *Broker) createStateQueues(x *exchangeRef) (cs []meta.Change) {
-	if !x.isStateful() || !b.replicatesState() {
+func (sq *StateQueues) createFor(x *exchangeRef) (cs []meta.Change) {
+	if !x.isStateful() || !sq.replicatesState() {
 		return nil
 	}
 	for _, s := range x.stateful() {
 		name := meta.Name{VHost: x.def.VHost, Name: statePrefix + string(s.kind()) + "." + x.def.Name}
-		if b.meta.Queues[name] != nil {
+		if sq.meta.Queues[name] != nil {
 			continue
 		}
 		def := &meta.Queue{VHost: name.VHost, Name: name.Name, Durable: true, User: internalUser,
 			Arguments: message.Table{{Name: "x-queue-type", Value: "quorum"},
 				{Name: stateArgument, Value: int64(x.def.ID)}}}
 		var reserved []meta.Change
-		def.ID, reserved = b.meta.NextID()
-		b.Placer.place(def, nil)
-		cs = append(append(cs, reserved...), b.assignReplicaIDs(def.Replicas)...)
+		def.ID, reserved = sq.meta.NextID()
+		sq.placer.place(def, nil)
+		cs = append(append(cs, reserved...), sq.assignReplicaIDs(def.Replicas)...)
 		if def.Unreplicated() { // this kind of cluster replicates no queues
 			continue
 		}
-		if _, err := b.addQueue(def, nil); err != nil {
-			b.opt.Logger.Error("cannot replicate the state of an exchange; each node keeps its own",
+		if _, err := sq.queues.addQueue(def, nil); err != nil {
+			sq.opt.Logger.Error("cannot replicate the state of an exchange; each node keeps its own",
 				"vhost", def.VHost, "exchange", x.def.Name, "err", err)
 			continue
 		}
-		cs = append(cs, b.meta.PutQueue(def)...)
+		cs = append(cs, sq.meta.PutQueue(def)...)
 	}
 	return cs
 }
 
-// deleteStateQueues deletes the state queues of an exchange. It must be called within a topology
+// deleteFor deletes the state queues of an exchange. It must be called within a topology
 // change, with mu held.
-func (b *Broker) deleteStateQueues(x *exchangeRef) (cs []meta.Change) {
+func (sq *StateQueues) deleteFor(x *exchangeRef) (cs []meta.Change) {
 	for _, kind := range stateKinds {
 		if q := x.stateQueue(kind); q != nil {
-			cs = append(cs, b.deleteStateQueue(q)...)
+			cs = append(cs, sq.drop(q)...)
 		}
 	}
 	return cs
 }
 
-// deleteStateQueue removes a state queue from the topology, and deletes its replicas when that is
+// drop removes a state queue from the topology, and deletes its replicas when that is
 // committed. It needs no leader. mu must be held.
-func (b *Broker) deleteStateQueue(q *queueRef) []meta.Change {
-	_, cs := b.removeQueue(q)
-	b.updates.onCommit(func() {
-		b.updates.afterUnlock = append(b.updates.afterUnlock, func() {
-			if _, pos := b.deleteQueueContents([]*queueRef{q}); pos > 0 {
-				b.commits.await(pos, func(error) {}) // the log records the deletion before the metadata does
+func (sq *StateQueues) drop(q *queueRef) []meta.Change {
+	_, cs := sq.queues.removeQueue(q)
+	sq.updates.onCommit(func() {
+		sq.updates.afterUnlock = append(sq.updates.afterUnlock, func() {
+			if _, pos := sq.queues.deleteQueueContents([]*queueRef{q}); pos > 0 {
+				sq.updates.commits.await(pos, func(error) {}) // the log records the deletion before the metadata does
 			}
 		})
 	})
 	return cs
 }
 
-// replaceStateQueuesAt replaces the state queues whose only copy is on a node with empty ones, so
+// replaceAt replaces the state queues whose only copy is on a node with empty ones, so
 // that their exchanges keep working when that node is forgotten. It must be called within a
 // topology change, with mu held.
-func (b *Broker) replaceStateQueuesAt(node uint64) (cs []meta.Change) {
-	for _, q := range b.stateQueues() {
-		if on, others := b.meta.UsableReplicas(q.def, node); !on || len(others) > 0 {
+func (sq *StateQueues) replaceAt(node uint64) (cs []meta.Change) {
+	for _, q := range sq.stateQueues() {
+		if on, others := sq.meta.UsableReplicas(q.def, node); !on || len(others) > 0 {
 			continue
 		}
-		cs = append(cs, b.deleteStateQueue(q)...)
-		if key, _ := stateKeyOf(q.def); b.exchangesByID[key.exchange] != nil &&
-			!b.exchangesByID[key.exchange].deleted.Load() {
-			cs = append(cs, b.createStateQueues(b.exchangesByID[key.exchange])...)
+		cs = append(cs, sq.drop(q)...)
+		if key, _ := stateKeyOf(q.def); sq.exchangesByID[key.exchange] != nil &&
+			!sq.exchangesByID[key.exchange].deleted.Load() {
+			cs = append(cs, sq.createFor(sq.exchangesByID[key.exchange])...)
 		}
 	}
 	return cs
@@ -200,12 +223,12 @@ func (top *topology) stateQueues() (all []*queueRef) {
 	return all
 }
 
-// StateQueues returns the definitions of the hidden quorum queues that store the state of exchanges,
+// List returns the definitions of the hidden quorum queues that store the state of exchanges,
 // of the group streams and of the tables.
-func (b *Broker) StateQueues() (all []meta.Queue) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, q := range b.stateQueues() {
+func (sq *StateQueues) List() (all []meta.Queue) {
+	sq.mu.RLock()
+	defer sq.mu.RUnlock()
+	for _, q := range sq.stateQueues() {
 		all = append(all, *q.def)
 	}
 	return all
@@ -227,14 +250,14 @@ func (b *Broker) QueueOrState(vhost, name string) (QueueView, bool) {
 // staleState returns up to chunkSize exchanges that lack a state queue, and the state queues whose
 // exchange is deleted. A node of protocol 1 deletes an exchange without its state queues. mu must
 // be held.
-func (b *Broker) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
-	for _, q := range b.stateQueues() {
+func (sq *StateQueues) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
+	for _, q := range sq.stateQueues() {
 		key, _ := stateKeyOf(q.def)
-		if x := b.exchangesByID[key.exchange]; key.exchange != 0 && (x == nil || x.deleted.Load()) {
+		if x := sq.exchangesByID[key.exchange]; key.exchange != 0 && (x == nil || x.deleted.Load()) {
 			orphans = append(orphans, q)
 		}
 	}
-	for _, x := range b.exchangesByID {
+	for _, x := range sq.exchangesByID {
 		for _, s := range x.stateful() {
 			if len(lacking) < chunkSize && !x.deleted.Load() && x.stateQueue(s.kind()) == nil {
 				lacking = append(lacking, x)
@@ -245,26 +268,26 @@ func (b *Broker) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
 	return lacking, orphans
 }
 
-// reconcileStateQueues creates missing state queues and deletes orphaned ones.
-func (b *Broker) reconcileStateQueues(ctx context.Context) error {
-	for more := b.replicatesState(); more; {
-		b.mu.RLock()
-		lacking, orphans := b.staleState()
-		b.mu.RUnlock()
+// reconcile creates missing state queues and deletes orphaned ones.
+func (sq *StateQueues) reconcile(ctx context.Context) error {
+	for more := sq.replicatesState(); more; {
+		sq.mu.RLock()
+		lacking, orphans := sq.staleState()
+		sq.mu.RUnlock()
 		if len(lacking)+len(orphans) == 0 {
 			break
 		}
 		progress := make(chan bool, 1)
-		err := b.updates.applyChange(ctx, func() (cs []meta.Change, _ error) {
-			before := len(b.replicas)
-			lacking, orphans := b.staleState() // another node may have been faster
+		err := sq.updates.applyChange(ctx, func() (cs []meta.Change, _ error) {
+			before := len(sq.replicas)
+			lacking, orphans := sq.staleState() // another node may have been faster
 			for _, q := range orphans {
-				cs = append(cs, b.deleteStateQueue(q)...)
+				cs = append(cs, sq.drop(q)...)
 			}
 			for _, x := range lacking {
-				cs = append(cs, b.createStateQueues(x)...)
+				cs = append(cs, sq.createFor(x)...)
 			}
-			progress <- len(b.replicas) > before
+			progress <- len(sq.replicas) > before
 			return cs, nil
 		})
 		if err != nil {
@@ -276,12 +299,12 @@ func (b *Broker) reconcileStateQueues(ctx context.Context) error {
 }
 
 // createWanted creates the state queues of the exchanges that a policy has just made delay messages.
-func (b *Broker) createWanted(ctx context.Context) {
-	if !b.needStateQueues.Swap(false) {
+func (sq *StateQueues) createWanted(ctx context.Context) {
+	if !sq.wanted.Swap(false) {
 		return
 	}
-	if err := b.reconcileStateQueues(ctx); err != nil {
-		b.opt.Logger.Warn("delayed messages are not replicated yet; retrying every second", "err", err)
+	if err := sq.reconcile(ctx); err != nil {
+		sq.opt.Logger.Warn("delayed messages are not replicated yet; retrying every second", "err", err)
 	}
 }
 
@@ -291,7 +314,7 @@ func (b *Broker) createWanted(ctx context.Context) {
 func (b *Broker) ReplicateExchangeState(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	err := b.reconcileStateQueues(ctx)
+	err := b.StateQueues.reconcile(ctx)
 	type migration struct {
 		from statefulExchange
 		to   *queue.Queue

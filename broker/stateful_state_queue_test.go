@@ -32,7 +32,7 @@ func newUpgradingRig(t *testing.T) (s *replicaRig, upgrade func()) {
 	s = newReplicaRig(t, func(o *Options) { c.Cluster, o.Cluster = o.Cluster, c })
 	return s, func() {
 		c.upgraded.Store(true)
-		s.must(s.reconcileStateQueues(t.Context()))
+		s.must(s.StateQueues.reconcile(t.Context()))
 	}
 }
 
@@ -55,7 +55,7 @@ func (s *replicaRig) declareBound(name string, args ...any) {
 func (s *replicaRig) elect() *queue.Queue {
 	s.t.Helper()
 	s.awaitIdle()
-	all := s.StateQueues()
+	all := s.StateQueues.List()
 	if len(all) != 1 {
 		s.t.Fatalf("%d state queues, want 1", len(all))
 	}
@@ -198,14 +198,14 @@ func TestStateQueueIsHiddenAndDeletedWithItsExchange(t *testing.T) {
 	s.send(name, "forged")
 	s.expectDelayed(0)
 	s.must(wait(func(reply func(error)) { s.c.DeleteExchange(&ExchangeDelete{Exchange: "x"}, reply) }))
-	if !state.Deleted() || len(s.StateQueues()) > 0 {
+	if !state.Deleted() || len(s.StateQueues.List()) > 0 {
 		t.Error("the state queue has outlived its exchange")
 	}
 	s.declareStateful(exchange.RecentHistory, nil)
 	state = s.elect()
 	s.c.Close()
-	s.must(s.DeleteVHost(t.Context(), "/"))
-	if !state.Deleted() || len(s.StateQueues()) > 0 {
+	s.must(s.VHosts.Delete(t.Context(), "/"))
+	if !state.Deleted() || len(s.StateQueues.List()) > 0 {
 		t.Error("the state queue has outlived its virtual host")
 	}
 }
@@ -218,14 +218,14 @@ func TestOrphanedStateQueueIsDeleted(t *testing.T) {
 		return cs, nil
 	}))
 	s.must(s.ReplicateExchangeState(time.Minute))
-	if left := s.StateQueues(); len(left) > 0 {
+	if left := s.StateQueues.List(); len(left) > 0 {
 		t.Errorf("the state queues %v are left", left)
 	}
 }
 
 func TestDelayByPolicyIsReplicatedImmediately(t *testing.T) {
 	s := newReplicaRig(t)
-	_, err := s.PutVHost(t.Context(), VHostOptions{Name: "/", Delayed: new(true)})
+	_, err := s.VHosts.Put(t.Context(), VHostOptions{Name: "/", Delayed: new(true)})
 	s.must(err)
 	s.must(s.c.declare(QueueDeclare{Queue: "q"}))
 	state := s.elect()
@@ -243,7 +243,7 @@ func TestLocalDelayedMessagesMigrate(t *testing.T) {
 	s.declareStateful(exchange.DelayedMessage, delayedFanout, "q")
 	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
 	s.must(s.ReplicateExchangeState(time.Minute))
-	if len(s.StateQueues()) > 0 {
+	if len(s.StateQueues.List()) > 0 {
 		t.Fatal("a node of protocol 1 was sent a state queue")
 	}
 	if local := s.LocalDelayedMessages(); len(local) != 1 || local[0].Messages != 1 {

@@ -47,7 +47,7 @@ func TestStreamPolicies(t *testing.T) {
 		t.Error("a policy for streams applies to a classic queue")
 	}
 	for _, name := range []string{"limits", "segments"} {
-		n.must(n.DeletePolicy(t.Context(), meta.PolicyName{VHost: "/", Name: name}))
+		n.must(n.Policies.Delete(t.Context(), meta.PolicyName{VHost: "/", Name: name}))
 	}
 	before, _, _ := n.vhosts["/"].queues["s"].Counts()
 	publish()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/feature"
@@ -24,6 +25,18 @@ const (
 	archiveResumedParameter  = archiveParameterPrefix + "resumed" // an archive.Resumption
 )
 
+// Archives keeps the metadata of archived streams, and owns this node's archive.
+type Archives struct {
+	*topology
+	opt      *Options
+	updates  *updater
+	features *feature.Set
+	nodes    *Nodes
+
+	node     *archive.Node
+	restored atomic.Bool // Options.Restored, until Suspend has stored it
+}
+
 // archiveRecord says where a stream has objects.
 type archiveRecord struct {
 	Locations []archive.Location `json:"locations"`
@@ -32,39 +45,39 @@ type archiveRecord struct {
 
 func archiveRecordName(id uint64) string { return archiveRecordPrefix + strconv.FormatUint(id, 10) }
 
-// archiveRecord returns the record of a stream, or the zero value. mu must be held.
-func (b *Broker) archiveRecord(id uint64) (r archiveRecord) {
-	if p := b.meta.GlobalParameters[archiveRecordName(id)]; p == nil || json.Unmarshal(p.Value, &r) != nil {
+// record returns the record of a stream, or the zero value. mu must be held.
+func (ar *Archives) record(id uint64) (r archiveRecord) {
+	if p := ar.meta.GlobalParameters[archiveRecordName(id)]; p == nil || json.Unmarshal(p.Value, &r) != nil {
 		return archiveRecord{}
 	}
 	return r
 }
 
-func (b *Broker) putArchiveRecord(id uint64, r archiveRecord) []meta.Change {
-	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveRecordName(id), Value: mustJSON(r)})
+func (ar *Archives) putRecord(id uint64, r archiveRecord) []meta.Change {
+	return ar.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveRecordName(id), Value: mustJSON(r)})
 }
 
-// leaveArchiveTombstone marks the record of a queue that is being deleted, if it has one. mu must be held.
-func (b *Broker) leaveArchiveTombstone(q *queueRef) []meta.Change {
+// leaveTombstone marks the record of a queue that is being deleted, if it has one. mu must be held.
+func (ar *Archives) leaveTombstone(q *queueRef) []meta.Change {
 	if q.stream == nil {
 		return nil
 	}
-	r := b.archiveRecord(q.def.ID)
+	r := ar.record(q.def.ID)
 	if r.Deleted = true; len(r.Locations) == 0 {
 		return nil
 	}
-	return b.putArchiveRecord(q.def.ID, r)
+	return ar.putRecord(q.def.ID, r)
 }
 
-// abandonArchives makes the objects of streams outlast their deletion. The disk of a removed node may
+// abandon makes the objects of streams outlast their deletion. The disk of a removed node may
 // still be recovered, and its streams then need their objects.
-func (b *Broker) abandonArchives(ctx context.Context, qs []*queueRef) error {
-	return b.updates.administer(ctx, func() (cs []meta.Change, _ error) {
+func (ar *Archives) abandon(ctx context.Context, qs []*queueRef) error {
+	return ar.updates.administer(ctx, func() (cs []meta.Change, _ error) {
 		for _, q := range qs {
-			if r := b.archiveRecord(q.def.ID); len(r.Locations) > 0 && !r.Deleted {
-				cs = append(cs, b.meta.DeleteGlobalParameter(archiveRecordName(q.def.ID))...)
+			if r := ar.record(q.def.ID); len(r.Locations) > 0 && !r.Deleted {
+				cs = append(cs, ar.meta.DeleteGlobalParameter(archiveRecordName(q.def.ID))...)
 				for _, l := range r.Locations {
-					b.opt.Logger.Warn("the archived objects of a stream on a removed node stay in the object store; "+
+					ar.opt.Logger.Warn("the archived objects of a stream on a removed node stay in the object store; "+
 						"delete them there unless you recover the node's data",
 						"vhost", q.def.VHost, "stream", q.def.Name, "store", l.Store, "prefix", l.Prefix())
 				}
@@ -74,73 +87,73 @@ func (b *Broker) abandonArchives(ctx context.Context, qs []*queueRef) error {
 	})
 }
 
-// Archive returns this node's archive. It is never nil.
-func (b *Broker) Archive() *archive.Node { return b.archive }
+// Node returns this node's archive. It is never nil.
+func (ar *Archives) Node() *archive.Node { return ar.node }
 
-// SuspendArchive makes the archive read-only for the whole cluster, if the cluster may use it, until
-// ResumeArchive. A node calls it if it has started with Options.Restored. It reports whether the archive
+// Suspend makes the archive read-only for the whole cluster, if the cluster may use it, until
+// Archives.Resume. A node calls it if it has started with Options.Restored. It reports whether the archive
 // is now read-only.
-func (b *Broker) SuspendArchive(ctx context.Context) (suspended bool, err error) {
-	suspended, err = administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
-		inUse := len(b.opt.Archive.Stores) > 0
-		for name := range b.meta.GlobalParameters {
+func (ar *Archives) Suspend(ctx context.Context) (suspended bool, err error) {
+	suspended, err = administerResult(ctx, ar.updates, func() ([]meta.Change, bool, error) {
+		inUse := len(ar.opt.Archive.Stores) > 0
+		for name := range ar.meta.GlobalParameters {
 			inUse = inUse || strings.HasPrefix(name, archiveParameterPrefix)
 		}
 		if !inUse {
 			return nil, false, nil
 		}
-		return b.putArchiveReadOnly(), true, nil
+		return ar.putReadOnly(), true, nil
 	})
 	if err == nil {
-		b.restored.Store(false)
+		ar.restored.Store(false)
 	}
 	return suspended, err
 }
 
-func (b *Broker) putArchiveReadOnly() []meta.Change {
-	return b.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveReadOnlyParameter, Value: mustJSON(true)})
+func (ar *Archives) putReadOnly() []meta.Change {
+	return ar.meta.PutGlobalParameter(&meta.GlobalParameter{Name: archiveReadOnlyParameter, Value: mustJSON(true)})
 }
 
-// archiveResumed implements archive.Metadata.Resumed. mu must be held.
-func (b *Broker) archiveResumed() (token archive.Resumption) {
-	if p := b.meta.GlobalParameters[archiveResumedParameter]; p != nil {
-		_ = json.Unmarshal(p.Value, &token) // only ResumeArchive writes it
+// resumed implements archive.Metadata.Resumed. mu must be held.
+func (ar *Archives) resumed() (token archive.Resumption) {
+	if p := ar.meta.GlobalParameters[archiveResumedParameter]; p != nil {
+		_ = json.Unmarshal(p.Value, &token) // only Archives.Resume writes it
 	}
 	return token
 }
 
-// ResumeArchive ends the read-only mode of the archive for the whole cluster. Objects that only a copy of
+// Resume ends the read-only mode of the archive for the whole cluster. Objects that only a copy of
 // the cluster knows stay unless deleteUnknown is set. It reports whether the archive was read-only.
-func (b *Broker) ResumeArchive(ctx context.Context, deleteUnknown bool) (resumed bool, err error) {
-	resumed, err = administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
-		if b.meta.GlobalParameters[archiveReadOnlyParameter] == nil && !b.restored.Load() {
+func (ar *Archives) Resume(ctx context.Context, deleteUnknown bool) (resumed bool, err error) {
+	resumed, err = administerResult(ctx, ar.updates, func() ([]meta.Change, bool, error) {
+		if ar.meta.GlobalParameters[archiveReadOnlyParameter] == nil && !ar.restored.Load() {
 			return nil, false, nil
 		}
 		var cs []meta.Change
 		if !deleteUnknown {
-			if !b.Features.Supports(feature.UnknownObjects) {
+			if !ar.features.Supports(feature.UnknownObjects) {
 				return nil, false, &Error{Kind: Refused, Text: "nodes of an earlier version would delete " +
 					"the archive's unknown objects; start and upgrade all nodes first"}
 			}
-			cs = archiveMetadata{b}.dropRecords()
+			cs = archiveMetadata{ar}.dropRecords()
 		}
 		token := &meta.GlobalParameter{Name: archiveResumedParameter,
 			Value: mustJSON(archive.NewResumption(deleteUnknown))}
-		cs = append(cs, b.meta.PutGlobalParameter(token)...)
-		return append(cs, b.meta.DeleteGlobalParameter(archiveReadOnlyParameter)...), true, nil
+		cs = append(cs, ar.meta.PutGlobalParameter(token)...)
+		return append(cs, ar.meta.DeleteGlobalParameter(archiveReadOnlyParameter)...), true, nil
 	})
 	if err == nil {
-		b.restored.Store(false)
+		ar.restored.Store(false)
 	}
 	return resumed, err
 }
 
 // archiveMetadata implements archive.Metadata.
-type archiveMetadata struct{ b *Broker }
+type archiveMetadata struct{ ar *Archives }
 
 // recordIDs returns the queue IDs that have an archiveRecord, in ascending order. mu must be held.
 func (m archiveMetadata) recordIDs() (ids []uint64) {
-	for name := range m.b.meta.GlobalParameters {
+	for name := range m.ar.meta.GlobalParameters {
 		if text, isRecord := strings.CutPrefix(name, archiveRecordPrefix); isRecord {
 			if id, err := strconv.ParseUint(text, 10, 64); err == nil {
 				ids = append(ids, id)
@@ -154,20 +167,20 @@ func (m archiveMetadata) recordIDs() (ids []uint64) {
 // dropRecords deletes all records and tombstones; see archive.NewResumption. mu must be held.
 func (m archiveMetadata) dropRecords() (cs []meta.Change) {
 	for _, id := range m.recordIDs() {
-		if r := m.b.archiveRecord(id); r.Deleted {
+		if r := m.ar.record(id); r.Deleted {
 			for _, l := range r.Locations {
-				m.b.opt.Logger.Warn("the objects of a deleted stream stay, because a copy may have added to them; "+
+				m.ar.opt.Logger.Warn("the objects of a deleted stream stay, because a copy may have added to them; "+
 					"delete them in the object store unless you need them", "store", l.Store, "prefix", l.Prefix())
 			}
 		}
-		cs = append(cs, m.b.meta.DeleteGlobalParameter(archiveRecordName(id))...)
+		cs = append(cs, m.ar.meta.DeleteGlobalParameter(archiveRecordName(id))...)
 	}
 	return cs
 }
 
 // exists implements Exists. mu must be held.
 func (m archiveMetadata) exists(id uint64) bool {
-	identity := m.b.streams[id]
+	identity := m.ar.streams[id]
 	if identity == nil {
 		return false
 	}
@@ -176,18 +189,18 @@ func (m archiveMetadata) exists(id uint64) bool {
 }
 
 func (m archiveMetadata) Exists(id uint64) bool {
-	m.b.mu.RLock()
-	defer m.b.mu.RUnlock()
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
 	return m.exists(id)
 }
 
 func (m archiveMetadata) OperatorLimit(id uint64) *int64 {
-	m.b.mu.RLock()
-	defer m.b.mu.RUnlock()
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
 	if !m.exists(id) {
 		return nil
 	}
-	if applied := m.b.streams[id].ref.Load().applied; applied != nil && applied.operator != nil {
+	if applied := m.ar.streams[id].ref.Load().applied; applied != nil && applied.operator != nil {
 		if limit, ok := applied.operator.values["max-length-bytes"].(int64); ok && limit >= 0 {
 			return &limit
 		}
@@ -196,70 +209,69 @@ func (m archiveMetadata) OperatorLimit(id uint64) *int64 {
 }
 
 func (m archiveMetadata) ReadOnly() bool {
-	if m.b.restored.Load() { // first, because SuspendArchive clears it last
+	if m.ar.restored.Load() { // first, because Archives.Suspend clears it last
 		return true
 	}
-	m.b.mu.RLock()
-	defer m.b.mu.RUnlock()
-	return m.b.meta.GlobalParameters[archiveReadOnlyParameter] != nil
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
+	return m.ar.meta.GlobalParameters[archiveReadOnlyParameter] != nil
 }
 
 func (m archiveMetadata) Suspend(ctx context.Context, resumed archive.Resumption) error {
-	return m.b.updates.administer(ctx, func() ([]meta.Change, error) {
-		if m.b.archiveResumed() != resumed {
+	return m.ar.updates.administer(ctx, func() ([]meta.Change, error) {
+		if m.ar.resumed() != resumed {
 			return nil, nil
 		}
-		return m.b.putArchiveReadOnly(), nil
+		return m.ar.putReadOnly(), nil
 	})
 }
 
 func (m archiveMetadata) Resumed() archive.Resumption {
-	m.b.mu.RLock()
-	defer m.b.mu.RUnlock()
-	return m.b.archiveResumed()
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
+	return m.ar.resumed()
 }
 
-func (m archiveMetadata) Upgraded() bool { return m.b.Features.Supports(feature.Archive) }
+func (m archiveMetadata) Upgraded() bool { return m.ar.features.Supports(feature.Archive) }
 
 func (m archiveMetadata) ReplicatesRefusals() bool {
-	return m.b.Features.Supports(feature.ReplicatedRefusals)
+	return m.ar.features.Supports(feature.ReplicatedRefusals)
 }
 
 // Register commits a change even if the record has the location, because that may not be committed.
 func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Location) error {
-	b := m.b
-	return b.updates.administer(ctx, func() ([]meta.Change, error) {
+	return m.ar.updates.administer(ctx, func() ([]meta.Change, error) {
 		if !m.exists(id) {
 			return nil, stream.ErrDeleted
 		}
-		r := b.archiveRecord(id)
+		r := m.ar.record(id)
 		if !slices.Contains(r.Locations, l) {
 			r.Locations = append(r.Locations, l)
 		}
-		return b.putArchiveRecord(id, r), nil
+		return m.ar.putRecord(id, r), nil
 	})
 }
 
 func (m archiveMetadata) Tombstones() (ids []uint64, responsible bool) {
-	responsible, _ = m.b.Nodes.MetadataRole()
-	m.b.mu.RLock()
-	defer m.b.mu.RUnlock()
-	return slices.DeleteFunc(m.recordIDs(), func(id uint64) bool { return !m.b.archiveRecord(id).Deleted }), responsible
+	responsible, _ = m.ar.nodes.MetadataRole()
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
+	return slices.DeleteFunc(m.recordIDs(), func(id uint64) bool { return !m.ar.record(id).Deleted }), responsible
 }
 
 // ConfirmTombstone commits the tombstone again. Until then, the deletion could be rolled back.
 func (m archiveMetadata) ConfirmTombstone(ctx context.Context, id uint64) ([]archive.Location, error) {
-	return administerResult(ctx, m.b.updates, func() ([]meta.Change, []archive.Location, error) {
-		r := m.b.archiveRecord(id)
+	return administerResult(ctx, m.ar.updates, func() ([]meta.Change, []archive.Location, error) {
+		r := m.ar.record(id)
 		if !r.Deleted {
 			return nil, nil, errors.New("the deletion of the stream was rolled back")
 		}
-		return m.b.putArchiveRecord(id, r), r.Locations, nil
+		return m.ar.putRecord(id, r), r.Locations, nil
 	})
 }
 
 func (m archiveMetadata) DropTombstone(ctx context.Context, id uint64) error {
-	return m.b.updates.administer(ctx, func() ([]meta.Change, error) {
-		return m.b.meta.DeleteGlobalParameter(archiveRecordName(id)), nil
+	return m.ar.updates.administer(ctx, func() ([]meta.Change, error) {
+		return m.ar.meta.DeleteGlobalParameter(archiveRecordName(id)), nil
 	})
 }

@@ -37,21 +37,21 @@ func (b *Broker) asStream(q *queueRef) *Stream {
 }
 
 // GroupStream returns the group stream of a virtual host, or nil if this node knows of none.
-func (b *Broker) GroupStream(vhost string) *Stream {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if v := b.vhosts[vhost]; v != nil && v.states[groupsKey] != nil {
-		return b.asStream(v.states[groupsKey])
+func (sq *StateQueues) GroupStream(vhost string) *Stream {
+	sq.mu.RLock()
+	defer sq.mu.RUnlock()
+	if v := sq.vhosts[vhost]; v != nil && v.states[groupsKey] != nil {
+		return sq.queues.asStream(v.states[groupsKey])
 	}
 	return nil
 }
 
 // LocalGroupStreams returns the sorted names of the virtual hosts whose group stream this node hosts
 // or leads.
-func (b *Broker) LocalGroupStreams() (vhosts []string) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, v := range b.vhosts {
+func (sq *StateQueues) LocalGroupStreams() (vhosts []string) {
+	sq.mu.RLock()
+	defer sq.mu.RUnlock()
+	for _, v := range sq.vhosts {
 		if q := v.states[groupsKey]; q != nil && q.localQueue() != nil {
 			vhosts = append(vhosts, v.name)
 		}
@@ -61,34 +61,34 @@ func (b *Broker) LocalGroupStreams() (vhosts []string) {
 }
 
 // EnsureGroupStream returns the group stream of a virtual host, and creates it if it does not exist.
-func (b *Broker) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, error) {
-	if st := b.GroupStream(vhost); st != nil {
+func (sq *StateQueues) EnsureGroupStream(ctx context.Context, vhost string) (*Stream, error) {
+	if st := sq.GroupStream(vhost); st != nil {
 		return st, nil
 	}
-	return administerResult(ctx, b.updates, func() ([]meta.Change, *Stream, error) {
-		v := b.vhosts[vhost]
+	return administerResult(ctx, sq.updates, func() ([]meta.Change, *Stream, error) {
+		v := sq.vhosts[vhost]
 		switch {
 		case v == nil || v.deleted:
 			return nil, nil, vhostNotFound(vhost)
 		case v.states[groupsKey] != nil: // another client was faster
-			return nil, b.asStream(v.states[groupsKey]), nil
-		case len(b.Features.OutdatedLocked(feature.Kafka)) > 0:
+			return nil, sq.queues.asStream(v.states[groupsKey]), nil
+		case len(sq.features.OutdatedLocked(feature.Kafka)) > 0:
 			return nil, nil, ErrGroupsNotUpgraded
 		}
-		replicas, _ := b.Placer.groupSize(nil, nil)
-		id, cs := b.meta.NextID()
+		replicas, _ := sq.placer.groupSize(nil, nil)
+		id, cs := sq.meta.NextID()
 		def := &meta.Queue{ID: id, VHost: vhost, Name: GroupStreamName, Durable: true, User: internalUser,
 			Arguments: message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: stateArgument, Value: int64(0)},
 				{Name: "x-initial-cluster-size", Value: int64(replicas)}}}
-		if b.opt.Cluster != nil {
-			b.Placer.place(def, nil)
-			cs = append(cs, b.assignReplicaIDs(def.Replicas)...)
+		if sq.opt.Cluster != nil {
+			sq.placer.place(def, nil)
+			cs = append(cs, sq.assignReplicaIDs(def.Replicas)...)
 		}
-		q, err := b.addQueue(def, nil)
+		q, err := sq.queues.addQueue(def, nil)
 		if err != nil {
 			return cs, nil, err
 		}
-		return append(cs, b.meta.PutQueue(def)...), b.asStream(q), nil
+		return append(cs, sq.meta.PutQueue(def)...), sq.queues.asStream(q), nil
 	})
 }
 

@@ -11,10 +11,10 @@ import (
 
 func TestGroupStreamIsHidden(t *testing.T) {
 	n := newNode(t, func(o *Options) { o.Limits.Queues = 1 })
-	st, err := n.EnsureGroupStream(t.Context(), "/")
+	st, err := n.StateQueues.EnsureGroupStream(t.Context(), "/")
 	n.must(err)
 	n.restart()
-	if again, err := n.EnsureGroupStream(t.Context(), "/"); err != nil || again.ID() != st.ID() {
+	if again, err := n.StateQueues.EnsureGroupStream(t.Context(), "/"); err != nil || again.ID() != st.ID() {
 		t.Fatalf("the stream did not survive the restart: %v", err)
 	}
 	c := n.client("guest", "/")
@@ -31,7 +31,7 @@ func TestGroupStreamIsHidden(t *testing.T) {
 	n.must(wait(func(reply func(error)) {
 		c.Session.DeleteQueue(&QueueDelete{Queue: GroupStreamName}, func(_ int, err error) { reply(err) })
 	}))
-	if n.GroupStream("/") == nil {
+	if n.StateQueues.GroupStream("/") == nil {
 		t.Fatal("a client has deleted the stream")
 	}
 	if _, isTopic := n.Topic("/", GroupStreamName); isTopic || len(n.QueueRefs(func(string) bool { return true })) > 0 {
@@ -43,35 +43,35 @@ func TestGroupStreamIsHidden(t *testing.T) {
 func TestGroupStreamIsDeletedWithItsVirtualHost(t *testing.T) {
 	n := newNode(t)
 	n.vhost("v")
-	st, err := n.EnsureGroupStream(t.Context(), "v")
+	st, err := n.StateQueues.EnsureGroupStream(t.Context(), "v")
 	n.must(err)
-	if got := n.LocalGroupStreams(); !slices.Equal(got, []string{"v"}) {
+	if got := n.StateQueues.LocalGroupStreams(); !slices.Equal(got, []string{"v"}) {
 		t.Errorf("the local group streams are %v", got)
 	}
-	n.must(n.DeleteVHost(t.Context(), "v"))
+	n.must(n.VHosts.Delete(t.Context(), "v"))
 	<-st.Deleted()
 	if deleted, err := n.DeletedStreams(t.Context(), []uint64{st.ID()}); err != nil || len(deleted) != 1 {
 		t.Errorf("DeletedStreams returned %v and %v", deleted, err)
 	}
-	if _, err := n.EnsureGroupStream(t.Context(), "v"); err == nil {
+	if _, err := n.StateQueues.EnsureGroupStream(t.Context(), "v"); err == nil {
 		t.Error("a deleted virtual host got a stream")
 	}
 	n.restart()
-	if len(n.StateQueues()) > 0 {
+	if len(n.StateQueues.List()) > 0 {
 		t.Error("the stream is still defined")
 	}
 }
 
 func TestGroupStreamWaitsForTheUpgrade(t *testing.T) {
 	s, upgrade := newUpgradingRig(t)
-	if _, err := s.EnsureGroupStream(t.Context(), "/"); !errors.Is(err, ErrGroupsNotUpgraded) {
+	if _, err := s.StateQueues.EnsureGroupStream(t.Context(), "/"); !errors.Is(err, ErrGroupsNotUpgraded) {
 		t.Fatalf("got the error %v before the upgrade", err)
 	}
 	upgrade()
-	_, err := s.EnsureGroupStream(t.Context(), "/")
+	_, err := s.StateQueues.EnsureGroupStream(t.Context(), "/")
 	s.must(err)
 	upgrade() // it deletes the state queues that have no exchange
-	def := s.StateQueues()[0]
+	def := s.StateQueues.List()[0]
 	// A standalone node's stream gets replicas when the node bootstraps a cluster.
 	if !s.Placer.shouldReplicate(&meta.Queue{VHost: "/", Name: def.Name, Durable: true, Arguments: def.Arguments}, nil) {
 		t.Error("an unreplicated group stream would stay so")

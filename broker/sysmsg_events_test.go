@@ -35,21 +35,21 @@ func TestOperatorEvents(t *testing.T) {
 		must(err)
 		_, err = b.Users.Put(ctx, UserOptions{Name: "bob", Tags: []string{"management", "policymaker"}, Limits: json.RawMessage(`{"max-channels":5}`)})
 		must(err, b.Users.ClearLimit(ctx, "bob", ""))
-		_, err = b.PutVHost(ctx, VHostOptions{Name: "vx", Description: new("d")})
-		must(err, b.setVHostLimits(ctx, "vx", json.RawMessage(`{"max-queues":5}`)), b.ClearVHostLimit(ctx, "vx", ""))
+		_, err = b.VHosts.Put(ctx, VHostOptions{Name: "vx", Description: new("d")})
+		must(err, b.VHosts.setVHostLimits(ctx, "vx", json.RawMessage(`{"max-queues":5}`)), b.VHosts.ClearLimit(ctx, "vx", ""))
 		_, err = b.Users.PutPermission(ctx, meta.Permission{User: "bob", VHost: "vx", Configure: "a", Write: "b", Read: "c"})
 		must(err)
 		_, err = b.Users.PutTopicPermission(ctx,
 			meta.TopicPermission{User: "bob", VHost: "vx", Exchange: "amq.topic", Write: "b", Read: "c"})
 		must(err)
 		pol := meta.PolicyName{VHost: "vx", Name: "pol"}
-		_, err = b.PutPolicy(ctx, meta.Policy{
+		_, err = b.Policies.Put(ctx, meta.Policy{
 			PolicyName: pol, Pattern: "^a", ApplyTo: "queues", Definition: json.RawMessage(`{"max-length":5}`),
 		})
-		must(err, b.DeletePolicy(ctx, pol), b.Users.DeletePermission(ctx, "vx", "bob"),
+		must(err, b.Policies.Delete(ctx, pol), b.Users.DeletePermission(ctx, "vx", "bob"),
 			b.Users.DeleteTopicPermissions(ctx, "vx", "bob", nil), b.Users.Delete(ctx, "bob"))
-		_, err = b.PutGlobalParameter(ctx, meta.GlobalParameter{Name: "g", Value: json.RawMessage(`{"a":[1,"x"]}`)})
-		must(err, b.DeleteGlobalParameter(ctx, "g"), b.DeleteVHost(ctx, "vx"))
+		_, err = b.Parameters.PutGlobal(ctx, meta.GlobalParameter{Name: "g", Value: json.RawMessage(`{"a":[1,"x"]}`)})
+		must(err, b.Parameters.DeleteGlobal(ctx, "g"), b.VHosts.Delete(ctx, "vx"))
 		b.Alarms.Set("memory", true)
 		b.Alarms.Set("memory", false)
 		got := received(t, s, "events")

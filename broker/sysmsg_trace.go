@@ -18,7 +18,7 @@ const traceExchange = "amq.rabbitmq.trace"
 // SetTracing turns tracing on or off for a virtual host. As in RabbitMQ, a restart turns it off. It
 // returns a NotFound *Error if the virtual host does not exist.
 func (b *Broker) SetTracing(vhost string, on bool) error {
-	return b.changeVHost(context.Background(), vhost, func(v *meta.VHost) error {
+	return b.VHosts.changeVHost(context.Background(), vhost, func(v *meta.VHost) error {
 		v.Tracing = on
 		return nil
 	})

@@ -53,44 +53,44 @@ type Table struct {
 	// Local is the running queue if that node is this one. Each leadership has a new one.
 	Local *queue.Queue
 
-	b      *Broker
+	sq     *StateQueues
 	client *queue.Queue
 }
 
 // HasTable reports whether this node knows of a table. It is cheaper than Table.
-func (b *Broker) HasTable(vhost string, kind TableKind) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	v := b.vhosts[vhost]
+func (sq *StateQueues) HasTable(vhost string, kind TableKind) bool {
+	sq.mu.RLock()
+	defer sq.mu.RUnlock()
+	v := sq.vhosts[vhost]
 	return v != nil && v.states[kind.key()] != nil
 }
 
 // Table returns a table, or false if this node knows of none.
-func (b *Broker) Table(vhost string, kind TableKind) (Table, bool) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.tableLocked(b.vhosts[vhost], kind)
+func (sq *StateQueues) Table(vhost string, kind TableKind) (Table, bool) {
+	sq.mu.RLock()
+	defer sq.mu.RUnlock()
+	return sq.tableLocked(sq.vhosts[vhost], kind)
 }
 
-func (b *Broker) tableLocked(v *vhost, kind TableKind) (Table, bool) {
+func (sq *StateQueues) tableLocked(v *vhost, kind TableKind) (Table, bool) {
 	if v == nil || v.states[kind.key()] == nil {
 		return Table{}, false
 	}
 	q := v.states[kind.key()]
-	t := Table{VHost: v.name, Kind: kind, Leader: b.opt.NodeName, Local: q.localQueue(), b: b, client: q.clientQueue}
+	t := Table{VHost: v.name, Kind: kind, Leader: sq.opt.NodeName, Local: q.localQueue(), sq: sq, client: q.clientQueue}
 	if t.Local == nil {
-		t.Leader = b.Nodes.leaderNameLocked(q.def)
+		t.Leader = sq.nodes.leaderNameLocked(q.def)
 	}
 	return t, true
 }
 
 // LocalTables returns the tables that this node hosts or leads.
-func (b *Broker) LocalTables() (all []Table) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, v := range b.vhosts {
+func (sq *StateQueues) LocalTables() (all []Table) {
+	sq.mu.RLock()
+	defer sq.mu.RUnlock()
+	for _, v := range sq.vhosts {
 		for _, kind := range tableKinds {
-			if t, ok := b.tableLocked(v, kind); ok && t.Local != nil {
+			if t, ok := sq.tableLocked(v, kind); ok && t.Local != nil {
 				all = append(all, t)
 			}
 		}
@@ -99,51 +99,51 @@ func (b *Broker) LocalTables() (all []Table) {
 }
 
 // TablesChanged returns a channel, for one receiver, that signals a possible change of LocalTables.
-func (b *Broker) TablesChanged() <-chan struct{} { return b.tablesChanged }
+func (sq *StateQueues) TablesChanged() <-chan struct{} { return sq.tablesChanged }
 
 // noteTableChange signals TablesChanged if def is a table. mu must be held, so that the receiver sees the
 // whole change.
-func (b *Broker) noteTableChange(def *meta.Queue) {
+func (sq *StateQueues) noteTableChange(def *meta.Queue) {
 	if isTable(def) {
 		select {
-		case b.tablesChanged <- struct{}{}:
+		case sq.tablesChanged <- struct{}{}:
 		default:
 		}
 	}
 }
 
 // CreateTable creates a table unless it exists. It is refused while a member may not support tables.
-func (b *Broker) CreateTable(ctx context.Context, vhost string, kind TableKind) error {
-	return b.updates.applyChange(ctx, func() ([]meta.Change, error) {
-		v := b.vhosts[vhost]
+func (sq *StateQueues) CreateTable(ctx context.Context, vhost string, kind TableKind) error {
+	return sq.updates.applyChange(ctx, func() ([]meta.Change, error) {
+		v := sq.vhosts[vhost]
 		if v == nil || v.deleted {
 			return nil, vhostNotFound(vhost)
 		}
-		cs, err := b.Features.UseLocked(feature.MQTT)
+		cs, err := sq.features.UseLocked(feature.MQTT)
 		if err != nil || v.states[kind.key()] != nil {
 			return cs, err
 		}
-		id, reserved := b.meta.NextID()
+		id, reserved := sq.meta.NextID()
 		cs = append(cs, reserved...)
 		def := &meta.Queue{ID: id, VHost: vhost, Name: kind.QueueName(), Durable: true, User: internalUser,
 			Arguments: message.Table{{Name: "x-queue-type", Value: "quorum"}, {Name: stateArgument, Value: int64(0)}}}
-		if b.opt.Cluster != nil {
-			b.Placer.place(def, nil)
-			cs = append(cs, b.assignReplicaIDs(def.Replicas)...)
+		if sq.opt.Cluster != nil {
+			sq.placer.place(def, nil)
+			cs = append(cs, sq.assignReplicaIDs(def.Replicas)...)
 		}
-		if _, err := b.addQueue(def, nil); err != nil {
+		if _, err := sq.queues.addQueue(def, nil); err != nil {
 			return cs, err
 		}
-		return append(cs, b.meta.PutQueue(def)...), nil
+		return append(cs, sq.meta.PutQueue(def)...), nil
 	})
 }
 
 // CatchUpTables waits until this node knows of every table that another node has created.
-func (b *Broker) CatchUpTables(ctx context.Context) error {
-	if b.opt.MetadataLog == nil {
+func (sq *StateQueues) CatchUpTables(ctx context.Context) error {
+	if sq.opt.MetadataLog == nil {
 		return nil
 	}
-	return b.updates.applyChange(ctx, func() ([]meta.Change, error) { return nil, nil })
+	return sq.updates.applyChange(ctx, func() ([]meta.Change, error) { return nil, nil })
 }
 
 // Write publishes rows to the table, and waits until they are fsynced, on a majority of the replicas in a
@@ -154,7 +154,7 @@ func (t Table) Write(ctx context.Context, rows []queue.Content) (refused []uint3
 	for i := range rows {
 		batch.Publish(queue.Message{Content: rows[i], Persistent: true, Tag: uint32(i), TTL: -1}, targets)
 	}
-	r := t.b.commits.newReceipt()
+	r := t.sq.updates.commits.newReceipt()
 	if isRemote(t.client) {
 		r.commitRouted(batch)
 	} else {
@@ -189,7 +189,7 @@ func await(ctx context.Context, start func(done func())) error {
 func (t Table) Confirm(ctx context.Context, changed bool) error {
 	ls := leaderSchedulerOf(t.Local)
 	if ls == nil && changed {
-		return await(ctx, func(done func()) { t.b.commits.whenDurable(math.MaxUint64, done) })
+		return await(ctx, func(done func()) { t.sq.updates.commits.whenDurable(math.MaxUint64, done) })
 	} else if ls == nil {
 		return nil
 	}
@@ -208,25 +208,25 @@ func (t Table) Confirm(ctx context.Context, changed bool) error {
 // until its queues have stored it. It skips the queues in served, and returns served with the queues that
 // need no further attempt. If the error is not nil, the caller should try again with that list.
 func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([]uint64, error) {
-	b, batch, rt := t.b, queue.NewBatch(), router{}
+	sq, batch, rt := t.sq, queue.NewBatch(), router{}
 	m, input, err := restoreMessage(c, c.Props, nil)
 	if err != nil {
-		b.opt.Logger.Error("dropping a corrupt delayed will", "vhost", t.VHost, "err", err)
+		sq.opt.Logger.Error("dropping a corrupt delayed will", "vhost", t.VHost, "err", err)
 		return served, nil
 	}
-	if b.Nodes.mayMissDefinitions() {
+	if sq.nodes.mayMissDefinitions() {
 		return served, ErrTableUnavailable
 	}
 	name, _ := message.SplitRoute(c.Route)
-	r := b.commits.newReceipt()
-	b.mu.RLock()
-	if v := b.vhosts[t.VHost]; v != nil && v.exchanges[string(name)] != nil {
-		rt.reset(&b.topology)
+	r := sq.updates.commits.newReceipt()
+	sq.mu.RLock()
+	if v := sq.vhosts[t.VHost]; v != nil && v.exchanges[string(name)] != nil {
+		rt.reset(sq.topology)
 		rt.isRetry = len(served) > 0
 		rt.route(v.exchanges[string(name)], input, &m)
 		rt.send(batch, &m, rt.remainingTargets(rt.queues, served))
 	}
-	b.mu.RUnlock()
+	sq.mu.RUnlock()
 	targets := slices.Clone(batch.Targets())
 	rt.committed(batch, r.commit(batch))
 	if err := r.Wait(ctx.Done()); err != nil {

@@ -12,9 +12,34 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
+
+// VHosts creates, changes and deletes virtual hosts.
+type VHosts struct {
+	*topology
+	opt      *Options
+	updates  *updater
+	features *feature.Set
+	limits   *Limits
+	faults   *Faults
+	users    *Users
+	policies *Policies
+	states   *StateQueues
+	totals   *totals
+	contents vhostContents
+}
+
+// vhostContents creates and deletes the exchanges and queues of a virtual host. Broker implements it.
+type vhostContents interface {
+	newExchange(meta.Exchange) []meta.Change
+	delayByPolicy(*exchangeRef)
+	dropStateful(*exchangeRef)
+	discard(qs []*queueRef, by string, ifUnused bool)
+	awaitDeletions()
+}
 
 // vhost is a virtual host's entry in the topology. Broker.mu guards its fields, except those that
 // are atomic or have their own mutex.
@@ -64,38 +89,38 @@ var predeclared = [...]meta.Exchange{
 
 // addVHost creates a virtual host with its predeclared exchanges. defaults holds the entries of
 // Options.VHosts that match its name. mu must be held.
-func (b *Broker) addVHost(def *meta.VHost, defaults *VHostDefaults) []meta.Change {
-	b.vhosts[def.Name] = newVHost(def.Name)
+func (vs *VHosts) addVHost(def *meta.VHost, defaults *VHostDefaults) []meta.Change {
+	vs.vhosts[def.Name] = newVHost(def.Name)
 	if def.Limits == nil && len(defaults.Limits) > 0 {
 		def.Limits = maps.Clone(defaults.Limits[0].Limits)
 	}
-	cs := append(b.storeVHost(def), b.predeclare(def.Name)...)
-	return append(cs, b.addVHostDefaults(def.Name, defaults)...)
+	cs := append(vs.storeVHost(def), vs.predeclare(def.Name)...)
+	return append(cs, vs.addVHostDefaults(def.Name, defaults)...)
 }
 
 // predeclare creates the predeclared exchanges that a virtual host lacks. mu must be held.
-func (b *Broker) predeclare(vhost string) (cs []meta.Change) {
+func (vs *VHosts) predeclare(vhost string) (cs []meta.Change) {
 	for _, d := range predeclared {
-		if b.vhosts[vhost].exchanges[d.Name] == nil {
+		if vs.vhosts[vhost].exchanges[d.Name] == nil {
 			d.VHost, d.Durable = vhost, true
-			cs = append(cs, b.newExchange(d)...)
+			cs = append(cs, vs.contents.newExchange(d)...)
 		}
 	}
 	return cs
 }
 
 // storeVHost replaces the definition of an existing virtual host. mu must be held.
-func (b *Broker) storeVHost(def *meta.VHost) []meta.Change {
-	v := b.vhosts[def.Name]
+func (vs *VHosts) storeVHost(def *meta.VHost) []meta.Change {
+	v := vs.vhosts[def.Name]
 	v.tracing.Store(def.Tracing)
-	cs := b.meta.PutVHost(def)
+	cs := vs.meta.PutVHost(def)
 	if x := v.exchanges[""]; x != nil {
-		b.delayByPolicy(x)
+		vs.contents.delayByPolicy(x)
 	}
 	return cs
 }
 
-// VHostOptions holds the values that PutVHost sets. A nil setting stays unchanged.
+// VHostOptions holds the values that VHosts.Put sets. A nil setting stays unchanged.
 type VHostOptions struct {
 	Name             string
 	Description      *string
@@ -138,50 +163,50 @@ func ParseVHost(name string, body json.RawMessage) (VHostOptions, error) {
 		Delayed:          (*bool)(cmp.Or(v.Delayed, v.Metadata.Delayed))}, nil
 }
 
-// VHosts lists the virtual hosts by name.
-func (b *Broker) VHosts() []meta.VHost {
-	return sortedCopies(&b.mu, b.meta.VHosts, func(x, y meta.VHost) int { return strings.Compare(x.Name, y.Name) })
+// List lists the virtual hosts by name.
+func (vs *VHosts) List() []meta.VHost {
+	return sortedCopies(&vs.mu, vs.meta.VHosts, func(x, y meta.VHost) int { return strings.Compare(x.Name, y.Name) })
 }
 
-// VHost returns one virtual host, or a NotFound *Error.
-func (b *Broker) VHost(name string) (meta.VHost, error) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if v := b.meta.VHosts[name]; v != nil {
+// Get returns one virtual host, or a NotFound *Error.
+func (vs *VHosts) Get(name string) (meta.VHost, error) {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	if v := vs.meta.VHosts[name]; v != nil {
 		return *v, nil
 	}
 	return meta.VHost{}, vhostNotFound(name)
 }
 
-// PutVHost creates or updates a virtual host.
-func (b *Broker) PutVHost(ctx context.Context, o VHostOptions) (created bool, err error) {
-	defaults := b.opt.VHosts.forVHost(o.Name)
-	return administerResult(ctx, b.updates, func() ([]meta.Change, bool, error) {
-		return b.putVHost(o, &defaults)
+// Put creates or updates a virtual host.
+func (vs *VHosts) Put(ctx context.Context, o VHostOptions) (created bool, err error) {
+	defaults := vs.opt.VHosts.forVHost(o.Name)
+	return administerResult(ctx, vs.updates, func() ([]meta.Change, bool, error) {
+		return vs.putVHost(o, &defaults)
 	})
 }
 
-func (b *Broker) putVHost(o VHostOptions, defaults *VHostDefaults) (cs []meta.Change, created bool, err error) {
-	def, err := b.makeVHost(o)
+func (vs *VHosts) putVHost(o VHostOptions, defaults *VHostDefaults) (cs []meta.Change, created bool, err error) {
+	def, err := vs.makeVHost(o)
 	if err != nil {
 		return nil, false, err
 	}
-	if b.meta.VHosts[o.Name] != nil {
-		return b.storeVHost(&def), false, nil
+	if vs.meta.VHosts[o.Name] != nil {
+		return vs.storeVHost(&def), false, nil
 	}
-	if err := b.Limits.checkVHostLimit(o.Name, 0); err != nil {
+	if err := vs.limits.checkVHostLimit(o.Name, 0); err != nil {
 		return nil, false, err
 	}
-	return b.addVHost(&def, defaults), true, nil
+	return vs.addVHost(&def, defaults), true, nil
 }
 
 // makeVHost returns the virtual host definition for o. mu must be held.
-func (b *Broker) makeVHost(o VHostOptions) (meta.VHost, error) {
+func (vs *VHosts) makeVHost(o VHostOptions) (meta.VHost, error) {
 	if err := checkNames(o.Name); err != nil {
 		return meta.VHost{}, err
 	}
 	def := meta.VHost{Name: o.Name}
-	if old := b.meta.VHosts[o.Name]; old != nil {
+	if old := vs.meta.VHosts[o.Name]; old != nil {
 		def = *old
 	}
 	if o.Tags != nil {
@@ -192,7 +217,7 @@ func (b *Broker) makeVHost(o VHostOptions) (meta.VHost, error) {
 	setIfGiven(&def.Tracing, o.Tracing)
 	setIfGiven(&def.Protected, o.Protected)
 	setIfGiven(&def.Delayed, o.Delayed)
-	if o.DefaultQueueType != nil && b.opt.Rules.forbidsType(*o.DefaultQueueType) {
+	if o.DefaultQueueType != nil && vs.opt.Rules.forbidsType(*o.DefaultQueueType) {
 		return def, invalidf("Error occurred while adding vhost: queue_type_feature_flag_is_not_enabled")
 	}
 	return def, checkQueueType(def.DefaultQueueType)
@@ -225,43 +250,43 @@ func vhostDeleted(name string) *message.Error {
 	return err
 }
 
-// ProtectVHost sets whether a virtual host is protected from deletion.
-func (b *Broker) ProtectVHost(ctx context.Context, name string, protected bool) error {
-	return b.changeVHost(ctx, name, func(v *meta.VHost) error {
+// Protect sets whether a virtual host is protected from deletion.
+func (vs *VHosts) Protect(ctx context.Context, name string, protected bool) error {
+	return vs.changeVHost(ctx, name, func(v *meta.VHost) error {
 		v.Protected = protected
 		return nil
 	})
 }
 
-// DeleteVHost deletes a virtual host with everything in it, and closes its connections with 320 as
+// Delete deletes a virtual host with everything in it, and closes its connections with 320 as
 // RabbitMQ does. It returns a NotFound *Error if the virtual host does not exist, and a Refused
 // *Error if it is protected.
-func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
-	b.mu.Lock()
-	v := b.vhosts[name]
+func (vs *VHosts) Delete(ctx context.Context, name string) error {
+	vs.mu.Lock()
+	v := vs.vhosts[name]
 	if v == nil { // v.deleted is not checked, so that a call that failed without a majority can be repeated
-		b.mu.Unlock()
+		vs.mu.Unlock()
 		return vhostNotFound(name)
 	}
-	if b.meta.VHosts[name].Protected {
-		b.mu.Unlock()
+	if vs.meta.VHosts[name].Protected {
+		vs.mu.Unlock()
 		return &Error{Refused, "protected_from_deletion", name,
 			fmt.Sprintf("Refusing to delete virtual host '%s' because it is protected from deletion", name)}
 	}
 	v.deleted = true // refuses new sessions
 	sessions := maps.Clone(v.sessions)
-	b.mu.Unlock()
+	vs.mu.Unlock()
 	closeAll(sessions, vhostDeleted(name))
 	for {
-		b.emptyVHost(ctx, v)
-		err := b.updates.administer(ctx, func() ([]meta.Change, error) {
-			if b.vhosts[name] != v {
+		vs.emptyVHost(ctx, v)
+		err := vs.updates.administer(ctx, func() ([]meta.Change, error) {
+			if vs.vhosts[name] != v {
 				return nil, vhostNotFound(name) // a concurrent call deleted it first
 			}
 			if len(v.queues) > 0 {
 				return nil, errRetry // an import has added queues
 			}
-			return b.dropVHost(v), nil
+			return vs.dropVHost(v), nil
 		})
 		if err != errRetry {
 			return err
@@ -270,15 +295,15 @@ func (b *Broker) DeleteVHost(ctx context.Context, name string) error {
 }
 
 // emptyVHost deletes the queues of a virtual host that is being deleted.
-func (b *Broker) emptyVHost(ctx context.Context, v *vhost) {
-	b.mu.RLock()
+func (vs *VHosts) emptyVHost(ctx context.Context, v *vhost) {
+	vs.mu.RLock()
 	qs := slices.Collect(maps.Values(v.queues))
-	if b.opt.MetadataLog == nil { // dropVHost would not wait for the log
+	if vs.opt.MetadataLog == nil { // dropVHost would not wait for the log
 		qs = slices.AppendSeq(qs, maps.Values(v.states))
 	}
-	b.mu.RUnlock()
-	b.discard(qs, actorFrom(ctx), false)
-	b.awaitDeletions() // wait for deletions that its clients started
+	vs.mu.RUnlock()
+	vs.contents.discard(qs, actorFrom(ctx), false)
+	vs.contents.awaitDeletions() // wait for deletions that its clients started
 }
 
 // checkNotDeleted refuses changes in a virtual host that is being deleted.
@@ -290,23 +315,23 @@ func (v *vhost) checkNotDeleted() error {
 }
 
 // dropVHost removes a virtual host that has no queues from the topology. mu must be held.
-func (b *Broker) dropVHost(v *vhost) (cs []meta.Change) {
+func (vs *VHosts) dropVHost(v *vhost) (cs []meta.Change) {
 	for _, q := range v.states {
-		cs = append(cs, b.deleteStateQueue(q)...)
+		cs = append(cs, vs.states.drop(q)...)
 	}
 	for _, x := range v.exchanges {
 		x.deleted.Store(true)
-		b.dropStateful(x)
+		vs.contents.dropStateful(x)
 	}
 	clear(v.exchanges)
 	traffic := v.trafficWithoutQueues()
-	b.totals.retired.add(&traffic)
+	vs.totals.retired.add(&traffic)
 	v.deletedQueues.Add(1)
-	delete(b.vhosts, v.name)
-	if b.Faults.injector != nil {
-		b.Faults.injector.DeleteVHost(v.name)
+	delete(vs.vhosts, v.name)
+	if vs.faults.injector != nil {
+		vs.faults.injector.DeleteVHost(v.name)
 	}
-	return append(cs, b.meta.DeleteVHost(v.name)...)
+	return append(cs, vs.meta.DeleteVHost(v.name)...)
 }
 
 // closeAll starts closing the connections of the sessions. It does not wait for them.
@@ -318,42 +343,42 @@ func closeAll(sessions map[*Session]bool, err *message.Error) {
 
 // setVHostLimits replaces all limits of a virtual host. limits is a JSON object with
 // max-connections and max-queues, and a negative value means no limit.
-func (b *Broker) setVHostLimits(ctx context.Context, vhost string, limits json.RawMessage) error {
-	return b.changeVHostLimits(ctx, vhost, func(meta.Limits) (meta.Limits, error) { return vhostLimits.parse(limits) })
+func (vs *VHosts) setVHostLimits(ctx context.Context, vhost string, limits json.RawMessage) error {
+	return vs.changeVHostLimits(ctx, vhost, func(meta.Limits) (meta.Limits, error) { return vhostLimits.parse(limits) })
 }
 
-// SetVHostLimit changes one limit of a virtual host. value is a JSON number, and a negative value
+// SetLimit changes one limit of a virtual host. value is a JSON number, and a negative value
 // means no limit.
-func (b *Broker) SetVHostLimit(ctx context.Context, vhost, name string, value json.RawMessage) error {
-	return b.changeVHostLimits(ctx, vhost, func(old meta.Limits) (meta.Limits, error) {
+func (vs *VHosts) SetLimit(ctx context.Context, vhost, name string, value json.RawMessage) error {
+	return vs.changeVHostLimits(ctx, vhost, func(old meta.Limits) (meta.Limits, error) {
 		return vhostLimits.withLimit(old, name, value)
 	})
 }
 
-// ClearVHostLimit removes one limit of a virtual host, or all limits if name is empty. It succeeds
+// ClearLimit removes one limit of a virtual host, or all limits if name is empty. It succeeds
 // if the limit is not set.
-func (b *Broker) ClearVHostLimit(ctx context.Context, vhost, name string) error {
-	return b.changeVHostLimits(ctx, vhost, func(old meta.Limits) (meta.Limits, error) {
+func (vs *VHosts) ClearLimit(ctx context.Context, vhost, name string) error {
+	return vs.changeVHostLimits(ctx, vhost, func(old meta.Limits) (meta.Limits, error) {
 		return withoutLimit(old, name), nil
 	})
 }
 
-func (b *Broker) changeVHostLimits(
+func (vs *VHosts) changeVHostLimits(
 	ctx context.Context, vhost string, change func(meta.Limits) (meta.Limits, error),
 ) error {
-	return b.changeVHost(ctx, vhost, func(v *meta.VHost) (err error) {
+	return vs.changeVHost(ctx, vhost, func(v *meta.VHost) (err error) {
 		had := len(v.Limits) > 0
 		if v.Limits, err = change(v.Limits); err == nil && !had && len(v.Limits) > 0 {
-			err = b.Limits.checkNewParameter(componentLimits, 0)
+			err = vs.limits.checkNewParameter(componentLimits, 0)
 		}
 		return err
 	})
 }
 
 // changeVHost replaces a virtual host's definition by a changed copy.
-func (b *Broker) changeVHost(ctx context.Context, name string, change func(*meta.VHost) error) error {
-	return b.updates.administer(ctx, func() ([]meta.Change, error) {
-		old := b.meta.VHosts[name]
+func (vs *VHosts) changeVHost(ctx context.Context, name string, change func(*meta.VHost) error) error {
+	return vs.updates.administer(ctx, func() ([]meta.Change, error) {
+		old := vs.meta.VHosts[name]
 		if old == nil {
 			return nil, vhostNotFound(name)
 		}
@@ -361,6 +386,6 @@ func (b *Broker) changeVHost(ctx context.Context, name string, change func(*meta
 		if err := change(&def); err != nil {
 			return nil, err
 		}
-		return b.storeVHost(&def), nil
+		return vs.storeVHost(&def), nil
 	})
 }

@@ -47,13 +47,13 @@ type VHostPolicy struct {
 }
 
 // prepareDefaults checks Options.VHosts and compiles its patterns.
-func (b *Broker) prepareDefaults() (err error) {
-	d := &b.opt.VHosts
+func (vs *VHosts) prepareDefaults() (err error) {
+	d := &vs.opt.VHosts
 	d.Users, d.Limits, d.Policies = slices.Clone(d.Users), slices.Clone(d.Limits), slices.Clone(d.Policies)
 	for n := range d.Users {
 		u := &d.Users[n]
 		if u.compiled, err = pcre.Compile(u.Pattern); err == nil && u.Password != "" {
-			u.hash, err = b.Users.saltedHash(u.Password)
+			u.hash, err = vs.users.saltedHash(u.Password)
 		}
 		if err == nil {
 			err = checkPatterns([]string{u.Configure, u.Write, u.Read})
@@ -70,7 +70,7 @@ func (b *Broker) prepareDefaults() (err error) {
 	for n := range d.Policies {
 		p := &d.Policies[n]
 		if p.compiled, err = pcre.Compile(p.Pattern); err == nil {
-			_, err = b.ParsePolicy(meta.PolicyName{Name: p.Name, Operator: true},
+			_, err = vs.policies.Parse(meta.PolicyName{Name: p.Name, Operator: true},
 				mustJSON(policyValue{p.Queues, p.Definition, 0, p.ApplyTo}))
 		}
 		if err != nil {
@@ -103,24 +103,24 @@ func (d *VHostDefaults) forVHost(vhost string) (matched VHostDefaults) {
 }
 
 // addVHostDefaults adds the default users and policies to a new virtual host. mu must be held.
-func (b *Broker) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []meta.Change) {
+func (vs *VHosts) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []meta.Change) {
 	for _, u := range defaults.Users {
-		if b.meta.Users[u.Name] == nil {
-			cs = append(cs, b.meta.PutUser(&meta.User{Name: u.Name, PasswordHash: u.hash,
-				Algorithm: b.opt.Rules.hashing(), Tags: u.Tags})...)
+		if vs.meta.Users[u.Name] == nil {
+			cs = append(cs, vs.meta.PutUser(&meta.User{Name: u.Name, PasswordHash: u.hash,
+				Algorithm: vs.opt.Rules.hashing(), Tags: u.Tags})...)
 		}
 		permission := meta.Permission{User: u.Name, VHost: vhost, Configure: u.Configure, Write: u.Write, Read: u.Read}
-		cs = append(cs, b.meta.PutPermission(&permission)...)
+		cs = append(cs, vs.meta.PutPermission(&permission)...)
 	}
 	for _, p := range defaults.Policies {
 		name := meta.PolicyName{VHost: vhost, Operator: true, Name: p.Name}
 		def := &meta.Policy{PolicyName: name, Pattern: p.Queues, ApplyTo: p.ApplyTo, Definition: p.Definition}
-		if err := enableWork(def).check(b.Features); err != nil {
+		if err := enableWork(def).check(vs.features); err != nil {
 			def.Work = false // its other keys apply
-			b.opt.Logger.Error("a key of a default operator policy has no effect; set the policy again later",
+			vs.opt.Logger.Error("a key of a default operator policy has no effect; set the policy again later",
 				"vhost", vhost, "policy", p.Name, "err", err)
 		}
-		cs = append(append(cs, policyUses(*def).record(b.Features)...), b.putPolicy(def)...)
+		cs = append(append(cs, policyUses(*def).record(vs.features)...), vs.policies.putPolicy(def)...)
 	}
 	return cs
 }

@@ -27,7 +27,7 @@ func TestVHostDefaults(t *testing.T) {
 		t.Error("a default user was created without a matching virtual host")
 	}
 	for _, name := range []string{"app-1", "other"} {
-		if _, err := n.PutVHost(t.Context(), VHostOptions{Name: name}); err != nil {
+		if _, err := n.VHosts.Put(t.Context(), VHostOptions{Name: name}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,12 +35,12 @@ func TestVHostDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	for vhost, limit := range map[string]int64{"app-1": 1, "app-2": 5, "other": 0} {
-		v, err := n.VHost(vhost)
+		v, err := n.VHosts.Get(vhost)
 		if err != nil || v.Limits["max-queues"] != limit {
 			t.Errorf("%s: %v, %v", vhost, v.Limits, err)
 		}
 		_, err = n.Users.Permission(vhost, "eve")
-		_, short := n.Policy(meta.PolicyName{VHost: vhost, Operator: true, Name: "short"})
+		_, short := n.Policies.Get(meta.PolicyName{VHost: vhost, Operator: true, Name: "short"})
 		if (err == nil) != (limit > 0) || (short == nil) != (limit > 0) {
 			t.Errorf("%s: permission %v, policy %v", vhost, err, short)
 		}
@@ -54,9 +54,9 @@ func TestVHostDefaults(t *testing.T) {
 	if _, err := n.Auth.Login(context.Background(), LoginAttempt{User: "eve", Password: "x", Loopback: true}); err != nil {
 		t.Error(err)
 	}
-	n.must(n.ClearVHostLimit(t.Context(), "app-1", ""))
+	n.must(n.VHosts.ClearLimit(t.Context(), "app-1", ""))
 	n.restart()
-	if v, err := n.VHost("app-1"); err != nil || len(v.Limits) > 0 {
+	if v, err := n.VHosts.Get("app-1"); err != nil || len(v.Limits) > 0 {
 		t.Errorf("a restart applied the default limits again: %v, %v", v.Limits, err)
 	}
 }

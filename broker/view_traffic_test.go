@@ -73,7 +73,7 @@ func TestTraffic(t *testing.T) {
 	if _, byVHost = n.Traffic(); queuesOf(byVHost["v"]).Published != 7 || byVHost["v"].Ready != 2 {
 		t.Errorf("after deleting a queue: %+v", byVHost["v"])
 	}
-	n.must(n.DeleteVHost(context.Background(), "v"))
+	n.must(n.VHosts.Delete(context.Background(), "v"))
 	if node, byVHost = n.Traffic(); node.Publish != want || queuesOf(node).Published != 7 || node.Ready != 0 ||
 		len(byVHost) != 1 {
 		t.Errorf("after deleting the virtual host: %+v, %v", node, byVHost)
@@ -107,7 +107,7 @@ func TestLists(t *testing.T) {
 	n.must(c.declare(QueueDeclare{Queue: "b", Exclusive: true}))
 	n.must(c.declare(QueueDeclare{Queue: "a"}))
 	n.must(c.bind("a", "amq.topic", "k.#"))
-	_, err := n.PutPolicy(t.Context(), meta.Policy{
+	_, err := n.Policies.Put(t.Context(), meta.Policy{
 		PolicyName: meta.PolicyName{VHost: "v", Name: "p"}, Pattern: "^a", ApplyTo: "queues",
 		Definition: []byte(`{"max-length":5}`),
 	})

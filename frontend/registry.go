@@ -203,7 +203,7 @@ func (a *Acceptor) sumTraffic(sums map[string]WireCounts) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for vhost, n := range t.byVHost {
-		if _, err := a.opt.Broker.VHost(vhost); err != nil && vhost != "" {
+		if _, err := a.opt.Broker.VHosts.Get(vhost); err != nil && vhost != "" {
 			delete(t.byVHost, vhost)
 			addTraffic(t.byVHost, "", n)
 		}

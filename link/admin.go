@@ -36,7 +36,7 @@ func (p Plugins) ImportWarning(parameter meta.Parameter) string {
 // administrator can grant them. Any other link uses this cluster with the current permissions of its user.
 func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) (created bool, err error) {
 	if !m.Plugins().Serves(p.Component) {
-		return false, m.broker.PutParameter(ctx, p) // which refuses it, and names the plugin
+		return false, m.broker.Parameters.Put(ctx, p) // which refuses it, and names the plugin
 	}
 	parsed := parseParameter(broker.LinkParameter{Parameter: p})
 	if parsed.err != nil {
@@ -147,7 +147,7 @@ func (m *Manager) definition(key Key) *definition {
 func (m *Manager) Suspend(ctx context.Context) error {
 	found := slices.ContainsFunc(slices.Collect(maps.Values(m.static)), (*definition).isRemote)
 	for _, component := range []string{broker.ComponentShovel, broker.ComponentUpstream} {
-		for _, p := range m.broker.Parameters(component) {
+		for _, p := range m.broker.Parameters.List(component) {
 			targets := parseParameter(broker.LinkParameter{Parameter: p}).targets()
 			found = found || slices.ContainsFunc(targets, target.isRemote)
 		}

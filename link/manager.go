@@ -59,7 +59,7 @@ type Options struct {
 // Manager runs the links that this node owns.
 type Manager struct {
 	broker *broker.Broker
-	store  broker.LinkStore
+	store  *broker.LinkStore
 	logger *slog.Logger
 	static map[Key]*definition
 
@@ -99,7 +99,7 @@ func NewManager(o Options) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{broker: o.Broker, store: o.Broker.LinkStore(), logger: o.Logger, static: static, wake: newSignal(),
+	m := &Manager{broker: o.Broker, store: o.Broker.Links, logger: o.Logger, static: static, wake: newSignal(),
 		stop: func() {}, runners: map[Key]*runner{}, stopping: map[Key]*runner{}, idle: map[Key]internalQueue{}}
 	m.predeclared, m.tls = o.Predeclared, o.TLS
 	m.planner.accessDigest = m.store.AccessDigest

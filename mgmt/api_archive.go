@@ -15,7 +15,7 @@ func (q *queueRow) archiveStatus() any {
 	if !q.is(stream) {
 		return absent{}
 	}
-	s, ok := q.cache.c.broker().Archive().Stream(q.ID)
+	s, ok := q.cache.c.broker().Archives.Node().Stream(q.ID)
 	if !ok {
 		return absent{}
 	}
@@ -41,7 +41,7 @@ func failureObject(f *archive.Failure) any {
 
 // archiveNodes lists the object stores and the archive's statistics of each reachable node.
 func (c *request) archiveNodes() error {
-	stats, stores := c.broker().Archive().Stats(), list{}
+	stats, stores := c.broker().Archives.Node().Stats(), list{}
 	for _, s := range stats.Stores {
 		stores = append(stores, object{{"name", s.Name},
 			{"uploaded_objects", s.UploadedObjects}, {"uploaded_bytes", s.UploadedBytes},
@@ -66,7 +66,7 @@ func (c *request) resumeArchive() error {
 	if deleteUnknown != "true" && deleteUnknown != "false" {
 		return badField("delete_unknown", "must be true or false")
 	}
-	resumed, err := c.broker().ResumeArchive(c.r.Context(), deleteUnknown == "true")
+	resumed, err := c.broker().Archives.Resume(c.r.Context(), deleteUnknown == "true")
 	if err != nil {
 		return fromAMQPError(err)
 	}
@@ -87,7 +87,7 @@ func (c *request) flushExport() error {
 	if err != nil {
 		return err
 	}
-	end, waiting, err := c.broker().Archive().FlushExport(q.ID, limit)
+	end, waiting, err := c.broker().Archives.Node().FlushExport(q.ID, limit)
 	if errors.Is(err, archive.ErrNoExport) {
 		return badRequest(err.Error())
 	} else if err != nil {

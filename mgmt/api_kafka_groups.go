@@ -103,7 +103,7 @@ func (c *request) kafkaGroups() error {
 		return err
 	}
 	// The list of one virtual host must not look empty only because its coordinator is missing.
-	if _, one := c.vars["vhost"]; one && c.peer == nil && c.broker().GroupStream(c.vhost()) != nil {
+	if _, one := c.vars["vhost"]; one && c.peer == nil && c.broker().StateQueues.GroupStream(c.vhost()) != nil {
 		node := c.kafkaCoordinator()
 		if node == "" || node != c.srv.nodeName() && c.clusterList != nil && !c.clusterList.hasPartFrom(node) {
 			return fromGroupError(group.ErrUnavailable)
@@ -165,7 +165,7 @@ func fromGroupError(err error) error {
 
 // hasKafkaGroups reports whether the virtual host in the path has a group stream.
 func (c *request) hasKafkaGroups() bool {
-	return c.srv.opt.Groups != nil && c.broker().GroupStream(c.vhost()) != nil
+	return c.srv.opt.Groups != nil && c.broker().StateQueues.GroupStream(c.vhost()) != nil
 }
 
 func (c *request) getKafkaGroup() error {

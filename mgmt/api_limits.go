@@ -18,9 +18,9 @@ var userLimitColumns = []column[meta.User]{
 
 // vhostLimits lists the virtual hosts that have limits.
 func (c *request) vhostLimits() error {
-	all := c.broker().VHosts()
+	all := c.broker().VHosts.List()
 	if vhost, ok := c.vars["vhost"]; ok {
-		v, err := c.broker().VHost(vhost)
+		v, err := c.broker().VHosts.Get(vhost)
 		if err != nil {
 			return err
 		}
@@ -37,11 +37,11 @@ func (c *request) putVHostLimit() error {
 	if err != nil {
 		return err
 	}
-	return c.respondChange(c.broker().SetVHostLimit(c.r.Context(), c.vhost(), c.vars["name"], b["value"]))
+	return c.respondChange(c.broker().VHosts.SetLimit(c.r.Context(), c.vhost(), c.vars["name"], b["value"]))
 }
 
 func (c *request) deleteVHostLimit() error {
-	return c.respondChange(c.broker().ClearVHostLimit(c.r.Context(), c.vhost(), c.vars["name"]))
+	return c.respondChange(c.broker().VHosts.ClearLimit(c.r.Context(), c.vhost(), c.vars["name"]))
 }
 
 // userLimits lists the users that have limits.

@@ -189,7 +189,7 @@ func (c *request) deleteShovel() error {
 	if err := cmp.Or(c.checkLinkPlugin(broker.ComponentShovel), c.checkVHost()); err != nil {
 		return err
 	}
-	err := c.broker().DeleteParameter(c.r.Context(),
+	err := c.broker().Parameters.Delete(c.r.Context(),
 		meta.ParameterName{Component: broker.ComponentShovel, VHost: c.vhost(), Name: c.vars["name"]})
 	if isNotFound(err) && c.srv.isRabbitMQ4() {
 		return c.respondNoContent()
@@ -253,7 +253,7 @@ func (c *request) restartLink(s *link.Status) error {
 
 // resumeLinks starts the links that a restore has suspended.
 func (c *request) resumeLinks() error {
-	resumed, err := c.broker().LinkStore().Resume(c.r.Context())
+	resumed, err := c.broker().Links.Resume(c.r.Context())
 	if err != nil {
 		return fromAMQPError(err)
 	}

@@ -83,7 +83,7 @@ func (c *request) identity() object {
 		{"cluster_name", c.srv.clusterName()},
 		{"cluster_tags", c.clusterTags()},
 		{"node_tags", c.nodeTags()},
-		{"default_queue_type", c.broker().DefaultQueueType("")},
+		{"default_queue_type", c.broker().VHosts.DefaultQueueType("")},
 		{"is_op_policy_updating_enabled", !c.srv.opt.API.Restrictions.OperatorPolicies},
 		{"erlang_version", runtimeVersion()},
 		{"erlang_full_version", fullVersion()},
@@ -96,7 +96,7 @@ func (c *request) identity() object {
 
 // clusterTags returns the global parameter cluster_tags, or an empty object.
 func (c *request) clusterTags() any {
-	if p, err := c.broker().GlobalParameter("cluster_tags"); err == nil && bytes.HasPrefix(p.Value, []byte("{")) {
+	if p, err := c.broker().Parameters.GetGlobal("cluster_tags"); err == nil && bytes.HasPrefix(p.Value, []byte("{")) {
 		return p.Value
 	}
 	return object{}

@@ -27,7 +27,7 @@ func (c *request) parameters() error {
 	}
 	in := c.listScope()
 	return respondRows(c, parameterColumns,
-		slices.DeleteFunc(c.broker().Parameters(c.vars["component"]), func(p meta.Parameter) bool {
+		slices.DeleteFunc(c.broker().Parameters.List(c.vars["component"]), func(p meta.Parameter) bool {
 			return !in(p.VHost)
 		}))
 }
@@ -37,7 +37,7 @@ func (c *request) parameterName() meta.ParameterName {
 }
 
 func (c *request) parameter() error {
-	p, err := c.broker().Parameter(c.parameterName())
+	p, err := c.broker().Parameters.Get(c.parameterName())
 	if err != nil {
 		return err
 	}
@@ -53,11 +53,11 @@ func (c *request) putParameter() error {
 	if links := c.srv.opt.Links; links != nil && broker.IsLinkComponent(p.Component) {
 		return c.respondPut(links.Set(c.r.Context(), c.user, p))
 	}
-	return c.respondChange(c.broker().PutParameter(c.r.Context(), p))
+	return c.respondChange(c.broker().Parameters.Put(c.r.Context(), p))
 }
 
 func (c *request) deleteParameter() error {
-	err := c.broker().DeleteParameter(c.r.Context(), c.parameterName())
+	err := c.broker().Parameters.Delete(c.r.Context(), c.parameterName())
 	if broker.IsLinkComponent(c.vars["component"]) {
 		c.refreshLinks()
 	}
@@ -65,11 +65,11 @@ func (c *request) deleteParameter() error {
 }
 
 func (c *request) globalParameters() error {
-	return respondRows(c, globalColumns, c.broker().GlobalParameters())
+	return respondRows(c, globalColumns, c.broker().Parameters.ListGlobal())
 }
 
 func (c *request) globalParameter() error {
-	p, err := c.broker().GlobalParameter(c.vars["name"])
+	p, err := c.broker().Parameters.GetGlobal(c.vars["name"])
 	if err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func (c *request) putGlobalParameter() error {
 	if err != nil {
 		return err
 	}
-	return c.respondPut(c.broker().PutGlobalParameter(c.r.Context(),
+	return c.respondPut(c.broker().Parameters.PutGlobal(c.r.Context(),
 		meta.GlobalParameter{Name: c.vars["name"], Value: b["value"]}))
 }
 
 func (c *request) deleteGlobalParameter() error {
-	return c.respondChange(c.broker().DeleteGlobalParameter(c.r.Context(), c.vars["name"]))
+	return c.respondChange(c.broker().Parameters.DeleteGlobal(c.r.Context(), c.vars["name"]))
 }
 
 const clusterNameParameter = "cluster_name" // a global parameter
@@ -101,7 +101,7 @@ func (c *request) putClusterName() error {
 	if _, err := b.getString("name"); err != nil {
 		return err
 	}
-	_, err = c.broker().PutGlobalParameter(c.r.Context(),
+	_, err = c.broker().Parameters.PutGlobal(c.r.Context(),
 		meta.GlobalParameter{Name: clusterNameParameter, Value: b["name"]})
 	return c.respondChange(err)
 }

@@ -29,9 +29,10 @@ func (c *request) policies(operator bool) error {
 		return err
 	}
 	in := c.listScope()
-	return respondRows(c, policyColumns, slices.DeleteFunc(c.broker().Policies(operator), func(p meta.Policy) bool {
-		return !in(p.VHost)
-	}))
+	return respondRows(c, policyColumns,
+		slices.DeleteFunc(c.broker().Policies.List(operator), func(p meta.Policy) bool {
+			return !in(p.VHost)
+		}))
 }
 
 func (c *request) policyName(operator bool) meta.PolicyName {
@@ -42,7 +43,7 @@ func (c *request) userPolicy() error     { return c.policy(false) }
 func (c *request) operatorPolicy() error { return c.policy(true) }
 
 func (c *request) policy(operator bool) error {
-	p, err := c.broker().Policy(c.policyName(operator))
+	p, err := c.broker().Policies.Get(c.policyName(operator))
 	if err != nil {
 		return err
 	}
@@ -68,18 +69,18 @@ func (c *request) putPolicy(operator bool) error {
 	if err != nil {
 		return err
 	}
-	p, err := c.broker().ParsePolicy(c.policyName(operator), b.json())
+	p, err := c.broker().Policies.Parse(c.policyName(operator), b.json())
 	if err != nil {
 		return err
 	}
-	return c.respondPut(c.broker().PutPolicy(broker.WithPolicyUser(c.r.Context(), c.user), p))
+	return c.respondPut(c.broker().Policies.Put(broker.WithPolicyUser(c.r.Context(), c.user), p))
 }
 
 func (c *request) deleteUserPolicy() error     { return c.deletePolicy(false) }
 func (c *request) deleteOperatorPolicy() error { return c.deletePolicy(true) }
 
 func (c *request) deletePolicy(operator bool) error {
-	return c.respondChange(c.broker().DeletePolicy(c.r.Context(), c.policyName(operator)))
+	return c.respondChange(c.broker().Policies.Delete(c.r.Context(), c.policyName(operator)))
 }
 
 // previewPolicy shows which objects a policy would apply to, and which policies it would replace.
@@ -99,7 +100,7 @@ func (c *request) previewPolicy() error {
 			return err
 		}
 	}
-	v, err := c.broker().PreviewPolicy(&p)
+	v, err := c.broker().Policies.Preview(&p)
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func (c *request) vhostDefaults() error {
 	if err := c.checkVHost(); err != nil {
 		return err
 	}
-	return c.respond(object{{"queue_type", c.broker().DefaultQueueType(c.vhost())}})
+	return c.respond(object{{"queue_type", c.broker().VHosts.DefaultQueueType(c.vhost())}})
 }
 
 // previewPermission counts the queues and exchanges that a permission pattern matches.
@@ -107,7 +107,7 @@ func (c *request) impactOf(vhost string, changes []policyChange) ([]broker.Queue
 		set = append(set, meta.Policy{PolicyName: name, Pattern: p.Pattern, ApplyTo: cmp.Or(p.ApplyTo, "all"),
 			Priority: p.Priority, Definition: p.Definition})
 	}
-	queues, err := c.broker().PolicyImpact(c.r.Context(), vhost, set, remove)
+	queues, err := c.broker().Policies.Impact(c.r.Context(), vhost, set, remove)
 	if err == nil && c.peer == nil && !c.srv.isStandalone() {
 		c.countRemoteQueues(vhost, changes, queues)
 	}

@@ -69,7 +69,7 @@ func (c *request) findStreamQueue() (broker.QueueView, error) {
 // stateQueues lists the hidden queues that store the state of exchanges and of Kafka consumer groups.
 func (c *request) stateQueues() error {
 	rows := list{}
-	for _, q := range c.broker().StateQueues() {
+	for _, q := range c.broker().StateQueues.List() {
 		all, online := c.broker().Nodes.MembersOf(&q)
 		rows = append(rows, object{{"vhost", q.VHost}, {"name", q.Name}, {"type", quorum},
 			{"leader", c.broker().Nodes.LeaderOf(&q)}, {"members", all}, {"online", online}})

@@ -32,7 +32,7 @@ func (c *request) newSession(closed func(*message.Error)) (*broker.Session, erro
 // checkVHost returns an error if the path names a virtual host that does not exist.
 func (c *request) checkVHost() error {
 	vhost, hasVHost := c.vars["vhost"]
-	if _, err := c.broker().VHost(vhost); err == nil || !hasVHost {
+	if _, err := c.broker().VHosts.Get(vhost); err == nil || !hasVHost {
 		return nil
 	}
 	if c.r.Method == "GET" || c.r.Method == "DELETE" {

@@ -46,7 +46,7 @@ func (c *request) superStreams() error {
 	}
 	var all []superStreamRow
 	inScope := c.listScope()
-	for _, v := range c.broker().VHosts() {
+	for _, v := range c.broker().VHosts.List() {
 		if inScope(v.Name) {
 			for _, s := range c.broker().SuperStreams(v.Name) {
 				all = append(all, superStreamRow{s, c.broker()})

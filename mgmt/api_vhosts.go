@@ -43,7 +43,7 @@ func (v *vhostRow) queueType() string {
 	if v.DefaultQueueType == "" && !v.srv.isRabbitMQ4() {
 		return "undefined"
 	}
-	return v.srv.opt.Broker.DefaultQueueType(v.Name)
+	return v.srv.opt.Broker.VHosts.DefaultQueueType(v.Name)
 }
 
 func (v *vhostRow) metadata() object {
@@ -69,7 +69,7 @@ func (c *request) vhostRows(all []meta.VHost) []*vhostRow {
 }
 
 func (c *request) vhosts() error {
-	all := c.broker().VHosts()
+	all := c.broker().VHosts.List()
 	if !c.isMonitor() {
 		all = slices.DeleteFunc(all, func(v meta.VHost) bool { return !c.hasVHostAccess(v.Name) })
 	}
@@ -82,7 +82,7 @@ func (c *request) vhosts() error {
 }
 
 func (c *request) getVHost() error {
-	v, err := c.broker().VHost(c.vhost())
+	v, err := c.broker().VHosts.Get(c.vhost())
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (c *request) putVHost() error {
 	if o.Tags == nil {
 		o.Tags = []string{}
 	}
-	created, err := c.broker().PutVHost(c.r.Context(), o)
+	created, err := c.broker().VHosts.Put(c.r.Context(), o)
 	if err == nil && created && !c.user.IsOperator() && !c.user.IsExternal() {
 		_, err = c.broker().Users.PutPermission(c.r.Context(),
 			meta.Permission{User: c.user.Name(), VHost: o.Name, Configure: ".*", Write: ".*", Read: ".*"})
@@ -121,21 +121,21 @@ func (c *request) putVHost() error {
 
 // protectVHost protects a virtual host from deletion (RabbitMQ 4.1).
 func (c *request) protectVHost() error {
-	return c.respondChange(c.broker().ProtectVHost(c.r.Context(), c.vhost(), true))
+	return c.respondChange(c.broker().VHosts.Protect(c.r.Context(), c.vhost(), true))
 }
 
 func (c *request) unprotectVHost() error {
-	return c.respondChange(c.broker().ProtectVHost(c.r.Context(), c.vhost(), false))
+	return c.respondChange(c.broker().VHosts.Protect(c.r.Context(), c.vhost(), false))
 }
 
 func (c *request) deleteVHost() error {
-	return c.respondChange(c.broker().DeleteVHost(c.r.Context(), c.vhost()))
+	return c.respondChange(c.broker().VHosts.Delete(c.r.Context(), c.vhost()))
 }
 
 // startVHost only validates its arguments, because virtual hosts are always running.
 func (c *request) startVHost() error {
 	node := c.vars["node"]
-	if _, err := c.broker().VHost(c.vhost()); err != nil {
+	if _, err := c.broker().VHosts.Get(c.vhost()); err != nil {
 		name, _ := json.Marshal(c.vhost()) // cannot fail for a string
 		return badRequest("Request to node " + node + " failed with {no_such_vhost,<<" + string(name) + ">>}")
 	}

@@ -192,7 +192,7 @@ func (c *request) canAccessPathVHost() bool {
 	if !ok || c.isAdmin() || c.hasVHostAccess(vhost) {
 		return true
 	}
-	_, err := c.broker().VHost(vhost)
+	_, err := c.broker().VHosts.Get(vhost)
 	return err != nil
 }
 

@@ -95,8 +95,8 @@ func (c *request) isUserUnchanged(name string, item json.RawMessage) bool {
 // unchanged.
 func (c *request) isPolicyUnchanged(p broker.DefinedParameter) bool {
 	n := meta.PolicyName{Operator: true, VHost: p.VHost, Name: p.Name}
-	have, err := c.broker().Policy(n)
-	want, parseErr := c.broker().ParsePolicy(n, p.Value)
+	have, err := c.broker().Policies.Get(n)
+	want, parseErr := c.broker().Policies.Parse(n, p.Value)
 	return err == nil && parseErr == nil && want.Pattern == have.Pattern && want.ApplyTo == have.ApplyTo &&
 		want.Priority == have.Priority && bytes.Equal(want.Definition, have.Definition)
 }

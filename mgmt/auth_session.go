@@ -154,7 +154,7 @@ func (c *request) getSession() error {
 		}
 	}
 	canSee, vhosts := c.vhostFilter(), []string{}
-	for _, v := range c.broker().VHosts() {
+	for _, v := range c.broker().VHosts.List() {
 		if canSee(v.Name) {
 			vhosts = append(vhosts, v.Name)
 			if c.user.IsExternal() { // the backend authorizes each operation when it happens

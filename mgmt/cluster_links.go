@@ -69,7 +69,7 @@ func (s *Server) metricLinks() ([]link.Status, link.Plugins) {
 	}
 	plugins := links.Plugins()
 	first := plugins // the plugins for which this node is the first
-	for _, n := range s.opt.Broker.LinkStore().Nodes() {
+	for _, n := range s.opt.Broker.Links.Nodes() {
 		if n.Online && n.Name < s.nodeName() {
 			first.Shovel, first.Federation = first.Shovel && !n.Shovel, first.Federation && !n.Federation
 		}

@@ -138,13 +138,14 @@ type federationPolicy struct {
 // the same cause.
 func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []finding) {
 	plugin := broker.LinkPlugin(broker.ComponentUpstream)
-	for _, p := range d.broker.Policies(false) {
+	for _, p := range d.broker.Policies.List(false) {
 		var keys federationPolicy
 		if json.Unmarshal(p.Definition, &keys) != nil || keys == (federationPolicy{}) {
 			continue
 		}
 		var cause, fix string
-		hasUpstream := slices.ContainsFunc(d.broker.Parameters(broker.ComponentUpstream), d.upstreamFilter(p, keys))
+		hasUpstream := slices.ContainsFunc(d.broker.Parameters.List(broker.ComponentUpstream),
+			d.upstreamFilter(p, keys))
 		switch {
 		case hasUpstream && slices.ContainsFunc(links, func(s link.Status) bool {
 			return !s.Kind.IsShovel() && s.VHost == p.VHost
@@ -167,7 +168,7 @@ func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []finding
 
 // isFederationEnabled reports whether any node has the federation plugin enabled.
 func (d *diagnosis) isFederationEnabled() bool {
-	return d.links.Plugins().Federation || slices.ContainsFunc(d.broker.LinkStore().Nodes(),
+	return d.links.Plugins().Federation || slices.ContainsFunc(d.broker.Links.Nodes(),
 		func(n broker.LinkNode) bool { return n.Federation })
 }
 
@@ -182,7 +183,7 @@ func (d *diagnosis) upstreamFilter(p meta.Policy, keys federationPolicy) func(me
 	case *keys.Set != "all":
 		type member struct{ Upstream string }
 		var members []member
-		set, _ := d.broker.Parameter(
+		set, _ := d.broker.Parameters.Get(
 			meta.ParameterName{Component: broker.ComponentUpstreamSet, VHost: p.VHost, Name: *keys.Set})
 		_ = json.Unmarshal(set.Value, &members) // a missing or invalid set has no members
 		matches = func(name string) bool { return slices.Contains(members, member{name}) }

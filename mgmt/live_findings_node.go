@@ -26,7 +26,8 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.kafkaFindings()...)
 	all = append(all, d.springFindings()...)
 	all = append(all, d.linkFindings()...)
-	all = append(all, archiveFindings(d.broker.NodeName(), d.broker.Archive().Stats(), d.broker.Archive().Streams())...)
+	all = append(all,
+		archiveFindings(d.broker.NodeName(), d.broker.Archives.Node().Stats(), d.broker.Archives.Node().Streams())...)
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}
@@ -40,7 +41,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	if m := d.missedCancellation.Load(); m != nil && d.now.Sub(m.at) <= unroutableWindow {
 		all = append(all, m.finding())
 	}
-	for _, v := range d.broker.VHosts() {
+	for _, v := range d.broker.VHosts.List() {
 		all = append(all, d.unroutableFindings(v.Name)...)
 	}
 	return all
@@ -129,7 +130,7 @@ func (d *diagnosis) configFindings() (all []finding) {
 // missingProtectionFindings returns one finding for each virtual host and each protection that
 // queues in it ask for but do not have.
 func (d *diagnosis) missingProtectionFindings() (all []finding) {
-	for _, u := range d.broker.UnprotectedQueues() {
+	for _, u := range d.broker.Policies.UnprotectedQueues() {
 		queues := fmt.Sprintf("queue %q", u.First)
 		if u.Count > 1 {
 			queues += fmt.Sprintf(" and %d more", u.Count-1)

@@ -39,7 +39,7 @@ func TestDeletingVHostRemovesItsMessages(t *testing.T) {
 		}
 		<-confirms
 	}
-	if err := s.broker.DeleteVHost(t.Context(), "v"); err != nil {
+	if err := s.broker.VHosts.Delete(t.Context(), "v"); err != nil {
 		t.Fatal(err)
 	}
 	if e := <-closed; e == nil || e.Code != 320 || e.Reason != "CONNECTION_FORCED - vhost 'v' is deleted" {
@@ -76,7 +76,7 @@ func TestPolicyAppliesToRecoveredQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err = s.broker.PutPolicy(t.Context(),
+	_, err = s.broker.Policies.Put(t.Context(),
 		meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Pattern: "^q$", ApplyTo: "queues",
 			Definition: json.RawMessage(`{"dead-letter-exchange":"","dead-letter-routing-key":"dead"}`)})
 	if err != nil {
@@ -131,7 +131,7 @@ func restart(t *testing.T, s *Server, dir string) *Server {
 
 func createVHost(t *testing.T, s *Server, name string) {
 	t.Helper()
-	if _, err := s.broker.PutVHost(t.Context(), broker.VHostOptions{Name: name}); err != nil {
+	if _, err := s.broker.VHosts.Put(t.Context(), broker.VHostOptions{Name: name}); err != nil {
 		t.Fatal(err)
 	}
 	_, err := s.broker.Users.PutPermission(t.Context(),

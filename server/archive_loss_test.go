@@ -39,7 +39,7 @@ func (n *archivedNode) expectObjects(what string, want map[string][]byte) {
 
 // resume ends the read-only mode, and deletes the unknown objects.
 func (n *archivedNode) resume() {
-	resumed, err := n.b.ResumeArchive(n.t.Context(), true)
+	resumed, err := n.b.Archives.Resume(n.t.Context(), true)
 	n.must(err)
 	n.expect("the archive was read-only", resumed)
 }
@@ -57,11 +57,11 @@ func TestOutdatedCopyLeavesTheArchiveAlone(t *testing.T) {
 			before := n.store.Objects("")
 
 			c.start()
-			c.b.Archive().Start()
+			c.b.Archives.Node().Start()
 			c.write(50)
 			c.expect("the copy is read-only", c.status().ReadOnly)
 			c.expectReadable(102)
-			c.must(c.b.DeleteVHost(n.t.Context(), "/"))
+			c.must(c.b.VHosts.Delete(n.t.Context(), "/"))
 			n.wait(2 * time.Hour)
 			n.expect("the store is unchanged", maps.EqualFunc(before, n.store.Objects(""), bytes.Equal))
 			n.expect("the original continues", !n.status().ReadOnly)
@@ -175,7 +175,7 @@ func TestClientsCannotChooseAStore(t *testing.T) {
 		n.declare(n.session(), "other", message.Field{Name: "x-queue-type", Value: "stream"},
 			message.Field{Name: "x-archive", Value: "cold"}, message.Field{Name: "x-export", Value: "cold"})
 		n.write(1)
-		n.expect("only the stream with a policy is archived", len(n.b.Archive().Streams()) == 1)
+		n.expect("only the stream with a policy is archived", len(n.b.Archives.Node().Streams()) == 1)
 	})
 }
 
@@ -207,7 +207,7 @@ func TestEveryExportGapIsCounted(t *testing.T) {
 				s := n.status()
 				n.expect("retention has stopped waiting", before == 10 && s.Start > before)
 				n.expect("the gap shows during the outage", limit != "1" || fault != archivetest.Down ||
-					s.ExportGap != nil && n.b.Archive().Stats().ExportMissed == s.ExportMissed)
+					s.ExportGap != nil && n.b.Archives.Node().Stats().ExportMissed == s.ExportMissed)
 				n.restartNode()
 				n.store.SetFault(archivetest.None)
 				n.wait(25 * time.Hour)
@@ -271,7 +271,7 @@ func (n *archivedNode) outdatedCopy() (c *archivedNode, unknown map[string][]byt
 	unknown = n.store.Objects("streams/")
 	maps.DeleteFunc(unknown, func(key string, _ []byte) bool { return known[key] != nil })
 	c.start()
-	c.b.Archive().Start()
+	c.b.Archives.Node().Start()
 	c.wait(time.Minute)
 	c.expect("the copy is read-only", c.status().ReadOnly && len(unknown) > 0)
 	return c, unknown
@@ -282,7 +282,7 @@ func TestResumeKeepsUnknownObjects(t *testing.T) {
 		runArchivedNode(t, func(n *archivedNode) {
 			c, unknown := n.outdatedCopy()
 			c.store.SetFault(fault)
-			_, err := c.b.ResumeArchive(n.t.Context(), false)
+			_, err := c.b.Archives.Resume(n.t.Context(), false)
 			c.must(err)
 			c.write(20)
 			c.wait(10 * time.Minute)
@@ -297,7 +297,7 @@ func TestResumeKeepsUnknownObjects(t *testing.T) {
 			c.wait(time.Minute)
 			c.store.SetFault(archivetest.None)
 			c.wait(time.Minute)
-			c.must(c.b.DeleteVHost(n.t.Context(), "/"))
+			c.must(c.b.VHosts.Delete(n.t.Context(), "/"))
 			c.wait(time.Hour)
 			c.expect("only the unknown objects stay", maps.EqualFunc(unknown, c.store.Objects("streams/"), bytes.Equal))
 		})
@@ -307,8 +307,8 @@ func TestResumeKeepsUnknownObjects(t *testing.T) {
 func TestDeletionBeforeResumeKeepsUnknownObjects(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		c, unknown := n.outdatedCopy()
-		c.must(c.b.DeleteVHost(n.t.Context(), "/"))
-		_, err := c.b.ResumeArchive(n.t.Context(), false)
+		c.must(c.b.VHosts.Delete(n.t.Context(), "/"))
+		_, err := c.b.Archives.Resume(n.t.Context(), false)
 		c.must(err)
 		c.wait(time.Hour)
 		c.expectObjects("the unknown objects stay", unknown)
@@ -318,12 +318,12 @@ func TestDeletionBeforeResumeKeepsUnknownObjects(t *testing.T) {
 func TestResumeWithoutACopyKeepsThePrefix(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.write(30)
-		_, err := n.b.SuspendArchive(n.t.Context())
+		_, err := n.b.Archives.Suspend(n.t.Context())
 		n.must(err)
-		_, err = n.b.ResumeArchive(n.t.Context(), false)
+		_, err = n.b.Archives.Resume(n.t.Context(), false)
 		n.must(err)
 		n.wait(time.Second)
-		n.must(n.b.DeleteVHost(n.t.Context(), "/"))
+		n.must(n.b.VHosts.Delete(n.t.Context(), "/"))
 		n.wait(time.Minute)
 		n.expect("all objects are deleted", len(n.store.Objects("streams/")) == 0)
 	})
@@ -335,7 +335,7 @@ func TestRestoredStreamSkipsDeletedObjects(t *testing.T) {
 			n.setPolicy(`{"archive":"cold","local-max-length-bytes":1,"max-length-bytes":350000}`)
 			c, _ := n.outdatedCopy()
 			if mode != "read-only" {
-				_, err := c.b.ResumeArchive(n.t.Context(), mode == "delete")
+				_, err := c.b.Archives.Resume(n.t.Context(), mode == "delete")
 				c.must(err)
 			}
 			k := c.startReader(c.session(), "s", "")
@@ -350,7 +350,7 @@ func TestWrongBucketSkipsNothing(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		c, _ := n.outdatedCopy()
 		c.configureStores(map[string]archive.ObjectStore{"cold": archivetest.New()})
-		_, err := c.b.ResumeArchive(n.t.Context(), false)
+		_, err := c.b.Archives.Resume(n.t.Context(), false)
 		c.must(err)
 		c.wait(time.Minute)
 		c.configureStores(map[string]archive.ObjectStore{"cold": c.store})
@@ -370,7 +370,7 @@ func TestHalfCopiedBucketLosesNothing(t *testing.T) {
 				c.must(c.store.Delete(n.t.Context(), oldest))
 				k := c.startReader(c.session(), "s", "")
 				c.wait(5 * time.Minute)
-				_, err := c.b.ResumeArchive(n.t.Context(), deleteUnknown)
+				_, err := c.b.Archives.Resume(n.t.Context(), deleteUnknown)
 				c.must(err)
 				c.wait(5 * time.Minute)
 				c.expect("the missing object is reported", len(c.status().Failures) == 1)
@@ -394,7 +394,7 @@ func TestDeletionMarkerCoversNoLaterObject(t *testing.T) {
 		n.wait(2 * time.Hour)
 		n.must(n.stop())
 		c.start()
-		c.b.Archive().Start()
+		c.b.Archives.Node().Start()
 		c.wait(time.Minute)
 		c.resume()
 		c.wait(time.Minute)
@@ -429,7 +429,7 @@ func TestRemovedExportKeepsItsBacklog(t *testing.T) {
 }
 
 func (n *archivedNode) limitByOperator(bytes string) {
-	_, err := n.b.PutPolicy(n.t.Context(), meta.Policy{Pattern: "^s$", ApplyTo: "queues",
+	_, err := n.b.Policies.Put(n.t.Context(), meta.Policy{Pattern: "^s$", ApplyTo: "queues",
 		PolicyName: meta.PolicyName{VHost: "/", Name: "p", Operator: true},
 		Definition: []byte(`{"max-length-bytes":` + bytes + `}`)})
 	n.must(err)
@@ -441,10 +441,10 @@ func TestResumeRepeatsNoExportedFile(t *testing.T) {
 		n.setPolicy(`{"export":"cold"}`)
 		n.store.SetFault(archivetest.LoseAnswer)
 		n.write(20)
-		_, err := n.b.SuspendArchive(n.t.Context())
+		_, err := n.b.Archives.Suspend(n.t.Context())
 		n.must(err)
 		n.store.SetFault(archivetest.None)
-		_, err = n.b.ResumeArchive(n.t.Context(), false)
+		_, err = n.b.Archives.Resume(n.t.Context(), false)
 		n.must(err)
 		n.wait(2 * time.Hour)
 		n.expectExportedOnce()

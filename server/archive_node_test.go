@@ -45,7 +45,7 @@ func (n *archivedNode) must(err error) {
 
 func (n *archivedNode) expect(what string, holds bool) {
 	if n.t.Helper(); !holds {
-		n.t.Fatalf("want: %s; got %+v", what, n.b.Archive().Streams())
+		n.t.Fatalf("want: %s; got %+v", what, n.b.Archives.Node().Streams())
 	}
 }
 
@@ -55,11 +55,11 @@ func (*archivedNode) wait(d time.Duration) { time.Sleep(d) }
 func (n *archivedNode) restartNode() {
 	n.must(n.stop())
 	n.start()
-	n.b.Archive().Start()
+	n.b.Archives.Node().Start()
 }
 
 func (n *archivedNode) setPolicy(definition string) {
-	_, err := n.b.PutPolicy(n.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+	_, err := n.b.Policies.Put(n.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 		Pattern: "^s$", ApplyTo: "queues", Definition: json.RawMessage(definition)})
 	n.must(err)
 }
@@ -75,7 +75,7 @@ func (n *archivedNode) write(count int) {
 	n.wait(time.Minute)
 }
 
-func (n *archivedNode) status() archive.StreamStatus { return n.b.Archive().Streams()[0] }
+func (n *archivedNode) status() archive.StreamStatus { return n.b.Archives.Node().Streams()[0] }
 
 func (n *archivedNode) expectReadable(count int) {
 	n.t.Helper()
@@ -173,7 +173,7 @@ func TestReadFailureEndsWithItsCause(t *testing.T) {
 			n.store.SetFault(archivetest.None)
 			n.wait(10 * time.Minute)
 			n.expect("the failure ends", len(n.status().Failures) == 0 &&
-				n.b.Archive().Stats().Stores[0].Failure == nil)
+				n.b.Archives.Node().Stats().Stores[0].Failure == nil)
 		})
 	}
 }
@@ -192,13 +192,13 @@ func TestDeletedStreamLeavesTombstone(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.write(100)
 		n.store.SetFault(archivetest.Down)
-		n.must(n.b.DeleteVHost(n.t.Context(), "/"))
+		n.must(n.b.VHosts.Delete(n.t.Context(), "/"))
 		n.restartNode()
 		n.wait(time.Hour)
-		n.expect("the tombstone stays", n.b.Archive().Stats().DeletedStreams == 1)
+		n.expect("the tombstone stays", n.b.Archives.Node().Stats().DeletedStreams == 1)
 		n.store.SetFault(archivetest.None)
 		n.wait(time.Hour)
-		n.expect("only exported files are left", n.b.Archive().Stats().DeletedStreams == 0 &&
+		n.expect("only exported files are left", n.b.Archives.Node().Stats().DeletedStreams == 0 &&
 			len(n.store.Objects("streams/")) == 0 && len(n.store.Objects("vhost=")) > 0)
 	})
 }
@@ -207,7 +207,7 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.setPolicy(`{"archive":"cold"}`)
 		n.write(100)
-		_, err := n.b.SuspendArchive(n.t.Context())
+		_, err := n.b.Archives.Suspend(n.t.Context())
 		n.must(err)
 		for key := range n.store.Objects("") { // the original cluster has deleted the stream
 			n.must(n.store.Delete(n.t.Context(), key))
@@ -216,7 +216,7 @@ func TestSuspendedArchiveChangesNothing(t *testing.T) {
 		n.setPolicy(archivePolicy)
 		n.write(100)
 		n.expect("nothing is written or removed", len(n.store.Objects("")) == 0 && n.status().LocalStart == 0)
-		_, err = n.b.ResumeArchive(n.t.Context(), false)
+		_, err = n.b.Archives.Resume(n.t.Context(), false)
 		n.must(err)
 		n.wait(time.Minute)
 		n.expect("local retention continues", n.status().LocalStart > 100)

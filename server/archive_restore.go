@@ -39,11 +39,11 @@ func (s *Server) suspendLinks(ctx context.Context) error {
 // startArchive starts the archive once the node has the cluster's metadata. A restored node first suspends the archive
 // and the links.
 func (s *Server) startArchive(ctx context.Context) {
-	defer s.broker.Archive().Start()
+	defer s.broker.Archives.Node().Start()
 	if !s.isRestored() {
 		return
 	}
-	suspended, err := s.broker.SuspendArchive(ctx)
+	suspended, err := s.broker.Archives.Suspend(ctx)
 	if err = errors.Join(err, s.suspendLinks(ctx)); err == nil {
 		err = os.Remove(filepath.Join(s.opt.DataDir, persistence.RestoredFile))
 	}

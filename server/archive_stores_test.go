@@ -69,7 +69,7 @@ func TestCopyIsNoticedDespiteAFailingStore(t *testing.T) {
 		old := archivetest.New()
 		old.SetFault(archivetest.Down)
 		n.useOldStore(old)
-		_, err := n.b.SuspendArchive(n.t.Context())
+		_, err := n.b.Archives.Suspend(n.t.Context())
 		n.must(err)
 		n.resume()
 		n.wait(time.Hour)
@@ -89,16 +89,16 @@ func TestTombstoneOfARemovedStoreEnds(t *testing.T) {
 		n.wait(5 * time.Hour)
 		n.configureStores(map[string]archive.ObjectStore{"cold": n.store})
 		n.store.SetFault(archivetest.Down)
-		n.must(n.b.DeleteVHost(n.t.Context(), "/"))
+		n.must(n.b.VHosts.Delete(n.t.Context(), "/"))
 		n.wait(48 * time.Hour)
-		n.expect("the tombstone waits for a configured store", n.b.Archive().Stats().DeletedStreams == 1)
+		n.expect("the tombstone waits for a configured store", n.b.Archives.Node().Stats().DeletedStreams == 1)
 		n.store.SetFault(archivetest.None)
 		n.restartNode()
 		n.wait(23 * time.Hour)
-		n.expect("the tombstone waits for the configuration", n.b.Archive().Stats().DeletedStreams == 1 &&
+		n.expect("the tombstone waits for the configuration", n.b.Archives.Node().Stats().DeletedStreams == 1 &&
 			len(n.store.Objects("")) == 0)
 		n.wait(2 * time.Hour)
-		n.expect("the tombstone is dropped", n.b.Archive().Stats().DeletedStreams == 0)
+		n.expect("the tombstone is dropped", n.b.Archives.Node().Stats().DeletedStreams == 0)
 	})
 }
 

@@ -51,7 +51,7 @@ func (s *Server) changedDefinitionSources(ctx context.Context) ([]definitionSour
 	if err != nil || len(sources) == 0 || !s.opt.SkipUnchangedDefinitions {
 		return sources, err
 	}
-	last, err := s.broker.GlobalParameter(meta.ImportedHashParameter)
+	last, err := s.broker.Parameters.GetGlobal(meta.ImportedHashParameter)
 	if err == nil && bytes.Equal(last.Value, checksumOf(sources)) {
 		s.opt.Logger.Info("Skipping the import of definitions: they are unchanged since the last import")
 		return nil, nil
@@ -64,7 +64,7 @@ func (s *Server) changedDefinitionSources(ctx context.Context) ([]definitionSour
 // repeated.
 func (s *Server) storeChecksum(ctx context.Context, sources []definitionSource) (err error) {
 	if s.opt.SkipUnchangedDefinitions {
-		_, err = s.broker.PutGlobalParameter(ctx,
+		_, err = s.broker.Parameters.PutGlobal(ctx,
 			meta.GlobalParameter{Name: meta.ImportedHashParameter, Value: checksumOf(sources)})
 	}
 	return err

@@ -41,7 +41,7 @@ func (s *Server) awaitNodesForImport(ctx context.Context, sources []definitionSo
 		expected, patience = len(s.opt.Cluster.Seeds), seedWait
 	}
 	// A cluster that has a virtual host is not new, or another node has stopped waiting.
-	mustWait := func() bool { return s.runningNodes() < expected && len(s.broker.VHosts()) == 0 }
+	mustWait := func() bool { return s.runningNodes() < expected && len(s.broker.VHosts.List()) == 0 }
 	if !mustWait() || !slices.ContainsFunc(sources, definitionSource.hasQueues) {
 		return nil
 	}

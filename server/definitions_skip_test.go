@@ -35,10 +35,10 @@ func TestUnchangedDefinitionsAreSkipped(t *testing.T) {
 		if err := s.Reload(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if p, err := s.broker.GlobalParameter("p"); err != nil || string(p.Value) != step.want {
+		if p, err := s.broker.Parameters.GetGlobal("p"); err != nil || string(p.Value) != step.want {
 			t.Errorf("%s: the parameter is %s (%v), want %s", step.what, p.Value, err, step.want)
 		}
-		if _, err := s.broker.PutGlobalParameter(t.Context(),
+		if _, err := s.broker.Parameters.PutGlobal(t.Context(),
 			meta.GlobalParameter{Name: "p", Value: []byte(`"edited"`)}); err != nil {
 			t.Error(err)
 		}
@@ -58,7 +58,7 @@ func TestClusterIDCannotBeChanged(t *testing.T) {
 	}
 	defer s.Shutdown(t.Context())
 	const name = "internal_cluster_id"
-	before, err := s.broker.GlobalParameter(name)
+	before, err := s.broker.Parameters.GetGlobal(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,14 +66,14 @@ func TestClusterIDCannotBeChanged(t *testing.T) {
 		[]byte(`{"global_parameters":[{"name":"`+name+`","value":"other"}]}`)); err != nil {
 		t.Errorf("import: %v", err)
 	}
-	if _, err := s.broker.PutGlobalParameter(t.Context(),
+	if _, err := s.broker.Parameters.PutGlobal(t.Context(),
 		meta.GlobalParameter{Name: name, Value: []byte(`"other"`)}); err == nil {
 		t.Error("the cluster ID could be set")
 	}
-	if s.broker.DeleteGlobalParameter(t.Context(), name) == nil {
+	if s.broker.Parameters.DeleteGlobal(t.Context(), name) == nil {
 		t.Error("the cluster ID could be deleted")
 	}
-	if after, err := s.broker.GlobalParameter(name); err != nil || !bytes.Equal(after.Value, before.Value) {
+	if after, err := s.broker.Parameters.GetGlobal(name); err != nil || !bytes.Equal(after.Value, before.Value) {
 		t.Errorf("the cluster ID changed from %s to %s (%v)", before.Value, after.Value, err)
 	}
 }

@@ -584,7 +584,7 @@ func (s *Server) storeClusterName(ctx context.Context) error {
 	store := func(name string, v any) error {
 		value, err := json.Marshal(v)
 		if err == nil {
-			_, err = s.broker.PutGlobalParameter(ctx, meta.GlobalParameter{Name: name, Value: value})
+			_, err = s.broker.Parameters.PutGlobal(ctx, meta.GlobalParameter{Name: name, Value: value})
 		}
 		return err
 	}
@@ -651,7 +651,7 @@ func (s *Server) release(ctx context.Context) error {
 	}
 	s.backup.stop()
 	if s.broker != nil { // before the cluster, on which its changes wait
-		s.broker.Archive().Close()
+		s.broker.Archives.Node().Close()
 	}
 	if s.idIndex != nil { // before the streams that it reads
 		s.idIndex.Close()

@@ -208,7 +208,7 @@ func (s *simulation) drain(m *machine) {
 
 func (s *simulation) putPolicy(name, pattern, definition string) bool {
 	return s.command("set_policy "+name+" "+definition, func(ctx context.Context, p *process) error {
-		_, err := p.broker.PutPolicy(ctx,
+		_, err := p.broker.Policies.Put(ctx,
 			meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: name}, Pattern: pattern,
 				ApplyTo: "queues", Definition: json.RawMessage(definition)})
 		return err
@@ -224,7 +224,7 @@ func (s *simulation) changePolicy(m *machine) {
 		s.putPolicy(classicQueue, "^"+classicQueue+"$", definition)
 	} else {
 		s.command("clear_policy", func(ctx context.Context, p *process) error {
-			return p.broker.DeletePolicy(ctx, meta.PolicyName{VHost: "/", Name: classicQueue})
+			return p.broker.Policies.Delete(ctx, meta.PolicyName{VHost: "/", Name: classicQueue})
 		})
 	}
 	pause(s.upTo(2 * time.Second))

@@ -38,7 +38,7 @@ func (s *simulation) putArchivePolicy() {
 // data may do so.
 func (s *simulation) suspended() string {
 	for _, p := range s.running() {
-		if !s.lostData && p.broker.Archive().Stats().ReadOnly {
+		if !s.lostData && p.broker.Archives.Node().Stats().ReadOnly {
 			return "it is read-only on " + p.name
 		}
 	}

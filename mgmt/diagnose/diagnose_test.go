@@ -65,7 +65,7 @@ func (s *diagnosisRig) declare(m broker.QueueDeclare) {
 func (s *diagnosisRig) pause() { s.call(func(reply func(error)) { s.c.PauseQueue("q", true, reply) }) }
 
 func (s *diagnosisRig) policy(definition string) {
-	_, err := s.PutPolicy(s.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+	_, err := s.Policies.Put(s.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 		ApplyTo: "queues", Definition: []byte(definition)})
 	s.must(err)
 }
@@ -231,7 +231,7 @@ func TestDiagnoseQueue(t *testing.T) {
 		{"delayed", func(s *diagnosisRig) { s.delay("q") }, func(s *diagnosisRig) { s.delay("other") }},
 		{"delayed", func(s *diagnosisRig) {
 			s.queue()
-			_, err := s.PutVHost(s.t.Context(), broker.VHostOptions{Name: "/", Delayed: new(true)})
+			_, err := s.VHosts.Put(s.t.Context(), broker.VHostOptions{Name: "/", Delayed: new(true)})
 			s.must(err)
 			s.publishTo("", "q", "later", message.Table{{Name: "x-delay", Value: int32(60_000)}})
 		}, func(s *diagnosisRig) {

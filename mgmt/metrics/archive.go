@@ -38,7 +38,7 @@ var archiveStreamMetrics = []metric[*archive.StreamStatus]{
 
 // archiveNode writes the metrics of the node's archive and of its stores.
 func (x *scrape) archiveNode() {
-	stats, failures := x.src.Broker.Archive().Stats(), 0
+	stats, failures := x.src.Broker.Archives.Node().Stats(), 0
 	var stores []labelled[*archive.StoreStats]
 	for i := range stats.Stores {
 		s := &stats.Stores[i]
@@ -46,7 +46,7 @@ func (x *scrape) archiveNode() {
 			failures++
 		}
 	}
-	for _, s := range x.src.Broker.Archive().Streams() {
+	for _, s := range x.src.Broker.Archives.Node().Streams() {
 		failures += len(s.Failures)
 	}
 	writeEach(&x.textWriter, archiveStoreMetrics, stores)
@@ -57,7 +57,7 @@ func (x *scrape) archiveNode() {
 
 // archivedStreams returns the streams of this node that use the archive or the export.
 func (x *scrape) archivedStreams() (all []labelled[*archive.StreamStatus]) {
-	for _, s := range x.src.Broker.Archive().Streams() {
+	for _, s := range x.src.Broker.Archives.Node().Streams() {
 		if x.includesVHost(s.VHost) {
 			all = append(all, labelled[*archive.StreamStatus]{label("vhost", s.VHost, "queue", s.Name), &s})
 		}

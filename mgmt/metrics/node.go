@@ -157,7 +157,7 @@ func (x *scrape) identity(endpoint string) {
 // clusterID returns the permanent ID that a cluster gets when it first starts.
 func (s *Sources) clusterID() string {
 	var id string
-	p, err := s.Broker.GlobalParameter("internal_cluster_id")
+	p, err := s.Broker.Parameters.GetGlobal("internal_cluster_id")
 	if err != nil || json.Unmarshal(p.Value, &id) != nil {
 		return ""
 	}

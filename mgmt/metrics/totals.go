@@ -212,7 +212,7 @@ func (x *scrape) exchanges() {
 func (x *scrape) vhostStatus() {
 	x.prefix = "rabbitmq_cluster_"
 	x.family("vhost_status", gauge, "Whether a virtual host is running")
-	for _, v := range x.src.Broker.VHosts() {
+	for _, v := range x.src.Broker.VHosts.List() {
 		x.sample("vhost_status", label("vhost", v.Name), 1)
 	}
 }

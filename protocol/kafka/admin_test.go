@@ -231,7 +231,7 @@ func TestTopicConfiguration(t *testing.T) {
 	f.declareQueueOfType("single", "stream")
 	equal(t, "defaults", describe("single"), "NONE cleanup.policy=delete retention.bytes=-1 retention.ms=-1")
 	equal(t, "missing", describe("missing"), "UNKNOWN_TOPIC_OR_PARTITION")
-	_, err := f.broker.PutPolicy(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
+	_, err := f.broker.Policies.Put(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 		Pattern: "^t[13]", ApplyTo: "queues",
 		Definition: []byte(`{"max-age":"1h","max-length-bytes":5}`)})
 	check(t, err)

@@ -24,7 +24,7 @@ func TestLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, broker.Options{}, Options{Mechanisms: []string{"PLAIN"}})
 		f.setUser("a:b", "", "", "")
-		_, err := f.broker.PutVHost(t.Context(), broker.VHostOptions{Name: "v"})
+		_, err := f.broker.VHosts.Put(t.Context(), broker.VHostOptions{Name: "v"})
 		check(t, err)
 		_, err = f.broker.Users.PutPermission(t.Context(), meta.Permission{User: "a:b", VHost: "v"})
 		check(t, err)
@@ -150,7 +150,7 @@ func TestOperatorEndsWaitingConnections(t *testing.T) {
 		"close":        func(f *fixture) { f.registry.CloseConnection(f.registry.Connections()[0].Name, "test") },
 		"maintenance":  func(f *fixture) { f.registry.CloseConnections("maintenance") },
 		"delete user":  func(f *fixture) { check(f.t, f.broker.Users.Delete(f.t.Context(), "app")) },
-		"delete vhost": func(f *fixture) { check(f.t, f.broker.DeleteVHost(f.t.Context(), "/")) },
+		"delete vhost": func(f *fixture) { check(f.t, f.broker.VHosts.Delete(f.t.Context(), "/")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, f *fixture) {

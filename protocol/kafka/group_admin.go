@@ -50,7 +50,7 @@ func (c *conn) describeGroups(r *kmsg.DescribeGroupsRequest) *kmsg.DescribeGroup
 // listGroups lists the groups that this node coordinates. Clients ask every node.
 func (c *conn) listGroups(*kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
 	resp := kmsg.NewPtrListGroupsResponse()
-	st := c.srv.opt.Broker.GroupStream(c.vhost)
+	st := c.srv.opt.Broker.StateQueues.GroupStream(c.vhost)
 	if st == nil {
 		return resp
 	}

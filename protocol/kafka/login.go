@@ -125,7 +125,7 @@ func (c *conn) splitUserName(name string) (vhost, user string) {
 		if name[i] != ':' {
 			continue
 		}
-		if _, err := c.srv.opt.Broker.VHost(name[:i]); err == nil {
+		if _, err := c.srv.opt.Broker.VHosts.Get(name[:i]); err == nil {
 			return name[:i], name[i+1:]
 		}
 	}

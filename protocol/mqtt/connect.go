@@ -192,7 +192,7 @@ func (c *conn) login(m *wire.Connect) error {
 		if c.broker, err = c.base.OpenSession(user, c.client.vhost); err == nil {
 			return nil
 		}
-		if _, missing := c.srv.opt.Broker.VHost(c.client.vhost); missing == nil {
+		if _, missing := c.srv.opt.Broker.VHosts.Get(c.client.vhost); missing == nil {
 			if code = codeOf(err, wire.ServerUnavailable); code != wire.NotAuthorized {
 				return err
 			}
@@ -247,7 +247,7 @@ func (c *conn) mappedVHost(certified string) string {
 		if key == "" {
 			return ""
 		}
-		p, err := c.srv.opt.Broker.GlobalParameter(parameter)
+		p, err := c.srv.opt.Broker.Parameters.GetGlobal(parameter)
 		if err != nil {
 			return ""
 		}

@@ -64,7 +64,7 @@ func (v *View) Lag() (sum int64, complete bool) {
 func (s *Service) Views(ctx context.Context, in func(vhost string) bool) (all []View) {
 	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
 	defer cancel()
-	for _, vhost := range s.b.LocalGroupStreams() {
+	for _, vhost := range s.b.StateQueues.LocalGroupStreams() {
 		if !in(vhost) {
 			continue
 		}

@@ -5,7 +5,7 @@
 // # The coordinator
 //
 // The groups of a virtual host have one Coordinator, on the node that leads the virtual host's group
-// stream (see broker.Broker.GroupStream). A Coordinator lasts for one leadership. It loads the values of
+// stream (see broker.StateQueues.GroupStream). A Coordinator lasts for one leadership. It loads the values of
 // the stream when it starts, keeps them in memory, and writes every change through.
 //
 // Members exist only in memory. After a failover their IDs are unknown, so they cannot commit until they

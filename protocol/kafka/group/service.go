@@ -74,8 +74,8 @@ func (s *Service) Close() {
 func (s *Service) Locate(ctx context.Context, vhost string) (*broker.Stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	existed := s.b.GroupStream(vhost) != nil
-	st, err := s.b.EnsureGroupStream(ctx, vhost)
+	existed := s.b.StateQueues.GroupStream(vhost) != nil
+	st, err := s.b.StateQueues.EnsureGroupStream(ctx, vhost)
 	if errors.Is(err, broker.ErrGroupsNotUpgraded) {
 		return nil, err
 	} else if err != nil {
@@ -125,7 +125,7 @@ func (s *Service) Coordinator(ctx context.Context, vhost string) (*Coordinator, 
 
 // start returns a new coordinator, or nil if this node does not lead the group stream.
 func (s *Service) start(ctx context.Context, vhost string) *Coordinator {
-	st := s.b.GroupStream(vhost)
+	st := s.b.StateQueues.GroupStream(vhost)
 	if st == nil {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (s *Service) start(ctx context.Context, vhost string) *Coordinator {
 // MayRead reports whether a member of a group subscribes to the topic of a stream, or whether that cannot be ruled
 // out. It returns false if another node is the coordinator and can answer, so the caller must ask every node.
 func (s *Service) MayRead(ctx context.Context, vhost string, id uint64) bool {
-	st := s.b.GroupStream(vhost)
+	st := s.b.StateQueues.GroupStream(vhost)
 	if st == nil {
 		return false
 	}
@@ -194,7 +194,7 @@ func (s *Service) Sweep(ctx context.Context) {
 	for _, one := range over {
 		one.close()
 	}
-	for _, vhost := range s.b.LocalGroupStreams() {
+	for _, vhost := range s.b.StateQueues.LocalGroupStreams() {
 		c, err := s.Coordinator(ctx, vhost)
 		if err != nil {
 			continue

@@ -185,7 +185,7 @@ func TestSubscribeFailures(t *testing.T) {
 		expectResults(t, n.open(Options{}).Subscribe(cancelled, both[:1]), context.Canceled.Error())
 		n.expectQueues()
 
-		n.must(n.SetVHostLimit(t.Context(), "/", "max-queues", []byte("1")))
+		n.must(n.VHosts.SetLimit(t.Context(), "/", "max-queues", []byte("1")))
 		c := n.open(Options{Expiry: 60})
 		expectResults(t, c.Subscribe(t.Context(), append(both, sub("$share/g/c", 0))), "ok 0x97 0x97")
 		expectResults(t, c.Subscribe(t.Context(), []wire.Subscription{sub("a", 1)}), "0x97+")

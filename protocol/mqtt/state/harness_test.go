@@ -138,7 +138,7 @@ func (f *fixture) stats() Stats {
 
 // rows returns the number of messages in the queue of a table.
 func (f *fixture) rows(kind broker.TableKind) int {
-	t, _ := f.b.Table("/", kind)
+	t, _ := f.b.StateQueues.Table("/", kind)
 	ready, _, _ := t.Local.Counts()
 	return ready
 }

@@ -84,7 +84,7 @@ func (st *Store) isUnused(id tableID) bool {
 	st.mu.Lock()
 	idle := st.lanes[id] == nil
 	st.mu.Unlock()
-	return idle && !st.b.HasTable(id.VHost, id.Kind)
+	return idle && !st.b.StateQueues.HasTable(id.VHost, id.Kind)
 }
 
 // await submits an operation and waits for it, but for no longer than timeout. The operation may continue
@@ -171,11 +171,11 @@ func (st *Store) write(id tableID, ops []*op) {
 func (st *Store) writeOnce(id tableID, ops []*op) (refused []uint32, err error) {
 	creates := slices.ContainsFunc(ops, func(o *op) bool { return o.creates })
 	switch {
-	case st.b.HasTable(id.VHost, id.Kind):
+	case st.b.StateQueues.HasTable(id.VHost, id.Kind):
 	case creates:
-		err = st.b.CreateTable(st.ctx, id.VHost, id.Kind)
+		err = st.b.StateQueues.CreateTable(st.ctx, id.VHost, id.Kind)
 	default: // a node that lags must not report that there is nothing to delete
-		err = st.b.CatchUpTables(st.ctx)
+		err = st.b.StateQueues.CatchUpTables(st.ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -186,7 +186,7 @@ func (st *Store) writeOnce(id tableID, ops []*op) (refused []uint32, err error) 
 		_, err = st.ask(ready, id, nil)
 	}
 	cancel()
-	t, ok := st.b.Table(id.VHost, id.Kind)
+	t, ok := st.b.StateQueues.Table(id.VHost, id.Kind)
 	if !ok && creates { // it was removed with its virtual host or its node
 		return nil, ErrUnavailable
 	} else if !ok {
@@ -197,7 +197,7 @@ func (st *Store) writeOnce(id tableID, ops []*op) (refused []uint32, err error) 
 		rows[i] = o.row
 	}
 	if refused, err = t.Write(st.ctx, rows); len(refused) == len(rows) {
-		if now, _ := st.b.Table(id.VHost, id.Kind); now.Leader != t.Leader {
+		if now, _ := st.b.StateQueues.Table(id.VHost, id.Kind); now.Leader != t.Leader {
 			return nil, errResultLost
 		}
 	}

@@ -57,8 +57,8 @@ func (l *leader) now() int64 { return l.st.b.Now().UnixMilli() }
 func (l *leader) run() {
 	defer l.flightsDone.Wait()
 	defer l.q.WithLock(l.cancel) // no flight starts from here on
-	// The caller's snapshot may be older than the last signal of Broker.TablesChanged.
-	if now, _ := l.st.b.Table(l.table.VHost, l.table.Kind); now.Local != l.q || l.load() != nil {
+	// The caller's snapshot may be older than the last signal of StateQueues.TablesChanged.
+	if now, _ := l.st.b.StateQueues.Table(l.table.VHost, l.table.Kind); now.Local != l.q || l.load() != nil {
 		return
 	}
 	for {

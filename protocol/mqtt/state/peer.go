@@ -51,7 +51,7 @@ type request struct {
 // ask sends calls to the leader of a table, and returns the answers to one or more of the first. Without calls,
 // it only waits until the leader has loaded its index. A table that does not exist gives zero answers.
 func (st *Store) ask(ctx context.Context, id tableID, calls []*call) ([]answer, error) {
-	t, ok := st.b.Table(id.VHost, id.Kind)
+	t, ok := st.b.StateQueues.Table(id.VHost, id.Kind)
 	switch {
 	case !ok:
 		return make([]answer, len(calls)), nil
@@ -66,7 +66,7 @@ func (st *Store) ask(ctx context.Context, id tableID, calls []*call) ([]answer, 
 	defer cancel()
 	watcher.Go(func() { // a leader that is partitioned never answers
 		for sleep(ctx, retryInterval) {
-			if now, _ := st.b.Table(id.VHost, id.Kind); now.Leader != t.Leader {
+			if now, _ := st.b.StateQueues.Table(id.VHost, id.Kind); now.Leader != t.Leader {
 				cancel()
 			}
 		}
@@ -115,7 +115,7 @@ func (st *Store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answers, err := []answer(nil), ErrUnavailable
-	if t, _ := st.b.Table(req.Table.VHost, req.Table.Kind); t.Local != nil {
+	if t, _ := st.b.StateQueues.Table(req.Table.VHost, req.Table.Kind); t.Local != nil {
 		answers, err = st.askLocal(r.Context(), t, req.Calls)
 	}
 	if err != nil {

@@ -42,8 +42,8 @@ func TestUnusedStateCostsNothing(t *testing.T) {
 		if err = errors.Join(err, f.EndWillDelay(ctx, "/", "client", true)); err != nil || page != nil {
 			t.Errorf("got %v and %v", page, err)
 		}
-	}); n > 0 || len(f.b.StateQueues()) > 0 {
-		t.Errorf("got %v allocations and the queues %v", n, f.b.StateQueues())
+	}); n > 0 || len(f.b.StateQueues.List()) > 0 {
+		t.Errorf("got %v allocations and the queues %v", n, f.b.StateQueues.List())
 	}
 }
 
@@ -113,14 +113,14 @@ func TestRetainedMessagesExpire(t *testing.T) {
 func TestLoadAppliesRowsInOrder(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.Close()
-	f.check(f.b.CreateTable(t.Context(), "/", broker.RetainedTable))
+	f.check(f.b.StateQueues.CreateTable(t.Context(), "/", broker.RetainedTable))
 	var rows []queue.Content
 	for i := range 3000 {
 		h := header{kind: rowRetained, key: fmt.Append(nil, i%3)}
 		rows = append(rows, h.wrap(f.content("", fmt.Sprint(i))))
 	}
 	rows = append(rows, (&header{kind: rowDeletion, key: []byte("1")}).wrap(queue.Content{}))
-	table, _ := f.b.Table("/", broker.RetainedTable)
+	table, _ := f.b.StateQueues.Table("/", broker.RetainedTable)
 	_, err := table.Write(t.Context(), rows)
 	f.check(err)
 	f.reopen()
@@ -138,7 +138,7 @@ func TestCompactionPacksScatteredRows(t *testing.T) {
 			f.Retain("/", []byte("hot"), hot, nil)
 		}
 	}
-	table, _ := f.b.Table("/", broker.RetainedTable)
+	table, _ := f.b.StateQueues.Table("/", broker.RetainedTable)
 	f.eventually("the oldest rows to move", func() bool {
 		p, err := table.Local.Browse(t.Context(), queue.BrowseOptions{Limit: 1})
 		return err == nil && p.Items[0].Seq > (cold-2)*gap
@@ -159,7 +159,7 @@ func TestDeleteSelects(t *testing.T) {
 func TestDeletingVHostDeletesItsState(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.check(errors.Join(f.retain("a", "1"), f.delay("client", "bye", time.Hour, false)))
-	f.check(f.b.DeleteVHost(t.Context(), "/"))
+	f.check(f.b.VHosts.Delete(t.Context(), "/"))
 	f.eventually("the leaders to end", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -168,7 +168,7 @@ func TestDeletingVHostDeletesItsState(t *testing.T) {
 	if err := f.retain("a", "2"); err == nil {
 		t.Error("a message was retained in a deleted virtual host")
 	}
-	_, err := f.b.PutVHost(t.Context(), broker.VHostOptions{Name: "/"})
+	_, err := f.b.VHosts.Put(t.Context(), broker.VHostOptions{Name: "/"})
 	f.check(err)
 	equal(t, "state", []Stats{f.stats()}, Stats{})
 }

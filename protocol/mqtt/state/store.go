@@ -100,7 +100,7 @@ func (st *Store) watch() {
 		st.mu.Lock()
 		ended := maps.Clone(st.leaders)
 		st.mu.Unlock()
-		for _, t := range st.b.LocalTables() {
+		for _, t := range st.b.StateQueues.LocalTables() {
 			st.leaderOf(t)
 			delete(ended, t.Local)
 		}
@@ -108,7 +108,7 @@ func (st *Store) watch() {
 			l.cancel()
 		}
 		select {
-		case <-st.b.TablesChanged():
+		case <-st.b.StateQueues.TablesChanged():
 		case <-st.ctx.Done():
 			return
 		}
