@@ -38,9 +38,9 @@
 //	state.go          the values that a stream stores; header.go has its identity and its uploads
 //	object.go         the format of objects
 //	upload.go         uploads
-//	retention.go      total retention; local_retention.go has local retention
+//	retention.go      total and local retention
 //	read.go, cache.go reads
-//	export.go         exports; export_format.go has the interface to package archive/export
+//	export.go         exports, and the interface to package archive/export
 //	sweep.go          the deletion of objects; tombstone.go deletes those of deleted streams
 //	resume.go         the end of the read-only mode
 //	status.go         statistics

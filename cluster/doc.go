@@ -48,7 +48,7 @@
 //	replicas.go      connects the broker to package quorum
 //	placement.go     chooses the nodes for a new queue; reconcile.go moves replicas later
 //	target_size.go   continuous membership reconciliation
-//	rebalance.go     spreads queue leaders, with rebalance_step.go and package balance
+//	rebalance.go     spreads queue leaders, with package balance
 //	usage.go         counts the clients of other nodes, for cluster-wide limits
 //	convert.go       turns a running queue into a replicated one
 //	move.go          drives the moves of queues between nodes

@@ -299,3 +299,60 @@ func (n *Node) peerList() []*peer {
 	defer n.mu.Unlock()
 	return slices.Collect(maps.Values(n.peersByName))
 }
+
+var _ broker.FailureDetector = (*Node)(nil)
+
+// IsResponsive implements broker.FailureDetector.
+func (n *Node) IsResponsive(node uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.peersByID[node]
+	return node == n.self.nodeID || p != nil && p.isResponsive()
+}
+
+// SendUrgent sends a frame ahead of bulk traffic. The frame may be lost. See framing.SendUrgent.
+func (p *peer) SendUrgent(kind byte, encode func(dst []byte) []byte) error {
+	if conn := p.conn.Load(); conn != nil {
+		return conn.SendUrgent(kind, encode)
+	}
+	return transport.ErrNoSession
+}
+
+// SendLazy sends a frame that may wait for others to share its write. See framing.SendLazy.
+func (p *peer) SendLazy(kind byte, encode func(dst []byte) []byte) error {
+	if conn := p.conn.Load(); conn != nil {
+		return conn.SendLazy(kind, encode)
+	}
+	return transport.ErrNoSession
+}
+
+// SendNow sends a frame that is unlikely to be followed by another. See framing.SendNow.
+func (p *peer) SendNow(kind byte, encode func(dst []byte) []byte) error {
+	if conn := p.conn.Load(); conn != nil {
+		return conn.SendNow(kind, encode)
+	}
+	return transport.ErrNoSession
+}
+
+// onStaleIncarnation is called when a replicated queue has stored batches from a higher incarnation
+// of a node than its current one. The queue rejects the node's publishes until the node has raised
+// its incarnation.
+func (n *Node) onStaleIncarnation(node, known uint64) {
+	if node == n.NodeID() {
+		if err := n.transport.RaiseIncarnation(known); err != nil {
+			n.opt.Logger.Error("cannot raise this node's incarnation; publishes to replicated queues are nacked until it can be stored",
+				"err", err)
+		}
+		return
+	}
+	n.mu.Lock()
+	p := n.peersByID[node]
+	n.mu.Unlock()
+	if p == nil {
+		return
+	}
+	if conn := p.conn.Load(); conn != nil && conn.RequireIncarnationAbove(known) {
+		n.opt.Logger.Warn("cluster node has an outdated incarnation, as after a restore with an earlier clock; reconnecting so that it takes a new one",
+			"node", p.name, "known", known)
+	}
+}

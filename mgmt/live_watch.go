@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
@@ -307,4 +308,21 @@ func (f *liveFeed) cachedEvent(r *scan, key string, render func() []byte) []byte
 		f.watchEvents[key] = event
 	}
 	return event
+}
+
+// watchNameFilter parses the query parameters "name" and "use_regex" of a watch request. It returns
+// a constructor, because each scan of a stream gets its own time limit for the regular expression.
+func (c *request) watchNameFilter() (newFilter func() *page, err error) {
+	name := c.query.Get("name")
+	var match func(string) bool
+	if name != "" && c.query.Get("use_regex") == "true" {
+		if len(name) > maxRegexBytes {
+			return nil, badField("name", "is longer than 1024 bytes")
+		}
+		if match, err = broker.Matcher("(?i)" + name); err != nil {
+			return nil, badField("name", "is not a valid regular expression")
+		}
+	}
+	name = strings.ToLower(name)
+	return func() *page { return &page{name: name, match: match, deadline: time.Now().Add(regexTimeout)} }, nil
 }

@@ -74,7 +74,7 @@
 //	backpressure.go  blocking publishers; reserve.go reserves space for large messages
 //	read.go          reading messages from disk
 //	clean.go         the cleaner; orphans.go keeps the records of unknown groups
-//	open.go          Open; recover*.go and scan.go recover the log
+//	open.go          Open; recover.go and scan.go recover the log
 //	close.go         Close
 //	dir.go           the data directory; inspect.go checks it offline
 //	stream*.go       Streams

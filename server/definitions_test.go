@@ -1,15 +1,23 @@
 package server_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/server/servertest"
 )
 
 const definitions = `{"vhosts":[{"name":"shop"}],
@@ -79,5 +87,70 @@ func TestInvalidDefinitionsFailStartup(t *testing.T) {
 				s.Shutdown(t.Context())
 			}
 		}
+	}
+}
+
+// TestRemoteDefinitions fetches definitions from a server that requires a client certificate.
+func TestRemoteDefinitions(t *testing.T) {
+	a := servertest.NewAuthority(t, "root")
+	var asked atomic.Int32
+	web := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if asked.Add(1); r.URL.Path != "/shop" || len(r.TLS.PeerCertificates) == 0 {
+			http.NotFound(w, r)
+			return
+		}
+		_, _ = io.WriteString(w, "\ufeff"+definitions)
+	}))
+	cert, err := tls.LoadX509KeyPair(a.Issue("web", x509.Certificate{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	web.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.VerifyClientCertIfGiven,
+		ClientCAs: a.Pool()}
+	web.Config.ErrorLog = log.New(io.Discard, "", 0) // some handshakes are meant to fail
+	web.StartTLS()
+	t.Cleanup(web.Close)
+
+	good := server.RemoteDefinitions{URL: web.URL + "/shop", CAFile: a.File}
+	good.CertFile, good.KeyFile = a.Issue("node", x509.Certificate{})
+	s := start(t, server.Options{Web: server.Web{Definitions: good}})
+	if err := login("amqp://alice:s3cret@" + s.Addr() + "/shop"); err != nil {
+		t.Error(err)
+	}
+	if err := login(s.URL()); replyCode(err) != client.AccessRefused {
+		t.Errorf("guest: %v, want 403", err)
+	}
+
+	unknown, absent, anonymous, outdated := good, good, good, good
+	outdated.Limits = &server.TLS{MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}
+	unknown.CAFile = ""
+	absent.URL = "https://alice:s3cret@" + strings.TrimPrefix(web.URL, "https://") + "/none"
+	anonymous.CertFile = ""
+	for want, r := range map[string]server.RemoteDefinitions{
+		"definitions.tls.cacertfile": unknown,
+		"/none returned 404":         absent,
+		"/shop returned 404":         anonymous,
+		"protocol version":           outdated,
+	} {
+		o := server.Options{Web: server.Web{Definitions: r}}
+		if s, err := server.Start(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), "s3cret") {
+			t.Errorf("got %v, want %s", err, want)
+			if err == nil {
+				_ = s.Shutdown(t.Context())
+			}
+		}
+	}
+	unknown.Unverified = true
+	start(t, server.Options{Web: server.Web{Definitions: unknown}})
+
+	before := asked.Load()
+	if err := server.Check(t.Context(), server.Options{Web: server.Web{Definitions: good}}); err != nil ||
+		asked.Load() != before {
+		t.Errorf("Check returned %v and sent %d requests, want nil and 0", err, asked.Load()-before)
+	}
+	good.CAFile = "/none"
+	if err := server.Check(t.Context(), server.Options{Web: server.Web{Definitions: good}}); err == nil {
+		t.Error("Check accepted a missing CA file")
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 )
 
@@ -145,3 +147,35 @@ func (s *Server) WebMQTTAddr() string { return s.webMQTT.firstAddr() }
 
 // WebMQTTURL returns the ws:// or wss:// URL of the first open Web MQTT listener, or "" if there is none.
 func (s *Server) WebMQTTURL() string { return s.webMQTT.webSocketURL(&s.opt.WebMQTT) }
+
+// startMQTTState creates the store of MQTT's retained messages and delayed wills. A node without MQTT listeners
+// has it too, because it may lead the queues that hold them.
+func (s *Server) startMQTTState() {
+	o := state.Options{Broker: s.broker, Logger: s.opt.Logger, MaxMessages: s.opt.MQTT.MaxRetainedMessages,
+		MaxBytes: s.opt.MQTT.MaxRetainedBytes}
+	if s.clusterNode != nil {
+		o.Peers = s.clusterNode
+	}
+	s.mqttState = state.New(o)
+	if s.clusterNode != nil {
+		s.clusterNode.Handle(state.PeerPath, s.mqttState)
+	}
+}
+
+// startClientIDs creates the registry of MQTT client IDs. A node without MQTT listeners has it too, because the other
+// nodes ask every node whether it has a connection to close.
+func (s *Server) startClientIDs() {
+	if s.clusterNode == nil {
+		s.clientIDs = takeover.New(takeover.Options{})
+		return
+	}
+	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Peers: func() (up []string) {
+		for _, p := range s.clusterNode.Peers() {
+			if p.Up {
+				up = append(up, p.Name)
+			}
+		}
+		return up
+	}})
+	s.clusterNode.Handle(takeover.Path, s.clientIDs)
+}

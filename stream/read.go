@@ -284,3 +284,8 @@ type Follower struct{ Store *Store }
 func (f Follower) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, error) {
 	return f.Store.next(ctx, offset, buf, readAsFollower)
 }
+
+// Changed returns nil if a read at offset would return messages. Otherwise it returns a channel that is
+// closed when that may have changed, so that one goroutine can wait for many Stores. Like a waiting
+// Next, it makes the owner commit the messages that were published without confirms.
+func (s *Store) Changed(offset uint64) (<-chan struct{}, error) { return s.watchCommits(offset, false) }

@@ -26,12 +26,12 @@
 //	changes    names the index of its grant, and its sequence number within that grant
 //
 // Every node ignores a grant that does not name the current grant, and changes that are not the
-// next in sequence under the current grant (lock_state.go). Entries may therefore be lost,
+// next in sequence under the current grant (lock.go). Entries may therefore be lost,
 // duplicated or delayed. The lock is not a lease: the index of a grant is a fencing token, and no
 // clock decides the outcome of a change. A change is aborted if a later grant commits before it.
 //
 // The Raft leader grants the lock to a requesting node once the holder has released it, has become
-// unreachable, or has kept it for 2 s after the request (grant.go). A holder keeps the lock for as
+// unreachable, or has kept it for 2 s after the request. A holder keeps the lock for as
 // long as no other node requests it.
 //
 // # Outcome of a proposal
@@ -54,15 +54,14 @@
 //	group.go         Group, its options and its event loop
 //	replica.go       the wrapper around etcd's Raft library: log, snapshots, panics
 //	entry.go         the encoding of log entries
-//	lock_state.go    the state of the write lock, derived from the log
+//	lock.go          the state of the write lock, and how the leader chooses its next holder
 //	propose.go       this node's lock requests and proposals
-//	grant.go         how the leader chooses the next lock holder
 //	peers.go         frames between nodes, peer status and early elections
 //	wait_applied.go  waiting until other nodes have applied a change
 //	lease.go         how long a node may assume that it has all changes
 //	members.go       voters, learners and membership changes
 //	force_voter.go   recovery of a two-node group that has lost one node
-//	storage.go       the interface to stable storage; wal.go implements it
+//	wal.go           the interface to stable storage, and its implementation
 //
 // This package is not part of Leveret's Go API; see package server.
 package metalog

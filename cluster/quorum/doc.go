@@ -237,7 +237,7 @@
 //	entry.go            the encoding of entries
 //	trailer.go          the encoding of trailers
 //	log_state.go        writing entries and releasing their records
-//	owner.go            calls from the cleaner, with relocate.go
+//	owner.go            calls from the cleaner
 //	recovery.go         replaying the message store
 //	lifecycle.go        creating, resuming and removing a replica
 //	adopt.go            replicating an existing queue at startup
@@ -247,7 +247,7 @@
 //
 //	members.go          membership changes and leadership transfer
 //	handover.go         leadership transfer without redeliveries
-//	reconfigure.go      the steps by which a replica leaves, with last_voter.go
+//	reconfigure.go      the steps by which a replica leaves
 //	voters.go           keeping the member lists of all replicas equal
 //	definition.go       delaying a new replica until its definition is durable
 //	insync.go           which voters are in sync

@@ -51,7 +51,6 @@
 //	server_wait.go      frames for queues that are not open yet
 //	remote_consumer.go  a consumer on the queue's node
 //	leader_client.go    LeaderClient; pending_batch.go and resume_state.go hold what it replays
-//	node_state.go       what the LeaderClients of a node share
 //	leader_server.go    the Server's side of a failover
 //	redirect.go         moves consumers to a LeaderClient when a queue becomes replicated
 //	peer.go             Peer

@@ -72,15 +72,13 @@
 //	hello.go           wire format of the handshake
 //	handshake.go       both sides of the handshake; refusal.go has the reasons to refuse one
 //	certificate.go     diagnostics for certificates that lack the node's host
-//	log_limiter.go     rate limit for log lines about refused connections
-//	dialing_member.go  the last member that dialed a node without a cluster
 //	incarnation.go     choosing and raising incarnations
 //	peer.go            Peer and Send
 //	session.go         negotiation of the connection and the session that it continues
 //	read.go            readLoop: receiving, failure detection and callbacks
 //	write.go           writeLoop, and the writes of SendNow
 //	dial.go            dialLoop; route.go races attempts, and relay.go goes through a third node
-//	frame.go           wire format of frames; control.go has the transport's own frames
+//	frame.go           wire format of frames, and the transport's own frames
 //	send_queue.go      frames that are unsent or unacknowledged
 //	listener.go        HTTP and gossip connections
 //	cli.go             connections of CLI tools

@@ -119,7 +119,7 @@ var mutants = []mutant{
 		`Entries: es}) != nil {`,
 		`Entries: es}) != nil {
 		r.staged, r.stagedBytes = nil, 0`, powerCuts},
-	{"unapplied entries are not rewritten when the cleaner reaches them", "cluster/quorum/relocate.go",
+	{"unapplied entries are not rewritten when the cleaner reaches them", "cluster/quorum/owner.go",
 		`return p.pos == pos }) {
 			r.rewriteUnapplied()`,
 		`return p.pos == pos }) {`, rule("TestCleanerRewritesUnappliedEntries")},
@@ -166,7 +166,7 @@ var mutants = []mutant{
 	{"a reply reveals a change that other nodes have not applied", "broker/cluster_commit.go",
 		`b.opt.MetadataLog.WaitApplied(0, func() { reply(nil) })`,
 		`reply(nil)`, test{pkg: "broker", run: "TestRepliesWaitUntilAllNodesApply"}},
-	{"a late change from an earlier grant of the metadata write lock is accepted", "cluster/metalog/lock_state.go",
+	{"a late change from an earlier grant of the metadata write lock is accepted", "cluster/metalog/lock.go",
 		`e.x != s.grantIndex || `,
 		``, test{pkg: "cluster/metalog", run: "TestSimulation", arguments: []string{"-seeds=200"}}},
 	{"an id is assigned from a block whose reservation was rolled back", "broker/meta/changeset.go",
@@ -237,7 +237,7 @@ var mutants = []mutant{
 	{"local retention passes an object whose descriptor is not committed", "archive/upload.go",
 		`err = a.commit(encodeValue(d.valueKey(), d))`,
 		``, test{pkg: "server", run: "TestArchiveOutlivesRestartAndPolicy"}},
-	{"local retention trusts a descriptor without asking the store", "archive/local_retention.go",
+	{"local retention trusts a descriptor without asking the store", "archive/retention.go",
 		`a.check(objects); err != nil`,
 		`a.check(nil); err != nil`, test{pkg: "server", run: "TestLostObjectsAreUploadedAgain"}},
 	{"a copy of a stream takes the objects of its original for orphans", "archive/sweep.go",

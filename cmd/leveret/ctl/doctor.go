@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -11,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/server"
 )
 
 // Config is the result of loading a node's configuration, for the doctor to report.
@@ -170,4 +174,186 @@ func pluralize(n int, what string) string {
 		return "1 " + what
 	}
 	return fmt.Sprintf("%d %ss", n, what)
+}
+
+// Thresholds at which the doctor warns, before an alarm is raised.
+const (
+	memoryWarnRatio     = 0.8       // memory in use, as a fraction of the limit
+	descriptorWarnRatio = 0.8       // file descriptors in use, as a fraction of the limit
+	diskWarnFactor      = 3         // free disk space, as a multiple of the limit
+	diskWarnBytes       = 256 << 20 // free disk space, in bytes
+)
+
+// checkResources reports maintenance mode, alarms, and resources that are close to their limit.
+func (d *diagnosis) checkResources() {
+	if d.info.underMaintenance() {
+		d.addFinding("maintenance", "to end maintenance mode, run `rabbitmq-upgrade revive`",
+			"the node is in maintenance mode and accepts no clients")
+	}
+	n := d.info.number
+	free, minFree := n("disk_free"), n("disk_free_limit")
+	switch on := d.info.node.get("disk_free_alarm"); {
+	case on == true && free < minFree:
+		d.addFinding("disk_alarm", "free up space on the data directory's disk",
+			"a disk alarm is blocking publishers: %s free, below the limit of %s", formatBytes(free),
+			formatBytes(minFree))
+	case on == true:
+		d.addFinding("disk_alarm", "free up space on the data directory's disk",
+			"a disk alarm is blocking publishers: the message store cannot allocate another segment")
+	case minFree > 0 && free < max(diskWarnFactor*minFree, diskWarnBytes):
+		d.addFinding("disk_low", "free up space on the data directory's disk",
+			"the disk is nearly full: %s free; publishers are blocked below %s", formatBytes(free),
+			formatBytes(minFree))
+	}
+	used, limit := n("mem_used"), n("mem_limit")
+	switch on := d.info.node.get("mem_alarm"); {
+	case on == true:
+		d.addFinding("memory_alarm", "let consumers catch up, or raise vm_memory_high_watermark",
+			"a memory alarm is blocking publishers: %s in use, with a limit of %s", formatBytes(used),
+			formatBytes(limit))
+	case limit > 0 && float64(used) > memoryWarnRatio*float64(limit):
+		d.addFinding("memory_low", "let consumers catch up, or raise vm_memory_high_watermark",
+			"memory use is close to the limit: %s of %s", formatBytes(used), formatBytes(limit))
+	}
+	const moreFiles = "raise the open file limit (LimitNOFILE, ulimit -n), or reduce the number of connections"
+	switch open, limit := n("fd_used"), n("fd_total"); {
+	case d.info.node.get("fd_alarm") == true:
+		d.addFinding("descriptors_alarm", moreFiles,
+			"new AMQP connections are refused: %d of %d file descriptors are in use, and the rest are "+
+				"reserved for the node", open, limit)
+	case limit > 0 && float64(open) > descriptorWarnRatio*float64(limit):
+		d.addFinding("descriptors", moreFiles, "%d of %d file descriptors are in use", open, limit)
+	}
+}
+
+func formatBytes(n int64) string {
+	if n < 1<<20 {
+		return fmt.Sprintf("%d bytes", n)
+	}
+	return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
+}
+
+// addNodeFindings adds the problems that the node itself reports. It skips alarms, which
+// checkResources reports in more detail.
+func (d *diagnosis) addNodeFindings() error {
+	all, err := d.list("leveret/attention?all=true")
+	if err != nil {
+		return err
+	}
+	for _, f := range all {
+		// A note is no problem, except that a paused queue needs an operator to resume it.
+		if code := f.text("code"); code != "alarm" && (f.text("severity") != "note" || code == "paused") {
+			d.addFinding(code, f.text("fix"), "%s", f.text("text"))
+		}
+	}
+	return d.checkVHostAccess()
+}
+
+// checkVHostAccess reports the virtual hosts that the user cannot access. The node's findings do
+// not cover them.
+func (d *diagnosis) checkVHostAccess() error {
+	session, err := d.object(http.MethodGet, "leveret/session", nil)
+	if err != nil {
+		return err
+	}
+	all, err := d.list("vhosts?columns=name")
+	if err != nil {
+		return err
+	}
+	seen, _ := session.get("vhosts").([]any)
+	for _, v := range all {
+		if name := v.text("name"); !slices.Contains(seen, any(name)) {
+			d.addFinding("not_seen",
+				"grant the user permissions in that virtual host, or run the doctor on the node's machine "+
+					"without --uri", "virtual host %q was not checked, because the user has no access to it", name)
+		}
+	}
+	return nil
+}
+
+// findNode fetches the node's information. If no node responds and the data directory does not
+// exist, it tries the other common data directories, such as that of the container image.
+func (d *diagnosis) findNode() (err error) {
+	d.info, err = d.run.nodeInfo()
+	var unreachable *unreachableError
+	if !errors.As(err, &unreachable) {
+		return err
+	}
+	here := filepath.Dir(d.location.Socket)
+	if _, missing := os.Stat(here); !errors.Is(missing, fs.ErrNotExist) {
+		return err
+	}
+	dir, asRabbitMQ := d.otherDataDir()
+	if dir == "" {
+		return err
+	}
+	d.banner("%s does not exist. Checking %s instead ...", here, dir)
+	d.dataDir, d.asRabbitMQ, d.location.Socket = dir, asRabbitMQ, filepath.Join(dir, "ctl.sock")
+	if d.api, err = newAPIClient(d.cmd.Context(), "", d.location.Socket, d.timeout()); err == nil {
+		d.info, err = d.run.nodeInfo()
+	}
+	return err
+}
+
+// checkOffline reports why no node responds on this machine.
+func (d *diagnosis) checkOffline(unreachable *unreachableError) {
+	dir := filepath.Dir(d.location.Socket)
+	locked, err := server.Inspect(dir)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		d.addAccessDenied(dir, err)
+	case errors.Is(unreachable, fs.ErrPermission):
+		d.addAccessDenied(dir, unreachable)
+	case unreachable.isStarting():
+		d.addFinding("not_answering", startPeersAdvice, "%v", unreachable)
+	case locked:
+		d.addFinding("not_answering", "wait for the node to finish starting, and check its log",
+			"a process has locked %s but does not respond on %s", dir, d.location.Socket)
+	case !exists(filepath.Join(dir, "meta.db")) && !exists(filepath.Join(dir, "log")):
+		d.addFinding("not_running",
+			"start a node with "+d.startCommand(dir)+", or pass the node's data directory with --data-dir",
+			"no node is running, and %s contains no node data", dir)
+	default:
+		d.addFinding("not_running", "start it with "+d.startCommand(dir),
+			"the node with data directory %s is not running", dir)
+		if err != nil {
+			d.addFinding("data_directory", d.recoveryAdvice(dir, err),
+				"the node cannot start on data directory %s: %s", dir, singleLine(err.Error()))
+		}
+	}
+}
+
+// addAccessDenied reports that the node could not be checked for lack of file permissions.
+func (d *diagnosis) addAccessDenied(what string, err error) {
+	d.addFinding("no_access", "run the doctor as root or as the node's user",
+		"the node was not checked, because this user cannot access %s: %s", what, singleLine(err.Error()))
+}
+
+func exists(name string) bool {
+	_, err := os.Stat(name)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// startCommand returns the command that starts a node on dir.
+func (d *diagnosis) startCommand(dir string) string {
+	switch {
+	case dir == systemdDataDir:
+		return "`systemctl start leveret`"
+	case d.asRabbitMQ:
+		return "`rabbitmq-server`"
+	case dir == "data": // the default
+		return "`leveret server`"
+	}
+	return fmt.Sprintf("`leveret server --data-dir %s`", dir)
+}
+
+// recoveryAdvice returns the fix for a data directory on which the node cannot start. The option
+// that loses data comes last, with a warning.
+func (d *diagnosis) recoveryAdvice(dir string, err error) string {
+	if !server.Damaged(err) {
+		return "fix this error and start the node again"
+	}
+	return fmt.Sprintf("if you have a backup, restore it into a new directory with `leveret ctl restore "+
+		"FILE --data-dir NEW`. Otherwise, copy %s first, then start the node with --salvage; "+
+		"any message or definition that cannot be read is lost", dir)
 }

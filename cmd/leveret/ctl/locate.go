@@ -1,11 +1,16 @@
 package ctl
 
 import (
+	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
+
+	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // systemdDataDir is the data directory that deploy/leveret.service uses.
@@ -67,4 +72,24 @@ func (r *run) connectionAdvice(reason *unreachableError) string {
 	}
 	return `pass the node's data directory with --data-dir DIR, or its management API with ` +
 		`--uri http://USER:PASSWORD@HOST:15672; "leveret doctor" can help find the cause`
+}
+
+// RestartMarker returns the path of the file that a node keeps beside its control socket while it
+// restarts its broker to become the first node of a cluster. RabbitMQ needs no restart for that, so
+// a provisioning script on the first node does not expect its commands to fail.
+func RestartMarker(socket string) string { return socket + ".restarting" }
+
+// maxRestartWait limits the wait for a restart, because a crash leaves the marker behind.
+const maxRestartWait = 30 * time.Second
+
+// dialSocket connects to a control socket, after any restart that is in progress.
+func dialSocket(ctx context.Context, network hostnet.Network, socket string) (net.Conn, error) {
+	for ctx.Err() == nil {
+		marker, err := os.Stat(RestartMarker(socket))
+		if err != nil || time.Since(marker.ModTime()).Abs() > maxRestartWait {
+			break
+		}
+		time.Sleep(pollInterval)
+	}
+	return network.DialContext(ctx, "unix", socket)
 }

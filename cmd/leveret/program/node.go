@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -276,4 +277,46 @@ func (n *node) reload(ctx context.Context) {
 
 func (n *node) notice(text string) {
 	n.logger.Log(context.Background(), logs.Level("notice"), text)
+}
+
+// maxMOTDBytes limits how much of motd_file the node reads.
+const maxMOTDBytes = 64 << 10
+
+// logMOTD logs the message of the day, if a file is configured.
+func (n *node) logMOTD(name string) {
+	if name == "" {
+		return
+	}
+	f, err := os.Open(name)
+	var text []byte
+	if err == nil {
+		defer f.Close()
+		text, err = io.ReadAll(io.LimitReader(f, maxMOTDBytes))
+	}
+	if err != nil {
+		n.logger.Warn("motd_file is ignored", "err", err)
+		return
+	}
+	n.logger.Info(strings.TrimRight(strings.ReplaceAll(string(text), "\r\n", "\n"), "\n"))
+}
+
+// readyNotification is the sd_notify message of a node that accepts clients.
+const readyNotification = "READY=1\nSTATUS=accepting AMQP"
+
+// notify sends a state such as READY=1 or STOPPING=1 to systemd (see sd_notify(3)). It does nothing
+// if NOTIFY_SOCKET is not set.
+func notify(state string) {
+	name := os.Getenv("NOTIFY_SOCKET")
+	if name == "" {
+		return
+	}
+	if name[0] == '@' { // an address in the abstract namespace
+		name = "\x00" + name[1:]
+	}
+	c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: name, Net: "unixgram"})
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	_, _ = c.Write([]byte(state)) // an error means that systemd is not listening
 }

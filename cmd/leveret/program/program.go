@@ -6,19 +6,26 @@
 // over the control socket.
 //
 // The tools are in the packages ctl, admin, bench and migrate. When the binary is invoked through a
-// link such as rabbitmqctl, it acts as that tool (aliases.go).
+// link such as rabbitmqctl, it acts as that tool.
 //
 // This package is not part of Leveret's Go API; see package server.
 package program
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"slices"
 
 	"github.com/spf13/cobra"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/admin"
 	"github.com/leveretmq/leveret/cmd/leveret/bench"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
@@ -76,4 +83,84 @@ func (p Process) printError(err error) int {
 	}
 	fmt.Fprintln(p.Stderr, "leveret:", ctl.Escape(err.Error()))
 	return 1
+}
+
+// toolAliases maps the name of each RabbitMQ program that the binary can act as to the equivalent
+// leveret arguments. The container image has a link for each name.
+func toolAliases() map[string][]string {
+	all := ctl.Programs()
+	all[admin.Program] = []string{"admin"}
+	all["rabbitmq-server"] = []string{"server", "--as-rabbitmq"}
+	return all
+}
+
+// rootArgs returns the arguments for the root command, with the alias in argv[0] expanded. A shell
+// completion request stays the first argument.
+func rootArgs(argv []string) []string {
+	args, aliasArgs := argv[1:], toolAliases()[filepath.Base(argv[0])]
+	if len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd) {
+		return slices.Concat(args[:1], aliasArgs, args[1:])
+	}
+	all := slices.Concat(aliasArgs, args)
+	if n := slices.Index(all, "-detached"); n > 0 && all[0] == "server" {
+		all[n] = detachedFlag
+	}
+	return all
+}
+
+// namesCommand prints the aliases, for scripts that create the links.
+func namesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "names",
+		Short:  "List the RabbitMQ program names that this binary can be linked as",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		Run: func(c *cobra.Command, _ []string) {
+			for _, name := range slices.Sorted(maps.Keys(toolAliases())) {
+				fmt.Fprintln(c.OutOrStdout(), name)
+			}
+		},
+	}
+}
+
+// commitDigits is the length of an abbreviated commit hash, as in Go's pseudo-versions.
+const commitDigits = 12
+
+// buildSource returns the commit that the binary was built from, or the module version after `go
+// install`. It returns "" if neither is known.
+func buildSource(info *debug.BuildInfo) string {
+	var commit, changed string
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			commit = s.Value[:min(len(s.Value), commitDigits)]
+		case s.Key == "vcs.modified" && s.Value == "true":
+			changed = " with changes"
+		}
+	}
+	if commit != "" {
+		return "commit " + commit + changed
+	}
+	if info.Main.Version == "(devel)" {
+		return ""
+	}
+	return info.Main.Version
+}
+
+// versionText returns the version, the build source and the Go version.
+func versionText() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		info = &debug.BuildInfo{}
+	}
+	return fmt.Sprintf("%s (%s, %s)", broker.Version, cmp.Or(buildSource(info), "unknown commit"), runtime.Version())
+}
+
+func versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the Leveret version, the source commit and the Go version",
+		Args:  cobra.NoArgs,
+		Run:   func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), "leveret version", versionText()) },
+	}
 }
