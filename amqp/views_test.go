@@ -290,7 +290,7 @@ func TestListingDuringTraffic(t *testing.T) {
 		for range 2 {
 			if _, m, err := c.receive(); err != nil {
 				t.Fatal(m, err)
-			} else if m.HasContent() {
+			} else if _, ok := m.(*wire.BasicDeliver); ok {
 				c.body()
 			}
 		}

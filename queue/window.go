@@ -180,9 +180,6 @@ func (w *window[T]) dropSparse(n uint64) {
 	}
 }
 
-// isEmpty reports whether the window has no live values.
-func (w *window[T]) isEmpty() bool { return w.used+w.sparseUsed == 0 }
-
 // next returns the lowest live key that is at least n, or false if there is none.
 func (w *window[T]) next(n uint64) (uint64, bool) {
 	var zero T

@@ -105,3 +105,6 @@ func TestSeqHeap(t *testing.T) {
 		}
 	}
 }
+
+// isEmpty reports whether the window has no live values.
+func (w *window[T]) isEmpty() bool { return w.used+w.sparseUsed == 0 }

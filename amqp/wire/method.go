@@ -13,8 +13,6 @@ type Method interface {
 	ID() (class, method uint16)
 	// Name returns the name, for example "queue.declare".
 	Name() string
-	// HasContent reports whether a content header follows the method.
-	HasContent() bool
 	// Append appends the encoded arguments to dst.
 	Append(dst []byte) []byte
 	decode(d *message.Decoder)

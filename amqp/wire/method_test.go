@@ -108,15 +108,11 @@ func checkMethodError(t *testing.T, m Method, payload []byte) {
 
 func TestMethodTable(t *testing.T) {
 	names := map[string]bool{}
-	content := map[string]bool{"basic.publish": true, "basic.return": true, "basic.deliver": true, "basic.get-ok": true}
 	for _, m := range allMethods() {
 		if names[m.Name()] {
 			t.Errorf("duplicate method %s", m.Name())
 		}
 		names[m.Name()] = true
-		if m.HasContent() != content[m.Name()] {
-			t.Errorf("%s has content: %t", m.Name(), m.HasContent())
-		}
 	}
 	for _, name := range []string{"connection.update-secret", "connection.update-secret-ok", "connection.blocked",
 		"connection.unblocked",

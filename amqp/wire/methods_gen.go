@@ -157,9 +157,6 @@ func (*ConnectionStart) ID() (class, method uint16) { return 10, 10 }
 // Name returns "connection.start".
 func (*ConnectionStart) Name() string { return "connection.start" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionStart) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionStart) Append(dst []byte) []byte {
 	dst = message.AppendUint8(dst, m.VersionMajor)
@@ -192,9 +189,6 @@ func (*ConnectionStartOk) ID() (class, method uint16) { return 10, 11 }
 // Name returns "connection.start-ok".
 func (*ConnectionStartOk) Name() string { return "connection.start-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionStartOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionStartOk) Append(dst []byte) []byte {
 	dst = message.AppendTable(dst, m.ClientProperties)
@@ -222,9 +216,6 @@ func (*ConnectionSecure) ID() (class, method uint16) { return 10, 20 }
 // Name returns "connection.secure".
 func (*ConnectionSecure) Name() string { return "connection.secure" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionSecure) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionSecure) Append(dst []byte) []byte {
 	dst = message.AppendLongString(dst, m.Challenge)
@@ -245,9 +236,6 @@ func (*ConnectionSecureOk) ID() (class, method uint16) { return 10, 21 }
 
 // Name returns "connection.secure-ok".
 func (*ConnectionSecureOk) Name() string { return "connection.secure-ok" }
-
-// HasContent reports whether a content header follows.
-func (*ConnectionSecureOk) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConnectionSecureOk) Append(dst []byte) []byte {
@@ -271,9 +259,6 @@ func (*ConnectionTune) ID() (class, method uint16) { return 10, 30 }
 
 // Name returns "connection.tune".
 func (*ConnectionTune) Name() string { return "connection.tune" }
-
-// HasContent reports whether a content header follows.
-func (*ConnectionTune) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConnectionTune) Append(dst []byte) []byte {
@@ -302,9 +287,6 @@ func (*ConnectionTuneOk) ID() (class, method uint16) { return 10, 31 }
 // Name returns "connection.tune-ok".
 func (*ConnectionTuneOk) Name() string { return "connection.tune-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionTuneOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionTuneOk) Append(dst []byte) []byte {
 	dst = message.AppendUint16(dst, m.ChannelMax)
@@ -329,9 +311,6 @@ func (*ConnectionOpen) ID() (class, method uint16) { return 10, 40 }
 
 // Name returns "connection.open".
 func (*ConnectionOpen) Name() string { return "connection.open" }
-
-// HasContent reports whether a content header follows.
-func (*ConnectionOpen) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConnectionOpen) Append(dst []byte) []byte {
@@ -360,9 +339,6 @@ func (*ConnectionOpenOk) ID() (class, method uint16) { return 10, 41 }
 // Name returns "connection.open-ok".
 func (*ConnectionOpenOk) Name() string { return "connection.open-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionOpenOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionOpenOk) Append(dst []byte) []byte {
 	dst = message.AppendShortString(dst, "")
@@ -386,9 +362,6 @@ func (*ConnectionClose) ID() (class, method uint16) { return 10, 50 }
 
 // Name returns "connection.close".
 func (*ConnectionClose) Name() string { return "connection.close" }
-
-// HasContent reports whether a content header follows.
-func (*ConnectionClose) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConnectionClose) Append(dst []byte) []byte {
@@ -416,9 +389,6 @@ func (*ConnectionCloseOk) ID() (class, method uint16) { return 10, 51 }
 // Name returns "connection.close-ok".
 func (*ConnectionCloseOk) Name() string { return "connection.close-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionCloseOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionCloseOk) Append(dst []byte) []byte {
 	return dst
@@ -437,9 +407,6 @@ func (*ConnectionBlocked) ID() (class, method uint16) { return 10, 60 }
 
 // Name returns "connection.blocked".
 func (*ConnectionBlocked) Name() string { return "connection.blocked" }
-
-// HasContent reports whether a content header follows.
-func (*ConnectionBlocked) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConnectionBlocked) Append(dst []byte) []byte {
@@ -461,9 +428,6 @@ func (*ConnectionUnblocked) ID() (class, method uint16) { return 10, 61 }
 // Name returns "connection.unblocked".
 func (*ConnectionUnblocked) Name() string { return "connection.unblocked" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionUnblocked) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionUnblocked) Append(dst []byte) []byte {
 	return dst
@@ -483,9 +447,6 @@ func (*ConnectionUpdateSecret) ID() (class, method uint16) { return 10, 70 }
 
 // Name returns "connection.update-secret".
 func (*ConnectionUpdateSecret) Name() string { return "connection.update-secret" }
-
-// HasContent reports whether a content header follows.
-func (*ConnectionUpdateSecret) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConnectionUpdateSecret) Append(dst []byte) []byte {
@@ -509,9 +470,6 @@ func (*ConnectionUpdateSecretOk) ID() (class, method uint16) { return 10, 71 }
 // Name returns "connection.update-secret-ok".
 func (*ConnectionUpdateSecretOk) Name() string { return "connection.update-secret-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ConnectionUpdateSecretOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConnectionUpdateSecretOk) Append(dst []byte) []byte {
 	return dst
@@ -529,9 +487,6 @@ func (*ChannelOpen) ID() (class, method uint16) { return 20, 10 }
 
 // Name returns "channel.open".
 func (*ChannelOpen) Name() string { return "channel.open" }
-
-// HasContent reports whether a content header follows.
-func (*ChannelOpen) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ChannelOpen) Append(dst []byte) []byte {
@@ -553,9 +508,6 @@ func (*ChannelOpenOk) ID() (class, method uint16) { return 20, 11 }
 // Name returns "channel.open-ok".
 func (*ChannelOpenOk) Name() string { return "channel.open-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ChannelOpenOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ChannelOpenOk) Append(dst []byte) []byte {
 	dst = message.AppendLongString(dst, "")
@@ -576,9 +528,6 @@ func (*ChannelFlow) ID() (class, method uint16) { return 20, 20 }
 
 // Name returns "channel.flow".
 func (*ChannelFlow) Name() string { return "channel.flow" }
-
-// HasContent reports whether a content header follows.
-func (*ChannelFlow) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ChannelFlow) Append(dst []byte) []byte {
@@ -603,9 +552,6 @@ func (*ChannelFlowOk) ID() (class, method uint16) { return 20, 21 }
 
 // Name returns "channel.flow-ok".
 func (*ChannelFlowOk) Name() string { return "channel.flow-ok" }
-
-// HasContent reports whether a content header follows.
-func (*ChannelFlowOk) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ChannelFlowOk) Append(dst []byte) []byte {
@@ -634,9 +580,6 @@ func (*ChannelClose) ID() (class, method uint16) { return 20, 40 }
 // Name returns "channel.close".
 func (*ChannelClose) Name() string { return "channel.close" }
 
-// HasContent reports whether a content header follows.
-func (*ChannelClose) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ChannelClose) Append(dst []byte) []byte {
 	dst = message.AppendUint16(dst, m.ReplyCode)
@@ -663,9 +606,6 @@ func (*ChannelCloseOk) ID() (class, method uint16) { return 20, 41 }
 // Name returns "channel.close-ok".
 func (*ChannelCloseOk) Name() string { return "channel.close-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ChannelCloseOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ChannelCloseOk) Append(dst []byte) []byte {
 	return dst
@@ -691,9 +631,6 @@ func (*ExchangeDeclare) ID() (class, method uint16) { return 40, 10 }
 
 // Name returns "exchange.declare".
 func (*ExchangeDeclare) Name() string { return "exchange.declare" }
-
-// HasContent reports whether a content header follows.
-func (*ExchangeDeclare) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ExchangeDeclare) Append(dst []byte) []byte {
@@ -730,9 +667,6 @@ func (*ExchangeDeclareOk) ID() (class, method uint16) { return 40, 11 }
 // Name returns "exchange.declare-ok".
 func (*ExchangeDeclareOk) Name() string { return "exchange.declare-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ExchangeDeclareOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ExchangeDeclareOk) Append(dst []byte) []byte {
 	return dst
@@ -753,9 +687,6 @@ func (*ExchangeDelete) ID() (class, method uint16) { return 40, 20 }
 
 // Name returns "exchange.delete".
 func (*ExchangeDelete) Name() string { return "exchange.delete" }
-
-// HasContent reports whether a content header follows.
-func (*ExchangeDelete) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ExchangeDelete) Append(dst []byte) []byte {
@@ -785,9 +716,6 @@ func (*ExchangeDeleteOk) ID() (class, method uint16) { return 40, 21 }
 // Name returns "exchange.delete-ok".
 func (*ExchangeDeleteOk) Name() string { return "exchange.delete-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ExchangeDeleteOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ExchangeDeleteOk) Append(dst []byte) []byte {
 	return dst
@@ -810,9 +738,6 @@ func (*ExchangeBind) ID() (class, method uint16) { return 40, 30 }
 
 // Name returns "exchange.bind".
 func (*ExchangeBind) Name() string { return "exchange.bind" }
-
-// HasContent reports whether a content header follows.
-func (*ExchangeBind) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ExchangeBind) Append(dst []byte) []byte {
@@ -847,9 +772,6 @@ func (*ExchangeBindOk) ID() (class, method uint16) { return 40, 31 }
 // Name returns "exchange.bind-ok".
 func (*ExchangeBindOk) Name() string { return "exchange.bind-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ExchangeBindOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ExchangeBindOk) Append(dst []byte) []byte {
 	return dst
@@ -872,9 +794,6 @@ func (*ExchangeUnbind) ID() (class, method uint16) { return 40, 40 }
 
 // Name returns "exchange.unbind".
 func (*ExchangeUnbind) Name() string { return "exchange.unbind" }
-
-// HasContent reports whether a content header follows.
-func (*ExchangeUnbind) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ExchangeUnbind) Append(dst []byte) []byte {
@@ -909,9 +828,6 @@ func (*ExchangeUnbindOk) ID() (class, method uint16) { return 40, 51 }
 // Name returns "exchange.unbind-ok".
 func (*ExchangeUnbindOk) Name() string { return "exchange.unbind-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ExchangeUnbindOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ExchangeUnbindOk) Append(dst []byte) []byte {
 	return dst
@@ -936,9 +852,6 @@ func (*QueueDeclare) ID() (class, method uint16) { return 50, 10 }
 
 // Name returns "queue.declare".
 func (*QueueDeclare) Name() string { return "queue.declare" }
-
-// HasContent reports whether a content header follows.
-func (*QueueDeclare) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *QueueDeclare) Append(dst []byte) []byte {
@@ -976,9 +889,6 @@ func (*QueueDeclareOk) ID() (class, method uint16) { return 50, 11 }
 // Name returns "queue.declare-ok".
 func (*QueueDeclareOk) Name() string { return "queue.declare-ok" }
 
-// HasContent reports whether a content header follows.
-func (*QueueDeclareOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *QueueDeclareOk) Append(dst []byte) []byte {
 	dst = message.AppendShortString(dst, m.Queue)
@@ -1007,9 +917,6 @@ func (*QueueBind) ID() (class, method uint16) { return 50, 20 }
 
 // Name returns "queue.bind".
 func (*QueueBind) Name() string { return "queue.bind" }
-
-// HasContent reports whether a content header follows.
-func (*QueueBind) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *QueueBind) Append(dst []byte) []byte {
@@ -1044,9 +951,6 @@ func (*QueueBindOk) ID() (class, method uint16) { return 50, 21 }
 // Name returns "queue.bind-ok".
 func (*QueueBindOk) Name() string { return "queue.bind-ok" }
 
-// HasContent reports whether a content header follows.
-func (*QueueBindOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *QueueBindOk) Append(dst []byte) []byte {
 	return dst
@@ -1068,9 +972,6 @@ func (*QueueUnbind) ID() (class, method uint16) { return 50, 50 }
 
 // Name returns "queue.unbind".
 func (*QueueUnbind) Name() string { return "queue.unbind" }
-
-// HasContent reports whether a content header follows.
-func (*QueueUnbind) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *QueueUnbind) Append(dst []byte) []byte {
@@ -1100,9 +1001,6 @@ func (*QueueUnbindOk) ID() (class, method uint16) { return 50, 51 }
 // Name returns "queue.unbind-ok".
 func (*QueueUnbindOk) Name() string { return "queue.unbind-ok" }
 
-// HasContent reports whether a content header follows.
-func (*QueueUnbindOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *QueueUnbindOk) Append(dst []byte) []byte {
 	return dst
@@ -1122,9 +1020,6 @@ func (*QueuePurge) ID() (class, method uint16) { return 50, 30 }
 
 // Name returns "queue.purge".
 func (*QueuePurge) Name() string { return "queue.purge" }
-
-// HasContent reports whether a content header follows.
-func (*QueuePurge) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *QueuePurge) Append(dst []byte) []byte {
@@ -1154,9 +1049,6 @@ func (*QueuePurgeOk) ID() (class, method uint16) { return 50, 31 }
 // Name returns "queue.purge-ok".
 func (*QueuePurgeOk) Name() string { return "queue.purge-ok" }
 
-// HasContent reports whether a content header follows.
-func (*QueuePurgeOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *QueuePurgeOk) Append(dst []byte) []byte {
 	dst = message.AppendUint32(dst, m.MessageCount)
@@ -1180,9 +1072,6 @@ func (*QueueDelete) ID() (class, method uint16) { return 50, 40 }
 
 // Name returns "queue.delete".
 func (*QueueDelete) Name() string { return "queue.delete" }
-
-// HasContent reports whether a content header follows.
-func (*QueueDelete) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *QueueDelete) Append(dst []byte) []byte {
@@ -1214,9 +1103,6 @@ func (*QueueDeleteOk) ID() (class, method uint16) { return 50, 41 }
 // Name returns "queue.delete-ok".
 func (*QueueDeleteOk) Name() string { return "queue.delete-ok" }
 
-// HasContent reports whether a content header follows.
-func (*QueueDeleteOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *QueueDeleteOk) Append(dst []byte) []byte {
 	dst = message.AppendUint32(dst, m.MessageCount)
@@ -1239,9 +1125,6 @@ func (*BasicQos) ID() (class, method uint16) { return 60, 10 }
 
 // Name returns "basic.qos".
 func (*BasicQos) Name() string { return "basic.qos" }
-
-// HasContent reports whether a content header follows.
-func (*BasicQos) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicQos) Append(dst []byte) []byte {
@@ -1270,9 +1153,6 @@ func (*BasicQosOk) ID() (class, method uint16) { return 60, 11 }
 // Name returns "basic.qos-ok".
 func (*BasicQosOk) Name() string { return "basic.qos-ok" }
 
-// HasContent reports whether a content header follows.
-func (*BasicQosOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicQosOk) Append(dst []byte) []byte {
 	return dst
@@ -1297,9 +1177,6 @@ func (*BasicConsume) ID() (class, method uint16) { return 60, 20 }
 
 // Name returns "basic.consume".
 func (*BasicConsume) Name() string { return "basic.consume" }
-
-// HasContent reports whether a content header follows.
-func (*BasicConsume) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicConsume) Append(dst []byte) []byte {
@@ -1336,9 +1213,6 @@ func (*BasicConsumeOk) ID() (class, method uint16) { return 60, 21 }
 // Name returns "basic.consume-ok".
 func (*BasicConsumeOk) Name() string { return "basic.consume-ok" }
 
-// HasContent reports whether a content header follows.
-func (*BasicConsumeOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicConsumeOk) Append(dst []byte) []byte {
 	dst = message.AppendShortString(dst, m.ConsumerTag)
@@ -1360,9 +1234,6 @@ func (*BasicCancel) ID() (class, method uint16) { return 60, 30 }
 
 // Name returns "basic.cancel".
 func (*BasicCancel) Name() string { return "basic.cancel" }
-
-// HasContent reports whether a content header follows.
-func (*BasicCancel) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicCancel) Append(dst []byte) []byte {
@@ -1390,9 +1261,6 @@ func (*BasicCancelOk) ID() (class, method uint16) { return 60, 31 }
 // Name returns "basic.cancel-ok".
 func (*BasicCancelOk) Name() string { return "basic.cancel-ok" }
 
-// HasContent reports whether a content header follows.
-func (*BasicCancelOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicCancelOk) Append(dst []byte) []byte {
 	dst = message.AppendShortString(dst, m.ConsumerTag)
@@ -1416,9 +1284,6 @@ func (*BasicPublish) ID() (class, method uint16) { return 60, 40 }
 
 // Name returns "basic.publish".
 func (*BasicPublish) Name() string { return "basic.publish" }
-
-// HasContent reports whether a content header follows.
-func (*BasicPublish) HasContent() bool { return true }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicPublish) Append(dst []byte) []byte {
@@ -1454,9 +1319,6 @@ func (*BasicReturn) ID() (class, method uint16) { return 60, 50 }
 // Name returns "basic.return".
 func (*BasicReturn) Name() string { return "basic.return" }
 
-// HasContent reports whether a content header follows.
-func (*BasicReturn) HasContent() bool { return true }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicReturn) Append(dst []byte) []byte {
 	dst = message.AppendUint16(dst, m.ReplyCode)
@@ -1487,9 +1349,6 @@ func (*BasicDeliver) ID() (class, method uint16) { return 60, 60 }
 
 // Name returns "basic.deliver".
 func (*BasicDeliver) Name() string { return "basic.deliver" }
-
-// HasContent reports whether a content header follows.
-func (*BasicDeliver) HasContent() bool { return true }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicDeliver) Append(dst []byte) []byte {
@@ -1524,9 +1383,6 @@ func (*BasicGet) ID() (class, method uint16) { return 60, 70 }
 // Name returns "basic.get".
 func (*BasicGet) Name() string { return "basic.get" }
 
-// HasContent reports whether a content header follows.
-func (*BasicGet) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicGet) Append(dst []byte) []byte {
 	dst = message.AppendUint16(dst, 0)
@@ -1559,9 +1415,6 @@ func (*BasicGetOk) ID() (class, method uint16) { return 60, 71 }
 // Name returns "basic.get-ok".
 func (*BasicGetOk) Name() string { return "basic.get-ok" }
 
-// HasContent reports whether a content header follows.
-func (*BasicGetOk) HasContent() bool { return true }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicGetOk) Append(dst []byte) []byte {
 	dst = message.AppendUint64(dst, m.DeliveryTag)
@@ -1593,9 +1446,6 @@ func (*BasicGetEmpty) ID() (class, method uint16) { return 60, 72 }
 // Name returns "basic.get-empty".
 func (*BasicGetEmpty) Name() string { return "basic.get-empty" }
 
-// HasContent reports whether a content header follows.
-func (*BasicGetEmpty) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicGetEmpty) Append(dst []byte) []byte {
 	dst = message.AppendShortString(dst, "")
@@ -1617,9 +1467,6 @@ func (*BasicAck) ID() (class, method uint16) { return 60, 80 }
 
 // Name returns "basic.ack".
 func (*BasicAck) Name() string { return "basic.ack" }
-
-// HasContent reports whether a content header follows.
-func (*BasicAck) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicAck) Append(dst []byte) []byte {
@@ -1648,9 +1495,6 @@ func (*BasicReject) ID() (class, method uint16) { return 60, 90 }
 // Name returns "basic.reject".
 func (*BasicReject) Name() string { return "basic.reject" }
 
-// HasContent reports whether a content header follows.
-func (*BasicReject) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicReject) Append(dst []byte) []byte {
 	dst = message.AppendUint64(dst, m.DeliveryTag)
@@ -1677,9 +1521,6 @@ func (*BasicRecoverAsync) ID() (class, method uint16) { return 60, 100 }
 // Name returns "basic.recover-async".
 func (*BasicRecoverAsync) Name() string { return "basic.recover-async" }
 
-// HasContent reports whether a content header follows.
-func (*BasicRecoverAsync) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicRecoverAsync) Append(dst []byte) []byte {
 	dst = message.AppendBits(dst, m.Requeue)
@@ -1704,9 +1545,6 @@ func (*BasicRecover) ID() (class, method uint16) { return 60, 110 }
 // Name returns "basic.recover".
 func (*BasicRecover) Name() string { return "basic.recover" }
 
-// HasContent reports whether a content header follows.
-func (*BasicRecover) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicRecover) Append(dst []byte) []byte {
 	dst = message.AppendBits(dst, m.Requeue)
@@ -1730,9 +1568,6 @@ func (*BasicRecoverOk) ID() (class, method uint16) { return 60, 111 }
 // Name returns "basic.recover-ok".
 func (*BasicRecoverOk) Name() string { return "basic.recover-ok" }
 
-// HasContent reports whether a content header follows.
-func (*BasicRecoverOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *BasicRecoverOk) Append(dst []byte) []byte {
 	return dst
@@ -1753,9 +1588,6 @@ func (*BasicNack) ID() (class, method uint16) { return 60, 120 }
 
 // Name returns "basic.nack".
 func (*BasicNack) Name() string { return "basic.nack" }
-
-// HasContent reports whether a content header follows.
-func (*BasicNack) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *BasicNack) Append(dst []byte) []byte {
@@ -1783,9 +1615,6 @@ func (*TxSelect) ID() (class, method uint16) { return 90, 10 }
 // Name returns "tx.select".
 func (*TxSelect) Name() string { return "tx.select" }
 
-// HasContent reports whether a content header follows.
-func (*TxSelect) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *TxSelect) Append(dst []byte) []byte {
 	return dst
@@ -1803,9 +1632,6 @@ func (*TxSelectOk) ID() (class, method uint16) { return 90, 11 }
 
 // Name returns "tx.select-ok".
 func (*TxSelectOk) Name() string { return "tx.select-ok" }
-
-// HasContent reports whether a content header follows.
-func (*TxSelectOk) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *TxSelectOk) Append(dst []byte) []byte {
@@ -1825,9 +1651,6 @@ func (*TxCommit) ID() (class, method uint16) { return 90, 20 }
 // Name returns "tx.commit".
 func (*TxCommit) Name() string { return "tx.commit" }
 
-// HasContent reports whether a content header follows.
-func (*TxCommit) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *TxCommit) Append(dst []byte) []byte {
 	return dst
@@ -1845,9 +1668,6 @@ func (*TxCommitOk) ID() (class, method uint16) { return 90, 21 }
 
 // Name returns "tx.commit-ok".
 func (*TxCommitOk) Name() string { return "tx.commit-ok" }
-
-// HasContent reports whether a content header follows.
-func (*TxCommitOk) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *TxCommitOk) Append(dst []byte) []byte {
@@ -1867,9 +1687,6 @@ func (*TxRollback) ID() (class, method uint16) { return 90, 30 }
 // Name returns "tx.rollback".
 func (*TxRollback) Name() string { return "tx.rollback" }
 
-// HasContent reports whether a content header follows.
-func (*TxRollback) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *TxRollback) Append(dst []byte) []byte {
 	return dst
@@ -1887,9 +1704,6 @@ func (*TxRollbackOk) ID() (class, method uint16) { return 90, 31 }
 
 // Name returns "tx.rollback-ok".
 func (*TxRollbackOk) Name() string { return "tx.rollback-ok" }
-
-// HasContent reports whether a content header follows.
-func (*TxRollbackOk) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *TxRollbackOk) Append(dst []byte) []byte {
@@ -1909,9 +1723,6 @@ func (*ConfirmSelect) ID() (class, method uint16) { return 85, 10 }
 
 // Name returns "confirm.select".
 func (*ConfirmSelect) Name() string { return "confirm.select" }
-
-// HasContent reports whether a content header follows.
-func (*ConfirmSelect) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *ConfirmSelect) Append(dst []byte) []byte {
@@ -1936,9 +1747,6 @@ func (*ConfirmSelectOk) ID() (class, method uint16) { return 85, 11 }
 // Name returns "confirm.select-ok".
 func (*ConfirmSelectOk) Name() string { return "confirm.select-ok" }
 
-// HasContent reports whether a content header follows.
-func (*ConfirmSelectOk) HasContent() bool { return false }
-
 // Append appends the encoded arguments to dst.
 func (m *ConfirmSelectOk) Append(dst []byte) []byte {
 	return dst
@@ -1962,9 +1770,6 @@ func (*AccessRequest) ID() (class, method uint16) { return 30, 10 }
 
 // Name returns "access.request".
 func (*AccessRequest) Name() string { return "access.request" }
-
-// HasContent reports whether a content header follows.
-func (*AccessRequest) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *AccessRequest) Append(dst []byte) []byte {
@@ -1995,9 +1800,6 @@ func (*AccessRequestOk) ID() (class, method uint16) { return 30, 11 }
 
 // Name returns "access.request-ok".
 func (*AccessRequestOk) Name() string { return "access.request-ok" }
-
-// HasContent reports whether a content header follows.
-func (*AccessRequestOk) HasContent() bool { return false }
 
 // Append appends the encoded arguments to dst.
 func (m *AccessRequestOk) Append(dst []byte) []byte {

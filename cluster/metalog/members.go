@@ -12,11 +12,10 @@ import (
 
 // Status is one node's view of the group. Nodes are identified by their Raft IDs.
 type Status struct {
-	Leader     uint64 // 0 means no known leader
-	LockHolder uint64 // the node that holds the write lock, or held it last
-	Applied    uint64 // index of the last applied entry
-	Voters     []uint64
-	Learners   []uint64 // members that receive the log but do not vote
+	Leader   uint64 // 0 means no known leader
+	Applied  uint64 // index of the last applied entry
+	Voters   []uint64
+	Learners []uint64 // members that receive the log but do not vote
 }
 
 // Status returns this node's current view of the group.
@@ -27,7 +26,7 @@ func (g *Group) Status() Status {
 }
 
 func (g *Group) publishStatus() {
-	s := Status{g.leader, g.holder, g.applied, g.conf.GetVoters(), g.conf.GetLearners()}
+	s := Status{g.leader, g.applied, g.conf.GetVoters(), g.conf.GetLearners()}
 	g.inbox.mu.Lock()
 	defer g.inbox.mu.Unlock()
 	g.inbox.status = s

@@ -21,8 +21,7 @@ type remoteConsumer struct {
 	id, channelID uint32
 	noAck         bool
 
-	window     atomic.Int64 // bytes that Deliver may still send
-	windowFull atomic.Bool  // Deliver found the window exhausted
+	window atomic.Int64 // bytes that Deliver may still send
 
 	frozen atomic.Bool // the consumer is being redirected, so deliveries stop; see Peer.Redirect
 
@@ -39,11 +38,7 @@ func (rc *remoteConsumer) Deliver(ds []queue.Delivery) int {
 	n, size := 0, int64(0)
 	for frozen := rc.frozen.Load(); n < len(ds) && !frozen; {
 		if rc.window.Load() <= 0 {
-			rc.windowFull.Store(true)
-			if rc.window.Load() <= 0 { // check again, so that a concurrent window update is not missed
-				break
-			}
-			rc.windowFull.Store(false)
+			break // the next window update resumes the consumer
 		}
 		cost := windowCost(&ds[n])
 		rc.window.Add(-cost)

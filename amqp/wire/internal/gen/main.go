@@ -25,10 +25,9 @@ type field struct {
 }
 
 type method struct {
-	Name    string  `xml:"name,attr"`
-	Index   int     `xml:"index,attr"`
-	Content string  `xml:"content,attr"`
-	Fields  []field `xml:"field"`
+	Name   string  `xml:"name,attr"`
+	Index  int     `xml:"index,attr"`
+	Fields []field `xml:"field"`
 }
 
 type class struct {
@@ -157,7 +156,6 @@ func writeMethod(b *bytes.Buffer, s *spec, c class, m method) {
 	fmt.Fprintf(b, "}\n\n// ID returns the class ID and method ID.\nfunc (*%s) ID() (class, method uint16) { return %d, %d }\n\n", name, c.Index, m.Index)
 	fmt.Fprintf(b, "// Name returns \"%s.%s\".\nfunc (*%s) Name() string { return \"%s.%s\" }\n\n", c.Name,
 		m.Name, name, c.Name, m.Name)
-	fmt.Fprintf(b, "// HasContent reports whether a content header follows.\nfunc (*%s) HasContent() bool { return %t }\n\n", name, m.Content == "1")
 	writeAppend(b, s, name, m)
 	writeDecode(b, s, name, m)
 }
