@@ -13,13 +13,8 @@ import (
 func (n *Node) conversionLoop() {
 	t := time.NewTicker(replicaLoopInterval)
 	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			n.broker.ConvertQueues(n.stop, n.convert)
-		case <-n.stop:
-			return
-		}
+	for n.awaitTick(t) {
+		n.broker.ConvertQueues(n.stop, n.convert)
 	}
 }
 

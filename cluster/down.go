@@ -20,12 +20,7 @@ func (n *Node) downNodeLoop() {
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	unreachable := map[*peer]int{} // seconds
-	for {
-		select {
-		case <-t.C:
-		case <-n.stop:
-			return
-		}
+	for n.awaitTick(t) {
 		n.trackIsolation()
 		before := unreachable
 		unreachable = map[*peer]int{}

@@ -210,12 +210,7 @@ func (n *Node) healthLogLoop() {
 		queues = n.broker.Replicas.AppendReplicated(queues[:0])
 		return queues
 	}
-	for {
-		select {
-		case <-t.C:
-		case <-n.stop:
-			return
-		}
+	for n.awaitTick(t) {
 		h.poll(broker.QuorumState{Leader: n.metadataLeaderName(), Minority: !n.HasMajority()}, n.view(), list)
 	}
 }

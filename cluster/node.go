@@ -416,3 +416,13 @@ func deliveryClasses() map[byte]transport.DeliveryClass {
 	}
 	return all
 }
+
+// awaitTick waits for the next tick of a background loop. It returns false when the node stops.
+func (n *Node) awaitTick(t *time.Ticker) bool {
+	select {
+	case <-t.C:
+		return true
+	case <-n.stop:
+		return false
+	}
+}

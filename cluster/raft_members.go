@@ -14,12 +14,7 @@ func (n *Node) membershipLoop() {
 	t := time.NewTicker(membershipInterval)
 	defer t.Stop()
 	busy := make(chan struct{}, 1)
-	for {
-		select {
-		case <-t.C:
-		case <-n.stop:
-			return
-		}
+	for n.awaitTick(t) {
 		s := n.group.Status()
 		if s.Leader == 0 && len(s.Voters) == 2 {
 			// After a crash in forceSingleVoter, the definitions may be stored without the new Raft

@@ -230,27 +230,22 @@ func checkSegmentAge(v any, t message.Table) string {
 
 // oneOf accepts the given strings and reports the atom reason for any other string.
 func oneOf(reason string, choices ...string) valueSpec {
-	return valueSpec{kind: "choice", choices: choices, check: func(v any, _ message.Table) string {
-		s, ok := v.(string)
-		switch {
-		case !ok:
-			return unacceptableType(v)
-		case !slices.Contains(choices, s):
-			return reason
-		}
-		return ""
-	}}
+	return choiceSpec(choices, func(string) string { return reason })
 }
 
 // namedChoice accepts the given strings and reports "unsupported <what>" for any other string.
 func namedChoice(what string, choices ...string) valueSpec {
+	return choiceSpec(choices, func(s string) string { return fmt.Sprintf(`"unsupported %s '%s'"`, what, s) })
+}
+
+func choiceSpec(choices []string, refuse func(string) string) valueSpec {
 	return valueSpec{kind: "choice", choices: choices, check: func(v any, _ message.Table) string {
 		s, ok := v.(string)
 		switch {
 		case !ok:
 			return unacceptableType(v)
 		case !slices.Contains(choices, s):
-			return fmt.Sprintf(`"unsupported %s '%s'"`, what, s)
+			return refuse(s)
 		}
 		return ""
 	}}

@@ -12,16 +12,6 @@ import (
 // Integers in frames are varints, and byte strings are prefixed with their length. Lengths are
 // checked against the frame, so no input makes a node allocate more than the frame's size.
 
-func appendBools(dst []byte, flags ...bool) []byte {
-	var b byte
-	for i, f := range flags {
-		if f {
-			b |= 1 << i
-		}
-	}
-	return append(dst, b)
-}
-
 // errMalformed is the error for a frame that this version cannot decode.
 var errMalformed = errors.New("malformed queue RPC frame")
 
@@ -32,7 +22,7 @@ func newParser(body []byte) *parser { return &parser{codec.NewReader(body)} }
 
 func (p *parser) string() string { return string(p.Bytes()) }
 
-// bools reads the flags that appendBools wrote.
+// bools reads the flags that message.AppendBits wrote.
 func (p *parser) bools(flags ...*bool) {
 	b := p.Byte()
 	for i, f := range flags {
@@ -106,7 +96,7 @@ func appendError(dst []byte, err error) []byte {
 		e = &message.Error{Code: message.InternalError, Text: err.Error()}
 	}
 	dst = binary.AppendUvarint(dst, uint64(e.Code))
-	return codec.AppendBytes(appendBools(dst, e.Connection, errors.Is(err, queue.ErrNodeDown)), e.Text)
+	return codec.AppendBytes(message.AppendBits(dst, e.Connection, errors.Is(err, queue.ErrNodeDown)), e.Text)
 }
 
 func (p *parser) error() error {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -74,7 +75,7 @@ func appendAttachResult(dst []byte, number uint32, err error) []byte {
 }
 
 func appendGetResult(dst []byte, number uint32, d *queue.Delivery, remaining int, ok bool) []byte {
-	dst = appendBools(binary.AppendUvarint(dst, uint64(number)), ok)
+	dst = message.AppendBits(binary.AppendUvarint(dst, uint64(number)), ok)
 	if !ok {
 		return dst
 	}

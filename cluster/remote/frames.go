@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -82,7 +83,7 @@ const (
 // appendPublish appends a message and the IDs of its queues. A node before protocol 7 ignores Kept: it refuses
 // the message too, but dead-letters a copy.
 func appendPublish(dst []byte, m *queue.Message, to []*queue.Queue) []byte {
-	dst = appendBools(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0, m.Kept)
+	dst = message.AppendBits(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0, m.Kept)
 	dst = append(binary.AppendUvarint(dst, uint64(m.Tag)), m.Priority)
 	if m.TTL >= 0 {
 		dst = binary.AppendUvarint(dst, uint64(m.TTL))
@@ -138,7 +139,7 @@ type attachRequest struct {
 func (a *attachRequest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.consumerID)), a.queueID)
 	dst = binary.AppendUvarint(dst, uint64(a.channelID))
-	dst = appendBools(dst, a.getter, a.opt.NoAck, a.opt.Exclusive, a.opt.Global, a.opt.Shared, a.opt.Eager,
+	dst = message.AppendBits(dst, a.getter, a.opt.NoAck, a.opt.Exclusive, a.opt.Global, a.opt.Shared, a.opt.Eager,
 		a.opt.Native, a.opt.Credit)
 	if a.getter {
 		return dst
@@ -168,7 +169,7 @@ type queueRequest struct {
 
 func (q queueRequest) append(dst []byte) []byte {
 	dst = append(binary.AppendUvarint(binary.AppendUvarint(dst, q.number), q.queueID), byte(q.request))
-	return appendBools(dst, q.ifUnused, q.ifEmpty)
+	return message.AppendBits(dst, q.ifUnused, q.ifEmpty)
 }
 
 func (p *parser) queueRequest() (q queueRequest) {
@@ -194,7 +195,7 @@ func (p *parser) queueResponse() queueResponse {
 }
 
 func appendDelivery(dst []byte, d *queue.Delivery) []byte {
-	return appendContent(appendBools(binary.AppendUvarint(dst, d.ID), d.Redelivered), &d.Content)
+	return appendContent(message.AppendBits(binary.AppendUvarint(dst, d.ID), d.Redelivered), &d.Content)
 }
 
 func (p *parser) delivery() (d queue.Delivery) {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -22,7 +23,7 @@ type grant struct {
 
 func (g grant) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(g.consumerID)), g.limit)
-	return appendBools(binary.AppendUvarint(dst, g.number), g.drain)
+	return message.AppendBits(binary.AppendUvarint(dst, g.number), g.drain)
 }
 
 func (p *parser) grant() (g grant) {
@@ -43,7 +44,7 @@ func (s *Server) handleGrant(p *parser) {
 		reply = func(_ uint64, available int) {
 			_ = s.sender.Send(msgGrantReply, func(dst []byte) []byte {
 				dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(rc.id)), number)
-				return appendBools(binary.AppendUvarint(dst, uint64(available)), drain)
+				return message.AppendBits(binary.AppendUvarint(dst, uint64(available)), drain)
 			})
 		}
 	}

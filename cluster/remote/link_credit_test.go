@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -60,7 +61,7 @@ func (l *scriptedLink) receiveDeliveries(ids ...byte) {
 }
 
 func (l *scriptedLink) receiveReply(number byte, drain bool) {
-	l.receive(msgGrantReply, appendBools([]byte{1, number, 0}, drain))
+	l.receive(msgGrantReply, message.AppendBits([]byte{1, number, 0}, drain))
 }
 
 func (l *scriptedLink) expect(want string) {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -92,7 +93,7 @@ func (s *Server) endRedirects() {
 }
 
 func appendTransfer(dst []byte, consumerID uint32, t queue.ConsumerTransfer) []byte {
-	dst = appendBools(binary.AppendUvarint(dst, uint64(consumerID)), t.Active)
+	dst = message.AppendBits(binary.AppendUvarint(dst, uint64(consumerID)), t.Active)
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, t.LastID), t.NextSeq)
 	dst = binary.AppendUvarint(dst, uint64(len(t.Unacked)))
 	for _, unacked := range t.Unacked {

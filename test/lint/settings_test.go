@@ -20,7 +20,7 @@ const configPackage = "cmd/leveret/config"
 
 // configReaders are the packages that act on the fields of Options.
 var configReaders = []string{configPackage, "cmd/leveret/program", "cmd/leveret/logs", "login", "server",
-	"frontend", "internal/sealed", "archive/s3"}
+	"mgmt", "broker", "frontend", "internal/sealed", "archive/s3"}
 
 // TestEverySettingIsRead fails if the configuration has a field that no code reads. A key that is
 // parsed into such a field would be ignored silently.

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -35,16 +36,10 @@ type Cluster struct {
 	SecretFile string
 	TLS        ClusterTLS
 	Formation  Formation
-	Placement  Placement
+	Placement  broker.PlacementDefaults
 	Balancing  server.Balancing
 	// PauseMinority is set by cluster_partition_handling = pause_minority.
 	PauseMinority bool
-}
-
-// Placement sets where new queues are placed. It mirrors broker.PlacementDefaults.
-type Placement struct {
-	LeaderLocator, MasterLocator string
-	Replicas                     int // initial replica count of quorum queues
 }
 
 // Formation holds RabbitMQ's cluster_formation keys. Load converts them to Cluster.Seeds or

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -231,17 +232,9 @@ type Management struct {
 	NoBasicAuth  bool
 	// SessionMinutes is the lifetime of a management UI session. 0 means the default.
 	SessionMinutes int
-	Restrictions   Restrictions
+	Restrictions   mgmt.Restrictions
 	// Retention maps a section (global, basic or detailed) and a maximum sample age to the interval
 	// between the samples that are kept. Ages and intervals are in seconds.
 	Retention map[string]map[int]int
 	Interval  time.Duration // sampling interval; 0 means the default
-}
-
-// Restrictions limits the management API. It must stay convertible to mgmt.Restrictions.
-type Restrictions struct {
-	OperatorPolicies, Replicas bool // refuse changes to these
-	Reference                  bool // require a login for the API reference
-	AllowHeader                bool // omit the Allow header where it is optional
-	Uploads                    bool // require the extension .json for uploaded definitions
 }

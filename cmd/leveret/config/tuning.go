@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/mgmt"
 )
 
 // This file has the optional behaviour of a node. Earlier releases ignored all these keys, so they
@@ -32,14 +34,7 @@ type Tuning struct {
 
 	PauseIfAllDown []string // node names
 
-	HTTP, HTTPS, Metrics, SecureMetrics HTTPTuning
-}
-
-// HTTPTuning configures one HTTP listener. It must stay convertible to mgmt.ListenerSettings.
-type HTTPTuning struct {
-	RequestTimeout, IdleTimeout, InactivityTimeout time.Duration
-	MaxRequests                                    int
-	NoCompression                                  bool
+	HTTP, HTTPS, Metrics, SecureMetrics mgmt.ListenerSettings
 }
 
 // maxInitialFrameMax limits the memory that a client can make the node allocate before it logs in.
@@ -70,8 +65,8 @@ func tuningKeys(t *Tuning) []key {
 }
 
 // httpKeys returns the keys that tune HTTP listeners. Each key sets all of the listeners.
-func httpKeys(prefix string, listeners ...*HTTPTuning) []key {
-	each := func(name string, field func(*HTTPTuning) setter) key {
+func httpKeys(prefix string, listeners ...*mgmt.ListenerSettings) []key {
+	each := func(name string, field func(*mgmt.ListenerSettings) setter) key {
 		return key{name: prefix + "." + name, set: func(s Setting) (err error) {
 			for _, h := range listeners {
 				err = field(h)(s)
@@ -80,11 +75,11 @@ func httpKeys(prefix string, listeners ...*HTTPTuning) []key {
 		}}
 	}
 	return []key{
-		each("request_timeout", func(h *HTTPTuning) setter { return httpTimeout(&h.RequestTimeout) }),
-		each("idle_timeout", func(h *HTTPTuning) setter { return httpTimeout(&h.IdleTimeout) }),
-		each("inactivity_timeout", func(h *HTTPTuning) setter { return httpTimeout(&h.InactivityTimeout) }),
-		each("max_keepalive", func(h *HTTPTuning) setter { return limitOrUnlimited(&h.MaxRequests) }),
-		each("compress", func(h *HTTPTuning) setter { return boolChoice(&h.NoCompression, "false", "true") }),
+		each("request_timeout", func(h *mgmt.ListenerSettings) setter { return httpTimeout(&h.RequestTimeout) }),
+		each("idle_timeout", func(h *mgmt.ListenerSettings) setter { return httpTimeout(&h.IdleTimeout) }),
+		each("inactivity_timeout", func(h *mgmt.ListenerSettings) setter { return httpTimeout(&h.InactivityTimeout) }),
+		each("max_keepalive", func(h *mgmt.ListenerSettings) setter { return limitOrUnlimited(&h.MaxRequests) }),
+		each("compress", func(h *mgmt.ListenerSettings) setter { return boolChoice(&h.NoCompression, "false", "true") }),
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/server"
 )
@@ -18,7 +17,7 @@ import (
 // clusterOptions translates the cluster configuration.
 func clusterOptions(c config.Cluster, logger *slog.Logger) server.Cluster {
 	so := server.Cluster{Listen: c.Listen, DefaultListen: c.DefaultListen, Seeds: c.Seeds, Secret: []byte(c.Secret),
-		Placement: broker.PlacementDefaults(c.Placement), PauseMinority: c.PauseMinority, Balancing: c.Balancing}
+		Placement: c.Placement, PauseMinority: c.PauseMinority, Balancing: c.Balancing}
 	so.Balancing.TargetClusterSize = c.Formation.Size
 	so.TLS, _ = c.TLS.Config() // config.Load has reported any error
 	if c.DNSName != "" {

@@ -133,7 +133,7 @@ func webOptions(o config.Options) server.Web {
 			QueueTotals:  m.QueueTotals,
 			NoPasswords:  m.NoBasicAuth,
 			SessionFor:   time.Duration(m.SessionMinutes) * time.Minute,
-			Restrictions: mgmt.Restrictions(m.Restrictions),
+			Restrictions: m.Restrictions,
 		},
 		Metrics: mgmt.MetricsSettings{Path: p.Path, PerObject: p.PerObject, Login: p.Authenticate},
 	}
@@ -296,8 +296,8 @@ func applyTuning(so *server.Options, t config.Tuning) {
 
 	api, metrics := &so.Web.API, &so.Web.Metrics
 	api.ProductName, api.NodeTags = t.ProductName, t.NodeTags
-	api.HTTP, api.HTTPS = mgmt.ListenerSettings(t.HTTP), mgmt.ListenerSettings(t.HTTPS)
-	metrics.HTTP, metrics.HTTPS = mgmt.ListenerSettings(t.Metrics), mgmt.ListenerSettings(t.SecureMetrics)
+	api.HTTP, api.HTTPS = t.HTTP, t.HTTPS
+	metrics.HTTP, metrics.HTTPS = t.Metrics, t.SecureMetrics
 
 	so.ClusterTags, so.StartupDelay, so.Cluster.PauseIfAllDown = t.ClusterTags, t.StartupDelay, t.PauseIfAllDown
 }
