@@ -88,6 +88,21 @@ func TestNamedFilesExist(t *testing.T) {
 	}
 }
 
+// The pages for contributors also name packages, scripts and test data by their paths. The other pages are exempt,
+// because paths in the data directory and of the HTTP API look the same.
+func TestNamedPathsExist(t *testing.T) {
+	forContributors := regexp.MustCompile(`^(CONTRIBUTING|docs/(architecture|testing|decisions/|internals/))`)
+	r := load(t)
+	name := regexp.MustCompile("`(?:\\./)?(([a-z]+)/[a-z0-9_/-]+(?:\\.[a-z]+)?)`")
+	for _, page := range r.pages(t) {
+		for _, m := range name.FindAllStringSubmatch(r.read(t, page), -1) {
+			if forContributors.MatchString(page) && !isIgnored(m[2]) && r.exists(m[2]) && !r.exists(m[1]) {
+				t.Errorf("%s names %s, which does not exist", page, m[1])
+			}
+		}
+	}
+}
+
 func TestMakefileTargetsHaveHelp(t *testing.T) {
 	text := load(t).read(t, "Makefile")
 	targets := regexp.MustCompile(`(?m)^([a-z0-9-]+):.*$`).FindAllStringSubmatch(text, -1)
