@@ -1,69 +1,16 @@
 package broker
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"sync"
-
-	"github.com/leveretmq/leveret/broker/meta"
 )
 
-// This file has the helpers for operator commands, which list, put and delete definitions such as
+// This file has the checks and errors of operator commands, which list, put and delete definitions such as
 // virtual hosts, users and policies. The commands validate their arguments, but do not check the
 // caller's permissions. A change returns once it is stored, or with an *Error if it is refused. If
 // ctx is cancelled first, the call returns early, but the change is still made. Returned
 // definitions are copies, and lists are sorted by name.
-
-// administer runs change with mu held, and waits until the changes that it returns are stored.
-func (up *updater) administer(ctx context.Context, change func() ([]meta.Change, error)) error {
-	err := up.applyChange(ctx, change)
-	if err == nil {
-		up.afterCommand(ctx)
-	}
-	return err
-}
-
-// administerResult is administer for a change that has a result, which is the zero value after an
-// error. A command must not pass its result through a variable of its own: in a cluster, change may
-// still run after ctx has ended the call.
-func administerResult[T any](ctx context.Context, up *updater, change func() ([]meta.Change, T, error)) (T, error) {
-	var result, zero T
-	if err := up.administer(ctx, func() (cs []meta.Change, err error) {
-		cs, result, err = change()
-		return cs, err
-	}); err != nil {
-		return zero, err
-	}
-	return result, nil
-}
-
-// applyChange is administer without the creation of state queues.
-func (up *updater) applyChange(ctx context.Context, change func() ([]meta.Change, error)) error {
-	done := make(chan error, 1)
-	up.updateTopology(actorFrom(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
-		cs, err := change()
-		return 0, cs, err
-	})
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// applyChangeNoWait runs change with mu held, but does not wait until the changes are stored. A
-// later call of administer waits for them too.
-func (up *updater) applyChangeNoWait(ctx context.Context, change func() []meta.Change) error {
-	done := make(chan error, 2)
-	up.updateTopology(actorFrom(ctx), func(err error) { done <- err }, func() (uint64, []meta.Change, error) {
-		cs := change()
-		done <- nil
-		return 0, cs, nil
-	})
-	return <-done
-}
 
 // maxNameBytes is the maximum length of a name, which is the limit of an AMQP short string.
 const maxNameBytes = 255

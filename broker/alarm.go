@@ -91,10 +91,6 @@ func (s *Alarms) set(a Alarm, source alarmSources, raised bool) {
 	s.notifyLocked()
 }
 
-// SetTransientBodyLimit limits the total size, in bytes, of the transient message bodies in memory.
-// Bodies beyond the limit are written to the log. With 0, only the per-queue limits apply.
-func (b *Broker) SetTransientBodyLimit(limit int64) { b.memory.SetLimit(limit) }
-
 // OnChange adds a function that is called whenever the alarms change, and calls it once immediately.
 // Each front end subscribes for the lifetime of the broker. The argument is the reason for
 // connection.blocked, or empty if publishers may continue. Calls never overlap, and the function must
@@ -168,3 +164,7 @@ func (s *Alarms) reasonLocked() string {
 	}
 	return reason
 }
+
+// SetStreamsBlocked raises or clears the disk alarm for segment files that cannot be written; see
+// stream.Options.OnBlocked.
+func (s *Alarms) SetStreamsBlocked(blocked bool) { s.set(DiskAlarm, sourceStreams, blocked) }

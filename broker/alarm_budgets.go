@@ -82,3 +82,7 @@ func (budgets *MemoryBudgets) SetWatermark(watermark int64) {
 		budget.limit.Store((watermark + divisor - 1) / divisor)
 	}
 }
+
+// SetTransientBodyLimit limits the total size, in bytes, of the transient message bodies in memory.
+// Bodies beyond the limit are written to the log. With 0, only the per-queue limits apply.
+func (b *Broker) SetTransientBodyLimit(limit int64) { b.memory.SetLimit(limit) }

@@ -23,28 +23,6 @@ import (
 // auditLines collects the log lines of one topology change.
 type auditLines []string
 
-// runChange calls change on behalf of the user by, and returns its results. logAudit writes the
-// audit log of the change, and is nil if there is nothing to write. mu must be held.
-func (up *updater) runChange(
-	by string, change func() (uint64, []meta.Change, error),
-) (pos uint64, cs []meta.Change, logAudit func(), err error) {
-	up.events.actor, up.events.audit = by, nil
-	pos, cs, err = change()
-	if len(cs) > 0 {
-		up.changed()
-	}
-	lines := up.events.audit
-	up.events.actor, up.events.audit = "", nil
-	if len(lines) > 0 && len(cs) > 0 {
-		logAudit = func() {
-			for _, line := range lines {
-				up.opt.Logger.Info(line, "by", EscapeForLog(by))
-			}
-		}
-	}
-	return pos, cs, logAudit, err
-}
-
 // record adds the lines for a changed definition. old is nil for a new definition, and now is nil
 // for a deleted one. Queues, exchanges and bindings have no lines, because applications change them
 // all the time.

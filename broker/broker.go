@@ -165,48 +165,6 @@ type Broker struct {
 	closing            chan struct{} // closed by Close
 }
 
-// topology holds the node's virtual hosts, exchanges, queues and sessions, but not the contents of
-// the queues.
-type topology struct {
-	// mu guards the following fields. Every login, declare and uncached publish needs it, so its
-	// holder must do only short, bounded work and must not block.
-	//
-	// In particular, the holder must not lock a queue that clients can reach. A publisher to many
-	// queues locks all of them for a whole batch, and several publishers may be waiting for those
-	// locks. Calls into such a queue are made after mu is released; see afterUnlock and
-	// view_list.go.
-	//
-	// Where both locks are needed, mu is taken before the queue's mutex. This applies only to new
-	// queues that are not visible yet, and to the backing queues of exchanges.
-	mu            sync.RWMutex
-	meta          *meta.State
-	vhosts        map[string]*vhost
-	queuesByID    map[uint64]*queue.Queue     // unreplicated queues on this node, and backing queues
-	proxies       map[uint64]*queue.Queue     // proxies of remote and replicated queues; nil without a cluster
-	replicas      map[uint64]*replicatedQueue // nil until there is a replicated queue
-	exchangesByID map[uint64]*exchangeRef
-	usageByUser   map[string]*userUsage // users with open sessions, by name
-	lastImport    ImportReport          // report of the last import
-
-	streams map[uint64]*streamIdentity // by queue id, until the stream's removal is committed
-
-	tombstones tombstones // recently deleted queues
-}
-
-// queueRef is a queue's entry in the topology.
-type queueRef struct {
-	*queue.Queue              // the queue itself if it is in queuesByID, otherwise its proxy
-	clientQueue  *queue.Queue // what clients use: the proxy if there is one, otherwise Queue
-	vhost        *vhost
-	applied      *appliedPolicies // nil if no policy applies
-	def          *meta.Queue
-	owner        *Session         // the session that owns an exclusive queue
-	replicated   *replicatedQueue // nil if the queue has no replicas
-	stream       *streamIdentity  // nil unless the queue is a stream
-
-	usage atomic.Pointer[StreamUsage] // nil until a stream has a stream protocol consumer
-}
-
 // Open loads the metadata and creates the exchanges and queues that it describes. If there is a
 // log, the caller must then replay its records (see restore.go) and call FinishRestore. The queues
 // deliver nothing until then.
@@ -353,9 +311,6 @@ func (b *Broker) buildTopology() error {
 	return nil
 }
 
-// Level returns the RabbitMQ version whose behaviour the broker follows.
-func (c *Compat) Level() string { return c.name }
-
 // Now returns the time of the broker's clock, which is also used for message ages.
 func (b *Broker) Now() time.Time { return b.opt.Clock.Now() }
 
@@ -373,22 +328,6 @@ func (b *Broker) ServerProperties() message.Table {
 		t = append(t, message.Field{Name: "leveret_version", Value: Version})
 	}
 	return t
-}
-
-// ClusterName returns the global parameter cluster_name. The default is the name of the node that
-// bootstrapped the cluster.
-func (ns *Nodes) ClusterName() string {
-	ns.mu.RLock()
-	defer ns.mu.RUnlock()
-	if p := ns.meta.GlobalParameters["cluster_name"]; p != nil {
-		if name, ok := decodeJSON(p.Value); ok && isString(name) {
-			return name.(string)
-		}
-	}
-	if founder := ns.meta.Nodes[0]; founder != nil {
-		return founder.Name
-	}
-	return ns.opt.NodeName
 }
 
 // log returns Options.Log as a queue.Log, or nil for an in-memory broker.

@@ -287,3 +287,48 @@ func (a *changeApplier) deleteQueues() error {
 	}
 	return a.b.commits.waitDurable(pos)
 }
+
+// Definitions returns all committed definitions that this node has. Only the goroutine of the
+// metadata Raft group calls it.
+func (b *Broker) Definitions() ([]meta.Change, error) {
+	return b.updates.loadStored(func([]byte) bool { return true })
+}
+
+// ApplyCommitted applies the changes that another node committed at index, and queues them for
+// storing.
+func (b *Broker) ApplyCommitted(index uint64, cs []meta.Change) error {
+	defer b.commits.decide(b.commits.trackPeerChanges(cs), index)
+	return b.ApplyChanges(cs)
+}
+
+// ApplySnapshot is like ApplyCommitted, but cs is the complete set of definitions. Any definition
+// that cs does not list is deleted.
+func (b *Broker) ApplySnapshot(index uint64, cs []meta.Change) error {
+	had, err := b.Definitions()
+	if err != nil {
+		return err
+	}
+	stored := slices.Clip(cs)
+	named := map[string]bool{}
+	for _, c := range cs {
+		named[string(c.Key)] = true
+	}
+	for _, c := range had {
+		if !named[string(c.Key)] {
+			stored = append(stored, meta.Change{Key: c.Key})
+		}
+	}
+	defer b.commits.decide(b.commits.trackPeerChanges(stored), index)
+	return b.ReplaceDefinitions(cs)
+}
+
+// AfterStored calls f once the committed changes that this node has applied so far are in its
+// metadata store. f must not block, and is never called if the store has failed. Only the goroutine
+// of the metadata Raft group calls AfterStored.
+func (b *Broker) AfterStored(f func()) {
+	b.commits.await(0, func(err error) {
+		if err == nil {
+			f()
+		}
+	})
+}

@@ -4,8 +4,50 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
+
+// PeerBackend handles the requests of other nodes for the queues that this node hosts.
+type PeerBackend struct{ b *Broker }
+
+// PeerBackend returns the broker's backend for requests from other nodes.
+func (b *Broker) PeerBackend() PeerBackend { return PeerBackend{b} }
+
+// LocalQueue returns the queue with the given id, or nil if this node neither hosts nor leads it.
+func (pb PeerBackend) LocalQueue(id uint64) *queue.Queue { return pb.b.localQueue(id) }
+
+// Purge removes the ready messages of a queue, and passes their number to reply.
+func (pb PeerBackend) Purge(q *queue.Queue, reply func(messages int, err error)) {
+	pb.b.purge(q, reply)
+}
+
+// DeleteQueue deletes a queue, and passes the number of its ready messages to reply.
+func (pb PeerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(messages int, err error)) {
+	q := pb.b.localQueue(id)
+	if q == nil {
+		reply(0, queueNotOnNode())
+		return
+	}
+	o := q.Options()
+	pb.b.mu.RLock()
+	var ref *queueRef
+	if v := pb.b.vhosts[o.VHost]; v != nil {
+		ref = v.queues[o.Name]
+	}
+	pb.b.mu.RUnlock()
+	if ref == nil || ref.localQueue() != q {
+		// The queue's deletion may not be committed yet, and the requesting node may still list it.
+		pb.b.updates.readBarrier(0, func(error) { reply(0, queueNotOnNode()) })
+		return
+	}
+	if r := ref.replicated; r != nil && ifUnused { // see deleteConditions.check
+		r.expiring.Store(q)
+	}
+	deleteHosted(pb.b, ref, internalUser, ifUnused, ifEmpty, reply)
+}
+
+func queueNotOnNode() error { return message.Errorf(message.NotFound, "no such queue on this node") }
 
 // maxTombstones is the size of one generation of tombstones. A node remembers between one and two
 // generations.

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"slices"
@@ -11,82 +10,6 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
-
-// updater runs all changes of the topology that start on this node: it applies them, has them stored or replicated,
-// and rolls back those that the cluster aborts.
-type updater struct {
-	*topology
-	opt          *Options
-	commits      *committer
-	events       *events
-	changed      func()                        // called with mu held for every change
-	undo         func(old []meta.Change) error // restores the definitions that aborted changes replaced
-	afterCommand func(context.Context)         // called when a change of administer is stored
-
-	// notifyMu is held while the afterUnlock callbacks apply changes to queues; see notifyQueues.
-	// It is taken before mu.
-	notifyMu sync.Mutex
-	// mu guards the following fields.
-	afterUnlock []func() // callbacks that unlockAndNotify runs after it releases mu
-	commitHooks []func() // callbacks that wait for the current change to commit; see onCommit
-}
-
-// updateTopology is the only way to change the topology. It runs change with mu held, on behalf of
-// the user by, and calls reply once the changes are stored, or immediately if change fails. The
-// changes are stored only after the log is durable up to pos.
-//
-// The changes reach the committer before mu is released. The store therefore receives them in the
-// order in which they were made, and a message that is routed to a new queue is confirmed only
-// after the queue is stored.
-//
-// In a cluster, change runs later on another goroutine, and reply waits for the other nodes; see
-// updateClusterTopology.
-func (up *updater) updateTopology(
-	by string, reply func(error), change func() (pos uint64, cs []meta.Change, err error),
-) {
-	if up.opt.MetadataLog != nil {
-		up.updateClusterTopology(by, reply, change)
-		return
-	}
-	up.mu.Lock()
-	pos, cs, logAudit, err := up.runChange(by, change)
-	stored := reply
-	if logAudit != nil {
-		stored = func(err error) {
-			if err == nil {
-				logAudit()
-			}
-			reply(err)
-		}
-	}
-	waits := err == nil && up.commits.enqueue(pos, cs, stored)
-	up.unlockAndNotify()
-	if !waits {
-		reply(err)
-	}
-}
-
-// unlockAndNotify releases mu, and then runs the callbacks in afterUnlock.
-func (up *updater) unlockAndNotify() {
-	callbacks := up.afterUnlock
-	up.afterUnlock = nil
-	up.mu.Unlock()
-	up.notifyQueues(callbacks)
-}
-
-// notifyQueues runs callbacks that were collected in afterUnlock. Most of them apply a queue's
-// current settings to it. notifyMu serializes them, so the callback that runs last applies the
-// latest change.
-func (up *updater) notifyQueues(callbacks []func()) {
-	if len(callbacks) == 0 {
-		return
-	}
-	up.notifyMu.Lock()
-	defer up.notifyMu.Unlock()
-	for _, f := range callbacks {
-		f()
-	}
-}
 
 // committer writes metadata changes to the store on its own goroutine. Changes that arrive during a
 // transaction are batched into the next one, so pipelined declares share one sync.

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -221,24 +219,6 @@ func (c *Compat) ReportsExcessBody() bool { return c.reportsExcessBody }
 // were created.
 func (c *Compat) RequeuesInTagOrder() bool { return c.rules != queue.Rules43 }
 
-// routerOptions returns the options for the router of an exchange.
-func (b *Broker) routerOptions(x *meta.Exchange) exchange.Options {
-	o := exchange.Options{Arguments: x.Arguments, Rand: b.random.next,
-		StrictNumberTypes: b.Compat.rules != queue.Rules310}
-	if b.opt.Cluster != nil {
-		o.Local = b.hostsQueue
-	}
-	return o
-}
-
-// hostsQueue reports whether this node hosts a queue or leads its replicas. mu must be held.
-func (top *topology) hostsQueue(d exchange.Dest) bool {
-	if r := top.replicas[d.ID]; r != nil {
-		return r.leaderQueue.Load() != nil
-	}
-	return top.queuesByID[d.ID] != nil
-}
-
 // CancelsTimedOutConsumers reports whether a consumer that exceeds the consumer timeout is
 // cancelled. Otherwise its channel is closed.
 func (c *Compat) CancelsTimedOutConsumers() bool { return c.quorum.cancelsOnTimeout }
@@ -295,3 +275,9 @@ func parseCompatLevel(name string) (Compat, error) {
 	}
 	return Compat{}, fmt.Errorf("compatibility %q: must be 3.10, 3.13 or 4.3", name)
 }
+
+// Level returns the RabbitMQ version whose behaviour the broker follows.
+func (c *Compat) Level() string { return c.name }
+
+// ReportedVersion returns the RabbitMQ version that is reported to clients.
+func (c *Compat) ReportedVersion() string { return c.reportedVersion }

@@ -5,7 +5,8 @@
 // A front end authenticates a client with [Auth.Login] and opens a [Session] for the connection.
 // The session declares, binds, consumes and deletes. Each channel gets a [Publisher], which routes
 // messages into a batch and commits the batch to the queues and the log; [Confirms] tracks when the
-// messages are durable. The management API calls the methods of [Broker] directly.
+// messages are durable. The management API and the cluster call the parts of [Broker], such as
+// [Users], [Policies] and [Replicas].
 //
 // # Topology and metadata
 //
@@ -22,33 +23,28 @@
 //
 // The prefix of a file name identifies its subject:
 //
-//	admin, users, parameters  operator commands
-//	alarm        resource alarms and memory budgets
-//	cluster      cluster-wide topology changes, rollback, requests from other nodes
+//	topology     the shared maps and their mutex; the updater, which runs every change
 //	commit       the committer, which writes metadata to the store
-//	compat       differences between the RabbitMQ versions (compatibility levels)
+//	vhost, exchanges, bindings, queues, streams, superstream  the objects, and the requests that change them
+//	session      one connection in a virtual host
+//	publish      checks, routing, confirms, transactions, direct reply-to
+//	login, users, permissions  Auth and Users, and the cache for external backends
+//	alarm, compat, faults, limits, links, parameters, policy, redrive  the parts of those names
+//	nodes, placement, replicas  Nodes, Placer and Replicas; the queues that this node leads
+//	cluster      changes and requests from other nodes; cluster-wide deletions; joining and leaving
+//	features     the settings that need a row of package feature
 //	deadletter   dead-lettering
 //	definitions  definitions export and import
-//	features     the queue arguments and policy keys that need a cluster feature; see package feature
 //	history      copies of finished messages; finding, cancelling and replaying messages by ID
-//	limits       connection, channel, queue and other limits
-//	login        authentication
-//	permissions  authorization, and its cache for external backends
-//	policy       matching and applying policies
-//	publish      checks, routing, confirms, transactions, direct reply-to
-//	redrive      jobs that move dead letters back
-//	replicas     replicated queues: leadership, membership, conversion
-//	restore      log replay at startup
+//	restore      Recovery: log replay at startup
 //	scheduler    timers and background tasks of the queues
-//	session      one connection in a virtual host
-//	stateful     exchanges with state: delayed messages, deduplication, recent history
+//	stateful     StateQueues, and exchanges with state: delayed messages, deduplication, recent history
 //	sysmsg       messages that the broker publishes itself: events, traces, log lines
-//	vhost, exchanges, bindings, queues  the topology, and the requests that change it
 //	view         lists and statistics for operators
 //
 // # Locks
 //
-// Broker.mu guards the topology; the comment on that field lists what is allowed while it is held.
+// Broker.mu is the mutex of the topology, which the parts share. Its comment lists what its holder may do.
 // In comments, "mu" without a qualifier is the mutex of the receiver if the receiver has one, and
 // otherwise Broker.mu. Publishing takes no broker lock while the publisher's cached route is valid.
 //

@@ -10,6 +10,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // exchangeRef is an exchange's entry in the topology. Publishers cache a pointer to it, and check
@@ -276,4 +277,14 @@ func (b *Broker) removeExchange(x *exchangeRef) (removed []*meta.Binding, cs []m
 	x.vhost.sizedTopics.Delete(x.def.Name)
 	b.dropStateful(x)
 	return b.meta.DeleteExchange(x.name())
+}
+
+// routerOptions returns the options for the router of an exchange.
+func (b *Broker) routerOptions(x *meta.Exchange) exchange.Options {
+	o := exchange.Options{Arguments: x.Arguments, Rand: b.random.next,
+		StrictNumberTypes: b.Compat.rules != queue.Rules310}
+	if b.opt.Cluster != nil {
+		o.Local = b.hostsQueue
+	}
+	return o
 }

@@ -192,15 +192,6 @@ func (s *Session) checkQueueLimit(name string) error {
 	return nil
 }
 
-// queueCount returns the number of queues. It does not use queuesByID, which also has the backing
-// queues of exchanges. mu must be held.
-func (top *topology) queueCount() (n int) {
-	for _, v := range top.vhosts {
-		n += len(v.queues)
-	}
-	return n
-}
-
 // checkExchangeLimit refuses a new exchange if the limit is reached. mu must be held.
 func (s *Session) checkExchangeLimit(name string) error {
 	if limit := s.b.opt.Limits.Exchanges; limit > 0 && len(s.b.exchangesByID) >= limit {

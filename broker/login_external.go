@@ -89,24 +89,6 @@ func (au *Auth) canAccessVHost(ctx context.Context, u *User, q AccessRequest) bo
 	return err == nil
 }
 
-// HasPermission reports whether the permissions in the metadata allow a user's request.
-func (us *Users) HasPermission(user string, q AccessRequest) bool {
-	us.mu.RLock()
-	perms := us.compilePermissions(q.VHost, user)
-	us.mu.RUnlock()
-	if perms == nil || q.Kind == "" {
-		return perms != nil
-	}
-	access, name, limited := slices.Index([]string{"configure", "write", "read"}, q.Permission), q.Name, true
-	patterns := perms.patterns
-	if q.Kind == "topic" {
-		name = q.Key
-		patterns, limited = perms.topicsFor(q.ClientID)[q.Name]
-	}
-	found, _ := patterns[access].Try(name)
-	return found || !limited
-}
-
 // authorizeExternal calls the user's Authorizer, and logs the reason for a denial.
 func (au *Auth) authorizeExternal(ctx context.Context, u *User, q AccessRequest) error {
 	err := u.authorizer.Authorize(ctx, q)

@@ -4,8 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/pcre"
@@ -354,4 +360,123 @@ func (us *Users) DeleteTopicPermissions(ctx context.Context, vhost, user string,
 		us.refreshPermissions(vhost, user)
 		return cs, nil
 	})
+}
+
+// HasPermission reports whether the permissions in the metadata allow a user's request.
+func (us *Users) HasPermission(user string, q AccessRequest) bool {
+	us.mu.RLock()
+	perms := us.compilePermissions(q.VHost, user)
+	us.mu.RUnlock()
+	if perms == nil || q.Kind == "" {
+		return perms != nil
+	}
+	access, name, limited := slices.Index([]string{"configure", "write", "read"}, q.Permission), q.Name, true
+	patterns := perms.patterns
+	if q.Kind == "topic" {
+		name = q.Key
+		patterns, limited = perms.topicsFor(q.ClientID)[q.Name]
+	}
+	found, _ := patterns[access].Try(name)
+	return found || !limited
+}
+
+// PatternMatches describes the queues and exchanges that a permission pattern matches.
+type PatternMatches struct {
+	Queues, Exchanges int
+	Names             []string // the first of their names
+}
+
+// PreviewPermission matches a permission pattern against all queues and exchanges of a virtual
+// host. It returns an *Error if the pattern is invalid or takes too long.
+func (us *Users) PreviewPermission(vhost, pattern string) (m PatternMatches, err error) {
+	p, err := pcre.Compile(cmp.Or(pattern, "^$")) // an empty pattern grants nothing
+	if err != nil {
+		return m, invalidf("invalid regular expression: %v", err)
+	}
+	deadline := time.Now().Add(maxPatternTime)
+	for _, t := range us.policyTargets(vhost) {
+		name := cmp.Or(t.name, "amq.default") // the name of the default exchange in permissions
+		found, timedOut := p.Try(name)
+		switch {
+		case timedOut || p.Backtracks() && time.Now().After(deadline):
+			return m, invalidf("the pattern takes too long to match the name of %s; "+
+				"avoid nested quantifiers such as (a+)+", t)
+		case !found:
+			continue
+		case t.kind == "exchanges":
+			m.Exchanges++
+		default:
+			m.Queues++
+		}
+		m.Names = append(m.Names, name)
+	}
+	slices.Sort(m.Names)
+	m.Names = m.Names[:min(len(m.Names), maxPreviewNames)]
+	return m, nil
+}
+
+// Topic permissions can have variables. Patterns are shared by all sessions of a user, except those with
+// an MQTT client ID, which each session compiles for itself.
+
+const clientIDVariable = "{client_id}"
+
+// topicVariables returns the replacer for a pattern's variables. Without a client ID, that variable remains, as in
+// RabbitMQ.
+func topicVariables(user, vhost, clientID string) *strings.Replacer {
+	pairs := []string{"{username}", regexp.QuoteMeta(user), "{vhost}", regexp.QuoteMeta(vhost)}
+	if clientID != "" {
+		pairs = append(pairs, clientIDVariable, quoteClientID(clientID))
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+// quoteClientID returns a pattern that matches id. The client chooses id, so this also escapes what regexp.QuoteMeta
+// leaves: "-" has a meaning in a character class, and "#" and space have one after (?x).
+func quoteClientID(id string) string {
+	var b strings.Builder
+	for _, c := range id {
+		if c >= utf8.RuneSelf || unicode.IsLetter(c) || unicode.IsDigit(c) {
+			b.WriteRune(c)
+		} else {
+			fmt.Fprintf(&b, `\x%02x`, c)
+		}
+	}
+	return b.String()
+}
+
+// topicsFor returns the topic permissions that apply to a client ID, which may be empty.
+func (p *permissions) topicsFor(clientID string) map[string]topicPatterns {
+	if p.perClient == nil || clientID == "" {
+		return p.topics
+	}
+	topics := maps.Clone(p.topics)
+	for _, t := range p.perClient {
+		names, patterns := topicVariables(t.User, t.VHost, clientID), topics[t.Exchange]
+		for r, expr := range [...]string{Write: t.Write, Read: t.Read} {
+			if strings.Contains(expr, clientIDVariable) {
+				patterns[r] = compilePermissionPattern(names.Replace(expr))
+			}
+		}
+		topics[t.Exchange] = patterns
+	}
+	return topics
+}
+
+// clientTopics is the result of topicsFor for one session.
+type clientTopics struct {
+	from   *permissions
+	topics map[string]topicPatterns
+}
+
+// topics returns the session's topic permissions in p, which it compiles once.
+func (s *Session) topics(p *permissions) map[string]topicPatterns {
+	if p.perClient == nil || s.opt.ClientID == "" {
+		return p.topics
+	}
+	c := s.client.Load()
+	if c == nil || c.from != p {
+		c = &clientTopics{p, p.topicsFor(s.opt.ClientID)}
+		s.client.Store(c)
+	}
+	return c.topics
 }

@@ -2,8 +2,10 @@ package broker
 
 import (
 	"cmp"
+	"encoding/json"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -171,5 +173,157 @@ func (p *Placement) applyMirrorPolicy(policy map[string]any) {
 			}
 		}
 		p.Replicas = len(p.Nodes)
+	}
+}
+
+// placeQueue chooses the nodes of a new queue. mu must be held.
+func (pl *Placer) placeQueue(def *meta.Queue) []meta.Change {
+	if pl.opt.Cluster == nil {
+		return nil
+	}
+	applied := pl.vhosts[def.VHost].policies.prematch(queueTarget(def.Name, def.Arguments))
+	pl.place(def, applied)
+	return pl.assignReplicaIDs(def.Replicas)
+}
+
+// leaderDrift is how far the number of queues that each node leads differs from the number of queues
+// whose home it is. Measuring it visits all queues, so a series of declares shares one measurement.
+type leaderDrift struct {
+	byNode     map[uint64]int
+	measuredAt time.Time
+	uses       int // since measuredAt
+}
+
+// A measurement of leaderDrift serves one declare for every queuesPerDriftUse queues, and expires after
+// maxDriftAge. A cluster with fewer queues therefore measures for each declare.
+const (
+	queuesPerDriftUse = 100
+	maxDriftAge       = time.Second
+)
+
+// queuesPerNode returns how many queues each node hosts or leads. It may miss the leader changes of the
+// last maxDriftAge. mu must be held for writing.
+func (pl *Placer) queuesPerNode() map[uint64]int {
+	d, now := &pl.drift, pl.opt.Clock.Now()
+	if d.uses++; d.uses*queuesPerDriftUse >= len(pl.meta.Queues) || now.Sub(d.measuredAt).Abs() >= maxDriftAge {
+		*d = leaderDrift{byNode: map[uint64]int{}, measuredAt: now}
+		for _, q := range pl.meta.Queues {
+			if !pl.nodes.isReplicated(q) {
+				continue
+			}
+			if leader, ok := pl.opt.Cluster.Leader(q); ok && leader != q.Home {
+				d.byNode[q.Home]--
+				d.byNode[leader]++
+			}
+		}
+	}
+	counts := pl.meta.QueuesByHome()
+	for node, n := range d.byNode {
+		counts[node] += n
+	}
+	return counts
+}
+
+// ReplicaLoad returns a number for each node that orders the nodes for new replicas, lowest first.
+func (pl *Placer) ReplicaLoad() map[uint64]int {
+	pl.mu.RLock()
+	defer pl.mu.RUnlock()
+	return pl.replicaLoad()
+}
+
+// emptiedLoad ranks a node after all nodes that are in use.
+const emptiedLoad = 1 << 30
+
+// replicaLoad implements ReplicaLoad. The load of a node is the number of queues that it stores,
+// unless an operator has emptied it with shrink. mu must be held.
+func (pl *Placer) replicaLoad() map[uint64]int {
+	load := pl.meta.CopiesByNode()
+	for node := range pl.shrunkNodes() {
+		if !pl.meta.HasRemovableReplicas(node) {
+			load[node] += emptiedLoad
+		}
+	}
+	return load
+}
+
+// shrunkNodesParameter is the global parameter that lists the IDs of the nodes from which an operator
+// has removed a replica, and to which none has been added since. It is a parameter, and not a flag
+// of the node, so that nodes of protocol 1 can store it. Users can neither see nor change it.
+const shrunkNodesParameter = "shrunk_cluster_nodes"
+
+// wantsMirrors reports whether a policy gives a classic queue more than one replica. mu must be
+// held.
+func (pl *Placer) wantsMirrors(q *queueRef) bool {
+	p := pl.placement(q.def, q.applied)
+	return p.Exact && p.Replicas > 1
+}
+
+// ShrunkNodes returns the IDs of the nodes to which automatic rebalancing must not move replicas.
+func (pl *Placer) ShrunkNodes() map[uint64]bool {
+	pl.mu.RLock()
+	defer pl.mu.RUnlock()
+	return pl.shrunkNodes()
+}
+
+// shrunkNodes implements ShrunkNodes. mu must be held.
+func (pl *Placer) shrunkNodes() map[uint64]bool {
+	nodes := map[uint64]bool{}
+	for _, id := range pl.shrunkNodeIDs() {
+		nodes[id] = true
+	}
+	return nodes
+}
+
+// shrunkNodeIDs decodes shrunkNodesParameter. A node of protocol 1 lets users overwrite it, so an
+// invalid value counts as an empty list. mu must be held.
+func (pl *Placer) shrunkNodeIDs() (ids []uint64) {
+	if p := pl.meta.GlobalParameters[shrunkNodesParameter]; p == nil || json.Unmarshal(p.Value, &ids) != nil {
+		return nil
+	}
+	return ids
+}
+
+// markShrunk adds a node to shrunkNodesParameter, or removes it. mu must be held.
+func (pl *Placer) markShrunk(node uint64, shrunk bool) []meta.Change {
+	ids := pl.shrunkNodeIDs()
+	switch {
+	case slices.Contains(ids, node) == shrunk:
+		return nil
+	case !pl.features.Supports(feature.ReplicaLayout): // a node of protocol 1 would export the parameter
+		return nil
+	case shrunk:
+		ids = append(ids, node)
+	default:
+		ids = slices.DeleteFunc(ids, func(id uint64) bool { return id == node })
+	}
+	if len(ids) == 0 {
+		return pl.meta.DeleteGlobalParameter(shrunkNodesParameter)
+	}
+	value, _ := json.Marshal(ids) // a list of numbers always marshals
+	return pl.meta.PutGlobalParameter(&meta.GlobalParameter{Name: shrunkNodesParameter, Value: value})
+}
+
+// shouldReplicate reports whether an unreplicated queue should get replicas.
+func (pl *Placer) shouldReplicate(def *meta.Queue, a *appliedPolicies) bool {
+	return len(def.Replicas) == 0 && !def.Exclusive && pl.placement(def, a).Replicas > 0
+}
+
+// partitionPlacer returns a replacement of placeQueue for the partitions of one super stream. With
+// placeQueue, the balanced locator would put all partitions on a node that has far fewer queues
+// than the others. Here the nodes take turns, and their other queues only break ties. mu must be
+// held.
+func (pl *Placer) partitionPlacer(v *vhost) func(*meta.Queue) []meta.Change {
+	if pl.opt.Cluster == nil {
+		return pl.placeQueue
+	}
+	leaders, replicas := pl.queuesPerNode(), pl.replicaLoad()
+	return func(def *meta.Queue) []meta.Change {
+		pl.placeByLoad(def, v.policies.prematch(queueTarget(def.Name, def.Arguments)),
+			func() map[uint64]int { return leaders }, func() map[uint64]int { return replicas })
+		leaders[def.Home] += partitionWeight
+		for _, r := range def.Replicas {
+			replicas[r.Node]++
+		}
+		return pl.assignReplicaIDs(def.Replicas)
 	}
 }

@@ -2,6 +2,9 @@ package broker
 
 import (
 	"cmp"
+	"context"
+	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -76,4 +79,127 @@ func (v *PolicyPreview) add(t policyTarget) {
 	if len(v.Names) < maxPreviewNames {
 		v.Names = append(v.Names, t.name)
 	}
+}
+
+// QueueImpact describes what a change of policies would do to one queue.
+type QueueImpact struct {
+	Name string
+	Node string // hosts or leads the queue; "" if it has no leader
+	// Policy and OperatorPolicy are the names of the policies that would apply, or "".
+	Policy, OperatorPolicy string
+	StricterKeys           []string // see queue.Settings.StricterKeys
+	DeadLetters            bool     // the queue would have a dead-letter exchange that leads somewhere
+	ReplicasChange         bool     // a key that sets the replicas would change
+	// Counted reports whether the following fields are set. Only Node can count messages.
+	Counted  bool
+	Messages int // ready, unacknowledged, scheduled or waiting for a retry
+	Surplus  int // messages that the queue would remove immediately
+}
+
+// Impact returns the queues of a virtual host whose effective policy would change if the
+// policies in set were set and those in remove were deleted. The result is sorted by name. It
+// changes nothing, and ignores invalid values in a definition. It stops when ctx ends, because the
+// work grows with the number of policies times the number of queues.
+func (pc *Policies) Impact(
+	ctx context.Context, vhost string, set []meta.Policy, remove []meta.PolicyName,
+) ([]QueueImpact, error) {
+	pc.mu.RLock()
+	v := pc.vhosts[vhost]
+	if v == nil {
+		pc.mu.RUnlock()
+		return nil, vhostNotFound(vhost)
+	}
+	current, queues := v.policies, slices.Collect(maps.Values(v.queues))
+	pc.mu.RUnlock()
+	proposed, checker := current, pc.newPolicyCostChecker()
+	for i := range set {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		def := &set[i]
+		for _, problem := range []string{pc.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
+			if problem != "" {
+				return nil, invalidf("Validation failed\n\n%s\n", problem)
+			}
+		}
+		if err := checker.check(def); err != nil {
+			return nil, err
+		}
+		enableWork(def)
+		proposed, _ = proposed.withPolicy(def.PolicyName, pc.compilePolicy(def))
+	}
+	for _, n := range remove {
+		proposed, _ = proposed.withPolicy(n, nil)
+	}
+	var all []QueueImpact
+	hasTargets := map[string]bool{} // by dead-letter exchange, which many queues may share
+	for _, q := range queues {      // mu is not held, because patterns may be slow to match
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		before, after := current.match(q.target()), proposed.match(q.target())
+		if before == after {
+			continue
+		}
+		if old, now := mergePolicies(before), mergePolicies(after); !reflect.DeepEqual(old, now) {
+			impact := pc.queueImpact(q, old, now, hasTargets)
+			impact.Policy, impact.OperatorPolicy = after[0].name(), after[1].name()
+			all = append(all, impact)
+		}
+	}
+	slices.SortFunc(all, func(x, y QueueImpact) int { return strings.Compare(x.Name, y.Name) })
+	return all, nil
+}
+
+// match returns the policy and the operator policy that apply to t. Unlike find, it caches nothing.
+func (ps *policySet) match(t policyTarget) [2]*policy {
+	return [2]*policy{firstMatch(ps.ordinary, t), firstMatch(ps.operator, t)}
+}
+
+// name returns the name of a policy, or "" if p is nil.
+func (p *policy) name() string {
+	if p == nil {
+		return ""
+	}
+	return p.def.Name
+}
+
+// queueImpact compares the settings of a queue under two effective policy definitions. hasTargets
+// caches the results of exchangeHasTargets.
+func (pc *Policies) queueImpact(q *queueRef, old, now map[string]any, hasTargets map[string]bool) QueueImpact {
+	args := q.Arguments()
+	before, after := args.WithPolicy(old), args.WithPolicy(now)
+	pc.mu.RLock()
+	impact, local := QueueImpact{Name: q.def.Name, Node: pc.opt.NodeName}, q.localQueue()
+	if pc.opt.Cluster != nil {
+		impact.Node = pc.nodes.leaderNameLocked(q.def)
+	}
+	pc.mu.RUnlock()
+	impact.StricterKeys = after.StricterKeys(&before)
+	if x := after.DeadLetterExchange; x != nil && args.Type != "stream" {
+		if _, known := hasTargets[*x]; !known {
+			hasTargets[*x] = pc.exchangeHasTargets(meta.Name{VHost: q.def.VHost, Name: *x})
+		}
+		impact.DeadLetters = hasTargets[*x]
+	}
+	impact.ReplicasChange = slices.ContainsFunc([]string{"ha-mode", "ha-params", "target-group-size"},
+		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
+	if local != nil {
+		s := local.Stats()
+		impact.Counted, impact.Messages = true, s.Stored()
+		impact.Surplus = local.Surplus(&after, pc.opt.Clock.Now())
+	}
+	return impact
+}
+
+// exchangeHasTargets reports whether an exchange exists and can route any message. If it cannot, it
+// drops the dead letters that it receives.
+func (pc *Policies) exchangeHasTargets(n meta.Name) bool {
+	pc.mu.RLock()
+	defer pc.mu.RUnlock()
+	v := pc.vhosts[n.VHost]
+	if v == nil || v.exchanges[n.Name] == nil {
+		return false
+	}
+	return n.Name == "" || v.exchanges[n.Name].alternate != "" || len(pc.meta.BindingsFrom(n)) > 0
 }

@@ -86,13 +86,6 @@ func (b *Broker) ClearUnroutable(vhost string) {
 	}
 }
 
-// mayMissDefinitions reports whether this node is in a cluster and has no lease. The majority
-// may have declared queues and bindings since, so "no queue matches" is no evidence that a message
-// may be dropped.
-func (ns *Nodes) mayMissDefinitions() bool {
-	return ns.opt.MetadataLog != nil && !ns.opt.MetadataLog.HasLease()
-}
-
 // RoutingPauser is implemented by a MetadataLog that supports pause_minority.
 type RoutingPauser interface {
 	// RoutingPaused reports whether this node has no lease, and must therefore rely on no route. Publishers are

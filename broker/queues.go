@@ -328,29 +328,6 @@ func (s *Session) checkCreateQueue(name string, m *QueueDeclare) error {
 // client.
 var errRetry = errors.New("the topology has changed")
 
-// DefaultQueueType returns the type of queues that clients declare without one in a virtual host.
-// If the virtual host does not exist, it returns the node's default.
-func (vs *VHosts) DefaultQueueType(vhost string) string {
-	vs.mu.RLock()
-	defer vs.mu.RUnlock()
-	v := vs.meta.VHosts[vhost]
-	if v == nil {
-		v = &meta.VHost{}
-	}
-	return cmp.Or(vs.defaultType(v), "classic")
-}
-
-// defaultType returns the default queue type of a virtual host or, failing that, of the node. It
-// returns "" if neither has one.
-func (vs *VHosts) defaultType(v *meta.VHost) string {
-	for _, kind := range []string{v.DefaultQueueType, vs.opt.VHosts.QueueType} {
-		if kind != "" && kind != "undefined" {
-			return kind
-		}
-	}
-	return ""
-}
-
 // withDefaultType adds x-queue-type to a declare that has none, using the default of the virtual
 // host or the node.
 //
@@ -387,7 +364,8 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	id, cs := s.b.meta.NextID()
 	def := &meta.Queue{ID: id, VHost: s.vhost.name, Name: name, Arguments: m.Arguments, User: s.opt.User.Name(),
-		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Work: firstWorkArgument(m.Arguments) != ""}
+		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete,
+		Work: firstWorkArgument(m.Arguments) != ""}
 	var owner *Session
 	if m.Exclusive {
 		owner = s
@@ -532,4 +510,19 @@ func (b *Broker) pauseQueue(q *queueRef, paused bool) []meta.Change {
 		}
 	})
 	return b.meta.PauseQueue(q.def, paused)
+}
+
+// DeclareTemporaryQueue declares an exclusive queue whose name is prefix followed by random characters. The prefix may
+// be a reserved one.
+func (s *Session) DeclareTemporaryQueue(prefix string, reply func(QueueInfo, error)) {
+	name, err := s.b.generateName(stripLineBreaks(prefix))
+	if err == nil {
+		err = s.checkAccess(Configure, "queue", name)
+	}
+	if err != nil {
+		reply(QueueInfo{}, err)
+		return
+	}
+	s.b.totals.declared.Add(1)
+	s.declareQueue(name, &QueueDeclare{Exclusive: true}, reply)
 }

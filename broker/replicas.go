@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -43,31 +42,6 @@ type replicatedQueue struct {
 	unmarking   bool                        // a rollback may restore the deletion mark; guarded by Broker.mu
 
 	lastBacking atomic.Pointer[backingQueue] // for a state queue, from this node's latest leadership
-}
-
-// localQueue returns the running queue if this node hosts or leads it, and otherwise nil.
-func (q *queueRef) localQueue() *queue.Queue {
-	switch {
-	case q.replicated != nil:
-		return q.replicated.leaderQueue.Load()
-	case q.Remote() != nil:
-		return nil
-	}
-	return q.Queue
-}
-
-// localOrProxy returns the running queue if this node hosts or leads it, and otherwise its proxy.
-func (q *queueRef) localOrProxy() *queue.Queue {
-	if s := q.localQueue(); s != nil {
-		return s
-	}
-	return q.Queue
-}
-
-// isReplicated reports whether a queue has replicas. A standalone node treats every queue as
-// unreplicated.
-func (ns *Nodes) isReplicated(def *meta.Queue) bool {
-	return !def.Unreplicated() && ns.opt.Cluster != nil
 }
 
 // track registers a new or changed replicated queue, and announces it to the Cluster at the
@@ -110,140 +84,6 @@ func (rp *Replicas) announce(id uint64) {
 	rp.opt.Cluster.UpdateReplicatedQueue(&def, p)
 }
 
-// OpenLeaderQueue creates the running queue when this node becomes the leader of its replicas. log
-// is the replicated log. The queue is empty, so the caller restores its messages and then calls
-// ActivateLeaderQueue. An error means that the queue has been deleted.
-func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error) {
-	b.mu.RLock()
-	r := b.replicas[id]
-	if r == nil {
-		b.mu.RUnlock()
-		return nil, queueNotOnNode()
-	}
-	o, config := r.ref.Options(), r.ref.config()
-	o.Arguments = r.ref.Arguments()
-	state, isState := stateKeyOf(r.ref.def)
-	o.ConsumerTimeout = max(b.opt.ConsumerTimeout, 0)
-	b.mu.RUnlock()
-	b.Compat.quorum.apply(&o)
-	ls := newLeaderScheduler(b, r, config)
-	if isState && state != groupsKey {
-		o, ls.state = stateOptions(o), state
-	}
-	// Durable is always set, because the replicas keep every message even for a transient queue.
-	o.Log, o.Scheduler, o.Replicated, o.Durable = log, ls, true, true
-	q := queue.New(o)
-	return q, config.applyTo(q, queueConfig{expires: config.expires})
-}
-
-// queueConfig holds the settings of a queue that can change after it is declared.
-type queueConfig struct {
-	policies *appliedPolicies
-	paused   bool
-	expires  time.Duration // x-expires
-}
-
-// config returns the queue's current settings. mu must be held.
-func (q *queueRef) config() queueConfig {
-	return queueConfig{q.applied, q.def.Paused, q.Arguments().Expires}
-}
-
-// applyTo applies to q the settings that differ from before.
-func (c queueConfig) applyTo(q *queue.Queue, before queueConfig) error {
-	if c.policies != before.policies || c.expires != before.expires {
-		args := q.Options().Arguments
-		args.Expires = c.expires
-		q.Configure(args.WithPolicy(c.policies.settings()))
-	}
-	if c.paused != before.paused {
-		return q.Pause(c.paused)
-	}
-	return nil
-}
-
-// settings returns the merged policy definition. a may be nil.
-func (a *appliedPolicies) settings() map[string]any {
-	if a == nil {
-		return nil
-	}
-	return a.values
-}
-
-// ActivateLeaderQueue is called once the messages of a queue from OpenLeaderQueue are restored.
-// From then on, clients on all nodes can reach the queue, and its timers and tasks run.
-// remoteConsumers returns the status of a node's consumers by remote consumer ID. If it is nil,
-// Peer.RemoteConsumers has that information.
-func (b *Broker) ActivateLeaderQueue(
-	q *queue.Queue, remoteConsumers func(node uint64) map[uint32]queue.ConsumerStatus,
-) {
-	ls := leaderSchedulerOf(q)
-	ls.startLeader(q)
-	b.updates.notifyMu.Lock()
-	defer b.updates.notifyMu.Unlock()
-	b.mu.Lock()
-	config := ls.replicated.ref.config()
-	exists := b.replicas[q.ID()] == ls.replicated
-	if exists {
-		ls.remoteConsumers = remoteConsumers
-		b.commits.deletions.inherit(b, ls.replicated.ref)
-		ls.replicated.leaderQueue.Store(q)
-		b.StateQueues.noteTableChange(ls.replicated.ref.def)
-	}
-	timeout := max(b.opt.ConsumerTimeout, 0)
-	b.mu.Unlock()
-	if !exists { // the queue was deleted in the meantime
-		ls.end(q)
-		return
-	}
-	if config.applyTo(q, ls.config) != nil {
-		return // only pausing a stream fails, and PauseQueue refuses that
-	}
-	if o := q.Options(); o.ConsumerTimeout != timeout {
-		o.ConsumerTimeout = timeout
-		b.Compat.quorum.apply(&o)
-		q.SetConsumerTimeout(o.ConsumerTimeout)
-	}
-	ls.activate(q)
-}
-
-// CloseLeaderQueue is called when this node is no longer the leader of a queue. Once it returns,
-// the queue from OpenLeaderQueue runs neither timers nor tasks, and nothing is published on its
-// behalf. The caller must hold no lock.
-func (b *Broker) CloseLeaderQueue(id uint64, q *queue.Queue) {
-	ls, s := leaderSchedulerOf(q), q.Stats()
-	b.mu.Lock()
-	if ls.replicated.leaderQueue.CompareAndSwap(q, nil) {
-		b.retainCounters(ls.replicated.ref, &s.Counters)
-		b.StateQueues.noteTableChange(ls.replicated.ref.def)
-	}
-	b.mu.Unlock()
-	ls.end(q)
-}
-
-// leaderQueues returns the running replicated queues that this node leads. mu must be held.
-func (top *topology) leaderQueues() (all []*queue.Queue) {
-	for _, r := range top.replicas {
-		if q := r.leaderQueue.Load(); q != nil {
-			all = append(all, q)
-		}
-	}
-	return all
-}
-
-// localQueue returns the running queue with the given id, or nil if this node neither hosts nor
-// leads it.
-func (top *topology) localQueue(id uint64) *queue.Queue {
-	top.mu.RLock()
-	defer top.mu.RUnlock()
-	if q := top.queuesByID[id]; q != nil && q.Remote() == nil { // otherwise it is being converted
-		return q
-	}
-	if r := top.replicas[id]; r != nil {
-		return r.leaderQueue.Load()
-	}
-	return nil
-}
-
 // SetStorageEpoch records the new storage epoch of a node that has lost data, and marks the node's
 // replicas as lost. Lost replicas no longer participate in their groups. ReplaceReplicas replaces
 // them once their queues have leaders on other nodes.
@@ -277,17 +117,6 @@ func (rp *Replicas) markLost(node uint64) (cs []meta.Change) {
 	return cs
 }
 
-// assignReplicaIDs assigns ids to new replicas. mu must be held.
-func (top *topology) assignReplicaIDs(replicas []meta.Replica) (cs []meta.Change) {
-	for i := range replicas {
-		if replicas[i].ID == 0 {
-			id, reserved := top.meta.NextID()
-			replicas[i].ID, cs = id, append(cs, reserved...)
-		}
-	}
-	return cs
-}
-
 // set replaces the replica list of a queue. mu must be held.
 func (rp *Replicas) set(q *queueRef, replicas []meta.Replica) []meta.Change {
 	cs := rp.meta.ReplicateQueue(q.def, replicas)
@@ -298,45 +127,196 @@ func (rp *Replicas) set(q *queueRef, replicas []meta.Replica) []meta.Change {
 	return cs
 }
 
-// Leaderless returns the replicated queues without a leader, in the virtual hosts for which in
-// returns true.
-func (b *Broker) Leaderless(in func(vhost string) bool) []QueueRef {
-	return b.filterReplicated(func(q *queueRef) bool {
-		return in(q.vhost.name) && b.Nodes.leaderNameLocked(q.def) == ""
+// HasLocalReplica reports whether the definition of a replicated queue gives this node a replica.
+func (rp *Replicas) HasLocalReplica(id uint64) bool {
+	rp.mu.RLock()
+	defer rp.mu.RUnlock()
+	r := rp.replicas[id]
+	return r != nil && replicaIndex(r.ref.def.Replicas, rp.opt.Cluster.NodeID()) >= 0
+}
+
+// A replica stays in the definition of its queue, marked as leaving, until its Raft group has
+// committed its removal. Until then the group may need its vote or its messages.
+
+// remainingReplicas returns the replicas that the queue will have once all pending removals are
+// complete.
+func remainingReplicas(rs []meta.Replica) []meta.Replica {
+	return slices.DeleteFunc(slices.Clone(rs), func(r meta.Replica) bool { return r.Leaving && !r.Replace })
+}
+
+// cancelRemoval cancels the removal of a replica. A lost replica cannot return, so it is replaced
+// instead.
+func cancelRemoval(r meta.Replica) meta.Replica {
+	r.Leaving = r.Leaving && r.Lost
+	r.Replace = r.Leaving
+	return r
+}
+
+// startRemoval starts the removal of rs[at], and returns the changed slice. Nodes of protocol 1
+// cannot read the Leaving flag, so while the cluster has such a node, the replica is dropped from
+// the definition immediately.
+func (rp *Replicas) startRemoval(rs []meta.Replica, at int) []meta.Replica {
+	if rp.features.Supports(feature.LeavingReplicas) {
+		rs[at].Leaving, rs[at].Replace = true, false
+		return rs
+	}
+	return slices.Delete(rs, at, at+1)
+}
+
+// replacementReplica returns the empty replica that replaces r on the same node. It has no id yet.
+func replacementReplica(r meta.Replica) meta.Replica {
+	return meta.Replica{Node: r.Node, Added: true, SetByOperator: r.SetByOperator}
+}
+
+// ReplaceReplicas replaces corrupt replicas with empty ones on the same nodes. lost maps queue ids
+// to replica ids. The old replica stays listed until it is removed, because in a group of two, the
+// other replica must know that it is lost in order to continue alone.
+func (rp *Replicas) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64) error {
+	return rp.updates.administer(ctx, func() (cs []meta.Change, err error) {
+		for queue, id := range lost {
+			r := rp.replicas[queue]
+			if r == nil || isAfterCancelledMove(r.ref.def.Replicas) { // the leader that the caller saw was given up
+				continue
+			}
+			replicas := slices.Clone(r.ref.def.Replicas)
+			for i := range replicas {
+				switch one := &replicas[i]; {
+				case one.ID != id || one.Leaving:
+				case rp.features.Supports(feature.LeavingReplicas):
+					one.Lost, one.Leaving, one.Replace = true, true, !one.Moving
+				default:
+					*one = replacementReplica(*one)
+				}
+			}
+			cs = append(append(cs, rp.assignReplicaIDs(replicas)...), rp.set(r.ref, replicas)...)
+		}
+		return cs, nil
 	})
 }
 
-// MetadataRole reports whether this node is the leader of the metadata Raft group, and whether it
-// is a voter.
-func (ns *Nodes) MetadataRole() (leads, votes bool) {
-	if ns.opt.MetadataLog == nil {
-		return true, true
-	}
-	return ns.opt.MetadataLog.Role()
-}
-
-// CatchingUp returns the replicated queues whose replica on this node is not in sync yet, and so is
-// not a voter.
-func (b *Broker) CatchingUp() []QueueRef {
-	if b.opt.Cluster == nil {
-		return nil
-	}
-	self := b.opt.Cluster.NodeID()
-	return b.filterReplicated(func(q *queueRef) bool {
-		return replicaIndex(remainingReplicas(q.def.Replicas), self) >= 0 &&
-			!slices.Contains(b.opt.Cluster.Voters(q.def.ID), self)
+// CompleteRemovals drops leaving replicas from the definitions after their groups have committed
+// their removal. removed maps queue ids to replica ids.
+func (rp *Replicas) CompleteRemovals(ctx context.Context, removed map[uint64][]uint64) error {
+	return rp.updates.administer(ctx, func() (cs []meta.Change, err error) {
+		for queue, ids := range removed {
+			r := rp.replicas[queue]
+			if r == nil {
+				continue
+			}
+			var replicas []meta.Replica
+			for _, one := range r.ref.def.Replicas {
+				switch {
+				case !one.Leaving || !slices.Contains(ids, one.ID):
+					replicas = append(replicas, one)
+				case one.Replace:
+					replicas = append(replicas, replacementReplica(one))
+				}
+			}
+			rp.logCompletedMove(r.ref.def, replicas)
+			cs = append(append(cs, rp.assignReplicaIDs(replicas)...), rp.set(r.ref, replicas)...)
+		}
+		return cs, nil
 	})
 }
 
-// filterReplicated returns the replicated queues for which f returns true. f is called with mu
-// held.
-func (b *Broker) filterReplicated(f func(q *queueRef) bool) (refs []QueueRef) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, r := range b.replicas {
-		if b.vhosts[r.ref.vhost.name] == r.ref.vhost && f(r.ref) {
-			refs = append(refs, QueueRef{b, r.ref})
+// PlaceReplicas moves the replicas of a queue to the nodes that plan returns; no nodes means no
+// change. plan is called with the topology locked, so that it cannot undo a concurrent command. It
+// must not call the broker.
+func (rp *Replicas) PlaceReplicas(
+	ctx context.Context, id uint64, plan func(*meta.Queue, Placement) (nodes []uint64),
+) error {
+	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
+		r := rp.replicas[id]
+		if r == nil {
+			return nil, queueNotOnNode()
+		}
+		if rp.isMoveInProgress(r.ref.def) {
+			return nil, nil
+		}
+		nodes := plan(r.ref.def, rp.placer.placement(r.ref.def, r.ref.applied))
+		if len(nodes) == 0 {
+			return nil, nil
+		}
+		replicas := rp.moveReplicas(r.ref.def.Replicas, nodes)
+		cs := rp.assignReplicaIDs(replicas)
+		return append(cs, rp.set(r.ref, replicas)...), nil
+	})
+}
+
+// moveReplicas returns the replica list that moves a queue from the replicas in before to the given
+// nodes. mu must be held.
+func (rp *Replicas) moveReplicas(before []meta.Replica, nodes []uint64) []meta.Replica {
+	replicas := slices.Clone(before)
+	for i, r := range slices.Backward(before) {
+		switch node := rp.meta.Nodes[r.Node]; {
+		case slices.Contains(nodes, r.Node):
+			replicas[i] = cancelRemoval(r)
+		case node == nil || node.Forgotten:
+			replicas = slices.Delete(replicas, i, i+1)
+		default:
+			replicas = rp.startRemoval(replicas, i)
 		}
 	}
-	return refs
+	for _, node := range nodes {
+		if replicaIndex(replicas, node) < 0 {
+			replicas = append(replicas, meta.Replica{Node: node, Added: true})
+		}
+	}
+	// If a forgotten node has no substitute, the size that an operator chose no longer applies.
+	// Otherwise the queue would keep the reduced size when more nodes join.
+	setByOperator := isSetByOperator(before) && len(nodes) >= len(remainingReplicas(before))
+	for i := range replicas {
+		replicas[i].SetByOperator = setByOperator
+		replicas[i].Moving, replicas[i].MoveTo = false, 0 // see isMoveInProgress
+	}
+	return replicas
+}
+
+// deleteAll deletes the messages and consumers of queues, which must be sorted by id. list has the
+// results in the same order. The log must be durable up to pos before the queues are removed from
+// the metadata store.
+func (rp *Replicas) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue.Deletion, pos uint64) {
+	list = make([]queue.Deletion, len(qs))
+	for i, q := range qs {
+		list[i].Queue = q.Queue
+	}
+	pos = queue.DeleteAll(list, ifUnused, ifEmpty)
+	for i, q := range qs {
+		if q.replicated != nil {
+			pos = max(pos, rp.deleteReplicated(q, &list[i], ifUnused, ifEmpty))
+		} else if q.def.ConversionPending() && rp.opt.Cluster != nil && !rp.hasReplicas(q.def.ID) {
+			// Its conversion may have started.
+			pos = max(pos, rp.opt.Cluster.RemoveReplicatedQueue(q.def.ID))
+		}
+	}
+	return list, pos
+}
+
+// deleteReplicated is deleteAll for a replicated queue. It deletes this node's replica, whichever
+// node is the leader.
+func (rp *Replicas) deleteReplicated(q *queueRef, d *queue.Deletion, ifUnused, ifEmpty bool) (pos uint64) {
+	r := q.replicated
+	led := r.leaderQueue.Load()
+	if led == nil {
+		if d.Err = nil; ifUnused { // the queue expired under a leadership that has ended since
+			d.Err = queueNotOnNode()
+			return 0
+		}
+	} else {
+		one := []queue.Deletion{{Queue: led}}
+		queue.DeleteAll(one, ifUnused, ifEmpty)
+		if *d = one[0]; d.Err != nil {
+			return 0
+		}
+		r.leaderQueue.CompareAndSwap(led, nil)
+		leaderSchedulerOf(led).end(led)
+	}
+	rp.mu.Lock()
+	announced := r.announced
+	r.announced = false
+	rp.mu.Unlock()
+	if !announced {
+		return 0
+	}
+	return rp.opt.Cluster.RemoveReplicatedQueue(q.def.ID)
 }

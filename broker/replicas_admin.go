@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
@@ -25,16 +26,6 @@ var (
 	// ErrRemovalPending means that the removal was accepted but is not committed yet.
 	ErrRemovalPending = errors.New("the removal is not complete: the remaining replicas are not in sync yet; keep the node running and repeat the command")
 )
-
-// idOf returns the ID of the named cluster member.
-func (ns *Nodes) idOf(name string) (id uint64, ok bool) {
-	for _, n := range ns.List() {
-		if n.Name == name {
-			return n.ID, true
-		}
-	}
-	return 0, false
-}
 
 // ErrNoLeader means that Replicas.Add found no leader from which the new replica could copy the
 // queue.
@@ -156,23 +147,6 @@ func replicaIndex(rs []meta.Replica, nodeID uint64) int {
 	return slices.IndexFunc(rs, func(r meta.Replica) bool { return r.Node == nodeID })
 }
 
-// countReachable counts the replicas that are not lost and whose nodes are reachable.
-func (ns *Nodes) countReachable(rs []meta.Replica) (n int) {
-	for _, r := range rs {
-		if !r.Lost && !ns.opt.Cluster.IsHomeDown(&meta.Queue{Home: r.Node}) {
-			n++
-		}
-	}
-	return n
-}
-
-// countOnline is like countReachable, but also leaves out nodes that have stopped responding and are
-// not yet declared down. It therefore agrees with what operators see in health checks and metrics.
-func (ns *Nodes) countOnline(rs []meta.Replica) int {
-	online := slices.DeleteFunc(slices.Clone(rs), func(r meta.Replica) bool { return !ns.isOnline(r.Node) })
-	return ns.countReachable(online)
-}
-
 // setReplicasByOperator applies an operator's change to the replica of a queue on a node. It marks
 // the queue's replicas as SetByOperator, and records whether the node was shrunk.
 func (rp *Replicas) setReplicasByOperator(
@@ -271,4 +245,82 @@ func (rp *Replicas) leastLoaded(q *meta.Queue, count map[uint64]int) (best uint6
 		return q.Home
 	}
 	return best
+}
+
+// QueueLayout describes where the replicas of a queue are, and whether they may move.
+type QueueLayout struct {
+	ID    uint64
+	Nodes []uint64 // the node of each replica
+	// Pinned is set if an operator or ha-mode: nodes has chosen the nodes.
+	Pinned bool
+	// Reconfiguring is set while a replica is being removed, replaced or moved.
+	Reconfiguring bool
+	// Quorum is set for a quorum queue, and TargetSize is then the size that its argument or policy
+	// asks for, or 0.
+	Quorum     bool
+	TargetSize int
+}
+
+// LayoutOf returns the layout of a replicated queue with the placement p.
+func LayoutOf(def *meta.Queue, p Placement) QueueLayout {
+	kind, _ := def.Arguments.Get("x-queue-type")
+	l := QueueLayout{ID: def.ID, Nodes: make([]uint64, len(def.Replicas)), Quorum: kind == "quorum",
+		Pinned: p.Nodes != nil || isSetByOperator(def.Replicas), TargetSize: p.TargetSize}
+	for i, r := range def.Replicas {
+		l.Nodes[i], l.Reconfiguring = r.Node, l.Reconfiguring || r.Leaving || r.Lost || r.Moving
+	}
+	return l
+}
+
+// QueueLayouts returns the layouts of the clients' replicated queues, sorted by id. It omits the
+// state queues of exchanges, because a leader change could duplicate a delayed message, and classic
+// queues with a single copy, which count as unreplicated.
+func (rp *Replicas) QueueLayouts() (all []QueueLayout) {
+	rp.mu.RLock()
+	for _, r := range rp.replicas {
+		if def := r.ref.def; rp.nodes.isReplicated(def) && !isStateQueue(def) && !isSingleClassic(def) {
+			all = append(all, LayoutOf(def, rp.placer.placement(def, r.ref.applied)))
+		}
+	}
+	rp.mu.RUnlock()
+	slices.SortFunc(all, func(x, y QueueLayout) int { return cmp.Compare(x.ID, y.ID) })
+	return all
+}
+
+// LedQueue describes a replicated queue that this node leads.
+type LedQueue struct {
+	VHost, Name string
+	Bytes       int64 // the size of its messages
+	Redriving   bool  // a redrive from the queue is running, and would not survive a leader change
+}
+
+// LedQueue returns the replicated queue with the given id, or false if this node does not lead it.
+func (b *Broker) LedQueue(id uint64) (LedQueue, bool) {
+	q := b.localQueue(id)
+	if q == nil {
+		return LedQueue{}, false
+	}
+	o, size := q.Options(), q.Stats().Bytes
+	b.Redrives.mu.Lock()
+	defer b.Redrives.mu.Unlock()
+	return LedQueue{o.VHost, o.Name, size, slices.ContainsFunc(b.Redrives.jobs, func(job *redrive) bool {
+		return job.Ended.IsZero() && job.VHost == o.VHost && job.Queue == o.Name
+	})}, true
+}
+
+// rebalanceCounts counts the steps of automatic rebalancing that this node has carried out.
+type rebalanceCounts struct{ transfers, moves atomic.Uint64 }
+
+// CountRebalanceStep records that this node has transferred a leader, or started to move a replica.
+func (rp *Replicas) CountRebalanceStep(movesReplica bool) {
+	if movesReplica {
+		rp.rebalanced.moves.Add(1)
+	} else {
+		rp.rebalanced.transfers.Add(1)
+	}
+}
+
+// RebalanceSteps returns the totals of CountRebalanceStep.
+func (rp *Replicas) RebalanceSteps() (transfers, moves uint64) {
+	return rp.rebalanced.transfers.Load(), rp.rebalanced.moves.Load()
 }

@@ -170,3 +170,105 @@ func (ls *leaderScheduler) waitReplicated(q *queue.Queue) bool {
 		return false
 	}
 }
+
+// OpenLeaderQueue creates the running queue when this node becomes the leader of its replicas. log
+// is the replicated log. The queue is empty, so the caller restores its messages and then calls
+// ActivateLeaderQueue. An error means that the queue has been deleted.
+func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error) {
+	b.mu.RLock()
+	r := b.replicas[id]
+	if r == nil {
+		b.mu.RUnlock()
+		return nil, queueNotOnNode()
+	}
+	o, config := r.ref.Options(), r.ref.config()
+	o.Arguments = r.ref.Arguments()
+	state, isState := stateKeyOf(r.ref.def)
+	o.ConsumerTimeout = max(b.opt.ConsumerTimeout, 0)
+	b.mu.RUnlock()
+	b.Compat.quorum.apply(&o)
+	ls := newLeaderScheduler(b, r, config)
+	if isState && state != groupsKey {
+		o, ls.state = stateOptions(o), state
+	}
+	// Durable is always set, because the replicas keep every message even for a transient queue.
+	o.Log, o.Scheduler, o.Replicated, o.Durable = log, ls, true, true
+	q := queue.New(o)
+	return q, config.applyTo(q, queueConfig{expires: config.expires})
+}
+
+// queueConfig holds the settings of a queue that can change after it is declared.
+type queueConfig struct {
+	policies *appliedPolicies
+	paused   bool
+	expires  time.Duration // x-expires
+}
+
+// config returns the queue's current settings. mu must be held.
+func (q *queueRef) config() queueConfig {
+	return queueConfig{q.applied, q.def.Paused, q.Arguments().Expires}
+}
+
+// applyTo applies to q the settings that differ from before.
+func (c queueConfig) applyTo(q *queue.Queue, before queueConfig) error {
+	if c.policies != before.policies || c.expires != before.expires {
+		args := q.Options().Arguments
+		args.Expires = c.expires
+		q.Configure(args.WithPolicy(c.policies.settings()))
+	}
+	if c.paused != before.paused {
+		return q.Pause(c.paused)
+	}
+	return nil
+}
+
+// ActivateLeaderQueue is called once the messages of a queue from OpenLeaderQueue are restored.
+// From then on, clients on all nodes can reach the queue, and its timers and tasks run.
+// remoteConsumers returns the status of a node's consumers by remote consumer ID. If it is nil,
+// Peer.RemoteConsumers has that information.
+func (b *Broker) ActivateLeaderQueue(
+	q *queue.Queue, remoteConsumers func(node uint64) map[uint32]queue.ConsumerStatus,
+) {
+	ls := leaderSchedulerOf(q)
+	ls.startLeader(q)
+	b.updates.notifyMu.Lock()
+	defer b.updates.notifyMu.Unlock()
+	b.mu.Lock()
+	config := ls.replicated.ref.config()
+	exists := b.replicas[q.ID()] == ls.replicated
+	if exists {
+		ls.remoteConsumers = remoteConsumers
+		b.commits.deletions.inherit(b, ls.replicated.ref)
+		ls.replicated.leaderQueue.Store(q)
+		b.StateQueues.noteTableChange(ls.replicated.ref.def)
+	}
+	timeout := max(b.opt.ConsumerTimeout, 0)
+	b.mu.Unlock()
+	if !exists { // the queue was deleted in the meantime
+		ls.end(q)
+		return
+	}
+	if config.applyTo(q, ls.config) != nil {
+		return // only pausing a stream fails, and PauseQueue refuses that
+	}
+	if o := q.Options(); o.ConsumerTimeout != timeout {
+		o.ConsumerTimeout = timeout
+		b.Compat.quorum.apply(&o)
+		q.SetConsumerTimeout(o.ConsumerTimeout)
+	}
+	ls.activate(q)
+}
+
+// CloseLeaderQueue is called when this node is no longer the leader of a queue. Once it returns,
+// the queue from OpenLeaderQueue runs neither timers nor tasks, and nothing is published on its
+// behalf. The caller must hold no lock.
+func (b *Broker) CloseLeaderQueue(id uint64, q *queue.Queue) {
+	ls, s := leaderSchedulerOf(q), q.Stats()
+	b.mu.Lock()
+	if ls.replicated.leaderQueue.CompareAndSwap(q, nil) {
+		b.retainCounters(ls.replicated.ref, &s.Counters)
+		b.StateQueues.noteTableChange(ls.replicated.ref.def)
+	}
+	b.mu.Unlock()
+	ls.end(q)
+}

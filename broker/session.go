@@ -107,13 +107,6 @@ func (o *SessionOptions) clientIP() string {
 	return "unknown" // RabbitMQ's placeholder
 }
 
-// hasVHost reports whether the virtual host exists.
-func (top *topology) hasVHost(vhost string) bool {
-	top.mu.RLock()
-	defer top.mu.RUnlock()
-	return top.vhosts[vhost] != nil
-}
-
 // context returns the context for the session's waits; see SessionOptions.Context.
 func (s *Session) context() context.Context {
 	if s.opt.Context == nil {

@@ -78,8 +78,8 @@ func (b *Broker) newStateLeader(kind stateKind, def *meta.Exchange, s *backingQu
 		return b.newDelayedLeader(s, wake)
 	case dedupState:
 		return b.newDedupLeader(def, s, wake)
-	case historyState:
-		return &historyLeader{b: b, backing: s, wake: wake, history: newHistory(def.Arguments)}
+	case recentHistoryState:
+		return &recentHistoryLeader{b: b, backing: s, wake: wake, history: newRecentHistory(def.Arguments)}
 	}
 	return nil
 }

@@ -2,8 +2,6 @@ package broker
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -50,12 +48,12 @@ type queueOwner interface {
 type stateKind string
 
 const (
-	delayedState stateKind = "delayed"
-	dedupState   stateKind = "deduplication"
-	historyState stateKind = "history"
+	delayedState       stateKind = "delayed"
+	dedupState         stateKind = "deduplication"
+	recentHistoryState stateKind = "history"
 )
 
-var stateKinds = [...]stateKind{delayedState, dedupState, historyState}
+var stateKinds = [...]stateKind{delayedState, dedupState, recentHistoryState}
 
 const (
 	// statePrefix is the prefix of a state queue's name, which is amq.state.KIND.EXCHANGE.
@@ -212,15 +210,6 @@ func (sq *StateQueues) replaceAt(node uint64) (cs []meta.Change) {
 		}
 	}
 	return cs
-}
-
-// stateQueues returns all state queues, in the order of their ids. mu must be held.
-func (top *topology) stateQueues() (all []*queueRef) {
-	for _, v := range top.vhosts {
-		all = slices.AppendSeq(all, maps.Values(v.states))
-	}
-	slices.SortFunc(all, compareQueueIDs)
-	return all
 }
 
 // List returns the definitions of the hidden quorum queues that store the state of exchanges,

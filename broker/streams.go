@@ -140,19 +140,6 @@ func (st *Stream) Members() (leader string, replicas []string) {
 	return leader, replicas
 }
 
-// streamLeaderLocked returns the reachable node that hosts or leads a stream. mu must be held.
-func (ns *Nodes) streamLeaderLocked(q *queueRef) (node uint64, ok bool) {
-	switch {
-	case ns.opt.Cluster == nil:
-		return q.def.Home, true
-	case q.localQueue() != nil:
-		return ns.opt.Cluster.NodeID(), true
-	case ns.isReplicated(q.def):
-		return ns.opt.Cluster.Leader(q.def)
-	}
-	return q.def.Home, !ns.opt.Cluster.IsHomeDown(q.def)
-}
-
 const (
 	// streamLeaderTimeout is how long Connect and Query wait for a stream to have a leader.
 	streamLeaderTimeout = 10 * time.Second

@@ -97,18 +97,6 @@ func (pb PeerBackend) ConnectStream(ctx context.Context, id uint64, events strea
 	return q.ConnectStream(events)
 }
 
-// SetStreamsBlocked raises or clears the disk alarm for segment files that cannot be written; see
-// stream.Options.OnBlocked.
-func (s *Alarms) SetStreamsBlocked(blocked bool) { s.set(DiskAlarm, sourceStreams, blocked) }
-
-// HasLocalReplica reports whether the definition of a replicated queue gives this node a replica.
-func (rp *Replicas) HasLocalReplica(id uint64) bool {
-	rp.mu.RLock()
-	defer rp.mu.RUnlock()
-	r := rp.replicas[id]
-	return r != nil && replicaIndex(r.ref.def.Replicas, rp.opt.Cluster.NodeID()) >= 0
-}
-
 // ID returns the stream's queue ID, which no other queue of the cluster has or will have.
 func (st *Stream) ID() uint64 { return st.id }
 

@@ -206,26 +206,6 @@ func (s *Session) newPartitions(
 // partitionWeight makes one partition of the new super stream outweigh all other queues of a node.
 const partitionWeight = 1 << 20
 
-// partitionPlacer returns a replacement of placeQueue for the partitions of one super stream. With
-// placeQueue, the balanced locator would put all partitions on a node that has far fewer queues
-// than the others. Here the nodes take turns, and their other queues only break ties. mu must be
-// held.
-func (pl *Placer) partitionPlacer(v *vhost) func(*meta.Queue) []meta.Change {
-	if pl.opt.Cluster == nil {
-		return pl.placeQueue
-	}
-	leaders, replicas := pl.queuesPerNode(), pl.replicaLoad()
-	return func(def *meta.Queue) []meta.Change {
-		pl.placeByLoad(def, v.policies.prematch(queueTarget(def.Name, def.Arguments)),
-			func() map[uint64]int { return leaders }, func() map[uint64]int { return replicas })
-		leaders[def.Home] += partitionWeight
-		for _, r := range def.Replicas {
-			replicas[r.Node]++
-		}
-		return pl.assignReplicaIDs(def.Replicas)
-	}
-}
-
 // newSuperStreamExchange creates the exchange of a super stream, with the further arguments args, and
 // binds the partitions to it. mu must be held.
 func (b *Broker) newSuperStreamExchange(view SuperStreamView, args message.Table) []meta.Change {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -123,4 +124,27 @@ func (vs *VHosts) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []
 		cs = append(append(cs, policyUses(*def).record(vs.features)...), vs.policies.putPolicy(def)...)
 	}
 	return cs
+}
+
+// DefaultQueueType returns the type of queues that clients declare without one in a virtual host.
+// If the virtual host does not exist, it returns the node's default.
+func (vs *VHosts) DefaultQueueType(vhost string) string {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	v := vs.meta.VHosts[vhost]
+	if v == nil {
+		v = &meta.VHost{}
+	}
+	return cmp.Or(vs.defaultType(v), "classic")
+}
+
+// defaultType returns the default queue type of a virtual host or, failing that, of the node. It
+// returns "" if neither has one.
+func (vs *VHosts) defaultType(v *meta.VHost) string {
+	for _, kind := range []string{v.DefaultQueueType, vs.opt.VHosts.QueueType} {
+		if kind != "" && kind != "undefined" {
+			return kind
+		}
+	}
+	return ""
 }

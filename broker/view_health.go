@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -34,21 +35,6 @@ type QueueHealth struct {
 type QuorumState struct {
 	Leader   string // the node that leads or hosts the queue; empty if there is no leader
 	Minority bool   // at most half of the voters are reachable
-}
-
-// FailureDetector is implemented by a Cluster that notices an unresponsive node before it declares
-// the node down.
-type FailureDetector interface {
-	// IsResponsive reports whether a node is this node, or has sent something in the last seconds.
-	IsResponsive(node uint64) bool
-}
-
-// isOnline reports whether a cluster node is reachable.
-func (ns *Nodes) isOnline(node uint64) bool {
-	if d, ok := ns.opt.Cluster.(FailureDetector); ok {
-		return d.IsResponsive(node)
-	}
-	return !ns.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
 }
 
 // Health returns the health of the queue.
@@ -120,25 +106,6 @@ func (rp *Replicas) targetReplicas(q *meta.Queue) int {
 	return min(p.Replicas, nodes)
 }
 
-// isMinority reports whether at most half of the voters of a queue are reachable. A node without a
-// replica does not know the voters, and assumes that all replicas vote. mu must not be held.
-func (ns *Nodes) isMinority(id uint64, replicas []meta.Replica) bool {
-	unusable := func(r meta.Replica) bool { return r.Lost || !ns.isOnline(r.Node) }
-	if !slices.ContainsFunc(replicas, unusable) {
-		return false
-	}
-	voters, usable, all := ns.opt.Cluster.Voters(id), 0, 0
-	for _, r := range replicas {
-		if voters != nil && !slices.Contains(voters, r.Node) {
-			continue
-		}
-		if all++; !unusable(r) {
-			usable++
-		}
-	}
-	return 2*usable <= max(all, len(voters))
-}
-
 // ReplicatedQueue is a replicated queue with its QuorumState.
 type ReplicatedQueue struct {
 	ID          uint64
@@ -176,8 +143,133 @@ func (b *Broker) ClusterQueueRefs(in func(vhost string) bool) []QueueRef {
 	return append(b.QueueRefs(in), states...)
 }
 
-// HasMetadataQuorum reports whether this node reaches a majority of the metadata Raft group. It is
-// true on a standalone node.
-func (ns *Nodes) HasMetadataQuorum() bool {
-	return ns.opt.MetadataLog == nil || ns.opt.MetadataLog.HasMajority()
+// Leader returns the name of the node that hosts or leads the queue, or "" if a replicated queue
+// has no leader.
+func (r QueueRef) Leader() string {
+	r.b.mu.RLock()
+	defer r.b.mu.RUnlock()
+	return r.b.Nodes.leaderNameLocked(r.q.def)
+}
+
+// LocalQueueRefs is like QueueRefs, but returns only the queues that this node hosts or leads.
+func (b *Broker) LocalQueueRefs(in func(vhost string) bool) []QueueRef {
+	all := b.QueueRefs(in)
+	if b.opt.Cluster == nil {
+		return all
+	}
+	return slices.DeleteFunc(all, func(r QueueRef) bool { return r.q.localQueue() == nil })
+}
+
+// Leaderless returns the replicated queues without a leader, in the virtual hosts for which in
+// returns true.
+func (b *Broker) Leaderless(in func(vhost string) bool) []QueueRef {
+	return b.filterReplicated(func(q *queueRef) bool {
+		return in(q.vhost.name) && b.Nodes.leaderNameLocked(q.def) == ""
+	})
+}
+
+// CatchingUp returns the replicated queues whose replica on this node is not in sync yet, and so is
+// not a voter.
+func (b *Broker) CatchingUp() []QueueRef {
+	if b.opt.Cluster == nil {
+		return nil
+	}
+	self := b.opt.Cluster.NodeID()
+	return b.filterReplicated(func(q *queueRef) bool {
+		return replicaIndex(remainingReplicas(q.def.Replicas), self) >= 0 &&
+			!slices.Contains(b.opt.Cluster.Voters(q.def.ID), self)
+	})
+}
+
+// MovingQueues returns the queues that are moving and that this node hosts or leads.
+func (b *Broker) MovingQueues() (all []QueueView) {
+	var refs []QueueRef
+	b.mu.RLock()
+	for _, v := range b.vhosts {
+		for _, q := range v.queues {
+			if q.def.Moving() && q.localQueue() != nil {
+				refs = append(refs, QueueRef{b, q})
+			}
+		}
+	}
+	b.mu.RUnlock()
+	all = make([]QueueView, len(refs))
+	for i, ref := range refs {
+		ref.View(&all[i])
+	}
+	return all
+}
+
+// filterReplicated returns the replicated queues for which f returns true. f is called with mu
+// held.
+func (b *Broker) filterReplicated(f func(q *queueRef) bool) (refs []QueueRef) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, r := range b.replicas {
+		if b.vhosts[r.ref.vhost.name] == r.ref.vhost && f(r.ref) {
+			refs = append(refs, QueueRef{b, r.ref})
+		}
+	}
+	return refs
+}
+
+// Survey is what the running nodes report about their Raft groups.
+type Survey struct {
+	Queues map[uint64]VoterStatus // by queue id; omits queues that have no leader, or one in Legacy
+	Legacy []uint64               // running nodes of protocol 1, which cannot report
+	// MetadataCritical is true if the metadata Raft group would lack an in-sync majority without
+	// this node.
+	MetadataCritical bool
+}
+
+// VoterStatus is a leader's view of the Raft configuration of its queue.
+type VoterStatus struct {
+	Term   uint64   `json:"Term"`
+	Voters []uint64 `json:"Voters"` // the node of each voter
+	InSync []uint64 `json:"InSync"` // the nodes of the voters that are reachable and in sync
+}
+
+// QuorumCritical returns the queues that would lose their quorum if this node stopped, and whether
+// the metadata Raft group would. It omits queues that are meant to be on this node only. It asks
+// the leaders, which takes a few seconds at most.
+func (b *Broker) QuorumCritical(ctx context.Context) (queues []QueueRef, metadata bool) {
+	if b.opt.Cluster == nil {
+		return nil, false
+	}
+	s, self := b.opt.Cluster.Survey(ctx), b.opt.Cluster.NodeID()
+	queues = b.filterReplicated(func(q *queueRef) bool {
+		v := b.Replicas.voterStatus(q.def, &s)
+		if !slices.Contains(v.Voters, self) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 &&
+			!b.Placer.wantsMirrors(q) {
+			return false
+		}
+		others := slices.DeleteFunc(slices.Clone(v.InSync), func(node uint64) bool { return node == self })
+		return len(others) <= len(v.Voters)/2
+	})
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, v := range b.vhosts {
+		for _, q := range v.queues {
+			if q.def.Unreplicated() && q.def.Home == self && b.Placer.wantsMirrors(q) {
+				queues = append(queues, QueueRef{b, q})
+			}
+		}
+	}
+	return queues, s.MetadataCritical
+}
+
+// voterStatus returns the leader's report on a queue. Without a report, this node's replica
+// supplies the voters, and none counts as in sync unless the leader is too old to report.
+func (rp *Replicas) voterStatus(q *meta.Queue, s *Survey) VoterStatus {
+	v, ok := s.Queues[q.ID]
+	if ok {
+		return v
+	}
+	v.Voters = rp.opt.Cluster.Voters(q.ID)
+	if leader, led := rp.opt.Cluster.Leader(q); led && slices.Contains(s.Legacy, leader) {
+		v.InSync = slices.DeleteFunc(slices.Clone(v.Voters), func(node uint64) bool {
+			return rp.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
+		})
+	}
+	return v
 }

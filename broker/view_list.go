@@ -17,9 +17,6 @@ import (
 // NodeName returns the node's name, e.g. leveret@host.
 func (b *Broker) NodeName() string { return b.opt.NodeName }
 
-// ReportedVersion returns the RabbitMQ version that is reported to clients.
-func (c *Compat) ReportedVersion() string { return c.reportedVersion }
-
 // PolicyView describes the policies of a queue or an exchange. The zero value means that none
 // applies.
 type PolicyView struct {

@@ -63,7 +63,7 @@ var mutants = []mutant{
 	{"a restarted node forgets a deletion", "broker/restore.go",
 		`b.commits.deletions.inherit(b, q)`,
 		``, test{pkg: "test/cluster", run: "TestLateDeletionRemovesNoConfirmedMessage"}},
-	{"a new leader ignores a deletion mark", "broker/replicas.go",
+	{"a new leader ignores a deletion mark", "broker/replicas_leader.go",
 		`b.commits.deletions.inherit(b, ls.replicated.ref)`,
 		``, test{pkg: "broker", run: "TestNewLeaderInheritsDeletion"}},
 	{"a change completes before the leases end", "cluster/metalog/wait_applied.go",
@@ -158,13 +158,13 @@ var mutants = []mutant{
 		`r.afterWrites(r.writes, `, `r.afterWrites(nil, `, test{pkg: "broker", run: "TestReceipt"}},
 	{"an internal write does not wait for its routes", "broker/receipt.go",
 		`r.c.whenStored(r.ticket, `, `r.c.whenStored(0, `, test{pkg: "broker", run: "TestReceipt"}},
-	{"a policy is applied before its commit", "broker/cluster_commit.go",
-		`	if b.opt.MetadataLog == nil {
+	{"a policy is applied before its commit", "broker/topology_update.go",
+		`	if up.opt.MetadataLog == nil {
 		f()`,
 		`	if true {
 		f()`, test{pkg: "broker", run: "TestPolicyWaitsForTheCommit|TestRolledBackChangesHaveNoSideEffects"}},
-	{"a reply reveals a change that other nodes have not applied", "broker/cluster_commit.go",
-		`b.opt.MetadataLog.WaitApplied(0, func() { reply(nil) })`,
+	{"a reply reveals a change that other nodes have not applied", "broker/topology_update.go",
+		`up.opt.MetadataLog.WaitApplied(0, func() { reply(nil) })`,
 		`reply(nil)`, test{pkg: "broker", run: "TestRepliesWaitUntilAllNodesApply"}},
 	{"a late change from an earlier grant of the metadata write lock is accepted", "cluster/metalog/lock.go",
 		`e.x != s.grantIndex || `,

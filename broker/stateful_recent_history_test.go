@@ -56,7 +56,7 @@ func TestHistoryKeepsTheLast(t *testing.T) {
 		{nil, 22, "2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21"},
 	} {
 		t.Run(fmt.Sprint(c.args, c.n), func(t *testing.T) {
-			h := newHistory(c.args)
+			h := newRecentHistory(c.args)
 			for i := range c.n {
 				m, buffer := newMessage("x", "k", fmt.Sprint(i), message.Table{{Name: "a", Value: "b"}})
 				h.add(&m, nil, 0)
@@ -80,7 +80,7 @@ func TestHistoryNoStore(t *testing.T) {
 		kept  bool
 	}{{true, false}, {false, true}, {"true", true}, {int32(1), true}, {nil, true}} {
 		t.Run(fmt.Sprintf("%T %v", c.value, c.value), func(t *testing.T) {
-			h := newHistory(nil)
+			h := newRecentHistory(nil)
 			m, _ := newMessage("x", "k", "m", message.Table{
 				{Name: "a", Value: int32(1)}, {Name: historyNoStoreHeader, Value: c.value},
 			})

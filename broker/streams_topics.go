@@ -128,16 +128,3 @@ func (st *Stream) Nodes() (n StreamNodes) {
 	}
 	return n
 }
-
-// LocalID returns this node's ID in the cluster, or 0 on a standalone node.
-func (ns *Nodes) LocalID() uint64 {
-	if ns.opt.Cluster == nil {
-		return 0
-	}
-	return ns.opt.Cluster.NodeID()
-}
-
-// IsReachable reports whether the node with the given ID is this node or responds to it.
-func (ns *Nodes) IsReachable(node uint64) bool {
-	return node == ns.LocalID() || ns.opt.Cluster != nil && ns.isOnline(node)
-}
