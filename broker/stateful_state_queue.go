@@ -139,6 +139,21 @@ func (sq *StateQueues) replicatesState() bool {
 	return sq.opt.Cluster != nil && sq.features.Supports(feature.StateQueues)
 }
 
+// define returns the definition of a new state queue, and the changes that reserve its ids. exchange is 0 if the queue
+// belongs to none. mu must be held.
+func (sq *StateQueues) define(
+	n meta.Name, queueType string, exchange uint64, args ...message.Field,
+) (*meta.Queue, []meta.Change) {
+	id, cs := sq.meta.NextID()
+	def := &meta.Queue{ID: id, VHost: n.VHost, Name: n.Name, Durable: true, User: internalUser,
+		Arguments: append(message.Table{{Name: "x-queue-type", Value: queueType},
+			{Name: stateArgument, Value: int64(exchange)}}, args...)}
+	if sq.opt.Cluster != nil {
+		sq.placer.place(def, nil)
+	}
+	return def, append(cs, sq.assignReplicaIDs(def.Replicas)...)
+}
+
 // createFor creates the state queues that an exchange lacks. It must be called within a
 // topology change, with mu held.
 func (sq *StateQueues) createFor(x *exchangeRef) (cs []meta.Change) {
@@ -150,13 +165,8 @@ func (sq *StateQueues) createFor(x *exchangeRef) (cs []meta.Change) {
 		if sq.meta.Queues[name] != nil {
 			continue
 		}
-		def := &meta.Queue{VHost: name.VHost, Name: name.Name, Durable: true, User: internalUser,
-			Arguments: message.Table{{Name: "x-queue-type", Value: "quorum"},
-				{Name: stateArgument, Value: int64(x.def.ID)}}}
-		var reserved []meta.Change
-		def.ID, reserved = sq.meta.NextID()
-		sq.placer.place(def, nil)
-		cs = append(append(cs, reserved...), sq.assignReplicaIDs(def.Replicas)...)
+		def, reserved := sq.define(name, "quorum", x.def.ID)
+		cs = append(cs, reserved...)
 		if def.Unreplicated() { // this kind of cluster replicates no queues
 			continue
 		}

@@ -76,14 +76,8 @@ func (sq *StateQueues) EnsureGroupStream(ctx context.Context, vhost string) (*St
 			return nil, nil, ErrGroupsNotUpgraded
 		}
 		replicas, _ := sq.placer.groupSize(nil, nil)
-		id, cs := sq.meta.NextID()
-		def := &meta.Queue{ID: id, VHost: vhost, Name: GroupStreamName, Durable: true, User: internalUser,
-			Arguments: message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: stateArgument, Value: int64(0)},
-				{Name: "x-initial-cluster-size", Value: int64(replicas)}}}
-		if sq.opt.Cluster != nil {
-			sq.placer.place(def, nil)
-			cs = append(cs, sq.assignReplicaIDs(def.Replicas)...)
-		}
+		def, cs := sq.define(meta.Name{VHost: vhost, Name: GroupStreamName}, "stream", 0,
+			message.Field{Name: "x-initial-cluster-size", Value: int64(replicas)})
 		q, err := sq.queues.addQueue(def, nil)
 		if err != nil {
 			return cs, nil, err

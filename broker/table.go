@@ -123,14 +123,8 @@ func (sq *StateQueues) CreateTable(ctx context.Context, vhost string, kind Table
 		if err != nil || v.states[kind.key()] != nil {
 			return cs, err
 		}
-		id, reserved := sq.meta.NextID()
+		def, reserved := sq.define(meta.Name{VHost: vhost, Name: kind.QueueName()}, "quorum", 0)
 		cs = append(cs, reserved...)
-		def := &meta.Queue{ID: id, VHost: vhost, Name: kind.QueueName(), Durable: true, User: internalUser,
-			Arguments: message.Table{{Name: "x-queue-type", Value: "quorum"}, {Name: stateArgument, Value: int64(0)}}}
-		if sq.opt.Cluster != nil {
-			sq.placer.place(def, nil)
-			cs = append(cs, sq.assignReplicaIDs(def.Replicas)...)
-		}
 		if _, err := sq.queues.addQueue(def, nil); err != nil {
 			return cs, err
 		}
