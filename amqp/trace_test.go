@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker"
 )
 
 // TestDeliveriesAreTraced checks that deliveries to consumers and to basic.get are traced, but
@@ -18,7 +19,7 @@ func TestDeliveriesAreTraced(t *testing.T) {
 	c.send(1, &wire.QueueBind{Queue: "traces", Exchange: "amq.rabbitmq.trace", RoutingKey: "#"}, &wire.BasicConsume{Queue: "traces", NoAck: true})
 	want[*wire.QueueBindOk](c)
 	want[*wire.BasicConsumeOk](c)
-	if err := s.opt.Broker.SetTracing("/", true); err != nil {
+	if _, err := s.opt.Broker.VHosts.Put(t.Context(), broker.VHostOptions{Name: "/", Tracing: new(true)}); err != nil {
 		t.Fatal(err)
 	}
 	// Deliveries and their traces arrive in any order.
@@ -44,7 +45,7 @@ func TestDeliveriesAreTraced(t *testing.T) {
 	want[*wire.BasicConsumeOk](c)
 	c.write(appendPublish(nil, 2, "q", []byte("two")))
 	expect(3, " q two, amq.rabbitmq.trace deliver.q two, amq.rabbitmq.trace publish. two")
-	if err := s.opt.Broker.SetTracing("/", false); err != nil {
+	if _, err := s.opt.Broker.VHosts.Put(t.Context(), broker.VHostOptions{Name: "/", Tracing: new(false)}); err != nil {
 		t.Fatal(err)
 	}
 	c.write(appendPublish(nil, 2, "q", []byte("three")))

@@ -2,10 +2,8 @@ package broker
 
 import (
 	"bytes"
-	"context"
 	"math"
 
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -14,15 +12,6 @@ import (
 // while tracing is on (RabbitMQ's firehose). The routing key is "publish.EXCHANGE" or
 // "deliver.QUEUE".
 const traceExchange = "amq.rabbitmq.trace"
-
-// SetTracing turns tracing on or off for a virtual host. As in RabbitMQ, a restart turns it off. It
-// returns a NotFound *Error if the virtual host does not exist.
-func (b *Broker) SetTracing(vhost string, on bool) error {
-	return b.VHosts.changeVHost(context.Background(), vhost, func(v *meta.VHost) error {
-		v.Tracing = on
-		return nil
-	})
-}
 
 // Tracing reports whether tracing is on for the virtual host. If so, the caller must call
 // TraceDeliveries for every delivery.

@@ -64,7 +64,7 @@ func TestTrace(t *testing.T) {
 		})
 		silent := m
 		publish(t, p, silent)
-		if err := s.b.SetTracing("/", true); err != nil {
+		if _, err := s.b.VHosts.Put(t.Context(), VHostOptions{Name: "/", Tracing: new(true)}); err != nil {
 			t.Fatal(err)
 		}
 		publish(t, p, m)
@@ -94,16 +94,13 @@ func TestTrace(t *testing.T) {
 		if !reflect.DeepEqual(got[0].props.Headers, want) {
 			t.Fatalf("headers\n%v, want\n%v", got[0].props.Headers, want)
 		}
-		if err := s.b.SetTracing("/", false); err != nil {
+		if _, err := s.b.VHosts.Put(t.Context(), VHostOptions{Name: "/", Tracing: new(false)}); err != nil {
 			t.Fatal(err)
 		}
 		publish(t, p, m)
 		p.Flush()
 		if got = received(t, s, "traces"); len(got) > 0 || s.Tracing() {
 			t.Fatalf("traced after tracing was turned off: %v", got)
-		}
-		if err := s.b.SetTracing("nowhere", true); err == nil {
-			t.Fatal("tracing was enabled for a missing virtual host")
 		}
 	})
 }

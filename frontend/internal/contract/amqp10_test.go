@@ -298,7 +298,7 @@ func TestAMQP10OutcomesOnStream(t *testing.T) {
 func TestAMQP10Tracing(t *testing.T) {
 	n := startAMQP10Node(t, broker.Options{}, unchanged)
 	s := n.connectAMQP10().Begin()
-	n.check(n.broker.SetTracing("/", true))
+	n.startTracing()
 	traces := []*amqp10test.Link{n.link(s.Receiver("/exchange/amq.rabbitmq.trace/publish.#")),
 		n.link(s.Receiver("/exchange/amq.rabbitmq.trace/deliver.q"))}
 	n.check(n.link(s.Sender("/queues/q")).Publish(amqp10test.Message{Body: "traced"}))

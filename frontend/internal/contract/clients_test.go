@@ -1,6 +1,7 @@
 package contract_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -255,7 +256,7 @@ func TestTracing(t *testing.T) {
 		}
 		t.Run(p.label, func(t *testing.T) {
 			n := startNode(t, p)
-			n.check(n.broker.SetTracing("/", true))
+			n.startTracing()
 			s := n.connectAMQP10().Begin()
 			published := n.link(s.Receiver("/exchange/amq.rabbitmq.trace/publish.#"))
 			delivered := n.link(s.Receiver("/exchange/amq.rabbitmq.trace/deliver." + n.queue))
@@ -267,4 +268,9 @@ func TestTracing(t *testing.T) {
 			n.receive(delivered, "traced")
 		})
 	}
+}
+
+func (n *node) startTracing() {
+	_, err := n.broker.VHosts.Put(context.Background(), broker.VHostOptions{Name: "/", Tracing: new(true)})
+	n.check(err)
 }
