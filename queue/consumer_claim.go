@@ -58,9 +58,9 @@ func (c *Consumer) Seq(id uint64) uint64 { return c.q.state.consumers[c.slot].se
 
 // lastActiveSlot returns 1 plus the slot of the consumer that was the single active consumer before
 // the failover, or 0 if no previously served consumer has returned.
-func (q *Queue) lastActiveSlot() (slot uint64) {
+func (s *consumerSet) lastActiveSlot() (slot uint64) {
 	last := uint64(0)
-	for _, c := range q.consumers {
+	for _, c := range s.consumers {
 		if c != nil && !c.cancelled && c.opt.LastServed > last {
 			slot, last = uint64(c.slot)+1, c.opt.LastServed
 		}

@@ -110,7 +110,7 @@ func (q *Queue) available(c *Consumer) int {
 	if c.reader == nil {
 		return q.state.ready
 	}
-	_, lag := q.position(c.reader)
+	_, lag := q.stream.position(c.reader)
 	return int(lag)
 }
 

@@ -115,7 +115,7 @@ func (q *Queue) defersAutoDelete() bool {
 // not count.
 func (q *Queue) hasMessages() bool {
 	if q.stream != nil {
-		return q.streamLength() > 0
+		return q.stream.length() > 0
 	}
 	return q.state.ready+q.state.waiting() > 0
 }

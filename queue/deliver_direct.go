@@ -27,7 +27,7 @@ func (q *Queue) canDeliverDirect(m *Message) bool {
 		return false
 	}
 	c := q.consumers[cs.slot]
-	if c.nextSibling != nil || !q.canSend(c) {
+	if c.nextSibling != nil || !c.canSend() {
 		return false
 	}
 	q.direct.to, q.direct.room = c, maxOfferMessages

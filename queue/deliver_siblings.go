@@ -101,7 +101,7 @@ func (q *Queue) resumeSiblings(w *workspace, c *Consumer) {
 func (q *Queue) pumpSiblings(w *workspace, c *Consumer) {
 	for {
 		k, last := q.nextSiblingToSend(c)
-		if k == nil || !q.canSend(k) || !q.send(w, k, last) {
+		if k == nil || !k.canSend() || !q.send(w, k, last) {
 			return
 		}
 		if k.full {

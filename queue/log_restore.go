@@ -6,7 +6,7 @@ import "github.com/leveretmq/leveret/stream"
 // with the position of a newer copy. Until FinishRestore, only one goroutine may use the queue.
 func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr []byte) {
 	if q.stream != nil {
-		q.restoreStreamRecord(entry{loc: pos, size: size}, index, attr)
+		q.stream.restoreRecord(entry{loc: pos, size: size}, index, attr)
 		return
 	}
 	if index >= auxIndexBase {
@@ -51,7 +51,7 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 // RestoreSettled removes the messages with sequence numbers in [from, to] during recovery.
 func (q *Queue) RestoreSettled(from, to uint64) {
 	if q.stream != nil {
-		q.restoreStreamSettled(from, to)
+		q.stream.restoreSettled(from, to)
 		return
 	}
 	if from >= auxIndexBase {
@@ -227,7 +227,7 @@ func (q *Queue) Close() (pos uint64) {
 	return q.runPass(func(w *workspace) {
 		s := q.state
 		if q.closed = true; q.stream != nil {
-			q.endSessions(stream.ErrUnavailable)
+			q.stream.endSessions(stream.ErrUnavailable)
 		}
 		if !q.logged {
 			return

@@ -253,7 +253,7 @@ func (q *Queue) Counts() (ready, unacked, consumers int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.stream != nil {
-		return q.streamLength(), 0, 0
+		return q.stream.length(), 0, 0
 	}
 	return q.state.ready, q.state.unacked, q.state.consumerCount
 }
@@ -264,7 +264,7 @@ func (q *Queue) DeclareOkCounts() (messages, consumers int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.stream != nil {
-		return q.streamLength(), 0
+		return q.stream.length(), 0
 	}
 	messages = q.state.ready
 	if q.state.config.Rules43 {

@@ -119,10 +119,10 @@ func (q *Queue) CheckMove() error {
 	return q.errStream("moving messages")
 }
 
-// streamLength returns the number of messages in the stream.
-func (q *Queue) streamLength() int {
-	start := q.stream.store.Status().Start
-	return int(max(q.stream.end, start) - start)
+// length returns the number of messages in the stream.
+func (s *streamState) length() int {
+	start := s.store.Status().Start
+	return int(max(s.end, start) - start)
 }
 
 // publishToStream implements publish for a stream. It only assigns the sequence number;
@@ -231,7 +231,7 @@ func (c *streamCommit) OnDurable(uint64) {
 // the replica.
 func (q *Queue) deleteStream(w *workspace) {
 	s := q.stream
-	q.endSessions(stream.ErrDeleted)
+	q.stream.endSessions(stream.ErrDeleted)
 	if q.opt.Replicated {
 		return
 	}
@@ -255,7 +255,7 @@ func (q *Queue) deleteFiles(pos uint64) {
 // the queue's ID.
 func (q *Queue) exportStream(to Successor) {
 	s := q.stream
-	q.endSessions(stream.ErrUnavailable)
+	q.stream.endSessions(stream.ErrUnavailable)
 	for _, r := range s.records {
 		to.Record(r.offset+1, r.loc, r.size, (&attribute{time: r.time, count: r.count}).append(nil))
 	}

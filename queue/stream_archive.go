@@ -133,8 +133,7 @@ func (q *Queue) openArchive() {
 }
 
 // restoreArchive passes the first retained offset to the Store after recovery.
-func (q *Queue) restoreArchive() {
-	s := q.stream
+func (s *streamState) restoreArchive() {
 	first, ok := s.table.get(stateKey{kind: stateFirst})
 	if s.wasArchived = ok || s.table.spaces[stream.SpaceArchive].values > 0; ok {
 		s.store.SetFirst(first)

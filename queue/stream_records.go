@@ -113,9 +113,9 @@ func (q *Queue) cutRecords(w *workspace, end uint64) {
 	}
 }
 
-// restoreStreamRecord implements Restore for a stream.
-func (q *Queue) restoreStreamRecord(at entry, index uint64, attr []byte) {
-	s, a := q.stream, parseAttribute(attr)
+// restoreRecord implements Restore for a stream.
+func (s *streamState) restoreRecord(at entry, index uint64, attr []byte) {
+	a := parseAttribute(attr)
 	s.staleFiles = false
 	if e := s.entryOf(index); e != nil { // the cleaner has copied the record
 		e.loc = at.loc
@@ -130,10 +130,9 @@ func (q *Queue) restoreStreamRecord(at entry, index uint64, attr []byte) {
 	s.end = max(s.end, index-1+uint64(max(a.count, 1)))
 }
 
-// restoreStreamSettled implements RestoreSettled for a stream. Messages leave a stream only from its
+// restoreSettled implements RestoreSettled for a stream. Messages leave a stream only from its
 // start, so everything up to the sequence number to is gone.
-func (q *Queue) restoreStreamSettled(from, to uint64) {
-	s := q.stream
+func (s *streamState) restoreSettled(from, to uint64) {
 	if from >= auxIndexBase {
 		delete(s.table.byIndex, from) // a state record is settled alone
 		return
@@ -151,7 +150,7 @@ func (q *Queue) restoreStream(w *workspace) {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
 		q.refillStore(w)
 	}
-	q.restoreArchive()
+	q.stream.restoreArchive()
 	s.store.Trim(floor)
 	if start, ok := s.table.get(stateKey{kind: stateStart}); q.opt.Replicated && (!ok || start < floor) {
 		// With this record, a replica can tell a missing first file from one that retention deleted.

@@ -70,10 +70,10 @@ func (q *Queue) applyRetention(w *workspace) {
 	}
 }
 
-// streamDeadline returns when the stream needs its next Tick, in state machine time, or noDeadline.
-func (q *Queue) streamDeadline() int64 {
+// deadline returns when the stream needs its next Tick, in state machine time, or noDeadline.
+func (s *streamState) deadline() int64 {
 	at := int64(noDeadline)
-	if s := q.stream; s != nil {
+	if s != nil {
 		for _, deadline := range [...]int64{s.expiresAt, s.retryAt} {
 			if deadline != 0 {
 				at = min(at, deadline)

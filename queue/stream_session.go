@@ -60,7 +60,7 @@ func (q *Queue) EndLeadership() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.stream.deposed = true
-	q.endSessions(stream.ErrUnavailable)
+	q.stream.endSessions(stream.ErrUnavailable)
 }
 
 // SuspendAppends makes an append end its session instead, until resume is called. It does nothing unless
@@ -75,8 +75,7 @@ func (q *Queue) SuspendAppends() (resume func()) {
 }
 
 // endSessions ends all sessions. q.mu must be held.
-func (q *Queue) endSessions(err error) {
-	s := q.stream
+func (s *streamState) endSessions(err error) {
 	for session := range s.sessions {
 		session.end(err)
 		session.events.Ended(err)

@@ -33,13 +33,13 @@ func (q *Queue) now(w *workspace) int64 {
 
 // toUnixMilli converts the state machine time at to Unix milliseconds for storage. It rounds up, so
 // that nothing becomes due early after a restart.
-func (q *Queue) toUnixMilli(now time.Time, at int64) int64 {
-	remaining := at - int64(now.Sub(q.epoch))
+func (t *timing) toUnixMilli(now time.Time, at int64) int64 {
+	remaining := at - int64(now.Sub(t.epoch))
 	return now.UnixMilli() + (remaining+1e6-1)/1e6
 }
 
 // fromUnixMilli converts a time that toUnixMilli stored before the restart to state machine time.
-func (q *Queue) fromUnixMilli(ms int64) int64 { return (ms - q.epoch.UnixMilli()) * 1e6 }
+func (t *timing) fromUnixMilli(ms int64) int64 { return (ms - t.epoch.UnixMilli()) * 1e6 }
 
 // wallTime converts a state machine time to wall-clock time.
 func (q *Queue) wallTime(at int64) time.Time {

@@ -152,7 +152,7 @@ func (q *Queue) consumerStatus(c *Consumer) ConsumerStatus {
 		Rejected: int(c.rejects), Timeout: time.Duration(q.state.timeoutFor(cs)),
 	}
 	if status.Stream = c.reader != nil && !q.closed; status.Stream {
-		status.Offset, status.Lag = q.position(c.reader)
+		status.Offset, status.Lag = q.stream.position(c.reader)
 	}
 	if cs.level != nil {
 		status.Priority = cs.level.priority

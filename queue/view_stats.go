@@ -145,7 +145,7 @@ func (q *Queue) Stats() Stats {
 func (q *Queue) stats() Stats {
 	s := q.state
 	if q.stream != nil {
-		n, status := q.streamLength(), q.stream.store.Status()
+		n, status := q.stream.length(), q.stream.store.Status()
 		return Stats{Counters: q.allCounters(), Ready: n, Consumers: s.consumerCount, Persistent: n,
 			Segments: status.Segments, ReadyBytes: status.Bytes, Bytes: status.Bytes, PersistentBytes: status.Bytes,
 			ArenaBytes: int64(status.Buffered)}
@@ -206,7 +206,7 @@ func (l *liveTotals) add(n int, size, meta uint32) {
 }
 
 // countDeliveries counts the deliveries that the sink of c has accepted.
-func (q *Queue) countDeliveries(c *Consumer, ds []Delivery) {
+func (s *queueStats) countDeliveries(c *Consumer, ds []Delivery) {
 	n := LinkCounters{Delivered: uint64(len(ds))}
 	if c.opt.NoAck {
 		n.NoAck = n.Delivered
@@ -216,23 +216,23 @@ func (q *Queue) countDeliveries(c *Consumer, ds []Delivery) {
 			n.Redelivered++
 		}
 	}
-	q.counters.Delivered += n.Delivered
-	q.counters.NoAck += n.NoAck
-	q.counters.Redelivered += n.Redelivered
+	s.counters.Delivered += n.Delivered
+	s.counters.NoAck += n.NoAck
+	s.counters.Redelivered += n.Redelivered
 	if c.opt.Credit {
-		q.counters.Link.add(n)
+		s.counters.Link.add(n)
 	}
 }
 
 // countGet counts a delivery by basic.get.
-func (q *Queue) countGet(noAck, redelivered bool) {
-	q.counters.Delivered++
+func (s *queueStats) countGet(noAck, redelivered bool) {
+	s.counters.Delivered++
 	if noAck {
-		q.counters.GetsNoAck++
+		s.counters.GetsNoAck++
 	} else {
-		q.counters.Gets++
+		s.counters.Gets++
 	}
 	if redelivered {
-		q.counters.Redelivered++
+		s.counters.Redelivered++
 	}
 }

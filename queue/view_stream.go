@@ -61,8 +61,8 @@ func (q *Queue) SeqAtTime(t time.Time) (seq uint64, err error) {
 // position returns the offset of the last message that the consumer of a stream was sent or has
 // skipped, and the number of committed messages that it has yet to read. Before the first delivery,
 // offset is where the consumer starts. q.mu must be held.
-func (q *Queue) position(r *streamReader) (offset, lag uint64) {
-	status := q.stream.store.Status()
+func (s *streamState) position(r *streamReader) (offset, lag uint64) {
+	status := s.store.Status()
 	if offset = r.next; r.sent > 0 {
 		offset--
 	}
@@ -82,7 +82,7 @@ func (q *Queue) MaxConsumerLag() (highest uint64) {
 	}
 	for _, c := range q.consumers {
 		if c != nil && c.reader != nil && !c.cancelled {
-			_, lag := q.position(c.reader)
+			_, lag := q.stream.position(c.reader)
 			highest = max(highest, lag)
 		}
 	}
