@@ -1,8 +1,11 @@
 package lint
 
 import (
+	"cmp"
 	"go/ast"
 	"go/token"
+	"go/types"
+	"math"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,6 +15,7 @@ import (
 const (
 	maxFileLines     = 800
 	maxFunctionLines = 100 // outside tests
+	maxMethods       = 200 // of a type, outside tests
 	maxColumns       = 120
 	tabColumns       = 4
 )
@@ -30,6 +34,35 @@ func TestFileAndFunctionLengths(t *testing.T) {
 			if !f.test && n > maxFunctionLines {
 				t.Errorf("%s: %s has %d lines; the limit is %d", r.at(d.Pos()), d.Name.Name, n, maxFunctionLines)
 			}
+		}
+	}
+}
+
+// largeTypes lists the exceptions to maxMethods.
+var largeTypes = map[string]int{
+	"broker.Broker": 280,
+	"queue.Queue":   310,
+	"mgmt.request":  math.MaxInt, // its methods are the handlers of the route table
+}
+
+func TestMethodCounts(t *testing.T) {
+	counts := map[string]int{}
+	for _, f := range load(t).files {
+		for _, d := range f.functions() {
+			if !f.test && d.Recv != nil {
+				receiver, _, _ := strings.Cut(types.ExprString(d.Recv.List[0].Type), "[")
+				counts[f.pkg+"."+strings.TrimPrefix(receiver, "*")]++
+			}
+		}
+	}
+	for name, n := range counts {
+		if limit := cmp.Or(largeTypes[name], maxMethods); n > limit {
+			t.Errorf("%s has %d methods; the limit is %d, so give a part of it its own type", name, n, limit)
+		}
+	}
+	for name := range largeTypes {
+		if counts[name] == 0 {
+			t.Errorf("largeTypes lists %s, which has no methods", name)
 		}
 	}
 }
