@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -77,7 +78,8 @@ func (r *quorumRules) apply(o *queue.Options) {
 		}
 		return
 	}
-	if !isMQTTQueue(o.Name) { // MQTT resends a message after every reconnect, however many (MQTT-4.4.0-1)
+	// MQTT resends a message after every reconnect, however many (MQTT-4.4.0-1).
+	if !strings.HasPrefix(o.Name, "mqtt-subscription-") && !strings.HasPrefix(o.Name, "mqtt-share-") {
 		o.DeliveryLimit = r.deliveryLimit
 	}
 	o.Arguments.MaxPriority, o.DefaultPriority = r.maxPriority, r.defaultPriority

@@ -54,13 +54,10 @@ type Traffic struct {
 	Publish    PublishCounts
 	ByProtocol [protocols]PublishCounts // the parts of Publish
 	ByType     [len(QueueTypes)]queue.Counters
-	// FromMQTTQueues has the parts of ByType that the queues of MQTT subscriptions have delivered. MQTTCounters counts
-	// them again, by version and on the client's node.
-	FromMQTTQueues [len(QueueTypes)]DeliverCounts
-	Ready          int
-	Unacked        int
-	Length         int // see queue.Stats.Length
-	Bytes          int64
+	Ready      int
+	Unacked    int
+	Length     int // see queue.Stats.Length
+	Bytes      int64
 }
 
 func (t *Traffic) add(o *Traffic) {
@@ -70,7 +67,6 @@ func (t *Traffic) add(o *Traffic) {
 	}
 	for i := range t.ByType {
 		t.ByType[i].Add(&o.ByType[i])
-		t.FromMQTTQueues[i].Add(&o.FromMQTTQueues[i])
 	}
 	t.Ready += o.Ready
 	t.Unacked += o.Unacked
@@ -87,12 +83,7 @@ func (t *Traffic) Queues() (c queue.Counters) {
 }
 
 func (t *Traffic) addCounters(q *queue.Queue, c *queue.Counters) {
-	o := q.Options()
-	i := typeIndex(o.Arguments.Type)
-	t.ByType[i].Add(c)
-	if isMQTTQueue(o.Name) {
-		t.FromMQTTQueues[i].Add(new(mqttPart(c)))
-	}
+	t.ByType[typeIndex(q.Options().Arguments.Type)].Add(c)
 }
 
 func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {

@@ -93,7 +93,7 @@ type StreamCounters struct {
 var MQTTProtocols = [...]broker.Protocol{broker.ProtocolMQTT31, broker.ProtocolMQTT311, broker.ProtocolMQTT5}
 
 // MQTTQueueTypes lists RabbitMQ's names for the types of the queues that MQTT clients consume from.
-var MQTTQueueTypes = [...]string{"rabbit_classic_queue", "rabbit_quorum_queue", "rabbit_mqtt_qos0_queue"}
+var MQTTQueueTypes = [...]string{"rabbit_classic_queue", "rabbit_quorum_queue", mqttQoS0Type}
 
 // MQTTCounters holds the node's totals for MQTT since startup.
 type MQTTCounters struct {

@@ -1,6 +1,8 @@
 package frontend
 
 import (
+	"strings"
+
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
@@ -125,4 +127,15 @@ type MQTTWillView struct {
 	QoS    byte
 	Retain bool
 	Delay  uint32 // in seconds
+}
+
+const mqttQoS0Type = "rabbit_mqtt_qos0_queue"
+
+// ListedType is v.Type, except that it has RabbitMQ's type for the QoS 0 queue of an MQTT session that ends with its
+// connection. That queue is a classic queue in every other respect.
+func ListedType(v *broker.QueueView) string {
+	if v.Exclusive && strings.HasPrefix(v.Name, "mqtt-subscription-") && strings.HasSuffix(v.Name, "qos0") {
+		return mqttQoS0Type
+	}
+	return v.Type()
 }

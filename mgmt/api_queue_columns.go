@@ -216,7 +216,7 @@ const (
 var queueBasicColumns = []column[*queueRow]{
 	{"name", func(q *queueRow) any { return q.Name }},
 	{"vhost", func(q *queueRow) any { return q.VHost }},
-	{"type", func(q *queueRow) any { return q.ListedType() }},
+	{"type", func(q *queueRow) any { return frontend.ListedType(q.QueueView) }},
 	{"durable", func(q *queueRow) any { return q.Durable }},
 	{"auto_delete", func(q *queueRow) any { return q.AutoDelete }},
 	{"exclusive", func(q *queueRow) any { return q.Exclusive }},

@@ -48,18 +48,19 @@ type TrafficCounters struct {
 	Acknowledged     uint64
 	Settled          uint64 // messages removed: acknowledged, rejected, dropped, expired or purged
 	DeadLetters      uint64
-	Deduplicated     uint64 // publishes that were duplicates
-	Corrupt          uint64 // stored bodies that could not be read
-	InvalidSchedules uint64 // schedule headers that were not a time, or more than ten years ahead
-	GroupRefused     uint64 // publishes refused because of group-max-length or MaxGroups
-	Cancelled        uint64 // messages cancelled by their ID
-	HistoryCopied    uint64 // finished messages that the history stream has stored
-	HistoryDropped   uint64 // finished messages that got no copy; see MaxPendingHistory
-	Link             LinkCounters
+	Deduplicated     uint64           // publishes that were duplicates
+	Corrupt          uint64           // stored bodies that could not be read
+	InvalidSchedules uint64           // schedule headers that were not a time, or more than ten years ahead
+	GroupRefused     uint64           // publishes refused because of group-max-length or MaxGroups
+	Cancelled        uint64           // messages cancelled by their ID
+	HistoryCopied    uint64           // finished messages that the history stream has stored
+	HistoryDropped   uint64           // finished messages that got no copy; see MaxPendingHistory
+	Link             ConsumerCounters // consumers with link credit
+	SelfCounted      ConsumerCounters // other consumers with ConsumerOptions.SelfCounted
 }
 
-// LinkCounters holds the part of the Counters with the same names that belongs to consumers with link credit.
-type LinkCounters struct{ Delivered, NoAck, Redelivered, Acknowledged uint64 }
+// ConsumerCounters holds the part of the Counters with the same names that belongs to one kind of consumers.
+type ConsumerCounters struct{ Delivered, NoAck, Redelivered, Acknowledged uint64 }
 
 // Add adds the counters in o to c.
 func (c *Counters) Add(o *Counters) {
@@ -82,9 +83,10 @@ func (c *Counters) Add(o *Counters) {
 	c.HistoryCopied += o.HistoryCopied
 	c.HistoryDropped += o.HistoryDropped
 	c.Link.add(o.Link)
+	c.SelfCounted.add(o.SelfCounted)
 }
 
-func (c *LinkCounters) add(o LinkCounters) {
+func (c *ConsumerCounters) add(o ConsumerCounters) {
 	c.Delivered += o.Delivered
 	c.NoAck += o.NoAck
 	c.Redelivered += o.Redelivered
@@ -207,7 +209,7 @@ func (l *liveTotals) add(n int, size, meta uint32) {
 
 // countDeliveries counts the deliveries that the sink of c has accepted.
 func (s *queueStats) countDeliveries(c *Consumer, ds []Delivery) {
-	n := LinkCounters{Delivered: uint64(len(ds))}
+	n := ConsumerCounters{Delivered: uint64(len(ds))}
 	if c.opt.NoAck {
 		n.NoAck = n.Delivered
 	}
@@ -219,8 +221,15 @@ func (s *queueStats) countDeliveries(c *Consumer, ds []Delivery) {
 	s.counters.Delivered += n.Delivered
 	s.counters.NoAck += n.NoAck
 	s.counters.Redelivered += n.Redelivered
-	if c.opt.Credit {
-		s.counters.Link.add(n)
+	s.counters.addPart(&c.opt, n)
+}
+
+// addPart adds n to the part of the counters that a consumer belongs to, if there is one.
+func (c *TrafficCounters) addPart(o *ConsumerOptions, n ConsumerCounters) {
+	if o.Credit {
+		c.Link.add(n)
+	} else if o.SelfCounted {
+		c.SelfCounted.add(n)
 	}
 }
 

@@ -136,6 +136,9 @@ type attachRequest struct {
 	opt        queue.ConsumerOptions
 }
 
+// selfCountedArg carries ConsumerOptions.SelfCounted as the first consumer argument, which older nodes ignore.
+const selfCountedArg = "x-leveret-self-counted"
+
 func (a *attachRequest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.consumerID)), a.queueID)
 	dst = binary.AppendUvarint(dst, uint64(a.channelID))
@@ -145,7 +148,11 @@ func (a *attachRequest) append(dst []byte) []byte {
 		return dst
 	}
 	dst = binary.AppendUvarint(codec.AppendBytes(dst, a.opt.Tag), uint64(a.opt.Prefetch))
-	return appendTable(binary.AppendVarint(dst, int64(a.opt.Priority)), a.opt.Arguments)
+	args := a.opt.Arguments
+	if a.opt.SelfCounted {
+		args = append(message.Table{{Name: selfCountedArg, Value: true}}, args...)
+	}
+	return appendTable(binary.AppendVarint(dst, int64(a.opt.Priority)), args)
 }
 
 func (p *parser) attachRequest() (a attachRequest) {
@@ -155,6 +162,9 @@ func (p *parser) attachRequest() (a attachRequest) {
 	if !a.getter {
 		a.opt.Tag, a.opt.Prefetch = p.string(), uint16(p.Uvarint())
 		a.opt.Priority, a.opt.Arguments = int32(p.Varint()), p.table()
+		if args := a.opt.Arguments; len(args) > 0 && args[0].Name == selfCountedArg {
+			a.opt.SelfCounted, a.opt.Arguments = true, args[1:]
+		}
 	}
 	return a
 }

@@ -30,16 +30,16 @@ func channelPublishCounts(t *broker.Traffic) *broker.PublishCounts {
 	return &sum
 }
 
-// splitDeliveries separates the deliveries to AMQP 1.0 consumers from those to channels. mqtt has the parts of c that
-// belong to neither.
-func splitDeliveries(c *queue.Counters, mqtt ...broker.DeliverCounts) (channels, links broker.DeliverCounts) {
-	links = broker.DeliverCounts{Delivered: c.Link.Delivered - c.Link.NoAck, NoAck: c.Link.NoAck,
-		Redelivered: c.Link.Redelivered, Acknowledged: c.Link.Acknowledged}
-	channels = DeliverCounts(c)
-	others := links
-	for i := range mqtt {
-		others.Add(&mqtt[i])
+// splitDeliveries separates the deliveries to AMQP 1.0 consumers from those to channels. It leaves out those that a
+// front end counts itself. All parts are from one snapshot, so the difference never decreases.
+func splitDeliveries(c *queue.Counters) (channels, links broker.DeliverCounts) {
+	convert := func(n queue.ConsumerCounters) broker.DeliverCounts {
+		return broker.DeliverCounts{Delivered: n.Delivered - n.NoAck, NoAck: n.NoAck, Redelivered: n.Redelivered,
+			Acknowledged: n.Acknowledged}
 	}
+	channels, links = DeliverCounts(c), convert(c.Link)
+	others := convert(c.SelfCounted)
+	others.Add(&links)
 	channels.Delivered -= others.Delivered
 	channels.NoAck -= others.NoAck
 	channels.Redelivered -= others.Redelivered

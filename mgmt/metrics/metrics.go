@@ -145,7 +145,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Traffic()
 	queues := node.Queues()
-	d, _ := splitDeliveries(&queues, node.FromMQTTQueues[:]...)
+	d, _ := splitDeliveries(&queues)
 	writeSingle(&x.textWriter, channelPublishes, channelPublishCounts(&node))
 	writeSingle(&x.textWriter, channelDeliveries, &d)
 	writeSingle(&x.textWriter, slices.Concat(connectionBytes, connectionPackets), x.totalTraffic())

@@ -172,7 +172,7 @@ func (x *scrape) globalDeliveries(node *broker.Traffic) {
 		x.family(m.name, m.kind, m.help)
 		for i, kind := range broker.QueueTypes {
 			queueType := `,queue_type="rabbit_` + kind + `_queue"}`
-			others, links := splitDeliveries(&node.ByType[i], node.FromMQTTQueues[i])
+			others, links := splitDeliveries(&node.ByType[i])
 			x.sample(m.name, "{"+amqp091+queueType, m.value(others))
 			x.sample(m.name, "{"+amqp10+queueType, m.value(links))
 		}

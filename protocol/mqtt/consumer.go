@@ -44,7 +44,7 @@ type settlement struct {
 // attach starts the consumer.
 func (k *consumer) attach() (err error) {
 	c := k.conn
-	o := queue.ConsumerOptions{Tag: consumerTag, NoAck: k.queue.NoAck, Sink: k, Native: true}
+	o := queue.ConsumerOptions{Tag: consumerTag, NoAck: k.queue.NoAck, Sink: k, Native: true, SelfCounted: true}
 	if !o.NoAck {
 		o.Prefetch = uint16(c.client.window)
 	}

@@ -63,6 +63,12 @@ func testMQTTConnectionsAreListedOnEveryNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	lamp.ExpectClose()
+
+	// The protocol of the consumer decides, and not the name of the queue.
+	if _, err := other.open().Consume("mqtt-subscription-lampqos1", "", true, false, false, false, nil); err != nil {
+		t.Fatal(err)
+	}
+	host.awaitResponse(":15692/metrics", fmt.Sprintf(delivered, "amqp091", 1))
 }
 
 func TestToolsEscapeControlCharacters(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
@@ -190,8 +191,8 @@ func (n *node) expectQueues(want ...string) {
 			name = "group " + group[:len(group)-1-2*hashBytes]
 		}
 		words := []string{name}
-		if q.ListedType() != "classic" {
-			words = append(words, q.ListedType())
+		if frontend.ListedType(&q) != "classic" {
+			words = append(words, frontend.ListedType(&q))
 		}
 		if q.Exclusive {
 			words = append(words, "exclusive")
