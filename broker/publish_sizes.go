@@ -2,6 +2,7 @@ package broker
 
 import (
 	"math/bits"
+	"slices"
 	"sync/atomic"
 )
 
@@ -51,9 +52,13 @@ func (m *messageSizes) take(s *sizeTally) {
 	s.bytes = 0
 }
 
-// MessageSizes returns the histogram of the messages that were published with some protocols since startup.
+// MessageSizes returns the histogram of the messages that were published since startup with the given protocols,
+// or with any if none is given. It covers only the messages of Publishers.
 func (b *Broker) MessageSizes(of ...Protocol) (sum MessageSizes) {
-	for _, p := range of {
+	for p := range Protocols {
+		if len(of) > 0 && !slices.Contains(of, p) {
+			continue
+		}
 		m := &b.totals.sizes[p]
 		sum.Bytes += m.bytes.Load()
 		for i := range sum.Counts {

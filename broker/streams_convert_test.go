@@ -20,7 +20,7 @@ func TestStreamOutlivesItsConversion(t *testing.T) {
 	s.c = s.node.client("guest", "/")
 	before, err := s.c.Session.Stream("s", Read)
 	s.must(err)
-	usage, q := before.Usage(), s.vhosts["/"].queues["s"]
+	usage, q := before.ref.Load().streamUsage(), s.vhosts["/"].queues["s"]
 	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) {
 		return s.meta.MarkForConversion(def), nil
 	}))
@@ -34,7 +34,7 @@ func TestStreamOutlivesItsConversion(t *testing.T) {
 	}
 	after, err := s.c.Session.Stream("s", Read)
 	s.must(err)
-	if after.Usage() != usage {
+	if after.ref.Load().streamUsage() != usage {
 		t.Error("the earlier consumers are no longer counted")
 	}
 	s.lead("s")

@@ -51,7 +51,7 @@ type queueRef struct {
 	replicated   *replicatedQueue // nil if the queue has no replicas
 	stream       *streamIdentity  // nil unless the queue is a stream
 
-	usage atomic.Pointer[StreamUsage] // nil until a stream has a stream protocol consumer
+	usage atomic.Pointer[streamUsage] // nil until a stream has a reader by offset
 }
 
 // localQueue returns the running queue if this node hosts or leads it, and otherwise nil.

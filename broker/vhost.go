@@ -70,7 +70,8 @@ type vhost struct {
 	// tracing is true while messages are copied to amq.rabbitmq.trace.
 	tracing atomic.Bool
 
-	counts      [protocols]publishCounts
+	counts      [Protocols]publishCounts
+	read        [Protocols]atomic.Uint64
 	unroutables unroutables
 	retired     Traffic // final counters of deleted queues
 }

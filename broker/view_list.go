@@ -48,7 +48,7 @@ type QueueView struct {
 	Owner  string
 	Stream StreamView
 	queue  *queue.Queue
-	usage  *StreamUsage // nil unless the queue has had a stream protocol consumer
+	usage  *streamUsage // nil unless the queue has had a reader by offset
 }
 
 // view returns the queue's view without Stats, which need the queue's own mutex. mu must be held.

@@ -8,22 +8,17 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// A stream protocol consumer reads from any replica, so the stream's Queue does not know it. Each
+// A consumer that reads by offset may use any replica, so the stream's Queue does not know it. Each
 // node counts its own consumers and deliveries, and reports them to the stream's leader, which
 // includes them in the stream's statistics.
 
 // StreamUsageTimeout is how long the consumers in a StreamReport count without a further report.
 const StreamUsageTimeout = 10 * time.Second
 
-// StreamUsage counts the stream protocol consumers of one stream.
-type StreamUsage struct {
-	// Consumers is the number of this node's consumers. Delivered counts the messages that they have
-	// received, and that no report has covered yet. The front end adds to both, before it adds to
-	// StreamCounters, whose changes trigger the reports.
-	Consumers atomic.Int64
-	Delivered atomic.Uint64
-	// Fetchers is the number of this node's Kafka connections that read the stream.
-	Fetchers atomic.Int64
+// streamUsage counts the consumers that read one stream by offset.
+type streamUsage struct {
+	consumers, holds atomic.Int64  // of this node
+	delivered        atomic.Uint64 // to these consumers, and not covered by a report yet
 
 	mu        sync.Mutex             // guards the following fields
 	announced bool                   // the last report had consumers
@@ -36,12 +31,43 @@ type peerReaders struct {
 	at        time.Time
 }
 
-// Usage returns the counters of the stream on this node.
-func (st *Stream) Usage() *StreamUsage { return st.ref.Load().streamUsage() }
+// CountConsumers changes the number of this node's consumers that read the stream by offset. A front end must also
+// list them; see frontend.Handler.
+func (st *Stream) CountConsumers(delta int64) {
+	st.ref.Load().streamUsage().consumers.Add(delta)
+	st.b.totals.streamsInUse.Store(true)
+}
 
-func (q *queueRef) streamUsage() *StreamUsage {
+// CountHolds changes the number of clients that may resume reading without notice. They make if-unused fail, but are
+// not consumers.
+func (st *Stream) CountHolds(delta int64) { st.ref.Load().streamUsage().holds.Add(delta) }
+
+// CountRead adds messages that were read by offset to the totals of the stream, its virtual host and the node.
+func (st *Stream) CountRead(p Protocol, n uint64) {
+	q := st.ref.Load()
+	q.streamUsage().delivered.Add(n)
+	q.vhost.read[p].Add(n)
+	if inUse := &st.b.totals.streamsInUse; !inUse.Load() {
+		inUse.Store(true)
+	}
+}
+
+// CountPublished adds messages that a client has sent to the totals of the stream's virtual host and the node.
+func (st *Stream) CountPublished(p Protocol, n uint64, withConfirms bool) {
+	c := &st.ref.Load().vhost.counts[p]
+	if c.published.Add(n); withConfirms {
+		c.withConfirms.Add(n)
+	}
+}
+
+// CountConfirmed is CountPublished for their confirms.
+func (st *Stream) CountConfirmed(p Protocol, n uint64) {
+	st.ref.Load().vhost.counts[p].confirmed.Add(n)
+}
+
+func (q *queueRef) streamUsage() *streamUsage {
 	if q.usage.Load() == nil {
-		q.usage.CompareAndSwap(nil, &StreamUsage{peers: map[string]peerReaders{}})
+		q.usage.CompareAndSwap(nil, &streamUsage{peers: map[string]peerReaders{}})
 	}
 	return q.usage.Load()
 }
@@ -53,7 +79,7 @@ type ReaderFinder interface {
 	PeerReaders(id uint64) map[string]bool
 }
 
-// HasReaders reports whether a stream protocol or Kafka client of this node reads a stream. It may block.
+// HasReaders reports whether a client of this node reads a stream by offset. It may block.
 func (pb PeerBackend) HasReaders(id uint64) bool {
 	pb.b.mu.RLock()
 	st := pb.b.streams[id]
@@ -71,10 +97,10 @@ func groupMayRead(b *Broker, q *queueRef) bool {
 	return b.opt.GroupMayRead != nil && b.opt.GroupMayRead(q.Options().VHost, q.ID())
 }
 
-func (u *StreamUsage) hasLocalReaders() bool { return u.Consumers.Load() > 0 || u.Fetchers.Load() > 0 }
+func (u *streamUsage) hasLocalReaders() bool { return u.consumers.Load() > 0 || u.holds.Load() > 0 }
 
 // hasReaders reports whether any node has a reader. For a node that is not in current, the last report counts.
-func (u *StreamUsage) hasReaders(current map[string]bool, now time.Time) bool {
+func (u *streamUsage) hasReaders(current map[string]bool, now time.Time) bool {
 	found := u.hasLocalReaders()
 	for _, reads := range current {
 		found = found || reads
@@ -103,6 +129,9 @@ type StreamReport struct {
 
 // TakeStreamReports returns the reports for the streams that other nodes lead, by the leader's name.
 func (b *Broker) TakeStreamReports() map[string][]StreamReport {
+	if !b.totals.streamsInUse.Swap(false) {
+		return nil
+	}
 	reports := map[string][]StreamReport{}
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -111,6 +140,9 @@ func (b *Broker) TakeStreamReports() map[string][]StreamReport {
 			u := q.usage.Load()
 			if u == nil {
 				continue
+			}
+			if u.consumers.Load() > 0 { // reports expire, and the leader can change
+				b.totals.streamsInUse.Store(true)
 			}
 			leader := b.Nodes.leaderNameLocked(q.def)
 			if r, due := u.takeReport(leader == b.opt.NodeName); due && leader != "" {
@@ -123,10 +155,10 @@ func (b *Broker) TakeStreamReports() map[string][]StreamReport {
 }
 
 // takeReport returns the counts of a report, and whether it must be sent.
-func (u *StreamUsage) takeReport(leads bool) (r StreamReport, due bool) {
+func (u *streamUsage) takeReport(leads bool) (r StreamReport, due bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	r.Consumers, r.Delivered = int(u.Consumers.Load()), u.Delivered.Swap(0)
+	r.Consumers, r.Delivered = int(u.consumers.Load()), u.delivered.Swap(0)
 	if leads {
 		u.reported += r.Delivered
 		return r, false
@@ -162,7 +194,7 @@ func (b *Broker) findStream(vhost, name string, id uint64) *queueRef {
 }
 
 // usageOf returns the usage of a queue, or nil if it has none.
-func (b *Broker) usageOf(q *queue.Queue) *StreamUsage {
+func (b *Broker) usageOf(q *queue.Queue) *streamUsage {
 	if !q.IsStream() {
 		return nil
 	}
@@ -177,7 +209,7 @@ func (b *Broker) usageOf(q *queue.Queue) *StreamUsage {
 type StreamView struct {
 	// Start is the oldest retained offset, and End is the offset after the last committed message.
 	Start, End uint64
-	// PeerReaders is the number of stream protocol consumers on each other node that has any.
+	// PeerReaders is the number of consumers that read by offset on each other node that has any.
 	PeerReaders map[string]int
 }
 
@@ -200,9 +232,9 @@ func (b *Broker) readStats(v *QueueView) {
 	now := b.Now()
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	delivered := u.reported + u.Delivered.Load()
+	delivered := u.reported + u.delivered.Load()
 	v.Delivered, v.NoAck = v.Delivered+delivered, v.NoAck+delivered
-	v.Consumers += int(u.Consumers.Load())
+	v.Consumers += int(u.consumers.Load())
 	for node, p := range u.peers {
 		if p.isReading(now) {
 			if v.Stream.PeerReaders == nil {

@@ -10,7 +10,7 @@ import (
 // Protocol says which totals count the messages of a client.
 type Protocol uint8
 
-// The protocols whose clients publish through a Publisher.
+// The client protocols.
 const (
 	ProtocolAMQP091 Protocol = iota // also the broker's own publishers, such as shovels
 	ProtocolAMQP10
@@ -18,8 +18,13 @@ const (
 	ProtocolMQTT311
 	ProtocolMQTT5
 	ProtocolSTOMP
-	protocols // the number of protocols
+	ProtocolStream
+	ProtocolKafka
+	Protocols // the number of protocols
 )
+
+// UsesOffsets reports whether the clients of p use a Stream, instead of a Publisher and queue.Consumers.
+func (p Protocol) UsesOffsets() bool { return p == ProtocolStream || p == ProtocolKafka }
 
 // Churn counts queue declarations, creations and deletions, and dates the last partial transaction.
 type Churn struct {
@@ -33,8 +38,9 @@ type Churn struct {
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
 	partialCommitAt            atomic.Int64
-	sizes                      [protocols]messageSizes
-	retired                    Traffic // traffic of deleted virtual hosts; guarded by Broker.mu
+	sizes                      [Protocols]messageSizes
+	streamsInUse               atomic.Bool // TakeStreamReports may have something to report
+	retired                    Traffic     // traffic of deleted virtual hosts; guarded by Broker.mu
 }
 
 // Churn returns the counts since startup.
@@ -52,7 +58,8 @@ func typeIndex(kind string) int { return max(slices.Index(QueueTypes[:], kind), 
 // queues, including closed and deleted ones, and the messages that are currently in the queues.
 type Traffic struct {
 	Publish    PublishCounts
-	ByProtocol [protocols]PublishCounts // the parts of Publish
+	ByProtocol [Protocols]PublishCounts // the parts of Publish
+	Read       [Protocols]uint64        // see Stream.CountRead; not part of ByType
 	ByType     [len(QueueTypes)]queue.Counters
 	Ready      int
 	Unacked    int
@@ -64,6 +71,7 @@ func (t *Traffic) add(o *Traffic) {
 	t.Publish.Add(&o.Publish)
 	for p := range t.ByProtocol {
 		t.ByProtocol[p].Add(&o.ByProtocol[p])
+		t.Read[p] += o.Read[p]
 	}
 	for i := range t.ByType {
 		t.ByType[i].Add(&o.ByType[i])
@@ -99,7 +107,7 @@ func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 func (v *vhost) trafficWithoutQueues() Traffic {
 	t := v.retired
 	for p := range t.ByProtocol {
-		t.ByProtocol[p] = v.counts[p].load()
+		t.ByProtocol[p], t.Read[p] = v.counts[p].load(), v.read[p].Load()
 		t.Publish.Add(&t.ByProtocol[p])
 	}
 	return t

@@ -35,7 +35,8 @@ type Handler interface {
 	// properties, the negotiated limits, the number of channels, and a State other than "running".
 	// Like the two methods below, it is called only after Conn.MarkOpen.
 	Describe(v *ConnectionView)
-	// Channels describes the open channels, which refer to v as their connection.
+	// Channels describes all publishers and consumers, in views that refer to v as their connection. A protocol
+	// without channels returns one view with the Number 0.
 	Channels(v *ConnectionView) []*ChannelView
 	// CancelConsumer asks the reader to cancel a consumer, and reports whether it exists.
 	CancelConsumer(channel uint16, tag, reason string) bool

@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -16,11 +17,20 @@ type Counters struct {
 	Stream StreamCounters
 }
 
+// WasEnabled reports whether the node accepts clients of a protocol, or has accepted them.
+func (c *Counters) WasEnabled(p broker.Protocol) bool {
+	switch p {
+	case broker.ProtocolKafka:
+		return c.Kafka.Enabled.Load()
+	case broker.ProtocolStream:
+		return c.Stream.Enabled.Load()
+	}
+	return !slices.Contains(MQTTProtocols[:], p) || c.MQTT.Enabled.Load()
+}
+
 // KafkaCounters holds the node's totals for Kafka's protocol since startup.
 type KafkaCounters struct {
 	Enabled atomic.Bool // the node has a Kafka server
-	// These count records. WithAcks is the part of Received that producers want acknowledged.
-	Received, WithAcks, Confirmed, Delivered atomic.Uint64
 
 	mu       sync.Mutex // guards the maps
 	requests map[string]uint64
@@ -82,11 +92,8 @@ var StreamErrorNames = [...]string{
 // StreamCounters holds the node's totals for the stream protocol since startup, including closed
 // connections.
 type StreamCounters struct {
-	Enabled               atomic.Bool  // the node has a stream protocol server
-	Publishers, Consumers atomic.Int64 // the current numbers
-	// Received and Confirmed count publishing IDs, and Delivered counts messages.
-	Received, Confirmed, Delivered atomic.Uint64
-	Errors                         [len(StreamErrorNames)]atomic.Uint64 // by code
+	Enabled atomic.Bool                          // the node has a stream protocol server
+	Errors  [len(StreamErrorNames)]atomic.Uint64 // by code
 }
 
 // MQTTProtocols lists the versions of MQTT, oldest first.

@@ -13,10 +13,12 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Registry knows the clients of a node. The zero value is ready for use.
+// Registry knows the clients of a node: the connections of all protocols, and the local ends of shovels and federation
+// links. Whatever lists or counts publishers or consumers must use Channels. The zero value is ready for use.
 type Registry struct {
 	counters  Counters
 	acceptors []*Acceptor
+	direct    sync.Map // the keys are DirectClients
 }
 
 // Add registers front ends and returns r. It must not be called concurrently with other methods.
@@ -24,6 +26,18 @@ func (r *Registry) Add(acceptors ...*Acceptor) *Registry {
 	r.acceptors = append(r.acceptors, acceptors...)
 	return r
 }
+
+// DirectClient is a client in this process, which has no connection.
+type DirectClient interface {
+	// Channel describes the client's publisher and consumers. Any goroutine may call it.
+	Channel() *ChannelView
+}
+
+// AddDirect lists c in Channels until RemoveDirect.
+func (r *Registry) AddDirect(c DirectClient) { r.direct.Store(c, nil) }
+
+// RemoveDirect reverses AddDirect.
+func (r *Registry) RemoveDirect(c DirectClient) { r.direct.Delete(c) }
 
 // Counters returns the totals that the servers of the protocols update.
 func (r *Registry) Counters() *Counters { return &r.counters }
@@ -52,11 +66,14 @@ func (r *Registry) Connections() []ConnectionView {
 	return all
 }
 
-// Channels returns the open channels, sorted by connection name and number.
+// Channels returns all publishers and consumers by channel, sorted by connection name and number.
 func (r *Registry) Channels() []*ChannelView {
 	var all []*ChannelView
 	for c := range r.open() {
 		all = append(all, c.handler.Channels(c.view())...)
+	}
+	for c := range r.direct.Range {
+		all = append(all, c.(DirectClient).Channel())
 	}
 	slices.SortFunc(all, func(x, y *ChannelView) int {
 		return cmp.Or(strings.Compare(x.Connection.Name, y.Connection.Name), cmp.Compare(x.Number, y.Number))

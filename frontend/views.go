@@ -52,9 +52,10 @@ func (w *WireCounts) Add(o *WireCounts) {
 	w.Pending += o.Pending
 }
 
-// ChannelView is a snapshot of a channel.
+// ChannelView is a snapshot of a channel, or of whatever else holds the publishers and consumers of a client or link.
 type ChannelView struct {
 	Connection           *ConnectionView // shared by its channels
+	Protocol             broker.Protocol
 	Number               uint16
 	Confirm              bool
 	Transactional        bool
@@ -72,9 +73,25 @@ type ChannelView struct {
 	Session *AMQP10SessionView
 }
 
-// IsChannel reports whether ch is listed and counted as a channel. Otherwise it holds the consumers and totals of an
-// AMQP 1.0 session or an MQTT connection. As in RabbitMQ, a STOMP connection has one channel.
-func (ch *ChannelView) IsChannel() bool { return ch.Session == nil && ch.Connection.MQTT == nil }
+// IsChannel reports whether ch is listed and counted as a channel. Links and protocols without channels have the
+// Number 0. As in RabbitMQ, a STOMP connection has one channel.
+func (ch *ChannelView) IsChannel() bool { return ch.Session == nil && ch.Number != 0 }
+
+// Publishers returns the number of declared publishers. If the protocol declares none, ch is one once it has published.
+func (ch *ChannelView) Publishers() (n int) {
+	if s := ch.Connection.Stream; s != nil {
+		return len(s.Publishers)
+	}
+	if ch.Session == nil {
+		return int(min(ch.Publish.Published, 1))
+	}
+	for i := range ch.Session.Links {
+		if l := &ch.Session.Links[i]; l.Incoming && !l.Management {
+			n++
+		}
+	}
+	return n
+}
 
 // ConsumerView is a snapshot of a consumer.
 type ConsumerView struct {

@@ -1,13 +1,18 @@
 package frontend
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // This file has the parts of the views that only some protocols have.
+
+// DirectProtocol is the ConnectionView.Protocol of a link's end in this broker, as in RabbitMQ.
+const DirectProtocol = "Direct 0-9-1"
 
 // KafkaProtocol is the ConnectionView.Protocol of a Kafka connection.
 const KafkaProtocol = "Kafka"
@@ -20,6 +25,17 @@ const StreamProtocol = "stream"
 type StreamClientsView struct {
 	Publishers []StreamPublisherView
 	Consumers  []StreamConsumerView
+}
+
+// Channel presents the subscriptions of the connection v as consumers. As in RabbitMQ, a tag is derived from the ID.
+func (s *StreamClientsView) Channel(v *ConnectionView) *ChannelView {
+	ch := &ChannelView{Connection: v, Protocol: broker.ProtocolStream}
+	for _, k := range s.Consumers {
+		ch.Consumers = append(ch.Consumers, ConsumerView{Channel: ch, Queue: k.Stream, NoAck: true,
+			Tag: "stream.subid-" + strconv.Itoa(int(k.ID)), Arguments: k.Properties, Active: k.Active,
+			SingleActive: k.Group != "", Status: queue.ConsumerStatus{Stream: true, Offset: k.Offset, Lag: k.Lag}})
+	}
+	return ch
 }
 
 // StreamPublisherView is a snapshot of a stream protocol publisher. As in RabbitMQ, its counts are
@@ -110,7 +126,6 @@ type STOMPView struct {
 
 // MQTTView is the part of a ConnectionView that only MQTT has.
 type MQTTView struct {
-	Protocol             broker.Protocol
 	ClientID             string
 	CertificateLogin     bool // the user is the one that the client's certificate names
 	CleanStart           bool

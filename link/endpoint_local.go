@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -33,6 +35,11 @@ type localTransport struct {
 	publisher *broker.Publisher // nil until the first publish or selectConfirms
 	congested queue.Remote      // a node for which the next publish must wait
 	route     []byte            // of the item that is being published
+
+	// What Channel reads from other goroutines.
+	view            frontend.ConnectionView // constant
+	listedConsumer  atomic.Pointer[queue.Consumer]
+	listedPublisher atomic.Pointer[broker.Publisher]
 }
 
 // openLocal opens a session as the URI's user, or else as the link's user.
@@ -57,7 +64,24 @@ func (r *runner) openLocal(ctx context.Context, u client.URI, m *mailbox) (trans
 	if at := session.ExpiresAt(); !at.IsZero() {
 		t.expiry = time.AfterFunc(time.Until(at), func() { m.Failed(errors.New("the credentials have expired")) })
 	}
+	t.view = frontend.ConnectionView{Name: r.def.connectionName(), Protocol: frontend.DirectProtocol,
+		User: user.Name(), VHost: u.VHost}
+	r.m.clients.AddDirect(t)
 	return t, nil
+}
+
+// Channel implements frontend.DirectClient.
+func (t *localTransport) Channel() *frontend.ChannelView {
+	ch := &frontend.ChannelView{Connection: &t.view}
+	if p := t.listedPublisher.Load(); p != nil {
+		ch.Publish = p.Counts()
+	}
+	if c := t.listedConsumer.Load(); c != nil {
+		o, q, status := c.Options(), c.Queue().Options(), c.Status()
+		ch.Consumers = []frontend.ConsumerView{{Channel: ch, Queue: q.Name, Tag: o.Tag, Prefetch: int(o.Prefetch),
+			Arguments: o.Arguments, Active: status.Active, Status: status, SingleActive: q.Arguments.SingleActive}}
+	}
+	return ch
 }
 
 func (t *localTransport) call(ctx context.Context, ms ...wire.Method) (reply wire.Method, err error) {
@@ -114,11 +138,13 @@ func (t *localTransport) consume(_ context.Context, m *wire.BasicConsume, prefet
 		return err
 	}
 	sink.queue, t.consumer, t.acks, t.acked = c.Queue(), c, queue.NewBatch(), 0
+	t.listedConsumer.Store(c)
 	c.Start()
 	return nil
 }
 
 func (t *localTransport) cancel() {
+	t.listedConsumer.Store(nil)
 	t.session.Cancel(t.consumer) // nothing is delivered after it returns
 	t.mailbox.ConsumerEnded(false)
 }
@@ -138,6 +164,7 @@ func (t *localTransport) resume() { t.consumer.Resume() }
 
 func (t *localTransport) releaseConsumer() {
 	if t.consumer != nil {
+		t.listedConsumer.Store(nil)
 		t.session.Release(t.consumer)
 		t.consumer = nil
 	}
@@ -181,6 +208,7 @@ func (t *localTransport) openPublisher() *broker.Publisher {
 	if t.publisher == nil {
 		t.publisher = t.session.NewPublisher(localChannel, t)
 		t.publisher.IgnoreCCForQueues()
+		t.listedPublisher.Store(t.publisher)
 	}
 	return t.publisher
 }
@@ -250,6 +278,7 @@ func (t *localTransport) poll() {
 func (t *localTransport) Return(message.Code, string, queue.Content) { t.mailbox.Returned(t.route) }
 
 func (t *localTransport) close() error {
+	t.m.clients.RemoveDirect(t)
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/iolock"
 )
@@ -47,6 +48,7 @@ func (s Static) Check() error {
 // Options configures a Manager.
 type Options struct {
 	Broker  *broker.Broker
+	Clients *frontend.Registry // lists the local ends of links; required
 	Logger  *slog.Logger
 	Plugins Plugins
 	Static  []Static
@@ -58,10 +60,11 @@ type Options struct {
 
 // Manager runs the links that this node owns.
 type Manager struct {
-	broker *broker.Broker
-	store  *broker.LinkStore
-	logger *slog.Logger
-	static map[Key]*definition
+	broker  *broker.Broker
+	store   *broker.LinkStore
+	clients *frontend.Registry
+	logger  *slog.Logger
+	static  map[Key]*definition
 
 	predeclared bool // see Options
 	tls         client.TLSDefaults
@@ -101,7 +104,7 @@ func NewManager(o Options) (*Manager, error) {
 	}
 	m := &Manager{broker: o.Broker, store: o.Broker.Links, logger: o.Logger, static: static, wake: newSignal(),
 		stop: func() {}, runners: map[Key]*runner{}, stopping: map[Key]*runner{}, idle: map[Key]internalQueue{}}
-	m.predeclared, m.tls = o.Predeclared, o.TLS
+	m.clients, m.predeclared, m.tls = o.Clients, o.Predeclared, o.TLS
 	m.planner.accessDigest = m.store.AccessDigest
 	m.abort, m.abortNow = context.WithCancel(hostnet.With(context.Background(), o.Network))
 	m.SetPlugins(o.Plugins)

@@ -57,7 +57,7 @@ func connectionDetails(c *frontend.ConnectionView) object {
 // channelDetails identifies a channel or an AMQP 1.0 session inside another object, such as a consumer.
 func channelDetails(ch *frontend.ChannelView, node string) object {
 	host, port := peerHostPort(ch.Connection)
-	name := "" // a stream protocol or MQTT consumer has no channel
+	name := "" // links and some protocols have no channels
 	if ch.Number != 0 || ch.Session != nil {
 		name = metrics.ChannelName(ch)
 	}
@@ -143,8 +143,7 @@ func (c *request) getChannel() error {
 // consumerRow is a row in a list of consumers.
 type consumerRow struct {
 	*frontend.ConsumerView
-	srv          *Server
-	subscription *frontend.StreamConsumerView // nil unless the consumer uses the stream protocol
+	srv *Server
 }
 
 var consumerColumns = []column[*consumerRow]{
@@ -164,7 +163,7 @@ var consumerColumns = []column[*consumerRow]{
 	{"oldest_delivery_at", func(k *consumerRow) any { return unixMillisOrNull(k.oldestDelivery()) }},
 	{"offset", func(k *consumerRow) any { offset, _ := k.position(); return offset }},
 	{"offset_lag", func(k *consumerRow) any { _, lag := k.position(); return lag }},
-	{"protocol", func(k *consumerRow) any { return mqttOrSTOMPProtocol(k.Channel.Connection) }},
+	{"protocol", func(k *consumerRow) any { return consumerProtocol(k.Channel.Connection) }},
 	{"link_credit", func(k *consumerRow) any { return onlyAMQP10(k.Channel.Connection, int64(k.LinkCredit)) }},
 }
 
@@ -201,9 +200,6 @@ func (c *request) consumers() error {
 		for i := range ch.Consumers {
 			all = append(all, &consumerRow{ConsumerView: &ch.Consumers[i], srv: c.srv})
 		}
-	}
-	for _, k := range c.streamConsumerRows(c.streamConnectionRows()) {
-		all = append(all, k.asConsumer())
 	}
 	return respondRows(c, consumerColumns, all)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/link"
 )
 
@@ -26,7 +27,8 @@ func newLinkServer(t *testing.T, m broker.Meta, plugins link.Plugins) *Server {
 	t.Helper()
 	s, stop := newServerWithMeta(t, m)
 	t.Cleanup(stop)
-	links, err := link.NewManager(link.Options{Broker: s.opt.Broker, Logger: s.opt.Logger, Plugins: plugins})
+	links, err := link.NewManager(link.Options{Broker: s.opt.Broker, Logger: s.opt.Logger, Plugins: plugins,
+		Clients: new(frontend.Registry)})
 	if err != nil {
 		t.Fatal(err)
 	}

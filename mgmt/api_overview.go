@@ -137,7 +137,7 @@ func exchangeTypes() []object {
 func (c *request) traffic() seriesView {
 	node, byVHost := c.broker().Traffic()
 	if c.isMonitor() {
-		return c.seriesView(seriesKey{kind: seriesNode}, nodeVector(&node, &c.srv.opt.Clients.Counters().Stream))
+		return c.seriesView(seriesKey{kind: seriesNode}, trafficVector(&node))
 	}
 	sum := seriesView{interval: c.srv.samples.interval.Milliseconds(), noRates: c.srv.samples.noRates,
 		opts: c.historyOptions()}
@@ -175,9 +175,6 @@ func (c *request) objectTotals(all bool) object {
 	for _, v := range c.srv.opt.Clients.Connections() {
 		if c.canSeeUser(v.User) {
 			connections++
-		}
-		if v.Stream != nil { // only monitoring users get this count, and they see all connections
-			consumers += len(v.Stream.Consumers)
 		}
 	}
 	o := object{{"connections", connections}, {"exchanges", exchanges}, {"queues", queues}}

@@ -29,8 +29,6 @@ type rowCache struct {
 	channels  []*frontend.ChannelView
 	clients   map[consumerKey]consumerClient // the clients of the browsed queue; loaded on first use
 	peerRows  map[string]any                 // other nodes' responses for the queue, by node; loaded on first use
-	// subscriptions holds the local stream protocol consumers by stream. It is loaded on first use.
-	subscriptions map[resourceName][]streamConsumerRow
 	// view, stats and health belong to the current row. Only one row is loaded at a time.
 	view         broker.QueueView
 	stats        seriesView
@@ -431,9 +429,6 @@ func (q *queueRow) consumerDetails() []object {
 	all := []object{}
 	for _, k := range q.consumers() {
 		all = append(all, asObject(consumerColumns, &consumerRow{ConsumerView: k, srv: q.cache.c.srv}))
-	}
-	for _, k := range q.subscriptions() {
-		all = append(all, asObject(consumerColumns, k.asConsumer()))
 	}
 	return append(all, q.remoteRows("consumer_details")...)
 }

@@ -2,7 +2,6 @@ package mgmt
 
 import (
 	"slices"
-	"strconv"
 
 	"github.com/leveretmq/leveret/frontend"
 )
@@ -135,12 +134,7 @@ func (c *request) streamConsumers() error {
 	if err != nil {
 		return err
 	}
-	return respondPage(c, streamConsumerColumns, c.streamConsumerRows(conns))
-}
-
-// streamConsumerRows returns the consumers of connections that consume from the stream in the path,
-// or from any stream if the path names none.
-func (c *request) streamConsumerRows(conns []*connectionRow) (all []streamConsumerRow) {
+	var all []streamConsumerRow
 	for _, conn := range conns {
 		for i := range conn.Stream.Consumers {
 			if k := &conn.Stream.Consumers[i]; c.selectsStream(k.Stream) {
@@ -148,15 +142,5 @@ func (c *request) streamConsumerRows(conns []*connectionRow) (all []streamConsum
 			}
 		}
 	}
-	return all
-}
-
-// asConsumer presents a subscription as an AMQP consumer, for the lists that have both. As in
-// RabbitMQ, its tag is derived from its ID, and its channel has the number 0.
-func (k streamConsumerRow) asConsumer() *consumerRow {
-	return &consumerRow{srv: k.conn.req.srv, subscription: k.StreamConsumerView, ConsumerView: &frontend.ConsumerView{
-		Channel: &frontend.ChannelView{Connection: &k.conn.ConnectionView}, Queue: k.Stream,
-		Tag: "stream.subid-" + strconv.Itoa(int(k.ID)), NoAck: true, Arguments: k.Properties,
-		Active: k.Active, SingleActive: k.Group != "",
-	}}
+	return respondPage(c, streamConsumerColumns, all)
 }

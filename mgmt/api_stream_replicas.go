@@ -110,16 +110,11 @@ func (c *request) localStreamReplica(q *broker.QueueView) streamReplica {
 	return r
 }
 
-// countSubscriptions returns the number of this node's stream protocol consumers of a stream.
+// countSubscriptions returns the number of this node's consumers that read a stream by offset.
 func (c *request) countSubscriptions(q *broker.QueueView) (n int) {
-	for _, conn := range c.srv.opt.Clients.Connections() {
-		if conn.Stream == nil || conn.VHost != q.VHost {
-			continue
-		}
-		for i := range conn.Stream.Consumers {
-			if conn.Stream.Consumers[i].Stream == q.Name {
-				n++
-			}
+	for _, k := range consumersByQueue(c.srv.opt.Clients.Channels())[resourceName{q.VHost, q.Name}] {
+		if k.Channel.Protocol.UsesOffsets() {
+			n++
 		}
 	}
 	return n

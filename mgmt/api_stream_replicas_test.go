@@ -75,7 +75,7 @@ func TestStreamReplicaCountsEachReaderOnce(t *testing.T) {
 		conn := streamConnection("g", "guest", "/", "s")
 		conn.Stream.Consumers[0].Active = true
 		ts.opt.Clients = &fixedConnections{all: []frontend.ConnectionView{conn}}
-		ts.opt.Broker.QueueRefs(allVHosts)[0].Stream().Usage().Consumers.Add(1)
+		ts.opt.Broker.QueueRefs(allVHosts)[0].Stream().CountConsumers(1)
 		ts.checkCalls([]streamCall{{"guest", "GET", "/api/leveret/queues/%2F/s/replicas", "", 200, `"readers":1,`}})
 	})
 }

@@ -19,6 +19,15 @@ type fixedConnections struct {
 
 func (f *fixedConnections) Connections() []frontend.ConnectionView { return f.all }
 
+func (f *fixedConnections) Channels() (all []*frontend.ChannelView) {
+	for _, v := range f.all {
+		if v.Stream != nil {
+			all = append(all, v.Stream.Channel(&v))
+		}
+	}
+	return all
+}
+
 func (f *fixedConnections) CloseConnection(name, reason string) bool {
 	f.closed = append(f.closed, name+": "+reason)
 	return true

@@ -23,36 +23,10 @@ func (q *queueRow) readers() any {
 	return all
 }
 
-// subscriptions returns the stream protocol consumers of a stream that are connected to this node.
-func (q *queueRow) subscriptions() []streamConsumerRow {
-	if !q.is(stream) {
-		return nil
-	}
-	rc := q.cache
-	if rc.subscriptions == nil {
-		rc.subscriptions = map[resourceName][]streamConsumerRow{}
-		for _, v := range rc.c.srv.opt.Clients.Connections() {
-			if v.Stream == nil {
-				continue
-			}
-			conn := &connectionRow{ConnectionView: v, req: rc.c}
-			for i := range v.Stream.Consumers {
-				k := &v.Stream.Consumers[i]
-				at := resourceName{v.VHost, k.Stream}
-				rc.subscriptions[at] = append(rc.subscriptions[at], streamConsumerRow{k, conn})
-			}
-		}
-	}
-	return rc.subscriptions[resourceName{q.VHost, q.Name}]
-}
-
 // position returns the offset and the lag of a stream's consumer. Both are absent for other
 // consumers, and if the stream's node has not reported them.
 func (k *consumerRow) position() (offset, lag any) {
-	switch {
-	case k.subscription != nil:
-		return k.subscription.Offset, k.subscription.Lag
-	case k.Status.Stream:
+	if k.Status.Stream {
 		return k.Status.Offset, k.Status.Lag
 	}
 	return absent{}, absent{}

@@ -3,6 +3,7 @@ package mgmt
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/frontend"
 )
@@ -31,9 +32,9 @@ func stompDetails(s *frontend.STOMPView) any {
 	return object{{"session_id", s.SessionID}, {"version", s.Version}, {"implicit_connect", s.Implicit}}
 }
 
-// mqttOrSTOMPProtocol returns the protocol of an MQTT or STOMP connection, and absent for any other.
-func mqttOrSTOMPProtocol(c *frontend.ConnectionView) any {
-	if c.MQTT == nil && c.STOMP == nil {
+// consumerProtocol returns the protocol of a consumer, unless its other fields tell it.
+func consumerProtocol(c *frontend.ConnectionView) any {
+	if c.Stream != nil || strings.HasPrefix(c.Protocol, "AMQP") {
 		return absent{}
 	}
 	return c.Protocol

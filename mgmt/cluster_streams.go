@@ -27,19 +27,11 @@ const (
 func (s *Server) reportStreams(ctx context.Context) {
 	ticker := time.NewTicker(streamReportInterval)
 	defer ticker.Stop()
-	counters := &s.opt.Clients.Counters().Stream
-	var consumers int64 // at the previous tick
-	var delivered uint64
 	for {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
 			return
-		}
-		wasIdle := consumers == 0 && delivered == counters.Delivered.Load()
-		consumers, delivered = counters.Consumers.Load(), counters.Delivered.Load()
-		if wasIdle && consumers == 0 {
-			continue
 		}
 		var all sync.WaitGroup
 		for leader, reports := range s.opt.Broker.TakeStreamReports() {

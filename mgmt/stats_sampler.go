@@ -87,18 +87,11 @@ func exchangeVector(c *broker.PublishCounts) (v vector) {
 func trafficVector(t *broker.Traffic) (v vector) {
 	all := t.Queues()
 	v.setQueueDeliveries(&all)
+	for _, n := range t.Read {
+		v[statDeliverNoAck] += n
+	}
 	v.setPublishes(&t.Publish)
 	v[statReady], v[statUnacked], v[statLength] = uint64(t.Ready), uint64(t.Unacked), uint64(t.Length)
-	return v
-}
-
-// nodeVector is trafficVector for the node. It adds the traffic of the stream protocol, which is not
-// counted by virtual host.
-func nodeVector(t *broker.Traffic, streams *frontend.StreamCounters) vector {
-	v := trafficVector(t)
-	v[statPublish] += streams.Received.Load()
-	v[statConfirm] += streams.Confirmed.Load()
-	v[statDeliverNoAck] += streams.Delivered.Load()
 	return v
 }
 
@@ -296,7 +289,7 @@ func (s *sampler) sample(now time.Time) {
 	for name, t := range byVHost {
 		s.record(seriesKey{seriesVHost, 0, name}, at, vhostVector(&t, wire[name]))
 	}
-	s.record(seriesKey{kind: seriesNode}, at, nodeVector(&node, &s.conns.Counters().Stream))
+	s.record(seriesKey{kind: seriesNode}, at, trafficVector(&node))
 	s.record(seriesKey{kind: seriesChurn}, at, s.churn())
 	s.prune()
 	s.afterSample()

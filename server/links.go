@@ -53,7 +53,7 @@ func (s *Server) SetLinkPlugins(shovel, federation bool) {
 // openLinks creates the link manager, which runs nothing yet.
 func (s *Server) openLinks() (err error) {
 	o := &s.opt.Links
-	s.links, err = link.NewManager(link.Options{Broker: s.broker, Logger: s.opt.Logger,
+	s.links, err = link.NewManager(link.Options{Broker: s.broker, Clients: &s.frontends, Logger: s.opt.Logger,
 		Plugins: link.Plugins{Shovel: o.Shovel, Federation: o.Federation}, Static: o.static(),
 		Predeclared: o.Predeclared, TLS: client.TLSDefaults(o.TLS), Network: s.opt.Trial.Network})
 	return err

@@ -13,7 +13,7 @@ const (
 	groupLag, groupLagHelp         = "kafka_group_lag", "Messages after the committed offsets of Kafka consumer groups"
 )
 
-func (x *scrape) kafkaGroupViews() []group.View {
+func (x *scrape) loadKafkaGroups() []group.View {
 	if x.src.KafkaGroups == nil {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -97,13 +98,13 @@ func NewExporter(src Sources) *Exporter {
 // when it started.
 type scrape struct {
 	textWriter
-	src           *Sources
-	includesVHost func(vhost string) bool // selects the requested virtual hosts
-	queues        []broker.QueueRef
-	channels      []*frontend.ChannelView
-	sessions      []*frontend.ChannelView // of AMQP 1.0
-	mqttClients   []*frontend.ChannelView
-	connections   []frontend.ConnectionView
+	src             *Sources
+	includesVHost   func(vhost string) bool // selects the requested virtual hosts
+	queues          []broker.QueueRef
+	clients         []*frontend.ChannelView // all publishers and consumers
+	channels        []*frontend.ChannelView // those of clients that are channels
+	kafkaGroupViews func() []group.View     // asks the coordinators at most once
+	connections     []frontend.ConnectionView
 }
 
 func (e *Exporter) newScrape(w io.Writer) *scrape {
@@ -114,16 +115,11 @@ func (e *Exporter) newScrape(w io.Writer) *scrape {
 func (x *scrape) collect(in func(vhost string) bool) {
 	x.includesVHost = in
 	x.queues = x.src.Broker.LocalQueueRefs(in)
-	for _, ch := range x.src.Clients.Channels() {
-		switch {
-		case ch.IsChannel():
-			x.channels = append(x.channels, ch)
-		case ch.Session != nil:
-			x.sessions = append(x.sessions, ch)
-		default:
-			x.mqttClients = append(x.mqttClients, ch)
-		}
-	}
+	x.clients = x.src.Clients.Channels()
+	x.channels = slices.DeleteFunc(slices.Clone(x.clients), func(c *frontend.ChannelView) bool {
+		return !c.IsChannel()
+	})
+	x.kafkaGroupViews = sync.OnceValue(x.loadKafkaGroups)
 	x.connections = x.src.Clients.Connections()
 }
 
@@ -145,11 +141,12 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Traffic()
 	queues := node.Queues()
+	onChannels, toExchanges := splitPublishes(&node)
 	d, _ := splitDeliveries(&queues)
-	writeSingle(&x.textWriter, channelPublishes, channelPublishCounts(&node))
+	writeSingle(&x.textWriter, channelPublishes, &onChannels)
 	writeSingle(&x.textWriter, channelDeliveries, &d)
 	writeSingle(&x.textWriter, slices.Concat(connectionBytes, connectionPackets), x.totalTraffic())
-	writeSingle(&x.textWriter, slices.Concat(exchangePublishes, exchangeConfirms), &node.Publish)
+	writeSingle(&x.textWriter, slices.Concat(exchangePublishes, exchangeConfirms), &toExchanges)
 	writeSingle(&x.textWriter, slices.Concat(queuePublishes, exchangeToQueue, queueDeliveries, workCounters),
 		&broker.QueueView{Stats: queue.Stats{Counters: queues}})
 	x.aggregatedRemovals(&queues)

@@ -8,26 +8,15 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 )
 
-const (
-	streamProtocol   = `{protocol="stream"}`
-	streamDeliveries = `{protocol="stream",queue_type="rabbit_stream_queue"}`
-)
-
-// streamSample writes a sample of the stream protocol. As in RabbitMQ, a node has these samples only
-// if the protocol is enabled.
-func (x *scrape) streamSample(name, labels string, n uint64) {
-	if x.src.Clients.Counters().Stream.Enabled.Load() {
-		x.sample(name, labels, float64(n))
-	}
-}
-
 // streamErrors writes how often the stream protocol has responded with each error code.
 func (x *scrape) streamErrors() {
 	for code, what := range frontend.StreamErrorNames {
 		if what != "" {
 			name := "global_stream_error_" + what + "_total"
 			x.family(name, counter, "Stream protocol responses with the code "+what)
-			x.streamSample(name, streamProtocol, x.src.Clients.Counters().Stream.Errors[code].Load())
+			if c := &x.src.Clients.Counters().Stream; c.Enabled.Load() {
+				x.sample(name, `{protocol="stream"}`, float64(c.Errors[code].Load()))
+			}
 		}
 	}
 }
@@ -44,8 +33,8 @@ func (x *scrape) segmentWriter() {
 // streamKey identifies a stream.
 type streamKey struct{ vhost, name string }
 
-// consumerLags returns the highest lag of each stream that this node leads or on which it has stream
-// protocol consumers. The leader accounts for the AMQP 0-9-1 consumers of all nodes.
+// consumerLags returns the highest lag of each stream that this node knows of. The leader accounts for the queue
+// consumers of all nodes, each node for its readers by offset, and the coordinator for the members of Kafka groups.
 func (x *scrape) consumerLags() map[streamKey]uint64 {
 	lags := map[streamKey]uint64{}
 	for _, q := range x.queues {
@@ -53,11 +42,18 @@ func (x *scrape) consumerLags() map[streamKey]uint64 {
 			lags[streamKey{vhost, name}] = q.MaxConsumerLag()
 		}
 	}
-	for i := range x.connections {
-		if c := &x.connections[i]; c.Stream != nil && x.includesVHost(c.VHost) {
-			for _, k := range c.Stream.Consumers {
-				at := streamKey{c.VHost, k.Stream}
-				lags[at] = max(lags[at], k.Lag)
+	note := func(at streamKey, lag uint64) { lags[at] = max(lags[at], lag) }
+	for _, ch := range x.clients {
+		if vhost := ch.Connection.VHost; ch.Protocol.UsesOffsets() && x.includesVHost(vhost) {
+			for i := range ch.Consumers {
+				note(streamKey{vhost, ch.Consumers[i].Queue}, ch.Consumers[i].Status.Lag)
+			}
+		}
+	}
+	for _, g := range x.kafkaGroupViews() {
+		for _, p := range g.Partitions {
+			if lag, known := p.Lag(); known && p.MemberID != "" {
+				note(streamKey{g.VHost, p.Stream}, uint64(lag))
 			}
 		}
 	}

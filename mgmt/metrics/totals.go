@@ -4,51 +4,38 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/queue"
 )
 
-const amqp091 = `protocol="amqp091"`
-
 // totals writes the number of objects, and the node-wide counters, which never decrease.
 func (x *scrape) totals(node *broker.Traffic) {
-	consumers, publishers := 0, 0
-	for _, ch := range x.channels {
+	consumers, protocols := 0, x.byProtocol(node)
+	for _, ch := range x.clients {
 		consumers += len(ch.Consumers)
-		if ch.Publish.Published > 0 {
-			publishers++
-		}
 	}
-	linkConsumers, linkPublishers := x.countAMQP10Clients()
-	mqtt := x.countMQTTClients()
-	streams := &x.src.Clients.Counters().Stream
-	subscriptions := streams.Consumers.Load()
 	for _, n := range []struct {
 		name, help string
 		n          int
 	}{
 		{"connections", "Open connections", len(x.connections)}, {"channels", "Open channels", len(x.channels)},
-		{"consumers", "Consumers", consumers + linkConsumers + mqtt.consumers + int(subscriptions)},
+		{"consumers", "Consumers", consumers},
 		{"queues", "Queues", len(x.queues)},
 	} {
 		x.family(n.name, gauge, n.help)
 		x.sample(n.name, "", float64(n.n))
 	}
 	x.family("global_consumers", gauge, "Consumers")
-	x.sample("global_consumers", "{"+amqp091+"}", float64(consumers))
-	x.sample("global_consumers", "{"+amqp10+"}", float64(linkConsumers))
-	x.mqttGauge("global_consumers", mqtt.subscribers)
-	x.streamSample("global_consumers", streamProtocol, uint64(subscriptions))
+	for _, t := range protocols {
+		x.sample("global_consumers", "{"+t.label+"}", float64(t.consumers))
+	}
 	x.family("global_publishers", gauge,
-		"Open channels and MQTT connections that have published, incoming AMQP 1.0 links "+
-			"and stream protocol publishers")
-	x.sample("global_publishers", "{"+amqp091+"}", float64(publishers))
-	x.sample("global_publishers", "{"+amqp10+"}", float64(linkPublishers))
-	x.mqttGauge("global_publishers", mqtt.publishers)
-	x.streamSample("global_publishers", streamProtocol, uint64(streams.Publishers.Load()))
-	x.messageSizes()
-	x.globalPublishes(node)
-	x.globalDeliveries(node)
+		"Channels, links, and MQTT and Kafka connections that have published; AMQP 1.0 and stream protocol publishers")
+	for _, t := range protocols {
+		x.sample("global_publishers", "{"+t.label+"}", float64(t.publishers))
+	}
+	x.messageSizes(protocols)
+	x.globalPublishes(protocols)
+	x.globalDeliveries(protocols, node)
 	x.deadLetters(node)
 	x.streamErrors()
 	x.kafkaRequests()
@@ -57,13 +44,13 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.archiveNode()
 }
 
-func (x *scrape) messageSizes() {
+func (x *scrape) messageSizes(protocols []*protocolTotals) {
 	const name = "message_size_bytes"
 	x.family(name, histogram, "Size of messages received from publishers")
-	x.sizeHistogram(name, amqp091, x.src.Broker.MessageSizes(broker.ProtocolAMQP091, broker.ProtocolSTOMP))
-	x.sizeHistogram(name, amqp10, x.src.Broker.MessageSizes(broker.ProtocolAMQP10))
-	for i, protocol := range x.mqttLabels() {
-		x.sizeHistogram(name, protocol, x.src.Broker.MessageSizes(frontend.MQTTProtocols[i]))
+	for _, t := range protocols {
+		if !t.of[0].UsesOffsets() {
+			x.sizeHistogram(name, t.label, x.src.Broker.MessageSizes(t.of...))
+		}
 	}
 }
 
@@ -81,35 +68,28 @@ func (x *scrape) sizeHistogram(name, protocol string, sizes broker.MessageSizes)
 	x.sample(name+"_sum", "{"+protocol+"}", float64(sizes.Bytes))
 }
 
-func (x *scrape) globalPublishes(node *broker.Traffic) {
-	streams, kafka := &x.src.Clients.Counters().Stream, &x.src.Clients.Counters().Kafka
-	received := streams.Received.Load() // the stream protocol confirms every message, and does not route
+func (x *scrape) globalPublishes(protocols []*protocolTotals) {
 	type counts = *broker.PublishCounts
 	for _, n := range []struct {
-		name, help    string
-		of            func(counts) uint64
-		stream, kafka uint64
+		name, help string
+		of         func(counts) uint64
 	}{
 		{"global_messages_received_total", "Messages received from publishers",
-			func(c counts) uint64 { return c.Published }, received, kafka.Received.Load()},
+			func(c counts) uint64 { return c.Published }},
 		{"global_messages_received_confirm_total", "Messages received from publishers that use publisher confirms",
-			func(c counts) uint64 { return c.WithConfirms }, received, kafka.WithAcks.Load()},
+			func(c counts) uint64 { return c.WithConfirms }},
 		{"global_messages_confirmed_total", "Messages confirmed to publishers",
-			func(c counts) uint64 { return c.Confirmed }, streams.Confirmed.Load(), kafka.Confirmed.Load()},
-		{"global_messages_routed_total", "Messages routed to queues", func(c counts) uint64 { return c.Routed }, 0, 0},
+			func(c counts) uint64 { return c.Confirmed }},
+		{"global_messages_routed_total", "Messages routed to queues", func(c counts) uint64 { return c.Routed }},
 		{"global_messages_unroutable_dropped_total", "Unroutable messages dropped",
-			func(c counts) uint64 { return c.Dropped }, 0, 0},
+			func(c counts) uint64 { return c.Dropped }},
 		{"global_messages_unroutable_returned_total", "Unroutable mandatory messages returned to publishers",
-			func(c counts) uint64 { return c.Returned }, 0, 0},
+			func(c counts) uint64 { return c.Returned }},
 	} {
 		x.family(n.name, counter, n.help)
-		x.sample(n.name, "{"+amqp091+"}", float64(n.of(channelPublishCounts(node))))
-		x.sample(n.name, "{"+amqp10+"}", float64(n.of(&node.ByProtocol[broker.ProtocolAMQP10])))
-		for i, protocol := range x.mqttLabels() {
-			x.sample(n.name, "{"+protocol+"}", float64(n.of(&node.ByProtocol[frontend.MQTTProtocols[i]])))
+		for _, t := range protocols {
+			x.sample(n.name, "{"+t.label+"}", float64(n.of(&t.publish)))
 		}
-		x.streamSample(n.name, streamProtocol, n.stream)
-		x.kafkaSample(n.name, kafkaProtocol, n.kafka)
 	}
 }
 
@@ -147,9 +127,7 @@ func deadLetterLabels(kind, strategy string) string {
 	return `{queue_type="rabbit_` + kind + `_queue",dead_letter_strategy="` + strategy + `"}`
 }
 
-func (x *scrape) globalDeliveries(node *broker.Traffic) {
-	toSubscriptions := broker.DeliverCounts{NoAck: x.src.Clients.Counters().Stream.Delivered.Load()}
-	toKafka := broker.DeliverCounts{NoAck: x.src.Clients.Counters().Kafka.Delivered.Load()}
+func (x *scrape) globalDeliveries(protocols []*protocolTotals, node *broker.Traffic) {
 	for _, m := range []metric[broker.DeliverCounts]{
 		{"global_messages_delivered_total", counter, "Messages delivered", func(c broker.DeliverCounts) float64 {
 			return float64(c.Delivered + c.NoAck + c.Gets + c.GetsNoAck)
@@ -170,15 +148,9 @@ func (x *scrape) globalDeliveries(node *broker.Traffic) {
 			func(c broker.DeliverCounts) float64 { return float64(c.Acknowledged) }},
 	} {
 		x.family(m.name, m.kind, m.help)
-		for i, kind := range broker.QueueTypes {
-			queueType := `,queue_type="rabbit_` + kind + `_queue"}`
-			others, links := splitDeliveries(&node.ByType[i])
-			x.sample(m.name, "{"+amqp091+queueType, m.value(others))
-			x.sample(m.name, "{"+amqp10+queueType, m.value(links))
+		for _, t := range protocols {
+			x.deliveries(m, t, node)
 		}
-		x.mqttDeliveries(m)
-		x.streamSample(m.name, streamDeliveries, uint64(m.value(toSubscriptions)))
-		x.kafkaSample(m.name, kafkaDeliveries, uint64(m.value(toKafka)))
 	}
 }
 

@@ -39,7 +39,8 @@ func (c *conn) Channels(v *frontend.ConnectionView) (all []*frontend.ChannelView
 	var consumers []consuming
 	c.out.LockState()
 	for _, s := range c.sessions {
-		view := &frontend.ChannelView{Connection: v, Number: s.channel, Unacked: s.unsettled.Len(),
+		view := &frontend.ChannelView{Connection: v, Protocol: broker.ProtocolAMQP10,
+			Number: s.channel, Unacked: s.unsettled.Len(),
 			Publish: s.published, OtherDeliveries: s.delivered, Deliveries: map[string]broker.DeliverCounts{},
 			Session: &frontend.AMQP10SessionView{HandleMax: s.handleMax, NextIncomingID: s.nextIncomingID,
 				NextOutgoingID: s.nextOutgoingID, IncomingWindow: s.window, RemoteIncomingWindow: s.remoteWindow,

@@ -125,7 +125,7 @@ func TestUnansweredRequestsShareMemory(t *testing.T) {
 			go io.Copy(io.Discard, c.nc)
 			synctest.Wait()
 		}
-		if n := f.server.counters.Received.Load(); n < 10 || n > 10+clients {
+		if n := f.produced().Published; n < 10 || n > 10+clients {
 			t.Errorf("%d requests are unanswered, want 10 and at most one more for each client", n)
 		}
 		log.holds.Store(false)
@@ -133,23 +133,36 @@ func TestUnansweredRequestsShareMemory(t *testing.T) {
 			(<-log.held)()
 		}
 		synctest.Wait()
-		equal(t, "confirmed records", f.server.counters.Confirmed.Load(), clients*requests)
+		equal(t, "confirmed records", f.produced().Confirmed, clients*requests)
 		f.broker.Budgets.SetWatermark(1)
 		equal(t, "bytes remain counted", f.broker.Budgets.Unconfirmed.Exhausted(), false)
 	})
 }
 
-func TestReaderCountsForAMinuteWithoutItsSession(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var pc partitionCache
-		var usage broker.StreamUsage
-		pc.begin()
-		pc.noteFetch(&usage)
-		pc.noteFetch(&usage)
-		for _, want := range []int64{1, 0} {
-			time.Sleep(partitionLifetime / 2)
-			pc.begin()
-			equal(t, "readers", usage.Fetchers.Load(), want)
+func TestPausedPartitionStaysInUse(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		expect := func(consumers int, inUse bool) {
+			t.Helper()
+			synctest.Wait()
+			q, _ := f.broker.Queue("/", "t-1")
+			equal(t, "consumers", q.Consumers, consumers)
+			equal(t, "in use", f.broker.PeerBackend().HasReaders(q.ID), inUse)
 		}
+		c := f.connect()
+		c.expectFetch(fetchRequest("t", 0, 0), ";;")
+		c.expectProduce("t", 1, batchOf("a", "b"), "0")
+		equal(t, "lag", f.registry.Channels()[0].Consumers[1].Status.Lag, 2)
+		for _, consumers := range []int{1, 0} {
+			time.Sleep(partitionLifetime / 2)
+			c.expectFetch(fetchRequest("t", 0), ";")
+			expect(consumers, true)
+		}
+		c.expectFetch(fetchRequest("t", 0, 2), ";;")
+		time.Sleep(partitionLifetime)
+		expect(1, true)
+		equal(t, "an idle consumer is active", f.registry.Channels()[0].Consumers[1].Active, false)
+		f.registry.CloseConnections("")
+		time.Sleep(time.Minute)
+		expect(0, false)
 	})
 }

@@ -131,8 +131,8 @@ func TestFetchReturnsProducedBatchesUnchanged(t *testing.T) {
 		equal(t, "the first batch exceeds the limit and is unchanged", bytes.Equal(got, large), true)
 		c.expectFetch(fetchRequest("t", 2, 0, 0), "2d;;;")
 		c.expectFetch(fetchRequest("t", 4, -1, 1, 0), "OFFSET_OUT_OF_RANGE;OFFSET_OUT_OF_RANGE;;UNKNOWN_TOPIC_OR_PARTITION;")
-		k := f.server.counters
-		equal(t, "received and confirmed", [2]uint64{k.Received.Load(), k.Confirmed.Load()}, [2]uint64{4, 4})
+		k := f.produced()
+		equal(t, "received and confirmed", [2]uint64{k.Published, k.Confirmed}, [2]uint64{4, 4})
 		q, _ := f.broker.Queue("/", "t-2")
 		equal(t, "the stream's counters", [2]uint64{q.Published, q.Delivered}, [2]uint64{1, 1})
 	})

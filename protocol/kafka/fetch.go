@@ -101,7 +101,7 @@ func (f *fetcher) open() {
 			if err != nil {
 				f.fail(&p, err)
 			} else {
-				f.c.partitions.noteFetch(p.usage)
+				f.c.partitions.usage.noteFetch(p.partition, p.offset, f.c.partitions.now)
 			}
 			f.partitions = append(f.partitions, p)
 		}
@@ -262,13 +262,11 @@ func (f *fetcher) wait(deadline time.Time) bool {
 
 // count adds the response to the statistics of the node and of its streams.
 func (f *fetcher) count() {
-	var delivered uint64
 	for i := range f.partitions {
 		p := &f.partitions[i]
 		if f.c.srv.countError(kmsg.Fetch, p.code); p.records > 0 {
-			p.usage.Delivered.Add(p.records)
-			delivered += p.records
+			p.stream.CountRead(broker.ProtocolKafka, p.records)
+			p.position.Store(p.offset)
 		}
 	}
-	f.c.srv.counters.Delivered.Add(delivered)
 }

@@ -234,3 +234,8 @@ func equal[T comparable](t testing.TB, what string, got, want T) {
 		t.Fatalf("%s: got %v, want %v", what, got, want)
 	}
 }
+
+func (f *fixture) produced() broker.PublishCounts {
+	node, _ := f.broker.Traffic()
+	return node.ByProtocol[broker.ProtocolKafka]
+}

@@ -30,7 +30,7 @@ type partitionCache struct {
 	byID    map[uint64]*partition
 	ended   chan struct{} // has capacity 1; signalled when the session of a partition ends
 
-	fetched map[*broker.StreamUsage]time.Time // see noteFetch
+	usage clientUsage
 }
 
 type cachedTopic struct {
@@ -45,21 +45,15 @@ type cachedTopic struct {
 type partition struct {
 	stream *broker.Stream
 	leader stream.LocalLeader
-	usage  *broker.StreamUsage
 	usedAt time.Time
 
 	inFlight atomic.Int32 // batches without a result
 	ended    atomic.Bool
 	wake     chan<- struct{} // partitionCache.ended
-}
 
-// noteFetch counts the connection as a reader of a stream. Kafka has no subscriptions, so it counts for at least
-// partitionLifetime after each Fetch, also while it looks for the partition's new leader.
-func (pc *partitionCache) noteFetch(u *broker.StreamUsage) {
-	if _, counted := pc.fetched[u]; !counted {
-		u.Fetchers.Add(1)
-	}
-	pc.fetched[u] = pc.now
+	consuming atomic.Bool  // it counts as a consumer of the stream; see clientUsage
+	fetchedAt atomic.Int64 // in Unix milliseconds
+	position  atomic.Int64 // the offset that the client reads next
 }
 
 // SetActive implements stream.Events. Kafka's groups do not use single active consumers.
@@ -68,6 +62,7 @@ func (p *partition) SetActive(uint64, bool) {}
 // Ended implements stream.Events.
 func (p *partition) Ended(error) {
 	p.ended.Store(true)
+	p.stopConsuming()
 	signal(p.wake)
 }
 
@@ -79,17 +74,12 @@ func (pc *partitionCache) begin() {
 	}
 	if pc.byID == nil {
 		pc.byID, pc.ended = map[uint64]*partition{}, make(chan struct{}, 1)
-		pc.fetched = map[*broker.StreamUsage]time.Time{}
 	}
-	for u, at := range pc.fetched {
-		if pc.now.Sub(at) >= partitionLifetime {
-			u.Fetchers.Add(-1)
-			delete(pc.fetched, u)
-		}
-	}
+	pc.usage.prune(pc.now)
 	pc.topics, pc.expires = map[string]cachedTopic{}, pc.now.Add(topicCacheLifetime)
 	for id, p := range pc.byID {
 		if pc.now.Sub(p.usedAt) >= partitionLifetime && p.inFlight.Load() == 0 {
+			p.stopConsuming()
 			p.leader.Close()
 			delete(pc.byID, id)
 		}
@@ -98,9 +88,7 @@ func (pc *partitionCache) begin() {
 
 // close ends all sessions. Their batches in flight get an error, but may still be stored.
 func (pc *partitionCache) close() {
-	for u := range pc.fetched {
-		u.Fetchers.Add(-1)
-	}
+	pc.usage.close()
 	for _, p := range pc.byID {
 		p.leader.Close()
 	}
@@ -165,7 +153,7 @@ func (c *conn) openPartition(topic string, index int32, access broker.Access) (*
 	if p == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, leaderTimeout)
 		defer cancel()
-		p = &partition{stream: st, usage: st.Usage(), wake: pc.ended}
+		p = &partition{stream: st, wake: pc.ended}
 		var err error
 		if p.leader, err = st.ConnectLocal(ctx, p); err != nil {
 			return nil, stream.ErrUnavailable

@@ -244,15 +244,14 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	}
 	request, result, count := b.request, b.result, uint64(info.Count)
 	result.LogStartOffset = int64(p.leader.Store().Status().Start)
-	if c.srv.counters.Received.Add(count); !request.silent {
-		c.srv.counters.WithAcks.Add(count)
-	}
+	p.stream.CountPublished(broker.ProtocolKafka, count, !request.silent)
+	c.partitions.usage.produced.Add(count)
 	p.inFlight.Add(1)
 	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp,
 		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence},
 		func(produced stream.Produced, err error) {
 			if p.inFlight.Add(-1); err == nil && !request.silent {
-				c.srv.counters.Confirmed.Add(count)
+				p.stream.CountConfirmed(broker.ProtocolKafka, count)
 			}
 			c.finishBatch(request, result, produced.Offset, err)
 		})

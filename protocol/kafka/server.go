@@ -109,6 +109,7 @@ func New(opt Options) *Server {
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.KafkaProtocol, Label: "kafka",
 		CloseTimeout: opt.CloseTimeout,
+		NoRates:      true,
 		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s

@@ -13,7 +13,7 @@ var versionNames = [...]string{wire.V31: "3-1", wire.V311: "3-1-1", wire.V5: "5-
 func (c *conn) Describe(v *frontend.ConnectionView) {
 	p := &c.client
 	v.Mechanism, v.Properties, v.Heartbeat = "none", p.properties, p.keepAlive
-	v.MQTT = &frontend.MQTTView{Protocol: c.protocol(), ClientID: p.id, CertificateLogin: p.certificateLogin,
+	v.MQTT = &frontend.MQTTView{ClientID: p.id, CertificateLogin: p.certificateLogin,
 		CleanStart: p.cleanStart, SessionExpiry: p.expiry, Exchange: c.srv.opt.Exchange, Prefetch: p.window,
 		Will: p.will}
 	v.Subscriptions = c.describeSubscriptions
@@ -56,7 +56,7 @@ func (c *conn) describeSubscriptions() (all []frontend.SubscriptionView) {
 
 // Channels implements frontend.Handler. It describes the connection's consumers and totals as one channel.
 func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
-	view := &frontend.ChannelView{Connection: v, Prefetch: c.client.window}
+	view := &frontend.ChannelView{Connection: v, Protocol: c.protocol(), Prefetch: c.client.window}
 	c.out.LockState()
 	consumers := c.outbound.consumers
 	view.Unacked = c.outbound.flights.len()

@@ -49,7 +49,8 @@ func (c *conn) describeSubscriptions() (all []frontend.SubscriptionView) {
 
 // Channels implements frontend.Handler.
 func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
-	view := &frontend.ChannelView{Connection: v, Number: channelNumber, Publish: c.publisher.Counts(),
+	view := &frontend.ChannelView{Connection: v, Protocol: broker.ProtocolSTOMP,
+		Number: channelNumber, Publish: c.publisher.Counts(),
 		UncommittedPublishes: c.tx.sends.Load(), UncommittedSettles: int(c.tx.acks.Load()),
 		Deliveries: map[string]broker.DeliverCounts{}}
 	view.Publish.Confirmed, view.Unconfirmed = c.publisher.Confirms().Counts()

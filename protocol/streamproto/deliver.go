@@ -383,8 +383,7 @@ func (d *delivery) sendChunk() error {
 	out.CountDeliveriesLocked(pending - before)
 	d.s.credit.Add(-1)
 	d.s.consumed.Add(uint64(c.Records))
-	d.s.handle.stream.Usage().Delivered.Add(uint64(c.Records))
-	d.c.srv.counters.Delivered.Add(uint64(c.Records))
+	d.s.handle.stream.CountRead(broker.ProtocolStream, uint64(c.Records))
 	d.advance(c.Offset + uint64(c.Records))
 	out.UnlockBuffered()
 

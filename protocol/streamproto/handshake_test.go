@@ -268,6 +268,6 @@ func TestForcedClose(t *testing.T) {
 	other.expectNothing()
 	check(t, n.server.Shutdown(t.Context()))
 	other.expectDisconnect()
-	counters := &n.registry.Counters().Stream
-	equal(t, "publishers and consumers", counters.Publishers.Load()+counters.Consumers.Load(), 0)
+	q, _ := n.broker.Queue("/", "s")
+	equal(t, "publishers and consumers", len(n.registry.Channels())+q.Consumers, 0)
 }

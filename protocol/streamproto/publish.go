@@ -93,7 +93,6 @@ func (c *conn) addPublisher(r *wire.Request) (wire.Code, error) {
 	c.publishers[p.id] = p
 	c.mu.Unlock()
 	h.users++
-	c.srv.counters.Publishers.Add(1)
 	return wire.OK, nil
 }
 
@@ -115,7 +114,6 @@ func (p *publisher) remove() {
 	delete(c.publishers, p.id)
 	c.mu.Unlock()
 	p.handle.removeUser()
-	c.srv.counters.Publishers.Add(-1)
 }
 
 // publish handles a Publish frame. It only stages the entries; appendStaged passes them on.
@@ -238,7 +236,7 @@ func (p *publisher) refuse(id uint64, cause error) {
 
 func (p *publisher) countReceived(n int) {
 	p.published.Add(uint64(n))
-	p.handle.c.srv.counters.Received.Add(uint64(n))
+	p.handle.stream.CountPublished(broker.ProtocolStream, uint64(n), true)
 }
 
 // stage adds the current entry of m, which holds count messages, to the publisher's batch.
@@ -371,6 +369,6 @@ func (p *publisher) confirm(ids []uint64) {
 	if !p.removed.Load() {
 		s.Extend(wire.AppendConfirm(s.Bytes(), p.id, ids))
 		p.confirmed.Add(uint64(len(ids)))
-		c.srv.counters.Confirmed.Add(uint64(len(ids)))
+		p.handle.stream.CountConfirmed(broker.ProtocolStream, uint64(len(ids)))
 	}
 }

@@ -140,8 +140,7 @@ func (s *subscription) accept(r *wire.Request) {
 	c.subscriptions[s.id] = s
 	c.mu.Unlock()
 	s.handle.users++
-	s.handle.stream.Usage().Consumers.Add(1)
-	c.srv.counters.Consumers.Add(1)
+	s.handle.stream.CountConsumers(1)
 	c.respond(r, wire.OK, nil)
 }
 
@@ -171,8 +170,7 @@ func (s *subscription) remove() {
 	delete(c.subscriptions, s.id)
 	c.mu.Unlock()
 	s.handle.removeUser()
-	s.handle.stream.Usage().Consumers.Add(-1)
-	c.srv.counters.Consumers.Add(-1)
+	s.handle.stream.CountConsumers(-1)
 }
 
 // credit handles a Credit frame, which has a response only if it fails. An inactive consumer keeps

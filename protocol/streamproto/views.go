@@ -28,8 +28,10 @@ func (c *conn) Describe(v *frontend.ConnectionView) {
 	}
 }
 
-// Channels implements frontend.Handler. The protocol has no channels.
-func (c *conn) Channels(*frontend.ConnectionView) []*frontend.ChannelView { return nil }
+// Channels implements frontend.Handler.
+func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
+	return []*frontend.ChannelView{v.Stream.Channel(v)}
+}
 
 // CancelConsumer implements frontend.Handler. It concerns only the consumers of channels.
 func (c *conn) CancelConsumer(uint16, string, string) bool { return false }

@@ -11,7 +11,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 )
 
-func TestKafkaTrafficIsExported(t *testing.T) {
+func TestKafkaRequestsAreExported(t *testing.T) {
 	b, err := broker.Open(broker.Options{Meta: nopMeta{}, Clock: wallClock{}, Rand: rand.Reader,
 		Logger: slog.New(slog.DiscardHandler), NodeName: "test"})
 	if err != nil {
@@ -21,9 +21,6 @@ func TestKafkaTrafficIsExported(t *testing.T) {
 	var clients frontend.Registry
 	k := &clients.Counters().Kafka
 	k.Enabled.Store(true)
-	k.Received.Add(5)
-	k.Confirmed.Add(4)
-	k.Delivered.Add(3)
 	k.CountRequest("Fetch")
 	k.CountError(frontend.KafkaError{API: "Fetch", Code: "OFFSET_OUT_OF_RANGE"})
 	var out strings.Builder
@@ -33,9 +30,6 @@ func TestKafkaTrafficIsExported(t *testing.T) {
 		MaxFiles: func() int64 { return 0 }, Logins: func() []frontend.LoginCounts { return nil },
 	}).WriteAggregated(&out)
 	for _, want := range []string{
-		`rabbitmq_global_messages_received_total{protocol="kafka"} 5`,
-		`rabbitmq_global_messages_confirmed_total{protocol="kafka"} 4`,
-		`rabbitmq_global_messages_delivered_total{protocol="kafka",queue_type="rabbit_stream_queue"} 3`,
 		`rabbitmq_kafka_requests_total{api="Fetch"} 1`,
 		`rabbitmq_kafka_errors_total{api="Fetch",code="OFFSET_OUT_OF_RANGE"} 1`,
 	} {
