@@ -184,6 +184,17 @@ groups:
           summary: "A consumer of stream {{ $labels.queue }} in virtual host {{ $labels.vhost }} is {{ $value }} messages behind"
           next_step: "Find the consumer on the stream's page in the management UI. Speed it up before retention removes unread messages."
 
+      # The rule above covers the groups that have members.
+      - alert: LeveretKafkaGroupWithoutMembers
+        expr: >-
+          max without (instance) (rabbitmq_detailed_kafka_group_lag) > 10000
+          and max without (instance) (rabbitmq_detailed_kafka_group_members) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Kafka group {{ $labels.group }} in virtual host {{ $labels.vhost }} has no members and is {{ $value }} messages behind"
+          next_step: "Start the group's consumers before retention removes unread messages, or delete the group."
+
       - alert: LeveretUnroutableMessagesDropped
         expr: increase(rabbitmq_global_messages_unroutable_dropped_total[5m]) > 0
         labels: {severity: warning}

@@ -17,6 +17,6 @@ scrape_configs:
   - job_name: leveret-queues
     metrics_path: /metrics/detailed
     params:
-      family: [queue_coarse_metrics, queue_consumer_count, queue_replica_metrics, stream_consumer_metrics]
+      family: [queue_coarse_metrics, queue_consumer_count, queue_replica_metrics, stream_consumer_metrics, kafka_group_metrics]
     static_configs:
       - targets: *nodes

@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -57,6 +58,7 @@ func TestOperatorsSeeFailures(t *testing.T) {
 		n.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 0", "rabbitmq_queues_without_quorum 0")
 	}
 	alerts := newAlertTests(t, nodes)
+	provokeGroupAlert(first, alerts)
 	alerts.expect("healthy")
 	checkAuditLog(t, nodes)
 	provokeLoadAlerts(first, alerts)
@@ -167,4 +169,22 @@ func provokeLoadAlerts(n *node, alerts *alertTests) {
 	ch.Close()
 	n.runCtl("delete_queue jobs")
 	n.declareFilled("jobs", nil, 0)
+}
+
+// provokeGroupAlert leaves a Kafka group behind, and then deletes it with its virtual host.
+func provokeGroupAlert(n *node, alerts *alertTests) {
+	n.put("vhosts/kafka", "{}")
+	ch := client.Open(n.t, strings.TrimSuffix(n.URL(), "/")+"/kafka")
+	ch.Declare("t", true, streamWithReplicas(1))
+	ch.Publish("t", amqp.Persistent, slices.Repeat([]string{"event"}, 10_001)...)
+	eventuallySucceeds(n.t, func() error {
+		_, err := n.Request("POST", ":15672/api/leveret/kafka/groups/kafka/g/reset", `{"to":"earliest","topic":"t"}`)
+		return err
+	})
+	for _, each := range alerts.nodes {
+		each.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 0", "rabbitmq_queues_without_quorum 0")
+	}
+	alerts.expect("abandoned group", "KafkaGroupWithoutMembers")
+	n.deleteByAPI("vhosts/kafka", "")
+	awaitSameDefinitions(n.t, alerts.nodes)
 }
