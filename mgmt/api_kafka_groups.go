@@ -114,6 +114,9 @@ func (c *request) kafkaGroups() error {
 	for i := range views {
 		rows[i] = kafkaGroupRow{&views[i], c.srv.nodeName()}
 	}
+	if _, one := c.vars["vhost"]; one && c.query.Get("details") == "true" {
+		return respondPage(c, kafkaGroupDetails, rows)
+	}
 	return respondPage(c, kafkaGroupColumns, rows)
 }
 

@@ -175,9 +175,10 @@ func extensionSpecs() map[string]operationSpec {
 		field{"tags", stringList}, field{"vhosts", stringList},
 		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
 	groups, group, moves := kafkaGroupSchemas()
+	detailed := arraySchema(withoutRequired(group))
 	return map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
-		"GET kafka/groups/{vhost}":            {response: groups},
+		"GET kafka/groups/{vhost}":            {query: "details:boolean", response: detailed},
 		"GET kafka/groups/{vhost}/{group}":    {response: group},
 		"DELETE kafka/groups/{vhost}/{group}": {},
 		"POST kafka/groups/{vhost}/{group}/reset": {status: "200", response: moves,

@@ -235,3 +235,22 @@ func TestCloseKafkaConnection(t *testing.T) {
 	p.see("1 connection from 1 client") // the test's AMQP connection
 	n.awaitAPI("connections?columns=protocol", `^\[\{"protocol":"AMQP 0-9-1"\}\]\s*$`)
 }
+
+func TestStreamPagesShowKafkaGroups(t *testing.T) {
+	n := startWithKafka(t)
+	n.callAPI("PUT", "stream/super-streams/%2F/orders", `{"partitions": 1}`)
+	n.Publish("orders-0", amqp.Persistent, "a", "b", "c")
+	n.resetKafkaGroup("billing", "orders", 1)
+	const note = "Affected Kafka consumer groups: billing."
+	p := n.openUI("#/stream/super-streams/%2F/orders")
+	p.seeRow("Partitions", "|2|billing")
+	p.click("Delete…")
+	p.see(note)
+	p.click("Cancel")
+	p.seeNo(note)
+	p.click("orders-0")
+	p.seeRow("Stored offsets", "billing|Kafka|1|2")
+	p.click("More actions")
+	p.click("Delete…")
+	p.see(note)
+}

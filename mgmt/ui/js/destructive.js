@@ -3,6 +3,7 @@ import { ApiError, apiPath, get, request } from './api.js'
 import { showDialog } from './dialog.js'
 import { h } from './dom.js'
 import { formatList, formatProtocol, formatSize, pluralize } from './format.js'
+import { groupsNote } from './kafka-offsets.js'
 import { notify } from './notifications.js'
 import { downReason, isDown } from './status.js'
 
@@ -112,11 +113,12 @@ export async function confirmDeleteQueue(vhost, queue) {
 	const n = countMessages([q]).messages
 	const consumerNames = (q.consumer_details ?? []).map((/** @type {any} */ c) => c.client_name || c.consumer_tag)
 	const bindingCount = bindings.filter((/** @type {any} */ b) => b.source).length
+	const groups = q.type === 'stream' && (await groupsNote(vhost, [queue]))
 	const done = await showDialog({
 		title: `Delete ${queue}?`,
 		danger: true,
 		confirm: n ? `Delete queue and ${pluralize(n, 'message')}` : 'Delete queue',
-		confirmText: n || consumerNames.length ? queue : undefined,
+		confirmText: n || consumerNames.length || groups ? queue : undefined,
 		body: h(
 			'p',
 			[
@@ -125,6 +127,7 @@ export async function confirmDeleteQueue(vhost, queue) {
 					: 'The queue is empty.',
 				consumerNames.length &&
 					`${pluralize(consumerNames.length, 'consumer')} will be cancelled: ${formatList(consumerNames)}.`,
+				groups,
 				bindingCount && `${pluralize(bindingCount, 'binding')} will be removed.`,
 			]
 				.filter(Boolean)

@@ -1,10 +1,10 @@
 // The flow diagram of a queue: its bindings, its message counts and its consumers.
+import { clientLink, isDirect, isLink, isSubscription } from './consumers.js'
 import { h, setAttr, setText, svg, syncChildren } from './dom.js'
 import { formatCount, formatRate, pluralize } from './format.js'
 import { link } from './location.js'
 import { menu } from './menu.js'
 import { describeBacklog, hasTrend } from './status.js'
-import { isLink, isSubscription } from './stream-clients.js'
 
 /** @typedef {import('./live.js').Row} Row */
 /** @typedef {import('./dialogs/bind.js').Binding} Binding */
@@ -175,17 +175,18 @@ export function flowDiagram(o) {
 				h(
 					'a.name',
 					{
-						href: link('connections', c.channel_details.connection_name),
+						href: clientLink(c),
 						title: `${c.consumer_tag}, ${c.channel_details.name || c.channel_details.connection_name}`,
 					},
 					c.client_name || c.channel_details.connection_name,
 				),
 				h('span.meter', { role: 'meter' }, h('i')),
 				h('span.usage'),
-				menu({ label: '⋯', name: `Actions for ${c.client_name || c.consumer_tag}`, plain: true }, () => [
-					!!c.channel_details.name && { text: 'Cancel consumer…', danger: true, onSelect: () => o.cancel(c) },
-					{ text: 'Close connection…', danger: true, onSelect: () => o.close(c) },
-				]).element,
+				!isDirect(c) &&
+					menu({ label: '⋯', name: `Actions for ${c.client_name || c.consumer_tag}`, plain: true }, () => [
+						!!c.channel_details.name && { text: 'Cancel consumer…', danger: true, onSelect: () => o.cancel(c) },
+						{ text: 'Close connection…', danger: true, onSelect: () => o.close(c) },
+					]).element,
 			),
 		(li, c) => {
 			const unackedBox = c.messages_unacknowledged ?? 0

@@ -19,7 +19,7 @@ import { poll, watch } from '../live.js'
 import { link } from '../location.js'
 import { menu } from '../menu.js'
 import { session } from '../session.js'
-import { connectionClients } from '../stream-clients.js'
+import { connectionClients } from './stream-clients.js'
 import { connectionSubscriptions, sessionProperties } from './connection-subscriptions.js'
 import { connectionStatus } from './connections.js'
 

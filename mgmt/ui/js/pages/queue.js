@@ -1,5 +1,6 @@
 // The page of one queue: its flow diagram, messages, charts and settings.
 import { apiPath, get, request } from '../api.js'
+import { isDirect, isLink } from '../consumers.js'
 import { showBindDialog, unbind } from '../dialogs/bind.js'
 import { copyAsCurl, copyDisabledReason, copyLinkItem } from '../clipboard.js'
 import { confirmCancelConsumer, confirmCloseConnection, confirmDeleteQueue, confirmPurge } from '../destructive.js'
@@ -22,12 +23,12 @@ import { hasPermission, isAdmin, isPolicymaker } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
 import { streamArchive } from '../stream-archive.js'
-import { isLink, streamClients } from '../stream-clients.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
 import { messageFinder } from './queue-find.js'
 import { groupTables } from './queue-groups.js'
 import { workSummary } from './queue-work.js'
+import { streamClients } from './stream-clients.js'
 
 /** @typedef {import('../live.js').Row} Row */
 /** @typedef {{code: string, severity?: string, evidence: Record<string, any>}} Cause */
@@ -130,6 +131,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	const remedyButton = code => {
 		if (code !== 'slow_consumer' && code !== 'consumer_socket_stalled') return null
 		const c = slowestConsumer()
+		if (c && isDirect(c)) return null
 		return (
 			c && h('button.small', { onclick: () => close(c) }, `Close connection ${c.client_name || c.consumer_tag}…`)
 		)
@@ -443,5 +445,5 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	if (mayRead && !isStream) trackRunningJobs(vhost, name, signal).catch(() => {})
 	if (isPolicymaker() && !isStream) trackRunningShovelMoves(vhost, name, signal).catch(() => {})
 	if (query.has('redrive')) showMoveDialog(vhost, name, { isDeadLetter: true, from: deadLetterSources })
-	if (query.has('close') && slowestConsumer()) close(slowestConsumer())
+	if (query.has('close') && slowestConsumer() && !isDirect(slowestConsumer())) close(slowestConsumer())
 }

@@ -4,6 +4,7 @@ import { archiveNote, countMessages } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { h, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
 import { formatCount, formatList, formatRate, pluralize } from '../format.js'
+import { groupPositions, groupsNote } from '../kafka-offsets.js'
 import { poll, watch } from '../live.js'
 import { liveTable } from '../live-table.js'
 import { link } from '../location.js'
@@ -19,6 +20,7 @@ import { partitionStatus } from './super-streams.js'
  *   consumers: number,
  *   message_stats?: any,
  *   lag: number,
+ *   groups: string[],
  * }} Row
  */
 
@@ -32,21 +34,21 @@ const queueColumns =
  * @returns {Promise<Row[]>}
  */
 async function loadPartitions(vhost, name, signal) {
-	/** @type {[import('./super-streams.js').SuperStream, any[], any[]]} */
-	const [{ partitions }, queues, consumers] = await Promise.all([
+	/** @type {[import('./super-streams.js').SuperStream, any[], any[], any[] | null]} */
+	const [{ partitions }, queues, consumers, positions] = await Promise.all([
 		get(apiPath`stream/super-streams/${vhost}/${name}`, { signal }),
 		get(apiPath`queues/${vhost}?columns=` + queueColumns, { signal }),
 		get(apiPath`consumers/${vhost}?columns=queue.name,active,offset_lag`, { signal }),
+		groupPositions(vhost, signal),
 	])
 	const queuesByName = new Map(queues.map(q => [q.name, q]))
-	const readers = Map.groupBy(
-		consumers.filter(c => c.active && c.offset_lag !== undefined),
-		c => c.queue.name,
-	)
+	const active = consumers.filter(c => c.active).map(c => ({ stream: c.queue.name, lag: c.offset_lag }))
+	const readers = Map.groupBy([...active, ...(positions ?? [])], r => r.stream)
 	return partitions.map(p => ({
 		...queuesByName.get(p.name),
 		...p,
-		lag: readers.get(p.name)?.reduce((highest, c) => Math.max(highest, c.offset_lag), 0) ?? NaN,
+		lag: readers.get(p.name)?.reduce((highest, r) => (highest > r.lag ? highest : (r.lag ?? highest)), NaN) ?? NaN,
+		groups: readers.get(p.name)?.flatMap(r => r.group ?? []) ?? [],
 	}))
 }
 
@@ -65,6 +67,8 @@ async function confirmDelete(vhost, name, signal) {
 	const streams = distinctStreams(await loadPartitions(vhost, name, signal))
 	const { messages, unknownNote } = countMessages(streams)
 	const consumers = streams.reduce((sum, p) => sum + (p.consumers ?? 0), 0)
+	const names = streams.map(p => p.name)
+	const groups = await groupsNote(vhost, names)
 	const done = await showDialog({
 		title: `Delete ${name}?`,
 		danger: true,
@@ -80,8 +84,9 @@ async function confirmDelete(vhost, name, signal) {
 			h(
 				'p',
 				`The exchange ${name} and ${pluralize(streams.length, 'partition')} will be deleted`,
-				streams.length ? `: ${formatList(streams.map(p => p.name))}.` : '.',
+				streams.length ? `: ${formatList(names)}.` : '.',
 				consumers > 0 && ` ${pluralize(consumers, 'consumer')} will be cancelled.`,
+				groups && ` ${groups}`,
 			),
 		],
 		async onSubmit() {
@@ -121,6 +126,7 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 			['Out /s#', p => formatRate(p.message_stats?.deliver_get_details.rate)],
 			['Consumers#', p => formatCount(p.consumers)],
 			['Highest lag#', p => formatCount(p.lag)],
+			['Kafka groups', p => formatList(p.groups) || '–'],
 		],
 	})
 	async function reload() {

@@ -1,14 +1,16 @@
 // The consumers, publishers and stored offsets of a stream, and the clients of a stream protocol connection.
-import { ApiError, apiPath, get } from './api.js'
-import { h } from './dom.js'
-import { formatCount } from './format.js'
-import { poll } from './live.js'
-import { liveTable, maxRows } from './live-table.js'
-import { link } from './location.js'
-import { hasPermission, isMonitor, session } from './session.js'
-import { isDown } from './status.js'
+import { ApiError, apiPath, get } from '../api.js'
+import { clientLink, isLink, isSubscription } from '../consumers.js'
+import { h } from '../dom.js'
+import { formatCount } from '../format.js'
+import { groupPositions } from '../kafka-offsets.js'
+import { poll } from '../live.js'
+import { liveTable, maxRows } from '../live-table.js'
+import { link } from '../location.js'
+import { hasPermission, isMonitor, session } from '../session.js'
+import { isDown } from '../status.js'
 
-/** @typedef {[string, (row: any) => import('./live-table.js').Cell]} Column */
+/** @typedef {[string, (row: any) => import('../live-table.js').Cell]} Column */
 
 /** @type {Column} */
 const streamColumn = ['Stream', c => ({ text: c.queue.name, href: link('queues', c.queue.vhost, c.queue.name) })]
@@ -33,18 +35,6 @@ const publisherColumns = [
 ]
 
 /**
- * Reports whether an entry of consumer_details uses the stream protocol, which has no channels.
- * @param {{channel_details: Record<string, any>, link_credit?: number, protocol?: string}} c
- */
-export const isSubscription = c => c.channel_details.number === 0 && !isLink(c) && !c.protocol
-
-/**
- * Reports whether an entry of consumer_details is an AMQP 1.0 link. Its channel is a session, which may have number 0.
- * @param {{link_credit?: number}} c
- */
-export const isLink = c => c.link_credit !== undefined
-
-/**
  * Converts an object of names and numbers to rows.
  * @param {Record<string, number> | undefined} byName
  * @param {string} [protocol]
@@ -54,7 +44,7 @@ const namedRows = (byName, protocol) =>
 
 /**
  * Returns the first offset that a stored offset does not cover. Stream protocol clients store the last offset that they
- * have processed, and an AMQP 0-9-1 consumer resumes at its offset.
+ * have processed, and other consumers resume at their offset.
  * @param {{value: any, protocol?: string}} stored
  */
 const nextOffset = ({ value, protocol }) => Number(value.digits ?? value) + (protocol === 'Stream' ? 1 : 0)
@@ -75,7 +65,7 @@ export function streamClients(vhost, name, signal) {
 		key: (/** @type {any} */ c) =>
 			JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag]),
 		columns: [
-			['Client', c => ({ text: c.client_name, href: link('connections', c.channel_details.connection_name) })],
+			['Client', c => ({ text: c.client_name, href: clientLink(c) })],
 			['Protocol', c => (isSubscription(c) ? 'Stream' : isLink(c) ? 'AMQP 1.0' : (c.protocol ?? 'AMQP 0-9-1'))],
 			['Name', c => (isSubscription(c) && c.arguments.name) || c.consumer_tag],
 			inCluster && ['Node', c => c.channel_details.node],
@@ -127,8 +117,11 @@ export function streamClients(vhost, name, signal) {
 		if (!mayRead) return
 		const path = apiPath`stream/${vhost}/${name}/tracking?limit=${maxRows + 1}`
 		const tracking = unknown ? {} : await get(path, { signal })
+		const groups = ((await groupPositions(vhost, signal)) ?? [])
+			.filter(p => p.stream === name && p.committed_offset !== null)
+			.map(p => ({ name: p.group, value: p.committed_offset, protocol: 'Kafka' }))
 		offsets.show(
-			[...namedRows(tracking.offsets, 'Stream'), ...namedRows(tracking.amqp_offsets, 'AMQP 0-9-1')],
+			[...namedRows(tracking.offsets, 'Stream'), ...namedRows(tracking.amqp_offsets, 'AMQP 0-9-1'), ...groups],
 			unknown,
 		)
 		sequences.show(namedRows(tracking.writers), unknown)
