@@ -179,6 +179,11 @@ func (n *naiveWorkQueue) remove(m *workMessage, result string) {
 	n.messages = slices.DeleteFunc(n.messages, func(x *workMessage) bool { return x == m })
 	if g := n.group(m.key); g.current == m {
 		g.current = nil
+		for _, x := range slices.Backward(n.inGroup(m.key)) {
+			if x.status == isUnacked || x.requeues > 0 {
+				g.current = x
+			}
+		}
 	}
 	n.deriveKeys()
 	isDead := n.deadLetter && result != "" && result != "acked" && result != "cancelled"

@@ -620,7 +620,7 @@ func (p *workRunner) finish() {
 		p.expect("dormant keys", w.dormantGroups.isEmpty() && w.dormantIDs.isEmpty(), true)
 		if g := w.groups; g != nil {
 			p.expect("leftovers of groups", []int{g.keyed, g.messages.n, len(g.eligible), g.backlog, g.blocked,
-				g.throttled, g.deliverable}, make([]int, 7))
+				g.throttled, g.deliverable, len(g.started)}, make([]int, 8))
 		}
 	}
 }

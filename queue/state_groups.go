@@ -80,6 +80,10 @@ type groupSet struct {
 	served    uint64 // counts deliveries and new groups
 	building  bool   // regroup only removes messages, because buildGroups will follow
 
+	// started holds, by group number, the delivered messages that follow group.current. An ordered group has some
+	// only if they were delivered under other settings or as backlog. Entries of finished messages are harmless.
+	started map[uint32]due.Heap
+
 	// masked lists the backlog from its first message that has a key under the present settings; see shrinkBacklog.
 	masked      []uint64
 	backlogEnd  uint64 // sequence number of the last message of the backlog
@@ -90,7 +94,7 @@ type groupSet struct {
 }
 
 func newGroupSet(s *state, c groupConfig) *groupSet {
-	return &groupSet{groupConfig: c, groupTable: newGroupTable(c.Seed), s: s}
+	return &groupSet{groupConfig: c, groupTable: newGroupTable(c.Seed), s: s, started: map[uint32]due.Heap{}}
 }
 
 // member returns the group number and state of a message. The number is 0 if it is in no group.
@@ -181,11 +185,31 @@ func (g *groupSet) resume(seq uint64, state memberState) {
 	// A delivery is logged, so the current message is the oldest one that has a redelivery state.
 	if n, _ := g.member(seq); n != 0 && state != memberGone && g.isOrdered(g.at(n)) {
 		wasDelivered := state == memberInFlight || g.s.index.entry(seq).meta&(metaRequeued|metaSentLogged) != 0
-		if gr := g.at(n); wasDelivered && (gr.current == 0 || seq < gr.current) {
+		if gr := g.at(n); wasDelivered && gr.current == 0 {
 			gr.current = seq
+		} else if wasDelivered {
+			others := g.started[n]
+			others.Push(due.Entry{Seq: max(seq, gr.current)})
+			g.started[n], gr.current = others, min(seq, gr.current)
 		}
 	}
 	g.move(seq, state)
+}
+
+// nextStarted takes the oldest unfinished message of group n from started, or returns 0.
+func (g *groupSet) nextStarted(n uint32) uint64 {
+	others, ok := g.started[n]
+	for len(others) > 0 {
+		seq := others.Pop().Seq
+		if in, _ := g.member(seq); in == n {
+			g.started[n] = others
+			return seq
+		}
+	}
+	if ok {
+		delete(g.started, n)
+	}
+	return 0
 }
 
 // suspendKey makes the key of a message dormant, if the message is in a group.
@@ -226,7 +250,7 @@ func (g *groupSet) move(seq uint64, to memberState) {
 	case to == memberInFlight && from == memberReady:
 		g.noteDelivery(gr, seq)
 	case to == memberGone && g.isOrdered(gr) && gr.current == seq:
-		gr.current = 0
+		gr.current = g.nextStarted(n)
 	}
 	g.place(n, gr)
 }

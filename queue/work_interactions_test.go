@@ -258,3 +258,28 @@ func TestMarkedMessageIsNotDeliveredAgain(t *testing.T) {
 		})
 	}
 }
+
+// Without its policy, an ordered group can deliver several messages. All of them finish before another one starts,
+// even an older one, whether or not the queue is recovered in between.
+func TestOrderedGroupFinishesAllStartedMessages(t *testing.T) {
+	policy := map[string]any{"group-by": "header:key"}
+	for _, restart := range []bool{false, true} {
+		f := newFixture(t, true, table("x-queue-type", "quorum", "x-schedule-header", "eta"))
+		f.setPolicy(policy)
+		f.send("scheduled", "key", "k", "eta", f.in(time.Second))
+		for _, body := range []string{"a", "b", "c", "d"} {
+			f.send(body, "key", "k")
+		}
+		f.setPolicy(nil)
+		c, _ := f.consume(ConsumerOptions{})
+		f.setPolicy(policy)
+		f.sched.advance(time.Minute)
+		f.settle(func(b *Batch) { b.Settle(c, 2, 2) })
+		f.settle(func(b *Batch) { b.Settle(c, 1, 1) })
+		if c.Release(); restart {
+			f.recoverWith(policy, true)
+		}
+		_, sink := f.consume(ConsumerOptions{NoAck: true})
+		equal(t, sink.take(), "[c*#1 d*#1 scheduled]")
+	}
+}
