@@ -64,7 +64,7 @@ func (q *Queue) serveGet(w *workspace, g *getRequest) {
 	if q.countsRequeues {
 		q.addQueueHeaders(w, g.seq, &d, true)
 		if !g.noAck {
-			q.noteSent(cs, 1)
+			q.noteSent(cs, cs.sent, 1)
 		}
 	}
 	q.countGet(g.noAck, d.Redelivered)

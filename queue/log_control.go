@@ -88,13 +88,26 @@ func (q *Queue) logSent(w *workspace) {
 	q.sentRanges = q.sentRanges[:0]
 }
 
-// noteSent adds the next n deliveries of cs, which its sink has just accepted, to the ranges that
-// logSent writes.
-func (q *Queue) noteSent(cs *consumerState, n int) {
+// noteUnacked is noteSent for all unacknowledged deliveries, which earlier settings may have left out of the log.
+func (q *Queue) noteUnacked() {
+	for _, c := range q.consumers {
+		if c == nil || c.opt.Unlogged {
+			continue
+		}
+		cs := q.state.consumers[c.slot]
+		for id := cs.firstSent(1, cs.sent); id != 0; id = cs.firstSent(id+1, cs.sent) {
+			q.noteSent(cs, id-1, 1)
+		}
+	}
+}
+
+// noteSent adds the n deliveries of cs that follow the ID after, which its sink has accepted, to the
+// ranges that logSent writes.
+func (q *Queue) noteSent(cs *consumerState, after uint64, n int) {
 	if !q.logged || cs.noAck {
 		return
 	}
-	for id := cs.sent + 1; id <= cs.sent+uint64(n); id++ {
+	for id := after + 1; id <= after+uint64(n); id++ {
 		seq := cs.seq(id)
 		if e := q.state.index.entry(seq); e.meta&(metaPersistent|metaSentLogged) != metaPersistent ||
 			!q.opt.Replicated && q.state.hidesDelivery(cs, seq) {

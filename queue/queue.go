@@ -218,6 +218,9 @@ func (q *Queue) configure(change func()) {
 		q.nextTick = noDeadline // the scheduled Tick may now be too late
 		config, now := q.deriveConfig(), q.now(w)
 		q.apply(w, &command{Kind: doConfigure, Now: now, Wall: w.now.UnixNano(), Config: &config})
+		if config.Work != nil && config.Work.Groups.Ordered && q.logged && !q.opt.Replicated {
+			q.noteUnacked() // else, after a crash, a later message of a group could overtake them
+		}
 		if q.stream != nil {
 			q.stream.store.SetLimits(q.settings.StreamLimits())
 			if a := q.stream.archive; a != nil {

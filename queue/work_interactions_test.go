@@ -283,3 +283,18 @@ func TestOrderedGroupFinishesAllStartedMessages(t *testing.T) {
 		equal(t, sink.take(), "[c*#1 d*#1 scheduled]")
 	}
 }
+
+// A classic queue without ordered groups logs no deliveries. Recovery must not take "b" for the only started message.
+func TestOrderedGroupRecoversEarlierDeliveries(t *testing.T) {
+	policy, f := map[string]any{"group-by": "header:key"}, newFixture(t, true, nil)
+	f.setPolicy(policy)
+	f.send("a", "key", "k")
+	f.send("b", "key", "k")
+	f.setPolicy(nil)
+	c, _ := f.consume(ConsumerOptions{})
+	f.setPolicy(policy)
+	f.settle(func(b *Batch) { b.Nack(c, 2, 2) })
+	f.recoverWith(policy, false)
+	_, sink := f.consume(ConsumerOptions{NoAck: true})
+	equal(t, sink.take(), "[a* b*]")
+}
