@@ -105,9 +105,9 @@ func TestUIHasTextForEveryFinding(t *testing.T) {
 	}
 }
 
-// findingCodes returns the codes in severityByCode and those in the broker's source files.
+// findingCodes returns the codes in severityByCode and those in package diagnose.
 func findingCodes(t *testing.T) []string {
-	files, err := filepath.Glob("../broker/*.go")
+	files, err := filepath.Glob("diagnose/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func findingCodes(t *testing.T) []string {
 		}
 	}
 	if len(codes) < 10 {
-		t.Fatalf("found only the codes %v in the broker's source files", codes)
+		t.Fatalf("found only the codes %v in package diagnose", codes)
 	}
 	return slices.AppendSeq(codes, maps.Keys(severityByCode))
 }

@@ -11,6 +11,8 @@
 //     creates its parameter as soon as all members are upgraded, and callers ask [Set.Supports].
 //   - A live feature stores no parameter. [Set.Supports] becomes false again when an older node joins, and
 //     while a new member has not connected yet.
+//
+// This package is not part of Leveret's Go API; see package server.
 package feature
 
 import (

@@ -95,7 +95,8 @@ func TestHealth(t *testing.T) {
 		{"node_down", "not replicated", broker.QueueHealth{Availability: broker.Down}},
 		{"no_quorum", "no leader", broker.QueueHealth{Availability: broker.Down, Replicas: 3}},
 		{"no_quorum", "lost its quorum",
-			broker.QueueHealth{Availability: broker.Down, Replicas: 3, QuorumState: broker.QuorumState{Minority: true}}},
+			broker.QueueHealth{Availability: broker.Down, Replicas: 3,
+				QuorumState: broker.QuorumState{Minority: true}}},
 		{"under_replicated", "2 of 3 replicas are online; down: n2",
 			broker.QueueHealth{Availability: broker.Degraded, Replicas: 3, Online: 2, Offline: []string{"n2"}}},
 	} {

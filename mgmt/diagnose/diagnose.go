@@ -3,6 +3,8 @@
 // [Explain] and [Warnings] gather facts from the broker, and run checks on them. A check is a function of those facts
 // alone. To add one, list it in allChecks, and also in warningChecks if it needs an operator's attention. Package mgmt
 // assigns the severities, and has the findings that are not about one queue.
+//
+// This package is not part of Leveret's Go API; see package server.
 package diagnose
 
 import (
