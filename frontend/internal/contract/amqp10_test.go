@@ -21,7 +21,7 @@ import (
 func amqp10Protocol(change func(*amqp10proto.Options)) protocol {
 	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
 		o := amqp10proto.Options{Broker: b, Logger: quiet, Mechanisms: []string{"PLAIN"}, FrameMax: 128 << 10,
-			InitialFrameMax: 8 << 10, HandshakeTimeout: time.Minute, SilentClose: 1, CloseTimeout: time.Minute}
+			InitialFrameMax: 8 << 10, HandshakeTimeout: 10 * time.Second, SilentClose: 1, CloseTimeout: time.Minute}
 		change(&o)
 		return amqp10proto.New(o)
 	}

@@ -40,25 +40,14 @@ func (p protocol) over(web bool, o wstest.Options) protocol {
 // silentClose returns the delay after a refused login: none for TestContract, and the default for the tests here.
 func silentClose(logger *slog.Logger) time.Duration {
 	if logger == quiet {
-		return -1
+		return 1
 	}
 	return 0
 }
 
-// simulate runs test for each protocol and transport. log receives the front end's warnings.
+// simulate is simulateAll for MQTT and STOMP.
 func simulate(t *testing.T, test func(t *testing.T, n *node, p protocol, log logLines)) {
-	for _, build := range []func(bool, *slog.Logger) protocol{mqttProtocol, stompProtocol} {
-		for _, web := range []bool{false, true} {
-			t.Run(build(web, quiet).label, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					log := make(logLines, 100)
-					p := build(web, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})))
-					p.piped = true
-					test(t, startNodeWith(t, p, broker.Options{}, p), p, log)
-				})
-			})
-		}
-	}
+	simulateAll(t, func(p protocol) bool { return p.terse }, test)
 }
 
 // expectAfter lets time pass, and checks how many connections are open then.
@@ -109,17 +98,6 @@ func TestRefusedLoginIsDelayedAndLogged(t *testing.T) {
 			strings.Contains(line, "hunter2") {
 			t.Errorf("the log has %s", line)
 		}
-	})
-}
-
-func TestSilentClientIsClosed(t *testing.T) {
-	simulate(t, func(t *testing.T, n *node, p protocol, _ logLines) {
-		n.connect(p, "guest") // has no heartbeats
-		c := &client{t: t, nc: n.dialTCP(p.label), events: make(chan string, 100), keepAlive: 10}
-		n.login(p, c, "guest", "guest").expect("open")
-		n.expectAfter(14*time.Second, 2)
-		n.expectAfter(12*time.Second, 1)
-		n.expectAfter(time.Hour, 1)
 	})
 }
 
@@ -251,7 +229,7 @@ func TestLongRoutingKeyIsRefused(t *testing.T) {
 
 func TestTracing(t *testing.T) {
 	for _, p := range protocols {
-		if !p.terse {
+		if p.pulls { // as in RabbitMQ, streams are not traced
 			continue
 		}
 		t.Run(p.label, func(t *testing.T) {

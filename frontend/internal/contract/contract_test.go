@@ -3,9 +3,11 @@
 package contract_test
 
 import (
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -18,23 +20,32 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/frontend/internal/lineproto"
+	"github.com/leveretmq/leveret/protocol/amqp10proto"
 )
 
 const maxMessageBytes = 1000
 
 // protocols lists every front end. All of them run side by side on one broker in each test.
-var protocols = []protocol{
-	{name: "AMQP 0-9-1", label: "amqp091", dial: dialAMQP, start: startAMQP},
-	{name: "Line 1", label: "line", dial: dialLine, start: func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
-		return lineproto.New(b, quiet)
-	}},
-	{name: frontend.KafkaProtocol, label: "kafka", dial: dialKafka, start: startKafka, pulls: true},
-	amqp10Protocol(unchanged),
-	mqttProtocol(false, quiet), mqttProtocol(true, quiet), stompProtocol(false, quiet), stompProtocol(true, quiet),
+var protocols = protocolsWith(quiet)
+
+func protocolsWith(logger *slog.Logger) []protocol {
+	return []protocol{amqpProtocol(logger), lineProtocol(logger), kafkaProtocol(logger), streamProtocol(logger),
+		amqp10Protocol(func(o *amqp10proto.Options) {
+			o.Logger, o.SilentClose = logger, cmp.Or(silentClose(logger), 3*time.Second)
+		}),
+		mqttProtocol(false, logger), mqttProtocol(true, logger), stompProtocol(false, logger), stompProtocol(true, logger)}
 }
 
-func startAMQP(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
-	return amqp.New(amqp.Options{Broker: b, Logger: quiet, SilentClose: 1}).Acceptor
+func amqpProtocol(logger *slog.Logger) protocol {
+	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
+		return amqp.New(amqp.Options{Broker: b, Logger: logger, Heartbeat: -1, SilentClose: silentClose(logger)}).Acceptor
+	}
+	return protocol{name: "AMQP 0-9-1", label: "amqp091", dial: dialAMQP, start: start, heartbeats: true}
+}
+
+func lineProtocol(logger *slog.Logger) protocol {
+	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor { return lineproto.New(b, logger) }
+	return protocol{name: "Line 1", label: "line", dial: dialLine, start: start}
 }
 
 // TestContract checks the behaviour that every front end must have.
@@ -61,7 +72,7 @@ func TestContract(t *testing.T) {
 	}
 }
 
-// TestContractTimeouts checks the timeouts that the broker leaves to each front end.
+// TestContractTimeouts checks the timeouts that the broker sets.
 func TestContractTimeouts(t *testing.T) {
 	for _, p := range protocols {
 		p.piped = true
@@ -280,8 +291,8 @@ func testListing(t *testing.T, n *node, p protocol) {
 		} `json:"channel_details"`
 	}
 	n.get("/api/consumers", &consumers)
-	wantConsumers := p.channels() + count(p.topics) // a session also consumes from its own queue
-	if len(consumers) != wantConsumers || !p.pulls && consumers[0].Channel.Connection != victim.name() {
+	wantConsumers := count(p.label != "kafka") + count(p.topics) // a session also consumes from its own queue
+	if len(consumers) != wantConsumers || wantConsumers > 0 && consumers[0].Channel.Connection != victim.name() {
 		t.Errorf("consumers %+v, want %d on %s", consumers, wantConsumers, victim.name())
 	}
 

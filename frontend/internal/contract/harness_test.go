@@ -37,8 +37,8 @@ type protocol struct {
 	// dial logs in over c.nc, sets the functions of c, and reports the event "open" or an error.
 	dial  func(c *client, user, password string)
 	start func(*testing.T, *broker.Broker) *frontend.Acceptor
-	// pulls is set if clients read streams by offset. Such a protocol has no queues, channels, consumers or
-	// acks, and the server sends nothing unasked. Its tests get a stream as "q".
+	// pulls is set if clients read streams by offset. Such a protocol has no queues, channels or
+	// acks. Its tests get a stream as "q".
 	pulls bool
 	// sessions is set if clients have sessions, which are listed as channels but do not count as channels. An alarm
 	// closes their windows, so a client is blocked before it publishes, and is not told why.
@@ -52,6 +52,10 @@ type protocol struct {
 	// shared subscription. Its connections do not count as channels.
 	topics bool
 	web    bool // over WebSocket
+	// heartbeats is set if a client chooses how long it may be silent; see client.keepAlive.
+	heartbeats bool
+	// refusesImmediately is set if a client learns of a refused login before the delay, and the close follows it.
+	refusesImmediately bool
 	// piped makes a node serve pipes instead of sockets, so that its test can use a simulated clock.
 	piped bool
 	// beginPublish returns the start of a publish to "q", up to its body of size bytes.
@@ -86,7 +90,7 @@ type client struct {
 	consume func(queue string)
 	ack     func(tag uint64)
 
-	keepAlive uint16 // seconds; only MQTT and STOMP clients announce it, and they send no heartbeats
+	keepAlive uint16 // seconds; the heartbeat interval that the client announces
 }
 
 func (c *client) report(format string, args ...any) { c.events <- fmt.Sprintf(format, args...) }
@@ -115,7 +119,8 @@ func (c *client) name() string {
 
 func dialAMQP(c *client, user, password string) {
 	auth := []amqp091.Authentication{&amqp091.PlainAuth{Username: user, Password: password}}
-	conn, err := amqp091.Open(c.nc, amqp091.Config{SASL: auth, Vhost: "/"})
+	conn, err := amqp091.Open(c.nc, amqp091.Config{SASL: auth, Vhost: "/",
+		Heartbeat: time.Duration(c.keepAlive) * time.Second})
 	var ch *amqp091.Channel
 	if err == nil {
 		ch, err = conn.Channel()

@@ -3,6 +3,7 @@ package contract_test
 import (
 	"encoding/binary"
 	"io"
+	"log/slog"
 	"sync"
 	"testing"
 
@@ -15,10 +16,15 @@ import (
 	"github.com/leveretmq/leveret/stream/records"
 )
 
-func startKafka(t *testing.T, b *broker.Broker) *frontend.Acceptor {
-	groups := group.NewService(b, group.Options{Logger: quiet})
-	t.Cleanup(groups.Close)
-	return kafka.New(kafka.Options{Broker: b, Groups: groups, Logger: quiet, SilentClose: 1}).Acceptor
+func kafkaProtocol(logger *slog.Logger) protocol {
+	start := func(t *testing.T, b *broker.Broker) *frontend.Acceptor {
+		groups := group.NewService(b, group.Options{Logger: quiet})
+		t.Cleanup(groups.Close)
+		return kafka.New(kafka.Options{Broker: b, Groups: groups, Logger: logger,
+			SilentClose: silentClose(logger)}).Acceptor
+	}
+	return protocol{name: frontend.KafkaProtocol, label: "kafka", dial: dialKafka, start: start, pulls: true,
+		refusesImmediately: true}
 }
 
 // kafkaReplyCodes maps Kafka's error codes to the reply codes that the contract expects.

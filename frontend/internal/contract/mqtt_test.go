@@ -25,7 +25,7 @@ func mqttPublish(id uint16, topic, body string) []byte {
 }
 
 func mqttProtocol(web bool, logger *slog.Logger) protocol {
-	p := protocol{name: "MQTT 5-0", label: "mqtt", dial: dialMQTT, terse: true, topics: true,
+	p := protocol{name: "MQTT 5-0", label: "mqtt", dial: dialMQTT, terse: true, heartbeats: true, topics: true,
 		overhead: len(mqttPublish(1, "q", "")) + 1} // the limit applies to the packet, whose length then has two bytes
 	p.start = func(t *testing.T, b *broker.Broker) *frontend.Acceptor {
 		store := state.New(state.Options{Broker: b, Logger: quiet})

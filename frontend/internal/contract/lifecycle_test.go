@@ -1,0 +1,239 @@
+package contract_test
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/broker"
+)
+
+// These tests cover the rules of the connection lifecycle for every protocol. They use the default timeouts.
+
+// simulateAll runs test in virtual time for each protocol to which it applies. log receives the front end's warnings.
+func simulateAll(t *testing.T, applies func(protocol) bool, test func(*testing.T, *node, protocol, logLines)) {
+	for i, p := range protocols {
+		if !applies(p) {
+			continue
+		}
+		t.Run(p.label, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				log := make(logLines, 100)
+				p := protocolsWith(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})))[i]
+				p.piped = true
+				test(t, startNodeWith(t, p, broker.Options{}, p), p, log)
+			})
+		})
+	}
+}
+
+func always(protocol) bool { return true }
+
+// isReal excludes the example protocol, which has no large frames.
+func isReal(p protocol) bool { return p.label != "line" }
+
+// expectLine checks that one of the lines logged so far contains text.
+func (l logLines) expectLine(t *testing.T, text string) {
+	t.Helper()
+	var all string
+	for synctest.Wait(); len(l) > 0; {
+		all += <-l
+	}
+	if !strings.Contains(all, text) {
+		t.Errorf("the log has %q, want %q", all, text)
+	}
+}
+
+func TestLoginTimeout(t *testing.T) {
+	simulateAll(t, isReal, func(t *testing.T, n *node, p protocol, log logLines) {
+		n.connect(p, "guest")
+		begin := time.Now()
+		if _, _ = io.Copy(io.Discard, n.dialTCP(p.label)); time.Since(begin) != 10*time.Second {
+			t.Errorf("closed after %v, want 10s", time.Since(begin))
+		}
+		log.expectLine(t, "closing ")
+		n.expectAfter(time.Minute, 1)
+	})
+}
+
+func TestRefusedLoginKeepsItsConnection(t *testing.T) {
+	simulateAll(t, isReal, func(t *testing.T, n *node, p protocol, log logLines) {
+		begin := time.Now()
+		c := n.dial(p, "guest", "wrong")
+		if c.expect("error 403"); p.refusesImmediately {
+			c.expect("error 320")
+		}
+		if time.Since(begin) != 3*time.Second {
+			t.Errorf("closed after %v, want 3s", time.Since(begin))
+		}
+		log.expectLine(t, "invalid credentials")
+	})
+}
+
+// A reader that an alarm has stopped must still notice that its connection has to close.
+func TestBlockedPublisherIsClosed(t *testing.T) {
+	for _, p := range protocols {
+		p.piped = true
+		for name, after := range map[string]time.Duration{"forced": 0, "expired": 20 * time.Second} {
+			t.Run(name+"/"+p.label, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := startNodeWith(t, p, broker.Options{Auth: expiringLogins{lifetime: 20 * time.Second}}, p)
+					c, begin := n.connect(p, "guest"), time.Now()
+					n.broker.Alarms.Set(broker.DiskAlarm, true)
+					if c.publish("q", "blocked"); p.hasChannels() {
+						c.expect("blocked low on disk")
+					}
+					if synctest.Wait(); name == "forced" {
+						n.registry.CloseConnections("test")
+					}
+					if c.expect("error 320"); time.Since(begin) != after {
+						t.Errorf("closed after %v, want %v", time.Since(begin), after)
+					}
+				})
+			})
+		}
+	}
+}
+
+// slowConn holds back what a client writes beyond a limit.
+type slowConn struct {
+	net.Conn
+	mu    sync.Mutex // guards the following fields
+	limit int        // how many more bytes pass
+	held  []byte
+}
+
+func (c *slowConn) Write(b []byte) (int, error) {
+	c.mu.Lock()
+	n := min(len(b), c.limit)
+	c.limit, c.held = c.limit-n, append(c.held, b[n:]...)
+	c.mu.Unlock()
+	if n == 0 {
+		return len(b), nil
+	}
+	_, err := c.Conn.Write(b[:n])
+	return len(b), err
+}
+
+func (c *slowConn) holdAfter(limit int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit = limit
+}
+
+// release sends up to n of the held bytes.
+func (c *slowConn) release(n int) {
+	c.mu.Lock()
+	b := c.held[:min(n, len(c.held))]
+	c.held = c.held[len(b):]
+	c.mu.Unlock()
+	_, _ = c.Conn.Write(b) // the client reports a closed connection
+}
+
+func (n *node) connectSlow(p protocol, keepAlive uint16) (*client, *slowConn) {
+	nc := &slowConn{Conn: n.dialTCP(p.label), limit: math.MaxInt}
+	c := n.login(p, &client{t: n.t, nc: nc, events: make(chan string, 100), keepAlive: keepAlive}, "guest", "guest")
+	c.expect("open")
+	return c, nc
+}
+
+func TestSilentClientIsClosed(t *testing.T) {
+	simulateAll(t, func(p protocol) bool { return p.heartbeats }, func(t *testing.T, n *node, p protocol, _ logLines) {
+		n.connect(p, "guest") // has no heartbeats
+		_, nc := n.connectSlow(p, 10)
+		nc.holdAfter(0)
+		n.expectAfter(14*time.Second, 2)
+		n.expectAfter(12*time.Second, 1)
+		n.expectAfter(time.Hour, 1)
+	})
+}
+
+// beginLargeMessage sends a third of a message of 3 MiB, which exhausts the budget for partly received messages.
+func (n *node) beginLargeMessage(p protocol) (*client, *slowConn) {
+	n.broker.SetMaxMessageSize(4 << 20)
+	n.broker.Budgets.SetWatermark(1 << 20)
+	c, nc := n.connectSlow(p, 0)
+	nc.holdAfter(1 << 20)
+	c.publish("q", strings.Repeat("x", 3<<20))
+	n.expectPartialAfter(0, true)
+	return c, nc
+}
+
+// expectPartialAfter lets time pass, and checks whether the node still holds the message of beginLargeMessage.
+func (n *node) expectPartialAfter(d time.Duration, want bool) {
+	n.t.Helper()
+	<-time.After(d)
+	if synctest.Wait(); n.broker.Budgets.PartialBodies.Exhausted() != want {
+		n.t.Fatalf("the unfinished message counts in the budget: %t, want %t", !want, want)
+	}
+}
+
+func TestStalledLargeMessageIsDroppedWhenLowOnMemory(t *testing.T) {
+	simulateAll(t, isReal, func(t *testing.T, n *node, p protocol, _ logLines) {
+		n.beginLargeMessage(p)
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
+		n.expectPartialAfter(4*time.Second, true)
+		n.expectPartialAfter(62*time.Second, false)
+	})
+}
+
+func TestClientThatKeepsMemoryAlarmByNotReadingIsClosed(t *testing.T) {
+	simulateAll(t, always, func(t *testing.T, n *node, p protocol, _ logLines) {
+		n.broker.SetMaxMessageSize(1 << 20)
+		n.broker.Budgets.SetWatermark(64 << 10)
+		n.connectAndStopReading(p, func(c *client) { c.consume("q") })
+		publisher := n.connect(p, "guest")
+		for i := range 8 {
+			publisher.publish("q", strings.Repeat("x", 60<<10))
+			publisher.expect(fmt.Sprint("confirm ", i+1))
+		}
+		synctest.Wait()
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
+		n.expectAfter(59*time.Second, 2)
+		n.expectAfter(2*time.Second, 1)
+	})
+}
+
+// Kafka has no consumers, and MQTT's subscriptions have a limit of their own. See also TestSTOMPConsumerLimit.
+func TestConsumerLimit(t *testing.T) {
+	for _, p := range protocols {
+		if want := map[string]string{"amqp091": "error 530", "amqp10": "error 530", "stream": "error 406"}[p.label]; want != "" {
+			t.Run(p.label, func(t *testing.T) {
+				n := startNodeWith(t, p, broker.Options{Limits: broker.NodeLimits{ConsumersPerChannel: 1}}, p)
+				c := n.connect(p, "guest")
+				c.consume("q")
+				c.consume("q")
+				c.expect(want)
+			})
+		}
+	}
+}
+
+// A stream cannot requeue or dead-letter.
+func TestAMQPRefusesRejectOnStream(t *testing.T) {
+	p := amqpProtocol(quiet)
+	n := startNodeWith(t, protocol{pulls: true}, broker.Options{}, p)
+	conn, err := amqp091.Dial("amqp://" + n.addrs[p.label])
+	n.check(err)
+	defer conn.Close()
+	ch, err := conn.Channel()
+	n.check(err)
+	closed := ch.NotifyClose(make(chan *amqp091.Error, 1))
+	n.check(ch.Qos(1, 0, false))
+	deliveries, err := ch.Consume("q", "", false, false, false, false, nil)
+	n.check(cmp.Or(err, ch.Publish("", "q", false, false, amqp091.Publishing{})))
+	n.check((<-deliveries).Reject(true))
+	if e := <-closed; e.Code != amqp091.NotImplemented {
+		t.Errorf("got %v, want 540 NOT_IMPLEMENTED", e)
+	}
+}
