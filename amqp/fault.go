@@ -42,7 +42,7 @@ func (c *conn) handleInterruption() error {
 	if !c.base.IsInterrupted() || c.state != running {
 		return nil
 	}
-	if err := c.base.HandleInterruption(func() bool {
+	if err := c.base.Legacy().HandleInterruption(func() bool {
 		c.requests.mu.Lock()
 		defer c.requests.mu.Unlock()
 		return c.requests.err != nil

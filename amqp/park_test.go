@@ -30,7 +30,7 @@ func newBareConn(t *testing.T, s *Server) (*channel, *client) {
 		Broker: s.opt.Broker,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
 			c = newConn(s, base)
-			return readerless{c, done}
+			return frontend.Legacy(base, readerless{c, done})
 		},
 	})
 	a, b := net.Pipe()

@@ -137,8 +137,9 @@ func New(opt Options) *Server {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: "AMQP 0-9-1", Label: "amqp091",
-		CloseTimeout: opt.CloseTimeout,
-		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
+		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
+		RefusesImmediately: true,
+		NewHandler:         func(base *frontend.Conn) frontend.Handler { return frontend.Legacy(base, newConn(s, base)) },
 	})
 	return s
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Options configures an Acceptor. All fields except NoRates are required.
+// Options configures an Acceptor. Broker, Logger, Protocol, Label and NewHandler are required.
 type Options struct {
 	Broker *broker.Broker
 	Logger *slog.Logger
@@ -28,8 +28,25 @@ type Options struct {
 	// NoRates leaves the protocol's channels out of Registry.Sample. It suits a protocol with many idle connections,
 	// whose channels are not listed.
 	NoRates bool
-	// CloseTimeout is how long Shutdown waits for clients to disconnect.
-	CloseTimeout time.Duration
+	// LogName is the protocol's name in the log line "closing NAME connection".
+	LogName  string
+	Timeouts Timeouts
+	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
+	ReverseDNS bool
+
+	// The following options are the ways in which the lifecycles of the protocols differ.
+
+	// RefusesImmediately tells a client of a refused login without delay, and delays closing its socket instead.
+	RefusesImmediately bool
+	// CloseIsOptional logs no warning for a client that only closes its socket.
+	CloseIsOptional bool
+	// ClientsMustRead closes a client that reads nothing for a minute even without a memory alarm. It suits protocols
+	// whose clients do not use a full socket for flow control. A consumer that finds the output full must then call
+	// Socket.Wake.
+	ClientsMustRead bool
+	// InterleavesBodies leaves a slow message to the protocol, which ends only its channel; see Conn.WatchesBodies.
+	InterleavesBodies bool
+
 	// NewHandler returns the handler of a new connection. It must not block, or acquire anything
 	// that needs to be released: during Shutdown, the handler may never be served.
 	NewHandler func(*Conn) Handler
@@ -46,6 +63,7 @@ type Acceptor struct {
 	ctx           context.Context        // cancelled by Shutdown
 	cancel        context.CancelFunc
 	wakes         atomic.Uint64 // how often a reader was woken
+	admission     admission
 	counters      counters
 	closedTraffic closedTraffic
 
@@ -60,7 +78,9 @@ var errShutDown = fmt.Errorf("frontend: shut down: %w", net.ErrClosed)
 
 // NewAcceptor returns an Acceptor, which is subscribed to the broker's alarms.
 func NewAcceptor(opt Options) *Acceptor {
+	opt.Timeouts.setDefaults()
 	a := &Acceptor{
+		admission:     admission{waiting: make(map[*Conn]bool)},
 		opt:           opt,
 		segments:      sync.Pool{New: func() any { return new(Segment) }},
 		closedTraffic: closedTraffic{byVHost: make(map[string]WireCounts)},
@@ -143,13 +163,14 @@ func (a *Acceptor) serve(c *Conn) {
 	a.conns[c] = struct{}{}
 	a.goroutines.Go(func() { // ends with the socket, or at Shutdown
 		defer a.remove(c)
-		c.handler.Serve()
+		c.run()
 	})
 }
 
 func (a *Acceptor) remove(c *Conn) {
 	c.MarkClosed()
 	c.out.Close()
+	c.helpers.Wait()
 	a.mu.Lock()
 	delete(a.conns, c)
 	a.mu.Unlock()
@@ -163,8 +184,8 @@ func (a *Acceptor) list() []*Conn {
 	return slices.AppendSeq(make([]*Conn, 0, len(a.conns)), maps.Keys(a.conns))
 }
 
-// WakeAll calls Socket.Wake for every connection.
-func (a *Acceptor) WakeAll() {
+// wakeAll calls Socket.Wake for every connection.
+func (a *Acceptor) wakeAll() {
 	for _, c := range a.list() {
 		c.in.Wake()
 	}
@@ -182,7 +203,7 @@ func (a *Acceptor) Go(f func()) { a.goroutines.Go(f) }
 // does not wait for the clients.
 func (a *Acceptor) CloseConnections(reason string) {
 	for _, c := range a.list() {
-		c.handler.ForceClose(errForced(reason))
+		c.forceClose(errForced(reason))
 	}
 }
 
@@ -191,7 +212,7 @@ func errForced(reason string) *message.Error {
 }
 
 // Shutdown closes the listeners, closes all connections with code 320 (connection-forced) and waits
-// until the clients have disconnected. When ctx ends or after Options.CloseTimeout, it closes the
+// until the clients have disconnected. When ctx ends or after Timeouts.Close, it closes the
 // remaining sockets. It returns once all goroutines of the Acceptor have exited. The error is
 // ctx's, or nil.
 func (a *Acceptor) Shutdown(ctx context.Context) error {
@@ -205,7 +226,7 @@ func (a *Acceptor) Shutdown(ctx context.Context) error {
 	a.CloseConnections("broker forced connection closure with reason 'shutdown'")
 	done := make(chan struct{})
 	go func() { a.goroutines.Wait(); close(done) }() // ends with the connections
-	timer := time.NewTimer(a.opt.CloseTimeout)
+	timer := time.NewTimer(a.opt.Timeouts.Close)
 	defer timer.Stop()
 	var err error
 	select {
@@ -243,7 +264,7 @@ func (a *Acceptor) setAlarm(reason string) {
 	} else {
 		a.alarm.Store(&reason)
 	}
-	a.WakeAll()
+	a.wakeAll()
 }
 
 // Address is where clients reach a node. Nodes exchange it as JSON, so the field names must not change.

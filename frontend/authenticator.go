@@ -10,7 +10,7 @@ import (
 )
 
 // Authenticator authenticates clients with the SASL mechanisms PLAIN, EXTERNAL and ANONYMOUS, and
-// counts their login attempts. Its methods may block on an authentication backend.
+// counts their login attempts. Its methods may block on an authentication backend, and in Conn.RefuseLogin.
 type Authenticator struct {
 	// Mechanisms are the enabled mechanisms, in the order in which clients see them. The list may
 	// include mechanisms that the protocol decodes itself and passes to Login.
@@ -44,7 +44,7 @@ func (a *Authenticator) Authenticate(c *Conn, mechanism, response string) (user 
 	}
 	if mechanism == "EXTERNAL" {
 		user, name, err = a.loginExternal(c)
-		c.acceptor.countLogin(err)
+		c.endLogin(err)
 		return user, name, err
 	}
 	name, password, err := a.credentials(mechanism, response)
@@ -58,8 +58,17 @@ func (a *Authenticator) Authenticate(c *Conn, mechanism, response string) (user 
 // Login checks a user name and password that the protocol has decoded itself.
 func (a *Authenticator) Login(c *Conn, name, password string) (*broker.User, error) {
 	user, err := c.login(broker.LoginAttempt{User: name, Password: password})
-	c.acceptor.countLogin(err)
+	c.endLogin(err)
 	return user, err
+}
+
+// endLogin counts a login, and delays each one that was refused.
+func (c *Conn) endLogin(err error) {
+	c.acceptor.countLogin(err)
+	if err != nil {
+		c.refused.Store(false)
+		c.RefuseLogin()
+	}
 }
 
 func (a *Authenticator) loginExternal(c *Conn) (user *broker.User, name string, err error) {

@@ -13,24 +13,24 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/internal/nonblock"
-	"github.com/leveretmq/leveret/message"
 )
 
 // Handler is the protocol's side of one connection.
 type Handler interface {
-	// Serve is the connection's reader goroutine. It handles the client's frames until the
-	// connection ends, and releases the consumers, publishers and session before it returns. The
-	// Acceptor then calls Conn.MarkClosed and Writer.Close, if Serve has not.
-	Serve()
-	// HandleWakeup does the reader's work that no frame causes, such as timeouts and requests from
-	// other goroutines. It runs on the reader, inside Socket.Read, after Socket.Wake or when the time
-	// next has come. The zero time means only when woken. An error is returned by the read.
-	HandleWakeup() (next time.Time, err error)
+	// Serve runs on the connection's reader goroutine, after the TLS handshake. It handles the client's frames until
+	// the connection must close, and returns the cause. That includes any error of a read or a stall.
+	Serve() (cause error)
+	// Close follows Serve. It commits what has been read, releases the consumers, publishers and session, and encodes
+	// the cause for the client. The socket is then closed, and unwritten output is lost unless Close has called
+	// Conn.HangUp.
+	Close(cause error)
+	// HandleWakeup does the protocol's own work that no frame causes, such as requests from other goroutines. It runs
+	// on the reader, inside a read or a stall, after Socket.Wake or when the time next has come. The zero time means
+	// only when woken. An error is returned by the read or the stall.
+	HandleWakeup(now time.Time) (next time.Time, err error)
 
 	// The following methods are called by other goroutines.
 
-	// ForceClose asks the reader to close the connection with err. It must not block.
-	ForceClose(err *message.Error)
 	// Describe fills in the fields of v that only the protocol knows: the mechanism, the client
 	// properties, the negotiated limits, the number of channels, and a State other than "running".
 	// Like the two methods below, it is called only after Conn.MarkOpen.
@@ -42,9 +42,19 @@ type Handler interface {
 	CancelConsumer(channel uint16, tag, reason string) bool
 }
 
+// CloseHandshaker is a Handler that closes as RabbitMQ does for AMQP 0-9-1: it keeps reading frames until the client
+// has confirmed the close.
+type CloseHandshaker interface {
+	// StartClose gets the cause from a check, possibly in the middle of a frame. It either calls Conn.BeginClose and
+	// returns nil, or returns the error for the read.
+	StartClose(cause error) error
+	// LogClosed replaces the closing log line, because Serve does not return the cause of a close handshake.
+	LogClosed(cause error)
+}
+
 // Conn is the protocol-independent part of a client connection. The Acceptor creates it and passes
 // it to Options.NewHandler. Only the reader may call its methods, except for Name, Socket, Writer,
-// LocalAddr, IsTLS, Interrupt and IsInterrupted.
+// LocalAddr, IsTLS and those that say otherwise.
 type Conn struct {
 	acceptor *Acceptor
 	handler  Handler
@@ -53,10 +63,15 @@ type Conn struct {
 	out      *Writer
 	name     string
 	since    time.Time // when the connection was accepted
-	read     ReadProgress
-	unread   []byte // see TakeUnread
-	clientID string // see SetClientID
-	version  string // see SetVersion
+	unread   []byte    // see TakeUnread
+	clientID string    // see SetClientID
+	version  string    // see SetVersion
+
+	lifecycle
+	session   *broker.Session // nil before OpenSession
+	heartbeat heartbeat
+	read      Progress // of the output
+	partial   partialBodies
 
 	ackedAtWrites uint64 // Writer.writes when SkipDelayedAck last took effect
 
@@ -76,7 +91,7 @@ func (a *Acceptor) newConn(nc net.Conn) *Conn {
 	c.out = newWriter(nc, &a.segments, &a.opt.Broker.Budgets.Output, nonblock.NewWriter(nc).Write)
 	c.in.flush = c.out.Flush
 	c.handler = a.opt.NewHandler(c)
-	c.in.onWakeup = c.handler.HandleWakeup
+	c.in.onWakeup = c.wakeup
 	return c
 }
 
@@ -108,9 +123,8 @@ func (c *Conn) isLoopback() bool {
 // reverseDNSTimeout limits how long a slow name server can delay a new connection.
 const reverseDNSTimeout = 2 * time.Second
 
-// LookUpPeer finds the client's host name by reverse DNS, for ConnectionView.PeerHost. The reader
-// must call it before MarkOpen.
-func (c *Conn) LookUpPeer() {
+// lookUpPeer finds the client's host name by reverse DNS, for ConnectionView.PeerHost.
+func (c *Conn) lookUpPeer() {
 	a, ok := c.nc.RemoteAddr().(*net.TCPAddr)
 	if !ok {
 		return
@@ -145,6 +159,15 @@ func (c *Conn) SetLoginVHost(vhost string) { c.vhost = vhost }
 var errCrossSiteCertificate = errors.New("the client certificate is not accepted")
 
 func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
+	if c.session == nil {
+		c.user = attempt.User // for the log, if the login fails
+	}
+	if end := c.handshakeEnd.Swap(nil); end != nil { // time spent in a backend does not count against the client
+		defer func(left time.Duration) {
+			c.handshakeEnd.Store(new(time.Now().Add(left)))
+			c.in.interrupt()
+		}(time.Until(*end))
+	}
 	var page pageTrust
 	if c.IsWebSocket() {
 		page = c.in.ws.page
@@ -164,22 +187,24 @@ func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
 }
 
 // OpenSession opens the connection's session in a virtual host. The broker checks the user's access
-// and the connection limits, and later calls Handler.ForceClose if, for example, the virtual host is
+// and the connection limits, and later closes the connection if, for example, the virtual host is
 // deleted. The caller must close the session.
 func (c *Conn) OpenSession(user *broker.User, vhost string) (*broker.Session, error) {
+	c.user, c.vhost = user.Name(), vhost
 	session, err := c.acceptor.opt.Broker.OpenSession(broker.SessionOptions{
-		User: user, VHost: vhost, Name: c.name, Context: c.acceptor.ctx, Close: c.handler.ForceClose,
+		User: user, VHost: vhost, Name: c.name, Context: c.acceptor.ctx, Close: c.forceClose,
 		ClientID: c.clientID, Protocol: c.versionedProtocol(),
 	})
-	if err == nil {
-		c.user, c.vhost = user.Name(), vhost
-	}
+	c.session = session
 	return session, err
 }
 
-// MarkOpen lists the connection in the Registry. It is called once, after OpenSession. From then on,
-// the state that Handler.Describe reads must be constant or synchronized.
+// MarkOpen ends the handshake and lists the connection in the Registry. It is called once, after OpenSession. From
+// then on, the state that Handler.Describe reads must be constant or synchronized.
 func (c *Conn) MarkOpen() {
+	c.opened = true
+	c.handshakeEnd.Store(nil)
+	c.in.Wake() // for checkExpiry
 	c.listed.Store(true)
 	c.in.quiesce.start()
 	c.acceptor.counters.opened.Add(1)
@@ -214,9 +239,9 @@ func (c *Conn) DisableReset() {
 	}
 }
 
-// CloseWrite closes the server's side of the socket. It returns false if the transport cannot be
+// closeWrite closes the server's side of the socket. It returns false if the transport cannot be
 // half-closed. TCP, TLS and Unix sockets can.
-func (c *Conn) CloseWrite() bool {
+func (c *Conn) closeWrite() bool {
 	half, ok := c.nc.(interface{ CloseWrite() error })
 	if ok {
 		_ = half.CloseWrite() // the next read reports a failed socket
@@ -269,25 +294,3 @@ func (c *Conn) SkipDelayedAck() {
 		c.in.sendAck()
 	}
 }
-
-// HandOver passes the socket to the acceptor of another protocol that shares the port. unread is what the reader has
-// received but not handled, and must not change afterwards. The connection must not have written anything. Its reader
-// must return from Handler.Serve without using the socket again.
-func (c *Conn) HandOver(to *Acceptor, unread []byte) {
-	c.in.suspendWakeups() // permanently, because the read deadline now belongs to the next reader
-	c.out.disown()
-	next := to.newConn(c.nc)
-	next.since, next.peerHost, next.unread = c.since, c.peerHost, unread
-	next.in.received.bytes.Store(c.in.received.bytes.Load())
-	next.in.received.reads.Store(c.in.received.reads.Load())
-	to.serve(next)
-}
-
-// TakeUnread returns the data that arrived before HandOver, once.
-func (c *Conn) TakeUnread() (unread []byte) {
-	unread, c.unread = c.unread, nil
-	return unread
-}
-
-// Accepted returns when the client connected.
-func (c *Conn) Accepted() time.Time { return c.since }

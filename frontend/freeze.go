@@ -34,24 +34,24 @@ func (c *Conn) Interrupt(hit *fault.Hit) {
 func (c *Conn) IsInterrupted() bool { return c.interruption.Load() != nil }
 
 // HandleInterruption freezes the connection for the duration of the pending interruption, which must exist, or until
-// closing returns true. Handler.HandleWakeup calls it, and then resumes the consumers. It returns an error if the
+// Fail is called. Handler.HandleWakeup calls it, and then resumes the consumers. It returns an error if the
 // client has closed the socket or the action is a reset. The Handler owns the timer; see fault.Set.Cancel.
-func (c *Conn) HandleInterruption(closing func() bool) error {
+func (c *Conn) HandleInterruption() error {
 	hit := c.interruption.Load()
 	var over atomic.Bool
 	hit.After(c.handler, func() {
 		over.Store(true)
 		c.in.Wake()
 	})
-	if err := c.freeze(func() bool { return over.Load() || closing() }); err != nil {
+	if err := c.freeze(func() bool { return over.Load() || c.Failure() != nil }); err != nil {
 		return err
 	}
 	if hit.Action != fault.Freeze {
-		c.out.Discard()
+		c.out.discard()
 		c.enableReset()
 		return fmt.Errorf("connection reset by %s", broker.EscapeForLog(hit.String()))
 	}
-	if !closing() {
+	if c.excuseClient(); c.Failure() == nil {
 		c.interruption.CompareAndSwap(hit, nil)
 	}
 	return nil
@@ -74,7 +74,7 @@ func (c *Conn) freeze(done func() bool) error {
 		if done() {
 			return nil
 		}
-		if err := s.CheckClient(0); err != nil {
+		if err := s.checkClient(0); err != nil {
 			return err
 		}
 		s.quiesce.mu.Lock()

@@ -10,7 +10,7 @@ import (
 // heartbeatWindow is a TCP receive window, in bytes, that certainly fits a client's heartbeats.
 const heartbeatWindow = 16 << 10
 
-// CheckClient returns an error if the client has closed the socket or died. It needs no read, so it
+// checkClient returns an error if the client has closed the socket or died. It needs no read, so it
 // works while the reader has stopped reading. timeout is how long the client may be silent; 0 means
 // forever. There are four cases:
 //
@@ -19,7 +19,7 @@ const heartbeatWindow = 16 << 10
 //     reads. Its kernel responds to the next heartbeat with a reset.
 //   - The client's machine is down, so the server's heartbeats are not acknowledged.
 //   - The client hangs: the window has space for its heartbeats, but none has arrived.
-func (s *Socket) CheckClient(timeout time.Duration) error {
+func (s *Socket) checkClient(timeout time.Duration) error {
 	raw := rawConn(s.nc)
 	if raw == nil {
 		return nil

@@ -25,7 +25,10 @@ const (
 	unreadTimeout = time.Minute
 )
 
-var errNotReading = errors.New("low on memory, and the client has not read its output for a minute")
+var (
+	errNotReading    = errors.New("low on memory, and the client has not read its output for a minute")
+	errStalledOutput = errors.New("the client has not read its output for a minute")
+)
 
 // outputUsage accounts a connection's output to the shared budget. Writer.mu guards writing and
 // counted.
@@ -50,68 +53,56 @@ func (w *Writer) DeliveryLimit() int { return w.usage.budget.PerClient(deliveryL
 // client that does not read its replies cannot exhaust memory.
 func (w *Writer) PendingLimit() int { return w.usage.budget.PerClient(pendingLimit) }
 
-// backlog reports whether the connection uses part of the budget, and returns a number that changes
-// with each write.
-func (w *Writer) backlog() (counted bool, writes uint64) {
+// backlog reports whether output waits and whether it uses part of the budget. writes changes with each write.
+func (w *Writer) backlog() (waiting, counted bool, writes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.usage.counted > 0 && !w.discarding, w.writes
+	if w.discarding {
+		return false, false, w.writes
+	}
+	return w.writing || w.cur != nil && w.cur.size > 0, w.usage.counted > 0, w.writes
 }
 
-// ReadProgress records since when a client's read position has been unchanged.
-type ReadProgress struct {
+// Progress records since when a client has been at a position in what it reads or sends.
+type Progress struct {
 	position uint64
 	since    time.Time
 }
 
-// CheckUnreadOutput returns an error if the client has read nothing for a minute while its output
-// keeps a memory alarm raised. Handler.HandleWakeup calls it. next is when to check again; zero
-// means not before the next alarm.
-func (c *Conn) CheckUnreadOutput(now time.Time) (next time.Time, err error) {
-	if !c.acceptor.LowOnMemory() {
-		return next, nil
+// unreadDeadline updates p, and returns when the client must have read more.
+func (p *Progress) unreadDeadline(now time.Time, waiting bool, position uint64) time.Time {
+	if !waiting || p.since.IsZero() || p.position != position {
+		*p = Progress{position, now}
 	}
-	counted, writes := c.out.backlog()
-	position := writes + c.in.bytesAcked() // one write can be a large message that is read slowly
-	return c.CheckProgress(&c.read, now, counted, position)
+	return p.since.Add(unreadTimeout)
 }
 
-// CheckProgress is CheckUnreadOutput for any buffer that counts as output. waiting says whether the buffer holds
-// something, and position changes whenever the client takes a part of it. Call it only during a memory alarm, which
-// is when CheckUnreadOutput returns a time.
-func (c *Conn) CheckProgress(p *ReadProgress, now time.Time, waiting bool, position uint64) (next time.Time, _ error) {
-	if !waiting || p.since.IsZero() || p.position != position {
-		*p = ReadProgress{position, now}
+func (c *Conn) checkUnreadOutput(now time.Time) (next time.Time, _ error) {
+	strict := c.acceptor.opt.ClientsMustRead
+	if !strict && !c.acceptor.LowOnMemory() {
+		return next, nil
 	}
-	switch next = p.since.Add(unreadTimeout); {
+	waiting, counted, writes := c.out.backlog()
+	if strict && !waiting {
+		c.read = Progress{}
+		return next, nil
+	}
+	position := writes + c.in.bytesAcked() // one write can be a large message that is read slowly
+	if strict {
+		return failAt(c.read.unreadDeadline(now, true, position), now, errStalledOutput)
+	}
+	return c.CheckUnread(&c.read, now, counted, position)
+}
+
+// CheckUnread returns an error if the client has taken nothing from a buffer that counts as output for a minute, while
+// the budget is exhausted. waiting says whether the buffer holds something, and position changes whenever the client
+// takes a part of it. A protocol with such a buffer of its own calls it during a memory alarm.
+func (c *Conn) CheckUnread(p *Progress, now time.Time, waiting bool, position uint64) (next time.Time, _ error) {
+	switch next = p.unreadDeadline(now, waiting, position); {
 	case now.Before(next):
 		return next, nil
 	case c.out.usage.budget.Exhausted():
 		return next, errNotReading
 	}
 	return now.Add(unreadTimeout), nil
-}
-
-// ErrStalledOutput means that a client has stopped reading.
-var ErrStalledOutput = errors.New("the client has not read its output for a minute")
-
-// CheckStalledOutput is a stricter CheckUnreadOutput, which applies without a memory alarm. It suits protocols whose
-// clients do not use a full socket for flow control. next is zero if no output waits, so the protocol must wake its
-// reader when a consumer finds the buffer full. A protocol calls only one of the two methods.
-func (c *Conn) CheckStalledOutput(now time.Time) (next time.Time, err error) {
-	w := c.out
-	w.mu.Lock()
-	waiting, writes := !w.discarding && (w.writing || w.cur != nil && w.cur.size > 0), w.writes
-	w.mu.Unlock()
-	if !waiting {
-		c.read = ReadProgress{}
-		return next, nil
-	}
-	if position := writes + c.in.bytesAcked(); c.read.since.IsZero() || c.read.position != position {
-		c.read = ReadProgress{position, now}
-	}
-	if next = c.read.since.Add(unreadTimeout); now.Before(next) {
-		return next, nil
-	}
-	return next, ErrStalledOutput
 }

@@ -21,15 +21,23 @@ type quiesce struct {
 // Registry.Settle is about to advance.
 const maxOperationWait = 5 * time.Second
 
-// BeginOperation makes Registry.Settle wait for work that the reader has passed to another goroutine. That goroutine
-// must call Wake when it is done, and the reader then EndOperation.
+// BeginOperation makes Registry.Settle wait for work that the reader has passed to another goroutine. The reader
+// calls EndOperation when it has the result. Conn.Await does both.
 func (s *Socket) BeginOperation() {
 	s.quiesce.operations++
 	s.quiesce.giveUpAt = time.Now().Add(maxOperationWait)
 }
 
 // EndOperation undoes one BeginOperation.
-func (s *Socket) EndOperation() { s.quiesce.operations-- }
+func (s *Socket) EndOperation() {
+	q := &s.quiesce
+	q.operations--
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) > 0 {
+		s.interrupt() // for reportQuiet
+	}
+}
 
 // maxQuiesceRetries bounds the wait for a client that sends continuously.
 const maxQuiesceRetries = 50
@@ -92,7 +100,9 @@ func (s *Socket) reportQuiet() (retry time.Time) {
 		return q.giveUpAt
 	}
 	if q.retries < maxQuiesceRetries && s.hasData() {
-		q.retries++
+		if q.retries++; s.stalled {
+			return time.Now().Add(maxOperationWait / maxQuiesceRetries)
+		}
 		return time.Now().Add(time.Millisecond)
 	}
 	q.notifyLocked()

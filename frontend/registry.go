@@ -101,7 +101,7 @@ func (r *Registry) CloseConnection(name, reason string) (found bool) {
 	for c := range r.open() {
 		if c.name == name {
 			found = true
-			c.handler.ForceClose(errForced(reason))
+			c.forceClose(errForced(reason))
 		}
 	}
 	return found

@@ -10,13 +10,9 @@ import (
 	"time"
 )
 
-var (
-	// ErrIdle interrupts a Read between two frames of a connection that has become idle. The reader
-	// should release its read buffer and call Wait. See SetBetweenFrames.
-	ErrIdle = errors.New("frontend: idle")
-	// ErrNoHeartbeat means that the client has been silent for longer than its heartbeat timeout.
-	ErrNoHeartbeat = errors.New("missed heartbeats from client")
-)
+// ErrIdle interrupts a Read between two frames of a connection that has become idle. The reader
+// should release its read buffer and call Wait. See SetBetweenFrames.
+var ErrIdle = errors.New("frontend: idle")
 
 // longAgo is a read deadline in the past, which interrupts a read.
 var longAgo = time.Unix(1, 0)
@@ -26,7 +22,7 @@ var longAgo = time.Unix(1, 0)
 //
 // The read deadline interrupts the reader for three reasons, so that a connection needs no timer of
 // its own: another goroutine has work for the reader (Wake), a heartbeat or timeout is due, or the
-// connection has become idle. Each interruption runs Handler.HandleWakeup on the reader.
+// connection has become idle. Each interruption runs the checks and Handler.HandleWakeup on the reader.
 //
 // A socket is cold (idle) or warm (busy). A cold socket waits for data without a read buffer, which
 // costs two more system calls for each read. A warm socket waits in Read with its buffer. A socket
@@ -34,13 +30,15 @@ var longAgo = time.Unix(1, 0)
 type Socket struct {
 	nc       net.Conn
 	raw      syscall.RawConn                    // if nil, Wait reads one byte instead of peeking
-	onWakeup func() (next time.Time, err error) // Handler.HandleWakeup
+	onWakeup func() (next time.Time, err error) // Conn.wakeup
 	flush    func()                             // writes the reader's output before the reader waits
 
 	// Owned by the reader.
-	heard         bool // data has arrived since the last TakeHeard
-	active        bool // data has arrived since the last checkIdle
-	betweenFrames bool // Read may return ErrIdle
+	heard         bool      // data has arrived since the last takeHeard
+	active        bool      // data has arrived since the last checkIdle
+	betweenFrames bool      // Read may return ErrIdle
+	stalled       bool      // onWakeup runs for a reader that has stopped reading
+	next          time.Time // when onWakeup must run again
 	cold          bool
 	hasFirst      bool // Wait has read a byte into first, which the next Read returns
 	first         [1]byte
@@ -119,10 +117,7 @@ func (s *Socket) interrupt() {
 	}
 	s.pending = true
 	s.nc.SetReadDeadline(longAgo)
-	select {
-	case s.woken <- struct{}{}:
-	default:
-	}
+	Signal(s.woken)
 }
 
 // suspendWakeups keeps Wake from interrupting reads until resumeWakeups. The reader must not call
@@ -142,23 +137,19 @@ func (s *Socket) resumeWakeups() {
 	s.interrupt()
 }
 
-// Woken returns a channel that receives a value after Wake. A reader that has stopped reading, for
-// example during an alarm, waits on it and then calls RunWakeup. Spurious values are possible.
-func (s *Socket) Woken() <-chan struct{} { return s.woken }
-
 // SetBetweenFrames tells the socket whether the reader is waiting for the start of a frame. Only
 // then may Read return ErrIdle. A protocol that keeps its read buffer never calls it.
 func (s *Socket) SetBetweenFrames(between bool) { s.betweenFrames = between }
 
-// TakeHeard reports whether data has arrived since the last call. It serves heartbeat checks.
-func (s *Socket) TakeHeard() bool {
+// takeHeard reports whether data has arrived since the last call. It serves heartbeat checks.
+func (s *Socket) takeHeard() bool {
 	heard := s.heard
 	s.heard = false
 	return heard
 }
 
 // Read reads the available data like a net.Conn. Before it waits, it flushes the connection's
-// Writer. While it waits, it handles wake-ups, and returns the error of Handler.HandleWakeup.
+// Writer. While it waits, it handles wake-ups, and returns their error.
 func (s *Socket) Read(b []byte) (int, error) {
 	if s.ws != nil {
 		return s.ws.read(b)
@@ -182,7 +173,7 @@ func (s *Socket) readRaw(b []byte) (int, error) {
 			return n, nil
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			err = s.RunWakeup()
+			err = s.runWakeup()
 		}
 		if err != nil {
 			return 0, err
@@ -201,7 +192,7 @@ func (s *Socket) Wait() error {
 			return nil
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			err = s.RunWakeup()
+			err = s.runWakeup()
 		}
 		if err != nil {
 			return err
@@ -246,10 +237,8 @@ func (s *Socket) setDeadline(t time.Time) {
 	}
 }
 
-// RunWakeup runs Handler.HandleWakeup and sets the next read deadline. Read and Wait call it when
-// they are interrupted. A reader that has stopped reading must call it itself, and then
-// Writer.Flush.
-func (s *Socket) RunWakeup() error {
+// runWakeup runs onWakeup and sets the next read deadline.
+func (s *Socket) runWakeup() error {
 	s.mu.Lock()
 	s.pending = false
 	s.mu.Unlock()
@@ -258,6 +247,7 @@ func (s *Socket) RunWakeup() error {
 		return err
 	}
 	next = Earlier(next, s.reportQuiet())
+	s.next = next
 	idle := s.checkIdle(&next)
 	s.setDeadline(next)
 	if idle {
@@ -275,7 +265,7 @@ func (s *Socket) checkIdle(next *time.Time) (idle bool) {
 	now, active := time.Now(), s.active
 	s.active = false
 	switch {
-	case active || !s.betweenFrames:
+	case active || !s.betweenFrames || s.stalled:
 		s.coldAt = now.Add(coldAfter)
 	case !now.Before(s.coldAt):
 		s.cold = true

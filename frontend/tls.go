@@ -12,10 +12,10 @@ import (
 // ErrTLS is wrapped by the error of a failed TLS handshake.
 var ErrTLS = errors.New("TLS handshake failed")
 
-// HandshakeTLS performs the TLS handshake, if the connection uses TLS. The reader must call it
-// before its first read. A TLS handshake cannot continue after the Socket has interrupted a read, so
+// handshakeTLS performs the TLS handshake, if the connection uses TLS. It precedes
+// the first read. A TLS handshake cannot continue after the Socket has interrupted a read, so
 // wake-ups are deferred until the handshake has ended. Only the timeout and Shutdown cancel it.
-func (c *Conn) HandshakeTLS(timeout time.Duration) error {
+func (c *Conn) handshakeTLS(timeout time.Duration) error {
 	t, ok := c.nc.(*tls.Conn)
 	if !ok {
 		return nil

@@ -53,7 +53,7 @@ func TestWakeDoesNotBreakTLSHandshake(t *testing.T) {
 				}
 				_ = client.Handshake() // the server's result is checked
 			}()
-			if err := server.HandshakeTLS(time.Minute); err != nil {
+			if err := server.handshakeTLS(time.Minute); err != nil {
 				t.Fatalf("before=%t: %v", before, err)
 			}
 			if _, err := server.in.Read(make([]byte, 1)); !errors.Is(err, errWoken) {
@@ -68,7 +68,7 @@ func TestShutdownEndsTLSHandshake(t *testing.T) {
 		server, _ := tlsPipe(t)
 		begin := time.Now()
 		time.AfterFunc(time.Second, server.acceptor.cancel)
-		if err := server.HandshakeTLS(time.Minute); !errors.Is(err, ErrTLS) || time.Since(begin) != time.Second {
+		if err := server.handshakeTLS(time.Minute); !errors.Is(err, ErrTLS) || time.Since(begin) != time.Second {
 			t.Errorf("got %v after %v, want ErrTLS after 1s", err, time.Since(begin))
 		}
 	})

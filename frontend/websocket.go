@@ -73,8 +73,8 @@ func (r *refusal) response() []byte {
 		r.status, http.StatusText(r.status), extra, len(r.text)+1, r.text)
 }
 
-// UpgradeWebSocket reads the client's HTTP request and responds to it. The reader calls it after HandshakeTLS.
-// Handler.HandleWakeup runs meanwhile, so the protocol's handshake timeout applies. It selects the first of
+// UpgradeWebSocket reads the client's HTTP request and responds to it. Handler.Serve calls it first.
+// Timeouts.Handshake applies. It selects the first of
 // subprotocols that the client offers, and refuses a client that offers none of them if required is true.
 //
 // Afterwards the Socket yields the payload of the client's messages as one byte stream, and handles control frames
@@ -118,7 +118,7 @@ func (c *Conn) send(b []byte) {
 // output, so linger discards input until the client closes its side.
 func (c *Conn) linger() {
 	c.DisableReset()
-	if !c.out.WaitDrained(0, farewellTimeout) || !c.CloseWrite() {
+	if !c.out.WaitDrained(0, farewellTimeout) || !c.closeWrite() {
 		return
 	}
 	c.in.suspendWakeups()

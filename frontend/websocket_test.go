@@ -228,7 +228,7 @@ func TestWebSocketStaysColdAfterPing(t *testing.T) {
 				t.Errorf("got frame %d %q, %v, want the pong", op, payload, err)
 			}
 		}()
-		err := c.HandshakeTLS(time.Minute)
+		err := c.handshakeTLS(time.Minute)
 		if err == nil {
 			_, err = c.UpgradeWebSocket(&WebSocket{}, nil, false)
 		}
@@ -254,9 +254,9 @@ func TestWebSocketCloseEndsOutput(t *testing.T) {
 	send := func(text string) { c.send(WrapWebSocket([]byte(text), 0, true)) }
 	c.out.suspend() // so that the close frame and the late message share a segment
 	send("first")
-	c.CloseWebSocket()
+	c.closeWebSocket()
 	send("late")
-	c.CloseWebSocket()
+	c.closeWebSocket()
 	c.out.resume()
 	c.out.WaitDrained(0, time.Minute)
 	send("later")
@@ -300,7 +300,7 @@ func TestPongDoesNotReplaceHeartbeat(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.out.WaitDrained(0, time.Minute)
-	c.out.SendHeartbeat(func(b []byte) []byte { return append(b, "beat"...) })
+	c.out.sendHeartbeat(func(b []byte) []byte { return append(b, "beat"...) })
 	if c.out.WaitDrained(0, time.Minute); nc.output.String() != "\x8a\x00beat" {
 		t.Errorf("wrote %q", nc.output.String())
 	}

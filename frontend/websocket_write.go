@@ -39,9 +39,9 @@ func appendFrameHeader(dst []byte, op ws.OpCode, size int) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, first, 127), uint64(size))
 }
 
-// CloseWebSocket appends a close frame with status 1000, unless one was sent. Later output is dropped. The client's
-// response makes Socket.Read return io.EOF. CloseWebSocket does nothing if the connection does not use WebSocket.
-func (c *Conn) CloseWebSocket() {
+// closeWebSocket appends a close frame with status 1000, unless one was sent. Later output is dropped. The client's
+// response makes Socket.Read return io.EOF. closeWebSocket does nothing if the connection does not use WebSocket.
+func (c *Conn) closeWebSocket() {
 	if c.IsWebSocket() {
 		c.sendClose(ws.StatusNormalClosure, "")
 	}

@@ -33,10 +33,10 @@ type Writer struct {
 	discarding bool       // all output is dropped
 	closed     bool       // the socket is closed
 	disowned   bool       // another Writer owns the socket
-	waiting    bool       // the reader is in WaitDrained
+	waiting    bool       // the reader waits for drained
 	sent       uint64     // bytes taken from cur to be written
 	writes     uint64     // the number of segments that these were
-	idleMark   uint64     // the value of sent if only heartbeats were written since SendHeartbeat
+	idleMark   uint64     // the value of sent if only heartbeats were written since sendHeartbeat
 	usage      outputUsage
 	confirmers []*Confirmer // have confirms to send
 	refused    []Resumer    // wait for buffer space, in the order of their refusal
@@ -98,7 +98,7 @@ func (w *Writer) startLocked() {
 	}
 }
 
-// DiscardingLocked reports whether output is dropped, because the socket has failed, Discard was
+// DiscardingLocked reports whether output is dropped, because the socket has failed, discard was
 // called or a WebSocket close frame was sent. A queue.Sink must then accept no deliveries.
 func (w *Writer) DiscardingLocked() bool { return w.discarding || w.end != nil }
 
@@ -161,7 +161,7 @@ func (w *Writer) Flush() {
 	}
 	if w.waiting {
 		w.waiting = false
-		w.signalDrained()
+		Signal(w.drained)
 	}
 	w.startLocked()
 }
@@ -200,9 +200,9 @@ func (w *Writer) FlushRemoteDeliveries() {
 	w.Flush()
 }
 
-// SendHeartbeat sends the frame that appendFrame encodes, unless other output was written since the
+// sendHeartbeat sends the frame that appendFrame encodes, unless other output was written since the
 // last call.
-func (w *Writer) SendHeartbeat(appendFrame func([]byte) []byte) {
+func (w *Writer) sendHeartbeat(appendFrame func([]byte) []byte) {
 	w.mu.Lock()
 	defer w.Unlock()
 	if w.sent != w.idleMark || w.writing {
@@ -274,7 +274,7 @@ func (w *Writer) swap(done *Segment) *Segment {
 	}
 	if w.waiting {
 		w.waiting = false
-		w.signalDrained()
+		Signal(w.drained)
 	}
 	full := w.cur
 	if w.end != nil && full != nil && !w.discarding {
@@ -322,18 +322,18 @@ func (w *Writer) resumeRefused() {
 	}
 }
 
-// IsClosed reports whether the socket has been closed, for example after a failed write.
-func (w *Writer) IsClosed() bool {
+// isClosed reports whether the socket has been closed, for example after a failed write.
+func (w *Writer) isClosed() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.closed
 }
 
-// Discard drops the pending output and all future output. The socket stays open.
-func (w *Writer) Discard() {
+// discard drops the pending output and all future output. The socket stays open.
+func (w *Writer) discard() {
 	w.mu.Lock()
 	w.discarding, w.refused, w.isRefused = true, nil, nil
-	w.signalDrained()
+	Signal(w.drained)
 	w.mu.Unlock()
 }
 
@@ -353,18 +353,10 @@ func (w *Writer) seal(last []byte) {
 	w.end = &segmentEnd{len(s.b), len(s.refs), s.size}
 }
 
-// signalDrained wakes WaitDrained.
-func (w *Writer) signalDrained() {
-	select {
-	case w.drained <- struct{}{}:
-	default:
-	}
-}
-
 // abort closes the socket and drops the pending output. Closing the socket also stops the reader.
 // Any goroutine may call it.
 func (w *Writer) abort() {
-	w.Discard()
+	w.discard()
 	w.mu.Lock()
 	owned := !w.disowned
 	w.closed = true
@@ -385,15 +377,7 @@ func (w *Writer) disown() {
 // is written to the socket. It returns false after the timeout. Only the reader may call it.
 func (w *Writer) WaitDrained(limit int, timeout time.Duration) bool {
 	var timer *time.Timer
-	for {
-		w.mu.Lock()
-		w.startLocked() // for output appended before UnlockBuffered
-		done := w.discarding || (w.cur == nil || w.cur.size <= limit) && (limit > 0 || !w.writing)
-		w.waiting = !done
-		w.mu.Unlock()
-		if done {
-			return true
-		}
+	for !w.isDrained(limit) {
 		if timer == nil {
 			timer = time.NewTimer(timeout)
 			defer timer.Stop()
@@ -404,6 +388,17 @@ func (w *Writer) WaitDrained(limit int, timeout time.Duration) bool {
 			return false
 		}
 	}
+	return true
+}
+
+// isDrained reports whether WaitDrained would return now. If not, w.drained is signalled when that may have changed.
+func (w *Writer) isDrained(limit int) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.startLocked() // for output appended before UnlockBuffered
+	done := w.discarding || (w.cur == nil || w.cur.size <= limit) && (limit > 0 || !w.writing)
+	w.waiting = !done
+	return done
 }
 
 // Close closes the socket, drops unwritten output and waits for the writer goroutine to exit. It

@@ -137,7 +137,7 @@ func TestHeartbeatOnlyWhenIdle(t *testing.T) {
 		}()
 		check := func(size int) {
 			t.Helper()
-			w.SendHeartbeat(func(b []byte) []byte { return append(b, "beat"...) })
+			w.sendHeartbeat(func(b []byte) []byte { return append(b, "beat"...) })
 			synctest.Wait()
 			if len(got) != size {
 				t.Fatalf("%d bytes were sent, want %d", len(got), size)

@@ -45,7 +45,7 @@ func (c *conn) handleInterruption() error {
 		return nil
 	}
 	c.flush() // a reset must not lose the message that has caused it
-	if err := c.base.HandleInterruption(c.forced.Load); err != nil {
+	if err := c.base.Legacy().HandleInterruption(c.forced.Load); err != nil {
 		return err
 	}
 	c.idle.missed, c.partial.since = 0, time.Time{}

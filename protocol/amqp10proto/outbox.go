@@ -33,7 +33,7 @@ func (c *conn) checkUnread(now time.Time) (next time.Time, err error) {
 	defer c.out.Unlock()
 	for _, s := range c.sessions {
 		waiting := s.outbox.bytes >= broker.TightLimit
-		due, err := c.base.CheckProgress(&s.outbox.read, now, waiting, uint64(s.nextOutgoingID))
+		due, err := c.base.CheckUnread(&s.outbox.read, now, waiting, uint64(s.nextOutgoingID))
 		if next = frontend.Earlier(next, due); err != nil {
 			return next, err
 		}

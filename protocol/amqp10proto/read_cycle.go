@@ -78,11 +78,11 @@ func (c *conn) endRead() error {
 		runtime.Gosched()
 	}
 	if published { // an alarm stops publishers through their windows instead
-		if err := c.base.AwaitDisk(c, c.broker); err != nil {
+		if err := c.base.Legacy().AwaitDisk(c, c.broker); err != nil {
 			return err
 		}
 	}
-	if err := c.base.AwaitOutput(c); err != nil {
+	if err := c.base.Legacy().AwaitOutput(c); err != nil {
 		return err
 	}
 	if !c.parkedFull() && c.partial.bytes == 0 {
@@ -92,7 +92,7 @@ func (c *conn) endRead() error {
 }
 
 // stall stops reading as long as cond returns true.
-func (c *conn) stall(cond func() bool) error { return c.base.Stall(c, cond) }
+func (c *conn) stall(cond func() bool) error { return c.base.Legacy().Stall(c, cond) }
 
 // StallInterval implements frontend.Staller.
 func (c *conn) StallInterval() time.Duration {
@@ -106,6 +106,6 @@ func (c *conn) StallInterval() time.Duration {
 // too, so the pause does not count against them.
 func (c *conn) HandleStalledWakeup() error {
 	c.idle.missed, c.partial.since = 0, time.Time{}
-	_, err := c.base.RunStalledWakeup(2 * c.srv.opt.Heartbeat)
+	_, err := c.base.Legacy().RunStalledWakeup(2 * c.srv.opt.Heartbeat)
 	return err
 }

@@ -68,9 +68,10 @@ func New(opt Options) *frontend.Acceptor {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.AMQP10Protocol, Label: "amqp10",
-		CloseTimeout: opt.CloseTimeout,
+		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
+		RefusesImmediately: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
-			return &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()}
+			return frontend.Legacy(base, &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()})
 		},
 	})
 	return s.Acceptor

@@ -289,7 +289,7 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 	next = frontend.Earlier(frontend.Earlier(next, expires), c.watchBacklog(now))
 	c.flush()
 	for _, check := range [...]func(time.Time) (time.Time, error){
-		c.base.CheckStalledOutput, c.checkRefusal, c.checkLargePacket,
+		c.base.CheckUnreadOutput, c.checkRefusal, c.checkLargePacket,
 	} {
 		at, err := check(now)
 		if err != nil {

@@ -127,7 +127,7 @@ func (c *conn) waitForCapacity() error {
 			return err
 		}
 	}
-	if err := c.base.AwaitDisk(c, c.broker); err != nil {
+	if err := c.base.Legacy().AwaitDisk(c, c.broker); err != nil {
 		return err
 	}
 	return c.stall(func() bool {

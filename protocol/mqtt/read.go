@@ -158,7 +158,7 @@ func (c *conn) endRead() error {
 	if err := c.sendRetained(); err != nil {
 		return err
 	}
-	if err := c.base.AwaitOutput(c); err != nil {
+	if err := c.base.Legacy().AwaitOutput(c); err != nil {
 		return err
 	}
 	if c.inbound == nil || !c.inbound.published {
@@ -168,7 +168,7 @@ func (c *conn) endRead() error {
 }
 
 // stall stops reading as long as cond returns true. It checks cond when the reader is woken, and once a second.
-func (c *conn) stall(cond func() bool) error { return c.base.Stall(c, cond) }
+func (c *conn) stall(cond func() bool) error { return c.base.Legacy().Stall(c, cond) }
 
 // StallInterval implements frontend.Staller.
 func (c *conn) StallInterval() time.Duration { return time.Second }
@@ -180,6 +180,6 @@ func (c *conn) HandleStalledWakeup() error {
 	if c.input.large != nil {
 		c.input.large.since = time.Time{}
 	}
-	_, err := c.base.RunStalledWakeup(0)
+	_, err := c.base.Legacy().RunStalledWakeup(0)
 	return err
 }

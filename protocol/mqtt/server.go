@@ -110,10 +110,11 @@ func New(opt Options) *Server {
 
 func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
 	a = frontend.NewAcceptor(frontend.Options{
-		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "mqtt", CloseTimeout: s.opt.CloseTimeout,
+		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "mqtt", Timeouts: frontend.Timeouts{Close: s.opt.CloseTimeout},
+		RefusesImmediately: true, ClientsMustRead: true,
 		NoRates: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
-			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
+			return frontend.Legacy(base, &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()})
 		},
 	})
 	return a

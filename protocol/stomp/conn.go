@@ -156,7 +156,7 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 	if c.input.reading && c.canRunBacklog() {
 		return next, errUnblocked
 	}
-	unread, unreadErr := c.base.CheckStalledOutput(now)
+	unread, unreadErr := c.base.CheckUnreadOutput(now)
 	stalled, stalledErr := c.checkLargeFrame(now)
 	beat, beatErr := c.checkHeartbeats(now)
 	for _, t := range [...]time.Time{c.deadline, c.expires, unread, stalled, beat} {

@@ -56,11 +56,11 @@ func (c *conn) endRead() error {
 		}
 		c.cycle.receipted = false
 		c.watchCapacity(c.publisher.WaitForCapacity())
-		if err := c.base.AwaitDisk(c, c.session); err != nil {
+		if err := c.base.Legacy().AwaitDisk(c, c.session); err != nil {
 			return err
 		}
 	}
-	if err := c.base.AwaitOutput(c); err != nil {
+	if err := c.base.Legacy().AwaitOutput(c); err != nil {
 		return err
 	}
 	return c.stall(c.hasTooManyReceipts)
@@ -98,7 +98,7 @@ func (c *conn) await(start func(done func(error))) error {
 }
 
 // stall stops reading as long as cond returns true. The caller must have flushed.
-func (c *conn) stall(cond func() bool) error { return c.base.Stall(c, cond) }
+func (c *conn) stall(cond func() bool) error { return c.base.Legacy().Stall(c, cond) }
 
 // StallInterval implements frontend.Staller.
 func (c *conn) StallInterval() time.Duration {
@@ -115,7 +115,7 @@ func (c *conn) HandleStalledWakeup() error {
 	if !c.muted { // a client that is leaving need not send heart-beats
 		timeout = 2 * c.peer.receiveInterval
 	}
-	gone, err := c.base.RunStalledWakeup(timeout)
+	gone, err := c.base.Legacy().RunStalledWakeup(timeout)
 	switch {
 	case !gone || c.closing:
 	case c.blocked.Load():

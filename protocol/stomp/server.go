@@ -88,9 +88,10 @@ func New(opt Options) *Server {
 func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
 	a = frontend.NewAcceptor(frontend.Options{
 		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "stomp",
-		CloseTimeout: s.opt.CloseTimeout,
+		Timeouts:           frontend.Timeouts{Close: s.opt.CloseTimeout},
+		RefusesImmediately: true, ClientsMustRead: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
-			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
+			return frontend.Legacy(base, &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()})
 		},
 	})
 	return a

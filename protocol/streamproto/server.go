@@ -100,9 +100,10 @@ func New(opt Options) *Server {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.StreamProtocol, Label: "stream",
-		CloseTimeout: opt.CloseTimeout,
-		NoRates:      true,
-		NewHandler:   func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
+		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
+		RefusesImmediately: true,
+		NoRates:            true,
+		NewHandler:         func(base *frontend.Conn) frontend.Handler { return frontend.Legacy(base, newConn(s, base)) },
 	})
 	return s
 }

@@ -44,7 +44,9 @@ func amqpProtocol(logger *slog.Logger) protocol {
 }
 
 func lineProtocol(logger *slog.Logger) protocol {
-	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor { return lineproto.New(b, logger) }
+	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
+		return lineproto.New(b, logger, frontend.Timeouts{RefusedLogin: silentClose(logger)})
+	}
 	return protocol{name: "Line 1", label: "line", dial: dialLine, start: start}
 }
 

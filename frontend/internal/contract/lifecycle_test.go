@@ -39,8 +39,8 @@ func simulateAll(t *testing.T, applies func(protocol) bool, test func(*testing.T
 
 func always(protocol) bool { return true }
 
-// isReal excludes the example protocol, which has no large frames.
-func isReal(p protocol) bool { return p.label != "line" }
+// hasLargeFrames excludes the example protocol.
+func hasLargeFrames(p protocol) bool { return p.label != "line" }
 
 // expectLine checks that one of the lines logged so far contains text.
 func (l logLines) expectLine(t *testing.T, text string) {
@@ -55,7 +55,7 @@ func (l logLines) expectLine(t *testing.T, text string) {
 }
 
 func TestLoginTimeout(t *testing.T) {
-	simulateAll(t, isReal, func(t *testing.T, n *node, p protocol, log logLines) {
+	simulateAll(t, always, func(t *testing.T, n *node, p protocol, log logLines) {
 		n.connect(p, "guest")
 		begin := time.Now()
 		if _, _ = io.Copy(io.Discard, n.dialTCP(p.label)); time.Since(begin) != 10*time.Second {
@@ -67,7 +67,7 @@ func TestLoginTimeout(t *testing.T) {
 }
 
 func TestRefusedLoginKeepsItsConnection(t *testing.T) {
-	simulateAll(t, isReal, func(t *testing.T, n *node, p protocol, log logLines) {
+	simulateAll(t, always, func(t *testing.T, n *node, p protocol, log logLines) {
 		begin := time.Now()
 		c := n.dial(p, "guest", "wrong")
 		if c.expect("error 403"); p.refusesImmediately {
@@ -179,7 +179,7 @@ func (n *node) expectPartialAfter(d time.Duration, want bool) {
 }
 
 func TestStalledLargeMessageIsDroppedWhenLowOnMemory(t *testing.T) {
-	simulateAll(t, isReal, func(t *testing.T, n *node, p protocol, _ logLines) {
+	simulateAll(t, hasLargeFrames, func(t *testing.T, n *node, p protocol, _ logLines) {
 		n.beginLargeMessage(p)
 		n.broker.Alarms.Set(broker.MemoryAlarm, true)
 		n.expectPartialAfter(4*time.Second, true)

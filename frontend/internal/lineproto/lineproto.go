@@ -24,9 +24,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -40,20 +38,17 @@ import (
 )
 
 const (
-	timeout      = 5 * time.Second // for the login, and for the client to close its socket
 	maxLineBytes = 64 << 10
 	maxNameBytes = 255 // a routing key is stored as a short string
 	channel      = 1   // the number under which the management API shows the publisher
 	consumerTag  = "sub"
 )
 
-var errTimeout = errors.New("lineproto: timed out waiting for the client")
-
 // New returns the front end for b.
-func New(b *broker.Broker, logger *slog.Logger) (a *frontend.Acceptor) {
+func New(b *broker.Broker, logger *slog.Logger, timeouts frontend.Timeouts) (a *frontend.Acceptor) {
 	auth := &frontend.Authenticator{Mechanisms: []string{"PLAIN", "EXTERNAL"}}
 	a = frontend.NewAcceptor(frontend.Options{
-		Broker: b, Logger: logger, Protocol: "Line 1", Label: "line", CloseTimeout: timeout,
+		Broker: b, Logger: logger, Protocol: "Line 1", Label: "line", LogName: "line", Timeouts: timeouts,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
 			return &conn{acceptor: a, auth: auth, base: base, in: base.Socket(), out: base.Writer()}
 		},
@@ -70,15 +65,12 @@ type conn struct {
 	in       *frontend.Socket
 	out      *frontend.Writer
 
-	deadline  time.Time // zero while the connection is open
-	expires   time.Time // when the login expires; zero means never
 	mechanism string
 	session   *broker.Session
 	publisher *broker.Publisher
 	confirmer *frontend.Confirmer
 	acks      *queue.Batch
 	blocked   atomic.Bool
-	forced    atomic.Pointer[message.Error]
 
 	mu       sync.Mutex      // guards the following fields
 	consumer *queue.Consumer // only the reader writes it, so the reader may read it without mu
@@ -86,31 +78,23 @@ type conn struct {
 }
 
 // Serve implements frontend.Handler.
-func (c *conn) Serve() {
-	err := c.base.HandshakeTLS(timeout)
-	c.setDeadline(time.Now().Add(timeout))
+func (c *conn) Serve() (err error) {
 	for r := bufio.NewReaderSize(c, maxLineBytes); err == nil; {
 		var line []byte
 		if line, err = r.ReadSlice('\n'); err == nil {
 			err = c.handle(string(line[:len(line)-1]))
 		}
 	}
-	c.release()
-	if reply, ok := errors.AsType[*message.Error](err); ok {
-		c.send("ERR %d %s", reply.Code, strconv.Quote(reply.Text))
-		c.out.WaitDrained(0, timeout)
-		c.base.DisableReset()
-		if c.base.CloseWrite() { // closing with unread data could make the client lose the error
-			c.setDeadline(time.Now().Add(timeout))
-			_, _ = io.Copy(io.Discard, c.in)
-		}
-	}
+	return err
 }
 
-// setDeadline sets the time at which HandleWakeup closes the connection.
-func (c *conn) setDeadline(t time.Time) {
-	c.deadline = t
-	c.in.Wake()
+// Close implements frontend.Handler.
+func (c *conn) Close(cause error) {
+	c.release()
+	if reply, ok := errors.AsType[*message.Error](cause); ok {
+		c.send("ERR %d %s", reply.Code, strconv.Quote(reply.Text))
+		c.base.HangUp(c.base.Timeouts().Close)
+	}
 }
 
 // release frees what the connection has in the broker, which requeues its unacked deliveries.
@@ -129,22 +113,8 @@ func (c *conn) release() {
 	c.session.Close()
 }
 
-// HandleWakeup implements frontend.Handler.
-func (c *conn) HandleWakeup() (next time.Time, err error) {
-	if err := c.forced.Swap(nil); err != nil {
-		return next, err
-	}
-	now := time.Now()
-	if !c.deadline.IsZero() && !now.Before(c.deadline) {
-		return next, errTimeout
-	}
-	if !c.expires.IsZero() && !now.Before(c.expires) {
-		c.expires = time.Time{} // Serve still reads after it has sent the error
-		return next, message.Errorf(message.ConnectionForced, "credential expired")
-	}
-	next, err = c.base.CheckUnreadOutput(now)
-	return frontend.Earlier(next, frontend.Earlier(c.deadline, c.expires)), err
-}
+// HandleWakeup implements frontend.Handler. The protocol has no timers of its own.
+func (c *conn) HandleWakeup(time.Time) (next time.Time, err error) { return next, nil }
 
 // Read reads from the socket. It first commits the work of the previous read and applies
 // backpressure.
@@ -175,31 +145,13 @@ func (c *conn) awaitCapacity() error {
 		congested.Store(true)
 		remote.OnCapacity(func() { congested.Store(false); c.in.Wake() })
 	}
-	return c.stall(func() bool {
-		diskBehind := c.session.DiskBacklogged() && c.acceptor.Alarm() == "" // an alarm must not block acks
-		return congested.Load() || diskBehind || c.out.Pending() > c.out.PendingLimit()
-	})
-}
-
-// stall stops reading as long as cond returns true. It polls, which keeps this example short.
-func (c *conn) stall(cond func() bool) error {
-	for cond() {
-		c.out.Flush()
-		select {
-		case <-c.in.Woken():
-		case <-time.After(10 * time.Millisecond):
-		}
-		if err := c.in.RunWakeup(); err != nil {
-			return err
-		}
-		if err := c.in.CheckClient(0); err != nil {
-			return err
-		}
-		if c.out.IsClosed() {
-			return net.ErrClosed
-		}
+	if err := c.base.Stall(nil, congested.Load); err != nil {
+		return err
 	}
-	return nil
+	if err := c.base.AwaitDisk(); err != nil {
+		return err
+	}
+	return c.base.AwaitOutput()
 }
 
 // send appends a line, which the reader's next flush writes.
@@ -236,7 +188,7 @@ func (c *conn) login(args string) error {
 	}
 	user, _, err := c.auth.Authenticate(c.base, c.mechanism, string(response))
 	if err != nil {
-		return message.Errorf(message.AccessRefused, "login refused")
+		return &message.Error{Code: message.AccessRefused, Text: "login refused", Cause: err}
 	}
 	session, err := c.base.OpenSession(user, vhost)
 	if err != nil {
@@ -246,7 +198,7 @@ func (c *conn) login(args string) error {
 		session.Close()
 		return err
 	}
-	c.session, c.expires = session, session.ExpiresAt()
+	c.session = session
 	c.publisher, c.acks = c.session.NewPublisher(channel, c), queue.NewBatch()
 	c.confirmer = c.out.NewConfirmer(c.publisher, func(s *frontend.Segment, tag uint64, _, ack bool) {
 		if ack {
@@ -257,7 +209,6 @@ func (c *conn) login(args string) error {
 	})
 	c.base.CountChannelOpened()
 	c.base.MarkOpen()
-	c.setDeadline(time.Time{})
 	c.send("OK")
 	return nil
 }
@@ -286,12 +237,10 @@ func (c *conn) awaitAlarm() error {
 		return nil
 	}
 	c.commit()
-	c.blocked.Store(true)
 	c.send("BLOCKED %s", reason)
-	if err := c.stall(func() bool { return c.acceptor.Alarm() != "" }); err != nil {
+	if err := c.base.AwaitAlarm(&c.blocked); err != nil {
 		return err
 	}
-	c.blocked.Store(false)
 	c.send("UNBLOCKED")
 	return nil
 }
@@ -308,7 +257,7 @@ func (c *conn) subscribe(name string) error {
 	c.consumer = consumer
 	c.mu.Unlock()
 	consumer.OnTimeout(func(after time.Duration) {
-		c.ForceClose(message.Errorf(message.PreconditionFailed, "a delivery was not acknowledged within %v", after))
+		c.base.Fail(message.Errorf(message.PreconditionFailed, "a delivery was not acknowledged within %v", after))
 	})
 	c.send("OK")
 	consumer.Start()
@@ -345,7 +294,7 @@ func (c *conn) appendDeliveries(ds []queue.Delivery) (n int) {
 func (c *conn) Admit() bool { return true }
 
 // Cancelled implements queue.Sink.
-func (c *conn) Cancelled() { c.ForceClose(message.Errorf(message.NotFound, "the queue was deleted")) }
+func (c *conn) Cancelled() { c.base.Fail(message.Errorf(message.NotFound, "the queue was deleted")) }
 
 func (c *conn) ack(args string) error {
 	tag, _ := strconv.ParseUint(args, 10, 64) // 0 is never a valid tag
@@ -360,12 +309,6 @@ func (c *conn) ack(args string) error {
 	c.unacked.Drop(d)
 	c.unacked.Trim()
 	return nil
-}
-
-// ForceClose implements frontend.Handler.
-func (c *conn) ForceClose(err *message.Error) {
-	c.forced.Store(err)
-	c.in.Wake()
 }
 
 // Describe implements frontend.Handler.
@@ -400,7 +343,7 @@ func (c *conn) CancelConsumer(number uint16, tag, reason string) bool {
 	found := number == channel && tag == consumerTag && c.consumer != nil
 	c.mu.Unlock()
 	if found {
-		c.ForceClose(message.Errorf(message.PreconditionFailed, "the consumer was cancelled: %s", reason))
+		c.base.Fail(message.Errorf(message.PreconditionFailed, "the consumer was cancelled: %s", reason))
 	}
 	return found
 }
