@@ -3,7 +3,10 @@ package server
 import (
 	"cmp"
 	"slices"
+	"time"
 
+	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/amqp10proto"
 )
 
@@ -38,4 +41,9 @@ func (s *Server) shareAMQPListeners() {
 		HandshakeTimeout: p.HandshakeTimeout, SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout})
 	s.amqp.ShareListeners(a)
 	s.frontends.Add(a)
+}
+
+// timeouts returns the timeouts that the other protocols share with AMQP 0-9-1.
+func timeouts(p *amqp.Options, handshake time.Duration) frontend.Timeouts {
+	return frontend.Timeouts{TLS: p.TLSTimeout, Handshake: handshake, RefusedLogin: p.SilentClose, Close: p.CloseTimeout}
 }

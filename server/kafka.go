@@ -93,8 +93,8 @@ func (s *Server) bindKafka(ctx context.Context) error {
 			return kafka.Address(a), ok
 		},
 		AutoCreateTopics: o.AutoCreateTopics, DefaultPartitions: o.DefaultPartitions,
-		HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout, InitialFrameMax: p.InitialFrameMax,
-		SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS}).Acceptor
+		Timeouts: timeouts(p, p.HandshakeTimeout), InitialFrameMax: p.InitialFrameMax,
+		ReverseDNS: p.ReverseDNS}).Acceptor
 	s.frontends.Add(t.acceptor)
 	// The metrics of the protocol stay visible after DisableKafka.
 	s.frontends.Counters().Kafka.Enabled.Store(!o.Disabled)

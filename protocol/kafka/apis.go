@@ -155,7 +155,7 @@ func (c *conn) reserveDecoding(size int) (share int64, err error) {
 	if size <= maxLoginRequest {
 		return 0, nil
 	}
-	err = c.stall(nil, budgetPollInterval, func() bool {
+	err = c.base.Poll(budgetPollInterval, func() bool {
 		for share == 0 {
 			used := c.srv.decoded.Load()
 			if used >= decodeBudget {
@@ -203,13 +203,14 @@ func (c *conn) handleRequest(request []byte) error {
 		return err
 	}
 	c.dropRequest()
-	// A client decides how long these requests wait, so they must not keep others from the budget.
+	await := c.base.AwaitOperation
+	// A client decides how long these requests wait, so they must not keep others from the budget, or delay Settle.
 	if h.key == kmsg.Fetch || h.key == kmsg.JoinGroup || h.key == kmsg.SyncGroup {
 		c.srv.decoded.Add(-share)
-		share = 0
+		share, await = 0, c.base.AwaitEvent
 	}
 	var resp kmsg.Response
-	if err := c.await(func() { resp = a.handle(c, r) }); err != nil {
+	if err := await(c.base.Go(func() { resp = a.handle(c, r) })); err != nil {
 		return err
 	}
 	c.respond(h, resp)

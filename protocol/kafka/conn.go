@@ -1,10 +1,7 @@
 package kafka
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"io"
 	"log/slog"
 	"net"
 	"strings"
@@ -17,13 +14,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Reasons for closing a connection.
-var (
-	errRefused          = errors.New("the login or the virtual host was refused")
-	errExpired          = errors.New("credential expired")
-	errHandshakeTimeout = errors.New("the client did not log in in time")
-	errIdle             = errors.New("the connection was idle")
-)
+const errIdle = frontend.Routine("the connection was idle")
 
 // conn is one connection, and implements frontend.Handler. Only the reader goroutine uses in, out and
 // the fields that are marked as its own. The others belong to the current handler, unless they are
@@ -52,14 +43,10 @@ type conn struct {
 	// The reader's own fields.
 	refusals refusals
 	requests requestReader
-	handlers sync.WaitGroup // the goroutines of await
-	open     bool           // the reader has seen the login succeed
-	deadline time.Time      // of the login, or of the wait for the client to disconnect
-	expires  time.Time      // when the credentials expire; zero means never
+	open     bool // the reader has seen the login succeed
 	idle     idleCheck
 
 	blocked atomic.Bool // an alarm blocks the connection's publishes
-	forced  atomic.Pointer[message.Error]
 
 	mu     sync.Mutex // guards client for Describe
 	client clientInfo
@@ -75,19 +62,13 @@ func newConn(s *Server, base *frontend.Conn) *conn {
 	c := &conn{srv: s, base: base, in: base.Socket(), out: base.Writer(),
 		log: s.opt.Logger.With("domain", "connection", "connection", base.Name())}
 	c.pipeline.answered, c.pipeline.budget = make(chan struct{}, 1), &s.opt.Broker.Budgets.Unconfirmed
-	c.requests.budget = &s.opt.Broker.Budgets.PartialBodies
 	return c
 }
 
 // Serve implements frontend.Handler.
-func (c *conn) Serve() {
+func (c *conn) Serve() (err error) {
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(c.srv.Context())
-	if c.srv.opt.ReverseDNS {
-		c.base.LookUpPeer()
-	}
-	err := c.base.HandshakeTLS(c.srv.opt.TLSTimeout)
-	c.setDeadline(c.srv.opt.HandshakeTimeout)
 	for err == nil {
 		var request []byte
 		if request, err = c.readRequest(); err == nil {
@@ -95,78 +76,47 @@ func (c *conn) Serve() {
 			c.idle.active = true
 		}
 		if err == nil {
-			err = c.awaitClientRead()
+			c.idle.unread = true
+			err = c.base.AwaitOutput()
+			c.idle.unread = false
 		}
 	}
 	cancel()
-	c.handlers.Wait()
-	c.base.MarkClosed()
-	c.releaseBuffer()
-	c.pipeline.finish()
-	c.release()
-	c.logClosed(err)
-	c.disconnect(err)
-}
-
-// release frees what the connection has in the broker.
-func (c *conn) release() {
-	c.partitions.close()
-	if c.session != nil {
-		c.session.Close()
-	}
+	c.base.WaitForHelpers()
+	return err
 }
 
 // lastResponsesTimeout is how long a closing connection may take to write its remaining output.
 const lastResponsesTimeout = time.Second
 
-// disconnect closes the socket. The protocol has no way to tell the client why.
-func (c *conn) disconnect(err error) {
-	defer c.out.Close()
-	switch {
-	case errors.Is(err, errRefused):
-		c.setDeadline(c.srv.opt.SilentClose)
-	case c.out.WaitDrained(0, lastResponsesTimeout) && c.pipeline.used && c.base.CloseWrite():
-		// Closing a socket with unread requests would reset it, and could discard the acknowledgements.
-		c.setDeadline(lastResponsesTimeout)
-	default:
-		return
+// Close implements frontend.Handler. The protocol has no way to tell the client the cause.
+func (c *conn) Close(error) {
+	c.base.MarkClosed()
+	c.resizeBuffer(0)
+	c.pipeline.finish()
+	c.partitions.close()
+	if c.session != nil {
+		c.session.Close()
 	}
-	c.base.DisableReset()
-	_, _ = io.Copy(io.Discard, c.in) // the socket is closed next, whatever has ended the copy
-}
-
-// setDeadline closes the connection after d.
-func (c *conn) setDeadline(d time.Duration) {
-	c.deadline = time.Now().Add(d)
-	c.in.Wake()
+	if c.pipeline.used { // a reset could discard acknowledgements
+		c.base.HangUp(lastResponsesTimeout)
+	} else { // an idle client would not notice a hang-up, and delay a shutdown
+		c.out.WaitDrained(0, lastResponsesTimeout)
+	}
 }
 
 // HandleWakeup implements frontend.Handler. A handler may be running.
-func (c *conn) HandleWakeup() (next time.Time, err error) {
-	now := time.Now()
-	switch forced := c.forced.Swap(nil); {
-	case forced != nil:
-		return next, forced
-	case isDue(c.deadline, now):
-		return next, errHandshakeTimeout
-	case isDue(c.expires, now):
-		return next, errExpired
+func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
+	if c.base.IsStalled() && !c.idle.unread {
+		c.idle.active = true
 	}
-	idleDue, idleErr := c.idle.check(now, c.srv.opt.IdleTimeout)
-	unreadDue, unreadErr := c.base.CheckUnreadOutput(now)
-	requestDue, requestErr := c.checkPartialRequest(now)
-	for _, t := range [...]time.Time{c.deadline, c.expires, idleDue, unreadDue, requestDue} {
-		next = frontend.Earlier(next, t)
-	}
-	return next, cmp.Or(c.pipeline.failed(), idleErr, unreadErr, requestErr)
+	return c.idle.check(now, c.srv.opt.IdleTimeout)
 }
-
-// isDue reports whether t has come. The zero time means never.
-func isDue(t, now time.Time) bool { return !t.IsZero() && !now.Before(t) }
 
 // idleCheck detects an idle connection without reading the clock for each request.
 type idleCheck struct {
 	active bool // since the last check, a request was completed or the server kept the client waiting
+	unread bool // the reader waits for the client to read its responses, which counts as idle
 	since  time.Time
 }
 
@@ -179,12 +129,6 @@ func (i *idleCheck) check(now time.Time, timeout time.Duration) (next time.Time,
 		return next, errIdle
 	}
 	return frontend.Earlier(i.since.Add(timeout), now.Add(timeout/8)), nil
-}
-
-// ForceClose implements frontend.Handler.
-func (c *conn) ForceClose(err *message.Error) {
-	c.forced.Store(err)
-	c.in.Wake()
 }
 
 // noteClientID records the client ID of a request.
@@ -232,21 +176,4 @@ func (c *conn) warnOnce(event string, attrs ...any) {
 		c.log.Warn("Kafka "+event+"; further refusals on this connection are not logged",
 			append(attrs, "client_id", c.clientID)...)
 	}
-}
-
-// logClosed logs the end of the connection, at a level that depends on the reason. The protocol has no
-// closing handshake, so a closed socket is the normal end.
-func (c *conn) logClosed(err error) {
-	level, reason := slog.LevelWarn, err.Error()
-	disconnected := errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || frontend.IsReset(err)
-	_, forced := errors.AsType[*message.Error](err)
-	switch {
-	case disconnected && c.session == nil: // most likely a health check of the port
-		level = slog.LevelDebug
-	case disconnected:
-		level, reason = slog.LevelInfo, "closed by the client"
-	case forced, errors.Is(err, errRefused), errors.Is(err, errIdle):
-		level = slog.LevelInfo
-	}
-	c.log.Log(context.Background(), level, "closing Kafka connection", "reason", reason)
 }

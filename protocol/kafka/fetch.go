@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka/recordset"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -142,7 +143,7 @@ func (f *fetcher) scan() {
 }
 
 // isWaiting reports whether the partition has not changed since a read reached its end.
-func (p *fetchedPartition) isWaiting() bool { return p.changed != nil && !isClosed(p.changed) }
+func (p *fetchedPartition) isWaiting() bool { return p.changed != nil && !frontend.IsDone(p.changed) }
 
 // checkOffsets fails the partitions that may no longer be read, and those whose offset is out of range.
 // Clients reset their position after that error, so the leader confirms it first.
@@ -155,7 +156,7 @@ func (f *fetcher) checkOffsets() {
 		}
 		if err := p.stream.CheckAccess(broker.Read); err != nil {
 			f.fail(p, err)
-		} else if isClosed(p.stream.Deleted()) {
+		} else if frontend.IsDone(p.stream.Deleted()) {
 			f.fail(p, stream.ErrDeleted)
 		} else if p.ended.Load() {
 			f.fail(p, stream.ErrUnavailable)

@@ -70,7 +70,7 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	if bo.MetadataLog != nil {
 		check(t, b.InitCluster(t.Context(), nil))
 	}
-	o.Broker, o.Logger, o.SilentClose = b, quiet, time.Millisecond
+	o.Broker, o.Logger, o.Timeouts.RefusedLogin = b, quiet, time.Millisecond
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
 	t.Cleanup(o.Groups.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 )
 
 // loginStage is what a connection expects next in a SASL exchange.
@@ -24,7 +25,6 @@ const (
 // login is the state of a connection's authentication.
 type login struct {
 	stage     loginStage
-	changed   bool   // a login has succeeded, and afterResponse has yet to apply it
 	mechanism string // constant after the first login
 	user      string // likewise
 }
@@ -76,7 +76,7 @@ func (c *conn) saslAuthenticate(r *kmsg.SASLAuthenticateRequest) *kmsg.SASLAuthe
 // authenticateRaw handles the token that follows SaslHandshake version 0. A failure has no response.
 func (c *conn) authenticateRaw(token []byte) error {
 	text := string(token)
-	if err := c.await(func() { c.loginPlain(text) }); err != nil {
+	if err := c.base.Await(func() { c.loginPlain(text) }); err != nil {
 		return err
 	}
 	if c.login.stage != refused {
@@ -108,13 +108,13 @@ func (c *conn) loginPlain(token string) bool {
 	case !c.srv.opt.Broker.Auth.CanAccessVHost(c.ctx, user, vhost, c.clientHost()):
 		err = errors.New("the new secret gives no access to the virtual host")
 	default:
-		err = c.session.Renew(c.ctx, parts[2])
+		err = c.base.Renew(c.ctx, parts[2])
 	}
 	if err != nil {
 		c.refuseLogin(err, "mechanism", "PLAIN", "user", truncate(name, maxClientText), "vhost", vhost)
 		return false
 	}
-	c.login.stage, c.login.changed = noExchange, true
+	c.login.stage = noExchange
 	return true
 }
 
@@ -138,7 +138,7 @@ func (c *conn) loginWithoutSASL() error {
 	if c.isEnabled("EXTERNAL") && c.base.HasCertificate() {
 		mechanism = "EXTERNAL"
 	}
-	err := c.await(func() {
+	err := c.base.Await(func() {
 		if !c.isEnabled(mechanism) {
 			c.refuseLogin(errors.New("the client did not log in; configure it for SASL PLAIN"))
 			return
@@ -147,7 +147,7 @@ func (c *conn) loginWithoutSASL() error {
 		if err == nil {
 			err = c.openSession(user, c.srv.opt.VHost, mechanism)
 		}
-		if c.login.changed = err == nil; err != nil {
+		if err != nil {
 			c.refuseLogin(err, "mechanism", mechanism, "user", name, "vhost", c.srv.opt.VHost)
 		}
 	})
@@ -170,21 +170,18 @@ func (c *conn) openSession(user *broker.User, vhost, mechanism string) error {
 func (c *conn) refuseLogin(cause error, attrs ...any) {
 	c.log.Error("Kafka connection refused", append(attrs, "client_id", c.clientID, "err", cause)...)
 	c.login.stage = refused
+	c.base.RefuseLogin()
 }
 
 // afterResponse applies the outcome of a login to the reader's state.
 func (c *conn) afterResponse() error {
 	if c.login.stage == refused {
-		return errRefused
+		return frontend.ErrRefused
 	}
-	if c.login.changed {
-		c.login.changed, c.deadline, c.expires = false, time.Time{}, c.session.ExpiresAt()
-		c.in.Wake()
-		if !c.open {
-			c.open = true
-			c.base.MarkOpen()
-			c.log.Info("Kafka connection opened", "client_id", c.clientID)
-		}
+	if c.session != nil && !c.open {
+		c.open = true
+		c.base.MarkOpen()
+		c.log.Info("Kafka connection opened", "client_id", c.clientID)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -63,7 +64,7 @@ func (p *partition) SetActive(uint64, bool) {}
 func (p *partition) Ended(error) {
 	p.ended.Store(true)
 	p.stopConsuming()
-	signal(p.wake)
+	frontend.Signal(p.wake)
 }
 
 // begin is called at the start of each request that uses partitions.
@@ -98,7 +99,7 @@ func (pc *partitionCache) close() {
 func (c *conn) lookUpStream(topic string, index int32) *broker.Stream {
 	pc := &c.partitions
 	for t := pc.topics[topic]; ; {
-		if st := streamAt(t.streams, index); st != nil && !isClosed(st.Deleted()) {
+		if st := streamAt(t.streams, index); st != nil && !frontend.IsDone(st.Deleted()) {
 			return st
 		}
 		if t.streams != nil && t.request == pc.request {
@@ -194,7 +195,7 @@ func (q *query) wait(ctx context.Context) (stream.Answer, error) {
 	case <-q.done:
 	case <-ctx.Done():
 	}
-	if !isClosed(q.done) {
+	if !frontend.IsDone(q.done) {
 		return stream.Answer{}, stream.ErrUnavailable
 	}
 	return q.answer, q.err

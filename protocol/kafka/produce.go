@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
 	"github.com/leveretmq/leveret/stream/records"
@@ -55,7 +56,6 @@ type pipeline struct {
 	mu       sync.Mutex // guards the following fields; taken after a leader's locks, before the Writer
 	requests []*pendingProduce
 	bytes    int
-	failure  error // of a request with acks=0, which closes the connection
 }
 
 // pendingProduce is a Produce request that is not answered yet.
@@ -79,13 +79,6 @@ func (p *pipeline) unanswered() int {
 	return p.bytes
 }
 
-// failed returns the error that closes the connection, or nil.
-func (p *pipeline) failed() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.failure
-}
-
 // finish waits for the unanswered requests of a closing connection. After lastBatchesTimeout it drops
 // them. Their batches may still be stored, and a client would conclude from an error that they were not.
 func (p *pipeline) finish() {
@@ -105,7 +98,7 @@ func (p *pipeline) finish() {
 
 // awaitProduced stalls until at most limit bytes of Produce requests are unanswered.
 func (c *conn) awaitProduced(limit int) error {
-	return c.stall(c.pipeline.answered, stallTick, func() bool { return c.pipeline.unanswered() > limit })
+	return c.base.Stall(c.pipeline.answered, func() bool { return c.pipeline.unanswered() > limit })
 }
 
 // countPartitions checks the arrays of a Produce request before kmsg allocates them.
@@ -145,7 +138,7 @@ func countPartitions(h header, body []byte) (partitions int, err error) {
 // settle responds. acks=1 is treated as acks=all.
 func (c *conn) produce(h header, body []byte) error {
 	if c.requests.counted() == 0 { // see growBuffer
-		if err := c.awaitAlarm(); err != nil {
+		if err := c.base.AwaitAlarm(&c.blocked); err != nil {
 			return err
 		}
 	}
@@ -265,7 +258,7 @@ func (c *conn) partitionForProduce(topic string, index int32) (p *partition, ref
 	}
 	var opened *partition
 	var failure error
-	if err := c.await(func() { opened, failure = c.openPartition(topic, index, broker.Write) }); err != nil {
+	if err := c.base.Await(func() { opened, failure = c.openPartition(topic, index, broker.Write) }); err != nil {
 		return nil, nil, err
 	}
 	return opened, failure, nil
@@ -280,8 +273,8 @@ func (c *conn) checkBatch(data []byte) (info records.Info, refusal, err error) {
 	if refusal == nil {
 		info, refusal = records.Validate(batch)
 		// A small request can take long to decompress, and must not delay a shutdown.
-		if batch.Codec() != entries.None && time.Since(c.partitions.now) > stallTick {
-			if err := c.wakeStalled(c.partitions.now); err != nil {
+		if batch.Codec() != entries.None && time.Since(c.partitions.now) > pollInterval {
+			if err := c.base.WakeStalled(c.partitions.now); err != nil {
 				return info, nil, err
 			}
 		}
@@ -294,7 +287,7 @@ func (c *conn) checkBatch(data []byte) (info records.Info, refusal, err error) {
 			info.MaxValueSize, limit), nil
 	}
 	var fits bool
-	err = c.stall(nil, stallTick, func() bool {
+	err = c.base.Poll(pollInterval, func() bool {
 		if !fits && refusal == nil {
 			fits, refusal = c.session.CheckStreamPublish(len(data))
 		}
@@ -328,10 +321,7 @@ func (c *conn) finishBatch(r *pendingProduce, result *kmsg.ProduceResponseTopicP
 		c.srv.countError(kmsg.Produce, result.ErrorCode)
 		if result.ErrorMessage = messageOf(err); r.silent {
 			// As in Kafka, only the end of the connection can make such a producer look for the leader again.
-			c.pipeline.mu.Lock()
-			c.pipeline.failure = fmt.Errorf("a Produce request with acks=0 has failed: %w", err)
-			c.pipeline.mu.Unlock()
-			c.in.Wake()
+			c.base.Fail(fmt.Errorf("a Produce request with acks=0 has failed: %w", err))
 		}
 	}
 	c.settle(r)
@@ -352,21 +342,15 @@ func (c *conn) settle(r *pendingProduce) {
 		}
 		p.requests[0] = nil
 		p.growLocked(-head.bytes)
-		signal(p.answered)
+		frontend.Signal(p.answered)
 	}
 }
 
 // awaitStorage stalls while too many of the connection's batches are unanswered, and while the disk has
 // fallen behind. During an alarm it does not wait for the disk, because the next Produce is blocked anyway.
 func (c *conn) awaitStorage() error {
-	err := c.awaitProduced(c.pipeline.budget.PerClient(maxUnansweredBytes))
-	for err == nil && c.session.DiskBacklogged() && c.srv.Alarm() == "" {
-		c.out.Flush()
-		timer := time.AfterFunc(stallTick, c.in.Wake)
-		c.session.WaitForDisk(c.in.Woken())
-		timer.Stop()
-		c.idle.active = true
-		err = c.wakeStalled(c.partitions.now)
+	if err := c.awaitProduced(c.pipeline.budget.PerClient(maxUnansweredBytes)); err != nil {
+		return err
 	}
-	return err
+	return c.base.AwaitDisk()
 }

@@ -8,16 +8,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
 
 // A connection has a read buffer only while it is busy or in the middle of a request. The buffer grows
 // only when it is full, never on the strength of a declared size. A grown buffer counts in the node's
-// budget for partly received messages. While that budget is exhausted, only one connection at a time
-// may grow its buffer, which guarantees progress, and connections that hold a part of the budget are
-// closed if they send too slowly.
+// budget for partly received messages.
 
 const (
 	maxLoginRequest   = 8 << 10  // limits a request before the login
@@ -27,34 +24,22 @@ const (
 	baseBufferSize = 64 << 10
 	// bufferGrowth makes the second size large enough for the default batch size of all clients.
 	bufferGrowth = 20
-	// While memory is low, a large request must advance by minProgressBytes in each progressInterval.
-	minProgressBytes = 256 << 10
-	progressInterval = 5 * time.Second
-	// budgetPollInterval is how often a reader checks an exhausted budget.
+	// pollInterval is how often a reader checks for disk space, or interrupts decompression.
+	pollInterval = 250 * time.Millisecond
+	// budgetPollInterval is how often a reader checks an exhausted decodeBudget.
 	budgetPollInterval = 10 * time.Millisecond
 	// yieldBytes is how much a reader handles before it yields to other goroutines. A reader whose
 	// socket always has data never blocks, and the runtime would preempt it only after 10 ms.
 	yieldBytes = 256 << 10
 )
 
-var errSlowRequest = errors.New("low on memory, and the client is sending a large request too slowly")
-
 // requestReader is the read buffer of a connection.
 type requestReader struct {
-	budget     *broker.Budget
 	body       *message.Body // holds buf
 	buf        []byte
 	start, end int  // buf[start:end] has been read and not handled
 	received   uint // bytes read in total
 	yielded    uint // the value of received at the last runtime.Gosched
-	exempt     bool // the connection is Server.exempt
-	progress   progress
-}
-
-// progress records how many bytes had been received at a point in time.
-type progress struct {
-	bytes uint
-	at    time.Time
 }
 
 // counted returns how much of the buffer counts in the memory budget.
@@ -70,23 +55,14 @@ func (c *conn) resizeBuffer(size int) {
 	}
 	r.start, r.end = 0, copy(r.buf, data)
 	if old.Release(); r.counted() != counted {
-		r.budget.Add(r.counted() - counted)
-	}
-}
-
-// releaseBuffer drops the read buffer with its contents.
-func (c *conn) releaseBuffer() {
-	c.resizeBuffer(0)
-	if c.requests.progress = (progress{}); c.requests.exempt {
-		c.requests.exempt = false
-		c.srv.exempt.Store(false)
+		c.base.CountPartial(r.counted() - counted)
 	}
 }
 
 // dropRequest invalidates the result of readRequest, and releases the buffer if it holds nothing else.
 func (c *conn) dropRequest() {
 	if r := &c.requests; r.start == r.end {
-		c.releaseBuffer()
+		c.resizeBuffer(0)
 	}
 }
 
@@ -183,39 +159,15 @@ func (c *conn) growBuffer(need int) error {
 	// An alarm blocks a large Produce before it takes memory, but not later, because only its completion
 	// can free that memory.
 	if kmsg.Key(int16At(r.buf[4:])) == kmsg.Produce && r.counted() == 0 {
-		if err := c.awaitAlarm(); err != nil {
+		if err := c.base.AwaitAlarm(&c.blocked); err != nil {
 			return err
 		}
 	}
-	err := c.stall(nil, budgetPollInterval, func() bool {
-		if need > baseBufferSize && !r.exempt && r.budget.Exhausted() {
-			r.exempt = c.srv.exempt.CompareAndSwap(false, true)
-			return !r.exempt
+	if need > baseBufferSize {
+		if err := c.base.AwaitMemory(); err != nil {
+			return err
 		}
-		return false
-	})
-	if err == nil {
-		c.resizeBuffer(min(need, bufferGrowth*len(r.buf)))
-		c.in.Wake() // for checkPartialRequest
 	}
-	return err
-}
-
-// checkPartialRequest returns an error if a request that counts in the memory budget arrives too slowly
-// while memory is low. next is when to check again.
-func (c *conn) checkPartialRequest(now time.Time) (next time.Time, err error) {
-	r := &c.requests
-	if r.counted() == 0 && !r.exempt || r.start == r.end {
-		return next, nil
-	}
-	if r.progress.at.IsZero() || r.received-r.progress.bytes >= minProgressBytes {
-		r.progress = progress{r.received, now}
-	}
-	if next = r.progress.at.Add(progressInterval); now.Before(next) {
-		return next, nil
-	}
-	if r.budget.Exhausted() || c.srv.LowOnMemory() {
-		return next, errSlowRequest
-	}
-	return now.Add(progressInterval), nil
+	c.resizeBuffer(min(need, bufferGrowth*len(r.buf)))
+	return nil
 }

@@ -56,16 +56,10 @@ type Options struct {
 	// DefaultPartitions is the partition count of a topic that is created without one. 0 means 1.
 	DefaultPartitions int
 
-	HandshakeTimeout time.Duration // for the requests up to the login; 0 means 10 s
-	TLSTimeout       time.Duration // for the TLS handshake, which precedes them; 0 means 5 s
+	Timeouts frontend.Timeouts
 	// IdleTimeout closes a connection that has completed no request for that long. 0 means Kafka's
 	// default of 10 minutes.
 	IdleTimeout time.Duration
-	// SilentClose is how long the server keeps the socket open after a refused login, which slows
-	// down password guessing. 0 means 3 s.
-	SilentClose time.Duration
-	// CloseTimeout is how long Shutdown waits for connections to end. 0 means 5 s.
-	CloseTimeout time.Duration
 	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
 	ReverseDNS bool
 }
@@ -75,11 +69,9 @@ func (o *Options) defaults() {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.VHost = cmp.Or(o.VHost, "/")
 	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
-	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 10*time.Second)
-	o.TLSTimeout = cmp.Or(o.TLSTimeout, 5*time.Second)
+	o.Timeouts.Body = 5 * time.Second // requests that wait for the memory time out after 30 s
+	o.Timeouts.Abandoned = -1         // a client repeats its requests on the next connection
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 10*time.Minute)
-	o.SilentClose = cmp.Or(o.SilentClose, 3*time.Second)
-	o.CloseTimeout = cmp.Or(o.CloseTimeout, 5*time.Second)
 	o.AnonymousUser, o.AnonymousPassword = cmp.Or(o.AnonymousUser, "guest"), cmp.Or(o.AnonymousPassword, "guest")
 	if o.Mechanisms == nil {
 		o.Mechanisms = []string{"PLAIN", "ANONYMOUS"}
@@ -94,7 +86,6 @@ type Server struct {
 	apis     map[kmsg.Key]api
 	counters *frontend.KafkaCounters
 	buffers  message.BodyPool // of requests and of responses to Fetch
-	exempt   atomic.Bool      // a connection may exceed the memory budget for partly received requests
 	decoded  atomic.Int64     // the used part of decodeBudget
 }
 
@@ -108,10 +99,10 @@ func New(opt Options) *Server {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.KafkaProtocol, Label: "kafka",
-		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
-		RefusesImmediately: true,
-		NoRates:            true,
-		NewHandler:         func(base *frontend.Conn) frontend.Handler { return frontend.Legacy(base, newConn(s, base)) },
+		LogName: "Kafka", Timeouts: opt.Timeouts, ReverseDNS: opt.ReverseDNS,
+		RefusesImmediately: true, CloseIsOptional: true,
+		NoRates:    true,
+		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s
 }

@@ -59,7 +59,7 @@ func (u *clientUsage) prune(now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for id, p := range u.fetched {
-		if isClosed(p.stream.Deleted()) {
+		if frontend.IsDone(p.stream.Deleted()) {
 			delete(u.fetched, id)
 		} else if p.isPaused(now) {
 			p.stopConsuming()

@@ -21,7 +21,7 @@ func kafkaProtocol(logger *slog.Logger) protocol {
 		groups := group.NewService(b, group.Options{Logger: quiet})
 		t.Cleanup(groups.Close)
 		return kafka.New(kafka.Options{Broker: b, Groups: groups, Logger: logger,
-			SilentClose: silentClose(logger)}).Acceptor
+			Timeouts: frontend.Timeouts{RefusedLogin: silentClose(logger)}}).Acceptor
 	}
 	return protocol{name: frontend.KafkaProtocol, label: "kafka", dial: dialKafka, start: start, pulls: true,
 		refusesImmediately: true}
