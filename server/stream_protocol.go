@@ -66,8 +66,8 @@ func (s *Server) bindStream(ctx context.Context) error {
 		Mechanisms: s.amqp.Mechanisms(), CertificateName: p.CertificateName,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		Advertised: t.advertised.Plain, AdvertisedTLS: t.advertised.TLS, NodeAddress: t.directory.lookUp,
-		FrameMax: o.FrameMax, Heartbeat: o.Heartbeat, HandshakeTimeout: p.HandshakeTimeout, TLSTimeout: p.TLSTimeout,
-		SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS,
+		FrameMax: o.FrameMax, Heartbeat: o.Heartbeat, Timeouts: timeouts(p, p.HandshakeTimeout),
+		ReverseDNS:      p.ReverseDNS,
 		InitialFrameMax: p.InitialFrameMax}).Acceptor
 	s.frontends.Add(t.acceptor)
 	// The metrics of the protocol stay visible after DisableStream.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
@@ -72,7 +73,7 @@ func (s *subscription) startDelivery(offset uint64) {
 	s.delivery = d
 	s.next.Store(offset)
 	s.started.Store(false)
-	c.goroutines.Go(d.run)
+	c.base.Go(d.run)
 }
 
 // stopDelivery ensures that no further chunk is appended to the output. It does not wait for the
@@ -87,7 +88,7 @@ func (s *subscription) stopDelivery() {
 }
 
 // Resume implements frontend.Resumer.
-func (d *delivery) Resume() { signal(d.resumed) }
+func (d *delivery) Resume() { frontend.Signal(d.resumed) }
 
 func (d *delivery) run() {
 	var err error

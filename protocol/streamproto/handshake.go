@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
@@ -79,9 +80,6 @@ func (c *conn) authenticate(r *wire.Request) error {
 		return c.refuse(r, loginCode(err), err, "mechanism", r.Name, "user", name)
 	}
 	opt := &c.srv.opt
-	if opt.Broker.Auth.HasExternalAuth() { // time spent in the backend does not count against the client
-		c.setDeadline(opt.HandshakeTimeout)
-	}
 	c.peer.user, c.peer.mechanism = user, r.Name
 	c.log = c.log.With("user", user.Name())
 	c.respond(r, wire.OK, nil)
@@ -110,7 +108,8 @@ func (c *conn) refuse(r *wire.Request, code wire.Code, cause error, attrs ...any
 	} else {
 		c.respond(r, code, nil)
 	}
-	return errRefused
+	c.base.RefuseLogin()
+	return frontend.ErrRefused
 }
 
 // tune accepts the client's choices. Some clients send Open without waiting for Tune, so it may also
@@ -129,10 +128,7 @@ func (c *conn) tune(r *wire.Request) error {
 	c.mu.Lock()
 	c.tuned = t
 	c.mu.Unlock()
-	if t.heartbeat > 0 {
-		c.heartbeat = heartbeat{interval: t.heartbeat, next: time.Now().Add(t.heartbeat / 2)}
-		c.in.Wake()
-	}
+	c.base.SetHeartbeats(t.heartbeat, t.heartbeat, wire.AppendHeartbeat)
 	return nil
 }
 
@@ -154,8 +150,6 @@ func (c *conn) open(r *wire.Request) error {
 		return c.refuse(r, wire.VirtualHostAccessFailure, err, "vhost", r.Name)
 	}
 	c.session, c.peer.vhost, c.log = session, r.Name, c.log.With("vhost", r.Name)
-	c.deadline, c.expires = time.Time{}, session.ExpiresAt()
-	c.in.Wake()
 	c.base.MarkOpen()
 	own := c.ownAddress()
 	c.respond(r, wire.OK, func(f wire.Frame) wire.Frame {
@@ -193,8 +187,6 @@ func (c *conn) reauthenticate(r *wire.Request) error {
 	if cause != nil {
 		return c.refuse(r, code, cause)
 	}
-	c.expires = c.session.ExpiresAt()
-	c.in.Wake()
 	c.log.Info("stream connection has updated its secret")
 	c.respond(r, wire.OK, nil)
 	for _, h := range c.handles {
@@ -223,7 +215,7 @@ func (c *conn) renew(ctx context.Context, response string) (wire.Code, error) {
 		return wire.OK, nil
 	}
 	secret := response[strings.LastIndexByte(response, 0)+1:]
-	if err := c.session.Renew(ctx, secret); err != nil {
+	if err := c.base.Renew(ctx, secret); err != nil {
 		return wire.AuthenticationFailure, err
 	}
 	return wire.OK, nil

@@ -143,7 +143,8 @@ func TestInitialFrameMax(t *testing.T) {
 func TestHandshakeTimeout(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	impatient := streamproto.New(streamproto.Options{Broker: n.broker, Logger: quiet, HandshakeTimeout: 1})
+	impatient := streamproto.New(streamproto.Options{Broker: n.broker, Logger: quiet,
+		Timeouts: frontend.Timeouts{Handshake: 1}})
 	dial(t, n.serve(impatient.Acceptor, listen(t))).expectDisconnect()
 }
 

@@ -75,7 +75,7 @@ func newNode(t testing.TB, bo broker.Options, so streamproto.Options) *node {
 	b, err := broker.Open(bo)
 	check(t, err)
 	t.Cleanup(func() { b.Close() })
-	so.Broker, so.Logger, so.SilentClose = b, quiet, time.Millisecond
+	so.Broker, so.Logger, so.Timeouts.RefusedLogin = b, quiet, time.Millisecond
 	n := &node{t: t, broker: b}
 	so.Counters = &n.registry.Counters().Stream
 	n.server = streamproto.New(so)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -197,17 +198,18 @@ func (p *publisher) publishChecked(m *wire.Messages, maxSize int) error {
 		return nil
 	}
 	c.frames.inflated = 0
-	return c.wakeStalled(time.Now())
+	return c.base.WakeStalled(time.Now())
 }
 
 // awaitDiskSpace stalls until a large entry fits on the disk. refusal is set if it never will.
 func (c *conn) awaitDiskSpace(size int) (refusal, err error) {
-	var fits bool
-	err = c.stall(nil, stallTick, func() bool {
-		if !fits && refusal == nil {
-			fits, refusal = c.session.CheckStreamPublish(size)
-		}
+	err = c.base.Poll(pollInterval, func() bool {
+		var fits bool
+		fits, refusal = c.session.CheckStreamPublish(size)
 		waits := !fits && refusal == nil
+		if waits {
+			c.appendStaged()
+		}
 		c.blocked.Store(waits)
 		return waits
 	})
@@ -341,7 +343,7 @@ func (c *conn) addUnconfirmed(n int64) {
 	c.srv.opt.Broker.Budgets.Unconfirmed.Resize(int(before), int(after))
 	if after < maxUnconfirmedBytes && before >= maxUnconfirmedBytes ||
 		after < broker.TightLimit && before >= broker.TightLimit {
-		signal(c.confirmed)
+		frontend.Signal(c.confirmed)
 	}
 }
 

@@ -15,8 +15,7 @@ import (
 
 // A connection has a read buffer only while it is busy or in the middle of a frame. The buffer grows
 // as data arrives, never on the strength of a frame's declared size. Every buffer but the smallest
-// counts in the node's budget for partly received messages. While that budget is exhausted, only one
-// connection at a time may grow its buffer, which guarantees progress.
+// counts in the node's budget for partly received messages.
 
 const (
 	// maxHandshakeFrame is the frame size that is accepted even before the connection is open.
@@ -27,10 +26,8 @@ const (
 	busyBufferSize = 256 << 10
 	// frameSlack is how much a frame may exceed max_message_size, for its other fields.
 	frameSlack = 1 << 10
-	// stalledFrameTimeout is how long a large frame may make no progress while memory is low.
-	stalledFrameTimeout = time.Minute
-	// budgetPollInterval is how often a reader checks an exhausted memory budget.
-	budgetPollInterval = 10 * time.Millisecond
+	// pollInterval is how often a reader checks for disk space.
+	pollInterval = 250 * time.Millisecond
 	// yieldBytes is how much a reader handles before it yields to other goroutines. A reader whose
 	// socket always has data never blocks, and the runtime would preempt it only after 10 ms.
 	yieldBytes = 256 << 10
@@ -41,8 +38,6 @@ const (
 	pipelinedBytes = 32 << 10
 	collectPause   = 500 * time.Microsecond
 )
-
-var errStalledFrame = errors.New("low on memory, and the client has not continued a large frame for a minute")
 
 // bufferSizes are the sizes of the pooled read buffers. The last is used only for a frame that needs it.
 var bufferSizes = [...]int{4 + maxHandshakeFrame, 64 << 10, busyBufferSize, defaultFrameMax + frameSlack}
@@ -59,6 +54,7 @@ type frame struct {
 
 // frameReader is the read buffer of a connection.
 type frameReader struct {
+	base       *frontend.Conn
 	budget     *broker.Budget
 	buf        []byte
 	pooled     *[]byte // holds buf, if buf came from a pool
@@ -66,17 +62,8 @@ type frameReader struct {
 	class      int     // the index in bufferSizes of the next buffer, which follows the size of the reads
 	unyielded  int     // bytes read since the last runtime.Gosched
 	lastRead   int     // bytes of the last read
-	received   uint64  // bytes read in total
 	inflated   uint    // bytes decompressed since the reader last made time for HandleWakeup
 	published  bool    // the frames of the last read included a Publish
-	exempt     bool    // the connection is Server.exempt
-	progress   progress
-}
-
-// progress records how many bytes had been received at a point in time.
-type progress struct {
-	bytes uint64
-	at    time.Time
 }
 
 // resize moves the unhandled data to a buffer of at least size bytes. Size 0 releases the buffer.
@@ -93,7 +80,7 @@ func (r *frameReader) resize(size int) {
 	}
 	r.start, r.end = 0, copy(buf, r.buf[r.start:r.end])
 	if change := countedSize(buf) - countedSize(r.buf); change != 0 {
-		r.budget.Add(change)
+		r.base.CountPartial(change)
 	}
 	if r.pooled != nil {
 		bufferPools[sizeClass(len(r.buf))].Put(r.pooled)
@@ -172,13 +159,13 @@ func (c *conn) fill(need int) error {
 		return err
 	}
 	space := r.buf[r.end:]
-	if len(r.buf) > busyBufferSize || r.exempt { // such a buffer is released after this frame
+	if len(r.buf) > busyBufferSize || c.base.IsExempt() { // such a buffer is released after this frame
 		space = space[:min(len(space), need-(r.end-r.start))]
 	}
 	c.in.SetBetweenFrames(r.start == r.end)
 	n, err := c.in.Read(space)
 	c.in.SetBetweenFrames(false)
-	r.end, r.lastRead, r.unyielded, r.received = r.end+n, n, r.unyielded+n, r.received+uint64(n)
+	r.end, r.lastRead, r.unyielded = r.end+n, n, r.unyielded+n
 	switch {
 	case errors.Is(err, frontend.ErrIdle):
 		r.class, err = 0, nil
@@ -196,7 +183,7 @@ func (c *conn) endRead() error {
 	r := &c.frames
 	c.appendStaged()
 	if r.start == r.end {
-		c.releaseBuffer()
+		c.frames.resize(0)
 	}
 	if r.unyielded >= yieldBytes {
 		r.unyielded = 0
@@ -214,17 +201,28 @@ func (c *conn) endRead() error {
 			r.class = max(r.class, 1)
 		}
 	}
-	return c.awaitClientRead()
+	return c.base.AwaitOutput()
 }
 
-// releaseBuffer drops the read buffer with its contents.
-func (c *conn) releaseBuffer() {
-	r := &c.frames
-	r.resize(0)
-	if r.exempt {
-		r.exempt = false
-		c.srv.exempt.Store(false)
+// awaitStorage stalls while too many of the connection's messages are unconfirmed, and while the disk
+// has fallen behind.
+func (c *conn) awaitStorage() error {
+	budget := &c.srv.opt.Broker.Budgets.Unconfirmed
+	if err := c.base.Stall(c.confirmed, func() bool {
+		return c.unconfirmed.Load() >= int64(budget.PerClient(maxUnconfirmedBytes))
+	}); err != nil {
+		return err
 	}
+	return c.base.AwaitDisk()
+}
+
+// awaitAlarm stalls while an alarm blocks publishers.
+func (c *conn) awaitAlarm() error {
+	if c.srv.Alarm() == "" {
+		return nil
+	}
+	c.appendStaged()
+	return c.base.AwaitAlarm(&c.blocked)
 }
 
 // prepareBuffer makes space for more of a frame that has need bytes.
@@ -254,41 +252,14 @@ func (c *conn) growBuffer(need int) error {
 	r := &c.frames
 	// An alarm blocks a large publish before it takes memory, but not later, because only its
 	// completion can free that memory.
-	if keyOf(r.buf) == wire.Publish && len(r.buf) <= busyBufferSize && !r.exempt && c.session != nil {
+	if keyOf(r.buf) == wire.Publish && len(r.buf) <= busyBufferSize && !c.base.IsExempt() && c.session != nil {
 		if err := c.awaitAlarm(); err != nil {
 			return err
 		}
 	}
-	err := c.stall(nil, budgetPollInterval, func() bool {
-		if !r.exempt && r.budget.Exhausted() {
-			r.exempt = c.srv.exempt.CompareAndSwap(false, true)
-			return !r.exempt
-		}
-		return false
-	})
+	err := c.base.AwaitMemory()
 	if err == nil {
 		r.resize(min(need, 4*len(r.buf)))
-		c.in.Wake() // for checkPartialFrame
 	}
 	return err
-}
-
-// checkPartialFrame returns an error if a frame that counts in the memory budget makes no progress
-// while memory is low. next is when to check again.
-func (c *conn) checkPartialFrame(now time.Time) (next time.Time, err error) {
-	r := &c.frames
-	if countedSize(r.buf) == 0 || r.start == r.end {
-		r.progress = progress{}
-		return next, nil
-	}
-	if r.progress.at.IsZero() || r.progress.bytes != r.received {
-		r.progress = progress{r.received, now}
-	}
-	if next = r.progress.at.Add(stalledFrameTimeout); now.Before(next) {
-		return next, nil
-	}
-	if r.budget.Exhausted() || c.srv.LowOnMemory() {
-		return next, errStalledFrame
-	}
-	return now.Add(stalledFrameTimeout), nil
 }

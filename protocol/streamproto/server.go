@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -45,14 +44,8 @@ type Options struct {
 	InitialFrameMax uint32
 	// Heartbeat is the interval that the server proposes, in whole seconds. 0 means 60 s, and a
 	// negative value proposes no heartbeats.
-	Heartbeat        time.Duration
-	HandshakeTimeout time.Duration // for the handshake up to Open; 0 means 10 s
-	TLSTimeout       time.Duration // for the TLS handshake, which precedes it; 0 means 5 s
-	// SilentClose is how long the server keeps the socket open after a refused login, which slows
-	// down password guessing. 0 means 3 s.
-	SilentClose time.Duration
-	// CloseTimeout is how long the server waits for the client to disconnect after Close. 0 means 5 s.
-	CloseTimeout time.Duration
+	Heartbeat time.Duration
+	Timeouts  frontend.Timeouts
 	// RequestTimeout is how long a client has to respond to ConsumerUpdate. 0 means 60 s.
 	RequestTimeout time.Duration
 	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
@@ -64,10 +57,7 @@ func (o *Options) defaults() {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.FrameMax = min(max(cmp.Or(o.FrameMax, defaultFrameMax), 0), maxEntryBytes)
 	o.Heartbeat = max(cmp.Or(o.Heartbeat, 60*time.Second), 0)
-	o.HandshakeTimeout = cmp.Or(o.HandshakeTimeout, 10*time.Second)
-	o.TLSTimeout = cmp.Or(o.TLSTimeout, 5*time.Second)
-	o.SilentClose = cmp.Or(o.SilentClose, 3*time.Second)
-	o.CloseTimeout = cmp.Or(o.CloseTimeout, 5*time.Second)
+	o.Timeouts.Abandoned = -1 // the client's next connection needs its publisher names and its place in consumer groups
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, 60*time.Second)
 	o.AnonymousUser, o.AnonymousPassword = cmp.Or(o.AnonymousUser, "guest"), cmp.Or(o.AnonymousPassword, "guest")
 	if o.Mechanisms == nil {
@@ -87,7 +77,6 @@ type Server struct {
 	opt      Options
 	auth     frontend.Authenticator
 	counters *frontend.StreamCounters
-	exempt   atomic.Bool // a connection may exceed the memory budget for partly received frames
 }
 
 // New returns a Server for opt.Broker.
@@ -100,10 +89,9 @@ func New(opt Options) *Server {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.StreamProtocol, Label: "stream",
-		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
-		RefusesImmediately: true,
-		NoRates:            true,
-		NewHandler:         func(base *frontend.Conn) frontend.Handler { return frontend.Legacy(base, newConn(s, base)) },
+		LogName: "stream", Timeouts: opt.Timeouts, ReverseDNS: opt.ReverseDNS, RefusesImmediately: true,
+		NoRates:    true,
+		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s
 }

@@ -159,7 +159,7 @@ func (h *streamHandle) connect() *leaderSession {
 	ctx, cancel := context.WithCancel(h.c.ctx)
 	s := &leaderSession{handle: h, cancel: cancel, ready: make(chan struct{})}
 	h.session = s
-	h.c.goroutines.Go(func() {
+	h.c.base.Go(func() {
 		s.leader, s.err = h.stream.Connect(ctx, s)
 		close(s.ready)
 		h.c.post(h.update)
@@ -181,10 +181,10 @@ func (h *streamHandle) closeSession() {
 			s.leader.Close()
 		}
 	}
-	if isClosed(s.ready) {
+	if frontend.IsDone(s.ready) {
 		finish()
 	} else {
-		h.c.goroutines.Go(finish)
+		h.c.base.Go(finish)
 	}
 }
 
@@ -193,9 +193,9 @@ func (h *streamHandle) update() {
 	s := h.session
 	switch {
 	case h.closed:
-	case isClosed(h.stream.Deleted()):
+	case frontend.IsDone(h.stream.Deleted()):
 		h.end(stream.ErrDeleted)
-	case s == nil || !isClosed(s.ready):
+	case s == nil || !frontend.IsDone(s.ready):
 	case s.err != nil:
 		if h.closeSession(); h.mayRetryOffsets(s.err) {
 			h.connect()
@@ -352,7 +352,7 @@ func (c *conn) maintainHandlesBy(t time.Time) {
 
 // maintainHandles has stored offsets confirmed, and closes the handles that are no longer used.
 func (c *conn) maintainHandles(now time.Time) {
-	if !isDue(c.handlesDue, now) {
+	if !frontend.IsDue(c.handlesDue, now) {
 		return
 	}
 	var next time.Time

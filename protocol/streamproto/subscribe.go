@@ -244,7 +244,7 @@ func (c *conn) checkConsumerUpdates(now time.Time) (next time.Time, err error) {
 	for _, u := range c.updates {
 		next = frontend.Earlier(next, u.deadline)
 	}
-	if isDue(next, now) {
+	if frontend.IsDue(next, now) {
 		return next, errNoResponse
 	}
 	return next, nil

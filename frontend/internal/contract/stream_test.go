@@ -16,7 +16,8 @@ import (
 
 func streamProtocol(logger *slog.Logger) protocol {
 	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
-		return streamproto.New(streamproto.Options{Broker: b, Logger: logger, SilentClose: silentClose(logger)}).Acceptor
+		return streamproto.New(streamproto.Options{Broker: b, Logger: logger,
+			Timeouts: frontend.Timeouts{RefusedLogin: silentClose(logger)}}).Acceptor
 	}
 	return protocol{name: frontend.StreamProtocol, label: "stream", dial: dialStream, start: start, pulls: true,
 		refusesImmediately: true, heartbeats: true, overhead: len(dataSection) + 5}
