@@ -152,8 +152,8 @@ func (c *Conn) versionedProtocol() string {
 	return c.acceptor.opt.Protocol + " " + c.version
 }
 
-// SetLoginVHost sets the virtual host that an MQTT client has selected, which the HTTP backend gets with the login.
-// The reader calls it before the login.
+// SetLoginVHost sets the virtual host that the client has selected before its login. It appears in the log, and the
+// HTTP backend gets it together with a client ID.
 func (c *Conn) SetLoginVHost(vhost string) { c.vhost = vhost }
 
 var errCrossSiteCertificate = errors.New("the client certificate is not accepted")

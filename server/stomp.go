@@ -75,8 +75,8 @@ func (s *Server) newSTOMP() (tcp, web *frontend.Acceptor) {
 		VHost: cmp.Or(o.VHost, s.opt.FirstBoot.VHost), TopicExchange: o.TopicExchange, NackDiscards: o.NackDiscards,
 		MaxFrameBytes: o.MaxFrameBytes,
 		WebSocket:     s.opt.WebSTOMP.settings(), BinaryFrames: o.WebBinaryFrames, UseHTTPAuth: o.WebHTTPAuth,
-		HandshakeTimeout: o.LoginTimeout, TLSTimeout: p.TLSTimeout, SilentClose: p.SilentClose,
-		CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS})
+		Timeouts:   timeouts(p, o.LoginTimeout),
+		ReverseDNS: p.ReverseDNS})
 	return t.Acceptor, t.WebAcceptor
 }
 

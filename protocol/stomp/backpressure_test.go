@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
@@ -81,7 +80,7 @@ func TestAlarmStopsReading(t *testing.T) {
 }
 
 func TestClientLeavesDuringAlarm(t *testing.T) {
-	for wait, want := range map[time.Duration]int{abandonedTimeout / 2: 1, 2 * abandonedTimeout: -1} {
+	for wait, want := range map[time.Duration]int{time.Minute / 2: 1, 2 * time.Minute: -1} {
 		withNode(t, Options{}, func(t *testing.T, n *node) {
 			c, _ := consumeOne(n)
 			n.broker.Alarms.Set(broker.DiskAlarm, true)
@@ -171,7 +170,7 @@ func TestStalledLargeFrameMakesRoom(t *testing.T) {
 		began := time.Now()
 		go waiting.WriteFrame("SEND", strings.Repeat("x", 2*bufferBytes), "destination:q", "receipt:r")
 		stalled.Expect("ERROR", "message:precondition_failed")
-		if waiting.Expect("RECEIPT"); time.Since(began) != frontend.StalledBodyTimeout {
+		if waiting.Expect("RECEIPT"); time.Since(began) != time.Minute {
 			t.Errorf("the second frame has waited for %v", time.Since(began))
 		}
 	})

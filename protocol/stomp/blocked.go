@@ -2,7 +2,6 @@ package stomp
 
 import (
 	"errors"
-	"time"
 
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
@@ -11,21 +10,15 @@ import (
 // except for ACK and NACK, which may be all that can clear the alarm. When the backlog is full, the reader stops
 // reading.
 
-const (
-	maxBacklogBytes = 128 << 10
-	// abandonedTimeout is how long frames may wait after their client has closed the socket, so that clients in a
-	// restart loop do not use up the node's file descriptors.
-	abandonedTimeout = time.Minute
-)
+const maxBacklogBytes = 128 << 10
 
 // errUnblocked interrupts a read because the backlog can run.
 var errUnblocked = errors.New("stomp: unblocked")
 
 // backlog holds the frames that an alarm blocks.
 type backlog struct {
-	frames    []byte // as they were received; they count in MemoryBudgets.BlockedPublishes
-	hasAcks   bool   // they may commit a transaction's ACK or NACK, which later ones must not overtake
-	abandoned bool   // the client has closed the socket
+	frames  []byte // as they were received; they count in MemoryBudgets.BlockedPublishes
+	hasAcks bool   // they may commit a transaction's ACK or NACK, which later ones must not overtake
 }
 
 // isBlocked reports whether an alarm blocks f.
@@ -107,9 +100,7 @@ func (c *conn) drainBacklog() error {
 // awaitAlarm stops reading until no alarm is raised.
 func (c *conn) awaitAlarm() error {
 	c.flush()
-	c.blocked.Store(true)
-	defer c.blocked.Store(false)
-	return c.stall(func() bool { return c.acceptor.Alarm() != "" })
+	return c.base.AwaitAlarm(&c.blocked)
 }
 
 // reserve calls try, which is Publisher.Reserve or Publisher.ReserveCommit, until the disk has space.
@@ -120,7 +111,7 @@ func (c *conn) reserve(try func() (bool, error)) error {
 		}
 		c.flush()
 		first := true // the refusal may not have raised the disk alarm yet
-		if err := c.stall(func() (wait bool) { wait, first = first, false; return wait }); err != nil {
+		if err := c.base.Stall(nil, func() (wait bool) { wait, first = first, false; return wait }); err != nil {
 			return err
 		}
 		if err := c.awaitAlarm(); err != nil {
@@ -130,15 +121,12 @@ func (c *conn) reserve(try func() (bool, error)) error {
 }
 
 // abandon is called when a client whose SENDs are waiting has closed its socket. It will acknowledge nothing, so its
-// messages are requeued now. The SENDs are kept for abandonedTimeout.
+// messages are requeued now. The SENDs are kept for Timeouts.Abandoned.
 func (c *conn) abandon() {
-	if c.backlog.abandoned {
+	if !c.base.Abandon() {
 		return
 	}
-	c.backlog.abandoned = true
-	c.out.Discard() // the client's kernel would respond to data with a reset
 	c.mute()
 	c.session.DeleteExclusiveQueues()
 	c.releaseSubscriptions()
-	c.setTimeout(abandonedTimeout)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
 
@@ -14,9 +15,10 @@ func (c *conn) disconnect(f *wire.Frame) error {
 	c.flush()
 	c.mute()
 	if !wanted {
-		return errDisconnected
+		return frontend.ErrClosedByClient
 	}
-	if err := c.stall(c.awaitsConfirms); err != nil {
+	c.base.SetHeartbeats(c.peer.sendInterval, 0, c.appendHeartbeat) // a client that is leaving need not send any
+	if err := c.base.Stall(nil, c.awaitsConfirms); err != nil {
 		return err
 	}
 	c.out.LockState()
@@ -25,26 +27,26 @@ func (c *conn) disconnect(f *wire.Frame) error {
 		return errRefused(id)
 	}
 	c.receipts.final = append([]byte{}, id...)
-	return errDisconnected
+	return frontend.ErrClosedByClient
 }
 
-// close releases the connection's resources and, if the socket still works, sends the last frames.
-func (c *conn) close(cause error) {
-	c.closing = true
+// Close implements frontend.Handler.
+func (c *conn) Close(cause error) {
+	if c.web && !c.base.IsWebSocket() {
+		return // the client would not understand a frame
+	}
 	reason := errorFrameFor(cause)
-	orderly := reason != nil || cause == errDisconnected || errors.Is(cause, io.EOF)
+	orderly := reason != nil || cause == frontend.ErrClosedByClient || errors.Is(cause, io.EOF)
 	if c.session != nil {
 		c.flush()
 		c.mute()
 		c.releaseSubscriptions()
-		if orderly && c.failure.Load() == nil {
-			c.setTimeout(c.srv.opt.CloseTimeout)
-			_ = c.stall(c.awaitsReceipts) // the connection closes without the receipts that take longer
+		if orderly && c.base.Failure() == nil {
+			_ = c.base.Stall(nil, c.awaitsReceipts) // the connection closes without the receipts that take longer
 		}
 		c.release()
 	}
 	c.releaseInput()
-	c.logClosed(cause)
 	if reason != nil {
 		c.sendError(reason)
 	} else if c.receipts.final != nil {
@@ -52,8 +54,7 @@ func (c *conn) close(cause error) {
 		c.out.UnlockBuffered()
 	}
 	if orderly {
-		c.base.CloseWebSocket()
-		c.hangUp()
+		c.base.HangUp(c.base.Timeouts().Close)
 	}
 }
 
@@ -68,15 +69,4 @@ func (c *conn) release() {
 	c.keepBacklog(nil)
 	c.publisher.Close()
 	c.session.Close()
-}
-
-// hangUp closes the server's side of the socket after the pending output, and discards what the client still sends.
-// Closing a socket with unread data would send a TCP reset, which could make the client lose the last frames.
-func (c *conn) hangUp() {
-	c.closing = true
-	c.base.DisableReset()
-	c.setTimeout(c.srv.opt.CloseTimeout)
-	if c.out.WaitDrained(0, c.srv.opt.CloseTimeout) && c.base.CloseWrite() {
-		_, _ = io.Copy(io.Discard, c.in) // ends with the socket or the timeout
-	}
 }

@@ -35,7 +35,7 @@ func (s *subscription) Deliver(ds []queue.Delivery) (n int) {
 		}
 		if w.CountDeliveriesLocked(segment.Size() - before); n < len(ds) {
 			w.ResumeLaterLocked(s.consumer)
-			c.in.Wake() // HandleWakeup then watches whether the client reads
+			c.in.Wake() // see frontend.Options.ClientsMustRead
 		}
 	}
 	if s.mode == ackAuto || q.Remote() != nil {

@@ -1,16 +1,11 @@
 package stomp
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
@@ -28,6 +23,7 @@ type errorFrame struct {
 }
 
 func (e *errorFrame) Error() string { return e.message + ": " + strings.TrimSpace(e.detail) }
+func (e *errorFrame) Unwrap() error { return e.cause }
 
 // refuse returns an error that affects only its frame.
 func refuse(message, format string, args ...any) *errorFrame {
@@ -78,46 +74,14 @@ func brokerError(err error) error {
 	return &message.Error{Code: message.InternalError, Text: "see the server log for details", Cause: err}
 }
 
-func (c *conn) log(level slog.Level, event string, err error) {
-	args := []any{"domain", "connection", "connection", c.base.Name()}
-	if c.peer.user != "" {
-		args = append(args, "user", broker.EscapeForLog(c.peer.user), "vhost", broker.EscapeForLog(c.peer.vhost))
-	}
-	if err != nil {
-		args = append(args, "err", broker.EscapeErrorForLog(err.Error()))
-	}
-	cause := errors.Unwrap(err)
-	if e, ok := err.(*errorFrame); ok {
-		cause = e.cause
-	}
-	if cause != nil {
-		args = append(args, "cause", broker.EscapeErrorForLog(cause.Error()))
-	}
-	c.srv.opt.Logger.Log(context.Background(), level, event, args...)
-}
-
 // maxLoggedErrors limits the log lines for the errors that leave a connection open.
 const maxLoggedErrors = 10
 
 func (c *conn) logRefused(e *errorFrame) {
 	switch c.logged++; {
 	case c.logged < maxLoggedErrors:
-		c.log(slog.LevelWarn, "STOMP error frame sent", e)
+		c.base.Log(slog.LevelWarn, "STOMP error frame sent", e)
 	case c.logged == maxLoggedErrors:
-		c.log(slog.LevelWarn, "STOMP error frame sent; further ones on this connection are not logged", e)
-	}
-}
-
-func (c *conn) logClosed(cause error) {
-	const event = "closing STOMP connection"
-	gone := errors.Is(cause, io.EOF) || errors.Is(cause, io.ErrUnexpectedEOF) || errors.Is(cause, net.ErrClosed) ||
-		frontend.IsReset(cause)
-	switch {
-	case gone && c.session == nil: // the health check of a load balancer
-		c.log(slog.LevelDebug, event, nil)
-	case gone || cause == errDisconnected: // STOMP does not require DISCONNECT
-		c.log(slog.LevelInfo, event, nil)
-	default:
-		c.log(slog.LevelWarn, event, cause)
+		c.base.Log(slog.LevelWarn, "STOMP error frame sent; further ones on this connection are not logged", e)
 	}
 }

@@ -2,7 +2,6 @@ package stomp
 
 import (
 	"sync"
-	"time"
 
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
@@ -33,10 +32,7 @@ type input struct {
 
 	// A large frame has memory of its own, which becomes the message's body. It counts against the node's budget for
 	// partial bodies. When the budget is exhausted, all readers but one wait.
-	large   *message.Body
-	counted int       // bytes in the budget
-	seen    int       // len(data) when progress was last checked
-	seenAt  time.Time // zero unless memory is low
+	large *message.Body
 }
 
 // readFrames handles frames until the connection must close.
@@ -149,7 +145,7 @@ func (c *conn) releaseInput() {
 
 // grow provides more memory for a large frame.
 func (c *conn) grow() error {
-	in, budget := &c.input, &c.srv.opt.Broker.Budgets.PartialBodies
+	in := &c.input
 	if c.session == nil {
 		if err := c.connectImplicitly(); err != nil {
 			return err
@@ -164,16 +160,7 @@ func (c *conn) grow() error {
 			return err
 		}
 	}
-	err := c.stall(func() bool {
-		ok, firstWaiter := c.srv.admission.MayGrow(c.in, budget)
-		if firstWaiter { // they run checkLargeFrame
-			c.srv.Acceptor.WakeAll()
-			c.srv.WebAcceptor.WakeAll()
-		}
-		return !ok
-	})
-	if err != nil {
-		c.srv.admission.Finished(c.in, true)
+	if err := c.base.AwaitMemory(); err != nil {
 		return err
 	}
 	capacity := min(2*len(in.data)-1, c.srv.opt.MaxFrameBytes) + 1 // one byte more shows that the frame is too large
@@ -188,30 +175,7 @@ func (c *conn) grow() error {
 
 // setLarge replaces the memory of the large frame. nil means that there is no such frame any more.
 func (c *conn) setLarge(large *message.Body, size int) {
-	in := &c.input
-	in.large.Release()
-	c.srv.opt.Broker.Budgets.PartialBodies.Add(size - in.counted)
-	in.large, in.counted, in.seenAt = large, size, time.Time{}
-	if large == nil {
-		c.srv.admission.Finished(c.in, true)
-	} else {
-		c.in.Wake() // for checkLargeFrame
-	}
-}
-
-// checkLargeFrame returns an error if a large frame makes no progress while memory is low. next is when to check again.
-func (c *conn) checkLargeFrame(now time.Time) (next time.Time, err error) {
-	in := &c.input
-	if in.large == nil || !c.srv.admission.HasWaiters() && !c.acceptor.LowOnMemory() {
-		in.seenAt = time.Time{}
-		return next, nil
-	}
-	if in.seenAt.IsZero() || in.seen != len(in.data) || !in.reading {
-		in.seen, in.seenAt = len(in.data), now
-	}
-	if next = in.seenAt.Add(frontend.StalledBodyTimeout); now.Before(next) {
-		return next, nil
-	}
-	return next, message.Errorf(message.PreconditionFailed,
-		"low on memory, and a frame has not been completed for %d s", frontend.StalledBodyTimeout/time.Second)
+	c.input.large.Release()
+	c.input.large = large
+	c.base.CountPartial(size - c.base.PartialBytes())
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -36,13 +37,9 @@ type peer struct {
 	httpAuth                      *frontend.WebSocketRequest // nil unless Options.UseHTTPAuth applies
 }
 
-// handshake handles what precedes the first frame.
-func (c *conn) handshake() error {
+// upgrade handles the HTTP request that precedes the first frame over WebSocket.
+func (c *conn) upgrade() error {
 	opt := &c.srv.opt
-	if err := c.base.HandshakeTLS(opt.TLSTimeout); err != nil {
-		return err
-	}
-	c.setTimeout(opt.HandshakeTimeout)
 	if !c.web {
 		return nil
 	}
@@ -122,6 +119,7 @@ func (c *conn) login(f *wire.Frame, v version) (err error) {
 	if p.vhost, ok = f.Lookup("host"); !ok {
 		p.vhost = c.srv.opt.VHost
 	}
+	c.base.SetLoginVHost(p.vhost)
 	user, err := c.authenticate(f)
 	if err != nil {
 		return err
@@ -175,10 +173,7 @@ func (c *conn) authenticate(f *wire.Frame) (user *broker.User, err error) {
 
 // refuseLogin returns the error for a failed login, after a delay that slows down password guessing.
 func (c *conn) refuseLogin(cause error) error {
-	select {
-	case <-time.After(c.srv.opt.SilentClose):
-	case <-c.acceptor.Context().Done():
-	}
+	c.base.RefuseLogin()
 	e := fatal("Bad CONNECT", "Access refused for user '%s'", c.peer.user)
 	if e.cause = cause; errors.Is(cause, broker.ErrLoopback) {
 		e.detail = "non-loopback access denied"
@@ -187,21 +182,15 @@ func (c *conn) refuseLogin(cause error) error {
 }
 
 func (c *conn) open(session *broker.Session) {
-	c.session, c.expires, c.deadline = session, session.ExpiresAt(), time.Time{}
+	c.session = session
 	// Every SEND is confirmed, because the client may later ask for a receipt for DISCONNECT.
 	c.publisher = session.NewProtocolPublisher(broker.ProtocolSTOMP, 1, c)
 	c.publisher.CountAsChannel()
 	c.confirmer = c.out.NewConfirmer(c.publisher, c.confirmLocked)
-	if c.peer.sendInterval > 0 {
-		c.heartbeat.nextSend = time.Now().Add(c.peer.sendInterval / 2)
-	}
-	if c.srv.opt.ReverseDNS {
-		c.base.LookUpPeer()
-	}
+	c.base.SetHeartbeats(c.peer.sendInterval, c.peer.receiveInterval, c.appendHeartbeat)
 	c.base.CountChannelOpened()
 	c.base.MarkOpen()
-	c.in.Wake() // HandleWakeup then sets the read deadline
-	c.log(slog.LevelInfo, "accepting STOMP connection", nil)
+	c.base.Log(slog.LevelInfo, "accepting STOMP connection", nil)
 }
 
 // guidName formats 16 bytes as RabbitMQ does in the names that it generates.
@@ -213,4 +202,22 @@ func randomName(prefix string) string {
 	var id [16]byte
 	rand.Read(id[:]) // never fails
 	return guidName(prefix, id)
+}
+
+// parseHeartbeat returns the intervals for a client's heart-beat header. Like RabbitMQ, the server accepts what the
+// client asks for, rounded down to whole seconds but not to 0.
+func parseHeartbeat(value string) (send, receive time.Duration, err error) {
+	interval := func(text string) time.Duration {
+		ms, ok := wire.ParseInt([]byte(text))
+		if !ok {
+			err = errBadValue("heart-beat", value, "two numbers of milliseconds, such as 10000,10000")
+		}
+		if ms <= 0 {
+			return 0
+		}
+		return time.Duration(max(min(ms, math.MaxInt32)/1000, 1)) * time.Second
+	}
+	clientSends, clientWants, _ := strings.Cut(value, ",")
+	send, receive = interval(clientWants), interval(clientSends)
+	return send, receive, err
 }

@@ -3,8 +3,6 @@ package stomp
 import (
 	"runtime"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/leveretmq/leveret/queue"
 )
@@ -56,14 +54,14 @@ func (c *conn) endRead() error {
 		}
 		c.cycle.receipted = false
 		c.watchCapacity(c.publisher.WaitForCapacity())
-		if err := c.base.Legacy().AwaitDisk(c, c.session); err != nil {
+		if err := c.base.AwaitDisk(); err != nil {
 			return err
 		}
 	}
-	if err := c.base.Legacy().AwaitOutput(c); err != nil {
+	if err := c.base.AwaitOutput(); err != nil {
 		return err
 	}
-	return c.stall(c.hasTooManyReceipts)
+	return c.base.Stall(nil, c.hasTooManyReceipts)
 }
 
 // watchCapacity makes the next SEND wait until a congested node, if there is one, has caught up.
@@ -81,47 +79,14 @@ func (c *conn) watchCapacity(congested queue.Remote) {
 // the operation continues without it.
 func (c *conn) await(start func(done func(error))) error {
 	c.flush()
-	var result atomic.Pointer[error]
-	var waiting atomic.Bool
+	var result error
+	done := make(chan struct{})
 	start(func(err error) {
-		if result.Store(&err); waiting.Load() {
-			c.in.Wake()
-		}
+		result = err
+		close(done)
 	})
-	waiting.Store(true)
-	c.in.BeginOperation()
-	defer c.in.EndOperation()
-	if err := c.stall(func() bool { return result.Load() == nil }); err != nil {
+	if err := c.base.AwaitOperation(done); err != nil {
 		return err
 	}
-	return brokerError(*result.Load())
-}
-
-// stall stops reading as long as cond returns true. The caller must have flushed.
-func (c *conn) stall(cond func() bool) error { return c.base.Legacy().Stall(c, cond) }
-
-// StallInterval implements frontend.Staller.
-func (c *conn) StallInterval() time.Duration {
-	if c.peer.sendInterval > 0 {
-		return time.Second / 4 // the shortest interval of heart-beats is a second
-	}
-	return time.Second
-}
-
-// HandleStalledWakeup implements frontend.Staller.
-func (c *conn) HandleStalledWakeup() error {
-	c.heartbeat.silent = 0
-	var timeout time.Duration
-	if !c.muted { // a client that is leaving need not send heart-beats
-		timeout = 2 * c.peer.receiveInterval
-	}
-	gone, err := c.base.Legacy().RunStalledWakeup(timeout)
-	switch {
-	case !gone || c.closing:
-	case c.blocked.Load():
-		c.abandon()
-	case c.deadline.IsZero():
-		c.setTimeout(abandonedTimeout)
-	}
-	return err
+	return brokerError(result)
 }

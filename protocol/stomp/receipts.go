@@ -69,7 +69,7 @@ func (c *conn) confirmLocked(s *frontend.Segment, tag uint64, _, accepted bool) 
 	r.confirmed, r.dropped = tag, r.dropped || !accepted
 	if !accepted && r.watched > 0 && tag >= r.watched && !r.failed {
 		_, id, _ := r.first()
-		c.fail(errRefused(id))
+		c.base.Fail(errRefused(id))
 		r.failed, r.waiting, r.head = true, nil, 0
 	}
 	for publish, id, ok := r.first(); ok && publish <= tag; publish, id, ok = r.first() {

@@ -65,7 +65,7 @@ func (c *conn) awaitCapacity() error {
 		return nil
 	}
 	c.flush()
-	return c.stall(c.congested.Load)
+	return c.base.Stall(nil, c.congested.Load)
 }
 
 // appendRoute is message.AppendRoute for a destination.

@@ -17,7 +17,6 @@ package stomp
 import (
 	"cmp"
 	"log/slog"
-	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
@@ -53,11 +52,8 @@ type Options struct {
 	// upgrade request, or else as DefaultUser.
 	UseHTTPAuth bool
 
-	HandshakeTimeout time.Duration // until CONNECT has arrived (stomp.login_timeout); 10 s
-	TLSTimeout       time.Duration // 5 s
-	SilentClose      time.Duration // delays the response to a failed login; 3 s, or none if negative
-	CloseTimeout     time.Duration // how long to wait for a client to read its last frames; 5 s
-	ReverseDNS       bool
+	Timeouts   frontend.Timeouts
+	ReverseDNS bool
 }
 
 // Server is the STOMP front end of a node.
@@ -69,16 +65,12 @@ type Server struct {
 	topicExchange []byte // opt.TopicExchange
 	auth          frontend.Authenticator
 	bodies        message.BodyPool // memory for large frames that are being received
-	admission     frontend.BodyAdmission
 }
 
 // New returns the front end.
 func New(opt Options) *Server {
 	opt.VHost, opt.TopicExchange = cmp.Or(opt.VHost, "/"), cmp.Or(opt.TopicExchange, "amq.topic")
 	opt.MaxFrameBytes = cmp.Or(opt.MaxFrameBytes, 4<<20)
-	opt.HandshakeTimeout = cmp.Or(opt.HandshakeTimeout, 10*time.Second)
-	opt.SilentClose = cmp.Or(opt.SilentClose, 3*time.Second)
-	opt.TLSTimeout, opt.CloseTimeout = cmp.Or(opt.TLSTimeout, 5*time.Second), cmp.Or(opt.CloseTimeout, 5*time.Second)
 	s := &Server{opt: opt, topicExchange: []byte(opt.TopicExchange)}
 	s.auth.Mechanisms, s.auth.CertificateName = []string{"EXTERNAL"}, opt.CertificateName
 	s.Acceptor, s.WebAcceptor = s.newAcceptor("STOMP", false), s.newAcceptor("Web STOMP", true)
@@ -87,11 +79,10 @@ func New(opt Options) *Server {
 
 func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
 	a = frontend.NewAcceptor(frontend.Options{
-		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "stomp",
-		Timeouts:           frontend.Timeouts{Close: s.opt.CloseTimeout},
-		RefusesImmediately: true, ClientsMustRead: true,
+		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "stomp", LogName: "STOMP",
+		Timeouts: s.opt.Timeouts, ReverseDNS: s.opt.ReverseDNS, ClientsMustRead: true, CloseIsOptional: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
-			return frontend.Legacy(base, &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()})
+			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
 		},
 	})
 	return a

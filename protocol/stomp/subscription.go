@@ -163,7 +163,7 @@ func (c *conn) endCancelled() {
 
 // failForTimeout closes the connection because of the consumer timeout, with RabbitMQ's text.
 func (c *conn) failForTimeout(timeout time.Duration) {
-	c.fail(message.Errorf(message.PreconditionFailed, "delivery acknowledgement on channel %d timed out. "+
+	c.base.Fail(message.Errorf(message.PreconditionFailed, "delivery acknowledgement on channel %d timed out. "+
 		"Timeout value used: %d ms. This timeout value can be configured, see consumers doc guide to learn more",
 		channelNumber, timeout.Milliseconds()))
 }

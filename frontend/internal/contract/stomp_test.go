@@ -17,7 +17,8 @@ import (
 func stompProtocol(web bool, logger *slog.Logger) protocol {
 	p := protocol{name: "STOMP 1.2", label: "stomp", dial: dialSTOMP, terse: true, heartbeats: true}
 	p.start = func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
-		s := stomp.New(stomp.Options{Broker: b, Logger: logger, SilentClose: silentClose(logger)})
+		s := stomp.New(stomp.Options{Broker: b, Logger: logger,
+			Timeouts: frontend.Timeouts{RefusedLogin: silentClose(logger)}})
 		return map[bool]*frontend.Acceptor{false: s.Acceptor, true: s.WebAcceptor}[web]
 	}
 	p.beginPublish = func(size int) string {
