@@ -110,8 +110,8 @@ func (s *Server) newMQTT() (tcp, web *frontend.Acceptor) {
 		Prefetch: o.Prefetch, MailboxLimit: o.MailboxLimit, TopicAliasMaximum: o.TopicAliasMaximum,
 		MaxSubscriptions: o.MaxSubscriptions, MaxSessionExpiry: o.MaxSessionExpiry,
 		MaxConnectBytes: o.MaxConnectBytes, MaxPacketBytes: o.MaxPacketBytes,
-		HandshakeTimeout: o.LoginTimeout, TLSTimeout: p.TLSTimeout, SilentClose: p.SilentClose,
-		CloseTimeout: p.CloseTimeout, ReverseDNS: p.ReverseDNS})
+		Timeouts:   timeouts(p, o.LoginTimeout),
+		ReverseDNS: p.ReverseDNS})
 	return m.Acceptor, m.WebAcceptor
 }
 

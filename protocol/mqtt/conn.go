@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"io"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +16,6 @@ import (
 )
 
 var (
-	errDisconnected = errors.New("closed by the client")
-	errTimeout      = errors.New("timed out waiting for the client")
 	// errWork ends a read early, because the reader has work that HandleWakeup cannot do: it may wait, or publish.
 	errWork = errors.New("interrupted by other work")
 
@@ -45,13 +42,12 @@ type conn struct {
 	expiry   uint32     // of the session, in seconds
 	will     *wire.Will // nil if there is none, or the client has withdrawn it
 	running  bool       // between CONNACK and the close
-	deadline time.Time  // of the handshake or the close, or else when the keepalive interval is exceeded
+	deadline time.Time  // when the keepalive interval is exceeded
 	input    input
 	inbound  *inbound // nil until the client publishes
 	outbound outbound
 
-	failure   atomic.Pointer[wire.Error] // see fail
-	lostGroup atomic.Bool                // the queue of a shared subscription has cancelled its consumer
+	lostGroup atomic.Bool // the queue of a shared subscription has cancelled its consumer
 }
 
 // client is what the server knows about a client.
@@ -73,16 +69,10 @@ type client struct {
 }
 
 // Serve implements frontend.Handler.
-func (c *conn) Serve() {
-	err := c.handshake()
-	if err == nil {
-		err = c.readPackets()
+func (c *conn) Serve() error {
+	if err := c.handshake(); err != nil {
+		return err
 	}
-	c.close(err)
-}
-
-// readPackets handles packets until the connection must close. A *wire.Error is the reason to tell the client.
-func (c *conn) readPackets() error {
 	for {
 		p, err := c.nextPacket()
 		if err == nil {
@@ -150,12 +140,11 @@ func (c *conn) handleDisconnect(body []byte) error {
 	if err := c.finishParked(); err != nil {
 		return err
 	}
-	return errDisconnected
+	return frontend.ErrClosedByClient
 }
 
-// close releases whatever the connection has acquired, tells the client the cause if MQTT allows that, and closes the
-// socket.
-func (c *conn) close(cause error) {
+// Close implements frontend.Handler.
+func (c *conn) Close(cause error) {
 	wasRunning := c.running
 	c.running = false
 	c.base.MarkClosed()
@@ -163,14 +152,13 @@ func (c *conn) close(cause error) {
 	c.stopPublishing()
 	c.releaseConsumers()
 	c.endRetained()
-	if reason := reasonOf(cause); wasRunning && reason != nil && c.client.version == wire.V5 {
+	if reason := c.disconnectReason(cause); wasRunning && reason != nil && c.client.version == wire.V5 {
 		c.send(func(b []byte) []byte { return wire.AppendDisconnect(b, reason.Code, c.reasonString(reason)) })
 	}
 	c.out.Flush()
-	c.logClosed(cause)
 	c.endSession(cause)
-	c.releaseInput()
-	c.hangUp(cause)
+	c.input.releaseBuffer()
+	c.base.HangUp(c.base.Timeouts().Close)
 }
 
 // sessionEndTimeout limits how long a closed connection waits for its will and its queues to be stored or deleted.
@@ -199,20 +187,6 @@ func (c *conn) endSession(cause error) {
 	}
 }
 
-// hangUp closes the server's side of the socket after the pending output, and discards what the client still sends.
-// Closing a socket with unread data would send a TCP reset, which could make the client lose the last packets.
-func (c *conn) hangUp(cause error) {
-	if cause == frontend.ErrStalledOutput || cause == errTimeout {
-		return
-	}
-	c.base.CloseWebSocket()
-	c.base.DisableReset()
-	c.setTimeout(c.srv.opt.CloseTimeout)
-	if c.out.WaitDrained(0, c.srv.opt.CloseTimeout) && c.base.CloseWrite() {
-		_, _ = io.Copy(io.Discard, c.in) // ends with the socket or the timeout
-	}
-}
-
 // send appends one packet, which the reader's next flush writes.
 func (c *conn) send(appendPacket func([]byte) []byte) {
 	s := c.out.Lock()
@@ -234,47 +208,23 @@ func (c *conn) wrap(b []byte, start int) []byte {
 	return b
 }
 
-// setTimeout sets the deadline after which HandleWakeup ends a connection that is not running.
-func (c *conn) setTimeout(d time.Duration) {
-	c.deadline = time.Now().Add(d)
-	c.in.Wake()
-}
-
-// fail makes the reader close the connection. Any goroutine may call it, with any lock held. The first cause counts.
-func (c *conn) fail(cause *wire.Error) {
-	c.failure.CompareAndSwap(nil, cause)
-	c.in.Wake()
-}
-
-// ForceClose implements frontend.Handler.
-func (c *conn) ForceClose(err *message.Error) {
-	code := wire.AdministrativeAction
-	if c.acceptor.Context().Err() != nil {
-		code = wire.ServerShuttingDown
-	}
-	c.fail(wire.Errorf(code, "%s", err.Text))
-}
-
 // TakeOver implements takeover.Holder.
 func (c *conn) TakeOver(cleanStart bool) {
 	if cleanStart {
-		c.fail(errReplaced)
+		c.base.Fail(errReplaced)
 	} else {
-		c.fail(errTakenOver)
+		c.base.Fail(errTakenOver)
 	}
 }
 
 // HandleWakeup implements frontend.Handler.
-func (c *conn) HandleWakeup() (next time.Time, err error) {
-	if failure := c.failure.Load(); failure != nil && !c.input.released {
-		return next, failure
-	}
-	now := time.Now()
+func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
 	if !c.running {
-		if !now.Before(c.deadline) {
-			return next, errTimeout
-		}
-		return c.deadline, nil
+		return next, nil
+	}
+	if c.base.IsStalled() { // the client's packets may be waiting in the socket
+		c.input.heard = true
+		c.renewKeepAlive()
 	}
 	if c.client.keepAlive > 0 {
 		if next = c.deadline; !now.Before(next) {
@@ -282,23 +232,11 @@ func (c *conn) HandleWakeup() (next time.Time, err error) {
 				c.client.keepAlive)
 		}
 	}
-	expires := c.broker.ExpiresAt()
-	if !expires.IsZero() && !now.Before(expires) {
-		return next, wire.Errorf(wire.MaximumConnectTime, "credential expired")
-	}
-	next = frontend.Earlier(frontend.Earlier(next, expires), c.watchBacklog(now))
+	next = frontend.Earlier(next, c.watchBacklog(now))
 	c.flush()
-	for _, check := range [...]func(time.Time) (time.Time, error){
-		c.base.CheckUnreadOutput, c.checkRefusal, c.checkLargePacket,
-	} {
-		at, err := check(now)
-		if err != nil {
-			return next, err
-		}
-		next = frontend.Earlier(next, at)
+	at, err := c.checkRefusal(now)
+	if err == nil && c.input.interruptible && (c.mayReplayParked() || c.maySendRetained()) {
+		err = errWork
 	}
-	if c.input.interruptible && (c.mayReplayParked() || c.maySendRetained()) {
-		return next, errWork
-	}
-	return next, nil
+	return frontend.Earlier(next, at), err
 }

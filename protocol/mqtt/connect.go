@@ -28,16 +28,9 @@ const receiveMaximum = 1024
 
 var subprotocols = []string{"mqtt", "mqttv3.1"}
 
-// handshake reads CONNECT and sends CONNACK. If it fails, conn.close releases the session and the client ID.
+// handshake reads CONNECT and sends CONNACK. If it fails, Close releases the session and the client ID.
 func (c *conn) handshake() error {
 	opt := &c.srv.opt
-	if err := c.base.HandshakeTLS(opt.TLSTimeout); err != nil {
-		return err
-	}
-	if opt.ReverseDNS {
-		c.base.LookUpPeer()
-	}
-	c.setTimeout(opt.HandshakeTimeout)
 	if c.web {
 		if _, err := c.base.UpgradeWebSocket(&opt.WebSocket, subprotocols, true); err != nil {
 			return err
@@ -108,7 +101,7 @@ func (c *conn) connect(m *wire.Connect) error {
 	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
 		Exchange: opt.Exchange, Mapping: opt.Mapping, CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum,
 		MaxSubscriptions: opt.MaxSubscriptions, Version: m.Version, Attach: c.attachSession})
-	if err != nil { // c.session is nil, so close does not end a stored session
+	if err != nil { // c.session is nil, so Close does not end a stored session
 		return err
 	}
 	ack.SessionExpiry = c.expiry
@@ -123,8 +116,7 @@ func (c *conn) connect(m *wire.Connect) error {
 	c.base.MarkOpen()
 	c.send(func(b []byte) []byte { return wire.AppendConnack(b, m.Version, &ack) })
 	c.resumeDeliveries()
-	c.in.Wake() // HandleWakeup then sets the read deadline
-	c.log(slog.LevelInfo, "Accepted MQTT connection")
+	c.base.Log(slog.LevelInfo, "Accepted MQTT connection", nil)
 	return nil
 }
 
@@ -200,10 +192,7 @@ func (c *conn) login(m *wire.Connect) error {
 	} else if errors.Is(err, broker.ErrLoopback) {
 		code, err = wire.NotAuthorized, fmt.Errorf("user '%s': %w", c.client.user, err)
 	}
-	select { // slows down password guessing
-	case <-time.After(c.srv.opt.SilentClose):
-	case <-c.acceptor.Context().Done():
-	}
+	c.base.RefuseLogin()
 	return &loginError{wire.Errorf(code, "%v", err)}
 }
 

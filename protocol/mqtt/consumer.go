@@ -56,7 +56,7 @@ func (k *consumer) attach() (err error) {
 	}
 	k.totals = c.srv.opt.Counters.For(c.protocol(), k.qc.Queue(), k.queue.Lossy)
 	k.qc.OnTimeout(func(timeout time.Duration) {
-		c.fail(wire.Errorf(wire.UnspecifiedError, "a message from queue '%s' was not acknowledged within the "+
+		c.base.Fail(wire.Errorf(wire.UnspecifiedError, "a message from queue '%s' was not acknowledged within the "+
 			"consumer timeout of %v", k.queue.Name, timeout))
 	})
 	c.out.LockState()
@@ -118,7 +118,7 @@ func (k *consumer) Cancelled() {
 	if k.queue.Shared {
 		k.conn.lostGroup.Store(true)
 	}
-	k.conn.fail(wire.Errorf(wire.UnspecifiedError, "queue '%s' was deleted or is unavailable", k.queue.Name))
+	k.conn.base.Fail(wire.Errorf(wire.UnspecifiedError, "queue '%s' was deleted or is unavailable", k.queue.Name))
 }
 
 // Admit implements queue.Sink. It is not called, because the consumer does not share its prefetch with the queue.

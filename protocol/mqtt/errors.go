@@ -1,11 +1,8 @@
 package mqtt
 
 import (
-	"context"
 	"errors"
-	"io"
 	"log/slog"
-	"net"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
@@ -54,37 +51,19 @@ func (c *conn) reasonString(reason *wire.Error) string {
 	return text
 }
 
-func (c *conn) log(level slog.Level, event string, args ...any) {
-	if !c.srv.opt.Logger.Enabled(context.Background(), level) {
-		return
+// disconnectReason is reasonOf for the cause that closes an open connection.
+func (c *conn) disconnectReason(cause error) *wire.Error {
+	switch forced, ok := cause.(frontend.Forced); {
+	case ok && c.acceptor.Context().Err() != nil:
+		return wire.Errorf(wire.ServerShuttingDown, "%s", forced.Reply.Text)
+	case ok:
+		return wire.Errorf(wire.AdministrativeAction, "%s", forced.Reply.Text)
+	case cause == frontend.ErrExpired:
+		return wire.Errorf(wire.MaximumConnectTime, "%s", frontend.ErrExpired.Text)
+	case cause == frontend.ErrSlowBody:
+		return wire.Errorf(wire.QuotaExceeded, "%s", frontend.ErrSlowBody.Text)
 	}
-	all := []any{"domain", "connection", "connection", c.base.Name()}
-	if p := &c.client; p.id != "" {
-		all = append(all, "client_id", broker.EscapeForLog(p.id), "user", broker.EscapeForLog(p.user),
-			"vhost", broker.EscapeForLog(p.vhost))
-	}
-	c.srv.opt.Logger.Log(context.Background(), level, event, append(all, args...)...)
+	return reasonOf(cause)
 }
 
-func (c *conn) warn(event string, err error) {
-	args := []any{"err", broker.EscapeErrorForLog(err.Error())}
-	if e, ok := errors.AsType[*message.Error](err); ok && e.Cause != nil {
-		args = append(args, "cause", e.Cause)
-	}
-	c.log(slog.LevelWarn, event, args...)
-}
-
-func (c *conn) logClosed(cause error) {
-	const event = "closing MQTT connection"
-	hungUp := errors.Is(cause, io.EOF) || errors.Is(cause, net.ErrClosed) || frontend.IsReset(cause)
-	switch {
-	case cause == errDisconnected:
-		c.log(slog.LevelInfo, event)
-	case hungUp && c.client.version == 0: // such as the health check of a load balancer
-		c.log(slog.LevelDebug, event)
-	case hungUp:
-		c.warn(event, errors.New("client unexpectedly closed TCP connection"))
-	default:
-		c.warn(event, cause)
-	}
-}
+func (c *conn) warn(event string, err error) { c.base.Log(slog.LevelWarn, event, err) }

@@ -93,15 +93,13 @@ func (c *conn) dropParked() {
 func (c *conn) stallDuringAlarm() error {
 	c.startPublishing()
 	c.flush()
-	c.inbound.blocked.Store(true)
-	defer c.inbound.blocked.Store(false)
-	return c.stall(func() bool { return c.acceptor.Alarm() != "" })
+	return c.base.AwaitAlarm(&c.inbound.blocked)
 }
 
 // reserve waits until the disk has space for a large message.
 func (in *inbound) reserve(size int) (err error) {
 	in.flush() // a later flush would release the reservation
-	if stalled := in.conn.stall(func() bool {
+	if stalled := in.conn.base.Stall(nil, func() bool {
 		var ok bool
 		ok, err = in.publisher.Reserve(size)
 		in.blocked.Store(!ok && err == nil)
@@ -123,14 +121,14 @@ func (c *conn) waitForCapacity() error {
 			ready.Store(true)
 			c.in.Wake()
 		})
-		if err := c.stall(func() bool { return !ready.Load() }); err != nil {
+		if err := c.base.Stall(nil, func() bool { return !ready.Load() }); err != nil {
 			return err
 		}
 	}
-	if err := c.base.Legacy().AwaitDisk(c, c.broker); err != nil {
+	if err := c.base.AwaitDisk(); err != nil {
 		return err
 	}
-	return c.stall(func() bool {
+	return c.base.Stall(nil, func() bool {
 		c.out.LockState()
 		defer c.out.UnlockBuffered()
 		in.acks.readerWaits = in.acks.backloggedLocked()

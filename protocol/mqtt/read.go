@@ -30,12 +30,10 @@ type packet struct {
 // input is the read side of a connection. An idle connection has no buffer.
 type input struct {
 	buffer        *[readBufferBytes]byte
-	start, end    int          // of the unhandled data in buffer
-	large         *largePacket // nil unless one is being read
-	sinceYield    int          // bytes
-	heard         bool         // the client has been active since the keepalive deadline was set
-	interruptible bool         // HandleWakeup may return errWork
-	released      bool         // the connection only waits for the client to close the socket
+	start, end    int  // of the unhandled data in buffer
+	sinceYield    int  // bytes
+	heard         bool // the client has been active since the keepalive deadline was set
+	interruptible bool // HandleWakeup may return errWork
 }
 
 // nextPacket returns the next packet. Before each read from the socket, it does the work that earlier packets left.
@@ -131,11 +129,6 @@ func (in *input) releaseBuffer() {
 	in.buffer, in.start, in.end = nil, 0, 0
 }
 
-func (c *conn) releaseInput() {
-	c.input.releaseBuffer()
-	c.input.released = true
-}
-
 // flush commits the publishes and then the acknowledgements. A client that forwards messages publishes the copy before
 // it acknowledges the original, so a crash in between loses nothing.
 func (c *conn) flush() {
@@ -158,7 +151,7 @@ func (c *conn) endRead() error {
 	if err := c.sendRetained(); err != nil {
 		return err
 	}
-	if err := c.base.Legacy().AwaitOutput(c); err != nil {
+	if err := c.base.AwaitOutput(); err != nil {
 		return err
 	}
 	if c.inbound == nil || !c.inbound.published {
@@ -167,19 +160,36 @@ func (c *conn) endRead() error {
 	return c.waitForCapacity()
 }
 
-// stall stops reading as long as cond returns true. It checks cond when the reader is woken, and once a second.
-func (c *conn) stall(cond func() bool) error { return c.base.Legacy().Stall(c, cond) }
-
-// StallInterval implements frontend.Staller.
-func (c *conn) StallInterval() time.Duration { return time.Second }
-
-// HandleStalledWakeup implements frontend.Staller.
-func (c *conn) HandleStalledWakeup() error {
-	c.input.heard = true
-	c.renewKeepAlive()
-	if c.input.large != nil {
-		c.input.large.since = time.Time{}
+// readLargePacket reads the body of p, whose header and first bytes are all that the read buffer holds. The body
+// gets memory of its own.
+func (c *conn) readLargePacket(p *packet) error {
+	in, srv := &c.input, c.srv
+	c.flush()
+	if p.Type == wire.TypePublish {
+		if err := c.finishParked(); err != nil {
+			return err
+		}
+		if err := c.stallDuringAlarm(); err != nil {
+			return err
+		}
 	}
-	_, err := c.base.Legacy().RunStalledWakeup(0)
-	return err
+	if err := c.base.AwaitMemory(); err != nil {
+		return err
+	}
+	c.base.CountPartial(p.Remaining)
+	defer c.base.CountPartial(-p.Remaining)
+	p.shared = srv.bodies.Get(p.Remaining)
+	p.body = p.shared.Bytes()[:p.Remaining]
+	have := copy(p.body, in.buffer[in.start+p.Size:in.end])
+	for in.releaseBuffer(); have < len(p.body); {
+		c.renewKeepAlive()
+		n, err := c.in.Read(p.body[have:])
+		if err != nil {
+			p.shared.Release()
+			return err
+		}
+		have, in.heard = have+n, true
+	}
+	in.sinceYield += have
+	return nil
 }

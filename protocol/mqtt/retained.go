@@ -105,7 +105,7 @@ func (c *conn) prefetchRetained() error {
 }
 
 func (c *conn) fetchPage(s *retainedSearch) error {
-	if failure := c.failure.Load(); failure != nil {
+	if failure := c.base.Failure(); failure != nil {
 		return failure
 	}
 	budget := c.retainedBudget()
@@ -208,7 +208,7 @@ func (c *conn) sendPage(r *retainedDelivery) bool {
 	ids := c.appendSubscriptionID(nil, s.ID)
 	for ; len(s.page) > 0; s.sent, s.page, r.progressed = s.page[0].Topic, s.page[1:], true {
 		if !c.hasRoomLocked() {
-			c.in.Wake() // HandleWakeup then watches whether the client reads
+			c.in.Wake() // see frontend.Options.ClientsMustRead
 			return false
 		}
 		m := outgoing{ids: ids}

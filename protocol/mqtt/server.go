@@ -22,7 +22,7 @@ package mqtt
 import (
 	"cmp"
 	"log/slog"
-	"time"
+	"math"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
@@ -69,11 +69,8 @@ type Options struct {
 	// broker's maximum message size.
 	MaxConnectBytes, MaxPacketBytes int
 
-	HandshakeTimeout time.Duration // until CONNECT has arrived; 10 s
-	TLSTimeout       time.Duration // 5 s
-	SilentClose      time.Duration // delays the response to a failed login; 3 s, or none if negative
-	CloseTimeout     time.Duration // how long to wait for a client to read its last packets; 5 s
-	ReverseDNS       bool
+	Timeouts   frontend.Timeouts
+	ReverseDNS bool
 }
 
 // Server is the MQTT front end of a node.
@@ -81,11 +78,10 @@ type Server struct {
 	// Acceptor serves MQTT over TCP, and WebAcceptor over WebSocket.
 	Acceptor, WebAcceptor *frontend.Acceptor
 
-	opt       Options
-	auth      frontend.Authenticator
-	bodies    message.BodyPool // memory for large packets that are being received
-	admission frontend.BodyAdmission
-	payloads  sharedPayloads
+	opt      Options
+	auth     frontend.Authenticator
+	bodies   message.BodyPool // memory for large packets that are being received
+	payloads sharedPayloads
 
 	vhostMappings vhostMappings
 }
@@ -98,9 +94,8 @@ func New(opt Options) *Server {
 	opt.TopicAliasMaximum = min(max(cmp.Or(opt.TopicAliasMaximum, 16), 0), 0xFFFF)
 	opt.MaxSubscriptions, opt.MaxConnectBytes = cmp.Or(opt.MaxSubscriptions, 1000), cmp.Or(opt.MaxConnectBytes, 64<<10)
 	opt.MaxSessionExpiry = cmp.Or(opt.MaxSessionExpiry, new(uint32(86400)))
-	opt.HandshakeTimeout = cmp.Or(opt.HandshakeTimeout, 10*time.Second)
-	opt.TLSTimeout, opt.CloseTimeout = cmp.Or(opt.TLSTimeout, 5*time.Second), cmp.Or(opt.CloseTimeout, 5*time.Second)
-	opt.SilentClose = cmp.Or(opt.SilentClose, 3*time.Second)
+	// DISCONNECT has no response, so a client cannot wait for its blocked QoS 0 messages before it leaves.
+	opt.Timeouts.Abandoned = math.MaxInt64
 	opt.WebSocket.BinaryOnly = true
 	s := &Server{opt: opt,
 		auth: frontend.Authenticator{Mechanisms: []string{"EXTERNAL"}, CertificateName: opt.CertificateName}}
@@ -110,11 +105,11 @@ func New(opt Options) *Server {
 
 func (s *Server) newAcceptor(protocol string, web bool) (a *frontend.Acceptor) {
 	a = frontend.NewAcceptor(frontend.Options{
-		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "mqtt", Timeouts: frontend.Timeouts{Close: s.opt.CloseTimeout},
-		RefusesImmediately: true, ClientsMustRead: true,
+		Broker: s.opt.Broker, Logger: s.opt.Logger, Protocol: protocol, Label: "mqtt", LogName: "MQTT",
+		Timeouts: s.opt.Timeouts, ReverseDNS: s.opt.ReverseDNS, ClientsMustRead: true,
 		NoRates: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
-			return frontend.Legacy(base, &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()})
+			return &conn{srv: s, acceptor: a, web: web, base: base, in: base.Socket(), out: base.Writer()}
 		},
 	})
 	return a

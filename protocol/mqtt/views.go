@@ -78,7 +78,7 @@ func (c *conn) CancelConsumer(_ uint16, tag, reason string) bool {
 	found := tag == consumerTag && len(c.outbound.consumers) > 0
 	c.out.UnlockBuffered()
 	if found {
-		c.fail(wire.Errorf(wire.AdministrativeAction, "the consumer was cancelled: %s", reason))
+		c.base.Fail(wire.Errorf(wire.AdministrativeAction, "the consumer was cancelled: %s", reason))
 	}
 	return found
 }

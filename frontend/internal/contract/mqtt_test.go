@@ -31,7 +31,7 @@ func mqttProtocol(web bool, logger *slog.Logger) protocol {
 		store := state.New(state.Options{Broker: b, Logger: quiet})
 		t.Cleanup(store.Close)
 		s := mqtt.New(mqtt.Options{Broker: b, Logger: logger, State: store, ClientIDs: takeover.New(takeover.Options{}),
-			SilentClose: silentClose(logger)})
+			Timeouts: frontend.Timeouts{RefusedLogin: silentClose(logger)}})
 		return map[bool]*frontend.Acceptor{false: s.Acceptor, true: s.WebAcceptor}[web]
 	}
 	p.beginPublish = func(size int) string {
