@@ -38,7 +38,7 @@ func (s *Server) shareAMQPListeners() {
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		MaxSessions: s.opt.AMQP10.MaxSessions, MaxLinks: s.opt.AMQP10.MaxLinks,
 		FrameMax: p.FrameMax, InitialFrameMax: p.InitialFrameMax, Heartbeat: p.Heartbeat,
-		HandshakeTimeout: p.HandshakeTimeout, SilentClose: p.SilentClose, CloseTimeout: p.CloseTimeout})
+		Timeouts: timeouts(&p, p.HandshakeTimeout)})
 	s.amqp.ShareListeners(a)
 	s.frontends.Add(a)
 }

@@ -75,7 +75,7 @@ func (s *session) await(work func(), finish func() error) (unpark func() error) 
 	}
 	c.operations++
 	c.in.BeginOperation()
-	c.work.Go(func() { // ends when the broker responds or gives up
+	c.base.Go(func() { // ends when the broker responds or gives up
 		work()
 		c.post(func() error {
 			c.operations--
@@ -113,7 +113,7 @@ func (c *conn) unpark(channel uint16, p *parkedChannel) error {
 
 // finishAwaited waits for the operations of a closed connection, whose finish functions undo them.
 func (c *conn) finishAwaited() {
-	c.work.Wait()
+	c.base.WaitForHelpers()
 	_ = c.runRequests() // the connection is closed already
 }
 

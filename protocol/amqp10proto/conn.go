@@ -3,19 +3,12 @@ package amqp10proto
 import (
 	"errors"
 	"io"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
-)
-
-var (
-	errClosedByClient = errors.New("closed by the client")
-	errTimeout        = errors.New("timed out waiting for the client")
 )
 
 // conn is one connection, and implements frontend.Handler. The reader owns the fields that name no other guard.
@@ -31,22 +24,16 @@ type conn struct {
 	broker *broker.Session
 	faults *connFaults // nil unless the node is in testing mode
 
-	running  bool      // between open and close
-	deadline time.Time // of the handshake or of the wait for the client's close
-	expires  time.Time // when the credentials expire; zero means never
-	renewals int       // how often the client has replaced its token
-	idle     idleTimers
+	running  bool // between open and close
+	renewals int  // how often the client has replaced its token
 	cycle    readCycle
-	partial  partialMessages
 
 	lastSession *session // saves a map lookup for most frames; may have ended
 
 	parked      map[uint16]*parkedChannel // see await.go
 	parkedBytes int
-	work        sync.WaitGroup // the goroutines of session.await
-	operations  int            // those whose finish function has not run
+	operations  int // the calls of session.await whose finish function has not run
 	requests    requests
-	forced      atomic.Bool // ForceClose has been called, which ends a freeze
 
 	// The reader changes the following fields with the lock held.
 	sessions map[uint16]*session
@@ -60,25 +47,23 @@ type peer struct {
 	containerID            string
 	properties             message.Table
 	channelMax             uint16
-	maxPayload             int // bytes of a message in one frame to the client
+	idleTimeout            time.Duration // 0 means that the client needs no heartbeats
+	maxPayload             int           // bytes of a message in one frame to the client
 }
 
 // Serve implements frontend.Handler.
-func (c *conn) Serve() {
-	defer func() { c.countParked(-c.parkedBytes) }()
+func (c *conn) Serve() error {
 	c.r = wire.NewReader(c.in, c.base.TakeUnread(), c.srv.opt.InitialFrameMax)
-	defer c.r.Close()
 	if err := c.handshake(); err != nil {
-		c.logClosed(err)
-		return
+		return err
 	}
 	err := c.readFrames()
-	if err == errClosedByClient || errors.Is(err, io.EOF) {
+	if err == frontend.ErrClosedByClient || errors.Is(err, io.EOF) {
 		c.flush()
 		// Deferred frames may hold messages. The connection ends even if the wait fails.
-		_ = c.stall(func() bool { return len(c.parked) > 0 })
+		_ = c.base.Stall(nil, func() bool { return len(c.parked) > 0 })
 	}
-	c.close(err)
+	return err
 }
 
 // readFrames handles frames until the connection must close. A *wire.Error is the reason to tell the client.
@@ -119,7 +104,7 @@ func (c *conn) handle(f wire.Frame) error {
 		if reason != nil {
 			c.warn("AMQP 1.0 client closed its connection with an error", reason)
 		}
-		return errClosedByClient
+		return frontend.ErrClosedByClient
 	case len(c.parked) > 0 && c.parked[f.Channel] != nil:
 		c.deferFrame(f)
 		return nil
@@ -147,14 +132,19 @@ func (c *conn) dispatch(channel uint16, body []byte) error {
 	return s.handle(code, body)
 }
 
-// close releases the connection's resources and, if the socket still works, exchanges close frames.
-func (c *conn) close(cause error) {
+// Close implements frontend.Handler.
+func (c *conn) Close(cause error) {
+	defer c.r.Close()
+	if !c.running {
+		return // handshake has told the client
+	}
+	defer func() { c.countParked(-c.parkedBytes) }()
 	c.running = false
 	c.base.MarkClosed()
 	c.flush()
 	c.releaseSessions()
 	c.stopFaults()
-	c.srv.admission.Finished(c.in, true)
+	_ = c.runRequests() // the connection closes in any case
 	// The exclusive queues are deleted before the reply, so that a client that reconnects finds their names free.
 	if c.operations == 0 {
 		c.broker.Close()
@@ -163,13 +153,10 @@ func (c *conn) close(cause error) {
 		defer c.broker.Close()
 		defer c.finishAwaited()
 	}
-	c.logClosed(cause)
-	reason, byServer := errors.AsType[*wire.Error](cause)
-	if byServer || cause == errClosedByClient {
+	if reason := closeReason(cause); reason != nil || cause == frontend.ErrClosedByClient {
 		c.send(func(b []byte) []byte { return wire.AppendClose(b, reason) })
-		c.linger(byServer)
+		c.linger(reason != nil)
 	} else if errors.Is(cause, io.EOF) {
-		c.base.DisableReset() // the client has stopped writing, but may still read
 		c.out.WaitDrained(0, time.Second)
 	}
 	c.out.Close()
@@ -179,26 +166,17 @@ func (c *conn) close(cause error) {
 // with unread data would send a TCP reset, which could make the client lose the server's last frames.
 func (c *conn) linger(untilClose bool) {
 	c.base.DisableReset()
-	c.setTimeout(c.srv.opt.CloseTimeout)
+	c.base.BeginClose(c.base.Timeouts().Close)
 	for {
 		f, err := c.r.Next()
 		if _, malformed := errors.AsType[*wire.Error](err); malformed {
-			c.hangUp()
+			c.base.HangUp(c.base.Timeouts().Close)
 			return
 		}
 		if err != nil || untilClose && wire.Code(f.Body) == wire.CodeClose {
 			c.out.WaitDrained(0, time.Second)
 			return
 		}
-	}
-}
-
-// hangUp closes the server's side of the socket after the pending output, and discards what the client still sends.
-func (c *conn) hangUp() {
-	c.base.DisableReset()
-	c.setTimeout(c.srv.opt.CloseTimeout)
-	if c.out.WaitDrained(0, c.srv.opt.CloseTimeout) && c.base.CloseWrite() {
-		_, _ = io.Copy(io.Discard, c.in) // ends with the socket or the timeout
 	}
 }
 
@@ -209,77 +187,17 @@ func (c *conn) send(appendFrames func([]byte) []byte) {
 	c.out.UnlockBuffered()
 }
 
-// setTimeout sets the deadline after which HandleWakeup closes the connection.
-func (c *conn) setTimeout(d time.Duration) {
-	c.deadline = time.Now().Add(d)
-	c.in.Wake()
-}
-
-// ForceClose implements frontend.Handler.
-func (c *conn) ForceClose(err *message.Error) {
-	c.forced.Store(true)
-	c.post(func() error {
-		if !c.running && c.broker != nil {
-			return nil // the connection is closing already
-		}
-		return wire.Errorf(wire.ConnectionForced, "Connection forced: %q", err.Text)
-	})
-}
-
 // HandleWakeup implements frontend.Handler.
-func (c *conn) HandleWakeup() (next time.Time, err error) {
-	if err := c.runRequests(); err != nil {
+func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
+	if err := c.runRequests(); err != nil || !c.running {
 		return next, err
 	}
 	if err := c.handleInterruption(); err != nil {
 		return next, err
 	}
-	now := time.Now()
-	if !c.running {
-		if !c.deadline.IsZero() && !now.Before(c.deadline) {
-			return next, errTimeout
-		}
-		return c.deadline, nil
-	}
-	if !c.expires.IsZero() && !now.Before(c.expires) {
-		return next, wire.Errorf(wire.UnauthorizedAccess, "credential expired")
-	}
 	c.followAlarm()
-	stalled := c.dropStalledMessages(now)
+	next = c.dropSlowMessages(now)
 	c.flush()
 	unread, err := c.checkUnread(now)
-	if err != nil {
-		return next, err
-	}
-	idle, err := c.checkIdle(now)
-	return frontend.Earlier(frontend.Earlier(c.expires, stalled), frontend.Earlier(unread, idle)), err
-}
-
-// idleTimers sends the heartbeats that the client has asked for, and detects a silent client. The two sides of a
-// connection have independent idle timeouts.
-type idleTimers struct {
-	sendInterval        time.Duration // 0 means that the client needs no heartbeats
-	nextSend, nextCheck time.Time     // zero if disabled
-	missed              int           // consecutive checks during which nothing was received
-}
-
-// maxMissedChecks is the number of checks, half of Options.Heartbeat apart, after which a silent client is closed.
-const maxMissedChecks = 4
-
-func (c *conn) checkIdle(now time.Time) (next time.Time, err error) {
-	t := &c.idle
-	if t.sendInterval > 0 && !now.Before(t.nextSend) {
-		t.nextSend = now.Add(t.sendInterval)
-		c.out.SendHeartbeat(wire.AppendHeartbeat)
-	}
-	if interval := c.srv.opt.Heartbeat / 2; interval > 0 && !now.Before(t.nextCheck) {
-		if t.nextCheck, t.missed = now.Add(interval), t.missed+1; c.in.TakeHeard() {
-			t.missed = 0
-		}
-		if t.missed >= maxMissedChecks {
-			return next, wire.Errorf(wire.ResourceLimitExceeded,
-				"no frame received from client within idle timeout threshold")
-		}
-	}
-	return frontend.Earlier(t.nextSend, t.nextCheck), nil
+	return frontend.Earlier(next, unread), err
 }

@@ -1,15 +1,11 @@
 package amqp10proto
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
@@ -62,38 +58,30 @@ func hasCode(err error, code message.Code) bool {
 	return ok && e.Code == code
 }
 
-func (c *conn) log(level slog.Level, event string, args ...any) {
-	args = append([]any{"domain", "connection", "connection", c.base.Name()}, args...)
-	c.srv.opt.Logger.Log(context.Background(), level, event, args...)
+// closeReason returns what the client is told about the cause that closes its connection, or nil if it is not told.
+func closeReason(cause error) *wire.Error {
+	switch forced, ok := cause.(frontend.Forced); {
+	case ok:
+		return wire.Errorf(wire.ConnectionForced, "Connection forced: %q", forced.Reply.Text)
+	case cause == frontend.ErrExpired:
+		return wire.Errorf(wire.UnauthorizedAccess, "%s", frontend.ErrExpired.Text)
+	case cause == frontend.ErrNoHeartbeat:
+		return wire.Errorf(wire.ResourceLimitExceeded, "no frame received from client within idle timeout threshold")
+	case errors.As(cause, new(*wire.Error)), errors.As(cause, new(*message.Error)):
+		return describe(cause)
+	}
+	return nil
 }
 
 // warn logs an error that ends a link, a session or the connection.
 func (c *conn) warn(event string, err error, args ...any) {
-	args = append(args, "user", broker.EscapeForLog(c.peer.user), "vhost", broker.EscapeForLog(c.peer.vhost),
-		"err", broker.EscapeErrorForLog(err.Error()))
-	if e, ok := errors.AsType[*message.Error](err); ok && e.Cause != nil {
-		args = append(args, "cause", e.Cause)
-	}
-	c.log(slog.LevelWarn, event, args...)
+	c.base.Log(slog.LevelWarn, event, err, args...)
 }
 
 // logOpened has RabbitMQ's text, because people and tools search logs for it.
 func (c *conn) logOpened() {
 	p := &c.peer
-	c.log(slog.LevelInfo, fmt.Sprintf("Connection from AMQP 1.0 container '%s': user '%s' "+
+	c.base.Log(slog.LevelInfo, fmt.Sprintf("Connection from AMQP 1.0 container '%s': user '%s' "+
 		"authenticated using SASL mechanism %s and granted access to vhost '%s'",
-		logName(p.containerID), logName(p.user), p.mechanism, logName(p.vhost)))
-}
-
-func (c *conn) logClosed(cause error) {
-	const event = "closing AMQP 1.0 connection"
-	switch {
-	case cause == errClosedByClient:
-		c.log(slog.LevelInfo, event)
-	case errors.Is(cause, io.EOF), errors.Is(cause, io.ErrUnexpectedEOF), errors.Is(cause, net.ErrClosed),
-		frontend.IsReset(cause):
-		c.warn(event, errors.New("client unexpectedly closed TCP connection"))
-	default:
-		c.warn(event, cause)
-	}
+		logName(p.containerID), logName(p.user), p.mechanism, logName(p.vhost)), nil)
 }

@@ -2,7 +2,6 @@ package amqp10proto
 
 import (
 	"sync/atomic"
-	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/fault"
@@ -41,14 +40,13 @@ func (c *conn) stopFaults() {
 
 // handleInterruption freezes the connection if a fault has asked for that. An error closes the socket.
 func (c *conn) handleInterruption() error {
-	if !c.running || !c.base.IsInterrupted() {
+	if !c.base.IsInterrupted() {
 		return nil
 	}
 	c.flush() // a reset must not lose the message that has caused it
-	if err := c.base.Legacy().HandleInterruption(c.forced.Load); err != nil {
+	if err := c.base.HandleInterruption(); err != nil {
 		return err
 	}
-	c.idle.missed, c.partial.since = 0, time.Time{}
 	for _, s := range c.sessions {
 		for _, l := range s.links {
 			if l, ok := l.(*consumerLink); ok && l.consumer != nil {

@@ -25,7 +25,6 @@ const minIdleTimeout = 1000
 // handshake handles everything from the protocol header to open. After an error, it has told the client what the
 // protocol allows at that stage.
 func (c *conn) handshake() error {
-	c.setTimeout(c.srv.opt.HandshakeTimeout - time.Since(c.base.Accepted()))
 	if err := c.exchangeHeaders(wire.SASLHeader); err != nil {
 		return err
 	}
@@ -36,7 +35,7 @@ func (c *conn) handshake() error {
 		return err
 	}
 	err := c.open()
-	if reason, ok := errors.AsType[*wire.Error](err); ok {
+	if reason := closeReason(err); reason != nil {
 		// A close must follow an open. The property tells Qpid's clients to wait for that close.
 		properties, start := amqp10.Begin(nil)
 		properties = amqp10.AppendBool(amqp10.AppendSymbol(properties, "amqp:connection-establishment-failed"), true)
@@ -58,7 +57,7 @@ func (c *conn) exchangeHeaders(want string) error {
 	if got == want {
 		return nil
 	}
-	c.hangUp()
+	c.base.HangUp(c.base.Timeouts().Close)
 	if want == wire.SASLHeader {
 		return errors.New("the client did not use SASL; enable the mechanism PLAIN, EXTERNAL or ANONYMOUS in it")
 	}
@@ -97,20 +96,15 @@ func (c *conn) authenticate() error {
 	credentials := withoutOwnIdentity(c.peer.mechanism, string(response))
 	user, name, err := auth.Authenticate(c.base, c.peer.mechanism, credentials)
 	if err != nil {
-		c.out.Flush()
-		select { // slows down password guessing
-		case <-time.After(c.srv.opt.SilentClose):
-		case <-c.srv.Context().Done():
-		}
+		c.base.RefuseLogin()
 		c.send(func(b []byte) []byte { return wire.AppendSASLOutcome(b, wire.SASLAuthFailed) })
-		c.hangUp()
+		c.base.HangUp(c.base.Timeouts().Close)
 		if errors.Is(err, broker.ErrLoopback) {
 			return fmt.Errorf("%.32s login refused: user '%s' can only connect via localhost", c.peer.mechanism, name)
 		}
 		return fmt.Errorf("%.32s login refused: user '%s' - %v", c.peer.mechanism, name, err)
 	}
 	c.peer.account, c.peer.user = user, user.Name()
-	c.setTimeout(c.srv.opt.HandshakeTimeout) // time spent in a backend does not count against the client
 	c.send(func(b []byte) []byte { return wire.AppendSASLOutcome(b, wire.SASLOK) })
 	return nil
 }
@@ -147,11 +141,11 @@ func (c *conn) open() error {
 		IdleTimeout:         wire.Some(uint32(opt.Heartbeat.Milliseconds() / 2)),
 		OfferedCapabilities: []string{"LINK_PAIR_V1_0", "ANONYMOUS-RELAY"}, Properties: c.srv.properties()}
 	c.r.MaxFrameSize = opt.FrameMax
-	c.running, c.deadline, c.expires = true, time.Time{}, c.broker.ExpiresAt()
+	c.running = true
+	c.base.SetHeartbeats(c.peer.idleTimeout/2, opt.Heartbeat, wire.AppendHeartbeat)
 	c.followAlarm()
 	c.base.MarkOpen()
 	c.send(reply.Append)
-	c.in.Wake() // HandleWakeup then sets the read deadline
 	c.logOpened()
 	return nil
 }
@@ -167,8 +161,7 @@ func (c *conn) negotiate(open *wire.Open) error {
 	if idle > 0 && idle < minIdleTimeout {
 		return wire.Errorf(wire.NotAllowed, "idle-time-out (%d ms) < minimum idle-time-out (%d ms)", idle, minIdleTimeout)
 	}
-	// A heartbeat is left out after other output, so two intervals may pass without a frame.
-	c.idle.sendInterval = time.Duration(idle) * time.Millisecond / 4
+	p.idleTimeout = time.Duration(idle) * time.Millisecond
 	p.maxPayload = int(min(frameSize, math.MaxInt32)) - wire.TransferHeadSize
 	p.channelMax = min(uint16(open.ChannelMax.Or(math.MaxUint16)), c.srv.opt.MaxSessions-1)
 	p.containerID, p.vhost = open.ContainerID, c.srv.opt.VHost

@@ -59,7 +59,8 @@ func withBackend(t *testing.T, auth broker.AuthProvider, test func(n *testNode))
 		n.must(err)
 		defer n.session.Close()
 		n.broker, n.acceptor = b, New(Options{Broker: b, Logger: logger, Mechanisms: []string{"PLAIN"},
-			FrameMax: 128 << 10, InitialFrameMax: 8 << 10, HandshakeTimeout: time.Minute, CloseTimeout: time.Second})
+			FrameMax: 128 << 10, InitialFrameMax: 8 << 10,
+			Timeouts: frontend.Timeouts{Handshake: time.Minute, Close: time.Second}})
 		defer n.shutDown()
 		n.declare(&broker.QueueDeclare{Queue: "a", Durable: true})
 		n.declare(&broker.QueueDeclare{Queue: "b", Durable: true})

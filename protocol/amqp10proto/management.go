@@ -100,7 +100,6 @@ func (l *publisherLink) request(m *incoming) error {
 		responses.respond(id, result)
 		if r.renewed && c.running {
 			c.renewals++
-			c.expires = c.broker.ExpiresAt()
 			c.recheckAccess()
 		}
 		return nil
@@ -254,7 +253,7 @@ func (r *request) putToken() error {
 	if r.body.Type() != amqp10.Binary {
 		return failure(400, "the body must be the token as a binary")
 	}
-	if err := c.broker.Renew(c.srv.Context(), string(r.body.Bytes())); err != nil {
+	if err := c.base.Renew(c.srv.Context(), string(r.body.Bytes())); err != nil {
 		return wire.Errorf(wire.UnauthorizedAccess, "credential update failed: %s", describe(err).Description)
 	}
 	if !c.broker.HasVHostAccess() {

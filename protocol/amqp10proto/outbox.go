@@ -21,13 +21,13 @@ const maxOutboxBytes = 16 << 20
 type outbox struct {
 	items []outgoing
 	bytes int
-	read  frontend.ReadProgress
+	read  frontend.Progress
 }
 
 // checkUnread returns an error if the client keeps a memory alarm raised, by not reading or by not opening a window.
 func (c *conn) checkUnread(now time.Time) (next time.Time, err error) {
-	if next, err = c.base.CheckUnreadOutput(now); err != nil || next.IsZero() {
-		return next, err
+	if !c.srv.LowOnMemory() {
+		return next, nil
 	}
 	c.out.LockState()
 	defer c.out.Unlock()

@@ -14,14 +14,8 @@ import (
 
 // partialMessage is a message whose last frame has not arrived.
 type partialMessage struct {
-	incoming      // encoded is what has arrived, in shared
-	grown    bool // a frame has arrived since partialMessages.since
-}
-
-// partialMessages accounts for the partial messages of a connection.
-type partialMessages struct {
-	bytes int       // counted in the budget
-	since time.Time // from when progress is watched; zero unless memory is low
+	incoming // encoded is what has arrived, in shared
+	progress frontend.Progress
 }
 
 // assemble adds a frame to the link's partial message. After the last frame, it stores the message in m.
@@ -50,7 +44,7 @@ func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 		}
 	}
 	p.encoded = append(p.encoded, t.Payload...)
-	p.settled, p.grown = p.settled || m.settled, p.grown || len(t.Payload) > 0
+	p.settled = p.settled || m.settled
 	if !t.More {
 		*m, p.shared = p.incoming, nil
 		l.endPartial()
@@ -62,7 +56,7 @@ func (l *publisherLink) assemble(t *wire.Transfer, m *incoming) error {
 func (l *publisherLink) grow(size int, more bool) error {
 	c, p := l.s.conn, l.partial
 	budget := &c.srv.opt.Broker.Budgets.PartialBodies
-	others := c.partial.bytes - cap(p.encoded)
+	others := c.base.PartialBytes() - cap(p.encoded)
 	if others > 0 && int64(others) >= budget.Limit() && c.srv.LowOnMemory() {
 		return wire.Errorf(wire.ResourceLimitExceeded, "low on memory, and this connection has %d bytes of unfinished "+
 			"messages; send large messages one at a time", others)
@@ -76,16 +70,11 @@ func (l *publisherLink) grow(size int, more bool) error {
 	} else {
 		shared = message.NewBody(make([]byte, size))
 	}
-	c.countPartialBytes(size - cap(p.encoded))
+	c.base.CountPartial(size - cap(p.encoded))
 	p.encoded = append(shared.Bytes()[:0:size], p.encoded...)
 	p.shared.Release()
 	p.shared = shared
 	return nil
-}
-
-func (c *conn) countPartialBytes(n int) {
-	c.partial.bytes += n
-	c.srv.opt.Broker.Budgets.PartialBodies.Add(n)
 }
 
 func (l *publisherLink) countPartials(n int) {
@@ -106,47 +95,26 @@ func (l *publisherLink) endPartial() {
 func (l *publisherLink) dropPartial() {
 	if p, c := l.partial, l.s.conn; p != nil {
 		l.partial = nil
-		c.countPartialBytes(-cap(p.encoded))
+		c.base.CountPartial(-cap(p.encoded))
 		p.shared.Release()
-		c.srv.admission.Finished(c.in, c.partial.bytes == 0)
 	}
 }
 
-// mayGrowMessages reports whether the reader may read more of its partial messages. If not, it is woken later.
-func (c *conn) mayGrowMessages() bool {
-	if c.partial.bytes == 0 {
-		return true
-	}
-	ok, firstWaiter := c.srv.admission.MayGrow(c.in, &c.srv.opt.Broker.Budgets.PartialBodies)
-	if firstWaiter {
-		c.srv.WakeAll() // runs dropStalledMessages
-	}
-	return ok
-}
-
-// dropStalledMessages detaches the links whose partial messages make no progress while memory is low. It returns when
-// it must run again, or the zero time if it need not.
-func (c *conn) dropStalledMessages(now time.Time) (next time.Time) {
-	since := c.partial.since
-	if c.partial.bytes == 0 || !c.srv.admission.HasWaiters() && !c.srv.LowOnMemory() {
-		c.partial.since = time.Time{}
+// dropSlowMessages detaches the links whose partial messages arrive too slowly. It returns when it must run again, or
+// the zero time if it need not.
+func (c *conn) dropSlowMessages(now time.Time) (next time.Time) {
+	if !c.base.WatchesBodies() {
 		return next
 	}
-	if end := since.Add(frontend.StalledBodyTimeout); now.Before(end) {
-		return end
-	}
-	c.partial.since = now
 	for _, s := range c.sessions {
 		for _, l := range s.sortedLinks() {
-			switch l, _ := l.(*publisherLink); {
-			case l == nil || l.partial == nil:
-			case l.partial.grown || since.IsZero():
-				l.partial.grown = false
-			default:
-				l.fail(wire.Errorf(wire.ResourceLimitExceeded, "low on memory, and a message has not been completed for "+
-					"%d s; send large messages one at a time", frontend.StalledBodyTimeout/time.Second))
+			if l, ok := l.(*publisherLink); ok && l.partial != nil {
+				at, err := c.base.CheckBody(&l.partial.progress, now, uint64(len(l.partial.encoded)))
+				if next = frontend.Earlier(next, at); err != nil {
+					l.fail(wire.Errorf(wire.ResourceLimitExceeded, "%s", frontend.ErrSlowBody.Text))
+				}
 			}
 		}
 	}
-	return now.Add(frontend.StalledBodyTimeout)
+	return next
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
-	"time"
 
 	"github.com/leveretmq/leveret/queue"
 )
@@ -78,34 +77,12 @@ func (c *conn) endRead() error {
 		runtime.Gosched()
 	}
 	if published { // an alarm stops publishers through their windows instead
-		if err := c.base.Legacy().AwaitDisk(c, c.broker); err != nil {
+		if err := c.base.AwaitDisk(); err != nil {
 			return err
 		}
 	}
-	if err := c.base.Legacy().AwaitOutput(c); err != nil {
+	if err := c.base.AwaitOutput(); err != nil {
 		return err
 	}
-	if !c.parkedFull() && c.partial.bytes == 0 {
-		return nil
-	}
-	return c.stall(func() bool { return c.parkedFull() || !c.mayGrowMessages() })
-}
-
-// stall stops reading as long as cond returns true.
-func (c *conn) stall(cond func() bool) error { return c.base.Legacy().Stall(c, cond) }
-
-// StallInterval implements frontend.Staller.
-func (c *conn) StallInterval() time.Duration {
-	if c.idle.sendInterval > 0 {
-		return min(time.Second, c.idle.sendInterval)
-	}
-	return time.Second
-}
-
-// HandleStalledWakeup implements frontend.Staller. The rest of the client's messages is queued behind the unread data
-// too, so the pause does not count against them.
-func (c *conn) HandleStalledWakeup() error {
-	c.idle.missed, c.partial.since = 0, time.Time{}
-	_, err := c.base.Legacy().RunStalledWakeup(2 * c.srv.opt.Heartbeat)
-	return err
+	return c.base.Stall(nil, func() bool { return c.parkedFull() || c.base.PartialBytes() > 0 && !c.base.MayGrow() })
 }

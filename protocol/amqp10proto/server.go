@@ -44,17 +44,14 @@ type Options struct {
 	MaxLinks                  uint32        // per session; 0 means 256
 	FrameMax, InitialFrameMax uint32        // bytes per frame after and before open
 	Heartbeat                 time.Duration // a client is closed after twice this time of silence; 0 means never
-	HandshakeTimeout          time.Duration
-	SilentClose               time.Duration // delays the response to a failed login
-	CloseTimeout              time.Duration // how long to wait for the client's close
+	Timeouts                  frontend.Timeouts
 }
 
 type server struct {
 	*frontend.Acceptor
-	opt       Options
-	auth      frontend.Authenticator
-	bodies    message.BodyPool // memory for large messages that are being received
-	admission frontend.BodyAdmission
+	opt    Options
+	auth   frontend.Authenticator
+	bodies message.BodyPool // memory for large messages that are being received
 }
 
 // New returns the front end.
@@ -68,10 +65,9 @@ func New(opt Options) *frontend.Acceptor {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.AMQP10Protocol, Label: "amqp10",
-		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
-		RefusesImmediately: true,
+		LogName: "AMQP 1.0", Timeouts: opt.Timeouts, InterleavesBodies: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
-			return frontend.Legacy(base, &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()})
+			return &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()}
 		},
 	})
 	return s.Acceptor

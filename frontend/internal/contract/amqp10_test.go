@@ -21,7 +21,7 @@ import (
 func amqp10Protocol(change func(*amqp10proto.Options)) protocol {
 	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
 		o := amqp10proto.Options{Broker: b, Logger: quiet, Mechanisms: []string{"PLAIN"}, FrameMax: 128 << 10,
-			InitialFrameMax: 8 << 10, HandshakeTimeout: 10 * time.Second, SilentClose: 1, CloseTimeout: time.Minute}
+			InitialFrameMax: 8 << 10, Timeouts: frontend.Timeouts{RefusedLogin: 1, Close: time.Minute}}
 		change(&o)
 		return amqp10proto.New(o)
 	}
@@ -311,7 +311,7 @@ func TestAMQP10Tracing(t *testing.T) {
 func TestAMQP10SilentClientsAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNodeWith(t, protocol{piped: true}, broker.Options{}, amqp10Protocol(func(o *amqp10proto.Options) {
-			o.HandshakeTimeout, o.Heartbeat, o.CloseTimeout = time.Second, time.Second, time.Second
+			o.Timeouts.Handshake, o.Heartbeat, o.Timeouts.Close = time.Second, time.Second, time.Second
 		}))
 		nc := n.dialTCP("amqp10")
 		_, err := io.WriteString(nc, wire.SASLHeader)
@@ -344,7 +344,7 @@ func TestAMQP10RefusedLoginIsDelayedAndLogged(t *testing.T) {
 		t.Errorf("the log has %s", line)
 	}
 
-	n = startAMQP10Node(t, broker.Options{}, func(o *amqp10proto.Options) { o.SilentClose = time.Hour })
+	n = startAMQP10Node(t, broker.Options{}, func(o *amqp10proto.Options) { o.Timeouts.RefusedLogin = time.Hour })
 	wrong.Timeout = 200 * time.Millisecond
 	if _, err := amqp10test.Open(n.dialTCP("amqp10"), wrong); err == nil || err == amqp10test.ErrLogin {
 		t.Errorf("got %v during the delay, want a timeout", err)

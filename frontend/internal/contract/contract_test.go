@@ -3,7 +3,6 @@
 package contract_test
 
 import (
-	"cmp"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -31,7 +30,7 @@ var protocols = protocolsWith(quiet)
 func protocolsWith(logger *slog.Logger) []protocol {
 	return []protocol{amqpProtocol(logger), lineProtocol(logger), kafkaProtocol(logger), streamProtocol(logger),
 		amqp10Protocol(func(o *amqp10proto.Options) {
-			o.Logger, o.SilentClose = logger, cmp.Or(silentClose(logger), 3*time.Second)
+			o.Logger, o.Timeouts.RefusedLogin = logger, silentClose(logger)
 		}),
 		mqttProtocol(false, logger), mqttProtocol(true, logger), stompProtocol(false, logger), stompProtocol(true, logger)}
 }
