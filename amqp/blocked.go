@@ -2,9 +2,6 @@ package amqp
 
 import (
 	"cmp"
-	"errors"
-	"io"
-	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 )
@@ -18,12 +15,15 @@ import (
 // reading. Once the client has closed the socket or sent connection.close, it neither receives nor
 // acks messages, so its unacked deliveries are requeued immediately. Its publishes are kept. After
 // connection.close, they are published when the alarm clears, and then the client gets close-ok. If
-// the client has only closed its socket, they wait at most abandonedPublishTimeout, so that clients
-// in a restart loop do not use up the node's file descriptors.
+// the client has only closed its socket, they wait at most frontend.Timeouts.Abandoned.
 
-// abandonedPublishTimeout is how long blocked publishes wait after their client has closed its
-// socket.
-const abandonedPublishTimeout = time.Minute
+// stall stops reading as long as the connection is running and cond returns true.
+func (c *conn) stall(cond func() bool) error {
+	if err := c.endRead(); err != nil {
+		return err
+	}
+	return c.base.Stall(nil, func() bool { return c.state == running && cond() })
+}
 
 // awaitBacklog stops reading until the parked channel whose backlog is full can continue.
 func (c *conn) awaitBacklog() error {
@@ -36,39 +36,26 @@ func (c *conn) awaitBacklog() error {
 // dies.
 func (c *conn) awaitUnblocked(blocked func() bool) error {
 	var clientErr error
-	c.cycle.awaitingUnblock = true
-	defer func() { c.cycle.awaitingUnblock = false }()
+	c.base.SetBodiesBlocked(true)
+	defer c.base.SetBodiesBlocked(false)
 	err := c.stall(func() bool {
 		if !blocked() {
 			return false
 		}
-		if !c.cycle.clientEOF {
-			clientErr = c.in.CheckClient(c.heartbeat.timeout())
-		}
-		if errors.Is(clientErr, io.EOF) {
-			clientErr = nil
-			c.handleClientEOF()
+		var gone bool
+		if gone, clientErr = c.base.CheckClient(); gone && c.base.Abandon() {
+			c.requeueUnacked()
 		}
 		return clientErr == nil
 	})
 	return cmp.Or(err, clientErr)
 }
 
-// handleClientEOF is called when the client has closed the socket while publishes are blocked.
-// Everything that the client has sent can still be read.
-func (c *conn) handleClientEOF() {
-	c.cycle.clientEOF = true
-	c.requeueUnacked()
-	c.out.Discard() // the client's kernel would respond to data with a reset
-	c.heartbeat = heartbeat{}
-	c.setTimeout(abandonedPublishTimeout)
-}
-
 // endOfStream handles err, the end of the client's data. It first waits for blocked publishes.
 func (c *conn) endOfStream(err error) error {
 	if c.state == running && c.hasBacklog() {
-		if !c.cycle.clientEOF {
-			c.handleClientEOF()
+		if c.base.Abandon() {
+			c.requeueUnacked()
 		}
 		return cmp.Or(c.stall(c.hasBacklog), err)
 	}

@@ -73,9 +73,9 @@ func TestCloseAfterBlockedPublishes(t *testing.T) {
 
 // newBlockedChannel raises an alarm, and returns a channel without a reader whose backlog has a
 // publish and a basic.qos.
-func newBlockedChannel(t *testing.T, s *Server) (*channel, *client) {
+func newBlockedChannel(t *testing.T, s *Server) (*channel, *client, func() bool) {
 	t.Helper()
-	ch, c := newBareConn(t, s)
+	ch, c, runIfWoken := newBareConn(t, s)
 	ch.conn.peer.can.blocked = true
 	s.opt.Broker.Alarms.Set(broker.DiskAlarm, true)
 	frames := wire.AppendMethod(appendPublish(nil, 1, "results", []byte("done")), 1, &wire.BasicQos{})
@@ -89,20 +89,20 @@ func newBlockedChannel(t *testing.T, s *Server) (*channel, *client) {
 			t.Fatal(err)
 		}
 	}
-	return ch, c
+	return ch, c, runIfWoken
 }
 
 // TestUnblockedPrecedesTheBacklog clears the alarm in the middle of a wake-up: after the connection
 // has checked the alarm, and before the blocked channel does.
 func TestUnblockedPrecedesTheBacklog(t *testing.T) {
 	s := startServer(t, Options{})
-	ch, c := newBlockedChannel(t, s)
+	ch, c, runIfWoken := newBlockedChannel(t, s)
 	ch.conn.unblock()
 	s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 	if err := ch.resume(); err != nil {
 		t.Fatal(err)
 	}
-	ch.conn.runIfWoken()
+	runIfWoken()
 	want[*wire.ConnectionBlocked](c)
 	want[*wire.ConnectionUnblocked](c)
 	want[*wire.BasicQosOk](c)
@@ -112,7 +112,7 @@ func TestUnblockedPrecedesTheBacklog(t *testing.T) {
 // connection.unblocked.
 func TestAlarmThatReturnsBlocksAgain(t *testing.T) {
 	s := startServer(t, Options{})
-	ch, c := newBlockedChannel(t, s)
+	ch, c, runIfWoken := newBlockedChannel(t, s)
 	s.opt.Broker.Alarms.Set(broker.DiskAlarm, false)
 	ch.conn.unblock()
 	s.opt.Broker.Alarms.Set(broker.DiskAlarm, true)
@@ -122,7 +122,7 @@ func TestAlarmThatReturnsBlocksAgain(t *testing.T) {
 	if !ch.conn.blocked.Load() {
 		t.Fatal("a publish waits for the alarm, but the connection is not blocked")
 	}
-	ch.conn.runIfWoken()
+	runIfWoken()
 	want[*wire.ConnectionBlocked](c)
 	want[*wire.ConnectionUnblocked](c)
 	want[*wire.ConnectionBlocked](c)

@@ -7,16 +7,14 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// closeRequests holds requests from other goroutines to close the connection, a channel or a
+// closeRequests holds requests from other goroutines to close a channel or a
 // consumer. The reader takes them in HandleWakeup. mu guards all fields.
 type closeRequests struct {
 	mu       sync.Mutex
-	err      *message.Error // the error to close the connection with, or nil
 	timeouts []consumerTimeout
 	cancels  []cancelRequest
 }
@@ -52,26 +50,17 @@ func (f *closeRequests) takeCancels() []cancelRequest {
 	return list
 }
 
-// takeError returns and clears the error to close the connection with. It returns nil if there is
-// none.
-func (f *closeRequests) takeError() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	err := f.err
-	f.err = nil
-	if err == nil {
-		return nil // not err: a nil *message.Error is not a nil error
+// StartClose implements frontend.CloseHandshaker.
+func (c *conn) StartClose(cause error) error {
+	reply, ok := errors.AsType[*message.Error](cause)
+	switch {
+	case !ok:
+		return cause
+	case c.state == handshaking:
+		return errClosed
 	}
-	return err
-}
-
-// ForceClose closes the connection with err. Any goroutine may call it: the server
-// at Shutdown, the management API, the broker when a virtual host is deleted.
-func (c *conn) ForceClose(err *message.Error) {
-	c.requests.mu.Lock()
-	c.requests.err = err
-	c.requests.mu.Unlock()
-	c.in.Wake()
+	c.fail(nil, 0, 0, reply)
+	return nil
 }
 
 // onTimeout is called by the queue when a delivery to k has been unacked for longer than timeout.
@@ -202,7 +191,7 @@ func (c *conn) close(class, method uint16, e *message.Error) {
 	if errors.Is(e, broker.ErrVHostDeleted) {
 		wait = min(wait, vhostDeletedTimeout)
 	}
-	c.setTimeout(wait)
+	c.base.BeginClose(wait)
 }
 
 // vhostDeletedTimeout is how long a connection waits for close-ok after its virtual host was
@@ -218,13 +207,7 @@ func (c *conn) closedByClient() {
 	c.session = nil
 	c.send(0, &wire.ConnectionCloseOk{})
 	c.state = closed
-	c.setTimeout(c.srv.opt.CloseTimeout)
-}
-
-// setTimeout sets the deadline after which HandleWakeup closes the connection.
-func (c *conn) setTimeout(d time.Duration) {
-	c.deadline = time.Now().Add(d)
-	c.in.Wake() // HandleWakeup then sets the read deadline
+	c.base.BeginClose(c.srv.opt.CloseTimeout)
 }
 
 // frameWhileClosing handles a frame of a connection that is closing.
@@ -246,34 +229,8 @@ func (c *conn) frameWhileClosing(h wire.FrameHead, payload []byte) error {
 	return nil
 }
 
-// maxDrainBytes limits how much drain reads.
-const maxDrainBytes = 64 << 20
-
-// drain reads and discards what the client sends, until the client closes the socket or d has
-// passed. Closing a socket with unread data would send a TCP reset, which could make the client
-// lose the server's last frames.
-func (c *conn) drain(d time.Duration) error {
+// drain discards the client's frames for at most d.
+func (c *conn) drain(d time.Duration) {
 	c.r.Close()
-	c.deadline = time.Now().Add(d)
-	c.in.Wake()
-	buf := make([]byte, 4096)
-	for sum := 0; sum < maxDrainBytes; {
-		n, err := c.in.Read(buf)
-		sum += n
-		if err != nil && !errors.Is(err, frontend.ErrIdle) {
-			return err
-		}
-	}
-	return errProtocol
-}
-
-// abortHandshake ends a connection whose handshake failed. It writes the last reply, closes the
-// server's side of the socket and drains the client's side for at most d.
-func (c *conn) abortHandshake(d time.Duration) error {
-	c.base.DisableReset()
-	c.out.WaitDrained(0, d)
-	if c.base.CloseWrite() {
-		return c.drain(d)
-	}
-	return errProtocol
+	c.base.Drain(d)
 }

@@ -42,15 +42,9 @@ func (c *conn) handleInterruption() error {
 	if !c.base.IsInterrupted() || c.state != running {
 		return nil
 	}
-	if err := c.base.Legacy().HandleInterruption(func() bool {
-		c.requests.mu.Lock()
-		defer c.requests.mu.Unlock()
-		return c.requests.err != nil
-	}); err != nil {
+	if err := c.base.HandleInterruption(); err != nil {
 		return err
 	}
-	c.heartbeat.resetMissed()
-	c.resetBodyTimers()
 	c.resumeConsumers()
 	return nil
 }

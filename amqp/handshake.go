@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -78,7 +79,6 @@ func serverCapabilities() message.Table {
 // handshake handles everything from the protocol header to connection.open-ok. After
 // an error the caller only has to close the socket.
 func (c *conn) handshake() error {
-	c.setTimeout(c.srv.opt.HandshakeTimeout)
 	if err := c.readProtocolHeader(); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (c *conn) handshake() error {
 	switch {
 	case errors.As(err, &reply) && reply.Code == message.AccessRefused:
 		c.refuse(reply, c.peer.can.authFailureClose)
-		return errLoginRefused
+		return frontend.ErrRefused
 	case errors.Is(err, message.ErrTooDeep): // a limit that RabbitMQ does not have
 		c.refuse(reply, true)
 		return protocolError(err)
@@ -96,9 +96,7 @@ func (c *conn) handshake() error {
 	}
 	// After a protocol error RabbitMQ sends nothing and closes the socket only after
 	// a pause.
-	if drainErr := c.drain(c.srv.opt.SilentClose); errors.Is(drainErr, errClosed) {
-		return drainErr
-	}
+	c.drain(c.srv.opt.SilentClose)
 	return protocolError(err)
 }
 
@@ -107,7 +105,7 @@ func (c *conn) handshake() error {
 func (c *conn) readProtocolHeader() error {
 	if _, err := c.r.Peek(1); err != nil {
 		c.logAccepted(slog.LevelDebug) // most likely a health check of the port
-		if !errors.Is(err, errTimeout) && !errors.Is(err, errClosed) {
+		if !errors.Is(err, frontend.ErrHandshakeTimeout) && !errors.Is(err, errClosed) {
 			err = errNoData
 		}
 		return err
@@ -119,15 +117,15 @@ func (c *conn) readProtocolHeader() error {
 	}
 	got := string(b)
 	if c.srv.amqp10 != nil && isAMQP10(got) {
-		c.base.HandOver(c.srv.amqp10, c.r.TakeBuffered())
-		return errHandedOver
+		return c.base.HandOver(c.srv.amqp10, c.r.TakeBuffered())
 	}
 	c.version8 = (got == version8Header || got == version8Spec) && c.srv.opt.Broker.Compat.AllowsAMQP08()
 	if got != protocolHeader && got != oldHeader && !c.version8 {
 		s := c.out.Lock()
 		s.Extend(append(s.Bytes(), protocolHeader...))
 		c.out.Unlock()
-		_ = c.abortHandshake(time.Second) // the connection ends with the error below
+		c.r.Close()
+		c.base.HangUp(time.Second)
 		return protocolError(fmt.Errorf("{bad_header,<<%q>>}", got))
 	}
 	c.r.Skip(len(protocolHeader))
@@ -228,9 +226,6 @@ func (c *conn) negotiateLogin() (*broker.User, error) {
 		return nil, message.Errorf(message.AccessRefused,
 			"Login was refused using authentication mechanism %s. For details see the broker logfile.", ok.Mechanism)
 	}
-	if c.srv.opt.Broker.Auth.HasExternalAuth() { // time spent in the backend does not count against the client
-		c.setTimeout(c.srv.opt.HandshakeTimeout)
-	}
 	c.peer.user = user.Name()
 	return user, nil
 }
@@ -242,8 +237,7 @@ func (c *conn) refuse(reply *message.Error, notify bool) {
 	if notify {
 		c.send(0, &wire.ConnectionClose{ReplyCode: uint16(reply.Code), ReplyText: replyText(reply)})
 	}
-	c.base.DisableReset()
-	_ = c.drain(c.srv.opt.SilentClose) // the connection closes regardless of the result
+	c.base.RefuseLogin()
 }
 
 // tune negotiates the limits. The client may lower the server's channel_max and frame_max but not
@@ -267,8 +261,8 @@ func (c *conn) tune() error {
 	c.r.SetFrameMax(ok.FrameMax)
 	c.frameMax = ok.FrameMax
 	c.channels.max = ok.ChannelMax
-	c.heartbeat.start(ok.Heartbeat, time.Now())
-	c.in.Wake() // HandleWakeup then sets the read deadline
+	c.heartbeat = time.Duration(ok.Heartbeat) * time.Second
+	c.base.SetHeartbeats(c.heartbeat, c.heartbeat, wire.AppendHeartbeat)
 	return nil
 }
 
@@ -291,10 +285,9 @@ func (c *conn) openVHost(user *broker.User, m *wire.ConnectionOpen) error {
 		return nil
 	}
 	c.session, c.peer.vhost = session, m.VirtualHost
-	c.state, c.deadline = running, time.Time{}
+	c.state = running
 	c.base.MarkOpen()
 	c.send(0, &wire.ConnectionOpenOk{})
-	c.setExpiry(session.ExpiresAt()) // HandleWakeup then sets the read deadline
 	c.logOpened()
 	return nil
 }
@@ -302,12 +295,11 @@ func (c *conn) openVHost(user *broker.User, m *wire.ConnectionOpen) error {
 // updateSecret handles connection.update-secret. It may block the reader, which delays only this
 // client.
 func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) {
-	if err := c.session.Renew(c.srv.Context(), m.NewSecret); err != nil {
+	if err := c.base.Renew(c.srv.Context(), m.NewSecret); err != nil {
 		class, method := m.ID()
 		c.fail(nil, class, method, err)
 		return
 	}
 	c.logSecretUpdated(m.Reason)
-	c.setExpiry(c.session.ExpiresAt())
 	c.send(0, &wire.ConnectionUpdateSecretOk{})
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"strings"
 	"time"
 	"unicode"
@@ -122,9 +121,9 @@ func cause(e *message.Error) []any {
 	return []any{"cause", e.Cause}
 }
 
-// logClosed logs the end of the connection. The level is info after an orderly close;
+// LogClosed implements frontend.CloseHandshaker. The level is info after an orderly close;
 // otherwise it depends on err.
-func (c *conn) logClosed(err error) {
+func (c *conn) LogClosed(err error) {
 	label := c.peer.label(c.peer.loginLabels()...)
 	if c.peer.user != "" && c.peer.vhost == "" {
 		label = c.peer.label("vhost: 'none'", c.peer.loginLabels()[0])
@@ -134,17 +133,16 @@ func (c *conn) logClosed(err error) {
 	case errors.Is(err, frontend.ErrTLS):
 		c.logTLSError(err)
 		return
-	case c.state >= closing || errors.Is(err, errClosed) || errors.Is(err, errLoginRefused):
+	case c.state >= closing || errors.Is(err, errClosed) || errors.Is(err, frontend.ErrRefused):
 	case errors.Is(err, errNoData):
 		level, reason = slog.LevelDebug, "connection_closed_with_no_data_received"
 	case errors.Is(err, frontend.ErrNoHeartbeat):
-		level, label, reason = slog.LevelError, c.peer.label(), fmt.Sprintf("missed heartbeats from client, timeout: %ds", 2*c.heartbeat.checkInterval/time.Second)
-	case c.state == handshaking && errors.Is(err, errTimeout):
+		level, label, reason = slog.LevelError, c.peer.label(), fmt.Sprintf("missed heartbeats from client, timeout: %ds", c.heartbeat/time.Second)
+	case errors.Is(err, frontend.ErrHandshakeTimeout):
 		level, label, reason = slog.LevelError, c.peer.label(), "{handshake_timeout,handshake}"
 	case errors.Is(err, errProtocol):
 		level, label, reason = slog.LevelError, c.peer.label(), strings.TrimPrefix(err.Error(), errProtocol.Error()+": ")
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), frontend.IsReset(err),
-		errors.Is(err, net.ErrClosed): // the writer closed the socket after one of these errors
+	case frontend.IsDisconnect(err):
 		level, reason = slog.LevelWarn, "client unexpectedly closed TCP connection"
 	default:
 		level, reason = slog.LevelWarn, fmt.Sprint(err)

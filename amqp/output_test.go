@@ -99,7 +99,7 @@ func TestMemoryAlarmLimitsDirectReplies(t *testing.T) {
 
 func TestCopiedAndReferencedContentAreEqual(t *testing.T) {
 	const ref = frontend.MinRefBytes
-	ch, c := newBareConn(t, startServer(t, Options{}))
+	ch, c, _ := newBareConn(t, startServer(t, Options{}))
 	props := []byte{0, 0}
 	for _, size := range []int{0, 1, ref - 1, ref, ref + 1, 100_000, 131072} {
 		for _, frameMax := range []uint32{4096, 131072, 0} {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
@@ -12,17 +14,32 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// readerless is a connection whose Serve reads nothing, and returns when done is closed.
+// readerless is a connection whose Serve reads nothing, but sends to done and returns when that is closed.
 type readerless struct {
 	*conn
 	done chan struct{}
 }
 
-func (r readerless) Serve() { <-r.done }
+func (r readerless) Serve() error {
+	r.done <- struct{}{}
+	<-r.done
+	return errClosed
+}
+
+// watchedPipe notices a wake-up, which sets a read deadline in the past.
+type watchedPipe struct {
+	net.Conn
+	woken atomic.Bool
+}
+
+func (p *watchedPipe) SetReadDeadline(t time.Time) error {
+	p.woken.Store(frontend.IsDue(t, time.Now()))
+	return nil
+}
 
 // newBareConn returns a channel of a connection that has no reader, so that the test acts as the
-// reader.
-func newBareConn(t *testing.T, s *Server) (*channel, *client) {
+// reader. runIfWoken handles a wake-up if the reader was woken, and reports whether it was.
+func newBareConn(t *testing.T, s *Server) (_ *channel, _ *client, runIfWoken func() bool) {
 	t.Helper()
 	var c *conn
 	done := make(chan struct{})
@@ -30,14 +47,15 @@ func newBareConn(t *testing.T, s *Server) (*channel, *client) {
 		Broker: s.opt.Broker,
 		NewHandler: func(base *frontend.Conn) frontend.Handler {
 			c = newConn(s, base)
-			return frontend.Legacy(base, readerless{c, done})
+			return readerless{c, done}
 		},
 	})
 	a, b := net.Pipe()
-	acceptor.ServeConn(b)
+	watched := &watchedPipe{Conn: b}
+	acceptor.ServeConn(watched)
+	<-done
 	t.Cleanup(func() {
 		a.Close()
-		c.teardown(errClosed)
 		close(done)
 		acceptor.Shutdown(context.Background())
 	})
@@ -52,19 +70,16 @@ func newBareConn(t *testing.T, s *Server) (*channel, *client) {
 	ch := &channel{conn: c, id: 1, deliveryShared: deliveryShared{consumers: map[string]*consumer{}}}
 	ch.publisher = c.session.NewPublisher(ch.id, ch)
 	c.channels.max, c.channels.open = 1, map[uint16]*channel{1: ch}
-	return ch, &client{t, a, wire.NewReader(a)}
-}
-
-// runIfWoken handles a wake-up if the reader was woken, and reports whether it was.
-func (c *conn) runIfWoken() (woken bool) {
-	select {
-	case <-c.in.Woken():
-		woken = true
-		c.in.RunWakeup()
-	default:
+	runIfWoken = func() (woken bool) {
+		if woken = watched.woken.Load(); woken {
+			c.base.WakeStalled(time.Now())
+		}
+		c.out.Flush()
+		return woken
 	}
-	c.out.Flush()
-	return woken
+	c.base.MarkOpen()
+	runIfWoken()
+	return ch, &client{t, a, wire.NewReader(a)}, runIfWoken
 }
 
 func TestRepliesKeepTheirOrder(t *testing.T) {
@@ -82,7 +97,7 @@ func TestRepliesKeepTheirOrder(t *testing.T) {
 	}
 	for _, k := range cases {
 		t.Run(k.name, func(t *testing.T) {
-			ch, c := newBareConn(t, startServer(t, Options{}))
+			ch, c, runIfWoken := newBareConn(t, startServer(t, Options{}))
 			var replies []*pendingReply
 			for range 4 {
 				replies = append(replies, ch.reserveReply(&wire.QueueDeclare{}, false))
@@ -94,7 +109,7 @@ func TestRepliesKeepTheirOrder(t *testing.T) {
 					err = message.Errorf(message.NotFound, "no")
 				}
 				replies[i].complete(&wire.QueueDeclareOk{Queue: string(rune('0' + i))}, err)
-				ch.conn.runIfWoken()
+				runIfWoken()
 			}
 			var got []string
 			for range k.want {
@@ -116,7 +131,7 @@ func TestRepliesKeepTheirOrder(t *testing.T) {
 }
 
 func TestFramesWaitForEarlierReplies(t *testing.T) {
-	ch, c := newBareConn(t, startServer(t, Options{}))
+	ch, c, runIfWoken := newBareConn(t, startServer(t, Options{}))
 	conn := ch.conn
 	a := ch.reserveReply(&wire.QueueDeclare{}, false)
 	ch.sendReplies()
@@ -136,11 +151,11 @@ func TestFramesWaitForEarlierReplies(t *testing.T) {
 	if !ch.park.parked || len(ch.park.backlog) == 0 {
 		t.Fatal("a bind of the queue that is being declared does not wait")
 	}
-	if conn.runIfWoken() {
+	if runIfWoken() {
 		t.Fatal("woken before the reply is complete")
 	}
 	a.complete(&wire.QueueDeclareOk{Queue: "first"}, nil)
-	if !conn.runIfWoken() {
+	if !runIfWoken() {
 		t.Fatal("not woken by the reply")
 	}
 	if m := want[*wire.QueueDeclareOk](c); m.Queue != "first" {
@@ -157,7 +172,7 @@ func TestFramesWaitForEarlierReplies(t *testing.T) {
 }
 
 func TestErrorWaitsForEarlierReplies(t *testing.T) {
-	ch, c := newBareConn(t, startServer(t, Options{}))
+	ch, c, runIfWoken := newBareConn(t, startServer(t, Options{}))
 	a := ch.reserveReply(&wire.QueueDeclare{}, false)
 	ch.sendReplies()
 	if err := ch.ack(wire.AppendAck(nil, 1, 5, false)[7:20]); err != nil {
@@ -167,7 +182,7 @@ func TestErrorWaitsForEarlierReplies(t *testing.T) {
 		t.Fatalf("state %d", ch.state)
 	}
 	a.complete(&wire.QueueDeclareOk{Queue: "q"}, nil)
-	ch.conn.runIfWoken()
+	runIfWoken()
 	want[*wire.QueueDeclareOk](c)
 	if m := want[*wire.ChannelClose](c); m.ReplyCode != 406 || m.MethodID != 80 {
 		t.Errorf("got %+v", m)
@@ -186,7 +201,7 @@ func TestFramesAfterChannelClose(t *testing.T) {
 		{"open", &wire.ChannelOpen{}, []string{"queue.declare-ok", "channel.close-ok", "channel.open-ok"}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			ch, c := newBareConn(t, startServer(t, Options{}))
+			ch, c, runIfWoken := newBareConn(t, startServer(t, Options{}))
 			ch.conn.session.DeclareQueue(&broker.QueueDeclare{Queue: "q"}, func(broker.QueueInfo, error) {})
 			a := ch.reserveReply(&wire.QueueDeclare{}, false)
 			ch.sendReplies()
@@ -198,7 +213,7 @@ func TestFramesAfterChannelClose(t *testing.T) {
 				}
 			}
 			a.complete(&wire.QueueDeclareOk{Queue: "q"}, nil)
-			ch.conn.runIfWoken()
+			runIfWoken()
 			for _, want := range k.want {
 				if _, m, err := c.receive(); err != nil || m.Name() != want {
 					t.Fatalf("%v, %v, want %s", m, err, want)
@@ -212,7 +227,7 @@ func TestDeferredFramesShareABudget(t *testing.T) {
 	s := startServer(t, Options{})
 	s.opt.Broker.Budgets.SetWatermark(1 << 20) // leaves 128 KiB for deferred frames
 	for _, want := range []bool{false, true} {
-		ch, _ := newBareConn(t, s)
+		ch, _, _ := newBareConn(t, s)
 		if ch.deferFrame(wire.FrameBody, make([]byte, 100<<10)); ch.backlogFull() != want {
 			t.Errorf("the reader stops: %t, want %t", !want, want)
 		}

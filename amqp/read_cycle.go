@@ -12,17 +12,14 @@ import (
 // readCycle is the work that a connection collects while it handles the frames of one read from the
 // socket. endRead then does this work once for all of these frames.
 type readCycle struct {
-	touched         []*channel   // have publishes or acks to commit
-	waiting         []*channel   // are parked, or have pending replies
-	full            *channel     // has a full backlog, so the reader must wait for it
-	outputFull      bool         // replies to basic.get fill the output buffer, so the cycle ends early
-	batch           *queue.Batch // acks and rejects of all channels; nil until the first
-	bytes           int          // payload handled since the last runtime.Gosched
-	partialBytes    int          // bytes of partial bodies, on all channels
-	awaitingUnblock bool         // the reader waits for an alarm to clear; see awaitUnblocked
-	closePending    bool         // the client has sent connection.close after blocked publishes
-	clientEOF       bool         // the client has closed the socket; see handleClientEOF
-	flow            atomic.Int32 // active waits for cluster backpressure; also used by other goroutines
+	touched      []*channel   // have publishes or acks to commit
+	waiting      []*channel   // are parked, or have pending replies
+	full         *channel     // has a full backlog, so the reader must wait for it
+	outputFull   bool         // replies to basic.get fill the output buffer, so the cycle ends early
+	batch        *queue.Batch // acks and rejects of all channels; nil until the first
+	bytes        int          // payload handled since the last runtime.Gosched
+	closePending bool         // the client has sent connection.close after blocked publishes
+	flow         atomic.Int32 // active waits for cluster backpressure; also used by other goroutines
 }
 
 // yieldBytes is how many bytes a reader handles before it yields to other goroutines. A reader
@@ -34,7 +31,7 @@ const yieldBytes = 128 << 10
 func (c *conn) endRead() error {
 	if len(c.cycle.touched) > 0 {
 		c.flush()
-		if err := c.awaitDisk(); err != nil {
+		if err := c.base.AwaitDisk(); err != nil {
 			return err
 		}
 	}
@@ -43,10 +40,7 @@ func (c *conn) endRead() error {
 		c.cycle.bytes = 0
 		runtime.Gosched()
 	}
-	if limit := c.out.PendingLimit(); c.out.Pending() > limit {
-		return c.awaitClientRead(limit / 2)
-	}
-	return nil
+	return c.base.AwaitOutput()
 }
 
 // flush commits the publishes of all channels before their acks. A client that forwards messages

@@ -113,12 +113,11 @@ func setDefault[T comparable](v *T, def T) {
 // Server serves AMQP 0-9-1 connections. The embedded Acceptor provides Serve and Shutdown.
 type Server struct {
 	*frontend.Acceptor
-	opt           Options
-	auth          frontend.Authenticator
-	bodies        message.BodyPool // memory for large bodies that are being received
-	bodyAdmission frontend.BodyAdmission
-	amqp10        *frontend.Acceptor // see ShareListeners
-	accepted      atomic.Uint64      // the number of connections so far, for their IDs in the log
+	opt      Options
+	auth     frontend.Authenticator
+	bodies   message.BodyPool   // memory for large bodies that are being received
+	amqp10   *frontend.Acceptor // see ShareListeners
+	accepted atomic.Uint64      // the number of connections so far, for their IDs in the log
 }
 
 // Options returns the server's options, with the defaults filled in.
@@ -137,9 +136,11 @@ func New(opt Options) *Server {
 	}}
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: "AMQP 0-9-1", Label: "amqp091",
-		Timeouts:           frontend.Timeouts{Close: opt.CloseTimeout},
-		RefusesImmediately: true,
-		NewHandler:         func(base *frontend.Conn) frontend.Handler { return frontend.Legacy(base, newConn(s, base)) },
+		ReverseDNS: opt.ReverseDNS, RefusesImmediately: true, InterleavesBodies: true,
+		Timeouts: frontend.Timeouts{
+			TLS: opt.TLSTimeout, Handshake: opt.HandshakeTimeout, RefusedLogin: opt.SilentClose, Close: opt.CloseTimeout,
+		},
+		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s
 }

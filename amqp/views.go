@@ -11,7 +11,7 @@ import (
 // Describe implements frontend.Handler.
 func (c *conn) Describe(v *frontend.ConnectionView) {
 	v.Mechanism, v.Properties = c.peer.mechanism, c.peer.properties
-	v.ChannelMax, v.FrameMax, v.Heartbeat = c.channels.max, c.frameMax, 2*c.heartbeat.checkInterval
+	v.ChannelMax, v.FrameMax, v.Heartbeat = c.channels.max, c.frameMax, c.heartbeat
 	v.Channels = c.channels.count()
 	if c.blocked.Load() {
 		v.State = "blocked"

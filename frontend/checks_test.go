@@ -1,15 +1,15 @@
-package amqp
+package frontend
 
 import (
+	"net"
 	"testing"
 	"time"
 )
 
 func TestHeartbeatChecks(t *testing.T) {
-	begin := time.Unix(1000, 0)
 	cases := []struct {
 		name    string
-		seconds uint16
+		seconds time.Duration
 		heard   []bool // before each check, half an interval apart
 		dead    int    // the check that finds the client dead; 0 if none does
 	}{
@@ -21,15 +21,17 @@ func TestHeartbeatChecks(t *testing.T) {
 	}
 	for _, k := range cases {
 		t.Run(k.name, func(t *testing.T) {
-			var h heartbeat
-			h.start(k.seconds, begin)
-			now, dead := begin, 0
+			near, _ := net.Pipe()
+			c, interval := bareConn(t, near), k.seconds*time.Second
+			c.SetHeartbeats(0, interval, nil)
+			now, dead := c.heartbeat.nextCheck, 0
 			for i, heard := range k.heard {
-				if h.isDue(now.Add(h.checkInterval / 2)) {
+				c.in.heard = heard
+				if next, err := c.checkHeartbeats(now.Add(-time.Millisecond)); next != now || err != nil {
 					t.Errorf("check %d is due too early", i+1)
 				}
-				now = now.Add(max(h.checkInterval, time.Second))
-				if h.isDue(now) && h.check(now, heard) && dead == 0 {
+				_, err := c.checkHeartbeats(now)
+				if now = now.Add(interval / 2); err != nil && dead == 0 {
 					dead = i + 1
 				}
 			}
