@@ -284,7 +284,13 @@ func testListing(t *testing.T, n *node, p protocol) {
 		t.Errorf("connections %+v, want %+v", got, want)
 	}
 
-	victim.consume("q")
+	if p.label == "kafka" { // Settle does not wait for a Fetch
+		victim.publish("q", "m")
+		victim.consume("q")
+		victim.expect("confirm 1", "message 1 m")
+	} else {
+		victim.consume("q")
+	}
 	n.registry.Settle()
 	var consumers []struct {
 		Channel struct {
@@ -292,8 +298,8 @@ func testListing(t *testing.T, n *node, p protocol) {
 		} `json:"channel_details"`
 	}
 	n.get("/api/consumers", &consumers)
-	wantConsumers := count(p.label != "kafka") + count(p.topics) // a session also consumes from its own queue
-	if len(consumers) != wantConsumers || wantConsumers > 0 && consumers[0].Channel.Connection != victim.name() {
+	wantConsumers := 1 + count(p.topics) // a session also consumes from its own queue
+	if len(consumers) != wantConsumers || consumers[0].Channel.Connection != victim.name() {
 		t.Errorf("consumers %+v, want %d on %s", consumers, wantConsumers, victim.name())
 	}
 
