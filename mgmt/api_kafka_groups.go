@@ -303,18 +303,18 @@ func (c *request) readGroupReset() (*group.Reset, error) {
 }
 
 // kafkaGroupSchemas returns the OpenAPI schemas of a list of groups, of one group and of a reset's result.
-func kafkaGroupSchemas() (all, one, moves object) {
+func kafkaGroupSchemas() (all, detailed, one, moves object) {
 	const summary = "name:string vhost:string node:string state:string generation:integer protocol_type:string " +
 		"protocol:string member_count:integer lag:integer? expires_at:integer?"
 	const partition = "topic:string partition:integer stream:string start_offset:integer? end_offset:integer? "
 	topics := field{"topics", arraySchema(typeSchema("string"))}
 	assignment := arraySchema(objectSchema("topic:string", field{"partitions", arraySchema(typeSchema("integer"))}))
-	return arraySchema(objectSchema(summary, topics)),
-		objectSchema(summary, topics,
-			field{"members", arraySchema(objectSchema("member_id:string instance_id:string? client_id:string "+
-				"host:string leader:boolean", field{"assignment", assignment}))},
-			field{"partitions", arraySchema(objectSchema(partition +
-				"member_id:string? committed_offset:integer? committed_at:integer? lag:integer?"))}),
+	one = objectSchema(summary, topics,
+		field{"members", arraySchema(objectSchema("member_id:string instance_id:string? client_id:string "+
+			"host:string leader:boolean", field{"assignment", assignment}))},
+		field{"partitions", arraySchema(objectSchema(partition +
+			"member_id:string? committed_offset:integer? committed_at:integer? lag:integer?"))})
+	return arraySchema(objectSchema(summary, topics)), arraySchema(withoutRequired(one)), one,
 		objectSchema("dry_run:boolean",
 			field{"partitions", arraySchema(objectSchema(partition + "old_offset:integer? new_offset:integer"))})
 }

@@ -174,8 +174,7 @@ func extensionSpecs() map[string]operationSpec {
 	session := objectSchema("name:string csrf:string node:string nodes:integer version:string",
 		field{"tags", stringList}, field{"vhosts", stringList},
 		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
-	groups, group, moves := kafkaGroupSchemas()
-	detailed := arraySchema(withoutRequired(group))
+	groups, detailed, group, moves := kafkaGroupSchemas()
 	return map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
 		"GET kafka/groups/{vhost}":            {query: "details:boolean", response: detailed},
