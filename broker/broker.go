@@ -146,6 +146,7 @@ type Broker struct {
 	Policies    *Policies
 	VHosts      *VHosts
 	Parameters  *Parameters
+	Views       *Views
 
 	opt       Options
 	memory    queue.MemoryPool
@@ -268,6 +269,8 @@ func (b *Broker) assemble() {
 		users: b.Users, policies: b.Policies, states: b.StateQueues, totals: &b.totals, contents: b}
 	b.Parameters = &Parameters{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults, links: b.Links,
 		policies: b.Policies, hosts: b.VHosts}
+	b.Views = &Views{topology: top, opt: o, totals: &b.totals, nodes: b.Nodes, placer: b.Placer,
+		replication: b.Replicas, asStream: b.asStream}
 	up.changed, up.afterCommand = b.Links.topologyChanged, b.StateQueues.createWanted
 }
 
@@ -379,4 +382,12 @@ func (b *Broker) Close() {
 	if b.opt.Auth != nil {
 		b.opt.Auth.Close()
 	}
+}
+
+// NodeName returns the node's name, e.g. leveret@host.
+func (b *Broker) NodeName() string { return b.opt.NodeName }
+
+// AfterFunc calls f after d has passed on the clock of Now, unless stop is called first.
+func (b *Broker) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	return b.opt.Clock.AfterFunc(d, f)
 }

@@ -129,7 +129,7 @@ func TestAppliedQueue(t *testing.T) {
 	there.publish("amq.fanout", "", "one", nil)
 	p.first.must(here.pause("q", true))
 	p.replicate()
-	if v, _ := p.second.Queue("/", "q"); !v.Stats.Paused || v.Ready != 1 {
+	if v, _ := p.second.Views.Queue("/", "q"); !v.Stats.Paused || v.Ready != 1 {
 		t.Fatalf("paused: %v, with %d messages", v.Stats.Paused, v.Ready)
 	}
 	old, err := there.Queue("q", Read)
@@ -143,7 +143,7 @@ func TestAppliedQueue(t *testing.T) {
 		strings.Contains(got, "one") || strings.Contains(got, "unroutable") {
 		t.Fatalf("the new queue has %q; the old one is deleted: %v", got, old.Deleted())
 	}
-	if sums, _ := p.second.Traffic(); sums.Queues().Published != 2 {
+	if sums, _ := p.second.Views.Traffic(); sums.Queues().Published != 2 {
 		t.Errorf("%d messages were counted, want 2, including the deleted queue's", sums.Queues().Published)
 	}
 }
@@ -211,18 +211,18 @@ func TestAppliedExclusiveQueue(t *testing.T) {
 	here, there := open(p.first), open(p.second)
 	p.first.must(here.declare(QueueDeclare{Queue: "mine", Exclusive: true}))
 	p.replicate()
-	if v, _ := p.second.Queue("/", "mine"); v.Owner != "1 -> 2" || len(p.second.queuesByID) > 0 {
+	if v, _ := p.second.Views.Queue("/", "mine"); v.Owner != "1 -> 2" || len(p.second.queuesByID) > 0 {
 		t.Errorf("its owner is %q, and this node hosts %d queues", v.Owner, len(p.second.queuesByID))
 	}
 	expectAMQPError(t, there.deleteQueue("mine"), message.ResourceLocked, "cannot obtain exclusive access to locked queue 'mine' in vhost '/'. "+
 		"It could be originally declared on another connection or the exclusive property value does not match that of the original declaration.")
 	there.Close()
-	if _, there := p.second.Queue("/", "mine"); !there {
+	if _, there := p.second.Views.Queue("/", "mine"); !there {
 		t.Error("closing a local connection with the owner's name deleted the queue")
 	}
 	here.Close()
 	p.replicate()
-	if _, there := p.second.Queue("/", "mine"); there || len(p.second.proxies) > 0 {
+	if _, there := p.second.Views.Queue("/", "mine"); there || len(p.second.proxies) > 0 {
 		t.Error("the exclusive queue outlived its owner")
 	}
 }
@@ -241,7 +241,7 @@ func TestRolledBackDeletionRestoresExclusiveQueue(t *testing.T) {
 	n.metaLog.failProposals(nil)
 	n.must(c.declare(QueueDeclare{Queue: "mine", Exclusive: true}))
 	c.Close()
-	if _, exists := n.Queue("/", "mine"); exists {
+	if _, exists := n.Views.Queue("/", "mine"); exists {
 		t.Error("the exclusive queue outlived its owner")
 	}
 }
@@ -287,12 +287,12 @@ func TestPolicyWaitsForTheCommit(t *testing.T) {
 		done <- err
 	}()
 	testwait.Eventually(t, "the policy is proposed", func() bool { return len(n.Policies.List(false)) > 0 })
-	if v, _ := n.Queue("/", "q"); v.Effective["max-length"] != nil {
+	if v, _ := n.Views.Queue("/", "q"); v.Effective["max-length"] != nil {
 		t.Errorf("before the commit the policy is %v", v.Effective)
 	}
 	close(hold)
 	n.must(<-done)
-	if v, _ := n.Queue("/", "q"); v.Effective["max-length"] != int64(2) {
+	if v, _ := n.Views.Queue("/", "q"); v.Effective["max-length"] != int64(2) {
 		t.Errorf("after the commit the policy is %v", v.Effective)
 	}
 }

@@ -188,15 +188,15 @@ func (m *member) snapshot() []string {
 	var out []string
 	add := func(what string, v any) { out = append(out, what+" "+string(mustJSON(v))) }
 	add("export", m.Export())
-	for _, ref := range m.QueueRefs(all) {
+	for _, ref := range m.Views.QueueRefs(all) {
 		var v QueueView
 		ref.View(&v)
 		add("queue", []any{v.Queue, v.PolicyView, v.Owner, v.Type(), v.Stats.Paused})
 	}
-	for _, x := range m.Exchanges(all) {
+	for _, x := range m.Views.Exchanges(all) {
 		add("exchange", []any{x.Exchange, x.PolicyView})
 	}
-	for _, bd := range m.Bindings(all) {
+	for _, bd := range m.Views.Bindings(all) {
 		add("binding", bd)
 	}
 	m.mu.RLock()

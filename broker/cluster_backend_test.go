@@ -25,7 +25,7 @@ func TestMissingQueueIsDeletedOnlyAfterCommit(t *testing.T) {
 		}
 	}
 	p.first.must(c.declare(QueueDeclare{Queue: "q", Durable: true}))
-	q, _ := p.first.Queue("/", "q")
+	q, _ := p.first.Views.Queue("/", "q")
 	expect("before the definition arrives", p.second, q.ID, false)
 	p.replicate()
 	p.first.must(c.deleteQueue("q"))
@@ -145,7 +145,7 @@ func TestRefusedDeclareReplicatesRemovalOfAbandonedQueue(t *testing.T) {
 	expectAMQPError(t, c.declare(QueueDeclare{Queue: "far"}), message.PreconditionFailed,
 		"cannot declare queue 'far': queue limit in cluster (1) is reached")
 	n.awaitStored()
-	if _, exists := n.Queue("/", "far"); !exists && len(n.metaLog.since(before)) == 0 {
+	if _, exists := n.Views.Queue("/", "far"); !exists && len(n.metaLog.since(before)) == 0 {
 		t.Error("the queue was removed on this node only")
 	}
 }

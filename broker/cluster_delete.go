@@ -243,7 +243,8 @@ func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err er
 						continue
 					}
 					if removed, stays := b.removeAbandoned(q, false); !stays {
-						cs, names = append(cs, removed...), append(names, meta.Name{VHost: q.def.VHost, Name: q.def.Name})
+						cs = append(cs, removed...)
+						names = append(names, meta.Name{VHost: q.def.VHost, Name: q.def.Name})
 					}
 				}
 				return 0, cs, nil

@@ -165,14 +165,14 @@ func (ns *Nodes) survivesWithout(q *meta.Queue, without uint64, others []meta.Re
 
 // MessageCounts returns the number of messages in each queue that this node hosts or leads, by
 // queue id. It may be called after Close.
-func (b *Broker) MessageCounts() map[uint64]int {
+func (vw *Views) MessageCounts() map[uint64]int {
 	counts := map[uint64]int{}
-	refs := b.QueueRefs(func(string) bool { return true })
-	b.mu.RLock()
-	for _, q := range b.stateQueues() {
-		refs = append(refs, QueueRef{b, q})
+	refs := vw.QueueRefs(func(string) bool { return true })
+	vw.mu.RLock()
+	for _, q := range vw.stateQueues() {
+		refs = append(refs, QueueRef{vw, q})
 	}
-	b.mu.RUnlock()
+	vw.mu.RUnlock()
 	for _, r := range refs {
 		if q := r.q.localQueue(); q != nil {
 			s := q.Stats()

@@ -110,7 +110,7 @@ func TestLaggingNodeCatchesUpBeforeReplying(t *testing.T) {
 		if err := ask(here); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
-		if _, there := p.second.Queue("/", "q"); there == (what == "deletes the queue") {
+		if _, there := p.second.Views.Queue("/", "q"); there == (what == "deletes the queue") {
 			t.Errorf("%s: the queue exists: %v", what, there)
 		}
 	}

@@ -97,11 +97,11 @@ func TestTrafficSkipsQueuesWithOtherLeaders(t *testing.T) {
 	proxy := other.Queue
 	defer func() { other.Queue = proxy }()
 	other.Queue = nil // reading its statistics would panic
-	if node, _ := s.Traffic(); node.Ready != 1 {
+	if node, _ := s.Views.Traffic(); node.Ready != 1 {
 		t.Errorf("got %d ready messages, want 1", node.Ready)
 	}
 	var ready []int
-	node, _ := s.VisitQueues(func(_ uint64, stats *queue.Stats) { ready = append(ready, stats.Ready) })
+	node, _ := s.Views.VisitQueues(func(_ uint64, stats *queue.Stats) { ready = append(ready, stats.Ready) })
 	if !slices.Equal(ready, []int{1}) || node.Ready != 1 {
 		t.Errorf("visited queues with %v messages and summed %d, want one queue with 1", ready, node.Ready)
 	}

@@ -84,7 +84,7 @@ func (n *node) checkImported(t *testing.T) {
 	if !c.opt.User.HasTag("management") || !c.opt.User.HasTag("monitoring") {
 		t.Error("tags are missing")
 	}
-	if v, _ := n.Queue("shop", "cart.log"); v.Policy != "ttl" || v.Operator != "cap" || string(mustJSON(v.Effective)) != `{"max-length":5,"message-ttl":60000}` {
+	if v, _ := n.Views.Queue("shop", "cart.log"); v.Policy != "ttl" || v.Operator != "cap" || string(mustJSON(v.Effective)) != `{"max-length":5,"message-ttl":60000}` {
 		t.Errorf("%+v", v.PolicyView)
 	}
 	// The arguments have the types that RabbitMQ gives them, so an AMQP client can redeclare the

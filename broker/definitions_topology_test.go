@@ -175,7 +175,7 @@ func TestImportUsesDefaultQueueType(t *testing.T) {
 	n.must(err)
 	for _, node := range []*node{n, other} {
 		for name, want := range map[string]string{"v/old": "classic", "v/new": "quorum", "w/new": "quorum", "//new": "classic", "v/transient": "classic", "v/said": "classic"} {
-			if q, _ := node.Queue(name[:1], name[2:]); q.Type() != want {
+			if q, _ := node.Views.Queue(name[:1], name[2:]); q.Type() != want {
 				t.Errorf("%s is a %s queue, want %s", name, q.Type(), want)
 			}
 		}

@@ -40,7 +40,7 @@
 //	scheduler    timers and background tasks of the queues
 //	stateful     StateQueues, and exchanges with state: delayed messages, deduplication, recent history
 //	sysmsg       messages that the broker publishes itself: events, traces, log lines
-//	view         lists and statistics for operators
+//	view         Views: lists and statistics for operators
 //
 // # Locks
 //

@@ -148,7 +148,7 @@ func TestNodeDefaultQueueType(t *testing.T) {
 		t.Helper()
 		for vhost, kind := range want {
 			n.must(n.client("u", vhost).declare(QueueDeclare{Queue: queue, Durable: true}))
-			if q, _ := n.Queue(vhost, queue); q.Type() != kind {
+			if q, _ := n.Views.Queue(vhost, queue); q.Type() != kind {
 				t.Errorf("%s of virtual host %s is %s, want %s", queue, vhost, q.Type(), kind)
 			}
 		}

@@ -52,7 +52,7 @@ func TestSlowPolicyIsRefused(t *testing.T) {
 	if _, err := n.Policies.Put(t.Context(), fast); err != nil {
 		t.Fatal(err)
 	}
-	if q, _ := n.Queue("/", slowName); q.Policy != "slow" {
+	if q, _ := n.Views.Queue("/", slowName); q.Policy != "slow" {
 		t.Errorf("policy %q applies", q.Policy)
 	}
 }
@@ -74,7 +74,7 @@ func TestStartupDisablesSlowPolicy(t *testing.T) {
 		!strings.Contains(got, slowName) {
 		t.Errorf("unexpected log: %q", got)
 	}
-	if q, _ := n.Queue("/", slowName); q.Policy != "good" {
+	if q, _ := n.Views.Queue("/", slowName); q.Policy != "good" {
 		t.Errorf("policy %q applies, want the other one", q.Policy)
 	}
 	if _, err := n.Policies.Get(def.PolicyName); err != nil {
@@ -93,7 +93,7 @@ func TestPolicyTimeoutOnNewQueueIsLogged(t *testing.T) {
 	n.must(c.declare(QueueDeclare{Queue: "my-dlq"}))
 	n.must(c.declare(QueueDeclare{Queue: slowName}))
 	for name, want := range map[string]string{"my-dlq": "slow", slowName: ""} {
-		if q, _ := n.Queue("/", name); q.Policy != want {
+		if q, _ := n.Views.Queue("/", name); q.Policy != want {
 			t.Errorf("%s: policy %q, want %q", name, q.Policy, want)
 		}
 	}

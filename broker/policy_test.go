@@ -118,8 +118,8 @@ func (n *node) policy(name, pattern, applyTo string, priority int64, definition 
 // the given name.
 func (n *node) effective(name string) string {
 	n.t.Helper()
-	q, isQueue := n.Queue("/", name)
-	x, isExchange := n.Exchange("/", name)
+	q, isQueue := n.Views.Queue("/", name)
+	x, isExchange := n.Views.Exchange("/", name)
 	if isQueue == isExchange {
 		n.t.Fatalf("%s: queue %t, exchange %t", name, isQueue, isExchange)
 	}

@@ -55,7 +55,7 @@ func TestDirectReplies(t *testing.T) {
 	if p.Flush(); r.n != 1 || len(*gotB) != 2 {
 		t.Fatalf("a mandatory reply arrived %d times and was returned %d times, want both once (RabbitMQ)", len(*gotB)-1, r.n)
 	}
-	for _, u := range n.Unroutable("/") { // a delivered reply must not count as unroutable
+	for _, u := range n.Views.Unroutable("/") { // a delivered reply must not count as unroutable
 		if u.Exchange == "" && (u.RoutingKey == b || u.RoutingKey == a && u.Count != 1) {
 			t.Errorf("%d replies to %q count as unroutable", u.Count, u.RoutingKey)
 		}

@@ -54,12 +54,12 @@ func (m *messageSizes) take(s *sizeTally) {
 
 // MessageSizes returns the histogram of the messages that were published since startup with the given protocols,
 // or with any if none is given. It covers only the messages of Publishers.
-func (b *Broker) MessageSizes(of ...Protocol) (sum MessageSizes) {
+func (vw *Views) MessageSizes(of ...Protocol) (sum MessageSizes) {
 	for p := range Protocols {
 		if len(of) > 0 && !slices.Contains(of, p) {
 			continue
 		}
-		m := &b.totals.sizes[p]
+		m := &vw.totals.sizes[p]
 		sum.Bytes += m.bytes.Load()
 		for i := range sum.Counts {
 			sum.Counts[i] += m.counts[i].Load()

@@ -58,10 +58,10 @@ func (u *unroutables) note(exchange string, key, headers []byte, mandatory bool,
 // Unroutable returns the recent exchanges and routing keys of unroutable messages in a virtual
 // host, newest first. It returns nil if the virtual host does not exist. Under load, some messages
 // are not counted.
-func (b *Broker) Unroutable(vhost string) []Unroutable {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
-	b.mu.RUnlock()
+func (vw *Views) Unroutable(vhost string) []Unroutable {
+	vw.mu.RLock()
+	v := vw.vhosts[vhost]
+	vw.mu.RUnlock()
 	if v == nil {
 		return nil
 	}
@@ -75,10 +75,10 @@ func (b *Broker) Unroutable(vhost string) []Unroutable {
 }
 
 // ClearUnroutable empties the list of a virtual host.
-func (b *Broker) ClearUnroutable(vhost string) {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
-	b.mu.RUnlock()
+func (vw *Views) ClearUnroutable(vhost string) {
+	vw.mu.RLock()
+	v := vw.vhosts[vhost]
+	vw.mu.RUnlock()
 	if v != nil {
 		v.unroutables.mu.Lock()
 		v.unroutables.list = nil

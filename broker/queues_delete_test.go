@@ -60,7 +60,7 @@ func TestLockedQueueDoesNotBlockOthers(t *testing.T) {
 				other := n.client("u", "/")
 				n.must(other.declare(QueueDeclare{Queue: "other", Durable: true}))
 				n.must(other.deleteQueue("other"))
-				n.Exchanges(func(string) bool { return true })
+				n.Views.Exchanges(func(string) bool { return true })
 				other.Close()
 			}
 			close(sink.end)
@@ -112,11 +112,11 @@ func TestReleaseDeletesAutoDeleteQueues(t *testing.T) {
 	n.must(err)
 	c.Release(mine...)
 	for name, stays := range map[string]bool{"alone": false, "twice": false, "shared": true} {
-		if _, exists := n.Queue("/", name); exists != stays {
+		if _, exists := n.Views.Queue("/", name); exists != stays {
 			t.Errorf("%s: exists %v, want %v", name, exists, stays)
 		}
 	}
-	if got := n.Churn().QueuesDeleted; got != 2 {
+	if got := n.Views.Churn().QueuesDeleted; got != 2 {
 		t.Errorf("%d queues deleted, want 2", got)
 	}
 }

@@ -60,7 +60,7 @@ func TestPauseSurvivesRestart(t *testing.T) {
 		n.must(c.declare(QueueDeclare{Queue: "q", Durable: true}))
 		n.restart()
 		c = n.client("guest", "/")
-		if q, ok := n.Queue("/", "q"); !ok || q.Stats.Paused != paused || q.Queue.Paused != paused {
+		if q, ok := n.Views.Queue("/", "q"); !ok || q.Stats.Paused != paused || q.Queue.Paused != paused {
 			t.Fatalf("paused: %v and %v, want %v", q.Stats.Paused, q.Queue.Paused, paused)
 		}
 	}

@@ -145,7 +145,7 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 		case convert(q):
 			for !b.recordFirstReplica(q) && b.sleep(stop, retryInterval) {
 			}
-			if now, ok := b.Queue(o.VHost, o.Name); ok && now.Effective["ha-mode"] != nil { // else moved or restored
+			if now, ok := b.Views.Queue(o.VHost, o.Name); ok && now.Effective["ha-mode"] != nil { // else moved or restored
 				b.opt.Logger.Info("queue is now replicated because of a policy", "vhost", o.VHost, "queue", o.Name)
 			}
 		}

@@ -139,7 +139,7 @@ func (s *replicaRig) quorum(name string, args ...any) {
 // decorate the queue's log.
 func (s *replicaRig) lead(name string, wrap ...func(queue.Log) queue.Log) *queue.Queue {
 	s.t.Helper()
-	def, _ := s.node.Queue("/", name)
+	def, _ := s.node.Views.Queue("/", name)
 	s.singleNodeCluster.mu.Lock()
 	l := s.memoryLogs[def.ID]
 	s.singleNodeCluster.mu.Unlock()

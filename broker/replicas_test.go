@@ -36,7 +36,7 @@ func TestNewLeaderKeepsMessages(t *testing.T) {
 	}
 	s.CloseLeaderQueue(first.ID(), first) // a late duplicate
 	s.expect("q", "a b c")
-	node, _ := s.Traffic()
+	node, _ := s.Views.Traffic()
 	if all := node.Queues(); all.Published != 3 {
 		t.Errorf("%d messages are counted as published", all.Published)
 	}
@@ -164,7 +164,7 @@ func TestReplicatedSettings(t *testing.T) {
 func TestSettingsWhileRestoring(t *testing.T) {
 	s := newReplicaRig(t)
 	s.quorum("q")
-	def, _ := s.node.Queue("/", "q")
+	def, _ := s.node.Views.Queue("/", "q")
 	q, err := s.OpenLeaderQueue(def.ID, s.memoryLogs[def.ID].Lead())
 	s.must(err)
 	s.must(s.c.pause("q", true))
@@ -206,7 +206,7 @@ func TestDeleteWithoutLeader(t *testing.T) {
 	s.Loopback.Settle()
 	s.clock.advance(messageCountTimeout)
 	s.must(<-done)
-	if _, exists := s.node.Queue("/", "q"); exists {
+	if _, exists := s.node.Views.Queue("/", "q"); exists {
 		t.Error("the queue is still there")
 	}
 }
@@ -433,7 +433,7 @@ func TestReplicatedExpiry(t *testing.T) {
 	exists := func() bool {
 		s.clock.advance(time.Second)
 		s.awaitIdle()
-		_, exists := s.node.Queue("/", "q")
+		_, exists := s.node.Views.Queue("/", "q")
 		return exists
 	}
 	if !exists() {
@@ -460,7 +460,8 @@ func TestImportedReplicas(t *testing.T) {
 	before := reserved()
 	_, err := s.Import(t.Context(), []byte(`{"queues":[{"name":"q","vhost":"/","durable":true,"auto_delete":false,"arguments":{"x-queue-type":"quorum"}}]}`))
 	s.must(err)
-	if q, _ := s.node.Queue("/", "q"); len(q.Replicas) != 1 || q.Replicas[0].ID != first+4096 || q.ID != first+4095 {
+	if q, _ := s.node.Views.Queue("/", "q"); len(q.Replicas) != 1 || q.Replicas[0].ID != first+4096 ||
+		q.ID != first+4095 {
 		t.Errorf("queue %d has the replicas %v", q.ID, q.Replicas)
 	}
 	if reserved() == before {

@@ -25,7 +25,7 @@ func TestQueuesExpireWhileOthersAreRestored(t *testing.T) {
 	clock.advance(time.Second)
 	n.FinishRestore(true)
 	n.Settle()
-	if queues, _ := n.Count(func(string) bool { return true }); queues != 0 {
+	if queues, _ := n.Views.Count(func(string) bool { return true }); queues != 0 {
 		t.Fatalf("%d queues have not expired", queues)
 	}
 }

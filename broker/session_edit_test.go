@@ -22,7 +22,7 @@ func TestEditTopologyRepeatsOnlyAnAbortedChange(t *testing.T) {
 			})
 			decide()
 			err := <-result
-			_, exists := r.Queue("/", "q")
+			_, exists := r.Views.Queue("/", "q")
 			if runs != wantRuns || exists != (wantRuns == 2) || exists != (err == nil) {
 				t.Errorf("%T: %d runs, error %v, the queue exists: %t", outcome, runs, err, exists)
 			}
@@ -43,11 +43,11 @@ func TestShorterExpiryWaitsForTheCommit(t *testing.T) {
 			})
 			advanceTime(time.Minute)
 			decide()
-			if _, exists := r.Queue("/", "q"); !exists {
+			if _, exists := r.Views.Queue("/", "q"); !exists {
 				t.Fatalf("outcome %v: the queue has expired before the commit", outcome)
 			}
 			advanceTime(time.Minute)
-			if _, exists := r.Queue("/", "q"); exists != (outcome != nil) {
+			if _, exists := r.Views.Queue("/", "q"); exists != (outcome != nil) {
 				t.Errorf("outcome %v: the queue exists: %t", outcome, exists)
 			}
 			r.must(r.c.declare(declare)) // is equivalent again after the rollback

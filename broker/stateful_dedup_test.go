@@ -141,7 +141,7 @@ func TestDedupExchange(t *testing.T) {
 	if got := readyCount(t, s, "q"); got != 6 {
 		t.Fatalf("%d messages, want a, b, lost, c and two without a key", got)
 	}
-	if x, _ := s.b.Exchange("/", "x"); *x.Deduplicated != 2 {
+	if x, _ := s.b.Views.Exchange("/", "x"); *x.Deduplicated != 2 {
 		t.Fatalf("%d duplicates counted, want 2", *x.Deduplicated)
 	}
 }

@@ -42,7 +42,7 @@ func sendDelayed(t *testing.T, p *Publisher, exchange, key, body string, x any, 
 
 // delayedCount returns how many messages wait in an exchange.
 func delayedCount(b *Broker, name string) int {
-	x, _ := b.Exchange("/", name)
+	x, _ := b.Views.Exchange("/", name)
 	return *x.Delayed
 }
 

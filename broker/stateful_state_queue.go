@@ -233,19 +233,6 @@ func (sq *StateQueues) List() (all []meta.Queue) {
 	return all
 }
 
-// QueueOrState is like Queue, but also finds a state queue. It is for commands that inspect or
-// change replicas.
-func (b *Broker) QueueOrState(vhost, name string) (QueueView, bool) {
-	b.mu.RLock()
-	def := b.meta.Queues[meta.Name{VHost: vhost, Name: name}]
-	if def == nil || !isStateQueue(def) {
-		b.mu.RUnlock()
-		return b.Queue(vhost, name)
-	}
-	defer b.mu.RUnlock()
-	return QueueView{Queue: *def, queue: b.vhosts[vhost].queueOf(def).clientQueue}, true
-}
-
 // staleState returns up to chunkSize exchanges that lack a state queue, and the state queues whose
 // exchange is deleted. A node of protocol 1 deletes an exchange without its state queues. mu must
 // be held.

@@ -111,7 +111,7 @@ func TestDelayedMessagesSurviveFailover(t *testing.T) {
 	s.elect()
 	s.expectDelayed(0)
 	s.expect("q", "early late")
-	if node, _ := s.Traffic(); node.Queues().Published != 2 {
+	if node, _ := s.Views.Traffic(); node.Queues().Published != 2 {
 		t.Errorf("%d messages count as published to queues, want 2", node.Queues().Published)
 	}
 }
@@ -188,7 +188,7 @@ func TestStateQueueIsHiddenAndDeletedWithItsExchange(t *testing.T) {
 	s.declareStateful(exchange.DelayedMessage, delayedFanout)
 	state := s.elect()
 	name := state.Options().Name
-	if queues, _ := s.Count(func(string) bool { return true }); queues != 0 {
+	if queues, _ := s.Views.Count(func(string) bool { return true }); queues != 0 {
 		t.Errorf("%d queues are counted", queues)
 	}
 	if d := s.Export(); len(d.Queues) > 0 {
@@ -293,7 +293,7 @@ func TestDeduplicationKeysSurviveFailover(t *testing.T) {
 	}
 	s.publishKeyed("c2 b4 a4")
 	s.expect("q", "a1 b1 b3 c1 a4")
-	if x, _ := s.Exchange("/", "x"); *x.Deduplicated != 5 {
+	if x, _ := s.Views.Exchange("/", "x"); *x.Deduplicated != 5 {
 		t.Errorf("%d duplicates are counted, want 5", *x.Deduplicated)
 	}
 }

@@ -83,7 +83,7 @@ func (r QueueRef) Stream() *Stream {
 	if !r.q.IsStream() {
 		return nil
 	}
-	return &Stream{streamIdentity: r.q.stream, b: r.b, id: r.q.ID(), name: r.q.Options().Name}
+	return r.vw.asStream(r.q)
 }
 
 // Name returns the name of the stream.

@@ -31,9 +31,9 @@ func IsGroupStream(def *meta.Queue) bool {
 	return ok && key == groupsKey
 }
 
-// asStream returns a stream that checks no permission. mu must be held.
+// asStream returns a stream that checks no permission.
 func (b *Broker) asStream(q *queueRef) *Stream {
-	return &Stream{streamIdentity: q.stream, b: b, id: q.def.ID, name: q.def.Name}
+	return &Stream{streamIdentity: q.stream, b: b, id: q.ID(), name: q.Options().Name}
 }
 
 // GroupStream returns the group stream of a virtual host, or nil if this node knows of none.

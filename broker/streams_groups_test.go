@@ -34,7 +34,8 @@ func TestGroupStreamIsHidden(t *testing.T) {
 	if n.StateQueues.GroupStream("/") == nil {
 		t.Fatal("a client has deleted the stream")
 	}
-	if _, isTopic := n.Topic("/", GroupStreamName); isTopic || len(n.QueueRefs(func(string) bool { return true })) > 0 {
+	if _, isTopic := n.Topic("/", GroupStreamName); isTopic ||
+		len(n.Views.QueueRefs(func(string) bool { return true })) > 0 {
 		t.Error("the stream is listed")
 	}
 	n.must(c.declare(QueueDeclare{Queue: "within the limit", Durable: true}))

@@ -247,7 +247,7 @@ func (s *Session) DeleteSuperStream(name string) error {
 				return message.Errorf(message.NotFound, "exchange '%s' in vhost '%s' is not a super stream",
 					name, s.vhost.name)
 			}
-			x, view, streams = found, s.b.superStreamView(found), s.b.partitionQueues(found)
+			x, view, streams = found, s.b.Views.superStreamView(found), s.b.partitionQueues(found)
 			return nil
 		})
 		if err == nil {
@@ -356,13 +356,13 @@ func (s *Session) lookUpExchange(name string, use func(*exchangeRef) error) erro
 }
 
 // SuperStreams returns the super streams of a virtual host, sorted by name.
-func (b *Broker) SuperStreams(vhost string) (all []SuperStreamView) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if v := b.vhosts[vhost]; v != nil {
+func (vw *Views) SuperStreams(vhost string) (all []SuperStreamView) {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	if v := vw.vhosts[vhost]; v != nil {
 		for _, x := range v.exchanges {
 			if isSuperStream(x) {
-				all = append(all, b.superStreamView(x))
+				all = append(all, vw.superStreamView(x))
 			}
 		}
 	}
@@ -371,11 +371,11 @@ func (b *Broker) SuperStreams(vhost string) (all []SuperStreamView) {
 }
 
 // SuperStream returns a super stream, or false if it does not exist.
-func (b *Broker) SuperStream(vhost, name string) (SuperStreamView, bool) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if v := b.vhosts[vhost]; v != nil && v.exchanges[name] != nil && isSuperStream(v.exchanges[name]) {
-		return b.superStreamView(v.exchanges[name]), true
+func (vw *Views) SuperStream(vhost, name string) (SuperStreamView, bool) {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	if v := vw.vhosts[vhost]; v != nil && v.exchanges[name] != nil && isSuperStream(v.exchanges[name]) {
+		return vw.superStreamView(v.exchanges[name]), true
 	}
 	return SuperStreamView{}, false
 }
@@ -387,9 +387,9 @@ func isSuperStream(x *exchangeRef) bool {
 }
 
 // superStreamView describes the super stream of an exchange. mu must be held.
-func (b *Broker) superStreamView(x *exchangeRef) SuperStreamView {
+func (vw *Views) superStreamView(x *exchangeRef) SuperStreamView {
 	view := SuperStreamView{VHost: x.def.VHost, Name: x.def.Name}
-	for _, bd := range b.partitionBindings(x) {
+	for _, bd := range vw.partitionBindings(x) {
 		view.Partitions = append(view.Partitions, Partition{bd.Dest, bd.Key})
 	}
 	return view

@@ -152,8 +152,8 @@ func TestSuperStreamSurvivesExportAndImport(t *testing.T) {
 		_, err := n.Import(t.Context(), exported)
 		n.must(err)
 	}
-	got := to.SuperStreams("/")
-	if len(got) != 1 || len(got[0].Partitions) != 12 || !reflect.DeepEqual(got, from.SuperStreams("/")) {
-		t.Errorf("imported %+v, exported %+v", got, from.SuperStreams("/"))
+	got := to.Views.SuperStreams("/")
+	if len(got) != 1 || len(got[0].Partitions) != 12 || !reflect.DeepEqual(got, from.Views.SuperStreams("/")) {
+		t.Errorf("imported %+v, exported %+v", got, from.Views.SuperStreams("/"))
 	}
 }

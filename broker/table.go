@@ -6,7 +6,6 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -240,8 +239,3 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 }
 
 var errForwardIncomplete = errors.New("a queue is unavailable")
-
-// AfterFunc calls f after d has passed on the clock of Now, unless stop is called first.
-func (b *Broker) AfterFunc(d time.Duration, f func()) (stop func() bool) {
-	return b.opt.Clock.AfterFunc(d, f)
-}

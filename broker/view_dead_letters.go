@@ -23,28 +23,28 @@ type DeadLetterRoute struct {
 // DeadLetterRoutes returns the routes of the queues in a virtual host that have a dead-letter
 // exchange, sorted by queue name. If messages keep their routing keys, Targets is computed from the
 // keys that lead to the queue. ok is false if the virtual host does not exist.
-func (b *Broker) DeadLetterRoutes(vhost string) (routes []DeadLetterRoute, ok bool) {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
+func (vw *Views) DeadLetterRoutes(vhost string) (routes []DeadLetterRoute, ok bool) {
+	vw.mu.RLock()
+	v := vw.vhosts[vhost]
 	if v == nil {
-		b.mu.RUnlock()
+		vw.mu.RUnlock()
 		return nil, false
 	}
 	all := v.sortedQueues()
-	b.mu.RUnlock()
+	vw.mu.RUnlock()
 	for _, q := range all {
 		// mu is not held, because Settings locks the queue.
 		if set := q.localOrProxy().Settings(); set.DeadLetterExchange != nil {
-			routes = append(routes, b.deadLetterRoute(q, &set))
+			routes = append(routes, vw.deadLetterRoute(q, &set))
 		}
 	}
 	return routes, true
 }
 
-func (b *Broker) deadLetterRoute(q *queueRef, set *queue.Settings) DeadLetterRoute {
+func (vw *Views) deadLetterRoute(q *queueRef, set *queue.Settings) DeadLetterRoute {
 	stats := q.localOrProxy().Stats()
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
 	route := DeadLetterRoute{Queue: q.def.Name, Exchange: *set.DeadLetterExchange, RoutingKey: set.DeadLetterRoutingKey,
 		isDelayQueue: set.HasTTL && stats.Consumers == 0 && stats.Delivered == 0}
 	x := q.vhost.exchanges[route.Exchange]
@@ -55,12 +55,12 @@ func (b *Broker) deadLetterRoute(q *queueRef, set *queue.Settings) DeadLetterRou
 	if route.RoutingKey != nil {
 		m.Key = []byte(*route.RoutingKey)
 	} else {
-		for _, bd := range b.meta.BindingsTo(meta.Name{VHost: q.def.VHost, Name: route.Queue}, false) {
+		for _, bd := range vw.meta.BindingsTo(meta.Name{VHost: q.def.VHost, Name: route.Queue}, false) {
 			m.extraKeys = append(m.extraKeys, bd.Key)
 		}
 	}
 	rt := router{skipStateful: true}
-	rt.reset(&b.topology)
+	rt.reset(vw.topology)
 	rt.route(x, m, nil)
 	for _, target := range rt.queues {
 		if target.ID() != q.def.ID {
@@ -86,14 +86,14 @@ func (r QueueRef) DeadLetterFault(set *queue.Settings) DeadLetterFault {
 	if set.DeadLetterExchange == nil {
 		return 0
 	}
-	r.b.mu.RLock()
-	defer r.b.mu.RUnlock()
+	r.vw.mu.RLock()
+	defer r.vw.mu.RUnlock()
 	switch x, key := r.q.vhost.exchanges[*set.DeadLetterExchange], set.DeadLetterRoutingKey; {
 	case x == nil:
 		return DeadLetterExchangeMissing
-	case key != nil && !r.b.reachesQueue(x, routingInput{Message: exchange.Message{Key: []byte(*key)}}):
+	case key != nil && !r.vw.reachesQueue(x, routingInput{Message: exchange.Message{Key: []byte(*key)}}):
 		return DeadLetterKeyUnroutable
-	case x.def.Name != "" && !r.b.meta.HasBindings(x.name()) && x.alternate == "":
+	case x.def.Name != "" && !r.vw.meta.HasBindings(x.name()) && x.alternate == "":
 		return DeadLetterExchangeUnbound
 	}
 	return 0
@@ -102,8 +102,8 @@ func (r QueueRef) DeadLetterFault(set *queue.Settings) DeadLetterFault {
 // DeadLetterQueues maps each dead-letter queue in a virtual host to its source queues. A queue that
 // has a dead-letter exchange of its own, as in a retry loop, is not a dead-letter queue. A delay
 // queue, in which messages only wait for their TTL, does not count as a source.
-func (b *Broker) DeadLetterQueues(vhost string) map[string][]string {
-	routes, _ := b.DeadLetterRoutes(vhost)
+func (vw *Views) DeadLetterQueues(vhost string) map[string][]string {
+	routes, _ := vw.DeadLetterRoutes(vhost)
 	forwards, from := map[string]bool{}, map[string][]string{}
 	for _, route := range routes {
 		forwards[route.Queue] = true

@@ -39,13 +39,13 @@ type QuorumState struct {
 
 // Health returns the health of the queue.
 func (r QueueRef) Health() QueueHealth {
-	if r.b.opt.Cluster == nil {
-		return r.b.Replicas.HealthOf(nil)
+	if r.vw.opt.Cluster == nil {
+		return r.vw.replication.HealthOf(nil)
 	}
-	r.b.mu.RLock()
+	r.vw.mu.RLock()
 	def := *r.q.def
-	r.b.mu.RUnlock()
-	return r.b.Replicas.HealthOf(&def)
+	r.vw.mu.RUnlock()
+	return r.vw.replication.HealthOf(&def)
 }
 
 // HealthOf returns the health of a queue. q must be a copy of its definition, and is not used on a
@@ -135,26 +135,26 @@ func (rp *Replicas) AppendReplicated(dst []ReplicatedQueue) []ReplicatedQueue {
 // ClusterQueueRefs returns the queues whose health depends on other nodes, in the virtual hosts for
 // which in returns true: all queues of a cluster, including the state queues of exchanges. The
 // result is empty on a standalone node.
-func (b *Broker) ClusterQueueRefs(in func(vhost string) bool) []QueueRef {
-	if b.opt.Cluster == nil {
+func (vw *Views) ClusterQueueRefs(in func(vhost string) bool) []QueueRef {
+	if vw.opt.Cluster == nil {
 		return nil
 	}
-	states := b.filterReplicated(func(q *queueRef) bool { return isStateQueue(q.def) && in(q.vhost.name) })
-	return append(b.QueueRefs(in), states...)
+	states := vw.filterReplicated(func(q *queueRef) bool { return isStateQueue(q.def) && in(q.vhost.name) })
+	return append(vw.QueueRefs(in), states...)
 }
 
 // Leader returns the name of the node that hosts or leads the queue, or "" if a replicated queue
 // has no leader.
 func (r QueueRef) Leader() string {
-	r.b.mu.RLock()
-	defer r.b.mu.RUnlock()
-	return r.b.Nodes.leaderNameLocked(r.q.def)
+	r.vw.mu.RLock()
+	defer r.vw.mu.RUnlock()
+	return r.vw.nodes.leaderNameLocked(r.q.def)
 }
 
 // LocalQueueRefs is like QueueRefs, but returns only the queues that this node hosts or leads.
-func (b *Broker) LocalQueueRefs(in func(vhost string) bool) []QueueRef {
-	all := b.QueueRefs(in)
-	if b.opt.Cluster == nil {
+func (vw *Views) LocalQueueRefs(in func(vhost string) bool) []QueueRef {
+	all := vw.QueueRefs(in)
+	if vw.opt.Cluster == nil {
 		return all
 	}
 	return slices.DeleteFunc(all, func(r QueueRef) bool { return r.q.localQueue() == nil })
@@ -162,37 +162,37 @@ func (b *Broker) LocalQueueRefs(in func(vhost string) bool) []QueueRef {
 
 // Leaderless returns the replicated queues without a leader, in the virtual hosts for which in
 // returns true.
-func (b *Broker) Leaderless(in func(vhost string) bool) []QueueRef {
-	return b.filterReplicated(func(q *queueRef) bool {
-		return in(q.vhost.name) && b.Nodes.leaderNameLocked(q.def) == ""
+func (vw *Views) Leaderless(in func(vhost string) bool) []QueueRef {
+	return vw.filterReplicated(func(q *queueRef) bool {
+		return in(q.vhost.name) && vw.nodes.leaderNameLocked(q.def) == ""
 	})
 }
 
 // CatchingUp returns the replicated queues whose replica on this node is not in sync yet, and so is
 // not a voter.
-func (b *Broker) CatchingUp() []QueueRef {
-	if b.opt.Cluster == nil {
+func (vw *Views) CatchingUp() []QueueRef {
+	if vw.opt.Cluster == nil {
 		return nil
 	}
-	self := b.opt.Cluster.NodeID()
-	return b.filterReplicated(func(q *queueRef) bool {
+	self := vw.opt.Cluster.NodeID()
+	return vw.filterReplicated(func(q *queueRef) bool {
 		return replicaIndex(remainingReplicas(q.def.Replicas), self) >= 0 &&
-			!slices.Contains(b.opt.Cluster.Voters(q.def.ID), self)
+			!slices.Contains(vw.opt.Cluster.Voters(q.def.ID), self)
 	})
 }
 
 // MovingQueues returns the queues that are moving and that this node hosts or leads.
-func (b *Broker) MovingQueues() (all []QueueView) {
+func (vw *Views) MovingQueues() (all []QueueView) {
 	var refs []QueueRef
-	b.mu.RLock()
-	for _, v := range b.vhosts {
+	vw.mu.RLock()
+	for _, v := range vw.vhosts {
 		for _, q := range v.queues {
 			if q.def.Moving() && q.localQueue() != nil {
-				refs = append(refs, QueueRef{b, q})
+				refs = append(refs, QueueRef{vw, q})
 			}
 		}
 	}
-	b.mu.RUnlock()
+	vw.mu.RUnlock()
 	all = make([]QueueView, len(refs))
 	for i, ref := range refs {
 		ref.View(&all[i])
@@ -202,12 +202,12 @@ func (b *Broker) MovingQueues() (all []QueueView) {
 
 // filterReplicated returns the replicated queues for which f returns true. f is called with mu
 // held.
-func (b *Broker) filterReplicated(f func(q *queueRef) bool) (refs []QueueRef) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, r := range b.replicas {
-		if b.vhosts[r.ref.vhost.name] == r.ref.vhost && f(r.ref) {
-			refs = append(refs, QueueRef{b, r.ref})
+func (vw *Views) filterReplicated(f func(q *queueRef) bool) (refs []QueueRef) {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	for _, r := range vw.replicas {
+		if vw.vhosts[r.ref.vhost.name] == r.ref.vhost && f(r.ref) {
+			refs = append(refs, QueueRef{vw, r.ref})
 		}
 	}
 	return refs
@@ -232,26 +232,26 @@ type VoterStatus struct {
 // QuorumCritical returns the queues that would lose their quorum if this node stopped, and whether
 // the metadata Raft group would. It omits queues that are meant to be on this node only. It asks
 // the leaders, which takes a few seconds at most.
-func (b *Broker) QuorumCritical(ctx context.Context) (queues []QueueRef, metadata bool) {
-	if b.opt.Cluster == nil {
+func (vw *Views) QuorumCritical(ctx context.Context) (queues []QueueRef, metadata bool) {
+	if vw.opt.Cluster == nil {
 		return nil, false
 	}
-	s, self := b.opt.Cluster.Survey(ctx), b.opt.Cluster.NodeID()
-	queues = b.filterReplicated(func(q *queueRef) bool {
-		v := b.Replicas.voterStatus(q.def, &s)
+	s, self := vw.opt.Cluster.Survey(ctx), vw.opt.Cluster.NodeID()
+	queues = vw.filterReplicated(func(q *queueRef) bool {
+		v := vw.replication.voterStatus(q.def, &s)
 		if !slices.Contains(v.Voters, self) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 &&
-			!b.Placer.wantsMirrors(q) {
+			!vw.placer.wantsMirrors(q) {
 			return false
 		}
 		others := slices.DeleteFunc(slices.Clone(v.InSync), func(node uint64) bool { return node == self })
 		return len(others) <= len(v.Voters)/2
 	})
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, v := range b.vhosts {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	for _, v := range vw.vhosts {
 		for _, q := range v.queues {
-			if q.def.Unreplicated() && q.def.Home == self && b.Placer.wantsMirrors(q) {
-				queues = append(queues, QueueRef{b, q})
+			if q.def.Unreplicated() && q.def.Home == self && vw.placer.wantsMirrors(q) {
+				queues = append(queues, QueueRef{vw, q})
 			}
 		}
 	}

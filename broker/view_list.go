@@ -14,9 +14,6 @@ import (
 // This file has the views of queues, exchanges and bindings for listings. A view is a copy that is
 // made on request. Other definitions are listed in the files that change them.
 
-// NodeName returns the node's name, e.g. leveret@host.
-func (b *Broker) NodeName() string { return b.opt.NodeName }
-
 // PolicyView describes the policies of a queue or an exchange. The zero value means that none
 // applies.
 type PolicyView struct {
@@ -37,6 +34,17 @@ func (a *appliedPolicies) view() (v PolicyView) {
 		v.Operator = a.operator.def.Name
 	}
 	return v
+}
+
+// Views lists queues, exchanges and bindings, with their statistics. It changes no definition.
+type Views struct {
+	*topology
+	opt         *Options
+	totals      *totals
+	nodes       *Nodes
+	placer      *Placer
+	replication *Replicas
+	asStream    func(*queueRef) *Stream
 }
 
 // QueueView is a snapshot of a queue.
@@ -77,8 +85,8 @@ func (v *QueueView) HeadTimestamp() (message.Timestamp, bool) {
 }
 
 // Queue returns the view of one queue, or false if it does not exist.
-func (b *Broker) Queue(vhost, name string) (v QueueView, ok bool) {
-	ref, ok := b.QueueRef(vhost, name)
+func (vw *Views) Queue(vhost, name string) (v QueueView, ok bool) {
+	ref, ok := vw.QueueRef(vhost, name)
 	if ok {
 		ref.View(&v)
 	}
@@ -86,20 +94,20 @@ func (b *Broker) Queue(vhost, name string) (v QueueView, ok bool) {
 }
 
 // QueueRef returns a reference to one queue, or false if it does not exist.
-func (b *Broker) QueueRef(vhost, name string) (QueueRef, bool) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if v := b.vhosts[vhost]; v != nil && v.queues[name] != nil {
-		return QueueRef{b, v.queues[name]}, true
+func (vw *Views) QueueRef(vhost, name string) (QueueRef, bool) {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	if v := vw.vhosts[vhost]; v != nil && v.queues[name] != nil {
+		return QueueRef{vw, v.queues[name]}, true
 	}
 	return QueueRef{}, false
 }
 
 // HasStream reports whether a virtual host has a stream of that name.
-func (b *Broker) HasStream(vhost, name string) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	v := b.vhosts[vhost]
+func (vw *Views) HasStream(vhost, name string) bool {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	v := vw.vhosts[vhost]
 	return v != nil && v.queues[name] != nil && v.queues[name].Options().Arguments.Type == "stream"
 }
 
@@ -121,37 +129,37 @@ func Deliverable(s *queue.Stats) int {
 
 // QueueRef refers to a queue. It remains usable after the queue is deleted.
 type QueueRef struct {
-	b *Broker
-	q *queueRef
+	vw *Views
+	q  *queueRef
 }
 
 // View sets v to the queue's current state. A caller with many queues can reuse one v for all of
 // them.
 func (r QueueRef) View(v *QueueView) {
-	r.b.mu.RLock()
+	r.vw.mu.RLock()
 	*v = r.q.view()
-	r.b.mu.RUnlock()
-	r.b.readStats(v)
+	r.vw.mu.RUnlock()
+	r.vw.readStats(v)
 }
 
 // Name returns the queue's name.
 func (r QueueRef) Name() string {
-	r.b.mu.RLock()
-	defer r.b.mu.RUnlock()
+	r.vw.mu.RLock()
+	defer r.vw.mu.RUnlock()
 	return r.q.def.Name
 }
 
 // IsTransient reports whether the queue is neither durable nor exclusive.
 func (r QueueRef) IsTransient() bool {
-	r.b.mu.RLock()
-	defer r.b.mu.RUnlock()
+	r.vw.mu.RLock()
+	defer r.vw.mu.RUnlock()
 	return !r.q.def.Durable && !r.q.def.Exclusive
 }
 
 // Identity returns the queue's virtual host, name and type.
 func (r QueueRef) Identity() (vhost, name, kind string) {
-	r.b.mu.RLock()
-	defer r.b.mu.RUnlock()
+	r.vw.mu.RLock()
+	defer r.vw.mu.RUnlock()
 	return r.q.def.VHost, r.q.def.Name, r.q.Options().Arguments.Type
 }
 
@@ -179,14 +187,14 @@ func (r QueueRef) Diagnostics(scan bool) queue.Diagnostics {
 func (r QueueRef) Delayed() map[string]int {
 	stores, counts := map[string][]*delayed{}, map[string]int{}
 	leads := func(bd *meta.Binding) bool { return !bd.ToExchange && bd.Dest == r.q.def.Name }
-	r.b.mu.RLock()
-	for _, x := range r.b.exchangesByID {
+	r.vw.mu.RLock()
+	for _, x := range r.vw.exchangesByID {
 		if x.def.VHost == r.q.def.VHost && x.localDelayed() != nil &&
-			(x.def.Name == "" || slices.ContainsFunc(r.b.meta.BindingsFrom(x.name()), leads)) {
+			(x.def.Name == "" || slices.ContainsFunc(r.vw.meta.BindingsFrom(x.name()), leads)) {
 			stores[x.def.Name] = x.localDelayed()
 		}
 	}
-	r.b.mu.RUnlock()
+	r.vw.mu.RUnlock()
 	for name, all := range stores {
 		counts[name] = countDelayed(all)
 	}
@@ -195,16 +203,16 @@ func (r QueueRef) Delayed() map[string]int {
 
 // QueueRefs returns the queues in the virtual hosts for which in returns true, sorted by virtual
 // host and name. It returns references instead of views, because there may be very many queues.
-func (b *Broker) QueueRefs(in func(vhost string) bool) (refs []QueueRef) {
-	names := b.vhostNames(in)
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+func (vw *Views) QueueRefs(in func(vhost string) bool) (refs []QueueRef) {
+	names := vw.vhostNames(in)
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
 	for _, name := range names {
-		if v := b.vhosts[name]; v != nil {
+		if v := vw.vhosts[name]; v != nil {
 			all := v.sortedQueues()
 			refs = slices.Grow(refs, len(all))
 			for _, q := range all {
-				refs = append(refs, QueueRef{b, q})
+				refs = append(refs, QueueRef{vw, q})
 			}
 		}
 	}
@@ -225,10 +233,10 @@ func (v *vhost) sortedQueues() []*queueRef {
 
 // vhostNames returns the sorted names of the virtual hosts for which in returns true. in is called
 // with no lock held.
-func (b *Broker) vhostNames(in func(vhost string) bool) []string {
-	b.mu.RLock()
-	names := slices.Sorted(maps.Keys(b.vhosts))
-	b.mu.RUnlock()
+func (vw *Views) vhostNames(in func(vhost string) bool) []string {
+	vw.mu.RLock()
+	names := slices.Sorted(maps.Keys(vw.vhosts))
+	vw.mu.RUnlock()
 	return slices.DeleteFunc(names, func(name string) bool { return !in(name) })
 }
 
@@ -236,13 +244,13 @@ func (b *Broker) vhostNames(in func(vhost string) bool) []string {
 // returns true, sorted by virtual host and name. in is called with no lock held, and view with mu
 // held.
 func collectViews[T, V any](
-	b *Broker, in func(vhost string) bool, of func(*vhost) map[string]T, view func(T) V,
+	vw *Views, in func(vhost string) bool, of func(*vhost) map[string]T, view func(T) V,
 ) (out []V) {
-	names := b.vhostNames(in)
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+	names := vw.vhostNames(in)
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
 	for _, name := range names {
-		if v := b.vhosts[name]; v != nil {
+		if v := vw.vhosts[name]; v != nil {
 			all := of(v)
 			out = slices.Grow(out, len(all))
 			for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -286,23 +294,23 @@ func (v *ExchangeView) addStateful() {
 }
 
 // Exchange returns the view of one exchange, or false if it does not exist.
-func (b *Broker) Exchange(vhost, name string) (ExchangeView, bool) {
-	b.mu.RLock()
-	v := b.vhosts[vhost]
+func (vw *Views) Exchange(vhost, name string) (ExchangeView, bool) {
+	vw.mu.RLock()
+	v := vw.vhosts[vhost]
 	if v == nil || v.exchanges[name] == nil {
-		b.mu.RUnlock()
+		vw.mu.RUnlock()
 		return ExchangeView{}, false
 	}
 	x := v.exchanges[name].view()
-	b.mu.RUnlock()
+	vw.mu.RUnlock()
 	x.addStateful()
 	return x, true
 }
 
 // Exchanges returns the exchanges in the virtual hosts for which in returns true, sorted by virtual
 // host and name.
-func (b *Broker) Exchanges(in func(vhost string) bool) []ExchangeView {
-	all := collectViews(b, in, func(v *vhost) map[string]*exchangeRef { return v.exchanges }, (*exchangeRef).view)
+func (vw *Views) Exchanges(in func(vhost string) bool) []ExchangeView {
+	all := collectViews(vw, in, func(v *vhost) map[string]*exchangeRef { return v.exchanges }, (*exchangeRef).view)
 	for i := range all {
 		all[i].addStateful()
 	}
@@ -312,11 +320,11 @@ func (b *Broker) Exchanges(in func(vhost string) bool) []ExchangeView {
 // Bindings returns the bindings in the virtual hosts for which in returns true, sorted by virtual
 // host, source, destination and routing key. Like RabbitMQ, it includes each queue's implicit
 // binding to the default exchange.
-func (b *Broker) Bindings(in func(vhost string) bool) []meta.Binding {
-	out := collectViews(b, in, func(v *vhost) map[string]*queueRef { return v.queues }, (*queueRef).defaultBinding)
+func (vw *Views) Bindings(in func(vhost string) bool) []meta.Binding {
+	out := collectViews(vw, in, func(v *vhost) map[string]*queueRef { return v.queues }, (*queueRef).defaultBinding)
 	exchanges := func(v *vhost) map[string]*exchangeRef { return v.exchanges }
-	bindings := func(x *exchangeRef) []*meta.Binding { return b.meta.BindingsFrom(x.name()) }
-	for _, list := range collectViews(b, in, exchanges, bindings) {
+	bindings := func(x *exchangeRef) []*meta.Binding { return vw.meta.BindingsFrom(x.name()) }
+	for _, list := range collectViews(vw, in, exchanges, bindings) {
 		out = appendBindings(out, list)
 	}
 	slices.SortFunc(out, compareBindings)
@@ -324,26 +332,26 @@ func (b *Broker) Bindings(in func(vhost string) bool) []meta.Binding {
 }
 
 // BindingsFrom is like Bindings, for the bindings whose source is x.
-func (b *Broker) BindingsFrom(x meta.Name) []meta.Binding {
+func (vw *Views) BindingsFrom(x meta.Name) []meta.Binding {
 	if x.Name == "" {
 		in := func(name string) bool { return name == x.VHost }
-		return collectViews(b, in, func(v *vhost) map[string]*queueRef { return v.queues }, (*queueRef).defaultBinding)
+		return collectViews(vw, in, func(v *vhost) map[string]*queueRef { return v.queues }, (*queueRef).defaultBinding)
 	}
-	b.mu.RLock()
-	out := appendBindings(nil, b.meta.BindingsFrom(x))
-	b.mu.RUnlock()
+	vw.mu.RLock()
+	out := appendBindings(nil, vw.meta.BindingsFrom(x))
+	vw.mu.RUnlock()
 	slices.SortFunc(out, compareBindings)
 	return out
 }
 
 // BindingsTo is like Bindings, for the bindings whose destination is the queue or exchange n.
-func (b *Broker) BindingsTo(n meta.Name, toExchange bool) (out []meta.Binding) {
-	b.mu.RLock()
-	if v := b.vhosts[n.VHost]; v != nil && v.queues[n.Name] != nil && !toExchange {
+func (vw *Views) BindingsTo(n meta.Name, toExchange bool) (out []meta.Binding) {
+	vw.mu.RLock()
+	if v := vw.vhosts[n.VHost]; v != nil && v.queues[n.Name] != nil && !toExchange {
 		out = append(out, v.queues[n.Name].defaultBinding())
 	}
-	out = appendBindings(out, b.meta.BindingsTo(n, toExchange))
-	b.mu.RUnlock()
+	out = appendBindings(out, vw.meta.BindingsTo(n, toExchange))
+	vw.mu.RUnlock()
 	slices.SortFunc(out, compareBindings)
 	return out
 }
@@ -367,24 +375,24 @@ func compareBindings(x, y meta.Binding) int {
 }
 
 // VisitExchanges calls visit for every exchange. The order is unspecified, and no lock is held.
-func (b *Broker) VisitExchanges(visit func(id uint64, c PublishCounts)) {
-	b.mu.RLock()
-	all := slices.Collect(maps.Values(b.exchangesByID))
-	b.mu.RUnlock()
+func (vw *Views) VisitExchanges(visit func(id uint64, c PublishCounts)) {
+	vw.mu.RLock()
+	all := slices.Collect(maps.Values(vw.exchangesByID))
+	vw.mu.RUnlock()
 	for _, x := range all {
 		visit(x.def.ID, x.counts.load())
 	}
 }
 
 // Count returns the number of queues and exchanges in the virtual hosts for which in returns true.
-func (b *Broker) Count(in func(vhost string) bool) (queues, exchanges int) {
+func (vw *Views) Count(in func(vhost string) bool) (queues, exchanges int) {
 	type size struct{ queues, exchanges int }
 	sizes := map[string]size{}
-	b.mu.RLock()
-	for name, v := range b.vhosts {
+	vw.mu.RLock()
+	for name, v := range vw.vhosts {
 		sizes[name] = size{len(v.queues), len(v.exchanges)}
 	}
-	b.mu.RUnlock()
+	vw.mu.RUnlock()
 	for name, s := range sizes {
 		if in(name) {
 			queues += s.queues
@@ -400,5 +408,18 @@ func (s *Session) QueueRefByName(name string) (ref QueueRef, ok bool) {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
 	q := s.vhost.queues[name]
-	return QueueRef{s.b, q}, q != nil
+	return QueueRef{s.b.Views, q}, q != nil
+}
+
+// QueueOrState is like Queue, but also finds a state queue. It is for commands that inspect or
+// change replicas.
+func (vw *Views) QueueOrState(vhost, name string) (QueueView, bool) {
+	vw.mu.RLock()
+	def := vw.meta.Queues[meta.Name{VHost: vhost, Name: name}]
+	if def == nil || !isStateQueue(def) {
+		vw.mu.RUnlock()
+		return vw.Queue(vhost, name)
+	}
+	defer vw.mu.RUnlock()
+	return QueueView{Queue: *def, queue: vw.vhosts[vhost].queueOf(def).clientQueue}, true
 }

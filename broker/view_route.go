@@ -30,7 +30,7 @@ func (b *Broker) TraceRoute(vhost, source, key string, headers message.Table) (t
 		t.Exchanges = append(t.Exchanges, x.def.Name)
 		all := []meta.Binding{{VHost: vhost, Dest: key, Key: key}} // the default exchange's implicit binding
 		if x.def.Name != "" {
-			all = b.BindingsFrom(x.name())
+			all = b.Views.BindingsFrom(x.name())
 		}
 		for _, bd := range all {
 			if _, found := slices.BinarySearch(t.Queues, bd.Dest); found && !bd.ToExchange &&

@@ -128,24 +128,24 @@ type StreamReport struct {
 }
 
 // TakeStreamReports returns the reports for the streams that other nodes lead, by the leader's name.
-func (b *Broker) TakeStreamReports() map[string][]StreamReport {
-	if !b.totals.streamsInUse.Swap(false) {
+func (vw *Views) TakeStreamReports() map[string][]StreamReport {
+	if !vw.totals.streamsInUse.Swap(false) {
 		return nil
 	}
 	reports := map[string][]StreamReport{}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for _, v := range b.vhosts {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	for _, v := range vw.vhosts {
 		for _, q := range v.queues {
 			u := q.usage.Load()
 			if u == nil {
 				continue
 			}
 			if u.consumers.Load() > 0 { // reports expire, and the leader can change
-				b.totals.streamsInUse.Store(true)
+				vw.totals.streamsInUse.Store(true)
 			}
-			leader := b.Nodes.leaderNameLocked(q.def)
-			if r, due := u.takeReport(leader == b.opt.NodeName); due && leader != "" {
+			leader := vw.nodes.leaderNameLocked(q.def)
+			if r, due := u.takeReport(leader == vw.opt.NodeName); due && leader != "" {
 				r.VHost, r.Name, r.ID = v.name, q.def.Name, q.def.ID
 				reports[leader] = append(reports[leader], r)
 			}
@@ -169,12 +169,12 @@ func (u *streamUsage) takeReport(leads bool) (r StreamReport, due bool) {
 }
 
 // AcceptStreamReport records the report of another node, if this node leads the stream.
-func (b *Broker) AcceptStreamReport(node string, r StreamReport) {
-	q := b.findStream(r.VHost, r.Name, r.ID)
+func (vw *Views) AcceptStreamReport(node string, r StreamReport) {
+	q := vw.findStream(r.VHost, r.Name, r.ID)
 	if q == nil || q.localQueue() == nil {
 		return
 	}
-	u, now := q.streamUsage(), b.Now()
+	u, now := q.streamUsage(), vw.opt.Clock.Now()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.reported += r.Delivered
@@ -182,10 +182,10 @@ func (b *Broker) AcceptStreamReport(node string, r StreamReport) {
 }
 
 // findStream returns a stream, or nil if it no longer exists.
-func (b *Broker) findStream(vhost, name string, id uint64) *queueRef {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	if v := b.vhosts[vhost]; v != nil {
+func (vw *Views) findStream(vhost, name string, id uint64) *queueRef {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	if v := vw.vhosts[vhost]; v != nil {
 		if q := v.queues[name]; q != nil && q.def.ID == id && q.IsStream() {
 			return q
 		}
@@ -194,11 +194,11 @@ func (b *Broker) findStream(vhost, name string, id uint64) *queueRef {
 }
 
 // usageOf returns the usage of a queue, or nil if it has none.
-func (b *Broker) usageOf(q *queue.Queue) *streamUsage {
+func (vw *Views) usageOf(q *queue.Queue) *streamUsage {
 	if !q.IsStream() {
 		return nil
 	}
-	if ref := b.findStream(q.Options().VHost, q.Options().Name, q.ID()); ref != nil {
+	if ref := vw.findStream(q.Options().VHost, q.Options().Name, q.ID()); ref != nil {
 		return ref.usage.Load()
 	}
 	return nil
@@ -214,7 +214,7 @@ type StreamView struct {
 }
 
 // readStats sets the statistics of a view. They need the queue's own mutex, so mu must not be held.
-func (b *Broker) readStats(v *QueueView) {
+func (vw *Views) readStats(v *QueueView) {
 	v.Stats = v.queue.Stats()
 	if !v.queue.IsStream() {
 		return
@@ -229,7 +229,7 @@ func (b *Broker) readStats(v *QueueView) {
 	if u == nil {
 		return
 	}
-	now := b.Now()
+	now := vw.opt.Clock.Now()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delivered := u.reported + u.delivered.Load()

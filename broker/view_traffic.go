@@ -44,8 +44,8 @@ type totals struct {
 }
 
 // Churn returns the counts since startup.
-func (b *Broker) Churn() Churn {
-	t := &b.totals
+func (vw *Views) Churn() Churn {
+	t := vw.totals
 	return Churn{t.declared.Load(), t.created.Load(), t.deleted.Load(), t.partialCommitAt.Load()}
 }
 
@@ -115,21 +115,21 @@ func (v *vhost) trafficWithoutQueues() Traffic {
 
 // Traffic returns the totals of the node and of each virtual host. The node's totals include
 // deleted virtual hosts.
-func (b *Broker) Traffic() (node Traffic, byVHost map[string]Traffic) { return b.VisitQueues(nil) }
+func (vw *Views) Traffic() (node Traffic, byVHost map[string]Traffic) { return vw.VisitQueues(nil) }
 
 // VisitQueues calls visit for every queue on this node, including the backing queues and state queues of
 // exchanges. The order is unspecified, and no lock is held. It returns the result of Traffic, so that a
 // caller that needs both reads each queue once. visit may be nil.
-func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffic, byVHost map[string]Traffic) {
+func (vw *Views) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffic, byVHost map[string]Traffic) {
 	type entry struct {
 		q   *queue.Queue
 		sum *Traffic // nil if the queue's records are not client traffic
 	}
 	sums := map[string]*Traffic{}
-	b.mu.RLock()
-	entries := make([]entry, 0, len(b.meta.Queues))
-	node = b.totals.retired
-	for name, v := range b.vhosts {
+	vw.mu.RLock()
+	entries := make([]entry, 0, len(vw.meta.Queues))
+	node = vw.totals.retired
+	for name, v := range vw.vhosts {
 		sum := new(v.trafficWithoutQueues())
 		sums[name] = sum
 		for _, q := range v.queues {
@@ -141,11 +141,11 @@ func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffi
 		}
 	}
 	if visit != nil {
-		for _, q := range b.hiddenQueues() {
+		for _, q := range vw.hiddenQueues() {
 			entries = append(entries, entry{q: q})
 		}
 	}
-	b.mu.RUnlock()
+	vw.mu.RUnlock()
 	var v QueueView
 	for _, e := range entries {
 		if v.Stats = e.q.Stats(); e.sum != nil {
@@ -155,8 +155,8 @@ func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffi
 			continue
 		}
 		if e.q.IsStream() {
-			v = QueueView{queue: e.q, usage: b.usageOf(e.q)}
-			b.readStats(&v)
+			v = QueueView{queue: e.q, usage: vw.usageOf(e.q)}
+			vw.readStats(&v)
 		}
 		visit(e.q.ID(), &v.Stats)
 	}
@@ -169,13 +169,13 @@ func (b *Broker) VisitQueues(visit func(id uint64, s *queue.Stats)) (node Traffi
 }
 
 // hiddenQueues returns the backing queues and state queues that run on this node. mu must be held.
-func (b *Broker) hiddenQueues() (all []*queue.Queue) {
-	for id := range b.exchangesByID {
-		if q := b.queuesByID[id]; q != nil {
+func (vw *Views) hiddenQueues() (all []*queue.Queue) {
+	for id := range vw.exchangesByID {
+		if q := vw.queuesByID[id]; q != nil {
 			all = append(all, q)
 		}
 	}
-	for _, ref := range b.stateQueues() {
+	for _, ref := range vw.stateQueues() {
 		if q := ref.localQueue(); q != nil {
 			all = append(all, q)
 		}

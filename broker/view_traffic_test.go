@@ -53,11 +53,11 @@ func TestTraffic(t *testing.T) {
 		t.Errorf("%d confirmed, %d waiting, want 7 and 0", confirmed, waiting)
 	}
 	want.Confirmed = 7
-	node, byVHost := n.Traffic()
+	node, byVHost := n.Views.Traffic()
 	if got := byVHost["v"]; got.Publish != want || got.Ready != 7 || queuesOf(got).Published != 7 || got.Bytes != 7 {
 		t.Errorf("virtual host: %+v", got)
 	}
-	if x, ok := n.Exchange("v", "amq.fanout"); !ok || x.PublishCounts != (PublishCounts{
+	if x, ok := n.Views.Exchange("v", "amq.fanout"); !ok || x.PublishCounts != (PublishCounts{
 		Published: 2, Routed: 4, WithConfirms: 2,
 	}) {
 		t.Errorf("exchange: %+v", x.PublishCounts)
@@ -70,15 +70,15 @@ func TestTraffic(t *testing.T) {
 	n.must(wait(func(reply func(error)) {
 		c.DeleteQueue(&QueueDelete{Queue: "a"}, func(_ int, err error) { reply(err) })
 	}))
-	if _, byVHost = n.Traffic(); queuesOf(byVHost["v"]).Published != 7 || byVHost["v"].Ready != 2 {
+	if _, byVHost = n.Views.Traffic(); queuesOf(byVHost["v"]).Published != 7 || byVHost["v"].Ready != 2 {
 		t.Errorf("after deleting a queue: %+v", byVHost["v"])
 	}
 	n.must(n.VHosts.Delete(context.Background(), "v"))
-	if node, byVHost = n.Traffic(); node.Publish != want || queuesOf(node).Published != 7 || node.Ready != 0 ||
+	if node, byVHost = n.Views.Traffic(); node.Publish != want || queuesOf(node).Published != 7 || node.Ready != 0 ||
 		len(byVHost) != 1 {
 		t.Errorf("after deleting the virtual host: %+v, %v", node, byVHost)
 	}
-	if got := n.Churn(); got != (Churn{2, 2, 2, 0}) {
+	if got := n.Views.Churn(); got != (Churn{2, 2, 2, 0}) {
 		t.Errorf("churn %+v", got)
 	}
 }
@@ -114,7 +114,7 @@ func TestLists(t *testing.T) {
 	n.must(err)
 
 	var qs []QueueView
-	for _, ref := range n.QueueRefs(func(vhost string) bool { return vhost == "v" }) {
+	for _, ref := range n.Views.QueueRefs(func(vhost string) bool { return vhost == "v" }) {
 		qs = append(qs, QueueView{})
 		ref.View(&qs[len(qs)-1])
 	}
@@ -124,13 +124,13 @@ func TestLists(t *testing.T) {
 	if qs[0].Policy != "p" || qs[0].Effective["max-length"] != int64(5) || qs[1].Policy != "" || !qs[1].Exclusive {
 		t.Errorf("policies %+v, %+v", qs[0].PolicyView, qs[1].PolicyView)
 	}
-	if _, ok := n.Queue("/", "a"); ok {
+	if _, ok := n.Views.Queue("/", "a"); ok {
 		t.Error("found a queue of another virtual host")
 	}
-	if q, ok := n.Queue("v", "a"); !ok || q.Name != "a" {
+	if q, ok := n.Views.Queue("v", "a"); !ok || q.Name != "a" {
 		t.Errorf("queue a: %+v, %t", q, ok)
 	}
-	if xs := n.Exchanges(allVHosts); len(xs) != 2*len(predeclared) || xs[0].VHost != "/" ||
+	if xs := n.Views.Exchanges(allVHosts); len(xs) != 2*len(predeclared) || xs[0].VHost != "/" ||
 		xs[len(predeclared)].VHost != "v" {
 		t.Errorf("%d exchanges", len(xs))
 	}
@@ -141,7 +141,7 @@ func TestLists(t *testing.T) {
 		t.Error("traced a route through an exchange that does not exist")
 	}
 	var got []string
-	for _, b := range n.Bindings(allVHosts) {
+	for _, b := range n.Views.Bindings(allVHosts) {
 		got = append(got, b.Source+" "+b.Key+" "+b.Dest)
 	}
 	if len(got) != 3 || got[0] != " a a" || got[1] != " b b" || got[2] != "amq.topic k.# a" {
@@ -151,9 +151,9 @@ func TestLists(t *testing.T) {
 		list []meta.Binding
 		want int
 	}{
-		"from the default exchange": {n.BindingsFrom(meta.Name{VHost: "v", Name: ""}), 2}, "from a topic exchange": {n.BindingsFrom(meta.Name{VHost: "v", Name: "amq.topic"}), 1},
-		"from nowhere": {n.BindingsFrom(meta.Name{VHost: "v", Name: "x"}), 0}, "to a queue": {n.BindingsTo(meta.Name{VHost: "v", Name: "a"}, false), 2}, "to an exchange": {n.BindingsTo(meta.Name{VHost: "v", Name: "a"}, true), 0},
-		"in another virtual host": {n.BindingsTo(meta.Name{VHost: "/", Name: "a"}, false), 0},
+		"from the default exchange": {n.Views.BindingsFrom(meta.Name{VHost: "v", Name: ""}), 2}, "from a topic exchange": {n.Views.BindingsFrom(meta.Name{VHost: "v", Name: "amq.topic"}), 1},
+		"from nowhere": {n.Views.BindingsFrom(meta.Name{VHost: "v", Name: "x"}), 0}, "to a queue": {n.Views.BindingsTo(meta.Name{VHost: "v", Name: "a"}, false), 2}, "to an exchange": {n.Views.BindingsTo(meta.Name{VHost: "v", Name: "a"}, true), 0},
+		"in another virtual host": {n.Views.BindingsTo(meta.Name{VHost: "/", Name: "a"}, false), 0},
 	} {
 		if len(c.list) != c.want {
 			t.Errorf("bindings %s: %+v", what, c.list)

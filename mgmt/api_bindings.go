@@ -64,24 +64,24 @@ func (c *request) listBindings(find func() []meta.Binding) error {
 }
 
 func (c *request) bindings() error {
-	return c.listBindings(func() []meta.Binding { return c.broker().Bindings(c.listScope()) })
+	return c.listBindings(func() []meta.Binding { return c.broker().Views.Bindings(c.listScope()) })
 }
 
 func (c *request) queueBindings() error {
 	return c.listBindings(func() []meta.Binding {
-		return c.broker().BindingsTo(meta.Name{VHost: c.vhost(), Name: c.vars["queue"]}, false)
+		return c.broker().Views.BindingsTo(meta.Name{VHost: c.vhost(), Name: c.vars["queue"]}, false)
 	})
 }
 
 func (c *request) bindingsFrom() error {
 	return c.listBindings(func() []meta.Binding {
-		return c.broker().BindingsFrom(meta.Name{VHost: c.vhost(), Name: c.exchangeName()})
+		return c.broker().Views.BindingsFrom(meta.Name{VHost: c.vhost(), Name: c.exchangeName()})
 	})
 }
 
 func (c *request) bindingsTo() error {
 	return c.listBindings(func() []meta.Binding {
-		return c.broker().BindingsTo(meta.Name{VHost: c.vhost(), Name: c.exchangeName()}, true)
+		return c.broker().Views.BindingsTo(meta.Name{VHost: c.vhost(), Name: c.exchangeName()}, true)
 	})
 }
 
@@ -101,7 +101,7 @@ func (c *request) bindingFromPath() (meta.Binding, error) {
 
 // findBindings returns the bindings that have the source and destination of ends.
 func (c *request) findBindings(ends *meta.Binding) []meta.Binding {
-	all := c.broker().BindingsTo(meta.Name{VHost: ends.VHost, Name: ends.Dest}, ends.ToExchange)
+	all := c.broker().Views.BindingsTo(meta.Name{VHost: ends.VHost, Name: ends.Dest}, ends.ToExchange)
 	return slices.DeleteFunc(all, func(b meta.Binding) bool { return b.Source != ends.Source })
 }
 

@@ -68,7 +68,7 @@ func (c *request) exchanges() error {
 		return err
 	}
 	var all []exchangeRow
-	for _, x := range c.broker().Exchanges(c.listScope()) {
+	for _, x := range c.broker().Views.Exchanges(c.listScope()) {
 		all = append(all, exchangeRow{x, c})
 	}
 	if c.peerResponses != nil {
@@ -79,7 +79,7 @@ func (c *request) exchanges() error {
 }
 
 func (c *request) getExchange() error {
-	x, ok := c.broker().Exchange(c.vhost(), c.exchangeName())
+	x, ok := c.broker().Views.Exchange(c.vhost(), c.exchangeName())
 	if !ok {
 		return notFound()
 	}
@@ -95,7 +95,7 @@ func (c *request) putExchange() error {
 	if err != nil {
 		return err
 	}
-	_, exists := c.broker().Exchange(c.vhost(), m.Exchange)
+	_, exists := c.broker().Views.Exchange(c.vhost(), m.Exchange)
 	return c.respondPut(!exists, c.changeTopology(func(s *broker.Session, reply func(error)) {
 		s.DeclareExchange(m, reply)
 	}))
@@ -128,7 +128,7 @@ func (c *request) exchangeDeclare() (*broker.ExchangeDeclare, error) {
 
 func (c *request) deleteExchange() error {
 	m := &broker.ExchangeDelete{Exchange: c.exchangeName(), IfUnused: c.query.Get("if-unused") == "true"}
-	if _, ok := c.broker().Exchange(c.vhost(), m.Exchange); !ok {
+	if _, ok := c.broker().Views.Exchange(c.vhost(), m.Exchange); !ok {
 		return notFound()
 	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) { s.DeleteExchange(m, reply) }))

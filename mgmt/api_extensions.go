@@ -69,7 +69,7 @@ func (c *request) explain() error {
 	if err := c.checkQueueAccess(broker.Read); err != nil {
 		return err
 	}
-	ref, ok := c.broker().QueueRef(c.vhost(), c.vars["queue"])
+	ref, ok := c.broker().Views.QueueRef(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}
@@ -87,7 +87,7 @@ func (c *request) explain() error {
 
 // unroutable lists the most recent publishes that were not routed to any queue.
 func (c *request) unroutable() error {
-	all := c.broker().Unroutable(c.vhost())
+	all := c.broker().Views.Unroutable(c.vhost())
 	if all == nil {
 		return notFound()
 	}
@@ -110,6 +110,6 @@ func (c *request) unroutable() error {
 }
 
 func (c *request) clearUnroutable() error {
-	c.broker().ClearUnroutable(c.vhost())
+	c.broker().Views.ClearUnroutable(c.vhost())
 	return c.respondNoContent()
 }

@@ -154,5 +154,5 @@ func (c *request) deprecatedInUse() error {
 
 // hasTransientQueues reports whether any queue is neither durable nor exclusive.
 func (c *request) hasTransientQueues() bool {
-	return slices.ContainsFunc(c.broker().QueueRefs(allVHosts), broker.QueueRef.IsTransient)
+	return slices.ContainsFunc(c.broker().Views.QueueRefs(allVHosts), broker.QueueRef.IsTransient)
 }

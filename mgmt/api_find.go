@@ -141,7 +141,7 @@ func (c *request) findInHistory(s *broker.Session, name string, query history.Qu
 	if err := s.CheckQueueAccess(name, broker.Read); err != nil {
 		return foundMessages{}, fmt.Errorf("you need the read permission on stream '%s'", name)
 	}
-	view, ok := c.broker().Queue(c.vhost(), name)
+	view, ok := c.broker().Views.Queue(c.vhost(), name)
 	if !ok {
 		return foundMessages{}, fmt.Errorf("stream '%s' does not exist; declare it", name)
 	}
@@ -227,12 +227,12 @@ const celeryDelayExchange = "celery_delayed_delivery"
 // hasCeleryDelays reports whether tasks for q may wait in Celery's own delay queues.
 func (c *request) hasCeleryDelays(q *queue.Queue) bool {
 	feeds := map[string]bool{celeryDelayExchange: true}
-	for _, b := range c.broker().BindingsFrom(meta.Name{VHost: c.vhost(), Name: celeryDelayExchange}) {
+	for _, b := range c.broker().Views.BindingsFrom(meta.Name{VHost: c.vhost(), Name: celeryDelayExchange}) {
 		if b.ToExchange {
 			feeds[b.Dest] = true
 		}
 	}
-	bindings := c.broker().BindingsTo(meta.Name{VHost: c.vhost(), Name: q.Options().Name}, false)
+	bindings := c.broker().Views.BindingsTo(meta.Name{VHost: c.vhost(), Name: q.Options().Name}, false)
 	return slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] })
 }
 

@@ -35,7 +35,7 @@ func (c *request) leaderHealth() error {
 	}
 	var found list
 	deadline := time.Now().Add(regexTimeout)
-	for _, ref := range c.broker().Leaderless(c.listScope()) {
+	for _, ref := range c.broker().Views.Leaderless(c.listScope()) {
 		if _, name, kind := ref.Identity(); kind != stream && time.Now().Before(deadline) && match(name) {
 			found = append(found, healthQueueObject(ref))
 		}

@@ -123,7 +123,7 @@ func (c *request) kafkaGroups() error {
 // kafkaCoordinator returns the node that coordinates the groups of the virtual host in the path. It is
 // empty if the group stream has no leader, and this node if there is no group stream.
 func (c *request) kafkaCoordinator() string {
-	if q, ok := c.broker().QueueOrState(c.vhost(), broker.GroupStreamName); ok {
+	if q, ok := c.broker().Views.QueueOrState(c.vhost(), broker.GroupStreamName); ok {
 		return c.broker().Nodes.LeaderOf(&q.Queue)
 	}
 	return c.srv.nodeName()

@@ -28,7 +28,7 @@ func fromMoveError(err error) error {
 // forwardMove runs a request to move a queue on the queue's node, which knows its size. If that node
 // cannot be asked, the handler runs here and names the cause.
 func (r *route) forwardMove(c *request) error {
-	if q, ok := c.broker().Queue(c.vhost(), c.vars["queue"]); ok && c.broker().Replicas.CanForwardMove(&q.Queue) {
+	if q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"]); ok && c.broker().Replicas.CanForwardMove(&q.Queue) {
 		return r.forwardToLeader(c)
 	}
 	return r.handle(c)
@@ -44,7 +44,7 @@ func (c *request) startMove() error {
 	if err != nil {
 		return err
 	}
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}
@@ -83,7 +83,7 @@ func (c *request) checkRoom(q *broker.QueueView, node string) error {
 		return broker.MoveRefused(&q.Queue, "node %s did not report its free disk space (%v); check that it is running, or choose another node", node, err)
 	}
 	need := storedSize(q)
-	for _, other := range c.broker().MovingQueues() {
+	for _, other := range c.broker().Views.MovingQueues() {
 		if c.broker().Nodes.MovingTo(&other.Queue) == node {
 			need += storedSize(&other)
 		}
@@ -125,7 +125,7 @@ func (c *request) getFromPeer(node, path, query string, v any) error {
 }
 
 func (c *request) cancelMove() error {
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}
@@ -140,7 +140,7 @@ type moveProgress struct {
 
 // getMove shows where a queue is, and the progress of its move. It works while a node is down.
 func (c *request) getMove() error {
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}

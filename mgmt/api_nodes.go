@@ -155,7 +155,7 @@ func placeholderColumns(value any, names ...string) (all []column[*nodeRow]) {
 // in bytes, and null for the last bucket.
 func (n *nodeRow) messageSizes() []object {
 	var all []object
-	for i, messages := range n.s.opt.Broker.MessageSizes().Counts {
+	for i, messages := range n.s.opt.Broker.Views.MessageSizes().Counts {
 		var limit any
 		if i < len(broker.SizeLimits) {
 			limit = broker.SizeLimits[i]

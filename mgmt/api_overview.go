@@ -135,7 +135,7 @@ func exchangeTypes() []object {
 // traffic sums the statistics of the virtual hosts that the user may see. For monitoring users and
 // administrators it returns those of the whole node.
 func (c *request) traffic() seriesView {
-	node, byVHost := c.broker().Traffic()
+	node, byVHost := c.broker().Views.Traffic()
 	if c.isMonitor() {
 		return c.seriesView(seriesKey{kind: seriesNode}, trafficVector(&node))
 	}
@@ -170,7 +170,7 @@ func (c *request) objectTotals(all bool) object {
 	if c.isMonitor() {
 		in = func(string) bool { return true }
 	}
-	queues, exchanges := c.broker().Count(in)
+	queues, exchanges := c.broker().Views.Count(in)
 	connections, consumers := 0, 0
 	for _, v := range c.srv.opt.Clients.Connections() {
 		if c.canSeeUser(v.User) {

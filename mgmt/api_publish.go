@@ -25,7 +25,7 @@ func (c *request) publish() error {
 		return err
 	}
 	defer s.Close()
-	if _, exists := c.broker().Exchange(c.vhost(), m.exchange); !exists && c.srv.isRabbitMQ4() {
+	if _, exists := c.broker().Views.Exchange(c.vhost(), m.exchange); !exists && c.srv.isRabbitMQ4() {
 		return notFoundBecause("exchange_not_found")
 	}
 	routed, err := c.publishConfirmed(s, m)
@@ -142,7 +142,7 @@ func (c *request) rejectedError(m publishRequest) error {
 		unreachable = slices.DeleteFunc(unreachable, func(other string) bool { return other == node })
 	})
 	for _, name := range r.Queues {
-		if q, ok := c.broker().Queue(c.vhost(), name); ok &&
+		if q, ok := c.broker().Views.Queue(c.vhost(), name); ok &&
 			slices.Contains(unreachable, c.broker().Nodes.LeaderOf(&q.Queue)) {
 			return &fieldError{apiError: err,
 				text: fmt.Sprintf("queue %s is on node %s, which is unreachable; the queue rejects messages until that node is back", name, c.broker().Nodes.LeaderOf(&q.Queue))}

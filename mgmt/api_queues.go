@@ -9,7 +9,7 @@ import (
 
 // queueRows returns the queues that match the path and that the user may see.
 func (c *request) queueRows() []*queueRow {
-	l, all := c.newRowCache(), c.broker().QueueRefs(c.listScope())
+	l, all := c.newRowCache(), c.broker().Views.QueueRefs(c.listScope())
 	rows := make([]queueRow, len(all))
 	for i := range all {
 		rows[i] = queueRow{ref: all[i], cache: l}
@@ -99,7 +99,7 @@ func (c *request) queueColumnsFor(columns []column[*queueRow]) []column[*queueRo
 }
 
 func (c *request) getQueue() error {
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}
@@ -111,7 +111,7 @@ func (c *request) putQueue() error {
 	if err != nil {
 		return err
 	}
-	old, exists := c.broker().Queue(c.vhost(), m.Queue)
+	old, exists := c.broker().Views.Queue(c.vhost(), m.Queue)
 	if exists && old.Exclusive {
 		return notAuthorised("Access refused.")
 	}
@@ -146,7 +146,7 @@ func (c *request) queueDeclare() (*broker.QueueDeclare, error) {
 func (c *request) deleteQueue() error {
 	m := &broker.QueueDelete{Queue: c.vars["queue"], IfUnused: c.query.Get("if-unused") == "true",
 		IfEmpty: c.query.Get("if-empty") == "true"}
-	if _, ok := c.broker().Queue(c.vhost(), m.Queue); !ok {
+	if _, ok := c.broker().Views.Queue(c.vhost(), m.Queue); !ok {
 		return notFound()
 	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) {
@@ -156,7 +156,7 @@ func (c *request) deleteQueue() error {
 
 func (c *request) purgeQueue() error {
 	m := &broker.QueuePurge{Queue: c.vars["queue"]}
-	if _, ok := c.broker().Queue(c.vhost(), m.Queue); !ok {
+	if _, ok := c.broker().Views.Queue(c.vhost(), m.Queue); !ok {
 		return notFound()
 	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) {
@@ -171,7 +171,7 @@ func (c *request) queueAction() error {
 	if err != nil {
 		return err
 	}
-	if _, ok := c.broker().Queue(c.vhost(), c.vars["queue"]); !ok {
+	if _, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"]); !ok {
 		return notFound()
 	}
 	action, err := b.getString("action")

@@ -30,7 +30,7 @@ func (c *request) respondAccepted() error {
 // findQuorumQueue returns the quorum queue in the path. The replicas of a group stream are managed
 // like those of a quorum queue.
 func (c *request) findQuorumQueue() (q broker.QueueView, err error) {
-	q, ok := c.broker().QueueOrState(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().Views.QueueOrState(c.vhost(), c.vars["queue"])
 	switch {
 	case !ok:
 		return q, notFound()
@@ -56,7 +56,7 @@ func (c *request) findReplicaOwner() (broker.QueueView, error) {
 
 // findStreamQueue returns the stream in the path.
 func (c *request) findStreamQueue() (broker.QueueView, error) {
-	q, ok := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	switch {
 	case !ok:
 		return q, notFound()

@@ -87,7 +87,7 @@ func TestLeaderlessQueueIsReportedDown(t *testing.T) {
 	do("GET", "/api/leveret/watch?once=true&show=degraded", "", `"found":0,`)
 	do("GET", "/api/queues/%2F/q/bindings", "", `"destination":"q"`)
 	do("GET", "/api/queues/quorum/%2F/q/status", "", "no_leader")
-	q, _ := s.opt.Broker.Queue("/", "q")
+	q, _ := s.opt.Broker.Views.Queue("/", "q")
 	if all, online := s.opt.Broker.Nodes.MembersOf(&q.Queue); strings.Join(all, " ") != "test other" ||
 		strings.Join(online, " ") != "test" {
 		t.Errorf("the members are %v, of which %v are online", all, online)

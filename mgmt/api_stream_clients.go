@@ -58,7 +58,7 @@ func (c *request) streamClientScope() ([]*connectionRow, error) {
 	}
 	// A user without access to the virtual host must not learn which streams it has.
 	if name, named := c.vars["queue"]; named && (c.isMonitor() || c.hasVHostAccess(c.vhost())) {
-		if _, exists := c.broker().Queue(c.vhost(), name); !exists {
+		if _, exists := c.broker().Views.Queue(c.vhost(), name); !exists {
 			return nil, notFound()
 		}
 	}

@@ -44,7 +44,7 @@ func TestResetOffset(t *testing.T) {
 		ts.addStreamUsers()
 		ts.do("PUT", "/api/permissions/v/guest", `{"configure":".*","write":".*","read":".*"}`)
 		ts.do("PUT", "/api/queues/v/s", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
-		st := ts.opt.Broker.QueueRefs(allVHosts)[0].Stream()
+		st := ts.opt.Broker.Views.QueueRefs(allVHosts)[0].Stream()
 		session, err := st.Connect(ts.t.Context(), ignoredEvents{})
 		if err != nil {
 			ts.t.Fatal(err)
@@ -75,7 +75,7 @@ func TestStreamReplicaCountsEachReaderOnce(t *testing.T) {
 		conn := streamConnection("g", "guest", "/", "s")
 		conn.Stream.Consumers[0].Active = true
 		ts.opt.Clients = &fixedConnections{all: []frontend.ConnectionView{conn}}
-		ts.opt.Broker.QueueRefs(allVHosts)[0].Stream().CountConsumers(1)
+		ts.opt.Broker.Views.QueueRefs(allVHosts)[0].Stream().CountConsumers(1)
 		ts.checkCalls([]streamCall{{"guest", "GET", "/api/leveret/queues/%2F/s/replicas", "", 200, `"readers":1,`}})
 	})
 }

@@ -46,7 +46,7 @@ func (c *request) streamTracking() error {
 	if !slices.Contains([]string{"", "all", "offset", "writer"}, kind) {
 		return badField("type", "must be offset, writer or all")
 	}
-	q, exists := c.broker().Queue(c.vhost(), c.vars["queue"])
+	q, exists := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !exists {
 		return notFound()
 	}

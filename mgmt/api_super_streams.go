@@ -28,7 +28,7 @@ var superStreamColumns = []column[superStreamRow]{
 func (s superStreamRow) partitions() []object {
 	all := []object{}
 	for _, p := range s.Partitions {
-		q, exists := s.b.Queue(s.VHost, p.Stream)
+		q, exists := s.b.Views.Queue(s.VHost, p.Stream)
 		if !exists {
 			continue
 		}
@@ -48,7 +48,7 @@ func (c *request) superStreams() error {
 	inScope := c.listScope()
 	for _, v := range c.broker().VHosts.List() {
 		if inScope(v.Name) {
-			for _, s := range c.broker().SuperStreams(v.Name) {
+			for _, s := range c.broker().Views.SuperStreams(v.Name) {
 				all = append(all, superStreamRow{s, c.broker()})
 			}
 		}
@@ -57,7 +57,7 @@ func (c *request) superStreams() error {
 }
 
 func (c *request) getSuperStream() error {
-	s, exists := c.broker().SuperStream(c.vhost(), c.vars["name"])
+	s, exists := c.broker().Views.SuperStream(c.vhost(), c.vars["name"])
 	if !exists {
 		return notFound()
 	}

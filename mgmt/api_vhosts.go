@@ -58,7 +58,7 @@ func (v *vhostRow) metadata() object {
 }
 
 func (c *request) vhostRows(all []meta.VHost) []*vhostRow {
-	_, traffic := c.broker().Traffic()
+	_, traffic := c.broker().Views.Traffic()
 	wire := c.srv.opt.Clients.Wire()
 	out := make([]*vhostRow, len(all))
 	for i, v := range all {

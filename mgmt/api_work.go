@@ -47,7 +47,7 @@ func (q *queueRow) work() any {
 			{"pending_cancellations", w.PendingCancellations}, {"cancelled", q.Cancelled}}
 	}
 	if name := set.HistoryStream; name != "" {
-		history = object{{"stream", name}, {"stream_exists", q.cache.c.broker().HasStream(q.VHost, name)},
+		history = object{{"stream", name}, {"stream_exists", q.cache.c.broker().Views.HasStream(q.VHost, name)},
 			{"pending", w.PendingHistory}, {"copied", q.HistoryCopied}, {"dropped", q.HistoryDropped}}
 	}
 	return object{{"in_flight", w.InFlight}, {"no_ack_consumers", w.NoAckConsumers}, {"schedule", schedule},

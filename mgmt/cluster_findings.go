@@ -66,7 +66,7 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 	}
 	all, queues, canSee := len(c.srv.peerNames())+1, 0, c.vhostFilter()
 	selected := func(in string) bool { return canSee(in) && (vhost == "" || in == vhost) }
-	for _, ref := range c.broker().QueueRefs(selected) {
+	for _, ref := range c.broker().Views.QueueRefs(selected) {
 		if h := ref.Health(); h.Availability == broker.Down || slices.Contains(unreachable, h.Leader) {
 			queues++
 		}

@@ -52,9 +52,9 @@ func (c *request) relay(resp *http.Response) error {
 
 // forwardToLeader runs the request on the node that hosts the queue in the path.
 func (r *route) forwardToLeader(c *request) error {
-	find := c.broker().Queue
+	find := c.broker().Views.Queue
 	if strings.HasPrefix(r.path, "/api/queues/quorum/") {
-		find = c.broker().QueueOrState
+		find = c.broker().Views.QueueOrState
 	}
 	q, ok := find(c.vhost(), c.vars["queue"])
 	if !ok {

@@ -3,7 +3,7 @@ package mgmt
 // checkQuorumCritical fails if stopping this node would leave the metadata store or a replicated
 // queue without a quorum.
 func (r *route) checkQuorumCritical(c *request) error {
-	queues, metadata := c.broker().QuorumCritical(c.r.Context())
+	queues, metadata := c.broker().Views.QuorumCritical(c.r.Context())
 	var found list
 	if metadata {
 		found = list{object{{"name", "rabbitmq_metadata"}, {"readable_name", "rabbitmq_metadata"}, {"type", "process"},
@@ -23,7 +23,7 @@ func (r *route) checkQuorumCritical(c *request) error {
 // a quorum.
 func (r *route) checkMirrorSyncCritical(c *request) error {
 	var found list
-	queues, _ := c.broker().QuorumCritical(c.r.Context())
+	queues, _ := c.broker().Views.QuorumCritical(c.r.Context())
 	for _, ref := range queues {
 		if _, _, kind := ref.Identity(); kind == classic {
 			found = append(found, healthQueueObject(ref))
@@ -39,7 +39,7 @@ func (r *route) checkMirrorSyncCritical(c *request) error {
 // syncHealth fails while this node has quorum queue replicas that are still catching up.
 func (c *request) syncHealth() error {
 	var found list
-	for _, ref := range c.broker().CatchingUp() {
+	for _, ref := range c.broker().Views.CatchingUp() {
 		if _, _, kind := ref.Identity(); kind == quorum {
 			found = append(found, healthQueueObject(ref))
 		}

@@ -34,7 +34,7 @@ func (s *Server) reportStreams(ctx context.Context) {
 			return
 		}
 		var all sync.WaitGroup
-		for leader, reports := range s.opt.Broker.TakeStreamReports() {
+		for leader, reports := range s.opt.Broker.Views.TakeStreamReports() {
 			all.Go(func() {
 				if err := s.sendStreamReports(ctx, leader, reports); err != nil {
 					s.opt.Logger.Debug("cannot report stream consumers to the leader; its statistics omit them",
@@ -77,7 +77,7 @@ func (s *Server) serveStreamReports(w http.ResponseWriter, r *http.Request) {
 	}
 	node := r.URL.Query().Get("node")
 	for i := range reports {
-		s.opt.Broker.AcceptStreamReport(node, reports[i])
+		s.opt.Broker.Views.AcceptStreamReport(node, reports[i])
 	}
 	w.WriteHeader(http.StatusNoContent)
 }

@@ -132,9 +132,9 @@ func (c *request) withDownQueues(rows []feedRow, missing []string) []feedRow {
 
 // downQueues returns the queues that are hosted on the missing nodes or have no leader.
 func (c *request) downQueues(missing []string) []broker.QueueRef {
-	down := c.broker().Leaderless(allVHosts)
+	down := c.broker().Views.Leaderless(allVHosts)
 	if len(missing) > 0 {
-		for _, ref := range c.broker().QueueRefs(allVHosts) {
+		for _, ref := range c.broker().Views.QueueRefs(allVHosts) {
 			if slices.Contains(missing, ref.Leader()) {
 				down = append(down, ref)
 			}

@@ -142,7 +142,7 @@ func (f *liveFeed) resetIfUnused() {
 // scanQueues reads all local queues, compares them with the previous rows, and appends a scan. f.mu
 // must be held.
 func (f *liveFeed) scanQueues() {
-	refs := f.broker.LocalQueueRefs(allVHosts)
+	refs := f.broker.Views.LocalQueueRefs(allVHosts)
 	r, before := &scan{at: time.Now()}, f.rows
 	f.rows, f.vhostJSON, f.watchEvents = make([]feedRow, 0, len(refs)), map[string][]byte{}, map[string][]byte{}
 	diag := f.begin(&f.findings)

@@ -215,7 +215,7 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 	}
 	d.countSpringUserQueue(v, row)
 	if d.deadLetterSources == nil || d.vhost != row.vhost {
-		d.vhost, d.deadLetterSources = row.vhost, d.broker.DeadLetterQueues(row.vhost)
+		d.vhost, d.deadLetterSources = row.vhost, d.broker.Views.DeadLetterQueues(row.vhost)
 	}
 	row.deadLetterSources = d.deadLetterSources[row.name]
 	f := diagnose.QueueRates{In: row.in, Out: row.out, Growth: row.growth, DeadLetterSources: row.deadLetterSources}

@@ -90,7 +90,7 @@ func (d *diagnosis) kafkaListenerFindings(status KafkaStatus) (all []finding) {
 		return nil
 	}
 	leads := map[string]bool{}
-	for _, ref := range d.broker.QueueRefs(func(string) bool { return true }) {
+	for _, ref := range d.broker.Views.QueueRefs(func(string) bool { return true }) {
 		if _, _, kind := ref.Identity(); kind == stream {
 			leads[ref.Leader()] = true
 		}

@@ -31,7 +31,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}
-	if at := time.UnixMilli(d.broker.Churn().PartialCommitAt); d.now.Sub(at) <= unroutableWindow {
+	if at := time.UnixMilli(d.broker.Views.Churn().PartialCommitAt); d.now.Sub(at) <= unroutableWindow {
 		f := nodeFinding("partial_transaction", "a transaction acknowledged messages although a full queue refused "+
 			"one of its publishes, most recently at "+at.UTC().Format(time.RFC3339),
 			"set channel_tx_requeue_on_refusal = true to requeue such messages", object{{"last_at", at.UnixMilli()}})
@@ -167,7 +167,7 @@ func (d *diagnosis) guestLoginFinding() (f finding, found bool) {
 func (d *diagnosis) unroutableFindings(vhost string) (all []finding) {
 	byExchange := map[string]*broker.Unroutable{}
 	keys := map[string]int{}
-	for _, u := range d.broker.Unroutable(vhost) { // newest first
+	for _, u := range d.broker.Views.Unroutable(vhost) { // newest first
 		switch prev := byExchange[u.Exchange]; {
 		case u.Mandatory || d.now.Sub(u.Last) > unroutableWindow:
 			continue
@@ -272,7 +272,7 @@ func (c *request) attention() error {
 
 // deadLetters lists where each queue routes its dead-lettered messages.
 func (c *request) deadLetters() error {
-	routes, ok := c.broker().DeadLetterRoutes(c.vhost())
+	routes, ok := c.broker().Views.DeadLetterRoutes(c.vhost())
 	if !ok {
 		return notFound()
 	}

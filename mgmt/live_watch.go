@@ -285,7 +285,7 @@ func (w *watcher) queueDetail(snap *feedSnapshot) any {
 	if !ok || !w.c.vhostFilter()(w.queue.vhost) {
 		return nil
 	}
-	v, ok := w.c.broker().Queue(w.queue.vhost, w.queue.name)
+	v, ok := w.c.broker().Views.Queue(w.queue.vhost, w.queue.name)
 	if !ok {
 		return nil
 	}

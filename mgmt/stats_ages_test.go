@@ -47,7 +47,7 @@ func TestAgesUseBrokerClock(t *testing.T) {
 	ts.do("PUT", "/api/queues/%2F/q", "")
 	ts.publish("q", 1)
 	s.samples.sample(time.Now())
-	q, _ := s.opt.Broker.Queue("/", "q")
+	q, _ := s.opt.Broker.Views.Queue("/", "q")
 	if age := s.samples.ages.age(q.ID, q.Oldest, s.opt.Broker.Now().UnixMilli()); age > time.Hour.Seconds() {
 		t.Errorf("age of a new message is %.0f s", age)
 	}

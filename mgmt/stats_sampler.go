@@ -270,14 +270,14 @@ func (s *sampler) sample(now time.Time) {
 	}
 	s.mu.Unlock()
 	seen := s.broker.Now().UnixMilli() // message ages use the broker's clock
-	node, byVHost := s.broker.VisitQueues(func(id uint64, q *queue.Stats) {
+	node, byVHost := s.broker.Views.VisitQueues(func(id uint64, q *queue.Stats) {
 		s.record(seriesKey{seriesQueue, id, ""}, at, queueVector(q))
 		s.ages.record(id, seen, q.Next, q.Oldest, q.OldestUnacked)
 	})
 	s.ages.prune(seen)
 	var sampleChannel func(*frontend.ChannelView)
 	if !s.noRates { // the only statistics of exchanges and channels are message rates
-		s.broker.VisitExchanges(func(id uint64, c broker.PublishCounts) {
+		s.broker.Views.VisitExchanges(func(id uint64, c broker.PublishCounts) {
 			s.record(seriesKey{seriesExchange, id, ""}, at, exchangeVector(&c))
 		})
 		sampleChannel = func(ch *frontend.ChannelView) { s.sampleChannel(ch, at) }
@@ -313,7 +313,7 @@ func deliverySeries(ch *frontend.ChannelView, queue string) seriesKey {
 }
 
 func (s *sampler) churn() (v vector) {
-	c, q, m := s.conns.Churn(), s.broker.Churn(), s.usage()
+	c, q, m := s.conns.Churn(), s.broker.Views.Churn(), s.usage()
 	v[statConnectionOpened], v[statConnectionClosed], v[statChannelOpened], v[statChannelClosed] = c.Opened, c.Closed,
 		c.ChannelsOpened, c.ChannelsClosed
 	v[statQueueDeclared], v[statQueueCreated], v[statQueueDeleted] = q.QueuesDeclared, q.QueuesCreated, q.QueuesDeleted

@@ -254,7 +254,7 @@ func TestTransientBodyLimitSpansQueues(t *testing.T) {
 		if _, err := ch.QueueDeclarePassive(strconv.Itoa(i), true, false, false, false, nil); err != nil {
 			t.Fatal(err)
 		}
-		q, ok := s.broker.Queue("/", strconv.Itoa(i))
+		q, ok := s.broker.Views.Queue("/", strconv.Itoa(i))
 		if !ok || q.Ready != 1 {
 			t.Fatalf("queue %d: %d ready", i, q.Ready)
 		}

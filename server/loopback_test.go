@@ -21,7 +21,7 @@ func TestSettleWaitsForReplicatedQueuesToOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.Settle()
-		if def, _ := s.broker.Queue("/", name); s.broker.PeerBackend().LocalQueue(def.ID) == nil {
+		if def, _ := s.broker.Views.Queue("/", name); s.broker.PeerBackend().LocalQueue(def.ID) == nil {
 			t.Fatalf("queue %s is not open", name)
 		}
 	}

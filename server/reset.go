@@ -149,7 +149,7 @@ func (s *Server) ForgetNodeLosses(name string) ([]QueueLoss, error) {
 
 // MessageCounts returns the number of messages in each queue that this node hosts or leads, keyed
 // by QueueLoss.ID. After Shutdown it returns the final counts.
-func (s *Server) MessageCounts() map[uint64]int { return s.broker.MessageCounts() }
+func (s *Server) MessageCounts() map[uint64]int { return s.broker.Views.MessageCounts() }
 
 // LocalDelayedMessages returns one entry for each exchange with delayed messages that only this node
 // stores. A reset deletes these messages. After Shutdown it returns the final counts.

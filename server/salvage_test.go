@@ -95,13 +95,13 @@ func TestSalvageKeepsReadableDefinitions(t *testing.T) {
 					t.Errorf("%d users, want %d", len(users), k.users)
 				}
 				messages := -1
-				if q, ok := s.broker.Queue("/", "q"); ok {
+				if q, ok := s.broker.Views.Queue("/", "q"); ok {
 					messages = q.Ready
 				}
 				if messages != k.messages {
 					t.Errorf("%d messages, want %d", messages, k.messages)
 				}
-				if _, ok := s.broker.Exchange("/", "amq.direct"); !ok {
+				if _, ok := s.broker.Views.Exchange("/", "amq.direct"); !ok {
 					t.Error("amq.direct is missing")
 				}
 				if err := s.Shutdown(t.Context()); err != nil {

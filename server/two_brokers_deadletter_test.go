@@ -69,7 +69,7 @@ func TestDeadLetterWaitsForRemoteQueue(t *testing.T) {
 					t.Errorf("got %q", d.Body)
 				}
 				synctest.Wait()
-				if q, _ := a.Queue("/", k.key); q.Stats.Leaving > 0 {
+				if q, _ := a.Views.Queue("/", k.key); q.Stats.Leaving > 0 {
 					t.Errorf("%d messages are still leaving", q.Stats.Leaving)
 				}
 			})

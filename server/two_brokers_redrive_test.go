@@ -64,11 +64,11 @@ func TestRedriveToRemoteQueue(t *testing.T) {
 					t.Errorf("the job is %+v", job)
 				}
 				for q, want := range map[string]int{"a.dead": k.left, "a.too": k.moved} {
-					if v, _ := a.Queue("/", q); v.Stats.Ready != want || v.Stats.Delayed > 0 {
+					if v, _ := a.Views.Queue("/", q); v.Stats.Ready != want || v.Stats.Delayed > 0 {
 						t.Errorf("%s has %d messages, want %d", q, v.Stats.Ready, want)
 					}
 				}
-				if v, _ := b.Queue("/", "b.q"); v.Stats.Ready != k.arrived {
+				if v, _ := b.Views.Queue("/", "b.q"); v.Stats.Ready != k.arrived {
 					t.Errorf("b.q has %d messages, want %d", v.Stats.Ready, k.arrived)
 				}
 			})

@@ -186,7 +186,7 @@ func TestDefinitionsAreSharedBetweenBrokers(t *testing.T) {
 			}
 		}
 		n, err := there.QueueDelete(q, false, false, false)
-		if _, left := a.Queue("/", q); err != nil || n != 0 || left {
+		if _, left := a.Views.Queue("/", q); err != nil || n != 0 || left {
 			t.Fatalf("deleting %s: %d messages, still exists: %v, error %v", q, n, left, err)
 		}
 	}

@@ -49,7 +49,7 @@ func TestTransactionAcrossNodes(t *testing.T) {
 				done := make(chan error, 1)
 				go func() { done <- tx.TxCommit() }()
 				if synctest.Wait(); k.during != nil {
-					if q, _ := a.Queue("/", k.from); q.Stats.Unacked != 1 {
+					if q, _ := a.Views.Queue("/", k.from); q.Stats.Unacked != 1 {
 						t.Errorf("%d messages are unacked while the remote write is pending, want 1", q.Stats.Unacked)
 					}
 					k.during(a)
@@ -64,7 +64,7 @@ func TestTransactionAcrossNodes(t *testing.T) {
 					if q[0] == 'b' {
 						n = b
 					}
-					if v, _ := n.Queue("/", q); v.Stats.Ready != want || v.Stats.Unacked != 0 {
+					if v, _ := n.Views.Queue("/", q); v.Stats.Ready != want || v.Stats.Unacked != 0 {
 						t.Errorf("%s has %d messages and %d unacked, want %d", q, v.Stats.Ready, v.Stats.Unacked, want)
 					}
 				}

@@ -135,7 +135,7 @@ func (s *simulation) hostOf(name string) (host *machine) {
 	s.await(healTimeout, func() string {
 		for _, m := range s.machines {
 			if p := m.running(); p != nil {
-				q, _ := p.broker.Queue("/", name)
+				q, _ := p.broker.Views.Queue("/", name)
 				if _, leads := p.broker.LedQueue(q.ID); leads || len(q.Replicas) == 0 && s.hosts(m, name) {
 					host = m
 					return ""
@@ -246,7 +246,7 @@ func TestLinkCreditSurvivesConversion(t *testing.T) {
 					s.putPolicy(name, "^"+name+"$", `{"ha-mode":"all"}`)
 				}
 				if !s.await(healTimeout, func() string {
-					q, _ := host.running().broker.Queue("/", name)
+					q, _ := host.running().broker.Views.Queue("/", name)
 					if _, leads := host.running().broker.LedQueue(q.ID); !leads {
 						return "the queue is not replicated"
 					}

@@ -159,7 +159,7 @@ func (s *simulation) unsettled() string {
 		return fmt.Sprintf("%d nodes vote on metadata", voters)
 	}
 	for _, name := range s.queues.work {
-		if q, known := nodes[0].broker.Queue("/", name); known && q.Moving() {
+		if q, known := nodes[0].broker.Views.Queue("/", name); known && q.Moving() {
 			return fmt.Sprintf("queue %s is moving: %+v", name, q.Replicas)
 		}
 	}

@@ -126,7 +126,7 @@ func (cs *clients) keepRunning(p *process, limit time.Duration) bool {
 // compose registers a message for a queue. It returns nil if the node does not know the queue: such
 // a message would be unroutable.
 func (cs *clients) compose(p *process, queue string, size int) *trackedMessage {
-	q, known := p.broker.Queue("/", queue)
+	q, known := p.broker.Views.Queue("/", queue)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if !known || cs.declared[q.ID] == "" {
@@ -289,7 +289,7 @@ func (cs *clients) queues(p *process) (all []meta.Queue) {
 	names := slices.Compact(slices.Sorted(maps.Values(cs.declared)))
 	cs.mu.Unlock()
 	for _, name := range names {
-		if q, known := p.broker.Queue("/", name); known {
+		if q, known := p.broker.Views.Queue("/", name); known {
 			all = append(all, q.Queue)
 		}
 	}

@@ -49,7 +49,7 @@ type scenarioMove struct {
 func (s *simulation) planMove(queue string) *scenarioMove {
 	pause(time.Second)
 	source := s.machines[slices.IndexFunc(s.machines, func(m *machine) bool { return s.hosts(m, queue) })]
-	q, _ := source.running().broker.Queue("/", queue)
+	q, _ := source.running().broker.Views.Queue("/", queue)
 	return &scenarioMove{s, queue, q.ID, source, s.others(source)[0], s.others(source)[1]}
 }
 
@@ -99,7 +99,7 @@ func (m *scenarioMove) expectOn(node *machine, within time.Duration) {
 		if p == nil {
 			return "the node is down"
 		}
-		q, _ := p.broker.Queue("/", m.queue)
+		q, _ := p.broker.Views.Queue("/", m.queue)
 		if _, leads := p.broker.LedQueue(m.id); len(q.Replicas) != 1 || !leads {
 			return fmt.Sprintf("the replicas are %+v", q.Replicas)
 		}
@@ -129,7 +129,7 @@ func TestMoveLosesTarget(t *testing.T) {
 			if on {
 				m.stallDisk(m.target, 2*time.Second)
 				b := m.source.running().broker
-				q, _ := b.Queue("/", m.queue)
+				q, _ := b.Views.Queue("/", m.queue)
 				if err := b.Replicas.CancelMove(context.Background(), &q.Queue, "operator"); err != nil {
 					m.violation("cancel_move: %v", err)
 				}

@@ -63,7 +63,7 @@ func (s *simulation) command(what string, f func(ctx context.Context, p *process
 // onQueue is command for a command that takes the definition of a queue.
 func (s *simulation) onQueue(what, queue string, f func(ctx context.Context, p *process, q *meta.Queue) error) bool {
 	return s.command(what, func(ctx context.Context, p *process) error {
-		q, known := p.broker.Queue("/", queue)
+		q, known := p.broker.Views.Queue("/", queue)
 		if !known {
 			return fmt.Errorf("no queue %s", queue)
 		}
@@ -178,7 +178,7 @@ func (s *simulation) hosts(m *machine, queue string) bool {
 	if p == nil {
 		return false
 	}
-	q, known := p.broker.Queue("/", queue)
+	q, known := p.broker.Views.Queue("/", queue)
 	if !known {
 		return false
 	}
@@ -261,7 +261,7 @@ func (s *simulation) declare(p *process, queue string) bool {
 	}
 	_, err := c.QueueDeclare(queue, true, false, false, false, s.arguments(queue))
 	s.note("declare %s on %s: %v", queue, p.name, err)
-	q, known := p.broker.Queue("/", queue)
+	q, known := p.broker.Views.Queue("/", queue)
 	if err != nil || !known || c.Confirm(false) != nil {
 		c.close()
 		return false
@@ -280,7 +280,7 @@ func (s *simulation) declareMissing() (complete bool) {
 	}
 	p := pick(s, nodes)
 	for _, queue := range slices.Backward(s.queues.all) {
-		q, known := p.broker.Queue("/", queue)
+		q, known := p.broker.Views.Queue("/", queue)
 		s.clients.record(func() { known = known && s.clients.declared[q.ID] != "" })
 		if !known && !s.declare(p, queue) {
 			return false

@@ -47,13 +47,13 @@ type openStream struct {
 // open returns nil unless the node knows the stream, and its declaration was acknowledged.
 func (ss *streams) open(p *process, name string) *openStream {
 	st := &openStream{p: p}
-	before, known := p.broker.Queue("/", name)
-	for _, ref := range p.broker.QueueRefs(func(string) bool { return true }) {
+	before, known := p.broker.Views.Queue("/", name)
+	for _, ref := range p.broker.Views.QueueRefs(func(string) bool { return true }) {
 		if ref.Name() == name {
 			st.Stream = ref.Stream()
 		}
 	}
-	if after, _ := p.broker.Queue("/", name); !known || after.ID != before.ID || st.Stream == nil {
+	if after, _ := p.broker.Views.Queue("/", name); !known || after.ID != before.ID || st.Stream == nil {
 		return nil
 	}
 	if st.streamHistory = ss.history(before.ID); st.streamHistory == nil {
@@ -228,7 +228,7 @@ func (ss *streams) consumeAMQP(c *connection) {
 	}
 	offset := ss.startOffset(st.streamHistory)
 	deliveries, err := c.Consume(name, "", false, false, false, false, amqp091.Table{"x-stream-offset": int64(offset)})
-	if q, _ := c.p.broker.Queue("/", name); err != nil || q.ID != st.id {
+	if q, _ := c.p.broker.Views.Queue("/", name); err != nil || q.ID != st.id {
 		return
 	}
 	for end := time.Now().Add(ss.upTo(15 * time.Second)); time.Now().Before(end) && !ss.clients.stopped.Load(); {

@@ -35,7 +35,7 @@ func runStreamScenario(t *testing.T, name string, f func(*streamScenario)) {
 		if pause(time.Second); !s.mustSettle("after the declaration") {
 			return
 		}
-		q, _ := s.machines[0].running().broker.Queue("/", name)
+		q, _ := s.machines[0].running().broker.Views.Queue("/", name)
 		leader := s.machines[slices.IndexFunc(s.machines, func(m *machine) bool {
 			_, leads := m.running().broker.LedQueue(q.ID)
 			return leads
@@ -305,7 +305,7 @@ func TestOldStreamIsReplicated(t *testing.T) {
 			home := m.source.running()
 			s.tasks.Go(func() { s.addMember(oldStream, m.target) })
 			for deadline := time.Now().Add(commandTimeout); time.Now().Before(deadline); pause(time.Millisecond) {
-				if q, _ := home.broker.Queue("/", oldStream); len(q.Replicas) > 0 {
+				if q, _ := home.broker.Views.Queue("/", oldStream); len(q.Replicas) > 0 {
 					break
 				}
 			}

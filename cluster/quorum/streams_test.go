@@ -101,7 +101,7 @@ func (s *simulation) transferLeaderships(m *machine) {
 func (s *simulation) transfer(queue string, m *machine) {
 	to := m.running()
 	for _, p := range s.running() {
-		if q, known := p.broker.Queue("/", queue); known && to != nil {
+		if q, known := p.broker.Views.Queue("/", queue); known && to != nil {
 			p.member.TransferLeadership(q.ID, to.member.NodeID())
 		}
 	}
@@ -214,7 +214,7 @@ func (s *simulation) damageSegment(m *machine) {
 		return
 	}
 	p := m.running()
-	q, _ := p.broker.Queue("/", name)
+	q, _ := p.broker.Views.Queue("/", name)
 	if !s.hosts(m, name) || len(q.Replicas) < 3 {
 		return
 	}

@@ -62,7 +62,7 @@ func (d *facts) gather(b *broker.Broker, q broker.QueueRef, v *broker.QueueView,
 	d.dropsRetries = set.DropsRetriesByDefault()
 	d.deadLetterExchange, d.deadLetterFault = set.DeadLetterExchange, q.DeadLetterFault(set)
 	if d.Work != nil && d.Work.Settings.HistoryStream != "" {
-		d.historyMissing = !b.HasStream(v.VHost, d.Work.Settings.HistoryStream)
+		d.historyMissing = !b.Views.HasStream(v.VHost, d.Work.Settings.HistoryStream)
 	}
 }
 
@@ -85,7 +85,7 @@ func Explain(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates Que
 		d.alarms = append(d.alarms, alarm{string(a), b.Alarms.Since(a)})
 	}
 	if d.lacksConsumers() {
-		if d.DeadLetterSources = b.DeadLetterQueues(v.VHost)[v.Name]; d.DeadLetterSources != nil {
+		if d.DeadLetterSources = b.Views.DeadLetterQueues(v.VHost)[v.Name]; d.DeadLetterSources != nil {
 			q.SampleDeadLetters(v, &d.DeadLetterSample)
 		}
 	}

@@ -83,7 +83,7 @@ func (s *diagnosisRig) publishTo(exchange, key, body string, headers message.Tab
 
 func (s *diagnosisRig) view() (broker.QueueRef, *broker.QueueView) {
 	var v broker.QueueView
-	ref, _ := s.QueueRef("/", "q")
+	ref, _ := s.Views.QueueRef("/", "q")
 	ref.View(&v)
 	return ref, &v
 }
@@ -365,7 +365,7 @@ func TestDiagnoseReportsSince(t *testing.T) {
 			!list[1].Since.Equal(left) {
 			t.Errorf("%+v", list)
 		}
-		if _, ok := s.QueueRef("/", "nosuch"); ok {
+		if _, ok := s.Views.QueueRef("/", "nosuch"); ok {
 			t.Error("a missing queue was found")
 		}
 	})

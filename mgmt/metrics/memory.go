@@ -19,7 +19,7 @@ func heapCategories(b *broker.Broker, used int64) []MemoryCategory {
 	var bodies int64
 	byType := map[string]int64{}
 	var view broker.QueueView
-	for _, q := range b.QueueRefs(allVHosts) {
+	for _, q := range b.Views.QueueRefs(allVHosts) {
 		q.View(&view)
 		bodies += view.ArenaBytes
 		byType[view.Type()] += QueueMemory(&view) - view.ArenaBytes

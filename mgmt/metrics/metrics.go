@@ -114,7 +114,7 @@ func (e *Exporter) newScrape(w io.Writer) *scrape {
 // collect lists the local queues of the selected virtual hosts, and all channels, sessions and connections.
 func (x *scrape) collect(in func(vhost string) bool) {
 	x.includesVHost = in
-	x.queues = x.src.Broker.LocalQueueRefs(in)
+	x.queues = x.src.Broker.Views.LocalQueueRefs(in)
 	x.clients = x.src.Clients.Channels()
 	x.channels = slices.DeleteFunc(slices.Clone(x.clients), func(c *frontend.ChannelView) bool {
 		return !c.IsChannel()
@@ -139,7 +139,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.aggregatedLinks()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
-	node, _ := x.src.Broker.Traffic()
+	node, _ := x.src.Broker.Views.Traffic()
 	queues := node.Queues()
 	onChannels, toExchanges := splitPublishes(&node)
 	d, _ := splitDeliveries(&queues)
@@ -175,7 +175,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	writeEach(&x.textWriter, channelPublishes, x.channelPublishes())
 	writeEach(&x.textWriter, channelDeliveries, x.channelDeliveries())
 	writeEach(&x.textWriter, slices.Concat(connectionBytes, connectionPackets, connectionGauges), x.eachConnection())
-	node, _ := x.src.Broker.Traffic()
+	node, _ := x.src.Broker.Views.Traffic()
 	x.totals(&node)
 }
 

@@ -111,7 +111,7 @@ func boolToFloat(b bool) float64 {
 }
 
 func (x *scrape) churn() {
-	c, q := x.src.Clients.Churn(), x.src.Broker.Churn()
+	c, q := x.src.Clients.Churn(), x.src.Broker.Views.Churn()
 	for _, n := range []struct {
 		name, help string
 		total      uint64

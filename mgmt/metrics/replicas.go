@@ -37,7 +37,7 @@ var queueReplicas = []metric[*broker.QueueHealth]{
 // clusterHealth writes the totals of the cluster.
 func (x *scrape) clusterHealth() {
 	total := clusterHealth{metadataQuorum: x.src.Broker.Nodes.HasMetadataQuorum()}
-	for _, q := range x.src.Broker.ClusterQueueRefs(allVHosts) {
+	for _, q := range x.src.Broker.Views.ClusterQueueRefs(allVHosts) {
 		switch h := q.Health(); {
 		case h.Availability == broker.Degraded:
 			total.underReplicated++
@@ -54,7 +54,7 @@ func (x *scrape) clusterHealth() {
 // sees as down. A working queue thus has one series in the cluster, and no queue has none.
 func (x *scrape) queueHealth() {
 	var all, replicated []labelled[*broker.QueueHealth]
-	for _, q := range x.src.Broker.ClusterQueueRefs(x.includesVHost) {
+	for _, q := range x.src.Broker.Views.ClusterQueueRefs(x.includesVHost) {
 		h := q.Health()
 		if h.Availability != broker.Down && h.Leader != x.src.Broker.NodeName() {
 			continue

@@ -49,7 +49,7 @@ func (x *scrape) messageSizes(protocols []*protocolTotals) {
 	x.family(name, histogram, "Size of messages received from publishers")
 	for _, t := range protocols {
 		if !t.of[0].UsesOffsets() {
-			x.sizeHistogram(name, t.label, x.src.Broker.MessageSizes(t.of...))
+			x.sizeHistogram(name, t.label, x.src.Broker.Views.MessageSizes(t.of...))
 		}
 	}
 }
@@ -170,7 +170,7 @@ var exchangeConfirms = []metric[*broker.PublishCounts]{
 }
 
 func (x *scrape) exchanges() {
-	all := x.src.Broker.Exchanges(x.includesVHost)
+	all := x.src.Broker.Views.Exchanges(x.includesVHost)
 	for _, m := range exchangePublishes {
 		x.family(m.name, m.kind, m.help)
 		for i := range all {
@@ -198,7 +198,7 @@ func (x *scrape) exchangeNames() {
 
 func (x *scrape) exchangeBindings() {
 	bindings := map[exchangeKey]float64{}
-	for _, b := range x.src.Broker.Bindings(x.includesVHost) {
+	for _, b := range x.src.Broker.Views.Bindings(x.includesVHost) {
 		bindings[exchangeKey{b.VHost, b.Source}]++
 	}
 	x.clusterExchanges("exchange_bindings", "Number of bindings of an exchange", func(e exchangeKey) float64 {
@@ -211,7 +211,7 @@ func (x *scrape) exchangeBindings() {
 func (x *scrape) clusterExchanges(name, help string, value func(exchangeKey) float64) {
 	x.prefix = "rabbitmq_cluster_"
 	x.family(name, gauge, help)
-	for _, e := range x.src.Broker.Exchanges(x.includesVHost) {
+	for _, e := range x.src.Broker.Views.Exchanges(x.includesVHost) {
 		if e.Name != "" && !e.Internal {
 			x.sample(name, label("vhost", e.VHost, "exchange", e.Name, "type", e.Kind),
 				value(exchangeKey{e.VHost, e.Name}))

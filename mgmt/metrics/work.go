@@ -79,7 +79,7 @@ func (x *scrape) workState() []queueMetric {
 	return append(slices.Clip(workGauges), queueMetric{"queue_history_stream_missing", gauge,
 		"1 while the queue's history stream does not exist", func(q *broker.QueueView) float64 {
 			return float64(oneIf(q.Stats.Work != nil && q.Stats.Work.Settings.HistoryStream != "" &&
-				!x.src.Broker.HasStream(q.VHost, q.Stats.Work.Settings.HistoryStream)))
+				!x.src.Broker.Views.HasStream(q.VHost, q.Stats.Work.Settings.HistoryStream)))
 		}})
 }
 

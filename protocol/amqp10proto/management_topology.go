@@ -117,7 +117,7 @@ func (r *request) describeQueue(status int, info broker.QueueInfo) (response, er
 	b := r.c.srv.opt.Broker
 	def, kind := meta.Queue{AutoDelete: true}, "rabbit_volatile_queue"
 	leader, replicas := b.NodeName(), []string{b.NodeName()}
-	if q, ok := b.Queue(r.c.peer.vhost, info.Name); ok {
+	if q, ok := b.Views.Queue(r.c.peer.vhost, info.Name); ok {
 		def, kind, leader = q.Queue, q.Type(), b.Nodes.LeaderOf(&q.Queue)
 		replicas, _ = b.Nodes.MembersOf(&q.Queue)
 	} else if !strings.HasPrefix(info.Name, replyPrefix) {
@@ -207,7 +207,7 @@ func (r *request) putExchange(name string) error {
 		"auto_delete": &m.AutoDelete, "internal": &m.Internal, "arguments": &m.Arguments}); err != nil {
 		return err
 	}
-	if _, exists := r.c.srv.opt.Broker.Exchange(r.c.peer.vhost, name); !exists {
+	if _, exists := r.c.srv.opt.Broker.Views.Exchange(r.c.peer.vhost, name); !exists {
 		if err := r.checkNotReserved("exchange", name); err != nil {
 			return err
 		}
@@ -255,7 +255,7 @@ func (r *request) postBinding() error {
 
 // findBindings returns the bindings with the source, destination and key of like. They differ in their arguments.
 func (r *request) findBindings(like *meta.Binding) []meta.Binding {
-	all := r.c.srv.opt.Broker.BindingsTo(meta.Name{VHost: r.c.peer.vhost, Name: like.Dest}, like.ToExchange)
+	all := r.c.srv.opt.Broker.Views.BindingsTo(meta.Name{VHost: r.c.peer.vhost, Name: like.Dest}, like.ToExchange)
 	return slices.DeleteFunc(all, func(b meta.Binding) bool { return b.Source != like.Source || b.Key != like.Key })
 }
 

@@ -78,7 +78,9 @@ func (f *fixture) declareQueueOfType(name, kind string) {
 	check(f.t, <-done)
 }
 
-func (f *fixture) queueTotal() int { return len(f.broker.QueueRefs(func(string) bool { return true })) }
+func (f *fixture) queueTotal() int {
+	return len(f.broker.Views.QueueRefs(func(string) bool { return true }))
+}
 
 func expectPrefix(t *testing.T, what, got, want string) {
 	t.Helper()
@@ -189,11 +191,11 @@ func TestCreatePartitions(t *testing.T) {
 		})
 	}
 	requests.Wait()
-	view, _ := f.broker.SuperStream("/", "orders")
+	view, _ := f.broker.Views.SuperStream("/", "orders")
 	equal(t, "partitions", len(view.Partitions), 12)
 	for n, p := range view.Partitions {
 		equal(t, "partition", p, broker.Partition{Stream: "orders-" + strconv.Itoa(n), BindingKey: strconv.Itoa(n)})
-		q, _ := f.broker.Queue("/", p.Stream)
+		q, _ := f.broker.Views.Queue("/", p.Stream)
 		limit, _ := q.Arguments.Get("x-max-length-bytes")
 		equal(t, "retention of "+p.Stream, limit, any(int64(1000)))
 	}
@@ -216,7 +218,7 @@ func TestTopicConfiguration(t *testing.T) {
 	} {
 		name, entries := "t"+strconv.Itoa(n), strings.Fields(test.config)
 		expectPrefix(t, test.config, requestTopics(c, false, topicToCreate(name, -1, entries...)), test.outcome)
-		q, exists := f.broker.Queue("/", name+"-1")
+		q, exists := f.broker.Views.Queue("/", name+"-1")
 		equal(t, "the second partition exists", exists, true)
 		equal(t, test.config,
 			fmt.Sprint([]message.Field(q.Arguments[1:len(q.Arguments)-1])), test.arguments) // without type and locator
@@ -253,7 +255,7 @@ func TestTopicKeepsAtLeastRetentionBytes(t *testing.T) {
 	var kept []int
 	for range 9 {
 		call[*kmsg.ProduceResponse](c, produceRequest("t", 0, batchOf(strings.Repeat("x", 1000))))
-		q, _ := f.broker.Queue("/", "t-0")
+		q, _ := f.broker.Views.Queue("/", "t-0")
 		kept = append(kept, q.Ready)
 	}
 	equal(t, "records", fmt.Sprint(kept), "[1 2 3 4 5 6 7 4 5]")

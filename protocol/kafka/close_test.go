@@ -144,7 +144,7 @@ func TestPausedPartitionStaysInUse(t *testing.T) {
 		expect := func(consumers int, inUse bool) {
 			t.Helper()
 			synctest.Wait()
-			q, _ := f.broker.Queue("/", "t-1")
+			q, _ := f.broker.Views.Queue("/", "t-1")
 			equal(t, "consumers", q.Consumers, consumers)
 			equal(t, "in use", f.broker.PeerBackend().HasReaders(q.ID), inUse)
 		}

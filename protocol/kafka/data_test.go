@@ -133,7 +133,7 @@ func TestFetchReturnsProducedBatchesUnchanged(t *testing.T) {
 		c.expectFetch(fetchRequest("t", 4, -1, 1, 0), "OFFSET_OUT_OF_RANGE;OFFSET_OUT_OF_RANGE;;UNKNOWN_TOPIC_OR_PARTITION;")
 		k := f.produced()
 		equal(t, "received and confirmed", [2]uint64{k.Published, k.Confirmed}, [2]uint64{4, 4})
-		q, _ := f.broker.Queue("/", "t-2")
+		q, _ := f.broker.Views.Queue("/", "t-2")
 		equal(t, "the stream's counters", [2]uint64{q.Published, q.Delivered}, [2]uint64{1, 1})
 	})
 }

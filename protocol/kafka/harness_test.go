@@ -236,6 +236,6 @@ func equal[T comparable](t testing.TB, what string, got, want T) {
 }
 
 func (f *fixture) produced() broker.PublishCounts {
-	node, _ := f.broker.Traffic()
+	node, _ := f.broker.Views.Traffic()
 	return node.ByProtocol[broker.ProtocolKafka]
 }

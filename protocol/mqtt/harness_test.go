@@ -127,7 +127,7 @@ func (n *testNode) bind(queue, key string, args message.Table) {
 // messages returns how many messages a queue has, or -1 if it does not exist.
 func (n *testNode) messages(queue string) int {
 	synctest.Wait()
-	q, ok := n.broker.Queue("/", queue)
+	q, ok := n.broker.Views.Queue("/", queue)
 	if !ok {
 		return -1
 	}

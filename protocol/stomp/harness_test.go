@@ -76,7 +76,7 @@ func (n *node) dial() *stomptest.Client {
 // ready returns the number of ready messages in a queue once everything has settled, or -1 if there is no such queue.
 func (n *node) ready(name string) int {
 	synctest.Wait()
-	for _, q := range n.broker.QueueRefs(func(string) bool { return true }) {
+	for _, q := range n.broker.Views.QueueRefs(func(string) bool { return true }) {
 		if q.Name() == name {
 			ready, _, _ := q.Counts()
 			return ready

@@ -269,6 +269,6 @@ func TestForcedClose(t *testing.T) {
 	other.expectNothing()
 	check(t, n.server.Shutdown(t.Context()))
 	other.expectDisconnect()
-	q, _ := n.broker.Queue("/", "s")
+	q, _ := n.broker.Views.Queue("/", "s")
 	equal(t, "publishers and consumers", len(n.registry.Channels())+q.Consumers, 0)
 }

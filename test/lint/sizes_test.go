@@ -40,9 +40,8 @@ func TestFileAndFunctionLengths(t *testing.T) {
 
 // largeTypes lists the exceptions to maxMethods.
 var largeTypes = map[string]int{
-	"broker.Broker": 280,
-	"queue.Queue":   310,
-	"mgmt.request":  math.MaxInt, // its methods are the handlers of the route table
+	"queue.Queue":  310,
+	"mgmt.request": math.MaxInt, // its methods are the handlers of the route table
 }
 
 func TestMethodCounts(t *testing.T) {

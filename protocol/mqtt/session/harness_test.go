@@ -183,7 +183,7 @@ func (c *client) expectSubscriptions(want ...wire.Subscription) {
 func (n *node) expectQueues(want ...string) {
 	n.t.Helper()
 	var got []string
-	for _, ref := range n.QueueRefs(func(string) bool { return true }) {
+	for _, ref := range n.Views.QueueRefs(func(string) bool { return true }) {
 		var q broker.QueueView
 		ref.View(&q)
 		name := strings.TrimPrefix(q.Name, queuePrefix)
@@ -201,7 +201,7 @@ func (n *node) expectQueues(want ...string) {
 			words = append(words, fmt.Sprint(v, "ms"))
 		}
 		var keys []string
-		for _, bd := range n.BindingsTo(meta.Name{VHost: "/", Name: q.Name}, false) {
+		for _, bd := range n.Views.BindingsTo(meta.Name{VHost: "/", Name: q.Name}, false) {
 			if bd.Source != "" {
 				keys = append(keys, bd.Key)
 			}

@@ -377,9 +377,9 @@ func TestGroupLastsAsLongAsItsMembers(t *testing.T) {
 		clean.close()
 		n.expectQueues("bqos1 []", "group g 1000ms []", z)
 
-		ended, _ := n.Queue("/", name)
+		ended, _ := n.Views.Queue("/", name)
 		forever.subscribe(sub(filter, 1))
-		if now, _ := n.Queue("/", name); now.ID == ended.ID {
+		if now, _ := n.Views.Queue("/", name); now.ID == ended.ID {
 			t.Error("a new group got the queue, and so the messages, of an ended one")
 		}
 		n.expectQueues("bqos1 [$share.g.a.#]", "group g [a.#]", z)
