@@ -1,6 +1,7 @@
 package streamproto_test
 
 import (
+	"io"
 	"runtime"
 	"slices"
 	"strings"
@@ -150,4 +151,19 @@ func TestNoAllocationPerMessage(t *testing.T) {
 	if n := after.Mallocs - before.Mallocs; n > messages/4 {
 		t.Errorf("%d allocations for %d messages", n, messages)
 	}
+}
+
+// A socket that is closed with unread input resets the connection, which can discard its last confirms.
+func TestForcedCloseOfPublisherDoesNotReset(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	c := n.connect()
+	c.declare(0, "", "s").is(wire.OK)
+	n.broker.Alarms.Set(broker.DiskAlarm, true)
+	c.send(publishFrame(0, 1, "blocked"))
+	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
+	c.send(publishFrame(0, 2, "unread"))
+	n.registry.CloseConnections("test")
+	_, err := io.Copy(io.Discard, c.nc)
+	check(t, err)
 }

@@ -262,6 +262,7 @@ func (c *conn) release() {
 // frame as final, but reconnect after a socket that is simply closed, which is what a shutdown or an
 // operator should cause.
 func (c *conn) Close(cause error) {
+	publishes := len(c.publishers) > 0
 	c.release()
 	c.cancel()
 	v, violated := errors.AsType[*violation](cause)
@@ -273,6 +274,9 @@ func (c *conn) Close(cause error) {
 		})
 	case cause == frontend.ErrClosedByClient:
 		c.respond(&wire.Request{Key: wire.Close, Correlation: c.closeID}, wire.OK, nil)
+	case publishes: // a reset could discard confirms
+		c.base.HangUp(lastConfirmsTimeout)
+		return
 	default:
 		c.out.WaitDrained(0, lastConfirmsTimeout)
 		return
