@@ -220,7 +220,9 @@ func TestAlarmStopsReadingFromPublisher(t *testing.T) {
 
 // A name of 257 bytes would be stored as "q".
 func TestLongRoutingKeyIsRefused(t *testing.T) {
-	simulate(t, func(t *testing.T, n *node, p protocol, _ logLines) {
+	// AMQP 0-9-1 cannot encode one, and streams have none. See also TestAMQP10RefusesLongNames.
+	applies := func(p protocol) bool { return p.terse || p.label == "line" }
+	simulateAll(t, applies, func(t *testing.T, n *node, p protocol, _ logLines) {
 		c := n.connect(p, "guest")
 		c.publish(strings.Repeat("q", 257), "m")
 		c.expect("error 406")

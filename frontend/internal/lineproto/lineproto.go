@@ -39,8 +39,7 @@ import (
 
 const (
 	maxLineBytes = 64 << 10
-	maxNameBytes = 255 // a routing key is stored as a short string
-	channel      = 1   // the number under which the management API shows the publisher
+	channel      = 1 // the number under which the management API shows the publisher
 	consumerTag  = "sub"
 )
 
@@ -215,9 +214,6 @@ func (c *conn) login(args string) error {
 
 func (c *conn) publish(args string) error {
 	name, body, _ := strings.Cut(args, " ")
-	if len(name) > maxNameBytes {
-		return message.Errorf(message.SyntaxError, "the queue name is longer than %d bytes", maxNameBytes)
-	}
 	if err := c.awaitAlarm(); err != nil {
 		return err
 	}
