@@ -125,8 +125,7 @@ func (a *amqp10Client) consumeFrom(queue string) {
 	}()
 }
 
-// The following tests cover the checks of the package documentation that TestContract has no events for. The check of
-// disk space needs a disk; see TestAMQP10FullDisk in test/crash.
+// The following tests cover the checks of the package documentation that TestContract has no events for.
 
 // startAMQP10Node starts a node with only this front end.
 func startAMQP10Node(t *testing.T, o broker.Options, change func(*amqp10proto.Options)) *node {

@@ -2,6 +2,7 @@ package contract_test
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +18,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/trial"
 )
 
 // These tests cover the rules of the connection lifecycle for every protocol. They use the default timeouts.
@@ -187,6 +190,79 @@ func TestStalledLargeMessageIsDroppedWhenLowOnMemory(t *testing.T) {
 	})
 }
 
+func TestSlowLargeMessage(t *testing.T) {
+	for name, c := range map[string]struct {
+		lowOnMemory bool
+		perSecond   int
+		kept        bool
+	}{"trickle": {false, 3 << 10, true}, "trickle during alarm": {true, 3 << 10, false},
+		"steady during alarm": {true, 12 << 10, true}} {
+		t.Run(name, func(t *testing.T) {
+			simulateAll(t, hasLargeFrames, func(t *testing.T, n *node, p protocol, _ logLines) {
+				_, nc := n.beginLargeMessage(p)
+				n.broker.Alarms.Set(broker.MemoryAlarm, c.lowOnMemory)
+				second := time.Second
+				if p.label == "kafka" { // its Timeouts.Body is 5 s
+					second /= 12
+				}
+				for range 130 {
+					<-time.After(second)
+					nc.release(c.perSecond)
+				}
+				n.expectPartialAfter(0, c.kept)
+			})
+		})
+	}
+}
+
+// slowBackend takes loginTime for a login, and checkTime for an access check. Its logins never expire.
+type slowBackend struct {
+	expiringLogins
+	token
+	loginTime, checkTime time.Duration
+}
+
+func (b slowBackend) Login(_ context.Context, a broker.LoginAttempt) (*broker.User, error) {
+	<-time.After(b.loginTime)
+	return broker.NewExternalUser(a.User, nil, b), nil
+}
+
+func (b slowBackend) Authorize(context.Context, broker.AccessRequest) error {
+	<-time.After(b.checkTime)
+	return nil
+}
+
+func (slowBackend) NonBlocking() bool { return false }
+
+func TestSlowBackendDoesNotCountAgainstLoginTimeout(t *testing.T) {
+	for _, p := range protocols {
+		p.piped = true
+		t.Run(p.label, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				startNodeWith(t, p, broker.Options{Auth: slowBackend{loginTime: 11 * time.Second}}, p).connect(p, "guest")
+			})
+		})
+	}
+}
+
+func TestSettleWaitsForCommandsOnHelperGoroutines(t *testing.T) {
+	for _, p := range []protocol{kafkaProtocol(quiet), streamProtocol(quiet)} {
+		p.piped = true
+		t.Run(p.label, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := startNodeWith(t, p, broker.Options{Auth: slowBackend{checkTime: time.Second}}, p)
+				c, begin := n.connect(p, "guest"), time.Now()
+				go c.publish("q", "m") // ends when the server reads again
+				synctest.Wait()
+				if n.registry.Settle(); time.Since(begin) < time.Second || time.Since(begin) >= 5*time.Second {
+					t.Errorf("Settle returned after %v, want the time of the access checks", time.Since(begin))
+				}
+				c.expect("confirm 1")
+			})
+		})
+	}
+}
+
 func TestClientThatKeepsMemoryAlarmByNotReadingIsClosed(t *testing.T) {
 	simulateAll(t, always, func(t *testing.T, n *node, p protocol, _ logLines) {
 		n.broker.SetMaxMessageSize(1 << 20)
@@ -235,5 +311,77 @@ func TestAMQPRefusesRejectOnStream(t *testing.T) {
 	n.check((<-deliveries).Reject(true))
 	if e := <-closed; e.Code != amqp091.NotImplemented {
 		t.Errorf("got %v, want 540 NOT_IMPLEMENTED", e)
+	}
+}
+
+// AMQP 0-9-1 has RabbitMQ's log lines instead.
+func TestRoutineClosesLogNoWarning(t *testing.T) {
+	applies := func(p protocol) bool { return p.label != "amqp091" }
+	simulateAll(t, applies, func(t *testing.T, n *node, p protocol, log logLines) {
+		n.dialTCP(p.label).Close() // a health check
+		c := n.connect(p, "guest")
+		synctest.Wait()
+		n.registry.CloseConnections("test")
+		c.expect("error 320")
+		if synctest.Wait(); len(log) > 0 {
+			t.Errorf("the log has %s", <-log)
+		}
+	})
+}
+
+// fullDisk is a message store that has no space for a large message until it is freed.
+type fullDisk struct {
+	*trial.LeaderLog
+	freed  atomic.Bool
+	refuse func() // raises the disk alarm
+}
+
+func (*fullDisk) Durable() uint64                                    { return math.MaxInt64 }
+func (*fullDisk) Notify(uint64, interface{ OnDurable(uint64) }) bool { return true }
+func (*fullDisk) TrySyncInline(uint64) bool                          { return false }
+func (*fullDisk) Backlogged() bool                                   { return false }
+func (*fullDisk) ThrottleMove(int) bool                              { return false }
+func (*fullDisk) Wait(int, <-chan struct{}) error                    { return nil }
+func (*fullDisk) CanFit(int) bool                                    { return true }
+func (*fullDisk) Release(int)                                        {}
+
+func (d *fullDisk) Reserve(int) bool {
+	if d.freed.Load() {
+		return true
+	}
+	d.refuse()
+	return false
+}
+
+func TestLargeMessageWaitsForDiskSpace(t *testing.T) {
+	for _, p := range protocols {
+		if p.piped = true; !hasLargeFrames(p) {
+			continue
+		}
+		t.Run(p.label, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				disk := &fullDisk{LeaderLog: trial.NewMemoryLog().Lead()}
+				n := startNodeWith(t, p, broker.Options{Log: disk}, p)
+				disk.refuse = func() { n.broker.Alarms.Set(broker.DiskAlarm, true) }
+				n.broker.SetMaxMessageSize(2 << 20)
+				c := n.connect(p, "guest")
+				if c.publish("q", strings.Repeat("x", 1<<20)); p.hasChannels() {
+					c.expect("blocked low on disk")
+				}
+				if p.sessions { // a link cannot wait without its connection, so the message is refused
+					c.expect("error 530")
+					return
+				}
+				if n.expectAfter(5*time.Second, 1); len(c.events) > 0 {
+					t.Fatalf("got %q while the disk is full", <-c.events)
+				}
+				disk.freed.Store(true)
+				if n.broker.Alarms.Set(broker.DiskAlarm, false); p.hasChannels() {
+					c.expect("unblocked", "confirm 1")
+				} else {
+					c.expect("confirm 1")
+				}
+			})
+		})
 	}
 }
