@@ -220,11 +220,11 @@ func (c *Conn) Drain(timeout time.Duration) {
 // Log logs an event with the connection's name and, as far as they are known, its client ID, user and virtual host.
 // err may be nil. Other goroutines may call it once the connection is open.
 func (c *Conn) Log(level slog.Level, event string, err error, attrs ...any) {
-	logger := c.acceptor.opt.Logger
+	logger := c.acceptor.opt.Logger.With("domain", "connection") // selects log.connection.level
 	if !logger.Enabled(context.Background(), level) {
 		return
 	}
-	all := append([]any{"domain", "connection", "connection", c.name}, attrs...)
+	all := append([]any{"connection", c.name}, attrs...)
 	for _, a := range [...][2]string{{"client_id", c.clientID}, {"user", c.user}, {"vhost", c.vhost}} {
 		if a[1] != "" {
 			all = append(all, a[0], broker.EscapeForLog(a[1]))

@@ -32,13 +32,19 @@ func simulateAll(t *testing.T, applies func(protocol) bool, test func(*testing.T
 		t.Run(p.label, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				log := make(logLines, 100)
-				p := protocolsWith(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})))[i]
+				warnings := slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})
+				p := protocolsWith(slog.New(categorized{warnings}))[i]
 				p.piped = true
 				test(t, startNodeWith(t, p, broker.Options{}, p), p, log)
 			})
 		})
 	}
 }
+
+// categorized drops the lines of a logger that has not been given its category with With, where the node looks for it.
+type categorized struct{ slog.Handler }
+
+func (categorized) Handle(context.Context, slog.Record) error { return nil }
 
 func always(protocol) bool { return true }
 
