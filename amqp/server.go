@@ -138,7 +138,8 @@ func New(opt Options) *Server {
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: "AMQP 0-9-1", Label: "amqp091",
 		ReverseDNS: opt.ReverseDNS, RefusesImmediately: true, InterleavesBodies: true,
 		Timeouts: frontend.Timeouts{
-			TLS: opt.TLSTimeout, Handshake: opt.HandshakeTimeout, RefusedLogin: opt.SilentClose, Close: opt.CloseTimeout,
+			TLS: opt.TLSTimeout, Handshake: opt.HandshakeTimeout,
+			RefusedLogin: opt.SilentClose, Close: opt.CloseTimeout,
 		},
 		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})

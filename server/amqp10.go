@@ -45,5 +45,6 @@ func (s *Server) shareAMQPListeners() {
 
 // timeouts returns the timeouts that the other protocols share with AMQP 0-9-1.
 func timeouts(p *amqp.Options, handshake time.Duration) frontend.Timeouts {
-	return frontend.Timeouts{TLS: p.TLSTimeout, Handshake: handshake, RefusedLogin: p.SilentClose, Close: p.CloseTimeout}
+	return frontend.Timeouts{TLS: p.TLSTimeout, Handshake: handshake,
+		RefusedLogin: p.SilentClose, Close: p.CloseTimeout}
 }

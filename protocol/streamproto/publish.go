@@ -89,7 +89,8 @@ func (c *conn) addPublisher(r *wire.Request) (wire.Code, error) {
 			return wire.PreconditionFailed, nil
 		}
 	}
-	p := &publisher{id: r.ID, reference: r.Name, handle: h, session: session, maxBytes: c.entryBytesLimit(maxBatchBytes)}
+	p := &publisher{id: r.ID, reference: r.Name, handle: h, session: session,
+		maxBytes: c.entryBytesLimit(maxBatchBytes)}
 	c.mu.Lock()
 	c.publishers[p.id] = p
 	c.mu.Unlock()

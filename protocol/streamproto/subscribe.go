@@ -53,7 +53,8 @@ func (c *conn) subscribe(r *wire.Request) error {
 		code = c.checkSubscribe(r)
 	}
 	if code == wire.OK {
-		s := &subscription{id: r.ID, handle: h, spec: r.Offset, properties: r.Properties, filter: newFilter(r.Properties)}
+		s := &subscription{id: r.ID, handle: h, spec: r.Offset, properties: r.Properties,
+			filter: newFilter(r.Properties)}
 		s.credit.Store(int64(r.Credit))
 		if isSingleActive(r) {
 			code, err = s.join(r)

@@ -32,12 +32,14 @@ func protocolsWith(logger *slog.Logger) []protocol {
 		amqp10Protocol(func(o *amqp10proto.Options) {
 			o.Logger, o.Timeouts.RefusedLogin = logger, silentClose(logger)
 		}),
-		mqttProtocol(false, logger), mqttProtocol(true, logger), stompProtocol(false, logger), stompProtocol(true, logger)}
+		mqttProtocol(false, logger), mqttProtocol(true, logger),
+		stompProtocol(false, logger), stompProtocol(true, logger)}
 }
 
 func amqpProtocol(logger *slog.Logger) protocol {
 	start := func(_ *testing.T, b *broker.Broker) *frontend.Acceptor {
-		return amqp.New(amqp.Options{Broker: b, Logger: logger, Heartbeat: -1, SilentClose: silentClose(logger)}).Acceptor
+		return amqp.New(amqp.Options{Broker: b, Logger: logger, Heartbeat: -1,
+			SilentClose: silentClose(logger)}).Acceptor
 	}
 	return protocol{name: "AMQP 0-9-1", label: "amqp091", dial: dialAMQP, start: start, heartbeats: true}
 }
