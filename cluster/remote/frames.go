@@ -137,6 +137,7 @@ type attachRequest struct {
 }
 
 // selfCountedArg carries ConsumerOptions.SelfCounted as the first consumer argument, which older nodes ignore.
+// If a client's own arguments start with that name, they follow one that has the real value.
 const selfCountedArg = "x-leveret-self-counted"
 
 func (a *attachRequest) append(dst []byte) []byte {
@@ -149,8 +150,8 @@ func (a *attachRequest) append(dst []byte) []byte {
 	}
 	dst = binary.AppendUvarint(codec.AppendBytes(dst, a.opt.Tag), uint64(a.opt.Prefetch))
 	args := a.opt.Arguments
-	if a.opt.SelfCounted {
-		args = append(message.Table{{Name: selfCountedArg, Value: true}}, args...)
+	if a.opt.SelfCounted || len(args) > 0 && args[0].Name == selfCountedArg {
+		args = append(message.Table{{Name: selfCountedArg, Value: a.opt.SelfCounted}}, args...)
 	}
 	return appendTable(binary.AppendVarint(dst, int64(a.opt.Priority)), args)
 }
@@ -163,7 +164,8 @@ func (p *parser) attachRequest() (a attachRequest) {
 		a.opt.Tag, a.opt.Prefetch = p.string(), uint16(p.Uvarint())
 		a.opt.Priority, a.opt.Arguments = int32(p.Varint()), p.table()
 		if args := a.opt.Arguments; len(args) > 0 && args[0].Name == selfCountedArg {
-			a.opt.SelfCounted, a.opt.Arguments = true, args[1:]
+			a.opt.SelfCounted, _ = args[0].Value.(bool)
+			a.opt.Arguments = args[1:]
 		}
 	}
 	return a

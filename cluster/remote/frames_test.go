@@ -143,3 +143,13 @@ func TestOnlyEagerConsumersAttachBeforeAllClaims(t *testing.T) {
 		}
 	}
 }
+
+func TestClientArgumentDoesNotSetSelfCounted(t *testing.T) {
+	for _, selfCounted := range []bool{false, true} {
+		sent := attachRequest{opt: queue.ConsumerOptions{SelfCounted: selfCounted,
+			Arguments: message.Table{{Name: selfCountedArg, Value: !selfCounted}}}}
+		if got := newParser(sent.append(nil)).attachRequest(); !reflect.DeepEqual(got, sent) {
+			t.Errorf("%+v, want %+v", got.opt, sent.opt)
+		}
+	}
+}
