@@ -42,6 +42,9 @@ func (s *Server) serveRemoteConsumers(w http.ResponseWriter, r *http.Request) {
 type consumerClient struct{ Name, Connection string }
 
 func clientOf(c *frontend.ConnectionView) consumerClient {
+	if c.Protocol == frontend.DirectProtocol { // it has no connection to view or close
+		return consumerClient{Name: c.Name}
+	}
 	return consumerClient{clientName(c), c.Name}
 }
 

@@ -291,9 +291,9 @@ func (d *diagnosis) clientNames(c *diagnose.Finding, q *feedRow) (
 	for _, h := range c.Consumers[:min(len(c.Consumers), 20)] {
 		name := ""
 		for _, k := range d.consumers[q.resourceName] {
-			if k.Status.Slot == h.Slot {
-				name = clientName(k.Channel.Connection)
-				connection = cmp.Or(connection, k.Channel.Connection.Name)
+			if k.Status.Slot == h.Slot && !k.Channel.Protocol.UsesOffsets() { // readers by offset have no slot
+				client := clientOf(k.Channel.Connection)
+				name, connection = client.Name, cmp.Or(connection, client.Connection)
 			}
 		}
 		if name == "" {

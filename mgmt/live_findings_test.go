@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -368,4 +370,23 @@ func TestMissedCancellationIsReported(t *testing.T) {
 		ts.do("DELETE", cancel, "")
 		ts.expectAdvice(t, "revoke")
 	})
+}
+
+func TestFindingNamesItsOwnClients(t *testing.T) {
+	consumer := func(name, protocol string, p broker.Protocol) *frontend.ConsumerView {
+		return &frontend.ConsumerView{Channel: &frontend.ChannelView{Protocol: p,
+			Connection: &frontend.ConnectionView{Name: name, Protocol: protocol}}}
+	}
+	for want, consumers := range map[string][]*frontend.ConsumerView{
+		`["slow"] "slow"`: {consumer("a", frontend.KafkaProtocol, broker.ProtocolKafka),
+			consumer("slow", "AMQP 0-9-1", broker.ProtocolAMQP091),
+			consumer("z", frontend.StreamProtocol, broker.ProtocolStream)},
+		`["Shovel s"] ""`: {consumer("Shovel s", frontend.DirectProtocol, broker.ProtocolAMQP091)},
+	} {
+		d := diagnosis{consumers: map[resourceName][]*frontend.ConsumerView{{}: consumers}}
+		names, connection, _ := d.clientNames(&diagnose.Finding{Consumers: []queue.ConsumerStatus{{Slot: 0}}}, &feedRow{})
+		if got := fmt.Sprintf("%q %q", names, connection); got != want {
+			t.Errorf("the clients and the connection are %s, want %s", got, want)
+		}
+	}
 }
