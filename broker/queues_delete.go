@@ -58,7 +58,7 @@ func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, rep
 		return
 	}
 	check := func(peers map[string]bool) {
-		if q.streamUsage().hasReaders(peers, b.Now()) || groupMayRead(b, q) {
+		if q.streamUsage().hasReaders(peers, b.Now()) || groupMayRead(&b.opt, q) {
 			reply(0, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use",
 				q.Options().Name, q.Options().VHost))
 			return

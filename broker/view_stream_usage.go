@@ -88,13 +88,23 @@ func (pb PeerBackend) HasReaders(id uint64) bool {
 		return false
 	}
 	q := st.ref.Load()
-	return q.streamUsage().hasLocalReaders() || groupMayRead(pb.b, q)
+	return q.streamUsage().hasLocalReaders() || groupMayRead(&pb.b.opt, q)
+}
+
+// MayHaveReaders reports whether readers by offset or Kafka groups would make if-unused fail for a stream that this
+// node leads. It asks the other nodes, and so may block.
+func (r QueueRef) MayHaveReaders() bool {
+	var peers map[string]bool
+	if c, ok := r.vw.opt.Cluster.(ReaderFinder); ok {
+		peers = c.PeerReaders(r.q.ID())
+	}
+	return r.q.streamUsage().hasReaders(peers, r.vw.opt.Clock.Now()) || groupMayRead(r.vw.opt, r.q)
 }
 
 // groupMayRead covers the members of Kafka groups that do not fetch at the moment. It blocks only if the virtual host
 // has a group stream.
-func groupMayRead(b *Broker, q *queueRef) bool {
-	return b.opt.GroupMayRead != nil && b.opt.GroupMayRead(q.Options().VHost, q.ID())
+func groupMayRead(o *Options, q *queueRef) bool {
+	return o.GroupMayRead != nil && o.GroupMayRead(q.Options().VHost, q.ID())
 }
 
 func (u *streamUsage) hasLocalReaders() bool { return u.consumers.Load() > 0 || u.holds.Load() > 0 }

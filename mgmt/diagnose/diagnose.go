@@ -84,6 +84,9 @@ func Explain(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates Que
 	for _, a := range b.Alarms.Raised() {
 		d.alarms = append(d.alarms, alarm{string(a), b.Alarms.Since(a)})
 	}
+	if d.isStream && d.lacksConsumers() && b.StateQueues.GroupStream(v.VHost) != nil {
+		d.hasReaders = q.MayHaveReaders() // group members count as consumers only while they fetch
+	}
 	if d.lacksConsumers() {
 		if d.DeadLetterSources = b.Views.DeadLetterQueues(v.VHost)[v.Name]; d.DeadLetterSources != nil {
 			q.SampleDeadLetters(v, &d.DeadLetterSample)

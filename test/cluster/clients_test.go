@@ -224,3 +224,24 @@ func TestLagMetricCoversKafkaGroups(t *testing.T) {
 		})
 	})
 }
+
+func TestDiagnosisKnowsGroupMembersThatDoNotFetch(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes, seeds := startKafkaCluster(t)
+		names := []string{"a", "b", "c"} // at most one has its leader on the coordinator's node
+		for i, n := range nodes {
+			n.declareFilled(names[i], streamWithReplicas(3), 1)
+		}
+		c := newKafkaClient(t, seeds, kgo.ConsumerGroup("g"), kgo.ConsumeTopics(names...))
+		c.PauseFetchTopics(names...)
+		nodes[0].awaitResponse(":15672/api/leveret/kafka/groups/%2F/g", `"Stable"`)
+		await := func(part string) {
+			for _, name := range names {
+				nodes[0].awaitResponse(":15672/api/leveret/queues/%2F/"+name+"/explain", part)
+			}
+		}
+		await(`"causes":[]`)
+		c.Close()
+		await("no_consumers")
+	})
+}
