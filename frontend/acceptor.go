@@ -44,6 +44,9 @@ type Options struct {
 	// whose clients do not use a full socket for flow control. A consumer that finds the output full must then call
 	// Socket.Wake.
 	ClientsMustRead bool
+	// ClientsMustSend closes a client that pauses a message for Timeouts.Body while the budget for partly received
+	// messages is exhausted, even if only the readers of other protocols wait for it.
+	ClientsMustSend bool
 	// InterleavesBodies leaves a slow message to the protocol, which ends only its channel; see Conn.WatchesBodies.
 	InterleavesBodies bool
 

@@ -31,7 +31,7 @@ type partialBodies struct {
 	bytes           int       // counted in the budget
 	exempt, waiting bool      // as recorded in the admission
 	blocked         bool      // see SetBodiesBlocked
-	watchedSince    time.Time // zero unless memory is scarce
+	watchedSince    time.Time // zero unless checkPartial watches the progress
 	progress        Progress  // of all received bytes
 }
 
@@ -64,7 +64,12 @@ func (c *Conn) MayGrow() bool {
 }
 
 // AwaitMemory stalls until MayGrow returns true.
-func (c *Conn) AwaitMemory() error { return c.Stall(nil, func() bool { return !c.MayGrow() }) }
+func (c *Conn) AwaitMemory() error {
+	if c.acceptor.opt.ClientsMustSend {
+		defer c.in.interrupt() // for checkPartial
+	}
+	return c.Stall(nil, func() bool { return !c.MayGrow() })
+}
 
 // IsExempt reports whether the connection may exceed the budget, which lasts until PartialBytes is 0.
 func (c *Conn) IsExempt() bool { return c.partial.exempt }
@@ -105,15 +110,19 @@ func (c *Conn) CountPartial(n int) {
 func (c *Conn) SetBodiesBlocked(blocked bool) { c.partial.blocked = blocked }
 
 func (c *Conn) checkPartial(now time.Time) (next time.Time, _ error) {
-	p := &c.partial
-	if p.bytes == 0 || !c.acceptor.isMemoryScarce() {
+	p, received := &c.partial, c.in.received.bytes.Load()
+	scarce := p.bytes > 0 && c.acceptor.isMemoryScarce()
+	if !scarce && (p.bytes == 0 || !c.acceptor.opt.ClientsMustSend) {
 		p.watchedSince = time.Time{}
 		return next, nil
+	}
+	if !scarce && (received != p.progress.position || !c.acceptor.partialBudget().Exhausted()) {
+		p.progress = Progress{received, now}
 	}
 	if p.watchedSince = cmp.Or(p.watchedSince, now); c.acceptor.opt.InterleavesBodies {
 		return next, nil
 	}
-	return c.CheckBody(&p.progress, now, c.in.received.bytes.Load())
+	return c.CheckBody(&p.progress, now, received)
 }
 
 // WatchesBodies reports whether the connection has partly received messages while memory is scarce. With

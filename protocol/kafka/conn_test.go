@@ -132,6 +132,18 @@ func TestSilentClientsCannotKeepTheMemoryBudget(t *testing.T) {
 	})
 }
 
+// The readers that wait for the budget may belong to another protocol.
+func TestSilentClientReleasesExhaustedBudget(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		f.connect().write(encodeRequest(produceRequest("t", 0, batchOf(strings.Repeat("x", 4<<20))), 1)[:2<<20])
+		time.Sleep(time.Second)
+		f.broker.Budgets.SetWatermark(1 << 20)
+		equal(t, "exhausted at first", f.broker.Budgets.PartialBodies.Exhausted(), true)
+		time.Sleep(11 * time.Second)
+		equal(t, "exhausted after two intervals", f.broker.Budgets.PartialBodies.Exhausted(), false)
+	})
+}
+
 func TestWaitingFetchHoldsNoDecodeBudget(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		f.addTopic("wide", 1000)

@@ -100,7 +100,7 @@ func New(opt Options) *Server {
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.KafkaProtocol, Label: "kafka",
 		LogName: "Kafka", Timeouts: opt.Timeouts, ReverseDNS: opt.ReverseDNS,
-		RefusesImmediately: true, CloseIsOptional: true,
+		RefusesImmediately: true, CloseIsOptional: true, ClientsMustSend: true,
 		NoRates:    true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})

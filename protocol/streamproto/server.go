@@ -90,7 +90,7 @@ func New(opt Options) *Server {
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: frontend.StreamProtocol, Label: "stream",
 		LogName: "stream", Timeouts: opt.Timeouts, ReverseDNS: opt.ReverseDNS, RefusesImmediately: true,
-		NoRates:    true,
+		NoRates: true, ClientsMustSend: true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s
