@@ -320,11 +320,11 @@ func (i *importer) readQueue(item json.RawMessage) error {
 		args = append(args, message.Field{Name: "x-queue-type", Value: q.Type})
 	}
 	def := meta.Queue{VHost: q.VHost, Name: q.Name, Durable: q.Durable, AutoDelete: q.AutoDelete, Arguments: args}
-	if _, err := parseStoredArguments(&def); err != nil { // checkQueueWork validates the work settings
+	if _, err := parseStoredArguments(&def); err != nil { // checkQueueFeatures validates the work settings
 		return invalidf("%s", errorText(err))
 	}
-	if def.Work = firstWorkArgument(args) != ""; def.Work {
-		i.checks = append(i.checks, func() error { return i.checkQueueWork(&def) })
+	if def.Work = firstWorkArgument(args) != ""; len(argumentUses(args)) > 0 {
+		i.checks = append(i.checks, func() error { return i.checkQueueFeatures(&def) })
 	}
 	i.queues = append(i.queues, def)
 	return nil

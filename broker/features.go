@@ -37,11 +37,20 @@ type featureUse struct {
 // featureUses lists those of one definition.
 type featureUses []featureUse
 
+// gatedSettings lists the policy keys, and thereby their queue arguments, that a released node does not know. A row
+// makes declares, policies and imports check the feature, and lets a node start whose queue has an invalid value from
+// such a release. The work settings have their own rules; see below.
+var gatedSettings = []featureUse{ // read-only
+	{queue.KeepDeadLettersKey, feature.KeptDeadLetters},
+}
+
 // usesOf returns the features that a queue or policy needs. workKey is its first work setting, or "". value
 // returns a setting by its name, which is prefix and the policy key.
 func usesOf(workKey, prefix string, value func(name string) any) (uses featureUses) {
-	if name := prefix + queue.KeepDeadLettersKey; value(name) == true {
-		uses = append(uses, featureUse{name, feature.KeptDeadLetters})
+	for _, s := range gatedSettings {
+		if v := value(prefix + s.key); v != nil && v != false {
+			uses = append(uses, featureUse{prefix + s.key, s.needs})
+		}
 	}
 	if workKey == "" {
 		return uses
@@ -210,9 +219,9 @@ func (i *importer) refusePolicy(n meta.PolicyName, body json.RawMessage, err err
 	return nil
 }
 
-// checkQueueWork validates the work settings of an imported queue, unless an earlier build has
-// declared that queue and so they do not apply. mu must be held.
-func (i *importer) checkQueueWork(def *meta.Queue) error {
+// checkQueueFeatures validates the work settings and gatedSettings of an imported queue, unless an earlier
+// build has declared that queue. mu must be held.
+func (i *importer) checkQueueFeatures(def *meta.Queue) error {
 	old := i.b.meta.Queues[meta.Name{VHost: def.VHost, Name: def.Name}]
 	if old != nil && !old.Work && firstWorkArgument(old.Arguments) != "" {
 		return nil
@@ -222,6 +231,11 @@ func (i *importer) checkQueueWork(def *meta.Queue) error {
 	}
 	if old != nil {
 		return nil
+	}
+	for _, s := range gatedSettings {
+		if err := checkExtension(def.VHost, def.Name, def.Arguments, "x-"+s.key); err != nil {
+			return invalidf("%s", errorText(err))
+		}
 	}
 	return argumentUses(def.Arguments).check(i.b.Features)
 }

@@ -232,3 +232,51 @@ func TestUseOfMQTTIsStoredAndHidden(t *testing.T) {
 		t.Errorf("used: %v, global parameters: %v", n.Features.InUse(feature.MQTT), n.Parameters.ListGlobal())
 	}
 }
+
+func TestInvalidGatedArgumentOfAnEarlierBuildIsIgnored(t *testing.T) {
+	for _, s := range gatedSettings {
+		n, args := newNode(t), message.Table{{Name: "x-" + s.key, Value: message.Array{}}}
+		n.Close()
+		n.must(n.store.Commit(meta.New().PutQueue(
+			&meta.Queue{ID: 1000, VHost: "/", Name: "old", Durable: true, Arguments: args})))
+		n.open()
+		for name, isStored := range map[string]bool{"old": true, "new": false} {
+			_, err := n.Import(t.Context(), fmt.Appendf(nil,
+				`{"queues":[{"vhost":"/","name":%q,"durable":true,"arguments":{"x-%s":[]}}]}`, name, s.key))
+			if (err == nil) != isStored {
+				t.Errorf("%s: import of the %s queue: %v", s.key, name, err)
+			}
+		}
+		if n.client("guest", "/").declare(QueueDeclare{Queue: "new", Arguments: args}) == nil {
+			t.Errorf("%s: a new queue has an invalid value", s.key)
+		}
+	}
+}
+
+// The test borrows a key that every queue type and operator policies have.
+func TestOneRowGatesASettingEverywhere(t *testing.T) {
+	defer func(rows []featureUse) { gatedSettings = rows }(gatedSettings)
+	gatedSettings = []featureUse{{"max-length-bytes", feature.MQTT}}
+	args, policy := message.Table{{Name: "x-max-length-bytes", Value: int64(1)}}, inFlightPolicy("q")
+	policy.Definition = json.RawMessage(`{"max-length-bytes":1}`)
+	m := newMember(t, true, func(o *Options) {
+		o.Cluster = &mixedCluster{outdated: []string{"old@host"}}
+		o.VHosts.Policies = []VHostPolicy{{Name: "p", Pattern: "new", Queues: "q", ApplyTo: "queues",
+			Definition: policy.Definition}}
+	})
+	c := m.client("guest", "/")
+	_, policyErr := m.Policies.Put(t.Context(), policy)
+	_, importErr := m.Import(t.Context(),
+		json.RawMessage(`{"queues":[{"vhost":"/","name":"q","arguments":{"x-max-length-bytes":1}}]}`))
+	for way, err := range map[string]error{
+		"policy": policyErr, "import": importErr, "declare": c.declare(QueueDeclare{Queue: "q", Arguments: args}),
+		"super stream": c.CreateSuperStream("s", []string{"s-0"}, []string{"0"}, args),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "upgrade and start old@host") {
+			t.Errorf("%s: got %v", way, err)
+		}
+	}
+	if m.vhost("new"); len(m.Policies.List(true)) > 0 || m.Features.InUse(feature.MQTT) {
+		t.Error("a default operator policy has bypassed the check")
+	}
+}

@@ -72,13 +72,17 @@ func (s *Session) addPartitions(
 	var storeErr error
 	done := make(chan error, 1)
 	s.updateTopology(func(err error) { done <- err }, func() (cs []meta.Change, err error) {
+		uses := argumentUses(args)
+		if err := uses.check(s.b.Features); err != nil {
+			return nil, message.Errorf(message.PreconditionFailed, "%s", err)
+		}
 		if err := check(); err != nil || validateOnly {
 			return nil, err
 		}
 		if created, cs, storeErr = s.newPartitions(view, args); storeErr != nil {
 			return cs, nil // the partitions that exist must be stored before they can be deleted
 		}
-		return append(cs, bind()...), nil
+		return slices.Concat(cs, uses.record(s.b.Features), bind()), nil
 	})
 	if err := <-done; err != nil || storeErr == nil {
 		return err

@@ -118,6 +118,11 @@ func (vs *VHosts) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []
 		def := &meta.Policy{PolicyName: name, Pattern: p.Queues, ApplyTo: p.ApplyTo, Definition: p.Definition}
 		if err := enableWork(def).check(vs.features); err != nil {
 			def.Work = false // its other keys apply
+			if policyUses(*def).check(vs.features) != nil {
+				vs.opt.Logger.Error("a default operator policy is skipped; set it later",
+					"vhost", vhost, "policy", p.Name, "err", err)
+				continue
+			}
 			vs.opt.Logger.Error("a key of a default operator policy has no effect; set the policy again later",
 				"vhost", vhost, "policy", p.Name, "err", err)
 		}
