@@ -120,7 +120,7 @@ type Options struct {
 }
 
 // Broker is the core of one node. Its own methods create and delete queues, exchanges and bindings, and move messages
-// between them. Every other subject belongs to a part. No released function returns a Broker, so all of this is
+// between them. Most other subjects belong to a part. No released function returns a Broker, so all of this is
 // internal and may change.
 type Broker struct {
 	// The parts, which never change after Open. A part refers only to parts that precede it, and never to the Broker.

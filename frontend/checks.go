@@ -7,12 +7,14 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// checks is everything that can close a connection of any protocol, apart from its frames. To add a check, add it
-// here, and test it in internal/contract/lifecycle_test.go.
+// checks lists the checks that all protocols share. To add one, add it here, and test it in
+// internal/contract/lifecycle_test.go.
 //
-// The reader runs the checks in this order after each Socket.Wake, also while it is stalled. A check returns when it
-// must run again, where zero means at the next wake-up, or the cause for closing the connection. Every protocol that
-// can report errors tells its client about a *message.Error. A check must not block.
+// The reader runs the checks in this order after each Socket.Wake and at the earliest time that one has returned, also
+// while it is idle or stalled. A check must not block. It returns that time, where zero means none, or the cause for
+// closing the connection. Every protocol that can report errors tells its client about a *message.Error; wrap it in
+// Forced if it deserves no warning in the log. MQTT and AMQP 1.0 choose their codes in disconnectReason and
+// closeReason.
 var checks = [...]func(c *Conn, now time.Time) (next time.Time, cause error){
 	(*Conn).checkFailure,
 	(*Conn).checkHandshake,

@@ -13,7 +13,7 @@ import (
 )
 
 // The range of inter-node protocol versions that this node speaks. A version also covers the contents
-// of frames. Build bb65c89 speaks only version 1.
+// of frames. Build bb65c89 speaks only version 1, and 9b2fe6a0 up to 6. No release speaks 7 yet.
 const (
 	MinProtocol = 1
 	MaxProtocol = 7
