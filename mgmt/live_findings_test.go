@@ -384,7 +384,8 @@ func TestFindingNamesItsOwnClients(t *testing.T) {
 		`["Shovel s"] ""`: {consumer("Shovel s", frontend.DirectProtocol, broker.ProtocolAMQP091)},
 	} {
 		d := diagnosis{consumers: map[resourceName][]*frontend.ConsumerView{{}: consumers}}
-		names, connection, _ := d.clientNames(&diagnose.Finding{Consumers: []queue.ConsumerStatus{{Slot: 0}}}, &feedRow{})
+		names, connection, _ := d.clientNames(&diagnose.Finding{Consumers: []queue.ConsumerStatus{{Slot: 0}}},
+			&feedRow{})
 		if got := fmt.Sprintf("%q %q", names, connection); got != want {
 			t.Errorf("the clients and the connection are %s, want %s", got, want)
 		}

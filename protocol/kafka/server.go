@@ -25,7 +25,7 @@ type Options struct {
 	Broker   *broker.Broker          // required; it also sets max_message_size
 	Groups   *group.Service          // required
 	Logger   *slog.Logger            // nil means slog.Default
-	Counters *frontend.KafkaCounters // of the Registry; nil means that nobody reads them
+	Counters *frontend.KafkaCounters // of the Registry; nil if they are not read
 
 	// Mechanisms are the enabled ways to log in. PLAIN is the only SASL mechanism. A client that skips
 	// SASL is identified by its TLS certificate if it has one and EXTERNAL is listed, and otherwise

@@ -37,7 +37,7 @@ import (
 type Options struct {
 	Broker    *broker.Broker
 	Logger    *slog.Logger
-	Counters  *frontend.MQTTCounters // of the Registry; nil means that nobody reads them
+	Counters  *frontend.MQTTCounters // of the Registry; nil if they are not read
 	State     *state.Store
 	ClientIDs *takeover.Registry
 	WebSocket frontend.WebSocket // for Server.WebAcceptor

@@ -18,7 +18,7 @@ type Address = frontend.Address
 type Options struct {
 	Broker   *broker.Broker           // required; it also sets max_message_size
 	Logger   *slog.Logger             // nil means slog.Default
-	Counters *frontend.StreamCounters // of the Registry; nil means that nobody reads them
+	Counters *frontend.StreamCounters // of the Registry; nil if they are not read
 
 	// Mechanisms are the SASL mechanisms, in the order in which clients see them. Names other than
 	// PLAIN, EXTERNAL and ANONYMOUS are ignored, so the result of amqp.Server.Mechanisms will do. nil
