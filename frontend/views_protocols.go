@@ -65,9 +65,8 @@ type StreamConsumerView struct {
 	Active bool
 	// ActivityStatus is "up", or "single_active" or "waiting" for a single active consumer.
 	ActivityStatus string
-	// Group is the name of a single active consumer's group, and is otherwise empty. SuperStream is
-	// the super stream that such a consumer has named.
-	Group, SuperStream string
+	// Group is the name of a single active consumer's group, and is otherwise empty.
+	Group string
 }
 
 // AMQP10Protocol is ConnectionView.Protocol for AMQP 1.0.

@@ -75,7 +75,7 @@ func (s *subscription) view() frontend.StreamConsumerView {
 		v.Lag = end - next
 	}
 	if s.group != "" {
-		if v.SuperStream, v.ActivityStatus = s.properties.Get("super-stream"), "waiting"; v.Active {
+		if v.ActivityStatus = "waiting"; v.Active {
 			v.ActivityStatus = "single_active"
 		}
 	}
