@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -323,7 +324,8 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	if _, err := parseStoredArguments(&def); err != nil { // checkQueueFeatures validates the work settings
 		return invalidf("%s", errorText(err))
 	}
-	if def.Work = firstWorkArgument(args) != ""; len(argumentUses(args)) > 0 {
+	isGiven := func(s featureUse) bool { _, given := args.Get("x-" + s.key); return given }
+	if def.Work = firstWorkArgument(args) != ""; def.Work || slices.ContainsFunc(gatedSettings, isGiven) {
 		i.checks = append(i.checks, func() error { return i.checkQueueFeatures(&def) })
 	}
 	i.queues = append(i.queues, def)

@@ -151,7 +151,7 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 			statePrefix)
 		return false
 	}
-	// An older node may have joined since the import checked the work settings.
+	// An older node may have joined since the import checked the features.
 	if err := cmp.Or(i.b.Limits.checkNewQueue(q.VHost, q.Name, q.Arguments),
 		argumentUses(q.Arguments).check(i.b.Features)); err != nil {
 		i.warn("queues", q.VHost, q.Name, "skipped: %s", errorText(err))

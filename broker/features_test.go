@@ -280,3 +280,11 @@ func TestOneRowGatesASettingEverywhere(t *testing.T) {
 		t.Error("a default operator policy has bypassed the check")
 	}
 }
+
+func TestImportChecksADisabledGatedArgument(t *testing.T) {
+	_, err := newNode(t).Import(t.Context(), json.RawMessage(`{"queues":[{"vhost":"/","name":"s","durable":true,
+		"arguments":{"x-queue-type":"stream","x-dead-letter-at-least-once":false}}]}`))
+	if err == nil || !strings.Contains(err.Error(), "invalid arg") {
+		t.Errorf("got %v, want the error of a declare", err)
+	}
+}
