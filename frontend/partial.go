@@ -64,12 +64,7 @@ func (c *Conn) MayGrow() bool {
 }
 
 // AwaitMemory stalls until MayGrow returns true.
-func (c *Conn) AwaitMemory() error {
-	if c.acceptor.opt.ClientsMustSend {
-		defer c.in.interrupt() // for checkPartial
-	}
-	return c.Stall(nil, func() bool { return !c.MayGrow() })
-}
+func (c *Conn) AwaitMemory() error { return c.Stall(nil, func() bool { return !c.MayGrow() }) }
 
 // IsExempt reports whether the connection may exceed the budget, which lasts until PartialBytes is 0.
 func (c *Conn) IsExempt() bool { return c.partial.exempt }
@@ -84,8 +79,8 @@ func (c *Conn) CountPartial(n int) {
 	budget.Add(n)
 	if p.bytes += n; p.bytes == 0 {
 		p.watchedSince = time.Time{}
-	} else if p.bytes == n && c.acceptor.isMemoryScarce() {
-		c.in.interrupt() // for checkPartial
+	} else if p.bytes == n && (c.acceptor.isMemoryScarce() || c.acceptor.opt.ClientsMustSend && c.in.cold) {
+		c.in.interrupt() // for checkPartial, which a warm socket runs regularly
 	}
 	leaves := p.bytes == 0 && (p.exempt || p.waiting)
 	if !leaves && (n >= 0 || !a.contended.Load() || budget.Exhausted()) {
@@ -125,7 +120,7 @@ func (c *Conn) checkPartial(now time.Time) (next time.Time, _ error) {
 	return c.CheckBody(&p.progress, now, received)
 }
 
-// WatchesBodies reports whether the connection has partly received messages while memory is scarce. With
+// WatchesBodies reports whether checkPartial watches the connection's partly received messages. With
 // Options.InterleavesBodies, Handler.HandleWakeup must then call CheckBody for each of them.
 func (c *Conn) WatchesBodies() bool { return !c.partial.watchedSince.IsZero() }
 

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
 )
@@ -93,6 +96,22 @@ func TestPartialFrameCountsInBudget(t *testing.T) {
 	testwait.Eventually(t, "the frame is counted", budget.Exhausted)
 	c.nc.Close()
 	testwait.Eventually(t, "the frame is released", func() bool { return !budget.Exhausted() })
+}
+
+// Without heartbeats and after few reads, nothing else wakes the reader.
+func TestSilentClientReleasesExhaustedBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startVirtualNode(t, broker.Options{}, streamproto.Options{})
+		c := n.connectWithFrameMax(1 << 20)
+		defer c.nc.Close()
+		time.Sleep(time.Minute) // the socket is cold, and the handshake's timer has passed
+		c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:100<<10])
+		time.Sleep(time.Second)
+		n.broker.Budgets.SetWatermark(8 << 10)
+		equal(t, "exhausted at first", n.broker.Budgets.PartialBodies.Exhausted(), true)
+		time.Sleep(2 * time.Minute)
+		equal(t, "exhausted after two intervals", n.broker.Budgets.PartialBodies.Exhausted(), false)
+	})
 }
 
 // subBatch encodes a sub-batch entry that declares count messages.
