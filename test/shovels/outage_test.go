@@ -23,7 +23,8 @@ func (n *node) sendLarge(exchange, key string, count int) {
 // Each connection that the source closes counts as a delivery of all its messages.
 // This test uses real sockets and time, because the kernel implements the send timeout.
 func TestPrefetchShrinksAfterTheSourceClosesAStalledConnection(t *testing.T) {
-	from, n := start(t, func(o *server.Options) { o.Sockets.SendTimeout = 200 * time.Millisecond }), start(t)
+	// The timeout must not expire before the link's buffer is full, even if a busy machine pauses the link.
+	from, n := start(t, func(o *server.Options) { o.Sockets.SendTimeout = 3 * time.Second }), start(t)
 	from.declare("a", nil)
 	n.SetAlarm(broker.MemoryAlarm, true)
 	n.shovel(from.uri(), "amqp://", aToB)
