@@ -11,7 +11,7 @@ import (
 
 // A stalled reader has stopped reading. It still runs the checks and Handler.HandleWakeup, so it sends heartbeats and
 // notices when the connection must close. The functions in this file then return the cause. The caller must first
-// commit what it has collected from earlier frames.
+// commit the publishes and acks of earlier frames.
 
 const (
 	// stallInterval is the longest time between two wake-ups of a stalled reader.
