@@ -72,8 +72,8 @@ func (c *Conn) IsExempt() bool { return c.partial.exempt }
 // PartialBytes returns the sum of the calls of CountPartial.
 func (c *Conn) PartialBytes() int { return c.partial.bytes }
 
-// CountPartial records that the memory for partly received messages has changed by n bytes. It takes no lock unless
-// memory is short.
+// CountPartial records that the memory for partly received messages has changed by n bytes. It takes no shared lock
+// unless memory is short.
 func (c *Conn) CountPartial(n int) {
 	a, p, budget := &c.acceptor.admission, &c.partial, c.acceptor.partialBudget()
 	budget.Add(n)
