@@ -72,9 +72,15 @@ func TestSessionExpiry(t *testing.T) {
 	p.navigate("#/users")
 	p.click("Live")
 	p.click("Add user")
-	p.fill("Username", "clerk")
 	p.selectOption("Virtual host", "/")
 	p.fill("Password", "clerk")
+	// The dialog checks the name after each edit, and that request must not be the next one. The check is visible only
+	// while it replaces an earlier result.
+	p.fill("Username", "guest")
+	p.see("already exists")
+	p.fill("Username", "clerk")
+	p.seeNo("already exists")
+	p.seeNo("Checking…")
 	n.clock.advance(9 * time.Hour)
 	p.click("Add user")
 	p.see("Your session has expired.")
