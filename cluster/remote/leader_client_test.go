@@ -323,9 +323,12 @@ func TestLeaderClientConcurrentReconnects(t *testing.T) {
 		})
 	}
 	acked := map[uint64]bool{}
-	for i := 0; len(acked) < messages; i++ {
-		acked[<-acks] = true
-		if i%100 == 50 {
+	for len(acked) < messages {
+		n := <-acks
+		if acked[n] {
+			continue // each disconnect loses acks, so counting redeliveries would cause disconnects without bound
+		}
+		if acked[n] = true; len(acked)%40 == 20 {
 			toLeader.disconnect(func() {
 				server.Close()
 				server = NewLeaderServer(k, fromLeader)
