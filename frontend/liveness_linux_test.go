@@ -1,8 +1,13 @@
 package frontend
 
 import (
+	"errors"
 	"io"
+	"net"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // TestBytesAcked checks the counter that shows the progress of a client that reads slowly.
@@ -21,5 +26,47 @@ func TestBytesAcked(t *testing.T) {
 	}
 	if n := s.bytesAcked() - before; n != 1000 {
 		t.Errorf("%d bytes acknowledged, want 1000", n)
+	}
+}
+
+// A stall keeps the frames of a client that has left, but not forever.
+func TestStallOutlastsClient(t *testing.T) {
+	for name, k := range map[string]struct {
+		leaves, resets bool
+		stall, took    time.Duration
+		want           error
+	}{
+		"connected":       {false, false, time.Hour, time.Hour, nil},
+		"closed, shorter": {true, false, time.Minute, time.Minute, nil},
+		"closed, longer":  {true, false, time.Hour, 62 * time.Second, errAbandoned},
+		"reset, shorter":  {true, true, time.Second, time.Second, nil},
+		"reset, longer":   {true, true, time.Hour, 2 * time.Second, syscall.ECONNRESET},
+	} {
+		t.Run(name, func(t *testing.T) {
+			near, far := loopback(t)
+			if k.resets {
+				_ = far.(*net.TCPConn).SetLinger(0) // the result of the stall shows a failure
+			}
+			if k.leaves {
+				far.Close()
+				awaitHangUp(t, near)
+			}
+			synctest.Test(t, func(t *testing.T) {
+				c, begin := bareConn(t, near), time.Now()
+				c.acceptor.opt.Timeouts.setDefaults()
+				c.in.onWakeup = func() (next time.Time, _ error) { return next, nil }
+				err := c.Stall(nil, func() bool { return time.Since(begin) < k.stall })
+				if !errors.Is(err, k.want) || time.Since(begin) != k.took {
+					t.Errorf("got %v after %v, want %v after %v", err, time.Since(begin), k.want, k.took)
+				}
+			})
+		})
+	}
+}
+
+// awaitHangUp waits until the kernel knows that the peer has left. A read would clear the error of a reset.
+func awaitHangUp(t *testing.T, nc net.Conn) {
+	if err := rawConn(nc).Read(func(fd uintptr) bool { return checkFD(int(fd), 0) != nil }); err != nil {
+		t.Fatal(err)
 	}
 }
