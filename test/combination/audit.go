@@ -20,7 +20,7 @@ const idleQueueMemory, idleNodeGrowth = 256 << 10, 6 << 20
 // queueInfo is a queue in the API.
 type queueInfo struct {
 	Name, Type, Node, State string
-	Messages                int
+	Messages, Consumers     int
 	Stored                  int                                         `json:"messages_stored"`
 	Scheduled               int                                         `json:"messages_scheduled"`
 	Removed                 map[string]struct{ Dropped, Forwarded int } `json:"messages_removed"`
@@ -138,7 +138,32 @@ func (r *run) catchUp() {
 			return nil
 		})
 	})
+	r.auditConsumers()
 	r.setWorking(false)
+}
+
+// auditConsumers requires that every node counts the workers, but no consumer from before a fault, and that the
+// workers protect their queue.
+func (r *run) auditConsumers() {
+	if r.has("consume-get") {
+		return
+	}
+	path, refusal := "queues/%2F/"+url.PathEscape(r.queue), " in use"
+	if r.has("quorum") {
+		refusal = "not supported by quorum queues" // as in RabbitMQ
+	}
+	for _, n := range r.nodes {
+		r.await("count", func() error {
+			var q queueInfo
+			if err := n.get(path, &q); err != nil || q.Consumers == r.workers {
+				return err
+			}
+			return fmt.Errorf("%s counts %d consumers for %d workers", n.name, q.Consumers, r.workers)
+		})
+		if err := r.request(n, "DELETE", path+"?if-unused=true", nil); !strings.Contains(fmt.Sprint(err), refusal) {
+			r.abort("count", "%s does not refuse to delete a queue with workers as unused: %v", n.name, err)
+		}
+	}
 }
 
 // liveHeap returns the bytes that the nodes and clients use together.

@@ -256,8 +256,10 @@ func (r *run) awaitText(path, text string, count int) {
 	})
 }
 
-func (r *run) get(path string, into any) error {
-	body, err := r.nodes[0].Request("GET", ":15672/api/"+path, "")
+func (r *run) get(path string, into any) error { return r.nodes[0].get(path, into) }
+
+func (n *node) get(path string, into any) error {
+	body, err := n.Request("GET", ":15672/api/"+path, "")
 	if err != nil {
 		return fmt.Errorf("GET %s: %w", path, err)
 	}
