@@ -137,11 +137,14 @@ func New(opt Options) *Server {
 	s.Acceptor = frontend.NewAcceptor(frontend.Options{
 		Broker: opt.Broker, Logger: opt.Logger, Protocol: "AMQP 0-9-1", Label: "amqp091",
 		ReverseDNS: opt.ReverseDNS, RefusesImmediately: true, InterleavesBodies: true,
-		Timeouts: frontend.Timeouts{
-			TLS: opt.TLSTimeout, Handshake: opt.HandshakeTimeout,
-			RefusedLogin: opt.SilentClose, Close: opt.CloseTimeout,
-		},
+		Timeouts:   SharedTimeouts(&opt, opt.HandshakeTimeout),
 		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
 	return s
+}
+
+// SharedTimeouts returns the timeouts of opt that apply to every protocol, with that protocol's handshake timeout.
+func SharedTimeouts(opt *Options, handshake time.Duration) frontend.Timeouts {
+	return frontend.Timeouts{TLS: opt.TLSTimeout, Handshake: handshake,
+		RefusedLogin: opt.SilentClose, Close: opt.CloseTimeout}
 }

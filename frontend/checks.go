@@ -8,7 +8,8 @@ import (
 )
 
 // checks lists the checks that all protocols share. To add one, add it here, and test it in
-// internal/contract/lifecycle_test.go.
+// internal/contract/lifecycle_test.go. Its time limit belongs in Timeouts, which amqp.SharedTimeouts fills from the
+// configuration. Checks also run before the login; see Conn.opened.
 //
 // The reader runs the checks in this order after each Socket.Wake and at the earliest time that one has returned, also
 // while it is idle or stalled. A check must not block. It returns that time, where zero means none, or the cause for

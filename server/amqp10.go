@@ -3,10 +3,8 @@ package server
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/leveretmq/leveret/amqp"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/amqp10proto"
 )
 
@@ -38,13 +36,7 @@ func (s *Server) shareAMQPListeners() {
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		MaxSessions: s.opt.AMQP10.MaxSessions, MaxLinks: s.opt.AMQP10.MaxLinks,
 		FrameMax: p.FrameMax, InitialFrameMax: p.InitialFrameMax, Heartbeat: p.Heartbeat,
-		Timeouts: timeouts(&p, p.HandshakeTimeout)})
+		Timeouts: amqp.SharedTimeouts(&p, p.HandshakeTimeout)})
 	s.amqp.ShareListeners(a)
 	s.frontends.Add(a)
-}
-
-// timeouts returns the timeouts that the other protocols share with AMQP 0-9-1.
-func timeouts(p *amqp.Options, handshake time.Duration) frontend.Timeouts {
-	return frontend.Timeouts{TLS: p.TLSTimeout, Handshake: handshake,
-		RefusedLogin: p.SilentClose, Close: p.CloseTimeout}
 }

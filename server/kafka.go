@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/protocol/kafka"
@@ -93,7 +94,7 @@ func (s *Server) bindKafka(ctx context.Context) error {
 			return kafka.Address(a), ok
 		},
 		AutoCreateTopics: o.AutoCreateTopics, DefaultPartitions: o.DefaultPartitions,
-		Timeouts: timeouts(p, p.HandshakeTimeout), InitialFrameMax: p.InitialFrameMax,
+		Timeouts: amqp.SharedTimeouts(p, p.HandshakeTimeout), InitialFrameMax: p.InitialFrameMax,
 		ReverseDNS: p.ReverseDNS}).Acceptor
 	s.frontends.Add(t.acceptor)
 	// The metrics of the protocol stay visible after DisableKafka.

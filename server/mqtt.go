@@ -110,7 +110,7 @@ func (s *Server) newMQTT() (tcp, web *frontend.Acceptor) {
 		Prefetch: o.Prefetch, MailboxLimit: o.MailboxLimit, TopicAliasMaximum: o.TopicAliasMaximum,
 		MaxSubscriptions: o.MaxSubscriptions, MaxSessionExpiry: o.MaxSessionExpiry,
 		MaxConnectBytes: o.MaxConnectBytes, MaxPacketBytes: o.MaxPacketBytes,
-		Timeouts:   timeouts(p, o.LoginTimeout),
+		Timeouts:   amqp.SharedTimeouts(p, o.LoginTimeout),
 		ReverseDNS: p.ReverseDNS})
 	return m.Acceptor, m.WebAcceptor
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/stomp"
 )
@@ -75,7 +76,7 @@ func (s *Server) newSTOMP() (tcp, web *frontend.Acceptor) {
 		VHost: cmp.Or(o.VHost, s.opt.FirstBoot.VHost), TopicExchange: o.TopicExchange, NackDiscards: o.NackDiscards,
 		MaxFrameBytes: o.MaxFrameBytes,
 		WebSocket:     s.opt.WebSTOMP.settings(), BinaryFrames: o.WebBinaryFrames, UseHTTPAuth: o.WebHTTPAuth,
-		Timeouts:   timeouts(p, o.LoginTimeout),
+		Timeouts:   amqp.SharedTimeouts(p, o.LoginTimeout),
 		ReverseDNS: p.ReverseDNS})
 	return t.Acceptor, t.WebAcceptor
 }

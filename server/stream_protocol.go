@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 )
 
@@ -66,7 +67,7 @@ func (s *Server) bindStream(ctx context.Context) error {
 		Mechanisms: s.amqp.Mechanisms(), CertificateName: p.CertificateName,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		Advertised: t.advertised.Plain, AdvertisedTLS: t.advertised.TLS, NodeAddress: t.directory.lookUp,
-		FrameMax: o.FrameMax, Heartbeat: o.Heartbeat, Timeouts: timeouts(p, p.HandshakeTimeout),
+		FrameMax: o.FrameMax, Heartbeat: o.Heartbeat, Timeouts: amqp.SharedTimeouts(p, p.HandshakeTimeout),
 		ReverseDNS:      p.ReverseDNS,
 		InitialFrameMax: p.InitialFrameMax}).Acceptor
 	s.frontends.Add(t.acceptor)
