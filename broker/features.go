@@ -39,7 +39,7 @@ type featureUses []featureUse
 
 // gatedSettings lists the policy keys, and thereby their queue arguments, that a released node does not know. A row
 // makes declares, policies and imports check the feature, and lets a node start whose queue has an invalid value from
-// such a release. The work settings have their own rules; see below.
+// such a release. The feature may be recorded or gated. The work settings have their own rules; see below.
 var gatedSettings = []featureUse{ // read-only
 	{queue.KeepDeadLettersKey, feature.KeptDeadLetters},
 }

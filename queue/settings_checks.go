@@ -63,7 +63,7 @@ var consumeArguments = []argument{
 // declareArguments lists the arguments of queue.declare in RabbitMQ's validation order
 // (rabbit_amqqueue:declare_args). To add one:
 //
-//  1. Add a row here, and one to policyKeys. Validation and the management UI read these rows.
+//  1. Add a row here, and one to policyKeys. They drive validation, redeclaring and the management UI.
 //  2. Add a field to Settings and readSettings, and to deriveConfig if the state machine needs it.
 //  3. Add a row to gatedSettings in package broker, because released nodes ignore the argument and store any value.
 //  4. Add it to test/combination/features.go, docs/queues.md, docs/policies.md and CHANGELOG.md.

@@ -2,8 +2,8 @@
 // anything that an older node would misread or ignore, and so needs a protocol version on all members.
 // Encodings that concern only two peers are not features; see remote.ProtocolOf.
 //
-// To add a feature, add a row to the table in this file, and ask the node's [Set] before each use. If no
-// unreleased protocol version exists, also raise transport.MaxProtocol. There are three kinds of row:
+// To add a feature, add a row to the table in this file, and ask the node's [Set] before each use. Raise
+// transport.MaxProtocol too if its comment says that it is released. There are three kinds of row:
 //
 //   - A recorded feature leaves data behind. Its first use, [Set.Require] or [Set.UseLocked], creates a hidden
 //     global parameter, and the cluster admits no older node afterwards.
