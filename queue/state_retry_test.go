@@ -263,3 +263,15 @@ func TestTurningRetryOffServesWaitingConsumers(t *testing.T) {
 	f.q.Configure(Settings{})
 	equal(t, len(s.take()), 2)
 }
+
+// Relocation stores a due time again, possibly after it has passed. Recovery orders retries by that time.
+func TestStoredTimeIsRoundedUp(t *testing.T) {
+	base := timing{epoch: time.UnixMilli(1000)}
+	for at, want := range map[int64]int64{5e6 - 1: 1005, 5e6: 1005, 5e6 + 1: 1006} {
+		for now := int64(1000); now < 1010; now++ {
+			if got := base.toUnixMilli(time.UnixMilli(now), at); got != want {
+				t.Errorf("at %d, %d ns is stored as %d, want %d", now, at, got, want)
+			}
+		}
+	}
+}

@@ -35,7 +35,10 @@ func (q *Queue) now(w *workspace) int64 {
 // that nothing becomes due early after a restart.
 func (t *timing) toUnixMilli(now time.Time, at int64) int64 {
 	remaining := at - int64(now.Sub(t.epoch))
-	return now.UnixMilli() + (remaining+1e6-1)/1e6
+	if remaining > 0 { // the division already rounds a negative number up
+		remaining += 1e6 - 1
+	}
+	return now.UnixMilli() + remaining/1e6
 }
 
 // fromUnixMilli converts a time that toUnixMilli stored before the restart to state machine time.
