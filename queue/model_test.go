@@ -2,7 +2,6 @@ package queue
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -411,15 +410,10 @@ func (p *modelRunner) disturbStorage() {
 		p.reclaim()
 		return
 	}
-	var moved []*memoryRecord
-	for _, r := range p.log.records {
-		if r.live > 0 && p.r.IntN(2) == 0 {
-			moved = append(moved, r)
+	for _, pos := range slices.Sorted(maps.Keys(p.log.records)) {
+		if r := p.log.records[pos]; r.live > 0 && p.r.IntN(2) == 0 {
+			p.move(r)
 		}
-	}
-	slices.SortFunc(moved, func(a, b *memoryRecord) int { return cmp.Compare(a.pos, b.pos) })
-	for _, r := range moved {
-		p.move(r)
 	}
 }
 
