@@ -299,20 +299,34 @@ func TestNewLeaderInheritsDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollbackRig(t)
 		r.quorum("q")
-		current := r.meta.Queues[meta.Name{VHost: "/", Name: "q"}]
-		def := *current
-		r.must(r.ApplyChanges(meta.New().SetDeletionMark(&def, 99)))
-		log := &lockedOutLog{fakeMetadataLog: r.metaLog}
-		r.commits.deletions.log = log
-		if r.lead("q"); acked(t, r.c, "", "q") {
-			t.Error("the queue confirms a message that the deletion has not seen")
-		}
-		log.admitted.Store(true)
-		time.Sleep(2 * retryInterval)
-		if !acked(t, r.c, "", "q") || current.DeletionMark != 0 {
-			t.Errorf("the queue confirms nothing, or has the mark %d", current.DeletionMark)
-		}
+		r.expectInheritedDeletion(t, func() { r.lead("q") })
 	})
+}
+
+// The node has its lease again, but the deletion that its previous process has proposed may still commit.
+func TestRestartedNodeInheritsDeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		r.must(r.c.declare(QueueDeclare{Queue: "q", Durable: true}))
+		r.expectInheritedDeletion(t, func() { r.FinishRestore(false) })
+	})
+}
+
+// expectInheritedDeletion marks the queue q before open. The queue must confirm only once the mark is removed.
+func (r *rollbackRig) expectInheritedDeletion(t *testing.T, open func()) {
+	current := r.meta.Queues[meta.Name{VHost: "/", Name: "q"}]
+	def := *current
+	r.must(r.ApplyChanges(meta.New().SetDeletionMark(&def, 99)))
+	log := &lockedOutLog{fakeMetadataLog: r.metaLog}
+	r.commits.deletions.log = log
+	if open(); acked(t, r.c, "", "q") {
+		t.Error("the queue confirms a message that the deletion has not seen")
+	}
+	log.admitted.Store(true)
+	time.Sleep(2 * retryInterval)
+	if !acked(t, r.c, "", "q") || current.DeletionMark != 0 {
+		t.Errorf("the queue confirms nothing, or has the mark %d", current.DeletionMark)
+	}
 }
 
 // A restarted node regains its lease some time before it deletes its transient queues, and the deletion can fail.

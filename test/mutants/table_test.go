@@ -62,7 +62,7 @@ var mutants = []mutant{
 		`false`, test{pkg: "broker", run: "TestNoConfirmWhileADeletionMayCommit"}},
 	{"a restarted node forgets a deletion", "broker/restore.go",
 		`b.commits.deletions.inherit(b, q)`,
-		``, test{pkg: "test/cluster", run: "TestLateDeletionRemovesNoConfirmedMessage"}},
+		``, test{pkg: "broker", run: "TestRestartedNodeInheritsDeletion"}},
 	{"a new leader ignores a deletion mark", "broker/replicas_leader.go",
 		`b.commits.deletions.inherit(b, ls.replicated.ref)`,
 		``, test{pkg: "broker", run: "TestNewLeaderInheritsDeletion"}},
