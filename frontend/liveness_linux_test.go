@@ -66,7 +66,7 @@ func TestStallOutlastsClient(t *testing.T) {
 
 // awaitHangUp waits until the kernel knows that the peer has left. A read would clear the error of a reset.
 func awaitHangUp(t *testing.T, nc net.Conn) {
-	_ = nc.SetReadDeadline(time.Now().Add(time.Minute)) // the read reports a closed socket
+	_ = nc.SetReadDeadline(time.Now().Add(time.Minute)) // fails only on a closed socket, which Read reports
 	if err := rawConn(nc).Read(func(fd uintptr) bool { return checkFD(int(fd), 0) != nil }); err != nil {
 		t.Fatal(err)
 	}

@@ -31,8 +31,8 @@ func (q *Queue) now(w *workspace) int64 {
 	return int64(w.now.Sub(q.epoch))
 }
 
-// toUnixMilli converts the state machine time at to Unix milliseconds for storage. It rounds up, so
-// that nothing becomes due early after a restart.
+// toUnixMilli converts the state machine time at to Unix milliseconds for storage. It rounds the
+// remaining time up and now down, so the result is off by less than a millisecond.
 func (t *timing) toUnixMilli(now time.Time, at int64) int64 {
 	remaining := at - int64(now.Sub(t.epoch))
 	if remaining > 0 { // the division already rounds a negative number up
