@@ -10,7 +10,7 @@ import (
 )
 
 // In the state queue of a deduplication or recent-history exchange, the first byte of a record's
-// properties is its type. A record without properties is a deduplication key. See docs/storage-format.md.
+// properties is its type. A record without properties is a deduplication key. See docs/internals/storage-format.md.
 const (
 	recordMessage        = 1 // a message from a client
 	recordBrokerMessage  = 2 // a message from the broker; see queue.Message.Republished

@@ -92,8 +92,8 @@ func claimedError(by transport.Hello) ForgottenError {
 	return ForgottenError(fmt.Sprintf("%s is a member of the cluster of %s, but has started without that member's "+
 		"data. Messages that it has confirmed since then exist only in its current data directory. To keep them, run "+
 		"force_boot --alone, start_app and suspend_listeners on it, and move them to %[2]s with shovels; see "+
-		"\"Rejoin an emptied node\" in docs/backup-and-recovery.md. Then mount the original data directory. If that "+
-		"is permanently lost, run forget_cluster_node %[1]s on %[2]s, and join again, which deletes the messages "+
+		"\"Rejoin an emptied node\" in docs/operate/backup-and-recovery.md. Then mount the original data directory. "+
+		"If that is permanently lost, run forget_cluster_node %[1]s on %[2]s, and join again, which deletes the messages "+
 		"on this node: %[3]s",
 		by.Claim.Name, by.Name, rejoinCommands(by.Name, by.Address)))
 }

@@ -32,7 +32,7 @@ percent-encode the names in a path: the virtual host <code>/</code> is <code>%2F
 queues, exchanges, connections, channels and virtual hosts also accept <code>page</code>, <code>page_size</code>,
 <code>name</code> and <code>use_regex</code>.</p>
 <p>See also the <a href="leveret/openapi.json">OpenAPI document</a>, the
-<a href="https://github.com/leveretmq/leveret/blob/main/docs/http-api.md">manual</a> and
+<a href="https://github.com/leveretmq/leveret/blob/main/docs/reference/http-api.md">manual</a> and
 <a href="../cli/index.html">rabbitmqadmin</a>.</p>
 <table>
 <thead><tr><th>Method</th><th>Path</th><th>Requires</th></tr></thead>

@@ -12,7 +12,7 @@ import (
 
 // TestRoutesAreDocumented checks that the table in the documentation matches the route table.
 func TestRoutesAreDocumented(t *testing.T) {
-	raw, err := os.ReadFile("../docs/http-api.md")
+	raw, err := os.ReadFile("../docs/reference/http-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,25 +21,25 @@ func TestRoutesAreDocumented(t *testing.T) {
 	for i, r := range routes {
 		want := fmt.Sprintf("| %s | `%s` | %s | ", r.method, r.path, accessNames[r.access&^streamed])
 		if i >= len(lines) || !strings.HasPrefix(lines[i], want) {
-			t.Fatalf("docs/http-api.md: line %d of the table should begin with %s", i+1, want)
+			t.Fatalf("docs/reference/http-api.md: line %d of the table should begin with %s", i+1, want)
 		}
 		state := strings.TrimSuffix(lines[i][len(want):], " |")
 		isExtension := strings.HasPrefix(r.path, "/api/leveret/")
 		keyword, _, _ := strings.Cut(strings.ReplaceAll(state, ",", ";"), ";")
 		if keyword, _, _ = strings.Cut(keyword, ":"); !slices.Contains([]string{"same", "4.x", "differs", "extension"},
 			keyword) || (state == "extension") != isExtension || state == "differs" {
-			t.Errorf("docs/http-api.md: %s has the compatibility %q", r.path, state)
+			t.Errorf("docs/reference/http-api.md: %s has the compatibility %q", r.path, state)
 		}
 	}
 	if left := lines[len(routes)]; left != "" {
-		t.Errorf("docs/http-api.md has a route that does not exist: %s", left)
+		t.Errorf("docs/reference/http-api.md has a route that does not exist: %s", left)
 	}
 }
 
 // TestPluginPathsAreNotRouted checks that there are no routes for the plugin paths that are
 // documented as returning 404.
 func TestPluginPathsAreNotRouted(t *testing.T) {
-	raw, err := os.ReadFile("../docs/http-api.md")
+	raw, err := os.ReadFile("../docs/reference/http-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@
 //   - Meta holds the definitions: virtual hosts, queues, users and so on.
 //
 // The stores treat their contents as opaque. To the log, a queue is a group, and a message is an
-// index in that group. docs/storage-format.md specifies every byte on disk.
+// index in that group. docs/internals/storage-format.md specifies every byte on disk.
 //
 // # Records
 //

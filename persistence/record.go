@@ -36,7 +36,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// recordHeader is the decoded header of a record. docs/storage-format.md specifies the encoding.
+// recordHeader is the decoded header of a record. docs/internals/storage-format.md specifies the encoding.
 type recordHeader struct {
 	kind, flags uint8
 	length      uint32 // size of the header in bytes

@@ -7,7 +7,7 @@ import (
 
 // A stream file consists of a header, chunks of messages and, once the file is sealed, a chunk
 // table and a trailer. Package stream encodes the body of a chunk.
-// docs/storage-format.md specifies the encoding.
+// docs/internals/storage-format.md specifies the encoding.
 
 const (
 	streamMagic      = "LvrtStrm"

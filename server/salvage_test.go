@@ -39,7 +39,7 @@ func changeMeta(t *testing.T, dir string, changes func(key []byte) *persistence.
 
 // Salvage keeps every readable definition and recreates the definitions that these depend on.
 func TestSalvageKeepsReadableDefinitions(t *testing.T) {
-	const vhost, user, permission, exchange, queue = 2, 3, 4, 5, 6 // key kinds; see docs/storage-format.md
+	const vhost, user, permission, exchange, queue = 2, 3, 4, 5, 6 // key kinds; see docs/internals/storage-format.md
 	for _, k := range []struct {
 		name     string
 		damage   func(key []byte) *persistence.Change

@@ -13,7 +13,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// The first byte of a definition's key is its kind; see docs/storage-format.md. The store is loaded in key
+// The first byte of a definition's key is its kind; see docs/internals/storage-format.md. The store is loaded in key
 // order, so each kind comes after the kinds that it depends on. For example, bindings come after
 // exchanges and queues.
 const (

@@ -1,6 +1,6 @@
 // Package meta holds a node's metadata: the definitions of virtual hosts, users, permissions,
 // policies, parameters, exchanges, queues, bindings and cluster nodes. It also defines their
-// encoding for the metadata store; docs/storage-format.md describes the format.
+// encoding for the metadata store; docs/internals/storage-format.md describes the format.
 //
 // [State] is the in-memory copy. Each method that modifies it returns a list of [Change] values,
 // which the caller writes to the store and, in a cluster, replicates to the other nodes. At

@@ -163,7 +163,7 @@
 //  4. Node.Start starts each replica as a follower.
 //
 // A node that has lost data (disk_generation.go) may have forgotten a vote. Its replicas stay
-// stopped, and are replaced by replicas with new IDs (lost.go). docs/storage-format.md specifies the
+// stopped, and are replaced by replicas with new IDs (lost.go). docs/internals/storage-format.md specifies the
 // records and frames.
 //
 // # Invariants

@@ -1,5 +1,5 @@
 // Package convert converts messages between AMQP 0-9-1 and AMQP 1.0, the encoding of the stream
-// protocol. It follows RabbitMQ 4.2; docs/message-conversion.md has the tables and the differences. It
+// protocol. It follows RabbitMQ 4.2; docs/reference/message-conversion.md has the tables and the differences. It
 // also converts between both and MQTT, and between both and Kafka's records.
 //
 // A stream converts a message when it is read, long after the publisher received its confirm.

@@ -1,5 +1,5 @@
 // Package filter implements the AMQP 1.0 filter expressions of stream consumers as RabbitMQ 4.2 does:
-// property filters and SQL filters. docs/stream-filtering.md describes the language.
+// property filters and SQL filters. docs/reference/stream-filtering.md describes the language.
 //
 // A filter has three forms. A client sends a described value, which Argument turns into a consumer
 // argument. Arguments reach the stream's node like all others, and Compile turns them into a Filter

@@ -31,7 +31,7 @@ type recordedCase struct {
 // recordedAt lies between the times that the cases compare with UTC().
 const recordedAt = 1_800_000_000_000
 
-// differences lists Leveret's results where they are not RabbitMQ's. docs/stream-filtering.md explains them.
+// differences lists Leveret's results where they are not RabbitMQ's. docs/reference/stream-filtering.md explains them.
 // A key is the first 32 bytes of the expression or of About.
 var differences = map[string]string{
 	// RabbitMQ ends the session.

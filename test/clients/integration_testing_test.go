@@ -13,14 +13,14 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-// TestIntegrationTestingPage runs the complete programs in docs/integration-testing.md. A Go code
+// TestIntegrationTestingPage runs the complete programs in docs/start/integration-testing.md. A Go code
 // block is a complete program if it starts with a package clause.
 func TestIntegrationTestingPage(t *testing.T) {
 	if harness.External() {
 		t.Skip("not run against an external broker: the programs start Leveret themselves")
 	}
 	programs := map[string]string{}
-	for _, b := range codeBlocks(t, "../../docs/integration-testing.md") {
+	for _, b := range codeBlocks(t, "../../docs/start/integration-testing.md") {
 		name := b.language
 		if pkg := regexp.MustCompile(`^package (\w+)`).FindStringSubmatch(b.text); pkg != nil {
 			name += " " + pkg[1]

@@ -399,7 +399,7 @@ func (f *faultRun) backUp(n *node) nodeBackup {
 
 // maxTransit bounds the time from the publish of a dead letter, a delayed message or a link's message to its arrival
 // in the target queue. The backups of several nodes are not simultaneous, so a message that moves between two
-// queues meanwhile can be in none of them (docs/backup-and-recovery.md).
+// queues meanwhile can be in none of them (docs/operate/backup-and-recovery.md).
 const maxTransit = 3 * time.Second
 
 // expectRestore records that a restore is about to roll back the queues that have their only copy

@@ -98,7 +98,7 @@ func testRestoredNodeSuspendsRemoteLinks(t *testing.T) {
 	}
 	loseDisks(nodes...)
 	publishRange(peer, "in", 0, 3)
-	follow(t, "backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
+	follow(t, "operate/backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
 	n.Stop()
 	n.Start()
 	n.awaitLinks("running", "local")

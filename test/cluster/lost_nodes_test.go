@@ -100,7 +100,7 @@ func testRecoverFromLossOfMajority(t *testing.T) {
 	for _, n := range nodes[:2] {
 		n.removeData("")
 	}
-	follow(t, "backup-and-recovery.md", "Recover when a majority is lost", "", nodes[2])
+	follow(t, "operate/backup-and-recovery.md", "Recover when a majority is lost", "", nodes[2])
 	consumeRange(nodes[2], "work", 100)
 	consumeRange(nodes[2], "own", 10)
 	eventually(t, "the other nodes and their queues are removed", func() bool {

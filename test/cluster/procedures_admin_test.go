@@ -57,12 +57,12 @@ func testRollingUpgradeProcedure(t *testing.T) {
 	nodes[1].declareFilled("own", nil, 5)
 	for _, n := range nodes {
 		pid := n.PID()
-		expectText(t, n.runProcedure("upgrading.md", "Rolling upgrade", ""), "Versions")
+		expectText(t, n.runProcedure("operate/upgrading.md", "Rolling upgrade", ""), "Versions")
 		if n.PID() == pid {
 			t.Fatal("the procedure did not restart the node")
 		}
 	}
-	output := nodes[2].runProcedure("upgrading.md", "Rebalance after a rolling upgrade", "")
+	output := nodes[2].runProcedure("operate/upgrading.md", "Rebalance after a rolling upgrade", "")
 	expectText(t, output, "work\trunning", "own\trunning\t5")
 	consumeRange(nodes[2], "work", 50)
 	consumeRange(nodes[2], "own", 5)
@@ -76,13 +76,13 @@ func testStandaloneProcedures(t *testing.T) {
 	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 	n.Start()
 	n.declareFilled("work", nil, 50)
-	expectText(t, n.runProcedure("upgrading.md", "Upgrade a standalone node", ""), "work\t50")
+	expectText(t, n.runProcedure("operate/upgrading.md", "Upgrade a standalone node", ""), "work\t50")
 	n.Stop()
-	expectText(t, n.runProcedure("backup-and-recovery.md", "Salvage a corrupt data directory", ""), "work\t50")
-	n.runProcedure("backup-and-recovery.md", "Back up a node", "")
+	expectText(t, n.runProcedure("operate/backup-and-recovery.md", "Salvage a corrupt data directory", ""), "work\t50")
+	n.runProcedure("operate/backup-and-recovery.md", "Back up a node", "")
 	publishRange(n, "work", 50, 60)
 	loseDisks(n)
-	expectText(t, n.runProcedure("backup-and-recovery.md", "Restore a standalone node", ""), "work\t50")
+	expectText(t, n.runProcedure("operate/backup-and-recovery.md", "Restore a standalone node", ""), "work\t50")
 	consumeRange(n, "work", 50)
 }
 
@@ -91,7 +91,7 @@ func testStandaloneProcedures(t *testing.T) {
 func TestAccessControlProcedures(t *testing.T) { testcluster.Run(t, testAccessControlProcedures) }
 
 func testAccessControlProcedures(t *testing.T) {
-	const page = "access-control.md"
+	const page = "operate/access-control.md"
 	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 	n.Start()
 	expectText(t, n.runProcedure(page, "Create an administrator", "secret"), "admin\t[administrator]")

@@ -123,7 +123,7 @@ func testRestoreAllNodes(t *testing.T) {
 	nodes[2].declareFilled("late", nil, 5)
 	nodes[2].backUp()
 	loseDisks(nodes...)
-	follow(t, "backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
+	follow(t, "operate/backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
 	consumeRange(nodes[0], "work", 100)
 	consumeRange(nodes[1], "own", 5)
 	consumeRange(nodes[0], "late", 5)
@@ -140,7 +140,7 @@ func testRestoreAsNewCluster(t *testing.T) {
 	nodes[1].declareFilled("work", quorumType, 50)
 	nodes[1].backUp()
 	loseDisks(nodes...)
-	output := follow(t, "backup-and-recovery.md", "Restore one backup as a new cluster", "", nodes[1])
+	output := follow(t, "operate/backup-and-recovery.md", "Restore one backup as a new cluster", "", nodes[1])
 	expectText(t, output, `queue "lost" in vhost "/"`)
 	if strings.Contains(output, `"work"`) {
 		t.Error("a queue that survives is listed:", output)
@@ -164,7 +164,7 @@ func testRemoveLostNodeOfTwo(t *testing.T) {
 	loseDisks(nodes[0])
 	// The HTTP API lists a suspect node as not running, but forget_cluster_node needs it to be down.
 	eventually(t, "the node is down", func() bool { return strings.Contains(nodes[1].Output(), "cluster node down") })
-	expectText(t, follow(t, "clustering.md", "Remove a lost node", nodes[0].name(0), nodes[1]), `queue "lost" in vhost "/" (messages: unknown)`)
+	expectText(t, follow(t, "operate/clustering.md", "Remove a lost node", nodes[0].name(0), nodes[1]), `queue "lost" in vhost "/" (messages: unknown)`)
 	nodes[1].Kill()
 	nodes[1].Start()
 	nodes[1].declareFilled("lost", nil, 1)
@@ -183,7 +183,7 @@ func testRestoreOneNodeOfTwo(t *testing.T) {
 	publishRange(nodes[1], "work", 50, 100)
 	awaitVoters(t, nodes)
 	loseDisks(nodes[0])
-	follow(t, "backup-and-recovery.md", "Restore a standalone node", "", nodes[0])
+	follow(t, "operate/backup-and-recovery.md", "Restore a standalone node", "", nodes[0])
 	consumeRange(nodes[0], "work", 100)
 	consumeRange(nodes[1], "own", 5)
 }
@@ -199,11 +199,11 @@ func testRemoveRunningNode(t *testing.T) {
 	leaving.declareFilled("classic", nil, 3)
 	leaving.declareFilled("stream", streamWithReplicas(1), 4)
 	leaving.declareFilled("single", amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, 5)
-	output := follow(t, "clustering.md", "Remove a running node", "", leaving)
+	output := follow(t, "operate/clustering.md", "Remove a running node", "", leaving)
 	if strings.Contains(output, "reset deletes") {
 		t.Error("reset deletes queues although drain has moved them:", output)
 	}
-	follow(t, "clustering.md", "Add a node", nodes[0].name(0), leaving)
+	follow(t, "operate/clustering.md", "Add a node", nodes[0].name(0), leaving)
 	leaving.readFromFirstOffset("stream").readTo(4)
 	consumeRange(leaving, "classic", 3)
 	consumeRange(leaving, "single", 5)

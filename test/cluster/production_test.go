@@ -70,11 +70,11 @@ func TestProductionProcedures(t *testing.T) {
 		}
 	}
 	for i := range nodes {
-		p.follow(i, "upgrading.md", "### Rolling upgrade")
+		p.follow(i, "operate/upgrading.md", "### Rolling upgrade")
 	}
 	p.checkDeliveries()
 	for i := range nodes {
-		p.follow(i, "production-checklist.md", "## Verify the setup")
+		p.follow(i, "operate/production-checklist.md", "## Verify the setup")
 	}
 
 	p.pauseClients(false)
@@ -87,7 +87,7 @@ func TestProductionProcedures(t *testing.T) {
 
 // configure writes the checklist's example configuration for node i.
 func (p *production) configure(i int) {
-	_, example, _ := strings.Cut(docSection(p.t, "production-checklist.md", "## Example configuration"), "```ini\n")
+	_, example, _ := strings.Cut(docSection(p.t, "operate/production-checklist.md", "## Example configuration"), "```ini\n")
 	example, _, _ = strings.Cut(example, "```")
 	replacements := []string{"leveret@host1", p.nodes[i].name(i), "/etc/leveret", p.dir,
 		"2GB", "10MB"} // the test does not depend on the free space of this machine

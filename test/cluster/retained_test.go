@@ -235,7 +235,7 @@ func testRetainedStateIsRestored(t *testing.T) {
 		n.backUp()
 	}
 	loseDisks(nodes...)
-	follow(t, "backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
+	follow(t, "operate/backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
 	nodes[0].awaitWills(1)
 	nodes[1].connectMQTT5(mqtttest.Packet{ClientID: "device", CleanStart: true})
 	nodes[0].awaitWills(0)

@@ -57,7 +57,7 @@ func testWorkPendingHistorySurvives(t *testing.T) {
 	nodes[1].backUp()
 	loseDisks(nodes[0], nodes[1])
 	nodes[2].removeData("")
-	follow(t, "backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
+	follow(t, "operate/backup-and-recovery.md", "Restore all nodes of a cluster", "", nodes...)
 
 	ch = nodes[1].open()
 	ch.Prefetch(window)

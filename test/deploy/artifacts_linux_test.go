@@ -46,7 +46,7 @@ func requireLicenses(t *testing.T, binary, file string) {
 }
 
 // testArchive checks that the documents have no dead links, and that the sample configuration takes
-// effect when the node starts as docs/install.md says.
+// effect when the node starts as docs/start/install.md says.
 func testArchive(t *testing.T, dir string) {
 	for _, page := range strings.Fields(runCommand(t, "find", dir, "-name", "*.md")) {
 		for _, m := range regexp.MustCompile(`\]\(([^):#]+)[#)]`).FindAllStringSubmatch(readFile(t, page), -1) {
@@ -57,7 +57,7 @@ func testArchive(t *testing.T, dir string) {
 	}
 	sample := strings.ReplaceAll(readFile(t, dir+"/leveret.conf"), "#default_", "default_")
 	writeFile(t, dir, "leveret.conf", sample+"data_dir = "+dir+"/elsewhere\n")
-	start := regexp.MustCompile(`(?m)^leveret server .*`).FindString(readFile(t, dir+"/docs/install.md"))
+	start := regexp.MustCompile(`(?m)^leveret server .*`).FindString(readFile(t, dir+"/docs/start/install.md"))
 	// The commands run in another directory, through a link. The tools find the node only if they read data_dir.
 	out := runCommand(t, "unshare", "--net", "--pid", "--fork", "--mount-proc", "sh", "-ec",
 		`cd "$1"; ln -s "$0/leveret" .; PATH=$PWD:$PATH:/usr/sbin; ip link set lo up; leveret config check; `+start+`

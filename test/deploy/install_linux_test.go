@@ -9,18 +9,18 @@ import (
 	"testing"
 )
 
-// skippedMethods lists the sections of docs/install.md that cannot run on the test machine, with
+// skippedMethods lists the sections of docs/start/install.md that cannot run on the test machine, with
 // the reason and any other test coverage.
 var skippedMethods = map[string]string{
 	"Fedora, RHEL and openSUSE": "needs an RPM-based system; the package has the same files as the .deb",
 	"Windows":                   "needs Windows; make systems runs the service under Wine",
 }
 
-// TestInstallPage follows each installation method in docs/install.md, and then publishes and
+// TestInstallPage follows each installation method in docs/start/install.md, and then publishes and
 // consumes a message as the page describes.
 func TestInstallPage(t *testing.T) {
 	requireSystemd(t)
-	text, err := os.ReadFile("../../docs/install.md")
+	text, err := os.ReadFile("../../docs/start/install.md")
 	if err != nil {
 		t.Fatal(err)
 	}

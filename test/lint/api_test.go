@@ -37,7 +37,7 @@ var otherReleasedNames = map[string][]string{
 }
 
 // knownBreaks lists, by the release that they affect, the incompatible changes that a later release contains, and
-// that therefore cannot be undone. docs/upgrading.md states each of them.
+// that therefore cannot be undone. docs/operate/upgrading.md states each of them.
 var knownBreaks = map[string][]string{harness.Release1: changedInRelease3, harness.Release2: changedInRelease3}
 
 var changedInRelease3 = []string{

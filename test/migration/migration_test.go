@@ -17,7 +17,7 @@ import (
 
 var pageRabbitMQ4 = flag.Bool("page-rabbitmq4", false, "follow the page with RabbitMQ 4 instead of 3.10")
 
-// TestMigration follows docs/migrating-from-rabbitmq.md from RabbitMQ to Leveret and back while
+// TestMigration follows docs/start/migrating-from-rabbitmq.md from RabbitMQ to Leveret and back while
 // clients publish and consume. Every message must arrive exactly once, whichever brokers its
 // publisher and its consumer were connected to.
 func TestMigration(t *testing.T) {
@@ -68,7 +68,7 @@ type step struct{ title, commands string }
 
 func steps(t *testing.T) (all []step) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/migrating-from-rabbitmq.md")
+	page, err := os.ReadFile("../../docs/start/migrating-from-rabbitmq.md")
 	if err != nil {
 		t.Fatal(err)
 	}

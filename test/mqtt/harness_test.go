@@ -1,5 +1,5 @@
 // Package mqtt tests the numbered normative statements of MQTT 3.1.1 and 5.0 against a broker in the test process.
-// docs/mqtt-conformance.md lists the statements that are not met.
+// docs/reference/mqtt-conformance.md lists the statements that are not met.
 //
 // Package mqtttest checks every packet that the broker sends: its encoding, flags, reason codes and properties, and
 // the client's maximum packet size. A test of such a rule only has to provoke the packet.

@@ -16,7 +16,7 @@ import (
 
 var statementID = regexp.MustCompile(`\d+\.\d+\.\d+-\d+`)
 
-const conformancePage = "../../docs/mqtt-conformance.md"
+const conformancePage = "../../docs/reference/mqtt-conformance.md"
 
 func TestEveryStatementIsTestedOrListed(t *testing.T) {
 	page := read(t, conformancePage)

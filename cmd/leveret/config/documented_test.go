@@ -12,7 +12,7 @@ import (
 // TestKeysAreDocumented checks that every effective key appears in a "Key" column of a table in
 // docs, and that those columns contain no other keys.
 func TestKeysAreDocumented(t *testing.T) {
-	pages, err := filepath.Glob("../../../docs/*.md")
+	pages, err := filepath.Glob("../../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,7 @@ package config
 import "slices"
 
 // This file lists the RabbitMQ keys that Leveret accepts and ignores. After a change, run
-// "go generate ./cmd/leveret" to update docs/ignored-settings.md.
+// "go generate ./cmd/leveret" to update docs/reference/ignored-settings.md.
 
 // ignoredKeys returns the ignored keys, except those of TLS and of the authentication backends.
 func ignoredKeys() []key {

@@ -194,7 +194,7 @@ func TestEncryptedShovelURI(t *testing.T) {
 }
 
 func TestDocumentedStaticShovels(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/static-shovels.md")
+	page, err := os.ReadFile("../../../docs/guides/static-shovels.md")
 	examples := regexp.MustCompile("(?s)```erlang(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if err != nil || len(examples) == 0 {
 		t.Fatalf("no examples: %v", err)

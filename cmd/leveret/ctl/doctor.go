@@ -119,7 +119,8 @@ func (d *diagnosis) checkConfig() {
 	}
 	for _, w := range d.config.Warnings {
 		d.addFinding("configuration_warning",
-			"correct or remove the setting; docs/ignored-settings.md lists the settings without effect", "%s", singleLine(w))
+			"correct or remove the setting; docs/reference/ignored-settings.md lists the settings without effect",
+			"%s", singleLine(w))
 	}
 }
 

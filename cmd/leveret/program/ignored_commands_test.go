@@ -13,7 +13,7 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// This file has the sections of docs/ignored-settings.md that are not about configuration files.
+// This file has the sections of docs/reference/ignored-settings.md that are not about configuration files.
 
 func ignoredQueueKeysSection(t *testing.T) string {
 	var all []config.Ignored

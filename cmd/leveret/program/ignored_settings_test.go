@@ -11,7 +11,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 )
 
-const ignoredSettingsPath = "../../../docs/ignored-settings.md"
+const ignoredSettingsPath = "../../../docs/reference/ignored-settings.md"
 
 const ignoredSettingsIntro = `# Ignored settings
 
@@ -45,7 +45,7 @@ var ignoredSections = []struct {
 	{"Commands and flags", ignoredCommandsSection},
 }
 
-// TestIgnoredSettingsPage checks that docs/ignored-settings.md matches the code. With -update, it
+// TestIgnoredSettingsPage checks that docs/reference/ignored-settings.md matches the code. With -update, it
 // rewrites the page.
 func TestIgnoredSettingsPage(t *testing.T) {
 	want := ignoredSettingsIntro
@@ -63,7 +63,7 @@ func TestIgnoredSettingsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if strings.ReplaceAll(string(got), "\r\n", "\n") != want { // Git may check out CRLF on Windows
-		t.Error(`docs/ignored-settings.md is out of date; run "go generate ./cmd/leveret"`)
+		t.Error(`docs/reference/ignored-settings.md is out of date; run "go generate ./cmd/leveret"`)
 	}
 }
 

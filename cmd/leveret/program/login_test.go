@@ -68,7 +68,7 @@ func assertStarts(t *testing.T, name, text string) {
 
 // TestDocumentedAuthConfigs checks that the sample configurations in the documentation are valid.
 func TestDocumentedAuthConfigs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/authentication.md")
+	page, err := os.ReadFile("../../../docs/operate/authentication.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -43,7 +43,7 @@ func Main() int {
 	return p.Run(context.Background(), args)
 }
 
-// rootCommand returns the tree of all commands. docs/cli-reference.md is generated from it.
+// rootCommand returns the tree of all commands. docs/reference/cli-reference.md is generated from it.
 func (p Process) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "leveret",

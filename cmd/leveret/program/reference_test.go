@@ -13,7 +13,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated pages in docs")
 
-const referencePath = "../../../docs/cli-reference.md"
+const referencePath = "../../../docs/reference/cli-reference.md"
 
 const referenceIntro = `# CLI reference
 
@@ -28,7 +28,7 @@ The flags of a tool, such as leveret ctl, apply to all its commands. Commands th
 // referenceWidth is the column at which flag descriptions are wrapped.
 const referenceWidth = 110
 
-// TestCLIReference checks that docs/cli-reference.md matches the command tree. With -update, it
+// TestCLIReference checks that docs/reference/cli-reference.md matches the command tree. With -update, it
 // rewrites the page.
 func TestCLIReference(t *testing.T) {
 	want := cliReference(t)
@@ -42,7 +42,7 @@ func TestCLIReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	if strings.ReplaceAll(string(got), "\r\n", "\n") != want { // Git may check out CRLF on Windows
-		t.Error(`docs/cli-reference.md is out of date; run "go generate ./cmd/leveret"`)
+		t.Error(`docs/reference/cli-reference.md is out of date; run "go generate ./cmd/leveret"`)
 	}
 }
 
@@ -61,7 +61,7 @@ func TestCLIReferenceIsMachineIndependent(t *testing.T) {
 	}
 }
 
-// cliReference returns the contents of docs/cli-reference.md.
+// cliReference returns the contents of docs/reference/cli-reference.md.
 func cliReference(t *testing.T) string {
 	root := new(Process).rootCommand()
 	w := &referenceWriter{t: t, firstUse: map[string]*cobra.Command{}}

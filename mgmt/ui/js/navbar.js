@@ -36,23 +36,23 @@ const manualUrl = 'https://github.com/leveretmq/leveret/blob/main/docs/'
 
 /** The page of the manual for each section of the UI, with its title. */
 const manualPages = /** @type {Record<string, [string, string]>} */ ({
-	'': ['troubleshooting', 'Troubleshooting'],
-	queues: ['queues', 'Queues'],
-	stream: ['streams', 'Streams'],
-	exchanges: ['exchanges', 'Exchanges'],
-	map: ['exchanges', 'Exchanges'],
-	connections: ['consumers', 'Consumers'],
-	channels: ['consumers', 'Consumers'],
-	users: ['access-control', 'Access control'],
-	vhosts: ['access-control', 'Access control'],
-	policies: ['policies', 'Policies'],
-	shovels: ['shovels', 'Shovels'],
-	federation: ['federation', 'Federation'],
-	limits: ['limits', 'Limits'],
-	definitions: ['backup-and-recovery', 'Backup and recovery'],
-	logs: ['logging', 'Logging'],
-	nodes: ['clustering', 'Clustering'],
-	config: ['configuration', 'Configuration'],
+	'': ['operate/troubleshooting', 'Troubleshooting'],
+	queues: ['guides/queues', 'Queues'],
+	stream: ['guides/streams', 'Streams'],
+	exchanges: ['guides/exchanges', 'Exchanges'],
+	map: ['guides/exchanges', 'Exchanges'],
+	connections: ['guides/queues', 'Queues and consumers'],
+	channels: ['guides/queues', 'Queues and consumers'],
+	users: ['operate/access-control', 'Access control'],
+	vhosts: ['operate/access-control', 'Access control'],
+	policies: ['guides/policies', 'Policies'],
+	shovels: ['guides/shovels', 'Shovels'],
+	federation: ['guides/federation', 'Federation'],
+	limits: ['reference/limits', 'Limits'],
+	definitions: ['operate/backup-and-recovery', 'Backup and recovery'],
+	logs: ['operate/running', 'Logging'],
+	nodes: ['operate/clustering', 'Clustering'],
+	config: ['reference/configuration', 'Configuration'],
 })
 
 const helpMenu = () =>
@@ -61,9 +61,9 @@ const helpMenu = () =>
 		return [
 			'Documentation',
 			Array.isArray(topic) && { text: topic[1], href: `${manualUrl}${topic[0]}.md` },
-			{ text: 'Management UI', href: manualUrl + 'management-ui.md' },
+			{ text: 'Management UI', href: manualUrl + 'operate/management-ui.md' },
 			{ text: 'HTTP API', href: 'api/index.html' },
-			{ text: 'Command line', href: manualUrl + 'cli.md' },
+			{ text: 'Command line', href: manualUrl + 'reference/cli.md' },
 		]
 	})
 

@@ -40,7 +40,7 @@ func IsValidID(name string) bool {
 	return name != "" && len(name) <= MaxNameBytes && utf8.ValidString(name)
 }
 
-// Limits on one group. docs/limits.md lists them.
+// Limits on one group. docs/reference/limits.md lists them.
 const (
 	MaxNameBytes     = 255  // a group ID, an instance ID, a protocol type or a protocol name
 	MaxMembers       = 1000 // including those that have only been given an ID

@@ -8,7 +8,7 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// The first byte of a key is the kind of the record. docs/storage-format.md describes the records. A
+// The first byte of a key is the kind of the record. docs/internals/storage-format.md describes the records. A
 // later release may add kinds, and fields at the end of a record; this one ignores both.
 const (
 	kindGroup  = 'g'

@@ -16,7 +16,7 @@ import (
 	"github.com/leveretmq/leveret/stream/records"
 )
 
-// pageOf encodes batches as docs/storage-format.md describes the messages of a chunk.
+// pageOf encodes batches as docs/internals/storage-format.md describes the messages of a chunk.
 func pageOf(t testing.TB, offset uint64, batches ...stream.Batch) stream.Page {
 	p := stream.Page{Offset: offset, End: offset}
 	for _, b := range batches {

@@ -7,7 +7,7 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// rowType is the first byte of a row's properties. See docs/storage-format.md.
+// rowType is the first byte of a row's properties. See docs/internals/storage-format.md.
 type rowType byte
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// The bytes are those of docs/storage-format.md, and must stay readable.
+// The bytes are those of docs/internals/storage-format.md, and must stay readable.
 func TestRowFormat(t *testing.T) {
 	h := header{kind: rowRetainedWill, deadline: 300, stamp: 1, key: []byte("id"), topic: []byte("a/b")}
 	c := queue.Content{Route: []byte("\x01x\x01k"), Props: []byte{0, 0}, Native: []byte{2, 1}, Body: []byte("bye")}
