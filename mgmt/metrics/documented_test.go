@@ -16,18 +16,19 @@ import (
 	"github.com/leveretmq/leveret/link"
 )
 
-// TestMetricsAreDocumented checks that the reference in docs/operate/monitoring.md lists every exported
+// TestMetricsAreDocumented checks that docs/reference/metrics.md lists every exported
 // metric with its type, and that the reference and the alert rules name no other metrics.
 func TestMetricsAreDocumented(t *testing.T) {
-	exported, reference := exportedMetrics(t), manualSection(t, "Metrics reference")
+	exported := exportedMetrics(t)
+	reference, _, _ := strings.Cut(manualPage(t), "\n## Families of the detailed endpoint\n")
 	for name := range exported {
 		if !strings.Contains(reference, "`"+strings.Replace(name, "_detailed_", "_", 1)+"`") {
-			t.Errorf("metric %s is missing from docs/operate/monitoring.md", name)
+			t.Errorf("metric %s is missing from docs/reference/metrics.md", name)
 		}
 	}
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(reference, -1) {
 		if kind, exists := exported[m[1]]; exists && kind != m[2] {
-			t.Errorf("docs/operate/monitoring.md gives %s the type %s, want %s", m[1], m[2], kind)
+			t.Errorf("docs/reference/metrics.md gives %s the type %s, want %s", m[1], m[2], kind)
 		}
 	}
 	// The process_* metrics depend on the operating system, so the page may list more of them.
@@ -35,12 +36,12 @@ func TestMetricsAreDocumented(t *testing.T) {
 	text := reference + manualSection(t, "Alert rules")
 	for _, name := range regexp.MustCompile(`\b(rabbitmq|go)_\w+`).FindAllString(text, -1) {
 		if exported[name] == "" && !labels.MatchString(name) {
-			t.Errorf("docs/operate/monitoring.md names the metric %s, which does not exist", name)
+			t.Errorf("docs/reference/metrics.md names the metric %s, which does not exist", name)
 		}
 	}
 }
 
-// TestDetailedFamiliesAreDocumented checks that docs/operate/monitoring.md lists exactly the families of
+// TestDetailedFamiliesAreDocumented checks that docs/reference/metrics.md lists exactly the families of
 // /metrics/detailed.
 func TestDetailedFamiliesAreDocumented(t *testing.T) {
 	_, table, _ := strings.Cut(manualSection(t, "Families of the detailed endpoint"), "\n|")
@@ -50,25 +51,30 @@ func TestDetailedFamiliesAreDocumented(t *testing.T) {
 	}
 	for _, f := range detailedFamilies {
 		if !documented[f.name] {
-			t.Errorf("family %s is missing from docs/operate/monitoring.md", f.name)
+			t.Errorf("family %s is missing from docs/reference/metrics.md", f.name)
 		}
 		delete(documented, f.name)
 	}
 	for name := range documented {
-		t.Errorf("docs/operate/monitoring.md names the family %s, which does not exist", name)
+		t.Errorf("docs/reference/metrics.md names the family %s, which does not exist", name)
 	}
 }
 
-// manualSection returns the text under a second-level heading of docs/operate/monitoring.md.
-func manualSection(t *testing.T, heading string) string {
+func manualPage(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operate/monitoring.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, found := strings.Cut(string(page), "\n## "+heading+"\n")
+	return string(page)
+}
+
+// manualSection returns the text under a second-level heading of docs/reference/metrics.md.
+func manualSection(t *testing.T, heading string) string {
+	t.Helper()
+	_, section, found := strings.Cut(manualPage(t), "\n## "+heading+"\n")
 	if !found {
-		t.Fatalf("docs/operate/monitoring.md has no section %q", heading)
+		t.Fatalf("docs/reference/metrics.md has no section %q", heading)
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	return section
