@@ -16,6 +16,7 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -44,13 +45,9 @@ var mediaTypes = map[string]string{
 var assets = sync.OnceValue(func() map[string]*asset {
 	files := map[string]*asset{}
 	versionedPrefix := []byte(`="ui/` + version() + "/")
-	// Preload all modules, so that the browser does not discover them one import at a time.
-	modules, _ := fs.Glob(sources, "js/*.js")
 	var links strings.Builder
-	for _, name := range modules {
-		if name != "js/theme.js" { // theme.js is not a module
-			fmt.Fprintf(&links, "<link rel=\"modulepreload\" href=\"ui/%s\">\n", name)
-		}
+	for _, name := range firstModules() {
+		fmt.Fprintf(&links, "<link rel=\"modulepreload\" href=\"ui/%s\">\n", name)
 	}
 	forEachSource(func(name string, b []byte) {
 		b = stripComments(b)
@@ -67,6 +64,24 @@ var assets = sync.OnceValue(func() map[string]*asset {
 	})
 	return files
 })
+
+// staticImport captures the path of a module that loads together with its importer.
+var staticImport = lazyregexp.New(`(?:\bfrom|(?m:^)import)\s+['"](\.[^'"]+)['"]`)
+
+// firstModules returns the modules that the overview needs. index.html preloads them, so that the browser
+// does not discover them one import at a time. All other modules load on demand.
+func firstModules() []string {
+	names := []string{"js/main.js", "js/pages/overview.js"}
+	for i := 0; i < len(names); i++ {
+		source, _ := sources.ReadFile(names[i]) // a test checks that all imports exist
+		for _, m := range staticImport().FindAllSubmatch(stripComments(source), -1) {
+			if name := path.Join(path.Dir(names[i]), string(m[1])); !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
 
 // version returns a hash of all assets. It is part of the URLs in index.html, so that browsers
 // can cache the assets and revalidate only index.html.

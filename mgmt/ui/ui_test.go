@@ -3,6 +3,7 @@ package ui
 import (
 	"bytes"
 	"maps"
+	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -43,12 +44,9 @@ func TestAssetsAreShort(t *testing.T) {
 	}
 }
 
-// These patterns capture the path of an imported module. The assets have no comments, so the
-// patterns do not match the imports in type annotations.
-var (
-	staticImport = regexp.MustCompile(`(?:\bfrom|(?m:^)import)\s+['"](\.[^'"]+)['"]`)
-	lazyImport   = regexp.MustCompile(`\bimport\(\s*['"]([^'"]+)['"]`)
-)
+// lazyImport captures the path of a module that loads on demand. The assets have no comments, so it does not
+// match the imports in type annotations.
+var lazyImport = regexp.MustCompile(`\bimport\(\s*['"]([^'"]+)['"]`)
 
 // importsOf returns the assets that the named module imports by one of the patterns.
 func importsOf(t *testing.T, name string, patterns ...*regexp.Regexp) []string {
@@ -79,7 +77,7 @@ func TestImportGraphHasNoCycle(t *testing.T) {
 			return
 		}
 		visited[name] = true
-		for _, target := range importsOf(t, name, staticImport, lazyImport) {
+		for _, target := range importsOf(t, name, staticImport(), lazyImport) {
 			visit(target, append(stack, name))
 		}
 	}
@@ -95,7 +93,7 @@ func TestImportGraphHasNoCycle(t *testing.T) {
 // index.html, the assets that it links or preloads, the overview's module, and their static
 // imports. Other pages load on demand and do not count.
 func TestFirstPageLoadIsSmall(t *testing.T) {
-	const maxBytes = 80_000
+	const maxBytes = 65_000
 	pending := []string{"ui/index.html", "ui/js/pages/overview.js"}
 	links := regexp.MustCompile(`="ui/` + version() + `/([^"]+)"`)
 	for _, m := range links.FindAllSubmatch(assets()["ui/index.html"].plain, -1) {
@@ -110,7 +108,7 @@ func TestFirstPageLoadIsSmall(t *testing.T) {
 		if sizes[name] == 0 {
 			sizes[name] = len(assets()[name].gzipped)
 			total += sizes[name]
-			pending = append(pending, importsOf(t, name, staticImport)...)
+			pending = append(pending, importsOf(t, name, staticImport())...)
 		}
 	}
 	if sizes["ui/js/main.js"] == 0 {
@@ -119,5 +117,21 @@ func TestFirstPageLoadIsSmall(t *testing.T) {
 	t.Logf("the first page load is %d gzipped bytes in %d files", total, len(sizes))
 	if total > maxBytes {
 		t.Errorf("the first page load exceeds %d bytes: %v", maxBytes, sizes)
+	}
+}
+
+// TestManualLinksExist checks every page of the manual that the UI links to or mentions.
+func TestManualLinksExist(t *testing.T) {
+	page, found := regexp.MustCompile(`[\w./-]*\.md\b`), 0
+	for name, f := range assets() {
+		for _, target := range page.FindAllString(string(f.plain), -1) {
+			found++
+			if _, err := os.Stat("../../docs/" + strings.TrimPrefix(target, "docs/")); err != nil {
+				t.Errorf("%s: %q is not the whole path of a page of the manual: %v", name, target, err)
+			}
+		}
+	}
+	if found < 20 {
+		t.Errorf("found only %d links to the manual", found)
 	}
 }

@@ -35,24 +35,29 @@ function savePreferences(change) {
 const manualUrl = 'https://github.com/leveretmq/leveret/blob/main/docs/'
 
 /** The page of the manual for each section of the UI, with its title. */
-const manualPages = /** @type {Record<string, [string, string]>} */ ({
-	'': ['operate/troubleshooting', 'Troubleshooting'],
-	queues: ['guides/queues', 'Queues'],
-	stream: ['guides/streams', 'Streams'],
-	exchanges: ['guides/exchanges', 'Exchanges'],
-	map: ['guides/exchanges', 'Exchanges'],
-	connections: ['guides/queues', 'Queues and consumers'],
-	channels: ['guides/queues', 'Queues and consumers'],
-	users: ['operate/access-control', 'Access control'],
-	vhosts: ['operate/access-control', 'Access control'],
-	policies: ['guides/policies', 'Policies'],
-	shovels: ['guides/shovels', 'Shovels'],
-	federation: ['guides/federation', 'Federation'],
-	limits: ['reference/limits', 'Limits'],
-	definitions: ['operate/backup-and-recovery', 'Backup and recovery'],
-	logs: ['operate/running', 'Logging'],
-	nodes: ['operate/clustering', 'Clustering'],
-	config: ['reference/configuration', 'Configuration'],
+const manualPages = /** @type {Record<string, [`${string}.md`, string]>} */ ({
+	'': ['operate/troubleshooting.md', 'Troubleshooting'],
+	queues: ['guides/queues.md', 'Queues'],
+	streams: ['guides/streams.md', 'Streams'],
+	kafka: ['guides/kafka.md', 'Kafka'],
+	mqtt: ['guides/mqtt.md', 'MQTT'],
+	stream: ['guides/streams.md', 'Streams'],
+	exchanges: ['guides/exchanges.md', 'Exchanges'],
+	map: ['guides/exchanges.md', 'Exchanges'],
+	connections: ['guides/queues.md', 'Queues and consumers'],
+	channels: ['guides/queues.md', 'Queues and consumers'],
+	users: ['operate/access-control.md', 'Access control'],
+	vhosts: ['operate/access-control.md', 'Access control'],
+	policies: ['guides/policies.md', 'Policies'],
+	shovels: ['guides/shovels.md', 'Shovels'],
+	federation: ['guides/federation.md', 'Federation'],
+	'dynamic-shovels': ['guides/shovels.md', 'Shovels'],
+	'federation-upstreams': ['guides/federation.md', 'Federation'],
+	limits: ['reference/limits.md', 'Limits'],
+	definitions: ['operate/backup-and-recovery.md', 'Backup and recovery'],
+	logs: ['operate/running.md', 'Logging'],
+	nodes: ['operate/clustering.md', 'Clustering'],
+	config: ['reference/configuration.md', 'Configuration'],
 })
 
 const helpMenu = () =>
@@ -60,7 +65,7 @@ const helpMenu = () =>
 		const topic = manualPages[location.hash.slice(2).split(/[/?]/)[0]]
 		return [
 			'Documentation',
-			Array.isArray(topic) && { text: topic[1], href: `${manualUrl}${topic[0]}.md` },
+			Array.isArray(topic) && { text: topic[1], href: manualUrl + topic[0] },
 			{ text: 'Management UI', href: manualUrl + 'operate/management-ui.md' },
 			{ text: 'HTTP API', href: 'api/index.html' },
 			{ text: 'Command line', href: manualUrl + 'reference/cli.md' },
