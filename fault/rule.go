@@ -50,7 +50,7 @@ const (
 // Action is what the node does instead of, or after, handling an event normally.
 type Action string
 
-// The actions, which docs/guides/fault-injection.md describes.
+// The actions, which docs/reference/fault-rules.md describes.
 const (
 	Nack              Action = "nack"
 	Return            Action = "return"
