@@ -2,10 +2,12 @@ package broker
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // Unroutable summarizes the unroutable messages for one exchange and routing key.
@@ -13,11 +15,13 @@ type Unroutable struct {
 	Exchange, RoutingKey string
 	Headers              []string // header names of the newest message
 	Mandatory            bool     // the newest message was published as mandatory
+	Broadcast            bool     // the messages were meant for whoever listens; see isBroadcast
 	Count                uint64   // messages
 	First, Last          time.Time
 }
 
-// maxUnroutables limits the entries for one virtual host. The least recently used entry is evicted.
+// maxUnroutables limits the entries for one virtual host. The least recently used entry is evicted, and
+// broadcasts go first, so that the many topics of MQTT clients do not displace a dropped task.
 const maxUnroutables = 100
 
 // unroutables holds the recent entries of a virtual host. Publishers never wait for the mutex, so a
@@ -28,7 +32,7 @@ type unroutables struct {
 }
 
 // note counts an unroutable message.
-func (u *unroutables) note(exchange string, key, headers []byte, mandatory bool, now time.Time) {
+func (u *unroutables) note(exchange string, key, headers []byte, mandatory, broadcast bool, now time.Time) {
 	if !u.mu.TryLock() {
 		return
 	}
@@ -38,15 +42,17 @@ func (u *unroutables) note(exchange string, key, headers []byte, mandatory bool,
 	})
 	if i < 0 {
 		i = len(u.list)
-		u.list = append(u.list, &Unroutable{Exchange: exchange, RoutingKey: string(key), First: now})
+		u.list = append(u.list, &Unroutable{Exchange: exchange, RoutingKey: string(key), Broadcast: true, First: now})
 		if i == maxUnroutables {
-			u.list = slices.Delete(u.list, 0, 1)
+			oldest := max(0, slices.IndexFunc(u.list[:i], func(x *Unroutable) bool { return x.Broadcast }))
+			u.list = slices.Delete(u.list, oldest, oldest+1)
 			i--
 		}
 	}
 	x := u.list[i]
 	u.list = append(slices.Delete(u.list, i, i+1), x) // keep the newest entry last
 	x.Count++
+	x.Broadcast = x.Broadcast && broadcast
 	x.Mandatory, x.Last, x.Headers = mandatory, now, nil
 	// The headers were validated when the message was published.
 	_ = message.ScanTable(headers, func(name []byte, _ byte, _ []byte) bool {
@@ -98,12 +104,24 @@ func isRoutingPaused(log MetadataLog) bool {
 	return ok && p.RoutingPaused()
 }
 
+// isBroadcast reports whether it is normal that no queue receives m. Topic exchanges carry both events and tasks,
+// and only the publishers of tasks need persistence.
+func (p *Publisher) isBroadcast(m *queue.Message) bool {
+	switch p.x.def.Kind {
+	case "fanout":
+		return true
+	case "topic":
+		return !m.Persistent || p.s.opt.Protocol != ""
+	}
+	return strings.HasSuffix(p.x.def.Name, ".pidbox") // late replies to a broadcast to Celery's workers
+}
+
 // noteUnroutable records an unroutable message. A node that may lack definitions nacks the message.
-func (p *Publisher) noteUnroutable(tag uint32, pub *message.Publish, headers []byte) {
+func (p *Publisher) noteUnroutable(m *queue.Message, pub *message.Publish, headers []byte) {
 	b := p.s.b
-	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, b.opt.Clock.Now())
+	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, p.isBroadcast(m), b.opt.Clock.Now())
 	if p.confirms != nil && b.Nodes.mayMissDefinitions() {
-		p.unroutableTags = append(p.unroutableTags, tag)
+		p.unroutableTags = append(p.unroutableTags, m.Tag)
 	}
 }
 

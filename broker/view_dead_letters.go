@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
@@ -69,6 +70,27 @@ func (vw *Views) deadLetterRoute(q *queueRef, set *queue.Settings) DeadLetterRou
 	}
 	slices.Sort(route.Targets)
 	return route
+}
+
+// DelaysMessages reports whether the queue, which has the given settings, only keeps messages for their TTL on the
+// way to a work queue. A work queue whose consumers never started has the same settings, but its target is a
+// dead-letter queue.
+func (r QueueRef) DelaysMessages(set *queue.Settings) bool {
+	if set.DeadLetterExchange == nil || !set.HasTTL {
+		return false
+	}
+	route := r.vw.deadLetterRoute(r.q, set)
+	if strings.HasPrefix(route.Queue, "celery_delayed_") { // a chain in which each message's key selects the target
+		return true
+	}
+	return route.isDelayQueue && slices.ContainsFunc(route.Targets, func(name string) bool {
+		target, exists := r.vw.QueueRef(r.q.vhost.name, name)
+		if !exists {
+			return false
+		}
+		next := target.Settings()
+		return next.DeadLetterExchange != nil && !next.HasTTL || target.q.localOrProxy().Stats().Consumers > 0
+	})
 }
 
 // DeadLetterFault says why the dead letters of a queue have no route. It is 0 if they may have one.

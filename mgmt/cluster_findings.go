@@ -104,7 +104,8 @@ func groupFindings(all list) list {
 		code := stringMember(f, "code")
 		grouped := stringMember(f, "queue") != "" && queues[code] >= minGroupedFindings
 		switch {
-		case strings.HasPrefix(code, "kafka_"), strings.HasPrefix(code, "link_"), code == "federation_policy":
+		case strings.HasPrefix(code, "kafka_"), strings.HasPrefix(code, "link_"), strings.HasPrefix(code, "partition_"),
+			code == "federation_policy":
 			// Several nodes report the same problem.
 			code += stringMember(f, "text")
 		case !grouped && code != "guest": // every node reports the same guest user

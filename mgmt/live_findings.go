@@ -75,6 +75,9 @@ var severityByCode = map[string]string{
 	"disk_stalled":              severityBad,
 	"no_quorum":                 severityBad,
 	"node_down":                 severityBad,
+	"partition_lost":            severityBad,
+	"partition_unbound":         severityBad,
+	"partition_misnumbered":     severityBad,
 	"under_replicated":          severityWarn,
 	"slow_consumer":             severityWarn,
 	"consumer_socket_stalled":   severityBad,
@@ -115,6 +118,8 @@ func severityOf(c *diagnose.Finding, kind string, ready int, rates *diagnose.Que
 	switch {
 	case c.Code == "dead_letters" && rates.In > 0:
 		return severityBad
+	case c.Code == "dead_letters" && kind == stream: // it also retains those that were dealt with
+		return severityNote
 	case c.Code == "no_consumers" && (kind == stream || rates.Growth <= 0 && ready < diagnose.LargeBacklog):
 		return severityNote
 	}

@@ -24,6 +24,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.testingModeFindings()...)
 	all = append(all, d.missingProtectionFindings()...)
 	all = append(all, d.kafkaFindings()...)
+	all = append(all, d.partitionFindings()...)
 	all = append(all, d.springFindings()...)
 	all = append(all, d.linkFindings()...)
 	all = append(all,
@@ -163,7 +164,8 @@ func (d *diagnosis) guestLoginFinding() (f finding, found bool) {
 }
 
 // unroutableFindings returns one finding per exchange that recently dropped unroutable messages. It
-// ignores mandatory messages, which were returned to their publishers.
+// ignores mandatory messages, which were returned to their publishers. Broadcasts without listeners are only a note,
+// and are left out if the exchange has also dropped other messages.
 func (d *diagnosis) unroutableFindings(vhost string) (all []finding) {
 	byExchange := map[string]*broker.Unroutable{}
 	keys := map[string]int{}
@@ -171,8 +173,10 @@ func (d *diagnosis) unroutableFindings(vhost string) (all []finding) {
 		switch prev := byExchange[u.Exchange]; {
 		case u.Mandatory || d.now.Sub(u.Last) > unroutableWindow:
 			continue
-		case prev == nil:
-			byExchange[u.Exchange] = &u
+		case prev == nil || prev.Broadcast && !u.Broadcast:
+			byExchange[u.Exchange], keys[u.Exchange] = &u, 0
+		case u.Broadcast && !prev.Broadcast:
+			continue
 		default:
 			prev.Count += u.Count
 			prev.First = earlier(prev.First, u.First)
@@ -191,6 +195,9 @@ func (d *diagnosis) unroutableFindings(vhost string) (all []finding) {
 				{"last_at", u.Last.UnixMilli()}})
 		f.queue.vhost, f.exchange, f.since = vhost, name, u.First
 		f.messages = int(min(u.Count, 1<<31))
+		if u.Broadcast {
+			f.severity, f.fix = severityNote, "no action is needed for a broadcast without listeners; otherwise, "+f.fix
+		}
 		all = append(all, f)
 	}
 	return all

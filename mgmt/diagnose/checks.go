@@ -59,8 +59,19 @@ func findPaused(d *facts) (f Finding) {
 func (d *facts) lacksConsumers() bool { return d.Ready > 0 && d.Consumers == 0 && !d.hasReaders }
 
 func findNoConsumers(d *facts) (f Finding) {
-	if !d.lacksConsumers() || d.DeadLetterSources != nil {
+	switch {
+	case !d.lacksConsumers() || d.DeadLetterSources != nil:
 		return f
+	case d.client.mayBeOffline:
+		return Finding{"subscriber_offline", d.NoConsumersSince, "messages are waiting for a subscriber that is offline",
+			d.evidenceWithRates(), "no action is needed if the client will reconnect; a policy with max-length or " +
+				"message-ttl limits the backlog", nil}
+	case d.isDelayQueue:
+		return Finding{"delay_queue", time.Time{}, "messages are waiting for their TTL, and then move to another queue",
+			d.evidenceWithRates(), "no action is needed, unless this queue should have consumers", nil}
+	case d.isStream:
+		return Finding{"no_consumers", d.NoConsumersSince, "the stream has no consumers", d.evidenceWithRates(),
+			"no action is needed; a stream keeps its messages for later readers, within its retention limits", nil}
 	}
 	return Finding{"no_consumers", d.NoConsumersSince, "messages are ready, but the queue has no consumers",
 		d.evidenceWithRates(), "start a consumer", nil}

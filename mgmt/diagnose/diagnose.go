@@ -43,6 +43,8 @@ type facts struct {
 	isStream, hasReaders bool // the queue does not count the consumers of the stream protocol
 	dropsRetries         bool // see queue.Settings.DropsRetriesByDefault
 	historyMissing       bool // the history stream does not exist
+	isDelayQueue         bool // see broker.QueueRef.DelaysMessages
+	client               clientKind
 	deadLetterExchange   *string
 	deadLetterFault      broker.DeadLetterFault
 
@@ -59,6 +61,7 @@ type alarm struct {
 func (d *facts) gather(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, set *queue.Settings) {
 	d.isStream = v.Type() == "stream"
 	d.hasReaders = d.isStream && v.Consumers > 0
+	d.client, d.isDelayQueue = clientKindOf(v.Name), d.lacksConsumers() && q.DelaysMessages(set)
 	d.dropsRetries = set.DropsRetriesByDefault()
 	d.deadLetterExchange, d.deadLetterFault = set.DeadLetterExchange, q.DeadLetterFault(set)
 	if d.Work != nil && d.Work.Settings.HistoryStream != "" {
@@ -120,7 +123,7 @@ func (d *facts) warnings() []Finding {
 func (d *facts) run(checks []func(*facts) Finding) (list []Finding) {
 	for _, check := range checks {
 		if finding := check(d); finding.Code != "" {
-			list = append(list, finding)
+			list = append(list, d.client.advise(finding))
 		}
 	}
 	return list

@@ -340,6 +340,23 @@ export const findingTexts = {
 		action: 'View exchange',
 		describe: () => null, // the server's text names the topics
 	},
+	partition_lost: { ...archiveText('Partition lost'), action: 'View bindings' },
+	partition_unbound: { ...archiveText('Partition unbound'), action: 'View bindings' },
+	partition_misnumbered: { ...archiveText('Partitions misnumbered'), action: 'View bindings' },
+	subscriber_offline: {
+		title: 'Subscriber offline',
+		headline: 'Messages are waiting for a subscriber that is offline.',
+		advice: 'It receives them when it reconnects.',
+		action: 'View messages',
+		describe: e => `${readyMessages(e.ready)}.`,
+	},
+	delay_queue: {
+		title: 'Delay queue',
+		headline: 'Messages are waiting for their TTL.',
+		advice: 'They then move to another queue.',
+		action: 'View messages',
+		describe: e => `${readyMessages(e.ready)}.`,
+	},
 	kafka_listener: {
 		title: 'No Kafka listener',
 		headline: 'Kafka clients cannot reach the leader of some partitions.',

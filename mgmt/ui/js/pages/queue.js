@@ -31,7 +31,7 @@ import { workSummary } from './queue-work.js'
 import { streamClients } from './stream-clients.js'
 
 /** @typedef {import('../live.js').Row} Row */
-/** @typedef {{code: string, severity?: string, evidence: Record<string, any>}} Cause */
+/** @typedef {{code: string, severity?: string, fix?: string, evidence: Record<string, any>}} Cause */
 
 /** @type {import('../location.js').Page} */
 export default async function page(main, { args: [vhost, name, tab], query, signal }) {
@@ -364,10 +364,15 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			const cause = found.find(c => c.code === code)
 			return cause && findingTexts[code].hasDetail ? findingTexts[code].describe(cause.evidence) + ' ' : ''
 		}
+		/** Prefers the node's advice if that is specific to a kind of client, such as MQTT. */
+		const advice = (/** @type {string} */ code) => {
+			const fix = found.find(c => c.code === code && c.evidence.client)?.fix
+			return fix ? `${fix[0].toUpperCase()}${fix.slice(1)}.` : findingTexts[code].advice
+		}
 		codes.sort(
 			(a, b) => ['bad', 'warn', 'note'].indexOf(severity(a)) - ['bad', 'warn', 'note'].indexOf(severity(b)),
 		)
-		const key = down + codes.map(c => c + severity(c) + detail(c)).join()
+		const key = down + codes.map(c => c + severity(c) + detail(c) + advice(c)).join()
 		if (banners.dataset.key === key) return
 		banners.dataset.key = key
 		setChildren(
@@ -377,7 +382,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				h(
 					'p.banner',
 					{ 'data-state': severity(c) },
-					h('span', h('b', findingTexts[c].headline), ' ', detail(c), findingTexts[c].advice),
+					h('span', h('b', findingTexts[c].headline), ' ', detail(c), advice(c)),
 					remedyButton(c),
 				),
 			),
