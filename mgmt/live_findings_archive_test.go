@@ -67,7 +67,7 @@ func TestArchiveFindingsAreDocumentedAndShown(t *testing.T) {
 	for _, problem := range archiveProblems {
 		codes = append(codes, problem.code)
 	}
-	for _, file := range []string{"../docs/guides/archive.md", "ui/js/status.js"} {
+	for _, file := range []string{"../docs/reference/archive.md", "ui/js/status.js"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

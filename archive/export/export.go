@@ -1,5 +1,5 @@
 // Package export writes the messages of a stream as gzip-compressed JSON Lines, in directories that
-// tools with Hive partitioning understand. docs/guides/archive.md describes the fields.
+// tools with Hive partitioning understand. docs/reference/archive.md describes the fields.
 //
 // Such tools infer a schema from the first lines, and fail on a later line that does not fit. Every line
 // therefore has all fields, and the headers and properties, whose names and types vary, are strings that

@@ -18,9 +18,6 @@ func TestKeysAreDocumented(t *testing.T) {
 	}
 	var documented []string
 	for _, page := range pages {
-		if name := filepath.Base(page); name == "shovels.md" || name == "federation.md" {
-			continue // their keys are those of runtime parameters
-		}
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

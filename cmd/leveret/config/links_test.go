@@ -194,10 +194,14 @@ func TestEncryptedShovelURI(t *testing.T) {
 }
 
 func TestDocumentedStaticShovels(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/guides/static-shovels.md")
-	examples := regexp.MustCompile("(?s)```erlang(.*?)```").FindAllStringSubmatch(string(page), -1)
-	if err != nil || len(examples) == 0 {
-		t.Fatalf("no examples: %v", err)
+	var examples [][]string
+	for _, name := range []string{"guides/shovels.md", "reference/links.md"} {
+		page, err := os.ReadFile("../../../docs/" + name)
+		found := regexp.MustCompile("(?s)```erlang(.*?)```").FindAllStringSubmatch(string(page), -1)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("no examples in %s: %v", name, err)
+		}
+		examples = append(examples, found...)
 	}
 	for _, m := range examples {
 		if o := loadAdvanced(t, m[1]); len(o.Links.StaticShovels) != 1 || len(o.Warnings)+len(o.Problems) > 0 {
