@@ -20,6 +20,7 @@
 //	err = n.RestoreReplicas(ctx, log)            // checks for data loss and restores the replicas
 //	n.Start()                                    // starts the replicas
 //	err = n.Join(ctx, b)                         // joins the metadata group and catches up
+//	err = n.AwaitRedundancy(ctx)                 // waits until the cluster tolerates a failure
 //
 // # Identifiers of a node
 //
@@ -53,6 +54,7 @@
 //	convert.go       turns a running queue into a replicated one
 //	move.go          drives the moves of queues between nodes
 //	transfer.go      resumable downloads for replicas that catch up
+//	redundancy.go    delays startup until the cluster tolerates the loss of a node
 //	survey.go        checks whether stopping this node would cost a quorum
 //	down.go          deletes the transient queues of nodes that are down
 //	alarms.go        shares resource alarms; maintenance.go shares maintenance mode

@@ -89,6 +89,8 @@ type Node struct {
 type startupState struct {
 	incarnation     uint64         // at startup; see transport.Hello.Incarnation
 	forgotten       ForgottenError // not empty if the other nodes have removed this node
+	isNew           bool           // this is the first start as a member
+	joinStart       time.Time      // when Join was called
 	bootstraps      bool           // this node bootstraps a new cluster
 	snapshotApplied chan struct{}  // signalled when a metadata snapshot has been applied
 	writable        chan struct{}  // see MetadataWritable
@@ -212,6 +214,7 @@ const metadataTimeout = 5 * time.Second
 // Join makes b, which must have been opened with this Node, part of the cluster. It starts the
 // metadata Raft group, gossip and the background loops, and waits for the definitions; see catchUp.
 func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
+	n.joinStart, n.isNew = time.Now(), n.bootstraps || b.Nodes.ClusterID() == ""
 	defer func() {
 		n.joined.Store(true)
 		n.replicas.WakeReplicas()

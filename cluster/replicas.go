@@ -29,6 +29,7 @@ func (n *Node) Start() {
 	n.replicas.Start()
 	n.Handle(replicasPath, http.HandlerFunc(n.handleFetch))
 	n.Handle(surveyPath, http.HandlerFunc(n.handleSurvey))
+	n.Handle(redundancyPath, http.HandlerFunc(n.handleRedundancy))
 	n.Handle(readersPath, http.HandlerFunc(n.handleReaders))
 }
 

@@ -288,6 +288,9 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		s.startArchive(ctx)
 		err = s.applyDefinitions(ctx)
 	}
+	if err == nil && s.clusterNode != nil {
+		err = s.clusterNode.AwaitRedundancy(ctx)
+	}
 	s.opt.Cluster.Waiting("")
 	if err == nil {
 		err = s.listen(ctx)

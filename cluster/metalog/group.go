@@ -264,8 +264,8 @@ func (g *Group) fastTick() {
 	if g.fastTicks++; g.fastTicks%fastTicksPerRaftTick == 0 {
 		g.guard(g.node.Tick)
 		g.broadcastStatus()
-		g.maybePromoteLearner()
 	}
+	g.maybePromoteLearner()
 	g.maybeCampaignEarly()
 	if g.leader == g.opt.ID && len(g.unsynced) > 0 && time.Since(g.syncWaitStart) >= maxContendedHold &&
 		g.isOvertaken() {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -51,7 +52,8 @@ const maxVoters = 5
 const promotionDelay = 10 * time.Second
 
 // AddLearner adds a node that receives the log but does not vote. The leader promotes it once it
-// has kept up for 10 s, if the group needs another voter. The third voter does not wait.
+// has kept up for 10 s, if the group needs another voter. Learners that bring the group to three
+// voters do not wait.
 //
 // Like Remove, AddLearner works only on the leader, and only while no other membership change is in
 // flight. After ErrNoMajority the change may still commit; check Status.
@@ -97,12 +99,15 @@ func (g *Group) maybePromoteLearner() {
 	if g.leader != g.opt.ID || voters >= want {
 		return
 	}
+	caughtUp := slices.DeleteFunc(slices.Clone(learners), func(id uint64) bool {
+		return !g.isReachable(id) || g.peers[id].lagging
+	})
 	delay := promotionDelay
-	if voters == 2 { // two voters tolerate no failure, so even an unreliable third one helps
-		delay = 0
+	if voters < raftutil.MinRedundant && voters+len(caughtUp) >= raftutil.MinRedundant {
+		delay = 0 // the group tolerates no failure, so even unreliable voters help
 	}
-	for _, id := range learners {
-		if g.isReachable(id) && !g.peers[id].lagging && time.Since(g.peers[id].caughtUpAt) >= delay {
+	for _, id := range caughtUp {
+		if time.Since(g.peers[id].caughtUpAt) >= delay {
 			// A failure is retried at the next tick.
 			_ = g.proposeConfChange(confChange{pb.ConfChangeAddNode, id, time.Now(), func(error) {}})
 			return

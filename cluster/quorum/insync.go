@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 )
@@ -83,4 +84,24 @@ func (n *Node) HasReplica(node, id uint64) bool {
 	}
 	response, err := n.opts.Fetch(node, binary.AppendUvarint(binary.AppendUvarint([]byte{fetchContents}, id), 0))
 	return err != nil || len(response) > 0
+}
+
+// NotRedundant lists the queues that should tolerate the loss of a replica, but have too few voters according to this
+// node's replica.
+func (n *Node) NotRedundant() (all []Queue) {
+	for _, r := range n.allReplicas() {
+		r.mu.Lock()
+		voters := r.conf.GetVoters() // empty until a new replica has caught up
+		usable := slices.DeleteFunc(slices.Clone(voters), func(id uint64) bool {
+			return r.leavesFirst(id) || id == r.self && r.stopErr != nil
+		})
+		lacksVoters := len(voters) > 0 && !raftutil.IsRedundant(voters, usable)
+		r.mu.Unlock()
+		n.mu.Lock()
+		if q := n.queues[r.id]; lacksVoters && q != nil && q.TargetReplicas >= raftutil.MinRedundant {
+			all = append(all, *q)
+		}
+		n.mu.Unlock()
+	}
+	return all
 }

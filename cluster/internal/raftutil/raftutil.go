@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -61,3 +62,17 @@ func (l raftLogger) Fatal(v ...any)              { panic(fmt.Sprint(v...)) }
 func (l raftLogger) Fatalf(f string, v ...any)   { panic(fmt.Sprintf(f, v...)) }
 func (l raftLogger) Panic(v ...any)              { panic(fmt.Sprint(v...)) }
 func (l raftLogger) Panicf(f string, v ...any)   { panic(fmt.Sprintf(f, v...)) }
+
+// MinRedundant is the smallest number of voters that tolerates the loss of one.
+const MinRedundant = 3
+
+// IsRedundant reports whether the voters that are among usable remain a majority without any one of them.
+func IsRedundant(voters, usable []uint64) bool {
+	count := 0
+	for _, id := range voters {
+		if slices.Contains(usable, id) {
+			count++
+		}
+	}
+	return count-1 > len(voters)/2
+}

@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
+)
+
+// A node completes its startup only when the cluster would survive the loss of any one node. Every sign of readiness
+// follows from startup: the log line, the open ports, the health checks and the list of running nodes. A node that has
+// started is not affected, and every wait has a limit, so nodes can start in any order.
+
+// redundancyPath is the endpoint that returns the result of missingRedundancy. Older nodes do not have it.
+const redundancyPath = "/redundancy"
+
+const (
+	// How long a starting node waits for absent nodes, which may be starting at the same time.
+	joinPeerWait, restartPeerWait = 3 * time.Second, time.Second
+	// How long it waits in total. A member waits less, because clients may need the queues that it hosts.
+	joinRedundancyWait, restartRedundancyWait = 15 * time.Second, 5 * time.Second
+
+	redundancyInterval = 100 * time.Millisecond
+)
+
+// AwaitRedundancy waits until the metadata and the replicated queues would survive the loss of any one node, as far as
+// the running nodes can achieve that. It may be called after Join has returned, and fails only if ctx ends.
+func (n *Node) AwaitRedundancy(ctx context.Context) error {
+	seeds, peerWait, limit := 0, restartPeerWait, restartRedundancyWait
+	if n.isNew {
+		seeds, peerWait, limit = len(n.opt.Seeds), joinPeerWait, joinRedundancyWait
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for missing := ""; ; {
+		running, expected := n.responsiveNodes(), max(seeds, len(n.Peers())+1)
+		switch {
+		case expected < raftutil.MinRedundant:
+			return nil
+		case len(running) < expected && time.Since(n.joinStart) < peerWait:
+			missing = "the other cluster nodes to connect"
+		case len(running) < raftutil.MinRedundant || !n.HasMajority():
+			return nil
+		default:
+			if missing = n.surveyRedundancy(limited); missing == "" {
+				return nil
+			}
+		}
+		n.opt.OnWaiting(missing)
+		select {
+		case <-time.After(redundancyInterval):
+		case <-limited.Done():
+			if ctx.Err() == nil {
+				n.opt.Logger.Warn("accepting clients, although the cluster may not tolerate the loss of a node yet; "+
+					"run `leveret queues check_if_node_is_quorum_critical` on a node before you stop it",
+					"waited_for", missing)
+			}
+			return ctx.Err()
+		}
+	}
+}
+
+// responsiveNodes returns the IDs of this node and of the members that it reaches.
+func (n *Node) responsiveNodes() []uint64 {
+	nodes := []uint64{n.NodeID()}
+	for _, p := range n.Peers() {
+		if p.Up {
+			nodes = append(nodes, p.ID)
+		}
+	}
+	return nodes
+}
+
+// surveyRedundancy returns what any running node is missing, or "". The leaders' view is not enough: a survivor can
+// campaign only if it has applied its own promotion, and a node places new replicas only on the nodes that it reaches.
+func (n *Node) surveyRedundancy(ctx context.Context) string {
+	missing := n.missingRedundancy()
+	for _, p := range n.Peers() {
+		if missing == "" && p.Up {
+			missing = n.requestRedundancy(ctx, p.Name)
+		}
+	}
+	return missing
+}
+
+// requestRedundancy returns the result of missingRedundancy on another node.
+func (n *Node) requestRedundancy(ctx context.Context, node string) (missing string) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	noResponse := "a response from node " + node
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+redundancyPath, nil)
+	if err != nil {
+		return noResponse
+	}
+	r.Host = node
+	response, err := n.RoundTrip(r)
+	if err != nil {
+		return noResponse
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusNotFound &&
+		json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&missing) != nil {
+		return noResponse
+	}
+	return missing
+}
+
+func (n *Node) handleRedundancy(w http.ResponseWriter, _ *http.Request) {
+	_ = json.NewEncoder(w).Encode(n.missingRedundancy()) // The caller notices a truncated response.
+}
+
+// missingRedundancy returns what must still happen, in this node's view, before any one node may be lost, or "". It
+// omits what cannot happen until a node returns.
+func (n *Node) missingRedundancy() string {
+	running := n.responsiveNodes()
+	if n.metadataStale() || len(running) < raftutil.MinRedundant {
+		return fmt.Sprintf("node %s to catch up with the cluster", n.opt.Name)
+	}
+	if !raftutil.IsRedundant(n.group.Status().Voters, n.wantedRaftIDs()) {
+		return "three nodes to vote in the metadata Raft group"
+	}
+	for _, q := range n.replicas.NotRedundant() {
+		available := 0
+		for _, r := range q.Replicas {
+			if !r.Leaving && slices.Contains(running, r.Node) {
+				available++
+			}
+		}
+		if available >= raftutil.MinRedundant || len(n.desiredNodes(&q, 0, nil)) >= raftutil.MinRedundant {
+			return fmt.Sprintf("queue '%s' in vhost '%s' to have three replicas", q.Name, q.VHost)
+		}
+	}
+	return ""
+}

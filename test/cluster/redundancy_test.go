@@ -1,0 +1,132 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+const (
+	threeSeeds = "cluster.seeds.1 = mq-0\ncluster.seeds.2 = mq-1\ncluster.seeds.3 = mq-2\n"
+	// notRedundant is logged by a node that has stopped waiting.
+	notRedundant = "may not tolerate the loss of a node yet"
+)
+
+// fill declares a quorum queue with one confirmed message.
+func (c *container) fill(queue string) {
+	ch := client.Open(c.t, c.URL())
+	ch.Declare(queue, true, quorumType)
+	ch.Publish(queue, amqp.Persistent, "before")
+}
+
+func (c *container) awaitReady() {
+	c.t.Helper()
+	eventually(c.t, c.name+" is ready", func() bool {
+		status, _ := c.probe("ready-to-serve-clients")
+		return status == 200
+	})
+}
+
+// loseNode kills a node. The others must be ready, accept declarations, and serve the filled queues.
+func loseNode(t *testing.T, all []*container, victim int, queues ...string) {
+	t.Helper()
+	all[victim].Kill()
+	for _, c := range all {
+		if c.Alive() {
+			c.awaitReady()
+			c.fill("after the loss")
+		}
+		if strings.Contains(c.Output(), notRedundant) {
+			t.Errorf("%s has waited in vain", c.name)
+		}
+	}
+	ch := client.Open(t, all[(victim+1)%len(all)].URL())
+	for _, queue := range queues {
+		ch.Publish(queue, amqp.Persistent, "after")
+		expectBodies(t, ch, queue, "before after")
+	}
+}
+
+// TestReadyClusterSurvivesLoss kills each node of a new cluster at the first sign of readiness.
+func TestReadyClusterSurvivesLoss(t *testing.T) {
+	for victim, sign := range []string{"diagnostics check_running", "ctl await_online_nodes 3", "ctl await_startup"} {
+		testcluster.RunCase(t, fmt.Sprint(victim), func(t *testing.T) {
+			all := prepareContainers(t, 3, threeSeeds)
+			for _, c := range all {
+				c.Launch()
+			}
+			eventually(t, sign, func() bool { return all[victim].succeeds(sign) })
+			all[victim].fill("new")
+			loseNode(t, all, victim, "new")
+		})
+	}
+}
+
+// TestGrownClusterSurvivesLoss adds each node only when the previous one is ready, and declares a queue at every size.
+func TestGrownClusterSurvivesLoss(t *testing.T) {
+	for _, tc := range []struct{ size, victim int }{{3, 0}, {3, 1}, {4, 0}, {5, 0}, {5, 4}} {
+		testcluster.RunCase(t, fmt.Sprint(tc.victim, "-of-", tc.size), func(t *testing.T) {
+			all := prepareContainers(t, tc.size, "")
+			var queues []string
+			for i, c := range all {
+				if c.Start(); i > 0 {
+					c.run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+				}
+				c.awaitReady()
+				c.fill(c.name)
+				queues = append(queues, c.name)
+			}
+			loseNode(t, all, tc.victim, queues...)
+		})
+	}
+}
+
+// TestReadyInAnyOrder starts a seed late, replaces one node after the other, and then restarts the cluster in order.
+func TestReadyInAnyOrder(t *testing.T) { testcluster.Run(t, testReadyInAnyOrder) }
+
+func testReadyInAnyOrder(t *testing.T) {
+	all := prepareContainers(t, 3, threeSeeds)
+	startContainers(all[:2]...)
+	for victim, c := range all {
+		c.awaitReady()
+		c.fill(c.name) // gets two replicas
+		all[(victim+2)%3].Start()
+		loseNode(t, all, victim, c.name)
+	}
+	for range 30 {
+		time.Sleep(500 * time.Millisecond)
+		if status, body := all[0].probe("ready-to-serve-clients"); status != 200 {
+			t.Fatalf("the majority is not ready while a node is down: %s", body)
+		}
+	}
+	all[0].Kill()
+	all[1].Kill()
+	for _, c := range all {
+		c.Start()
+	}
+	all[0].fill("restarted")
+	loseNode(t, all, 0, "restarted")
+}
+
+// TestStartsWithoutRedundancy restarts a node while a queue cannot grow, because the other nodes' disks are stalled.
+func TestStartsWithoutRedundancy(t *testing.T) { testcluster.Run(t, testStartsWithoutRedundancy) }
+
+func testStartsWithoutRedundancy(t *testing.T) {
+	all := prepareContainers(t, 3, threeSeeds)
+	startContainers(all...)
+	all[2].Kill()
+	all[0].expect("ctl add_vhost noticed", 0, "")
+	time.Sleep(time.Second)
+	all[0].fill("pair")
+	for _, c := range all[:2] {
+		defer c.DelaySyncs(c.Process(), 5*time.Second)()
+	}
+	all[2].Start()
+	all[2].awaitLog(notRedundant)
+}
