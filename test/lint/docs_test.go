@@ -7,12 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/test/harness"
 )
 
 // pages returns the Markdown files for users and contributors, relative to the repository's root.
 func (r *repository) pages(t *testing.T) (pages []string) {
 	t.Helper()
-	for _, dir := range []string{".", "docs/start", "docs/guides", "docs/operate", "docs/reference",
+	for _, dir := range []string{".", "docs", "docs/start", "docs/guides", "docs/operate", "docs/reference",
 		"docs/internals", "docs/internals/decisions", "examples"} {
 		found, err := filepath.Glob(filepath.Join(r.root, filepath.FromSlash(dir), "*.md"))
 		if err != nil || len(found) == 0 {
@@ -52,12 +54,44 @@ func anchors(text string) (names []string) {
 	return names
 }
 
-func TestReadmeLinksEveryPage(t *testing.T) {
+func TestIndexLinksEveryPage(t *testing.T) {
 	r := load(t)
-	readme := r.read(t, "README.md")
+	index := r.read(t, "docs/README.md")
 	for _, page := range r.pages(t) {
-		if path.Dir(page) == "docs" && !strings.Contains(readme, "("+page+")") {
-			t.Errorf("README.md does not link to %s", page)
+		if path.Dir(path.Dir(page)) == "docs" && !strings.Contains(index, "("+strings.TrimPrefix(page, "docs/")+")") {
+			t.Errorf("docs/README.md does not link to %s", page)
+		}
+	}
+}
+
+// Words are counted as by "wc -w". The reference has no limit, because nobody reads it from start to end.
+func TestManualIsShort(t *testing.T) {
+	r := load(t)
+	for pattern, limit := range map[string]int{
+		`^(README|CHANGELOG|docs/(README|start/|guides/|operate/))`: 50_000,
+		`^docs/internals/`: 20_000,
+		`^CHANGELOG`:       800,
+	} {
+		words, part := 0, regexp.MustCompile(pattern)
+		for _, page := range r.pages(t) {
+			if part.MatchString(page) {
+				words += len(strings.Fields(r.read(t, page)))
+			}
+		}
+		if words > limit {
+			t.Errorf("the pages %s have %d words, but may have %d; remove what is repeated or outdated", pattern, words, limit)
+		}
+	}
+}
+
+func TestOnlyUpgradePageNamesBuilds(t *testing.T) {
+	r := load(t)
+	for _, page := range r.pages(t) {
+		for _, commit := range harness.Releases {
+			named := strings.Contains(r.read(t, page), commit[:7])
+			if want := page == "docs/operate/upgrading.md"; named != want {
+				t.Errorf("%s names build %s: %t, want %t", page, commit, named, want)
+			}
 		}
 	}
 }
