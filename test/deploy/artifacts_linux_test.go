@@ -22,6 +22,7 @@ func testArtifacts(t *testing.T, files string) {
 		"deb/usr/bin/leveret": "deb/usr/share/doc/leveret", "layer/usr/local/bin/leveret": "layer/usr/share/doc/leveret"} {
 		requireLicenses(t, filepath.Join(dir, binary), filepath.Join(dir, doc, "THIRD_PARTY_LICENSES.txt"))
 	}
+	followQuickStarts(t, dir+"/archive")
 	testArchive(t, dir+"/archive")
 	testImageFile(t, dir)
 }
