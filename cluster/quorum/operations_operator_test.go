@@ -368,7 +368,7 @@ func (s *simulation) restore(m *machine) {
 	m.clockStep.Store(0)
 	m.keepOff(false)
 	s.mustSettle("after the restore")
-	s.clients.record(func() { // docs/operate/clustering.md: queues that are only on this node are as old as the backup
+	s.clients.record(func() { // backup-and-recovery.md: queues that are only on this node are as old as the backup
 		for _, id := range only {
 			s.clients.restoredAt[id] = len(s.clients.messages)
 		}
