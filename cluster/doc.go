@@ -31,6 +31,45 @@
 //	Raft ID          identifies the node in the metadata Raft group; see raftID
 //	disk generation  increases as the node writes; a decrease reveals a restored disk
 //
+// # Frames and HTTP endpoints
+//
+// Besides those of its subpackages, a node sends these frames. Numbers are varints, and strings follow their length.
+//
+//   - 48, the sender's alarms. Body: 1 byte: 1 disk, 2 memory.
+//   - 49, the sender's disk generation. Body: 8 bytes, big-endian.
+//   - 60, protocol 2: asks for the clients that count against a limit. Body: the clock of the sender's ticket,
+//     virtual host, user.
+//   - 61, protocol 2: response to 60. Body: that clock, connections of the virtual host, connections of the user,
+//     channels of the user.
+//
+// The inter-node port serves these paths:
+//
+//   - /founding: seed nodes agree on which of them bootstraps the cluster.
+//   - /join, /leave: a node joins or leaves the cluster.
+//   - /age, /renew: a starting node asks whether its data is stale, and announces that it resynchronizes.
+//   - /replicas: requests about a replicated queue, including snapshot transfers.
+//   - /management/: an HTTP API request that another node forwards.
+//   - /management/stream-reports: a JSON list for the leader of streams: the VHost, Name and ID of each, the number
+//     of stream protocol Consumers on the sending node, and the messages Delivered since the last report.
+//   - /recovery (protocol 2): the state that a node found on its disk, after a restore or force_boot.
+//   - /losses (protocol 2): the queues that have their only copy on the calling node.
+//   - /in-sync (protocol 2): the voters that are in sync, for the checks before a node stops.
+//   - /stream-readers (protocol 7): whether a stream protocol or Kafka client of the node, or a group that it
+//     coordinates, may be reading the stream id, as a JSON boolean.
+//   - /rebalance (protocol 2): GET returns whether a node is ready for leader rebalancing, and POST has a queue's
+//     leader take one step. Both use JSON.
+//   - /mqtt/takeover (protocol 6): asks a node to close its MQTT connections with certain client IDs. Each request
+//     has 33 bytes, and each response 9; protocol/mqtt/takeover/peers.go has their fields. Status 404 means that
+//     the node has no MQTT connections.
+//   - /mqtt/state (protocol 6): a JSON list of Calls for the leader of an MQTT table, each a Search (with a page
+//     size in Bytes since protocol 7), an EndWill, or empty for the table's size. The response answers one or more
+//     of the first calls. Status 503 means that the node is not the leader.
+//
+// A standalone or stopped node responds to /join with 409 and a reason, or with 503 while it becomes the first node
+// of a cluster; the caller then repeats the request. To resume a snapshot transfer, a node repeats POST /replicas
+// with the headers Leveret-Have-Length and Leveret-Have-Sha256 for the bytes that it has. Status 206 continues those
+// bytes, and 200 replaces them.
+//
 // # Files
 //
 //	node.go          Node, its options, startup and shutdown

@@ -1,6 +1,6 @@
 // Package client is the AMQP 0-9-1 client with which shovels and federation links reach other brokers. It leaves
 // properties encoded, so a forwarded message keeps every byte, and its Handler can stop it from reading, so the
-// caller decides how much memory deliveries use. docs/internals/decisions/020-links.md says why no library is used.
+// caller decides how much memory deliveries use. docs/internals/decisions.md says why no library is used.
 //
 // A connection has one data channel for consuming or publishing, whose failure ends the connection. Declarations
 // use a control channel, which is reopened after an error.

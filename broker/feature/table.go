@@ -13,7 +13,7 @@
 //     while a new member has not connected yet.
 //
 // For a queue argument or policy key, add a recorded feature, and name it in gatedSettings in package broker. A new
-// parameter or protocol version also belongs in docs/internals/storage-format.md.
+// parameter also belongs in docs/internals/storage-format.md, and a new version in clustering-internals.md.
 //
 // This package is not part of Leveret's Go API; see package server.
 package feature

@@ -164,7 +164,7 @@
 //
 // A node that has lost data (disk_generation.go) may have forgotten a vote. Its replicas stay
 // stopped, and are replaced by replicas with new IDs (lost.go). docs/internals/storage-format.md specifies the
-// records and frames.
+// records, and frames.go the frames.
 //
 // # Invariants
 //

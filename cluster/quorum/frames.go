@@ -15,6 +15,17 @@ import (
 // Kinds of frames between nodes. Every frame except KindDiskLatency starts with the queue ID.
 // KindRaft frames may be lost. The other kinds arrive once and in order for as long as the session
 // between the two nodes lasts.
+//
+// Numbers are varints, and an epoch is the Raft term and the number of the leadership. After the queue ID follow:
+//
+//	KindRaft, KindSnapshot      the message
+//	KindLeader, KindLeaderGone  epoch
+//	KindLeaderQuery             nothing
+//	KindToLeader                epoch, kind, body
+//	KindFromLeader              epoch, index of the entry that records the deliveries, kind, body
+//	KindSnapshotResult          1 byte, replica ID
+//	KindRemoved                 replica ID
+//	KindFlush, KindFlushed      epoch, number of the attempt
 const (
 	KindRaft           byte = iota + 64 // a Raft message
 	KindLeader                          // the sender has opened the queue as its leader

@@ -9,6 +9,48 @@ import (
 )
 
 // Frame kinds. The values are part of the inter-node protocol. "Consumer" includes getters.
+//
+// Numbers in a body are varints, and byte strings follow their length. A consumer is the ID that the client's node
+// has assigned. A message's content is its route, properties and body as byte strings, and a byte of flags. With
+// flag 1, the data that consumers must not see follows as a byte string, and with flag 2 (protocol 5) the envelope.
+// The bodies are:
+//
+//   - msgBatch (1): batch number, or 0 if no acknowledgement is wanted. Then operations: 1, a message (protocol 7:
+//     flag 8 means that its source keeps it after a refusal) and the IDs of its queues; or 2, consumer, kind, first
+//     and last delivery ID; or 3, the commit may be delayed briefly; or 4 (protocol 5), consumer, delivery ID and
+//     the annotations of a modified outcome, before all settlements.
+//   - msgAttach (2): consumer, queue, channel, flags, tag, prefetch, priority, arguments. The sixth flag skips the
+//     wait for claims; older nodes ignore it. Protocol 5: the seventh flag asks for envelopes, and the eighth
+//     selects link credit.
+//   - msgConsumerEvent (3): kind, consumers.
+//   - msgWindowUpdate (4): consumer, bytes as a signed 64-bit number (for a replicated queue, also the growth or
+//     shrinkage of the window), last delivery ID.
+//   - msgCredit (5): consumer.
+//   - msgGet (6): consumer.
+//   - msgRequest (7): request number, queue, operation, flags.
+//   - msgDirectReply (8): number, channel name, content.
+//   - msgReplyLookup (9): request number, channel name.
+//   - msgBatchAck (10): batch number, the tags that a full queue refused.
+//   - msgAttachResult (11): consumer, error. Flag 2 of an error means that the queue is not open yet and the
+//     request can be retried; protocol 1 ignores it.
+//   - msgNotify (12): kind, consumer, and a timeout, a sequence number or a flag.
+//   - msgDeliver (13): consumer; for each message its delivery ID, flags and content.
+//   - msgGetResult (14): consumer, flags, remaining messages, the message.
+//   - msgResponse (15): request number, messages, consumers, error.
+//   - msgReattach (16): as for msgAttach; when it was last served (for a stream, its next sequence number), its
+//     last delivery ID, its buffered bytes; for each unacknowledged message its delivery ID, sequence number and
+//     Raft index. With link credit, the last delivery ID is the last one that the client has accepted, and the
+//     successful claims after it get the following IDs.
+//   - msgReattachDone (17): empty.
+//   - msgReattachResult (18): consumer, error, delivery IDs.
+//   - msgBatchFailed (19): batch number. A node with protocol 1 gets msgBatchAck with all tags refused.
+//   - msgRedirect (20): queue; for each consumer its ID, a flag (it is the active consumer), its last delivery ID,
+//     its next sequence number in a stream, a count, and that many pairs of delivery ID and sequence number.
+//   - msgRedirectAck (21): queue.
+//   - msgGrant (22): consumer, highest delivery ID allowed, grant number or 0 if no response is wanted, a flag
+//     (drain).
+//   - msgGrantReply (23): consumer, grant number, available messages, a flag (drain).
+//   - msgReceived (24): consumer, delivery ID. Later deliveries are requeued without being counted.
 const (
 	// From the client's node to the queue's node.
 	msgBatch         = iota + 1 // the publishes and settlements of one batch

@@ -12,6 +12,14 @@ import (
 // the limit that it knows, and the consumer's node buffers the deliveries that crossed a lower limit. A
 // msgGrantReply follows the deliveries that the queue made before it, also through the commit barrier. The
 // consumer's node runs the replies, because only it knows what the sink has accepted.
+//
+// The limit is absolute, so it is in no log: after a failover or a conversion, the consumer's node sends it again,
+// with an unfinished drain. If a new leader refuses the claim on a buffered delivery, both nodes renumber the later
+// ones, because a gap in the IDs would use up credit.
+//
+// An echo waits for no buffered delivery. A drain ends when the limit is reached or nothing is deliverable. It waits
+// for disk reads, for a stream reader to reach the end that the stream had, and for a new leader's claims, but not
+// for messages that a pause, a limit, group order, a due time or another active consumer holds back.
 
 // grant is the body of msgGrant.
 type grant struct {

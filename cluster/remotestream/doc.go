@@ -10,7 +10,7 @@
 // two seconds with none.
 //
 // Both kinds of frames must be delivered once and in order for as long as the inter-node session
-// lasts. docs/internals/storage-format.md specifies them.
+// lasts. frames.go specifies them.
 //
 // This package is not part of Leveret's Go API; see package server.
 package remotestream

@@ -17,6 +17,17 @@ const (
 
 // A frame starts with an operation and the number of its session or call, which the client's node
 // assigns. The values are part of the inter-node protocol.
+//
+// Numbers are varints, and byte strings follow their length. The compound arguments are:
+//
+//   - opAppend: format (1 byte), producer, messages, entries; for a named producer the difference of each
+//     publishing ID to the one before; filter hashes; the entries.
+//   - opQuery: 1 byte (0 bounds, 1 stored offset, 2 sequence, 3 bounds without a Raft entry), name.
+//   - opStoreOffset: name, offset; protocol 7: the signed time of the command in Unix nanoseconds, and 1 if it is
+//     repeated or delayed.
+//   - opResult: error code; for opRead the first offset, the end and the batches as in a stream file; for opTime
+//     the offset.
+//   - opDone: for a query: start, end, value, 1 if the value exists.
 const (
 	// Requests.
 	opOpen        = iota + 1 // stream ID; the response is opResult
@@ -25,7 +36,7 @@ const (
 	opAppend                 // a stream.Append; the response is opDone
 	opQuery                  // kind, name; the response is opDone with a stream.Answer
 	opStoreOffset            // a stream.OffsetWrite
-	opJoin                   // member, group, partition
+	opJoin                   // member, group, signed partition
 	opDeactivated            // member
 	opLeave                  // member
 	opClose

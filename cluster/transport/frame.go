@@ -168,7 +168,7 @@ func (a *reassembler) add(f frame) (body []byte, complete bool, err error) {
 	return body, true, nil
 }
 
-// Kinds of control frames. The body of each is a sequence number.
+// Kinds of control frames. The body of each is a sequence number in 8 bytes.
 const (
 	controlAck     = iota // acknowledges sequenced frames up to this one; also the ping
 	controlNextSeq        // announces the next sequenced frame on this connection

@@ -13,7 +13,7 @@ import (
 )
 
 // The range of inter-node protocol versions that this node speaks. A version also covers the contents
-// of frames. Build bb65c89 speaks only version 1, and 9b2fe6a0 up to 6. No release speaks 7 yet.
+// of frames. No release speaks 7 yet.
 const (
 	MinProtocol = 1
 	MaxProtocol = 7
@@ -55,7 +55,8 @@ type Claim struct {
 	Running uint8  // how many members of the dialer's cluster are running
 }
 
-// Wire format of a Hello. The fields up to and including the length are the same in all versions.
+// Wire format of a Hello. Integers are big-endian. The fields up to and including the length are the same in all
+// versions.
 //
 //	magic          8 bytes
 //	protocol       u8 lowest, u8 highest version
@@ -65,7 +66,7 @@ type Claim struct {
 //	node ID u32, incarnation u64, disk generation u64
 //	cluster ID, name, address: each a u8 length and a string
 //	storage epoch  u64; earlier versions omit it
-//	claim          optional: u8 running members, u8 length, name
+//	claim          protocol 7, optional: u8 running members, u8 length, name
 const (
 	magic           = "LEVERET\n"
 	preambleLength  = len(magic) + 4

@@ -85,7 +85,7 @@ type stepState struct {
 }
 
 // TestFaults runs faults and operations in a seeded order under all workloads. After each step the
-// cluster must recover completely: see step. docs/internals/fault-test.md lists the kinds and the flags.
+// cluster must recover completely: see step. docs/internals/testing.md lists the kinds and the flags.
 //
 // Virtual time costs CPU time for each client. Without -for, each kind therefore runs on a cluster of
 // its own there, with a seeded sample of the workloads.

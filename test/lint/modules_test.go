@@ -8,7 +8,7 @@ import (
 // With different versions, the suites would test code that is not shipped, and compile its dependants twice.
 func TestModulesRequireEqualVersions(t *testing.T) {
 	// The binary does not link this client, and the suites need a later version;
-	// see docs/internals/decisions/012-test-module.md.
+	// see docs/internals/decisions.md.
 	const exception = "github.com/rabbitmq/amqp091-go"
 	r := &repository{root: "../.."}
 	requirement := regexp.MustCompile(`(?m)^(?:\t|require )(\S+) (v\S+)`)

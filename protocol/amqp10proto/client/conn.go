@@ -1,6 +1,6 @@
 // Package client is the AMQP 1.0 client with which shovels reach other brokers. It leaves messages encoded, so a
 // forwarded message keeps every byte, and its Handler can stop it from reading, so the caller decides how much memory
-// deliveries use. docs/internals/decisions/020-links.md says why no library is used.
+// deliveries use. docs/internals/decisions.md says why no library is used.
 //
 // A connection has one session with one link, which either sends or receives. The failure of either ends the
 // connection. Deliveries are numbered from 1 in both directions, and these tags never wrap around.
