@@ -62,6 +62,14 @@ func (a *Authenticator) Login(c *Conn, name, password string) (*broker.User, err
 	return user, err
 }
 
+// LoginAnonymously logs in a client that has sent no credentials. It may block. A refusal is not delayed, because the
+// client has made no guess.
+func (a *Authenticator) LoginAnonymously(c *Conn) (*broker.User, error) {
+	user, err := c.login(broker.LoginAttempt{User: a.AnonymousUser, Password: a.AnonymousPassword})
+	c.acceptor.countLogin(err)
+	return user, err
+}
+
 // endLogin counts a login, and delays each one that was refused.
 func (c *Conn) endLogin(err error) {
 	c.acceptor.countLogin(err)

@@ -43,7 +43,8 @@ type Kafka struct {
 	// closes further connections immediately. 0 means no limit.
 	MaxConnections int
 	// AllowAnonymous decides whether a client without SASL logs in as the user of
-	// Options.Protocol.Anonymous. Nil allows that if the mechanism ANONYMOUS is enabled.
+	// Options.Protocol.Anonymous. Nil allows that if the mechanism ANONYMOUS is enabled, or if the
+	// mechanisms and the anonymous credentials, guest/guest, are the defaults.
 	// Options.Protocol.Anonymous.Off and Options.LoopbackUsers always apply.
 	AllowAnonymous *bool
 	// AutoCreateTopics creates a missing topic when a client asks for it.
@@ -109,7 +110,10 @@ func (s *Server) kafkaMechanisms() []string {
 	const anonymous = "ANONYMOUS"
 	all, allow := append([]string{}, s.amqp.Mechanisms()...), s.opt.Kafka.AllowAnonymous
 	if allow == nil {
-		return all
+		// Any client can present guest/guest, so this default grants nothing. Other credentials may be secret.
+		a := s.amqp.Options().Anonymous
+		allow = new(slices.Contains(all, anonymous) ||
+			s.opt.Protocol.Mechanisms == nil && a.User == "guest" && a.Password == "guest")
 	}
 	all = slices.DeleteFunc(all, func(m string) bool { return m == anonymous })
 	if *allow && !s.opt.Protocol.Anonymous.Off {

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/server"
@@ -89,10 +91,19 @@ func TestKafkaLoginWithoutSASL(t *testing.T) {
 		name, level string
 		allow       *bool
 		anonymous   amqp.Anonymous
+		mechanisms  []string
+		password    string // of guest
 		from        string
 		in          bool
 	}{
-		{name: "default"},
+		{name: "default", in: true},
+		{name: "default from another host", from: "192.0.2.1"},
+		{name: "default without an anonymous user", anonymous: amqp.Anonymous{Off: true}},
+		{name: "default with listed mechanisms", mechanisms: []string{"PLAIN"}},
+		{name: "default after a password change", password: "secret"},
+		{name: "default with secret credentials", password: "secret", anonymous: amqp.Anonymous{Password: "secret"}},
+		{name: "allowed with secret credentials", password: "secret", anonymous: amqp.Anonymous{Password: "secret"},
+			allow: new(true), in: true},
 		{name: "default of 4.3", level: "4.3", in: true},
 		{name: "allowed", allow: new(true), in: true},
 		{name: "forbidden", level: "4.3", allow: new(false)},
@@ -101,7 +112,8 @@ func TestKafkaLoginWithoutSASL(t *testing.T) {
 		{name: "guest from another host", allow: new(true), from: "192.0.2.1"},
 	} {
 		s := start(t, server.Options{Compatibility: c.level,
-			Protocol: amqp.Options{Anonymous: c.anonymous, SilentClose: 1},
+			FirstBoot: broker.FirstBoot{Users: []broker.FirstUser{{Name: "guest", Password: cmp.Or(c.password, "guest")}}},
+			Protocol:  amqp.Options{Anonymous: c.anonymous, Mechanisms: c.mechanisms, SilentClose: 1},
 			Kafka: server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: c.allow,
 				Sockets: server.Sockets{Proxy: c.from != ""}}})
 		nc := dialKafka(t, s.KafkaAddr())

@@ -179,6 +179,9 @@ func (c *conn) handleRequest(request []byte) error {
 	if err != nil {
 		return err
 	}
+	if c.login.stage == needsSASL {
+		return c.demandSASL(h, body)
+	}
 	c.noteClientID(clientID)
 	c.caughtUp, c.catchUpErr = false, nil
 	c.srv.counters.CountRequest(h.key.Name())

@@ -98,7 +98,7 @@ func (c *conn) Close(error) {
 	if c.session != nil {
 		c.session.Close()
 	}
-	if c.pipeline.used { // a reset could discard acknowledgements
+	if c.pipeline.used || c.login.stage == needsSASL { // a reset could discard the last responses
 		c.base.HangUp(lastResponsesTimeout)
 	} else { // an idle client would not notice a hang-up, and delay a shutdown
 		c.out.WaitDrained(0, lastResponsesTimeout)

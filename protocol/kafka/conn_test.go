@@ -20,6 +20,30 @@ func requestStart(size uint32, key kmsg.Key) []byte {
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(nil, size), uint16(key))
 }
 
+func TestClientWithoutSASLIsToldImmediately(t *testing.T) {
+	for _, o := range []Options{{Mechanisms: []string{"PLAIN"}}, {AnonymousPassword: "wrong"}} {
+		synctest.Test(t, func(t *testing.T) {
+			o.AutoCreateTopics = true
+			f := newFixture(t, broker.Options{}, o)
+			c, start := f.connect(), time.Now()
+			resp := call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 8, AllowAutoTopicCreation: true,
+				Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}})
+			equal(t, "Metadata", resp.Topics[0].ErrorCode, codeTopicAuthorizationFailed)
+			equal(t, "delay", time.Since(start), 0)
+			c.expectDisconnect()
+
+			c = f.connect()
+			found := call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 2, CoordinatorKey: "g"})
+			equal(t, "FindCoordinator", found.ErrorCode, codeGroupAuthorizationFailed)
+			c.expectDisconnect()
+
+			c = f.connect()
+			c.send(&kmsg.CreateTopicsRequest{Version: 4})
+			c.expectDisconnect()
+		})
+	}
+}
+
 func TestLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, broker.Options{}, Options{Mechanisms: []string{"PLAIN"}})

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ const (
 	awaitsToken               // in SaslAuthenticate
 	awaitsRawToken            // without a request header, after SaslHandshake version 0
 	refused                   // the connection closes after the current response
+	needsSASL                 // the anonymous login was refused; see demandSASL
 )
 
 // login is the state of a connection's authentication.
@@ -134,27 +136,68 @@ func (c *conn) splitUserName(name string) (vhost, user string) {
 
 // loginWithoutSASL logs in a client that has sent an ordinary request first.
 func (c *conn) loginWithoutSASL() error {
-	mechanism := "ANONYMOUS"
+	login := c.loginAnonymously
 	if c.isEnabled("EXTERNAL") && c.base.HasCertificate() {
-		mechanism = "EXTERNAL"
+		login = c.loginWithCertificate
 	}
-	err := c.base.Await(func() {
-		if !c.isEnabled(mechanism) {
-			c.refuseLogin(errors.New("the client did not log in; configure it for SASL PLAIN"))
-			return
-		}
-		user, name, err := c.srv.auth.Authenticate(c.base, mechanism, "")
-		if err == nil {
-			err = c.openSession(user, c.srv.opt.VHost, mechanism)
-		}
-		if err != nil {
-			c.refuseLogin(err, "mechanism", mechanism, "user", name, "vhost", c.srv.opt.VHost)
-		}
-	})
-	if err != nil {
+	if err := c.base.Await(login); err != nil {
 		return err
 	}
 	return c.afterResponse()
+}
+
+func (c *conn) loginWithCertificate() {
+	user, name, err := c.srv.auth.Authenticate(c.base, "EXTERNAL", "")
+	if err == nil {
+		err = c.openSession(user, c.srv.opt.VHost, "EXTERNAL")
+	}
+	if err != nil {
+		c.refuseLogin(err, "mechanism", "EXTERNAL", "user", name, "vhost", c.srv.opt.VHost)
+	}
+}
+
+// loginAnonymously refuses a client without delay, because librdkafka suggests SASL only after a prompt disconnect.
+func (c *conn) loginAnonymously() {
+	cause := errors.New("the client did not log in; configure it for SASL PLAIN")
+	if c.isEnabled("ANONYMOUS") {
+		user, err := c.srv.auth.LoginAnonymously(c.base)
+		if err == nil {
+			// A connection limit is temporary, so the client gets no error that it would treat as final.
+			if err := c.openSession(user, c.srv.opt.VHost, "ANONYMOUS"); err != nil {
+				c.refuseLogin(err, "mechanism", "ANONYMOUS", "user", user.Name(), "vhost", c.srv.opt.VHost)
+			}
+			return
+		}
+		cause = fmt.Errorf("%w; the anonymous login as %s failed: %w", cause, c.srv.opt.AnonymousUser, err)
+	}
+	c.log.Error("Kafka connection refused", "client_id", c.clientID, "err", cause)
+	c.login.stage = needsSASL
+}
+
+// demandSASL responds to the only request of a client in the stage needsSASL, if the response has a place for an error
+// that clients pass on to the application. It always returns an error.
+func (c *conn) demandSASL(h header, body []byte) error {
+	if a, ok := c.srv.apis[h.key]; !ok || h.version < a.min || h.version > a.max {
+		return frontend.ErrRefused
+	}
+	request, _ := decode(h, body) // a malformed request gets no response
+	switch r := request.(type) {
+	case *kmsg.MetadataRequest:
+		resp, self := kmsg.NewPtrMetadataResponse(), c.ownNode() // Java ignores a response without brokers
+		resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: self.id, Host: self.Host, Port: int32(self.Port)}}
+		for _, asked := range r.Topics {
+			topic := kmsg.NewMetadataResponseTopic()
+			topic.Topic, topic.ErrorCode = asked.Topic, codeTopicAuthorizationFailed
+			resp.Topics = append(resp.Topics, topic)
+		}
+		if len(resp.Topics) > 0 { // otherwise it would look like a success
+			c.respond(h, resp)
+		}
+	case *kmsg.FindCoordinatorRequest:
+		c.respond(h, &kmsg.FindCoordinatorResponse{ErrorCode: codeGroupAuthorizationFailed, NodeID: -1, Port: -1,
+			ErrorMessage: new("Authentication is required: configure the client for SASL PLAIN.")})
+	}
+	return frontend.ErrRefused
 }
 
 func (c *conn) openSession(user *broker.User, vhost, mechanism string) error {

@@ -96,6 +96,10 @@ func (c *conn) admit(size int, key kmsg.Key) error {
 	case size < 2 || size > maxProduceRequest:
 		return fmt.Errorf("invalid request size %d: the limit is %d bytes; check that the client uses Kafka's "+
 			"protocol, and uses TLS only on the TLS port", uint32(size), maxProduceRequest)
+	case c.login.stage == needsSASL:
+		if size > maxLoginRequest || key != kmsg.Metadata && key != kmsg.FindCoordinator {
+			return frontend.ErrRefused
+		}
 	case c.login.stage == awaitsRawToken, c.login.stage == awaitsToken && key == kmsg.SASLAuthenticate && !c.open:
 		limit = max(maxLoginRequest, int(c.srv.opt.InitialFrameMax))
 	case key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate:
