@@ -37,10 +37,10 @@ func TestMQTTAndSTOMPPluginsOnTwoNodesOfOneHost(t *testing.T) {
 		})
 		second.expect(t, []toolCase{
 			{"rabbitmq-plugins -q disable " + webPlugin, "been disabled", "Warning:", 0},
-			{"rabbitmq-plugins -q enable " + plugin, "been enabled:\n  " + plugin + "\n", "Warning:", 0},
+			{"rabbitmq-plugins -q enable " + plugin, "been enabled:\n  " + plugin + "\n", "", 0},
 			{check + protocol, "is running", "", 0},
 			{check + "http/web-" + protocol, "", "Error:", 69},
-			{"rabbitmq-plugins -q enable " + webPlugin, "been enabled", "Warning:", 0},
+			{"rabbitmq-plugins -q enable " + webPlugin, "been enabled", "", 0},
 			{check + "http/web-" + protocol, "is running", "", 0},
 		})
 	}

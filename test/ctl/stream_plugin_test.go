@@ -42,7 +42,7 @@ func TestStreamPluginOnTwoNodesOfOneHost(t *testing.T) {
 	})
 	second.expect(t, []toolCase{
 		{"rabbitmq-plugins -q disable rabbitmq_stream", "been disabled", "Warning:", 0},
-		{"rabbitmq-plugins -q enable rabbitmq_stream", "been enabled:\n  rabbitmq_stream\n", "Warning:", 0},
+		{"rabbitmq-plugins -q enable rabbitmq_stream", "been enabled:\n  rabbitmq_stream\n", "", 0},
 		{"rabbitmqctl -q status", listener, "", 0},
 	})
 	nc, err := net.Dial("tcp", "127.0.0.1:"+port)

@@ -62,15 +62,15 @@ func TestEnablePluginOnRunningNode(t *testing.T) {
 	cli := startNode(t)
 	cli.expect(t, []toolCase{
 		{"rabbitmq-plugins -q is_enabled rabbitmq_event_exchange", "", "Error:", 69},
-		{"rabbitmq-plugins -q enable rabbitmq_event_exchange", "been enabled:\n  rabbitmq_event_exchange\n", "Warning: the change lasts until", 0},
+		{"rabbitmq-plugins -q enable rabbitmq_event_exchange", "been enabled:\n  rabbitmq_event_exchange\n", "", 0},
 		{"rabbitmq-plugins -q is_enabled rabbitmq_event_exchange", "is enabled", "", 0},
 	})
 	ch := client.Open(t, cli.node.URL())
 	events := ch.Deliveries(ch.Temporary("amq.rabbitmq.event", "user.created"), true)
 	cli.expect(t, []toolCase{
-		{"rabbitmq-plugins -q set rabbitmq_management", "been changed:\n  rabbitmq_event_exchange\n", "Warning:", 0},
+		{"rabbitmq-plugins -q set rabbitmq_management", "been changed:\n  rabbitmq_event_exchange\n", "", 0},
 		{"rabbitmqctl -q add_user unseen x", "", "", 0},
-		{"rabbitmq-plugins -q enable rabbitmq_event_exchange", "been enabled", "Warning:", 0},
+		{"rabbitmq-plugins -q enable rabbitmq_event_exchange", "been enabled", "", 0},
 		{"rabbitmqctl -q add_user seen x", "", "", 0},
 	})
 	if name := client.Take(t, events, 1)[0].Headers["name"]; name != "seen" {

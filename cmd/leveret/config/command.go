@@ -21,7 +21,12 @@ Settings are read from these sources. Later sources override earlier ones:
   4. the files in conf.d, in alphabetical order (RABBITMQ_CONFIG_FILES)
   5. advanced.config (RABBITMQ_ADVANCED_CONFIG_FILE)
   6. all other RABBITMQ_* environment variables
-  7. the flags of "leveret server"`
+  7. the LEVERET_* environment variables
+  8. the flags of "leveret server"
+
+Every key has a variable: LEVERET_ and the key in capitals, with two underscores
+for each dot and three for a hyphen. For example, LEVERET_KAFKA__ADVERTISED_HOST
+sets kafka.advertised_host.`
 
 // Command returns `leveret config`. asRabbitMQ switches the sources to RabbitMQ's paths. try
 // returns any error that Load cannot detect but that would prevent a node from starting.
@@ -76,6 +81,12 @@ func report(o Options, err error, out io.Writer) error {
 	}
 	for _, file := range o.Files {
 		fmt.Fprintln(out, "read:", file)
+	}
+	for _, name := range o.keyVariables {
+		fmt.Fprintln(out, "read:", variableOrigin+name)
+	}
+	for _, text := range o.PluginSources.Notices() {
+		fmt.Fprintln(out, "note:", text)
 	}
 	if err != nil {
 		fmt.Fprintln(out, err)

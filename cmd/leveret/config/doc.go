@@ -11,8 +11,11 @@
 //   - rabbitmq.conf, from top to bottom
 //   - the files in conf.d, in alphabetical order
 //   - advanced.config
-//   - all other environment variables
+//   - all other RABBITMQ_* variables
+//   - the LEVERET_* variables
 //   - flags
+//
+// The lists of plugins add up instead; see PluginSources.
 //
 // An unknown key is an error that names the file, the line and the most similar valid key. A
 // RabbitMQ key that does not apply to Leveret is ignored with a warning.

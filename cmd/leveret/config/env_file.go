@@ -35,13 +35,15 @@ func (l *loader) readEnvFile(root string) {
 			l.environ[short] = value
 		}
 	}
+	l.expanded = s.expanded
 }
 
 // script is the state of a partial shell interpreter while it reads rabbitmq-env.conf.
 type script struct {
-	environ []string          // NAME=VALUE
-	set     map[string]string // variables that the script has assigned
-	depth   int               // nesting of if, case and loops, whose bodies are skipped
+	environ  []string          // NAME=VALUE
+	set      map[string]string // variables that the script has assigned
+	expanded []string          // variables that the script has read
+	depth    int               // nesting of if, case and loops, whose bodies are skipped
 }
 
 var (
@@ -119,6 +121,7 @@ func (s *script) expand(m []string) (string, bool) {
 		return host, err == nil && (command == "hostname" || command == "hostname -s")
 	}
 	name := m[1] + m[3]
+	s.expanded = append(s.expanded, name)
 	if value, ok := s.set[name]; ok && value != "" {
 		return value, true
 	}

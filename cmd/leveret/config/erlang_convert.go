@@ -19,6 +19,9 @@ var applications = map[string]string{
 	"rabbitmq_prometheus":        "prometheus.",
 	amqp10Plugin:                 "amqp1_0.",
 	StreamPlugin:                 "stream.",
+	"leveret":                    "",
+	"rabbitmq_event_exchange":    "event_exchange.",
+	KafkaPlugin:                  "kafka.",
 	MQTTPlugin:                   "mqtt.",
 	WebMQTTPlugin:                "web_mqtt.",
 	STOMPPlugin:                  "stomp.",
@@ -168,7 +171,7 @@ var confNames = map[string]string{
 }
 
 // listenerPrefixes are the key prefixes of the applications that have tcp_listeners and ssl_listeners.
-var listenerPrefixes = []string{"", "stream.", "mqtt.", "stomp."}
+var listenerPrefixes = []string{"", "stream.", "kafka.", "mqtt.", "stomp."}
 
 // termConverter converts the Erlang terms of one source into settings.
 type termConverter struct {

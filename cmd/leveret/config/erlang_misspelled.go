@@ -61,6 +61,8 @@ func (l *loader) rejectMisspelled(origin, prefix, key string) bool {
 		l.misspelled(t, s, &l.closed.management, listenersClosed)
 	case strings.HasPrefix(prefix, "prometheus."):
 		l.misspelled(t, s, &l.closed.prometheus, listenersClosed)
+	case prefix == "kafka.":
+		l.misspelled(t, s, &l.closed.kafka, listenersClosed)
 	default: // all protocols share the users, the backends and the TLS options
 		l.misspelled(t, s, &l.closed.all, allListenersClosed)
 	}
@@ -95,6 +97,9 @@ func (l *loader) closeListeners() {
 	}
 	if l.closed.all || l.closed.prometheus {
 		o.Prometheus.Port, o.Prometheus.TLSPort = 0, 0
+	}
+	if l.closed.kafka {
+		o.Kafka.TCP, o.Kafka.TLS = nil, nil
 	}
 	if l.closed.all {
 		for _, p := range o.allListeners() {

@@ -110,13 +110,7 @@ func (l *loader) readPlugins(root string) {
 			"[rabbitmq_management]."))
 		return
 	}
-	if _, overridden := l.environ["ENABLED_PLUGINS"]; !overridden &&
-		!slices.ContainsFunc(l.settings, func(s Setting) bool { return s.Key == "enabled_plugins" }) {
-		l.options.PluginsFile = name
-	}
-	if len(names) > 0 {
-		l.settings = append(l.settings, Setting{Key: "enabled_plugins", Value: strings.Join(names, ","), Origin: name})
-	}
+	l.options.PluginSources.file, l.options.PluginSources.listed = name, ResolvePlugins(names...)
 }
 
 // pluginNames parses an enabled_plugins file such as "[a,b].", which may contain comments.
@@ -128,7 +122,7 @@ func pluginNames(text string) (names []string, ok bool) {
 	if !strings.HasPrefix(text, "[") || !strings.HasSuffix(text, "].") {
 		return nil, false
 	}
-	word := regexp.MustCompile(`^[a-z][a-z0-9_@]*$`)
+	word := regexp.MustCompile(`^[a-z][a-z0-9_@-]*$`)
 	for _, name := range strings.Split(text[1:len(text)-2], ",") {
 		name = strings.Trim(name, "'")
 		if name == "" {

@@ -53,7 +53,11 @@ func ignoredPlugin(name string) key {
 func (l *loader) checkPlugins() {
 	for _, name := range l.options.Plugins {
 		if !slices.Contains(BuiltInPlugins, name) && !slices.Contains(ConfigurablePlugins, name) {
-			l.ignore(ignoredPlugin(name), Setting{Key: "plugin " + name, Origin: l.origin("enabled_plugins")})
+			k := ignoredPlugin(name)
+			if near := nearestPlugin(name); k.name == "" && near != "" {
+				k.ignoreReason = "the name is unknown; did you mean " + near + "?"
+			}
+			l.ignore(k, Setting{Key: "plugin " + name, Origin: l.options.PluginSources.Origin(name)})
 		}
 	}
 }

@@ -208,7 +208,7 @@ func nodeKeys(o *Options) []key {
 		{name: "config_entry_decoder.cipher", set: oneOf(&o.Decoder.Method.Cipher, sealed.Ciphers()...)},
 		{name: "config_entry_decoder.hash", set: oneOf(&o.Decoder.Method.Hash, sealed.Hashes()...)},
 		{name: "config_entry_decoder.iterations", set: integer(&o.Decoder.Method.Iterations, 1, sealed.MaxIterations)},
-		{name: "enabled_plugins", set: commaList(&o.Plugins)},
+		{name: pluginsKey, set: commaList(&o.Plugins)}, // finishPlugins adds the other sources
 		{name: "compatibility", set: oneOf(&o.Compatibility, "3.10", "3.13", "4.3")},
 		{name: "cluster_name", set: nonEmptyString(&o.ClusterName)},
 		{name: "deprecated_features.permit.$name", set: o.permit},

@@ -172,7 +172,7 @@ func isNearMiss(name string, of ...string) bool {
 func (l *loader) misspelled(t keyTable, s Setting, closed *bool, consequence string) {
 	*closed, l.options.misspelled = true, true
 	l.problem(s.Origin, s.Key+" is unknown, but resembles a key that restricts access, so "+consequence,
-		"check its spelling, or remove the setting"+t.hint(s.Key))
+		"check its spelling, or remove the setting"+t.hintFor(s))
 }
 
 // checkPluginTLS drops the TLS listeners of a plugin if the TLS options below source are unusable. The node still

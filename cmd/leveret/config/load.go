@@ -118,11 +118,12 @@ type loader struct {
 	options   *Options
 	variables []string          // the whole environment, as NAME=VALUE
 	environ   map[string]string // the RABBITMQ_* variables, by name without the prefix
+	expanded  []string          // the variables that the files refer to
 	settings  []Setting
 	shovels   shovelTerms // finishLinks translates them, because they may have encrypted values
 	errs      []error
 
-	closed struct{ all, management, prometheus bool } // see closeListeners
+	closed struct{ all, management, prometheus, kafka bool } // see closeListeners
 }
 
 func (l *loader) fail(err error) {
@@ -143,6 +144,7 @@ func (l *loader) read(src Sources) {
 	l.readPlugins(src.Root)
 	late := l.fromEnvironment() // may drop settings read from files
 	l.settings = append(l.settings, late...)
+	l.readKeyVariables()
 	for _, s := range src.Flags {
 		if s.Key == FlagListener {
 			l.drop("listeners.tcp")
@@ -151,15 +153,17 @@ func (l *loader) read(src Sources) {
 	}
 }
 
-// readFile reads one file in either format. If the file sets any listener, it replaces the listener
-// from the environment.
+// readFile reads one file in either format.
 func (l *loader) readFile(name string) {
-	var settings []Setting
 	if strings.EqualFold(filepath.Ext(name), ".config") {
-		settings = l.readErlangFile(name)
+		l.add(l.readErlangFile(name))
 	} else {
-		settings = l.readConf(name)
+		l.add(l.readConf(name))
 	}
+}
+
+// add appends settings. Any listener among them replaces the listener of RABBITMQ_NODE_PORT.
+func (l *loader) add(settings []Setting) {
 	for _, s := range settings {
 		if strings.HasPrefix(s.Key, "listeners.") && s.Key != "listeners.startup_delay" {
 			l.drop(variableListener)
@@ -217,6 +221,7 @@ var variablePattern = lazyregexp.New(`\$\(\s*([^()\s]+)\s*\)`)
 func (l *loader) interpolate(s *Setting) {
 	s.Value = variablePattern().ReplaceAllStringFunc(s.Value, func(text string) string {
 		name := variablePattern().FindStringSubmatch(text)[1]
+		l.expanded = append(l.expanded, name)
 		for _, v := range l.variables {
 			if value, ok := strings.CutPrefix(v, name+"="); ok {
 				return value
@@ -265,10 +270,13 @@ func (l *loader) set(t keyTable, s Setting) {
 	k, known := t.find(s.Key)
 	switch {
 	case !known:
-		l.fail(fmt.Errorf("%s: unknown key %s%s", s.Origin, s.Key, t.hint(s.Key)))
-	case k.closes != "" && resemblesAccessKey(s.Key):
+		l.fail(fmt.Errorf("%s: unknown key %s%s", s.Origin, s.Key, t.hintFor(s)))
+	case k.closes != "" && t.missesAccessKey(s):
 		l.misspelled(t, s, k.invalid, k.closes)
 	case k.set == nil:
+		if k.closes != "" {
+			k.ignoreReason += t.hintFor(s)
+		}
 		l.ignore(k, s)
 	case k.lenient && s.Value == unrepresentable:
 		l.reject(k, s, s.errorf("must be a string or a number"))
@@ -294,6 +302,7 @@ func (l *loader) set(t keyTable, s Setting) {
 func (l *loader) finish() {
 	o := l.options
 	l.finishNode()
+	l.finishPlugins()
 	if o.Listen.TCP == nil {
 		o.Listen.TCP = []string{"[::]:5672"}
 	}

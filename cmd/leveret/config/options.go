@@ -21,7 +21,8 @@ type Options struct {
 	DeniedFeatures []string // deprecated features that are not permitted
 	DisabledTypes  []string // queue and exchange types that cannot be declared
 	PIDFile        string   // "" means no PID file
-	Plugins        []string
+	Plugins        []string // full names
+	PluginSources  PluginSources
 
 	Listen                   Listen
 	AMQP10                   AMQP10
@@ -36,7 +37,6 @@ type Options struct {
 	Auth                     login.Options // authentication and authorization backends
 	FirstBoot                FirstBoot
 	VHosts                   VHosts
-	PluginsFile              string // where `rabbitmq-plugins` stores Plugins; "" if another source overrides that file
 	EventVHost               string // virtual host of amq.rabbitmq.event; "" means FirstBoot.VHost
 	Definitions              string // file or directory imported at every start; may be empty
 	SkipUnchangedDefinitions bool
@@ -52,7 +52,8 @@ type Options struct {
 	ObjectStores             []ObjectStore
 
 	// Files are the configuration files that were read.
-	Files []string
+	Files        []string
+	keyVariables []string // the LEVERET_* variables that were read
 	// Settings are the settings in effect, sorted by key, with secrets masked.
 	Settings []Setting
 	// Warnings describe settings that are ignored or probably wrong.

@@ -54,7 +54,7 @@ func rabbitVariables(environ []string) map[string]string {
 
 // variableSetting returns a setting whose origin is the environment variable RABBITMQ_name.
 func variableSetting(name, key, value string) Setting {
-	return Setting{Key: key, Value: value, Origin: "environment variable RABBITMQ_" + name}
+	return Setting{Key: key, Value: value, Origin: variableOrigin + "RABBITMQ_" + name}
 }
 
 // fromEnvironment returns the settings from environment variables that override the files. That is

@@ -14,7 +14,8 @@ func backupCommands() []command {
 		{
 			use:   "backup FILE|-",
 			short: "Back up a running node to a file or standard output",
-			long: "The backup contains everything that the node stores. The file is readable only by its " +
+			long: "The backup contains the node's definitions and messages, but not its configuration or its list " +
+				"of enabled plugins. The file is readable only by its " +
 				"owner, and appears under its name only when it is complete.",
 			example: "backup /backups/leveret.backup",
 			minArgs: 1, maxArgs: 1, do: backup,

@@ -56,8 +56,8 @@ var tools = []tool{
 	},
 	{
 		name: "plugins", program: "rabbitmq-plugins", commands: pluginCommands,
-		short:   "List the built-in plugins (rabbitmq-plugins)",
-		example: "list --enabled",
+		short:   "Enable, disable and list plugins such as kafka and mqtt (rabbitmq-plugins)",
+		example: "enable kafka mqtt",
 	},
 	{
 		name: "queues", program: "rabbitmq-queues", commands: queueCommands,

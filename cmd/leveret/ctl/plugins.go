@@ -14,14 +14,14 @@ import (
 
 func pluginCommands() []command {
 	offline := func(f *pflag.FlagSet) {
-		f.Bool("offline", false, "change only the enabled_plugins file, and not the running node")
+		f.Bool("offline", false, "store the change for the next start, without contacting the node")
 		f.Bool("online", false, "fail if the node is not running")
 		f.Bool("all", false, "select all known plugins")
 	}
 	return []command{
 		{
 			use:     "list [PATTERN]",
-			short:   "List RabbitMQ's plugins and mark those that are built in or enabled",
+			short:   "List all plugins and mark those that are built in or enabled",
 			long:    "PATTERN is a regular expression for plugin names. No node has to be running.",
 			example: "list --enabled",
 			maxArgs: 1, flags: pluginListFlags, do: listPlugins,
@@ -29,11 +29,12 @@ func pluginCommands() []command {
 		{
 			use:   "enable PLUGIN ...",
 			short: "Enable plugins",
-			long: "Only leveret_kafka, rabbitmq_event_exchange, rabbitmq_federation, rabbitmq_mqtt, rabbitmq_shovel, " +
-				"rabbitmq_stomp, rabbitmq_stream and their companions, such as rabbitmq_web_mqtt, " +
-				"can be switched; Leveret's other plugins are built in and always on. " +
-				"The command warns about plugins that Leveret does not have, and exits with code 70 for unknown names.",
-			example: "enable rabbitmq_stream",
+			long: "PLUGIN is one of " + config.PluginChoices() + ", or a full name such as rabbitmq_mqtt. " +
+				"Leveret's other plugins are built in and always on. The command warns about plugins that Leveret " +
+				"does not have, and exits with code 70 for unknown names.\n\n" +
+				"The change applies to one node, immediately and after restarts. It is stored in the node's " +
+				"enabled_plugins file if it has a writable one, and otherwise in its data directory.",
+			example: "enable kafka mqtt",
 			maxArgs: unlimitedArgs, flags: offline, do: enablePlugins,
 		},
 		{
@@ -42,13 +43,16 @@ func pluginCommands() []command {
 			maxArgs: unlimitedArgs, flags: offline, do: setPlugins,
 		},
 		{
-			use:     "disable PLUGIN ...",
-			short:   "Disable plugins; built-in plugins stay on",
+			use:   "disable PLUGIN ...",
+			short: "Disable plugins; built-in plugins stay on",
+			long: "The change is stored like that of enable. A plugin that the enabled_plugins setting, its " +
+				"environment variable or --enable names is enabled again at the next start, and the command warns of that.",
+			example: "disable mqtt",
 			maxArgs: unlimitedArgs, flags: offline, do: disablePlugins,
 		},
 		{
 			use:     "is_enabled PLUGIN ...",
-			short:   "Fail unless all given plugins are built in or enabled in the configuration",
+			short:   "Fail unless all given plugins are built in or enabled",
 			minArgs: 1, maxArgs: unlimitedArgs, do: isEnabled,
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("offline", false, "check the configuration instead of the running node")
@@ -65,15 +69,6 @@ func pluginListFlags(f *pflag.FlagSet) {
 	f.BoolP("verbose", "v", false, "also print whether each plugin is built in, optional or not supported")
 	f.BoolP("enabled", "E", false, "list only plugins that are built in or enabled by name")
 	f.BoolP("implicitly-enabled", "e", false, "like --enabled, and also list the plugins that they depend on")
-}
-
-func knownPlugins() []string {
-	all := slices.Concat(config.BuiltInPlugins, config.ConfigurablePlugins)
-	for _, p := range config.IgnoredPlugins() {
-		all = append(all, p.Name)
-	}
-	slices.Sort(all)
-	return all
 }
 
 // pluginList is the value of a node's enabled_plugins.
@@ -107,17 +102,18 @@ func listPlugins(r *run) error {
 	}
 	f, err := r.nodeInfo()
 	if _, off := err.(*unreachableError); off {
-		f = r.configuredNode()
-	} else if err != nil {
+		f, err = r.configuredNode()
+	}
+	if err != nil {
 		return err
 	}
 	plugins := pluginsOf(f)
 	only, _ := r.cmd.Flags().GetBool("enabled")
 	implicitly, _ := r.cmd.Flags().GetBool("implicitly-enabled")
 	var names []string
-	for _, name := range knownPlugins() {
+	for _, name := range config.KnownPlugins() {
 		selected := !only && !implicitly || plugins.isOn(name) && (implicitly || !plugins.isImplicit(name))
-		if selected && matches.MatchString(name) {
+		if selected && (matches.MatchString(name) || name == config.FullPluginName(pattern)) {
 			names = append(names, name)
 		}
 	}
@@ -206,29 +202,34 @@ func describePlugin(name string) string {
 // unknownPlugins returns an error if any name is not a RabbitMQ plugin.
 func unknownPlugins(names []string) error {
 	var unknown []string
-	known := knownPlugins()
+	advice := ""
 	for _, name := range names {
-		if !slices.Contains(known, name) {
-			unknown = append(unknown, ":"+name)
+		if err := config.CheckPluginName(name); err != nil {
+			unknown, advice = append(unknown, ":"+name), advice+"\n"+capitalize(err.Error())
 		}
 	}
 	if unknown == nil {
 		return nil
 	}
-	return failed(exitSoftware, "{:plugins_not_found, ["+strings.Join(unknown, ", ")+"]}")
+	return failed(exitSoftware, "{:plugins_not_found, ["+strings.Join(unknown, ", ")+"]}"+advice)
 }
 
-// configuredNode describes the node by its configuration, for commands that work without it.
-func (r *run) configuredNode() *nodeInfo {
-	var plugins []any
-	for _, name := range r.location.Plugins {
-		plugins = append(plugins, name)
+// configuredNode describes the node by its files, for commands that work without it.
+func (r *run) configuredNode() (*nodeInfo, error) {
+	plugins, err := r.offlinePlugins()
+	return &nodeInfo{node: Table{{"enabled_plugins", pluginValues(plugins.Enabled())}}}, err
+}
+
+func pluginValues(names []string) []any {
+	all := []any{}
+	for _, name := range names {
+		all = append(all, name)
 	}
-	return &nodeInfo{node: Table{{"enabled_plugins", plugins}}}
+	return all
 }
 
 func isEnabled(r *run) error {
-	f, err := r.configuredNode(), error(nil)
+	f, err := r.configuredNode()
 	if offline, _ := r.cmd.Flags().GetBool("offline"); !offline {
 		f, err = r.nodeInfo()
 	}
@@ -240,11 +241,11 @@ func isEnabled(r *run) error {
 	on := pluginsOf(f).isOn
 	var off, all []string
 	for _, name := range r.args {
-		if !on(name) {
+		if !on(config.FullPluginName(name)) {
 			off = append(off, name)
 		}
 	}
-	for _, name := range knownPlugins() {
+	for _, name := range config.KnownPlugins() {
 		if on(name) {
 			all = append(all, name)
 		}

@@ -1,10 +1,11 @@
 package ctl
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,15 +15,12 @@ import (
 // This file has enable, disable and set. They accept every RabbitMQ plugin so that scripts keep
 // working, but only config.ConfigurablePlugins can be switched on and off.
 
-func enablePlugins(r *run) error {
-	return r.enable(func(_ string, wasOn bool) bool { return wasOn })
-}
+func enablePlugins(r *run) error { return r.enable(false) }
 
-// setPlugins is like enablePlugins, but also disables the plugins that are not named.
-func setPlugins(r *run) error { return r.enable(func(string, bool) bool { return false }) }
+func setPlugins(r *run) error { return r.enable(true) }
 
-// enable enables the named plugins. others decides whether each other plugin is on afterwards.
-func (r *run) enable(others func(plugin string, wasOn bool) bool) error {
+// enable enables the named plugins. If only is true, it disables all others.
+func (r *run) enable(only bool) error {
 	names, err := r.namedPlugins("Enabling")
 	if err == nil {
 		err = unknownPlugins(names)
@@ -35,9 +33,7 @@ func (r *run) enable(others func(plugin string, wasOn bool) bool) error {
 			fmt.Fprintf(r.errOut, "Warning: %s is not part of Leveret, so enabling it has no effect\n", plugin)
 		}
 	}
-	return r.switchPlugins("enabled", names, func(plugin string, wasOn bool) bool {
-		return slices.Contains(names, plugin) || others(plugin, wasOn)
-	})
+	return r.switchPlugins("enabled", names, config.PluginChange{Enable: names, Only: only})
 }
 
 // disablePlugins accepts unknown names, as RabbitMQ does.
@@ -51,21 +47,18 @@ func disablePlugins(r *run) error {
 		if slices.Contains(config.BuiltInPlugins, plugin) {
 			left = append(left, plugin)
 			fmt.Fprintf(r.errOut, "Warning: %s is built in and cannot be disabled\n", plugin)
+		} else if err := config.CheckPluginName(plugin); err != nil {
+			fmt.Fprintln(r.errOut, "Warning:", err)
 		}
 	}
-	return r.switchPlugins("disabled", left, func(plugin string, wasOn bool) bool {
-		// As in RabbitMQ, disabling a plugin also disables the plugins that depend on it.
-		return wasOn && !slices.ContainsFunc(names, func(name string) bool {
-			return config.PluginEnabled([]string{plugin}, name)
-		})
-	})
+	return r.switchPlugins("disabled", left, config.PluginChange{Disable: names})
 }
 
 // namedPlugins returns the plugins selected by the arguments or --all, and prints the banner.
 func (r *run) namedPlugins(doing string) ([]string, error) {
-	names := r.args
+	names := config.ResolvePlugins(r.args...)
 	if all, _ := r.cmd.Flags().GetBool("all"); all {
-		names = knownPlugins()
+		names = config.KnownPlugins()
 	}
 	if len(names) == 0 {
 		return nil, r.command.argumentError(r.tool, r.args, "not enough arguments.")
@@ -74,98 +67,114 @@ func (r *run) namedPlugins(doing string) ([]string, error) {
 	return names, nil
 }
 
-// pluginChoice decides whether a configurable plugin is on after a command.
-type pluginChoice func(plugin string, wasOn bool) bool
-
-// applyTo returns the list of enabled plugins after the command, and the plugins that it switches.
-func (on pluginChoice) applyTo(before []string) (after, switched []string) {
-	after = slices.Clone(before)
-	for _, plugin := range config.ConfigurablePlugins {
-		switch was := slices.Contains(before, plugin); {
-		case on(plugin, was) == was:
-			continue
-		case was:
-			after = slices.DeleteFunc(after, func(p string) bool { return p == plugin })
-		default:
-			after = append(after, plugin)
-		}
-		switched = append(switched, plugin)
-	}
-	return after, switched
-}
-
-// switchPlugins applies a choice to the enabled_plugins file and, unless --offline is set, to the
-// running node. It touches neither if nothing changes, because the file is often read-only.
-func (r *run) switchPlugins(done string, configured []string, on pluginChoice) error {
+// switchPlugins has the node make a change. With --offline, or if the node is down, it stores the change itself.
+func (r *run) switchPlugins(done string, configured []string, c config.PluginChange) (err error) {
 	offline, _ := r.cmd.Flags().GetBool("offline")
 	online, _ := r.cmd.Flags().GetBool("online")
-	if offline && online {
+	var out config.PluginOutcome
+	switch {
+	case offline && online:
 		return r.badArgument("Cannot set both online and offline")
-	}
-	var node *nodeInfo
-	if !offline {
-		var err error
-		if node, err = r.nodeInfo(); err != nil {
-			if _, down := errors.AsType[*unreachableError](err); online || !down && !isBrokerStopped(err) {
-				return err
-			}
-			node = nil
+	case offline:
+		out, err = r.switchOffline(c, nil)
+	case online:
+		if _, err = r.fetchName(); err == nil {
+			out, err = r.switchOnNode(c)
+		}
+	default:
+		out, err = r.switchOnNode(c)
+		if _, down := errors.AsType[*unreachableError](err); down || isBrokerStopped(err) {
+			out, err = r.switchOffline(c, err)
 		}
 	}
-	file := r.location.PluginsFile
-	if r.mayBeOtherNode() {
-		file = ""
+	if err != nil {
+		return err
 	}
-	after, switched := on.applyTo(r.location.Plugins)
-	if node == nil && r.mayBeOtherNode() && r.namesConfigurablePlugin() {
-		return failed(exitUnavailable, "cannot change the plugins of "+r.nodeName()+", because its broker was not "+
-			"reached and its enabled_plugins file is unknown; start the broker and run the command without "+
-			"--offline, or set enabled_plugins in the node's configuration")
+	for _, line := range out.Remarks {
+		fmt.Fprintln(r.errOut, line)
 	}
-	if file != "" && switched != nil {
-		if err := os.WriteFile(file, []byte("["+strings.Join(after, ",")+"].\n"), 0o644); err != nil {
-			return failed(exitSoftware, "cannot write the list of enabled plugins: "+err.Error()+
-				"; make the file writable for the node's user, or add or remove the plugin where the file comes from")
-		}
-	}
-	if node != nil {
-		if after, switched = on.applyTo(pluginsOf(node)); switched != nil {
-			if _, err := r.control(http.MethodPut, "settings",
-				Table{{"enabled_plugins", strings.Join(after, ",")}}); err != nil {
-				return err
-			}
-		}
-	}
-	if file == "" && switched != nil {
-		if node == nil {
-			return failed(exitUnavailable, "the node has no enabled_plugins file that this command could change; "+
-				"set enabled_plugins in its configuration")
-		}
-		fmt.Fprintln(r.errOut, "Warning: the change lasts until the node restarts; "+
-			"to keep it, set enabled_plugins in the node's configuration")
-	}
-	r.reportPlugins(done, configured, switched, node != nil)
+	r.reportPlugins(done, configured, out.Switched, out.Applied)
 	return nil
 }
 
-// mayBeOtherNode reports whether the command may address another node than the one that this
-// environment configures.
-func (r *run) mayBeOtherNode() bool {
-	return !r.isLocal() || r.dataDir != "" || r.node != "" && r.fullName() != r.location.Node
+func (r *run) switchOnNode(c config.PluginChange) (out config.PluginOutcome, err error) {
+	if r.uri != "" { // succeeds if there is nothing to change
+		return r.switchBySetting(c)
+	}
+	raw, err := r.control(http.MethodPost, "plugins",
+		Table{{"enable", pluginValues(c.Enable)}, {"disable", pluginValues(c.Disable)}, {"only", c.Only}})
+	if e, ok := err.(*apiError); ok && (isUnknownCommand(e) || e.status == http.StatusNotFound) {
+		return r.switchBySetting(c)
+	}
+	if err == nil {
+		err = json.Unmarshal(raw, &out)
+	}
+	return out, err
 }
 
-func (r *run) namesConfigurablePlugin() bool {
-	return slices.ContainsFunc(config.ConfigurablePlugins, func(p string) bool { return slices.Contains(r.args, p) })
+// switchBySetting changes the plugins of a node of an earlier release, which does not store them.
+func (r *run) switchBySetting(c config.PluginChange) (out config.PluginOutcome, err error) {
+	node, err := r.nodeInfo()
+	if err != nil {
+		return out, err
+	}
+	if plugins, err := r.offlinePlugins(); err == nil && plugins.HasFile() && r.knowsDataDir() {
+		if out, err = r.switchOffline(c, nil); err != nil {
+			return out, err
+		}
+	}
+	after, switched := c.Apply(pluginsOf(node))
+	if switched != nil {
+		if out.Switched == nil {
+			out.Remarks = []string{"Warning: the change lasts until the node restarts; " +
+				"to keep it, set enabled_plugins in the node's configuration"}
+		}
+		_, err = r.control(http.MethodPut, "settings", Table{{"enabled_plugins", strings.Join(after, ",")}})
+	}
+	out.Switched, out.Applied = switched, true
+	return out, err
+}
+
+// switchOffline stores a change in the node's files. unreached is why the node could not, or nil with --offline.
+func (r *run) switchOffline(c config.PluginChange, unreached error) (out config.PluginOutcome, err error) {
+	if c.IsEmpty() {
+		return out, nil
+	}
+	if !r.knowsDataDir() {
+		return out, failed(exitUnavailable, "cannot change the plugins of "+r.nodeName()+", because the node was not "+
+			"reached and its files are unknown; start the node and run the command without --offline, or run it on "+
+			"the node's machine with --data-dir")
+	}
+	plugins, err := r.offlinePlugins()
+	if err != nil {
+		return out, err
+	}
+	if unreached != nil && !plugins.HasFile() && !mayExist(filepath.Join(filepath.Dir(r.location.Socket), "format")) {
+		return out, unreached // the command probably runs in the wrong directory
+	}
+	if out, err = plugins.Store(c); err != nil {
+		return out, failed(exitSoftware, err.Error())
+	}
+	return out, nil
+}
+
+func (r *run) offlinePlugins() (config.OfflinePlugins, error) {
+	plugins, err := r.location.Plugins.Offline(absolute(filepath.Dir(r.location.Socket)))
+	if err != nil {
+		err = failed(exitSoftware, err.Error())
+	}
+	return plugins, err
+}
+
+// knowsDataDir reports whether the directory of the control socket belongs to the node that the command addresses.
+func (r *run) knowsDataDir() bool {
+	return r.isLocal() && (r.dataDir != "" || r.node == "" || r.fullName() == r.location.Node)
 }
 
 // reportPlugins prints the closing lines of enable, disable and set.
 func (r *run) reportPlugins(done string, configured, switched []string, running bool) {
 	if r.formatter == "json" {
-		changed := []any{}
-		for _, name := range switched {
-			changed = append(changed, name)
-		}
-		r.printValue(Table{{"set", []any{}}, {done, changed}}, "")
+		r.printValue(Table{{"set", []any{}}, {done, pluginValues(switched)}}, "")
 		return
 	}
 	printList := func(heading string, names []string) {

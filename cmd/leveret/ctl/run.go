@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -31,10 +32,8 @@ type NodeLocation struct {
 	Target func(node string) server.Target
 	// WithConfig returns the location for another configuration file. It may be nil.
 	WithConfig func(file string) NodeLocation
-	// Plugins are the plugins that the configuration enables. PluginsFile is the enabled_plugins file
-	// that decides this list, or "" if there is none.
-	Plugins     []string
-	PluginsFile string
+	// Plugins are the sources of plugins that this environment configures.
+	Plugins config.PluginSources
 	// Config loads the given configuration file, or the default one if file is empty. It may be
 	// nil.
 	Config func(file string, asRabbitMQ bool) Config

@@ -27,13 +27,14 @@ import (
 //
 // The body of /process/settings is a JSON object of rabbitmq.conf settings, and that of
 // /process/set_env one of Erlang application settings. /process/environment returns the
-// configuration in effect.
+// configuration in effect. /process/plugins takes a config.PluginChange.
 type controlQueue chan controlCommand
 
 // controlCommand is one request to /process/NAME.
 type controlCommand struct {
 	name     string
 	settings []config.Setting
+	plugins  config.PluginChange
 	node     string             // the other node, for join and forget
 	done     chan controlResult // capacity 1
 }
@@ -61,6 +62,12 @@ func (q controlQueue) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		for key, value := range all {
 			cmd.settings = append(cmd.settings, config.Setting{Key: key, Value: value, Origin: "set while running"})
+		}
+	}
+	if cmd.name == "plugins" {
+		if err := json.NewDecoder(io.LimitReader(r.Body, maxCommandBytes)).Decode(&cmd.plugins); err != nil {
+			writeError(w, http.StatusBadRequest, "", err)
+			return
 		}
 	}
 	select {
@@ -127,6 +134,8 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 			all = append(all, settings...)
 		}
 		return nil, n.overrideSettings(ctx, all)
+	case "plugins":
+		return n.changePlugins(ctx, cmd.plugins)
 	case "environment":
 		return map[string]any{"applications": n.options.Applications(),
 			"variables": config.Variables(n.process.Environ)}, nil
@@ -295,7 +304,7 @@ func (n *node) startBroker(ctx context.Context, result chan<- controlResult) err
 	}
 	stub := n.stoppedStub
 	_ = stub.listener.Close() // free the socket for the broker
-	n.stoppedStub, n.overrides, n.messageCounts, n.delayed = nil, nil, nil, nil
+	n.stoppedStub, n.overrides, n.suspendedPlugins, n.messageCounts, n.delayed = nil, nil, nil, nil, nil
 	n.logs.SetLevels(o.Log)
 	var stopErr error
 	if err = n.start(ctx, o); err != nil {
@@ -308,7 +317,7 @@ func (n *node) startBroker(ctx context.Context, result chan<- controlResult) err
 }
 
 // runtimeSettings are the keys that the CLI tools can change on a running node.
-var runtimeSettings = []string{"enabled_plugins",
+var runtimeSettings = []string{
 	"vm_memory_high_watermark.relative", "vm_memory_high_watermark.absolute", "disk_free_limit.relative",
 	"disk_free_limit.absolute",
 	"log.level", "log.console.level", "log.file.level", "consumer_timeout",
@@ -316,6 +325,10 @@ var runtimeSettings = []string{"enabled_plugins",
 
 // overrideSettings applies settings until the broker starts again.
 func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) error {
+	if len(settings) == 1 && settings[0].Key == "enabled_plugins" { // from the tools of earlier releases
+		_, err := n.changePlugins(ctx, config.PluginChange{Enable: config.ResolvePlugins(settings[0].Value), Only: true})
+		return err
+	}
 	for _, s := range settings {
 		if !slices.Contains(runtimeSettings, s.Key) {
 			return errors.New(s.Key + " cannot be changed at runtime; set it in the configuration and restart the node")
@@ -334,45 +347,12 @@ func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) 
 // An error means that a plugin is enabled, but one of its listeners could not open.
 func (n *node) applyRuntimeOptions(ctx context.Context, o config.Options) error {
 	n.options.Log, n.options.Alarms, n.options.Limits.ConsumerTimeout = o.Log, o.Alarms, o.Limits.ConsumerTimeout
-	before := n.options.Plugins
-	n.options.Plugins = o.Plugins
 	n.logs.SetLevels(o.Log)
 	if n.server != nil {
 		marks := watermarks(o.Alarms, o.Compatibility, server.MemoryTotal())
 		n.process.setGoMemoryLimit(marks.Memory)
 		n.server.SetWatermarks(marks)
 		n.server.SetConsumerTimeout(o.Limits.ConsumerTimeout)
-		if !slices.Equal(before, o.Plugins) {
-			n.server.SetPlugins(o.Plugins, eventVHost(o))
-			links := linkOptions(o)
-			n.server.SetLinkPlugins(links.Shovel, links.Federation)
-			return switchProtocols(ctx, n.server, before, o.Plugins)
-		}
 	}
-	return nil
-}
-
-// switchProtocols opens and closes the listeners of the protocol plugins that differ between two lists
-// of enabled plugins.
-func switchProtocols(ctx context.Context, s *server.Server, before, after []string) (err error) {
-	for _, p := range []struct {
-		plugin  string
-		enable  func(context.Context) error
-		disable func()
-	}{
-		{config.StreamPlugin, s.EnableStream, s.DisableStream},
-		{config.KafkaPlugin, s.EnableKafka, s.DisableKafka},
-		{config.MQTTPlugin, s.EnableMQTT, s.DisableMQTT},
-		{config.WebMQTTPlugin, s.EnableWebMQTT, s.DisableWebMQTT},
-		{config.STOMPPlugin, s.EnableSTOMP, s.DisableSTOMP},
-		{config.WebSTOMPPlugin, s.EnableWebSTOMP, s.DisableWebSTOMP},
-	} {
-		switch was, is := config.PluginEnabled(before, p.plugin), config.PluginEnabled(after, p.plugin); {
-		case is && !was:
-			err = errors.Join(err, withListenerHint(p.enable(ctx)))
-		case was && !is:
-			p.disable()
-		}
-	}
-	return err
+	return n.applyPlugins(ctx, o)
 }

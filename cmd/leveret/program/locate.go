@@ -32,7 +32,7 @@ func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 	o, _ := p.loadWithoutFlags(file, asRabbit)
 	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o),
 		Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
-		Plugins: o.Plugins, PluginsFile: o.PluginsFile,
+		Plugins:    o.PluginSources,
 		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
 		WithConfig: func(file string) ctl.NodeLocation { return p.locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool) ctl.Config {

@@ -52,6 +52,8 @@ type node struct {
 	// overrides are the settings made by the CLI tools. They last until the broker starts again.
 	overrides             []config.Setting
 	name, dataDir, socket string
+	// suspendedPlugins are disabled until the broker starts again, although the configuration enables them.
+	suspendedPlugins []string
 	// messageCounts holds the message counts at the last stop_app, by queue ID, for reset to
 	// report.
 	messageCounts map[uint64]int
@@ -144,6 +146,7 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 		n.logger.Warn(w)
 	}
 	n.options = o
+	n.rememberPlugins()
 	o.Problems = slices.Concat(o.Problems, n.logs.Problems())
 	for _, p := range o.Problems {
 		n.logger.Error(p.String())

@@ -51,10 +51,15 @@ func (p Process) rootCommand() *cobra.Command {
 		Long: `Leveret is a RabbitMQ-compatible work-queue message broker. This binary contains
 the broker and its CLI tools.
 
+AMQP 0-9-1, AMQP 1.0, the management UI and the metrics are always on. Add these
+plugins with "leveret server --enable NAME,..." or "leveret plugins enable NAME":
+
+` + config.PluginTable() + `
+
 When invoked through a link named rabbitmq-server, rabbitmqctl,
 rabbitmq-diagnostics, rabbitmq-plugins, rabbitmq-queues, rabbitmq-streams,
 rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
-		Example:       "  leveret server --data-dir ./data",
+		Example:       "  leveret server --enable kafka,mqtt",
 		Version:       versionText(), // no custom template: it would keep every exported method, 4 MB
 		SilenceUsage:  true,
 		SilenceErrors: true,

@@ -25,9 +25,14 @@ func (p Process) serverCommand() *cobra.Command {
 		Long: `Run a broker node until it receives SIGTERM or SIGINT. SIGHUP reloads the
 settings that can change at runtime.
 
-Flags override environment variables (RABBITMQ_*), which override the
-configuration files. See "leveret config --help" for the exact order.`,
-		Example: "  leveret server --config /etc/leveret/leveret.conf --data-dir /var/lib/leveret",
+AMQP 0-9-1 and AMQP 1.0 are always on. --enable adds these plugins, and also
+accepts RabbitMQ's names for them:
+
+` + config.PluginTable() + `
+
+Flags override environment variables (LEVERET_* and RABBITMQ_*), which override
+the configuration files. See "leveret config --help" for the names and the order.`,
+		Example: "  leveret server --enable kafka,mqtt --data-dir /var/lib/leveret",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 && args[0] == "stop" {
 				return errors.New("to stop a running node, use `leveret ctl stop` or `rabbitmqctl stop`")
@@ -49,6 +54,7 @@ configuration files. See "leveret config --help" for the exact order.`,
 	f := c.Flags()
 	f.String("config", "", "configuration `FILE` in rabbitmq.conf format")
 	f.String("data-dir", config.DefaultDataDir, "store messages and metadata in `DIR`")
+	f.StringArray("enable", nil, "enable the comma-separated `PLUGINS` in addition to the configured ones; repeatable")
 	f.String("amqp", ":5672", "AMQP 0-9-1 and 1.0 listen address as `HOST:PORT`; overrides listeners.tcp")
 	f.String("http", ":15672", "management UI and HTTP API listen address as `HOST:PORT`; port 0 disables it")
 	f.String("metrics", ":15692", "Prometheus metrics listen address as `HOST:PORT`; port 0 disables it")
@@ -102,6 +108,14 @@ func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Sett
 			src.File = s.Value
 		case "data-dir":
 			s.Key = "data_dir"
+		case "enable":
+			names := config.ResolvePlugins(f.Value.(pflag.SliceValue).GetSlice()...)
+			for _, name := range names {
+				if err := config.CheckPluginName(name); err != nil {
+					errs = append(errs, fmt.Errorf("%s: %w", s.Origin, err))
+				}
+			}
+			s.Key, s.Value = "enabled_plugins", strings.Join(names, ",")
 		case "amqp":
 			s.Key = config.FlagListener
 		case "http":

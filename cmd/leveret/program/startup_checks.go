@@ -51,7 +51,7 @@ func foreignDataWarnings(o config.Options) (warnings []string) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil // startup reports the error
 	}
-	own := []string{"lock", "lost+found", filepath.Base(o.Log.Dir)}
+	own := []string{"lock", "lost+found", config.StoredPluginsFile, filepath.Base(o.Log.Dir)}
 	for _, name := range o.Files {
 		own = append(own, filepath.Base(name))
 	}

@@ -1,0 +1,88 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/server"
+)
+
+// changePlugins implements `leveret plugins enable`, disable and set. It also works while the broker is stopped.
+func (n *node) changePlugins(ctx context.Context, c config.PluginChange) (out config.PluginOutcome, err error) {
+	if out.Applied = n.server != nil; c.IsEmpty() {
+		return out, nil
+	}
+	o, err := n.configure(n.overrides...)
+	if err != nil {
+		return out, err
+	}
+	if out.Remarks, err = o.PluginSources.Store(c); err != nil {
+		if len(c.Enable) > 0 || !out.Applied {
+			return out, err
+		}
+		// A full disk must not keep an operator from closing a port.
+		out.Remarks = []string{"Warning: the change lasts until the node restarts: " + err.Error()}
+	}
+	if o, err = n.configure(n.overrides...); err != nil {
+		return out, err
+	}
+	_, out.Switched = c.Apply(n.options.Plugins)
+	n.suspendedPlugins = slices.DeleteFunc(slices.Clone(o.Plugins), func(name string) bool {
+		return !c.Disables(name) && (!slices.Contains(n.suspendedPlugins, name) || slices.Contains(c.Enable, name))
+	})
+	return out, n.applyRuntimeOptions(ctx, o)
+}
+
+// applyPlugins switches to the plugins of o. An error means that a plugin is enabled, but one of its listeners could not
+// open.
+func (n *node) applyPlugins(ctx context.Context, o config.Options) error {
+	o.Plugins = slices.DeleteFunc(slices.Clone(o.Plugins),
+		func(name string) bool { return slices.Contains(n.suspendedPlugins, name) })
+	before := n.options.Plugins
+	n.options.Plugins, n.options.PluginSources = o.Plugins, o.PluginSources
+	n.rememberPlugins()
+	if n.server == nil || slices.Equal(before, o.Plugins) {
+		return nil
+	}
+	n.server.SetPlugins(o.Plugins, eventVHost(o))
+	links := linkOptions(o)
+	n.server.SetLinkPlugins(links.Shovel, links.Federation)
+	return switchProtocols(ctx, n.server, before, o.Plugins)
+}
+
+// rememberPlugins logs where the plugins differ from the configuration, and records that configuration.
+func (n *node) rememberPlugins() {
+	for _, text := range n.options.PluginSources.Notices() {
+		n.notice(text)
+	}
+	if err := n.options.PluginSources.Remember(); err != nil {
+		n.logger.Warn(err.Error())
+	}
+}
+
+// switchProtocols opens and closes the listeners of the protocol plugins that differ between two lists
+// of enabled plugins.
+func switchProtocols(ctx context.Context, s *server.Server, before, after []string) (err error) {
+	for _, p := range []struct {
+		plugin  string
+		enable  func(context.Context) error
+		disable func()
+	}{
+		{config.StreamPlugin, s.EnableStream, s.DisableStream},
+		{config.KafkaPlugin, s.EnableKafka, s.DisableKafka},
+		{config.MQTTPlugin, s.EnableMQTT, s.DisableMQTT},
+		{config.WebMQTTPlugin, s.EnableWebMQTT, s.DisableWebMQTT},
+		{config.STOMPPlugin, s.EnableSTOMP, s.DisableSTOMP},
+		{config.WebSTOMPPlugin, s.EnableWebSTOMP, s.DisableWebSTOMP},
+	} {
+		switch was, is := config.PluginEnabled(before, p.plugin), config.PluginEnabled(after, p.plugin); {
+		case is && !was:
+			err = errors.Join(err, withListenerHint(p.enable(ctx)))
+		case was && !is:
+			p.disable()
+		}
+	}
+	return err
+}
