@@ -166,7 +166,7 @@ profile: build ## regenerate the profile for profile-guided optimization
 screenshots: ## save screenshots of every page of the management UI in screenshots/
 	LEVERET_SCREENSHOTS=$(CURDIR)/screenshots $(SUITE) -timeout 30m -tags screenshots -run Screenshots ./browser
 
-generate: ## regenerate the method codecs and the CLI reference
+generate: ## regenerate the method codecs and the reference pages
 	$(QUICK) generate ./...
 
 dist: ## build archives for all systems, packages, the image and manifests in dist/

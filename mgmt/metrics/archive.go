@@ -32,8 +32,8 @@ var archiveNodeMetrics = []metric[*archive.Stats]{
 var archiveStreamMetrics = []metric[*archive.StreamStatus]{
 	{"stream_archive_objects", gauge, "Objects that hold the archived messages of a stream", func(s *archive.StreamStatus) float64 { return float64(s.Objects) }},
 	{"stream_archive_bytes", gauge, "Size of the objects of a stream", func(s *archive.StreamStatus) float64 { return float64(s.Bytes) }},
-	{"stream_archive_backlog_messages", gauge, "Messages that are not archived yet", func(s *archive.StreamStatus) float64 { return float64(s.ArchiveBacklog) }},
-	{"stream_export_backlog_messages", gauge, "Messages that are not exported yet", func(s *archive.StreamStatus) float64 { return float64(s.ExportBacklog) }},
+	{"stream_archive_backlog_messages", gauge, "Messages that are not archived yet, including those that are not due", func(s *archive.StreamStatus) float64 { return float64(s.ArchiveBacklog) }},
+	{"stream_export_backlog_messages", gauge, "Messages that are not exported yet, including those that are not due", func(s *archive.StreamStatus) float64 { return float64(s.ExportBacklog) }},
 }
 
 // archiveNode writes the metrics of the node's archive and of its stores.

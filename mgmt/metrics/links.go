@@ -43,7 +43,7 @@ var linkGauges = []metric[*link.Status]{
 var linkCounters = []metric[*link.Status]{
 	{"link_messages_forwarded_total", counter, "Messages that a link has forwarded and acknowledged at the source",
 		func(s *link.Status) float64 { return float64(s.Forwarded) }},
-	{"link_messages_unroutable_total", counter, "Forwarded messages that the destination of a link could not route",
+	{"link_messages_unroutable_total", counter, "Forwarded messages that the destination of a link could not route, and so dropped",
 		func(s *link.Status) float64 { return float64(s.Unroutable) }},
 	{"link_failures_total", counter, "Failed connection attempts and lost connections of a link",
 		func(s *link.Status) float64 { return float64(s.Failures) }},

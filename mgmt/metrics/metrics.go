@@ -13,6 +13,8 @@
 // This package is not part of Leveret's Go API; see package server.
 package metrics
 
+//go:generate go test -run ^TestMetricsReference$ . -update
+
 import (
 	"io"
 	"net/http"

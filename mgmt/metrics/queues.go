@@ -107,9 +107,9 @@ func (x *scrape) queueMetrics() []queueMetric {
 func (x *scrape) queueAges() []queueMetric {
 	now := x.src.Broker.Now().UnixMilli()
 	return []queueMetric{
-		{"queue_oldest_message_age_seconds", gauge, "Age of the oldest message in seconds; up to two sample intervals too low",
+		{"queue_oldest_message_age_seconds", gauge, "Seconds since the oldest message was published; up to two statistics intervals too low",
 			func(q *broker.QueueView) float64 { return x.src.MessageAge(q.ID, q.Oldest, now) }},
-		{"queue_oldest_unacked_age_seconds", gauge, "Seconds since the oldest unacknowledged message was published; up to two sample intervals too low",
+		{"queue_oldest_unacked_age_seconds", gauge, "Seconds since the oldest unacknowledged message was published; up to two statistics intervals too low",
 			func(q *broker.QueueView) float64 { return x.src.MessageAge(q.ID, q.OldestUnacked, now) }},
 	}
 }

@@ -115,7 +115,7 @@ func (x *scrape) deadLetters(node *broker.Traffic) {
 			}
 		}
 	}
-	x.family("global_messages_dead_letters_dropped_total", counter, "Dead-lettered and delayed messages dropped because they were unroutable")
+	x.family("global_messages_dead_letters_dropped_total", counter, "Dead-lettered messages and due delayed messages that no queue accepted")
 	x.sample("global_messages_dead_letters_dropped_total", "", float64(x.src.Broker.DroppedDeadLetters()))
 	x.family("global_messages_dead_lettered_confirmed_total", counter,
 		"Messages dead-lettered with the at-least-once strategy and confirmed by all target queues")

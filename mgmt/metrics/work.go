@@ -62,7 +62,7 @@ var workLimits = []queueMetric{
 }
 
 var workCounters = []queueMetric{
-	{"queue_invalid_due_times_total", counter, "Messages whose due time was unparsable or more than ten years ahead",
+	{"queue_invalid_due_times_total", counter, "Messages that were ready immediately, because their due time was unparsable or more than ten years ahead",
 		func(q *broker.QueueView) float64 { return float64(q.InvalidSchedules) }},
 	{"queue_group_messages_refused_total", counter, "Messages refused because their group was full, or the queue had too many groups",
 		func(q *broker.QueueView) float64 { return float64(q.GroupRefused) }},
@@ -70,7 +70,7 @@ var workCounters = []queueMetric{
 		func(q *broker.QueueView) float64 { return float64(q.Cancelled) }},
 	{"queue_history_messages_copied_total", counter, "Finished messages copied to the history stream",
 		func(q *broker.QueueView) float64 { return float64(q.HistoryCopied) }},
-	{"queue_history_messages_dropped_total", counter, "Finished messages whose history copy was dropped",
+	{"queue_history_messages_dropped_total", counter, "Finished messages that got no history copy, because too many were pending",
 		func(q *broker.QueueView) float64 { return float64(q.HistoryDropped) }},
 }
 
