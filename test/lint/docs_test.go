@@ -15,7 +15,7 @@ import (
 func (r *repository) pages(t *testing.T) (pages []string) {
 	t.Helper()
 	for _, dir := range []string{".", "docs", "docs/start", "docs/guides", "docs/operate", "docs/reference",
-		"docs/internals", "docs/internals/decisions", "examples"} {
+		"docs/internals", "examples"} {
 		found, err := filepath.Glob(filepath.Join(r.root, filepath.FromSlash(dir), "*.md"))
 		if err != nil || len(found) == 0 {
 			t.Fatalf("no pages in %s: %v", dir, err)
@@ -126,7 +126,7 @@ func TestNamedFilesExist(t *testing.T) {
 // The pages for contributors also name packages, scripts and test data by their paths. The other pages are exempt,
 // because paths in the data directory and of the HTTP API look the same.
 func TestNamedPathsExist(t *testing.T) {
-	forContributors := regexp.MustCompile(`^(CONTRIBUTING|docs/internals/(architecture|test|fault-test|decisions))`)
+	forContributors := regexp.MustCompile(`^(CONTRIBUTING|docs/internals/(architecture|test|decisions))`)
 	r := load(t)
 	name := regexp.MustCompile("`(?:\\./)?(([a-z]+)/[a-z0-9_/-]+(?:\\.[a-z]+)?)`")
 	for _, page := range r.pages(t) {
