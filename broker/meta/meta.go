@@ -216,7 +216,7 @@ func (s *State) PutNode(n *Node) []Change {
 }
 
 // HasMarkerBits reports whether id has bit 54 or 55 set. Replicated queues use these bits as
-// markers in the log, so NextID never returns such an id. Build bb65c89 could, so stored
+// markers in the log, so NextID never returns such an id. Data format 2 allowed it, so stored
 // definitions may have one.
 func HasMarkerBits(id uint64) bool { return id&(3<<54) != 0 }
 

@@ -96,7 +96,7 @@ func (n *Node) Control(kind uint8, group, x, y uint64) {
 // replayControl collects a control record during recovery. It returns false if the record belongs
 // to the broker.
 //
-// Build bb65c89 could give a queue an ID that has detachedBit set. The control records of such a
+// In data format 2, a queue could get an ID that has detachedBit set. The control records of such a
 // queue look like the detached records of the queue whose ID lacks the bit. If both queues exist,
 // these records are ignored: that can repeat a delivery, whereas a settlement in the wrong queue
 // would delete a message.

@@ -1,6 +1,6 @@
 package remote
 
-// Protocol2 is the first inter-node protocol version after that of build bb65c89. Frames and fields
+// Protocol2 is version 2 of the inter-node protocol. Frames and fields
 // that were added with it are sent only to peers that speak it. Package broker/feature lists what
 // needs a version on all members.
 const Protocol2 = 2
