@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -108,3 +109,34 @@ func (l *loader) requireCertificates(t *TLS, prefixes ...string) {
 		t.RequirePeer = t.VerifyPeer
 	}
 }
+
+// inheritTLS returns the options of a listener without a certificate: those of ssl_options (shared), overridden by
+// the listener's own. It checks clients if either of the two asks for it, so no protection is dropped.
+func inheritTLS(own, shared TLS) TLS {
+	t := shared
+	t.CAFile = cmp.Or(own.CAFile, t.CAFile)
+	t.VerifyPeer = t.VerifyPeer || own.VerifyPeer
+	t.RequirePeer = t.RequirePeer || own.RequirePeer
+	t.NoResumption = t.NoResumption || own.NoResumption
+	t.RevocationDirs = slices.Concat(own.RevocationDirs, t.RevocationDirs)
+	t.RevocationFetch = cmp.Or(own.RevocationFetch, t.RevocationFetch)
+	if own.Revocation != "false" {
+		t.Revocation = cmp.Or(own.Revocation, t.Revocation)
+	}
+	if own.Depth != defaultTLSDepth {
+		t.Depth = own.Depth
+	}
+	if own.MinVersion != 0 || own.MaxVersion != 0 {
+		t.MinVersion, t.MaxVersion = own.MinVersion, own.MaxVersion
+	}
+	if own.Ciphers != nil {
+		t.Ciphers = own.Ciphers
+	}
+	if own.Groups != nil {
+		t.Groups = own.Groups
+	}
+	return t
+}
+
+// defaultTLSDepth is Erlang's limit on the intermediate certificates in a chain.
+const defaultTLSDepth = 10

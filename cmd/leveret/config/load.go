@@ -55,7 +55,7 @@ func Default() Options {
 		WebMQTT:           defaultWebSocket(),
 		STOMP:             defaultSTOMP(),
 		WebSTOMP:          defaultWebSocket(),
-		TLS:               TLS{Depth: 10},
+		TLS:               TLS{Depth: defaultTLSDepth},
 		RemoteDefinitions: RemoteDefinitions{TLS: TLS{VerifyPeer: true}},
 		FirstBoot: FirstBoot{
 			User:      "guest",
@@ -89,7 +89,7 @@ func Default() Options {
 			LogOutputs: defaultLogOutputs(),
 		},
 		Management: Management{
-			Web:        Web{Port: portUnset, TLSPort: portUnset, TLS: TLS{Depth: 10}},
+			Web:        Web{Port: portUnset, TLSPort: portUnset, TLS: TLS{Depth: defaultTLSDepth}},
 			Headers:    map[string]string{},
 			RatesMode:  "basic",
 			MaxBody:    20 << 20,
@@ -97,7 +97,7 @@ func Default() Options {
 			Retention:  map[string]map[int]int{},
 			Interval:   5 * time.Second,
 		},
-		Prometheus: Web{Port: portUnset, TLSPort: portUnset, Path: "/metrics", TLS: TLS{Depth: 10}},
+		Prometheus: Web{Port: portUnset, TLSPort: portUnset, Path: "/metrics", TLS: TLS{Depth: defaultTLSDepth}},
 	}
 }
 
@@ -336,7 +336,7 @@ func (l *loader) finish() {
 	for _, w := range []*Web{&o.Management.Web, &o.Prometheus} {
 		// as in RabbitMQ, fall back to ssl_options
 		if w.TLSPort > 0 && w.TLS.CertFile == "" && w.TLS.KeyFile == "" {
-			w.TLS = o.TLS
+			w.TLS = inheritTLS(w.TLS, o.TLS)
 		}
 	}
 	if len(o.Listen.TLS) > 0 {

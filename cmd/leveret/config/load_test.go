@@ -238,6 +238,24 @@ func TestCertificatesRequired(t *testing.T) {
 	}
 }
 
+// A listener that borrows the certificate of ssl_options has the same protections as one with its own.
+func TestBorrowedCertificateKeepsProtections(t *testing.T) {
+	const base = "ssl_options.certfile = keys.go\nmanagement.ssl.port = 8\nprometheus.ssl.port = 9\n"
+	const strict = "P.cacertfile = load.go\nP.verify = verify_peer\nP.depth = 1\nP.versions.1 = tlsv1.2\n" +
+		"P.ciphers.1 = ECDHE-RSA-AES256-GCM-SHA384\nP.crl_check = true\nP.reuse_sessions = false\n"
+	under := func(prefix string) string { return strings.ReplaceAll(strict, "P.", prefix+".") }
+	shared, err := load(t, base+under("ssl_options"))
+	if err != nil || !shared.TLS.RequirePeer {
+		t.Fatalf("%v: %+v", err, shared.TLS)
+	}
+	own, err := load(t, base+under("management.ssl")+under("prometheus.ssl"))
+	for _, got := range []TLS{own.Management.Web.TLS, own.Prometheus.TLS, shared.Management.Web.TLS} {
+		if err != nil || !reflect.DeepEqual(got, shared.TLS) {
+			t.Errorf("%v: got %+v, want %+v", err, got, shared.TLS)
+		}
+	}
+}
+
 func TestIgnoredSettings(t *testing.T) {
 	o, err := load(t,
 		"hipe_compile = true\ntracing.username = x\nheartbeat = 7\nhipe_compile = false\ndeprecated_features.permit.ram_node_type = false")

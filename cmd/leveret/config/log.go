@@ -65,7 +65,7 @@ var defaultRotation = Rotation{Size: 10 << 20, Keep: 5}
 func defaultLogOutputs() LogOutputs {
 	return LogOutputs{
 		Syslog: Syslog{Host: "localhost", Port: 514, Transport: "udp", Identity: "rabbit",
-			Facility: slices.Index(facilities, "daemon"), TLS: TLS{VerifyPeer: true, Depth: 10}},
+			Facility: slices.Index(facilities, "daemon"), TLS: TLS{VerifyPeer: true, Depth: defaultTLSDepth}},
 		Journald: Journald{Socket: "/run/systemd/journal/socket",
 			Fields: `SYSLOG_IDENTIFIER="rabbitmq-server" syslog_timestamp syslog_pid priority ERL_PID=pid`},
 	}

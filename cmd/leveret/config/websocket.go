@@ -22,7 +22,7 @@ type WebSocket struct {
 }
 
 func defaultWebSocket() WebSocket {
-	return WebSocket{server: server.WebSocket{TLS: server.TLS{Depth: 10}, Path: "/ws"},
+	return WebSocket{server: server.WebSocket{TLS: server.TLS{Depth: defaultTLSDepth}, Path: "/ws"},
 		port: portUnset, tlsPort: portUnset}
 }
 
@@ -104,8 +104,8 @@ func (l *loader) finishWebSocket(w *WebSocket, plugin, prefix string, usual, usu
 	source := prefix + ".ssl"
 	c.KeyFile = cmp.Or(c.KeyFile, c.CertFile)
 	l.requireCertificates(c, source)
-	if c.CertFile == "" && !c.VerifyPeer { // ssl_options must not replace a verification that was asked for
-		*c, source = o.TLS, "ssl_options"
+	if c.CertFile == "" && !c.VerifyPeer { // a listener that verifies clients must name its own certificate
+		*c, source = inheritTLS(*c, o.TLS), "ssl_options"
 	}
 	l.checkPluginTLS(&w.TLS, prefix+".ssl", source, *c)
 	if w.invalid {
