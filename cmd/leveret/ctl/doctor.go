@@ -300,6 +300,7 @@ func (d *diagnosis) findNode() (err error) {
 func (d *diagnosis) checkOffline(unreachable *unreachableError) {
 	dir := filepath.Dir(d.location.Socket)
 	locked, err := server.Inspect(dir)
+	_, listenerAdvice := d.otherListener()
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		d.addAccessDenied(dir, err)
@@ -310,6 +311,9 @@ func (d *diagnosis) checkOffline(unreachable *unreachableError) {
 	case locked:
 		d.addFinding("not_answering", "wait for the node to finish starting, and check its log",
 			"a process has locked %s but does not respond on %s", dir, d.location.Socket)
+	case listenerAdvice != "" && (err == nil || !exists(filepath.Join(dir, "format"))):
+		d.addFinding("not_running", listenerAdvice, "no running node uses %s, but a process listens on port %d", dir,
+			d.location.Port)
 	case !exists(filepath.Join(dir, "meta.db")) && !exists(filepath.Join(dir, "log")):
 		d.addFinding("not_running",
 			"start a node with "+d.startCommand(dir)+", or pass the node's data directory with --data-dir",

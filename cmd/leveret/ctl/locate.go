@@ -3,10 +3,12 @@ package ctl
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -16,7 +18,7 @@ import (
 // systemdDataDir is the data directory that deploy/leveret.service uses.
 const systemdDataDir = "/var/lib/leveret"
 
-// otherDataDir returns another common data directory that appears to have a control socket, or "".
+// otherDataDir returns another data directory that appears to have a control socket, or "".
 // asRabbitMQ is the value of --as-rabbitmq that applies to the node there.
 func (r *run) otherDataDir() (dir string, asRabbitMQ bool) {
 	if !r.isLocal() || r.dataDir != "" {
@@ -28,7 +30,36 @@ func (r *run) otherDataDir() (dir string, asRabbitMQ bool) {
 	if other := filepath.Join(systemdDataDir, "ctl.sock"); other != r.location.Socket && mayExist(other) {
 		return systemdDataDir, r.asRabbitMQ
 	}
-	return "", r.asRabbitMQ
+	dir, _ = r.otherListener()
+	return dir, r.asRabbitMQ
+}
+
+// otherListener looks for another node on the AMQP port, unless a flag has selected the node. It returns the node's data
+// directory if that is known, and advice if anything listens. Only the doctor goes on to use that node: a command such
+// as reset must not reach a node that the user did not select.
+func (r *run) otherListener() (dir, advice string) {
+	port := r.location.Port
+	if !r.isLocal() || r.dataDir != "" || port == 0 {
+		return "", ""
+	}
+	dir, listens := portOwner(r.cmd.Context(), port)
+	switch {
+	case !listens || dir == absolute(filepath.Dir(r.location.Socket)):
+		return "", ""
+	case dir != "":
+		return dir, fmt.Sprintf("the node on port %d uses another data directory; add --data-dir %s, or run "+
+			"`export LEVERET_DATA_DIR=%[2]s` once", port, shellWord(dir))
+	}
+	return "", fmt.Sprintf("if the process on port %d is the node, run the command in the directory or container in "+
+		"which it was started, or add --data-dir DIR or --uri http://USER:PASSWORD@localhost:15672", port)
+}
+
+// shellWord quotes a path if a shell would interpret it.
+func shellWord(path string) string {
+	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]{}!#") {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
 // mayExist reports whether a file exists, or might exist in a directory that this user cannot read.
@@ -63,12 +94,19 @@ func (r *run) connectionAdvice(reason *unreachableError) string {
 	if errors.Is(reason, fs.ErrPermission) {
 		return "run the command as root or as the node's user; other users cannot open the control socket"
 	}
+	dir, listenerAdvice := r.otherListener()
+	if dir != "" {
+		return listenerAdvice
+	}
 	if dir, _ := r.otherDataDir(); dir != "" {
 		return "a node appears to use the data directory " + dir + "; add --data-dir " + dir
 	}
 	if errors.Is(reason, syscall.ECONNREFUSED) || r.dataDir != "" && mayExist(filepath.Join(r.dataDir, "format")) {
 		return "the node with this data directory is not running or is still starting; check its log, or " +
 			"run \"leveret doctor\""
+	}
+	if listenerAdvice != "" {
+		return listenerAdvice
 	}
 	return `pass the node's data directory with --data-dir DIR, or its management API with ` +
 		`--uri http://USER:PASSWORD@HOST:15672; "leveret doctor" can help find the cause`

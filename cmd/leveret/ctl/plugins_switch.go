@@ -155,6 +155,9 @@ func (r *run) switchOffline(c config.PluginChange, unreached error) (out config.
 	if out, err = plugins.Store(c); err != nil {
 		return out, failed(exitSoftware, err.Error())
 	}
+	if dir, advice := r.otherListener(); dir != "" && !plugins.HasFile() {
+		out.Remarks = append(out.Remarks, "Warning: "+advice)
+	}
 	return out, nil
 }
 

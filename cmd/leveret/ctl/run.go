@@ -24,6 +24,7 @@ import (
 type NodeLocation struct {
 	Socket string // path of the control socket in its data directory
 	Node   string // the node's configured name
+	Port   int    // its first AMQP port, or 0
 	// Secret is the configured Erlang cookie or cluster secret, or "".
 	Secret string
 	// TLS loads the configuration for inter-node TLS, which may be nil. Target resolves the name

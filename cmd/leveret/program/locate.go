@@ -5,6 +5,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
@@ -30,7 +32,7 @@ func (p Process) locateNode(asRabbit bool) ctl.NodeLocation { return p.locateWit
 
 func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 	o, _ := p.loadWithoutFlags(file, asRabbit)
-	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o),
+	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Port: amqpPort(o),
 		Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
 		Plugins:    o.PluginSources,
 		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
@@ -39,6 +41,13 @@ func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 			o, err := p.loadWithoutFlags(file, asRabbit)
 			return ctl.Config{Err: err, Warnings: o.ActionableWarnings(), Problems: o.Problems}
 		}}
+}
+
+// amqpPort returns the port of the first AMQP listener, or 0.
+func amqpPort(o config.Options) int {
+	_, service, _ := net.SplitHostPort(cmp.Or(slices.Concat(o.Listen.TCP, o.Listen.TLS)...))
+	port, _ := strconv.Atoi(service)
+	return port
 }
 
 // targetNode resolves NAME@HOST or HOST, each with an optional port. The result has no addresses if
