@@ -399,7 +399,7 @@ func TestParameters(t *testing.T) {
 		{meta.ParameterName{Component: "nosuch", VHost: "/", Name: "a"}, `1`, Invalid, "Validation failed\n\ncomponent nosuch not found\n"},
 		{meta.ParameterName{Component: "shovel", VHost: "v", Name: "a"}, `1`, NotFound, "Virtual host 'v' does not exist"},
 		{meta.ParameterName{Component: "policy", VHost: "/", Name: "a"}, `1`, Refused, "policies may not be set using this method"},
-		{shovel, `{}`, Invalid, "Validation failed\n\ncomponent shovel not found: run `rabbitmq-plugins enable rabbitmq_shovel`\n"},
+		{shovel, `{}`, Invalid, "Validation failed\n\ncomponent shovel not found: run `leveret plugins enable rabbitmq_shovel`\n"},
 	} {
 		if err := put(c.name, c.value); kindOf(t, err) != c.kind || err.Error() != c.text {
 			t.Errorf("%+v: %v", c.name, err)

@@ -118,7 +118,7 @@ func (ps *Parameters) Put(ctx context.Context, p meta.Parameter) error {
 	case p.Component == fault.Component:
 		return ps.putFaultRule(ctx, p)
 	case IsLinkComponent(p.Component):
-		return invalidf("Validation failed\n\ncomponent %s not found: run `rabbitmq-plugins enable %s`\n",
+		return invalidf("Validation failed\n\ncomponent %s not found: run `leveret plugins enable %s`\n",
 			p.Component, LinkPlugin(p.Component))
 	}
 	return invalidf("Validation failed\n\ncomponent %s not found\n", p.Component)

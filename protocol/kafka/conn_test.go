@@ -33,7 +33,7 @@ func TestClientWithoutSASLIsToldImmediately(t *testing.T) {
 			c.expectDisconnect()
 
 			c = f.connect()
-			found := call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 2, CoordinatorKey: "g"})
+			found := call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 2})
 			equal(t, "FindCoordinator", found.ErrorCode, codeGroupAuthorizationFailed)
 			c.expectDisconnect()
 

@@ -9,8 +9,8 @@ import (
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 )
 
-// This file reads the LEVERET_* variables, each of which sets one key. Other programs use that prefix too, so a variable
-// counts only if it names a key, has a double underscore, or is a near miss of a key.
+// This file reads the LEVERET_* variables, each of which sets one key. Other programs use that prefix too, so a
+// variable counts only if it names a key, has a double underscore, or is a near miss of a key.
 
 const (
 	keyVariablePrefix = "LEVERET_"

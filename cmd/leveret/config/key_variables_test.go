@@ -48,7 +48,8 @@ func TestKeyVariablesOverrideOtherSources(t *testing.T) {
 		"LEVERET_DEFAULT_PERMISSIONS__WRITE=''")
 	f := o.FirstBoot
 	got := []any{f.User, f.Password, f.VHost, f.Write, o.Login.LoopbackUsers, o.Listen.TCP}
-	if !valid || !reflect.DeepEqual(got, []any{"ours", "s3#cret", "/", "", []string{"Ann-B"}, []string{"127.0.0.1:2"}}) {
+	want := []any{"ours", "s3#cret", "/", "", []string{"Ann-B"}, []string{"127.0.0.1:2"}}
+	if !valid || !reflect.DeepEqual(got, want) {
 		t.Errorf("%q\n%s", got, out)
 	}
 	if !strings.Contains(out, "read: environment variable LEVERET_DEFAULT_PASS\n") ||

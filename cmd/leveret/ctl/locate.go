@@ -34,7 +34,7 @@ func (r *run) otherDataDir() (dir string, asRabbitMQ bool) {
 	return dir, r.asRabbitMQ
 }
 
-// otherListener looks for another node on the AMQP port, unless a flag has selected the node. It returns the node's data
+// otherListener looks for another node on the AMQP port, unless a flag has selected the node. It returns its data
 // directory if that is known, and advice if anything listens. Only the doctor goes on to use that node: a command such
 // as reset must not reach a node that the user did not select.
 func (r *run) otherListener() (dir, advice string) {

@@ -46,7 +46,8 @@ func pluginCommands() []command {
 			use:   "disable PLUGIN ...",
 			short: "Disable plugins; built-in plugins stay on",
 			long: "The change is stored like that of enable. A plugin that the enabled_plugins setting, its " +
-				"environment variable or --enable names is enabled again at the next start, and the command warns of that.",
+				"environment variable or --enable names is enabled again at the next start, and the command " +
+				"warns of that.",
 			example: "disable mqtt",
 			maxArgs: unlimitedArgs, flags: offline, do: disablePlugins,
 		},

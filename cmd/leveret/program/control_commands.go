@@ -326,7 +326,8 @@ var runtimeSettings = []string{
 // overrideSettings applies settings until the broker starts again.
 func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) error {
 	if len(settings) == 1 && settings[0].Key == "enabled_plugins" { // from the tools of earlier releases
-		_, err := n.changePlugins(ctx, config.PluginChange{Enable: config.ResolvePlugins(settings[0].Value), Only: true})
+		plugins := config.ResolvePlugins(settings[0].Value)
+		_, err := n.changePlugins(ctx, config.PluginChange{Enable: plugins, Only: true})
 		return err
 	}
 	for _, s := range settings {

@@ -35,8 +35,8 @@ func (n *node) changePlugins(ctx context.Context, c config.PluginChange) (out co
 	return out, n.applyRuntimeOptions(ctx, o)
 }
 
-// applyPlugins switches to the plugins of o. An error means that a plugin is enabled, but one of its listeners could not
-// open.
+// applyPlugins switches to the plugins of o. An error means that a plugin is enabled, but one of its listeners could
+// not open.
 func (n *node) applyPlugins(ctx context.Context, o config.Options) error {
 	o.Plugins = slices.DeleteFunc(slices.Clone(o.Plugins),
 		func(name string) bool { return slices.Contains(n.suspendedPlugins, name) })

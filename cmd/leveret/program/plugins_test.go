@@ -79,9 +79,10 @@ func TestPluginsBeforeTheFirstStart(t *testing.T) {
 			t.Errorf("%s belongs to %d: %v", name, stat.Uid, err)
 		}
 	}
-	expectCommand(t, "server --enable mqtt,kafak --data-dir "+dir, 1, `--enable: unknown plugin "kafak"; did you mean kafka?`)
+	expectCommand(t, "server --enable mqtt,kafak --data-dir "+dir, 1, `unknown plugin "kafak"; did you mean kafka?`)
 	flags := Process{}.serverCommand().Flags()
-	if err := flags.Parse([]string{"--enable=mqtt,rabbitmq_stomp", "--enable=web-mqtt", "--data-dir", dir}); err != nil {
+	args := []string{"--enable=mqtt,rabbitmq_stomp", "--enable=web-mqtt", "--data-dir", dir}
+	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
 	o, err := loadConfig(flags, nil)
