@@ -273,6 +273,7 @@ func (c *request) reset() error {
 		return err
 	}
 	c.srv.samples.reset()
+	c.srv.lags.reset()
 	return c.respondNoContent()
 }
 

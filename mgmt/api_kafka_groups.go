@@ -104,7 +104,7 @@ func (c *request) kafkaGroups() error {
 	}
 	// The list of one virtual host must not look empty only because its coordinator is missing.
 	if _, one := c.vars["vhost"]; one && c.peer == nil && c.broker().StateQueues.GroupStream(c.vhost()) != nil {
-		node := c.kafkaCoordinator()
+		node := c.kafkaCoordinator(c.vhost())
 		if node == "" || node != c.srv.nodeName() && c.clusterList != nil && !c.clusterList.hasPartFrom(node) {
 			return fromGroupError(group.ErrUnavailable)
 		}
@@ -120,10 +120,10 @@ func (c *request) kafkaGroups() error {
 	return respondPage(c, kafkaGroupColumns, rows)
 }
 
-// kafkaCoordinator returns the node that coordinates the groups of the virtual host in the path. It is
+// kafkaCoordinator returns the node that coordinates the groups of a virtual host. It is
 // empty if the group stream has no leader, and this node if there is no group stream.
-func (c *request) kafkaCoordinator() string {
-	if q, ok := c.broker().Views.QueueOrState(c.vhost(), broker.GroupStreamName); ok {
+func (c *request) kafkaCoordinator(vhost string) string {
+	if q, ok := c.broker().Views.QueueOrState(vhost, broker.GroupStreamName); ok {
 		return c.broker().Nodes.LeaderOf(&q.Queue)
 	}
 	return c.srv.nodeName()
@@ -137,7 +137,7 @@ func (r *route) forwardToCoordinator(c *request) error {
 			return err
 		}
 	}
-	switch node := c.kafkaCoordinator(); node {
+	switch node := c.kafkaCoordinator(c.vhost()); node {
 	case c.srv.nodeName():
 		return r.handle(c)
 	case "":

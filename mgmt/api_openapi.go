@@ -175,7 +175,7 @@ func extensionSpecs() map[string]operationSpec {
 		field{"tags", stringList}, field{"vhosts", stringList},
 		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
 	groups, detailed, group, moves := kafkaGroupSchemas()
-	return map[string]operationSpec{
+	return withTopicSpecs(map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
 		"GET kafka/groups/{vhost}":            {query: "details:boolean", response: detailed},
 		"GET kafka/groups/{vhost}/{group}":    {response: group},
@@ -264,14 +264,14 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
 		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
-	}
+	})
 }
 
 // browsedItemsSchema describes a list of browsed messages.
-func browsedItemsSchema() object {
+func browsedItemsSchema(moreFields ...string) object {
 	return arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
 		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string? "+
-		"protocol:string? native:string?", field{"properties", anySchema()}))
+		"protocol:string? native:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
 }
 
 // streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.

@@ -20,8 +20,12 @@ func (c *request) newSession(closed func(*message.Error)) (*broker.Session, erro
 	if err := c.checkVHost(); err != nil {
 		return nil, err
 	}
+	return c.sessionIn(c.vhost(), closed)
+}
+
+func (c *request) sessionIn(vhost string, closed func(*message.Error)) (*broker.Session, error) {
 	s, err := c.broker().OpenSession(broker.SessionOptions{
-		User: c.user, VHost: c.vhost(), Name: c.r.RemoteAddr + " (management)", Context: c.r.Context(), Close: closed,
+		User: c.user, VHost: vhost, Name: c.r.RemoteAddr + " (management)", Context: c.r.Context(), Close: closed,
 	})
 	if err != nil {
 		return nil, notAuthorised("Access refused.")

@@ -19,7 +19,8 @@ type route struct {
 	handle handler
 	access accessLevel
 	// inCluster runs instead of handle if the node has peers. It is nil if any node can respond
-	// alone, and for paths with a {node} variable, which dispatch forwards to that node.
+	// alone or handle queries the peers itself, and for paths with a {node} variable, which dispatch
+	// forwards to that node.
 	inCluster clusterHandler
 }
 

@@ -89,6 +89,7 @@ var validBodies = map[string]string{
 	"super-streams/{vhost}/{name}": `{"binding-keys":"a, b","arguments":{"max-age":"1h","x-max-length-bytes":"9000"}}`,
 	"move":                         `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
 	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
+	"partitions":   `{"partitions":3}`,
 	"reset-offset": `{"reference":"n"}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
@@ -167,6 +168,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
+		case strings.HasSuffix(r.path, "/partitions") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)

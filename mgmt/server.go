@@ -31,6 +31,7 @@ type Server struct {
 	externalSessions       externalSessionStore
 	feed                   liveFeed
 	samples                *sampler
+	lags                   lagHistory
 	compressors            sync.Pool          // of *flate.Writer
 	limiter                *renderLimiter     // limits concurrent rendering of long responses
 	messageReads           diskwait.Group     // for lists and findings, which hold a render slot or the feed's lock
@@ -72,6 +73,7 @@ func New(opt Options) *Server {
 	s.shutdownCtx, s.stop = context.WithCancel(context.Background())
 	s.requestCtx, s.abortRequests = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.samples.run(s.shutdownCtx) })
+	s.wg.Go(func() { s.sampleLags(s.shutdownCtx) })
 	if opt.Peers != nil {
 		s.wg.Go(func() { s.reportStreams(s.shutdownCtx) })
 	}
