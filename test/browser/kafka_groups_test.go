@@ -68,7 +68,7 @@ func TestKafkaGroups(t *testing.T) {
 		p.emulate(1280, "light")
 		p.checkPage(name + " at 1280 px")
 	}
-	p.click("Show Kafka groups")
+	p.click("Kafka consumer groups")
 	p.see("No consumer groups.")
 
 	client, err := kgo.NewClient(kgo.SeedBrokers(n.server.KafkaAddr()), kgo.ClientID(markup), kgo.ConsumerGroup(markup),
@@ -242,12 +242,14 @@ func TestStreamPagesShowKafkaGroups(t *testing.T) {
 	n.Publish("orders-0", amqp.Persistent, "a", "b", "c")
 	n.resetKafkaGroup("billing", "orders", 1)
 	const note = "Affected Kafka consumer groups: billing."
-	p := n.openUI("#/stream/super-streams/%2F/orders")
-	p.seeRow("Partitions", "|2|billing")
+	p := n.openUI("#/stream/super-streams/%2F/orders/consumer-groups")
+	p.seeRow("Consumer groups", "billing|2|Kafka|")
+	p.click("More actions")
 	p.click("Delete…")
 	p.see(note)
 	p.click("Cancel")
 	p.seeNo(note)
+	p.navigate(ordersPage + "/partitions")
 	p.click("orders-0")
 	p.seeRow("Stored offsets", "billing|Kafka|1|2")
 	p.click("More actions")

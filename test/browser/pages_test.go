@@ -198,6 +198,7 @@ func longNameViews(t *testing.T) (*page, []view) {
 		`{"pattern":"^`+name+`","definition":{"dead-letter-exchange":"`+name+`"},"apply-to":"queues"}`)
 	n.Publish(name, 2, `{"a":[1,{"b":null}],"c":"`+strings.Repeat("x", 3000)+`"}`, "\x00\xff")
 	n.consume(name, name, 1)
+	n.callAPI("PUT", "stream/super-streams/%2F/"+at[:250], `{"partitions":1}`)
 	var all []view
 	for _, hash := range []string{"", "queues", "queues/%2F/" + at, "queues/%2F/" + at + "/unacked",
 		"queues/%2F/" + at + "/settings", "exchanges", "exchanges/%2F/" + at, "map", "connections", "channels", "users",
@@ -206,6 +207,8 @@ func longNameViews(t *testing.T) (*page, []view) {
 			"overview"), "#/" + hash, nil})
 	}
 	return n.openUI(""), append(all,
+		view{"long-streams", "#/streams", nil},
+		view{"long-topic", "#/stream/super-streams/%2F/" + at[:250] + "/settings", func(p *page) { p.see("Durable") }},
 		view{"long-connection", "#/connections", func(p *page) { p.click(name); p.see("Client properties") }},
 		view{"long-delete", "#/queues/%2F/" + at, openDialog("More actions", "Delete…")})
 }

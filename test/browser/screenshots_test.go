@@ -28,7 +28,7 @@ func TestScreenshots(t *testing.T) {
 		login.login("guest", "guest")
 		var all []view
 		for _, hash := range []string{"", "queues", "exchanges", "map", "connections", "users", "vhosts", "policies",
-			"limits", "definitions", "logs"} {
+			"streams", "limits", "definitions", "logs"} {
 			all = append(all, view{name: "empty-" + cmp.Or(hash, "overview"), hash: "#/" + hash})
 		}
 		login.screenshotViews(dir, all)
@@ -40,6 +40,9 @@ func TestScreenshots(t *testing.T) {
 	})
 	t.Run("work", func(t *testing.T) {
 		startWorkQueue(t).openUI("").screenshotViews(dir, workViews())
+	})
+	t.Run("topics", func(t *testing.T) {
+		startWithTopic(t).openUI("").screenshotViews(dir, topicViews())
 	})
 	t.Run("links", func(t *testing.T) {
 		n, other := startWithLinks(t)

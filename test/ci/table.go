@@ -32,6 +32,7 @@ const (
 	clientSuites = "TestGoClientSuite|TestGoClientRecovery|TestWatermillSuite"
 	packaging    = "TestInstallPage|TestRelease|TestDistOnOtherHosts|Cluster|TestKubernetes|TestJavaTLS"
 	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
+		"TestTopicPagesAreAccessible|" +
 		"TestLongNamesDoNotOverflow|TestTenThousandQueues|TestKafkaGroupErrors|TestPollsWhenStreamIsBlocked"
 	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|" +
 		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|" +

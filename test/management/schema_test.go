@@ -144,6 +144,12 @@ func TestResponsesConform(t *testing.T) {
 	b.must(t, "GET", "/api/leveret/queues/%2F/q/redrive", "")
 	b.publish(t, "amq.topic", "k", "{}", "lost")
 	b.must(t, "GET", "/api/leveret/unroutable/%2F", "")
+	b.must(t, "PUT", "/api/stream/super-streams/%2F/t", `{"partitions":1}`)
+	b.must(t, "PUT", "/api/leveret/streams/%2F/t/partitions", `{"partitions":2}`)
+	b.publish(t, "t", "0", "{}", "kept")
+	for _, path := range []string{"streams", "streams/%2F/t", "streams/%2F/t/messages", "kafka/groups/%2F/g/lag"} {
+		b.must(t, "GET", "/api/leveret/"+path, "")
+	}
 }
 
 // TestSchemaValidation tests the validator itself.

@@ -7,6 +7,7 @@ import { scope, updateQuery } from './location.js'
 export const navTabs = [
 	{ name: 'Overview', path: '', key: 'o' },
 	{ name: 'Queues', path: 'queues', key: 'q' },
+	{ name: 'Streams', path: 'streams', key: 's' },
 	{ name: 'Exchanges', path: 'exchanges', key: 'e' },
 	{ name: 'Connections', path: 'connections', key: 'c' },
 ]
@@ -15,15 +16,15 @@ export const navTabs = [
 const routes = [
 	{ path: /^$/, tab: 'Overview', load: () => import('./pages/overview.js') },
 	{ path: /^queues$/, tab: 'Queues', load: () => import('./pages/queues.js') },
+	{ path: /^queues\/[^/]+\/[^/]+(\/[a-z-]+)?$/, tab: 'Queues', load: () => import('./pages/queue.js') },
+	{ path: /^(streams|stream\/super-streams)$/, tab: 'Streams', load: () => import('./pages/streams.js') },
 	{
-		path: /^queues\/[^/]+\/[^/]+(\/(messages|clients|archive|unacked|delayed|scheduled|groups|find|charts|settings))?$/,
-		tab: 'Queues',
-		load: () => import('./pages/queue.js'),
+		path: /^stream\/super-streams\/[^/]+\/[^/]+(\/(messages|partitions|consumer-groups|settings))?$/,
+		tab: 'Streams',
+		load: () => import('./pages/super-stream.js'),
 	},
-	{ path: /^stream\/super-streams$/, tab: 'Queues', load: () => import('./pages/super-streams.js') },
-	{ path: /^stream\/super-streams\/[^/]+\/[^/]+$/, tab: 'Queues', load: () => import('./pages/super-stream.js') },
-	{ path: /^kafka\/groups$/, tab: 'Queues', load: () => import('./pages/kafka-groups.js') },
-	{ path: /^kafka\/groups\/[^/]+\/[^/]+$/, tab: 'Queues', load: () => import('./pages/kafka-group.js') },
+	{ path: /^kafka\/groups$/, tab: 'Streams', load: () => import('./pages/kafka-groups.js') },
+	{ path: /^kafka\/groups\/[^/]+\/[^/]+$/, tab: 'Streams', load: () => import('./pages/kafka-group.js') },
 	{ path: /^exchanges$/, tab: 'Exchanges', load: () => import('./pages/exchanges.js') },
 	{
 		path: /^exchanges\/[^/]+\/[^/]+(\/(bindings|delayed|charts|settings))?$/,

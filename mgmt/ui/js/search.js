@@ -1,19 +1,64 @@
-// Global search for queues, exchanges, users and connections by a part of their name.
+// Global search for queues, topics, groups, exchanges, links, users and connections by a part of their name.
 import { get } from './api.js'
 import { h, setChildren, svg } from './dom.js'
 import { clientId } from './format.js'
 import { link, scope } from './location.js'
-import { isAdmin } from './session.js'
+import { isAdmin, isMonitor, isPolicymaker } from './session.js'
 
 /** @typedef {{kind: string, name: string, vhost?: string, href: string}} SearchResult */
 
-/** The searchable resources: the API path of each, and how to convert an item to a result. */
+/**
+ * A searchable resource. toResult converts an item of the API's list. The path of a global one takes no virtual host.
+ * @typedef {{
+ *   kind: string,
+ *   path: string,
+ *   columns: string,
+ *   toResult: (item: any) => Omit<SearchResult, 'kind'> & {kind?: string},
+ *   isGlobal?: boolean,
+ *   isAllowed?: () => boolean,
+ * }} SearchTarget
+ */
+
+/**
+ * Describes a resource whose page is at the given address, followed by its virtual host and name.
+ * @param {string} kind
+ * @param {string} path
+ * @param {...string} page
+ * @returns {SearchTarget}
+ */
+const namedTarget = (kind, path, ...page) => ({
+	kind,
+	path,
+	columns: 'name,vhost',
+	toResult: ({ name, vhost }) => ({ name, vhost, href: link(...page, vhost, name) }),
+})
+
+/** @type {SearchTarget[]} */
 const searchTargets = [
+	namedTarget('Topic', 'stream/super-streams', 'stream', 'super-streams'),
 	{
 		kind: 'Queue',
 		path: 'queues',
-		columns: 'name,vhost',
-		toResult: (/** @type {any} */ q) => ({ name: q.name, vhost: q.vhost, href: link('queues', q.vhost, q.name) }),
+		columns: 'name,vhost,type',
+		toResult: q => ({ ...q, kind: q.type === 'stream' ? 'Stream' : 'Queue', href: link('queues', q.vhost, q.name) }),
+	},
+	namedTarget('Kafka group', 'leveret/kafka/groups', 'kafka', 'groups'),
+	{ ...namedTarget('Shovel', 'parameters/shovel', 'dynamic-shovels'), isAllowed: isPolicymaker },
+	{ ...namedTarget('Upstream', 'parameters/federation-upstream', 'federation-upstreams'), isAllowed: isPolicymaker },
+	// A monitoring user cannot read the definitions of links, but sees their status.
+	{
+		kind: 'Shovel',
+		path: 'shovels',
+		columns: 'name,vhost,type',
+		toResult: s => ({ ...s, href: s.type === 'static' ? '#/shovels' : link('dynamic-shovels', s.vhost, s.name) }),
+		isAllowed: () => isMonitor() && !isPolicymaker(),
+	},
+	{
+		kind: 'Upstream',
+		path: 'federation-links',
+		columns: 'upstream,vhost',
+		toResult: l => ({ name: l.upstream, vhost: l.vhost, href: link('federation-upstreams', l.vhost, l.upstream) }),
+		isAllowed: () => isMonitor() && !isPolicymaker(),
 	},
 	{
 		kind: 'Exchange',
@@ -28,12 +73,15 @@ const searchTargets = [
 	{
 		kind: 'User',
 		path: 'users',
+		isGlobal: true,
+		isAllowed: isAdmin,
 		columns: 'name',
 		toResult: (/** @type {any} */ u) => ({ name: u.name, href: link('users', u.name) }),
 	},
 	{
 		kind: 'Connection',
 		path: 'connections',
+		isGlobal: true,
 		columns: 'name,user_provided_name,container_id,client_properties.client_id,protocol,vhost',
 		toResult: (/** @type {any} */ c) => ({
 			name: c.user_provided_name ?? clientId(c) ?? (c.container_id || c.name),
@@ -52,27 +100,29 @@ async function findByName(name, signal) {
 	const params = new URLSearchParams({ page: '1', page_size: '10', name })
 	const lists = await Promise.all(
 		searchTargets
-			.filter(k => k.path !== 'users' || isAdmin())
+			.filter(k => k.isAllowed?.() ?? true)
 			.map(async k => {
-				const vhostPath =
-					scope.vhost && k.path !== 'connections' && k.path !== 'users'
-						? '/' + encodeURIComponent(scope.vhost)
-						: ''
+				const vhostPath = scope.vhost && !k.isGlobal ? '/' + encodeURIComponent(scope.vhost) : ''
 				const response = await get(`${k.path}${vhostPath}?${params}&columns=${k.columns}`, { signal }).catch(
 					err => {
 						if (signal.aborted) throw err
 					},
 				)
-				return (response?.items ?? response ?? [])
-					.filter((/** @type {any} */ x) => k.path !== 'users' || x.name.includes(name))
-					.slice(0, 10)
-					.map((/** @type {any} */ item) => ({ kind: k.kind, ...k.toResult(item) }))
+				/** @type {any[]} */
+				const items = response?.items ?? response ?? []
+				const found = items
+					.map(item => ({ kind: k.kind, ...k.toResult(item) }))
+					// The node filters only the lists that it paginates.
+					.filter(r => response.items || r.name.toLowerCase().includes(name.toLowerCase()))
+				return [...new Map(found.map(r => [r.href + r.name, r])).values()]
 			}),
 	)
 	// Interleave the kinds, so that many queues do not crowd out a single exchange.
 	const results = []
 	for (let i = 0; results.length < 10 && lists.some(l => l[i]); i++) results.push(...lists.flatMap(l => l[i] ?? []))
-	return results.slice(0, 10).sort((a, b) => (a.kind < b.kind ? -1 : a.kind > b.kind ? 1 : 0))
+	// Enter opens the first result, which should be a topic and not its exchange.
+	const order = (/** @type {SearchResult} */ r) => (r.kind === 'Topic' ? '' : r.kind)
+	return results.slice(0, 10).sort((a, b) => order(a).localeCompare(order(b)))
 }
 
 /** Creates the search box of the navigation bar. */

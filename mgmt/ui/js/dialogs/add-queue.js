@@ -55,11 +55,13 @@ export const defaultVhost = () => scope.vhost || session.permissions[0]?.vhost |
 const loadDefaultType = async (/** @type {string} */ vhost) =>
 	/** @type {string} */ ((await get(apiPath`leveret/vhosts/${vhost}/defaults`)).queue_type)
 
-export async function showAddQueueDialog() {
+/** @param {'stream'} [onlyType] replaces the choice of a type */
+export async function showAddQueueDialog(onlyType) {
 	const vhosts = session.vhosts.filter(v => session.permissions.some(p => p.vhost === v))
 	if (!vhosts.length) return notify('You have no permissions in any virtual host.', { error: true })
 	const initialVhost = vhosts.includes(defaultVhost()) ? defaultVhost() : vhosts[0]
-	const initialType = await loadDefaultType(initialVhost)
+	const loadTypeFor = async (/** @type {string} */ vhost) => onlyType ?? loadDefaultType(vhost)
+	const initialType = await loadTypeFor(initialVhost)
 	const all = (await loadArguments()).filter(a => a.for === 'queue' && a.name !== 'x-queue-type')
 	const spec = (/** @type {import('../arguments.js').Argument} */ a) => ({
 		...argumentField(a, a.name),
@@ -76,8 +78,8 @@ export async function showAddQueueDialog() {
 		return copyAsCurl(path, body)
 	}
 	await showDialog({
-		title: 'Add queue',
-		confirm: 'Add queue',
+		title: `Add ${onlyType ?? 'queue'}`,
+		confirm: `Add ${onlyType ?? 'queue'}`,
 		wide: true,
 		footer: !copyDisabledReason && h('button.plain', { type: 'button', onclick: copy }, 'Copy as curl'),
 		fields: [
@@ -106,6 +108,7 @@ export async function showAddQueueDialog() {
 		onOpen(f, d) {
 			const { byName } = f
 			values = f.values
+			byName['x-queue-type'].show(!onlyType)
 			const notifyEdit = () => f.element.dispatchEvent(new Event('input'))
 			const syncFields = () => {
 				const type = byName['x-queue-type'].get()
@@ -170,7 +173,7 @@ export async function showAddQueueDialog() {
 			})
 			byName.vhost.element.addEventListener('change', () => {
 				const vhost = byName.vhost.get()
-				vhostLoaded = Promise.all([loadDefaultType(vhost), loadExchanges()]).then(([type]) => {
+				vhostLoaded = Promise.all([loadTypeFor(vhost), loadExchanges()]).then(([type]) => {
 					if (vhost !== byName.vhost.get()) return
 					if (!isTypeChosen) byName['x-queue-type'].set(type)
 					byName['x-queue-type'].help(describeDefaultType(type))

@@ -252,7 +252,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				name === 'amq.topic' &&
 					h('a.button', { href: link('mqtt', 'retained', vhost) }, 'Show retained messages'),
 				x.arguments['x-super-stream'] &&
-					h('a.button', { href: link('stream', 'super-streams', vhost, name) }, 'Show partitions'),
+					h('a.button', { href: link('stream', 'super-streams', vhost, name, 'partitions') }, 'Show partitions'),
 				!x.internal &&
 					hasPermission('write', vhost, name) &&
 					h('button.primary', { onclick: () => showPublishDialog(vhost, { exchange: x.name }) }, 'Publish'),

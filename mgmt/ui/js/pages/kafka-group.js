@@ -8,7 +8,8 @@ import { liveTable } from '../live-table.js'
 import { link } from '../location.js'
 import { notify } from '../notifications.js'
 import { hasPermission, session } from '../session.js'
-import { groupStatus } from './kafka-groups.js'
+import { groupStatus, topicLink } from '../streams/common.js'
+import { lagChart } from '../streams/groups.js'
 
 /**
  * @typedef {{
@@ -164,6 +165,22 @@ const describeGroup = g =>
 		? ' To reset or delete the group, stop its consumers.'
 		: ` The group expires at ${formatDateTime(g.expires_at)}.`)
 
+/**
+ * Returns a line of the chart for each topic in which the group has an offset, highest lag first.
+ * @param {Details} g
+ * @param {{topic: string, samples: import('../streams/common.js').Sample[]}[]} history
+ */
+function lagLines(g, history) {
+	const committed = g.partitions.filter(p => p.committed_offset !== null)
+	return [...Map.groupBy(committed, p => p.topic)]
+		.map(([name, partitions]) => ({
+			name,
+			lag: partitions.some(p => p.lag === null) ? null : partitions.reduce((sum, p) => sum + (p.lag ?? 0), 0),
+			samples: history.find(s => s.topic === name)?.samples ?? [],
+		}))
+		.sort((a, b) => (b.lag ?? 0) - (a.lag ?? 0))
+}
+
 /** @type {import('../location.js').Page} */
 export default async function page(main, { args: [, vhost, name], signal }) {
 	const path = apiPath`leveret/kafka/groups/${vhost}/${name}`
@@ -178,7 +195,7 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 		limit: 1000,
 		key: (/** @type {Partition} */ p) => JSON.stringify([p.topic, p.partition]),
 		columns: [
-			['Topic', p => p.topic],
+			['Topic', p => ({ text: p.topic, href: topicLink({ vhost, name: p.topic, super_stream: p.stream !== p.topic }) })],
 			['Partition#', p => String(p.partition)],
 			['Lag#', p => formatCount(p.lag ?? NaN)],
 			['Committed offset#', p => formatCount(p.committed_offset ?? NaN)],
@@ -201,12 +218,15 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 			['Partitions#', m => formatCount(m.assignment.reduce((sum, t) => sum + t.partitions.length, 0))],
 		],
 	})
+	const lags = lagChart()
 	const buttons = [
 		h('button', { onclick: async () => (await showResetDialog(group, path)) && reload() }, 'Reset offsets…'),
 		h('button.danger', { onclick: () => confirmDelete(group, path) }, 'Delete…'),
 	]
 	async function reload() {
-		group = await get(path, { signal })
+		const [current, history] = await Promise.all([get(path, { signal }), get(path + '/lag', { signal })])
+		group = current
+		lags.show(lagLines(group, history))
 		updateBadge(state, ...groupStatus(group))
 		setText(subtitle, describeGroup(group))
 		for (const b of buttons) b.disabled = group.state !== 'Empty'
@@ -229,6 +249,7 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 			h('div.actions', hasPermission('read', vhost, name) && buttons),
 		),
 		banners,
+		lags.element,
 		partitions.element,
 		members.element,
 	)

@@ -1,11 +1,13 @@
 // The list of Kafka consumer groups.
+import { pageHeader } from '../admin.js'
 import { apiPath, get } from '../api.js'
-import { h, setText, statusBadge, updateBadge } from '../dom.js'
+import { h, setText } from '../dom.js'
 import { formatCount, pluralize } from '../format.js'
 import { watch } from '../live.js'
 import { link, scope } from '../location.js'
 import { polledList } from '../polled-list.js'
 import { session } from '../session.js'
+import { groupStatus, listTabs, stateColumn } from '../streams/common.js'
 import { linkCell, numberCell, textColumn } from '../table.js'
 
 /**
@@ -23,17 +25,9 @@ import { linkCell, numberCell, textColumn } from '../table.js'
  * }} Group
  */
 
-/**
- * Returns the severity and label of a group's state.
- * @param {Group} g
- * @returns {[string, string]}
- */
-export const groupStatus = g =>
-	g.state === 'Stable' ? ['ok', 'Stable'] : g.state === 'Empty' ? ['idle', 'Empty'] : ['warn', 'Rebalancing']
-
 /** @type {import('../location.js').Page} */
 export default function page(main, { query, signal }) {
-	const subtitle = h('p.lead')
+	const subtitle = h('span')
 	const list = polledList(
 		/** @type {import('../polled-list.js').ListSource<Group & {topic_names: string}>} */ ({
 			label: 'Consumer groups',
@@ -61,14 +55,7 @@ export default function page(main, { query, signal }) {
 					render: (td, g) => linkCell(td, g.name, link('kafka', 'groups', g.vhost, g.name)),
 				},
 				!scope.vhost && session.vhosts.length > 1 && textColumn('vhost', 'Virtual host'),
-				{
-					name: 'state',
-					header: 'State',
-					showOnPhone: true,
-					width: '148px',
-					render: (td, g) =>
-						updateBadge(td.firstElementChild ?? td.appendChild(statusBadge('idle', '')), ...groupStatus(g)),
-				},
+				stateColumn(groupStatus),
 				textColumn('topic_names', 'Topics'),
 				{
 					name: 'member_count',
@@ -91,11 +78,8 @@ export default function page(main, { query, signal }) {
 	watch({ limit: 1 })
 	main.classList.add('filled')
 	main.append(
-		h(
-			'header.title',
-			h('div', h('h1', 'Kafka consumer groups'), subtitle),
-			h('div.actions', h('a.button', { href: '#/stream/super-streams' }, 'Show super streams')),
-		),
+		pageHeader('Kafka consumer groups', subtitle, list.menu),
+		listTabs('#/kafka/groups'),
 		h('div.filters', list.field),
 		list.element,
 	)

@@ -8,6 +8,7 @@ import {
 	formatCount,
 	formatDateTime,
 	formatDuration,
+	formatList,
 	formatProtocol,
 	formatSize,
 	formatTime,
@@ -41,6 +42,9 @@ import { payloadBytes, payloadView } from '../payload.js'
  *   held_ms?: number,
  *   client_name?: string,
  *   consumer_tag?: string,
+ *   partition?: number,
+ *   stream?: string,
+ *   stored_at?: number,
  * }} Message
  */
 
@@ -61,6 +65,12 @@ export const bodyPreview = m =>
 
 /** @param {Message} m */
 const lastDeath = m => m.properties.headers?.['x-death']?.[0]
+
+/**
+ * Returns the key of a Kafka record, or "".
+ * @param {Message} m
+ */
+const kafkaKey = m => formatValue(m.properties.headers?.['x-kafka-key'] ?? '')
 
 /**
  * Formats the age of a message. Without a timestamp, the node knows only a lower bound.
@@ -86,6 +96,8 @@ export function messageDetails(m, ...controls) {
 	const { headers = {}, ...rest } = p
 	const details = /** @type {[string, string][]} */ (
 		[
+			m.stream && ['partition', `${m.partition} (${m.stream}), offset ${formatCount(positionOf(m))}`],
+			m.stored_at && ['stored', formatDateTime(m.stored_at)],
 			['exchange', m.exchange || '(default)'],
 			['routing key', m.routing_key],
 			m.protocol && ['published with', formatProtocol(m.protocol)],
@@ -172,13 +184,58 @@ function startPositionControls() {
 }
 
 /**
+ * Creates the controls that select the messages of a topic.
+ * @param {number} partitions
+ */
+function topicControls(partitions) {
+	const partition = h(
+		'select',
+		{ 'aria-label': 'Partition' },
+		h('option', { value: '' }, 'All partitions'),
+		Array.from({ length: partitions }, (_, n) => h('option', { value: n }, `Partition ${n}`)),
+	)
+	const mode = h(
+		'select',
+		{ 'aria-label': 'Start position', onchange: () => (time.hidden = !mode.value) },
+		h('option', { value: '' }, 'Newest'),
+		h('option', { value: 'time' }, 'Up to a time'),
+	)
+	const time = h('input', { type: 'datetime-local', step: 1, 'aria-label': 'Timestamp', hidden: true })
+	const key = h('input', { type: 'search', placeholder: 'Exact key', 'aria-label': 'Key', spellcheck: 'false' })
+	return {
+		fields: [partition, mode, time, key],
+		/** Returns the query parameters that are set. */
+		get: () =>
+			[
+				['partition', partition.value],
+				['until', mode.value && time.value && String(Math.max(0, new Date(time.value).getTime() + 999))],
+				['header.x-kafka-key', key.value],
+			].filter(([, value]) => value),
+	}
+}
+
+/**
+ * Names the partitions whose messages a page lacks, or returns "".
+ * @param {{unavailable?: number[], refused?: number[]}} page
+ */
+function describeOmitted({ unavailable = [], refused = [] }) {
+	/** @type {(numbers: number[], why: string) => string} */
+	const note = (numbers, why) =>
+		numbers.length
+			? `The list omits partition${numbers.length > 1 ? 's' : ''} ${formatList(numbers.map(String), 5)}: ${why}. `
+			: ''
+	return note(unavailable, 'missing or unavailable') + note(refused, 'you lack the read permission')
+}
+
+/**
  * @param {string} vhost
  * @param {string} queue
  * @param {'ready' | 'unacked' | 'delayed' | 'scheduled' | 'dead_letter' | 'stream'} state the messages to show;
  *   "stream" reads a stream
  * @param {AbortSignal} signal
+ * @param {number} [partitions] is set if queue names a topic, whose messages are listed newest first
  */
-export function messageBrowser(vhost, queue, state, signal) {
+export function messageBrowser(vhost, queue, state, signal, partitions) {
 	const textFilter = h('input', {
 		type: 'search',
 		placeholder: 'Body text',
@@ -203,7 +260,9 @@ export function messageBrowser(vhost, queue, state, signal) {
 		loadMoreButton,
 	)
 	const empty = h('p.empty')
-	const start = state === 'stream' ? startPositionControls() : null
+	const omitted = h('p.banner', { 'data-state': 'warn', hidden: true })
+	const topic = partitions ? topicControls(partitions) : null
+	const start = state === 'stream' && !topic ? startPositionControls() : null
 	// The node lists the next scheduled messages by due time, but it filters and pages in order of publication.
 	const order =
 		state === 'scheduled' &&
@@ -213,9 +272,10 @@ export function messageBrowser(vhost, queue, state, signal) {
 			h('option', { value: 'due' }, 'Next due first'),
 			h('option', { value: 'published' }, 'First published first'),
 		)
-	const params = /** @type {Record<string, string>} */ (start ? {} : { state })
+	const params = /** @type {Record<string, string>} */ (state === 'stream' ? {} : { state })
 	let all = /** @type {Message[]} */ ([])
-	let next = /** @type {number | null} */ (null)
+	let next = /** @type {number | string | null} */ (null)
+	let scanned = 0
 	let selected = -1
 	let renderedMessage = ''
 	let lastRequestId = 0
@@ -233,18 +293,23 @@ export function messageBrowser(vhost, queue, state, signal) {
 		const [name, ...rest] = headerFilter.value.split('=')
 		if (textFilter.value) q.set('text', textFilter.value)
 		if (name.trim()) q.set('header.' + name.trim(), rest.join('=').trim())
-		if (append && next !== null) q.set('after', String(next))
+		for (const [name, value] of topic?.get() ?? []) q.set(name, value)
+		if (append && next !== null) q.set(topic ? 'before' : 'after', String(next))
 		else if (start) q.set(...start.get())
 		if (order && (textFilter.value || name.trim())) order.value = 'published'
 		const endpoint = order && order.value === 'due' ? 'scheduled' : 'messages'
 		try {
 			if (start?.problem()) throw new ApiError(0, { reason: start.problem() })
-			const response = await get(apiPath`leveret/queues/${vhost}/${queue}/${endpoint}` + '?' + q, { signal })
+			const path = apiPath`leveret/${topic ? 'streams' : 'queues'}/${vhost}/${queue}/${endpoint}`
+			const response = await get(path + '?' + q, { signal })
 			if (requestId !== lastRequestId) return
 			all = append ? [...all, ...response.items] : response.items
 			next = response.next ?? null
+			scanned = (append ? scanned : 0) + response.scanned
+			setChildren(omitted, describeOmitted(response))
+			omitted.hidden = !omitted.textContent
 			upcomingTotal = response.total
-			render(!!append)
+			render(all.length > response.items.length)
 		} catch (err) {
 			if (!(err instanceof ApiError)) throw err
 			if (requestId !== lastRequestId) return
@@ -257,25 +322,29 @@ export function messageBrowser(vhost, queue, state, signal) {
 	/** @param {boolean} append */
 	function render(append) {
 		const hasDeadLetters = all.some(lastDeath)
+		const hasKeys = !!topic || (!!start && all.some(kafkaKey))
 		const isUnacked = state === 'unacked'
 		/** @type {([string, (m: Message) => string, string?] | false)[]} */
 		const candidates = [
-			!!start && ['Offset', m => formatCount(positionOf(m)), 'num'],
+			!!topic && ['Stored', m => formatDateTime(m.stored_at ?? 0), 'date'],
+			!!topic && ['Partition', m => String(m.partition), 'num'],
+			state === 'stream' && ['Offset', m => formatCount(positionOf(m)), 'num'],
 			isUnacked
 				? ['Consumer', m => m.client_name ?? m.consumer?.tag ?? m.consumer_tag ?? '', 'key']
 				: state === 'delayed'
 					? ['Due', m => (m.due_at ? formatTime(m.due_at) : '')]
 					: state === 'scheduled'
 						? ['Due', m => (m.due_at ? formatDateTime(m.due_at) : ''), 'date']
-						: all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
+						: !topic && all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
 			isUnacked && ['Duration', m => (m.held_ms === undefined ? '' : formatDuration(m.held_ms))],
+			hasKeys && ['Key', kafkaKey, 'key'],
 			hasDeadLetters
 				? [
 						'Reason, routing key',
 						m => (lastDeath(m) ? `${lastDeath(m).reason}, ${lastDeath(m)['routing-keys']?.[0] ?? ''}` : ''),
 						'key',
 					]
-				: all.some(m => m.routing_key) && ['Routing key', m => m.routing_key, 'key'],
+				: !hasKeys && all.some(m => m.routing_key) && ['Routing key', m => m.routing_key, 'key'],
 			all.some(m => m.properties.priority) && ['Priority', m => String(m.properties.priority ?? 0)],
 			['Body', bodyPreview, 'body'],
 			['Size', m => formatSize(m.payload_bytes), 'num'],
@@ -301,28 +370,37 @@ export function messageBrowser(vhost, queue, state, signal) {
 		loadMoreButton.hidden = next === null
 		list.hidden = detail.hidden = !all.length
 		empty.hidden = !!all.length
-		const filtered = textFilter.value || headerFilter.value
+		const filtered = textFilter.value || headerFilter.value || topic?.get().length
+		const noMatch =
+			next === null
+				? 'No messages match the filter.'
+				: [
+						`No match in ${pluralize(scanned, 'message')} so far.`,
+						h('br'),
+						h('button', { onclick: () => load(true) }, 'Continue search'),
+					]
 		setChildren(
 			empty,
 			filtered
-				? 'No messages match the filter.'
+				? noMatch
 				: {
 						ready: 'No ready messages.',
 						unacked: 'No unacknowledged messages.',
 						delayed: 'No delayed messages.',
 						scheduled: 'No scheduled messages.',
 						dead_letter: 'No dead letters wait for a target.',
-						stream: 'No messages at or after this position.',
+						stream: topic ? 'No messages.' : 'No messages at or after this position.',
 					}[state],
 		)
 		const extent =
 			upcomingTotal && upcomingTotal > all.length
 				? `Next ${formatCount(all.length)} of ${formatCount(upcomingTotal)}`
-				: `${start ? '' : next === null ? 'All ' : 'First '}${formatCount(all.length)}`
+				: `${start ? '' : next === null ? 'All ' : topic ? 'Newest ' : 'First '}${formatCount(all.length)}`
 		setChildren(
 			status,
 			(all.length ? `${extent} as` : 'As') +
-				` of ${formatTime(Date.now())}. Browsing does not consume or requeue messages.`,
+				` of ${formatTime(Date.now())}.` +
+				(topic ? '' : ' Browsing does not consume or requeue messages.'),
 		)
 		if (!append) list.scrollTop = 0
 		if (all.length) select(append ? selected : start?.newest() ? all.length - 1 : 0)
@@ -344,7 +422,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 		if (m.payload_bytes > previewBytes && payloadBytes(m).length < m.payload_bytes) {
 			// Load the full body if the message is still in the queue.
 			const full = await get(
-				apiPath`leveret/queues/${vhost}/${queue}/messages` +
+				apiPath`leveret/queues/${vhost}/${m.stream ?? queue}/messages` +
 					'?' +
 					new URLSearchParams({
 						...params,
@@ -362,7 +440,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 			detail,
 			messageDetails(
 				m,
-				h('button.small', { onclick: () => showRepublishDialog(vhost, queue, m) }, 'Republish'),
+				h('button.small', { onclick: () => showRepublishDialog(vhost, m.stream ?? queue, m) }, 'Republish'),
 				state === 'ready' &&
 					menu({ label: '⋯', name: 'Message actions', plain: true }, () => messageMenuItems(m)).element,
 			),
@@ -407,6 +485,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 		e.preventDefault()
 		select(to)
 	})
+	const positionFields = (start ?? topic)?.fields
 	const form = h(
 		'form.tools',
 		{
@@ -415,7 +494,7 @@ export function messageBrowser(vhost, queue, state, signal) {
 				load()
 			},
 		},
-		start?.fields,
+		positionFields,
 		order,
 		textFilter,
 		headerFilter,
@@ -423,11 +502,11 @@ export function messageBrowser(vhost, queue, state, signal) {
 		h('span.gap'),
 		status,
 	)
-	start?.fields.forEach(f =>
+	positionFields?.forEach(f =>
 		f.addEventListener('change', () => {
 			load()
 		}),
 	)
 	load()
-	return h('section.box.messages', form, h('div.split', list, detail), empty)
+	return h(`section.box.messages${topic ? '.topic' : ''}`, form, omitted, h('div.split', list, detail), empty)
 }

@@ -37,6 +37,9 @@ import { streamClients } from './stream-clients.js'
 export default async function page(main, { args: [vhost, name, tab], query, signal }) {
 	let q = await get(apiPath`queues/${vhost}/${name}`, { signal })
 	const isStream = q.type === 'stream'
+	const [listName, listUrl] = isStream ? ['Streams', '#/streams'] : ['Queues', '#/queues']
+	if (isStream) document.dispatchEvent(new CustomEvent('route', { detail: { tab: listName, query } }))
+	let superStream = /** @type {string | undefined} */ (undefined)
 	const deadLetterSources = /** @type {string[]} */ ([])
 	const state = statusBadge('idle', '')
 	const banners = h('div.banners')
@@ -173,9 +176,9 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				'div',
 				h(
 					'p.crumbs',
-					h('a', { href: '#/queues' }, 'Queues'),
+					h('a', { href: listUrl }, listName),
 					' in ',
-					h('a', { href: `#/queues?vhost=${encodeURIComponent(vhost)}` }, vhost),
+					h('a', { href: `${listUrl}?vhost=${encodeURIComponent(vhost)}` }, vhost),
 				),
 				h('div.named', h('h1', { 'data-title': name }, name), state),
 				subtitle,
@@ -206,6 +209,12 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			render: s => messageBrowser(vhost, name, isStream ? 'stream' : 'ready', s),
 		},
 		isStream && { name: 'clients', label: 'Clients and offsets', render: s => streamClients(vhost, name, s) },
+		isStream && {
+			name: 'consumer-groups',
+			label: 'Consumer groups',
+			render: async s => (await import('../streams/groups.js')).streamGroups(vhost, name, s),
+			isRelevant: () => !superStream, // the topic's page has them
+		},
 		q.archive && { name: 'archive', label: 'Archive', render: s => streamArchive(vhost, name, q, s) },
 		mayRead &&
 			!isStream && {
@@ -262,6 +271,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			mayRead ? get(`${path}/explain`, { signal }).catch(() => ({ causes: [] })) : { causes: [] },
 		])
 		q = current
+		superStream = bindings.find((/** @type {any} */ b) => 'x-stream-partition-order' in b.arguments)?.source
 		summary.show(q)
 		tabs.update()
 		if (!isDown(q)) {
@@ -326,13 +336,12 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				.filter(Boolean)
 				.join(' · '),
 		)
-		const superStream = bindings.find((/** @type {any} */ b) => 'x-stream-partition-order' in b.arguments)?.source
 		setChildren(
 			nodes,
 			superStream &&
 				h(
 					'span',
-					'Super stream: ',
+					'Partition of the topic ',
 					h('a', { href: link('stream', 'super-streams', vhost, superStream) }, superStream),
 				),
 			describeReplicas(q),

@@ -318,7 +318,6 @@ export default async function page(main, { query, signal }) {
 			h('div', h('h1', 'Queues'), subtitle),
 			h(
 				'div.actions',
-				h('a.button', { href: '#/stream/super-streams' }, 'Show super streams'),
 				h('button.primary', { onclick: () => showAddQueueDialog() }, 'Add queue'),
 				moreMenu.element,
 			),
