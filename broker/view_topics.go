@@ -10,8 +10,8 @@ type TopicView struct {
 	VHost, Name string
 	Super       bool
 	Partitions  []PartitionView // the index is the partition's number
-	// Unnumbered says why Kafka clients cannot use a super stream. Partitions then has its streams without gaps.
-	Unnumbered error
+	// Misnumbered is as in PartitionFaults. If the bindings give no numbers, Partitions has no gaps.
+	Misnumbered error
 }
 
 // PartitionView is one partition of a TopicView. It is zero if the stream was deleted or unbound.
@@ -87,7 +87,12 @@ func (vw *Views) superStreamTopic(x *exchangeRef) TopicView {
 		}
 		keys[bd.Dest] = append(keys[bd.Dest], bd.Key)
 	}
-	t := TopicView{x.def.VHost, x.def.Name, true, make([]PartitionView, len(streams)), err}
+	count := len(streams)
+	_, unbound, misnumbered := vw.missingPartitions(x)
+	for _, n := range unbound { // the last partition leaves no gap
+		count = max(count, n+1)
+	}
+	t := TopicView{x.def.VHost, x.def.Name, true, make([]PartitionView, count), misnumbered}
 	for n, name := range streams {
 		if q := x.vhost.queues[name]; q != nil {
 			t.Partitions[n] = PartitionView{q.def.ID, name, keys[name], QueueRef{vw, q}}

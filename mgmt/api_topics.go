@@ -40,6 +40,12 @@ var topicColumns = []column[*topicRow]{
 	{"partition_count", func(t *topicRow) any { return len(t.Partitions) }},
 	{"partitions_missing", func(t *topicRow) any { return t.missing }},
 	{"partitions_unknown", func(t *topicRow) any { return t.unknown }},
+	{"numbering_error", func(t *topicRow) any {
+		if t.Misnumbered == nil {
+			return nil
+		}
+		return t.Misnumbered.Error()
+	}},
 	{"messages", func(t *topicRow) any { return t.ifReported(t.sum.Messages) }},
 	{"bytes", func(t *topicRow) any { return t.ifReported(t.sum.Bytes) }},
 	{"archived_bytes", func(t *topicRow) any { return t.ifReported(t.sum.ArchivedBytes) }},
@@ -55,12 +61,6 @@ var topicColumns = []column[*topicRow]{
 }
 
 var topicDetails = slices.Concat(topicColumns, []column[*topicRow]{
-	{"numbering_error", func(t *topicRow) any {
-		if t.Unnumbered == nil {
-			return nil
-		}
-		return t.Unnumbered.Error()
-	}},
 	{"partitions", func(t *topicRow) any { return t.partitionObjects() }},
 	{"groups", func(t *topicRow) any { return t.groupObjects() }},
 })
@@ -255,12 +255,13 @@ func (c *request) kafkaGroupLag() error {
 func withTopicSpecs(specs map[string]operationSpec) map[string]operationSpec {
 	const summary = "name:string vhost:string super_stream:boolean availability:string partition_count:integer " +
 		"partitions_missing:integer partitions_unknown:integer messages:integer? bytes:integer? archived_bytes:integer? " +
+		"numbering_error:string? " +
 		"publish_rate:number? deliver_rate:number? consumers:integer? retention:object? group_count:integer? lag:integer?"
 	samples := field{"samples", arraySchema(objectSchema("timestamp:integer sample:integer"))}
 	specs["GET streams"] = operationSpec{response: arraySchema(objectSchema(summary))}
 	specs["GET streams/{vhost}"] = specs["GET streams"]
 	specs["GET streams/{vhost}/{name}"] = operationSpec{query: "super_stream:boolean",
-		response: objectSchema(summary+" numbering_error:string?",
+		response: objectSchema(summary,
 			field{"partitions", arraySchema(withoutRequired(objectSchema("partition:integer availability:string " +
 				"name:string binding_keys:array leader:string? members:array online:array start_offset:integer " +
 				"end_offset:integer messages:integer bytes:integer publish_rate:number deliver_rate:number " +

@@ -43,6 +43,8 @@ func TestTopicRoutes(t *testing.T) {
 			{"app", "GET", one, "", 200, `"mixed":true`},
 			{"app", "GET", one, "", 200, `"availability":"down","partition_count":3,"partitions_missing":1`},
 			{"guest", "GET", one + "/messages", "", 200, `"unavailable":[1]`},
+			{"guest", "PUT", "/api/queues/v/t-3", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`, 201, ``},
+			{"app", "GET", one, "", 200, `{"partition":3,"availability":"missing"}`},
 		})
 	})
 }

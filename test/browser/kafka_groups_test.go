@@ -68,7 +68,7 @@ func TestKafkaGroups(t *testing.T) {
 		p.emulate(1280, "light")
 		p.checkPage(name + " at 1280 px")
 	}
-	p.click("Kafka consumer groups")
+	p.click("Kafka groups")
 	p.see("No consumer groups.")
 
 	client, err := kgo.NewClient(kgo.SeedBrokers(n.server.KafkaAddr()), kgo.ClientID(markup), kgo.ConsumerGroup(markup),

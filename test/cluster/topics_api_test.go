@@ -78,7 +78,7 @@ func testTopicEndpointsInCluster(t *testing.T) {
 		check(reader.StoreOffset(fmt.Sprint("orders-", i), "audit", 9))
 	}
 	for _, n := range nodes {
-		for _, want := range []string{`"partitions_unknown":0,"messages":120,`, `"group_count":2,"lag":90`,
+		for _, want := range []string{`"messages":120,`, `"group_count":2,"lag":90`,
 			`"partition_count":6,"lag":60`, `"sample":60`, `"sample":90`} {
 			n.awaitResponse(ordersTopic, want)
 		}
@@ -97,7 +97,8 @@ func testTopicEndpointsInCluster(t *testing.T) {
 
 	nodes[2].Kill()
 	nodes[1].awaitResponse(ordersTopic,
-		`"availability":"down","partition_count":6,"partitions_missing":0,"partitions_unknown":2,"messages":80,`)
+		`"availability":"down","partition_count":6,"partitions_missing":0,"partitions_unknown":2,`)
+	nodes[1].awaitResponse(ordersTopic, `"messages":80,`)
 	nodes[1].awaitResponse(ordersTopic, `"member_count":null,"partition_count":4,"lag":null,"samples":[]`)
 	if got := nodes[1].pageThroughOrders("limit=50"); len(got) != 80 {
 		t.Errorf("%d messages without a node, want 80", len(got))

@@ -242,7 +242,7 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 			'header.title',
 			h(
 				'div',
-				h('p.crumbs', h('a', { href: '#/kafka/groups' }, 'Kafka consumer groups'), ' in ', vhost),
+				h('p.crumbs', h('a', { href: '#/kafka/groups' }, 'Kafka groups'), ' in ', vhost),
 				h('div.named', h('h1', { 'data-title': name }, name), state),
 				subtitle,
 			),

@@ -78,7 +78,7 @@ export default function page(main, { query, signal }) {
 	watch({ limit: 1 })
 	main.classList.add('filled')
 	main.append(
-		pageHeader('Kafka consumer groups', subtitle, list.menu),
+		pageHeader('Kafka groups', subtitle, list.menu),
 		listTabs('#/kafka/groups'),
 		h('div.filters', list.field),
 		list.element,

@@ -2,7 +2,7 @@
 import { apiPath, get } from '../api.js'
 import { copyLinkItem } from '../clipboard.js'
 import { showPublishDialog } from '../dialogs/publish.js'
-import { h, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
+import { h, setAttr, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
 import { formatCount, formatList, formatRate, formatSize, pluralize } from '../format.js'
 import { poll, watch } from '../live.js'
 import { link, pageReloader } from '../location.js'
@@ -67,7 +67,7 @@ function problemsOf(t) {
 		missing && ['bad', `${missing} missing.`, `Clients cannot use a deleted or unbound partition. ${rebind}`],
 		down && ['bad', `${down} down.`, 'Start the nodes that have the replicas. Until then, the totals are incomplete.'],
 		unknown && ['warn', `${unknown} not in the totals.`, 'The leader has not responded, or runs an older version.'],
-		t.numbering_error && ['warn', 'Kafka clients cannot use this topic.', `The ${t.numbering_error}.`],
+		t.numbering_error && ['bad', 'Partitions are misnumbered.', `The ${t.numbering_error}. Replace the binding.`],
 	].filter(Array.isArray)
 }
 
@@ -85,14 +85,11 @@ function partitionList(topic, { query, signal }) {
 	const toRow = p => ({
 		...p,
 		keys: p.binding_keys?.join(', '),
-		followers: p.members
-			?.filter(node => node !== p.leader)
-			.map(node => (p.online?.includes(node) ? node : `${node} (down)`))
-			.join(', '),
+		replicas: p.members ? `${p.online?.length} of ${p.members.length}` : '',
 	})
 	const inCluster = session.nodes > 1
 	return polledList(
-		/** @type {import('../polled-list.js').ListSource<Partition>} */ ({
+		/** @type {import('../polled-list.js').ListSource<ReturnType<typeof toRow>>} */ ({
 			label: 'Partitions',
 			load: async () => topic().partitions.map(toRow),
 			key: p => JSON.stringify([p.partition, p.name]),
@@ -111,14 +108,24 @@ function partitionList(topic, { query, signal }) {
 				},
 				hasNamedKeys(topic()) && textColumn('keys', 'Binding key'),
 				{ ...stateColumn(status), width: '104px' },
-				inCluster && { ...textColumn('leader', 'Leader'), width: '10%' },
-				inCluster && { ...textColumn('followers', 'Followers'), wideOnly: true },
+				inCluster && textColumn('leader', 'Leader'),
+				inCluster && {
+					name: 'replicas',
+					header: 'Replicas',
+					title: 'Online replicas',
+					width: '80px',
+					wideOnly: true,
+					render(td, p) {
+						setText(td, p.replicas)
+						setAttr(td, 'title', p.members?.map(n => (p.online?.includes(n) ? n : `${n} (down)`)).join(', '))
+					},
+				},
 				{ ...totalColumn('messages', 'Messages'), width: '104px' },
 				{ ...totalColumn('end_offset', 'End offset'), width: '104px', wideOnly: true },
 				{ ...totalColumn('bytes', 'Size', formatSize), width: '76px' },
 				{ ...totalColumn('publish_rate', 'In /s', formatRate), width: '68px', wideOnly: true },
 				{ ...totalColumn('deliver_rate', 'Out /s', formatRate), width: '68px', wideOnly: true },
-				totalColumn('consumers', 'Consumers'),
+				{ ...totalColumn('consumers', 'Consumers'), wideOnly: true },
 				{ ...totalColumn('lag', 'Lag'), title: 'Of the slowest group or consumer', showOnPhone: true },
 			],
 		}),
@@ -173,7 +180,7 @@ export default async function page(main, context) {
 			label: 'Partitions',
 			render: () => h('div.partitions', h('div.filters', partitions.field), partitions.element),
 		},
-		{ name: 'consumer-groups', label: 'Consumer groups', render: () => groups.element },
+		{ name: 'consumer-groups', label: 'Groups', render: () => groups.element },
 		{ name: 'settings', label: 'Settings', render: s => settingsTab(t, s) },
 	])
 	const mayConfigure = hasPermission('configure', vhost, name)

@@ -16,6 +16,7 @@ import { numberCell } from '../table.js'
  *   partition_count: number,
  *   partitions_missing: number,
  *   partitions_unknown: number,
+ *   numbering_error: string | null,
  *   messages: number | null,
  *   bytes: number | null,
  *   archived_bytes: number | null,
@@ -53,7 +54,7 @@ import { numberCell } from '../table.js'
  *   samples: Sample[],
  * }} TopicGroup
  */
-/** @typedef {Topic & {numbering_error: string | null, partitions: Partition[], groups: TopicGroup[]}} TopicDetails */
+/** @typedef {Topic & {partitions: Partition[], groups: TopicGroup[]}} TopicDetails */
 
 /** @param {{vhost: string, name: string}} t */
 export const topicPath = t => apiPath`leveret/streams/${t.vhost}/${t.name}`
@@ -80,6 +81,7 @@ export const availabilityBadges = /** @type {Record<string, [string, string]>} *
  */
 export function topicStatus(t) {
 	if (!t.partition_count) return ['bad', 'No partitions']
+	if (t.numbering_error && !t.partitions_unknown) return ['bad', 'Misnumbered']
 	if (t.partitions_missing) return ['bad', 'Partition missing']
 	if (t.availability === 'down' && t.partitions_unknown && t.messages !== null) return ['bad', 'Partition down']
 	return availabilityBadges[t.availability]
@@ -122,7 +124,7 @@ export const totalColumn = (name, header, format) => ({
 	name,
 	header,
 	num: true,
-	width: '92px',
+	width: '100px',
 	render: (td, row) => numberCell(td, formatTotal(row, name, format)),
 })
 
@@ -159,6 +161,6 @@ export const listTabs = current =>
 		{ 'aria-label': 'Lists' },
 		[
 			['#/streams', 'Streams and topics'],
-			['#/kafka/groups', 'Kafka consumer groups'],
+			['#/kafka/groups', 'Kafka groups'],
 		].map(([href, label]) => h('a', { href, 'aria-current': href === current ? 'page' : null }, label)),
 	)

@@ -5,7 +5,7 @@ import { h, setChildren, setText } from '../dom.js'
 import { radioGroup } from '../form.js'
 import { formatCount, formatTime } from '../format.js'
 import { ranges } from '../history.js'
-import { live, poll } from '../live.js'
+import { poll } from '../live.js'
 import { liveTable } from '../live-table.js'
 import { link } from '../location.js'
 import { groupStatus, topicPath } from './common.js'
@@ -31,13 +31,13 @@ const lineStyles = [
 function lagHistory(lines, age) {
 	const byTime = lines.map(l => new Map(l.samples.map(s => [s.timestamp, s.sample])))
 	const times = byTime.flatMap(samples => [...samples.keys()])
-	// The browser's clock may differ from the node's.
-	const now = live.last && live.lastResponseAt < Infinity ? live.last.at + Date.now() - live.lastResponseAt : Date.now()
-	const to = Math.max(now, Math.max(...times) + 1)
+	// The browser's clock may differ from the node's. While a lag is known, the last sample is recent.
+	const last = Math.max(0, ...times)
+	const latest = last && lines.some(l => l.lag !== null) ? last + sampleInterval : Infinity
+	const to = Math.max(last + 1, Math.min(Date.now(), latest))
 	const first = Math.min(to, ...times.filter(at => at >= to - age))
 	const points = []
-	for (let at = first; at < to; at += sampleInterval)
-		if (at < to - sampleInterval || times.includes(at)) points.push({ at, values: byTime.map(s => s.get(at) ?? null) })
+	for (let at = first; at < to; at += sampleInterval) points.push({ at, values: byTime.map(s => s.get(at) ?? null) })
 	points.push({ at: to, values: lines.map(l => l.lag) })
 	const note = first > to - age + sampleInterval ? `No data before ${formatTime(first)}.` : ''
 	return { points, from: to - age, to, note, now: lines.map(l => l.lag ?? NaN) }
