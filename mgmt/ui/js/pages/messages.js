@@ -216,9 +216,10 @@ function topicControls(partitions) {
 
 /**
  * Names the partitions whose messages a page lacks, or returns "".
- * @param {{unavailable?: number[], refused?: number[]}} page
+ * @param {number[]} unavailable
+ * @param {number[]} [refused]
  */
-function describeOmitted({ unavailable = [], refused = [] }) {
+function describeOmitted(unavailable, refused = []) {
 	/** @type {(numbers: number[], why: string) => string} */
 	const note = (numbers, why) =>
 		numbers.length
@@ -275,7 +276,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 	const params = /** @type {Record<string, string>} */ (state === 'stream' ? {} : { state })
 	let all = /** @type {Message[]} */ ([])
 	let next = /** @type {number | string | null} */ (null)
-	let scanned = 0
+	let skipped = /** @type {number[]} */ ([]) // the partitions that were unavailable for any of the loaded pages
 	let selected = -1
 	let renderedMessage = ''
 	let lastRequestId = 0
@@ -305,8 +306,8 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 			if (requestId !== lastRequestId) return
 			all = append ? [...all, ...response.items] : response.items
 			next = response.next ?? null
-			scanned = (append ? scanned : 0) + response.scanned
-			setChildren(omitted, describeOmitted(response))
+			skipped = [...new Set([...(append ? skipped : []), ...(response.unavailable ?? [])])]
+			setChildren(omitted, describeOmitted(skipped, response.refused))
 			omitted.hidden = !omitted.textContent
 			upcomingTotal = response.total
 			render(all.length > response.items.length)
@@ -374,11 +375,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 		const noMatch =
 			next === null
 				? 'No messages match the filter.'
-				: [
-						`No match in ${pluralize(scanned, 'message')} so far.`,
-						h('br'),
-						h('button', { onclick: () => load(true) }, 'Continue search'),
-					]
+				: ['No match so far.', h('br'), h('button', { onclick: () => load(true) }, 'Continue search')]
 		setChildren(
 			empty,
 			filtered
@@ -395,7 +392,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 		const extent =
 			upcomingTotal && upcomingTotal > all.length
 				? `Next ${formatCount(all.length)} of ${formatCount(upcomingTotal)}`
-				: `${start ? '' : next === null ? 'All ' : topic ? 'Newest ' : 'First '}${formatCount(all.length)}`
+				: `${start ? '' : next === null ? (omitted.hidden ? 'All ' : '') : topic ? 'Newest ' : 'First '}${formatCount(all.length)}`
 		setChildren(
 			status,
 			(all.length ? `${extent} as` : 'As') +

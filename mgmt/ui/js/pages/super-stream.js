@@ -85,7 +85,7 @@ function partitionList(topic, { query, signal }) {
 	const toRow = p => ({
 		...p,
 		keys: p.binding_keys?.join(', '),
-		replicas: p.members ? `${p.online?.length} of ${p.members.length}` : '',
+		copies: p.members ? `${p.online?.length} of ${p.members.length}` : '',
 	})
 	const inCluster = session.nodes > 1
 	return polledList(
@@ -110,13 +110,13 @@ function partitionList(topic, { query, signal }) {
 				{ ...stateColumn(status), width: '104px' },
 				inCluster && textColumn('leader', 'Leader'),
 				inCluster && {
-					name: 'replicas',
+					name: 'copies',
 					header: 'Replicas',
 					title: 'Online replicas',
 					width: '80px',
 					wideOnly: true,
 					render(td, p) {
-						setText(td, p.replicas)
+						setText(td, p.copies)
 						setAttr(td, 'title', p.members?.map(n => (p.online?.includes(n) ? n : `${n} (down)`)).join(', '))
 					},
 				},

@@ -111,7 +111,8 @@ export function formatRetention({ retention: r }) {
  */
 export function formatTotal(row, name, format = formatCount) {
 	const isPartial = row.partitions_unknown || (name === 'lag' && row.group_count === null)
-	return (row[name] ?? null) === null ? '–' : (isPartial ? '≥ ' : '') + format(row[name])
+	if (isPartial) return row[name] ? `≥ ${format(row[name])}` : '–'
+	return (row[name] ?? null) === null ? '–' : format(row[name])
 }
 
 /**
