@@ -135,7 +135,7 @@ export function messageDetails(m, ...controls) {
 			details.map(([k, v]) => [h('dt', k), h('dd', v)]),
 		),
 		Object.keys(headers).length > 0 && [
-			h('h3', 'Headers'),
+			h('h2', 'Headers'),
 			h(
 				'dl.properties.code',
 				Object.entries(headers).map(([k, v]) => [h('dt', k), h('dd', formatValue(v))]),

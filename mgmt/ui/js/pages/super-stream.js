@@ -186,11 +186,16 @@ export default async function page(main, context) {
 	const mayConfigure = hasPermission('configure', vhost, name)
 	const grow = async () => (await showAddPartitionsDialog(t)) && pageReloader()()
 	const publish = () => showPublishDialog(vhost, { exchange: name, routing_key: t.partitions[0]?.binding_keys?.[0] })
+	let isDeleting = false
+	const remove = () => {
+		isDeleting = true
+		return confirmDeleteTopic(t, signal).finally(() => (isDeleting = false))
+	}
 	const growButton = h('button', { onclick: grow }, 'Add partitions…')
 	const moreMenu = menu({ label: '⋯', name: 'More actions', plain: true }, () => [
 		{ text: 'Show exchange', onSelect: () => void (location.hash = link('exchanges', vhost, name)) },
 		copyLinkItem,
-		mayConfigure && { text: 'Delete…', danger: true, onSelect: () => confirmDeleteTopic(t, signal) },
+		mayConfigure && { text: 'Delete…', danger: true, onSelect: remove },
 	])
 	/** @param {string[][]} problems */
 	const showProblems = problems =>
@@ -243,6 +248,7 @@ export default async function page(main, context) {
 	)
 	// Polling continues after a 404, because a client may create the topic again.
 	poll(signal, async () => {
+		if (isDeleting) return
 		try {
 			t = await load()
 			show()
