@@ -33,9 +33,14 @@ func (p PluginSources) managed() []string {
 	return union(without(p.listed, stored.Disabled), stored.Enabled...)
 }
 
+// configured returns the plugins of the settings without those of the flag, which applies to one run.
+func (p PluginSources) configured() []string {
+	return filter(p.settings, func(name string) bool { return p.origins[name] != EnableFlag })
+}
+
 // reconciled returns the stored changes that still apply, and the plugins that an edit has cancelled.
 func (p PluginSources) reconciled() (s storedPlugins, cancelled []string) {
-	s.Configured = withDependencies(union(p.settings, p.listed...))
+	s.Configured = withDependencies(union(p.configured(), p.listed...))
 	s.Enabled, cancelled = PluginChange{Disable: without(p.stored.Configured, s.Configured)}.Apply(p.stored.Enabled)
 	s.Disabled = filter(p.stored.Disabled, func(name string) bool { return slices.Contains(p.listed, name) })
 	return s, cancelled

@@ -54,3 +54,15 @@ func TestPluginsFileThatCannotBeWritten(t *testing.T) {
 		t.Errorf("a corrupt file is accepted: %v", err)
 	}
 }
+
+func TestStoredPluginOutlastsTheFlag(t *testing.T) {
+	kafka := []string{KafkaPlugin}
+	flagged := PluginSources{dataDir: t.TempDir(), settings: kafka, origins: map[string]string{KafkaPlugin: EnableFlag}}
+	if _, err := flagged.Store(PluginChange{Enable: kafka}); err != nil {
+		t.Fatal(err)
+	}
+	plain := PluginSources{dataDir: flagged.dataDir}
+	if err := plain.load(); err != nil || !slices.Equal(plain.Enabled(), kafka) {
+		t.Errorf("after a restart without the flag: %v, %v", plain.Enabled(), err)
+	}
+}

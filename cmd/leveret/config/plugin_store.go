@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/leveretmq/leveret/persistence"
@@ -44,8 +43,8 @@ func (p *PluginSources) load() error {
 	return nil
 }
 
-// Offline returns the sources for a tool that works on dataDir without the node. The tool cannot know the node's flags,
-// so it leaves it to the node to detect removals. If dataDir is another node's, the configuration is unknown too.
+// Offline returns the sources for a tool that works on dataDir without the node. The node may have other variables,
+// so only the node detects removals. If dataDir is another node's, the configuration is unknown too.
 func (p PluginSources) Offline(dataDir string) (OfflinePlugins, error) {
 	own, _ := filepath.Abs(p.dataDir) // after an error, the directories count as different
 	if other, err := filepath.Abs(dataDir); err != nil || other != own {
@@ -107,13 +106,10 @@ func (p PluginSources) store(c PluginChange, s storedPlugins) (remarks []string,
 		if c.Disables(name) {
 			remarks = append(remarks, fmt.Sprintf("Warning: %s is enabled again when the node restarts; to prevent "+
 				"that, remove it from %s", name, p.origins[name]))
-		} else if slices.Contains(c.Enable, name) && p.origins[name] == EnableFlag {
-			remarks = append(remarks, fmt.Sprintf("Note: %s stays enabled for as long as you start the node with %s %s",
-				name, EnableFlag, shortPluginName(name)))
 		}
 	}
 	before := union(without(p.listed, s.Disabled), s.Enabled...)
-	c.Enable = without(c.Enable, without(p.settings, before)) // a copy would outlive the setting
+	c.Enable = without(c.Enable, without(p.configured(), before)) // a copy would outlive the setting
 	after, switched := c.Apply(before)
 	if p.file != "" && switched != nil {
 		if err = writePluginsFile(p.file, after); err == nil {
