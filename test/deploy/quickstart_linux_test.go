@@ -47,7 +47,7 @@ func followQuickStarts(t *testing.T, archive string) {
 		leveret ctl stop
 		leveret server --detached
 		state | sort | diff before -
-		for port in 1883 5552 9092 61613; do grep -qw $port before; done
+		for port in 1883 5552 9092 61613; do grep -w $port before; done
 		mosquitto_pub -t tour/again -q 1 -m again
 		leveret admin get queue=tour-tasks ackmode=ack_requeue_false
 		kcat -C -b localhost -t tour-events -e
