@@ -262,7 +262,7 @@ func (b *Broker) assemble() {
 		placer: b.Placer, queues: b, tablesChanged: make(chan struct{}, 1)}
 	b.Archives = &Archives{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
-		addRoute: b.addRoute, changed: make(chan struct{}, 1)}
+		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, delayByPolicy: b.delayByPolicy}
 	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,

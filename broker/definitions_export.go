@@ -88,6 +88,7 @@ type DefinedParameter struct {
 	VHost     string          `json:"vhost"`
 	Component string          `json:"component"`
 	Name      string          `json:"name"`
+	Paused    bool            `json:"paused,omitempty"` // of a shovel or an upstream; a Leveret extension
 }
 
 // DefinedGlobal is a global parameter in definitions.
@@ -186,7 +187,8 @@ func (b *Broker) export(d *Definitions, only string) {
 	d.Parameters, d.Policies = []DefinedParameter{}, []DefinedPolicy{}
 	for _, p := range b.Parameters.List("") {
 		if only == "" || p.VHost == only {
-			d.Parameters = append(d.Parameters, DefinedParameter{p.Value, p.VHost, p.Component, p.Name})
+			paused := IsLinkComponent(p.Component) && b.Links.Record(p).Paused
+			d.Parameters = append(d.Parameters, DefinedParameter{p.Value, p.VHost, p.Component, p.Name, paused})
 		}
 	}
 	for _, p := range b.Policies.List(false) {

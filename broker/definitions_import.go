@@ -130,6 +130,7 @@ type importer struct {
 	permissions []meta.Permission
 	topics      []meta.TopicPermission
 	parameters  []meta.Parameter
+	pausedLinks []meta.ParameterName // see checkPause
 	globals     []meta.GlobalParameter
 	policies    []meta.Policy
 	queues      []meta.Queue
@@ -340,6 +341,9 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 	}
 	for _, p := range i.parameters {
 		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.Parameters.importParameter)...)
+		if slices.Contains(i.pausedLinks, p.ParameterName) {
+			cs = append(cs, b.Links.storePause(&p)...)
+		}
 	}
 	for _, p := range i.globals {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)

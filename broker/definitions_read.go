@@ -135,6 +135,9 @@ func (i *importer) readParameter(item json.RawMessage) error {
 	i.checks = append(i.checks, func() error {
 		return i.checkComponentLimit(i.b.meta.Parameters[name] == nil, p.Component, p.VHost+"/"+p.Component+"/"+p.Name)
 	})
+	if p.Paused && (p.Component == ComponentShovel || p.Component == ComponentUpstream) {
+		i.checks = append(i.checks, func() error { return i.checkPause(name) })
+	}
 	i.parameters = append(i.parameters, meta.Parameter{ParameterName: name, Value: value})
 	return nil
 }

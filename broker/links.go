@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -52,6 +53,10 @@ type LinkRecord struct {
 	Queue    ShovelQueue    `json:"queue,omitzero"`
 	// NearLimit lists the IDs of the parameter's links that hold messages close to their source's delivery limit.
 	NearLimit []string `json:"near_limit,omitempty"`
+	// Paused stays set when the parameter is set again.
+	Paused bool `json:"paused,omitempty"`
+	// Remaining is how many messages a shovel with src-delete-after had left to move at its last pause.
+	Remaining *int `json:"remaining,omitempty"`
 }
 
 // ShovelQueue is the internal queue of a shovel whose source is an exchange.
@@ -94,6 +99,7 @@ type LinkStore struct {
 	limits   *Limits
 	auth     *Auth
 	nodes    *Nodes
+	features *feature.Set
 	addRoute func(*meta.Binding)
 
 	changed chan struct{}
@@ -101,6 +107,8 @@ type LinkStore struct {
 	watchTopology atomic.Bool
 	federation    atomic.Bool // the federation plugin is enabled on this node
 	suspended     atomic.Bool // LinkStore.Suspend has not stored its change
+
+	pausedSources atomic.Pointer[map[meta.Name]bool] // the map is never modified
 }
 
 func (s *LinkStore) signal() {
@@ -136,7 +144,7 @@ func (s *LinkStore) Put(ctx context.Context, p meta.Parameter, user string) (cre
 				return nil, false, err
 			}
 		}
-		return s.storeLink(&p, user), created, nil
+		return s.storeLink(&p, user, nil), created, nil
 	})
 }
 
@@ -257,13 +265,13 @@ func (s *LinkStore) linkRecord(p *meta.Parameter) (r LinkRecord, active bool) {
 }
 
 // storeLink stores a link parameter and activates it. mu must be held.
-func (s *LinkStore) storeLink(p *meta.Parameter, user string) []meta.Change {
+func (s *LinkStore) storeLink(p *meta.Parameter, user string, remaining *int) []meta.Change {
 	r, _ := s.linkRecord(p)
 	if s.meta.Parameters[p.ParameterName] == nil {
 		r = LinkRecord{} // an earlier build has deleted the parameter, but not its record
 	}
 	revision, cs := s.meta.NextID()
-	r.Digest, r.Revision, r.User, r.NearLimit = linkDigest(p.Value), revision, user, nil
+	r.Digest, r.Revision, r.User, r.NearLimit, r.Remaining = linkDigest(p.Value), revision, user, nil, remaining
 	return slices.Concat(cs, s.meta.PutParameter(p), s.storeLinkRecord(p.ParameterName, r))
 }
 

@@ -24,6 +24,7 @@ type LinkParameter struct {
 	Dormant  bool   // an earlier build has stored the value
 	User     string // see LinkRecord
 	Revision uint64 // see LinkRecord
+	Paused   bool
 }
 
 // FederatedResource is an exchange or a queue whose policy names upstreams. Its contents must not be modified.
@@ -144,7 +145,7 @@ func (s *LinkStore) linkDefinitions() (d LinkDefinitions) {
 			continue
 		}
 		r, active := s.linkRecord(p)
-		d.Parameters = append(d.Parameters, LinkParameter{*p, !active, r.User, r.Revision})
+		d.Parameters = append(d.Parameters, LinkParameter{*p, !active, r.User, r.Revision, r.Paused})
 		if v := s.vhosts[p.VHost]; v != nil && p.Component == ComponentUpstream {
 			hasUpstreams[v] = true
 		}

@@ -158,14 +158,20 @@ func (s *LinkStore) QueueHost(n meta.Name) QueueHost {
 
 // LimitedGroups returns the group-by of a queue that limits the length of its message groups, or "".
 func (s *LinkStore) LimitedGroups(n meta.Name) selector.Selector {
+	if w := s.QueueSettings(n).Work; w != nil && w.GroupMaxLength > 0 {
+		return w.GroupBy
+	}
+	return ""
+}
+
+// QueueSettings returns the effective settings of a queue on any node. They are zero if it does not exist.
+func (s *LinkStore) QueueSettings(n meta.Name) queue.Settings {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if v := s.vhosts[n.VHost]; v != nil && v.queues[n.Name] != nil {
 		q := v.queues[n.Name]
 		args, _ := argumentsOf(q.def) // the declaration has checked them
-		if w := args.WithPolicy(q.applied.settings()).Work; w != nil && w.GroupMaxLength > 0 {
-			return w.GroupBy
-		}
+		return args.WithPolicy(q.applied.settings())
 	}
-	return ""
+	return queue.Settings{}
 }

@@ -47,7 +47,7 @@ func TestAMQP10ShovelOfAnEarlierBuildIsDormant(t *testing.T) {
 			Value: []byte(value)}
 		var before, after bool
 		err := b.updates.administer(t.Context(), func() ([]meta.Change, error) {
-			changes := b.Links.storeLink(&p, "")
+			changes := b.Links.storeLink(&p, "", nil)
 			_, before = b.Links.linkRecord(&p)
 			plain := LinkRecord{Digest: fmt.Sprintf("%x", sha256.Sum256(p.Value))}
 			changes = append(changes, b.Links.storeLinkRecord(p.ParameterName, plain)...)

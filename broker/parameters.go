@@ -196,7 +196,7 @@ func (ps *Parameters) putFaultRule(ctx context.Context, p meta.Parameter) error 
 // held.
 func (ps *Parameters) importParameter(p *meta.Parameter) []meta.Change {
 	if IsLinkComponent(p.Component) {
-		return ps.links.storeLink(p, "")
+		return ps.links.storeLink(p, "", nil)
 	}
 	return ps.storeParameter(p)
 }

@@ -34,6 +34,10 @@ func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
 		reply(0, err)
 		return
 	}
+	if m.IfUnused && s.b.Links.IsPausedSource(s.vhost.name, m.Queue) {
+		reply(0, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use", m.Queue, s.vhost.name))
+		return
+	}
 	done := func(n int, err error) {
 		if isNotFound(err) { // another client deleted it first, or the response was lost with the queue
 			s.b.awaitDeletions()

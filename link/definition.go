@@ -24,6 +24,7 @@ type definition struct {
 	revision  uint64         // see broker.LinkRecord
 	user      string         // see broker.LinkRecord
 	dormant   bool
+	paused    bool
 	invalid   string // why the parameter cannot be used; the following fields are not set then
 
 	reconnectDelay time.Duration
@@ -117,7 +118,7 @@ func (d *definition) logAttrs() []any {
 
 // status returns the status of the link before it has moved a message.
 func (d *definition) status(node string, state State, reason string) Status {
-	s := Status{Key: d.Key, Node: node, State: state, Reason: reason, Remaining: -1}
+	s := Status{Key: d.Key, Node: node, State: state, Reason: reason, Remaining: -1, Paused: d.paused}
 	if d.invalid != "" {
 		return s
 	}

@@ -203,3 +203,20 @@ func (e *endpoint) ensure(ctx context.Context, passive, declare wire.Method) err
 		return err
 	}
 }
+
+// firstDifference returns the refusal of a declaration of an existing queue with args and without auto-delete, or nil.
+// AMQP reveals the properties of a queue only there. The refusal names the first difference in the order durable,
+// auto_delete, arguments.
+func (e *endpoint) firstDifference(ctx context.Context, name string, args message.Table) (difference, err error) {
+	for _, m := range []*wire.QueueDeclare{{Queue: name, Durable: true, Arguments: args},
+		{Queue: name, Durable: true}, // the broker may find those arguments invalid
+		{Queue: name}} {
+		switch err = e.run(ctx, m); {
+		case err == nil, isRefusalOf(err, "inequivalent arg") && !isRefusalOf(err, "arg 'durable'"):
+			return err, nil
+		case !hasCode(err, message.PreconditionFailed):
+			return nil, err
+		}
+	}
+	return nil, err
+}

@@ -53,6 +53,9 @@ func (j *exchangeJob) runWithType(ctx context.Context, internalType string) erro
 	p.rewrite = j.rewriter(p.source)
 	return alongside(ctx, func(ctx context.Context) error { return inStep(atUpstream, x.maintain(ctx)) },
 		func(ctx context.Context) error {
+			if j.r.def.paused {
+				return j.r.keepAlive(ctx, p.source, j.internalQueue)
+			}
 			return p.forward(ctx, &wire.BasicConsume{Queue: j.internalQueue, ConsumerTag: j.consumerTag}, nil)
 		})
 }
@@ -99,14 +102,14 @@ func (j *exchangeJob) declare(ctx context.Context, up *endpoint, internalType st
 	return j.switchSuffix(ctx, up, internalType)
 }
 
-func (j *exchangeJob) queueArguments() message.Table {
+func (u *upstream) queueArguments() message.Table {
 	args := message.Table{{Name: broker.InternalPurposeArgument, Value: "federation"},
-		{Name: "x-queue-type", Value: j.queueType}}
-	if j.expires >= 0 {
-		args = append(args, message.Field{Name: "x-expires", Value: j.expires})
+		{Name: "x-queue-type", Value: u.queueType}}
+	if u.expires >= 0 {
+		args = append(args, message.Field{Name: "x-expires", Value: u.expires})
 	}
-	if j.messageTTL >= 0 {
-		args = append(args, message.Field{Name: "x-message-ttl", Value: j.messageTTL})
+	if u.messageTTL >= 0 {
+		args = append(args, message.Field{Name: "x-message-ttl", Value: u.messageTTL})
 	}
 	return args
 }

@@ -36,6 +36,9 @@ func (j *queueJob) run(ctx context.Context) error {
 		&wire.QueueDeclare{Queue: name, Durable: local.Durable, Arguments: local.Arguments}); err != nil {
 		return inStep(atUpstream, err)
 	}
+	if j.r.def.paused {
+		return j.r.keepAlive(ctx, p.source, name)
+	}
 	autoDelete := j.checkAutoDelete(ctx, p.source)
 	p.destQueue = j.r.def.Name
 	if len(j.r.unsettled.items) > 0 {
@@ -100,24 +103,14 @@ func (j *queueJob) checkAutoDelete(ctx context.Context, up *endpoint) error {
 	return nil
 }
 
-// isAutoDelete reports whether the upstream queue is auto-delete. AMQP reveals that only in the refusal of a
-// declaration, which names the first difference in the order durable, auto_delete, arguments.
-func (j *queueJob) isAutoDelete(ctx context.Context, up *endpoint) (_ bool, err error) {
+// isAutoDelete reports whether the upstream queue is auto-delete.
+func (j *queueJob) isAutoDelete(ctx context.Context, up *endpoint) (bool, error) {
 	name := j.r.def.upstreamName
 	if up.local {
 		return j.r.m.store.QueueHost(meta.Name{VHost: up.uri.VHost, Name: name}).AutoDelete, nil
 	}
-	for _, m := range []*wire.QueueDeclare{{Queue: name, Durable: true, Arguments: j.r.def.queue.Arguments},
-		{Queue: name, Durable: true}, // the upstream may find those arguments invalid
-		{Queue: name}} {
-		switch err = up.run(ctx, m); {
-		case err == nil, isRefusalOf(err, "inequivalent arg") && !isRefusalOf(err, "arg 'durable'"):
-			return isRefusalOf(err, "arg 'auto_delete'"), nil
-		case !hasCode(err, message.PreconditionFailed):
-			return false, err
-		}
-	}
-	return false, err
+	difference, err := up.firstDifference(ctx, name, j.r.def.queue.Arguments)
+	return isRefusalOf(difference, "arg 'auto_delete'"), err
 }
 
 func (j *queueJob) rewriter(uri string) func(*item) bool {

@@ -206,6 +206,7 @@ func (m *Manager) load(ctx context.Context) bool {
 	}
 	links := m.planner.plan(d)
 	maps.Copy(links, m.static)
+	m.store.SetPausedSources(m.pausedSources(links))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.links, m.suspended = links, d.Suspended
@@ -351,9 +352,6 @@ func (m *Manager) Complete(reported []Status) []Status {
 			all = append(all, d.status(a.node, cmp.Or(a.state, Starting), a.reason))
 		}
 	}
-	slices.SortFunc(all, func(a, b Status) int {
-		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind),
-			cmp.Compare(a.Upstream, b.Upstream), cmp.Compare(a.Override, b.Override), cmp.Compare(a.Node, b.Node))
-	})
+	slices.SortFunc(all, func(a, b Status) int { return cmp.Or(a.compare(b.Key), cmp.Compare(a.Node, b.Node)) })
 	return all
 }

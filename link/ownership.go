@@ -38,7 +38,12 @@ type assignment struct {
 
 // assign chooses the node of a link. host is where the queue d.follows runs.
 func (v *clusterView) assign(d *definition, host broker.QueueHost) assignment {
-	waiting := func(reason string) assignment { return assignment{state: Waiting, reason: reason} }
+	waiting := func(reason string) assignment {
+		if d.paused {
+			return assignment{state: Paused, reason: reason}
+		}
+		return assignment{state: Waiting, reason: reason}
+	}
 	plugin := broker.LinkPlugin(broker.ComponentUpstream)
 	if d.Kind.IsShovel() {
 		plugin = broker.LinkPlugin(broker.ComponentShovel)

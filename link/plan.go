@@ -61,7 +61,7 @@ func (pl *planner) plan(d broker.LinkDefinitions) map[Key]*definition {
 	for _, p := range d.Parameters {
 		parsed := previous[p.ParameterName]
 		if parsed == nil || !bytes.Equal(parsed.Value, p.Value) || parsed.Dormant != p.Dormant ||
-			parsed.Revision != p.Revision {
+			parsed.Revision != p.Revision || parsed.Paused != p.Paused {
 			parsed = parseParameter(p)
 		}
 		pl.parameters[p.ParameterName] = parsed
@@ -120,7 +120,10 @@ func (pl *planner) parameter(component, vhost, name string) *parsedParameter {
 // newDefinition returns the part of a link's definition that all kinds share. access caches the access digests.
 func (pl *planner) newDefinition(key Key, p *parsedParameter, access map[string]string) *definition {
 	d := &definition{Key: key, version: strconv.FormatUint(p.Revision, 10), parameter: p.Parameter,
-		revision: p.Revision, user: p.User, dormant: p.Dormant}
+		revision: p.Revision, user: p.User, dormant: p.Dormant, paused: p.Paused}
+	if p.Paused {
+		d.version += " paused "
+	}
 	if p.err != nil {
 		d.invalid = "the parameter is invalid; set it again: " + oneLine(p.err)
 		return d

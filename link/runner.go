@@ -27,7 +27,8 @@ const (
 
 // job is what one kind of link does. It lives as long as its runner, and only that goroutine calls it.
 type job interface {
-	// run connects and forwards messages. It returns errFinished if the link has done its work.
+	// run connects and forwards messages. It returns errFinished if the link has done its work. If the link
+	// is paused, it calls keepAlive instead of consuming.
 	run(ctx context.Context) error
 	// cleanUp deletes what the link has declared for itself, after the link has been removed.
 	cleanUp(ctx context.Context) error
@@ -65,6 +66,7 @@ type runner struct {
 	unsettled   unsettled
 	counted     int // see countUnsettled
 	internal    internalQueue
+	remaining   *int // the count of src-delete-after when the job last returned, if it has one
 }
 
 // startRunner starts a link once its predecessor, which may be nil, has exited. Manager.wg tracks the goroutine.
@@ -74,7 +76,8 @@ func (m *Manager) startRunner(def *definition, q *queue.Queue, predecessor *runn
 		bindingsChanged: newSignal(), done: make(chan struct{}), maxPrefetch: unlimited}
 	r.status.init(def.status(m.broker.NodeName(), Starting, ""))
 	r.setBindings(def.bindings)
-	r.limit.changed, r.limit.restarted = newSignal(), predecessor != nil || slices.Contains(m.startedStatic, def)
+	r.limit.changed = newSignal()
+	r.limit.restarted = predecessor != nil && !predecessor.def.paused || slices.Contains(m.startedStatic, def)
 	if def.Kind == StaticShovel && !r.limit.restarted {
 		m.startedStatic = append(m.startedStatic, def)
 	}
@@ -86,9 +89,7 @@ func (m *Manager) startRunner(def *definition, q *queue.Queue, predecessor *runn
 		defer close(r.done)
 		if predecessor != nil {
 			<-predecessor.done
-			if predecessor.def.movesLike(def) {
-				r.unsettled = predecessor.unsettled
-			}
+			r.inherit(predecessor)
 			predecessor = nil // frees its messages
 		}
 		r.run(ctx)
@@ -121,7 +122,11 @@ func (r *runner) run(ctx context.Context) {
 		case <-stopped:
 		}
 	})
-	r.guardLimit(ctx, func() { r.retry(ctx, j) })
+	if r.def.paused {
+		r.stayPaused(ctx, j)
+	} else {
+		r.guardLimit(ctx, func() { r.retry(ctx, j) })
+	}
 	close(stopped)
 	timer.Wait()
 	r.abortNow()

@@ -36,12 +36,23 @@ func newShovelJob(r *runner) job {
 	if j.deleteAfter >= 0 {
 		j.remaining = int(min(j.deleteAfter, unlimited-1))
 	}
+	if n := cmp.Or(r.remaining, r.m.store.Record(r.def.parameter).Remaining); n != nil {
+		j.remaining = *n
+		r.status.progress(0, 0, *n)
+	}
 	return j
 }
 
 func (j *shovelJob) run(ctx context.Context) error {
+	if j.r.def.paused {
+		return j.keepSource(ctx)
+	}
 	for j.remaining > 0 {
-		if err := j.move(ctx); err != nil && err != errRepositioned {
+		err := j.move(ctx)
+		if j.remaining != unlimited {
+			j.r.remaining = new(j.remaining)
+		}
+		if err != nil && err != errRepositioned {
 			return err
 		}
 	}
@@ -157,6 +168,7 @@ func (s *shovelEnd) prepare(ctx context.Context, e *endpoint, predeclaredByDefau
 func (j *shovelJob) prepareSource(ctx context.Context, e *endpoint) (queue string, err error) {
 	if queue, err = j.source.prepare(ctx, e, j.r.m.predeclared); err == nil && j.source.hasExchange {
 		queue, err = j.prepareExchangeQueue(ctx, e)
+		j.r.status.change(func(s *Status) { s.ExclusiveQueue = j.names.exclusive })
 	}
 	if j.stream != nil {
 		j.stream.forgetIfDeleted(ctx, err)

@@ -64,12 +64,17 @@ func newStreamReader(r *runner) *streamReader {
 	if configured == nil && (hasPriority || s.source.hasExchange || s.deleteAfter == deleteQueueLength) {
 		return nil
 	}
+	source := s.streamSource()
+	return &streamReader{r: r, configured: configured, position: broker.StreamPosition{Source: source, Next: -1}}
+}
+
+// streamSource returns broker.StreamPosition.Source.
+func (s *shovel) streamSource() string {
 	u, name := s.source.uris[0], s.source.queue
 	if s.source.amqp10 != nil {
 		name = u.Query("hostname") + s.source.amqp10.Address
 	}
-	source := digest(u.VHost, u.Host, name, message.Terms(s.consumerArgs))
-	return &streamReader{r: r, configured: configured, position: broker.StreamPosition{Source: source, Next: -1}}
+	return digest(u.VHost, u.Host, name, message.Terms(s.consumerArgs))
 }
 
 // mayRead returns false for a local queue that is not a stream.

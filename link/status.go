@@ -3,6 +3,9 @@ package link
 import (
 	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 )
 
 // Kind is a kind of link.
@@ -31,6 +34,7 @@ const (
 	Stopped  State = "stopped" // the link will not try again until it is set or restarted
 	Waiting  State = "waiting" // no node can run the link now
 	Dormant  State = "dormant" // an earlier build has stored the link without running it
+	Paused   State = "paused"  // by an operator; it has a reason only while it cannot look after its source
 )
 
 // Key identifies a link in the cluster. Every node has its own static shovels, so their keys are unique only together
@@ -47,6 +51,14 @@ type Key struct {
 // ID returns the short identifier of a federation link in the HTTP API and the CLI.
 func (k Key) ID() string { return digest(k.Kind, k.VHost, k.Name, k.Upstream, k.Override)[:8] }
 
+// Parameter returns the name of the link's shovel or upstream.
+func (k Key) Parameter() meta.ParameterName {
+	if k.Kind.IsShovel() {
+		return meta.ParameterName{Component: broker.ComponentShovel, VHost: k.VHost, Name: k.Name}
+	}
+	return meta.ParameterName{Component: broker.ComponentUpstream, VHost: k.VHost, Name: k.Upstream}
+}
+
 // Status describes a link. It never contains a password. The counters start at 0 when a node starts the link.
 type Status struct {
 	Key
@@ -54,6 +66,10 @@ type Status struct {
 	State  State
 	Reason string
 	Since  time.Time // when State last changed; zero if no node runs the link
+	Paused bool      // State becomes Paused once the link has completed its messages
+
+	LastError   string // unlike Reason, it stays when the link recovers
+	LastErrorAt time.Time
 
 	Source, Destination EndpointStatus
 	ConsumerTag         string
@@ -73,6 +89,8 @@ type Status struct {
 
 	// DropsByDefault is set for a dynamic shovel that has no dest-unroutable.
 	DropsByDefault bool
+	// ExclusiveQueue is set for a shovel from an exchange whose queue ends with its connection.
+	ExclusiveQueue bool
 }
 
 const suspendedReason = "links to other brokers are suspended, because a backup was restored"
@@ -158,7 +176,18 @@ func (t *statusTracker) block(reason string) {
 }
 
 func (t *statusTracker) fail(reason string) {
-	t.change(func(s *Status) { s.State, s.Reason, s.Failures = Failed, reason, s.Failures+1 })
+	t.change(func(s *Status) {
+		s.State, s.Reason, s.Failures = Failed, reason, s.Failures+1
+		s.LastError, s.LastErrorAt = reason, time.Now()
+	})
+}
+
+// inherit continues the counters of the link's previous runner.
+func (t *statusTracker) inherit(old Status) {
+	t.change(func(s *Status) {
+		old.State, old.Reason, old.Since, old.Paused, old.Pending = s.State, s.Reason, s.Since, s.Paused, 0
+		*s, t.samples[0].forwarded, t.samples[1].forwarded = old, old.Forwarded, old.Forwarded
+	})
 }
 
 func (t *statusTracker) connected(sourceURI, destURI string) {

@@ -24,6 +24,14 @@ var linkExtensionColumns = []column[*link.Status]{
 	{"unroutable", func(s *link.Status) any { return s.Unroutable }},
 	{"failures", func(s *link.Status) any { return s.Failures }},
 	{"pending", func(s *link.Status) any { return s.Pending }},
+	{"paused", func(s *link.Status) any { return s.Paused }},
+	{"last_error", func(s *link.Status) any { return nonEmptyOrAbsent(s.LastError) }},
+	{"last_error_at", func(s *link.Status) any {
+		if s.LastError == "" {
+			return absent{}
+		}
+		return s.LastErrorAt.UnixMilli()
+	}},
 }
 
 func streamCount(s *link.Status, n int64) any {
@@ -120,9 +128,9 @@ func remainingMessages(s *link.Status, received int) any {
 	return max(s.Remaining-received, 0)
 }
 
-// isLinkDown reports whether a link is neither connected nor making its first attempt.
+// isLinkDown reports whether a link is neither connected, nor paused, nor making its first attempt.
 func isLinkDown(s *link.Status) bool {
-	return s.State != link.Starting && s.State != link.Running && s.State != link.Blocked
+	return s.State != link.Starting && s.State != link.Running && s.State != link.Blocked && s.State != link.Paused
 }
 
 // visibleLinks returns the links of the cluster that the path selects and the user may see. component is

@@ -202,6 +202,13 @@ func extensionSpecs() map[string]operationSpec {
 		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
 		"GET watch": {query: "vhost:string name:string use_regex:boolean show:string sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
+
+		"GET link-uses/{vhost}":       {response: arraySchema(objectSchema("type:string vhost:string? name:string? paused:boolean role:string queue:string? exchange:string?"))},
+		"GET " + linkPath:             {response: objectSchema("component:string vhost:string name:string value:object paused:boolean user:string? revision:integer")},
+		"PUT " + linkPath + "/edit":   {query: "force:boolean", request: withoutRequired(objectSchema("changes:object revision:integer")), status: "204"},
+		"PUT " + linkPath + "/pause":  {query: "force:boolean", status: "204"},
+		"PUT " + linkPath + "/resume": {status: "204"},
+
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
 			"evidence:object text:string fix:string"))},
 		"GET archive":             archiveSpec(),

@@ -108,6 +108,7 @@ var severityByCode = map[string]string{
 	"links_suspended":           severityWarn,
 	"link_unroutable":           severityWarn,
 	"link_dormant":              severityWarn,
+	"link_paused":               severityNote,
 	"federation_policy":         severityWarn,
 	"spring_user_queues":        severityWarn,
 	"paused":                    severityNote,

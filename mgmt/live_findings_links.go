@@ -27,6 +27,8 @@ var linkProblems = map[link.State]struct{ predicate, fix string }{
 	link.Stopped: {"stopped", "fix the cause, then set or restart the link"},
 	link.Waiting: {"not running on any node",
 		"start the nodes that are down; the link then starts by itself"},
+	link.Paused: {"paused",
+		"messages wait at the source until you run `leveret ctl resume_shovel` or `resume_federation_upstream`"},
 	link.Dormant: {"dormant",
 		"check that the link should move messages, then restart it to run it; otherwise delete its parameter"},
 }
@@ -98,7 +100,8 @@ func linkFinding(group []*link.Status) finding {
 	if len(group) > 1 {
 		subject = fmt.Sprintf("%s and %d more are ", describeLink(s), len(group)-1)
 	}
-	f := nodeFinding("link_"+string(s.State), subject+problem.predicate+": "+s.Reason, problem.fix,
+	text := strings.TrimSuffix(subject+problem.predicate+": "+s.Reason, ": ")
+	f := nodeFinding("link_"+string(s.State), text, problem.fix,
 		object{{"type", string(s.Kind)}, {"name", s.Name}, {"upstream", s.Upstream}, {"links", len(group)},
 			{"reason", s.Reason}})
 	f.key, f.queue.vhost, f.since, f.access = s.ID(), s.VHost, s.Since, accessMonitor

@@ -159,6 +159,7 @@ func TestStoredNamesAndRefusals(t *testing.T) {
 		{WorkSettings, 3, "internal_work_settings", "uses scheduled delivery, delivery limits, groups or message IDs"},
 		{NativeMessages, 5, "internal_native_messages", "uses AMQP 1.0"},
 		{MQTT, 6, "internal_mqtt internal_native_messages", "uses MQTT"},
+		{PausedLinks, 7, "internal_paused_links", "uses paused links"},
 	} {
 		m := newMember(c.protocol)
 		if err := errors.Join(m.use(c.f), all.use(c.f)); err != nil || c.f.protocol != c.protocol {

@@ -27,6 +27,8 @@ import (
 // The table of features. Parameter names are a stored format. A parameter is never removed, because
 // messages outlive their connections and settings.
 var (
+	// PausedLinks covers LinkRecord.Paused in package broker. An older node would run the link.
+	PausedLinks = recorded(7, "paused links", "internal_paused_links")
 	// MQTT covers its envelopes, the x-expires of session queues, takeover requests and tables.
 	MQTT = recorded(6, "MQTT", "internal_mqtt", NativeMessages)
 	// NativeMessages covers envelopes, link credit, annotations, filter expressions and the selector group-id.

@@ -64,6 +64,9 @@ func (d *facts) gather(b *broker.Broker, q broker.QueueRef, v *broker.QueueView,
 	d.client, d.isDelayQueue = clientKindOf(v.Name), d.lacksConsumers() && q.DelaysMessages(set)
 	d.dropsRetries = set.DropsRetriesByDefault()
 	d.deadLetterExchange, d.deadLetterFault = set.DeadLetterExchange, q.DeadLetterFault(set)
+	if b.Links.IsPausedSource(v.VHost, v.Name) { // the finding link_paused explains the backlog
+		d.hasReaders = true
+	}
 	if d.Work != nil && d.Work.Settings.HistoryStream != "" {
 		d.historyMissing = !b.Views.HasStream(v.VHost, d.Work.Settings.HistoryStream)
 	}

@@ -10,8 +10,8 @@ import (
 // LinkStatus returns RabbitMQ's name for the state of a link, as in the HTTP API and the label "status".
 func LinkStatus(s *link.Status) string {
 	switch {
-	case s.State == link.Starting:
-		return "starting"
+	case s.State == link.Starting, s.State == link.Paused: // RabbitMQ's other names would report a pause as a failure
+		return string(s.State)
 	case s.State == link.Running || s.State == link.Blocked:
 		return "running"
 	case s.Kind.IsShovel():

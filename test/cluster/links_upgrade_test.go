@@ -94,6 +94,8 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	awaitAll()
 
 	first.awaitLinks("waiting", "amqp10")
+	refusal, _ := first.ctl("pause_shovel moving")
+	expectText(t, refusal, "pausing a link needs all cluster nodes", oldName)
 	upgrade(old)
 	awaitLinkPlugins(t, nodes)
 	first.awaitLinks("running", "amqp10")

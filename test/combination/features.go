@@ -194,6 +194,8 @@ var features = combination{ // read-only
 	{name: "lift-limits", needs: tags{"queue", "policy"}, apply: command(liftLimits)},
 	{name: "close-connections", apply: command(closeConnections)},
 	{name: "restart-link", needs: tags{"link"}, apply: command(restartLink)},
+	{name: "pause-link", needs: tags{"link"}, weight: 2, apply: command(pauseLink)},
+	{name: "edit-link", needs: tags{"link"}, apply: command(editLink)},
 	{name: "backup", apply: command(backUp)},
 	// The backups of several nodes are not one snapshot. A simulated disk does not count restored files.
 	{name: "restore", needs: tags{"standalone"}, excludes: tags{"small-disk"}, apply: afterRound(restore)},

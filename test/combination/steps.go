@@ -112,6 +112,25 @@ func closeConnections(r *run, n *node) error { return r.cli(n, "ctl", "close_all
 
 func restartLink(r *run, n *node) error { return r.link(n) }
 
+// linkAction returns the path of an action on the link. Only a source that the broker cannot inspect needs force.
+func (r *run) linkAction(action string) string {
+	component := "shovel"
+	if r.has("federated-queue") || r.has("federated-exchange") {
+		component = "federation-upstream"
+	}
+	return fmt.Sprintf("leveret/links/%s/%%2F/link/%s?force=%t", component, action,
+		r.has("amqp10-shovel") || r.has("federated-queue"))
+}
+
+func pauseLink(r *run, n *node) error {
+	r.undoLater(func() { r.define("PUT", r.linkAction("resume"), nil) })
+	return r.request(n, "PUT", r.linkAction("pause"), nil)
+}
+
+func editLink(r *run, n *node) error {
+	return r.request(n, "PUT", r.linkAction("edit"), object{"changes": object{"reconnect-delay": 4}})
+}
+
 func backUp(r *run, n *node) error {
 	return r.cli(n, "ctl", "backup", filepath.Join(r.t.TempDir(), "backup"))
 }

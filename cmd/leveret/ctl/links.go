@@ -13,7 +13,7 @@ import (
 // linkCommands returns the commands of RabbitMQ's shovel and federation plugins. Unlike RabbitMQ's, they cover the
 // links of the whole cluster.
 func linkCommands() []command {
-	return []command{
+	return slices.Concat([]command{
 		{
 			use:     "shovel_status",
 			short:   "List the shovels of all virtual hosts, with their state and last error",
@@ -38,7 +38,9 @@ func linkCommands() []command {
 			short:   "List the federation links of all virtual hosts, with their state and last error",
 			example: "federation_status --only-down --formatter pretty_table",
 			do:      federationStatus,
-			flags:   func(f *pflag.FlagSet) { f.Bool("only-down", false, "omit the links that are running or starting") },
+			flags: func(f *pflag.FlagSet) {
+				f.Bool("only-down", false, "omit the links that are running, starting or paused")
+			},
 		},
 		{
 			use:     "restart_federation_link ID",
@@ -55,7 +57,7 @@ func linkCommands() []command {
 			example: "resume_links",
 			do:      resumeLinks,
 		},
-	}
+	}, shovelComponent.commands(), upstreamComponent.commands())
 }
 
 // listLinks gets a list of links, and adds the field last_changed to each. If the plugin is disabled, it fails with

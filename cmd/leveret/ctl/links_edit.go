@@ -1,0 +1,81 @@
+package ctl
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/pflag"
+)
+
+// linkComponent is a component of parameters whose links can be edited and paused.
+type linkComponent struct {
+	name, suffix, noun string // in the HTTP API, in commands and in texts
+	list, plugin       string // see listLinks
+}
+
+var (
+	shovelComponent   = linkComponent{"shovel", "shovel", "dynamic shovel", "shovels", "rabbitmq_shovel"}
+	upstreamComponent = linkComponent{"federation-upstream", "federation_upstream", "federation upstream",
+		"federation-links", "rabbitmq_federation"}
+)
+
+func (c linkComponent) commands() []command {
+	force := func(f *pflag.FlagSet) { f.Bool("force", false, "proceed even if messages can be lost or left behind") }
+	return []command{
+		{
+			use:   "pause_" + c.suffix + " NAME",
+			short: "Pause a " + c.noun + ", so that messages wait at the source",
+			long: "The pause lasts across restarts and failovers. The command refuses a pause that can lose " +
+				"messages, for example if the source queue has a TTL.",
+			example: "pause_" + c.suffix + " --vhost shop orders",
+			minArgs: 1, maxArgs: 1, flags: force,
+			do: func(r *run) error { return c.change(r, "Pausing", "pause", nil) },
+		},
+		{
+			use:     "resume_" + c.suffix + " NAME",
+			short:   "Resume a paused " + c.noun,
+			example: "resume_" + c.suffix + " --vhost shop orders",
+			minArgs: 1, maxArgs: 1,
+			do: func(r *run) error { return c.change(r, "Resuming", "resume", nil) },
+		},
+		{
+			use:     "edit_" + c.suffix + " NAME JSON",
+			short:   "Change some keys of a " + c.noun + ", and keep the others",
+			long:    "null removes a key. Unlike set_parameter, the command refuses a change that can lose messages.",
+			example: "edit_" + c.suffix + ` orders '{"reconnect-delay": 30, "ack-mode": null}'`,
+			minArgs: 2, maxArgs: 2, flags: force, do: c.edit,
+		},
+	}
+}
+
+func (c linkComponent) edit(r *run) error {
+	var changes map[string]json.RawMessage
+	if json.Unmarshal([]byte(r.args[1]), &changes) != nil { // the error could quote a password
+		return failed(exitUsage, `The changes must be a JSON object, such as '{"reconnect-delay": 30}'.`)
+	}
+	return c.change(r, "Editing", "edit", map[string]any{"changes": changes})
+}
+
+func (c linkComponent) change(r *run, verb, action string, body any) error {
+	r.banner("%s %s %q in vhost %q ...", verb, c.noun, r.args[0], r.vhost)
+	where := path("leveret", "links", c.name, r.vhost, r.args[0], action)
+	if force, _ := r.cmd.Flags().GetBool("force"); force {
+		where += "?force=true"
+	}
+	_, err := r.api.call(http.MethodPut, where, body)
+	if e, ok := err.(*apiError); ok && e.field("error") == "needs_force" {
+		return failed(exitUnavailable, e.field("reason")+"\nNothing was changed. To accept that, add --force.")
+	}
+	if !hasStatus(err, http.StatusNotFound) {
+		return validationError(err)
+	}
+	if _, err := r.listLinks(c.list, c.plugin); err != nil {
+		return err
+	}
+	if exists, _ := r.exists(path("parameters", c.name, r.vhost, r.args[0])); exists {
+		return failed(exitUnavailable, "The node runs a version that cannot "+action+" links. Use an upgraded node.")
+	}
+	return failed(exitUnavailable, fmt.Sprintf("There is no %s %q in virtual host %q. "+
+		"`leveret ctl list_parameters` lists them.", c.noun, r.args[0], r.vhost))
+}

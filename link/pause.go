@@ -1,0 +1,150 @@
+package link
+
+import (
+	"context"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
+)
+
+// A pause replaces the link's runner like any change, so the old runner completes or requeues its messages. The new
+// one has no consumer. It stays connected to the source, to keep the link's queues bound and to postpone their expiry.
+
+// Request holds what SetPaused and Edit have in common.
+type Request struct {
+	meta.ParameterName // of a shovel or an upstream
+	// User may set parameters in the virtual host, and also needs the permissions that Set checks.
+	User *broker.User
+	// Statuses is the result of Complete.
+	Statuses []Status
+	// Force accepts the risks that a RiskError would report.
+	Force bool
+}
+
+// SetPaused pauses or resumes a shovel, or all links of an upstream.
+func (m *Manager) SetPaused(ctx context.Context, q Request, paused bool) error {
+	p, links, err := m.lookUp(ctx, q.ParameterName)
+	if err != nil {
+		return err
+	}
+	if paused && (p.err != nil || p.Dormant) {
+		return invalid("the link does not run, because it is invalid or dormant, so there is nothing to pause")
+	}
+	if err := m.authorize(ctx, q.User, p); err != nil {
+		return invalid(err.Error())
+	}
+	if paused && !p.Paused {
+		if err := q.checkRisks(links, func(d *definition, s *Status) []string {
+			return m.pauseRisks(ctx, d, s)
+		}); err != nil {
+			return err
+		}
+	}
+	if err := m.store.SetPaused(ctx, q.ParameterName, p.Revision, paused); err != nil {
+		return err
+	}
+	event := "link resumed"
+	if paused {
+		event = "link paused"
+	}
+	m.logger.Info(event, "vhost", broker.EscapeForLog(q.VHost), "component", q.Component,
+		"name", broker.EscapeForLog(q.Name), "by", broker.EscapeForLog(q.User.Name()))
+	m.Refresh(ctx)
+	return nil
+}
+
+// lookUp returns a parameter and its links.
+func (m *Manager) lookUp(ctx context.Context, n meta.ParameterName) (p *parsedParameter, links []*definition, _ error) {
+	if _, err := m.broker.Parameters.Get(n); err != nil {
+		return nil, nil, err
+	}
+	m.Refresh(ctx)
+	m.planMu.Lock()
+	defer m.planMu.Unlock()
+	if p = m.planner.parameters[n]; p == nil {
+		return nil, nil, broker.ErrLinkChanged
+	}
+	for _, d := range m.planner.links {
+		if d.parameter.ParameterName == n {
+			links = append(links, d)
+		}
+	}
+	return p, links, nil
+}
+
+// inherit takes over from the link's previous runner on this node, which has exited.
+func (r *runner) inherit(old *runner) {
+	if old.def.movesLike(r.def) {
+		r.unsettled = old.unsettled
+	}
+	if old.def.revision != r.def.revision || !old.def.paused && !r.def.paused {
+		return
+	}
+	r.remaining, r.maxPrefetch = old.remaining, old.maxPrefetch
+	r.status.inherit(old.status.get())
+}
+
+// stayPaused runs the job of a paused link until ctx ends. Its errors are no failures, and reconnect-delay does not
+// apply to them.
+func (r *runner) stayPaused(ctx context.Context, j job) {
+	for r.saveRemaining(ctx) != nil && sleep(ctx, limitInterval) {
+	}
+	r.status.set(Paused, "")
+	for delays := (backoff{limit: sourceCheckInterval}); ctx.Err() == nil; sleep(ctx, delays.next()) {
+		if err := j.run(ctx); ctx.Err() == nil && err != nil && err != errRepositioned {
+			r.status.set(Paused, describe(err))
+		}
+	}
+}
+
+// saveRemaining stores the count of src-delete-after, because another node may resume the shovel.
+func (r *runner) saveRemaining(ctx context.Context) error {
+	if r.remaining == nil {
+		return nil
+	}
+	return r.m.store.UpdateRecord(ctx, r.def.parameter.ParameterName, func(record *broker.LinkRecord) {
+		if record.Revision == r.def.revision {
+			record.Remaining = r.remaining
+		}
+	})
+}
+
+// keepAlive looks up the queues of a paused link until ctx ends, which postpones their expiry. It skips empty names.
+func (r *runner) keepAlive(ctx context.Context, source *endpoint, queues ...string) error {
+	r.everUp = true
+	for delay := time.Duration(0); sleep(ctx, delay); delay = sourceCheckInterval {
+		for _, name := range queues {
+			if name == "" {
+				continue
+			}
+			if _, err := source.inspectQueue(ctx, name); err != nil && !hasCode(err, message.AccessRefused) {
+				return inStep(atSource, err)
+			}
+		}
+		r.status.set(Paused, "")
+	}
+	return ctx.Err()
+}
+
+// keepSource is the job of a paused shovel.
+func (j *shovelJob) keepSource(ctx context.Context) error {
+	if j.source.amqp10 != nil { // AMQP 1.0 can reach a queue only as its consumer
+		<-ctx.Done()
+		return nil
+	}
+	e, err := j.r.connect(ctx, j.source.target, &j.nextSource)
+	if err != nil {
+		return inStep(atSource, err)
+	}
+	defer e.close()
+	if !j.source.hasExchange {
+		return j.r.keepAlive(ctx, e, j.source.queue)
+	}
+	if err := j.declareExchangeQueue(ctx, e); err != nil {
+		return inStep(atSource, err)
+	}
+	return alongside(ctx, func(ctx context.Context) error { return j.keepBound(ctx, e) },
+		func(ctx context.Context) error { return j.r.keepAlive(ctx, e, j.names.bound, j.names.old) })
+}

@@ -1,0 +1,97 @@
+package link
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// Use says that a link reads from or writes to a virtual host of this cluster, through a local URI.
+type Use struct {
+	Key
+	Paused, IsSource bool
+	In               string // the virtual host
+	// Either name may be empty. A source has both if the link reads an exchange through its internal queue.
+	Queue, Exchange string
+}
+
+// Uses returns the local ends of all valid links in a virtual host, whether or not a node runs them.
+func (m *Manager) Uses(vhost string) (all []Use) {
+	m.mu.Lock()
+	links := m.links
+	m.mu.Unlock()
+	for _, d := range links {
+		all = append(all, slices.DeleteFunc(m.usesOf(d), func(u Use) bool { return u.In != vhost })...)
+	}
+	slices.SortStableFunc(all, func(a, b Use) int { return a.Key.compare(b.Key) })
+	return all
+}
+
+func (m *Manager) usesOf(d *definition) (all []Use) {
+	if d.invalid != "" {
+		return nil
+	}
+	add := func(t target, u Use) {
+		for _, uri := range t.uris {
+			if u.In = uri.VHost; t.isLocal(uri) && !slices.Contains(all, u) {
+				all = append(all, u)
+			}
+		}
+	}
+	source := Use{Key: d.Key, Paused: d.paused, IsSource: true, Queue: m.sourceQueue(d)}
+	dest := Use{Key: d.Key, Paused: d.paused, In: d.VHost}
+	switch d.Kind {
+	case FederatedExchange:
+		source.Exchange, dest.Exchange = d.upstreamName, d.Name
+		all = append(all, dest)
+	case FederatedQueue:
+		dest.Queue = d.Name
+		all = append(all, dest)
+	default:
+		source.Exchange, dest.Queue, dest.Exchange = d.shovel.source.exchange, d.shovel.dest.queue, d.shovel.dest.exchange
+		add(d.shovel.dest.target, dest)
+	}
+	add(d.source(), source)
+	return all
+}
+
+// source returns the broker that a valid link reads from.
+func (d *definition) source() target {
+	if d.shovel != nil {
+		return d.shovel.source.target
+	}
+	return d.upstream.target
+}
+
+// sourceQueue returns the queue that a valid link consumes from, or "" for an AMQP 1.0 address.
+func (m *Manager) sourceQueue(d *definition) string {
+	switch {
+	case d.Kind == FederatedQueue:
+		return d.upstreamName
+	case d.shovel != nil && d.shovel.source.hasQueue:
+		return d.shovel.source.queue
+	}
+	return m.internalQueue(d).name
+}
+
+// pausedSources returns the argument of broker.LinkStore.SetPausedSources.
+func (m *Manager) pausedSources(links map[Key]*definition) map[meta.Name]bool {
+	all := map[meta.Name]bool{}
+	for _, d := range links {
+		if !d.paused {
+			continue
+		}
+		for _, u := range m.usesOf(d) {
+			if u.IsSource {
+				all[meta.Name{VHost: u.In, Name: u.Queue}] = true
+			}
+		}
+	}
+	return all
+}
+
+func (k Key) compare(o Key) int {
+	return cmp.Or(cmp.Compare(k.VHost, o.VHost), cmp.Compare(k.Name, o.Name), cmp.Compare(k.Kind, o.Kind),
+		cmp.Compare(k.Upstream, o.Upstream), cmp.Compare(k.Override, o.Override))
+}

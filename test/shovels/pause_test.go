@@ -1,0 +1,193 @@
+package shovels
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/server"
+)
+
+const (
+	theShovel   = "leveret/links/shovel/%2F/s"
+	theUpstream = "leveret/links/federation-upstream/%2F/s"
+	smallEdit   = `{"changes":{"reconnect-delay":2}}`
+)
+
+// expectReply checks the status of a response, and that its body contains a text.
+func (n *node) expectReply(user, method, path, body string, status int, text string) {
+	n.t.Helper()
+	if code, got := n.callAs(user, method, path, body); code != status || !strings.Contains(got, text) {
+		n.t.Fatalf("%s %s: got %d %s, want %d with %q", method, path, code, got, status, text)
+	}
+}
+
+func (n *node) expectEmptyForAMinute(queue string) {
+	n.t.Helper()
+	if time.Sleep(time.Minute); n.ready(queue) != 0 {
+		n.t.Fatalf("%s has %d messages during the pause", queue, n.ready(queue))
+	}
+}
+
+func TestPausesUseUpNoDeliveryLimit(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", deliveryLimit(0))
+		n.declare("b", capacity(1))
+		n.send("", "a", numbered(0, 5)...)
+		set("")
+		for range 3 {
+			n.awaitPending(4)
+			n.call("PUT", theShovel+"/pause?force=true", "")
+			if s := n.links()[0]; s != (status{State: "paused", Forwarded: 1}) {
+				t.Fatalf("the status after the pause is %+v", s)
+			}
+			n.awaitReady("a", 4)
+			n.call("PUT", theShovel+"/resume", "")
+		}
+		n.expectOnly("b", 0, 5)
+	})
+}
+
+func TestPausedShovelKeepsItsSource(t *testing.T) {
+	for name, c := range map[string]struct {
+		keys, query string
+		args        amqp.Table
+	}{
+		"queue":    {aToB, "", nil},
+		"stream":   {aToB, "", streamType},
+		"expiring": {aToB, "?force=true", amqp.Table{"x-expires": 10_000}},
+		"exchange": {`"src-exchange":"amq.fanout","dest-queue":"b"`, "", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+				n.declare("a", c.args)
+				n.check(n.ch.QueueBind("a", "", "amq.fanout", false, nil))
+				n.shovel(uri, uri, c.keys)
+				n.await("running", "")
+				n.send("amq.fanout", "", numbered(0, 2)...)
+				n.expect("b", 0, 2)
+				n.call("PUT", theShovel+"/pause"+c.query, "")
+				n.send("amq.fanout", "", numbered(2, 5)...)
+				n.shovel(uri, uri, c.keys) // none of these three resumes it
+				n.call("PUT", theShovel+"/edit", smallEdit)
+				n.call("DELETE", "shovels/vhost/%2F/s/restart", "")
+				n.expectEmptyForAMinute("b")
+				n.call("PUT", theShovel+"/resume", "")
+				n.expectOnly("b", 2, 5)
+			})
+		})
+	}
+}
+
+func TestPausedUpstreamFollowsNewBindings(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		n.setAs("guest", "federation-upstream", fmt.Sprintf(`{"value":{"uri":%q,"exchange":"amq.direct"}}`, uri))
+		n.call("PUT", "policies/%2F/p", `{"pattern":"^amq.topic$","definition":{"federation-upstream":"s"}}`)
+		n.await("running", "")
+		n.call("PUT", theUpstream+"/pause", "")
+		n.declare("b", nil)
+		n.check(n.ch.QueueBind("b", "new", "amq.topic", false, nil))
+		time.Sleep(time.Second)
+		n.send("amq.direct", "new", numbered(0, 3)...)
+		n.expectEmptyForAMinute("b")
+		n.expectReply("guest", "GET", "federation-links/state/down", "", 200, "[]")
+		n.expectReply("guest", "PUT", theUpstream+"/edit", `{"changes":{"exchange":"x"}}`, 409, "internal queue")
+		n.call("PUT", theUpstream+"/resume", "")
+		n.expectOnly("b", 0, 3)
+	})
+}
+
+func TestRiskyPausesAndEditsAreRefused(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		run := func(uri, keys string) {
+			n.shovel(uri, "amqp://", keys)
+			time.Sleep(2 * time.Second)
+			n.await("running", "")
+		}
+		for _, key := range []string{"message-ttl", "max-length", "expires"} {
+			n.declare(key, amqp.Table{"x-" + key: 60_000})
+			run(uri, `"dest-queue":"b","src-queue":"`+key+`"`)
+			n.expectReply("guest", "PUT", theShovel+"/pause", "", 409, "has "+key)
+		}
+		refused := func(text string) {
+			t.Helper()
+			n.expectReply("guest", "PUT", theShovel+"/pause", "", 409, text)
+			n.expectReply("guest", "PUT", theShovel+"/edit", smallEdit, 409, text)
+			n.await("running", "")
+		}
+		must(n.ch.QueueDeclare("a", true, true, false, false, nil))
+		run(uri, aToB)
+		refused("'a' is auto-delete, so")
+		n.addUser("app", "", `^amq\.gen`, `^amq\.gen`, `^amq\.`)
+		run("amqp://app:app@"+n.Addr(), `"src-exchange":"amq.fanout","dest-queue":"b"`)
+		refused("exclusive queue")
+		n.declare("a", nil)
+		run(n.uri(), pull10)
+		refused("AMQP 1.0 does not reveal")
+	})
+}
+
+func TestPauseAndItsCountAreStored(t *testing.T) { testbubble.Run(t, testPauseAndItsCountAreStored) }
+
+func testPauseAndItsCountAreStored(t *testing.T) {
+	dir := t.TempDir()
+	durable := func(o *server.Options) { o.DataDir = dir }
+	n := start(t, durable)
+	n.shovel("amqp://", "amqp://", aToB+`,"src-delete-after":5`)
+	n.await("running", "")
+	n.send("", "a", numbered(0, 2)...)
+	n.expectOnly("b", 0, 2)
+	n.expectReply("guest", "PUT", theShovel+"/edit", smallEdit, 409, "pause the shovel first")
+	n.call("PUT", theShovel+"/pause", "")
+	n.call("PUT", theShovel+"/edit", smallEdit)
+	n.send("", "a", numbered(2, 1200)...)
+	n.stop()
+
+	n = start(t, durable)
+	n.expectEmptyForAMinute("b")
+	n.expectReply("guest", "DELETE", "queues/%2F/a?if-unused=true", "", 400, "in use")
+	if found := n.call("GET", "leveret/attention?all=true", ""); !strings.Contains(found, "link_paused") ||
+		strings.Contains(found, "no_consumers") {
+		t.Errorf("want a note on the pause, and no problem with its source: %s", found)
+	}
+	definitions, other := n.call("GET", "definitions", ""), start(t)
+	other.call("POST", "definitions", definitions)
+	other.await("paused", "")
+	other.call("PUT", theShovel+"/resume", "")
+	other.call("POST", "definitions", definitions)
+	other.expectReply("guest", "GET", theShovel, "", 200, `"paused":false`)
+
+	n.call("PUT", theShovel+"/resume", "")
+	n.expectOnly("b", 2, 5)
+	n.call("DELETE", "queues/%2F/a?if-unused=true", "")
+}
+
+func TestPausesAndEditsGrantNoAccess(t *testing.T) {
+	testbubble.Run(t, testPausesAndEditsGrantNoAccess)
+}
+
+func testPausesAndEditsGrantNoAccess(t *testing.T) {
+	n := start(t)
+	n.addUser("pol", "policymaker", "^[ab]$", `^amq\.default$`, "^a$")
+	n.addUser("app", "management", ".*", ".*", ".*")
+	n.shovel("amqp://", "amqp://", `"src-queue":"secret","dest-queue":"b"`)
+	actions := []string{"/pause", "/edit", "/resume"}
+	for _, action := range actions {
+		n.expectReply("pol", "PUT", theShovel+action, smallEdit, 400, "access to queue 'secret'")
+		n.expectReply("app", "PUT", theShovel+action, smallEdit, 401, "")
+	}
+	n.expectReply("app", "GET", "leveret/link-uses/%2F", "", 200, `"name":null,"paused":false,"role":"source"`)
+
+	n.shovel("amqp://", "amqp://", aToB)
+	n.expectReply("pol", "PUT", theShovel+"/edit", `{"changes":{"src-queue":"secret"}}`, 400, "access to queue")
+	n.expectReply("pol", "PUT", theShovel+"/edit", `{"revision":999999,"changes":{"ack-mode":null}}`, 409, "meantime")
+	n.expectReply("pol", "PUT", theShovel+"/edit", smallEdit, 204, "")
+	for _, action := range actions {
+		n.call("PUT", theShovel+action, smallEdit)
+		n.expectReply("guest", "GET", theShovel, "", 200, `"user":"pol"`)
+	}
+}
