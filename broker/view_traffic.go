@@ -2,6 +2,7 @@ package broker
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/queue"
@@ -54,6 +55,15 @@ var QueueTypes = [3]string{"classic", "quorum", "stream"}
 
 func typeIndex(kind string) int { return max(slices.Index(QueueTypes[:], kind), 0) }
 
+// IsMQTTSession reports whether a queue belongs to the session of an MQTT client.
+func IsMQTTSession(queue string) bool { return strings.HasPrefix(queue, "mqtt-subscription-") }
+
+// KeepsForLater reports whether the ready messages of a queue are no backlog, because it is a stream or the session of
+// an MQTT client that is offline.
+func KeepsForLater(queue string, isStream bool, consumers int) bool {
+	return isStream || consumers == 0 && IsMQTTSession(queue)
+}
+
 // Traffic holds the totals of a virtual host or the node: the counters of all publishers and
 // queues, including closed and deleted ones, and the messages that are currently in the queues.
 type Traffic struct {
@@ -62,6 +72,7 @@ type Traffic struct {
 	Read       [Protocols]uint64        // see Stream.CountRead; not part of ByType
 	ByType     [len(QueueTypes)]queue.Counters
 	Ready      int
+	Kept       int // the part of Ready that is no backlog; see KeepsForLater
 	Unacked    int
 	Length     int // see queue.Stats.Length
 	Bytes      int64
@@ -77,6 +88,7 @@ func (t *Traffic) add(o *Traffic) {
 		t.ByType[i].Add(&o.ByType[i])
 	}
 	t.Ready += o.Ready
+	t.Kept += o.Kept
 	t.Unacked += o.Unacked
 	t.Length += o.Length
 	t.Bytes += o.Bytes
@@ -97,6 +109,9 @@ func (t *Traffic) addCounters(q *queue.Queue, c *queue.Counters) {
 func (t *Traffic) addQueue(q *queue.Queue, s *queue.Stats) {
 	t.addCounters(q, &s.Counters)
 	t.Ready += s.Ready
+	if KeepsForLater(q.Options().Name, q.IsStream(), s.Consumers) {
+		t.Kept += s.Ready
+	}
 	t.Unacked += s.Unacked
 	t.Length += s.Length()
 	t.Bytes += s.Bytes

@@ -148,7 +148,7 @@ const mqttQoS0Type = "rabbit_mqtt_qos0_queue"
 // ListedType is v.Type, except that it has RabbitMQ's type for the QoS 0 queue of an MQTT session that ends with its
 // connection. That queue is a classic queue in every other respect.
 func ListedType(v *broker.QueueView) string {
-	if v.Exclusive && strings.HasPrefix(v.Name, "mqtt-subscription-") && strings.HasSuffix(v.Name, "qos0") {
+	if v.Exclusive && broker.IsMQTTSession(v.Name) && strings.HasSuffix(v.Name, "qos0") {
 		return mqttQoS0Type
 	}
 	return v.Type()

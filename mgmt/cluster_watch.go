@@ -27,11 +27,16 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 		query.Del("show")
 		query.Set(availabilityParameter, show)
 	}
+	// For showBacklog its rows stay, because too many are better than a hidden backlog.
+	if query.Del(kindParameter); show == showBacklog || show == showMQTT {
+		query.Del("show")
+		query.Set(kindParameter, show)
+	}
 	responses := map[string]object{}
 	c.queryPeers("/api/leveret/watch", query.Encode(), false, func(node string, body []byte) {
 		v, err := parseJSON(body)
 		if o, ok := v.(object); ok && err == nil {
-			if _, knows := member(member(o, "counts"), show).(int64); byAvailability && !knows {
+			if _, knows := member(member(o, "counts"), show).(int64); (byAvailability || show == showMQTT) && !knows {
 				o.set("rows", list{})
 				o.set("found", int64(0))
 			}

@@ -71,12 +71,25 @@ var watchFilters = []watchFilter{
 	{"messages", func(q *feedRow) bool { return q.messages() > 0 }},
 	{"growing", func(q *feedRow) bool { return q.growth > 0 }},
 	{"unconsumed", func(q *feedRow) bool {
-		return q.ready > 0 && q.consumers == 0 && q.deadLetterSources == nil && q.kind != stream
+		return q.ready > 0 && q.consumers == 0 && q.deadLetterSources == nil && !q.keepsForLater()
 	}},
 	{"dead", func(q *feedRow) bool { return q.messages() > 0 && q.deadLetterSources != nil }},
 	{"paused", func(q *feedRow) bool { return q.paused }},
 	{"degraded", func(q *feedRow) bool { return q.replicas.Availability == broker.Degraded }},
 	{"down", func(q *feedRow) bool { return q.replicas.Availability == broker.Down }},
+	{showBacklog, func(q *feedRow) bool { return !q.keepsForLater() }},
+	{showMQTT, func(q *feedRow) bool { return broker.IsMQTTSession(q.name) }},
+}
+
+const (
+	showBacklog = "backlog"
+	showMQTT    = "mqtt"
+	// kindParameter carries those two filters to a peer; see clusterResponse.
+	kindParameter = "kind"
+)
+
+func (q *feedRow) keepsForLater() bool {
+	return broker.KeepsForLater(q.name, q.kind == stream, q.consumers)
 }
 
 // watchOrders are the values of the query parameter "sort". Equal rows stay sorted by virtual host
@@ -112,11 +125,12 @@ func (c *request) newWatcher() (*watcher, error) {
 	}
 	kind := cmp.Or(c.query.Get("show"), "all")
 	if c.peer != nil {
-		kind = cmp.Or(c.query.Get(availabilityParameter), kind) // see clusterResponse
+		kind = cmp.Or(c.query.Get(availabilityParameter), c.query.Get(kindParameter), kind) // see clusterResponse
 	}
 	i := slices.IndexFunc(watchFilters, func(s watchFilter) bool { return s.name == kind })
 	if i < 0 {
-		return nil, badField("show", "must be all, messages, growing, unconsumed, dead, paused, degraded or down")
+		return nil, badField("show",
+			"must be all, messages, growing, unconsumed, dead, paused, degraded, down, backlog or mqtt")
 	}
 	w.filter = watchFilters[i].matches
 	by := cmp.Or(c.query.Get("sort"), "name")

@@ -210,7 +210,8 @@ func TestWatchFiltersSortsAndPages(t *testing.T) {
 			}
 		}
 		counts := ts.openWatch("guest", "name=o&vhost=%2F&show=paused&limit=0")().Counts
-		if want := map[string]int{"all": 3, "messages": 3, "growing": 0, "unconsumed": 2, "dead": 1,
+		if want := map[string]int{"all": 3, "backlog": 3, "mqtt": 0,
+			"messages": 3, "growing": 0, "unconsumed": 2, "dead": 1,
 			"paused": 1, "degraded": 0, "down": 0}; !reflect.DeepEqual(counts, want) {
 			t.Errorf("%v, want %v", counts, want)
 		}

@@ -286,6 +286,7 @@ var deliverStats = []stat{
 // lengthStats are the numbers of messages in queues.
 var lengthStats = []stat{
 	{"messages", []int{statLength}}, {"messages_ready", []int{statReady}}, {"messages_unacknowledged", []int{statUnacked}},
+	{"messages_kept", []int{statKept}}, // Leveret extension
 }
 
 // statsObject is a JSON object of stats and their "_details". It is computed when it is encoded.

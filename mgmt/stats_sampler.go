@@ -31,6 +31,7 @@ const (
 	statReady
 	statUnacked
 	statLength
+	statKept
 	statReceived
 	statSent
 	vectorLen
@@ -92,6 +93,7 @@ func trafficVector(t *broker.Traffic) (v vector) {
 	}
 	v.setPublishes(&t.Publish)
 	v[statReady], v[statUnacked], v[statLength] = uint64(t.Ready), uint64(t.Unacked), uint64(t.Length)
+	v[statKept] = uint64(t.Kept)
 	return v
 }
 

@@ -149,16 +149,19 @@ groups:
   - name: leveret-queues
     rules:
       # Streams are exempt from the next two rules, because consuming does not remove their messages.
+      # So are the sessions of offline MQTT clients, which have one rule for all of them.
       - alert: LeveretQueueWithoutConsumers
         expr: >-
-          max without (instance) (rabbitmq_detailed_queue_messages_ready) > 0
+          max without (instance) (rabbitmq_detailed_queue_messages_ready{queue!~"mqtt-subscription-.*"}) > 0
           and max without (instance) (rabbitmq_detailed_queue_consumers) == 0
           unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has {{ $value }} messages but no consumers"
-          next_step: "Start the consuming application. If this is a dead-letter queue, fix the cause and redrive the messages."
+          next_step: >-
+            Start the consuming application, or resume the queue's link if it is paused.
+            If this is a dead-letter queue, fix the cause and redrive the messages.
 
       - alert: LeveretQueueBacklogGrowing
         expr: >-
@@ -166,11 +169,23 @@ groups:
           and max without (instance) (rabbitmq_detailed_queue_messages_ready)
             > max without (instance) (rabbitmq_detailed_queue_messages_ready offset 5m)
           unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
+          unless on (job, vhost, queue) rabbitmq_detailed_queue_consumers{queue=~"mqtt-subscription-.*"} == 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The backlog of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has grown to {{ $value }} messages"
           next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+
+      - alert: LeveretOfflineMQTTSessionsLarge
+        expr: >-
+          count without (instance, queue) (
+            rabbitmq_detailed_queue_messages_ready{queue=~"mqtt-subscription-.*"} > 10000
+            and rabbitmq_detailed_queue_consumers == 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} offline MQTT sessions in virtual host {{ $labels.vhost }} have more than 10,000 messages each"
+          next_step: "Delete the sessions of retired clients, or limit all sessions by a policy with max-length or message-ttl."
 
       # A consumer that replays a stream has a high lag too, but its lag falls.
       - alert: LeveretStreamConsumerLagGrowing
@@ -217,3 +232,35 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} dropped dead letters that no queue accepted"
           next_step: "Run `leveret doctor` for the source queue, then bind a queue to its dead-letter exchange."
+
+  # The label name is a shovel, or a federated exchange or queue. A paused link fires none of these rules.
+  - name: leveret-links
+    rules:
+      # A static shovel is also stopped when it has finished.
+      - alert: LeveretLinkDown
+        expr: >-
+          max without (instance, state) (
+            rabbitmq_detailed_link_info{state=~"starting|failed|stopped|waiting|dormant"}
+            unless rabbitmq_detailed_link_info{type="static", state="stopped"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shovel or federation link {{ $labels.name }} in virtual host {{ $labels.vhost }} is not running"
+          next_step: "Run `leveret doctor`, or open the link's page in the management UI, for its last error."
+
+      - alert: LeveretLinkBlocked
+        expr: max without (instance) (rabbitmq_detailed_link_info{state="blocked"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The destination of link {{ $labels.name }} in virtual host {{ $labels.vhost }} accepts no messages"
+          next_step: "Clear the destination's alarm, or consume from its full queue."
+
+      - alert: LeveretShovelMessagesDropped
+        expr: >-
+          sum without (instance) (
+            increase(rabbitmq_detailed_link_messages_unroutable_total{type=~"dynamic|static"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Shovel {{ $labels.name }} dropped messages that its destination could not route"
+          next_step: "Bind a queue to the destination exchange, or set the shovel's dest-unroutable to hold."

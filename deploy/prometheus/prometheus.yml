@@ -13,10 +13,10 @@ scrape_configs:
     static_configs:
       - targets: &nodes ["host1:15692", "host2:15692", "host3:15692"]
 
-  # This job has up to nine series per queue.
+  # This job has up to nine series per queue, and five per link.
   - job_name: leveret-queues
     metrics_path: /metrics/detailed
     params:
-      family: [queue_coarse_metrics, queue_consumer_count, queue_replica_metrics, stream_consumer_metrics, kafka_group_metrics]
+      family: [queue_coarse_metrics, queue_consumer_count, queue_replica_metrics, stream_consumer_metrics, kafka_group_metrics, link_metrics]
     static_configs:
       - targets: *nodes

@@ -47,18 +47,25 @@ func (n *node) runCtl(words string) {
 // API, the doctor and the shipped alert rules say about each.
 func TestOperatorsSeeFailures(t *testing.T) {
 	testcluster.NeedProcesses(t, "promtool")
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, linkConfig)
 	first, second, third := nodes[0], nodes[1], nodes[2]
 	awaitVoters(t, nodes)
 	third.declareFilled("invoices", amqp.Table{"x-queue-type": "quorum"}, 0)
 	third.declareFilled("unreplicated", nil, 0)
 	first.declareFilled("events", amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 1}, 3)
 	first.declareFilled("jobs", nil, 0)
+	first.declareFilled("outbox", nil, 0)
 	for _, n := range nodes {
 		n.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 0", "rabbitmq_queues_without_quorum 0")
 	}
 	alerts := newAlertTests(t, nodes)
+	awaitLinkPlugins(t, nodes)
+	first.setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "outbox", "dest-uri": "amqp://",
+		"dest-exchange": "amq.fanout"})
+	first.awaitLinks("running", "s")
 	provokeGroupAlert(first, alerts)
+	provokeLinkAlerts(first, alerts)
+	provokeSessionAlert(first, alerts)
 	alerts.expect("healthy")
 	checkAuditLog(t, nodes)
 	provokeLoadAlerts(first, alerts)
@@ -187,4 +194,42 @@ func provokeGroupAlert(n *node, alerts *alertTests) {
 	alerts.expect("abandoned group", "KafkaGroupWithoutMembers")
 	n.deleteByAPI("vhosts/kafka", "")
 	awaitSameDefinitions(n.t, alerts.nodes)
+}
+
+// provokeLinkAlerts takes the shovel s, which reads the queue outbox, through its states, and deletes both.
+func provokeLinkAlerts(n *node, alerts *alertTests) {
+	ch := n.open()
+	alerts.expectOver("unroutable", func() map[string]string {
+		ch.Publish("outbox", amqp.Transient, "lost")
+		return alerts.scrape()
+	}, "ShovelMessagesDropped")
+	change := func(action, body, state string) {
+		n.put("leveret/links/shovel/%2F/s/"+action, body)
+		n.awaitLinks(state, "s")
+	}
+	change("edit", `{"changes":{"dest-exchange":"missing"}}`, "failed")
+	alerts.expect("failed link", "LinkDown")
+	change("pause", "", "paused")
+	alerts.expect("paused link")
+	ch.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	ch.Publish("outbox", amqp.Transient, "held")
+	change("edit", `{"changes":{"dest-exchange":null,"dest-queue":"full"}}`, "paused")
+	change("resume", "", "blocked")
+	alerts.expect("blocked link", "LinkBlocked")
+	change("pause", "", "paused") // a shovel that is still stopping could declare its queues again
+	n.deleteShovel("s")
+	n.deleteByAPI("queues/%2F/outbox", "")
+}
+
+// provokeSessionAlert fills the queue of an offline MQTT session, and deletes it.
+func provokeSessionAlert(n *node, alerts *alertTests) {
+	const session = "mqtt-subscription-sensorqos1"
+	ch := n.open()
+	ch.Declare(session, true, nil)
+	alerts.expectOver("offline session", func() map[string]string {
+		ch.Publish(session, amqp.Transient, slices.Repeat([]string{"21.5"}, 400)...)
+		return alerts.scrape()
+	})
+	alerts.expect("large offline session", "OfflineMQTTSessionsLarge")
+	n.deleteByAPI("queues/%2F/"+session, "")
 }
