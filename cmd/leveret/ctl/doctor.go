@@ -37,6 +37,7 @@ type diagnosis struct {
 	config   Config
 	info     *nodeInfo
 	findings []finding
+	notes    []finding // printed, but no reason to fail
 }
 
 func (d *diagnosis) addFinding(code, fix, format string, values ...any) {
@@ -150,13 +151,13 @@ func (d *diagnosis) addConfigProblems() {
 func (d *diagnosis) report() error {
 	d.addConfigProblems()
 	if d.formatter == "json" {
-		all := []any{}
-		for _, f := range d.findings {
-			all = append(all, Table{{"code", f.code}, {"text", f.text}, {"fix", f.fix}})
+		result := Table{{"node", d.nodeName()}, {"findings", findingTables(d.findings)}}
+		if len(d.notes) > 0 {
+			result = append(result, Pair{"notes", findingTables(d.notes)})
 		}
-		fmt.Fprintln(d.out, string(appendJSON(nil, Table{{"node", d.nodeName()}, {"findings", all}})))
+		fmt.Fprintln(d.out, string(appendJSON(nil, result)))
 	} else {
-		for _, f := range d.findings {
+		for _, f := range append(d.findings, d.notes...) {
 			fmt.Fprintf(d.out, "%s: %s. %s.\n", f.code, EscapeLine(f.text), EscapeLine(capitalize(f.fix)))
 		}
 		if len(d.findings) == 0 && !d.quiet && !d.silent {
@@ -167,6 +168,14 @@ func (d *diagnosis) report() error {
 		return &Exit{1, pluralize(len(d.findings), "finding")}
 	}
 	return nil
+}
+
+func findingTables(findings []finding) []any {
+	all := []any{}
+	for _, f := range findings {
+		all = append(all, Table{{"code", f.code}, {"text", f.text}, {"fix", f.fix}})
+	}
+	return all
 }
 
 // pluralize returns a count with its noun, such as "2 findings".
@@ -243,7 +252,9 @@ func (d *diagnosis) addNodeFindings() error {
 	}
 	for _, f := range all {
 		// A note is no problem, except that a paused queue needs an operator to resume it.
-		if code := f.text("code"); code != "alarm" && (f.text("severity") != "note" || code == "paused") {
+		if code := f.text("code"); code == "link_paused" {
+			d.notes = append(d.notes, finding{code, f.text("text"), f.text("fix")})
+		} else if code != "alarm" && (f.text("severity") != "note" || code == "paused") {
 			d.addFinding(code, f.text("fix"), "%s", f.text("text"))
 		}
 	}
