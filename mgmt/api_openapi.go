@@ -200,7 +200,7 @@ func extensionSpecs() map[string]operationSpec {
 		"DELETE session":    {},
 		"DELETE logins":     {},
 		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
-		"GET watch": {query: "vhost:string name:string use_regex:boolean show:string sort:string desc:integer from:integer limit:integer queue:string once:boolean",
+		"GET watch": {query: "vhost:string name:string use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 
 		"GET link-uses/{vhost}":       {response: arraySchema(objectSchema("type:string vhost:string? name:string? paused:boolean role:string queue:string? exchange:string?"))},

@@ -243,6 +243,9 @@ func (w *watcher) selectRows(all []feedRow) (rows []*feedRow, sums, counts objec
 	sums = object{{"ready", sum.ready}, {"unacked", sum.unacked}, {"delayed", sum.delayed}, {"in", round1(rates.in)},
 		{"out", round1(rates.out)}, {"ack", round1(rates.ack)},
 		{"queues", queues}, {"connections", connections}, {"channels", channels}, {"consumers", sum.consumers}}
+	if w.c.query.Get("breakdown") == "true" {
+		sums = append(sums, w.breakdown()...)
+	}
 	return rows, sums, counts
 }
 

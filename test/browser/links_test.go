@@ -407,6 +407,10 @@ func linkViews() []view {
 	}
 	return []view{
 		{"links", "#/shovels", func(p *page) { p.see("ACCESS_REFUSED") }},
+		{"shovel", "#/dynamic-shovels/%2F/audit", func(p *page) { p.see("Last error") }},
+		{"shovel-edit", "#/dynamic-shovels/%2F/orders-to-eu", openDialog("Edit", "Advanced settings")},
+		{"upstream", "#/federation-upstreams/%2F/eu", func(p *page) { p.see("1 link") }},
+		{"links-delete-source", "#/queues/%2F/orders", openDialog("More actions", "Delete…")},
 		{"links-add-shovel", "#/shovels", remote("Add shovel", "Destination broker", "Another broker")},
 		{"links-add-upstream", "#/shovels", openDialog("Add upstream", "Advanced settings")},
 		{"links-add-policy", "#/shovels", openDialog("Add policy")},

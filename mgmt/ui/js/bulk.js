@@ -1,5 +1,6 @@
 // Bulk actions on the selected queues.
 import { apiPath, get, request } from './api.js'
+import { queueDependents } from './dependents.js'
 import { archiveNote, countMessages, countPurged, scheduledNote } from './destructive.js'
 import { showDialog } from './dialog.js'
 import { h, setChildren } from './dom.js'
@@ -39,7 +40,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 	/** @param {'Purge' | 'Delete'} verb */
 	async function confirmDestructive(verb) {
 		const columns =
-			'vhost,name,state,messages,messages_unacknowledged,messages_stored,messages_delayed,' +
+			'vhost,name,type,state,messages,messages_unacknowledged,messages_stored,messages_delayed,' +
 			'messages_scheduled,archive'
 		const all = /** @type {any[]} */ (await get('queues?columns=' + columns))
 		const targets = all.filter(q => selected.has(JSON.stringify([q.vhost, q.name])))
@@ -48,6 +49,9 @@ export function bulkActions(selected, filter, rows, redraw) {
 		const emptyText = messages ? 'The queues have no ready messages.' : 'The queues are empty.'
 		const queues = pluralize(selected.size, 'queue')
 		const messageCount = pluralize(n, 'message')
+		const byVhost = verb === 'Delete' ? [...Map.groupBy(targets, q => q.vhost)] : []
+		const dependents = (await Promise.all(byVhost.map(([vhost, qs]) => queueDependents(vhost, qs)))).flat()
+		const isRisky = n || unknownNote || dependents.length || selected.size > 3
 		await showDialog({
 			title: `${verb} ${queues}?`,
 			danger: true,
@@ -57,8 +61,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 					: n
 						? `Delete ${queues} and ${messageCount}`
 						: `Delete ${queues}`,
-			confirmText:
-				verb === 'Delete' && (n || unknownNote || selected.size > 3) ? `delete ${selected.size}` : undefined,
+			confirmText: verb === 'Delete' && isRisky ? `delete ${selected.size}` : undefined,
 			body: [
 				h(
 					'p',
@@ -66,6 +69,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 					unknownNote,
 					verb === 'Delete' && archiveNote(targets),
 				),
+				dependents.map(text => h('p', text)),
 				h(
 					'ul.preview',
 					selectedQueues()

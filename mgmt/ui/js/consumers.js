@@ -25,5 +25,8 @@ export const isDirect = c => c.protocol === 'Direct 0-9-1'
  */
 export function clientLink(c) {
 	const name = c.channel_details.connection_name
-	return !isDirect(c) ? link('connections', name) : name.startsWith('Shovel') ? '#/shovels' : '#/federation'
+	if (!isDirect(c)) return link('connections', name)
+	// The name lacks the link's virtual host, so it can only filter the list.
+	const [, shovel, upstream] = /^Shovel (.*)|upstream: (.*?), (?:queue|exchange): /s.exec(name) ?? []
+	return '#/shovels?' + new URLSearchParams({ name: shovel ?? upstream ?? '' })
 }

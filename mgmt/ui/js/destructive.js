@@ -1,9 +1,9 @@
 // Confirmation dialogs for destructive actions. Each dialog shows what would be lost, with current counts.
 import { ApiError, apiPath, get, request } from './api.js'
+import { queueDependents } from './dependents.js'
 import { showDialog } from './dialog.js'
 import { h } from './dom.js'
 import { formatList, formatProtocol, formatSize, pluralize } from './format.js'
-import { groupsNote } from './kafka-offsets.js'
 import { notify } from './notifications.js'
 import { downReason, isDown } from './status.js'
 
@@ -113,26 +113,19 @@ export async function confirmDeleteQueue(vhost, queue) {
 	const n = countMessages([q]).messages
 	const consumerNames = (q.consumer_details ?? []).map((/** @type {any} */ c) => c.client_name || c.consumer_tag)
 	const bindingCount = bindings.filter((/** @type {any} */ b) => b.source).length
-	const groups = q.type === 'stream' && (await groupsNote(vhost, [queue]))
+	const dependents = await queueDependents(vhost, [q], bindings)
+	const facts = [
+		n ? `${pluralize(n, 'message')} will be deleted.${scheduledNote([q])}${archiveNote([q])}` : 'The queue is empty.',
+		consumerNames.length &&
+			`${pluralize(consumerNames.length, 'consumer')} will be cancelled: ${formatList(consumerNames)}.`,
+		bindingCount && `${pluralize(bindingCount, 'binding')} will be removed.`,
+	]
 	const done = await showDialog({
 		title: `Delete ${queue}?`,
 		danger: true,
 		confirm: n ? `Delete queue and ${pluralize(n, 'message')}` : 'Delete queue',
-		confirmText: n || consumerNames.length || groups ? queue : undefined,
-		body: h(
-			'p',
-			[
-				n
-					? `${pluralize(n, 'message')} will be deleted.${scheduledNote([q])}${archiveNote([q])}`
-					: 'The queue is empty.',
-				consumerNames.length &&
-					`${pluralize(consumerNames.length, 'consumer')} will be cancelled: ${formatList(consumerNames)}.`,
-				groups,
-				bindingCount && `${pluralize(bindingCount, 'binding')} will be removed.`,
-			]
-				.filter(Boolean)
-				.join(' '),
-		),
+		confirmText: n || consumerNames.length || dependents.length ? queue : undefined,
+		body: [facts.filter(Boolean).join(' '), ...dependents].map(text => h('p', text)),
 		async onSubmit() {
 			await request('DELETE', apiPath`queues/${vhost}/${queue}`)
 			notify(`Deleted ${queue}.`)

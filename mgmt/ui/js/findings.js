@@ -5,6 +5,7 @@ import { formatDateTime, formatDuration, pluralize } from './format.js'
 import { link } from './location.js'
 import { menu } from './menu.js'
 import { runAction } from './notifications.js'
+import { queueLabel } from './queue-name.js'
 import { session } from './session.js'
 import { findingTexts } from './status.js'
 
@@ -66,7 +67,11 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
 function actionUrl(f) {
 	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
 	if (f.code === 'links_suspended') return link('shovels')
-	if (f.code.startsWith('link_')) return link(f.evidence.upstream ? 'federation' : 'shovels')
+	if (f.code.startsWith('link_') && f.vhost && (f.evidence.upstream || !(f.evidence.links > 1)))
+		return f.evidence.upstream
+			? link('federation-upstreams', f.vhost, f.evidence.upstream)
+			: link('dynamic-shovels', f.vhost, f.evidence.name)
+	if (f.code.startsWith('link_')) return link('shovels')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
@@ -99,7 +104,7 @@ export function findingList() {
 	function createRow(f) {
 		const wording = findingTexts[f.code] ?? { title: f.code, action: 'View' }
 		const node = nodeOf(f)
-		const name = f.queues > 1 ? 'queues' : f.queue || exchangeOf(f) || node
+		const name = f.queues > 1 ? 'queues' : queueLabel(f.queue) || exchangeOf(f) || node
 		const actionButton =
 			f.code === 'paused' && f.queues < 2
 				? h(
@@ -173,7 +178,7 @@ export function findingList() {
 		syncChildren(rows, shown, findingKey, createRow, (li, f) => {
 			const description = findingTexts[f.code]?.describe(f.evidence) ?? f.text
 			if (f.queues > 1) setText(li.children[1], pluralize(f.queues, 'queue'))
-			setText(li.children[2], f.queues > 1 ? `Longest queue: ${f.queue}. ${description}` : description)
+			setText(li.children[2], f.queues > 1 ? `Longest queue: ${queueLabel(f.queue)}. ${description}` : description)
 			setText(
 				li.children[3],
 				f.since && Date.now() - f.since > 60_000 ? formatDuration(Date.now() - f.since) : '',

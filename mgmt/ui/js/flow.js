@@ -1,7 +1,7 @@
 // The flow diagram of a queue: its bindings, its message counts and its consumers.
 import { clientLink, isDirect, isLink, isSubscription } from './consumers.js'
 import { h, setAttr, setText, svg, syncChildren } from './dom.js'
-import { formatCount, formatRate, pluralize } from './format.js'
+import { formatCount, formatProtocol, formatRate, pluralize } from './format.js'
 import { link } from './location.js'
 import { menu } from './menu.js'
 import { describeBacklog, hasTrend } from './status.js'
@@ -18,6 +18,7 @@ import { describeBacklog, hasTrend } from './status.js'
  *   active: boolean,
  *   activity_status: string,
  *   client_name?: string,
+ *   protocol?: string,
  *   messages_unacknowledged?: number,
  *   offset_lag?: number,
  *   rate?: number,
@@ -204,6 +205,7 @@ export function flowDiagram(o) {
 			meter.classList.toggle('full', unackedBox >= prefetch)
 			meter.firstChild.style.width = `${Math.min(100, (unackedBox / (prefetch || 1)) * 100)}%`
 			const usage = [
+				!isDirect(c) && c.protocol && formatProtocol(c.protocol),
 				!isSubscription(c) && label,
 				isLink(c) && `link credit ${formatCount(c.link_credit ?? 0)}`,
 				c.active && c.offset_lag !== undefined && `lag ${formatCount(c.offset_lag)}`,

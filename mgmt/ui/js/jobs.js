@@ -44,8 +44,9 @@ export const describeSkipped = j =>
  * Warns about the destinations whose length limit would drop messages to make space.
  * @param {{vhost: string, queue: string, messages: number}[]} targets
  * @param {AbortSignal} signal
+ * @param {boolean} [waits] the move retries a rejected message, as a shovel does
  */
-export async function describeOverflow(targets, signal) {
+export async function describeOverflow(targets, signal, waits) {
 	const columns = '?columns=messages_ready,arguments,effective_policy_definition'
 	return Promise.all(
 		targets.slice(0, 20).map(async t => {
@@ -54,17 +55,22 @@ export async function describeOverflow(targets, signal) {
 				return h('p', h('b.error', `The length limit of ${t.queue} could not be checked.`))
 			const valuesOf = (/** @type {string} */ key) =>
 				[q.arguments?.['x-' + key], q.effective_policy_definition?.[key]].filter(v => v !== undefined)
-			if ((valuesOf('overflow')[0] ?? 'drop-head') !== 'drop-head') return null
 			const surplus = q.messages_ready + t.messages - Math.min(...valuesOf('max-length'))
-			if (surplus > 0)
-				return h(
-					'p',
-					h('b.error', `${t.queue} will exceed max-length and remove ${pluralize(surplus, 'message')}.`),
-				)
-			return (
-				valuesOf('max-length-bytes').length > 0 &&
-				h('p', `${t.queue} removes its oldest messages if it exceeds max-length-bytes.`)
-			)
+			const drops = (valuesOf('overflow')[0] ?? 'drop-head') === 'drop-head'
+			const has = (/** @type {string} */ key) => valuesOf(key).length > 0
+			const count = surplus > 0 && pluralize(surplus, 'message')
+			const rejected = waits ? 'The move then waits for space.' : 'Rejected messages stay in the source.'
+			return [
+				count &&
+					(drops
+						? h('b.error', `${t.queue} will exceed max-length and remove ${count}.`)
+						: h('b', `${t.queue} will reach max-length and reject ${count}. ${rejected}`)),
+				has('max-length-bytes') &&
+					(drops
+						? `${t.queue} removes its oldest messages if it exceeds max-length-bytes.`
+						: `${t.queue} rejects messages beyond max-length-bytes. ${rejected}`),
+				has('group-max-length') && `${t.queue} rejects messages beyond group-max-length. ${rejected}`,
+			].map(note => note && h('p', note))
 		}),
 	)
 }

@@ -41,6 +41,11 @@ const routes = [
 	{ path: /^vhosts(\/[^/]+)?$/, tab: 'Admin', load: () => import('./pages/vhosts.js') },
 	{ path: /^policies(\/[^/]+\/[^/]+)?$/, tab: 'Admin', load: () => import('./pages/policies.js') },
 	{ path: /^((dynamic-)?shovels|federation(-upstreams)?)$/, tab: 'Admin', load: () => import('./pages/links.js') },
+	{
+		path: /^((dynamic-shovels|federation-upstreams)\/[^/]+|shovels)\/[^/]+$/,
+		tab: 'Admin',
+		load: () => import('./pages/link.js'),
+	},
 	{ path: /^limits$/, tab: 'Admin', load: () => import('./pages/limits.js') },
 	{ path: /^definitions$/, tab: 'Admin', load: () => import('./pages/definitions.js') },
 	{ path: /^logs$/, tab: 'Admin', load: () => import('./pages/logs.js') },

@@ -378,6 +378,7 @@ export const findingTexts = {
 	link_unroutable: linkText('Shovel drops messages'),
 	links_suspended: linkText('Links suspended'),
 	link_dormant: linkText('Link dormant'),
+	link_paused: linkText('Link paused'),
 	federation_policy: { ...linkText('Policy federates nothing'), action: 'View policies' },
 	archive_access_denied: archiveText('Archive access denied'),
 	archive_bucket_not_found: archiveText('Archive bucket missing'),

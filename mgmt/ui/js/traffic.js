@@ -3,7 +3,7 @@ import { get } from './api.js'
 import { chart } from './chart.js'
 import { h } from './dom.js'
 import { radioGroup } from './form.js'
-import { formatCount, formatDuration } from './format.js'
+import { formatCount, formatDuration, pluralize } from './format.js'
 import { pollSamples, ranges, toHistory } from './history.js'
 
 /**
@@ -49,9 +49,18 @@ export function trafficCharts(signal, path = 'overview') {
 			element: lengths.element,
 			show(response, range) {
 				const totals = isOverview ? response.queue_totals : response
+				const history = toHistory(totals, ['messages_ready', 'messages_unacknowledged', 'messages_kept'], range)
+				// Only the totals have messages_kept. Those messages would dwarf any backlog.
+				const kept = totals?.messages_kept ?? 0
+				const keptNote = `Excludes ${pluralize(kept, 'message')} in streams and offline MQTT sessions. `
 				lengths.show({
-					...toHistory(totals, ['messages_ready', 'messages_unacknowledged'], range),
-					now: [totals?.messages_ready ?? 0, totals?.messages_unacknowledged ?? 0],
+					...history,
+					points: history.points.map(({ at, values: [ready, unacked, kept] }) => ({
+						at,
+						values: [ready && Math.max(ready - (kept ?? 0), 0), unacked],
+					})),
+					now: [(totals?.messages_ready ?? 0) - kept, totals?.messages_unacknowledged ?? 0],
+					note: (kept ? keptNote : '') + history.note,
 				})
 			},
 		},

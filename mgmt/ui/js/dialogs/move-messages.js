@@ -3,8 +3,9 @@ import { apiPath, get } from '../api.js'
 import { showDialog } from '../dialog.js'
 import { showRemoteBroker } from '../links/remote-broker.js'
 import { h, setText } from '../dom.js'
-import { formatCount, formatList, pluralize } from '../format.js'
+import { formatCount, formatDuration, formatList, pluralize } from '../format.js'
 import { describeOverflow, describeSkipped, runRedrive, startMove, verbsFor } from '../jobs.js'
+import { live } from '../live.js'
 import { link } from '../location.js'
 import { previewShovelMove, shovelMoveFields, startShovelMove } from '../links/move.js'
 import { isPolicymaker, session } from '../session.js'
@@ -58,6 +59,28 @@ function shovelDestinations() {
 	return session.vhosts.length > 1 ? all : all.slice(1)
 }
 
+const alarmNote = () =>
+	!!live.last?.findings.some(f => f.code === 'alarm') &&
+	h('p', h('b', 'An alarm is in effect, which can hold the move until it clears.'))
+
+/**
+ * Describes what slows a move within a virtual host, and what it leaves behind. Such a move is no consumer, so the
+ * queue's pause, limits and groups do not apply.
+ * @param {number} count
+ * @param {number | undefined} rate
+ */
+function describePace(count, rate) {
+	const { name, delayed = 0, unacked = 0 } = live.last?.queue ?? {}
+	const staying = [
+		...(delayed ? [pluralize(delayed, 'scheduled or retrying message')] : []),
+		...(unacked ? [pluralize(unacked, 'unacknowledged message')] : []),
+	]
+	return [
+		!!rate && count > rate && h('p', `At this rate, it takes about ${formatDuration((count / rate) * 1000)}.`),
+		staying.length > 0 && h('p', `${formatList(staying)} will stay in ${name}.`),
+	]
+}
+
 const usesShovel = (/** @type {Record<string, any>} */ v) => v.destination === 'vhost' || v.destination === 'broker'
 
 /**
@@ -72,9 +95,9 @@ async function showShovelPreview(vhost, queue, v, d, signal) {
 	try {
 		const { content, count, targetExists } = await previewShovelMove(vhost, queue, v, signal)
 		const targets = targetExists ? [{ vhost: v.targetVhost, queue: v.target, messages: count }] : []
-		const overflow = await describeOverflow(targets, signal)
+		const overflow = await describeOverflow(targets, signal, true)
 		if (signal.aborted) return
-		d.setStatus(overflow, content)
+		d.setStatus(overflow, content, count > 0 && alarmNote())
 		d.confirm(count ? `Move ${pluralize(count, 'message')}` : 'Move messages', count > 0)
 	} catch (err) {
 		if (!signal.aborted) d.setStatus(/** @type {Error} */ (err).message)
@@ -213,6 +236,8 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 						...(only && !expected && !describeSkipped(job)
 							? ['The message is no longer in the queue.']
 							: describeDryRun(job, vhost, pastTense)),
+						!only && describePace(expected, v.rate),
+						!isDelete && expected > 0 && alarmNote(),
 					)
 					d.confirm(`${verb} ${only ? subject : pluralize(expected, 'message')}`, expected > 0, isDelete)
 				} catch (err) {

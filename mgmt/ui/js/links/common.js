@@ -2,9 +2,11 @@
 // reaches the screen only through describeBroker.
 import { ApiError, apiPath, get } from '../api.js'
 import { h } from '../dom.js'
+import { link } from '../location.js'
 import { isMonitor } from '../session.js'
 
-/** @typedef {{component: string, vhost: string, name: string, value: any}} Parameter */
+/** @typedef {{component: string, vhost: string, name: string}} ParameterName */
+/** @typedef {ParameterName & {value: any}} Parameter */
 /** @typedef {'shovel' | 'federation'} Plugin */
 
 /** The severity and label of each value of link_state. */
@@ -15,6 +17,7 @@ const stateBadges = /** @type {Record<string, [string, string]>} */ ({
 	failed: ['bad', 'Failed'],
 	stopped: ['bad', 'Stopped'],
 	waiting: ['warn', 'Waiting'],
+	paused: ['note', 'Paused'],
 	dormant: ['idle', 'Dormant'],
 })
 
@@ -24,7 +27,22 @@ const stateBadges = /** @type {Record<string, [string, string]>} */ ({
  */
 export const stateBadge = state => stateBadges[state ?? ''] ?? ['idle', state ?? 'Unknown']
 
-/** @param {{component: string, vhost: string, name: string}} p */
+/** @param {ParameterName} p */
+export const describeLink = p => `the ${p.component === 'shovel' ? 'shovel' : 'upstream'} ${p.name}`
+
+/**
+ * Returns the address of the page of a shovel or an upstream.
+ * @param {string} component
+ * @param {string | null | undefined} vhost a static shovel has none
+ * @param {string} name
+ */
+export const linkPage = (component, vhost, name) =>
+	vhost ? link(component === 'shovel' ? 'dynamic-shovels' : 'federation-upstreams', vhost, name) : link('shovels', name)
+
+/** Returns the path at which the node serves a parameter without its passwords. */
+export const linkPath = (/** @type {ParameterName} */ p) => apiPath`leveret/links/${p.component}/${p.vhost}/${p.name}`
+
+/** @param {ParameterName} p */
 export const parameterPath = p => apiPath`parameters/${p.component}/${p.vhost}/${p.name}`
 
 /**

@@ -46,7 +46,7 @@ const transferSettings = prefetchKey => [
 	}),
 ]
 
-const shovelSettings = [
+export const shovelSettings = [
 	setting('src-delete-after', 'Auto-delete', {
 		...oneOf('never', 'queue-length'),
 		advanced: false,
@@ -62,7 +62,7 @@ const shovelSettings = [
 	setting('dest-add-timestamp-header', 'Add the x-shovelled-timestamp header', { kind: 'check' }),
 ]
 
-const upstreamSettings = [
+export const upstreamSettings = [
 	...transferSettings('prefetch-count'),
 	setting('exchange', 'Upstream exchange', { help: 'Default: the name of the federated exchange.' }),
 	setting('queue', 'Upstream queue', { help: 'Default: the name of the federated queue.' }),
@@ -83,6 +83,17 @@ const upstreamSettings = [
 	setting('trust-user-id', 'Keep the user-id property of messages', { kind: 'check' }),
 ]
 
+/** @type {Spec} */
+export const otherKeysField = {
+	name: 'otherKeys',
+	label: 'Other keys',
+	kind: 'area',
+	rows: 3,
+	placeholder: 'name = value',
+	help: pairsHelp,
+	advanced: true,
+}
+
 /**
  * Returns all fields of a parameter's form.
  * @param {Spec[]} specs the fields between the name and "Other keys"
@@ -92,15 +103,7 @@ const parameterFields = specs => [
 	{ name: 'name', label: 'Name', required: true },
 	{ name: 'vhost', label: 'Virtual host', kind: 'select', options: session.vhosts, value: defaultVhost() },
 	...specs,
-	{
-		name: 'otherKeys',
-		label: 'Other keys',
-		kind: 'area',
-		rows: 3,
-		placeholder: 'name = value',
-		help: pairsHelp,
-		advanced: true,
-	},
+	otherKeysField,
 ]
 
 /**
@@ -145,7 +148,7 @@ const reviewReplacement = (component, noun, describeLoss) => async (v, signal) =
  * @param {string} label
  * @returns {Spec[]}
  */
-const endFields = (end, label) => [
+export const endFields = (end, label) => [
 	{
 		name: `${end}-broker`,
 		label: `${label} broker`,
@@ -194,21 +197,50 @@ const endFields = (end, label) => [
  * @param {Record<string, any>} v
  * @param {string} end
  */
-const isAmqp10 = (v, end) => !v[`${end}-broker`] && v[`${end}-protocol`] === 'amqp10'
+export const isAmqp10 = (v, end) => !v[`${end}-broker`] && v[`${end}-protocol`] === 'amqp10'
+
+/**
+ * Returns the keys that name the queue, exchange or address of one end of a shovel.
+ * @param {Record<string, any>} v
+ * @param {string} end
+ */
+export function targetKeys(v, end) {
+	const type = isAmqp10(v, end) ? 'address' : v[`${end}-type`]
+	return {
+		...(type && { [`${end}-${type}`]: requiredValue(v, `${end}-${type}`) }),
+		...(type === 'exchange' && filledValues(v, [`${end}-exchange-key`])),
+	}
+}
 
 /**
  * Returns the parameter keys for one end of a shovel.
  * @param {Record<string, any>} v
  * @param {string} end
  */
-function endKeys(v, end) {
-	const type = isAmqp10(v, end) ? 'address' : v[`${end}-type`]
-	return {
-		...(type === 'address' && { [`${end}-protocol`]: 'amqp10' }),
-		[`${end}-uri`]: v[`${end}-broker`] || remoteUri(v, `${end}-uri`),
-		...(type && { [`${end}-${type}`]: requiredValue(v, `${end}-${type}`) }),
-		...(type === 'exchange' && filledValues(v, [`${end}-exchange-key`])),
+const endKeys = (v, end) => ({
+	...(isAmqp10(v, end) && { [`${end}-protocol`]: 'amqp10' }),
+	[`${end}-uri`]: v[`${end}-broker`] || remoteUri(v, `${end}-uri`),
+	...targetKeys(v, end),
+})
+
+/**
+ * Shows only the fields that apply to the selected brokers and types, now and after each input.
+ * @param {import('../dialog.js').Form} f
+ */
+export function showEndFields(f) {
+	const syncFields = () => {
+		const v = f.values()
+		for (const end of ['src', 'dest']) {
+			showRemoteBroker(f, `${end}-uri`, !v[`${end}-broker`])
+			const type = isAmqp10(v, end) ? 'address' : v[`${end}-type`]
+			f.byName[`${end}-protocol`].show(!v[`${end}-broker`])
+			f.byName[`${end}-type`].show(type !== 'address')
+			for (const key of ['queue', 'exchange', 'exchange-key', 'address'])
+				f.byName[`${end}-${key}`].show(key.split('-')[0] === type)
+		}
 	}
+	f.element.addEventListener('input', syncFields)
+	syncFields()
 }
 
 /** @param {() => void} onChange */
@@ -224,19 +256,7 @@ export const showAddShovelDialog = onChange =>
 		]),
 		onOpen(f) {
 			f.byName.vhost.show(session.vhosts.length > 1)
-			const syncFields = () => {
-				const v = f.values()
-				for (const end of ['src', 'dest']) {
-					showRemoteBroker(f, `${end}-uri`, !v[`${end}-broker`])
-					const type = isAmqp10(v, end) ? 'address' : v[`${end}-type`]
-					f.byName[`${end}-protocol`].show(!v[`${end}-broker`])
-					f.byName[`${end}-type`].show(type !== 'address')
-					for (const key of ['queue', 'exchange', 'exchange-key', 'address'])
-						f.byName[`${end}-${key}`].show(key.split('-')[0] === type)
-				}
-			}
-			f.element.addEventListener('input', syncFields)
-			syncFields()
+			showEndFields(f)
 		},
 		review: reviewReplacement(
 			'shovel',

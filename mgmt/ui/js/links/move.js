@@ -13,11 +13,13 @@ import {
 	pluginAdvice,
 	stateBadge,
 } from './common.js'
+import { queueColumns, sourceDelays, whyNotMovable } from './move-limits.js'
 import { runAction } from '../notifications.js'
 import { isMonitor, session } from '../session.js'
+import { isDown } from '../status.js'
 
 /** @typedef {import('./common.js').Parameter} Parameter */
-/** @typedef {{type: string, state: string, messages_ready: number, messages_delayed?: number}} SourceQueue */
+/** @typedef {import('./move-limits.js').Queue} SourceQueue */
 
 /** Starts the name of each shovel that this module creates. */
 const namePrefix = 'move-messages-'
@@ -39,7 +41,7 @@ export const shovelMoveFields = vhost => [
  * @returns {Promise<SourceQueue>}
  */
 const loadQueue = (vhost, queue, signal) =>
-	get(apiPath`queues/${vhost}/${queue}` + '?columns=type,state,messages_ready,messages_delayed', { signal })
+	get(apiPath`queues/${vhost}/${queue}` + '?columns=' + queueColumns, { signal })
 
 /**
  * Describes what a move would do. count is 0 if it cannot start, and targetExists is true only for a local queue.
@@ -64,15 +66,23 @@ export async function previewShovelMove(vhost, queue, v, signal) {
 	if (!v.target) return { content: null, count: 0 }
 	const count = source.messages_ready
 	if (!count) return { content: `${queue} has no ready messages.`, count: 0 }
+	const refusal = whyNotMovable(source)
+	if (refusal) return { content: h('p', h('b.error', refusal)), count: 0 }
+	const delays = sourceDelays(source)
+	const unacked = source.messages_unacknowledged
 	const declaration = `declared as a durable ${source.type} queue.`
+	const unchecked = 'Its length limit is not checked. A full queue or an alarm there holds the move.'
 	const content = [
 		h('p', `${pluralize(count, 'ready message')} will be moved by a temporary shovel.`),
 		isLocal
 			? !target && h('p', h('b', `${v.target} does not exist in ${v.targetVhost}.`), ` It will be ${declaration}`)
-			: h('p', `If ${v.target} does not exist, it will be ${declaration} Its length limit is not checked.`),
+			: h('p', `If ${v.target} does not exist, it will be ${declaration} ${unchecked}`),
 		!!source.messages_delayed &&
 			h('p', `${pluralize(source.messages_delayed, 'scheduled or retrying message')} will stay in ${queue}.`),
-		source.state === 'paused' && h('p', h('b', `${queue} is paused.`), ' The move starts when you resume it.'),
+		unacked > 0 && h('p', `${pluralize(unacked, 'unacknowledged message')} will stay in ${queue}.`),
+		target && isDown(target) && h('p', h('b', `${v.target} is unavailable. The move waits for it.`)),
+		delays.map(text => h('p', h('b', text))),
+		delays.length > 0 && h('p', 'To avoid that, move the messages to another queue in this virtual host first.'),
 	]
 	return { content, count, targetExists: !!target }
 }
@@ -116,6 +126,7 @@ async function describeProgress({ vhost, name, value }) {
 		const counts =
 			`moved ${pluralize(s.forwarded, 'message')}` +
 			(s.remaining_unacked >= 0 ? `, ${formatCount(s.remaining_unacked)} remaining` : '')
+		if (s.paused) return `${counts}. The shovel ${name} is paused.`
 		return s.reason ? `${counts}. ${stateBadge(s.link_state)[1]}: ${s.reason}` : `${counts} …`
 	} catch (err) {
 		if (!(err instanceof ApiError) || err.status !== 404) throw err

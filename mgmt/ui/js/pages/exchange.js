@@ -3,6 +3,7 @@ import { staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
 import { showBindDialog, unbind } from '../dialogs/bind.js'
 import { copyLinkItem } from '../clipboard.js'
+import { exchangeDependents } from '../dependents.js'
 import { showDialog as question } from '../dialog.js'
 import { h, setChildren, setText, svg, syncChildren } from '../dom.js'
 import { formatCount, formatDateTime, formatDuration, formatRate, formatValue, pluralize } from '../format.js'
@@ -48,17 +49,21 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	const remove = async () => {
 		const delayed = (await get(path + '?columns=messages_delayed')).messages_delayed ?? 0
 		const count = bindings.length + incoming.length
+		const dependents = await exchangeDependents(vhost, name, bindings)
 		await question({
 			title: `Delete ${name}?`,
 			danger: true,
 			confirm: delayed ? `Delete exchange and ${pluralize(delayed, 'message')}` : 'Delete exchange',
-			confirmText: count || delayed ? name : undefined,
-			body: h(
-				'p',
-				delayed > 0 && `${pluralize(delayed, 'delayed message')} will be deleted. `,
-				count > 0 && `${pluralize(count, 'binding')} will be removed. `,
-				'Publishing to this exchange will fail.',
-			),
+			confirmText: count || delayed || dependents.length ? name : undefined,
+			body: [
+				h(
+					'p',
+					delayed > 0 && `${pluralize(delayed, 'delayed message')} will be deleted. `,
+					count > 0 && `${pluralize(count, 'binding')} will be removed. `,
+					'Publishing to this exchange will fail.',
+				),
+				dependents.map(text => h('p', text)),
+			],
 			async onSubmit() {
 				await request('DELETE', path)
 				notify(`Deleted ${name}.`)

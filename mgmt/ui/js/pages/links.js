@@ -1,181 +1,27 @@
 // The page "Shovels and federation". Statuses need the monitoring tag and parameters the policymaker tag, so the page
 // works with either alone.
 import { adminLayout, pageHeader } from '../admin.js'
-import { ApiError, apiPath, get, request } from '../api.js'
+import { ApiError, get } from '../api.js'
 import {
-	confirmDeleteShovel,
 	confirmDeleteUpstream,
 	showAddShovelDialog,
 	showAddUpstreamDialog,
 	showFederationPolicyDialog,
 } from '../links/dialogs.js'
 import { h, setAttr, setChildren, setText } from '../dom.js'
-import { formatCount, formatList, formatRate, formatValue } from '../format.js'
+import { formatList, formatValue } from '../format.js'
 import { linkTable, textsOf } from '../links/table.js'
-import { describeBroker, loadStatuses, pluginAdvice, stateBadge } from '../links/common.js'
+import { describeBroker, linkPage, loadStatuses, pluginAdvice } from '../links/common.js'
+import { changeItems, federationRow, shovelRow, statusFromParameter, statusHeaders } from '../links/rows.js'
 import { poll } from '../live.js'
-import { link, scope } from '../location.js'
+import { scope } from '../location.js'
 import { nameFilter } from '../name-filter.js'
-import { runAction } from '../notifications.js'
 import { isMonitor, isPolicymaker } from '../session.js'
 
 /** @typedef {import('../links/common.js').Parameter} Parameter */
 /** @typedef {import('../links/table.js').LinkRow} LinkRow */
 /** @typedef {import('../dialogs/policy.js').Policy} Policy */
-/** @typedef {Record<string, any>} Status a row of /api/shovels or /api/federation-links */
-
-const statusHeaders = ['State', 'Source', 'Destination', 'Rate/s#', 'Forwarded#', 'Pending#']
-
-/**
- * Returns the badge of a link. A static shovel stays listed after src-delete-after has ended it, which is no error.
- * @param {Status} s
- * @returns {[string, string]}
- */
-const badgeOf = s =>
-	s.link_state === 'stopped' && s.reason?.endsWith('(src-delete-after)')
-		? ['idle', 'Finished']
-		: stateBadge(s.link_state)
-
-/** @returns {LinkRow['cells'][0]} */
-const stateCell = (/** @type {Status} */ s) => [
-	badgeOf(s),
-	// The API names the responding node for a link that no node runs.
-	s.link_state !== 'dormant' && s.link_state !== 'waiting' && s.node,
-]
-
-/** @returns {LinkRow['cells']} */
-const countCells = (/** @type {Status} */ s) => [
-	[formatRate(s.rate)],
-	[formatCount(s.forwarded), s.unroutable > 0 && `${formatCount(s.unroutable)} unroutable`],
-	[formatCount(s.pending), s.remaining_unacked >= 0 && `${formatCount(s.remaining_unacked)} remaining`],
-]
-
-/**
- * Returns the parts of a row that depend on the state of its link.
- * @param {Status} s
- * @param {() => string} restartPath
- * @param {string} description
- * @param {() => void} onChange
- */
-function stateParts(s, restartPath, description, onChange) {
-	const restart = (/** @type {string} */ message) => () =>
-		runAction(() => request('DELETE', restartPath()), message).then(onChange)
-	const isDormant = s.link_state === 'dormant'
-	const started = s.upstream === undefined ? description : `all links of the upstream ${s.upstream}`
-	return {
-		note: s.reason,
-		isError: badgeOf(s)[0] === 'bad',
-		button: isDormant && isPolicymaker() && { text: 'Start', onClick: restart(`Started ${started}.`) },
-		restartItem: !!s.link_state &&
-			!isDormant && {
-				text: 'Restart',
-				onSelect: restart(`Restarted ${description}.`),
-				disabled: s.link_state === 'waiting' ? 'No node can run the link now.' : undefined,
-			},
-	}
-}
-
-/**
- * @param {Status} s
- * @param {'src' | 'dest'} end
- * @returns {LinkRow['cells'][0]}
- */
-function shovelEndCell(s, end) {
-	const address = s[`${end}_address`]
-	if (address !== undefined) return [`address ${formatValue(address)}`, describeBroker(s[`${end}_uri`])]
-	const [queue, exchange, key] = ['queue', 'exchange', 'exchange_key'].map(field => s[`${end}_${field}`])
-	const target =
-		queue !== undefined
-			? `queue ${formatValue(queue) || '(server-named)'}`
-			: exchange !== undefined
-				? `exchange ${formatValue(exchange) || '(default)'}`
-				: end === 'dest' && s.dest_uri
-					? 'original exchange'
-					: '–'
-	return [target + (key ? `, key ${formatValue(key)}` : ''), describeBroker(s[`${end}_uri`])]
-}
-
-/**
- * @param {Status} s
- * @param {() => void} onChange
- * @returns {LinkRow}
- */
-function shovelRow(s, onChange) {
-	const { vhost, name } = s
-	const isStatic = s.type === 'static'
-	const restartPath = () => apiPath`shovels/vhost/${vhost}/${name}/restart`
-	const { restartItem, ...parts } = stateParts(s, restartPath, `the shovel ${name}`, onChange)
-	return {
-		...parts,
-		key: JSON.stringify([vhost, name]) + s.node,
-		name,
-		cells: [
-			[name, isStatic ? 'static' : `in ${vhost}`],
-			stateCell(s),
-			shovelEndCell(s, 'src'),
-			shovelEndCell(s, 'dest'),
-			...countCells(s),
-		],
-		actions: isStatic
-			? []
-			: [
-					restartItem,
-					isPolicymaker() && {
-						text: 'Delete…',
-						danger: true,
-						onSelect: () => confirmDeleteShovel({ vhost, name }, s.src_exchange !== undefined, onChange),
-					},
-				],
-	}
-}
-
-/**
- * Returns what a shovel's parameter says about its status, for when the node does not report one.
- * @param {Parameter} p
- * @returns {Status}
- */
-const statusFromParameter = ({ vhost, name, value }) => ({
-	...Object.fromEntries(
-		Object.entries(value ?? {})
-			.filter(([key]) => /^(src|dest)-/.test(key))
-			.map(([key, v]) => [key.replaceAll('-', '_'), v]),
-	),
-	vhost,
-	name,
-})
-
-/**
- * @param {Status} s
- * @param {Parameter | undefined} upstream
- * @param {() => void} onChange
- * @returns {LinkRow}
- */
-function federationRow(s, upstream, onChange) {
-	const name = s[s.type]
-	const restartPath = () => apiPath`federation-links/vhost/${s.vhost}/${s.id}/${s.node}/restart`
-	const description = `the link from ${s.upstream} to ${name}`
-	const { restartItem, ...parts } = stateParts(s, restartPath, description, onChange)
-	return {
-		...parts,
-		key: s.id + s.node,
-		name: description,
-		cells: [
-			[s.upstream, `in ${s.vhost}`],
-			stateCell(s),
-			[`${s.type} ${s['upstream_' + s.type] ?? name}`, describeBroker(s.uri || undefined, s.vhost)],
-			[{ text: `${s.type} ${name}`, href: link(s.type + 's', s.vhost, name) }],
-			...countCells(s),
-		],
-		actions: [
-			restartItem,
-			!!upstream && {
-				text: 'Delete upstream…',
-				danger: true,
-				onSelect: () => confirmDeleteUpstream(upstream, onChange),
-			},
-		],
-	}
-}
+/** @typedef {import('../links/rows.js').Status} Status */
 
 /**
  * Reports whether a policy federates from an upstream of its virtual host.
@@ -200,23 +46,25 @@ function usesUpstream({ vhost, definition }, upstream, sets) {
 /**
  * @param {Parameter} p
  * @param {string[]} policies the names of the policies that use the upstream
+ * @param {boolean | undefined} paused
  * @param {() => void} onChange
  * @returns {LinkRow}
  */
-function upstreamRow(p, policies, onChange) {
+function upstreamRow(p, policies, paused, onChange) {
 	const addPolicy = () => showFederationPolicyDialog(p, onChange)
 	const settings = Object.entries(p.value ?? {}).filter(([key]) => shownUpstreamKeys.includes(key))
 	return {
 		key: JSON.stringify([p.vhost, p.name]),
 		name: `the upstream ${p.name}`,
 		cells: [
-			[p.name, `in ${p.vhost}`],
+			[{ text: p.name, href: linkPage(p.component, p.vhost, p.name) }, `in ${p.vhost}`],
 			[describeBroker(p.value?.uri, p.vhost)],
 			[settings.map(([key, v]) => `${key}: ${formatValue(v)}`).join(', ') || 'defaults'],
 			[formatList(policies) || 'none'],
 		],
 		button: !policies.length && { text: 'Add policy', onClick: addPolicy },
 		actions: [
+			...changeItems(p, paused, onChange),
 			{ text: 'Add policy…', onSelect: addPolicy },
 			{ text: 'Delete…', danger: true, onSelect: () => confirmDeleteUpstream(p, onChange) },
 		],
@@ -315,6 +163,8 @@ export default async function page(main, { query, signal }) {
 			allUpstreams.find(p => p.vhost === s.vhost && p.name === s.upstream)
 		const policiesOf = (/** @type {Parameter} */ u) =>
 			data.policies.filter(p => p.vhost === u.vhost && usesUpstream(p, u.name, sets)).map(p => p.name)
+		const isPaused = (/** @type {Parameter} */ u) =>
+			data.federation.statuses?.find(s => s.vhost === u.vhost && s.upstream === u.name)?.paused
 		const shovelStatuses = data.shovels.statuses?.filter(inScope) ?? parameters('shovel').map(statusFromParameter)
 		show(
 			shovels,
@@ -328,7 +178,7 @@ export default async function page(main, { query, signal }) {
 		)
 		show(
 			upstreams,
-			allUpstreams.map(p => upstreamRow(p, policiesOf(p), refresh)),
+			allUpstreams.map(p => upstreamRow(p, policiesOf(p), isPaused(p), refresh)),
 			'No upstreams.',
 		)
 		showBanner(shovels.banner, 'shovel')

@@ -1,11 +1,11 @@
 // The Overview page: a health summary, the findings, charts and the longest queues.
-import { showAddQueueDialog } from '../dialogs/add-queue.js'
 import { apiPath, get } from '../api.js'
 import { h, setChildren, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
 import { findingList } from '../findings.js'
 import { formatCount, formatDuration, formatRate, formatSize, pluralize } from '../format.js'
 import { live, onUpdate, poll, watch } from '../live.js'
 import { link, scope } from '../location.js'
+import { queueLabel } from '../queue-name.js'
 import { isMonitor, session } from '../session.js'
 import { describeBacklog, nodeStatus, queueStatus } from '../status.js'
 import { trafficCharts } from '../traffic.js'
@@ -13,7 +13,9 @@ import { trafficCharts } from '../traffic.js'
 /** @type {import('../location.js').Page} */
 export default function page(main, { signal }) {
 	const headline = h('h1.headline', { 'data-title': '' }, 'Loading…')
-	const subtitle = h('p.lead')
+	const subtitle = h('p')
+	const breakdown = h('p.lead.replicas')
+	const omitted = h('p.footnote')
 	const list = findingList()
 	const welcomeBox = h('div')
 	const longestRows = h('tbody')
@@ -38,6 +40,7 @@ export default function page(main, { signal }) {
 			),
 			longestRows,
 		),
+		omitted,
 	)
 	const lower = h(
 		'div.lower',
@@ -46,7 +49,8 @@ export default function page(main, { signal }) {
 			h('section.box.node', h('header', h('h2', session.nodes > 1 ? session.node : 'Node')), node, nodeList),
 	)
 	let startedAt = 0
-	main.append(h('div.overview', h('div', headline, subtitle, list.element, welcomeBox, trafficCharts(signal), lower)))
+	const header = h('div.lead', subtitle, breakdown)
+	main.append(h('div.overview', h('div', headline, header, list.element, welcomeBox, trafficCharts(signal), lower)))
 
 	const reload = async () => {
 		if (!isMonitor()) return
@@ -90,6 +94,16 @@ export default function page(main, { signal }) {
 				`. ${pluralize(s.connections, 'connection')}, ${pluralize(s.queues, 'queue')}, ` +
 				`${pluralize(s.consumers, 'consumer')}.`,
 		)
+		syncChildren(
+			breakdown,
+			breakdownOf(s),
+			([, href]) => href,
+			([label, href]) => h('span', `${label}: `, h('a', { href })),
+			(e, [, , text]) => setText(e.lastChild, text),
+		)
+		const kept = w.counts.all - w.found
+		omitted.hidden = !kept
+		setText(omitted, `Streams and offline MQTT sessions (${formatCount(kept)}) are not listed.`)
 		list.show(w)
 		welcomeBox.hidden = s.queues > 0
 		if (!s.queues && !welcomeBox.firstChild) renderWelcome(welcomeBox, signal)
@@ -112,15 +126,39 @@ export default function page(main, { signal }) {
 	}
 	onUpdate(signal, show)
 	document.addEventListener('live', show, { signal })
-	watch({ vhost: scope.vhost, sort: 'ready', desc: 1, limit: 8 })
+	watch({ vhost: scope.vhost, show: 'backlog', breakdown: 'true', sort: 'ready', desc: 1, limit: 8 })
 	if (live.last) show()
+}
+
+/**
+ * Returns the label, address and text for the connections by protocol and for the links, if there are any.
+ * @param {Record<string, number>} s
+ */
+function breakdownOf(s) {
+	const list = (/** @type {Record<string, number>} */ counts) =>
+		Object.entries(counts)
+			.flatMap(([label, n]) => (n ? `${formatCount(n)} ${label}` : []))
+			.join(', ')
+	const connections = {
+		'AMQP 0-9-1': s.connections_amqp091,
+		'AMQP 1.0': s.connections_amqp10,
+		MQTT: s.connections_mqtt,
+		STOMP: s.connections_stomp,
+		stream: s.connections_stream,
+		Kafka: s.connections_kafka,
+	}
+	const { links, links_running: running, links_paused: paused } = s
+	return [
+		['Connections', '#/connections', list(connections)],
+		['Shovels and federation', '#/shovels', list({ running, paused, 'not forwarding': links - running - paused })],
+	].filter(([, , text]) => text)
 }
 
 /** @param {import('../live.js').Row} q */
 function createRow(q) {
 	return h(
 		'tr',
-		h('td.name', h('a', { href: link('queues', q.vhost, q.name), title: q.name }, q.name)),
+		h('td.name', h('a', { href: link('queues', q.vhost, q.name), title: q.name }, queueLabel(q.name))),
 		h('td.wide-only', statusBadge('idle', '')),
 		h('td.num'),
 		h('td.num.wide-only'),
@@ -203,6 +241,6 @@ async function renderWelcome(container, signal) {
 				'connection.close()',
 			].map(line => h('span', line)),
 		),
-		h('p', h('button', { onclick: () => showAddQueueDialog() }, 'Add queue')),
+		h('p', h('button', { onclick: async () => (await import('../dialogs/add-queue.js')).showAddQueueDialog() }, 'Add queue')),
 	)
 }

@@ -1,7 +1,6 @@
 // The summary on a queue's page: one panel for each work queue feature that it uses, and one for removed messages.
-import { h, setText, syncChildren } from '../dom.js'
+import { factPanels } from '../facts.js'
 import { formatCount, formatDateTime, formatRateLimit, pluralize } from '../format.js'
-import { renderCell } from '../live-table.js'
 import { link } from '../location.js'
 
 /** @typedef {{count: number, period_ms: number, burst: number}} Rate */
@@ -41,10 +40,7 @@ import { link } from '../location.js'
  *   work?: Work,
  * }} WorkQueue
  */
-/**
- * The values of a panel by label. A value that is false or null is omitted. A label always has the same kind of cell.
- * @typedef {Record<string, import('../live-table.js').Cell | false | null>} Facts
- */
+/** @typedef {import('../facts.js').Facts} Facts */
 
 /** @param {Rate} r */
 const describeRate = r => `${formatRateLimit(r.count, r.period_ms)}, burst ${formatCount(r.burst)}`
@@ -124,40 +120,11 @@ function removalsOf(q) {
 	return facts.length ? Object.fromEntries(facts) : null
 }
 
-/**
- * Updates a description list in place, so that focus and selection survive.
- * @param {Element} list
- * @param {Facts} facts
- */
-function showFacts(list, facts) {
-	const items = Object.entries(facts).flatMap(([label, cell]) =>
-		cell ? ['dt', 'dd'].map(tag => ({ tag, label, cell })) : [],
-	)
-	syncChildren(
-		list,
-		items,
-		i => i.tag + i.label,
-		i => h(i.tag),
-		(e, i) => (i.tag === 'dt' ? setText(e, i.label) : renderCell(e, i.cell)),
-	)
-}
-
 export function workSummary() {
-	const element = h('div.work', { hidden: true })
+	const { element, show } = factPanels()
 	return {
 		element,
 		/** @param {WorkQueue} q */
-		show(q) {
-			const all = { ...(q.work && panelsOf(q, q.work)), 'Removed messages': removalsOf(q) }
-			const panels = Object.entries(all).filter(([, facts]) => facts)
-			element.hidden = !panels.length
-			syncChildren(
-				element,
-				panels,
-				([title]) => title,
-				([title]) => h('section.box', h('h2', title), h('dl.properties')),
-				(e, [, facts]) => showFacts(e.lastElementChild, facts ?? {}),
-			)
-		},
+		show: q => show({ ...(q.work && panelsOf(q, q.work)), 'Removed messages': removalsOf(q) }),
 	}
 }

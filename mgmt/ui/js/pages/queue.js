@@ -16,6 +16,8 @@ import { menu } from '../menu.js'
 import { messageBrowser } from './messages.js'
 import { showMoveDialog } from '../dialogs/move-messages.js'
 import { trackRunningShovelMoves } from '../links/move.js'
+import { describeUse, loadUses, pageOfUse } from '../links/uses.js'
+import { mqttSession } from '../queue-name.js'
 import { downloadFile, runAction } from '../notifications.js'
 import { showPublishDialog } from '../dialogs/publish.js'
 import { describeReplicas, isDegraded } from '../replicas.js'
@@ -32,6 +34,21 @@ import { streamClients } from './stream-clients.js'
 
 /** @typedef {import('../live.js').Row} Row */
 /** @typedef {{code: string, severity?: string, fix?: string, evidence: Record<string, any>}} Cause */
+
+const maxLinks = 4
+
+/**
+ * Names the links of a queue. A paused or failing one is not among its consumers.
+ * @param {import('../links/uses.js').Use[]} uses
+ */
+const describeLinks = uses => [
+	...uses.slice(0, maxLinks).map(u => {
+		const href = pageOfUse(u)
+		const verb = u.role === 'source' ? 'Read by ' : 'Written to by '
+		return h('span', verb, href ? h('a', { href }, describeUse(u)) : describeUse(u))
+	}),
+	uses.length > maxLinks && h('span', `and ${pluralize(uses.length - maxLinks, 'more link')}`),
+]
 
 /** @type {import('../location.js').Page} */
 export default async function page(main, { args: [vhost, name, tab], query, signal }) {
@@ -157,7 +174,9 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				isLink: isLink(c),
 			}).then(reload),
 	})
+	const mqtt = mqttSession(name)
 	const features = [
+		mqtt && `QoS ${mqtt.qos} session of MQTT client ${mqtt.clientId}`,
 		q.type,
 		q.durable ? 'durable' : 'transient',
 		q.exclusive && 'exclusive',
@@ -264,11 +283,12 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	let causes = /** @type {Cause[] | null} */ (null) // from the latest reload
 	/** Reloads the details that are not in the live stream. */
 	async function reload() {
-		const [current, bindings, deadLetterRoutes, explanation] = await Promise.all([
+		const [current, bindings, deadLetterRoutes, explanation, uses] = await Promise.all([
 			get(apiPath`queues/${vhost}/${name}`, { signal }),
 			get(apiPath`queues/${vhost}/${name}/bindings`, { signal }),
 			get(apiPath`leveret/dead-letters/${vhost}`, { signal }).catch(() => []),
 			mayRead ? get(`${path}/explain`, { signal }).catch(() => ({ causes: [] })) : { causes: [] },
+			loadUses(vhost, signal),
 		])
 		q = current
 		superStream = bindings.find((/** @type {any} */ b) => 'x-stream-partition-order' in b.arguments)?.source
@@ -345,6 +365,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 					h('a', { href: link('stream', 'super-streams', vhost, superStream) }, superStream),
 				),
 			describeReplicas(q),
+			describeLinks((uses ?? []).filter(u => u.queue === name)),
 		)
 		setChildren(pauseButton, q.state === 'paused' ? 'Resume' : 'Pause')
 		renderBanners((causes = explanation.causes))

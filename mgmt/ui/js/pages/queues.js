@@ -9,6 +9,7 @@ import { fetchAllRows, live, onUpdate, watch } from '../live.js'
 import { link, scope, updateQuery } from '../location.js'
 import { menu } from '../menu.js'
 import { nameFilter } from '../name-filter.js'
+import { mqttSession } from '../queue-name.js'
 import { session } from '../session.js'
 import { hasTrend, queueStatus } from '../status.js'
 import { linkCell, numberCell, virtualTable } from '../table.js'
@@ -22,6 +23,8 @@ const filters = [
 	['unconsumed', 'No consumers'],
 	['dead', 'Dead letters'],
 	['paused', 'Paused'],
+	['backlog', 'Without streams and offline sessions'],
+	['mqtt', 'MQTT sessions'],
 ]
 const clusterFilters = [
 	['degraded', 'Degraded'],
@@ -45,7 +48,11 @@ const [first, ...columns] = [
 		header: 'Name',
 		showOnPhone: true,
 		width: '30%',
-		render: (td, q) => linkCell(td, q.name, link('queues', q.vhost, q.name)),
+		render: (td, q) => {
+			linkCell(td, mqttSession(q.name)?.clientId ?? q.name, link('queues', q.vhost, q.name))
+			setAttr(td, 'title', q.name)
+			td.classList.toggle('mqtt', !!mqttSession(q.name))
+		},
 	},
 	{
 		name: 'vhost',
@@ -57,7 +64,11 @@ const [first, ...columns] = [
 			setAttr(td, 'title', q.vhost)
 		},
 	},
-	{ name: 'type', header: 'Type', render: (td, q) => setText(td, q.type) },
+	{
+		name: 'type',
+		header: 'Type',
+		render: (td, q) => setText(td, mqttSession(q.name) ? `QoS ${mqttSession(q.name)?.qos}` : q.type),
+	},
 	{
 		name: 'severity',
 		header: 'State',
@@ -245,6 +256,7 @@ export default async function page(main, { query, signal }) {
 			{
 				type: 'button',
 				'data-show': show,
+				hidden: show === 'mqtt' || show === 'backlog',
 				onclick: () => {
 					params.show = show
 					applyFilters()
@@ -287,11 +299,12 @@ export default async function page(main, { query, signal }) {
 						: ` with “${params.name}” in the name`) +
 				(scope.vhost ? ` in ${scope.vhost}` : ''),
 		)
-		for (const c of chips)
-			setText(
-				/** @type {Element} */ (c.lastElementChild),
-				formatCount(w.counts[/** @type {string} */ (c.dataset.show)] ?? 0),
-			)
+		for (const c of chips) {
+			const show = /** @type {string} */ (c.dataset.show)
+			const n = w.counts[show] ?? 0
+			setText(/** @type {Element} */ (c.lastElementChild), formatCount(n))
+			c.hidden = show !== params.show && ((show === 'mqtt' && !n) || (show === 'backlog' && n === w.counts.all))
+		}
 		list.show(w)
 		bulkBar.show()
 	}

@@ -1,6 +1,7 @@
 // The virtual host list and the page of one virtual host.
 import { adminLayout, pageHeader, staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
+import { vhostDependents } from '../dependents.js'
 import { archiveNote, countMessages } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { h } from '../dom.js'
@@ -105,23 +106,28 @@ async function vhostPage(body, name, signal) {
 	const isProtected = v[protectionField] === true || v.metadata?.[protectionField] === true
 	const remove = async () => {
 		const [queues, connections] = await Promise.all([
-			get(apiPath`queues/${name}` + '?columns=state,messages,messages_delayed,messages_stored,archive'),
+			get(apiPath`queues/${name}` + '?columns=name,type,state,messages,messages_delayed,messages_stored,archive'),
 			get(apiPath`vhosts/${name}/connections` + '?columns=name'),
 		])
 		const { messages: n, unknownNote } = countMessages(queues)
+		const dependents = await vhostDependents(name, queues)
 		await showDialog({
 			title: `Delete ${name}?`,
 			danger: true,
 			confirmText: name,
 			confirm: n ? `Delete virtual host and ${pluralize(n, 'message')}` : 'Delete virtual host',
-			body: h(
-				'p',
-				`This deletes ${pluralize(queues.length, 'queue')} with ${pluralize(n, 'message')}, and all ` +
-					`exchanges, policies and permissions in the virtual host.${unknownNote}${archiveNote(queues)} ` +
-					(connections.length
-						? `${pluralize(connections.length, 'connection')} will be closed.`
-						: 'It has no open connections.'),
-			),
+			body: [
+				h(
+					'p',
+					`This deletes ${pluralize(queues.length, 'queue')} with ${pluralize(n, 'message')}, and all ` +
+						'exchanges, retained MQTT messages, policies and permissions in the virtual host.' +
+						`${unknownNote}${archiveNote(queues)} ` +
+						(connections.length
+							? `${pluralize(connections.length, 'connection')} will be closed.`
+							: 'It has no open connections.'),
+				),
+				dependents.map(text => h('p', text)),
+			],
 			async onSubmit() {
 				await request('DELETE', path)
 				if (scope.vhost === name) scope.vhost = ''

@@ -1,0 +1,91 @@
+// What depends on an object that is about to be deleted. Each function returns sentences for its dialog.
+import { apiPath, get } from './api.js'
+import { formatList } from './format.js'
+import { groupPositions, groupsNote } from './kafka-offsets.js'
+import { linksNote } from './links/uses.js'
+import { mqttSession } from './queue-name.js'
+
+/** @typedef {import('./dialogs/bind.js').Binding} Binding */
+
+const isPartitionBinding = (/** @type {Binding} */ b) => 'x-stream-partition-order' in b.arguments
+
+/** Returns the client IDs of the MQTT sessions among some queues, as a list. */
+const mqttClients = (/** @type {string[]} */ queues) =>
+	formatList([...new Set(queues.flatMap(name => mqttSession(name)?.clientId ?? []))])
+
+/**
+ * @param {string} vhost
+ * @param {{name: string, type: string}[]} queues
+ * @param {Binding[]} [bindings] those of the queues, if the caller has them
+ */
+export async function queueDependents(vhost, queues, bindings) {
+	const names = new Set(queues.map(q => q.name))
+	const streams = queues.filter(q => q.type === 'stream').map(q => q.name)
+	const [all, groups, links] = await Promise.all([
+		bindings ?? (streams.length ? /** @type {Promise<Binding[]>} */ (get(apiPath`bindings/${vhost}`)) : []),
+		streams.length ? groupsNote(vhost, streams) : '',
+		linksNote(vhost, u => names.has(u.queue ?? '')),
+	])
+	const topics = Map.groupBy(
+		all.filter(b => isPartitionBinding(b) && streams.includes(b.destination)),
+		b => b.source,
+	)
+	const clients = mqttClients([...names])
+	return [
+		...[...topics].map(
+			([topic, parts]) =>
+				`${formatList(parts.map(b => b.destination))} ${parts.length > 1 ? 'are partitions' : 'is a partition'} ` +
+				`of the super stream or Kafka topic ${topic}. Its producers will fail, or send keys to other partitions.`,
+		),
+		groups,
+		clients && `MQTT clients that lose subscriptions: ${clients}.`,
+		links,
+	].filter(Boolean)
+}
+
+/**
+ * @param {string} vhost
+ * @param {string} exchange
+ * @param {Binding[]} bindings those whose source is the exchange
+ */
+export async function exchangeDependents(vhost, exchange, bindings) {
+	const partitions = bindings.filter(isPartitionBinding).map(b => b.destination)
+	const clients = mqttClients(bindings.map(b => b.destination))
+	const notes = await Promise.all([
+		partitions.length
+			? `The super stream or Kafka topic ${exchange} will no longer exist. ` +
+				`Its partitions stay as separate streams: ${formatList(partitions)}.`
+			: '',
+		partitions.length ? groupsNote(vhost, partitions) : '',
+		clients && `MQTT clients that lose subscriptions: ${clients}.`,
+		linksNote(vhost, u => u.exchange === exchange),
+	])
+	return notes.filter(Boolean)
+}
+
+/**
+ * @param {string} vhost
+ * @param {{name: string, type: string}[]} queues
+ */
+export async function vhostDependents(vhost, queues) {
+	const streams = queues.filter(q => q.type === 'stream').map(q => q.name)
+	/** @type {[{component: string, vhost: string, name: string}[], {group: string}[] | null, string]} */
+	const [parameters, positions, links] = await Promise.all([
+		get('parameters?columns=component,vhost,name'),
+		streams.length ? groupPositions(vhost) : [],
+		linksNote(vhost, u => u.vhost !== vhost),
+	])
+	const named = (/** @type {string} */ component) =>
+		formatList(parameters.filter(p => p.vhost === vhost && p.component === component).map(p => p.name))
+	const deleted = {
+		Streams: formatList(streams),
+		'Kafka consumer groups': positions ? formatList([...new Set(positions.map(p => p.group))]) : 'unknown',
+		'MQTT sessions': mqttClients(queues.map(q => q.name)),
+		Shovels: named('shovel'),
+		'Federation upstreams': named('federation-upstream'),
+	}
+	return [
+		...Object.entries(deleted).map(([kind, names]) => names && `${kind} that will be deleted: ${names}.`),
+		links && `${links} Links that are defined elsewhere will fail.`,
+	].filter(Boolean)
+}

@@ -1,0 +1,169 @@
+// The dialog that edits a shovel or an upstream. It gets no stored password, and sends only the keys that the user has
+// changed, so the node keeps all others as they are.
+import { ApiError, get } from '../api.js'
+import { filledValues } from '../arguments.js'
+import { showDialog } from '../dialog.js'
+import { formatPairs, withPairs } from '../dialogs/pairs.js'
+import { h } from '../dom.js'
+import { stringifyJson } from '../json.js'
+import { notify } from '../notifications.js'
+import { session } from '../session.js'
+import { changeLink } from './actions.js'
+import { describeLink, linkPath, localUri } from './common.js'
+import {
+	endFields,
+	isAmqp10,
+	otherKeysField,
+	shovelSettings,
+	showEndFields,
+	targetKeys,
+	upstreamSettings,
+} from './dialogs.js'
+import { remoteBrokerFields, remoteUri } from './remote-broker.js'
+
+/** @typedef {import('../form.js').FieldSpec} Spec */
+/** @typedef {Record<string, any>} Values */
+
+const targets = ['queue', 'exchange', 'exchange-key', 'address']
+
+/**
+ * Returns the values of the fields of a URI. A list keeps its logins, with **** for each password.
+ * @param {string} key
+ * @param {string | string[] | undefined} uris
+ */
+function uriValues(key, uris) {
+	const text = [uris ?? []].flat().join(' ')
+	const [, scheme, user, rest] = /^(amqps?:\/\/)([^:\s]+):\*{4}@(\S*)$/i.exec(text) ?? []
+	return scheme ? { [key]: scheme + rest, [key + '-username']: decodeURIComponent(user) } : { [key]: text }
+}
+
+/**
+ * Returns the values of the fields of one end of a shovel.
+ * @param {Values} value
+ * @param {string} end
+ */
+function endValues(value, end) {
+	const uri = value[`${end}-uri`]
+	const local = session.vhosts.map(localUri).find(u => u === (uri === 'amqp://' ? localUri('/') : uri))
+	return {
+		...uriValues(`${end}-uri`, local ? '' : uri),
+		[`${end}-broker`]: local ?? '',
+		[`${end}-protocol`]: value[`${end}-protocol`] === 'amqp091' ? '' : value[`${end}-protocol`],
+		[`${end}-type`]: ['queue', 'exchange'].find(t => `${end}-${t}` in value) ?? (end === 'src' ? 'queue' : ''),
+	}
+}
+
+/**
+ * Reports whether a field can show a stored value. Any other is edited under "Other keys".
+ * @param {Spec} spec
+ * @param {any} v
+ */
+const fits = ({ kind }, v) =>
+	v === undefined ||
+	(kind === 'number' ? Number.isSafeInteger(v) : typeof v === (kind === 'check' ? 'boolean' : 'string'))
+
+/**
+ * @param {Spec} spec
+ * @param {Values} values
+ * @returns {Spec}
+ */
+function filledIn(spec, values) {
+	const { name, options } = spec
+	if (spec.kind === 'password' && values[name.replace(/password$/, 'username')])
+		return { ...spec, placeholder: 'unchanged', help: 'Enter it again if you change the URI or the username.' }
+	const value = values[name]
+	const isListed = !options || value === undefined || options.some(o => [o].flat()[0] === value)
+	return { ...spec, value, options: isListed ? options : [...options, value] }
+}
+
+/**
+ * Returns the change of a URI, if there is one.
+ * @param {Values} before
+ * @param {Values} v
+ * @param {string} key
+ */
+function uriChange(before, v, key) {
+	const [broker, username, password] = [key.replace('uri', 'broker'), key + '-username', key + '-password']
+	if ([broker, key, username, password].every(name => v[name] === before[name])) return {}
+	if (v[broker]) return { [key]: v[broker] }
+	if (before[username] && v[username] && !v[password])
+		throw new ApiError(0, { field: password, reason: 'The stored password is valid only for the stored URI.' })
+	const uris = /** @type {string} */ (v[key]).trim().split(/\s+(?=amqps?:)/i)
+	const all = uris.map(uri => remoteUri({ ...v, [key]: uri }, key))
+	return { [key]: all.length > 1 ? all : all[0] }
+}
+
+/**
+ * Returns the changes of one end of a shovel.
+ * @param {Values} before
+ * @param {Values} v
+ * @param {string} end
+ */
+function endChanges(before, v, end) {
+	const differs = (/** @type {string} */ name) => v[`${end}-${name}`] !== before[`${end}-${name}`]
+	const protocol = v[`${end}-broker`] ? '' : v[`${end}-protocol`]
+	return {
+		...uriChange(before, v, `${end}-uri`),
+		...(['broker', 'protocol'].some(differs) && { [`${end}-protocol`]: protocol || null }),
+		...((['type', ...targets].some(differs) || isAmqp10(v, end) !== isAmqp10(before, end)) && {
+			...Object.fromEntries(targets.map(name => [`${end}-${name}`, null])),
+			...targetKeys(v, end),
+		}),
+	}
+}
+
+/**
+ * Returns the keys that differ, with null for a removed one.
+ * @param {Values} before
+ * @param {Values} after
+ */
+const difference = (before, after) =>
+	Object.fromEntries(
+		Object.keys({ ...before, ...after })
+			.filter(key => stringifyJson(before[key] ?? null) !== stringifyJson(after[key] ?? null))
+			.map(key => [key, after[key] ?? null]),
+	)
+
+/** @param {import('./common.js').ParameterName} p */
+export async function showEditDialog(p) {
+	const { value, revision, paused } = await get(linkPath(p))
+	const isShovel = p.component === 'shovel'
+	const settings = (isShovel ? shovelSettings : upstreamSettings).filter(s => fits(s, value[s.name]))
+	const ends = isShovel
+		? [...endFields('src', 'Source'), ...endFields('dest', 'Destination')]
+		: remoteBrokerFields('uri', 'Upstream')
+	const specs = [...ends, ...settings]
+	const { own = [], other = [] } = Object.groupBy(Object.entries(value), ([key]) =>
+		specs.some(s => s.key === key) ? 'own' : 'other',
+	)
+	const values = {
+		...Object.fromEntries(own),
+		...(isShovel ? { ...endValues(value, 'src'), ...endValues(value, 'dest') } : uriValues('uri', value.uri)),
+		otherKeys: formatPairs(Object.fromEntries(other)),
+	}
+	const names = settings.map(s => s.name)
+	const settingsOf = (/** @type {Values} */ v) => withPairs(filledValues(v, names), v.otherKeys, 'otherKeys')
+	let before = /** @type {Values} */ ({})
+	return showDialog({
+		title: `Edit ${describeLink(p)}`,
+		confirm: 'Save',
+		wide: true,
+		body: h('p', paused ? 'It stays paused.' : `Saving restarts ${isShovel ? 'the shovel' : 'its links'}.`),
+		fields: [...specs, otherKeysField].map(spec => filledIn(spec, values)),
+		onOpen(f) {
+			before = f.values()
+			if (isShovel) showEndFields(f)
+		},
+		async onSubmit(v) {
+			const changes = {
+				...(isShovel
+					? { ...endChanges(before, v, 'src'), ...endChanges(before, v, 'dest') }
+					: uriChange(before, v, 'uri')),
+				...difference(settingsOf(before), settingsOf(v)),
+			}
+			if (!Object.keys(changes).length) return void notify('Nothing was changed.')
+			if (!(await changeLink(p, 'edit', { changes, revision }))) return false
+			notify(`Saved ${describeLink(p)}.`)
+		},
+	})
+}
