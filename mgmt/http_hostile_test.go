@@ -39,6 +39,9 @@ func fillPath(path, name string) string {
 		case "{kind}":
 			return "q"
 		case "{component}":
+			if strings.Contains(path, linkPath) {
+				return "shovel"
+			}
 			return "vhost-limits"
 		case "{alarm}":
 			return "memory"
@@ -70,6 +73,7 @@ func (s *Server) asOperator(t *testing.T, method, target string, body []byte) *h
 // validBodies maps path suffixes to valid request bodies.
 var validBodies = map[string]string{
 	"/{group}/reset":        `{"to":"earliest"}`,
+	"/{name}/edit":          `{"changes":{"ack-mode":null},"revision":1}`,
 	"/users/{user}":         `{"password":"p","tags":"administrator,x","limits":{"max-channels":1}}`,
 	"preview":               `{"name":"p","pattern":"^n","priority":3,"apply-to":"queues","definition":{"max-length":5}}`,
 	"session":               `{"username":"guest","password":"guest"}`,
@@ -170,6 +174,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.HasSuffix(r.path, "/partitions") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
+		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 		}

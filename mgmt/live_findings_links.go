@@ -100,7 +100,7 @@ func linkFinding(group []*link.Status) finding {
 	if len(group) > 1 {
 		subject = fmt.Sprintf("%s and %d more are ", describeLink(s), len(group)-1)
 	}
-	text := strings.TrimSuffix(subject+problem.predicate+": "+s.Reason, ": ")
+	text := strings.TrimRight(subject+problem.predicate+": "+s.Reason, ":. ")
 	f := nodeFinding("link_"+string(s.State), text, problem.fix,
 		object{{"type", string(s.Kind)}, {"name", s.Name}, {"upstream", s.Upstream}, {"links", len(group)},
 			{"reason", s.Reason}})

@@ -53,11 +53,10 @@ func TestShovelIsPausedAndEdited(t *testing.T) {
 	n.awaitAPI("shovels/vhost/%2F/audit", `"link_state":"running"`)
 }
 
-func TestUpstreamPage(t *testing.T) {
+func TestPolicymakerPausesAnUpstream(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
 	n.addUser("maker", "policymaker", ".*", ".*", ".*")
-	n.addUser("watcher", "monitoring", ".*", ".*", ".*")
 	p := n.openUIAs("maker", "#/federation-upstreams/%2F/spare")
 	p.see("you need the monitoring tag")
 	p.wantNoPassword()
@@ -65,8 +64,14 @@ func TestUpstreamPage(t *testing.T) {
 	p.see("max-hops")
 	p.click("Pause")
 	p.see("Paused the upstream eu.")
+}
 
-	p = n.openUIAs("watcher", "#/federation-upstreams/%2F/eu")
+func TestMonitorSeesAPausedUpstream(t *testing.T) {
+	n, other := startWithLinks(t)
+	n.addLinks(other)
+	n.addUser("watcher", "monitoring", ".*", ".*", ".*")
+	n.callAPI("PUT", "leveret/links/federation-upstream/%2F/eu/pause", "")
+	p := n.openUIAs("watcher", "#/federation-upstreams/%2F/eu")
 	p.seeRow("Links", "Paused", "exchange events")
 	if p.hasButton("Resume") || p.hasButton("Edit") {
 		t.Errorf("the page offers changes:\n%s", p.dump())

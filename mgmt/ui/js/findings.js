@@ -104,7 +104,8 @@ export function findingList() {
 	function createRow(f) {
 		const wording = findingTexts[f.code] ?? { title: f.code, action: 'View' }
 		const node = nodeOf(f)
-		const name = f.queues > 1 ? 'queues' : queueLabel(f.queue) || exchangeOf(f) || node
+		const linkName = f.code.startsWith('link_') && (f.evidence.upstream || f.evidence.name)
+		const name = f.queues > 1 ? 'queues' : linkName || queueLabel(f.queue) || exchangeOf(f) || node
 		const actionButton =
 			f.code === 'paused' && f.queues < 2
 				? h(
@@ -146,7 +147,7 @@ export function findingList() {
 						'a.name',
 						{
 							href:
-								f.queues > 1
+								f.queues > 1 || linkName
 									? actionUrl(f)
 									: f.queue
 										? link('queues', f.vhost, f.queue)

@@ -205,12 +205,12 @@ export function flowDiagram(o) {
 			meter.classList.toggle('full', unackedBox >= prefetch)
 			meter.firstChild.style.width = `${Math.min(100, (unackedBox / (prefetch || 1)) * 100)}%`
 			const usage = [
-				!isDirect(c) && c.protocol && formatProtocol(c.protocol),
 				!isSubscription(c) && label,
 				isLink(c) && `link credit ${formatCount(c.link_credit ?? 0)}`,
 				c.active && c.offset_lag !== undefined && `lag ${formatCount(c.offset_lag)}`,
 				c.rate !== undefined && `${formatRate(c.rate)}/s`,
 				!c.active && 'standby',
+				!isDirect(c) && c.protocol && formatProtocol(c.protocol),
 			]
 			setText(li.querySelector('.usage'), usage.filter(Boolean).join(' · '))
 		},

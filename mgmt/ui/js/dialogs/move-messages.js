@@ -153,6 +153,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 				? 'Redrive dead letters'
 				: `Move messages from ${queue}`,
 		confirm: 'Move messages',
+		wide: !only,
 		fields: [
 			{
 				name: 'destination',

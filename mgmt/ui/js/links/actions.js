@@ -40,10 +40,3 @@ export const setPaused = (p, paused) =>
 		if (await changeLink(p, paused ? 'pause' : 'resume'))
 			notify(`${paused ? 'Paused' : 'Resumed'} ${describeLink(p)}.`)
 	})
-
-/**
- * @param {ParameterName} p
- * @param {() => void} onChange
- */
-export const editLink = (p, onChange) =>
-	runAction(async () => (await (await import('./edit.js')).showEditDialog(p)) && onChange())

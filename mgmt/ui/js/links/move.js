@@ -81,8 +81,9 @@ export async function previewShovelMove(vhost, queue, v, signal) {
 			h('p', `${pluralize(source.messages_delayed, 'scheduled or retrying message')} will stay in ${queue}.`),
 		unacked > 0 && h('p', `${pluralize(unacked, 'unacknowledged message')} will stay in ${queue}.`),
 		target && isDown(target) && h('p', h('b', `${v.target} is unavailable. The move waits for it.`)),
-		delays.map(text => h('p', h('b', text))),
-		delays.length > 0 && h('p', 'To avoid that, move the messages to another queue in this virtual host first.'),
+		delays.length > 0 &&
+			h('p', h('b', 'The move can be slow or wait.'), ' A move within this virtual host has none of these limits:'),
+		delays.map(text => h('p', '• ', text)),
 	]
 	return { content, count, targetExists: !!target }
 }

@@ -4,7 +4,7 @@ import { formatCount, formatRate, formatValue } from '../format.js'
 import { link } from '../location.js'
 import { runAction } from '../notifications.js'
 import { isPolicymaker } from '../session.js'
-import { editLink, setPaused } from './actions.js'
+import { setPaused } from './actions.js'
 import { describeBroker, linkPage, stateBadge } from './common.js'
 import { confirmDeleteShovel, confirmDeleteUpstream } from './dialogs.js'
 
@@ -186,3 +186,10 @@ export const changeItems = (p, paused, onChange) => [
 		paused !== undefined && { text: paused ? 'Resume' : 'Pause', onSelect: () => setPaused(p, !paused).then(onChange) },
 	isPolicymaker() && { text: 'Edit…', onSelect: () => editLink(p, onChange) },
 ]
+
+/**
+ * @param {import('./common.js').ParameterName} p
+ * @param {() => void} onChange
+ */
+export const editLink = (p, onChange) =>
+	runAction(async () => (await (await import('./edit.js')).showEditDialog(p)) && onChange())

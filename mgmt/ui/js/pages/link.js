@@ -6,11 +6,12 @@ import { copyLinkItem } from '../clipboard.js'
 import { h, setAttr, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
 import { factPanels } from '../facts.js'
 import { formatCount, formatDateTime, formatValue, pluralize } from '../format.js'
-import { editLink, setPaused } from '../links/actions.js'
+import { setPaused } from '../links/actions.js'
 import { describeBroker, linkPath, loadStatuses, pluginAdvice } from '../links/common.js'
 import { confirmDeleteShovel, confirmDeleteUpstream, showFederationPolicyDialog } from '../links/dialogs.js'
 import {
 	badgeOf,
+	editLink,
 	federationRow,
 	shovelEndCell,
 	shovelRow,
@@ -128,7 +129,8 @@ export default async function page(main, { args, signal }) {
 	}
 	watch({ limit: 1 })
 	let data = await load()
-	if (!data.exists) throw new Error(`There is no ${noun} ${name}${vhost && ` in virtual host ${vhost}`} that you can see.`)
+	if (!data.exists)
+		throw new Error(`There is no ${noun} ${name}${vhost && ` in virtual host ${vhost}`} that you can see.`)
 
 	const isPaused = () => data.definition?.paused ?? data.statuses.some(s => s.paused)
 	const leave = () => void (location.hash = '#/shovels')

@@ -23,8 +23,8 @@ const filters = [
 	['unconsumed', 'No consumers'],
 	['dead', 'Dead letters'],
 	['paused', 'Paused'],
-	['backlog', 'Without streams and offline sessions'],
-	['mqtt', 'MQTT sessions'],
+	['backlog', 'Queues only'],
+	['mqtt', 'MQTT'],
 ]
 const clusterFilters = [
 	['degraded', 'Degraded'],
@@ -256,6 +256,7 @@ export default async function page(main, { query, signal }) {
 			{
 				type: 'button',
 				'data-show': show,
+				title: show === 'backlog' ? 'Hides streams and offline MQTT sessions' : null,
 				hidden: show === 'mqtt' || show === 'backlog',
 				onclick: () => {
 					params.show = show
