@@ -50,7 +50,7 @@ const searchTargets = [
 		kind: 'Shovel',
 		path: 'shovels',
 		columns: 'name,vhost,type',
-		toResult: s => ({ ...s, href: s.type === 'static' ? '#/shovels' : link('dynamic-shovels', s.vhost, s.name) }),
+		toResult: s => ({ ...s, href: s.vhost ? link('dynamic-shovels', s.vhost, s.name) : link('shovels', s.name) }),
 		isAllowed: () => isMonitor() && !isPolicymaker(),
 	},
 	{
