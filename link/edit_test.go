@@ -13,7 +13,8 @@ func TestPasswordsAreHidden(t *testing.T) {
 		`{"uri":"amqps://h?password=a@hunter2"}`, `{"uri":[1,"amqp://u:hunter2@h"]}`, `{"Password":"hunter2"}`,
 		`{"src-url":{"a":"amqp://u:hunter2@h"}}`, `"amqp://u:hunter2@h"`, `null`,
 	} {
-		if shown, err := json.Marshal(HidePasswords([]byte(value))); err != nil || strings.Contains(string(shown), "hunter2") {
+		shown, err := json.Marshal(HidePasswords([]byte(value)))
+		if err != nil || strings.Contains(string(shown), "hunter2") {
 			t.Errorf("%s is shown as %s (error: %v)", value, shown, err)
 		}
 	}
@@ -32,7 +33,8 @@ func TestHiddenPasswordStaysWithItsURI(t *testing.T) {
 		`{"dest-uri":"amqps://u:****@h"}`:                        "",
 		`{"src-protocol":null}`:                                  "",
 	} {
-		if got, err := applyChanges([]byte(stored), keysOf([]byte(changes))); string(got) != want || (err != nil) != (want == "") {
+		got, err := applyChanges([]byte(stored), keysOf([]byte(changes)))
+		if string(got) != want || (err != nil) != (want == "") {
 			t.Errorf("%s: got %s (error: %v), want %s", changes, got, err, want)
 		}
 	}

@@ -49,7 +49,8 @@ func (m *Manager) usesOf(d *definition) (all []Use) {
 		dest.Queue = d.Name
 		all = append(all, dest)
 	default:
-		source.Exchange, dest.Queue, dest.Exchange = d.shovel.source.exchange, d.shovel.dest.queue, d.shovel.dest.exchange
+		source.Exchange = d.shovel.source.exchange
+		dest.Queue, dest.Exchange = d.shovel.dest.queue, d.shovel.dest.exchange
 		add(d.shovel.dest.target, dest)
 	}
 	add(d.source(), source)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -124,4 +125,17 @@ func (c *request) linkUses() error {
 			{"role", role}, {"queue", orNull(u.Queue)}, {"exchange", orNull(u.Exchange)}})
 	}
 	return c.respond(all)
+}
+
+// withLinkSpecs adds the OpenAPI descriptions of the endpoints for links.
+func withLinkSpecs(all map[string]operationSpec) map[string]operationSpec {
+	maps.Copy(all, map[string]operationSpec{
+		"GET link-uses/{vhost}":       {response: arraySchema(objectSchema("type:string vhost:string? name:string? paused:boolean role:string queue:string? exchange:string?"))},
+		"GET " + linkPath:             {response: objectSchema("component:string vhost:string name:string value:object paused:boolean user:string? revision:integer")},
+		"PUT " + linkPath + "/edit":   {query: "force:boolean", request: withoutRequired(objectSchema("changes:object revision:integer")), status: "204"},
+		"PUT " + linkPath + "/pause":  {query: "force:boolean", status: "204"},
+		"PUT " + linkPath + "/resume": {status: "204"},
+		"POST links/resume":           {status: "200", response: objectSchema("resumed:boolean")},
+	})
+	return all
 }

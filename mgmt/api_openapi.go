@@ -175,7 +175,7 @@ func extensionSpecs() map[string]operationSpec {
 		field{"tags", stringList}, field{"vhosts", stringList},
 		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
 	groups, detailed, group, moves := kafkaGroupSchemas()
-	return withTopicSpecs(map[string]operationSpec{
+	return withLinkSpecs(withTopicSpecs(map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
 		"GET kafka/groups/{vhost}":            {query: "details:boolean", response: detailed},
 		"GET kafka/groups/{vhost}/{group}":    {response: group},
@@ -202,17 +202,9 @@ func extensionSpecs() map[string]operationSpec {
 		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
 		"GET watch": {query: "vhost:string name:string use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
-
-		"GET link-uses/{vhost}":       {response: arraySchema(objectSchema("type:string vhost:string? name:string? paused:boolean role:string queue:string? exchange:string?"))},
-		"GET " + linkPath:             {response: objectSchema("component:string vhost:string name:string value:object paused:boolean user:string? revision:integer")},
-		"PUT " + linkPath + "/edit":   {query: "force:boolean", request: withoutRequired(objectSchema("changes:object revision:integer")), status: "204"},
-		"PUT " + linkPath + "/pause":  {query: "force:boolean", status: "204"},
-		"PUT " + linkPath + "/resume": {status: "204"},
-
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
 			"evidence:object text:string fix:string"))},
 		"GET archive":             archiveSpec(),
-		"POST links/resume":       {status: "200", response: objectSchema("resumed:boolean")},
 		"POST archive/resume":     resumeArchiveSpec(),
 		"GET state-queues":        {response: arraySchema(objectSchema("vhost:string name:string type:string leader:string", field{"members", stringList}, field{"online", stringList}))},
 		"GET checks/initial-sync": {response: objectSchema("status:string")},
@@ -271,7 +263,7 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
 		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
-	})
+	}))
 }
 
 // browsedItemsSchema describes a list of browsed messages.

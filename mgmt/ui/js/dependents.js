@@ -34,8 +34,9 @@ export async function queueDependents(vhost, queues, bindings) {
 	return [
 		...[...topics].map(
 			([topic, parts]) =>
-				`${formatList(parts.map(b => b.destination))} ${parts.length > 1 ? 'are partitions' : 'is a partition'} ` +
-				`of the super stream or Kafka topic ${topic}. Its producers will fail, or send keys to other partitions.`,
+				`${formatList(parts.map(b => b.destination))} ` +
+				`${parts.length > 1 ? 'are partitions' : 'is a partition'} of the super stream or Kafka topic ` +
+				`${topic}. Its producers will fail, or send keys to other partitions.`,
 		),
 		groups,
 		clients && `MQTT clients that lose subscriptions: ${clients}.`,

@@ -115,7 +115,9 @@ export async function confirmDeleteQueue(vhost, queue) {
 	const bindingCount = bindings.filter((/** @type {any} */ b) => b.source).length
 	const dependents = await queueDependents(vhost, [q], bindings)
 	const facts = [
-		n ? `${pluralize(n, 'message')} will be deleted.${scheduledNote([q])}${archiveNote([q])}` : 'The queue is empty.',
+		n
+			? `${pluralize(n, 'message')} will be deleted.${scheduledNote([q])}${archiveNote([q])}`
+			: 'The queue is empty.',
 		consumerNames.length &&
 			`${pluralize(consumerNames.length, 'consumer')} will be cancelled: ${formatList(consumerNames)}.`,
 		bindingCount && `${pluralize(bindingCount, 'binding')} will be removed.`,

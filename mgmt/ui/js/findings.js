@@ -179,7 +179,7 @@ export function findingList() {
 		syncChildren(rows, shown, findingKey, createRow, (li, f) => {
 			const description = findingTexts[f.code]?.describe(f.evidence) ?? f.text
 			if (f.queues > 1) setText(li.children[1], pluralize(f.queues, 'queue'))
-			setText(li.children[2], f.queues > 1 ? `Longest queue: ${queueLabel(f.queue)}. ${description}` : description)
+			setText(li.children[2], (f.queues > 1 ? `Longest queue: ${queueLabel(f.queue)}. ` : '') + description)
 			setText(
 				li.children[3],
 				f.since && Date.now() - f.since > 60_000 ? formatDuration(Date.now() - f.since) : '',

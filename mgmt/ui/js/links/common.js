@@ -37,7 +37,9 @@ export const describeLink = p => `the ${p.component === 'shovel' ? 'shovel' : 'u
  * @param {string} name
  */
 export const linkPage = (component, vhost, name) =>
-	vhost ? link(component === 'shovel' ? 'dynamic-shovels' : 'federation-upstreams', vhost, name) : link('shovels', name)
+	vhost
+		? link(component === 'shovel' ? 'dynamic-shovels' : 'federation-upstreams', vhost, name)
+		: link('shovels', name)
 
 /** Returns the path at which the node serves a parameter without its passwords. */
 export const linkPath = (/** @type {ParameterName} */ p) => apiPath`leveret/links/${p.component}/${p.vhost}/${p.name}`

@@ -30,7 +30,7 @@ export function whyNotMovable(q) {
 	const advice = 'Move its messages to another queue in this virtual host first.'
 	if (q.exclusive) return `${q.name} is exclusive, so only its own connection can read it.`
 	if (q.auto_delete && !q.consumers)
-		return `${q.name} is auto-delete, so it would be deleted with its remaining messages when the move ends. ${advice}`
+		return `${q.name} is auto-delete, so the end of the move would delete it with any messages left. ${advice}`
 	return ''
 }
 
@@ -60,7 +60,9 @@ export function sourceDelays(q) {
 				`with ${formatCount(work?.in_flight ?? 0)} in flight now.`,
 		groups?.mode === 'ordered'
 			? 'Each ordered group moves one message at a time, and waits for its unacknowledged or retrying message.'
-			: groups?.max_in_flight && `Each group moves at most ${pluralize(groups.max_in_flight, 'message')} at a time.`,
-		groups?.rate && `The rate limit of ${formatRateLimit(groups.rate.count, groups.rate.period_ms)} per group applies.`,
+			: groups?.max_in_flight &&
+				`Each group moves at most ${pluralize(groups.max_in_flight, 'message')} at a time.`,
+		groups?.rate &&
+			`The rate limit of ${formatRateLimit(groups.rate.count, groups.rate.period_ms)} per group applies.`,
 	].filter(text => typeof text === 'string')
 }

@@ -82,7 +82,7 @@ export async function previewShovelMove(vhost, queue, v, signal) {
 		unacked > 0 && h('p', `${pluralize(unacked, 'unacknowledged message')} will stay in ${queue}.`),
 		target && isDown(target) && h('p', h('b', `${v.target} is unavailable. The move waits for it.`)),
 		delays.length > 0 &&
-			h('p', h('b', 'The move can be slow or wait.'), ' A move within this virtual host has none of these limits:'),
+			h('p', h('b', 'The move can be slow or wait.'), ' A move within this virtual host avoids these limits:'),
 		delays.map(text => h('p', '• ', text)),
 	]
 	return { content, count, targetExists: !!target }

@@ -183,7 +183,10 @@ export const shovelStateParts = (s, onChange) =>
  */
 export const changeItems = (p, paused, onChange) => [
 	isPolicymaker() &&
-		paused !== undefined && { text: paused ? 'Resume' : 'Pause', onSelect: () => setPaused(p, !paused).then(onChange) },
+		paused !== undefined && {
+			text: paused ? 'Resume' : 'Pause',
+			onSelect: () => setPaused(p, !paused).then(onChange),
+		},
 	isPolicymaker() && { text: 'Edit…', onSelect: () => editLink(p, onChange) },
 ]
 

@@ -47,7 +47,8 @@ function endFacts(s, end) {
 	const kind = ['queue', 'exchange'].find(kind => s[`${end}_${kind}`])
 	const protocol = s[`${end}_protocol`]
 	return {
-		[end === 'src' ? 'From' : 'To']: vhost && kind ? { text, href: link(kind + 's', vhost, s[`${end}_${kind}`]) } : text,
+		[end === 'src' ? 'From' : 'To']:
+			vhost && kind ? { text, href: link(kind + 's', vhost, s[`${end}_${kind}`]) } : text,
 		Broker: broker,
 		Protocol: vhost || protocol === 'local' ? 'local' : protocol === 'amqp10' ? 'AMQP 1.0' : 'AMQP 0-9-1',
 	}
@@ -212,7 +213,8 @@ export default async function page(main, { args, signal }) {
 			[
 				noun,
 				isStatic && 'read-only, defined in the configuration',
-				isShovel && statuses.length === 1 && !['dormant', 'waiting'].includes(worst.link_state) && `on ${worst.node}`,
+				isShovel && statuses.length === 1 && !['dormant', 'waiting'].includes(worst.link_state) &&
+					`on ${worst.node}`,
 				!isShovel && worst && pluralize(statuses.length, 'link'),
 				definition?.user && `runs with the permissions of ${definition.user}`,
 			]
@@ -226,12 +228,14 @@ export default async function page(main, { args, signal }) {
 				worst?.reason && ` Current problem: ${worst.reason}`,
 			])
 		else if (!isMonitor()) showBanner('note', 'To see the state and the rates, you need the monitoring tag.')
-		else showBanner(badge[0], isUnused ? 'No policy selects an exchange or a queue for this upstream.' : worst?.reason)
+		else showBanner(badge[0], isUnused ? 'No policy federates anything from this upstream.' : worst?.reason)
 		setText(pauseButton, isPaused() ? 'Resume' : 'Pause')
 		pauseButton.classList.toggle('primary', isPaused())
 		const ends = worst ?? statusFromParameter(/** @type {Definition} */ (definition))
 		panels.show({
-			Source: isShovel ? endFacts(ends, 'src') : { Broker: describeBroker(definition?.value.uri ?? worst?.uri, vhost) },
+			Source: isShovel
+				? endFacts(ends, 'src')
+				: { Broker: describeBroker(definition?.value.uri ?? worst?.uri, vhost) },
 			Destination: isShovel ? endFacts(ends, 'dest') : { Broker: `virtual host ${vhost}` },
 			Messages: worst ? messageFacts(statuses) : null,
 		})

@@ -213,6 +213,8 @@ function renderNode(e, n) {
 	)
 }
 
+const addQueue = async () => (await import('../dialogs/add-queue.js')).showAddQueueDialog()
+
 /**
  * Shows how to connect an application. It appears while there are no queues.
  * @param {Element} container
@@ -241,6 +243,6 @@ async function renderWelcome(container, signal) {
 				'connection.close()',
 			].map(line => h('span', line)),
 		),
-		h('p', h('button', { onclick: async () => (await import('../dialogs/add-queue.js')).showAddQueueDialog() }, 'Add queue')),
+		h('p', h('button', { onclick: addQueue }, 'Add queue')),
 	)
 }

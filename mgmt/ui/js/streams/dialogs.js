@@ -7,6 +7,7 @@ import { showDialog } from '../dialog.js'
 import { defaultVhost } from '../dialogs/add-queue.js'
 import { h } from '../dom.js'
 import { formatList, pluralize } from '../format.js'
+import { linksNote } from '../links/uses.js'
 import { link } from '../location.js'
 import { notify } from '../notifications.js'
 import { session } from '../session.js'
@@ -150,6 +151,7 @@ export async function confirmDeleteTopic({ vhost, name }, signal) {
 		t.group_count === null && 'The affected Kafka consumer groups are unknown.',
 		naming('Affected Kafka consumer groups', groups.get(true)?.map(g => g.name) ?? []),
 		naming('Stored offsets', groups.get(false)?.map(g => g.name) ?? []),
+		await linksNote(vhost, u => u.exchange === name || names.has(u.queue ?? '')),
 	]
 	const done = await showDialog({
 		title: `Delete ${name}?`,
