@@ -208,6 +208,14 @@ func pair(term any) (key string, value any, ok bool) {
 	return key, t[1], ok
 }
 
+// expandFlag returns an element of a property list as a tuple. A bare atom such as durable means {durable, true}.
+func expandFlag(term any) any {
+	if name, ok := term.(atom); ok {
+		return tuple{name, atom("true")}
+	}
+	return term
+}
+
 // convertAll converts a list of {key, value} tuples.
 func (c *termConverter) convertAll(prefix string, settings list) {
 	for _, s := range settings {
@@ -365,14 +373,21 @@ func cipherSuiteNames(values list) list {
 	return named
 }
 
-// convertList converts a list. Scalars become KEY.N, and each {name, value} becomes KEY.name.
+// convertList converts a list. Scalars become KEY.N, and each {name, value} becomes KEY.name. In a
+// property list, a bare atom becomes KEY.atom = true.
 func (c *termConverter) convertList(key string, values list) {
+	isProperties := strings.HasSuffix(key, "_options") || strings.HasSuffix(key, "_opts") ||
+		slices.ContainsFunc(values, func(v any) bool { _, _, ok := pair(v); return ok })
 	for n, v := range values {
 		if text, ok := scalar(v); ok {
 			if n == 0 {
 				c.drop(key)
 			}
-			c.addNonEmpty(key+"."+listIndex(n), text)
+			if _, isAtom := v.(atom); isAtom && isProperties {
+				c.add(key+"."+text, "true")
+			} else {
+				c.addNonEmpty(key+"."+listIndex(n), text)
+			}
 		}
 	}
 	for _, v := range values {

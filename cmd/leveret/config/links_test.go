@@ -82,6 +82,16 @@ func TestStaticShovels(t *testing.T) {
 			"src-delete-after":5,"dest-protocol":"amqp10","dest-uri":["amqp://b"],"dest-address":"in",
 			"dest-properties":{"user_id":"u","group_sequence":7},"dest-application-properties":{"a":true},
 			"dest-message-annotations":{"x-a":"b"},"dest-add-forward-headers":true`},
+		"bare atoms": {shovelWith(`, {declarations, [{'queue.declare', [durable, {queue, <<"q">>}, auto_delete]}]}`,
+			`, add_forward_headers, {publish_fields, [mandatory]}`, ""), plain + `,"dest-add-forward-headers":true,
+			"src-declarations":[{"method":"queue.declare","queue":"q","durable":true,"auto_delete":true}]`},
+		"AMQP 1.0 with a path": {`[{source, [{protocol, amqp10}, {uris, ["amqp://a/shop"]}, {source_address, <<"q">>}]},
+			{destination, [{uris, ["amqp://"]}]}]`,
+			`"src-protocol":"amqp10","src-uri":["amqp://a/shop"],"src-address":"q","dest-uri":["amqp://"]`},
+		"rare properties": {shovelWith("", `, {publish_properties, [{cluster_id, <<"c">>}, {timestamp, 1}, {user_id, <<"u">>}]}`, ""),
+			plain + `,"dest-publish-properties":{"cluster_id":"c","timestamp":1,"user_id":"u"}`},
+		"ack_mode confirm":       {shovelWith("", "", ", {ack_mode, confirm}"), plain + `,"ack-mode":"on-confirm"`},
+		"ack_mode with a hyphen": {shovelWith("", "", ", {ack_mode, 'no-ack'}"), plain + `,"ack-mode":"no-ack"`},
 		"local protocol": {shovelWith("", `, {protocol, local}, {dest_exchange, <<"x">>}, {dest_routing_key, <<"k">>}`, ""),
 			plain + `,"dest-protocol":"local","dest-exchange":"x","dest-exchange-key":"k"`},
 		"destination queue":       {shovelWith("", `, {queue, <<"in">>}, {publish_fields, []}`, ""), plain + `,"dest-queue":"in"`},
@@ -143,6 +153,7 @@ func TestInvalidStaticShovelIsSkipped(t *testing.T) {
 		shovelWith("", `, {publish_properties, [{type, undefined}]}`, ""):  "destination.publish_properties.type is undefined",
 		shovelWith(`, {protocol, amqp10}`, "", ""):                         "source.source_address is missing",
 		shovelWith("", `, {protocol, amqp10}, {target_address, "a"}`, ""):  "destination.uris is not a valid URI: AMQP 1.0",
+		shovelWith("", ", {publish_fields, [exchange]}", ""):               "destination.publish_fields.exchange should be binary",
 		shovelWith("", "", ", {ack_mode, never}"):                          "ack_mode must be one of on_confirm, on_publish, no_ack",
 		shovelWith("", "", ", {reconnect_delay, [1]}"):                     "reconnect_delay must be a single value",
 	} {
@@ -234,5 +245,13 @@ amqp_client.ssl_options.versions.1 = tlsv1.3`)
 			{cacertfile, {encrypted, <<"?">>}}, {verify_fun, {fun m:f/3, []}}]}]}].`)
 	if len(o.Problems) != 3 || len(o.Warnings) != 3 || !reflect.DeepEqual(o.Links, Links{}) {
 		t.Errorf("got %+v, warnings %q, problems %q", o.Links, o.Warnings, o.Problems)
+	}
+}
+
+func TestBareAtomsInNestedOptions(t *testing.T) {
+	got, err := FromErlang("rabbit", "ssl_options", "[{versions, ['tlsv1.3']}, fail_if_no_peer_cert]")
+	if err != nil || len(got) != 2 || got[0].Key != "ssl_options.fail_if_no_peer_cert" || got[0].Value != "true" ||
+		got[1].Key != "ssl_options.versions.1" {
+		t.Errorf("got %v, %v", got, err)
 	}
 }

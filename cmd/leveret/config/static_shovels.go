@@ -233,7 +233,7 @@ func (t *shovelTranslator) require(s *section, key string) {
 	}
 }
 
-// section is a list of {key, value} tuples.
+// section is a property list.
 type section struct {
 	path   string
 	values map[string]any
@@ -245,7 +245,7 @@ func (t *shovelTranslator) section(path string, term any) *section {
 	t.sections = append(t.sections, s)
 	terms, ok := term.(list)
 	for _, term := range terms {
-		key, value, isPair := atomPair(term)
+		key, value, isPair := atomPair(expandFlag(term))
 		if ok = ok && isPair; s.has(key) && isPair {
 			t.fail(s.pathOf(key), "is set more than once")
 		}

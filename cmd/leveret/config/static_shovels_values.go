@@ -54,7 +54,11 @@ func (t *shovelTranslator) protocol(path string, term any) any {
 }
 
 func (t *shovelTranslator) ackMode(path string, term any) any {
-	return strings.ReplaceAll(t.oneOf(path, term, "on_confirm", "on_publish", "no_ack"), "_", "-")
+	word, _ := scalar(term)
+	if word = strings.ReplaceAll(word, "-", "_"); word == "confirm" { // RabbitMQ's guide has all these spellings
+		word = "on_confirm"
+	}
+	return strings.ReplaceAll(t.oneOf(path, word, "on_confirm", "on_publish", "no_ack"), "_", "-")
 }
 
 func (t *shovelTranslator) oneOf(path string, term any, words ...string) string {
@@ -120,7 +124,7 @@ func (t *shovelTranslator) pairs(path string, term any) any {
 	terms, ok := term.(list)
 	fields := jsonObject{}
 	for n, term := range terms {
-		key, value, isPair := pair(term)
+		key, value, isPair := pair(expandFlag(term))
 		if ok = ok && isPair; ok {
 			fields[key] = t.scalar(path+"."+listIndex(n), value)
 		}
