@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // readVHost reads a virtual host. Settings that the item omits stay unchanged, because RabbitMQ's
@@ -115,6 +116,7 @@ func (i *importer) readParameter(item json.RawMessage) error {
 		return err
 	}
 	i.setVHost(&p.VHost)
+	p.Value = NormalizeParameter(p.Component, p.Value)
 	switch p.Component {
 	case componentLimits:
 		return i.readLimits(p)
@@ -281,6 +283,7 @@ func (i *importer) readExchange(item json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	NormalizeExchangeArguments(x.Type, args)
 	def := meta.Exchange{VHost: x.VHost, Name: x.Name, Kind: x.Type,
 		Durable: x.Durable, AutoDelete: x.AutoDelete, Internal: x.Internal, Arguments: args}
 	i.exchanges = append(i.exchanges, fromLavinMQ(def))
@@ -320,6 +323,7 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	queue.NormalizeArguments(args)
 	if _, given := args.Get("x-queue-type"); !given && q.Type != "" && q.Type != "classic" {
 		args = append(args, message.Field{Name: "x-queue-type", Value: q.Type})
 	}

@@ -57,7 +57,7 @@ func policyNotFound(n meta.PolicyName) error {
 // it returns. An empty ApplyTo means "all". It returns an *Error if the policy is invalid, or if
 // its pattern takes too long to match the existing names.
 func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err error) {
-	p.ApplyTo = cmp.Or(p.ApplyTo, "all")
+	p.ApplyTo, p.Definition = cmp.Or(p.ApplyTo, "all"), NormalizePolicy(p.Definition)
 	if err := pc.newPolicyCostChecker().check(&p); err != nil {
 		return false, err
 	}

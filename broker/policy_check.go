@@ -45,6 +45,10 @@ func (pc *Policies) readPolicy(n meta.PolicyName, body json.RawMessage) (p meta.
 	}
 	v := policyValues{applyTo: "all", definition: objectOfPairs(m["definition"]),
 		pattern: m["pattern"], priority: int64(0)}
+	definition, _ := v.definition.(map[string]any)
+	for key, value := range definition {
+		definition[key] = queue.NormalizeSetting(key, value)
+	}
 	if to, ok := m["apply-to"]; ok {
 		v.applyTo = to
 	}

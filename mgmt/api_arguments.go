@@ -3,8 +3,11 @@ package mgmt
 import (
 	"cmp"
 	"math"
+	"strings"
 
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -41,4 +44,19 @@ func argumentObject(owner string, a *queue.ArgumentInfo) object {
 	return object{{"name", a.Name}, {"policy", policy}, {"types", a.Types}, {"for", owner}, {"kind", a.Kind},
 		{"choices", append([]string{}, a.Choices...)},
 		{"least", minValue}, {"most", maxValue}, {"effect", a.Description != ""}, {"text", cmp.Or(a.Description, "Accepted for compatibility; it has no effect.")}}
+}
+
+// normalizeQueueArguments converts the durations and sizes of a declaration in place.
+func normalizeQueueArguments(args message.Table) (err error) {
+	queue.NormalizeArguments(args)
+	for i, f := range args {
+		// A queue ignores an invalid value of this argument, so nothing else would report a wrong unit.
+		text, _ := f.Value.(string)
+		if f.Name == "x-consumer-timeout" && strings.IndexAny(text, "P0123456789") == 0 && !units.IsNumber(text) {
+			if args[i].Value, err = units.Milliseconds.Parse(text); err != nil {
+				return badField(f.Name, err.Error())
+			}
+		}
+	}
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
@@ -108,7 +109,7 @@ func browseOptions(query url.Values) (o queue.BrowseOptions, err error) {
 	}
 	o.Limit = int(limit)
 	if query.Has("truncate") {
-		truncate, err := queryNumber(query, "truncate", 0, math.MaxInt32)
+		truncate, err := queryQuantity(query, "truncate", units.Bytes, 0, math.MaxInt32)
 		if err != nil {
 			return o, err
 		}
@@ -135,6 +136,14 @@ func queryNumber(query url.Values, name string, fallback, maxValue uint64) (uint
 		return 0, badField(name, "must be an integer from 0 to "+strconv.FormatUint(maxValue, 10))
 	}
 	return n, nil
+}
+
+// queryQuantity is queryNumber for a duration or a size, which it returns as a number of u.
+func queryQuantity(query url.Values, name string, u units.Unit, fallback, maxValue uint64) (uint64, error) {
+	if n, err := u.Parse(query.Get(name)); err == nil && uint64(n) <= maxValue {
+		return uint64(n), nil
+	}
+	return queryNumber(query, name, fallback, maxValue)
 }
 
 // messageFilter returns a function that selects the messages that have all the headers and contain

@@ -120,6 +120,7 @@ func (c *request) exchangeDeclare() (*broker.ExchangeDeclare, error) {
 		return nil, err
 	}
 	m.Arguments, err = b.getTable("arguments")
+	broker.NormalizeExchangeArguments(m.Type, m.Arguments)
 	if n := len(m.Exchange); err == nil && n > maxNameBytes {
 		err = badRequest(fmt.Sprintf("exchange should be less than 255 bytes, actually was %d\n", n))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // This file has the endpoints and the finding of testing mode.
@@ -71,8 +72,8 @@ func (c *request) advanceClock() error {
 	if err != nil {
 		return err
 	}
-	var ms int64
-	if limit := fault.MaxAdvance.Milliseconds(); json.Unmarshal(b["ms"], &ms) != nil || ms < 0 || ms > limit {
+	ms, err := b.getQuantity("ms", units.Milliseconds)
+	if limit := fault.MaxAdvance.Milliseconds(); err != nil || ms > limit {
 		return badField("ms", fmt.Sprintf("must be an integer from 0 to %d", limit))
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())

@@ -15,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -36,7 +37,7 @@ func findQuery(query url.Values) (q history.Query, err error) {
 		return q, badField("limit", fmt.Sprintf("must be an integer from 1 to %d", maxBrowseLimit))
 	}
 	if query.Has("truncate") {
-		truncate, err := queryNumber(query, "truncate", 0, math.MaxInt32)
+		truncate, err := queryQuantity(query, "truncate", units.Bytes, 0, math.MaxInt32)
 		q.Truncate = int(truncate)
 		return q, err
 	}

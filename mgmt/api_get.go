@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -85,8 +86,8 @@ func (c *request) readGetOptions() (opts getOptions, err error) {
 	}
 	opts.base64, opts.truncate = encoding == "base64", -1
 	if _, ok := b["truncate"]; ok {
-		n, err := b.getInt("truncate")
-		if err != nil || n < 0 {
+		n, err := b.getQuantity("truncate", units.Bytes)
+		if err != nil {
 			return opts, badRequest(list{"not_integer", b["truncate"]})
 		}
 		opts.truncate = int(min(n, maxResponsePayloadBytes))

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
@@ -44,7 +45,7 @@ func mayAccessRetained(s *broker.Session, r broker.Access, m *state.Message) boo
 func (c *request) listRetained() error {
 	filter, filterErr := c.retainedFilter()
 	limit, limitErr := queryNumber(c.query, "limit", defaultRetainedLimit, state.MaxPageMessages)
-	truncate, truncateErr := queryNumber(c.query, "truncate", defaultRetainedTruncate, math.MaxInt32)
+	truncate, truncateErr := queryQuantity(c.query, "truncate", units.Bytes, defaultRetainedTruncate, math.MaxInt32)
 	if err := cmp.Or(filterErr, limitErr, truncateErr); err != nil {
 		return err
 	}

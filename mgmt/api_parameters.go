@@ -50,6 +50,7 @@ func (c *request) putParameter() error {
 		return err
 	}
 	p := meta.Parameter{ParameterName: c.parameterName(), Value: b["value"]}
+	p.Value = broker.NormalizeParameter(p.Component, p.Value)
 	if links := c.srv.opt.Links; links != nil && broker.IsLinkComponent(p.Component) {
 		return c.respondPut(links.Set(c.r.Context(), c.user, p))
 	}

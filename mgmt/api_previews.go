@@ -72,10 +72,11 @@ func (c *request) policyImpact() error {
 	if json.Unmarshal(b["changes"], &changes) != nil || len(changes) > maxPolicyChanges {
 		return badField("changes", "must be a list of at most 1000 policies")
 	}
-	for _, p := range changes { // a definition that is ignored would appear to remove nothing
+	for i, p := range changes { // a definition that is ignored would appear to remove nothing
 		if p.Definition != nil && json.Unmarshal(p.Definition, new(jsonBody)) != nil {
 			return badField("changes", "must have an object as the definition of each policy")
 		}
+		changes[i].Definition = broker.NormalizePolicy(p.Definition)
 	}
 	queues, err := c.impactOf(c.vhost(), changes)
 	if err != nil {

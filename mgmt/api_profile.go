@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"runtime/pprof"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // maxProfileSeconds limits the duration of a CPU profile.
@@ -13,7 +15,7 @@ const maxProfileSeconds = 60
 // profile records a CPU profile and sends it in the format that "go tool pprof" and the compiler
 // read.
 func (c *request) profile() error {
-	seconds, err := queryNumber(c.query, "seconds", 10, maxProfileSeconds)
+	seconds, err := queryQuantity(c.query, "seconds", units.Seconds, 10, maxProfileSeconds)
 	if err != nil {
 		return err
 	}

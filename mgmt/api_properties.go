@@ -2,7 +2,9 @@ package mgmt
 
 import (
 	"encoding/json"
+	"fmt"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -19,6 +21,9 @@ func parseProperties(b jsonBody) (p message.Properties, err error) {
 		}
 		if len(text) > maxNameBytes {
 			return p, badRequest(list{"too_long", t.Name})
+		}
+		if t.Flag == message.FlagExpiration {
+			text = fmt.Sprint(units.Milliseconds.Normalize(text))
 		}
 		*t.Field(&p) = text
 		p.Flags |= t.Flag

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // superStreamRow is a row in a list of super streams.
@@ -154,6 +155,7 @@ func partitionArguments(given message.Table) (args message.Table, err error) {
 		if seen[f.Name] || len(f.Name) > maxNameBytes {
 			return nil, badField("arguments", fmt.Sprintf("has a duplicate or overlong name: %.60s", f.Name))
 		}
+		f.Value = queue.NormalizeArgument(f.Name, f.Value)
 		if text, ok := f.Value.(string); ok && slices.Contains(numericPartitionArguments, f.Name) {
 			if f.Value, err = strconv.ParseInt(text, 10, 64); err != nil {
 				return nil, badField("arguments", "must have a number for "+f.Name)
@@ -161,7 +163,7 @@ func partitionArguments(given message.Table) (args message.Table, err error) {
 		}
 		seen[f.Name], args = true, append(args, f)
 	}
-	return args, nil
+	return args, normalizeQueueArguments(args)
 }
 
 func (c *request) deleteSuperStream() error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -126,6 +127,11 @@ func (b jsonBody) getInt(name string) (int64, error) {
 		return 0, badRequest(list{"not_int", name})
 	}
 	return n, nil
+}
+
+// getQuantity returns a member that is a duration or a size, as a number of u.
+func (b jsonBody) getQuantity(name string, u units.Unit) (int64, error) {
+	return u.Parse(strings.Trim(string(b[name]), `"`))
 }
 
 // getTable converts a member that must be an object to a field table, such as the arguments of a

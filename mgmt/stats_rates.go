@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // seriesView combines the current counters of an object with its samples, to compute rates and
@@ -59,8 +60,8 @@ func parseHistoryOptions(q url.Values) *historyOptions {
 }
 
 func parseWindow(q url.Values, name string) window {
-	age, err := strconv.ParseInt(q.Get(name+"_age"), 10, 64)
-	step, err2 := strconv.ParseInt(q.Get(name+"_incr"), 10, 64)
+	age, err := units.Seconds.Parse(q.Get(name + "_age"))
+	step, err2 := units.Seconds.Parse(q.Get(name + "_incr"))
 	if err != nil || err2 != nil || age < 1 || step < 1 || age/step > maxWindowSamples {
 		return window{}
 	}

@@ -2,10 +2,9 @@ package queue
 
 import (
 	"math"
-	"strconv"
-	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -147,7 +146,7 @@ func intOrZero(t message.Table, key string) int64 {
 func ageOrZero(t message.Table, key string) time.Duration {
 	v, _ := t.Get(key)
 	text, _ := v.(string)
-	d, _ := parseAge(text)
+	d, _ := units.ParseAge(text)
 	return d
 }
 
@@ -181,31 +180,6 @@ func (s *Settings) limit() *Limit {
 	}
 	return l
 }
-
-// parseAge parses a duration in the format of x-max-age, such as 7D: a positive integer followed by
-// Y, M (30 days), D, h, m or s. Durations are capped at 200 years. ok is false if s is malformed.
-func parseAge(s string) (d time.Duration, ok bool) {
-	if len(s) < 2 {
-		return 0, false
-	}
-	const day = 24 * time.Hour
-	unit := strings.IndexByte(ageUnits, s[len(s)-1])
-	digits := s[:len(s)-1]
-	if unit < 0 || strings.Trim(digits, "0123456789") != "" || strings.Trim(digits, "0") == "" {
-		return 0, false
-	}
-	unitDuration := [len(ageUnits)]time.Duration{365 * day, 30 * day, day, time.Hour, time.Minute, time.Second}[unit]
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n > int64(maxAge/unitDuration) {
-		return maxAge, true
-	}
-	return time.Duration(n) * unitDuration, true
-}
-
-const (
-	ageUnits = "YMDhms"
-	maxAge   = 200 * 365 * 24 * time.Hour
-)
 
 func (s *Settings) segmentBytes() int64 {
 	if s.SegmentBytes == nil || *s.SegmentBytes == 0 {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/filter"
 )
@@ -220,7 +221,7 @@ func checkAge(v any, _ message.Table) string {
 	if !ok {
 		return unacceptableType(v)
 	}
-	if _, ok := parseAge(s); !ok {
+	if _, ok := units.ParseAge(s); !ok {
 		return "invalid_max_age"
 	}
 	return ""

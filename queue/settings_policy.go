@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // PolicyKey describes a key that a policy may set. The corresponding queue argument has the same
@@ -185,7 +187,7 @@ func isOneOf(choices ...string) func(any) bool {
 
 func isAge(v any) bool {
 	s, _ := v.(string)
-	_, ok := parseAge(s)
+	_, ok := units.ParseAge(s)
 	return ok
 }
 
@@ -264,7 +266,7 @@ func mergeOverflow(s *Settings, v any) {
 
 // mergeMaxAge sets a stream's maximum age to the lower of the argument and the policy value.
 func mergeMaxAge(s *Settings, v any) {
-	if d, ok := parseAge(v.(string)); ok && (s.MaxAge == 0 || d < s.MaxAge) {
+	if d, ok := units.ParseAge(v.(string)); ok && (s.MaxAge == 0 || d < s.MaxAge) {
 		s.MaxAge = d
 	}
 }
@@ -280,7 +282,7 @@ func mergeSegmentBytes(s *Settings, v any) {
 // mergeSegmentAge sets the segment age, unless an argument has set it.
 func mergeSegmentAge(s *Settings, v any) {
 	if s.SegmentAge == 0 {
-		s.SegmentAge, _ = parseAge(v.(string))
+		s.SegmentAge, _ = units.ParseAge(v.(string))
 	}
 }
 

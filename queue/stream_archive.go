@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -56,10 +57,12 @@ func isStoreName(v any) bool {
 
 const storeNameHint = "expected the name of a configured store: 1 to 64 letters, digits, hyphens or underscores"
 
-func mergeArchive(s *Settings, v any)     { s.editArchive().Store = v.(string) }
-func mergeExport(s *Settings, v any)      { s.editArchive().Export = v.(string) }
-func mergeLocalMaxAge(s *Settings, v any) { s.editArchive().LocalMaxAge, _ = parseAge(v.(string)) }
-func localBytes(s *Settings) **int64      { return &s.editArchive().LocalBytes }
+func mergeArchive(s *Settings, v any) { s.editArchive().Store = v.(string) }
+func mergeExport(s *Settings, v any)  { s.editArchive().Export = v.(string) }
+func mergeLocalMaxAge(s *Settings, v any) {
+	s.editArchive().LocalMaxAge, _ = units.ParseAge(v.(string))
+}
+func localBytes(s *Settings) **int64 { return &s.editArchive().LocalBytes }
 
 func mergeArchiveOverflow(s *Settings, v any) { s.editArchive().RejectPublish = v == "reject-publish" }
 
@@ -72,7 +75,7 @@ func (s *Settings) extendArchive(policy map[string]any) {
 	}
 	a := s.editArchive()
 	text, _ := policy["max-age"].(string)
-	age, hasAge := parseAge(text)
+	age, hasAge := units.ParseAge(text)
 	bytes, hasBytes := policy["max-length-bytes"].(int64)
 	switch {
 	case s.MaxAge == 0:

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -42,7 +43,7 @@ func parseStart(qn queueName, t message.Table) (streamStart, error) {
 	if n, ok := message.Int(v); ok {
 		return streamStart{offset: n}, nil
 	}
-	if d, ok := parseAge(text); ok && isString {
+	if d, ok := units.ParseAge(text); ok && isString {
 		return streamStart{age: d}, nil
 	}
 	if isString && strings.TrimLeft(text, "0123456789") != text {

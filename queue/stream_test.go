@@ -281,15 +281,3 @@ func TestStreamUnsupportedOperations(t *testing.T) {
 	c.Release()
 	f.sched.runPageIns()
 }
-
-func TestParseAge(t *testing.T) {
-	day := 24 * time.Hour
-	for s, want := range map[string]time.Duration{"1s": time.Second, "2m": 2 * time.Minute, "3h": 3 * time.Hour,
-		"4D": 4 * day, "1M": 30 * day,
-		"2Y": 730 * day, "01h": time.Hour, "99999999999999Y": maxAge, "9999999999999999999999s": maxAge,
-		"0s": 0, "": 0, "s": 0, "5": 0, "-1s": 0, "1x": 0, "1 s": 0, "+1s": 0} {
-		if d, ok := parseAge(s); d != want || ok != (want > 0) {
-			t.Errorf("%q: %v, %v", s, d, ok)
-		}
-	}
-}

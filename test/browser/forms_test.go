@@ -288,3 +288,16 @@ func TestPermissionHintCountsAllQueues(t *testing.T) {
 	n.addUser("nine", "", "^$", "^$", "^tenant-9")
 	n.openUI("#/users/nine").see("111 queues: tenant-9, tenant-90, tenant-900 and 108 more")
 }
+
+func TestFormsAcceptUnits(t *testing.T) {
+	n := start(t)
+	p := n.openUI("#/policies")
+	p.click("Add policy")
+	p.fill("Name", "idle")
+	p.fill("Pattern (regex)", "^q")
+	p.click("Advanced settings")
+	p.fill("Queue TTL", "60,000")
+	p.seeAtField("Queue TTL", "90s or 7d")
+	p.submitNow("Queue TTL", "1m")
+	n.awaitAPI("policies", `"expires":60000`)
+}

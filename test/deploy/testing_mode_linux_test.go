@@ -34,7 +34,7 @@ func TestImageInTestingMode(t *testing.T) {
 		p.await("Server startup complete")
 		expect(variable, "rabbitmqctl advance_clock 24h --formatter json", `"offset_ms":86400000`)
 		expect(variable, "rabbitmqctl advance_clock 1000", "The node's time is now 2")
-		expect(variable, "rabbitmqctl advance_clock 1d", `invalid duration "1d"`)
+		expect(variable, "rabbitmqctl advance_clock 1M", `invalid duration "1M"`)
 		p.stop()
 	}
 	expect("LEVERET_TESTING=yes", "rabbitmq-server", `LEVERET_TESTING: invalid value "yes"`)

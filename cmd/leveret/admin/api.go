@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // apiClient is a client of a node's HTTP API.
@@ -73,8 +75,8 @@ func newAPIClient(network hostnet.Network, s settings, warn io.Writer) (*apiClie
 // makeClient creates the HTTP client. The client does not follow redirects, so that the password is
 // sent only to this node.
 func (a *apiClient) makeClient(s settings) error {
-	seconds, err := strconv.ParseUint(s["request_timeout"], 10, 31)
-	if err != nil {
+	seconds, err := units.Seconds.Parse(s["request_timeout"])
+	if err != nil || seconds > math.MaxInt32 {
 		return usageError("request_timeout %s is not a number of seconds", s["request_timeout"])
 	}
 	t := &http.Transport{DialContext: a.dial, DisableKeepAlives: true}

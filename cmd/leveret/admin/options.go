@@ -3,11 +3,12 @@ package admin
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // option is a command-line option. Its key is also its name in the configuration file.
@@ -84,7 +85,7 @@ func parseBool(text string) (on, ok bool) {
 // put validates and sets an option. shown is the option as the user wrote it, for errors.
 func (s settings) put(o *option, shown, value string) error {
 	if o.key == "request_timeout" {
-		if _, err := strconv.ParseUint(value, 10, 31); err != nil {
+		if n, err := units.Seconds.Parse(value); err != nil || n > math.MaxInt32 {
 			return optionError("option %s: invalid integer value: '%s'", shown, value)
 		}
 	}

@@ -3,11 +3,14 @@ package admin
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // RabbitMQ 4 ships a rewritten rabbitmqadmin. Its global options come first, then a two-word
@@ -192,12 +195,12 @@ func (s settings) convertStreamOptions() error {
 		}
 	}
 	if age, ok := s["expiration"]; ok {
-		arguments["x-max-age"] = age
+		arguments["x-max-age"], _ = units.NormalizeAge(age) // the node refuses an invalid age
 	}
 	for option, argument := range map[string]string{"max_length_bytes": "x-max-length-bytes",
 		"max_segment_length_bytes": "x-stream-max-segment-size-bytes"} {
 		if size, ok := s[option]; ok {
-			arguments[argument] = json.Number(size)
+			arguments[argument] = json.Number(fmt.Sprint(units.Bytes.Normalize(size)))
 		}
 		delete(s, option)
 	}

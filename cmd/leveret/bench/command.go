@@ -8,6 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 const longHelp = `Measure the throughput and latency of any AMQP 0-9-1 broker, like PerfTest.
@@ -93,6 +96,7 @@ func loadFlags(f *pflag.FlagSet, l *loadOptions) {
 	f.IntVarP(&l.Producers, "producers", "x", l.Producers, "number of producers, with one connection each")
 	f.IntVarP(&l.Consumers, "consumers", "y", l.Consumers, "number of consumers, with one connection each")
 	f.IntVarP(&l.Size, "size", "s", l.Size, "body size in bytes; order checks and end-to-end latency need at least 24")
+	unitflag.Integers(f, units.Bytes, "size")
 	f.BoolVar(&l.Persistent, "persistent", l.Persistent,
 		"publish persistent messages (delivery mode 2) to durable queues")
 	f.BoolVar(&l.Mandatory, "mandatory", l.Mandatory,
@@ -115,6 +119,7 @@ func lengthFlags(f *pflag.FlagSet, l *lengthOptions) {
 	f.DurationVar(&l.Warmup, "warmup", l.Warmup, "initial period to exclude from the results")
 	f.Uint64VarP(&l.Messages, "messages", "C", l.Messages, "messages per producer; 0 means no limit")
 	f.DurationVar(&l.Grace, "grace", l.Grace, "give up after this long without progress")
+	unitflag.Durations(f, "consumer-latency", "time", "warmup", "grace")
 	f.BoolVar(&l.Fill, "fill", l.Fill, "publish without consumers; the queues are kept unless --drain is also set")
 	f.BoolVar(&l.Drain, "drain", l.Drain, "consume the messages that are in the queues")
 }
@@ -143,7 +148,9 @@ func brokerFlags(f *pflag.FlagSet, b *brokerOptions) {
 	f.StringVarP(&b.URI, "uri", "u", b.URI, "URI of the broker, with the scheme amqp or rabbitmq-stream")
 	f.IntVar(&b.PID, "broker-pid", b.PID, "process ID of a local broker, to report its CPU and memory use")
 	f.IntVarP(&b.Heartbeat, "heartbeat", "b", b.Heartbeat, "heartbeat timeout in seconds; -1 uses the broker's value")
+	unitflag.Integers(f, units.Seconds, "heartbeat")
 	f.Uint32Var(&b.FrameMax, "frame-max", b.FrameMax, "frame_max in bytes; 0 uses the broker's value")
+	unitflag.Integers(f, units.Bytes, "frame-max")
 }
 
 func streamFlags(f *pflag.FlagSet, s *streamOptions) {
@@ -161,7 +168,9 @@ func modeFlags(f *pflag.FlagSet, m *modeOptions) {
 		"maximum requests in flight per connection (--declares, --open-channels)")
 	f.IntVar(&m.Parallel, "parallel", m.Parallel, "number of connections that send requests concurrently")
 	f.DurationVar(&m.Hold, "hold", 0, "keep the connections or queues for this long before reading the broker's memory use")
+	unitflag.Durations(f, "hold")
 	f.BoolVar(&m.Relay, "relay", false, "measure a bare TCP relay instead of a broker, as a baseline")
 	f.IntVar(&m.RelayBuffer, "relay-buffer", m.RelayBuffer, "read size of --relay in bytes")
+	unitflag.Integers(f, units.Bytes, "relay-buffer")
 	f.StringVar(&m.FsyncDir, "fsync-probe", "", "measure pwrite + fdatasync in this directory instead of a broker")
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/login"
 )
 
@@ -145,7 +146,7 @@ func authTimeout(at *time.Duration) setter {
 			return nil
 		}
 		var ms int64
-		err := integer(&ms, 1, int64(24*time.Hour/time.Millisecond))(s)
+		err := quantity(&ms, units.Milliseconds, 1, int64(24*time.Hour/time.Millisecond))(s)
 		*at = time.Duration(ms) * time.Millisecond
 		return err
 	}

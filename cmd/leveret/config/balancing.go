@@ -3,6 +3,7 @@ package config
 import (
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -29,7 +30,7 @@ func balancingKeys(b *server.Balancing) []key {
 func millisecondsBetween(at *time.Duration, shortest, longest time.Duration) setter {
 	return func(s Setting) error {
 		var n int64
-		err := integer(&n, shortest.Milliseconds(), longest.Milliseconds())(s)
+		err := quantity(&n, units.Milliseconds, shortest.Milliseconds(), longest.Milliseconds())(s)
 		if err == nil {
 			*at = time.Duration(n) * time.Millisecond
 		}

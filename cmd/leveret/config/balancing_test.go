@@ -34,7 +34,7 @@ func TestBalancingKeys(t *testing.T) {
 // Earlier releases ignored the reconciliation keys, so a file with invalid values must still start.
 func TestInvalidReconciliationValuesAreReported(t *testing.T) {
 	o, err := loadCluster(t, reconciliationLines(
-		"enabled = yes", "target_group_size = -1", "auto_remove = 1", "interval = 1h", "trigger_interval = -5"))
+		"enabled = yes", "target_group_size = -1", "auto_remove = 1", "interval = 1x", "trigger_interval = -5"))
 	if err != "" || o.Cluster.Balancing != (server.Balancing{}) || len(o.Problems) != 5 {
 		t.Errorf("got %+v with the error %q and the problems %v", o.Cluster.Balancing, err, o.Problems)
 	}

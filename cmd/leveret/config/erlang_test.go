@@ -196,7 +196,7 @@ func TestErlangTermErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{rabbit, [{default_pass, {encrypted, <<"x">>}}]}].`:           "F: default_pass: the value is encrypted, but no passphrase is configured; set config_entry_decoder in advanced.config",
 		`[{rabbit, [{default_pass, {a, b, c}}]}].`:                      "F: default_pass: must be a string",
-		"[{rabbit, [{heartbeat, {a, b, c}}]}].":                         "F: heartbeat: must be a number of seconds",
+		"[{rabbit, [{heartbeat, {a, b, c}}]}].":                         "F: heartbeat: must be a number of seconds, or a duration such as 7d or 1h30m",
 		"[{rabbit, [{disk_free_limit, {mem_relative, []}}]}].":          "F: disk_free_limit.relative: must be a non-negative number such as 0.4",
 		"[{rabbit, [{tcp_listeners, [{a, [], 1}]}]}].":                  "F: listeners.tcp.1: must be a port, or IP:PORT as in 127.0.0.1:5672 and [::1]:5672",
 		"[{rabbit, [{ssl_options, [{verify_fun, {fun m:f/3, []}}]}]}].": "F: ssl_options.verify_fun: not supported: Leveret cannot run Erlang functions",

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/internal/sealed"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // key describes one key of rabbitmq.conf.
@@ -255,12 +256,12 @@ func managementKeys(m *Management) []key {
 		{name: "management.headers.frame_options", set: h("x-frame-options")},
 		{name: "management.headers.referrer_policy", set: h("referrer-policy")},
 		{name: "management.rates_mode", set: oneOf(&m.RatesMode, "basic", "detailed", "none")},
-		{name: "management.http.max_body_size", set: integer(&m.MaxBody, 0, math.MaxInt64)},
+		{name: "management.http.max_body_size", set: quantity(&m.MaxBody, units.Bytes, 0, math.MaxInt64)},
 		{name: "management.disable_stats", set: boolean(&m.DisableStats)},
 		{name: "management_agent.disable_metrics_collector", set: boolean(&m.DisableStats)},
 		{name: "management.enable_queue_totals", set: boolean(&m.QueueTotals)},
 		{name: "management.disable_basic_auth", set: boolean(&m.NoBasicAuth)},
-		{name: "management.login_session_timeout", set: integer(&m.SessionMinutes, 0, centuryMinutes)},
+		{name: "management.login_session_timeout", set: quantity(&m.SessionMinutes, units.Minutes, 0, centuryMinutes)},
 		{name: "management.restrictions.operator_policy_changes.disabled",
 			set: boolean(&m.Restrictions.OperatorPolicies)},
 		{name: "management.restrictions.quorum_queue_replica_operations.disabled",

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -33,10 +34,10 @@ func (t *Listeners) keys(prefix string) []key {
 		{name: prefix + "proxy_protocol", set: boolean(&s.Proxy)},
 		{name: socket + "nodelay", set: negated(&s.Delay)},
 		{name: socket + "keepalive", set: negated(&s.NoKeepAlive)},
-		{name: socket + "sndbuf", set: integer(&s.SendBuffer, 0, math.MaxInt32)},
-		{name: socket + "recbuf", set: integer(&s.ReceiveBuffer, 0, math.MaxInt32)},
+		{name: socket + "sndbuf", set: quantity(&s.SendBuffer, units.Bytes, 0, math.MaxInt32)},
+		{name: socket + "recbuf", set: quantity(&s.ReceiveBuffer, units.Bytes, 0, math.MaxInt32)},
 		{name: socket + "linger.on", set: boolean(&t.linger)},
-		{name: socket + "linger.timeout", set: integer(&s.Linger, 0, math.MaxInt32)},
+		{name: socket + "linger.timeout", set: quantity(&s.Linger, units.Seconds, 0, math.MaxInt32)},
 	}
 }
 

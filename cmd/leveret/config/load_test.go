@@ -176,10 +176,10 @@ func webPorts(o Options) [4]int {
 
 func TestInvalidSettings(t *testing.T) {
 	for text, want := range map[string]string{
-		"heartbeta = 1":                            "rabbitmq.conf:1: unknown key heartbeta; did you mean heartbeat?",
-		"heartbeat = abc":                          "rabbitmq.conf:1: heartbeat: must be a number of seconds",
-		"management.login_session_timeout = 1h":    "rabbitmq.conf:1: management.login_session_timeout: must be a whole number from 0 to 52560000",
-		"heartbeat = -1":                           "rabbitmq.conf:1: heartbeat: must be a number of seconds",
+		"heartbeta = 1":   "rabbitmq.conf:1: unknown key heartbeta; did you mean heartbeat?",
+		"heartbeat = abc": "rabbitmq.conf:1: heartbeat: must be a number of seconds, or a duration such as 7d or 1h30m",
+		"management.login_session_timeout = 101y": "rabbitmq.conf:1: management.login_session_timeout: must be a whole number from 0 to 52560000 (minutes)",
+		"heartbeat = -1":                           "rabbitmq.conf:1: heartbeat: must be a number of seconds, or a duration such as 7d or 1h30m",
 		"x = 1\n\ny = 2":                           "rabbitmq.conf:1: unknown key x\nrabbitmq.conf:3: unknown key y",
 		"listeners.tcp.default = foo":              "rabbitmq.conf:1: listeners.tcp.default: must be a port, or IP:PORT as in 127.0.0.1:5672 and [::1]:5672",
 		"listeners.tcp.default = 65536":            "rabbitmq.conf:1: listeners.tcp.default: must be a port, or IP:PORT as in 127.0.0.1:5672 and [::1]:5672",
@@ -411,24 +411,6 @@ func TestEnvironment(t *testing.T) {
 				t.Errorf("got %v, %v; want %v", c.got(o), err, want)
 			}
 		})
-	}
-}
-
-// TestSizeUnits uses the results of RabbitMQ 3.10.8, except for the unit T.
-func TestSizeUnits(t *testing.T) {
-	for text, want := range map[string]uint64{
-		"12": 12, "1k": 1024, "1K": 1024, "1kB": 1000, "1KB": 1000, "1kb": 1000, "1kib": 1024, "1KIB": 1024, "1KiB": 1024,
-		"1M": 1 << 20, "1m": 1 << 20, "1MB": 1e6, "1mb": 1e6, "1MiB": 1 << 20, "1GB": 1e9, "1GiB": 1 << 30, "1g": 1 << 30, "2TB": 2e12,
-	} {
-		if got, ok := ParseSize(text); !ok || got != want {
-			t.Errorf("%s: %d, %t; want %d", text, got, ok, want)
-		}
-	}
-	for _, text := range []string{"", "k", "10 MB", "1.5GB", " 12", "12b", "-1", "1ib", "1i", "1XB", "1kbb",
-		"99999999999999999999", "9999999999G", "1mk"} {
-		if n, ok := ParseSize(text); ok {
-			t.Errorf("%q is parsed as %d, want an error", text, n)
-		}
 	}
 }
 

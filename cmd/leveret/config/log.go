@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // LogOutputs configures the log outputs other than the console and the main file.
@@ -124,7 +125,9 @@ func (l *Log) categoryFile(category string) *CategoryFile {
 func rotationKeys(prefix string, r func() *Rotation) []key {
 	p := prefix + ".rotation."
 	return []key{
-		{name: p + "size", set: func(s Setting) error { return integer(&r().Size, 0, math.MaxInt64)(s) }},
+		{name: p + "size", set: func(s Setting) error {
+			return quantity(&r().Size, units.Bytes, 0, math.MaxInt64)(s)
+		}},
 		{name: p + "count", set: func(s Setting) error { return integer(&r().Keep, 0, math.MaxInt32)(s) }},
 		{name: p + "date", set: func(s Setting) error { return r().date(s) }},
 		{name: p + "compress", set: func(s Setting) error { return boolean(&r().Compress)(s) }},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -66,11 +67,13 @@ func mqttKeys(t *MQTT) []key {
 		{name: "mqtt.topic_alias_maximum", set: capped(&s.TopicAliasMaximum, 0, math.MaxUint16)},
 		{name: "mqtt.max_subscriptions", set: integer(&s.MaxSubscriptions, 1, math.MaxInt32)},
 		{name: "mqtt.max_retained_messages", set: integer(&s.MaxRetainedMessages, 1, math.MaxInt32)},
-		{name: "mqtt.max_retained_bytes", set: t.maxRetainedBytes},
-		{name: "mqtt.max_session_expiry_interval_seconds", set: t.maxSessionExpiry},
+		{name: "mqtt.max_retained_bytes", set: quantity(&s.MaxRetainedBytes, units.Bytes, 1, math.MaxInt64)},
+		{name: "mqtt.max_session_expiry_interval_seconds", set: withUnit(units.Seconds, t.maxSessionExpiry)},
 		{name: "mqtt.subscription_ttl", set: t.setSubscriptionTTL},
-		{name: "mqtt.max_packet_size_unauthenticated", set: capped(&s.MaxConnectBytes, 1, maxMQTTPacketBytes)},
-		{name: "mqtt.max_packet_size_authenticated", set: capped(&s.MaxPacketBytes, 1, maxMQTTPacketBytes)},
+		{name: "mqtt.max_packet_size_unauthenticated",
+			set: withUnit(units.Bytes, capped(&s.MaxConnectBytes, 1, maxMQTTPacketBytes))},
+		{name: "mqtt.max_packet_size_authenticated",
+			set: withUnit(units.Bytes, capped(&s.MaxPacketBytes, 1, maxMQTTPacketBytes))},
 	}...)), ignoredMQTTKeys(t)...)
 }
 
@@ -87,15 +90,6 @@ func ignoredMQTTKeys(t *MQTT) []key {
 	)
 }
 
-func (t *MQTT) maxRetainedBytes(s Setting) error {
-	n, ok := ParseSize(s.Value)
-	if !ok || n == 0 {
-		return s.errorf("must be a positive size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
-	}
-	t.server.MaxRetainedBytes = int64(n)
-	return nil
-}
-
 func (t *MQTT) maxSessionExpiry(s Setting) error {
 	if s.Value == "infinity" {
 		t.sessionExpiry = mqttNeverExpires
@@ -107,8 +101,8 @@ func (t *MQTT) maxSessionExpiry(s Setting) error {
 // setSubscriptionTTL sets the session expiry in the form of RabbitMQ 3.12 and older, in milliseconds.
 func (t *MQTT) setSubscriptionTTL(s Setting) error {
 	var ms int64 = mqttNeverExpires * 1000
-	if s.Value != "undefined" && s.Value != "infinity" && capped(&ms, 0, ms)(s) != nil {
-		return s.errorf("must be a number of milliseconds, undefined or infinity")
+	if s.Value != "undefined" && s.Value != "infinity" && withUnit(units.Milliseconds, capped(&ms, 0, ms))(s) != nil {
+		return s.errorf("must be a number of milliseconds, a duration such as 7d, undefined or infinity")
 	}
 	t.subscriptionTTL = new(uint32((ms + 999) / 1000))
 	return nil

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive/s3"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // ObjectStore is archive.NAME.*, a store that the policy keys archive and export can name.
@@ -59,7 +60,7 @@ func objectStoreKeys(stores *[]ObjectStore) (all []key) {
 func storeTimeout(at *time.Duration) setter {
 	return func(s Setting) error {
 		var ms int
-		err := integer(&ms, 1, time.Hour.Milliseconds())(s)
+		err := quantity(&ms, units.Milliseconds, 1, time.Hour.Milliseconds())(s)
 		*at = time.Duration(ms) * time.Millisecond
 		return err
 	}

@@ -6,9 +6,10 @@ import (
 	"math"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // level accepts a RabbitMQ log level. Like RabbitMQ, it ignores the operator in a legacy level such
@@ -233,12 +234,12 @@ func (w *Web) oldTLS(s Setting) error {
 // the samples that are kept up to that age.
 func (m *Management) retention(s Setting) error {
 	var interval int
-	if err := integer(&interval, 1, math.MaxInt32)(s); err != nil {
+	if err := quantity(&interval, units.Seconds, 1, math.MaxInt32)(s); err != nil {
 		return err
 	}
 	words := s.words()
 	section := words[2]
-	age, err := parseAge(words[3])
+	age, err := sampleAge(words[3])
 	if err != nil || age < 1 || age > math.MaxInt32 ||
 		!slices.Contains([]string{"global", "basic", "detailed"}, section) {
 		return s.errorf("the key must end in SECTION.AGE, where SECTION is global, basic or detailed, and " +
@@ -247,12 +248,12 @@ func (m *Management) retention(s Setting) error {
 	if m.Retention[section] == nil {
 		m.Retention[section] = map[int]int{}
 	}
-	m.Retention[section][age] = interval
+	m.Retention[section][int(age)] = interval
 	return nil
 }
 
-// parseAge converts minute, hour, day or a number to seconds.
-func parseAge(word string) (int, error) {
+// sampleAge converts minute, hour, day or a duration to seconds.
+func sampleAge(word string) (int64, error) {
 	switch word {
 	case "minute":
 		return 60, nil
@@ -261,5 +262,5 @@ func parseAge(word string) (int, error) {
 	case "day":
 		return 86400, nil
 	}
-	return strconv.Atoi(word)
+	return units.Seconds.Parse(word)
 }

@@ -96,7 +96,7 @@ func (t *shovelTranslator) translate(name string, settings any) (link.Static, er
 		t.readLegacy(top)
 	}
 	t.copy(top, "ack_mode", "ack-mode", t.ackMode)
-	t.copy(top, "reconnect_delay", "reconnect-delay", t.scalar)
+	t.copy(top, "reconnect_delay", "reconnect-delay", t.seconds)
 	if t.err != nil {
 		return link.Static{}, t.err
 	}

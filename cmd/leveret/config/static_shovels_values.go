@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // This file has the conversions of a shovelTranslator.
@@ -47,6 +49,10 @@ func atomValue(word string) any {
 		return json.Number(strconv.FormatFloat(f, 'e', -1, 64)) // with an exponent, 1.0 stays a float
 	}
 	return word
+}
+
+func (t *shovelTranslator) seconds(path string, term any) any {
+	return units.Seconds.Normalize(t.scalar(path, term))
 }
 
 func (t *shovelTranslator) protocol(path string, term any) any {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -40,7 +41,8 @@ func stompKeys(t *STOMP, web *WebSocket) []key {
 			{name: "stomp.default_vhost", set: nonEmptyString(&s.VHost)},
 			{name: "stomp.default_topic_exchange", set: nonEmptyString(&s.TopicExchange)},
 			{name: "stomp.default_nack_requeue", set: negated(&s.NackDiscards)},
-			{name: "stomp.max_frame_size", set: capped(&s.MaxFrameBytes, 1, math.MaxInt32)},
+			{name: "stomp.max_frame_size",
+				set: withUnit(units.Bytes, capped(&s.MaxFrameBytes, 1, math.MaxInt32))},
 		}...)),
 		keepClosed(&web.invalid, []key{
 			{name: "web_stomp.port", set: port(&web.port)}, // web_stomp.tcp.port is applied later, and wins

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -75,7 +76,7 @@ func (t *Stream) frameMax(s Setting) error {
 
 func (t *Stream) heartbeat(s Setting) error {
 	var n int
-	err := integer(&n, 0, math.MaxUint16)(s)
+	err := quantity(&n, units.Seconds, 0, math.MaxUint16)(s)
 	if err == nil {
 		t.server.Heartbeat = time.Duration(n) * time.Second
 	}

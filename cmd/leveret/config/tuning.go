@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/mgmt"
 )
 
@@ -49,7 +50,8 @@ func tuningKeys(t *Tuning) []key {
 		{name: "channel_tx_message_max", set: limitOrUnlimited(&t.TxMessages)},
 		{name: "channel_tx_requeue_on_refusal", set: boolean(&t.TxRequeuesOnRefusal)},
 		{name: "runtime_parameters.global.max_name_length", set: limitOrUnlimited(&t.GlobalNameLength)},
-		{name: "runtime_parameters.global.max_value_size", set: limitOrUnlimited(&t.GlobalValueSize)},
+		{name: "runtime_parameters.global.max_value_size",
+			set: withUnit(units.Bytes, limitOrUnlimited(&t.GlobalValueSize))},
 		{name: "initial_frame_max", set: t.initialFrameMax},
 		{name: "consumer_timeout_response", set: oneOf(&t.ConsumerTimeoutResponse, "notify_consumer", "close_channel")},
 		{name: "reverse_dns_lookups", set: boolean(&t.ReverseDNS)},

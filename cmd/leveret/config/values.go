@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"math"
 	"net"
 	"net/netip"
@@ -9,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // setter validates the value of a setting and stores it in the options. The functions in this file
@@ -168,72 +171,50 @@ const (
 	centuryMinutes = int64(century / time.Minute)
 )
 
+// withUnit lets a setter of numbers that count u also accept a duration or a size.
+func withUnit(u units.Unit, set setter) setter {
+	return func(s Setting) error {
+		n, invalid := u.Parse(s.Value)
+		hasUnit := invalid == nil && !units.IsNumber(s.Value)
+		if hasUnit {
+			s.Value = strconv.FormatInt(n, 10)
+		}
+		err := set(s) // it may accept words such as infinity
+		switch {
+		case err != nil && invalid != nil:
+			return s.errorf("%v", invalid)
+		case err != nil && hasUnit:
+			return fmt.Errorf("%w (%s)", err, u)
+		}
+		return err
+	}
+}
+
+// quantity accepts a duration or a size, and stores it as a number of u.
+func quantity[T number](at *T, u units.Unit, minValue, maxValue int64) setter {
+	return withUnit(u, integer(at, minValue, maxValue))
+}
+
 // duration accepts a number of units, or infinity, which is stored as 0.
 func duration(at *time.Duration, unit time.Duration) setter {
 	return func(s Setting) error {
-		n, err := strconv.ParseUint(s.Value, 10, 63)
-		n = min(n, uint64(century/unit))
-		switch {
-		case s.Value == "infinity":
-		case err != nil:
-			return s.errorf("must be a number of %s",
-				map[time.Duration]string{time.Second: "seconds", time.Millisecond: "milliseconds"}[unit])
+		var n time.Duration
+		if err := capped(&n, 0, int64(century/unit))(s); err != nil && s.Value != "infinity" {
+			return err
 		}
-		*at = time.Duration(n) * unit
+		*at = n * unit
 		return nil
 	}
 }
 
-func seconds(at *time.Duration) setter      { return duration(at, time.Second) }
-func milliseconds(at *time.Duration) setter { return duration(at, time.Millisecond) }
+func seconds(at *time.Duration) setter { return withUnit(units.Seconds, duration(at, time.Second)) }
 
-// size accepts a size in the syntax of RabbitMQ's memory and disk limits. k, m, g, kiB, MiB and GiB
-// are powers of 1024, whereas kB, MB and GB are powers of 1000.
-func size(at *uint64) setter {
-	return func(s Setting) error {
-		n, ok := ParseSize(s.Value)
-		if !ok {
-			return s.errorf("must be a size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
-		}
-		*at = n
-		return nil
-	}
+func milliseconds(at *time.Duration) setter {
+	return withUnit(units.Milliseconds, duration(at, time.Millisecond))
 }
 
-// ParseSize parses a size in bytes with one of RabbitMQ's units, such as 500mb or 2GiB.
-func ParseSize(text string) (uint64, bool) {
-	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
-	unit := strings.ToLower(text[len(digits):])
-	base := uint64(1024)
-	if len(unit) == 2 && unit[1] == 'b' {
-		base = 1000
-	}
-	unit = strings.TrimSuffix(strings.TrimSuffix(unit, "b"), "i")
-	n, err := strconv.ParseUint(digits, 10, 63)
-	powers := strings.Index("kmgtp", unit)
-	if err != nil || len(unit) > 1 || powers < 0 || text[len(digits):] != "" && unit == "" {
-		return 0, false
-	}
-	for range powers + len(unit) {
-		if n > math.MaxInt64/base {
-			return 0, false
-		}
-		n *= base
-	}
-	return n, true
-}
-
-// frameSize accepts a size in the syntax of frame_max, where KB, MB and GB are powers of 1024.
-func frameSize(at *uint64) setter {
-	return func(s Setting) error {
-		binary := s
-		if upper := strings.ToUpper(s.Value); strings.HasSuffix(upper, "KB") || strings.HasSuffix(upper, "MB") ||
-			strings.HasSuffix(upper, "GB") {
-			binary.Value = s.Value[:len(s.Value)-1]
-		}
-		return size(at)(binary)
-	}
-}
+func size(at *uint64) setter      { return quantity(at, units.Bytes, 0, math.MaxInt64) }
+func frameSize(at *uint64) setter { return quantity(at, units.BinaryBytes, 0, math.MaxInt64) }
 
 // listener accepts PORT or IP:PORT, and appends the address to a list.
 func listener(at *[]string) setter {

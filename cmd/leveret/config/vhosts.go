@@ -2,10 +2,9 @@ package config
 
 import (
 	"math"
-	"strconv"
 	"strings"
 
-	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // vhostKeys returns the keys for the default users, limits and policies of new virtual hosts.
@@ -112,23 +111,8 @@ func parseByteCount(s Setting) (any, error) {
 	return n, err
 }
 
-var durationPart = lazyregexp.New(`^(\d{1,12})(ms|s|m|h|d|w|f)`)
-
-// parseDuration accepts milliseconds or a duration such as 1d12h. The unit f is a fortnight.
 func parseDuration(s Setting) (any, error) {
-	rest, total := s.Value, int64(0)
-	if isDigits(rest) {
-		rest += "ms"
-	}
-	for rest != "" {
-		m := durationPart().FindStringSubmatch(rest)
-		if m == nil {
-			return nil, s.errorf("must be a number of milliseconds, or a duration such as 7d or 1h30m")
-		}
-		n, _ := strconv.ParseInt(m[1], 10, 64) // cannot overflow: it has at most 12 digits
-		total += n * map[string]int64{"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000,
-			"w": 7 * 86_400_000, "f": 14 * 86_400_000}[m[2]]
-		rest = rest[len(m[0]):]
-	}
-	return min(total, century.Milliseconds()), nil
+	var ms int64
+	err := withUnit(units.Milliseconds, capped(&ms, 0, century.Milliseconds()))(s)
+	return ms, err
 }

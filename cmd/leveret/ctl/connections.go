@@ -8,12 +8,16 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 func connectionCommands() []command {
 	limited := func(f *pflag.FlagSet) {
 		f.Int("limit", 0, "maximum number of connections to close; 0 means all")
 		f.Int("per-connection-delay", 0, "milliseconds to wait after closing each connection")
+		unitflag.Integers(f, units.Milliseconds, "per-connection-delay")
 	}
 	return []command{
 		{

@@ -15,8 +15,10 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/listenername"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // healthCheckCommands returns the checks of the broker, its listeners and its certificates.
@@ -436,7 +438,10 @@ func profileCommands() []command {
 		long:    "Use the profile with 'go tool pprof' or for a profile-guided build.",
 		example: "cpu_profile cpu.pprof --seconds 30",
 		minArgs: 1, maxArgs: 1, do: cpuProfile,
-		flags: func(f *pflag.FlagSet) { f.Int("seconds", 10, "duration of the profile in seconds, at most 60") }},
+		flags: func(f *pflag.FlagSet) {
+			f.Int("seconds", 10, "duration of the profile in seconds, at most 60")
+			unitflag.Integers(f, units.Seconds, "seconds")
+		}},
 	}
 }
 

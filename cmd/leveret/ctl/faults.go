@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 func faultCommands() []command {
@@ -43,13 +45,12 @@ func listFaults(r *run) error {
 
 func advanceClock(r *run) error {
 	text := r.args[0]
-	if _, err := strconv.Atoi(text); err == nil {
+	if units.IsNumber(text) {
 		text += "ms"
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d < 0 {
-		return failed(exitUsage, fmt.Sprintf(
-			"invalid duration %q: expected milliseconds, or a number with the unit ms, s, m or h", r.args[0]))
+	d, err := units.ParseDuration(text)
+	if err != nil {
+		return failed(exitUsage, fmt.Sprintf("invalid duration %q: the value %v", r.args[0], err))
 	}
 	r.banner("Advancing the clock of node %s by %v ...", r.nodeName(), d)
 	clock, err := r.object(http.MethodPost, "leveret/clock/advance", Table{{"ms", d.Milliseconds()}})

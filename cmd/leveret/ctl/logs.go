@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
 )
 
 func logCommands() []command {
@@ -34,6 +36,7 @@ func logCommands() []command {
 		},
 		{use: "log_tail_stream", short: "Follow the node's log file", do: logStream, flags: func(f *pflag.FlagSet) {
 			f.Float64P("duration", "d", 0, "seconds to follow the log; 0 means until interrupted")
+			unitflag.Seconds(f, "duration")
 		}},
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -59,6 +60,7 @@ func (s *settings) flags(f *pflag.FlagSet) {
 	f.BoolVar(&s.noHeaders, "no-table-headers", false, "omit table headers")
 	f.BoolVarP(&s.longNames, "longnames", "l", false, "no effect: short and long host names both work")
 	f.Float64VarP(&s.timeoutSeconds, "timeout", "t", 60, "timeout in seconds; 0 or infinity means no timeout")
+	unitflag.Seconds(f, "timeout")
 	f.StringVar(&s.uri, "uri", "",
 		"management API `URL` to use instead of the control socket, such as http://user:password@host:15672")
 	f.StringVar(&s.dataDir, "data-dir", "",

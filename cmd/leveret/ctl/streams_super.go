@@ -3,13 +3,13 @@ package ctl
 import (
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -20,7 +20,7 @@ func superStreamCommands() []command {
 			short: "Create a super stream: an exchange, and a stream for each partition",
 			long: "The partitions are named NAME-0, NAME-1 and so on, or NAME-KEY with --binding-keys. The limits " +
 				"apply to each partition.",
-			example: "add_super_stream invoices --partitions 6 --max-age P7D",
+			example: "add_super_stream invoices --partitions 6 --max-age 7d",
 			minArgs: 1, maxArgs: 1, do: addSuperStream, flags: superStreamFlags,
 		},
 		{
@@ -39,7 +39,7 @@ func superStreamFlags(f *pflag.FlagSet) {
 	f.String("binding-keys", "", "comma-separated binding `KEYS`, one for each partition; instead of --partitions")
 	f.String("routing-keys", "", "older name of --binding-keys")
 	f.String("max-length-bytes", "", "retention limit as a `SIZE`, such as 20gb or 500mb")
-	f.String("max-age", "", "retention limit as an ISO 8601 `DURATION`, such as PT10M30S or P5DT8H")
+	f.String("max-age", "", "retention limit as a `DURATION`, such as 7d, 1h30m or P5DT8H")
 	f.String("stream-max-segment-size-bytes", "", "segment `SIZE`, such as 500mb or 1gb")
 	f.String("leader-locator", "", "where the leaders start: balanced (the default) or client-local")
 	f.Int("initial-cluster-size", 0, "number of replicas; the default is 3")
@@ -93,8 +93,8 @@ func (r *run) partitionsMember() (Pair, error) {
 func (r *run) partitionArguments() (Table, error) {
 	const sizes = "valid example values: 100gb, 50mb"
 	size := func(text string) (any, bool) {
-		n, ok := config.ParseSize(text)
-		return strconv.FormatUint(n, 10), ok
+		n, err := units.Bytes.Parse(text)
+		return strconv.FormatInt(n, 10), err == nil
 	}
 	args := Table{}
 	for _, option := range []struct {
@@ -103,8 +103,8 @@ func (r *run) partitionArguments() (Table, error) {
 	}{
 		{"max-length-bytes", "max-length-bytes", sizes, size},
 		{"stream-max-segment-size-bytes", "stream-max-segment-size-bytes", sizes, size},
-		{"max-age", "max-age", "the value must be a positive ISO 8601 duration, e.g. PT10M30S for 10 minutes 30 seconds, " +
-			"P5DT8H for 5 days 8 hours.", parseISODuration},
+		{"max-age", "max-age", "the value must be a positive duration, e.g. 7d, PT10M30S for 10 minutes 30 seconds, " +
+			"P5DT8H for 5 days 8 hours.", maxAgeArgument},
 		{"leader-locator", "queue-leader-locator", "valid values are client-local, balanced.", func(text string) (any, bool) {
 			return text, slices.Contains([]string{"client-local", "balanced", "random", "least-leaders"}, text)
 		}},
@@ -124,21 +124,14 @@ func (r *run) partitionArguments() (Table, error) {
 	return args, nil
 }
 
-// parseISODuration converts a duration such as P5DT8H to seconds, in the format of x-max-age. As in
-// RabbitMQ, a year has 365 days and a month has 30.
-func parseISODuration(text string) (any, bool) {
-	const number, day = `(?:(\d{1,9})`, 24 * 3600 // nine digits cannot overflow the sum
-	parts := regexp.MustCompile(`^P` + number + `Y)?` + number + `M)?` + number + `D)?(?:T` +
-		number + `H)?` + number + `M)?` + number + `S)?)?$`).FindStringSubmatch(text)
-	if parts == nil {
-		return nil, false
+// maxAgeArgument converts a duration to the format of x-max-age. An ISO 8601 duration becomes seconds, as with
+// RabbitMQ's tool, because a client that redeclares a partition must send the same string.
+func maxAgeArgument(text string) (any, bool) {
+	if !strings.HasPrefix(text, "P") {
+		return units.NormalizeAge(text)
 	}
-	var seconds int64
-	for i, unit := range []int64{365 * day, 30 * day, day, 3600, 60, 1} {
-		n, _ := strconv.ParseInt(parts[i+1], 10, 64) // an absent part is 0
-		seconds += n * unit
-	}
-	return fmt.Sprint(seconds, "s"), seconds > 0
+	seconds, err := units.Seconds.Parse(text)
+	return fmt.Sprint(seconds, "s"), err == nil && seconds > 0
 }
 
 func deleteSuperStream(r *run) error {

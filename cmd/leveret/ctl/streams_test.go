@@ -100,7 +100,7 @@ func TestStreamCommandErrors(t *testing.T) {
 		"add_super_stream x -p none":                               {70, `{:no_such_vhost, "none"}`},
 		"add_super_stream x --partitions 0":                        {64, "must be greater than 0"},
 		"add_super_stream x --partitions 2 --binding-keys a":       {64, "not both"},
-		"add_super_stream x --max-age 1D":                          {64, "Invalid value for --max-age"},
+		"add_super_stream x --max-age 1x":                          {64, "Invalid value for --max-age"},
 		"add_super_stream x --max-age PT0S":                        {64, "Invalid value for --max-age"},
 		"add_super_stream x --max-length-bytes x":                  {64, "Invalid value for --max-length-bytes"},
 		"add_super_stream x --leader-locator x":                    {64, "Invalid value for --leader-locator"},

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
 )
 
 const (
@@ -97,6 +98,7 @@ func newCommand(find func(bool) ctl.NodeLocation, minQuiet time.Duration) *cobra
 	f.DurationVar(&o.timeout, "timeout", 0, "give up after this time; the default is no limit")
 	f.DurationVar(&o.quietPeriod, "quiet-period", minQuiet,
 		"how long a queue must be empty and unused on RabbitMQ before it is done; the default is the minimum")
+	unitflag.Durations(f, "timeout", "quiet-period")
 	f.StringArrayVarP(&o.selection.VHosts, "vhost", "p", nil, "migrate only the virtual host `NAME`; repeatable")
 	f.StringArrayVar(&o.selection.Include, "include", nil,
 		"move the messages only of queues whose name matches `REGEX`; repeatable")

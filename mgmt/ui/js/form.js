@@ -71,14 +71,19 @@ export function radioGroup(label, options, value = options[0][0], onChange) {
 	)
 }
 
+/** A field with one of these units also accepts a duration or a size, which the node converts and validates. */
+const unitExamples = /** @type {Record<string, string>} */ ({ ms: '90s or 7d', s: '90s or 5m', bytes: '500MB or 1GiB' })
+
 /**
  * Returns what is wrong with the text of a number field, or "". It refuses separators, because 100.000 and 100,000 mean
  * different numbers in different countries.
  * @param {string} text
- * @param {{min?: number, max?: number}} range
+ * @param {{min?: number, max?: number, unit?: string}} range
  */
-export function numberProblem(text, { min = 0, max = Infinity }) {
+export function numberProblem(text, { min = 0, max = Infinity, unit = '' }) {
 	if (text === '') return ''
+	if (unitExamples[unit] && !/^-?\d+$/.test(text))
+		return /^[P\d][\w.]*[a-z]$/i.test(text) ? '' : `Enter digits only, or a value such as ${unitExamples[unit]}.`
 	if (!/^-?\d+$/.test(text)) return 'Enter a whole number in digits only, without separators or units.'
 	if (min >= 0 && text[0] === '-') return 'The number must not be negative.'
 	if (+text < min) return `The minimum is ${formatCount(min)}.`
@@ -147,8 +152,9 @@ export function createField(spec) {
 			input = h('input', {
 				...commonProps,
 				type: spec.kind === 'password' ? 'password' : 'text',
-				// The numeric keyboard of a phone has no minus sign.
-				inputmode: spec.kind === 'number' && (spec.min ?? 0) >= 0 ? 'numeric' : null,
+				// The numeric keyboard of a phone has neither a minus sign nor letters.
+				inputmode:
+					spec.kind === 'number' && (spec.min ?? 0) >= 0 && !unitExamples[spec.unit ?? ''] ? 'numeric' : null,
 				placeholder: spec.placeholder,
 				autocomplete: spec.kind === 'password' ? 'new-password' : 'off',
 				spellcheck: 'false',

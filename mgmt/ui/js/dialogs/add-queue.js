@@ -20,7 +20,7 @@ const basicArguments = /** @type {Record<string, Partial<import('../form.js').Fi
 			'drop-head drops the oldest message. The others reject new messages; reject-publish-dlx also ' +
 			'dead-letters them.',
 	},
-	'x-max-age': { help: 'A number followed by Y, M, D, h, m or s.' },
+	'x-max-age': { help: 'A duration such as 12h or 7d. 1m is a minute, and 1M a month.' },
 })
 
 /** The arguments that the node refuses without another argument. */

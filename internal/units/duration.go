@@ -1,0 +1,108 @@
+package units
+
+import (
+	"math"
+	"math/big"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A month and a year have the same fixed lengths as in RabbitMQ.
+const (
+	day   = 24 * time.Hour
+	week  = 7 * day
+	month = 30 * day
+	year  = 365 * day
+)
+
+// The units of the short form, and those of ISO 8601 before and after the T. They are read-only.
+var (
+	shortUnits = map[string]time.Duration{
+		"ns": time.Nanosecond, "us": time.Microsecond, "\u00b5s": time.Microsecond, "\u03bcs": time.Microsecond,
+		"ms": time.Millisecond, "s": time.Second, "S": time.Second, "m": time.Minute, "h": time.Hour, "H": time.Hour,
+		"d": day, "D": day, "w": week, "W": week, "f": 2 * week, "y": year, "Y": year,
+	}
+	dateUnits = map[string]time.Duration{"Y": year, "M": month, "W": week, "D": day}
+	timeUnits = map[string]time.Duration{"H": time.Hour, "M": time.Minute, "S": time.Second}
+)
+
+// maxDurationBytes bounds the cost of the exact arithmetic.
+const maxDurationBytes = 100
+
+// ParseDuration parses a duration such as 7d, 1h30m, 1.5h or P5DT8H. Every number needs a unit.
+func ParseDuration(text string) (time.Duration, error) {
+	iso, isISO := strings.CutPrefix(text, "P")
+	switch {
+	case iso == "" || iso == "T" || len(text) > maxDurationBytes:
+		return 0, errDuration
+	case !isISO:
+		return addTerms(0, text, shortUnits)
+	}
+	date, clock, _ := strings.Cut(iso, "T")
+	d, err := addTerms(0, date, dateUnits)
+	if err != nil {
+		return 0, err
+	}
+	return addTerms(d, clock, timeUnits)
+}
+
+// addTerms adds a sequence of numbers with units to sum.
+func addTerms(sum time.Duration, text string, units map[string]time.Duration) (time.Duration, error) {
+	const numeric = digits + "."
+	for text != "" {
+		rest := strings.TrimLeft(text, numeric)
+		n, isNumber := new(big.Rat).SetString(strings.TrimSuffix(text, rest))
+		text = strings.TrimLeftFunc(rest, func(r rune) bool { return !strings.ContainsRune(numeric, r) })
+		name := strings.TrimSuffix(rest, text)
+		unit, known := units[name]
+		switch {
+		case isNumber && !known && name == "M":
+			return 0, errMonths
+		case !isNumber || !known:
+			return 0, errDuration
+		}
+		term := new(big.Int).Mul(n.Num(), big.NewInt(int64(unit)))
+		if term.Quo(term, n.Denom()); !term.IsInt64() || term.Int64() > math.MaxInt64-int64(sum) {
+			return 0, errTooLarge
+		}
+		sum += time.Duration(term.Int64())
+	}
+	return sum, nil
+}
+
+// MaxAge is the longest result of ParseAge.
+const MaxAge = 200 * year
+
+// ParseAge parses the stored format of x-max-age, such as 7D: a positive integer followed by Y, M (months), D, h, m
+// or s. It caps the result, because RabbitMQ accepts any number.
+func ParseAge(text string) (d time.Duration, ok bool) {
+	if text == "" {
+		return 0, false
+	}
+	number, unit := text[:len(text)-1], strings.IndexByte("YMDhms", text[len(text)-1])
+	if unit < 0 || !IsNumber(number) {
+		return 0, false
+	}
+	n, err := multiply(number, int64([...]time.Duration{year, month, day, time.Hour, time.Minute, time.Second}[unit]))
+	if err != nil {
+		return MaxAge, true
+	}
+	return min(time.Duration(n), MaxAge), n > 0
+}
+
+// NormalizeAge returns a duration in the format of ParseAge. A text that has this format stays as it is, because a
+// redeclaration compares the strings. If text is not a positive whole number of seconds, it returns text and false.
+func NormalizeAge(text string) (age string, ok bool) {
+	if _, ok := ParseAge(text); ok {
+		return text, true
+	}
+	if d, _ := ParseDuration(text); d > 0 {
+		for _, name := range []string{"D", "h", "m", "s"} {
+			if unit := shortUnits[name]; d%unit == 0 {
+				return strconv.FormatInt(int64(d/unit), 10) + name, true
+			}
+		}
+	}
+	return text, false
+}
