@@ -12,7 +12,7 @@ import urllib.request
 import pika
 
 AMQP_URL = os.environ.get("AMQP_URL", "amqp://guest:guest@localhost:5672/%2F")
-HTTP_URL = os.environ.get("HTTP_URL", "http://localhost:15672")
+HTTP_URL = os.environ.get("HTTP_URL") or os.environ.get("MANAGEMENT_URL", "http://localhost:15672")
 VHOST = "example.faults"
 HOUR_MS = 3_600_000
 

@@ -6,7 +6,7 @@ from collections import Counter
 
 from streamz import Stream
 
-KAFKA = {"bootstrap.servers": "127.0.0.1:9092", "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
+KAFKA = {"bootstrap.servers": "127.0.0.1:9082", "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
          "sasl.username": "guest", "sasl.password": "guest"}
 
 

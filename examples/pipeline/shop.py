@@ -9,7 +9,7 @@ CUSTOMERS = ["ann", "bob", "eve", "joe", "kim", "sue"]
 PARTITIONS = 3
 ORDERS = 300
 
-with pika.BlockingConnection(pika.URLParameters("amqp://guest:guest@localhost:5672/%2F")) as connection:
+with pika.BlockingConnection(pika.URLParameters("amqp://guest:guest@localhost:5682/%2F")) as connection:
     channel = connection.channel()
     channel.confirm_delivery()
     for n in range(ORDERS):

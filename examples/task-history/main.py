@@ -15,8 +15,8 @@ from pika.adapters.blocking_connection import BlockingChannel
 
 URL = os.environ.get("AMQP_URL", "amqp://guest:guest@localhost:5672/%2F")
 API = os.environ.get("MANAGEMENT_URL", "http://localhost:15672") + "/api/leveret/queues/%2F/"
-TASKS = "example.tasks"
-HISTORY = "example.tasks.history"
+TASKS = "example.billing"
+HISTORY = "example.billing.history"
 
 
 def api(method: str, path: str, body: dict | None = None) -> dict:

@@ -180,17 +180,3 @@ func TestServertestAcceptsAMQP10(t *testing.T) {
 	check(err)
 	check(connection.Close())
 }
-
-// TestAMQP10Example runs examples/amqp-1.0.
-func TestAMQP10Example(t *testing.T) {
-	t.Parallel()
-	cmd := exec.CommandContext(t.Context(), "go", "run", "-C", "../../examples/amqp-1.0", "-buildvcs=false", ".")
-	cmd.Env = append(os.Environ(), "AMQP_URL="+harness.Start(t).URL())
-	out, err := cmd.CombinedOutput()
-	want := []string{"accepted: order 1", "accepted: order 2", "accepted: order 3", "done: order 1",
-		"done: order 2, requeued because: out of stock", "done: order 3"}
-	if got := strings.Split(strings.TrimSpace(string(out)), "\n"); err != nil ||
-		!slices.Equal(slices.Sorted(slices.Values(got)), want) {
-		t.Errorf("output (error: %v):\n%s\nwant, in any order:\n%s", err, out, strings.Join(want, "\n"))
-	}
-}

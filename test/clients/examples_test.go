@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -16,7 +17,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness"
 )
 
-// exampleOutput lists the lines that each Python program in examples/ must print. Their order is
+// exampleOutput lists the lines that each program in examples/ must print. Their order is
 // not checked, because retries of different jobs can interleave.
 var exampleOutput = map[string][]string{
 	"work-queue": {
@@ -45,39 +46,89 @@ var exampleOutput = map[string][]string{
 	},
 	"rpc":    {"square(2) = 4", "square(3) = 9", "square(12) = 144"},
 	"celery": {"2 + 3 = 5", "20 + 22 = 42"},
+	"amqp-1.0": {"accepted: order 1", "accepted: order 2", "accepted: order 3", "done: order 1",
+		"done: order 2, requeued because: out of stock", "done: order 3"},
+	"mqtt": {"example/kitchen/temperature 21.5", "example/heater/power on", "example/heater/target 22"},
 }
 
-// TestExamples runs each Python program in examples/ against its own broker and checks its output.
+// examplePhrases has a part of the output of the examples whose lines vary.
+var examplePhrases = map[string]string{
+	"super-stream":    "worker-2 processed order 2 of sue", // TestSuperStreamExample checks the rest
+	"fault-injection": "Ran 4 tests",
+}
+
+// examplesElsewhere are run by test/browser, by test/kafka and as a unit test.
+var examplesElsewhere = []string{"browser", "pipeline", "gotest"}
+
+const examplesDir = "../../examples/"
+
+// TestExamples runs the examples in the order of their README, twice and against one node. The doctor must pass after
+// each.
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	requireInstalled(t, "python3-pika", python, "/usr/lib/python3/dist-packages/pika")
 	requireInstalled(t, "python3-celery", "/usr/lib/python3/dist-packages/celery")
-	programs, err := filepath.Glob("../../examples/*/main.py")
-	if err != nil || len(programs) != len(exampleOutput) {
-		t.Fatalf("found the programs %q (error: %v), want one for each entry of exampleOutput", programs, err)
+	requireInstalled(t, "mosquitto-clients", "/usr/bin/mosquitto_pub")
+	api, stream, mqtt := "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t), testport.Reserve(t)
+	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--enable", "stream,mqtt"},
+		Environ: []string{"LEVERET_STREAM__LISTENERS__TCP__1=" + stream, "LEVERET_MQTT__LISTENERS__TCP__1=127.0.0.1:" + mqtt}})
+	env := []string{"AMQP_URL=" + b.URL(), "MANAGEMENT_URL=http://" + api, "MQTT_PORT=" + mqtt,
+		"STREAM_URL=rabbitmq-stream://guest:guest@" + stream + "/%2f", "PYTHONDONTWRITEBYTECODE=1",
+		"PATH=" + filepath.Dir(harness.Command(t).Path) + ":" + os.Getenv("PATH")}
+	restart := func(arguments ...string) {
+		b.Stop()
+		b.Launch(arguments...)
+		b.Await()
 	}
-	for _, program := range programs {
-		name := filepath.Base(filepath.Dir(program))
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			api := "127.0.0.1:" + testport.Reserve(t)
-			broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
-			got := runExample(t, program, broker.URL(), "MANAGEMENT_URL=http://"+api)
-			want := exampleOutput[name]
-			if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
-				t.Errorf("output:\n%s\nwant, in any order:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-			}
-		})
+	for _, program := range slices.Repeat(listExamples(t), 2) {
+		switch name := filepath.Dir(program); {
+		case slices.Contains(examplesElsewhere, name):
+			continue
+		case name == "fault-injection":
+			restart("--testing")
+			runExample(t, program, env)
+			restart()
+		default:
+			runExample(t, program, env)
+		}
+		if out, err := harness.Command(t, "doctor", "--data-dir", b.Dir()).CombinedOutput(); err != nil {
+			t.Fatalf("doctor after %s: %v\n%s", program, err, out)
+		}
 	}
 }
 
-// runExample runs a Python program until it exits, and returns the lines of its standard output.
-func runExample(t *testing.T, program, url string, env ...string) []string {
+// listExamples returns the files that the tables of the README link, which must be one for each directory.
+func listExamples(t *testing.T) (programs []string) {
+	t.Helper()
+	readme, err := os.ReadFile(examplesDir + "README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile(`(?m)^\| \[.*?\]\((.*?)\)`).FindAllStringSubmatch(string(readme), -1) {
+		programs = append(programs, m[1])
+	}
+	entries, err := os.ReadDir(examplesDir)
+	dirs := slices.DeleteFunc(entries, func(e os.DirEntry) bool { return !e.IsDir() })
+	if err != nil || len(dirs) != len(programs) {
+		t.Fatalf("the README lists %q, but the directories are %v (error: %v)", programs, dirs, err)
+	}
+	return programs
+}
+
+// runExample runs a program until it exits, and checks its output.
+func runExample(t *testing.T, program string, env []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, python, program)
-	cmd.Env = append(append(os.Environ(), env...), "AMQP_URL="+url, "PYTHONDONTWRITEBYTECODE=1")
+	name, command := filepath.Dir(program), []string{examplesDir + program}
+	switch filepath.Ext(program) {
+	case ".py":
+		command = []string{python, examplesDir + program}
+	case ".go":
+		command = []string{"go", "run", "-C", examplesDir + name, "-buildvcs=false", "."}
+	}
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Env = append(os.Environ(), env...)
 	// On a timeout, kill the whole process group, which includes the Celery worker.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -87,5 +138,12 @@ func runExample(t *testing.T, program, url string, env ...string) []string {
 	if err != nil {
 		t.Fatalf("%s: %v\nstandard output:\n%s\nstandard error:\n%s", program, err, out, &stderr)
 	}
-	return strings.Split(strings.TrimSpace(string(out)), "\n")
+	got, want := strings.Split(strings.TrimSpace(string(out)), "\n"), exampleOutput[name]
+	if phrase, varies := examplePhrases[name]; varies {
+		if !strings.Contains(string(out)+stderr.String(), phrase) {
+			t.Errorf("the output of %s lacks %q:\n%s%s", name, phrase, out, &stderr)
+		}
+	} else if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+		t.Errorf("output of %s:\n%s\nwant, in any order:\n%s", name, out, strings.Join(want, "\n"))
+	}
 }

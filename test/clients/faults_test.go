@@ -3,8 +3,6 @@ package clients
 import (
 	"flag"
 	"net/http"
-	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -47,17 +45,5 @@ func TestFaultActions(t *testing.T) {
 			command := append(c.command, b.Addr(), b.HTTPAddr(), strconv.Itoa(*faultRepetitions))
 			script{command: command, steps: c.steps}.run(t)
 		})
-	}
-}
-
-// TestFaultInjectionExample runs the test suite in examples/fault-injection.
-func TestFaultInjectionExample(t *testing.T) {
-	t.Parallel()
-	requireInstalled(t, "python3-pika", python, "/usr/lib/python3/dist-packages/pika")
-	b := startTestingBroker(t)
-	cmd := exec.CommandContext(t.Context(), python, "../../examples/fault-injection/test_orders.py")
-	cmd.Env = append(os.Environ(), "AMQP_URL="+b.URL(), "HTTP_URL=http://"+b.HTTPAddr())
-	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "Ran 4 tests") {
-		t.Errorf("%v\n%s", err, out)
 	}
 }

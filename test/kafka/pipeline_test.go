@@ -11,7 +11,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness"
 )
 
-// TestPipelineExample runs examples/pipeline in a network namespace of its own, because it uses default ports.
+// TestPipelineExample runs examples/pipeline in a network namespace of its own, because it uses fixed ports.
 func TestPipelineExample(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(limited(t), "../loopback-only.sh", "../../examples/pipeline/run.sh")
