@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -239,5 +240,17 @@ func TestDoctor(t *testing.T) {
 	}
 	if out := doctor(1); !strings.Contains(out, "\ndata_directory: the node cannot start on data directory "+node.Dir()+": meta.db is corrupt") {
 		t.Errorf("corrupt metadata: %s", out)
+	}
+}
+
+func TestDoctorKnowsPluginsOfFlag(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "leveret.conf")
+	if err := os.WriteFile(file, []byte("mqtt.listeners.tcp.1 = 127.0.0.1:0"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b := harness.StartWith(t, harness.Options{Arguments: []string{"--config", file, "--enable", "mqtt"}})
+	if out, err := harness.Command(t, "doctor", "--data-dir", b.Dir()).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }

@@ -111,7 +111,16 @@ func (d *diagnosis) checkConfig() {
 			file, _ = all[0].(string)
 		}
 	}
-	d.config = d.location.Config(file, d.asRabbitMQ)
+	var plugins []string // the file does not have those of --enable and of `plugins enable`
+	if d.info != nil {
+		running, _ := d.info.node.get("enabled_plugins").([]any)
+		for _, name := range config.ConfigurablePlugins {
+			if slices.Contains(running, any(name)) {
+				plugins = append(plugins, name)
+			}
+		}
+	}
+	d.config = d.location.Config(file, d.asRabbitMQ, plugins)
 	if err := d.config.Err; errors.Is(err, fs.ErrPermission) {
 		d.addAccessDenied("the configuration", err)
 	} else if err != nil {

@@ -156,7 +156,7 @@ func TestDoctorConfiguration(t *testing.T) {
 	n := &fakeNode{responses: healthyResponses()}
 	dir := n.serve(t)
 	c := doctorCommand(func(bool) NodeLocation {
-		return NodeLocation{Socket: filepath.Join(dir, "ctl.sock"), Node: "n@h", Config: func(string, bool) Config {
+		return NodeLocation{Socket: filepath.Join(dir, "ctl.sock"), Node: "n@h", Config: func(string, bool, []string) Config {
 			return Config{Err: errors.New("line 1:\n bad"), Warnings: []string{"a is accepted"}}
 		}}
 	})

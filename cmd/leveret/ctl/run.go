@@ -36,9 +36,9 @@ type NodeLocation struct {
 	WithConfig func(file string) NodeLocation
 	// Plugins are the sources of plugins that this environment configures.
 	Plugins config.PluginSources
-	// Config loads the given configuration file, or the default one if file is empty. It may be
-	// nil.
-	Config func(file string, asRabbitMQ bool) Config
+	// Config loads the given configuration file, or the default one if file is empty. plugins count as
+	// enabled in addition to the configured ones. Config may be nil.
+	Config func(file string, asRabbitMQ bool, plugins []string) Config
 }
 
 // settings holds the flags that all commands share.

@@ -37,8 +37,8 @@ func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 		Plugins:    o.PluginSources,
 		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
 		WithConfig: func(file string) ctl.NodeLocation { return p.locateWithConfig(file, asRabbit) },
-		Config: func(file string, asRabbit bool) ctl.Config {
-			o, err := p.loadWithoutFlags(file, asRabbit)
+		Config: func(file string, asRabbit bool, plugins []string) ctl.Config {
+			o, err := p.loadWithoutFlags(file, asRabbit, plugins...)
 			return ctl.Config{Err: err, Warnings: o.ActionableWarnings(), Problems: o.Problems}
 		}}
 }
@@ -64,12 +64,16 @@ func targetNode(c config.Cluster, node string) server.Target {
 }
 
 // loadWithoutFlags loads the configuration that a node started without flags would use. An empty
-// file selects the default configuration file.
-func (p Process) loadWithoutFlags(file string, asRabbit bool) (config.Options, error) {
+// file selects the default configuration file. enable has the effect of --enable.
+func (p Process) loadWithoutFlags(file string, asRabbit bool, enable ...string) (config.Options, error) {
 	src := config.Sources{File: file, Environ: p.Environ, Default: config.Default()}
 	src.Default.DataDir = "data"
 	if asRabbit {
 		asRabbitMQ(&src)
+	}
+	if len(enable) > 0 {
+		src.Flags = append(src.Flags,
+			config.Setting{Key: "enabled_plugins", Value: strings.Join(enable, ","), Origin: "the running node"})
 	}
 	return config.Load(src)
 }
