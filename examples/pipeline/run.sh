@@ -44,7 +44,9 @@ AWS_ACCESS_KEY_ID=example AWS_SECRET_ACCESS_KEY=example-secret \
 store=$!
 leveret server --enable kafka --data-dir data --config "$here/leveret.conf" >leveret.log 2>&1 &
 broker=$!
-await SeaweedFS rclone mkdir :s3:shop
+# A new SeaweedFS can refuse its first uploads, although it has created the bucket.
+writable() { rclone mkdir :s3:shop && rclone rcat :s3:shop/probe <<<probe && rclone deletefile :s3:shop/probe; }
+await SeaweedFS writable
 await Leveret leveret ctl --data-dir data await_startup --timeout 5s
 
 echo "== 2. Create the streams, and archive and export the orders"
@@ -63,8 +65,8 @@ exported() {
 		[ "$(find export -type f -exec gzip -dc {} + | wc -l)" = 300 ]
 }
 await "the export" exported
+await "the doctor to report a healthy node and archive" leveret doctor --data-dir data
 rclone lsf --recursive --files-only :s3:shop
 
 echo "== 5. Query the export"
 duckdb -csv <"$here/revenue.sql"
-leveret doctor --data-dir data
