@@ -119,7 +119,8 @@ func (p *Publisher) isBroadcast(m *queue.Message) bool {
 // noteUnroutable records an unroutable message. A node that may lack definitions nacks the message.
 func (p *Publisher) noteUnroutable(m *queue.Message, pub *message.Publish, headers []byte) {
 	b := p.s.b
-	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, p.isBroadcast(m), b.opt.Clock.Now())
+	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, p.isBroadcast(m),
+		b.opt.Clock.Now())
 	if p.confirms != nil && b.Nodes.mayMissDefinitions() {
 		p.unroutableTags = append(p.unroutableTags, m.Tag)
 	}

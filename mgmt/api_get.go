@@ -86,8 +86,11 @@ func (c *request) readGetOptions() (opts getOptions, err error) {
 	}
 	opts.base64, opts.truncate = encoding == "base64", -1
 	if _, ok := b["truncate"]; ok {
-		n, err := b.getQuantity("truncate", units.Bytes)
+		n, err := b.getInt("truncate")
 		if err != nil {
+			n, err = b.getQuantity("truncate", units.Bytes)
+		}
+		if err != nil || n < 0 {
 			return opts, badRequest(list{"not_integer", b["truncate"]})
 		}
 		opts.truncate = int(min(n, maxResponsePayloadBytes))

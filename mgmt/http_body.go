@@ -129,9 +129,12 @@ func (b jsonBody) getInt(name string) (int64, error) {
 	return n, nil
 }
 
-// getQuantity returns a member that is a duration or a size, as a number of u.
+// getQuantity returns a member that is a duration or a size, as a number of u. A string must have a unit.
 func (b jsonBody) getQuantity(name string, u units.Unit) (int64, error) {
-	return u.Parse(strings.Trim(string(b[name]), `"`))
+	if text, err := b.getString(name); err == nil && !units.IsNumber(text) {
+		return u.Parse(text)
+	}
+	return u.Parse(string(b[name]))
 }
 
 // getTable converts a member that must be an object to a field table, such as the arguments of a
