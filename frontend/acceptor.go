@@ -69,6 +69,7 @@ type Acceptor struct {
 	admission     admission
 	counters      counters
 	closedTraffic closedTraffic
+	advertised    atomic.Pointer[Address] // see SetAdvertised
 
 	mu        sync.Mutex // guards the following fields
 	closing   bool
@@ -274,4 +275,15 @@ func (a *Acceptor) setAlarm(reason string) {
 type Address struct {
 	Host string
 	Port int
+}
+
+// SetAdvertised replaces the configured address that clients without TLS are told.
+func (a *Acceptor) SetAdvertised(address Address) { a.advertised.Store(&address) }
+
+// Advertised returns the address from SetAdvertised, or else the configured one.
+func (a *Acceptor) Advertised(configured Address) Address {
+	if address := a.advertised.Load(); address != nil {
+		return *address
+	}
+	return configured
 }

@@ -333,7 +333,7 @@ func (p *pluginListeners) reachableAddresses() (a nodeAddresses, listening bool)
 		case l.config.TLS:
 			a.TLS = p.advertised.TLS
 		default:
-			a.Plain = p.advertised.Plain
+			a.Plain = p.acceptor.Advertised(p.advertised.Plain)
 		}
 	}
 	return a, len(all) > 0

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -129,7 +130,7 @@ type node struct {
 
 // ownNode returns this node, with the address that it advertises on the connection.
 func (c *conn) ownNode() node {
-	a := c.srv.opt.Advertised
+	a := Address(c.srv.Advertised(frontend.Address(c.srv.opt.Advertised)))
 	if c.base.IsTLS() {
 		a = c.srv.opt.AdvertisedTLS
 	}

@@ -163,7 +163,7 @@ func (c *conn) open(r *wire.Request) error {
 
 // ownAddress returns the address that this node advertises on the connection.
 func (c *conn) ownAddress() Address {
-	a := c.srv.opt.Advertised
+	a := c.srv.Advertised(c.srv.opt.Advertised)
 	if c.base.IsTLS() {
 		a = c.srv.opt.AdvertisedTLS
 	}

@@ -3,6 +3,7 @@ package ctl
 import (
 	"bytes"
 	"encoding/json"
+	"net"
 	"net/http"
 	"strconv"
 )
@@ -63,6 +64,14 @@ func processCommands() []command {
 			long:    "LEVEL is debug, info, notice, warning, error, critical, alert, emergency or none.",
 			example: "set_log_level debug",
 			minArgs: 1, maxArgs: 1, do: setLogLevel,
+		},
+		{
+			use:   "set_advertised_address PROTOCOL HOST:PORT",
+			short: "Set the address that Kafka or stream clients are told, until the next start",
+			long: "PROTOCOL is kafka or stream. Use this command for a container whose port is published on a " +
+				"random host port. It applies to connections without TLS.",
+			example: "set_advertised_address kafka localhost:32768",
+			minArgs: 2, maxArgs: 2, do: setAdvertisedAddress,
 		},
 		{use: "rotate_logs", short: "Rotate the log file now", maxArgs: 1, do: rotateLogs},
 		{use: "force_gc", short: "Run garbage collection and return free memory to the operating system", do: forceGC},
@@ -188,5 +197,23 @@ func setLogLevel(r *run) error {
 func forceGC(r *run) error {
 	r.banner("Will ask all processes on node %s to schedule a full sweep GC", r.nodeName())
 	_, err := r.control(http.MethodPost, "force_gc", nil)
+	return err
+}
+
+func setAdvertisedAddress(r *run) error {
+	protocol := r.args[0]
+	if protocol != "kafka" && protocol != "stream" {
+		return r.badArgument("PROTOCOL must be kafka or stream")
+	}
+	host, port, err := net.SplitHostPort(r.args[1])
+	if err != nil {
+		return r.badArgument("the address must be HOST:PORT, such as localhost:19092")
+	}
+	if _, err := r.fetchName(); err != nil { // start_app would discard the setting
+		return err
+	}
+	r.banner("Directing %s clients of node %s to %s ...", protocol, r.name, r.args[1])
+	_, err = r.control(http.MethodPut, "settings",
+		Table{{protocol + ".advertised_host", host}, {protocol + ".advertised_port", port}})
 	return err
 }

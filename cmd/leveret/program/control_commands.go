@@ -321,6 +321,7 @@ var runtimeSettings = []string{
 	"vm_memory_high_watermark.relative", "vm_memory_high_watermark.absolute", "disk_free_limit.relative",
 	"disk_free_limit.absolute",
 	"log.level", "log.console.level", "log.file.level", "consumer_timeout",
+	"kafka.advertised_host", "kafka.advertised_port", "stream.advertised_host", "stream.advertised_port",
 }
 
 // overrideSettings applies settings until the broker starts again.
@@ -337,6 +338,9 @@ func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) 
 	}
 	overrides := slices.Concat(n.overrides, settings)
 	o, err := n.configure(overrides...)
+	if err == nil {
+		err = n.applyAdvertised(o, settings)
+	}
 	if err == nil {
 		n.overrides = overrides
 		err = n.applyRuntimeOptions(ctx, o)
