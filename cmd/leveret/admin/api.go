@@ -14,11 +14,11 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/units"
 )
@@ -112,7 +112,7 @@ func (a *apiClient) dial(ctx context.Context, network, addr string) (net.Conn, e
 func tlsConfig(s settings) (*tls.Config, error) {
 	c := &tls.Config{}
 	if file := s["ssl_ca_cert_file"]; file != "" {
-		pem, err := os.ReadFile(file)
+		pem, err := rootfile.Read(file)
 		if err != nil {
 			return nil, failed("Could not read the CA certificates: %v", err)
 		}

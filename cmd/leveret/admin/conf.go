@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
 
 // conf is a parsed configuration file: the settings by section, as Python's ConfigParser reads
@@ -21,7 +22,7 @@ const commonSection = "DEFAULT"
 // section is an error only if an option names it.
 func readConf(given settings, defaultFile string) (settings, error) {
 	file, node := cmp.Or(given["config"], defaultFile), cmp.Or(given["node"], "default")
-	raw, err := os.ReadFile(file)
+	raw, err := rootfile.Read(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && given["config"] == "":
 		return nil, nil

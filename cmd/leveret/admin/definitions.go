@@ -3,9 +3,9 @@ package admin
 import (
 	"net/http"
 	"net/url"
-	"os"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
 
 // exportDefinitions writes the definitions to a file.
@@ -30,7 +30,7 @@ func (r *run) importDefinitions() error {
 	if err != nil {
 		return err
 	}
-	raw, err := os.ReadFile(r.args[0])
+	raw, err := rootfile.Read(r.args[0])
 	if err != nil {
 		return failed("Could not read the definitions: %v", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
 
 // publishResource and getResource describe the arguments of publish and get.
@@ -82,7 +83,7 @@ func (r *run) get() error {
 	}
 	var file *os.File
 	if toFile { // open before taking the message, but truncate only after it has arrived
-		if file, err = os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o666); err != nil {
+		if file, err = rootfile.Open(name, os.O_WRONLY|os.O_CREATE, 0o666); err != nil {
 			return failed("Could not write the payload: %v", err)
 		}
 		defer file.Close() // on success, savePayload has already closed it

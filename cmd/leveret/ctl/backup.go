@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -82,12 +83,15 @@ func restore(r *run) error {
 	}
 	from := r.in
 	if r.args[0] != "-" {
-		file, err := os.Open(r.args[0])
+		file, err := rootfile.Open(r.args[0], os.O_RDONLY, 0)
 		if err != nil {
 			return failed(exitUnavailable, err.Error())
 		}
 		defer file.Close()
 		from = file
+	}
+	if err := rootfile.Renounce(); err != nil {
+		return err
 	}
 	r.banner("Restoring a backup to %q ...", r.dataDir)
 	if err := server.Restore(r.dataDir, from); err != nil {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/server"
 	"github.com/spf13/pflag"
 )
@@ -315,6 +316,9 @@ func forceBoot(r *run) error {
 	var unreachable *unreachableError
 	if !isBrokerStopped(err) && !errors.As(err, &unreachable) {
 		return firstError(err, &apiError{reason: ReasonRunning})
+	}
+	if err := rootfile.Renounce(); err != nil {
+		return err
 	}
 	dir := filepath.Dir(r.location.Socket)
 	if _, err := os.Stat(filepath.Join(dir, "meta.db")); errors.Is(err, fs.ErrNotExist) {

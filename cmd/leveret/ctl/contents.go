@@ -8,12 +8,12 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
 
 func contentCommands() []command {
@@ -184,7 +184,7 @@ func (r *run) readDefinitions() ([]byte, error) {
 		r.banner("Importing definitions in JSON from standard input ...")
 		return io.ReadAll(r.in)
 	}
-	text, err := os.ReadFile(r.args[0])
+	text, err := rootfile.Read(r.args[0])
 	if err == nil {
 		r.banner("Importing definitions in JSON from a file at %q ...", r.args[0])
 	}

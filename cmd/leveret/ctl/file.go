@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
 
 // tempFile is a temporary file that will replace its target. Tests substitute it to inject errors.
@@ -24,9 +26,13 @@ func writeAtomically(name string, write func(io.Writer) error) error {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return writeInPlace(name, write)
 	}
-	if target, err := filepath.EvalSymlinks(name); err == nil {
-		name = target
+	if target, err := filepath.EvalSymlinks(name); err == nil && target != filepath.Clean(name) {
+		return writeAndReplace(target, write) // never as root; see rootfile.Open
 	}
+	return rootfile.Retry(func() error { return writeAndReplace(name, write) })
+}
+
+func writeAndReplace(name string, write func(io.Writer) error) error {
 	file, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".part-*") // mode 0600
 	if err != nil {
 		return err
@@ -72,7 +78,7 @@ func WriteDefinitions(name string, raw []byte) error {
 		return err
 	})
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EBUSY) {
-		return os.WriteFile(name, raw, 0o600)
+		return rootfile.Write(name, raw, 0o600)
 	}
 	return err
 }

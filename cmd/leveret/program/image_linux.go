@@ -24,20 +24,22 @@ const (
 // entrypoint script, because wrappers, Kubernetes commands and `docker exec` bypass that script.
 //
 // A CLI tool becomes the owner of the data directory, who differs from imageUID if the container runs
-// with --user. The files that the tool writes are then usable by the broker.
+// with --user. The files that the tool writes are then usable by the broker. It keeps root as its saved
+// user ID, for package rootfile.
 func dropRootInImage(args []string) error {
 	if os.Geteuid() != 0 || !exists(imageMarker) {
 		return nil
 	}
-	uid, gid := imageUID, imageUID
+	uid, gid, savedUID := imageUID, imageUID, 0
 	if len(args) > 0 && args[0] == "server" {
+		savedUID = imageUID
 		chownHome(rabbitHome, func(owner int) bool { return owner != imageUID })
 	} else if dir := statDataDir(); dir.Uid != 0 {
 		uid, gid = int(dir.Uid), cmp.Or(int(dir.Gid), imageUID)
 	} else { // a restore may be the first command on a new volume
 		chownHome(rabbitHome, func(owner int) bool { return owner == 0 })
 	}
-	if err := setIDs(uid, gid); err != nil {
+	if err := setIDs(uid, gid, savedUID); err != nil {
 		return fmt.Errorf("cannot switch from root to user %d: %w; run the container as that user "+
 			"(--user %[1]d:%[3]d, or runAsUser in Kubernetes), or give it the capabilities CHOWN, SETGID and SETUID",
 			uid, err, gid)
@@ -52,9 +54,9 @@ func statDataDir() (dir syscall.Stat_t) {
 	return dir
 }
 
-// setIDs changes the user and group of all threads permanently. It keeps the supplementary groups other
+// setIDs changes the user and group of all threads. It keeps the supplementary groups other
 // than root's, because group_add and fsGroup use them to grant access to mounted files.
-func setIDs(uid, gid int) error {
+func setIDs(uid, gid, savedUID int) error {
 	groups, err := syscall.Getgroups()
 	if err != nil {
 		return err
@@ -65,7 +67,7 @@ func setIDs(uid, gid int) error {
 	if err := syscall.Setgid(gid); err != nil {
 		return err
 	}
-	if err := syscall.Setuid(uid); err != nil {
+	if err := syscall.Setresuid(uid, uid, savedUID); err != nil {
 		return err
 	}
 	// Without this, the kernel leaves /proc/self to root, and the process cannot read its own statistics.

@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
 
 func (p Process) serverCommand() *cobra.Command {
@@ -44,6 +45,10 @@ the configuration files. See "leveret config --help" for the names and the order
 		},
 		PersistentPreRun: func(*cobra.Command, []string) {}, // the log has colors, and does its own escaping
 		RunE: func(c *cobra.Command, _ []string) error {
+			// With a flag before the command, dropRootInImage has taken the broker for a tool.
+			if err := rootfile.Renounce(); err != nil {
+				return err
+			}
 			n := node{process: p, out: c.OutOrStdout(), errOut: c.ErrOrStderr(),
 				configure: func(changed ...config.Setting) (config.Options, error) {
 					return loadConfig(c.Flags(), p.Environ, changed...)
