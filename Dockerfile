@@ -1,11 +1,11 @@
 # A drop-in replacement for RabbitMQ's image, with the same ports, paths, environment
-# variables and commands. Besides the static binary it contains CA certificates and a shell,
+# variables and commands. Besides the static binary it contains CA certificates, BusyBox and Bash,
 # because Compose files and CI services write their health checks as shell commands.
 #
 # `make dist` builds the same image without a container engine. It reads the chown command
 # and the last stage from this file.
 FROM golang:1.26-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends busybox-static ca-certificates
+RUN apt-get update && apt-get install -y --no-install-recommends bash-static busybox-static ca-certificates
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
@@ -22,7 +22,7 @@ RUN chown -R 999:999 /rootfs/etc/rabbitmq /rootfs/var/lib/rabbitmq /rootfs/var/l
 # There is no USER: the binary starts as root, takes over the volume and switches to user 999.
 FROM scratch
 COPY --from=build /rootfs /
-ENV PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq
+ENV PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq RABBITMQ_HOME=/opt/rabbitmq
 VOLUME /var/lib/rabbitmq
 EXPOSE 1883 5551 5552 5671 5672 8883 9092 9093 15671 15672 15673 15674 15675 15676 15691 15692 25672 61613 61614
 STOPSIGNAL SIGTERM

@@ -4,6 +4,8 @@
 # programs of conda.sh and rabbitmq4.sh (which need micromamba), and the Go modules. The script skips what
 # is already installed. If it cannot install a dependency, it names the dependency and fails. Only slapd
 # starts a service, and only if an init system is running.
+#
+# "setup.sh containers" installs only the Debian packages of test/containers, which "make ci" does not need.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -28,6 +30,7 @@ javac                                       default-jdk-headless
 /usr/share/java/amqp-client.jar             librabbitmq-client-java
 /usr/share/java/slf4j-nop.jar               libslf4j-java
 /usr/sbin/slapd                             slapd
+/bin/bash-static                            bash-static
 /bin/busybox                                busybox-static
 /usr/share/ca-certificates/mozilla          ca-certificates
 /usr/sbin/haproxy                           haproxy
@@ -51,6 +54,16 @@ for kind in btrfs:btrfs-progs xfs:xfsprogs; do
 		needed+="mkfs.${kind%:*} ${kind#*:}"$'\n'
 	fi
 done
+
+if [ "${1:-}" = containers ]; then
+	needed=$(grep -E ' (bash-static|busybox-static|ca-certificates|haproxy|iproute2|kcat)$' <<<"$needed")'
+podman                                      podman
+crun                                        crun
+/usr/lib/podman/netavark                    netavark
+/usr/lib/podman/aardvark-dns                aardvark-dns
+/usr/sbin/iptables                          iptables
+'
+fi
 
 # missing prints the packages whose file or program is missing.
 missing() {
@@ -80,6 +93,7 @@ if [ -n "$packages" ]; then
 		exit 1
 	fi
 fi
+[ "${1:-}" != containers ] || exit 0
 
 test/prometheus.sh >/dev/null
 test/conda.sh >/dev/null

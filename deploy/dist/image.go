@@ -136,6 +136,8 @@ func (d *dist) imageConfig(dockerfile, layer []byte) ([]byte, error) {
 	}
 	return json.Marshal(map[string]any{
 		"architecture": runtime.GOARCH, "os": "linux", "created": d.time.Format(time.RFC3339), "config": run,
+		// Podman can build on an image only if every layer has an entry.
+		"history": []map[string]string{{"created": d.time.Format(time.RFC3339), "created_by": "deploy/rootfs.sh"}},
 		"rootfs": map[string]any{"type": "layers",
 			"diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},
 	})

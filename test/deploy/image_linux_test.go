@@ -115,7 +115,7 @@ func TestDockerfile(t *testing.T) {
 		"EXPOSE": "1883 5551 5552 5671 5672 8883 9092 9093 15671 15672 15673 15674 15675 " +
 			"15676 15691 15692 25672 61613 61614",
 		"CMD":        `["rabbitmq-server"]`,
-		"ENV":        "PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq",
+		"ENV":        "PATH=/usr/local/bin:/bin HOME=/var/lib/rabbitmq RABBITMQ_HOME=/opt/rabbitmq",
 		"STOPSIGNAL": "SIGTERM",
 	} {
 		if got := strings.Join(dockerfileValues(t, instruction), "; "); got != want {

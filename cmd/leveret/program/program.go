@@ -22,6 +22,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	_ "time/tzdata" // the container image and Windows have no zone files
 
 	"github.com/spf13/cobra"
 
