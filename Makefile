@@ -67,6 +67,9 @@ stress: ## repeat the tests that changed since BASE, or those of PKG and RUN, un
 coverage: ## statement coverage of each package, including real processes (TIER: ci, ci-full or a target)
 	@test/ci.sh coverage $(TIER)
 
+containers: ## the release image under Podman, with Compose and Testcontainers (as root)
+	@test/ci.sh $@
+
 unprivileged: ## "make test" in a source archive, as the user nobody and with a long TMPDIR (as root)
 	@test/ci.sh $@
 
@@ -182,4 +185,4 @@ clean: ## remove build output
 .NOTPARALLEL:
 .PHONY: help build quick run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
 	kafka migration migration-full nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
-	generate dist release clean archive archive-5gb scale links ci-full stress coverage unprivileged combinations
+	generate dist release clean archive archive-5gb scale links ci-full stress coverage unprivileged combinations containers

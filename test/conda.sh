@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Prints the directory that holds the test programs from conda-forge: weed (SeaweedFS), duckdb, rclone, and a
 # python with streamz, the Kafka clients and pika. If they are missing, micromamba installs them into the user's cache
-# directory, which all checkouts share.
+# directory, which all checkouts share. Arguments name other packages to install instead.
 set -euo pipefail
 
 # streamz imports pkg_resources, which later releases of setuptools lack.
 packages='seaweedfs=4.18 duckdb-cli=1.5.1 rclone=1.73.3 python=3.12.15 streamz=0.6.4 setuptools=80.9.0
 python-confluent-kafka=2.14.0 kafka-python=2.3.0 python-snappy=0.7.3 lz4=4.4.5 zstandard=0.25.0 pika=1.3.1'
+packages=${*:-$packages}
 
 # The name depends on the packages, so a checkout with other versions gets a directory of its own.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/leveret

@@ -84,6 +84,9 @@ func (g goTest) with(flags ...string) goTest {
 // only returns a copy that tests one directory of the repository.
 func (g goTest) only(dir string) goTest {
 	g.packages = []string{"./" + strings.TrimPrefix(dir, g.module+"/")}
+	if dir == g.module {
+		g.packages = []string{"./"}
+	}
 	return g
 }
 

@@ -123,6 +123,7 @@ var table = []row{ // read-only
 	{full, "migration", suite + "./migration -skip=TestMigrationUnderLoad"},
 	{full, "links", suite + "./links -parallel=8" + isolated},
 	{full, "archive", suite + "./archive -timeout=15m -parallel=16 -skip=TestOperation" + isolated},
+	{full, "containers", "GOWORK=off go test -C=test/containers ./... -count=1 -timeout=30m -vet=all -exec=$PWD/test/containers/run.sh"},
 	{full, "systems", "test/systems/run.sh"},
 	{full, "unprivileged", "test/unprivileged.sh"},
 }
