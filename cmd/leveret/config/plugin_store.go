@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -125,7 +126,7 @@ func (p PluginSources) store(c PluginChange, s storedPlugins) (remarks []string,
 // writePluginsFile writes in place, because the file may be a mount point. It truncates last, so that a full disk does
 // not leave the file empty.
 func writePluginsFile(name string, plugins []string) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o644)
+	f, err := rootfile.Open(name, os.O_WRONLY|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
@@ -143,6 +144,9 @@ func (p PluginSources) save(s storedPlugins) error {
 	}
 	if reflect.DeepEqual(s, p.stored) {
 		return nil
+	}
+	if err := rootfile.Renounce(); err != nil {
+		return err
 	}
 	text, _ := json.Marshal(s) // strings always encode
 	if err := replaceFile(p.storePath(), append(text, '\n')); err != nil {
