@@ -20,11 +20,12 @@ import (
 const exitUnavailable = 69
 
 // image writes a container image for `docker load`, with the same files and configuration that the
-// Dockerfile produces. On a machine that lacks the image's Debian packages, only a release fails.
+// Dockerfile produces. On a machine that lacks the image's Debian packages, only -release and -image fail.
 func (d *dist) image(binaryPath string) error {
 	root := filepath.Join(d.work, "rootfs")
 	out, err := d.command("deploy/rootfs.sh", binaryPath, "/bin/busybox", root).Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitUnavailable && !d.release {
+	optional := !d.release && !d.imageOnly
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitUnavailable && optional {
 		fmt.Fprintln(os.Stderr, "dist: warning: the image is not built; all other files are")
 		return nil
 	}

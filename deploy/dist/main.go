@@ -27,6 +27,7 @@ func main() {
 	flag.StringVar(&d.out, "out", "", "output directory; its contents are deleted first")
 	flag.StringVar(&d.version, "version", "", "expected version; empty means the binary's version")
 	flag.BoolVar(&d.release, "release", false, "require a clean commit, and also write the release notes and the SBOM")
+	flag.BoolVar(&d.imageOnly, "image", false, "build only the container image for this machine")
 	platforms := flag.String("systems",
 		"linux/amd64,linux/arm64,linux/arm,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64",
 		"comma-separated GOOS/GOARCH pairs to build for")
@@ -40,7 +41,7 @@ func main() {
 // dist holds the flags and the state of one invocation.
 type dist struct {
 	root, out, version string
-	release            bool
+	release, imageOnly bool
 
 	work      string    // temporary directory
 	commit    bool      // the sources are a git checkout
@@ -71,6 +72,9 @@ func (d *dist) run(platforms []string) (err error) {
 	}
 	if err := os.MkdirAll(d.out, 0o755); err != nil {
 		return err
+	}
+	if d.imageOnly {
+		return d.image(host)
 	}
 	var binaries []string
 	for _, platform := range platforms {

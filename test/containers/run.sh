@@ -6,8 +6,7 @@ root=$(cd "$(dirname "$0")/../.." && pwd)
 "$root/test/setup.sh" containers
 COMPOSE=$("$root/test/conda.sh" docker-compose=5.5.1)/docker-compose
 if [ -z "${LEVERET_IMAGE_TAR:-}" ]; then
-	GOWORK=off GOFLAGS='-buildvcs=false -trimpath' \
-		go run -C "$root/deploy/dist" . -systems "linux/$(go env GOARCH)" -out "$root/bin/image"
+	GOWORK=off GOFLAGS='-buildvcs=false -trimpath' go run -C "$root/deploy/dist" . -image -out "$root/bin/image"
 	LEVERET_IMAGE_TAR=$(ls "$root"/bin/image/*_image_*.tar.gz)
 fi
 export COMPOSE LEVERET_IMAGE_TAR PATH=$PATH:/usr/sbin
