@@ -25,7 +25,7 @@ func testSetAdvertisedAddress(t *testing.T) {
 	}
 	nodes[0].mustRun("ctl", "set_advertised_address stream localhost:32768")
 	for arguments, want := range map[string]string{
-		"mqtt localhost:1": "kafka or stream", "stream localhost": "HOST:PORT", "stream :1": "host name",
+		"mqtt localhost:1": "kafka or stream", "stream localhost": "HOST:PORT", "stream :1": "needs a host",
 		"stream localhost:65536": "65535",
 	} {
 		if out, err := nodes[0].tool("ctl", "set_advertised_address "+arguments); err == nil || !strings.Contains(out, want) {
