@@ -22,6 +22,7 @@ const (
 // RiskError refuses a pause or an edit that could lose, skip or strand messages.
 type RiskError struct{ Risks []string }
 
+// Error returns one risk per line.
 func (e *RiskError) Error() string { return strings.Join(e.Risks, "\n") }
 
 // checkRisks returns a RiskError if risksOf finds any for one of the valid links.

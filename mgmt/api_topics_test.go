@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -19,6 +20,7 @@ func TestTopicRoutes(t *testing.T) {
 			ts.do("POST", "/api/exchanges/v/t/publish",
 				fmt.Sprintf(`{"routing_key":"%d","payload":"m%d","payload_encoding":"string","properties":{}}`, i%2, i))
 			time.Sleep(time.Millisecond)
+			synctest.Wait()
 		}
 		const all, one = "/api/leveret/streams", "/api/leveret/streams/v/t"
 		ts.checkCalls([]streamCall{

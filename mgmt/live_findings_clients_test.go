@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -71,7 +72,8 @@ func (ts *testServer) drop(protocol, exchange, key string, deliveryMode uint8) {
 	defer s.Close()
 	p := s.NewPublisher(1, nil)
 	if err := p.Publish(&message.Publish{Exchange: []byte(exchange), RoutingKey: []byte(key),
-		Route: message.AppendRoute(nil, exchange, key)}, nil, &message.PropertyView{DeliveryMode: deliveryMode}, nil, nil); err != nil {
+		Route: message.AppendRoute(nil, exchange, key)},
+		nil, &message.PropertyView{DeliveryMode: deliveryMode}, nil, nil); err != nil {
 		ts.t.Fatal(err)
 	}
 	p.Flush()
@@ -138,6 +140,7 @@ func TestOldDeadLettersInStreamAreNoProblem(t *testing.T) {
 		ts.do("PUT", "/api/queues/%2F/q", `{"arguments":{"x-dead-letter-exchange":"","x-dead-letter-routing-key":"log"}}`)
 		ts.publish("log", 1)
 		time.Sleep(2 * time.Minute)
+		synctest.Wait()
 		ts.wantFindings("[note dead_letters log]", "")
 	})
 }

@@ -3,6 +3,8 @@
 //
 // Callers convert a value where it enters, and store only numbers and the format of [ParseAge]. Older nodes and
 // RabbitMQ understand nothing else.
+//
+// This package is not part of Leveret's Go API.
 package units
 
 import (
@@ -40,6 +42,7 @@ var (
 	BinaryBytes = Unit{name: "bytes", kB: 1024}
 )
 
+// String returns the unit's name for messages.
 func (u Unit) String() string { return u.name }
 
 // Parse returns a duration or a size as a number of u, which is not negative. It never rounds, because 0 often means

@@ -25,7 +25,7 @@ func TestQuickStarts(t *testing.T) {
 type step struct{ page, commands, want string }
 
 // followQuickStarts runs the quick starts of an unpacked archive's manual as typed, in the order of the index, against
-// the node that the first one starts. That node must be healthy after each page, and the same after a restart without flags.
+// the node that the first one starts. It must be healthy after each page, and the same after a restart without flags.
 func followQuickStarts(t *testing.T, archive string) {
 	var steps []step
 	var pages []string

@@ -26,7 +26,8 @@ func TestFlagsAcceptUnits(t *testing.T) {
 		"timeout=1500ms": "1.5", "timeout=5M": "", "time=P1D": "24h0m0s", "time=0": "0s", "time=5": "",
 	} {
 		name, text, _ := strings.Cut(given, "=")
-		if err, got := f.Set(name, text), f.Lookup(name).Value; (err != nil) != (want == "") || err == nil && got.String() != want {
+		err, got := f.Set(name, text), f.Lookup(name).Value
+		if (err != nil) != (want == "") || err == nil && got.String() != want {
 			t.Errorf("%s: got %v, %v; want %q", given, got, err, want)
 		}
 	}
