@@ -136,7 +136,11 @@ func isLinkDown(s *link.Status) bool {
 // visibleLinks returns the links of the cluster that the path selects and the user may see. component is
 // broker.ComponentShovel for shovels, and broker.ComponentUpstream for federation links.
 func (c *request) visibleLinks(component string) ([]*link.Status, error) {
-	if err := cmp.Or(c.checkLinkPlugin(component), c.checkVHost()); err != nil {
+	disabled := c.checkLinkPlugin(component)
+	if disabled != nil && c.query.Get("if_enabled") == "true" {
+		return nil, c.checkVHost()
+	}
+	if err := cmp.Or(disabled, c.checkVHost()); err != nil {
 		return nil, err
 	}
 	inPath, canSee := c.listScope(), c.vhostFilter()

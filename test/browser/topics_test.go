@@ -119,12 +119,25 @@ func TestSearchFindsTopicsAndGroups(t *testing.T) {
 
 func TestSearchFindsLinks(t *testing.T) {
 	n, _ := startWithLinks(t)
-	n.callAPI("PUT", "parameters/shovel/%2F/mover", `{"value": {"src-uri": "amqp://", "src-queue": "a",
+	n.callAPI("PUT", "parameters/shovel/%2F/relay", `{"value": {"src-uri": "amqp://", "src-queue": "a",
 		"dest-uri": "amqp://", "dest-queue": "b"}}`)
 	n.callAPI("PUT", "parameters/federation-upstream/%2F/west", `{"value": {"uri": "amqp://"}}`)
 	p := n.openUI("#/streams")
-	p.findBySearch("MOVE", "#/dynamic-shovels/%2F/mover")
+	p.findBySearch("RELA", "#/dynamic-shovels/%2F/relay")
+	p.seeTexts("#hits span", "relay") // once, although it has a definition and a status
 	p.findBySearch("west", "#/federation-upstreams/%2F/west")
+}
+
+func TestDeleteTopicNamesLinks(t *testing.T) {
+	n, _ := startWithLinks(t)
+	n.callAPI("PUT", "stream/super-streams/%2F/orders", `{"partitions": 2}`)
+	n.callAPI("PUT", "parameters/shovel/%2F/in", `{"value": {"src-uri": "amqp://", "src-queue": "a",
+		"dest-uri": "amqp://", "dest-exchange": "orders"}}`)
+	n.callAPI("PUT", "parameters/shovel/%2F/out", `{"value": {"src-uri": "amqp://", "src-queue": "orders-1",
+		"dest-uri": "amqp://", "dest-queue": "b"}}`)
+	p := n.openUI(ordersPage)
+	openDialog("More actions", "Delete…")(p)
+	p.see("Read by shovel out. Written to by shovel in.")
 }
 
 // findBySearch waits until the first result for text is the page at hash.

@@ -133,7 +133,7 @@ export async function confirmDeleteQueue(vhost, queue) {
 			notify(`Deleted ${queue}.`)
 		},
 	})
-	if (done) location.hash = '#/queues'
+	if (done) location.hash = q.type === 'stream' ? '#/streams' : '#/queues'
 }
 
 /**

@@ -45,13 +45,13 @@ const searchTargets = [
 	namedTarget('Kafka group', 'leveret/kafka/groups', 'kafka', 'groups'),
 	{ ...namedTarget('Shovel', 'parameters/shovel', 'dynamic-shovels'), isAllowed: isPolicymaker },
 	{ ...namedTarget('Upstream', 'parameters/federation-upstream', 'federation-upstreams'), isAllowed: isPolicymaker },
-	// A monitoring user cannot read the definitions of links, but sees their status.
+	// The status lists serve monitoring users, who cannot read parameters, and include static shovels.
 	{
 		kind: 'Shovel',
 		path: 'shovels',
 		columns: 'name,vhost,type',
 		toResult: s => ({ ...s, href: s.vhost ? link('dynamic-shovels', s.vhost, s.name) : link('shovels', s.name) }),
-		isAllowed: () => isMonitor() && !isPolicymaker(),
+		isAllowed: () => isAdmin() || (isMonitor() && !isPolicymaker()),
 	},
 	{
 		kind: 'Upstream',
@@ -97,7 +97,7 @@ const searchTargets = [
  * @returns {Promise<SearchResult[]>}
  */
 async function findByName(name, signal) {
-	const params = new URLSearchParams({ page: '1', page_size: '10', name })
+	const params = new URLSearchParams({ page: '1', page_size: '10', name, if_enabled: 'true' })
 	const lists = await Promise.all(
 		searchTargets
 			.filter(k => k.isAllowed?.() ?? true)
@@ -110,19 +110,19 @@ async function findByName(name, signal) {
 				)
 				/** @type {any[]} */
 				const items = response?.items ?? response ?? []
-				const found = items
+				return items
 					.map(item => ({ kind: k.kind, ...k.toResult(item) }))
 					// The node filters only the lists that it paginates.
 					.filter(r => response.items || r.name.toLowerCase().includes(name.toLowerCase()))
-				return [...new Map(found.map(r => [r.href + r.name, r])).values()]
 			}),
 	)
 	// Interleave the kinds, so that many queues do not crowd out a single exchange.
-	const results = []
-	for (let i = 0; results.length < 10 && lists.some(l => l[i]); i++) results.push(...lists.flatMap(l => l[i] ?? []))
+	const results = /** @type {Map<string, SearchResult>} */ (new Map()) // by address, because two lists may have a link
+	for (let i = 0; results.size < 10 && lists.some(l => l[i]); i++)
+		for (const r of lists.flatMap(l => l[i] ?? [])) results.set(r.href, r)
 	// Enter opens the first result, which should be a topic and not its exchange.
 	const order = (/** @type {SearchResult} */ r) => (r.kind === 'Topic' ? '' : r.kind)
-	return results.slice(0, 10).sort((a, b) => order(a).localeCompare(order(b)))
+	return [...results.values()].slice(0, 10).sort((a, b) => order(a).localeCompare(order(b)))
 }
 
 /** Creates the search box of the navigation bar. */

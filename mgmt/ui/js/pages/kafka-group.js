@@ -195,7 +195,10 @@ export default async function page(main, { args: [, vhost, name], signal }) {
 		limit: 1000,
 		key: (/** @type {Partition} */ p) => JSON.stringify([p.topic, p.partition]),
 		columns: [
-			['Topic', p => ({ text: p.topic, href: topicLink({ vhost, name: p.topic, super_stream: p.stream !== p.topic }) })],
+			[
+				'Topic',
+				p => ({ text: p.topic, href: topicLink({ vhost, name: p.topic, super_stream: p.stream !== p.topic }) }),
+			],
 			['Partition#', p => String(p.partition)],
 			['Lag#', p => formatCount(p.lag ?? NaN)],
 			['Committed offset#', p => formatCount(p.committed_offset ?? NaN)],

@@ -389,10 +389,11 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 						stream: topic ? 'No messages.' : 'No messages at or after this position.',
 					}[state],
 		)
+		const which = next === null && omitted.hidden ? 'All ' : topic ? 'Newest ' : 'First '
 		const extent =
 			upcomingTotal && upcomingTotal > all.length
 				? `Next ${formatCount(all.length)} of ${formatCount(upcomingTotal)}`
-				: `${start ? '' : next === null ? (omitted.hidden ? 'All ' : '') : topic ? 'Newest ' : 'First '}${formatCount(all.length)}`
+				: (start ? '' : which) + formatCount(all.length)
 		setChildren(
 			status,
 			(all.length ? `${extent} as` : 'As') +

@@ -72,7 +72,8 @@ function problemsOf(t) {
 }
 
 /** Reports whether the binding keys are other than the partitions' numbers. */
-const hasNamedKeys = (/** @type {Topic} */ t) => t.partitions.some(p => p.name && `${p.binding_keys}` !== `${p.partition}`)
+const hasNamedKeys = (/** @type {Topic} */ t) =>
+	t.partitions.some(p => p.name && `${p.binding_keys}` !== `${p.partition}`)
 
 /**
  * Creates the list of partitions, which sends no requests of its own.

@@ -99,7 +99,7 @@ export const groupStatus = g =>
 export function formatRetention({ retention: r }) {
 	if (!r) return '–'
 	if (r.mixed) return 'Mixed'
-	const limits = [r.max_age_ms !== null && formatDuration(r.max_age_ms), r.max_bytes !== null && formatSize(r.max_bytes)]
+	const limits = [r.max_age_ms && formatDuration(r.max_age_ms), r.max_bytes !== null && formatSize(r.max_bytes)]
 	return limits.filter(Boolean).join(' or ') || 'Unlimited'
 }
 
