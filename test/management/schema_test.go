@@ -57,7 +57,7 @@ func (s *schema) hasType(v any) bool {
 	case string:
 		kind = "string"
 	case float64:
-		if kind = "number"; v == float64(int64(v)) {
+		if kind = "number"; v == float64(int64(v)) && !s.allows("number") { // number includes integer
 			kind = "integer"
 		}
 	case []any:
@@ -65,6 +65,10 @@ func (s *schema) hasType(v any) bool {
 	case map[string]any:
 		kind = "object"
 	}
+	return s.allows(kind)
+}
+
+func (s *schema) allows(kind string) bool {
 	switch t := s.Type.(type) {
 	case string:
 		return t == kind
