@@ -1,6 +1,8 @@
 package units
 
 import (
+	"cmp"
+	"fmt"
 	"math"
 	"math/big"
 	"strconv"
@@ -32,25 +34,38 @@ const maxDurationBytes = 100
 
 // ParseDuration parses a duration such as 7d, 1h30m, 1.5h or P5DT8H. Every number needs a unit.
 func ParseDuration(text string) (time.Duration, error) {
-	iso, isISO := strings.CutPrefix(text, "P")
-	switch {
-	case iso == "" || iso == "T" || len(text) > maxDurationBytes:
-		return 0, errDuration
-	case !isISO:
-		return addTerms(0, text, shortUnits)
-	}
-	date, clock, _ := strings.Cut(iso, "T")
-	d, err := addTerms(0, date, dateUnits)
-	if err != nil {
-		return 0, err
-	}
-	return addTerms(d, clock, timeUnits)
+	n, err := Unit{name: "nanoseconds", length: time.Nanosecond}.parseDuration(text)
+	return time.Duration(n), err
 }
 
-// addTerms adds a sequence of numbers with units to sum.
-func addTerms(sum time.Duration, text string, units map[string]time.Duration) (time.Duration, error) {
+// parseDuration returns a duration as a number of u. It may exceed a time.Duration: people write 1000y for "forever".
+func (u Unit) parseDuration(text string) (_ int64, err error) {
+	sum := new(big.Rat)
+	switch iso, isISO := strings.CutPrefix(text, "P"); {
+	case iso == "" || iso == "T" || len(text) > maxDurationBytes:
+		err = errDuration
+	case isISO:
+		date, clock, _ := strings.Cut(iso, "T")
+		err = cmp.Or(addTerms(sum, date, dateUnits, true), addTerms(sum, clock, timeUnits, true))
+	default:
+		err = addTerms(sum, text, shortUnits, false)
+	}
+	switch sum.Quo(sum, big.NewRat(int64(u.length), 1)); {
+	case err != nil:
+		return 0, err
+	case !sum.IsInt():
+		return 0, fmt.Errorf("must be a whole number of %s", u)
+	case !sum.Num().IsInt64():
+		return 0, errTooLarge
+	}
+	return sum.Num().Int64(), nil
+}
+
+// addTerms adds a sequence of numbers with units to a sum of nanoseconds. In ISO 8601 the units must descend, which
+// reveals the missing T in P1D30M.
+func addTerms(sum *big.Rat, text string, units map[string]time.Duration, mustDescend bool) error {
 	const numeric = digits + "."
-	for text != "" {
+	for previous := time.Duration(math.MaxInt64); text != ""; {
 		rest := strings.TrimLeft(text, numeric)
 		n, isNumber := new(big.Rat).SetString(strings.TrimSuffix(text, rest))
 		text = strings.TrimLeftFunc(rest, func(r rune) bool { return !strings.ContainsRune(numeric, r) })
@@ -58,17 +73,14 @@ func addTerms(sum time.Duration, text string, units map[string]time.Duration) (t
 		unit, known := units[name]
 		switch {
 		case isNumber && !known && name == "M":
-			return 0, errMonths
-		case !isNumber || !known:
-			return 0, errDuration
+			return errMonths
+		case !isNumber || !known || mustDescend && unit >= previous:
+			return errDuration
 		}
-		term := new(big.Int).Mul(n.Num(), big.NewInt(int64(unit)))
-		if term.Quo(term, n.Denom()); !term.IsInt64() || term.Int64() > math.MaxInt64-int64(sum) {
-			return 0, errTooLarge
-		}
-		sum += time.Duration(term.Int64())
+		sum.Add(sum, n.Mul(n, big.NewRat(int64(unit), 1)))
+		previous = unit
 	}
-	return sum, nil
+	return nil
 }
 
 // MaxAge is the longest result of ParseAge.
@@ -97,10 +109,10 @@ func NormalizeAge(text string) (age string, ok bool) {
 	if _, ok := ParseAge(text); ok {
 		return text, true
 	}
-	if d, _ := ParseDuration(text); d > 0 {
+	if seconds, _ := Seconds.parseDuration(text); seconds > 0 {
 		for _, name := range []string{"D", "h", "m", "s"} {
-			if unit := shortUnits[name]; d%unit == 0 {
-				return strconv.FormatInt(int64(d/unit), 10) + name, true
+			if unit := int64(shortUnits[name] / time.Second); seconds%unit == 0 {
+				return strconv.FormatInt(seconds/unit, 10) + name, true
 			}
 		}
 	}

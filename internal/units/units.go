@@ -54,14 +54,11 @@ func (u Unit) Parse(text string) (int64, error) {
 	case u.length == 0:
 		return u.parseSize(text)
 	}
-	d, err := ParseDuration(text)
-	switch {
-	case err == errDuration:
+	n, err := u.parseDuration(text)
+	if err == errDuration {
 		return 0, fmt.Errorf("must be a number of %s, or a duration such as 7d or 1h30m", u)
-	case d%u.length != 0:
-		return 0, fmt.Errorf("must be a whole number of %s", u)
 	}
-	return int64(d / u.length), err
+	return n, err
 }
 
 // Normalize returns the int64 for a string that has a unit. It returns every other value unchanged, so that the

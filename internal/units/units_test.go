@@ -41,6 +41,7 @@ func TestDurations(t *testing.T) {
 		604800:  "604800 7d 7D 1w P7D P1W P7DT 168h 6d24H 0.5f",
 		5400:    "1h30m 1.5h 90m 090m PT1H30M PT1.5H 5400000ms",
 		2592060: "P1MT1M",
+		31536e6: "1000y P1000Y",
 		0:       "0 0s PT0S",
 	} {
 		for text := range strings.FieldsSeq(texts) {
@@ -50,10 +51,10 @@ func TestDurations(t *testing.T) {
 		}
 	}
 	for want, texts := range map[string]string{
-		"or a duration": "|s|.s|-1s|1 s|1h30|1.5|1..5s|1,5h|1e3s|P|PT|P1H|PT1D|1MS|1MB|" + strings.Repeat("1s", 60),
+		"or a duration": "|s|.s|-1s|1 s|1h30|1.5|1..5s|1,5h|1e3s|P|PT|P1H|PT1D|P1D30M|PT1S1H|P1D1D|1MS|1MB|" + strings.Repeat("1s", 60),
 		"ambiguous":     "5M|1h30M",
-		"whole number":  "500ms|1.5s",
-		"too large":     "293y|200y200y|P200YT999999H|99999999999999999999|99999999999999999999s",
+		"whole number":  "500ms|1.5s|0.1ns",
+		"too large":     "293000000000y|200000000000y200000000000y|P1DT9223372036854775807S|99999999999999999999|99999999999999999999s",
 	} {
 		for text := range strings.SplitSeq(texts, "|") {
 			if got, err := Seconds.Parse(text); !strings.Contains(fmt.Sprint(err), want) {
@@ -63,9 +64,17 @@ func TestDurations(t *testing.T) {
 	}
 }
 
+func TestParseDurationDoesNotOverflow(t *testing.T) {
+	for _, text := range []string{"293y", "200y200y", "P200YT999999H"} {
+		if d, err := ParseDuration(text); err != errTooLarge {
+			t.Errorf("%s: got %v, %v", text, d, err)
+		}
+	}
+}
+
 func TestNormalizeAge(t *testing.T) {
 	for text, want := range map[string]string{"7d": "7D", "P1W": "7D", "24h": "24h", "1M": "1M", "1m": "1m",
-		"1h30m": "90m", "PT90S": "90s", "5": "", "0d": "", "1500ms": "", "1h30M": "", "999y": ""} {
+		"1h30m": "90m", "PT90S": "90s", "5": "", "0d": "", "1500ms": "", "1h30M": "", "999y": "364635D"} {
 		if got, ok := NormalizeAge(text); ok != (want != "") || ok && got != want {
 			t.Errorf("%s: got %s, %t; want %q", text, got, ok, want)
 		}

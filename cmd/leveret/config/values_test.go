@@ -18,6 +18,7 @@ func TestKeysAcceptUnits(t *testing.T) {
 		kafka.initial_rebalance_delay 1s 1000
 		mqtt.max_session_expiry_interval_seconds 7D 604800
 		stomp.max_frame_size 1MB 1000000
+		default_policies.operator.p.message_ttl 999999d 3153600000000
 		default_policies.operator.p.expires PT1S 1000`) {
 		words := strings.Fields(line)
 		read := func(value string) Options {
