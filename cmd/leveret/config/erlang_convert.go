@@ -219,10 +219,8 @@ func expandFlag(term any) any {
 // convertAll converts a list of {key, value} tuples.
 func (c *termConverter) convertAll(prefix string, settings list) {
 	for _, s := range settings {
-		if key, value, ok := pair(s); ok {
+		if key, value, ok := pair(expandFlag(s)); ok {
 			c.convert(prefix, key, value)
-		} else if key, ok := s.(atom); ok { // a bare option such as inet6
-			c.addNonEmpty(prefix+string(key), "true")
 		} else if _, ok := s.(string); ok { // do not quote it: it may be a secret
 			c.addNonEmpty(prefix+"(a string instead of a {key, value} tuple)", unrepresentable)
 		}
@@ -379,20 +377,16 @@ func (c *termConverter) convertList(key string, values list) {
 	isProperties := strings.HasSuffix(key, "_options") || strings.HasSuffix(key, "_opts") ||
 		slices.ContainsFunc(values, func(v any) bool { _, _, ok := pair(v); return ok })
 	for n, v := range values {
-		if text, ok := scalar(v); ok {
+		if isProperties {
+			v = expandFlag(v)
+		}
+		if k, inner, ok := pair(v); ok {
+			c.convert(key+".", k, inner)
+		} else if text, ok := scalar(v); ok {
 			if n == 0 {
 				c.drop(key)
 			}
-			if _, isAtom := v.(atom); isAtom && isProperties {
-				c.add(key+"."+text, "true")
-			} else {
-				c.addNonEmpty(key+"."+listIndex(n), text)
-			}
-		}
-	}
-	for _, v := range values {
-		if k, inner, ok := pair(v); ok {
-			c.convert(key+".", k, inner)
+			c.addNonEmpty(key+"."+listIndex(n), text)
 		}
 	}
 }

@@ -250,8 +250,25 @@ amqp_client.ssl_options.versions.1 = tlsv1.3`)
 
 func TestBareAtomsInNestedOptions(t *testing.T) {
 	got, err := FromErlang("rabbit", "ssl_options", "[{versions, ['tlsv1.3']}, fail_if_no_peer_cert]")
-	if err != nil || len(got) != 2 || got[0].Key != "ssl_options.fail_if_no_peer_cert" || got[0].Value != "true" ||
-		got[1].Key != "ssl_options.versions.1" {
+	if err != nil || len(got) != 2 || got[1].Key != "ssl_options.fail_if_no_peer_cert" || got[1].Value != "true" ||
+		got[0].Key != "ssl_options.versions.1" {
 		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+func TestBareAtomsKeepClientVerification(t *testing.T) {
+	read := func(options string) Options {
+		o, _ := Load(Sources{Default: Default(), Root: writeFiles(t, map[string]string{
+			"rabbitmq.conf":   "ssl_options.verify = verify_peer",
+			"advanced.config": "[{rabbit, [{ssl_options, [" + options + "]}]}]."})})
+		return o
+	}
+	if o := read("honor_cipher_order, {depth, 2}"); !o.TLS.VerifyPeer {
+		t.Errorf("a leading atom has removed the other options: %v", o.Settings)
+	}
+	for _, wrong := range []string{"verify_peer", "fail_if_no_peer_crt"} {
+		if o := read("{depth, 2}, " + wrong); o.Listen.TCP != nil {
+			t.Errorf("%s leaves the listeners open: %q", wrong, o.Warnings)
+		}
 	}
 }
