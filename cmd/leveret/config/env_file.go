@@ -30,6 +30,8 @@ func (l *loader) readEnvFile(root string) {
 				"supported", name, number)
 			continue
 		}
+		l.assigned = append(l.assigned, variable+"="+value)
+		s.expanded = without(s.expanded, []string{variable}) // X=${X:-default} is no use of X
 		short := strings.TrimPrefix(variable, "RABBITMQ_")
 		if _, set := l.environ[short]; !set && value != "" {
 			l.environ[short] = value

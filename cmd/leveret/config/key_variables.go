@@ -50,7 +50,7 @@ var serviceLink = lazyregexp.New(`^([A-Z0-9]+_)+ENV_|^[^=]*[^_=]_(SERVICE_HOST=|
 
 // readKeyVariables adds the settings of the LEVERET_* variables. It must run after the files are read.
 func (l *loader) readKeyVariables() {
-	entries := filter(l.variables, func(entry string) bool {
+	entries := filter(slices.Concat(l.assigned, l.variables), func(entry string) bool {
 		return strings.HasPrefix(entry, keyVariablePrefix) && !serviceLink().MatchString(entry)
 	})
 	if len(entries) == 0 { // building the table takes half a millisecond
@@ -99,7 +99,11 @@ func (l *loader) isMeantAsKey(t keyTable, name string, s Setting) bool {
 		return true
 	}
 	intended, isNear := t.intendedKey(s.Key)
-	if intended != "" && !isNear {
+	switch short := name[len(keyVariablePrefix):]; {
+	case isNear:
+	case isRabbitVariable(short) && l.environ[short] == "":
+		l.note("%s is ignored: it names no configuration key; did you mean RABBITMQ_%s?", s.Origin, short)
+	case intended != "":
 		l.note("%s is ignored: it names no configuration key%s", s.Origin, t.hintFor(s))
 	}
 	return isNear

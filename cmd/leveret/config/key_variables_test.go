@@ -116,3 +116,23 @@ func TestReportedApplicationsCanBeSet(t *testing.T) {
 		t.Errorf("listeners %v and %v\n%s", o.Kafka.TCP, o.Listen.TCP, out)
 	}
 }
+
+func TestKeyVariablesInEnvFile(t *testing.T) {
+	root := writeFiles(t, map[string]string{"rabbitmq-env.conf": `export LEVERET_DEFAULT_PASS=${LEVERET_DEFAULT_PASS:-secret}
+		LEVERET_DEFAULT_USER=file
+		LEVERET_LOG_LEVEL=debug
+		LOG=$LEVERET_LOG_LEVEL`})
+	o, err := Load(Sources{Root: root, Environ: []string{"LEVERET_DEFAULT_USER=real"}, Default: Default()})
+	if err != nil || o.FirstBoot.User != "real" || o.FirstBoot.Password != "secret" {
+		t.Errorf("%+v, %v", o.FirstBoot, err)
+	}
+}
+
+func TestRenamedRabbitMQVariablesAreReported(t *testing.T) {
+	for _, name := range []string{"SSL_VERIFY", "NODE_IP_ADDRESS", "MNESIA_DIR", "CONFIG_FILE"} {
+		_, out, valid := loadEnviron(t, "", "LEVERET_"+name+"=x")
+		if !valid || !strings.Contains(out, "did you mean RABBITMQ_"+name+"?") {
+			t.Errorf("%s: %s", name, out)
+		}
+	}
+}

@@ -118,6 +118,7 @@ type loader struct {
 	options   *Options
 	variables []string          // the whole environment, as NAME=VALUE
 	environ   map[string]string // the RABBITMQ_* variables, by name without the prefix
+	assigned  []string          // the variables of rabbitmq-env.conf, as NAME=VALUE
 	expanded  []string          // the variables that the files refer to
 	settings  []Setting
 	shovels   shovelTerms // finishLinks translates them, because they may have encrypted values

@@ -38,6 +38,14 @@ var overridingVariables = []variable{
 	{"MANAGEMENT_SSL_DEPTH", "management.ssl.depth"},
 }
 
+// isRabbitVariable reports whether RABBITMQ_name sets a key, or selects the node's files, addresses or secret.
+func isRabbitVariable(name string) bool {
+	return slices.ContainsFunc(overridingVariables, func(v variable) bool { return v.name == name }) ||
+		slices.Contains([]string{"CONFIG_FILE", "CONFIG_FILES", "ADVANCED_CONFIG_FILE", "CONF_ENV_FILE",
+			"ENABLED_PLUGINS_FILE", "MNESIA_BASE", "NODE_IP_ADDRESS", "NODE_PORT", "DIST_PORT", "ERLANG_COOKIE",
+			"SERVER_START_ARGS", "SERVER_ADDITIONAL_ERL_ARGS"}, name)
+}
+
 // rabbitVariables returns the non-empty RABBITMQ_* variables, keyed by name without the prefix.
 // Unknown names are not an error, because other programs may use them.
 func rabbitVariables(environ []string) map[string]string {
