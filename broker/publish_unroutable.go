@@ -104,16 +104,13 @@ func isRoutingPaused(log MetadataLog) bool {
 	return ok && p.RoutingPaused()
 }
 
-// isBroadcast reports whether it is normal that no queue receives m. Topic exchanges carry both events and tasks,
-// and only the publishers of tasks need persistence.
+// isBroadcast reports whether it is normal that no queue receives m. Topic and fanout exchanges carry both events and
+// tasks, and only the publishers of tasks need persistence.
 func (p *Publisher) isBroadcast(m *queue.Message) bool {
-	switch p.x.def.Kind {
-	case "fanout":
+	if kind := p.x.def.Kind; (kind == "fanout" || kind == "topic") && (!m.Persistent || p.s.opt.Protocol != "") {
 		return true
-	case "topic":
-		return !m.Persistent || p.s.opt.Protocol != ""
 	}
-	return strings.HasSuffix(p.x.def.Name, ".pidbox") // late replies to a broadcast to Celery's workers
+	return strings.HasSuffix(p.x.def.Name, ".pidbox") // broadcasts to Celery's workers, and late replies
 }
 
 // noteUnroutable records an unroutable message. A node that may lack definitions nacks the message.

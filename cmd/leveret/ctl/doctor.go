@@ -252,6 +252,9 @@ func formatBytes(n int64) string {
 	return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
 }
 
+// printedNotes are the codes of the notes that only an operator can tell from lost or stuck messages.
+var printedNotes = []string{"link_paused", "unroutable", "dead_letters", "delay_queue"}
+
 // addNodeFindings adds the problems that the node itself reports. It skips alarms, which
 // checkResources reports in more detail.
 func (d *diagnosis) addNodeFindings() error {
@@ -261,9 +264,9 @@ func (d *diagnosis) addNodeFindings() error {
 	}
 	for _, f := range all {
 		// A note is no problem, except that a paused queue needs an operator to resume it.
-		if code := f.text("code"); code == "link_paused" {
+		if code, isNote := f.text("code"), f.text("severity") == "note"; isNote && slices.Contains(printedNotes, code) {
 			d.notes = append(d.notes, finding{code, f.text("text"), f.text("fix")})
-		} else if code != "alarm" && (f.text("severity") != "note" || code == "paused") {
+		} else if code != "alarm" && (!isNote || code == "paused") {
 			d.addFinding(code, f.text("fix"), "%s", f.text("text"))
 		}
 	}

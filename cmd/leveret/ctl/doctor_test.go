@@ -64,6 +64,16 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
+func TestDoctorPrintsNotesThatMayBeLosses(t *testing.T) {
+	for _, code := range []string{"unroutable", "dead_letters", "delay_queue"} {
+		n := &fakeNode{responses: healthyResponses()}
+		n.responses["GET /api/leveret/attention"] = `200 [{"severity":"note","code":"` + code + `","text":"t","fix":"f"}]`
+		if out, exit := execute(t, n.serve(t), "", "doctor"); exit != nil || out != code+": t. F.\nNode n@h is healthy.\n" {
+			t.Errorf("%s: %v, %q", code, exit, out)
+		}
+	}
+}
+
 func TestDoctorJSON(t *testing.T) {
 	n := &fakeNode{responses: healthyResponses()}
 	n.responses["GET /api/nodes/n@h"] = `200 {"fd_used":81,"fd_total":100}`
