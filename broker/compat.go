@@ -79,7 +79,7 @@ func (r *quorumRules) apply(o *queue.Options) {
 		return
 	}
 	// MQTT resends a message after every reconnect, however many (MQTT-4.4.0-1).
-	if !IsMQTTSession(o.Name) && !strings.HasPrefix(o.Name, "mqtt-share-") {
+	if !IsMQTTSession(o.Name) && !strings.HasPrefix(o.Name, MQTTSharePrefix) {
 		o.DeliveryLimit = r.deliveryLimit
 	}
 	o.Arguments.MaxPriority, o.DefaultPriority = r.maxPriority, r.defaultPriority

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -22,14 +23,14 @@ const (
 )
 
 var clientKinds = []clientKind{
-	{"mqtt", "mqtt-subscription-", true, map[string]string{
+	{"mqtt", broker.MQTTSessionPrefix, true, map[string]string{
 		"overflow_dropping":  reconnectMQTT,
 		"overflow_rejecting": reconnectMQTT,
 		"prefetch_full":      "check that the MQTT client acknowledges its messages, or " + raiseMQTTQuota,
 		"requeue_loop":       "check why the MQTT client keeps disconnecting before it acknowledges its messages",
 		"exclusive_consumer": "no action is needed; use a shared subscription to spread messages across MQTT clients",
 	}},
-	{"mqtt", "mqtt-share-", false, map[string]string{
+	{"mqtt", broker.MQTTSharePrefix, false, map[string]string{
 		"no_consumers":  "connect a member of the MQTT shared subscription",
 		"prefetch_full": "add members to the MQTT shared subscription, or " + raiseMQTTQuota,
 		"requeue_loop":  "check why the MQTT clients keep disconnecting before they acknowledge their messages",

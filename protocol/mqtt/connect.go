@@ -20,7 +20,7 @@ import (
 )
 
 // maxClientIDBytes is what a queue name of 255 bytes leaves for the client ID.
-const maxClientIDBytes = 255 - len("mqtt-subscription-qos0")
+const maxClientIDBytes = 255 - len(broker.MQTTSessionPrefix+"qos0")
 
 // receiveMaximum is how many unacknowledged publishes a 5.0 client is told that it may have. Clients that ignore it
 // are slowed down rather than disconnected; see maxPendingAcks.

@@ -110,7 +110,7 @@ func (s *Session) queueName(slot int) string {
 	return queuePrefix + s.opt.ClientID + [...]string{"qos0", "qos1"}[slot]
 }
 
-const queuePrefix = "mqtt-subscription-"
+const queuePrefix = broker.MQTTSessionPrefix
 
 // Subscriptions returns the session's subscriptions. The slice is immutable.
 func (s *Session) Subscriptions() []Subscription { return s.subs }

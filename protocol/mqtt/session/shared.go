@@ -24,7 +24,7 @@ import (
 // chosen to leave, so only x-expires deletes the messages that they have yet to process.
 
 const (
-	sharedPrefix = "mqtt-share-"
+	sharedPrefix = broker.MQTTSharePrefix
 	// maxGroupBytes is how much of a group's name fits into the 255 bytes of a queue name.
 	maxGroupBytes = 255 - len(sharedPrefix) - len("-") - 2*hashBytes
 	hashBytes     = 16
