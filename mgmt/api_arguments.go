@@ -46,13 +46,17 @@ func argumentObject(owner string, a *queue.ArgumentInfo) object {
 		{"least", minValue}, {"most", maxValue}, {"effect", a.Description != ""}, {"text", cmp.Or(a.Description, "Accepted for compatibility; it has no effect.")}}
 }
 
-// normalizeQueueArguments converts the durations and sizes of a declaration in place.
-func normalizeQueueArguments(args message.Table) (err error) {
+// normalizeQueueArguments converts the durations and sizes of a declaration in place. It keeps a text that is among
+// the stored arguments of an existing queue, so that the declaration stays equivalent.
+func normalizeQueueArguments(args, stored message.Table) (err error) {
 	queue.NormalizeArguments(args)
 	for i, f := range args {
 		// A queue ignores an invalid value of this argument, so nothing else would report a wrong unit.
 		text, _ := f.Value.(string)
 		if f.Name == "x-consumer-timeout" && strings.IndexAny(text, "P0123456789") == 0 && !units.IsNumber(text) {
+			if old, _ := stored.Get(f.Name); old == text {
+				continue
+			}
 			if args[i].Value, err = units.Milliseconds.Parse(text); err != nil {
 				return badField(f.Name, err.Error())
 			}

@@ -67,7 +67,8 @@ func (c *request) editLink() error {
 		return err
 	}
 	var changes link.Keys
-	if json.Unmarshal(b["changes"], &changes) != nil || len(changes) == 0 {
+	if json.Unmarshal(broker.NormalizeParameter(c.vars["component"], b["changes"]), &changes) != nil ||
+		len(changes) == 0 {
 		return badField("changes", "must be an object with at least one key; null removes a key")
 	}
 	var revision uint64

@@ -115,6 +115,9 @@ func (c *request) putQueue() error {
 	if exists && old.Exclusive {
 		return notAuthorised("Access refused.")
 	}
+	if err := normalizeQueueArguments(m.Arguments, old.Arguments); err != nil {
+		return err
+	}
 	return c.respondPut(!exists, c.changeTopology(func(s *broker.Session, reply func(error)) {
 		s.DeclareQueue(m, func(_ broker.QueueInfo, err error) { reply(err) })
 	}))
@@ -136,9 +139,7 @@ func (c *request) queueDeclare() (*broker.QueueDeclare, error) {
 	if node != "" && node != c.srv.nodeName() {
 		return nil, badRequest(fmt.Sprintf("Node %s could not be contacted", node))
 	}
-	if m.Arguments, err = b.getTable("arguments"); err == nil {
-		err = normalizeQueueArguments(m.Arguments)
-	}
+	m.Arguments, err = b.getTable("arguments")
 	if n := len(m.Queue); err == nil && n > maxNameBytes {
 		err = badRequest(fmt.Sprintf("queue should be less than 255 bytes, actually was %d\n", n))
 	}

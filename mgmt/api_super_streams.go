@@ -163,7 +163,7 @@ func partitionArguments(given message.Table) (args message.Table, err error) {
 		}
 		seen[f.Name], args = true, append(args, f)
 	}
-	return args, normalizeQueueArguments(args)
+	return args, normalizeQueueArguments(args, nil)
 }
 
 func (c *request) deleteSuperStream() error {

@@ -18,7 +18,7 @@ func TestUnitsAreStoredInRabbitMQsForm(t *testing.T) {
 		{"PUT policies/%2F/p", policy(`"dead-letter-exchange":"7d"`), `-exchange":"7d"`},
 		{"PUT policies/%2F/p", policy(`"message-ttl":"1M"`), ""},
 		{"PUT policies/%2F/p", policy(`"message-ttl":"5"`), ""},
-		{"PUT policies/%2F/p", policy(`"expires":"999y"`), ""},
+		{"PUT policies/%2F/p", policy(`"expires":"999999999y"`), ""},
 		{"PUT operator-policies/%2F/p", policy(`"message-ttl":"90s"`), `"message-ttl":90000`},
 		{"PUT queues/%2F/q", `{"durable":true,"arguments":{"x-max-length-bytes":"1KiB"}}`, `-bytes":1024`},
 		{"PUT queues/%2F/q", `{"durable":true,"arguments":{"x-consumer-timeout":"1h"}}`, `-timeout":3600000`},
@@ -54,6 +54,16 @@ func TestPolicyImpactUnderstandsUnits(t *testing.T) {
 		}
 		if got, want := impact(`"1s"`), impact("1000"); got != want || !strings.Contains(got, "message-ttl") {
 			ts.t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}
+
+func TestQueueWithIgnoredUnitsCanBeRedeclared(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		const q = `{"name":"q","durable":true,"auto_delete":false,"arguments":{"x-consumer-timeout":"1h"}}`
+		ts.do("POST", "/api/definitions/%2F", `{"queues":[`+q+`]}`)
+		if w := ts.do("PUT", "/api/queues/%2F/q", q); w.Code != 204 {
+			ts.t.Errorf("%d %s", w.Code, w.Body)
 		}
 	})
 }

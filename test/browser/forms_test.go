@@ -298,6 +298,8 @@ func TestFormsAcceptUnits(t *testing.T) {
 	p.click("Advanced settings")
 	p.fill("Queue TTL", "60,000")
 	p.seeAtField("Queue TTL", "90s or 7d")
+	p.fill("Queue TTL", "3.600s")
+	p.seeAtField("Queue TTL", "thousands")
 	p.submitNow("Queue TTL", "1m")
 	n.awaitAPI("policies", `"expires":60000`)
 }

@@ -186,6 +186,8 @@ func testPausesAndEditsGrantNoAccess(t *testing.T) {
 	n.expectReply("pol", "PUT", theShovel+"/edit", `{"changes":{"src-queue":"secret"}}`, 400, "access to queue")
 	n.expectReply("pol", "PUT", theShovel+"/edit", `{"revision":999999,"changes":{"ack-mode":null}}`, 409, "meantime")
 	n.expectReply("pol", "PUT", theShovel+"/edit", smallEdit, 204, "")
+	n.expectReply("pol", "PUT", theShovel+"/edit", `{"changes":{"reconnect-delay":"5m"}}`, 204, "")
+	n.expectReply("pol", "GET", theShovel, "", 200, `"reconnect-delay":300`)
 	for _, action := range actions {
 		n.call("PUT", theShovel+action, smallEdit)
 		n.expectReply("guest", "GET", theShovel, "", 200, `"user":"pol"`)
