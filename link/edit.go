@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -143,17 +144,15 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 	if p.Value, err = applyChanges(p.Value, changes); err != nil {
 		return err
 	}
+	if !q.User.HasTag("administrator") {
+		p.User = q.User.Name()
+	}
 	next := parseParameter(p)
 	if next.err != nil {
 		return next.err
 	}
-	for _, version := range []*parsedParameter{old, next} { // the risks describe the old source
-		if err := m.authorize(ctx, q.User, version); err != nil && version.err == nil {
-			return invalid(err.Error())
-		}
-	}
-	if !q.User.HasTag("administrator") {
-		p.User = q.User.Name()
+	if err := cmp.Or(m.authorizeChange(ctx, q.User, old, links), m.authorize(ctx, q.User, next)); err != nil {
+		return invalid(err.Error())
 	}
 	if err := q.checkRisks(links, func(d *definition, s *Status) []string {
 		return m.editRisks(ctx, d, s, next)

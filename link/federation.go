@@ -47,26 +47,29 @@ func (f *federation) checkSelectors(u client.URI) error {
 	if !f.isLocal(u) || u.HasLogin {
 		return nil
 	}
-	m, d := f.r.m, f.r.def
-	for _, name := range d.selectors {
-		user, err := m.store.User(name)
+	for _, name := range f.r.def.selectors {
+		user, err := f.r.m.store.User(name)
+		if err == nil {
+			err = f.r.m.checkUpstreamAccess(user, f.r.def, u.VHost)
+		}
 		if err != nil {
-			return err
-		}
-		session, err := m.broker.OpenSession(broker.SessionOptions{User: user, VHost: u.VHost})
-		if err != nil {
-			return err
-		}
-		if d.Kind == FederatedQueue {
-			err = session.CheckQueueAccess(d.upstreamName, broker.Read)
-		} else {
-			err = session.CheckAllKeysReadable(d.upstreamName)
-		}
-		if session.Close(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkUpstreamAccess checks that a user may read what a valid federation link reads in a virtual host of this cluster.
+func (m *Manager) checkUpstreamAccess(user *broker.User, d *definition, vhost string) error {
+	session, err := m.broker.OpenSession(broker.SessionOptions{User: user, VHost: vhost})
+	if err != nil {
+		return err
+	}
+	defer session.Close()
+	if d.Kind == FederatedQueue {
+		return session.CheckQueueAccess(d.upstreamName, broker.Read)
+	}
+	return session.CheckAllKeysReadable(d.upstreamName)
 }
 
 const atUpstream = "upstream"

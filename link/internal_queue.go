@@ -66,9 +66,27 @@ func (r *runner) warnOfOtherHost() {
 	}
 }
 
+// isSharedWithPaused reports whether q also collects messages for a paused link, as when two upstreams name one broker.
+func (m *Manager) isSharedWithPaused(q internalQueue) bool {
+	m.mu.Lock()
+	links := m.links
+	m.mu.Unlock()
+	for key, d := range links {
+		if d.paused && key != q.def.Key && key.Name == q.def.Name {
+			if other := m.internalQueue(d); other.name == q.name && q.sharesURI(other) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // retireQueue stops the flow into the internal queue of a removed link, by the methods in unbind, unless another link
-// consumes from that queue. It then deletes the queue if it is empty, or if discard is set.
+// uses that queue. It then deletes the queue if it is empty, or if discard is set.
 func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, discard bool, unbind ...wire.Method) error {
+	if r.m.isSharedWithPaused(r.internal) {
+		return nil
+	}
 	q, err := e.inspectQueue(ctx, name)
 	missing := isMissing(err)
 	if err == nil && q.ConsumerCount > 0 {

@@ -15,7 +15,7 @@ import (
 // Request holds what SetPaused and Edit have in common.
 type Request struct {
 	meta.ParameterName // of a shovel or an upstream
-	// User may set parameters in the virtual host, and also needs the permissions that Set checks.
+	// User may set parameters in the virtual host, and must also pass authorizeChange.
 	User *broker.User
 	// Statuses is the result of Complete.
 	Statuses []Status
@@ -32,7 +32,7 @@ func (m *Manager) SetPaused(ctx context.Context, q Request, paused bool) error {
 	if paused && (p.err != nil || p.Dormant) {
 		return invalid("the link does not run, because it is invalid or dormant, so there is nothing to pause")
 	}
-	if err := m.authorize(ctx, q.User, p); err != nil {
+	if err := m.authorizeChange(ctx, q.User, p, links); err != nil {
 		return invalid(err.Error())
 	}
 	if paused && !p.Paused {
@@ -52,6 +52,30 @@ func (m *Manager) SetPaused(ctx context.Context, q Request, paused bool) error {
 	m.logger.Info(event, "vhost", broker.EscapeForLog(q.VHost), "component", q.Component,
 		"name", broker.EscapeForLog(q.Name), "by", broker.EscapeForLog(q.User.Name()))
 	m.Refresh(ctx)
+	return nil
+}
+
+// authorizeChange checks that a user may pause, resume or edit an existing parameter. A resumed link runs with the
+// permissions of its own user, so anyone else must be able to read what it reads.
+func (m *Manager) authorizeChange(
+	ctx context.Context, user *broker.User, p *parsedParameter, links []*definition,
+) error {
+	if user.HasTag("administrator") || p.err != nil {
+		return nil
+	}
+	if err := m.authorize(ctx, user, p); err != nil || p.upstream == nil || p.User == user.Name() {
+		return err
+	}
+	for _, u := range p.upstream.uris {
+		if !p.upstream.isLocal(u) || u.HasLogin {
+			continue
+		}
+		for _, d := range links {
+			if err := m.checkUpstreamAccess(user, d, u.VHost); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
 }
 

@@ -85,21 +85,23 @@ func (d *definition) declaredArguments() message.Table {
 // argument that differs from a declaration.
 func (m *Manager) inspectSource(ctx context.Context, d *definition, s *Status) sourceFacts {
 	f, source := sourceFacts{name: m.sourceQueue(d)}, d.source()
+	inspected := 0
 	for _, u := range source.uris {
-		if n := (meta.Name{VHost: u.VHost, Name: f.name}); source.isLocal(u) {
+		if n := (meta.Name{VHost: u.VHost, Name: f.name}); d.mayInspect(source, u) {
+			inspected++
 			f.autoDelete = f.autoDelete || m.store.QueueHost(n).AutoDelete
 			f.limits = append(f.limits, limitsOf(m.store.QueueSettings(n))...)
 		}
 	}
-	if !source.isRemote() {
+	if inspected == len(source.uris) {
 		return f
 	}
 	var difference error
 	switch {
-	case d.shovel == nil, d.shovel.source.hasExchange, !s.mayConsume():
+	case d.shovel == nil, d.shovel.source.hasExchange:
 	case source.amqp10 != nil:
 		f.name, f.unknown = source.amqp10.Address, "AMQP 1.0 does not reveal that"
-	default:
+	case s.mayConsume(), s.State == Failed: // a suspended link must not connect
 		var err error
 		if difference, err = m.probeSource(ctx, d, f.name); err != nil && s.State != Starting {
 			f.unknown = describe(err)
@@ -164,19 +166,31 @@ func (m *Manager) pauseRisks(ctx context.Context, d *definition, s *Status) []st
 		all = append(all, fmt.Sprintf("The source queue '%s' has %s, which can remove messages during the pause.",
 			f.name, strings.Join(f.limits, " and ")))
 	}
+	if d.source().amqp10 != nil {
+		all = append(all, fmt.Sprintf("If the source '%s' has expires, a TTL or a length limit, it can lose messages "+
+			"during the pause. AMQP 1.0 can neither check that nor postpone the expiry.", f.name))
+	}
 	return all
 }
 
 // editRisks returns the risks of giving a link the parameter next.
 func (m *Manager) editRisks(ctx context.Context, d *definition, s *Status, next *parsedParameter) []string {
-	all := m.stopRisks(d, s, m.inspectSource(ctx, d, s))
+	f := sourceFacts{name: m.sourceQueue(d)}
+	if s.mayConsume() { // correcting a failed link must not wait for its source
+		f = m.inspectSource(ctx, d, s)
+	}
+	all := m.stopRisks(d, s, f)
 	q, source := m.internalQueue(d), next.targets()[0]
 	keepsQueue := q.sharesURI(internalQueue{uris: source.uris}) && d.source().uris[0].VHost == source.uris[0].VHost
 	if old, now := d.shovel, next.shovel; old == nil {
 		before, _ := parseUpstream(d.VHost, d.Upstream, d.parameter.Value) // without the overrides of a set
 		keepsQueue = keepsQueue && (d.Override != "" || before.exchange == next.upstream.exchange)
 	} else {
-		keepsQueue = keepsQueue && now.source.hasExchange
+		keepsQueue = keepsQueue && now.source.hasExchange && old.source.isRemote() == source.isRemote()
+		if keepsQueue && old.source.userFor(d.user) != source.userFor(next.User) { // see prepareExchangeQueue
+			all = append(all, fmt.Sprintf("The shovel gets another user. Unless that user has all permissions on its "+
+				"internal queue '%s', the messages there are not forwarded.", q.name))
+		}
 		if old.countsLike(now) && s.State != Paused && s.Forwarded > 0 {
 			all = append(all, "The count of src-delete-after starts again. To keep it, pause the shovel first.")
 		}
@@ -184,9 +198,11 @@ func (m *Manager) editRisks(ctx context.Context, d *definition, s *Status, next 
 			all = append(all, fmt.Sprintf("With src-delete-after, the shovel deletes its internal queue '%s' with "+
 				"the remaining messages when it has finished.", q.name))
 		}
-		if p := m.store.Record(d.parameter).Position; p.Source == old.streamSource() && p.Next >= 0 &&
-			p.Source != now.streamSource() {
-			all = append(all, "The shovel loses its offset in the source stream, so it can skip or repeat messages.")
+		// Before the first message, the position is a time. A backlog can follow it unless the shovel is running.
+		p := m.store.Record(d.parameter).Position
+		hasPosition := p.Source == old.streamSource() && (p.Next >= 0 || !p.NoStream && s.State != Running)
+		if hasPosition && (p.Source != now.streamSource() || !now.tracksPosition()) {
+			all = append(all, "If the source is a stream, the shovel loses its offset, and can skip or repeat messages.")
 		}
 	}
 	if q.name != "" && !keepsQueue {
@@ -194,6 +210,14 @@ func (m *Manager) editRisks(ctx context.Context, d *definition, s *Status, next 
 			"forwarded then stay there.", q.name))
 	}
 	return all
+}
+
+// userFor returns the user as whom a link of owner uses t.
+func (t target) userFor(owner string) string {
+	if u := t.uris[0]; u.HasLogin || !t.isLocal(u) {
+		return u.User
+	}
+	return owner
 }
 
 // countsLike reports whether both shovels delete themselves after the same messages.

@@ -59,13 +59,18 @@ type streamReader struct {
 // newStreamReader returns nil if the shovel's definition rules out a stream.
 func newStreamReader(r *runner) *streamReader {
 	s := r.def.shovel
-	configured, _ := s.consumerArgs.Get(streamOffset)
-	_, hasPriority := s.consumerArgs.Get("x-priority")
-	if configured == nil && (hasPriority || s.source.hasExchange || s.deleteAfter == deleteQueueLength) {
+	if !s.tracksPosition() {
 		return nil
 	}
+	configured, _ := s.consumerArgs.Get(streamOffset)
 	source := s.streamSource()
 	return &streamReader{r: r, configured: configured, position: broker.StreamPosition{Source: source, Next: -1}}
+}
+
+func (s *shovel) tracksPosition() bool {
+	configured, _ := s.consumerArgs.Get(streamOffset)
+	_, hasPriority := s.consumerArgs.Get("x-priority")
+	return configured != nil || !hasPriority && !s.source.hasExchange && s.deleteAfter != deleteQueueLength
 }
 
 // streamSource returns broker.StreamPosition.Source.

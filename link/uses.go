@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -34,7 +35,7 @@ func (m *Manager) usesOf(d *definition) (all []Use) {
 	}
 	add := func(t target, u Use) {
 		for _, uri := range t.uris {
-			if u.In = uri.VHost; t.isLocal(uri) && !slices.Contains(all, u) {
+			if u.In = uri.VHost; d.mayInspect(t, uri) && !slices.Contains(all, u) {
 				all = append(all, u)
 			}
 		}
@@ -55,6 +56,12 @@ func (m *Manager) usesOf(d *definition) (all []Use) {
 	}
 	add(d.source(), source)
 	return all
+}
+
+// mayInspect reports whether u is local, and the link's user is known to have access to its virtual host. Set does not
+// verify a login, so anyone can name any virtual host with one.
+func (d *definition) mayInspect(t target, u client.URI) bool {
+	return t.isLocal(u) && (!u.HasLogin || d.user == "" || u.VHost == d.VHost)
 }
 
 // source returns the broker that a valid link reads from.

@@ -193,3 +193,104 @@ func testPausesAndEditsGrantNoAccess(t *testing.T) {
 		n.expectReply("guest", "GET", theShovel, "", 200, `"user":"pol"`)
 	}
 }
+
+func TestEditsThatSkipMessagesAreRefused(t *testing.T) {
+	const fromExchange = `"src-exchange":"amq.fanout","dest-queue":"b"`
+	for name, c := range map[string]struct{ keys, user, changes, risk string }{
+		"before the first message": {aToB, "guest", `"src-consumer-args":{"x-stream-offset":"next"}`, "loses its offset"},
+		"offset is not used":       {aToB, "guest", `"src-delete-after":"queue-length"`, "loses its offset"},
+		"other protocol":           {fromExchange, "guest", `"src-protocol":"amqp091"`, "internal queue"},
+		"other user":               {fromExchange, "pol", `"reconnect-delay":2`, "internal queue"},
+		"other login":              {fromExchange, "guest", `"src-uri":"amqp://pol:pol@localhost"`, "internal queue"},
+	} {
+		testbubble.RunCase(t, name, func(t *testing.T) {
+			n := start(t)
+			n.addUser("pol", "policymaker", `^amq\.`, `^amq\.`, `^amq\.`)
+			n.declare("a", streamType)
+			n.shovel("amqp://localhost", "amqp://", c.keys+`,"src-protocol":"local"`)
+			n.await("running", "")
+			n.call("PUT", theShovel+"/pause", "")
+			n.expectReply(c.user, "PUT", theShovel+"/edit", `{"changes":{`+c.changes+`}}`, 409, c.risk)
+		})
+	}
+}
+
+func TestPauseOfAFailedShovelChecksItsSource(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", amqp.Table{"x-expires": 60_000})
+		set(`,"dest-predeclared":true`)
+		n.await("failed", "destination")
+		n.expectReply("guest", "PUT", theShovel+"/pause", "", 409, "expires")
+		n.call("PUT", theShovel+"/edit", smallEdit)
+	})
+}
+
+func TestRemovedLinkLeavesTheQueueOfAPausedOne(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		n.federateExchange()
+		for _, name := range []string{"other", "s"} {
+			n.addUpstream(name, uri, `,"exchange":"amq.direct"`)
+			n.await("running", "")
+		}
+		n.call("PUT", theUpstream+"/pause", "")
+		time.Sleep(time.Second)
+		n.call("DELETE", "parameters/federation-upstream/%2F/other", "")
+		time.Sleep(time.Second)
+		n.send("amq.direct", "k", numbered(0, 3)...)
+		n.call("PUT", theUpstream+"/resume", "")
+		n.expectOnly("q", 0, 3)
+	})
+}
+
+func TestResumeNeedsAccessToTheUpstream(t *testing.T) {
+	testbubble.Run(t, testResumeNeedsAccessToTheUpstream)
+}
+
+func testResumeNeedsAccessToTheUpstream(t *testing.T) {
+	n := start(t)
+	n.addUser("pol", "policymaker", ".*", ".*", "^q$")
+	n.federateExchange()
+	n.addUpstream("s", "amqp://", `,"exchange":"secret"`)
+	n.call("PUT", theUpstream+"/pause", "")
+	for _, action := range []string{"/resume", "/pause", "/edit"} {
+		n.expectReply("pol", "PUT", theUpstream+action, smallEdit, 400, "access to exchange 'secret'")
+	}
+	n.addUser("pol", "policymaker", ".*", ".*", ".*")
+	n.expectReply("pol", "PUT", theUpstream+"/resume", "", 204, "")
+}
+
+func TestWrongLoginReachesNoOtherVirtualHost(t *testing.T) {
+	testbubble.Run(t, testWrongLoginReachesNoOtherVirtualHost)
+}
+
+func testWrongLoginReachesNoOtherVirtualHost(t *testing.T) {
+	n := start(t)
+	n.addUser("pol", "policymaker", ".*", ".*", ".*")
+	n.call("PUT", "vhosts/other", "")
+	n.call("PUT", "queues/other/a", `{"durable":true,"arguments":{"x-message-ttl":60000}}`)
+	n.setAs("pol", "shovel", shovelBody("amqp://app:app@/other", "amqp://", aToB))
+	n.await("failed", "login")
+	n.expectReply("pol", "PUT", theShovel+"/pause", "", 204, "") // a refusal would reveal the TTL
+	n.expectReply("guest", "GET", "leveret/link-uses/other", "", 200, "[]")
+	n.call("DELETE", "queues/other/a?if-unused=true", "")
+
+	n.addUser("app", "", "", "", "")
+	n.call("PUT", "permissions/other/app", `{"configure":".*","write":".*","read":".*"}`)
+	n.call("PUT", "queues/other/a", `{"durable":true,"auto_delete":true}`)
+	n.call("PUT", theShovel+"/resume", "")
+	n.await("running", "")
+	n.expectReply("pol", "PUT", theShovel+"/pause", "", 409, "'a' is auto-delete, so")
+}
+
+func TestEditRepairsALinkToADeletedVirtualHost(t *testing.T) {
+	testbubble.Run(t, testEditRepairsALinkToADeletedVirtualHost)
+}
+
+func testEditRepairsALinkToADeletedVirtualHost(t *testing.T) {
+	n := start(t)
+	n.call("PUT", "vhosts/other", "")
+	n.shovel("amqp://", "amqp:///other", aToB)
+	n.call("DELETE", "vhosts/other", "")
+	n.call("PUT", theShovel+"/edit", `{"changes":{"dest-uri":"amqp://"}}`)
+	n.await("running", "")
+}
