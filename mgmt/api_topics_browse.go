@@ -259,6 +259,13 @@ type windowEntry struct {
 	m  *queue.BrowsedMessage // nil if the message does not match
 }
 
+func (e windowEntry) bytes() int {
+	if e.m == nil {
+		return 0
+	}
+	return len(e.m.Body) + len(e.m.Props) + len(e.m.Native)
+}
+
 // pop removes the message at head.
 func (r *partitionReader) pop() (topicPosition, *queue.BrowsedMessage) {
 	last := len(r.window) - 1
@@ -269,7 +276,8 @@ func (r *partitionReader) pop() (topicPosition, *queue.BrowsedMessage) {
 	return e.at, e.m
 }
 
-// fill reads the next window, and adds the size of its matching messages to bytes.
+// fill reads the next window, and adds the size of its matching messages to bytes. Only bodies are truncated, so it
+// leaves the older messages of a window that exceeds q.Bytes for the next one.
 func (r *partitionReader) fill(ctx context.Context, q *topicQuery, bytes *int) error {
 	store := r.q.StreamStore()
 	if store == nil {
@@ -284,23 +292,28 @@ func (r *partitionReader) fill(ctx context.Context, q *topicQuery, bytes *int) e
 	}
 	var matches []bool // the merge also needs the times of the messages that do not match
 	o := queue.BrowseOptions{After: r.end - min(r.size, r.end-r.start), Until: r.end, Limit: maxTopicWindow,
-		Truncate: q.Truncate, Match: func(c *queue.Content) bool {
+		Bytes: q.Bytes, Truncate: q.Truncate, Match: func(c *queue.Content) bool {
 			matches = append(matches, q.Match == nil || q.Match(c))
 			return true
 		}}
 	r.end, r.size, r.start = o.After, min(4*r.size, maxTopicWindow), store.Status().Start
-	for {
+	for before := *bytes; ; matches = matches[:0] {
 		p, err := r.q.Browse(ctx, o)
 		if err != nil {
 			return err
 		}
-		for _, m := range p.Items {
+		for i, m := range p.Items {
 			r.head.Time, r.head.Offset = m.PublishedAt.UnixMilli(), m.Seq-1
 			e := windowEntry{at: r.head}
-			if matches[len(r.window)] {
-				e.m, *bytes = new(m), *bytes+len(m.Body)+len(m.Props)+len(m.Native)
+			if matches[i] {
+				e.m = new(m)
 			}
-			r.window = append(r.window, e)
+			r.window, *bytes = append(r.window, e), *bytes+e.bytes()
+		}
+		for *bytes-before > q.Bytes && len(r.window) > 1 {
+			*bytes -= r.window[0].bytes()
+			r.window = slices.Delete(r.window, 0, 1)
+			r.end, r.size = r.window[0].at.Offset, uint64(len(r.window))
 		}
 		if o.After = p.Next; p.Next == 0 {
 			return nil

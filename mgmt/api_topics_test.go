@@ -6,6 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
 )
 
 func TestTopicRoutes(t *testing.T) {
@@ -48,6 +51,37 @@ func TestTopicRoutes(t *testing.T) {
 			{"guest", "PUT", "/api/queues/v/t-3", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`, 201, ``},
 			{"app", "GET", one, "", 200, `{"partition":3,"availability":"missing"}`},
 		})
+	})
+}
+
+func TestPartitionWindowIsLimitedInBytes(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		const count, budget = 20, 350
+		ts.do("PUT", "/api/queues/%2F/s", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
+		for i := range count {
+			ts.do("POST", "/api/exchanges/%2F/amq.default/publish",
+				fmt.Sprintf(`{"routing_key":"s","payload":"%0100d","payload_encoding":"string","properties":{}}`, i))
+		}
+		s, err := ts.opt.Broker.OpenSession(broker.SessionOptions{User: broker.Operator(), VHost: "/"})
+		if err != nil {
+			ts.t.Fatal(err)
+		}
+		defer s.Close()
+		r := &partitionReader{end: count, size: maxTopicWindow}
+		if r.q, err = s.LocalQueue("s", broker.Read); err != nil {
+			ts.t.Fatal(err)
+		}
+		q := &topicQuery{BrowseOptions: queue.BrowseOptions{Bytes: budget, Truncate: -1}}
+		for want := count - 1; want >= 0; want-- {
+			if bytes := 0; len(r.window) == 0 {
+				if err := r.fill(ts.t.Context(), q, &bytes); err != nil || bytes > budget {
+					ts.t.Fatalf("the window has %d bytes (error: %v), want at most %d", bytes, err, budget)
+				}
+			}
+			if at, _ := r.pop(); at.Offset != uint64(want) {
+				ts.t.Fatalf("got offset %d, want %d", at.Offset, want)
+			}
+		}
 	})
 }
 
