@@ -158,6 +158,8 @@ func (q *queue) problem(s sample, steady bool) (_ state, note string, found bool
 		return checking, "", true
 	case shovel.State == "blocked":
 		return blocked, shovel.Reason, true
+	case shovel.State == "paused":
+		return blocked, "the shovel is paused; resume it with `leveret ctl resume_shovel`", true
 	case shovel.State == "failed" && strings.Contains(shovel.Reason, "in exclusive use"):
 		return switchConsumers, "the shovel starts when the exclusive consumer has left RabbitMQ", true
 	case shovel.State != "running":

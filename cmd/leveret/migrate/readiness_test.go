@@ -48,6 +48,8 @@ func TestReadiness(t *testing.T) {
 		"a stream that retention has shortened": {info: stream, change: func(_ int64, s *sample) {
 			s.ready, s.shovel.Copied = 5000, new(int64(5000))
 		}, want: map[int64]state{12: done}},
+		"a paused shovel": {change: func(_ int64, s *sample) { s.consumers, s.shovel.State = 0, "paused" },
+			want: map[int64]state{1: blocked, 29: blocked}},
 		"a stalled stream": {info: stream, change: func(_ int64, s *sample) { s.ready = 5000 },
 			want: map[int64]state{9: copying, 10: blocked, 29: blocked}},
 		"a stall behind publishers on Leveret": {info: stream, change: func(_ int64, s *sample) {
