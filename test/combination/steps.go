@@ -124,7 +124,20 @@ func (r *run) linkAction(action string) string {
 
 func pauseLink(r *run, n *node) error {
 	r.undoLater(func() { r.define("PUT", r.linkAction("resume"), nil) })
-	return r.request(n, "PUT", r.linkAction("pause"), nil)
+	if err := r.request(n, "PUT", r.linkAction("pause"), nil); err != nil {
+		return err
+	}
+	// The ledger alone would accept a pause that does nothing.
+	list := "shovels"
+	if r.has("federated-queue") || r.has("federated-exchange") {
+		list = "federation-links"
+	}
+	var links []object
+	err := n.get(list, &links)
+	if err == nil && !slices.ContainsFunc(links, func(l object) bool { return l["link_state"] == "paused" }) {
+		return fmt.Errorf("the link has not stopped after its pause: %v", links)
+	}
+	return err
 }
 
 func editLink(r *run, n *node) error {
