@@ -21,6 +21,7 @@ import (
 var (
 	errTooLarge = errors.New("is too large")
 	errSize     = errors.New("must be a size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
+	errFraction = errors.New("must be a size without a fraction or a space, such as 1500MB")
 	errDuration = errors.New("must be a duration such as 7d or 1h30m")
 	errMonths   = errors.New("has the ambiguous unit M; write 5m for five minutes, or P5M for five months")
 )
@@ -82,6 +83,9 @@ func (u Unit) parseSize(text string) (int64, error) {
 	suffix := strings.TrimLeft(text, digits)
 	if suffix == text {
 		return 0, errSize
+	}
+	if strings.ContainsAny(suffix[:1], "., ") {
+		return 0, errFraction
 	}
 	unit, base, factor := strings.ToLower(suffix), int64(1024), int64(1)
 	power := 1 + strings.IndexByte("kmgtp", unit[0])

@@ -7,6 +7,14 @@ import (
 	"time"
 )
 
+func TestSizeErrorNamesTheRule(t *testing.T) {
+	for _, text := range []string{"1.5GB", "1,5Gi", "10 MB"} {
+		if _, err := Bytes.Parse(text); !strings.Contains(fmt.Sprint(err), "without a fraction or a space") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
 // TestSizeUnits uses the results of RabbitMQ 3.10.8, except for the unit T.
 func TestSizeUnits(t *testing.T) {
 	for text, want := range map[string]int64{
