@@ -170,7 +170,7 @@ func (c *conn) checkConnect(m *wire.Connect) error {
 // loginError is a refused login. Its cause is for the log only.
 type loginError struct{ cause *wire.Error }
 
-func (e *loginError) Error() string { return "login refused: " + e.cause.Text }
+func (e *loginError) Error() string { return "login refused: " + e.cause.Error() }
 func (e *loginError) Unwrap() error { return e.cause }
 
 // login authenticates the client and opens its virtual host.

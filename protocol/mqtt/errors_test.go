@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
 // Reason strings are escaped like log lines, which keep only single quotes.
@@ -17,4 +18,12 @@ func TestReasonStringQuotesTheFilter(t *testing.T) {
 			t.Errorf("the reason is %s", reason)
 		}
 	})
+}
+
+// The log appends a cause that the error's text does not contain, which would state the reason twice.
+func TestLoginErrorContainsItsCause(t *testing.T) {
+	err := &loginError{wire.Errorf(wire.BadUserNameOrPassword, "no credentials")}
+	if !strings.Contains(err.Error(), err.Unwrap().Error()) {
+		t.Errorf("%q lacks %q", err, err.Unwrap())
+	}
 }
