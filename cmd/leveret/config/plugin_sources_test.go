@@ -66,3 +66,14 @@ func TestStoredPluginOutlastsTheFlag(t *testing.T) {
 		t.Errorf("after a restart without the flag: %v, %v", plain.Enabled(), err)
 	}
 }
+
+func TestPluginsDoNotOverwriteAnotherFile(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "notes")
+	if err := os.WriteFile(name, []byte("intact"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	err := writePluginsFile(name, []string{MQTTPlugin})
+	if text, _ := os.ReadFile(name); err == nil || string(text) != "intact" {
+		t.Errorf("got %v, and the file contains %q", err, text)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -123,10 +124,30 @@ func (p PluginSources) store(c PluginChange, s storedPlugins) (remarks []string,
 	return remarks, p.save(s)
 }
 
+// openPluginsFile opens the file for writing. The broker's user can configure its name, so root neither creates the
+// file nor overwrites other contents than a list of plugins.
+func openPluginsFile(name string) (*os.File, error) {
+	f, err := rootfile.Open(name, os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o644)
+	} else if err != nil {
+		return nil, err
+	}
+	const maxBytes = 1 << 20
+	text, err := io.ReadAll(io.NewSectionReader(f, 0, maxBytes)) // leaves the offset at 0
+	if _, ok := pluginNames(strings.TrimPrefix(string(text), "\ufeff")); err == nil && !ok {
+		err = fmt.Errorf("%s does not contain a list of plugins", name)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
 // writePluginsFile writes in place, because the file may be a mount point. It truncates last, so that a full disk does
 // not leave the file empty.
 func writePluginsFile(name string, plugins []string) error {
-	f, err := rootfile.Open(name, os.O_WRONLY|os.O_CREATE, 0o644)
+	f, err := openPluginsFile(name)
 	if err != nil {
 		return err
 	}

@@ -27,9 +27,9 @@ func writeAtomically(name string, write func(io.Writer) error) error {
 		return writeInPlace(name, write)
 	}
 	if target, err := filepath.EvalSymlinks(name); err == nil && target != filepath.Clean(name) {
-		return writeAndReplace(target, write) // never as root; see rootfile.Open
+		return writeAndReplace(target, write) // never as root, because any user may own the link
 	}
-	return rootfile.Retry(func() error { return writeAndReplace(name, write) })
+	return rootfile.Replace(name, func(name string) error { return writeAndReplace(name, write) })
 }
 
 func writeAndReplace(name string, write func(io.Writer) error) error {

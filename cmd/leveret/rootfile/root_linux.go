@@ -9,8 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const noFollow = syscall.O_NOFOLLOW
-
 func canBeRoot() bool {
 	_, effective, saved := unix.Getresuid()
 	return effective != 0 && saved == 0

@@ -2,7 +2,13 @@
 
 package rootfile
 
-const noFollow = 0
+import (
+	"errors"
+	"io/fs"
+	"os"
+)
+
+func openTrusting(int, string, int, fs.FileMode) (*os.File, error) { return nil, errors.ErrUnsupported }
 
 func canBeRoot() bool { return false }
 

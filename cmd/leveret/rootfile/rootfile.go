@@ -4,18 +4,23 @@
 // saved user ID, and returns to it only for a file that the operator has named and that user cannot access. Never use
 // this package for the data directory. In every other process, it adds nothing to package os.
 //
+// Root follows only its own symbolic links, because the broker's user could point one at any file.
+//
 // This package is not part of Leveret's Go API; see package server.
 package rootfile
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 )
 
-// Retry calls f, and calls it again as root if it lacked a permission. All goroutines are root meanwhile.
-func Retry(f func() error) error { return retry(f(), f) }
+const rootUID = 0
 
+// retry calls f as root if err is the lack of a permission. All goroutines are root meanwhile.
 func retry(err error, f func() error) error {
 	if errors.Is(err, fs.ErrPermission) && canBeRoot() {
 		return asRoot(f)
@@ -23,23 +28,38 @@ func retry(err error, f func() error) error {
 	return err
 }
 
-// Read is like os.ReadFile.
-func Read(name string) (contents []byte, err error) {
-	err = Retry(func() error {
-		contents, err = os.ReadFile(name)
-		return err
+// Replace calls replace, which must create a file beside name and rename it to name. If that lacks a permission, it is
+// repeated as root, with a path to the same directory that no other user can redirect.
+func Replace(name string, replace func(name string) error) error {
+	return retry(replace(name), func() error {
+		parent, base := filepath.Split(name)
+		dir, err := openTrusting(rootUID, parent+".", os.O_RDONLY, 0)
+		if err != nil {
+			return err
+		}
+		defer dir.Close()
+		if err := replace(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), base)); err != nil {
+			return fmt.Errorf("write %s: %w", name, err)
+		}
+		return nil
 	})
-	return contents, err
 }
 
-// Open is like os.OpenFile. Root does not write through a symbolic link, which the broker's user may have created.
+// Read is like os.ReadFile.
+func Read(name string) ([]byte, error) {
+	file, err := Open(name, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(file)
+}
+
+// Open is like os.OpenFile.
 func Open(name string, flag int, mode fs.FileMode) (*os.File, error) {
 	file, err := os.OpenFile(name, flag, mode)
-	if flag != os.O_RDONLY {
-		flag |= noFollow
-	}
 	err = retry(err, func() error {
-		file, err = os.OpenFile(name, flag, mode)
+		file, err = openTrusting(rootUID, name, flag, mode)
 		return err
 	})
 	return file, err
