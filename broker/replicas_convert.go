@@ -113,6 +113,24 @@ func (rp *Replicas) MarkForConversion(timeout time.Duration) error {
 	return err
 }
 
+// Unconverted returns a queue of this node that is about to get its first replica, if there is one.
+func (rp *Replicas) Unconverted() (_ meta.Name, found bool) {
+	if !rp.features.Supports(feature.LiveConversion) {
+		return meta.Name{}, false
+	}
+	self := rp.opt.Cluster.NodeID()
+	rp.mu.RLock()
+	defer rp.mu.RUnlock()
+	for _, v := range rp.vhosts {
+		for _, q := range v.queues {
+			if q.def.Home == self && (q.def.ConversionPending() || rp.placer.shouldReplicate(q.def, q.applied)) {
+				return meta.Name{VHost: q.def.VHost, Name: q.def.Name}, true
+			}
+		}
+	}
+	return meta.Name{}, false
+}
+
 // A running queue gets its first replica in these steps:
 //
 //  1. MarkForConversion marks its definition. Once the mark is stored, a restart of the home node

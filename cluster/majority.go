@@ -24,8 +24,10 @@ func (n *Node) HasMajority() bool {
 // the time after which the node drops the consumers of unreachable nodes.
 const isolatedAfterSeconds = 3
 
-// Isolated implements broker.IsolationReporter.
-func (n *Node) Isolated() bool { return n.minoritySeconds.Load() >= isolatedAfterSeconds }
+// Isolated implements broker.IsolationReporter. Consumers cannot reach a node that waits for redundancy either.
+func (n *Node) Isolated() bool {
+	return n.minoritySeconds.Load() >= isolatedAfterSeconds || n.delaysClients.Load()
+}
 
 // trackIsolation is called once a second.
 func (n *Node) trackIsolation() {

@@ -16,7 +16,7 @@ import (
 // follows from startup: the log line, the open ports, the health checks and the list of running nodes. A node that has
 // started is not affected, and every wait has a limit, so nodes can start in any order.
 
-// redundancyPath is the endpoint that returns the result of missingRedundancy. Older nodes do not have it.
+// redundancyPath is the endpoint that returns the result of missingLocally. Older nodes do not have it.
 const redundancyPath = "/redundancy"
 
 const (
@@ -37,6 +37,12 @@ func (n *Node) AwaitRedundancy(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	defer func() {
+		if n.delaysClients.Load() {
+			n.broker.PeerBackend().RestartExpiry()
+			n.delaysClients.Store(false)
+		}
+	}()
 	for missing := ""; ; {
 		running, expected := n.responsiveNodes(), max(seeds, len(n.Peers())+1)
 		switch {
@@ -44,13 +50,12 @@ func (n *Node) AwaitRedundancy(ctx context.Context) error {
 			return nil
 		case len(running) < expected && time.Since(n.joinStart) < peerWait:
 			missing = "the other cluster nodes to connect"
-		case len(running) < raftutil.MinRedundant || !n.HasMajority():
-			return nil
 		default:
-			if missing = n.surveyRedundancy(limited); missing == "" {
+			if missing = n.MissingRedundancy(limited); missing == "" {
 				return nil
 			}
 		}
+		n.delaysClients.Store(true)
 		n.opt.OnWaiting(missing)
 		select {
 		case <-time.After(redundancyInterval):
@@ -76,10 +81,16 @@ func (n *Node) responsiveNodes() []uint64 {
 	return nodes
 }
 
-// surveyRedundancy returns what any running node is missing, or "". The leaders' view is not enough: a survivor can
-// campaign only if it has applied its own promotion, and a node places new replicas only on the nodes that it reaches.
-func (n *Node) surveyRedundancy(ctx context.Context) string {
-	missing := n.missingRedundancy()
+// MissingRedundancy returns what must still happen before any one node may be lost. It returns "" if nothing must, or
+// if too few nodes run to achieve it.
+//
+// It asks every running node. The leaders' view is not enough: a survivor can campaign only if it has applied its own
+// promotion, and a node places new replicas only on the nodes that it reaches.
+func (n *Node) MissingRedundancy(ctx context.Context) string {
+	if len(n.responsiveNodes()) < raftutil.MinRedundant || !n.HasMajority() {
+		return ""
+	}
+	missing := n.missingLocally()
 	for _, p := range n.Peers() {
 		if missing == "" && p.Up {
 			missing = n.requestRedundancy(ctx, p.Name)
@@ -88,7 +99,7 @@ func (n *Node) surveyRedundancy(ctx context.Context) string {
 	return missing
 }
 
-// requestRedundancy returns the result of missingRedundancy on another node.
+// requestRedundancy returns the result of missingLocally on another node.
 func (n *Node) requestRedundancy(ctx context.Context, node string) (missing string) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -111,18 +122,21 @@ func (n *Node) requestRedundancy(ctx context.Context, node string) (missing stri
 }
 
 func (n *Node) handleRedundancy(w http.ResponseWriter, _ *http.Request) {
-	_ = json.NewEncoder(w).Encode(n.missingRedundancy()) // The caller notices a truncated response.
+	_ = json.NewEncoder(w).Encode(n.missingLocally()) // The caller notices a truncated response.
 }
 
-// missingRedundancy returns what must still happen, in this node's view, before any one node may be lost, or "". It
+// missingLocally returns what must still happen, in this node's view, before any one node may be lost, or "". It
 // omits what cannot happen until a node returns.
-func (n *Node) missingRedundancy() string {
+func (n *Node) missingLocally() string {
 	running := n.responsiveNodes()
 	if n.metadataStale() || len(running) < raftutil.MinRedundant {
 		return fmt.Sprintf("node %s to catch up with the cluster", n.opt.Name)
 	}
 	if !raftutil.IsRedundant(n.group.Status().Voters, n.wantedRaftIDs()) {
 		return "three nodes to vote in the metadata Raft group"
+	}
+	if q, ok := n.broker.Replicas.Unconverted(); ok {
+		return fmt.Sprintf("queue '%s' in vhost '%s' to be replicated", q.Name, q.VHost)
 	}
 	for _, q := range n.replicas.NotRedundant() {
 		available := 0

@@ -313,3 +313,13 @@ func (s *Server) ForgetNode(ctx context.Context, name string) error {
 	}
 	return s.clusterNode.Forget(ctx, name)
 }
+
+// MissingRedundancy describes what must still happen before the cluster survives the loss of any one node, such as
+// the copying of a queue. It returns "" if nothing must, or if too few nodes run to achieve it. [Start] waits for that
+// result only for a limited time.
+func (s *Server) MissingRedundancy(ctx context.Context) string {
+	if s.clusterNode == nil {
+		return ""
+	}
+	return s.clusterNode.MissingRedundancy(ctx)
+}

@@ -288,6 +288,9 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		s.startArchive(ctx)
 		err = s.applyDefinitions(ctx)
 	}
+	if err == nil { // before the waits below, during which the node copies queues and serves other nodes
+		s.startMonitor()
+	}
 	if err == nil && s.clusterNode != nil {
 		err = s.clusterNode.AwaitRedundancy(ctx)
 	}
@@ -298,7 +301,6 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.release(ctx))
 	}
-	s.startMonitor()
 	s.startBalancing()
 	s.links.Start()
 	if s.clusterNode != nil && (s.opt.Cluster.PauseMinority || s.opt.Cluster.PauseIfAllDown != nil) {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -129,4 +130,77 @@ func testStartsWithoutRedundancy(t *testing.T) {
 	}
 	all[2].Start()
 	all[2].awaitLog(notRedundant)
+}
+
+// startSlowCopy restarts the last of three nodes, which then needs longer to copy the queue "large" than startup waits.
+// It calls prepare before it stops that node, and returns when the node is waiting.
+func startSlowCopy(t *testing.T, prepare func(last *node)) []*container {
+	var all []*container
+	nodes := startCluster(t, 3) // unlike those of prepareContainers, these nodes use the network that can be limited
+	for i, n := range nodes {
+		all = append(all, &container{Node: n.Node, t: t, name: n.name(i), ip: n.ClientIP()})
+	}
+	prepare(nodes[2])
+	all[2].Kill()
+	all[0].run("add_vhost noticed")
+	time.Sleep(time.Second)
+	all[0].fill("large")
+	client.Open(t, all[0].URL()).Publish("large", amqp.Persistent,
+		slices.Repeat([]string{strings.Repeat("x", 100_000)}, 30)...)
+	all[2].LimitBandwidth(2)
+	all[2].Launch()
+	eventually(t, "the node waits for the queue", func() bool {
+		output, _ := all[2].tool("ctl status")
+		return strings.Contains(output, "queue 'large'")
+	})
+	return all
+}
+
+func TestAwaitOnlineNodesOutlastsStartup(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		all := startSlowCopy(t, func(*node) {})
+		all[2].expect("ctl await_online_nodes 3 -t 7", 70, "queue 'large' in vhost '/' to have three replicas")
+		all[2].awaitLog(notRedundant)
+		all[2].run("await_online_nodes 2 -t 1", "await_online_nodes 3")
+		all[0].Kill()
+		client.Open(t, all[1].URL()).Publish("large", amqp.Persistent, "after")
+	})
+}
+
+func TestAwaitOnlineNodesWaitsForMirrors(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		all := prepareContainers(t, 3, threeSeeds)
+		startContainers(all...)
+		ch := client.Open(t, all[0].URL())
+		ch.Declare("classic", true, nil)
+		ch.Publish("classic", amqp.Persistent, "before")
+		all[0].run(`set_policy ha classic {"ha-mode":"all"}`, "await_online_nodes 3")
+		loseNode(t, all, 0, "classic")
+	})
+}
+
+func TestNoQueueExpiresWhileStartupWaits(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		last := startSlowCopy(t, func(n *node) {
+			n.open().Declare("brief", true, amqp.Table{"x-expires": int32(4000)})
+		})[2]
+		last.Await()
+		last.expect("ctl list_queues name", 0, "brief")
+		eventually(t, "the queue expires", func() bool {
+			output, err := last.tool("ctl list_queues name")
+			return err == nil && !strings.Contains(output, "brief")
+		})
+	})
+}
+
+func TestAlarmWhileStartupWaits(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		last := startSlowCopy(t, func(n *node) {
+			n.appendConfig("disk_free_limit.absolute = 900000GB\n")
+		})[2]
+		if output := last.Output(); !strings.Contains(output, "alarm set") {
+			t.Errorf("the node copies a queue without watching its disk:\n%s", output)
+		}
+		last.Await()
+	})
 }

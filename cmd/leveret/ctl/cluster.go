@@ -24,9 +24,10 @@ func clusterCommands() []command {
 			do:      clusterStatus,
 		},
 		{
-			use:     "await_online_nodes COUNT",
-			short:   "Wait until at least COUNT cluster nodes are running",
-			long:    "The default timeout of this command is 300 seconds.",
+			use:   "await_online_nodes COUNT",
+			short: "Wait until at least COUNT cluster nodes are running",
+			long: "From a COUNT of 3, it also waits for new replicas, except with --uri.\n\n" +
+				"The default timeout of this command is 300 seconds.",
 			example: "await_online_nodes 3",
 			minArgs: 1, maxArgs: 1, do: awaitNodes,
 		},

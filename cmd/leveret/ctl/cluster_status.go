@@ -1,9 +1,12 @@
 package ctl
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
+	"time"
 )
 
 // nodes returns the API's information on each cluster node, sorted by name.
@@ -113,7 +116,7 @@ func clusterStatus(r *run) error {
 	return nil
 }
 
-// awaitNodes waits until the given number of nodes is running.
+// awaitNodes waits until the given number of nodes is running, and from three nodes on until one may be lost.
 func awaitNodes(r *run) error {
 	count, err := strconv.Atoi(r.args[0])
 	if err != nil || count < 1 {
@@ -122,7 +125,12 @@ func awaitNodes(r *run) error {
 	if !r.cmd.Flags().Changed("timeout") {
 		r.timeoutSeconds = 300 // RabbitMQ's default
 	}
-	f, err := r.nodeInfo()
+	var f *nodeInfo
+	start := time.Now()
+	_ = r.await(func() bool { // after a timeout, err says what the node is waiting for
+		f, err = r.nodeInfo()
+		return !isStarting(err)
+	})
 	if err != nil {
 		return err
 	}
@@ -134,7 +142,8 @@ func awaitNodes(r *run) error {
 			fmt.Sprintf("Error: %d nodes will not join %s's cluster: the node has no inter-node listener; "+
 				"set cluster.listen.", count, r.name))
 	}
-	err = r.await(func() bool {
+	missing := ""
+	err = r.awaitSince(start, func() bool {
 		nodes, err := r.nodes()
 		running := 0
 		for _, n := range nodes {
@@ -142,10 +151,42 @@ func awaitNodes(r *run) error {
 				running++
 			}
 		}
-		return err == nil && running >= count
+		if missing = ""; err != nil || running < count {
+			return false
+		}
+		if count >= minRedundantNodes {
+			if missing = r.missingRedundancy(); missing != "" {
+				time.Sleep(redundancyPause)
+			}
+		}
+		return missing == ""
 	})
+	if missing != "" {
+		return failed(exitSoftware, "Error: timed out while waiting for "+missing+". The nodes are running, but the "+
+			"cluster may not tolerate the loss of one yet; run the command again, or check `leveret doctor`.")
+	}
 	if err != nil {
 		return failed(exitSoftware, "Error: timed out while waiting. Not enough nodes joined "+r.name+"'s cluster.")
 	}
 	return nil
+}
+
+const (
+	minRedundantNodes = 3
+	redundancyPause   = 200 * time.Millisecond // each request makes all nodes scan their queues
+)
+
+// missingRedundancy returns the result of server.Server.MissingRedundancy, or "" if the node does not offer it.
+func (r *run) missingRedundancy() (missing string) {
+	if r.uri != "" {
+		return ""
+	}
+	raw, err := r.control(http.MethodGet, "missing_redundancy", nil)
+	if e, ok := err.(*apiError); ok && e.status == http.StatusNotFound || isUnknownCommand(err) {
+		return "" // an embedded or older node
+	}
+	if err != nil || json.Unmarshal(raw, &missing) != nil {
+		return "a response from node " + r.name
+	}
+	return missing
 }

@@ -213,9 +213,11 @@ func (r *run) awaitExit(exited func() bool) error {
 }
 
 // await polls done until it returns true or the timeout expires.
-func (r *run) await(done func() bool) error {
-	limit := r.timeout()
-	for start := time.Now(); !done(); time.Sleep(pollInterval) {
+func (r *run) await(done func() bool) error { return r.awaitSince(time.Now(), done) }
+
+// awaitSince is like await, for a timeout that began at start.
+func (r *run) awaitSince(start time.Time, done func() bool) error {
+	for limit := r.timeout(); !done(); time.Sleep(pollInterval) {
 		if limit > 0 && time.Since(start) > limit {
 			return &Exit{exitTimeout, fmt.Sprintf("Error: operation %s on node %s timed out. Timeout value used: %d",
 				r.command.name(), r.nodeName(), r.timeout().Milliseconds())}

@@ -181,6 +181,8 @@ func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, e
 	case "forget_losses":
 		losses, err := n.server.ForgetNodeLosses(cmd.node)
 		return losses, translateNoNode(err)
+	case "missing_redundancy":
+		return n.server.MissingRedundancy(ctx), nil
 	case "revive":
 		return nil, n.server.Revive(ctx)
 	default:
