@@ -15,7 +15,7 @@ type Unroutable struct {
 	Exchange, RoutingKey string
 	Headers              []string // header names of the newest message
 	Mandatory            bool     // the newest message was published as mandatory
-	Broadcast            bool     // the messages were meant for whoever listens; see isBroadcast
+	Broadcast            bool     // the messages were meant for any current subscribers; see isBroadcast
 	Count                uint64   // messages
 	First, Last          time.Time
 }

@@ -11,7 +11,7 @@ import (
 // a queue, so the checks' own advice does not fit. The zero value stands for an application's queue.
 type clientKind struct {
 	name, queuePrefix string
-	mayBeOffline      bool              // the queue exists to keep messages while its client is away
+	mayBeOffline      bool              // the queue exists to keep messages while its client is offline
 	fixes             map[string]string // by finding code
 }
 
