@@ -15,8 +15,14 @@ func TestNoMessageFollowsTheReceiptOfUnsubscribe(t *testing.T) {
 		if err := c.WriteString(frames); err != nil {
 			t.Fatal(err)
 		}
-		c.ExpectMessage("m")
-		c.Expect("RECEIPT", "receipt-id:send")
+		// The receipt of SEND is a confirm, which may overtake a delivery.
+		if first, err := c.ReadFrame(); first.Get("receipt-id") == "send" {
+			c.ExpectMessage("m")
+		} else if first.Command == "MESSAGE" && first.Body == "m" {
+			c.Expect("RECEIPT", "receipt-id:send")
+		} else {
+			t.Fatalf("the first frame is %v: %v", first, err)
+		}
 		c.Expect("RECEIPT", "receipt-id:unsubscribe")
 	})
 }
