@@ -199,8 +199,8 @@ func hostName(at *string) setter {
 	return func(s Setting) error {
 		host := strings.Trim(s.Value, "[]")
 		_, err := netip.ParseAddr(host)
-		if host == "" || len(host) > 255 || err != nil && strings.ContainsAny(host, ":/@ \t") {
-			return s.errorf("must be a host name or an IP address, without a port")
+		if host == "" || len(host) > 255 || err != nil && strings.ContainsAny(host, ":/@ \t\"'") {
+			return s.errorf("must be a host name or an IP address, without a port or quotes")
 		}
 		*at = host
 		return nil

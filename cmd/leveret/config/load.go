@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
@@ -128,6 +129,9 @@ type loader struct {
 }
 
 func (l *loader) fail(err error) {
+	if errors.Is(err, syscall.EISDIR) {
+		err = fmt.Errorf("%w; Docker creates a directory if the source of a mount is missing, so check that path", err)
+	}
 	if err != nil {
 		l.errs = append(l.errs, err)
 	}

@@ -1,8 +1,10 @@
 package config
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -75,5 +77,20 @@ func TestPluginsDoNotOverwriteAnotherFile(t *testing.T) {
 	err := writePluginsFile(name, []string{MQTTPlugin})
 	if text, _ := os.ReadFile(name); err == nil || string(text) != "intact" {
 		t.Errorf("got %v, and the file contains %q", err, text)
+	}
+}
+
+func TestMistakesInContainers(t *testing.T) {
+	for variable, want := range map[string]string{
+		`LEVERET_KAFKA__ADVERTISED_HOST="localhost"`:   "quotes",
+		"RABBITMQ_ENABLED_PLUGINS_FILE=" + t.TempDir(): "source of a mount",
+	} {
+		if runtime.GOOS == "windows" && want != "quotes" {
+			want = "read " // Windows has no error number for reading a directory
+		}
+		o, err := Load(Sources{Environ: []string{variable}, Default: Default()})
+		if got := fmt.Sprint(err, o.Warnings); !strings.Contains(got, want) {
+			t.Errorf("%s: %s", variable, got)
+		}
 	}
 }
