@@ -58,6 +58,10 @@ func (s *LinkStore) storePause(p *meta.Parameter) []meta.Change {
 func (s *LinkStore) Replace(ctx context.Context, p LinkParameter, keepCount bool) error {
 	p.Value, _ = canonicalJSON(p.Value)
 	return s.changeRevision(ctx, p.ParameterName, p.Revision, func(old LinkRecord) ([]meta.Change, error) {
+		// An older node does not report the facts from which the risks of an edit follow.
+		if nodes := s.features.OutdatedLocked(feature.PausedLinks); len(nodes) > 0 {
+			return nil, invalidf("%s", feature.Refusal("editing a link", nodes))
+		}
 		if !keepCount {
 			old.Remaining = nil
 		}

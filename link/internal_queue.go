@@ -66,26 +66,32 @@ func (r *runner) warnOfOtherHost() {
 	}
 }
 
-// isSharedWithPaused reports whether q also collects messages for a paused link, as when two upstreams name one broker.
-func (m *Manager) isSharedWithPaused(q internalQueue) bool {
-	m.mu.Lock()
-	links := m.links
-	m.mu.Unlock()
+// checkUnshared fails if the internal queue on e's broker may also collect messages for a paused link, as when two
+// upstreams name one broker. Such a link has no consumer that would show it.
+func (r *runner) checkUnshared(ctx context.Context, e *endpoint) error {
+	r.m.mu.Lock()
+	links := r.m.links
+	r.m.mu.Unlock()
 	for key, d := range links {
-		if d.paused && key != q.def.Key && key.Name == q.def.Name {
-			if other := m.internalQueue(d); other.name == q.name && q.sharesURI(other) {
-				return true
-			}
+		if !d.paused || key == r.def.Key || key.Name != r.def.Name || r.m.internalQueue(d).name != r.internal.name {
+			continue
+		}
+		other, err := r.m.connectToSource(ctx, d)
+		if err == nil {
+			_ = other.close() // it has acknowledged nothing
+		}
+		if err != nil || other.clusterName == e.clusterName && other.uri.VHost == e.uri.VHost {
+			return errors.New("a paused link may use the same queue")
 		}
 	}
-	return false
+	return nil
 }
 
 // retireQueue stops the flow into the internal queue of a removed link, by the methods in unbind, unless another link
 // uses that queue. It then deletes the queue if it is empty, or if discard is set.
 func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, discard bool, unbind ...wire.Method) error {
-	if r.m.isSharedWithPaused(r.internal) {
-		return nil
+	if err := r.checkUnshared(ctx, e); err != nil {
+		return err
 	}
 	q, err := e.inspectQueue(ctx, name)
 	missing := isMissing(err)

@@ -121,8 +121,7 @@ func (m *Manager) probeSource(ctx context.Context, d *definition, name string) (
 	probe, cancel := context.WithTimeout(m.abort, probeTimeout) // m.abort has Options.Network
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	r := &runner{m: m, def: d, wake: newSignal(), abort: probe}
-	e, err := r.connect(probe, d.source(), new(int))
+	e, err := m.connectToSource(probe, d)
 	if err != nil {
 		return nil, err
 	}
@@ -131,6 +130,12 @@ func (m *Manager) probeSource(ctx context.Context, d *definition, name string) (
 		return nil, err
 	}
 	return e.firstDifference(probe, name, nil)
+}
+
+// connectToSource connects as the link d would. ctx must derive from m.abort, and ends the connection.
+func (m *Manager) connectToSource(ctx context.Context, d *definition) (*endpoint, error) {
+	r := &runner{m: m, def: d, wake: newSignal(), abort: ctx}
+	return r.connect(ctx, d.source(), new(int))
 }
 
 // mayConsume reports whether the link may have a consumer.
@@ -155,6 +160,9 @@ func (m *Manager) stopRisks(d *definition, s *Status, f sourceFacts) (all []stri
 	if slices.Contains(m.store.Record(d.parameter).NearLimit, d.ID()) {
 		all = append(all, fmt.Sprintf("Messages from '%s' are close to the source's default delivery limit, and "+
 			"requeueing can drop them. Make the destination accept them first.", f.name))
+	} else if s.State != Running && s.Pending > 0 && d.source().isRemote() {
+		all = append(all, fmt.Sprintf("The link requeues the messages that its destination has not accepted. RabbitMQ "+
+			"counts that as a delivery, so check that '%s' has no low delivery limit.", f.name))
 	}
 	return all
 }

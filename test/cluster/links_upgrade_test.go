@@ -96,6 +96,8 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	first.awaitLinks("waiting", "amqp10")
 	refusal, _ := first.ctl("pause_shovel moving")
 	expectText(t, refusal, "pausing a link needs all cluster nodes", oldName)
+	refusal, _ = first.ctl(`edit_shovel --force moving {"reconnect-delay":2}`)
+	expectText(t, refusal, "editing a link needs all cluster nodes", oldName)
 	upgrade(old)
 	awaitLinkPlugins(t, nodes)
 	first.awaitLinks("running", "amqp10")

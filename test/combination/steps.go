@@ -122,9 +122,18 @@ func (r *run) linkAction(action string) string {
 		r.has("amqp10-shovel") || r.has("federated-queue"))
 }
 
+// stopLink pauses or edits the link. It overrides the warning about RabbitMQ's delivery count, which does not apply.
+func (r *run) stopLink(n *node, action string, body object) error {
+	err := r.request(n, "PUT", r.linkAction(action), body)
+	if err != nil && strings.Contains(err.Error(), "RabbitMQ counts that as a delivery") {
+		return r.request(n, "PUT", strings.Replace(r.linkAction(action), "force=false", "force=true", 1), body)
+	}
+	return err
+}
+
 func pauseLink(r *run, n *node) error {
 	r.undoLater(func() { r.define("PUT", r.linkAction("resume"), nil) })
-	if err := r.request(n, "PUT", r.linkAction("pause"), nil); err != nil {
+	if err := r.stopLink(n, "pause", nil); err != nil {
 		return err
 	}
 	// The ledger alone would accept a pause that does nothing.
@@ -141,7 +150,7 @@ func pauseLink(r *run, n *node) error {
 }
 
 func editLink(r *run, n *node) error {
-	return r.request(n, "PUT", r.linkAction("edit"), object{"changes": object{"reconnect-delay": 4}})
+	return r.stopLink(n, "edit", object{"changes": object{"reconnect-delay": 4}})
 }
 
 func backUp(r *run, n *node) error {

@@ -52,6 +52,22 @@ func TestPausesUseUpNoDeliveryLimit(t *testing.T) {
 	})
 }
 
+func TestStoppingABlockedRemoteLinkNeedsForce(t *testing.T) {
+	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+		n.declare("a", nil)
+		n.declare("b", capacity(1))
+		n.send("", "a", numbered(0, 5)...)
+		n.shovel(uri, "amqp://", aToB)
+		n.awaitPending(4)
+		if uri == "amqp://" {
+			n.call("PUT", theShovel+"/pause", "")
+			return
+		}
+		n.expectReply("guest", "PUT", theShovel+"/pause", "", 409, "delivery limit")
+		n.expectReply("guest", "PUT", theShovel+"/edit", smallEdit, 409, "delivery limit")
+	})
+}
+
 func TestPausedShovelKeepsItsSource(t *testing.T) {
 	for name, c := range map[string]struct {
 		keys, query string
@@ -228,10 +244,10 @@ func TestPauseOfAFailedShovelChecksItsSource(t *testing.T) {
 func TestRemovedLinkLeavesTheQueueOfAPausedOne(t *testing.T) {
 	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
 		n.federateExchange()
-		for _, name := range []string{"other", "s"} {
-			n.addUpstream(name, uri, `,"exchange":"amq.direct"`)
-			n.await("running", "")
-		}
+		n.addUpstream("other", uri, `,"exchange":"amq.direct"`)
+		n.await("running", "")
+		n.addUpstream("s", n.uri(), `,"exchange":"amq.direct"`) // the same broker, in one case by another URI
+		n.await("running", "")
 		n.call("PUT", theUpstream+"/pause", "")
 		time.Sleep(time.Second)
 		n.call("DELETE", "parameters/federation-upstream/%2F/other", "")
