@@ -58,6 +58,7 @@ install -m 644 /usr/share/doc/ca-certificates/copyright "$doc/ca-certificates"
 install -m 644 /usr/share/doc/libtinfo6/copyright "$doc/bash/copyright.ncurses"
 for program in bash busybox; do
 	install -m 644 /usr/share/doc/$program-static/copyright "$doc/$program"
+	install -m 644 /usr/share/doc/libc6/copyright "$doc/$program/copyright.glibc"
 	{
 		cat "$here/image/$program-source.txt"
 		sed -n 's/^PRETTY_NAME="\(.*\)"$/Distribution: \1/p' /etc/os-release
