@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -126,10 +127,12 @@ func awaitNodes(r *run) error {
 		r.timeoutSeconds = 300 // RabbitMQ's default
 	}
 	var f *nodeInfo
-	start := time.Now()
+	start, wasStarting := time.Now(), false
 	_ = r.await(func() bool { // after a timeout, err says what the node is waiting for
 		f, err = r.nodeInfo()
-		return !isStarting(err)
+		wasStarting = wasStarting || isStarting(err)
+		_, unreachable := errors.AsType[*unreachableError](err)
+		return !wasStarting || !unreachable // the socket is replaced at the end of startup
 	})
 	if err != nil {
 		return err
