@@ -23,7 +23,12 @@ func testPausedShovelFailsOver(t *testing.T) {
 	other.declareFilled("in", quorumArguments(3), 10)
 	owner.awaitResponse(":15692/metrics", `rabbitmq_links{state="paused"} 1`)
 	output, _ := other.runCommand("leveret doctor --data-dir " + other.Dir())
-	expectText(t, output, `shovel "s" in virtual host "/" is paused`, "healthy")
+	expectText(t, output, `shovel "s" in virtual host "/" is paused`)
+	if testcluster.Virtual() {
+		expectText(t, output, "healthy")
+	} else { // the harness admits guest on a real address, which is the only problem
+		expectText(t, output, "can log in as guest", "\n1 finding")
+	}
 
 	expectMoved := func(want int) {
 		t.Helper()
