@@ -55,7 +55,7 @@ type sourceFacts struct {
 	limits     []string // the keys of the settings that remove a backlog
 }
 
-// backlogLimits are the keys of the settings that can remove messages from a queue that nobody reads.
+// backlogLimits are the keys of the settings that can remove messages from a queue without consumers.
 var backlogLimits = []string{"expires", "message-ttl", "max-length", "max-length-bytes", "max-age"} // read-only
 
 // limitsOf returns the backlogLimits that are in effect. Dead-lettering counts, because the link misses those messages.

@@ -20,7 +20,7 @@ import (
 
 const (
 	maxTopicScan      = 50_000          // messages that a node examines for one page
-	topicScanTimeout  = 2 * time.Second // after which a node returns what it has found
+	topicScanTimeout  = 2 * time.Second // a node then returns a partial result
 	maxTopicWindow    = 1024            // messages that are read from a partition at a time
 	maxTopicBodyBytes = 64 << 10        // the endpoint of the partition's stream has the whole body
 	maxTopicTime      = 1 << 53

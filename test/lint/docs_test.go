@@ -64,7 +64,7 @@ func TestIndexLinksEveryPage(t *testing.T) {
 	}
 }
 
-// Words are counted as by "wc -w". The reference has no limit, because nobody reads it from start to end.
+// Words are counted as by "wc -w". The reference has no limit, because it serves only for look-up.
 func TestManualIsShort(t *testing.T) {
 	r := load(t)
 	for pattern, limit := range map[string]int{
