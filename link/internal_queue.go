@@ -66,22 +66,27 @@ func (r *runner) warnOfOtherHost() {
 	}
 }
 
+var errShared = errors.New("a paused link may use the same queue")
+
 // checkUnshared fails if the internal queue on e's broker may also collect messages for a paused link, as when two
 // upstreams name one broker. Such a link has no consumer that would show it.
 func (r *runner) checkUnshared(ctx context.Context, e *endpoint) error {
 	r.m.mu.Lock()
-	links := r.m.links
+	links, suspended := r.m.links, r.m.suspended
 	r.m.mu.Unlock()
 	for key, d := range links {
 		if !d.paused || key == r.def.Key || key.Name != r.def.Name || r.m.internalQueue(d).name != r.internal.name {
 			continue
+		}
+		if suspended && d.isRemote() { // it must not connect
+			return errShared
 		}
 		other, err := r.m.connectToSource(ctx, d)
 		if err == nil {
 			_ = other.close() // it has acknowledged nothing
 		}
 		if err != nil || other.clusterName == e.clusterName && other.uri.VHost == e.uri.VHost {
-			return errors.New("a paused link may use the same queue")
+			return errShared
 		}
 	}
 	return nil

@@ -103,7 +103,7 @@ func (m *Manager) inspectSource(ctx context.Context, d *definition, s *Status) s
 		f.name, f.unknown = source.amqp10.Address, "AMQP 1.0 does not reveal that"
 	case s.mayConsume(), s.State == Failed: // a suspended link must not connect
 		var err error
-		if difference, err = m.probeSource(ctx, d, f.name); err != nil && s.State != Starting {
+		if difference, err = m.probeSource(ctx, d, f.name); err != nil && (s.State != Starting || m.isUnreported(s)) {
 			f.unknown = describe(err)
 		}
 		f.autoDelete = f.autoDelete || isRefusalOf(difference, "arg 'auto_delete'")
@@ -143,6 +143,11 @@ func (s *Status) mayConsume() bool {
 	return s.State == Starting && !s.Paused || s.State == Running || s.State == Blocked || s.Pending > 0
 }
 
+// isUnreported reports whether s is Complete's placeholder for a link that another node may be running.
+func (m *Manager) isUnreported(s *Status) bool {
+	return s.State == Starting && !s.Paused && s.Since.IsZero() && s.Node != m.broker.NodeName()
+}
+
 // stopRisks returns the risks of ending a link's consumer, as both a pause and an edit do.
 func (m *Manager) stopRisks(d *definition, s *Status, f sourceFacts) (all []string) {
 	switch {
@@ -150,6 +155,9 @@ func (m *Manager) stopRisks(d *definition, s *Status, f sourceFacts) (all []stri
 	case s.ExclusiveQueue:
 		all = append(all, fmt.Sprintf("The shovel reads an exclusive queue, which is deleted with its messages when "+
 			"the shovel stops. Give its user all permissions on queue '%s'.", f.name))
+	case m.isUnreported(s) && d.shovel.source.hasExchange && d.source().userFor(d.user) != "":
+		all = append(all, fmt.Sprintf("Node %s has not reported whether the shovel reads an exclusive queue, which is "+
+			"deleted with its messages when the shovel stops. Try again.", s.Node))
 	case f.autoDelete:
 		all = append(all, fmt.Sprintf("The source queue '%s' is auto-delete, so it is deleted with its messages when "+
 			"its last consumer stops.", f.name))
@@ -160,7 +168,7 @@ func (m *Manager) stopRisks(d *definition, s *Status, f sourceFacts) (all []stri
 	if slices.Contains(m.store.Record(d.parameter).NearLimit, d.ID()) {
 		all = append(all, fmt.Sprintf("Messages from '%s' are close to the source's default delivery limit, and "+
 			"requeueing can drop them. Make the destination accept them first.", f.name))
-	} else if s.State != Running && s.Pending > 0 && d.source().isRemote() {
+	} else if (s.State != Running && s.Pending > 0 || m.isUnreported(s)) && d.source().isRemote() {
 		all = append(all, fmt.Sprintf("The link requeues the messages that its destination has not accepted. RabbitMQ "+
 			"counts that as a delivery, so check that '%s' has no low delivery limit.", f.name))
 	}

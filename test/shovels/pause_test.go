@@ -2,6 +2,8 @@ package shovels
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -309,4 +312,30 @@ func testEditRepairsALinkToADeletedVirtualHost(t *testing.T) {
 	n.call("DELETE", "vhosts/other", "")
 	n.call("PUT", theShovel+"/edit", `{"changes":{"dest-uri":"amqp://"}}`)
 	n.await("running", "")
+}
+
+func TestCleanupConnectsNoSuspendedLink(t *testing.T) {
+	testbubble.Run(t, testCleanupConnectsNoSuspendedLink)
+}
+
+func testCleanupConnectsNoSuspendedLink(t *testing.T) {
+	dir := t.TempDir()
+	durable := func(o *server.Options) { o.DataDir = dir }
+	up, n := start(t, named("up")), start(t, durable)
+	n.federateExchange()
+	n.addUpstream("other", "amqp://", `,"exchange":"amq.direct"`)
+	n.addUpstream("s", up.uri(), `,"exchange":"amq.direct"`)
+	n.await("running", "")
+	n.call("PUT", theUpstream+"/pause", "")
+	n.stop()
+	n.check(os.WriteFile(filepath.Join(dir, persistence.RestoredFile), []byte("backup"), 0o600))
+	n = start(t, durable)
+	time.Sleep(time.Second)
+	before := up.log.String()
+	n.call("DELETE", "parameters/federation-upstream/%2F/other", "")
+	time.Sleep(time.Second)
+	if added := strings.TrimPrefix(up.log.String(), before); added != "" {
+		t.Fatalf("the restored node has connected to the upstream:\n%s", added)
+	}
+	n.awaitLog("a paused link may use the same queue")
 }
