@@ -19,6 +19,7 @@ func TestShovelIsPausedAndEdited(t *testing.T) {
 	p.click("orders-to-eu")
 	p.allowError("status of 409")
 	p.click("Pause")
+	p.click("Pause link")
 	p.see("The source queue 'orders' has message-ttl")
 	p.click("Pause anyway")
 	p.see("Messages wait at the source")
@@ -63,6 +64,8 @@ func TestPolicymakerPausesAnUpstream(t *testing.T) {
 	p.navigate("#/federation-upstreams/%2F/eu")
 	p.see("max-hops")
 	p.click("Pause")
+	p.see("cannot check per-message TTLs")
+	p.click("Pause link")
 	p.see("Paused the upstream eu.")
 }
 

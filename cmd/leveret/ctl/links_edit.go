@@ -20,14 +20,17 @@ var (
 		"federation-links", "rabbitmq_federation"}
 )
 
+const pauseCaveat = "Leveret cannot check per-message TTLs, or the policies and some queue arguments of another " +
+	"broker. They can remove messages during the pause."
+
 func (c linkComponent) commands() []command {
 	force := func(f *pflag.FlagSet) { f.Bool("force", false, "proceed even if messages can be lost or left behind") }
 	return []command{
 		{
 			use:   "pause_" + c.suffix + " NAME",
 			short: "Pause a " + c.noun + ", so that messages wait at the source",
-			long: "The pause lasts across restarts and failovers. The command refuses a pause that can lose " +
-				"messages, for example if the source queue has a TTL.",
+			long: "The pause lasts across restarts and failovers. The command refuses a pause if it finds that " +
+				"messages can be lost, for example if the source queue has a TTL. " + pauseCaveat,
 			example: "pause_" + c.suffix + " --vhost shop orders",
 			minArgs: 1, maxArgs: 1, flags: force,
 			do: func(r *run) error { return c.change(r, "Pausing", "pause", nil) },
@@ -59,6 +62,9 @@ func (c linkComponent) edit(r *run) error {
 
 func (c linkComponent) change(r *run, verb, action string, body any) error {
 	r.banner("%s %s %q in vhost %q ...", verb, c.noun, r.args[0], r.vhost)
+	if action == "pause" {
+		r.banner(pauseCaveat)
+	}
 	where := path("leveret", "links", c.name, r.vhost, r.args[0], action)
 	if force, _ := r.cmd.Flags().GetBool("force"); force {
 		where += "?force=true"

@@ -32,11 +32,28 @@ export async function changeLink(p, action, body) {
 }
 
 /**
+ * Names the risks that the node cannot find.
+ * @param {ParameterName} p
+ */
+const confirmPause = p =>
+	showDialog({
+		title: `Pause ${describeLink(p)}?`,
+		confirm: 'Pause link',
+		body: h(
+			'p',
+			'Leveret cannot check per-message TTLs, or the policies and some queue arguments of another broker. ' +
+				'They can remove messages during the pause.',
+		),
+		onSubmit: () => {},
+	})
+
+/**
  * @param {ParameterName} p
  * @param {boolean} paused
  */
 export const setPaused = (p, paused) =>
 	runAction(async () => {
+		if (paused && !(await confirmPause(p))) return
 		if (await changeLink(p, paused ? 'pause' : 'resume'))
 			notify(`${paused ? 'Paused' : 'Resumed'} ${describeLink(p)}.`)
 	})
