@@ -61,7 +61,8 @@ func withEngine(t *testing.T, body func(*engine)) {
 func newEngine(t *testing.T) *engine {
 	e := &engine{t: t, image: "/run/image", names: map[string][4]byte{}}
 	runCommand(t, "sh", "-ec", `mount -t tmpfs -o size=8g tmpfs /run
-		ip link set lo up; ip link add name br0 type bridge; ip address add $0/24 dev br0; ip link set br0 up
+		ip link set lo up; ip link add name br0 address 02:00:00:00:01:01 type bridge # see testcluster.isolateNetwork
+		ip address add $0/24 dev br0; ip link set br0 up
 		printf 'nameserver %s\nsearch svc.cluster.local\noptions ndots:5\n' $0 >/run/resolv.conf
 		mount --bind /run/resolv.conf /etc/resolv.conf`, gateway)
 	runCommand(t, "../../deploy/rootfs.sh", harness.Command(t).Path, "/bin/busybox", e.image)

@@ -28,12 +28,15 @@ import (
 const isolatedVariable = "LEVERET_CLUSTER_NETWORK"
 
 // isolateNetwork restarts the test binary in new network and mount namespaces. There it creates one
-// bridge for the clients and one for the nodes.
+// bridge for the clients and one for the nodes. Their MAC addresses are fixed. Otherwise a bridge takes the lowest
+// one among its ports, and each change of it interrupts the clients of parallel tests until an ARP entry expires.
 func isolateNetwork() error {
 	if os.Getenv(isolatedVariable) != "" {
 		return sh(`ip link set lo up
-			ip link add clients type bridge; ip addr add %s/24 dev clients; ip link set clients up
-			ip link add nodes type bridge; ip addr add %s/24 dev nodes; ip link set nodes up`,
+			ip link add clients address 02:00:00:00:01:01 type bridge
+			ip addr add %s/24 dev clients; ip link set clients up
+			ip link add nodes address 02:00:00:00:01:02 type bridge
+			ip addr add %s/24 dev nodes; ip link set nodes up`,
 			ClientIP(clientsNumber), NodeIP(clientsNumber))
 	}
 	unshare, err := exec.LookPath("unshare")
