@@ -30,6 +30,7 @@ var features = combination{ // read-only
 	{name: "standalone", slot: "nodes", weight: 1.5},
 	{name: "cluster", slot: "nodes"},
 	{name: "level-4.3", apply: configured("compatibility = 4.3"), permits: &overDefaultLimit},
+	{name: "stored-plugins"},
 
 	// Queue types and placement.
 	{name: "classic", slot: "type", is: tags{"queue"}, weight: 2, set: object{"x-queue-type": "classic"}},
@@ -199,6 +200,7 @@ var features = combination{ // read-only
 	{name: "backup", apply: command(backUp)},
 	// The backups of several nodes are not one snapshot. A simulated disk does not count restored files.
 	{name: "restore", needs: tags{"standalone"}, excludes: tags{"small-disk"}, apply: afterRound(restore)},
+	{name: "restore-paused", needs: tags{"restore", "link"}, weight: 2},
 	{name: "drain", needs: tags{"cluster"}, apply: command(drain)},
 	{name: "rebalance", needs: tags{"cluster"}, apply: command(rebalance)},
 	{name: "move", needs: tags{"cluster", "classic"}, excludes: tags{"mirrored"}, weight: 2, apply: command(move)},

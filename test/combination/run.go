@@ -102,7 +102,11 @@ func (r *run) startNodes() {
 		r.store = testcluster.StartObjectStore(r.t)
 		config += r.store.Config(storeName)
 	}
-	config += "enabled_plugins = " + strings.Join(append(r.plugins, "rabbitmq_management"), ",") + "\n"
+	plugins := []string{"rabbitmq_management"}
+	if !r.has("stored-plugins") {
+		plugins = append(plugins, r.plugins...)
+	}
+	config += "enabled_plugins = " + strings.Join(plugins, ",") + "\n"
 	first := testcluster.Reserve(r.t, count)
 	for i := range count {
 		n := &node{testcluster.NewNode(r.t, first+i), fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
@@ -116,6 +120,19 @@ func (r *run) startNodes() {
 	start(r.nodes...)
 	if count > 1 {
 		r.awaitText("nodes", `"voter"`, count)
+	}
+	for _, n := range r.nodes {
+		r.storePlugins(n, "--online")
+	}
+}
+
+// storePlugins enables the plugins that the configuration omits.
+func (r *run) storePlugins(n *node, mode string) {
+	if !r.has("stored-plugins") || len(r.plugins) == 0 {
+		return
+	}
+	if err := r.cli(n, "plugins", append([]string{"enable", mode}, r.plugins...)...); err != nil {
+		r.abort("setup", "%v", err)
 	}
 }
 

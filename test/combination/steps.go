@@ -125,7 +125,8 @@ func (r *run) linkAction(action string) string {
 // stopLink pauses or edits the link. It overrides the warning about RabbitMQ's delivery count, which does not apply.
 func (r *run) stopLink(n *node, action string, body object) error {
 	err := r.request(n, "PUT", r.linkAction(action), body)
-	if err != nil && strings.Contains(err.Error(), "RabbitMQ counts that as a delivery") {
+	if err != nil && strings.Contains(err.Error(), "RabbitMQ counts that as a delivery") &&
+		!strings.Contains(err.Error(), `\n`) { // each further risk has a line in the JSON text
 		return r.request(n, "PUT", strings.Replace(r.linkAction(action), "force=false", "force=true", 1), body)
 	}
 	return err
@@ -136,7 +137,11 @@ func pauseLink(r *run, n *node) error {
 	if err := r.stopLink(n, "pause", nil); err != nil {
 		return err
 	}
-	// The ledger alone would accept a pause that does nothing.
+	return r.checkPaused(n)
+}
+
+// checkPaused exists because the ledger alone would accept a pause that does nothing.
+func (r *run) checkPaused(n *node) error {
 	list := "shovels"
 	if r.has("federated-queue") || r.has("federated-exchange") {
 		list = "federation-links"
@@ -165,12 +170,17 @@ func restore(r *run) {
 	}
 	defer r.begin(faulty)()
 	defer r.begin(nodeDown)()
+	paused := r.has("restore-paused")
+	if paused {
+		r.await("command", func() error { return r.stopLink(n, "pause", nil) })
+	}
 	ctl("backup", file)
 	n.Kill()
 	if err := os.RemoveAll(n.Dir()); err != nil {
 		r.abort("setup", "%v", err)
 	}
 	ctl("restore", file)
+	r.storePlugins(n, "--offline") // a backup has no configuration
 	n.Start()
 	if r.has("store") {
 		ctl("resume_archive")
@@ -178,6 +188,10 @@ func restore(r *run) {
 	if r.has("link") && !r.has("local-shovel") {
 		r.awaitText("leveret/attention", "links_suspended", 1)
 		ctl("resume_links")
+	}
+	if paused { // neither the restore nor resume_links ends a pause
+		r.await("command", func() error { return r.checkPaused(n) })
+		r.define("PUT", r.linkAction("resume"), nil)
 	}
 }
 
