@@ -91,6 +91,7 @@ type startupState struct {
 	forgotten       ForgottenError // not empty if the other nodes have removed this node
 	isNew           bool           // this is the first start as a member
 	delaysClients   atomic.Bool    // AwaitRedundancy is waiting
+	delaysReadiness atomic.Bool    // readinessLoop is waiting
 	joinStart       time.Time      // when Join was called
 	bootstraps      bool           // this node bootstraps a new cluster
 	snapshotApplied chan struct{}  // signalled when a metadata snapshot has been applied

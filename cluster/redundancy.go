@@ -13,8 +13,9 @@ import (
 )
 
 // A node completes its startup only when the cluster would survive the loss of any one node. Every sign of readiness
-// follows from startup: the log line, the open ports, the health checks and the list of running nodes. A node that has
-// started is not affected, and every wait has a limit, so nodes can start in any order.
+// follows from startup: the log line, the open ports, the health checks and the list of running nodes. If copying
+// takes longer than clients can wait, the node starts, and only its readiness check goes on waiting. A node that has
+// been ready is not affected, and every wait has a limit, so nodes can start in any order.
 
 // redundancyPath is the endpoint that returns the result of missingLocally. Older nodes do not have it.
 const redundancyPath = "/redundancy"
@@ -24,6 +25,8 @@ const (
 	joinPeerWait, restartPeerWait = 3 * time.Second, time.Second
 	// How long it waits in total. A member waits less, because clients may need the queues that it hosts.
 	joinRedundancyWait, restartRedundancyWait = 15 * time.Second, 5 * time.Second
+	// How long the readiness check waits after that. A copy that cannot finish must not keep clients away forever.
+	readinessWait = 10 * time.Minute
 
 	redundancyInterval = 100 * time.Millisecond
 )
@@ -64,10 +67,38 @@ func (n *Node) AwaitRedundancy(ctx context.Context) error {
 				n.opt.Logger.Warn("accepting clients, although the cluster may not tolerate the loss of a node yet; "+
 					"run `leveret queues check_if_node_is_quorum_critical` on a node before you stop it",
 					"waited_for", missing)
+				n.delaysReadiness.Store(true)
+				n.tasks.Go(n.readinessLoop)
 			}
 			return ctx.Err()
 		}
 	}
+}
+
+// readinessLoop continues the wait of AwaitRedundancy. It ends at Close at the latest.
+func (n *Node) readinessLoop() {
+	defer n.delaysReadiness.Store(false)
+	ctx, cancel := n.untilClosed()
+	defer cancel()
+	t := time.NewTicker(time.Second)
+	defer t.Stop()
+	for start := time.Now(); n.awaitTick(t); {
+		missing := n.MissingRedundancy(ctx)
+		if missing == "" {
+			return
+		}
+		if time.Since(start) > readinessWait {
+			n.opt.Logger.Warn("reporting ready, although the cluster may still not tolerate the loss of a node; "+
+				"run `leveret doctor`", "waited_for", missing)
+			return
+		}
+	}
+}
+
+// DelaysReadiness reports whether this node has started without redundancy, and still waits for it. The metadata
+// leader never waits, so that a load balancer has a node to use after all nodes have restarted.
+func (n *Node) DelaysReadiness() bool {
+	return n.delaysReadiness.Load() && n.metadataLeaderName() != n.opt.Name
 }
 
 // responsiveNodes returns the IDs of this node and of the members that it reaches.

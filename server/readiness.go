@@ -21,6 +21,8 @@ func (s *Server) notReadyReason() string {
 		return "this node cannot reach a majority of the cluster's nodes"
 	case s.maintenance.paused.Load():
 		return "this node is paused by cluster_partition_handling"
+	case s.clusterNode.DelaysReadiness(): // the check needs no login, so it names no queue
+		return "this node has just started, and the cluster does not tolerate the loss of a node yet"
 	}
 	return ""
 }

@@ -161,9 +161,58 @@ func TestAwaitOnlineNodesOutlastsStartup(t *testing.T) {
 		all := startSlowCopy(t, func(*node) {})
 		all[2].expect("ctl await_online_nodes 3 -t 7", 70, "queue 'large' in vhost '/' to have three replicas")
 		all[2].awaitLog(notRedundant)
-		all[2].run("await_online_nodes 2 -t 1", "await_online_nodes 3")
+		all[2].run("await_online_nodes 2")
+		if status, _ := all[2].probe("ready-to-serve-clients"); status == 200 {
+			t.Error("waiting for two nodes has lasted until the end of the copy")
+		}
+		all[2].run("await_online_nodes 3")
 		all[0].Kill()
 		client.Open(t, all[1].URL()).Publish("large", amqp.Persistent, "after")
+	})
+}
+
+func TestReadinessOutlastsStartup(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		all := startSlowCopy(t, func(*node) {})
+		all[2].Await()
+		for i, want := range []int{200, 200, 503} {
+			if status, body := all[i].probe("ready-to-serve-clients"); status != want {
+				t.Errorf("%s responds with %d during the copy, want %d: %s", all[i].name, status, want, body)
+			}
+		}
+		all[2].awaitReady()
+		all[0].Kill()
+		client.Open(t, all[1].URL()).Publish("large", amqp.Persistent, "after")
+	})
+}
+
+// TestReadyAlthoughCopyNeverEnds stalls the disk that receives a copy, and then restarts the other nodes.
+func TestReadyAlthoughCopyNeverEnds(t *testing.T) {
+	if !testcluster.Virtual() {
+		t.Skip("needs virtual time, because it waits for 11 minutes")
+	}
+	testcluster.Run(t, func(t *testing.T) {
+		all := startSlowCopy(t, func(*node) {})
+		all[2].Await()
+		defer all[2].DelaySyncs(all[2].Process(), 15*time.Minute)()
+		all[0].Kill()
+		all[1].Kill()
+		startContainers(all[:2]...)
+		expectReady := func(want int, when string) {
+			ready := 0
+			for _, c := range all {
+				if status, _ := c.probe("ready-to-serve-clients"); status == 200 {
+					ready++
+				}
+			}
+			if ready != want {
+				t.Errorf("%d nodes are ready %s, want %d", ready, when, want)
+			}
+		}
+		time.Sleep(9 * time.Minute)
+		expectReady(1, "while only the metadata leader should be")
+		time.Sleep(2 * time.Minute)
+		expectReady(2, "after the longest wait")
 	})
 }
 
