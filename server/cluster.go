@@ -61,20 +61,19 @@ type Cluster struct {
 	PauseIfAllDown []string
 }
 
-// waitForJoin blocks until the node has received the cluster's definitions, or has failed. It
-// watches s.failed itself, because the caller cannot read Err before Start returns and the other
-// nodes may never send the definitions to a failed node.
-func (s *Server) waitForJoin(ctx context.Context) error {
+// waitUnlessFailed runs a wait of the startup, and ends it if the node fails. It watches s.failed itself, because the
+// caller cannot read Err before Start returns, and a failed node may never get what it waits for.
+func (s *Server) waitUnlessFailed(ctx context.Context, wait func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	joined := make(chan error, 1)
-	go func() { joined <- s.clusterNode.Join(ctx, s.broker) }() // exits before waitForJoin returns
+	done := make(chan error, 1)
+	go func() { done <- wait(ctx) }() // exits before waitUnlessFailed returns
 	select {
-	case err := <-joined:
+	case err := <-done:
 		return err
 	case err := <-s.failed:
 		cancel()
-		<-joined
+		<-done
 		return err
 	}
 }

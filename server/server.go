@@ -282,7 +282,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 	s := newServer(o)
 	err := withSalvageHint(s.open(ctx))
 	if err == nil && s.clusterNode != nil {
-		err = s.waitForJoin(ctx)
+		err = s.waitUnlessFailed(ctx, func(ctx context.Context) error { return s.clusterNode.Join(ctx, s.broker) })
 	}
 	if err == nil {
 		s.startArchive(ctx)
@@ -292,7 +292,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		s.startMonitor()
 	}
 	if err == nil && s.clusterNode != nil {
-		err = s.clusterNode.AwaitRedundancy(ctx)
+		err = s.waitUnlessFailed(ctx, s.clusterNode.AwaitRedundancy)
 	}
 	s.opt.Cluster.Waiting("")
 	if err == nil {
