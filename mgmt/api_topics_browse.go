@@ -21,6 +21,7 @@ import (
 const (
 	maxTopicScan      = 50_000          // messages that a node examines for one page
 	topicScanTimeout  = 2 * time.Second // a node then returns a partial result
+	topicSeekTimeout  = 5 * time.Second // for an object store that hangs; below peerQueryTimeout
 	maxTopicWindow    = 1024            // messages that are read from a partition at a time
 	maxTopicBodyBytes = 64 << 10        // the endpoint of the partition's stream has the whole body
 	maxTopicTime      = 1 << 53
@@ -284,7 +285,9 @@ func (r *partitionReader) fill(ctx context.Context, q *topicQuery, bytes *int) e
 		return errors.New("the stream was deleted, or has failed over")
 	}
 	if r.mustSeek {
-		end, err := store.OffsetAtTime(ctx, r.head.Time+1)
+		limited, cancel := context.WithTimeout(ctx, topicSeekTimeout)
+		end, err := store.OffsetAtTime(limited, r.head.Time+1)
+		cancel()
 		r.end, r.mustSeek = min(r.end, end), false
 		if err != nil || r.end <= r.start {
 			return err

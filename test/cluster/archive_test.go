@@ -113,6 +113,33 @@ func testArchiveSurvivesFailoverAndOutage(t *testing.T) {
 	expectExportedOnce(t, store, total)
 }
 
+// TestBrowseTopicWhileStoreHangs asks a node that waits only a limited time for the partitions' leader.
+func TestBrowseTopicWhileStoreHangs(t *testing.T) { testcluster.Run(t, testBrowseTopicWhileStoreHangs) }
+
+func testBrowseTopicWhileStoreHangs(t *testing.T) {
+	store := testcluster.StartObjectStore(t)
+	nodes := startClusterWith(t, 3, streamConfig+store.Config("cold"))
+	leader := nodes[0]
+	leader.put("policies/%2F/p", `{"pattern":"^orders-0","apply-to":"queues","definition":
+		{"archive":"cold","local-max-length-bytes":4000}}`)
+	leader.put("stream/super-streams/%2F/orders", `{"partitions":2,"arguments":
+		{"queue-leader-locator":"client-local","stream-max-segment-size-bytes":4000}}`)
+	publishRange(leader, "orders-1", 0, 10)
+	until := time.Now().UnixMilli()
+	for from := 0; from < 600; from += 100 {
+		time.Sleep(2 * time.Millisecond)
+		publishRange(leader, "orders-0", from, from+100)
+	}
+	leader.awaitArchive("orders-0", "local retention", func(s archiveStatus) bool { return s.LocalFirst > 0 })
+	store.SetFault(archivetest.Hang)
+	got := nodes[1].get(fmt.Sprint(ordersTopic, "/messages?until=", until))
+	if want := `"scanned":10,"unavailable":[0]`; !strings.Contains(string(got), want) {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	store.SetFault(archivetest.None)
+	eventually(t, "all messages are listed", func() bool { return len(nodes[1].pageThroughOrders("limit=500")) == 610 })
+}
+
 // TestDeletingAnArchivedStream deletes through each node, because only one deletes objects, and only one leads.
 func TestDeletingAnArchivedStream(t *testing.T) { testcluster.Run(t, testDeletingAnArchivedStream) }
 
