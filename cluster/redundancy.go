@@ -15,7 +15,7 @@ import (
 // A node completes its startup only when the cluster would survive the loss of any one node. Every sign of readiness
 // follows from startup: the log line, the open ports, the health checks and the list of running nodes. If copying
 // takes longer than clients can wait, the node starts, and only its readiness check goes on waiting. A node that has
-// been ready is not affected, and every wait has a limit, so nodes can start in any order.
+// seen redundancy is not affected, and every wait has a limit, so nodes can start in any order.
 
 // redundancyPath is the endpoint that returns the result of missingLocally. Older nodes do not have it.
 const redundancyPath = "/redundancy"
@@ -83,7 +83,10 @@ func (n *Node) readinessLoop() {
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	for start := time.Now(); n.awaitTick(t); {
-		missing := n.MissingRedundancy(ctx)
+		missing := "the other cluster nodes to connect" // a network glitch must not end the wait
+		if n.canBeRedundant() {
+			missing = n.missingOnAnyNode(ctx)
+		}
 		if missing == "" {
 			return
 		}
@@ -96,9 +99,21 @@ func (n *Node) readinessLoop() {
 }
 
 // DelaysReadiness reports whether this node has started without redundancy, and still waits for it. The metadata
-// leader never waits, so that a load balancer has a node to use after all nodes have restarted.
+// leader never waits, so that a load balancer has a node to use after all nodes have restarted. No node waits while
+// that leader may be refusing clients.
 func (n *Node) DelaysReadiness() bool {
-	return n.delaysReadiness.Load() && n.metadataLeaderName() != n.opt.Name
+	if !n.delaysReadiness.Load() || !n.canBeRedundant() {
+		return false
+	}
+	leader := n.metadataLeaderName()
+	return leader != n.opt.Name && !slices.ContainsFunc(n.Peers(), func(p PeerInfo) bool {
+		return p.Name == leader && (n.InMaintenance(p.ID) || n.replicas.MayBeStalled(p.ID))
+	})
+}
+
+// canBeRedundant reports whether this node reaches enough nodes to achieve redundancy.
+func (n *Node) canBeRedundant() bool {
+	return len(n.responsiveNodes()) >= raftutil.MinRedundant && n.HasMajority()
 }
 
 // responsiveNodes returns the IDs of this node and of the members that it reaches.
@@ -118,9 +133,13 @@ func (n *Node) responsiveNodes() []uint64 {
 // It asks every running node. The leaders' view is not enough: a survivor can campaign only if it has applied its own
 // promotion, and a node places new replicas only on the nodes that it reaches.
 func (n *Node) MissingRedundancy(ctx context.Context) string {
-	if len(n.responsiveNodes()) < raftutil.MinRedundant || !n.HasMajority() {
+	if !n.canBeRedundant() {
 		return ""
 	}
+	return n.missingOnAnyNode(ctx)
+}
+
+func (n *Node) missingOnAnyNode(ctx context.Context) string {
 	missing := n.missingLocally()
 	for _, p := range n.Peers() {
 		if missing == "" && p.Up {

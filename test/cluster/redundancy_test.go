@@ -186,6 +186,39 @@ func TestReadinessOutlastsStartup(t *testing.T) {
 	})
 }
 
+// TestReadyInPlaceOfMetadataLeader checks that a node does not leave the clients to a leader that takes none.
+func TestReadyInPlaceOfMetadataLeader(t *testing.T) {
+	for _, fault := range []string{"maintenance", "stalled-disk"} {
+		testcluster.RunCase(t, fault, func(t *testing.T) {
+			all := startSlowCopy(t, func(*node) {})
+			all[2].LimitBandwidth(1)
+			all[2].Await()
+			if fault == "maintenance" {
+				all[0].expect("upgrade drain", 0, "")
+				defer all[0].expect("upgrade revive", 0, "")
+			} else {
+				defer all[0].DelaySyncs(all[0].Process(), 5*time.Second)()
+				client.Open(t, all[1].URL()).Publish("large", amqp.Persistent, "stalls")
+			}
+			all[2].awaitReady()
+			all[2].expect("ctl await_online_nodes 3 -t 1", 70, "") // the copy has not ended
+		})
+	}
+}
+
+func TestReadinessOutlastsPartition(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		all := startSlowCopy(t, func(*node) {})
+		all[2].Await()
+		all[2].Partition()
+		time.Sleep(5 * time.Second)
+		all[2].Heal()
+		all[2].awaitReady()
+		all[0].Kill()
+		client.Open(t, all[1].URL()).Publish("large", amqp.Persistent, "after")
+	})
+}
+
 // TestReadyAlthoughCopyNeverEnds stalls the disk that receives a copy, and then restarts the other nodes.
 func TestReadyAlthoughCopyNeverEnds(t *testing.T) {
 	if !testcluster.Virtual() {
