@@ -14,7 +14,7 @@ import (
 
 // A node completes its startup only when the cluster would survive the loss of any one node. Every sign of readiness
 // follows from startup: the log line, the open ports, the health checks and the list of running nodes. If copying
-// takes longer than clients can wait, the node starts, and only its readiness check goes on waiting. A node that has
+// takes longer than clients can wait, the node starts, and only its readiness check keeps waiting. A node that has
 // seen redundancy is not affected, and every wait has a limit, so nodes can start in any order.
 
 // redundancyPath is the endpoint that returns the result of missingLocally. Older nodes do not have it.

@@ -5,10 +5,12 @@ import (
 	"time"
 )
 
+// SlowRound is the duration from which a write and its sync count towards a stall.
+const SlowRound = 500 * time.Millisecond
+
 const (
-	slowRound     = 500 * time.Millisecond // a write and sync that takes this long is slow
-	stallAfter    = 2 * time.Second        // total duration of consecutive slow rounds
-	latencyWindow = 10 * time.Second       // how long a finished round counts
+	stallAfter    = 2 * time.Second  // total duration of consecutive slow rounds
+	latencyWindow = 10 * time.Second // how long a finished round counts
 )
 
 // Latency describes how fast the log's disk responds.
@@ -61,10 +63,10 @@ func (t *roundTimer) end(now time.Time, synced bool, err error) {
 	if t.noSpace { // time spent waiting for free space is not disk latency
 		took = 0
 	}
-	if t.began.Sub(t.streakEnd) > latencyWindow || synced && took < slowRound {
+	if t.began.Sub(t.streakEnd) > latencyWindow || synced && took < SlowRound {
 		t.streak = 0
 	}
-	if took >= slowRound {
+	if took >= SlowRound {
 		t.streak, t.streakEnd = t.streak+took, now
 	}
 	if p := &t.peaks[uint64(now.Unix())%uint64(len(t.peaks))]; took >= p.took || now.Sub(p.ended) > time.Second {
@@ -83,7 +85,7 @@ func (t *roundTimer) at(now time.Time) (l Latency) {
 	if !t.began.IsZero() {
 		running = now.Sub(t.began)
 	}
-	if running >= slowRound {
+	if running >= SlowRound {
 		streak += running
 	}
 	l.Longest = running

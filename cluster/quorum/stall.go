@@ -21,7 +21,6 @@ import (
 const (
 	minSpeedup         = 4                      // how many times faster the other disks have to be
 	minReportedLatency = 100 * time.Millisecond // a node with a lower latency reports nothing
-	minStalledLatency  = 500 * time.Millisecond // see persistence.Latency.Stalled
 	reportLifetime     = 3 * time.Second        // reports are repeated on each tick, and may be lost
 )
 
@@ -87,7 +86,7 @@ func (n *Node) diskLatency(node uint64) time.Duration {
 }
 
 // MayBeStalled reports whether another node has reported a latency at which its disk can count as stalled.
-func (n *Node) MayBeStalled(node uint64) bool { return n.diskLatency(node) >= minStalledLatency }
+func (n *Node) MayBeStalled(node uint64) bool { return n.diskLatency(node) >= persistence.SlowRound }
 
 // HasFasterPeer reports whether a reachable node has a disk that is several times faster than
 // latency.
