@@ -102,7 +102,7 @@ func (n *Node) readinessLoop() {
 // leader never waits, so that a load balancer has a node to use after all nodes have restarted. No node waits while
 // that leader may be refusing clients.
 func (n *Node) DelaysReadiness() bool {
-	if !n.delaysReadiness.Load() || !n.canBeRedundant() {
+	if !n.delaysReadiness.Load() {
 		return false
 	}
 	leader := n.metadataLeaderName()

@@ -212,7 +212,16 @@ func TestReadinessOutlastsPartition(t *testing.T) {
 		all[2].Await()
 		all[2].Partition()
 		time.Sleep(5 * time.Second)
+		heal := all[1].DropPacketsTo(all[2].NodeIP()) // the nodes reconnect one after the other
 		all[2].Heal()
+		eventually(t, "the node has a majority, and still waits", func() bool {
+			status, body := all[2].probe("ready-to-serve-clients")
+			if status == 200 {
+				t.Fatal("the node is ready during the copy")
+			}
+			return strings.Contains(body, "has just started")
+		})
+		heal()
 		all[2].awaitReady()
 		all[0].Kill()
 		client.Open(t, all[1].URL()).Publish("large", amqp.Persistent, "after")
