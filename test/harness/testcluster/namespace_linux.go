@@ -134,8 +134,9 @@ func (ns *namespace) DropPacketsTo(ip string) (heal func()) {
 	return func() { ns.must(sh("nsenter -t %d -n ip neigh del %s dev nodes", ns.holder, ip)) }
 }
 
+// LimitBandwidth uses a small burst, because the burst also lengthens the queue that all connections share.
 func (ns *namespace) LimitBandwidth(megabits int) (restore func()) {
-	ns.must(sh("tc qdisc replace dev nodes%d root tbf rate %dmbit burst 128k latency 50ms", ns.number, megabits))
+	ns.must(sh("tc qdisc replace dev nodes%d root tbf rate %dmbit burst 8k latency 50ms", ns.number, megabits))
 	return func() { ns.must(sh("tc qdisc del dev nodes%d root", ns.number)) }
 }
 
