@@ -37,6 +37,9 @@ def main() -> None:
         try:
             print("2 + 3 =", add.delay(2, 3).get(timeout=60))
             print("20 + 22 =", add.apply_async((20, 22), countdown=1).get(timeout=60))
+            # A signal could stop the worker between its last result and the acknowledgement of that task.
+            app.control.shutdown()
+            worker.wait(timeout=60)
         finally:
             worker.terminate()
 
