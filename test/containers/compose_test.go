@@ -49,6 +49,8 @@ func TestComposeLosesNodeWhenReady(t *testing.T) {
 	address := sh(t, "podman exec $1 hostname -i", container("rabbit1"))
 	publish(t, open(t, "amqp://admin:secret@"+address), "quorum", "before") // HAProxy may need longer
 	sh(t, "podman kill $1", container("rabbit1"))
+	// Until then, HAProxy can assign a connection to the lost node, and closes it when the check fails.
+	await(t, haproxyLog+" | grep 'Server amqp/rabbit1 ' | tail -n 1 | grep DOWN")
 	ch := connect(t)
 	publish(t, ch, "quorum", "after")
 	publish(t, ch, "classic", "needs a declaration")
