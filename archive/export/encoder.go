@@ -112,7 +112,11 @@ func (e *encoder) appendLine(offset uint64, key, route, props, body []byte) {
 	e.text = message.AppendJSONString(append(e.text, `,"headers":`...), string(e.nested))
 	e.nested = appendProperties(e.nested[:0], route, &p)
 	e.text = message.AppendJSONString(append(e.text, `,"properties":`...), string(e.nested))
-	e.appendBytes("body", body)
+	if text, ok := convert.ValueText(p.Type, body); ok {
+		e.appendFields("body", notNull(text), body) // only the sections have the value's type and the footer
+	} else {
+		e.appendBytes("body", body)
+	}
 	if e.text = append(e.text, "}\n"...); len(e.text) >= pieceBytes {
 		e.flush()
 	}
@@ -121,16 +125,24 @@ func (e *encoder) appendLine(offset uint64, key, route, props, body []byte) {
 // appendBytes adds the fields name and name_base64. The first has the value if it is UTF-8, and otherwise
 // the second has it. Both are null if value is nil.
 func (e *encoder) appendBytes(name string, value []byte) {
-	isText := utf8.Valid(value)
-	e.text = append(append(append(e.text, `,"`...), name...), `":`...)
-	e.appendString(value, value != nil && isText, appendText)
-	e.text = append(append(append(e.text, `,"`...), name...), `_base64":`...)
-	e.appendString(value, !isText, appendBase64)
+	if utf8.Valid(value) {
+		e.appendFields(name, value, nil)
+	} else {
+		e.appendFields(name, nil, value)
+	}
 }
 
-// appendString adds value, or null unless isSet. encode consumes one piece, and returns the rest.
-func (e *encoder) appendString(value []byte, isSet bool, encode func(dst, value []byte) (out, rest []byte)) {
-	if !isSet {
+// appendFields adds text as the field name, and data as name_base64.
+func (e *encoder) appendFields(name string, text, data []byte) {
+	e.text = append(append(append(e.text, `,"`...), name...), `":`...)
+	e.appendString(text, appendText)
+	e.text = append(append(append(e.text, `,"`...), name...), `_base64":`...)
+	e.appendString(data, appendBase64)
+}
+
+// appendString adds value, or null if it is nil. encode consumes one piece, and returns the rest.
+func (e *encoder) appendString(value []byte, encode func(dst, value []byte) (out, rest []byte)) {
+	if value == nil {
 		e.text = append(e.text, "null"...)
 		return
 	}

@@ -108,6 +108,31 @@ func TestEveryFormatBecomesLines(t *testing.T) {
 	}
 }
 
+func TestTextOfAnAMQP10Value(t *testing.T) {
+	const value, footer = "\x00\x53\x77", "\x00\x53\x78\xc1\x01\x00"
+	for sections, text := range map[string]string{
+		value + "\xa1\x02{}":                      `"{}"`,
+		value + "\xa1\x00":                        `""`,
+		value + "\xa3\x01s":                       `"s"`,
+		value + "\xa0\x01b" + footer:              `"b"`,
+		value + "\xa0\x01\xff":                    "null",
+		value + "\xc1\x01\x00":                    "null",
+		value + "\xa1\x09cut":                     "null",
+		value + "\xa1\x01a" + value + "\xa1\x01b": "null",
+	} {
+		entry := append(binary.BigEndian.AppendUint32(nil, uint32(len(sections))), sections...)
+		got, _ := encode(t, pageOf(t, amqpBatch(message.Properties{Flags: message.FlagType, Type: "amqp-1.0"}, sections),
+			stream.Batch{Format: stream.FormatEntries, Count: 1, Entries: 1, Data: entry},
+			amqpBatch(message.Properties{}, sections)))
+		for i, text := range []string{text, text, "null"} {
+			want := `"body":` + text + `,"body_base64":"` + base64.StdEncoding.EncodeToString([]byte(sections)) + `"}`
+			if line := strings.Split(got, "\n")[i]; !strings.HasSuffix(line, want) {
+				t.Errorf("%q: got %s, want %s", sections, line, want)
+			}
+		}
+	}
+}
+
 func TestLargeBodiesAreEncodedInPieces(t *testing.T) {
 	text, data := "a"+strings.Repeat("€\x01😀", 1<<18), strings.Repeat("\xff\x00", 1<<20)
 	lines, e := encode(t, pageOf(t, amqpBatch(message.Properties{}, text), amqpBatch(message.Properties{}, data)))

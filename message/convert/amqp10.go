@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
@@ -35,6 +36,18 @@ func AppendAMQP10(dst, route, props, body []byte) []byte {
 func isEncodedBody(body []byte) bool {
 	var m amqp10.Message
 	return m.Parse(body) == nil && m.BodySections > 0 && m.BodyStart == 0 && m.FooterEnd == len(body)
+}
+
+// ValueText returns the text of an AMQP 0-9-1 body that is one amqp-value section with a string, a symbol or a binary
+// in UTF-8. typ is the message's type property.
+func ValueText(typ string, body []byte) (text []byte, ok bool) {
+	var m amqp10.Message
+	if typ != encodedType || m.Parse(body) != nil || m.BodySections != 1 || m.DataSections != 0 || m.BodyStart != 0 {
+		return nil, false
+	}
+	v, _, _ := amqp10.Cut(body) // Parse has validated it
+	t := v.Type()
+	return v.Bytes(), (t == amqp10.String || t == amqp10.Symbol || t == amqp10.Binary) && utf8.Valid(v.Bytes())
 }
 
 // basicProperties holds AMQP 0-9-1 properties as they are encoded, without their lengths. An absent
